@@ -3,7 +3,10 @@ import type { OutputStream } from './exec/launcher.js';
 
 /** Receives the output of a command. */
 export interface CommandOutput {
-  /** Takes the bytes in any case. False asks for a pause until `RunningCommand.resume`. */
+  /**
+   * Always accepts the bytes. Returns false to ask the command to pause its output until
+   * `RunningCommand.resume` is called.
+   */
   write(stream: OutputStream, bytes: Uint8Array): boolean;
   /** How many bytes wait for their reader. */
   readonly bufferedBytes: number;
@@ -11,7 +14,10 @@ export interface CommandOutput {
 
 /** A command that runs in an instance, for `quorate services exec`. */
 export interface RunningCommand {
-  /** The exit code, once all output was written and its processes are gone. Rejects if unknown. */
+  /**
+   * Resolves with the exit code, once all output has been written and the command's processes are
+   * gone. Rejects if the exit code is unknown.
+   */
   readonly exited: Promise<number>;
   /** Writes to stdin, and calls `onDrained` when there is room for the next write. */
   write(bytes: Buffer, onDrained: () => void): void;
@@ -19,7 +25,7 @@ export interface RunningCommand {
   endInput(): void;
   resume(): void;
   resize?(size: TerminalSize): void;
-  /** Kills it and the processes that it has started. So does the death of the worker. */
+  /** Kills the command and the processes that it has started. They also die if the worker dies. */
   kill(): void;
 }
 

@@ -148,7 +148,10 @@ export const isPostponement = (error: unknown): boolean => readDelay(error, POST
 export const asksForDelay = (error: unknown): boolean =>
   isPostponement(error) || readDelay(error, RETRY_AFTER) !== null;
 
-/** The errors of input schemas. The same error from inside a handler is not a rejection. */
+/**
+ * The errors that were thrown while a task's input was checked against its schema. They mark the
+ * attempt as rejected, which the same kind of error from inside a handler does not.
+ */
 export const schemaErrors = new WeakSet<object>();
 
 /** The stacks of errors from other languages. */
@@ -178,10 +181,12 @@ export function errorToOutcome(error: unknown, isFinal = false): ExecutionOutcom
       ...createOutcome('released', { error: safeString(readProperty(error, 'message')) }),
       postpone,
     };
+
   const outcome = createOutcome('failed', {
     ...describeThrown(error),
     nonRetryable: isFinal || isNonRetryable(error),
   });
+
   const retryAfter = readDelay(error, RETRY_AFTER);
   if (retryAfter !== null) return { ...outcome, postpone: retryAfter };
   return schemaErrors.has(error as object) ? { ...outcome, rejected: true } : outcome;
@@ -208,8 +213,9 @@ export function resultToError({ errors, error, exitCode, signal }: AttemptResult
 }
 
 /**
- * Describes a thrown value and its causes. It can be anything, and reading its properties can throw.
- * A text is cut only at its end, where the mask of secrets expects a cut.
+ * Describes a thrown value and its causes. The value can be anything, and even reading its
+ * properties can throw. Long texts are cut only at their end, because the masking of secrets looks
+ * for a partial secret only there.
  */
 export function describeThrown(thrown: unknown): ErrorReport {
   const chain: SerializedError[] = [];
@@ -225,19 +231,25 @@ export function describeThrown(thrown: unknown): ErrorReport {
       // Skip empty causes: the HTTP library `got` gives its errors an empty object as their cause.
       else if (isError(next) || error.message !== PLAIN_OBJECT || error.status !== undefined)
         chain.push(members.length === 0 ? error : { ...error, members });
+
       next = isError(next) ? next.cause : undefined;
     } while (next !== undefined && chain.length < MAX_CHAIN_LENGTH);
   } catch {
     // Keep the part of the chain that could be read.
   }
+
   if (chain.length === 0)
     return { error: 'the handler threw something that cannot be described', errors: [] };
+
   const errors = chain.map(shorten);
   if (isError(thrown)) originals.set(errors, thrown);
   return { error: summarize(chain), errors };
 }
 
-/** The thrown error, its root cause, and the first member of that, unless the message has them. */
+/**
+ * Summarizes a chain as "A, caused by B, including C": the thrown error, its root cause, and the
+ * root cause's first member. A part is left out if the text already contains its message.
+ */
 function summarize(chain: readonly SerializedError[]): string {
   const root = chain.at(-1) as SerializedError;
   let text = formatTitle(chain[0] as SerializedError);
@@ -264,11 +276,13 @@ function serialize(value: unknown): SerializedError {
   const status = findStatus(value);
   const known = status === undefined ? null : { status };
   if (!isError(value)) return { name: '', message: formatValue(value), code: null, ...known };
+
   const message = safeString(value.message);
   const code = readProperty(value, 'code');
   const frames = limitFrames(
     foreignFrames.get(value) ?? readFrames(readProperty(value, 'stack'), message),
   );
+
   return {
     name: safeString(value.name).slice(0, MAX_NAME_CHARS),
     message,
@@ -309,7 +323,7 @@ function formatValue(value: unknown): string {
   const text = safeString(value);
   try {
     const fields = text === PLAIN_OBJECT ? JSON.stringify(value, ERROR_FIELDS) : '{}';
-    // It is undefined if the value's toJSON returns that.
+    // JSON.stringify returns undefined if the value's toJSON does.
     return fields === undefined || fields === '{}' ? text : fields;
   } catch {
     return text;

@@ -36,7 +36,10 @@ export type StopReason =
   | 'shutdown'
   | 'preempted';
 
-/** Whether work still counts that ends without having noticed such a stop. */
+/**
+ * Whether an attempt that is stopped for this reason keeps its own outcome, if it finishes without
+ * having noticed the stop.
+ */
 export const mayRunToEnd = (reason: StopReason | null): boolean =>
   reason === 'shutdown' || reason === 'preempted';
 
@@ -83,7 +86,7 @@ export interface RunningAttempt {
 export interface AdoptedAttempt {
   readonly assignment: Assignment;
   readonly ranMs: number;
-  /** Those that the container was created with. */
+  /** The resources that the container was created with. */
   readonly resources: AttemptResources;
 }
 
@@ -139,9 +142,9 @@ export class CheckNotRunError extends Error {}
 /** The container of an instance. */
 export interface StartedContainer {
   readonly exec: CommandRunner;
-  /** Its IP address in its network, or null if it has none. */
+  /** The container's IP address in its network, or null if it has none. */
   readonly address: string | null;
-  /** Tells its network whether the host name of its service should lead to it. */
+  /** Tells the network whether the service's host name should lead to this container. */
   setHealthy?(isHealthy: boolean): void;
   /** null if the image has no digest from its repository. */
   readonly imageDigest: string | null;
@@ -209,7 +212,7 @@ export const finishedAttempt = (outcome: ExecutionOutcome): RunningAttempt => ({
   done: Promise.resolve(outcome),
 });
 
-/** Failures before any code of the task ran, which another node may not have. */
+/** Failures that happen before any of the task's code runs, and may not happen on another node. */
 const REJECTION_CODES = new Set([
   'exclusiveUnsupported',
   'grantMissing',
@@ -261,6 +264,7 @@ export function createOutcome(
         ? `${error.slice(0, MAX_ERROR_CHARS)}...`
         : error,
   };
+
   const outputBytes =
     result.output.length +
     (result.outputBase64?.length ?? 0) +
@@ -336,7 +340,10 @@ export const stoppedOutcome = (
     error: formatStopReason(reason, timeoutMs) + suffix,
   });
 
-/** Marks the release of an attempt whose code never ran, so that even its task's only one is free. */
+/**
+ * Marks a released attempt as never started, so that it does not count. Even a task with
+ * `maxAttempts: 1` may then run again.
+ */
 export const asUnstarted = (outcome: ExecutionOutcome): ExecutionOutcome =>
   outcome.state === 'released' ? { ...outcome, rejected: true } : outcome;
 

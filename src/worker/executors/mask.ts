@@ -24,9 +24,10 @@ const CONFIDENTIAL_FIELD =
 const URL_PASSWORD = /:\/\/[^\s:/@]*:([^\s/@"]+)@/g;
 
 /**
- * Keeps the secrets of an attempt on the worker. Text for people is masked. Data for programs is
- * never altered: the attempt fails instead. Masks the percent-encoded form too, but no other
- * encoding, such as base64.
+ * Keeps an attempt's secrets from leaving the worker. In text for people, such as logs and error
+ * messages, a secret is masked. Data for programs, such as a result, is never altered: if it
+ * contains a secret, the attempt fails instead. The percent-encoded form of a secret is masked too,
+ * but other encodings, such as base64, are not.
  */
 export class SecretMask {
   /** The texts to mask, longest first. */
@@ -43,13 +44,16 @@ export class SecretMask {
         .filter((line) => !STRUCTURE_LINE.test(line));
       const parts = [value.trim(), ...(findJsonParts(value) ?? lines), ...findUrlPasswords(value)];
       if (isSecretId(name)) parts.push(encodeForUrl(value.trim()));
+
       for (const part of [...parts, ...lines, ...listUrlForms(value.trim())])
         if (part.length >= MIN_SECRET_LENGTH) values.add(part).add(escapeJson(part));
+
       for (const part of parts)
         if (part.length >= MIN_UNIQUE_LENGTH)
           for (const form of [part, escapeJson(part), escapeJson(escapeJson(part))])
             this.#forbidden.set(form, name);
     }
+
     this.#values = [...values].sort((a, b) => b.length - a.length);
   }
 
@@ -61,6 +65,7 @@ export class SecretMask {
     const stream = this.stream();
     const mayBeCut = text.length >= MIN_CUT_CHARS;
     const body = mayBeCut ? text.replace(/\.{3}$/, '') : text;
+
     const head = stream.write(Buffer.from(body));
     const rest = stream.end();
     const tail = mayBeCut && rest.length >= MIN_SECRET_LENGTH ? Buffer.from(MASK) : rest;
@@ -88,7 +93,8 @@ export class SecretMask {
   error({ error, errors }: ErrorReport): ErrorReport {
     const mask = (each: SerializedError): SerializedError => ({
       ...each,
-      // Programs compare the name and code of an error.
+      // Programs compare an error's name and code, so these are replaced only if they leak a
+      // secret.
       name: this.#findSecret(each.name) === null ? each.name : MASK,
       code: this.#findSecret(each.code) === null ? each.code : MASK,
       message: this.text(each.message),
@@ -114,7 +120,7 @@ export class SecretMask {
     return null;
   }
 
-  /** For one stream of bytes. */
+  /** Returns a filter that masks one stream of bytes. */
   stream(): MaskedStream {
     return new MaskedStream(this.#values.map((value) => Buffer.from(value).toString('latin1')));
   }
@@ -122,7 +128,10 @@ export class SecretMask {
 
 const escapeJson = (text: string): string => JSON.stringify(text).slice(1, -1);
 
-/** A handler has no `.url`, and encodes a value itself. Both functions throw for a lone surrogate. */
+/**
+ * Lists the percent-encoded forms of a secret: that of a `.url` reference, and that of a handler
+ * which calls `encodeURIComponent` itself. Both encoders would throw for a lone surrogate.
+ */
 const listUrlForms = (secret: string): string[] =>
   /\p{Surrogate}/u.test(secret) ? [] : [encodeForUrl(secret), encodeURIComponent(secret)];
 
@@ -132,6 +141,7 @@ const findUrlPasswords = (secret: string): string[] =>
 /** The compact form and the confidential fields of a JSON object, or null for another secret. */
 function findJsonParts(secret: string): string[] | null {
   if (!/^\s*[{[]/.test(secret)) return null;
+
   const fields: string[] = [];
   try {
     const parsed: unknown = JSON.parse(secret, (key, value) => {

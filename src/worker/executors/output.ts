@@ -24,7 +24,7 @@ const INITIAL_BYTES = 1024;
 const OBJECT_BYTES = 768;
 const STORE_BYTES = 1536;
 const SEGMENT_BYTES = 8;
-/** The same for the time of a line. */
+/** An upper bound for the memory of one time mark. */
 const MARK_BYTES = 64;
 const LINE_FEED = 0x0a;
 /** Short output stays in memory for this long, so that quick attempts do not touch the disk. */
@@ -50,7 +50,7 @@ export class OutputRing {
   #segments: number[] = [0];
   /** The number of bytes before the first part in `segments`. */
   #droppedBytes = 0;
-  /** Their offsets are positions in the whole output. */
+  /** When the lines arrived. The offsets of these marks are positions in the whole output. */
   #marks: TimeMark[] = [];
 
   constructor(capacity: number) {
@@ -84,6 +84,7 @@ export class OutputRing {
   write(stream: OutputStream, chunk: Uint8Array, time: WallTime | null = null): void {
     if (chunk.length === 0) return;
     if (time !== null && time !== this.lastTime) this.#marks.push({ offset: this.#written, time });
+
     this.#ring = this.#grow(Math.min(this.#capacity, this.#written + chunk.length));
     this.#written += chunk.length;
     const tail =
@@ -93,9 +94,11 @@ export class OutputRing {
     const first = Math.min(tail.length, this.#capacity - offset);
     this.#ring.set(tail.subarray(0, first), offset);
     if (first < tail.length) this.#ring.set(tail.subarray(first), 0);
+
     const odd = this.#segments.length % 2 === 0;
     if (odd !== (stream === 'stderr')) this.#segments.push(0);
     (this.#segments[this.#segments.length - 1] as number) += chunk.length;
+
     if (this.#segments.length > 2 * MAX_SEGMENTS) this.#dropOldestSegments();
     if (this.#marks.length > 2 * MAX_TIME_MARKS) this.#dropOldestMarks();
   }
@@ -113,12 +116,15 @@ export class OutputRing {
     this.#marks = thinMarks(this.#marks.slice(Math.max(0, first))) as TimeMark[];
   }
 
-  /** Begins at this position, because the bytes before it are kept elsewhere. Must be empty. */
+  /** Makes an empty ring begin at this position, because the earlier bytes are kept elsewhere. */
   skipTo(position: number): void {
     this.#written = this.#droppedBytes = position;
   }
 
-  /** PERF: most programs write little. Bytes keep their index: only a full ring wraps around. */
+  /**
+   * PERF: the buffer grows on demand, because most programs write little. Growing does not move any
+   * byte to another index, because the ring wraps around only at its full capacity.
+   */
   #grow(bytes: number): Buffer {
     const ring = this.#ring;
     if (ring !== null && ring.length >= bytes) return ring;
@@ -132,6 +138,7 @@ export class OutputRing {
     if (this.#segments.length > MAX_SEGMENTS) this.#dropOldestSegments();
     const whole = this.slice(this.begin, this.#written);
     if (whole.from === 0) return whole;
+
     let cut = 0;
     // At most three continuation bytes (10xxxxxx) belong to a character whose start is gone.
     while (cut < 3 && cut < whole.bytes.length && ((whole.bytes[cut] as number) & 0xc0) === 0x80)
@@ -145,11 +152,13 @@ export class OutputRing {
     const capacity = this.#capacity;
     if (ring === null || from === to)
       return { from, bytes: Buffer.alloc(0), segments: [], marks: [] };
+
     const [start, end] = [from % capacity, ((to - 1) % capacity) + 1];
     const bytes =
       start < end
         ? Buffer.from(ring.subarray(start, end))
         : Buffer.concat([ring.subarray(start), ring.subarray(0, end)]);
+
     return {
       from,
       bytes,
@@ -166,11 +175,13 @@ export class OutputRing {
   /** Frees unused memory. Nothing can be written after this. */
   shrink(): void {
     if (this.#ring === null) return;
+
     // An array that has grown has spare capacity.
     this.#segments = this.#segments.slice();
     this.#dropOldestMarks();
     const { from, bytes } = this.slice(this.begin, this.#written);
     if (bytes.length === this.#capacity) return;
+
     this.#capacity = Math.max(1, bytes.length);
     const offset = from % this.#capacity;
     // Not `Buffer.concat`: a small result would keep a whole block of Node's buffer pool alive.
@@ -179,7 +190,7 @@ export class OutputRing {
     this.#ring.set(bytes.subarray(0, this.#capacity - offset), offset);
   }
 
-  /** Drops the oldest parts: an even number of them, so that the first one is still of stdout. */
+  /** Drops an even number of the oldest segments, so that the first segment is still stdout's. */
   #dropOldestSegments(): void {
     const surplus = this.#segments.length - MAX_SEGMENTS;
     for (const length of this.#segments.splice(0, surplus + (surplus % 2)))
@@ -304,10 +315,12 @@ export class AttemptOutput {
     if (this.#assignment === null || this.total > 0) return null;
     const reopened = this.#logStore?.reopen(this.#assignment) ?? null;
     if (reopened === null) return null;
+
     const { store, writtenAt } = reopened;
     const { total } = store;
     this.#store = store;
     this.#ring.skipTo(total);
+
     const parts = await readEnd(store);
     const from = parts.reduce((position, { bytes }) => position - bytes.length, total);
     if (this.total === total && !this.#finished) {
@@ -319,6 +332,7 @@ export class AttemptOutput {
         this.#noteLineEnd(stream, bytes);
       }
     }
+
     return { parts, isWhole: from === 0, writtenAt };
   }
 
@@ -337,10 +351,14 @@ export class AttemptOutput {
     this.#repeated.set(stream, bytes);
   }
 
-  /** This happens after masking, so that a secret that the repeated bytes cut in two is masked. */
+  /**
+   * Drops the bytes that `skipRepeated` has announced. This happens after masking, so that a secret
+   * is still masked if the repeated bytes end in the middle of it.
+   */
   #dropRepeated(stream: OutputStream, chunk: Uint8Array): Uint8Array {
     const repeated = this.#repeated?.get(stream);
     if (repeated === undefined) return chunk;
+
     let length = 0;
     while (length < chunk.length && chunk[length] === repeated[length]) length++;
     if (length === chunk.length) this.#repeated?.set(stream, repeated.subarray(length));
@@ -381,14 +399,17 @@ export class AttemptOutput {
 
   #append(stream: OutputStream, chunk: Uint8Array, writtenAt?: WallTime): void {
     if (chunk.length === 0 || this.#finished) return;
+
     if (this.#store === null) {
       if ((this.#assignment?.logRetention ?? 0) > 0 || !this.#ring.canHold(chunk.length))
         this.#openStore();
       else
         this.#persistTimer ??= this.#logStore?.clock.after(PERSIST_DELAY_MS, () => this.persist());
     }
+
     const time = this.#clock === null ? null : Math.floor(writtenAt ?? this.#clock.wallMs());
     if (time !== null) this.#copy?.write(stream, chunk, time, this.total);
+
     const isInLine = stream === 'stdout' ? this.#isInStdoutLine : this.#isInStderrLine;
     const { lastTime } = this.#ring;
     if (isInLine && time !== lastTime) {
@@ -397,6 +418,7 @@ export class AttemptOutput {
       this.#keep(stream, chunk.subarray(0, lineEnd), lastTime);
       this.#keep(stream, chunk.subarray(lineEnd), time);
     } else this.#keep(stream, chunk, time);
+
     this.#noteLineEnd(stream, chunk);
     this.#wake();
   }
@@ -439,13 +461,15 @@ export class AttemptOutput {
     this.#flush();
     if (persist) this.persist();
     this.#persistTimer?.cancel();
+
     this.#finished = true;
     this.#ring.shrink();
     this.#store?.end();
     this.#copy?.end();
     this.#wake();
-    // The output outlives its attempt, and must not keep the input and secrets alive. A timer does
-    // that too, through the asynchronous context of the handler that has started it.
+
+    // The output outlives its attempt, and must not keep the input and secrets in memory. The timer
+    // is dropped too, because it holds the asynchronous context of the handler that started it.
     this.#assignment = this.#mask = this.#masked = this.#readers = this.#copy = null;
     this.#persistTimer = undefined;
   }
@@ -462,6 +486,7 @@ export class AttemptOutput {
   ): Promise<NonNullable<LogResponse>> {
     if (waitMs > 0 && Math.max(from, 0) >= this.total && !this.#finished)
       await this.#waitForOutput(waitMs, clock);
+
     const sinceOffset = since === undefined ? null : await this.#findSince(since);
     // Persist the output, so that what a reader has seen survives a restart of the worker.
     this.persist();
@@ -555,9 +580,11 @@ function trimPartialCharacter(chunk: OutputChunk): OutputChunk {
   while (lead > bytes.length - 4 && lead > 0 && ((bytes[lead] as number) & 0xc0) === 0x80) lead--;
   const first = bytes[lead] ?? 0;
   const length = first >= 0xf0 ? 4 : first >= 0xe0 ? 3 : first >= 0xc0 ? 2 : 1;
+
   const surplus = bytes.length - lead;
   const last = segments.at(-1) ?? 0;
   if (lead <= 0 || surplus >= length || last < surplus) return chunk;
+
   return {
     from,
     bytes: bytes.subarray(0, lead),

@@ -29,7 +29,10 @@ export async function collectResults<Value>(
   return results;
 }
 
-/** Throws `resultPurged` if a result is missing, because a sum over the others would look right. */
+/**
+ * Throws `resultPurged` if a result is missing. Otherwise a task that adds up its dependencies'
+ * results would silently compute a wrong total.
+ */
 export function requireKept(page: ResultsPage): ResultsPage {
   const purged = page.results.find(({ state }) => state === null);
   if (purged === undefined) return page;
@@ -42,12 +45,16 @@ export function requireKept(page: ResultsPage): ResultsPage {
 export const isResultPurged = (error: unknown): boolean =>
   readProperty(error, 'code') === 'resultPurged';
 
-/** For all variables from results together. Linux allows 128 KiB for one, and 2 MiB for all. */
+/**
+ * The size limit for all result variables together. Linux allows 128 KiB for one variable, and 2
+ * MiB for all.
+ */
 const MAX_VARIABLE_BYTES = 65_536;
 
 /**
- * Writes a line of JSON for each result, and holds one page in memory. Returns the variables for
- * their values. The attempt's stderr names the first one that is left out.
+ * Writes a line of JSON for each result, holding only one page in memory. Returns the environment
+ * variables for the results' values. If any variables are left out, a notice on the attempt's
+ * stderr names the first of them.
  */
 export async function writeResults(
   { workflowId }: Assignment,
@@ -55,10 +62,14 @@ export async function writeResults(
   descriptor: number,
 ): Promise<Record<string, string>> {
   const variables: Record<string, string> = {};
-  /** A name that is given twice must have neither value, or one member could speak for another. */
+  /**
+   * If two results map to the same variable, the variable is left out. Otherwise one member of a
+   * workflow could forge the result of another.
+   */
   const seen = new Set<string>();
   let remaining = MAX_VARIABLE_BYTES;
   let omitted: string | undefined;
+
   const read: ResultReader | undefined =
     readResults && ((cursor) => readResults(cursor).then(requireKept));
   for await (const page of readPages(read, decodeToJson)) {
@@ -66,11 +77,13 @@ export async function writeResults(
       descriptor,
       page.map((each) => `${stringifyJson(each)}\n`).join(''),
     );
+
     for (const [name, text] of page.flatMap((result) => toVariables(result, workflowId))) {
       const bytes = name.length + Buffer.byteLength(text);
       const fits = bytes <= remaining && !text.includes('\0') && !seen.has(name);
       if (name.length <= remaining) seen.add(name);
       remaining -= fits ? bytes : name.length;
+
       if (fits) variables[name] = text;
       else {
         delete variables[name];
@@ -78,6 +91,7 @@ export async function writeResults(
       }
     }
   }
+
   if (omitted !== undefined) {
     const notice = `quorate: ${omitted.slice(0, 200)} is too large, has a NUL or is given twice: read it from $QUORATE_RESULTS_FILE\n`;
     output.write('stderr', Buffer.from(notice));
@@ -94,10 +108,12 @@ function toVariables(
   const member = isMember ? id.slice(workflowId.length + 1) : id;
   // A name with a colon is an element of an array, or a member of another workflow.
   if (state !== 'succeeded' || value == null || member.includes(':')) return [];
+
   const isObject = Object.getPrototypeOf(value) === Object.prototype;
   const fields: [string, unknown][] = isObject
     ? Object.entries(value).map(([field, each]) => [`${member}_${field}`, each])
     : [[member, value]];
+
   return fields.map(([name, each]) => [
     `QUORATE_RESULT_${name.replace(/\W/g, '_').toUpperCase()}`,
     toVariableText(each),
@@ -119,7 +135,8 @@ export function toWorkflowVariables(assignment: Assignment, directory: string) {
     ...(workflowId !== undefined && {
       QUORATE_WORKFLOW_ID: workflowId,
       QUORATE_WORKFLOW_MEMBER: `${member}`,
-      // Its name in 0.3.0. A shell would expand it to nothing, as in `rm -r work/$QUORATE_STEP`.
+      // The variable's name in 0.3.0. It is still set, because a shell expands a missing variable
+      // to nothing, which is dangerous in `rm -r work/$QUORATE_STEP`.
       QUORATE_STEP: `${member}`,
     }),
     ...(arrayIndex !== undefined && {

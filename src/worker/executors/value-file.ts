@@ -14,7 +14,7 @@ import {
 
 export const VALUE_FILE = 'quorate-value.json';
 
-/** The bytes of the file, which are none if it is missing; or why it was not read. */
+/** The file's bytes (empty if the file is missing), or a string that says why it was not read. */
 export type ValueFile = Uint8Array | string;
 export const NO_VALUE: ValueFile = new Uint8Array();
 
@@ -26,7 +26,10 @@ export function checkValueFile(isRegular: boolean, size: number): string | null 
     : null;
 }
 
-/** Reads the file in a scratch directory. It must be the program's own, as the worker may be root. */
+/**
+ * Reads the value file in a scratch directory. The file must belong to the program's user `uid`,
+ * because a worker that is root could otherwise be tricked into reading another user's file.
+ */
 export function readValueFile(scratch: string, uid: number | undefined): ValueFile {
   const path = join(scratch, VALUE_FILE);
   let descriptor: number | undefined;
@@ -35,12 +38,14 @@ export function readValueFile(scratch: string, uid: number | undefined): ValueFi
     const found = lstatSync(path, { throwIfNoEntry: false });
     if (found === undefined) return NO_VALUE;
     if (!found.isFile()) return checkValueFile(false, 0) as string;
-    // Another program can swap the file at any time, so only the open one counts.
+
+    // Another program can replace the file at any time, so check it again after opening it.
     descriptor = openSync(path, constants.O_RDONLY | constants.O_NOFOLLOW | constants.O_NONBLOCK);
     const stats = fstatSync(descriptor);
     if (uid !== undefined && stats.uid !== uid) return 'belongs to another user';
     const problem = checkValueFile(stats.isFile(), stats.size);
     if (problem !== null) return problem;
+
     const bytes = Buffer.alloc(stats.size);
     return bytes.subarray(0, readSync(descriptor, bytes));
   } catch (error) {
@@ -50,15 +55,20 @@ export function readValueFile(scratch: string, uid: number | undefined): ValueFi
   }
 }
 
-/** The outcome of a program that has exited with 0. It has done its work, so it is not retried. */
+/**
+ * The outcome of a program that has exited with 0. An invalid value file fails the task without a
+ * retry, because the program has already done its work.
+ */
 export function succeedWith(file: ValueFile, fields: Partial<AttemptResult>): ExecutionOutcome {
   const invalid = (reason: string): ExecutionOutcome =>
     codedFailure('invalidValue', `$QUORATE_VALUE_FILE ${reason}`, {
       ...fields,
       nonRetryable: true,
     });
+
   if (typeof file === 'string') return invalid(file);
   if (file.length === 0) return createOutcome('succeeded', fields);
+
   let value: Json;
   try {
     value = parsePayload(new TextDecoder('utf-8', { fatal: true }).decode(file), toBigInt) as Json;
@@ -68,11 +78,13 @@ export function succeedWith(file: ValueFile, fields: Partial<AttemptResult>): Ex
   }
   if (!isStorable(value, MAX_JSON_DEPTH))
     return invalid(`nests deeper than ${MAX_JSON_DEPTH} levels, or has a number like 1e999`);
-  // It can grow, because 1e20 is written with all its digits.
+
+  // Check the size again. The text can grow, because 1e20 is written out with all its digits.
   const text = stringifyJson(value);
   const bytes = Buffer.byteLength(text);
   const problem = checkValueFile(true, bytes);
   if (problem !== null) return invalid(problem);
+
   const payload = encodeText(text);
   return createOutcome('succeeded', { ...fields, payload }, receivedBytes(payload));
 }

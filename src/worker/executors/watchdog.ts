@@ -66,6 +66,7 @@ export class Watchdog {
       this.#lease.attach(this.#deadlineFile);
       if (target[0] === 'container')
         this.#stopScript = writeStopScript([this.#variable, ...target]);
+
       const child = this.#spawn(target);
       await new Promise((resolve, reject) => {
         child.once('error', reject).once('close', () => reject(new Error('its watchdog ended')));
@@ -86,7 +87,7 @@ export class Watchdog {
     return this.#done;
   }
 
-  /** Nothing of the attempt runs any more. */
+  /** Ends the watchdog. Call this when nothing of the attempt is running any more. */
   close(): void {
     this.#isDone = true;
     this.#child?.stdin?.end('bye\n');
@@ -108,7 +109,7 @@ export class Watchdog {
     } else this.#clock.after(1, () => this.#closeDeadlineFile());
   }
 
-  /** Also replaces a watchdog that was killed. */
+  /** Replaces the watchdog's process if it has died, and passes on a pending request to kill. */
   #update(): void {
     if (this.#isDone || this.#target === null) return;
     try {
@@ -123,13 +124,14 @@ export class Watchdog {
 
   #spawn(target: WatchdogTarget): ChildProcess {
     const args = [this.#lease.formatDeadline(), this.#variable, ...target];
-    // In its own session: what stops or kills the worker's process group must not reach it.
+    // The watchdog gets its own session, so that signals to the worker's process group miss it.
     const child = spawn('perl', ['-e', getScript(), '--', ...args], {
       detached: true,
       stdio: ['pipe', 'pipe', 'ignore', this.#deadlineFile],
       env: { PATH: process.env['PATH'] ?? '/usr/bin:/bin', LC_ALL: 'C' },
     });
     this.#child = child;
+
     child.on('error', () => {});
     child.stdin?.on('error', () => {});
     child.on('close', (code) => {
@@ -137,6 +139,7 @@ export class Watchdog {
       if (code === 0) this.close();
       else if (!this.#isDone) this.#clock.after(RESPAWN_MS, () => this.#update());
     });
+
     for (const handle of [child, child.stdin, child.stdout])
       (handle as { unref?(): void } | null)?.unref?.();
     return child;
@@ -150,7 +153,7 @@ function openDeadlineFile(directory = '/dev/shm'): number {
   try {
     file = openSync(path, 'wx+', 0o600);
     rmSync(path);
-    // Later writes need no free space.
+    // Allocate the file's space now, so that later writes succeed even if the file system is full.
     writeFileSync(file, Buffer.alloc(DEADLINE_FILE_BYTES));
     return file;
   } catch (error) {
@@ -161,15 +164,17 @@ function openDeadlineFile(directory = '/dev/shm'): number {
 }
 
 /**
- * After a crash, systemd kills the watchdogs with the rest of the unit, but not the containers. So
- * ExecStopPost runs this copy of a watchdog, whose deadline has passed (deploy/systemd). Returns its
- * path, or null if no unit has provided a directory for it.
+ * Writes a copy of the watchdog whose deadline has already passed, for ExecStopPost to run
+ * (deploy/systemd). After a crash, systemd kills the watchdogs with the rest of the unit, but
+ * leaves the containers running. Returns the script's path, or null if no unit has provided a
+ * directory.
  */
 function writeStopScript(args: readonly string[]): string | null {
   const directory = process.env['RUNTIME_DIRECTORY']
     ?.split(':')
     .find((each) => basename(each).startsWith('quorate-'));
   if (directory === undefined) return null;
+
   const path = join(directory, `${randomString(systemRandom, 16)}.pl`);
   const quoted = args.map((text) => `'${text.replace(/['\\]/g, '\\$&')}'`);
   writeFileSync(path, `@ARGV = (0, ${quoted.join(', ')});\n${getScript()}`, { mode: 0o600 });

@@ -105,7 +105,10 @@ export class ContainerAttempt implements RunningAttempt {
   #exitedUnobserved = false;
   /** Whether Docker had live restore when this worker last saw the job's container run. */
   #hadLiveRestore = Promise.resolve(false);
-  /** The reason of a stop that came after the container had exited, and that cannot wait long. */
+  /**
+   * The reason for a stop that was requested after the container had exited. If the engine is
+   * silent, such a stop ends the attempt without waiting for the container's own outcome.
+   */
   #lateStopReason: StopReason | null = null;
   /** Whether the job's progress says that its outcome has to wait for the engine. */
   #showsSilence = false;
@@ -153,6 +156,7 @@ export class ContainerAttempt implements RunningAttempt {
       : findVolumeFiles(context.files, context.volumes, assignment.epoch);
     this.#output = new ContainerOutput(context.docker, hooks.output, context.clock);
     this.#restartWatch = new RestartWatch(context.docker);
+
     this.done = new Promise((resolve) => {
       this.#resolve = resolve;
     });
@@ -181,12 +185,15 @@ export class ContainerAttempt implements RunningAttempt {
     // A container that has ended by itself keeps its outcome.
     if (this.#exited && !OUTCOME_COMES_FIRST.includes(reason)) this.#lateStopReason ??= reason;
     if (this.#finished || this.#exited) return;
+
     this.#stopReason ??= reason;
     this.#preparing.abort();
+
     const killAt = this.#context.clock.nowMs() + graceMs;
     if (killAt >= this.#killAt) return;
     this.#killAt = killAt;
     void this.#requestStop();
+
     this.#timer?.cancel();
     this.#timer = this.#context.clock.after(graceMs, () => {
       if (this.#id !== null) this.#context.docker.kill(this.#id).catch(() => {});
@@ -235,6 +242,7 @@ export class ContainerAttempt implements RunningAttempt {
     if (this.#id === null) return;
     this.#ignoresStop ??= this.#prepareStop(this.#id);
     await this.#ignoresStop;
+
     const remainingSeconds = Math.max(
       0,
       Math.ceil((this.#killAt - this.#context.clock.nowMs()) / 1000),
@@ -250,6 +258,7 @@ export class ContainerAttempt implements RunningAttempt {
   async #prepareStop(id: string): Promise<boolean> {
     const { docker, containerName, stopMark } = this.#context;
     if (stopMark === 'interrupted') return false;
+
     const ignores =
       mayRunToEnd(this.#stopReason) && (await docker.ignoresStop(id).catch(() => false));
     const name = withMark(containerName, ignores ? 'ignoring' : 'interrupted');
@@ -275,11 +284,13 @@ export class ContainerAttempt implements RunningAttempt {
       } catch (error) {
         if (this.#finished) return this.#stoppedOutcome();
         if (!(error instanceof DockerUnavailableError)) return this.#errorToOutcome(error as Error);
+
         const reconnected = this.#context.waitForEngine();
         if (this.#id !== null) {
           await this.#watchWithoutEngine(this.#id, reconnected);
           continue;
         }
+
         if (this.#stopReason !== null) return this.#stoppedOutcome();
         if (!(await waitAtMost(this.#context.clock, ENGINE_WAIT_MS, reconnected)))
           return createOutcome('released', { error: error.message });
@@ -295,8 +306,10 @@ export class ContainerAttempt implements RunningAttempt {
       void this.#context.exits.wait(id, signal).then((hasExited) => {
         if (hasExited) this.#onExit();
       });
+
     await reconnected;
     outage.abort();
+
     if (this.#showsSilence) this.#hooks.progress(null, null);
     this.#showsSilence = false;
   }
@@ -318,13 +331,16 @@ export class ContainerAttempt implements RunningAttempt {
     for (;;) {
       await pause(clock, SILENCE_POLL_MS, this.#watching.signal);
       if (this.#finished) return;
+
       this.#context.probeEngine();
       if (!this.#context.isEngineSilent()) continue;
+
       if (this.#lateStopReason !== null) {
         this.#stopReason ??= this.#lateStopReason;
         watchdog?.close();
         return this.#finish(this.#stoppedOutcome());
       }
+
       if (this.#assignment.instance !== undefined || this.#showsSilence) continue;
       this.#showsSilence = true;
       this.#hooks.progress(
@@ -343,6 +359,7 @@ export class ContainerAttempt implements RunningAttempt {
       state = (await docker.inspect(this.#id)).State.Status;
       this.#exitedUnobserved = state === 'exited';
     }
+
     if (state === 'created' && this.#stopReason === null) {
       // Docker records a start only after the program has begun to run. If the engine died between
       // those two steps, the container looks new, and starting it again would run the program twice
@@ -354,12 +371,14 @@ export class ContainerAttempt implements RunningAttempt {
         });
       await this.#prepare();
     }
+
     const id = this.#id;
     if (id === null || (state === 'created' && this.#stopReason !== null))
       return this.#stoppedOutcome();
     const { preflight } = this.#assignment;
     if (preflight) return checkCreated(docker, id, this.#run, preflight);
     if (this.#context.restoredFiles) return createOutcome('succeeded', {});
+
     if (state === 'created') await this.#restartWatch.begin(id);
     const { copied } =
       state === 'created'
@@ -372,6 +391,7 @@ export class ContainerAttempt implements RunningAttempt {
       this.#mayHaveRun = true;
       await this.#withNetwork(() => docker.start(id));
     }
+
     if (state !== 'exited' && !this.#hasStarted) {
       await this.#reportStart(id);
       this.#hasStarted = true;
@@ -379,9 +399,11 @@ export class ContainerAttempt implements RunningAttempt {
     if (this.#stopReason !== null) void this.#requestStop();
     if (state !== 'exited' && this.#assignment.instance === undefined)
       this.#hadLiveRestore = docker.hasLiveRestore(LIVE_RESTORE_MAX_AGE_MS).catch(() => false);
+
     await docker.wait(id);
     this.#onExit();
     await this.#drain(copied);
+
     const { State, Config } = await docker.inspect(id);
     const wasStopped = await this.#wasStoppedFromOutside(id, State, Config.StopSignal);
     if (!this.#exitedUnobserved) await this.#restartWatch.check();
@@ -398,6 +420,7 @@ export class ContainerAttempt implements RunningAttempt {
     const { docker, clock, stopMark } = this.#context;
     const isOwnStop = this.#stopReason !== null || stopMark !== null;
     if (ExitCode !== 0 || isOwnStop || this.#assignment.instance !== undefined) return false;
+
     const times = { wallMs: clock.wallMs(), exitedAt: Date.parse(FinishedAt) };
     return docker.wasStopped(id, stopSignal, times).catch((error: unknown) => {
       // A proxy in front of the engine's socket may forbid the events, which must not fail the job.
@@ -423,13 +446,16 @@ export class ContainerAttempt implements RunningAttempt {
       if (results !== null)
         this.#resultVariables = await writeResults(this.#assignment, this.#hooks, results.fd);
       await writeVolumeFiles(this.#volumeFiles);
+
       this.#id ??= await this.#create();
       const id = this.#id;
       if (id === null) return;
+
       await this.#createMountPoints(id);
       // Create the parent directories first, because any access to the container's files makes the
       // engine create the mount points.
       await createParents(this.#context.docker, id, this.#volumeFiles);
+
       // A preflight copies no files. A file could be inside a mount, where the old instance would
       // see it.
       if (this.#assignment.preflight) return await this.#checkOwners(id);
@@ -446,6 +472,7 @@ export class ContainerAttempt implements RunningAttempt {
     const copied = files.filter(
       ({ target }) => !this.#volumeFiles.some((file) => file.target === target),
     );
+
     // Copy the files without permissions first, because one of them may be the /etc/passwd that
     // defines the owner of another file.
     await putFiles(
@@ -453,6 +480,7 @@ export class ContainerAttempt implements RunningAttempt {
       id,
       copied.filter((file) => !hasPermissions(file)),
     );
+
     const others = [...copied, ...this.#volumeFiles].filter(hasPermissions);
     if (others.length === 0) return;
     const { Image } = await docker.inspect(id);
@@ -480,6 +508,7 @@ export class ContainerAttempt implements RunningAttempt {
   async #createMountPoints(id: string): Promise<void> {
     // Podman cannot copy files into a late mount.
     if (!this.#isBeforeRollout && this.#lateMounts === null) return;
+
     const { docker, volumes } = this.#context;
     const tmpfs = listTmpfsTargets(this.#run).map((target) => ({ target }));
     const mounts = [...volumes, ...(this.#run.mounts ?? []), ...this.#volumeFiles, ...tmpfs];
@@ -524,6 +553,7 @@ export class ContainerAttempt implements RunningAttempt {
       isBeforeRollout: this.#isBeforeRollout,
       createHelper: (mount) => this.#createHelper(image, user ?? '', mount),
     });
+
     this.#lateMounts = late;
     return { ...run, mounts: [...mounts, ...added] };
   }
@@ -532,10 +562,12 @@ export class ContainerAttempt implements RunningAttempt {
     const { docker, network } = this.#context;
     const { onStarted } = this.#hooks;
     if (onStarted === undefined) return;
+
     const { Image, NetworkSettings } = await docker.inspect(id);
     const image = await docker.inspectImage(Image);
     const address = Object.values(NetworkSettings?.Networks ?? {})[0]?.IPAddress || null;
     if (address !== null) await network?.onStarted(address);
+
     onStarted({
       exec: (...check) => this.#runCheck(id, ...check),
       address,
@@ -554,8 +586,8 @@ export class ContainerAttempt implements RunningAttempt {
     const { docker, fill } = this.#context;
     if (this.#exited) return { error: 'the container has exited', output: '' };
     return docker.exec(id, argv.map(fill), signal, onStarted).catch((error: Error) => {
-      // A check that has timed out counts if the engine answers other calls. A daemon that has just
-      // started does not know the commands that the previous daemon was running.
+      // A check that has timed out counts as a failure only if the engine answers other calls. "No
+      // such exec" means that the daemon has restarted, and has forgotten the running commands.
       const isEngineToBlame = signal.aborted
         ? this.#context.isEngineSilent()
         : error instanceof DockerUnavailableError || /no such exec/i.test(error.message);
@@ -591,10 +623,12 @@ export class ContainerAttempt implements RunningAttempt {
     while (!signal.aborted) {
       const run = await applyPolicy(this.#run, policy, files.length > 0);
       if (run.pull === 'always' && !this.#pulled) await this.#pull(run.image);
+
       const mounts = await identifyMounts(getWritableMounts({ ...this.#assignment, run }));
       const written = this.#context.volumes.filter(({ readOnly }) => !readOnly);
       const writes = [...mounts, ...(await identifyMounts(written))];
       let conflict = await findOtherWriter(docker, this.#assignment, writes);
+
       if (conflict === null && !signal.aborted) {
         const id = await this.#tryCreate(run, writes);
         if (id === null) continue;
@@ -604,6 +638,7 @@ export class ContainerAttempt implements RunningAttempt {
         if (conflict === null) return id;
         await docker.remove(id);
       }
+
       if (conflict !== null) this.#hooks.onWaiting?.(conflict);
       await pause(clock, jitter(systemRandom, WRITER_POLL_MS), signal);
     }
@@ -621,6 +656,7 @@ export class ContainerAttempt implements RunningAttempt {
       const image = await docker.toLocalName(run.image);
       await refuseApplicationNetwork(docker, run.network);
       const joined = await this.#joinNetwork(await this.#withImageMounts({ ...run, image }));
+
       const options = {
         assignment: this.#assignment,
         context: this.#context,
@@ -637,9 +673,11 @@ export class ContainerAttempt implements RunningAttempt {
       );
     } catch (error) {
       if (!(error instanceof DockerApiError)) throw error;
+
       // Podman reports a name conflict with status 500 instead of 409.
       if (error.status === 409 || /name is already in use/.test(error.message))
         return this.#findCreated(error);
+
       if (this.#logConfig === LOG_CONFIG && /log driver/i.test(error.message))
         this.#logConfig = FALLBACK_LOG_CONFIG;
       else if (error.status !== 404 || run.pull === 'never' || this.#pulled) throw error;
@@ -669,6 +707,7 @@ export class ContainerAttempt implements RunningAttempt {
   async #joinNetwork(run: ContainerRun): Promise<ContainerRun> {
     const { network, files } = this.#context;
     if (network === null) return run;
+
     const source = await network.prepare();
     const mounts = [...(run.mounts ?? [])];
     if (![...mounts, ...files].some(({ target }) => target === HOSTS_FILE))
@@ -721,12 +760,14 @@ export class ContainerAttempt implements RunningAttempt {
     const ranToEnd = exitCode !== SIGKILL_EXIT_CODE && (await this.#ignoresStop) === true;
     if (this.#stopReason !== null && !ranToEnd)
       return stoppedOutcome(this.#stopReason, this.#assignment.timeout, fields);
+
     const { stopMark } = this.#context;
     if (stopMark === 'interrupted' || (stopMark !== null && exitCode === SIGKILL_EXIT_CODE))
       return createOutcome('released', {
         ...fields,
         error: 'the container had been told to stop before its worker restarted',
       });
+
     const { memoryMiB = 0 } = this.#assignment.resources ?? {};
     const oomCause =
       countMachineOomKills() > this.#earlierOomKills ? findOomKill(this.#id as string) : null;
@@ -735,6 +776,7 @@ export class ContainerAttempt implements RunningAttempt {
       this.#exitedUnobserved || (exitCode === SIGKILL_EXIT_CODE && !isOomKilled)
         ? await this.#context.docker.events(this.#id as string, this.#context.clock.wallMs())
         : [];
+
     // When an engine restarts, it stops its containers, and many programs then exit with 0. So an
     // exit that the worker did not see counts only if the engine's events show no kill, and if the
     // engine either has not restarted since the container's start, or has left the container alone.
@@ -753,12 +795,14 @@ export class ContainerAttempt implements RunningAttempt {
         'the container was stopped from outside, as with docker stop, so its exit code 0 does not show that its work is done',
         fields,
       );
+
     // Exit code 0 is not enough, because a shell pipeline exits with 0 if only its first command
     // was killed for lack of memory.
     if (exitCode === 0 && !isOomKilled)
       return this.#assignment.instance === undefined
         ? succeedWith(await fetchValueFile(this.#context.docker, this.#id as string), fields)
         : createOutcome('succeeded', fields);
+
     if (!isOomKilled && !events.includes('oom'))
       return createOutcome('failed', { ...fields, error: `exited with code ${exitCode}` });
     const reason =
@@ -779,5 +823,8 @@ export class ContainerAttempt implements RunningAttempt {
 /** 128 + SIGKILL */
 const SIGKILL_EXIT_CODE = 137;
 const UNKNOWN_EXIT_CODE = 255;
-/** A job may have succeeded before such a stop, so the stop waits for the engine's answer. */
+/**
+ * If a job is stopped for one of these reasons after its container has exited, the job may already
+ * have succeeded. So the attempt keeps waiting for the engine to report the outcome.
+ */
 const OUTCOME_COMES_FIRST: readonly StopReason[] = ['timeout', 'deadline', 'preempted'];

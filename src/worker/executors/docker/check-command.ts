@@ -7,7 +7,10 @@ const MAX_OUTPUT_CHARS = 65_536;
 const START_POLL_MS = 100;
 const EXIT_POLL_MS = 20;
 
-/** Runs a health check in a container. The engine cannot kill the command: `signal` only ends the wait. */
+/**
+ * Runs a health check in a container. The engine cannot kill the command, so aborting `signal` only
+ * ends the wait for the result.
+ */
 export async function runCheckCommand(
   container: Docker.Container,
   ...[argv, signal, onStarted]: Parameters<CommandRunner>
@@ -35,6 +38,7 @@ export async function runCheckCommand(
     let output = '';
     for await (const chunk of addAbortSignal(signal, stream))
       output = `${output}${chunk}`.slice(-MAX_OUTPUT_CHARS);
+
     let state = await inspect();
     // The output can end before the engine has the exit code.
     while (state.Running) {

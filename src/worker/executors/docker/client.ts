@@ -239,6 +239,7 @@ export class DockerClient {
         return this.#listOnPodman(label, timeoutMs);
       throw error;
     });
+
     return listed.filter(({ Names }) => Names.some((name) => /^\/quorate-\d+\./.test(name)));
   }
 
@@ -372,6 +373,7 @@ export class DockerClient {
         docker.getImage(id).inspect(),
       )) as ImageDetails;
       if (!(await this.isPodman())) return image;
+
       // Only Podman's own API has the HEALTHCHECK.
       const { Healthcheck } = await this.#get<NonNullable<ImageDetails['Config']>>(
         `${LIBPOD}/images/${image.Id}/json`,
@@ -391,8 +393,10 @@ export class DockerClient {
       readonly memory_stats?: { readonly usage?: number; readonly stats?: Record<string, number> };
     }>(`/containers/${id}/stats`, { stream: false, 'one-shot': true });
     if (!memory?.usage) return null;
+
     const cpuMs = (cpu?.cpu_usage?.total_usage ?? 0) / 1e6;
     if (memory.stats) return { cpuMs, ...toMemoryFigures(memory.usage, memory.stats) };
+
     // Podman does not say how much of the memory is cached files, but the container's group does.
     const group = findCgroupOf((await this.inspect(id)).State.Pid ?? 0, 'memory');
     // If the worker runs in a container itself, it sees different process ids than the engine does.
@@ -555,12 +559,14 @@ export class DockerClient {
     const { State, Config, HostConfig } = await this.inspect(id);
     if (State.Status === 'exited') return true;
     if (HostConfig.Init !== true) return false;
+
     const bit = 1n << BigInt((signalNumber(Config.StopSignal || 'SIGTERM') ?? 9) - 1);
     // Podman runs ps in the container, and does not select the processes for it.
     const options = `${(await this.isPodman()) ? '-eo' : '-o'} pid,ppid,ignored`;
     const { Processes }: { readonly Processes: readonly string[][] } = await this.#request(
       (docker, abortSignal) => docker.getContainer(id).top({ ps_args: options, abortSignal }),
     );
+
     // The init process forwards the signal only to its direct children, so only they matter.
     const pids = new Set(Processes.map(([pid]) => pid));
     const roots = Processes.filter(([, parent]) => !pids.has(parent)).map(([pid]) => pid);
@@ -678,8 +684,8 @@ export class DockerClient {
   }
 
   async #wasStoppedOnPodman(id: string, wallMs: WallTime): Promise<boolean> {
-    // The state comes first. Podman's events are complete only if the request lasts into the future,
-    // which would delay every job (findings/podman-past-events.sh).
+    // Check the container's state before reading events. Podman's events are complete only if the
+    // request lasts into the future, which would delay every job (findings/podman-past-events.sh).
     const { State } = await this.#get<ContainerDetails>(`${LIBPOD}/containers/${id}/json`);
     if (State.StoppedByUser !== true) return false;
 
@@ -718,6 +724,7 @@ export class DockerClient {
         }),
       null,
     );
+
     if (error !== undefined)
       throw new DockerApiError(
         /not found|unknown|denied|does not exist/i.test(error) ? 404 : 500,
@@ -736,6 +743,7 @@ export class DockerClient {
       this.#docker ??= await connect(this.socket, this.#agent);
       // A request to an engine that hangs would keep the process alive.
       if (this.#isClosed) throw new Error('the worker has stopped');
+
       const response = send(this.#docker, aborter.signal);
       return await new Promise((resolve, reject) => {
         response.then(resolve, reject);
@@ -746,6 +754,7 @@ export class DockerClient {
       });
     } catch (error) {
       if (error instanceof DockerApiError) throw error;
+
       const { statusCode, message } = error as Error & { readonly statusCode?: number };
       // Remove the prefix that dockerode adds. It guesses the reason from the status, and can be
       // wrong: it says "no such container" for a missing network.
@@ -754,6 +763,7 @@ export class DockerClient {
           statusCode,
           message.replace(/^\(HTTP code \d+\) .*? - /, '').trim(),
         );
+
       aborter.abort();
       throw new DockerUnavailableError(
         `the container engine at ${this.socket} does not respond: ${message}`,
@@ -815,8 +825,10 @@ export function findDockerSocket(environment: NodeJS.ProcessEnv = process.env): 
   const { DOCKER_HOST: dockerHost = '', XDG_RUNTIME_DIR: runtimeDir = '' } = environment;
   if (dockerHost !== '')
     return dockerHost.startsWith('unix://') ? dockerHost.slice('unix://'.length) : null;
+
   const contextHost = findContextHost(environment);
   if (contextHost.startsWith('unix://')) return contextHost.slice('unix://'.length);
+
   const userSockets =
     runtimeDir === ''
       ? []

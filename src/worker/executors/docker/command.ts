@@ -14,11 +14,17 @@ import { type OutputFrame, readFrames } from './log-frames.js';
 
 const EXIT_POLL_MS = 50;
 const SIGKILL_EXIT_CODE = 137;
-/** The end of a container kills its commands, and the engine reports it this much later. */
+/**
+ * When a container ends, its commands are killed. The engine may take this much longer to report
+ * that the container itself has exited.
+ */
 const CONTAINER_EXIT_MS = 500;
 /** While the output is paused, how often the engine is asked, and how long it may take to respond. */
 const PAUSED_POLL_MS = 400;
-/** More than all buffers between a command and the worker hold. */
+/**
+ * How much output is read without a pause once the command seems to have exited. This is more than
+ * all the buffers between the command and the worker can hold.
+ */
 const TAIL_BYTES = 4 << 20;
 const MAX_BUFFERED_BYTES = 32 << 20;
 /** Ctrl-D, which ends the input of a terminal. */
@@ -42,6 +48,7 @@ export async function startContainerCommand(
     AttachStdout: true,
     AttachStderr: true,
   });
+
   const socket = connect({ path: docker.socket, allowHalfOpen: true });
   let kill = (): Promise<unknown> => Promise.resolve();
   const close = (): Promise<unknown> => kill().then(() => socket.destroy());
@@ -54,15 +61,19 @@ export async function startContainerCommand(
     await close();
     throw error;
   }
+
   const resize = (size: TerminalSize): void => void docker.resizeExec(id, size).catch(() => {});
   // Older engines ignore ConsoleSize.
   if (terminal !== null) resize(terminal);
   let paused = new AbortController();
 
   /**
-   * Docker drops the output that it could not pass on within two seconds of the command's exit, and
-   * does not respond about the command meanwhile. So a pause ends with the command
-   * (findings/docker-exec-slow-reader.sh). Returns how many bytes must be read before the next pause.
+   * Pauses the output until its reader has caught up, or until the command seems to have exited.
+   * Returns how many bytes must be read before the next pause.
+   *
+   * The pause must not outlast the command. Docker drops any output that it could not pass on
+   * within two seconds of the command's exit, and during those seconds it does not answer questions
+   * about the command (findings/docker-exec-slow-reader.sh).
    */
   const waitForReader = async (): Promise<number> => {
     paused = new AbortController();
@@ -83,6 +94,7 @@ export async function startContainerCommand(
       owedBytes -= bytes.length;
       if (!output.write(stream, bytes) && owedBytes <= 0) owedBytes = await waitForReader();
     }
+
     // The output can end before the engine has the exit code.
     for (; ; await sleep(clock, EXIT_POLL_MS)) {
       const { Running, ExitCode } = await docker.inspectExec(id);
@@ -97,7 +109,7 @@ export async function startContainerCommand(
   return {
     exited: runToEnd().finally(close),
     write: (bytes, onDrained) => socket.write(bytes, onDrained),
-    // The engine would end the output of a terminal together with its input.
+    // Closing a terminal's input would make the engine close its output too, so send Ctrl-D.
     endInput: () => (terminal === null ? socket.end() : socket.write(END_OF_TRANSMISSION)),
     resume: () => paused.abort(),
     resize,
@@ -123,7 +135,10 @@ async function* asStdout(chunks: AsyncIterable<Buffer>): AsyncGenerator<OutputFr
   for await (const bytes of chunks) yield { stream: 'stdout', bytes };
 }
 
-/** Starts command-guard.pl. Returns a function that has it kill the command, and waits for that. */
+/**
+ * Starts command-guard.pl. Returns a function that tells the guard to kill the command, and that
+ * resolves when the guard has exited.
+ */
 async function startGuard(socket: Socket, args: string[]): Promise<() => Promise<unknown>> {
   const script = readScript('executors/docker/command-guard.pl');
   const guard = spawn('perl', ['-e', script, '--', ...args], {
@@ -131,6 +146,7 @@ async function startGuard(socket: Socket, args: string[]): Promise<() => Promise
     stdio: ['pipe', 'pipe', 'ignore', socket],
   });
   const ended = new Promise((resolve) => guard.on('exit', resolve));
+
   await new Promise((resolve, reject) => {
     const fail = (reason: string): void => reject(new Error(reason));
     guard.stdout?.once('data', resolve);
@@ -139,6 +155,7 @@ async function startGuard(socket: Socket, args: string[]): Promise<() => Promise
       fail("killing it would need sh in the image, or a worker that is root on the engine's host"),
     );
   });
+
   guard.stdin?.on('error', () => {});
   return () => {
     guard.stdin?.end();
@@ -155,7 +172,7 @@ function attach(socket: Socket, id: string, body: object): Promise<void> {
       path: `/exec/${id}/start`,
       headers: { 'content-type': 'application/json', connection: 'Upgrade', upgrade: 'tcp' },
     })
-      // Node.js has paused the socket when it passed it to the guard.
+      // Node.js paused the socket when the socket was passed to the guard process.
       .on('socket', () => socket.resume())
       .on('upgrade', (_response, _socket, head) => resolve(socket.unshift(head)))
       .on('response', (response) => text(response).then((why) => reject(new Error(why)), reject))

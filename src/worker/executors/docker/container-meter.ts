@@ -23,7 +23,10 @@ interface ContainerGroups {
 export class ContainerMeter {
   readonly #docker: Pick<DockerClient, 'inspect' | 'measure'>;
   readonly #id: string;
-  /** Undefined until the engine has named the container's process, and null if it is not visible. */
+  /**
+   * Undefined until the engine has been asked for the container's process. Null if the worker
+   * cannot see the control groups of that process.
+   */
   #groups: ContainerGroups | null | undefined;
 
   constructor(docker: Pick<DockerClient, 'inspect' | 'measure'>, id: string) {
@@ -39,6 +42,7 @@ export class ContainerMeter {
       const accounting = toContainerGroup(findCgroupOf(Pid, 'cpuacct'), this.#id);
       this.#groups = memory && accounting && { memory, accounting };
     }
+
     return (this.#groups && readGroups(this.#groups)) ?? this.#docker.measure(this.#id);
   }
 }

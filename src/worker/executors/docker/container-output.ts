@@ -19,9 +19,9 @@ export const LOG_CONFIG = {
   Type: 'local',
   Config: { 'max-size': '16m', 'max-file': '2', compress: 'false' },
 };
-/** For Podman, which has no `local`. */
+/** The log configuration for Podman, which does not have the `local` driver. */
 export const FALLBACK_LOG_CONFIG = { Type: 'json-file', Config: { 'max-size': '32m' } };
-/** A smaller log is still in its first file, so nothing of it has been dropped. */
+/** A log up to this size still fits in its first file, so the engine has dropped none of it. */
 const MAX_UNROTATED_BYTES = 15e6;
 /** An upper bound for what the driver stores with each line. */
 const LINE_OVERHEAD_BYTES = 32;
@@ -29,8 +29,9 @@ const LOG_POLL_MS = 200;
 const LINE_FEED = Buffer.from('\n');
 
 /**
- * Docker buffers 1 MB for the worker, and as much for its log. If either is still full 2 s after
- * the exit, both lose the rest. These limits leave a margin.
+ * Docker buffers 1 MB of output for the worker, and another 1 MB for its own log. If either buffer
+ * is still full 2 s after the container's exit, both the worker and the log lose the remaining
+ * output. The following two limits leave a margin below those figures.
  */
 const MAX_BUFFERED_BYTES = 900_000;
 const MAX_LAG_MS = 1000;
@@ -63,7 +64,10 @@ export class ContainerOutput {
     this.#clock = clock;
   }
 
-  /** Call it before the container starts. `copied` resolves at the end, and never rejects. */
+  /**
+   * Attaches to the container's output, which must happen before the container starts. `copied`
+   * resolves when the output ends, and never rejects.
+   */
   async attach(id: string): Promise<{ readonly copied: Promise<void> }> {
     const signal = this.#restart();
     const stream = await this.#docker.attach(id, signal);
@@ -71,7 +75,10 @@ export class ContainerOutput {
     return { copied: this.#markFailure(this.#copyAttached(stream), signal) };
   }
 
-  /** For a container that ran without a reader. Resolves at the end, and never rejects. */
+  /**
+   * Copies the output of a container that has been running while the worker was not attached.
+   * Resolves when the output ends, and never rejects.
+   */
   resume(id: string, isPartial = false): Promise<void> {
     const signal = this.#restart();
     return this.#markFailure(this.#resume(id, isPartial, signal), signal);
@@ -115,18 +122,22 @@ export class ContainerOutput {
   async #resume(id: string, isPartial: boolean, signal: AbortSignal): Promise<void> {
     if (this.#copiedUntil !== null)
       return this.#bridgeGap(id, 'the connection to the container engine was lost', signal);
+
     this.#stored ??= this.#output.resumeStored();
     const stored = await this.#stored;
     if (stored !== null && (await this.#continueStored(id, stored, signal))) return;
+
     const isWhole = !isPartial && (await this.#readWholeLog(id, 'check', signal));
     if (isWhole && stored !== null) this.#output.discard();
     else this.#copiedUntil ??= stored?.writtenAt ?? null;
     this.#stored = Promise.resolve(null);
+
     const isComplete =
       isWhole &&
       (await this.#readWholeLog(id, 'follow', signal)) &&
       // Read the log once more, because following it can miss the last lines before the exit.
       (await this.#readWholeLog(id, 'copy', signal));
+
     if (isComplete && this.#lacksLineFeed.size > 0)
       this.markGap("the engine's log does not show whether the last line ended with a line feed");
     if (isComplete) return;
@@ -139,6 +150,7 @@ export class ContainerOutput {
    */
   async #continueStored(id: string, stored: StoredEnd, signal: AbortSignal): Promise<boolean> {
     if (await this.#docker.isPodman()) return false;
+
     const givenUp = new AbortController();
     const continuation = new LogContinuation({
       docker: this.#docker,
@@ -165,11 +177,13 @@ export class ContainerOutput {
     signal: AbortSignal,
   ): Promise<AsyncIterable<LogLine> | null> {
     if (!(await this.#docker.isPodman())) return this.#readLog(id, { follow }, signal);
+
     const { LogPath, State } = await this.#docker.inspect(id);
     const file = await access(LogPath, constants.R_OK)
       .then(() => stat(LogPath))
       .catch(() => null);
-    // Podman replaces a full log by an empty file, which only the age of that file shows.
+    // Podman replaces a full log with an empty file. The only sign of this is that the file was
+    // created after the container started.
     if (!file?.birthtimeMs || Math.floor(file.birthtimeMs) > Date.parse(State.StartedAt))
       return null;
     return this.#readLogFile(id, LogPath, follow, signal);
@@ -192,6 +206,7 @@ export class ContainerOutput {
       signal.throwIfAborted();
       return isFollowing;
     };
+
     for await (const line of readPodmanLog(path, waitForMore)) {
       signal.throwIfAborted();
       this.frames++;
@@ -200,7 +215,10 @@ export class ContainerOutput {
     await exited;
   }
 
-  /** Skips what was copied before. Returns false as soon as the log may have been rotated. */
+  /**
+   * Reads the engine's log from its beginning, and copies the lines that have not been copied yet
+   * (except in the mode `check`). Returns false as soon as the log may have been rotated.
+   */
   async #readWholeLog(
     id: string,
     mode: 'check' | 'follow' | 'copy',
@@ -208,6 +226,7 @@ export class ContainerOutput {
   ): Promise<boolean> {
     const lines = await this.#openWholeLog(id, mode === 'follow', signal);
     if (lines === null) return false;
+
     const offsets = { stdout: 0, stderr: 0 };
     let storedBytes = 0;
     for await (const { stream, bytes, loggedAt } of lines) {
@@ -215,6 +234,7 @@ export class ContainerOutput {
       if (storedBytes === 0 && loggedAt !== this.#logBeganAt) return false;
       storedBytes += bytes.length + LINE_OVERHEAD_BYTES;
       if (storedBytes > MAX_UNROTATED_BYTES) return false;
+
       offsets[stream] += bytes.length;
       if (mode !== 'check' && offsets[stream] > this.#copiedBytes[stream])
         this.#copy({ stream, bytes }, loggedAt);
@@ -222,18 +242,24 @@ export class ContainerOutput {
     return true;
   }
 
-  /** Attaches again, and fills the time in between from the log. Times cannot join them exactly. */
+  /**
+   * Attaches to the container again, and copies the missed output from the engine's log. Timestamps
+   * are not exact enough to join the log to the attached stream, so each join is marked as a gap.
+   */
   async #bridgeGap(id: string, reason: string, signal: AbortSignal): Promise<void> {
     this.markGap(reason);
+
     const isRunning = async (): Promise<boolean> =>
       (await this.#docker.inspect(id)).State.Status !== 'exited';
     const stream = (await isRunning()) ? await this.#docker.attach(id, signal) : null;
     const since = this.#copiedUntil ?? 0;
     // If the container exited just before the attach, the stream never ends.
     const isAttached = stream !== null && (await isRunning());
+
     const range = isAttached ? { since, until: this.#clock.wallMs() } : { since };
     for await (const line of this.#readLog(id, range, signal)) this.#copy(line, line.loggedAt);
     if (!isAttached) return;
+
     this.markGap(reason);
     await this.#copyAttached(stream);
   }
@@ -245,6 +271,7 @@ export class ContainerOutput {
       this.frames++;
       const { stream, bytes, loggedAt } = parseLogFrame(frame);
       if (this.#lacksLineFeed.delete(stream)) yield { stream, bytes: LINE_FEED, loggedAt };
+
       const isOpen = bytes.at(-1) !== LINE_FEED[0];
       if (inLongLine[stream] && isOpen && bytes.length < LINE_PART_BYTES)
         this.#lacksLineFeed.add(stream);

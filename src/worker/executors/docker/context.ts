@@ -26,29 +26,35 @@ export interface AttemptContext {
   readonly labels: { readonly [label: string]: string };
   /** Deterministic, so that the engine rejects a second container for the same attempt. */
   readonly containerName: string;
-  /** Set if its container was told to stop before it was adopted. */
+  /** Set if the attempt's container was told to stop before this worker process adopted it. */
   readonly stopMark: StopMark | null;
   readonly isAdoptable: boolean;
-  /** Its instance was restarted in place, so the log of this container is not all its output. */
+  /**
+   * Whether the instance was restarted in place. If so, the log of this container holds only a part
+   * of the instance's output.
+   */
   readonly isRestart: boolean;
   nodeId(): string;
   /** Environment variables that the task can override. */
   readonly defaults: { readonly [name: string]: string };
   /** The limits of each container. `maxMemoryMiB` applies if its task requests no memory. */
   readonly limits: { readonly maxMemoryMiB: number; readonly maxProcesses: number };
-  /** Environment variables for its devices and secrets. */
+  /** Environment variables for the attempt's devices and secrets. */
   readonly variables: { readonly [name: string]: string };
   readonly ports: readonly PortBinding[];
-  /** null unless it joins the network of an application. */
+  /** null unless the container joins the network of an application. */
   readonly network: NetworkMembership | null;
   readonly files: readonly ResolvedFile[];
   /** Fills in the references of a service. */
   fill(text: string): string;
-  /** Its volumes. The policy for mounts does not apply to them. */
+  /** The attempt's volumes. The policy for mounts does not apply to volumes. */
   readonly volumes: readonly Mount[];
   /** See `AttemptResources`. */
   readonly restoredFiles?: readonly RestoredFile[] | undefined;
-  /** The user of the node's programs, if it has volumes and that is not the worker's own. */
+  /**
+   * The user that runs this node's programs. It is null if the attempt has no volumes, or if
+   * programs run as the worker's own user.
+   */
   readonly execUser: UserIds | null;
   /** null unless the attempt is exclusive. */
   readonly watchdog: Watchdog | null;

@@ -35,7 +35,11 @@ interface CreateOptions {
   readonly logConfig: object;
 }
 
-/** RabbitMQ and others keep their data under their host name, so a sole writer's never changes. */
+/**
+ * Programs such as RabbitMQ store their data under their host name. So an instance that is the only
+ * writer of a volume or mount is named after its service, which never changes. For any other
+ * container this returns '', which lets the engine choose.
+ */
 function getDefaultHostname(
   { mounts = [], network }: ContainerRun,
   { assignment, context }: CreateOptions,
@@ -58,6 +62,7 @@ export function buildCreateRequest(run: ContainerRun, options: CreateOptions): o
   const { assignment, context, writes, resultVariables, lateMounts, volumeFiles, logConfig } =
     options;
   const { taskId, epoch, attempt, resources, instance } = assignment;
+
   const own = {
     ...context.variables,
     ...toTraceVariables(assignment),
@@ -70,8 +75,10 @@ export function buildCreateRequest(run: ContainerRun, options: CreateOptions): o
     ...(assignment.isTemporary && { [TEMPORARY_VARIABLE]: '1' }),
     ...(context.watchdog && { [LEASE_VARIABLE]: context.watchdog.marker }),
   };
+
   const { memoryMiB = 0, cpuMillis = 0 } = resources ?? {};
   const memory = Math.max(memoryMiB || context.limits.maxMemoryMiB, MIN_MEMORY_MIB) * 2 ** 20;
+
   const bindings: Record<string, object[]> = {};
   for (const { port, protocol = 'tcp', bindAddress, hostPort } of context.ports) {
     if (bindAddress === null) continue;
@@ -79,6 +86,7 @@ export function buildCreateRequest(run: ContainerRun, options: CreateOptions): o
     const key = `${port}/${protocol}`;
     bindings[key] = [...(bindings[key] ?? []), binding];
   }
+
   const { network } = context;
   return {
     Image: run.image,
@@ -106,9 +114,10 @@ export function buildCreateRequest(run: ContainerRun, options: CreateOptions): o
     User: run.user ?? '',
     ...(run.stopSignal == null ? {} : { StopSignal: run.stopSignal }),
     StopTimeout: getStopSeconds(assignment),
-    // The worker checks an instance itself.
+    // The worker runs the health checks of an instance, so turn off the engine's checks.
     ...(instance && { Healthcheck: { Test: ['NONE'] } }),
-    // A container inherits the labels of its image, so each one that is read back is always set.
+    // A container inherits the labels of its image. Always set every label that the worker reads
+    // back, so that an image cannot supply the value.
     Labels: {
       ...run.containerLabels,
       ...context.labels,

@@ -48,7 +48,7 @@ function readConfigFile(environment: NodeJS.ProcessEnv, name: string): object {
   }
 }
 
-/** Throws an error that names `source`. That of JSON.parse would quote the credentials. */
+/** Throws an error that only names `source`, because JSON.parse's error could quote credentials. */
 export function parseConfig(text: string, source: string): object {
   try {
     return JSON.parse(text.trim() || '{}') ?? {};

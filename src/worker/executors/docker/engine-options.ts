@@ -10,6 +10,7 @@ export function toHostConfig(run: ContainerRun, late: LateMounts | null): object
     const all = new Set([...flags.split(',').filter(Boolean), 'nosuid', 'nodev']);
     return [toLateTarget(late, target), [...all].join()];
   };
+
   return {
     ...(extraHosts && { ExtraHosts: extraHosts }),
     ...(tmpfs && { Tmpfs: Object.fromEntries(tmpfs.map(toTmpfs)) }),
@@ -33,8 +34,8 @@ function toDevice(entry: string): object {
 function toCapabilities(run: ContainerRun): object {
   const { capAdd = [], capDrop = [], privileged, init = CONTAINER_OPTIONS.init } = run;
   const [added, dropped] = [new Set(capAdd), new Set(capDrop)];
-  // The engine keeps the container from opening a device file that it has made, but not the
-  // programs of the node, which would find it in a volume.
+  // With MKNOD, a container could create a device file in a volume. The engine would keep the
+  // container from opening that file, but the programs of the node could still open it.
   if (!privileged && !added.has('MKNOD') && !added.has('ALL')) dropped.add('MKNOD');
   // The init needs KILL to pass the stop signal to a program that has changed its user, as the
   // images of databases do. That adds no right: with SETUID, a process can signal as any user.

@@ -36,6 +36,7 @@ export async function toErrorOutcome(
     return codedFailure('exitUnreported', error.message, output.result());
   if (!(error instanceof DockerApiError))
     return failure(`the container could not be run: ${error.message}`);
+
   const { status, message } = error;
   if (/no such image/i.test(message))
     return codedFailure(
@@ -66,6 +67,7 @@ export async function toErrorOutcome(
       'containerNotStarted',
       `the advertised address is not one of this machine: start its worker with --bind-address (${message})`,
     );
+
   const exitCode =
     status === 400 || /executable|exec format|permission denied/i.test(message)
       ? await findStartExitCode(docker, id)

@@ -4,7 +4,7 @@ import { machine, release } from 'node:os';
 import { posix } from 'node:path';
 import type { DockerClient } from './client.js';
 
-/** Enough for the line of an interpreter, and for the name of a dynamic loader. */
+/** Enough bytes to contain a script's `#!` line, or the name of a binary's dynamic loader. */
 const HEAD_BYTES = 4096;
 /** How many links and interpreters are followed. */
 const MAX_DEPTH = 8;
@@ -13,7 +13,10 @@ const MACHINE_OFFSET = 18;
 const PT_INTERP = 3;
 const EMULATORS = '/proc/sys/fs/binfmt_misc';
 
-/** By `e_machine`: the name that images have for it, and the machines that run it natively. */
+/**
+ * The architectures by their `e_machine` number in an ELF header. `name` is what images call the
+ * architecture, and `machines` matches the machine types that run it natively.
+ */
 const ARCHITECTURES: Record<number, { readonly name: string; readonly machines: RegExp }> = {
   3: { name: '386', machines: /86/ },
   40: { name: 'arm', machines: /^(arm|aarch64)/ },
@@ -33,8 +36,8 @@ export interface CreatedContainer {
 }
 
 /**
- * Why the program cannot start, as the rest of a sentence about its image. Returns null if it can,
- * and also if that is unknown.
+ * Explains why the program cannot start, in words that follow the image's name, such as "has no
+ * executable node". Returns null if the program can start, or if that cannot be determined.
  */
 export async function findStartProblem(
   container: CreatedContainer,
@@ -45,9 +48,11 @@ export async function findStartProblem(
     const file = posix.resolve('/', container.cwd, directory, program);
     const head = await readHead(container, file, depth);
     if (head === null) continue;
+
     const foreign = await findForeignArchitecture(container.docker, head);
     if (foreign !== null)
       return `has ${program} for ${foreign}, but this node is ${machine()}: build the image for that platform`;
+
     for (const interpreter of listInterpreters(head)) {
       const problem = await findStartProblem(container, interpreter, depth + 1);
       if (problem !== null) return `${problem} (needed by ${program})`;
@@ -59,7 +64,10 @@ export async function findStartProblem(
 
 const UNKNOWN = Buffer.alloc(0);
 
-/** The first bytes of an executable, or null if there is none. They are empty if they are unknown. */
+/**
+ * Returns the first bytes of an executable, or null if there is no executable at this path. The
+ * buffer is empty if the content cannot be known, for example because a mount will cover the file.
+ */
 async function readHead(
   container: CreatedContainer,
   file: string,
@@ -84,6 +92,7 @@ export async function readEntry(docker: DockerClient, id: string, path: string) 
           content.on('error', reject);
           if (type === 'symlink') return resolve(linkname ?? '');
           if (type === 'directory' || (mode & 0o111) === 0) return resolve(null);
+
           let head = UNKNOWN;
           content.on('end', () => resolve(head));
           content.on('data', (chunk) => {
@@ -100,11 +109,16 @@ export async function readEntry(docker: DockerClient, id: string, path: string) 
 const isLittleEndianElf = (head: Buffer): boolean =>
   head.length >= 64 && head.toString('hex', 0, 4) === ELF_MAGIC && head[5] === 1;
 
-/** The interpreter of a script with the program that `env` would start, or a dynamic loader. */
+/**
+ * Lists the other programs that an executable needs. For a script, that is its interpreter:
+ * `#!/usr/bin/env node` needs both `/usr/bin/env` and `node`. For a binary, it is the dynamic
+ * loader.
+ */
 function listInterpreters(head: Buffer): string[] {
   const [, path, argument = ''] = /^#![ \t]*(\/[^ \t\n]+)[ \t]*([^ \t\n]*)/.exec(`${head}`) ?? [];
   if (path !== undefined)
     return path.endsWith('/env') && /^[^-][^=]*$/.test(argument) ? [path, argument] : [path];
+
   const is64Bit = isLittleEndianElf(head) && head[4] === 2;
   if (!is64Bit) return [];
   const [table, size, count] = [head.readUInt32LE(32), 56, head.readUInt16LE(56)];
@@ -121,13 +135,16 @@ function listInterpreters(head: Buffer): string[] {
 async function findForeignArchitecture(docker: DockerClient, head: Buffer): Promise<string | null> {
   const found = isLittleEndianElf(head) && ARCHITECTURES[head.readUInt16LE(MACHINE_OFFSET)];
   if (!found || found.machines.test(machine())) return null;
+
   // An engine in a virtual machine, such as Docker Desktop, has emulators of its own.
   if ((await docker.getKernelVersion()) !== release()) return null;
   const code = head.toString('hex', MACHINE_OFFSET, MACHINE_OFFSET + 2);
   const emulator = new RegExp(`^enabled.*magic ${ELF_MAGIC}\\w{28}${code}`, 's');
   for (const name of await readdir(EMULATORS).catch(() => []))
     if (emulator.test(await readFile(`${EMULATORS}/${name}`, 'utf8').catch(() => ''))) return null;
-  // A worker in a container does not see the emulators, but it sees that one is in use.
+
+  // A worker that runs in a container cannot see the emulators. But if a container of this
+  // architecture is running, there must be an emulator for it.
   for (const image of new Set(await docker.listUsedImages({ all: false })))
     if ((await docker.inspectImage(image)).Architecture === found.name) return null;
   return found.name;

@@ -88,12 +88,21 @@ const RESOURCES = 'quorate.resources';
 
 /** How often the worker lists its containers. */
 const SWEEP_MS = 10_000;
-/** The same while the engine does not respond, or an ended container waits for its removal. */
+/**
+ * The shorter interval that applies while attempts wait for the engine to respond, or while an
+ * ended container waits to be removed.
+ */
 const SWEEP_SOON_MS = 1000;
 const LIST_TIMEOUT_MS = 5000;
-/** Longer, because the cluster gives up what is not adopted before the worker registers. */
+/**
+ * The first list gets a longer timeout, because the cluster gives up any container that has not
+ * been adopted by the time the worker registers.
+ */
 const FIRST_LIST_TIMEOUT_MS = 20_000;
-/** How long a starting worker waits for an engine that is down, and that may have its instances. */
+/**
+ * How long a starting worker waits for an engine that is down, if instances of the previous worker
+ * process may still be running.
+ */
 const ADOPTION_WAIT_MS = 60_000;
 const LAST_SWEEP_MS = 10_000;
 /** An engine that is silent for this long is reported. An ordinary restart is usually faster. */
@@ -116,7 +125,9 @@ export class ContainerExecutor implements Executor {
   readonly #exits: ExitWatch;
   /** Containers of an earlier process of this worker, by epoch. */
   readonly #recovered = new Map<number, { id: string; stopMark: StopMark | null }>();
-  /** The volumes of instances here, beside which their files may lie. */
+  /**
+   * The volumes of this node's instances. Each sweep prunes the files that are kept beside them.
+   */
   readonly #volumePaths = new Set<string>();
   #instanceHint = new InstanceHint();
   #hasAdopted = false;
@@ -124,7 +135,7 @@ export class ContainerExecutor implements Executor {
   #adoptedClusterId = '';
   /** null until the first container is started. */
   #reaper: ContainerReaper | null = null;
-  /** null until it was asked for the first time. */
+  /** null until the engine has been asked for the first time. */
   #engineAvailable: boolean | null = null;
   /** Null while the engine responds. */
   #silentSince: MonotonicTime | null = null;
@@ -176,6 +187,7 @@ export class ContainerExecutor implements Executor {
     this.#instanceHint = hint;
     await this.#sweep(isNeeded);
     if (this.#hasAdopted || !this.#instanceHint.isSet) return;
+
     logger.log(
       'warn',
       `the containers of services may still be running, so the worker waits up to ${ADOPTION_WAIT_MS / 1000} s for the container engine before it takes tasks`,
@@ -197,18 +209,23 @@ export class ContainerExecutor implements Executor {
     const { run, epoch, config } = assignment;
     if (run.type !== 'container')
       return finishedAttempt(failure(`container executor: cannot run a task of type ${run.type}`));
+
     const { socket, policy, limits, worker, clock, logger } = this.#options;
     if (this.#outlivesWorker(assignment)) this.#instanceHint.set(true);
     else this.#reaper ??= new ContainerReaper(socket, worker.start, logger);
+
     const { id: existingId = null, stopMark = null } = this.#recovered.get(epoch) ?? {};
     this.#recovered.delete(epoch);
+
     const inherited = Object.fromEntries(
       Object.entries(process.env).filter(([name]) => GPU_VARIABLES.includes(name)),
     ) as Record<string, string>;
+
     const { lease, volumes = [] } = resources;
     if (assignment.instance !== undefined)
       for (const { path } of volumes) this.#volumePaths.add(path);
     const inside = volumes.map((volume) => ({ ...volume, path: volume.target as string }));
+
     const { run: resolved, fill, files, positions } = resolveRun(run, assignment, resources, '');
     const network = this.#joinNetwork(assignment, run);
     const attempt = new ContainerAttempt(assignment, resolved, existingId, hooks, {
@@ -248,6 +265,7 @@ export class ContainerExecutor implements Executor {
       ports: resources.instance?.ports ?? [],
       watchdog: lease === undefined ? null : new Watchdog(assignment, lease, clock),
     });
+
     void attempt.done.then(() => this.#sweepWithin(SWEEP_SOON_MS));
     void attempt.done.then(() => network?.leave());
     return attempt;
@@ -303,7 +321,7 @@ export class ContainerExecutor implements Executor {
     return `quorate-${assignment.epoch}${suffix}.${owner}`;
   }
 
-  /** They have no variables, secrets or contents of files, because monitoring tools export labels. */
+  /** Labels omit variables, secrets and file contents, because monitoring tools export labels. */
   #createLabels(
     { secretValues: _values, registryLogin: _login, ...assignment }: Assignment,
     { env: _, ...run }: ContainerRun,
@@ -325,7 +343,8 @@ export class ContainerExecutor implements Executor {
           ...config,
           files: config.files?.map(({ content: _, ...file }) => file),
         },
-        // Only an instance may be started again from this. A job keeps what the policy checks.
+        // An adopted instance may be restarted from this label, so it needs its whole `run`. A job
+        // needs only the fields that the policy checks.
         run:
           instance === undefined
             ? { type, image, mounts, user, network, ulimits, ...options }
@@ -348,6 +367,7 @@ export class ContainerExecutor implements Executor {
     const { clock, isNeeded } = this.#options;
     const sweepAt = clock.nowMs() + ms;
     if (this.#closed || sweepAt >= this.#nextSweepAt) return;
+
     this.#nextSweepAt = sweepAt;
     this.#timer?.cancel();
     this.#timer = clock.after(ms, () => {
@@ -362,6 +382,7 @@ export class ContainerExecutor implements Executor {
     let listed: ContainerSummary[] = [];
     let isAvailable = true;
     const hadFirewall = this.networks.hasFirewall;
+
     try {
       const timeoutMs = this.#engineAvailable === null ? FIRST_LIST_TIMEOUT_MS : LIST_TIMEOUT_MS;
       listed = await this.#docker.list(`${WORKER}=${worker.key}`, timeoutMs);
@@ -378,6 +399,7 @@ export class ContainerExecutor implements Executor {
           { error: (error as Error).message },
         );
     }
+
     const retained = listed.filter(({ Labels }) => shouldKeep(Number(Labels[EPOCH])));
     if (this.#closed && isAvailable && retained.length === 0) this.#instanceHint.set(false);
     const unwanted = listed.filter((item) => !retained.includes(item));
@@ -388,11 +410,13 @@ export class ContainerExecutor implements Executor {
           error: String(item.reason),
         });
     for (const path of this.#volumePaths) await pruneVolumeFiles(path, shouldKeep);
+
     this.networks.setEngineSilent(!isAvailable);
     if (isAvailable) for (const resolve of this.#engineWaiters.splice(0)) resolve();
     const wasAvailable = this.#engineAvailable === true;
     this.#engineAvailable = isAvailable;
     if (isAvailable && !wasAvailable) void this.#readInfo();
+
     const wasReported = this.#isSilenceReported;
     this.#trackSilence();
     if (
@@ -401,6 +425,7 @@ export class ContainerExecutor implements Executor {
       hadFirewall !== this.networks.hasFirewall
     )
       onChange();
+
     if (isAvailable) await this.networks.sweep(retained);
     const soon = retained.some(({ State }) => State === 'exited') || this.#engineWaiters.length > 0;
     this.#sweepWithin(soon ? SWEEP_SOON_MS : SWEEP_MS);
@@ -427,6 +452,7 @@ export class ContainerExecutor implements Executor {
     const info = await this.#docker.getInfo().catch(() => null);
     this.dataDir = info?.DockerRootDir ?? null;
     if (info === null || limitsMemory(info) === this.limitsMemory) return;
+
     this.limitsMemory = limitsMemory(info);
     if (!this.limitsMemory)
       logger.log(
@@ -451,26 +477,33 @@ export class ContainerExecutor implements Executor {
   async #recover({ Id, State, Created, Labels }: ContainerSummary): Promise<AdoptedAttempt | null> {
     // A late call of the earlier process could still start this container.
     if (State === 'created') return null;
+
     try {
       const assignment = JSON.parse(Labels[ASSIGNMENT] ?? '') as Assignment;
       const resources = JSON.parse(Labels[RESOURCES] ?? '') as AttemptResources;
-      // Its watchdog belongs to the earlier process, and will kill it.
+      // The watchdog of an exclusive attempt belongs to the earlier process, and will kill the
+      // container.
       if (assignment.leaseDuration !== undefined) return null;
       // The restore that was loading a dump in this container begins again.
       if (assignment.isTemporary) return null;
-      // With this name, the reaper of the earlier process does not remove it.
+
+      // Rename the container, so that the reaper of the earlier process does not remove it.
       const stopMark = await renameKeepingMark(this.#docker, Id, this.#containerName(assignment));
       const { Config, Image } = await this.#docker.inspect(Id);
       const { instance, run, config } = assignment as Assignment & { run: ContainerRun };
+
       // The worker may allow less than its predecessor did.
       const { user } = await applyPolicy(run, this.#options.policy, Boolean(config?.files?.length));
       if (user != null && user !== Config.User)
         throw new PolicyError('userNotAllowed', `it must now run as user ${user}`);
+
       // A restart in place must run the same image, wherever its tag points by then.
       const imageDigest =
         instance?.imageDigest ?? findDigest(run.image, await this.#docker.inspectImage(Image));
       const env = Object.fromEntries(Config.Env.map((each) => each.split(/=(.*)/s, 2)));
-      // These values must be masked in its output, even if the files have changed since.
+
+      // Recover the secrets that the container was started with. Those values must be masked in its
+      // output, even if the secrets' files have changed since.
       const { secrets: entries = [] } = assignment;
       const secretEnv =
         config?.secretEnv ??
@@ -478,6 +511,7 @@ export class ContainerExecutor implements Executor {
       const secrets = Object.fromEntries(
         Object.entries(secretEnv).map(([name, secret]) => [secret, env[name]]),
       );
+
       const files = new Map<string, string>();
       for (const { target, secret } of config?.files ?? []) {
         const file = await fetchValueFile(this.#docker, Id, target);
@@ -486,7 +520,9 @@ export class ContainerExecutor implements Executor {
         if (secret !== undefined) secrets[secret] ??= content.trimEnd();
       }
       const filled = entries.some(isSecretId) ? recoverSecrets(env, files) : {};
-      // The references in its variables were filled in already, and a restart must not do it again.
+
+      // The references in the container's variables have already been filled in. Escape whatever
+      // looks like a reference, so that a restart does not fill in the variables a second time.
       const escaped = mapRunTexts({ env }, (text) => text.replace(SERVICE_REFERENCE, '$$$&'));
       this.#adoptedClusterId = Labels['quorate.cluster'] ?? '';
       this.#recovered.set(assignment.epoch, { id: Id, stopMark });

@@ -6,7 +6,7 @@ import { omitDefaultRegistry, splitImageName } from '../../../protocol/image-nam
 import type { StartedContainer } from '../executor.js';
 import type { ImageDetails } from './client.js';
 
-/** A run of exactly this image, wherever its tag points now. */
+/** Returns a run that uses the image with this digest, even if the tag has moved since. */
 export function pinImage(run: ContainerRun, digest: string | null | undefined): ContainerRun {
   if (digest == null) return run;
   if (digest.startsWith(LOCAL_IMAGE_PREFIX))
@@ -14,7 +14,7 @@ export function pinImage(run: ContainerRun, digest: string | null | undefined): 
       ? run
       : { ...run, image: digest.slice(LOCAL_IMAGE_PREFIX.length), pull: 'never' };
   const image = `${splitImageName(run.image).repository}@${digest}`;
-  // What a digest names never changes, so the registry is not needed if the engine has it.
+  // A digest always names the same image, so there is no need to pull if the engine has the image.
   return { ...run, image, pull: run.pull === 'never' ? 'never' : 'missing' };
 }
 
@@ -22,9 +22,12 @@ export const isSha256 = (text: string): boolean => /^sha256:[0-9a-f]{64}$/.test(
 
 const toShortName = (name: string): string => omitDefaultRegistry(splitImageName(name).repository);
 
-/** The digest under which the repository of `name` has this image, or else its local id, or null. */
+/**
+ * Returns the image's digest in the repository of `name`. An image without such a digest is
+ * identified by its local id instead. Returns null if there is no valid digest or id.
+ */
 export function findDigest(name: string, { Id, RepoDigests }: ImageDetails): string | null {
-  // Podman has a digest for what it has built too, under a name that no registry serves.
+  // Podman also gives a digest to locally built images, under a name that no registry serves.
   const pulled = RepoDigests?.find(
     (each) => !each.startsWith('localhost/') && toShortName(each) === toShortName(name),
   );

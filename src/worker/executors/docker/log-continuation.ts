@@ -28,7 +28,10 @@ import {
 } from './log-overlap.js';
 
 const STREAMS = ['stdout', 'stderr'] as const;
-/** Docker finds its last lines at once, whereas it decodes the whole log to answer `since`. */
+/**
+ * How many lines are read from the end of the log before resorting to `since`. Docker finds the
+ * last lines at once, whereas it decodes the whole log to answer a request with `since`.
+ */
 const TAIL_LINES = 100;
 /** The most output of one source that is held in memory to be compared. */
 const MAX_COMPARED_BYTES = 2 << 20;
@@ -62,7 +65,7 @@ interface FirstLine {
   readonly since: WallTime;
   /** The parts of a long line that step 3 has copied. The engine gives all parts the same time. */
   copied: { readonly length: number; readonly loggedAt: WallTime } | null;
-  /** What the attachment has delivered of the line so far, and when it began to. */
+  /** The part of the line that the attachment has delivered so far, beginning at `beganAt`. */
   text: string;
   beganAt: WallTime | null;
 }
@@ -100,6 +103,7 @@ export class LogContinuation {
     const { docker, id, clock, signal } = this.#options;
     const from = await this.#findStoredEnd(stored);
     if (from === null) return false;
+
     const requestedAt = Math.floor(clock.wallMs());
     const stream = await docker.attach(id, signal).catch((error: unknown) => {
       // Docker refuses to attach to a paused container.
@@ -109,14 +113,17 @@ export class LogContinuation {
     if (stream === null) return false;
     const attachment = new Attachment(stream, clock);
     const attachedAt = clock.wallMs();
+
     // If the container exited just before the attach, the stream never ends.
     if ((await docker.inspect(id)).State.Status === 'exited') {
       await this.#copyBetween(from, END_OF_LOG);
       return true;
     }
+
     await pause(clock, 2 * TOLERANCE_MS, signal);
     const to = await this.#findAttachment(attachment, requestedAt, attachedAt);
     if (to === null) return false;
+
     await this.#copyBetween(from, to);
     await this.#copyAttachment(attachment);
     return true;
@@ -128,10 +135,12 @@ export class LogContinuation {
     );
     const lastLineAt = Math.max(...STREAMS.map((stream) => stored[stream].lines.at(-1)?.at ?? 0));
     if (lastLineAt === 0) return null;
+
     const since = lastLineAt - 2 * TOLERANCE_MS;
     const chunks = await this.#collect(since, writtenAt + TOLERANCE_MS);
     if (chunks === null) return null;
     this.#firstComparedAt = chunks[0]?.loggedAt;
+
     const logged = splitLines(chunks);
     const bytes = { stdout: 0, stderr: 0 };
     let hasOverlap = false;
@@ -140,6 +149,7 @@ export class LogContinuation {
       // The engine may have logged parts of a long line at any earlier time.
       if (open.length >= LINE_PART_BYTES || (!isWhole && lines.length === 0 && open !== ''))
         return null;
+
       const masked = logged[stream].lines.map(({ text, at }) => ({ text: this.#mask(text), at }));
       // Unless the whole stored log was read, its first line may lack its beginning.
       const count = countStored(lines.slice(isWhole ? 0 : 1), masked, { lastLineAt, writtenAt });
@@ -148,6 +158,7 @@ export class LogContinuation {
       bytes[stream] = sumLengths(logged[stream].lines.slice(0, count));
       this.#storedOpen[stream] = open;
     }
+
     return hasOverlap ? { since, bytes } : null;
   }
 
@@ -159,6 +170,7 @@ export class LogContinuation {
     const readAt = this.#options.clock.wallMs();
     const chunks = await this.#collect(requestedAt, readAt);
     if (chunks === null || attachment.isFull) return null;
+
     const [logged, attached] = [splitLines(chunks), splitLines(attachment.early)];
     const bytes = { stdout: 0, stderr: 0 };
     for (const stream of STREAMS) {
@@ -174,6 +186,7 @@ export class LogContinuation {
         beganAt: null,
       });
     }
+
     return { since: requestedAt, bytes };
   }
 
@@ -187,13 +200,16 @@ export class LogContinuation {
         toSkip.stdout = toSkip.stderr = 0;
       }
       isFirst = false;
+
       if (loggedAt >= to.since) {
         if (loggedAt > to.since + TOLERANCE_MS && toTake.stdout <= 0 && toTake.stderr <= 0) return;
         if (toTake[stream] <= 0) continue;
         toTake[stream] -= bytes.length;
       }
+
       if (toSkip[stream] > 0) toSkip[stream] -= bytes.length;
       else this.#copyLogged(line);
+
       const first = this.#firstLines.get(stream);
       if (first === undefined) continue;
       const length = (first.copied?.length ?? 0) + bytes.length;
@@ -209,16 +225,20 @@ export class LogContinuation {
         copy(frame);
         continue;
       }
+
       const lineEnd = frame.bytes.indexOf(LINE_FEED) + 1;
       const wasShort = first.text.length < LONG_LINE_BYTES;
       first.text += frame.bytes.toString('latin1', 0, lineEnd || undefined);
       first.beganAt ??= frame.loggedAt;
+
       if (lineEnd === 0 && wasShort && first.text.length >= LONG_LINE_BYTES)
         if (await this.#joinLongLine(frame.stream, first, frame.loggedAt)) continue;
       if (lineEnd === 0 && first.text.length < MAX_COMPARED_BYTES) continue;
+
       await this.#copyFirstLine(frame.stream, first, frame.loggedAt);
       if (lineEnd > 0) copy({ ...frame, bytes: frame.bytes.subarray(lineEnd) });
     }
+
     if (this.#firstLines.size === 0) return;
     // The engine logs a last line without a line feed only when the container exits.
     await docker.wait(id);
@@ -241,6 +261,7 @@ export class LogContinuation {
     const isCertain =
       offset >= 0 && offset === logged.lastIndexOf(sample) && logged.length > LINE_PART_BYTES;
     if (!isCertain) return false;
+
     this.#firstLines.delete(stream);
     const text = (logged.slice(0, offset) + first.text).slice(first.copied?.length);
     this.#copyLogged({ stream, bytes: Buffer.from(text, 'latin1'), loggedAt });
@@ -250,17 +271,20 @@ export class LogContinuation {
   async #copyFirstLine(stream: OutputStream, first: FirstLine, loggedAt: WallTime): Promise<void> {
     const { clock, signal, copy, markGap } = this.#options;
     this.#firstLines.delete(stream);
+
     let text = first.logged ?? (await this.#findLine(stream, first, loggedAt));
     for (let tries = 1; text.length < first.text.length && tries < LOOKUP_TRIES; tries++) {
       await pause(clock, LOOKUP_PAUSE_MS, signal);
       text = await this.#findLine(stream, first, loggedAt);
     }
+
     // `#read` ends every long line with a line feed, but only the attachment shows if there was one.
     if (text.length > LINE_PART_BYTES && !first.text.endsWith('\n')) text = text.replace(/\n$/, '');
     if (text.endsWith(first.text)) {
       const bytes = Buffer.from(text.slice(first.copied?.length), 'latin1');
       return this.#copyLogged({ stream, bytes, loggedAt });
     }
+
     markGap("the worker restarted, and the engine's log lacks the beginning of the next line");
     copy({ stream, bytes: Buffer.from(first.text, 'latin1'), loggedAt });
   }
@@ -270,6 +294,7 @@ export class LogContinuation {
     const since =
       first.copied?.loggedAt ??
       Math.max(first.since, Math.floor(first.beganAt ?? nowMs) - LOOKUP_WINDOW_MS);
+
     let text = '';
     for await (const { stream, bytes } of this.#readSince(since)) {
       if (stream === wanted) text += bytes.toString('latin1');
@@ -278,7 +303,10 @@ export class LogContinuation {
     return text;
   }
 
-  /** The engine's log has whole lines, so its first new line repeats what is stored of that line. */
+  /**
+   * Copies a line from the engine's log. If the stored log ends in the middle of a line, the engine
+   * delivers that whole line again, so the part that is already stored is skipped.
+   */
   #copyLogged(line: LogLine): void {
     const { output, copy } = this.#options;
     const open = this.#storedOpen[line.stream];

@@ -44,5 +44,6 @@ export async function* readFrames(source: AsyncIterable<Buffer>): AsyncGenerator
       rest = rest.subarray(end);
     }
   }
+
   if (rest.length > 0) throw new Error('the output from the container engine broke off');
 }

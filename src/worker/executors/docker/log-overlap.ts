@@ -67,6 +67,7 @@ export function countStored(
   return findOnlyCount(logged, writtenAt + TOLERANCE_MS, (count) => {
     // The worker would have stored such an old line before it stored its newest line.
     if ((logged[count]?.at ?? recentAt) < recentAt) return false;
+
     for (let back = 1; ; back++) {
       const [ours, theirs] = [stored[stored.length - back], logged[count - back]];
       if (ours === undefined) return true;
@@ -99,6 +100,7 @@ export function countUnattached(
     const shared = Math.min(attached.length, logged.length - count);
     const missing = attached[shared] ?? logged[count + shared];
     if (missing !== undefined && missing.at <= readAt - TOLERANCE_MS) return false;
+
     for (let index = 0; ; index++) {
       const [ours, theirs] = [attached[index], logged[count + index]];
       if (ours === undefined || theirs === undefined) return true;

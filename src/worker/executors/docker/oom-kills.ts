@@ -12,7 +12,9 @@ const KILL = /^[^;]*;oom-kill:.*?(?:oom_memcg=([^,]*)|global_oom),task_memcg=([^
 /** Whose memory was exhausted. */
 export type OomCause = 'task' | 'node';
 
-/** The kills on this machine since its start, or 0 if it does not say. */
+/**
+ * Counts the out-of-memory kills since this machine booted. Returns 0 if the count is unavailable.
+ */
 export const countMachineOomKills = (): number =>
   Number(/^oom_kill (\d+)/m.exec(tryReadFile('/proc/vmstat') ?? '')?.[1] ?? 0);
 

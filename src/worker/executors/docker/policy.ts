@@ -25,7 +25,7 @@ export interface ContainerPolicy {
   /** What else they may have, as for `--grant`: `cap=NET_ADMIN`, `privileged`. Default: nothing. */
   readonly grants?: readonly string[];
 }
-/** Grants are never a default. */
+/** Allows any mount, user, network and ulimit. Grants must always be given explicitly. */
 export const ALLOW_ALL: ContainerPolicy = {
   mounts: null,
   users: null,
@@ -65,11 +65,13 @@ export async function applyPolicy(
       'networkNotAllowed',
       `network ${network} is not allowed on this node: its worker needs --allow-network ${network}`,
     );
+
   if (user !== null && policy.users?.includes(user) === false)
     throw new PolicyError(
       'userNotAllowed',
       `user ${user} is not allowed on this node: ${formatAllowed(policy.users, `its worker needs ${formatUserFlags(user, [])}`)}`,
     );
+
   const { ulimits = {} } = policy;
   const flag = ulimits && findMissingUlimitFlag(run.ulimits, ulimits);
   if (flag !== null)
@@ -77,14 +79,17 @@ export async function applyPolicy(
       'ulimitNotAllowed',
       `its ulimits are not allowed on this node: its worker needs ${flag}`,
     );
+
   const grantFlags = findMissingGrantFlags(listGrants(run), policy.grants);
   if (grantFlags !== null)
     throw new PolicyError(
       'grantMissing',
       `its options are not allowed on this node: its worker needs ${grantFlags}`,
     );
+
   // The engine would notice a missing device only at the start, which a preflight leaves out.
   for (const path of listDeviceSources(run)) await resolveMountSource(path, null);
+
   const defaultUser = policy.users?.includes(IMAGE_USER) ? null : (policy.users?.[0] ?? null);
   // The engine writes files as root, and follows the links of the image into a mount.
   if (hasFiles && defaultUser !== null && mounts.some(({ readOnly }) => !readOnly))
@@ -92,6 +97,7 @@ export async function applyPolicy(
       'mountNotAllowed',
       'a worker with --allow-user gives no files to a container with a writable mount: use a volume, or mount the files',
     );
+
   const resolved = [];
   for (const mount of mounts)
     resolved.push({ ...mount, source: await resolveMountSource(mount.source, policy.mounts) });
@@ -118,8 +124,10 @@ async function resolveMountSource(
       `${source} cannot be mounted: it does not exist on this node`,
     );
   };
+
   // Check that the source exists, because Podman would otherwise create an empty directory.
   if (directories === null) return access(source).then(() => source, missing);
+
   let path = resolve(source);
   for (let links = 0; links <= MAX_LINKS; links++) {
     const start = await findAllowedStart(path, directories);
@@ -128,6 +136,7 @@ async function resolveMountSource(
         'mountNotAllowed',
         `${source} may not be mounted on this node: ${formatAllowed(directories, 'its worker needs --allow-mount DIRECTORY')}`,
       );
+
     const followed = await followFirstLink(start.directory, start.rest.split(sep)).catch(missing);
     if (!followed.hadLink) return followed.path;
     path = followed.path;
@@ -140,7 +149,8 @@ async function findAllowedStart(
   path: string,
   directories: readonly string[],
 ): Promise<{ readonly directory: string; readonly rest: string } | null> {
-  // The longest first: an allowed directory can be a link in another one.
+  // Try the longest path first, because an allowed directory can be a symbolic link inside another
+  // allowed directory.
   for (const given of directories
     .map((each) => resolve(each))
     .sort((a, b) => b.length - a.length)) {

@@ -40,10 +40,12 @@ export class ExitWatch {
     this.#search ??= this.#table.listFirstProcesses().finally(() => {
       this.#search = null;
     });
+
     // A sandbox inside the container, such as that of a browser, has a first process too. The
     // sandbox may end at any time, so the container has exited only when all of them are gone.
     const found = (await this.#search).filter(({ cgroup }) => cgroup.includes(containerId));
     if (found.length === 0) return false;
+
     while (!signal.aborted && found.some(({ pid }) => this.#mayBeRunning(pid, containerId)))
       await pause(this.#clock, POLL_MS, signal);
     return !signal.aborted;

@@ -33,6 +33,7 @@ export async function pullImage(image: string, options: PullOptions): Promise<vo
   const timeout = new AbortController();
   const timer = timeoutMs === 0 ? null : clock.after(timeoutMs, () => timeout.abort());
   const signal = AbortSignal.any([options.signal, timeout.signal]);
+
   progress(null, `pulling the image ${image}`);
   let loginError = '';
   let refusal: string | null = '';
@@ -53,6 +54,7 @@ export async function pullImage(image: string, options: PullOptions): Promise<vo
         'imagePullTimeout',
         `image ${image} was not pulled within ${timeoutMs} ms${loginError}: check the node's connection to the registry, or raise --pull-timeout`,
       );
+
     if (!(error instanceof DockerApiError)) throw error;
     throw error.status === 404 && loginError === ''
       ? new ImagePullError(
@@ -69,8 +71,9 @@ export async function pullImage(image: string, options: PullOptions): Promise<vo
 }
 
 /**
- * Returns null after a success, or else the beginning of an error's text. Every error of the engine
- * counts, because a refused login has no status of its own there.
+ * Pulls with the application's login. Returns null on success, and otherwise the beginning of an
+ * error message. Any error from the engine is treated as a refusal, because the engine has no
+ * separate status for a refused login.
  */
 async function pullAs(
   { registry, username, password }: NonNullable<PullOptions['login']>,
@@ -95,16 +98,20 @@ function trackProgress(
 ): (event: PullEvent) => void {
   const layers = new Map<string, { readonly current: number; readonly total: number }>();
   let reportedAt = Number.NEGATIVE_INFINITY;
+
   return ({ id = '', status, progressDetail }) => {
     const { current = 0, total = 0 } = progressDetail ?? {};
     const size = layers.get(id)?.total ?? total;
     if (size <= 0) return;
+
     if (status === 'Downloading') layers.set(id, { current, total: size });
     else if (status === 'Download complete' || status === 'Extracting')
       layers.set(id, { current: size, total: size });
     else return;
+
     if (clock.nowMs() - reportedAt < MIN_PROGRESS_INTERVAL_MS) return;
     reportedAt = clock.nowMs();
+
     const sumMiB = (field: 'current' | 'total'): number =>
       [...layers.values()].reduce((sum, layer) => sum + layer[field], 0) / 2 ** 20;
     const [done, all] = [sumMiB('current'), sumMiB('total')];

@@ -12,9 +12,12 @@ import type { DockerClient, ImageDetails } from './client.js';
 import type { ImageAdvisor } from './image-advisor.js';
 
 interface PulledImage {
-  /** The normalized tags and digests that the worker's pulls gave it. A tag may have moved since. */
+  /**
+   * The normalized tags and digests under which the worker has pulled the image. A tag may have
+   * moved to another image since.
+   */
   readonly names: readonly string[];
-  /** When it was last used or needed. */
+  /** When the image was last used or needed. */
   usedAt: MonotonicTime;
   /** `usedAt` when this process last wrote the file. */
   savedUsedAt?: MonotonicTime;
@@ -86,10 +89,14 @@ export class PulledImages {
     this.#advisor = advisor;
   }
 
-  /** Reads the list of an earlier process. Without one, the images of that process stay. */
+  /**
+   * Reads the list of images that an earlier worker process has pulled. If the list is missing or
+   * unreadable, those images are never removed.
+   */
   open(file: string | undefined): void {
     this.#file = file;
     if (file === undefined) return;
+
     const { clock } = this.#options;
     try {
       // The file of 0.4.0 has no dates.
@@ -102,16 +109,18 @@ export class PulledImages {
     }
   }
 
-  /** Runs `pull`, and records its image unless the engine had it from somebody else. */
+  /** Runs `pull` and records the image, unless somebody else had already put it into the engine. */
   async track(name: string, pull: () => Promise<void>): Promise<void> {
     const before = await this.#docker.listImages();
     await this.withSpace(name, pull);
     if (this.withoutSpace !== null && toRepository(this.withoutSpace) === toRepository(name))
       this.#setWithoutSpace(null);
+
     const { Id, RepoDigests } = await this.#docker.inspectImage(normalizeImageName(name));
     if (Id === undefined) return;
     const known = this.#byId.get(Id)?.names;
     if (known === undefined && before.some((each) => each.Id === Id)) return;
+
     const names = [
       ...new Set([...(known ?? []), name, ...(RepoDigests ?? [])].map(normalizeImageName)),
     ];
@@ -119,7 +128,10 @@ export class PulledImages {
     if (names.length !== known?.length) this.#save();
   }
 
-  /** Call it before a container is created. A tag stands for the image that got it last. */
+  /**
+   * Marks an image as used. Call this before creating a container. If several images have had the
+   * same tag, the image that was recorded last is marked.
+   */
   use(name: string): void {
     const normalized = normalizeImageName(name);
     const image = [...this.#byId.values()].findLast(({ names }) => names.includes(normalized));
@@ -141,10 +153,12 @@ export class PulledImages {
         return result;
       } catch (error) {
         if (!(error instanceof Error && NO_SPACE.test(error.message))) throw error;
+
         const { unneeded, older } = await this.#listRemovable();
         for (const each of [...unneeded, ...older])
           if (this.#removalCount < countBefore + batchSize) await this.#remove(each);
         if (this.#removalCount > countBefore) continue;
+
         this.#setWithoutSpace(name);
         error.message +=
           ". No further old image can be removed: free some space on the engine's disk";
@@ -169,6 +183,7 @@ export class PulledImages {
     if (this.#withoutSpace !== null && clock.nowMs() - this.#withoutSpace.at > NO_SPACE_REPORT_MS)
       this.#setWithoutSpace(null);
     if (advisor === null || this.#byId.size === 0 || clock.nowMs() < this.#nextPassAt) return;
+
     const shortMs = Math.min(imageRetentionMs, SHORT_RETENTION_MS);
     this.#nextPassAt = Number.POSITIVE_INFINITY;
     const count = this.#byId.size;
@@ -180,6 +195,7 @@ export class PulledImages {
     } catch (error) {
       logger.log('info', 'old images could not be listed', { error: (error as Error).message });
     }
+
     if (this.#byId.size !== count || [...this.#byId.values()].some(isUnsaved)) this.#save();
     this.#nextPassAt = clock.nowMs() + shortMs;
   }
@@ -187,6 +203,7 @@ export class PulledImages {
   async #removeUnusedSince(since: MonotonicTime, advisor: ImageAdvisor): Promise<void> {
     const old = await this.#listUnusedSince(since);
     if (old.length === 0) return;
+
     const unneeded = new Set((await advisor.judge(old.flatMap(({ names }) => names))).unneeded);
     for (const each of old) {
       const { id, image, names } = each;
@@ -203,8 +220,10 @@ export class PulledImages {
   async #listRemovable(): Promise<{ unneeded: UnusedImage[]; older: UnusedImage[] }> {
     const unused = await this.#listUnusedSince(Number.POSITIVE_INFINITY);
     if (this.#advisor === null || unused.length === 0) return { unneeded: [], older: [] };
+
     const verdict = await this.#advisor.judge(unused.flatMap(({ names }) => names));
     const allowed = new Set([...verdict.unneeded, ...verdict.older]);
+
     const getRank = ({ names }: UnusedImage): number =>
       Math.max(-1, ...names.map((name) => verdict.older.indexOf(name)));
     const removable = unused
@@ -239,14 +258,16 @@ export class PulledImages {
       (await this.#docker.listImages()).map((each) => [each.Id, listTags(each)]),
     );
     const used = new Set(await this.#docker.listUsedImages());
+
     let room = MAX_REPORTED_IMAGES;
     return recorded.flatMap(([id, image]) => {
       const tags = present.get(id);
-      // An image to which somebody else has given a tag is theirs.
+      // If somebody else has tagged the image, it is no longer the worker's to remove.
       if (!tags?.every((tag) => image.names.includes(normalizeImageName(tag)))) {
         if (tags === undefined) this.#byId.delete(id);
         return [];
       }
+
       if (used.has(id)) image.usedAt = this.#options.clock.nowMs();
       const names = [...tags, ...image.names.filter(isDigest)];
       if (used.has(id) || image.usedAt >= since || names.length > room) return [];
@@ -262,6 +283,7 @@ export class PulledImages {
       image.savedUsedAt = image.usedAt;
       return [id, image.names, Math.round(clock.wallMs() - (clock.nowMs() - image.usedAt))];
     });
+
     try {
       replaceFileSync(this.#file, JSON.stringify(rows));
     } catch (error) {

@@ -9,11 +9,13 @@ const RESTART_S = 10;
 const GRACE_S = 5;
 
 /**
- * Waits for the worker to exit, which closes stdin. Unless the worker wrote a line first, it stops
- * and removes all containers whose name ends with this start of the worker. A restarted worker
- * renames those that it adopts. This is text, because the package may be gone when it runs. So it
- * repeats `DockerClient.ignoresStop`, the second list of `DockerClient.list`, and the marks of
- * stop-marks.ts.
+ * The reaper's program. It waits for the worker to exit, which closes stdin. Unless the worker
+ * wrote a line first, the reaper then stops and removes all containers whose name ends with the
+ * worker's `start` id. A restarted worker saves the containers that it adopts by renaming them.
+ *
+ * The program is a string, because the package's files may be gone by the time it runs. It
+ * therefore duplicates `DockerClient.ignoresStop`, the Podman fallback of `DockerClient.list`, and
+ * the marks of stop-marks.ts.
  */
 const SCRIPT = `
 const [title, socketPath, start, restartS, graceS] = process.argv.slice(1);
@@ -60,7 +62,10 @@ process.stdin.on('data', () => process.exit()).on('close', async () => {
 });`;
 
 const SHELL = '/bin/sh';
-/** A shell waits with less memory than Node.js, which an upgrade may move meanwhile. */
+/**
+ * A shell does the waiting, because it needs less memory than Node.js. If an upgrade has moved the
+ * Node.js binary in the meantime, the shell falls back on `node` from the PATH.
+ */
 const WAIT = 'read -r line && exit; [ -x "$0" ] && exec "$0" "$@"; exec node "$@"';
 
 /** Removes the containers of a worker that was killed and does not restart. */
@@ -76,13 +81,14 @@ export class ContainerReaper {
     const title = `quorate-container-reaper ${socket}`;
     const args = ['-e', SCRIPT, title, resolve(socket), start, String(restartS), String(graceS)];
     const options: SpawnOptions = {
-      // In its own session: Ctrl-C in the worker's terminal must not end it.
+      // The reaper gets its own session, so that Ctrl-C in the worker's terminal does not end it.
       detached: true,
       stdio: ['pipe', 'ignore', 'ignore'],
       // A deployment may remove the worker's directory, and the modules that it preloads.
       cwd: '/',
       env: { ...process.env, NODE_OPTIONS: '' },
     };
+
     this.#child = existsSync(SHELL)
       ? spawn(SHELL, ['-c', WAIT, process.execPath, ...args], options)
       : spawn(process.execPath, args, options);
@@ -95,6 +101,7 @@ export class ContainerReaper {
         },
       ),
     );
+
     const { stdin } = this.#child;
     stdin?.on('error', () => {});
     this.#child.unref();

@@ -31,6 +31,7 @@ export async function findRegistryLogin(
   const variable = parseConfig(environment['DOCKER_AUTH_CONFIG'] ?? '', 'DOCKER_AUTH_CONFIG');
   const override = findStoredLogin(variable, registry);
   if (override !== null) return override;
+
   const config = readDockerConfig(environment);
   const helper =
     findEntry(config.credHelpers, registry) ??
@@ -90,11 +91,13 @@ async function callHelper(
       if (error === null) resolve(stdout);
       else if (stdout.includes('credentials not found')) resolve('');
       else if (error.code === 'ENOENT') reject(new Error(`${program} is not in the worker's PATH`));
-      // Its output may hold credentials, and anyone who may read the task sees this message.
+      // Omit the helper's output. It may hold credentials, and anyone who may read the task sees
+      // this message.
       else reject(new Error(`'${program} get' failed (${error.code ?? error.signal})`));
     });
     stdin?.on('error', () => {}).end(serveraddress);
   });
+
   const { Username, Secret }: { readonly Username?: string; readonly Secret?: string } =
     parseConfig(response, `the output of ${program}`);
   if (!Secret) return null;

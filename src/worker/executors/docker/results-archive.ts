@@ -10,7 +10,10 @@ import { RESULTS_FILE } from '../results.js';
 import { checkValueFile, NO_VALUE, VALUE_FILE, type ValueFile } from '../value-file.js';
 import type { DockerClient } from './client.js';
 
-/** An archive begins with the size, so the results go to a file first. It has no name. */
+/**
+ * Opens a temporary file that is already unlinked. The results are written to this file first,
+ * because a tar entry must state its size before its content.
+ */
 export async function openResultsFile(): Promise<FileHandle> {
   const directory = await mkdtemp(join(tmpdir(), 'quorate-results-'));
   return open(join(directory, RESULTS_FILE), 'wx+').finally(() =>
@@ -25,6 +28,7 @@ export async function putFiles(
   files: readonly ResolvedFile[],
 ): Promise<void> {
   if (files.length === 0) return;
+
   const { default: tar } = await import('tar-stream');
   const archive = tar.pack();
   for (const { target, content } of files)
@@ -42,6 +46,7 @@ export async function copyFiles(
   const { default: tar } = await import('tar-stream');
   const archive = tar.pack();
   archive.entry({ name: VALUE_FILE, mode: 0o666 }, '');
+
   if (results === null) archive.finalize();
   else {
     const { size } = await results.stat();
@@ -52,6 +57,7 @@ export async function copyFiles(
     // The archive ends with an error if the file cannot be read, and so does the request.
     content.on('error', (error) => archive.destroy(error)).pipe(entry);
   }
+
   await docker.extract(id, archive);
 }
 
@@ -76,6 +82,7 @@ export async function lookUpOwner(docker: DockerClient, id: string, owner: strin
       .map((line) => line.split(':'));
     return entries.find(([name, , number]) => key === name || key === number) ?? [];
   };
+
   const [, , uid = user, ownGid = '0'] = await lookUp('/etc/passwd', user);
   const gid = group === undefined ? ownGid : ((await lookUp('/etc/group', group))[2] ?? group);
   return { uid: Number(uid), gid: Number(gid) };
@@ -97,13 +104,17 @@ export async function fetchValueFile(
       entries.on('error', reject).on('finish', () => reject(new Error(`it sent no ${path}`)));
       archive.on('error', (error) => entries.destroy(error)).pipe(entries);
     });
+
   return (await docker.readArchive(id, path, readFirstEntry)) ?? NO_VALUE;
 }
 
 /** The bits of a mode that Go's io/fs calls ModeType. A regular file has none of them. */
 const MODE_TYPE = 0x8f28_0000;
 
-/** Podman's archive has the target of a link, so only this header shows what the path is. */
+/**
+ * Reads the response header that describes the archived path. Podman follows a symbolic link when
+ * it builds an archive, so only this header shows whether the path is a link.
+ */
 export function getPathStat(archive: Readable): { mode?: number; linkTarget?: string } {
   const stat = (archive as IncomingMessage).headers['x-docker-container-path-stat'];
   return typeof stat === 'string' ? JSON.parse(`${Buffer.from(stat, 'base64')}`) : {};

@@ -20,7 +20,7 @@ export type StopMark = 'interrupted' | 'ignoring';
 const findMark = (name: string) =>
   (/\.(interrupted|ignoring)\./.exec(name)?.[1] ?? null) as StopMark | null;
 
-/** `name` has no mark. */
+/** Inserts a mark into a container name that does not have one yet. */
 export const withMark = (name: string, mark: StopMark | null): string =>
   mark === null ? name : name.replace('.', `.${mark}.`);
 

@@ -7,7 +7,10 @@ import { readFileSync } from 'node:fs';
 import { pause } from '../../../client/retry.js';
 import type { Clock } from '../../../shared/clock.js';
 
-/** The first check is early, because a process that was never seen cannot be missed later. */
+/**
+ * The first check comes early, because the worker can notice that a process has ended only if it
+ * has seen the process running before.
+ */
 const FIRST_CHECK_MS = 2000;
 export const EXIT_CHECK_MS = 30_000;
 /** How long an engine may claim that a container is running after its process has ended. */

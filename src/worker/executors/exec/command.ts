@@ -10,10 +10,12 @@ export function runBeside(
   argv: readonly string[],
   output: CommandOutput,
 ): RunningCommand {
-  // A supervisor removes the scratch directory that it was given, and this one is the instance's.
+  // A supervisor removes the scratch directory that it is given. Give it none, because the instance
+  // still needs that directory.
   const program = { ...instance, argv, mergeOutput: false, scratch: '' };
   let exitCode = 0;
   supervisor.openInput();
+
   const exited = new Promise<number>((resolve, reject) => {
     supervisor.run(program, {
       output(stream, chunk) {
@@ -33,6 +35,7 @@ export function runBeside(
       onLost: (reason) => reject(new Error(`its supervisor has ended (${reason})`)),
     });
   });
+
   return {
     exited: exited.finally(() => supervisor.close()),
     write: (bytes, onDrained) => supervisor.writeInput(bytes, onDrained),

@@ -11,7 +11,8 @@ let nullDevice: number | undefined;
 /**
  * Extends the option `stdio` of `spawn`, so that the child has /dev/null in place of every other
  * descriptor that it would inherit, such as that of `--token-file /dev/fd/63`. Node.js cannot close
- * them, but it replaces them before it switches users. `masked` lists their numbers.
+ * such descriptors in the child, but it can replace them, and does so before it switches users.
+ * `masked` lists the numbers of the replaced descriptors.
  */
 export function maskDescriptors(wanted: readonly Stdio[]): {
   readonly stdio: Stdio[];

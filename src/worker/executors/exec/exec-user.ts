@@ -37,12 +37,14 @@ export function chooseExecUser(
     const user = findUser(DEFAULT_USER) ?? (development ? null : findUser(NOBODY));
     return user !== null && succeedsAs(user, 'true') ? user : null;
   }
+
   if (requested === String(ownUid)) return null;
   const user = findUser(requested);
   if (user === null)
     throw new ExecUserError(
       `there is no user "${requested}" on this machine: create it, or give a numeric user id`,
     );
+
   if (user.uid === ownUid) return null;
   // Root is required: otherwise programs would inherit the worker's capability to switch users.
   if (ownUid !== 0 || !succeedsAs(user, 'true'))
@@ -80,6 +82,7 @@ function findUser(nameOrId: string): ExecUser | null {
       ? { name: nameOrId, uid: id, gid: id, groups: [id], home: null }
       : null;
   }
+
   const [name = '', , uid, gid, , home = ''] = entry;
   const groups = spawnSync('id', ['-G', '--', name], { encoding: 'utf8' }).stdout?.match(
     /\d+/g,

@@ -112,12 +112,14 @@ export function createExecExecutor(options: ExecOptions): ExecExecutor {
   const { user = null } = options;
   const scratches = new ScratchDirectories(options.nodeId, user, options.logger);
   const watch = new ScratchWatch(options.clock);
+
   const base = ownLoginVariables();
   const environment = options.environment ?? process.env;
   for (const name of INHERITED_VARIABLES) {
     const value = environment[name];
     if (value !== undefined) base[name] = value;
   }
+
   return {
     isolation: launchers.isolation,
     start(
@@ -128,11 +130,13 @@ export function createExecExecutor(options: ExecOptions): ExecExecutor {
       const { run, config } = assignment;
       if (run.type !== 'exec')
         return finishedAttempt(failure(`exec executor: cannot run a task of type ${run.type}`));
+
       const cannotStart = (reason: string): RunningAttempt =>
         finishedAttempt(failure(`cannot start ${run.argv[0]}: ${reason}`));
       const settings = { ...PROGRAM_OPTIONS, ...run };
       const { lease, sandbox } = allocated;
       const watchdog = lease === undefined ? null : new Watchdog(assignment, lease, options.clock);
+
       const variables = {
         ...(allocated === NO_ATTEMPT_RESOURCES ? null : toEnvironment(allocated, base, config)),
         ...toTraceVariables(assignment),
@@ -149,6 +153,7 @@ export function createExecExecutor(options: ExecOptions): ExecExecutor {
         )
       )
         return cannotStart('its arguments, environment and directory must not contain NUL');
+
       const cwd = chooseDirectory(run.cwd, user, sandbox);
       const { resources = { cpuMillis: 0, memoryMiB: 0 } } = assignment;
       let group: AttemptCgroup | null;
@@ -161,6 +166,7 @@ export function createExecExecutor(options: ExecOptions): ExecExecutor {
       } catch (error) {
         return cannotStart(`its control group cannot be created (${(error as Error).message})`);
       }
+
       try {
         scratch = scratches.create((path) => {
           if (readResults !== undefined)
@@ -179,6 +185,7 @@ export function createExecExecutor(options: ExecOptions): ExecExecutor {
           `its scratch directory cannot be created (${(error as Error).message}); check the worker's TMPDIR`,
         );
       }
+
       const login =
         user === null ? null : { ...loginVariables(user.name), HOME: user.home ?? scratch };
       const program = {
@@ -203,11 +210,13 @@ export function createExecExecutor(options: ExecOptions): ExecExecutor {
         bindsLowPorts: allocated.instance?.ports.some(({ port }) => port < FIRST_UNPRIVILEGED_PORT),
         readOnlyPaths: allocated.volumes?.flatMap(({ path, readOnly }) => (readOnly ? path : [])),
       } satisfies Program;
+
       const prepared =
         readResults &&
         prepareResults(assignment, { readResults, output }, resultsFile as number).then(
           (results) => void Object.assign(program.environment, results),
         );
+
       const attempt: ExecAttempt = new ExecAttempt({
         assignment,
         program,
@@ -225,6 +234,7 @@ export function createExecExecutor(options: ExecOptions): ExecExecutor {
           watch.delete(scratch, scratches.remove(scratch));
         },
       });
+
       running.add(attempt);
       watch.add(scratch, (reason) => attempt.evict(reason));
       return attempt;
@@ -239,7 +249,10 @@ export function createExecExecutor(options: ExecOptions): ExecExecutor {
   };
 }
 
-/** A program of another user, or in a sandbox, does not start in the worker's directory, so it needs an absolute path. */
+/**
+ * Chooses a program's working directory. A program that runs as another user, or in a sandbox, does
+ * not start in the worker's directory, so a relative path must be made absolute.
+ */
 function chooseDirectory(
   cwd: string | null,
   user: ExecUser | null,
@@ -313,9 +326,7 @@ class ExecAttempt implements RunningAttempt, ProgramEvents {
    */
   #interrupted = false;
   #killed = false;
-  /**
-   * Set if the program was killed because its scratch directory grew too large. It is the reason.
-   */
+  /** The reason for killing the program if its scratch directory grew too large, or else null. */
   #eviction: string | null = null;
   /** One of the attempt's processes has survived SIGKILL. */
   #survived = false;
@@ -447,6 +458,7 @@ class ExecAttempt implements RunningAttempt, ProgramEvents {
       this.#release(launcher);
       return;
     }
+
     this.#launcher = launcher;
     launcher.run(this.#context.program, this);
     this.#context.onStarted?.();
@@ -461,8 +473,10 @@ class ExecAttempt implements RunningAttempt, ProgramEvents {
       this.#signalled = true;
       this.#launcher?.stop(signalNumber(this.#context.settings.stopSignal) ?? 15);
     }
+
     const killAt = this.#context.clock.nowMs() + graceMs;
     if (this.#killed || killAt >= this.#killAt) return;
+
     this.#killAt = killAt;
     this.#timer?.cancel();
     this.#timer = this.#context.clock.after(graceMs / 2, () => {
@@ -506,6 +520,7 @@ class ExecAttempt implements RunningAttempt, ProgramEvents {
       signal: name,
       ...output.result(),
     };
+
     const ranToEnd =
       mayRunToEnd(this.#stopReason) && code !== null && !this.#interrupted && !this.#killed;
     if (this.#stopReason !== null && !ranToEnd) {
@@ -516,6 +531,7 @@ class ExecAttempt implements RunningAttempt, ProgramEvents {
       return { ...createOutcome('failed', this.#startError), rejected: true };
     if (this.#eviction !== null && code !== 0)
       return codedFailure('outOfDisk', this.#eviction, fields);
+
     const cause =
       signal === null ? `exited with code ${code}` : `killed by ${name ?? `signal ${signal}`}`;
     // Check this before the exit code, because a shell pipeline exits with 0 if only its first
@@ -533,6 +549,7 @@ class ExecAttempt implements RunningAttempt, ProgramEvents {
         `the node ran out of memory for tasks, and the kernel killed a process of this one (${cause})`,
         fields,
       );
+
     if (code !== 0) return createOutcome('failed', { ...fields, error: cause });
     if (assignment.instance !== undefined) return createOutcome('succeeded', fields);
     if (exhausted === 'possibly')

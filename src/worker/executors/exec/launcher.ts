@@ -20,13 +20,13 @@ export interface Program {
   readonly stopScope?: ProgramOptions['stopScope'];
   /** Directories of the control groups that the program joins before it starts. */
   readonly groups: readonly string[];
-  /** With a `user`: it keeps CAP_NET_BIND_SERVICE. Only a supervisor can arrange that. */
+  /** Lets a program with a `user` keep CAP_NET_BIND_SERVICE. Only a supervisor can arrange that. */
   readonly bindsLowPorts?: boolean | undefined;
-  /** Directories that it cannot change, if it has a supervisor that may mount. */
+  /** Directories that the program cannot change. This needs a supervisor that may mount. */
   readonly readOnlyPaths?: readonly string[] | undefined;
   /**
-   * It reads what the worker sends from descriptor 3, and answers on descriptor 4. Its launcher
-   * must not be reused.
+   * Whether the program reads the worker's messages from descriptor 3, and answers on descriptor 4.
+   * The launcher of such a program must not be reused.
    */
   readonly hasChannel?: boolean;
 }
@@ -43,8 +43,9 @@ export interface ProgramExit {
 export type StartPhase = 'fork' | 'group' | 'mount' | 'user' | 'chdir' | 'exec';
 
 /**
- * Why a program did not start. The process that was to become the program finds this out, as the
- * program's user. The worker never looks at a path of a task: it could block, and has more rights.
+ * Why a program did not start. The child process finds this out itself, running as the program's
+ * user. The worker never accesses a path that a task names, because the access could block, and
+ * because the worker has more rights than the task.
  */
 export interface StartFailure {
   readonly phase: StartPhase;
@@ -61,7 +62,7 @@ export interface ProgramEvents {
   output(stream: OutputStream, chunk: Uint8Array): void;
   /** Bytes from descriptor 4. `output` has got everything that was written before them. */
   onChannelData?(chunk: Uint8Array): void;
-  /** `onEmpty` follows. */
+  /** The program could not be started. A call of `onEmpty` follows. */
   onStartError(failure: StartFailure): void;
   /** The stop signal went to a process that may react to it. */
   onInterrupted(): void;
@@ -81,7 +82,10 @@ export interface ProcessLauncher {
   send(text: string): void;
   /** The program sees the end of its input or channel, after what was sent. */
   endInput(): void;
-  /** Signals each process of the attempt once. Pipe readers may get it after their writers exit. */
+  /**
+   * Signals each process of the attempt once. A process that reads from a pipe may get the signal
+   * only after the pipe's writers have exited.
+   */
   stop(signal: number): void;
   /** Sends the signal to the processes that did not get it yet. */
   signalRemaining(): void;
@@ -89,7 +93,7 @@ export interface ProcessLauncher {
   kill(): void;
   /** Closes the launcher. What still runs there is killed. */
   close(): void;
-  /** Whether it can run another program after `onEmpty`. */
+  /** Whether the launcher can run another program after `onEmpty`. */
   readonly reusable: boolean;
   /** The ancestor of all processes of its programs, if there is one. */
   readonly pid?: number | undefined;

@@ -49,7 +49,10 @@ export class LauncherPool {
     return this.#idle.pop() ?? (await this.#create(await this.isolation));
   }
 
-  /** A supervisor outside the pool, in every mode, because only a supervisor can guard an input. */
+  /**
+   * Starts a supervisor outside the pool, whatever the isolation mode. Only a supervisor can guard
+   * the stdin of a command.
+   */
   async createSupervisor(): Promise<Supervisor> {
     const { clock, maxOpenFiles } = this.#options;
     const namespace = (await this.isolation) === 'namespace';
@@ -95,10 +98,12 @@ export class LauncherPool {
         : process.getuid?.() === 0
           ? ['namespace', 'tree', 'group']
           : ['tree', 'group'];
+
     const failures: Record<string, string> = {};
     for (const mode of modes) {
       try {
-        // Elsewhere a supervisor starts, but can neither adopt orphans nor find them in /proc.
+        // On other systems a supervisor would start, but it could neither adopt orphans nor find
+        // them in /proc.
         if (mode !== 'group' && !isLinux) throw new Error(`the isolation ${mode} needs Linux`);
         this.release(await this.#create(mode));
         const weak = mode === 'group' && isolation === null;
@@ -111,6 +116,7 @@ export class LauncherPool {
         failures[mode] = (error as Error).message;
       }
     }
+
     throw new Error(`programs cannot run here: ${JSON.stringify(failures)}`);
   }
 }

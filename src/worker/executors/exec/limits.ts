@@ -35,9 +35,11 @@ export interface AttemptCgroup {
   /** The program joins each of these before it starts. */
   readonly directories: readonly string[];
   /**
-   * Whose memory ran out, if the kernel has killed a process of the attempt for that reason, else
-   * null. `killed` says whether the program ended by SIGKILL. Call it once, before `remove`.
-   * With `possibly`, a process was killed that may have been one of this attempt.
+   * Says whether the kernel has killed a process of the attempt for lack of memory, and whose
+   * memory ran out: the task's own or the node's. `possibly` means that a process was killed, but
+   * that it may have belonged to another attempt. Returns null if there was no such kill.
+   *
+   * `killed` says whether the program ended by SIGKILL. Call this once, before `remove`.
    */
   outOfMemory(killed: boolean): 'task' | 'node' | 'possibly' | null;
   /** Missing if the attempt has no group of its own. */
@@ -95,6 +97,7 @@ export class CgroupLimits {
     if (memory.version !== cpu.version)
       throw new Error('the control groups for memory and processor time have different versions');
     for (const { directory } of [memory, cpu]) accessSync(directory, constants.W_OK);
+
     const hasPids =
       pids?.version === memory.version &&
       (pids.version === 1 ||
@@ -107,6 +110,7 @@ export class CgroupLimits {
     };
     this.#version = memory.version;
     this.#clock = clock;
+
     this.maxMemoryMiB = maxTaskMemoryMiB(options.maxMemoryMiB);
     const kernelLimits = ['pid_max', 'threads-max'].map((file) =>
       Number(tryReadFile(`/proc/sys/kernel/${file}`) ?? 32_768),
@@ -121,6 +125,7 @@ export class CgroupLimits {
       options.maxProcesses ?? DEFAULT_MAX_PROCESSES,
       Math.ceil(this.#maxPoolProcesses / 2),
     );
+
     if (memory.version === 2) enableChildLimits(memory.directory, this.#controllers);
     this.#removeOrphans();
     // Every program needs a group, so find out now whether that works.
@@ -138,6 +143,7 @@ export class CgroupLimits {
     const cpu = cpuMillis > 0 ? join(this.#pool.cpu, name) : null;
     const pids = this.#pool.pids === null ? null : join(this.#pool.pids, name);
     const directories = distinct([memory, cpu, pids]);
+
     const group: AttemptCgroup = {
       directories,
       outOfMemory: () => {
@@ -147,6 +153,7 @@ export class CgroupLimits {
       measure: () => measureGroup(this.#version, memory),
       remove: () => this.#remove(directories),
     };
+
     try {
       this.#ensurePool();
       for (const directory of directories) mkdirSync(directory);
@@ -161,6 +168,7 @@ export class CgroupLimits {
       this.#remove([...directories, ...this.#poolDirectories], 1);
       throw error;
     }
+
     return group;
   }
 
@@ -222,6 +230,7 @@ export class CgroupLimits {
       writeFileSync(join(group, 'cpu.max'), `${quotaUs} ${CPU_PERIOD_US}`);
       return;
     }
+
     writeFileSync(join(group, 'cpu.cfs_period_us'), String(CPU_PERIOD_US));
     try {
       writeFileSync(join(group, 'cpu.cfs_quota_us'), String(quotaUs));
@@ -255,7 +264,11 @@ export class CgroupLimits {
   }
 }
 
-/** The group for the pool. An earlier worker of this process, or its agent, may have left it. */
+/**
+ * Returns the control group in which the pool is created. That is normally this process's own
+ * group. But an earlier worker or the agent may already have moved the process into WORKER_GROUP,
+ * and then it is the parent of that group.
+ */
 function findParentGroup(controller: CgroupController): CgroupPath | null {
   const own = findOwnCgroup(controller);
   return own?.version === 2 && basename(own.directory) === WORKER_GROUP
@@ -264,8 +277,9 @@ function findParentGroup(controller: CgroupController): CgroupPath | null {
 }
 
 /**
- * Must be called before a process starts children, if it or one of them will start a worker later.
- * They would otherwise stay in its group, and prevent `enableChildLimits`.
+ * Moves this process into WORKER_GROUP. If this process or one of its children will start a worker
+ * later, call this before starting any children. The children would otherwise stay in the original
+ * control group, and make `enableChildLimits` fail.
  */
 export function enterWorkerGroup(): void {
   const parent = findParentGroup('memory');
@@ -285,6 +299,7 @@ function enableChildLimits(directory: string, controllers: string): void {
   const own = join(directory, WORKER_GROUP);
   mkdirSync(own, { recursive: true });
   writeFileSync(join(own, 'cgroup.procs'), String(process.pid));
+
   try {
     writeFileSync(join(directory, 'cgroup.subtree_control'), controllers);
   } catch (error) {

@@ -15,6 +15,7 @@ export function withNoNewPrivileges(
   { user, environment }: Program,
 ): { readonly command: readonly string[]; readonly environment: Program['environment'] } {
   if (user === null || process.platform !== 'linux') return { command, environment };
+
   const variables = Object.entries(environment);
   const late = variables.filter(([name]) => LOADER_VARIABLE.test(name));
   const assignments = late.map(([name, value]) => `${name}=${value}`);

@@ -41,10 +41,12 @@ export class OutputPipes {
       opened.push(fd);
       return fd;
     };
+
     try {
       const [out, err] = [join(directory, 'stdout'), join(directory, 'stderr')];
       // A program that runs as another user can open them by name, too.
       await run('mkfifo', ['-m', '666', out, err]);
+
       const reading = [out, err].map((path) =>
         open(path, constants.O_RDONLY | constants.O_NONBLOCK),
       ) as [number, number];

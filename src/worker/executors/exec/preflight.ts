@@ -25,7 +25,10 @@ for name do
   locate "$1" || fail "its interpreter $1 is not found"
 done`;
 
-/** A shell looks for the programs, with the user, directory and variables that they would have. */
+/**
+ * Checks that a service's programs exist. A shell looks for them, with the same user, directory and
+ * variables that the programs would have.
+ */
 export function findPrograms(
   assignment: Assignment,
   start: (assignment: Assignment) => RunningAttempt,
@@ -35,6 +38,7 @@ export function findPrograms(
   const programs = [program, ...(assignment.preflight?.programs ?? [])];
   const argv = ['/bin/sh', '-c', SCRIPT, 'sh', ...programs.filter((each) => !isInVolume(each))];
   const shell = start({ ...assignment, run: { ...run, argv } });
+
   return {
     stop: (reason, graceMs) => shell.stop(reason, graceMs),
     done: shell.done.then((outcome) => {

@@ -53,6 +53,7 @@ export class ProcessGroup implements ProcessLauncher {
     this.#stopScope = program.stopScope;
     const ends = this.#ends as WriteEnds;
     this.#pipes.onChunk = (stream, chunk) => events.output(stream, chunk);
+
     const failed = (error: NodeJS.ErrnoException): void => {
       this.close();
       events.onStartError({
@@ -61,6 +62,7 @@ export class ProcessGroup implements ProcessLauncher {
       });
       events.onEmpty();
     };
+
     try {
       const stderr = mergeOutput ? ends.stdout : ends.stderr;
       const channel = program.hasChannel ? (['pipe', 'pipe'] as const) : [];
@@ -72,10 +74,12 @@ export class ProcessGroup implements ProcessLauncher {
         stderr,
         ...channel,
       ]);
+
       const { command, environment } = withNoNewPrivileges(
         toStartCommand(program, masked),
         program,
       );
+
       const child = spawn(command[0] as string, command.slice(1), {
         env: environment,
         // The worker's directory can be below one that the user may not enter.
@@ -91,9 +95,11 @@ export class ProcessGroup implements ProcessLauncher {
         if (child.pid === undefined) failed(error);
       });
       if (child.pid === undefined) return;
+
       this.#reaper.add(child.pid);
       confine(child, program, events);
       if (program.hasChannel) this.#openChannel(child, events);
+
       let report = '';
       (child.stdio[3] as Readable)
         .setEncoding('utf8')
@@ -101,6 +107,7 @@ export class ProcessGroup implements ProcessLauncher {
         .on('data', (text: string) => {
           report = (report + text).slice(0, MAX_REPORT_LENGTH);
         });
+
       // 'close' comes after the report was read.
       child.on('close', (code, signal) => {
         if (report !== '') events.onStartError(parseStartFailure(report));
@@ -127,7 +134,9 @@ export class ProcessGroup implements ProcessLauncher {
         this.#pipes.drain();
         events.onChannelData?.(chunk);
       });
-    // A descendant that has inherited the channel would hold back 'close'.
+
+    // Close the channel soon after the exit. Otherwise a descendant that has inherited the channel
+    // would delay the 'close' event.
     child.on('exit', () =>
       this.#clock.after(CHECK_MS, () => {
         input.destroy();
@@ -147,6 +156,7 @@ export class ProcessGroup implements ProcessLauncher {
   stop(signal: number): void {
     const pid = this.#child?.pid;
     if (pid === undefined) return;
+
     this.#events?.onInterrupted();
     const isMain = this.#stopScope === 'main' || hasClaimedDescendants(pid);
     if (isMain && !this.#killed) void this.#signalRoots(pid, signal);
@@ -161,13 +171,16 @@ export class ProcessGroup implements ProcessLauncher {
         signalled.add(pid);
         sendSignal(pid, signal);
       }
+
       await sleep(this.#clock, ORPHAN_CHECK_MS);
-      // Without `ps`, the rest of the group follows the program at once.
+      // Without `ps`, signal the whole group as soon as the program itself has ended.
       roots = await listGroupRoots(group).catch(() => (this.#timer === null ? [] : [-group]));
     }
   }
 
-  /** Pipe readers are not treated differently here. */
+  /**
+   * Does nothing, because this launcher does not delay the signal for processes that read pipes.
+   */
   signalRemaining(): void {}
 
   kill(): void {
@@ -191,12 +204,14 @@ export class ProcessGroup implements ProcessLauncher {
     } catch (error) {
       if ((error as NodeJS.ErrnoException).code === 'ESRCH') remaining = false;
     }
+
     if (remaining) {
       this.#timer = this.#clock.after(CHECK_MS, () =>
         this.#checkGroup(events, this.#killed ? sinceKillMs + CHECK_MS : 0),
       );
       return;
     }
+
     this.#reaper.remove(pid);
     // From now on the system can use the number for another group.
     this.#child = null;
@@ -213,13 +228,16 @@ export class ProcessGroup implements ProcessLauncher {
   }
 }
 
-/** A negative `pid` is a group. A stopped process must continue to receive the signal. */
+/**
+ * Signals a process, or a group if `pid` is negative. SIGCONT follows, because a stopped process
+ * cannot react to the signal until it is resumed.
+ */
 function sendSignal(pid: number, signal: number): void {
   try {
     process.kill(pid, signal);
     process.kill(pid, 'SIGCONT');
   } catch {
-    // ESRCH: it has ended.
+    // ESRCH: the process has already ended.
   }
 }
 
@@ -234,6 +252,7 @@ function confine(
   } catch {
     // This is not Linux, or the program has already exited.
   }
+
   stdin?.on('error', () => {});
   try {
     for (const group of groups) writeFileSync(`${group}/cgroup.procs`, String(pid));

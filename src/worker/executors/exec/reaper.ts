@@ -28,8 +28,9 @@ for group in $groups; do kill -s KILL -- "-$group" 2>/dev/null; done
 
 /**
  * Ends the programs of a worker that crashed or was killed with SIGKILL. The reaper is a shell in
- * its own session that knows the process groups of the programs. Its input ends with the worker. It
- * is started with the first program.
+ * its own session, which is started with the first program. The worker tells the reaper the process
+ * group of each program. When the worker dies, the reaper's stdin closes, and the reaper ends those
+ * groups.
  */
 export class ProcessReaper {
   readonly #logger: Logger;
@@ -39,7 +40,10 @@ export class ProcessReaper {
   #missing = false;
   #warned = false;
 
-  /** `kills` is for programs that outlast SIGTERM and SIGINT. The reaper then does so too. */
+  /**
+   * Set `kills` for programs that survive SIGTERM and SIGINT. The reaper then ignores those signals
+   * too, and ends the programs with SIGKILL at once.
+   */
   constructor(logger: Logger, { kills = false } = {}) {
     this.#script = createScript(kills);
     this.#logger = logger;
@@ -63,6 +67,7 @@ export class ProcessReaper {
 
   #open(): void {
     if (this.#missing) return;
+
     let shell: ChildProcess;
     try {
       shell = spawn('/bin/sh', ['-c', this.#script], {
@@ -76,6 +81,7 @@ export class ProcessReaper {
       this.#failed(error as NodeJS.ErrnoException);
       return;
     }
+
     shell.on('error', (error) => {
       if (this.#shell === shell) this.#shell = null;
       this.#failed(error);
@@ -87,10 +93,12 @@ export class ProcessReaper {
     shell.on('spawn', () => {
       this.#warned = false;
     });
+
     shell.stdin?.on('error', () => {});
     shell.unref();
     // Without a free file descriptor (EMFILE) there is no pipe.
     (shell.stdin as unknown as { unref(): void } | undefined)?.unref();
+
     this.#shell = shell;
     for (const group of this.#groups) this.#send('+', group);
   }

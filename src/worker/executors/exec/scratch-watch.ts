@@ -11,7 +11,10 @@ const MAX_BYTES_PER_MS = 4 * MEBI;
 /** The pause after a measurement that evicted nothing, in multiples of the time that it took. */
 const PAUSE_FACTOR = 4;
 
-/** A manager only warns at this level. It refuses tasks at half of it, or less. */
+/**
+ * How many bytes programs must leave free on a disk of this size. With this much left, a manager
+ * only warns. It begins to refuse tasks at half of the reserve, or less.
+ */
 const getReserve = (sizeBytes: number): number =>
   Math.min(Math.max(sizeBytes / 20, 256 * MEBI), 2048 * MEBI, sizeBytes / 4);
 
@@ -59,6 +62,7 @@ export class ScratchWatch {
     const evictedBytes = sum(this.#evictedBytes.values());
     const { bsize, blocks, bavail } = await statfs(parent);
     if (blocks === 0) return MAX_CHECK_MS;
+
     const freeBytes = bavail * bsize + evictedBytes;
     const reserveBytes = getReserve(blocks * bsize);
     const spareBytes = freeBytes - reserveBytes;
@@ -66,14 +70,18 @@ export class ScratchWatch {
       this.#lastFreeBytes = Number.POSITIVE_INFINITY;
       return Math.min(MAX_CHECK_MS, spareBytes / MAX_BYTES_PER_MS);
     }
+
     const paths = [...this.#byPath.keys()].filter((path) => !this.#evictedBytes.has(path));
     if (paths.length === 0 || Math.abs(this.#lastFreeBytes - freeBytes) < MEBI) return 0;
     this.#lastFreeBytes = freeBytes;
+
     const startedAt = this.#clock.nowMs();
     const sizes = await measure(paths);
-    // If they hold little, something else has filled the disk, and a program may be clearing it.
+    // If the scratch directories hold little, something else has filled the disk. Evict nothing,
+    // because one of the programs may be cleaning up.
     if (sum(sizes.values()) <= Math.max(freeBytes, reserveBytes / 4))
       return Math.min(MAX_CHECK_MS, PAUSE_FACTOR * (this.#clock.nowMs() - startedAt));
+
     const [path, bytes] = [...sizes].reduce((a, b) => (b[1] > a[1] ? b : a));
     const evict = this.#byPath.get(path);
     if (evict === undefined) return 0;

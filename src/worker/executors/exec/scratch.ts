@@ -45,8 +45,9 @@ export class ScratchDirectories {
   }
 
   /**
-   * Returns the path of a new directory with mode 0700. Throws the system's error. `fill` is called
-   * while the directory is still the worker's. Later, any program could swap it for a link.
+   * Creates a directory with mode 0700, and returns its path. Throws the system's error. `fill` is
+   * called while the worker still owns the directory. Once the programs' user owns it, any program
+   * could replace the directory with a link.
    */
   create(fill: (path: string) => void = () => {}): string {
     const path = mkdtempSync(join(this.#parent, `${this.#prefix}${OWN_PROCESS_KEY}-`));
@@ -68,6 +69,7 @@ export class ScratchDirectories {
       writeFileSync(path, content, { mode: 0o400 });
       if (mode !== undefined) chmodSync(path, mode);
     }
+
     if (this.#user === null || files.length === 0) return;
     for (const name of ['', ...readdirSync(directory, { recursive: true, encoding: 'utf8' })])
       lchownSync(join(directory, name), this.#user.uid, this.#user.gid);
@@ -76,6 +78,7 @@ export class ScratchDirectories {
   /** Never rejects: a failure is logged. */
   async remove(path: string): Promise<void> {
     if (removeEmpty(path)) return;
+
     try {
       const { uid, gid } = await lstat(path);
       // A directory left by an earlier worker has another owner if `execUser` has changed since.
@@ -87,6 +90,7 @@ export class ScratchDirectories {
         env: { PATH: process.env['PATH'] },
         stdio: maskDescriptors(['ignore', 'ignore', 'pipe']).stdio,
       });
+
       let stderr = '';
       shell.stderr?.on('data', (chunk) => {
         stderr = (stderr + chunk).slice(0, 500);

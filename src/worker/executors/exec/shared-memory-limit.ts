@@ -1,17 +1,18 @@
 import { type CgroupPath, countOomKills, findOwnCgroup } from '../../resources/cgroups.js';
 import type { AttemptCgroup } from './limits.js';
 
-/** Kills that were counted while the same attempts ran. */
+/** Out-of-memory kills from a period in which no attempt started or ended. */
 interface Kills {
-  /** How many of them no attempt has accounted for by ending with SIGKILL. */
+  /** How many of the kills have not yet been matched to an attempt that ended with SIGKILL. */
   unexplained: number;
   readonly hasOneSuspect: boolean;
 }
 
 /**
- * Detects out-of-memory kills for a worker that cannot create control groups. The kernel counts
- * them only for the worker's whole container or unit. So a kill is attributed to an attempt that
- * ended by SIGKILL, or that was running alone. Until then, it may have hit any that was running.
+ * Detects out-of-memory kills for a worker that cannot create control groups. The kernel counts the
+ * kills only for the worker's whole container or unit. So a kill is attributed to an attempt that
+ * ended by SIGKILL, or that was running alone. Until a kill has been attributed, every attempt that
+ * was running at the time is a possible victim.
  */
 export class SharedMemoryLimit {
   readonly #cgroup: CgroupPath;
@@ -19,7 +20,10 @@ export class SharedMemoryLimit {
   readonly #running = new Set<Kills[]>();
   #count = 0;
 
-  /** The group needs no limit of its own: it also counts kills at that of a parent or the machine. */
+  /**
+   * The control group needs no memory limit of its own, because it also counts the kills that
+   * happen when a parent group or the whole machine runs out of memory.
+   */
   static open(cgroup = findOwnCgroup('memory')): SharedMemoryLimit | null {
     return cgroup === null ? null : new SharedMemoryLimit(cgroup);
   }
@@ -32,6 +36,7 @@ export class SharedMemoryLimit {
     this.#countKills();
     const seen: Kills[] = [];
     this.#running.add(seen);
+
     return {
       directories: [],
       outOfMemory: (killed) => {

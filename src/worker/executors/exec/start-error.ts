@@ -6,7 +6,10 @@ import type { Program, StartFailure } from './launcher.js';
 const NOT_FOUND = 127;
 const NOT_RUNNABLE = 126;
 
-/** Its `errors` tell it from a program that has exited with the same code. */
+/**
+ * The result of a failed start. `errors` distinguishes it from the result of a program that has
+ * started, and has then exited with the same code.
+ */
 export type StartError = Pick<AttemptResult, 'exitCode' | 'error' | 'errors'>;
 
 /** Explains a failed start. ENOENT can mean a missing program, directory, interpreter or loader. */
@@ -19,6 +22,7 @@ export function explainStartError(program: Program, failure: StartFailure): Star
     const message = error.slice(0, MAX_MESSAGE_CHARS);
     return { exitCode, error, errors: [{ name: 'StartError', message, code: null }] };
   };
+
   if (phase === 'fork')
     return toError(NOT_RUNNABLE, `this node could not create a process (${code})`);
   if (phase === 'group')
@@ -35,6 +39,7 @@ export function explainStartError(program: Program, failure: StartFailure): Star
       NOT_RUNNABLE,
       `the working directory ${cwd} ${code === 'ENOTDIR' ? 'is not a directory' : 'cannot be used'} (${code})`,
     );
+
   switch (code) {
     case 'ENOENT': {
       if (file === undefined) {

@@ -4,11 +4,14 @@ import type { Program, StartFailure, StartPhase } from './launcher.js';
 /**
  * Starts a program without a supervisor. Node.js cannot do that alone: it would enter the working
  * directory with the worker's rights, and block the event loop while the kernel looks up the paths.
+ * A shell reports no errno, so the script checks the paths before it runs the program.
  *
- * Arguments: the working directory or '', the program, its arguments. Descriptors: a line on 0 says
- * that the limits are in place, 1 and 4 become stdout and stderr, and 3 takes the fields of a
- * StartFailure, each ended by NUL. A shell reports no errno, so the script checks the paths first.
- * A channel comes as 5 and 6.
+ * The arguments are the working directory (or ''), the program, and the program's arguments. The
+ * script uses these descriptors:
+ * - 0 delivers a line once the limits are in place.
+ * - 1 and 4 become the program's stdout and stderr.
+ * - 3 takes the fields of a StartFailure, each ended by NUL.
+ * - 5 and 6 are the program's channel, if it has one.
  */
 const SCRIPT = `
 fail() { printf '%s\\0' "$@" >&3; exit 126; }

@@ -1,13 +1,19 @@
-/** Who gets a stop signal, where supervisor.pl does not decide that. */
+/** Decides which processes get a stop signal when a program runs without supervisor.pl. */
 import { execFile } from 'node:child_process';
 import { writeFileSync } from 'node:fs';
 import { promisify } from 'node:util';
 import { tryReadFile } from '../../resources/cgroups.js';
 
-/** A process with this name (proc_pid_comm(5)) stops its own children. supervisor.pl has it too. */
+/**
+ * A process with this name (proc_pid_comm(5)) stops its own children. supervisor.pl checks for the
+ * same name.
+ */
 const WORKER_NAME = 'quorate-worker';
 
-/** Keeps the stop signal of the instance that this process belongs to from its descendants. */
+/**
+ * Declares that this process stops its own descendants. If the process runs as an instance of a
+ * service, the instance's stop signal is then not sent to those descendants.
+ */
 export function claimDescendants(): void {
   try {
     writeFileSync('/proc/self/comm', WORKER_NAME);

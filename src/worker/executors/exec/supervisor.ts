@@ -104,7 +104,8 @@ export class Supervisor implements ProcessLauncher {
   ) {
     const [command, ...args] = buildCommand(options) as [string, ...string[]];
     script ??= readScript('executors/exec/supervisor.pl');
-    // In its own session: Ctrl-C in the worker's terminal must not reach programs.
+    // The supervisor gets its own session, so that Ctrl-C in the worker's terminal does not reach
+    // the programs.
     const child = spawn(command, args, {
       detached: true,
       stdio: ['pipe', 'pipe', 'pipe'],
@@ -115,6 +116,7 @@ export class Supervisor implements ProcessLauncher {
         REMOVE_SCRATCH,
       },
     });
+
     const fail = (reason: string): void => {
       timer.cancel();
       this.#finished = true;
@@ -123,11 +125,13 @@ export class Supervisor implements ProcessLauncher {
     };
     const timer = options.clock.after(READY_MS, () => fail(`no response within ${READY_MS} ms`));
     child.on('error', (error) => fail(error.message));
+
     this.#child = child;
     this.#stdin = child.stdin;
     // Without a free file descriptor (EMFILE) there are no pipes, and 'error' follows.
     if (this.#stdin == null) return;
     this.#stdin.on('error', () => {});
+
     let stderr = '';
     child.stderr.setEncoding('utf8').on('data', (text: string) => {
       stderr = (stderr + text).slice(0, 1000);
@@ -139,6 +143,7 @@ export class Supervisor implements ProcessLauncher {
       fail(stderr.trim().replaceAll('\n', '; ') || cause);
       this.#onClose(cause);
     });
+
     this.#onReady = () => {
       timer.cancel();
       this.#setRef(false);
@@ -159,9 +164,11 @@ export class Supervisor implements ProcessLauncher {
       events.onLost('it had ended before');
       return;
     }
+
     this.#events = events;
     this.#notStarted = false;
     this.#setRef(true);
+
     const { argv, environment, cwd, scratch, user, oomScoreAdj, mergeOutput, groups } = program;
     const ids = user === null ? '' : [user.uid, user.gid, ...user.groups].join(' ');
     const calls =
@@ -170,6 +177,7 @@ export class Supervisor implements ProcessLauncher {
     const { readOnlyPaths = [], stopScope = 'all' } = program;
     const mounts = [MOUNT_SYSCALLS[process.arch] ?? '', readOnlyPaths.length, ...readOnlyPaths];
     const body = `${[cwd ?? '', scratch, ids, oomScoreAdj, mergeOutput ? 1 : 0, stopScope, calls, groups.length, ...groups, ...mounts, variables.length, ...variables, ...argv].join('\0')}\0`;
+
     if (program.hasChannel) this.#stdin.write('open_channel\n');
     this.#stdin.write(`run ${Buffer.byteLength(body)}\n${body}`);
   }
@@ -179,7 +187,10 @@ export class Supervisor implements ProcessLauncher {
     this.#stdin.write('open_input\n');
   }
 
-  /** Must not be called again before `onDrained`, which never comes if the program reads no more. */
+  /**
+   * Writes to the program's stdin. Wait for `onDrained` before writing again. If the program has
+   * stopped reading, `onDrained` is never called.
+   */
   writeInput(bytes: Uint8Array, onDrained: () => void): void {
     this.#onDrained = onDrained;
     this.#stdin.write(`input ${bytes.length}\n`);
@@ -228,9 +239,11 @@ export class Supervisor implements ProcessLauncher {
         if (this.#expected.bytes === 0) this.#expected = null;
         continue;
       }
+
       const end = chunk.indexOf(NEWLINE, offset);
       this.#partialLine += chunk.toString('latin1', offset, end < 0 ? chunk.length : end);
       if (end < 0) return;
+
       offset = end + 1;
       const fields = this.#partialLine.split(' ');
       this.#partialLine = '';
@@ -310,6 +323,7 @@ function buildCommand({ namespace, maxOpenFiles, prefix = [] }: SupervisorOption
   const prctl = linux ? SYSCALLS[process.arch]?.[0] : 0;
   if (prctl === undefined)
     throw new Error(`the number of prctl(2) is not known on ${process.arch}`);
+
   const wrapper = !namespace ? [] : process.getuid?.() === 0 ? NAMESPACE : USER_NAMESPACE;
   const command = [
     ...prefix,
@@ -321,6 +335,7 @@ function buildCommand({ namespace, maxOpenFiles, prefix = [] }: SupervisorOption
     String(ORPHANS_GRACE_S),
     `${SUPERVISOR} ${OWN_PROCESS_KEY}`,
   ];
+
   return maxOpenFiles === null
     ? command
     : ['/bin/sh', '-c', 'ulimit -S -n "$0" && exec "$@"', String(maxOpenFiles), ...command];

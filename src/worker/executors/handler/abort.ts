@@ -1,8 +1,9 @@
 import { getEventListeners } from 'node:events';
 
 /**
- * Aborts, and calls `onNoticed` if code learns of it, now or later: through a listener, a derived
- * signal, or by reading the signal. A handler that returns without having noticed did all its work.
+ * Aborts the controller, and calls `onNoticed` if any code learns of the abort, now or later:
+ * through a listener, through a derived signal, or by reading the signal. A handler that returns
+ * without having noticed the abort must have done all of its work.
  */
 export function abortAndWatch(
   controller: AbortController,
@@ -12,6 +13,7 @@ export function abortAndWatch(
   const { signal } = controller;
   if (isObserved(signal)) onNoticed();
   controller.abort(reason);
+
   for (const name of ['aborted', 'reason', 'throwIfAborted'] as const)
     Object.defineProperty(signal, name, {
       configurable: true,
@@ -38,9 +40,11 @@ export const peekReason = (signal: AbortSignal): unknown =>
 function mayHaveDependents(signal: AbortSignal): boolean {
   const listFilled = (each: AbortSignal) =>
     Reflect.ownKeys(each).filter((key) => Reflect.get(each, key) !== undefined);
+
   const probe = new AbortController().signal;
   const before = listFilled(probe);
   AbortSignal.any([probe]);
   const added = listFilled(probe).filter((key) => !before.includes(key));
+
   return added.length === 0 || listFilled(signal).some((key) => added.includes(key));
 }

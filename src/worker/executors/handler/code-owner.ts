@@ -1,17 +1,23 @@
 import { AsyncLocalStorage } from 'node:async_hooks';
 import { getProcessWide } from '../../../shared/process-wide.js';
 
-/** An attempt whose code runs in this process, together with that of others. */
+/** An attempt whose code runs in this process, alongside the code of other attempts. */
 export interface CodeOwner {
   readonly taskId: string;
   readonly epoch: number;
-  /** 0 if it has no timeout. */
+  /** 0 if the attempt has no timeout. */
   readonly timeoutMs: number;
-  /** How much longer it may block the main loop after `blockedMs`. 0 or less at the limit. */
+  /**
+   * How much longer the attempt may block the main loop, after it has blocked the loop for
+   * `blockedMs`. The result is 0 or less once the limit is reached.
+   */
   remainingBlockMs(blockedMs: number): number;
-  /** Its code threw outside the handler's promise: in a timer, listener or unhandled rejection. */
+  /**
+   * Called when the attempt's code throws outside the handler's promise: in a timer, a listener or
+   * an unhandled rejection.
+   */
   onUncaughtError(error: unknown): void;
-  /** Its run has ended, and its steps have thrown a SuspendedError. */
+  /** Whether the attempt's run has ended, and its steps have thrown a SuspendedError. */
   readonly hasRejectedSteps?: boolean;
   /** Set by a test cluster, whose clock must move while the attempt only waits for a backoff or a batch. */
   onIdleChanged?: ((isIdle: boolean) => void) | undefined;
@@ -19,7 +25,9 @@ export interface CodeOwner {
 
 const owner = getProcessWide('codeOwner', new AsyncLocalStorage<CodeOwner>());
 
-/** Calls `code`. The attempt is responsible for everything that this starts, also later. */
+/**
+ * Calls `code` on behalf of an attempt, which also owns all asynchronous work that `code` starts.
+ */
 export const runAs = <T>(attempt: CodeOwner, code: () => T): T => owner.run(attempt, code);
 
 /** Returns the attempt whose code is running, or null if there is none or the context is lost. */

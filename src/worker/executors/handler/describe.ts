@@ -6,13 +6,16 @@ import { getBatchSize } from './batches/batched.js';
 /** What the cluster needs to know about a worker's handlers. */
 export interface HandlerInfo {
   readonly names: readonly string[];
-  /** For handlers in processes it changes, and is 0 while none of those is ready. */
+  /**
+   * The most attempts of each handler that may run at once. For handlers in processes, the limit
+   * follows the number of ready processes, and is 0 while no process is ready.
+   */
   readonly concurrency: { readonly [name: string]: number };
   /** A fingerprint of each input schema, by handler. */
   readonly schemas: { readonly [name: string]: string };
   /** The `size` of each batched handler. Only the worker itself uses these sizes. */
   readonly batchSizes?: { readonly [name: string]: number };
-  /** What processes that run many tasks at once add to the default slots of the worker. */
+  /** Slots to add to the worker's default, for processes that run several tasks at once. */
   readonly extraSlots?: number;
 }
 
@@ -30,15 +33,19 @@ export function checkHandlers(handlers: Handlers): void {
   const fail = (detail: string): never => {
     throw new QuorateError('invalidRequest', detail);
   };
+
   if (typeof handlers !== 'object' || handlers === null || inheritsMethods(handlers))
     fail('handlers: expected a plain object of functions by name, as in { resize(input) {} }');
+
   for (const [name, handler] of Object.entries(handlers)) {
     if (!isHandler(handler)) fail(`handler '${name}': expected a function, or { input, run }`);
+
     const { errors = [] } = handler as Partial<CheckedHandler>;
     if (!Array.isArray(errors) || !errors.every((each) => each?.prototype !== undefined))
       fail(`handler '${name}': errors must be a list of classes`);
     if (new Set(errors.map((each) => each.name)).size < new Set(errors).size)
       fail(`handler '${name}': two classes in errors have the same name`);
+
     const schema = typeof handler === 'function' ? undefined : handler.input;
     if (schema !== undefined && typeof schema?.['~standard']?.validate !== 'function')
       fail(`handler '${name}': input must be a Standard Schema, as of zod, valibot or arktype`);

@@ -23,14 +23,15 @@ interface ExitListener {
 const workers = new Set<ExitListener>();
 
 /**
- * Returns a function that uninstalls the handlers. Copies of the package share them, or each would
- * take the other's listener for that of the application.
+ * Installs the fault handlers, and returns a function that uninstalls them. All copies of the
+ * package in a process share these handlers. Otherwise each copy would mistake the other's listener
+ * for a listener of the application.
  */
 export const installFaultHandlers = getProcessWide('installFaultHandlers', install);
 
 function install(worker: ExitListener): () => void {
   if (workers.size === 0) {
-    // Before the program's own listeners, because those may throw.
+    // Our `exit` listener must run before the program's own listeners, because those may throw.
     process.on('uncaughtException', onUncaught).prependListener('exit', onExit);
     Object.defineProperty(globalThis, Symbol.for(LOOP_BLOCKED), {
       value: onLoopBlocked,
@@ -38,6 +39,7 @@ function install(worker: ExitListener): () => void {
     });
   }
   workers.add(worker);
+
   return () => {
     workers.delete(worker);
     if (workers.size === 0) process.off('uncaughtException', onUncaught).off('exit', onExit);
@@ -52,10 +54,12 @@ function onUncaught(error: unknown): void {
     process.stderr.write(`${inspect(error)}\n`);
     process.exit(1);
   }
+
   if (attempt !== null) {
     attempt.onUncaughtError(error);
     return;
   }
+
   // A program with its own listener decides what happens. Otherwise the process ends as it would
   // without this listener.
   if (process.listenerCount('uncaughtException') > 1) return;
@@ -69,22 +73,25 @@ let exiting = false;
 let reportedTick: number | null = null;
 
 /**
- * Called in the middle of the code that has blocked the main loop for `blockedMs`, since its tick
- * at `tick`. Ends the process if that is too long, or reports it to an
- * application that embeds a worker. Otherwise returns after how many
- * milliseconds to call again, or 0 for never.
+ * Called in the middle of the code that has been blocking the main loop for `blockedMs`. `tick`
+ * identifies the loop's last tick before the block. If the block has lasted too long, this ends the
+ * process, or reports the block to the application that embeds the worker. Returns the number of
+ * milliseconds after which to call again, or 0 for never.
  */
 function onLoopBlocked(blockedMs: number, tick: number): number {
   const owner = getCurrentOwner();
   if (owner === null || tick !== getLastTick() || tick === reportedTick) return 0;
+
   const remainingMs = owner.remainingBlockMs(blockedMs);
   if (remainingMs > 0) return remainingMs;
+
   reportedTick = tick;
   blockedError = new Error(
     `the handler blocked the worker's main loop for ${(blockedMs / 1000).toFixed(1)} s, longer than allowed: await now and then, or compute in a thread`,
   );
   // The stack then begins with the interrupted code.
   Error.captureStackTrace(blockedError, onLoopBlocked);
+
   const listeners = [...workers].flatMap(({ onBlocked }) => onBlocked ?? []);
   if (listeners.length === 0) process.exit(1);
   try {
@@ -107,11 +114,13 @@ function onExit(code: number): void {
     );
   // The stack then begins where the handler made the call.
   if (blockedError === null) Error.captureStackTrace(cause, process.exit);
+
   const owner = getCurrentOwner();
   const state =
     blockedError !== null && owner !== null && owner.timeoutMs > 0 ? 'timedOut' : 'failed';
   for (const worker of workers)
     worker.onProcessExit(owner, state, cause, SHUTDOWN_EXIT_CODES.has(code));
+
   // The service manager must not take this for a planned end.
   if (owner !== null && code === 0) process.exitCode = 1;
 }

@@ -14,7 +14,7 @@ import { createHandlerExecutor } from './handler.js';
 import { loadHandlers } from './load-handlers.js';
 import type { CalledHook, ThreadCommand, ThreadEvent } from './threads.js';
 
-/** The longest timer in Node.js. The main thread enforces limits by terminating this one. */
+/** The longest timer in Node.js. The main thread enforces limits by terminating this thread. */
 const NO_LIMIT_MS = 2 ** 31 - 1;
 
 const emit = (event: ThreadEvent): void => parentPort?.postMessage(event);
@@ -82,26 +82,31 @@ async function serve(): Promise<void> {
     logger,
     maxBlockMs: NO_LIMIT_MS,
   });
+
   parentPort?.on('message', (command: ThreadCommand) => {
     if (command.type === 'stop') {
       running?.stop(command.reason, NO_LIMIT_MS, command.isWorkerClosing);
       return;
     }
+
     if (command.type === 'response') {
       requests.get(command.request)?.(command);
       requests.delete(command.request);
       return;
     }
+
     if (command.type === 'historyGrown') {
       watched.length = command.length;
       watched.listener?.(command.length);
       return;
     }
+
     if (command.type === 'workerClosing') {
       closing.hasBegun = true;
       closing.listener?.();
       return;
     }
+
     assignment = command.assignment;
     watched = { length: 0 };
     const hooks: ExecutorHooks = {
@@ -111,6 +116,7 @@ async function serve(): Promise<void> {
       resume: (...values) => emit({ type: 'resume', values }),
       openHistory: () => forwardHistory(command.assignment),
     };
+
     running = executor.start(assignment, hooks, command.resources);
     void running.done.then((outcome) => {
       assignment = running = null;

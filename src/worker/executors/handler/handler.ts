@@ -87,9 +87,9 @@ interface FormerNames {
 }
 
 /**
- * Defines the handlers of a worker, by name. Each handler is a function, or an object `{ input, run
- * }` with a schema that checks the input first. A handler returns a JSON value or a Uint8Array, or
- * a promise of either. `undefined` counts as null.
+ * Defines the handlers of a worker, by name. Each handler is a function, or an object
+ * `{ input, run }` with a schema that checks the input first. A handler returns a JSON value or a
+ * Uint8Array, or a promise of either. `undefined` counts as null.
  */
 export function defineHandlers<Schemas, H>(
   handlers: H & { readonly [Name in keyof Schemas]: Handler | HandlerWithSchema<Schemas[Name]> },
@@ -107,12 +107,14 @@ interface HandlerWithSchema<Schema> {
 /** Returns the handler as a function that checks its input. */
 function toFunction(name: string, handler: Handlers[string]): Handler {
   if (typeof handler === 'function') return handler;
+
   checkOptions(`handler '${name}'`, handler, {
     input: true,
     run: true,
     concurrency: true,
     errors: true,
   });
+
   const { input: schema, run } = handler;
   if (schema === undefined) return run;
   return (rawInput, context) =>
@@ -160,6 +162,7 @@ export function createHandlerExecutor(options: {
         return finishedAttempt(
           failure(`handler executor: cannot run a task of type ${assignment.run.type}`),
         );
+
       const handler = handlers.get(assignment.run.name);
       if (handler === undefined) {
         const known = [...handlers.keys()].sort().join(', ');
@@ -169,6 +172,7 @@ export function createHandlerExecutor(options: {
           ),
         );
       }
+
       let { input } = assignment.run;
       try {
         if (assignment.run.payload !== undefined) input = decodeValue(assignment.run.payload);
@@ -176,6 +180,7 @@ export function createHandlerExecutor(options: {
         const message = `the input cannot be read: ${(error as Error).message}`;
         return finishedAttempt(codedFailure('invalidPayload', message, { nonRetryable: true }));
       }
+
       return new HandlerAttempt(assignment, handler, input, hooks, resources, batcher, options);
     },
   };
@@ -256,6 +261,7 @@ class HandlerAttempt implements RunningAttempt, CodeOwner {
       this.#resolve = resolve;
     });
     this.#handler = handler;
+
     if (assignment.history === undefined) this.#run(input);
     else
       loadHistory(assignment.history, this.#openHistory())
@@ -295,6 +301,7 @@ class HandlerAttempt implements RunningAttempt, CodeOwner {
   ) {
     const stored = this.#steps?.storedInput;
     if (stored) return next(restoreInput(raw, stored));
+
     const capture = (input: unknown): unknown => {
       this.#parsedInput = captureInput(raw, input);
       if (this.#parsedInput !== null) this.#steps?.storeInput(this.#parsedInput);
@@ -353,6 +360,7 @@ class HandlerAttempt implements RunningAttempt, CodeOwner {
     const { readResults } = this.#hooks;
     const read: ResultReader | undefined =
       readResults && ((cursor) => this.#getSteps().inTurn(readResults(cursor).then(requireKept)));
+
     const context: Omit<HandlerContext, 'signal'> & Partial<OfAttempt & Suspendable> & FormerNames =
       {
         taskId,
@@ -394,6 +402,7 @@ class HandlerAttempt implements RunningAttempt, CodeOwner {
             this.#hooks.output.write('stdout', Buffer.from(`${safeString(text)}\n`));
         },
       };
+
     // PERF: computed keys in the literal would be added by slow calls into V8's runtime.
     context[ATTEMPT] = this;
     context[NEXT_SETTLED] = (listener) => {
@@ -403,6 +412,7 @@ class HandlerAttempt implements RunningAttempt, CodeOwner {
     context[ON_SUSPENDED] = (listener) => {
       this.#onSuspended = listener;
     };
+
     return Object.defineProperty(context, 'signal', SIGNAL_PROPERTY) as never;
   }
 
@@ -424,6 +434,7 @@ class HandlerAttempt implements RunningAttempt, CodeOwner {
 
   #getSteps(history: StoredHistory = NO_HISTORY): Steps {
     if (this.#steps !== null) return this.#steps;
+
     const port = this.#openHistory();
     const { timeout } = this.#assignment;
     this.#steps = new Steps(
@@ -500,6 +511,7 @@ class HandlerAttempt implements RunningAttempt, CodeOwner {
     this.#isWorkerClosing ||= isWorkerClosing;
     this.#steps?.stop(reason);
     if (this.#finished) return;
+
     if (this.#stopReason === null) {
       this.#stopReason = reason;
       this.#abort(this.#stoppedError(reason));
@@ -508,6 +520,7 @@ class HandlerAttempt implements RunningAttempt, CodeOwner {
       if (this.#stopReason === 'preempted') this.#end(this.#stoppedOutcome());
       return;
     }
+
     this.#timer?.cancel();
     this.#timer = this.#clock.after(graceMs, () => {
       this.#logger.log(
@@ -520,6 +533,7 @@ class HandlerAttempt implements RunningAttempt, CodeOwner {
           graceMs,
         },
       );
+
       this.#timer = null;
       // A preempted handler occupies its slot until it returns, whatever the worker does. Dropping
       // its result would free nothing, so only report the attempt as stuck.
@@ -544,6 +558,7 @@ class HandlerAttempt implements RunningAttempt, CodeOwner {
   /** Fails the attempt, and aborts its signal to stop the rest of the handler. */
   onUncaughtError(error: unknown): void {
     if (isSuspension(error)) return;
+
     if (this.#finished) {
       const { taskId, epoch } = this;
       const masked = new SecretMask(this.#resources.secrets).error(describeThrown(error));
@@ -554,6 +569,7 @@ class HandlerAttempt implements RunningAttempt, CodeOwner {
       );
       return;
     }
+
     if (this.#steps === null) this.#onRunEnd({ type: 'threw', error });
     else if (!this.#steps.onUncaughtError(error)) return;
     this.#abort(new StoppedError('superseded', 'the attempt has failed'));
@@ -592,6 +608,7 @@ class HandlerAttempt implements RunningAttempt, CodeOwner {
       this.#end(this.#toOutcome(end));
     }
     if (end.type === 'returned' || end.type === 'threw') return;
+
     // The handler's promise may never settle now, so notify its middleware and abort its signal.
     const message = describeEnd(end);
     if (end.type === 'suspended') this.#onSuspended?.(new SuspendedError(message));
@@ -604,6 +621,7 @@ class HandlerAttempt implements RunningAttempt, CodeOwner {
       return this.#hasCompleted ? valueToOutcome(end.value) : this.#stoppedOutcome();
     if (end.type === 'stopped' || this.#stopReason !== null) return this.#stoppedOutcome();
     if (end.type === 'suspended') return { ...createOutcome('released', {}), suspend: end.request };
+
     const outcome = errorToOutcome(end.error, end.type === 'threw' && end.isFinal);
     if (!isChild(this.#assignment)) return outcome;
     return withDetails(outcome, end.error, new SecretMask(this.#resources.secrets));
@@ -639,6 +657,7 @@ const invalidResult = (error: string): ExecutionOutcome =>
 
 function valueToOutcome(value: unknown): ExecutionOutcome {
   if (value === undefined || value === null) return createOutcome('succeeded', {});
+
   let encoded: ReturnType<typeof encodeValue>;
   try {
     encoded = encodeValue(value);
@@ -648,6 +667,7 @@ function valueToOutcome(value: unknown): ExecutionOutcome {
   }
   if (encoded === undefined)
     return invalidResult(`the handler's result cannot be written as JSON: it is a ${typeof value}`);
+
   // Clients that read plain JSON would reject a value that nests too deeply. Each level takes at
   // least two characters, so a short value does not need to be parsed.
   if (
@@ -658,6 +678,7 @@ function valueToOutcome(value: unknown): ExecutionOutcome {
     return invalidResult(
       `the handler's result nests deeper than ${MAX_JSON_DEPTH} levels: flatten it, or return it as a string`,
     );
+
   return encoded.length <= MAX_VALUE_BYTES
     ? createOutcome('succeeded', { payload: encoded }, receivedBytes(encoded))
     : invalidResult(

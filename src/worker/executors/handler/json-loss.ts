@@ -4,8 +4,9 @@ import { MAX_JSON_DEPTH } from '../../../model/model.js';
 type Filter = (part: unknown) => boolean;
 
 /**
- * The parts that count in a handler's result. Others, such as the `Response` of `() => fetch(url)`,
- * are often returned by accident, and must not fail work that has been done.
+ * Selects the parts of a handler's result whose loss in JSON is an error. Other objects, such as
+ * the `Response` of `() => fetch(url)`, are often returned by accident, and must not fail work that
+ * has been done.
  */
 export const isCollection: Filter = (part) =>
   types.isMap(part) || types.isSet(part) || types.isAnyArrayBuffer(part);
@@ -27,6 +28,7 @@ function findLoss(value: unknown, levels: number, counts: Filter): string | null
     return Number.isFinite(value) || !counts(value) ? null : ` is ${value}`;
   if (typeof value !== 'object' || value === null || 'toJSON' in value) return null;
   if (levels === 0) return ` nests deeper than ${MAX_JSON_DEPTH} levels`;
+
   const isArray = Array.isArray(value);
   if (!isArray && Object.prototype.toString.call(value) !== '[object Object]')
     return counts(value) ? ` is an instance of ${value.constructor?.name}` : null;

@@ -15,6 +15,7 @@ export async function loadHandlers(module: URL): Promise<Handlers> {
       { cause: error },
     );
   }
+
   const handlers = loaded.default;
   if (
     typeof handlers !== 'object' ||
@@ -25,7 +26,7 @@ export async function loadHandlers(module: URL): Promise<Handlers> {
   return handlers as Handlers;
 }
 
-/** Adds what to do to an error of Node.js that does not say it. */
+/** Returns advice to append to those errors of Node.js that do not say how to fix the problem. */
 function formatHint(error: unknown, module: URL): string {
   const { code, message } = error as { readonly code?: string; readonly message?: string };
   if (code === 'ERR_UNKNOWN_FILE_EXTENSION' && /\.[mc]?tsx?$/.test(module.pathname))

@@ -33,12 +33,14 @@ function toProgressData(value: unknown, secrets: AttemptResources['secrets']): u
     throw invalidProgress(
       `value${found.path.slice(0, 120)} is ${found.kind}. Convert it to a string, number, array or plain object`,
     );
+
   const text = JSON.stringify(value);
   const bytes = Buffer.byteLength(text);
   if (bytes > MAX_PROGRESS_BYTES)
     throw invalidProgress(
       `it has ${bytes} bytes of JSON; at most ${MAX_PROGRESS_BYTES} are allowed`,
     );
+
   const secret = new SecretMask(secrets).findLeak(text);
   if (secret !== null) throw invalidProgress(`it contains the secret ${secret}: remove that`);
   return JSON.parse(text);

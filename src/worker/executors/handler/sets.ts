@@ -6,7 +6,7 @@ import type { HandlerInfo } from './describe.js';
 export interface HandlerSet {
   readonly executor: Executor & { endIdle?(): void };
   readonly info: HandlerInfo;
-  /** The ends of its running attempts, by epoch. */
+  /** A promise for the end of each of the set's running attempts, by epoch. */
   readonly running: Map<number, Promise<unknown>>;
   readonly close: () => unknown;
 }
@@ -41,6 +41,7 @@ export class HandlerSets implements Executor {
     const set = run.type === 'handler' ? this.#byName.get(run.name) : undefined;
     const reservation = set?.executor.reserve?.(assignment);
     if (!set || !reservation) return null;
+
     let onReleased!: () => void;
     set.running.set(
       epoch,
@@ -48,6 +49,7 @@ export class HandlerSets implements Executor {
         onReleased = resolve;
       }),
     );
+
     return {
       ...reservation,
       release() {
@@ -75,6 +77,7 @@ export class HandlerSets implements Executor {
           .filter(([name, { info }]) => Object.hasOwn(read(info), name))
           .map(([name, { info }]) => [name, read(info)[name] as Value]),
       );
+
     return {
       names: newest.map(([name]) => name),
       concurrency: collect((info) => info.concurrency),

@@ -63,7 +63,10 @@ export type ThreadEvent =
       readonly args: unknown[];
     }
   | { readonly type: 'end'; readonly end: ExecutionOutcome }
-  /** The thread cannot continue. `epoch` is the attempt at fault, maybe finished, if known. */
+  /**
+   * The thread cannot continue. `epoch` names the attempt at fault, which may already have
+   * finished. It is null if that attempt is unknown.
+   */
   | ({ readonly type: 'broken'; readonly epoch: number | null } & ErrorReport);
 
 export interface HandlerThreads extends Executor {
@@ -75,7 +78,10 @@ export interface HandlerThreads extends Executor {
   close(): void;
 }
 
-/** The pause before another thread is tried, if one could not load the module and others have. */
+/**
+ * The pause before starting another thread, after a thread has failed to load a module that other
+ * threads have loaded.
+ */
 const RELOAD_PAUSE_MS = 5000;
 /** A further thread may load for ten times as long as the first thread did, and at least this long. */
 const MIN_LOAD_LIMIT_MS = 60_000;
@@ -126,6 +132,7 @@ class ThreadPool implements HandlerThreads {
     const ready = new Promise<string | null>((settle) => {
       resolve = settle;
     });
+
     const stopWaiting = (): void => {
       this.#waiting.delete(grant);
       timer?.cancel();
@@ -136,6 +143,7 @@ class ThreadPool implements HandlerThreads {
       if (thread instanceof HandlerThread) thread.isReserved = true;
       resolve(null);
     };
+
     // While other attempts keep all threads busy, another worker may be able to run this one.
     const limitWait = (): void => {
       timer = clock.after(timeout, () => {
@@ -144,9 +152,11 @@ class ThreadPool implements HandlerThreads {
         resolve(`no thread was free within its timeout of ${timeout} ms`);
       });
     };
+
     this.#waiting.add(grant);
     this.#reconcile();
     if (timeout > 0 && granted === null) limitWait();
+
     return {
       ready,
       start: (assignment, hooks, resources = NO_ATTEMPT_RESOURCES) => {
@@ -156,6 +166,7 @@ class ThreadPool implements HandlerThreads {
           const error = 'its thread ended before the attempt began';
           return finishedAttempt(asUnstarted(createOutcome('released', { error })));
         }
+
         const attempt = new ThreadAttempt(granted, assignment, hooks, clock, logger);
         granted.run(attempt, resources);
         return attempt;
@@ -192,6 +203,7 @@ class ThreadPool implements HandlerThreads {
       if (oldest === undefined) return;
       if (thread.phase === 'ready' && !thread.isReserved) oldest(thread);
     }
+
     if (this.#reloadPause !== null && this.#count('ready') > 0) return;
     while (
       this.#threads.size < this.#options.threads &&
@@ -204,11 +216,13 @@ class ThreadPool implements HandlerThreads {
     const { module, clock, logger } = this.#options;
     const openedAt = clock.nowMs();
     const limitMs = this.#loadLimitMs;
+
     // No timeout of a task covers the loading, so an import that hangs would hold its tasks for ever.
     const limit =
       limitMs === null
         ? null
         : clock.after(limitMs, () => thread.giveUp(`could not be loaded within ${limitMs} ms`));
+
     const thread = new HandlerThread(module, logger, {
       onReady: () => {
         limit?.cancel();
@@ -223,6 +237,7 @@ class ThreadPool implements HandlerThreads {
         this.#reconcile();
       },
     });
+
     this.#threads.add(thread);
     return thread;
   }
@@ -261,7 +276,7 @@ class HandlerThread {
   readonly #thread: Thread;
   #attempt: ThreadAttempt | null = null;
   #broken: Extract<ThreadEvent, { readonly type: 'broken' }> | null = null;
-  /** This hook is called after the end of an attempt. */
+  /** Kept apart from `#attempt`, because this hook is called after the attempt has ended. */
   #resume: ExecutorHooks['resume'];
 
   constructor(module: URL, logger: Logger, pool: ThreadListener) {
@@ -269,6 +284,7 @@ class HandlerThread {
       workerData: module.href,
       name: 'quorate-handlers',
     });
+
     this.handlers = new Promise((resolve, reject) => {
       let hasLoaded = false;
       this.#thread.on('message', (event: ThreadEvent) => {
@@ -303,17 +319,20 @@ class HandlerThread {
             this.end();
         }
       });
+
       let fatal: string | null = null;
       // Raised when the thread could not report its end itself, for example without memory.
       this.#thread.on('error', (error) => {
         fatal = `the handler's thread ended: ${error.message}`;
       });
+
       this.#thread.on('exit', (code) => {
         const reason =
           this.#broken?.error ?? fatal ?? `the handler's thread ended with exit code ${code}`;
         const wasUnneeded = this.phase === 'ending' && this.#broken === null;
         this.phase = 'ending';
         reject(new Error(reason));
+
         const loadError = this.#broken?.error ?? `could not be loaded: ${reason}`;
         this.#attempt?.onThreadExit(
           { error: reason, errors: this.#broken?.errors ?? [] },
@@ -323,6 +342,7 @@ class HandlerThread {
         pool.onExit(hasLoaded || wasUnneeded ? null : new Error(loadError));
       });
     });
+
     // Only the promise of the first thread is used.
     this.handlers.catch(() => {});
   }
@@ -331,6 +351,7 @@ class HandlerThread {
     this.#attempt = attempt;
     this.#resume = attempt.hooks.resume;
     this.send({ type: 'start', assignment: attempt.assignment, resources });
+
     const history = attempt.hooks.openHistory?.();
     history?.watch((length) => {
       if (length > 0 && this.#attempt === attempt) this.send({ type: 'historyGrown', length });
@@ -404,12 +425,14 @@ class ThreadAttempt implements RunningAttempt {
 
   stop(reason: StopReason, graceMs: number, isWorkerClosing = false): void {
     if (this.#finished) return;
+
     const thread = this.#thread;
     const { taskId, epoch } = this.assignment;
     if (this.#stopReason === null) {
       this.#stopReason = reason;
       thread.send({ type: 'stop', reason, isWorkerClosing });
     }
+
     this.#timer?.cancel();
     this.#timer = this.#clock.after(graceMs, () => {
       this.#logger.log(

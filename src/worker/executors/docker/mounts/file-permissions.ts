@@ -42,6 +42,7 @@ export async function putFilesWithPermissions(
   createWriter: (mount: Mount) => Promise<string>,
 ): Promise<void> {
   const owners = await findOwners(docker, id, files);
+
   const { default: tar } = await import('tar-stream');
   for (const file of files) {
     const { target, content, mode = '0444', owner = '' } = file;
@@ -49,6 +50,7 @@ export async function putFilesWithPermissions(
     const archive = tar.pack();
     archive.entry({ name, mode: Number.parseInt(mode, 8), ...owners.get(owner) }, content);
     archive.finalize();
+
     if ('source' in file) {
       const source = dirname(file.source);
       const writer = await createWriter({ source, target: HELPER_TARGET, readOnly: false });

@@ -34,16 +34,20 @@ export interface CopyResult {
   readonly hasFiles: boolean;
 }
 
-/** No VOLUME of the image covers a part of a mount at this path. */
+/** Where a helper container has its mount. No image declares a VOLUME that would hide this path. */
 export const HELPER_TARGET = '/.quorate-mount';
-/** A device file would be usable by the programs of the node. So would setuid, which is dropped. */
+/**
+ * Device files are not copied, because the programs of the node could use them. The setuid bits of
+ * files are dropped for the same reason.
+ */
 const COPIED_TYPES = ['file', 'directory', 'symlink', 'link'];
 
 /**
- * Copies what the image has below `path`, which lies in the mount, to the same place there. The
- * engine writes it, so that no link leads to files of the node. Unless `keepsOwners`, all belongs to
- * the container's user. The mount's own directory is not changed. `beforeCopy` is called before the
- * first file is written.
+ * Copies the image's files below `path` to the same place in the mount, which must contain `path`.
+ * The engine does the writing, so that a symbolic link cannot lead to files of the node.
+ *
+ * Unless `keepsOwners` is set, all copies belong to the container's user. The mount's own directory
+ * is not changed. `beforeCopy` is called before the first file is written.
  */
 export async function copyImageFiles(
   { docker, signal, createHelper }: ImageSource,
@@ -57,15 +61,19 @@ export async function copyImageFiles(
   const prefix = posix.relative(mount.target, path);
   const ended = new AbortController();
   const abort = (): void => ended.abort();
-  // An engine locks a container while it reads or writes its files, so the copy needs two.
+
+  // An engine locks a container while reading or writing its files, so use one container to read
+  // from and another to write to.
   const from = await createHelper(null);
   let to: string | undefined;
   try {
     to = await createHelper(volume);
     const user = await findUser(docker, from);
     await createParents(docker, to, [{ target: posix.join(HELPER_TARGET, prefix), volume }]);
+
     signal.throwIfAborted();
     signal.addEventListener('abort', abort);
+
     const output = tar.pack();
     let directory: Permissions | null = null;
     let hasFiles = false;
@@ -77,6 +85,7 @@ export async function copyImageFiles(
         top = { ...(user.uid === 0 ? { uid, gid } : user), mode };
       }
       if (name === '' || !COPIED_TYPES.includes(`${type}`)) return;
+
       if (!hasFiles) await beforeCopy();
       hasFiles = true;
       const copied = {
@@ -92,6 +101,7 @@ export async function copyImageFiles(
         content.pipe(output.entry(copied, resolve).on('error', reject)),
       );
     };
+
     await Promise.all([
       docker.extractUntil(to, output, HELPER_TARGET, ended.signal),
       readDirectory(docker, from, path, ended.signal, copy).then(() => {
@@ -115,6 +125,7 @@ export async function isEmptyForEngine(
   const { nlink, mode: ownMode } = await stat(source);
   // PERF: most file systems count subdirectories in the links of their parent.
   if (nlink > 2) return false;
+
   const id = await createHelper({ source, target: HELPER_TARGET, readOnly: false });
   const { default: tar } = await import('tar-stream');
   const hasOnlyItself = (archive: Readable) =>
@@ -122,7 +133,8 @@ export async function isEmptyForEngine(
       let count = 0;
       const entries = tar.extract().on('entry', ({ name, mode = 0 }, content, next) => {
         content.on('error', reject).resume();
-        // The mode tells it from the bare mount point, which an engine might show instead.
+        // An engine might show the bare mount point instead of the mounted directory. Compare the
+        // modes to tell the two apart.
         const isItself =
           posix.resolve('/', name) === HELPER_TARGET && (mode & 0o777) === (ownMode & 0o777);
         if (++count > 1 || !isItself) resolve(false);
@@ -131,6 +143,7 @@ export async function isEmptyForEngine(
       entries.on('error', reject).on('finish', () => resolve(count === 1));
       addAbortSignal(signal, archive).on('error', reject).pipe(entries);
     });
+
   try {
     return (await docker.readArchive(id, HELPER_TARGET, hasOnlyItself)) === true;
   } finally {
@@ -138,7 +151,7 @@ export async function isEmptyForEngine(
   }
 }
 
-/** It need not read the content. */
+/** Called for each entry of an archive. A visitor does not have to read the entry's content. */
 type Visitor = (header: Headers, content: Readable) => Promise<void>;
 
 /** Visits a directory of a container, if it exists. Names and hard links are relative to it. */
@@ -161,6 +174,7 @@ async function readDirectory(
       entries.on('error', reject).on('finish', resolve);
       addAbortSignal(signal, archive).on('error', reject).pipe(entries);
     });
+
   const isOutside = (name: string): boolean => name.split('/')[0] === '..';
   /** Hard links whose content came with a file outside of the directory. */
   const unresolved: Headers[] = [];
@@ -173,6 +187,7 @@ async function readDirectory(
       if (isOutside(linkname)) unresolved.push({ ...header, name });
       else await visit({ ...header, name, linkname }, content);
     });
+
   // With the slash, a link to a directory is followed.
   if (!(await docker.isPodman()))
     return void (await docker.readArchive(
@@ -181,11 +196,14 @@ async function readDirectory(
       readBelow(`/${posix.basename(path)}`),
       null,
     ));
-  // Podman's archive of a path has the wrong owners, and nothing of a VOLUME. Its export has both.
+
+  // Podman's archive of a path has the wrong owners, and omits the files in a VOLUME. So read the
+  // export of the whole container, which has neither problem.
   const readStat = (archive: Readable) =>
     finished(addAbortSignal(signal, archive).resume()).then(() => getPathStat(archive));
   const found = await docker.readArchive(id, path, readStat, null);
   await docker.readExport(id, readBelow(found?.linkTarget || path));
+
   for (const { linkname, ...header } of unresolved) {
     const read = forEachEntry(({ type, size }, content) =>
       visit({ ...header, type, size }, content),

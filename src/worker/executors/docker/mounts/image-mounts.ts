@@ -30,27 +30,37 @@ export interface ImageMountOptions extends ImageSource {
   readonly tmpfsTargets: readonly string[];
   readonly policy: ContainerPolicy;
   readonly execUser: UserIds | null;
-  /** It has its volumes read-only, but prepares them for the instance that follows. */
+  /**
+   * A `beforeRollout` task mounts its volumes read-only, but still prepares them for the instance
+   * that follows.
+   */
   readonly isBeforeRollout: boolean;
   /** These are written after the image's files, because only an empty volume takes the image's owner. */
   readonly restoredFiles?: readonly RestoredFile[] | undefined;
 }
 
 /**
- * Fills empty volumes from the image. A VOLUME below a volume or mount would hide a part of it, so it
- * gets that part as an `added` mount, or the volume is mounted `late`, over it. Throws PolicyError,
- * and engine errors.
+ * Fills empty volumes from the image, and keeps the image's VOLUME lines from hiding data.
+ *
+ * Suppose that a task mounts /data, and its image declares VOLUME /data/db. The engine would hide
+ * the `db` directory behind an anonymous volume. To prevent that, the directory gets a mount of its
+ * own (`added`), or the task's volume is mounted over the anonymous volume (`late`).
+ *
+ * Throws PolicyError, and the engine's errors.
  */
 export async function prepareMounts(
   options: ImageMountOptions,
 ): Promise<{ readonly added: Mount[]; readonly late: LateMounts | null }> {
   const { docker, image, volumes, mounts, policy, isBeforeRollout } = options;
   if (volumes.length + mounts.length === 0) return { added: [], late: null };
+
   const { Id, Config } = await docker.inspectImage(image);
   if (Id === undefined) throw new DockerApiError(404, `no such image: ${image}`);
+
   const fills = (mount: Mount) => !mount.readOnly || (isBeforeRollout && volumes.includes(mount));
   for (const volume of volumes.filter(fills))
     await inTurn(volume.source, () => fillVolume(options, volume, Id));
+
   const innermostFirst = [...volumes, ...mounts].sort((a, b) => b.target.length - a.target.length);
   const paths = Object.keys(Config?.Volumes ?? {}).map((path) => posix.resolve('/', path));
   const added: Mount[] = [];
@@ -59,11 +69,14 @@ export async function prepareMounts(
     const outer = innermostFirst.find((each) => isWithin(target, each.target));
     const name = outer && posix.relative(outer.target, target);
     if (!outer || !name || options.tmpfsTargets.includes(target)) continue;
+
     const isVolume = volumes.includes(outer);
     if (fills(outer) && (await inspectPath(outer, name, null)) !== 'unsafe')
       await inTurn(outer.source, () => fill(options, outer, target));
-    // The engine follows links in a source. So unless tasks may mount anything, nobody else may be
-    // able to swap this directory for one. For a mount, the worker's operator has accepted that risk.
+
+    // The engine follows symbolic links in the source of a mount. So if the policy restricts
+    // mounts, no other task must be able to replace this directory with a link. Only volumes are
+    // guarded: by allowing a mount, the worker's operator has accepted that risk.
     const isGuarded = policy.mounts !== null && isVolume;
     const found =
       isGuarded && (outer.readOnly || outer.shared)
@@ -77,16 +90,22 @@ export async function prepareMounts(
         `the image's VOLUME ${target} would hide a part of ${outer.target}, and cannot be kept there because its path has a link, a file or an unreadable directory: choose another target, or add a mount with exactly that one`,
       );
   }
+
   for (const file of options.restoredFiles ?? []) await putRestoredFile(options, file);
+
   if (covering[0] === undefined) return { added, late: null };
-  // The mounts above such a volume come late too, or the engine would create the VOLUME in them.
+  // Any mount that contains a late volume must be mounted late too. Otherwise the engine would
+  // create the VOLUME's mount point inside that mount.
   const targets = innermostFirst
     .map(({ target }) => target)
     .filter((target) => covering.some((volume) => isWithin(volume.target, target)));
   return { added, late: await prepareLateMounts(covering[0], targets, paths) };
 }
 
-/** A path is unsafe if a part is not known to be a directory, or `user` could replace one. */
+/**
+ * Inspects the path `name` inside a mount. The path is unsafe if one of its components is not known
+ * to be a directory, or if `user` could replace a component.
+ */
 async function inspectPath(
   mount: Mount,
   name: string,
@@ -97,6 +116,7 @@ async function inspectPath(
     const { uid, gid, mode } = await lstat(`${path}/`);
     if (user && (uid === user.uid || mode & (user.groups.includes(gid) ? 0o020 : 0o002)))
       return 'unsafe';
+
     path = join(path, part);
     const found = await lstat(path).then(
       (stats) => (stats.isDirectory() ? 'directory' : 'unsafe'),
@@ -107,14 +127,18 @@ async function inspectPath(
   return 'directory';
 }
 
-/** PERF: by volume, the last copy that left it empty. Jobs would otherwise each read their image. */
+/**
+ * PERF: for each volume, describes the last copy that found no files and left the volume empty.
+ * Without this cache, every job that mounts the empty volume would read its image again.
+ */
 const emptyCopies = new Map<string, string>();
 
-/** An empty volume takes the image's files, owner and mode. Any other is left alone. */
+/** Gives an empty volume the image's files, owner and mode. A volume with data is left alone. */
 async function fillVolume(options: ImageMountOptions, volume: Mount, imageId: string) {
   const { source, target, readOnly, shared } = volume;
-  // Beside a `beforeRollout`, the old instance must still be able to write.
+  // The old instance keeps running during a `beforeRollout` task, and must still be able to write.
   if (readOnly && (await hasOtherOwner(source))) return;
+
   const describeCopy = async (): Promise<string> => {
     const { uid, gid, mode } = await stat(source);
     return JSON.stringify([imageId, options.user, target, shared, uid, gid, mode]);
@@ -122,7 +146,8 @@ async function fillVolume(options: ImageMountOptions, volume: Mount, imageId: st
   if (emptyCopies.get(source) !== (await describeCopy()))
     await fill(options, volume, posix.resolve(target), async ({ user, directory, hasFiles }) => {
       const wanted = directory && choosePermissions(directory, user, options.user !== null);
-      // Root can write anyway, and would lock out the writer with which it shares the volume.
+      // Do not hand a shared volume from another user to root. Root can write to it anyway, and the
+      // other user would be locked out.
       const staysWithOther =
         shared && !hasFiles && wanted?.uid === 0 && (await hasOtherOwner(source));
       if (wanted === null) await openToUser(options, source, user);
@@ -130,6 +155,7 @@ async function fillVolume(options: ImageMountOptions, volume: Mount, imageId: st
       if (emptyCopies.size >= MAX_VOLUMES) emptyCopies.clear();
       if (!hasFiles) emptyCopies.set(source, await describeCopy());
     });
+
   // A program that writes later must not take the volume over.
   if (!readOnly || (await hasOtherOwner(source))) markOwned(source);
 }
@@ -150,10 +176,12 @@ async function fill(
   const folder = isVolume ? dirname(mount.source) : mount.source;
   const key = createHash('sha256').update(name).digest('hex').slice(0, 8);
   const marker = join(folder, `.quorate-filling-${key}`);
+
   const wasInterrupted = (await lstat(marker).catch(ignore('ENOENT'))) !== null;
   // A task could swap a directory below the mount for a link, so the engine gets only the mount.
   const askEngine = () => name === '' && isEmptyForEngine(options, directory);
   if (!wasInterrupted && !((await isEmpty(directory)) ?? (await askEngine()))) return;
+
   const keepsOwners = isVolume || options.policy.users === null;
   const copy = await copyImageFiles(options, mount, path, keepsOwners, async () => {
     if (wasInterrupted) return;
@@ -161,8 +189,10 @@ async function fill(
     const written = await writeFile(marker, '', { flag: 'wx' }).catch(ignore('EACCES'));
     if (written !== null) syncDirectorySync(folder);
   });
-  // The writer whose copy was interrupted may start after one that has nothing to copy.
+  // Another writer of this shared mount was interrupted while copying, and this image has nothing
+  // to copy. Keep the marker, so that the other writer repeats its copy when it starts.
   if (wasInterrupted && mount.shared && !copy.hasFiles) return;
+
   await finish?.(copy);
   if (copy.hasFiles) await syncFileSystem(folder);
   await rm(marker, { force: true });
@@ -185,10 +215,13 @@ const ignore = (code: string) => (error: NodeJS.ErrnoException) => {
   return null;
 };
 
-/** The last copy into each directory that is under way or waits. */
+/** For each directory, the last copy in the queue of copies into that directory. */
 const turns = new Map<string, Promise<unknown>>();
 
-/** Writers that share a directory start together, and none may run while another fills it. */
+/**
+ * Runs `work` after all earlier work on the same directory. Containers that share a directory often
+ * start together, and none of them may run while another is still filling the directory.
+ */
 async function inTurn(path: string, work: () => Promise<unknown>): Promise<void> {
   const turn = turns.get(path)?.then(work, work) ?? work();
   turns.set(path, turn);

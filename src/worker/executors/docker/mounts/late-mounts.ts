@@ -30,12 +30,14 @@ export async function prepareLateMounts(
   const source = join(volume.source, '..', '..', '.links');
   await mkdir(source, { recursive: true });
   await chmod(source, 0o755);
-  // Unlike a link to `/`, it leads nowhere on the node, where a backup might follow it.
+  // In the container, this link leads to the root directory. Unlike a link to `/`, it leads nowhere
+  // on the node, where a backup might follow it.
   await symlink(`${LINKS_TARGET}/..`, join(source, 'root')).catch(
     (error: NodeJS.ErrnoException) => {
       if (error.code !== 'EEXIST') throw error;
     },
   );
+
   const depth = Math.max(...imageVolumes.map((path) => path.split('/').length - 1));
   const prefix = ROOT_LINK.repeat(Math.ceil(depth / 2));
   return { targets, prefix, links: { source, target: LINKS_TARGET, readOnly: true } };

@@ -8,9 +8,11 @@ import { HELPER_TARGET } from './image-files.js';
 import { createParents } from './volume-files.js';
 
 /**
- * Creates what is missing in a volume to mount `mounts` in it. The engine cannot do so for a
- * `beforeRollout`, which has the volume read-only. `createWriter` returns a container that has only
- * the volume, writable. It is never started, and keeps links from leading to files of the node.
+ * Creates the missing mount points for those `mounts` that lie inside a volume. The engine cannot
+ * create them for a `beforeRollout` task, which mounts the volume read-only.
+ *
+ * `createWriter` returns a container whose only mount is the volume, writable. That container is
+ * never started. Writing through it keeps symbolic links from leading to files of the node.
  */
 export async function createMountPoints(
   docker: DockerClient,
@@ -27,6 +29,7 @@ export async function createMountPoints(
       (error: NodeJS.ErrnoException) => error.code,
     );
     if (code !== 'ENOENT') continue;
+
     const type = source === undefined || (await stat(source)).isDirectory() ? 'directory' : 'file';
     const id = await createWriter(moved);
     try {

@@ -16,13 +16,15 @@ export async function removeData(docker: DockerClient, volumePath: string): Prom
     archive.finalize();
     return archive;
   };
-  // With this name, the next try cleans up after a worker that was killed meanwhile.
+
+  // The name is the same on every try, so if the worker is killed here, the next try cleans up.
   const name = `quorate-remover-${key}`;
   const image = `localhost/${name}`;
   const cleanUp = async (): Promise<void> => {
     await docker.remove(name);
     await docker.removeImage(image);
   };
+
   await cleanUp();
   try {
     await docker.importImage(image, packEmptyFile(key));

@@ -16,7 +16,7 @@ export interface VolumeFile extends ResolvedFile {
   readonly volume: Mount;
 }
 
-/** Has a directory for each attempt, named by its epoch. */
+/** The folder beside a volume that holds one directory for each attempt, named by its epoch. */
 const getFolder = (volumePath: string): string => join(dirname(volumePath), 'files');
 
 /** The files of an attempt that lie in one of its volumes. */
@@ -33,7 +33,10 @@ export function findVolumeFiles(
   });
 }
 
-/** Any user of the container can read them, and no other user of the machine. */
+/**
+ * Writes the files so that any user in the container can read them, but other users of the machine
+ * cannot.
+ */
 export async function writeVolumeFiles(files: readonly VolumeFile[]): Promise<void> {
   for (const { source, content } of files) {
     await mkdir(dirname(source), { recursive: true, mode: 0o700 });
@@ -45,8 +48,9 @@ export async function writeVolumeFiles(files: readonly VolumeFile[]): Promise<vo
 }
 
 /**
- * Gives the missing directories above the files to the user of a created container. The engine would
- * create them for root. It does the writing here too, so that no link leads out of the container.
+ * Creates the missing parent directories of the files, owned by the user of the container `id`.
+ * Left to itself, the engine would create them as root. The directories are written through the
+ * engine, so that a symbolic link cannot lead out of the container.
  */
 export async function createParents(
   docker: DockerClient,
@@ -67,6 +71,7 @@ export async function createParents(
     }
   }
   if (missing.size === 0) return;
+
   const owner = await findUser(docker, id);
   const { default: tar } = await import('tar-stream');
   // Podman writes into a volume only if the archive is extracted there.

@@ -14,8 +14,9 @@ export const hasOtherOwner = async (path: string): Promise<boolean> =>
   ![0, process.getuid?.()].includes((await stat(path)).uid);
 
 /**
- * The owner and mode that the image gives to a volume. Unlike in Docker, it goes to the container's
- * user if that could not write to it, or if the task has named that user (`isUserNamed`).
+ * Chooses the owner and mode of a volume, which normally are those of the image's directory. Unlike
+ * in Docker, the container's user becomes the owner if that user could not write to the directory
+ * otherwise, or if the task has named the user (`isUserNamed`).
  */
 export function choosePermissions(
   directory: Permissions,
@@ -27,13 +28,16 @@ export function choosePermissions(
   return canWrite && !isUserNamed ? directory : { ...user, mode: directory.mode | 0o700 };
 }
 
-/** Lets a user write to a volume for which the image has no directory, unless it is another's. */
+/**
+ * Lets `user` write to a volume for which the image has no directory. Does nothing if the volume
+ * belongs to somebody other than root or the worker.
+ */
 export async function openToUser(source: ImageSource, path: string, user: CopyResult['user']) {
   const { uid, mode } = await stat(path);
   if (user.uid === uid) return;
   if (uid === 0) await setPermissions(source, path, { ...user, mode: mode & 0o7777 });
-  // The programs and handlers of a worker without root may use it too. A container that starts as
-  // root may write as another user.
+  // The volume belongs to a worker without root, whose programs and handlers may use it too. Open
+  // it to all users, because a container that starts as root may write as another user.
   else if (uid === process.getuid?.()) await chmod(path, 0o777);
 }
 
@@ -47,12 +51,16 @@ export async function setPermissions(source: ImageSource, path: string, wanted: 
     await chmod(path, wanted.mode);
   } catch (error) {
     if (error instanceof DockerUnavailableError) throw error;
-    // Some file systems refuse other owners. The parent keeps the other users of the machine out.
+    // Some file systems do not allow a change of owner, so open the directory to everybody. Its
+    // parent directory still keeps the other users of the machine out.
     await chmod(path, 0o777);
   }
 }
 
-/** An engine does not change the directory into which it extracts, so it gets the parent. */
+/**
+ * Sets a directory's owner and mode by extracting an archive. An engine does not change the
+ * directory into which it extracts, so the archive is extracted into the parent directory.
+ */
 async function setByEngine(
   { docker, createHelper }: ImageSource,
   path: string,

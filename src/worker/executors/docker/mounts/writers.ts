@@ -19,7 +19,10 @@ export const identifyMounts = (mounts: readonly Mount[]): Promise<WriteAccess[]>
     }),
   );
 
-/** Says for which container, of any worker, this attempt must wait; or returns null. */
+/**
+ * Looks for a container of any worker whose writes conflict with this attempt's. Returns a
+ * description of the conflict, or null if the attempt does not have to wait.
+ */
 export async function findOtherWriter(
   docker: DockerClient,
   { taskId, epoch }: Assignment,

@@ -19,9 +19,9 @@
  */
 
 export interface AddressHolder {
-  /** The address with which its container has started. */
+  /** The address with which the instance's container has started. */
   readonly address: string;
-  /** The addresses of the service that it has. */
+  /** Those of the service's addresses that the instance has now. */
   readonly held: readonly string[];
   readonly isHealthy: boolean;
   readonly version: number;
@@ -36,9 +36,12 @@ export interface AddressMove<Holder> {
 
 /** What is remembered about one service. PERF: a few addresses for each instance. */
 export class AddressMoves {
-  /** The addresses of each instance at the last look. */
+  /** The addresses of each instance at the last call of `next`. */
   #lastHeld: (readonly string[])[] = [];
-  /** By address, those with which it has left an instance that ended. The latest come last. */
+  /**
+   * When an instance ends, its addresses move on as a group. This maps each address to the group in
+   * which it last moved. The most recently moved addresses come last.
+   */
   readonly #companions = new Map<string, readonly string[]>();
 
   /**
@@ -61,6 +64,7 @@ export class AddressMoves {
       .reverse()
       .sort((a, b) => a.held.length - b.held.length);
     if (first === undefined || to === undefined) return null;
+
     const addresses = this.#lastHeld.find((held) => held.includes(first)) ?? [first];
     for (const each of addresses) {
       this.#companions.delete(each);
@@ -73,11 +77,13 @@ export class AddressMoves {
     const newest = holders.at(-1);
     const isSurge = !newest?.stopsFirst && holders.some((each) => each.version !== newest?.version);
     if (isSurge) return null;
+
     const oldest = all.slice(0, holders.length);
     const listOldest = ({ held }: Holder) => oldest.filter((each) => held.includes(each));
     const to = holders.findLast((each) => each.isHealthy && listOldest(each).length === 0);
     const from = holders.find((each) => listOldest(each).length > 1);
     if (to === undefined || from === undefined) return null;
+
     const isMovable = (each: string) => each !== from.address && from.held.includes(each);
     const taken = [...oldest, ...this.#companions.keys()].findLast(
       (each) => oldest.includes(each) && isMovable(each),

@@ -21,10 +21,12 @@ export interface HostsFilesOptions {
 }
 
 /**
- * The files that containers mount as /etc/hosts: one for each service of an application, and one for
- * its other tasks. They have what the engine does not know: services on other nodes, programs, and
- * which instances are healthy. The engine adds no `extraHosts` to a mounted file, so containers with
- * those get a file that has them. Writes must not overlap.
+ * The files that containers mount as /etc/hosts. An application has one file for each service, and
+ * one for its other tasks. The files list what the engine does not know: services on other nodes,
+ * services that are programs, and which instances are healthy.
+ *
+ * The engine does not add `extraHosts` to a mounted file, so a container with `extraHosts` gets a
+ * separate file that includes them. Writes must not overlap.
  */
 export class HostsFiles {
   readonly #options: HostsFilesOptions;
@@ -42,7 +44,10 @@ export class HostsFiles {
       this.#entries.set(application, entries);
   }
 
-  /** Creates or updates the file, and returns its path. Without known entries, it keeps its own. */
+  /**
+   * Creates or updates a hosts file, and returns its path. If the leader's entries for the
+   * application are not known yet, the file keeps the entries that it already has.
+   */
   async write(
     application: string,
     service: string | null,
@@ -54,21 +59,26 @@ export class HostsFiles {
     const suffix =
       extraLines && `@${createHash('sha256').update(extraLines).digest('hex').slice(0, 16)}`;
     const path = join(directory, `${application}@${service ?? ''}${suffix}`);
+
     const isWanted = ({ name }: Pick<HostEntry, 'name'>) =>
       !extra.some((each) => each.name === name);
     const entries = this.#entries.get(application)?.filter(isWanted);
+
     // PERF: the worker compares every file every ten seconds. An asynchronous read would wake the
     // worker and a thread of its pool several times for each file.
     const before = existsSync(path) ? readFileSync(path, 'utf8') : '';
     const [known = ''] = before.split(HEALTHY_HEADING);
+
     const remote = entries?.filter(({ aliasNodeId }) => aliasNodeId !== this.#options.nodeId);
     const lines = await Promise.all((remote ?? []).map((entry) => formatLine(entry, known)));
     const head =
       remote === undefined && known !== '' ? [known] : [LOCAL_LINES, extraLines, ...lines];
     const tail = healthy.filter(isWanted).map(toLine);
-    // A mount would not follow a rename, and after a truncation a reader could find no names.
+    // Overwrite the file in place, padded to its old length. A mount would not follow a rename, and
+    // truncating the file would let a reader find it empty.
     const text = [...head, HEALTHY_HEADING, ...tail].join('').padEnd(before.length, '\n');
     if (text === before) return path;
+
     await mkdir(directory, { recursive: true });
     const file = await open(path, constants.O_WRONLY | constants.O_CREAT);
     try {
@@ -84,9 +94,11 @@ export class HostsFiles {
   async prune(isUsed: (application: string) => boolean): Promise<void> {
     const directory = this.#options.hostsDir ?? this.#temporary;
     if (directory === null || !existsSync(directory)) return;
+
     const names = await readdir(directory);
     const isKept = (name: string): boolean => isUsed(name.replace(/@.*/, ''));
     for (const name of names) if (!isKept(name)) await rm(join(directory, name), { force: true });
+
     if (this.#temporary === null || names.some(isKept)) return;
     this.#temporary = null;
     await rm(directory, { recursive: true, force: true });
@@ -100,7 +112,10 @@ export class HostsFiles {
 
 const toLine = ({ name, host }: Pick<HostEntry, 'name' | 'host'>): string => `${host} ${name}\n`;
 
-/** A node may advertise a name. While that does not resolve, its line of `before` is kept. */
+/**
+ * Resolves an entry to a line of the file, because a node may advertise a host name instead of an
+ * IP address. If the lookup fails, the entry keeps the line that it had in `before`.
+ */
 async function formatLine({ name, host }: HostEntry, before: string): Promise<string> {
   // The engine's networks have only IPv4 by default.
   const found = await lookup(host, { order: 'ipv4first' }).catch(() => null);

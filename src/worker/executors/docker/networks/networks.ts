@@ -16,7 +16,9 @@ import { getFirstHost, getLowerHalf, getMiddle } from './subnets.js';
 const APPLICATION_LABEL = 'quorate.application';
 /** On a container, the name of its application's network, or nothing. */
 export const NETWORK_LABEL = 'quorate.network';
-/** The name of such a network has its application, and a hash of the cluster's id. */
+/**
+ * The name of an application's network consists of the application and a hash of the cluster's id.
+ */
 const NAME = /^quorate-(.+)-[0-9a-f]{8}$/;
 /** How Docker, in two generations, and Podman say that no subnet is left. */
 const POOLS_EXHAUSTED = /non-overlapping|fully subnetted|could not find free subnet/i;
@@ -49,7 +51,7 @@ export interface NetworkMembership {
 interface Member {
   readonly application: string;
   readonly network: string;
-  /** null unless it is an instance. */
+  /** null unless the member is an instance. */
   readonly service: string | null;
   /** The host names under which the other containers find it. */
   readonly aliases: readonly string[];
@@ -57,14 +59,14 @@ interface Member {
   readonly extraHosts: readonly string[];
   readonly version: number;
   readonly stopsFirst: boolean;
-  /** What `host-gateway` stands for, once that was needed. */
+  /** The address that `host-gateway` stands for. It is looked up when it is first needed. */
   gateway?: string;
   healthyAddress: string | null;
 }
 
 /**
- * The networks of applications in one engine (docs/guides/networks.md). Workers that share an engine
- * share these too, so any of them may create or remove one at any time.
+ * Manages the networks of applications in one engine (docs/guides/networks.md). Workers that share
+ * an engine also share its networks, so another worker may create or remove a network at any time.
  */
 export class ApplicationNetworks {
   readonly #docker: DockerClient;
@@ -100,8 +102,8 @@ export class ApplicationNetworks {
   }
 
   /**
-   * Docker's API does not show `--iptables=false`, but that also turns off masquerading on its
-   * default network. Never rejects.
+   * Updates `hasFirewall`. Docker's API does not show `--iptables=false`, but that flag also turns
+   * off masquerading on the default network, which the API does show. Never rejects.
    */
   async inspectEngine(): Promise<void> {
     if (this.#isPodman) return this.#enqueue(() => this.#inspectPodman());
@@ -115,11 +117,15 @@ export class ApplicationNetworks {
     }
   }
 
-  /** A bridge has no rules for a moment when it comes and goes, so it must be seen without twice. */
+  /**
+   * A bridge briefly has no firewall rules while it is created or removed. So the firewall counts
+   * as missing only if the same bridge lacks its rules in two inspections in a row.
+   */
   async #inspectPodman(): Promise<void> {
     const bridges = listBridges();
     const isolated = bridges.length === 0 ? [] : await amendFirewall();
     if (isolated === null) return;
+
     const open = bridges.filter((each) => !isolated.includes(each));
     this.#hasFirewall = !open.some((each) => this.#openBridges.includes(each));
     this.#openBridges = open;
@@ -131,7 +137,10 @@ export class ApplicationNetworks {
     this.#warnings.add(code);
   }
 
-  /** `service` is the host name of an instance. A `hostname` of its own is a second one. */
+  /**
+   * Adds an attempt to its application's network. An instance can be reached under the name
+   * `service`, and also under its `hostname` if it has one.
+   */
   join(
     clusterId: string,
     application: string,
@@ -143,6 +152,7 @@ export class ApplicationNetworks {
     const writeFiles = (): Promise<void> => this.#writeFiles((each) => each === application);
     const addresses = this.#addresses.get(name) ?? new ServiceAddresses(this.#worker);
     this.#addresses.set(name, addresses);
+
     const member: Member = {
       application,
       service,
@@ -154,10 +164,12 @@ export class ApplicationNetworks {
       healthyAddress: null,
       network: name,
     };
+
     const handOver = (): Promise<void> => {
       this.#unsettled.add(name);
       return this.#tryChange(() => this.#settle().finally(writeFiles));
     };
+
     const membership: NetworkMembership = {
       name,
       aliases: member.aliases,
@@ -169,7 +181,8 @@ export class ApplicationNetworks {
           if (service !== null) {
             const use = await this.#findUse(name, subnet);
             membership.address = await addresses.take(service, use);
-            // The others must avoid a new instance before the engine announces it.
+            // Update the hosts files before the engine's DNS announces the new instance, so that
+            // other containers avoid the instance until it is healthy.
             await writeFiles();
           }
           return this.#writeFile(member);
@@ -194,19 +207,23 @@ export class ApplicationNetworks {
         void handOver();
       },
     };
+
     this.#members.set(membership, member);
     if (this.#hasFirewall) this.#warnings.delete('firewallMissing');
     else this.#warnOnce('firewallMissing');
     return membership;
   }
 
-  /** Gives running and later containers these names. `isComplete`: no other application is here. */
+  /**
+   * Makes these host names known to running and future containers. `isComplete` means that `hosts`
+   * covers all applications on this node.
+   */
   setHosts(hosts: ApplicationHosts, isComplete: boolean): void {
     this.#files.set(hosts, isComplete);
     void this.#logFailure(this.#writeFiles((each) => Object.hasOwn(hosts, each)));
   }
 
-  /** Docker's DNS server is a part of its daemon, so the files must stand in while that is down. */
+  /** Docker's DNS server stops with its daemon, so the hosts files stand in during an outage. */
   setEngineSilent(isSilent: boolean): void {
     if (isSilent === this.#isEngineSilent) return;
     this.#isEngineSilent = isSilent;
@@ -214,8 +231,9 @@ export class ApplicationNetworks {
   }
 
   /**
-   * Removes unused networks and files, and resolves the names of nodes again. `containers` are those
-   * of this worker: one that is being adopted is no member yet. Never rejects.
+   * Removes unused networks and files, and resolves the names of nodes again. `containers` lists
+   * this worker's containers, because a container that is being adopted is not a member yet, but
+   * still needs its hosts file. Never rejects.
    */
   sweep(containers: readonly ContainerSummary[]): Promise<void> {
     const kept = containers.map(({ Labels }) => NAME.exec(Labels[NETWORK_LABEL] ?? '')?.[1]);
@@ -265,6 +283,7 @@ export class ApplicationNetworks {
         return aliases.map((name) => ({ name, service, first, host }));
       },
     );
+
     return [...groupBy(entries, ({ name }) => name)].flatMap(([name, instances]) => {
       const isOwn = instances.some(({ service }) => service === reader.service);
       const overridesDns =
@@ -285,7 +304,10 @@ export class ApplicationNetworks {
     }));
   }
 
-  /** Docker takes the gateway of its default network. Podman's exists only while that is in use. */
+  /**
+   * Finds the address for `host-gateway`. Docker uses the gateway of its default network. Podman's
+   * default gateway exists only while that network is in use, so Podman uses that of `network`.
+   */
   async #findHostGateway(network: string): Promise<string> {
     const usual = this.#isPodman ? undefined : await this.#findRange('bridge');
     const range = usual ?? (await this.#findRange(network));
@@ -347,6 +369,7 @@ export class ApplicationNetworks {
   async #handOver(name: string): Promise<void> {
     if (![...this.#members].some(([each, member]) => each.name === name && member.healthyAddress))
       return;
+
     const subnet = await this.#findSubnet(name);
     if (subnet === undefined) return;
     await this.#addresses
@@ -372,11 +395,13 @@ export class ApplicationNetworks {
       if (subnet !== undefined) return subnet;
       if (tries > 2 * MAX_CREATE_TRIES)
         throw toCreateError(application, new Error('it has no IPv4 subnet'));
+
       try {
         await this.#create(name, application);
       } catch (error) {
         if (!(error instanceof DockerApiError)) throw error;
-        // Another worker may be creating it, or unused networks may have the last subnets.
+        // Another worker may be creating the same network, or unused networks may be holding the
+        // last subnets.
         if (tries >= MAX_CREATE_TRIES) throw toCreateError(application, error);
         await this.#removeUnused();
       }
@@ -384,8 +409,10 @@ export class ApplicationNetworks {
   }
 
   /**
-   * Docker lets a container choose its address only in a subnet that was asked for. A temporary
-   * network shows which one is free. Does nothing if another worker removes that too early.
+   * Creates an application's network. Docker lets a container choose its address only if the
+   * network was created with an explicit subnet. To find a free subnet, this first creates a
+   * temporary network. If another worker removes the temporary network too early, nothing is
+   * created.
    */
   async #create(name: string, application: string): Promise<void> {
     const docker = this.#docker;
@@ -394,23 +421,29 @@ export class ApplicationNetworks {
       CheckDuplicate: true,
       Labels: { [APPLICATION_LABEL]: application },
     };
+
     const probe = `${name}-${hash(this.#worker.nodeId).slice(0, 8)}`;
     // PERF: an internal network needs fewer firewall rules, which halves Docker's work for it.
     await docker.createNetwork({ ...common, Name: probe, Internal: !this.#isPodman });
     const Subnet = await this.#findSubnet(probe);
     await docker.removeNetwork(probe);
     if (Subnet === undefined) return;
+
     if (this.#isPodman) return this.#createOnPodman(name, Subnet, common.Labels);
     await docker.createNetwork({
       ...common,
       Name: name,
       IPAM: { Driver: 'default', Config: [{ Subnet, IPRange: getLowerHalf(Subnet) }] },
-      // Docker before 25 lets two simultaneous calls take one name, but not one interface.
+      // Before version 25, two simultaneous calls can create two Docker networks with the same
+      // name. A fixed name for the interface makes one of the calls fail.
       Options: { 'com.docker.network.bridge.name': `br-${hash(name).slice(0, 12)}` },
     });
   }
 
-  /** Only `strict` keeps Podman's default network out, and its Docker API does not pass that on. */
+  /**
+   * Uses Podman's own API, because its Docker API does not pass on `isolate: strict`. Only that
+   * setting keeps out the containers of Podman's default network.
+   */
   async #createOnPodman(name: string, subnet: string, labels: object): Promise<void> {
     const subnets = [{ subnet, lease_range: { end_ip: getMiddle(subnet, -1) } }];
     const create = (isolate: string): Promise<void> =>
@@ -422,6 +455,7 @@ export class ApplicationNetworks {
         dns_enabled: true,
         options: { isolate },
       });
+
     await create('strict').catch((error: Error) => {
       if (!error.message.includes('"strict"')) throw error;
       const text =
@@ -434,10 +468,12 @@ export class ApplicationNetworks {
   async #removeUnused(): Promise<void> {
     const own = new Set(Array.from(this.#members.keys(), ({ name }) => name));
     for (const name of this.#addresses.keys()) if (!own.has(name)) this.#addresses.delete(name);
+
     const others = (await this.#docker.listNetworks(APPLICATION_LABEL)).filter(
       ({ Name }) => !own.has(Name),
     );
     if (others.length === 0) return;
+
     // Docker itself protects only the networks of containers that have started.
     const containers = await this.#docker.list(NETWORK_LABEL);
     const used = new Set(containers.map(({ Labels }) => Labels[NETWORK_LABEL]));
@@ -463,7 +499,8 @@ export async function refuseApplicationNetwork(
   network: string | null = null,
 ): Promise<void> {
   if (network === null || ['none', 'host', 'bridge'].includes(network)) return;
-  // The name is refused even before the network exists, because it could by the time of the start.
+  // Refuse a reserved name even if the network does not exist yet, because the network could be
+  // created before the container starts.
   const isReserved = NAME.test(network);
   if (isReserved || (await docker.inspectNetwork(network))?.Labels?.[APPLICATION_LABEL])
     throw new PolicyError(

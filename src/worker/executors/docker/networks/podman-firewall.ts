@@ -32,6 +32,7 @@ async function amendIptables(): Promise<string> {
   const forward = (await run('iptables', '-w -S FORWARD')).split('\n');
   const position = forward.indexOf('-A FORWARD -j NETAVARK_ISOLATION_1');
   if (position < 0) return '';
+
   for (const side of ['-i', '-o']) {
     const rule = `${side} ${BRIDGE_PREFIX}+ -m conntrack --ctstate DNAT -j NETAVARK_FORWARD`;
     if (!forward.slice(0, position).includes(`-A FORWARD ${rule}`))
@@ -40,9 +41,10 @@ async function amendIptables(): Promise<string> {
   return run('iptables', '-w -S NETAVARK_ISOLATION_2');
 }
 
-/** The same for netavark's other driver. */
+/** Like `amendIptables`, for netavark's nftables driver. */
 async function amendNftables(): Promise<string> {
   if (!(await run('nft', 'list tables')).includes('table inet netavark\n')) return '';
+
   const chain = 'inet netavark NETAVARK-ISOLATION';
   const rules = await run('nft', `list chain ${chain}-1`);
   for (const side of ['iifname', 'oifname']) {

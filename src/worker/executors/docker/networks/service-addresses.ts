@@ -16,7 +16,7 @@ export const MAX_SPARE_ADDRESSES = 8;
 /** Who is in a network at one moment. */
 export interface NetworkUse {
   readonly subnet: string;
-  /** Those of all workers. */
+  /** The containers of all workers in this network. */
   readonly containers: readonly ContainerSummary[];
   /** The attempts of this worker, which may have no container yet. */
   readonly members: readonly {
@@ -28,7 +28,7 @@ export interface NetworkUse {
   }[];
 }
 
-/** The addresses have the same holder, or none. */
+/** Moves addresses to a container. They must all come from the same container, or all be unused. */
 type Mover = (addresses: readonly string[], to: NetworkNamespace) => Promise<void>;
 
 /**
@@ -37,9 +37,12 @@ type Mover = (addresses: readonly string[], to: NetworkNamespace) => Promise<voi
  * must not overlap.
  */
 export class ServiceAddresses {
-  /** By address, the service of which an instance has or had it. */
+  /** Maps each address to the service that owns it, because one of its instances has or had it. */
   readonly #owners = new Map<string, string>();
-  /** By `SERVICE ADDRESS` of a healthy instance, one of the service's addresses that it has. */
+  /**
+   * The address that clients should use for each healthy instance. The key is `SERVICE ADDRESS`,
+   * with the address at which the instance has started.
+   */
   readonly #listed = new Map<string, string>();
   /** By service. */
   readonly #moves = new Map<string, AddressMoves>();
@@ -50,8 +53,8 @@ export class ServiceAddresses {
   }
 
   /**
-   * Returns the address for a new instance, which no container has. Returns null if the service or
-   * the subnet is at its limit: the engine then chooses one, which the service does not keep.
+   * Returns an unused address for a new instance. Returns null if the service or the subnet is at
+   * its limit. The engine then chooses an address, which the service does not keep.
    */
   async take(service: string, use: NetworkUse): Promise<string | null> {
     const namespaces = await this.#inspect(use);
@@ -59,6 +62,7 @@ export class ServiceAddresses {
     for (const [address, owner] of this.#owners) if (owner !== service) taken.add(address);
     const address = chooseAddress(use.subnet, this.#toKey(service), taken);
     if (address === null) return null;
+
     const instances = use.members.filter((each) => each.service === service).length;
     if (this.#owners.has(address)) await flushArpCaches(namespaces);
     else if (this.#listOwn(service, use.subnet).length >= instances + MAX_SPARE_ADDRESSES)
@@ -90,6 +94,7 @@ export class ServiceAddresses {
       await change('delete', from);
       from.addresses = from.addresses.filter((each) => !addresses.includes(each));
     };
+
     try {
       for (const service of new Set(this.#owners.values()))
         await this.#spread(service, use, namespaces, move);
@@ -109,6 +114,7 @@ export class ServiceAddresses {
     this.#moves.set(service, moves);
     const all = this.#listOwn(service, use.subnet);
     const members = use.members.filter((each) => each.service === service);
+
     for (;;) {
       // A container that could not start stays `created` until it is removed.
       const taken = listTaken(use, namespaces, /created|exited|stopped|removing/);
@@ -119,6 +125,7 @@ export class ServiceAddresses {
         const held = all.filter((each) => namespace.addresses.includes(each));
         return { ...member, address, namespace, held };
       });
+
       const next = moves.next(all, unused, holders);
       if (next === null && unused.length > 0 && members.some(({ isHealthy }) => isHealthy))
         throw new Error(`it sees no process of service ${service}`);
@@ -136,11 +143,13 @@ export class ServiceAddresses {
       [address ?? '', ...(findHolder(namespaces, address)?.addresses ?? [])].find((each) =>
         this.#owners.has(each),
       );
+
     this.#listed.clear();
     for (const member of members) {
       const { service, address, isHealthy } = member;
       const namespace = findHolder(namespaces, address);
       if (service === null || !isHealthy || namespace === undefined) continue;
+
       if (findListed(member) === undefined) {
         // Long-lived clients have the oldest addresses, and a move breaks their open connections.
         const held = members
@@ -152,6 +161,7 @@ export class ServiceAddresses {
         );
         if (newest !== undefined) await move([newest], namespace);
       }
+
       this.#listed.set(`${service} ${address}`, findListed(member) ?? (address as string));
     }
   }
@@ -160,13 +170,16 @@ export class ServiceAddresses {
     return `${this.#worker.nodeId} ${service}`;
   }
 
-  /** Oldest first, also after a restart of the worker. */
+  /** Lists a service's addresses, oldest first. The order survives a restart of the worker. */
   #listOwn(service: string, subnet: string): string[] {
     const own = [...this.#owners].flatMap(([address, owner]) => (owner === service ? address : []));
     return sortAddresses(subnet, this.#toKey(service), own);
   }
 
-  /** Also learns which addresses an earlier process of the worker has given out. */
+  /**
+   * Finds the network namespaces of the containers. It also records the owners of their addresses,
+   * which an earlier process of the worker may have given out.
+   */
   async #inspect({ subnet, containers, members }: NetworkUse): Promise<NetworkNamespace[]> {
     const namespaces = await findNamespaces(containers.map(({ Id }) => Id));
     for (const { service, address } of members)

@@ -34,14 +34,18 @@ const CONTEXT_FIELDS = [
 ] as (keyof HandlerContext)[];
 
 /**
- * Never after a deploy or a preemption: the task continues elsewhere, and a `finally` could remove
- * what its next attempt needs.
+ * The stop reasons for which a handler is interrupted with an exception. A deploy or a preemption
+ * never interrupts: the task continues elsewhere, and a `finally` block could remove something that
+ * the next attempt needs.
  */
 const INTERRUPTING_REASONS: readonly StopReason[] = ['timeout', 'deadline', 'cancelled'];
 /** How long an interrupted handler may clean up. */
 const INTERRUPT_GRACE_MS = 1000;
 
-/** Stays empty. The output is added once, when the process has finished the attempt. */
+/**
+ * The proxy's output, which stays empty. The real output is added to the outcome only once, when
+ * the process has finished the attempt.
+ */
 const NO_OUTPUT = new AttemptOutput();
 
 /** The call of the handler, while the process works on it. */
@@ -52,9 +56,10 @@ interface Call {
 }
 
 /**
- * An attempt in a process. It runs an ordinary handler, the proxy, which passes its input and its
- * context on. So results, errors, progress and checkpoints follow the rules of handler.ts. The
- * attempt is done when the proxy has its outcome, and the process no longer works on it.
+ * An attempt that runs in a handler process. Inside the worker, the attempt runs an ordinary
+ * handler, called the proxy, which forwards the input and the context to the process. So results,
+ * errors, progress and checkpoints follow the rules of handler.ts. The attempt is done when the
+ * proxy has its outcome, and the process has stopped working on the attempt.
  *
  * A stop takes these steps, for as long as the handler runs:
  *   1. The message `stop`.
@@ -75,7 +80,7 @@ export class ProcessAttempt implements RunningAttempt, ProcessListener {
   #awaitsReply = false;
   #wasInterrupted = false;
   #onCallEnd: (() => void) | null = null;
-  /** When the stop timeout ends, on the clock; infinite until it is asked to stop. */
+  /** When the stop timeout ends, on the monotonic clock. Infinite until a stop is requested. */
   #killAt = Number.POSITIVE_INFINITY;
   #timer: Timer | null = null;
 
@@ -94,6 +99,7 @@ export class ProcessAttempt implements RunningAttempt, ProcessListener {
     this.done = new Promise((resolve) => {
       this.#resolve = resolve;
     });
+
     const { name } = assignment.run as { readonly name: string };
     this.#proxy = createHandlerExecutor({
       handlers: { [name]: (input, context) => this.#run(input, context) },
@@ -137,9 +143,11 @@ export class ProcessAttempt implements RunningAttempt, ProcessListener {
           this.#retire();
           return;
         }
+
         if (epoch !== this.#assignment.epoch)
           throw protocolError(`"${type}" without the "epoch" of its "run"`);
         if (this.#awaitsReply) throw protocolError(`"${type}" before the reply to its request`);
+
         if (type === 'result') resolve(unpackValue(message));
         else reject(parseFailure(message));
         this.#endCall();
@@ -183,6 +191,7 @@ export class ProcessAttempt implements RunningAttempt, ProcessListener {
       this.#outcome = asUnstarted(createOutcome('released', { error }));
       return null;
     }
+
     return new Promise((resolve, reject) => {
       this.#process.send({
         type: 'run',
@@ -240,9 +249,11 @@ export class ProcessAttempt implements RunningAttempt, ProcessListener {
   #stopProcess(reason: StopReason, graceMs: number): void {
     const killAt = this.#clock.nowMs() + graceMs;
     if (this.#call === null || killAt >= this.#killAt) return;
+
     const { taskId, epoch } = this.#assignment;
     const isFirst = this.#timer === null;
     if (isFirst) this.#process.send({ type: 'stop', epoch, reason });
+
     this.#killAt = killAt;
     this.#timer?.cancel();
     this.#timer = this.#clock.after(graceMs, () => {
@@ -261,7 +272,11 @@ export class ProcessAttempt implements RunningAttempt, ProcessListener {
     this.#timer = this.#clock.after(INTERRUPT_GRACE_MS, () => this.#retire());
   }
 
-  /** A stopping worker does not wait for a `leftover`, so the outcome then waits for the kill. */
+  /**
+   * Retires the process, and finishes the attempt after KILL_WAIT_MS even if the process is still
+   * there. A worker that is shutting down does not wait for a `leftover`, so with `waitsForKill`
+   * the outcome is held back until the process has been killed.
+   */
   #retire(waitsForKill = false): void {
     const giveUpLater = (): void => {
       this.#timer = this.#clock.after(KILL_WAIT_MS, () =>

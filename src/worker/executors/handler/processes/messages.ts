@@ -44,6 +44,7 @@ export class MessageReader {
       if (this.#length > MAX_LINE_BYTES)
         throw protocolError(`a line of more than ${MAX_LINE_BYTES} bytes`);
       if (end < 0) return;
+
       const line = Buffer.concat(this.#parts);
       this.#parts = [];
       this.#length = 0;
@@ -84,6 +85,7 @@ export interface Ready extends HandlerInfo {
 /** Throws unless it is a valid `ready`. */
 export function parseReady({ type, handlers, concurrency, slots = 1 }: Message): Ready {
   if (type !== 'ready') throw protocolError('another message before "ready"');
+
   if (!Array.isArray(handlers) || handlers.length === 0 || handlers.length > MAX_HANDLERS)
     throw protocolError(`a "ready" without a list of 1 to ${MAX_HANDLERS} "handlers"`);
   for (const name of handlers)
@@ -91,14 +93,17 @@ export function parseReady({ type, handlers, concurrency, slots = 1 }: Message):
       throw new Error(
         `'${name}' cannot be the name of a handler: begin with a letter or digit, and use only ASCII letters, digits and ._:-`,
       );
+
   if (typeof slots !== 'number' || !Number.isInteger(slots) || slots < 1 || slots > MAX_SLOTS)
     throw protocolError(`a "ready" whose "slots" are not a whole number from 1 to ${MAX_SLOTS}`);
+
   const limits = isObject(concurrency) ? concurrency : {};
   for (const [name, max] of Object.entries(limits))
     if (!Number.isInteger(max) || (max as number) < 1)
       throw new Error(
         `concurrency of handler '${name}': expected a whole number from 1, got ${max}`,
       );
+
   return { names: [...new Set(handlers)], concurrency: limits as never, schemas: {}, slots };
 }
 
@@ -106,6 +111,7 @@ export function parseReady({ type, handlers, concurrency, slots = 1 }: Message):
 export function parseFailure({ type, error, nonRetryable, delay, queue, group }: Message): unknown {
   if (type === 'error' && !(isObject(error) && typeof error['message'] === 'string'))
     throw protocolError('an "error" whose field "error" is not an object with a "message"');
+
   const scope = { queue: queue === true, group: group === true };
   try {
     if (type === 'postpone') return new PostponeError(delay as string, scope);
@@ -124,6 +130,7 @@ function toError(fields: Message, causes: number, error = new Error()): Error {
   foreignFrames.set(error, listObjects(frames).map(toFrame));
   Object.assign(error, { name: name ?? 'Error', message: message ?? '', code, status });
   error.stack = formatStack(`${error.name}: ${error.message}`, foreignFrames.get(error));
+
   if (causes === 0) return error;
   if (isObject(cause)) error.cause = toError(cause, causes - 1);
   const errors = listObjects(members).slice(0, MAX_CAUSES);

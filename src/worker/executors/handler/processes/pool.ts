@@ -11,7 +11,10 @@ import { ProcessAttempt } from './attempt.js';
 import type { Ready } from './messages.js';
 import { HandlerProcess, KILL_WAIT_MS, type ProcessOptions } from './process.js';
 
-/** The pause after a process that has served no task. It doubles with each such process in a row. */
+/**
+ * The pause before restarting a process that ended without having served a task. The pause doubles
+ * each time that this happens in a row.
+ */
 const MIN_RESTART_MS = 1000;
 const MAX_RESTART_MS = 30_000;
 /** How long a process may be missing before the cluster is told. Most starts are faster. */
@@ -24,7 +27,10 @@ export interface PoolOptions extends Omit<ProcessOptions, 'createLauncher'> {
   readonly size: number;
   /** After this many attempts a process is replaced. May be infinite. */
   readonly maxTasks: number;
-  /** null for `tree` where that works. In namespaces, all processes would have the same pid. */
+  /**
+   * null selects `tree` where that works. `namespace` is not the default, because all processes
+   * would then have the same pid.
+   */
   readonly isolation: Isolation | null;
   /** Called when the `concurrency` of `handlers` has changed. */
   readonly onChange: () => void;
@@ -33,7 +39,10 @@ export interface PoolOptions extends Omit<ProcessOptions, 'createLauncher'> {
 /** The place of one process, and of its successors. */
 interface Place {
   process: HandlerProcess | null;
-  /** A process with many slots that only finishes its attempts. One at most, to bound memory. */
+  /**
+   * A replaced process with several slots that is still finishing its attempts. Each place has at
+   * most one, to bound the use of memory.
+   */
   predecessor: HandlerProcess | null;
   /** Set during the pause before the next process. */
   timer: Timer | null;
@@ -43,7 +52,7 @@ interface Place {
 /** The reservations of a process. */
 interface Usage {
   held: number;
-  /** Also those whose attempts have ended. */
+  /** All reservations so far, including those whose attempts have ended. */
   total: number;
 }
 
@@ -59,7 +68,10 @@ export class ProcessPool implements Executor {
   readonly #reaper: ProcessReaper;
   readonly #places: readonly Place[];
   readonly #usage = new WeakMap<HandlerProcess, Usage>();
-  /** Oldest first. Each gets a process, or null if its attempt should go elsewhere. */
+  /**
+   * The waiting reservations, oldest first. Each is called with a process, or with null if its
+   * attempt should run elsewhere.
+   */
   readonly #waiting = new Set<(process: HandlerProcess | null) => void>();
   #load!: { resolve(info: HandlerInfo): void; reject(error: Error): void };
   #names: readonly string[] | null = null;
@@ -79,6 +91,7 @@ export class ProcessPool implements Executor {
       timer: null,
       pauseMs: 0,
     }));
+
     this.handlers = new Promise((resolve, reject) => {
       this.#load = { resolve, reject };
     });
@@ -103,10 +116,12 @@ export class ProcessPool implements Executor {
         resolve(process === null ? NOT_READY : null);
       };
     });
+
     if (this.#phase === 'unused') this.#phase = 'serving';
     if (this.#offered === 0 || this.#phase === 'closed') grant(null);
     else this.#waiting.add(grant);
     this.#reconcile();
+
     return {
       ready,
       start: (assignment, hooks, resources) => {
@@ -140,6 +155,7 @@ export class ProcessPool implements Executor {
     this.#withdrawal?.cancel();
     for (const grant of this.#waiting) grant(null);
     for (const { timer } of this.#places) timer?.cancel();
+
     const processes = this.#places.flatMap(({ process, predecessor }) => [process, predecessor]);
     for (const process of processes) process?.end();
     const ended = Promise.all(processes.map((process) => process?.ended));
@@ -154,12 +170,14 @@ export class ProcessPool implements Executor {
   /** Starts, ends and hands out processes. Called after every change. */
   #reconcile(): void {
     if (this.#phase === 'closed') return;
+
     for (const place of this.#places) this.#reconcilePlace(place);
     for (const grant of this.#waiting) {
       const process = this.#findEmptiest();
       if (process === null) break;
       grant(process);
     }
+
     if (this.#names !== null) this.#updateOffer(false);
   }
 
@@ -173,6 +191,7 @@ export class ProcessPool implements Executor {
       place.predecessor === null
     )
       [place.process, place.predecessor] = [null, process];
+
     if (place.predecessor !== null) this.#endIfIdle(place.predecessor);
     if (place.process === null) {
       if (place.timer === null && this.#isNeeded) this.#startProcess(place);
@@ -202,12 +221,18 @@ export class ProcessPool implements Executor {
     return emptiest;
   }
 
-  /** The last task of a process with one slot fills the offer, so nothing needs to be withdrawn. */
+  /**
+   * Whether a process counts towards the capacity that is offered to the cluster. A spent process
+   * with one slot still counts: its last task occupies that slot, so no further task is sent.
+   */
   #isOffered(process: HandlerProcess | null): boolean {
     return process?.isReady === true && (process.slots === 1 || !this.#isSpent(process));
   }
 
-  /** Offers more at once, and less only when the withdrawal is due. */
+  /**
+   * Updates the capacity that is offered to the cluster. An increase is announced at once. A
+   * decrease is announced only if it still applies after WITHDRAW_MS (`isDue`).
+   */
   #updateOffer(isDue: boolean): void {
     const { clock, size, onChange } = this.#options;
     const ready = this.#isNeeded
@@ -218,9 +243,11 @@ export class ProcessPool implements Executor {
       this.#withdrawal ??= clock.after(WITHDRAW_MS, () => this.#updateOffer(true));
       return;
     }
+
     this.#withdrawal?.cancel();
     this.#withdrawal = null;
     if (ready === this.#offered) return;
+
     this.#offered = ready;
     onChange();
     if (isLess) for (const grant of this.#waiting) grant(null);
@@ -256,6 +283,7 @@ export class ProcessPool implements Executor {
     const missing = this.#names.find((name) => !names.includes(name));
     if (missing !== undefined)
       throw new Error(`the file no longer has the handler '${missing}': restart the worker`);
+
     const limits = new Map(Object.entries(concurrency));
     const getLimit = (name: string) =>
       Math.min(this.#offered * slots, limits.get(name) ?? MAX_CONCURRENCY);
@@ -275,12 +303,14 @@ export class ProcessPool implements Executor {
     const hasSuccessor = place.predecessor === process;
     if (hasSuccessor) place.predecessor = null;
     else place.process = null;
+
     if (this.#phase === 'closed') return;
     if (this.#names === null) {
       this.#load.reject(new Error(`could not be loaded: ${message}`));
       void this.close();
       return;
     }
+
     if (hasSuccessor || process.tasks > 0 || process.wasEndedByWorker) {
       place.pauseMs = 0;
       if (!process.wasEndedByWorker)
@@ -304,6 +334,7 @@ export class ProcessPool implements Executor {
         this.#reconcile();
       });
     }
+
     this.#reconcile();
   }
 }

@@ -25,7 +25,7 @@ import { WorkerOutput } from './worker-output.js';
 const EXIT_GRACE_MS = 2000;
 /** How long to wait for a killed process, which may hang in a driver. */
 export const KILL_WAIT_MS = 5000;
-/** How much of its output explains a failed start. */
+/** How much of a process's output is kept to explain a failed start. */
 const MAX_START_CHARS = 8192;
 
 const ENDED_BY_WORKER = processError('processExited', "the worker has ended the handler's process");
@@ -85,9 +85,9 @@ export class HandlerProcess {
   readonly #overdue = new Set<unknown>();
   readonly #output = new WorkerOutput((stream, text) => this.#log(stream, text));
   #slots = 1;
-  /** The end of its output, or null once it has been ready. */
+  /** The end of the process's output while it loads, or null once the process has been ready. */
   #startOutput: string | null = '';
-  /** Why it is ending, or null. */
+  /** Why the process is ending, or null. */
   #cause: Error | null = null;
   #timer: Timer | null = null;
   #tasks = 0;
@@ -95,6 +95,7 @@ export class HandlerProcess {
   constructor(options: ProcessOptions, events: ProcessEvents) {
     this.#options = options;
     this.#events = events;
+
     this.ended = this.#run()
       .catch((error: Error) => this.kill(error))
       .then(() => {
@@ -108,7 +109,7 @@ export class HandlerProcess {
       });
   }
 
-  /** Whether it has loaded its handlers, and takes attempts. */
+  /** Whether the process has loaded its handlers, and takes attempts. */
   get isReady(): boolean {
     return this.#startOutput === null && !this.isRetired && !this.isEnding;
   }
@@ -121,22 +122,25 @@ export class HandlerProcess {
     return this.#cause !== null;
   }
 
-  /** How many attempts it runs at once. */
+  /** How many attempts the process runs at once. */
   get slots(): number {
     return this.#slots;
   }
 
-  /** An exception cannot be aimed at one of many tasks, and only our own package raises it. */
+  /**
+   * Whether `interrupt` works. Only our own Python package turns the signal into an exception, and
+   * that exception cannot be aimed at one of several tasks.
+   */
   get canInterrupt(): boolean {
     return this.#options.python !== null && this.#slots === 1;
   }
 
-  /** Whether `end` is the cause of its end. */
+  /** Whether the process is ending because `end` was called. */
   get wasEndedByWorker(): boolean {
     return this.#cause === ENDED_BY_WORKER;
   }
 
-  /** How many attempts it has begun. */
+  /** How many attempts the process has begun. */
   get tasks(): number {
     return this.#tasks;
   }
@@ -195,19 +199,25 @@ export class HandlerProcess {
 
   async #run(): Promise<void> {
     const { file, python, createLauncher } = this.#options;
-    // The constructor of the worker may still move it to the control group that children inherit.
+    // Let the worker's constructor finish first. It may still move the worker's process into the
+    // control group that child processes must inherit.
     await Promise.resolve();
     this.#launcher = await createLauncher();
+
     let scratch: string | null = null;
     try {
       if (this.#cause !== null) return;
-      // Nothing is awaited before the launch, after which a supervisor removes this if the worker dies.
+
+      // Do not await anything between here and the launch. If the worker dies, the supervisor
+      // removes this directory, but it learns of the directory only at the launch.
       scratch = mkdtempSync(resolve(tmpdir(), 'quorate-handlers-'));
-      // They must be files, because the processes of `multiprocessing` import them again.
+      // The Python sources must be real files, because the processes of `multiprocessing` import
+      // them again.
       for (const [path, text] of Object.entries(python?.files ?? {})) {
         mkdirSync(dirname(join(scratch, path)), { recursive: true });
         writeFileSync(join(scratch, path), text);
       }
+
       await this.#launch(this.#launcher, {
         // -u also turns off the buffers of C's stdio, so output cannot reach a later task's log.
         argv:
@@ -233,6 +243,7 @@ export class HandlerProcess {
   #launch(launcher: ProcessLauncher, program: Program): Promise<void> {
     const onExit = (text: string): void => this.kill(processError('processExited', text));
     let hasViolated = false;
+
     return new Promise((onEmpty) =>
       launcher.run(program, {
         output: (stream, chunk) => this.#onOutput(stream, chunk),
@@ -242,7 +253,8 @@ export class HandlerProcess {
             for (const message of this.#reader.read(chunk)) this.#onMessage(message);
           } catch (error) {
             hasViolated = true;
-            // This explains more than an exit, which can be reported before the last lines.
+            // Replace any earlier cause. An exit can be reported before the last lines have been
+            // read, and the invalid message explains more than the exit does.
             this.#cause = error as Error;
             launcher.kill();
           }
@@ -301,8 +313,9 @@ function describeExit({ code, signal }: ProgramExit): string {
 }
 
 /**
- * An application may keep a token under any name, so values are checked too. One with the role
- * `submit` stays there, so that handlers can submit tasks.
+ * Removes Quorate's tokens from an environment. An application may keep a token under any name, so
+ * the values are checked too. A token with the role `submit` is kept if it has such a custom name,
+ * so that handlers can submit tasks.
  */
 const omitTokens = (environment: NodeJS.ProcessEnv): Record<string, string> =>
   Object.fromEntries(

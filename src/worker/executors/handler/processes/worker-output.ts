@@ -4,8 +4,8 @@ import { MaskedStream, SecretMask } from '../../mask.js';
 const STREAMS = ['stdout', 'stderr'] as const;
 
 /**
- * The output of a process that belongs to no task. It is masked for every secret that the process
- * has received, because a thread or a cached client can print one long after its task.
+ * The part of a process's output that belongs to no task. Every secret that the process has ever
+ * received is masked, because a thread or a cached client can print a secret long after its task.
  */
 export class WorkerOutput {
   readonly #onText: (stream: OutputStream, text: string) => void;
@@ -21,6 +21,7 @@ export class WorkerOutput {
     const { size } = this.#secrets;
     for (const value of Object.values(secrets)) this.#secrets.add(value);
     if (this.#secrets.size === size) return;
+
     const mask = new SecretMask(Object.fromEntries([...this.#secrets].entries()));
     for (const stream of STREAMS) {
       const held = this.#streams[stream].end();

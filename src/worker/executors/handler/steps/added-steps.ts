@@ -3,14 +3,16 @@ import type { Replay, StoredCall } from './replay.js';
 import type { Turns } from './turns.js';
 
 /**
- * How many added steps in a row a cancel waits for. Renamed steps look the same, and a loop of them
- * must not run to its end.
+ * How many added steps in a row a cancel waits for. There is a limit because renamed steps look
+ * like added steps, and a long loop of renamed steps must not run to its end despite the cancel.
  */
 const MAX_ROUNDS = 10;
 
 /**
- * Delays a cancel while a step that a deploy has added keeps the handler from its stored ones. If
- * that step threw the cancel, the handler would never reach the code that undoes their work.
+ * Delays a cancel for steps that a deploy has added. Suppose that a task has stored the step
+ * `charge`, a deploy inserts the step `validate` before it, and the task is then cancelled. If
+ * `validate` threw the cancel in the replay, the handler would never reach `charge`, nor the code
+ * that refunds the charge. So `validate` runs first, and the cancel waits.
  */
 export class AddedSteps {
   readonly #replay: Replay;
@@ -25,24 +27,31 @@ export class AddedSteps {
     this.#calledNames = calledNames;
   }
 
-  /** Returns true if a cancel is next, but must wait. Its steps then run as in `nonCancellable`. */
+  /**
+   * Returns true if the cancel is the handler's next answer, but must wait for added steps. Those
+   * steps then run as if they were inside `nonCancellable`.
+   */
   delayCancel(turns: Turns): boolean {
     const { cancelIndex, calls } = this.#replay;
     if (cancelIndex === null || turns.hasAnswerBefore(cancelIndex)) return false;
     for (const call of this.#open.values()) if (call.delaysCancel) return true;
+
     const unreached = this.#findLastUnreached(cancelIndex);
     const added = [...this.#open.values()].filter(
       ({ kind, key, isCancellable, seen }) =>
         kind === 'step' && isCancellable && seen <= unreached && !calls.get(key)?.outcome,
     );
     if (added.length === 0 || ++this.#rounds > MAX_ROUNDS) return false;
+
     for (const call of added) Object.assign(call, { delaysCancel: true, isCancellable: false });
     return true;
   }
 
   /**
-   * The place of an outcome among the answers, for a handler that has not got a cancel. The steps
-   * for which a cancel has waited are stored after it, but come just before it, in their own order.
+   * Returns the position of an outcome in the order of answers, for a handler that has not received
+   * a cancel yet. That is normally the outcome's index. A step that has delayed the cancel is
+   * stored after the cancel, but must be answered before it. Such steps get fractional positions
+   * just below the cancel's index, which keep their order.
    */
   getTurn(call: Call, { entry, index }: NonNullable<StoredCall['outcome']>): number {
     const { cancelIndex } = this.#replay;

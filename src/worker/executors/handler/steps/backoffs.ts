@@ -50,15 +50,19 @@ export class Backoffs {
     return totalMs <= MAX_WAIT_IN_SLOT_MS && !stored?.isHeld && !stored?.isPostponed;
   }
 
-  /** Completes the entry of a failed try. */
+  /** Adds the sum of the step's backoffs to the entry of a failed try. */
   addTotal(call: Call, entry: Omit<NewEntry, 'name'>): Omit<NewEntry, 'name'> {
     if (entry.kind !== 'backoff') return entry;
+
     const { assignment, clock } = this.#host;
     const { tries = 0, totalDelay = 0 } = this.#replay.calls.get(call.key) ?? {};
     const delay = entry.tries === tries ? 0 : (entry.delay ?? 0);
+
     if (assignment.pacesRetries)
       return { ...entry, totalDelay: Math.min(totalDelay + delay, MAX_WAIT_MS) };
-    // Older managers apply limits and holds only to a new attempt, and let no timeout rest.
+
+    // Older managers apply rate limits and holds only to a new attempt, and cannot pause a timeout.
+    // So the step waits in its slot only if it needs none of those.
     const fits =
       assignment.rateLimits === undefined &&
       entry.postpone === undefined &&
@@ -93,23 +97,29 @@ export class Backoffs {
     return this.#phases.get(call) !== 'checking';
   }
 
-  /** The body of a step begins. Returns whether the timeout has begun anew for it. */
+  /**
+   * Called when the body of a step begins. Returns whether the timeout was restarted for this try.
+   */
   onTry(call: Call): boolean {
     if (!this.#phases.delete(call) || !this.#host.assignment.pacesRetries) return false;
-    // A step can be postponed for ever, and one that hangs beside it must still time out.
+    // A step can be postponed for ever. If each of those tries restarted the timeout, a parallel
+    // step that hangs would never time out.
     if (this.#replay.calls.get(call.key)?.isPostponed) return false;
     this.#host.restartTimeout();
     return true;
   }
 
-  /** The run only waits for a backoff, and has seen `length` entries. */
+  /** Called when the run, having seen `length` entries, only waits for a backoff. */
   rest(length: number): void {
     this.#isResting = true;
     if (this.#host.assignment.pacesRetries) this.#host.pauseTimeout(length);
     this.#host.onIdleChanged(true);
   }
 
-  /** The run has something to do. It gets the whole timeout, as it would after a suspension. */
+  /**
+   * Called when the run has work again. A run that was resting gets its whole timeout anew, as it
+   * would after a suspension.
+   */
   wake(): void {
     if (!this.#isResting) return;
     this.#isResting = false;

@@ -23,7 +23,7 @@ import type { StreamWriter } from './stream-writer.js';
 interface Run {
   readonly open: ReadonlyMap<string, Call>;
   readonly stream: StreamWriter;
-  /** Whether it was stopped or aborted. */
+  /** Whether the run was stopped or aborted. */
   isEnding(): boolean;
   isCancelled(): boolean;
   hasUnstoredNotes(): boolean;
@@ -40,7 +40,10 @@ type Step = NonNullable<Call['step']>;
 export class Bodies {
   /** The steps whose body is due. */
   readonly due = new Set<Call>();
-  /** unknown: no body has run, so one of an earlier attempt may lack its outcome. */
+  /**
+   * Whether every body that has begun also has an outcome. This is `unknown` until a body has begun
+   * in this run, because a body of an earlier attempt may lack its outcome.
+   */
   outcomes: 'unknown' | 'complete' | 'incomplete' = 'unknown';
   readonly backoffs: Backoffs;
   readonly cancelWatch = new CancelWatch();
@@ -110,8 +113,11 @@ export class Bodies {
   }
 
   /**
-   * Returns the due steps that the cancel at `index` rejects. The others are noted: a step that waits
-   * for a lock now may be called before the cancel in a replay, and must not run after the undoing.
+   * Returns the due steps that the cancel at `index` rejects.
+   *
+   * The first run that gets the cancel notes which steps are open. Suppose that another step is
+   * waiting for a lock at that moment, and so has not been called. In a replay, that step may be
+   * called before the cancel. It must be rejected, or it would run after the work was undone.
    */
   onCancel(index: number): Call[] {
     const noted = this.#replay.openAtCancel.get(index);
@@ -119,6 +125,7 @@ export class Bodies {
       const steps = [...this.#run.open.values()].flatMap(({ step, name }) => (step ? name : []));
       this.#run.note({ type: 'openAtCancel', index, steps }, 'openAtCancel');
     }
+
     return [...this.due].filter(
       (call) => call.isCancellable && (!this.#hasBegun(call) || noted?.has(call.name) === false),
     );
@@ -130,21 +137,27 @@ export class Bodies {
     this.#starting.clear();
   }
 
-  /** A body waits for its `begin`, and for the notes of what may have decided its call. */
+  /**
+   * Starts the bodies that are due. A body must wait until its `begin` entry is stored. It also
+   * waits for all notes, because they record what may have led the handler to call the step.
+   */
   start(isCancelDelayed: boolean): void {
     for (const call of this.due) {
       const step = call.step as Step;
       if (this.#run.isEnding()) return;
       if ((isCancelDelayed && call.isCancellable) || this.#isLeftToOthers(call)) continue;
+
       if (!this.#hasBegun(call)) {
         if (this.#requestedBegin >= step.beginsAt) continue;
         this.#requestedBegin = step.beginsAt;
         this.#run.append(call, { kind: 'begin', seen: step.beginsAt });
         continue;
       }
+
       if (!this.backoffs.admit(call)) continue;
       const needsNote = step.policy.isAtMostOnce && !this.#starting.has(call);
       const wasInterrupted = needsNote && this.#replay.started.has(call.name);
+
       if (wasInterrupted || this.#replay.timedOut.has(call.name)) {
         this.due.delete(call);
         const error = wasInterrupted ? toInterruption(call) : this.#toTimeout(call);
@@ -182,6 +195,7 @@ export class Bodies {
     const scope: Scope = { owner: host, step: call.name, isRefused: false };
     const startedAt = host.clock.nowMs();
     const getElapsedMs = (): number => Math.round(host.clock.nowMs() - startedAt);
+
     if (this.backoffs.onTry(call)) this.#hasFinishedStep = false;
     this.#running.add(call);
     cancelWatch.onBodyStart(scope);
@@ -199,6 +213,7 @@ export class Bodies {
         },
       });
       stream.end();
+
       if (scope.isRefused || host.hasNoticedStop()) this.outcomes = 'incomplete';
       else this.#storeValue(call, value, attempt, getElapsedMs(), scope);
     } catch (error) {
@@ -238,6 +253,7 @@ export class Bodies {
         checkStored(call.name, note.payload, this.#mask);
         this.#run.append(call, note);
       }
+
       this.#run.append(call, {
         kind: 'step',
         tries,

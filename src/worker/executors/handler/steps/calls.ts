@@ -28,11 +28,14 @@ export interface StepsHost {
   hasMiddleware(): boolean;
   /** Whether the attempt was stopped because its worker closes. */
   isWorkerClosing(): boolean;
-  /** The run begins or ceases to do nothing but wait for a step's backoff in its slot. */
+  /** Called when the run starts or stops being idle, which means only waiting for a backoff. */
   onIdleChanged(isIdle: boolean): void;
-  /** When the timeout ends, on `clock`. Infinity if there is none, or while it rests. */
+  /** When the timeout ends, on `clock`. Infinity if there is no timeout, or while it is paused. */
   getTimeoutAt(): number;
-  /** As those of the port. The watchdog for blocked loops follows them too. */
+  /**
+   * This method and the next work like those of HistoryPort, and also adjust how long the handler
+   * may block the event loop.
+   */
   pauseTimeout(length: number): void;
   restartTimeout(): void;
   /** Ends the suspension with which this run has ended. */
@@ -47,7 +50,10 @@ export type HandlerEnd =
   /** `isFinal`: the error is stored, so another attempt would only replay it. */
   | { readonly type: 'threw'; readonly error: unknown; readonly isFinal?: boolean };
 
-/** How a run has ended. In the added cases the handler has not, and its own end does not count. */
+/**
+ * How a run has ended. If the run is aborted, stopped or suspended, the handler's function may
+ * still be pending, and whatever it returns or throws later is ignored.
+ */
 export type RunEnd =
   | HandlerEnd
   | { readonly type: 'aborted'; readonly error: unknown }
@@ -62,7 +68,7 @@ export interface Call {
   isCancellable: boolean;
   /** A cancel waits for this step (added-steps.ts). */
   delaysCancel?: boolean;
-  /** `#seen` at the time of the call. */
+  /** How far the handler had come in its history when it made this call. */
   readonly seen: number;
   /** The code that made the call has ended. */
   isAbandoned?: boolean;
@@ -74,15 +80,18 @@ export interface Call {
     readonly policy: RetryPolicy;
     /** The caller's async context, in which every try runs. */
     readonly context: AsyncResource;
-    /** The `seen` of the `begin` that its body needs. */
+    /** The body may run once a `begin` entry with at least this `seen` is stored. */
     readonly beginsAt: number;
   } | null;
 }
 
-/** Where code runs. A connection that a body opens keeps its scope, so `owner` is cleared at the end. */
+/**
+ * The async context of a step's body, or of `nonCancellable`. A connection that a body opens keeps
+ * this scope even after the body has ended, so `owner` is cleared at that point.
+ */
 export interface Scope {
   owner: StepsHost | null;
-  /** The step whose body it is, or null inside `nonCancellable`. */
+  /** The name of the step whose body is running, or null inside `nonCancellable`. */
   readonly step: string | null;
   /** The body has made a call that fails the task, so its value does not count. */
   isRefused?: boolean;
@@ -128,6 +137,7 @@ export function createAnswer(): Pick<Call, 'answer' | 'resolve' | 'reject'> {
     [resolve, reject] = functions;
   });
   if (followsBackoff()) markDelayed(answer);
+
   const observe = (settle: Call['resolve']) => (value: unknown) => {
     onAnswer(answer);
     settle(value);

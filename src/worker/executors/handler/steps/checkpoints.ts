@@ -6,12 +6,14 @@ import type { Note, Replay } from './replay.js';
 type Payload = SerializedValue | null;
 
 /**
- * The checkpoints as one run sees them. Only the latest value of each is stored, so what the handler
- * reads outside its steps is recorded, and later runs get the same answers. `seen` is the handler's
- * place in the history.
+ * The checkpoints as one run sees them. Only the latest value of each checkpoint is stored, but a
+ * replay must take the same path as the first run. So each read outside a step is recorded in the
+ * history, and later runs get the recorded answer. `seen` is the handler's place in the history.
  *
- * A cursor is the exception: a checkpoint that is read, and then set again and again at one place,
- * with other awaits in between. No step records that work, so later runs read how far it has come.
+ * A *cursor* is the exception. Suppose that a handler reads the checkpoint `page`, and then fetches
+ * pages in a loop without steps, setting `page` after each fetch. No step records that work, so a
+ * later run must read the latest value to continue where the loop was. A checkpoint becomes a
+ * cursor when it is read, and then set repeatedly at the same place, with other awaits in between.
  */
 export class Checkpoints {
   readonly #stored: Map<string, CheckpointValue>;
@@ -23,7 +25,10 @@ export class Checkpoints {
   /** The names that this run has written. */
   readonly #written = new Set<string>();
   readonly #cursors: Replay['cursors'];
-  /** The place of each name's last read, and how often it was set there after another await. */
+  /**
+   * For each checkpoint, the place of its last read, and how often the handler has set it at that
+   * place after awaiting something outside its steps.
+   */
   readonly #moves = new Map<string, { readonly seen: number; count: number }>();
 
   constructor(
@@ -45,7 +50,7 @@ export class Checkpoints {
     return this.#stored.get(name)?.payload ?? null;
   }
 
-  /** Returns the value to write. Its place is behind all that the handler has done so far. */
+  /** Returns the value to write, with a place after everything that the handler has done so far. */
   setInStep(name: string, payload: SerializedValue, seen: number): CheckpointValue {
     return this.#store({ name, payload, seen: seen + 1 });
   }
@@ -53,20 +58,25 @@ export class Checkpoints {
   get(name: string, seen: number): Payload {
     const known = this.#known.get(name);
     if (known?.seen === seen) return known.payload;
+
     const count = this.#readCounts.get(name) ?? 0;
     this.#readCounts.set(name, count + 1);
     this.#moves.set(name, { seen, count: 0 });
+
     let payload =
       this.#cursors.get(name) === count ? this.getInStep(name) : this.#reads.get(name)?.[count];
     if (payload === undefined) {
       payload = known && this.#isAhead(name, seen) ? known.payload : this.getInStep(name);
       this.#record(name, { type: 'read', payload });
     }
+
     this.#known.set(name, { payload, seen });
     return payload;
   }
 
-  /** Returns the value to write, or null if an earlier run has written this or a later one. */
+  /**
+   * Returns the value to write, or null if an earlier run has written this value or a later one.
+   */
   set(name: string, payload: SerializedValue, seen: number): CheckpointValue | null {
     this.#known.set(name, { payload, seen });
     const value = { name, payload, seen };

@@ -9,10 +9,13 @@ import type { SecretMask } from '../../mask.js';
 import type { StepsHost } from './calls.js';
 import { restoreError, type StoredError, storeError } from './stored-errors.js';
 
-/** The errors of one call together. The list of 10,000 children must still fit into a step's value. */
+/**
+ * The size limit for all errors of one call together. A list of 10,000 failed children must still
+ * fit into a step's value.
+ */
 const MAX_ERRORS_BYTES = 1 << 20;
 
-/** Only the key of a child does not begin with its own id. */
+/** Whether a task is a child. The `stepKey` of any other task begins with the task's own id. */
 export const isChild = ({ taskId, stepKey = taskId }: Assignment): boolean =>
   !stepKey.startsWith(taskId);
 
@@ -25,12 +28,15 @@ export function withDetails(
   const [first] = outcome.result.errors;
   const stored = storeError(thrown, mask, MAX_ERROR_DETAILS_CHARS / 2);
   if (first === undefined || !('classes' in stored)) return outcome;
+
   const { classes, symbolMarks } = stored;
   const fields = Object.entries(stored.fields);
   const encode = () => JSON.stringify({ classes, symbolMarks, fields: Object.fromEntries(fields) });
   while (encode().length > MAX_ERROR_DETAILS_CHARS) if (fields.pop() === undefined) return outcome;
+
   const details = encode();
-  // In place, because the worker's events find the thrown error by the identity of this chain.
+  // Change the error in place, because the worker's events look up the thrown error by the identity
+  // of this chain.
   Object.assign(first, { details });
   return { ...outcome, bytes: outcome.bytes + 2 * details.length };
 }
@@ -50,6 +56,7 @@ export async function readFailedChildren(
   const failed: FailedChild[] = [];
   let room = MAX_ERRORS_BYTES;
   let cursor: string | null = null;
+
   do {
     const page = await port.readFailedChildren(entryIndex, cursor);
     // A manager of 0.4.0 ignores the question, and responds with the results of dependencies.
@@ -57,6 +64,7 @@ export async function readFailedChildren(
       throw new Error(
         'getFailedChildren needs managers of 0.5.0: upgrade them, and retry the task',
       );
+
     for (const { id, state, error, errors = [] } of page.results) {
       const message = error ?? 'it was retried or deleted after it had failed';
       const code = state === 'cancelled' ? state : null;
@@ -64,11 +72,13 @@ export async function readFailedChildren(
       room -= Buffer.byteLength(JSON.stringify(stored));
       if (room < 0)
         stored = toStored([{ name: '', message: 'too many errors: see the task', code }]);
+
       const index = Number(id.slice(id.lastIndexOf(':') + 1));
       failed.push({ index, id, error: restoreError(stored, errorClasses) as FailedChild['error'] });
     }
     cursor = page.cursor;
   } while (cursor !== null);
+
   return failed;
 }
 

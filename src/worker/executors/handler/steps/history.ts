@@ -13,7 +13,7 @@ import { type Clock, sleep } from '../../../../shared/clock.js';
 import { codedError } from '../../errors.js';
 import type { HistoryPort } from '../../executor.js';
 
-/** Only a write with a single value is larger. */
+/** The size limit of a write. A single value that is larger gets a write of its own. */
 const MAX_WRITE_CHARS = 1 << 20;
 /** The leader parses every chunk, so it needs more time for chunks than for values of the same size. */
 const MAX_STREAM_WRITE_BYTES = 128 << 10;
@@ -139,6 +139,7 @@ export class HistorySync {
       // The port waits for a leader, and rejects only if the attempt is over.
       this.#listener.onSuperseded();
     }
+
     this.#isRunning = false;
     this.#listener.onIdle();
   }

@@ -4,7 +4,7 @@ import type { Checkpoints } from './checkpoints.js';
 import type { Phase } from './phase.js';
 import type { Note, Replay } from './replay.js';
 
-/** The notes with which a run that ends tells the next run what the other entries do not show. */
+/** Writes the notes at the end of a run, which tell the next run what other entries do not show. */
 export class LastNotes {
   /** How much of the history the handler had received when it last logged, or -1. */
   loggedAt = -1;
@@ -12,7 +12,7 @@ export class LastNotes {
   readonly #bodies: Bodies;
   readonly #checkpoints: Checkpoints;
   readonly #note: (note: Note) => void;
-  /** The run asks again when the notes are stored, and must not write them twice. */
+  /** The run calls `write` again once the notes are stored, and they must not be written twice. */
   #isWritten = false;
 
   constructor(
@@ -31,9 +31,11 @@ export class LastNotes {
     const hasHandlerEnded = end.type === 'threw' || end.type === 'returned';
     if (!hasHandlerEnded && this.loggedAt > this.#replay.seen) this.#note({ type: 'logged' });
     this.loggedAt = -1;
+
     this.#bodies.withdrawStarts();
     if (end.type === 'suspended' || this.#isWritten) return;
     this.#isWritten = true;
+
     const hasFailed =
       stop === null
         ? end.type === 'threw' && !end.isFinal

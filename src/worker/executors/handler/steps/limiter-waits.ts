@@ -3,8 +3,8 @@
  * 30 s. The tasks behind it time out outside their steps, which must not use up their attempts.
  *
  * JavaScript does not show what a handler awaits. But a limiter starts its next function in the
- * microtasks that follow the end of the last. So a call is *delayed* if it has had a backoff, or is made
- * in the microtasks that follow the answer to a delayed call.
+ * microtasks that follow the end of the previous function. So a call counts as *delayed* if it has
+ * had a backoff, or if it is made in the microtasks that follow the answer to a delayed call.
  */
 
 const delayed = new WeakSet<Promise<unknown>>();

@@ -3,15 +3,19 @@ import type { Clock, Timer } from '../../../../shared/clock.js';
 const MIN_LINGER_MS = 1000;
 /** A run lingers for this many times the longest await that is known. */
 const MARGIN = 4;
-/** Code that may only be reacting to its suspension is believed until an await this long is known. */
+/**
+ * A handler that continues right after its suspension may only be reacting to the suspension. Such
+ * a doubtful case can count as an await only while the longest known await is below this limit.
+ */
 const MAX_DOUBTFUL_MS = 15_000;
 /** Node.js cannot set a much longer timer. */
 const MAX_TIMER_MS = 86_400_000;
 
 /**
- * Gives a handler time for what it awaits outside its steps, such as a timer or a query. The worker
- * cannot see such an await. It learns of one when a handler goes on after its suspension, and the
- * later runs of that task linger before they suspend (docs/decisions/steps.md).
+ * Gives a handler time to finish what it awaits outside its steps, such as a timer or a query. The
+ * worker cannot see such an await, and learns of it only when the handler continues after its
+ * suspension. Later runs of that task then wait a while (linger) before they suspend
+ * (docs/decisions/steps.md).
  */
 export class Linger {
   readonly #clock: Clock;
@@ -37,11 +41,13 @@ export class Linger {
   /** Returns true, and calls `onOver` later, if the handler may still go on by itself. */
   wait(onOver: () => void): boolean {
     if (this.#knownMs === 0) return false;
+
     const wantedMs = Math.max(MIN_LINGER_MS, MARGIN * this.#knownMs);
     // The margin must not make the attempt time out.
     const affordableMs = Math.max(this.#knownMs, (this.#getTimeoutAt() - this.#activeAt) / 2);
     const leftMs = this.#activeAt + Math.min(wantedMs, affordableMs) - this.#clock.nowMs();
     if (leftMs <= 0) return false;
+
     this.#timer?.cancel();
     this.#timer = this.#clock.after(Math.min(Math.ceil(leftMs), MAX_TIMER_MS), onOver);
     return true;
@@ -53,8 +59,9 @@ export class Linger {
   }
 
   /**
-   * For a handler that goes on after its suspension: the milliseconds for which it has awaited, or
-   * null if it only reacts to the suspension. It can do that only if it `wasTold`.
+   * Called when a handler continues after its suspension. Returns how many milliseconds the handler
+   * has awaited, or null if it seems only to be reacting to the suspension. `wasTold` says whether
+   * the handler could have learnt of the suspension, through its signal or its middleware.
    */
   measure(wasTold: boolean): number | null {
     const now = this.#clock.nowMs();

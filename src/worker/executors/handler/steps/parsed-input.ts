@@ -2,8 +2,9 @@ import { isDeepStrictEqual } from 'node:util';
 import { deserialize, serialize } from 'node:v8';
 
 /**
- * What a schema has made of an input. A schema can depend on the time or make up a default, so a
- * task that continues does not ask it again. `clone` is absent if the input was not changed.
+ * A task's input after its schema has parsed it. A schema can depend on the time or generate a
+ * default, so later runs reuse this result instead of parsing the input again. `clone` is absent if
+ * the schema did not change the input.
  */
 export interface ParsedInput {
   /** A structured clone in base64. */
@@ -12,7 +13,7 @@ export interface ParsedInput {
 
 /**
  * Copies a parsed input before the handler can change it. Returns null if no equal copy can be
- * stored, as of an instance of a class: the schema must then build it in each run.
+ * stored, for example of an instance of a class. The schema must then parse the input in each run.
  */
 export function captureInput(raw: unknown, parsed: unknown): ParsedInput | null {
   try {

@@ -14,7 +14,7 @@ type Stage =
 /** The worker's request to end the attempt. */
 interface Stop {
   readonly reason: StopReason;
-  /** The stop is a timeout that costs the running steps a try, and the task no attempt. */
+  /** The stop is a timeout that costs each running step a try, but does not use up an attempt. */
   readonly isTimeoutInStep: boolean;
 }
 

@@ -47,7 +47,10 @@ export type Note =
   | { readonly type: 'nextInput'; readonly payload: SerializedValue }
   /** What `getCheckpoint` returned. */
   | { readonly type: 'read'; readonly payload: SerializedValue | null }
-  /** The read with this number began a cursor's loop, which has ended at `payload` if there is one. */
+  /**
+   * The read with this number began a cursor's loop (checkpoints.ts). If `payload` is present, the
+   * loop has ended with that value.
+   */
   | { readonly type: 'cursor'; readonly read: number; readonly payload?: SerializedValue | null }
   /** The handler went on after its suspension, having awaited something else for this long. */
   | { readonly type: 'awaited'; readonly ms: number }
@@ -61,7 +64,7 @@ export type Note =
   | { readonly type: 'timedOut'; readonly steps: readonly string[] }
   /** These steps were open when the handler first got the cancel at `index`. */
   | { readonly type: 'openAtCancel'; readonly index: number; readonly steps: readonly string[] }
-  /** What JSON lacks of the value that the step with this name stores next. */
+  /** The parts that JSON cannot hold, of the value that the step with this name stores next. */
   | { readonly type: 'parts'; readonly parts: readonly StoredPart[] }
   /** From managers: the backoff at the entry's `ref` waits for a long limit or hold (HELD_NOTE). */
   | { readonly type: 'held' }
@@ -70,7 +73,10 @@ export type Note =
   /** The handler has logged up to the entry's `seen`. */
   | { readonly type: 'logged' };
 
-/** The `fingerprint` of a step that has a note of `parts`. A lost worker can leave such a note alone. */
+/**
+ * The `fingerprint` of a step whose value has a `parts` note. The note alone proves nothing,
+ * because a worker may be lost after storing the note and before storing the value.
+ */
 export const HAS_PARTS = 'parts';
 
 export type CallKind = 'step' | 'sleep' | 'wait' | 'children';
@@ -85,7 +91,10 @@ export interface StoredCall {
   /** The tries of a step that have counted. */
   tries: number;
   isInBackoff: boolean;
-  /** The `totalDelay` of its last backoff, whether that try was free, and whether it has a HELD_NOTE. */
+  /**
+   * These three fields describe the step's last backoff: the sum of all delays so far, whether the
+   * try was postponed and so did not count, and whether the backoff has a HELD_NOTE.
+   */
   totalDelay?: number | undefined;
   isPostponed?: boolean;
   isHeld?: boolean;
@@ -110,9 +119,12 @@ export class Replay {
   readonly timedOut = new Set<string>();
   /** The stored error, if the handler has read a lost part of a value, and no retry has followed. */
   unreadable: SerializedValue | null = null;
-  /** The index of the last note after which a handler may skip stored steps without a deploy, or -1. */
+  /**
+   * The index of the last `restart` or `cursor` note, or -1. After such a note, the handler may
+   * skip earlier steps even though no deploy has changed its code.
+   */
   restartIndex = -1;
-  /** By the index of the cancel. */
+  /** The names of the steps that were open at a cancel, by the index of that cancel. */
   readonly openAtCancel = new Map<number, ReadonlySet<string>>();
   readonly #parts = new Map<string, readonly StoredPart[]>();
   /** The longest known await outside the steps, in milliseconds, or 0. */
@@ -144,6 +156,7 @@ export class Replay {
         this.#endTry(entry.name);
       }
     });
+
     for (const { outcome } of this.calls.values())
       if (outcome !== null) this.#outcomeIndexes.add(outcome.index);
   }
@@ -166,6 +179,7 @@ export class Replay {
   add(entry: HistoryEntry, index: number): StoredCall | null {
     const { kind, name, seen = -1 } = entry;
     this.seen = Math.max(this.seen, seen);
+
     switch (kind) {
       case 'begin':
         this.#setBegun(Math.max(this.#begun, seen));

@@ -66,6 +66,7 @@ export function encodeChildren(
     const payload = encodeStored(name, input, mask);
     return { ...options, run: { type: 'handler', name: handler, payload } as const };
   });
+
   const text = JSON.stringify(children);
   checkSecrets(name, text, mask);
   if (children.length > MAX_CHILDREN || Buffer.byteLength(text) > MAX_ITEM_BYTES)
@@ -73,11 +74,15 @@ export function encodeChildren(
       'childRefused',
       `children '${name}': one call starts at most ${MAX_CHILDREN} children, with ${MAX_ITEM_BYTES} bytes together: run them in batches`,
     );
+
   // A copy, because the handler may change its objects before they are sent.
   return JSON.parse(text);
 }
 
-/** A hash of the handlers and inputs, or undefined for none. A deploy may change their options. */
+/**
+ * A hash of the children's handlers and inputs, or undefined if there are no children. Their
+ * options are left out, so that a deploy may change them.
+ */
 export function fingerprintChildren(tasks: readonly ChildTask[]): string | undefined {
   if (tasks.length === 0) return undefined;
   const hash = createHash('sha256');
@@ -93,7 +98,7 @@ const sortKeys = (_key: string, value: unknown): unknown =>
     ? value
     : Object.fromEntries(Object.entries(value).sort(([a], [b]) => (a < b ? -1 : 1)));
 
-/** At least a millisecond, so that the tasks behind this one get their turn. */
+/** The delay is at least a millisecond, so that the tasks behind this task get their turn. */
 export function toDelay(option: string, duration: number | string): number {
   const ms = parseDurationOption(
     option,

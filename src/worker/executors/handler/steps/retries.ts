@@ -14,17 +14,18 @@ import { storeError } from './stored-errors.js';
 
 export interface RetryPolicy {
   readonly maxAttempts: number;
-  /** The step's own `maxAttempts` is 1. One that it has from its task does not count. */
+  /** Whether the step itself sets `maxAttempts: 1`. A 1 inherited from the task does not count. */
   readonly isAtMostOnce: boolean;
   readonly backoff: { readonly delay: number; readonly maxDelay: number; readonly jitter: number };
 }
 
-/** A step's options over those of its task. Throws if they are not valid. */
+/** Merges a step's options with those of its task. Throws if the options are not valid. */
 export function toRetryPolicy(task: Assignment, options: StepOptions = {}): RetryPolicy {
   checkOptions('step', options, { maxAttempts: true, backoff: true });
   const { maxAttempts = task.maxStepAttempts ?? task.maxAttempts, backoff: own = {} } = options;
   if (!Number.isSafeInteger(maxAttempts) || maxAttempts < 1)
     throw new RangeError(`maxAttempts: expected a whole number from 1, got ${maxAttempts}`);
+
   checkOptions('backoff', own, { delay: true, maxDelay: true, jitter: true });
   const inherited = task.backoff ?? TASK_ROWS.backoff.default;
   const delay = parseDurationOption('backoff.delay', own.delay ?? inherited.delay);
@@ -35,6 +36,7 @@ export function toRetryPolicy(task: Assignment, options: StepOptions = {}): Retr
   const { jitter = inherited.jitter } = own;
   if (!(jitter >= 0 && jitter <= 1))
     throw new RangeError(`backoff.jitter: expected a number from 0 to 1, got ${jitter}`);
+
   return {
     maxAttempts,
     isAtMostOnce: options.maxAttempts === 1,
@@ -48,7 +50,10 @@ export interface Try {
   readonly idempotencyKey: string;
   /** 1 for the first. */
   readonly attempt: number;
-  /** A cancel has aborted its signal. Its error does not count, and managers end its backoff. */
+  /**
+   * A cancel has aborted the step's signal. The error of this try does not count, and the managers
+   * end the step's backoff.
+   */
   readonly isCancelled: boolean;
 }
 
@@ -62,6 +67,7 @@ export function describeFailedTry(
   const isFree = state === 'released' || failed.isCancelled;
   if (result.nonRetryable || (!isFree && failed.attempt >= failed.policy.maxAttempts))
     return { ...describeFailure(thrown, mask), tries: failed.attempt };
+
   return {
     kind: 'backoff',
     error: summarize(thrown, mask),

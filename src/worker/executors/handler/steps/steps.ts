@@ -138,6 +138,7 @@ export class Steps {
       this.#note(note, name),
     );
     this.#linger = new Linger(host.clock, this.#replay.awaitedMs, host.getTimeoutAt);
+
     this.#sync = new HistorySync(entries.length, host.port, host.clock, {
       onEntry: (entry, index) => {
         const changed = this.#replay.add(entry, index);
@@ -149,6 +150,7 @@ export class Steps {
       onRefused: (error) => this.#abort(error),
       onSuperseded: () => this.stop('superseded'),
     });
+
     this.#added = new AddedSteps(this.#replay, this.#open, this.#names);
     this.#unanswered = new UnansweredSteps(host.clock);
     this.#bodies = new Bodies(host, this.#replay, this.#mask, {
@@ -165,6 +167,7 @@ export class Steps {
     this.#lastNotes = new LastNotes(this.#replay, this.#bodies, this.#checkpoints, (note) =>
       this.#note(note),
     );
+
     const { unreadable } = this.#replay;
     if (unreadable !== null) this.#abort(this.#restoreError(unreadable));
   }
@@ -191,6 +194,7 @@ export class Steps {
           'duplicateWait',
           `an earlier wait for the signal '${name}' is still open, and would take the next one. If it has lost a race against another signal, use one name for both, and tell them apart by their values. If it has lost against a sleep, use its timeout instead. Or await that same promise again`,
         );
+
       const limit = options.timeout !== undefined && { delay: toDelay('timeout', options.timeout) };
       this.#waitCounts.set(name, (this.#waitCounts.get(name) ?? 0) + 1);
       if (isNew) this.#append(call, { kind: 'wait', ...limit });
@@ -231,6 +235,7 @@ export class Steps {
       const error = new TypeError('getFailedChildren: await runChildren with this name first');
       return this.#refuse(name, error, () => this.#unanswered.create());
     }
+
     const { ref } = stored.outcome.entry;
     return this.step(toFailuresStep(name), () =>
       ref === undefined ? [] : readFailedChildren(this.#host, ref),
@@ -244,10 +249,12 @@ export class Steps {
   continueAsNew(input: unknown): Promise<never> {
     const name = 'continueAsNew';
     this.#onCall();
+
     try {
       this.#requireOutsideBody(name);
       if (this.#phase.name !== 'running') return forever();
       const payload = encodeStored(name, input, this.#mask);
+
       // If this history has inherited a cancel from the previous history, deliver the cancel now.
       // Otherwise a handler could keep passing it on and never stop.
       if (
@@ -257,6 +264,7 @@ export class Steps {
       )
         this.#noticeCancel(1);
       if (this.#phase.cancel !== null) return Promise.reject(this.#phase.cancel);
+
       this.#append({ name, isCancellable: true }, toEntry({ type: 'nextInput', payload }));
       this.#phase.finish({ type: 'continued' });
       this.#schedule();
@@ -282,6 +290,7 @@ export class Steps {
       // No checkpoint can have such a name.
       return undefined;
     }
+
     const payload = this.#isInBody
       ? this.#checkpoints.getInStep(name)
       : this.#checkpoints.get(name, this.#seen);
@@ -295,6 +304,7 @@ export class Steps {
       (this.#phase.isAborted && this.#callCount > 0 && !this.#isInBody)
     )
       return this.#unanswered.create();
+
     try {
       checkName(name, this.#mask);
       const payload = encodeCheckpoint(name, value, this.#mask);
@@ -303,6 +313,7 @@ export class Steps {
         payload,
         this.#seen,
       );
+
       // Code that reacts to an answer always runs while the next turn is scheduled. If no turn is
       // scheduled, the handler has moved on by itself, after awaiting something outside its steps.
       if (written !== null && !this.#isInBody && !this.#isScheduled && this.#turns.isEmpty)
@@ -310,6 +321,7 @@ export class Steps {
       // The first step writes its `begin` entry only later. Write the notes now, because the value
       // that the handler has read from a checkpoint must be stored before the checkpoint changes.
       if (this.#callCount > 0) this.#writeDeferredNotes();
+
       // If the write fails, only code that is never replayed may see the error. Other code could
       // catch the error, and take a path that its replay would not take.
       const mayCatch = this.#isInBody || this.#deferredNotes !== null;
@@ -398,8 +410,10 @@ export class Steps {
     const { isInBackoff, isRunning, leavesRetry } = this.#bodies;
     if (stoppedState(reason) === 'released' && (isInBackoff || (leavesRetry && !isRunning)))
       suspend();
+
     const steps = reason === 'timeout' ? this.#bodies.listTimedOut(this.#sync.isBusy) : null;
     if (steps === null) return false;
+
     const entry = { ...toEntry({ type: 'timedOut', steps }), name: 'timedOut' };
     this.#sync.write(entry, (isStored) => isStored && suspend());
     return true;
@@ -423,6 +437,7 @@ export class Steps {
     // If the handler throws the cancel together with the error of a step that failed to undo its
     // work (in an AggregateError), the task has failed.
     const isCancel = errors.includes(this.#phase.cancel) && !isFinal;
+
     if (this.#phase.cancel !== null && (end.type === 'returned' || isCancel))
       this.#phase.finish({ type: 'stopped', reason: 'cancelled' });
     else this.#phase.finish(end.type === 'threw' ? { ...end, isFinal } : end);
@@ -436,6 +451,7 @@ export class Steps {
   onContinued(): void {
     if (this.#phase.name !== 'suspending' && this.#phase.name !== 'suspended') return;
     this.#phase.end('ended');
+
     const ms = this.#linger.measure(this.#host.hasNoticedStop() || this.#host.hasMiddleware());
     if (ms === null) return;
     const entries = [{ ...toEntry({ type: 'awaited', ms }), name: 'awaited' }];
@@ -469,6 +485,7 @@ export class Steps {
     this.#onCall();
     const drop = () => (kind === 'step' ? this.#unanswered.create() : forever());
     if (this.#phase.name !== 'running' && !this.#isInBody) return drop();
+
     try {
       this.#admit(kind, name);
       const key = toKey(name, kind === 'wait' ? (this.#waitCounts.get(name) ?? 0) : null);
@@ -478,12 +495,14 @@ export class Steps {
           'stepMismatch',
           `'${name}' is stored as ${stored.kind}, and is now called as ${kind}: give it a new name`,
         );
+
       const isCancellable = this.#scope === null;
       const seen = this.#seen;
       const call: Call = { kind, name, key, isCancellable, seen, step: null, ...createAnswer() };
       // A wait can fail while the handler is awaiting a step, and only be awaited later. That must
       // not count as an unhandled rejection.
       if (kind !== 'step') call.answer.catch(() => {});
+
       if (isCancellable && this.#phase.cancel !== null && (stored?.nonCancellable ?? true))
         this.#rejectAsCancelled(call);
       else {
@@ -494,6 +513,7 @@ export class Steps {
         this.#open.set(key, call);
         this.#follow(call);
       }
+
       this.#schedule();
       return call.answer;
     } catch (error) {
@@ -512,11 +532,13 @@ export class Steps {
   #admit(kind: CallKind, name: string): void {
     checkName(name, this.#mask);
     this.#requireOutsideBody(name);
+
     if (++this.#callCount > MAX_STEPS)
       throw codedError(
         'checkpointsTooLarge',
         `'${name}' was not begun: a task has at most ${MAX_STEPS} steps and waits. Use children, or continueAsNew`,
       );
+
     if (kind === 'wait') return;
     if (this.#names.has(name))
       throw codedError('duplicateStep', `the step name '${name}' is used twice: make it unique`);
@@ -603,6 +625,7 @@ export class Steps {
     this.#bodies.backoffs.delete(call);
     if (!call.delaysCancel) this.#seen = Math.max(this.#seen, index + 1);
     if (kind !== 'step') this.#beginsAt = this.#seen;
+
     if (code === 'cancelled' && this.#phase.cancel !== null) call.reject(this.#phase.cancel);
     else if (kind === 'failure' || code !== undefined) {
       const thrown = kind === 'failure' ? this.#restoreError(payload) : toWaitError(call, error);
@@ -668,6 +691,7 @@ export class Steps {
     if (this.#isScheduled || this.#phase.hasEnded) return;
     this.#isScheduled = true;
     this.#bodies.backoffs.wake();
+
     this.#host.clock.soon(() => {
       this.#isScheduled = false;
       try {
@@ -683,8 +707,10 @@ export class Steps {
 
   #advance(): void {
     if (this.#phase.hasEnded) return;
+
     if (!this.#phase.isAborted) {
       if (this.#wouldSkipOutcome() && this.#lingers()) return;
+
       const isCancelDelayed =
         this.#phase.cancel === null &&
         this.#phase.name === 'running' &&
@@ -694,9 +720,11 @@ export class Steps {
         this.#schedule();
         return;
       }
+
       if (!isCancelDelayed && !this.#turns.isEmpty && this.#phase.name === 'running') return;
       this.#bodies.start(isCancelDelayed);
     }
+
     const end = this.#bodies.isRunning || this.#sync.isBusy ? null : this.#findEnd();
     if (end?.type === 'suspended' && this.#bodies.leavesRetry) {
       // Stop now, so that the task can continue on another worker without waiting for the drain to
@@ -704,10 +732,12 @@ export class Steps {
       this.stop('shutdown');
       return;
     }
+
     if (end?.type === 'suspended' && this.#bodies.isInBackoff) {
       this.#bodies.backoffs.rest(this.#sync.length);
       return;
     }
+
     if (end === null || (end.type === 'suspended' && this.#lingers())) return;
     this.#lastNotes.write(end, this.#phase.stop);
     if (!this.#sync.isBusy) this.#end(end);
@@ -719,6 +749,7 @@ export class Steps {
     // for a suspension that came too early, so only a run without open steps may resume its task.
     const mayResume =
       end.type === 'suspended' && this.#phase.name === 'running' && steps.length === 0;
+
     this.#phase.end(mayResume ? 'suspending' : 'ended');
     this.#sync.close();
     this.#linger.onRunEnd();
@@ -726,6 +757,7 @@ export class Steps {
       this.#host.clock.soon(() => {
         if (this.#phase.name === 'suspending') this.#phase.end('suspended');
       });
+
     this.#host.onEnd(end);
     if (!this.#host.isWorkerClosing() && !this.#bodies.leavesRetry)
       this.#unanswered.reject(steps, describeEnd(end));
@@ -753,11 +785,13 @@ export class Steps {
   #findEnd(): RunEnd | null {
     const { abortion, handlerEnd, stop } = this.#phase;
     if (abortion !== null) return abortion;
+
     const isWaiting = [...this.#open.values()].some(({ kind, isAbandoned }) =>
       handlerEnd === null ? !isAbandoned : kind === 'step',
     );
     if (!isWaiting && handlerEnd?.type !== 'continued') return handlerEnd;
     if (stop !== null) return { type: 'stopped', reason: stop.reason };
+
     const { length } = this.#sync;
     if (!isWaiting) {
       const { nextInputIndex } = this.#replay;

@@ -16,13 +16,15 @@ import type { SecretMask } from '../../mask.js';
 export type StoredError =
   | { readonly thrown: unknown }
   | {
-      /** The names of its class and of that one's ancestors. */
+      /** The names of the error's class and of all its superclasses. */
       readonly classes: readonly string[];
       readonly name: string;
       readonly message: string;
       readonly stack: string;
       readonly fields: object;
-      /** Its properties with keys of `Symbol.for`, by which libraries recognize their errors. */
+      /**
+       * The error's properties with `Symbol.for` keys, by which libraries recognize their errors.
+       */
       readonly symbolMarks?: object;
       readonly cause?: StoredError;
       /** The members of an AggregateError. */
@@ -72,10 +74,12 @@ export function storeError(
     const chars = typeof value === 'string' ? value.length + 2 : 8;
     if (chars > room && (parents.length > 1 || chars > SHORT_CHARS)) return undefined;
     room -= chars;
+
     if (typeof value === 'string') return mask.findLeak(value) === null ? value : mask.text(value);
     if (value === null || typeof value === 'boolean' || Number.isFinite(value)) return value;
     if (typeof value !== 'object' || parents.length > MAX_DEPTH || parents.includes(value)) return;
     if (value instanceof Date) return value.toJSON();
+
     const path = [...parents, value];
     if (Array.isArray(value))
       return value.flatMap((item) => (room > 0 ? [copyData(item, path)] : []));
@@ -98,6 +102,7 @@ export function storeError(
     if (typeof error !== 'object' || error === null || Array.isArray(error))
       return { thrown: copyData(error, []) };
     if (!isError(error)) return { thrown: copyFields(listFields(error), [error]) };
+
     const text = (name: string, maxChars: number): string =>
       mask.text(safeString(readProperty(error, name) ?? '').slice(0, maxChars));
     const members = readProperty(error, 'errors');
@@ -105,6 +110,7 @@ export function storeError(
       Array.isArray(members) && (error instanceof AggregateError || members.some(isError));
     const names = listFields(error).filter((name) => !STANDARD_FIELDS.has(name));
     const marks = listMarks(error);
+
     return {
       classes: listPrototypes(error).map((each) => safeString(each.constructor?.name)),
       name: text('name', MAX_MESSAGE_CHARS),
@@ -126,15 +132,20 @@ export function storeError(
   }
 }
 
-/** The error gets the nearest of its classes that is declared or known. No constructor is called. */
+/**
+ * Rebuilds a stored error, without calling its constructor. The error gets the most specific of its
+ * original classes that is either `declared` by the handler or in KNOWN_CLASSES.
+ */
 export function restoreError(stored: StoredError, declared: readonly ErrorClass[]): unknown {
   if (!('classes' in stored)) return stored.thrown;
+
   const { classes, fields, symbolMarks = {}, cause, errors, ...texts } = stored;
   const candidates = [...declared, ...KNOWN_CLASSES];
   const [match = Error] = classes.flatMap((name) =>
     candidates.filter((each) => each.name === name),
   );
   const error = Object.setPrototypeOf(new Error(), match.prototype);
+
   const define = (values: object, enumerable: boolean): void => {
     for (const [name, value] of Object.entries(values))
       Object.defineProperty(error, name, { value, enumerable, writable: true, configurable: true });
@@ -145,6 +156,7 @@ export function restoreError(stored: StoredError, declared: readonly ErrorClass[
     Object.defineProperty(error, Symbol.for(key), { value, writable: true, configurable: true });
   if (cause) define({ cause: restoreError(cause, declared) }, false);
   if (errors) define({ errors: errors.map((member) => restoreError(member, declared)) }, false);
+
   return error;
 }
 
@@ -175,7 +187,10 @@ export function listPrototypes(value: object): object[] {
   return prototype === null ? [] : [prototype, ...listPrototypes(prototype)];
 }
 
-/** Includes the getters of its classes, which may read private fields that a copy lacks. */
+/**
+ * Lists an object's fields and inherited getters. The getters are included because they may read
+ * private fields, which a restored copy would lack.
+ */
 function listFields(value: object): string[] {
   const getters = listPrototypes(value)
     .slice(0, -1)

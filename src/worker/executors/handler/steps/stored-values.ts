@@ -1,6 +1,8 @@
 /**
- * The value of a step is stored as JSON. What JSON would lose is described beside it: errors and odd
- * numbers are restored from that, and all else becomes a marker, a property that fails when it is read.
+ * The value of a step is stored as JSON, together with a list of the *parts* that JSON would lose.
+ * Errors, bigints and numbers such as NaN are restored from that list. Any other lost part becomes
+ * a *marker*: a property that fails the task when it is read. For example, a step may return the
+ * Response of `fetch`, but reading its `status` afterwards fails instead of giving undefined.
  */
 import { Stream } from 'node:stream';
 import { types } from 'node:util';
@@ -14,7 +16,7 @@ import { listPrototypes, restoreError, type StoredError, storeError } from './st
 type Path = readonly (string | number)[];
 type Fields = Record<PropertyKey, unknown>;
 
-/** These properties of an object of this class were lost by this step. */
+/** The properties that an object of the class `className` lost when `step` stored it. */
 interface Loss {
   readonly lost: readonly string[];
   readonly className: string;
@@ -28,18 +30,24 @@ type Part =
 /** Equal parts, such as the getters of many rows, are stored once. */
 export type StoredPart = Part & { readonly paths: Path[] };
 
-/** More cannot fit into a value. It ends the walk through objects that all refer to each other. */
+/**
+ * No value that can be stored has more parts than this. The limit ends the walk through a graph of
+ * objects that all refer to each other.
+ */
 const MAX_VISITS = 1 << 21;
 /** PERF: a longer plain array is not searched for named properties. */
 const MAX_SEARCHED_ITEMS = 1000;
-/** `await` and JSON read these of any object. */
+/** These properties get no marker, because `await` and JSON read them from any object. */
 const NEVER_MARKED = new Set(['constructor', 'then', 'toJSON']);
 /** The names under which lost symbols are stored. */
 const SYMBOLS = new Map<string, symbol>(
   [Symbol.iterator, Symbol.asyncIterator, Symbol.toPrimitive].map((each) => [String(each), each]),
 );
 
-/** The objects that have markers. A step that returns one is not the step that has lost its parts. */
+/**
+ * The restored objects that have markers. If a later step returns such an object, the error must
+ * still name the step that originally lost the parts.
+ */
 const marked = new WeakMap<object, Loss>();
 
 /** Throws a TypeError for a Map, Set or ArrayBuffer, and for a value that is too deep or large. */
@@ -68,12 +76,15 @@ export function splitValue(
         'checkpointsTooLarge',
         `the value of '${step}' has too many parts: return only those that you need`,
       );
+
     if (typeof part === 'number' && !Number.isFinite(part)) return add({ number: String(part) });
     if (typeof part === 'bigint' && Number.isSafeInteger(Number(part)) && !hasToJson(part))
       return add({ bigint: String(part) });
     if (typeof part !== 'object' || part === null || types.isBoxedPrimitive(part)) return part;
+
     if (isError(part)) return copyError(part);
     if (hasToJson(part)) return copyByToJson(part);
+
     if (isCollection(part))
       throw toLossError(`${formatPath(path)} is an instance of ${part.constructor?.name}`);
     if (parents.length === MAX_JSON_DEPTH)
@@ -81,7 +92,7 @@ export function splitValue(
     return copyObject(part as Fields);
   };
 
-  /** The JSON is for those who do not restore errors: the API, and workers of 0.4.0. */
+  /** Also returns plain JSON, for readers that do not restore errors: the API and 0.4.0 workers. */
   const copyError = (original: Error): unknown => {
     const error = storeError(original, mask);
     add({ error, hasToJson: hasToJson(original) });
@@ -91,12 +102,15 @@ export function splitValue(
   };
 
   const copyByToJson = (part: { toJSON(key: string): unknown }): unknown => {
-    // `Buffer.from` accepts the JSON of a Buffer, but reads `buffer` and `length` to tell.
+    // A Buffer gets no markers. `Buffer.from` accepts the JSON form of a Buffer, but first reads
+    // `buffer` and `length` to find out what it was given.
     const getters = ArrayBuffer.isView(part) ? [] : listInherited(part, false);
     if (getters.length === 0) return part;
+
     const given = part.toJSON(String(path.at(-1) ?? ''));
     if (typeof given !== 'object' || given === null || isOpaque(given) || given === part)
       return { toJSON: () => given };
+
     const json = getters.includes('id') ? withId(part, given) : given;
     mark(
       part,
@@ -111,6 +125,7 @@ export function splitValue(
     const empty = Object.hasOwn(part, '__proto__') ? Object.create(null) : {};
     const json: Fields = isArray ? new Array(part.length) : empty;
     const lost: string[] = [];
+
     parents.push(part);
     for (const key of isArray ? part.keys() : listStoredKeys(part)) {
       const field = part[key];
@@ -125,6 +140,7 @@ export function splitValue(
       path.pop();
     }
     parents.pop();
+
     const isLong = isArray && part.constructor === Array && part.length > MAX_SEARCHED_ITEMS;
     const own = isLong ? [] : Object.getOwnPropertyNames(part);
     const hasState = isOpaque(part);
@@ -132,6 +148,7 @@ export function splitValue(
       if (!Object.hasOwn(json, name)) lost.push(name);
     if (hasState || marked.has(part))
       for (const [name, symbol] of SYMBOLS) if (!isArray && symbol in part) lost.push(name);
+
     mark(part, lost);
     return json;
   };
@@ -163,15 +180,16 @@ const hasToJson = (value: unknown): value is { toJSON(key: string): unknown } =>
   typeof (value as Fields)['toJSON'] === 'function';
 
 /**
- * ORMs give each field of a model a getter and a setter, and `toJSON` leaves out those without a
- * value. Nothing is lost then. A getter without a setter computes something, and is not called.
+ * Whether `name` is a field of an ORM's row that has no value. ORMs give each field a getter and a
+ * setter, and `toJSON` leaves out unset fields, which loses nothing. A getter without a setter is a
+ * computed property, and is not called here.
  */
 function isUnsetField(row: object, name: string): boolean {
   const owner = listPrototypes(row).find((prototype) => Object.hasOwn(prototype, name));
   if (!owner || Object.getOwnPropertyDescriptor(owner, name)?.set === undefined) return false;
   try {
     const value = (row as Fields)[name];
-    // A lazy relation.
+    // The getter of a lazy relation returns a promise, whose rejection must not go unhandled.
     if (types.isPromise(value)) value.catch(() => {});
     return value === undefined || (value !== null && hasToJson(value) && isEmpty(value.toJSON('')));
   } catch {
@@ -197,12 +215,15 @@ function withId(document: object, json: object): object {
   }
 }
 
-/** Whether its content is not in its fields, as in a Response or a RegExp. */
+/** Whether an object keeps its content outside its fields, as a Response or a RegExp does. */
 const isOpaque = (value: object): boolean =>
   value instanceof Stream ||
   (!Array.isArray(value) && Object.prototype.toString.call(value) !== '[object Object]');
 
-/** The response of an HTTP client leads to its socket, and to its request with the credentials. */
+/**
+ * Lists the keys to store. The response of an HTTP client refers to its socket, and to its
+ * request's `config` with the credentials. Neither of those may be stored.
+ */
 function listStoredKeys(value: Fields): string[] {
   if (value instanceof Stream) return [];
   const keys = Object.keys(value);
@@ -234,6 +255,7 @@ export function restoreParts(
         [parent, key] = [parent[key] as Fields, next];
         if (!Object.hasOwn(parent, key)) throw new TypeError(`it lacks value${formatPath(path)}`);
       }
+
       const plain = parent[key] as object;
       if ('lost' in part) addMarkers(plain, part, path, onRead);
       else if ('number' in part) parent[key] = Number(part.number);
@@ -253,7 +275,9 @@ function withJson(error: Error, json: unknown): Error {
   return Object.defineProperty(error, 'toJSON', { value: () => json, configurable: true });
 }
 
-/** Markers are not enumerable, so copies leave them out, as they do the getters of a class. */
+/**
+ * Markers are not enumerable, so a copy such as `{ ...value }` skips them, like a class's getters.
+ */
 function addMarkers(
   target: object,
   loss: Loss,

@@ -6,9 +6,10 @@ interface Outcome {
 }
 
 /**
- * The order in which a handler gets its answers, one per turn of the event loop. It depends only on
- * the history and on the handler's own calls, so it is the same in every run. Answers that have no
- * entry come first, in the order of their calls, however long they take.
+ * Decides the order in which a handler gets its answers, one per turn of the event loop. The order
+ * depends only on the history and on the handler's own calls, so it is the same in every run.
+ * Answers that have no entry in the history come first, in the order of their calls, however long
+ * they take.
  */
 export class Turns {
   readonly #reserved: { deliver: (() => void) | null }[] = [];

@@ -9,8 +9,8 @@ import { listWrappedErrors } from './stored-errors.js';
 type Answer = Pick<Call, 'answer' | 'reject'>;
 
 /**
- * The step calls that a run does not answer. They reject when it has ended, so that the limiters,
- * locks and connections around them are released.
+ * The step calls that a run will not answer. These calls reject when the run has ended, so that the
+ * limiters, locks and connections around them are released.
  */
 export class UnansweredSteps {
   readonly calls = new Set<Answer>();
@@ -45,13 +45,15 @@ export class UnansweredSteps {
   }
 
   /**
-   * A loop that catches the error takes a turn of the event loop for each round. It is left waiting
-   * once it has called more steps than a task may have, which a valid queue of a limiter never does.
+   * Rejects the calls in the next turn of the event loop, so that a handler which catches the error
+   * and retries in a loop cannot block the worker. After more rounds than a task may have steps,
+   * further calls are left pending. A valid queue of steps behind a limiter never gets that far.
    */
   #schedule(): void {
     const message = this.#message;
     if (message === null || this.#isScheduled || this.calls.size === 0) return;
     if (this.#turns++ > MAX_STEPS) return;
+
     this.#isScheduled = true;
     this.#clock.soon(() => {
       this.#isScheduled = false;
@@ -73,22 +75,27 @@ export const isSuspension = (error: unknown): boolean =>
 const filter = getProcessWide('suspensionFilter', { isInstalled: false });
 
 /**
- * In `const a = f(), b = f(); await a; await b`, nothing handles the rejection of `b`. A listener
- * would not be enough to ignore it, because many applications have their own, which exits.
+ * Keeps an unhandled SuspendedError from ending the process. If both calls reject in
+ * `const a = f(), b = f(); await a; await b`, nothing handles the rejection of `b`. Adding a
+ * listener would not be enough, because many applications have their own listener that exits. So
+ * this wraps `process.emit`.
  */
 function ignoreUnhandledSuspensions(): void {
   if (filter.isInstalled) return;
   filter.isInstalled = true;
+
   const { emit } = process;
   const ignored = new WeakSet<object>();
   process.emit = function (this: unknown, event: string, ...values: object[]): boolean {
     const [first, promise] = values as [object, object?];
     if (event === 'rejectionHandled' && ignored.has(first)) return true;
+
     const isError = event === 'unhandledRejection' || event === 'uncaughtException';
     // A `catch` may have replaced the suspension with an error that has no cause. That is logged.
     const owner = event === 'unhandledRejection' ? getCurrentOwner() : null;
     if (owner?.hasRejectedSteps) owner.onUncaughtError(first);
     else if (!isError || !isSuspension(first)) return Reflect.apply(emit, this, [event, ...values]);
+
     if (typeof promise === 'object') ignored.add(promise);
     return true;
   } as typeof emit;

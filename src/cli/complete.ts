@@ -33,6 +33,7 @@ export async function complete(line: string): Promise<string> {
 function findCandidates(top: Command, words: readonly string[], current: string): Candidate[] {
   const { command, position, awaited, acceptsOptions } = walk(top, words);
   if (takesValue(awaited, current)) return valuesOf(awaited, current);
+
   const help = command.createHelp();
   if (acceptsOptions && current.startsWith('-')) {
     const [, flag, value] = /^(--[^=]+)=(.*)$/s.exec(current) ?? [];
@@ -42,6 +43,7 @@ function findCandidates(top: Command, words: readonly string[], current: string)
       .map(({ long = '', description }) => ({ word: long, description }))
       .filter(({ word }) => word.startsWith(current));
   }
+
   const subcommands = (position === 0 ? help.visibleCommands(command) : []).flatMap((child) => {
     const word = [child.name(), ...child.aliases()].find((name) => name.startsWith(current));
     return word === undefined ? [] : [{ word, description: child.description() }];
@@ -65,13 +67,15 @@ function walk(top: Command, words: readonly string[]): Cursor {
     const child = command.commands.find((each) => [each.name(), ...each.aliases()].includes(word));
     cursor.awaited = undefined;
     if (takesValue(awaited, word)) continue;
+
     if (acceptsOptions && word === '--') cursor.acceptsOptions = false;
     else if (acceptsOptions && word.startsWith('-')) {
       const option = findOption(command, word);
       if (option?.required === true || option?.argChoices !== undefined) cursor.awaited = option;
     } else if (position === 0 && child !== undefined) cursor.command = child;
     else {
-      // Flags after the first word of a task's command are its own.
+      // Flags that follow the first word of a task's command belong to that command, and not to
+      // quorate.
       if (argumentAt(command, position)?.name() === 'command') cursor.acceptsOptions = false;
       cursor.position += 1;
     }

@@ -22,6 +22,7 @@ export async function program(argv: readonly string[]): Promise<Command> {
     })
     .enablePositionalOptions()
     .showSuggestionAfterError();
+
   const requested = argv[0] === 'help' ? argv[1] : argv[0];
   for (const [title, entries] of Object.entries(GROUPS))
     for (const entry of entries) {
@@ -32,12 +33,16 @@ export async function program(argv: readonly string[]): Promise<Command> {
         : new Command(name).description(summary);
       top.addCommand(command.aliases(aliases).helpGroup(title));
     }
+
   top.commandsGroup(HELP_GROUP).helpCommand(true);
   configure(top);
   return top;
 }
 
-/** Keeps commander from ending the process, and gives its errors our format, and adds `rm`. */
+/**
+ * Configures a command and its subcommands: commander throws instead of ending the process, errors
+ * have our format, and `remove` gets the alias `rm`.
+ */
 function configure(command: Command): void {
   if (command.name() === 'remove') command.alias('rm');
   command.exitOverride();
@@ -77,6 +82,7 @@ function suggestSubcommand(command: Command): void {
     if ((isUnknown || isExcess) && meant !== undefined)
       return fail(`error: unknown command '${arg}'\n(Did you mean ${meant}?)`, options);
     if (!isExcess || arg === undefined) return fail(message, options);
+
     let suggestion = '';
     const inner = new Command()
       .exitOverride()
@@ -92,6 +98,7 @@ function suggestSubcommand(command: Command): void {
     } catch {
       // The parse error is expected. Its message was captured in `suggestion`.
     }
+
     if (command.registeredArguments.length === 0 || suggestion.includes('Did you mean'))
       return fail(suggestion, options);
     return fail(

@@ -43,7 +43,11 @@ if [[ -e ${STARTED} && $(<${STARTED}) =~ $pattern ]]; then address=\${BASH_REMAT
 exec 3<>/dev/tcp/$address/${API_PORT}`;
 }
 
-/** A local port for the connection that `connect` opens. It also works where sshd forbids the forwarding of ports. */
+/**
+ * Opens a local port, and relays each connection through a script on the machine. `connect` is the
+ * shell code that connects the script's descriptor 3 to the target. Unlike `ssh -L`, this also
+ * works where sshd forbids port forwarding.
+ */
 export async function openRelay({ shell }: Host, connect: string): Promise<Server> {
   const script = `${connect}
 cat <&3 & cat <&0 >&3 & wait -n || true; kill $(jobs -p)`;
@@ -53,6 +57,7 @@ cat <&3 & cat <&0 >&3 & wait -n || true; kill $(jobs -p)`;
     socket.pipe(session.stdin);
     session.stdout.pipe(socket);
   });
+
   await once(server.listen(0, '127.0.0.1').unref(), 'listening');
   return server;
 }
@@ -74,27 +79,37 @@ export class ClusterApi {
   async askManager(host: Host): Promise<{ view: ClusterView; accesses: Access[] } | null> {
     const tokens = await host.readTokens().catch(() => []);
     if (tokens.length === 0) return null;
+
     const relay = this.#relays.get(host) ?? openRelay(host, formatConnection(host));
     this.#relays.set(host, relay);
     const { port } = (await relay).address() as AddressInfo;
     const accesses = tokens.map((token) => ({ url: `https://127.0.0.1:${port}`, token }));
+
     const result = await this.#send(accesses[0] as Access, 'getCluster', {});
     return result.kind === 'ok' ? { view: result.response, accesses } : null;
   }
 
-  /** Finds a way to the leader. Otherwise it returns what the managers know. */
+  /**
+   * Finds a URL and a token with which calls reach the leader. If there are none, returns what the
+   * managers know about the cluster.
+   */
   async #findLeader(): Promise<Access | Exclude<ClusterFacts, { kind: 'led' }>> {
     if (this.#access !== null) return this.#access;
+
     const answers = (await Promise.all(this.#hosts.map((host) => this.askManager(host))))
       .filter((answer) => answer !== null)
       .sort((a, b) => b.view.term - a.view.term || b.view.commit - a.view.commit);
     const [newest] = answers;
     if (newest === undefined) return { kind: 'leaderless', voters: null };
+
     const { managers, leader } = newest.view;
     const own = answers.find(
       ({ view }) => view.role === 'leader' && view.term === newest.view.term,
     );
-    // If the leader's machine is out of reach, a follower passes on a token of the whole cluster.
+
+    // If the leader's machine is out of reach, a follower must forward the calls. The leader
+    // rejects a follower's console key, so this needs an agent's token or one of the user's saved
+    // logins.
     const [console] = newest.accesses as [Access];
     const logins = Object.values(readContexts().contexts)
       .map(({ token }) => ({ url: console.url, token: token ?? '' }))
@@ -105,6 +120,7 @@ export class ClusterApi {
         this.#access = access;
         return access;
       }
+
     const name = managers.find(({ serverId }) => serverId === leader)?.name;
     if (name !== undefined && !this.#hosts.some(({ machine }) => machine.name === name))
       return { kind: 'closed', leader: name };
@@ -131,9 +147,11 @@ export class ClusterApi {
       const result: RequestResult<Name> | null =
         'url' in access ? await this.#send(access, name, input) : null;
       if (result?.kind === 'ok') return result.response;
+
       // 401 means that the leader has changed or restarted, so that another key is needed.
       if (result?.kind === 'rejected' && ![401, 429, 503, 504].includes(result.problem.status))
         throw fromProblem(result.problem);
+
       this.#access = null;
       if (systemClock.nowMs() >= deadlineAt)
         throw new QuorateError(
@@ -156,10 +174,12 @@ export class ClusterApi {
     this.#access = null;
     const access = await this.#findLeader();
     if (!('url' in access)) return access;
+
     const { clusterId, clusterVersion } = await this.call('getCluster');
     const { managers } = await this.call('listManagers');
     const { volumes } = await this.call('listVolumes');
     const { services } = await this.call('listServices');
+
     // A worker that runs as the instance `shop.mails:7` serves the node `shop.mails-7`. Such a node
     // belongs to its service, so the user must not be told that the file omits it.
     const isInstance = ({ id }: NodeFacts): boolean =>
@@ -172,6 +192,7 @@ export class ClusterApi {
       nodes.push(...page.nodes.filter((node) => !isInstance(node)));
       cursor = page.cursor ?? null;
     }
+
     return { kind: 'led', id: clusterId, version: clusterVersion, managers, nodes, volumes };
   }
 

@@ -97,9 +97,11 @@ export async function applyCluster(file: ClusterFile, options: ApplyOptions): Pr
       throw new UsageError(`--replace-disk ${name}: the file has no such machine`);
   if (options.updateCredentials && file.backups === null)
     throw new UsageError('--update-credentials: the file has no key backups');
+
   const restore = options.restore && new Restore(options.restore, file, options.recoveryKeyFiles);
   const release = await openRelease(file);
   const prepare = file.prepare === null ? null : await hashFile(file.prepare, 'prepare');
+
   const sockets = mkdtempSync(join(tmpdir(), 'quorate-'));
   const { hosts, unreached } = await connectAll(file.machines, sockets);
   const lock = new ClusterLock(file.machines.filter(runsManager).length);
@@ -112,6 +114,7 @@ export async function applyCluster(file: ClusterFile, options: ApplyOptions): Pr
     // The credentials in a backup may have been revoked since it was made.
     replacesCredentials: options.updateCredentials || restore !== null,
   };
+
   try {
     // This comes before the lock, because a machine that is listed twice would lock itself out.
     const answered = await readMachines(context);
@@ -120,23 +123,28 @@ export async function applyCluster(file: ClusterFile, options: ApplyOptions): Pr
     if (findUnfinished({ reached: answered }) === null)
       refuseIfAny(checkReplacedDisks(answered, options.replaceDisks));
     if (!options.dryRun) await lock.acquire([...hosts.values()]);
+
     const given = { prepare, version: release.version, create: options.create };
     for (let hasStarted = false; ; ) {
       const { reached, cluster } = await gatherFacts(context, hasStarted);
       const machines = setAsideDiskless(reached, unreached, options);
       const situation = { ...given, ...machines, cluster, hasStarted };
+
       const plan =
         (await restore?.makePlan(situation, [...hosts.values()], sockets)) ?? makePlan(situation);
       refuseIfAny(plan.refusals);
       requireNewKeyFile(plan, options.recoveryKeyFiles[0]);
       const isDrill = findRestore(situation, plan)?.isDrill === true;
       const storeStep = plan.isPartial ? null : await checkStore(store, cluster, isDrill);
+
       await printPlan(plan, storeStep, api);
       if (options.dryRun) return await finishDryRun(context, situation, plan, storeStep);
+
       await restore?.confirm();
       await noteEmptyMachines(context, situation);
       const runner = new StepRunner(context, situation);
       await runner.run(plan);
+
       if (runner.hasRebooted) print('A reboot can change a machine, so the plan is made again.');
       else if (plan.isPartial) hasStarted = true;
       else return await finish(context, store, situation, plan, runner);
@@ -153,9 +161,11 @@ export async function applyCluster(file: ClusterFile, options: ApplyOptions): Pr
 export async function logInToCluster(file: ClusterFile): Promise<void> {
   const managers = file.machines.filter(runsManager);
   requireDestinations(managers);
+
   const sockets = mkdtempSync(join(tmpdir(), 'quorate-'));
   const { hosts, unreached } = await connectAll(managers, sockets);
   const api = new ClusterApi([...hosts.values()]);
+
   try {
     const facts = await Promise.all([...hosts.values()].map((host) => host.readFacts()));
     const clusters = new Set(facts.filter(({ hasData }) => hasData).map(({ cluster }) => cluster));
@@ -168,6 +178,7 @@ export async function logInToCluster(file: ClusterFile): Promise<void> {
       refuseIfAny([
         'The managers in the file belong to different clusters. Take the machines of the wrong cluster out of the file.',
       ]);
+
     for (const machine of unreached) printStderr(describeUnreached(machine));
     await logIn({ api, file }, (await api.call('getCluster')).clusterId, null);
   } finally {
@@ -186,6 +197,7 @@ async function connectAll(machines: readonly Machine[], sockets: string) {
       mayAsk,
     });
   const attempts = await Promise.all(machines.map((_, index) => limit(() => open(index, false))));
+
   const holder = createHolder();
   const hosts = new Map<string, Host>();
   const unreached: Unreached[] = [];
@@ -218,12 +230,14 @@ async function gatherFacts(context: RunContext, hasStarted: boolean) {
     const cluster = await context.api.readFacts();
     const reached = await readMachines(context);
     const waitedMs = systemClock.nowMs() - startedAt;
+
     const unsettled = reached.filter((machine) =>
       machine.facts.unit.state === 'stopping'
         ? waitedMs < context.timeoutMs
         : waitedMs < SETTLE_MS && isUnsettled(machine, reached, cluster, hasStarted),
     );
     if (unsettled.length === 0) return { reached, cluster };
+
     if (isFirst)
       print(`Waiting for ${listNames(unsettled)}, which may be about to become healthy.`);
     await sleep(systemClock, 2 * POLL_MS);
@@ -238,9 +252,11 @@ function isUnsettled(
 ): boolean {
   const { unit, hasData, isDiskMissing } = machine.facts;
   if (isDiskMissing || (unit.state !== 'running' && unit.state !== 'starting')) return false;
+
   // A worker that has outlived its managers may be calling their old addresses, and would do so forever.
   if (!runsManager(machine) && findUnfinished({ reached: all }) !== null) return false;
   if (cluster.kind === 'led') return !hasData || findProblem(machine, unit, cluster) !== null;
+
   // Without the managers that are stopped, there may never be an election to wait for.
   const canStart = (other: Reached): boolean =>
     runsManager(other) && other.facts.hasData && other.facts.unit.state === 'stopped';
@@ -254,7 +270,10 @@ function findRestore({ reached }: Pick<Situation, 'reached'>, { steps }: Plan) {
   return record && addEmptyMachines(record, reached);
 }
 
-/** This must happen before the empty machines join, because no later run can tell that they were empty. */
+/**
+ * Adds the empty machines to the record of an unfinished restore. This must happen before they
+ * join, because no later run can tell that they were empty.
+ */
 async function noteEmptyMachines({ hosts }: RunContext, { reached }: Situation): Promise<void> {
   const unfinished = findUnfinished({ reached });
   if (unfinished === null) return;
@@ -323,10 +342,12 @@ async function finish(
   // This call waits for a leader.
   await api.call('listManagers');
   const cluster = await api.readFacts();
+
   const errors = [
     ...runner.failures.map(formatError),
     ...plan.skipped.map((text) => formatErrorMessage('machineFailed', text)),
   ];
+
   const restored = findRestore({ reached }, plan);
   let hasChanged = plan.steps.length > 0;
   if (cluster.kind === 'led') {
@@ -337,9 +358,11 @@ async function finish(
       },
       (error: unknown) => errors.push(formatError(error)),
     );
-    // A restore has its own words for the volumes that are missing.
+
+    // A restore reports the missing volumes itself, so they are left out here.
     describeOutcome(restored === null ? cluster : { ...cluster, volumes: [] });
     await logIn(context, cluster.id, runner.firstToken);
+
     if (restored !== null) {
       const volumes = new LostVolumes(api, restored, {
         machines: context.file.machines,
@@ -348,6 +371,7 @@ async function finish(
         keys: readRecoveryKeys(context.recoveryKeyFiles),
         keyFiles: context.recoveryKeyFiles,
       });
+
       // The record of a restore that ended with an error can stay for weeks. By then a missing volume
       // may be on a disk that is merely not mounted, so only a run with --restore replaces volumes.
       if (context.restore !== null) errors.push(...(await volumes.restore()).map(formatError));
@@ -357,6 +381,7 @@ async function finish(
       return failIfAny(errors);
     }
   }
+
   failIfAny(errors);
   // This comes last, so that --create is accepted until a run has done everything.
   const creators = plan.steps.flatMap((step) => (step.kind === 'create' ? step.machine : []));
@@ -365,7 +390,9 @@ async function finish(
   print(hasChanged ? 'The cluster matches the file.' : 'There is nothing to change.');
 }
 
-/** All members that can be reached have joined the restored cluster. */
+/**
+ * Prints the outcome of a restore, once all members that can be reached have joined the cluster.
+ */
 async function finishRestore(
   { api, hosts }: RunContext,
   cluster: LedCluster,
@@ -395,7 +422,10 @@ function describeOutcome({ volumes, version: { next, release } }: LedCluster): v
     );
 }
 
-/** Keeps a login to this cluster that still works, so that a second run creates no token. */
+/**
+ * Logs the user in. A saved login that still works is reused, so that a second run creates no
+ * token.
+ */
 async function logIn(
   { api, file }: Pick<RunContext, 'api' | 'file'>,
   clusterId: string,
@@ -405,11 +435,13 @@ async function logIn(
   const stored = Object.entries(contexts)
     .filter(([, { token }]) => parseToken(token ?? '')?.cluster === clusterDigest(clusterId))
     .sort(([a], [b]) => Number(b === current) - Number(a === current));
+
   let login: { name: string; token: string } | null = null;
   // A login through a proxy is the user's own arrangement, and is left as it is.
   for (const [name, { token, aliases }] of stored)
     if (login === null && aliases === undefined && (await api.isAdmin(token as string)))
       login = { name, token: token as string };
+
   const body = {
     name: `${getUserName()
       .replace(/[^\w.-]/g, '-')
@@ -423,6 +455,7 @@ async function logIn(
     name: clusterId,
     token: firstToken ?? (await api.call('createToken', { body })).token,
   };
+
   const machines = Object.fromEntries(
     file.machines.filter(runsManager).map((machine) => [getApiUrl(machine), machine.ssh as string]),
   );
@@ -430,7 +463,9 @@ async function logIn(
   print(
     `You are logged in to cluster ${clusterId}${isTunnelled ? ', through SSH' : ''}. Try quorate status.`,
   );
-  // After a drill, for example, the user would believe that a command goes to the copy.
+
+  // Without this warning after a drill, for example, the user would believe that commands go to the
+  // copy, while they still go to the original cluster.
   const named = process.env['QUORATE_MANAGERS'];
   if (named && !named.split(',').some((url) => url.trim() in machines))
     print(

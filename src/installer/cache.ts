@@ -16,6 +16,7 @@ export async function getCached(
   const cache = join(process.env['XDG_CACHE_HOME'] || join(homedir(), '.cache'), 'quorate');
   const path = join(cache, name);
   if (existsSync(path)) return path;
+
   mkdirSync(cache, { recursive: true, mode: 0o700 });
   const directory = mkdtempSync(join(cache, 'partial-'));
   try {

@@ -14,7 +14,10 @@ export const findArchitecture = (system: string): Architecture | undefined => SY
 const MIN_FREE_MIB = 400;
 /** Tokens, certificates and schedules depend on the date. With NTP, clocks differ far less. */
 const MAX_CLOCK_DIFFERENCE_MS = 10_000;
-/** A new certificate is valid from a day ago, so this computer would soon reject the managers. */
+/**
+ * A new certificate is backdated by one day. If the clock of this computer were off by much more
+ * than this limit, this computer would reject the managers' certificates.
+ */
 const MAX_OWN_CLOCK_DIFFERENCE_MS = 12 * 3_600_000;
 
 /** Returns a sentence for each reason why these machines must not be changed. */
@@ -30,6 +33,7 @@ function* checkSystem({ name, facts, wanted }: Reached): Iterable<string> {
   if (!facts.hasSystemd) yield `${name} was not booted with systemd, which this command needs.`;
   if (facts.missingTools.length > 0)
     yield `${name} lacks programs that this command needs: ${facts.missingTools.join(', ')}. Install them first.`;
+
   const needs = [
     [ROOT, facts.freeMiB.releases, !facts.releases.includes(wanted.release)],
     [DATA_ROOT, facts.freeMiB.data, !facts.hasData],
@@ -63,6 +67,7 @@ function* compareClocks(machines: readonly Reached[]): Iterable<string> {
   const ahead = machines.toSorted((a, b) => b.facts.clock.minMs - a.facts.clock.minMs)[0];
   const behind = machines.toSorted((a, b) => a.facts.clock.maxMs - b.facts.clock.maxMs)[0];
   if (ahead === undefined || behind === undefined) return;
+
   const differenceMs = ahead.facts.clock.minMs - behind.facts.clock.maxMs;
   if (differenceMs > MAX_CLOCK_DIFFERENCE_MS)
     yield `The clock of ${ahead.name} is at least ${formatDuration(differenceMs)} ahead of the clock of ${behind.name}. Synchronize the clocks first, for example with timedatectl set-ntp true.`;

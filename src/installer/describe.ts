@@ -20,11 +20,13 @@ export function describeInterruptions(tasks: readonly RunningTask[]): string[] {
   const stopping = tasks.filter(
     ({ kind, run, exclusive }) => kind === 'instance' && (run.type !== 'container' || exclusive),
   );
+
   const isDown = ({ volumes, exclusive }: RunningTask): boolean => volumes.length > 0 || exclusive;
   const ids = (some: readonly RunningTask[]): string[] => some.map(({ id }) => id);
   const services = (some: readonly RunningTask[]): string[] => [
     ...new Set(some.map(({ id, serviceId }) => serviceId ?? id)),
   ];
+
   const groups: [string[], (count: number) => string][] = [
     [
       ids(jobs.filter(({ maxAttempts }) => maxAttempts !== 1)),
@@ -42,6 +44,7 @@ export function describeInterruptions(tasks: readonly RunningTask[]): string[] {
       () => 'The programs of these services will move, or will be down if no other node has room',
     ],
   ];
+
   return groups
     .filter(([names]) => names.length > 0)
     .map(([names, describe]) => `${describe(names.length)}: ${list(names)}`);

@@ -27,6 +27,7 @@ export function setAsideDiskless(
   const diskless = answered.filter(
     ({ name, facts }) => facts.isDiskMissing && !replaceDisks.includes(name),
   );
+
   const more = diskless.length > 1 ? ' (repeat the last flag for each disk that has died)' : '';
   const toUnreached = (machine: Reached): Unreached => ({
     ...machine,
@@ -39,7 +40,10 @@ export function setAsideDiskless(
   };
 }
 
-/** If --replace-disk were accepted for a machine with data, the flag could stay in a script. */
+/**
+ * Refuses --replace-disk for a machine that has its data. Otherwise the flag could be left in a
+ * script, and one day give up a disk that is merely not mounted.
+ */
 export const checkReplacedDisks = (
   machines: readonly Reached[],
   replaceDisks: readonly string[],

@@ -173,6 +173,7 @@ const MAX_LAG = 1000;
 export function findProblem(machine: Machine, unit: UnitFacts, members: Members): string | null {
   const { name } = machine;
   if (unit.state !== 'running') return `its process is ${unit.state}`;
+
   if (runsManager(machine)) {
     const manager = findManager(members, name);
     if (manager === undefined) return 'its manager has not joined the cluster';
@@ -182,6 +183,7 @@ export function findProblem(machine: Machine, unit: UnitFacts, members: Members)
     if (manager.role !== 'leader' && (manager.lag === null || manager.lag > MAX_LAG))
       return 'its manager has not caught up with the leader';
   }
+
   const node = findNode(members, name);
   if (runsWorker(machine) && (node === undefined || node.state === 'lost' || node.stopping))
     return 'its worker is not registered';

@@ -88,10 +88,12 @@ export function parseClusterFile(text: string, path: string, known: KnownSetting
     offset: 0,
   });
   root.allowKeys(['package', 'node', 'prepare', 'settings', 'backups', 'machines']);
+
   const toPath = (field: Field): string => resolve(dirname(path), field.text());
   const source = root.require('package', 'the file of a release, such as ./quorate-0.9.0.tgz');
   const shared = root.get('settings');
   shared?.allowKeys(known.agent);
+
   const list = root.require('machines', 'a map from the name of each machine to its address');
   const machines = list.fields().map((field) => parseMachine(field, shared, known));
   if (machines.every(({ role }) => role === 'worker'))
@@ -101,10 +103,12 @@ export function parseClusterFile(text: string, path: string, known: KnownSetting
     if (other !== undefined)
       list.get(name)?.fail(`${other.name} and ${name} have the same address, ${address}`);
   }
+
   const node = root.get('node');
   if (node?.isMap) node.allowKeys(ARCHITECTURES);
   const prepare = root.get('prepare');
   const backups = root.get('backups');
+
   return {
     package: VERSION.test(source.text()) ? { version: source.text() } : { path: toPath(source) },
     node: Object.fromEntries(
@@ -122,6 +126,7 @@ export function parseClusterFile(text: string, path: string, known: KnownSetting
 /** Checks what the cluster will check, because the store is set only after the machines have been changed. */
 function parseBackups(field: Field): BackupsSection {
   field.allowKeys(['to', 'endpoint', 'region', 'every', 'keep']);
+
   const to = field.require('to', 'a bucket and a prefix, such as s3://my-bucket/production').text();
   const endpoint = field.get('endpoint')?.text() ?? null;
   try {
@@ -130,14 +135,17 @@ function parseBackups(field: Field): BackupsSection {
     const { path, reason } = error as QuorateError;
     (field.get(String(path?.[0])) ?? field).fail(`${path?.[0]}: ${reason}`);
   }
+
   const every = field.get('every');
   const everyMs = every && parseDurationMs(every.text());
   if (!(Number(everyMs) > 0)) every?.fail('every must be a duration, such as 15m or 1h');
   const problem = every && REQUEST_DURATIONS.every.check?.(every.text(), Number);
   if (problem) every.fail(`every: ${problem.reason}`);
+
   const region = field.get('region');
   if (region !== null && !new RegExp(REGION_PATTERN).test(region.text()))
     region.fail('region must be the name of a region, such as eu-central-1');
+
   const keep = field.get('keep');
   keep?.allowKeys(Object.keys(DEFAULT_RETENTION));
   const counts = (keep?.fields() ?? []).map((count) => {
@@ -147,6 +155,7 @@ function parseBackups(field: Field): BackupsSection {
       count.fail(`${count.name} must be a number of backups from ${min} to ${MAX_KEPT}`);
     return [count.name, value];
   });
+
   return {
     // The cluster stores both without a slash at the end, and they are compared with the cluster's.
     to: to.replace(/\/$/, ''),
@@ -162,23 +171,28 @@ function parseMachine(field: Field, shared: Field | null, known: KnownSettings):
   if (!NAME.test(name))
     field.fail('the name of a machine must consist of at most 63 letters, digits and . _ -');
   field.allowKeys(['ssh', 'address', 'role', 'settings']);
+
   const role = ROLES.find((each) => each === (field.get('role')?.text() ?? 'agent'));
   if (role === undefined) return field.fail(`the role of ${name} must be ${ROLES.join(' or ')}`);
+
   const address = field
     .require('address', 'the IP address or host name at which the other machines reach it')
     .text();
   if ((isIP(address) === 0 && !HOST_NAME.test(address)) || ['0.0.0.0', '::'].includes(address))
     field.fail(`the address of ${name} must be one IP address or host name, without a port`);
+
   const ssh = field.get('ssh')?.text() ?? null;
   if (ssh !== null && /^-|\s/.test(ssh))
     field.fail(
       `ssh of ${name} must be a destination, such as root@one.example or ssh://root@one.example:2222. Put options into ~/.ssh/config`,
     );
+
   const own = field.get('settings');
   own?.allowKeys(known.agent);
   for (const setting of own?.fields() ?? [])
     if (!known[role].includes(setting.name))
       setting.fail(`${name} is a ${role}, and a ${role} has no setting ${setting.name}`);
+
   const settings: Record<string, SettingValue> = {};
   for (const setting of [...(shared?.fields() ?? []), ...(own?.fields() ?? [])]) {
     if (RESERVED.includes(setting.name))
@@ -191,6 +205,7 @@ function parseMachine(field: Field, shared: Field | null, known: KnownSettings):
     else settings[setting.name] = setting.toSetting();
     if (setting.name === 'backupTo' && !setting.isNull) checkBackupFolder(setting, role);
   }
+
   return { name, ssh, address, role, settings };
 }
 

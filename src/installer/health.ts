@@ -19,8 +19,8 @@ export const report = ({ name }: { readonly name: string }, text: string): void 
 export class GiveUp extends Error {}
 
 /**
- * Calls `findObstacle` until it returns null, and then resolves with null. Resolves with the last
- * obstacle after `timeoutMs`. The wait does not time out for as long as `extend` is called.
+ * Polls `findObstacle` until it returns null, and then resolves with null. After `timeoutMs`,
+ * resolves with the last obstacle instead. `findObstacle` can call `extend` to restart the timeout.
  */
 export async function waitFor(
   host: Host,
@@ -32,6 +32,7 @@ export async function waitFor(
   const extend = (): void => {
     deadlineAt = systemClock.nowMs() + timeoutMs;
   };
+
   let reported = '';
   try {
     for (; ; await sleep(systemClock, POLL_MS)) {
@@ -41,6 +42,7 @@ export async function waitFor(
       if (obstacle === null) return null;
       if (obstacle === JUST_STARTED) continue;
       if (nowMs > deadlineAt) return `after ${formatDuration(timeoutMs)}, ${obstacle}`;
+
       if (nowMs - startedAt < QUIET_MS || obstacle === reported) continue;
       reported = obstacle;
       report(host.machine, `waiting, because ${obstacle}`);
@@ -52,7 +54,10 @@ export async function waitFor(
 }
 const JUST_STARTED = 'its process has only just started';
 
-/** Resolves with null when the unit runs and `findProblem` finds none, or with why it does not. */
+/**
+ * Resolves with null when the unit has been running without a problem for `STABLE_MS`. If that does
+ * not happen, resolves with the reason.
+ */
 export function waitForUnit(
   host: Host,
   timeoutMs: number,
@@ -60,19 +65,23 @@ export function waitForUnit(
 ): Promise<string | null> {
   const starts = new Set<string>();
   let healthy: { readonly invocation: string; readonly sinceAt: number } | null = null;
+
   return waitFor(host, timeoutMs, async (extend) => {
     const unit = await host.readUnit();
     const { state, invocation } = unit;
     if (state === 'stopped') throw new GiveUp('its process has exited');
     if (state === 'crashing') starts.add(invocation);
     if (starts.size >= MAX_STARTS) throw new GiveUp('its process keeps exiting');
+
     // A worker waits for the replacements of its instances, and systemd limits that time itself.
     if (state === 'stopping' && starts.size === 0) extend();
+
     const problem = state === 'running' ? await findProblem(unit) : `its process is ${state}`;
     if (problem !== null) {
       healthy = null;
       return problem;
     }
+
     if (healthy?.invocation !== invocation) healthy = { invocation, sinceAt: systemClock.nowMs() };
     return systemClock.nowMs() - healthy.sinceAt < STABLE_MS ? JUST_STARTED : null;
   });

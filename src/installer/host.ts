@@ -69,7 +69,10 @@ const PLACEHOLDER_TOKEN = formatToken({
 /** A script exits with this code if its run no longer holds the lock of the machine. */
 const FENCED = 75;
 
-/** `put PATH MODE OWNER TEXT` replaces a file atomically. `printf` starts no process that shows TEXT. */
+/**
+ * Defines `put PATH MODE OWNER TEXT`, which replaces a file atomically. `printf` is built into the
+ * shell, so TEXT, which may be a secret, never appears in the list of processes.
+ */
 const PUT = `put() { (umask 077; printf %s "$4" >"$1.new"); chmod $2 "$1.new"; chown $3 "$1.new"; sync "$1.new"; mv -f "$1.new" "$1"; }`;
 
 export class Host {
@@ -278,7 +281,9 @@ ${this.#asUser}${CURRENT}/quorate init --data-dir ${this.#data} --json`;
     return JSON.parse(await this.#change('prepare a new cluster', script));
   }
 
-  /** With null, it removes the record, which ends the restore. */
+  /**
+   * Stores the record of a restore on the machine. Null removes the record, which ends the restore.
+   */
   async noteRestoring(record: RestoreRecord | null): Promise<void> {
     const script =
       record === null
@@ -302,6 +307,7 @@ ${this.#asUser}${CURRENT}/quorate init --data-dir ${this.#data} --json`;
     const flags = recoveryKey === null ? '' : `${mode} --recovery-key-file /dev/stdin`;
     // A manager's user cannot open a pipe that belongs to root, so `cat` makes a pipe of that user.
     const command = `cat | ${CURRENT}/quorate restore $part/backup --data-dir ${this.#data} --name ${this.machine.name} ${flags} --json`;
+
     // Like an upload, the script does not hold its lock while it waits for its input.
     const script = `rm -rf ${folder}.*; part=$(mktemp -d ${folder}.XXXXXX)
 trap 'rm -rf $part' EXIT; flock -u 8
@@ -321,6 +327,7 @@ printf %s ${quote(recoveryKey ?? '')} | ${this.#asUser}sh -c "${command}"`;
   ${this.#formatReset()}
   ${this.#asUser}${CURRENT}/quorate join ${quote(url)} --data-dir ${this.#data} --token-file ${JOIN_TOKEN}
 fi`;
+
     // A worker that was refused its name has stored another name, and has nothing else to lose.
     const forgetName = `rm -f ${this.#data}/workers/*/*/worker.json`;
     const script = `${this.#formatToken(token)}
@@ -355,7 +362,7 @@ ${this.#formatRecord(cluster)}`;
 
   /** Ends a change. It keeps the current release and `previous`, and removes all other releases. */
   async confirm(previous: string | null): Promise<void> {
-    // The token of a worker stays, because it names the CA. It soon expires.
+    // A worker keeps its join token, because the token identifies the CA. The token soon expires.
     const token = runsManager(this.machine) ? JOIN_TOKEN : '';
     const unused = `for release in ${RELEASES}/*; do
   [ $release = "$(readlink ${CURRENT})" -o $release = ${RELEASES}/${previous} ] || discard $release
@@ -372,7 +379,10 @@ ${previous === null ? '' : unused}`;
     await this.#change('finish the creation', `rm -f ${CREATING}`);
   }
 
-  /** The machine itself checks the lock, because this process may have been frozen for a while. */
+  /**
+   * Runs a script that changes the machine. The script itself checks that this run holds the lock,
+   * because this process may have been frozen for a while, and lost the lock without noticing.
+   */
   #change(what: string, script: string, input?: Readable): Promise<string> {
     this.assertMayChange();
     const fence = `fence() { flock 8; [ "$(cat ${HOLDER} 2>/dev/null)" = ${quote(this.holder)} ] || exit ${FENCED}; }
@@ -384,6 +394,7 @@ exec 8>${BUSY}; fence`;
     const { name } = this.machine;
     const result = await runScript(this.shell, script, input);
     if (result.code === 0) return result.stdout;
+
     if (result.code === FENCED)
       throw new InstallError(
         'clusterLocked',

@@ -52,6 +52,7 @@ export function parseUnit(text: string): UnitFacts {
     deactivating: 'stopping',
   };
   const state = states[get('ActiveState')] ?? 'stopped';
+
   return {
     // While a restart is only queued, the state is still that of the previous process.
     state: get('Job') !== '' && state !== 'stopping' ? 'starting' : state,
@@ -85,6 +86,7 @@ function listProbes(role: Role) {
   ]);
   const free = (path: string): string =>
     `p=${path}; while [ ! -e $p ]; do p=$(dirname $p); done; df -Pm $p | { read -r; read -r _ _ _ free _; echo $free; }`;
+
   return {
     now: 'date +%s%3N',
     machineId: 'cat /etc/machine-id',
@@ -141,12 +143,14 @@ export function parseFacts(
     const [, release, settings = ''] = /^[^\n]*\/([^/\n]+)\n(.*)$/s.exec(raw(probe)) ?? [];
     return release === undefined ? null : { release, settings };
   };
+
   const record: MachineFacts['record'] = json('record');
   const now = Number(word('now'));
   const isEnabled = word('enabled') === 'enabled';
   const hasData = word('hasData') !== '';
   // The record of the machine that has created the cluster may name no cluster.
   const wasMember = record !== null && (record.cluster !== null || isEnabled);
+
   return {
     machineId: word('machineId'),
     system: word('system'),

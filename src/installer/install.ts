@@ -52,20 +52,24 @@ export async function installMachine(
   const listed = file.machines.find((machine) => machine.name === name);
   if (listed === undefined)
     throw new UsageError(`the file has no machine ${name}. It has ${listNames(file.machines)}`);
+
   const release = await openRelease(file);
   const host = new Host(listed, localShell, createHolder());
   const read = async () => toReached(listed, await host.readFacts(), file, release);
   refuseIfAny(checkMachines([await read()]));
+
   const lock = new ClusterLock(Number(runsManager(listed)));
   try {
     await lock.acquire([host]);
     const machine = await read();
     const { facts, wanted } = machine;
     const others = file.machines.filter((other) => runsManager(other) && other !== listed);
+
     if (options.replaceDisk) refuseIfAny(checkReplacedDisks([machine], [name]));
     else if (facts.isDiskMissing)
       refuseIfAny([describeMissingDisk(machine, `${options.commandLine} --replace-disk`)]);
     refuseIfAny(checkRequest(machine, options));
+
     const checksum = file.prepare === null ? null : await hashFile(file.prepare, 'prepare');
     if (checksum !== null && checksum !== facts.prepared) {
       const isRebooting = await runPrepare(host, facts, file.prepare as string, checksum);
@@ -76,6 +80,7 @@ export async function installMachine(
         );
       await host.markPrepared(checksum);
     }
+
     const change: Change = {
       host,
       installation: wanted,
@@ -84,6 +89,7 @@ export async function installMachine(
       wait: () =>
         waitForUnit(host, options.timeoutMs, async (unit) => findLocalProblem(name, unit)),
     };
+
     if (facts.hasData && facts.unit.state === 'running' && listChanges(machine).length === 0) {
       await host.install(wanted, facts.cluster);
       if (facts.rollback !== null || facts.isCreating) await finishChange(change);
@@ -100,6 +106,7 @@ export async function installMachine(
       });
       await finishChange(change);
     }
+
     await host.finishCreation();
   } finally {
     await lock.release();
@@ -129,11 +136,13 @@ function checkRequest(
       return [
         `${name} has release ${installed}, and an older release may be unable to read its data. To go back, use quorate cluster apply, which asks the cluster first.`,
       ];
+
     const cluster = parseToken(token ?? '')?.cluster ?? facts.cluster;
     return facts.cluster === null || cluster === facts.cluster
       ? []
       : [`${name} belongs to another cluster than the token does.`];
   }
+
   if (!create) {
     const roles = { agent: ['admin'], manager: ['manager', 'admin'], worker: ['worker', 'admin'] }[
       role
@@ -144,6 +153,7 @@ function checkRequest(
           `${name} is empty. To join a cluster, give --token-file with a token of the role ${roles[0]}. To create a new cluster, give --create.`,
         ];
   }
+
   if (!runsManager(machine))
     return [`${name} is a worker, and only a manager or an agent can create a cluster.`];
   if (facts.isFounding) return [];
@@ -170,6 +180,7 @@ async function findRunning(
     others.map(({ address }) => ({ address, port: API_PORT })),
   );
   const running = others.filter((_, index) => open.has(index));
+
   if (create && running.length > 0)
     refuseIfAny([
       `A cluster exists already, because these managers are running: ${listNames(running)}. Join it with --token-file instead of --create.`,
@@ -191,6 +202,7 @@ async function enter(
   const { create, token, out, recoveryKeyFile } = options;
   if (facts.isDiskMissing) await host.stopIfEmpty();
   await host.install(wanted, facts.record?.cluster ?? null);
+
   if (!create) {
     report(host.machine, 'joining the cluster');
     if (await host.stopIfEmpty())

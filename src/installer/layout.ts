@@ -43,7 +43,10 @@ export const STARTED = '/run/quorate-cluster.started';
 /** The run that may change the machine holds this lock, and writes its name into `HOLDER`. */
 export const LOCK = '/run/quorate-cluster.lock';
 export const HOLDER = '/run/quorate-cluster.holder';
-/** Each script that changes the machine holds this lock, also if its run has been killed. */
+/**
+ * Each script that changes the machine holds this lock until the script ends, even if its run has
+ * been killed.
+ */
 export const BUSY = '/run/quorate-cluster.busy';
 
 export const getUnit = (role: Role): string => `quorate-${role}.service`;

@@ -82,6 +82,7 @@ export class ClusterLock {
         'clusterLocked',
         `${host.machine.name} cannot be locked: ${value ?? summarize(await session.ended)}. Try again when the other run has ended. Its lock ends by itself, at most ${SILENCE_SECONDS} s after that run has died.`,
       );
+
     this.#sessions.set(host, session);
     void session.ended.then(() => this.#sessions.delete(host));
     host.assertMayChange = () => this.assertHeld();

@@ -117,6 +117,7 @@ export function checkReach(situation: Pick<Situation, 'reached' | 'unreached'>):
   const { reached, unreached } = situation;
   const count = reached.filter(runsManager).length;
   const total = count + unreached.filter(runsManager).length;
+
   if (count >= majority(total)) return checkMachines(reached);
   return [
     ...unreached.map(describeUnreached),
@@ -128,8 +129,10 @@ export function makePlan(situation: Situation): Plan {
   const { reached, cluster, create } = situation;
   const refusals = checkReach(situation);
   if (refusals.length > 0) return refuse(...refusals);
+
   const members = reached.filter(({ facts }) => facts.hasData);
   if (members.length === 0) return planCreation(situation);
+
   const clusters = listClusters(members, cluster);
   if (clusters.length > 1)
     return refuse(
@@ -139,6 +142,7 @@ export function makePlan(situation: Situation): Plan {
     return refuse(
       `A cluster exists already, because there is data on ${listNames(members)}. Run the command without --create.`,
     );
+
   switch (cluster.kind) {
     case 'led':
       return planChanges(situation, cluster);
@@ -174,6 +178,7 @@ function planCreation(situation: Situation): Plan {
       ...unreached.map(describeUnreached),
       'The other machines have no data. A cluster is created only if every machine answers, because the cluster could exist on a machine that does not.',
     );
+
   const managers = reached.filter(runsManager);
   // A directory that an interrupted run has prepared could start at any moment, so it comes first.
   const founder = managers.find(({ facts }) => facts.isFounding) ?? (managers[0] as Reached);
@@ -181,6 +186,7 @@ function planCreation(situation: Situation): Plan {
     return refuse(
       'None of the machines has the data of a cluster. To create a new cluster, run the command with --create. If you expected a cluster here, check that the disks are mounted, or restore a backup with --restore.',
     );
+
   const others = [...managers, ...reached.filter((machine) => !runsManager(machine))];
   return {
     ...NOTHING,
@@ -207,7 +213,10 @@ const wasBeingPrepared = ({ reached, prepare }: Situation, { name }: Machine): b
     ({ facts }) => facts.preparing?.name === name && facts.preparing.checksum === prepare,
   );
 
-/** The steps that come before any restart. `changing` will start with their wanted installation. */
+/**
+ * Plans the steps that come before any restart. `changing` lists the machines that this run will
+ * start or restart with their wanted installation.
+ */
 export function planPreparation(
   situation: Situation,
   changing: readonly Reached[],
@@ -241,6 +250,7 @@ function planRevival(situation: Situation, voters: readonly string[] | null): Pl
     machine.facts.unit.state !== 'running' || (isMoving(machine) && canMoveManagers(situation));
   const stopped = reached.filter((m) => runsManager(m) && m.facts.hasData && isDown(m));
   if (hasStarted || stopped.length === 0) return refuse(...explainNoLeader(situation, voters));
+
   const starts = stopped.map((machine): Start => {
     const { wanted, facts } = machine;
     const { installed, rollback } = facts;
@@ -252,6 +262,7 @@ function planRevival(situation: Situation, voters: readonly string[] | null): Pl
     const { settings } = isMoving(machine) ? wanted : previous;
     return { machine, installation: { release: previous.release, settings } };
   });
+
   const changing = starts.filter(isChange).map(({ machine }) => machine);
   return {
     ...NOTHING,
@@ -276,10 +287,12 @@ function explainNoLeader(situation: Situation, known: readonly string[] | null):
   const managers = reached.filter(runsManager);
   const survivors = managers.filter(({ facts }) => facts.hasData);
   const silent = unreached.filter(runsManager);
+
   if (survivors.length === 0 && silent.length === 0)
     return [
       `No manager has any data, but these workers have belonged to a cluster: ${listNames(reached.filter(({ facts }) => facts.hasData))}. Check that the managers' disks are mounted, or restore a backup with --restore.`,
     ];
+
   // Only a running manager can say who votes. The file may list managers that never joined.
   const voters = known ?? [];
   const empty = managers.filter(({ name, facts }) => !facts.hasData && voters.includes(name));
@@ -287,10 +300,12 @@ function explainNoLeader(situation: Situation, known: readonly string[] | null):
     return [
       `The cluster has no leader, because most of its managers have empty disks: ${listNames(empty)}. If those disks are only unmounted, mount them. If they are lost, run quorate recover on the machine that has the newest data (${listNames(survivors)}), and then run this command again. A recovery can lose the latest writes, so read docs/operations/runbook.md first.`,
     ];
+
   if (survivors.length > 1 && survivors.every(isMoving))
     return [
       `The cluster has no leader, and the file gives all of its managers new addresses, at which they would not find each other: ${listNames(survivors)}. Give the machines their old addresses back, in addition to the new ones, and run the command again. It will then move one manager at a time.`,
     ];
+
   const omitted = voters.filter((name) => ![...reached, ...unreached].some((m) => m.name === name));
   return [
     ...silent.map(describeUnreached),
@@ -333,13 +348,16 @@ function findNeed(machine: Reached, cluster: LedCluster): Need {
   const { name, facts, wanted } = machine;
   if (!facts.hasData) return 'join';
   if (runsManager(machine) && findManager(cluster, name) === undefined) return 'removed';
+
   const isHealthy = findProblem(machine, facts.unit, cluster) === null;
   // An agent whose worker has failed still has a vote, so it restarts like a healthy agent.
   const isDown = runsManager(machine) ? !isConnected(cluster, name) : !isHealthy;
   if (isDown || facts.unit.state !== 'running') return 'start';
+
   const lacksWorker = runsWorker(machine) && (findNode(cluster, name)?.state ?? 'lost') === 'lost';
   if (lacksWorker || listChanges(machine).length > 0 || hasLostOnlyManager(machine, cluster))
     return 'restart';
+
   if (facts.rollback !== null || (runsManager(machine) && facts.hasJoinToken)) return 'confirm';
   const isComplete = facts.isEnabled && facts.hasNeedrestartRule;
   return isSame(facts.installed, wanted) && isComplete ? 'nothing' : 'update';
@@ -365,6 +383,7 @@ function planChanges(situation: Situation, cluster: LedCluster): Plan {
   const { reached, unreached } = situation;
   const refusals = [...checkAgainstCluster(situation, cluster)];
   if (refusals.length > 0) return refuse(...refusals);
+
   const needs = new Map(reached.map((machine) => [machine, findNeed(machine, cluster)]));
   const having = (need: Need, filter: (machine: Reached) => boolean = () => true): Reached[] =>
     reached.filter((machine) => needs.get(machine) === need && filter(machine));
@@ -378,11 +397,13 @@ function planChanges(situation: Situation, cluster: LedCluster): Plan {
     (hasRebooted(situation, machine) && wasBeingPrepared(situation, machine)) ||
     (!['join', 'start', 'removed'].includes(needs.get(machine) as Need) &&
       findProblem(machine, machine.facts.unit, cluster) === null);
+
   // The script may have rebooted or broken this machine, and would do the same to the next machine.
   const absent = unreached.filter((machine) => wasBeingPrepared(situation, machine));
   const postponed = reached.filter(
     (m) => absent.length > 0 && isServing(m) && needsPrepare(situation, m),
   );
+
   // A prepare script can cut a manager off, so it counts as a restart. The script may be what has
   // broken the manager that is down.
   const unprepared = reached.filter(
@@ -390,7 +411,9 @@ function planChanges(situation: Situation, cluster: LedCluster): Plan {
   );
   const failed = having('start', runsManager);
   if (unprepared.length > 0 && failed.length > 0) return planRepair(situation, failed);
-  // A new release goes to the managers first, so it waits for them on the workers, too.
+
+  // Managers get a new release before workers do. So if the managers must wait, the workers whose
+  // release changes must wait too.
   const disturbed = [
     ...having('restart', (m) => runsManager(m) || changesRelease(m)),
     ...unprepared,
@@ -399,8 +422,10 @@ function planChanges(situation: Situation, cluster: LedCluster): Plan {
   const held = mustWait
     ? reached.filter((m) => postponed.includes(m) || disturbed.includes(m))
     : [];
+
   const restarts = having('restart', (machine) => !held.includes(machine));
   const changing = [...having('join'), ...having('start'), ...restarts];
+
   const isLate = (machine: Reached): boolean =>
     isWorker(machine) && (changesRelease(machine) || hasLostOnlyManager(machine, cluster));
   const voters = countVotersAfterJoins(cluster, having('join', runsManager));
@@ -425,6 +450,7 @@ function planChanges(situation: Situation, cluster: LedCluster): Plan {
       isOutage: manager !== undefined && isVoter(manager) && voters - 1 < majority(voters),
     };
   };
+
   return {
     ...NOTHING,
     steps: [
@@ -482,10 +508,12 @@ function* checkAgainstCluster(situation: Situation, cluster: LedCluster): Iterab
   const { reached, version } = situation;
   if (isOlder(version, cluster.version.release))
     yield `Release ${version} cannot read the data of this cluster, which needs release ${cluster.version.release} or newer. Name such a release as the package.`;
+
   const voters = cluster.managers.filter(isVoter);
   const unlocked = voters.filter(({ name }) => !reached.some((machine) => machine.name === name));
   if (voters.length - unlocked.length < majority(voters.length))
     yield `These managers of the cluster are missing from the file, or cannot be reached: ${listNames(unlocked)}. A run needs a majority of the managers' machines, so that two runs cannot change the cluster at once.`;
+
   for (const machine of reached) {
     const { name, facts } = machine;
     const [manager, node] = [findManager(cluster, name), findNode(cluster, name)];
@@ -495,6 +523,7 @@ function* checkAgainstCluster(situation: Situation, cluster: LedCluster): Iterab
       yield `${name} is a manager of the cluster, but the file gives it the role worker. The role of a machine cannot be changed. Run quorate managers remove ${name} first.`;
     else if (!facts.hasData && (isManagerElsewhere || isNodeElsewhere))
       yield `The machine that the file calls ${name} is empty, but a member of that name is running at ${manager?.api ?? node?.address}. Stop that member for good, or give the new machine another name.`;
+
     const holder = cluster.managers.find(({ api }) => api === getApiUrl(machine));
     if (runsManager(machine) && manager === undefined && holder !== undefined)
       yield `${name} has the address of the manager ${holder.name}. Call the machine ${holder.name} in the file, or run quorate managers remove ${holder.name} first.`;
@@ -505,6 +534,7 @@ function describeOmitted({ reached, unreached }: Situation, cluster: LedCluster)
   const listed = new Set([...reached, ...unreached].map(({ name }) => name));
   const managers = new Set(cluster.managers.map(({ name }) => name));
   const nodes = new Set(cluster.nodes.map(({ id }) => id));
+
   return [...new Set([...managers, ...nodes])]
     .filter((name) => !listed.has(name))
     .map((name) => {

@@ -28,6 +28,7 @@ export function planProbes(machines: readonly Reached[]): Probes {
   const hasMoved = ({ facts: { installed }, wanted }: Reached): boolean =>
     installed !== null &&
     listChangedSettings(installed.settings, wanted.settings).includes('advertise');
+
   // A unit that an interrupted run has started may open the ports at any moment.
   const fresh = machines.filter((m) => hasMoved(m) || (!m.facts.hasData && !isRunning(m)));
   const targets = machines.filter(
@@ -35,6 +36,7 @@ export function planProbes(machines: readonly Reached[]): Probes {
       runsManager(m) &&
       (fresh.includes(m) || (m.facts.hasData && m.facts.unit.state === 'running')),
   );
+
   return {
     listeners: fresh.map((machine) => ({
       machine,
@@ -58,7 +60,10 @@ export function planProbes(machines: readonly Reached[]): Probes {
   };
 }
 
-/** systemd brings a program that listens on ports. It ends with the stdin of this script. */
+/**
+ * A script that listens on the ports until its stdin ends. It uses systemd-socket-activate, which
+ * comes with systemd.
+ */
 const formatListener = (address: string, ports: readonly number[]): string => `
 ip=$(getent ahosts ${address} | { read -r ip _; cat >/dev/null; echo $ip; }) || ip=${address}
 [[ $ip != *:* ]] || ip="[$ip]"
@@ -83,17 +88,20 @@ export async function probePorts(
       ports,
       session: getHost(machine).shell.open(formatListener(machine.address, ports)),
     }));
+
   try {
     const failures = await Promise.all(
       opened.map(async ({ machine: { name, address, facts }, ports, session }) => {
         const { value } = await createInterface(session.stdout)[Symbol.asyncIterator]().next();
-        // A new name for the same address leads to the port of the machine's own process.
+        // If the file only gives a new host name to the same IP address, the port is in use by the
+        // machine's own Quorate process. That is not a failure.
         const isOwn = facts.unit.state === 'running' && /in use/.test(value ?? '');
         if (value === 'listening' || isOwn) return [];
         return `${name} cannot listen on port ${ports.join(' and ')} of ${address} (${value ?? summarize(await session.ended)}). The address must belong to a network interface of that machine, and no other program may use the port.`;
       }),
     );
     if (failures.flat().length > 0) return failures.flat();
+
     const sources = [...new Set(connections.map(({ from }) => from))];
     const blocked = sources.map((source) =>
       connectFrom(

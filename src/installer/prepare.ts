@@ -29,6 +29,7 @@ export async function runPrepare(
   checksum: string,
 ): Promise<boolean> {
   if (rebootedFor === checksum) return (await host.readRebootState()) === 'rebooting';
+
   report(host.machine, 'running the prepare script');
   try {
     const isRebooting = await host.prepare(path, checksum);
@@ -46,12 +47,14 @@ export async function awaitReboot(host: Host, timeoutMs: number): Promise<void> 
   const { name } = host.machine;
   const fail = (message: string) => new InstallError('machineFailed', message);
   const deadlineAt = systemClock.nowMs() + timeoutMs;
+
   for (;;) {
     await sleep(systemClock, RECONNECT_MS);
     const failure = await host.shell.reconnect();
     // A machine that is shutting down can accept a connection, and drop it a moment later.
     const state = failure === null ? await host.readRebootState().catch(() => null) : null;
     if (state === 'rebooted') return report(host.machine, 'the machine has rebooted');
+
     if (state === 'up')
       throw fail(
         `The connection to ${name} was lost during the prepare script, but the machine has not rebooted. Read ${ROOT}/prepare.log there. The next run will repeat the script.`,
@@ -60,6 +63,7 @@ export async function awaitReboot(host: Host, timeoutMs: number): Promise<void> 
       throw fail(
         `${name} has rebooted before the prepare script had ended, so the next run will repeat the script. If the script reboots the machine, make a plain reboot its last command, without --force.`,
       );
+
     if (systemClock.nowMs() > deadlineAt)
       throw fail(
         `${name} has not come back from a reboot within ${formatDuration(timeoutMs)} of its prepare script (${failure ?? 'the machine has not shut down yet'}). Check the machine, and run the command again when it has booted. A script that has ended in a reboot will not be repeated.`,

@@ -89,7 +89,10 @@ export async function beginChange({
   await host.restart();
 }
 
-/** The machine did not come back. `isRestored`: it is healthy again with what it had before. */
+/**
+ * The machine did not become healthy after a change. `isRestored` is true if the machine is healthy
+ * again with its previous release and settings.
+ */
 export class ChangeFailed extends InstallError {
   readonly isRestored: boolean;
 
@@ -104,15 +107,18 @@ export async function awaitChange(change: Change): Promise<void> {
   const { host, installation, rollback, cluster, wait } = change;
   const problem = await wait();
   if (problem === null) return;
+
   const failure = `${host.machine.name} did not become healthy: ${problem}`;
   const log = await host.readLog();
   if (rollback === null) throw new ChangeFailed(failure, log, false);
   const isSame =
     rollback.release === installation.release && rollback.settings === installation.settings;
   if (isSame) throw new ChangeFailed(failure, log, false);
+
   report(host.machine, `${problem}, so its previous release and settings are being restored`);
   await host.install(rollback, cluster);
   await host.restart();
+
   const remaining = await wait();
   if (remaining === null) await host.confirm(null);
   throw new ChangeFailed(

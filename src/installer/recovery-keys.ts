@@ -31,7 +31,10 @@ function readKeyFile(path: string): string[] {
   }
 }
 
-/** Writes a new key to `file`, or else into the folder of keys. Returns the words for the user. */
+/**
+ * Writes a new key to `file`, or else into the folder of keys. Returns a message that tells the
+ * user where the key is.
+ */
 export async function saveRecoveryKey(
   key: string,
   file: string | undefined,

@@ -53,12 +53,14 @@ export async function openRelease(file: Pick<ClusterFile, 'package' | 'node'>): 
   const path =
     'path' in file.package ? file.package.path : await fetchPackage(file.package.version);
   const checksum = await hashFile(path, 'package');
+
   const files = new Map<string, Buffer>();
   await readArchive(path, async ({ name }, content) =>
     files.set(name.replace(/^[^/]+\//, ''), await buffer(content)),
   ).catch((error: Error) => {
     throw invalidConfig(`package: ${path} is not a file that npm pack has made (${error.message})`);
   });
+
   const {
     name,
     version = '',
@@ -70,16 +72,20 @@ export async function openRelease(file: Pick<ClusterFile, 'package' | 'node'>): 
     throw invalidConfig(
       `package: this command installs only release ${OLDEST_RELEASE} and newer, but ${path} is ${version}`,
     );
+
   const runtimes = new Map<Architecture, Runtime>();
   for (const architecture of ARCHITECTURES)
     runtimes.set(architecture, await openRuntime(architecture, file.node[architecture]));
   const getRuntime = (architecture: Architecture): Runtime => runtimes.get(architecture) as Runtime;
+
   let packed: Promise<string> | null = null;
-  // The pinned Node.js is left out, or a colleague with a newer command would restart everything.
+  // Only a Node.js that the file names is part of the release's id. If the Node.js that this
+  // program pins were included, a colleague with a newer CLI would restart every machine.
   const getOwnNode = (architecture: Architecture): string =>
     file.node[architecture] === undefined ? '' : getRuntime(architecture).id;
   const toId = (node: string): string => `${version}-${sha256(checksum + node).slice(0, 12)}`;
   const contents = hashContents(files);
+
   return {
     version,
     getRuntime,
@@ -139,6 +145,7 @@ async function packRelease(
     writeFileSync(join(directory, 'package.json'), JSON.stringify({ private: true, dependencies }));
     await runNpm('install the dependencies of the package', directory, ['install', '--no-global']);
   }
+
   const archive = tar.pack();
   const add = (name: string, content: Buffer): unknown =>
     archive.entry({ name, mode: 0o644 }, content);
@@ -147,6 +154,7 @@ async function packRelease(
     for (const name of listFiles(folder))
       add(`${target}/${name}`, readFileSync(join(folder, name)));
   archive.finalize();
+
   const path = join(directory, 'release.tar.gz');
   await pipeline(archive, createGzip(), createWriteStream(path));
   return path;
@@ -173,6 +181,7 @@ export function placeDependencies(root: string): Map<string, string> {
       const found = findPackage(folder, name);
       const visible = scopes.map((scope) => placed.get(`${scope}/${name}`)).find(Boolean);
       if (visible === found) continue;
+
       const outer = visible === undefined ? ['node_modules'] : scopes;
       const target = `${outer[0]}/${name}`;
       placed.set(target, found);

@@ -46,6 +46,7 @@ export async function openRuntime(
   const checksum =
     file === undefined ? download.checksums[architecture] : await hashFile(file, 'node');
   const id = `${architecture}-${checksum.slice(0, 12)}`;
+
   const create = async (directory: string): Promise<string> => {
     const source =
       file ?? (await downloadNode(download, architecture, join(directory, 'download')));
@@ -53,6 +54,7 @@ export async function openRuntime(
       ? await extractNode(source, join(directory, 'node'))
       : source;
     await requireArchitecture(executable, architecture, source);
+
     const packed = join(directory, 'node.gz');
     await pipeline(
       createReadStream(executable),
@@ -61,6 +63,7 @@ export async function openRuntime(
     );
     return packed;
   };
+
   let packed: Promise<string> | null = null;
   return { id, pack: () => (packed ??= getCached(`node-${id}.gz`, create)) };
 }
@@ -72,6 +75,7 @@ async function downloadNode(
 ): Promise<string> {
   const url = `${baseUrl}/v${version}/node-v${version}-linux-${architecture}.tar.gz`;
   const hash = createHash('sha256');
+
   print(`Downloading ${url}`);
   try {
     const { ok, status, body } = await fetch(url, {
@@ -92,6 +96,7 @@ async function downloadNode(
       `Node.js could not be downloaded from ${url} (${(cause as Error | undefined)?.message ?? message}). Download that file in another way, and name it under node in the cluster's file.`,
     );
   }
+
   const checksum = hash.digest('hex');
   if (checksum === checksums[architecture]) return path;
   throw new InstallError(

@@ -61,8 +61,10 @@ function toSession(child: ChildProcessWithoutNullStreams): Session {
   child.stderr.setEncoding('utf8').on('data', (more: string) => {
     stderr = (stderr + more).slice(-MAX_STDERR_CHARS);
   });
+
   // The exit code says why a script has stopped reading.
   child.stdin.on('error', () => {});
+
   return {
     stdin: child.stdin,
     stdout: child.stdout.pipe(skipToMarker()),
@@ -82,9 +84,11 @@ function skipToMarker(): Transform {
   return new Transform({
     transform(chunk: Buffer, _encoding, done) {
       if (before === null) return done(null, chunk);
+
       before = Buffer.concat([before, chunk]);
       const at = before.indexOf(MARKER);
       if (at < 0) return done();
+
       const rest = before.subarray(at + MARKER.length);
       before = null;
       done(null, rest);
@@ -135,12 +139,14 @@ export async function connect(
     destination,
     command,
   ];
+
   const sessions = new Set<Session>();
   const track = (session: Session): Session => {
     sessions.add(session);
     void session.ended.then(() => sessions.delete(session));
     return session;
   };
+
   const shell: Shell = {
     open: (script) =>
       track(openScript('ssh', toArgs(false, `sh -c '${AS_ROOT}' '${READER}'`), script)),
@@ -156,6 +162,7 @@ export async function connect(
       for (const session of sessions) session.kill();
     },
   };
+
   return (await shell.reconnect()) ?? shell;
 }
 

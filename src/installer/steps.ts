@@ -87,19 +87,23 @@ export class StepRunner {
     // A download that fails, or a closed port, should end the run before it has changed anything.
     for (const machine of steps.flatMap((step) => (step.kind === 'upload' ? step.machines : [])))
       await packFor(machine, this.#context.release);
+
     // The prepare script may be what opens the ports.
     await this.#prepare(steps.filter((step) => step.kind === 'prepare'));
     if (this.hasRebooted) return;
+
     // New machines, and their prepare scripts, are not part of a partial plan.
     const probed = this.#situation.reached.filter(
       ({ facts, wanted }) => !isPartial || (facts.hasData && hasMoved(facts, wanted.settings)),
     );
     refuseIfAny(await probePorts(planProbes(probed), (m) => this.#host(m)));
+
     const queue = steps.filter((step) => step.kind !== 'prepare');
     for (let step = queue.shift(); step !== undefined; step = queue.shift()) {
       const [next] = queue;
       if (isManagerRestart(step) && isManagerRestart(next) && (await this.#leads(step.machine)))
-        // The leader has changed since the plan was made.
+        // The leader has changed since the plan was made. The leader restarts last, so it swaps
+        // places with the next manager.
         step = queue.splice(0, 1, step)[0] as typeof step;
       await this.#runStep(step, queue[0]);
     }
@@ -180,14 +184,17 @@ export class StepRunner {
       await this.#runPrepare(machine, checksum);
       await this.#host(machine).markPrepared(checksum);
     });
+
     const serving = steps.filter(({ isServing }) => isServing).map(({ machine }) => machine);
     const managers = this.#situation.reached.filter(runsManager);
     for (const machine of serving) {
       const { name } = machine;
       await this.#forEach(managers, (each) => this.#host(each).notePreparing({ name, checksum }));
+
       const services = await this.#countServices(machine);
       const members = await this.#context.api.readMembers(name);
       const session = members === null ? undefined : findNode(members, name)?.session;
+
       const hasRebooted = await this.#runPrepare(machine, checksum);
       const problem = await this.#waitForHealth(
         machine,
@@ -199,8 +206,10 @@ export class StepRunner {
           'machineFailed',
           `${name} is not healthy after the prepare script: ${problem}. Correct the script before you run the command again.`,
         );
+
       await this.#host(machine).markPrepared(checksum);
     }
+
     if (serving.length > 0)
       await this.#forEach(managers, (each) => this.#host(each).notePreparing(null));
   }
@@ -223,6 +232,7 @@ export class StepRunner {
     const state = process.env['XDG_STATE_HOME'] || join(homedir(), '.local', 'state');
     const folder = backupDir ?? join(state, 'quorate', 'backups');
     mkdirSync(folder, { recursive: true, mode: 0o700 });
+
     const { clusterId } = await api.call('getCluster');
     const time = new Date(systemClock.wallMs()).toISOString().replace(/[-:]|\.\d+/g, '');
     const path = join(folder, `${clusterId}-before-${this.#situation.version}-${time}.backup`);
@@ -316,24 +326,31 @@ export class StepRunner {
     const { api } = this.#context;
     const change = this.#toChange(machine, null);
     const { host } = change;
+
     report(machine, 'joining the cluster');
     // The unit is waiting for its disk, and would start with an old token once the record is back.
     if (machine.facts.isDiskMissing) await host.stopIfEmpty();
     await host.install(machine.wanted, machine.facts.record?.cluster ?? null);
     const isEmpty = await host.stopIfEmpty();
     if (isEmpty && runsWorker(machine)) await this.#freeNodeName(machine);
+
     const { id, token } = await this.#createJoinToken(machine);
     const { managers } = await api.call('listManagers');
     const leader = managers.find(({ role }) => role === 'leader')?.api as string;
     await (isEmpty ? host.join(leader, token) : host.writeToken(token));
+
     await host.restart();
     await finishChange(change);
+
     // Revoking the token of a worker would lock that worker out.
     if (runsManager(machine))
       await api.call('revokeToken', { params: { id } }).catch(ignore('tokenNotFound'));
   }
 
-  /** The name of a node belongs to the key on the old disk. Without this, the worker gets a suffix. */
+  /**
+   * Removes the node of the machine's previous worker. The name of a node is tied to the key on the
+   * old disk, so the new worker would otherwise get a name with a suffix.
+   */
   async #freeNodeName(machine: Reached): Promise<void> {
     const { api } = this.#context;
     const { name } = machine;
@@ -343,6 +360,7 @@ export class StepRunner {
       const isLost = (findNode(members, name)?.state ?? 'lost') === 'lost';
       return isLost ? null : 'the previous worker of this name is not lost yet';
     });
+
     this.#host(machine).assertMayChange();
     await api.call('removeNode', { params: { id: name } }).catch(ignore('nodeNotFound'));
   }
@@ -354,6 +372,7 @@ export class StepRunner {
     return this.#require(last, 'The new managers have not got their votes', async () => {
       const managers = (await this.#context.api.readMembers(last.name))?.managers;
       if (managers === undefined) return NO_LEADER;
+
       const waiting = managers.filter(
         ({ name, role }) => role === 'learner' && joined.includes(name),
       );
@@ -372,11 +391,13 @@ export class StepRunner {
         if (runsManager(machine) && (members === null || isConnected(members, machine.name)))
           if ((await this.#host(machine).readUnit()).state === 'running')
             return returned.push(machine);
+
         const isKnown = members !== null && findNode(members, machine.name) !== undefined;
         const needsToken = runsManager(machine) ? machine.facts.hasJoinToken : !isKnown;
         return this.#startOne(machine, needsToken).catch((error) => this.#tolerate(machine, error));
       }),
     );
+
     for (const machine of returned) await this.#restart(machine, false);
   }
 
@@ -401,6 +422,7 @@ export class StepRunner {
         installation,
         wait: () => waitForUnit(host, timeoutMs, findSilence),
       };
+
       report(machine, 'starting');
       await beginChange(change);
       // The other managers may be a majority. The next plan deals with a manager that has failed.
@@ -409,6 +431,7 @@ export class StepRunner {
         report(machine, 'does not start');
       });
     };
+
     await settleAll(starts.map(revive));
   }
 
@@ -417,13 +440,16 @@ export class StepRunner {
     // If the only manager moves, the instances on the workers are out of reach until those restart.
     const cutsOffWorkers = isOutage && hasMoved(machine.facts, machine.wanted.settings);
     const services = cutsOffWorkers ? {} : await this.#countServices(machine);
+
     if (runsManager(machine))
       await this.#require(machine, `${machine.name} was not restarted`, () =>
         this.#findRisk(machine, isOutage),
       );
+
     const members = await api.readMembers(machine.name);
     const oldSession = members === null ? undefined : findNode(members, machine.name)?.session;
     const change = this.#toChange(machine, findRollback(machine, services), oldSession);
+
     report(
       machine,
       isOutage ? 'restarting. The cluster is unavailable until it is back' : 'restarting',
@@ -441,6 +467,7 @@ export class StepRunner {
       (other) => isVoter(other) && other.silentMs > 0 && other.name !== name,
     );
     if (down.length > 0) return `these managers are down: ${listNames(down)}`;
+
     const { ok, code, reason } = await api.call('okToStopManager', { params: { id: name } });
     return ok || (isOutage && code === 'quorumAtRisk') ? null : (reason ?? 'the cluster needs it');
   }

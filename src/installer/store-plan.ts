@@ -46,6 +46,7 @@ export function planStore(
     everyMs: wanted.everyMs ?? DEFAULT_BACKUP_EVERY_MS,
     keep: { ...getUnnamedRetention(current?.keep), ...wanted.keep },
   };
+
   const isSame =
     current !== null &&
     isSamePlace(change, current) &&
@@ -57,8 +58,9 @@ export function planStore(
 }
 
 /**
- * The numbers that the file does not name. Somebody may have raised those numbers by a command, for
- * example to 90 daily backups. Going back to the default would then delete 60 backups.
+ * Returns the retention counts to use where the file sets none. Somebody may have raised a count
+ * with a command, for example to 90 daily backups. Going back to the default would then delete 60
+ * backups, so the higher count stays.
  */
 const getUnnamedRetention = (current: Retention = DEFAULT_RETENTION): Retention => ({
   last: Math.max(DEFAULT_RETENTION.last, current.last),

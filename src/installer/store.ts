@@ -51,6 +51,7 @@ export async function checkStore(
   if (cluster.kind === 'led' && !knowsStores(cluster)) return null;
   const { change, recipient } = await readChange(context, cluster);
   if (change === null) return null;
+
   if (change.takesCredentials) readCredentials();
   if (change.needsKey && recipient !== null && !isDrill) requireKey(context, recipient);
   return isDrill ? `Let the copy read ${formatStore(change)}.` : describeStoreChange(change);
@@ -67,10 +68,14 @@ function requireKey({ recoveryKeyFiles }: StoreContext, recipient: string): stri
   );
 }
 
-/** For a cluster without a recovery key. The key is on the user's disk before the cluster uses it. */
+/**
+ * Provides a recovery key for a cluster that has none, and returns its public half. The key is on
+ * the user's disk before the cluster uses it.
+ */
 async function createKey({ recoveryKeyFiles: [file] }: StoreContext, clusterId: string) {
   const [given] = file !== undefined && existsSync(file) ? readRecoveryKeys([file]) : [];
   if (given !== undefined) return toPublicKey(given);
+
   const { text, publicKey } = createRecoveryKey();
   // The folder may already have an earlier key of this cluster, which older backups need.
   const name = `${clusterDigest(clusterId)}-${randomString(systemRandom, 4)}`;
@@ -94,6 +99,7 @@ export async function applyStore(
       'upgradeUnfinished',
       'The store for backups has not been set, because it needs release 0.8.0 and a finished upgrade. When all managers have that release, run quorate upgrade finish, and then run this command again.',
     );
+
   const { store, recipient, change } = await readChange(context, cluster);
   if (change === null) {
     if (store === null && !isDrill) print(NO_BACKUPS_LEAVE);
@@ -101,10 +107,12 @@ export async function applyStore(
       print(`The last backup to ${formatStore(store)} has failed: ${store.error}`);
     return false;
   }
+
   let publicKey: string | null = null;
   if (change.needsKey && !isDrill)
     publicKey =
       recipient === null ? await createKey(context, cluster.id) : requireKey(context, recipient);
+
   const result = await context.api.call('setBackupStore', { body: toBody(change, publicKey) });
   for (const warning of result.warnings) print(`Note: ${warning}.`);
   if (result.store?.isReadOnly === false)

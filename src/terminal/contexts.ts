@@ -11,7 +11,10 @@ export type Tunnel = { readonly [manager: string]: string };
 /** A cluster that `quorate login` has stored. */
 export interface Context {
   readonly managers: readonly string[];
-  /** Those of `managers` that the user gave and no manager advertises, such as a proxy's. */
+  /**
+   * The addresses in `managers` that the user gave and that no manager advertises, such as the
+   * address of a proxy.
+   */
   readonly aliases?: readonly string[];
   /** null if the managers require no token. */
   readonly token: string | null;
@@ -54,8 +57,8 @@ export function writeContexts(contexts: Contexts): void {
 }
 
 /**
- * Refreshes the managers of the current context, unless the list is from another cluster. It keeps
- * its aliases, and the addresses that have just `answered`.
+ * Replaces the managers of the current context with `listed`, unless that list is from another
+ * cluster. The context keeps its aliases, and those of its addresses that are in `answered`.
  */
 export function updateContextManagers(
   listed: readonly string[],
@@ -64,9 +67,11 @@ export function updateContextManagers(
   const { current, contexts } = readContexts();
   const context = current === null ? undefined : contexts[current];
   if (current === null || context === undefined) return;
+
   const { allows } = createAddressPolicy(context.managers, !pinsCa(context.token));
   const members = listed.map((address) => new URL(address).origin).filter(allows);
   if (!context.managers.some((address) => members.includes(address))) return;
+
   const kept = context.managers.filter(
     (address) => context.aliases?.includes(address) || answered.includes(address),
   );
@@ -76,6 +81,7 @@ export function updateContextManagers(
     managers.every((address) => context.managers.includes(address))
   )
     return;
+
   try {
     writeContexts({ current, contexts: { ...contexts, [current]: { ...context, managers } } });
   } catch {

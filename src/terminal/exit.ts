@@ -20,7 +20,10 @@ export const EXIT = {
   outputFailed: 74,
   /** `run` and `services exec`: EX_UNAVAILABLE of sysexits. Unlike `unreachable`, tasks rarely exit with it. */
   lost: 69,
-  /** `manager` only: EX_CONFIG of sysexits. Not a member any more, or too old: do not restart. */
+  /**
+   * `manager` only: EX_CONFIG of sysexits. The manager is no longer a member, or its release is too
+   * old, so it must not be restarted.
+   */
   out: 78,
   /** `run` only: the same code as timeout(1). */
   timedOut: 124,
@@ -62,10 +65,12 @@ export function toExitCode(error: unknown): number {
         ? EXIT.usage
         : EXIT.failed;
   }
+
   // A newer manager may send a code that this release does not know.
   const status = API_ERRORS[error.code]?.status;
   if (status === 404) return EXIT.notFound;
   if (status === 503) return EXIT.unreachable;
+
   switch (error.code) {
     case 'invalidRequest':
     case 'bodyTooLarge':

@@ -63,7 +63,10 @@ export function printList<Item>(
 interface OutputErrorPolicy {
   /** The part of the error message that says what continues although stdout has failed. */
   readonly anyway: string;
-  /** The exit code of a command that has otherwise succeeded: `outputFailed`, or its own. */
+  /**
+   * The exit code if the command succeeds apart from its output. With `own`, the failure of stdout
+   * does not change the command's exit code.
+   */
   readonly code: 'outputFailed' | 'own';
 }
 let outputErrorPolicy: OutputErrorPolicy | null = null;
@@ -101,6 +104,7 @@ export function guardOutput(): void {
       ),
     );
   });
+
   process.stderr.on('error', () => {});
   process.on('exit', (code) => {
     if (failed && code === EXIT.ok && outputErrorPolicy?.code === 'outputFailed')

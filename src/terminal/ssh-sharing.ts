@@ -38,11 +38,14 @@ export async function findSharing(destination: string): Promise<Sharing | null> 
   if (process.getuid === undefined) return null;
   const configuration = await askSsh('-G', '--', destination);
   if (configuration === null) return null;
+
   const users = /^controlpath (.+)$/m.exec(configuration)?.[1];
   if (users !== undefined && (await askSsh('-O', 'check', '--', destination)) !== null)
     return { socket: users, isUsers: true, args: ['-o', 'ControlMaster=no'] };
+
   const folder = findPrivateFolder([process.env['XDG_RUNTIME_DIR'] ?? '', tmpdir(), '/tmp']);
   if (folder === null) return null;
+
   // The whole configuration counts, because two jump hosts may lead to the same private address.
   const name = createHash('sha256').update(configuration).digest('hex').slice(0, 16);
   const socket = join(folder, name);

@@ -91,10 +91,12 @@ class Forwarding {
     const destination = this.#destination;
     const [localPort, sharing] = await Promise.all([findFreePort(), findSharing(destination)]);
     if (this.#isClosed) throw new Error('closed');
+
     const forward = `127.0.0.1:${localPort}:${hostname}:${port || (protocol === 'https:' ? 443 : 80)}`;
     // `cat` ends with its input, so `ssh` ends with this process, even after a SIGKILL.
     const command = `echo ${READY}; exec cat`;
     const args = [...SSH_OPTIONS, '-T', '-L', forward, '--', destination, command];
+
     // Ctrl-C must not reach `ssh`, because `quorate run` still has to cancel its task.
     const options = { detached: true, windowsHide: true };
     const child =
@@ -111,14 +113,17 @@ class Forwarding {
             ],
             options,
           );
+
     // A slow machine may finish its login, so that the next command can use that connection.
     this.#stop = () => (sharing === null ? child.kill() : child.stdin.destroy());
     // A machine that does not answer must not keep a finished command waiting.
     for (const handle of [child, child.stdin, child.stdout, child.stderr])
       (handle as Socket | ChildProcess).unref();
+
     child.stderr.setEncoding('utf8').on('data', (text: string) => {
       this.#stderr = (this.#stderr + text).slice(-MAX_ERROR_LENGTH);
     });
+
     return new Promise((resolve, reject) => {
       // The start-up files of the remote shell may print something first.
       let output = '';
@@ -197,6 +202,7 @@ export class SshTunnel {
         'noLeader',
         `your login reaches the managers through SSH, but no machine has accepted the connection (${reasons}). ${adviseOnLogin(reasons)}`,
       );
+
     const tookMs = systemClock.nowMs() - startedAt;
     await waitAtMost(systemClock, Math.max(STRAGGLER_MS, tookMs), Promise.allSettled(attempts));
   }
@@ -229,6 +235,7 @@ export async function saveLogin({
   machines,
 }: Login): Promise<{ readonly isTunnelled: boolean }> {
   const managers = Object.keys(machines);
+
   // The token names the cluster's CA, so another host with the same private address does not count.
   const transport = createHttpTransport({ token });
   const input = { params: {}, query: {}, body: null };
@@ -238,6 +245,7 @@ export async function saveLogin({
     ),
   );
   await transport.close();
+
   const isTunnelled = 2 * results.filter(({ kind }) => kind === 'ok').length <= managers.length;
   const context = { managers, token, ...(isTunnelled && { tunnel: machines }) };
   writeContexts({ current: name, contexts: { ...readContexts().contexts, [name]: context } });

@@ -13,14 +13,20 @@ export interface Credentials {
   readonly redirect?: Redirect;
 }
 
-/** A token comes from a file or the environment: other users can see a process's arguments. */
+/**
+ * The flag --token-file. No flag takes the token itself, because other users can see the arguments
+ * of a process.
+ */
 export const tokenFileOption = (): Option =>
   new Option(
     '--token-file <file>',
     'the file with your token, if the managers require a token. You can also put the token itself into QUORATE_TOKEN',
   ).env('QUORATE_TOKEN_FILE');
 
-/** Throws a UsageError that does not contain the text, because that could be a secret. */
+/**
+ * Reads the token from the file, or else from QUORATE_TOKEN. If the text is not a token, throws a
+ * UsageError that does not quote the text, because the text could be a secret.
+ */
 export function readCredentials(file: string | undefined, flags: NamedFlags = {}): Credentials {
   const flag = nameOf(flags, '--token-file');
   const token = (
@@ -66,8 +72,8 @@ export const baseUrlFor =
     `${pinsCa(token) || hasSystemCa(token) ? 'https' : 'http'}://${address}`;
 
 /**
- * Opens the file before the token is made, because a token that cannot be written would be lost.
- * Only the owner can read it. Throws a UsageError if it exists.
+ * Creates a file for a token, which only its owner can read. Call this before the token is made,
+ * because a token that cannot be written would be lost. Throws a UsageError if the file exists.
  */
 export function createTokenFile(path: string): { write(token: string): void; drop(): void } {
   const file = openNew(path);

@@ -11,7 +11,10 @@ import {
   visit,
 } from 'yaml';
 
-/** Imported instead of `yaml`: in the bundle, a dynamic CommonJS import has no named exports. */
+/**
+ * Other modules get these names here instead of from `yaml`, because in the bundle, a dynamic
+ * import of a CommonJS package has no named exports.
+ */
 export { isAlias, isMap, isScalar, isSeq, type Node } from 'yaml';
 
 /** Far more than any valid file has, and far less than overflows the stack. */
@@ -46,6 +49,7 @@ export class YamlFile {
     this.document = this.#guard(() =>
       parseDocument(text, { ...options, lineCounter: this.#lines }),
     );
+
     const [problem] = [...this.document.errors, ...this.document.warnings];
     if (problem !== undefined && text.startsWith('${', problem.pos[0] - 1))
       throw this.errorAt(problem.pos[0], UNQUOTED_VARIABLE);
@@ -54,6 +58,7 @@ export class YamlFile {
         problem.pos[0],
         problem.code === 'RESOURCE_EXHAUSTION' ? TOO_DEEP : `not YAML: ${problem.message}`,
       );
+
     const anchors = new Map<string, Node>();
     this.#checkNodes((node, _, ancestors) => {
       // A map has two ancestors for each level: itself and the pair.
@@ -63,6 +68,7 @@ export class YamlFile {
         if (node.anchor !== undefined) anchors.set(node.anchor, node);
         return null;
       }
+
       const target = anchors.get(node.source);
       if (target === undefined)
         return 'there is no anchor with this name; put a value that begins with * in quotes';
@@ -82,14 +88,17 @@ export class YamlFile {
       node: resolve(node),
       offset: (start as Node | null)?.range?.[0] ?? 0,
     });
+
     const node = resolve(parent);
     if (isSeq(node)) {
       const item = typeof key === 'number' ? node.items[key] : undefined;
       return item === undefined ? null : toEntry(item, item);
     }
+
     if (!isMap(node)) return null;
     const own = node.items.find((pair) => isScalar(pair.key) && String(pair.key.value) === key);
     if (own !== undefined) return toEntry(own.key, own.value);
+
     const merged = resolve(
       node.items.find((pair) => isScalar(pair.key) && pair.key.source === '<<')?.value,
     );
@@ -114,6 +123,7 @@ export class YamlFile {
         ? 'JSON has no such number: put it in quotes if it is a text'
         : null;
     });
+
     const reviver = (_: unknown, value: unknown): unknown =>
       typeof value === 'bigint' && Number.isSafeInteger(Number(value)) ? Number(value) : value;
     return this.#guard(() => this.document.toJS({ reviver, maxAliasCount: MAX_ALIAS_COUNT }));
@@ -131,7 +141,10 @@ export class YamlFile {
     });
   }
 
-  /** The library throws without a position for too many aliases, a wrong merge, or a full stack. */
+  /**
+   * Reports at line 1 the errors that the library throws without a position: too many aliases, an
+   * invalid merge, or a stack overflow.
+   */
   #guard<Result>(run: () => Result): Result {
     try {
       return run();

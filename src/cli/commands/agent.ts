@@ -38,12 +38,14 @@ export function command(): Command {
   const agent = new Command('agent').description(
     'One agent is a whole installation, and three agents survive the loss of a machine. Callers need a token, which commands find by themselves if the same user runs them.',
   );
+
   for (const option of [...manager.createCommand().options, ...worker.createCommand().options]) {
     const flag = option.long as string;
     if (flag === '--managers' || agent.options.some(({ long }) => long === flag)) continue;
     option.description = DESCRIPTIONS[flag] ?? option.description;
     agent.addOption(option);
   }
+
   return configurable(agent, serve).addHelpText(
     'after',
     '\nExample:\n  quorate agent --data-dir ./data',
@@ -65,6 +67,7 @@ function parseWorkerFlags({ advertise, dataDir: _dataDir, ...flags }: Flags) {
     false,
   );
   if (!parsed.options.exec || process.getuid?.() !== 0) return parsed;
+
   const user = chooseExecUser(flags.execUser, false);
   if (user === null)
     throw invalidConfig(
@@ -106,18 +109,22 @@ async function serve(
 ): Promise<void> {
   continueOnOutputError('the agent keeps running', 'own');
   const { options, files, drainTimeoutMs } = parseWorkerFlags(flags);
-  // First, so that commands wait for an agent that is still starting.
+
+  // The agent is registered early, so that commands will wait for it while it is still starting.
   if (flags.dataDir !== undefined) registerAgent(flags.dataDir);
+
   // The token is needed only to join, so its file may be gone by the next start.
   const isGone = flags.tokenFile !== undefined && !existsSync(flags.tokenFile);
   const hasJoined = readAccess(flags.dataDir ?? '') !== null;
   const { token } =
     isGone && hasJoined ? { token: undefined } : readJoinCredentials(flags.tokenFile, flags);
-  // Loaded after the flags were checked, because it takes time.
+
+  // These modules are slow to load, so they are loaded only after the flags have been checked.
   const { MANAGER_STOP_MS, RunningAgent } = await import('../../agent/agent.js');
   const { stderrLogger } = await import('../../shared/logger.js');
   const { InProcessWorker } = await import('../../agent/worker.js');
   const { enterWorkerGroup } = await import('../../worker/executors/exec/limits.js');
+
   if (options.exec) enterWorkerGroup();
   const logger = stderrLogger(flags.logLevel);
   const agent = new RunningAgent({
@@ -129,6 +136,7 @@ async function serve(
         : new WorkerProcess(setup, flags),
     logger,
   });
+
   const service = serviceManager();
   service.status('is looking for its cluster');
   // From now on the worker may adopt containers, so a signal must stop it in an orderly way.
@@ -137,6 +145,7 @@ async function serve(
     await agent.close();
     throw error;
   });
+
   const json = flags.json === true;
   if (typeof first !== 'string') {
     const { name, address, directory } = await agent.serving;
@@ -147,9 +156,11 @@ async function serve(
       `agent ${name} serves ${address} (data in ${directory})`,
     );
   }
+
   const reason = await Promise.race([stopped, agent.failed]);
   service.stopping();
-  // A worker process is killed if it takes too long.
+  // Only a worker in this process needs a deadline here. A worker in a process of its own is killed
+  // if it takes too long.
   if (agent.worker instanceof InProcessWorker) {
     const { worker } = agent.worker;
     stopWithin(
@@ -157,16 +168,18 @@ async function serve(
       'the agent',
     );
   }
+
   await agent.close({
     timeout: drainTimeoutMs,
     keepContainers: isRestartSignal(String(reason)),
     isLastNode: await agent.isLastNode(),
   });
+
   if (reason instanceof Error) {
     printStderr(formatError(reason));
     throw new ExitError(toExitCode(reason));
   }
-  // A worker that has failed and was replaced has set another code.
+  // A worker that failed earlier, and has been replaced since, may have set another exit code.
   process.exitCode = EXIT.ok;
   announce(json, { event: 'stopped', reason }, `the agent stopped (${reason})`);
 }

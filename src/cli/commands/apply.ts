@@ -65,27 +65,32 @@ async function apply(path: string, flags: Flags): Promise<void> {
   const file = new DefinitionFile(path, { variables: process.env, schema: ManifestSchema });
   if (file.takenFromDotEnv.size > 0)
     printStderr(`taken from .env: ${[...file.takenFromDotEnv].join(', ')}`);
+
   const { dryRun, prune, adopt, replace } = flags;
   // The path of a pipe says nothing about its content.
   const source = path !== '-' && statSync(path).isFile() ? realpathSync(path) : undefined;
   const options = { dryRun, prune, adopt, replace, source };
+
   await withClient(flags, async (client) => {
     if (file.needsManagers) {
       const addresses = (await client.managers.list()).map(({ api }) => api);
       const { clusterVersion } = await client.cluster.get();
       file.setManagers(addresses, clusterVersion.number >= RULES.managersFilledAtStart.since);
     }
+
     const { changes } = await client.apply(file.content, options).catch((error: unknown) => {
       throw file.locate(error);
     });
     for (const change of changes)
       if (flags.json === true) printJson(change);
       else for (const line of formatChange(change, file)) print(sanitize(line));
+
     if (dryRun) {
       printStderr('dry run: nothing was changed');
       if (changes.some(({ fit }) => fit?.fits === false)) throw new ExitError(EXIT.failed);
       return;
     }
+
     if (timeoutMs === null) {
       if (
         changes.some(
@@ -97,6 +102,7 @@ async function apply(path: string, flags: Flags): Promise<void> {
         );
       return;
     }
+
     const services = changes.filter(({ version }) => version !== undefined);
     const versions = new Map(services.map(({ id, version }) => [id, version]));
     await forEachId([...versions.keys()], async (id) => {

@@ -52,6 +52,7 @@ export const command = (): Command =>
         of: users ? ('users' as const) : undefined,
         ...toListLimit(max),
       });
+
       const ifEmpty = users
         ? 'users did nothing but submit tasks; --all shows all changes'
         : 'no such changes';

@@ -83,11 +83,13 @@ async function set(to: string | undefined, flags: SetFlags): Promise<void> {
     hourly: parseOptional(parseInteger, flags.keepHourly, '--keep-hourly', 0, MAX_KEPT),
     daily: parseOptional(parseInteger, flags.keepDaily, '--keep-daily', 0, MAX_KEPT),
   });
+
   await withClient(flags, async ({ backups }) => {
     const { store, recipient } = await backups.getStore();
     const url = to ?? store?.to;
     if (url === undefined)
       throw new UsageError('the cluster has no store yet: name the store as s3://BUCKET/PREFIX');
+
     // The variables of this shell count only for a first store, because they may belong to another account.
     const stored = store && { endpoint: store.endpoint ?? '', region: store.region };
     const needsCredentials = flags.updateCredentials === true || store?.hasCredentials !== true;
@@ -100,6 +102,7 @@ async function set(to: string | undefined, flags: SetFlags): Promise<void> {
         recoveryKey: findOrCreateKey(flags.recoveryKeyFile, recipient),
       }),
     });
+
     printResult(flags, result, formatResponse);
     for (const warning of result.warnings) printStderr(`warning: ${sanitize(warning)}`);
   });
@@ -115,6 +118,7 @@ function findOrCreateKey(file: string | undefined, recipient: string | null): st
       `a new recovery key is in ${file}. No backup can be restored without this key, so keep a copy away from these machines`,
     );
   }
+
   const keys = readRecoveryKeys([file]);
   return keys.find((key) => toRecipient(toPublicKey(key)) === recipient) ?? keys[0];
 }

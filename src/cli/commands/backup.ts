@@ -51,11 +51,13 @@ export const command = (): Command =>
     .action(async (file: string, flags: Flags, self: Command) => {
       rejectMistypedCommand(file, flags, self);
       requireNewFile(file, flags);
+
       const bytes = await withProgress('backup', async (onBytes) =>
         flags.dataDir === undefined
           ? saveBackup(file, await downloadBackup(flags), onBytes)
           : backUpDirectory(flags.dataDir, file, onBytes),
       );
+
       const { header } = await openBackup(file);
       const summary = `${formatBytes(bytes)}, ${formatTaskCounts(header)}, revision ${header.meta.index}`;
       printResult(flags, toJson(file, bytes, header), `${file}: ${summary}`);
@@ -94,6 +96,7 @@ const LIKELY_FILES = ['last', 'new'];
 function rejectMistypedCommand(word: string, { force, dataDir }: Flags, self: Command): void {
   if (force === true || dataDir !== undefined) return;
   if (!/^[a-z-]+$/i.test(word) || LIKELY_FILES.includes(word)) return;
+
   const [expected] =
     Object.entries(EXPECTED_COMMANDS).find(([, words]) => words.includes(word)) ?? [];
   const similar = nearest(
@@ -102,6 +105,7 @@ function rejectMistypedCommand(word: string, { force, dataDir }: Flags, self: Co
   );
   const meant = expected ?? (similar && `backup ${similar}`);
   if (meant === null) return;
+
   throw new UsageError(
     `unknown command '${word}'. Did you mean quorate ${meant}? To write a backup to a file with that name, write ./${word}`,
   );
@@ -137,6 +141,7 @@ const newKey = (): Command =>
       const { text, publicKey } = createRecoveryKey();
       // The key must be stored before the cluster uses it, or backups could not be opened.
       file?.write(text);
+
       const { revision } = await withClient(flags, (client) =>
         client.ca.setRecoveryKey(publicKey),
       ).catch((error: unknown) => {
@@ -148,6 +153,7 @@ const newKey = (): Command =>
         }
         throw error;
       });
+
       const stored = `the recovery key is in ${recoveryKeyFile}: keep it apart from the backups`;
       if (file === null) printResult(flags, { revision, recoveryKey: text }, text);
       else printResult(flags, { revision }, stored);
@@ -178,7 +184,7 @@ async function backUpDirectory(
   file: string,
   onBytes: (bytes: number) => void,
 ): Promise<number> {
-  // Loaded only here, because it takes time.
+  // This module is slow to load, and only --data-dir needs it.
   const { backUpStopped } = await import('../../manager/bootstrap/offline-backup.js');
   const { bytes, warnings } = await backUpStopped(directory, file, onBytes);
   for (const warning of warnings) printStderr(sanitize(warning));

@@ -42,7 +42,10 @@ export function command(): Command {
   return ca;
 }
 
-/** Throws if the caller's token names a CA that would be removed, which would lock it out. */
+/**
+ * Throws if the caller's token names a CA that would be removed, so that the caller would be locked
+ * out.
+ */
 function assertNoLockout({ token }: Credentials, certificates: readonly string[]): void {
   const named = token === undefined ? null : (parseToken(token)?.caFingerprint ?? null);
   const newest = certificates.at(-1);
@@ -68,6 +71,7 @@ async function show(
         certificate: text,
       };
     });
+
     const format = (): string =>
       formatItems(rows, [
         column('SIGNS', ({ signs }) => (signs ? 'yes' : 'no')),

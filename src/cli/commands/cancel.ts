@@ -13,7 +13,9 @@ export const command = (): Command =>
     example: '--state pending --handler resize',
     actOnAll: (client, filter, { reason = '', force = false }, onProgress) =>
       client.cancelTasks(filter, { reason, force, onProgress }),
-    // One by one, each cancel could start the next task. The repeat in `act` reports each outcome.
+    // If the tasks were cancelled one by one, each cancel could free a slot and start the next
+    // task. So they are cancelled together first. `act` then repeats each cancel to report its
+    // outcome.
     async prepare(client, taskIds, { reason = '', force = false }) {
       for (const rest = [...taskIds]; rest.length > 1; )
         await client.cancelTasks({ ids: rest.splice(-MAX_BULK_IDS) }, { reason, force });

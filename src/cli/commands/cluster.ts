@@ -191,6 +191,7 @@ function toRestoreOptions(flags: ApplyFlags) {
     throw new UsageError(`--${stray[0]} needs --restore`);
   if (withSecrets === true && drill !== true)
     throw new UsageError('--with-secrets needs --drill. Any other restore brings the secrets back');
+
   if (restore !== true) return null;
   return {
     backup,

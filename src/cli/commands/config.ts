@@ -61,6 +61,7 @@ async function check(file: string | undefined, { for: requested, json }: Flags):
   const service = await SERVICES[kind]();
   const serviceCommand = service.command();
   const configuration = await loadConfiguration<object>(serviceCommand, { file });
+
   // Print the settings before the check, which fails if the directory is not prepared yet.
   show(listSettings(serviceCommand), configuration, json === true);
   const summary = await service.check(configuration.flags);
@@ -92,13 +93,15 @@ function show(
   const rows = settings.flatMap(({ key, flag, option }) => {
     const origin = origins.get(flag);
     const value = (flags as Record<string, unknown>)[key];
-    // Some defaults are computed later, and appear in the description of the flag. A switch without
-    // a value, such as TLS, can still be on: the summary shows that.
+    // Some defaults are computed later, so they are taken from the description of the flag. A
+    // switch that has no value here, such as TLS, can still end up enabled. The summary shows
+    // whether it is.
     const text =
       value === undefined
         ? (/\(default: (.*)\)$/.exec(option.description)?.[1] ?? null)
         : String(value);
     if (text === null) return [];
+
     // A token that was given instead of the name of its file must not be printed.
     const shown = parseToken(text) === null ? text : '(a token)';
     return [
@@ -109,6 +112,7 @@ function show(
       },
     ];
   });
+
   printList({ json }, rows, () =>
     formatItems(rows, [
       column('SETTING', ({ name }) => name),
@@ -123,6 +127,7 @@ async function warnAboutUnknownVariables(): Promise<void> {
   const known = ['QUORATE_TOKEN', 'QUORATE_CONFIG'];
   for (const kind of KINDS)
     known.push(...listSettings((await SERVICES[kind]()).command()).map(({ variable }) => variable));
+
   for (const name of Object.keys(process.env)) {
     if (!name.startsWith('QUORATE_') || known.includes(name)) continue;
     const suggestion = nearest(name, known);

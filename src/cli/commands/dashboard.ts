@@ -28,7 +28,9 @@ export const command = (): Command =>
     .action(async (flags: Flags) => {
       const stopped = untilStopped(false);
       const port = parseInteger(flags.port, '--port', 0, 65_535);
-      // A rejected token is reported here, not in the browser.
+
+      // These calls come first, so that a rejected token is reported in the terminal instead of in
+      // the browser.
       const proxy = await withClient(flags, async (client) => {
         const listed = (await client.managers.list()).map(({ api }) => api);
         const { managers, credentials } = resolveTarget(flags);
@@ -43,9 +45,11 @@ export const command = (): Command =>
             )
           : error;
       });
+
       const address = proxy.address('reusable');
       announce(flags.json === true, { event: 'ready', address }, `${address}\nCtrl-C ends it.`);
       if (flags.open && isTerminal(process.stdout)) openBrowser(proxy.address('once'));
+
       await stopped;
       proxy.close();
     });
@@ -57,6 +61,7 @@ function openBrowser(address: string): void {
       : process.platform === 'win32'
         ? ['cmd', '/c', 'start', '']
         : ['xdg-open'];
+
   const failed = (): void =>
     void process.stderr.write('No browser could be opened here: open the address above in one.\n');
   spawn(program as string, [...args, address], { stdio: 'ignore', detached: true })

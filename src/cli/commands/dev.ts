@@ -114,12 +114,15 @@ export const command = (): Command =>
       continueOnOutputError('the cluster keeps running', 'own');
       const workers = parseInteger(flags.workers, '--workers', 0, 100);
       const port = parseInteger(flags.port, '--port', 1024, 64_000);
+
       const data = await dataDirectory(flags, Number(flags.managers));
-      // At the exit, because a second signal ends the process at once.
+      // The directory is removed in an exit handler, because a second signal ends the process at
+      // once, without running the code below.
       if (data.temporary)
         process.once('exit', () =>
           rmSync(data.path, { recursive: true, force: true, maxRetries: 3 }),
         );
+
       const dev = new DevCluster(flags, data.path);
       let code: number = EXIT.ok;
       try {
@@ -134,11 +137,15 @@ export const command = (): Command =>
         printStderr(formatErrorMessage('devFailed', message));
         if (flags.json === true) dev.report('failed', '', { error: message });
       }
+
       if (!(await dev.end())) code = EXIT.failed;
       throw new ExitError(code);
     });
 
-/** @throws StorageError storageOpenFailed; UsageError if it has a cluster of another size. */
+/**
+ * Creates or opens the data directory. Throws StorageError storageOpenFailed if that fails, or a
+ * UsageError if the directory belongs to a cluster with another number of managers.
+ */
 async function dataDirectory(
   flags: Flags,
   managers: number,
@@ -147,6 +154,7 @@ async function dataDirectory(
   try {
     if (flags.dataDir === undefined)
       return { path: mkdtempSync(join(path, 'quorate-dev-')), temporary: true };
+
     await createDirectory(path);
     const file = join(path, 'dev.json');
     const before = existsSync(file) ? parseManagerCount(readFileSync(file, 'utf8')) : managers;
@@ -158,6 +166,7 @@ async function dataDirectory(
       throw new UsageError(
         `--managers ${managers}: the data in ${path} belongs to ${before} managers; use --managers ${before}, or another directory`,
       );
+
     if (!existsSync(file)) replaceFileSync(file, `${JSON.stringify({ managers })}\n`);
     return { path, temporary: false };
   } catch (error) {
@@ -207,6 +216,7 @@ class DevCluster {
       peer: port + 100,
     });
     if (this.#ending) return;
+
     for (const member of members)
       this.#managers.push(
         this.#start(`manager ${member.serverId}`, [
@@ -224,12 +234,14 @@ class DevCluster {
         { manager: member.serverId, address: member.address, pid },
       );
     }
+
     const addresses = members.map((member) => member.address);
     const { QuorateClient } = await import('../../client/index.js');
     this.#client = new QuorateClient({ managers: addresses });
     const view = await this.#waitForLeader(this.#client);
     if (view === null || this.#ending) return;
     this.#reportLeader(view, systemClock.nowMs() - this.#startedAt);
+
     for (const [node, args] of this.#workerFlags(workers)) {
       this.#workers.push(
         this.#start(`worker ${node}`, [
@@ -256,8 +268,10 @@ class DevCluster {
       });
     }
     if (this.#ending) return;
+
     this.#printUsage(members);
     void this.#watch(this.#client, view);
+
     if (this.#flags.demo !== true) return;
     const { runDemo } = await import('../lib/demo/demo.js');
     void runDemo(this.#client, this.#demo.signal, ({ message }) =>
@@ -285,6 +299,7 @@ class DevCluster {
       asChild([...args, '--log-level', this.#flags.logs === true ? 'info' : 'warn']),
       { onLog },
     );
+
     void child.exited.then((exit) => {
       if (this.#ending) return;
       this.report(
@@ -295,6 +310,7 @@ class DevCluster {
       if (this.#flags.json !== true)
         print(`          start it again with: ${PROGRAM} ${args.map(shellQuote).join(' ')}`);
     });
+
     return child;
   }
 
@@ -336,6 +352,7 @@ class DevCluster {
       { managers: members.map((member) => member.address), data: this.#directory },
     );
     if (this.#flags.json === true) return;
+
     const exportHint =
       addresses.split(',')[0] === DEFAULT_MANAGERS &&
       currentContext() === null &&
@@ -343,6 +360,7 @@ class DevCluster {
       !findLocalAgents().some(isServing)
         ? ''
         : `\n  ${SHELL.setManagers(addresses)}`;
+
     if (this.#flags.demo === true) {
       print(`
 Open the dashboard: ${members[0]?.address ?? ''}
@@ -366,17 +384,22 @@ Kill a manager (${SHELL.kill} PID) and watch. Ctrl-C ends everything.
 `);
   }
 
-  /** Polls the cluster and prints changes. Ignores errors, which any failover causes. */
+  /**
+   * Polls the cluster and prints what changes. Errors are ignored, because every failover causes
+   * some.
+   */
   async #watch(client: QuorateClient, first: ClusterView): Promise<void> {
     let before = first;
     let alerts: readonly Alert[] = [];
     this.#printedTasks = JSON.stringify(first.tasks);
+
     while (!this.#ending) {
       await sleep(systemClock, POLL_MS);
       if (this.#ending) return;
       const view = await client.cluster.get().catch(() => null);
       if (this.#ending) return;
       if (view === null || view.role !== 'leader') continue;
+
       if (view.term !== before.term || view.leader !== before.leader)
         this.#reportLeader(view, null);
       this.#reportChanges(before, view);
@@ -398,7 +421,7 @@ Kill a manager (${SHELL.kill} PID) and watch. Ctrl-C ends everything.
     if (this.#flags.demo !== true) this.#reportTasks(view.tasks);
   }
 
-  /** Prints the alerts that are not among those `before`, and returns all. */
+  /** Prints the alerts that are not in `before`, and returns all current alerts. */
   async #reportAlerts(client: QuorateClient, before: readonly Alert[]): Promise<readonly Alert[]> {
     const alerts = await client.cluster.getAlerts().catch(() => before);
     for (const alert of alerts)
@@ -414,6 +437,7 @@ Kill a manager (${SHELL.kill} PID) and watch. Ctrl-C ends everything.
     const idle = pending + assigned + running === 0;
     if (text === this.#printedTasks || (!idle && systemClock.nowMs() - this.#printedAt < TASKS_MS))
       return;
+
     this.#printedTasks = text;
     this.#printedAt = systemClock.nowMs();
     this.report(
@@ -423,13 +447,18 @@ Kill a manager (${SHELL.kill} PID) and watch. Ctrl-C ends everything.
     );
   }
 
-  /** Stops workers, then managers, which accept their last reports. True if all exited cleanly. */
+  /**
+   * Stops the workers first, so that the managers can still accept their last reports, and then the
+   * managers. Returns true if all of them exited cleanly.
+   */
   async end(): Promise<boolean> {
     this.#ending = true;
     this.#demo.abort();
     await this.#client?.close();
+
     let clean = true;
-    // After SIGTERM, the containers of services would keep running.
+    // The processes get SIGINT, because after SIGTERM a worker leaves the containers of services
+    // running.
     for (const group of [this.#workers, this.#managers]) {
       const ended = await Promise.all(
         group.map(async (child) => ({
@@ -447,6 +476,7 @@ Kill a manager (${SHELL.kill} PID) and watch. Ctrl-C ends everything.
         });
       }
     }
+
     this.report(
       'ended',
       `all ${pluralize(this.#workers.length + this.#managers.length, 'process', 'processes')} ended${clean ? '' : ', not all of them cleanly'}`,

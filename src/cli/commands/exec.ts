@@ -45,10 +45,12 @@ export const createExecCommand = (): Command =>
 async function exec(client: Client, id: string, command: string[], flags: Flags): Promise<number> {
   const { stdin, stdout, stderr } = process;
   const getSize = () => ({ columns: stdout.columns || 80, rows: stdout.rows || 24 });
+
   const stop = new AbortController();
   for (const name of SIGNALS)
     process.once(name, () => stop.abort(new ExitError(128 + constants.signals[name])));
   continueOnOutputError('the command is killed');
+
   try {
     const result = await client.services
       .exec(id, command, {

@@ -23,6 +23,7 @@ export function formatExplanation(explanation: Explanation): string {
   const parts = [
     `${explanation.id}  ${colorizeState(explanation.state)}${explanation.pendingReason ? ` (${explanation.pendingReason})` : ''}\n${sanitize(explanation.summary)}`,
   ];
+
   for (const [title, lines] of [
     ['Where it stands', explanation.facts],
     ['What would unblock it', explanation.unblock],
@@ -31,6 +32,7 @@ export function formatExplanation(explanation: Explanation): string {
       parts.push(
         `${colorize(process.stdout, 'bold', title)}\n${lines.map((line) => `  - ${sanitize(line)}`).join('\n')}`,
       );
+
   if (explanation.nodes.length > 0) {
     const rows = explanation.nodes.map(({ nodeId, fits, reasons }) => [
       nodeId,
@@ -44,5 +46,6 @@ export function formatExplanation(explanation: Explanation): string {
       ),
     );
   }
+
   return parts.join('\n\n');
 }

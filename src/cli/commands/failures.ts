@@ -66,10 +66,12 @@ export const command = (): Command =>
         throw new UsageError(
           '--retry is for failed tasks: retrying tasks will run again by themselves',
         );
+
       const { state: _, ...filter } = parseFilter(
         { ...flags, ...(fingerprint !== undefined && { fingerprint }) },
         clusterNowMs(),
       );
+
       await withClient(flags, async (client) => {
         if (flags.retry !== true) return list(client, filter, flags);
         if (
@@ -93,6 +95,7 @@ type State = (typeof STATES)[number];
 async function list(client: Client, filter: FailureFilter, flags: Flags): Promise<void> {
   const max = parseLimit(flags.limit);
   const maxTasks = parseLimit(flags.scan, '--scan');
+
   const found = new Map<State, ErrorGroupList>();
   if (flags.state !== 'retrying')
     found.set('failed', await client.getErrorGroups(filter, { maxTasks }));
@@ -106,14 +109,17 @@ async function list(client: Client, filter: FailureFilter, flags: Flags): Promis
     // Managers before 0.7.0 do not know `state`. They have just accepted the rest of the filter.
     if (flags.state !== undefined || toErrorCode(error) !== 'invalidRequest') throw error;
   }
+
   const { fingerprint } = filter;
   const shown = [...found].flatMap(([state, { groups }]) =>
     groups.slice(0, max).map((group) => ({ ...group, state })),
   );
   if (fingerprint !== undefined && shown.length === 0) throw noSuchGroup(fingerprint);
+
   if (flags.json === true) for (const group of shown) printJson(group);
   else if (shown.length === 0) printStderr(`no ${flags.state ?? 'failed'} tasks`);
   else print(fingerprint === undefined ? formatGroups(shown) : shown.map(formatGroup).join('\n\n'));
+
   for (const [state, { groups, count, isComplete }] of found) {
     if (groups.length > max)
       printStderr(
@@ -170,6 +176,7 @@ function formatGroup(group: ShownGroup): string {
     ['frame', group.frame],
     ['newest task', group.ids[0] ?? null],
   ];
+
   const fields = rows.flatMap(([name, value]) =>
     value === null || value === '' ? [] : [[name, sanitize(String(value))] as const],
   );

@@ -49,6 +49,7 @@ async function init({ dataDir, out, recoveryKeyFile, json }: Flags): Promise<voi
       return created;
     },
   );
+
   announce(
     json === true,
     { event: 'prepared', cluster: clusterId, data: directory, ...secrets },

@@ -42,9 +42,11 @@ export const command = (): Command =>
         const [first = ''] = parseManagerAddresses(address, 'ADDRESS', baseUrlFor(credentials));
         const intent = await createJoinIntent(transport, first, systemRandom);
         if (rejoin === true) await requireLeader(transport, first, systemClock);
+
         const aside = rejoin === true ? await retireDirectory(dataDir) : null;
         const directory = await prepareDirectory(dataDir, intent);
         if (credentials.token !== undefined) writeJoinToken(directory, credentials.token);
+
         const cluster = intent.joinTarget?.clusterId;
         announce(
           json === true,

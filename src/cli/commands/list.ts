@@ -39,10 +39,12 @@ export const command = (): Command =>
           const rows = usage?.tasks.flatMap(describeUsage);
           return printResult(flags, task, () => formatTaskDetail(task, clusterNowMs(), rows));
         }
+
         const max = parseLimit(flags.limit);
         const filter = parseFilter(flags, clusterNowMs());
         const order = flags.order === undefined ? {} : { order: flags.order };
         const tasks = search(client, { ...filter, ...order, ...toListLimit(max) });
+
         const format = (found: readonly TaskView[]) => formatTaskTable(found, clusterNowMs());
         const ifEmpty = Object.keys(filter).length === 0 ? 'no tasks yet' : 'no such tasks';
         const hasMore = await printFirst(flags, tasks, max, format, ifEmpty);

@@ -80,8 +80,10 @@ async function addContext(
     'context',
   );
   const timeoutMs = parseDurationFlag(requestTimeout, '--request-timeout');
-  // A login with another token must not lose the only way to these managers.
-  // Other clusters may have the same private addresses, so the token must be of the same cluster.
+
+  // If an earlier login reaches these managers through SSH, the new login keeps that tunnel, which
+  // may be the only way to the managers. Other clusters may have the same private addresses, so
+  // both tokens must belong to the same cluster.
   const tunnel = Object.values(before.contexts).find(
     (each) =>
       each.tunnel !== undefined &&
@@ -90,12 +92,14 @@ async function addContext(
   )?.tunnel;
   const ssh = tunnel && new (await import('../../terminal/ssh-tunnel.js')).SshTunnel(tunnel);
   await ssh?.open(timeoutMs, provided);
+
   const transport = createHttpTransport({ ...credentials, redirect: ssh?.redirect });
   const client = new Client({
     managers: provided,
     requestTimeout: timeoutMs,
     transport,
   });
+
   try {
     const caller = await client.tokens.whoAmI();
     // All managers are stored, because any of them can be down later. If the token lacks the right
@@ -105,6 +109,7 @@ async function addContext(
     const others = await findOtherManagers(client, provided, credentials.token, listed);
     const managers = [...new Set([...provided, ...others])];
     const aliases = provided.filter((address) => !listed.includes(address));
+
     const stored = {
       managers,
       token: credentials.token ?? null,
@@ -115,6 +120,7 @@ async function addContext(
       current: name,
       contexts: { ...before.contexts, [name]: stored },
     });
+
     const who =
       caller.role === null
         ? 'its managers require no token'
@@ -156,6 +162,7 @@ function list({ current, contexts }: Contexts, json: boolean): void {
     token: token !== null,
     ...(tunnel && { tunnel }),
   }));
+
   const format = (): string =>
     formatItems(rows, [
       column('CONTEXT', (row) => row.context),

@@ -31,7 +31,10 @@ export const addTimeOptions = (command: Command): Command =>
       'only the lines from this time on: 10m (ago), 14:05 (local time), or 2026-03-01T14:05:00Z',
     );
 
-/** Call it after a request, which tells the cluster's time. */
+/**
+ * Call this after a request to the cluster. A time such as `10m` is relative to the cluster's
+ * clock, which is known only from a response.
+ */
 export const parseTimeFlags = ({ since, timestamps }: TimeFlags): TimeOptions => ({
   ...(since !== undefined && { since: parseSince(since) }),
   ...(timestamps === true && { timestamps }),
@@ -81,6 +84,7 @@ export const command = (): Command =>
         );
       // An invalid time is reported even if no manager responds.
       parseTimeFlags(flags);
+
       await withClient(flags, async (client) => {
         const { attempts, finishedAt, state, kind } = await client.getTask(task);
         const times = parseTimeFlags(flags);
@@ -94,6 +98,7 @@ export const command = (): Command =>
             : tail(client, id, lines, follow, times);
         if (kind === 'workflow')
           return printWorkflow(client, task, flags, times, (id) => read(id, false));
+
         if (attempts.length === 0 && finishedAt === null)
           printStderr(
             colorize(
@@ -102,6 +107,7 @@ export const command = (): Command =>
               `${task} has not started; 'quorate explain ${task}' shows why`,
             ),
           );
+
         const chunks = read(task, flags.follow === true);
         if (flags.json === true) for await (const chunk of chunks) printJson(toJson(chunk));
         else if (
@@ -152,6 +158,7 @@ async function printWorkflow(
       : createLinePrinter(name, (text, stream) => process[stream].write(`${text}\n`));
   const logs = { follow, createPrinter, readEarlier, times };
   if (follow) return void (await followWorkflow(client, id, { isQuiet: true, logs }));
+
   let purged = 0;
   await new WorkflowLogs(client, id, logs).print(({ state }) => {
     if (state === null) purged++;
@@ -179,14 +186,18 @@ export async function* tail(
     chunks = [];
     for await (const chunk of client.logs(task, { last, ...times })) chunks.push(chunk);
     const bytes = Buffer.concat(chunks.map((chunk) => chunk.bytes));
+
     // A newline at the end belongs to the last line.
     let cut = bytes.at(-1) === NEWLINE ? bytes.length - 1 : bytes.length;
     for (let left = lines; left > 0 && cut >= 0; left--)
       cut = cut === 0 ? -1 : bytes.lastIndexOf(NEWLINE, cut - 1);
     skip = lines === 0 ? bytes.length : cut + 1;
-    // Less than was asked for, except for a part of a character, is all that there is.
+
+    // Stop if the lines were found, or if this is the whole output. The latter is the case if fewer
+    // bytes arrived than were requested, not counting up to three bytes of a split UTF-8 character.
     if (skip > 0 || bytes.length < last - 3) break;
   }
+
   for (const chunk of chunks) {
     // A chunk without wanted lines is left out, unless the chunk reports a gap. The last chunk always
     // stays, because the last chunk says where the log continues.
@@ -196,6 +207,7 @@ export async function* tail(
       yield { ...chunk, bytes: chunk.bytes.subarray(skip) };
     skip = Math.max(0, skip - chunk.bytes.length);
   }
+
   const last = chunks.at(-1);
   if (follow)
     yield* client.logs(task, {
@@ -205,7 +217,10 @@ export async function* tail(
     });
 }
 
-/** Writes each chunk to its stream or `to`, and notices to stderr. False if there was none. */
+/**
+ * Writes each chunk to its own stream, or to `to` if that is given. Notices go to stderr. Returns
+ * false if there were no chunks.
+ */
 export async function printLog(
   task: string,
   chunks: AsyncIterable<LogChunk>,
@@ -215,10 +230,12 @@ export async function printLog(
     printStderr(colorize(process.stderr, 'dim', `${task}: ${text}`));
   let last: LogChunk | null = null;
   const isInLine = { stdout: false, stderr: false };
+
   for await (const chunk of chunks) {
     const { stream, bytes, missing } = chunk;
     for (const text of describeGaps(chunk, last)) report(text);
     if (missing !== null) report(missing);
+
     // Node.js writes to files, pipes and terminals synchronously, so stdout and stderr keep their
     // order if both go to the same place.
     const target = process[to ?? stream];
@@ -238,6 +255,7 @@ export async function printLog(
     }
     last = chunk;
   }
+
   return last !== null;
 }
 

@@ -130,12 +130,14 @@ export function createCommand(): Command {
       collect,
     )
     .option('--tokens', 'callers of the API need a token: see quorate tokens');
+
   addServiceOptions(manager).addOption(
     new Option('--reach <name=host:port>', 'reach the peer port of this manager here')
       .argParser(collect)
       .hideHelp(),
   );
   manager.addOption(new Option('--development', 'it belongs to quorate dev').hideHelp());
+
   const defaults: Record<string, number> = { ...DEFAULT_TIMING, ...DEFAULT_LIMITS };
   for (const [name, description] of Object.entries(TUNING)) {
     const isDuration = name.endsWith('Ms');
@@ -147,6 +149,7 @@ export function createCommand(): Command {
       ).helpGroup('Tuning:'),
     );
   }
+
   return manager;
 }
 
@@ -169,9 +172,10 @@ async function serve(
   onStarted: () => void,
 ): Promise<void> {
   continueOnOutputError('the manager keeps running', 'own');
-  // Loaded after the flags were checked, because it takes time.
+  // The manager is slow to load, so it is loaded only after the flags have been checked.
   const { openManager } = await import('../../manager/open.js');
   (await import('../../manager/heap-growth.js')).limitHeapGrowth();
+
   const json = flags.json === true;
   const service = serviceManager();
   const { stderrLogger } = await import('../../shared/logger.js');
@@ -189,6 +193,7 @@ async function serve(
     },
   });
   if (manager === null) return;
+
   onStarted();
   const { config } = manager;
   service.status(`serves ${manager.apiAddress}`);
@@ -205,6 +210,7 @@ async function serve(
     },
     `manager ${config.name} of cluster ${config.clusterId} serves ${manager.apiAddress} (data in ${config.directory})`,
   );
+
   const reason = await Promise.race([stopped, manager.failed]);
   service.stopping();
   stopWithin(STOP_MS, `manager ${config.name}`);
@@ -215,6 +221,7 @@ async function serve(
     await manager.stop().catch(() => {});
     throw new ExitError(toExitCode(reason));
   }
+
   await manager.stop();
   announce(
     json,

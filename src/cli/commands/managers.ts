@@ -39,6 +39,7 @@ export function command(): Command {
       printList(flags, response.managers, () => formatManagers(response));
     });
   });
+
   managers.addCommand(add());
   managers.addCommand(
     change(
@@ -149,6 +150,7 @@ const add = (): Command =>
             'nameConflict',
             `${name} is alive at ${holder.api}. Choose another name`,
           );
+
         const through =
           managers.find(({ role }) => role === 'leader') ?? managers.find(isConnected);
         // If this command needs a token, the new manager needs one with the role manager.
@@ -197,6 +199,7 @@ const okToStop = (): Command =>
             await sleep(systemClock, POLL_MS);
             continue;
           }
+
           if (flags.json === true) printJson(response);
           else if (response.ok) print(`${name} may stop`);
           else

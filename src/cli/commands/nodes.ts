@@ -90,6 +90,7 @@ function drain(): Command {
         continueOnOutputError(CHANGES_STAY);
         const deadline = parseOptional(parseDurationFlag, flags.deadline, '--deadline');
         const requested = nodeIds.map((each) => parseId(each, 'node'));
+
         await withClient(flags, async (client) => {
           // Drain all nodes before waiting for any, or tasks would move from one of them to the
           // next.
@@ -97,12 +98,14 @@ function drain(): Command {
             const node = await client.nodes.drain(nodeId, { deadline });
             if (flags.json !== true) print(`${nodeId} gets no new tasks`);
             else if (flags.wait !== true) printJson(node);
+
             for (const { name, nodeId: home } of await client.volumes.list())
               if (home === nodeId)
                 printStderr(`volume ${name} stays on ${nodeId}: what needs it waits for the node`);
             const obstacle = flags.wait === true ? null : await findWriter(client, node);
             if (obstacle !== null) printStderr(obstacle);
           });
+
           if (flags.wait !== true) return;
           await forEachId(requested, async (nodeId) => {
             const node = await waitUntilDrained(
@@ -123,11 +126,13 @@ function drain(): Command {
 
 function formatNodes(nodes: readonly NodeView[]): string {
   const parts = [formatNodeTable(nodes, clusterNowMs())];
+
   const quarantine = nodes[0]?.quarantine;
   if (quarantine !== undefined)
     parts.push(
       `A quarantine keeps ${pluralize(quarantine.idleSlots, 'slot')} idle: task ${quarantine.taskId} may have crashed its worker, and must run alone until ${formatTime(quarantine.until)} at the latest.`,
     );
+
   const failures = nodes[0]?.lastFailures ?? [];
   if (failures.length > 0) parts.push(formatNodeFailures(failures, clusterNowMs()));
   return parts.join('\n\n');

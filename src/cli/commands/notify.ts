@@ -110,6 +110,7 @@ async function add(name: string, flags: AddFlags, { args }: Command): Promise<vo
     );
   if (!new RegExp(CHANNEL_NAME_PATTERN).test(name))
     throw new UsageError('the name of a channel has up to 63 letters, digits, _ . and -');
+
   const { format, authorizationFile } = flags;
   const channel = {
     name,
@@ -119,6 +120,7 @@ async function add(name: string, flags: AddFlags, { args }: Command): Promise<vo
     include: toCodes(flags.include),
     exclude: toCodes(flags.exclude),
   };
+
   await withClient(flags, async ({ channels }) => {
     const text = `channel ${name} is set: try it with quorate notify test ${name}`;
     printResult(flags, await channels.upsert(channel), text);

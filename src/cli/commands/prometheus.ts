@@ -38,6 +38,7 @@ export const command = () =>
       const [machine] = Object.values(resolveTarget(flags).tunnel ?? {});
       const hasTunnel = machine !== undefined;
       const written = await withClient(flags, (client) => write(client, folder, hasTunnel));
+
       const start = (file: string): string =>
         `prometheus --config.file=${shellQuote(join(folder, file))}`;
       const text = hasTunnel
@@ -57,10 +58,12 @@ async function write(client: Client, folder: string, hasTunnel: boolean): Promis
   if (managers.some(({ api }) => getSocketPath(api) !== null))
     throw new UsageError('this agent opens no port that Prometheus could scrape: give it `listen`');
   updateContextManagers(managers.map(({ api }) => api));
+
   const { role } = await client.tokens.whoAmI();
   const addresses = managers.map(({ api }) => new URL(api).origin);
   const hasTls = addresses.some((address) => address.startsWith('https:'));
   const { certificates } = hasTls ? await client.ca.get() : { certificates: [] };
+
   mkdirSync(folder, { recursive: true });
   const path = (name: string): string => join(folder, name);
   // An existing token is kept, because a running Prometheus may use it.
@@ -81,6 +84,7 @@ async function write(client: Client, folder: string, hasTunnel: boolean): Promis
       throw error;
     }
   }
+
   // Write all trusted CAs, so that Prometheus keeps working after a CA rotation.
   if (hasTls) writeFileSync(path(CA_FILE), certificates.map((each) => `${each.trim()}\n`).join(''));
   copyFileSync(join(packageRoot(), 'deploy/prometheus', RULES), path(RULES));
@@ -91,6 +95,7 @@ async function write(client: Client, folder: string, hasTunnel: boolean): Promis
       path(TUNNEL_CONFIGURATION),
       configuration(addresses, access, `socks5://${SOCKS_ADDRESS}`),
     );
+
   return [
     CONFIGURATION,
     ...(hasTunnel ? [TUNNEL_CONFIGURATION] : []),
@@ -115,6 +120,7 @@ export function configuration(
     ...(token ? [`authorization: { type: Bearer, credentials_file: ${TOKEN} }`] : []),
     ...(tls ? [`tls_config: { ca_file: ${CA_FILE} }`] : []),
   ];
+
   const lines = (indent: number, more: readonly string[]): string =>
     more.map((line) => `${' '.repeat(indent)}${line}\n`).join('');
   const job = (name: string, component: string, own: readonly string[]): string =>
@@ -123,6 +129,7 @@ ${lines(4, own)}    http_sd_configs:
 ${managers.map((address) => `      - url: ${JSON.stringify(`${address}/v1/prometheus/targets`)}\n${lines(8, ['refresh_interval: 15s', ...authConfig])}`).join('')}    relabel_configs:
       - { source_labels: [component], regex: ${component}, action: keep }
 `;
+
   return `# Written by quorate prometheus.
 global: { scrape_interval: 15s, evaluation_interval: 15s }
 rule_files: [${RULES}]

@@ -35,6 +35,7 @@ export const command = (): Command =>
         queue: parseOptional(parseId, flags.queue, '--queue'),
         state: flags.state,
       });
+
       await withClient(flags, async (client) => {
         let purged = 0;
         const bar = new ProgressBar('deleting', () => ({ done: purged, note: 'tasks' }));
@@ -47,6 +48,7 @@ export const command = (): Command =>
         } finally {
           bar.stop();
         }
+
         const deleted = `${pluralize(purged, 'finished task')} deleted`;
         printResult(flags, { purged }, purged === 0 ? 'no task finished that long ago' : deleted);
       });

@@ -54,6 +54,7 @@ export function command(): Command {
     (client, name, flags) => client.queues.update(name, parseSettings(flags)),
   );
   addFlags(set, listFlags(QUEUE_ROWS), true);
+
   const toggle = (action: 'pause' | 'resume', description: string): Command =>
     subcommand(action, description, async (client, name, { after }) => {
       const warning = action === 'pause' ? await findTypoWarning(client, name) : null;
@@ -61,6 +62,7 @@ export function command(): Command {
       if (warning !== null) printStderr(warning);
       return client.queues.get(name);
     });
+
   return createListCommand('queues', 'Name a queue to see its details.')
     .argument(
       '[name]',
@@ -119,16 +121,21 @@ export function command(): Command {
     );
 }
 
-/** A queue can be paused before its first task, so a name that does not exist is only a warning. */
+/**
+ * Returns a warning if the name of the queue looks like a typo. It is not an error, because a queue
+ * can be paused before its first task.
+ */
 async function findTypoWarning(client: Client, name: string): Promise<string | null> {
   const queues = await client.queues.list();
   // An earlier pause with the same typo has put the name on the list, but without any task.
   const used = queues.filter(({ counts }) => Object.values(counts).some(Boolean));
   if (used.some((queue) => queue.name === name)) return null;
+
   const others = queues.map((queue) => queue.name).filter((each) => each !== name);
   const { nearest } = await import('../../protocol/nearest.js');
   const meant = nearest(name, others);
   if (meant === null && others.length < queues.length) return null;
+
   const advice =
     meant === null
       ? `If that is a typo, undo the pause with quorate queues resume ${name}.`
@@ -190,13 +197,14 @@ function formatRecent({ recent }: QueueView): [string, string][] {
 }
 
 const MAX_LISTED_GROUPS = 100;
-/** Below the fields of a queue. */
+/** How many groups are listed below the details of a queue. */
 const FIRST_GROUPS = 5;
 
 async function showQueue(client: Client, name: string, flags: Flags): Promise<void> {
   const { group, groups: order, json } = flags;
   if (group !== undefined)
     return printResult(flags, await client.queues.getGroup(name, group), formatGroup);
+
   if (order !== undefined) {
     const { groups, total } = await client.queues.getGroups(name, {
       order,
@@ -207,8 +215,10 @@ async function showQueue(client: Client, name: string, flags: Flags): Promise<vo
       printStderr(`the first ${groups.length} of ${formatCount(total)} groups`);
     return;
   }
+
   const queue = await client.queues.get(name);
   printResult(flags, queue, formatQueue);
+
   // Managers before 0.7.0 have neither `retrying` nor a list of groups.
   if (json === true || queue.groups === 0 || queue.backlog === 0 || queue.retrying === undefined)
     return;
@@ -225,6 +235,7 @@ async function showHistory(
   const query = { range, ...(name !== undefined && { queue: parseId(name, 'queue') }) };
   const history = await client.cluster.getThroughput(query);
   if (json === true) return printJson(history);
+
   const { startAt, intervalMs, completeSince, succeeded, failed, cancelled } = history;
   const rows = succeeded.flatMap((_, interval) => {
     const counts = [succeeded, failed, cancelled, history.attempts?.failed ?? []].map(
@@ -237,6 +248,7 @@ async function showHistory(
   const columns = ['SUCCEEDED', 'FAILED', 'CANCELLED', 'FAILED ATTEMPTS'].map(
     (title) => ({ title, align: 'right' }) as const,
   );
+
   if (rows.length === 0) printStderr(`no task finished in the last ${range}`);
   else
     print(

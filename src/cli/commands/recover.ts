@@ -51,11 +51,13 @@ export const command = (): Command =>
     .action(async (flags: Flags) => {
       const { dataDir, allowStaleDisk, void: toVoid = [], salvageTo, yes, json } = flags;
       if (salvageTo !== undefined) return salvage(dataDir, salvageTo, flags);
+
       const recovery = await Recovery.open(dataDir, toVoid.map(parseCommandRef));
       try {
         const { survivor, failure, backup } = recovery;
         if (json === true) printJson({ event: 'survivor', ...survivor });
         else print(formatSurvivor(survivor, dataDir));
+
         if (failure !== null) {
           printStderr(formatFailure(failure, toVoid));
           throw new ExitError(EXIT.failed);
@@ -68,10 +70,12 @@ export const command = (): Command =>
           throw new ConfigError(
             `the state in ${dataDir} differed from that of the majority at revision ${survivor.divergence.revision}, and has not changed since: recover from the disk of another manager. If none is left, add --allow-stale-disk. Nothing was changed`,
           );
+
         if (yes !== true && !(await confirm('Start again from this data?'))) {
           printStderr('nothing was changed');
           throw new ExitError(EXIT.failed);
         }
+
         const timeline = await recovery.begin(systemRandom, systemClock.wallMs());
         if (json === true) printJson({ event: 'recovered', timeline, backup });
         else

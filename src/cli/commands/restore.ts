@@ -95,6 +95,7 @@ async function run(source: string, flags: Flags): Promise<void> {
     throw new UsageError(
       '--with-secrets: only the recovery key opens them: add --recovery-key-file',
     );
+
   const keys = readRecoveryKeys(recoveryKeyFile);
   if (!source.startsWith('s3://')) return restoreFile(source, keys, flags);
   return withDownloadedBackup(source, keys, flags, (file) => restoreFile(file, keys, flags));
@@ -109,22 +110,26 @@ async function restoreFile(
     rethrowReadError(file),
   );
   const { header, bytes } = backup;
+
   const managerName = parseId(
     name ?? getDefaultName(header, takeOver === true && replace === true),
     '--name',
   );
+
   const box = header.cas ?? header.secrets;
   const key = keys.find((each) => box && decrypt(each, box) !== null) ?? keys[0] ?? null;
   const cas = key === null ? null : decryptCas(header, key);
   const values = key === null ? null : decryptSecrets(header, key);
   if (json !== true) print(formatBackup(header, bytes));
+
   const restoreAs = (mode: Pick<RestoreOptions, 'takeOver'>) =>
     withProgress('restoring', (onBytes) =>
       restore(withByteCount(backup, onBytes), {
         directory: dataDir,
         name: managerName,
         ...mode,
-        // A drill checks the key too, and its copy must not reach the databases of production.
+        // A user may give the key to a drill only to check it. The copy gets the secrets only on
+        // request, because it could use them to reach the databases of production.
         secrets: takeOver || withSecrets ? values : null,
         ...(replace === true && {
           onReplaced: (path: string) => printStderr(`The previous data is in ${path}.`),
@@ -139,6 +144,7 @@ async function restoreFile(
     manager: managerName,
     revision: header.meta.index,
   };
+
   if (takeOver !== true) {
     if ((cas ?? values) !== null && !withSecrets)
       printStderr(
@@ -177,6 +183,7 @@ async function restoreFile(
     );
     return;
   }
+
   const storedCas = cas === null ? readStoredCas(header, dataDir) : null;
   if (header.tls && storedCas !== null)
     printStderr(`The cluster keeps the CA that is in ${dataDir}.`);
@@ -184,6 +191,7 @@ async function restoreFile(
     printStderr(formatMissingCaWarning(header, key !== null));
     if (yes !== true && !(await confirm('Continue without it?'))) throw new ExitError(EXIT.failed);
   }
+
   const { directory, timeline, missingSecrets, offChannels, atMostOnce } = await restoreAs({
     takeOver: { cas: cas ?? storedCas },
   });
@@ -191,6 +199,7 @@ async function restoreFile(
     printStderr(
       `Agent ${managerName} has volumes in ${path}. To keep using them, run this before you start it: mv ${path} ${findVolumesDir(directory)}`,
     );
+
   announce(
     json === true,
     { ...event, cluster: header.clusterId, timeline, data: directory, missingSecrets, atMostOnce },

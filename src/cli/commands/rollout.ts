@@ -20,7 +20,10 @@ export const addRolloutOptions = (command: Command): Command =>
       '15m',
     );
 
-/** Call it before the change, so that a wrong flag changes nothing. null for --detach. */
+/**
+ * Returns how long to wait for the rollout in ms, or null for --detach. Call this before making the
+ * change, so that an invalid flag changes nothing.
+ */
 export const parseRolloutFlags = ({ detach, timeout }: RolloutFlags): number | null =>
   detach === true ? null : parseDurationFlag(timeout, '--timeout');
 
@@ -44,6 +47,7 @@ export async function followRollout(
     if (line !== last) printStderr(line);
     last = line;
   };
+
   try {
     const service = await client.services.waitFor(id, { version, timeout, onProgress });
     for (const { code, text } of service.warnings ?? [])

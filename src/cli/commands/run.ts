@@ -37,7 +37,7 @@ const ATTEMPTS = 1;
 const CANNOT_START_CODES = [126, 127];
 const MIN_POLL_MS = 100;
 const MAX_POLL_MS = 1000;
-/** After Ctrl-C: how long to wait for the end of the task, beyond its own stop timeout. */
+/** How long to wait for the task to end after Ctrl-C, in addition to the task's stop timeout. */
 const CANCEL_EXTRA_MS = 5000;
 
 export const command = (): Command =>
@@ -69,6 +69,7 @@ export const command = (): Command =>
         read === null
           ? buildTaskRequest(taskFlags, argv, uuidv7, 'run')
           : { id: uuidv7(), ...read.workflow };
+
       continueOnOutputError(`'quorate logs ${request.id}' shows what it printed`, 'own');
       let isSubmitted = false;
       const onSubmitted = (): void => {
@@ -84,6 +85,7 @@ export const command = (): Command =>
           !['noLeader', 'outcomeUnknown', 'shuttingDown', 'overloaded'].includes(error.code)
         )
           throw read?.file.locate(error) ?? error;
+
         printStderr(formatError(error));
         // outcomeUnknown means that the submit may have arrived.
         if (isSubmitted || error.code === 'outcomeUnknown')
@@ -93,6 +95,7 @@ export const command = (): Command =>
         else printStderr(`task ${request.id} was not submitted`);
         throw new ExitError(EXIT.lost);
       });
+
       const [program = ''] = argv;
       if (CANNOT_START_CODES.includes(code) && isWorkflowFile(program))
         printStderr(`if ${program} is a workflow, write: quorate run --file ${program}`);
@@ -129,6 +132,7 @@ async function runTask(
   };
   const interruption = cancelOnSignal(client, request.id, report);
   let id: string = request.id;
+
   try {
     const sent = { ...request, callerId: uuidv7() };
     const submitted = await Promise.race([
@@ -139,10 +143,12 @@ async function runTask(
     id = submitted.id;
     report(`${id} ${submitted.existing ? 'was submitted before' : 'submitted'}`);
     interruption.onSubmitted(getGiveUpOptions(request, submitted, hasGeneratedId));
+
     if ('tasks' in request || request.array !== undefined) {
       const isQuiet = flags.quiet === true || flags.json === true;
       const logs = flags.json === true ? undefined : {};
       const view = await followWorkflow(client, id, { isQuiet, logs, signal: interruption.signal });
+
       if (flags.json === true) printJson(view);
       else if (flags.quiet === true && view.state === 'failed')
         printStderr(`${id} failed: ${view.error}`);
@@ -151,6 +157,7 @@ async function runTask(
       if (view.state === 'succeeded') return EXIT.ok;
       return view.state === 'cancelled' ? EXIT.cancelled : EXIT.failed;
     }
+
     const follow = async (): Promise<TaskView> => {
       const finished = client.waitFor(id, { signal: interruption.signal });
       void printStates(client, id, finished, report);
@@ -164,12 +171,14 @@ async function runTask(
       id = next;
       task = await follow();
     }
+
     if (flags.json === true) printJson(task);
     else if (
       (task.run as { readonly type: string }).type === 'handler' &&
       task.state === 'succeeded'
     )
       printValue(task);
+
     const code = toTaskExitCode(task);
     // A program that exits with a code has printed the reason itself.
     if (
@@ -199,7 +208,10 @@ interface Interruption {
   readonly signal: AbortSignal;
   /** Rejects when `signal` is aborted. */
   readonly aborted: Promise<never>;
-  /** Call it when the task is submitted. With null, a signal leaves the task running. */
+  /**
+   * Call this once the task has been submitted. `giveUp` has the options for cancelling the task.
+   * If it is null, a signal ends the command and leaves the task running.
+   */
   onSubmitted(giveUp: GiveUpOptions | null): void;
   stop(): void;
 }
@@ -249,6 +261,7 @@ function cancelOnSignal(
       abandoned.abort();
       return;
     }
+
     isCancelRequested = true;
     report(`cancelling ${taskId} (Ctrl-C again to leave at once)`);
     if (submitted) cancel();
@@ -259,6 +272,7 @@ function cancelOnSignal(
     abandoned.signal.addEventListener('abort', () => reject(abandoned.signal.reason));
   });
   aborted.catch(() => {});
+
   return {
     signal: abandoned.signal,
     aborted,
@@ -277,7 +291,10 @@ function cancelOnSignal(
   };
 }
 
-/** Prints each state of the task until `finished` settles. Ignores errors, as in a failover. */
+/**
+ * Prints each state of the task until `finished` settles. Requests that fail, for example during a
+ * failover, are ignored.
+ */
 async function printStates(
   client: Client,
   taskId: string,
@@ -287,12 +304,14 @@ async function printStates(
   const done = new AbortController();
   const end = (): void => done.abort();
   finished.then(end, end);
+
   let last = '';
   for (let waitMs = MIN_POLL_MS; ; waitMs = Math.min(waitMs * 1.5, MAX_POLL_MS)) {
     await pause(systemClock, waitMs, done.signal);
     if (done.signal.aborted) return;
     const task = await client.getTask(taskId).catch(() => null);
     if (done.signal.aborted) return;
+
     const line = task === null || task.finishedAt !== null ? last : formatTaskState(task);
     if (task !== null && line !== last) {
       const reason =
@@ -315,6 +334,7 @@ async function findUnmetRequirement(
   const { type, name } = run as { readonly type: string; readonly name?: string };
   const requested = Object.entries(devices).map(([kind, count]) => `${count} ${kind}`);
   if (type === 'exec' && requested.length === 0 && secrets.length === 0) return null;
+
   const nodes = (await client.explain(id).catch(() => null))?.nodes ?? [];
   const nobodyHas = (missing: string): boolean =>
     nodes.length > 0 && nodes.every(({ reasons }) => reasons.some(({ code }) => code === missing));
@@ -334,6 +354,7 @@ export function formatTaskState(task: TaskView): string {
   if (task.state === 'assigned') return `${task.id} assigned ${where}`;
   if (task.state === 'running')
     return `${task.id} running ${where}${task.progress === null ? '' : ` ${formatProgress(task.progress)}`}`;
+
   const before = task.attempts.at(-1);
   if (task.pendingReason === 'dependency' && task.dependsOn !== undefined)
     return `${task.id} waits for ${formatDependencies(task.dependsOn)}`;

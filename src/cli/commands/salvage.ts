@@ -11,7 +11,10 @@ import { EXIT, ExitError, UsageError } from '../../terminal/exit.js';
 import { formatCount, print, printJson, printStderr } from '../../terminal/output.js';
 import { confirm } from '../lib/confirm.js';
 
-/** What lets an agent keep its node, its containers, its token and the logs of its tasks. */
+/**
+ * The files that an agent needs to keep its node, its containers, its token and the logs of its
+ * tasks.
+ */
 const AGENT_FILES = ['worker.json', 'token', 'address', 'logs'];
 
 export async function salvage(
@@ -21,6 +24,7 @@ export async function salvage(
 ): Promise<void> {
   if (existsSync(target) && !readdirSync(target).every(isIgnored))
     throw new UsageError(`--salvage-to ${target}: give a new or empty directory`);
+
   const { report, save } = await openSalvage(dataDir);
   if (json === true) printJson({ event: 'salvageable', ...report });
   else print(formatReport(report, dataDir));
@@ -28,6 +32,7 @@ export async function salvage(
     printStderr('nothing was changed');
     throw new ExitError(EXIT.failed);
   }
+
   const { directory, timeline } = await save({
     directory: target,
     random: systemRandom,
@@ -35,6 +40,7 @@ export async function salvage(
   });
   const isAgent = existsSync(getAgentFolder(dataDir));
   if (isAgent) copyAgentFiles(dataDir, directory);
+
   const volumes = [findVolumesDir(dataDir)].find(hasVolumes) ?? null;
   if (json === true) return printJson({ event: 'salvaged', timeline, data: directory, volumes });
   print(

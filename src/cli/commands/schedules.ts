@@ -43,6 +43,7 @@ export function command(): Command {
           );
           return printResult(flags, schedule, formatSchedule);
         }
+
         const { failing } = flags;
         const ifEmpty = failing
           ? 'no schedule is failing'
@@ -50,6 +51,7 @@ export function command(): Command {
         printList(flags, await client.schedules.list({ failing }), formatSchedules, ifEmpty);
       });
     });
+
   schedules.addCommand(add());
   schedules.addCommand(
     createChangeCommand(
@@ -113,6 +115,7 @@ function add(): Command {
   const trailingArgCount = countTrailingArgs(subcommand);
   for (const option of subcommand.options)
     if (SINGLE_TASK_FLAGS.some(({ name }) => name === option.long)) option.hideHelp();
+
   return subcommand.action(
     async (scheduleId: string, argv: string[], flags: AddFlags, self: Command) => {
       const before = self.args.length - trailingArgCount();
@@ -128,9 +131,11 @@ function add(): Command {
           `${JSON.stringify(argv[0])} comes before --: quorate schedules add ID [flags] -- COMMAND ARGS...`,
         );
       rejectFlags(SINGLE_TASK_FLAGS, flags, 'is for one task, and a schedule has many');
+
       const read =
         flags.file === undefined ? null : await readWorkflowFile(flags.file, flags, argv);
       const { id: _id, ...what } = read?.workflow ?? buildTaskRequest(flags, argv, () => '');
+
       await withClient(flags, async (client) => {
         const schedule = await client.schedules
           .upsert(parseId(scheduleId, 'schedule'), {
@@ -146,7 +151,10 @@ function add(): Command {
   );
 }
 
-/** Counts the arguments after `--`, which commander removes, so that none is taken for the id. */
+/**
+ * Returns a function that says how many arguments came after `--`. Commander removes the `--`, so
+ * if the id is missing, the first word of the command would otherwise be taken for the id.
+ */
 function countTrailingArgs(subcommand: Command): () => number {
   let trailing = 0;
   const parse = subcommand.parseOptions.bind(subcommand);

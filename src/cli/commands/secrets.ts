@@ -71,7 +71,10 @@ export const command = (): Command =>
 const createChange = (name: string, description: string): Command =>
   createClusterCommand(name, description).argument('<application>', 'the name in its file');
 
-/** Its errors repeat no argument, because a wrong one may be a value. */
+/**
+ * The error messages never quote an argument, because a misplaced argument may be the secret's
+ * value.
+ */
 async function set(
   application: string,
   name: string | undefined,
@@ -90,16 +93,19 @@ async function set(
     throw new UsageError(
       'a name has up to 90 letters, digits, _ . and -, and does not end in .url',
     );
+
   const expanded = new Set<string>();
   const values = name
     ? { [name]: await readSecret(name) }
     : readEnvFile(flags.from as string, expanded);
+
   await withClient(flags, async (client) => {
     const { secrets, changed, warnings } = await client.secrets.set(application, values);
     for (const secret of secrets) {
       const isChanged = changed.includes(secret.name);
       const text = formatChange(secret, isChanged ? 'is set' : 'is unchanged');
       printResult(flags, { ...secret, changed: isChanged }, text);
+
       // The name of the variable is left out, because it may be a part of the password.
       if (expanded.has(secret.name))
         printStderr(
@@ -118,7 +124,8 @@ async function set(
 function readEnvFile(path: string, expanded: Set<string>): Record<string, string> {
   try {
     const bytes = readFileSync(path === '-' ? 0 : path);
-    // Nobody could see later that a character was replaced.
+    // Decoding would replace invalid bytes, and nobody would notice, because a secret is never
+    // shown.
     if (!isUtf8(bytes)) throw new Error('it is not UTF-8: convert it');
     const values = parseEnvFile(bytes.toString(), process.env, (name) => expanded.add(name));
     if (Object.keys(values).length === 0) throw new Error('it has no line with NAME=VALUE');

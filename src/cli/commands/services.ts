@@ -66,6 +66,7 @@ export const command = (): Command =>
             : await tryGetUsage(client, { kind: 'instance', limit: 0 });
           return printList(flags, services, () => formatServices(services, usage), ifEmpty);
         }
+
         const query = omitUndefined({
           maxInstances: parseOptional(
             parseInteger,
@@ -167,6 +168,7 @@ function change(
       printStderr(
         `${begun.id}: version ${begun.version} has a new value of secret ${secrets.join(', ')}`,
       );
+
     const service =
       timeoutMs === null ? begun : await followRollout(client, begun.id, begun.version, timeoutMs);
     const { id, state, version } = service;
@@ -246,6 +248,7 @@ function formatService(service: ServiceView, usage: Usage | null): string {
   ];
   const fields = formatFields(rows.map(([name, text]) => [name, sanitize(text)]));
   if (service.instances.length === 0) return fields;
+
   const formatDetail = (each: InstanceView): string =>
     sanitize(each.message ?? (formatAddresses(each) || '-'));
   const table = formatItems(service.instances, [
@@ -275,6 +278,7 @@ async function printLogs(client: Client, id: string, options: LogOptions): Promi
   let { lines } = options;
   const { since } = options.times;
   let ended = since === undefined ? [] : await listEndedInstances(client, id, Number(since));
+
   for (;;) {
     const { instances, beforeRolloutTaskId } = await client.services.get(id);
     const started = instances.filter(({ state }) => state !== 'pending').map((each) => each.id);
@@ -286,6 +290,7 @@ async function printLogs(client: Client, id: string, options: LogOptions): Promi
         printing.catch((error: Error) => printStderr(`${instance}: ${sanitize(error.message)}`));
       else await printing;
     }
+
     if (!options.follow) return;
     lines = null;
     ended = [];
@@ -322,6 +327,7 @@ async function printInstanceLog(
         `${instance} | ${formatLineTime(time)}${sanitize(text)}`,
       );
   });
+
   try {
     const chunks =
       lines === null

@@ -35,12 +35,14 @@ export const command = (): Command =>
         order: flags.order,
         limit: parseInteger(flags.limit, '--limit', 1, 1000),
       });
+
       return withClient(flags, async (client) => {
         const serviceId = flags.service && (await resolveId(client, 'service', flags.service));
         const { tasks, total } = await client.cluster.getUsage({
           ...query,
           ...(serviceId && { serviceId }),
         });
+
         printList(
           flags,
           tasks,

@@ -56,6 +56,7 @@ export const command = (): Command =>
         const statuses = oncePerManager(
           forwarded === null ? direct : [...direct, forwarded.status],
         );
+
         const answered = direct.flatMap(({ address, view }) => (view === null ? [] : address));
         const best = bestView(statuses);
         if (best !== null)
@@ -63,6 +64,7 @@ export const command = (): Command =>
             best.managers.map(({ address }) => address),
             answered,
           );
+
         const alerts = collectAlerts(best, statuses);
         if (flags.json === true) {
           const managers = statuses.map(({ address, view, error }) => ({ address, view, error }));
@@ -70,6 +72,7 @@ export const command = (): Command =>
         } else if (best !== null) {
           print(formatStatus(best, statuses, alerts, forwarded?.members ?? []));
         }
+
         if (best === null) {
           const first = statuses[0];
           const rejected = statuses.find(({ cause }) => isPermanent(toErrorCode(cause)));
@@ -82,6 +85,7 @@ export const command = (): Command =>
           );
           throw new ExitError(EXIT.unreachable);
         }
+
         if (!statuses.some(({ view }) => view?.role === 'leader')) {
           printStderr(
             formatErrorMessage(
@@ -120,6 +124,7 @@ async function queryManagers(
     requests.set(address, request);
     return request;
   };
+
   const first = await Promise.all(known.map(query));
   const listed = first.flatMap(({ view }) => view?.managers.map(({ address }) => address) ?? []);
   await Promise.all((await findOtherManagers(client, known, token, listed)).map(query));
@@ -127,8 +132,9 @@ async function queryManagers(
 }
 
 /**
- * Asks the leader through another address, if it has not answered at its own. Behind a load
- * balancer, the view and the alerts of one address can be those of two managers.
+ * If the leader has not answered at its own address, asks the leader through another address, which
+ * forwards the requests. The earlier answers from such an address are not enough: behind a load
+ * balancer, the view and the alerts may have come from two different managers.
  */
 async function queryLeader(client: Client, statuses: readonly StatusResult[]) {
   const best = bestView(statuses);
@@ -138,6 +144,7 @@ async function queryLeader(client: Client, statuses: readonly StatusResult[]) {
     statuses.some((each) => each.address === address && each.view !== null)
   )
     return null;
+
   try {
     const view = await client.cluster.get();
     if (view.role !== 'leader') return null;
@@ -175,7 +182,10 @@ function bestView(statuses: readonly ManagerStatus[]): ClusterView | null {
   return views[0] ?? null;
 }
 
-/** The alerts of the best view, and what other managers may know only about themselves. */
+/**
+ * Returns the alerts of the manager with the best view. Adds the alerts of other managers that are
+ * repairing their disks or have diverged, because only those managers may know about that.
+ */
 function collectAlerts(best: ClusterView | null, statuses: readonly StatusResult[]): Alert[] {
   const all = statuses.flatMap(({ view, alerts }) =>
     view === best
@@ -203,6 +213,7 @@ function formatStatus(
   const rows = best.managers.map((each) => ({ ...each, view: reached.get(each.serverId) }));
   const viewColumn = (title: string, format: (view: ClusterView) => string) =>
     numberColumn<(typeof rows)[number]>(title, ({ view }) => (view ? format(view) : '-'));
+
   const parts = [
     formatFields([
       ['cluster', best.clusterName ? `${best.clusterName} (${best.clusterId})` : best.clusterId],
@@ -228,6 +239,7 @@ function formatStatus(
       ),
     ]),
   ];
+
   if (alerts.length > 0) parts.push(alerts.map(formatAlert).join('\n'));
   return parts.join('\n\n');
 }
@@ -242,6 +254,7 @@ function formatReleases({ version }: ClusterView, statuses: readonly ManagerStat
       String(view.serverId);
     releases.set(view.version, [...(releases.get(view.version) ?? []), name]);
   }
+
   return releases.size < 2
     ? version
     : [...releases].map(([release, names]) => `${release} (${names.join(', ')})`).join(', ');

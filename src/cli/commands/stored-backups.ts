@@ -106,7 +106,8 @@ export const downloadCommand = (): Command =>
     )
     .option('--force', 'overwrite an existing file')
     .action((file: string, flags: ReadFlags, self: Command) => {
-      // `quorate backup` has a flag with the same name, and takes the flag for its own.
+      // The parent command, `quorate backup`, also has --force, and commander gives the flag to the
+      // parent.
       requireNewFile(file, self.optsWithGlobals());
       const keys = readRecoveryKeys(flags.recoveryKeyFile);
       return withCatalog(flags, async (catalog) => {
@@ -115,12 +116,14 @@ export const downloadCommand = (): Command =>
         const bytes = isEncrypted
           ? checkDigest(backup, catalog.readEncrypted(backup))
           : readChecked(catalog, backup, keys);
+
         await withProgress('downloading', (onBytes) =>
           replaceFile(file, countBytes(bytes, onBytes), {
             temporary: `${file}${PART_SUFFIX}`,
             mode: 0o600,
           }),
         );
+
         const text = `${formatSummary(backup)} is in ${file}${isEncrypted ? ', still encrypted' : ''}`;
         printResult(flags, { ...backup, file, isEncrypted }, text);
       });

@@ -93,6 +93,7 @@ export const command = (): Command =>
           throw file.locate(error);
         });
       }
+
       rejectSingleTaskFlags(flags, ['id'], 'each line');
       continueOnOutputError('submitted tasks stay, and the rest continues');
       if (argv.length > 0)
@@ -109,6 +110,7 @@ async function submitOne(request: IdentifiedRequest, flags: Flags): Promise<void
     continueOnOutputError(`task ${result.id} was submitted`);
     if (flags.wait !== true) return printResult(flags, result, result.id);
     if (request.array !== undefined) return waitForWorkflow(client, result.id, flags);
+
     const bar = new ProgressBar(`waiting for ${result.id}`, () => ({ done: 0 }));
     const removeListeners = onInterrupt(
       bar,
@@ -119,6 +121,7 @@ async function submitOne(request: IdentifiedRequest, flags: Flags): Promise<void
       removeListeners();
       bar.stop();
     });
+
     printResult(flags, task, formatEnd);
     if (task.state !== 'succeeded') throw new ExitError(EXIT.failed);
   });
@@ -143,7 +146,10 @@ async function waitForWorkflow(client: Client, id: string, { json = false }: Fla
   if (view.state !== 'succeeded') throw new ExitError(EXIT.failed);
 }
 
-/** On Ctrl-C, prints `text` and exits, leaving the tasks running. Returns the undo function. */
+/**
+ * Makes Ctrl-C print `text` and exit, leaving the tasks running. Returns a function that removes
+ * the signal handlers.
+ */
 function onInterrupt(bar: ProgressBar | null, text: () => string): () => void {
   const removeListeners = (): void => {
     process.off('SIGINT', leave).off('SIGTERM', leave);
@@ -154,6 +160,7 @@ function onInterrupt(bar: ProgressBar | null, text: () => string): () => void {
     printStderr(text());
     process.kill(process.pid, signal);
   };
+
   process.on('SIGINT', leave).on('SIGTERM', leave);
   return removeListeners;
 }
@@ -186,6 +193,7 @@ async function submitFile(path: string, flags: Flags): Promise<void> {
     done: tally.accepted + tally.existing,
     note: tally.rejected === 0 ? '' : `${formatCount(tally.rejected)} rejected`,
   }));
+
   let failure: unknown = null;
   try {
     await withClient(flags, async (client) => {
@@ -216,6 +224,7 @@ async function submitFile(path: string, flags: Flags): Promise<void> {
   } finally {
     bar.stop();
   }
+
   const waited =
     flags.wait === true && failure === null
       ? `, ${formatCount(tally.finished)} finished, ${formatCount(tally.unsuccessful)} of them without success`
@@ -223,6 +232,7 @@ async function submitFile(path: string, flags: Flags): Promise<void> {
   printStderr(
     `${pluralize(tally.read, 'line')} read, ${pluralize(tally.accepted, 'task')} submitted, ${formatCount(tally.existing)} known before, ${formatCount(tally.rejected)} rejected${waited}`,
   );
+
   if (failure !== null) {
     printStderr(formatError(failure));
     if (toExitCode(failure) === EXIT.unreachable)
@@ -237,7 +247,7 @@ interface Line {
   readonly task: IdentifiedRequest;
 }
 
-/** Not node:readline, which in some releases also ends a line at U+2028. */
+/** This does not use node:readline, because some releases of Node.js also end a line at U+2028. */
 async function* readLines(path: string): AsyncGenerator<NdjsonLine> {
   const splitter = new LineSplitter();
   try {
@@ -249,7 +259,10 @@ async function* readLines(path: string): AsyncGenerator<NdjsonLine> {
   yield* splitter.end();
 }
 
-/** UTF-8, or UTF-16 with a byte order mark, as PowerShell writes it. Throws at invalid bytes. */
+/**
+ * Decodes UTF-8, or UTF-16 with a byte order mark, which PowerShell writes. Throws at invalid
+ * bytes.
+ */
 async function* decodeStream(source: AsyncIterable<Buffer>): AsyncGenerator<string> {
   let decoder: InstanceType<typeof TextDecoder> | undefined;
   for await (const chunk of source) {
@@ -260,7 +273,10 @@ async function* decodeStream(source: AsyncIterable<Buffer>): AsyncGenerator<stri
   yield decoder?.decode() ?? '';
 }
 
-/** Reads the file in batches, so it can be larger than memory. Rejects invalid lines by number. */
+/**
+ * Reads the file in batches, so the file can be larger than memory. Calls `rejectLine` for each
+ * invalid line.
+ */
 async function* readBatches(
   path: string,
   defaults: Omit<TaskRequest, 'run' | 'id'>,
@@ -270,6 +286,7 @@ async function* readBatches(
 ): AsyncGenerator<Line[]> {
   let batch: Line[] = [];
   let bytes = 0;
+
   for await (const { number, text } of readLines(path)) {
     tally.read += 1;
     try {
@@ -299,12 +316,14 @@ export function parseTaskLine(
   } catch (error) {
     throw new UsageError(`not JSON (${(error as Error).message})`, 'invalidRequest');
   }
+
   if (typeof value !== 'object' || value === null || Array.isArray(value) || !('run' in value)) {
     throw new UsageError(
       'not a task: a line looks like {"run":{"type":"exec","argv":["true"]}}',
       'invalidRequest',
     );
   }
+
   const task = 'submittedRevision' in value ? toRequest(value as TaskView) : (value as TaskRequest);
   const run = withCommandDefaults(task.run, runDefaults);
   const merged =
@@ -324,6 +343,7 @@ export function parseTaskLine(
 function toRequest(view: TaskView): TaskRequest {
   const options = Object.entries(view).filter(([name]) => Object.hasOwn(REQUEST_ROWS, name));
   const { cwd, ...run } = view.run as ExecRun;
+
   if (view.kind === 'instance')
     throw new UsageError(`${view.id} is an instance: apply its service`, 'invalidRequest');
   if (view.kind === 'workflow')
@@ -333,6 +353,7 @@ function toRequest(view: TaskView): TaskRequest {
       'the values of its environment are hidden: list the tasks with the token that submitted them, or with an admin token',
       'invalidRequest',
     );
+
   return {
     ...Object.fromEntries(options),
     id: view.id,
@@ -353,6 +374,7 @@ async function send(
     if (error instanceof TasksRejectedError) return error.results;
     throw error;
   });
+
   for (const [index, result] of results.entries()) {
     if (result.error !== null) {
       rejectLine(
@@ -363,6 +385,7 @@ async function send(
       );
       continue;
     }
+
     if (result.existing) tally.existing += 1;
     else tally.accepted += 1;
     if (flags.wait === true) ids.push(result.id);
@@ -386,6 +409,7 @@ async function waitForAll(
     () =>
       `${pluralize(ids.length - tally.finished, 'task')} not finished yet: 'quorate tasks' lists them, 'quorate cancel' stops them`,
   );
+
   await forEachConcurrently(ids, async (taskId) => {
     const task = await client.waitForLatest(taskId);
     tally.finished += 1;

@@ -52,6 +52,7 @@ function formatTokens(tokens: readonly TokenView[]): string {
     if (expiresAt === null) return 'never';
     return expiresAt <= nowMs ? 'expired' : `in ${formatDuration(expiresAt - nowMs)}`;
   };
+
   return formatItems(tokens, [
     column('ID', ({ id }) => id),
     column('NAME', ({ name }) => name),
@@ -98,6 +99,7 @@ const create = (): Command =>
       const expiresAt =
         ttl === undefined ? null : Math.round(clusterNowMs() + parseDurationFlag(ttl, '--ttl'));
       const fixed = label === undefined ? {} : { labels: parsePairs(label, '--label') };
+
       await withPendingSecret([flags.managers, name, role, ttl, label, queue, host], (secret) =>
         withClient(flags, (client) =>
           show(flags.json === true, out, () =>
@@ -135,6 +137,7 @@ const revoke = (): Command =>
           throw new UsageError(
             `several tokens are named ${which}, because an expired one still has nodes or schedules: revoke by id (${[found, ...others].map((token) => token?.id).join(', ')})`,
           );
+
         const response = await client.tokens.revoke(found?.id ?? parseId(which, 'token'));
         if (flags.json === true) printJson(response);
         else if (response.schedules === null)
@@ -170,12 +173,14 @@ const reset = (): Command =>
         throw new UsageError(
           `--data-dir ${dataDir}: the key of a running manager with --tokens is not there, or you may not read it: run this as the user of the manager`,
         );
+
       const transport = createHttpTransport({ token: key.token });
       const client = new Client({
         managers: [key.address],
         requestTimeout: parseDurationFlag(flags.requestTimeout, '--request-timeout'),
         transport,
       });
+
       try {
         const own = await transport.call(
           key.address,
@@ -188,6 +193,7 @@ const reset = (): Command =>
           throw new UsageError(
             `the manager of ${dataDir} does not lead: run this on the machine of ${leader.address}`,
           );
+
         const name = `admin-${randomString(systemRandom, 4)}`;
         await show(flags.json === true, out, () =>
           client.tokens.create({ name, role: 'admin', expiresAt: null }),
@@ -208,6 +214,7 @@ async function show(
     file?.drop();
     throw error;
   });
+
   const { token, ...rest } = created;
   file?.write(token);
   if (file === null) printResult({ json }, created, token);

@@ -67,6 +67,7 @@ export const command = (): Command =>
                 copy === undefined
                   ? await client.volumes.delete(await resolveId(client, 'volume', name, true))
                   : await client.volumes.deleteCopy(volume, copy);
+
               const text = {
                 removed: `${name} is deleted`,
                 pending: `${name} is being deleted: ${detail}`,

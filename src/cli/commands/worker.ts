@@ -283,6 +283,7 @@ function findJoinedManagers(flags: Flags, node: string): string[] | null {
 function parseWorkerFlags(flags: Flags) {
   const { node: given = findOwnInstance()?.nodeId ?? hostname() } = flags;
   const node = parseId(given, nameOf(flags, '--node'));
+
   const joined = findJoinedManagers(flags, node);
   const credentials = joined === null ? readJoinCredentials(flags.tokenFile, flags) : {};
   const managers =
@@ -291,6 +292,7 @@ function parseWorkerFlags(flags: Flags) {
       const url = baseUrlFor(credentials)(address);
       return isLoopback(url) || flags.insecure === true ? url : url.replace(/^http:/, 'https:');
     });
+
   const remoteAddress = managers.find((address) => !isLoopback(address));
   // A worker runs what its manager sends, and over plain HTTP an attacker could send anything.
   const plain = managers.find((address) => !isLoopback(address) && address.startsWith('http:'));
@@ -298,6 +300,7 @@ function parseWorkerFlags(flags: Flags) {
     throw invalidConfig(
       `${nameOf(flags, '--managers')} ${plain}: this address is not on loopback, and has no TLS; write https://, or add --insecure in a network that you trust`,
     );
+
   const { options, ...rest } = parseNodeFlags(flags, remoteAddress === undefined);
   return { ...rest, options: { ...options, nodeId: nodeId(node), managers, ...credentials } };
 }
@@ -368,6 +371,7 @@ function parseHandlerFlags(flags: Omit<Flags, 'managers'>) {
     ),
     python,
   });
+
   if (threads !== undefined && files.every(runsInProcesses))
     throw invalidConfig(
       files.length === 0
@@ -384,6 +388,7 @@ function parseHandlerFlags(flags: Omit<Flags, 'managers'>) {
       throw invalidConfig(
         `${name(flag)}: this needs --handlers with a Python file, or with an executable program`,
       );
+
   const slots = parseOptional(parseInteger, flags.slots, name('--slots'), 0, 100_000);
   return { ...options, files, slots };
 }
@@ -427,14 +432,17 @@ function parseAllowFlags(
   // instances, they would be stopped whenever this worker is replaced.
   const { allow = findOwnInstance() === null && !isWindows ? undefined : ['handlers'] } = flags;
   const { allowMount, allowUser, allowNetwork, allowUlimit, grant: grants } = flags;
+
   const unknown = allow?.find((what) => !KINDS.includes(what));
   if (unknown !== undefined)
     throw invalidConfig(`${name('--allow')} ${unknown}: expected one of ${KINDS.join(', ')}`);
   if (allow?.includes('handlers') === true && allow.length > 1)
     throw invalidConfig(`${name('--allow')} handlers excludes everything else: give it alone`);
+
   const containers = allow?.includes('container') ?? local;
   if (allow?.includes('exec')) rejectOnWindows(`${name('--allow')} exec`, 'programs');
   if (containers) rejectOnWindows(`${name('--allow')} container`, 'containers');
+
   for (const [flag, provided] of Object.entries({
     '--allow-mount': allowMount,
     '--allow-user': allowUser,
@@ -444,6 +452,7 @@ function parseAllowFlags(
   }))
     if (provided !== undefined && !containers)
       throw invalidConfig(`${name(flag)} is for containers: it goes with --allow container`);
+
   const relative = allowMount?.find((folder) => !isAbsolute(folder));
   if (relative !== undefined)
     throw invalidConfig(`${name('--allow-mount')} ${relative}: expected an absolute path`);
@@ -458,6 +467,7 @@ function parseAllowFlags(
   const invalidGrant = grants?.find((grant) => parseGrant(grant) === null);
   if (invalidGrant !== undefined)
     throw invalidConfig(`${name('--grant')} ${invalidGrant}: ${GRANT_ADVICE}`);
+
   const otherwise = local ? null : [];
   const rules = {
     mounts: allowMount ?? otherwise,
@@ -489,6 +499,7 @@ export function describeWork(
     .map(toHandlersUrl)
     .map((file) => (runsInMainThread(file, flags) ? {} : file));
   const { slots = getDefaultSlots({ ...options, handlers: sources }) } = options.capacity;
+
   const runs =
     [
       ...(options.exec ? ['programs'] : []),
@@ -515,6 +526,7 @@ export async function loadHandlerFiles(
   flags: HandlerFlags,
 ): Promise<Pick<WorkerOptions, 'handlers'>> {
   if (files.length === 0) return {};
+
   const { loadHandlers } = await import('../../worker/executors/handler/load-handlers.js');
   const handlers = [];
   for (const [index, file] of files.entries())
@@ -534,11 +546,13 @@ async function serve(
   continueOnOutputError('the worker keeps running', 'own');
   const { options, files, drainTimeoutMs } = parseWorkerFlags(flags);
   const { nodeId: node, managers, exec } = options;
+
   // The worker's code takes a while to load, so import it only after the flags have been checked.
   const { Worker } = await import('../../worker/index.js');
   const handlers = await loadHandlerFiles(files, flags);
   // This must come after the handlers have loaded, because they may set `process.title`.
   if (findOwnInstance() !== null) claimDescendants();
+
   const { stderrLogger, withCurrentFields } = await import('../../shared/logger.js');
   let getNode = (): string => node;
   const logger = withCurrentFields(stderrLogger(flags.logLevel), () => ({ node: getNode() }));
@@ -546,6 +560,7 @@ async function serve(
   getNode = () => worker.nodeId;
   if (worker.execUser !== null && flags.tokenFile !== undefined)
     warnIfReadable(worker.execUser, flags.tokenFile, logger);
+
   const isolation = await worker.isolation.catch(async (error: Error) => {
     await worker.close();
     throw invalidConfig(
@@ -556,6 +571,7 @@ async function serve(
     await worker.close();
     throw toHandlersError(flags, error);
   });
+
   announce(
     flags.json === true,
     { event: 'starting', node, pid: process.pid },
@@ -563,6 +579,7 @@ async function serve(
   );
   const service = serviceManager();
   service.status(`connects to ${managers.join(', ')}`);
+
   // From now on the worker may adopt containers, so a signal must stop it in an orderly way.
   onStarted();
   const started = worker.start().then(() => 'started' as const);
@@ -589,6 +606,7 @@ async function serve(
       `worker ${node} is registered (runs ${capabilities || 'nothing'})`,
     );
   }
+
   const reason = first === 'started' ? await Promise.race([stopped, worker.failed]) : first;
   service.stopping();
   stopWithin(() => drainTimeoutMs + worker.stopTimeoutMs + STOP_EXTRA_MS, `worker ${node}`);
@@ -599,6 +617,7 @@ async function serve(
     stopTimeout: findOwnInstance()?.stopTimeout ?? Number.POSITIVE_INFINITY,
     keepContainers: isRestartSignal(String(reason)),
   });
+
   if (reason instanceof Error) throw new ExitError(EXIT.failed);
   announce(
     flags.json === true,

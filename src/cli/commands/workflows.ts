@@ -70,6 +70,7 @@ async function list(client: Client, max: number, flags: Flags): Promise<boolean>
   const { state, text, stage, graph } = flags;
   if (state === 'skipped' || state === 'purged' || stage !== undefined || graph === true)
     throw new UsageError('this option is for the tasks of one workflow: give its id');
+
   const filter = { ...(state && { state }), ...(text && { text }) };
   const ifEmpty =
     (state ?? text) === undefined ? 'no workflows or arrays yet' : 'no such workflows';
@@ -85,17 +86,20 @@ const formatWorkflows = (views: readonly WorkflowView[]): string =>
     column('TASKS', formatCounts, { shrinks: true }),
   ]);
 
-/** Returns whether it has more than `max` tasks. */
+/** Prints one workflow and its tasks. Returns whether the workflow has more than `max` tasks. */
 async function show(client: Client, id: string, max: number, flags: Flags): Promise<boolean> {
   const { state, stage, text } = flags;
   if (text !== undefined) throw new UsageError('--text is for the list of workflows: give no id');
+
   const view = await client.workflows.get(id);
   printResult(flags, view, () => `${formatWorkflow(view)}\n`);
+
   if (flags.graph === true) {
     const { stages } = await client.workflows.getGraph(id);
     printList(flags, stages, formatStages);
     return false;
   }
+
   const filter = { ...(state && { state }), ...(stage && { stage }) };
   return printFirst(flags, client.workflows.listTasks(id, filter), max, (tasks) =>
     formatItems(tasks, [

@@ -30,6 +30,7 @@ export async function downloadBackup(
   const target = resolveTarget(flags);
   const { managers, credentials } = target;
   await openTunnel(target, idleTimeoutMs);
+
   for (const address of managers) {
     const response = await retryThroughProxy(
       { clock: systemClock, random: systemRandom },
@@ -44,6 +45,7 @@ export async function downloadBackup(
         `the manager at ${address} could not be reached: ${response.reason}`,
       );
   }
+
   throw rejection ?? new QuorateError('noLeader', '--managers names none');
 }
 

@@ -115,6 +115,7 @@ export function withCatalog(
         delete: (backup) => deleteBackup(store, backup),
       }),
     );
+
   if ((flags.endpoint ?? flags.region) !== undefined)
     throw new UsageError(
       '--endpoint and --region belong to --from s3://BUCKET/PREFIX: add that flag',
@@ -163,12 +164,14 @@ export async function withDownloadedBackup(
 ): Promise<void> {
   if (keys.length === 0)
     throw new UsageError('the backups in a store are encrypted: add --recovery-key-file');
+
   const directory = mkdtempSync(join(tmpdir(), 'quorate-restore-'));
   const remove = (): void => rmSync(directory, { recursive: true, force: true });
   // The decrypted state must not stay behind if the user interrupts the restore.
   process.once('exit', remove);
   for (const signal of ['SIGINT', 'SIGTERM', 'SIGHUP'] as const)
     process.once(signal, () => process.exit(128 + constants.signals[signal]));
+
   const file = join(directory, 'backup');
   await withStore(to, flags, async (store) => {
     const ref = chooseAndWarn(await listBackups(store), {
@@ -179,6 +182,7 @@ export async function withDownloadedBackup(
       throw new UsageError(
         `--backup ${ref.id}: this is a backup of the volume ${ref.source.volume.name}, and not of a cluster`,
       );
+
     const backup = await describeBackup(store, ref);
     findKey(backup, keys);
     printStderr(`Using the backup ${backup.id}, which was made ${formatTime(backup.createdAt)}.`);
@@ -186,5 +190,6 @@ export async function withDownloadedBackup(
       saveBackup(file, readBackup(store, backup, keys), onBytes),
     );
   });
+
   await work(file).finally(remove);
 }

@@ -22,13 +22,17 @@ export const formatExit = ({ code, signal }: ChildExit): string =>
   signal === null ? `exit code ${code ?? '?'}` : `killed by ${signal}`;
 
 /**
- * A process of our own CLI. It has its own process group, so that Ctrl-C reaches only the parent.
- * Its stdin is a pipe that ends with the parent, and it stops then, even if the parent was killed.
+ * A child process that runs our own CLI. The child has its own process group, so that Ctrl-C
+ * reaches only the parent. The child's stdin is a pipe that closes when the parent ends. With the
+ * flags of `asChild`, the child then stops, even if the parent was killed.
  */
 export class Child {
   readonly name: string;
   readonly pid: number;
-  /** The `ready` event of the process. Rejects with its last lines of stderr if it ends before. */
+  /**
+   * Resolves with the `ready` event of the process. If the process ends first, rejects with its
+   * last lines of stderr.
+   */
   readonly ready: Promise<Record<string, unknown>>;
   readonly exited: Promise<ChildExit>;
   exit: ChildExit | null = null;
@@ -60,12 +64,14 @@ export class Child {
       );
     this.pid = this.#process.pid;
     this.#process.stdin?.on('error', () => {});
+
     const keep = (line: string): void => {
       this.#lines.push(line);
       if (this.#lines.length > MAX_STDERR_LINES) this.#lines.shift();
       options.onLog?.(line);
     };
     createInterface({ input: this.#process.stderr as NodeJS.ReadableStream }).on('line', keep);
+
     this.exited = new Promise((resolve) => {
       // 'close' comes after all output was read.
       this.#process.once('close', (code, signal) => {
@@ -73,6 +79,7 @@ export class Child {
         resolve(this.exit);
       });
     });
+
     this.ready = new Promise((resolve, reject) => {
       createInterface({ input: this.#process.stdout as NodeJS.ReadableStream }).on(
         'line',
@@ -170,6 +177,7 @@ export function managerArgs(
       : members
           .filter((member) => member !== own)
           .map((member) => `${member.name}=127.0.0.1:${portTo(member.serverId)}`);
+
   return [
     'manager',
     '--name',
@@ -216,7 +224,10 @@ export async function allocateManagers(
   return members;
 }
 
-/** Finds a free port below the ephemeral range, so no outgoing connection takes it in a restart. */
+/**
+ * Returns `requested` if that port is free, and otherwise a free port below the ephemeral range. An
+ * outgoing connection could take an ephemeral port while its manager restarts.
+ */
 export async function freePort(taken: Set<number>, requested: number | null): Promise<number> {
   for (let round = 0; round < 200; round += 1) {
     const port = round === 0 && requested !== null ? requested : randomInt(10_240, 32_000);

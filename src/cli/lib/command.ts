@@ -84,7 +84,10 @@ function addClusterOptions(command: Command): Command {
     .hook('preAction', preferLocalAgent);
 }
 
-/** Unless the user has named a cluster, a command means the agent that runs in its folder. */
+/**
+ * Unless the user has named a cluster, a command uses the running agent whose data directory is in
+ * the current folder.
+ */
 function preferLocalAgent(self: Command, acting: Command): void {
   if ([self, acting].some((each) => each.getOptionValueSource('managers') !== 'default')) return;
   if (currentContext() !== null) return;
@@ -145,7 +148,10 @@ export async function forEachConcurrently<Item>(
 
 export const CHANGES_STAY = 'changes that were made stay, and the rest continues';
 
-/** Creates a subcommand that changes each given node or schedule. `done` follows its id. */
+/**
+ * Creates a subcommand that changes each given node or schedule. `done` is the text that is printed
+ * after each id, such as `is paused`.
+ */
 export const createChangeCommand = <Response>(
   noun: 'node' | 'schedule',
   name: string,
@@ -199,12 +205,14 @@ export function resolveTarget(flags: ClusterFlags): Target {
   const { managers, credentials } = resolveCredentials(flags);
   const login = currentContext();
   if (login?.tunnel === undefined) return { managers, credentials };
+
   const { tunnel } = login;
   // Another cluster may have the same private addresses.
   const isSameCluster =
     parseToken(credentials.token ?? '')?.cluster === parseToken(login.token ?? '')?.cluster;
   if (!isSameCluster || !managers.every((address) => login.managers.includes(address)))
     return { managers, credentials };
+
   const redirect = async (address: string) => (await loadTunnel(tunnel)).redirect(address);
   return { managers, credentials: { ...credentials, redirect }, tunnel };
 }
@@ -224,7 +232,10 @@ export async function openTunnel(
 export const getUnreachableHint = async ({ tunnel, managers }: Target): Promise<string> =>
   tunnel === undefined ? getDirectHint(managers) : (await loadTunnel(tunnel)).advice;
 
-/** Somebody who is logged in to a cluster, or has named other machines, does not want a new cluster. */
+/**
+ * The advice for a user without a tunnel who has reached no manager. It suggests starting a new
+ * cluster only if the managers are on this machine and do not belong to a login.
+ */
 function getDirectHint(managers: readonly string[]): string {
   const { current } = readContexts();
   const login = currentContext();
@@ -232,6 +243,7 @@ function getDirectHint(managers: readonly string[]): string {
   const isLocal = (address: string): boolean =>
     !/^https?:/.test(address) ||
     /^(localhost|127\.[\d.]+|\[::1\])$/.test(new URL(address).hostname);
+
   const check = 'Check that the managers are running, and that this machine can reach their ports';
   if (isLogin)
     return `You are logged in to the cluster ${current}. ${check}. To use another cluster, run quorate login, or name its managers with --managers`;
@@ -248,6 +260,7 @@ function resolveCredentials({ managers, tokenFile }: ClusterFlags): Target {
     managers: parseManagerAddresses(managers, '--managers', baseUrlFor(credentials)),
     credentials,
   });
+
   const provided = readCredentials(tokenFile);
   if (isDirectory(managers)) {
     const { address, token } = requireAccess(managers);
@@ -257,6 +270,7 @@ function resolveCredentials({ managers, tokenFile }: ClusterFlags): Target {
       credentials: { ...(token && { token }), ...provided, checkServer },
     };
   }
+
   if (provided.token !== undefined) return toTarget(provided);
   for (const directory of findRunningAgents()) {
     const { address = '', token } = readAccess(directory) ?? {};
@@ -264,17 +278,20 @@ function resolveCredentials({ managers, tokenFile }: ClusterFlags): Target {
     const target = toTarget({ token, checkServer: guardAgentPort(directory, address) });
     if (target.managers.every((each) => each === address)) return target;
   }
+
   const login = currentContext();
   if (login?.token != null) {
     const target = toTarget({ token: login.token });
     if (target.managers.every((address) => login.managers.includes(address))) return target;
   }
+
   return toTarget({});
 }
 
 /**
- * If the default manager is down, adds its local peers to `flags.managers`. Throws QuorateError
- * noLeader if it has none, and an agent of this folder has stopped.
+ * If the default manager is down, adds the other local managers of its cluster to `flags.managers`.
+ * Throws QuorateError noLeader if there are none, and the current folder has an agent that has
+ * stopped.
  */
 export async function replaceStoppedDefault(flags: ClusterFlags): Promise<void> {
   const isDefault = flags.isDefaultCluster === true && flags.managers === DEFAULT_MANAGERS;
@@ -295,10 +312,12 @@ export async function withClient<T>(
   const target = resolveTarget(flags);
   const { managers, credentials } = target;
   const tunnel = await openTunnel(target, timeoutMs);
+
   const getHint = (): string =>
     isDirectory(flags.managers)
       ? `Start the agent of ${flags.managers}, or the program that contains it`
       : (tunnel?.advice ?? getDirectHint(managers));
+
   let hasResponded = false;
   const transport = createHttpTransport({
     ...credentials,
@@ -312,6 +331,7 @@ export async function withClient<T>(
     { managers, requestTimeout: timeoutMs, transport },
     { waitsEndInOutage: true },
   );
+
   const notice = systemClock.after(SILENT_MS, () => {
     const status = client.withoutLeader;
     if (status !== null)
@@ -319,10 +339,12 @@ export async function withClient<T>(
         `no manager leads yet (${status}); trying for ${flags.requestTimeout}${hasResponded ? '' : `. ${getHint()}`}`,
       );
   });
+
   try {
     return await work(client);
   } catch (error) {
-    // A cluster that responds, but lacks a leader, needs no second one.
+    // The hint may suggest starting a cluster, which is wrong if a manager has responded and only
+    // lacks a leader.
     if (error instanceof QuorateError && error.code === 'noLeader' && !hasResponded)
       error.message += ` ${getHint()}.`;
     throw error;

@@ -27,10 +27,13 @@ const FORWARDED = ['accept', 'accept-encoding', 'content-type', 'if-none-match',
 const DROPPED = new Set(['connection', 'keep-alive', 'transfer-encoding', 'set-cookie', 'date']);
 
 /**
- * A proxy on loopback between a browser and the managers. It adds the token of the login, and uses
- * TLS. If a manager fails, it uses another one. Other users and web pages can reach the port, so it
- * accepts only a page that was opened with a key, and has exchanged it for a login. It sets no
- * cookie, which a browser would also send to the servers on all other ports.
+ * A proxy on loopback between a browser and the managers. The proxy adds the token of the login to
+ * each request, and uses TLS. If a manager fails, the proxy tries the next manager.
+ *
+ * Other users and other web pages can reach the proxy's port. So a page must be opened with a key
+ * in its URL, and exchange that key for a credential, which it sends with each request. The
+ * credential is not a cookie, because a browser would also send a cookie to the servers on all
+ * other ports.
  */
 export class DashboardProxy {
   readonly #managers: readonly string[];
@@ -92,20 +95,24 @@ export class DashboardProxy {
         'invalidRequest',
         'the request target must be a path, such as /v1/tasks',
       );
+
     const isRoute = (route: Route): boolean => method === route.method && url === route.path;
     if (isRoute(routes.createLogin)) return this.#logIn(headers.authorization ?? '', reply);
     const isLoggedIn = headers.authorization === loginHeader(this.#secret);
     if (!isLoggedIn && !(method === 'GET' && isPageFile(url))) return sendNotLoggedIn(reply);
     if (isRoute(routes.deleteLogin)) return this.#logOut(reply);
+
     const authorization = isLoggedIn ? this.#authorization : null;
     const body = isLoggedIn ? await readBody(request) : Buffer.alloc(0);
     if (body === null)
       return sendError(reply, 'bodyTooLarge', `the body is larger than ${MAX_BODY_BYTES} bytes`);
+
     let reason = '';
     for (let tries = 0; tries < this.#managers.length; tries++) {
       const manager = this.#managers[this.#managerIndex % this.#managers.length] as string;
       const failed = await this.#forward(manager, request, authorization, body, reply);
       if (failed === null) return;
+
       reason = `${manager}: ${failed.reason}`;
       this.#managerIndex++;
       if (failed.sent && method !== 'GET')
@@ -124,6 +131,7 @@ export class DashboardProxy {
       sendNotLoggedIn(reply);
       return;
     }
+
     if (validity === 'once') this.#keys.delete(authorization);
     reply
       .writeHead(200, { 'content-type': 'application/json', 'cache-control': 'no-store' })
@@ -138,7 +146,10 @@ export class DashboardProxy {
       .end('{}', () => this.#server.closeAllConnections());
   }
 
-  /** Returns null if the manager responded. `sent` means that it may have received the request. */
+  /**
+   * Returns null if the manager has responded. Otherwise `sent` says whether the manager may have
+   * received the request.
+   */
   async #forward(
     manager: string,
     request: IncomingMessage,
@@ -150,6 +161,7 @@ export class DashboardProxy {
     const path = getSocketPath(manager);
     const target = new URL(path === null ? manager : 'http://localhost');
     const secure = target.protocol === 'https:';
+
     const headers = Object.fromEntries(
       FORWARDED.filter((name) => request.headers[name] !== undefined).map((name) => [
         name,
@@ -158,6 +170,7 @@ export class DashboardProxy {
     );
     if (authorization !== null) headers['authorization'] = authorization;
     if (body.length > 0) headers['content-length'] = String(body.length);
+
     let connection: object;
     try {
       connection = secure ? await this.#trust(target.origin) : {};
@@ -169,6 +182,7 @@ export class DashboardProxy {
     } catch (error) {
       return { sent: false, reason: (error as Error).message };
     }
+
     return new Promise((resolve) => {
       const sent = (secure ? secureRequest : plainRequest)(target, {
         ...connection,
@@ -177,6 +191,7 @@ export class DashboardProxy {
         path: request.url,
         headers,
       });
+
       let connected = false;
       const timer = systemClock.after(HEADERS_MS, () =>
         sent.destroy(new Error(`no response within ${HEADERS_MS} ms`)),
@@ -191,6 +206,7 @@ export class DashboardProxy {
         if (socket.connecting) socket.once(secure ? 'secureConnect' : 'connect', send);
         else send();
       });
+
       sent.on('response', (response) => {
         timer.cancel();
         reply.writeHead(

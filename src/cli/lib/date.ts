@@ -16,7 +16,10 @@ export function readDate(header: string | undefined): void {
   aheadMs = Math.abs(offsetMs) < TOLERANCE_MS ? 0 : offsetMs;
 }
 
-/** The cluster's time in milliseconds since 1970, for ages: the local clock can be wrong. */
+/**
+ * The cluster's time in milliseconds since 1970. Use it to compute ages, because the local clock
+ * can be wrong.
+ */
 export const clusterNowMs = (): WallTime => systemClock.wallMs() + aheadMs;
 
 const TIME_OF_DAY = /^([01]?\d|2[0-3]):([0-5]\d)(?::([0-5]\d))?$/;
@@ -24,8 +27,9 @@ const DATE = /^(\d{4}-\d\d-\d\d)(?:[T ](\d\d:\d\d(?::\d\d(?:\.\d+)?)?))?(Z|[+-]\
 const UNIX_SECONDS = /^(0|\d{9,10})(\.\d+)?$/;
 
 /**
- * Parses --since: a duration that counts back from the cluster's time, a date as in RFC 3339, seconds
- * since 1970, or the last time that the clock showed a time of day. Without a zone, a time is local.
+ * Parses --since. The text is a duration that counts back from the cluster's time (`10m`), a date
+ * as in RFC 3339, a number of seconds since 1970, or a time of day (`14:05`), which means its
+ * latest occurrence. A time without a zone is local.
  */
 export function parseSince(text: string): WallTime {
   const time = toTime(text);
@@ -38,10 +42,12 @@ export function parseSince(text: string): WallTime {
 
 function toTime(text: string): number {
   if (UNIX_SECONDS.test(text)) return Number(text) * 1000;
+
   const [, day, time = '00:00', zone = ''] = DATE.exec(text) ?? [];
   // `Date.parse` would turn 30 February into a day in March.
   if (day !== undefined && new Date(day).getUTCDate() !== Number(day.slice(-2))) return Number.NaN;
   if (day !== undefined) return Date.parse(`${day}T${time}${zone.toUpperCase()}`);
+
   const [, hours, minutes, seconds = 0] = TIME_OF_DAY.exec(text) ?? [];
   if (hours === undefined) return clusterNowMs() - parseDurationMs(text);
   const date = new Date(clusterNowMs());

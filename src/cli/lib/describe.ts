@@ -49,13 +49,19 @@ function formatStateNote(task: TaskView): string {
   return task.deadlineMissed ? ' (deadline missed)' : formatConditionNote(task);
 }
 
-/** ` (suspended)`. It follows the state and does not replace it, because scripts search for that. */
+/**
+ * Returns a note such as ` (suspended)`. The note follows the state instead of replacing it,
+ * because scripts search for the state.
+ */
 export function formatConditionNote(task: Parameters<typeof getCondition>[0]): string {
   const condition = getCondition(task);
   return condition === task.state ? '' : ` (${condition})`;
 }
 
-/** In a table the condition replaces the dash, so that later fields keep their position for awk. */
+/**
+ * The NODE cell of a task without a node. It is empty if the state has a note such as
+ * `(suspended)`. awk counts that note as a field, so the later fields keep their positions.
+ */
 export const formatNoNode = (task: Parameters<typeof getCondition>[0]): string =>
   formatConditionNote(task) === '' ? '-' : '';
 
@@ -73,7 +79,7 @@ export function formatDependencies(dependsOn: NonNullable<TaskView['dependsOn']>
   return shown.join(', ') + (more === 0 ? '' : ` and ${formatCount(more)} more`);
 }
 
-/** The options that have a line even with their default. */
+/** The options that are always shown, even if they have their default values. */
 const SHOWN_OPTIONS = [
   'queue',
   'group',
@@ -109,6 +115,7 @@ export function formatTaskDetail(
     ['takes', formatResources(task.resources)],
     ...usage,
   ];
+
   if (task.pendingReason) rows.splice(2, 0, ['reason', task.pendingReason]);
   if (task.retrying !== undefined) {
     const { step, error, failedAt } = task.retrying;
@@ -118,6 +125,7 @@ export function formatTaskDetail(
       sanitize(`${what} failed ${formatDuration(wallMs - failedAt)} ago: ${error}`),
     ]);
   }
+
   if (task.serviceId !== undefined) rows.push(['service', task.serviceId]);
   if (task.workflowId !== undefined) rows.push(['workflow', task.workflowId]);
   if (task.dependsOn !== undefined) rows.push(['depends on', formatDependencies(task.dependsOn)]);
@@ -127,6 +135,7 @@ export function formatTaskDetail(
     rows.push(['preempted', `${pluralize(count, 'time')}, last for ${formatPreemptor(by)}`]);
   }
   if (task.joined !== undefined) rows.push(['ends as', task.joined]);
+
   rows.push(
     ['constraints', sanitize(TASK_ROWS.constraints.format(task.constraints, formatTime)) || 'none'],
     ['timeout', task.timeout === 0 ? 'none' : formatDuration(task.timeout)],
@@ -137,6 +146,7 @@ export function formatTaskDetail(
   );
   for (const [label, text] of formatOtherOptions(task, formatTime, SHOWN_OPTIONS))
     rows.push([label, sanitize(text)]);
+
   const dueAt = Math.max(
     task.runAt,
     task.delay === 0 ? 0 : task.submittedAt + task.delay,
@@ -160,6 +170,7 @@ export function formatTaskDetail(
     ]);
   if (task.progress !== null && task.finishedAt === null)
     rows.push(['progress', formatProgress(task.progress)]);
+
   const result = task.result;
   if (result !== null) {
     if (result.exitCode !== null) rows.push(['exit code', String(result.exitCode)]);
@@ -169,6 +180,7 @@ export function formatTaskDetail(
     const value = result.value === null ? describePayload(result) : stringifyJson(result.value);
     if (value !== null) rows.push(['value', sanitize(value)]);
   }
+
   const omitted = task.kind === 'workflow' ? JOB_LINES : [];
   const parts = [formatFields(rows.filter(([label]) => !omitted.includes(label)))];
   if (task.attempts.length > 0) parts.push(formatAttemptTable(task));
@@ -225,7 +237,10 @@ const formatNodeState = ({ state, paused, slowed, degraded, busyMs }: NodeView):
 const formatNodeMemory = ({ used, capacity }: NodeView): string =>
   `${formatMemory(used.memoryMiB)}/${formatMemory(capacity.memoryMiB)}`;
 
-/** What the machine uses, whereas the columns before them show what tasks have reserved. */
+/**
+ * These columns show what the machine really uses. The columns before them show what tasks have
+ * reserved.
+ */
 const USAGE_COLUMNS: readonly ItemColumn<NodeView>[] = [
   numberColumn('CPU', ({ usage }) =>
     usage?.totalCpuMillis ? `${Math.round((100 * usage.cpuMillis) / usage.totalCpuMillis)}%` : '-',
@@ -241,6 +256,7 @@ export function formatNodeTable(nodes: readonly NodeView[], wallMs: WallTime): s
   const anyDevices = nodes.some(({ devices }) => Object.keys(devices).length > 0);
   const anyFailures = nodes.some(({ recentFailures = 0 }) => recentFailures > 0);
   const anyTokens = nodes.some(({ joinToken }) => joinToken !== null);
+
   const columns: (ItemColumn<NodeView> | false)[] = [
     column('NODE', (node) => node.id),
     column('STATE', formatNodeState),

@@ -31,6 +31,7 @@ export async function withFirstCredentials<
     for (const file of files) file?.drop();
     throw error;
   }
+
   const { directory, clusterId } = created;
   const ca = computeFingerprint(readKeyring(directory)?.cas[0]?.certificate as string);
   const token = createInitialToken(
@@ -41,6 +42,7 @@ export async function withFirstCredentials<
   );
   const recovery = createRecoveryKey();
   saveInitialRecoveryKey(directory, recovery.publicKey);
+
   const [tokenFile, recoveryFile] = files;
   tokenFile?.write(token);
   recoveryFile?.write(recovery.text);

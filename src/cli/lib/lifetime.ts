@@ -53,6 +53,7 @@ export function untilStopped(withParent: boolean): Promise<ShutdownReason> {
         resolve(signal);
       });
     }
+
     if (!withParent) return;
     const ended = (): void => resolve('parent ended');
     process.stdin.on('end', ended).on('error', ended).on('close', ended).resume();
@@ -82,6 +83,7 @@ export async function runService(
   void stopped.then(() => {
     if (isStarting) interruption = exitSoon(EXIT.ok);
   });
+
   try {
     await serve(stopped, () => {
       isStarting = false;
@@ -109,11 +111,15 @@ export function announce(
 /** How long a stop may take beyond the stop timeouts of the tasks. */
 export const STOP_EXTRA_MS = 15_000;
 
-/** Ends the process if it has not stopped after `ms`. */
+/**
+ * Ends the process if it has not stopped after `limit` milliseconds. If `limit` is a function, it
+ * is called again at the deadline, and can extend the wait by returning a higher limit.
+ */
 export function stopWithin(limit: number | (() => number), what: string, elapsedMs = 0): void {
   const ms = typeof limit === 'number' ? limit : limit();
   const timer = setTimeout(() => {
     if (typeof limit !== 'number' && limit() > ms) return stopWithin(limit, what, ms);
+
     printStderr(
       formatErrorMessage(
         'stopTimeout',

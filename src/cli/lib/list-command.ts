@@ -19,7 +19,8 @@ export class ListCommand extends Command {
 
   #addSubcommands(): void {
     const [argument] = this.registeredArguments;
-    // Commander gives an option to the parent that knows it, also after the subcommand.
+    // If the parent knows an option, commander gives the option to the parent, even if it comes
+    // after the subcommand.
     const run = (id?: string) =>
       this.#action?.call(this, ...(argument === undefined ? [] : [id]), this.opts(), this);
 
@@ -62,6 +63,7 @@ export async function printFirst<Item>(
     if (json === true) printJson(item);
     else found.push(item);
   }
+
   if (found.length > 0) print(format(found));
   else if (json !== true && ifEmpty !== undefined) printStderr(ifEmpty);
   return count > max;

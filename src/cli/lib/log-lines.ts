@@ -37,6 +37,7 @@ export class LogLines {
     const lines = (reader.rest + reader.decoder.decode(bytes, { stream: true })).split('\n');
     reader.rest = (lines.at(-1) as string).length > MAX_LINE_CHARS ? '' : (lines.pop() as string);
     reader.time = lines.length > 0 ? time : firstTime;
+
     if (lines.length > 0)
       this.#print(
         stream,

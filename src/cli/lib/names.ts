@@ -7,8 +7,9 @@ import { parseId } from './parse.js';
 import { column, formatItems } from './table.js';
 
 /**
- * Returns the id that a name on the command line means: the name itself if it is an id, or else
- * the only thing that an application calls so. An unknown name is returned as it is.
+ * Returns the id for a name on the command line. If something has exactly that id, the name is
+ * returned. Otherwise `db` means `shop.db`, provided that only one application has a `db`. An
+ * unknown name is returned as it is.
  *
  * With `isRemoval`, the application must be named. Otherwise a removal of `db` that is run twice
  * would also remove `shop.db`.
@@ -28,12 +29,14 @@ export async function resolveId(
   } catch (error) {
     if (!(error instanceof QuorateError && error.code === `${kind}NotFound`)) throw error;
   }
+
   const found: string[] = [];
   for await (const each of api.list()) {
     const id = 'id' in each ? each.id : each.name;
     if (qualify(each.application, id) === name) return id;
     if (toLocalName(each.application, id) === name) found.push(id);
   }
+
   if (found.length > (isRemoval ? 0 : 1))
     throw new UsageError(`${kind} ${name} needs its application: write ${found.join(' or ')}`);
   return found[0] ?? name;

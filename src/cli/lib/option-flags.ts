@@ -112,6 +112,7 @@ export function addFlags(command: Command, flags: readonly Flag[], isPatch = fal
       isRepeated && '; may be repeated',
       usual && ` (default: ${usual})`,
     ];
+
     const value =
       row.syntax !== 'boolean' || (row.default === true && !isPatch)
         ? ` <${placeholderOf(flag)}>`
@@ -144,6 +145,7 @@ export function parseFlags(rows: Rows, values: FlagValues, isPatch = false): obj
         `${other.name} goes with ${required.name} ${placeholderOf(required).toUpperCase()}`,
       );
   }
+
   const options: Record<string, unknown> = {};
   for (const { name, key, path, row, syntax } of given) {
     let parent = options;
@@ -151,6 +153,7 @@ export function parseFlags(rows: Rows, values: FlagValues, isPatch = false): obj
       parent[field] ??= {};
       parent = parent[field] as typeof options;
     }
+
     const value = values[key];
     parent[path.at(-1) as string] =
       isPatch && String(value) === 'none'
@@ -162,7 +165,10 @@ export function parseFlags(rows: Rows, values: FlagValues, isPatch = false): obj
   return options;
 }
 
-/** Throws UsageError if one of these flags was given. `reason` follows its name. */
+/**
+ * Throws UsageError if one of these flags was given. The message is the flag's name, followed by
+ * `reason`.
+ */
 export function rejectFlags(
   flags: readonly Pick<Flag, 'name' | 'key'>[],
   values: FlagValues,
@@ -194,6 +200,7 @@ function parseMount(text: string): object {
     );
   if (!source.startsWith('/') || !target.startsWith('/'))
     throw new UsageError(`--mount ${text}: expected two absolute paths, such as /data:/data`);
+
   return {
     source,
     target,

@@ -7,8 +7,9 @@ import { systemClock } from '../../shared/clock.js';
 const ANSWER_MS = 500;
 
 /**
- * Those of the cluster's `listed` addresses that a command may use beside the `given` ones. If none
- * of the given ones is listed, they may lead into another network, so one of the others must answer.
+ * Returns the addresses that the cluster has `listed`, and that a command may use in addition to
+ * the `given` addresses. If no given address is listed, the user may be going through a proxy into
+ * another network. The listed addresses are then returned only if at least one of them answers.
  */
 export async function findOtherManagers(
   client: Client,
@@ -21,6 +22,7 @@ export async function findOtherManagers(
     (address) => !given.includes(address) && allows(address),
   );
   if (given.some((address) => listed.includes(address))) return others;
+
   let isReachable = false;
   const requests = others.map((address) =>
     client.cluster.getAt(address).then(() => {

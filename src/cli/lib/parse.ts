@@ -46,7 +46,7 @@ export function parseMemoryMiB(text: string, flag: string): number {
   return Math.ceil(bytes / 2 ** 20);
 }
 
-/** The same in bytes. */
+/** Like `parseMemoryMiB`, but returns bytes. */
 export const parseSizeBytes = (text: string, flag: string): number =>
   parseMemoryMiB(text, flag) * 2 ** 20;
 
@@ -104,6 +104,7 @@ export function parseConstraint(text: string): Constraint {
         values,
       };
   }
+
   const equal = /^([^\s!=]+)\s*(!?=)\s*([^\s=]+)$/.exec(trimmed);
   if (equal !== null)
     return {
@@ -111,11 +112,13 @@ export function parseConstraint(text: string): Constraint {
       operator: equal[2] === '=' ? 'in' : 'notIn',
       values: [equal[3] as string],
     };
+
   const presence = /^(!?)([^\s!=,]+)(?:\s+(exists|not\s?exists))?$/i.exec(trimmed);
   if (presence !== null && !(presence[1] === '!' && presence[3] !== undefined)) {
     const absent = presence[1] === '!' || presence[3]?.toLowerCase().startsWith('not') === true;
     return { label: presence[2] as string, operator: absent ? 'notExists' : 'exists' };
   }
+
   throw new UsageError(
     `--constraint ${JSON.stringify(text)}: not understood; write 'zone in a,b', 'zone notin a,b', 'zone=a', 'zone!=a', 'gpu' or '!gpu'`,
   );
@@ -211,6 +214,7 @@ export function parseManagerAddresses(
     .filter((part) => part !== '');
   if (addresses.length === 0)
     throw new UsageError(`${flag}: name at least one manager, such as 127.0.0.1:7101`);
+
   return addresses.map((address) => {
     const whole = parseEndpoint(address) === null ? address : baseUrl(address);
     const url = URL.canParse(whole) ? new URL(whole) : null;

@@ -20,6 +20,7 @@ export async function withPendingSecret(
     configDirectory(),
     `pending-token-${createHash('sha256').update(JSON.stringify(command)).digest('hex').slice(0, 32)}`,
   );
+
   const stored = await readFile(file, 'utf8').catch(() => '');
   const isRepeated = stored.length === SECRET_LENGTH;
   const secret = isRepeated ? stored : randomString(systemRandom, SECRET_LENGTH);
@@ -28,6 +29,7 @@ export async function withPendingSecret(
     await mkdir(configDirectory(), { recursive: true, mode: 0o700 })
       .then(() => writeFile(file, secret, { mode: 0o600 }))
       .catch(() => {});
+
   try {
     await create(secret);
   } catch (error) {

@@ -70,6 +70,7 @@ export class ProgressBar {
       elapsedMs,
       isTerminal(this.#stream) ? terminalWidth(this.#stream) : null,
     );
+
     if (!isTerminal(this.#stream)) {
       this.#stream.write(`${line}\n`);
       return;
@@ -97,6 +98,7 @@ export function formatProgressLine(
   const percent = share === null ? '' : ` ${Math.floor(share * 100)}%`;
   const tail = `${numbers}${percent}  ${formatDuration(elapsedMs)}${note === '' ? '' : `  ${note}`}`;
   if (width === null) return `${label}: ${tail}`;
+
   const barWidth = Math.min(30, width - label.length - tail.length - 5);
   if (share === null || barWidth < 8) return `${label} ${tail}`.slice(0, Math.max(0, width - 1));
   const filled = Math.round(share * barWidth);

@@ -35,7 +35,8 @@ const COLUMNS: readonly ItemColumn<QueueView>[] = [
     recent?.failureRate == null ? '-' : formatPercent(recent.failureRate),
   ),
   numberColumn('OLDEST', formatOldest),
-  // These come last of the numbers, because scripts read the others by their position.
+  // These are the last of the numeric columns, because scripts read the earlier columns by their
+  // positions.
   countPending('suspended'),
   countPending('retrying'),
   numberColumn('ATTEMPTS FAILING', ({ recent }) =>

@@ -18,22 +18,28 @@ async function readPipe(): Promise<string> {
     if (bytes.length > MAX_SECRET_BYTES + '\r\n'.length)
       throw new UsageError(`a secret may have at most ${MAX_SECRET_BYTES} bytes`);
   }
+
   if (!isUtf8(bytes)) throw new UsageError('the value is not text: store it as base64');
-  // `echo` ends a single line. A longer text keeps its end, which a key of OpenSSH needs.
+  // `echo` adds a newline, so that is removed from a single line. A text with several lines keeps
+  // its last newline, because a key of OpenSSH needs it.
   return bytes.toString().replace(/^([^\n]*?)\r?\n$/, '$1');
 }
 
 async function prompt(name: string): Promise<string> {
-  // This turns off the echo of the terminal, and has no output for its own.
+  // Readline turns off the terminal's echo. It has no output stream here, so it does not echo the
+  // input either.
   const reader = createInterface({ input: process.stdin, terminal: true });
   process.stderr.write(`Value of ${name} (hidden): `);
+
   const lines: string[] = [];
-  // The other lines of a pasted text arrive in the same turn.
+  // If several lines are pasted, they arrive in the same turn of the event loop. Closing only after
+  // that turn lets the check below see them.
   reader.on('line', (line) => {
     if (lines.push(line) === 1) setImmediate(() => reader.close());
   });
   await new Promise((resolve) => reader.once('close', resolve));
   process.stderr.write('\n');
+
   if (lines.length > 1 || (lines.length === 1 && reader.line !== ''))
     throw new UsageError('the prompt takes one line: give a longer value on stdin, with < FILE');
   return lines[0] ?? '';

@@ -9,7 +9,10 @@ export interface ServiceManager {
    * them one after the other.
    */
   status(text: string): void;
-  /** While the event loop runs, it extends TimeoutStopSec: the process limits its stop itself. */
+  /**
+   * Reports that the process is stopping. For as long as the event loop runs, systemd's
+   * TimeoutStopSec is extended, because the process has its own deadline for stopping.
+   */
   stopping(): void;
 }
 
@@ -29,6 +32,7 @@ export function serviceManager(environment = process.env): ServiceManager {
     WATCHDOG_PID: watched = String(process.pid),
   } = environment;
   if (socket === undefined || socket === '') return SILENT;
+
   // The shell gets our stderr as descriptor 3. Node.js would make an inherited descriptor 2 blocking
   // for this process too, and a log line would then freeze it while the journal is stuck.
   const script = 'while read -r message; do systemd-notify "$message"; done 2>&3';
@@ -42,6 +46,7 @@ export function serviceManager(environment = process.env): ServiceManager {
   shell.stdin.on('error', () => {});
   // The shell must not keep this process alive after a failed start.
   shell.unref();
+
   const report = (message: string): void => void shell.stdin.write(`${message}\n`);
   // Sent by a timer, so that systemd restarts a process whose event loop is blocked.
   const watchdogMs = watched === String(process.pid) ? Number(watchdogUs) / 1000 : 0;

@@ -6,7 +6,7 @@ export interface Column {
   readonly align?: 'left' | 'right';
   /** On a narrow terminal the text of this column is cut. */
   readonly shrinks?: boolean;
-  /** The most characters, also without a terminal. */
+  /** The maximum width in characters. It applies even if the output is not a terminal. */
   readonly maxWidth?: number;
 }
 
@@ -49,6 +49,7 @@ export function formatTable(
       cut((row[index] ?? '').replace(CONTROL, ' '), max ?? Number.POSITIVE_INFINITY),
     ),
   );
+
   const widths = columns.map((column, index) =>
     lines.reduce(
       (widest, line) => Math.max(widest, displayWidth(line[index] as string)),
@@ -59,6 +60,7 @@ export function formatTable(
   const shrinking = columns.findIndex((column) => column.shrinks === true);
   if (overflow > 0 && shrinking >= 0)
     widths[shrinking] = Math.max(8, (widths[shrinking] as number) - overflow);
+
   const titles = columns.map((column) => colorize(process.stdout, 'bold', column.title));
   return [titles, ...lines]
     .map((line) =>

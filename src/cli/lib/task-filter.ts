@@ -54,6 +54,7 @@ export function addFilterOptions(command: Command, states: readonly TaskView['st
         'only pending tasks that are waiting for this reason. backlog selects all tasks that are due, and delayed selects both scheduled and backoff',
       ).choices(PENDING_FILTERS),
     );
+
   return command
     .addOption(createKindOption())
     .option('--service <id>', 'only instances of this service, such as shop.db')
@@ -91,6 +92,7 @@ export function parseFilter(
       `${JSON.stringify(fingerprint)} is not a fingerprint: take its 12 characters from quorate failures`,
     );
   if (label !== undefined) parsePair(label, '--label');
+
   return omitUndefined({
     kind,
     serviceId: parseOptional(parseId, service, '--service'),
@@ -121,7 +123,8 @@ export async function* search(
 ): AsyncGenerator<TaskView, void, void> {
   let found = 0;
   let lastScannedAt = 0;
-  // Created with the first response. Until then the client reports what it waits for.
+  // The bar is created with the first response. Until then, the client itself reports what it is
+  // waiting for.
   let bar: ProgressBar | null = null;
   const onProgress = (scannedAt: number): void => {
     lastScannedAt = scannedAt;
@@ -130,6 +133,7 @@ export async function* search(
       note: `searched up to ${formatTime(lastScannedAt)}`,
     }));
   };
+
   try {
     for await (const task of client.listTasks(filter, onProgress)) {
       found += 1;

@@ -1,4 +1,7 @@
-/** The flags that describe a task. Those of its options follow from their rows. */
+/**
+ * The flags that describe a task. The flags for its options are derived from the rows of
+ * model/options/.
+ */
 import type { Command } from 'commander';
 import { CONDITIONS } from '../../model/model.js';
 import type { Inputs } from '../../model/options/option.js';
@@ -91,6 +94,7 @@ export const taskDefaults = (flags: TaskFlags): Omit<TaskRequest, 'run' | 'id'> 
 function parseLinks(flags: TaskFlags) {
   const { dependsOn, skipResults, maxParallel, param } = flags;
   if (param !== undefined) throw new UsageError('--param goes with the --file of a workflow');
+
   const links: Pick<TaskRequest, 'dependsOn' | 'array'> = {};
   if (dependsOn === undefined && skipResults === true)
     throw new UsageError('--skip-results goes with --depends-on ID');
@@ -104,6 +108,7 @@ function parseLinks(flags: TaskFlags) {
         );
       return { id: parseId(id, '--depends-on'), on, ...(skipResults && { results: false }) };
     });
+
   const array = parseArray(flags);
   if (array === null && maxParallel !== undefined)
     throw new UsageError('--max-parallel goes with --array, --inputs or --matrix');
@@ -122,6 +127,7 @@ function parseArray({
   const [, from, to] = /^(\d{1,10})-(\d{1,10})$/.exec(array ?? '') ?? [];
   if (array !== undefined && from === undefined)
     throw new UsageError(`--array ${array}: expected FROM-TO, such as 1-5000`);
+
   const lists = matrix?.map((text) => splitPair(text, '--matrix'));
   return {
     ...(array !== undefined && { from: Number(from), to: Number(to) }),
@@ -166,6 +172,7 @@ export function withCommandDefaults(
 ): TaskRequest['run'] {
   if ((run?.type !== 'exec' && run?.type !== 'container') || typeof (run.env ?? {}) !== 'object')
     return run;
+
   const { env, ...options } = defaults;
   const own = Object.entries(options).filter(
     ([name]) => run.type === 'exec' || name in CONTAINER_ROWS,
@@ -181,6 +188,7 @@ function parseRun(
   const { image, handler, input } = flags;
   if (image === undefined)
     rejectFlags(ONLY_CONTAINER_FLAGS, flags, 'is for containers: name an --image');
+
   if (handler !== undefined) {
     if (image !== undefined)
       throw new UsageError('both --image and --handler were given: name one of them');
@@ -195,12 +203,14 @@ function parseRun(
       ...(input !== undefined && { input: parseJson(input, '--input') }),
     };
   }
+
   if (input !== undefined) throw new UsageError('--input is for handlers: name one with --handler');
   if (image !== undefined) {
     rejectFlags(ONLY_PROGRAM_FLAGS, flags, 'is for commands without --image');
     const command = argv.length > 0 && { command: argv };
     return { type: 'container', image, ...command, ...parseFlags(CONTAINER_ROWS, flags) };
   }
+
   if (argv.length === 0)
     throw new UsageError(
       `nothing to run: quorate ${commandName} [flags] -- COMMAND ARGS..., such as 'quorate ${commandName} -- sha256sum /etc/hostname', or name a --handler`,

@@ -77,6 +77,7 @@ export const createBulkCommand = <Flags extends SelectionFlags>(
         throw new UsageError(
           `no task to be ${action.done}: give task ids, or select tasks with --state and any other flags, as in ${action.example}`,
         );
+
       const requested = taskIds.map((each) => parseId(each, 'task'));
       await withClient(flags, async (client) => {
         if (hasFilter) return void (await applyToMatches(client, filter, action, flags));
@@ -86,6 +87,7 @@ export const createBulkCommand = <Flags extends SelectionFlags>(
             action.done,
             flags,
           );
+
         continueOnOutputError(CHANGES_STAY);
         await action.prepare?.(client, requested, flags);
         return forEachId(requested, async (taskId) => {
@@ -105,6 +107,7 @@ export async function applyToMatches<Flags extends SelectionFlags>(
   const { actOnAll, done } = action;
   if (actOnAll !== undefined && flags.dryRun !== true)
     return followBulk(done, flags, (onProgress) => actOnAll(client, filter, flags, onProgress));
+
   const tasks = await find(client, filter, flags.dryRun === true);
   if (flags.dryRun === true) show(tasks, action.done, flags);
   else {
@@ -140,12 +143,14 @@ async function followBulk(
 ): Promise<number> {
   continueOnOutputError(CHANGES_STAY);
   let latest: BulkResult;
-  // It is created with the first response. Until then the client reports what it waits for.
+  // The bar is created with the first response. Until then, the client itself reports what it is
+  // waiting for.
   let bar: ProgressBar | undefined;
   const result = await change((progress) => {
     latest = progress;
     bar ??= new ProgressBar(done, () => toBar(latest.changed, latest.total, latest.rejectedCount));
   }).finally(() => bar?.stop());
+
   for (const { error } of result.rejected.slice(0, MAX_ERRORS_SHOWN))
     printStderr(formatError(error));
   const rejected = result.rejected.map(({ id, error }) => ({
@@ -178,6 +183,7 @@ async function applyToAll<Flags extends SelectionFlags>(
   let done = 0;
   let rejected = 0;
   const bar = new ProgressBar(action.done, () => toBar(done, tasks.length, rejected));
+
   await forEachConcurrently(tasks, async (task) => {
     try {
       const changed = await action.act(client, task.id, flags);

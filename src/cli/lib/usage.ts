@@ -9,7 +9,10 @@ import { numberColumn } from './table.js';
 
 type Figures = TaskUsage | ServiceUsage;
 
-/** For a command that only adds the figures to its output: managers of 0.6.0 have none. */
+/**
+ * Returns the usage, or null if the request fails. This is for commands that only add the figures
+ * to their output, because managers of 0.6.0 cannot report usage.
+ */
 export const tryGetUsage = (client: Client, query: QueryOf<'getUsage'>): Promise<Usage | null> =>
   client.cluster.getUsage(query).catch((error: unknown) => {
     if (error instanceof QuorateError) return null;
@@ -48,6 +51,7 @@ export function describeUsage(usage: TaskUsage): [string, string][] {
   const { cpuMillis, cpuLimitMillis, memoryMiB, memoryLimitMiB, unavailable } = usage;
   if (cpuMillis === null || memoryMiB === null)
     return [['usage', UNAVAILABLE_USAGE[unavailable ?? 'notMeasuredYet'].text]];
+
   const cores = (cpuMillis / 1000).toFixed(2);
   const memory =
     memoryLimitMiB === null

@@ -1,6 +1,7 @@
 /**
- * The worker of `quorate agent --handlers`, in a process of its own. A handler can end its process
- * in ways that no thread contains, such as running out of memory, and must not take a voter along.
+ * Runs the worker of `quorate agent --handlers` in a process of its own. A handler can crash its
+ * whole process even from a thread, for example by running out of memory. That must not also end
+ * the agent's manager, whose vote the cluster may need.
  */
 import { type ChildProcess, fork, spawn } from 'node:child_process';
 import { readFileSync, writeFileSync } from 'node:fs';
@@ -26,7 +27,7 @@ type Report =
       readonly isUsage: boolean;
     };
 
-/** The agent's side. */
+/** The agent's handle on its worker process. `serveAgent` runs at the other end. */
 export class WorkerProcess<Flags> implements AgentWorker {
   nodeId = '';
   readonly failed: Promise<Error>;
@@ -42,6 +43,7 @@ export class WorkerProcess<Flags> implements AgentWorker {
       stdio: ['ignore', 'inherit', 'inherit', 'ipc'],
     });
     this.#child = child;
+
     let reported: Error | null = null;
     this.failed = new Promise((resolve) => {
       child
@@ -50,6 +52,7 @@ export class WorkerProcess<Flags> implements AgentWorker {
           resolve(reported ?? new Error(`its process ended with ${signal ?? `exit code ${code}`}`)),
         );
     });
+
     this.#registered = new Promise((resolve) => {
       // The code of handlers may send messages too, for example to a process manager.
       child.on('message', (message: { readonly quorate?: Report } | null) => {
@@ -65,6 +68,7 @@ export class WorkerProcess<Flags> implements AgentWorker {
             : Object.assign(new Error(report.message), { code: report.code });
       });
     });
+
     if (child.pid !== undefined) killWithThisProcess(child);
     this.#send({ type: 'start', setup, flags });
   }
@@ -78,7 +82,10 @@ export class WorkerProcess<Flags> implements AgentWorker {
     this.#send({ type: 'token', token });
   }
 
-  /** Kills a process that takes longer than its tasks may, for example because a handler blocks. */
+  /**
+   * Stops the worker. Kills its process if that takes longer than its tasks are allowed to, for
+   * example because a handler blocks the event loop.
+   */
   close(options: WorkerCloseOptions = {}): Promise<void> {
     this.#closing ??= this.#stop(options);
     return this.#closing;
@@ -100,7 +107,10 @@ export class WorkerProcess<Flags> implements AgentWorker {
   }
 }
 
-/** A child whose event loop is blocked cannot notice that its agent was killed, so a shell does. */
+/**
+ * Starts a shell that kills the child when this process ends. A child whose event loop is blocked
+ * could not notice by itself that its agent was killed.
+ */
 function killWithThisProcess(child: ChildProcess): void {
   const shell = spawn('/bin/sh', ['-c', 'read -r line || kill -9 "$0"', String(child.pid)], {
     detached: true,
@@ -111,7 +121,10 @@ function killWithThisProcess(child: ChildProcess): void {
   child.once('exit', () => shell.kill('SIGKILL'));
 }
 
-/** The child's side. It ends the process when the worker has ended, whatever handlers have left open. */
+/**
+ * Runs in the worker process, and carries out the agent's requests. Ends the process when the
+ * worker has ended, even if handlers have left timers or sockets open.
+ */
 export function serveAgent<Flags>(
   create: (setup: WorkerSetup, flags: Flags) => Promise<InProcessWorker>,
 ): void {
@@ -120,6 +133,7 @@ export function serveAgent<Flags>(
   let worker: InProcessWorker | null = null;
   let token: string | null = null;
   let isClosing = false;
+
   const run = async (setup: WorkerSetup, flags: Flags): Promise<never> => {
     worker = await create(setup, flags);
     if (token !== null) worker.setToken(token);
@@ -127,6 +141,7 @@ export function serveAgent<Flags>(
     await report({ type: 'registered', nodeId: worker.nodeId });
     throw await worker.failed;
   };
+
   const fail = async (error: Error): Promise<void> => {
     if (isClosing) return;
     await worker?.close({ timeout: 0, keepContainers: true });
@@ -138,6 +153,7 @@ export function serveAgent<Flags>(
     });
     process.exit(1);
   };
+
   const close = async (options: WorkerCloseOptions): Promise<void> => {
     isClosing = true;
     const announce = () =>
@@ -148,6 +164,7 @@ export function serveAgent<Flags>(
     await worker?.close(options);
     process.exit(0);
   };
+
   raiseOomScore();
   // By default, systemd signals all processes of a unit. The agent must get to drain its tasks.
   for (const signal of ['SIGINT', 'SIGTERM', 'SIGHUP'] as const) process.on(signal, () => {});

@@ -24,6 +24,7 @@ export async function readWorkflowFile(
 ): Promise<{ workflow: WorkflowRequest; file: DefinitionFile }> {
   if (argv.length > 0) throw new UsageError('--file and a command were given: name one of them');
   rejectSingleTaskFlags(flags, ['array', 'inputs', 'matrix'], 'the file');
+
   // The parser is loaded only if there is a file.
   const file = new (await import('./config/definition-file.js')).DefinitionFile(path);
   const { didYouMean, nearest } = await import('../../protocol/nearest.js');
@@ -37,6 +38,7 @@ export async function readWorkflowFile(
         : 'unknown field; did you mean tasks?',
     );
   }
+
   const given = param.map((text) => splitPair(text, '--param'));
   const declared = Object.keys(written.parameters ?? {});
   for (const [name] of given)
@@ -45,6 +47,7 @@ export async function readWorkflowFile(
         ['parameters'],
         `--param ${name} is not among them${didYouMean(name, declared)}`,
       );
+
   const { dependsOn, labels, unique, failFast, ...defaults } = taskDefaults(flags);
   const runDefaults = commandDefaults(flags);
   const workflow = {

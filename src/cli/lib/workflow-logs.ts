@@ -38,9 +38,9 @@ export interface WorkflowLogOptions {
 /** How far the log of a task has been read. */
 interface Position {
   next: LogOffset | null;
-  /** Whether it had started at the first `print`. */
+  /** Whether the task had already started at the first call of `print`. */
   readonly isEarlier: boolean;
-  /** null while the task has ended. */
+  /** Null before the task's output is first printed, and again once the task has ended. */
   printer: LogPrinter | null;
 }
 
@@ -54,7 +54,10 @@ interface Batch {
 export const formatMemberId = ({ id, matrix }: WorkflowTask): string =>
   matrix === undefined ? id : `${id} (${sanitize(Object.values(matrix).join(', '))})`;
 
-/** Changes whenever a task that is not running can have new output. */
+/**
+ * A summary of the task's state. A task that is not on a node can have new output only if its mark
+ * has changed.
+ */
 const toMark = ({ state, startedAt, finishedAt }: WorkflowTask): string =>
   `${state} ${startedAt} ${finishedAt}`;
 const isOnNode = ({ state }: WorkflowTask): boolean => state === 'assigned' || state === 'running';
@@ -78,8 +81,9 @@ export class WorkflowLogs {
   }
 
   /**
-   * Prints what is new since the last call, and returns the number of tasks that it looked at.
-   * `onTask` gets each task before its output or, if it has ended, after it.
+   * Prints what is new since the last call, and returns the number of tasks that were looked at.
+   * `onTask` is called before the output of an unfinished task, and after the output of a finished
+   * task.
    */
   async print(onTask: (task: WorkflowTask) => void = () => {}): Promise<number> {
     const ahead: { task: WorkflowTask; batch: Promise<Batch> | null }[] = [];
@@ -89,6 +93,7 @@ export class WorkflowLogs {
       if (batch !== null) await this.#printTask(task, await batch);
       if (task.finishedAt !== null) onTask(task);
     };
+
     let count = 0;
     for await (const task of this.#list(this.#id)) {
       count++;
@@ -98,6 +103,7 @@ export class WorkflowLogs {
       if (ahead.length >= MAX_CONCURRENT_READS) await printNext();
     }
     while (ahead.length > 0) await printNext();
+
     this.#isFirst = false;
     return count;
   }
@@ -106,8 +112,9 @@ export class WorkflowLogs {
   async *#list(id: string): AsyncGenerator<WorkflowTask> {
     const unfinished = new Set<string>();
     for await (const task of this.#client.workflows.listTasks(id)) {
-      // The elements are listed later than the array. By then a dependency may have ended, whose
-      // last lines must come first.
+      // An array's elements are listed by a later request. A dependency that was unfinished in this
+      // list may have ended by then, and its last lines must come first. So the elements wait for a
+      // later call of `print`.
       const hasNews =
         task.finishedAt === null
           ? !task.dependsOn.some(({ id }) => unfinished.has(id))
@@ -127,6 +134,7 @@ export class WorkflowLogs {
       printer: null,
     };
     this.#positions.set(id, position);
+
     const chunks: LogChunk[] = [];
     let bytes = 0;
     try {
@@ -157,6 +165,7 @@ export class WorkflowLogs {
       task.id,
     );
     const { printer } = position;
+
     // A task that keeps writing must not hold up the others.
     const isLast = !this.#options.follow || !isOnNode(task);
     for (let batch = first; ; batch = await this.#read(task)) {
@@ -165,6 +174,7 @@ export class WorkflowLogs {
       if (batch.error !== null) printer.notice(batch.error);
       if (!batch.hasMore || !isLast) break;
     }
+
     if (isLast) printer.flush();
     if (task.finishedAt !== null) position.printer = null;
   }
@@ -181,6 +191,7 @@ export function createLinePrinter(
       stream,
     ),
   );
+
   const notices = new Set<string>();
   let last: Pick<LogChunk, 'epoch'> | null = null;
   const report = (text: string): void => write(`${name}: ${text}`, 'stderr');
@@ -189,6 +200,7 @@ export function createLinePrinter(
     if (!notices.has(text)) report(text);
     notices.add(text);
   };
+
   return {
     push(chunk) {
       if (chunk.missing !== null) return notice(chunk.missing);
@@ -202,7 +214,10 @@ export function createLinePrinter(
   };
 }
 
-/** What a reader must be told before `chunk`, if `last` came before it. */
+/**
+ * Returns the notices to print between the chunks `last` and `chunk`: that a new attempt has begun,
+ * or that bytes are missing.
+ */
 export function describeGaps(chunk: LogChunk, last: Pick<LogChunk, 'epoch'> | null): string[] {
   const { attempt, epoch, nodeId, skipped } = chunk;
   const isNewAttempt = last !== null && last.epoch !== epoch && !chunk.continues;

@@ -80,6 +80,7 @@ export async function followWorkflow(
     note: formatCounts(view),
   }));
   if (isQuiet) bar.stop();
+
   const output =
     logs &&
     new WorkflowLogs(client, id, {
@@ -88,6 +89,7 @@ export async function followWorkflow(
       ...logs,
       ...(signal && { signal }),
     });
+
   const isSmall = view.size <= MAX_FOLLOWED_TASKS;
   const shown = new Map<string, WorkflowTask['state']>();
   const hasFailuresToShow = (): boolean =>
@@ -100,6 +102,7 @@ export async function followWorkflow(
     shown.set(task.id, state);
     bar.log(formatMember({ ...task, state }));
   };
+
   /** Returns the number of tasks that it looked at. */
   const showChanges = async (): Promise<number> => {
     if (output !== undefined) return output.print(showChange);
@@ -110,6 +113,7 @@ export async function followWorkflow(
     }
     return 0;
   };
+
   try {
     for (let count = await showChanges(); view.finishedAt === null; count = await showChanges()) {
       signal?.throwIfAborted();

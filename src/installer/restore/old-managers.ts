@@ -27,10 +27,12 @@ export async function findOldManagers(
     const [, scheme, address, port] = ADDRESS.exec(manager.api) ?? [];
     return address === undefined ? [] : { ...manager, scheme, address, port: Number(port) };
   });
+
   const [direct, open] = await Promise.all([
     Promise.all(targets.map(({ api }) => ask(api))),
     Promise.all(hosts.map((host) => findOpen(host, targets))),
   ]);
+
   return Promise.all(
     targets.map(async ({ name, api, scheme, address, port }, index): Promise<OldManager> => {
       const answers = [direct[index] ?? null];
@@ -40,6 +42,7 @@ export async function findOldManagers(
         answers.push(await ask(`${scheme}://127.0.0.1:${(relay.address() as AddressInfo).port}`));
         relay.close();
       }
+
       const old = answers.filter((answer) => answer !== null && isOld(answer.cluster));
       if (old.length > 0)
         return { name, api, state: old.some((each) => each?.leader) ? 'led' : 'leaderless' };

@@ -48,6 +48,7 @@ export async function readOutcome(
   for (const { id } of (await api.call('listServices')).services)
     if (isStale((await api.call('getService', { params: { id } })).definition))
       stale.push(`service ${id}`);
+
   for (let cursor: string | null | undefined; cursor !== null; ) {
     const page: ResponseOf<'listSchedules'> = await api.call('listSchedules', {
       query: cursor === undefined ? {} : { cursor },
@@ -55,6 +56,7 @@ export async function readOutcome(
     stale.push(...page.schedules.filter(isStale).map(({ id }) => `schedule ${id}`));
     cursor = page.cursor;
   }
+
   const { tasks, paused } = await api.call('getCluster');
   const isPaused = paused.some(({ queue }) => queue === null);
   return { cluster, blockedVolumes, stale, isPaused, pendingTasks: tasks.pending };
@@ -83,6 +85,7 @@ export function describeRestore(record: RestoreRecord, outcome: Outcome): string
       ? 'Be careful with quorate resume. The tasks and services of the copy would do the same things as those of the original cluster.'
       : 'Start the work: quorate resume',
   ].filter((check) => check !== false);
+
   return [
     record.isDrill
       ? `This drill has made an independent copy of cluster ${record.clusterId}, as it was at ${time}. The copy never changes the store. Your commands now go to the copy, unless you have set QUORATE_MANAGERS: quorate login lists your clusters, and quorate login --context NAME switches back.`

@@ -100,6 +100,7 @@ export function checkTarget(situation: Situation, isDrill: boolean): readonly st
   const { reached, unreached, cluster } = situation;
   const refusals = checkReach(situation);
   if (refusals.length > 0) return refusals;
+
   const members = reached.filter(({ facts }) => facts.hasData);
   if (isDrill && members.length > 0)
     return [
@@ -109,11 +110,13 @@ export function checkTarget(situation: Situation, isDrill: boolean): readonly st
     return [
       'The cluster on these machines is running, so a restore would only lose data. Run the command without --restore. To rehearse a restore, use --restore --drill on other machines.',
     ];
+
   const survivors = members.filter(runsManager);
   if (survivors.length > 0)
     return [
       `These managers still have their data, which is newer than any backup: ${listNames(survivors)}. Run the command without --restore, which starts the managers. If too few of them are left to elect a leader, run quorate recover on the machine with the newest data, as docs/operations/runbook.md describes.`,
     ];
+
   return unreached
     .filter(({ name }) => reached.some(({ facts }) => facts.restoring?.founder === name))
     .map(
@@ -167,6 +170,7 @@ export function planRestore(situation: Situation, backup: Omit<RestoreRecord, 'f
         `These workers belong to another cluster than the backup does: ${listNames(strangers)}. Check that you have chosen the right backup. If you have, take these workers out of the file.`,
       ],
     };
+
   const [founder, ...managers] = reached.filter(runsManager) as [Reached, ...Reached[]];
   const workers = reached.filter((machine) => !runsManager(machine));
   return {

@@ -66,6 +66,7 @@ export class Restore {
     this.#options = options;
     this.#file = file;
     this.#backupFile = backup !== undefined && existsSync(backup) ? backup : null;
+
     if (file.backups === null && this.#backupFile === null)
       throw new UsageError(
         `--restore: ${backup === undefined ? '' : `there is no file ${backup}, and `}the cluster's file names no store. Add backups to that file, or name a backup file with --backup`,
@@ -75,6 +76,7 @@ export class Restore {
       throw new UsageError(
         `--lost ${listed.name}: this machine is in the file. If you have reinstalled it, its volumes will be restored without the flag. If it is gone, take it out of the file`,
       );
+
     this.#keys = readRecoveryKeys(recoveryKeyFiles);
     if (this.#keys.length === 0)
       throw new UsageError(
@@ -105,13 +107,16 @@ export class Restore {
         await refuseIfOldClusterIsBack(unfinished, hosts);
       return makePlan(situation);
     }
+
     const { isDrill } = this.#options;
     refuseIfAny(checkTarget(situation, isDrill));
+
     this.#source ??= await (this.#backupFile === null
       ? this.#readStore((store) => fetchFromStore(store, this.#options, this.#keys, folder))
       : openFromFile(this.#backupFile, this.#keys));
     const { name, header } = this.#source;
     const { clusterId, timeline, createdAt } = header;
+
     // The cluster may have moved since an older backup was made, so its newest backup counts too.
     const newest =
       isDrill || !this.usesStore
@@ -119,11 +124,14 @@ export class Restore {
         : await this.#readStore((store) => findNewest(store, clusterId, this.#keys));
     const known = [header, newest?.header ?? header].flatMap(listManagers);
     const managers = [...new Map(known.map((each) => [each.api, each])).values()];
+
     const backup = { backup: name, clusterId, timeline, createdAt, managers, isDrill };
     const plan = planRestore(situation, backup);
     if (isDrill) return plan;
+
     const found = await findOldManagers(hosts, managers, ({ id }) => id === clusterId);
     refuseIfAny(checkOldManagers(found));
+
     const signs = listSignsOfLife(situation, {
       managers: found,
       newestBackupAgeMs: newest && systemClock.wallMs() - newest.createdAt,
@@ -144,7 +152,10 @@ export class Restore {
     }
   }
 
-  /** Ends the run unless the user agrees to the signs of life that the plan has listed. */
+  /**
+   * If the plan has listed signs that the old cluster is alive, asks the user whether that cluster
+   * is off for good. Ends the run unless the user says yes.
+   */
   async confirm(): Promise<void> {
     if (!this.#mayBeAlive || this.#isConfirmed) return;
     this.#isConfirmed = await this.#options.confirm('Is the old cluster off for good?');
@@ -161,10 +172,12 @@ export class Restore {
     const { read, recoveryKey } = this.#source as RestoreSource;
     const host = getHost(founder);
     for (const machine of reached.filter(runsManager)) await getHost(machine).noteRestoring(record);
+
     report(founder, 'restoring the backup');
     if (founder.facts.isDiskMissing) await host.stopIfEmpty();
     await host.install(founder.wanted, null);
     await host.stopIfEmpty();
+
     // A drill that gets no secrets has no use for the key, so the key stays on this computer.
     const needsKey = !record.isDrill || this.#options.withSecrets;
     const { cluster: clusterId, atMostOnce } = await host.restore(

@@ -42,15 +42,18 @@ export async function fetchFromStore(
   const all = (await listBackups(store, clusterId)).filter(({ source }) => source.volume === null);
   const ref = chooseBackup(all, { id, clusterId });
   const series = all.filter(({ source }) => source.clusterId === ref.source.clusterId);
+
   const warning = id == null ? describeLaterBackup(all, ref) : null;
   if (warning !== null) printStderr(`warning: ${warning}`);
   print(`Downloading the backup ${ref.id}, which was made at ${formatTime(ref.createdAt)}.`);
+
   try {
     const backup = await describeBackup(store, ref);
     const recoveryKey = findKey(backup, keys);
     const path = join(folder, 'backup.age');
     await pipeline(readEncrypted(store, backup), createWriteStream(path, { mode: 0o600 }));
     const read = () => Readable.from(decryptBackup(backup, createReadStream(path), keys));
+
     await finished(read().resume());
     const header = await readBackupHeader(ref.id, read());
     return { name: ref.id, header, recoveryKey, read };

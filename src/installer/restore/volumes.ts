@@ -71,6 +71,7 @@ export class LostVolumes {
         .filter(({ name, backup }) => backup !== undefined && !this.#tried.has(name))
         .sort((a, b) => Number(a.backup?.state === 'off') - Number(b.backup?.state === 'off'))[0];
       if (volume === undefined) return errors;
+
       const { name, state, backup } = volume;
       this.#tried.add(name);
       try {
@@ -120,11 +121,13 @@ export class LostVolumes {
     const { clusterId, createdAt } = this.#record;
     // The first page has the newest backups. If the store fails, an earlier error has said so.
     const page = await this.#api.call('listBackups').catch(() => null);
+
     const unknown = new Set<string>();
     for (const { source, createdAt: backedUpAt } of page?.backups ?? [])
       if (source.volume !== null && source.clusterId === clusterId && backedUpAt > createdAt)
         unknown.add(source.volume.name);
     for (const { name } of await this.#list()) unknown.delete(name);
+
     return Array.from(
       unknown,
       (name) =>
@@ -132,15 +135,20 @@ export class LostVolumes {
     );
   }
 
-  /** A mistyped name must fail the run, so that the corrected command is still accepted. */
+  /**
+   * Returns an error for each name from --lost that the cluster does not know. A mistyped name must
+   * fail the run, because the restore then stays unfinished, and the corrected command is accepted.
+   */
   async #checkLostNodes(): Promise<QuorateError[]> {
     const homes = new Set((await this.#list()).map(({ nodeId }) => nodeId));
     const withoutVolumes = this.#options.lostNodes.filter((each) => !homes.has(each));
-    // A copy has forgotten the nodes of the original, so a drill cannot tell a name from a mistake.
+    // The copy that a drill makes has no records of the original's nodes, so a drill cannot tell
+    // whether a name is mistyped.
     if (this.#record.isDrill) {
       for (const id of withoutVolumes) print(`--lost ${id}: no volume is on a node of that name.`);
       return [];
     }
+
     const errors: QuorateError[] = [];
     for (const id of withoutVolumes)
       try {
@@ -171,7 +179,11 @@ export class LostVolumes {
     return `quorate volumes restore ${name} --node ${nodeId}${keys.join('')}`;
   }
 
-  /** Until its lease has run out, a dead node is as ready as it was in the backup. */
+  /**
+   * Waits until each node that has a ready volume, but is not in the file, has either sent a
+   * heartbeat or been declared lost. Until its lease runs out, a dead node still appears as ready,
+   * as it was in the backup.
+   */
   async #waitForOmittedNodes(): Promise<void> {
     const untilMs = systemClock.nowMs() + MAX_LEASE_WAIT_MS;
     const ready = (await this.#list()).filter(({ state }) => state === 'ready');
@@ -185,18 +197,23 @@ export class LostVolumes {
   }
 
   /**
-   * The volume's own node if that is there, and otherwise the first machine of the file that has the
-   * space and suits the volume's services. Each lost node has one of the new machines as its first
-   * choice, so volumes that were together stay together, and the others stay apart.
+   * Chooses the node on which to restore a volume. That is the volume's own node if it is
+   * available. Otherwise it is the first machine of the file that has the space and suits the
+   * volume's services.
+   *
+   * Each lost node has one of the new machines as its first choice. So volumes that shared a node
+   * stay together, and the volumes of different nodes stay apart.
    */
   async #chooseNode({ name, nodeId, state }: VolumeView): Promise<string> {
     if (state !== 'unavailable') return nodeId;
+
     const nodes = this.#options.machines.filter(runsWorker).map((machine) => machine.name);
     const added = nodes.filter(
       (id) =>
         this.#reinstalled.includes(id) && !this.#record.managers.some((old) => old.name === id),
     );
     const turn = Math.max(0, this.#gone.indexOf(nodeId)) % Math.max(1, added.length);
+
     const reasons: string[] = [];
     for (const id of new Set([...added.slice(turn), ...added, ...nodes]))
       try {
@@ -224,6 +241,7 @@ export class LostVolumes {
       params: { id: name },
       query: { nodeId },
     });
+
     const survivor = plan.volumes.find(
       (each) => each.replaces && !lost.some((other) => other.name === each.name),
     );
@@ -237,6 +255,7 @@ export class LostVolumes {
         'volumeConflict',
         `${sanitize(plan.warnings.join('. Also, '))}. If you want the backup, run ${command}`,
       );
+
     for (const each of plan.volumes) this.#tried.add(each.name);
     // The service that loads a dump has the real cluster's environment. A database could then write to
     // the real archive of its log, for example, and a rehearsal must never do that unasked.
@@ -246,6 +265,7 @@ export class LostVolumes {
       );
       return null;
     }
+
     for (const { name: each, backup, ...sizes } of plan.volumes) {
       print(
         backup === null

@@ -46,8 +46,9 @@ export function requireAccess(dataDir: string): AgentAccess {
 }
 
 /**
- * A check for each new connection of a command that uses this agent. Another user can take its port
- * while it restarts, and without TLS only the directory tells whether the agent has it.
+ * Returns a check that a command runs for each new connection to this agent. While the agent
+ * restarts, another user can take its port and would receive the token. Without TLS, only the data
+ * directory shows whether the agent still owns the port.
  */
 export const guardAgentPort =
   (dataDir: string, address: string) =>
@@ -87,7 +88,10 @@ export function findAgents(): string[] {
   }
 }
 
-/** The agents that serve their address. Another user may listen on the port of any other. */
+/**
+ * The agents that are serving their addresses now. The port of any other agent may have been taken
+ * by another user.
+ */
 export const findRunningAgents = (): string[] => findAgents().filter(isServing);
 
 /** At most this many folders of each level are searched, so that a command starts quickly. */
@@ -104,9 +108,10 @@ function listFolders(parent: string): string[] {
 }
 
 /**
- * The data directories of agents, running or not, that are `folder` or lie in it. In the folder of
- * a project they may lie one level deeper. Those of other users are left out: in a shared folder,
- * anybody could otherwise direct commands to an address of their choice.
+ * Finds the data directories of agents, running or not, among `folder` and its subfolders. If
+ * `folder` has a package.json, the search goes one level deeper. The directories of other users are
+ * left out, because anybody with access to a shared folder could otherwise direct commands to an
+ * address of their choice.
  */
 export function findLocalAgents(folder = '.'): string[] {
   const inside = listFolders(folder).slice(0, MAX_FOLDERS);
@@ -121,13 +126,19 @@ export function findLocalAgents(folder = '.'): string[] {
   );
 }
 
-/** The same for agents of one cluster. An agent without TLS has no peers. */
+/**
+ * Returns a value that is equal for all agents of one cluster. An agent without TLS is always alone
+ * in its cluster, so its path is enough.
+ */
 function identifyCluster(dataDir: string): string {
   const token = parseToken(readAccess(dataDir)?.token ?? '');
   return token?.caFingerprint ? token.cluster : toRealPath(dataDir);
 }
 
-/** A running one of `findLocalAgents`, if any. Throws a UsageError if several clusters run. */
+/**
+ * Returns the data directory of a running agent in `folder`, if there is any. Throws a UsageError
+ * if agents of several clusters are running there.
+ */
 export function chooseLocalAgent(folder = '.'): string | undefined {
   const running = findLocalAgents(folder).filter(isServing);
   if (new Set(running.map(identifyCluster)).size > 1)
@@ -148,8 +159,9 @@ export async function refuseStoppedAgent(address: string, folder = '.'): Promise
 }
 
 /**
- * Waits up to `timeoutMs` while the agent that `managers` may mean is starting, as it is in the
- * script `quorate agent ... & quorate run ...`. `defaultAddress` may mean any agent.
+ * Waits up to `timeoutMs` while the agent that `managers` refers to is still starting, as in the
+ * script `quorate agent ... & quorate run ...`. If `managers` is `defaultAddress`, it may refer to
+ * any agent of this user.
  */
 export async function waitForAgent(
   managers: string,
@@ -159,6 +171,7 @@ export async function waitForAgent(
   // With TLS, a command can reach an agent that waits for a quorum, and report that.
   const isStarting = (dataDir: string): boolean =>
     !isServing(dataDir) && readAccess(dataDir)?.address.startsWith('https:') !== true;
+
   for (let waitedMs = 0; waitedMs < timeoutMs; waitedMs += POLL_MS) {
     const starting = findAgents().filter(isStarting);
     const mustWait =

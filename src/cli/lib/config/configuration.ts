@@ -82,6 +82,7 @@ export function configurable<Flags extends ServiceFlags>(
           `turn ${flag} off, even if the environment or the file turns it on`,
         ).hideHelp(),
       );
+
   return command
     .addOption(
       new Option(
@@ -120,6 +121,7 @@ export async function loadConfiguration<Flags>(
   );
   if (entries === null && named !== undefined)
     throw invalidConfig(`--config ${path}: there is no such file`);
+
   const origins = new Map<string, SettingOrigin>();
   const flagNames: Record<string, string> = {};
   const flags: Record<string, unknown> = { ...command.opts(), flagNames };
@@ -129,20 +131,24 @@ export async function loadConfiguration<Flags>(
       origins.set(flag, { kind: 'flag', name: flag, location: null });
       continue;
     }
+
     const provided =
       readFromEnvironment(setting, environment[setting.variable]) ??
       readFromFile(path, key, entries?.get(key));
     if (provided === null) continue;
+
     origins.set(flag, provided.origin);
     const { name, location } = provided.origin;
     flagNames[flag] = location === null ? name : `${location}: ${name}`;
     flags[key] = parseValue(setting.option, flagNames[flag], provided.texts);
   }
+
   // The environment takes precedence, so QUORATE_TOKEN replaces a tokenFile in the file.
   if (origins.get('--token-file')?.kind === 'file' && environment['QUORATE_TOKEN'] !== undefined) {
     origins.delete('--token-file');
     delete flags['tokenFile'];
   }
+
   return { flags: flags as Flags, origins, file: entries === null ? null : path };
 }
 
@@ -182,6 +188,7 @@ function parseValue(option: Option, name: string, texts: readonly string[]): unk
       throw invalidConfig(`${name}: expected true or false, got ${JSON.stringify(text)}`);
     return text.toLowerCase() === 'true';
   }
+
   const { parseArg } = option;
   if (parseArg === undefined) return texts.join(',');
   try {

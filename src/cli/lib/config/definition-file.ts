@@ -1,4 +1,15 @@
-/** The one reader of the files that define workflows, services, queues and schedules. */
+/**
+ * The one reader of the files that define workflows, services, queues and schedules.
+ *
+ * A file is more lenient than the API. For example, a task may say `run: echo hello`, where the API
+ * needs `{ type: 'exec', argv: ['echo', 'hello'] }`. So a file is read in three steps. It is parsed
+ * as YAML. Then `#convert` rewrites the short forms, which gives the template. Finally, for
+ * `quorate apply` only, `#fill` fills variables, env files and source files into the template,
+ * which gives the content.
+ *
+ * The manager validates the content, and reports a mistake by the path of its field. `#find`
+ * follows that path through the YAML, so that the user sees a line and the names used in the file.
+ */
 import { isUtf8 } from 'node:buffer';
 import { readFileSync, statSync } from 'node:fs';
 import { dirname, resolve } from 'node:path';
@@ -31,7 +42,10 @@ const RUN_AS_COMMAND = /^services\/[^/]+(\/beforeRollout|\/healthCheck)?$/;
 const SECTIONS = ['services', 'queues', 'schedules', 'volumes'];
 /** A line that a shell would only split at its spaces. `A=1 program` would set a variable. */
 const PLAIN_WORDS = /^(?!\w+\+?=)[\p{L}\p{N}_@%+=:,./ \t-]*$/u;
-/** Within a word, a variable never adds a word. */
+/**
+ * A variable in a command line. The line is split before variables are filled in, so a value with
+ * spaces never adds a word.
+ */
 const VARIABLE = /\$\{[\w.:+?/@=,-]+\}/g;
 const PARAMETER = /\$\{(\w+)\}/g;
 /** The manager has a lower limit. This one keeps a wrong path from filling the memory. */
@@ -71,7 +85,7 @@ const toManagersVariable = (text: string, path: FieldPath): string =>
         .replaceAll(MANAGERS_MARK, () => MANAGERS_VARIABLE)
     : text;
 
-/** What the file of `apply` needs beyond that of a workflow. */
+/** What is needed to read a file for `quorate apply`. The file of a workflow is read without it. */
 interface ManifestContext {
   readonly variables: NodeJS.ProcessEnv;
   readonly schema: object;
@@ -103,12 +117,14 @@ export class DefinitionFile {
       readText(path),
       (line, reason) => new UsageError(`${this.#name}:${line}: ${reason}`, 'invalidRequest'),
     );
+
     const content = this.#yaml.toJson();
     this.#written = content;
     if (!isFields(content))
       throw this.errorAt([], 'expected the tasks of a workflow, or services, queues or schedules');
     if (manifest && 'tasks' in content)
       throw this.errorAt(['tasks'], `this is a workflow: start it with quorate run --file ${path}`);
+
     const converted = mapFields(omitExtensions(content), (section, name) =>
       SECTIONS.includes(name)
         ? mapFields(section, (each, id) => this.#convert(omitExtensions(each), [name, id]))
@@ -156,6 +172,7 @@ export class DefinitionFile {
       const isFile = path.length === 4 && path[0] === 'services' && path[2] === 'files';
       return isFile && 'source' in filled ? this.#readSource(filled, [...path, 'source']) : filled;
     }
+
     if (typeof value !== 'string' || !value.includes('$')) return value;
     const fail = (reason: string): never => {
       throw this.errorAt(path, reason);
@@ -166,7 +183,9 @@ export class DefinitionFile {
       if (found !== own) this.takenFromDotEnv.add(name);
       return found;
     };
-    // Compose would replace it, so a translated file would get `$PASSWORD` as its password.
+    // `$NAME` without braces is not replaced here, but Compose does replace it. A file that was
+    // translated from Compose would get the text `$PASSWORD` as its password, so the likely cases
+    // are rejected.
     const fillBare = (name: string): string =>
       'name' in root && (path.at(-2) === 'env' || Object.hasOwn(this.#readDotEnv(), name))
         ? fail(`$${name} is not replaced: write \${${name}}, or $$${name} to keep the text`)
@@ -175,6 +194,7 @@ export class DefinitionFile {
       this.needsManagers = true;
       return this.#leaderFillsManagers && takesManagersLater(path) ? MANAGERS_MARK : this.#managers;
     };
+
     const scope = { lookUp, fillBare, getManagers, isDeferred: findDeferred(root, path), fail };
     const text = fillVariables(value, scope);
     // The API takes a number for a label too, but `1.0` and `007` must stay as they are.
@@ -231,6 +251,7 @@ export class DefinitionFile {
         throw this.errorAt(path, `${source}: ${(error as Error).message}`);
       }
     }
+
     const isDeferred = findDeferred(this.#written as Fields, [...parent, 'env']);
     const escaped = mapFields(merged, (text) => escapeDeferred(text as string, isDeferred));
     return { ...service, env: isFields(env) ? { ...(escaped as Fields), ...env } : env };
@@ -243,8 +264,9 @@ export class DefinitionFile {
   }
 
   /**
-   * Adds the file and line to an error of the API that is about a field of `content`. `field` is
-   * where the request has the content, unless that is the whole body.
+   * If an error of the API is about a field of `content`, adds the file and the line to the error.
+   * `field` names the field of the request that held the content, such as `workflow`. Omit it if
+   * the content was the whole body.
    */
   locate(error: unknown, field?: string): unknown {
     if (!(error instanceof QuorateError) || error.path === null) return error;
@@ -260,8 +282,10 @@ export class DefinitionFile {
     const written: (string | number)[] = [];
     for (const key of path) {
       const isShorthand = written.at(-1) === 'run' && key === 'argv' && !isMap(node);
-      // The words of a line have no places of their own.
+      // For a command that is written as one line, the YAML has no node for each word. For the
+      // short form of `run`, it has no `argv` either.
       if (isShorthand || (typeof key === 'number' && isScalar(node))) continue;
+
       const isRun =
         key === 'command' && path[0] === 'services' && this.#yaml.findEntry(node, 'run');
       written.push(isRun ? 'run' : key);
@@ -285,17 +309,20 @@ export class DefinitionFile {
       return value.map((item, index) => this.#convert(item, [...path, index]));
     if (isFields(value) && 'run' in value && RUN_AS_COMMAND.test(path.join('/')))
       return this.#convertRun(value, path);
+
     const isTask = path.at(-1) === 'task' || path.at(-2) === 'tasks';
     if (isTask && path[0] !== 'services' && isFields(value) && 'command' in value) {
       const words = this.#toWords(value['command'], [...path, 'command']);
       throw this.errorAt([...path, 'command'], `write run: ${JSON.stringify(words)}`);
     }
+
     return mapFields(value, (field, key) => this.#convertField(field, path, key));
   }
 
   #convertField(field: unknown, parent: FieldPath, key: string): unknown {
     const path = [...parent, key];
     if (DATA_FIELDS.includes(key)) return field;
+
     if (key === 'parameters')
       return mapFields(field, (text, name) =>
         text === null ? null : this.#toText(text, [...path, name]),
@@ -306,6 +333,7 @@ export class DefinitionFile {
       const { node } = this.#find([...parent.slice(0, -1), 'run', 'type']);
       return isScalar(node) && node.value === 'handler' ? field : this.#toTexts(field, path);
     }
+
     if (['content', 'mode', 'owner'].includes(key) && parent[2] === 'files')
       return this.#toText(field, path);
     if (parent[0] === 'volumes' && BACKUP_COMMANDS.includes(key)) return this.#toTexts(field, path);
@@ -313,6 +341,7 @@ export class DefinitionFile {
     if (key === 'env_file' && parent[0] === 'services') throw this.errorAt(path, 'write envFile');
     if (TEXT_MAPS.includes(key))
       return mapFields(field, (text, name) => this.#toText(text, [...path, name]));
+
     if (!COMMAND_FIELDS.includes(key) || isFields(field)) return this.#convert(field, path);
     const words = this.#toWords(field, path);
     return key === 'run' ? { type: 'exec', argv: words } : words;
@@ -320,9 +349,11 @@ export class DefinitionFile {
 
   #toWords(command: unknown, path: FieldPath): unknown[] {
     if (Array.isArray(command)) return this.#toTexts(command, path) as unknown[];
+
     const line = String(this.#toText(command, path)).trim();
     if (line === '' || command === null)
       throw this.errorAt(path, `it has no command: write ${COMMAND_EXAMPLE}`);
+
     const inShell = `write [sh, -c, ${JSON.stringify(line)}]`;
     if (!PLAIN_WORDS.test(line.replace(this.#manifest ? VARIABLE : PARAMETER, '_')))
       throw this.errorAt(
@@ -335,6 +366,7 @@ export class DefinitionFile {
           path,
           `${name} is not a parameter: add it to parameters and give --param ${name}=VALUE, or ${inShell} to read it from the task's environment`,
         );
+
     return line.split(/\s+/);
   }
 
@@ -343,7 +375,10 @@ export class DefinitionFile {
     return list.map((each, index) => this.#toText(each, [...path, index]));
   }
 
-  /** A number or boolean as it was written, because YAML changes 1.50 and 0640. */
+  /**
+   * Returns a number or boolean as it was written, because YAML would turn 1.50 into 1.5, and 0640
+   * into 640.
+   */
   #toText(value: unknown, path: FieldPath): unknown {
     if (typeof value === 'string') return value;
     const { node } = this.#find(path);
@@ -374,12 +409,14 @@ export function formatFileSchema(schema: object): string {
     const takesRun = 'command' in value && !('type' in value);
     return takesRun ? { run: command, ...(widened as Fields) } : widened;
   };
+
   const $schema = 'http://json-schema.org/draft-07/schema#';
   const root = JSON.parse(JSON.stringify({ $schema, ...schema }, widen));
   const entries = SECTIONS.flatMap((name) =>
     Object.values(root.properties[name]?.patternProperties ?? {}),
   );
   for (const each of [root, ...entries]) each.patternProperties = { '^x-': {} };
+
   const services = root.properties.services?.patternProperties ?? {};
   for (const { properties } of Object.values<{ properties: object }>(services))
     Object.assign(properties, { envFile: ENV_FILE_SCHEMA });

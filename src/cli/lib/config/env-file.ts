@@ -8,13 +8,14 @@ const BLANK = /(?:\s|#.*)*/y;
 const NAME = /(?:export[ \t]+)?([\w.-]+)[ \t]*(?:([=:])[ \t]*|$)/my;
 const QUOTED = /(['"])((?:\\[\s\S]|(?!\1)[^\\])*)\1(?=[ \t]*(?:#|$))/my;
 const UNQUOTED = /(?!['"]).*/y;
-/** A `$` that does not stay as it is. */
+/** Matches a `$` that will be replaced, as in `$NAME`, `${NAME}` or `$$`. */
 const EXPANDED = /\$[${A-Za-z_]/;
 const ESCAPES: Readonly<Record<string, string>> = { n: '\n', r: '\r', t: '\t', $: '$$' };
 
 /**
- * A value can use `variables`, and else earlier lines. `onExpanded` gets the name of each value in
- * which a `$` was replaced. Throws an Error that names the line.
+ * Parses an env file. A variable in a value is looked up in `variables` first, and then in the
+ * earlier lines. `onExpanded` gets the name of each value in which a `$` was replaced. Throws an
+ * Error that names the line.
  */
 export function parseEnvFile(
   content: string,
@@ -33,6 +34,7 @@ export function parseEnvFile(
   const fail = (reason: string): never => {
     throw new Error(`line ${text.slice(0, at).split('\n').length}: ${reason}`);
   };
+
   const lookUp = (name: string) => findVariable(name, variables, values);
   const scope: Scope = {
     lookUp,
@@ -41,6 +43,7 @@ export function parseEnvFile(
       lookUp(name) ?? fail('a $ names a variable that is not set: put the value in single quotes'),
     fail,
   };
+
   const readValue = (name: string): string => {
     const [, quote, inner = ''] = take(QUOTED) ?? [];
     if (quote === "'") return inner.replaceAll("\\'", "'");
@@ -48,11 +51,13 @@ export function parseEnvFile(
       ? inner.replace(/\\([nrt$"\\])/g, (_, letter: string) => ESCAPES[letter] ?? letter)
       : take(UNQUOTED)?.[0].replace(/ #.*/, '').trimEnd();
     if (value === undefined) return fail('a value that begins with a quote must end with it');
+
     const filled = fillVariables(value, scope);
     // Somebody who writes \$ between double quotes knows what will happen.
     if (EXPANDED.test(quote ? inner.replace(/\\./gs, ' ') : value)) onExpanded(name);
     return filled;
   };
+
   for (take(BLANK); at < text.length; take(BLANK)) {
     const [, name = '', separator] = take(NAME) ?? fail('expected NAME=VALUE');
     const value = separator ? readValue(name) : lookUp(name);

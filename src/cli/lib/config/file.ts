@@ -22,6 +22,7 @@ export async function readSettings(
 ): Promise<ReadonlyMap<string, FileSetting> | null> {
   const text = read(path);
   if (text === null || text.trim() === '') return text === null ? null : new Map();
+
   // The parser is loaded only if there is a file.
   const { isAlias, isMap, isScalar, isSeq, YamlFile } = await import('../../../terminal/yaml.js');
   const file = new YamlFile(text, (line, reason) => invalidConfig(`${path}:${line}: ${reason}`));
@@ -30,6 +31,7 @@ export async function readSettings(
     throw file.errorAt(offset, reason);
   };
   const resolved = (node: unknown): unknown => (isAlias(node) ? node.resolve(document) : node);
+
   const root = document.contents;
   const settings = new Map<string, FileSetting>();
   if (root === null || (isScalar(root) && root.value === null)) return settings;
@@ -44,6 +46,7 @@ export async function readSettings(
         offset,
         `there is no setting ${JSON.stringify(name.slice(0, 40))}${didYouMean(name, known)}`,
       );
+
     const toText = (node: unknown): string => {
       const scalar = resolved(node);
       if (!isScalar(scalar))
@@ -53,6 +56,7 @@ export async function readSettings(
       // The original text, because YAML would change 0640 and 1e3.
       return scalar.type === 'PLAIN' ? (scalar.source as string) : String(scalar.value);
     };
+
     const content = resolved(value);
     const texts = isSeq(content)
       ? content.items.map(toText)

@@ -14,7 +14,7 @@ export async function findPeers(address: string, candidates: readonly string[]):
       const result = await transport.call(candidate, 'getCluster', input, {
         timeoutMs: TIMEOUT_MS,
       });
-      // Any program may listen there.
+      // Any program may be listening on that port, so the response can have any shape.
       const managers = result.kind === 'ok' && result.response?.managers;
       return Array.isArray(managers) && managers.some((each) => each?.address === address);
     }),

@@ -9,7 +9,7 @@ type Variables = { readonly [name: string]: string | undefined };
 export const findVariable = (name: string, ...sources: Variables[]): string | undefined =>
   sources.find((each) => Object.hasOwn(each, name))?.[name];
 
-/** What one text may use. */
+/** The variables that one text can use, and how a mistake in the text is reported. */
 export interface Scope {
   lookUp(name: string): string | undefined;
   /** Returns the text for `$NAME`, which has no braces. */
@@ -33,7 +33,10 @@ function matchAt(pattern: RegExp, text: string, index: number): RegExpExecArray 
   return pattern.exec(text);
 }
 
-/** The result is not read again: a value stays as it is, whatever it contains. */
+/**
+ * Replaces the variables in `text`. Their values are not scanned again, so a `$` in a value stays
+ * as it is.
+ */
 export function fillVariables(text: string, scope: Scope, depth = 0): string {
   if (depth > MAX_NESTING) scope.fail(`its variables nest deeper than ${MAX_NESTING} levels`);
   let result = '';
@@ -46,15 +49,20 @@ export function fillVariables(text: string, scope: Scope, depth = 0): string {
   return result + text.slice(done);
 }
 
-/** Returns the value of what begins with the `$` at `at`, and where it ends. */
+/**
+ * Evaluates the expression whose `$` is at the index `at`. Returns its value, and the index after
+ * its end.
+ */
 function readExpression(text: string, at: number, scope: Scope, depth: number): [string, number] {
   const plain = matchAt(PLAIN, text, at);
   if (plain !== null && scope.isDeferred(plain[1] as string)) return [plain[0], PLAIN.lastIndex];
   if (plain?.[0] === MANAGERS_VARIABLE && scope.getManagers !== undefined)
     return [scope.getManagers(), at + MANAGERS_VARIABLE.length];
+
   const bare = matchAt(BARE, text, at);
   if (bare !== null) return [scope.fillBare(bare[1] as string), at + bare[0].length];
   if (text[at + 1] !== '{') return ['$', at + (text[at + 1] === '$' ? 2 : 1)];
+
   const [opening = '', name = '', operator = ''] = matchAt(OPENING, text, at) ?? [];
   const start = at + opening.length;
   const end = operator === '}' ? start : findEnd(text, start);
@@ -70,19 +78,24 @@ function readExpression(text: string, at: number, scope: Scope, depth: number): 
     );
   if (scope.isDeferred(name))
     scope.fail(`${name} is a parameter, and takes no ${operator}: write \${${name}}`);
+
   const value = scope.lookUp(name);
   const isSet = value !== undefined && !(value === '' && operator.startsWith(':'));
   const fillOperand = (): string => fillVariables(text.slice(start, end - 1), scope, depth + 1);
   if (operator.endsWith('+')) return [isSet ? fillOperand() : '', end];
   if (isSet) return [escapeDeferred(value, scope.isDeferred), end];
   if (operator.endsWith('-')) return [fillOperand(), end];
+
   const advice =
     (operator !== '}' && fillOperand()) ||
     `set it, or write \${${name}:-default}, or $\${${name}} for a shell`;
   return scope.fail(`the variable ${name} is ${value === '' ? 'empty' : 'not set'}: ${advice}`);
 }
 
-/** The index after the brace that closes an expression, or 0. If none balances, the last one does. */
+/**
+ * Returns the index after the brace that closes an expression. If the braces are unbalanced, the
+ * last `}` closes the expression. Returns 0 if there is no `}`.
+ */
 function findEnd(text: string, start: number): number {
   for (let index = start, open = 1; index < text.length; index++) {
     if (text[index] === '{') open++;
@@ -92,7 +105,10 @@ function findEnd(text: string, start: number): number {
   return last < start ? 0 : last + 1;
 }
 
-/** Keeps the cluster from filling in what a value happens to contain. */
+/**
+ * A value may happen to contain a text such as `${secrets.KEY}`. This escapes such texts, so that
+ * the cluster does not fill them in later.
+ */
 export const escapeDeferred = (value: string, isDeferred: Scope['isDeferred']): string =>
   value.replace(/\$\{([\w.-]+)\}/g, (all, name: string) => (isDeferred(name) ? `$${all}` : all));
 
@@ -103,7 +119,7 @@ const isSecret = (name: string): boolean => name.startsWith('secrets.');
 /** The fields of a service that can have references. */
 const SERVICE_TEXTS =
   /^(command|entrypoint|env|files\.\d+\.content|(healthCheck|beforeRollout)\.command)(\.|$)/;
-/** Those of a schedule. */
+/** The commands and environments of a schedule's tasks, into which the cluster can fill values. */
 const TASK_TEXTS = /^(task|workflow\.tasks\.\d+)\.run\.(argv|command|entrypoint|env)\./;
 
 /** Whether the leader can fill `${cluster.managers}` into the field at `path` of a file. */
@@ -119,11 +135,13 @@ export function findDeferred(content: object, path: FieldPath): Scope['isDeferre
     Boolean((content as { secrets?: unknown[] }).secrets?.length) &&
     (path[0] === 'services' || TASK_TEXTS.test(path.slice(2).join('.')));
   const isDeclared = (name: string): boolean => takesSecrets && isSecret(name);
+
   if (path[0] === 'services')
     return (name) =>
       SERVICE_TEXTS.test(path.slice(2).join('.')) && (isReference(name) || isDeclared(name));
   // The commands of a dump run in an instance, so they can name that instance's ports and volumes.
   if (path[0] === 'volumes') return (name) => /^(ports|volumes)\./.test(name) && isReference(name);
+
   const names: string[] = [];
   type Section = { readonly [key: string]: Section | undefined };
   let section = content as Section | undefined;
@@ -143,7 +161,10 @@ interface Schema {
   readonly patternProperties?: { readonly [pattern: string]: Schema };
 }
 
-/** A variable gives a text. Converts it if the field at `path` takes a number or a boolean. */
+/**
+ * The value of a variable is always a text. This converts the text if the field at `path` takes a
+ * number or a boolean.
+ */
 export function toFieldType(text: string, root: Schema, path: FieldPath): unknown {
   const expand = (schema?: Schema): Schema[] =>
     schema?.anyOf?.flatMap(expand) ?? (schema ? [schema] : []);
@@ -152,6 +173,7 @@ export function toFieldType(text: string, root: Schema, path: FieldPath): unknow
     schemas = schemas.flatMap(({ items, properties, patternProperties = {} }) =>
       expand(items ?? properties?.[key] ?? Object.values(patternProperties)[0]),
     );
+
   const takes = (...types: string[]): boolean =>
     schemas.some(({ type = '' }) => types.includes(type));
   if (/^-?\d+(\.\d+)?$/.test(text) && takes('integer', 'number')) return Number(text);

@@ -44,6 +44,7 @@ export async function runDemo(
       await wait(everyMs);
     }
   };
+
   await persist(() => configure(client));
   const nextImport = workflowSeries(client, 'import', importRows);
   await Promise.all([
@@ -60,6 +61,7 @@ async function configure(client: QuorateClient): Promise<void> {
   await client.queues.pause('reports');
   await client.apply(MANIFEST);
   await client.apply(STOREFRONT);
+
   // This is rejected if the order from the last start has failed or was cancelled.
   await client.submit(ORDER).catch(() => {});
   // Run them once, so that they show outcomes from the start. This is rejected if a run from the
@@ -99,6 +101,7 @@ function workflowSeries(
       last = Math.max(last, Number(n));
       if (finishedAt === null) unfinished++;
     }
+
     if (unfinished >= MAX_UNFINISHED_WORKFLOWS) return;
     last++;
     await client.workflows.submit({ ...define(last), id: `${name}-${last}` });

@@ -145,11 +145,13 @@ export const createHandlers = ({ isDiskFull }: { readonly isDiskFull: boolean })
       if (attempt > 1) return { chargedCents: cents };
       throw new HttpError(new Response(null, { status: 503, statusText: 'Service Unavailable' }));
     });
+
     const labels = [1, 2].map((parcel) => ({ script: `label ${parcel}`, ms: 1200 }));
     await runChildren(
       'print labels',
       labels.map((input) => ({ name: 'runScript', input, queue: 'default' })),
     );
+
     log('waiting for the warehouse');
     const parcel = await waitForSignal('packed', { timeout: '2d' });
     await step('ship', () => pause(600, { tracking: `DE-${order}` }));

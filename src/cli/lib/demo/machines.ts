@@ -5,7 +5,7 @@ import { packageRoot } from '../../../shared/package.js';
 /** The folder of the demo's handlers and of the program of its services. */
 export const DEMO_DIRECTORY = join(packageRoot(), 'dist/src/cli/lib/demo');
 
-/** Its disk is full. */
+/** The node of the demo that pretends to have a full disk. */
 export const BROKEN_NODE = 'worker-7d9f8c6b5-x2k4p';
 
 /** More flags for each manager. They bound the history, and halve the heartbeats of managers. */

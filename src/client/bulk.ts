@@ -29,7 +29,8 @@ export async function changeAll(
   request: BodyOf<typeof route>,
   onProgress?: (progress: BulkResult) => void,
 ): Promise<BulkResult> {
-  // The first call changes nothing, because its repeat would select tasks anew.
+  // The first call is a dry run that only selects the tasks. If it changed them and its response
+  // was lost, the repeated call would select a different set of tasks.
   for (let body: typeof request = { ...request, dryRun: true }; ; ) {
     const response = await caller.request(route, { body });
     const { total, changed, rejectedCount, cursor } = response;
@@ -39,6 +40,7 @@ export async function changeAll(
     }));
     const result = { total, changed, rejectedCount, rejected };
     onProgress?.(result);
+
     if (cursor === null) return result;
     body = { ...request, cursor };
   }

@@ -48,7 +48,10 @@ type CallInput<Name extends RouteName, Input = RequestInput<Name>> = Partial<Req
       : Part]: Input[Part];
 };
 
-/** Calls routes at the leader, with time limits and retries. A client and its resources share one. */
+/**
+ * Calls routes at the leader, with time limits and retries. A client shares its Caller with its
+ * resources, such as `client.queues`.
+ */
 export class Caller {
   /** The limit for one operation with all its retries, in milliseconds. */
   readonly timeoutMs: number;
@@ -123,7 +126,10 @@ export class Caller {
     }
   }
 
-  /** If an earlier attempt had no response, "not found" means that it succeeded. */
+  /**
+   * Removes a resource. If an earlier attempt got no response, that attempt may have removed the
+   * resource, so "not found" then counts as a success.
+   */
   async remove(
     route:
       | 'deleteBackup'
@@ -144,7 +150,9 @@ export class Caller {
   }
 }
 
-/** JSON would turn NaN and Infinity into null, which silently removes a setting. */
+/**
+ * Throws for NaN and Infinity. JSON would turn them into null, which silently removes a setting.
+ */
 export function checkFinite<Value>(value: Value, path: readonly string[] = []): Value {
   if (typeof value === 'number' && !Number.isFinite(value))
     throw new QuorateError(

@@ -18,6 +18,7 @@ export function findNonJson(value: unknown, levels: number): { path: string; kin
   if (kind !== null) return { path: '', kind };
   if (typeof value !== 'object' || value === null) return null;
   if (levels === 0) return { path: '', kind: `circular, or deeper than ${MAX_JSON_DEPTH} levels` };
+
   // PERF: an input of 128 KiB has thousands of parts, most of them strings and numbers. Two plain
   // loops that pass over those without a call are much faster than one loop for both kinds.
   if (Array.isArray(value)) {
@@ -27,6 +28,7 @@ export function findNonJson(value: unknown, levels: number): { path: string; kin
     }
     return null;
   }
+
   for (const key in value) {
     const part = (value as Record<string, unknown>)[key];
     if (part === undefined || isJsonPrimitive(part) || !Object.hasOwn(value, key)) continue;
@@ -39,13 +41,17 @@ export function findNonJson(value: unknown, levels: number): { path: string; kin
 const isJsonPrimitive = (value: unknown): boolean =>
   typeof value === 'string' || typeof value === 'boolean' || Number.isFinite(value);
 
-/** An instance of a class passes if its fields are all that it holds, as in a DTO. */
+/**
+ * Says what kind of value this is if JSON cannot represent it, or else returns null. An instance of
+ * a class is accepted if it consists only of its fields, like a DTO and unlike a Map or a Date.
+ */
 function describeNonJson(value: unknown): string | null {
   if (typeof value === 'string' || typeof value === 'boolean' || value === null) return null;
   if (typeof value === 'number' || value === undefined)
     return Number.isFinite(value) ? null : String(value);
   if (typeof value !== 'object') return `a ${typeof value}`;
   if (Array.isArray(value)) return null;
+
   const isData =
     typeof (value as { toJSON?: unknown }).toJSON !== 'function' &&
     Object.prototype.toString.call(value) === '[object Object]';

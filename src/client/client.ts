@@ -135,6 +135,7 @@ export class Client<Name extends string = string, Run extends AnyRun = AnyRun> {
     this.tokens = new TokensApi(caller);
     this.ca = new CaApi(caller);
     this.cluster = new ClusterApi(caller);
+
     this.timeoutMs = caller.timeoutMs;
     this.#batcher = new SubmitBatcher({ context: caller.context, ...caller.limitsFor() });
     this.#waiter = new TaskWaiter(caller, waitsEndInOutage);
@@ -183,6 +184,7 @@ export class Client<Name extends string = string, Run extends AnyRun = AnyRun> {
       return Promise.reject(
         new QuorateError('invalidRequest', `tasks: expected an array, got ${describeType(tasks)}`),
       );
+
     return new Promise((resolve, reject) => {
       const results = new Array<SubmitResult>(tasks.length);
       let left = tasks.length;
@@ -190,6 +192,7 @@ export class Client<Name extends string = string, Run extends AnyRun = AnyRun> {
         if (results.some(({ error }) => error !== null)) reject(new TasksRejectedError(results));
         else resolve(results);
       };
+
       if (left === 0) done();
       for (let index = 0; index < tasks.length; index++) {
         this.#enqueue(
@@ -310,6 +313,7 @@ export class Client<Name extends string = string, Run extends AnyRun = AnyRun> {
       timestamps: true,
       signal: true,
     });
+
     const fetchPage = (query: QueryOf<'getLog'>, signal: AbortSignal | undefined) =>
       this.caller.request(
         'getLog',
@@ -372,6 +376,7 @@ export class Client<Name extends string = string, Run extends AnyRun = AnyRun> {
     const input = { params: { id }, body };
     const result = await this.caller.execute('cancelTask', input);
     if (result.kind === 'ok') return result.response;
+
     if (result.ambiguous && result.problem.code === 'taskFinished') {
       // An earlier attempt of this call may have cancelled the task.
       const task = await this.getTask(id);
@@ -503,6 +508,7 @@ export class Client<Name extends string = string, Run extends AnyRun = AnyRun> {
     const { maxTasks = 20_000 } = options;
     if (!(maxTasks >= 1))
       throw new QuorateError('invalidRequest', `maxTasks: expected at least 1, got ${maxTasks}`);
+
     const totals = new ErrorGroupTotals();
     for (let query = toQuery<QueryOf<'listFailures'>>(filter); ; ) {
       const { groups, cursor } = await this.caller.request('listFailures', { query });
@@ -558,6 +564,7 @@ export class Client<Name extends string = string, Run extends AnyRun = AnyRun> {
       body: update as TaskUpdate,
     });
     if (result.kind === 'ok') return result.response;
+
     if (result.ambiguous && result.problem.code === 'taskNotPending') {
       // The task may have started because of an earlier attempt of this call.
       const task = await this.getTask(id);
@@ -660,6 +667,7 @@ export class Client<Name extends string = string, Run extends AnyRun = AnyRun> {
       settle(toRejectedResult('', { code: 'invalidRequest', detail }));
       return;
     }
+
     const prepared = withPayload(task as TaskRequest);
     const bytes = estimateBytes(prepared);
     this.#batcher.add({ task: prepared, bytes, awaitsResult, list, settle, fail });

@@ -45,13 +45,17 @@ export async function waitUntilDrained(
     }
     shown = node.tasks;
     if (node.drainDeadline === 0 && node.stuckTasks === node.tasks) await rejectStuck(source, node);
+
     await sleep(clock, POLL_MS);
     node = await source.nodes.get(node.id);
   }
   return node;
 }
 
-/** Names an instance with data that stays on the node, because its drain has no deadline; or null. */
+/**
+ * Finds an instance that will never leave the node, because it has data there and the drain has no
+ * deadline. Returns a message for the user, or null if there is no such instance.
+ */
 export async function findWriter(source: DrainSource, node: NodeView): Promise<string | null> {
   if (node.drainDeadline !== 0) return null;
   for await (const task of source.listTasks({
@@ -62,6 +66,7 @@ export async function findWriter(source: DrainSource, node: NodeView): Promise<s
     const mount = findSingleWriterMount(task as Pick<TaskTemplate, 'run'>);
     const [volume] = task.volumes;
     if (mount === undefined && volume === undefined) continue;
+
     const data = mount ? `writes to ${mount.source}` : `has volume ${volume?.name}`;
     const { mode, instances } = await source.services.get(task.serviceId as string);
     if (

@@ -15,7 +15,7 @@ export function withTaskId(error: unknown, taskId: unknown): unknown {
   return new QuorateError(code, message, retryAfterMs, { ...(path && { path, reason }), taskId });
 }
 
-/** The result of a task for which no manager has returned one, because it was rejected before. */
+/** Builds the result for a task that was rejected before any manager returned a result for it. */
 export const toRejectedResult = (
   id: string,
   error: NonNullable<SubmitResult['error']>,
@@ -66,10 +66,12 @@ export class TaskFailedError extends Error {
       first?.message ?? text,
       causes.length === 0 ? undefined : { cause: deserializeError(causes) },
     );
+
     this.name = 'TaskFailedError';
     this.code = first?.code ?? getOutcomeCode(task);
     this.taskId = task.id;
     this.#task = task;
+
     const own = this.stack ?? '';
     const frames = own.indexOf('\n    at ');
     const stack = formatErrorChain({ error: text, errors: task.result?.errors ?? [] });
@@ -83,7 +85,10 @@ export class TaskFailedError extends Error {
 }
 shareAcrossCopies(TaskFailedError, 'TaskFailedError');
 
-/** A task can also fail by a deadline while it waits, after an attempt with any outcome. */
+/**
+ * The last attempt can have any outcome, because a task can also miss its deadline while it waits
+ * for the next attempt. Such a task counts as `failed`, unless that attempt timed out or was lost.
+ */
 function getOutcomeCode({ state, attempts }: TaskView): string {
   if (state === 'cancelled') return state;
   const outcome = attempts.at(-1)?.outcome;

@@ -49,6 +49,7 @@ export async function* follow(
       'invalidRequest',
       'the transport of this client cannot read events: it has no method `follow`',
     );
+
   const { after: _, since: _since, ...filter } = query;
   const baseQuery = {
     ...filter,
@@ -56,6 +57,7 @@ export async function* follow(
     ...(follows ? {} : { follow: 'no' as const }),
   };
   const begin = query.since === undefined ? {} : { since: query.since };
+
   let { after } = options;
   let servedAt = clock.nowMs();
   let status = 'no manager was asked';
@@ -64,6 +66,7 @@ export async function* follow(
     if (managers.closed) throw new QuorateError('shuttingDown', 'the client was closed');
     if (clock.nowMs() - servedAt > timeoutMs)
       throw new QuorateError('noLeader', `no manager serves events: ${status}`);
+
     let retryAfterMs = 0;
     const reading = new AbortController();
     const abort = (): void => reading.abort();
@@ -79,6 +82,7 @@ export async function* follow(
         silenceMs: SILENCE_MS,
         signal: reading.signal,
       });
+
       if (result.kind === 'ok') {
         if (managers.addresses.length === 1) void managers.discover(address, SILENCE_MS);
         for await (const line of result.lines) {
@@ -104,6 +108,7 @@ export async function* follow(
       signal?.removeEventListener('abort', abort);
       reading.abort();
     }
+
     await pause(clock, retryAfterMs + jitter(random, PAUSE_MS), signal);
   }
 }

@@ -72,12 +72,14 @@ export async function runCommand(
     onTerminal: true,
     signal: true,
   });
+
   const { stdin = '', terminal, instanceId: wanted } = options;
   const stop = new AbortController();
   const signal = options.signal ? AbortSignal.any([stop.signal, options.signal]) : stop.signal;
   const fail = (error: unknown): void => stop.abort(error);
   // A stream that fails before it is read, such as that of a missing file, must not go unhandled.
   (stdin as Partial<NodeJS.EventEmitter>).on?.('error', fail);
+
   const limits = { ...caller.limitsFor(EXEC_WAIT_MS), signal };
   const body = {
     command,
@@ -86,12 +88,17 @@ export async function runCommand(
   };
   const created = await caller.request('createExec', { params: { id: service }, body }, limits);
   const { id, instanceId } = created;
+
   const toInput = (step: ExecStep) => ({ params: { id }, body: { instanceId, ...step } });
   const send: Send = (step) => caller.request('continueExec', toInput(step), limits).catch(explain);
-  /** The other calls cease while the reader of the output is slow. */
+  /**
+   * Keeps the command's lease alive, because no other calls are made while an output writer is
+   * slow.
+   */
   const keepAlive = async (): Promise<void> => {
     for (; ; await send({})) await pause(caller.context.clock, EXEC_WAIT_MS, signal);
   };
+
   const [stdout, stderr] = [new Collector('stdout'), new Collector('stderr')];
   const writers = { stdout: options.stdout ?? stdout, stderr: options.stderr ?? stderr };
   let resized: Promise<unknown> = Promise.resolve();
@@ -114,7 +121,10 @@ export async function runCommand(
   }
 }
 
-/** Errors that invite a retry would be wrong here, because a part of the command may have run. */
+/**
+ * Turns a temporary error into `execInterrupted`. The original error would invite the caller to
+ * retry, although a part of the command may already have run.
+ */
 function explain(cause: unknown): never {
   if (!(cause instanceof QuorateError) || API_ERRORS[cause.code]?.status < 429) throw cause;
   const detail = `the command was interrupted: its node could not be reached (${cause.code})`;
@@ -126,6 +136,7 @@ async function copyInput(send: Send, source: NonNullable<ExecOptions['stdin']>):
   let from = 0;
   let unsent = Buffer.alloc(0);
   let sending = Promise.resolve();
+
   const sendAll = async (): Promise<void> => {
     while (unsent.length > 0) {
       const data = unsent.toString('base64', 0, EXEC_CHUNK_BYTES);
@@ -134,6 +145,7 @@ async function copyInput(send: Send, source: NonNullable<ExecOptions['stdin']>):
       from = stdinBytes;
     }
   };
+
   // What is read during one call goes into the next, so small chunks do not cost a call each.
   for await (const chunk of chunks) {
     const isIdle = unsent.length === 0;
@@ -144,6 +156,7 @@ async function copyInput(send: Send, source: NonNullable<ExecOptions['stdin']>):
     }
     if (unsent.length >= EXEC_CHUNK_BYTES) await sending;
   }
+
   await sending;
   await send({ stdin: { from, data: '', end: true } });
 }

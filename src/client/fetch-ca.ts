@@ -7,7 +7,7 @@ import { HttpTransport } from './transport.js';
 const TIMEOUT_MS = 5000;
 const MAX_BYTES = 256 << 10;
 
-// A client without TLS starts sooner without this module.
+// Loaded on demand, so that a client without TLS starts sooner.
 const loadCrypto = () => process.getBuiltinModule('node:crypto');
 const parseCertificate = (text: string) => new (loadCrypto().X509Certificate)(text);
 
@@ -32,6 +32,7 @@ export async function fetchCa(
     { timeoutMs: TIMEOUT_MS, signal },
     redirect,
   );
+
   if (result.kind === 'unreachable')
     throw result.permanent === undefined
       ? new Error(result.reason)
@@ -44,12 +45,13 @@ export async function fetchCa(
     );
   if (result.kind === 'rejected')
     throw new Error(`${address} did not return the CAs of its cluster (${result.problem.code})`);
+
   // An untrusted server can send any JSON.
   const certificates: unknown = result.response?.certificates;
   const found = (Array.isArray(certificates) ? certificates : []).find(
     (each) => isCertificate(each) && computeFingerprint(each) === fingerprint,
   );
-  // Only the certificate that was checked: the text could hold more.
+  // Return only the certificate that was checked, because the text could contain further ones.
   if (found !== undefined) return parseCertificate(found).toString();
   throw new QuorateError(
     'certificateUntrusted',

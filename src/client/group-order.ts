@@ -3,7 +3,10 @@ import { AsyncLocalStorage } from 'node:async_hooks';
 import { defaultQueue } from '../model/queue.js';
 import type { TaskRequest } from '../protocol/schemas/tasks.js';
 
-/** Equal for tasks that must keep their order; null without a group. The task may be invalid. */
+/**
+ * Returns a key that is the same for all tasks that must keep their order, or null if the task has
+ * no group. The task has not been validated yet.
+ */
 export function getOrderKey(task: Pick<TaskRequest, 'run' | 'queue' | 'group'>): string | null {
   if (typeof task?.group !== 'string' || task.group === '' || !task.run) return null;
   return `${String(task.queue || defaultQueue(task.run))}/${task.group}`;
@@ -15,9 +18,12 @@ type Submit<Result> = (onQueued: () => void) => Promise<Result>;
 /** Marks the code that the middleware of a submit runs. */
 const inMiddleware = new AsyncLocalStorage<{ isQueued: boolean }>();
 
-/** Keeps that order through asynchronous middleware and schemas, by passing them one at a time. */
+/**
+ * Keeps the submits of a group in order although middleware and input schemas can be asynchronous.
+ * Only one submit of each group passes through them at a time.
+ */
 export class GroupOrder {
-  /** For each key with submits on their way: resolves when the last is queued or refused. */
+  /** For each key with pending submits, resolves when the last submit is queued or refused. */
   readonly #last = new Map<string, Promise<void>>();
   readonly #hasMiddleware: boolean;
 
@@ -29,10 +35,14 @@ export class GroupOrder {
     return this.#last.size === 0;
   }
 
-  /** Calls `submit` when all earlier submits with the key are queued or refused: at once if they are. */
+  /**
+   * Calls `submit` when all earlier submits with this key have been queued or refused. If there are
+   * no such submits left, the call is synchronous.
+   */
   inTurn<Result>(key: string | null, submit: Submit<Result>): Promise<Result> {
     // A middleware that submits a task of its own would otherwise wait for itself.
     if (key === null || inMiddleware.getStore()?.isQueued === false) return submit(() => {});
+
     const previous = this.#last.get(key);
     const turn = { isQueued: false };
     let release!: () => void;
@@ -44,6 +54,7 @@ export class GroupOrder {
       };
     });
     this.#last.set(key, queued);
+
     // PERF: the first use of an AsyncLocalStorage slows all promises of the process.
     const start = () =>
       this.#hasMiddleware ? inMiddleware.run(turn, submit, release) : submit(release);

@@ -12,7 +12,7 @@ export function getGiveUpOptions(
   result: Pick<SubmitResult, 'id' | 'existing' | 'isCreator'>,
   hasGeneratedId: boolean,
 ): GiveUpOptions | null {
-  // Such a task also does the work of the tasks that it has replaced.
+  // A `coalesce` task must go on, because it also does the work of the tasks that it has replaced.
   if (typeof unique === 'object' && unique?.onConflict === 'coalesce') return null;
   if (result.isCreator) return { unlessJoined: true };
 
@@ -31,6 +31,6 @@ export const withoutCallerId = <Request extends { readonly callerId?: string }>(
   ...request
 }: Request) => request;
 
-/** The task that does the work of a coalesced one, or null. */
+/** If this task was replaced by coalescing, returns the id of its replacement. Otherwise null. */
 export const getSuccessor = ({ state, unique, replacedBy }: TaskView): string | null =>
   state === 'cancelled' && unique?.onConflict === 'coalesce' ? replacedBy : null;

@@ -1,6 +1,9 @@
 import { getSocketPath } from './unix-socket.js';
 
-/** Which of the addresses that managers name may get a credential (docs/decisions/proxies.md). */
+/**
+ * Managers tell a client the addresses of other managers. This policy decides which of those
+ * learned addresses may be sent a credential (docs/decisions/proxies.md).
+ */
 export interface AddressPolicy {
   /** Whether only the given addresses are used. */
   readonly isFixed: boolean;
@@ -10,9 +13,13 @@ export interface AddressPolicy {
 const isHttps = (address: string): boolean => /^https:/i.test(address);
 
 /**
- * A learned address is never weaker than the given ones. If those all have TLS, it needs TLS too.
- * The system's CAs also vouch for hosts outside the cluster, so under them nothing is learned.
- * A manager on a Unix socket is alone, and its own path is wrong under a bind mount.
+ * A learned address must never be less secure than the addresses that the user has given:
+ *
+ * - If all given addresses use TLS, a learned address must use TLS too.
+ * - If that TLS relies on the system's CAs, nothing is learned, because those CAs also vouch for
+ *   hosts outside the cluster.
+ * - If all given addresses are Unix sockets, nothing is learned either. Such a manager has no
+ *   peers, and the path that it reports for itself is wrong under a bind mount.
  */
 export function createAddressPolicy(
   given: readonly string[],

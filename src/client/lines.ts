@@ -26,6 +26,7 @@ export class LineQueue<Line> implements AsyncIterable<Line>, AsyncIterator<Line>
       resolve({ done: false, value: line });
       return;
     }
+
     this.#queued.push(line);
     if (!this.#full && this.#queued.length - this.#index >= MAX_QUEUED_LINES) {
       this.#full = true;
@@ -55,6 +56,7 @@ export class LineQueue<Line> implements AsyncIterable<Line>, AsyncIterator<Line>
       }
       return Promise.resolve({ done: false, value });
     }
+
     if (this.#ended) return Promise.resolve({ done: true, value: undefined });
     return new Promise((resolve) => {
       this.#waiting = resolve;

@@ -9,7 +9,7 @@ export interface List<Item> extends Promise<Item[]>, AsyncIterable<Item> {}
 
 interface ListOptions<Item> {
   readonly limit?: number | undefined;
-  /** Identifies an item that two pages can have. The array keeps its later version. */
+  /** Identifies items that can appear on two pages. The array keeps the later version of each. */
   readonly keyOf?: ((item: Item) => string) | undefined;
 }
 
@@ -24,6 +24,7 @@ export function createList<Page, Item>(
     const detail = `limit: expected an integer of at least 1, got ${limit}`;
     throw new QuorateError('invalidRequest', detail);
   };
+
   const collect = async (): Promise<Item[]> => {
     const found = new Map<string | number, Item>();
     for await (const page of open())
@@ -33,11 +34,13 @@ export function createList<Page, Item>(
       }
     return [...found.values()];
   };
+
   let collected: Promise<Item[]> | undefined;
   const all = (): Promise<Item[]> => {
     collected ??= collect();
     return collected;
   };
+
   return {
     [Symbol.toStringTag]: 'List',
     // biome-ignore lint/suspicious/noThenProperty: a real promise would also load a list that is only iterated

@@ -132,6 +132,7 @@ export class LocalTransport implements Transport {
     const { signal, timeoutMs } = options;
     if (this.#isClosed) return unreachable(false, 'closed');
     if (signal?.aborted === true) return unreachable(false, 'aborted');
+
     return new Promise((resolve) => {
       const settle = (result: Result): void => {
         this.#pending.delete(id);
@@ -144,6 +145,7 @@ export class LocalTransport implements Transport {
       const timer = this.#clock?.after(timeoutMs, () =>
         settle(unreachable(true, `no response within ${Math.round(timeoutMs)} ms`)),
       );
+
       signal?.addEventListener('abort', onAbort);
       this.#pending.set(id, settle);
       this.#post(request);

@@ -10,9 +10,9 @@ import { type AddressPolicy, createAddressPolicy } from './learned-address.js';
 import { getSocketPath } from './unix-socket.js';
 
 /**
- * While no leader is known, all managers are asked every SEARCH_MS, and after SEARCH_FAST_MS at
- * growing intervals. An election takes some hundred milliseconds, and with short intervals a client
- * finds the new leader some ten milliseconds later.
+ * While no leader is known, all managers are asked every SEARCH_MS. After SEARCH_FAST_MS, the
+ * interval grows up to MAX_SEARCH_MS. An election takes a few hundred milliseconds, and the short
+ * interval lets a client find the winner within tens of milliseconds.
  */
 const SEARCH_MS = 30;
 const MAX_SEARCH_MS = 500;
@@ -23,7 +23,7 @@ const SEARCH_FAST_MS = 3000;
  */
 const BUSY_SEARCH_MS = 1500;
 
-/** A slow manager gets longer, because each timeout costs it a new connection with a handshake. */
+/** A slow manager gets a longer timeout, because each timeout costs it a new TLS handshake. */
 const PROBE_TIMEOUT_MS = 1000;
 const MAX_PROBE_TIMEOUT_MS = 4000;
 /** A probe that has timed out keeps its connection until this long after its start. */
@@ -46,7 +46,7 @@ interface ManagerState {
   readonly address: string;
   /** False for an address that a manager has named. */
   readonly isGiven: boolean;
-  /** Whether it has ever answered a probe as a manager of this cluster. */
+  /** Whether this address has ever answered a probe as a manager of this cluster. */
   hasAnswered: boolean;
   /** Whether a manager has named this address, which therefore is not that of a proxy. */
   isNamed: boolean;
@@ -94,6 +94,7 @@ function checkAddress(address: string): void {
     throw new AddressError(
       `managers: ${JSON.stringify(address)} is not the base URL of a manager, such as http://127.0.0.1:7101`,
     );
+
   // The address is not in the message, because the password would end up in logs.
   if (url.username !== '' || url.password !== '')
     throw new AddressError(
@@ -113,7 +114,16 @@ export function checkAddresses(addresses: readonly string[]): void {
     throw new AddressError('managers: give at least one address, such as http://127.0.0.1:7101');
 }
 
-/** Tracks the managers, finds the leader, and chooses the manager for the next call. */
+/**
+ * Tracks the managers, finds the leader, and chooses the manager for the next call.
+ *
+ * Calls go to `target`. When the target fails, `find` sends *probes* (`getLeader` requests) to all
+ * managers until one of them names a leader. Some managers will still name the leader that has just
+ * failed, so that answer is distrusted for a moment unless its term is newer.
+ *
+ * An address is either *given* by the user, or *learned* from a manager. A learned address may be
+ * unreachable from this network, so it gets calls only after it has answered a probe.
+ */
 export class Managers {
   /** The leader, or a follower that has forwarded a call. null while no leader is known. */
   target: string | null = null;
@@ -146,6 +156,7 @@ export class Managers {
     this.#transport = options.transport;
     this.#clock = options.clock;
     this.#random = options.random;
+
     checkAddresses(options.addresses);
     this.#policy = createAddressPolicy(options.addresses, options.transport.usesSystemCas === true);
     for (const address of options.addresses) this.#getState(address, true);
@@ -156,7 +167,7 @@ export class Managers {
     return [...this.#managers.keys()];
   }
 
-  /** The addresses that get calls. A learned one gets only probes until it has answered. */
+  /** The addresses that get calls. A learned address gets only probes until it has answered. */
   get usable(): string[] {
     return [...this.#managers.values()].filter(isUsable).map(({ address }) => address);
   }
@@ -181,7 +192,10 @@ export class Managers {
     return [...this.#managers.values()].filter(isUsable).every(({ isForeign }) => isForeign);
   }
 
-  /** The only address, until it fails. It forwards calls, so the first need not wait for a probe. */
+  /**
+   * The client's only address, or null if there are several or that address has failed. Any manager
+   * forwards calls to the leader, so the first call can go there without waiting for a probe.
+   */
   get entry(): string | null {
     const [only] = this.#managers.values();
     return this.#managers.size === 1 && only?.failedAt === Number.NEGATIVE_INFINITY
@@ -209,13 +223,16 @@ export class Managers {
       this.#transport.call(address, 'getCluster', input, { timeoutMs }),
       this.cluster === null && this.check(),
     ]);
+
     // A wrong address may belong to any HTTP server.
     if (result.kind === 'ok' && Array.isArray(result.response?.managers))
       this.learn(result.response.managers.map((each) => each.address));
     return result.kind === 'rejected' ? result.problem.code !== 'overloaded' : result.kind === 'ok';
   }
 
-  /** A client with one address would fail with that manager, so it asks once for the others. */
+  /**
+   * Asks once for the other managers if the client has only one address, and so cannot fail over.
+   */
   async discoverOnce(address: string, timeoutMs: number): Promise<void> {
     if (this.#hasDiscovered || this.#managers.size > 1) return;
     this.#hasDiscovered = true;
@@ -253,6 +270,7 @@ export class Managers {
       manager.failedAt = this.#clock.nowMs();
       manager.failedTerm = this.term;
     }
+
     if (this.target === address) {
       this.target = null;
       this.#leaderLostAt ??= this.#clock.nowMs();
@@ -264,17 +282,23 @@ export class Managers {
     const manager = this.#managers.get(address);
     if (manager === undefined) return;
     manager.status = `not reached (${reason})`;
-    // A proxy chooses another manager itself, and probes would use up its rate limit.
+
+    // A proxy at the only usable address has reported the error. Do not search for a leader: the
+    // proxy chooses another manager by itself, and probes would use up its rate limit.
     if (retryAfterMs !== undefined && this.usable.length === 1) {
       this.#probeLearned();
       return;
     }
+
     this.failed(address, manager.status);
     manager.unreachableAt = this.#clock.nowMs();
     manager.permanent = permanent ?? null;
   }
 
-  /** Returns a permanent error if all managers were unreachable after `startedAt`, one for good. */
+  /**
+   * Returns a permanent error if every manager has been found unreachable since `startedAt`, and at
+   * least one of them for a reason that no retry can fix, such as an untrusted certificate.
+   */
   permanentErrorSince(startedAt: number): Problem | null {
     let rejection: Problem | null = null;
     for (const manager of this.#managers.values()) {
@@ -293,6 +317,7 @@ export class Managers {
   find(timeoutMs: number | null): Promise<string | null> {
     if (this.target !== null || this.closed)
       return Promise.resolve(this.closed ? null : this.target);
+
     return new Promise((resolve) => {
       const waiter: Waiter = { startedAt: this.#clock.nowMs(), resolve, timer: null };
       if (timeoutMs !== null) {
@@ -371,6 +396,7 @@ export class Managers {
       this.#polling = false;
       return;
     }
+
     const nowMs = this.#clock.nowMs();
     this.#leaderLostAt ??= nowMs;
     for (const manager of this.#managers.values()) void this.#probe(manager);
@@ -435,11 +461,13 @@ export class Managers {
     manager.isForeign = false;
     manager.unreachableAt =
       result.kind === 'unreachable' ? this.#clock.nowMs() : Number.NEGATIVE_INFINITY;
+
     if (result.kind === 'unreachable') {
       manager.status = `not reached (${result.reason})`;
       manager.permanent = result.permanent ?? null;
       this.#wake(null, ({ startedAt }) => this.permanentErrorSince(startedAt) !== null);
-      // No process listens there. It needs time to start, and failed connects are expensive.
+      // Pause the probes, because no manager is listening there. A manager needs time to start, and
+      // failed connects are expensive.
       if (!result.sent || result.retryAfterMs !== undefined)
         manager.nextProbeAt = this.#clock.nowMs() + jitter(this.#random, CONNECT_BACKOFF_MS);
     } else if (result.kind === 'rejected')
@@ -462,7 +490,7 @@ export class Managers {
     }
   }
 
-  /** The first cluster to respond counts. Only a newer timeline of that cluster replaces it. */
+  /** The client stays with the first cluster that responds, and follows it to newer timelines. */
   #isOurs(cluster: ClusterRef): boolean {
     const order = this.cluster === null ? 'newer' : compareClusters(this.cluster, cluster);
     if (order === 'newer') {
@@ -480,6 +508,7 @@ export class Managers {
       (this.#leaderLostAt === null || nowMs - this.#leaderLostAt < TERM_RESET_MS)
     )
       return;
+
     const named = this.#learnNamed(leader);
     // The leader's own response will free the probe's connection. A call that did not wait for that
     // response would open a second connection, and so would every other client of the crowd.
@@ -488,15 +517,17 @@ export class Managers {
     const isDirect = named !== null && (named === reporter || named.hasAnswered);
     let distrustMs = named === reporter ? DISTRUST_SELF_MS : DISTRUST_OTHERS_MS;
     if (!isDirect) {
-      // A given leader was asked at the same moment, and has until the next round to answer.
+      // If the leader has a given address, it was probed together with the reporter. Give the
+      // leader until the next round to answer for itself.
       if (named?.isGiven && named.probing && !reporter.hasAnswered) return;
-      // The reporter forwards calls until the leader has answered.
+      // Until the leader has answered a probe, calls go to the reporter, which forwards them.
       if (named !== null) void this.#probe(named);
       if (this.target !== null && term === this.term) return;
       // The longer forwarding has failed, the longer the pause before the next try.
       const failingMs = reporter.failedAt - (this.#leaderLostAt ?? nowMs);
       distrustMs = Math.min(DISTRUST_OTHERS_MS, Math.max(DISTRUST_SELF_MS, failingMs));
     }
+
     const manager = isDirect ? named : reporter;
     if (term <= manager.failedTerm && nowMs - manager.failedAt < distrustMs) return;
     this.term = term;

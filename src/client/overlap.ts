@@ -60,16 +60,19 @@ export class OverlappingTransport implements UnaryTransport {
     const startedAt = clock.nowMs();
     // A request without a set is answered at once, even if it asks to wait.
     const waitMs = input.body.set === undefined ? 0 : Number(input.query.wait ?? 0);
+
     return new Promise((resolve) => {
       /** The oldest copy comes first. */
       const open: AbortController[] = [];
       let { body } = input;
       let unconfirmed = 0;
       let timer: Timer | null = null;
+
       const abortAll = (): void => {
         timer?.cancel();
         for (const copy of open) copy.abort();
       };
+
       const planCopy = (delayMs: number): void => {
         timer?.cancel();
         timer = clock.after(delayMs, () => {
@@ -78,12 +81,14 @@ export class OverlappingTransport implements UnaryTransport {
           else timer = clock.after(RENEW_MS - delayMs, () => managers.closed || send());
         });
       };
+
       const onResult = (copy: AbortController, result: Result): void => {
         const index = open.indexOf(copy);
         if (index < 0) return;
         const overtaken = open.splice(0, index + 1).slice(0, -1);
         for (const each of overtaken) each.abort();
         if (overtaken.length > 0) this.#budgetFullAt = Number.NEGATIVE_INFINITY;
+
         const isEmpty = result.kind === 'ok' && result.response.results.length === 0;
         if (isEmpty && open.length > 0 && clock.nowMs() < startedAt + waitMs) {
           body = { set: result.response.set };
@@ -91,17 +96,20 @@ export class OverlappingTransport implements UnaryTransport {
           planCopy(RENEW_MS);
           return;
         }
+
         abortAll();
         open.length = 0;
         options.signal?.removeEventListener('abort', abortAll);
         resolve(result);
       };
+
       const send = (): void => {
         const elapsedMs = clock.nowMs() - startedAt;
         // The open copies are about to time out.
         if (open.length > 0 && elapsedMs + FIRST_COPY_MS >= options.timeoutMs) return;
         // The oldest copy stays, because it may be receiving large results over a slow link.
         if (open.length === MAX_OPEN_COPIES) open.splice(1, 1)[0]?.abort();
+
         const copy = new AbortController();
         open.push(copy);
         const query =
@@ -110,8 +118,10 @@ export class OverlappingTransport implements UnaryTransport {
         void transport
           .call(address, 'pollWaits', { ...input, query, body }, limits)
           .then((result) => onResult(copy, result));
+
         planCopy(Math.min(RENEW_MS, FIRST_COPY_MS * 2 ** Math.max(0, unconfirmed++ - 1)));
       };
+
       options.signal?.addEventListener('abort', abortAll);
       send();
       if (options.signal?.aborted === true) abortAll();

@@ -59,7 +59,7 @@ export class ConnectionPool {
   #connecting = 0;
   /** Whether the latest TLS handshake has taken longer than SLOW_HANDSHAKE_MS. */
   #isSlow = false;
-  /** Before this time, requests share the connections that a slow manager has. */
+  /** Until this time, requests share the existing connections to a slow manager. */
   #nextConnectAt = 0;
   #wakeTimer: Timer | null = null;
   #closed = false;
@@ -78,6 +78,7 @@ export class ConnectionPool {
       throw new Error(`${address} must begin with http:// or https://`);
     this.#options = options;
     this.#free = maxConnections ?? Number.POSITIVE_INFINITY;
+
     // PERF: without a server name, the agent tests whether the host is an IPv6 address, and compiling
     // that pattern takes a tenth of a short command's time. `#connect` sets the real name.
     const shared = { servername: '' } as AgentOptions;
@@ -133,13 +134,17 @@ export class ConnectionPool {
     }
   }
 
-  /** A manager that is slow to shake hands gets one new connection at a time, with pauses. */
+  /**
+   * Whether a request may start now. If a manager's TLS handshakes are slow, new connections to it
+   * are opened one at a time, with pauses in between.
+   */
   #canStart(): boolean {
     if (this.#free === 0) return false;
     // Long polls and streams hold their connections, so they cannot take turns.
     if (!this.#isSlow || !this.#hasShortCalls || Object.keys(this.agent.freeSockets).length > 0)
       return true;
     if (this.#connecting > 0) return false;
+
     const { clock } = this.#options;
     const pauseMs = this.#nextConnectAt - clock.nowMs();
     if (pauseMs <= 0 || this.#sockets.size === 0 || this.#closed) return true;
@@ -147,7 +152,10 @@ export class ConnectionPool {
     return false;
   }
 
-  /** Ends a request that has timed out. A slow manager may still respond, which saves the connection. */
+  /**
+   * Ends a request that has timed out. A slow manager gets LINGER_MS more, because the connection
+   * can be reused if the response still arrives.
+   */
   giveUp(request: ClientRequest): void {
     if (!this.#isSlow || request.socket == null) request.destroy();
     else {
@@ -173,6 +181,7 @@ export class ConnectionPool {
 
   async #connect(): Promise<Socket> {
     if (this.#socketPath !== null) return this.#connectLocally(this.#socketPath);
+
     const { trust, clock, connectTimeoutMs } = this.#options;
     // Commands that need no TLS do not load it.
     const tls = this.url.protocol === 'https:' ? process.getBuiltinModule('node:tls') : null;
@@ -180,6 +189,7 @@ export class ConnectionPool {
     const { redirect } = this.#options;
     const redirected = redirect && (await redirect(this.url.origin));
     if (this.#closed) throw new Error('closed');
+
     const host = this.url.hostname.replace(/^\[|\]$/g, '');
     const port = Number(this.url.port || (tls === null ? 80 : 443));
     const target = redirected ?? { host, port };
@@ -189,11 +199,12 @@ export class ConnectionPool {
       connect(target);
     this.#sockets.add(socket);
     socket.setNoDelay().on('close', () => this.#sockets.delete(socket));
+
     const limit = (ms: number) =>
       clock.after(ms, () => socket.destroy(new Error(`no connection within ${ms} ms`)));
     let timer = limit(connectTimeoutMs);
-    // The handshake now waits for the manager, and giving it up would waste that manager's work.
-    // If its request ends first, the connection serves a later one.
+    // Once TCP is connected, allow more time for the TLS handshake, because giving up would waste
+    // the manager's work. If the request times out first, a later request can use the connection.
     if (tls !== null && this.#options.awaitsSlowHandshakes)
       socket.once('connect', () => {
         timer.cancel();
@@ -208,6 +219,7 @@ export class ConnectionPool {
           this.#nextConnectAt = clock.nowMs() + 2 * tookMs;
         });
       });
+
     return new Promise<Socket>((resolve, reject) => {
       socket.on('error', reject).once(tls === null ? 'connect' : 'secureConnect', () => {
         const refusal = this.#options.checkServer?.(this.url.origin) ?? null;

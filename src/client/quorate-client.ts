@@ -131,6 +131,7 @@ export class QuorateClient<
     const { middleware = [] } = options;
     if (!Array.isArray(middleware) || middleware.some((each) => typeof each !== 'function'))
       throw new QuorateError('invalidRequest', 'middleware: expected an array of functions');
+
     const ownTransport =
       options.transport === undefined
         ? createHttpTransport(options.token === undefined ? {} : { token: options.token })
@@ -181,8 +182,9 @@ export class QuorateClient<
   ): Promise<SubmitResult[]> {
     if (isOptions(options)) return rejectOptions('submitMany', options);
     if (!Array.isArray(tasks)) return super.submitMany(tasks as never);
+
     const all = tasks.map((task) => this.#withId(task));
-    // PERF: no promise for each task, unless something can delay or reject one here.
+    // PERF: avoid a promise for each task, unless this client could delay or reject a task.
     if (
       this.#handlers === null &&
       this.#middleware.length === 0 &&
@@ -190,6 +192,7 @@ export class QuorateClient<
       all.every(hasJsonInput)
     )
       return super.submitMany(all);
+
     // Each task waits until the one before is queued, so that slow middleware keeps the order.
     let previous: Promise<unknown> | undefined;
     const pending = all.map((task) => {
@@ -207,6 +210,7 @@ export class QuorateClient<
       result.then(proceed, proceed);
       return result;
     });
+
     const results = await Promise.all(pending);
     if (results.some(({ error }) => error !== null)) throw new TasksRejectedError(results);
     return results;
@@ -238,7 +242,8 @@ export class QuorateClient<
       id: rest.id ?? this.#newId(),
       ...(signal && { callerId: this.#newId() }),
     };
-    // These need to know of the commit at once.
+    // Cancelling, progress and middleware all need to know at once that the task is committed.
+    // Without them, the manager may hold its response until the task has a result.
     const isObserved =
       signal !== undefined || onProgress !== undefined || this.#middleware.length > 0;
     const submitted = await this.#submitHandler(name, input, request, !isObserved);
@@ -311,12 +316,14 @@ export class QuorateClient<
     const submitted = new Promise<SubmittedWorkflow>((resolve) => {
       settle = resolve;
     });
+
     const collect = async (task: TaskWithId): Promise<void> => {
       if (this.#middleware.length === 0) {
         await this.#check(task);
         tasks.push(task as TaskWithId<Run>);
         return;
       }
+
       // Each `next` of a middleware resolves once the whole workflow is stored.
       const fullId = `${id}:${task.id}`;
       await new Promise<unknown>((proceed, reject) => {
@@ -328,6 +335,7 @@ export class QuorateClient<
         passes.push(this.#submit({ ...task, id: fullId }, { deliver }).then(proceed, reject));
       });
     };
+
     const send = async (): Promise<SubmittedWorkflow> => {
       for (const task of workflow.tasks ?? []) await collect(task);
       return sendWorkflow({ ...workflow, id, tasks });
@@ -376,6 +384,7 @@ export class QuorateClient<
       const middleware = this.#middleware[index];
       if (middleware !== undefined)
         return middleware(task, (changed) => this.#submit(changed, options, index + 1));
+
       const send = (): Promise<SubmitResult> => {
         options.onQueued?.(task);
         return (
@@ -442,6 +451,7 @@ function checkScheduleOptions(options: unknown): void {
       'invalidRequest',
       "schedule: the options are missing. They are the fourth argument, after the handler's input, so pass null if there is no input: schedule('nightly', 'report', null, { cron: '0 2 * * *' })",
     );
+
   const names = [...Object.keys(SCHEDULE_ROWS), ...Object.keys(REQUEST_ROWS)];
   for (const name of Object.keys(options)) {
     const plain = name.toLowerCase().replace(/[^a-z]/g, '');
@@ -455,7 +465,7 @@ function checkScheduleOptions(options: unknown): void {
   }
 }
 
-/** Not the index that `tasks.map(submit)` passes. */
+/** Only objects count as options, because `tasks.map(submit)` passes an index in their place. */
 const isOptions = (value: unknown): value is object => typeof value === 'object' && value !== null;
 
 async function rejectOptions(method: string, options: object): Promise<never> {
@@ -463,7 +473,7 @@ async function rejectOptions(method: string, options: object): Promise<never> {
   throw new QuorateError('invalidRequest', detail);
 }
 
-/** False also if the task has several inputs, which need the whole check. */
+/** Whether the input is valid JSON. An array with `inputs` gives false, as it needs `#check`. */
 function hasJsonInput(task: TaskWithId): boolean {
   try {
     if (task.run.type === 'handler') checkJsonInput(task.run.name, task.run.input);

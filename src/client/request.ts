@@ -34,6 +34,7 @@ export function encodeRequest<Name extends RouteName>(
       return rejected('invalidRequest', detail);
     }
   }
+
   try {
     return { kind: 'request', method, target: encodeTarget(name, input), body, label };
   } catch {
@@ -58,6 +59,7 @@ export function encodeTarget(
   let target = routes[name].path.replace(/:([^/]+)/g, (_, parameter: string) =>
     encodeURIComponent(String(params[parameter])),
   );
+
   const query = input.query as Record<string, unknown>;
   let separator = '?';
   for (const key of Object.keys(query)) {

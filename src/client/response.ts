@@ -50,6 +50,7 @@ const UNKNOWN_CA_CODES: ReadonlySet<string> = new Set([
 export function toPermanentProblem(error: unknown, address: string): Problem | null {
   if (!(error instanceof Error)) return null;
   if (error instanceof QuorateError) return errorToProblem(error);
+
   const code = 'code' in error ? String(error.code) : '';
   if (PLAINTEXT_RESPONSE.test(error.message))
     return problem(
@@ -90,6 +91,7 @@ export function parseResponse<Name extends RouteName>(
       return rejected('internal', detail);
     }
   }
+
   if (!isProblemDocument(text)) {
     // The proxy may have passed the request on before it failed.
     if (isPathFailure(status) || (status === 404 && hasServed))
@@ -103,6 +105,7 @@ export function parseResponse<Name extends RouteName>(
         `${label}: the body is too large for a proxy: raise the body size limit of the proxy`,
       );
   }
+
   const rejection = parseProblem(label, status, text);
   return rejection.code === 'wrongScheme'
     ? neverReachable(rejection)

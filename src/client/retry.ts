@@ -33,9 +33,12 @@ export type OperationResult<Name extends RouteName> =
 const CHECK_LEADER_MS = 750;
 /** At an overloaded cluster a long wait is normal, and the checks of all clients would add load. */
 const BUSY_CHECK_LEADER_MS = 3000;
-/** After this long without a leader any manager is called: it may reach one that we cannot. */
+/**
+ * If no leader is found within this time, the call goes to any manager. That manager may be able to
+ * reach a leader that the client cannot reach.
+ */
 const FIND_MS = 1000;
-/** The same at an overloaded cluster, whose managers are asked less often. */
+/** Replaces FIND_MS while the cluster is overloaded, because probes are then less frequent. */
 const BUSY_FIND_MS = 3000;
 /** An overloaded manager should refuse a call with a short timeout within this time. */
 const REFUSAL_MS = 1000;
@@ -73,30 +76,36 @@ export async function execute<Name extends RouteName>(
   const leaderless =
     routes[name].where === 'local' ||
     (input.query as { readonly consistency?: string }).consistency === 'stale';
+
   let ambiguous = false;
   let { ambiguousSince } = limits;
   let sentAt = startedAt;
   let overloads = 0;
   let code: ErrorCode = 'noLeader';
   let last = 'no manager names a leader';
+
   for (let attempt = 0; ; attempt++) {
     limits.signal?.throwIfAborted();
     if (ambiguous) ambiguousSince ??= sentAt;
     const repeatedSince = SUBMITS.has(name) ? ambiguousSince : undefined;
-    // A first call is sent before any manager has named its retry window.
+    // The first attempt may have been sent before any probe. Learn the managers' retry window
+    // before repeating a submit.
     if (repeatedSince !== undefined && managers.cluster === null) await managers.check();
+
     const findMs = managers.isBusy ? BUSY_FIND_MS : FIND_MS;
     const address =
       managers.target ??
       managers.entry ??
       (leaderless ? null : await managers.find(Math.min(findMs, deadlineAt - clock.nowMs()))) ??
       managers.next();
+
     if (managers.closed) throw new QuorateError('shuttingDown', 'the client was closed');
     const leftMs = deadlineAt - clock.nowMs();
     if (leftMs <= 0 && attempt > 0) break;
     if (leftMs <= 0 && managers.target === null && !leaderless) break;
     const permanent = managers.permanentErrorSince(startedAt);
     if (permanent !== null) return { kind: 'rejected', problem: permanent, ambiguous };
+
     sentAt = deadlineAt - leftMs;
     if (repeatedSince !== undefined)
       checkRetryWindow(sentAt - repeatedSince, managers.retryWindowMs);
@@ -110,6 +119,7 @@ export async function execute<Name extends RouteName>(
       limits.signal,
     );
     if (result.kind === 'ok' || result.kind === 'rejected') managers.hasResponded = true;
+
     if (result.kind === 'ok') {
       if (!leaderless) managers.succeeded(address);
       if (managers.target !== null) void managers.discoverOnce(managers.target, limits.attemptMs);
@@ -121,6 +131,7 @@ export async function execute<Name extends RouteName>(
       last = `${address}: had not responded when another manager became the leader`;
       continue;
     }
+
     let waitMs = 0;
     if (result.kind === 'unreachable') {
       // An abort says nothing about the manager.
@@ -128,6 +139,7 @@ export async function execute<Name extends RouteName>(
       // The time for which this process was stopped, as by Ctrl-Z, is not an outage of the cluster.
       const lateMs = clock.nowMs() - sentAt - attemptMs;
       if (isLongPoll && lateMs > STOPPED_MS) deadlineAt += lateMs + STOPPED_MS;
+
       if (attempt === 0 || leftMs >= FAIR_ATTEMPT_MS || clock.nowMs() < deadlineAt) {
         last = `${address}: ${result.reason}`;
         managers.markUnreachable(address, result);
@@ -147,6 +159,7 @@ export async function execute<Name extends RouteName>(
           void managers.discoverOnce(address, limits.attemptMs);
         return { kind: 'rejected', problem: rejection, ambiguous };
       }
+
       last = `${address}: ${rejection.code}: ${rejection.detail}`;
       code = rejection.code === 'overloaded' ? 'overloaded' : 'noLeader';
       if (rejection.code === 'overloaded') {
@@ -165,12 +178,15 @@ export async function execute<Name extends RouteName>(
         if (rejection.code === 'outcomeUnknown') ambiguous = true;
       }
     }
-    // find() paces the calls that need a leader. The others pause after each round.
+
+    // Calls that need a leader already wait in find(). Other calls pause each time they have tried
+    // all managers.
     if (leaderless && (attempt + 1) % managers.usable.length === 0)
       waitMs = Math.max(waitMs, jitter(context.random, 100));
     if (waitMs > 0)
       await pause(clock, Math.min(waitMs, Math.max(0, deadlineAt - clock.nowMs())), limits.signal);
   }
+
   limits.signal?.throwIfAborted();
   const summary = `${routes[name].method} ${routes[name].path} did not succeed within ${limits.timeoutMs} ms. Last: ${last}. Managers: ${managers.summary()}.`;
   if (isWrite(name) && ambiguous)
@@ -205,7 +221,10 @@ function shortenWait<Input extends { readonly query: unknown }>(
 }
 
 const SUBMITS: ReadonlySet<RouteName> = new Set(['submitTask', 'submitTasks', 'submitWorkflow']);
-/** The rest of the retry window is left for the repeat to reach the log. */
+/**
+ * A submit is repeated only within this share of the retry window. The rest of the window leaves
+ * time for the repeated submit to reach the log.
+ */
 const USABLE_WINDOW_SHARE = 0.9;
 
 /** After the retry window, a task may have run and been forgotten, and a repeat would run it again. */
@@ -238,7 +257,10 @@ export function overloadBackoffMs(random: Random, earlier: number, retryAfterMs 
 
 type AttemptResult<Name extends RouteName> = RequestResult<Name> | { readonly kind: 'moved' };
 
-/** One attempt. Ends early on a new leader: a connection to a dead one can stay half-open. */
+/**
+ * Makes one attempt. The attempt ends early with `moved` if another manager becomes the leader,
+ * because the connection to a dead leader can stay open without ever responding.
+ */
 function attemptAt<Name extends RouteName>(
   context: RetryContext,
   address: string,
@@ -255,6 +277,7 @@ function attemptAt<Name extends RouteName>(
     signal === undefined ? { timeoutMs } : { timeoutMs, signal },
   );
   if (timeoutMs <= CHECK_LEADER_MS || managers.hasNoChoice) return pending;
+
   return new Promise((resolve) => {
     let responded = false;
     let { term } = managers;
@@ -262,8 +285,10 @@ function attemptAt<Name extends RouteName>(
     const checkLeader = async (): Promise<void> => {
       await managers.check(address);
       if (responded) return;
+
       term ||= managers.term;
-      // A shorter way to the same leader is no reason to send a call twice.
+      // The target also changes when the client switches from a forwarding follower to the leader
+      // itself. That alone is no reason to send the call a second time.
       const isStuck = managers.term !== term || managers.isSilent(address);
       if (isStuck && managers.target !== null && managers.target !== address)
         resolve({ kind: 'moved' });
@@ -304,6 +329,7 @@ export function pause(clock: Clock, ms: number, signal?: AbortSignal): Promise<v
       resolve();
       return;
     }
+
     const done = (): void => {
       timer.cancel();
       signal?.removeEventListener('abort', done);

@@ -53,6 +53,7 @@ export async function waitForRollout(
   let service = await getService();
   const version = given ?? service.rollout.failure?.version ?? service.version;
   const { failureCount } = service;
+
   for (;;) {
     signal?.throwIfAborted();
     onProgress?.(service);
@@ -63,6 +64,7 @@ export async function waitForRollout(
       const text = `${counts.updated} of ${counts.desired} instances of version ${service.version} are healthy after the timeout, and the cluster keeps trying`;
       throw new RolloutError('rolloutIncomplete', service, blocked ? `${text}; ${blocked}` : text);
     }
+
     await sleep(clock, POLL_MS);
     const last = service;
     service = await getService().catch((error: unknown) => {
@@ -72,11 +74,12 @@ export async function waitForRollout(
   }
 }
 
-/** Throws RolloutError if it has ended badly. */
+/** Whether the rollout of `version` is complete. Throws RolloutError if it has failed. */
 function hasEnded(service: ServiceView, version: number): boolean {
   const { rollout, counts, state } = service;
   const { failure } = rollout;
   if (state === 'removing') throw new RolloutError('rolloutFailed', service, 'it is being removed');
+
   if (failure?.version === version) {
     const isBack = rollout.state === 'rolledBack';
     // A rollback that is itself in trouble is not waited for.
@@ -84,6 +87,7 @@ function hasEnded(service: ServiceView, version: number): boolean {
       service.blocked !== null ||
       service.instances.some((each) => each.state === 'failed' && each.version === service.version);
     if (rollout.state === 'rollingBack' && !isStuck) return false;
+
     const isTask = failure.instanceId === service.beforeRolloutTaskId;
     const hasOnlyWaited =
       failure.instanceId === null &&
@@ -98,6 +102,7 @@ function hasEnded(service: ServiceView, version: number): boolean {
       rollout.state === 'failed'
         ? stays
         : `it ${isBack ? 'was' : 'is being'} rolled back to version ${service.version}`;
+
     const subject = isPreflight
       ? `Its preflight on node ${failure.nodeId}:`
       : `${isTask ? 'Task' : 'Instance'} ${failure.instanceId}:`;
@@ -105,6 +110,7 @@ function hasEnded(service: ServiceView, version: number): boolean {
     const text = `version ${version} has failed, and ${outcome}. ${cause} ${failure.reason}`;
     throw new RolloutError('rolloutFailed', service, text, failure.instanceId);
   }
+
   if (service.version !== version) {
     const text = `version ${service.version} has replaced version ${version} meanwhile`;
     throw new RolloutError('rolloutFailed', service, text);
@@ -121,6 +127,7 @@ function rejectCrashLoop(service: ServiceView): void {
     ),
   );
   if (failure === undefined) return;
+
   const { instanceId, reason } = failure;
   const text = `its instances keep failing, and the cluster keeps starting them. Instance ${instanceId}: ${reason}; quorate logs ${instanceId} has its output`;
   throw new RolloutError('rolloutFailed', service, text, instanceId);

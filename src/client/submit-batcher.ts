@@ -25,17 +25,26 @@ export interface Submission {
 const MAX_BATCH_TASKS = 1000;
 const MAX_BYTES = 4 << 20;
 /**
- * An attempt gets the time that its bytes need at this rate (512 kbit/s) in addition. On a slow link
- * between the managers, a second copy would queue behind the first, and take even longer.
+ * The timeout of an attempt is extended by the time that its bytes need at this rate (512 kbit/s).
+ * On a slow link between the managers, an early retry would only queue behind the first attempt,
+ * and take even longer.
  */
 const SLOW_BYTES_PER_MS = 64;
-/** With fewer tasks in flight a request does not wait, which keeps single submits fast. */
+/**
+ * While fewer tasks than this are in flight, a request is sent at once, so lone submits are fast.
+ */
 const BATCHING_THRESHOLD = 4;
 /** How long a request waits for results. Longer tasks are polled, which costs them little. */
 const RESULT_WAIT_MS = 500;
-/** Requests that wait hold back no others, so their tasks have a limit of their own. */
+/**
+ * Requests that wait for results do not count towards BATCHING_THRESHOLD, so the number of their
+ * tasks needs a separate limit.
+ */
 const MAX_AWAITED_TASKS = 128;
-/** Each holds a connection. Further runs get their results through the client's wait set. */
+/**
+ * Limits the requests that wait for results, because each holds a connection. Further calls of
+ * `run` get their results through the client's wait set.
+ */
 const MAX_AWAITING_REQUESTS = 8;
 
 export interface SubmitBatcherOptions {
@@ -45,10 +54,13 @@ export interface SubmitBatcherOptions {
 }
 
 /**
- * Sends concurrent submits in one request. Tasks that arrive while enough others are in flight go
- * with the next one, in order. There is no timer: a request leaves when the event loop has finished
- * the work at hand, so that calls in one loop share it. Requests can overtake each other, so only one
- * at a time has tasks of a group.
+ * Combines concurrent submits into one request. While BATCHING_THRESHOLD or more tasks are in
+ * flight, new tasks are queued, and go with the next request in their order. There is no timer. A
+ * request is sent when the event loop has finished its current work, so the submits of one `for`
+ * loop share a request.
+ *
+ * Requests can overtake each other. To keep a group in order, its tasks are therefore in only one
+ * request at a time.
  */
 export class SubmitBatcher {
   readonly #options: SubmitBatcherOptions;
@@ -56,12 +68,15 @@ export class SubmitBatcher {
   #queue: Submission[] = [];
   /** The number of tasks in requests without a response yet. */
   #inFlight = 0;
-  /** The same for requests that wait for results. */
+  /** The number of tasks in requests that wait for results. They are not part of `#inFlight`. */
   #awaited = 0;
   #awaitingRequests = 0;
-  /** It grows while such requests end early, so a client of long tasks holds only one. */
+  /**
+   * This limit grows while results arrive within RESULT_WAIT_MS, and otherwise falls back to 1. So
+   * a client whose tasks are slow holds only one connection for such requests.
+   */
   #maxAwaitingRequests = 1;
-  /** The order keys of the tasks in those requests. */
+  /** The order keys of the tasks that are in flight. */
   readonly #busyKeys = new Set<string>();
   #scheduled = false;
   #closed = false;
@@ -106,6 +121,7 @@ export class SubmitBatcher {
     while (this.#queue.length > 0 && this.#inFlight < BATCHING_THRESHOLD) {
       const batch = this.#takeBatch();
       if (batch.length === 0) return;
+
       const keys = batch.map(({ task }) => getOrderKey(task)).filter((key) => key !== null);
       for (const key of keys) this.#busyKeys.add(key);
       if (
@@ -117,6 +133,7 @@ export class SubmitBatcher {
         void this.#sendAndAwait(batch);
         continue;
       }
+
       this.#inFlight += batch.length;
       void this.#send(batch).then(() => {
         this.#inFlight -= batch.length;
@@ -133,6 +150,7 @@ export class SubmitBatcher {
     await this.#send(batch, this.#options.timeoutMs, RESULT_WAIT_MS);
     this.#awaited -= batch.length;
     this.#awaitingRequests -= 1;
+
     const more = Math.min(MAX_AWAITING_REQUESTS, this.#maxAwaitingRequests + 1);
     this.#maxAwaitingRequests = this.#clock.nowMs() < endsAt ? more : 1;
   }
@@ -140,18 +158,21 @@ export class SubmitBatcher {
   /** Takes the next tasks that need not wait for a request in flight. */
   #takeBatch(): Submission[] {
     if (this.#busyKeys.size === 0) return this.#takeFirst();
+
     const blocked = new Set<unknown>(this.#busyKeys);
     const all = this.#queue;
     let hasWaiting = false;
     this.#queue = all.filter(({ task, list }) => {
       const key = getOrderKey(task);
-      // A task must not overtake one that it may depend on.
+      // A task with dependencies must not overtake a waiting task, because it may depend on that
+      // task.
       if (!blocked.has(key) && !blocked.has(list) && !(hasWaiting && task.dependsOn)) return true;
       hasWaiting = true;
       if (key !== null) blocked.add(key);
       if (list !== undefined) blocked.add(list);
       return false;
     });
+
     const taken = new Set(this.#takeFirst());
     this.#queue = all.filter((each) => !taken.has(each));
     return [...taken];
@@ -165,6 +186,7 @@ export class SubmitBatcher {
       if (count > 0 && bytes > MAX_BYTES) break;
       count++;
     }
+
     if (count === this.#queue.length) {
       const all = this.#queue;
       this.#queue = [];
@@ -185,6 +207,7 @@ export class SubmitBatcher {
     const deadline = startedAt + timeoutMs;
     this.stats.requests++;
     this.stats.tasks += batch.length;
+
     try {
       const { context, attemptMs } = this.#options;
       const bytes = batch.reduce((sum, submission) => sum + submission.bytes, 0);
@@ -203,6 +226,7 @@ export class SubmitBatcher {
           ambiguousSince,
         },
       );
+
       if (result.kind === 'ok') {
         const { results } = result.response;
         if (results.length !== batch.length)
@@ -210,11 +234,13 @@ export class SubmitBatcher {
             'internal',
             `a manager returned ${results.length} results for ${batch.length} tasks`,
           );
+
         const isFruitless = results.every(isTransient);
         const pauseMs = isFruitless ? overloadBackoffMs(context.random, fruitlessRounds) : 0;
         const leftMs = deadline - this.#clock.nowMs() - pauseMs;
         const rest = settleFinal(batch, results, result.ambiguous, leftMs > 0);
         if (rest.length === 0) return;
+
         if (isFruitless) await pause(this.#clock, pauseMs);
         const isAmbiguous =
           result.ambiguous || results.some(({ error }) => error?.code === 'outcomeUnknown');
@@ -239,9 +265,10 @@ export class SubmitBatcher {
         await this.#send(batch.slice(half));
         return;
       }
+
       if (invalid) {
         const only = batch[0] as Submission;
-        // The caller submitted one task, and does not know of the array.
+        // Remove the index from the error's path, because the caller knows nothing of the batch.
         const field = path?.[0] === 0 && reason !== undefined && { path: path.slice(1), reason };
         const error = field
           ? { code, detail: formatFieldProblem(field, 'task'), ...field }
@@ -256,7 +283,10 @@ export class SubmitBatcher {
   }
 }
 
-/** A manager proposes a large request in parts, so such an error may hit only some of its tasks. */
+/**
+ * Whether a task has failed with an error that can be retried. A manager proposes a large request
+ * in parts, so such an error may hit only some tasks of the request.
+ */
 const isTransient = ({ error }: SubmitResult): boolean =>
   error !== null && RETRYABLE_CODES.has(error.code);
 
@@ -291,7 +321,10 @@ const asAmbiguous = (submission: Submission): Submission => ({
     ),
 });
 
-/** `taskFinished` is no error if an earlier attempt without a response may have submitted it. */
+/**
+ * Treats `taskFinished` as a success if an earlier attempt got no response. That attempt may have
+ * submitted the task, which has finished since then.
+ */
 function resolveAmbiguity(result: SubmitResult, ambiguous: boolean): SubmitResult {
   return ambiguous && result.error?.code === 'taskFinished'
     ? { ...result, existing: true, error: null }
@@ -299,8 +332,8 @@ function resolveAmbiguity(result: SubmitResult, ambiguous: boolean): SubmitResul
 }
 
 /**
- * Serializes the inputs of a handler. PERF: their objects then die young, instead of being copied by
- * each collection until the response has arrived.
+ * Serializes the inputs of a handler. PERF: doing this early lets the garbage collector free the
+ * input objects at once. Otherwise each collection would copy them until the response has arrived.
  */
 export function withPayload(task: TaskRequest): TaskRequest {
   if (task?.run?.type !== 'handler') return task;
@@ -312,14 +345,14 @@ export function withPayload(task: TaskRequest): TaskRequest {
     const { inputs, ...array } = task.array;
     return { ...task, array: { ...array, payloads: inputs.map(serialize) } };
   } catch {
-    // The request reports what is wrong.
+    // Leave the task as it is. The error will be reported when the request is sent.
     return task;
   }
 }
 
 const serialize = (input: unknown): SerializedValue => encodeValue(input) ?? 'null';
 
-/** The same for the tasks of a workflow or schedule, or the schedules to apply. */
+/** Applies `withPayload` to each task in a workflow, a schedule, or the schedules of a manifest. */
 export function withPayloads<Body>(body: Body): Body {
   const { task, tasks, workflow, schedules } = (body ?? {}) as Record<string, never>;
   const named = Object.entries(schedules ?? {}).map(([id, each]) => [id, withPayloads(each)]);

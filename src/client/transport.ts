@@ -70,8 +70,8 @@ type Failure = Exclude<RequestResult<RouteName>, { readonly kind: 'ok' }>;
 export type Download = { readonly kind: 'ok'; readonly bytes: AsyncIterable<Uint8Array> } | Failure;
 
 /**
- * A Transport on node:http (docs/decisions/code.md). Each request has its own timeout, because a socket does
- * not always notice that its peer is gone.
+ * A Transport on node:http (docs/decisions/code.md). Each request has its own timeout, because a
+ * socket does not always notice that its peer is gone.
  */
 export class HttpTransport implements Transport {
   readonly usesSystemCas: boolean;
@@ -79,7 +79,10 @@ export class HttpTransport implements Transport {
   readonly #pools = new Map<string, ConnectionPool>();
   readonly #closing = new AbortController();
   #generation = 0;
-  /** The addresses that have served a call. A proxy there may lack its certificate or route while it starts. */
+  /**
+   * The addresses that have served a call. At these addresses, a proxy's untrusted certificate or
+   * 404 counts as temporary, because a restarting proxy may briefly lack its certificate or route.
+   */
   readonly #served = new Set<string>();
 
   /** The signal that `createTrust` receives is aborted by close(). */
@@ -191,12 +194,14 @@ export class HttpTransport implements Transport {
     if (outgoing.kind === 'rejected') return Promise.resolve(outgoing);
     if (this.#closing.signal.aborted) return Promise.resolve(unreachable(false, 'closed'));
     if (signal?.aborted === true) return Promise.resolve(unreachable(false, 'aborted'));
+
     let pool: ConnectionPool;
     try {
       pool = this.#pool(address, stream !== null ? 'stream' : getPoolKind(name, input.query));
     } catch (error) {
       return Promise.resolve(toUnreachable(false, error, address));
     }
+
     const deadlineAt = clock.nowMs() + timeoutMs;
     return new Promise((resolve) => {
       let request: ClientRequest | null = null;
@@ -204,6 +209,7 @@ export class HttpTransport implements Transport {
         timer.cancel();
         signal?.removeEventListener('abort', onAbort);
       };
+
       const fail = (error: unknown, isLate = false): void => {
         const failure = toUnreachable(request?.socket != null, error, address);
         const mayPass =
@@ -217,6 +223,7 @@ export class HttpTransport implements Transport {
         else request?.destroy();
       };
       const onAbort = (): void => fail('aborted');
+
       const onResponse = (response: IncomingMessage): void => {
         const { statusCode = 0 } = response;
         if (statusCode < 300) this.#served.add(address);
@@ -227,6 +234,7 @@ export class HttpTransport implements Transport {
           resolve(stream(response));
           return;
         }
+
         const label = `${outgoing.label} at ${address}`;
         const chunks: Buffer[] = [];
         let bytes = 0;
@@ -238,6 +246,7 @@ export class HttpTransport implements Transport {
           resolve(rejected('internal', detail));
           response.destroy();
         });
+
         response.on('end', () => {
           const result = parseResponse(label, statusCode, chunks, bytes, {
             retryAfter: response.headers['retry-after'],
@@ -249,6 +258,7 @@ export class HttpTransport implements Transport {
           resolve((isBusy ? { ...result, isBusy } : result) as Result | Failure);
         });
       };
+
       const start = (): void => {
         try {
           request = this.#send(pool, outgoing, options, deadlineAt - clock.nowMs())
@@ -260,6 +270,7 @@ export class HttpTransport implements Transport {
           fail(error);
         }
       };
+
       const timer = clock.after(timeoutMs, () =>
         fail(`no response within ${Math.round(timeoutMs)} ms`, true),
       );
@@ -277,13 +288,15 @@ export class HttpTransport implements Transport {
   ): ClientRequest {
     const { token } = this.#options;
     const authorization = options.authorization ?? (token === undefined ? null : bearer(token));
-    // Not the faster array of names and values: OpenTelemetry's HTTP instrumentation garbles that.
+    // An array of names and values would be faster, but OpenTelemetry's HTTP instrumentation
+    // garbles such arrays.
     const headers: Record<string, string | number> = { host: url.host, [PAYLOADS_HEADER]: '1' };
     headers[TIMEOUT_HEADER] = Math.round(leftMs);
     if (method !== 'GET') headers['content-length'] = Buffer.byteLength(body ?? '');
     if (body !== null) headers['content-type'] = 'application/json';
     if (authorization !== null) headers['authorization'] = authorization;
     if (options.forwarded === true) headers[FORWARDED_HEADER] = '1';
+
     return httpRequest({ agent, method, path: target, headers }).end(body);
   }
 
@@ -332,6 +345,7 @@ function readLines<Line>(
     onDrained: () => response.resume(),
     onLeft: () => response.destroy(),
   });
+
   let activeAt = clock.nowMs();
   const checkSilence = (): void => {
     // While a slow reader has paused the stream, silence is normal.
@@ -343,16 +357,18 @@ function readLines<Line>(
   response.on('resume', () => {
     activeAt = clock.nowMs();
   });
+
   response.on('data', (chunk: Buffer) => {
     activeAt = clock.nowMs();
     try {
       for (const { text } of splitter.push(chunk)) lines.push(JSON.parse(text ?? '') as Line);
     } catch {
-      // At once, so that no buffered line follows the gap.
+      // End the queue at once, so that the reader gets no line from after the invalid line.
       lines.end();
       response.destroy();
     }
   });
+
   response.socket.on('close', () => timer.cancel());
   response.on('close', () => lines.end());
   return lines;

@@ -31,6 +31,7 @@ export function createTrust(
 ): Trust {
   const fingerprint = token === undefined ? null : (parseToken(token)?.caFingerprint ?? null);
   if (fingerprint === null) return () => Promise.resolve({});
+
   let found: string | null = null;
   // By address, so that one manager that is down does not fail the calls to the others.
   const pending = new Map<string, Promise<string>>();

@@ -33,6 +33,7 @@ export async function verifyState(
         await sleep(clock, ms);
         result = await calls.get(result.revision);
       }
+
       const wasInterrupted =
         result.outcome === 'incomplete' &&
         result.managers.some(({ status }) => status === 'skipped');

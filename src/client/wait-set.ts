@@ -17,10 +17,16 @@ import { execute, type RetryContext } from './retry.js';
 export const POLL_MS = 20_000;
 /** After this long, managers that lacked the route may have been upgraded. */
 const UNAVAILABLE_MS = 60_000;
-/** A poll that is likely to be copied leaves a longer list of new waits to the updates. */
+/**
+ * If a poll is likely to be copied (overlap.ts) and there are more new waits than this, the waits
+ * are sent in an update instead, so that the copies stay small.
+ */
 const MAX_COPIED_WAITS = 10;
 
-/** refused: the task must be polled by itself. expired: the deadline came first. */
+/**
+ * `refused` means that the caller must poll for this task separately. `expired` means that the
+ * deadline passed before there was a result.
+ */
 export type WaitOutcome<Result = TaskView> = Result | 'refused' | 'expired';
 
 interface Wait {
@@ -51,7 +57,7 @@ class RemoteSet {
       this.added.delete(wait);
       if (add.push(wait.request) === MAX_ADDED_WAITS) break;
     }
-    // The newest first: a poll that lacked the keys of the last results would get those again.
+    // Send the newest removals first. Otherwise the poll would return the latest results again.
     const remove = this.removed.splice(-MAX_REMOVED_WAITS);
     return { ...(this.id !== null && { set: this.id }), add, remove };
   }
@@ -81,6 +87,7 @@ export class WaitSet<Result = TaskView> {
     const { context } = this.#caller;
     const clock = context.clock.exact ?? context.clock;
     if (clock.nowMs() < this.#availableAt) return Promise.resolve('refused');
+
     return new Promise((resolve, reject) => {
       signal?.throwIfAborted();
       const key = this.#nextKey++;
@@ -94,6 +101,7 @@ export class WaitSet<Result = TaskView> {
           this.#schedule();
           settle(value);
         };
+
       const wait: Wait = {
         request: { key, ...request },
         resolve: ending(resolve),
@@ -103,6 +111,7 @@ export class WaitSet<Result = TaskView> {
       const timer = Number.isFinite(deadlineAt)
         ? clock.after(Math.max(0, deadlineAt - clock.nowMs()), () => wait.resolve('expired'))
         : null;
+
       signal?.addEventListener('abort', onAbort);
       this.#waits.set(key, wait);
       this.#remote.added.add(wait);
@@ -127,6 +136,7 @@ export class WaitSet<Result = TaskView> {
       if (open.size > 0) this.#replaceRemote();
       return;
     }
+
     if (!open.has('poll')) void this.#send('poll');
     if (id !== null && !open.has('update') && added.size + removed.length > 0)
       void this.#send('update');
@@ -140,6 +150,7 @@ export class WaitSet<Result = TaskView> {
     const willBeCopied =
       kind === 'poll' && remote.id !== null && this.#context.managers.mayBeBalanced;
     remote.open.add(kind);
+
     try {
       const result = await execute(
         this.#context,
@@ -159,17 +170,20 @@ export class WaitSet<Result = TaskView> {
       }
     } catch (error) {
       if (remote !== this.#remote) return;
-      // A wait that began after this request has not had its time yet.
+      // Reject only the waits that began before this request. Later waits have not used up their
+      // time.
       for (const [key, wait] of this.#waits) if (key < firstLaterKey) wait.reject(error);
       this.#replaceRemote();
     }
+
     remote.open.delete(kind);
     this.#schedule();
   }
 
   #onResult({ key, task, stream, error }: WaitResult): void {
     const wait = this.#waits.get(key);
-    // The request that removed it may have overtaken the one that added it.
+    // If the wait has ended here, remove it from the leader's set again. The first removal may have
+    // overtaken the request that added the wait.
     if (wait === undefined) this.#remote.removed.push(key);
     else if (error === undefined) wait.resolve(stream ?? task);
     else if (error.code === 'overloaded') wait.resolve('refused');
@@ -180,7 +194,8 @@ export class WaitSet<Result = TaskView> {
     if (problem.status === 401)
       for (const wait of this.#waits.values()) wait.reject(fromProblem(problem));
     else if (problem.code !== 'waitSetNotFound') {
-      // An older manager, a proxy that forbids the route, or one task that cannot be read.
+      // Fall back to separate polls for a while. The cause may be an older manager, a proxy that
+      // forbids the route, or a single task that cannot be read.
       this.#availableAt = this.#caller.context.clock.nowMs() + UNAVAILABLE_MS;
       for (const wait of this.#waits.values()) wait.resolve('refused');
     }

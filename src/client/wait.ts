@@ -53,7 +53,7 @@ export class WaitTimeoutError extends Error {
 }
 shareAcrossCopies(WaitTimeoutError, 'WaitTimeoutError');
 
-/** Polls are short while other waiters have none, so that every waiter gets its turn. */
+/** Polls are kept short while other waits are queued for a poll, so that each gets its turn. */
 const SHORT_POLL_MS = 1000;
 const MAX_POLLS = 200;
 /** A round over all waiters takes about POLL_MS at most, so no result expires before its turn. */
@@ -65,7 +65,7 @@ const FINISHED: ReadonlySet<string> = new Set(['succeeded', 'failed', 'cancelled
 /** The errors with which a request ends when its time is up. */
 const TIMED_OUT: ReadonlySet<ErrorCode> = new Set(['noLeader', 'outcomeUnknown', 'overloaded']);
 
-/** One step of a wait, which ends with the task or its next progress at the latest. */
+/** One step of a wait. It ends at the latest when the task finishes or has new progress to show. */
 interface Poll {
   readonly id: string;
   readonly query: { readonly progressAfter?: number };
@@ -103,13 +103,14 @@ export class TaskWaiter {
     const { signal, timeout, onProgress } = options;
     const timeoutMs = parseDurationOption('timeout', timeout ?? Number.POSITIVE_INFINITY);
     const deadlineAt = this.#clock.nowMs() + timeoutMs;
-    // A program can use one signal for many waits: that is no leak.
+    // A program can use one signal for many waits, so Node.js must not warn of a listener leak.
     if (signal instanceof AbortSignal) setMaxListeners(Number.MAX_SAFE_INTEGER, signal);
+
     let task: TaskView | null = null;
     let lastProgress = '';
     this.#open += 1;
     try {
-      // Lets the caller begin its other waits, so that the first does not seem to be alone.
+      // Let the caller begin its other waits first, or this wait would seem to be the only one.
       await Promise.resolve();
       do {
         const query: Poll['query'] =
@@ -117,6 +118,7 @@ export class TaskWaiter {
         const polled = await this.#poll({ id, query, deadlineAt, signal });
         if (polled === 'expired') break;
         if (polled === 'outage') continue;
+
         task = polled;
         if (task.progress != null && JSON.stringify(task.progress) !== lastProgress) {
           lastProgress = JSON.stringify(task.progress);
@@ -127,6 +129,7 @@ export class TaskWaiter {
     } finally {
       this.#open -= 1;
     }
+
     signal?.throwIfAborted();
     throw new WaitTimeoutError(id, timeoutMs, task);
   }
@@ -136,6 +139,7 @@ export class TaskWaiter {
     // A malformed id could make the manager reject the request of all waits.
     const isShared =
       (this.#open > 1 || managers.mayBeBalanced) && typeof poll.id === 'string' && isId(poll.id);
+
     try {
       const outcome = isShared ? await this.#pollShared(poll) : 'refused';
       return outcome === 'refused' ? await this.#pollAlone(poll) : outcome;
@@ -151,7 +155,7 @@ export class TaskWaiter {
   async #pollShared({ id: taskId, query, deadlineAt, signal }: Poll): Promise<WaitOutcome> {
     const outcome = await this.#set.wait({ taskId, ...query }, deadlineAt, signal);
     if (outcome !== 'expired') return outcome;
-    // The error names the state of the task.
+    // Read the task once more, so that the WaitTimeoutError can name the task's current state.
     return this.#set.wait({ taskId, immediate: true }, this.#clock.nowMs() + LATE_MS, signal);
   }
 
@@ -159,6 +163,7 @@ export class TaskWaiter {
     const polls = this.#polls;
     signal?.throwIfAborted();
     if (!(await polls.acquire(deadlineAt, signal))) return 'expired';
+
     try {
       const leftMs = deadlineAt - this.#clock.nowMs();
       const wait = Math.max(0, Math.min(Math.floor(leftMs), getPollMs(polls.waiting)));
@@ -178,7 +183,10 @@ export class TaskWaiter {
   }
 }
 
-/** For the error of a poll. Returns only if the caller should poll again until the outage is over. */
+/**
+ * Handles the error of a poll. Returns if the cluster has an outage that the caller should wait out
+ * by polling again. Otherwise throws.
+ */
 export function throwUnlessOutage(
   error: unknown,
   taskId: string,
@@ -225,6 +233,7 @@ class Semaphore {
       this.#acquired++;
       return Promise.resolve(true);
     }
+
     return new Promise((resolve) => {
       const settle = (admitted: boolean): void => {
         waiter.gone = true;
@@ -237,6 +246,7 @@ class Semaphore {
       const timer = Number.isFinite(deadlineAt)
         ? this.#clock.after(Math.max(0, deadlineAt - this.#clock.nowMs()), giveUp)
         : null;
+
       signal?.addEventListener('abort', giveUp);
       this.#waiters.push(waiter);
     });

@@ -147,6 +147,7 @@ export class Workflow<
         'invalidRequest',
         `workflow ${this.id} was submitted, and cannot grow any more: to add tasks, submit another workflow that depends on it`,
       );
+
     const { dependsOn, ...task } =
       typeof taskOrName === 'string'
         ? { ...options, run: { type: 'handler', name: taskOrName, input } as const }
@@ -226,6 +227,7 @@ export class Workflow<
       target instanceof TaskHandle && target.workflowId === this.id
         ? target.name
         : ((target as { readonly id?: string })?.id ?? (target as string));
+
     const dependsOn = dependencies?.map((each) => {
       if (typeof each !== 'object' || each === null || !('task' in each))
         return each instanceof TaskHandle || each instanceof Workflow ? toId(each) : each;

@@ -39,7 +39,10 @@ export interface ExecutorSet {
 const runsProgramsByDefault = ({ handlers, managers }: WorkerOptions): boolean =>
   !isWindows && handlers === undefined && managers.every(isLoopback) && findOwnInstance() === null;
 
-/** Throws `invalidConfig` on Windows, where a worker runs only handlers. `option` asked for more. */
+/**
+ * Throws `invalidConfig` on Windows, where a worker runs only handlers. `option` names the option
+ * that asked for programs or containers.
+ */
 export function rejectOnWindows(option: string, what: 'programs' | 'containers'): void {
   if (!isWindows) return;
   const message = `${option}: ${what} need Linux, and a worker on Windows runs only handlers. Leave this out, or start the worker in WSL 2`;
@@ -60,6 +63,7 @@ export function createExecutors(
   toPolicy(options.containers);
   if (options.exec) rejectOnWindows('exec', 'programs');
   if (options.containers) rejectOnWindows('containers', 'containers');
+
   const runsPrograms =
     options.executors === undefined && (options.exec ?? runsProgramsByDefault(options));
   const execUser = runsPrograms ? resolveExecUser(options, logger) : null;
@@ -74,7 +78,9 @@ export function createExecutors(
   };
   if (options.executors !== undefined) return { executors: options.executors, ...noPrograms };
   if (!runsPrograms) return { executors: { handler }, ...noPrograms };
-  // Before the executor starts processes: they inherit the control group that this may change.
+
+  // Opening the limits may move this process to another control group. That must happen before the
+  // executor starts any processes, because they inherit the group.
   const limits = openLimits(clock, logger, {
     maxMemoryMiB: options.capacity?.memoryMiB,
     maxProcesses,
@@ -95,6 +101,7 @@ export function createExecutors(
     limits?.close();
     return close();
   };
+
   return {
     executors: { exec, handler },
     limits: limits !== null,
@@ -165,6 +172,7 @@ export function createContainerExecutor(
     options;
   const socket = options.dockerHost ?? findDockerSocket();
   if (containers === false || executors !== undefined || socket === null) return null;
+
   const limits = {
     maxMemoryMiB: maxTaskMemoryMiB(options.capacity?.memoryMiB),
     maxProcesses: options.maxProcesses ?? DEFAULT_MAX_PROCESSES,

@@ -62,7 +62,7 @@ function countSlots(source: Source, { threads, processes, capacity }: HandlerOpt
 export const getDefaultSlots = (options: HandlerOptions): number =>
   listSources(options).reduce((sum, source) => sum + countSlots(source, options), 0);
 
-/** Checks everything first, so that a mistake leaves no thread or process behind. */
+/** Runs before any executor is created, so that a mistake leaves no thread or process behind. */
 function checkHandlerOptions(options: HandlerOptions): void {
   const sources = listSources(options);
   if (options.threads !== undefined && !sources.some(runsInThreads))
@@ -76,11 +76,13 @@ function checkHandlerOptions(options: HandlerOptions): void {
       throw new TypeError(
         `${name}: no handlers run in processes. Give the URL of their file: new URL("./tasks.py", import.meta.url)`,
       );
+
   for (const name of ['threads', 'processes', 'maxTasksPerProcess'] as const) {
     const { [name]: count = 1 } = options;
     if (!Number.isInteger(count) || count < 1)
       throw new RangeError(`${name}: expected a whole number from 1, got ${count}`);
   }
+
   for (const source of sources) if (!(source instanceof URL)) checkHandlers(source);
   if (isWindows && sources.some(runsInProcesses))
     throw Object.assign(
@@ -98,6 +100,7 @@ export function createHandlers(
 ): CreatedHandlers {
   const maxBlockMs = parseDurationOption('maxBlock', options.maxBlock ?? '5m');
   checkHandlerOptions(options);
+
   const create = (source: Source): CreatedHandlers => {
     if (!(source instanceof URL))
       return {
@@ -105,6 +108,7 @@ export function createHandlers(
         handlers: Promise.resolve(describeHandlers(source)),
         close: () => {},
       };
+
     const size = countSlots(source, options);
     const pool = runsInThreads(source)
       ? createHandlerThreads({ module: source, threads: size, clock, logger })
@@ -125,6 +129,7 @@ export function createHandlers(
         });
     return { handler: pool, handlers: pool.handlers, close: () => pool.close() };
   };
+
   const sources = listSources(options);
   return sources.length === 1 ? create(sources[0] as Source) : combine(sources, create, logger);
 }
@@ -143,12 +148,14 @@ function combine(
     void close();
     throw error;
   }
+
   const loading = parts.map(({ handler, handlers, close }, index) =>
     handlers.then(
       (info) => ({ executor: handler, info, running: new Map(), close }),
       (cause: Error) => Promise.reject(new Error(`${sources[index]} ${cause.message}`, { cause })),
     ),
   );
+
   const handlers = Promise.all(loading).then((loaded): HandlerInfo => {
     for (const set of loaded) {
       const names = sets.info.names.filter((name) => set.info.names.includes(name));

@@ -13,7 +13,8 @@ export const KEYS_FILE = 'keys.json';
 export function getDefaultDataDir(): string {
   const configured = process.env['QUORATE_DATA_DIR'];
   if (configured !== undefined && configured !== '') return configured;
-  // An instance never returns, and its temporary directory is removed with it.
+  // A worker that runs as a service's instance needs no lasting identity, because an instance that
+  // has ended never comes back. Its temporary directory is removed together with the instance.
   if (findOwnInstance() !== null) return join(tmpdir(), 'quorate');
   if (process.getuid?.() === 0) return '/var/lib/quorate';
   return join(process.env['XDG_STATE_HOME'] || join(homedir(), '.local', 'state'), 'quorate');

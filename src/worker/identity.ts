@@ -11,18 +11,24 @@ import { type Random, uuidBytes } from '../shared/random.js';
 import { KEYS_FILE, listClusterPaths } from './data-dir.js';
 import { findOwnInstance } from './own-instance.js';
 
-/** A restarted worker has the same key, and gets its node back. A second copy has its own. */
+/**
+ * Identifies a worker across restarts. A restarted worker has the same key, and so gets its node
+ * back. A second copy of the worker on the same machine has a key of its own.
+ */
 export interface WorkerIdentity {
   /** A random UUID, made at the first start. */
   readonly key: string;
   /** Changes when the machine reboots. Missing if it is unknown, or if the key is not stored. */
   readonly bootId?: string | undefined;
   readonly nodeId: string;
-  /** The file of its certificate, or null if that is not stored. */
+  /** The file with the worker's certificate, or null if the certificate is not stored. */
   readonly keysFile: string | null;
-  /** The file that lists the images that it has pulled. Missing if that is not stored. */
+  /** The file that lists the images that the worker has pulled. Missing if no list is stored. */
   readonly imagesFile?: string;
-  /** The file that says whether it may have left instances running. Missing if that is not stored. */
+  /**
+   * The file that says whether the worker may have left instances running. Missing if the identity
+   * is not stored.
+   */
   readonly instancesFile?: string;
   /** The directory for logs of tasks, or null if they are not stored. */
   readonly logsDir: string | null;
@@ -57,7 +63,7 @@ export function createIdentity(nodeId: string, random: Random): WorkerIdentity {
 
 const generateKey = (random: Random): string => v4({ random: uuidBytes(random) });
 
-/** Only Linux has one: random(4). */
+/** Only Linux has a boot id. See random(4). */
 function readBootId(): string | undefined {
   try {
     return /^[0-9a-f]{8}/.exec(readFileSync('/proc/sys/kernel/random/boot_id', 'utf8'))?.[0];
@@ -89,6 +95,7 @@ export async function openIdentity(
     createOwnDirectory(directory, 0o700);
     // Restrict only this directory: its parents may hold the data of a manager run by another user.
     chmodSync(directory, 0o700);
+
     const lock = await lockFolder(join(directory, 'lock'));
     if (lock !== null) {
       if (copy > 1)
@@ -97,7 +104,8 @@ export async function openIdentity(
           `another worker named ${name} runs on this machine: this one serves the node ${nodeId}`,
           { nodeId },
         );
-      // Not below the cluster's directory: a restored cluster may have other addresses.
+      // Keep the volumes outside of the cluster's directory. That directory is named after the
+      // managers' addresses, and a restored cluster may have different addresses.
       const volumesDir = findOwnInstance() ? null : join(dataDir, 'volumes', basename(directory));
       return new StoredIdentity(directory, lock, nodeId, random, volumesDir);
     }
@@ -106,17 +114,20 @@ export async function openIdentity(
 }
 
 /**
- * The directory is named after one manager, and links to it after the others. So a worker keeps
- * its identity, and with it its containers, when some of its managers are replaced.
+ * Opens the directory for the workers of one cluster. The directory is named after one manager's
+ * address, and each other address gets a link to it. That way a worker still finds its identity,
+ * and so keeps its containers, when some of its managers have been replaced.
  */
 function openClusterDirectory(dataDir: string, managers: readonly string[]): string {
   const paths = listClusterPaths(dataDir, managers);
   const directory = paths.find((path) => existsSync(path)) ?? (paths[0] as string);
+
   // Programs run as another user, who must pass the data directory to reach a volume.
   createOwnDirectory(dirname(directory), 0o711);
   createOwnDirectory(directory, 0o711);
-  // Not `dataDir`, which may hold the user's own files.
+  // Do not hide all of `dataDir` from Git, because it may hold the user's own files.
   ignoreInGit(directory);
+
   for (const path of paths)
     try {
       // On Windows, only a junction needs no privilege. Other systems ignore the type.
@@ -124,6 +135,7 @@ function openClusterDirectory(dataDir: string, managers: readonly string[]): str
     } catch {
       // It exists already.
     }
+
   return directory;
 }
 
@@ -132,7 +144,7 @@ interface IdentityFile {
   readonly nodeId: string;
 }
 
-/** The identity in a directory. `lock` is null if the caller holds it. */
+/** An identity that is stored in a directory. `lock` is null if the caller holds the lock. */
 export class StoredIdentity implements WorkerIdentity {
   readonly key: string;
   readonly bootId = readBootId();
@@ -159,6 +171,7 @@ export class StoredIdentity implements WorkerIdentity {
     this.instancesFile = join(directory, INSTANCES);
     this.logsDir = join(directory, LOGS);
     this.#lock = lock;
+
     const stored = read(join(directory, FILE));
     this.key = stored?.key ?? generateKey(random);
     this.nodeId = stored?.nodeId ?? nodeId;

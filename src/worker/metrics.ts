@@ -39,6 +39,7 @@ export async function serveMetrics(options: WorkerMetricsOptions): Promise<Metri
   const page = createPage(options);
   let measured: readonly MeasuredAttempt[] = [];
   addTaskMetrics(page, () => measured);
+
   const handle = async (path: string | undefined, response: ServerResponse): Promise<void> => {
     if (path === '/metrics') {
       measured = await options.meter.measure();
@@ -60,8 +61,10 @@ export async function serveMetrics(options: WorkerMetricsOptions): Promise<Metri
         ),
       );
   };
+
   const server = createServer((request, response) => {
-    // No route takes a body, and Node.js would read all of one to keep the connection open.
+    // No route takes a body. Close the connection if a request has a body, because Node.js would
+    // otherwise read the whole body in order to reuse the connection.
     if ('transfer-encoding' in request.headers || Number(request.headers['content-length']) > 0)
       response.setHeader('connection', 'close');
     if (request.method === 'GET' || request.method === 'HEAD')
@@ -73,6 +76,7 @@ export async function serveMetrics(options: WorkerMetricsOptions): Promise<Metri
       );
   });
   server.maxConnections = MAX_CONNECTIONS;
+
   try {
     server.listen({ host: listen.host, port: listen.port });
     await once(server, 'listening');
@@ -89,6 +93,7 @@ export async function serveMetrics(options: WorkerMetricsOptions): Promise<Metri
       { code },
     );
   }
+
   const { port } = server.address() as AddressInfo;
   const host = ALL_ADDRESSES.includes(listen.host) ? hostname() : listen.host;
   return {
@@ -107,11 +112,13 @@ function createPage(options: WorkerMetricsOptions): MetricsPage {
   const { attempts, logs, session, getSlots, listHandlers } = options;
   const page = new MetricsPage(packageVersion());
   const { counter, gauge } = page;
+
   gauge('worker_registered', '1 while this worker is registered with a leader', () =>
     session.isRegistered ? 1 : 0,
   );
   gauge('worker_slots', 'How many tasks this worker can run at once', getSlots);
   gauge('worker_running', 'Attempts that are running on this worker', () => attempts.size);
+
   counter(
     'worker_attempts_total',
     'Attempts of jobs that finished here, by outcome and handler',
@@ -129,12 +136,14 @@ function createPage(options: WorkerMetricsOptions): MetricsPage {
     TASK_BUCKETS,
   );
   page.register(attempts.runSeconds);
+
   gauge('worker_log_bytes', "Logs of tasks on this worker's disk", () => logs.diskBytes);
   counter(
     'worker_dropped_output_lines_total',
     "Lines of tasks that --print-task-output dropped, because the worker's stdout did not take them",
     () => logs.printer?.droppedLines ?? 0,
   );
+
   counter(
     'worker_registrations_total',
     'Times this worker registered. A worker registers again with each new leader',
@@ -145,6 +154,7 @@ function createPage(options: WorkerMetricsOptions): MetricsPage {
     'Reports that a leader acknowledged',
     () => session.stats.reports,
   );
+
   return page;
 }
 

@@ -53,7 +53,9 @@ export class OfferedHandlers {
     return this.#loaded !== null;
   }
 
-  /** Offers the worker's first handlers. Later changes are read from `sets`, if it has any. */
+  /**
+   * Offers the worker's initial handlers. If `sets` is given, later changes are read from there.
+   */
   setLoaded(info: HandlerInfo, sets: HandlerSets | undefined): void {
     this.#checkBatches(info);
     this.#loaded = sets ?? { info };
@@ -92,6 +94,7 @@ export class OfferedHandlers {
       const message = `the handler module ${cause.message}`;
       throw Object.assign(new Error(message, { cause }), { code: 'invalidConfig' });
     });
+
     const set = { executor: handler, info, running: new Map(), close };
     if (this.#deps.isStopping()) {
       close();
@@ -100,6 +103,7 @@ export class OfferedHandlers {
         'the worker of this agent has stopped: close the agent, and start it again',
       );
     }
+
     sets.add(set);
     this.refresh();
     return (closeOptions) => this.remove(sets, set, closeOptions);
@@ -109,10 +113,12 @@ export class OfferedHandlers {
   async remove(sets: HandlerSets, set: HandlerSet, options: WorkerCloseOptions): Promise<void> {
     const { clock, attempts, updateSpec } = this.#deps;
     const { drainMs, graceMs } = parseCloseOptions(options);
+
     sets.withdraw(set);
     this.#capabilities = toCapabilities(sets.info, this.#deps.options);
     await waitAtMost(clock, LAST_ASSIGNMENTS_MS, updateSpec());
     await waitAtMost(clock, drainMs, Promise.all(set.running.values()));
+
     attempts.warnOfInterruption(set.running.keys(), drainMs);
     for (const epoch of set.running.keys()) attempts.stop(epoch, 'shutdown', graceMs);
     await Promise.all(set.running.values());

@@ -176,14 +176,19 @@ export interface WorkerOptions {
 export interface Embedding {
   /** Called in the middle of a handler that blocks the event loop for too long. */
   readonly onBlocked: (error: Error) => void;
-  /** For agents: opens the connections in the agent's thread, so that they need none of their own. */
+  /**
+   * For agents: opens the connections in the agent's thread, which saves starting another thread.
+   */
   readonly connect?: (
     managers: readonly string[],
     credentials: WorkerCredentials,
   ) => ConnectionPort;
   /** For agents: called when the worker has loaded its handlers. */
   readonly onControls?: (controls: WorkerControls) => void;
-  /** Set if it locks each volume. Returns whether another process may still own their directory. */
+  /**
+   * Set if several workers share the directory for volumes, and lock each volume separately.
+   * Returns whether another process may still own the whole directory.
+   */
   readonly sharesVolumes?: () => boolean;
 }
 
@@ -198,7 +203,7 @@ export type HandlerOptions = Pick<
   | 'capacity'
   | 'isolation'
 >;
-/** Does for the attempts of some handlers what `Worker.close` does for all. */
+/** Removes a set of handlers, and drains their attempts in the same way as `Worker.close`. */
 export type RemoveHandlers = (options: WorkerCloseOptions) => Promise<void>;
 
 /** What an agent can change in its started worker. */
@@ -208,8 +213,8 @@ export interface WorkerControls {
   /** Removes the handlers that the worker was created with. */
   readonly removeHandlers: RemoveHandlers;
   /**
-   * Takes and frees volumes in `path`, as far as running tasks allow that now. `isGiven` is true if the
-   * user has chosen it.
+   * Takes and frees volumes in the directory `path`, as far as the running tasks allow that now.
+   * `isGiven` is true if the user has chosen the directory.
    */
   shareVolumes(path: string, isGiven: boolean, share: VolumeShare): Promise<void>;
 }
@@ -272,6 +277,7 @@ export function checkWorkerOptions(options: WorkerOptions): void {
     identity: true,
     executors: true,
   });
+
   const { capacity = {}, advertise, bindAddress, portRange } = options;
   if (advertise !== undefined && !isHost(advertise))
     throw new RangeError(`advertise: expected a name or IP address, got ${advertise}`);

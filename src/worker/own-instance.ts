@@ -3,12 +3,15 @@ import { TEMPORARY_VARIABLE } from './executors/executor.js';
 /** How a worker behaves by default if it runs as the instance of a service (docs/guides/services.md). */
 export interface OwnInstance {
   readonly nodeId: string;
-  /** The options of close() with which the worker has left before the instance is killed. */
+  /** The options for close(), chosen so that the worker has left before the instance is killed. */
   readonly timeout: number;
   readonly stopTimeout: number;
 }
 
-/** The end of the instance's stop timeout: half for stopping tasks, half for reporting them. */
+/**
+ * This much of the instance's stop timeout is kept back from the drain. Half of it is for stopping
+ * the remaining tasks, and the other half is for reporting them.
+ */
 const RESERVE_MS = 10_000;
 
 /**

@@ -184,6 +184,7 @@ export class WorkerSession {
         if (leader === null) break;
         const registered = await this.#register(leader);
         if (registered === null) continue;
+
         const endReason = await this.#serve(leader, registered);
         if (endReason === 'superseded') await this.#checkTakeover();
         else if (endReason === 'removed') {
@@ -197,6 +198,7 @@ export class WorkerSession {
     } catch (error) {
       this.#fatal(error instanceof Error ? error : new Error(String(error)));
     }
+
     this.#connection.setHeartbeat(null);
   }
 
@@ -222,16 +224,19 @@ export class WorkerSession {
     this.#stopping ||= isShutdown;
     const leader = this.#leaderAddress;
     if (leader === null) return;
+
     const connection = this.#connection;
     const outbox = this.#outbox;
     outbox.requeue();
     const body = { ...this.#registration(), capacity: NO_CAPACITY };
     const announcesShutdown = body.stopping === true && body.held.length > 0;
     if (connection.callSync === undefined || (outbox.size === 0 && !announcesShutdown)) return;
+
     const registration = { params: {}, query: {}, body };
     const [registered] = connection.callSync(leader, 'registerNode', [registration], timeoutMs);
     const session = registered?.session ?? body.session;
     if (session === undefined) return;
+
     const reports: RequestInput<'reportNode'>[] = [];
     while (outbox.size > 0) {
       const items = outbox.take(MAX_REPORT_ITEMS, MAX_REPORT_BYTES);
@@ -288,6 +293,7 @@ export class WorkerSession {
     const leaderAddress = this.#leaderAddress;
     const session = this.#session;
     if (leaderAddress === null || session === null) return;
+
     const { nodeId } = this.#options;
     const result = await this.#connection.call(
       leaderAddress,
@@ -315,6 +321,7 @@ export class WorkerSession {
     for (let waitMs = NO_LEADER_MS; !this.#closing.signal.aborted; waitMs = NO_LEADER_AGAIN_MS) {
       const leader = await this.#connection.findLeader(waitMs);
       if (leader !== null || this.#closing.signal.aborted) return leader;
+
       const rejection = this.#connection.permanentError();
       if (rejection?.code === 'nodeConflict' && this.#session === null) {
         this.#rename(rejection.detail);
@@ -325,6 +332,7 @@ export class WorkerSession {
           rejection.code,
           `the managers reject this worker: ${rejection.detail}`,
         );
+
       this.#logger.log(
         'warn',
         'no leader is found: running tasks continue, and no new ones arrive',
@@ -354,6 +362,7 @@ export class WorkerSession {
         attempt,
       ]),
     );
+
     return {
       ...(this.#cluster === null ? {} : { cluster: this.#cluster }),
       id: this.#options.nodeId,
@@ -373,6 +382,7 @@ export class WorkerSession {
     this.#specChanged = false;
     this.#specWaiters.sent.push(...this.#specWaiters.unsent.splice(0));
     const body = this.#registration();
+
     // Start heartbeats now: the lease begins when the registration is committed, and under load the
     // response can take longer than the lease.
     this.#connection.setHeartbeat({
@@ -383,6 +393,7 @@ export class WorkerSession {
       intervalMs: this.#heartbeatMs,
       silenceMs: Number.POSITIVE_INFINITY,
     });
+
     const result = await this.#connection.call(
       leader,
       'registerNode',
@@ -394,6 +405,7 @@ export class WorkerSession {
       this.#onRegistered(leader, result.response, body.held);
       return result.response;
     }
+
     this.#warnIfStuck(
       leader,
       result.kind === 'unreachable' ? result.reason : result.problem.detail,
@@ -412,6 +424,7 @@ export class WorkerSession {
       // Stop the heartbeats and let the lease expire. A node that cannot register cannot report
       // either, so its tasks must move to other nodes.
       if (code === 'stateFull' || code === 'nodeConflict') this.#connection.setHeartbeat(null);
+
       if (code === 'invalidRequest' || code === 'bodyTooLarge')
         this.#fatal(new QuorateError(code, `node ${nodeId} cannot be registered: ${detail}`));
       else if (code === 'nodeConflict' && retryAfterMs === undefined) this.#rename(detail);
@@ -509,23 +522,27 @@ export class WorkerSession {
       crash ??= error;
       end('lost');
     };
+
     this.#endServing = end;
     if (this.#closing.signal.aborted) end('lost');
     // The node spec changed after this registration was sent.
     else if (this.#specChanged) end('changed');
     this.#leaderAddress = leader;
     this.#sendHeartbeats(leader, registered);
+
     await Promise.all([
       this.#readAssignments(leader, registered, aborter.signal).then(end, crashed),
       this.#sender.run(leader, registered, aborter.signal).then(end, crashed),
       this.#options.usage?.run(this.#connection, leader, registered, aborter.signal).catch(crashed),
     ]);
+
     // The session outlives its leader, and must not expire while the worker waits to resume it.
     if (endReason === 'lost' || endReason === 'changed') this.#sendHeartbeats(leader, registered);
     else this.#connection.setHeartbeat(null);
     this.#leaderAddress = null;
     this.#endServing = null;
     this.#outbox.requeue();
+
     if (crash !== null) throw crash;
     return endReason ?? 'lost';
   }
@@ -553,6 +570,7 @@ export class WorkerSession {
         { silenceMs: CALL_TIMEOUT_MS, signal },
       );
       if (signal.aborted) return 'lost';
+
       if (opened.kind === 'ok') {
         for await (const update of opened.lines) {
           if (signal.aborted) return 'lost';
@@ -563,15 +581,18 @@ export class WorkerSession {
           const endReason = this.#onUpdate(leader, update);
           if (endReason !== null) return endReason;
         }
+
         if (signal.aborted) return 'lost';
         this.#connection.markFailed(leader, STREAM_BROKEN);
         this.#logger.log('info', STREAM_BROKEN, { leader, session });
         return 'lost';
       }
+
       if (opened.kind === 'unreachable') {
         this.#connection.markFailed(leader, `not reached (${opened.reason})`);
         return 'lost';
       }
+
       const { code, detail, retryAfterMs } = opened.problem;
       if (code === 'sessionSuperseded') return 'superseded';
       if (code === 'nodeNotFound') return 'unregistered';
@@ -579,6 +600,7 @@ export class WorkerSession {
         this.#connection.markFailed(leader, `${code} (${detail})`);
         return 'lost';
       }
+
       await pause(
         this.#clock,
         jitter(this.#options.random, 2 * (retryAfterMs ?? RETRY_MS)),
@@ -623,6 +645,7 @@ export class WorkerSession {
       isKnown: (epoch) =>
         attempts.has(epoch) || outbox.hasOutcome(epoch) || finishedEpochs.has(epoch),
     });
+
     if (update.hosts) this.#options.onHosts(update.hosts, update.type === 'set');
     if (update.type === 'set') for (const each of update.assignments) attempts.refresh(each);
     for (const { epoch, reason } of plan.stop)
@@ -633,14 +656,17 @@ export class WorkerSession {
       attempts.start(assignment);
       if (this.#laterEpochs.delete(assignment.epoch)) attempts.handBack(assignment.epoch);
     }
+
     // A complete set replaces any changes that the worker has missed. One of those changes may have
     // recalled a prefetched attempt, so return all prefetched attempts.
     if (update.type === 'set') {
       attempts.prefetched.handBackAll();
       this.#laterEpochs = new Set(update.later);
     }
+
     for (const { epoch, length } of update.histories ?? []) attempts.onHistoryGrown(epoch, length);
     finishedEpochs.pruneThrough(update.revision);
+
     if (update.type === 'set' && update.volumes) this.#options.volumes.change(update.volumes);
     if (update.type === 'set') {
       const epochs = () => [
@@ -650,6 +676,7 @@ export class WorkerSession {
       ];
       this.#options.volumes.removeAbandoned(epochs, update.volumes?.install);
     }
+
     if (update.type === 'set') for (const resolve of this.#specWaiters.sent.splice(0)) resolve();
   }
 
@@ -668,6 +695,7 @@ export class WorkerSession {
     while (!signal.aborted) {
       const leader = await this.#findLeader();
       if (leader === null) return;
+
       const result = await this.#connection.call(
         leader,
         'getRegistration',
@@ -680,6 +708,7 @@ export class WorkerSession {
           this.#stopTakenOver(result.response.incarnation);
         return;
       }
+
       // If the node is gone or belongs to other credentials, registering cannot harm another
       // worker.
       const code = result.kind === 'rejected' ? result.problem.code : null;

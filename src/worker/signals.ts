@@ -11,7 +11,7 @@ const SHUTDOWN_SIGNALS: readonly NodeJS.Signals[] = ['SIGTERM', 'SIGINT'];
  */
 const SIGNALS: readonly NodeJS.Signals[] = [...SHUTDOWN_SIGNALS, 'SIGHUP', 'SIGUSR2'];
 
-/** Whether a next process may follow this signal, and adopt the containers of services. */
+/** Whether this signal may mean a restart, after which the next process adopts the containers. */
 export const isRestartSignal = (signal: string): boolean =>
   (signal === 'SIGTERM' || signal === 'SIGUSR2') && findOwnInstance() === null;
 
@@ -23,12 +23,15 @@ interface Closable {
 const workers = new Set<Closable>();
 let draining = false;
 
-/** Returns an undo function. An application with its own listener must call close() itself. */
+/**
+ * Closes a worker when the process is told to end, and returns a function that undoes this. An
+ * application that listens for the signal itself must also call close() itself.
+ */
 export const closeOnSignals = getProcessWide('closeOnSignals', addWorker);
 
 function addWorker(worker: Closable): () => void {
-  // Prepended, so that it still sees the application's `once` listeners, which are removed as they
-  // run.
+  // Our listener must run first in order to count the application's `once` listeners, because those
+  // are removed when they run.
   if (workers.size === 0) for (const signal of SIGNALS) process.prependListener(signal, onSignal);
   workers.add(worker);
   return () => {
@@ -48,6 +51,7 @@ function onSignal(signal: NodeJS.Signals): void {
     // Windows reports a closed console as SIGHUP, but cannot send that signal.
     process.kill(process.pid, isWindows ? 'SIGTERM' : signal);
   };
+
   if (process.listenerCount(signal) > 1) {
     // Remove this listener, because some libraries end the process only if theirs is the last one.
     process.off(signal, onSignal);

@@ -36,6 +36,7 @@ export async function loadIdentity({
 }: Startup): Promise<WorkerIdentity | null> {
   const { identity, dataDir, nodeId, managers } = options;
   if (identity !== undefined || dataDir === null) return null;
+
   try {
     return await openIdentity(dataDir ?? getDefaultDataDir(), nodeId, managers, random, logger);
   } catch (error) {
@@ -85,7 +86,10 @@ export async function openSecrets(
   });
 }
 
-/** Without volumes a worker can still run all other tasks, so only a given directory must work. */
+/**
+ * Opens the directory for volumes. By default, a failure is fatal only if the user has chosen the
+ * directory (`isGiven`), because a worker without volumes can still run all other tasks.
+ */
 export async function openVolumes(
   startup: Startup,
   volumes: Volumes,

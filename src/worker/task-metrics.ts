@@ -28,11 +28,13 @@ export function addTaskMetrics(
       }
       return [...samples.values()];
     });
+
   const getLimit = (
     { assignment, used }: MeasuredAttempt,
     name: 'cpuMillis' | 'memoryMiB',
     unit = 1,
   ) => (used && (assignment.resources?.[name] ?? 0) * unit) || undefined;
+
   byOwner(
     'cpu_cores',
     'Cores that the running programs and containers of a service or queue use here, on average over the last few seconds',
@@ -41,6 +43,7 @@ export function addTaskMetrics(
   byOwner('cpu_limit_cores', 'The sum of the CPU limits of those tasks that have one', (attempt) =>
     getLimit(attempt, 'cpuMillis', 1 / 1000),
   );
+
   byOwner(
     'memory_bytes',
     'Memory that the running programs and containers of a service or queue use here, without inactive cached files',
@@ -60,6 +63,7 @@ export function addTaskMetrics(
     },
     Math.max,
   );
+
   byOwner(
     'unmeasured',
     'Running programs and containers without figures, because control groups or the engine give none. Handlers are never measured',

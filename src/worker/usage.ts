@@ -44,14 +44,17 @@ export class UsageReporter {
         signal,
       });
       if (result.kind !== 'ok') return { unneeded: [], older: [] };
+
       const { usageIntervalMs, unneededImages = [], olderImages = [] } = result.response;
       this.#intervalMs = usageIntervalMs ?? this.#intervalMs;
       return { unneeded: unneededImages, older: olderImages };
     };
+
     this.#images?.setAdvisor({
       judge: report,
       isDiskLow: () => isLow(this.measure().disks.images),
     });
+
     for (;;) {
       await pause(this.#clock, this.#intervalMs, signal);
       if (signal.aborted) return;
@@ -63,6 +66,7 @@ export class UsageReporter {
           ...(used && { used }),
         }));
       if (signal.aborted) return;
+
       await report([]);
       // The end of a session must not wait for a slow engine.
       void this.#images?.removeOld();

@@ -144,11 +144,13 @@ export class Worker {
     const { nodeId = getDefaultNodeId() } = options;
     this.#options = { ...options, nodeId };
     checkAddresses(options.managers);
+
     this.#clock = options.clock ?? systemClock;
     // The worker may take another name later, if the node that it wanted is served by another worker.
     this.#logger = withCurrentFields(toLogger(options.logger), () => ({ nodeId: this.nodeId }));
     this.#random = options.random ?? systemRandom;
     this.#identity = options.identity ?? createIdentity(nodeId, this.#random);
+
     this.#connection = options.connection ?? null;
     if (this.#connection !== null) this.#serveRequests(this.#connection);
     this.#token = options.token ?? null;
@@ -157,8 +159,10 @@ export class Worker {
       this.#token = token;
       this.#connection?.setToken?.(token);
     });
+
     const start = (this.#random.uint32() + 0x1_0000_0000).toString(16).slice(1);
     const worker = this;
+
     this.#devices = new Devices(options.devices);
     this.#claims = new DeviceClaims({
       devices: this.#devices,
@@ -166,6 +170,7 @@ export class Worker {
       logger: this.#logger,
       onDevicesChanged: () => this.#session.reregister(),
     });
+
     const {
       executors: others,
       isolation,
@@ -182,6 +187,7 @@ export class Worker {
       this.#logger,
       () => this.#offered.refresh(),
     );
+
     this.#containers = createContainerExecutor(options, {
       worker: {
         get key() {
@@ -209,6 +215,7 @@ export class Worker {
       clock: this.#clock,
       logger: this.#logger,
     });
+
     const sets =
       options.embedded?.onControls &&
       new HandlerSets(createHandlers({}, this.#clock, this.#logger).handler);
@@ -219,6 +226,7 @@ export class Worker {
     };
     this.#runsInstances =
       options.executors === undefined && (executors.exec ?? executors.container) !== undefined;
+
     this.isolation = isolation;
     this.#startup = {
       options: this.#options,
@@ -228,6 +236,7 @@ export class Worker {
       logger: this.#logger,
     };
     this.execUser = execUser;
+
     this.handlers = handlers.then((info) => {
       if (info.extraSlots && !this.#hasChosenSlots)
         this.#capacity = {
@@ -246,6 +255,7 @@ export class Worker {
     });
     this.handlers.catch(() => {});
     this.#closeExecutors = () => Promise.all([close(), sets?.close()]);
+
     this.#events = new WorkerEmitter(this.#logger);
     this.#logs = new TaskLogs(
       this.#clock,
@@ -260,6 +270,7 @@ export class Worker {
           )
         : null,
     );
+
     this.#volumes = new Volumes({
       isShared: options.embedded?.sharesVolumes !== undefined,
       execUser,
@@ -268,6 +279,7 @@ export class Worker {
       logger: this.#logger,
       onChange: () => this.#session.reregister(),
     });
+
     this.#attempts = new Attempts({
       volumes: this.#volumes,
       executors,
@@ -298,6 +310,7 @@ export class Worker {
         clock: this.#clock,
       },
     });
+
     this.#meter = new TaskMeter(() => this.#attempts.list(), this.#clock);
     this.#offered = new OfferedHandlers({
       options: this.#options,
@@ -315,6 +328,7 @@ export class Worker {
       nodeId: () => this.nodeId,
       clock: this.#clock,
     });
+
     this.#registered = new Promise((resolve, reject) => {
       this.#settleRegistered = { resolve, reject };
     });
@@ -322,11 +336,13 @@ export class Worker {
     this.failed = new Promise((resolve) => {
       this.#fail = resolve;
     });
+
     this.#hasChosenSlots = options.capacity?.slots !== undefined;
     this.#capacity = resolveCapacity(
       { ...(maxMemoryMiB === null ? null : { memoryMiB: maxMemoryMiB }), ...options.capacity },
       getDefaultSlots(options),
     );
+
     this.#session = new WorkerSession({
       usage: createUsageReporter(
         this.#startup,
@@ -446,6 +462,7 @@ export class Worker {
         'invalidRequest',
         `slots: expected an integer from 1 to ${MAX_SLOTS}, got ${slots}. To take no tasks, call pause()`,
       );
+
     this.#hasChosenSlots = true;
     this.#capacity = { ...this.#capacity, slots };
     this.#offered.onSlotsChanged();
@@ -472,6 +489,7 @@ export class Worker {
           listUsed: () => this.#attempts.listVolumes(),
         });
         if (this.#stopping !== null || this.#volumes.declared !== null) return;
+
         const opening = openVolumes(this.#startup, this.#volumes, path, isGiven, true);
         // If the worker stops in the meantime, it must wait for this before it can release the
         // volumes directory.
@@ -503,10 +521,12 @@ export class Worker {
       this.#unhook = () => {
         for (const unhook of undo) unhook();
       };
+
       this.#identity = (await loadIdentity(this.#startup)) ?? this.#identity;
       if (this.#stopping !== null) return false;
       this.#connection = this.#openConnections(managers);
     }
+
     this.#openLogStore();
     if (this.#options.listenMetrics !== undefined) await this.#listen(this.#options.listenMetrics);
     if (connection === undefined) {
@@ -514,18 +534,22 @@ export class Worker {
       await this.#claims.begin();
     }
     this.#secrets = await openSecrets(this.#startup, () => this.#session.reregister());
+
     await this.#awaitHandlers().catch((cause: Error) => {
       if (this.#stopping === null)
         throw new Error(`the handler module ${cause.message}`, { cause });
     });
     if (!this.#offered.isLoaded) return false;
+
     const { volumeStore, volumes } = this.#options;
     const source = volumeStore ?? volumes ?? this.#identity.volumesDir;
     if (source !== null)
       await openVolumes(this.#startup, this.#volumes, source, volumes !== undefined);
+
     this.#containers?.images.open(this.#identity.imagesFile);
     const hint = new InstanceHint(this.#identity.instancesFile, this.#identity.bootId);
     await this.#containers?.open(hint, () => this.#stopping !== null);
+
     await this.#refreshAddress();
     return true;
   }
@@ -604,6 +628,7 @@ export class Worker {
     const own = `${this.#options.nodeId.slice(0, 118)}-${key.slice(0, 8)}`;
     if (nodeId === own) return;
     this.#identity.rename(own);
+
     // Reconnect to get a new certificate, because the current one names the previous node.
     if (
       this.#options.connection === undefined &&
@@ -612,6 +637,7 @@ export class Worker {
       void this.#connection?.close();
       this.#connection = this.#openConnections(this.#options.managers);
     }
+
     this.#logger.log('warn', `node ${nodeId} is served by another worker: this one serves ${own}`, {
       reason,
     });
@@ -655,11 +681,13 @@ export class Worker {
     // stop signal. There is no need to wait while the handlers are still loading, which can take
     // minutes, because no container is touched before then.
     if (this.#containers !== null && this.#offered.isLoaded) await this.#prepared?.catch(() => {});
+
     const isRestarting = keepContainers && this.#attempts.hasAdoptable;
     await Promise.all([
       this.#session.stopAssignments(LAST_ASSIGNMENTS_MS, isRestarting),
       this.#attempts.close('shutdown', graceMs, drainMs, isRestarting, isLastNode),
     ]);
+
     await waitAtMost(this.#clock, LAST_ACKS_MS, this.#outbox.drained());
     const unreported = this.#outbox.unacknowledged().length;
     if (unreported > 0)
@@ -668,12 +696,14 @@ export class Worker {
         'some attempts could not be reported before the worker stopped: the cluster will count them as lost',
         { unreported },
       );
+
     if (isRestarting)
       this.#logger.log(
         'info',
         'the containers of services keep running, for the next worker to adopt: to stop them too, end a worker with SIGINT',
       );
     else await this.#session.removeNode(REMOVE_NODE_MS);
+
     await this.#end();
     this.#settleRegistered.reject(
       new QuorateError('shuttingDown', 'the worker was stopped before it was registered'),
@@ -701,6 +731,7 @@ export class Worker {
       );
       this.#attempts.onProcessExit(owner, state, describeThrown(cause));
     }
+
     this.#logs.printer?.flush();
     this.#session.reportSync(LAST_REPORT_MS, isShutdown && owner === null);
   }
@@ -711,6 +742,7 @@ export class Worker {
     // Set a failure exit code, so that the service manager does not see a planned stop.
     const { connection, embedded } = this.#options;
     if (connection === undefined && embedded === undefined) process.exitCode ??= 1;
+
     const isTakenOver = error instanceof QuorateError && error.code === 'sessionSuperseded';
     const abandoned = this.#abandon(!isTakenOver);
     this.#stopping ??= abandoned;
@@ -731,12 +763,15 @@ export class Worker {
     // Close the connection first. Otherwise, somebody who is following the log of a container that
     // keeps running would be told that the log is complete.
     await this.#connection?.close();
+
     this.#execSessions.close();
     this.#attempts.detach();
     this.#logs.close();
     await this.#containers?.close((epoch) => this.#attempts.has(epoch));
+
     await this.#running;
     await executorsClosed;
+
     // Close these only now, because run() may have opened them at any time before it ended.
     this.#claims.close();
     if (this.#openingVolumes !== null) await this.#openingVolumes;

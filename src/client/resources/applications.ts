@@ -51,7 +51,10 @@ export class ApplicationsApi {
     await this.#caller.request('apply', { query: { prune: 'true' }, body: { name } });
   }
 
-  /** The cluster has no record of an application: each of its parts names it. */
+  /**
+   * Builds the applications from their parts. The cluster has no record of an application itself,
+   * but each service, schedule and volume names the application to which it belongs.
+   */
   async *#read(): AsyncIterable<ApplicationView[]> {
     const caller = this.#caller;
     const parts = {
@@ -59,6 +62,7 @@ export class ApplicationsApi {
       schedules: caller.list('listSchedules', {}, (page) => page.schedules),
       volumes: caller.list('listVolumes', {}, (page) => page.volumes),
     };
+
     const byName = new Map<string, ApplicationView>();
     for (const kind of ['services', 'schedules', 'volumes'] as const)
       for await (const part of parts[kind]) {
@@ -68,6 +72,7 @@ export class ApplicationsApi {
         view[kind].push('id' in part ? part.id : part.name);
         byName.set(name, view);
       }
+
     yield [...byName.values()].sort((a, b) => (a.name < b.name ? -1 : 1));
   }
 }

@@ -30,7 +30,9 @@ export class ClusterApi {
     if (managers.target === null) await managers.find(Math.min(1000, this.#caller.timeoutMs));
     const view = await this.#caller.request('getCluster', {});
     if (view.role === 'leader') return view;
-    // The target may have lost leadership and still respond, and would then stay the target.
+
+    // Look for a newer leader. A deposed leader still responds, so it would otherwise stay the
+    // target.
     await managers.check();
     return managers.target === null ? view : this.#askLeader('getCluster');
   }
@@ -102,11 +104,13 @@ export class ClusterApi {
     this.#checkOpen();
     const { addresses, usable } = this.#caller.context.managers;
     const timeoutMs = Math.min(this.#caller.limitsFor().attemptMs, 1000);
+
     const ask = (some: readonly string[]) =>
       Promise.all(some.map((address) => this.#callAt(address, 'getLeader', timeoutMs)));
     const results = await ask(usable);
     if (!results.some((result) => result.kind === 'ok' && result.response.leader !== null))
       results.push(...(await ask(addresses.filter((address) => !usable.includes(address)))));
+
     let best: LeaderResponse | null = null;
     for (const result of results) {
       if (result.kind !== 'ok') continue;

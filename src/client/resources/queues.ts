@@ -115,5 +115,5 @@ export class QueuesApi {
   }
 }
 
-/** A missing name becomes an invalid one, because a body without a name means all queues. */
+/** Turns a missing name into an invalid name, because a body without a name means all queues. */
 const toPauseBody = (name: string | undefined) => ({ queue: name ?? '' });

@@ -32,7 +32,8 @@ export class SecretsApi {
     application: string,
     values: Readonly<Record<string, string>>,
   ): Promise<SetSecretsResult> {
-    // JSON would drop an unset variable of the environment, and the old value would stay unnoticed.
+    // Reject undefined, as from an unset environment variable. JSON would drop the entry, and the
+    // secret would silently keep its old value.
     for (const [name, value] of Object.entries(values))
       if (value === undefined)
         throw new QuorateError('invalidRequest', `values.${name} is undefined: give a text`);
@@ -46,13 +47,14 @@ export class SecretsApi {
    */
   async revert(application: string, name: string, version?: number): Promise<SecretView> {
     const id = toSecretId(application, name);
-    // The request names a version, so that its retry does not undo it.
+    // Always send an explicit version. A retry of "the previous version" would undo the revert.
     const secret = (await this.list(application)).find((each) => each.name === name);
     if (version === undefined && secret?.previousVersion === null)
       throw new QuorateError(
         'secretConflict',
         `secret ${id} has no previous value: set a new value instead`,
       );
+
     const body = { version: version ?? secret?.previousVersion ?? 1 };
     return this.#caller.request('revertSecret', { params: { id }, body });
   }

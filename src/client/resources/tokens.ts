@@ -34,7 +34,7 @@ export class TokensApi {
    * @throws QuorateError invalidRequest, nameConflict.
    */
   create(request: CreateTokenBody): Promise<CreatedToken> {
-    // Not the client's own source of randomness, which may be seeded.
+    // The secret must not come from the client's own source of randomness, which may be seeded.
     return this.#caller.request('createToken', {
       body: { ...request, secret: request.secret ?? randomString(systemRandom, SECRET_LENGTH) },
     });

@@ -116,6 +116,7 @@ export class VolumesApi {
     // If an earlier attempt had no response, "not found" means that it has deleted the volume.
     if (result.kind !== 'ok' && !(result.ambiguous && result.problem.code === 'volumeNotFound'))
       throw fromProblem(result.problem);
+
     // A manager of 0.6.0 says nothing about the files.
     if (result.kind === 'ok' && result.response.data !== undefined)
       return { data: result.response.data, detail: result.response.detail };
@@ -146,6 +147,7 @@ export class VolumesApi {
     options: VolumeTaskOptions = {},
   ): Promise<NonNullable<VolumeBackupStatus['last']>> {
     checkOptions('volumes.backup', options, { onTask: true });
+
     const submit = () => this.#caller.request('backUpVolume', { params: { id: name } });
     let task = await submit();
     // A backup that is already running may lack what was written just before this call.
@@ -153,6 +155,7 @@ export class VolumesApi {
       await this.#waitFor(task.taskId);
       task = await submit();
     }
+
     await this.#follow(task.taskId, options);
     const last = (await this.get(name)).backup?.last;
     if (last == null)

@@ -99,7 +99,7 @@ export class ConnectionClient implements ConnectionPort {
     }
   }
 
-  /** Fails the open calls. No leader is found any more. */
+  /** Called when the connection thread has ended. Fails the open calls, and forgets the leader. */
   onThreadEnded(): void {
     this.#target = null;
     for (const listener of [...this.#pending.values()]) listener.onError(true, 'closed');
@@ -108,6 +108,7 @@ export class ConnectionClient implements ConnectionPort {
   findLeader(timeoutMs: number): Promise<string | null> {
     if (this.#closed || this.#target !== null)
       return Promise.resolve(this.#closed ? null : this.#target);
+
     return new Promise((resolve) => {
       const done = (address: string | null): void => {
         timer.cancel();
@@ -138,6 +139,7 @@ export class ConnectionClient implements ConnectionPort {
   holdLease(terms: LeaseTerms, onAcquired: () => void): SharedLease {
     for (const [epoch, { lease }] of this.#requestedLeases)
       if (lease.isReleased) this.#requestedLeases.delete(epoch);
+
     const lease = new SharedLease(this.#clock);
     this.#requestedLeases.set(terms.epoch, { lease, onAcquired });
     this.#post({ type: 'holdLease', terms, memory: lease.memory });
@@ -186,6 +188,7 @@ export class ConnectionClient implements ConnectionPort {
         resolve(unreachable(false, this.#closed ? 'closed' : 'aborted'));
         return;
       }
+
       const id = ++this.#lastId;
       const settle = (result: RequestResult<Name>): void => {
         this.#pending.delete(id);
@@ -196,6 +199,7 @@ export class ConnectionClient implements ConnectionPort {
         this.#post({ type: 'cancel', address, id });
         settle(unreachable(true, 'aborted'));
       };
+
       this.#pending.set(id, {
         onMessage: (message) => {
           if ('response' in message)
@@ -204,6 +208,7 @@ export class ConnectionClient implements ConnectionPort {
         },
         onError: (sent, reason) => settle(unreachable(sent, reason)),
       });
+
       signal?.addEventListener('abort', onAbort);
       this.#send(address, id, route, input, options.timeoutMs);
     });
@@ -230,6 +235,7 @@ export class ConnectionClient implements ConnectionPort {
       this.#pending.set(id, { onMessage, onError: done });
       this.#send(address, id, route, input, timeoutMs);
     }
+
     const deadline = this.#clock.nowMs() + timeoutMs;
     for (
       let remainingMs = timeoutMs;
@@ -251,6 +257,7 @@ export class ConnectionClient implements ConnectionPort {
         resolve(unreachable(false, this.#closed ? 'closed' : 'aborted'));
         return;
       }
+
       const id = ++this.#lastId;
       const cancel = (): void => {
         if (!this.#pending.has(id)) return;
@@ -268,6 +275,7 @@ export class ConnectionClient implements ConnectionPort {
         updates.end();
         resolve(unreachable(sent, reason));
       };
+
       this.#pending.set(id, {
         onMessage: (message) => {
           if ('update' in message) updates.push(message.update);
@@ -280,6 +288,7 @@ export class ConnectionClient implements ConnectionPort {
         },
         onError: (sent, reason) => finish(reason, sent),
       });
+
       signal.addEventListener('abort', cancel);
       this.#send(address, id, 'watchAssignments', input, options.silenceMs);
     });

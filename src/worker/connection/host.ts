@@ -58,6 +58,7 @@ function watchMainLoop(counts: Int32Array): () => number {
       inspectAfterMs = MIN_BLOCKED_MS;
     } else busyMs += Math.min(nowMs - lastCheckAt, MIN_BLOCKED_MS);
     lastCheckAt = nowMs;
+
     if (busyMs >= inspectAfterMs) {
       inspectAfterMs = Number.POSITIVE_INFINITY;
       inspectMainThread(busyMs, tick, (recheckMs) => {

@@ -1,12 +1,15 @@
 import { Session } from 'node:inspector';
 
-/** The symbol under which the main thread offers a function on `globalThis`: see faults.ts. */
+/**
+ * The name of the global symbol under which the main thread offers the function that finds out
+ * whose code blocks the main loop. See faults.ts.
+ */
 export const LOOP_BLOCKED = 'quorate.loopBlocked';
 
 /**
- * Called in another thread. Interrupts the main thread in the middle of its code, and calls that
- * function there. Only the inspector of Node.js can do this. Native code such as execSync is
- * interrupted when it returns.
+ * Interrupts the main thread in the middle of its code, and makes it call the `LOOP_BLOCKED`
+ * function. This must be called from another thread, and only the inspector of Node.js can do it.
+ * Native code, such as `execSync`, is not interrupted until it returns.
  */
 export function inspectMainThread(
   blockedMs: number,

@@ -63,7 +63,7 @@ export class WorkerKeys {
   /** The manager that was dialled last. */
   #address = '';
   #checkTimer: Timer;
-  /** PEM, or null until one is needed. */
+  /** The private key as PEM, or null if the next certificate request must generate a new key. */
   #privateKey: string | null;
   /** Why a manager rejected the current certificate, or null. */
   #rejection: ErrorCode | null = null;
@@ -142,12 +142,16 @@ export class WorkerKeys {
     return this.#current !== null || this.#hasJoinToken;
   }
 
-  /** Renews the certificate after a CA rotation: trusting only a removed CA locks a worker out. */
+  /**
+   * Renews the certificate if it is due, or if the cluster's CAs have changed. A worker that missed
+   * a CA rotation would be locked out once the old CA is removed.
+   */
   async #followCaRotation(): Promise<void> {
     const current = this.#current;
     const address = this.#address;
     if (current === null) return;
     const result = await this.#call(address, 'getCa', null, { trust: async () => current.tls });
+
     if (
       result.kind === 'ok' &&
       (this.#isRenewalDue(current) || result.response.certificates.join() !== current.cas.join())
@@ -175,17 +179,20 @@ export class WorkerKeys {
   async #requestCertificate(address: string): Promise<void> {
     const { token, nodeId, file } = this.#credentials;
     const current = this.#needsToken ? null : this.#current;
+
     this.#privateKey ??= (
       await promisify(generateKeyPair)('ec', { namedCurve: 'P-256' })
     ).privateKey.export({ type: 'pkcs8', format: 'pem' }) as string;
     const key = this.#privateKey;
     const publicKey = createPublicKey(key).export({ type: 'spki', format: 'pem' }) as string;
+
     const credentials =
       current === null
         ? { trust: createTrust(token ?? undefined), ...(token === null ? {} : { token }) }
         : { trust: async () => current.tls };
     const body = { kind: 'worker', name: nodeId, publicKey } as const;
     const result = await this.#call(address, 'issueCertificate', body, credentials);
+
     if (result.kind !== 'ok') {
       const rejection = result.kind === 'rejected' ? result.problem : result.permanent;
       if (rejection === undefined) throw new Error((result as Unreachable).reason);
@@ -196,6 +203,7 @@ export class WorkerKeys {
         this.#rejection = null;
       throw fromProblem(rejection);
     }
+
     const { certificate, chain, cas } = result.response;
     const issued = { nodeId, key, certificate, chain, cas };
     this.#current = parse(issued);
@@ -240,8 +248,9 @@ function parse({ key, certificate, chain, cas }: StoredKeys): ParsedKeys {
 }
 
 /**
- * Returns null if the file is missing, damaged, for another node, or for another cluster than the
- * token: the CA of that cluster may have been stolen.
+ * Reads the stored keys. Returns null if the file is missing, damaged or for another node. Keys of
+ * a different cluster than the token names are ignored too, because the CA of that old cluster may
+ * have been stolen.
  */
 function read(file: string, { nodeId, token }: WorkerCredentials): ParsedKeys | null {
   try {

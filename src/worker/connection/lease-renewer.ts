@@ -50,6 +50,7 @@ export class LeaseRenewer {
     const leases = this.#leases.filter(isRenewable);
     this.#leases = [...leases];
     if (leases.length === 0) return;
+
     const sentAt = this.#clock.nowMs();
     const attempts = leases.map(({ taskId, epoch }) => ({ taskId, epoch }));
     const timeoutMs = smallest(leases, ({ durationMs }) => durationMs * TIMEOUT_SHARE);
@@ -57,6 +58,7 @@ export class LeaseRenewer {
     const renewed = new Set(await this.#send({ attempts }, timeoutMs));
     this.#isSending = false;
     if (this.#leases.length === 0) return;
+
     const nowMs = this.#clock.nowMs();
     for (const lease of leases) {
       const expiresAt = sentAt + lease.durationMs;
@@ -67,12 +69,16 @@ export class LeaseRenewer {
         lease.onAcquired = null;
       } else lease.renewAt = nowMs + RETRY_MS;
     }
+
     const waitMs = smallest(this.#leases, ({ renewAt }) => Math.max(0, renewAt - nowMs));
     this.#timer = this.#clock.after(Math.ceil(waitMs), () => void this.#renew());
   }
 }
 
-/** A renewal can be read after a freeze, when the watchdog may already have killed the attempt. */
+/**
+ * A lease that has entered its grace period must not be extended. If this process was frozen, the
+ * response to a renewal can be read when the watchdog has already killed the attempt.
+ */
 const isRenewable = ({ shared, onAcquired, graceMs }: HeldLease): boolean =>
   !shared.isReleased && (onAcquired !== null || shared.remainingMs > graceMs);
 

@@ -264,6 +264,7 @@ export class ManagerConnections {
     const address = url.replace(/\/+$/, '');
     if (this.#connections.has(address) || this.#connections.size >= MAX_ADDRESSES) return;
     if (this.#policy?.allows(address) === false) return;
+
     const isGiven = this.#policy === null;
     const connection: Connection = {
       address,
@@ -284,6 +285,7 @@ export class ManagerConnections {
       leaderTerm: 0,
       pending: new Map(),
     };
+
     this.#connections.set(address, connection);
     this.#connect(connection);
   }
@@ -305,6 +307,7 @@ export class ManagerConnections {
     connection.redial?.cancel();
     connection.redial = null;
     if (this.#closed) return;
+
     const events: SocketEvents = {
       // The connection is now waiting in the manager's queue, so allow more time. If the worker
       // gave up, it would lose its position in that queue, and the manager's work would be wasted.
@@ -339,6 +342,7 @@ export class ManagerConnections {
         this.#onClosed(connection, reason);
       },
     };
+
     const socket = this.#dial(connection.address, events, this.#cluster?.id ?? null);
     let connectTimer = this.#clock.after(connection.connectTimeoutMs, () => {
       connection.connectTimeoutMs = Math.min(
@@ -373,12 +377,14 @@ export class ManagerConnections {
     const nowMs = this.#clock.nowMs();
     if (connection.open) connection.unreachableAt = nowMs;
     if (!isUsable(connection)) connection.relayDelayMs = 0;
+
     connection.socket = null;
     connection.open = false;
     connection.leaderInfo = null;
     connection.status = `not reached (${reason})`;
     this.#failPending(connection, reason);
     if (this.#closed) return;
+
     const allDisconnected = ![...this.#connections.values()].some((other) => other.open);
     const waitMs = Math.min(
       connection.retryMs,
@@ -425,6 +431,7 @@ export class ManagerConnections {
       const id = Number(start[1]);
       const request = connection.pending.get(id);
       if (request === undefined) return;
+
       const key = start[2];
       if (key === 'update') connection.updatesReceived++;
       else request.timer.cancel();
@@ -433,6 +440,7 @@ export class ManagerConnections {
       this.#emit({ type: 'text', id, text });
       return;
     }
+
     const message = JSON.parse(text) as Partial<
       Extract<FromManager, { readonly leader: unknown }> & ManagerRequest
     >;
@@ -443,6 +451,7 @@ export class ManagerConnections {
         request: message as ManagerRequest,
       });
     if (message.leader === undefined) return;
+
     connection.leaderInfo = message.leader;
     const { term, address, ready } = message.leader;
     if (address !== null) this.#onLeaderNamed(address, term);
@@ -453,6 +462,7 @@ export class ManagerConnections {
         ? `knows no leader in term ${term}`
         : `says ${address} leads term ${term}`;
     this.#retarget();
+
     // Fail the calls that were relayed to an older leader. If that leader's machine has died, the
     // relaying manager may still be waiting for a response.
     if ([...connection.pending.values()].some(({ relayTerm }) => relayTerm < term))
@@ -495,6 +505,7 @@ export class ManagerConnections {
       });
       return;
     }
+
     const timer = this.#clock.after(timeoutMs, () => {
       connection.pending.delete(id);
       this.#emit({
@@ -586,6 +597,7 @@ export class ManagerConnections {
       previous?.timer.cancel();
       this.#heartbeat = config === null ? null : { config, timer: this.#armHeartbeat(config) };
     }
+
     // Announce the node only after it has been registered. Until then, the id may belong to another
     // worker.
     if (config === null || config.incarnation !== undefined || this.#node === config.nodeId) return;
@@ -601,8 +613,10 @@ export class ManagerConnections {
     if (this.#heartbeat === null) return;
     const { config } = this.#heartbeat;
     this.#heartbeat.timer = this.#armHeartbeat(config);
+
     const own = this.#connections.get(config.address);
     if (own?.open === true) this.#closeIfSilent(own, this.#clock.nowMs() - config.silenceMs);
+
     // Behind a proxy, no other connection can carry the heartbeats. So check the connection often
     // enough to replace a dead one before the lease expires.
     if (
@@ -611,6 +625,7 @@ export class ManagerConnections {
       own.lastMessageAt < this.#clock.nowMs() - config.intervalMs / 2
     )
       this.#sendHello(own, Math.max(config.intervalMs, PROXY_PATIENCE_MS));
+
     const informed = this.#bestInformed();
     const leader = this.#connections.get(
       this.#target ?? informed?.leaderInfo?.address ?? config.address,
@@ -618,6 +633,7 @@ export class ManagerConnections {
     // If the leader is not connected, any other manager will forward the heartbeat.
     const connection = [leader, informed, own].find((each) => each?.open === true);
     if (connection == null) return;
+
     const { nodeId, session, incarnation } = config;
     const heartbeat = { nodeId, session, blockedMs: Math.round(this.#blockedMs()) };
     this.#write(connection, {
@@ -656,6 +672,7 @@ export class ManagerConnections {
         .join('; '),
       permanentError: this.#permanentError,
     });
+
     if (target === this.#target) return;
     this.#target = target;
     this.#emit({ type: 'target', address: target });
@@ -717,14 +734,17 @@ export class ManagerConnections {
   #chooseTarget(): string | null {
     this.#relayTimer?.cancel();
     this.#relayTimer = null;
+
     const source = this.#bestInformed();
     if (source?.leaderInfo == null) return null;
     const newest = source.leaderInfo;
     if (newest.ready) return source.address;
+
     const leader = this.#connections.get(newest.address as string);
     if (leader === undefined || leader.relayDelayMs === 0) return source.address;
     // No relay is needed while the leader is connected: it will announce when it is ready.
     if (leader.open) return null;
+
     // Relay only if another manager still names this leader after RELAY_DELAY_MS. Otherwise
     // thousands of workers would start relaying whenever the leader dies.
     const relayAt = leader.unreachableAt + leader.relayDelayMs;

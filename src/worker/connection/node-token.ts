@@ -11,8 +11,9 @@ const REQUEST_TIMEOUT_MS = 5000;
 const createSecret = (): string => randomString(systemRandom, SECRET_LENGTH);
 
 /**
- * The credential of a worker behind a proxy that ends TLS, which no client certificate can pass. It
- * is a secret for one node, which the worker chooses, and registers with its join token.
+ * The credential of a worker that reaches the managers through a proxy that terminates TLS. A
+ * client certificate cannot pass such a proxy. Instead, the worker generates a secret for its node,
+ * and uses its join token to register that secret with the cluster.
  */
 export class NodeToken {
   readonly #credentials: WorkerCredentials;
@@ -60,6 +61,7 @@ export class NodeToken {
       timeoutMs: REQUEST_TIMEOUT_MS,
     });
     await transport.close();
+
     if (result.kind === 'rejected') throw fromProblem(result.problem);
     if (result.kind === 'unreachable')
       throw result.permanent ? fromProblem(result.permanent) : new Error(result.reason);

@@ -24,21 +24,23 @@ export interface ConnectionPort extends Transport {
   /** Starts heartbeats, which continue while the main loop is blocked. null stops them. */
   setHeartbeat(config: HeartbeatConfig | null): void;
   /**
-   * Acquires the lease of an exclusive attempt, and later calls `onAcquired`. Renews it while there
-   * are heartbeats, also while the main loop is blocked, until it is released.
+   * Acquires the lease of an exclusive attempt, and calls `onAcquired` when the leader has granted
+   * it. The lease is renewed until it is released or the heartbeats are stopped, even while the
+   * main loop is blocked.
    */
   holdLease(terms: LeaseTerms, onAcquired: () => void): SharedLease;
   /**
-   * Called before a prefetched attempt starts. Returns false if the connection has handed it back,
-   * because the main loop was blocked. If this attempt blocks the main loop, the connection reports
-   * the outcomes in `unsent`.
+   * Called before a prefetched attempt starts. Returns false if the connection thread has already
+   * handed the attempt back to the leader, because the main loop was blocked. `unsent` has the
+   * unreported outcomes of earlier attempts, which the connection thread will report if this
+   * attempt blocks the main loop.
    */
   claimPrefetched?(epoch: number, unsent: readonly ReportedItem[]): boolean;
   /** Replaces the token for later connections and certificates. */
   setToken?(token: string): void;
   /** Sets the handler for log requests from managers. It must not reject. */
   onLog?(readLog: (request: LogRequest) => Promise<LogResponse>): void;
-  /** The same for requests about commands in instances. */
+  /** Sets the handler for requests to run commands in instances. The handler must not reject. */
   onExec?(handle: (request: ExecRequest) => Promise<ExecResponse>): void;
   /** For process exit: blocks for up to `timeoutMs`, and returns the responses that arrived. */
   callSync?<Name extends RouteName>(
@@ -54,8 +56,9 @@ export interface ConnectionPort extends Transport {
 }
 
 /**
- * How long a worker waits for a response. The connection finds a dead or deposed leader much sooner.
- * Repeating a call that is merely slow would add to the load that made it slow.
+ * How long a worker waits for a response. This can be long, because a dead or deposed leader is
+ * detected much sooner in other ways. Repeating a call that is merely slow would add to the load
+ * that made it slow.
  */
 export const CALL_TIMEOUT_MS = 30_000;
 

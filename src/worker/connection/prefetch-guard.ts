@@ -17,7 +17,10 @@ import type { Clock, Timer } from '../../shared/clock.js';
 import type { PrefetchClaims } from '../shared/prefetch-claims.js';
 import type { ReportedItem } from './port.js';
 
-/** A main thread that is not blocked has done its own work by then. */
+/**
+ * How long the guard waits before it steps in. Unless the main thread is blocked, it will have
+ * started or handed back a prefetched attempt by then.
+ */
 const GUARD_MS = MAX_PREFETCH_WAIT_MS + 20;
 /** Checks are at least this far apart, so that a stream of updates does not need a timer for each. */
 const MIN_CHECK_INTERVAL_MS = 20;
@@ -50,6 +53,7 @@ export class PrefetchGuard {
     if (!text.includes('"prefetched":true')) return;
     const { update } = JSON.parse(text) as { readonly update: AssignmentUpdate };
     if (update.type !== 'change') return;
+
     const at = this.#clock.nowMs();
     for (const { taskId, epoch, prefetched } of update.start)
       if (prefetched) this.#received.push({ taskId, epoch, at });
@@ -88,12 +92,15 @@ export class PrefetchGuard {
     const items = this.#outcomesAt <= dueAt ? this.#outcomes.splice(0) : [];
     const overdue = this.#received.filter(({ at }) => at <= dueAt);
     this.#received = this.#received.slice(overdue.length);
+
     const claimed = this.#claims.claimThrough(overdue.at(-1)?.epoch ?? 0);
     const result = { error: HANDED_BACK };
-    // An epoch out of order is beyond the claim, and is left to the main thread.
+    // The claim covers only the epochs up to that of the last overdue attempt. If a higher epoch
+    // arrived out of order, that attempt is left to the main thread.
     for (const { taskId, epoch } of overdue)
       if (epoch > claimed && epoch <= (overdue.at(-1) as Received).epoch)
         items.push({ taskId, epoch, state: 'released', result, rejected: true });
+
     if (items.length > 0) this.#report(items);
     this.#arm();
   }

@@ -15,7 +15,10 @@ import type { ConnectionPort } from './port.js';
 /** How often the main loop shows that it is not blocked. */
 const TICK_INTERVAL_MS = 500;
 
-/** Indexes of the shared numbers: the time of the main loop's last tick, and the count of messages from the connection thread. */
+/**
+ * Indexes into the shared array `counts`, which holds the time of the main loop's last tick, and
+ * the number of messages that the connection thread has posted.
+ */
 export const LAST_TICK = 0;
 export const MESSAGE_COUNT = 1;
 
@@ -90,10 +93,14 @@ export function openConnections(
   });
 }
 
-/** For a thread that exists anyway: it passes `data` to `hostConnections`, and workers call `open`. */
+/**
+ * Creates a channel that lets an existing thread host the connections, which saves starting another
+ * thread. That thread passes `data` to `hostConnections`, and workers call `open`.
+ */
 export function createConnectionChannel() {
   const { channel, data } = createChannel();
-  // The thread keeps the process running, and it may never be started.
+  // The port must not keep the process alive, because the hosting thread may never be started. Once
+  // started, that thread keeps the process alive by itself.
   channel.port.unref();
   const open = (managers: readonly string[], credentials: WorkerCredentials): ConnectionPort =>
     connect(channel, managers, credentials, () => {});
@@ -109,6 +116,7 @@ function connect(
   const worker = ++lastWorker;
   if (ticking.workers++ === 0) tick();
   post(state, worker, { type: 'open', credentials });
+
   const client = new ConnectionClient({
     managers,
     clock: sharedClock,
@@ -147,6 +155,7 @@ function dispatch(state: Channel, events: readonly Envelope<ConnectionEvent>[]):
 /** Blocks until messages arrive. Returns those for this worker, and dispatches the rest. */
 function receive(state: Channel, worker: number, timeoutMs: number): readonly ConnectionEvent[] {
   flush(state);
+
   const messageCount = Atomics.load(counts, MESSAGE_COUNT);
   const next = (): readonly Envelope<ConnectionEvent>[] | undefined =>
     receiveMessageOnPort(state.port)?.message as readonly Envelope<ConnectionEvent>[] | undefined;
@@ -155,6 +164,7 @@ function receive(state: Channel, worker: number, timeoutMs: number): readonly Co
     Atomics.wait(counts, MESSAGE_COUNT, messageCount, timeoutMs);
     events = next() ?? [];
   }
+
   dispatch(
     state,
     events.filter(([to]) => to !== worker),
@@ -182,6 +192,7 @@ function start(): SharedThread {
     execArgv: [],
     name: 'quorate-connections',
   });
+
   const state = { thread, channel };
   thread.setMaxListeners(0);
   thread.on('error', () => stop(state));
@@ -189,7 +200,8 @@ function start(): SharedThread {
 }
 
 function tick(): void {
-  // A block begins at any time before the next tick. The middle is the best guess.
+  // If the main loop gets blocked, that can begin at any time between this tick and the next. So
+  // record the middle of the interval, which is the best guess.
   Atomics.store(counts, LAST_TICK, getSharedMs() + TICK_INTERVAL_MS / 2);
   ticking.timer = systemClock.after(TICK_INTERVAL_MS, tick);
 }

@@ -53,6 +53,7 @@ export const openDialer: OpenDialer = (credentials) => {
     const dial = createNodeTokenDialer(new NodeToken(credentials));
     return { dial, usesSystemCas: true, setToken: () => {}, close: () => {} };
   }
+
   const keys = new WorkerKeys(credentials, systemClock);
   return {
     dial: createDialer(keys),
@@ -88,7 +89,8 @@ function createNodeTokenDialer(token: NodeToken): Dial {
         {
           ...events,
           onRejected: (code) => token.onRejected(authorization, code),
-          // A proxy that restarts may show a default certificate. A registered worker waits that out.
+          // A proxy that is restarting may present a default certificate. So for a worker that has
+          // registered before, an untrusted certificate is not a permanent error.
           onClosed: (reason, error) =>
             events.onClosed(
               reason,
@@ -113,6 +115,7 @@ function openWith<Credential>(
     isClosed = true;
     socket?.close();
   };
+
   credential.then((obtained) => {
     if (!isClosed) socket = connect(obtained);
   }, close);
@@ -145,6 +148,7 @@ function open(
         .end(),
     ...(authorization === null ? {} : { headers: { authorization } }),
   });
+
   let error = new Error('closed');
   let rejection: Problem | null = null;
   socket.on('upgrade', ({ socket: raw }) =>
@@ -155,6 +159,7 @@ function open(
   socket.on('error', (cause) => {
     error = cause;
   });
+
   // The body says why the manager rejects this worker.
   socket.on('unexpected-response', (_request, response) => {
     let text = '';
@@ -172,9 +177,11 @@ function open(
       socket.terminate();
     });
   });
+
   socket.on('close', () =>
     rejection === null ? reportFailure(events, error, address) : reportRejection(events, rejection),
   );
+
   return {
     send: (text, written) => socket.send(text, () => written?.()),
     close: () => socket.terminate(),

@@ -11,7 +11,9 @@ export interface PortBinding {
   readonly hostPort: number;
   /** Absent for TCP. */
   readonly protocol?: 'udp' | undefined;
-  /** The IP address at which a container engine publishes it, or null if none does. */
+  /**
+   * The IP address at which a container engine publishes the port, or null if it is unpublished.
+   */
   readonly bindAddress: string | null;
 }
 
@@ -19,10 +21,10 @@ export interface PortBinding {
 export interface InstanceResources {
   readonly service: string;
   readonly stopTimeout: number;
-  /** Where others reach it. */
+  /** The address at which others reach the instance. */
   readonly address: string;
   readonly ports: readonly PortBinding[];
-  /** It has been restarted in place. */
+  /** Set if the instance has been restarted in place. */
   readonly isRestart?: true;
 }
 
@@ -30,15 +32,26 @@ export interface InstanceResources {
 export interface AttemptResources {
   /** The ids of its devices, by kind. No other attempt uses them. */
   readonly devices: { readonly [kind: string]: readonly string[] };
-  /** The values by name or, for a program or container, by the id of an application's secret. Only the attempt gets them. */
+  /**
+   * The values of the attempt's secrets, by name. For a program or container, the secrets of its
+   * application are listed by their ids. Only the attempt may see these values.
+   */
   readonly secrets: { readonly [name: string]: string };
-  /** The contents of the files that an earlier process has given it, or else of its secret files, by target. */
+  /**
+   * The contents of the attempt's secret files, by target. For an adopted attempt, these are the
+   * files that an earlier process of the worker gave to it.
+   */
   readonly files?: ReadonlyMap<string, string>;
-  /** `path` is the directory on this machine, and `localName` its name in its application. */
+  /**
+   * `path` is the volume's directory on this machine, and `localName` is the name that the volume
+   * has within its application.
+   */
   readonly volumes?: readonly (VolumeUse & { readonly path: string; readonly localName: string })[];
   /** With `volumes`: the user of the node's programs, or null for the worker's own. */
   readonly execUser?: UserIds | null;
-  /** Only for an exclusive attempt. The executor must see to it that nothing runs after its end. */
+  /**
+   * Set for an exclusive attempt. The executor must ensure that nothing runs after the lease ends.
+   */
   readonly lease?: SharedLease;
   /** Only for an instance of a service. */
   readonly instance?: InstanceResources;
@@ -77,13 +90,19 @@ export const NO_ATTEMPT_RESOURCES: AttemptResources = { devices: {}, secrets: {}
 export const deviceVariable = (kind: string): string => `QUORATE_DEVICE_${toUpperName(kind)}`;
 const toUpperName = (name: string): string => name.toUpperCase().replaceAll('-', '_');
 
-/** The path of each volume under its id, and then under its name in its application. */
+/**
+ * Lists the path of each volume twice: under the volume's full name, and then under the name that
+ * it has within its application.
+ */
 export const listVolumePaths = (volumes: NonNullable<AttemptResources['volumes']>) => [
   ...volumes.map(({ name, path }) => [name, path] as const),
   ...volumes.map(({ localName, path }) => [localName, path] as const),
 ];
 
-/** Secrets under their names, devices as `QUORATE_DEVICE_GPU=0,1`, and GPUs also for CUDA. */
+/**
+ * Returns the environment variables that tell an attempt about its resources. Secrets appear under
+ * their names, and devices as in `QUORATE_DEVICE_GPU=0,1`. GPUs are also selected for CUDA.
+ */
 export function toEnvironment(
   { devices, secrets, instance, volumes = [] }: AttemptResources,
   inherited: NodeJS.ProcessEnv = {},
@@ -93,21 +112,27 @@ export function toEnvironment(
   const variables: Record<string, string> = Object.fromEntries(named);
   for (const [name, secret] of Object.entries(secretEnv ?? {}))
     variables[name] = secrets[secret] as string;
+
   for (const [kind, ids] of Object.entries(devices))
     variables[deviceVariable(kind)] = ids.join(',');
   for (const [name, path] of listVolumePaths(volumes)) variables[toVolumeVariable(name)] = path;
+
   if (instance !== undefined) {
     variables['QUORATE_SERVICE'] = instance.service;
     variables['QUORATE_STOP_TIMEOUT_MS'] = String(instance.stopTimeout);
     for (const { name, port } of instance.ports)
       variables[`QUORATE_PORT_${toUpperName(name)}`] = String(port);
   }
+
   if (devices['gpu'] !== undefined)
     Object.assign(variables, toGpuVariables(devices['gpu'], inherited));
   return variables;
 }
 
-/** Where an attempt finds its files. It is empty in a container, which has them at their targets. */
+/**
+ * The variable that names the directory with an attempt's files. In a container its value is empty,
+ * because each file is placed at its own target path.
+ */
 export const FILES_VARIABLE = 'QUORATE_FILES_DIR';
 
 export interface ResolvedFile extends FilePermissions {

@@ -36,6 +36,7 @@ export function parseCgroupPath(
       : [];
   });
   const joined = groups.split('\n').map((line) => /^\d+:([^:]*):(.*)$/.exec(line) ?? []);
+
   // A controller belongs to one version at a time.
   for (const version of [1, 2] as const) {
     const hierarchy = mounted.find(
@@ -46,6 +47,7 @@ export function parseCgroupPath(
         version === 1 ? controllers?.split(',').includes(controller) : controllers === '',
       ) ?? [];
     if (hierarchy === undefined || path === undefined) continue;
+
     // In a container, the mount's root is the container's own group. Version 1 still shows the path
     // outside of the container.
     const below = relative(hierarchy.root, path);
@@ -87,6 +89,7 @@ export function readLimit(controller: CgroupController, version: 1 | 2, group: s
     (tryReadFile(join(group, name)) ?? '').trim().split(' ');
   const amount = (text: string | undefined): number =>
     text !== undefined && /^\d+$/.test(text) ? Number(text) : Number.POSITIVE_INFINITY;
+
   if (controller === 'memory')
     return amount(readFields(version === 1 ? 'memory.limit_in_bytes' : 'memory.max')[0]);
   if (controller === 'pids') return amount(readFields('pids.max')[0]);
@@ -124,9 +127,9 @@ export const maxTaskMemoryMiB = (capacityMiB = 0): number =>
 export const HANDLER_OOM_SCORE_OFFSET = 250;
 
 /**
- * The oom_score_adj of a task that requested `memoryMiB`. When memory runs out, the kernel prefers
- * tasks without a request, then other tasks, then the worker. Kubernetes gives the worker a high
- * score already, so only the maximum is above it.
+ * The oom_score_adj of a task that requested `memoryMiB`. When memory runs out, the kernel should
+ * first kill tasks without a request, then other tasks, and the worker last. In Kubernetes the
+ * worker already has a high score, so every task needs the maximum in order to rank above it.
  */
 export function oomScoreAdjFor(memoryMiB: number): number {
   return memoryMiB === 0 ||
@@ -175,6 +178,7 @@ export function measureGroup(version: 1 | 2, group: string, cpuMs?: number): Res
         ([, name, value]) => [name, Number(value)],
       ),
     );
+
   const used = tryReadFile(join(group, version === 1 ? 'memory.usage_in_bytes' : 'memory.current'));
   if (used === null) return null;
   return {

@@ -8,11 +8,12 @@ import { findOrphanedVariables } from './processes.js';
 const RETRY_MS = 500;
 
 /**
- * Two workers on one machine find the same GPUs, but each device must belong to one of them. A
- * worker claims a device with a socket of its name, which the kernel frees with the process (the
- * abstract names of Linux, unix(7)). Programs of a killed worker may use a device for some more
- * seconds. So a worker offers only the devices that it has claimed, and keeps trying to claim the
- * others.
+ * Makes sure that each device belongs to only one worker, although all workers on a machine find
+ * the same GPUs. A worker claims a device by listening on a socket that is named after the device.
+ * The kernel frees that name when the process ends (see the abstract names of Linux in unix(7)).
+ *
+ * A device can also be busy because the programs of a killed worker use it for a few more seconds.
+ * So a worker offers only the devices that it has claimed, and keeps trying to claim the others.
  */
 export class DeviceClaims {
   readonly #devices: Devices;
@@ -39,9 +40,11 @@ export class DeviceClaims {
   async begin(): Promise<void> {
     const requested = this.#devices.allocatable;
     if (isEmpty(requested)) return;
+
     this.#devices.mark(requested, 'stuck');
     const unclaimed = await this.#claim(requested);
     if (isEmpty(unclaimed)) return;
+
     this.#logger.log(
       'info',
       'some devices are in use by another worker on this machine, or by programs of a killed one: they are offered as soon as they are free',
@@ -76,6 +79,7 @@ export class DeviceClaims {
           .filter((item) => item.startsWith(variable))
           .flatMap((item) => item.slice(variable.length).split(',')),
       );
+
       for (const id of ids) {
         if (!used.has(id) && (await this.#lock(`quorate ${kind} ${id}`)))
           this.#devices.mark({ [kind]: [id] }, 'free');

@@ -6,7 +6,7 @@ import type { Assignment } from '../../protocol/schemas/workers.js';
 export interface WriteAccess {
   readonly path: string;
   readonly isShared: boolean;
-  /** What identifies it, and then each directory above it. */
+  /** The first id identifies the path itself, and the others identify each directory above it. */
   readonly ids: readonly string[];
 }
 
@@ -16,7 +16,7 @@ export interface Writer {
   readonly writes: readonly WriteAccess[];
 }
 
-/** The mounts to which the rule of one writer applies. Jobs are exempt. */
+/** Returns the mounts to which only one instance may write at a time. Jobs are exempt. */
 export const getWritableMounts = ({
   instance,
   run,
@@ -33,8 +33,9 @@ const contains = (outer: WriteAccess, inner: WriteAccess): boolean =>
   inner.ids.includes(outer.ids[0] as string);
 
 /**
- * Says for which of `others` an instance must wait, or returns null. Two instances may write to
- * the same directory, or one below the other's, only if both have declared it shared.
+ * Returns a message that says for which of `others` an instance must wait, or null if it can start.
+ * Two instances conflict if they write to the same directory or to nested ones, such as /data and
+ * /data/db, unless both have declared their mounts as shared.
  */
 export function findConflict(
   writes: readonly WriteAccess[],

@@ -3,7 +3,7 @@ import type { Mount } from '../../model/model.js';
 import type { Assignment } from '../../protocol/schemas/workers.js';
 import { findConflict, getWritableMounts, type Writer, withParents } from './directories.js';
 
-/** Its writable mounts, by their paths as they are written. */
+/** Describes an assignment's writable mounts by their declared paths, without following links. */
 export const toWriter = (assignment: Assignment): Writer => ({
   name: assignment.taskId,
   writes: getWritableMounts(assignment).map(toAccess),
@@ -16,9 +16,10 @@ const toAccess = ({ source, shared = false }: Mount) => ({
 });
 
 /**
- * Lets one instance of this worker at a time write to a directory. It keeps the directory until
- * nothing of it runs, also between restarts in place. The container executor adds what only the
- * machine knows: links between paths, and the containers of other workers.
+ * Lets only one instance of this worker write to a directory at a time. An instance holds its
+ * directories until all its processes have ended, and keeps them across restarts in place. This
+ * class only compares paths. The container executor also checks for links between paths, and for
+ * the containers of other workers.
  */
 export class DirectoryLocks {
   readonly #holders = new Set<Writer>();
@@ -34,6 +35,7 @@ export class DirectoryLocks {
       const conflict = findConflict(writer.writes, this.#holders);
       if (conflict === null) return this.keep(writer);
       onWaiting(conflict);
+
       await new Promise<void>((resume) => {
         const wake = (): void => {
           this.#waiters.delete(wake);
@@ -46,13 +48,16 @@ export class DirectoryLocks {
     }
   }
 
-  /** Says for which instance of another service one with these mounts would wait, or returns null. */
+  /**
+   * Checks whether an instance of `service` with these mounts would have to wait for an instance of
+   * another service. Returns a message that names the other instance, or null.
+   */
   findOtherService(service: string, mounts: readonly Mount[]): string | null {
     const others = [...this.#holders].filter(({ name }) => !name.startsWith(`${service}:`));
     return findConflict(mounts.filter(({ readOnly }) => !readOnly).map(toAccess), others);
   }
 
-  /** For an instance that runs already. */
+  /** Takes the directories without checking for conflicts, as for an instance that already runs. */
   keep(writer: Writer): void {
     if (writer.writes.length > 0) this.#holders.add(writer);
   }

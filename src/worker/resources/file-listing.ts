@@ -4,14 +4,16 @@ import { lstatSync, opendirSync } from 'node:fs';
 export const DIGEST_CHARS = 16;
 
 /**
- * Returns a digest of the names and sizes of all files and links below a directory, which a complete
- * copy has too. It yields after each entry, follows no link, and throws the system's errors.
+ * Returns a digest of the names and sizes of all files and links below a directory. A complete copy
+ * of the directory has the same digest. The generator yields after each entry, follows no links,
+ * and throws the system's errors.
  */
 export function* digestListing(root: string): Generator<void, string> {
   // Latin-1 keeps the bytes of names that are not UTF-8.
   const toPath = (name: string) => Buffer.concat([Buffer.from(root), Buffer.from(name, 'latin1')]);
   let digest = 0n;
   const parents = [''];
+
   for (let parent = parents.pop(); parent !== undefined; parent = parents.pop()) {
     const directory = opendirSync(toPath(parent), { encoding: 'latin1' });
     try {
@@ -29,5 +31,6 @@ export function* digestListing(root: string): Generator<void, string> {
       directory.closeSync();
     }
   }
+
   return digest.toString(16).padStart(DIGEST_CHARS, '0');
 }

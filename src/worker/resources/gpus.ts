@@ -2,13 +2,16 @@ import { spawn } from 'node:child_process';
 import type { Clock } from '../../shared/clock.js';
 import type { Logger } from '../../shared/logger.js';
 
-/** A driver without persistence mode may need seconds. A hung one makes nvidia-smi unkillable. */
+/**
+ * A driver without persistence mode may need seconds to respond. If the driver hangs, nvidia-smi
+ * cannot even be killed.
+ */
 const TIMEOUT_MS = 20_000;
 
 /**
- * Returns the UUIDs of the visible GPUs of nvidia-smi, because CUDA may number them in another
- * order. A GPU that is divided into instances (MIG) is replaced by its instances. Returns none
- * without nvidia-smi, or if it does not respond.
+ * Asks nvidia-smi for the visible GPUs. Returns UUIDs instead of numbers, because CUDA may number
+ * the GPUs in another order. A GPU that is divided into instances (MIG) is replaced by its
+ * instances. The list is empty if nvidia-smi is missing or does not respond.
  */
 export function findGpus(
   clock: Clock,
@@ -17,6 +20,7 @@ export function findGpus(
 ): Promise<readonly string[]> {
   return new Promise((resolve) => {
     const child = spawn('nvidia-smi', ['-L'], { stdio: ['ignore', 'pipe', 'ignore'] });
+
     let finished = false;
     const end = (gpus: readonly string[], error: string | null = null): void => {
       if (finished) return;
@@ -36,12 +40,14 @@ export function findGpus(
       child.stdout.destroy();
       end([], `no response within ${TIMEOUT_MS / 1000} s`);
     });
+
     let text = '';
     child.stdout?.setEncoding('utf8').on('data', (chunk: string) => {
       text += chunk;
     });
-    // 'close' follows. EACCES: this user may not read a directory in PATH, and the other
-    // directories have no nvidia-smi.
+    // A missing nvidia-smi deserves no warning. EACCES means the same here: this user may not read
+    // one directory in PATH, and the others have no nvidia-smi. The 'close' event that follows is
+    // ignored.
     child.on('error', (error: NodeJS.ErrnoException) =>
       end([], error.code === 'ENOENT' || error.code === 'EACCES' ? null : error.message),
     );
@@ -73,6 +79,7 @@ export function parseGpuList(text: string, environment: NodeJS.ProcessEnv = {}):
       gpus.set(Number(index), { uuid, instances });
     }
   }
+
   const { NVIDIA_VISIBLE_DEVICES: granted = '', CUDA_VISIBLE_DEVICES: visible } = environment;
   if (granted === 'none') return [];
   // NVIDIA's container runtime usually hides the GPUs that were not granted, and renumbers the
@@ -81,18 +88,23 @@ export function parseGpuList(text: string, environment: NodeJS.ProcessEnv = {}):
     const selected = selectGpus(gpus, granted);
     if (selected.length > 0) gpus = new Map(selected.entries());
   }
+
   const selected = visible === undefined ? [...gpus.values()] : selectGpus(gpus, visible);
   return [
     ...new Set(selected.flatMap((gpu) => (gpu.instances.length > 0 ? gpu.instances : gpu.uuid))),
   ];
 }
 
-/** As in CUDA, an entry is an index or the unique prefix of a UUID, and an invalid one is the end. */
+/**
+ * Reads a list of GPUs as CUDA does. Each entry is an index or a unique prefix of a UUID, and the
+ * first invalid entry ends the list.
+ */
 function selectGpus(gpus: ReadonlyMap<number, Gpu>, list: string): Gpu[] {
   const all = [...gpus.values()].flatMap((gpu) => [
     gpu,
     ...gpu.instances.map((uuid) => ({ uuid, instances: [] })),
   ]);
+
   const selected: Gpu[] = [];
   for (const entry of splitList(list)) {
     const matches = all.filter(({ uuid }) => uuid.startsWith(entry));
@@ -132,7 +144,10 @@ export function resolveGpuIds(
   return resolved.length === ids.length ? resolved : ids;
 }
 
-/** The variables that show a program only these GPUs: CUDA's, and those that its worker has. */
+/**
+ * Returns the variables that limit a program to these GPUs. CUDA_VISIBLE_DEVICES is always set, and
+ * the other selectors are set if the program would inherit them from the worker.
+ */
 export function toGpuVariables(
   ids: readonly string[],
   inherited: NodeJS.ProcessEnv,
@@ -142,6 +157,7 @@ export function toGpuVariables(
     [...SELECTORS.filter(has), 'CUDA_VISIBLE_DEVICES'].map((name) => [name, ids.join()]),
   );
   if (!has('ROCR_VISIBLE_DEVICES')) return variables;
+
   // ROCm's upper layers number the GPUs within ROCR_VISIBLE_DEVICES, so they get positions. HIP
   // needs its own variable, or it would read the ids in CUDA_VISIBLE_DEVICES.
   const positions = [...ids.keys()].join();

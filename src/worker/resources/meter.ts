@@ -37,6 +37,7 @@ export function createMeter(
   const readGroupTimes = () => cpu && accounting && readGroupCpu(cpu, accounting, clock);
   // The first figure of a machine is its average since it has started.
   let last = { busyMs: 0, allMs: 0, ...readGroupTimes(), share: 0 };
+
   return () => {
     const { busyMs, allMs, cores } = readGroupTimes() ?? readMachineCpu();
     if (Math.abs(allMs - last.allMs) > MIN_SAMPLE_MS * cores)
@@ -45,6 +46,7 @@ export function createMeter(
         allMs,
         share: Math.min(1, Math.max(0, (busyMs - last.busyMs) / (allMs - last.allMs))),
       };
+
     const [usedBytes, totalBytes] = (memory && readGroupMemory(memory)) ?? [
       totalmem() - freemem(),
       totalmem(),
@@ -52,6 +54,7 @@ export function createMeter(
     const directories = getDirectories();
     const volumes = directories.volumes && measureDisk(findExisting(directories.volumes));
     const images = directories.images && measureDisk(directories.images);
+
     return {
       cpuMillis: Math.round(last.share * cores * 1000),
       totalCpuMillis: Math.round(cores * 1000),
@@ -94,6 +97,7 @@ const readCounter = (group: string, file: string, key = ''): number =>
 function readGroupMemory(cgroup: CgroupPath): [usedBytes: number, totalBytes: number] | null {
   const found = findLimiting('memory', cgroup, totalmem());
   if (found === null) return null;
+
   const [file, cache] =
     cgroup.version === 1
       ? ['memory.usage_in_bytes', 'total_inactive_file']
@@ -106,6 +110,7 @@ function readGroupMemory(cgroup: CgroupPath): [usedBytes: number, totalBytes: nu
 function readGroupCpu(cgroup: CgroupPath, accounting: CgroupPath, clock: Clock): CpuTimes | null {
   const found = findLimiting('cpu', cgroup, cpus().length * 1000);
   if (found === null) return null;
+
   const busyMs =
     cgroup.version === 1
       ? readCounter(join(accounting.mount, relative(cgroup.mount, found.group)), 'cpuacct.usage') /
@@ -115,7 +120,10 @@ function readGroupCpu(cgroup: CgroupPath, accounting: CgroupPath, clock: Clock):
   return Number.isNaN(busyMs) ? null : { busyMs, allMs: clock.nowMs() * cores, cores };
 }
 
-/** The directory for volumes may be created only with the first of them. */
+/**
+ * Returns the path, or its nearest parent that exists. The directory for volumes may be missing
+ * until the first volume is created.
+ */
 const findExisting = (path: string): string =>
   withParents(resolve(path)).find((each) => existsSync(each)) ?? path;
 

@@ -1,7 +1,10 @@
 import { readdirSync } from 'node:fs';
 import { tryReadFile } from './cgroups.js';
 
-/** Tags this worker's supervisors and cgroups: pid and start time, as pids recur. Needs /proc. */
+/**
+ * Identifies this process in the names of its supervisors and cgroups. The key consists of the pid
+ * and the start time, because pids are reused. It is empty on a system without /proc.
+ */
 export const OWN_PROCESS_KEY = readProcessKey(process.pid);
 
 export function readProcessKey(pid: number | string): string {
@@ -17,10 +20,16 @@ export function readProcessKey(pid: number | string): string {
 export const isAlive = (processKey: string): boolean =>
   readProcessKey(processKey.split('.')[0] as string) === processKey;
 
-/** A supervisor's process name. Its key and the variables of devices and volumes follow. */
+/**
+ * The first word of a supervisor's process name. It is followed by the worker's process key, and by
+ * the variables that name the program's devices and volumes.
+ */
 export const SUPERVISOR = 'quorate-supervisor';
 
-/** Returns those variables (`QUORATE_DEVICE_GPU=0,1`) of the programs of a killed worker. */
+/**
+ * Finds the programs that a killed worker has left running, and returns the variables that name
+ * their devices and volumes, such as `QUORATE_DEVICE_GPU=0,1`.
+ */
 export function findOrphanedVariables(): string[] {
   let pids: string[];
   try {
@@ -28,6 +37,7 @@ export function findOrphanedVariables(): string[] {
   } catch {
     return [];
   }
+
   return pids.flatMap((pid) => {
     const [name, processKey = '', ...devices] = (tryReadFile(`/proc/${pid}/cmdline`) ?? '')
       .replace(/\0.*$/s, '')

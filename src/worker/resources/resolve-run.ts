@@ -2,9 +2,11 @@
  * Fills the references of a service, and the secrets of an application, into a run and its files.
  * Each text is read once, so nothing that is filled in is taken for a reference.
  *
- * The next process of the worker must mask the output of an adopted container, perhaps without a
- * manager. The values are then only within that container's variables and files. So it also gets
- * their positions, in a variable: a label would tell monitoring tools their lengths.
+ * When the next process of the worker adopts a container, it must mask the secrets in the
+ * container's output, even if it cannot reach a manager. The values then exist only inside the
+ * container's variables and files. So the container gets one more variable, which records the
+ * position of each value. A label would not do, because it would reveal the lengths of the secrets
+ * to monitoring tools.
  */
 
 import { unescape as percentDecode } from 'node:querystring';
@@ -36,7 +38,11 @@ function findVolumePath(
   return localName === undefined ? undefined : run.env[toVolumeVariable(localName)];
 }
 
-/** `fill` is for further commands. `positions` is the text of POSITIONS_VARIABLE, or null. */
+/**
+ * Returns the run and its files with all references filled in. The returned `fill` does the same
+ * for further commands, but without secrets. `positions` is the value for POSITIONS_VARIABLE, or
+ * null.
+ */
 export function resolveRun<Run extends FillableRun>(
   run: Run,
   assignment: Assignment,
@@ -54,16 +60,19 @@ export function resolveRun<Run extends FillableRun>(
           text,
           (name) => values.get(name) ?? findVolumePath(name, assignment, resources),
         );
+
   const positions: Record<string, Position> = {};
   let filledChars = 0;
 
   function fillWithSecrets(text: string, source: Source): string {
     if (secretValues === undefined) return fill(text);
+
     let result = '';
     let done = 0;
     for (const { 0: reference, 1: name = '', 2: url, index } of text.matchAll(SECRET_REFERENCE)) {
       result += fill(text.slice(done, index));
       done = index + reference.length;
+
       const id = toSecretId(application, name);
       const value = secretValues[id];
       const start = result.length;
@@ -73,6 +82,7 @@ export function resolveRun<Run extends FillableRun>(
         result += url ? encodeForUrl(value) : value;
         positions[id] ??= { ...source, start, end: result.length, isUrl: Boolean(url) };
       }
+
       filledChars += result.length - start;
       if (filledChars > MAX_FILLED_CHARS)
         throw new Error(`its references to secrets add over ${MAX_FILLED_CHARS} characters`);
@@ -80,7 +90,8 @@ export function resolveRun<Run extends FillableRun>(
     return result + fill(text.slice(done));
   }
 
-  // Variables come first, because a container cannot change them, as it can its files.
+  // Only the first position of each secret is recorded. Fill the variables before the files,
+  // because a container can change its files, but not its variables.
   const env = Object.entries(run.env ?? {}).map(([variable, text]) => [
     variable,
     fillWithSecrets(text, { variable }),
@@ -93,6 +104,7 @@ export function resolveRun<Run extends FillableRun>(
       content: resources.files?.get(target) ?? fillWithSecrets(content, { file: target }),
     }),
   );
+
   return {
     run: { ...mapRunTexts(run, fill), env: Object.fromEntries(env) } as Run,
     files,

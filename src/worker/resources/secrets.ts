@@ -51,7 +51,7 @@ export class Secrets {
 
   /** Throws if a secret cannot be read. The error has its name and the reason, never its value. */
   read(names: readonly string[]): AttemptResources['secrets'] {
-    // Editors and `echo` end the last line.
+    // Drop the newline that editors and `echo` add at the end of a file.
     return Object.fromEntries(
       names.map((name) => [name, this.readFile(name).replace(/\r?\n$/, '')]),
     );
@@ -69,6 +69,7 @@ export class Secrets {
     };
     // The name comes from a manager, and must not lead to another directory.
     if (!NAME.test(name)) fail('invalid secret name');
+
     let bytes: Buffer;
     try {
       bytes = readFileSync(join(this.#directory, name));
@@ -79,6 +80,7 @@ export class Secrets {
           : `its file cannot be read (${(error as NodeJS.ErrnoException).code})`,
       );
     }
+
     if (bytes.length > MAX_SECRET_BYTES)
       fail(`it has ${bytes.length} bytes, and at most ${MAX_SECRET_BYTES} are allowed`);
     if (!isUtf8(bytes) || bytes.includes(0)) fail('it is not text: store it as base64');
@@ -98,6 +100,7 @@ export class Secrets {
       // On Windows, the mode says nothing about other users.
       if (!isWindows && (file.mode & OTHERS_READ) !== 0) worldReadable = true;
     }
+
     const names = found.sort();
     if (names.join() === this.names.join()) return;
     this.names = names;

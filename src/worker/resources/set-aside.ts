@@ -35,6 +35,7 @@ export class SetAsideCopies {
     let path = this.getPath({ name, id });
     for (let number = 2; fs.existsSync(path); number++)
       path = this.getPath({ name, id: `${id.slice(0, MAX_ID_CHARS)}-${number}` });
+
     fs.renameSync(directory, path);
     this.#sizes.delete(path);
     syncDirectorySync(this.#path);
@@ -49,6 +50,7 @@ export class SetAsideCopies {
       const path = this.getPath({ name, id });
       const stats = NAME.test(name) && ID.test(id) && fs.lstatSync(path, { throwIfNoEntry: false });
       if (!stats) return [];
+
       if (!this.#sizes.has(path)) this.#measure(path);
       // The rename was the last change of the directory.
       const setAsideAt = Math.floor(stats.ctimeMs);

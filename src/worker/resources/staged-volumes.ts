@@ -28,6 +28,7 @@ export class StagedVolumes {
   create(epoch: number, name: string): string {
     const data = join(this.#getPath(epoch, name), 'data');
     if (this.ownEpochs.has(epoch) && fs.existsSync(data)) return data;
+
     this.ownEpochs.add(epoch);
     fs.mkdirSync(this.#getPath(epoch, name), { mode: 0o700 });
     fs.mkdirSync(data);

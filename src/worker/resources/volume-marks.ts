@@ -1,4 +1,13 @@
-/* The file `generation` of a volume (docs/decisions/services.md#copies-and-owners-of-volumes). */
+/**
+ * Reads and writes the small files that describe a volume, such as `generation`, which tells a
+ * current copy of a volume from an outdated copy. That file has three fields:
+ *
+ * - The generation, which is odd while a writer runs, and even after the last writer has ended.
+ * - The listing, which is a digest of the names and sizes of the volume's files.
+ * - The origin, which shows whether the file was written in this directory, or copied here.
+ *
+ * See docs/decisions/services.md#copies-and-owners-of-volumes.
+ */
 import { createHash } from 'node:crypto';
 import * as fs from 'node:fs';
 import { join } from 'node:path';
@@ -11,7 +20,10 @@ const PENDING = '-'.repeat(DIGEST_CHARS);
 /** Stands for a listing that is not needed, or could not be made. Every copy matches it. */
 const ANY = '*'.repeat(DIGEST_CHARS);
 
-/** Empty if the file is missing. One that cannot be read matches no cluster and no generation. */
+/**
+ * Returns the text of a mark, or '' if its file is missing. If the file cannot be read, returns
+ * '?', which matches no cluster and no generation.
+ */
 export function readMark(path: string): string {
   try {
     if (!fs.lstatSync(path).isFile()) return '?';
@@ -27,7 +39,10 @@ export function writeMark(directory: string, name: string, text: string): void {
   if (isNew) syncDirectorySync(directory);
 }
 
-/** Stays the same if the volume's directory is renamed or its disk moved, but not in a copy. */
+/**
+ * Returns a fingerprint of a volume's directory. The fingerprint stays the same if the directory is
+ * renamed or its disk is moved, but a copy gets a different fingerprint.
+ */
 function identify(directory: string): string {
   const stats = fs.lstatSync(join(directory, 'id'), { bigint: true, throwIfNoEntry: false });
   const hash = createHash('sha256').update(`${stats?.ino} ${stats?.birthtimeNs}`);
@@ -53,20 +68,25 @@ function parse(directory: string) {
   return { text, generation, listing, isUnchecked };
 }
 
-/** A copy that is not known to be complete counts as one that was made while the last writer ran. */
+/**
+ * Returns the generation of a volume. A copy that is not known to be complete counts as one
+ * generation older, as if it had been made while the last writer was still running.
+ */
 export function readGeneration(directory: string): number {
   const { generation, isUnchecked } = parse(directory);
   return generation - Number(isUnchecked);
 }
 
 /**
- * Stores the listing of a volume whose last writer has ended, or accepts a copy that matches its
- * listing. It yields after each file, and throws if the result cannot be stored.
+ * If the volume's last writer has ended, computes and stores the listing of its files. If the
+ * volume is an unchecked copy, accepts it as complete when its files match the stored listing. The
+ * generator yields after each file, and throws if the result cannot be stored.
  */
 export function* checkListing(directory: string): Generator<void, void> {
   const { text, generation, listing, isUnchecked } = parse(directory);
   const hasWork = isUnchecked ? listing !== PENDING : listing === PENDING;
   if (!hasWork) return;
+
   let found = ANY;
   try {
     found = yield* digestListing(join(directory, 'data'));
@@ -74,6 +94,7 @@ export function* checkListing(directory: string): Generator<void, void> {
     // A worker without root may not enter the directories of a container's user.
     if (isUnchecked && (error as NodeJS.ErrnoException).code !== 'EACCES') return;
   }
+
   if (isUnchecked && found !== ANY && found !== listing) return;
   if (parse(directory).text === text) writeGeneration(directory, generation, found);
 }

@@ -46,6 +46,7 @@ export class VolumeRemovals {
     // During a retry, the earlier failure is still what the user needs to know.
     const earlier = this.#failures.get(path);
     this.#failures.set(path, earlier ? { ...earlier, at: Number.POSITIVE_INFINITY } : null);
+
     const onFailure = ({ message }: Error): void => {
       const error = message.slice(0, MAX_LEFTOVER_ERROR_CHARS);
       this.#failures.set(path, { error, at: clock.nowMs() });
@@ -74,6 +75,7 @@ export class VolumeRemovals {
     // A program that is still inside can swap a directory for a link, and Node.js would then delete
     // the files behind it. So root uses find, which walks by descriptors, and enters no mount.
     if (process.getuid?.() === 0) return void (await find('-delete'));
+
     const removeAll = () => rm(path, { recursive: true, force: true });
     const isRemoved = () =>
       removeAll().then(
@@ -81,10 +83,12 @@ export class VolumeRemovals {
         () => false,
       );
     if (await isRemoved()) return;
+
     // Some programs make their own directories read-only, as Go does with its cache of modules.
     const isLocked = ['-type', 'd', '-user', `${process.getuid?.()}`, '!', '-perm', '-700'];
     await find(...isLocked, '-exec', 'chmod', 'u+rwx', '{}', ';').catch(() => {});
     if (await isRemoved()) return;
+
     // What a container has created belongs to the container's user.
     await this.#options.removeAsEngine?.(path);
     await removeAll();

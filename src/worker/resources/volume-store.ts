@@ -32,11 +32,11 @@ export interface VolumeStore {
   list(accepts?: (name: string) => boolean): DeclaredVolume[];
   /** The volume of this name, or null. */
   read(name: string): DeclaredVolume | null;
-  /** Durably stores the generation of a volume that is here, and its cluster unless it has one. */
+  /** Durably stores an existing volume's generation, and its cluster if none is stored yet. */
   mark(volume: DeclaredVolume): void;
   /** The directory with the volume's data, or null if it is not here. */
   find(volume: VolumeRef): string | null;
-  /** It is durable when this returns. */
+  /** Creates an empty volume, which is durable when this method returns. */
   create(volume: DeclaredVolume): void;
   delete(volume: VolumeRef): void;
   /** Afterwards the volume is not here any more, but its data is kept. */
@@ -55,12 +55,15 @@ const IN_USE_MS = 60_000;
 /** Files are listed in slices, between which the worker does its other work. */
 const FILES_PER_SLICE = 256;
 const SLICE_PAUSE_MS = 2;
-/** A worker that stops lists this many more files, because its volumes may be copied next. */
+/**
+ * When the worker stops, it continues the unfinished listings for up to this many files, because
+ * somebody may be about to copy its volumes.
+ */
 const FILES_AT_CLOSE = 200_000;
 
 /**
- * Has a directory for each volume, with the files `id`, `cluster` and `generation`, and the
- * directory `data`. A rename makes one appear or disappear.
+ * Stores each volume in a directory that holds the files `id`, `cluster` and `generation`, and the
+ * directory `data`. A volume appears or disappears atomically, through a rename.
  */
 export class VolumeDirectory implements VolumeStore {
   readonly copies: SetAsideCopies;
@@ -89,6 +92,7 @@ export class VolumeDirectory implements VolumeStore {
     this.staging = new StagedVolumes(this.#path, removals);
     this.logs = new PrivateLogs(this.#path);
     this.copies = new SetAsideCopies(this.#path, onMeasured);
+
     const mayBeInUse = (name: string): boolean =>
       isShared &&
       (fs.lstatSync(join(path, name), { throwIfNoEntry: false })?.ctimeMs ?? 0) >
@@ -156,7 +160,8 @@ export class VolumeDirectory implements VolumeStore {
 
   setAside(volume: VolumeRef): void {
     const directory = join(this.#path, volume.name);
-    // The leader gives up a new volume if its worker is slow, and nothing has run on such a volume.
+    // An unused, empty volume is not worth keeping. Such a volume is left over if the worker was so
+    // slow to create it that the leader gave up.
     if (readGeneration(directory) === 0 && fs.readdirSync(join(directory, 'data')).length === 0) {
       this.delete(volume);
     } else this.#moveAside(volume);
@@ -175,6 +180,7 @@ export class VolumeDirectory implements VolumeStore {
   install(volume: VolumeRef): void {
     const staged = this.staging.find(volume);
     if (staged === null) return;
+
     const directory = join(this.#path, volume.name);
     // The name may be taken by a copy from before a move, or by the remains of a damaged volume.
     if (fs.existsSync(directory))
@@ -203,6 +209,7 @@ export class VolumeDirectory implements VolumeStore {
     const { steps = checkListing(join(this.#path, name)), timer } = this.#listings.get(name) ?? {};
     timer?.cancel();
     this.#listings.delete(name);
+
     try {
       for (let files = 0; files < maxFiles; files++) if (steps.next().done) return;
       const next = this.#clock.after(SLICE_PAUSE_MS, () => this.#continueListing(name));
@@ -212,7 +219,7 @@ export class VolumeDirectory implements VolumeStore {
     }
   }
 
-  /** The next worker that has the volume begins its listing again. */
+  /** Abandons an unfinished listing. The next worker that has the volume will start it again. */
   endListing(name: string): void {
     const listing = this.#listings.get(name);
     listing?.timer.cancel();
@@ -220,7 +227,7 @@ export class VolumeDirectory implements VolumeStore {
     this.#listings.delete(name);
   }
 
-  /** Empty unless the volume is complete. */
+  /** Returns the volume's id, or '' if its file `id` or its directory `data` is missing. */
   #readId(name: string): string {
     try {
       fs.statSync(join(this.#path, name, 'data'));
@@ -237,16 +244,23 @@ function writeMarks(directory: string, volume: DeclaredVolume): void {
     writeMark(directory, 'cluster', volume.cluster);
 }
 
-/** Throws if another user could choose what root mounts or gives away as this data directory. */
+/**
+ * Throws if another user could replace this data directory with a link. That user could otherwise
+ * make root mount any path, or change its owner.
+ */
 export function checkOwner(path: string): void {
   requireRootOwner(dirname(path));
   if (fs.lstatSync(path).isSymbolicLink()) requireRootOwner(path);
 }
 
-/** Until a program needs a volume, no other user of the machine can enter it. Needs root. */
+/**
+ * Lets the user of programs enter a volume. Until then, the volume is closed to all other users of
+ * the machine. Needs root, and throws if a parent directory still keeps the user out.
+ */
 export function openTo(path: string, user: { name: string; uid: number; gid: number }): void {
   fs.chownSync(dirname(path), 0, user.gid);
   fs.chmodSync(dirname(path), 0o710);
+
   for (const parent of withParents(dirname(path))) {
     const { uid, gid, mode } = fs.statSync(parent);
     if ((mode & (uid === user.uid ? 0o100 : gid === user.gid ? 0o010 : 0o001)) === 0)
@@ -272,7 +286,8 @@ export function setOwnerOnce(path: string, { uid, gid }: { uid: number; gid: num
   try {
     fs.chownSync(path, uid, gid);
   } catch {
-    // Only root can give a directory away. Its parent keeps the other users of the machine out.
+    // Only root can change the owner, so make the directory writable for everyone instead. Its
+    // parent still keeps the other users of the machine out.
     fs.chmodSync(path, 0o777);
   }
   markOwned(path);

@@ -28,10 +28,11 @@ export function checkHttp(
         if (bytes > MAX_BODY_BYTES) request.destroy();
       });
     });
+
     request.on('error', (error) => {
       if (!hasResponse) problem = `GET ${path}: ${error.message}`;
     });
-    // The only event that every end has, also a switch of protocols.
+    // Only 'close' is emitted however the request ends, even after a switch of protocols.
     request.on('close', () => resolve(problem));
   });
 }
@@ -52,6 +53,7 @@ export function checkTcp(
       resolve(failure);
       socket.destroy();
     };
+
     socket.on('error', (error) => end(error.message));
     socket.on('data', () => end(null));
     socket.on('close', () => end(`nothing in the container listens behind port ${port}`));

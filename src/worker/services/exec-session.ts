@@ -47,21 +47,26 @@ export class ExecSession implements CommandOutput {
       await this.#until(() => this.#phase !== 'running');
       return this.#progress();
     }
+
     if (this.#phase === 'created') void this.#run();
     if (outputFrom !== undefined) this.#confirm(outputFrom);
+
     const canWrite = (): boolean => this.#command !== null && !this.#isWriting;
     const canRead = (): boolean => this.bufferedBytes > 0 || this.#exitCode !== null;
     await this.#until(() => {
       if (this.#failure !== null || (outputFrom !== undefined && canRead())) return true;
       return stdin === undefined ? outputFrom === undefined && this.#command !== null : canWrite();
     });
+
     if (this.#failure !== null) throw this.#failure;
     if (terminal !== undefined) this.#command?.resize?.(terminal);
     if (stdin !== undefined) this.#accept(stdin, canWrite());
     return this.#progress(outputFrom);
   }
 
-  /** Its stdin stays open until it is gone. */
+  /**
+   * Kills the command, and drops its output. The command's stdin stays open until it has exited.
+   */
   kill(reason: string): void {
     this.#failure ??= new QuorateError('execInterrupted', `the command was interrupted: ${reason}`);
     this.#output = [];
@@ -87,6 +92,7 @@ export class ExecSession implements CommandOutput {
     const { start, ended } = this.#target;
     const onEnded = (): void => this.kill('its instance has ended');
     if (ended.aborted) return onEnded();
+
     this.#phase = 'running';
     ended.addEventListener('abort', onEnded);
     try {
@@ -101,6 +107,7 @@ export class ExecSession implements CommandOutput {
       if (this.#command !== null) this.kill(message);
       this.#failure ??= new QuorateError('execUnavailable', `the command cannot start: ${message}`);
     }
+
     ended.removeEventListener('abort', onEnded);
     this.#phase = 'ended';
     this.#wake();
@@ -111,6 +118,7 @@ export class ExecSession implements CommandOutput {
     const fresh = bytes.subarray(this.#stdinBytes - from);
     if (bytes.toString('base64') !== data) throw invalid('stdin.data: expected padded base64');
     if (from > this.#stdinBytes) throw invalid(`stdin.from: expected at most ${this.#stdinBytes}`);
+
     if (fresh.length > 0) {
       if (this.#hasInputEnded) throw invalid('stdin: it is closed already');
       if (!hasRoom) return;
@@ -121,6 +129,7 @@ export class ExecSession implements CommandOutput {
         this.#wake();
       });
     }
+
     if (!end || this.#hasInputEnded) return;
     this.#hasInputEnded = true;
     this.#command?.endInput();
@@ -131,6 +140,7 @@ export class ExecSession implements CommandOutput {
     const end = this.#confirmedBytes + this.bufferedBytes;
     if (offset < this.#confirmedBytes || offset > end)
       throw invalid(`outputFrom: expected a number from ${this.#confirmedBytes} to ${end}`);
+
     let count = offset - this.#confirmedBytes;
     this.#confirmedBytes = offset;
     this.bufferedBytes -= count;
@@ -141,6 +151,7 @@ export class ExecSession implements CommandOutput {
       if (count <= 0) break;
     }
     this.#output = this.#output.filter(({ bytes }) => bytes.length > 0);
+
     if (this.#hasRoom) this.#command?.resume();
   }
 
@@ -153,6 +164,7 @@ export class ExecSession implements CommandOutput {
       runs.at(-1)?.parts.push(bytes.subarray(0, room));
       room -= bytes.length;
     }
+
     return {
       stdinBytes: this.#stdinBytes,
       output: runs.map(({ stream, parts }) => ({

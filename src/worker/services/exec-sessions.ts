@@ -21,7 +21,10 @@ interface Entry {
 
 const TICK_MS = 1000;
 
-/** The commands that callers run in this node's instances. One whose caller is silent is killed. */
+/**
+ * The commands that callers run in this node's instances. If a caller is silent for EXEC_LEASE_MS,
+ * its command is killed.
+ */
 export class ExecSessions {
   readonly #options: ExecSessionsOptions;
   readonly #entries = new Map<string, Entry>();
@@ -65,6 +68,7 @@ export class ExecSessions {
         'execUnavailable',
         `node ${nodeId()} runs ${MAX_EXECS_PER_NODE} commands already: wait until one has ended`,
       );
+
     const session = new ExecSession(create, target, clock);
     this.#entries.set(id, { session, tokenId, silentMs: 0 });
     this.#timer ??= clock.after(TICK_MS, () => this.#tick());
@@ -78,6 +82,7 @@ export class ExecSessions {
         'execInterrupted',
         `node ${this.#options.nodeId()} has no such command of this token: it was closed, its worker has restarted, or no call came for ${EXEC_LEASE_MS / 1000} s`,
       );
+
     entry.silentMs = 0;
     if (step.close) this.#entries.delete(id);
     return entry.session.step(step);
@@ -90,6 +95,7 @@ export class ExecSessions {
       entry.session.kill('its caller fell silent');
       this.#entries.delete(id);
     }
+
     const { clock } = this.#options;
     this.#timer = this.#entries.size === 0 ? null : clock.after(TICK_MS, () => this.#tick());
   }

@@ -14,7 +14,7 @@ import { checkHttp, checkTcp } from './checks.js';
 export interface CheckTarget {
   readonly options: InstanceOptions;
   readonly imageCheck: StartedContainer['healthCheck'];
-  /** How long it has run under an earlier process of the worker. */
+  /** How long the instance has run under an earlier process of the worker. */
   readonly ranMs: number;
   /** Whether a container engine publishes its ports. */
   readonly isPublished: boolean;
@@ -30,7 +30,7 @@ export interface CheckTarget {
 
 /** A starting instance is checked at least this often, so that a rollout does not wait for it. */
 const STARTING_INTERVAL_MS = 500;
-/** The network checks of healthy instances share this many moments in each interval. */
+/** The network checks of healthy instances run together, in this many rounds per interval. */
 const ROUNDS_PER_INTERVAL = 5;
 /**
  * How long a container engine may take to start a check's command and to report its exit. A busy
@@ -40,7 +40,10 @@ const ENGINE_DELAY_MS = 30_000;
 /** The result of a check that has not reached the instance, because the container engine is down. */
 const NO_VERDICT = Symbol('no verdict');
 
-/** The service's own check, else its image's, else TCP on its first TCP port. */
+/**
+ * Prefers the service's own health check, and then the check of its image. Without either, the
+ * check connects to the service's first TCP port, if there is such a port.
+ */
 function chooseCheck({ options, imageCheck }: CheckTarget): HealthCheck & { startPeriod?: number } {
   const port = findDefaultPort(options.ports)?.name;
   const timing = SERVICE_ROWS.healthCheck.default;
@@ -59,12 +62,14 @@ export async function watchHealth(target: CheckTarget): Promise<void> {
     if (!signal.aborted) report('healthy', null);
     return;
   }
+
   const limitMs = Math.max(options.healthyDeadline, check.startPeriod ?? 0);
   let deadline = clock.nowMs() - ranMs + limitMs;
   let isStarting = ranMs < limitMs;
   let failures = 0;
   const pauseUntilNext = (): Promise<void> =>
     pause(clock, Math.min(check.interval, isStarting ? STARTING_INTERVAL_MS : Infinity), signal);
+
   while (!signal.aborted) {
     const beganAt = clock.nowMs();
     const problem = await checkInTime(check, target);
@@ -75,6 +80,7 @@ export async function watchHealth(target: CheckTarget): Promise<void> {
       deadline += clock.nowMs() - beganAt;
       continue;
     }
+
     failures = problem === null ? 0 : failures + 1;
     if (problem === null) {
       isStarting = false;
@@ -83,8 +89,9 @@ export async function watchHealth(target: CheckTarget): Promise<void> {
       isStarting = false;
       report('unhealthy', `not healthy within ${limitMs / 1000} s: ${problem}`);
     } else if (failures >= check.failureThreshold)
-      // `starting` unlists an adopted instance, which may have been healthy before.
+      // An adopted instance may still be listed as healthy. Reporting `starting` unlists it.
       report(isStarting ? 'starting' : 'unhealthy', problem);
+
     // A failing instance gets its whole interval to recover. Commands stay spread out, because each
     // command starts a process.
     if (problem !== null || check.type === 'command') await pauseUntilNext();
@@ -110,6 +117,7 @@ async function checkInTime(
   const timers: Timer[] = [];
   const fail = (problem: string): void => ending.abort(new Error(problem));
   const timeOut = (): void => fail(`no response within ${check.timeout} ms`);
+
   const send = async (): Promise<string | null> => {
     if (check.type === 'command') {
       const limitMs = check.timeout + ENGINE_DELAY_MS;
@@ -123,12 +131,14 @@ async function checkInTime(
       });
       return error && [`${check.argv[0]}: ${error}`, output.trim()].filter(Boolean).join(': ');
     }
+
     timers.push(clock.after(check.timeout, timeOut));
     const endpoint = target.getEndpoint(check.port);
     return check.type === 'http'
       ? checkHttp(endpoint, check, signal)
       : checkTcp(endpoint, target.isPublished && typeof check.port === 'string', clock, signal);
   };
+
   const abort = (): void => ending.abort();
   target.signal.addEventListener('abort', abort);
   const problem = await send().catch((error: Error) =>
@@ -136,5 +146,6 @@ async function checkInTime(
   );
   for (const timer of timers) timer.cancel();
   target.signal.removeEventListener('abort', abort);
+
   return typeof problem === 'string' && signal.aborted ? (signal.reason as Error).message : problem;
 }

@@ -41,7 +41,7 @@ import { type PortPool, waitUntilFree } from './ports.js';
 export interface InstanceHost {
   readonly ports: PortPool;
   readonly directories: DirectoryLocks;
-  /** Those that have not ended. Each adds and removes itself. */
+  /** The instances that have not ended. Each instance adds and removes itself. */
   readonly instances: Set<InstanceAttempt>;
   /** Where others reach this machine. */
   getAddress(): Promise<string>;
@@ -57,18 +57,21 @@ export interface InstanceLaunch {
   readonly hooks: ExecutorHooks;
   /** Has `instance` only if the instance is adopted from an earlier process of the worker. */
   readonly resources: AttemptResources;
-  /** How long it has run under that process. */
+  /** How long an adopted instance has run under the earlier process. */
   readonly ranMs: number;
   /** Called when the health has changed. `onAccepted` is called if the cluster stores this status. */
   report(status: InstanceStatus, onAccepted?: () => void): void;
 }
 
-/** The wait before a restart in place doubles, and starts again after a run of STABLE_MS. */
+/** The backoff doubles with each restart in place, and is reset by a run that lasts STABLE_MS. */
 const MIN_BACKOFF_MS = 1000;
 const MAX_BACKOFF_MS = 60_000;
 const STABLE_MS = 120_000;
 
-/** A port that is published at one address is checked there, because no other may lead to it. */
+/**
+ * If a port is published at one specific address, the check must use that address, because the
+ * node's advertised address may not lead to the port.
+ */
 function getCheckEndpoint({ address, ports }: InstanceResources, name: string): Endpoint {
   const { bindAddress, hostPort } = ports.find((port) => port.name === name) as PortBinding;
   const isAnywhere = bindAddress === null || isWildcardAddress(bindAddress);
@@ -89,7 +92,7 @@ function getPrivateEndpoint(container: StartedContainer | undefined, port: numbe
 export class InstanceAttempt implements RunningAttempt, StopOrderEntry {
   readonly done: Promise<ExecutionOutcome>;
   readonly service: string;
-  /** It can change while the instance runs. */
+  /** The services that this instance depends on. The list can change while the instance runs. */
   dependsOn: readonly string[];
   readonly stopMs: number;
   readonly #launch: InstanceLaunch;
@@ -127,6 +130,7 @@ export class InstanceAttempt implements RunningAttempt, StopOrderEntry {
     this.#writer = toWriter(launch.assignment);
     this.#imageDigest = launch.options.imageDigest;
     this.#hasStarted = this.#wasListed = launch.resources.instance !== undefined;
+
     this.done = this.#runToEnd()
       .catch((error: Error) => failure(`the instance could not be started: ${error.message}`))
       .finally(() => {
@@ -182,7 +186,7 @@ export class InstanceAttempt implements RunningAttempt, StopOrderEntry {
     return this.#run?.measure?.();
   }
 
-  /** The longest time for which its stop may wait for dependents. */
+  /** The longest time for which this instance may wait for its dependents before it stops. */
   get maxStopWaitMs(): number {
     return getMaxStopWait(this.service, [...this.#host.instances]);
   }
@@ -195,7 +199,7 @@ export class InstanceAttempt implements RunningAttempt, StopOrderEntry {
     this.#run?.detach?.();
   }
 
-  /** Signals it at once. */
+  /** Signals the instance at once, without waiting for its `shutdownDelay` or its dependents. */
   stop(reason: StopReason, graceMs: number): void {
     this.#stopReason ??= reason;
     this.#activity.abort();
@@ -211,12 +215,14 @@ export class InstanceAttempt implements RunningAttempt, StopOrderEntry {
       this.stop(reason, graceMs);
       return;
     }
+
     const { clock } = this.#host;
     // A cancelled instance needs no report, because the cluster has already unlisted it.
     if (this.#stopReason === null && reason !== 'cancelled') this.#setHealth('stopping', null);
     this.#stopReason ??= reason;
     this.#activity.abort();
     this.#graceMs = Math.min(this.#graceMs, graceMs);
+
     const delayMs = Math.min(this.#launch.options.shutdownDelay, maxDelayMs);
     if (clock.nowMs() + delayMs >= this.#signalAt) return;
     this.#signalAt = clock.nowMs() + delayMs;
@@ -252,20 +258,25 @@ export class InstanceAttempt implements RunningAttempt, StopOrderEntry {
 
   async #runToEnd(): Promise<ExecutionOutcome> {
     const { clock } = this.#host;
-    // An adopted container reaches its executor before any stop can, because only that can stop it.
+    // For an adopted container, nothing is awaited here. The container must reach its executor
+    // before a stop can arrive, because only the executor can stop it.
     let resources = this.#keepResources() ?? (await this.#takeResources());
     if (this.#stopReason !== null) return stoppedBeforeStart(this.#stopReason, 0);
+
     for (let backoffMs = MIN_BACKOFF_MS; ; backoffMs = Math.min(2 * backoffMs, MAX_BACKOFF_MS)) {
       const startedAt = clock.nowMs();
       this.#run = this.#start(resources);
       const outcome = await this.#run.done;
+
       this.#running?.abort();
       this.#running = null;
       this.#activity.abort();
       this.#leftover = this.#run.leftover?.() ?? null;
+
       if (clock.nowMs() - startedAt >= STABLE_MS) backoffMs = MIN_BACKOFF_MS;
       const reason = outcome.result.error ?? 'it ended with exit code 0';
       if (!(await this.#shouldRestart(reason, backoffMs))) return outcome;
+
       this.#restarts++;
       const instance = resources.instance as InstanceResources;
       resources = { ...resources, instance: { ...instance, isRestart: true } };
@@ -290,6 +301,7 @@ export class InstanceAttempt implements RunningAttempt, StopOrderEntry {
     const host = this.#host;
     const address = await host.getAddress();
     this.#address = address;
+
     const ports: PortBinding[] = [];
     for (const port of options.ports) {
       const { name, containerPort, protocol } = port;
@@ -307,6 +319,7 @@ export class InstanceAttempt implements RunningAttempt, StopOrderEntry {
         ...(protocol && { protocol }),
       });
     }
+
     await host.directories.acquire(this.#writer, this.#activity.signal, (reason) =>
       this.#setHealth('waiting', reason),
     );
@@ -320,6 +333,7 @@ export class InstanceAttempt implements RunningAttempt, StopOrderEntry {
     const isAdopted = this.#hasStarted && this.#restarts === 0;
     this.#activity = new AbortController();
     const { signal } = this.#activity;
+
     let started: StartedContainer | undefined;
     let hasExited = false;
     const onStarted = (container?: StartedContainer): void => {
@@ -330,9 +344,11 @@ export class InstanceAttempt implements RunningAttempt, StopOrderEntry {
       this.#imageDigest ??= container?.imageDigest ?? null;
       this.#imageVolumes = container?.imageVolumes;
       if (signal.aborted) return;
+
       signal.addEventListener('abort', () => container?.setHealthy?.(false));
       // An adopted instance stays as it is listed until its checks have a verdict.
       if (!isAdopted) this.#setHealth('starting', null);
+
       const isRecovery = this.#wasListed && resources.instance?.isRestart === true;
       const healthyDeadline = Math.max(options.healthyDeadline, isRecovery ? PROVEN_START_MS : 0);
       void watchHealth({
@@ -354,8 +370,10 @@ export class InstanceAttempt implements RunningAttempt, StopOrderEntry {
         },
       });
     };
-    // While the engine is down, the run has no outcome. The instance is unlisted at once, but only
-    // its checks can make it unhealthy, so that a short restart of the engine moves no replica.
+
+    // If the container exits while the engine is down, the run has no outcome yet. The instance is
+    // unlisted at once, but only its checks can make it unhealthy. That way a short restart of the
+    // engine does not move the replica.
     const onExited = (): void => {
       hasExited = true;
       started?.setHealthy?.(false);
@@ -365,18 +383,23 @@ export class InstanceAttempt implements RunningAttempt, StopOrderEntry {
     const onWaiting = (reason: string): void => {
       if (!this.#hasStarted) this.#setHealth('waiting', reason);
     };
+
     const pinned = { ...assignment, instance: { ...options, imageDigest: this.#imageDigest } };
     return executor.start(pinned, { ...hooks, onStarted, onExited, onWaiting }, resources);
   }
 
   /**
-   * Reports an exit. If the cluster stores that within the backoff, the managers are there and will
-   * replace the instance. The outcome is held back until then: once sent, it could arrive late, and
-   * end an instance that serves again.
+   * Decides whether to restart an instance that has exited. It first reports the health
+   * `restarting`. If the cluster stores that report within the backoff, the managers are reachable,
+   * and will replace the instance. Otherwise the instance is restarted in place.
+   *
+   * The outcome cannot be used for this test. Once sent, it could arrive late, and end an instance
+   * that is serving again.
    */
   async #shouldRestart(reason: string, backoffMs: number): Promise<boolean> {
     if (!this.#hasStarted || this.#isExclusive) return false;
     if (this.#stopReason !== null || this.#leftover !== null) return false;
+
     const backoff = new AbortController();
     this.#activity = backoff;
     this.#health = 'restarting';
@@ -393,6 +416,7 @@ export class InstanceAttempt implements RunningAttempt, StopOrderEntry {
     const { assignment: own, executor } = this.#launch;
     const assignment = { ...own, run: { ...own.run, argv } as Assignment['run'] };
     const hooks = { progress() {}, output: new AttemptOutput(assignment, null) };
+
     const check = executor.start(assignment, hooks, { ...resources, isCheck: true });
     signal.addEventListener('abort', () => check.stop('timeout', 0));
     // The exit of a program is seen without delay, so a check that is not done is still running.

@@ -33,6 +33,7 @@ export class PortPool {
     this.#next ??= this.#random.uint32();
     const [first, last] = this.#range;
     const count = last - first + 1;
+
     for (let tried = 0; tried < count; tried++) {
       const port = first + (this.#next++ % count);
       if (this.#inUse.has(port) || excluded.includes(port)) continue;
@@ -43,7 +44,10 @@ export class PortPool {
     throw new Error(`no port from ${first} to ${last} is free: widen the worker's --port-range`);
   }
 
-  /** For a static port, or a container that an earlier process of the worker has started. */
+  /**
+   * Marks a port as in use without testing it. This is for static ports, and for the ports of a
+   * container that an earlier process of the worker has started.
+   */
   keep(port: number): number {
     this.#inUse.add(port);
     return port;
@@ -75,7 +79,10 @@ function tryListen(
   });
 }
 
-/** Rejects if another process keeps the port, which would pass the checks in the instance's place. */
+/**
+ * Waits until a static port is free. Rejects if another process keeps listening on the port,
+ * because that process would answer the health checks instead of the instance.
+ */
 export async function waitUntilFree(
   { static: port, protocol }: Port,
   host: string,
@@ -91,8 +98,9 @@ export async function waitUntilFree(
 }
 
 /**
- * The IP address at which a container publishes a port. Apart from loopback, it never lies outside
- * of the worker's `bindAddress`. Rejects if that would open the port to a network that it excludes.
+ * Chooses the IP address at which a container publishes a port. The result is either a loopback
+ * address, or an address that the worker's `bindAddress` covers. Rejects if the port's `bind` would
+ * open it to a network that the port or the worker excludes.
  */
 export async function chooseBindAddress(
   { name, bind }: Pick<Port, 'name' | 'bind'>,
@@ -105,12 +113,14 @@ export async function chooseBindAddress(
   if (bind === 'loopback') return '127.0.0.1';
   if (bindAddress !== undefined && (bind === undefined || isLoopbackIp(bindAddress)))
     return bindAddress;
+
   const own = await findBindAddress(advertised, managers);
   if (bindAddress === undefined || bindAddress === own || isLoopbackIp(own)) return own;
   const isLocal = (await tryListen(0, undefined, own)) !== 'EADDRNOTAVAIL';
   if (isLocal && isWildcardAddress(bindAddress)) return own;
   // Behind NAT, the advertised address leads to the bind address.
   if (!isLocal && !isWildcardAddress(bindAddress)) return bindAddress;
+
   const problem = isLocal
     ? `is outside of the worker's --bind-address ${bindAddress}: start it with --bind-address 0.0.0.0`
     : 'is not one of this machine: give the worker the --bind-address to which it leads';
@@ -124,7 +134,7 @@ async function findBindAddress(advertised: string, managers: readonly string[]):
   const { address } = await lookup(advertised);
   if (!isLoopbackIp(address) || advertised === address || advertised === 'localhost')
     return address;
-  // Debian resolves the machine's own name to 127.0.1.1, unlike everyone else.
+  // Debian resolves the machine's own name to 127.0.1.1, but other machines get its real address.
   const own = await findOwnAddress(managers).catch(() => address);
   return isLoopbackIp(own) ? address : own;
 }
@@ -137,6 +147,7 @@ export async function findOwnAddress(managers: readonly string[]): Promise<strin
     const host = new URL(manager).hostname.replace(/^\[|\]$/g, '');
     const target = await lookup(host).catch(() => null);
     if (target === null) continue;
+
     // Connecting a UDP socket chooses the route, and sends nothing.
     const socket = createSocket(target.family === 6 ? 'udp6' : 'udp4');
     try {
@@ -144,7 +155,7 @@ export async function findOwnAddress(managers: readonly string[]): Promise<strin
       await once(socket, 'connect');
       return socket.address().address;
     } catch {
-      // There is no route to this one.
+      // There is no route to this manager, so try the next.
     } finally {
       socket.close();
     }

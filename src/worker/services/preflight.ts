@@ -28,16 +28,19 @@ export function startPreflight(
   const stopping = new AbortController();
   const { signal } = stopping;
   let run: RunningAttempt | undefined;
+
   const runToEnd = async (): Promise<ExecutionOutcome> => {
     await checkPorts(assignment, host, signal);
     await checkMounts(assignment, host, signal);
     if (signal.aborted) return stoppedBeforeStart(signal.reason, assignment.timeout);
+
     run = executor.preflight?.(assignment, hooks, resources);
     if (run === undefined) return createOutcome('succeeded', {});
-    // The verdict is about this node, so no other may be offered the task.
+    // Drop `rejected`, which would offer the task to another node. A preflight must test this node.
     const { rejected: _, ...outcome } = await run.done;
     return outcome;
   };
+
   return {
     done: runToEnd().catch((error: Error) => failure(error.message)),
     stop(reason, graceMs) {
@@ -57,11 +60,15 @@ async function checkPorts({ preflight, run }: Assignment, host: InstanceHost, si
   }
 }
 
-/** The same file may take a directory away from another service, so that gets time to stop. */
+/**
+ * Throws if another service keeps writing to one of the mounts. It waits for up to `maxWait`,
+ * because the same deploy may take the directory away from that service, which needs time to stop.
+ */
 async function checkMounts(assignment: Assignment, host: InstanceHost, signal: AbortSignal) {
   const { service, maxWait } = assignment.preflight as PreflightOptions;
   const { run } = assignment;
   if (run.type !== 'container') return;
+
   const deadline = host.clock.nowMs() + maxWait;
   while (!signal.aborted) {
     const conflict = host.directories.findOtherService(service, run.mounts ?? []);

@@ -16,7 +16,10 @@ export class ReplacementWait {
     this.#askLeader = askLeader;
   }
 
-  /** It ends early when `ended` resolves. During a failover the last response holds. */
+  /**
+   * Waits for as long as the leader asks, or until `ended` resolves. While no leader responds, the
+   * last response still applies.
+   */
   async run(ended: Promise<void>): Promise<void> {
     const startedAt = this.#clock.nowMs();
     let waitMs = 0;

@@ -2,7 +2,10 @@ import { readFileSync, writeSync } from 'node:fs';
 import type { MonotonicTime } from '../../model/time.js';
 import type { Clock } from '../../shared/clock.js';
 
-/** /proc/uptime is rounded down to this. The worker must not see a kill before the lease's end. */
+/**
+ * /proc/uptime is rounded down to this many milliseconds. The watchdog's deadline allows for that,
+ * so that the worker never sees the attempt killed before its lease has ended.
+ */
 const UPTIME_RESOLUTION_MS = 10;
 /** The size of the file from which a watchdog reads its deadline. */
 export const DEADLINE_FILE_BYTES = 64;
@@ -45,6 +48,7 @@ export class SharedLease {
     Atomics.store(this.memory, EXPIRES_AT, BigInt(Math.floor(expiresAt)));
     const file = Atomics.load(this.memory, FILE);
     if (file === 0n || Atomics.compareExchange(this.memory, FILE, file, -file) !== file) return;
+
     try {
       // The second copy lets the watchdog recognize a write that is half done.
       writeSync(Number(file), `${this.formatDeadline()}\n`.repeat(2), 0);

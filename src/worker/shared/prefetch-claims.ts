@@ -2,8 +2,9 @@
  * Decides which of a worker's two threads owns a prefetched attempt: the main thread, which starts
  * it, or the connection thread, which hands it back while a handler blocks the main thread.
  *
- * Prefetched attempts start in the order of their epochs, so one number in shared memory is enough.
- * Every attempt up to that epoch has an owner. Whoever raises the number owns those in between.
+ * Prefetched attempts start in the order of their epochs, so one epoch in shared memory is enough.
+ * Every attempt up to that epoch has an owner. A thread that raises the number from 10 to 13 owns
+ * the attempts with the epochs 11 to 13.
  */
 export class PrefetchClaims {
   readonly memory: BigInt64Array;

@@ -15,36 +15,43 @@ import type { Lease } from './leases.js';
 /** What the worker knows of one attempt, from its assignment until its outcome is queued. */
 export interface Attempt {
   readonly assignment: Assignment;
-  /** null while it waits for a slot, its lease, its reservation, devices, or an older attempt of the same task. */
+  /**
+   * This is null while the attempt waits for a slot, its lease, its reservation, its devices, or
+   * the end of an older attempt of the same task.
+   */
   run: RunningAttempt | null;
-  /** How many of the worker's slots it uses. */
+  /** How many of the worker's slots the attempt uses. */
   slots: number;
   reservation: Reservation | null;
   resources: AttemptResources;
-  /** An earlier process of the worker has started it, and has given it its resources. */
+  /** Whether an earlier process of the worker started the attempt, and chose its resources. */
   readonly isAdopted: boolean;
-  /** Set for an exclusive attempt, once it no longer waits for an older one. */
+  /** The lease of an exclusive attempt. It is set when any older attempt of the task has ended. */
   lease: Lease | null;
-  /** It was told to stop only because its lease is running out. */
+  /** Whether the attempt was told to stop only because its lease is running out. */
   isLeaseLost: boolean;
-  /** Hides the secrets in its output. null if it has none. */
+  /** Hides the secrets in the attempt's output. This is null if the attempt has no secrets. */
   mask: SecretMask | null;
-  /** Why it was told to stop, or null. A superseded attempt is not reported. */
+  /** Why the attempt was told to stop, or null. A superseded attempt is not reported. */
   reason: StopReason | null;
-  /** When the attempt began. Before its launch: minus the time it ran under an earlier process. */
+  /**
+   * When the attempt began. Until the launch, which adds the current time, this holds an offset:
+   * for example, -5000 for an adopted attempt that has already run for 5 s.
+   */
   startedAt: number;
   timeout: Timer | null;
   /** A newer attempt of the same task. It starts when this one has ended. */
   next: Attempt | null;
   /**
-   * Set if it is superseded or the worker closes. Its code is not awaited past the stop timeout.
+   * Set if the attempt is superseded or the worker closes. The worker then does not wait for the
+   * attempt's code beyond the stop timeout.
    */
   abandoned: boolean;
-  /** Set while its code runs beyond the stop timeout. Ends the wait for it. */
+  /** Set while the attempt's code runs beyond its stop timeout. Call it to give up on that code. */
   stopWaiting: (() => void) | null;
-  /** Ends its requests for the results of dependencies. */
+  /** Aborts the attempt's requests for the results of its dependencies. */
   readonly reading: AbortController | null;
-  /** null until a handler uses it, or managers append to it. */
+  /** This is null until the handler uses the task's history, or the managers append to it. */
   history: RemoteHistory | null;
 }
 
@@ -75,6 +82,7 @@ export function blameLease(
     ? outcome.state === 'released' || lease?.isExpired
     : reason === null && lease?.isExpired;
   if (!wasKilled || outcome.state === 'succeeded') return outcome;
+
   const result = { ...outcome.result, error: LEASE_EXPIRED, errors: [], nonRetryable: false };
   return { state: 'released', result, bytes: outcome.bytes, lease: 'expired' };
 }

@@ -204,12 +204,14 @@ export class Attempts {
       this.#report(assignment, adopted === null ? asUnstarted(outcome) : outcome);
       return;
     }
+
     const { rateLimits } = assignment;
     if (rateLimits && adopted === null && !this.#rateGuard.admit(rateLimits, this.#clock.nowMs())) {
       const error = 'it reached its worker late, and would have exceeded the rate limit';
       this.#report(assignment, asUnstarted(createOutcome('released', { error })));
       return;
     }
+
     const attempt: Attempt = {
       assignment,
       run: null,
@@ -231,6 +233,7 @@ export class Attempts {
     };
     this.#byEpoch.set(assignment.epoch, attempt);
     this.#usedSlots += attempt.slots;
+
     const earlier = this.#byTask.get(assignment.taskId);
     if (earlier === undefined) {
       this.#begin(attempt);
@@ -245,6 +248,7 @@ export class Attempts {
     const reason = toStopReason(cause);
     const attempt = this.#byEpoch.get(epoch);
     if (attempt === undefined) return;
+
     const { assignment, run } = attempt;
     if (reason === 'superseded') {
       attempt.reason = reason;
@@ -254,6 +258,7 @@ export class Attempts {
       attempt.abandoned = true;
       attempt.stopWaiting?.();
     }
+
     if (run !== null) {
       const graceMs = Math.min(assignment.stopTimeout, maxGraceMs);
       if (run instanceof InstanceAttempt) run.unlistAndStop(reason, graceMs, this.#maxDelayMs);
@@ -261,14 +266,17 @@ export class Attempts {
       attempt.reading?.abort();
       return;
     }
+
     this.#remove(attempt);
     const before = this.#byTask.get(assignment.taskId);
     if (before?.next === attempt) before.next = null;
+
     const outcome = attempt.isLeaseLost
       ? asUnstarted(createOutcome(stoppedState(reason), { error: LEASE_EXPIRED }))
       : stoppedBeforeStart(reason, assignment.timeout);
     if (reason !== 'superseded')
       this.#report(assignment, attempt.isAdopted ? { ...outcome, rejected: false } : outcome);
+
     if (before === attempt) this.#leaveDeviceQueue(attempt);
     this.#wakeIfIdle();
   }
@@ -326,14 +334,17 @@ export class Attempts {
     this.#closed = true;
     this.#keepsAdoptable = keepsAdoptable;
     this.#drainsOnlyTasks = isLastNode;
+
     if (reason === 'shutdown') this.prefetched.handBackAll();
     for (const [epoch, { run }] of [...this.#byEpoch]) if (run === null) this.stop(epoch, reason);
     for (const attempt of this.#byEpoch.values())
       if (attempt.assignment.run.type === 'handler')
         openHistory(attempt, this.#options).onWorkerClosing();
     if (reason === 'shutdown') this.#options.executors.handler?.drain?.();
+
     if (drainMs > 0 && !this.#isIdle) await waitAtMost(this.#clock, drainMs, this.#idle());
     this.warnOfInterruption(this.#byEpoch.keys(), drainMs);
+
     this.#drainsOnlyTasks = false;
     this.#maxGraceMs = graceMs;
     this.#maxDelayMs = isLastNode ? 0 : graceMs;
@@ -399,6 +410,7 @@ export class Attempts {
       const { taskId, epoch, timeout } = assignment;
       const output = this.#logs.end(assignment, false)?.result();
       if (reason === 'superseded') continue;
+
       if (epoch === owner.epoch && taskId === owner.taskId)
         this.#report(
           assignment,
@@ -446,6 +458,7 @@ export class Attempts {
       this.#reserve(attempt);
       return;
     }
+
     const lease = new Lease(assignment, assignment.leaseDuration, {
       connection: this.#options.resultSource().connection,
       clock: this.#clock,
@@ -466,6 +479,7 @@ export class Attempts {
       taskId,
       epoch,
     });
+
     attempt.isLeaseLost = attempt.reason === null;
     if (attempt.run === null) this.stop(epoch, 'drain');
     else {
@@ -534,6 +548,7 @@ export class Attempts {
       const requested = assignment.devices ?? NO_DEVICES;
       const devices = this.#devices.allocate(requested);
       if (devices === null && this.#devices.canSatisfy(requested)) return;
+
       this.#deviceQueue.shift();
       if (devices !== null) {
         attempt.resources = { ...attempt.resources, devices };
@@ -558,6 +573,7 @@ export class Attempts {
   ): void {
     this.#devices.mark(devices, leftover === null ? 'free' : 'stuck');
     if (leftover === null) return;
+
     const names = { taskId: assignment.taskId, epoch: assignment.epoch, devices };
     this.#logger.log(
       'warn',
@@ -565,6 +581,7 @@ export class Attempts {
       names,
     );
     this.#options.onDevicesChanged();
+
     void leftover.then(() => {
       this.#logger.log('info', 'the devices of an attempt are free again', names);
       this.#devices.mark(devices, 'free');
@@ -584,18 +601,21 @@ export class Attempts {
   #launch(attempt: Attempt): void {
     const { taskId, epoch, timeout, prefetched } = attempt.assignment;
     if (prefetched && !this.prefetched.claim(attempt)) return;
+
     this.stats.started++;
     const ranMs = -attempt.startedAt;
     attempt.startedAt += this.#clock.nowMs();
     // Report `running` before the attempt starts. Otherwise this report could overwrite progress
     // that a handler reports straight away.
     this.#outbox.running(taskId, epoch, null);
+
     // A handler runs up to its first `await` inside `launch`, and may close its own worker there.
     // The attempt must already count as started, or it would be released while its code runs on.
     const starting = new StartingAttempt();
     attempt.run = starting;
     attempt.run = launch(attempt, ranMs, this.#options);
     starting.handOver(attempt.run);
+
     // PERF: most tasks have no timeout, and need no timer.
     if (timeout > 0) this.#startTimeout(attempt, timeout - ranMs);
     void attempt.run.done.then(
@@ -626,9 +646,11 @@ export class Attempts {
     const isDigest = assignment.preflight !== undefined && unmasked.state === 'succeeded';
     const masked = isDigest ? unmasked : (attempt.mask?.outcome(unmasked) ?? unmasked);
     const outcome = attempt.lease === null ? masked : blameLease(attempt, masked);
+
     attempt.timeout?.cancel();
     attempt.reading?.abort();
     this.#logs.end(assignment, outcome.state === 'succeeded' && attempt.reason !== 'superseded');
+
     const leftover = attempt.run?.leftover?.() ?? null;
     if (leftover === null || attempt.abandoned) this.#end(attempt, outcome, leftover);
     else void this.#endWhenStopped(attempt, outcome, leftover);
@@ -657,6 +679,7 @@ export class Attempts {
     if (assignment.devices !== undefined) this.#releaseDevices(attempt, leftover);
     this.#remove(attempt);
     this.#byTask.delete(assignment.taskId);
+
     if (attempt.reason === 'superseded') {
       this.stats.superseded++;
       this.#logger.log('info', 'a superseded attempt has ended', {
@@ -681,10 +704,12 @@ export class Attempts {
           handler: assignment.run.name,
           error: formatErrorChain(outcome.result),
         });
+
       const reported = attempt.history?.toReported(outcome) ?? outcome;
       const item = this.#report(assignment, reported, attempt.lease !== null && leftover !== null);
       if (this.#options.getSlots) this.prefetched.onOutcome(attempt, item, reported.bytes);
     }
+
     if (next !== null) this.#begin(next);
     if (this.#deviceQueue.length > 0) this.#serveDeviceQueue();
     this.#wakeIfIdle();
@@ -700,6 +725,7 @@ export class Attempts {
       outcome.state === 'released' &&
       (result.exitCode ?? result.signal ?? null) === null;
     const hints = isUnused ? { ...outcome, rejected: true } : outcome;
+
     const item: OutcomeItem = {
       taskId: assignment.taskId,
       epoch: assignment.epoch,

@@ -85,11 +85,13 @@ export class WorkerEmitter {
   ): OnDecided | null {
     const { succeeded, failed, retrying } = this.#listeners;
     if (succeeded.size + failed.size + retrying.size === 0) return null;
+
     return (decision) => {
       const [handler, input] = run.type === 'handler' ? [run.name, inputOf(run)] : [null, null];
       const common = { taskId, epoch, attempt, maxAttempts, handler, input };
       const hasFailed = state === 'failed' || state === 'timedOut';
       const value = decodeValue(result.payload ?? 'null') as Json;
+
       if (decision === 'succeeded') this.#emit('succeeded', { ...common, value });
       else if (decision === 'failed' || (decision === 'pending' && hasFailed))
         this.#emit(decision === 'failed' ? 'failed' : 'retrying', {

@@ -20,14 +20,19 @@ export interface HistoryOptions {
   readonly resultSource: () => ResultSource;
 }
 
-/** An attempt's way to its history in the cluster. It still works while the attempt is stopping. */
+/**
+ * Reads and writes a task's history in the cluster. It still works while the attempt is stopping.
+ */
 export class RemoteHistory implements HistoryPort {
   /** Whether a write has found the state of the cluster full. */
   hasWaitedForRoom = false;
   readonly #assignment: Assignment;
   readonly #options: HistoryOptions;
   readonly #closing = new AbortController();
-  /** While the timeout rests: the length of the history that the run has seen. */
+  /**
+   * While the timeout is paused, this is the length of the history that the handler has seen. The
+   * timeout starts again when the history grows beyond that length.
+   */
   #pausedAtLength: number | null = null;
   /** The retries of parallel steps pass the rate guard one by one. */
   #lastRetry = Promise.resolve();
@@ -57,7 +62,8 @@ export class RemoteHistory implements HistoryPort {
     const { resultSource, resultCache } = this.#options;
     const fetch = (range: { from: number; valuesFrom?: number }) =>
       fetchHistory(resultSource(), this.#assignment, range, this.#closing.signal);
-    // Only the reads at the start of a run ask for values, and only those are repeated by the next.
+    // Cache only the reads that ask for values. Those are the reads at the start of a run, which
+    // the task's next run will repeat.
     if (valuesFrom === undefined) return fetch({ from });
     return resultCache.getHistory(this.#cacheKey(), from, (next) =>
       fetch({ from: next, valuesFrom }),
@@ -110,14 +116,20 @@ export class RemoteHistory implements HistoryPort {
     this.#suspendsAfterStop = true;
   }
 
-  /** The outcome to report. After `suspendAfterStop`, that is a suspension which is over at once. */
+  /**
+   * Returns the outcome to report. After `suspendAfterStop`, a timeout or release is reported as a
+   * suspension from which the task resumes at once.
+   */
   toReported(outcome: ExecutionOutcome): ExecutionOutcome {
     const isStopped = outcome.state === 'timedOut' || outcome.state === 'released';
     if (!this.#suspendsAfterStop || !isStopped) return outcome;
     return { ...outcome, state: 'released', suspend: { length: 0 } };
   }
 
-  /** The date tells apart tasks with one id, and the key of the steps changes with a fresh start. */
+  /**
+   * `submittedAt` tells apart two tasks that have used the same id. `stepKey` changes when a task
+   * is retried with a fresh history.
+   */
   #cacheKey(...parts: (string | null)[]): string {
     const { taskId, submittedAt, stepKey } = this.#assignment;
     return JSON.stringify([taskId, submittedAt, stepKey, ...parts]);
@@ -130,7 +142,7 @@ export class RemoteHistory implements HistoryPort {
 
   onGrown(length: number): void {
     this.#length = Math.max(this.#length, length);
-    // A thread that is blocked would never end the pause itself.
+    // Restart the timeout here, because the handler's thread cannot do so if it is blocked.
     if (this.#pausedAtLength !== null && length > this.#pausedAtLength) this.#resetTimeout(null);
     this.#listener?.(this.#length);
   }

@@ -55,6 +55,7 @@ export function launch(attempt: Attempt, ranMs: number, options: LaunchOptions):
   const executor = attempt.assignment.volumeTask
     ? createVolumeTaskExecutor(toVolumeTaskHost(options))
     : (attempt.reservation ?? options.executors[type]);
+
   try {
     const secretsFailure = readSecrets(attempt, options);
     const hooks = createHooks(attempt, options);
@@ -104,6 +105,7 @@ function createHooks(attempt: Attempt, options: LaunchOptions): ExecutorHooks {
   const { taskId, epoch } = assignment;
   const output = logs.begin(assignment);
   if (mask !== null) output.mask(mask);
+
   return {
     progress: (fraction, message, data) => {
       if (attempt.reason !== 'superseded')
@@ -135,8 +137,10 @@ function execute(
   const { taskId, epoch, instance: options } = assignment;
   if (assignment.preflight)
     return startPreflight(assignment, plain, hooks, resources, instanceHost);
+
   const executor = assignment.volumes ? volumes.wrap(plain, attempt.isAdopted) : plain;
   if (options === undefined) return executor.start(assignment, hooks, resources);
+
   const report = ({ message, ...status }: InstanceStatus, onAccepted?: () => void): void => {
     const masked = message && (mask?.text(message) ?? message).slice(0, MAX_HEALTH_CHARS);
     if (attempt.reason !== 'superseded')
@@ -169,19 +173,25 @@ function readSecrets(attempt: Attempt, options: LaunchOptions): ExecutionOutcome
   }
 }
 
-/** An id has its value in the assignment, and a name in a file. Neither stands in for the other. */
+/**
+ * Collects the values of an attempt's secrets. An application's secret is referred to by its id,
+ * and its value comes with the assignment. A worker's secret is referred to by its name, and is
+ * read from a file. If a secret is missing, the other kind is never used as a fallback.
+ */
 function readValues({ assignment }: Pick<Attempt, 'assignment'>, options: LaunchOptions) {
   const { secrets: entries = [], secretValues = {}, config, run } = assignment;
   const names = entries.filter((each) => !isSecretId(each));
   const source = options.secrets();
   if (source === null && names.length > 0)
     throw new Error(`the task needs ${names.join(', ')}, and this worker has no secrets`);
+
   const secrets = { ...source?.read(names) };
   for (const id of entries.filter(isSecretId)) {
     const value = secretValues[id];
     if (value === undefined) throw new Error(describeUnset(id));
     secrets[run.type === 'handler' ? toSecretName(id) : id] = value;
   }
+
   const files = new Map<string, string>();
   for (const { target, secret } of config?.files ?? [])
     if (secret !== undefined)
@@ -189,5 +199,6 @@ function readValues({ assignment }: Pick<Attempt, 'assignment'>, options: Launch
         target,
         (isSecretId(secret) ? secrets[secret] : source?.readFile(secret)) as string,
       );
+
   return { secrets, files };
 }

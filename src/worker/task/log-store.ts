@@ -26,11 +26,14 @@ interface Pool {
 
 /** How long a log is kept after the end of its attempt if its task did not ask for more. */
 const MIN_RETENTION_MS = 60_000;
-/** The same for an attempt that did not succeed, and the most such logs. */
+/** How long the log of an unsuccessful attempt is kept, and how many such logs are kept. */
 const UNSUCCESSFUL_RETENTION_MS = 86_400_000;
 const MAX_UNSUCCESSFUL_LOGS = 1000;
 const SWEEP_MS = 60_000;
-/** The logs that tasks asked to keep give way to the others only beyond this share of the space. */
+/**
+ * The logs that tasks have asked to keep can use this share of the space before they have to make
+ * room for other logs.
+ */
 const RETAINED_SHARE = 0.75;
 /** A running log with an equal share of the space has about this many parts. */
 const PARTS_PER_LOG = 16;
@@ -80,6 +83,7 @@ export class LogStore implements OutputStoreFactory {
     this.#logger = options.logger;
     mkdirSync(this.#directory, { recursive: true, mode: 0o700 });
     this.#maxBytes = options.maxBytes ?? getDefaultMaxBytes(this.#directory);
+
     const found = readdirSync(this.#directory).flatMap((file) => {
       const [, epoch, retentionMs, taskId, from = 0] = NAME.exec(file) ?? [];
       return taskId === undefined
@@ -95,6 +99,7 @@ export class LogStore implements OutputStoreFactory {
           ];
     });
     found.sort((a, b) => a.epoch - b.epoch || a.from - b.from);
+
     for (const { file, epoch, retentionMs, taskId, from } of found) {
       const { size, mtimeMs } = statSync(join(this.#directory, file));
       const entry = this.#entries.get(epoch) ?? this.#add(epoch, retentionMs, taskId);
@@ -106,6 +111,7 @@ export class LogStore implements OutputStoreFactory {
       if (!isRetained(entry)) this.#markUnsuccessful(epoch);
     }
     for (const { log } of this.#retained.entries) this.#retained.bytes += log.roundUp();
+
     this.#timer = this.clock.after(0, () => this.#sweep());
   }
 
@@ -128,6 +134,7 @@ export class LogStore implements OutputStoreFactory {
   reopen({ taskId, epoch }: Assignment): ReopenedStore | null {
     const entry = this.#entries.get(epoch);
     if (entry?.taskId !== taskId || entry.finishedAt === null) return null;
+
     const writtenAt = this.clock.wallMs() - (this.clock.nowMs() - entry.finishedAt);
     entry.finishedAt = null;
     this.#running.add(entry);
@@ -152,20 +159,26 @@ export class LogStore implements OutputStoreFactory {
           }),
       },
     );
+
     const entry: Entry = { epoch, log, taskId, retentionMs, finishedAt: null };
     this.#entries.set(epoch, entry);
     this.#poolOf(entry).entries.add(entry);
     return entry;
   }
 
-  /** inResult and truncated: the attempt succeeded, and its result has all of the log, or its end. */
+  /**
+   * Records how the attempt of a log has ended. With `inResult`, the attempt succeeded and its
+   * result has the whole log. With `truncated`, it succeeded and its result has only the end of the
+   * log.
+   */
   markFinished(epoch: number, how: 'inResult' | 'truncated' | 'unsuccessful'): void {
     const entry = this.#entries.get(epoch);
     if (entry === undefined) return;
     entry.finishedAt = this.clock.nowMs();
     this.#running.delete(entry);
+
     if (isRetained(entry)) {
-      // Nothing else limits the number of these logs.
+      // Count whole disk blocks, because nothing else limits the number of tiny retained logs.
       this.#retained.bytes += entry.log.roundUp();
       this.#makeRoom(0);
     } else if (how === 'inResult') this.#remove(epoch);
@@ -198,20 +211,26 @@ export class LogStore implements OutputStoreFactory {
   }
 
   /**
-   * Takes space from the largest user. The finished logs count as one user. Some log has bytes.
-   * PERF: it does not visit the finished logs, of which 1 GiB holds a quarter of a million.
+   * Drops the oldest part of one log. That is the largest running log, if it is larger than all
+   * finished logs of its pool together, and otherwise the oldest finished log. The store must not
+   * be empty.
+   *
+   * PERF: this does not iterate over the finished logs, of which 1 GiB holds a quarter of a
+   * million.
    */
   #freeSome(): void {
     const pool =
       this.#others.bytes === 0 || this.#retained.bytes > this.#maxBytes * RETAINED_SHARE
         ? this.#retained
         : this.#others;
+
     const running = [...this.#running].filter((entry) => pool.entries.has(entry));
     const [largest] = running.sort((a, b) => b.log.bytes - a.log.bytes);
     const { epoch, log, finishedAt } =
       largest !== undefined && largest.log.bytes > pool.bytes - sumBytes(running)
         ? largest
         : (findOldestFinished(pool) as Entry);
+
     pool.bytes -= log.dropOldest();
     if (log.bytes === 0 && finishedAt !== null) this.#remove(epoch);
   }

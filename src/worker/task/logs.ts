@@ -76,13 +76,15 @@ export class TaskLogs {
     if (output === undefined) return null;
     this.#running.delete(epoch);
     output.end(!succeeded);
-    // PERF: there are many handlers without output. For a program, the empty output is kept: it
-    // shows that nothing is missing.
+
+    // PERF: many handlers print nothing, so nothing is kept for them. A program's empty output is
+    // kept, because it shows a reader that nothing is missing.
     if (output.total === 0 && run.type === 'handler') return output;
     this.#logStore?.markFinished(
       epoch,
       !succeeded ? 'unsuccessful' : output.keptBytes < output.total ? 'truncated' : 'inResult',
     );
+
     this.#finished.set(epoch, { output, bytes: output.heldBytes });
     this.#finishedBytes += output.heldBytes;
     for (const [oldest, { bytes }] of this.#finished) {
@@ -97,6 +99,7 @@ export class TaskLogs {
   async read({ taskId, epoch, from, waitMs, since }: LogRequest): Promise<LogResponse> {
     const output = this.#running.get(epoch) ?? this.#finished.get(epoch)?.output;
     if (output !== undefined) return output.read(from, waitMs, this.#clock, since);
+
     const log = this.#logStore?.find(taskId, epoch) ?? null;
     if (log === null) return null;
     const sinceOffset = since === undefined ? null : await log.findSince(since);

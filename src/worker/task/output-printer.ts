@@ -66,6 +66,7 @@ export class OutputPrinter {
         }),
       );
     const lines = { stdout: splitter('stdout'), stderr: splitter('stderr') };
+
     return {
       write(stream, chunk, time, position) {
         lines[stream].write(chunk.subarray(Math.max(0, printedBytes - position)), time);
@@ -78,12 +79,14 @@ export class OutputPrinter {
   }
 
   #print(record: object): void {
-    // After a drop, half of the backlog must be read first, so that there are few warnings.
+    // Once lines have been dropped, printing resumes only when half of the backlog has been read.
+    // Otherwise a slow reader would cause a constant stream of warnings.
     const limit = this.#droppedBefore === null ? MAX_WAITING_BYTES : MAX_WAITING_BYTES / 2;
     if (this.#stdout.writableLength > limit) {
       this.#drop(1, 'nothing reads it fast enough');
       return;
     }
+
     if (this.#batch === '') this.#clock.soon(() => this.flush());
     this.#batch += `${JSON.stringify(record)}\n`;
     this.#batchLines++;
@@ -95,6 +98,7 @@ export class OutputPrinter {
     const [batch, lines, dropped] = [this.#batch, this.#batchLines, this.droppedLines];
     this.#batch = '';
     this.#batchLines = 0;
+
     this.#beforeWrite();
     this.#stdout.write(Buffer.from(batch), (error) => {
       if (error) this.#drop(lines, error.message);
@@ -147,6 +151,7 @@ class LineSplitter {
       this.#onLine(beganAt, this.#printParts(line, beganAt), false);
       this.#beganAt = null;
     }
+
     if (chunk.at(-1) !== 0x0a) this.#beganAt ??= time;
     this.#rest = this.#printParts(rest, this.#beganAt ?? time);
   }

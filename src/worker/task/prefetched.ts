@@ -6,10 +6,11 @@
  *   admitted    it has a slot, and may still wait for a thread or process
  *   started     from here on it is an attempt like any other, and its timeout runs
  *
- * When one attempt has waited too long, all are handed back, or a later one would overtake it.
+ * When one attempt has waited too long, all unstarted attempts are handed back, because a later
+ * attempt would otherwise overtake it.
  *
- * An attempt that was not prefetched never waits here. The leader assigns one only if the node has a
- * slot for it beside all its prefetched attempts.
+ * An attempt that was not prefetched never waits here. The leader assigns such an attempt only if
+ * the node has a slot for it in addition to all its prefetched attempts.
  */
 import { MAX_PREFETCH_WAIT_MS, type RunTime } from '../../model/prefetch.js';
 import type { MonotonicTime } from '../../model/time.js';
@@ -18,11 +19,11 @@ import type { ConnectionPort } from '../connection/port.js';
 import type { Attempt } from './attempt.js';
 import type { Outbox, OutcomeItem, PendingReport } from './reports.js';
 
-/** After an attempt has waited in vain, the worker asks for no prefetched tasks for this long. */
+/** After an attempt has waited too long, the worker asks for no prefetched tasks for this long. */
 const COOLDOWN_MS = 1000;
 /** The share of a handler's slowest recent run that is still remembered after each success. */
 const DECAY = 0.8;
-/** Longer runs count as this long, so that a handler is quick again after 14 quick successes. */
+/** Caps the recorded run time, so that a handler counts as quick again after 14 quick successes. */
 const MAX_RUN_MS = 1000;
 /** A larger result is not copied to the connection thread. */
 const MAX_KEPT_BYTES = 16 << 10;
@@ -31,7 +32,7 @@ export interface PrefetchedOptions {
   readonly clock: Clock;
   readonly outbox: Outbox;
   readonly getConnection: () => Pick<ConnectionPort, 'claimPrefetched'>;
-  /** The worker's slots, less those of all its attempts. Each queued attempt counts as using one. */
+  /** The worker's slots minus the slots of all its attempts, including one per queued attempt. */
   readonly countFreeSlots: () => number;
   readonly admit: (attempt: Attempt) => void;
   /** Ends an attempt that has not started. It must call `delete`. */
@@ -45,11 +46,14 @@ export class PrefetchedAttempts {
   readonly #queued = new Set<Attempt>();
   #timer: Timer | null = null;
   #isAdmissionDue = false;
-  /** The successes since the last report that the connection does not have yet, with their progress. */
+  /**
+   * The successes since the last report, each with its last progress, that have not been passed to
+   * the connection thread yet.
+   */
   #successes: PendingReport[] = [];
   /**
-   * The epoch of the last attempt that has put its queue or group on hold, or has waited in vain. New
-   * attempts are refused until the cluster has acknowledged its outcome.
+   * The epoch of the last attempt that has put its queue or group on hold, or has waited too long.
+   * New prefetched attempts are refused until the cluster has acknowledged that attempt's outcome.
    */
   #holdingEpoch = 0;
   #cooldownUntil: MonotonicTime = Number.NEGATIVE_INFINITY;
@@ -74,6 +78,7 @@ export class PrefetchedAttempts {
       handBack(attempt);
       return;
     }
+
     this.#unstarted.set(attempt, clock.nowMs() + MAX_PREFETCH_WAIT_MS);
     this.#queued.add(attempt);
     this.#timer ??= clock.after(MAX_PREFETCH_WAIT_MS, () => this.#expire());
@@ -109,11 +114,12 @@ export class PrefetchedAttempts {
   /** Called just before an admitted attempt starts. If it returns false, the attempt was handed back. */
   claim(attempt: Attempt): boolean {
     const { clock, getConnection } = this.#options;
-    // The timer is late if a handler has blocked the event loop.
+    // Check the deadline here too, because the timer is late if a handler has blocked the loop.
     const mayStart =
       clock.nowMs() <= (this.#unstarted.get(attempt) as MonotonicTime) &&
       (getConnection().claimPrefetched?.(attempt.assignment.epoch, this.#successes.splice(0)) ??
         true);
+
     if (mayStart) {
       this.#unstarted.delete(attempt);
       if (this.#unstarted.size === 0) this.#stopTimer();
@@ -143,7 +149,8 @@ export class PrefetchedAttempts {
     this.#runMs.set(name, Math.max(ranMs, DECAY * (this.#runMs.get(name) ?? 0)));
     this.#succeeded.add(name);
 
-    // The success of an attempt with a history or volumes must not overtake what it has written.
+    // If the attempt has a history or volumes, only the main thread may report its success. A
+    // report from the connection thread could overtake the reports of what the attempt has written.
     if (history !== null || assignment.volumes !== undefined || bytes > MAX_KEPT_BYTES) return;
     const lastProgress = this.#options.outbox.findProgress(item.epoch);
     if (lastProgress !== null) this.#successes.push(lastProgress);
@@ -154,6 +161,7 @@ export class PrefetchedAttempts {
   takeRunTimes(): RunTime[] | null {
     this.#successes = [];
     if (this.#succeeded.size === 0) return null;
+
     const isCoolingDown = this.#options.clock.nowMs() < this.#cooldownUntil;
     const runTimes = Array.from(this.#succeeded, (handler) => ({
       handler,
@@ -180,7 +188,7 @@ export class PrefetchedAttempts {
     else this.#timer = clock.after(Math.ceil(expiresAt - nowMs), () => this.#expire());
   }
 
-  /** Hands back an attempt that has waited in vain, and all that could overtake it. */
+  /** Hands back an attempt that has waited too long, and all attempts that could overtake it. */
   #retreat({ assignment }: Attempt): void {
     this.#cooldownUntil = this.#options.clock.nowMs() + COOLDOWN_MS;
     this.#holdingEpoch = assignment.epoch;

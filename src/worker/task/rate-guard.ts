@@ -7,9 +7,9 @@ const TOLERANCE_MS = 100;
 const PERIOD_MS = 5000;
 
 /**
- * The cluster enforces rate limits when it assigns. But assignments pile up while a worker is
- * blocked or cut off, and would then start together. So the worker checks its own starts again,
- * and the retries of its steps.
+ * Checks rate limits again on the worker, for the starts of attempts and the retries of steps. The
+ * cluster enforces the limits when it assigns tasks. But assignments pile up while a worker is
+ * blocked or cut off, and without this check they would all start together.
  */
 export class RateGuard {
   #buckets = new Map<string, RateBucket>();
@@ -24,6 +24,7 @@ export class RateGuard {
       this.#buckets = new Map();
       this.#period = period;
     }
+
     const used = limits.map((limit) => {
       // A changed limit begins with a new bucket.
       const id = JSON.stringify(limit);
@@ -31,6 +32,7 @@ export class RateGuard {
     });
     if (used.some(({ bucket, limit }) => rateOpensAt(bucket, limit) > nowMs + TOLERANCE_MS))
       return false;
+
     for (const { id, bucket, limit } of used)
       this.#buckets.set(id, chargeStart(bucket, limit, nowMs));
     return true;

@@ -19,13 +19,13 @@ export interface LocalAttempts {
 }
 
 export interface ReconcilePlan {
-  /** handBack: only if it is a prefetched attempt that has not started. */
+  /** The reason `handBack` affects only a prefetched attempt that has not started. */
   readonly stop: {
     readonly epoch: number;
     readonly reason: StopRequest['reason'] | 'preempted' | 'handBack';
   }[];
   readonly start: Assignment[];
-  /** Stopped before they reached this worker. It only has to report their end. */
+  /** Attempts that were stopped before they reached this worker, which only reports their end. */
   readonly neverStarted: StopRequest[];
 }
 
@@ -37,6 +37,7 @@ export interface ReconcilePlan {
 export function reconcile(update: StateUpdate, local: LocalAttempts): ReconcilePlan {
   const plan: ReconcilePlan = { stop: [], start: [], neverStarted: [] };
   const assignments = update.type === 'set' ? update.assignments : update.start;
+
   if (update.type === 'set') {
     const desired = new Set<number>();
     for (const assignment of assignments) desired.add(assignment.epoch);
@@ -45,17 +46,20 @@ export function reconcile(update: StateUpdate, local: LocalAttempts): ReconcileP
     for (const epoch of local.running)
       if (!desired.has(epoch)) plan.stop.push({ epoch, reason: 'superseded' });
   }
+
   for (const stop of update.stop) {
     const reason = stop.unlessStarted ? 'handBack' : stop.preempted ? 'preempted' : stop.reason;
     if (local.isKnown(stop.epoch)) plan.stop.push({ epoch: stop.epoch, reason });
     else if (stop.reason !== 'superseded') plan.neverStarted.push(stop);
   }
+
   for (const assignment of assignments) {
     if (local.isKnown(assignment.epoch)) continue;
     if (update.stop.length > 0 && update.stop.some((stop) => stop.epoch === assignment.epoch))
       continue;
     plan.start.push(assignment);
   }
+
   return plan;
 }
 
@@ -91,6 +95,7 @@ export class FinishedEpochs {
     ) {
       this.#epochs.delete((this.#queue[this.#head++] as { epoch: number }).epoch);
     }
+
     if (this.#head > 1024 && this.#head * 2 > this.#queue.length) {
       this.#queue.splice(0, this.#head);
       this.#head = 0;

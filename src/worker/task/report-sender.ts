@@ -29,8 +29,10 @@ export interface ReportStats {
 }
 
 /**
- * Why reports to a manager end. lost: it does not lead any more, or cannot be reached.
- * unregistered: it does not know the node. superseded: the node has a newer session.
+ * Why the worker stops sending reports to a manager:
+ * - lost: the manager does not lead any more, or cannot be reached.
+ * - unregistered: the manager does not know the node.
+ * - superseded: the node has a newer session.
  */
 export type ReportsEnd = 'lost' | 'unregistered' | 'superseded';
 
@@ -72,11 +74,13 @@ export class ReportSender {
   ): Promise<ReportsEnd> {
     const { outbox, clock, random } = this.#options;
     signal.addEventListener('abort', () => this.#wakeSoon(), { once: true });
+
     let failures = 0;
     while (!signal.aborted) {
       await this.#waitForItems();
       if (signal.aborted) break;
       if (outbox.size === 0) continue;
+
       const items = outbox.take(this.#maxItems, MAX_REPORT_BYTES);
       this.#sentAt = clock.nowMs();
       const { nodeId, connection } = this.#options;
@@ -85,6 +89,7 @@ export class ReportSender {
       const runTimes = this.#options.attempts.prefetched.takeRunTimes();
       const body = { session, items, ...(volumes && { volumes }), ...(runTimes && { runTimes }) };
       const input = { params: { id: nodeId }, query: {}, body };
+
       const result = await connection.call(leader, 'reportNode', input, {
         timeoutMs: CALL_TIMEOUT_MS,
         signal,
@@ -95,16 +100,20 @@ export class ReportSender {
         failures = 0;
         continue;
       }
+
       outbox.requeue();
       if (signal.aborted) break;
       const end = this.#onFailure(leader, items, result);
       if (end !== null) return end;
+
       const isBusy = result.kind === 'rejected' && result.problem.code === 'overloaded';
       if (!isBusy && ++failures >= MAX_FAILURES) {
         connection.markFailed(leader, `accepted none of ${failures} reports`);
         return 'lost';
       }
-      // The next report is another one, and other attempts wait for their writes.
+
+      // Do not pause. The next report will have different items, and other attempts are waiting for
+      // their writes.
       if (result.kind === 'rejected' && result.problem.code === 'invalidRequest') continue;
       const retryAfterMs =
         result.kind === 'rejected' ? (result.problem.retryAfterMs ?? RETRY_MS) : RETRY_MS;
@@ -120,6 +129,7 @@ export class ReportSender {
     this.#stats.items += items.length;
     this.#maxItems = Math.min(MAX_REPORT_ITEMS, this.#maxItems * 2);
     outbox.acknowledge(response);
+
     for (let index = 0; index < items.length; index++) {
       const { taskId, epoch, state } = items[index] as PendingReport;
       const verdict = verdicts[index];
@@ -155,6 +165,7 @@ export class ReportSender {
       });
       return null;
     }
+
     const { code, detail } = result.problem;
     switch (code) {
       case 'sessionSuperseded':
@@ -176,8 +187,9 @@ export class ReportSender {
   }
 
   /**
-   * An item that managers always reject must not block the others. Smaller reports find it. It is
-   * then replaced by a plain failure, and dropped if that is rejected, too.
+   * Keeps an item that the managers always reject from blocking the other items. Reports are halved
+   * until the item is sent alone. A rejected outcome is then replaced by a plain failure, which is
+   * dropped if it is rejected too. Any other item is dropped at once.
    */
   #isolateRejected(items: readonly PendingReport[], detail: string): void {
     const { outbox, logger } = this.#options;
@@ -185,6 +197,7 @@ export class ReportSender {
       this.#maxItems = Math.max(1, items.length >> 1);
       return;
     }
+
     const item = items[0];
     if (item === undefined) return;
     const { taskId, epoch } = item;
@@ -198,11 +211,12 @@ export class ReportSender {
 
     const error = `the report of this attempt was rejected: ${detail}`.slice(0, 1000);
     if (item.state === 'running' && item.write !== undefined) {
-      // Only managers validate the options of children.
+      // The worker does not validate the options of children, so they are the likely cause.
       const hasChildren = item.write.entries.some(({ kind }) => kind === 'children');
       outbox.drop(epoch, { verdict: hasChildren ? 'childRefused' : 'tooLarge', error });
       return;
     }
+
     const failed = createOutcome('failed', { error });
     const result = toReportedResult(failed.result);
     substitutes.add(result);
@@ -211,7 +225,7 @@ export class ReportSender {
     else outbox.drop(epoch);
   }
 
-  /** Resolves when an item should leave, or when the session is over. */
+  /** Resolves when it is time to send a report, or when the session is over. */
   #waitForItems(): Promise<void> {
     return new Promise((resolve) => {
       this.#endWait = resolve;

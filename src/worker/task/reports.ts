@@ -16,7 +16,7 @@ interface Entry {
   readonly item: PendingReport;
   readonly bytes: number;
   readonly onDecided?: OnDecided | null;
-  /** Only for a write to a history. Each has a negative key of its own, so that no item replaces it. */
+  /** Set for a write to a history. Each write has its own negative key, so it is never replaced. */
   readonly write?: { readonly key: number; resolve(result: WriteResult): void };
 }
 
@@ -38,7 +38,7 @@ const toProgressKey = (epoch: number): Key => `progress ${epoch}`;
  * failover. PERF: a few map operations per task.
  */
 export class Outbox {
-  /** Called for each new item. One that is not urgent can wait for the next report. */
+  /** Called for each new item. An item that is not urgent can wait for the next report. */
   onItem: (urgent: boolean) => void = () => {};
   #pending = new TransientMap<Key, Entry>();
   /** Sent and not acknowledged yet. */
@@ -136,7 +136,7 @@ export class Outbox {
     this.onItem(true);
   }
 
-  /** Removes the items of an attempt that does not count any more. Its write gets `result`. */
+  /** Removes the items of an attempt that no longer counts. Unsent writes resolve with `result`. */
   drop(epoch: number, result: WriteResult = { verdict: 'superseded' }): void {
     // PERF: a worker without writes needs no scan.
     for (const [key, { item, write }] of this.#lastWriteKey === 0 ? [] : [...this.#pending]) {
@@ -144,6 +144,7 @@ export class Outbox {
       write?.resolve(result);
       this.#pending.delete(key);
     }
+
     this.#pending.delete(epoch);
     this.dropProgress(epoch);
     this.#outcomes.delete(epoch);

@@ -8,9 +8,9 @@ const ENTRY_BYTES = 128;
 const sizeOf = (key: string, text: string): number => ENTRY_BYTES + 2 * (key.length + text.length);
 
 /**
- * Pages of history entries and of the results of children, neither of which ever changes. Without
- * it, a handler that waits n times would fetch about n * n / 2 of them in its replays.
- * Pages are kept as text, because their readers decode them in place.
+ * Caches pages of history entries and of children's results, neither of which ever changes. Without
+ * the cache, a handler that waits n times would fetch about n * n / 2 entries in its replays. Pages
+ * are kept as text, because their readers modify them while decoding them.
  */
 export class ResultCache {
   /** Oldest first. */
@@ -37,13 +37,14 @@ export class ResultCache {
     const nextKey = (): string => `${key} ${from + entries.length}`;
     for (let kept = pages.get(nextKey()); kept !== undefined; kept = pages.get(nextKey()))
       entries.push(...JSON.parse(kept));
+
     const page = await fetch(from + entries.length);
     if (page.entries.length > 0 && pages === this.#pages && !pages.has(nextKey()))
       this.#add(nextKey(), JSON.stringify(page.entries));
     return { ...page, entries: entries.concat(page.entries) };
   }
 
-  /** Also keeps out the pages that are being fetched. */
+  /** Empties the cache. Pages that are being fetched at this moment will not be cached either. */
   clear(): void {
     this.#pages = new Map();
     this.#bytes = 0;

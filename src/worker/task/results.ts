@@ -54,10 +54,12 @@ async function readFromLeader<Route extends 'listResults' | 'readHistory'>(
     signal.throwIfAborted();
     const leader = await connection.findLeader(RETRY_MS);
     if (leader === null) continue;
+
     const limits = { timeoutMs: CALL_TIMEOUT_MS, signal };
     const result = await connection.call(leader, route, input, limits);
     if (result.kind === 'ok') return result.response;
     if (result.kind !== 'rejected') continue;
+
     const { code, detail } = result.problem;
     // The code of a newer manager may be unknown here, and is then retried.
     if (API_ERRORS[code]?.status < 429) throw new QuorateError(code, detail);

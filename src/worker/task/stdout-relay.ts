@@ -146,6 +146,7 @@ class StdoutRelay {
         this.#writeDirectly();
         return;
       }
+
       try {
         const length = writeSync(getDescriptor(this.#child.stdin), write.rest);
         write.rest = write.rest.subarray(length);
@@ -174,6 +175,7 @@ class StdoutRelay {
       return null;
     }
     if (child.pid === undefined) return null;
+
     [this.#sentBytes, this.#printedBytes] = [0, 0];
     (child.stdin as Socket).unref();
     (child.stdout as Socket)
@@ -182,6 +184,7 @@ class StdoutRelay {
         if (this.#child === child) this.#onConfirmed(counts);
       })
       .unref();
+
     return child.on('exit', (_code, signal) => {
       this.#child = null;
       // A relay that exits by itself has found stdout closed. The streams will report that error.
@@ -206,6 +209,7 @@ class StdoutRelay {
   #waitForLastLines(deadline: number): void {
     const child = this.#child;
     if (child === null) return;
+
     const counts = Buffer.alloc(64 * COUNT_BYTES);
     const pause = new Int32Array(new SharedArrayBuffer(4));
     while (this.#pending.length > 0 || this.#printedBytes < this.#sentBytes) {

@@ -76,7 +76,7 @@ export class StoredLog implements OutputStore {
     return bytes;
   }
 
-  /** Counts the unused rest of the last block too, and returns its size. For a finished log. */
+  /** Rounds the size of a finished log up to a whole disk block, and returns the added bytes. */
   roundUp(): number {
     const part = this.#parts.at(-1);
     if (part === undefined) return 0;
@@ -103,6 +103,7 @@ export class StoredLog implements OutputStore {
     const part = this.#parts.at(-1) as LogPart;
     part.bytes += bytes;
     this.bytes += bytes;
+
     try {
       // Only the user of the worker may read the output of programs.
       this.#files ??= {
@@ -110,6 +111,7 @@ export class StoredLog implements OutputStore {
         segments: openSync(segmentsPath(this.#pathOf(part)), 'w', 0o600),
         times: openSync(timesPath(this.#pathOf(part)), 'w', 0o600),
       };
+
       if (time !== null && time !== this.#time) {
         const mark = Buffer.allocUnsafe(MARK_BYTES);
         mark.writeDoubleBE(time, mark.writeDoubleBE(part.length));
@@ -122,6 +124,7 @@ export class StoredLog implements OutputStore {
         writeAll(this.#files.segments, position);
         this.#stream = stream;
       }
+
       writeAll(this.#files.data, chunk);
       part.length += chunk.length;
     } catch (error) {
@@ -136,7 +139,9 @@ export class StoredLog implements OutputStore {
     if (part === undefined) return 0;
     if (this.#parts.length === 0) this.end();
     this.bytes -= part.bytes;
-    // The data file last: if the process crashes in between, the next one finds the part by it.
+
+    // Delete the data file last. If this process crashes in between, the next process needs that
+    // file in order to find the part.
     try {
       for (const toPath of [timesPath, segmentsPath, dataPath])
         rmSync(toPath(this.#pathOf(part)), { force: true });
@@ -155,6 +160,7 @@ export class StoredLog implements OutputStore {
     const part = this.#parts.find((each) => from < each.from + each.length);
     if (part === undefined)
       return { from: this.total, bytes: Buffer.alloc(0), segments: [], marks: [] };
+
     try {
       const chunk = await readPart(this.#pathOf(part), Math.max(0, from - part.from), part.length);
       return { ...chunk, from: part.from + chunk.from };
@@ -206,6 +212,7 @@ async function readPart(path: string, begin: number, length: number): Promise<Ou
           const before = await countMarks(file, ({ offset }) => offset <= begin);
           return readMarks(file, Math.max(0, before - 1), MAX_TIME_MARKS);
         })) ?? [];
+
       const cut = Math.min(
         switches.next[MAX_SWITCHES - 1] ?? length,
         marks[MAX_TIME_MARKS - 1]?.offset ?? length,

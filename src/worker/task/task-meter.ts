@@ -13,7 +13,7 @@ import type { Attempt } from './attempt.js';
 
 /** The kernel counts in ticks, so a shorter time gives no meaningful share of a core. */
 const MIN_INTERVAL_MS = 1000;
-/** How long a caller waits for a slow engine, before it gets the figures from the time before. */
+/** How long a caller waits for a slow container engine, before it gets the previous figures. */
 const MAX_WAIT_MS = 2000;
 /** Older figures count as unavailable. */
 const MAX_AGE_MS = 60_000;
@@ -58,8 +58,10 @@ export class TaskMeter {
         nowMs - (this.#readings.get(attempt)?.at ?? attempt.startedAt) >= MIN_INTERVAL_MS,
     );
     for (const attempt of due) this.#pending.add(attempt);
+
     if (due.length > 0) {
-      // Programs come first, so that they do not wait behind the containers of a stuck engine.
+      // Measure programs first, so that they do not wait behind the containers of a stuck engine.
+      // They are sorted to the end, because `pop` takes from there.
       const isProgram = ({ assignment }: Measured): number =>
         Number(assignment.run.type === 'exec');
       due.sort((a, b) => isProgram(a) - isProgram(b));
@@ -71,6 +73,7 @@ export class TaskMeter {
       });
       await waitAtMost(this.#clock, MAX_WAIT_MS, Promise.all(loops));
     }
+
     return [...this.#listAttempts()].flatMap((attempt) => {
       const reading = this.#readings.get(attempt);
       if (reading === undefined) return [];
@@ -83,6 +86,7 @@ export class TaskMeter {
     const sample = await attempt.run?.measure?.()?.catch(() => null);
     this.#pending.delete(attempt);
     if (sample === undefined) return void this.#readings.delete(attempt);
+
     const at = this.#clock.nowMs();
     const before = this.#readings.get(attempt)?.counter ?? { cpuMs: 0, at: attempt.startedAt };
     this.#readings.set(
@@ -96,7 +100,10 @@ export class TaskMeter {
 
 const toMiB = (bytes: number): number => Math.min(2 ** 40, Math.max(0, Math.ceil(bytes / 2 ** 20)));
 
-/** The counter falls if an instance was restarted in place, or has lost a process. */
+/**
+ * The CPU counter falls if an instance was restarted in place or has lost a process. The usage then
+ * counts as zero.
+ */
 const toUsed = (sample: ResourceSample, before: Reading['counter'], at: MonotonicTime) => ({
   cpuMillis: Math.max(0, Math.round((1000 * (sample.cpuMs - before.cpuMs)) / (at - before.at))),
   memoryMiB: toMiB(sample.memoryBytes),

@@ -1,8 +1,12 @@
 import { generationOf, toVolumeRef, type VolumeRef } from '../../model/volume.js';
 
 /**
- * Raises the generation of a volume before its first writer starts, and after its last has ended.
- * The cluster learns only of generations that are on the disk, so the real data is never outdated.
+ * Counts the generations of volumes, by which the cluster recognizes an outdated copy. A volume's
+ * generation is raised to an odd number before its first writer starts, and to the next even number
+ * after its last writer has ended.
+ *
+ * A generation is reported only after it has been stored on the disk. The cluster is therefore
+ * never ahead of the real volume, and cannot mistake it for an outdated copy.
  */
 export class Generations {
   readonly #store: (volume: VolumeRef, expected: VolumeRef) => boolean;
@@ -18,11 +22,13 @@ export class Generations {
   /** `found` is what the disk has now. Returns the function to call when the writer has ended. */
   open(found: VolumeRef, epoch: number): () => void {
     const key = `${found.name}/${found.id}`;
-    // With the epoch, the copy that was written last is the newer of two that have diverged.
+    // Derive the generation from the epoch, which rises across the whole cluster. If two copies
+    // have diverged, the copy that was written last then has the higher generation.
     const generation = 2 * Math.max(epoch, Math.ceil(generationOf(found) / 2)) + 1;
     const entry = this.#open.get(key) ?? { volume: this.#raise(found, generation), writers: 0 };
     this.#open.set(key, entry);
     entry.writers++;
+
     return () => {
       if (--entry.writers > 0) return;
       this.#open.delete(key);
@@ -44,7 +50,10 @@ export class Generations {
       if (this.#unreported.get(volume.name) === volume) this.#unreported.delete(volume.name);
   }
 
-  /** Call it if a directory was changed from outside. The next registration says what it has. */
+  /**
+   * Drops the unreported generations after a directory was changed from outside. The next
+   * registration will declare what is on the disk.
+   */
   forget(): void {
     this.#unreported.clear();
   }

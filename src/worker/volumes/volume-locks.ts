@@ -3,13 +3,16 @@ import { existsSync, readdirSync, rmdirSync } from 'node:fs';
 import { join } from 'node:path';
 import { connectToHolder, type FolderLock, lockFolder } from '../../../system/folder-lock.js';
 
-/** The part of a worker in a directory for volumes that several processes use. */
+/** Says which volumes belong to this worker, if several processes share a directory for volumes. */
 export interface VolumeShare {
-  /** The owner locks the directory against other workers, and takes the volumes that `keeps` lacks. */
+  /**
+   * The owner locks the directory against unrelated workers, and takes every volume that `keeps`
+   * does not mention.
+   */
   readonly isOwner: boolean;
-  /** Whether this worker must have a volume, by name. */
+  /** By volume name: true if this worker must take the volume, and false if it must free it. */
   readonly keeps: Map<string, boolean>;
-  /** What it must delete for other nodes. */
+  /** The volumes that this worker must delete on behalf of other nodes. */
   readonly deleted: readonly { readonly name: string; readonly id: string }[];
 }
 
@@ -47,7 +50,10 @@ export class VolumeLocks {
     return this.#held.has(name);
   }
 
-  /** Resolves to false if it is locked. Rejects if the directory cannot be used. */
+  /**
+   * Locks a volume. Resolves to false if it is locked already, and rejects if the directory cannot
+   * be used.
+   */
   async take(name: string): Promise<boolean> {
     const wasKilled = isUnreleased(this.#getPath(name));
     const lock = await lockFolder(this.#getPath(name));
@@ -68,7 +74,7 @@ export class VolumeLocks {
     }
   }
 
-  /** The name itself may be too long for the path of a socket. */
+  /** Uses a hash, because the volume's name may be too long for the path of a socket. */
   #getPath(name: string): string {
     return join(
       this.directory,

@@ -63,7 +63,16 @@ export interface VolumesOptions extends Pick<VolumeRemovalsOptions, 'removeAsEng
   readonly onChange: () => void;
 }
 
-/** The volumes of a worker, and which attempts write to them. */
+/**
+ * The volumes of a worker. This class has three jobs:
+ *
+ * - It scans the directory for volumes, and makes the worker register again if `declared` changes.
+ * - It carries out the leader's orders, such as creating or deleting a volume (`change`).
+ * - It delays an attempt until no conflicting writer uses the attempt's volumes (`wrap`).
+ *
+ * A worker normally locks the whole directory. The processes of an embedded agent share one
+ * directory instead, and each process locks and declares only some volumes (`setShare`).
+ */
 export class Volumes {
   /** null if this worker keeps no volumes. */
   declared: readonly DeclaredVolume[] | null = null;
@@ -86,7 +95,10 @@ export class Volumes {
   /** Opens the directory, or null unless `openOnDemand` is waiting for that. */
   #openDeferred: (() => Promise<void>) | null = null;
   #opening: Promise<void> | null = null;
-  /** Until then, programs of a killed worker may run that no supervisor shows. */
+  /**
+   * Until this time, a killed worker's programs may still be running. This is only needed if
+   * programs have no supervisors by which they could be found.
+   */
   #reapedAt = Number.NEGATIVE_INFINITY;
 
   constructor(options: VolumesOptions) {
@@ -106,9 +118,11 @@ export class Volumes {
         if (!isSupervised) this.#reapedAt = clock.nowMs() + REAPED_MS;
       };
       if (isOwner && isUnreleased(join(source, '.lock'))) onKilled();
+
       if (!isShared && (await hasLockedVolume(source))) throw new VolumesLockedError();
       if (!isOwner) createOwnDirectory(source, 0o711);
       else if (!(await this.#lockDirectory(source))) throw new VolumesLockedError();
+
       this.#path = resolve(source);
       const onMeasured = () => this.#store && this.#scan(false);
       this.#store = new VolumeDirectory(source, logger, clock, this.removals, onMeasured, isShared);
@@ -124,9 +138,12 @@ export class Volumes {
   }
 
   /**
-   * Takes the volumes of its share that are free, and frees the others unless they are in use. It
-   * closes a directory other than `path` once that is unused. `worker.register` must resolve
-   * when the cluster has stored what is declared, and `worker.listUsed` names the volumes of attempts.
+   * Changes which volumes of a shared directory belong to this worker. The worker takes the volumes
+   * in its share that are free, and frees the other volumes unless they are in use. If a different
+   * directory than `path` is open, that directory is closed once all its volumes have been freed.
+   *
+   * `worker.register` must resolve when the cluster has stored the declared volumes.
+   * `worker.listUsed` returns the names of the volumes that attempts are using.
    */
   async setShare(
     path: string,
@@ -137,26 +154,32 @@ export class Volumes {
     const keeps = isMoving ? new Map(this.#locks?.names.map((name) => [name, false])) : share.keeps;
     this.#share = { ...share, keeps, isOwner: share.isOwner && !isMoving };
     if (!isMoving && existsSync(path)) await this.#openDeferred?.();
+
     const [locks, store] = [this.#locks, this.#store];
     if (locks !== null && store instanceof VolumeDirectory) {
       if (this.#share.isOwner) await this.#inTurn(() => this.#lockDirectory(path));
       this.change({ create: [], delete: share.deleted });
+
       const isIdle = (name: string) =>
         !worker.listUsed().includes(name) && !this.generations.hasWriter(name);
       const leaving = locks.names.filter((name) => keeps.get(name) === false && isIdle(name));
-      // Until then, the cluster may assign further tasks with these volumes.
+      // Register before unlocking. Until the cluster knows that these volumes are leaving, it may
+      // assign further tasks that use them.
       if (leaving.length > 0) await worker.register();
       for (const name of leaving.filter(isIdle)) {
         store.endListing(name);
         await locks.release(name);
       }
     }
+
     if (!isMoving || locks?.names.length) return;
     await this.close();
     this.#share = share;
   }
 
-  /** The volumes that it may declare, and the names of those that it must lock first. */
+  /**
+   * Returns the volumes that this worker may declare, and the names of those it has yet to lock.
+   */
   #list() {
     const { keeps, isOwner } = this.#share;
     const lacking: string[] = [];
@@ -195,6 +218,7 @@ export class Volumes {
   /** Calls `open` as soon as the directory `path` exists, or a volume must be created in it. */
   async openOnDemand(path: string, open: () => Promise<void>): Promise<void> {
     if (existsSync(path)) return open();
+
     const { clock, logger, onChange } = this.#options;
     this.declared = [];
     this.#path = resolve(path);
@@ -209,6 +233,7 @@ export class Volumes {
           this.#opening = null;
           this.#openDeferred = null;
         }));
+
     const poll = (): void => {
       if (existsSync(path)) void this.#openDeferred?.();
       else this.#timer = clock.after(SCAN_MS, poll);
@@ -219,11 +244,13 @@ export class Volumes {
   async close(): Promise<void> {
     this.#openDeferred = null;
     if (this.#opening !== null) await this.#opening;
+
     if (this.#store instanceof VolumeDirectory) this.#store.close();
     this.#store = null;
     this.#timer?.cancel();
     this.declared = null;
     this.#path = null;
+
     const locks = this.#locks;
     this.#locks = null;
     if (locks !== null) {
@@ -238,12 +265,14 @@ export class Volumes {
   change(changes: VolumeChanges): void {
     if (changes.create.length > 0 || (this.#path !== null && existsSync(this.#path)))
       void this.#openDeferred?.().then(() => this.change(changes));
+
     const store = this.#store;
     if (store === null) return;
     for (const { name } of this.#locks === null
       ? []
       : [...changes.create, ...(changes.install ?? [])])
       this.#share.keeps.set(name, true);
+
     let hasFailed = false;
     for (const copy of changes.deleteCopies ?? [])
       try {
@@ -255,6 +284,7 @@ export class Volumes {
           `cannot delete a copy of volume ${copy.name}: ${message}`,
         );
       }
+
     for (const action of ['delete', 'setAside', 'create'] as const)
       for (const volume of changes[action] ?? [])
         try {
@@ -271,6 +301,7 @@ export class Volumes {
           const { message } = error as Error;
           this.#options.logger.log('error', `cannot ${action} volume ${volume.name}: ${message}`);
         }
+
     for (const volume of changes.install ?? [])
       try {
         if (this.generations.hasWriter(volume.name)) hasFailed = true;
@@ -283,7 +314,9 @@ export class Volumes {
           `cannot put the restored volume ${volume.name} in its place: ${message}`,
         );
       }
-    // A registration brings the same changes again, so after a failure it waits for the next scan.
+
+    // After a failure, register again at the next scan. The leader then sends the same changes
+    // again, which retries them without a busy loop.
     this.#scan(hasFailed);
   }
 
@@ -295,8 +328,9 @@ export class Volumes {
   }
 
   /**
-   * Removes what interrupted restores have left. Call this with a complete set of assignments:
-   * `epochs` are those of its attempts, and `install` are the volumes that restores have finished.
+   * Removes the directories that interrupted restores have left behind. Call this when a complete
+   * set of assignments has arrived. `epochs` returns the epochs of all current attempts, and
+   * `install` lists the volumes whose restores have finished. The directories of both are kept.
    */
   removeAbandoned(epochs: () => readonly number[], install: readonly VolumeRef[] = []): void {
     if (!(this.#store instanceof VolumeDirectory)) return;
@@ -337,10 +371,15 @@ export class Volumes {
     return this.originId === null ? volume : { ...volume, cluster: this.originId };
   }
 
-  /** A failure does not keep the writer from running, because it may be about to free the disk. */
+  /**
+   * Stores a new generation if the disk still has the `expected` generation, and returns whether it
+   * did. A failure does not keep the writer from running, because that writer may be about to free
+   * space on a full disk.
+   */
   #mark(volume: VolumeRef, expected: VolumeRef): boolean {
     const found = this.#findOwn(volume);
     if (found === null || generationOf(found) !== generationOf(expected)) return false;
+
     try {
       this.#store?.mark(this.#withCluster(volume));
     } catch (error) {
@@ -348,7 +387,9 @@ export class Volumes {
       this.#options.logger.log('error', message, { error: (error as Error).message });
       return false;
     }
-    // Reports carry this change, which so costs no registration.
+
+    // Update `declared` now, so that the next scan sees no change. The new generation travels with
+    // a report, and needs no registration.
     const marked = this.#findOwn(volume) ?? found;
     this.declared &&= this.declared.map((each) => (each.name === marked.name ? marked : each));
     return true;
@@ -358,6 +399,7 @@ export class Volumes {
     const { clock, logger, onChange } = this.#options;
     const describe = (): string => JSON.stringify([this.declared, this.setAsideCopies]);
     const before = describe();
+
     this.removals.review();
     try {
       const { declared, lacking } = this.#list();
@@ -371,8 +413,10 @@ export class Volumes {
     } catch (error) {
       logger.log('warn', `the volumes cannot be listed: ${(error as Error).message}`);
     }
+
     this.#timer?.cancel();
     this.#timer = clock.after(SCAN_MS, () => this.#scan(false, registersNext));
+
     if (!registers && before === describe()) return;
     this.generations.forget();
     onChange();
@@ -394,7 +438,7 @@ export class Volumes {
     resources: AttemptResources,
     isRunning: boolean,
   ): RunningAttempt {
-    // A health check belongs to the instance that has the volumes.
+    // A health check is not a separate writer, because its instance already holds the volumes.
     const written = (assignment.volumes ?? []).filter((use) => !use.readOnly && !resources.isCheck);
     const writer = {
       name: assignment.taskId,
@@ -404,10 +448,12 @@ export class Volumes {
         ids: [name],
       })),
     };
+
     const waiting = new AbortController();
     let run: RunningAttempt | null = null;
     let leftover: Promise<void> | null = null;
     let closers: (() => void)[] = [];
+
     const runToEnd = async (): Promise<ExecutionOutcome> => {
       const { signal } = waiting;
       if (isRunning) this.#writers.keep(writer);
@@ -416,6 +462,7 @@ export class Volumes {
         await this.#writers.acquire(writer, signal, onWaiting);
         await this.#waitForOrphans(written, signal, onWaiting);
       }
+
       const volumes = this.#locate(assignment);
       const isProgram = assignment.run.type === 'exec' && assignment.volumeTask === undefined;
       const user = isProgram ? this.#options.execUser : null;
@@ -424,9 +471,11 @@ export class Volumes {
           openTo(path, user);
           if (!readOnly) setOwnerOnce(path, user);
         }
+
       if (signal.aborted)
         return (isRunning ? stoppedOutcome : stoppedBeforeStart)(signal.reason, assignment.timeout);
       if (typeof volumes === 'string') return codedFailure('volumeMissing', volumes);
+
       closers = written.map((each) =>
         this.generations.open(this.#findOwn(each) ?? each, assignment.epoch),
       );
@@ -439,10 +488,12 @@ export class Volumes {
       leftover = run.leftover?.() ?? null;
       return outcome;
     };
+
     const release = (): void => {
       for (const close of closers) close();
       this.#writers.release(writer);
     };
+
     return {
       done: runToEnd()
         .catch(({ message }: Error) => codedFailure('volumeUnusable', message))
@@ -460,25 +511,26 @@ export class Volumes {
     };
   }
 
-  /** The programs of a killed worker run for some more seconds. */
+  /** Waits until no program of a killed worker uses these volumes, which can take a few seconds. */
   async #waitForOrphans(
     written: readonly VolumeRef[],
     signal: AbortSignal,
     onWaiting: (reason: string) => void,
   ): Promise<void> {
     if (this.#path === null || written.length === 0) return;
-    // A supervisor's name is split at spaces, also within a path.
+    // A supervisor's process name is split at spaces, so compare each path up to its first space.
     const own = written.map((each) => `=${this.#store?.find(each)?.split(' ')[0]}`);
     const isOwn = (variable: string) => own.some((each) => variable.endsWith(each));
     const { clock } = this.#options;
     const mayRun = () => clock.nowMs() < this.#reapedAt || findOrphanedVariables().some(isOwn);
+
     while (!signal.aborted && mayRun()) {
       onWaiting('it waits for a program of a killed worker, which has its volume');
       await pause(clock, ORPHAN_POLL_MS, signal);
     }
   }
 
-  /** Returns the volumes with their paths, or else which is missing. */
+  /** Returns the volumes with their paths, or a message if a volume is missing or outdated. */
   #locate({ volumes = [], application }: Assignment) {
     const found = [];
     for (const volume of volumes) {
@@ -488,6 +540,7 @@ export class Volumes {
         if (this.#store !== null) this.#scan(false);
         return `volume ${volume.name} ${own === null ? 'is not on this node any more' : 'was replaced by an outdated copy'}`;
       }
+
       if (this.#store instanceof VolumeDirectory) checkOwner(path);
       found.push({ ...volume, path, localName: toLocalName(application, volume.name) });
     }

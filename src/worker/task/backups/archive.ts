@@ -1,7 +1,8 @@
 /*
- * Archives of volumes, by GNU tar. A container can swap a directory for a link at any moment, and
- * Node.js would then read the files behind that link as root. GNU tar walks by descriptors and
- * follows no link. When it extracts, it creates the links that lead outside only at the very end.
+ * Creates and extracts archives of volumes with GNU tar. Doing this in Node.js would be unsafe: a
+ * container can swap a directory for a link at any moment, and the worker would then read the files
+ * behind that link as root. GNU tar walks by descriptors and follows no link. When it extracts, it
+ * creates the links that lead outside only at the very end.
  */
 import { execFile, spawn } from 'node:child_process';
 import { once } from 'node:events';
@@ -10,7 +11,7 @@ import { pipeline } from 'node:stream/promises';
 import { promisify } from 'node:util';
 import type { VolumeTaskContext } from './context.js';
 
-/** TAR_OPTIONS must not change the archive, and the messages are matched in English. */
+/** Leaves out TAR_OPTIONS, which could change the archive, and makes tar's messages English. */
 const getEnvironment = () => ({ PATH: process.env['PATH'], LC_ALL: 'C' });
 /** What tar says if a file has changed or vanished while it was read. */
 const CHANGED =
@@ -40,14 +41,16 @@ async function startTar(
     '--blocking-factor=128',
   ];
   const child = spawn(await findTar(), [...common, ...args], { env: getEnvironment(), signal });
+
   const seen = { change: null as string | null, error: null as string | null };
   createInterface(child.stderr).on('line', (line) => {
     privateOutput.write('stderr', Buffer.from(`${line}\n`));
-    // The names of files are data too, so the task gets only the reason at the end of the line.
+    // File names are private data too, so the task's error gets only the reason at the line's end.
     const reason = line.slice(line.lastIndexOf(': ') + 1).trim();
     if (CHANGED.test(line)) seen.change ??= reason;
     else if (!SUMMARY.test(line)) seen.error ??= reason;
   });
+
   const ended = once(child, 'close').then(([code]) => code as number | null);
   ended.catch(() => {});
   return { child, seen, ended };
@@ -75,6 +78,7 @@ export async function* readArchive(
     '.',
   ]);
   yield* child.stdout;
+
   const code = await ended;
   if (code === 0) return;
   if (code === null || seen.error !== null || seen.change === null)
@@ -100,11 +104,13 @@ export async function extractArchive(
     '--warning=no-timestamp',
   ];
   const { child, seen, ended } = await startTar(context, directory, args);
+
   const failure = await pipeline(archive, child.stdin).then(
     () => null,
     (error: NodeJS.ErrnoException) => error,
   );
   const code = await ended;
+
   // If the download has failed, tar complains too, but only about the end of its input.
   if (failure !== null && failure.code !== 'EPIPE' && failure.code !== 'ERR_STREAM_PREMATURE_CLOSE')
     throw failure;

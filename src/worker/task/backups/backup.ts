@@ -72,9 +72,9 @@ function findInstance(
 }
 
 /**
- * Returns false at once unless the service was deployed during this attempt. Otherwise returns true
- * when that deploy has ended, well or badly. The next attempt therefore counts as usual, and a broken
- * dump or service is still reported.
+ * If the service was deployed during this attempt, waits until the deploy has succeeded or failed,
+ * and returns true. Otherwise returns false at once. Because of the wait, the same deploy cannot
+ * excuse the next attempt too, so a broken dump or service is still reported.
  */
 async function waitForDeploy(
   context: VolumeTaskContext,

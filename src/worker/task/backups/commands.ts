@@ -27,6 +27,7 @@ async function start(
 ): Promise<{ command: RunningCommand; finished: Promise<void> }> {
   const target = instance.execTarget;
   if (target === null) throw new Error(`the instance of service ${instance.service} has ended`);
+
   privateOutput.mask(new SecretMask(instance.secrets));
   const output: CommandOutput = {
     write(stream, bytes) {
@@ -48,6 +49,7 @@ async function start(
     { command: instance.fillReferences(argv, findPath), terminal: null },
     output,
   );
+
   const stopped = AbortSignal.any([signal, target.ended]);
   const kill = (): void => {
     command.kill();
@@ -55,6 +57,7 @@ async function start(
   };
   if (stopped.aborted) kill();
   stopped.addEventListener('abort', kill);
+
   const finished = command.exited
     .then((code) => {
       if (code === 0) return;
@@ -87,6 +90,7 @@ export async function* readDump(
       return this.bufferedBytes < PAUSE_BYTES;
     },
   };
+
   const { command, finished } = await start(context, instance, argv, stdout);
   const onEnd = (): void => {
     hasEnded = true;
@@ -94,12 +98,14 @@ export async function* readDump(
   };
   finished.then(onEnd, onEnd);
   command.endInput();
+
   try {
     while (waiting.length > 0 || !hasEnded) {
       if (hasOverflowed)
         throw new Error(
           'the store and the container engine are both too slow, so the end of the dump could be lost',
         );
+
       const chunk = waiting.shift();
       if (chunk === undefined) {
         command.resume();
@@ -109,6 +115,7 @@ export async function* readDump(
         yield chunk;
       }
     }
+
     await finished;
     if (totalBytes === 0) throw new Error(`${argv[0]} has written nothing to its standard output`);
   } finally {
@@ -130,6 +137,7 @@ export async function loadDump(
     write: () => true,
     bufferedBytes: 0,
   });
+
   let hasEnded = false;
   let wake = (): void => {};
   const onEnd = (): void => {
@@ -137,6 +145,7 @@ export async function loadDump(
     wake();
   };
   finished.then(onEnd, onEnd);
+
   try {
     for await (const chunk of dump) {
       if (hasEnded) {

@@ -71,6 +71,7 @@ export async function takeStep<Step extends VolumeStep>(
     signal.throwIfAborted();
     const leader = await connection.findLeader(RETRY_MS);
     if (leader === null) continue;
+
     const input = { params: { id: nodeId }, query: {}, body };
     const result = await connection.call(leader, 'takeVolumeStep', input, {
       timeoutMs: STEP_TIMEOUT_MS,
@@ -78,6 +79,7 @@ export async function takeStep<Step extends VolumeStep>(
     });
     if (result.kind === 'ok') return result.response as StepResults[Step['type']];
     if (result.kind !== 'rejected') continue;
+
     const { code, detail } = result.problem;
     if (API_ERRORS[code]?.status < 429 || code.startsWith('store') || code === 'internal')
       throw new QuorateError(code, detail);

@@ -23,7 +23,7 @@ const cannotTest = (reason: string): Error =>
 /** Throws if a service names the directory of a restored volume by the path that the old data has. */
 export function refuseOldPaths({ staging, restored }: RestoreContext, loader: Loader): void {
   const { run, config, instance, application, secretValues } = loader.assignment;
-  // The other paths of a container are not paths of the node.
+  // Of a container's definition, only the sources of its mounts refer to paths on the node.
   const definition = JSON.stringify(
     run.type === 'container'
       ? (run.mounts ?? []).map(({ source }) => source)

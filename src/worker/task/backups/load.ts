@@ -114,7 +114,10 @@ async function runCommands(
   });
 }
 
-/** A service that keeps its data outside its volumes would pass the check, because its dump is complete. */
+/**
+ * Throws if loading the dumps has left all new directories empty. That happens if the service keeps
+ * its data outside its volumes. The check would not notice, because a new dump would be complete.
+ */
 async function refuseEmpty(context: RestoreContext, loader: Loader): Promise<void> {
   for (const name of listLoadedVolumes(context, loader))
     if (await mayHaveFiles(getPath(context, name))) return;

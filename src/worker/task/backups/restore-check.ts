@@ -66,7 +66,11 @@ export async function checkRestored(
 
 const isEnough = (dump: CheckedDump, bytes: number): boolean => bytes >= dump.bytes * MIN_SHARE;
 
-/** The instance has no network, so that an application cannot send the mails in its restored outbox. */
+/**
+ * Starts the service on the restored data, and measures a new dump of each volume. The instance
+ * runs without a network if possible, so that an application cannot send the mails in its restored
+ * outbox.
+ */
 async function measureAll(context: RestoreContext, loader: Loader, dumps: readonly CheckedDump[]) {
   const options = must(loader.assignment.instance, 'a loader is an instance');
   const knowsReadiness = loader.ready !== null || options.healthCheck?.type === 'command';
@@ -112,7 +116,10 @@ async function measurePatiently(
     }
 }
 
-/** The size of a new dump in bytes. The service is down meanwhile, so the dump ends once it is large enough. */
+/**
+ * Counts the bytes of a new dump. During a real restore the service is down, so the dump is cut
+ * short as soon as it is large enough to pass the check.
+ */
 async function measure(
   context: RestoreContext,
   instance: InstanceAttempt,

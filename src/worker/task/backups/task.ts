@@ -19,6 +19,7 @@ export function createVolumeTaskExecutor(host: VolumeTaskHost): Executor {
       const context = { ...host, assignment, hooks, privateOutput, signal: stopping.signal };
       const isRestore = assignment.volumeTask === 'restore';
       let stopReason: StopReason | null = null;
+
       const run = async (): Promise<ExecutionOutcome> => {
         try {
           // Most workers never need this code, so they do not load it.
@@ -36,7 +37,8 @@ export function createVolumeTaskExecutor(host: VolumeTaskHost): Executor {
           if (stopReason !== null) return stoppedOutcome(stopReason, assignment.timeout, output);
           if (error instanceof DumpInterruptedError)
             return createOutcome('released', { ...output, error: error.message });
-          // A restore has already repeated its requests, and another attempt would keep a service down.
+          // A failed restore is not retried. It has already repeated its failed requests, and
+          // another attempt would keep the service down for longer.
           return createOutcome('failed', {
             ...output,
             nonRetryable: isRestore || error instanceof IdleDumpError,
@@ -46,6 +48,7 @@ export function createVolumeTaskExecutor(host: VolumeTaskHost): Executor {
           stopping.abort();
         }
       };
+
       return {
         done: run(),
         stop(reason) {
@@ -63,13 +66,17 @@ function describeFailure(error: Error, notice: string | null): string {
   return error instanceof AdvisedError ? `${text}\n${error.advice}` : text;
 }
 
-/** Says in the task's log where the output is, and returns that text, or null if there is no output. */
+/**
+ * Saves the programs' output on this node, and writes a notice to the task's log that says where
+ * the output is. Returns the notice, or null if there was no output.
+ */
 async function savePrivateOutput(
   { assignment, hooks, privateOutput, volumes, leader }: VolumeTaskContext,
   hasFailed: boolean,
 ): Promise<string | null> {
   const { output } = privateOutput.result();
   if (output === '') return null;
+
   const { taskId, run, volumeTask = 'backup' } = assignment;
   // The task's `run` is the command that a user would type, such as `quorate volumes backup NAME`.
   const volume = must(run.type === 'exec' ? run.argv.at(-1) : undefined, 'the task names a volume');
@@ -81,6 +88,7 @@ async function savePrivateOutput(
   } catch (error) {
     place = `it is not shown, and it could not be saved on the node (${(error as Error).message})`;
   }
+
   const notice = `the programs' output may quote your data, so ${place}`;
   hooks.output.write('stdout', Buffer.from(`${notice}\n`));
   return notice;

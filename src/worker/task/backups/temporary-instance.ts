@@ -71,7 +71,8 @@ export async function withTemporaryInstance<Result>(
     for (let isWaiting = true; isWaiting; ) {
       await pause(context.instanceHost.clock, POLL_MS, context.signal);
       isWaiting = !isReady();
-      // Nobody can reach the port in a test, but a test must fail wherever a real restore would fail.
+      // Check the static ports even in a test, where nobody can reach them, because a test must
+      // fail wherever a real restore would fail.
       if (!hasOwnNetwork || !options.isOffline)
         await refuseStaticPorts(context, assignment, hasOwnNetwork ? sandbox : null);
     }
@@ -103,7 +104,7 @@ export async function prepareTemporaryRun(
     ...mountVolumes(context, assignment),
   };
 
-  // A database logs each statement that it rejects.
+  // Keep the output private, because a database logs each statement that it rejects.
   const hooks = { ...context.hooks, output: context.privateOutput };
   const mask = new SecretMask(resources.secrets);
   context.privateOutput.mask(mask);
@@ -130,7 +131,8 @@ function start(
       ranMs: 0,
       report(reported, onAccepted) {
         status = reported;
-        // Otherwise an instance that has exited would be restarted on its half-loaded data.
+        // Accept every report, or an instance that has exited would be restarted on half-loaded
+        // data.
         onAccepted?.();
       },
     },
@@ -152,7 +154,7 @@ function start(
   const isReady = (): boolean => {
     requireRunning();
     if (status?.health !== 'unhealthy') return instance.isHealthy;
-    // The message has the output of the check's command.
+    // Keep the message private, because it contains the output of the check's command.
     context.privateOutput.write('stderr', Buffer.from(`${status.message}\n`));
     throw new Error(
       `${subject} has not passed its ${temporary.ready ? 'ready command' : 'health check'} within the service's healthyDeadline`,
@@ -236,6 +238,7 @@ function mountVolumes(
       throw new Error(
         `the service also needs volume ${use.name}, which is not part of this restore`,
       );
+
     if (run.type === 'exec' && execUser !== null) {
       openTo(path, execUser);
       if (!use.readOnly) setOwnerOnce(path, execUser);
@@ -258,8 +261,9 @@ async function isListening(
 }
 
 /**
- * A program can ignore the ports that it is given, and its clients would then reach it. `network` is
- * the sandbox whose network the program uses, or null for the network of the node.
+ * Throws if the temporary instance listens on one of the service's static ports. A program can
+ * ignore the random ports that it is given, and clients would then reach the half-loaded database.
+ * `network` is the sandbox whose network the program uses, or null for the network of the node.
  */
 async function refuseStaticPorts(
   context: VolumeTaskContext,
@@ -319,6 +323,7 @@ function waitingForPorts(
         const declared =
           resources?.instance?.ports.flatMap(({ port, protocol }) => (protocol ? [] : port)) ?? [];
         const ports = [...declared, ...(container.exposedPorts ?? [])];
+
         // An image may expose a port that this service never opens, so the wait has a limit.
         const untilMs = clock.nowMs() + (assignment.instance?.healthyDeadline ?? 0);
         while (servesPorts && ports.length > 0 && !hasEnded && clock.nowMs() < untilMs) {
@@ -326,12 +331,14 @@ function waitingForPorts(
           await pause(clock, POLL_MS, context.signal);
           if (context.signal.aborted) return;
         }
+
         const healthCheck = toPrivateCheck(
           check ?? container.healthCheck,
           resources?.instance?.ports ?? [],
         );
         if (!hasEnded) hooks.onStarted?.({ ...container, healthCheck });
       };
+
       const onStarted = (container?: StartedContainer): void =>
         container === undefined ? hooks.onStarted?.() : void waitForPorts(container);
       const run = executor.start(assignment, { ...hooks, onStarted }, resources);

@@ -26,7 +26,7 @@ export async function* through(
   yield* transform;
 }
 
-/** The errors name only the store's host, because the whole URL would let a reader use the URL. */
+/** Errors name only the store's host, because anybody who saw the signed URL could use it. */
 async function send(
   url: string,
   options: RequestOptions,
@@ -45,6 +45,7 @@ async function send(
     );
     request.end(body);
   });
+
   const { statusCode = 0 } = response;
   if (statusCode < 300) return response;
   const code = /<Code>(\w+)</.exec(await text(response))?.[1] ?? '';
@@ -68,6 +69,7 @@ export async function upload(context: VolumeTaskContext, encrypted: AsyncIterabl
   const buffer = Buffer.allocUnsafe(PART_BYTES);
   let uploadId: string | null = null;
   let bytes = 0;
+
   const sendPart = async ({ bytes: body, md5 }: Part): Promise<void> => {
     if (etags.length === MAX_PARTS)
       throw new Error('the compressed backup is larger than 78 GiB, which is the limit');
@@ -79,6 +81,7 @@ export async function upload(context: VolumeTaskContext, encrypted: AsyncIterabl
         md5,
       });
       uploadId = signed.uploadId;
+
       try {
         const headers = { 'content-md5': md5, 'content-length': body.byteLength };
         const response = await send(
@@ -94,6 +97,7 @@ export async function upload(context: VolumeTaskContext, encrypted: AsyncIterabl
       }
     }
   };
+
   let sending = Promise.resolve();
   try {
     for await (const part of splitIntoParts(encrypted)) {
@@ -111,12 +115,14 @@ export async function upload(context: VolumeTaskContext, encrypted: AsyncIterabl
     if (uploadId !== null) await takeStep(context, { type: 'abortBackup' }).catch(() => {});
     throw error;
   }
+
   return { uploadId: uploadId ?? '', etags, bytes, sha256: sha256.digest('hex') };
 }
 
 /**
- * Yields the encrypted backup of a volume. A store closes a connection that is not read while a
- * database builds an index, so the download continues where it was interrupted.
+ * Yields the encrypted backup of a volume, and resumes the download if it is interrupted. That is
+ * common: while a database builds an index, nothing reads from the connection, and the store closes
+ * it.
  */
 export async function* download(
   context: VolumeTaskContext,

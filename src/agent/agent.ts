@@ -50,7 +50,9 @@ export class RunningAgent<Worker extends AgentWorker> {
   readonly failed: Promise<Error>;
   /** Resolves when the manager accepts the agent's token. Rejects if the agent ends before. */
   readonly serving: Promise<ManagerInfo>;
-  /** Resolves when the manager is this agent's own: at the start, or with a takeover. */
+  /**
+   * Resolves when this agent holds the lock and so runs the manager: at its start, or by takeover.
+   */
   readonly locked: Promise<void>;
   /** Resolves when the thread has ended. */
   readonly exited: Promise<unknown>;
@@ -71,6 +73,7 @@ export class RunningAgent<Worker extends AgentWorker> {
     const { dataDir } = setup.manager.flags;
     if (dataDir !== undefined && setup.volumes !== undefined)
       checkVolumesOption(dataDir, setup.volumes);
+
     this.#setup = setup;
     this.failed = new Promise((resolve) => {
       this.#settleFailed = resolve;
@@ -79,6 +82,7 @@ export class RunningAgent<Worker extends AgentWorker> {
     this.locked = new Promise((resolve) => {
       onLocked = resolve;
     });
+
     const { embedded = null } = setup;
     // The application's flags, such as a loader for TypeScript, are not meant for this file.
     const thread = startManagerThread({
@@ -94,6 +98,7 @@ export class RunningAgent<Worker extends AgentWorker> {
     });
     this.#thread = thread.on('error', (error) => this.#fail(error));
     this.exited = new Promise((resolve) => thread.once('exit', resolve));
+
     this.serving = new Promise((resolve, reject) => {
       thread.on('message', (message: ManagerMessage) => {
         if (message.type === 'log') setup.logger.log(...message.record);
@@ -117,7 +122,7 @@ export class RunningAgent<Worker extends AgentWorker> {
     return this.#worker;
   }
 
-  /** Call it only after `locked`. */
+  /** Must be called only after `locked` has resolved. */
   async #findVolumesDir(): Promise<string> {
     const { volumes, logger } = this.#setup;
     return volumes ?? prepareVolumesDir((await this.serving).directory, logger);
@@ -132,6 +137,7 @@ export class RunningAgent<Worker extends AgentWorker> {
     this.#metricsWaiters.add(waiter);
     if (this.#closing === null) this.#thread.postMessage('metrics');
     else waiter(null);
+
     const isInTime = await waitAtMost(systemClock, METRICS_TIMEOUT_MS, response);
     this.#metricsWaiters.delete(waiter);
     if (!isInTime)
@@ -139,6 +145,7 @@ export class RunningAgent<Worker extends AgentWorker> {
         'noLeader',
         `the manager sent no metrics within ${METRICS_TIMEOUT_MS} ms`,
       );
+
     const text = await response;
     if (text === null) throw new QuorateError('shuttingDown', 'the agent is closed');
     return text;
@@ -153,6 +160,7 @@ export class RunningAgent<Worker extends AgentWorker> {
     const [info] = await Promise.all([this.serving, this.#setup.loadWorker?.()]);
     const volumesDir = this.#isLocked ? await this.#findVolumesDir() : null;
     if (this.#stopping.signal.aborted) throw this.#whyEnded;
+
     const worker = this.#setup.createWorker({
       ...info,
       token: this.#token,
@@ -160,6 +168,7 @@ export class RunningAgent<Worker extends AgentWorker> {
       nodeNumber: this.#nodeNumber,
     });
     this.#worker = worker;
+
     try {
       await worker.start();
       return worker;
@@ -170,8 +179,9 @@ export class RunningAgent<Worker extends AgentWorker> {
   }
 
   /**
-   * Starts a worker, and another whenever it ends. Resolves when the first is registered or has
-   * failed. That failure rejects only if no other manager depends on this one.
+   * Starts a worker, and starts a new worker whenever the current one ends. Resolves when the first
+   * worker is registered or has failed. A failure of the first worker rejects only if the manager
+   * has no peers, because peers may need this manager's vote.
    */
   async superviseWorker(): Promise<void> {
     const { hasPeers } = await this.serving;
@@ -192,6 +202,7 @@ export class RunningAgent<Worker extends AgentWorker> {
         (error: Error) => error,
       );
       if (signal.aborted) return;
+
       if (systemClock.nowMs() - startedAt > STABLE_MS) pauseMs = 0;
       pauseMs = Math.min(MAX_RESTART_MS, Math.max(MIN_RESTART_MS, 2 * pauseMs));
       this.#setup.logger.log('error', `the worker has failed, and is started again: ${message}`, {
@@ -208,9 +219,12 @@ export class RunningAgent<Worker extends AgentWorker> {
     this.#setup.onToken?.(token);
   }
 
-  /** Whether no other node could run this one's instances. False if the cluster does not respond. */
+  /**
+   * Whether no other node could run this node's instances. False if the cluster does not respond.
+   */
   async isLastNode(): Promise<boolean> {
     if (this.#worker === null || this.#error !== null) return false;
+
     const { nodeId } = this.#worker;
     const { address } = await this.serving;
     const client = new QuorateClient({
@@ -220,6 +234,7 @@ export class RunningAgent<Worker extends AgentWorker> {
     });
     const nodes = await client.nodes.list().catch(() => null);
     await client.close();
+
     const isOther = ({ id, state, capabilities: runs }: NodeView): boolean =>
       id !== nodeId &&
       state === 'ready' &&
@@ -251,7 +266,7 @@ export class RunningAgent<Worker extends AgentWorker> {
   #fail(error: Error): void {
     if (this.#error !== null) return;
     this.#error = error;
-    // Before there is a worker, the caller gets the error from the start.
+    // If there is no worker yet, the start itself rejects with the error, so it is not logged.
     if (this.#worker !== null) this.#setup.logger.log('error', `the agent stops: ${error.message}`);
     // A failure of the manager is no reason to stop services.
     void this.close({ timeout: 0, keepContainers: true }).finally(() => this.#settleFailed(error));

@@ -3,7 +3,10 @@ import { bearer } from '../protocol/token.js';
 import type { Socket, SocketEvents } from '../protocol/worker-messages.js';
 import type { OpenDialer } from '../worker/connection/host.js';
 
-/** Connects an agent's worker by a WebSocket while another agent has the manager, and then directly. */
+/**
+ * Connects an agent's worker to the manager: over a WebSocket while another agent runs the manager,
+ * and in memory once this agent runs the manager itself.
+ */
 export class AgentDialer {
   #openRemote: OpenDialer | null = null;
   #manager: Promise<RunningManager> | null = null;
@@ -21,7 +24,7 @@ export class AgentDialer {
     return onStarted;
   }
 
-  /** One of the other methods must have been called before. */
+  /** `loadWebSockets` or `expectManager` must have been called first. */
   readonly open: OpenDialer = (credentials) => {
     const remote = this.#openRemote?.(credentials);
     let token = credentials.token ?? '';

@@ -1,4 +1,8 @@
-/** What all calls of `startAgent` for one directory share within a process. */
+/**
+ * Within a process, all calls of `startAgent` for the same directory share one agent. The first
+ * call starts the agent, and each later call adds its handlers to the agent's worker. Each call
+ * gets a share, and the agent stops when the last share is closed.
+ */
 import { existsSync } from 'node:fs';
 import { MessageChannel } from 'node:worker_threads';
 import { createHttpTransport } from '../client/http-call.js';
@@ -36,13 +40,16 @@ export async function shareAgent(options: AgentOptions): Promise<Share> {
   const { dataDir, signal } = options;
   if (typeof dataDir !== 'string' || dataDir === '')
     throw new ConfigError('dataDir is missing: give the directory for the data of this agent');
+
   const path = toRealPath(dataDir);
   const agents = getProcessWide('agents', new Map<string, EmbeddedAgent>());
   for (let open = agents.get(path); open !== undefined; open = agents.get(path)) {
-    // The options or the signal of an earlier call may be the reason why it fails.
+    // An earlier call may fail because of its own options or signal. This call must not inherit
+    // that failure, and starts a new agent instead.
     await unlessAborted(Promise.allSettled([open.started]), signal);
     if (agents.get(path) === open) return open.share(options);
   }
+
   const agent: EmbeddedAgent = new EmbeddedAgent(options, () => {
     if (agents.get(path) === agent) agents.delete(path);
   });
@@ -75,10 +82,12 @@ export class EmbeddedAgent {
     this.#options = options;
     this.#onClosing = onClosing;
     this.#logger = toLogger(options.logger);
+
     let trust = createTrust(undefined);
     const http = createHttpTransport({ trust: (address) => trust(address) });
     const { port1: port, port2: calls } = new MessageChannel();
     const local = new LocalTransport((request) => port.postMessage(request), systemClock);
+
     this.running = new RunningAgent({
       manager: {
         flags: { ...options.manager, dataDir, name, listen, initialCluster },
@@ -103,6 +112,7 @@ export class EmbeddedAgent {
       onClosing,
       logger: this.#logger,
     });
+
     port.on('message', (response) => local.onResponse(response));
     let current: typeof http | LocalTransport = http;
     void Promise.all([this.running.serving, this.running.locked]).then(
@@ -117,6 +127,7 @@ export class EmbeddedAgent {
       close: async () => void (await Promise.all([http.close(), local.close()])),
     };
     void this.running.exited.then(this.transport.close);
+
     this.started = this.#start();
   }
 
@@ -125,12 +136,13 @@ export class EmbeddedAgent {
     return (this.running.worker as InProcessWorker).worker;
   }
 
-  /** Adds the handlers of a later call, which replace older ones of their names. */
+  /** Adds the handlers of a later call, which replace older handlers with the same names. */
   async share(options: AgentOptions): Promise<Share> {
     const adding = this.#adopt(options);
     const share = this.#addShare(options, async (closeOptions) =>
       (await adding.catch(() => null))?.(closeOptions),
     );
+
     try {
       await adding;
       const { slots = this.worker.slots } = options.worker?.capacity ?? {};
@@ -152,11 +164,13 @@ export class EmbeddedAgent {
       differs(({ listen, initialCluster }) => [listen, String(initialCluster)])
     )
       throw differentAgent(info);
+
     if (differs(listFixedOptions))
       toLogger(options.logger).log(
         'warn',
         `an agent of this process already uses ${info.directory} with other options for its manager or worker. Those stay until the process is restarted`,
       );
+
     return this.#controls.addHandlers({ ...options.worker, handlers: options.handlers ?? {} });
   }
 
@@ -165,6 +179,7 @@ export class EmbeddedAgent {
     const share = this.#addShare(this.#options, (options) =>
       this.#controls.removeHandlers(options),
     );
+
     try {
       const { failed } = await unlessAborted(this.running.startWorker(), signal);
       void failed.then(this.#onClosing);
@@ -227,6 +242,7 @@ export class EmbeddedAgent {
     // Two calls may pass the same object.
     const options = { ...given };
     this.#shares.add(options);
+
     const leave = async (closeOptions: WorkerCloseOptions): Promise<void> => {
       this.#shares.delete(options);
       const isLast = this.#shares.size === 0;
@@ -234,12 +250,13 @@ export class EmbeddedAgent {
       if (!isLast || this.#removals.size > 0) {
         const removal = removeHandlers(closeOptions);
         this.#removals.add(removal);
-        // The last share must not cut short the time that an earlier one gave its tasks.
+        // The last share must not cut short the time that an earlier share gave its tasks to end.
         await (isLast ? Promise.all(this.#removals) : removal);
         this.#removals.delete(removal);
       }
       if (isLast) await this.running.close(closeOptions);
     };
+
     let leaving: Promise<void> | null = null;
     return {
       agent: this,

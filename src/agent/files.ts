@@ -65,21 +65,26 @@ export function writeAccess(dataDir: string, access: AgentAccess): void {
   const stored = readStoredAccess(dataDir);
   // An unchanged agent must be able to start on a full disk.
   if (stored?.address === access.address && stored.token === access.token) return;
+
   for (const name of ['token', 'address'] as const) {
     const path = join(getAgentFolder(dataDir), name);
     replaceFileSync(path, `${access[name] ?? ''}\n`, 0o600);
   }
 }
 
-/** Tells a process from a later one with the same id, at least on Linux. Throws if it has ended. */
+/**
+ * Returns a text that distinguishes a process from a later process with the same id, at least on
+ * Linux. Throws if the process has ended.
+ */
 export function identifyProcess(pid: number): string {
   process.kill(pid, 0);
   if (process.platform !== 'linux') return String(pid);
+
   // The start time is field 22 in proc_pid_stat(5). Field 2, the name, may contain spaces.
   const fields = readFileSync(`/proc/${pid}/stat`, 'utf8')
     .replace(/^.*\) /s, '')
     .split(' ');
-  // A killed process has freed its port before its parent has reaped it.
+  // A zombie counts as ended, because it has freed its port even before its parent reaps it.
   if (fields[0] === 'Z') throw new Error(`process ${pid} has ended`);
   return `${pid}-${fields[19]}-${readFileSync('/proc/sys/kernel/random/boot_id', 'utf8').slice(0, 8)}`;
 }
@@ -97,7 +102,7 @@ export function isRunning(identity: string): boolean {
 const readPidNamespace = (): string =>
   existsSync('/proc/self/ns/pid') ? readlinkSync('/proc/self/ns/pid') : 'none';
 
-/** Records that this process serves the address. A link needs no space on a full disk. */
+/** Records that this process serves the address. It uses links, which work even on a full disk. */
 export function markServing(dataDir: string): void {
   unmarkServing(dataDir);
   writeLinkText(join(getAgentFolder(dataDir), 'process'), identifyProcess(process.pid));
@@ -110,14 +115,16 @@ export function unmarkServing(dataDir: string): void {
 }
 
 /**
- * Whether the agent of this directory serves its address now. The process of an agent in another
- * container cannot be seen, so that agent counts unless its token could reach another user.
+ * Whether the agent of this directory serves its address now. If the agent runs in another
+ * container, we cannot see its process. We then assume that it is serving, unless sending the
+ * agent's token to that address could reveal the token to another user.
  */
 export function isServing(dataDir: string): boolean {
   const folder = getAgentFolder(dataDir);
   try {
     if (isRunning(readLinkText(join(folder, 'process')))) return true;
     if (readLinkText(join(folder, 'namespace')) === readPidNamespace()) return false;
+
     const { protocol, hostname, port } = new URL(readAccess(dataDir)?.address ?? '');
     if (protocol !== 'http:') return true;
     if (!['127.0.0.1', '[::1]', 'localhost'].includes(hostname)) return false;

@@ -58,6 +58,7 @@ export async function startAgent<HandlerMap extends Handlers = Handlers>(
   checkAgentOptions(options);
   const { handlers, middleware = [], signal } = options;
   signal?.throwIfAborted();
+
   const { agent, close } = await shareAgent(options);
   try {
     const { address } = await agent.running.serving;
@@ -69,8 +70,9 @@ export async function startAgent<HandlerMap extends Handlers = Handlers>(
         ? {}
         : { handlers: handlers as HandlerMap }),
     });
-    // Without this, a wait would take a manager that has ended for an outage, and never return.
+    // Otherwise a waiting client would mistake the ended manager for an outage, and wait forever.
     void agent.running.exited.then(() => client.close());
+
     let isClosed = false;
     return {
       client,

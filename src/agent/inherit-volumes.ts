@@ -15,16 +15,19 @@ const SETTLE_MS = 5000;
 /** The other agents of the directory. */
 export interface Joiners {
   readonly isEmpty: () => boolean;
-  /** Resolves when the next one connects. */
+  /** Resolves when the next agent connects. */
   readonly next: () => Promise<void>;
-  /** Tells all agents, this one too. */
+  /** Sends the plan to all agents, including this agent. */
   readonly announce: (plan: VolumePlan) => void;
 }
 
 /**
- * The agents of a directory have one directory for volumes. One worker at a time holds the lock of a
- * volume: its keeper. This chooses the keepers, and moves each volume to that node. The cluster refuses
- * that until the keeper has declared the volume, and while an attempt may still run on it.
+ * Agents that share a data directory also share one directory for volumes. Only one worker at a
+ * time holds the lock of a volume, and that worker is called the volume's keeper.
+ *
+ * This loop chooses the keepers, announces them, and moves each volume to its keeper's node. The
+ * cluster refuses a move until the keeper has declared the volume, and for as long as an attempt
+ * may still be using the volume, so the loop keeps trying.
  */
 export async function inheritVolumes(
   manager: RunningManager,
@@ -34,6 +37,7 @@ export async function inheritVolumes(
   const { replica, config } = manager;
   const getFolder = (number: number): string => getNodeFolder(config.directory, number);
   if (!existsSync(getFolder(2)) && joiners.isEmpty()) await joiners.next();
+
   const transport: LocalTransport = new LocalTransport(
     manager.local.connect((response) => transport.onResponse(response)),
     systemClock,
@@ -46,20 +50,24 @@ export async function inheritVolumes(
       () => true,
       () => false,
     );
+
   for (; !replica.isStopping; await sleep(systemClock, RETRY_MS)) {
     if (!(await catchUp())) continue;
+
     const { state } = replica;
     const ids: (string | null)[] = [];
     while (existsSync(getFolder(ids.length + 1))) ids.push(readNodeId(getFolder(ids.length + 1)));
     const nodes = ids.map((id) => [...state.nodes.values()].find((each) => each.id === id));
     const own = nodes[ownNumber - 1];
     if (own === undefined) continue;
+
     const live = joiners.isEmpty()
       ? [own]
       : nodes.flatMap((node) => (node?.state === 'ready' ? node : []));
     const all = [...state.volumes.byKey.values()].filter(({ nodeId }) => ids.includes(nodeId));
     const volumes = all.filter((each) => each.state !== 'deleting');
     const keepers = turns.choose(state, volumes, live, own, systemClock.nowMs());
+
     const plan: VolumePlan = {
       keepers: [...keepers].map(([name, node]) => [name, nodes.indexOf(node) + 1]),
       deleted: all
@@ -74,6 +82,7 @@ export async function inheritVolumes(
         .map(({ name, id }) => ({ name, id })),
       isOpen: own.volumes !== null,
     };
+
     const left = volumes.filter(({ name }) => !keepers.get(name)?.readyVolumes.includes(name));
     const isSettled =
       left.length === 0 &&
@@ -87,12 +96,14 @@ export async function inheritVolumes(
       await joiners.next();
       settlesAt = systemClock.nowMs() + SETTLE_MS;
     }
+
     if (left.length > 0) transport.setToken(readAccess(config.directory)?.token ?? '');
     for (const { name, id, generation = 0 } of left) {
       const { id: node, volumes: declared } = keepers.get(name) ?? own;
       const copy = declared?.find((each) => each.name === name && each.id === id);
       if (copy === undefined || (copy.generation ?? 0) < generation) continue;
-      // After a crash of its writer, the volume itself looks like a copy that was made too early.
+      // `allowOutdated` is needed, because after a crash of its writer, the volume itself looks
+      // like an outdated copy.
       const input = {
         params: { id: name },
         query: {},

@@ -9,24 +9,29 @@ import { getAgentFolder, toRealPath } from './files.js';
 export const LATE_PACKAGES: readonly string[] = ['fastify', 'prom-client'];
 
 const getRecord = (dataDir: string): string => join(getAgentFolder(dataDir), 'package');
-/** Without a prefix, the record would be a link that a copy of the directory might follow. */
+/**
+ * The record is a symbolic link. The prefix makes the link's target invalid as a path, so that a
+ * tool which copies the directory cannot follow the link.
+ */
 const PREFIX = 'in ';
 
-/** Tells the older agents of the directory where the newest is installed. */
+/** Tells the older agents of the directory where the newest agent's package is installed. */
 export function recordInstallation(dataDir: string): void {
   try {
     rmSync(getRecord(dataDir), { force: true });
     writeLinkText(getRecord(dataDir), PREFIX + packageRoot());
   } catch {
-    // Another agent has just written it, or the disk is full.
+    // Another agent has just written the record, or the disk is full.
   }
 }
 
 /**
- * Returns a function that tells what to pass to `require` for a package: its folder in this
- * installation, or else in that of the newest agent or of the application. The function throws if
- * none is complete. It must not leave that to `require`, because Node.js remembers for ever that a
- * package.json was missing, as it is while npm installs.
+ * Returns a function that finds the path to pass to `require` for a package. The function looks in
+ * this installation first, then in the newest agent's, and then in the application's. It throws if
+ * no installation is complete.
+ *
+ * We cannot simply try `require`. A package.json can be missing while npm installs, and Node.js
+ * would remember that for the life of the process.
  */
 export function createFinder(dataDir: string): (name: string) => string {
   const record = getRecord(toRealPath(dataDir));
@@ -36,6 +41,7 @@ export function createFinder(dataDir: string): (name: string) => string {
     () => readLinkText(record).slice(PREFIX.length),
     () => locate('quorate', applicationDir),
   ];
+
   return (name) => {
     // Yarn's Plug'n'Play has no folders to search.
     if (process.versions['pnp'] !== undefined) return name;
@@ -53,11 +59,15 @@ export function createFinder(dataDir: string): (name: string) => string {
   };
 }
 
-/** A package that has not changed since `completeAt`, when an agent started from it, is complete. */
+/**
+ * Returns the folder of a package, or throws if a dependency is missing. A package counts as
+ * complete if it has not changed since `completeAt`, when an agent last started.
+ */
 function locateComplete(name: string, from: string, completeAt: number): string {
   const folder = locate(name, from);
-  // A pruned installation, as of Next.js, never gets the dependencies that no code loads.
+  // Skip the check then: a pruned installation, such as that of Next.js, lacks unused dependencies.
   if (statSync(folder).ctimeMs <= completeAt) return folder;
+
   // The loop also visits the folders that it adds.
   const needed = new Set([folder]);
   for (const each of needed) {

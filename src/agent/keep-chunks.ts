@@ -8,9 +8,10 @@ import { LATE_PACKAGES } from './installed.js';
 export const THREAD_CHUNKS_FILE = 'manager-thread.json';
 
 /**
- * Reads all files of the bundle that `entry` can reach, and makes this thread load them from memory.
- * A deployment replaces the package first, and then starts the process that joins this one or ends
- * its holder. That is just when this thread needs the HTTP server or the manager.
+ * Reads all files of the bundle that `entry` can reach, and makes this thread load them from
+ * memory. A deployment first replaces the package on disk. It then starts a process that joins this
+ * agent, or stops the agent that holds the lock. So this thread needs to load the HTTP server or
+ * the manager just when the original files are gone.
  */
 export function keepChunks(
   entry: string,
@@ -25,6 +26,7 @@ export function keepChunks(
   const sources = new Map(
     ids.filter((id) => loaded[join(folder, id)] === undefined).map((id) => [id, read(id)]),
   );
+
   installChunkLoader(entry, {
     cache,
     readSource: (id) => sources.get(id) ?? read(id),

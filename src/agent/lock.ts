@@ -36,11 +36,11 @@ export type HolderMessage =
   | { readonly type: 'metrics'; readonly text: string };
 
 export interface Sharing {
-  /** Receives each agent that joins, once this one holds the lock. */
+  /** Receives each agent that joins, once this agent holds the lock. */
   accept(joiner: Socket): void;
-  /** Receives the messages of each holder until then. A rejection ends the wait for the lock. */
+  /** Receives each holder's messages until this agent gets the lock. A rejection ends the wait. */
   onMessage(message: HolderMessage, holder: Socket): Promise<void>;
-  /** Called before each attempt to succeed a holder. A throw ends the wait too. */
+  /** Called before each attempt to take over from a holder. An exception also ends the wait. */
   beforeTakeover(): void;
 }
 
@@ -48,14 +48,15 @@ export const sendToJoiner = (joiner: Socket, message: HolderMessage): void =>
   void joiner.write(`${JSON.stringify(message)}\n`);
 
 /**
- * Resolves when this thread holds the lock, which ends with the thread. With `sharing`, it waits for
- * as long as another embedded agent holds it. Rejects with a StorageError if this is not a data
- * directory, or if it is in use and cannot be shared.
+ * Resolves when this thread holds the lock, which is released when the thread ends. With `sharing`,
+ * the call waits for as long as another embedded agent holds the lock. Rejects with a StorageError
+ * if this is not a data directory, or if the directory is in use and cannot be shared.
  */
 export async function lockDirectory(directory: string, sharing: Sharing | null): Promise<void> {
   const realPath = toRealPath(directory);
   const path = join(getAgentFolder(realPath), 'lock');
   let hasJoined = false;
+
   for (let waitedMs = 0; hasJoined || waitedMs < LOCK_WAIT_MS; waitedMs += RETRY_MS) {
     const holder = sharing === null ? null : await connectToHolder(path);
     if (holder !== null) {
@@ -65,6 +66,7 @@ export async function lockDirectory(directory: string, sharing: Sharing | null):
         await sharing?.onMessage(message, holder);
       }
     }
+
     if (hasJoined) sharing?.beforeTakeover();
     else await prepareFolder(directory);
     const lock = await lockFolder(path, sharing?.accept).catch((error: unknown) => {
@@ -73,6 +75,7 @@ export async function lockDirectory(directory: string, sharing: Sharing | null):
     if (lock !== null) return;
     await sleep(systemClock, RETRY_MS);
   }
+
   throw new StorageError(
     'storageLocked',
     `The data directory ${directory} is in use by another agent. Stop that one first, or give this one a directory of its own.`,
@@ -91,7 +94,7 @@ export async function lockNode(directory: string): Promise<number> {
 }
 
 async function prepareFolder(directory: string): Promise<void> {
-  // First, so that nothing is created among another program's files.
+  // Check the directory first, so that nothing is created among another program's files.
   await readIdentity(directory);
   try {
     await createDirectory(directory);
@@ -105,7 +108,10 @@ async function prepareFolder(directory: string): Promise<void> {
   }
 }
 
-/** Root passes the folder's permissions, but would leave files that the owner cannot use. */
+/**
+ * Only the owner may join. Root could enter the folder, but would leave files that the owner cannot
+ * use.
+ */
 function requireOwner(directory: string): void {
   const { uid } = statSync(getAgentFolder(directory));
   if (uid !== (process.geteuid?.() ?? uid))

@@ -21,7 +21,7 @@ export interface AgentManagerOptions {
   readonly token: string | undefined;
   readonly nodeNumber: number;
   readonly joiners: Joiners;
-  /** Whether this agent had joined another. */
+  /** Whether this agent takes the manager over from an agent that it had joined. */
   readonly isTakeover: boolean;
   readonly stop: Promise<null>;
   readonly logger: Logger;
@@ -37,15 +37,20 @@ export async function startAgentManager(
   const { directory, onFailed } = options;
   const joinToken = options.token ?? readJoinToken(directory);
   await prepareEmptyDirectory(directory, options.hasPeers, joinToken);
+
   const manager = await openWhenFree(options, joinToken);
   if (manager === null) return null;
+
   void manager.failed.then(onFailed);
   publishAccess(manager, joinToken, options).catch(onFailed);
   inheritVolumes(manager, options.nodeNumber, options.joiners).catch(onFailed);
   return manager;
 }
 
-/** The storage has a lock of its own, which an ending process may free after the directory's. */
+/**
+ * During a takeover, retries while the storage is locked. The storage has its own lock, which the
+ * ending process may release later than the directory's lock.
+ */
 async function openWhenFree(
   { flags, logger, stop, isTakeover }: AgentManagerOptions,
   joinToken: string | undefined,
@@ -85,6 +90,7 @@ async function publishAccess(
         `commands cannot find this agent until it is restarted: ${(error as Error).message}`,
       );
     }
+
     const hasPeers = manager.replica.members.managers.length > 1;
     options.onReady({ ...access, name, directory, hasPeers, isAlone });
   }

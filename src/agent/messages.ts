@@ -33,20 +33,23 @@ export interface ThreadSetup extends ManagerSetup {
 export interface ManagerInfo extends AgentAccess {
   readonly name: string;
   readonly directory: string;
-  /** Whether the cluster has other managers, which may need this one's vote. */
+  /** Whether the cluster has other managers, which may need this manager's vote. */
   readonly hasPeers: boolean;
-  /** Whether it cannot get peers without a restart. */
+  /** Whether the manager runs alone, and cannot get peers without a restart. */
   readonly isAlone: boolean;
 }
 
-/** An agent that took the manager over at another address would cut the others off. */
+/**
+ * The error for an agent that tries to join with another name or address. If that agent later took
+ * the manager over, the other agents could no longer reach the manager.
+ */
 export const differentAgent = ({ directory, name, address }: ManagerInfo): StorageError =>
   new StorageError(
     'storageLocked',
     `The data directory ${directory} is in use by the agent ${name} at ${address}. To join it, give the same name, listen and initialCluster. To change them, stop it first.`,
   );
 
-/** Which process must have which volume. It is repeated until that is so. */
+/** Which process must keep which volume. The plan is announced until it has been carried out. */
 export interface VolumePlan {
   /** The name of each volume, and the number of its node. */
   readonly keepers: readonly (readonly [string, number])[];
@@ -56,10 +59,10 @@ export interface VolumePlan {
   readonly isOpen: boolean;
 }
 
-/** The part of this process in a plan. */
+/** What a VolumePlan asks of this process. */
 export interface VolumesTurn {
   readonly share: VolumeShare;
-  /** Their directory, if the user has chosen one. */
+  /** The directory for volumes, if the user has chosen one. */
   readonly volumes: string | undefined;
 }
 

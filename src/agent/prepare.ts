@@ -1,4 +1,6 @@
-/** What an agent does without being asked, and `quorate manager` leaves to its operator. */
+/**
+ * The setup that an agent does automatically, but that `quorate manager` leaves to its operator.
+ */
 import { readIdentity } from '../../storage/peek.js';
 import { readIntent, writeIntent } from '../manager/bootstrap/enter.js';
 import { createInitialCa } from '../manager/bootstrap/keyring.js';
@@ -9,8 +11,9 @@ import { systemClock } from '../shared/clock.js';
 import { systemRandom } from '../shared/random.js';
 
 /**
- * Makes an empty directory bootstrap a cluster, unless it has peers: it may be a wiped disk, which
- * must join them. Throws ConfigError if `token` does not fit.
+ * Prepares an empty directory to bootstrap a new cluster. This is skipped if the agent has peers,
+ * because the directory may be a wiped disk, and the agent must then join those peers. Throws
+ * ConfigError if `token` has the wrong role, or if there is no cluster to join with it.
  */
 export async function prepareEmptyDirectory(
   directory: string,
@@ -27,8 +30,9 @@ export async function prepareEmptyDirectory(
     throw new ConfigError(
       `${directory} is empty: to join the cluster of the token, give --initial-cluster. To bootstrap a new cluster, give no token`,
     );
+
   const intent = createInitIntent(systemRandom);
-  // The CA is needed only when the agent gets peers, but cannot be added then.
+  // The CA is needed only once the agent gets peers, but it cannot be added later.
   createInitialCa(systemRandom, directory, intent.newClusterId as string, systemClock.wallMs());
   writeIntent(directory, intent);
 }

@@ -1,6 +1,7 @@
 /**
- * The options of `startAgent` on which data depends belong to the directory. Otherwise a script that
- * omits them would end backups and delete results as soon as it has the manager.
+ * The options of `startAgent` for backups and retention are stored in the data directory. Otherwise
+ * a script that omits them would stop the backups and delete results as soon as that script's agent
+ * runs the manager.
  */
 import { existsSync, readFileSync, statSync } from 'node:fs';
 import { join, resolve } from 'node:path';
@@ -36,7 +37,7 @@ export class StoredFlags {
     this.own = filter(given, (name, value) => !NAMES.includes(name) || value !== false);
   }
 
-  /** The stored flags, with the given ones in their place. `directory` has no links. */
+  /** The stored flags, overridden by the given flags. `directory` must be a real path. */
   merge(directory: string): ManagerOptions {
     const flags = filter(
       { ...read(directory).flags, ...this.#given },
@@ -45,11 +46,12 @@ export class StoredFlags {
     return flags.backupEvery && flags.backupTo ? flags : withoutBackups(flags);
   }
 
-  /** Writes only a change, so that an agent can start on a full disk. */
+  /** Writes only if something has changed, so that an agent can start on a full disk. */
   store(directory: string, nodeNumber: number): void {
     const flags = this.merge(directory);
     const inode = identify(directory);
     if (JSON.stringify({ flags, inode }) === JSON.stringify(read(directory))) return;
+
     // Processes that start together must not share a temporary file.
     const temporary = `${getPath(directory)}.${nodeNumber}`;
     writeAndSyncSync(temporary, JSON.stringify({ directory, inode, flags }), 0o600);
@@ -58,7 +60,7 @@ export class StoredFlags {
   }
 }
 
-/** The same at every path where the directory is mounted, but not for a copy. */
+/** Returns an id that is the same wherever the directory is mounted, but differs for a copy. */
 function identify(directory: string): string {
   const { dev, ino } = statSync(getAgentFolder(directory), { bigint: true });
   return `${dev}:${ino}`;
@@ -69,7 +71,7 @@ function read(directory: string): { flags: ManagerOptions; inode?: string } {
   if (!existsSync(path)) return { flags: {}, inode: identify(directory) };
   try {
     const stored = JSON.parse(readFileSync(path, 'utf8'));
-    // The backups of a copy would displace those of the original.
+    // A copy of the directory gets no backup flags, or its backups would displace the original's.
     const isOriginal = stored.directory === directory || stored.inode === identify(directory);
     return { flags: isOriginal ? stored.flags : withoutBackups(stored.flags), inode: stored.inode };
   } catch (error) {

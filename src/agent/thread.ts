@@ -25,7 +25,13 @@ import { toAgentFlags } from './settings.js';
 import { StoredFlags } from './stored-flags.js';
 import { recordMount } from './volumes-dir.js';
 
-/** What an agent's thread does: join the holder of the lock, if there is one, and then succeed it. */
+/**
+ * The work of an agent's thread. Several processes can start an agent on one data directory, but
+ * only the holder of the directory's lock runs the manager (lock.ts). A thread has two phases:
+ * - While another agent holds the lock, this thread joins that holder, and passes the holder's
+ *   messages on to the application.
+ * - Once this thread gets the lock, it runs the manager, and accepts other agents as joiners.
+ */
 export class AgentThread {
   readonly #setup: ThreadSetup;
   readonly #port: MessagePort;
@@ -36,7 +42,7 @@ export class AgentThread {
   readonly #stop: Promise<null>;
   readonly #dialer = new AgentDialer();
   readonly #joiners = new Set<Socket>();
-  /** The connection to the agent that this one has joined last. */
+  /** The connection to the holder that this agent has joined most recently. */
   #holder: Socket | null = null;
   #manager: RunningManager | null = null;
   /** Null until this thread's own manager serves. */
@@ -72,12 +78,16 @@ export class AgentThread {
   async #serve(): Promise<void> {
     const { flags, settings, hasPeers } = this.#parseFlags();
     const { directory } = settings;
-    // Until a takeover, the working directory may change, and a deployment may remove a link.
+    // Resolve the path now. Before a takeover happens, the working directory may change, or a
+    // deployment may remove a link.
     const realPath = toRealPath(directory);
     const { embedded, token } = this.#setup;
-    // The heartbeats to another leader must not wait for this manager, so those keep their thread.
+
+    // This thread hosts the worker's connections only if the manager runs alone. With peers, the
+    // connections keep their own thread, so that this manager cannot delay heartbeats to a leader.
     const local = flags.isAlone === true ? embedded : null;
     if (local !== null) hostConnections(local.connections, this.#dialer.open);
+
     const sharing = embedded && {
       accept: (joiner: Socket) => this.#accept(joiner),
       beforeTakeover: () => this.#checkDirectory(),
@@ -85,16 +95,19 @@ export class AgentThread {
         this.#onHolderMessage(message, holder, settings.at.api, directory),
     };
     if ((await Promise.race([lockDirectory(directory, sharing), this.#stop])) === null) return;
+
     const isTakeover = this.#holder !== null;
     const dataDir = isTakeover ? realPath : directory;
     const onStarted = this.#dialer.expectManager();
     recordMount(realPath);
     this.#post({ type: 'locked' });
+
     this.#nodeNumber ??= await this.#takeNode(directory);
     const nodeNumber = this.#nodeNumber;
     this.#volumes = this.#setup.volumes ?? this.#volumes;
     const stored = this.#stored?.merge(realPath);
     this.#flags = { ...this.#flags, ...stored };
+
     // A process that has only joined does not load the manager.
     const { startAgentManager } = await import('./manager.js');
     const manager = await startAgentManager({
@@ -127,6 +140,7 @@ export class AgentThread {
       },
     });
     if (manager === null) return;
+
     this.#manager = manager;
     onStarted(manager);
     embedded?.calls.on(
@@ -134,6 +148,7 @@ export class AgentThread {
       manager.local.connect((response) => embedded.calls.postMessage(response)),
     );
     this.#requestMetrics();
+
     await this.#stop;
     try {
       unmarkServing(directory);
@@ -147,6 +162,7 @@ export class AgentThread {
     for (const name of ['backupTo', 'tlsCert', 'tlsKey'] as const)
       if (flags[name]) flags = { ...flags, [name]: resolve(flags[name]) };
     if (this.#setup.usesSocket) flags = { ...flags, socket: getApiSocket(flags.dataDir as string) };
+
     const { settings, expected } = parseManagerOptions(flags);
     if (settings.listen.api.port === 0)
       throw new ConfigError('--listen: an agent needs a fixed port, not 0');
@@ -161,6 +177,7 @@ export class AgentThread {
   ): Promise<void> {
     if (message.type === 'metrics') return this.#sendMetrics(message.text);
     if (message.type === 'volumes') return this.#onPlan(message.plan, false);
+
     this.#volumes = message.volumes;
     const { info } = message;
     const { name = info.name } = this.#flags;
@@ -170,16 +187,18 @@ export class AgentThread {
       throw differentAgent(info);
     if (this.#holder === null) this.#warnOfOtherFlags(message.flags, directory);
     this.#holder = holder;
-    // A takeover must also work while npm installs the packages again.
+
+    // Load the storage now, so that a takeover works even while npm reinstalls the packages.
     await import('../../storage/level-storage.js');
     this.#nodeNumber ??= await this.#takeNode(directory);
     if (info.isAlone) await this.#dialer.loadWebSockets();
-    // A manager with a port cannot start without its server.
+    // Load the HTTP server now too, because a manager with a port cannot start without it.
     if (!this.#setup.usesSocket)
       await Promise.all([
         import('../manager/api/http/server.js'),
         import('../manager/metrics/create-metrics.js'),
       ]);
+
     this.#post({
       type: 'ready',
       info: { ...info, address, directory: toRealPath(directory) },
@@ -205,11 +224,12 @@ export class AgentThread {
         `the options for backups and retention were not stored: ${(error as Error).message}`,
       );
     }
+
     this.#checkDirectory = watchDirectory(toRealPath(directory), this.#fail);
     return number;
   }
 
-  /** They are not refused, because a reload is how an application changes them. */
+  /** Differing flags are only a warning, because an application changes its flags by reloading. */
   #warnOfOtherFlags(theirs: ManagerOptions, directory: string): void {
     const own = { ...this.#flags, ...this.#stored?.merge(toRealPath(directory)) };
     const names = (Object.keys({ ...own, ...theirs }) as (keyof ManagerOptions)[]).filter(
@@ -229,6 +249,7 @@ export class AgentThread {
     joiner.on('data', () =>
       this.#scrape((text) => sendToJoiner(joiner, { type: 'metrics', text })),
     );
+
     if (this.#info !== null)
       sendToJoiner(joiner, {
         type: 'ready',
@@ -244,7 +265,7 @@ export class AgentThread {
     else if (this.#holder?.writable === true) this.#holder.write('\n');
   }
 
-  /** It tries for as long as its caller waits, because npm may just be installing prom-client. */
+  /** Retries for as long as the caller waits, because npm may be reinstalling prom-client. */
   #scrape(send: (text: string) => void, retries = 29): void {
     this.#manager
       ?.metrics()

@@ -14,8 +14,9 @@ const CHECK_MS = 1000;
 const RETRY_MS = 100;
 
 /**
- * Yields a valid token, and another whenever that one is revoked or the CA changes. Creating one
- * waits for a leader. It ends when the manager stops. `joinToken` is needed only without TLS.
+ * Yields a valid token, and a new token whenever the current one is revoked or the CA changes.
+ * Creating a token waits for a leader. The generator ends when the manager stops. `joinToken` is
+ * needed only without TLS.
  */
 export async function* watchOwnToken(
   manager: RunningManager,
@@ -28,12 +29,14 @@ export async function* watchOwnToken(
     const stored = replica.state.access.tokens.get(token?.id ?? '');
     return token !== null && stored !== undefined && hasSecret(stored, token);
   };
+
   const readFingerprint = () =>
     parseToken(readConsoleKey(config.directory)?.token ?? '')?.caFingerprint ?? null;
   let caFingerprint = readFingerprint();
   manager.keyring?.onChange(() => {
     caFingerprint = readFingerprint();
   });
+
   // A repeated request has the same secret, and so creates no second token.
   let secret: string | null = null;
   let yielded: string | null = null;
@@ -55,6 +58,7 @@ export async function* watchOwnToken(
         secret = null;
         loggedCode = null;
       }
+
       const text = token === null ? null : formatToken({ ...token, caFingerprint });
       if (text !== null && text !== yielded) yield text;
       yielded = text;
@@ -74,6 +78,7 @@ export async function* watchOwnToken(
         );
       }
     }
+
     await new Promise<void>((resolve) => atNextPeriod(systemClock, waitMs, resolve));
   }
 }

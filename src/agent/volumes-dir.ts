@@ -20,8 +20,8 @@ export function hasVolumes(directory: string): boolean {
 }
 
 /**
- * The directory that has the volumes of an agent without `--volumes`, or else the one that will get
- * them. `dataDir` must exist. Changes nothing.
+ * For an agent without `--volumes`, returns the directory that has its volumes, or else the
+ * directory where they will be created. `dataDir` must exist. Changes nothing.
  */
 export function findVolumesDir(dataDir: string): string {
   const real = fs.realpathSync(dataDir);
@@ -38,12 +38,14 @@ export async function prepareVolumesDir(dataDir: string, logger: Logger): Promis
   const found = findVolumesDir(dataDir);
   const preferred = getPreferredDir(real);
   if (found === preferred || dirname(found) !== real) return found;
+
   try {
     fs.renameSync(found, preferred);
   } catch (error) {
     logger.log('warn', `the volumes stay in ${found}: ${(error as Error).message}`);
     return found;
   }
+
   await syncPath(dirname(preferred));
   logger.log('info', `the volumes were moved from ${found} to ${preferred}`);
   return preferred;
@@ -61,8 +63,9 @@ export function checkVolumesOption(dataDir: string, volumes: string): void {
 const getMountMarker = (real: string): string => join(getAgentFolder(real), 'mounted');
 
 /**
- * Records that the directory is a mount point with nothing beside it, as in a container. An agent
- * that opens it at another path must not put the volumes where this one cannot reach them.
+ * Records that the data directory is a mount point with no directory for volumes beside it, as in a
+ * container. Another agent may open the data directory at a different path, such as on the host,
+ * and must not put the volumes where this agent cannot reach them.
  */
 export function recordMount(real: string): void {
   try {
@@ -77,10 +80,12 @@ function getPreferredDir(real: string): string {
   const inside = join(real, VOLUMES);
   const hasOwnMount = fs.existsSync(beside(real)) && isMountPoint(beside(real));
   if (fs.existsSync(getMountMarker(real)) && !hasOwnMount) return inside;
-  // An operator has put another disk there.
+
+  // An operator has mounted or linked another disk at the inner path.
   if (fs.existsSync(inside) && (fs.realpathSync(inside) !== inside || isMountPoint(inside)))
     return inside;
-  // Beside a mount point may be a file system that does not last, such as that of a container.
+
+  // The parent of a mount point may be on a temporary file system, such as that of a container.
   const canLieBeside = fs.existsSync(beside(real))
     ? !isMountPoint(real) || isMountPoint(beside(real))
     : !isMountPoint(real) && isWritable(dirname(real));
@@ -89,6 +94,7 @@ function getPreferredDir(real: string): string {
 
 function isMountPoint(path: string): boolean {
   if (fs.statSync(path).dev !== fs.statSync(dirname(path)).dev) return true;
+
   // A bind mount may have the device of its parent. See proc_pid_mountinfo(5) for the format.
   const table = '/proc/self/mountinfo';
   const escaped = path.replace(
@@ -109,8 +115,9 @@ function isWritable(path: string): boolean {
 }
 
 /**
- * If `dataDir` has no volumes, returns those that the node has in or beside the data directories
- * next to it, as after `mv data data.old`. They may be stale copies, so only a person can choose.
+ * Finds volumes that were left behind, for example by `mv data data.old`. If `dataDir` has no
+ * volumes, this returns the volume directories of its siblings that belong to the same node. They
+ * may be stale copies, so only a person can choose among them.
  */
 export function findLeftVolumes(dataDir: string, nodeId: string): string[] {
   if (hasVolumes(findVolumesDir(dataDir))) return [];

@@ -11,9 +11,11 @@ import type { ManagerInfo } from './messages.js';
 
 /** What a worker needs from its agent. It can be sent to another process as JSON. */
 export interface WorkerSetup extends ManagerInfo {
-  /** Null while another agent has the manager, which then names the directory. */
+  /** Null while another agent runs the manager. That agent names the directory later. */
   readonly volumesDir: string | null;
-  /** 1, unless another process serves that node of the directory. */
+  /**
+   * The number of this process's node in the directory: 1, unless another process serves node 1.
+   */
   readonly nodeNumber: number;
 }
 
@@ -29,7 +31,7 @@ export interface AgentWorker {
   close(options?: WorkerCloseOptions): Promise<void>;
 }
 
-/** The code tells a service manager that a restart does not help. */
+/** The code of a ConfigError tells a service manager that a restart will not help. */
 const rejectOption = (subject: string) => (error: Error) =>
   Promise.reject(new ConfigError(`${subject} ${error.message}`));
 
@@ -54,7 +56,8 @@ export class InProcessWorker implements AgentWorker {
       watchToken: (listener) => {
         this.setToken = listener;
       },
-      // Not one for each address, as other workers have: the node must survive a move to TLS.
+      // Other workers keep one identity for each manager address. An agent has just one identity,
+      // so that its node survives the change of address when TLS is turned on.
       identity: new StoredIdentity(
         getNodeFolder(directory, nodeNumber),
         null,

@@ -15,6 +15,7 @@ async function transform(
     encrypter.addRecipient(job.recipient);
     return encrypter.encrypt(input);
   }
+
   const decrypter = new Decrypter();
   if ('fileKey' in job)
     decrypter.addIdentity({ unwrapFileKey: () => Buffer.from(job.fileKey, 'hex') });

@@ -48,6 +48,7 @@ async function* runInThread(
     env: {},
   });
   const stdin = thread.stdin as NonNullable<typeof thread.stdin>;
+
   let failure: unknown = null;
   thread.once('error', (error: Error) => {
     // Errors of Node.js itself, such as a lack of memory, have a code, and say nothing about the input.
@@ -58,6 +59,7 @@ async function* runInThread(
     failure ??= error;
     void thread.terminate();
   });
+
   try {
     yield* thread.stdout;
     const exitCode = await exited;

@@ -15,7 +15,7 @@ const PARALLEL_READS = 8;
 /** After a failover, the next backup may have a slightly earlier time, because clocks differ. */
 const MAX_CLOCK_SKEW_MS = 60_000;
 
-/** A backup or the remains of an upload, with the size of each object that the store has of it. */
+/** A backup, or the remains of an upload, with the size of each of its objects in the store. */
 export interface BackupObjects {
   readonly name: BackupName;
   readonly sizes: { [Kind in ObjectKind]?: number };
@@ -32,6 +32,7 @@ export async function listObjects(store: ObjectStore, folder: string): Promise<B
     objects.sizes[parsed.kind] = bytes;
     byManifest.set(manifestKey, objects);
   }
+
   return [...byManifest.values()].sort((a, b) => compareNewestFirst(a.name, b.name));
 }
 
@@ -62,6 +63,7 @@ export async function describeBackup(store: ObjectStore, ref: BackupRef): Promis
   const manifest = await readManifest(store, ref);
   if (manifest === null || manifest.id !== ref.id)
     return { ...ref, recipient: null, sha256: null, damage: 'its manifest is unreadable' };
+
   const { recipient, sha256, bytes } = manifest;
   const fault =
     ref.bytes === null ? 'its data is missing' : `it has ${ref.bytes} bytes instead of ${bytes}`;
@@ -130,9 +132,11 @@ export function chooseBackup(
       `${['the store has no backup', ...what].filter(Boolean).join(' ')}. Check the bucket and the prefix, and see quorate backup list`,
     );
   }
+
   const clusters = new Map<string, BackupRef>();
   for (const ref of candidates.toReversed()) clusters.set(ref.source.clusterId, ref);
   if (clusters.size === 1) return newest;
+
   const choices = Array.from(
     clusters,
     ([id, { createdAt }]) => `${id} (last backup ${new Date(createdAt).toISOString()})`,

@@ -12,10 +12,13 @@ import { compareNewestFirst, toFolder } from './layout.js';
 import type { ObjectStore } from './object-store.js';
 
 const COLLAPSE_FACTOR = 10;
-/** A smaller backup can lose nine tenths when a few rows or one small file are deleted. */
+/** Smaller backups are not checked, because deleting a few rows can shrink them by nine tenths. */
 const MIN_PREDECESSOR_BYTES = 100 << 10;
 const PROTECTION_MS = 14 * 86_400_000;
-/** This keeps a manifest small. Further collapses are ignored, because a stated date must hold. */
+/**
+ * This limit keeps a manifest small. Beyond it, new collapses are ignored and the old ones stay,
+ * because users have been told until when those backups are protected.
+ */
 const MAX_COLLAPSES = 100;
 /** An unreadable manifest must not end a protection, so a few earlier manifests are tried too. */
 const MAX_MANIFEST_READS = 3;

@@ -18,6 +18,7 @@ export function readCredentials(env: NodeJS.ProcessEnv = process.env): StoreCred
         'invalidRequest',
         `${name} contains a space, a line break or a character that is not ASCII. If the variable comes from a file, check that the file has no Windows line endings`,
       );
+
   const credentials = { accessKeyId, secretAccessKey };
   requirePermanent({ ...credentials, sessionToken: env['AWS_SESSION_TOKEN'] });
   return credentials;

@@ -44,6 +44,7 @@ export async function* checkDigest(
   encrypted: AsyncIterable<Uint8Array>,
 ): AsyncIterable<Uint8Array> {
   if (backup.damage !== null) throw backupDamaged(backup, backup.damage);
+
   const sha256 = createHash('sha256');
   for await (const chunk of encrypted) {
     sha256.update(chunk);

@@ -18,7 +18,10 @@ export type ObjectKind = 'age' | 'json' | 'upload';
 const KEY =
   /^([^/]+)\/(\d{1,15}\.[a-z0-9]+)\/(?:state|volumes\/([^/]+)\/([^/]+))\/((\d{8}T\d{6}Z)-(\d{1,15})-[a-z0-9]+)\.(age|json|upload)$/;
 
-/** The last part makes the name unique, so no object is ever overwritten. It is random unless it is given. */
+/**
+ * Names a backup `TIME-REVISION-SUFFIX`. The suffix makes the name unique, so that no object is
+ * ever overwritten. `unique` is either the suffix itself or the source of a random suffix.
+ */
 export function createBackupName(
   source: BackupSource,
   revision: number,
@@ -46,6 +49,7 @@ export function parseKey(
 ): { readonly name: BackupName; readonly kind: ObjectKind } | null {
   const match = KEY.exec(key);
   if (match === null) return null;
+
   const [
     ,
     clusterId = '',
@@ -59,6 +63,7 @@ export function parseKey(
   ] = match;
   const createdAt = parseTime(time);
   if (Number.isNaN(createdAt)) return null;
+
   const volume = volumeName === undefined ? null : { name: volumeName, id: volumeId };
   return {
     name: { id, source: { clusterId, timeline, volume }, createdAt, revision: Number(revision) },

@@ -61,6 +61,7 @@ export async function readText(
 ): Promise<string | null> {
   const body = await store.get(key);
   if (body === null) return null;
+
   const chunks: Uint8Array[] = [];
   let bytes = 0;
   for await (const chunk of body) {

@@ -15,6 +15,7 @@ export async function probeStore(
   const key = `${clusterId}/probe-${randomString(random, 12)}`;
   const text = `Quorate wrote ${key} to check this store. The object can be deleted.\n`;
   await store.put(key, toPart(text));
+
   let isListed = false;
   for await (const object of store.list(key)) isListed ||= object.key === key;
   if (!isListed || (await readText(store, key, text.length)) !== text)
@@ -22,6 +23,7 @@ export async function probeStore(
       'storeMisconfigured',
       `${store.name} accepted an object, but did not give it back. Check that the endpoint is the store's S3 API, and does not include the bucket`,
     );
+
   return store.delete(key).then(() => null, describePruneFailure);
 }
 

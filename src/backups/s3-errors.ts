@@ -58,6 +58,7 @@ export function explainStoreError(
     return misconfigured(
       `a clock is wrong: this machine has ${new Date(nowMs).toUTCString()}, but ${store} has ${response.headers['date'] ?? 'another time'}. Correct the clock`,
     );
+
   if (name === 'AuthorizationHeaderMalformed' || name === 'PermanentRedirect') {
     const region = error.Region ?? response.headers['x-amz-bucket-region'];
     const advice =
@@ -70,6 +71,7 @@ export function explainStoreError(
     return misconfigured(
       `the bucket ${parseStoreUrl(address.to).bucket} does not exist at ${address.endpoint ?? 'AWS'}. Create the bucket, or correct its name`,
     );
+
   if (name === 'InvalidAccessKeyId' || /no such key:/i.test(message))
     return denied(`${store} does not know the access key. Check AWS_ACCESS_KEY_ID`);
   if (name === 'SignatureDoesNotMatch' || /invalid signature/i.test(message))

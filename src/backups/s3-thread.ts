@@ -15,7 +15,10 @@ interface OpenStore {
   readonly streams: Map<number, AsyncIterator<unknown>>;
 }
 
-/** The backup of a volume opens a store for each of its parts, and should find the thread running. */
+/**
+ * The thread ends after this long without an open store. It lingers because the backup of a volume
+ * opens a store for each part, and should find the thread still running.
+ */
 const IDLE_MS = 60_000;
 
 const stores = new Map<number, OpenStore>();
@@ -27,6 +30,7 @@ async function handle(id: number, storeId: number, call: StoreCall): Promise<unk
     const store = new S3Store(call.address, call.credentials, options);
     return void stores.set(storeId, { store, controller, streams: new Map() });
   }
+
   const { store, controller, streams } = must(stores.get(storeId), 'the store is open');
   switch (call.type) {
     case 'call':
@@ -73,6 +77,7 @@ port.on('message', ({ id, storeId, call }: StoreRequest) => {
       respond({ id, error: { code, message: error.message } });
     },
   );
+
   idleTimer?.cancel();
   if (stores.size === 0) idleTimer = systemClock.after(IDLE_MS, () => port.postMessage('idle'));
 });

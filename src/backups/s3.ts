@@ -51,9 +51,10 @@ export class S3Store implements ObjectStore {
     this.#prefix = prefix;
     this.#options = options;
     this.#sendOptions = options.signal === undefined ? {} : { abortSignal: options.signal };
+
     this.#client = createClient({
       region,
-      // The SDK adds fields to this object, and the caller's may be part of the cluster's state.
+      // Copied, because the SDK adds fields, and the caller's object may be in the cluster's state.
       credentials: { ...credentials },
       // Self-hosted stores seldom have a DNS name for each bucket.
       ...(endpoint !== null && { endpoint, forcePathStyle: true }),
@@ -144,6 +145,7 @@ export class S3Store implements ObjectStore {
       UploadId: uploadId,
       MultipartUpload: { Parts: etags.map((ETag, index) => ({ ETag, PartNumber: index + 1 })) },
     });
+
     await this.#call('write', async () => {
       // If the first answer was lost, most stores answer the retry with 404, although the object
       // exists. So only the object itself says whether the upload has succeeded.

@@ -88,6 +88,7 @@ class StoreThread {
       this.#waiting.set(id, resolve);
       this.#thread.ref();
     });
+
     if (error === undefined) return value;
     throw error.code === null
       ? new Error(error.message)

@@ -23,6 +23,7 @@ export async function* splitIntoParts(
   let filled = 0;
   // PERF: hashing each chunk as it arrives avoids one long pause for each part.
   let md5 = createHash('md5');
+
   for await (const chunk of bytes)
     for (let offset = 0; offset < chunk.byteLength; ) {
       const piece = chunk.subarray(offset, offset + partBytes - filled);
@@ -31,10 +32,12 @@ export async function* splitIntoParts(
       offset += piece.byteLength;
       filled += piece.byteLength;
       if (filled < partBytes) continue;
+
       yield { bytes: buffer, md5: md5.digest('base64') };
       filled = 0;
       md5 = createHash('md5');
     }
+
   if (filled > 0) yield { bytes: buffer.subarray(0, filled), md5: md5.digest('base64') };
 }
 
@@ -66,6 +69,7 @@ export async function uploadData(
       yield chunk;
     }
   }
+
   let uploadId: string | null = null;
   const etags: string[] = [];
   try {
@@ -82,6 +86,7 @@ export async function uploadData(
     if (uploadId !== null) await store.abortUploads(key).catch(() => undefined);
     throw error;
   }
+
   return { bytes, sha256: sha256.digest('hex') };
 }
 

@@ -11,7 +11,7 @@ import { readComponents } from './packages.js';
 const packages = Object.fromEntries(
   readComponents().map(({ name, version }, index) => [`node_modules/p${index}`, { name, version }]),
 );
-// Aliases, because a package can be there in several versions.
+// Each package gets an alias, because the SBOM can list several versions of one package.
 const dependencies = Object.fromEntries(
   Object.values(packages).map(({ name, version }, index) => [
     `p${index}`,

@@ -19,6 +19,7 @@ export function nameChunk(name: string, moduleIds: readonly string[], release: s
     const size = id.startsWith('\0') ? 0 : (statSync(id, { throwIfNoEntry: false })?.size ?? 0);
     bytes.set(getArea(id), (bytes.get(getArea(id)) ?? 0) + size);
   }
+
   const [area = name] = [...bytes].sort((a, b) => b[1] - a[1])[0] ?? [];
   return `${name.startsWith(area) ? name : `${area}-${name}`}.${release}.cjs`;
 }

@@ -19,6 +19,7 @@ export function copyDeclarations(
   installed: readonly string[],
 ): void {
   rmSync(join(root, 'dist/types'), { recursive: true, force: true });
+
   // The loop also visits the modules that it adds.
   const modules = new Set(entries.map((entry) => join('dist', entry)));
   for (const module of modules) {
@@ -34,10 +35,13 @@ export function copyDeclarations(
         return `./${relative(dirname(copy), toCopy(imported))}`;
       },
     );
+
     mkdirSync(join(root, dirname(copy)), { recursive: true });
     writeFileSync(join(root, copy), text);
   }
-  // Their `.d.ts` files describe CommonJS, unlike ours.
+
+  // The `.d.ts` files of bundled packages describe CommonJS, unlike ours. An empty package.json
+  // tells TypeScript to read them that way.
   for (const name of readdirSync(join(root, 'dist/types')))
     if (name in BUNDLED) writeFileSync(join(root, 'dist/types', name, 'package.json'), '{}\n');
 }

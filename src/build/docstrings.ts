@@ -18,20 +18,28 @@ const objectsOf = (schema: Described | undefined): Described[] =>
     ? [schema]
     : (schema?.anyOf ?? (schema?.items ? [schema.items] : [])).flatMap(objectsOf);
 
-/** The compiler never puts a docstring on the line of its member, so these are from an earlier build. */
+/**
+ * Matches the docstrings that an earlier build has added. They are on the same line as their
+ * member, where the compiler never puts a docstring.
+ */
 const ADDED = /^( +)\/\*\* .* \*\/ (?=\w)/gm;
 
-/** The compiler writes one member on each line, and indents each level by four spaces. */
+/**
+ * Adds docstrings to the text of a declaration file. This relies on the compiler writing one member
+ * on each line, and indenting each level by four spaces.
+ */
 function annotate(declarations: string, schemaOf: (name: string) => Described | undefined): string {
-  /** For each level, its object and the later alternatives of its union. */
+  /** For each level of indentation: the current object's schema, then the rest of its union. */
   const levels: Described[][] = [];
   const lines = declarations.replace(ADDED, '$1').split('\n');
+
   return lines
     .map((line, index) => {
       const level = line.search(/\S|$/) / 4;
       const name = /^(?:export (?:declare const|type) | +(?:readonly )?)(\w+)/.exec(line)?.[1];
       if (/^ *\}>, Type\.TObject<\{$/.test(line)) levels[level]?.shift();
       if (name === undefined) return line;
+
       const schema = level === 0 ? schemaOf(name) : levels[level - 1]?.[0]?.properties?.[name];
       levels[level] = objectsOf(schema);
       return level === 0 || !schema?.description || lines[index - 1]?.endsWith('*/')

@@ -33,7 +33,7 @@ const ENTRIES: Record<string, string> = {
 const PROGRAMS = {
   command: 'src/cli/main.js',
   'manager-thread': 'src/agent/manager-thread.js',
-  // In a file of its own, because V8 takes longer over its patterns than over a whole command.
+  // A separate file, because V8 needs longer for this module's patterns than for a whole command.
   'wide-text': 'src/cli/lib/wide-text.js',
 };
 const SCRIPTS = readdirSync('src/worker', { recursive: true, encoding: 'utf8' }).filter((path) =>
@@ -45,7 +45,8 @@ const S3_THREAD = 'backups/s3-thread.js';
 const toAssetFile = (path: string): string => `${basename(path)}.json`;
 /**
  * A manager may first need a thread for backups long after an upgrade has replaced its package. So
- * each of these strings is a chunk, which is named after its release, and which `keepChunks` keeps.
+ * the code of each such thread is a chunk, which has the release in its name, and which
+ * `keepChunks` keeps in memory.
  */
 const toChunkFile = (path: string): string => `${basename(path, '.js')}.${version}.cjs`;
 
@@ -141,6 +142,7 @@ async function bundle(options: BuildOptions): Promise<OutputChunk[]> {
       ...options.output,
     },
   });
+
   const chunks = output.filter((file) => file.type === 'chunk');
   bundledFiles.push(...chunks.flatMap(({ moduleIds }) => moduleIds.map((id) => relative('.', id))));
   return chunks;
@@ -174,7 +176,7 @@ const chunks = await bundle({
   },
 });
 copyFileSync('src/build/prom-client.cjs', 'dist/lib/prom-client.cjs');
-// The command is CommonJS, because the loader of ES modules would add a tenth to a short command.
+// The command is CommonJS, because the loader of ES modules would make a short command 10 % slower.
 writeFileSync('dist/bin/package.json', '{ "type": "commonjs" }\n');
 writeFileSync('dist/bin/quorate.js', "#!/usr/bin/env node\nrequire('../lib/command.cjs');\n", {
   mode: 0o755,

@@ -20,7 +20,7 @@ export interface ShippedPackage extends LockedPackage {
   /** Its key in package-lock.json. */
   readonly path: string;
   readonly name: string;
-  /** Otherwise npm installs it, perhaps in a later version than the locked one. */
+  /** If false, npm installs the package, perhaps in a later version than the locked version. */
   readonly isBundled: boolean;
 }
 
@@ -35,9 +35,11 @@ export function listShippedPackages(bundledFiles: readonly string[]): ShippedPac
       )
       .flatMap((path) => [path, CONTAINED[path] ?? path]),
   );
+
   const locked: Record<string, LockedPackage> = JSON.parse(read('package-lock.json')).packages;
   for (const path of bundled)
     if (!(path in locked)) throw new Error(`${path} is bundled, but not locked: run npm ci`);
+
   return Object.entries(locked)
     .filter(([path, { dev }]) => path !== '' && (dev !== true || bundled.has(path)))
     .map(([path, entry]) => ({

@@ -21,6 +21,7 @@ export function createWheel(
 ): { readonly name: string; readonly bytes: Buffer } {
   if (!sources['quorate/__init__.py']?.includes(`__version__ = "${version}"`))
     throw new Error(`python/quorate/__init__.py must have the version of package.json, ${version}`);
+
   const info = `quorate-${version}.dist-info`;
   const files = {
     ...sources,
@@ -40,6 +41,7 @@ export function createWheel(
       Tag: TAG,
     }),
   };
+
   const record = Object.entries(files).map(
     ([path, text]) =>
       `${path},sha256=${createHash('sha256').update(text).digest('base64url')},${Buffer.byteLength(text)}\n`,
@@ -64,7 +66,9 @@ const littleEndian =
   };
 const [u16, u32] = [littleEndian(2), littleEndian(4)];
 
-/** Without compression, whose output differs between releases of zlib. */
+/**
+ * Writes a ZIP file without compression, because compressed output differs between zlib releases.
+ */
 function zip(files: Files): Buffer {
   const [entries, directory]: [Buffer[], Buffer[]] = [[], []];
   let offset = 0;
@@ -76,6 +80,7 @@ function zip(files: Files): Buffer {
       u32(crc32(data), data.length, data.length),
       u16(name.length, 0),
     ]);
+
     const entry = Buffer.concat([u32(0x04034b50), header, name, data]);
     entries.push(entry);
     directory.push(u32(0x02014b50), u16(MADE_ON_UNIX | ZIP_VERSION), header);
@@ -83,6 +88,7 @@ function zip(files: Files): Buffer {
     directory.push(u16(0, 0, 0, 0, FILE_MODE), u32(offset), name);
     offset += entry.length;
   }
+
   const [list, count] = [Buffer.concat(directory), entries.length];
   const end = [u32(0x06054b50), u16(0, 0, count, count), u32(list.length, offset), u16(0)];
   return Buffer.concat([...entries, list, ...end]);

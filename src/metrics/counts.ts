@@ -1,4 +1,7 @@
-/** Limits the number of series: further handlers share one name. No real name has brackets. */
+/**
+ * Limits the number of series: any further handlers are counted together as `(others)`. That name
+ * cannot clash, because no real name has brackets.
+ */
 const MAX_HANDLERS = 50;
 const PROGRAMS = '(programs)';
 const OTHERS = '(others)';
@@ -21,12 +24,14 @@ export class OutcomeCounts<Outcome extends string> {
   }
 
   /**
-   * Exports zeros for these handlers, as far as there is room, in place of earlier zeros. Prometheus
-   * sees no increase in a series that begins above zero.
+   * Starts a series at zero for each of these handlers, as far as there is room, and drops earlier
+   * series that are still at zero. This is needed because Prometheus sees no increase in a series
+   * that begins above zero.
    */
   declare(handlers: Iterable<string | null>): void {
     for (const [name, counts] of this.byHandler)
       if (Object.values(counts).every((count) => count === 0)) this.byHandler.delete(name);
+
     for (const handler of handlers) {
       if (!this.byHandler.has(handler ?? PROGRAMS)) this.#add(handler ?? PROGRAMS);
       if (this.#isFull) break;

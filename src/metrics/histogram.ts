@@ -2,7 +2,7 @@
 export const TASK_BUCKETS = [0.01, 0.1, 0.5, 2, 10, 60, 300, 1800, 7200, 43_200];
 
 interface Series {
-  /** The observations in each bucket alone. The last bucket has no upper bound. */
+  /** The number of observations in each bucket, not cumulative. The last has no upper bound. */
   readonly counts: number[];
   sum: number;
 }

@@ -7,7 +7,10 @@ type Source =
   | [read: () => number | [] | Promise<number>]
   | [labelNames: readonly string[], read: () => readonly Sample[]];
 
-/** The `process_*` and `nodejs_*` metrics. All pages share them: their monitors cannot stop. */
+/**
+ * The `process_*` and `nodejs_*` metrics. All pages share this registry, because the monitors
+ * behind these metrics cannot be stopped.
+ */
 let processRegistry: Registry | null = null;
 
 function createProcessRegistry(): Registry {
@@ -17,16 +20,17 @@ function createProcessRegistry(): Registry {
   collectDefaultMetrics({ register, eventLoopMonitoringPrecision: 2 ** 31 - 1 });
   for (const kind of ['min', 'max', 'mean', 'stddev', 'p50', 'p90', 'p99'])
     register.removeSingleMetric(`nodejs_eventloop_lag_${kind}_seconds`);
-  // Gauges that are named like counters, which promtool rejects. Each is the sum of the gauge
-  // without `_total`.
+
+  // These gauges are named like counters, which promtool rejects. Nothing is lost by removing them,
+  // because each is the sum of the gauge with the same name without `_total`.
   for (const kind of ['handles', 'requests', 'resources'])
     register.removeSingleMetric(`nodejs_active_${kind}_total`);
   return register;
 }
 
 /**
- * The metrics of one manager or worker, apart from the global registry of an application. Counters
- * and gauges are read at each scrape.
+ * The metrics of one manager or worker, kept separate from an application's global registry.
+ * Counters and gauges are read at each scrape.
  */
 export class MetricsPage {
   readonly #registry: Registry;

@@ -26,6 +26,7 @@ export function traceSubmits(): ClientMiddleware {
     const options = { kind: SpanKind.PRODUCER, attributes: describe('send', name, task.id) };
     // A task from an outbox brings the context of the request that wrote it.
     const parent = propagation.extract(context.active(), task.headers ?? {});
+
     return trace.getTracer('quorate').startActiveSpan(`send ${name}`, options, parent, (span) =>
       record(span, async () => {
         const headers = { ...task.headers };
@@ -57,6 +58,7 @@ export function traceAttempts(): Middleware<{ readonly span: Span }> {
       ...(dependencyTraces && { 'quorate.dependencies': dependencyTraces.count }),
     };
     const links = (dependencyTraces?.traceparents ?? []).flatMap(toLink);
+
     return trace
       .getTracer('quorate')
       .startActiveSpan(
@@ -124,6 +126,7 @@ async function record<Result>(span: Span, run: () => Promise<Result>): Promise<R
     if (name === 'SuspendedError') span.setAttribute('quorate.suspended', message);
     // A task that is postponed, skipped or suspended has not failed.
     if (['PostponeError', 'SkipError', 'SuspendedError'].includes(name)) throw error;
+
     span.recordException(error instanceof Error ? error : message);
     markFailed(span, name, message);
     throw error;

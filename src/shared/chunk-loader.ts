@@ -53,6 +53,7 @@ export class CodeCache {
     if (this.#missed.size === 0) return;
     const missed = [...this.#missed];
     this.#missed.clear();
+
     try {
       // After `sudo quorate`, the owner of the package must still be able to delete the package.
       const { uid } = statSync(join(this.#folder, '..'));
@@ -82,6 +83,7 @@ function writeBytecode(path: string, checksum: number, bytecode: Buffer): void {
   const header = Buffer.alloc(HEADER_BYTES);
   header.writeUInt32BE(checksum, 0);
   header.writeUInt32BE(crc32(bytecode), 4);
+
   const partial = `${path}.${process.pid}`;
   try {
     writeFileSync(partial, Buffer.concat([header, bytecode]), { mode: 0o644 });
@@ -99,6 +101,7 @@ export function openCodeCache(folder: string, program: string): CodeCache | null
   const { env, versions } = process;
   if (env['NODE_DISABLE_COMPILE_CACHE'] || env['NODE_V8_COVERAGE']) return null;
   if (versions['bun'] || versions['deno'] || versions['pnp']) return null;
+
   const cache = new CodeCache(join(folder, '../.cache'), program);
   process.once('exit', () => cache.save());
   return cache;
@@ -121,15 +124,19 @@ export function installChunkLoader(entry: string, options: ChunkLoaderOptions): 
   const requireChunk = createRequire(entry);
   const modules = requireChunk.cache;
   const requireFile = Module.prototype.require;
+
   Module.prototype.require = function (this: Module, id: string) {
     if (this.path !== folder) return requireFile.call(this, id);
     if (!CHUNK_ID.test(id)) return requireFile.call(this, findPackage(id));
+
     const filename = join(folder, id);
     const loaded = modules[filename];
     if (loaded !== undefined) return loaded.exports;
+
     const source = readSource(id);
     const chunk = Object.assign(new Module(filename, this), { filename, paths: this.paths });
     modules[filename] = chunk;
+
     try {
       const { exports } = chunk;
       if (cache === null || source.includes(DYNAMIC_IMPORT))
@@ -139,10 +146,11 @@ export function installChunkLoader(entry: string, options: ChunkLoaderOptions): 
           .compile(id, filename, source)
           .call(exports, exports, requireChunk, chunk, filename, folder);
     } catch (error) {
-      // An installed package may be missing only for the moment.
+      // Forget the chunk so that it can be loaded again: a package may be missing only briefly.
       delete modules[filename];
       throw error;
     }
+
     chunk.loaded = true;
     onLoaded?.(id);
     return chunk.exports;

@@ -25,6 +25,7 @@ export function stderrLogger(
   const format = (line: string): string => (stream.isTTY ? formatRecord(JSON.parse(line)) : line);
   // Errors are handled in the callback of each write.
   if (!stream.listeners('error').includes(ignore)) stream.on('error', ignore);
+
   /** `weight` is the number of lines that are lost if a write fails. */
   const create = (level: LogLevel, weight: number) =>
     pino(
@@ -37,6 +38,7 @@ export function stderrLogger(
       },
       { write: (line) => stream.write(format(line), (error) => onWritten(error, weight)) },
     );
+
   const onWritten = (error: unknown, weight: number): void => {
     if (error != null) dropped += weight;
     else if (dropped > 0) {
@@ -47,11 +49,12 @@ export function stderrLogger(
       dropped = 0;
     }
   };
-  // Not pino's child loggers, which write a field twice if a call repeats it.
+
+  // We avoid pino's child loggers, because they write a field twice if a call repeats it.
   return adaptLogger(create(minimum, 1), fields);
 }
 
-/** A record for people. Texts of several lines, such as stacks, follow below it. */
+/** Formats a record for a terminal. Fields with several lines, such as stacks, come below it. */
 function formatRecord({ level, time, message, ...fields }: Record<string, unknown>): string {
   let head = `${new Date(String(time)).toTimeString().slice(0, 8)} ${level}  ${message} `;
   let body = '';
@@ -60,6 +63,7 @@ function formatRecord({ level, time, message, ...fields }: Record<string, unknow
     if (text.includes('\n')) body += `\n${text}`;
     else head += ` ${name}=${text}`;
   }
+
   // Control characters in a task's error must not reach the terminal.
   return `${(head + body).replaceAll('\n', '\n  ').replace(/(?!\n)\p{Cc}/gu, '?')}\n`;
 }

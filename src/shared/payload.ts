@@ -1,6 +1,7 @@
 /**
- * Turns inputs and results into payloads, and back (docs/decisions/state.md). Their senders and
- * readers do this, and the API for plain JSON, searches and error groups. `apply` never does.
+ * Turns inputs and results into payloads, and back (docs/decisions/state.md). Normally only the
+ * sender and the reader of a value do this. The API also does it for callers that use plain JSON,
+ * for searches and for error groups. `apply` never does.
  */
 import { isUtf8 } from 'node:buffer';
 import { types } from 'node:util';
@@ -50,13 +51,14 @@ function describe(type: EncodedPayload['type'], plain: Buffer): EncodedPayload {
 }
 
 /**
- * What the log and the records cannot hold verbatim: their delimiters, the mark of a reference, and
- * half of a surrogate pair. JSON.stringify writes none of it, but other senders can.
+ * Matches texts that the log and the records cannot hold verbatim: those that are empty, begin with
+ * `#` (the mark of a reference), or contain a control character (used as delimiters) or half of a
+ * surrogate pair. JSON.stringify never writes such a text, but other senders can.
  */
 // biome-ignore lint/suspicious/noControlCharactersInRegex: they are what it looks for
 const NOT_VERBATIM = /^#|^$|[\0-\x1f\ud800-\udfff]/u;
 
-/** Whether it stays in the record of its task. */
+/** Whether the payload is stored directly in the record of its task. */
 export const isInline = (payload: SerializedValue): boolean =>
   typeof payload === 'string' && payload.length <= MAX_INLINE_CHARS && !NOT_VERBATIM.test(payload);
 
@@ -64,20 +66,24 @@ export const isInline = (payload: SerializedValue): boolean =>
 export const encodeText = (text: string): SerializedValue =>
   isInline(text) ? text : describe('json', Buffer.from(text));
 
-/** For the API: the form to store of a `payload` or, without one, of a value in plain JSON. */
+/**
+ * Returns the form in which the API stores `payload`, or the `plain` JSON if there is no payload.
+ */
 export const acceptValue = (
   payload: SerializedValue | undefined,
   plain?: unknown,
 ): SerializedValue =>
   typeof payload === 'object' ? payload : encodeText(payload ?? stringifyJson(plain ?? null));
 
-/** Equal for all forms of the same text or bytes. It trusts the declared hash. */
+/**
+ * Returns an id that is equal for all forms of the same text or bytes. Trusts the declared hash.
+ */
 export const identify = (payload: SerializedValue): string =>
   typeof payload === 'string'
     ? `json ${hash(Buffer.from(payload))}`
     : `${payload.type} ${payload.sha256}`;
 
-/** The size without base64, and with compression. */
+/** The size of the data as it was sent: still compressed, but without the overhead of base64. */
 export const receivedBytes = (payload: SerializedValue): number =>
   typeof payload === 'string'
     ? Buffer.byteLength(payload)
@@ -101,6 +107,7 @@ export function expand(payload: SerializedValue): Buffer {
   const { encoding, length, sha256, data } = payload;
   if (!(length <= MAX_PAYLOAD_LENGTH))
     throw new InvalidPayloadError(`it declares more than ${MAX_PAYLOAD_LENGTH} bytes`);
+
   let plain: Buffer = Buffer.from(data, 'base64');
   try {
     // PERF: one chunk that has room to spare saves a copy.
@@ -109,6 +116,7 @@ export function expand(payload: SerializedValue): Buffer {
   } catch {
     throw new InvalidPayloadError(`its data is not Brotli of ${length} bytes`);
   }
+
   if (plain.length !== length)
     throw new InvalidPayloadError(`it has ${plain.length} bytes, and declares ${length}`);
   if (hash(plain) !== sha256) throw new InvalidPayloadError('its data has another SHA-256');
@@ -125,6 +133,7 @@ export function decodeValue(payload: SerializedValue, parseNumber = toBigInt): u
   const plain = typeof payload === 'string' ? payload : expand(payload);
   // Copied, because a Buffer may share its memory with others.
   if (isBytes(payload)) return new Uint8Array(plain as Buffer);
+
   try {
     if (typeof plain === 'string' || isUtf8(plain))
       return parsePayload(plain.toString(), parseNumber, requireFinite);
@@ -158,7 +167,7 @@ export const payloadContains = (payload: EncodedPayload, text: string): boolean 
 export const inputOf = ({ input = null, payload }: Holder): unknown =>
   payload === undefined ? input : orNull(() => decodeValue(payload));
 
-/** `value` must be parsed JSON. */
+/** Whether `value`, which must be parsed JSON, is nested more than `levels` deep. */
 export function nestsDeeper(value: unknown, levels: number): boolean {
   if (typeof value !== 'object' || value === null || value instanceof RawNumber) return false;
   if (levels === 0) return true;
@@ -199,7 +208,9 @@ export function findHolders(part: unknown, found: Holder[] = []): Holder[] {
   return found;
 }
 
-/** Calls `decode` for each payload. One that is invalid stays, and gets a `payloadError`. */
+/**
+ * Calls `decode` for each payload. An invalid payload stays, and its holder gets `payloadError`.
+ */
 function decodeAll(
   response: unknown,
   decode: (holder: Holder, payload: SerializedValue, field: 'input' | 'value') => void,
@@ -218,8 +229,9 @@ function decodeAll(
 }
 
 /**
- * Replaces the payloads of a response by their values, for applications. Reading an invalid one
- * throws InvalidPayloadError, so it does not affect the other tasks of the response.
+ * Replaces the payloads of a response with their values, for applications. An invalid payload
+ * throws InvalidPayloadError only when its field is read, so the other tasks in the response remain
+ * usable.
  */
 export function decodeToValues(response: unknown, parseNumber = toBigInt): void {
   decodeAll(
@@ -246,6 +258,7 @@ export function decodeToJson(response: unknown): void {
       holder.payload = { ...payload, encoding: 'identity', data };
       return;
     }
+
     const value = decodeValue(payload, toRawNumber);
     if (nestsDeeper(value, MAX_JSON_DEPTH))
       throw new InvalidPayloadError(`it nests deeper than ${MAX_JSON_DEPTH} levels`);

@@ -1,7 +1,7 @@
 import type { StackFrame } from '../model/model.js';
 
 const FRAME = /^ {4}at (?:async )?(.*?)(?: \{)?$/gm;
-/** The last two are Quorate itself when it runs from a checkout. */
+/** Files that are not the user's code. The last two patterns match a checkout of Quorate itself. */
 const NOT_USER_FILE =
   /^(?:node:|internal[\\/]|ext:|bun:|wasm:|eval at )|[\\/]node_modules[\\/]|\/dist\/src\/worker\/|\/dist\/(?:bin|lib)\/(?:quorate|handler-thread|[a-z-]+-[A-Z0-9]{8})\.c?js$/;
 
@@ -19,6 +19,7 @@ function parseFrame(call: string): StackFrame {
   const position = /:(\d{1,9})(?::(\d{1,9}))?$/.exec(location);
   const file = location.slice(0, position?.index);
   const [, line, column] = position ?? [];
+
   return {
     functionName: open < 0 ? '' : call.slice(0, open),
     file,

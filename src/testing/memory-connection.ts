@@ -9,8 +9,8 @@ export interface MemoryConnection extends ConnectionPort {
 }
 
 /**
- * Connects a client or worker to the manager as an embedded agent's client is connected, but
- * without a thread between them. `onCall` sees each call but long polls.
+ * Connects a client or worker to the manager in the same way as an embedded agent's client, but
+ * without a thread between them. `onCall` sees every call except long polls.
  */
 export function connectInMemory(
   { local, workerRequests }: MemoryManager,

@@ -1,6 +1,8 @@
 import type { Device, DeviceRecord, ReadView } from '../../storage/device.js';
 
-/** By key as latin1 text, which sorts like its bytes. */
+/**
+ * The records of the disk. Keys are latin1 strings, which sort in the same order as their bytes.
+ */
 type Records = Map<string, Uint8Array>;
 const toText = (key: Uint8Array): string => Buffer.from(key).toString('latin1');
 
@@ -10,6 +12,7 @@ export function createMemoryDevice(): Device {
   const views = new WeakMap<ReadView, Records>();
   const read = (view: ReadView | null): Records => (view && views.get(view)) ?? current;
   const done = async (): Promise<void> => {};
+
   return {
     identityBytes: null,
     slots: [null, null],

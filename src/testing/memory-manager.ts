@@ -63,6 +63,7 @@ export async function startMemoryManager(clock: Clock, logger: Logger): Promise<
     minVoters: 0,
     managers: [{ id, name, ...at, labels: {}, votes: true, key: name, replaces: 0 }],
   });
+
   const shared = { config: CONFIG, clock, random: systemRandom, logger };
   const replica = new Replica({
     ...shared,
@@ -80,6 +81,7 @@ export async function startMemoryManager(clock: Clock, logger: Logger): Promise<
     },
   });
   await replica.start();
+
   const workerRequests = new WorkerRequests(clock);
   const call = { call: unreachable, watch: unreachable, async close() {} };
   const handlers = createHandlers({
@@ -89,6 +91,7 @@ export async function startMemoryManager(clock: Clock, logger: Logger): Promise<
     workerRequests,
     version: packageVersion(),
   });
+
   const { work } = replica;
   const { maxBodyBytes } = CONFIG.limits;
   const local = new LocalServer({

@@ -38,10 +38,10 @@ const HOUSEKEEPING_MS = 5000;
 const STEP_SHARE = 0.25;
 /** Client timers at least this long only guard against lost calls, which cannot happen here. */
 const CLIENT_WATCH_MS = 500;
-/** The same on every machine. */
+/** The capacity of a worker is fixed, so that tests behave the same on every machine. */
 const CAPACITY = { cpuMillis: 64_000, memoryMiB: 262_144 };
 
-/** How many of each are under way in one attempt. */
+/** How many handlers, steps, sleeps and backoffs are in progress in one attempt. */
 type Activity = Record<'handlers' | 'steps' | 'sleeps' | 'backoffs', number>;
 
 /** Starts a cluster in this process: the real manager and workers, without ports or files. */
@@ -58,10 +58,12 @@ export async function createTestCluster<HandlerMap extends Handlers = Handlers>(
   const handlerWaitMs = parseDurationOption('handlerWait', handlerWait);
   const date = new Date(now).getTime();
   if (!(date >= 0)) throw new QuorateError('invalidRequest', `now: expected a date, got ${now}`);
+
   const clock = new VirtualClock(date);
   const logger = toLogger(options.logger ?? silentLogger);
   const manager = await startMemoryManager(clock.withLazyTimers(HOUSEKEEPING_MS), logger);
   await clock.idle();
+
   const cluster = new TestCluster<HandlerMap>(manager, clock, logger, handlerWaitMs);
   if (handlers !== undefined) await cluster.startWorker({ handlers });
   return cluster;
@@ -135,6 +137,7 @@ export class TestCluster<HandlerMap extends Handlers = Handlers> {
         'invalidRequest',
         'handlers: a test cluster has no threads. Import the module, and pass its handlers',
       );
+
     const worker: Worker = new Worker({
       nodeId: `worker-${this.workers.length + 1}`,
       ...options,
@@ -148,6 +151,7 @@ export class TestCluster<HandlerMap extends Handlers = Handlers> {
       clock: this.#clock,
       logger: this.#logger,
     });
+
     const close = worker.close.bind(worker);
     worker.close = (closeOptions) => {
       const closing = close(closeOptions);
@@ -156,6 +160,7 @@ export class TestCluster<HandlerMap extends Handlers = Handlers> {
         void this.#settle().then(() => this.#runUntil(closing, () => this.#runControllers()));
       return closing;
     };
+
     this.workers.push(worker);
     await worker.start();
     await this.#clock.idle();
@@ -172,6 +177,7 @@ export class TestCluster<HandlerMap extends Handlers = Handlers> {
     if (!Number.isFinite(end)) throw new QuorateError('invalidRequest', 'duration: must be finite');
     if (this.#closing !== null)
       throw new QuorateError('shuttingDown', 'the test cluster is closed');
+
     await this.#settle();
     while (clock.nowMs() < end) {
       clock.move(Math.min(end - clock.nowMs(), this.#getStepMs()));
@@ -219,12 +225,14 @@ export class TestCluster<HandlerMap extends Handlers = Handlers> {
     const node = worker && replica.state.nodes.get(nodeId(worker.nodeId));
     if (node === undefined)
       throw new QuorateError('nodeNotFound', 'there is no such worker to lose: start it first');
+
     const reason = 'the test ordered it';
     const target = { nodeId: node.id, session: node.session };
     const items = [...(isFree ? node.assigned.values() : [])].map(
       ({ id, status: { epoch } }) =>
         ({ taskId: id, epoch, state: 'released', result: NO_RESULT, rejected: true }) as const,
     );
+
     await replica.propose(
       [
         { type: 'report', ...target, items },
@@ -251,6 +259,7 @@ export class TestCluster<HandlerMap extends Handlers = Handlers> {
       await this.#runUntil(worker.close({ timeout: 0, stopTimeout: 0 }));
     await this.#runUntil(this.#manager.replica.stop());
     this.#clock.close();
+
     if (this.#faults.length > 0)
       throw new Error(
         `loseWorkerAfter('${this.#faults[0]}') had no effect: that handler did not return`,
@@ -267,7 +276,7 @@ export class TestCluster<HandlerMap extends Handlers = Handlers> {
     return connection;
   }
 
-  /** Fires timers only if `promise` does not settle without them. */
+  /** Waits for `promise`, and moves the clock only if the promise cannot settle without timers. */
   async #runUntil(promise: Promise<unknown>, onMoved?: () => void): Promise<void> {
     let settled = false;
     void Promise.allSettled([promise]).then(() => {
@@ -290,12 +299,14 @@ export class TestCluster<HandlerMap extends Handlers = Handlers> {
         }
         return value;
       };
+
       const trackedStep: typeof step = (name, body, options) =>
         step(
           name,
           (context) => this.#track('steps', () => runBody(body, context)),
           options,
         ) as never;
+
       return this.#track('handlers', async () => {
         const result = await next({ step: trackedStep });
         const fault = this.#faults.indexOf(handler);
@@ -308,10 +319,14 @@ export class TestCluster<HandlerMap extends Handlers = Handlers> {
     };
   }
 
-  /** The clock waits for an attempt, unless its handler or each of its running steps is in `sleep` or a backoff. */
+  /**
+   * Counts `work` as an activity of the current attempt. The clock waits for an attempt, unless the
+   * handler, or each of its running steps, is in `sleep` or in a backoff.
+   */
   async #track<Value>(kind: keyof Activity, work: () => Promise<Value>): Promise<Value> {
     const owner = getCurrentOwner();
     if (owner === null) return work();
+
     const activity = this.#activities.get(owner.epoch) ?? {
       handlers: 0,
       steps: 0,
@@ -319,6 +334,7 @@ export class TestCluster<HandlerMap extends Handlers = Handlers> {
       backoffs: 0,
     };
     this.#activities.set(owner.epoch, activity);
+
     const count = (change: number): void => {
       activity[kind] += change;
       if (Math.max(activity.handlers, activity.steps) > activity.sleeps + activity.backoffs)
@@ -330,6 +346,7 @@ export class TestCluster<HandlerMap extends Handlers = Handlers> {
       activity.backoffs = Number(isIdle);
       count(0);
     };
+
     count(1);
     try {
       return await work();
@@ -368,10 +385,12 @@ export class TestCluster<HandlerMap extends Handlers = Handlers> {
     for (;;) {
       this.#runControllers();
       await clock.idle();
+
       const busy = [...this.#busy];
       const { revision } = replica.state;
       if (busy.length === 0 && revision === this.#lastChange.revision) return;
       this.#lastChange = { revision, at: clock.nowMs() };
+
       if (busy.length > 0)
         await clock.waitReally(Promise.all(busy.map(([, { done }]) => done)), this.#handlerWaitMs);
       for (const [epoch, waited] of busy)

@@ -4,7 +4,7 @@ import type { Clock, Timer } from '../shared/clock.js';
 interface VirtualTimer {
   readonly at: number;
   readonly call: () => void;
-  /** `advance` does not stop for it, so it can fire late. */
+  /** `advance` does not stop the clock at a lazy timer, so such a timer can fire late. */
   readonly lazy: boolean;
 }
 

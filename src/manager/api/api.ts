@@ -37,7 +37,7 @@ export type ApiHandlers = {
   ) => Promise<AsyncIterable<Uint8Array>>;
 };
 
-/** Gives the handlers of some routes their types. handlers/handlers.ts needs one for every route. */
+/** Gives a group of handlers their types. handlers/handlers.ts needs a handler for every route. */
 export const implement = <Name extends keyof ApiHandlers>(
   handlers: Pick<ApiHandlers, Name>,
 ): Pick<ApiHandlers, Name> => handlers;

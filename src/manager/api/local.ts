@@ -32,7 +32,7 @@ export interface LocalServerOptions {
 
 const STREAM_ENDED = problem('shuttingDown', 'the stream has ended');
 
-/** A call until its last response. Like an HTTP response, it emits `close` then. */
+/** A call in progress. Like an HTTP response, it emits `close` after its last response. */
 class OpenCall extends EventEmitter implements CallContext {
   readonly forwarded = false;
   readonly request: LocalCall;
@@ -48,7 +48,7 @@ class OpenCall extends EventEmitter implements CallContext {
     this.respond = respond;
   }
 
-  /** Whether it is a long poll or a stream. Only those use the signal. */
+  /** Whether the call is a long poll or a stream. Only those calls use the signal. */
   get isLongLived(): boolean {
     return this.#controller !== null;
   }
@@ -91,6 +91,7 @@ export class LocalServer {
       this.#reauthorization ??= reauthorizePeriodically(clock, this.#open, (call) =>
         this.#reauthorize(call),
       );
+
     const calls = new Map<number, OpenCall>();
     return (request) => {
       const { id } = request;
@@ -105,6 +106,7 @@ export class LocalServer {
         void this.#admit(call);
         return;
       }
+
       const call = calls.get(id);
       if (request.type === 'cancel') call?.end(null);
       else if (call === undefined) respond({ id, problem: STREAM_ENDED });
@@ -139,6 +141,7 @@ export class LocalServer {
       const admitted = this.#authorize(call);
       call.caller = admitted instanceof Promise ? await admitted : admitted;
       if (call.destroyed) return;
+
       const request = { body: this.#holdBody(call) as unknown };
       const workClass = classifyRoute(routes[call.request.route]);
       parseInTurn(this.#options.work, workClass, request, call, (error) => {
@@ -156,6 +159,7 @@ export class LocalServer {
     const bytes = Buffer.from(call.request.body);
     const { length } = bytes;
     if (length > bodies.maxBodyBytes) throw bodyTooLarge(bodies.maxBodyBytes);
+
     if (length >= MIN_HELD_BYTES) {
       const rejection = bodies.hold(length);
       if (rejection !== null) throw rejection;
@@ -169,6 +173,7 @@ export class LocalServer {
     const { id, route, params, query } = call.request;
     const handle = handlers[route] as (input: unknown, context: CallContext) => Promise<unknown>;
     const startedAt = clock.nowMs();
+
     try {
       queryCoercion(contracts[route].query)(query);
       const response = await handle(getInputParser(route)({ params, query, body }), call);

@@ -68,14 +68,15 @@ export class Authorizer {
     this.#timer.cancel();
   }
 
-  /** Whether a request on this connection was allowed. */
+  /** Whether an earlier request on this connection has been authorized. */
   knows(socket: Socket): boolean {
     return this.#known.has(socket);
   }
 
   /**
-   * Returns the caller. Throws a QuorateError, or rejects with it after reading the latest state.
-   * `socket` is null for a call within the process.
+   * Returns the caller, or throws a QuorateError. If the latest state must be read first, for
+   * example because the token is unknown, the result is a promise, which may reject with that
+   * error. `socket` is null for a call within the process.
    */
   admit(
     rule: AccessRule,
@@ -83,6 +84,7 @@ export class Authorizer {
     socket: Socket | null,
   ): Caller | Promise<Caller> {
     if (rule.role === 'anybody') return ANONYMOUS;
+
     const caller = this.#authenticate(rule, authorization, socket);
     const accept = (known: Caller): Caller => {
       if (socket !== null) this.#known.add(socket);
@@ -105,6 +107,7 @@ export class Authorizer {
     if (certified instanceof Promise)
       return certified.then((caller) => this.#requireRole(requiredRole, this.#withScope(caller)));
     if (certified !== null) return this.#requireRole(requiredRole, this.#withScope(certified));
+
     if (
       keyring === null &&
       requiredRole === 'manager' &&
@@ -117,6 +120,7 @@ export class Authorizer {
         'tokenMissing',
         `this manager requires a token: ${TOKEN_HINT}; over HTTP the header authorization: Bearer TOKEN`,
       );
+
     const known = this.#lookUp(authorization);
     return known !== null
       ? this.#requireRole(requiredRole, known)
@@ -145,6 +149,7 @@ export class Authorizer {
 
   #requireRole(requiredRole: RequiredRole, caller: Caller): Caller {
     if (!allows(caller.role, requiredRole)) throw permissionDenied(caller, requiredRole);
+
     const { clock, replica, ring: keyring } = this.#options;
     if (
       requiredRole === 'worker' &&
@@ -156,6 +161,7 @@ export class Authorizer {
         'permissionDenied',
         `join token ${caller.name} only obtains a certificate (POST /v1/certificates): connect with that certificate. ${PROXY_HINT}`,
       );
+
     // Workers are exempt: their connections must stay open for the next leader.
     if (
       requiredRole !== 'metrics' &&
@@ -179,8 +185,10 @@ export class Authorizer {
       if (this.#isValid(found.token)) return found.caller;
       this.#cache.delete(authorization);
     }
+
     const login = parseLogin(authorization);
     if (login !== null) return this.#lookUpLogin(login.tokenId, login.hash, authorization);
+
     const parsed = this.#parse(authorization);
     const { console } = this.#options;
     const token =
@@ -240,11 +248,13 @@ export class Authorizer {
     await replica.read();
     const caller = this.#lookUp(authorization);
     if (caller !== null) return caller;
+
     if (parseLogin(authorization) !== null)
       throw new QuorateError(
         'tokenInvalid',
         'this login has ended: log in again with a valid token',
       );
+
     const { id, role } = this.#parse(authorization);
     if (this.#options.isPending(id))
       throw new QuorateError(

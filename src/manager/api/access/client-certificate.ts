@@ -15,14 +15,17 @@ import { wasRemoved } from '../../members/address-book.js';
 import type { Replica } from '../../replica/replica.js';
 import type { Caller } from './roles.js';
 
-/** PERF: parsed once per connection. Its validity can change, so that is not cached. */
+/**
+ * A client's certificate. PERF: the certificate is parsed once per connection. Whether it is valid
+ * can change, so its validity is not cached.
+ */
 interface PeerCertificate {
   readonly x509: X509Certificate;
   /** null if the certificate names no holder in this cluster. */
   readonly caller: Caller | null;
   readonly notBefore: number;
   readonly notAfter: number;
-  /** The certificate of the CA that signed it, or null until that is found. */
+  /** The certificate of the CA that signed this certificate, or null until that CA is found. */
   issuer: string | null;
 }
 
@@ -54,11 +57,13 @@ export class CertificateVerifier {
   ): Caller | Promise<Caller> | null {
     if (authorization?.startsWith(FORWARDED_SCHEME) === false || !(socket instanceof TLSSocket))
       return null;
+
     const certificate = this.#certificateOn(socket);
     if (certificate === null) return null;
     const holder = certificate.caller;
     if (holder === null || (!socket.authorized && !this.#isTrusted(certificate)))
       throw this.#untrusted();
+
     const caller =
       authorization === undefined
         ? holder
@@ -66,6 +71,7 @@ export class CertificateVerifier {
           ? parseForwardedCaller(authorization)
           : null;
     if (caller === null) return null;
+
     const { clock, replica } = this.#options;
     const nowMs = clock.wallMs();
     if (
@@ -100,7 +106,10 @@ export class CertificateVerifier {
     return certificate;
   }
 
-  /** Requires the CA's own signature: the handshake may be outdated, and allows intermediates. */
+  /**
+   * Whether a trusted CA has signed the certificate directly. The TLS handshake does not prove
+   * this, because the CAs may have changed since then, and the handshake accepts intermediate CAs.
+   */
   #isTrusted(peer: PeerCertificate): boolean {
     const cas = getTrustedCas(this.#options.replica, this.#options.ring);
     peer.issuer ??=
@@ -124,6 +133,7 @@ export class CertificateVerifier {
       return ownsNode(replica.state, nodeId(boundTo), { tokenId: token, key })
         ? null
         : certificateRevoked(boundTo);
+
     const id = serverId(Number(boundTo));
     if (replica.members.entry(id) !== null) return null;
     const status = wasRemoved(replica.members.book, id) ? 'was removed from' : 'is not a member of';
@@ -141,11 +151,13 @@ function parse(x509: X509Certificate, { config, members }: Replica): PeerCertifi
     notAfter: Date.parse(x509.validTo),
     issuer: null,
   };
+
   const holder = parseCertificateSubject(x509.subjectAltName);
   if (holder?.clusterId !== config.clusterId) return { ...facts, caller: null };
   const { kind, name, token } = holder;
   // A manager's certificate has its server id.
   const member = kind === 'manager' ? members.entry(serverId(Number(name))) : null;
+
   const caller: Caller = {
     name: `${kind} ${member?.name ?? name}`,
     role: kind,
@@ -164,7 +176,7 @@ export const certificateRevoked = (node: string): QuorateError =>
     `the certificate of node ${node} is no longer valid: its join token was revoked, or the node was removed or has a new worker. Join again with a valid token`,
   );
 
-/** The CAs in the state. A new cluster has none there yet, and uses the keyring's. */
+/** Returns the CAs in the state, or those of the keyring while a new cluster has stored none. */
 export const getTrustedCas = (
   replica: Replica,
   keyring: Keyring | null | undefined,
@@ -197,8 +209,8 @@ function parseForwardedCaller(authorization: string): Caller | null {
 }
 
 /**
- * Returns an error if a manager forwards a call in the name of another manager. It could otherwise
- * obtain that manager's certificate, and so keep access after its own removal.
+ * Returns an error if a manager forwards a call in the name of another manager. The forwarder could
+ * otherwise obtain the other manager's certificate, and so keep access after being removed.
  */
 const checkForwarder = (holder: Caller, caller: Caller): QuorateError | null =>
   caller.role === 'manager' && caller.boundTo !== holder.boundTo

@@ -26,8 +26,9 @@ const findCallingAgent = (state: ClusterState, caller: Caller | null | undefined
 
 /**
  * The credential with which a registration claims its node's name, or null if it claims nothing.
- * Without TLS an agent registers as an admin, who needs no claim. It makes one anyway, because
- * otherwise any worker could take its node while it is down, and its volumes would be missing.
+ * Without TLS an agent registers as an admin, who needs no claim. The agent makes a claim anyway.
+ * Otherwise any worker could take the node while the agent is down, and the node's volumes would be
+ * missing.
  */
 export function toClaim(
   state: ClusterState,
@@ -43,8 +44,9 @@ export function toClaim(
 }
 
 /**
- * Throws if a worker that starts wants the node of an agent. This covers the workers that a claim
- * does not stop: those with an admin token, and those that have borrowed the agent's own token.
+ * Throws if a starting worker asks for the node of an agent. The agent's claim does not stop every
+ * worker, so this check covers the rest: workers with an admin token, and workers that have
+ * borrowed the agent's own token.
  */
 export function refuseAgentNode(
   state: ClusterState,
@@ -58,14 +60,16 @@ export function refuseAgentNode(
     (servedBy !== null && servedBy === parseWorkerId(body.incarnation))
   )
     return;
+
   const callingAgent = findCallingAgent(state, caller);
   if (toWorkerCredential(caller) === null) {
     const agent = findOwningAgent(state, nodeId);
     if (agent !== undefined && (agent !== callingAgent || body.agent === false))
       throw agentNodeError(nodeId, agent);
   }
-  // With TLS, the owner's token does not show whether the agent or a borrower has the name. A
-  // borrower that has volumes keeps the name under which the cluster knows them.
+  // With TLS, the owner's token does not show whether the name belongs to the agent or to a worker
+  // that borrowed the agent's token. If such a worker has volumes, it may keep the name, because
+  // the cluster knows its volumes under that name.
   else if (body.agent === false && callingAgent === nodeId && !body.volumes?.length)
     throw agentNodeError(nodeId, callingAgent);
 }
@@ -79,6 +83,7 @@ const agentNodeError = (nodeId: string, agent: string): QuorateError =>
 /** The error for a rejected node claim. Has `retryAfterMs` if the name may become free soon. */
 export function ownershipError(replica: Replica, outcome: ClaimRejection): QuorateError {
   if (outcome.code === 'credentialRevoked') return certificateRevoked(outcome.nodeId);
+
   const { nodeId, reason } = outcome;
   const agent = findOwningAgent(replica.state, nodeId);
   if (reason === 'otherToken' && agent !== undefined) return agentNodeError(nodeId, agent);
@@ -87,8 +92,9 @@ export function ownershipError(replica: Replica, outcome: ClaimRejection): Quora
       'nodeConflict',
       `node ${nodeId} joined with another token: use another name, or free this one with quorate nodes remove ${nodeId}`,
     );
-  // If the name has no owner and needs one, the connected worker has just been revoked, and is no
-  // conflict.
+
+  // A connected worker must own its node's name, unless the worker is an admin. If the name has no
+  // owner, the worker's credential has just been revoked, so the name will soon be free.
   const watch = replica.leadership?.watches.get(nodeId);
   if (watch !== undefined && (watch.isOfAdmin || replica.state.access.nodeOwners.has(nodeId)))
     return new QuorateError(

@@ -4,7 +4,10 @@ import type { Replica } from '../../replica/replica.js';
 import { certificateRevoked } from './client-certificate.js';
 import type { Caller } from './roles.js';
 
-/** What the owner of a node has in place of a key's fingerprint. The prefix keeps the two apart. */
+/**
+ * Hashes the secret of a node token. The record of the node's owner stores this hash where it would
+ * otherwise store the fingerprint of a certificate's key. The prefix tells the two apart.
+ */
 export const toNodeKey = (secret: string): string =>
   `token-${createHash('sha256').update(secret).digest('base64url')}`;
 
@@ -20,6 +23,7 @@ export function authenticateNode(
   if (match === null) return null;
   const node = match[1] as NodeId;
   const key = toNodeKey(match[2] as string);
+
   const find = (): Caller | null => {
     const owner = replica.state.access.nodeOwners.get(node);
     if (owner?.key !== key) return null;

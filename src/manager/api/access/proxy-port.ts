@@ -3,7 +3,7 @@ import { routes } from '../../../protocol/routes.js';
 import type { AccessRule, Admission } from './authorizer.js';
 import type { Caller } from './roles.js';
 
-/** The further rules of the port for proxies, which anybody on the internet may reach. */
+/** Adds stricter rules for the proxy port, which anybody on the internet may be able to reach. */
 export function restrictToProxyPort(authorizer: Admission): Admission {
   return {
     knows: (socket) => authorizer.knows(socket),

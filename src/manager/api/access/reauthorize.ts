@@ -24,11 +24,13 @@ export function reauthorizePeriodically<Item>(
       inProgress.add(item);
       void check(item).then(() => inProgress.delete(item));
     }
+
     timer =
       remaining.length === 0
         ? atNextPeriod(clock, INTERVAL_MS, sweep)
         : clock.after(BATCH_PAUSE_MS, sweep);
   };
+
   let timer = atNextPeriod(clock, INTERVAL_MS, sweep);
   return { cancel: () => timer.cancel() };
 }

@@ -8,13 +8,13 @@ import type { TaskRequest } from '../../../protocol/schemas/tasks.js';
 export interface Caller extends Rights {
   /** The name of the token, or the owner of the certificate. */
   readonly name: string;
-  /** The node id or server id in its certificate. Null for a caller with a token. */
+  /** The node id or server id in the caller's certificate. Null for a caller with a token. */
   readonly boundTo: string | null;
-  /** The id of its token, or of the one that obtained its certificate. Empty if none. */
+  /** The id of the caller's token, or of the token that obtained its certificate. May be empty. */
   readonly token: string;
-  /** The fingerprint of the key in its certificate. Absent for a caller with a token. */
+  /** The fingerprint of the key in the caller's certificate. Absent for a caller with a token. */
   readonly key?: string;
-  /** The header with which a follower forwards its call to the leader. */
+  /** The header with which a follower forwards this caller's requests to the leader. */
   readonly authorization: string | null;
 }
 
@@ -26,7 +26,7 @@ export const ANONYMOUS: Caller = {
   authorization: null,
 };
 
-/** Why the caller may not submit this, or null. */
+/** Returns the reason why the caller may not submit this task, or null if the caller may. */
 export function checkRunPermission(request: TaskRequest, caller: Caller | null): string | null {
   if (caller === null) return null;
   const { run, queue = '', volumes } = request;
@@ -36,7 +36,10 @@ export function checkRunPermission(request: TaskRequest, caller: Caller | null):
   return `token ${caller.name} has the role ${caller.role}, which submits tasks for handlers; programs and containers need execute`;
 }
 
-/** A proxy that all teams share may take its routes from labels. Returns the refusal, or null. */
+/**
+ * A reverse proxy that all teams share may read its routes from container labels, so a caller who
+ * is limited to queues must not set such labels. Returns the reason for a refusal, or null.
+ */
 export function checkContainerLabels(
   { containerLabels = {} }: { readonly type: string; readonly containerLabels?: object },
   caller: Caller | null,
@@ -87,6 +90,7 @@ export function redactFor<View extends Pick<TaskSnapshot, 'run' | 'tokenId'>>(
     (tokenId !== '' && caller.token === tokenId)
   )
     return task;
+
   const env = Object.fromEntries(Object.keys(run.env).map((name) => [name, HIDDEN]));
   return { ...task, run: { ...run, env } };
 }

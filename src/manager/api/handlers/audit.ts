@@ -35,6 +35,7 @@ export function auditHandlers({ replica }: HandlersOptions) {
   return implement({
     listAuditEvents: async ({ query }, { caller }) => {
       await untilConsistent(replica, query.consistency);
+
       const offset = parseCursor(replica, query.cursor);
       const { events, next } = readEventPage(
         replica,
@@ -42,6 +43,7 @@ export function auditHandlers({ replica }: HandlersOptions) {
         caller ?? null,
         offset === null ? END : parsePosition(offset),
       );
+
       return {
         events: events.map((event) => toEventView(replica.state, event, caller ?? null)),
         cursor: formatCursor(replica, next),
@@ -59,7 +61,10 @@ interface Page {
   readonly next: string | null;
 }
 
-/** Events before a position. Beyond the full log, continues with the longer-lived user events. */
+/**
+ * Reads a page of the events before a position. The events of users are kept for longer than the
+ * full log, so the page continues with those events when the full log is exhausted.
+ */
 function readEventPage(
   { state, finished }: Replica,
   query: QueryOf<'listAuditEvents'>,
@@ -70,12 +75,14 @@ function readEventPage(
   const { limit = DEFAULT_PAGE_SIZE, of } = query;
   const sinceMs = toClusterTime(state.clockSegments, query.since ?? 0);
   const filter = toEventFilter(query);
+
   const events: Event[] = [];
   let position = before;
   let cost = 0;
   for (const log of of === 'users' ? [users] : [all, users]) {
     // Skip events that are in both logs, because they were returned from the first.
     if (log === users && of !== 'users' && isBefore(all.begin, position)) position = all.begin;
+
     for (
       let number = findEventPack(log, position.revision, finished);
       number >= log.first;
@@ -84,6 +91,7 @@ function readEventPage(
       const pack = log.pack(number, finished);
       if (pack === null) continue;
       if (cost >= MAX_PAGE_COST) return { events, next: formatPosition(position) };
+
       // No pack is skipped for a scoped caller, or the cursor would reveal what other queues
       // contain.
       const found =
@@ -91,6 +99,7 @@ function readEventPage(
           ? new EventReader().read(pack)
           : [];
       cost += 1 + found.length / 1000;
+
       for (let index = found.length - 1; index >= 0; index--) {
         const event = found[index] as Event;
         if (!isBefore(event, position)) continue;
@@ -99,6 +108,7 @@ function readEventPage(
         events.push(event);
         if (events.length >= limit) return { events, next: formatPosition(event) };
       }
+
       const head = readEventPackHeader(pack);
       if (head.at < sinceMs) return { events, next: null };
       if (isBefore({ revision: head.revision, index: 0 }, position))
@@ -157,7 +167,9 @@ function toCommand({ before, actor }: Event, caller: Caller | null): string[] {
   return seesAll ? words : words.slice(0, 2).fill(HIDDEN, 1);
 }
 
-/** Only admins see events of tokens and CAs, as in their lists. */
+/**
+ * Whether the caller may see the event. Like the lists of tokens and CAs, their events need admin.
+ */
 export function mayRead(caller: Caller | null, { kind, queue, otherQueues }: Event): boolean {
   if (caller?.queues !== undefined) {
     const isVisible = (name: string): boolean => inScope(caller.queues, name);

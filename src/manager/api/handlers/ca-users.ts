@@ -6,23 +6,27 @@ import type { Replica } from '../../replica/replica.js';
 const WORKERS_FOLLOW_MS = 2 * 3_600_000;
 const MAX_NAMED = 5;
 
-/** Describes who may be locked out if the older CAs are removed. It is empty if nobody would be. */
+/** Describes who may be locked out if the older CAs are removed. Empty if nobody would be. */
 export function listOldCaUsers(replica: Replica): string[] {
   const { access, nodes } = replica.state;
   const newest = access.cas.at(-1);
   if (newest === undefined || access.cas.length === 1) return [];
+
   const rotatedAt = Date.parse(new X509Certificate(newest.certificate).validFrom) + BACKDATE_MS;
   const nowMs = replica.dateMs();
+
   const silent = replica.members.managers.filter(
     ({ id }) => replica.membership.health.silentMs(id) > 0,
   );
   const behind = [...nodes.values()].filter(
     ({ state }) => state === 'lost' || nowMs < rotatedAt + WORKERS_FOLLOW_MS,
   );
-  // Workers use their certificates, and a revocation would lock them out. Agents replace their tokens.
+  // Two kinds of token are not listed. Workers use their certificates, and revoking their join
+  // tokens would lock them out. Agents replace their own tokens.
   const tokens = [...access.tokens.values()]
     .filter(({ role, manager }) => role !== 'worker' && manager === undefined)
     .filter(({ createdAt, expiresAt }) => createdAt < rotatedAt && (expiresAt ?? nowMs) >= nowMs);
+
   const users = {
     'managers that are down (start them)': silent.map(({ name }) => name),
     'nodes (let them run until two hours after the rotation)': behind.map(({ id }) => id),

@@ -52,6 +52,7 @@ export function certificateHandlers({
       );
     return ca;
   };
+
   return implement({
     getCa: async () => toResponse(getTrustedCas(replica, keyring)),
 
@@ -62,6 +63,7 @@ export function certificateHandlers({
           'this manager requires no tokens, so it issues no certificates',
         );
       requireOwnIdentity(caller, body);
+
       if (signing.waiting >= MAX_WAITING)
         throw new QuorateError(
           'overloaded',
@@ -70,6 +72,7 @@ export function certificateHandlers({
         );
       await signing.wait();
       if (!replica.leadershipConfirmed) await replica.read();
+
       const { kind, name, publicKey, hosts = [] } = body;
       const key = requestedKey(publicKey);
       if (kind === 'manager') requireMember(replica, caller, body);
@@ -80,6 +83,7 @@ export function certificateHandlers({
           'this cluster is new, and can issue certificates in a moment',
           200,
         );
+
       const ca = newest();
       const worker = kind === 'worker' ? workerClaim(replica, caller, name, key) : null;
       const holder = { clusterId: config.clusterId, kind, name, token: worker?.tokenId ?? '' };
@@ -89,6 +93,7 @@ export function certificateHandlers({
         hosts: kind === 'manager' ? hosts : [],
         nowMs: clock.wallMs(),
       });
+
       // The certificate leaves this manager only after it is committed to the audit log.
       const id = `${kind}/${name}/${new X509Certificate(certificate).serialNumber}`;
       await proposeOrThrow(
@@ -107,6 +112,7 @@ export function certificateHandlers({
           'this manager requires no tokens: connect without one',
         );
       requireOwnIdentity(caller, { kind: 'worker', name });
+
       if (!replica.leadershipConfirmed) await replica.read();
       const worker = workerClaim(replica, caller, name, toNodeKey(secret));
       const id = `worker/${name}/node-token`;
@@ -147,6 +153,7 @@ export function certificateHandlers({
           'caInUse',
           `an older CA may still be needed by ${users.join('; and by ')}. To lock them out, use force`,
         );
+
       await proposeOrThrow(replica, { type: 'pruneCa' }, caller);
       return toResponse(cas());
     },
@@ -161,7 +168,7 @@ export function certificateHandlers({
   });
 }
 
-/** A join token obtains certificates only for its role, and only the owner can renew one. */
+/** A join token obtains certificates only for its role. Only its owner can renew a certificate. */
 function requireOwnIdentity(
   caller: Caller,
   { kind, name }: Pick<CertificateBody, 'kind' | 'name'>,
@@ -183,8 +190,9 @@ function requestedKey(publicKey: string): string {
 }
 
 /**
- * Throws unless the caller is this manager itself, by certificate or join secret. Even an admin
- * token is not enough, because the certificate would outlive the token under another's name.
+ * Throws unless the caller proves, by certificate or join secret, that it is the named manager.
+ * Even an admin token is not enough, because its holder would gain a certificate that outlives the
+ * token and bears somebody else's name.
  */
 function requireMember(
   replica: Replica,
@@ -232,7 +240,7 @@ function workerClaim(replica: Replica, caller: Caller, name: string, key: string
   return claim;
 }
 
-/** The CA in new tokens, or null if the cluster has none. */
+/** The fingerprint of the CA that new tokens refer to, or null if the cluster has no CA. */
 export const newestCaFingerprint = (cas: readonly CertificateAuthority[]): string | null => {
   const newest = cas.at(-1);
   return newest === undefined ? null : computeFingerprint(newest.certificate);

@@ -29,17 +29,20 @@ export function channelHandlers({ replica, notifier }: HandlersOptions) {
     const gate = { option: 'a notification channel', version: RULES.notifications.since };
     throw new QuorateError('upgradeUnfinished', formatTooEarly(gate, replica.state.version));
   };
+
   const getChannel = (name: string): Channel => {
     const channel = replica.state.notifications.channels.get(name);
     if (channel === undefined) throw channelNotFound(name);
     return channel;
   };
+
   const toView = (channel: Channel): ChannelView => {
     const { name, format, include, exclude } = channel;
     const last = notifier?.getLastDelivery(channel) ?? channel.lastDelivery;
     const until = replica.state.notifications.mutedUntil ?? 0;
     const isMuted = format !== 'heartbeat' && until > replica.dateMs();
     const working = isMuted ? 'muted' : 'active';
+
     return {
       name,
       format,
@@ -97,6 +100,7 @@ export function channelHandlers({ replica, notifier }: HandlersOptions) {
         { type: 'note', action: 'testChannel', kind: 'channel', id },
         caller,
       );
+
       const refuse = (error: string) => ({ at: replica.dateMs(), status: null, error });
       if (notifier === undefined) return refuse('a cluster for tests sends no notifications');
       if (!hasTarget(channel))

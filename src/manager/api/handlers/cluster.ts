@@ -60,6 +60,7 @@ export function clusterHandlers(options: HandlersOptions) {
           [],
           'give name, maxStateBytes, maxPayloadStorageBytes or autoCreateVolumes',
         );
+
       const { maxStateBytes = replica.state.settings.maxStateBytes } = body;
       const settings = {
         ...body,
@@ -83,6 +84,7 @@ export function clusterHandlers(options: HandlersOptions) {
           `manager ${name} ${reason}, or remove it, then ask again. Nothing was changed`,
         );
       }
+
       const { number } = replica.state.version;
       // Without a newer version, only audit the request.
       const note: Command = {
@@ -129,7 +131,7 @@ const versionView = ({
   next: next === null ? null : { number: next.number, at: toWallTime(clockSegments, next.at) },
 });
 
-/** repairing: a follower that does not vote now. */
+/** This manager's role. `repairing` means a follower that does not vote until it is repaired. */
 function getRole(replica: Replica, status: RaftStatus): string {
   if (replica.verifier.divergence !== null) return 'diverged';
   if (replica.repair !== null) return 'repairing';
@@ -144,8 +146,10 @@ export function clusterView(options: HandlersOptions, scope: Scope): ClusterView
   const backupStore = scope === undefined && toStoreView(options);
   const status = replica.status();
   const { state } = replica;
+
   const nodes = { ready: 0, draining: 0, lost: 0 };
   for (const node of state.nodes.values()) nodes[node.state] += 1;
+
   const managers = replica.members.managers.filter(hasJoined).map((member) => {
     const progress = status.progress.find(({ server }) => server === member.id);
     const self = member.id === config.serverId;
@@ -156,6 +160,7 @@ export function clusterView(options: HandlersOptions, scope: Scope): ClusterView
           ? 'leader'
           : getFollowerRole(status, member.id);
     const role = self ? getRole(replica, status) : other();
+
     return {
       serverId: member.id,
       name: member.name,
@@ -165,6 +170,7 @@ export function clusterView(options: HandlersOptions, scope: Scope): ClusterView
       active: progress?.recentlyActive ?? (self ? true : null),
     };
   });
+
   return {
     clusterId: config.clusterId,
     ...(replica.state.settings.name === '' ? null : { clusterName: replica.state.settings.name }),

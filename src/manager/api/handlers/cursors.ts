@@ -19,9 +19,11 @@ export function parseCursor(
   ) => QuorateError = cursorExpired,
 ): string | null {
   if (cursor === undefined) return null;
+
   const { timeline } = members.book;
   const ours = formatTimeline(timeline);
   if (cursor.startsWith(`${ours}:`)) return cursor.slice(ours.length + 1);
+
   const [text = ''] = cursor.split(':', 1);
   const theirs = parseTimeline(text);
   if (theirs === null || text === cursor) throw invalidCursor(cursor);

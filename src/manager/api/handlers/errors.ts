@@ -35,7 +35,7 @@ export function superseded(id: string, session: number, node: NodeEntry | undefi
   );
 }
 
-/** Managers of the previous release could not read the option. */
+/** The message for an option that managers of the previous release would be unable to read. */
 export const formatTooEarly = (
   { option, version }: GatedOption,
   { number }: ClusterVersion,

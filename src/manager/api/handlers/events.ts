@@ -20,16 +20,19 @@ const HEARTBEAT_MS = 5000;
 export function eventHandlers({ replica, clock }: HandlersOptions) {
   const cursor = (position: EventPosition): string =>
     formatCursor(replica, formatPosition(position)) as string;
+
   /** PERF: readers at the end of the log get the same events, so the lines are shared. */
   const views = new WeakMap<Event, EventView>();
   const toView = (event: Event, caller: Caller | null): EventView => {
     const cached = views.get(event);
     if (cached !== undefined) return cached;
+
     const view = {
       ...toEventView(replica.state, event, caller),
       cursor: cursor({ revision: event.revision, index: event.index + 1 }),
     };
-    // Not every reader sees the arguments of a command, or the work of other queues.
+    // Do not cache a view that depends on the reader: not every reader may see the arguments of a
+    // command, or the work of other queues.
     if (view.command === undefined && view.preemptedBy === undefined) views.set(event, view);
     return view;
   };
@@ -46,9 +49,11 @@ export function eventHandlers({ replica, clock }: HandlersOptions) {
     const end = (reason: EventsEnd, position: EventPosition): EventLine[] => [
       { type: 'end', reason, cursor: cursor(position) },
     ];
+
     let tail = new EventTail(replica.state.recorder.all, from, filter, replica.finished);
     yield [{ type: 'heartbeat', cursor: cursor(from) }];
     let heartbeatAt = clock.nowMs() + HEARTBEAT_MS;
+
     while (!signal.aborted) {
       await replica.work.yieldStream();
       const { all } = replica.state.recorder;
@@ -58,11 +63,13 @@ export function eventHandlers({ replica, clock }: HandlersOptions) {
         yield end('shuttingDown', tail.position);
         return;
       }
+
       if (!replica.isReplacing) {
         if (tail.isTruncated) {
           yield end('compacted', all.begin);
           return;
         }
+
         const found = tail
           .next(BATCH_SIZE)
           .filter((event) => event.at >= sinceMs && mayRead(caller, event));
@@ -73,6 +80,7 @@ export function eventHandlers({ replica, clock }: HandlersOptions) {
           return;
         }
       }
+
       if (clock.nowMs() >= heartbeatAt) {
         yield [{ type: 'heartbeat', cursor: cursor(tail.position) }];
         heartbeatAt = clock.nowMs() + HEARTBEAT_MS;
@@ -101,6 +109,7 @@ function findStart(
     return since === undefined
       ? { revision: revision + 1, index: 0 }
       : positionSince(recorder.all, toClusterTime(clockSegments, since), replica.finished);
+
   const position = parseCursor(replica, after, (timeline, ours, theirs) => {
     const [seen, began] = [parsePosition(theirs), { revision: recorder.timelineStart, index: 0 }];
     const text = `the cursor belongs to timeline ${timeline}, and this is timeline ${ours}: the cluster continued from an older state, so some events that this reader has seen may be undone`;
@@ -109,6 +118,7 @@ function findStart(
       cursor(isBefore(seen, began) ? seen : began),
     );
   });
+
   const from = parsePosition(position as string);
   if (!isBefore(from, begin)) return from;
   throw new CompactedError(

@@ -30,6 +30,7 @@ export async function forward<Name extends JsonRoute>(
   if (context.forwarded || leader === null || leader.id === config.serverId)
     throw replica.noLeader();
   requireForwardable(input.body);
+
   // A long poll: the leader can take this long to respond.
   const waitMs = requireDuration('wait', (input.query as { wait?: number | string }).wait);
   const pending = call.call(leader.api, name, input, {
@@ -39,7 +40,9 @@ export async function forward<Name extends JsonRoute>(
     // Abort a long poll when its caller disconnects. Other calls, such as writes, run to the end.
     ...(waitMs > 0 ? { signal: context.signal } : {}),
   });
-  // The connection to a leader whose machine has died stays open.
+
+  // If the leader's machine dies, the connection stays open and silent. So stop waiting for the
+  // response once another manager has become the leader.
   const result = await new Promise<Awaited<typeof pending>>((resolve, reject) => {
     let wasReplaced = false;
     const check = (): void => {
@@ -50,6 +53,7 @@ export async function forward<Name extends JsonRoute>(
     let timer = clock.after(CHECK_LEADER_MS, check);
     pending.then(resolve, reject).finally(() => timer.cancel());
   });
+
   switch (result.kind) {
     case 'ok':
       return result.response;

@@ -25,12 +25,12 @@ const DEFAULT_LIMIT = 20;
 const MAX_LISTED_TASKS = 5;
 /** Each class costs a scan of the nodes, so a group with more classes is not checked. */
 const MAX_CHECKED_CLASSES = 8;
-/** A ranking looks at about this many due tasks in all, and at two or more of each group. */
+/** A ranking looks at about this many due tasks in total, but at least two for each group. */
 const RANKED_TASKS = 200_000;
-/** After this many groups and tasks, which take about a millisecond, other work runs. */
+/** A ranking pauses for other work after this many groups and tasks, or about a millisecond. */
 const SLICE = 5000;
 
-/** A figure by which groups are ranked, and two that break its ties. */
+/** The figure by which groups are ranked, followed by two figures that break ties. */
 type Rank = readonly [number, number, number];
 const compareRanks = (a: Rank, b: Rank): number => a[0] - b[0] || a[1] - b[1] || a[2] - b[2];
 
@@ -49,10 +49,12 @@ export function groupHandlers({ replica, clock }: HandlersOptions) {
     const { state } = replica;
     const nowMs = replica.clusterMs();
     const best = new Heap<{ name: string; rank: Rank }>((a, b) => compareRanks(a.rank, b.rank) < 0);
-    // The groups change between slices. New ones come last, and must not prolong the search.
+
+    // Groups can be added between slices. New groups come last, and must not prolong the search.
     let left = queue.groups.size;
     const maxTasks = Math.min(MAX_SEARCHED_TASKS, Math.max(2, Math.floor(RANKED_TASKS / left)));
     let work = 0;
+
     for (const group of queue.groups.values()) {
       const { name, due, active } = group;
       const others = active + (queue.retryingByGroup.get(name) ?? 0);
@@ -61,11 +63,13 @@ export function groupHandlers({ replica, clock }: HandlersOptions) {
         best.push({ name, rank });
       if (best.items.length > limit) best.remove();
       if (--left === 0) break;
+
       work += 1 + Math.min(due, maxTasks);
       if (work < SLICE) continue;
       work = 0;
       await yieldLoop();
     }
+
     return [...new Set(best.items.map(({ name }) => name))];
   }
 
@@ -73,10 +77,12 @@ export function groupHandlers({ replica, clock }: HandlersOptions) {
     listGroups: async ({ params: { id }, query }, { caller }) => {
       requireQueueInScope(caller, id);
       await replica.read();
+
       const { group, order = 'wait', limit = DEFAULT_LIMIT } = query;
       const ranked = replica.state.queues.byName.get(id);
       const names =
         group !== undefined ? [group] : ranked ? await rankGroups(ranked, order, limit) : [];
+
       const { state } = replica;
       const queue = state.queues.byName.get(id);
       const rankOf = ({ oldestDueAgeMs, backlog, running, retrying }: GroupView): Rank =>
@@ -99,11 +105,13 @@ function describeGroups(
     state,
     names.flatMap((name) => queue?.groups.get(name) ?? []),
   );
+
   return names.map((name) => {
     const group = queue?.groups.get(name);
     let unfinished = 0;
     for (const { tasks } of group?.lanes.values() ?? []) unfinished += tasks;
     const running = group?.active ?? 0;
+
     return {
       name,
       running,
@@ -125,7 +133,10 @@ function describeGroups(
 
 const getAssignedAt = ({ status }: Task): ClusterTime => status.attempts.at(-1)?.assignedAt ?? 0;
 
-/** What concerns the group itself comes first, because the queue's own view shows the rest. */
+/**
+ * Finds what holds up a group. The group's own limits are reported first, because the view of the
+ * queue already shows the other causes.
+ */
 function findGroupBottleneck(
   state: ClusterState,
   queue: QueueEntry,
@@ -135,10 +146,12 @@ function findGroupBottleneck(
   const halt = queue.halts.get(name)?.first?.halt;
   if (halt !== undefined)
     return { code: 'halted', detail: 'halted at a failed task', taskId: halt.taskId };
+
   const group = queue.groups.get(name);
   if (group === undefined || group.due === 0) return null;
   const own = describeOwnLimit(group, nowMs);
   if (own !== null) return own;
+
   const blocker = findQueueBlocker(state, queue, nowMs);
   if (blocker === null && lacksNode(state, group))
     return { code: 'noSuchNode', detail: 'no node can run its tasks' };

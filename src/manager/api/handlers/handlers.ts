@@ -75,7 +75,8 @@ export function createHandlers(options: HandlersOptions): ApiHandlers {
     ...backupHandlers(options),
     ...backupStoreHandlers(options),
   };
-  // The reader of a stream chooses another manager itself.
+
+  // Streams are never forwarded, because the reader of a stream chooses another manager itself.
   const routed = Object.entries<Route>(routes)
     .filter(([, { stream }]) => stream !== true)
     .map(([name]) => [name, handleOrForward(options, name as JsonRoute, local)]);
@@ -83,8 +84,9 @@ export function createHandlers(options: HandlersOptions): ApiHandlers {
 }
 
 /**
- * Changes are checked against the cluster version, which the first batch of a cluster sets. While
- * the cluster waits for its founders, it takes no commands from callers anyway.
+ * Whether a write must wait for the cluster's first command batch. Writes are checked against the
+ * cluster version, which that batch sets. There is no need to wait while founding managers are
+ * still missing, because the cluster accepts no commands from callers then.
  */
 const awaitsFirstBatch = (replica: Replica): boolean =>
   replica.state.revision === 0 && replica.isLeader && replica.members.book.minVoters === 0;
@@ -100,15 +102,18 @@ function handleOrForward<Name extends JsonRoute>(
     context: CallContext,
   ) => Promise<ResponseOf<Name>>;
   const { where } = routes[name];
+
   return (input: RequestInput<Name>, context: CallContext): Promise<ResponseOf<Name>> => {
     const { replica } = options;
     const { divergence } = replica.verifier;
     if (divergence !== null && where !== 'local') return Promise.reject(divergedError(divergence));
+
     const { consistency, view } = input.query as { consistency?: string; view?: string };
     if (view === 'leader' && !replica.isLeader)
       return forward(options, name, { ...input, query: {} } as typeof input, context).catch(() =>
         handle(input, context),
       );
+
     const stale = consistency === 'stale';
     if (where === 'leader' && isWrite(name) && awaitsFirstBatch(replica))
       return replica.propose([], 0, 'internal').then(() => handle(input, context));

@@ -44,6 +44,7 @@ export function selectNodes(
   const idSign = order === '-id' ? -1 : 1;
   const compare = (a: Position, b: Position): number =>
     (a.value - b.value) * sign || (a.id === b.id ? 0 : a.id < b.id ? -idSign : idSign);
+
   const words = text.toLowerCase().match(/\S+/g) ?? [];
   const start = after === null ? null : parseNodePosition(after);
   const matching = [...nodes].filter((node) => words.length === 0 || hasWords(node, words));

@@ -78,7 +78,7 @@ export interface TaskPageOptions {
   readonly filter: TaskQuery;
   /** A further condition. `read` returns the task with its texts. */
   readonly accepts?: (task: Task, read: () => FullTask) => boolean;
-  /** Receives the matches in place of the page, which then stays empty. */
+  /** If given, this function receives the matching tasks, and the page stays empty. */
   readonly visit?: (task: Task) => void;
   readonly onlyUnfinished?: boolean;
   /** Only the failed tasks of this error group, or the retrying ones if the filter asks for those. */
@@ -99,10 +99,13 @@ export const TIME_SLICE_MS = 5;
 const NO_LIMIT = 0x7fff_ffff;
 
 /**
- * Returns a page of tasks: first unfinished ones by their submit, then finished ones by their end.
- * The order of unfinished tasks comes from the stored records, which the caller has flushed. Their
- * content comes from the current state. A task that finishes or is retried between two pages can
- * appear twice, but never gets lost. `queuedSeq` is the last one whose record is surely on disk.
+ * Returns a page of tasks: first the unfinished tasks, ordered by when they were submitted, and
+ * then the finished tasks, ordered by when they finished.
+ *
+ * The order of unfinished tasks comes from the stored records, which the caller has flushed, but
+ * their content comes from the current state. A task that finishes or is retried between two pages
+ * can appear twice, but is never missed. `queuedSeq` is that of the last task whose record is
+ * certain to be on disk.
  */
 export const readTaskPage = (
   source: ListSource,
@@ -126,6 +129,7 @@ export async function readViewPage<View extends AnyView>(
   const { state, scope, queue } = options.filter;
   if (queue !== null && !inScope(scope, queue))
     return { tasks: [], next: null, lastScannedAt: null };
+
   const position = parseListCursor(cursor, queuedSeq);
   let next: ListCursor | null = position;
   if (position.part === 'unfinished') {
@@ -138,6 +142,7 @@ export async function readViewPage<View extends AnyView>(
       finishedSeq: source.live().finishedSeq,
     };
   }
+
   if (next.part === 'finished')
     next = (
       state === null
@@ -146,6 +151,7 @@ export async function readViewPage<View extends AnyView>(
     )
       ? await scanFinished(source, page, next)
       : null;
+
   // Yield first, because building the response may take longer than the search did.
   await page.yieldIfDue();
   return {
@@ -202,11 +208,13 @@ class Page<View extends AnyView = AnyView> {
   add(task: Task, scanned?: RecordLookup): void {
     this.checked += 1;
     this.lastScannedAt = getTaskTime(task);
+
     const { filter, accepts, fingerprint, visit } = this.options;
     const { readPayload, readTexts } = this.#source;
     const read = (): FullTask => readTexts(task, scanned);
     if (!matches(filter, task, read) || accepts?.(task, read) === false) return;
     if (fingerprint !== undefined && !filter.isRetrying && !isRootFailure(task)) return;
+
     if (filter.text !== null) {
       this.#searchedBytes += expandedBytes(task);
       const full = read();
@@ -215,6 +223,7 @@ class Page<View extends AnyView = AnyView> {
       const compact = compactJson(filter.text);
       if (!isFound(filter.text) && (compact === filter.text || !isFound(compact))) return;
     }
+
     if (fingerprint !== undefined) {
       this.#searchedBytes += expandedBytes(task) + (task.status.result?.output.length ?? 0);
       const failed = withRetryCause(
@@ -223,10 +232,12 @@ class Page<View extends AnyView = AnyView> {
       );
       if (getFingerprint(failed) !== fingerprint) return;
     }
+
     if (visit !== undefined) {
       visit(task);
       return;
     }
+
     const view = this.#toView(read(), readPayload);
     this.tasks.push(view);
     this.#shown?.add(view.id);
@@ -250,6 +261,7 @@ async function scanUnfinished(
   const newest = order === 'newest';
   const after = newest && position.seq === 0 ? Number.MAX_SAFE_INTEGER : position.seq;
   const cursorAfter = (seq: number): ListCursor => ({ ...position, seq });
+
   const indexed = listFromIndex(live(), filter, after, limit, newest, readTexts);
   if (indexed !== null) {
     let last = after;
@@ -260,11 +272,16 @@ async function scanUnfinished(
     }
     return page.full || indexed.length >= limit ? cursorAfter(last) : null;
   }
+
   let last = after;
   let group = -1;
   const records = new Map<string, Uint8Array>();
   const scanned: RecordLookup = (key) => records.get(key);
-  /** Adds one group, sorted, as large tasks are stored last. Returns whether the page is full. */
+
+  /**
+   * Adds the tasks of one group of records, and returns whether the page is full. The tasks need
+   * sorting, because large tasks are stored after the others.
+   */
   const addToPage = (): boolean => {
     const ids = [...records.values()].flatMap(decodeTaskIds);
     const unfinished: Task[] = [];
@@ -274,6 +291,7 @@ async function scanUnfinished(
         unfinished.push(task);
     }
     page.checked += ids.length - unfinished.length;
+
     unfinished.sort((a, b) => (newest ? b.queuedSeq - a.queuedSeq : a.queuedSeq - b.queuedSeq));
     for (const task of unfinished) {
       if (page.full) return true;
@@ -281,6 +299,7 @@ async function scanUnfinished(
       last = task.queuedSeq;
     }
     records.clear();
+
     // If the tasks of this group are gone, the next page must still begin after them.
     if (group >= 0)
       last = newest
@@ -288,6 +307,7 @@ async function scanUnfinished(
         : Math.max(last, group + TASKS_PER_UNFINISHED_PACK - 1);
     return page.full;
   };
+
   const range = newest
     ? {
         gte: UNFINISHED_RANGE.gte,
@@ -304,6 +324,7 @@ async function scanUnfinished(
   })) {
     // Yield, because the disk reads of many concurrent lists may complete at the same time.
     await page.yieldIfDue();
+
     const current = groupStart(parsePackKey(key));
     if (current !== group && (addToPage() || (group >= 0 && (await page.pause()))))
       return cursorAfter(last);
@@ -322,12 +343,14 @@ async function scanFinished(
   const { storage, live } = source;
   const { filter, order } = page.options;
   const newest = order !== 'oldest';
+
   // Skip no packs for a scoped caller: teams share packs, and the cursor would reveal their
   // content.
   const { scope } = filter;
   const hashes = scope === undefined ? filterHashes(filter) : [];
   const texts = scope === undefined ? toSearchTerms(filter.text) : [];
   const lookup = (key: string): Uint8Array | undefined => storage.getState(key);
+
   let { seq } = position;
   for (;;) {
     // The state is read again after each pause, because tasks finish and are deleted meanwhile.
@@ -338,6 +361,7 @@ async function scanFinished(
     const head = findHead(finished, next, direction);
     if (head === null || (newest ? head.untilMs < filter.sinceMs : head.fromMs > filter.untilMs))
       return null;
+
     const { first, last } = head;
     if (
       packMayMatch(head, filter, hashes) &&
@@ -349,6 +373,7 @@ async function scanFinished(
         texts.every((forms) => forms.some((text) => pack.lines.includes(text))) || pack.hasPayloads
           ? pack.getTasks(filter.state)
           : [];
+
       for (
         let current = Math.min(Math.max(next, first), last);
         current >= first && current <= last;
@@ -364,6 +389,7 @@ async function scanFinished(
         seq = current;
       }
     }
+
     seq = newest ? head.first : last;
     page.lastScannedAt = newest ? head.fromMs : head.untilMs;
     if (await page.pause()) return { ...position, seq };
@@ -391,9 +417,9 @@ const toSearchTerms = (text: string | null): Buffer[][] =>
   );
 
 /**
- * `a:<seq>:<queuedSeq>`: unfinished tasks after `seq`, where 0 means all. `queuedSeq` was the last
- * one when the list began. A task that was retried later has a higher one, and is not found among
- * the unfinished tasks.
+ * `a:<seq>:<queuedSeq>`: unfinished tasks after `seq`, where 0 means all. `queuedSeq` is the
+ * state's counter from when the list began. A task that was retried later has a higher `queuedSeq`,
+ * and is not found among the unfinished tasks.
  */
 interface UnfinishedCursor {
   readonly part: 'unfinished';
@@ -402,7 +428,7 @@ interface UnfinishedCursor {
 }
 /**
  * `f:<seq>:<queuedSeq>:<finishedSeq>`: finished tasks after `seq`, where 0 means all. `finishedSeq`
- * was the last one when this part of the list began.
+ * is the state's counter from when this part of the list began.
  */
 interface FinishedCursor {
   readonly part: 'finished';
@@ -419,10 +445,12 @@ const formatListCursor = (position: ListCursor): string =>
 
 function parseListCursor(cursor: string | null, last: number): ListCursor {
   if (cursor === null) return { part: 'unfinished', seq: 0, queuedSeq: last };
+
   const [part, ...numbers] = cursor.split(':');
   const [seq = Number.NaN, queuedSeq = Number.NaN, finishedSeq = Number.NaN] = numbers.map(
     (text) => (/^\d{1,16}$/.test(text) ? Number(text) : Number.NaN),
   );
+
   if (part === 'a' && numbers.length === 2 && [seq, queuedSeq].every(Number.isSafeInteger))
     return { part: 'unfinished', seq, queuedSeq };
   if (
@@ -431,6 +459,7 @@ function parseListCursor(cursor: string | null, last: number): ListCursor {
     [seq, queuedSeq, finishedSeq].every(Number.isSafeInteger)
   )
     return { part: 'finished', seq, queuedSeq, finishedSeq };
+
   throw invalidCursor(cursor);
 }
 

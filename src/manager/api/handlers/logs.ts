@@ -67,8 +67,9 @@ function findSource(
 }
 
 /**
- * Where a reader begins that names no attempt: in the latest one, or in the first whose lines a
- * replay has not repeated. A negative `from` counts back through the output that the state has.
+ * Finds where to begin if the reader names no attempt. That is normally the latest attempt. If the
+ * state has kept the logs of earlier runs, whose lines a replay does not repeat, it is the first of
+ * those runs. A negative `from` counts back from the end, through the output that the state has.
  */
 async function findStart(
   options: HandlersOptions,
@@ -79,8 +80,10 @@ async function findStart(
   const logs = getLogs(options, task);
   const { epoch } = task.status;
   if (from >= 0 || logs.length === 0) return { epoch: logs[0]?.epoch ?? epoch, from };
+
   const latest = findSource(task, logs, epoch);
   const last = latest && (await readChunk(options, task, latest, -1, 0, context));
+
   let start = { epoch, from: from + (last ? last.from + decodeOutput(last.written).length : 0) };
   for (const log of logs.toReversed())
     if (start.from < 0 && log.epoch < epoch)
@@ -91,9 +94,9 @@ async function findStart(
 const endOf = (tail: OutputTail): number => tail.outputOffset + decodeOutput(tail).length;
 
 /**
- * Serves the output of tasks. The last part of the last attempt's output is in the state. The
- * manager asks the worker for the rest, over the connection between them. So a reader can continue
- * without a leader.
+ * Serves the output of tasks. The state holds the tail of the last attempt's output. For the rest,
+ * this manager asks the worker over their own connection, so a reader can continue even while there
+ * is no leader.
  */
 export function logHandlers(options: HandlersOptions) {
   const { replica, clock } = options;
@@ -106,6 +109,7 @@ export function logHandlers(options: HandlersOptions) {
     { caller }: CallContext,
   ): Promise<Task> => {
     if (replica.isStopping) throw stoppingError();
+
     const local = findTask(replica.state, taskId(id), replica.finished);
     if (
       local !== null &&
@@ -114,6 +118,7 @@ export function logHandlers(options: HandlersOptions) {
       (from <= 0 || epoch <= local.status.epoch)
     )
       return local;
+
     await replica.read();
     return requireTask(replica, id, caller);
   };
@@ -127,6 +132,7 @@ export function logHandlers(options: HandlersOptions) {
     const deadline = clock.nowMs() + waitMs;
     const remainingMs = (): number =>
       context.signal.aborted ? 0 : Math.max(0, deadline - clock.nowMs());
+
     let position = first;
     for (;;) {
       const task = await loadTask(id, position, context);
@@ -135,6 +141,7 @@ export function logHandlers(options: HandlersOptions) {
       if (attempt === undefined) position = { epoch: position.epoch, from: 0 };
       if (attempt === undefined && FINISHED.has(task.status.state))
         return toPage(task, null, { written: NO_OUTPUT, from: 0, to: null, missing: null }, null);
+
       if (attempt !== undefined) {
         const { epoch } = attempt;
         if (epoch !== position.epoch) position = { epoch, from: 0 };
@@ -146,6 +153,7 @@ export function logHandlers(options: HandlersOptions) {
           remainingMs(),
           context,
         );
+
         const continues = logs.findLast((log) => log.epoch < epoch)?.attempt === attempt.attempt;
         const isLast = FINISHED.has(task.status.state) && epoch === task.status.epoch;
         const next =
@@ -159,6 +167,7 @@ export function logHandlers(options: HandlersOptions) {
         position = next;
         if (chunk.to === null) continue;
       }
+
       const leftMs = remainingMs();
       if (leftMs === 0)
         return toPage(
@@ -179,14 +188,17 @@ export function logHandlers(options: HandlersOptions) {
           `this manager has ${MAX_READERS} readers of logs already: ask another one`,
           1000,
         );
+
       readers += 1;
       try {
         await untilConsistent(replica, query.consistency);
+
         const { since, from = 0 } = query;
         const epoch = query.epoch ?? (since !== undefined && from === 0 ? 0 : undefined);
         const { forwarded, signal, caller = null } = context;
         const reader = { forwarded, signal, caller, since };
         const waitMs = requireDuration('wait', query.wait);
+
         if (epoch !== undefined) return await read(id, { epoch, from }, waitMs, reader);
         const task = await loadTask(id, { epoch: 0, from: 0 }, context);
         return await read(id, await findStart(options, task, from, context), waitMs, reader);
@@ -226,6 +238,7 @@ async function readChunk(
   const { since } = context;
   const result = findResult(task, attempt);
   const from = result !== null && position < 0 ? Math.max(0, endOf(result) + position) : position;
+
   if (since !== undefined && result !== null) {
     const offset = findSince(decodeTimes(result.outputTimes), since, decodeOutput(result).length);
     if (offset !== null) {
@@ -233,6 +246,7 @@ async function readChunk(
       return { ...readStoredTail(result, Math.max(from, sinceOffset), null), sinceOffset };
     }
   }
+
   // The node of an attempt that ended before `since` is not needed, and may be gone by now.
   if (
     since !== undefined &&
@@ -240,13 +254,16 @@ async function readChunk(
     endedBefore(options, task, attempt, since)
   )
     return { written: NO_OUTPUT, from: 0, to: null, missing: null };
+
   const dropped = from === 0 && attempt.log === getLogs(options, task)[0] && attempt.log?.index;
   const gap = dropped ? `the output of ${dropped} earlier runs was dropped` : null;
   if (result !== null && from >= result.outputOffset) return readStoredTail(result, from, gap);
+
   const start = Math.max(0, from);
   const empty = { written: NO_OUTPUT, from: start, to: start, missing: null };
   // The worker may not know the attempt yet.
   if (outcome === null && startedAt === null) return empty;
+
   const response = await fetchOutput(
     options,
     task.id,
@@ -262,6 +279,7 @@ async function readChunk(
     const isLost = (options.replica.state.nodes.get(nodeId)?.state ?? 'lost') === 'lost';
     return { ...empty, to: outcome !== null && isLost ? null : start, missing };
   }
+
   if (response !== null && response.to > response.from) {
     const { from: offset, to, finished, sinceOffset, ...written } = response;
     // The worker's stored log may be truncated, and end before the output in the result does.
@@ -274,6 +292,7 @@ async function readChunk(
       sinceOffset,
     };
   }
+
   if (result !== null) return readStoredTail(result, from, null);
   if (response === null && outcome !== null && (task.run.type !== 'handler' || attempt.log))
     return {
@@ -287,7 +306,8 @@ async function readChunk(
 function endedBefore(options: HandlersOptions, task: Task, source: Source, since: number): boolean {
   if (source.finishedAt != null)
     return toWallTime(options.replica.state.clockSegments, source.finishedAt) < since;
-  // The end of a run before a wait is not stored, but it came before the lines of later runs.
+  // The state does not record when a suspended run ended. But the run must have ended before any
+  // later run wrote a line.
   return getLogs(options, task).some(
     ({ epoch, tail }) => epoch > source.epoch && (tail?.outputTimes?.[1] ?? since) < since,
   );
@@ -348,8 +368,10 @@ async function fetchOutput(
     ownerToken,
   );
   if (response !== 'unconnected' || forwarded) return response;
+
   for (const manager of replica.members.book.managers) {
     if (manager.id === config.serverId || !hasJoined(manager) || signal.aborted) continue;
+
     const leftMs = Math.max(0, Math.floor(deadline - clock.nowMs()));
     const input = {
       params: { id },
@@ -364,6 +386,7 @@ async function fetchOutput(
     };
     const result = await call.call(manager.api, 'getLog', input, limits);
     if (result.kind !== 'ok' || result.response.missing !== null) continue;
+
     const { from: start, next, sinceOffset } = result.response;
     if (result.response.epoch !== epoch) return { ...NO_OUTPUT, from: 0, to: 0, finished: true };
     const written = pickOutput(result.response);

@@ -29,6 +29,7 @@ import { proposeOrThrow } from './outcomes.js';
 export function managerHandlers({ replica, version, clock }: HandlersOptions) {
   const { config, members, membership } = replica;
   const book = (): AddressBook => parseAddressBook(replica.status().configuration);
+
   /**
    * Writes the audit record of a membership request. Membership is not part of the state, so the
    * record needs a command of its own.
@@ -41,6 +42,7 @@ export function managerHandlers({ replica, version, clock }: HandlersOptions) {
     if (book().minVoters === 0)
       await proposeOrThrow(replica, { type: 'note', action, kind: 'manager', id }, caller);
   };
+
   const changeMembership = async (
     action: ManagerAction,
     id: string,
@@ -53,12 +55,14 @@ export function managerHandlers({ replica, version, clock }: HandlersOptions) {
       clock,
       (probed) => request(replica.status().configuration, probed).code !== 'rejected',
     );
+
     const before = replica.status();
     const entry = await membership.request((configuration) => request(configuration, facts));
     // A removed manager has no role any more, so it is shown as it was.
     const status = action === 'removeManager' ? before : replica.status();
     return toView(replica, status, parseAddressBook(status.configuration), entry);
   };
+
   const requireManager = (name: string): ManagerEntry => {
     const entry = findManagerByName(book(), name);
     if (entry !== null) return entry;
@@ -105,6 +109,7 @@ export function managerHandlers({ replica, version, clock }: HandlersOptions) {
           'invalidRequest',
           `agent ${config.name} has no TLS, so it runs alone: restart it with --initial-cluster`,
         );
+
       const holder = findManagerByName(book(), request.name);
       if (
         context.caller?.role === null &&
@@ -114,6 +119,7 @@ export function managerHandlers({ replica, version, clock }: HandlersOptions) {
           'tokenMissing',
           `${request.name} is not one of the expected managers: it needs a token with the role manager (--token-file)`,
         );
+
       const { id } = await membership.request(join(request, config.replaceAfterMs));
       // Recorded afterwards, because a manager that waits for a name repeats its request.
       await record('joinCluster', request.name, context);

@@ -62,6 +62,7 @@ export function nodeHandlers({ replica, clock }: HandlersOptions) {
   return implement({
     listNodes: async ({ query }) => {
       await untilConsistent(replica, query.consistency);
+
       const { state } = replica;
       const limit = query.limit ?? DEFAULT_PAGE_SIZE;
       const { rows, total } = selectNodes(
@@ -69,6 +70,7 @@ export function nodeHandlers({ replica, clock }: HandlersOptions) {
         { ...query, after: parseCursor(replica, query.cursor) },
         (node) => countFailures(node) ?? 0,
       );
+
       const nodes = takePage(rows, limit, ({ node }) => toView(node));
       const last = rows.length > nodes.length ? rows[nodes.length - 1] : undefined;
       return {
@@ -122,17 +124,22 @@ function listFailureRates(
     }));
 }
 
-/** Only the leader knows of a node that is being emptied. */
+/**
+ * Finds the quarantine that keeps slots of this node idle. Only the leader knows that a node is
+ * still being emptied for a quarantined task.
+ */
 function findQuarantine({ state, leadership }: Replica, node: NodeEntry): NodeView['quarantine'] {
   const nowMs = leadership?.time.nowMs() ?? state.nowMs;
   const idleSlots = node.capacity.slots - node.used.slots;
   if (idleSlots <= 0) return undefined;
+
   for (const reserved of listReservedCapacity(
     node,
     leadership?.placement.scheduler.reservations ?? null,
     nowMs,
   )) {
     if (reserved.reason !== 'runsAlone' && reserved.reason !== 'quarantine') continue;
+
     const taskId = reserved.holder.id;
     const endsAt = state.tasks.get(taskId)?.status.quarantinedUntil ?? 0;
     if (endsAt <= nowMs) continue;

@@ -62,9 +62,10 @@ export const unexpected = (outcome: Outcome | undefined): QuorateError =>
   new QuorateError('internal', `unexpected outcome ${JSON.stringify(outcome ?? null)}`);
 
 /**
- * `apply` compares inputs as bytes. This compares them by value, and returns `existing` if the
- * submit differs only in compression or in the order of keys. Once the request's `budget` is spent,
- * it compares only what the senders declared.
+ * `apply` compares inputs as bytes, so it reports a conflict even if a repeated submit differs only
+ * in compression or in the order of keys. This function compares the inputs by value, and returns
+ * `existing` if they are equal. Once the request's `budget` is spent, payloads are compared only by
+ * the type, length and hash that their senders declared.
  */
 export async function resolveConflict(
   replica: Replica,

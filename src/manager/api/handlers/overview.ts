@@ -23,7 +23,7 @@ const MAX_CACHED_SCOPES = 100;
 export function overviewHandlers(options: HandlersOptions) {
   const { replica, clock } = options;
   const { listManagers } = managerHandlers(options);
-  /** By scope, so that no caller gets the overview of another. */
+  /** Each scope has its own entry, so that no caller gets the overview of another scope. */
   const caches = new Map<string, { createdAt: number; overview: Promise<Overview> }>();
 
   const compute = async (context: Parameters<ApiHandlers['getOverview']>[1]): Promise<Overview> => {
@@ -40,6 +40,7 @@ export function overviewHandlers(options: HandlersOptions) {
 
     getOverview: async ({ query }, context) => {
       await untilConsistent(replica, query.consistency);
+
       const nowMs = clock.nowMs();
       const scope = context.caller?.queues;
       const key = scope?.join() ?? '';
@@ -48,6 +49,7 @@ export function overviewHandlers(options: HandlersOptions) {
         const cached = await cache.overview;
         if (!hasQueueChanged(cached, replica.state)) return cached;
       }
+
       if (caches.size > MAX_CACHED_SCOPES) caches.clear();
       const overview = compute(context);
       caches.set(key, { createdAt: nowMs, overview });
@@ -68,7 +70,7 @@ function summarize(options: HandlersOptions, scope: Scope) {
   return { ...summary, alerts: computeAlerts(options, { scope, queues: summary.queues }) };
 }
 
-/** A caller that has paused or configured a queue sees that at once. */
+/** Whether the cached overview is outdated. Pausing or configuring a queue must show at once. */
 const hasQueueChanged = (overview: Overview, { queues, paused }: ClusterState): boolean =>
   overview.queues.listed.some(
     (queue) =>
@@ -94,6 +96,7 @@ export function utilizationPercent(
 ): number {
   const { capacity, usedDevices } = node;
   const used = { ...node.used, slots: node.used.slots - prefetched };
+
   let largest = 0;
   for (const name of ['cpuMillis', 'memoryMiB', 'slots'] as const)
     if (capacity[name] > 0) largest = Math.max(largest, used[name] / capacity[name]);

@@ -14,7 +14,7 @@ import { requireLeadership } from './reads.js';
 import { requireDuration } from './task-options.js';
 import { deleteMembers } from './workflows/cascades.js';
 
-/** The longest call. The caller repeats it for the rest. */
+/** The time limit of one call. If tasks remain, the caller repeats the call. */
 const MAX_CALL_MS = 1000;
 
 export function purgeHandlers({ replica, clock, config }: HandlersOptions) {
@@ -26,6 +26,7 @@ export function purgeHandlers({ replica, clock, config }: HandlersOptions) {
       await replica.read();
       const now = requireLeadership(replica).time.nowMs();
       const deadline = clock.nowMs() + MAX_CALL_MS;
+
       const isDue = ({ kind, queue, state, finishedAt }: SlotGroup): boolean =>
         holdsTask(state) &&
         matchesKind(getSelectedKind(body), kind) &&
@@ -35,6 +36,7 @@ export function purgeHandlers({ replica, clock, config }: HandlersOptions) {
         isOlderThan(replica.state.clockSegments, finishedAt, minAgeMs, now);
       const selectTasks = (from: number): PurgeSlice =>
         selectPurge(replica.state, replica.finished, from, isDue);
+
       // Members are purged before their workflow, and keep their payloads in case it is retried.
       // This second pass selects the payloads that are no longer needed.
       const selectPayloads = (from: number): PurgeSlice => {
@@ -48,6 +50,7 @@ export function purgeHandlers({ replica, clock, config }: HandlersOptions) {
           (slot) => needs.hasUnusedPayload(slot),
         );
       };
+
       let purged = 0;
       let hasProposed = false;
       // A scoped caller skips the payload pass: a deleted task has no queue to check the scope
@@ -62,11 +65,13 @@ export function purgeHandlers({ replica, clock, config }: HandlersOptions) {
             await replica.work.yield('request');
             continue;
           }
+
           if (hasProposed && clock.nowMs() > deadline) return { purged, more: true };
           await proposeOrThrow(replica, { type: 'purge', upTo, seqs, retryWindowMs }, caller);
           hasProposed = true;
           if (select === selectTasks) purged += slots;
         }
+
       return { purged, more: false };
     },
 

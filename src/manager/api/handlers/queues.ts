@@ -19,16 +19,19 @@ const CURSOR_PREFIX = 'q:';
 
 export function queueHandlers({ replica }: HandlersOptions) {
   const getView = (name: string) => requireLeadership(replica).describeQueue(name);
+
   const change = async (command: Command & { readonly name: string }, { caller }: CallContext) => {
     // Get the leadership before proposing, so that losing it cannot fail a committed change.
     const leadership = requireLeadership(replica);
     await proposeOrThrow(replica, command, caller, measureJson(command, MAX_TEXT_DEPTH));
     return leadership.describeQueue(command.name);
   };
+
   const upsert =
     (merge: boolean): ApiHandlers['upsertQueue'] =>
     async ({ params: { id: name }, body }, context) =>
       change({ type: 'upsertQueue', name, settings: toPatch(replica, body), merge }, context);
+
   return implement({
     listQueues: async ({ query }, { caller }) => {
       await replica.read();
@@ -39,12 +42,14 @@ export function queueHandlers({ replica }: HandlersOptions) {
         const { first } = rankQueues(replica, caller?.queues, limit);
         return { queues: first.map(getView), cursor: null, revision: state.revision };
       }
+
       const position = parseCursor(replica, cursor) ?? CURSOR_PREFIX;
       if (!position.startsWith(CURSOR_PREFIX)) throw invalidCursor(position);
       const after = position.slice(CURSOR_PREFIX.length);
       const names = listQueueNames(state).filter(
         (name) => name > after && inScope(caller?.queues, name),
       );
+
       const page = names.slice(0, limit);
       const next = page.length < names.length ? CURSOR_PREFIX + page.at(-1) : null;
       return {

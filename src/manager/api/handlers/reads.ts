@@ -35,7 +35,7 @@ export function requireLeadership(replica: Replica): Leadership {
   return replica.leadership;
 }
 
-/** A task outside the caller's scope does not exist for it. */
+/** Returns the task, or throws. A task outside the caller's scope is reported as not found. */
 export function requireTask(replica: Replica, id: string, caller: Caller | null | undefined): Task {
   const task = findTask(replica.state, toTaskId(id), replica.finished);
   if (task === null || !canSee(caller?.queues, task)) throw taskNotFound(id);

@@ -25,7 +25,7 @@ import {
   volumeNotFound,
 } from './errors.js';
 
-/** A command, and who has proposed it where. */
+/** A command, together with the caller who proposed it and the replica that received it. */
 export interface Proposal {
   readonly replica: Replica;
   readonly command: Command;
@@ -138,6 +138,7 @@ const REJECTIONS: {
         message: `${nameSubject(command)} was rejected: queue ${queue} would hold over half of the cluster's state, and the space beyond ${formatMiB(limitBytes)} is kept for other queues. Add workers for this queue, cancel some of its tasks, or raise the limit: see quorate settings`,
         retryAfterMs: STATE_FULL_RETRY_MS,
       };
+
     const users = {
       nodes: 'nodes',
       tasks: 'unfinished tasks, schedules and unique keys',
@@ -219,13 +220,13 @@ const REJECTIONS: {
 export const describeRejection = (rejection: Rejection, proposal: Proposal): Reason =>
   REJECTIONS[rejection.code](rejection as never, proposal);
 
-/** The error's `cause` is the rejection, for a handler that can say more. */
+/** Turns a rejection into an error. The rejection is the `cause`, so a handler can add details. */
 export function toError(rejection: Rejection, proposal: Proposal): QuorateError {
   const { code, message, retryAfterMs } = describeRejection(rejection, proposal);
   return new QuorateError(code, message, retryAfterMs, { cause: rejection });
 }
 
-/** Such as `task a`. */
+/** Names what a command acts on, such as `task a`. */
 function nameSubject(command: Command): string {
   const { kind, id } = getRule(command).subject(command);
   return `${kind} ${id}`;

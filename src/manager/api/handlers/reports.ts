@@ -17,7 +17,7 @@ import type { PreparedItem } from './workflows/history.js';
 
 const ITEM_OVERHEAD = 64;
 
-/** Larger `errors` lose their frames and members. Quorate's own workers stay below it. */
+/** Above this size, `errors` lose their frames and members. Quorate's own workers send less. */
 const MAX_ERRORS_BYTES = 128 << 10;
 
 /** Splits a report into commands. Unstorable values (too deep or large, 1e999) become errors. */
@@ -34,6 +34,7 @@ export function splitReport(
     let stored: ReportItem;
     const id = toTaskId(item.taskId);
     const attemptEpoch = epoch(item.epoch);
+
     if (item.state === 'running' && item.write !== undefined) {
       const { write } = item;
       stored = { taskId: id, epoch: attemptEpoch, state: item.state, progress: null, write };
@@ -70,6 +71,7 @@ export function splitReport(
           ? pickHints(item)
           : { suspend: item.suspend, ...(item.place && { place: item.place }) };
       if (hints !== null) stored = { ...stored, ...hints };
+
       bytes +=
         weighRead(id) +
         measureJson(result.output, 0) +
@@ -82,20 +84,27 @@ export function splitReport(
         bytes += measureJson(result.outputTimes, MAX_JSON_DEPTH);
       if (result.errors.length > 0) bytes += measureJson(result.errors, MAX_JSON_DEPTH);
     }
+
     if (batch.items.length > 0 && batch.bytes + bytes > MAX_BATCH_BYTES)
       batch = { items: [], bytes: 0 };
     if (batch.items.length === 0) batches.push(batch);
     batch.items.push(stored);
     batch.bytes += bytes;
   }
+
   return batches;
 }
 
-/** Quorate's own workers check the data. For others, the message says why it is missing. */
+/**
+ * Drops the data of a progress report if it cannot be stored, and puts the reason in the message.
+ * Only third-party workers send such data, because Quorate's own workers check it first.
+ */
 function normalizeProgress({ fraction, message, data }: Progress): Progress {
   if (data === undefined) return { fraction, message };
+
   const text = measureJson(data, MAX_JSON_DEPTH) < 0 ? null : JSON.stringify(data);
-  // Parsed again to round its numbers, as reading the log does on every other manager.
+  // Parsing the text again rounds its numbers, just as the other managers do when they read the
+  // log.
   if (text !== null && Buffer.byteLength(text) <= MAX_PROGRESS_BYTES)
     return { fraction, message, data: JSON.parse(text) };
   return {
@@ -111,12 +120,13 @@ function withoutValue(reported: ReportedResult): AttemptResult {
   result.value = null;
   const { outputTimes } = reported;
   if (outputTimes !== undefined) Object.assign(result, { outputTimes });
+
   if (result.errors.length > 0 && measureJson(result.errors, MAX_JSON_DEPTH) > MAX_ERRORS_BYTES)
     result.errors = result.errors.map(({ frames: _, members: _m, ...rest }) => rest);
   return result;
 }
 
-/** Adds the reported payload, or makes one of a value that came as plain JSON. */
+/** Adds the reported payload to the result. A value that came as plain JSON becomes a payload. */
 function withValue(
   result: AttemptResult,
   { value = null, payload }: ReportedResult,

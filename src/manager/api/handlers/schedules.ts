@@ -49,7 +49,7 @@ import { locateRejection, toWorkflowSpec } from './workflows/workflow-spec.js';
 
 /** How many due times are shown for a single schedule. */
 const UPCOMING_COUNT = 5;
-/** The least time that a run must have to start in. */
+/** `startWithin` must leave a run at least this much time to start, after the task's delay. */
 const MIN_START_MS = 1000;
 /** An upsert is repeated if the schedule was removed meanwhile. */
 const MAX_TRIES = 5;
@@ -69,6 +69,7 @@ export function scheduleHandlers(options: HandlersOptions) {
   return implement({
     listSchedules: async ({ query }, { caller }) => {
       await untilConsistent(replica, query.consistency);
+
       const limit = query.limit ?? DEFAULT_PAGE_SIZE;
       const { schedules: all } = replica.state;
       const found = firstAfter(
@@ -78,6 +79,7 @@ export function scheduleHandlers(options: HandlersOptions) {
         parseScheduleCursor(parseCursor(replica, query.cursor)),
         limit + 1,
       );
+
       const schedules = takePage(found, limit, (schedule) => toView(replica, schedule, 1, caller));
       return {
         schedules,
@@ -109,6 +111,7 @@ export function scheduleHandlers(options: HandlersOptions) {
             'schedule',
             'volumeConflict',
           );
+
         const outcome = await proposeOne(replica, command, caller, bytes + COMMAND_BYTES);
         if (outcome.code === 'stale' && tries < MAX_TRIES) continue;
         if (outcome.code === 'ok') return getView(body.id, caller);
@@ -166,8 +169,10 @@ export async function parseSchedule(
   const trigger = parseTrigger(replica, options);
   const { overlap = SCHEDULE_ROWS.overlap.default, catchUp = SCHEDULE_ROWS.catchUp.default } =
     options;
+
   const deps = { replica, maxTaskBytes: config.limits.maxTaskBytes, isTemplate: true };
   const { task, bytes } = await toScheduledTask(deps, body, caller);
+
   if (task.options.kind === 'workflow' && body.startWithin !== undefined)
     throw invalidField(['startWithin'], 'a workflow or array cannot expire: remove it');
   const startWithin = options.startWithin ?? 0;
@@ -176,10 +181,11 @@ export async function parseSchedule(
       ['startWithin'],
       `${JSON.stringify(body.startWithin)} leaves no time to start: give at least a second more than the task's delay`,
     );
+
   return { schedule: { id, trigger, overlap, catchUp, startWithin, task }, bytes };
 }
 
-/** Depends on the current state. Throws QuorateError if the trigger never comes due. */
+/** Builds the command from the current state. Throws QuorateError if the trigger is never due. */
 export const toUpsertCommand = (
   replica: Replica,
   schedule: ScheduleSpec,
@@ -200,6 +206,7 @@ function parseCron(replica: Replica, cron: string, timeZone: string | undefined)
       ['timeZone'],
       `it differs from ${zone} in the pattern: give only one of them`,
     );
+
   const every = /^@every\s+(.*)$/.exec(pattern)?.[1];
   if (every !== undefined)
     return parseTrigger(replica, parseOptions(replica, SCHEDULE_ROWS, { every }, 'schedule'));
@@ -221,6 +228,7 @@ function parseTrigger(
       ['timeZone'],
       'it can only be used with cron, because intervals and single times do not depend on a time zone',
     );
+
   if (cron != null) return parseCron(replica, cron.trim(), timeZone);
   if (every != null) return { type: 'every', everyMs: every };
   if (!at) throw invalidField(['at'], `0 is not a valid time: ${TIME_ADVICE}`);
@@ -231,6 +239,7 @@ function parseTrigger(
 function firstDue(replica: Replica, id: ScheduleId, trigger: Trigger): number | null {
   const existing = replica.state.schedules.get(id);
   if (existing !== undefined && sameJson(existing.trigger, trigger)) return null;
+
   const clusterMs = requireLeadership(replica).time.nowMs();
   const nowMs = toTriggerTime(trigger, replica.state.clockSegments, clusterMs);
   try {
@@ -240,6 +249,7 @@ function firstDue(replica: Replica, id: ScheduleId, trigger: Trigger): number | 
   } catch (error) {
     throw error instanceof TriggerError ? invalidField([error.field], error.message) : error;
   }
+
   if (trigger.type === 'cron')
     throw invalidField(
       ['cron'],
@@ -266,6 +276,7 @@ async function toScheduledTask(
     const spec = toTaskSpec(deps.replica, request, '' as TaskId, caller);
     return { task: { ...spec, input: toTemplateInput(spec.input) }, bytes };
   }
+
   if (task !== undefined || workflow === undefined)
     throw invalidField(['task'], 'give either a task or a workflow');
   for (const [index, member] of workflow.tasks.entries())
@@ -275,6 +286,7 @@ async function toScheduledTask(
           ['workflow', 'tasks', index, name],
           `task ${member.id} has ${name}, which would be the same time in every run: remove it, or use delay or timeout`,
         );
+
   const definition = withScheduleOptions(body, workflow);
   const options = { id: runId, maxBytes: deps.maxTaskBytes };
   const { spec, bytes } = await toWorkflowSpec(deps, definition, options, caller).catch(
@@ -297,8 +309,10 @@ function withScheduleOptions<Request extends RunOptions>(
       [workflow === undefined ? 'task' : 'workflow', 'labels', 'schedule'],
       'the label schedule is set to the id of the schedule: use another name',
     );
+
   const request = { ...task, labels: { schedule: id, ...task.labels } };
   if (overlap === 'allow') return request;
+
   if (task.unique !== undefined && task.unique !== null)
     throw invalidField(
       ['overlap'],
@@ -364,6 +378,7 @@ function firstAfter(all: Iterable<Schedule>, after: string | null, count: number
   const cut = (): void => {
     found.sort((a, b) => (a.id < b.id ? -1 : 1)).splice(count);
   };
+
   for (const schedule of all) {
     if (after !== null && schedule.id <= after) continue;
     found.push(schedule);

@@ -27,12 +27,14 @@ export function secretHandlers(options: HandlersOptions) {
   return implement({
     listSecrets: async ({ query }, { caller }) => {
       await untilConsistent(replica, query.consistency);
+
       const { state } = replica;
       const all = [...state.secrets.byId.keys()];
       const owners = new Set(query.application ? [query.application] : all.map(toSecretOwner));
       if (caller?.queues !== undefined)
         for (const owner of owners)
           if (checkApplication(state, caller.queues, owner) !== null) owners.delete(owner);
+
       const ids = all.filter((id) => owners.has(toSecretOwner(id)));
       return { secrets: toViews(state, ids), revision: state.revision };
     },
@@ -42,14 +44,17 @@ export function secretHandlers(options: HandlersOptions) {
       const values = Object.entries(body.values);
       for (const [name, value] of values) checkValue(name, value);
       requireSize(values, MAX_REQUEST_BYTES, 'values', 'set fewer at once');
+
       await replica.read();
       requireSecrets(replica.state);
+
       const ids = values.map(([name]) => toSecretId(application, name));
       const getVersionOf = (id: string) => replica.state.secrets.byId.get(id)?.version;
       const before = ids.map(getVersionOf);
       const command = { type: 'setSecrets', application, values } as const;
       const bytes = measureJson(command, Number.POSITIVE_INFINITY);
       const { revision } = await proposeOrThrow(replica, command, caller, bytes);
+
       const text = findBackupWarning(options);
       return {
         secrets: toViews(replica.state, ids),
@@ -84,13 +89,14 @@ function checkValue(name: string, value: string): void {
     throw fieldError(['values', name], 'it is not text: store it as base64');
 }
 
-/** Sorted by id, and without those that do not exist. */
+/** Returns views sorted by id. Secrets that do not exist are left out. */
 function toViews(state: ClusterState, ids: readonly string[]): SecretView[] {
   const users = findSecretUsers(state);
   const outdated = new Map<string, Set<string>>();
   for (const service of state.services.byId.values())
     for (const id of service.isRemoving ? [] : listOutdatedSecrets(state, getVersion(service)))
       addTo(outdated, id, service.id);
+
   return ids
     .toSorted()
     .flatMap((id) => state.secrets.byId.get(id) ?? [])

@@ -56,7 +56,7 @@ const REQUEST_LEVELS = 2;
 const MAX_BATCH_COMMANDS = 1000;
 const MAX_BATCH_BYTES = 256 << 10;
 const COMMAND_OVERHEAD = 64;
-/** What the log has for a payload in an array, beside its data. */
+/** The bytes that the log needs for each payload of an array, in addition to the payload's data. */
 const PAYLOAD_HEADER_BYTES = 160;
 
 type Submit = CommandOf<'submit'>;
@@ -96,7 +96,10 @@ function toCommand({ state }: Replica, task: FullSpec, callerId: string | undefi
   return keepsCaller ? { type: 'submit', task, callerId } : { type: 'submit', task };
 }
 
-/** `bytes` is the size of its request. Throws a QuorateError if it is rejected. */
+/**
+ * Submits a validated task. `bytes` is the size of its request. Throws a QuorateError if the task
+ * is rejected.
+ */
 export async function submitSpec(
   replica: Replica,
   task: FullSpec,
@@ -116,7 +119,10 @@ export async function submitSpec(
   return result;
 }
 
-/** Returns a result per task, in order. Rejects only if none was proposed or fits the state. */
+/**
+ * Returns a result for each task, in order. The call as a whole rejects only if the proposals of
+ * all tasks have failed, or if the state has no room for any of the tasks.
+ */
 export async function submitMany(
   deps: SubmitDeps,
   requests: readonly SubmitRequest[],
@@ -127,8 +133,12 @@ export async function submitMany(
   let indexes: number[] = [];
   let commands: Submit[] = [];
   let bytes = 0;
-  /** The outcome of a part with groups that has failed. Later parts must not overtake it. */
+  /**
+   * The outcome of a failed proposal that contained tasks of a group. All later proposals get the
+   * same outcome, because their tasks must not overtake the earlier tasks of the group.
+   */
   let failedPart: Promise<Outcome[]> | undefined;
+
   const send = (): void => {
     if (commands.length === 0) return;
     const outcomes = failedPart ?? deps.replica.propose(commands, bytes);
@@ -138,6 +148,7 @@ export async function submitMany(
     commands = [];
     bytes = 0;
   };
+
   for (let index = 0; index < requests.length; index += 1) {
     const request = requests[index] as SubmitRequest;
     const id = resolveId(deps, request);
@@ -146,6 +157,7 @@ export async function submitMany(
       results[index] = rejected(id, size);
       continue;
     }
+
     const task = toTaskSpec(deps.replica, request, id, caller);
     const weight = task.own.links === null ? size : size + getLinksWeight(task);
     if (commands.length >= MAX_BATCH_COMMANDS || (bytes > 0 && bytes + weight > MAX_BATCH_BYTES)) {
@@ -158,6 +170,7 @@ export async function submitMany(
         });
       await deps.replica.work.resume('submit');
     }
+
     indexes.push(index);
     commands.push(toCommand(deps.replica, task, request.callerId));
     bytes += weight + COMMAND_OVERHEAD;
@@ -165,6 +178,7 @@ export async function submitMany(
     results[index] = pending(id);
   }
   send();
+
   let failure: unknown = null;
   let committed = 0;
   const budget = new ExpansionBudget();
@@ -191,6 +205,7 @@ export async function submitMany(
         });
     }
   }
+
   if (
     failure !== null &&
     committed === 0 &&
@@ -198,6 +213,7 @@ export async function submitMany(
   )
     throw failure;
   throwIfAllFull(results);
+
   if (deps.replica.state.graph.reservedBytes > 0)
     await Promise.all(results.map(({ id }) => untilExpanded(deps.replica, taskId(id))));
   return results;
@@ -223,6 +239,7 @@ export async function awaitResults(
   const unfinished = results
     .filter(({ id, error }) => error === null && replica.state.tasks.has(taskId(id)))
     .map(({ id }) => taskId(id));
+
   const { finished } = replica.waiters;
   const ms = unfinished.length < results.length ? Math.min(waitMs, LINGER_MS) : waitMs;
   if (unfinished.length > 0 && !finished.full) {
@@ -231,6 +248,7 @@ export async function awaitResults(
     await replica.work.yield('request');
   }
   if (replica.isReplacing || replica.isStopping) return;
+
   let bytes = 0;
   for (const submitted of results) {
     if (submitted.error !== null || bytes >= MAX_PAGE_BYTES) continue;
@@ -246,7 +264,9 @@ export async function awaitResults(
   }
 }
 
-/** A request of which nothing fits is rejected as a whole, so that the response has Retry-After. */
+/**
+ * If the state has no room for any task, rejects the whole request in order to send Retry-After.
+ */
 function throwIfAllFull(results: readonly SubmitResult[]): void {
   const detail = results[0]?.error?.detail;
   if (detail !== undefined && results.every(({ error }) => error?.code === 'stateFull'))
@@ -263,6 +283,7 @@ export const toTaskSpec = (
   let spec = specFromRequest(request, id, caller?.name, caller?.token, (time) =>
     time === 0 ? 0 : toOptionTime(state.clockSegments, timeMs(time)),
   );
+
   if (
     request.maxAttempts === 1 &&
     request.maxLostAttempts &&
@@ -271,11 +292,13 @@ export const toTaskSpec = (
     spec = withOptions(spec, { explicitMask: spec.options.explicitMask | EXPLICIT_LOST_ATTEMPTS });
   if (hasDates(spec.own))
     spec = withOptions(spec, { correctedMs: getCorrectedMs(state.clockSegments) });
+
   // A caller that sends plain JSON, or any text, leaves the encoding to this manager.
   if (typeof spec.input === 'string') {
     const input = encodeText(spec.input);
     if (input !== spec.input) spec = { ...spec, input: toStoredValue(input) };
   }
+
   if (caller?.queues !== undefined) spec = withOptions(spec, { submitterScope: caller.queues });
   return hasLinks(request) ? withLinks(spec, request, caller) : spec;
 };
@@ -286,7 +309,7 @@ const resolveId = (deps: SubmitDeps, request: TaskRequest): TaskId =>
 /** Returns the size of the task in bytes, or why it is rejected. */
 export function validateTask(
   deps: Pick<SubmitDeps, 'maxTaskBytes' | 'replica'> & {
-    /** It belongs to a schedule or service, whose mounts are checked with the rest of its file. */
+    /** True for the task of a schedule or service, whose mounts are checked along with its file. */
     readonly isTemplate?: boolean;
   },
   request: TaskRequest,
@@ -296,12 +319,14 @@ export function validateTask(
 ): number | Rejection {
   const denied = checkRunPermission(request, caller);
   if (denied !== null) return rejectTask(id, { path: [], reason: denied }, 'permissionDenied');
+
   const { state, members } = deps.replica;
   const early = findGatedOption(request, state.version.number, members.versions.own);
   if (early !== null) {
     const reason = formatTooEarly(early, state.version);
     return rejectTask(id, { path: [], reason }, 'upgradeUnfinished');
   }
+
   const { rest, storedBytes, plainBytes } = splitPayloads(request);
   const size = measureJson(rest, MAX_JSON_DEPTH + REQUEST_LEVELS);
   if (size === TOO_DEEP) {
@@ -317,6 +342,7 @@ export function validateTask(
       code: 'bodyTooLarge',
       detail: `task ${id} is larger than ${deps.maxTaskBytes} bytes (--max-task-bytes of the managers): put the data elsewhere, and its address into the task`,
     };
+
   const invalid =
     validateTaskOptions(request) ??
     validateRun(request) ??
@@ -325,24 +351,28 @@ export function validateTask(
     (hasLinks(request) ? validateLinks(request, id, workflow?.maxDependencies) : null) ??
     validateOrderedWork(countOrderedWork(deps.replica, request, size + storedBytes), 'array');
   if (invalid !== null) return rejectTask(id, invalid);
+
   if (request.run.type === 'container' && !deps.isTemplate && !state.tasks.has(id)) {
     const reason = findMountConflict(state, request, caller?.queues);
     if (reason !== null)
       return rejectTask(id, { path: ['run', 'mounts'], reason }, 'volumeConflict');
   }
+
   return size + storedBytes;
 }
 
-/** The request without its payloads, and their sizes as stored and as their readers expand them. */
+/** Returns the request without its payloads, and the payloads' stored and expanded sizes. */
 function splitPayloads(request: TaskRequest) {
   const { run, array } = request;
   const sizes = { rest: request as object, storedBytes: 0, plainBytes: 0 };
   if (run.type !== 'handler' || (run.payload ?? array?.payloads) === undefined) return sizes;
+
   sizes.rest = {
     ...request,
     run: { ...run, payload: null },
     ...(array && { array: { ...array, payloads: null } }),
   };
+
   sizes.storedBytes = receivedBytes(run.payload ?? '');
   sizes.plainBytes = limitedBytes(run.payload ?? '');
   for (const payload of array?.payloads ?? []) {
@@ -363,26 +393,30 @@ const rejectTask = (
   ...field,
 });
 
-/** Checks what the schema cannot. Such a task would fail only on a worker. */
+/** Checks what the schema cannot, so that an invalid task fails here instead of on a worker. */
 function validateRun({ run, secrets = [] }: TaskRequest): FieldProblem | null {
   const invalid = (path: FieldPath, reason: string) => ({ path: ['run', ...path], reason });
   if (run.type === 'handler')
     return run.payload !== undefined && run.input != null
       ? invalid(['payload'], 'input is given too: remove one of them')
       : null;
+
   const withNul = findNul(run);
   if (withNul !== null)
     return invalid(withNul, 'it contains a NUL character, which cannot be passed to a program');
+
   const twice = secrets.find((name) => Object.hasOwn(run.env ?? {}, name));
   if (twice !== undefined)
     return invalid(
       ['env', twice],
       'secrets has this name too, and a variable can have only one value: remove one of them',
     );
+
   if (run.type === 'exec')
     return run.argv[0] === ''
       ? invalid(['argv', 0], 'it is empty: give the name of the program')
       : null;
+
   if (run.entrypoint?.[0] === '')
     return invalid(['entrypoint', 0], 'it is empty: name a program, or give [] for no entry point');
   const targets = (run.mounts ?? []).map(({ target }) => target);
@@ -401,7 +435,7 @@ function findNul(value: unknown): FieldPath | null {
   return null;
 }
 
-/** Such a task would wait forever. */
+/** Rejects `in` and `notIn` without values, which could make a task wait forever. */
 function validateConstraints(constraints: TaskRequest['constraints']): FieldProblem | null {
   if (constraints === undefined) return null;
   for (const [index, { operator, values = [] }] of constraints.entries())
@@ -428,12 +462,13 @@ function toResult(
 ): SubmitResult {
   const { id } = proposal.command.task;
   if (outcome.code !== 'submitted' && outcome.code !== 'existing') {
-    // A submit has no other way to succeed.
+    // A submit can succeed only with those two codes, so this outcome is a rejection.
     const { code, message } = describeRejection(outcome as CommandRejection, proposal);
     return rejected(id, { code, detail: message });
   }
+
   const { state, revision } = outcome;
-  // Another task has the unique key, and the caller asked for that one instead.
+  // Another task holds the unique key, and the caller asked to get the holder in that case.
   if (outcome.taskId !== id)
     return { id: outcome.taskId, state, existing: true, revision, error: null };
   // Reject a repeated submit of a failed or cancelled task, or the caller would expect it to

@@ -44,6 +44,7 @@ function parseState({ state, pendingReason }: QueryOf<'listTasks'>): TaskQuery['
   // A task can be running while one of its steps waits for a retry.
   if (isCondition(state))
     return state === 'retrying' && pendingReason === undefined ? null : 'pending';
+
   if (pendingReason === undefined) return state === 'unfinished' ? null : (state ?? null);
   if (state !== undefined && state !== 'pending' && state !== 'unfinished')
     throw fieldError(

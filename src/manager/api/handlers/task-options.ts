@@ -31,25 +31,30 @@ export const MAX_WAIT_PROBLEM: Problem = {
 export function validateTaskOptions(request: TaskRequest): Problem | null {
   const problem = findProblem(REQUEST_ROWS, request, timeMs);
   if (problem !== null) return problem;
+
   const { run, exclusive, leaseDuration, runAt = 0, startDeadline = 0, deadline = 0 } = request;
   const runProblem =
     run.type === 'handler' ? null : findProblem(ROWS_BY_RUN_TYPE[run.type], run, timeMs);
   if (runProblem !== null) return { ...runProblem, path: ['run', ...runProblem.path] };
+
   if (exclusive === true && run.type === 'handler')
     return {
       path: ['exclusive'],
       reason:
         'only programs and containers can be exclusive, because a handler cannot be killed: fence its writes with its epoch',
     };
+
   const volumeProblem = request.volumes === undefined ? null : validateVolumes(request);
   if (volumeProblem !== null) return volumeProblem;
   const tmpfsProblem = validateTmpfs(request);
   if (tmpfsProblem !== null) return tmpfsProblem;
+
   if (request.array !== undefined && hasMaxWait(request)) return MAX_WAIT_PROBLEM;
   const hasLease =
     leaseDuration !== undefined && toMilliseconds(leaseDuration) !== TASK_OPTIONS.leaseDuration;
   if (hasLease && exclusive !== true)
     return { path: ['leaseDuration'], reason: 'it is for exclusive tasks: set exclusive too' };
+
   if (startDeadline !== 0 && timeMs(startDeadline) <= timeMs(runAt))
     return { path: ['startDeadline'], reason: 'it is not after runAt: the task could never start' };
   if (deadline !== 0 && timeMs(deadline) <= timeMs(runAt))
@@ -63,6 +68,7 @@ export function validateTaskOptions(request: TaskRequest): Problem | null {
 /** A tmpfs must not take the place of a volume or mount. */
 function validateTmpfs({ run, volumes }: TaskRequest): Problem | null {
   if (run.type !== 'container' || run.tmpfs === undefined) return null;
+
   const normalize = (path: string): string => path.split('/').filter(Boolean).join('/');
   const mounted = [...(volumes ?? []), ...(run.mounts ?? [])];
   const taken = new Set(mounted.map(({ target }) => normalize(target ?? '')));
@@ -100,6 +106,7 @@ export function parseOptions<Table extends Rows>(
 ): Partial<Values<Table>> {
   const problem = findProblem(rows, request, timeMs);
   if (problem !== null) throw fieldError(problem.path, problem.reason, root);
+
   const early = findGatedOption(request, version.number, { options: versionsOf(rows) });
   if (early !== null) throw new QuorateError('upgradeUnfinished', formatTooEarly(early, version));
   return storeOptions({}, rows, request, timeMs);
@@ -120,6 +127,7 @@ const ISO_TIME = /^(\d{4}-\d\d-\d\d)T\d\d:\d\d(:\d\d(\.\d{1,9})?)?(Z|[+-]\d\d:\d
 export function timeMs(time: number | string): number {
   if (typeof time === 'number')
     return time === 0 || time >= MIN_TIMESTAMP_MS ? Math.ceil(time) : Number.NaN;
+
   const date = ISO_TIME.exec(time)?.[1];
   // Date.parse takes February 30th for March 2nd.
   if (date === undefined || !new Date(Date.parse(date)).toJSON()?.startsWith(date))

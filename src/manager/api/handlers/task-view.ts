@@ -27,7 +27,7 @@ export function getPendingReason(replica: Replica, id: string): PendingReason {
   return findPendingReason(state, toTaskId(id), replica.clusterMs(), scheduler) ?? 'capacity';
 }
 
-/** The test for what a query says about why tasks wait, or null if it says nothing about that. */
+/** Returns a predicate for the query's filters on why tasks wait, or null without such filters. */
 export function createWaitTest(
   replica: Replica,
   { state, pendingReason }: Pick<QueryOf<'listTasks'>, 'state' | 'pendingReason'>,
@@ -51,6 +51,7 @@ export function toTaskView(
   const { clockSegments } = replica.state;
   const view = taskWithDates(redactFor(caller, snapshot), clockSegments) as TaskView;
   if (view.state === 'pending') view.pendingReason = getPendingReason(replica, view.id);
+
   const cause =
     view.finishedAt === null &&
     findRetryCause({ state: replica.state, lookup: replica.finished }, toTaskId(view.id));
@@ -58,9 +59,12 @@ export function toTaskView(
     const failedAt = toWallTime(clockSegments, cause.failedAt);
     view.retrying = { step: cause.step, error: summarizeError(cause.error), failedAt };
   }
+
   if (view.preemption?.by && !inScope(caller?.queues, view.preemption.by.queue))
     view.preemption = { ...view.preemption, by: null };
-  // The view does not say what the members run, so only the manager can apply the rule.
+
+  // Whether the caller may change a workflow depends on what its members run. The view does not
+  // include that, so a client could not work out `canChange` itself.
   const workflow =
     view.kind === 'workflow' && findTask(replica.state, toTaskId(view.id), replica.finished);
   if (workflow) view.canChange = findDenial(caller ?? null, workflow) === null;

@@ -50,6 +50,7 @@ export function taskHandlers({ replica, config, clock, random }: HandlersOptions
       caller,
       taskView(replica.readTexts(requireTask(replica, id, caller)), replica.readPayload),
     );
+
   return implement({
     submitTask: async ({ query, body }, context) => {
       const waitMs = requireDuration('wait', query.wait);
@@ -74,6 +75,7 @@ export function taskHandlers({ replica, config, clock, random }: HandlersOptions
         // One flush can release many waiting lists, so yield to keep them from all running at once.
         await listSource.yieldLoop();
       }
+
       const accepts = createWaitTest(replica, query);
       const pageOptions: TaskPageOptions = {
         filter: taskFilter(query, replica.state.clockSegments, caller?.queues),
@@ -89,6 +91,7 @@ export function taskHandlers({ replica, config, clock, random }: HandlersOptions
         parseCursor(replica, query.cursor),
         queuedSeq,
       );
+
       const { revision } = replica.state;
       return {
         tasks: tasks.map((task) => toTaskView(replica, caller, task)),
@@ -109,6 +112,7 @@ export function taskHandlers({ replica, config, clock, random }: HandlersOptions
           context.caller,
           taskView(replica.readTexts(task), replica.readPayload),
         );
+
       const waiters = replica.waiters[progressAfter === undefined ? 'finished' : 'progress'];
       if (waiters.full)
         throw new QuorateError(
@@ -116,6 +120,7 @@ export function taskHandlers({ replica, config, clock, random }: HandlersOptions
           `${waiters.size} calls are waiting for tasks here already: ask again without wait`,
           1000,
         );
+
       // There is no await between requireTask() and wait(), so no change is missed.
       await waiters.wait(toTaskId(params.id), waitMs, context.signal);
       // One log entry can end thousands of waits, so take turns in the work queue.
@@ -178,6 +183,7 @@ export function taskHandlers({ replica, config, clock, random }: HandlersOptions
         throw new QuorateError(measured.code, `the signal ${measured.reason}`);
       if (typeof given.payload === 'object' && /[^\w+/=\r\n-]/.test(given.payload.data))
         throw fieldError(['payload', 'data'], 'it is not base64');
+
       const { payload, bytes } = measured;
       const command: Command = {
         type: 'signal',
@@ -214,11 +220,13 @@ export function taskHandlers({ replica, config, clock, random }: HandlersOptions
           ['runAt'],
           `${JSON.stringify(runAt)} is not valid: ${TIME_ADVICE}, or now`,
         );
+
       const task = replica.state.tasks.get(toTaskId(id));
       if (task?.options.kind === 'workflow' && canSee(caller?.queues, task))
         throw new QuorateError('invalidRequest', `${id} is a workflow or array: update its tasks`);
       if (task?.options.kind === 'instance' && canSee(caller?.queues, task))
         throw new QuorateError('invalidRequest', `${id} is an instance: change its service`);
+
       await proposeOrThrow(
         replica,
         {

@@ -19,6 +19,7 @@ export function tokenHandlers({ replica, config, random, ring: keyring }: Handle
     clusterId: config.clusterId,
     caFingerprint: newestCaFingerprint(getTrustedCas(replica, keyring)),
   });
+
   return implement({
     whoAmI: async (_input, { caller }) => ({
       name: caller?.name ?? 'anybody',
@@ -28,6 +29,7 @@ export function tokenHandlers({ replica, config, random, ring: keyring }: Handle
 
     listTokens: async () => {
       await untilConsistent(replica, undefined);
+
       const { state } = replica;
       const views = new Map<string, TokenView & { reservedNodes: string[] }>();
       for (const [id, token] of revocableTokens(state))
@@ -59,6 +61,7 @@ export function tokenHandlers({ replica, config, random, ring: keyring }: Handle
           ['hosts'],
           'only a token with queues and the role execute or operate can have hosts. Without queues, it may route any host',
         );
+
       const { text, token } = newToken(
         random,
         getIssuer(),
@@ -73,6 +76,7 @@ export function tokenHandlers({ replica, config, random, ring: keyring }: Handle
         },
         secret,
       );
+
       const bytes = requireSize(token, MAX_TOKEN_BYTES, `token ${name}`, 'give it fewer labels');
       await proposeOrThrow(replica, { type: 'putToken', token }, caller, bytes);
       return { ...toView(replica.state.access.tokens.get(token.id) ?? token), token: text };
@@ -87,7 +91,9 @@ export function tokenHandlers({ replica, config, random, ring: keyring }: Handle
           'managerNotFound',
           `there is no manager ${manager}: see quorate managers`,
         );
-      // A member has the CA's key already. The holder of a join token does not.
+
+      // A member already has the CA's key, so an admin token gives it nothing new. That is not true
+      // of a caller who merely holds a join token.
       if (
         caller != null &&
         caller.role !== 'admin' &&
@@ -97,6 +103,7 @@ export function tokenHandlers({ replica, config, random, ring: keyring }: Handle
           'permissionDenied',
           `${caller.name} cannot get the token of agent ${manager}: that needs its certificate, or the role admin`,
         );
+
       const { text, token } = newToken(
         random,
         getIssuer(),
@@ -109,12 +116,15 @@ export function tokenHandlers({ replica, config, random, ring: keyring }: Handle
         },
         secret,
       );
-      // Its earlier tokens are on a disk that was replaced. The only manager cannot have been
-      // replaced, but only restored, and a restore keeps all tokens.
+
+      // Revoke the agent's earlier tokens, which are on a disk that was replaced. The sole manager
+      // of a cluster is an exception: it can only have been restored, and a restore keeps all
+      // tokens.
       if (managers.length > 1)
         for (const { id, manager: owner } of [...replica.state.access.tokens.values()])
           if (owner === manager && id !== token.id)
             await proposeOne(replica, { type: 'removeToken', id }, caller);
+
       await proposeOrThrow(replica, { type: 'putToken', token }, caller);
       return { ...toView(token), token: text };
     },
@@ -126,6 +136,7 @@ export function tokenHandlers({ replica, config, random, ring: keyring }: Handle
         { type: 'removeToken', id: params.id },
         caller,
       );
+
       const schedules = [...replica.state.schedules.values()]
         .filter(({ task }) => task.options.tokenId === params.id)
         .map(({ id }) => id);
@@ -160,8 +171,9 @@ const LOGIN_TTL_MS = 86_400_000;
 export function loginHandlers({ replica, random }: HandlersOptions) {
   return implement({
     createLogin: async (_input, { caller = null }) => {
-      // A login that could create another one would outlive its logout.
+      // A login must not create another login, or its holder could keep access after the logout.
       if (caller === null || parseLogin(caller.authorization ?? '') !== null) throw tokenRequired();
+
       const { credential, hash } = newLogin(random, caller.token);
       const expiresAt = Math.round(replica.dateMs()) + LOGIN_TTL_MS;
       const [outcome] = await replica.propose(

@@ -21,11 +21,13 @@ export const usageHandlers = ({ replica }: HandlersOptions) =>
     getUsage: async ({ query }, { caller = null }) => {
       await replica.read();
       const { taskUsage } = requireLeadership(replica);
+
       const { order = 'memory', limit = 100 } = query;
       const measured: { readonly task: TaskEntry; readonly value: number }[] = [];
       const others: TaskEntry[] = [];
       const services = new Map<string, ServiceUsage>();
       let total = 0;
+
       for (const task of listCandidates(replica, query, caller)) {
         if (!matches(task, query, caller)) continue;
         total++;
@@ -35,6 +37,7 @@ export const usageHandlers = ({ replica }: HandlersOptions) =>
         else if (others.length < limit) others.push(task);
         if (task.options.kind === 'instance') addInstance(services, task, used);
       }
+
       if (limit > 0) measured.sort((a, b) => b.value - a.value);
       const tasks = [...measured.slice(0, limit).map(({ task }) => task), ...others];
       return {
@@ -45,7 +48,7 @@ export const usageHandlers = ({ replica }: HandlersOptions) =>
     },
   });
 
-/** The smallest set of tasks that has all that can match. */
+/** Uses the narrowest index available to list the tasks that might match the query. */
 function listCandidates(replica: Replica, query: UsageQuery, caller: Caller | null): TaskEntry[] {
   const { tasks, services, nodes } = replica.state;
   const find = (ids: Iterable<TaskEntry['id']>) => [...ids].flatMap((id) => tasks.get(id) ?? []);
@@ -93,6 +96,7 @@ function addInstance(
   services.set(id, sum);
   sum.instances++;
   if (used === undefined) return;
+
   // During an update, only some instances may have a limit. The service as a whole then has none.
   const addLimit = (before: number | null, limit: number): number | null =>
     limit === 0 || (before === null && sum.measured > 0) ? null : (before ?? 0) + limit;

@@ -30,7 +30,10 @@ const COPY_POLL_MS = 250;
 const REMOVAL_WAIT_MS = 3000;
 const REMOVAL_POLL_MS = 50;
 
-/** Whether a move would be refused or do nothing, because of what a ready node has last declared. */
+/**
+ * Whether a move would be refused or do nothing, judging by the volumes that the target node last
+ * declared. Always false if that node is not ready.
+ */
 function lacksCopy(
   state: ClusterState,
   name: string,
@@ -39,6 +42,7 @@ function lacksCopy(
 ): boolean {
   const [volume, node] = [state.volumes.byName.get(name), state.nodes.get(nodeId)];
   if (volume === undefined || node?.state !== 'ready') return false;
+
   // To undo a restore, a user swaps two directories on the volume's own node, and then asks for a move.
   // The worker may not have noticed the swap yet.
   if (node.readyVolumes.includes(name)) return allowOutdated;
@@ -70,7 +74,7 @@ function toVolumeView(
 
 type Deleted = Pick<Volume, 'name' | 'id' | 'nodeId'>;
 
-/** What is known of the files of a deleted volume, and whether to wait for more. */
+/** What is known about the files of a deleted volume. `isFinal` means that waiting is pointless. */
 function describeDeletion(
   { state, leadership }: Replica,
   volume: Deleted,
@@ -81,11 +85,13 @@ function describeDeletion(
     detail,
     isFinal,
   });
+
   if (leadership === null)
     return pending(
       `the worker of node ${nodeId} has not confirmed that the files are removed`,
       true,
     );
+
   if (state.volumes.get(volume) !== undefined)
     return leadership.watches.get(nodeId) === undefined &&
       state.nodes.get(nodeId)?.state !== 'ready'
@@ -97,12 +103,14 @@ function describeDeletion(
           `its files are still on node ${nodeId}, whose worker has not removed them yet`,
           false,
         );
+
   const leftovers = leadership.nodeProblems.get(nodeId)?.volumeLeftovers;
   if (leftovers === undefined)
     return pending(
       `only the log of the worker on node ${nodeId} says whether all files were removed`,
       true,
     );
+
   const leftover = leftovers.find(({ path }) => path.endsWith(toLeftoverName(volume)));
   if (leftover === undefined) return { data: 'removed', detail: null, isFinal: true };
   const { path, error } = leftover;
@@ -134,7 +142,10 @@ export function volumeHandlers({ replica, clock }: HandlersOptions) {
     }
   };
 
-  /** The request is not stored, so that no copy is deleted long after somebody has asked for that. */
+  /**
+   * Deletes a copy that a worker has set aside. The request is deliberately not stored in the
+   * state, so that a copy is never deleted long after somebody asked for the deletion.
+   */
   const deleteCopy = async (name: string, id: string, caller: Caller | null) => {
     await replica.read();
     const find = () =>
@@ -143,6 +154,7 @@ export function volumeHandlers({ replica, clock }: HandlersOptions) {
       );
     const copy = find();
     if (copy === undefined) throw volumeNotFound(`${name}@${id}`);
+
     const { nodeId, path } = copy;
     const { watches } = requireLeadership(replica);
     if (watches.get(nodeId) === undefined)
@@ -150,10 +162,13 @@ export function volumeHandlers({ replica, clock }: HandlersOptions) {
         'volumeConflict',
         `the copy is on node ${nodeId}, whose worker is not connected: try again when that node is back`,
       );
-    // The log would refuse a note from a team's token, whose scope `find` has already checked.
+
+    // Propose the note without the caller's scope, because `apply` would refuse a note from a
+    // team's token. `find` has already checked the scope.
     const note = { type: 'note', action: 'deleteVolume', kind: 'volume', id: name } as const;
     await replica.propose([{ ...note, actor: getActor(caller) }], COMMAND_BYTES);
     const { revision } = replica.state;
+
     const untilMs = clock.nowMs() + REMOVAL_WAIT_MS;
     for (; find() !== undefined; await sleep(clock, COPY_POLL_MS)) {
       if (clock.nowMs() >= untilMs)
@@ -202,6 +217,7 @@ export function volumeHandlers({ replica, clock }: HandlersOptions) {
         replica.leadership?.watches.requestVolumeScan(nodeId);
         await sleep(clock, COPY_POLL_MS);
       }
+
       await proposeOrThrow(replica, { type: 'moveVolume', id, nodeId, allowOutdated }, caller);
       return getView(id, caller);
     },

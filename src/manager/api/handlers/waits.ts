@@ -16,7 +16,10 @@ import { requireDuration } from './task-options.js';
 import { hasStreamPage, readStreamPage } from './task-streams.js';
 import { endsWait, toTaskView } from './task-view.js';
 
-/** A page has small results and large ones. Each part ends at either limit, or after one slice. */
+/**
+ * A page has two parts: the small results, and then the large results. Each part ends when it
+ * reaches MAX_RESULTS or MAX_PART_BYTES, or after one time slice.
+ */
 const MAX_RESULTS = 1000;
 const MAX_PART_BYTES = 1 << 20;
 const MAX_SMALL_BYTES = 16 << 10;
@@ -27,7 +30,7 @@ const NO_ROOM = {
 };
 const MALFORMED = { code: 'invalidRequest', detail: 'taskId: it is not the id of a task' };
 
-/** The view of a task has its input too. */
+/** The input counts as well as the result, because the view of a task includes both. */
 const isLarge = ({ input, status }: Task): boolean =>
   [input, status.result?.payload].some(
     (value) => typeof value === 'object' && value.length > MAX_SMALL_BYTES,
@@ -65,6 +68,7 @@ export function waitHandlers({ replica, clock, random }: HandlersOptions) {
     const endAt = clock.nowMs() + SLICE_MS;
     const results: WaitResult[] = [];
     let bytes = 0;
+
     for (const wait of set[list]) {
       const { request } = wait;
       const task = findVisibleTask(request, context);
@@ -82,7 +86,7 @@ export function waitHandlers({ replica, clock, random }: HandlersOptions) {
     return results;
   }
 
-  /** The first page with a result. It is empty after `waitMs`, an abort, or a newer poll. */
+  /** Waits for a page of results. Returns none after `waitMs`, an abort, or a newer poll. */
   async function awaitPage(set: WaitSet, waitMs: number, context: CallContext) {
     const poll = { wake: (): void => {} };
     let isOver = waitMs === 0 || context.signal.aborted;
@@ -90,14 +94,17 @@ export function waitHandlers({ replica, clock, random }: HandlersOptions) {
       isOver = true;
       poll.wake();
     };
+
     const timer = clock.after(waitMs, end);
     context.signal.addEventListener('abort', end);
     replacePoll(set, poll);
+
     try {
       for (;;) {
         // One log entry can wake thousands of polls, so take turns in the work queue.
         await replica.work.yield('request');
         if (set.poll !== poll) return [];
+
         const results = readResults(set, 'due', context).concat(readResults(set, 'large', context));
         if (results.length > 0) return results;
         if (set.due.size + set.large.size > 0) continue;
@@ -119,6 +126,7 @@ export function waitHandlers({ replica, clock, random }: HandlersOptions) {
       const waitMs = requireDuration('wait', query.wait);
       // A new wait sees every change that was committed before it, such as its task's submit.
       if (add.length > 0) await replica.read();
+
       const { waitSets } = requireLeadership(replica);
       const owner = context.caller?.token ?? '';
       const set =
@@ -130,12 +138,14 @@ export function waitHandlers({ replica, clock, random }: HandlersOptions) {
           'waitSetNotFound',
           `the leader has no wait set ${id} of this caller: create a new one, and add the waits again`,
         );
+
       set.usedAt = clock.nowMs();
       for (const key of remove) waitSets.remove(set, key);
       const results: WaitResult[] = [];
       for (const request of add)
         if (!isId(request.taskId)) results.push({ key: request.key, error: MALFORMED });
         else if (!waitSets.add(set, request)) results.push({ key: request.key, error: NO_ROOM });
+
       if (query.wait !== undefined) {
         const hasNews = id === undefined || results.length > 0;
         results.push(...(await awaitPage(set, hasNews ? 0 : waitMs, context)));

@@ -49,7 +49,10 @@ import { splitReport } from './reports.js';
 import { TaskIds } from './task-ids.js';
 import { type PreparedItem, prepareItems, usesHistory } from './workflows/history.js';
 
-/** So the leader gets about 200 measurements a second at most. */
+/**
+ * The usage interval grows by this much per node, so the leader gets about 200 reports a second at
+ * most.
+ */
 const USAGE_MS_PER_NODE = 5;
 const HISTORY_PAGE_BYTES = 1 << 20;
 
@@ -69,6 +72,7 @@ export function workerHandlers(options: HandlersOptions) {
   const { maxTaskBytes } = config.limits;
   const submitDeps = { replica, ids: new TaskIds(clock, random), maxTaskBytes };
   const versions = replica.members.versions.own;
+
   const allowedResult = (reported: AttemptResult): AttemptResult => {
     const result = hasRule(replica.state, 'outputTimes') ? reported : withoutTimes(reported);
     return resetGatedFields(
@@ -78,14 +82,17 @@ export function workerHandlers(options: HandlersOptions) {
       replica.state.version.number,
     );
   };
+
   return implement({
     registerNode: async ({ body }, { caller }) => {
       requireOwnNode(caller, body.id);
       checkWorkerCluster(options, body.cluster);
+
       const held: LocalAttempt[] = body.held.map((attempt) => ({
         taskId: toTaskId(attempt.taskId),
         epoch: epoch(attempt.epoch),
       }));
+
       // A manager that has only just been elected may not have applied the restore yet.
       if (body.volumes?.length && replica.leadership === null) await replica.read('worker');
       const originId = replica.state.originId ?? config.clusterId;
@@ -102,6 +109,7 @@ export function workerHandlers(options: HandlersOptions) {
         `node ${body.id}`,
         'declare fewer handlers, devices or mounts',
       );
+
       refuseAgentNode(replica.state, body, caller);
       const credential = toClaim(replica.state, body, caller);
       const outageAt = replica.leadership?.time.outageAt ?? null;
@@ -115,12 +123,14 @@ export function workerHandlers(options: HandlersOptions) {
         ...(credential === null ? {} : { credential }),
         ...(body.session === undefined ? {} : { session: toSession(body.session) }),
       };
+
       // `apply` checks this too, but another token must not release the owner's assignments below.
       const rejection =
         credential?.key === null
           ? checkClaim(replica.state, command.nodeId, credential, replica.state.nowMs)
           : null;
       if (rejection?.code === 'nodeOwned') throw ownershipError(replica, rejection);
+
       const holder = replica.state.nodes.get(command.nodeId);
       if (
         body.session === undefined &&
@@ -132,6 +142,7 @@ export function workerHandlers(options: HandlersOptions) {
           'nodeConflict',
           `another connected worker serves node ${body.id}: register under another id`,
         );
+
       // After a worker restart, assignments that it never received must not cost an attempt.
       const releases =
         holder === undefined ||
@@ -150,6 +161,7 @@ export function workerHandlers(options: HandlersOptions) {
         ).at(-1);
       const outcome = requireSuccess(reply, { replica, command, caller });
       if (outcome.code !== 'registered') throw unexpected(outcome);
+
       replica.leadership?.bindAddresses.set(command.nodeId, body.bindAddress);
       const {
         volumeLeftovers,
@@ -164,6 +176,7 @@ export function workerHandlers(options: HandlersOptions) {
         ...(imageWithoutSpace && { imageWithoutSpace }),
       });
       if (body.usage) replica.leadership?.usage.set(command.nodeId, body.usage);
+
       return {
         ...(replica.state.originId !== null && { originId: replica.state.originId }),
         cluster: signTimeline(
@@ -195,6 +208,7 @@ export function workerHandlers(options: HandlersOptions) {
       const leadership = requireLeadership(replica);
       const node = requireSession(replica, params.id, body.session, caller);
       leadership.recordHeartbeat(node.id, node.session);
+
       if (body.items.length === 0) {
         const { revision, nodes } = replica.state;
         if (body.usage === undefined) return { verdicts: [], revision };
@@ -219,6 +233,7 @@ export function workerHandlers(options: HandlersOptions) {
           body.runTimes,
           leadership.time.nowMs(),
         );
+
       const written = body.volumes && { volumes: body.volumes.map(toVolumeRef) };
       const { prepared, refused } = body.items.some(usesHistory)
         ? await prepareItems(submitDeps, node, body.items)
@@ -229,6 +244,7 @@ export function workerHandlers(options: HandlersOptions) {
         allowedResult,
         weighPackReads(replica.state),
       );
+
       const outcomes = await Promise.all(
         batches.map(async ({ items, bytes }) => {
           const session = toSession(body.session);
@@ -237,6 +253,7 @@ export function workerHandlers(options: HandlersOptions) {
           return requireSuccess(outcome, { replica, command, caller });
         }),
       );
+
       const verdicts: ResponseOf<'reportNode'>['verdicts'] = [];
       const decisions: ReportDecision[] = [];
       const writes: WriteReceipt[] = [];
@@ -252,6 +269,7 @@ export function workerHandlers(options: HandlersOptions) {
         verdicts.splice(position, 0, verdict);
         writes.push(receipt);
       }
+
       const response =
         decisions.length === 0 ? { verdicts, revision } : { verdicts, decisions, revision };
       return writes.length === 0 ? response : { ...response, writes };
@@ -271,6 +289,7 @@ export function workerHandlers(options: HandlersOptions) {
       await replica.read('control');
       const leadership = requireLeadership(replica);
       const node = requireOwnedNode(replica, params.id, caller);
+
       const renewable = body.attempts.filter((attempt) => {
         const task = node.assigned.get(toTaskId(attempt.taskId));
         return task?.status.epoch === attempt.epoch && leadership.mayGrantLease(task);
@@ -285,6 +304,7 @@ export function workerHandlers(options: HandlersOptions) {
         session,
         draining,
       } = requireSession(replica, params.id, body.session, caller);
+
       const actor = formatWorkerActor(nodeId);
       const lost: Command = {
         type: 'loseNode',
@@ -296,6 +316,7 @@ export function workerHandlers(options: HandlersOptions) {
       };
       const commands: Command[] = [...requireLeadership(replica).releaseUnsent(nodeId), lost];
       if (!draining) commands.push({ type: 'removeNode', nodeId, session, actor });
+
       const outcome = (await replica.propose(commands, 256, 'worker')).at(-1);
       if (outcome?.code !== 'ok')
         throw superseded(params.id, body.session, replica.state.nodes.get(nodeId));
@@ -313,6 +334,7 @@ export function workerHandlers(options: HandlersOptions) {
           `${config.limits.maxWorkers} workers are connected already`,
           1000,
         );
+
       const node = requireSession(replica, params.id, query.session, context.caller);
       const watch = leadership.watch(node.id, node.session);
       watch.isOfAdmin = toWorkerCredential(context.caller) === null;
@@ -329,11 +351,13 @@ async function resume(
   command: Extract<Command, { type: 'registerNode' }>,
 ): Promise<Outcome | null> {
   if (resumeSession(replica.state, command) === null) return null;
+
   // A deposed leader must not tell the worker which attempts to stop.
   await replica.read('control');
   const leadership = requireLeadership(replica);
   const outcome = resumeSession(replica.state, command);
   if (outcome === null || !leadership.liveness.has(command.nodeId)) return null;
+
   leadership.recordHeartbeat(command.nodeId, outcome.session);
   return outcome;
 }

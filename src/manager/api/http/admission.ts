@@ -21,11 +21,14 @@ export async function reauthorize(request: FastifyRequest): Promise<void> {
   await (request as Admitted).authorize?.();
 }
 
-/** Authorizes before and after the body is read, because a client can delay it for minutes. */
+/**
+ * Authorizes before and after the body is read, because a client can take minutes to send a body.
+ */
 export function admitRequests(app: FastifyInstance, authorizer: Admission | null): void {
   app.decorateRequest('caller', null);
   app.decorateRequest('authorize', null);
   if (authorizer === null) return;
+
   app.addHook('onRequest', (request, reply, done) => {
     const rule = getAccessRule(request);
     const { authorization } = request.headers;
@@ -38,6 +41,7 @@ export function admitRequests(app: FastifyInstance, authorizer: Admission | null
     };
     admit(request as Admitted, done);
   });
+
   app.addHook('preHandler', (request, _reply, done) => {
     if (request.method === 'GET') done();
     else admit(request as Admitted, done);
@@ -53,7 +57,7 @@ function requireSmallBody({ headers }: FastifyRequest): void {
     );
 }
 
-/** PERF: a known caller costs no promise. */
+/** PERF: no promise is created if the caller is already known. */
 function admit(request: Admitted, done: HookHandlerDoneFunction): void {
   const accept = (caller: Caller | null): void => {
     request.caller = caller;
@@ -69,8 +73,8 @@ function admit(request: Admitted, done: HookHandlerDoneFunction): void {
 }
 
 /**
- * Routes outside the table, such as /metrics, declare their role, by default admin, and deny scoped
- * tokens. Unknown paths are no secret.
+ * A route outside the table, such as /metrics, declares the role that it needs (admin by default),
+ * and denies scoped tokens. Anybody may learn that a path does not exist.
  */
 function getAccessRule({ is404, method, routeOptions }: FastifyRequest): AccessRule {
   const { name, need = 'admin' } = (routeOptions.config ?? {}) as {

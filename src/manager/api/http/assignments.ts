@@ -43,6 +43,7 @@ export class AssignmentStreams {
           1000,
         );
       const stream = await this.#handle(input, context);
+
       reply.hijack();
       this.#replies.count('watchAssignments', 200);
       raw.writeHead(200, {
@@ -52,6 +53,7 @@ export class AssignmentStreams {
       });
       // Sent at once, so that the worker knows that it is connected before the first line.
       raw.flushHeaders();
+
       this.open += 1;
       let ended = false;
       stop = (): void => {
@@ -63,6 +65,7 @@ export class AssignmentStreams {
         context.abort();
       };
       this.#stops.add(stop);
+
       for await (const line of stream) {
         if (needsDecoding(request, line)) await this.#replies.decode(line, 'worker');
         if (ended) break;

@@ -12,7 +12,7 @@ export const MIN_SCANNED_LENGTH = 256 << 10;
 /** Parsing this much takes about one slice of the work queue. */
 export const PART_BYTES = 512 << 10;
 
-/** The response that a body waits for, over HTTP or within the process. */
+/** The pending response to the request that a body came with, over HTTP or within the process. */
 export interface OpenResponse {
   readonly destroyed: boolean;
   once(event: 'close', listener: () => void): unknown;
@@ -32,7 +32,9 @@ export class JsonBody {
     return this.#bytes.length > PART_BYTES;
   }
 
-  /** Holds heap of the budget until `response` has ended. Throws a QuorateError. */
+  /**
+   * Parses the body, and reserves heap from the budget until `response` ends. Throws QuorateError.
+   */
   parse(response: OpenResponse): unknown {
     const bytes = this.#bytes;
     const scan = bytes.length >= MIN_SCANNED_LENGTH ? scanJson(bytes) : null;
@@ -53,10 +55,12 @@ export class JsonBody {
       start = scan.end + 1;
       await pause();
     }
+
     // If the response is already closed, the reserved budget would never be released.
     if (response.destroyed) return undefined;
     this.#reserve(response, heapBytes);
     if (parts.length === 1) return parseText(decode(this.#bytes), 'body');
+
     const items: unknown[] = [];
     for (const [index, part] of parts.entries()) {
       const text = `${index > 0 ? '[' : ''}${decode(part)}${index < parts.length - 1 ? ']' : ''}`;
@@ -114,6 +118,7 @@ function unsupportedBody(headers: IncomingHttpHeaders): QuorateError | null {
       'unsupportedMediaType',
       `header content-encoding: ${encoding.slice(0, 100)} is not supported: send the body uncompressed`,
     );
+
   // PERF: most content types have no parameter.
   const type = headers['content-type'] ?? '';
   const charset = type.includes(';')

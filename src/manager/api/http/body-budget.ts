@@ -10,7 +10,7 @@ export const MAX_FULL_SIZE_BODIES = 8;
 export const MIN_HELD_BYTES = 10_000;
 const RETRY_MS = 500;
 
-/** Limits the memory for the bodies of all requests, as they were received and parsed. */
+/** Limits the total memory of all request bodies, both as received bytes and as parsed values. */
 export class BodyBudget {
   readonly maxBodyBytes: number;
   readonly parsed = new ParseBudget(getOldSpaceBytes() / 4);
@@ -21,7 +21,10 @@ export class BodyBudget {
     this.#left = MAX_FULL_SIZE_BODIES * maxBodyBytes;
   }
 
-  /** Returns `overloaded`, or null if the bytes fit. The caller must release them then. */
+  /**
+   * Reserves the bytes and returns null, after which the caller must release them. Returns the
+   * error `overloaded` if the bytes do not fit.
+   */
   hold(bytes: number): QuorateError | null {
     if (bytes > this.#left)
       return new QuorateError(
@@ -41,12 +44,15 @@ export class BodyBudget {
 /** A request that exceeds the budget gets 429 before its body is read. */
 export function limitBodies(app: FastifyInstance, budget: BodyBudget): void {
   app.addHook('preParsing', (request, reply, payload, done) => {
-    // fastify reads no body of these, and some need no token.
+    // fastify never reads the body of a GET or HEAD. Some of these requests need no token, so they
+    // must not be able to use up the budget.
     if (request.method === 'GET' || request.method === 'HEAD') return done(null, payload);
+
     const length = request.headers['content-length'];
     const chunked = request.headers['transfer-encoding'] !== undefined;
     if (!chunked && (length === undefined || Number(length) < MIN_HELD_BYTES))
       return done(null, payload);
+
     let held = 0;
     const hold = (bytes: number): QuorateError | null => {
       const rejection = budget.hold(bytes);
@@ -57,12 +63,14 @@ export function limitBodies(app: FastifyInstance, budget: BodyBudget): void {
       budget.release(held);
       held = 0;
     });
+
     if (!chunked) {
       const bytes = Number(length);
       // fastify rejects a body that is larger than maxBodyBytes.
       const rejection = bytes > budget.maxBodyBytes ? null : hold(bytes);
       return rejection === null ? done(null, payload) : done(rejection);
     }
+
     const counted = new Transform({
       transform(chunk: Buffer, _encoding, next) {
         const rejection = reply.raw.destroyed ? null : hold(chunk.length);
@@ -70,7 +78,7 @@ export function limitBodies(app: FastifyInstance, budget: BodyBudget): void {
         else next(rejection);
       },
     });
-    // The parser of the body handles errors, but a route without a body has none.
+    // The body's parser normally listens for errors, but a route without a body has no parser.
     counted.on('error', () => {});
     // pipeline() would destroy the socket before the rejection is sent.
     payload.on('error', (error) => counted.destroy(error));

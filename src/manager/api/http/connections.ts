@@ -36,6 +36,7 @@ export class Connections {
   ): void {
     server.maxConnections = maxConnections;
     const maxUnknown = Math.ceil(maxConnections * UNKNOWN_SHARE);
+
     server.on(secure ? 'secureConnection' : 'connection', (socket: Socket) => {
       this.#all.add(socket);
       this.#unused.add(socket);
@@ -49,9 +50,11 @@ export class Connections {
       this.#unknown.add(socket);
       if (this.#unknown.size > maxUnknown) this.#dropUnknown(isKnown);
     });
+
     server.on('drop', () => {
       this.dropped += 1;
     });
+
     server.on('checkExpectation', (_request, response: ServerResponse) => {
       this.#count('other', 400);
       response.setHeader('connection', 'close');
@@ -60,6 +63,7 @@ export class Connections {
         problem('invalidRequest', 'header expect: only 100-continue is supported'),
       );
     });
+
     server.on('connect', (request, socket) => {
       socket.on('error', () => socket.destroy());
       // Node.js does not read this socket any more, and a socket with unread bytes never closes.
@@ -71,7 +75,7 @@ export class Connections {
     });
   }
 
-  /** Closes the oldest connection that has not authenticated. Real clients do so at once. */
+  /** Closes the oldest unauthenticated connection. A real client authenticates straight away. */
   #dropUnknown(isKnown: (socket: Socket) => boolean): void {
     for (const socket of this.#unknown) {
       this.#unknown.delete(socket);
@@ -108,10 +112,13 @@ export class Connections {
   }
 
   /**
-   * Node.js takes a request for pipelined if it has not yet noticed that the last response is sent,
-   * and pauses its parser until `drain`. TLS still delivers the records that it has read, so a valid
-   * body fails (findings/node-https-parser-paused.sh). Further requests are held back as usual,
-   * because this one's response does not have the socket yet.
+   * Works around a bug in Node.js (findings/node-https-parser-paused.sh). If a request arrives
+   * before Node.js has noticed that the previous response was sent, Node.js treats the request as
+   * pipelined, and pauses its parser until `drain`. TLS still delivers the records that it has
+   * already read, so a valid body fails to parse.
+   *
+   * Emitting `drain` resumes the parser. Later requests are held back as usual, because the
+   * response to this request does not have the socket yet.
    */
   #keepReading(socket: Socket): void {
     const last = this.#lastResponses.get(socket);
@@ -133,7 +140,7 @@ export class Connections {
 
   /** Handles requests that are not HTTP, are too slow, or have too large headers. */
   onInvalidRequest(error: NodeJS.ErrnoException, socket: Socket): void {
-    // Without TLS there is no way to respond.
+    // If the connection was reset or TLS has failed, there is no way to respond.
     if (
       error.code === 'ECONNRESET' ||
       error.code?.startsWith('ERR_SSL') === true ||
@@ -156,11 +163,13 @@ export class Connections {
     }
     this.#ending.add(socket);
     this.#count('other', response.status);
+
     const last = this.#lastResponses.get(socket);
     if (last !== undefined && !last.writableFinished && last.req.complete) {
       last.once('finish', () => socket.end());
       return;
     }
+
     if (
       (last !== undefined && !last.writableFinished && last.headersSent) ||
       socket.destroyed ||

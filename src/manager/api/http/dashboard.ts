@@ -56,6 +56,7 @@ export function registerDashboard(
     }
     return found;
   };
+
   for (const [url, { file, type }] of Object.entries(DASHBOARD_FILES))
     app.route({
       method: ['GET', 'HEAD'],

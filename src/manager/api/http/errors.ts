@@ -26,6 +26,7 @@ export const bodyTooLarge = (maxBodyBytes: number): QuorateError =>
 /** The problem document for an error, or null for a bug, which must be logged. */
 export function toProblem(error: unknown, maxBodyBytes: number): Problem | null {
   if (error instanceof QuorateError) return errorToProblem(error);
+
   const { code, statusCode, message } = error as {
     code?: unknown;
     statusCode?: unknown;
@@ -46,7 +47,10 @@ const MAX_UNREAD_BYTES = 1 << 20;
 export const mayExceed = (headers: IncomingHttpHeaders, bytes: number): boolean =>
   headers['transfer-encoding'] !== undefined || Number(headers['content-length'] ?? 0) > bytes;
 
-/** To keep a connection open, Node.js reads and discards a body that nobody wants, however large. */
+/**
+ * Closes the connection after the response if the request's body may be large. To keep the
+ * connection open, Node.js would read and discard the unwanted body, however large it is.
+ */
 export function refuseLargeBody(reply: FastifyReply): void {
   if (mayExceed(reply.request.headers, MAX_UNREAD_BYTES)) reply.header('connection', 'close');
 }
@@ -56,6 +60,7 @@ export function sendProblem(reply: FastifyReply, response: Problem): void {
     reply.raw.destroy();
     return;
   }
+
   if (response.retryAfterMs !== undefined)
     reply.header('retry-after', String(Math.max(1, Math.ceil(response.retryAfterMs / 1000))));
   // RFC 9110, section 15.5.2.

@@ -61,10 +61,11 @@ export class EventStreams {
   ): Promise<void> {
     const { raw } = reply;
     const format = request.headers.accept?.includes(SSE.type) === true ? SSE : NDJSON;
-    // A browser reconnects with the same address, and sends the last event here.
+    // A browser reconnects with the original URL, and sends its last event's id in this header.
     const last = request.headers['last-event-id'];
     const query =
       typeof last === 'string' && last !== '' ? { ...input.query, after: last } : input.query;
+
     let counted = false;
     try {
       if (this.open >= MAX_READERS)
@@ -76,6 +77,7 @@ export class EventStreams {
       this.open += 1;
       counted = true;
       const stream = await this.#handle({ ...input, query }, context);
+
       reply.hijack();
       this.#replies.count('watchEvents', 200);
       raw.writeHead(200, {
@@ -84,6 +86,7 @@ export class EventStreams {
         // nginx would otherwise hold lines back until its buffer is full.
         'x-accel-buffering': 'no',
       });
+
       for await (const lines of stream) {
         if (raw.write(lines.map(format.text).join('')) || (await this.#canWrite(raw))) continue;
         if (!raw.destroyed) this.#endSlow(raw, format, lines.at(-1) as EventLine);
@@ -109,7 +112,10 @@ export class EventStreams {
     });
   }
 
-  /** The connection stays open for a while, so that a reader that continues gets the reason. */
+  /**
+   * Ends a slow reader's stream. The connection stays open for a while, so that the reader can
+   * still get the reason if it resumes reading.
+   */
   #endSlow(raw: ServerResponse, format: Format, { cursor }: EventLine): void {
     raw.end(format.text({ type: 'end', reason: 'slow', cursor }));
     const timer = this.#clock.after(SLOW_MS, () => raw.destroy());

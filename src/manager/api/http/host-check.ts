@@ -21,6 +21,7 @@ export class HostCheck {
       return `header origin: requests of other web pages (${origin.slice(0, 200)}) are not allowed`;
     if (host !== undefined && this.#passed.has(host)) return null;
     if (host === undefined) return 'header host: is missing';
+
     const name = parseHostname(host);
     if (isIP(name) === 0 && !this.#isOurs(canonical(name)))
       return `header host: ${host.slice(0, 200)} is not a name of this manager; use its address, or start it with --allow-host`;

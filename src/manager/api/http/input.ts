@@ -19,9 +19,10 @@ const EMPTY = Type.Union([Type.Null(), Type.Object({}, { additionalProperties: f
 const parsers = new Map<RouteName, InputParser<RouteName>>();
 
 /**
- * The validation of a route, whether it is called over HTTP, a WebSocket or in memory. An unknown
- * field from a client is probably a typing error, and is rejected. One from a worker is dropped,
- * because the worker may be newer. Either way, handlers see only fields that the schema bounds.
+ * Returns the validator of a route, which is the same over HTTP, a WebSocket or in memory. An
+ * unknown field from a client is probably a typing error, and is rejected. An unknown field from a
+ * worker is dropped, because the worker may be newer. Either way, handlers see only fields that the
+ * schema bounds.
  */
 export function getInputParser<Name extends RouteName>(name: Name): InputParser<Name> {
   const parser = parsers.get(name) ?? compileInputParser(name);
@@ -43,9 +44,11 @@ function compileInputParser(name: RouteName): InputParser<RouteName> {
       return value;
     };
   };
+
   const parseParams = compilePart(contract.params, 'path');
   const parseBody = compilePart(contract.body ?? EMPTY, 'body');
   const parseQuery = compilePart(contract.query, 'query');
+
   return (raw) => {
     if (name === 'submitTask' && Array.isArray(raw.body))
       throw fieldError(
@@ -53,6 +56,7 @@ function compileInputParser(name: RouteName): InputParser<RouteName> {
         `expected one task: send an array to ${routes.submitTasks.path}`,
         'body',
       );
+
     const params = parseParams(raw.params);
     const body = parseBody(raw.body);
     const query = parseQuery(raw.query);

@@ -25,8 +25,9 @@ function methodsByPath(): Map<string, Set<string>> {
 }
 
 /**
- * Returns 405 with the allowed methods for a known path, and 404 for an unknown one. Both come from
- * `onRequest`: anybody may ask, and fastify reads the body before it calls a handler for not found.
+ * Answers 405 with the allowed methods for a known path, and 404 for an unknown path. Both are sent
+ * from `onRequest`, because these requests need no token, and fastify would read their whole body
+ * before it called a not-found handler.
  */
 export function registerFallbacks(app: FastifyInstance): void {
   for (const url of METHODS_BY_PATH.keys()) {
@@ -39,6 +40,7 @@ export function registerFallbacks(app: FastifyInstance): void {
         `${request.method} is not allowed here: use ${allow}`,
       );
     };
+
     const method = (
       ['GET', 'HEAD', 'POST', 'PUT', 'PATCH', 'DELETE', 'OPTIONS', 'TRACE'] satisfies HTTPMethods[]
     ).filter((item) => !methods.includes(item));
@@ -50,6 +52,7 @@ export function registerFallbacks(app: FastifyInstance): void {
       handler: reject,
     });
   }
+
   app.addHook('onRequest', (request, reply, done) => {
     if (!request.is404) return done();
     const { method, url } = request;

@@ -3,8 +3,9 @@ import type { Logger } from '../../../shared/logger.js';
 import type { HttpServer } from './server.js';
 
 /**
- * Listens on a local socket that no other process uses, and loads the HTTP server at the first
- * connection: most embedded agents never get one. Resolves with a function that closes both.
+ * Listens on a local socket that no other process uses. The HTTP server is loaded only at the first
+ * connection, because most embedded agents never get a connection. Resolves with a function that
+ * closes the socket and the server.
  */
 export async function serveOnDemand(
   path: string,
@@ -13,6 +14,7 @@ export async function serveOnDemand(
 ): Promise<() => Promise<void>> {
   let loading: Promise<HttpServer | null> | null = null;
   let isClosing = false;
+
   const start = async (): Promise<HttpServer | null> => {
     let server: HttpServer | null = null;
     try {
@@ -31,6 +33,7 @@ export async function serveOnDemand(
       return null;
     }
   };
+
   const listener = await listenOnSocket(path, async (socket) => {
     socket.on('error', () => socket.destroy());
     if (!isClosing) loading ??= start();
@@ -38,6 +41,7 @@ export async function serveOnDemand(
     if (server === null || isClosing || socket.destroyed) socket.destroy();
     else server.app.server.emit('connection', socket.resume());
   });
+
   return async () => {
     isClosing = true;
     await (await loading)?.close();

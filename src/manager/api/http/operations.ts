@@ -7,7 +7,7 @@ import { sendProblem } from './errors.js';
 export interface Health {
   /** Returns what is wrong with this process, or null. */
   alive(): string | null;
-  /** Returns why it cannot serve now, or null. */
+  /** Returns why this manager cannot serve requests now, or null. */
   ready(): Promise<string | null> | string | null;
 }
 
@@ -36,6 +36,7 @@ export function registerOperations(
       handler: (_request, reply) => respond(reply),
     });
   };
+
   const addProbe = (url: string, failure: () => Promise<Problem | null>): void =>
     serve(url, 'anybody', async (reply) => {
       const response = await failure();

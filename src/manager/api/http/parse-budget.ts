@@ -3,9 +3,9 @@ import { QuorateError } from '../../../protocol/errors.js';
 
 const CONTAINER_BYTES = 56;
 const MEMBER_BYTES = 16;
-/** A text is held as it was received, parsed, and encoded again. */
+/** A text is in memory three times: as received, as parsed, and as encoded again. */
 const TEXT_COPIES = 3;
-/** No JSON takes more heap per byte. */
+/** The most bytes of heap that one byte of JSON can take. */
 const MAX_EXPANSION = 40;
 const SHORT_STRING_BYTES = 64;
 const RETRY_MS = 250;
@@ -13,9 +13,12 @@ const RETRY_MS = 250;
 export const MIN_COUNTED_BYTES = 512;
 
 /**
- * Reads a JSON text once, without parsing it. An array is read from `start`, which is 0 or follows an
- * earlier `end`, to the first comma between items after `minBytes`; all else to its end. `heapBytes`
- * estimates the heap needed for that part: `[{},{},...]` takes twenty times its length.
+ * Scans a JSON text once, without parsing it.
+ *
+ * A top-level array can be scanned in parts. A part begins at `start`, which is 0 or just after an
+ * earlier `end`, and ends at the first comma between items after `minBytes`. Any other JSON is
+ * scanned to its end. `heapBytes` estimates the heap that the parsed part will need. For example,
+ * `[{},{},...]` takes twenty times its length.
  */
 export function scanJson(json: Uint8Array, start = 0, minBytes = json.length) {
   const { length } = json;
@@ -24,6 +27,7 @@ export function scanJson(json: Uint8Array, start = 0, minBytes = json.length) {
   let cutFrom = start + minBytes;
   let structureBytes = 0;
   let index = start;
+
   for (; index < length; index++) {
     const byte = json[index];
     if (byte === 0x22) index = findStringEnd(json, index);
@@ -36,6 +40,7 @@ export function scanJson(json: Uint8Array, start = 0, minBytes = json.length) {
       structureBytes += CONTAINER_BYTES;
     } else if (byte === 0x5d || byte === 0x7d) depth--;
   }
+
   const end = Math.min(index, length);
   const textBytes = (end - start) * TEXT_COPIES * (isAscii(json.subarray(start, end)) ? 1 : 2);
   return { end, depth: maxDepth, heapBytes: textBytes + structureBytes };
@@ -77,6 +82,7 @@ export class ParseBudget {
     // PERF: the text is scanned only when space is scarce.
     const bytes =
       heapBytes ?? (this.#usedBytes + worst < this.#maxBytes / 8 ? worst : parsedBytes(json));
+
     if (bytes > this.#maxBytes)
       return new QuorateError(
         'bodyTooLarge',
@@ -88,6 +94,7 @@ export class ParseBudget {
         'this manager has too many requests in memory. The request had no effect: send it again',
         RETRY_MS,
       );
+
     this.#usedBytes += bytes;
     return bytes;
   }

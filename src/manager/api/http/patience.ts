@@ -4,7 +4,10 @@ import type { MonotonicTime } from '../../../model/time.js';
 import { FORWARDED_HEADER, TIMEOUT_HEADER } from '../../../protocol/routes.js';
 import { MAX_DELAY_MS, MAX_LONG_DELAY_MS, type Patience } from '../../shared/work-lane.js';
 
-/** After the longest wait, such a timeout leaves a second for the commit and the response. */
+/**
+ * A caller's timeout counts as long if, after the longest wait in the queue, it still leaves a
+ * second for the commit and the response.
+ */
 const MIN_LONG_TIMEOUT_MS = MAX_LONG_DELAY_MS + 1000;
 /** A rejection asks for a pause of MAX_DELAY_MS. A caller that is back sooner has ignored that. */
 const MIN_PAUSE_MS = 0.9 * MAX_DELAY_MS;

@@ -9,7 +9,7 @@ import { JsonBody, type OpenResponse } from './bodies.js';
 import { PatienceTracker } from './patience.js';
 import { getRouteName } from './replies.js';
 
-/** PERF: a shorter wait is no sign of a crowd, so the time of the response is not recorded. */
+/** PERF: a shorter wait does not suggest overload, so the time of its response is not recorded. */
 const MIN_TRACKED_DELAY_MS = 100;
 
 /** Requests wait for their turn before they are parsed, so that rejecting one is cheap. */
@@ -17,8 +17,8 @@ export function queueRequests(app: FastifyInstance, work: WorkQueue, clock: Cloc
   const tracker = new PatienceTracker();
   app.server.on('connection', () => work.onConnection());
 
-  // One scrape at a time goes first, so that an overloaded manager can be observed. Further ones are
-  // ordinary requests, or they could keep reports waiting.
+  // One scrape of /metrics at a time gets priority, so that an overloaded manager can be observed.
+  // Concurrent scrapes are ordinary requests, because they could otherwise delay workers' reports.
   let isScraping = false;
   app.addHook('preValidation', (request, reply, done) => {
     let workClass = classify(request);
@@ -42,6 +42,7 @@ export function queueRequests(app: FastifyInstance, work: WorkQueue, clock: Cloc
       }
       done(error);
     };
+
     parseInTurn(
       work,
       workClass,
@@ -53,7 +54,10 @@ export function queueRequests(app: FastifyInstance, work: WorkQueue, clock: Cloc
   });
 }
 
-/** Replaces a JsonBody by its value when it is the request's turn. A closed response gets no `done`. */
+/**
+ * Waits for the request's turn, and then replaces its JsonBody with the parsed value. `done` is not
+ * called if the response has been closed.
+ */
 export function parseInTurn(
   work: WorkQueue,
   workClass: WorkClass | null,
@@ -67,6 +71,7 @@ export function parseInTurn(
     isWaiting = false;
     // The caller has given up.
     if (response.destroyed) return;
+
     const { body } = request;
     if (body instanceof JsonBody && body.isLarge) {
       body
@@ -77,6 +82,7 @@ export function parseInTurn(
         }, done);
       return;
     }
+
     try {
       if (body instanceof JsonBody) request.body = body.parse(response);
     } catch (error) {
@@ -85,6 +91,7 @@ export function parseInTurn(
     }
     done();
   };
+
   const reject = (error: Error): void => {
     if (!response.destroyed) done(error);
   };

@@ -112,11 +112,12 @@ export class Replies {
         `${name} failed with an unexpected error; the log of the manager has the details`,
       );
     }
+
     this.count(name, response.status);
     return response;
   }
 
-  /** Like `fail`, for a stream of `what`. One that has begun can only be cut off. */
+  /** Like `fail`, for a stream of `what`. A stream that has already begun can only be cut off. */
   failStream(what: string, error: unknown, reply: FastifyReply, fields = {}): void {
     const { raw, request } = reply;
     if (!raw.headersSent) this.fail(error, request, reply);

@@ -44,6 +44,7 @@ export function registerRoutes(app: FastifyInstance, options: RoutesOptions): vo
         const { params, query, body } = request;
         coerceQuery(query as { [name: string]: unknown });
         const input = getInputParser(name)({ params, query, body });
+
         if (name === 'watchAssignments')
           void assignments.serve(
             request,
@@ -80,11 +81,13 @@ async function sendBytes(
   const { raw } = reply;
   try {
     const bytes = await source;
+
     reply.hijack();
     replies.count(name, 200);
     const isEncrypted = 'id' in (request.query as object);
     const type = isEncrypted ? 'application/octet-stream' : 'application/gzip';
     raw.writeHead(200, { 'content-type': type, 'cache-control': 'no-store' });
+
     for await (const chunk of bytes)
       if (signal.aborted || (!raw.write(chunk) && !(await drained(raw)))) break;
     if (signal.aborted) raw.destroy();

@@ -90,6 +90,7 @@ export async function createHttpServer(options: HttpOptions): Promise<HttpServer
     options.work.serveConsensus();
     replies.fail(error, request, reply);
   };
+
   const http = {
     headersTimeout: 10_000,
     connectionsCheckingInterval: 5000,
@@ -100,9 +101,9 @@ export async function createHttpServer(options: HttpOptions): Promise<HttpServer
   const app = fastify({
     logger: false,
     bodyLimit: limits.maxBodyBytes,
-    // Limits for slow clients: 10 s for the headers, 5 minutes for a request, 90
-    // s without a byte (long polls end after 60). requireHostHeader is off, because the host check
-    // below rejects such requests with a problem document.
+    // Limits for slow clients: 10 s for the headers, 5 minutes for a request, and 90 s without a
+    // byte (long polls end after 60 s). requireHostHeader is off, because the host check below
+    // rejects a request without that header with a problem document.
     ...(tls === null ? { http } : { https: { ...http, ...tlsOptions(tls) } as object }),
     requestTimeout: 300_000,
     connectionTimeout: 90_000,
@@ -114,6 +115,7 @@ export async function createHttpServer(options: HttpOptions): Promise<HttpServer
     clientErrorHandler: (error, socket) => connections.onInvalidRequest(error, socket as Socket),
     frameworkErrors: fail,
   });
+
   connections.watch(
     app.server,
     limits.maxConnections,
@@ -124,6 +126,7 @@ export async function createHttpServer(options: HttpOptions): Promise<HttpServer
     tls === null ? null : watchCertificates(app.server as unknown as TlsServer, tls, clock, logger);
   const endSilent =
     tls === null ? () => {} : rejectPlainHttp(app.server as unknown as TlsServer, tls, clock);
+
   app.setErrorHandler(fail);
   app.addHook('onRequest', (request, reply, done) => {
     const { host, origin } = request.headers;
@@ -132,6 +135,7 @@ export async function createHttpServer(options: HttpOptions): Promise<HttpServer
     // Node.js sends the local date. If that is wrong, send the date of the cluster.
     if (Math.abs(options.dateMs() - clock.wallMs()) > 1000)
       reply.header('date', new Date(options.dateMs()).toUTCString());
+
     // RFC 9112, section 3.2.
     const validationError =
       host === undefined && request.raw.httpVersionMinor > 0
@@ -144,10 +148,12 @@ export async function createHttpServer(options: HttpOptions): Promise<HttpServer
       );
     else done();
   });
+
   admitRequests(app, authorizer);
   limitBodies(app, bodies);
   registerBodies(app, bodies.parsed);
   queueRequests(app, options.work, clock);
+
   registerRoutes(app, {
     handlers,
     replies,
@@ -159,10 +165,11 @@ export async function createHttpServer(options: HttpOptions): Promise<HttpServer
   registerOperations(app, options, count);
   registerDashboard(app, count);
   registerFallbacks(app);
+
   const reauthorization = reauthorizePeriodically(clock, inFlight, (context) =>
     reauthorize(context.reply.request).catch((error: unknown) => {
       if (!inFlight.has(context)) return;
-      // A long poll gets the error. A stream is cut off, and gets it on reconnecting.
+      // A long poll gets the error now. A stream is cut off, and gets the error when it reconnects.
       replies.fail(error, context.reply.request, context.reply);
       context.abort();
     }),
@@ -201,6 +208,7 @@ export async function createHttpServer(options: HttpOptions): Promise<HttpServer
       assignments.end();
       for (const context of [...inFlight]) context.abort();
       connections.destroyUnused();
+
       let closed = false;
       const done = app.close().then(() => {
         closed = true;
@@ -208,11 +216,13 @@ export async function createHttpServer(options: HttpOptions): Promise<HttpServer
       const deadline = clock.nowMs() + graceMs;
       // A kept-alive connection can be closed only when it is idle, after its last response.
       while (!closed && clock.nowMs() < deadline) {
-        // A submit becomes a long poll only some time after its commit.
+        // Abort again on each pass, because a submit with `wait` becomes a long poll only some time
+        // after its commit.
         for (const context of [...inFlight]) context.abort();
         app.server.closeIdleConnections();
         await Promise.race([done, new Promise<void>((resolve) => clock.after(20, resolve))]);
       }
+
       connections.destroyAll();
       await done;
     },

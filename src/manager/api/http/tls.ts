@@ -34,7 +34,7 @@ export const tlsOptions = ({ ring: keyring }: ServerTls): TlsOptions => ({
 /** The first byte of TLS (RFC 8446, section 5.1). */
 const HANDSHAKE = 22;
 
-/** The most connections that have not sent a byte yet. The oldest is closed for a new one. */
+/** The limit of connections that have not sent a byte yet. Beyond it, the oldest is closed. */
 const MAX_SILENT_CONNECTIONS = 1000;
 
 /** Gives plain HTTP requests a readable error. The returned function closes silent connections. */
@@ -47,6 +47,7 @@ export function rejectPlainHttp(server: Server, { address }: ServerTls, clock: C
       `this manager uses TLS and requires a token: use ${address} and your token (${TOKEN_HINT})`,
     ),
   );
+
   server.removeAllListeners('connection').on('connection', (socket: Socket) => {
     const end = (): void => {
       timeout.cancel();
@@ -60,20 +61,23 @@ export function rejectPlainHttp(server: Server, { address }: ServerTls, clock: C
       silent.delete(oldest as Socket);
       oldest?.destroy();
     }
+
     const readFirst = (): void => {
       const first = socket.read() as Buffer | null;
       if (first === null) {
         socket.once('readable', readFirst);
         return;
       }
-      // After a stall, most waiting callers have given up, and their handshakes would make the
-      // next ones give up too. The end of a connection is read in the next pass of the event loop.
+      // After a stall, most waiting callers have already hung up. Handshakes with them would take
+      // so long that the next callers would give up too. A hang-up is only noticed in the next pass
+      // of the event loop, so wait for that pass before starting the handshake.
       if (first[0] === HANDSHAKE) clock.soon(() => clock.soon(() => shakeHands(first)));
       else {
         silent.delete(socket);
         socket.off('end', end).resume().end(response);
       }
     };
+
     const shakeHands = (first: Buffer): void => {
       if (socket.destroyed) return;
       timeout.cancel();
@@ -82,9 +86,11 @@ export function rejectPlainHttp(server: Server, { address }: ServerTls, clock: C
       socket.unshift(first);
       for (const item of accept) item.call(server, socket);
     };
+
     socket.on('error', end).on('end', end).on('close', end);
     readFirst();
   });
+
   return () => {
     for (const socket of silent) socket.destroy();
   };
@@ -111,6 +117,7 @@ export function watchCertificates(
   };
   renew();
   keyring.onChange(renew);
+
   let timer: Timer | null = null;
   const checkFiles = (own: PemFiles): void => {
     timer = clock.after(CHECK_INTERVAL_MS, () => checkFiles(own));
@@ -129,6 +136,7 @@ export function watchCertificates(
     }
   };
   if (own !== null) timer = clock.after(CHECK_INTERVAL_MS, () => checkFiles(own));
+
   return {
     get certificates() {
       return { cluster: keyring.tls.cert, ...(pem === null ? {} : { api: pem.cert }) };

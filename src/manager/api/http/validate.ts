@@ -29,6 +29,7 @@ export function compilePruner(schema: TSchema): Pruner | null {
       matchesType(branch, value) && (!isObject(value) || tagsMatch(branch, value));
     return (value) => pruners[anyOf.findIndex((branch) => fits(branch, value))]?.(value);
   }
+
   if (properties !== undefined) {
     const known = new Map(
       Object.entries(properties).map(([name, field]) => [name, compilePruner(field)]),
@@ -42,6 +43,7 @@ export function compilePruner(schema: TSchema): Pruner | null {
       }
     };
   }
+
   // An array or a record.
   const element = items ?? Object.values(patternProperties)[0];
   const prune = element === undefined ? null : compilePruner(element);
@@ -70,7 +72,7 @@ interface JsonSchema {
   readonly pattern?: string;
   readonly minimum?: number;
   readonly maximum?: number;
-  /** It may be a secret, which no error repeats. */
+  /** The value may be a secret, so no error message may quote it. */
   readonly writeOnly?: boolean;
 }
 
@@ -83,9 +85,11 @@ function mismatch(schema: JsonSchema, value: unknown, path: FieldPath): FieldPro
     return { ...found, reason: reason.replace(/, got .*/s, '') };
   }
   if (schema.anyOf !== undefined) return unionMismatch(schema, value, path);
+
   const fail = (reason: string): FieldProblem => ({ path, reason });
   const allowed = allowedValues(schema);
   if (allowed !== null) return allowed.includes(value) ? null : fail(expected(schema, value));
+
   switch (schema.type) {
     case 'object':
       return isObject(value)
@@ -149,6 +153,7 @@ function objectMismatch(
   const patterns = Object.entries(schema.patternProperties ?? {});
   if (names.length > (schema.maxProperties ?? Infinity))
     return { path, reason: `expected at most ${schema.maxProperties} fields, got ${names.length}` };
+
   const findSchema = (name: string): JsonSchema | undefined =>
     Object.hasOwn(known, name)
       ? known[name]
@@ -162,10 +167,12 @@ function objectMismatch(
     const reason = pattern ? `the name does not match ${pattern}` : `unknown field${hint}`;
     return { path: [...path, unknown.slice(0, 128)], reason };
   }
+
   for (const name of names.filter((each) => value[each] !== undefined)) {
     const found = mismatch(findSchema(name) ?? {}, value[name], [...path, name.slice(0, 128)]);
     if (found !== null) return found;
   }
+
   const missing = schema.required?.find((name) => value[name] === undefined);
   if (missing === undefined) return null;
   return { path: [...path, missing], reason: expected(known[missing] ?? {}, undefined) };
@@ -186,6 +193,7 @@ function unionMismatch(union: JsonSchema, value: unknown, path: FieldPath): Fiel
           reason: `unknown field; did you mean ${tag.name}?`,
         };
   }
+
   if (open.length === 0) return { path, reason: expected(union, value) };
   const found = open.map((branch) => mismatch(branch, value, path));
   if (found.includes(null)) return null;
@@ -246,6 +254,7 @@ function expected(schema: JsonSchema, value: unknown): string {
       return `an object whose ${tag.name} is one of ${tag.values.join(', ')}`;
     return type === 'null' ? type : `${/^[aeiou]/.test(type) ? 'an' : 'a'} ${type}`;
   };
+
   const text = `expected ${[...new Set(branches.map(describe))].join(' or ')}`;
   if (value === undefined) return `is missing; ${text}`;
   const words = branches.flatMap((branch) => allowedValues(branch) ?? []).map(String);

@@ -38,7 +38,9 @@ import type { WorkerRequests } from './requests.js';
 export interface GatewayOptions {
   readonly handlers: ApiHandlers;
   readonly work: WorkQueue;
-  /** Called with the cluster that a worker belongs to. Throws if that is not this one. */
+  /**
+   * Called with the cluster that a worker belongs to. Throws if it is not this manager's cluster.
+   */
   readonly checkCluster: (cluster: ClusterRef) => void;
   /** Renews leases, here or at the leader. */
   readonly onHeartbeats: (heartbeats: readonly WorkerHeartbeat[]) => void;
@@ -48,7 +50,7 @@ export interface GatewayOptions {
   readonly onLeaderChange: (listener: () => void) => void;
   /** Called repeatedly for each node whose worker awaits an invitation to register. */
   readonly onWaiting: (nodeId: string) => void;
-  /** Opens the leader's stream for a worker that cannot reach it. Rejects if the leader does. */
+  /** Opens the leader's stream for a worker that cannot reach the leader. Rejects if refused. */
   readonly relay: (
     input: RequestInput<'watchAssignments'>,
     signal: AbortSignal,
@@ -62,9 +64,15 @@ export interface GatewayOptions {
 
 /** The pause before workers are notified, so that the phases of an election make one message. */
 const NOTIFY_MS = 10;
-/** Connections notified of a new leader at once. The next batch waits behind their registrations. */
+/**
+ * How many connections are told about a new leader at once. The next batch waits in the work queue,
+ * behind the registrations of this batch.
+ */
 const NOTIFY_BATCH_SIZE = 200;
-/** Workers invited or registering. More would block the event loop; fewer cost round trips. */
+/**
+ * How many workers may be invited or registering at once. A higher limit would block the event
+ * loop, and a lower limit would cost more round trips.
+ */
 export const MAX_INVITED = 1024;
 /** An invited worker that has not registered after this long loses its turn to the next one. */
 const INVITATION_TTL_MS = 250;
@@ -97,7 +105,7 @@ interface Connection {
   calls: number;
   /** The term in which a worker registered over this connection. */
   registeredTerm: number;
-  /** The node that its worker serves, or null until the worker names it. */
+  /** The node that this connection's worker serves, or null until the worker names the node. */
   node: string | null;
 }
 
@@ -118,7 +126,17 @@ export interface AcceptedConnection {
   isRejoining(): boolean;
 }
 
-/** The manager's end of worker connections. A new leader invites workers to register in batches. */
+/**
+ * The manager's end of worker connections.
+ *
+ * After an election, all workers need to register with the new leader, which would be overwhelmed
+ * if they came at once. So the leader takes each connection through three stages:
+ * - waiting: the worker has not been told that the leader is ready.
+ * - invited: the worker has been told, and keeps its turn for INVITATION_TTL_MS.
+ * - registering: the worker's `registerNode` call is in progress.
+ *
+ * No further worker is invited while MAX_INVITED connections are in the last two stages.
+ */
 export class WorkerGateway {
   readonly #options: GatewayOptions;
   readonly #clock: Clock;
@@ -166,6 +184,7 @@ export class WorkerGateway {
     };
     if (this.#isClosed) socket.close();
     else this.#connections.add(connection);
+
     return {
       onMessage: (text, onHandled) => {
         let call: Promise<void> | undefined;
@@ -222,12 +241,14 @@ export class WorkerGateway {
       this.#invited.clear();
       for (const connection of this.#connections) this.#waiting.add(connection);
     }
+
     const nowMs = this.#clock.nowMs();
     for (const [connection, at] of this.#invited) {
       if (at > nowMs - INVITATION_TTL_MS) break;
       this.#invited.delete(connection);
     }
     this.#notifyBatch();
+
     if (!this.#leader.ready || nowMs < this.#reportWaitingAt) return;
     this.#reportWaitingAt = nowMs + WAITING_REPORT_MS;
     for (const { node } of this.#waiting) if (node !== null) this.#options.onWaiting(node);
@@ -236,6 +257,7 @@ export class WorkerGateway {
   #notifyBatch(): void {
     if (this.#waiting.size + this.#invited.size > 0) this.#notifyLater();
     if (this.#notifying) return;
+
     const leader = this.#leader;
     const text = JSON.stringify({ leader });
     let notified = 0;
@@ -251,6 +273,7 @@ export class WorkerGateway {
       notified += 1;
     }
     if (notified < NOTIFY_BATCH_SIZE) return;
+
     this.#notifying = true;
     void this.#options.work.yield('control').then(() => {
       this.#notifying = false;
@@ -260,6 +283,7 @@ export class WorkerGateway {
 
   #onMessage(connection: Connection, text: string): Promise<void> | undefined {
     if (!this.#connections.has(connection)) return;
+
     let message: Partial<Record<string, unknown>>;
     try {
       message = parseDocument(text) as typeof message;
@@ -268,6 +292,7 @@ export class WorkerGateway {
       this.#disconnect(connection, 'a message is not a JSON object');
       return;
     }
+
     const { id, call, heartbeat, ack, stop, responseTo } = message;
     if (typeof id === 'number' && Number.isSafeInteger(id) && id >= 0)
       return this.#call(connection, id, call, message.input);
@@ -294,6 +319,7 @@ export class WorkerGateway {
     if (validateCluster(cluster) === null) this.#options.checkCluster(cluster as ClusterRef);
     if (validateId(node) === null && node !== connection.node)
       this.#bindNode(connection, node as string);
+
     if (this.#leader.ready && connection.registeredTerm !== this.#leader.term) {
       this.#waiting.add(connection);
       this.#notifyBatch();
@@ -304,8 +330,9 @@ export class WorkerGateway {
   }
 
   /**
-   * Routes requests for this node to the connection. Called only when the node changes, because a
-   * worker that has lost its node to another one keeps naming it.
+   * Routes requests for this node to the connection. This is called only when the connection names
+   * a different node than before. A worker that has lost its node to another worker keeps naming
+   * that node, and must not win the requests back.
    */
   #bindNode(connection: Connection, node: string): void {
     requireOwnNode(connection.peer.caller, node);
@@ -322,12 +349,14 @@ export class WorkerGateway {
       this.#disconnect(connection, 'a heartbeat lacks nodeId, session or blockedMs');
       return;
     }
+
     if (typeof ack === 'number') confirm(connection, ack);
     requireOwnNode(connection.peer.caller, heartbeat.nodeId);
     if (this.#leader.ready) {
       this.#options.onHeartbeats([heartbeat]);
       return;
     }
+
     const isFirst = this.#heartbeats.size === 0;
     this.#heartbeats.set(connection, heartbeat);
     if (!isFirst) return;
@@ -346,6 +375,7 @@ export class WorkerGateway {
       this.#invited.delete(connection);
       this.#registering.add(connection);
     }
+
     try {
       if (name === undefined)
         throw new QuorateError(
@@ -359,6 +389,7 @@ export class WorkerGateway {
         await this.#stream(connection, id, input as RequestInput<'watchAssignments'>, caller);
         return;
       }
+
       const handle = this.#options.handlers[name] as (
         input: unknown,
         context: CallContext,
@@ -370,6 +401,7 @@ export class WorkerGateway {
       } finally {
         connection.calls -= 1;
       }
+
       if (registers) this.#registered(connection);
       connection.socket.send(JSON.stringify({ id, response }));
     } catch (error) {
@@ -410,6 +442,7 @@ export class WorkerGateway {
     connection.streams.get(id)?.abort();
     connection.streams.set(id, controller);
     const { signal } = controller;
+
     try {
       const { address, ready } = leader();
       const updates: UpdateStream =
@@ -418,6 +451,7 @@ export class WorkerGateway {
           : await relay(input, signal, caller);
       updates.confirms = true;
       connection.socket.send(`{"id":${id},"response":null}`);
+
       for await (const update of updates) {
         if (signal.aborted) return;
         connection.sent.push(updates);

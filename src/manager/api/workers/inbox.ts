@@ -9,7 +9,7 @@ import type { AcceptedConnection } from './gateway.js';
 /** Enough for any result of 1 MiB. */
 const MIN_BUDGET_BYTES = 40 << 20;
 const CALL_PREFIX = /^\{\s*"id":\s*(\d+),/;
-/** Heartbeats and hellos never wait, so that a busy manager is not taken for a dead one. */
+/** Heartbeats and hellos skip the queue, so that a busy manager is not mistaken for dead. */
 const KEEPALIVE_PREFIX = /^\{\s*"(heartbeat|hello)"/;
 /** An exclusive attempt is killed if its renewal is late, so a renewal may overtake reports. */
 const RENEWAL_PREFIX = /^\{"id":\d+,"call":"renewLeases"/;
@@ -41,12 +41,14 @@ export function createInbox(
       connection.onMessage(data.toString(), onHandled);
     });
   };
+
   return (data) => {
     const text = data.length <= MAX_KEEPALIVE_BYTES ? data.toString() : '';
     if (KEEPALIVE_PREFIX.test(text)) {
       work.serveConsensus();
       return connection.onMessage(text);
     }
+
     if (data.length < MIN_COUNTED_BYTES) return enqueue(data);
     const scan = data.length >= MIN_SCANNED_LENGTH ? scanJson(data) : null;
     const reserved =
@@ -54,7 +56,9 @@ export function createInbox(
         ? tooDeep()
         : budget.reserve(data, scan?.heapBytes);
     if (typeof reserved === 'number') return enqueue(data, () => budget.release(reserved));
-    // A long message without an id is a part of some output, whose request then times out.
+
+    // The message is rejected. Only a call has an id to respond to. Any other long message is a
+    // piece of output that this manager asked for, and that request will time out.
     const id = CALL_PREFIX.exec(data.toString('latin1', 0, 32))?.[1];
     if (id !== undefined)
       socket.send(JSON.stringify({ id: Number(id), problem: errorToProblem(reserved) }));

@@ -15,6 +15,7 @@ export function openLocalSocket(
   let connection: AcceptedConnection | null = null;
   let receive = (_data: Buffer): void => {};
   let isClosed = false;
+
   const end = (...why: Parameters<SocketEvents['onClosed']>): void => {
     if (isClosed) return;
     isClosed = true;
@@ -23,7 +24,8 @@ export function openLocalSocket(
       events.onClosed(...why);
     });
   };
-  // Neither side expects to be called while it sends.
+
+  // Deliver on the next tick, because neither side expects a callback from within its own `send`.
   const createEnd = (deliver: (text: string) => void): Socket => ({
     send: (text, onWritten) =>
       process.nextTick(() => {
@@ -32,6 +34,7 @@ export function openLocalSocket(
       }),
     close: () => end('closed'),
   });
+
   const admit = authorizer && ((rule: AccessRule) => authorizer.admit(rule, authorization, null));
   Promise.resolve()
     .then(() => admit?.(CONNECT_RULE) ?? null)
@@ -49,5 +52,6 @@ export function openLocalSocket(
           isPermanent(error.code) ? errorToProblem(error) : undefined,
         ),
     );
+
   return createEnd((text) => receive(Buffer.from(text)));
 }

@@ -35,6 +35,7 @@ export function createGatewaySource(
     relay: async (input, signal, caller) => {
       const { leader } = replica;
       if (leader === null || leader.id === replica.config.serverId) throw replica.noLeader();
+
       const opened = await call.watch(leader.api, input, {
         silenceMs: replica.config.timing.leaseMs,
         signal,

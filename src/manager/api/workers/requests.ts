@@ -90,6 +90,7 @@ export class WorkerRequests {
       const giveUp = (): void => settle('silent');
       const timer = this.#clock.after(waitMs + RESPONSE_GRACE_MS, giveUp);
       signal?.addEventListener('abort', giveUp);
+
       this.#pending.set(requestId, { socket, kind, settle });
       socket.send(JSON.stringify({ requestId, [kind]: request }));
     });
@@ -110,8 +111,9 @@ export class WorkerRequests {
   /** Returns why the response is invalid, or null. */
   onResponse(socket: Socket, id: unknown, response: unknown): string | null {
     const pending = this.#pending.get(id as number);
-    // It came too late.
+    // The response came too late, or over another connection than the request.
     if (pending === undefined || pending.socket !== socket) return null;
+
     const { prune, validate } = RESPONSES[pending.kind];
     prune?.(response);
     const validationError = validate(response);

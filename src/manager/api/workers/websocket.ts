@@ -19,7 +19,7 @@ export interface UpgradeOptions {
   readonly maxMessageBytes: number;
 }
 
-/** Accepts workers' WebSockets. Ignores other upgrades, as of curl --http2 (RFC 9110, 7.8). */
+/** Accepts workers' WebSockets. Ignores other upgrades, such as curl --http2 (RFC 9110, 7.8). */
 export function acceptWorkerConnections(
   server: Server,
   gateway: WorkerGateway,
@@ -32,6 +32,7 @@ export function acceptWorkerConnections(
     clientTracking: false,
     maxPayload: maxMessageBytes,
   });
+
   server.on('upgrade', (request: IncomingMessage, socket: Duplex, head: Buffer) => {
     socket.on('error', () => socket.destroy());
     if (!isFree(request, request.socket)) {
@@ -42,6 +43,7 @@ export function acceptWorkerConnections(
       serveWithoutUpgrade(server, request, socket);
       return;
     }
+
     const validationError = hostCheck.check(request.headers.host, request.headers.origin);
     if (validationError !== null)
       reject(request, socket, problem('invalidRequest', validationError));
@@ -70,6 +72,7 @@ export function acceptWorkerConnections(
         );
     }
   });
+
   const open = (request: IncomingMessage, socket: Duplex, head: Buffer, peer: RemotePeer): void => {
     if (socket.destroyed) return;
     sockets.handleUpgrade(request, socket, head, (accepted) => {
@@ -79,6 +82,7 @@ export function acceptWorkerConnections(
         corked = false;
         socket.uncork();
       };
+
       const connection = gateway.accept(
         {
           send: (text, written) => {
@@ -95,6 +99,7 @@ export function acceptWorkerConnections(
         },
         peer,
       );
+
       const receive = createInbox(connection, accepted, work, budget);
       accepted.on('message', (data: Buffer, isBinary) =>
         isBinary ? accepted.close(1003, 'texts only') : receive(data),

@@ -21,23 +21,26 @@ import { requireDuration } from '../task-options.js';
 const STORE_MS = 9000;
 const POLL_MS = 50;
 
-/** Runs `work` with the cluster's store, and gives up before a follower would. */
+/** Runs `work` with the cluster's store, and gives up before a forwarding follower times out. */
 export async function withStore<Result>(
   options: HandlersOptions,
   work: (store: ObjectStore) => Promise<Result>,
 ): Promise<Result> {
   const { replica, clock } = options;
   await replica.read();
+
   const controller = new AbortController();
   const store = await openClusterStore(
     replica.state,
     { signal: controller.signal },
     options.openStore,
   );
+
   const silence = `${store.name} did not respond within ${STORE_MS / 1000} s. Check the store, or read it without the managers: quorate backup list --from s3://BUCKET/PREFIX`;
   const timer = clock.after(STORE_MS, () =>
     controller.abort(new QuorateError('storeUnreachable', silence)),
   );
+
   try {
     return await work(store);
   } finally {
@@ -52,6 +55,7 @@ export function backupHandlers(options: HandlersOptions) {
   return implement({
     getBackup: async ({ query: { id } }, { signal }) => {
       if (id === undefined) return createBackup(options);
+
       const ref = await withStore(options, async (store) =>
         chooseBackup(await listBackups(store), { id }),
       );
@@ -71,8 +75,10 @@ export function backupHandlers(options: HandlersOptions) {
       if (requireStore(replica.state).isReadOnly) throw originIsProtected();
       if (storeBackups === undefined)
         throw new QuorateError('invalidRequest', 'a test cluster uploads no backups');
+
       const revision = Math.min(query.revision ?? Number.POSITIVE_INFINITY, replica.state.revision);
       if (query.revision === undefined) storeBackups.request(revision);
+
       for (;;) {
         if (!replica.isLeader) throw replica.noLeader();
         const backup = storeBackups.poll(revision);
@@ -92,6 +98,7 @@ export function backupHandlers(options: HandlersOptions) {
             'cursorExpired',
             `the backup ${afterId} has just been deleted: begin the list again`,
           );
+
         const page = all.slice(start, start + limit);
         const lastId = start + limit < all.length ? (page.at(-1)?.id ?? null) : null;
         return {
@@ -106,6 +113,7 @@ export function backupHandlers(options: HandlersOptions) {
         if (listOrigins(replica.state).includes(ref.source.clusterId)) throw originIsProtected();
         await deleteBackup(store, ref);
       });
+
       const { revision } = await proposeOrThrow(replica, { type: 'deleteBackup', id }, caller);
       storeBackups?.wake();
       return { revision };

@@ -19,7 +19,8 @@ export function describeMigrations(
   const servers = listServicesOn(state, [name]);
   const mayUseData = (service: Service): boolean =>
     servers.some((server) => {
-      // The address of a database is often in a secret, so any service beside it may be a client.
+      // The address of a database is often hidden in a secret, so any service of the same
+      // application may be a client.
       const isBesideDatabase = content === 'dump.gz' && service.application === server.application;
       return isBesideDatabase || refersTo(service, server);
     });
@@ -44,13 +45,16 @@ function hasMigratedSince(state: ClusterState, service: Service, backup: BackupN
   const migration = service.lastMigration ?? estimateMigration(service);
   if (migration === null) return false;
 
-  // The time of a backup is rounded down to a second, so the log decides within that second.
+  // The time of a backup is rounded down to a second, so within that second we compare revisions.
   const laterMs = toWallTime(state.clockSegments, migration.finishedAt) - backup.createdAt;
   const isSameSecond = laterMs >= 0 && laterMs < 1000;
   return isSameSecond ? migration.revision > backup.revision : laterMs > 0;
 }
 
-/** Before cluster version 6 no migration was recorded, but the versions show when one was begun. */
+/**
+ * Migrations were not recorded before cluster version 6, but the service's versions show when a
+ * migration began.
+ */
 function estimateMigration({ versions, revision }: Service): Migration | null {
   const migrated = versions.findLast(({ template, hold }, index) => {
     const isRestart = isSame(template, versions[index - 1]?.template);

@@ -43,7 +43,10 @@ const isOf = (name: string) => (ref: BackupRef) => ref.source.volume?.name === n
 const formatDate = ({ createdAt }: BackupRef): string => new Date(createdAt).toISOString();
 const toSize = ({ bytes, plainBytes = 0 }: BackupManifest) => ({ bytes, plainBytes });
 
-/** Newest first. A drill is an independent copy, and restores the backups of its original. */
+/**
+ * Lists the id of this cluster and of the clusters that it was copied from, newest first. For
+ * example, a drill runs on an independent copy, which restores the backups of the original.
+ */
 const listOwnClusterIds = ({ state, config }: Replica): string[] => [
   ...new Set([config.clusterId, ...listOrigins(state).toReversed()]),
 ];
@@ -69,7 +72,8 @@ export async function choosePart(request: SourceRequest, name: string) {
   const volume = state.volumes.byName.get(name);
   const replaces = volume ? { id: volume.id, nodeId: volume.nodeId } : null;
 
-  // A volume that needs no backups starts empty, but never in the place of data that is fine.
+  // A volume with `backup: false` is created empty, but only if the volume is lost, or has to be
+  // restored together with the volume that the user asked for.
   const hasOptedOut = state.volumes.backups.get(name)?.policy === false;
   const isLost = volume !== undefined && findVolumeProblem(state, volume) !== null;
   const isCompanion = name !== request.name;

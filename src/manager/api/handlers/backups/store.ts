@@ -48,9 +48,11 @@ export function backupStoreHandlers(options: HandlersOptions) {
         region: body.region ?? DEFAULT_REGION,
       };
       checkAddress(address);
+
       await replica.read();
       requireStoreRule(replica.state);
       const before = replica.state.access.backupStore;
+
       // A program may make this call at every start. If an admin has raised the retention since the
       // last start, a return to the defaults would delete backups.
       const everyMs = requireDuration(
@@ -58,6 +60,7 @@ export function backupStoreHandlers(options: HandlersOptions) {
         body.every ?? before?.everyMs ?? DEFAULT_BACKUP_EVERY_MS,
       );
       const keep = { ...(before?.keep ?? DEFAULT_RETENTION), ...body.keep };
+
       const credentials = body.credentials ? { ...body.credentials } : before?.credentials;
       if (credentials == null)
         throw fieldError(
@@ -65,12 +68,15 @@ export function backupStoreHandlers(options: HandlersOptions) {
           'the cluster has no credentials for the store yet: give an access key',
         );
       requirePermanent(credentials);
+
       const target = { ...address, credentials };
       const wanted = { ...target, everyMs, keep };
       const isUnchanged =
         before !== undefined && isDeepStrictEqual({ ...before, ...wanted }, before);
       const isReadOnly = isUnchanged ? before.isReadOnly : await holdsOrigin(options, target);
-      // A copy has its own key, but a drill shows the key of the original. No key is used for reading.
+
+      // A copy has its own recovery key, but in a drill the user presents the key of the original
+      // cluster. A read-only store needs no key, so the presented key is ignored.
       const publicKey = isReadOnly ? null : (body.recoveryPublicKey ?? null);
       if (publicKey !== null) checkRecoveryKey(replica.state, publicKey);
       if (isUnchanged) return { ...toResponse(options), changed: false, warnings: [] };
@@ -83,6 +89,7 @@ export function backupStoreHandlers(options: HandlersOptions) {
             `this cluster is an independent copy of the cluster whose backups are in ${formatStore(address)}, so it will only read that store, and will make no backups`,
           ]
         : await probeFromAllManagers(options, target);
+
       await proposeOrThrow(
         replica,
         { type: 'setBackupStore', settings, publicKey },
@@ -160,7 +167,7 @@ function checkRecoveryKey({ access: { recoveryKey } }: ClusterState, shown: stri
   );
 }
 
-/** Whether the store has anything of a cluster from whose backup this cluster was copied. */
+/** Whether the store holds any object of a cluster that this cluster was copied from. */
 async function holdsOrigin(options: HandlersOptions, target: Target): Promise<boolean> {
   const origins = listOrigins(options.replica.state);
   if (origins.length === 0) return false;
@@ -177,6 +184,7 @@ async function probeFromAllManagers(options: HandlersOptions, target: Target): P
   const others = replica.members.managers.filter(
     (each) => each.id !== config.serverId && hasJoined(each),
   );
+
   const input = { params: {}, query: {}, body: target };
   const results = await Promise.allSettled([
     probe(options, target),
@@ -193,6 +201,7 @@ async function probeFromAllManagers(options: HandlersOptions, target: Target): P
       return `manager ${name} did not respond, so it is not known whether that manager can reach the store`;
     }),
   ]);
+
   const warnings = new Set<string>();
   for (const result of results) {
     if (result.status === 'rejected') throw result.reason;
@@ -217,10 +226,12 @@ async function withProbeLimits<Result>(
     signal: controller.signal,
     maxAttempts: 1,
   });
+
   const silence = `${store.name} did not respond within ${PROBE_MS / 1000} s. Check the endpoint and the firewall`;
   const timer = clock.after(PROBE_MS, () =>
     controller.abort(new QuorateError('storeUnreachable', silence)),
   );
+
   try {
     return await work(store);
   } catch (error) {

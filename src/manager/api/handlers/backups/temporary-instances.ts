@@ -41,10 +41,12 @@ export function planTemporaryInstances(
         `${cannot} check the restored data or protect the old directory. Upgrade that worker first, or look at the data afterwards`,
       );
   }
+
   if (!isTest) return { serviceIds, warnings, memoryMiB: 0 };
 
   if (parts.every(({ source }) => source === null))
     throw cannotRestore('the volume says backup: false, so there is nothing to test');
+
   const services = serviceIds.flatMap((id) => state.services.byId.get(id) ?? []);
   const memoryMiB = Math.max(0, ...services.map((service) => requireRoom(node, service)));
   return { serviceIds, warnings, memoryMiB };

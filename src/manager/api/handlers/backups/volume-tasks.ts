@@ -112,7 +112,7 @@ class Steps {
     }
   }
 
-  /** The name follows from the attempt alone, so a worker cannot choose which object it writes. */
+  /** The backup's name is derived from the attempt, so a worker cannot choose what it writes to. */
   #getBackup(): { readonly name: BackupName; readonly policy: BackupPolicy } {
     const { replica } = this.#options;
     const { state, config, members } = replica;
@@ -120,6 +120,7 @@ class Steps {
     const volume = state.volumes.byName.get(this.#record.name);
     if (!policy || restore !== null || volume === undefined)
       throw conflict(`volume ${this.#record.name} is not to be backed up any more`);
+
     const { assignedAt } = must(this.#task.status.attempts.at(-1), 'a running task has an attempt');
     const timeline = formatTimeline(members.book.timeline);
     const source = {
@@ -127,6 +128,7 @@ class Steps {
       timeline,
       volume: { name: volume.name, id: volume.id },
     };
+
     const createdAt = toWallTime(state.clockSegments, assignedAt);
     const name = createBackupName(
       source,
@@ -167,7 +169,7 @@ class Steps {
       recipient: toRecipient(recoveryKey),
       isLive,
       commands,
-      // The limit applies only once a file can raise it.
+      // The idle timeout applies only from the cluster version in which users can raise it.
       ...(hasRule(state, 'backupSafeguards') && { idleTimeoutMs }),
       ...(service && { rollout: { version: service.version, isUnderWay: isRollingOut(service) } }),
     };

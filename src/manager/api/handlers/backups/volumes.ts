@@ -60,7 +60,8 @@ export function volumeBackupHandlers(options: HandlersOptions) {
   const begin = async (name: string, caller: Caller | null | undefined): Promise<void> => {
     if (!inScope(caller?.queues, name)) throw volumeNotFound(name);
     await replica.read();
-    // A store needs the same cluster version as the commands for volumes do.
+    // A store needs the same cluster version as the commands for volume backups, so requiring a
+    // store also checks the version.
     if (!startsEmpty(name)) requireStore(replica.state);
   };
 
@@ -83,6 +84,7 @@ export function volumeBackupHandlers(options: HandlersOptions) {
     backUpVolume: async ({ params: { id } }, { caller }) => {
       await begin(id, caller);
       if (requireStore(replica.state).isReadOnly) throw originIsProtected();
+
       const getTaskId = () => replica.state.volumes.backups.get(id)?.taskId ?? null;
       const earlier = getTaskId();
       await proposeOrThrow(replica, { type: 'backUpVolume', id }, caller);
@@ -202,11 +204,13 @@ async function planRestore(
   const names = listRestoredTogether(state, name, node.id);
   const services = listServicesOn(state, names);
   const scope = caller?.queues;
+
   if (![...names, ...services.map(({ queue }) => queue)].every((each) => inScope(scope, each)))
     throw new QuorateError(
       'permissionDenied',
       `a restore of volume ${name} also affects the work of another team`,
     );
+
   const stopped = isTest ? [] : services;
   checkNode(node, names, stopped);
 
@@ -227,6 +231,7 @@ async function planRestore(
     throw cannotRestore(
       `the restore needs at least ${Math.ceil(neededMiB)} MiB beside the old data, but node ${node.id} has only ${freeMiB} MiB free`,
     );
+
   return {
     nodeId: node.id as NodeId,
     parts,
@@ -238,7 +243,10 @@ async function planRestore(
   };
 }
 
-/** A restored cluster does not know that a volume was moved or restored after the cluster's backup. */
+/**
+ * Warns about copies of the volume on other nodes. Such a copy can be the newest data: a cluster
+ * that was restored from a backup does not know that the volume was moved or restored afterwards.
+ */
 function describeCopies(state: ClusterState, name: string): string[] {
   const volume = state.volumes.byName.get(name);
   return [...state.nodes.values()]
@@ -256,6 +264,7 @@ function chooseNode(replica: Replica, name: string, given: string | undefined): 
   const node =
     given === undefined ? home && nodes.get(home) : requireNode(replica, toNodeId(given));
   if (node?.state === 'ready') return node;
+
   const reason =
     (given ?? home) === undefined
       ? `there is no volume ${name} now`
@@ -266,7 +275,10 @@ function chooseNode(replica: Replica, name: string, given: string | undefined): 
 const describeMount = ({ id }: Service, dataNodeId: NodeId): string =>
   `the directory of its writable mount is on node ${dataNodeId}. To give up the data in that directory, run quorate services remove ${id}, and apply its file again with --detach`;
 
-/** In an application with `singleNode`, the mount of any service holds all services on their node. */
+/**
+ * Warns about applications that cannot follow their restored volume. With `singleNode`, a writable
+ * mount of any one service keeps all of the application's services on their current node.
+ */
 function describeHeldApplications(
   { services: { byId, applicationNodes } }: ClusterState,
   restored: readonly Service[],
@@ -276,6 +288,7 @@ function describeHeldApplications(
   return [...byId.values()].flatMap((service) => {
     const { application = '', isRemoving } = service;
     if (isRemoving || !names.has(application) || !applicationNodes.has(application)) return [];
+
     const [dataNodeId = nodeId] = getDataNodeIds(service, getVersion(service));
     if (dataNodeId === nodeId) return [];
     return `application ${application} cannot move to node ${nodeId} until service ${service.id} can: ${describeMount(service, dataNodeId)}`;
@@ -291,8 +304,10 @@ function checkNode(node: NodeEntry, names: readonly string[], services: readonly
     throw cannotRestore(
       `the worker of node ${node.id} is older than 0.8.0, and cannot restore volumes`,
     );
+
   const foreign = names.find((name) => hasForeign(node, name));
   if (foreign !== undefined) throw cannotRestore(describeForeign(node, foreign));
+
   for (const service of services) {
     const version = getVersion(service);
     const spec = withOptions(toInstanceSpec(service, version), {
@@ -301,6 +316,7 @@ function checkNode(node: NodeEntry, names: readonly string[], services: readonly
     });
     const refuse = (reason: string) =>
       cannotRestore(`service ${service.id} could not run on node ${node.id}: ${reason}`);
+
     const [dataNodeId = node.id] = getDataNodeIds(service, version);
     if (dataNodeId !== node.id) throw refuse(describeMount(service, dataNodeId));
     if (!canEverFit(node, spec)) throw refuse(describeMisfit([node], spec, service.queue));

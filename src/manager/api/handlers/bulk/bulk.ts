@@ -34,14 +34,17 @@ export function bulkHandlers({ replica, clock }: HandlersOptions) {
   ): Promise<BulkProgress> {
     await replica.read();
     const { bulkChanges } = requireLeadership(replica);
+
     const from = getPosition(cursor);
-    // The key has the caller's rights, so a cursor gives no access to the change of another.
+    // The key includes the caller's rights, so a cursor cannot be used to continue the bulk change
+    // of another caller.
     const rights = caller && { ...caller, authorization: null };
     const key = JSON.stringify([route, request, from.start, rights]);
     const change = bulkChanges.getOrCreate(key, clock.nowMs(), () => {
       const selection = new Selection(replica, source, request.filter, caller, from.start);
       return new BulkChange(selection, planner, { from, caller, clock });
     });
+
     try {
       const progress = await change.advance(dryRun);
       if (progress.cursor === null) bulkChanges.delete(key);

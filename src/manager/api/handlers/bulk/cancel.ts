@@ -13,6 +13,7 @@ export const planCancel = (reason: string, force: boolean): Planner =>
     const { replica, query, start } = selection;
     const { tasks } = replica.state;
     yield* expandArrays(selection);
+
     const order = new CancelOrder(replica.state);
     const isWaiting = (task: Task): boolean =>
       task.status.prefetch === 'waiting' && selection.includesPrefetched;
@@ -20,6 +21,7 @@ export const planCancel = (reason: string, force: boolean): Planner =>
       if (wasQueued(selection, task) && order.add(task as TaskEntry))
         onFound(task, isWaiting(task) ? 'pending' : task.status.state);
     });
+
     let maxChangedBefore = 0;
     if (isResumed)
       yield* selection.visitCancelled((task) => {
@@ -42,13 +44,14 @@ export const planCancel = (reason: string, force: boolean): Planner =>
         return { type: 'cancel', taskId: task.id, reason, ...(force && { force }) };
       },
     });
+
     function* listTargets(): Generator<Target | null, void> {
       for (const task of order.walk()) yield task && toTarget(task);
     }
     return { targets: listTargets(), maxChangedBefore };
   };
 
-/** Waits until the arrays that were submitted before the start have all their elements. */
+/** Waits until the arrays that were submitted before the bulk change have all their elements. */
 async function* expandArrays({ replica, start }: Selection): Search {
   for (const { record, node } of replica.state.graph.workflows.values())
     while (record.unexpanded > 0 && node !== null && node.queuedSeq <= start.queuedSeq) {
@@ -58,8 +61,9 @@ async function* expandArrays({ replica, start }: Selection): Search {
 }
 
 /**
- * Whether the task was submitted before the start, and not retried since. It takes both counters: a
- * retried task keeps its revision, and a coalesced one inherits a queuedSeq.
+ * Whether the task was submitted before the bulk change started, and has not been retried since.
+ * Both counters are needed: a retried task keeps its old revision, and a coalesced task inherits an
+ * old queuedSeq.
  */
 function wasQueued(selection: Selection, task: Task): boolean {
   const { revision, queuedSeq } = selection.start;

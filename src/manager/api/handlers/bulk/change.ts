@@ -20,22 +20,28 @@ export interface Target {
   readonly id: TaskId;
   /** The size of the task, which its command writes again. */
   readonly bytes: number;
-  /** Whether no task may start between the change of this one and that of the next. */
+  /** Whether no task may start between the change of this target and the change of the next. */
   readonly holdsPlacement?: boolean;
-  /** Looks at the task just before its proposal. Returns a verdict if it needs no command. */
+  /** Checks the task just before the proposal. Returns a verdict if the task needs no command. */
   decide(): Command | Verdict;
   onRejected?(error: QuorateError): void;
 }
 
 /** What differs between a cancel and a retry. */
 export interface Plan {
-  /** The tasks in the order in which they must be changed. Null stands for other work. */
+  /**
+   * The tasks in the order in which they must be changed. A null stands for a step that found no
+   * target, which lets the caller limit the work of a slice.
+   */
   readonly targets: Iterator<Target | null, void>;
   /** At most this many tasks were changed before the search was repeated. */
   readonly maxChangedBefore: number;
 }
 
-/** Searches, and calls `onFound` once for each target. `isResumed` means that it was done before. */
+/**
+ * Searches for the tasks to change, and calls `onFound` once for each target. `isResumed` means
+ * that the search is being repeated, for example by a new leader.
+ */
 export type Planner = (
   selection: Selection,
   onFound: (task: Task, countedAs?: TaskState) => void,
@@ -79,7 +85,7 @@ export class BulkChange implements OpenChange {
   readonly #found: Record<string, number> = {};
   readonly #rejected: BulkProgress['rejected'] = [];
   #plan: Plan | null = null;
-  /** It stays if its proposal fails, so that the next call proposes it again. */
+  /** The current slice. If its proposal fails, the slice is kept for the next call to propose. */
   #slice: Target[] = [];
   #total = 0;
   #changed: number;
@@ -98,6 +104,7 @@ export class BulkChange implements OpenChange {
     this.#from = from;
     this.#changed = from.changed;
     this.#total = from.total;
+
     const onFound = ({ options: { kind }, status }: Task, countedAs = status.state): void => {
       const name = kind === 'job' ? countedAs : kind;
       this.#found[name] = (this.#found[name] ?? 0) + 1;
@@ -110,7 +117,7 @@ export class BulkChange implements OpenChange {
     return this.#slice.length > 0;
   }
 
-  /** A call that is repeated while it still runs shares its result. */
+  /** If a client repeats a call that is still running, both calls get the same result. */
   advance(isDryRun: boolean): Promise<BulkProgress> {
     this.#call ??= this.#advance(isDryRun).finally(() => {
       this.#call = null;
@@ -121,6 +128,7 @@ export class BulkChange implements OpenChange {
   async #advance(isDryRun: boolean): Promise<BulkProgress> {
     const { replica, start } = this.#selection;
     const leadership = requireLeadership(replica);
+
     const deadline = this.#clock.nowMs() + MAX_SEARCH_MS;
     while (this.#plan === null && this.#clock.nowMs() < deadline) {
       const { done, value } = await this.#search.next();
@@ -128,7 +136,9 @@ export class BulkChange implements OpenChange {
       await replica.work.resume('request');
       if (requireLeadership(replica) !== leadership) throw replica.noLeader();
     }
+
     if (this.#plan !== null && !isDryRun) await this.#changeSlices(this.#plan);
+
     const isSearching = this.#plan === null;
     const position = formatPosition({ start, total: this.#total, changed: this.#changed });
     return {
@@ -146,20 +156,24 @@ export class BulkChange implements OpenChange {
     const { missing } = this.#selection;
     const { total, changed } = this.#from;
     const remaining = this.size + missing.size;
+
     this.#plan = plan;
     this.#total = Math.max(total, remaining);
-    // The count of the cursor lacks a slice whose response was lost.
+    // If the response for a slice was lost, the count in the cursor does not include that slice.
     this.#changed = Math.min(this.#total - remaining, Math.max(changed, plan.maxChangedBefore));
+
     for (const id of missing) this.#reject(id, taskNotFound(id));
   }
 
-  /** Changes one slice, and further ones until tasks may start again. */
+  /** Changes one slice, and then more slices for as long as the last target holds up placement. */
   async #changeSlices({ targets }: Plan): Promise<void> {
     const { replica } = this.#selection;
     const leadership = requireLeadership(replica);
     const mustContinue = (): boolean => this.#slice.at(-1)?.holdsPlacement === true;
+
     if (this.#slice.length === 0) this.#slice = takeSlice(targets);
     if (!mustContinue()) return this.#changeSlice();
+
     await leadership.placement.holdDuring(async () => {
       while (mustContinue()) {
         await this.#changeSlice();
@@ -180,8 +194,10 @@ export class BulkChange implements OpenChange {
             commands.map((command) => withCaller(command, this.#caller)),
             this.#slice.reduce((sum, { bytes }) => sum + bytes, 0),
           );
+
     this.#slice = [];
     this.#settled += decided.length;
+
     let next = 0;
     for (const { target, decision } of decided) {
       const verdict = isCommand(decision) ? this.#judge(decision, outcomes[next++]) : decision;

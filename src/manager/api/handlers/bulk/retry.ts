@@ -22,17 +22,18 @@ interface Found {
   readonly revision: number;
   readonly queuedSeq: number;
   readonly bytes: number;
-  /** Its queue and group, if that runs in order. */
+  /** The task's queue and group, or null unless that group runs its tasks in order. */
   readonly orderedGroup: string | null;
   readonly options: Options;
 }
 
-/** Retries in the order of the submits, which is the order of each group and of dependencies. */
+/** Retries tasks in submission order, which preserves the order of groups and of dependencies. */
 export const planRetry = (requested: Options): Planner =>
   async function* (selection, onFound, isResumed) {
     const { replica, start } = selection;
     const found = new Map<TaskId, Found>();
     const causes = new Set<TaskId>();
+
     const add = (task: Task, options: Options): void => {
       const { id, queuedSeq, submitted } = task;
       if (task.status.finishedSeq > start.finishedSeq || found.has(id)) return;
@@ -41,6 +42,7 @@ export const planRetry = (requested: Options): Planner =>
           ['filter'],
           `it matches more than ${MAX_TASKS} tasks: retry one queue at a time, or the oldest with until`,
         );
+
       const isOrdered = isInOrderedGroup(replica.state.queues, task);
       const orderedGroup = isOrdered ? `${queueOf(task)}/${task.own.group}` : null;
       const { revision } = submitted;
@@ -48,9 +50,11 @@ export const planRetry = (requested: Options): Planner =>
       if (options.dependents) causes.add(getCause(task) ?? id);
       onFound(task);
     };
+
     yield* selection.visitMatches(STATES, (task) => add(task, requested));
     if (requested.dependents)
       yield* visitDependents(selection, causes, isResumed, (task) => add(task, {}));
+
     const sorted = [...found.values()].sort(
       (a, b) => a.revision - b.revision || a.queuedSeq - b.queuedSeq,
     );
@@ -58,14 +62,16 @@ export const planRetry = (requested: Options): Planner =>
   };
 
 function* listTargets(selection: Selection, sorted: readonly Found[]): Generator<Target, void> {
-  // Once a task of an ordered group has found no room, later ones must not overtake it.
+  // If a task of an ordered group is rejected because the queue or the state is full, the later
+  // tasks of that group are rejected too, so that they do not overtake it.
   const blocked = new Map<string | null, QuorateError>();
   for (const { id, queuedSeq, bytes, orderedGroup, options } of sorted)
     yield {
       id,
       bytes,
       decide() {
-        // It may have been retried meanwhile, such as with an earlier task of its workflow.
+        // The task may have been retried meanwhile, such as along with another task of its
+        // workflow.
         if ((selection.find(id)?.queuedSeq ?? queuedSeq) !== queuedSeq) return 'changed';
         return blocked.get(orderedGroup) ?? { type: 'retry', taskId: id, ...options };
       },
@@ -86,11 +92,13 @@ async function* visitDependents(
   const { query, start } = selection;
   const { state, nodeId, sinceMs, untilMs } = ANY_TASK;
   const lasting = { ...query, state, nodeId, sinceMs, untilMs };
+
   // A repeated search no longer finds the causes that have been retried already.
   const wasRetried = (cause: Task): boolean =>
     cause.queuedSeq > start.queuedSeq &&
     cause.submitted.revision <= start.revision &&
     matches(lasting, cause, selection.replica.readTexts);
+
   /** Whether the cause is selected, and the outermost workflow that its retry reopens. */
   const inspect = (id: TaskId) => {
     const cause = causes.has(id) || isResumed ? selection.find(id) : null;
@@ -98,7 +106,8 @@ async function* visitDependents(
     const workflowId = parent && (selection.find(parent)?.own.links?.parent ?? parent);
     return { id, workflowId, isSelected: causes.has(id) || (cause !== null && wasRetried(cause)) };
   };
-  // PERF: tasks with the same cause have ended one after another.
+
+  // PERF: tasks with the same cause finished one after another, so caching one cause is enough.
   let last: ReturnType<typeof inspect> | null = null;
   for (const each of STATES)
     yield* selection.visitJobs(each, (task) => {

@@ -60,6 +60,7 @@ export class Selection {
     if (fields === 0) throw fieldError(['filter'], 'it is empty: for all tasks, give a state');
     if (filter.ids !== undefined && fields > 1)
       throw fieldError(['filter'], 'give either ids or other fields, not both');
+
     this.replica = replica;
     this.start = start;
     this.query = taskFilter(filter, replica.state.clockSegments, caller?.queues);
@@ -91,10 +92,12 @@ export class Selection {
     if (ids !== undefined) return yield* this.#visitIds(ids, states, visit);
     const { query, replica } = this;
     if (query.state !== null && !states.includes(query.state)) return;
+
     const waits = createWaitTest(replica, this.#filter);
     const accepts = (task: Task, read: () => FullTask): boolean =>
       this.#hasSchedule(read) && waits?.(task) !== false;
     const options = { accepts, fingerprint, visit };
+
     // One scan finds all unfinished tasks, so that none is missed while it changes its state.
     if (this.includesPrefetched && states.includes('assigned'))
       yield* this.#scan({
@@ -157,8 +160,9 @@ export class Selection {
   async *#scan(options: Omit<TaskPageOptions, 'limit' | 'order'>): Search {
     const paged = { ...options, limit: PAGE_SIZE, order: 'newest' } as const;
     const { queuedSeq } = this.replica.state;
-    // The order of a list comes from the disk.
+    // A scan takes the order of tasks from their records on disk, so write those records first.
     await this.replica.flush();
+
     let cursor: string | null = null;
     do {
       yield;

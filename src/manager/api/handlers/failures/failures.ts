@@ -19,6 +19,7 @@ const LIMIT = 1000;
 export function failureHandlers({ replica, clock }: HandlersOptions) {
   const source = createListSource(replica, clock);
   const date = (timeMs: ClusterTime): WallTime => toWallTime(replica.state.clockSegments, timeMs);
+
   /** The times and the node of the filter apply to a task's latest failure. */
   const selectRetrying = ({ sinceMs, untilMs, nodeId, ...filter }: TaskQuery) => ({
     filter: { ...ANY_TASK, ...filter },
@@ -28,12 +29,14 @@ export function failureHandlers({ replica, clock }: HandlersOptions) {
       return cause.failedAt >= sinceMs && cause.failedAt <= untilMs;
     },
   });
+
   return implement({
     listFailures: async ({ query }, { caller }) => {
       const { cursor, consistency, fingerprint, state = 'failed', ...rest } = query;
       await untilConsistent(replica, consistency);
       const { queuedSeq, clockSegments } = replica.state;
       const filter = taskFilter({ ...rest, state }, clockSegments, caller?.queues);
+
       // Unfinished tasks may be listed in the order of their records, which must be on disk for that.
       if (state === 'retrying' && consistency !== 'stale') await replica.flush();
       const listOptions = {
@@ -52,6 +55,7 @@ export function failureHandlers({ replica, clock }: HandlersOptions) {
       );
       // Retrying tasks are found in the order of their submits, and not of their failures.
       if (state === 'retrying') tasks.sort((a, b) => (b.finishedAt ?? 0) - (a.finishedAt ?? 0));
+
       const totals = new ErrorGroupTotals(LIMIT);
       let sliceStartedAt = clock.nowMs();
       for (const task of tasks) {
@@ -61,6 +65,7 @@ export function failureHandlers({ replica, clock }: HandlersOptions) {
         }
         totals.add(toGroup(task, date(task.finishedAt ?? task.submittedAt)));
       }
+
       return {
         groups: totals.list().map((group) => ({ ...group, error: normalizeMessage(group.sample) })),
         cursor: formatCursor(replica, next),
@@ -70,7 +75,7 @@ export function failureHandlers({ replica, clock }: HandlersOptions) {
   });
 }
 
-/** The group of one task. */
+/** Creates an error group that contains only this task. */
 function toGroup(task: FailureView, finishedAt: WallTime): ErrorGroup {
   const failure = describeFailure(task);
   const { what, chain, frame, errors, text, summary, output } = failure;

@@ -19,11 +19,17 @@ export type FailedTask = Pick<
   'id' | 'run' | 'labels' | 'group' | 'nodeId' | 'result' | 'attempts' | 'finishedAt'
 >;
 
-/** Only these are in error groups. A workflow or a dependent merely repeats the failure of another. */
+/**
+ * Whether the task itself has failed. Only such tasks are in error groups, because a workflow or a
+ * dependent merely repeats the failure of another task.
+ */
 export const isRootFailure = (task: Task): boolean =>
   task.status.state === 'failed' && task.options.kind !== 'workflow' && getCause(task) === null;
 
-/** A retrying task as it would be if its latest failure had been final. Without a cause, the task itself. */
+/**
+ * Shows a retrying task as if its latest failure had been final. Returns the task unchanged if
+ * `cause` is null.
+ */
 export function withRetryCause(task: FailureView, cause: RetryCause | null): FailureView {
   if (cause === null) return task;
   const { step, error, errors, failedAt, nodeId } = cause;
@@ -53,7 +59,7 @@ export interface Failure {
   readonly members: readonly Link[];
   /** The first frame in the user's code. */
   readonly frame: Frame | null;
-  /** The error as its worker reported it, as text with its stacks, and on one line. */
+  /** The error in three forms: as the worker reported it, as text with stacks, and on one line. */
   readonly errors: readonly SerializedError[];
   readonly text: string;
   readonly summary: string;
@@ -68,12 +74,14 @@ export function describeFailure(task: FailedTask): Failure {
   const last = attempts.at(-1);
   const outcome = last?.finishedAt === finishedAt ? last.outcome : null;
   const wasStopped = outcome === 'lost' || outcome === 'timedOut';
+
   // Ignore `task.result` after a lost or timed-out attempt: it may be from an earlier attempt.
   const result = wasStopped
     ? { ...NO_RESULT, error: last?.reason ?? outcome, errors: last?.errors ?? [] }
     : (task.result ?? NO_RESULT);
   const { errors } = result;
   const error = result.error ?? 'failed';
+
   const failure: Failure = {
     what: getSubject(run),
     chain:
@@ -87,11 +95,12 @@ export function describeFailure(task: FailedTask): Failure {
     summary: summarizeError(error),
     output: '',
   };
+
   if (wasStopped) return failure;
   return run.type === 'handler' ? failure : withProgramOutput(failure, result);
 }
 
-/** An image without its tag or digest, which change with each release. */
+/** Names what the task runs. An image's tag and digest change with each release, so are omitted. */
 function getSubject(run: FailedTask['run']): string {
   if (run.type === 'workflow') return run.type;
   if (run.type === 'handler') return run.name;
@@ -111,10 +120,12 @@ function withProgramOutput(failure: Failure, result: AttemptResult<unknown>): Fa
   // The worker's own codes, such as outOfMemory, say more than the output.
   if (errors[0]?.code != null || (exitCode === null && signal === null))
     return { ...failure, output };
+
   const exit = { name: '', message: failure.text, code: signal ?? exitCode, status: null };
   // Shells and container engines report a signal as 128 + its number.
   const found = diagnose(result, signal !== null || KILLED_EXIT_CODES.includes(exitCode ?? 0));
   if (found === null) return { ...failure, output, chain: [exit] };
+
   const { name, message, frame } = found;
   return {
     ...failure,
@@ -134,6 +145,7 @@ const KILLED_EXIT_CODES = [134, 137, 139, 143];
 export function getFingerprint(task: FailedTask, failure = describeFailure(task)): string {
   const { what, chain, members, frame } = failure;
   const values = getValues(task);
+
   const identify = (link: Link, causes: readonly Link[]): string => {
     const { name, message, code, status } = link;
     const isKnown = frame !== null && [link, ...causes].some(isSpecific);
@@ -142,6 +154,7 @@ export function getFingerprint(task: FailedTask, failure = describeFailure(task)
     const words = isKnown ? '' : normalizeMessage(text, values, frame !== null);
     return JSON.stringify([name, code, status, findPort(message), words.replace(/s\b/g, '')]);
   };
+
   const parts = [
     what,
     frame === null ? '' : identifyFrame(frame),
@@ -166,7 +179,10 @@ function findPort(message: string): number | null {
   return port < 32_768 ? port : null;
 }
 
-/** Leaves out what a deploy changes: line, folder, hash of a bundle, and a minified name. */
+/**
+ * Identifies a stack frame without the parts that change with a deploy: the line, the folder, the
+ * hash of a bundle, and a minified function name.
+ */
 function identifyFrame({ functionName, file, column }: Frame): string {
   const name = /[\w$]*$/.exec(functionName.slice(0, 200).replace(/ \[as .*|\$\d+$/, ''))?.[0] ?? '';
   const isMinified = name.length <= 2 || (column ?? 0) >= 1000;
@@ -188,6 +204,7 @@ function getValues({ id, run, labels, group, nodeId }: FailedTask): string[] {
   if (run.type === 'workflow') return [];
   const input = run.type === 'handler' && !isBytes(run.payload) ? inputOf(run) : null;
   const data = run.type === 'handler' ? input : run.type === 'exec' ? run.argv : run.command;
+
   const found: unknown[] = [id, group, nodeId, data, labels];
   // Breadth first: the loop also visits what it appends.
   for (const value of found)
@@ -198,6 +215,7 @@ function getValues({ id, run, labels, group, nodeId }: FailedTask): string[] {
           MAX_VISITED_VALUES - found.length,
         ),
       );
+
   return found
     .filter((value) => typeof value === 'string')
     .filter((value) => value.length >= 3 && value.length <= 100 && !/ \p{Ll}/u.test(value))

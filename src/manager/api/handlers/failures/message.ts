@@ -47,12 +47,12 @@ const UNITS =
 const WORD = /[^\s"'`()[\]{}<>,;=]+/g;
 /** Numbers and ids, e-mail addresses, URLs and paths, host and file names, hashes without a digit. */
 const VARIABLE_WORD = /[\d@/\\]|\p{L}\.\p{L}|^[a-f]{7,}$/u;
-/** A number after these names the error. */
+/** A number that follows these words identifies the error, as in `exit code 3`. */
 const BEFORE_CODE = /(?:(?:exit|error|with) (?:code|status)|errno|signal):? $/i;
-/** A word before these is source code. */
+/** A word in front of these phrases is source code, as in `user.save is not a function`. */
 const AFTER_EXPRESSION = /^ is not (?:a function|a constructor|iterable|defined)/;
 const NAMES = /(?<=\p{Ll} )\p{Lu}[\p{Ll}'][\p{L}'-]*(?: \p{Lu}[\p{Ll}'][\p{L}'-]*)*/gu;
-/** The word after these nouns, where a sentence has a name: `user ann is locked`, `for user ann`. */
+/** Nouns that are often followed by a name, as in `user ann is locked` or `for user ann`. */
 const ACCOUNT = '(?:user|customer|tenant|account)';
 const ACCOUNT_NAMES = new RegExp(
   String.raw`(?<=\b${ACCOUNT} )(?!(?:is|has|was|does|did|could) )[\w-]+(?= (?:is|has|was|does|not)\b)|(?<=\b(?:for|such|unknown) ${ACCOUNT}:? )[\w-]+$`,
@@ -61,9 +61,9 @@ const ACCOUNT_NAMES = new RegExp(
 const BLANKS = /[(<[]?…[)>\]]?(?:(?:[\s,;:]| and )*[(<[]?…[)>\]]?)*/g;
 
 /**
- * Replaces the parts of a message that differ between occurrences of one error. `values` are those
- * of the task, such as the strings in its input. With `hasNames`, capitalized words in a sentence
- * are taken for names.
+ * Replaces the parts of a message that differ between occurrences of one error. `values` holds the
+ * task's own data, such as the strings in its input. With `hasNames`, capitalized words inside a
+ * sentence are treated as names, and are replaced too.
  */
 export function normalizeMessage(
   message: string,
@@ -80,6 +80,7 @@ export function normalizeMessage(
     .replace(UNITS, '')
     .replace(ACCOUNT_NAMES, BLANK)
     .replace(WORD, blankWord);
+
   // In a title such as `Access Denied`, capitals mean nothing.
   const isSentence = /(?:^| )\p{Ll}/u.test(text);
   return (hasNames && isSentence ? text.replace(NAMES, BLANK) : text)
@@ -103,7 +104,10 @@ const isRandom = (word: string): boolean =>
 
 const isLetter = (char: string | undefined): boolean => /[\p{L}\p{N}]/u.test(char ?? '');
 
-/** Blanks whole words only. A value that is most of the message is the error, not its data. */
+/**
+ * Blanks out the values where they occur as whole words. A value that makes up most of the message
+ * is kept, because it is probably the error's text and not data.
+ */
 function blankValues(message: string, values: readonly string[]): string {
   let text = message;
   for (const value of values)

@@ -5,7 +5,7 @@ import type { StackFrame } from '../../../../model/model.js';
 import { parseStack } from '../../../../shared/v8-stack.js';
 
 export interface Frame extends Pick<StackFrame, 'functionName' | 'file' | 'column'> {
-  /** As its language writes it. */
+  /** The frame as the program's language prints it. */
   readonly text: string;
 }
 
@@ -14,7 +14,7 @@ export function findUserFrame(frames: readonly StackFrame[]): Frame | null {
   return frame === undefined ? null : { ...frame, text: formatFrame(frame) };
 }
 
-/** Why a program says that it failed. */
+/** The reason for a failure, as found in the program's own output. */
 export interface Diagnosis {
   /** The type of its exception, or empty. */
   readonly name: string;
@@ -24,7 +24,7 @@ export interface Diagnosis {
 
 const MAX_CHARS = 8192;
 const MAX_LINE_CHARS = 500;
-/** A line that looks like an error counts only among this many last ones. */
+/** A line that looks like an error counts only if it is this close to the end of the output. */
 const LAST_LINES = 5;
 const ERROR_LINE = /\b(?:error|fatal|failed|cannot|denied|refused)\b/i;
 /** What tools write after the error itself. */
@@ -43,16 +43,18 @@ export const getLastLines = (output: string): string[] =>
  * crash report counts, because the other output ends at a random point.
  */
 export function diagnose(output: EncodedOutput, wasKilled: boolean): Diagnosis | null {
-  // stdout is often buffered, and then follows the error.
+  // Look at stderr first, because stdout is often buffered and then appears after the error.
   const stderr = splitByStream(output).filter(({ stream }) => stream === 'stderr');
   const streams = [Buffer.concat(stderr.map(({ bytes }) => bytes)).toString(), output.output]
     .map(getLastLines)
     .filter((lines) => lines.length > 0);
+
   for (const lines of streams) {
     const report = findPanic(lines) ?? (wasKilled ? null : findException(lines));
     if (report !== null) return report;
   }
   if (wasKilled) return null;
+
   const ends = streams.map((lines) =>
     lines.filter((line) => !TRAILER.test(line)).slice(-LAST_LINES),
   );
@@ -62,7 +64,10 @@ export function diagnose(output: EncodedOutput, wasKilled: boolean): Diagnosis |
   return message === undefined ? null : { name: '', message: message.trim(), frame: null };
 }
 
-/** Go, V8 without memory, and C's assert. Rust has its message on the next line. */
+/**
+ * Finds a panic of Go or Rust, an out-of-memory crash of V8, or a failed assert of C. Rust prints
+ * its message on the line after `panicked at`.
+ */
 function findPanic(lines: readonly string[]): Diagnosis | null {
   const rust = lines.findLastIndex((line) => /^thread .* panicked at /.test(line));
   const message =
@@ -72,7 +77,7 @@ function findPanic(lines: readonly string[]): Diagnosis | null {
           /^(?:panic|fatal error|FATAL ERROR): |: Assertion .* failed/.test(line),
         );
   if (message === undefined) return null;
-  // V8 has several ways to say it.
+  // V8 words its out-of-memory crash in several ways, so keep only the part that they share.
   return {
     name: '',
     message: /JavaScript heap out of memory/.exec(message)?.[0] ?? message,
@@ -92,9 +97,11 @@ function findException(lines: readonly string[]): Diagnosis | null {
   const last = lines.findLastIndex((line) => PYTHON_FRAME.test(line) || AT_FRAME.test(line));
   const after = lines.slice(last + 1).filter((line) => /^\S/.test(line));
   if (last < 0 || after.length > MAX_LINES_AFTER) return null;
+
   const before = lines.slice(0, last + 1);
   if (!AT_FRAME.test(lines[last] as string))
     return toDiagnosis(after[0] ?? '', findPythonFrame(before));
+
   const head = before.findLastIndex((line) =>
     /(?:Error|Exception)$/i.test(EXCEPTION.exec(line)?.[1] ?? ''),
   );

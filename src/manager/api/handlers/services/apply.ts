@@ -105,6 +105,7 @@ export async function applyManifest(
 ): Promise<ApplyResult> {
   const { replica } = options;
   await replica.read();
+
   const names = createNames(replica.state, manifest, query, caller);
   const { application } = names;
   const secrets = new FileSecrets(replica.state, manifest);
@@ -118,6 +119,7 @@ export async function applyManifest(
     names,
     caller,
   );
+
   const command: CommandOf<'applyManifest'> = {
     type: 'applyManifest',
     application,
@@ -130,6 +132,7 @@ export async function applyManifest(
     ...(registries.updates.length > 0 && { registries: registries.updates }),
     ...(caller?.queues && { scope: caller.queues }),
   };
+
   const locate = (position: number, rejection: Rejection) =>
     locateRejection(replica, manifest, items[position] as NamedItem, rejection, caller);
   const reader = { state: replica.state, lookup: replica.finished };
@@ -140,6 +143,7 @@ export async function applyManifest(
     const rejection = check(part);
     if (rejection !== null) throw locate(position, rejection);
   }
+
   checkSideEffects(replica.state, command, query.adopt === 'true', caller);
   checkWriters(replica.state, items, caller);
   const bytes = measureJson(command, Number.POSITIVE_INFINITY);
@@ -148,6 +152,7 @@ export async function applyManifest(
       'bodyTooLarge',
       `body: its definitions have about ${bytes} bytes, and at most ${MAX_MANIFEST_BYTES} are allowed: split it`,
     );
+
   const written = listWrittenVolumes(items);
   const changes = policies.describe([
     ...registries.changes,
@@ -168,6 +173,7 @@ export async function applyManifest(
     ...listVolumeChanges(replica.state, application, command.parts, written, caller?.queues),
   ]);
   if (query.dryRun === 'true') return { changes, revision: replica.state.revision };
+
   // A held version waits for the dependencies in the file that last applied it. So the file must be
   // stored even if nothing else has changed.
   const hasHeld = command.parts.some((part) => {
@@ -181,6 +187,7 @@ export async function applyManifest(
     requireSuccess(outcome, { replica, command, caller });
     sendDependencies(replica, changes);
   }
+
   const { services, revision } = replica.state;
   const withVersion = (change: Change): Change => {
     const service = change.fit && services.byId.get(change.id);
@@ -200,6 +207,7 @@ function sendDependencies({ state, leadership }: Replica, changes: readonly Chan
         kind === 'service' && fields.some(({ field }) => field.startsWith('dependsOn')),
     )
     .flatMap(({ id }) => observeAll(state, id).flatMap(({ nodeId }) => nodeId ?? []));
+
   for (const nodeId of new Set(nodeIds)) {
     const watch = leadership?.watches.get(nodeId);
     watch?.restart();
@@ -216,6 +224,7 @@ function createNames(
   for (const flag of ['prune', 'adopt'] as const)
     if (name === '' && query[flag] === 'true')
       throw fieldError(['name'], `only an application can ${flag}: give the file a name`);
+
   const denial = name === '' ? null : checkApplication(state, caller?.queues, name);
   if (denial !== null) throw nestError(['name'], outOfScope(caller as Caller, denial.subject));
   return new FileNames(state, name, caller?.queues, query.adopt && query.adopt === 'true');
@@ -236,6 +245,7 @@ async function planItems(
   const { replica } = options;
   const { application } = names;
   const items: NamedItem[] = [];
+
   /** Adds an item for each entry in one section of the file, and returns the ids of those items. */
   async function add<Value>(
     kind: Change['kind'],
@@ -258,16 +268,19 @@ async function planItems(
     }
     return ids;
   }
+
   await add('queue', manifest.queues, (id, value) => planQueue(options, id, value, caller));
 
   const definitions = Object.entries(manifest.services ?? {});
   const ids = new Map(definitions.map(([name]) => [name, names.toId('service', name)]));
   const byId = new Map(definitions.map(([name, value]) => [ids.get(name) as string, value]));
+
   const prunes = query.prune === 'true';
   const removals = planServiceRemovals(replica.state, application, new Set(byId.keys()));
   const pruned = new Set(prunes ? removals.map(({ id }) => id) : []);
   if (pruned.size > 0 && caller !== null && !allows(caller.role, 'execute'))
     throw permissionDenied(caller, 'execute');
+
   const file = { application: manifest.name, ids, byId, pruned };
   const find = createServiceFinder(replica.state, file, caller);
   const loads = new Map<NodeEntry, NodeLoad>();
@@ -291,6 +304,7 @@ async function planItems(
     const item = await planSchedule(options, body, { application, secrets }, caller, budget);
     return { ...item, tasks: body.workflow?.tasks ?? [body.task ?? {}] };
   });
+
   const unscheduled = planScheduleRemovals(replica.state, application, scheduleIds, caller?.queues);
   for (const command of [...removals, ...unscheduled]) {
     const { id, type } = command;
@@ -366,9 +380,11 @@ function planQueue(
   caller: Caller | null,
 ): Item {
   if (caller !== null && !allows(caller.role, 'operate')) throw permissionDenied(caller, 'operate');
+
   const { state } = replica;
   const settings = toPatch(replica, options);
   const command = { type: 'upsertQueue', name, settings, merge: false } as const;
+
   const before = getQueueSettings(state.queues, name);
   const change = describe('queue', name, before, resolveSettings(state, command));
   const isNew = change.action === 'update' && isSame(before, QUEUE_SETTINGS);
@@ -389,8 +405,10 @@ async function planSchedule(
     ...parsed,
     task: withOptions(secrets.bindSchedule(parsed.task), { application }),
   };
+
   if (listSecretIds(schedule.task.options).length > 0 && caller && !allows(caller.role, 'execute'))
     throw permissionDenied(caller, 'execute');
+
   const command = toUpsertCommand(replica, schedule);
   const existing = replica.state.schedules.get(schedule.id);
   if (existing === undefined) {
@@ -402,9 +420,11 @@ async function planSchedule(
     replacePayloads([fields], budget);
     return { change: describe('schedule', body.id, null, fields), command };
   }
+
   const versions = [existing, schedule].map((each) => toScheduleFields(replica, each));
   replacePayloads(versions, budget);
   const [before, after] = versions;
+
   // The order of a workflow's tasks is shown only if nothing else differs.
   const getOrder = ({ task }: ScheduleSpec) => ({
     workflow: { order: workflowOf(task)?.members?.map(({ id }) => id.slice(1)) },
@@ -478,6 +498,7 @@ function toScheduleFields(replica: Replica, schedule: ScheduleSpec): ScheduleFie
     const inputs = stored?.map((input) => (typeof input === 'string' ? input : toHeader(input)));
     return { ...view, ...contents, inputs, dependsOn: dependsOn?.length ? dependsOn : null };
   };
+
   // `overlap` is implemented with a unique key. Hide that key, because the user did not set it.
   const own = { ...toFields(task), ...(overlap !== 'allow' && { unique: null }) };
   const members = workflowOf(task)?.members;
@@ -513,6 +534,7 @@ function planService(
   { loads, find, application, origin, secrets }: FileContext,
 ): Item {
   if (caller !== null && !allows(caller.role, 'execute')) throw permissionDenied(caller, 'execute');
+
   const { state } = replica;
   secrets.check(definition);
   const { settings, template } = parseService(replica, id, definition, caller, find, application);
@@ -522,9 +544,11 @@ function planService(
     settings,
     ...(hasRule(state, 'managersFilledAtStart') ? bindManagers(bound.template, addresses) : bound),
   };
+
   checkNewServiceId(state, id, caller);
   const tokenId = caller?.token ?? '';
   const command = { type: 'upsertService', ...parsed, tokenId, origin } as const;
+
   const existing = state.services.byId.get(id);
   const current = existing && getVersion(existing);
   const replacesInstances = current !== undefined && !isUpToDate(state, current, parsed.template);
@@ -532,9 +556,11 @@ function planService(
   const isRetry = !replacesInstances && existing?.rollout.state === 'failed';
   const rollout = acceptsRollback ? 'complete' : isRetry && 'progressing';
   const rollouts = rollout ? [{ rollout: existing?.rollout.state }, { rollout }] : [];
+
   const { notes, warnings } = describePorts(replica, parsed);
   warnings.push(...describeMemoryLimit(replica, parsed));
   if (existing) warnings.push(...listImageVolumeWarnings(existing, parsed.template));
+
   const isNew = current === undefined || existing?.isRemoving;
   if (existing && !isNew && !replacesInstances) notes.push(...describeTag(existing));
   const fields = isNew
@@ -549,13 +575,15 @@ function planService(
   fields.push(
     ...diffPins(isNew ? {} : current.secrets, pinSecrets(state, parsed.template).secrets),
   );
-  // This replaces no instance, but the file is stored only if something is listed as a change.
+  // A change in where the managers' addresses are filled in replaces no instance. It must still be
+  // listed, because a file without any listed change is not stored.
   if (!isNew && !replacesInstances && !isSame(current.managers?.paths, parsed.managers?.paths))
     fields.push({
       field: MANAGERS_VARIABLE,
       before: describeManagersUse(current),
       after: describeManagersUse(parsed),
     });
+
   return {
     change: {
       kind: 'service',
@@ -593,6 +621,7 @@ function checkFit(
   );
   const obstacle = replicas === 0 ? null : findVolumeObstacle(state, volumes);
   if (obstacle !== null) return { fits: false, detail: obstacle };
+
   const spec = withOptions(toInstanceSpec(settings, { template, tokenId: '' }), {
     volumes,
     application: '',
@@ -603,6 +632,7 @@ function checkFit(
   const isBound = replicas !== null && dataNodeIds.length >= replicas;
   const isAllowed = (node: NodeEntry): boolean => !isBound || dataNodeIds.includes(node.id);
   const nodes = findEligibleNodes(state, spec).filter(isAllowed);
+
   if (needsStore && nodes.length > 0 && nodes.every((node) => node.volumes === null))
     return { fits: false, detail: 'no matching node keeps volumes: see quorate worker --volumes' };
   const desired = replicas ?? nodes.length;
@@ -611,9 +641,11 @@ function checkFit(
       fits: false,
       detail: `no ready node${isBound ? ' with its data' : ''} can run it: ${describeMisfit([...state.nodes.values()].filter(isAllowed), spec, settings.queue)}`,
     };
+
   const getLoad = (node: NodeEntry): NodeLoad => loads.get(node) ?? getInstanceLoad(node);
   const hasRoom = (node: NodeEntry): boolean => canPlace(node, spec, getLoad(node));
   const canSurge = replicas === null ? nodes.every(hasRoom) : nodes.some(hasRoom);
+
   const instances = state.services.instancesOf(id);
   releaseLoad(state, id, loads);
   if (mount !== undefined && nodes.length < desired)
@@ -625,6 +657,7 @@ function checkFit(
       fits: false,
       detail: `only ${count} of ${desired} instances fit on the matching nodes: add a node, or ask for less`,
     };
+
   if (
     replacesInstances &&
     update.maxUnavailable === 0 &&

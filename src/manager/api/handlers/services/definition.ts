@@ -50,7 +50,7 @@ import {
 
 /** The size limit of a template, which is small because each instance has a copy. */
 const MAX_TEMPLATE_BYTES = 64 << 10;
-/** The limit with files and checks. One record holds all versions of a service. */
+/** The size limit of a version, with its files and checks. All versions share one record. */
 const MAX_VERSION_BYTES = 512 << 10;
 const MAX_MEMORY_MIB = 100_000_000;
 const TASK_FIELDS = Object.keys(INSTANCE_ROWS);
@@ -61,7 +61,10 @@ export interface ParsedService {
   readonly template: InstanceTemplate;
 }
 
-/** Fills in the defaults, and checks what the schema cannot. The paths of its errors begin at the service. */
+/**
+ * Fills in the defaults, and checks what the schema cannot. The field paths in errors are relative
+ * to the service.
+ */
 export function parseService(
   replica: Replica,
   id: string,
@@ -76,6 +79,7 @@ export function parseService(
   const existing = found && inScope(caller?.queues, found.queue) ? found : undefined;
   const { queue = existing?.queue ?? id, route = null, spreadBy = null } = definition;
   const options = parseOptions(replica, SERVICE_ROWS, definition);
+
   const ports = parsePorts(replica, definition);
   if (route !== null) {
     const routed = requirePort(ports, route.port, 'route');
@@ -86,9 +90,11 @@ export function parseService(
       );
     checkRoute(replica, route, caller);
   }
+
   if (spreadBy !== null && definition.mode === 'global')
     throw fieldError(['spreadBy'], 'a global service runs on every matching node: remove it');
   const replicas = parseReplicas(definition, existing?.isRemoving ? undefined : existing);
+
   const { config, ...variables } = parseRunConfig(definition);
   const permitted = definition.files?.findIndex(hasPermissions) ?? -1;
   if (permitted >= 0)
@@ -96,15 +102,18 @@ export function parseService(
   for (const path of findVolumeReferences(definition))
     requireFieldRule(replica.state, 'volumeReferences', path, 'a reference to a volume');
   const addresses = parseReferences(definition, ports, find, application);
+
   const { updateGroup = null } = definition;
   if (updateGroup !== null && !application)
     throw fieldError(['updateGroup'], 'a group is part of an application: give the file a name');
+
   const plain = { ...definition, ...variables };
   const task = parseTask(replica, id, queue, plain, caller);
   const update = parseUpdate(definition, options.update, findSingleWriterData(task));
   const dependsOn = [...new Set(definition.dependsOn?.map((name) => find(name)?.id ?? name))];
   const { timeout } = options.beforeRollout ?? SERVICE_ROWS.beforeRollout.default;
   const beforeRollout = parseBeforeRollout(replica, id, queue, plain, caller);
+
   const service: ParsedService = {
     settings: {
       id,
@@ -165,6 +174,7 @@ function parseReplicas(definition: ServiceDefinition, existing?: Service) {
       throw fieldError(['exclusive'], 'a global service has many instances: remove one');
     return null;
   }
+
   if (exclusive && (replicas ?? 1) > 1)
     throw fieldError(['replicas'], 'an exclusive service has one replica: remove it');
   if (written && (replicas ?? 1) > 1)
@@ -172,6 +182,7 @@ function parseReplicas(definition: ServiceDefinition, existing?: Service) {
       ['replicas'],
       `volume ${written.name} has one writer: remove replicas, or give the volume readOnly: true or shared: true`,
     );
+
   return (
     replicas ??
     Math.min(existing?.replicas ?? 1, exclusive || written ? 1 : Number.POSITIVE_INFINITY)
@@ -193,6 +204,7 @@ function parseUpdate(
       ['update', 'maxSurge'],
       'an exclusive instance stops before its replacement starts: remove it',
     );
+
   // A replacement needs the static ports of its predecessor, unless another node is free.
   const isStatic = ports?.some((port) => typeof port !== 'string' && port.static !== undefined);
   const stopsFirst = exclusive || written || (isStatic && update.maxUnavailable !== 0);
@@ -211,6 +223,7 @@ function parseUpdate(
 function parsePorts({ state }: Replica, { ports = [], image, network }: ServiceDefinition): Port[] {
   if (ports.length > 0 && network === 'none')
     throw fieldError(['ports'], 'a container without a network has none: remove ports or network');
+
   const parsed = ports.map((port): Port => {
     if (typeof port === 'string') return { name: port, containerPort: null };
     const { protocol, bind = 'worker', containerPort = null, ...rest } = port;
@@ -221,10 +234,12 @@ function parsePorts({ state }: Replica, { ports = [], image, network }: ServiceD
       ...(bind !== 'worker' && { bind }),
     };
   });
+
   for (const [index, port] of parsed.entries()) {
     const earlier = parsed.slice(0, index);
     if (earlier.some(({ name }) => name === port.name))
       throw fieldError(['ports', index], `two ports are named ${port.name}: rename one`);
+
     if (port.containerPort !== null && (image === undefined || network === 'host'))
       throw fieldError(
         ['ports', index, 'containerPort'],
@@ -239,6 +254,7 @@ function parsePorts({ state }: Replica, { ports = [], image, network }: ServiceD
       const reason = formatTooEarly({ option: 'it', version: RULES.portBind.since }, state.version);
       throw fieldError(['ports', index, 'bind'], reason, 'body', 'upgradeUnfinished');
     }
+
     for (const field of ['containerPort', 'static'] as const)
       if (
         port[field] &&
@@ -278,12 +294,14 @@ function parseHealthCheck(
   ports: readonly Port[],
 ): HealthCheck | null {
   if (healthCheck === undefined) return null;
+
   const { http, tcp, command, disable, port } = healthCheck;
   if ([http, tcp, command, disable].filter((kind) => kind !== undefined).length > 1)
     throw fieldError(['healthCheck'], 'give only one of http, tcp, command and disable');
   const hasHeaders = Object.keys(headers).length > 0;
   if (hasHeaders && http === undefined)
     throw fieldError(['healthCheck', 'headers'], 'only an http check sends them: remove them');
+
   if (disable) return { type: 'none' };
   if (command === undefined) {
     const isPrivate = typeof port === 'number';
@@ -297,6 +315,7 @@ function parseHealthCheck(
       ? { ...target, type: 'tcp' }
       : { ...target, type: 'http', path: http, ...(hasHeaders && { headers }) };
   }
+
   if (port !== undefined)
     throw fieldError(['healthCheck', 'port'], 'a command has no port: remove it');
   if (command[0] === '' || command.some((word) => word.includes('\0')))
@@ -317,10 +336,12 @@ function parseRun(definition: ServiceDefinition): TaskRequest['run'] {
     image === undefined
       ? [INSTANCE_PROGRAM_ROWS, 'it is for containers: add an image, or remove it']
       : [CONTAINER_ROWS, 'it is for programs: remove it, or the image'];
+
   const other = Object.keys(options).find((name) => name !== 'command' && !(name in rows));
   if (image === undefined && options.command === undefined)
     throw fieldError(['command'], 'give a command, an image, or both');
   if (other !== undefined) throw fieldError([other], advice);
+
   if (image !== undefined) return { ...options, type: 'container', image };
   const { command: argv = [], ...rest } = options;
   return { ...rest, type: 'exec', argv };
@@ -340,18 +361,22 @@ function parseTask(
       ['resources', 'memory'],
       `${JSON.stringify(memory)} is not a size: write 256MiB or 2G`,
     );
+
   const request: TaskRequest = {
     stopTimeout: INSTANCE_ROWS.stopTimeout.default,
     ...pick(definition, TASK_FIELDS),
     run: parseRun(definition),
     resources: { cpuMillis: Math.round(cpu * 1000), memoryMiB, slots },
   };
+
   const deps = { replica, maxTaskBytes: Number.POSITIVE_INFINITY, isTemplate: true };
-  // A secret that goes elsewhere may have the name of a variable.
+  // A secret may have the same name as a variable of `env`, if the secret goes into a file or into
+  // another variable. Leave such secrets out, so that they are not taken for a clash.
   const secrets = definition.secrets?.filter((name) => definition.env?.[name] === undefined) ?? [];
   const size = validateTask(deps, { ...request, queue, secrets }, id as TaskId, caller);
   if (typeof size !== 'number') {
-    // A service has the fields of `run` at its top, and calls its `argv` a command.
+    // Translate the error's path from a task to a service, which has the fields of `run` at the top
+    // level, and says `command` instead of `argv`.
     const { code, path = [], reason = size.detail } = size;
     const [field = 'run', ...rest] = path[0] === 'run' ? path.slice(1) : path;
     const own = field === 'run' ? [] : [field === 'argv' ? 'command' : field, ...rest];
@@ -362,6 +387,7 @@ function parseTask(
       'bodyTooLarge',
       `it has about ${size} bytes, and at most ${MAX_TEMPLATE_BYTES} are allowed: move the data to files`,
     );
+
   const spec = toTaskSpec(replica, request, '' as TaskId, null);
   const marks = {
     ...(definition.files?.some(hasPermissions) && { hasFilePermissions: true }),
@@ -378,9 +404,12 @@ function parseTask(
 const NO_VOLUME_PATH = '/dev/null/beforeRollout-has-no-writable-volumes';
 
 /**
- * It has what an instance has, except for what only one can hold, so that it runs beside them. A
- * write to their data must fail, or it would seem to succeed in the task's own files. So a container
- * gets that data read-only. A program cannot be held to that, and gets an unusable path.
+ * The `beforeRollout` task runs while the old instances are still serving. It inherits the
+ * service's definition, except for what cannot be shared, such as devices.
+ *
+ * If the task tries to write to the instances' data, the write must fail, instead of seeming to
+ * succeed in the task's own files. So a container gets that data read-only. Read-only access cannot
+ * be enforced for a program, which gets an unusable path instead.
  */
 function parseBeforeRollout(
   ...[replica, id, queue, definition, caller]: Parameters<typeof parseTask>
@@ -395,6 +424,7 @@ function parseBeforeRollout(
     ...shared
   } = definition;
   if (beforeRollout === undefined) return undefined;
+
   const withheld = volumes.filter(({ readOnly }) => !readOnly && shared.image === undefined);
   // Only the id of an application's service has a dot.
   const application = id.split('.').at(-2);
@@ -402,6 +432,7 @@ function parseBeforeRollout(
     toVolumeVariable(toLocalName(application, name)),
     NO_VOLUME_PATH,
   ]);
+
   const own = {
     command: beforeRollout.command,
     env: { ...omitPortVariables(shared.env), ...Object.fromEntries(paths) },
@@ -414,6 +445,7 @@ function parseBeforeRollout(
       mounts: mounts.map(({ shared: _, ...mount }) => ({ ...mount, readOnly: true })),
     }),
   };
+
   try {
     return parseTask(replica, id, queue, { ...shared, ...own }, caller);
   } catch (error) {
@@ -444,11 +476,12 @@ const getCommand = ({ run }: InstanceTemplate['task']) =>
 const formatMemory = (mib: number): string =>
   mib > 0 && mib % 1024 === 0 ? `${mib / 1024}GiB` : `${mib}MiB`;
 
-/** The definition that gives this service, with its defaults spelled out. */
+/** Converts a stored service back to a definition, with the defaults spelled out. */
 export function toDefinition({ settings, template }: ParsedService): ServiceDefinition {
   const { queue, replicas, spreadBy, update, route, dependsOn } = settings;
   const { task, ports, healthCheck, shutdownDelay, beforeRollout } = template;
   const { run, resources } = task;
+
   const fields = {
     ...(run.type === 'exec' && { command: run.argv }),
     ...pick(run, ['image', ...RUN_FIELDS]),

@@ -12,14 +12,14 @@ import type { FoundService, ServiceFinder } from './run-config.js';
 /** The services of a file. */
 export interface FileServices {
   readonly application: string | undefined;
-  /** The id of each name. */
+  /** Maps the name of each service in the file to its id. */
   readonly ids: ReadonlyMap<string, string>;
   readonly byId: ReadonlyMap<string, ServiceDefinition>;
   /** The ids of the services that the request removes. */
   readonly pruned: ReadonlySet<string>;
 }
 
-/** Finds a service in the file, or else in the cluster. Those of other teams do not exist. */
+/** Finds a service in the file, or else in the cluster. Services of other teams are not found. */
 export function createServiceFinder(
   state: ClusterState,
   file: FileServices,
@@ -30,9 +30,11 @@ export function createServiceFinder(
     const id =
       (application === file.application && file.ids.get(name)) ||
       findServiceId(state, application, name);
+
     const found = state.services.byId.get(id);
     const stored = found && inScope(caller?.queues, found.queue) ? found : undefined;
     const kept = stored?.isRemoving || file.pruned.has(id) ? undefined : stored;
+
     const given = file.byId.get(id);
     const definition = given ?? (kept && toDefinition({ ...getVersion(kept), settings: kept }));
     const known = { id, application: (given ? file : kept)?.application };
@@ -57,6 +59,7 @@ export function checkDependencies(
     }
     return null;
   };
+
   for (const [index, name] of own.dependsOn?.entries() ?? []) {
     const field = ['dependsOn', index];
     if (find(name) === undefined) {
@@ -66,6 +69,7 @@ export function checkDependencies(
       const advice = didYouMean(name, known) || ': add it to the file, or apply it first';
       throw fieldError(field, `there is no service ${name}${place}${advice}`);
     }
+
     const cycle = findPathBack(find(name))?.join(' -> ');
     if (cycle) throw fieldError(field, `${own.id} -> ${cycle} is a cycle: remove one dependency`);
   }

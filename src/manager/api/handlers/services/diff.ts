@@ -26,14 +26,14 @@ export interface Shape {
   readonly default?: unknown;
   readonly syntax?: string | undefined;
   readonly fields?: { readonly [name: string]: Shape } | undefined;
-  /** For a section whose fields have names of the user's choice. */
+  /** The shape of every field, in a section where the user chooses the field names. */
   readonly each?: Shape;
 }
 
 /**
- * The fields that differ, by their paths, and with durations as they are typed. A section that is
- * added or removed is shown without its defaults. Values of `env` and the contents of files
- * are hidden: a diff ends up in logs.
+ * Lists the fields that differ, by their paths, with durations written as a user would type them. A
+ * section that is added or removed is shown without its defaults. Values of `env` and the contents
+ * of files are hidden, because a diff often ends up in logs.
  */
 export function diff(
   before: unknown,
@@ -42,6 +42,7 @@ export function diff(
   path: readonly string[] = [],
 ): Field[] {
   if (isSame(before, after)) return [];
+
   const field = path.join('.');
   if (isSection(before ?? {}) && isSection(after ?? {})) {
     const shapes = new Map(Object.entries(shape.fields ?? {}));
@@ -54,6 +55,7 @@ export function diff(
         values.delete('maxDelay');
       return values;
     });
+
     const names = [...new Set([...(b?.keys() ?? []), ...(a?.keys() ?? [])])];
     const isNotable = (name: string): boolean =>
       (before != null && after != null) ||
@@ -64,6 +66,7 @@ export function diff(
     // An empty section equals a missing one, except for `route.tls` and within a handler's input.
     if (fields.length > 0 || !(field === 'route.tls' || path.includes('input'))) return fields;
   }
+
   const show = (value: unknown): unknown =>
     typeof value === 'number' && value > 0 && shape.syntax === 'duration'
       ? formatExactDuration(value)
@@ -79,7 +82,10 @@ export const keyFiles = ({ files = [], ...definition }: ServiceDefinition): obje
   files: Object.fromEntries(files.map(({ target, ...file }) => [target, file])),
 });
 
-/** Without the fields that follow from others in both versions. `extras` are compared too. */
+/**
+ * Compares two versions of a service, and their `extras`. A field is left out if, in both versions,
+ * its value is merely the default that follows from other fields.
+ */
 export function diffServices(versions: readonly ParsedService[], ...extras: object[]): Field[] {
   const [before, after] = versions.map((each, index) => ({
     ...keyFiles(toDefinition(each)),
@@ -120,7 +126,10 @@ export const SCHEDULE_SHAPE: Shape = {
   },
 };
 
-/** An array is shown whole, so an `env` can lie deep within a field, as in the tasks of a workflow. */
+/**
+ * Hides the values of `env` and the contents of files. The diff shows an array as a whole, so an
+ * `env` can lie deep within one field, as in the tasks of a workflow.
+ */
 function hideEnv(value: unknown, path: readonly string[]): unknown {
   if (path.at(-2) === 'env' || (path[0] === 'files' && path[2] === 'content')) return HIDDEN;
   if (Array.isArray(value)) return value.map((each) => hideEnv(each, []));

@@ -18,7 +18,7 @@ import { COMMAND_BYTES, getActor } from '../outcomes.js';
 import { checkVersionRights, requireVisibleService } from './rights.js';
 import { observeInOrder } from './views.js';
 
-/** The audit keeps the whole command. */
+/** The size of a command is limited, because the audit log stores the whole command. */
 const MAX_COMMAND_BYTES = 16 << 10;
 const ID_LENGTH = 24;
 const TOKEN_CHECK_MS = 1000;
@@ -26,25 +26,27 @@ const RETRY_MS = 100;
 const RELAY_MS = EXEC_WAIT_MS + 2000;
 
 /**
- * Commands in instances. The worker holds all their state, so any manager can continue one
- * (docs/decisions/services.md#commands-in-instances).
+ * The routes that run commands in instances. The worker holds all the state of a command, so any
+ * manager can continue that command (docs/decisions/services.md#commands-in-instances).
  */
 export function execHandlers(options: HandlersOptions) {
   const { replica, workerRequests, call, clock, random } = options;
-  /** When each command whose token is watched had its last call here. */
+  /** For each command whose token is being watched, the time of its last call on this manager. */
   const lastCallAt = new Map<string, number>();
 
   const askWorker = (nodeId: NodeId, request: ExecRequest) =>
     workerRequests.exec(nodeId, request, replica.state.access.nodeOwners.get(nodeId)?.token.id);
 
   /**
-   * Asks the worker directly, or else through all other managers: behind a proxy it is connected to
-   * only one. Calls `createRequest` for each way, and returns the first response with its command's id.
+   * Asks the worker directly. If the worker is not connected here, asks through all other managers,
+   * because a worker behind a proxy is connected to only one manager. Calls `createRequest` once
+   * for each path, and returns the first response with its command's id.
    */
   const askAnyWay = async (nodeId: NodeId, createRequest: () => ExecRequest) => {
     const request = createRequest();
     const response = await askWorker(nodeId, request);
     if (response !== 'unconnected') return { id: request.id, response };
+
     const relayed = replica.members.managers
       .filter(({ id }) => id !== replica.config.serverId)
       .map(async ({ api }) => {
@@ -64,11 +66,12 @@ export function execHandlers(options: HandlersOptions) {
     return token !== undefined && (token.expiresAt === null || token.expiresAt > replica.dateMs());
   };
 
-  /** Kills a command when its token ends. Without that it would run to the end of its lease. */
+  /** Kills a command when its token is revoked or expires, instead of at the end of its lease. */
   const watchToken = async (nodeId: NodeId, id: string, tokenId: string): Promise<void> => {
     const isWatched = lastCallAt.has(id);
     lastCallAt.set(id, clock.nowMs());
     if (isWatched) return;
+
     while (!replica.isStopping && clock.nowMs() - (lastCallAt.get(id) as number) < EXEC_LEASE_MS) {
       await sleep(clock, TOKEN_CHECK_MS);
       if (replica.isReplacing || isValid(tokenId)) continue;
@@ -86,6 +89,7 @@ export function execHandlers(options: HandlersOptions) {
           'invalidRequest',
           'only a manager can relay a command: connect with its certificate, not a token',
         );
+
       const response = await askWorker(params.id as NodeId, body);
       if (typeof response !== 'string') return response;
       throw new QuorateError(
@@ -97,15 +101,18 @@ export function execHandlers(options: HandlersOptions) {
     createExec: async ({ params, body }, { caller = null }) => {
       const detail = encodeCommand(body.command);
       await replica.read();
+
       const service = requireVisibleService(replica, params.id, caller);
       checkRights(replica, service, service.version, caller);
       const { task, instance } = chooseInstance(replica, service, body.instanceId);
       checkRights(replica, service, instance.version, caller);
+
       const nodeId = task.status.nodeId as NodeId;
       const terminal = (task.run.type === 'container' && body.terminal) || null;
       const tokenId = caller?.token ?? '';
       const create = { command: body.command, terminal, epoch: task.status.epoch };
-      // Each way has its own id, or a copy that arrives late would let the command start again.
+      // Each path to the worker uses its own id. With a shared id, a copy of the request that
+      // arrived late would let the command start again.
       const { id, response } = await askAnyWay(nodeId, () => ({
         id: randomString(random, ID_LENGTH),
         tokenId,
@@ -117,7 +124,9 @@ export function execHandlers(options: HandlersOptions) {
           `node ${nodeId} of instance ${task.id} does not respond to the leader: try again, or choose another instance`,
         );
       requireProgress(response);
-      // Only a call with the id starts the command, and nobody learns the id before this is stored.
+
+      // The command starts only on a later call that has its id. The caller learns the id after the
+      // audit record is stored, so no command can run without a record.
       const note = {
         type: 'note',
         action: 'exec',
@@ -127,12 +136,14 @@ export function execHandlers(options: HandlersOptions) {
         exec: { command: detail, queue: service.queue, nodeId },
       } as const;
       await replica.propose([note], COMMAND_BYTES + Buffer.byteLength(detail));
+
       if (isValid(tokenId)) void watchToken(nodeId, id, tokenId);
       return { id, instanceId: task.id, nodeId, hasTerminal: terminal !== null };
     },
 
     continueExec: async (input, context) => {
       if (replica.isStopping) throw stoppingError();
+
       const { id } = input.params;
       const { instanceId, ...step } = input.body;
       const tokenId = context.caller?.token ?? '';
@@ -143,6 +154,7 @@ export function execHandlers(options: HandlersOptions) {
       if (replica.isReplacing || findNode() === null) await replica.read();
       const nodeId = findNode();
       if (nodeId === null) throw interrupted(`instance ${instanceId} has ended`);
+
       const hasToken = isValid(tokenId);
       const response = await ask(nodeId, { id, tokenId, step });
       if (hasToken && !replica.isReplacing && !isValid(tokenId))
@@ -150,11 +162,13 @@ export function execHandlers(options: HandlersOptions) {
           'tokenInvalid',
           `token ${tokenId} was revoked or has expired, so the command is killed`,
         );
+
       if (typeof response !== 'string') {
         const progress = requireProgress(response);
         if (hasToken) void watchToken(nodeId, id, tokenId);
         return progress;
       }
+
       if (response === 'unconnected' && !replica.isLeader)
         return forward(options, 'continueExec', input, context);
       if ((replica.state.nodes.get(nodeId)?.state ?? 'lost') === 'lost')
@@ -194,8 +208,10 @@ function checkRights(replica: Replica, service: Service, number: number, caller:
   const { application } = service;
   const denial = application && checkApplication(replica.state, caller.queues, application);
   if (denial) throw outOfScope(caller, denial.subject);
+
   const version = getVersion(service, number);
   checkVersionRights(replica, service, version, caller);
+
   const named = version.template.addresses?.map((address) => address.service) ?? [];
   for (const id of [...named, ...(version.settings.dependsOn ?? [])]) {
     const other = replica.state.services.byId.get(id);
@@ -210,6 +226,7 @@ function chooseInstance(replica: Replica, service: Service, wanted: string | und
     const matches = task?.status.state === 'running' && (wanted ?? task.id) === task.id;
     return matches ? { instance, state, task } : [];
   });
+
   const chosen =
     running.findLast(({ state }) => state === 'healthy') ??
     running.findLast(({ state }) => state === 'starting' || state === 'unhealthy') ??

@@ -1,7 +1,10 @@
 /*
- * The secrets that a file declares. Its services and schedules are checked as they are written, so
- * that errors have their paths. They are then parsed as if all secrets were files of workers, and
- * last the declared names become ids (model/secret.ts). A file that declares nothing stays as it is.
+ * The secrets that a file declares. The file's services and schedules go through three steps:
+ * - They are checked as the user wrote them, so that errors can point to the right field.
+ * - They are parsed as if every secret were a file on the workers.
+ * - The declared names are replaced with ids (model/secret.ts).
+ *
+ * A file that declares no secrets is left unchanged.
  */
 import { toTemplate } from '../../../../cluster/commands/links.js';
 import type { ClusterState } from '../../../../cluster/state/state.js';
@@ -22,7 +25,7 @@ import { didYouMean } from '../../../../protocol/nearest.js';
 import type { Manifest } from '../../../../protocol/schemas/services.js';
 import { requireSecrets } from '../errors.js';
 
-/** The data of handlers, which is opaque. */
+/** These fields hold the input of handlers, which is never searched or changed. */
 const DATA_FIELDS: readonly unknown[] = ['input', 'inputs', 'payload', 'payloads'];
 
 /** Converts each text within a value. */
@@ -57,7 +60,10 @@ function listReferences(value: object): { readonly name: string; readonly path: 
   return found;
 }
 
-/** Resolves the escapes that no worker will: those in commands, and all of a task without secrets. */
+/**
+ * Unescapes `$${secrets.NAME}` where no worker will do so: in commands, and also in `env` and files
+ * if the task uses no secrets of its application.
+ */
 const withoutEscapes = <Value>(value: Value, secrets: readonly string[]): Value =>
   mapTexts(value, (text, path) =>
     isCommand(path) || (isFilled(path) && !secrets.some(isSecretId))
@@ -75,9 +81,11 @@ export class FileSecrets {
     this.#application = name;
     this.#names = secrets;
     this.#passwords = Object.values(registries).map(({ password }) => password.secret);
+
     for (const [registry, { password }] of Object.entries(registries))
       this.#requireDeclared(password.secret, ['registries', registry, 'password']);
     if (secrets.length === 0) return;
+
     if (name === '')
       throw fieldError(['secrets'], 'secrets belong to an application: give the file a name');
     try {
@@ -85,6 +93,7 @@ export class FileSecrets {
     } catch (error) {
       throw nestError(['secrets'], error);
     }
+
     const [unset, ...others] = secrets.filter(
       (each) => !state.secrets.available.has(toSecretId(name, each)),
     );
@@ -118,7 +127,7 @@ export class FileSecrets {
     throw fieldError(path, `secret ${name} is not declared${advice}`);
   }
 
-  /** The id of a declared name. Any other name stays a file of the workers. */
+  /** Returns the id for a declared name. Any other name refers to a file on the workers. */
   readonly #toEntry = (name: string): string => {
     if (this.#passwords.includes(name))
       throw fieldError(
@@ -139,6 +148,7 @@ export class FileSecrets {
     const secrets = this.#listEntries(parsed.task, parsed);
     const template = withoutEscapes(parsed, secrets);
     if (!secrets.some(isSecretId)) return template;
+
     const { task, beforeRollout, files, secretEnv } = template;
     const variables =
       secretEnv ?? Object.fromEntries((task.secrets ?? []).map((each) => [each, each]));
@@ -163,6 +173,7 @@ export class FileSecrets {
   #bindTask(task: TaskTemplate): TaskTemplate {
     const { links } = task;
     if (links?.workflow === undefined) return this.#bindJob(task);
+
     const template = links.workflow.template && this.#bindTask(links.workflow.template);
     const members = links.workflow.members?.map((each) => this.#bindTask(each));
     const workflow = {
@@ -174,12 +185,16 @@ export class FileSecrets {
     return { ...task, links: { ...links, workflow }, ...(secrets.length > 0 && { secrets }) };
   }
 
-  /** An id does not become a variable by itself, so a name in `secrets` is stored as a reference. */
+  /**
+   * Unlike a plain name, the id of a secret does not become an environment variable by itself. So
+   * each declared name in `secrets` is also added to `env`, as a reference.
+   */
   #bindJob(task: TaskTemplate): TaskTemplate {
     const secrets = this.#listEntries(task, task.run);
     const run = withoutEscapes(task.run, secrets);
     if (!secrets.some(isSecretId)) return { ...task, run };
     if (run.type !== 'exec' && run.type !== 'container') return { ...task, secrets };
+
     const declared = (task.secrets ?? []).filter((name) => this.#names.includes(name));
     const variables = Object.fromEntries(declared.map((name) => [name, `\${secrets.${name}}`]));
     return { ...task, secrets, run: { ...run, env: sortedKeys({ ...run.env, ...variables }) } };

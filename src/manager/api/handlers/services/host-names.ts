@@ -9,8 +9,9 @@ import type { ApplyResult, Manifest } from '../../../../protocol/schemas/service
 type Change = ApplyResult['changes'][number];
 
 /**
- * Warns of an address such as `db:5432` that would work or not depending on placement. It is no
- * error, because the text may mean something else, and constraints may keep the services together.
+ * Warns about an address such as `db:5432` that works only if both services land on the same node.
+ * This is not an error, because the text may not be an address at all, and constraints may keep the
+ * services together.
  */
 export function withHostWarnings(
   { nodes }: ClusterState,
@@ -20,10 +21,12 @@ export function withHostWarnings(
   if (manifest.name === undefined || manifest.singleNode) return changes;
   if ([...nodes.values()].filter((each) => each.capabilities?.containers).length < 2)
     return changes;
+
   const services = new Map(Object.entries(manifest.services ?? {}));
   return changes.map((change) => {
     const own = change.kind === 'service' && services.get(toLocalName(manifest.name, change.id));
     if (!own) return change;
+
     for (const address of findAddresses([own.command, own.env, own.files, own.beforeRollout])) {
       const [name = '', port] = address.split(':');
       const other = services.get(name);

@@ -1,4 +1,4 @@
-/** What joins or leaves an application without being a section of its file. */
+/** Finds what joins or leaves an application implicitly, such as a service that left the file. */
 import { listVolumes } from '../../../../cluster/commands/manifest.js';
 import type { ClusterState } from '../../../../cluster/state/state.js';
 import type { ManifestPart } from '../../../../model/command.js';
@@ -20,7 +20,7 @@ export const planServiceRemovals = (
     .map(({ id }) => ({ type: 'removeService', id }) as const)
     .sort(byId);
 
-/** The same for its schedules that the caller can see. */
+/** The commands that remove the application's visible schedules which are not among `kept`. */
 export const planScheduleRemovals = (
   { schedules }: ClusterState,
   application: string,
@@ -43,8 +43,10 @@ export function listVolumeChanges(
 ): Change[] {
   const mounted = new Set(parts.flatMap(listVolumes));
   const changes: Change[] = [];
+
   for (const id of settings.autoCreateVolumes ? written : [])
     if (!volumes.byName.has(id)) changes.push({ kind: 'volume', id, action: 'create', fields: [] });
+
   const fields = [{ field: 'application', before: null, after: application }];
   for (const { name: id, application: owner } of application ? volumes.byName.values() : [])
     if (mounted.has(id) && owner === undefined)

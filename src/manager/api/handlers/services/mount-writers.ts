@@ -1,4 +1,7 @@
-/* A new job must say that it means to write beside a service (docs/decisions/services.md#jobs-and-mounts). */
+/*
+ * A new job may write to a directory that a service writes to only if the job's mount says `shared`
+ * (docs/decisions/services.md#jobs-and-mounts).
+ */
 import { isWithin } from '../../../../cluster/queries/services.js';
 import type { ClusterState } from '../../../../cluster/state/state.js';
 import type { ManifestPart } from '../../../../model/command.js';
@@ -26,7 +29,10 @@ function listScheduledPaths(task: TaskSpec): string[] {
   return [task, ...(template ? [template] : []), ...(members ?? [])].flatMap(listPaths);
 }
 
-/** Those of other teams do not count, or any team could make the jobs of all others invalid. */
+/**
+ * Lists the paths that each service writes to. Services of other teams are left out, because
+ * otherwise any team could get the jobs of all other teams rejected.
+ */
 function listServices({ services }: ClusterState, scope: Scope): Writers {
   const writers: Writers = new Map();
   for (const each of services.byId.values())
@@ -51,7 +57,10 @@ export function findMountConflict(state: ClusterState, job: Mounter, scope: Scop
   return paths.length === 0 ? null : findOverlap(paths, 'service', listServices(state, scope));
 }
 
-/** The same for a schedule or service among `parts`. A mount that it has already is accepted. */
+/**
+ * Returns a check like `findMountConflict` for each schedule or service among `parts`. Only new
+ * mounts are checked, so a mount that is already stored is accepted.
+ */
 export function createMountCheck(
   state: ClusterState,
   parts: readonly ManifestPart[],
@@ -62,6 +71,7 @@ export function createMountCheck(
   if (parts.some(({ type }) => type === 'upsertService'))
     for (const { id, task } of state.schedules.values())
       if (canSee(scope, task)) schedules.set(id, listScheduledPaths(task));
+
   for (const part of parts)
     if (part.type === 'removeService') services.delete(part.id);
     else if (part.type === 'removeSchedule') schedules.delete(part.id);
@@ -72,6 +82,7 @@ export function createMountCheck(
       );
     else if (part.type === 'upsertSchedule')
       schedules.set(part.schedule.id, listScheduledPaths(part.schedule.task));
+
   const without = (paths: readonly string[], stored: readonly string[] = []): string[] =>
     paths.filter((path) => !stored.includes(path));
   return (part) => {
@@ -83,6 +94,7 @@ export function createMountCheck(
       );
       return findOverlap(added, 'service', services);
     }
+
     if (part.type !== 'upsertService') return null;
     const stored = state.services.byId.get(part.settings.id);
     const added = without(

@@ -20,7 +20,7 @@ export const findServiceId = (
     ? name
     : qualify(application, name);
 
-/** Turns the names in a file into ids. Whether the file may use them is decided in the log. */
+/** Turns the names in a file into ids. `apply` decides later whether the file may use those ids. */
 export class FileNames {
   /** Empty for a file without a name, whose names are its ids. */
   readonly application: string;
@@ -32,8 +32,10 @@ export class FileNames {
   readonly #volumeOwners: ReadonlyMap<string, string>;
 
   /**
-   * `adopt` says what a name means that exists outside of all applications: that thing, or a new
-   * one. If it is undefined, the name leads to that thing, for which the file is then refused.
+   * A name in the file may match something that belongs to no application, such as an existing
+   * volume `data`. If `adopt` is true, the application takes that volume over. If `adopt` is false,
+   * the application gets a new volume. If `adopt` is undefined, the name resolves to the existing
+   * volume, and the file is then refused.
    */
   constructor(state: ClusterState, application: string, scope: Scope, adopt: boolean | undefined) {
     this.application = application;
@@ -47,9 +49,11 @@ export class FileNames {
   toId(kind: OwnedKind, name: string): string {
     const { application } = this;
     if (application === '') return name;
+
     const qualified = qualify(application, name);
     const own = [qualified, name].find((id) => this.#findOwner(kind, id) === application);
     if (own !== undefined) return own;
+
     const id = this.#adopt !== false && this.#findOwner(kind, name) === '' ? name : qualified;
     if (id.length > MAX_ID_CHARS[kind])
       throw fieldError([], `${kind} ${id} has over ${MAX_ID_CHARS[kind]} characters: shorten it`);
@@ -80,17 +84,23 @@ export class FileNames {
     return isPinned && listVolumeUsers(this.#state, id, undefined).length === 0;
   }
 
-  /** Empty if no application owns it, and undefined if it does not exist for the caller. */
+  /**
+   * Returns the application that owns the service, schedule or volume. The result is empty if there
+   * is no owner, and undefined if the item does not exist or is hidden from the caller.
+   */
   #findOwner(kind: OwnedKind, id: string): string | undefined {
     const { services, schedules } = this.#state;
-    // What the application has adopted counts even if it is hidden, or it would be created again.
+    // An item that the application has adopted is found even if it is hidden from the caller.
+    // Otherwise the item would be created a second time.
     const seen = (owner: string | undefined, isVisible: boolean) =>
       isVisible || owner === this.application ? owner : undefined;
+
     if (kind === 'volume') return seen(this.#volumeOwners.get(id), inScope(this.#scope, id));
     if (kind === 'schedule') {
       const task = schedules.get(scheduleId(id))?.task;
       return task && seen(task.options.application, canSee(this.#scope, task));
     }
+
     const service = services.byId.get(id);
     if (service === undefined) return undefined;
     const isVisible = !service.isRemoving && inScope(this.#scope, service.queue);

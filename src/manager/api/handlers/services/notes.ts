@@ -45,9 +45,11 @@ export function describePorts(replica: Replica, service: ParsedService): Remarks
   const known = replica.leadership?.bindAddresses;
   if (!known || ports.length === 0 || run.type !== 'container' || run.network === 'host')
     return remarks;
+
   const nodeIds = listPossibleNodes(replica, service).filter((id) => known.has(id));
   const open = nodeIds.filter((id) => isWildcardAddress(known.get(id) ?? ''));
   const old = nodeIds.filter((id) => known.get(id) === undefined);
+
   for (const { name, bind, static: number, protocol } of ports) {
     const port = `port ${name}${number ? ` (${toPortKind(number, protocol)})` : ''}`;
     if (!bind && open.length > 0)
@@ -68,20 +70,26 @@ export function describePorts(replica: Replica, service: ParsedService): Remarks
 export function describeMemoryLimit(replica: Replica, service: ParsedService): Remarks['warnings'] {
   const { run, resources } = service.template.task;
   if (run.type !== 'container' || !resources?.memoryMiB) return [];
+
   const nodeIds = listPossibleNodes(replica, service).filter(
     (id) => replica.leadership?.nodeProblems.get(id)?.limitsContainerMemory === false,
   );
   if (nodeIds.length === 0) return [];
+
   const text = `the container engine of ${formatNodes(nodeIds)} cannot enforce resources.memory, so an instance there can use more: ${MEMORY_LIMIT_ADVICE}`;
   return [{ code: 'memoryLimitUnenforced', text }];
 }
 
-/** For a service whose instances stay: its tag may have moved, which only a node could see. */
+/**
+ * For a service whose instances are not replaced, notes that the image's tag may have moved. Only a
+ * node could find out whether it has.
+ */
 export function describeTag(service: Service): Remarks['notes'] {
   const { template, localImages } = getVersion(service);
   const { run } = template.task;
   if (run.type !== 'container' || run.image.includes('@')) return [];
   if (run.pull !== 'always' && localImages === undefined) return [];
+
   const remedy =
     run.pull === 'always'
       ? `quorate services restart ${service.id} pulls and deploys it`
@@ -96,7 +104,7 @@ export function describeDependencies(
   service: Service,
   all: readonly ObservedInstance[],
 ): Remarks['warnings'] {
-  // Such an application is apart only while it moves.
+  // The services of a `singleNode` application are on different nodes only during a move.
   if (service.applicationNodeId !== undefined) return [];
   return listPrivateDependencies(state, service).flatMap((id) => {
     const apart = all.flatMap(({ nodeId, state: phase }) =>

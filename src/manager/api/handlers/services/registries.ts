@@ -11,7 +11,10 @@ import { diff } from './diff.js';
 
 type Login = NonNullable<Manifest['registries']>[string];
 
-/** Compares a file's `registries` with the stored logins. One that has left the file stays unless it `prunes`. */
+/**
+ * Compares a file's `registries` with the stored logins. A login that is no longer in the file is
+ * removed only if `prunes` is set.
+ */
 export function planRegistries(
   { secrets }: ClusterState,
   { name = '', registries = {} }: Manifest,
@@ -25,10 +28,12 @@ export function planRegistries(
         ['registries', registry],
         'expected the host with which its images begin, such as ghcr.io, or docker.io for Docker Hub',
       );
+
   const stored = new Map<string, Login>();
   for (const { id, logins } of secrets.listOf(name))
     for (const { registry, username } of logins)
       stored.set(registry, { username, password: { secret: toSecretName(id) } });
+
   const changes: ApplyResult['changes'] = [];
   const actor = getActor(caller);
   const updates: RegistryChange[] = [];
@@ -39,6 +44,7 @@ export function planRegistries(
     const login = { username, secret: toSecretId(name, password.secret) };
     if (action !== 'none') updates.push({ registry, login, actor });
   }
+
   for (const registry of stored.keys()) {
     changes.push({
       kind: 'registry',
@@ -48,6 +54,7 @@ export function planRegistries(
     });
     if (prunes) updates.push({ registry, login: null, actor });
   }
+
   if (updates.length > 0 && caller !== null && !allows(caller.role, 'execute'))
     throw permissionDenied(caller, 'execute');
   if (!prunes && changes.length > MAX_REGISTRIES)

@@ -36,14 +36,20 @@ export function checkVersionRights(
   if (caller !== null && foreign !== null) throw outOfScope(caller, foreign);
 }
 
-/** A team's service `db` would get the commands that others mean for `shop.db`. */
+/**
+ * Throws if the id of a new service is outside the caller's scope. Otherwise one team could create
+ * a service `db`, which would receive the commands that others intend for `shop.db`.
+ */
 export function checkNewServiceId(state: ClusterState, id: string, caller: Caller | null): void {
   if (caller === null || state.services.byId.has(id) || inScope(caller.queues, id)) return;
   const reason = `${caller.name} is limited to ${caller.queues?.join(', ')}, which does not cover the id ${id}: give the service or its file a name that it covers`;
   throw fieldError([], reason, 'body', 'permissionDenied');
 }
 
-/** Even a file without services can move those of its application, or take a volume over. */
+/**
+ * Requires the role execute for two things that even a file without services can do: moving the
+ * application's services by changing `singleNode`, and adopting a volume.
+ */
 export function checkSideEffects(
   state: ClusterState,
   { application, singleNode, parts }: CommandOf<'applyManifest'>,
@@ -51,13 +57,16 @@ export function checkSideEffects(
   caller: Caller | null,
 ): void {
   if (caller === null || application === '' || allows(caller.role, 'execute')) return;
+
   const deny = (field: string, effect: string, advice: string): never => {
     const reason = `${caller.name} has the role ${caller.role}, and ${effect} needs execute: ${advice}, or ask for another token`;
     throw fieldError([field], reason, 'body', 'permissionDenied');
   };
+
   const wasSingle = state.services.applicationNodes.has(application);
   if (wasSingle !== Boolean(singleNode))
     deny('singleNode', `turning it ${wasSingle ? 'off' : 'on'}`, `write singleNode: ${wasSingle}`);
+
   if (!adopts) return;
   const owners = getVolumeOwners(state);
   const adopted = parts.flatMap(listVolumes).find((name) => owners.get(name) === '');

@@ -32,6 +32,7 @@ export function checkRoute({ state }: Replica, route: ServiceRoute, caller: Call
       ['route'],
       'give either a host and pathPrefix, or one of them, or else a rule',
     );
+
   if (hosts !== undefined && !hasRule(state, 'routeHosts')) {
     const reason = formatTooEarly({ option: 'it', version: RULES.routeHosts.since }, state.version);
     throw fieldError(['route', 'hosts'], reason, 'body', 'upgradeUnfinished');
@@ -39,12 +40,14 @@ export function checkRoute({ state }: Replica, route: ServiceRoute, caller: Call
   const repeated = hosts?.findIndex((each, index) => hosts.indexOf(each) < index) ?? -1;
   if (repeated >= 0)
     throw fieldError(['route', 'hosts', repeated], 'this host is in the list twice: remove one');
+
   const invalid = findInvalidText(route);
   if (invalid !== null)
     throw fieldError(
       ['route', ...invalid.path],
       `it contains the character ${invalid.character}, which is not allowed here and may be invisible in your editor: remove that character`,
     );
+
   if (caller?.queues !== undefined) checkGrants(state, hosts ?? (host ? [host] : []), caller);
 }
 
@@ -53,6 +56,7 @@ function checkGrants({ access }: ClusterState, hosts: readonly string[], caller:
   const grants = access.tokens.get(caller.token)?.hosts ?? [];
   const foreign = hosts.find((each) => !isHostGranted(grants, each));
   if (hosts.length > 0 && foreign === undefined) return;
+
   const problem =
     foreign === undefined
       ? 'its route must have a host, and cannot have a rule'
@@ -80,7 +84,7 @@ export function listTraefikRouters(state: ClusterState, scope: Scope) {
   );
 }
 
-/** PERF: a list of services asks for each of them, at the same revision. */
+/** PERF: cached by revision, because a list of services needs the shares once for every service. */
 const cachedShares = new WeakMap<
   ClusterState,
   { revision: number; shares: ReturnType<typeof shareRoutes> }
@@ -88,11 +92,13 @@ const cachedShares = new WeakMap<
 
 export function listRouteWarnings(state: ClusterState, service: Service, scope: Scope): Warning[] {
   if (service.route === null || service.isRemoving) return [];
+
   const invalid = findInvalidText(service.route);
   if (invalid !== null) {
     const text = `its route is not given to the proxy, because route.${invalid.path.join('.')} contains the character ${invalid.character}: remove that character, and apply the file again`;
     return [{ code: 'routeInvalid', text }];
   }
+
   let cached = cachedShares.get(state);
   if (cached?.revision !== state.revision) {
     cached = { revision: state.revision, shares: shareRoutes(state, listContenders(state)) };
@@ -115,6 +121,7 @@ export function withRouteWarnings(
   for (const part of parts)
     if (part.type === 'upsertService') wanted.set(part.settings.id, part.settings);
     else if (part.type === 'removeService') wanted.delete(part.id);
+
   const shares = shareRoutes(
     replica.state,
     [...wanted.values()].flatMap(({ id, queue, route }) =>
@@ -122,6 +129,7 @@ export function withRouteWarnings(
     ),
   );
   const problem = findProxyProblem(replica);
+
   return changes.map((change) => {
     const own = change.fit && shares.get(change.id);
     if (own === undefined) return change;
@@ -143,6 +151,7 @@ function describeConflicts(shares: ReadonlyMap<string, Share> | undefined, scope
     const visible = inScope(scope, rival.queue) ? rival : null;
     lost.set(visible, [...(lost.get(visible) ?? []), `${match}${where || ''}`]);
   }
+
   return Array.from(lost, ([rival, matches]): Warning => {
     const [who, advice] = rival
       ? [

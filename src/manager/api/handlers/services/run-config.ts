@@ -20,18 +20,21 @@ import { didYouMean } from '../../../../protocol/nearest.js';
 import type { ServiceDefinition } from '../../../../protocol/schemas/services.js';
 
 const MAX_FILES_BYTES = 128 << 10;
-/** There is no fourth digit, because a file must not give anybody the rights of its owner. */
+/** A fourth digit is not allowed, because setuid would give others the rights of the owner. */
 const MODE = /^(0o?)?[0-7]{3}$/;
 const OWNER = /^\w[\w.-]*(:\w[\w.-]*)?$/;
-/** The largest id that fits into the header of the archive in which an engine gets the files. */
+/** The largest id that fits in the header of the archive that carries the files to the engine. */
 const MAX_OWNER_ID = 0o7777777;
-/** Names without control characters, none of which is `.` or `..`. */
+/** A path that has no control characters, and no segment that is `.` or `..`. */
 const TARGET = /^\/?(?:(?!\.\.?(?:\/|$))[^/\p{Cc}]{1,255}(?:\/(?!$)|$))+$/u;
 
 /** Whether a path is relative, and cannot lead out of its directory. */
 export const isInnerPath = (path: string): boolean => TARGET.test(path) && !path.startsWith('/');
 
-/** Divides a definition's variables into texts and secrets. `secrets` has all that a node needs. */
+/**
+ * Divides a definition's variables into plain texts and secrets. The returned `secrets` lists every
+ * secret that a node needs, including those for files.
+ */
 export function parseRunConfig(definition: ServiceDefinition) {
   const files = parseFiles(definition);
   const env = new Map<string, string>();
@@ -41,6 +44,7 @@ export function parseRunConfig(definition: ServiceDefinition) {
       throw fieldError(['env', name], 'secrets has this name too: remove one of them');
     else if (typeof value === 'string') env.set(name, value);
     else secretEnv.set(name, value.secret);
+
   const secrets = [...secretEnv.values(), ...files.flatMap(({ secret }) => secret ?? [])];
   const config: RunConfig = {
     ...(secrets.some((name) => secretEnv.get(name) !== name) ||
@@ -52,12 +56,13 @@ export function parseRunConfig(definition: ServiceDefinition) {
   return { env: Object.fromEntries(env), secrets: [...new Set(secrets)], config };
 }
 
-/** The fields of a definition from which `parseRunConfig` has made these. */
+/** The inverse of `parseRunConfig`: turns a stored template back into fields of a definition. */
 export function toConfigFields({ task, secretEnv, files: stored }: InstanceTemplate): object {
   const files = stored?.map((file) =>
     file.secret ? { ...file, secret: toSecretName(file.secret) } : file,
   );
   if (secretEnv === undefined) return { files };
+
   const pairs = Object.entries(secretEnv).map(
     ([name, entry]) => [name, toSecretName(entry)] as const,
   );
@@ -75,15 +80,18 @@ function parseFiles(definition: ServiceDefinition): InstanceFile[] {
     const fail = (reason: string, ...field: string[]): never => {
       throw fieldError(['files', index, ...field], reason);
     };
+
     if (!TARGET.test(target) || (image !== undefined && !target.startsWith('/')))
       fail('expected the path of a file, without . and .., such as /etc/shop.toml', 'target');
+
     const mounted = image === undefined ? [] : volumes;
     const around = mounted.filter(
       ({ target: path }) => path && isWithin(target, path) && !isWithin(path, target),
     );
-    // The engine could not create the mount point.
+    // Inside a read-only volume, the engine would be unable to create the file's mount point.
     if (around.some(({ readOnly }) => readOnly))
       fail('it lies in a read-only volume: choose another path', 'target');
+
     const other = [
       ...files.slice(0, index),
       ...mounts,
@@ -93,6 +101,7 @@ function parseFiles(definition: ServiceDefinition): InstanceFile[] {
       .concat(listTmpfsTargets(definition))
       .find((each) => isWithin(target, each) || isWithin(each, target));
     if (other !== undefined) fail(`it overlaps ${other}: choose another path`, 'target');
+
     if ((content === undefined) === (secret === undefined))
       fail('give one of content and secret or, in a file, source');
     bytes += Buffer.byteLength(content ?? '');
@@ -100,9 +109,11 @@ function parseFiles(definition: ServiceDefinition): InstanceFile[] {
       fail(
         `the files of a service may have ${MAX_FILES_BYTES} bytes in all: use an image or a mount`,
       );
+
     const source = content === undefined ? { secret: secret as string } : { content };
     return { target, ...source, ...parsePermissions(file, image !== undefined, fail) };
   });
+
   return parsed.sort((a, b) => (a.target < b.target ? -1 : 1));
 }
 
@@ -120,6 +131,7 @@ function parsePermissions(
       `expected USER or USER:GROUP, such as postgres or 999:999, with numbers up to ${MAX_OWNER_ID}`,
       'owner',
     );
+
   return { ...(mode && { mode: `0${mode.slice(-3)}` }), ...(owner && { owner }) };
 }
 
@@ -134,7 +146,7 @@ export function omitPortVariables(env: ServiceDefinition['env'] = {}) {
   return Object.fromEntries(kept);
 }
 
-/** Calls `visit` for each reference in the fields that can have some. */
+/** Calls `visit` for each reference, such as `${ports.http}`, in the fields that allow them. */
 export function forEachReference(
   { command, entrypoint, env, files, healthCheck, beforeRollout }: ServiceDefinition,
   visit: (name: string, path: FieldPath) => undefined,
@@ -166,8 +178,8 @@ export type FoundService = ServiceDefinition & {
 };
 
 /**
- * Finds the service that `from` calls `name`, unless the caller cannot see it. By default, the name
- * is one in the file of the request.
+ * Finds the service that the service `from` refers to as `name`, unless the caller cannot see it.
+ * Without `from`, the name is resolved as in the file that is being applied.
  */
 export type ServiceFinder = (name: string, from?: FoundService) => FoundService | undefined;
 
@@ -176,9 +188,11 @@ function toReference(name: string, path: FieldPath, find: ServiceFinder): Servic
     /^services\.(.+?)\.([^.]+)(?:\.(host|port))?$/.exec(name) ?? [];
   if (portName === undefined)
     throw fieldError(path, `\${${name}} names no port: write \${services.SERVICE.PORT}`);
+
   const other = find(service);
   if (other === undefined)
     throw fieldError(path, `there is no service ${service}: add it to the file, or apply it first`);
+
   const { id, queue, ports = [], replicas = 1, mode } = other;
   const isStatic = ports.some(
     (each) => typeof each !== 'string' && each.name === portName && each.static,
@@ -195,6 +209,7 @@ function toReference(name: string, path: FieldPath, find: ServiceFinder): Servic
       path,
       `port ${portName} of service ${service} is open only on loopback: write 127.0.0.1 and its number, or give it bind: advertised`,
     );
+
   return {
     name,
     service: id,

@@ -26,6 +26,7 @@ export function serviceHandlers(options: HandlersOptions) {
     [...replica.state.services.byId.values()]
       .filter(({ queue }) => inScope(caller?.queues, queue))
       .sort((a, b) => (a.id < b.id ? -1 : 1));
+
   const change = async (command: Command & { readonly id: string }, caller: Caller | null) => {
     await replica.read();
     requireService(command.id, caller);
@@ -35,14 +36,16 @@ export function serviceHandlers(options: HandlersOptions) {
     await change(command, caller);
     return toView(replica, requireService(command.id, caller), caller);
   };
+
   const toRequestId = (given?: string): string => given ?? randomString(random, REQUEST_ID_LENGTH);
   let lastApply = Promise.resolve();
 
   return implement({
-    // Files take turns, so that each is compared with what the one before it has stored.
+    // Apply one file at a time, so that each file is compared with the result of the previous file.
     apply: ({ body, query }, { caller = null }) => {
       const apply = () => applyManifest(options, body, query, caller);
       if (query.dryRun === 'true') return apply();
+
       const result = lastApply.then(apply);
       lastApply = result.then(
         () => {},
@@ -61,6 +64,7 @@ export function serviceHandlers(options: HandlersOptions) {
       await untilConsistent(replica, query.consistency);
       const view = toView(replica, requireService(params.id, caller), caller);
       if (query.maxInstances === undefined) return view;
+
       const sorted = view.instances.toSorted(
         (a, b) => Number(a.state === 'healthy') - Number(b.state === 'healthy'),
       );
@@ -88,6 +92,7 @@ export function serviceHandlers(options: HandlersOptions) {
       const service = requireService(id, caller);
       const requestId = toRequestId(body.requestId);
       if (service.requestIds.includes(requestId)) return toView(replica, service, caller);
+
       const version = body.version ?? requireRollbackTarget(service);
       const target = service.versions.find(({ number }) => number === version);
       if (target !== undefined) checkVersionRights(replica, service, target, caller);
@@ -131,6 +136,7 @@ export function serviceHandlers(options: HandlersOptions) {
     getTraefikConfig: async (_input, { caller = null }) => {
       await replica.read();
       replica.monitor.proxyPolls.record(clock.nowMs(), caller?.role === 'metrics');
+
       const routed = listTraefikRouters(replica.state, caller?.queues);
       const routers: Record<string, unknown> = {};
       const services: Record<string, unknown> = {};
@@ -146,10 +152,12 @@ export function serviceHandlers(options: HandlersOptions) {
             new Map(Object.entries(ports)).get(named ?? '') ?? (first && ports[first.name]);
           return port === undefined ? [] : [{ url: `http://${formatEndpoint({ host, port })}` }];
         });
+
         if (servers.length === 0 && !findDefaultPort(getVersion(service).template.ports)) continue;
         services[id] = { loadBalancer: { servers } };
         for (const [name, router] of own) routers[name] = router;
       }
+
       if (Object.keys(services).length === 0) return {};
       return { http: Object.keys(routers).length === 0 ? { services } : { routers, services } };
     },
@@ -161,6 +169,7 @@ function requireRollbackTarget(service: Service): number {
   const target = findRollbackTarget(service);
   const isRolledBack = rollout.state === 'rollingBack' || rollout.state === 'rolledBack';
   if (target !== undefined && !isRolledBack) return target.number;
+
   const reason = isRolledBack
     ? `it was already rolled back to version ${version}: name a version to go further back`
     : 'no earlier version with another definition has served: apply one, or name a version';

@@ -14,8 +14,9 @@ import { diff } from './diff.js';
 type Change = ApplyResult['changes'][number];
 
 /**
- * A container without listed ports is reached only by its name, and many clients look that up once.
- * So it stops before its replacement starts, which then gets the same IP address.
+ * A container without listed ports is reached only by its host name, and many clients resolve that
+ * name only once. So by default the container stops before its replacement starts, which lets the
+ * replacement get the same IP address.
  */
 export function withSingleNodeDefaults(definition: ServiceDefinition): ServiceDefinition {
   const { image, network, ports = [], update } = definition;
@@ -25,7 +26,7 @@ export function withSingleNodeDefaults(definition: ServiceDefinition): ServiceDe
     : definition;
 }
 
-/** Adds what `singleNode` means to the changes of a file. Throws if the field cannot be followed. */
+/** Adds the effects of `singleNode` to a file's changes. Throws if it cannot be honoured. */
 export function withSingleNode(
   state: ClusterState,
   command: CommandOf<'applyManifest'>,
@@ -58,6 +59,7 @@ function findMisfit(
   const refuse = (reason: string) => fieldError(['singleNode'], reason);
   if (command.application === '')
     throw refuse('only an application can have it: give the file a name');
+
   const parts = getParts(state, command.application);
   for (const part of command.parts)
     if (part.type === 'upsertService') parts.services.set(part.settings.id, part);
@@ -67,14 +69,16 @@ function findMisfit(
   if (parts.services.size === 0)
     throw refuse('it needs a service: give the schedules a constraint on node.id instead');
   checkMountWriters(command);
+
   const [home, other] = listDataNodes(state, parts);
   if (other !== undefined)
     throw refuse(
       `its data is on the nodes ${home} and ${other}: first bring it to one of them (quorate volumes move)`,
     );
   if (listFittingNodes(state, parts).some((id) => (home ?? id) === id)) return null;
+
   const misfit = describeNoSingleNode(command.application, home);
-  // The instances that run now could not be replaced any more.
+  // Refuse to turn `singleNode` on, because the existing instances could no longer be replaced.
   if (
     !wasSingle &&
     [...parts.services.keys()].some((id) => state.services.instancesOf(id).size > 0)

@@ -50,6 +50,7 @@ export function toSummary(
     ...describeDependencies(replica, service, all),
     ...listSecretWarnings(replica.state, service),
   ];
+
   const { id, ...status } = getServiceStatus(replica, service, scope, all);
   return {
     id,
@@ -85,6 +86,7 @@ export function toView(replica: Replica, service: Service, caller: Caller | null
   // The definition shows the addresses that a new instance would get.
   const template = rebindManagers(getVersion(service), formatManagers(replica.members.managers));
   const definition = toDefinition({ settings: service, template });
+
   // As for tasks, only the submitter and admins see the values.
   if (caller !== null && caller.role !== 'admin' && caller.token !== tokenId) {
     const { env, files } = definition;
@@ -92,6 +94,7 @@ export function toView(replica: Replica, service: Service, caller: Caller | null
     if (files)
       definition.files = files.map((file) => (file.secret ? file : { ...file, content: HIDDEN }));
   }
+
   return {
     ...toSummary(replica, service, caller?.queues, all),
     definition,

@@ -51,6 +51,7 @@ export class VolumePolicies {
         for (const { name, readOnly } of volumesOf(part.template.task))
           if (!readOnly)
             this.#writers.set(name, [...(this.#writers.get(name) ?? []), part.settings.id]);
+
     const mounted = new Set(parts.flatMap(listVolumes));
     // Several files may mount one volume, and the file of the volume's writer decides about backups.
     const hasStoredWriter = (id: string): boolean =>
@@ -58,6 +59,7 @@ export class VolumePolicies {
     for (const id of mounted)
       if (this.#writers.has(id) || (names.application !== '' && !hasStoredWriter(id)))
         this.#policies.set(id, null);
+
     for (const [name, { backup }] of Object.entries(manifest.volumes ?? {}))
       try {
         const id = names.toId('volume', name);
@@ -66,6 +68,7 @@ export class VolumePolicies {
             [],
             'no service or schedule of this file mounts a volume with this name',
           );
+
         if (backup !== undefined) requireVolumeBackups(state);
         const policy = backup ? this.#parse(id, backup, names) : (backup ?? null);
         const { commands } = policy || {};
@@ -81,11 +84,13 @@ export class VolumePolicies {
           error.code,
         );
       }
+
     // A pipeline that goes back to an older file must not end the backups while nobody is looking.
     this.#kept = [...this.#policies.keys()].filter(
       (id) => this.#policies.get(id) === null && this.#getStored(id),
     );
     for (const id of this.#kept) this.#policies.set(id, this.#getStored(id));
+
     this.updates = [...this.#policies]
       .filter(([name, policy]) => !isSame(policy, this.#getStored(name)))
       .map(([name, policy]) => ({ name, policy }));
@@ -128,9 +133,11 @@ export class VolumePolicies {
         );
       return { everyMs, keep, isLive: live, commands: null, ...safeguards };
     }
+
     if (live) throw fail('live', 'a volume is saved either by a dump or as files: remove live');
     if (restore === undefined)
       throw fail('restore', 'a dump is useless without the command that loads it');
+
     const [only] = writers.length === 1 ? writers : [];
     const service = backup.service === undefined ? only : names.toId('service', backup.service);
     if (service === undefined || !writers.includes(service))
@@ -177,11 +184,13 @@ export class VolumePolicies {
         ...change(before),
       };
     };
+
     for (const { name, policy } of this.updates)
       update('volume', name, ({ action, fields }) => ({
         action: action === 'create' ? action : 'update',
         fields: [...fields, ...diff(toFields(this.#getStored(name)), toFields(policy))],
       }));
+
     const hasStore = this.#state.access.backupStore?.isReadOnly === false;
     for (const [name, policy] of this.#policies) {
       const [writer] = this.#writers.get(name) ?? [];

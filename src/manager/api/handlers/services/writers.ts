@@ -1,4 +1,6 @@
-/* A service keeps its volumes between its instances, so another writer would wait for ever. */
+/*
+ * A service holds its volumes even between two instances, so a second writer would wait for ever.
+ */
 import type { ClusterState } from '../../../../cluster/state/state.js';
 import type { ManifestPart } from '../../../../model/command.js';
 import type { TaskSpec } from '../../../../model/model.js';
@@ -24,8 +26,8 @@ function listUses(part: ManifestPart): readonly VolumeUse[] {
 }
 
 /**
- * Returns a function that says why one of `parts` could not write to its volumes once all of them
- * are stored, and what to do. That returns null if it can.
+ * Returns a check of whether a part could write to its volumes once all `parts` are stored. The
+ * check returns the reason why not, with advice, or null if there is no conflict.
  */
 export function createWriterCheck(
   { services }: ClusterState,
@@ -36,10 +38,12 @@ export function createWriterCheck(
   for (const each of services.byId.values())
     if (!each.isRemoving && each.replicas !== 0)
       writers.set(each.id, { queue: each.queue, uses: volumesOf(getVersion(each).template.task) });
+
   for (const part of parts)
     if (part.type === 'removeService') writers.delete(part.id);
     else if (part.type === 'upsertService')
       writers.set(part.settings.id, { queue: part.settings.queue, uses: listUses(part) });
+
   return (part) => {
     const ownId = part.type === 'upsertService' ? part.settings.id : null;
     for (const use of listUses(part))

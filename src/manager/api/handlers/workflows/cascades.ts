@@ -10,15 +10,17 @@ import type { Replica } from '../../../replica/replica.js';
 import type { Caller } from '../../access/roles.js';
 import { proposeOrThrow, withCaller } from '../outcomes.js';
 
-/** What the API does, a batch at a time, to finished tasks that the state has no index for. */
+/**
+ * Retries or deletes, one batch at a time, related finished tasks that the state does not index.
+ */
 
 const MAX_REPORTED_DEPENDENTS = 1000;
 const RETRIES_PER_BATCH = 250;
 
 /**
- * Returns the first ids of the tasks that ended for the same cause as `retried`, except those
- * that the retry of its workflow reopens. With `shouldRetry` it retries all of them,
- * in the order in which they ended, and returns those for which that worked.
+ * Returns the ids of the first tasks that ended for the same cause as `retried`, except for tasks
+ * that the retry of its workflow reopens anyway. With `shouldRetry`, it retries all such tasks, in
+ * the order in which they ended, and returns only ids whose retry was accepted.
  */
 export async function visitDependents(
   replica: Replica,
@@ -29,6 +31,7 @@ export async function visitDependents(
   const { finishedSeq: last } = replica.state;
   const cause = getCause(retried) ?? retried.id;
   const workflowId = getRetryingWorkflow(replica, retried.id);
+
   const ids: string[] = [];
   for (let from: number | null = 1; from !== null && from <= last; ) {
     const page = findEndedBy({ state: replica.state, lookup: replica.finished }, cause, from);
@@ -41,6 +44,7 @@ export async function visitDependents(
         !(workflowId !== undefined && task.id.startsWith(`${workflowId}:`)) &&
         canSee(caller?.queues, task),
     );
+
     if (!shouldRetry) ids.push(...tasks.map((task) => task.id));
     while (shouldRetry && tasks.length > 0) {
       const batch = tasks.splice(0, RETRIES_PER_BATCH);
@@ -77,6 +81,7 @@ export async function deleteMembers(
       if (index >= from + MAX_PURGED_TASKS) break;
       if (task !== null && task.status.finishedSeq > 0) members.push(task);
     }
+
     const seqs = members.map((task) => task.status.finishedSeq).sort((a, b) => a - b);
     await proposeOrThrow(replica, { type: 'purge', upTo: 0, seqs, retryWindowMs }, caller);
     for (const member of members) await deleteMembers(replica, member, retryWindowMs, caller);

@@ -21,11 +21,14 @@ export async function toChildren(
   children: readonly ChildRequest[],
 ): Promise<TaskTemplate> {
   if (children.length === 0) throw new QuorateError('invalidRequest', 'there are no children');
-  // The id of the workflow is new after a restore, but this is not. A hash keeps deep trees' keys short.
+
+  // Unlike the workflow's id, this key stays the same after a restore. It is hashed so that keys
+  // stay short in deep trees of children.
   const stepKey = createHash('sha256')
     .update(JSON.stringify([getStepKey(deps.replica.state, parent), callName]))
     .digest('hex')
     .slice(0, 32);
+
   const { submittedBy: name, tokenId: token, submitterScope, priority } = parent.options;
   const queues = submitterScope ?? undefined;
   const submitter: Caller = { ...ANONYMOUS, role: 'submit', name, token, queues };
@@ -34,13 +37,16 @@ export async function toChildren(
   const tasks = children.map((child, index) => ({ ...inherited, ...child, id: String(index) }));
   const limits = { id: deps.ids.next(), maxBytes: MAX_WORKFLOW_BYTES };
   const { spec } = await toWorkflowSpec(deps, { tasks }, limits, submitter);
-  // Otherwise a limited worker could reach every queue through a task of an unlimited submitter.
+
+  // Check the worker's scope too. Otherwise a worker that is limited to some queues could reach
+  // every queue through a task whose submitter has no such limit.
   const outside = findOutOfScope(node.queues, spec);
   if (outside !== null)
     throw new QuorateError(
       'permissionDenied',
       `the join token of node ${node.id} does not cover ${outside}`,
     );
+
   const links = { ...NO_LINKS, ...spec.own.links, owner: parent.id, stepKey };
   return toTemplate(withOptions(spec, { links }));
 }

@@ -25,7 +25,7 @@ import type { ListSource } from '../list-tasks.js';
 const MAX_CACHED_GRAPHS = 16;
 /** The longest time without a pause for other work. */
 const TIME_SLICE_MS = 5;
-/** An array starts with its first elements, so only they are read for its start. */
+/** The first elements of an array start first, so its start time is taken from only this many. */
 const FIRST_ELEMENTS = 8;
 
 const NO_COUNTS: Readonly<Record<MemberState, number>> = {
@@ -44,13 +44,13 @@ export interface ComputedGraph {
   readonly stageIndexes: readonly number[];
 }
 
-/** A member as a stage of its own. */
+/** A member of a workflow, described as if it were a whole stage. */
 interface Member extends Omit<WorkflowStage, 'lastId' | 'readyAt'> {
   /** The name of its handler, program or image. */
   readonly kind: string;
-  /** The state under which it is counted in a collapsed stage, where an array counts as one task. */
+  /** The state that the member counts as in a collapsed stage, where an array is one task. */
   readonly state: MemberState;
-  /** When it was submitted or retried. */
+  /** When the member was submitted or retried. */
   readonly queuedAt: number | null;
 }
 
@@ -72,11 +72,12 @@ export class WorkflowGraphs {
     this.#source = source;
   }
 
-  /** A graph from before the workflow's end or retry is never returned after it. */
+  /** The graph may be cached, but never from before the workflow finished or was retried. */
   get(owner: Task): Promise<ComputedGraph> {
     const workflow = workflowOf(owner) as WorkflowSpec;
     const maxAgeMs = workflow.array === undefined ? getGraphMaxAge(workflowSize(workflow)) : 0;
     if (maxAgeMs === 0) return this.#compute(owner);
+
     const key = [
       owner.id,
       owner.submitted.revision,
@@ -86,6 +87,7 @@ export class WorkflowGraphs {
     const atMs = this.#source.clock.nowMs();
     const cached = this.#cache.get(key);
     if (cached !== undefined && atMs - cached.atMs < maxAgeMs) return cached.result;
+
     const result = this.#compute(owner);
     result.catch(() => this.#cache.delete(key));
     this.#cache.delete(key);
@@ -103,6 +105,7 @@ export class WorkflowGraphs {
     const members = isArray
       ? [readMember(createReader(), owner.id, owner, active)]
       : await this.#readMembers(owner, active);
+
     const indexes = new Map(members.map(({ id }, index) => [id, index]));
     const nodes = members.map(({ kind, dependsOn }) => ({
       kind,
@@ -111,11 +114,13 @@ export class WorkflowGraphs {
     await yieldLoop();
     const stageIndexes = collapse(nodes);
     await yieldLoop();
+
     const groups: Member[][] = [];
     for (const [index, stage] of stageIndexes.entries()) {
       groups[stage] ??= [];
       groups[stage].push(members[index] as Member);
     }
+
     const find = (id: string): Placed | undefined => {
       const index = indexes.get(id);
       if (index === undefined) return undefined;
@@ -158,6 +163,7 @@ function readMember(
   const queuedAt =
     task &&
     toWallTime(reader.state.clockSegments, Math.max(task.submitted.at, task.status.retriedAt));
+
   const member: Member = {
     id,
     type: 'task',
@@ -173,6 +179,7 @@ function readMember(
     finishedAt: view.finishedAt,
   };
   if (task === null || !view.isArray) return member;
+
   const array = workflowView(reader.state, task, active);
   const hasFailed = array.counts.failed > 0 && array.causedBy?.startsWith(`${id}:`) === true;
   return {
@@ -214,6 +221,7 @@ function toStage(
 ): WorkflowStage {
   const first = group[0] as Member;
   const isGroup = group.length > 1;
+
   const counts = { ...NO_COUNTS };
   const conditions = new Map<string, Condition>();
   const readyTimes: (number | null)[] = [];
@@ -230,6 +238,7 @@ function toStage(
     }
     readyTimes.push(readyAt);
   }
+
   const unfinished = group.filter(({ state }) => state === 'pending' || state === 'running');
   const [pendingReason, ...otherReasons] = new Set(unfinished.map((each) => each.pendingReason));
   const timesOf = (name: 'startedAt' | 'finishedAt') => group.map((member) => member[name]);

@@ -31,7 +31,7 @@ export type PreparedItem =
 export const usesHistory = (item: Item): boolean =>
   (item.state === 'running' ? item.write : item.suspend) !== undefined;
 
-/** Prepares writes and suspensions for the log. `refused` has the writes that do not enter it. */
+/** Prepares writes and suspensions for the log. `refused` lists the writes that were rejected. */
 export async function prepareItems(deps: SubmitDeps, node: NodeEntry, items: readonly Item[]) {
   const prepared: PreparedItem[] = [];
   const refused: (WriteRefusal & WriteReceipt & { readonly position: number })[] = [];
@@ -40,6 +40,7 @@ export async function prepareItems(deps: SubmitDeps, node: NodeEntry, items: rea
     const found = node.assigned.get(taskId(item.taskId));
     // Only the current attempt of a handler has a history.
     const task = found?.status.epoch === epoch && found.run.type === 'handler' ? found : null;
+
     if (item.state !== 'running') {
       const { suspend, ...outcome } = item;
       if (suspend === undefined || task === null) prepared.push(outcome);
@@ -51,6 +52,7 @@ export async function prepareItems(deps: SubmitDeps, node: NodeEntry, items: rea
       }
       continue;
     }
+
     const { write: given, ...running } = item;
     const writer =
       task ??
@@ -88,6 +90,7 @@ async function prepareWrite(
   if (entry === undefined) return write;
   if (index < given.entries.length - 1)
     return { verdict: 'childRefused', error: 'children must be the last entry of their write' };
+
   try {
     const requests = given.entries[index]?.children ?? [];
     const children = await toChildren(deps, node, task, entry.name, requests);
@@ -121,12 +124,14 @@ function toStoredWrite(
 ): HistoryWrite<TaskTemplate> | null {
   const isPaced = hasRule(state, 'pacedRetries');
   const marksPostponed = hasRule(state, 'postponedStepsMarked');
+
   let fits = true;
   const toStored = (payload: SerializedValue): SerializedValue => {
     const measured = measureValue({ payload }, MAX_HISTORY_BYTES);
     fits &&= measured.code === 'ok';
     return measured.code === 'ok' ? measured.payload : payload;
   };
+
   const write = {
     seq,
     entries: entries.map(

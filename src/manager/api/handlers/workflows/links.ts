@@ -53,6 +53,7 @@ export function validateLinks(
   maxDependencies = MAX_EARLIER_DEPENDENCIES,
 ): FieldProblem | null {
   const invalid = (path: FieldPath, reason: string): FieldProblem => ({ path, reason });
+
   const seen = new Set<string>();
   for (const [index, dependency] of parseDependencies(dependsOn).map(dependencyId).entries()) {
     if (dependency === id) return invalid(['dependsOn', index], `it forms a cycle: ${id} -> ${id}`);
@@ -65,10 +66,12 @@ export function validateLinks(
       ['dependsOn'],
       `it has ${seen.size} tasks, and at most ${maxDependencies} are allowed: depend on their workflow or array instead`,
     );
+
   if (array === undefined)
     return failFast
       ? invalid(['failFast'], 'it is for an array or a whole workflow: move it')
       : null;
+
   const { from, to, inputs, payloads, matrix } = array;
   const forms = [from ?? to, inputs, payloads, matrix].filter((form) => form !== undefined);
   if (forms.length !== 1 || (from === undefined) !== (to === undefined))
@@ -76,6 +79,7 @@ export function validateLinks(
   const size = countElements(array);
   if (size < 1 && from !== undefined)
     return invalid(['array', 'to'], `${to} is less than array.from (${from})`);
+
   if (payloads !== undefined && run?.type !== 'handler')
     return invalid(['array', 'payloads'], 'it is for handlers: give inputs');
   if (
@@ -90,6 +94,7 @@ export function validateLinks(
       ['array', 'inputs', unfit],
       `a program gets it as a variable, which has at most ${MAX_VARIABLE_BYTES} bytes and no NUL`,
     );
+
   if (size > MAX_ARRAY_SIZE)
     return invalid(
       ['array'],
@@ -100,7 +105,7 @@ export function validateLinks(
 
 type ArrayRequest = NonNullable<TaskRequest['array']>;
 
-/** The elements of a list or matrix count from 0. An empty one ends at -1. */
+/** The indexes of a list or matrix count from 0, so an empty list or matrix ends at -1. */
 const toRange = ({ from = 0, to, inputs, payloads, matrix = {} }: ArrayRequest) => ({
   from,
   to: to ?? ((inputs ?? payloads)?.length ?? countCombinations(matrix)) - 1,
@@ -158,6 +163,7 @@ function acceptInputs({ run, array }: TaskRequest): SerializedValue[] | undefine
 export function withLinks(spec: FullSpec, request: TaskRequest, caller: Caller | null): FullSpec {
   const links = toLinks(request.dependsOn, caller);
   if (request.array === undefined) return withOptions(spec, { links });
+
   const { matrix, maxParallel = null } = request.array;
   const inputs = acceptInputs(request)?.map((input) => toTemplateInput(toStoredValue(input)));
   return toWorkflowTask({ id: spec.id, ...optionsOf(spec) }, [spec], links, {
@@ -194,6 +200,7 @@ export function toWorkflowTask(
     const use = { queue, run, ...(volumes.length > 0 && { volumes }) };
     uses.set(`${queue} ${type} ${name} ${volumes}`, use);
   }
+
   const { id, labels, unique, submittedBy, tokenId, allowFailure } = own;
   return withOptions(createSpec(id, WORKFLOW_RUN), {
     kind: 'workflow',
@@ -207,7 +214,9 @@ export function toWorkflowTask(
   });
 }
 
-/** Inputs count by the hash of their text, however they were sent. */
+/**
+ * Normalizes a request for hashing. Inputs are identified by their text, however they were sent.
+ */
 function toComparable(request: TaskRequest): unknown {
   const { headers: _, run, array, ...options } = request;
   return [
@@ -225,7 +234,10 @@ export function digestRequests(requests: readonly TaskRequest[], previous = ''):
 
 const MAX_EXPANSION_WAIT_MS = 3000;
 
-/** Lets the caller find all elements after its submit, unless their creation takes too long. */
+/**
+ * Waits for a limited time until the elements of new arrays have been created, so that the caller
+ * can find all elements as soon as the submit returns.
+ */
 export async function untilExpanded(replica: Replica, id: TaskId): Promise<void> {
   const isExpanding = (of: TaskId): boolean => {
     const entry = replica.state.graph.workflows.get(of);
@@ -233,6 +245,7 @@ export async function untilExpanded(replica: Replica, id: TaskId): Promise<void>
     if (entry.spec?.array !== undefined) return entry.record.unexpanded > 0;
     return [...entry.members].some(({ workflow }) => (workflow?.record.unexpanded ?? 0) > 0);
   };
+
   const deadline = replica.clusterMs() + MAX_EXPANSION_WAIT_MS;
   while (
     replica.isLeader &&

@@ -10,7 +10,7 @@ import type { FieldPath, FieldProblem } from '../../../../protocol/errors.js';
 import { validateImageName } from '../../../../protocol/image-name.js';
 import type { TaskRequest } from '../../../../protocol/schemas/tasks.js';
 
-/** What no shell splits, expands or runs. */
+/** Matches values that a shell would not split, expand or run. */
 const PLAIN_VALUE = /^[\p{L}\p{N}_@%+=:,./-]*$/u;
 /** The most characters that values may add to one run. */
 const MAX_FILLED_CHARS = 32_768;
@@ -26,12 +26,14 @@ export function validateReferences(
     ...Object.entries(parameters).map(([name, value]) => [name, [value]] as const),
     ...Object.entries(matrix),
   ]);
+
   const texts: [FieldPath, string][] = [];
   if (choices.size > 0) {
     for (const field of COMMAND_FIELDS)
       for (const [index, word] of (run[field] ?? []).entries()) texts.push([[field, index], word]);
     for (const [name, text] of Object.entries(run.env ?? {})) texts.push([['env', name], text]);
   }
+
   let chars = 0;
   for (const [path, text] of texts)
     for (const name of listReferences(text)) {
@@ -50,10 +52,13 @@ export function validateReferences(
           reason: `${name} is ${JSON.stringify(unsafe.slice(0, 100))}, which a shell could take for code: read it from the environment, as in [sh, -c, 'echo "$${name}"']`,
         };
     }
+
   return run.image === undefined ? null : validateImage(run.image, choices);
 }
 
-/** Tries each value once, beside the first values of the other names. */
+/**
+ * Checks the image name once with each value, while the other variables have their first values.
+ */
 function validateImage(
   image: string,
   choices: ReadonlyMap<string, readonly string[]>,
@@ -63,6 +68,7 @@ function validateImage(
   const others = names.flatMap((name) =>
     (choices.get(name) ?? []).slice(1).map((value) => ({ ...first, [name]: value })),
   );
+
   for (const values of [first, ...others]) {
     const reason = validateImageName(fillText(image, values));
     if (reason !== null) return { path: ['run', 'image'], reason };
@@ -70,7 +76,10 @@ function validateImage(
   return null;
 }
 
-/** Fills in a unique key. The manager must know it at the submit, unlike a run. */
+/**
+ * Fills the parameters into a unique key. Unlike the task's `run`, the key cannot be filled in
+ * later, because the manager needs it at the time of the submit.
+ */
 export function fillKey<Owner extends Pick<TaskRequest, 'unique'>>(
   owner: Owner,
   parameters: ParameterValues | undefined,
@@ -78,9 +87,11 @@ export function fillKey<Owner extends Pick<TaskRequest, 'unique'>>(
 ): Owner {
   const { unique } = owner;
   if (unique == null || parameters === undefined) return owner;
+
   const given = typeof unique === 'string' ? { key: unique } : unique;
   const unknown = listReferences(given.key).find((name) => !Object.hasOwn(parameters, name));
   if (unknown !== undefined) throw reject(`${unknown} is not one of the parameters`);
+
   const key = fillText(given.key, parameters);
   if (key.length === 0 || key.length > MAX_KEY_CHARS)
     throw reject(`with its parameters it must have 1 to ${MAX_KEY_CHARS} characters`);

@@ -65,6 +65,7 @@ export async function toWorkflowSpec(
   const check = (problem: FieldProblem | null, ...prefix: FieldPath): void => {
     if (problem !== null) throw invalid([...prefix, ...problem.path], problem.reason);
   };
+
   check(validateLinks({ dependsOn }, id));
   for (const [name, value] of Object.entries(given ?? {}))
     if (value === null)
@@ -72,11 +73,13 @@ export async function toWorkflowSpec(
         ['parameters', name],
         `it has no value: give one, as with --param ${name}=VALUE`,
       );
+
   const parameters = given && (sortedKeys(given) as ParameterValues);
   const keyed = fillKey(definition, parameters, (why) => invalid(['unique'], why));
   const { unique = null } = parseOptions(deps.replica, { unique: TASK_ROWS.unique }, keyed);
   if (hasMaxWait(keyed)) throw invalid([...MAX_WAIT_PROBLEM.path], MAX_WAIT_PROBLEM.reason);
   const parametersText = JSON.stringify(parameters) ?? '';
+
   const indexes = new Map(tasks.map((task, index) => [task.id, index]));
   const earlier = new Set<string>(parseDependencies(dependsOn).map(dependencyId));
   const keys = new Set<string>();
@@ -84,6 +87,7 @@ export async function toWorkflowSpec(
   const edges: number[][] = [];
   const totals = { bytes: parametersText.length, edges: 0, elements: 0, orderedWork: 0 };
   let digest = parametersText;
+
   for (const [index, written] of tasks.entries()) {
     const task = fillKey(written, parameters, (why) => invalid(['tasks', index, 'unique'], why));
     if (index > 0 && index % SLICE_TASKS === 0) await deps.replica.work.resume('submit');
@@ -99,6 +103,7 @@ export async function toWorkflowSpec(
       parameters,
     });
     if (typeof bytes !== 'number') throw nestError(['tasks', index], fromProblem(bytes));
+
     const spec = toTaskSpec(deps.replica, task, taskId(`:${task.id}`), caller);
     const local: number[] = [];
     const own = (spec.own.links?.dependsOn ?? []).map((dependency) => {
@@ -109,11 +114,13 @@ export async function toWorkflowSpec(
       return target === undefined ? dependency : withId(dependency, `:${name}`);
     });
     const { scope: _, ...links } = { ...spec.own.links, dependsOn: own };
-    // The failure of an element would otherwise count only once its array has ended.
+    // Pass `failFast` on to an array. Otherwise the workflow would notice a failed element only
+    // after the whole array had ended.
     if (failFast && links.workflow && task.failFast !== false && !task.allowFailure)
       links.workflow = { ...links.workflow, failFast };
     members.push(spec.own.links === null ? spec : withOptions(spec, { links }));
     edges.push(local);
+
     if (hasMaxWait(task))
       throw invalid(['tasks', index, ...MAX_WAIT_PROBLEM.path], MAX_WAIT_PROBLEM.reason);
     if (spec.own.unique !== null) {
@@ -125,9 +132,11 @@ export async function toWorkflowSpec(
         );
       keys.add(key);
     }
+
     // Hash a slice only after it was validated, because the digest recurses into the inputs.
     if ((index + 1) % SLICE_TASKS === 0 || index === tasks.length - 1)
       digest = digestRequests(tasks.slice(index - (index % SLICE_TASKS), index + 1), digest);
+
     totals.bytes += bytes;
     totals.edges += own.length;
     totals.elements += task.array === undefined ? 0 : countElements(task.array);
@@ -138,6 +147,7 @@ export async function toWorkflowSpec(
         `workflow ${id} is larger than ${maxBytes} bytes: put the data elsewhere, or use an array`,
       );
   }
+
   for (const [what, count, max] of [
     ['dependencies', totals.edges, MAX_WORKFLOW_EDGES],
     ['dependencies on earlier tasks', earlier.size, MAX_EARLIER_DEPENDENCIES],
@@ -146,6 +156,7 @@ export async function toWorkflowSpec(
     if (count > max)
       throw invalid(['tasks'], `it has ${count} ${what}, and at most ${max} are allowed: split it`);
   check(validateOrderedWork(totals.orderedWork, 'tasks'));
+
   const { order, cycle } = sortTopologically(edges);
   if (cycle !== null) {
     const names = cycle.map((index) => tasks[index]?.id);
@@ -156,6 +167,7 @@ export async function toWorkflowSpec(
       `it forms a cycle: ${names.join(' -> ')}`,
     );
   }
+
   const own = { id, labels, unique, submittedBy: caller?.name ?? '', tokenId: caller?.token ?? '' };
   const spec = toWorkflowTask(own, members, toLinks(dependsOn, caller), {
     digest,
@@ -173,18 +185,21 @@ export function locateRejection(
   error: unknown,
 ): unknown {
   if (!(error instanceof QuorateError)) return error;
+
   const rejection = error.cause as Rejection | undefined;
   if (rejection?.code === 'deadlineExceeded') {
     const index = tasks.findIndex((task) => `${id}:${task.id}` === rejection.taskId);
     const path = [...(index < 0 ? [] : ['tasks', index]), rejection.deadline];
     return new QuorateError(error.code, error.message, null, { path });
   }
+
   if (rejection?.code !== 'dependencyNotFound') return error;
   for (const [at, owner] of [...tasks, { dependsOn }].entries()) {
     const index = parseDependencies(owner.dependsOn)
       .map(dependencyId)
       .indexOf(rejection.dependency);
     if (index < 0) continue;
+
     const isMember = at < tasks.length;
     const siblings = isMember ? tasks.toSpliced(at, 1).map((task) => task.id) : [];
     const reason = error.message + didYouMean(rejection.dependency, siblings);
@@ -194,12 +209,16 @@ export function locateRejection(
   return error;
 }
 
-/** Puts each index after its `edges`, and otherwise keeps the order. A cycle ends where it begins. */
+/**
+ * Orders the indexes so that each comes after those in its `edges`, and otherwise keeps their
+ * order. If there is a cycle, it is returned with its first index repeated at the end.
+ */
 function sortTopologically(edges: readonly (readonly number[])[]) {
   const order: number[] = [];
   const isSorted = new Uint8Array(edges.length);
-  /** How many of its edges were followed, plus 1; 0 until it is reached. */
+  /** For each index, 1 plus the number of edges followed so far, or 0 if it was not yet reached. */
   const progress = new Uint32Array(edges.length);
+
   for (let root = 0; root < edges.length; root++) {
     const path = isSorted[root] ? [] : [root];
     progress[root] ||= 1;

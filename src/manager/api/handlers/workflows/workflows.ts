@@ -46,11 +46,13 @@ export function workflowHandlers(options: HandlersOptions) {
   const listSource = createListSource(replica, clock);
   let ids: TaskIds | undefined;
   const createReader = () => ({ state: replica.state, lookup: replica.finished });
+
   const getPendingReason = (member: Task | null) => {
     if (member === null || member.options.kind === 'workflow') return null;
     const scheduler = replica.leadership?.placement.scheduler ?? null;
     return findPendingReason(replica.state, member.id, replica.clusterMs(), scheduler);
   };
+
   const graphs = new WorkflowGraphs({
     getPendingReason,
     clock,
@@ -77,6 +79,7 @@ export function workflowHandlers(options: HandlersOptions) {
   /** Returns a test for the index of a member. */
   async function selectStage(owner: Task, stage: string | undefined) {
     if (stage === undefined) return () => true;
+
     const { graph, stageIndexes } = await graphs.get(owner);
     const wanted = graph.stages.findIndex(({ id }) => id === stage);
     if (wanted >= 0) return (index: number) => (stageIndexes[index] ?? 0) === wanted;
@@ -99,6 +102,7 @@ export function workflowHandlers(options: HandlersOptions) {
     const views: View[] = [];
     let bytes = 0;
     let seen = 0;
+
     for (const item of items) {
       const isLate = seen++ > 0 && clock.nowMs() > deadline;
       if (views.length >= limit || bytes >= MAX_PAGE_BYTES || isLate) return { views, next: item };
@@ -134,6 +138,7 @@ export function workflowHandlers(options: HandlersOptions) {
       { caller },
     ) => {
       await untilConsistent(replica, consistency);
+
       const { clockSegments, queuedSeq } = replica.state;
       // The task of a workflow is pending until its end.
       const ofTask = state && { state: state === 'running' ? ('pending' as const) : state };
@@ -148,6 +153,7 @@ export function workflowHandlers(options: HandlersOptions) {
         parseCursor(replica, cursor),
         queuedSeq,
       );
+
       const active = countActiveMembers(replica.state);
       return {
         workflows: tasks
@@ -168,6 +174,7 @@ export function workflowHandlers(options: HandlersOptions) {
         await finished.wait(taskId(id), waitMs, signal);
         if (replica.isReplacing) await replica.read();
       }
+
       const task = requireWorkflow(id, caller);
       return { ...toView(task), canChange: findDenial(caller ?? null, task) === null };
     },
@@ -182,6 +189,7 @@ export function workflowHandlers(options: HandlersOptions) {
       const [from = 0] = parsePosition(parseCursor(replica, query.cursor));
       const owner = requireWorkflow(params.id, caller);
       const isInStage = await selectStage(owner, query.stage);
+
       const { state } = replica;
       const { matrix } = workflowOf(owner) ?? {};
       const active = query.state === undefined ? null : countActiveMembers(state);
@@ -210,6 +218,7 @@ export function workflowHandlers(options: HandlersOptions) {
       if (replica.leadership === null) await replica.read('worker');
       const task = requireAttempt(replica, params.id, query, caller);
       const position = parsePosition(query.cursor ?? null);
+
       if (query.failedChildren !== undefined) {
         const children = listChildFailures(createReader(), task, query.failedChildren, position);
         const { views, next } = takePage(children, MAX_RESULTS, ({ result }) => result);
@@ -219,6 +228,7 @@ export function workflowHandlers(options: HandlersOptions) {
           cursor: next?.position.join('.') ?? null,
         };
       }
+
       const { views, next } = takePage(
         query.children === undefined
           ? listResults(createReader(), task, position)

@@ -40,7 +40,7 @@ shareAcrossCopies(RolloutError, 'RolloutError');
 
 const POLL_MS = 250;
 /** The rollout continues after a failover, so the wait does too. */
-const TRANSIENT_CODES: readonly string[] = ['noLeader', 'overloaded', 'shuttingDown'];
+const TRANSIENT_CODES: readonly string[] = ['noLeader', 'overloaded'];
 
 export async function waitForRollout(
   getService: () => Promise<ServiceView>,

@@ -123,7 +123,9 @@ export async function forEachId(
     try {
       await act(each);
     } catch (error) {
-      printStderr(formatError(error));
+      const isAlreadyExplained = error instanceof ExitError;
+      if (!isAlreadyExplained) printStderr(formatError(error));
+
       const code = toExitCode(error);
       if (code === EXIT.unreachable) throw new ExitError(code);
       first ??= code;

@@ -71,6 +71,9 @@ export class PeerServer {
           `${socket.remoteAddress ?? '?'}`,
           `its TLS handshake failed (${error.code ?? error.message})`,
         );
+
+      // After a timeout, Node.js leaves the socket open.
+      socket.destroy();
     });
 
     return server;

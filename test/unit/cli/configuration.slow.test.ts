@@ -119,6 +119,14 @@ lease: 6_000
   t.strictSame(several.flags['label'], ['zone=a', 'rack=1']);
 });
 
+t.test('the ids of one kind of device stay together in the environment', async (t) => {
+  const { flags } = await loadConfiguration<Record<string, unknown>>(worker(), {
+    file: devNull,
+    environment: { QUORATE_DEVICE: 'gpu=0,1,fpga=a' },
+  });
+  t.same(flags['device'], ['gpu=0,1', 'fpga=a']);
+});
+
 t.test(
   'an error in the file is reported with its line number, without echoing the value',
   async (t) => {

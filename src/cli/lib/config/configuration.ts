@@ -162,8 +162,11 @@ function readFromEnvironment(
   text: string | undefined,
 ): RawValue | null {
   if (text === undefined) return null;
+
+  // A value of --device has commas of its own, so `gpu=0,1,fpga=a` is split only before `fpga=`.
+  const separator = option.long === '--device' ? /,(?=[^,=]*=)/ : ',';
   return {
-    texts: option.parseArg === collect ? text.split(',') : [text],
+    texts: option.parseArg === collect ? text.split(separator) : [text],
     origin: { kind: 'environment', name: variable, location: null },
   };
 }

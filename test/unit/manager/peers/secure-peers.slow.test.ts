@@ -1,5 +1,6 @@
 /** The peer port over TLS: the transport contract, and which certificates are rejected. */
 import { generateKeyPairSync } from 'node:crypto';
+import { connect } from 'node:net';
 import { logIndex, serverId, term } from '../../../../raft/ids.js';
 import type { Message } from '../../../../raft/message.js';
 import { createCa, issueCertificate } from '../../../../src/manager/keys/certificates.js';
@@ -37,6 +38,17 @@ function getKeys(
   return { tls: { ca: [by.certificate], cert, key: pair.privateKey }, onChange: () => {} };
 }
 
+const NO_EVENTS = {
+  message() {},
+  unreachable() {},
+  refused() {},
+  receiving() {},
+  handoff() {},
+  machineStatus() {},
+  workerHeartbeats() {},
+  snapshot: async () => false,
+};
+
 transportContract('TLS', () => tcpWorld((id) => getKeys(id)));
 
 /**
@@ -70,14 +82,8 @@ async function tryConnect(
   t.teardown(() => Promise.all(transports.map((transport) => transport.close())));
   for (const transport of transports)
     await transport.start({
+      ...NO_EVENTS,
       message: (message) => void received.push(message),
-      unreachable() {},
-      refused() {},
-      receiving() {},
-      handoff() {},
-      machineStatus() {},
-      workerHeartbeats() {},
-      snapshot: async () => false,
     });
   const message: Message = {
     type: 'heartbeat',
@@ -146,3 +152,27 @@ for (const [what, keys, code] of [
     );
     t.same(received, []);
   });
+
+t.test('a connection that never begins its TLS handshake is closed', async (t) => {
+  const port = await freePort();
+  const transport = createTcpTransport({
+    clusterId: 'c',
+    addresses: { peer: `127.0.0.1:${port}`, api: 'http://127.0.0.1:2' },
+    serverId: serverId(1),
+    name: 'm1',
+    start: { number: 1, nonce: 'w' },
+    members: directoryOf(founded(1)),
+    listen: { host: '127.0.0.1', port },
+    keys: getKeys(1),
+    limits: { handshakeMs: 50 },
+    logger: memoryLogger(),
+  });
+  await transport.start(NO_EVENTS);
+
+  const socket = connect(port, '127.0.0.1').on('error', () => {});
+  t.teardown(() => {
+    socket.destroy();
+    return transport.close();
+  });
+  await t.resolves(until(() => socket.closed, 'the manager has closed the connection'));
+});

@@ -78,7 +78,7 @@ export async function callWithRetries<Data>(
   }
 }
 
-/** Items of a list, and where it continues, or null at its end. */
+/** Some items of a list, and the cursor for the next items, which is null at the end. */
 type Found<Item> = [items: Item[], cursor: string | null];
 const MAX_PAGES = 10;
 
@@ -131,11 +131,13 @@ async function request(
   }).catch((error: Error) => {
     throw new ApiError('unreachable', `no response: ${error.message}`);
   });
+
   const data = await response
     .text()
     .then(parseDocument)
     .catch(() => null);
-  // A response that breaks off is like none at all.
+
+  // If the body breaks off, `data` is null, and the manager is treated as unreachable.
   if (response.ok && data !== null) return data;
   const {
     code = 'unreachable',

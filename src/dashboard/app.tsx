@@ -12,7 +12,10 @@ import type { ViewProps } from './view-props.js';
 import { Login } from './views/login.js';
 
 const POLL_MS = 2000;
-/** The caller is polled, as the first request may fail and another tab may change the login. */
+/**
+ * The caller's identity is polled, because the first request may fail, and because another tab may
+ * change the login.
+ */
 const CALLER_POLL_MS = 10_000;
 const MAX_EVENTS = 30;
 /** The event types that are listed. Ordinary task events can come by the thousand per second. */
@@ -32,6 +35,7 @@ export function App() {
   const caller = useQuery('whoAmI', {}, CALLER_POLL_MS);
   const loggedIn = overview !== null;
   const { events, live } = useRecentEvents(loggedIn);
+
   if (error !== null && AUTH_ERRORS.has(error.code))
     return (
       <Login
@@ -42,6 +46,7 @@ export function App() {
         }}
       />
     );
+
   // Views wait for the caller's permissions, so that they request nothing that is forbidden.
   const awaitsCaller =
     caller.response === null && (caller.error === null || AUTH_ERRORS.has(caller.error.code));
@@ -51,6 +56,7 @@ export function App() {
         <p role="status">{error === null ? 'Loading…' : `No response yet: ${error.message}`}</p>
       </main>
     );
+
   const props: ViewProps = {
     overview,
     refreshOverview: () => void refresh(),
@@ -72,7 +78,7 @@ export function App() {
   );
 }
 
-/** Reads the overview from the leader, or without one from the manager of this page. */
+/** Polls the leader for the overview. If that fails, asks the manager that served this page. */
 function useOverview() {
   const [state, setState] = useState<{
     readonly overview: Overview | null;
@@ -80,6 +86,7 @@ function useOverview() {
   }>({ overview: null, error: null });
   const since = useRef(Date.now());
   const latest = useRef(0);
+
   const refresh = useCallback(async (): Promise<void> => {
     const sequence = ++latest.current;
     try {
@@ -97,6 +104,7 @@ function useOverview() {
         setState((before) => ({ overview: stale ?? before.overview, error }));
     }
   }, []);
+
   usePolling(refresh, POLL_MS);
   return { ...state, since: since.current, refresh };
 }
@@ -110,6 +118,7 @@ function useRecentEvents(loggedIn: boolean): {
   const [live, setLive] = useState(false);
   useEffect(() => {
     if (!loggedIn) return;
+
     const controller = new AbortController();
     const add = (some: readonly EventView[]): void =>
       setEvents((before) => {
@@ -122,6 +131,7 @@ function useRecentEvents(loggedIn: boolean): {
         );
         return [...later.slice(-MAX_EVENTS).reverse(), ...before].slice(0, MAX_EVENTS);
       });
+
     callApi('listAuditEvents', { query: { type: EVENT_TYPES, limit: MAX_EVENTS } })
       .then(({ events }) => add(events.map((change) => ({ ...change, cursor: '' })).reverse()))
       .catch(() => {})
@@ -129,7 +139,9 @@ function useRecentEvents(loggedIn: boolean): {
         () =>
           void follow({ type: EVENT_TYPES }, { onEvents: add, live: setLive }, controller.signal),
       );
+
     return () => controller.abort();
   }, [loggedIn]);
+
   return { events, live };
 }

@@ -12,7 +12,10 @@ import type { QueueSummary } from '../protocol/schemas/overview.js';
 export const toPendingFilter = (condition: PendingCondition): PendingFilter =>
   condition === 'blocked' ? 'dependency' : condition;
 
-/** The filters of the list that has the tasks in a condition. No pending reason selects `delayed` alone. */
+/**
+ * The filter that lists the tasks in a condition. `delayed` is passed as a state, because as a
+ * pending reason it would also select retrying tasks.
+ */
 export const toListFilter = (
   condition: Condition,
 ): { state: string; pendingReason?: PendingFilter } =>
@@ -40,5 +43,8 @@ export const countConditions = ({
   blocked: pending.blocked,
 });
 
-/** An explanation begins with the API's state, which would be a second name beside the condition. */
+/**
+ * Removes "Pending." from the beginning of an explanation. The page already shows the task's
+ * condition, such as `delayed`, and a second name for the same state would be confusing.
+ */
 export const omitState = (summary: string): string => summary.replace(/^Pending\. /, '');

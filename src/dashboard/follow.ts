@@ -5,7 +5,7 @@ import { formatQuery, sleep } from './api.js';
 import { untilVisible } from './hooks.js';
 import { getLoginHeaders } from './stored-login.js';
 
-/** A response that takes longer is given up, and the next request continues after its last event. */
+/** A slower request is aborted. The next request continues after the last event received. */
 const TIMEOUT_MS = 12_000;
 const POLL_MS = 1000;
 
@@ -17,8 +17,9 @@ export interface StreamListener {
 }
 
 /**
- * Reads events until `signal` aborts, and skips only compacted ones. It polls, because all windows
- * of a browser share six connections to a host, which open streams would use up.
+ * Reads events until `signal` aborts. No event is missed, unless it has already been deleted. This
+ * polls instead of keeping a stream open, because all windows of a browser share six connections to
+ * a host, and open streams would use them up.
  */
 export async function follow(
   filter: { readonly type?: string; readonly task?: string },
@@ -26,6 +27,7 @@ export async function follow(
   signal: AbortSignal,
 ): Promise<void> {
   let after: string | undefined;
+
   /** Makes one request, and returns whether it has succeeded. */
   const read = async (): Promise<boolean> => {
     const response = await fetch(
@@ -38,6 +40,7 @@ export async function follow(
     if (response.status === 410)
       after = ((await response.json()) as { readonly cursor?: string }).cursor;
     if (!response.ok || response.body === null) return false;
+
     const splitter = new LineSplitter();
     const reader = response.body.getReader();
     for (let chunk = await reader.read(); !chunk.done; chunk = await reader.read()) {
@@ -50,6 +53,7 @@ export async function follow(
     }
     return true;
   };
+
   while (!signal.aborted) {
     await untilVisible();
     const isLive = await read().catch(() => false);

@@ -50,6 +50,7 @@ export function Frame({
   useEffect(() => {
     document.title = title;
   }, [title]);
+
   const main = useFocusOnChange(linkTo(path));
   return (
     <>
@@ -126,6 +127,7 @@ function StaleBanner({
   managers,
 }: Connection & { readonly managers: ClusterView['managers'] }) {
   if (error === null) return <div role="status" />;
+
   const old = `What you see is ${duration(Date.now() - since)} old.`;
   const others = managers.filter(({ address }) => new URL(address).host !== location.host);
   return (

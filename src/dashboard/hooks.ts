@@ -32,8 +32,10 @@ export function usePolling(work: () => Promise<unknown>, everyMs: number): void 
     const onVisible = (): void => {
       if (!document.hidden) void poll();
     };
+
     void poll();
     document.addEventListener('visibilitychange', onVisible);
+
     return () => {
       stopped = true;
       clearTimeout(timer);
@@ -52,7 +54,10 @@ export function useQuery<Name extends JsonRoute>(
   return useLoader(load, input, everyMs);
 }
 
-/** Like `useQuery`, for a function that makes several calls. It must be the same in each render. */
+/**
+ * Like `useQuery`, but calls `load`, which may make several requests. `load` must be the same
+ * function in every render.
+ */
 export function useLoader<Input, Data>(
   load: (input: Input) => Promise<Data>,
   input: Input,
@@ -65,6 +70,7 @@ export function useLoader<Input, Data>(
     readonly error: ApiError | null;
   }>({ key, response: null, error: null });
   const latest = useRef(0);
+
   const refresh = useCallback(async (): Promise<void> => {
     const sequence = ++latest.current;
     try {
@@ -79,6 +85,7 @@ export function useLoader<Input, Data>(
         }));
     }
   }, [load, key]);
+
   usePolling(refresh, everyMs);
   return {
     response: state.key === key ? state.response : null,

@@ -8,7 +8,7 @@ async function redeemKey(): Promise<void> {
   const key = new URLSearchParams(location.search).get(KEY_PARAMETER);
   if (key === null) return;
   history.replaceState(null, '', location.pathname);
-  // After a failure, an earlier login still counts. Without one, the page says what to do.
+  // If this fails, an earlier login is still used. If there is none, the page explains what to do.
   await logIn(keyHeader(key)).catch(() => {});
 }
 

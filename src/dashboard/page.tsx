@@ -39,12 +39,14 @@ export function Page({ path, ...props }: ViewProps & { readonly path: readonly s
   const [first = '', id] = path;
   const page = PAGES.find((each) => each.path === first);
   const { List, Detail }: Partial<Views> = page === undefined ? {} : VIEWS[page.path];
+
   if (page?.path === 'nodes' && props.scope !== undefined)
     return (
       <OutOfScope title={page.title} scope={props.scope} what="nodes, which all queues share" />
     );
   if (id === undefined && List !== undefined) return <List {...props} />;
   if (id !== undefined && Detail !== undefined) return <Detail {...props} id={id} key={id} />;
+
   return (
     <>
       <h1>Not found</h1>

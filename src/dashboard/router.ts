@@ -47,11 +47,13 @@ export function navigate(address: string): void {
 function onClick(event: MouseEvent): void {
   const { ctrlKey, metaKey, shiftKey, altKey, button, defaultPrevented, target } = event;
   if (ctrlKey || metaKey || shiftKey || altKey || button !== 0 || defaultPrevented) return;
+
   const href = (target as Element).closest('a')?.getAttribute('href');
   if (href == null) return;
   const { origin, pathname, search } = new URL(href, location.href);
   if (origin !== location.origin || !PAGES.some(({ path }) => path === pathname.split('/')[1]))
     return;
+
   event.preventDefault();
   navigate(pathname + search);
 }

@@ -12,7 +12,7 @@ export function getLoginHeaders(): Record<string, string> {
     const credential = localStorage.getItem(STORAGE_KEY);
     return credential === null ? {} : { authorization: loginHeader(credential) };
   } catch {
-    // The browser blocks storage. A cluster without tokens needs none.
+    // The browser blocks localStorage. The dashboard still works if the cluster needs no tokens.
     return {};
   }
 }

@@ -37,7 +37,7 @@ export const formatTime = (at: number, seconds = false): string =>
     ...(seconds ? { second: '2-digit' } : {}),
   });
 
-/** Without `timeZone`, or if the browser does not know it, this is in the browser's zone. */
+/** Formats a time in `timeZone`, or in the browser's zone if `timeZone` is missing or unknown. */
 function formatIn(
   at: number,
   options: Intl.DateTimeFormatOptions,

@@ -13,14 +13,14 @@ export const ROLES = [
   'manager',
 ] as const;
 export type Role = (typeof ROLES)[number];
-/** The other roles exist only for the whole cluster. */
+/** The roles that can be limited to queues. The other roles apply to the whole cluster. */
 export const SCOPABLE_ROLES: readonly Role[] = ['read', 'submit', 'execute', 'operate', 'worker'];
 
 /** A token as the cluster stores it, with a hash instead of the secret. */
 export interface Token {
   readonly id: string;
   readonly role: Role;
-  /** For people. Unique. */
+  /** A unique name, by which people recognize the token. */
   readonly name: string;
   /** SHA-256 of the secret, as base64url. */
   readonly hash: string;
@@ -31,15 +31,18 @@ export interface Token {
   readonly logins?: readonly Login[];
   /** If present, nodes that join with this token have exactly these labels. */
   readonly labels?: { readonly [label: string]: string };
-  /** If present, it is limited to these queues (scope.ts). */
+  /** If present, the token is limited to these queues (scope.ts). */
   readonly queues?: readonly string[];
-  /** With `queues`: the hosts that the routes of its services may have (service.ts). */
+  /** Only with `queues`: the hosts that this token may use in routes of services (route.ts). */
   readonly hosts?: readonly string[];
-  /** If present, it is the token of the agent with this name, and ends when that leaves the cluster. */
+  /**
+   * If present, the token belongs to the agent with this name, and is removed when that agent
+   * leaves the cluster.
+   */
   readonly manager?: string;
 }
 
-/** A browser's login. It has the rights of its token, and ends with it at the latest. */
+/** A browser's login. A login has the rights of its token, and never outlives that token. */
 export interface Login {
   /** SHA-256 of the secret that the browser holds, as base64url. */
   readonly hash: string;
@@ -47,10 +50,10 @@ export interface Login {
   readonly expiresAt: WallTime;
 }
 
-/** One more login ends the oldest. */
+/** When a token has this many logins, a new login ends the oldest login. */
 export const MAX_LOGINS_PER_TOKEN = 20;
 
-/** Limited, because one record holds all tokens. */
+/** The number of tokens is limited, because one record holds all tokens. */
 export const MAX_TOKENS = 1000;
 /** The size of one token as JSON, without its logins. */
 export const MAX_TOKEN_BYTES = 32 << 10;
@@ -58,9 +61,12 @@ export const MAX_TOKEN_BYTES = 32 << 10;
 /** The CA that signs the certificates of a cluster. Texts are PEM. */
 export interface CertificateAuthority {
   readonly certificate: string;
-  /** The same certificate signed by the previous CA, if any, for machines that trust only that. */
+  /**
+   * The same certificate signed by the previous CA, for machines that trust only the previous CA.
+   * Null if there was no previous CA.
+   */
   readonly crossSigned: string | null;
-  /** The private key. With it one can impersonate every machine of the cluster. */
+  /** The private key. Whoever has this key can impersonate every machine of the cluster. */
   readonly key: string;
 }
 
@@ -70,13 +76,16 @@ export type JoinToken = Omit<Token, 'hash' | 'logins'>;
 /** What a worker has authenticated with. */
 export interface WorkerCredential {
   readonly tokenId: string;
-  /** The fingerprint of its public key, or null in a cluster without TLS. */
+  /** The fingerprint of the worker's public key, or null in a cluster without TLS. */
   readonly key: string | null;
-  /** Set for the worker of an agent without TLS, which as an admin may take any name. */
+  /** Set for the worker of an agent without TLS, which is an admin and may take any node name. */
   readonly isAgent?: true;
 }
 
-/** Owns a node's name. Outlives the node, so a stopped worker can return with its certificate. */
+/**
+ * The credential that owns a node's name. This record outlives the node, so that a stopped worker
+ * can return with its certificate.
+ */
 export interface NodeOwner {
   readonly nodeId: NodeId;
   readonly key: WorkerCredential['key'];
@@ -88,7 +97,10 @@ export interface NodeOwner {
   readonly isInherited: boolean;
 }
 
-/** The most node names with an owner. Beyond it, each new name evicts one that has no node. */
+/**
+ * The maximum number of node names that have an owner. Beyond this limit, each new name evicts a
+ * name whose node does not exist.
+ */
 export const MAX_NODE_OWNERS = 20_000;
 
 /** Replaces a value of `env` that the reader may not see. */

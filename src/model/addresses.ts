@@ -4,7 +4,7 @@ import type { ClusterTime } from './time.js';
 /** The host name of a service with one replica and a static port. */
 export interface HostEntry {
   readonly name: string;
-  /** The advertised address of its node: a name, or an IP address without brackets. */
+  /** The advertised address of the service's node: a name, or an IP address without brackets. */
   readonly host: string;
   /** The node whose engine resolves the name itself, or null if the service is in no network. */
   readonly aliasNodeId: string | null;
@@ -12,7 +12,7 @@ export interface HostEntry {
 
 export type ApplicationHosts = { readonly [application: string]: readonly HostEntry[] };
 
-/** Whether such a run of an application joins its network. */
+/** Whether a task of an application joins the application's network, given the task's `run`. */
 export const joinsNetwork = (run: { readonly type: string; readonly network?: unknown }): boolean =>
   run.type === 'container' && run.network == null;
 
@@ -24,9 +24,12 @@ export const isWildcardAddress = (address: string): boolean => /^[0.:]+$/.test(a
 /** A reference such as `${services.db.sql}`, whose `name` is the text between the braces. */
 export interface ServiceReference {
   readonly name: string;
-  /** The id of the service to which it leads. */
+  /** The id of the service that is referred to. */
   readonly service: string;
-  /** A later service of this name in another queue is not the same one. */
+  /**
+   * The queue of that service. If a service with the same name is later created in another queue,
+   * the reference does not lead to the new service.
+   */
   readonly queue: string;
   /** The name of a static port of that service. */
   readonly port: string;
@@ -34,15 +37,21 @@ export interface ServiceReference {
   readonly part?: 'host' | 'port';
 }
 
-/** The latest text of each reference that has had one. Instances from before `changedAt` had another. */
+/**
+ * The latest value of each reference that has ever been resolved. Instances that were created
+ * before `changedAt` were given a different value.
+ */
 export type ReferenceValues = {
   readonly [name: string]: { readonly text: string; readonly changedAt: ClusterTime };
 };
 
-/** The latest replacement of a service's instances for references that had changed by `startedAt`. */
+/**
+ * When the value of a reference changes, the instances that use the reference are replaced. This
+ * describes the latest such replacement, which covers the changes up to `startedAt`.
+ */
 export interface ReferenceUpdate {
   readonly startedAt: ClusterTime;
-  /** Until then, other users of the same services wait. */
+  /** Until the update is done, other services that refer to the same services must wait. */
   readonly isDone: boolean;
 }
 

@@ -28,8 +28,9 @@ export const attemptLimit = (
     : task.maxAttempts + task.lostAttempts;
 
 /**
- * The bit of `explicitMask` for a task that itself gives `maxAttempts: 1` and allows lost attempts.
- * Tasks and schedules from before cluster version 2 lack it, and so still run at most once.
+ * A bit of `explicitMask`. It is set if the task itself specifies `maxAttempts: 1` and also allows
+ * lost attempts. Tasks and schedules from before cluster version 2 lack this bit, so they still run
+ * at most once.
  */
 export const EXPLICIT_LOST_ATTEMPTS = 1 << 29;
 
@@ -40,7 +41,10 @@ export const mayRunAgain = ({ options }: Pick<Task, 'options'>): boolean =>
 /** Whether the task must not start again by itself once its code may have run. */
 export const isAtMostOnce = (task: Task): boolean => !mayRunAgain(task) && isJob(task.options);
 
-/** How many unfinished tasks of a backup run at most once. A restore cannot know what became of them. */
+/**
+ * Counts the unfinished tasks in a backup that may run at most once. A restore cannot know whether
+ * those tasks ran after the backup was made.
+ */
 export interface AtMostOnceCounts {
   pending: number;
   /** Includes the tasks that were only assigned. */
@@ -59,7 +63,10 @@ export const countLosses = ({ status }: Pick<Task, 'status'>): number =>
   status.lostAttempts -
   Math.max(status.history?.lostBefore ?? 0, status.prefetch === 'lost' ? 1 : 0);
 
-/** An attempt without startedAt may have begun: for a short one only the outcome is reported. */
+/**
+ * Whether the attempt has begun to run. That is possible even without `startedAt`, because a worker
+ * reports only the outcome of a short attempt.
+ */
 export const hasBegun = ({ startedAt, outcome }: Pick<Attempt, 'startedAt' | 'outcome'>): boolean =>
   outcome !== 'rejected' &&
   (startedAt !== null || (outcome !== null && outcome !== 'lost' && outcome !== 'released'));
@@ -75,11 +82,14 @@ export const isFree = (outcome: AttemptOutcome | null): boolean =>
   outcome === 'suspended' ||
   outcome === 'rejected';
 
-/** Whether an attempt with this outcome went wrong. One that was postponed or suspended did not. */
+/** Whether an attempt with this outcome went wrong. Postponing or suspending is no failure. */
 export const isFailure = (outcome: string | null): boolean =>
   outcome === 'failed' || outcome === 'timedOut' || outcome === 'lost' || outcome === 'rejected';
 
-/** How an attempt or the try of a step has ended. Only its first failure is news about a task or step. */
+/**
+ * How an attempt, or one try of a step, has ended. The first failure of a task or step has its own
+ * value, because repeated failures say nothing new about that task or step.
+ */
 export type TryOutcome = 'succeeded' | 'failedFirst' | 'failedAgain';
 
 /** Whether the task is pending because its last attempt has failed. A manual retry starts afresh. */
@@ -101,7 +111,10 @@ interface WithRuns<Run> {
   readonly retriedAt: number;
 }
 
-/** The number of the attempt that the task is in. Between its runs, `attempt` is one less. */
+/**
+ * The attempt number to show to users. Between two runs of the same attempt, for example while the
+ * task is suspended, the task's own `attempt` field is one less than this number.
+ */
 export function getShownAttempt(task: WithRuns<AttemptRun> & { readonly attempt: number }): number {
   const last = task.attempts.at(-1);
   const isOpen = last !== undefined && last.assignedAt >= task.retriedAt && isFree(last.outcome);
@@ -111,10 +124,12 @@ export function getShownAttempt(task: WithRuns<AttemptRun> & { readonly attempt:
 /** The runs of each attempt, oldest first. */
 export function groupRuns<Run extends AttemptRun>({ attempts, retriedAt }: WithRuns<Run>): Run[][] {
   const groups: Run[][] = [];
+
   const continues = (before: Run, run: Run): boolean =>
     isFree(before.outcome) &&
     before.attempt === run.attempt &&
     !(before.assignedAt < retriedAt && retriedAt <= run.assignedAt);
+
   for (const run of attempts) {
     const group = groups.at(-1);
     if (group !== undefined && continues(group.at(-1) as Run, run)) group.push(run);
@@ -125,7 +140,10 @@ export function groupRuns<Run extends AttemptRun>({ attempts, retriedAt }: WithR
 
 export const MAX_POSTPONE_MS = 365 * 86_400_000;
 
-/** A wait of `delay` milliseconds: for the task's whole queue or group, or else for the task. */
+/**
+ * A wait of `delay` milliseconds. With `queue` or `group`, the task's whole queue or group waits.
+ * Otherwise only the task waits.
+ */
 export interface Postponement {
   readonly delay: number;
   readonly queue: boolean;
@@ -134,13 +152,14 @@ export interface Postponement {
 
 /** What a worker can add to an outcome, about the next attempt. */
 export interface RetryHints {
-  /** With `failed` or `released`: none of its code ran, and another node may accept it. */
+  /** With `failed` or `released`: the task's code never ran, and another node may accept it. */
   readonly rejected?: boolean;
   /** With `released`, or with `failed` in place of the backoff. */
   readonly postpone?: Postponement;
   /**
-   * For an exclusive attempt that has not succeeded. expired: it was stopped because its lease
-   * could not be renewed, and counts as lost. held: its code may run until its lease ends.
+   * Only for an exclusive attempt that has not succeeded. `expired` means that the attempt was
+   * stopped because its lease could not be renewed, and counts as lost. `held` means that its code
+   * may keep running until the lease ends.
    */
   readonly lease?: 'expired' | 'held';
 }

@@ -148,8 +148,9 @@ export const isSamePlace = (
 ): boolean => a.to === b?.to && a.endpoint === b.endpoint;
 
 /**
- * The age from which the last backup of a source counts as overdue. That is three intervals, but a
- * daily backup is overdue when it is an hour late, and no backup before it is 30 seconds late.
+ * The age at which the last backup of a source counts as overdue. The next backup may be late by
+ * two intervals, but by at least 30 seconds and at most one hour. For example, a daily backup is
+ * overdue after 25 hours.
  */
 export const getOverdueMs = (everyMs: number): number =>
   everyMs + Math.max(30_000, Math.min(2 * everyMs, 3_600_000));

@@ -61,15 +61,19 @@ export interface Problem {
   readonly earlierMs: number;
   /** Since when the alert has had the level `bad` without a break, or null. */
   readonly badSince: ClusterTime | null;
-  /** Since when the alert has been only a warning, or null if the latest alert was `bad` or may have hidden an outage. */
+  /**
+   * Since when the alert has been only a warning. Null if the latest alert was `bad`, or may have
+   * hidden an outage.
+   */
   readonly warnSince: ClusterTime | null;
   /** Since when there has been no alert, or null while there is an alert. */
   readonly quietSince: ClusterTime | null;
   /** A `pending` problem has not lasted long enough to be announced. */
   readonly phase: 'pending' | 'open' | 'ended';
   /**
-   * The first code, the highest level and the latest time with which the receiver was told, or null.
-   * The level returns to `warn` when the problem has been only a warning for five minutes.
+   * What the receiver has been told: the first code, the highest level, and the time of the latest
+   * announcement. Null if nothing was announced. The level returns to `warn` when the problem has
+   * been only a warning for five minutes.
    */
   readonly announced: {
     readonly code: AlertCode;

@@ -27,7 +27,10 @@ export interface ManagersUse {
   readonly paths: readonly string[];
 }
 
-/** The value of the variable. The order is fixed, or each apply could be a change. */
+/**
+ * The value of the variable. The addresses are sorted, because a different order would make an
+ * unchanged file look like a change.
+ */
 export const formatManagers = (managers: readonly { readonly api: string }[]): string =>
   [...new Set(managers.map(({ api }) => api))].sort().join(',');
 
@@ -46,6 +49,7 @@ export function mapAllTexts<Value>(
   if (typeof value !== 'object' || value === null) return value;
   if (Array.isArray(value))
     return value.map((each, index) => mapAllTexts(each, convert, [...path, index])) as Value;
+
   return Object.fromEntries(
     Object.entries(value).map(([key, each]) => [key, mapAllTexts(each, convert, [...path, key])]),
   ) as Value;
@@ -68,6 +72,7 @@ export function bindManagers<Template extends object>(
     if (text.match(VARIABLE_OR_ESCAPE)?.includes(MANAGERS_VARIABLE)) paths.push(path.join('/'));
     return fillManagers(text, addresses);
   });
+
   return { template, ...(paths.length > 0 && { managers: { addresses, paths: paths.sort() } }) };
 }
 

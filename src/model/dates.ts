@@ -9,16 +9,19 @@ import type { ClusterTime, WallTime } from './time.js';
 /** The cluster's time from one start of the whole cluster to the next. */
 export interface ClockSegment {
   readonly startAt: ClusterTime;
-  /** How long all managers were off before it. The cluster's time includes that. */
+  /** How long all managers were off before this segment. The cluster's time includes this gap. */
   readonly downtimeMs: number;
   readonly aheadMs: number;
   /** The sum of all changes of `aheadMs`, apart from those that 0.3.0 has made. Absent means 0. */
   readonly correctedMs?: number;
-  /** The passes over the unfinished tasks that corrections still need. Only in the last segment. */
+  /**
+   * Correcting the date requires a pass over the unfinished tasks. These are the passes that are
+   * not complete yet. Only the last segment has this field.
+   */
   readonly sweeps?: readonly Sweep[];
 }
 
-/** The range of packs that is left, by queuedSeq. */
+/** The packs that a pass has yet to visit, as a range of `queuedSeq`. */
 export interface Sweep {
   readonly fromSeq: number;
   readonly toSeq: number;
@@ -37,7 +40,7 @@ export const getCorrectedMs = (segments: readonly ClockSegment[]): number =>
 export const toOptionTime = (segments: readonly ClockSegment[], dateMs: WallTime): ClusterTime =>
   (dateMs as number) - lastClockSegment(segments).aheadMs;
 
-/** The reverse, for a value that was stored with this `correctedMs`. */
+/** The reverse of `toOptionTime`, for a value that was stored with this `correctedMs`. */
 export const toOptionDate = (
   segments: readonly ClockSegment[],
   timeMs: ClusterTime,

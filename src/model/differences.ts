@@ -7,7 +7,7 @@ interface Difference {
   readonly after: unknown;
 }
 
-/** As in YAML, a word needs no quotes unless it reads as another type. */
+/** As in YAML, a word is shown without quotes unless it looks like a number, boolean or null. */
 export function formatValue(value: unknown): string {
   if (value === null) return '(none)';
   const isWord =

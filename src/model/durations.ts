@@ -10,9 +10,11 @@ const UNIT_MS: Readonly<Record<string, number>> = {
 export function parseDurationMs(text: string): number {
   if (text === '0') return 0;
   if (!/^(\d+(\.\d+)?(ms|s|m|h|d))+$/.test(text)) return Number.NaN;
+
   let total = 0;
   for (const [, amount, , unit] of text.matchAll(/(\d+(\.\d+)?)(ms|s|m|h|d)/g))
     total += Number(amount) * (UNIT_MS[unit as string] as number);
+
   const whole = Math.round(total);
   return Number.isSafeInteger(whole) ? whole : Number.NaN;
 }
@@ -21,7 +23,7 @@ export function parseDurationMs(text: string): number {
 export const toMilliseconds = (duration: number | string): number =>
   typeof duration === 'number' ? Math.max(0, Math.ceil(duration)) : parseDurationMs(duration);
 
-/** 0.24 s, 14 s, 3 min, 5 h, 12 d */
+/** Rounds a duration for display, as in `0.24 s`, `14 s`, `3 min`, `5 h` or `12 d`. */
 export function formatDuration(ms: number): string {
   if (!Number.isFinite(ms)) return '-';
   const seconds = Math.max(0, ms) / 1000;
@@ -33,7 +35,7 @@ export function formatDuration(ms: number): string {
   return `${Math.round(seconds / 86_400)} d`;
 }
 
-/** A duration as it can be typed, without rounding. */
+/** Formats a duration without rounding, in the notation that users type, such as `90s`. */
 export function formatExactDuration(ms: number): string {
   if (ms === 0) return '0';
   const unit = ['d', 'h', 'm', 's'].find((each) => ms % parseDurationMs(`1${each}`) === 0) ?? 'ms';

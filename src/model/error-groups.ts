@@ -55,7 +55,7 @@ interface Total {
   readonly nodes: Map<string, number>;
 }
 
-/** Sums up the parts of groups, which must be added newest first. */
+/** Merges partial error groups that have the same fingerprint. Add the newest parts first. */
 export class ErrorGroupTotals {
   /** The number of failures in all groups. */
   count = 0;
@@ -73,14 +73,17 @@ export class ErrorGroupTotals {
       nodes: new Map(),
     };
     this.#totals.set(part.fingerprint, total);
+
     const { group } = total;
     this.count += part.count;
     group.count += part.count;
     group.firstSeenAt = Math.min(group.firstSeenAt, part.firstSeenAt);
     group.lastSeenAt = Math.max(group.lastSeenAt, part.lastSeenAt);
+
     const room = this.#maxIds - group.ids.length;
     group.ids.push(...part.ids.slice(0, room));
     group.failedAt.push(...part.failedAt.slice(0, room));
+
     addCounts(total.queues, queues);
     addCounts(total.nodes, nodes);
   }

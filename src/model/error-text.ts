@@ -1,10 +1,10 @@
 /** Writes the error of an attempt as text for people. Nothing reads these texts back. */
 import type { AttemptResult, SerializedError, StackFrame } from './model.js';
 
-/** An error as a result has it: as text, and as fields if its worker has reported them. */
+/** The error of a result: a text, plus structured errors if the worker has reported any. */
 export type ErrorReport = Pick<AttemptResult, 'error' | 'errors'>;
 
-/** An error of a chain, or of an AggregateError in it. */
+/** One error in a chain of causes, or one member of an AggregateError in that chain. */
 export interface RelatedError {
   readonly relation: 'thrown' | 'cause' | 'member';
   /** Such as `TypeError: fetch failed`. May have several lines. */
@@ -12,12 +12,16 @@ export interface RelatedError {
   readonly frames: readonly StackFrame[];
 }
 
-/** The thrown error, then its members and causes. Without a stack, the text says everything. */
+/**
+ * Lists the thrown error, followed by its members and causes. If none of these errors has a stack,
+ * the result's `error` text already says everything, so only that text is returned.
+ */
 export function listErrors({ error, errors }: ErrorReport): [RelatedError, ...RelatedError[]] {
   const relate = (relation: RelatedError['relation'], each: SerializedError): RelatedError[] => [
     { relation, title: formatTitle(each), frames: each.frames ?? [] },
     ...(each.members ?? []).flatMap((member) => relate('member', member)),
   ];
+
   const related = errors.flatMap((each, index) => relate(index === 0 ? 'thrown' : 'cause', each));
   return related.some(({ frames }) => frames.length > 0)
     ? (related as [RelatedError])
@@ -51,14 +55,20 @@ export function formatTitle({ name, message, status }: SerializedError): string 
 /** The words that `formatErrorChain` writes between the fields of an error. */
 const ADDED_WORDS = `at status ${Object.values(PREFIXES).join('')}`;
 
-/** The words of a search text that a stored task must contain, also if it is part of a stack. */
+/**
+ * Returns the words of a search text that must appear in the record of a matching task. A user may
+ * search for part of a printed stack, so the words that only printing adds are left out.
+ */
 export const listStoredWords = (text: string): string[] =>
   text.split(/[\s:()]+/).filter((word) => !ADDED_WORDS.includes(word));
 
-/** A message can quote the stack of another error. */
+/** Removes the stack lines from a message that quotes the stack of another error. */
 export const omitStacks = (message: string): string => message.replace(/\r?\n {4}at .*/g, '');
 
-/** In a message, it precedes the output of a process, such as a traceback, whose lines must stay apart. */
+/**
+ * In an error message, this heading precedes the output of a process, such as a traceback. The line
+ * breaks of that output must be preserved.
+ */
 export const OUTPUT_HEADING = '. Its output:\n';
 
 const MAX_SUMMARY_CHARS = 500;

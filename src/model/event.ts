@@ -5,13 +5,13 @@ import type { ClusterTime } from './time.js';
 /** Who did what to which entity. Never holds inputs, outputs or values of `env`. */
 export interface Event {
   readonly revision: Revision;
-  /** Its index among the events of its revision, from 0. */
+  /** The event's index among the events of the same revision, starting at 0. */
   readonly index: number;
   /** The cluster's time. */
   readonly at: ClusterTime;
   /** A token name, `worker NODE`, `manager NAME` or `anybody`; null if the managers decided it. */
   readonly actor: string | null;
-  /** The type of the command that caused it, or `deadline`. */
+  /** The type of the command that caused the event, or another cause such as `deadline`. */
   readonly action: string;
   /** task (a job), workflow, instance, node, token, manager, ... */
   readonly kind: string;
@@ -20,16 +20,22 @@ export interface Event {
   readonly node: string | null;
   /** The handler that the task runs; null for a program, and for other entities. */
   readonly handler: string | null;
-  /** The queue itself, or that of the task or schedule; null for other entities. */
+  /** The queue that the event is about, or the queue of its task or schedule. Otherwise null. */
   readonly queue: string | null;
-  /** The other queues of a workflow that has several. A limited reader needs all of them. */
+  /**
+   * The other queues of a workflow that uses several queues. A reader that is limited to queues
+   * needs access to all of them to see the event.
+   */
   readonly otherQueues?: readonly string[];
-  /** null while the entity does not exist. Both null if it is stateless or nothing changed. */
+  /**
+   * The entity's state before and after the event, or null where the entity does not exist. Both
+   * fields are null if the entity has no state, or if nothing changed.
+   */
   readonly before: string | null;
   readonly after: string | null;
 }
 
-/** A position in the event log: that of an event, or between two. */
+/** A position in the event log, either at an event or between two events. */
 export interface EventPosition {
   readonly revision: number;
   readonly index: number;

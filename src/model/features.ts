@@ -1,12 +1,13 @@
 /**
- * A worker ignores the fields of an assignment that its release does not know. So it declares its
- * *features* when it registers, and a task is placed only where all that it needs are declared.
+ * A worker ignores the fields of an assignment that its release does not know. So each worker
+ * declares its *features* when it registers, and a task is placed only on a node whose worker has
+ * declared every feature that the task needs.
  */
 import type { ProgramOptions, ServiceRunMarks, WorkflowRun } from './model.js';
 import { ENGINE_OPTION_NAMES, type EngineOptions, listGrants } from './options/engine.js';
 import { isSecretId } from './secret.js';
 
-/** The features of this build. `subject` is how `explain` names one. */
+/** The features of this build. `subject` is the wording that `explain` uses for the feature. */
 export const FEATURES = {
   applicationSecrets: { release: '0.6.0', subject: 'the secrets of an application' },
   checkedRestores: {
@@ -21,7 +22,7 @@ export const FEATURES = {
 } as const;
 export type Feature = keyof typeof FEATURES;
 
-/** The part of a task's `run` that matters for placement. Every stored run is one. */
+/** The part of a task's `run` that matters for placement. Every stored run fits this type. */
 export type RunKind =
   | WorkflowRun
   | ({ readonly type: 'exec' } & Partial<Pick<ProgramOptions, 'stopScope'>> & ServiceRunMarks)
@@ -37,7 +38,7 @@ export function findGrants(run: RunKind): readonly string[] | null {
   return ENGINE_OPTION_NAMES.some((name) => name in run) ? listGrants(run) : null;
 }
 
-/** PERF: shared, because each placement asks. */
+/** PERF: `listFeatures` runs for each placement, so all calls share one empty list. */
 const NO_FEATURES: readonly Feature[] = [];
 
 export function listFeatures({
@@ -48,6 +49,7 @@ export function listFeatures({
   readonly options: { readonly secrets: readonly string[]; readonly kind?: string };
 }): readonly Feature[] {
   if (kind === 'backup') return ['volumeBackups'];
+
   let features = NO_FEATURES;
   if (run.type === 'exec' && run.stopScope === 'main') features = [...features, 'stopScope'];
   if (findGrants(run) !== null) features = [...features, 'engineOptions'];

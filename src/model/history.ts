@@ -8,11 +8,14 @@ import type { ClusterTime } from './time.js';
 export const MAX_STEPS = 10_000;
 /** A step or wait takes several entries, and each failed try takes two more. */
 export const MAX_ENTRIES = 100_000;
-/** The values and errors of one task together, after and before compression. */
+/** Limits for the total size of a task's values and errors, after and before compression. */
 export const MAX_HISTORY_BYTES = 16 << 20;
 export const MAX_EXPANDED_BYTES = 64 << 20;
 export const HISTORY_LIMITS = `a task stores at most ${MAX_ENTRIES} history entries and ${MAX_STEPS} checkpoints, with ${MAX_HISTORY_BYTES} bytes of values together (${MAX_EXPANDED_BYTES} before compression)`;
-/** The signals of one task that no wait has taken. They do not count towards its history. */
+/**
+ * Limits for the signals that a task has received, but that no wait has consumed yet. These signals
+ * do not count towards the limits of the task's history.
+ */
 export const MAX_UNUSED_SIGNALS = 1000;
 export const MAX_UNUSED_SIGNAL_BYTES = 16 << 20;
 export const MAX_CHECKPOINT_NAME_CHARS = 128;
@@ -20,23 +23,31 @@ export const MAX_ENTRY_ERROR_CHARS = 1000;
 export const MAX_WRITE_ENTRIES = 1000;
 /** The most children in one call. */
 export const MAX_CHILDREN = 10_000;
-/** The `details` of a child's error. They are in memory while the child is. */
+/** Limits the `details` of a child's error, which stay in memory for as long as the child does. */
 export const MAX_ERROR_DETAILS_CHARS = 4096;
 export const MAX_WAIT_MS = 36_500 * 86_400_000;
-/** A step keeps its slot for backoffs up to this sum, and for a limit or hold that ends this soon. */
+/**
+ * While a step waits to be retried, its task keeps the worker slot as long as the step's backoffs
+ * add up to at most this time. The task also keeps the slot while it waits for a limit or a hold
+ * that will end within this time.
+ */
 export const MAX_WAIT_IN_SLOT_MS = 60_000;
-/** The payload of the managers' note that a limit or hold lasts longer, for the backoff at `ref`. */
+/**
+ * The payload of a note that the managers append when a limit or a hold will delay a step's retry
+ * for longer than `MAX_WAIT_IN_SLOT_MS`. The note's `ref` points to the step's backoff.
+ */
 export const HELD_NOTE = '{"type":"held"}';
 /** The end of a wait without a time limit. */
 export const FOREVER: ClusterTime = Number.MAX_SAFE_INTEGER;
 
 /**
- * What an attempt appends.
- * - begin: a step's body is about to run. Not written if only steps have succeeded since the last.
- * - step, failure: the value or the final error of a step.
- * - backoff: a try of a step has failed, and the step waits for the next.
- * - sleep, wait, children: the beginning of a wait for a time, a signal or children.
- * - note: something else that the handler has seen. Managers only store it.
+ * The kinds of entries that an attempt appends.
+ * - begin: A step's body is about to run. This entry is left out if nothing has happened since the
+ *   last `begin`, except that steps have succeeded.
+ * - step, failure: The value or the final error of a step.
+ * - backoff: A try of a step has failed, and the step waits for its next try.
+ * - sleep, wait, children: The beginning of a wait for a time, a signal or children.
+ * - note: Something else that the handler has seen. Managers only store the note.
  */
 export const APPENDED_KINDS = [
   'begin',
@@ -62,7 +73,7 @@ export interface HistoryEntry {
   readonly kind: EntryKind;
   /** The name of the step, wait or signal. It may be empty in an entry that managers append. */
   readonly name: string;
-  /** The handler had seen no entry with this index or a higher one when it made the call. */
+  /** When the handler made this call, it had seen only entries below this index. */
   readonly seen?: number;
   /** A step's value or error, a note, or in an `end` the signal's value. Opaque to managers. */
   readonly payload?: SerializedValue;
@@ -73,13 +84,14 @@ export interface HistoryEntry {
   /** For a step, failure or backoff: how long the body ran in this try. Absent means 0. */
   readonly elapsedMs?: number;
   /**
-   * For a backoff: the sum of its step's backoffs so far in milliseconds, without postponements. If it
-   * is set, the backoff of a running task ends only when its rate limits and holds allow a start.
+   * For a backoff: the sum of the step's backoffs so far in milliseconds, without postponements. If
+   * this field is set, the backoff of a running task ends only when the task's rate limits and
+   * holds allow a start.
    */
   readonly totalDelay?: number;
   /** For children: a hash of their handlers and inputs. For a step: set if a note completes its value. */
   readonly fingerprint?: string;
-  /** For a backoff, sleep, wait or children: a cancel does not end it. */
+  /** For a backoff, sleep, wait or children: cancelling the task does not end this wait. */
   readonly nonCancellable?: boolean;
   /** For a step: its body returned after a cancel had aborted a signal that the body was using. */
   readonly wasAborted?: boolean;
@@ -107,17 +119,20 @@ export interface EntryWrite<Children> extends Omit<HistoryEntry, 'ref' | 'code'>
   readonly children?: Children;
 }
 
-/** A value of `setCheckpoint`. It is not an entry: it replaces the value with the same name. */
+/** A value of `setCheckpoint`. Unlike an entry, it replaces the earlier value of the same name. */
 export interface CheckpointValue {
   readonly name: string;
   readonly payload: SerializedValue;
-  /** Its place in the history, so that a replay does not write an older value over it. */
+  /** The value's place in the history, so that a replay cannot replace it with an older value. */
   readonly seen: number;
 }
 
-/** Stored as a whole or not at all. An attempt sends the next only after this one is stored. */
+/**
+ * A write is stored completely or not at all. An attempt sends its next write only after the
+ * previous write has been stored.
+ */
 export interface HistoryWrite<Children> {
-  /** Counts the writes of an attempt, from 1. A repeat changes nothing. */
+  /** Numbers the writes of an attempt, starting at 1. Sending a write again changes nothing. */
   readonly seq: number;
   readonly entries: readonly EntryWrite<Children>[];
   readonly values: readonly CheckpointValue[];
@@ -125,7 +140,7 @@ export interface HistoryWrite<Children> {
   readonly segments?: readonly Segment[];
 }
 
-/** How an attempt ends whose task continues later. */
+/** Ends an attempt by suspending its task, which will continue later. */
 export interface SuspendRequest {
   /** The task is due again when its history is longer than this. */
   readonly length: number;

@@ -7,7 +7,7 @@ export type NodeId = Name<'NodeId'>;
 export type ScheduleId = Name<'ScheduleId'>;
 /** An attempt's fencing token. Grows with every assignment in the cluster. 0 means none yet. */
 export type Epoch = Count<'Epoch'>;
-/** Grows with every node registration in the cluster. Reports under an older one are rejected. */
+/** Grows with every node registration in the cluster. Reports of an older session are rejected. */
 export type Session = Count<'Session'>;
 /** The log index of the last applied command. */
 export type Revision = Count<'Revision'>;
@@ -24,13 +24,16 @@ export const epoch = (value: number): Epoch => value as Epoch;
 export const session = (value: number): Session => value as Session;
 export const revision = (value: number): Revision => value as Revision;
 
-/** WORKER of `WORKER.START`, or null. Survives restarts, and differs between copies of a worker. */
+/**
+ * Returns the WORKER part of an incarnation `WORKER.START`, or null. This id stays the same when
+ * the worker restarts, and differs between copies of a worker.
+ */
 export function parseWorkerId(incarnation: string): string | null {
   const dot = incarnation.indexOf('.');
   return dot > 0 ? incarnation.slice(0, dot) : null;
 }
 
-/** BOOT of `WORKER.START.BOOT`, or null. It changes when the worker's machine reboots. */
+/** Returns the BOOT part of `WORKER.START.BOOT`, or null. It changes when the machine reboots. */
 export const parseBootId = (incarnation: string): string | null =>
   incarnation.split('.')[2] ?? null;
 
@@ -44,5 +47,5 @@ export const DEVICE_ID_PATTERN = '^[A-Za-z0-9._:/@-]{1,128}$';
 /** Valid as the name of a file and of an environment variable. */
 export const SECRET_NAME_PATTERN = '^[A-Za-z0-9_][A-Za-z0-9._-]{0,127}$';
 
-/** It is also the name of a directory. */
+/** A volume's name is also used as the name of a directory. */
 export const VOLUME_NAME_PATTERN = '^[A-Za-z0-9][A-Za-z0-9._-]{0,62}$';

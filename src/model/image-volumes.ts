@@ -23,18 +23,21 @@ const listTargets = ({ task }: InstanceTemplate): string[] =>
   );
 
 /**
- * Lists each VOLUME of the image that lies in no volume or mount. Only a node sees the image, so this
- * relies on the latest version with the same repository that has run.
+ * Lists the paths that the image declares with VOLUME, but that no volume, mount or tmpfs covers.
+ * Only a node can inspect an image. So this function uses the paths that were reported for the
+ * service's latest version that has run an image from the same repository.
  */
 export function listUnkeptPaths({ versions }: Service, template: InstanceTemplate): string[] {
   const { run } = template.task;
   if (run.type !== 'container') return [];
+
   const known = versions.findLast(
     ({ imageVolumes, template: { task: other } }) =>
       imageVolumes !== undefined &&
       other.run.type === 'container' &&
       withoutTag(other.run.image) === withoutTag(run.image),
   );
+
   const targets = listTargets(template).map(trimPath);
   const temporary = listTmpfsTargets(run);
   return (known?.imageVolumes ?? []).filter(

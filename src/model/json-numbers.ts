@@ -3,12 +3,15 @@
  * functions do all the work, unless a text has a number that a double would change.
  */
 
-/** How often a RawNumber has been serialized. Tells `stringifyJson` that a value has one. */
+/**
+ * Counts how often any RawNumber has been serialized. If the count rises during JSON.stringify,
+ * `stringifyJson` knows that the value contains a RawNumber.
+ */
 let rawTextsWritten = 0;
 /** Set while `stringifyJson` runs, so that `RawNumber.toJSON` can skip parsing its text. */
 let isWritingRawTexts = false;
 
-/** A number that a double would change, such as 9007199254740993, as it was written. */
+/** The original text of a number that a double cannot hold exactly, such as 9007199254740993. */
 export class RawNumber {
   readonly text: string;
 
@@ -40,8 +43,9 @@ const WHITESPACE = ' \n\r\t';
 const MAX_DEPTH = 256;
 
 /**
- * Up to 15 digits always survive, unless the exponent is extreme. This never misses a longer number,
- * but it can mistake a part of a string for one, as in "[1234567890123456]".
+ * Whether the text may contain a number that a double would change. A double preserves up to 15
+ * digits, unless the exponent is extreme. This check never misses a longer number, but it can
+ * mistake a part of a string for a number, as in "[1234567890123456]".
  */
 const hasLongNumber = (text: string): boolean =>
   matchesValue(MANY_DIGITS, text) || matchesValue(LONG_EXPONENT, text);
@@ -58,6 +62,7 @@ function matchesValue(pattern: RegExp, text: string): boolean {
     const before = text[skip(text, start, -1, WHITESPACE)] ?? '[';
     const after = text[skip(text, end, 1, WHITESPACE)] ?? ']';
     if ('[,:'.includes(before) && ',]}'.includes(after)) return true;
+
     pattern.lastIndex = end;
   }
   return false;
@@ -70,7 +75,10 @@ function skip(text: string, index: number, step: 1 | -1, characters: string): nu
   return at;
 }
 
-/** May throw to reject the text of a number. It gets at least those that a double cannot hold. */
+/**
+ * May throw to reject the text of a number. The check is called for every number that a double
+ * cannot hold, and possibly for other numbers too.
+ */
 type NumberCheck = (text: string) => void;
 
 /** Like JSON.parse, for an input or a result. */
@@ -80,7 +88,10 @@ export const parsePayload = (
   check?: NumberCheck,
 ): unknown => parse(text, parseNumber, true, check);
 
-/** Like JSON.parse, for plain JSON at the edge. Exact within `input`, `inputs` and `value`. */
+/**
+ * Like JSON.parse, for a whole document that holds its payloads as plain JSON. Numbers stay exact
+ * only within the fields `input`, `inputs` and `value`.
+ */
 export const parseDocument = (text: string): unknown => parse(text, toRawNumber, false);
 
 function parse(
@@ -91,15 +102,20 @@ function parse(
 ): unknown {
   const rounded: unknown = JSON.parse(text);
   if (!hasLongNumber(text)) return rounded;
+
   const quoted = replaceNumbers(text, (number) => {
     check?.(number);
     return wouldChange(number) ? `"${number}"` : null;
   });
   if (quoted === text) return rounded;
+
+  // Parsing `quoted` gives a twin of `rounded`, in which each affected number is a string with the
+  // original digits. Walk through both values together, and take those digits from the twin.
   const merge = (value: unknown, twin: unknown, isExact: boolean, depth: number): unknown => {
     if (typeof value === 'number')
       return isExact && typeof twin === 'string' ? parseNumber(twin) : value;
     if (typeof value !== 'object' || value === null || depth > MAX_DEPTH) return value;
+
     const fields = value as Record<string, unknown>;
     for (const key of Array.isArray(value) ? value.keys() : Object.keys(value)) {
       // In a worker's call, `input` is a whole request rather than a task's input, so it is not
@@ -110,10 +126,14 @@ function parse(
     }
     return value;
   };
+
   return merge(rounded, JSON.parse(quoted), isPayload, 0);
 }
 
-/** False for numbers beyond the range of a double, which validation rejects. */
+/**
+ * Whether parsing the text as a double would change the number. Returns false for numbers beyond
+ * the range of a double, because validation rejects those.
+ */
 function wouldChange(text: string): boolean {
   if (!hasLongNumber(text)) return false;
   const number = Number(text);
@@ -131,6 +151,7 @@ function replaceNumbers(text: string, replace: (number: string) => string | null
   const outside = /"|-?\d[\d.eE+-]*/g;
   let result = '';
   let copied = 0;
+
   for (let match = outside.exec(text); match !== null; match = outside.exec(text)) {
     if (match[0] === '"') {
       let end = outside.lastIndex;
@@ -138,11 +159,13 @@ function replaceNumbers(text: string, replace: (number: string) => string | null
       outside.lastIndex = end + 1;
       continue;
     }
+
     const replacement = replace(match[0]);
     if (replacement === null) continue;
     result += text.slice(copied, match.index) + replacement;
     copied = outside.lastIndex;
   }
+
   return result + text.slice(copied);
 }
 
@@ -170,6 +193,9 @@ function stringifyExactly(value: unknown, indent: number | undefined): string {
   } catch {
     // Perhaps a bigint. Any other error is thrown again below.
   }
+
+  // JSON.stringify cannot write raw text. So let it write a placeholder for each exact number, and
+  // then replace the placeholders in the same order.
   const texts: string[] = [];
   function toPlaceholder(this: Record<string, unknown>, key: string, item: unknown): unknown {
     const original = this[key];
@@ -178,6 +204,7 @@ function stringifyExactly(value: unknown, indent: number | undefined): string {
     else return item;
     return PLACEHOLDER;
   }
+
   let index = 0;
   return replaceNumbers(JSON.stringify(value, toPlaceholder, indent), (number) =>
     Number(number) === PLACEHOLDER ? (texts[index++] ?? null) : null,

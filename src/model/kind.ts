@@ -1,27 +1,34 @@
 /**
- * What a task is. A job is work that somebody has submitted. A workflow, or an array, stands for its
- * members and runs nothing itself. An instance is one replica of a service. A rollout task prepares
- * a version of a service: it is a preflight, or its `beforeRollout`. A backup task backs up or
- * restores a volume. The worker does that itself, so the task's `run` only describes the work.
+ * The kinds of tasks:
  *
- * No other kind counts as a job (docs/decisions/workflows.md). Only jobs are in queues,
- * in counts of tasks and in the evidence about nodes, and a filter selects only jobs unless it names
- * a kind. The `queue` of the other kinds only decides which tokens may see, change and run them.
+ * - A job is work that somebody has submitted.
+ * - A workflow, or an array, stands for its members and runs nothing itself.
+ * - An instance is one replica of a service.
+ * - A rollout task prepares a version of a service. It is a preflight or a `beforeRollout` task.
+ * - A backup task backs up or restores a volume. The worker does that itself, so the task's `run`
+ *   only describes the work.
+ *
+ * No other kind counts as a job (docs/decisions/workflows.md). Only jobs count towards queues, the
+ * numbers of tasks and the failure rates of nodes, and a filter selects only jobs unless it names a
+ * kind. The `queue` of the other kinds only decides which tokens may see, change and run them.
  */
 export const TASK_KINDS = ['job', 'workflow', 'instance', 'rollout', 'backup'] as const;
 export type TaskKind = (typeof TASK_KINDS)[number];
 
 export const isJob = ({ kind }: { readonly kind: TaskKind }): boolean => kind === 'job';
 
-/** Whether it is the `beforeRollout` of a service. In a restored state it may be of the kind `job`. */
+/**
+ * Whether the task is the `beforeRollout` task of a service. In a restored state, such a task may
+ * have the kind `job`.
+ */
 export const isBeforeRollout = (options: Origin): boolean =>
   options.serviceId !== null && options.kind !== 'instance' && !isPreflight(options);
 
-/** Whether it tries out a version of a service on one node, without running it. */
+/** Whether the task checks that a version of a service could run on a node, without running it. */
 export const isPreflight = ({ kind, pinnedNodeId }: Origin): boolean =>
   kind === 'rollout' && pinnedNodeId !== null;
 
-/** For the id in a failure of a service. */
+/** Recognizes a preflight by its task id alone, such as the id in the failure of a rollout. */
 export const isPreflightId = (id: string | null): boolean => id?.split(':')[1] === 'preflight';
 
 interface Origin {
@@ -34,7 +41,7 @@ interface Origin {
 export const KIND_FILTERS = [...TASK_KINDS, 'all'] as const;
 export type KindFilter = (typeof KIND_FILTERS)[number];
 
-/** The kind that a filter selects. One that names a service selects its instances. */
+/** The kind that a filter selects. By default, a filter that names a service selects instances. */
 export const getSelectedKind = (filter: {
   readonly kind?: KindFilter | undefined;
   readonly serviceId?: string | undefined;

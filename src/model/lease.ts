@@ -1,11 +1,12 @@
-/*
- * The lease of an exclusive attempt (docs/decisions/attempts.md). The worker counts `leaseDuration` from
- * before it asks for a renewal, and the leader from after it has revoked the lease.
+/**
+ * The lease of an exclusive attempt (docs/decisions/attempts.md). The worker starts counting
+ * `leaseDuration` before it asks for a renewal. The leader starts counting only after it has
+ * revoked the lease, so the lease ends on the worker first.
  */
 
 export const MAX_LEASE_DURATION_MS = 600_000;
 
-/** How much faster than a worker's clock the leader's may run. */
+/** The leader's clock is assumed to run at most this many times as fast as a worker's clock. */
 const MAX_CLOCK_RATIO = 1.1;
 /** The time that a worker's machine has to kill an attempt after the end of its lease. */
 export const KILL_MARGIN_MS = 2000;

@@ -1,14 +1,15 @@
 /**
- * An image that no registry has served has no digest, and each node may have built its own. So a
- * version keeps to the first that each node has used. Workers send and receive `local:` and the
- * engine's id of the image in place of a digest.
+ * An image that did not come from a registry has no digest, and each node may have built a
+ * different image under the same name. So on each node, a version of a service is pinned to the
+ * first image that the version has used there. In place of a digest, workers send and receive
+ * `local:` followed by the engine's id of the image.
  */
 import type { NodeId } from './ids.js';
 import type { ServiceVersion } from './service.js';
 
 export const LOCAL_IMAGE_PREFIX = 'local:';
 export const IMAGE_PIN_PATTERN = '^(local:)?sha256:[0-9a-f]{64}$';
-/** This bounds the record of a service. The entry that was added first makes room. */
+/** Limits the size of a service's record. Beyond this limit, the oldest entry is dropped. */
 const MAX_LOCAL_IMAGES = 100;
 
 export const toDigest = (pin: string | null): string | null =>
@@ -17,7 +18,10 @@ export const toDigest = (pin: string | null): string | null =>
 export const findLocalImage = (version: ServiceVersion, nodeId: NodeId | null): string | null =>
   version.localImages?.find((each) => each.nodeId === nodeId)?.pin ?? null;
 
-/** Records the image that a node has reported. Returns `version` itself if it is pinned there. */
+/**
+ * Pins the version to the image that a node has reported. Returns `version` unchanged if the
+ * version already has a pinned image for that node.
+ */
 export function withImage(
   version: ServiceVersion,
   nodeId: NodeId,
@@ -26,6 +30,7 @@ export function withImage(
   if (pin === null || version.imageDigest !== null) return version;
   if (toDigest(pin) !== null) return { ...version, imageDigest: pin };
   if (findLocalImage(version, nodeId) !== null) return version;
+
   const localImages = [...(version.localImages ?? []), { nodeId, pin }].slice(-MAX_LOCAL_IMAGES);
   return { ...version, localImages };
 }

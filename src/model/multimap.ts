@@ -22,7 +22,7 @@ export function groupBy<Item, Key>(
   return groups;
 }
 
-/** Adds to the sum of a key, which is deleted when that becomes 0. */
+/** Adds `amount` to the sum of a key. The key is deleted when its sum becomes 0. */
 export function addToSum<Key>(sums: Map<Key, number>, key: Key, amount: number): void {
   if (amount === 0) return;
   const sum = (sums.get(key) ?? 0) + amount;

@@ -2,11 +2,11 @@
 export const NODE_SORT_KEYS = ['id', 'state', 'utilization', 'tasks', 'failures'] as const;
 export type NodeSortKey = (typeof NODE_SORT_KEYS)[number];
 
-/** A key sorts upwards, and with a minus before it downwards. */
+/** A key alone sorts in ascending order. With a leading minus, it sorts in descending order. */
 export type NodeOrder = NodeSortKey | `-${NodeSortKey}`;
 export const NODE_ORDERS = NODE_SORT_KEYS.flatMap((key): NodeOrder[] => [key, `-${key}`]);
 
-/** The states as users see them, from the best to the one that most needs a person. */
+/** The states of a node as users see them, in ascending order of how much attention they need. */
 export const NODE_CONDITIONS = ['ready', 'draining', 'lost', 'degraded'] as const;
 export type NodeCondition = (typeof NODE_CONDITIONS)[number];
 

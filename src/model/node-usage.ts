@@ -1,4 +1,4 @@
-/** The space of one file system. Blocks that are reserved for root count as neither. */
+/** The space of one file system. Blocks that are reserved for root are neither used nor free. */
 export interface DiskUsage {
   /** What can still be written. */
   readonly freeMiB: number;

@@ -23,6 +23,7 @@ export const MAX_TIME_MARKS = 8192;
 /** Returns the field for a result or a page, or null if there are no marks. */
 export function encodeTimes(marks: readonly TimeMark[]): { outputTimes: number[] } | null {
   if (marks.length === 0) return null;
+
   const outputTimes: number[] = [];
   let before: TimeMark = { offset: 0, time: 0 };
   for (const mark of thinMarks(marks)) {

@@ -10,7 +10,10 @@ export const PARAMETER_PATTERN = '^[A-Za-z][A-Za-z0-9_]{0,63}$';
 /** `${NAME}`, or its escape `$${NAME}`, as Compose writes them. */
 const REFERENCE = /\$?\$\{(\w+)\}/g;
 
-/** Replaces `${NAME}`. A name that `values` lacks stays as it is, because it may be a shell's. */
+/**
+ * Replaces each `${NAME}`. A name that is missing from `values` is left alone, because it may be a
+ * shell variable.
+ */
 export const fillText = (text: string, values: ParameterValues): string =>
   text.replace(REFERENCE, (reference, name: string) => {
     if (!Object.hasOwn(values, name)) return reference;
@@ -56,7 +59,7 @@ export const SERVICE_REFERENCE = /\$?\$\{((?:ports|services|files|volumes)\.[\w.
 /** Whether a path begins with `${volumes.NAME}`. A preflight has no volumes, so it cannot check such a path. */
 export const isInVolume = (path: string): boolean => path.startsWith(`\${volumes.`);
 
-/** Replaces the references of a service. One for which `resolve` has no value stays as it is. */
+/** Replaces the references in a service's text, except those for which `resolve` has no value. */
 export const fillReferences = (
   text: string,
   resolve: (name: string) => string | undefined,
@@ -65,7 +68,10 @@ export const fillReferences = (
     reference.startsWith('$$') ? reference.slice(1) : (resolve(name) ?? reference),
   );
 
-/** The values of the element with this index. The last name changes fastest. */
+/**
+ * The parameter values of the array element with this index. From one element to the next, the last
+ * parameter of the matrix changes fastest.
+ */
 export function getCombination(matrix: Matrix, index: number): ParameterValues {
   let stride = countCombinations(matrix);
   return Object.fromEntries(

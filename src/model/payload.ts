@@ -1,8 +1,8 @@
 /** Inputs and results travel serialized, and are opaque to `apply` (docs/decisions/state.md). */
 
-/** A longer JSON text is compressed, and gets a record of its own. */
+/** A JSON text that is longer than this is compressed, and stored in a separate record. */
 export const MAX_INLINE_CHARS = 2048;
-/** No payload expands to more bytes, whatever the limits of the managers. */
+/** The maximum size of a decompressed payload in bytes, whatever limits the managers have. */
 export const MAX_PAYLOAD_LENGTH = 16 << 20;
 
 /** What the sender declares about a payload. Managers trust none of it; readers check it. */
@@ -25,17 +25,20 @@ export interface EncodedPayload extends PayloadHeader {
 
 /** The field `payload` of a run or result: a short JSON text, or else an EncodedPayload. */
 export type SerializedValue = string | EncodedPayload;
-/** The same in the log or the state. A text stays in the record of its task. */
+/** A SerializedValue as the log or the state holds it. A short text stays in its task's record. */
 export type StoredValue = string | Payload;
 
 /** A payload in the log or the state. */
 export interface Payload extends PayloadHeader {
-  /** The number of its record, or 0 while it has its `data`. */
+  /** The number of the payload's record, or 0 while the payload still carries its `data`. */
   readonly id: number;
   /** The length and CRC-32 of the data, as the leader received it. A mismatch is disk damage. */
   readonly storedBytes: number;
   readonly checksum: number;
-  /** Only on its way into a record. In base64 within a schedule or workflow, which is JSON. */
+  /**
+   * Present only until the payload is written to its own record. Within a schedule or a workflow
+   * the data is in base64, because those are stored as JSON.
+   */
   readonly data?: Uint8Array | string;
 }
 
@@ -45,7 +48,10 @@ export type PayloadReader = (payload: Payload) => EncodedPayload;
 export const readValue = (stored: StoredValue, readPayload: PayloadReader): SerializedValue =>
   typeof stored === 'string' ? stored : readPayload(stored);
 
-/** `12 bytes`, or why it cannot be read, for a run or result whose payload is no JSON value. */
+/**
+ * Describes the payload of a run or result that cannot be shown as JSON. The text gives the size,
+ * as in `(12 bytes)`, or says why the payload cannot be read.
+ */
 export const describePayload = (holder: {
   readonly payload?: string | PayloadHeader;
   readonly payloadError?: string;

@@ -11,17 +11,23 @@ export type RequiredRole = Role | 'anybody' | 'known' | 'certificate';
 export interface Rights {
   /** null for a caller without a token. */
   readonly role: Role | null;
-  /** The queues of its token, if that is limited. */
+  /** The queues to which the caller's token is limited, if any. */
   readonly queues?: Scope;
 }
 
-/** The part of the rights that a command carries into the log, because it depends on the target. */
+/**
+ * The limits on a caller that a command carries into the log. Whether they forbid the command
+ * depends on its target, so `apply` must check them.
+ */
 export interface Restrictions {
   readonly handlersOnly?: true;
   readonly scope?: readonly string[];
 }
 
-/** Why a caller may not submit or change something: the role that it needs, or what lies outside its queues. */
+/**
+ * Why a caller may not submit or change something. Either the caller needs a higher role, or
+ * `subject` lies outside the caller's queues.
+ */
 export type Denial =
   | { readonly code: 'role'; readonly needs: 'submit' | 'execute' }
   | { readonly code: 'scope'; readonly subject: string };
@@ -38,6 +44,7 @@ export function allows(role: Role | null, requiredRole: RequiredRole): boolean {
   if (requiredRole === 'certificate') return role === 'worker' || role === 'manager';
   // Managers forward the calls of workers.
   if (requiredRole === 'worker') return role === 'manager';
+
   const rank = USER_ROLES.indexOf(requiredRole);
   return rank >= 0 && USER_ROLES.indexOf(role) >= rank;
 }
@@ -48,8 +55,9 @@ export const getRestrictions = ({ role, queues }: Rights): Restrictions => ({
 });
 
 /**
- * Programs and containers need the role execute, because they can do all that their worker can.
- * A task with a secret of an application needs it for that whole application.
+ * Programs and containers need the role `execute`, because they can do everything that their worker
+ * can do. If a task uses a secret of an application, the caller needs the role `execute` for that
+ * whole application.
  */
 export function checkRestrictions(
   { scope, handlersOnly }: Restrictions,
@@ -57,9 +65,11 @@ export function checkRestrictions(
 ): Denial | null {
   const subject = findOutOfScope(scope, task);
   if (subject !== null) return { code: 'scope', subject };
+
   const [owner] = listSecretIds(task.options).map(toSecretOwner);
   if (owner !== undefined && !inScope(scope, `${owner}.*`))
     return { code: 'scope', subject: `application ${owner}, whose secrets it uses` };
+
   return handlersOnly && (owner !== undefined || !runsOnlyHandlers(task))
     ? { code: 'role', needs: 'execute' }
     : null;

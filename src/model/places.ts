@@ -6,12 +6,12 @@ import type { NodeId } from './ids.js';
  */
 export type Amounts = { readonly [key: string]: number };
 
-/** The places of a service's replicas on one node. They outlast its instances. */
+/** The places that a service's replicas have on one node. A place outlasts any one instance. */
 export interface ReplicaPlaces {
   readonly nodeId: NodeId;
   /** How many replicas belong on the node. During an update that includes the surge. */
   readonly replicas: number;
-  /** What they need together. No job starts in it, even while no instance uses it. */
+  /** The room reserved for those replicas. Jobs cannot use it, even while no instance runs. */
   readonly room: Amounts;
   /** The part of `room` that other tasks have yet to free. Absent if there is none. */
   readonly awaited?: Amounts;
@@ -40,6 +40,6 @@ export const scaleAmounts = (amounts: Amounts, factor: number): Amounts =>
   combine((a) => a * factor)(amounts);
 export const hasAmounts = (amounts: Amounts): boolean => Object.keys(amounts).length > 0;
 
-/** What follows the prefix in each key that has it. */
+/** The names in the keys that begin with `prefix`, such as `db` for the key `volume db`. */
 export const listNames = (amounts: Amounts, prefix: string): string[] =>
   Object.keys(amounts).flatMap((key) => (key.startsWith(prefix) ? key.slice(prefix.length) : []));

@@ -1,6 +1,6 @@
 import type { Epoch } from './ids.js';
 
-/** A job that was stopped this often runs to its end. */
+/** Once a job has been preempted this many times, it is allowed to run to its end. */
 export const MAX_PREEMPTIONS = 3;
 
 /** The waiting work for which a job is stopped. */
@@ -18,7 +18,7 @@ export interface Preemption {
   readonly epoch: Epoch;
   /** How often the job was stopped since its submit or manual retry, including this time. */
   readonly count: number;
-  /** It was chosen because an earlier victim of the same work did not end. */
+  /** The job was chosen because another job, preempted earlier for the same work, did not stop. */
   readonly isSecondChoice: boolean;
 }
 

@@ -15,14 +15,15 @@ export const MAX_PREFETCH_WAIT_MS = 100;
 /** The error of an attempt that its worker has handed back. */
 export const HANDED_BACK = 'it was prefetched, and its worker handed it back before it started';
 
-/** How long the recent successes of a handler have occupied a slot of a worker. */
+/** How long the recent successful attempts of a handler have occupied a worker's slot. */
 export interface RunTime {
   readonly handler: string;
   readonly ms: number;
 }
 
 /**
- * waiting: the current attempt was prefetched, and its start has not been reported. lost: that
- * attempt was lost in this state, so the first of the task's `lostAttempts` does not count.
+ * - waiting: The current attempt was prefetched, and its start has not been reported.
+ * - lost: The prefetched attempt was lost while waiting, so the first of the task's `lostAttempts`
+ *   does not count.
  */
 export type PrefetchState = 'waiting' | 'lost';

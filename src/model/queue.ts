@@ -3,7 +3,7 @@ import type { TaskKind } from './kind.js';
 import { DEFAULTABLE_ROWS, QUEUE_PATCH } from './options/queue.js';
 import type { ClusterTime } from './time.js';
 
-/** The queue of programs and containers that name none. */
+/** The queue of programs and containers that do not specify a queue. */
 export const DEFAULT_QUEUE = 'default';
 /** The most queues that have settings or unfinished tasks. */
 export const MAX_QUEUES = 10_000;
@@ -14,7 +14,7 @@ export interface RunName {
   readonly name?: string;
 }
 
-/** The queue of a task that names none: its handler's name, else `default`. */
+/** The queue of a task that does not specify one: the handler's name, or otherwise `default`. */
 export const defaultQueue = (run: RunName): string => run.name ?? DEFAULT_QUEUE;
 
 /** The name of a task's queue. */
@@ -24,9 +24,10 @@ export const queueOf = (task: {
 }): string => task.options.queue || defaultQueue(task.run);
 
 /**
- * The queue in which a task waits for a node, and whose settings and counts apply to it. For a job
- * that is its queue. The other kinds have internal queues, which have no settings and are not shown.
- * Their names contain a space, so no caller can name one.
+ * The queue in which a task waits for a node, and whose settings and counts apply to the task. A
+ * job waits in its own queue. The other kinds of tasks wait in internal queues, which have no
+ * settings and are not shown. The name of an internal queue contains a space, so no caller can
+ * refer to it.
  */
 export const schedulingQueueOf = (
   spec: Parameters<typeof queueOf>[0] & { readonly options: { readonly kind: TaskKind } },
@@ -39,7 +40,10 @@ export const toSchedulingQueue = (kind: TaskKind, queue: string): string =>
 export const QUEUE_SETTINGS = QUEUE_PATCH.default;
 export type QueueSettings = typeof QUEUE_SETTINGS;
 
-/** With `burst` it is a TokenBucket. Without, no interval of `per` has more than `max` starts. */
+/**
+ * A limit with `burst` is a TokenBucket. Without `burst`, no interval of `per` milliseconds has
+ * more than `max` starts.
+ */
 export type RateLimit = NonNullable<QueueSettings['rateLimit']>;
 
 /** Any interval of t milliseconds has at most burst + t x max / per starts. */
@@ -56,7 +60,7 @@ export interface KeyedRateLimit extends TokenBucket {
 export type StartLimits = QueueSettings['perGroup'];
 export const NO_LIMITS: StartLimits = QUEUE_SETTINGS.perGroup;
 
-/** The limits of a group: its own, and `perGroup` for those that it lacks. */
+/** The limits of a group. Each limit comes from `groupLimits`, or otherwise from `perGroup`. */
 export function getGroupLimits(
   { perGroup, groupLimits }: QueueSettings,
   group: string,
@@ -74,7 +78,11 @@ export function getGroupLimits(
 export type QueueDefaults = QueueSettings['defaults'];
 export type DefaultableOption = keyof QueueDefaults;
 const versionOf = (name: DefaultableOption): number => DEFAULTABLE_ROWS[name].since ?? 1;
-/** Stored masks have a bit for each, in this order. So options of later versions come last. */
+/**
+ * The options for which a queue can have a default. Stored masks have one bit for each option, in
+ * this order. Options of later cluster versions come last, so that existing bits keep their
+ * meaning.
+ */
 export const DEFAULTABLE_OPTIONS: readonly DefaultableOption[] = (
   Object.keys(DEFAULTABLE_ROWS) as DefaultableOption[]
 ).sort((a, b) => versionOf(a) - versionOf(b));
@@ -100,18 +108,21 @@ export type QueuePatch = Patch<
 export interface RateBucket {
   readonly level: number;
   readonly at: ClusterTime;
-  /** Only for a quota (rate.ts): pairs of a time and the starts up to it, oldest first. */
+  /** Only for a quota: the sliding window (rate.ts), as pairs of time and count, oldest first. */
   readonly starts?: readonly number[];
-  /** `starts` covers a whole period, so `level` only spreads the starts over a minute. */
+  /**
+   * Set once `starts` covers a whole period. The window then enforces the quota, and `level` only
+   * spreads the starts over a minute.
+   */
   readonly isCounted?: true;
 }
 
 /** The stored part of a queue. Its counts follow from the tasks. */
 export interface QueueRecord {
   readonly name: string;
-  /** null if it has none of its own. */
+  /** null if the queue has no settings of its own. */
   readonly settings: QueueSettings | null;
-  /** If it had a quota before cluster version 2: when that version began to count the starts. */
+  /** If the queue had a quota before cluster version 2: since when its starts are counted. */
   readonly countedSince?: ClusterTime;
   readonly heldUntil: ClusterTime;
   readonly bucket: RateBucket | null;
@@ -122,7 +133,7 @@ export interface GroupRecord {
   readonly queue: string;
   readonly name: string;
   readonly bucket: RateBucket | null;
-  /** Missing if it has not been postponed. */
+  /** Missing if the group has not been postponed. */
   readonly heldUntil?: ClusterTime;
 }
 

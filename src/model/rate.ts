@@ -26,24 +26,36 @@ import type { RateBucket, RateLimit, StartLimits, TokenBucket } from './queue.js
 import type { ClusterTime } from './time.js';
 
 const QUOTA_SPREAD_MS = 60_000;
-/** The counters of a period. A start may count for as long as one of them covers, beyond `per`. */
+/**
+ * The number of counters into which a period is divided. A start may therefore count against the
+ * limit for up to a sixtieth of the period longer than `per`.
+ */
 const WINDOW_COUNTERS = 60;
 
 export const isQuota = (limit: RateLimit | null): boolean =>
   limit !== null && limit.burst === null && limit.per > QUOTA_SPREAD_MS;
 
-/** The limit that paces the starts. Until a quota is counted, that is the quota itself. */
+/**
+ * The limit that paces the starts. A quota is paced over a minute once its window covers a whole
+ * period (`isCounted`). Until then, the quota is paced over its own period.
+ */
 export const paceOf = (limit: RateLimit, isCounted = false): RateLimit =>
   isCounted && isQuota(limit) ? { ...limit, per: QUOTA_SPREAD_MS } : limit;
 
-/** A limit without `burst` catches up on this much delay of the leader, or a tenth of its period. */
+/**
+ * If the leader is late, a limit without `burst` may make up for the starts of this much time, but
+ * for no more than a tenth of the limit's period.
+ */
 const CATCH_UP_MS = 50;
 
 /** The most starts at once. */
 export const burstOf = ({ max, per, burst }: RateLimit): number =>
   burst ?? Math.ceil((max * Math.min(CATCH_UP_MS, per / 10)) / per);
 
-/** The starts that a bucket regains in a period. A burst that nobody asked for is part of `max`. */
+/**
+ * The number of starts that a bucket regains in each period. A limit without `burst` still has a
+ * small burst for catching up, which is deducted here so that no period exceeds `max`.
+ */
 const refillOf = (limit: RateLimit): number =>
   limit.burst === null ? limit.max - burstOf(limit) + 1 : limit.max;
 
@@ -59,7 +71,7 @@ const levelAt = (bucket: RateBucket | null, limit: RateLimit, nowMs: ClusterTime
     ? 0
     : Math.max(0, bucket.level - Math.max(0, nowMs - bucket.at) * refillOf(limit));
 
-/** The counters that still count. */
+/** The sliding window at `nowMs`, without the counters that have expired. */
 function windowAt(bucket: RateBucket | null, { per }: RateLimit, nowMs: ClusterTime): number[] {
   const starts = bucket?.starts ?? [];
   let first = 0;
@@ -70,7 +82,11 @@ function windowAt(bucket: RateBucket | null, { per }: RateLimit, nowMs: ClusterT
 const sumWindow = (window: readonly number[]): number =>
   window.reduce((sum, value, index) => (index % 2 === 0 ? sum : sum + value), 0);
 
-/** A counter has the time of its last start. A small quota has one for each start, and is exact. */
+/**
+ * Adds `count` starts to the window. Starts in the same sixtieth of a period share a counter, which
+ * has the time of the last of those starts. A quota of at most `WINDOW_COUNTERS` starts never
+ * merges counters, and so is exact.
+ */
 function addStarts(
   window: number[],
   { max, per }: RateLimit,
@@ -84,7 +100,7 @@ function addStarts(
     : window.concat(at, count);
 }
 
-/** The time from which the window has room for a start, or 0 if it has since the last one. */
+/** When the window has room for another start, or 0 if the last start did not fill the window. */
 function windowOpensAt({ starts }: RateBucket, { max, per }: RateLimit): ClusterTime {
   if (starts === undefined) return 0;
   for (let index = starts.length - 2, sum = 0; index >= 0; index -= 2) {
@@ -94,7 +110,10 @@ function windowOpensAt({ starts }: RateBucket, { max, per }: RateLimit): Cluster
   return 0;
 }
 
-/** Until when a quota is spent, or null. Starts that are only being paced do not count as that. */
+/**
+ * If a quota is used up, returns when it will allow the next start. Otherwise returns null, even if
+ * starts are currently being delayed by pacing.
+ */
 export function quotaSpentUntil(
   bucket: RateBucket | null,
   limit: RateLimit | null,
@@ -108,8 +127,9 @@ export const SPENT_QUOTA_ADVICE =
   'A spent quota holds back every priority. With burst: 1 in the rate limit, starts are spread over the whole period, and priorities keep working.';
 
 /**
- * `countedSince` is the time since which the starts under a quota are counted, or null if they are
- * not. For one period after it, earlier starts are unknown, so the pace alone must keep the limit.
+ * Returns the bucket after one more start. `countedSince` is the time since which the starts under
+ * a quota have been counted, or null if they are not counted. For one period after that time, the
+ * window lacks the earlier starts, so pacing alone must enforce the limit.
  */
 export function chargeStart(
   bucket: RateBucket | null,
@@ -119,21 +139,26 @@ export function chargeStart(
 ): RateBucket {
   if (countedSince === null || !isQuota(limit))
     return { level: levelAt(bucket, limit, nowMs) + limit.per, at: nowMs };
+
   const starts = addStarts(windowAt(bucket, limit, nowMs), limit, nowMs, 1);
   if (!bucket?.isCounted && nowMs < countedSince + limit.per)
     return { ...chargeStart(bucket, limit, nowMs, null), starts };
+
   const pace = paceOf(limit, true);
   const level = levelAt(bucket?.isCounted ? bucket : null, pace, nowMs) + pace.per;
   return { level, at: nowMs, starts, isCounted: true };
 }
 
-/** When the level has fallen to `starts` starts, or 0 if it has not been higher since the last one. */
+/**
+ * When the bucket will have drained to the level of `starts` starts. Returns 0 if the level was
+ * already that low after the last start.
+ */
 function drainsAt(bucket: RateBucket, pace: RateLimit, starts: number): ClusterTime {
   const excess = bucket.level - starts * pace.per;
   return excess <= 0 ? 0 : bucket.at + Math.ceil(excess / refillOf(pace));
 }
 
-/** The time from which the limit allows a start, or 0 if it has since the last one. */
+/** When the limit allows the next start, or 0 if no wait was needed after the last start. */
 export function rateOpensAt(bucket: RateBucket | null, limit: RateLimit | null): ClusterTime {
   if (bucket === null || limit === null) return 0;
   const pace = paceOf(limit, bucket.isCounted);
@@ -148,7 +173,10 @@ export function rateRecoversAt(bucket: RateBucket | null, limit: RateLimit | nul
   return lastAt === undefined ? drainedAt : Math.max(drainedAt, lastAt + limit.per);
 }
 
-/** Carries the starts that are still charged over to another limit: all to a quota, else a burst. */
+/**
+ * Converts a bucket when its limit changes, so that recent starts also count against the new limit.
+ * A quota takes over all of those starts. Any other limit takes over at most one burst.
+ */
 export function convertBucket(
   bucket: RateBucket | null,
   from: RateLimit | null,
@@ -158,6 +186,7 @@ export function convertBucket(
 ): RateBucket | null {
   if (bucket === null || from === null || to === null) return null;
   if (from.max === to.max && from.per === to.per && from.burst === to.burst) return bucket;
+
   const before = paceOf(from, bucket.isCounted);
   const paced = levelAt(bucket, before, nowMs) / before.per;
   const window = windowAt(bucket, to, nowMs);
@@ -165,15 +194,21 @@ export function convertBucket(
     level: Math.ceil(Math.min(burstOf(pace), starts) * pace.per),
     at: nowMs,
   });
+
   if (countedSince === null || !isQuota(to)) return fill(to, Math.max(paced, sumWindow(window)));
+
   let starts = bucket.starts === undefined && paced > 0 ? [bucket.at, Math.ceil(paced)] : [];
   for (let index = 0; index < window.length; index += 2)
     starts = addStarts(starts, to, window[index] as number, window[index + 1] as number);
+
   const isCounted = nowMs >= countedSince + to.per;
   return { ...fill(paceOf(to, isCounted), paced), starts, ...(isCounted && { isCounted }) };
 }
 
-/** How many more attempts the limits allow now, after `starts` and `ends` that are not applied. */
+/**
+ * How many more attempts the limits allow now. `starts` and `ends` are the starts and ends of
+ * attempts that have not been applied to the state yet.
+ */
 export function countAllowed(
   { concurrency, rateLimit }: StartLimits,
   used: { readonly active: number; readonly bucket: RateBucket | null } | undefined,
@@ -183,9 +218,11 @@ export function countAllowed(
   const free =
     (concurrency ?? Number.POSITIVE_INFINITY) - (used?.active ?? 0) + ends - starts.length;
   if (rateLimit === null) return free;
+
   let bucket = used?.bucket ?? null;
   const counted = bucket?.starts ? sumWindow(windowAt(bucket, rateLimit, nowMs)) : null;
   for (const at of starts) bucket = chargeStart(bucket, rateLimit, at);
+
   const pace = paceOf(rateLimit, bucket?.isCounted);
   const paced = Math.min(free, burstOf(pace) - Math.ceil(levelAt(bucket, pace, nowMs) / pace.per));
   return counted === null ? paced : Math.min(paced, rateLimit.max - counted - starts.length);

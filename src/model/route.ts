@@ -1,7 +1,10 @@
 /** The route of a service: which requests a proxy sends to it (docs/guides/load-balancing.md). */
 import type { ClusterTime } from './time.js';
 
-/* A host and a path prefix become part of a rule, so they can hold nothing of its syntax. */
+/**
+ * Hosts and path prefixes are inserted into Traefik's rules, so they must not contain characters
+ * that have a meaning in a rule.
+ */
 const HOST_NAME = '[a-z0-9-]{1,63}(\\.[a-z0-9-]{1,63})*';
 export const ROUTE_HOST_PATTERN = `^${HOST_NAME}$`;
 export const PATH_PREFIX_PATTERN = '^/[A-Za-z0-9._~/-]*$';
@@ -32,7 +35,10 @@ export interface RouteClaim {
   readonly at: ClusterTime;
   /** Orders the claims of one millisecond. It is 0 for a claim from before cluster version 4. */
   readonly revision: number;
-  /** Set for a claim from cluster version 5 on, when the path prefix `/` wins no route any more. */
+  /**
+   * Set for claims from cluster version 5 on. Since that version, adding the path prefix `/` to a
+   * host no longer lets a service take over that host's route.
+   */
   readonly ignoresRootPrefix?: true;
 }
 
@@ -60,14 +66,16 @@ const routersByRoute = new WeakMap<ServiceRoute, readonly Router[]>();
 export function listRouters(route: ServiceRoute): readonly Router[] {
   let routers = routersByRoute.get(route);
   if (routers !== undefined) return routers;
+
   const { rule, host, hosts, pathPrefix } = route;
   if (rule !== undefined) routers = [{ suffix: '', rule, matches: parseMatches(rule) }];
   else
     routers = (hosts ?? [host]).map((each) => {
       const own = formatRule(each, pathPrefix);
-      // No id of a service has a colon, so this name cannot be that of another service's router.
+      // Service ids contain no colon, so this name cannot collide with another service's router.
       return { suffix: hosts ? `:${each}` : '', rule: own, matches: [own] };
     });
+
   routersByRoute.set(route, routers);
   return routers;
 }
@@ -101,13 +109,18 @@ function parseMatches(rule: string): string[] {
       .map((each) => SIMPLE_MATCHER.exec(each));
     const hosts = parts.flatMap((each) => each?.[1] ?? []);
     const paths = parts.flatMap((each) => each?.[2] ?? []);
+
     if (parts.includes(null) || hosts.length > 1 || paths.length > 1) return [compact];
     matches.add(formatRule(hosts[0]?.toLowerCase(), paths[0]));
   }
+
   return [...matches];
 }
 
-/** A rule may span lines, and some scripts need the two joiners in their paths. */
+/**
+ * Line breaks are allowed, because a rule may span lines. So are the zero-width joiner and
+ * non-joiner, which some writing systems need in paths.
+ */
 const UNPRINTABLE = /(?![\t\n\r]|\u200c|\u200d)[\p{C}\p{Zl}\p{Zp}]/u;
 const NOT_IN_NAME = /[^\x20-\x7e\p{L}\p{M}\p{N}]/u;
 
@@ -124,6 +137,7 @@ export function findInvalidText(route: ServiceRoute) {
   ];
   for (const [field, names] of Object.entries({ entryPoints, middlewares }))
     for (const [index, name] of names.entries()) texts.push([[field, index], name, NOT_IN_NAME]);
+
   for (const [path, text, invalid] of texts) {
     const code = invalid.exec(text)?.[0].codePointAt(0);
     if (code !== undefined)

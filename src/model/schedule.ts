@@ -12,7 +12,10 @@ export type Trigger =
   | { readonly type: 'every'; readonly everyMs: number }
   | { readonly type: 'once'; readonly at: WallTime };
 
-/** What to do if the last task is unfinished at a due time. replace: cancel it, run the new one. */
+/**
+ * What to do if the previous task is unfinished at a due time. With `replace`, the previous task is
+ * cancelled and the new task runs.
+ */
 export type Overlap = 'allow' | 'skip' | 'replace';
 
 /** Why a due time got no task. docs/guides/schedules.md explains each. */
@@ -28,7 +31,10 @@ export type SkipReason = (typeof SKIP_REASONS)[number];
 export const RUN_OUTCOMES = ['succeeded', 'failed', 'cancelled', ...SKIP_REASONS] as const;
 export type RunOutcome = (typeof RUN_OUTCOMES)[number];
 
-/** The most missed runs that one command catches up on, and the most that get an event each. */
+/**
+ * One command catches up on at most this many missed runs. This is also the limit for the number of
+ * missed runs that get an event of their own.
+ */
 export const MAX_CATCH_UP_RUNS = 100;
 /** Random characters in the task id of a manual run. */
 export const RUN_ID_LENGTH = 12;
@@ -43,7 +49,7 @@ export interface ScheduleSpec {
   readonly catchUp: 'latest' | 'all';
   /** A run must start within this many milliseconds of its due time. Default 0: no limit. */
   readonly startWithin?: number;
-  /** The template of its tasks. Its id is empty. */
+  /** The template of the schedule's tasks. The template's id is empty. */
   readonly task: FullSpec;
 }
 
@@ -52,12 +58,12 @@ export const NEW_SCHEDULE = {
   paused: false,
   /** The next due time, or null if there is none. */
   dueAt: null as number | null,
-  /** Since when it has no next due time. */
+  /** When the schedule ran out of due times, or null. */
   exhaustedAt: null as ClusterTime | null,
-  /** The last due time at which it ran. */
+  /** The last due time at which the schedule ran. */
   lastDueAt: null as number | null,
   lastTaskId: null as TaskId | null,
-  /** How many tasks it has submitted. */
+  /** How many tasks the schedule has submitted. */
   submitted: 0,
   /** How many due times got no task, for any SkipReason but `missed`. */
   skipped: 0,
@@ -65,26 +71,32 @@ export const NEW_SCHEDULE = {
   missedRuns: 0,
   /** Missed due times that wait to run one after another, oldest first. */
   waitingRuns: [] as readonly number[],
-  /** Its newest unfinished task, for which `waitingRuns` wait. */
+  /** The schedule's newest unfinished task. The `waitingRuns` wait for this task to finish. */
   activeTaskId: null as TaskId | null,
-  /** How its last runs ended, newest last. */
+  /** How the most recent runs ended, newest last. */
   recentOutcomes: [] as readonly RunOutcome[],
   lastSucceededAt: null as ClusterTime | null,
-  /** Due times outside of pauses since a task last succeeded. */
+  /** How many due times have passed since a task last succeeded, not counting those in pauses. */
   runsSinceSuccess: 0,
 };
 
 export interface Schedule extends ScheduleSpec, Readonly<typeof NEW_SCHEDULE> {
-  /** Set while more runs were missed than `waitingRuns` holds: the end of the missed period. */
+  /** The end of the missed period. Set while more runs were missed than fit into `waitingRuns`. */
   readonly missedUntil?: number | null;
-  /** Set while its next run is rejected: how often so far, and when it is submitted again. */
+  /**
+   * Set while the submit of the next run keeps being rejected. It says how often that has happened,
+   * and when the run will be submitted again.
+   */
   readonly rejection?: { readonly count: number; readonly retryAt: number } | null;
   readonly createdAt: ClusterTime;
-  /** The revision of its last change, runs included. */
+  /** The revision of the schedule's last change. A run counts as a change. */
   readonly revision: Revision;
 }
 
-/** Whether a schedule no longer succeeds. A pause is deliberate, and so is a cancelled last run. */
+/**
+ * Whether a schedule's runs have stopped succeeding. Pausing a schedule or cancelling its final run
+ * is deliberate, so neither counts as failing.
+ */
 export function isFailing({
   rejection,
   paused,
@@ -99,11 +111,11 @@ export function isFailing({
   return !paused && (last === 'failed' || runsSinceSuccess > MAX_RUNS_WITHOUT_SUCCESS);
 }
 
-/** Whether this schedule has submitted the task, and not an earlier one with the same id. */
+/** Whether the task was submitted by this schedule, and not by an earlier schedule with this id. */
 export const isRunOf = ({ id, createdAt }: Schedule, task: Task): boolean =>
   task.options.scheduleId === id && task.submitted.at >= createdAt;
 
-/** The missed due time whose turn it is, if any. */
+/** The missed due time that may run now, if there is one. */
 export const getWaitingRun = (schedule: Schedule): number | undefined =>
   schedule.activeTaskId === null && !schedule.paused ? schedule.waitingRuns[0] : undefined;
 
@@ -119,7 +131,7 @@ export function isDeferred(schedule: Schedule): boolean {
   return isBacklog(schedule, dueAt) && (paused || waitingRuns.length > 0);
 }
 
-/** Whether its due time and `retryAt` are cluster times. Otherwise they are dates. */
+/** Whether the schedule's `dueAt` and `retryAt` are cluster times. Otherwise they are dates. */
 export const usesClusterTime = ({ trigger, exhaustedAt }: Schedule): boolean =>
   trigger.type === 'every' || exhaustedAt !== null;
 
@@ -136,7 +148,10 @@ export interface ScheduledRun {
   readonly taskId: TaskId;
 }
 
-/** The clock by which a schedule is due: intervals use the cluster's time, all others the date. */
+/**
+ * Converts a cluster time to the clock that the trigger uses. Intervals use the cluster's time, and
+ * all other triggers use the date.
+ */
 export const toTriggerTime = (
   { type }: Trigger,
   segments: readonly ClockSegment[],

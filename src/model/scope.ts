@@ -5,7 +5,7 @@ import { queueOf } from './queue.js';
 export type Scope = readonly string[] | undefined;
 
 export const SCOPE_PATTERN = '^[A-Za-z0-9][A-Za-z0-9._:-]{0,127}\\*?$';
-/** Limited, because one record holds all tokens. */
+/** The number of patterns is limited, because one record holds all tokens. */
 export const MAX_SCOPE_PATTERNS = 32;
 
 type TaskLike = Parameters<typeof queueOf>[0] & {
@@ -43,9 +43,12 @@ export const canSee = (scope: Scope, task: TaskLike): boolean =>
   scope === undefined || partsOf(task).every(({ queue }) => inScope(scope, queue));
 
 /**
- * What keeps a scope from submitting, changing or running a task, such as `queue mail`; or null.
- * The handler counts too, or a team could run any handler through its own queue.
- * So do volumes, which belong to a team by their names.
+ * Returns the part of a task that lies outside the scope, such as `queue mail`. Returns null if the
+ * scope allows submitting, changing and running the task.
+ *
+ * The handler's name must be in the scope too, because otherwise a team could run any handler
+ * through its own queue. So must the names of volumes, because a volume's name decides which team
+ * owns it.
  */
 export function findOutOfScope(scope: Scope, task: TaskLike): string | null {
   if (scope === undefined) return null;

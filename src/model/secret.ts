@@ -16,13 +16,13 @@
  */
 import type { ClusterTime } from './time.js';
 
-/** A name cannot end in `.url`, which a reference takes for the encoding. */
+/** A name cannot end in `.url`, because `${secrets.NAME.url}` means the URL-encoded value. */
 export const APPLICATION_SECRET_PATTERN = '^(?!.*\\.url$)[A-Za-z0-9_][A-Za-z0-9._-]{0,89}$';
 /** Linux limits an environment variable to 128 KiB. */
 export const MAX_SECRET_BYTES = 65_536;
 /** The most names in one request or file. */
 export const MAX_SECRET_NAMES = 256;
-/** The most logins of one application. */
+/** The maximum number of registry logins of one application. */
 export const MAX_REGISTRIES = 16;
 
 /** Says that a secret is the password of this user at a registry, such as `ghcr.io`. */
@@ -36,11 +36,14 @@ export interface Secret {
   readonly id: string;
   /** The version that new work gets. */
   readonly version: number;
-  /** The version that was current before it, or null. */
+  /** The version that was current before `version`, or null. */
   readonly previousVersion: number | null;
-  /** The highest number so far. */
+  /** The highest version number so far. */
   readonly lastVersion: number;
-  /** Those of both versions and of the pinned ones, oldest first. A restore may leave none. */
+  /**
+   * The values of the current version, the previous version and all pinned versions, oldest first.
+   * The list may be empty after a restore.
+   */
   readonly values: readonly { readonly version: number; readonly value: string }[];
   /** Sorted by registry. */
   readonly logins: readonly RegistryUser[];
@@ -52,15 +55,15 @@ export interface Secret {
 export type SecretPins = { readonly [id: string]: number };
 
 export const toSecretId = (application: string, name: string): string => `${application}:${name}`;
-/** Tells an entry of the option `secrets` from the name of a worker's file. */
+/** Whether an entry of the option `secrets` is an application's secret, and not a worker's file. */
 export const isSecretId = (entry: string): boolean => entry.includes(':');
-/** The name of a worker's file stays as it is. */
+/** Removes the application from a secret's id. The name of a worker's file stays unchanged. */
 export const toSecretName = (entry: string): string => entry.slice(entry.indexOf(':') + 1);
 export const toSecretOwner = (id: string): string => id.split(':', 1)[0] as string;
 /** `shop DB_PASSWORD`, as the command line takes it. */
 export const toSecretArguments = (id: string): string => id.replace(':', ' ');
 
-/** The secrets of its application that a task uses. A workflow lists those of its members. */
+/** The ids of the application secrets that a task uses, or that a workflow's members use. */
 export const listSecretIds = (options: { readonly secrets?: readonly string[] | undefined }) =>
   options.secrets?.filter(isSecretId) ?? [];
 
@@ -68,7 +71,7 @@ export const listSecretIds = (options: { readonly secrets?: readonly string[] | 
 export const findValue = (secret: Secret | undefined, version = secret?.version) =>
   secret?.values.find((each) => each.version === version)?.value;
 
-/** The secrets that both pin, but to different versions. */
+/** The ids of the secrets that `before` and `after` pin to different versions. */
 export const listChangedPins = (before: SecretPins = {}, after: SecretPins = {}): string[] =>
   Object.keys(after).filter((id) => id in before && before[id] !== after[id]);
 

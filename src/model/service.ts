@@ -574,6 +574,7 @@ export function findFallback(service: Service): ServiceVersion | null {
   const { version, stableVersion, servedVersions, rollout } = service;
   const number = stableVersion ?? servedVersions.findLast((each) => each !== version) ?? version;
   if (rollout.state !== 'progressing' || number === version) return null;
+
   const fallback = getVersion(service, number);
   const desired = getVersion(service);
   const isSameProgram =
@@ -597,10 +598,12 @@ export function toInstanceSpec(
   id = '' as TaskId,
 ): FullSpec {
   const spec = fromTemplate({ ...template.task, id });
+
   const constraints: Constraint[] = [...spec.options.constraints];
   if (nodeId === null && zone && spreadBy !== null)
     constraints.push({ label: spreadBy, operator: 'in', values: [zone] });
   const ports = listPortKinds(template).map((kind) => [kind, 1]);
+
   return withOptions(spec, {
     ...(ports.length > 0 && { devices: { ...spec.options.devices, ...Object.fromEntries(ports) } }),
     kind: 'instance',
@@ -624,9 +627,11 @@ export function toBeforeRolloutSpec(
 ): FullSpec {
   const { template, tokenId } = getVersion(service);
   const spec = fromTemplate({ ...(template.beforeRollout as TaskTemplate), id });
+
   // Use a constraint, because a rollout task with `pinnedNodeId` would count as a preflight.
   const constraints: Constraint[] = [...spec.options.constraints];
   if (nodeId !== null) constraints.push({ label: NODE_ID_LABEL, operator: 'in', values: [nodeId] });
+
   return withOptions(spec, {
     kind: 'rollout',
     constraints,

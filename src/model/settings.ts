@@ -1,16 +1,19 @@
 /** Settings that are part of the replicated state, so that `apply` can enforce them. */
 export interface ClusterSettings {
-  /** For people; empty for none. */
+  /** The cluster's name for display, or empty if it has no name. */
   readonly name: string;
   /** The operator's limit for the size of the state (state/usage.ts). */
   readonly maxStateBytes: number;
   /** The limit for the inputs, labels, headers and steps of unfinished tasks that are on disk. */
   readonly maxPayloadStorageBytes: number;
-  /** Whether a writer creates a volume that the state does not know. A new timeline clears it. */
+  /**
+   * Whether an unknown volume is created when a task wants to write to it. A new timeline switches
+   * this setting off.
+   */
   readonly autoCreateVolumes: boolean;
   /**
-   * The size of state that the smallest heap among the managers holds, or null if all hold both
-   * `maxStateBytes` and its default. Set by the leader.
+   * The largest state that fits into the smallest heap among the managers. Null if every heap is
+   * large enough for both `maxStateBytes` and the default of that setting. Set by the leader.
    */
   readonly heapCapacityBytes: number | null;
   /**

@@ -15,9 +15,10 @@ import {
 } from './model.js';
 import type { StoredValue } from './payload.js';
 
-/*
- * Makes specs and tasks. Requests, views and records list the options of a task side by side. A spec
- * divides them between `options` and `own`, and has the tables of defaults where nothing is set.
+/**
+ * Creates specs and tasks. Requests, views and records have all the options of a task in one flat
+ * object, but a spec divides the options between `options` and `own`. If a spec sets nothing in one
+ * of those two parts, the part is the shared table of defaults itself.
  */
 
 export type OptionChanges = {
@@ -43,7 +44,10 @@ export const createSpec = (
   own: OWN_OPTIONS,
 });
 
-/** A new spec with these options. Fields of `changes` that are undefined or no option are ignored. */
+/**
+ * Returns a new spec with these options. Fields of `changes` are ignored if they are undefined, or
+ * if they are not options.
+ */
 export function withOptions(spec: FullSpec, changes: OptionChanges): FullSpec;
 export function withOptions(spec: TaskSpec, changes: OptionChanges): TaskSpec;
 export function withOptions(spec: TaskSpec, changes: OptionChanges): TaskSpec {
@@ -53,6 +57,7 @@ export function withOptions(spec: TaskSpec, changes: OptionChanges): TaskSpec {
     const part = PARTS.get(name);
     if (value === undefined || part === undefined || value === (spec[part] as Fields)[name])
       continue;
+
     if (part === 'own') {
       if (own === spec.own) own = { ...own };
       (own as Fields)[name] = value;
@@ -61,16 +66,17 @@ export function withOptions(spec: TaskSpec, changes: OptionChanges): TaskSpec {
       (options as Fields)[name] = value;
     }
   }
+
   return { id: spec.id, run: spec.run, input: spec.input, options, own };
 }
 
-/** The spec of a task alone. Unlike the task, it does not change, and it can be written as JSON. */
+/** Copies a task's spec. Unlike the task, the copy never changes, and can be written as JSON. */
 export const specOf = (task: TaskSpec): TaskSpec => withOptions(task, {});
 
 /** All options of a spec, side by side. */
 export const optionsOf = ({ options, own }: FullSpec): StoredOptions => ({ ...options, ...own });
 
-/** A task has its texts if the spec from which it is made has them. */
+/** A task has its input, labels and headers in memory if it was made from a spec that has them. */
 export type TaskFrom<Spec extends TaskSpec> = Spec extends FullSpec ? FullTask : Task;
 
 /** A task that is not part of a state, such as one that was read from a record. */

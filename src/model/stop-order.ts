@@ -9,14 +9,16 @@ export interface StopOrderEntry {
 }
 
 /**
- * For how many milliseconds an instance of `service` waits at most: as long as the slowest chain of
- * its dependents may take to stop. Rollbacks can form a cycle, which is followed only once.
+ * The longest time in milliseconds that an instance of `service` waits for its dependents to stop.
+ * This is the time that the slowest chain of dependents may take. After rollbacks, the dependencies
+ * can form a cycle, which is followed only once.
  */
 export function getMaxStopWait(service: string, onNode: readonly StopOrderEntry[]): number {
   const waits = new Map<string, number>();
   const visit = (id: string): number => {
     const known = waits.get(id);
     if (known !== undefined) return known;
+
     waits.set(id, 0);
     let longest = 0;
     for (const each of onNode)
@@ -25,5 +27,6 @@ export function getMaxStopWait(service: string, onNode: readonly StopOrderEntry[
     waits.set(id, longest);
     return longest;
   };
+
   return visit(service);
 }

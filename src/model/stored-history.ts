@@ -8,9 +8,12 @@ import type { ClusterTime } from './time.js';
 
 /** The part of a history that is in the record of its task. Its size is constant. */
 export const NEW_HISTORY = {
-  /** Part of the keys of its records. No other history or payload has it. */
+  /** Part of the keys of the history's records. No other history or payload has the same id. */
   id: 0,
-  /** The revision of its creation. Children that were submitted earlier belong to another one. */
+  /**
+   * The revision at which the history was created. Children that were submitted before this
+   * revision belong to an earlier history.
+   */
   since: 0 as Revision,
   /** The number of entries. */
   length: 0,
@@ -27,23 +30,29 @@ export const NEW_HISTORY = {
   /** How many steps have finished, and the name of the last. */
   steps: 0,
   lastStep: '',
-  /** The task's `lostAttempts` when its last step finished. Those no longer count. */
+  /** The task's `lostAttempts` when its last step finished. Those losses no longer count. */
   lostBefore: 0,
   /** The handler has begun a step or children after it saw the entries below this index. */
   actedOn: 0,
   /** The index of the last failure, failed wait or cancel that was not withdrawn, or -1. */
   lastError: -1,
-  /** Whether it has a cancel that was not withdrawn. */
+  /** Whether the history has a `cancel` entry that has not been withdrawn. */
   isCancelled: false,
   /** Whether the next attempt must first retry the children for which the task waits. */
   retriesChildren: false,
-  /** Its records were not imported from an older version, so the task can only start afresh. */
+  /**
+   * The history's records were left out of an import from an older version, so the task can only
+   * start afresh.
+   */
   isDiscarded: false,
 };
 export type HistoryHeader = Readonly<typeof NEW_HISTORY> & {
   /** Only for a preemptible job: when it last stored a step or a checkpoint. */
   readonly savedAt?: ClusterTime;
-  /** Only for such a job: hashed names of the at-most-once steps that run in the attempt `epoch`. */
+  /**
+   * Only for a preemptible job: the hashed names of the at-most-once steps that are running in the
+   * attempt `epoch`.
+   */
   readonly onceSteps?: readonly number[];
   /** Missing until a step has emitted a chunk, like the counts of the stream's two tables. */
   readonly stream?: StreamHeader;
@@ -58,7 +67,7 @@ export type HistoryHeader = Readonly<typeof NEW_HISTORY> & {
 export interface EntryRecord {
   readonly entry: HistoryEntry;
   readonly at: ClusterTime;
-  /** For an error: the header's `lastError` before it. */
+  /** For an error: the value that the header's `lastError` had before this entry. */
   readonly previousError?: number;
   /** For a wait with a time limit: its duration in milliseconds, and its end. */
   readonly delay?: number;
@@ -67,22 +76,25 @@ export interface EntryRecord {
   readonly isPostponed?: true;
   /** For an aborted step: a retry has discarded its value. */
   readonly isWithdrawn?: true;
-  /** For children: the workflow whose members they are. */
+  /** For children: the workflow that has the children as its members. */
   readonly workflowId?: TaskId;
-  /** For a wait: the index of its `end`, unless it is open. */
+  /** For a wait: the index of the `end` entry. Missing while the wait is open. */
   readonly end?: number;
 }
 
 /** The other records of a history, which are found by name. */
 export interface HistoryTables {
   readonly value: CheckpointValue & { readonly at: ClusterTime };
-  /** Named by `signalKey`. A signal that was taken has passed its payload to an entry. */
+  /** Named by `signalKey`. When a wait consumes the signal, the payload moves to an entry. */
   readonly signal: {
     readonly name: string;
     readonly at: ClusterTime;
     readonly payload?: SerializedValue;
   };
-  /** How many signals with this name came before their waits, and how many of those were taken. */
+  /**
+   * How many signals with this name arrived before the handler waited for them, and how many of
+   * those signals have been consumed since.
+   */
   readonly inbox: { readonly sent: number; readonly taken: number };
   /** The request with this id has sent a signal. */
   readonly request: true;
@@ -102,19 +114,25 @@ export const signalKey = (name: string, position: number): string => `${position
 /** A wait of an unfinished task that has not ended. Unlike entries, it is kept in memory. */
 export interface OpenWait {
   readonly taskId: TaskId;
-  /** The index of the entry that began it. */
+  /** The index of the entry that began the wait. */
   readonly index: number;
   readonly kind: WaitKind;
   readonly name: string;
-  /** When it ends at the latest, or FOREVER. In a `line`: when its limits are checked again. */
+  /**
+   * When the wait ends at the latest, or FOREVER. If `line` is set, this is the time at which the
+   * limits will be checked again.
+   */
   readonly until: ClusterTime;
   readonly workflowId: TaskId | null;
   readonly nonCancellable: boolean;
   /** For a backoff whose next try counts towards rate limits (commands/history/retry-limits.ts). */
   readonly isPaced?: true;
-  /** As in its EntryRecord. */
+  /** The same as `isPostponed` in the wait's EntryRecord. */
   readonly isPostponed?: true;
-  /** Set while it has been due `since` then, and waits for a limit. `isHeld`: it has got a HELD_NOTE. */
+  /**
+   * Set while the retry is due, but waits in line because of a limit. `since` is when the retry
+   * became due, and `isHeld` says whether a HELD_NOTE has been appended for it.
+   */
   readonly line?: { readonly id: string; readonly since: ClusterTime; readonly isHeld: boolean };
 }
 
@@ -122,12 +140,15 @@ export interface OpenWait {
 export const isStepRetry = ({ kind, isPostponed }: OpenWait): boolean =>
   kind === 'backoff' && isPostponed !== true;
 
-/** A suspended task is pending, and is due at `until`. Its next entry sets that to the present. */
+/**
+ * A suspended task is pending, and becomes due at `until`. When an entry is appended to the task's
+ * history, `until` is set to the current time.
+ */
 export interface Suspension {
   readonly until: ClusterTime;
 }
 
-/** What a record takes on disk beside its value, roughly. */
+/** The approximate overhead of a record on disk, in addition to its value. */
 export const HISTORY_RECORD_BYTES = 128;
 
 /** What a history counts towards the limit of payloads on disk. */

@@ -39,8 +39,9 @@ export const isCondition = (name: string | undefined): name is Condition =>
   CONDITIONS.includes(name as Condition);
 
 /**
- * Whether a list of this condition has the task. `reason` is null unless the task is pending. A
- * retrying task is never delayed, but it can also be in the backlog or suspended.
+ * Whether a task belongs in a list that is filtered by this condition. `reason` is null unless the
+ * task is pending. A retrying task is never delayed, but it can also be in the backlog or
+ * suspended.
  */
 export function matchesCondition(
   condition: Condition,
@@ -67,8 +68,9 @@ export function countCondition(
 }
 
 /**
- * The condition of a pending job, or else the task's state. Other kinds of tasks are in no queue's
- * counts, and a workflow is pending also while its tasks run.
+ * The condition of a pending job, or otherwise the task's state. Other kinds of tasks just show
+ * their state, because no queue counts them, and because a workflow stays pending while its tasks
+ * run.
  */
 export const getCondition = (task: {
   readonly state: string;
@@ -82,7 +84,7 @@ export const getCondition = (task: {
     : REASON_NAMES[task.pendingReason].condition;
 };
 
-/** What a list can select pending tasks by: one reason, or a condition that has several. */
+/** The filters for pending tasks: a single reason, or a condition that covers several reasons. */
 export const PENDING_FILTERS = ['backlog', 'delayed', 'retrying', ...PENDING_REASONS] as const;
 export type PendingFilter = (typeof PENDING_FILTERS)[number];
 

@@ -3,7 +3,10 @@
 export interface Period {
   readonly from: number;
   readonly to: number;
-  /** `work` is never folded. A `run` is folded only during a `wait`, as when its handler sleeps. */
+  /**
+   * Decides whether the period may be folded, which means drawn shorter than to scale. `work` is
+   * never folded. A `run` is folded only where it overlaps a `wait`, as when the handler sleeps.
+   */
   readonly kind: 'work' | 'run' | 'wait';
 }
 
@@ -37,16 +40,19 @@ export function layOutAxis(periods: readonly Period[]): AxisSection[] {
       periods.some((each) => each.kind === kind && each.from <= from && to <= each.to);
     return { from, to, isFolded: !has('work') && (has('wait') || !has('run')) };
   });
+
   const busy = joinUnfolded(pieces).filter(({ isFolded }) => !isFolded);
   // Without any work there is nothing to make room for.
   const longMs = busy.length === 0 ? Infinity : Math.max(MIN_FOLDED_MS, ...busy.map(lengthOf));
   const stretches = joinUnfolded(
     pieces.map((each) => ({ ...each, isFolded: each.isFolded && lengthOf(each) > longMs })),
   );
+
   const unfolded = stretches.filter(({ isFolded }) => !isFolded);
   const unfoldedMs = unfolded.reduce((sum, each) => sum + lengthOf(each), 0);
   const folds = stretches.length - unfolded.length;
   const widthOfFolds = Math.min(folds * FOLD_WIDTH, MAX_WIDTH_OF_FOLDS);
+
   let right = 0;
   return stretches.map((each) => {
     const left = right;

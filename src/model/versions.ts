@@ -15,7 +15,7 @@ export interface Versions {
   readonly releases: readonly string[];
   /** The options of tasks that came later than version 1, by path, and with which version. */
   readonly options: { readonly [path: string]: number };
-  /** The same for the fields of two tables in model.ts. */
+  /** The fields of NODE_SPEC and of a result (model.ts) that came later, with their versions. */
   readonly nodeSpecs: { readonly [Name in keyof NodeSpec]?: number };
   readonly results: { readonly [Name in keyof AttemptResult]?: number };
 }
@@ -49,9 +49,10 @@ export const FIRST_VERSION: ClusterVersion = {
 };
 
 /**
- * The commands, fields and rules of `apply` that came after version 1, each with its version. Until
- * then, managers of the release before apply the same log, and must reach the same state. Options,
- * and the fields of the tables in `Versions`, have their versions there instead.
+ * The commands, fields and rules of `apply` that came after version 1, each with the version that
+ * introduced it. Until that version takes effect, managers of the previous release may apply the
+ * same log, and must reach the same state. The versions of options, and of the fields of nodes and
+ * results, are listed in `Versions` instead.
  */
 export const RULES = {
   /** A retry must say what happens to a step that a cancel has aborted (history/aborted-steps.ts). */

@@ -9,24 +9,25 @@ export const VOLUME_ID_PATTERN = '^[0-9a-z-]{1,64}$';
 /** How a task uses a volume. */
 export type VolumeUse = TaskSpecOptions['volumes'][number];
 
-/** A directory of a worker. The id tells it from an earlier or later volume of the same name. */
+/** A volume's directory on a worker. The id distinguishes volumes that have had the same name. */
 export interface VolumeRef {
   readonly name: string;
   readonly id: string;
   /**
-   * Tells older data from newer. It rises to an odd number before a writer starts, and to an even
-   * one when the last writer has ended. Missing for 0. A `Volume` has the highest that is known.
+   * Shows which of two copies has the newer data. The generation rises to an odd number before a
+   * writer starts, and to an even number when the last writer has ended. A missing value means 0. A
+   * `Volume` holds the highest generation that the cluster knows of.
    */
   readonly generation?: number;
 }
 
 /** A directory as its worker declares it. */
 export interface DeclaredVolume extends VolumeRef {
-  /** The `originId` of the cluster that it belongs to. Missing if it is unmarked. */
+  /** The `originId` of the cluster that owns the directory. Missing if no owner is marked. */
   readonly cluster?: string;
 }
 
-/** Stands for the id of a directory that belongs to another cluster. No volume has it. */
+/** Replaces the id of a directory that belongs to another cluster. No real volume has this id. */
 export const FOREIGN_ID = '-';
 
 export interface Volume extends VolumeRef {
@@ -34,22 +35,23 @@ export interface Volume extends VolumeRef {
   readonly abandonedGeneration?: number;
   readonly nodeId: NodeId;
   /**
-   * creating: its worker has not declared it yet, so nothing has run on it. created: it may have
-   * data, and is never created again. deleting: its name is free, and its worker must remove it.
+   * - creating: The worker has not declared the volume yet, so no task has used it.
+   * - created: The volume may have data, and is never created again.
+   * - deleting: The volume's name is free again, and the worker must remove the directory.
    */
   readonly state: 'creating' | 'created' | 'deleting';
-  /** Only with `deleting`: a restore has replaced it, so its worker must set its files aside. */
+  /** Only with `deleting`: a restore replaced the volume, so its files must be set aside. */
   readonly isReplaced?: true;
-  /** A restore has filled its directory, so its worker must never create that directory empty. */
+  /** A restore has filled the directory, so the worker must never create the volume empty. */
   readonly isRestored?: true;
-  /** A user has chosen its node, so the leader does not try another. */
+  /** A user has chosen the volume's node, so the leader does not try another node. */
   readonly isPinned: boolean;
-  /** The application that owns it, if any. */
+  /** The application that owns the volume, if any. */
   readonly application?: string;
   readonly createdAt: ClusterTime;
 }
 
-/** What a worker must do. It declares the result by registering again. */
+/** The changes that a worker must make to its volumes. It reports back by registering again. */
 export interface VolumeChanges {
   readonly create: readonly VolumeRef[];
   readonly delete: readonly VolumeRef[];
@@ -77,7 +79,7 @@ export const toVolumeRef = ({ name, id, generation }: VolumeRef): VolumeRef =>
 
 export const isSoleWriter = ({ readOnly, shared }: VolumeUse): boolean => !readOnly && !shared;
 
-/** Whether the two write to one volume, and may not do so at once. */
+/** Whether two uses write to the same volume, and are not allowed to do so at the same time. */
 export const areRivals = (a: VolumeUse, b: VolumeUse): boolean =>
   a.name === b.name && !a.readOnly && !b.readOnly && !(a.shared && b.shared);
 

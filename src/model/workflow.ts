@@ -27,11 +27,11 @@ import type { ClusterTime } from './time.js';
 export const MAX_WORKFLOW_TASKS = 20_000;
 export const MAX_WORKFLOW_EDGES = 100_000;
 export const MAX_WORKFLOW_BYTES = 8 << 20;
-/** For one array, and for all arrays of a workflow together. */
+/** The limit for the elements of one array, and also of all arrays in a workflow together. */
 export const MAX_ARRAY_SIZE = 100_000;
 /** The most dependencies of a task within its workflow. */
 export const MAX_DEPENDENCIES = MAX_WORKFLOW_TASKS;
-/** The most earlier tasks that one submit may name. Each may have to be read from disk. */
+/** How many earlier tasks one submit may depend on. Each of them may have to be read from disk. */
 export const MAX_EARLIER_DEPENDENCIES = 10_000;
 
 /** How long a retried task waits for the retry of a dependency that has not succeeded. */
@@ -48,11 +48,15 @@ export const NO_LINK_STATE: { readonly [Name in keyof Required<LinkState>]: unde
   hasRunElsewhere: undefined,
 };
 
-/** The fields have one order, so that a record does not depend on whether its manager restarted. */
+/**
+ * Returns the links with these changes. The fields are always written in the same order, so that a
+ * manager that has restarted writes the same record as a manager that has not.
+ */
 export function withLinkState(links: TaskLinks, changes: LinkState): TaskLinks {
   const changed: Record<string, unknown> = {};
   for (const name in links)
     if (!(name in NO_LINK_STATE)) changed[name] = links[name as keyof TaskLinks];
+
   for (const name of Object.keys(NO_LINK_STATE) as (keyof LinkState)[]) {
     const value = name in changes ? changes[name] : links[name];
     if (value !== undefined) changed[name] = value;
@@ -70,7 +74,7 @@ export const withId = (dependency: Dependency, id: string): Dependency =>
 /** How a task has ended. skipped: its state is `cancelled`, but there was no need to run it. */
 export type EndOutcome = FinishedState | 'skipped';
 
-/** The state of a member as workflows count it: one that is assigned is running. */
+/** The states in which a workflow counts its members. An assigned member counts as running. */
 export const MEMBER_STATES = [
   'pending',
   'running',
@@ -93,11 +97,11 @@ export const getGraphMaxAge = (size: number): number => (size <= 500 ? 0 : size)
 
 export interface Ending {
   readonly outcome: EndOutcome;
-  /** The root cause: the task itself, or the one because of which it ended. */
+  /** The root cause: either the task itself, or the task that caused this task to end. */
   readonly cause: TaskId;
-  /** Its work was begun. */
+  /** Whether the task's work was begun. */
   readonly hasRun: boolean;
-  /** It has failed with `allowFailure`, and not because of a dependency. */
+  /** Whether the task has `allowFailure` and failed by itself, not because of a dependency. */
   readonly isAllowed: boolean;
 }
 
@@ -110,7 +114,7 @@ export const ENDING_CODES = {
 
 export const needsSuccess = (on: Condition): boolean =>
   on === 'succeeded' || on === 'succeededOrSkipped';
-/** Of a task's dependencies with these conditions, only one has to be met. */
+/** If several dependencies of a task have such a condition, only one of them has to be met. */
 export const needsFailure = (on: Condition): boolean => on === 'failed' || on === 'ranAndFailed';
 
 export function isMet(on: Condition, { outcome, hasRun, isAllowed }: Ending): boolean {
@@ -119,10 +123,10 @@ export function isMet(on: Condition, { outcome, hasRun, isAllowed }: Ending): bo
   return !needsSuccess(on) || outcome === 'succeeded' || isAllowed;
 }
 
-/** The task because of which this one ended, or null. */
+/** The task that caused this task to end, or null. */
 export const getCause = (task: Task): TaskId | null => task.own.links?.causedBy ?? null;
 
-/** Whether a finished task was not ended by a dependency, or by the stop of its workflow. */
+/** Whether a finished task ended by itself, and not through a dependency or its workflow's stop. */
 export const hasOwnEnding = (task: Task): boolean =>
   getCause(task) === null || task.own.links?.hasRunElsewhere !== undefined;
 
@@ -134,6 +138,7 @@ export function getEnding(task: Task): Ending {
     state === 'cancelled' &&
     result?.errors[0]?.code === ENDING_CODES.skipped &&
     (cause !== null || !cancelRequested);
+
   return {
     outcome: isSkipped ? 'skipped' : (state as FinishedState),
     cause: cause ?? task.id,
@@ -152,14 +157,21 @@ export interface ForcedEnding {
 }
 
 /**
- * Which members a stop ends. failFast: those that wait only for successes. cancel: all but those
- * with the condition `always`. force: all, at once, even if their code still runs.
+ * When a workflow is stopped, the level decides which members are ended:
+ *
+ * - failFast: The members that wait only for successes.
+ * - cancel: All members, except those with the condition `always`.
+ * - all: All members.
+ * - force: All members, at once, even if their code is still running.
  */
 export const STOP_LEVELS = { failFast: 1, cancel: 2, all: 3, force: 4 } as const;
 
 export interface Stop extends ForcedEnding {
   readonly level: number;
-  /** The array `cause` had its key and ended in this state. Each element ends like its twin there. */
+  /**
+   * Set if another array, `cause`, held this array's unique key and has ended in this state. Each
+   * element then ends in the same way as the corresponding element of that array.
+   */
   readonly shares?: FinishedState;
 }
 
@@ -175,13 +187,13 @@ export const NO_TALLY = {
   failed: 0,
   cancelled: 0,
   skipped: 0,
-  /** How many of them had begun. */
+  /** How many of the finished members had begun to run. */
   ran: 0,
   /** How many of the failures are allowed. */
   allowed: 0,
-  /** The root cause of the first other failure or, if there is none, of the first cancel. */
+  /** The root cause of the first failure that is not allowed, or otherwise of the first cancel. */
   causedBy: null as TaskId | null,
-  /** How many members its last retry had to leave as they were. */
+  /** How many members the workflow's last retry was unable to run again. */
   notRetried: 0,
 };
 export type Tally = typeof NO_TALLY;
@@ -196,16 +208,16 @@ export const isComplete = (task: Task): boolean =>
 
 /** A retry in progress, which visits the members in order. */
 export interface WorkflowRetry {
-  /** Which members run again, besides those that follow one that does. */
+  /** Which members are selected to run again. The members that follow them run again too. */
   readonly selects: 'none' | 'failed' | 'all';
   /** As in the command `retry`. */
   readonly dependents: boolean;
   readonly abortedSteps?: AbortedStepsChoice;
-  /** The members with a higher queuedSeq were reopened by it. They do not start until it is over. */
+  /** Members with a higher queuedSeq were reopened by this retry, and wait until it is over. */
   readonly afterSeq: number;
-  /** The index of the member that it visits next. */
+  /** The index of the member that the retry visits next. */
   readonly next: number;
-  /** The member that must come to rest before it continues, or null. */
+  /** The member that must come to rest before the retry continues, or null. */
   readonly waitsFor: TaskId | null;
 }
 
@@ -215,7 +227,7 @@ export interface WorkflowRecord extends Tally {
   /** How many elements of an array are not tasks yet. */
   unexpanded: number;
   retry: WorkflowRetry | null;
-  /** Set while its members are being ended. */
+  /** Set while the workflow's members are being ended. */
   stop: Stop | null;
   /** When a member last finished. */
   lastFinishedAt: ClusterTime;
@@ -227,7 +239,7 @@ export const workflowOf = (spec: TaskSpec): WorkflowSpec | undefined =>
 
 export const arraySize = ({ from, to }: Pick<ArrayRange, 'from' | 'to'>): number => to - from + 1;
 
-/** The inputs of an array's elements, if they are handlers that have one each. */
+/** The inputs of an array's elements, if the array runs a handler with one input per element. */
 export const getHandlerInputs = (workflow: WorkflowSpec | undefined) =>
   workflow?.template?.run.type === 'handler' ? workflow.inputs : undefined;
 

@@ -7,7 +7,10 @@ export interface CertificateSubject {
   readonly kind: 'manager' | 'worker';
   /** The server id of a manager, the node id of a worker. */
   readonly name: string;
-  /** The id of the worker's join token, whose revocation revokes this too. Empty for managers. */
+  /**
+   * The id of the worker's join token, or empty for a manager. Revoking that token also revokes the
+   * certificate.
+   */
   readonly token: string;
 }
 

@@ -217,7 +217,10 @@ export const fieldError = (
 ): QuorateError =>
   new QuorateError(code, formatFieldProblem({ path, reason }, root), null, { path, reason });
 
-/** Gives an error about a part of a request its path in the whole request. Others are unchanged. */
+/**
+ * Converts an error about one part of a request into an error about the whole request, by putting
+ * `prefix` before the error's path. Anything other than a QuorateError is returned unchanged.
+ */
 export function nestError(prefix: FieldPath, error: unknown): unknown {
   if (!(error instanceof QuorateError)) return error;
   const { code, message, retryAfterMs, path, reason } = error;
@@ -227,7 +230,7 @@ export function nestError(prefix: FieldPath, error: unknown): unknown {
   });
 }
 
-/** An error as it travels. `fromProblem` reverses it. */
+/** Converts an error to the form that is sent in a response. `fromProblem` is the reverse. */
 export const errorToProblem = (error: QuorateError): Problem => ({
   ...problem(error.code, error.message, error.retryAfterMs ?? undefined),
   ...(error.path !== null && { path: error.path, reason: error.reason }),

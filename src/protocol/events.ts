@@ -1,6 +1,6 @@
 import type { AuditEvent } from './schemas/events.js';
 
-/** The lines of GET /v1/events. Without schemas, because clients load this file. */
+/** The lines of GET /v1/events. This file has no schemas, so that clients need not load them. */
 
 /** An event. A stream with `after: cursor` continues after it, on any manager. */
 export type EventView = AuditEvent & { readonly cursor: string };

@@ -1,6 +1,12 @@
-/* The limits of commands in instances (docs/guides/exec.md), on which all three sides agree. */
+/**
+ * The limits for running commands in instances (docs/guides/exec.md). Clients, managers and workers
+ * must agree on them.
+ */
 
-/** The most bytes of input or output in one call. A heartbeat waits behind no more per command. */
+/**
+ * The maximum bytes of input or output in one call. This limits how much data each command can
+ * queue ahead of a worker's heartbeat.
+ */
 export const EXEC_CHUNK_BYTES = 256 << 10;
 /** How long a worker holds a call that waits for output, or for room for input. */
 export const EXEC_WAIT_MS = 2000;

@@ -1,6 +1,6 @@
 /** Flags that know how the user has written them, so that errors can use the same names. */
 export type NamedFlags = {
-  /** By flag, such as `--lease`: `QUORATE_LEASE`, or `quorate.yaml:7: lease`. */
+  /** Maps a flag, such as `--lease`, to its source: `QUORATE_LEASE`, `quorate.yaml:7: lease`. */
   readonly flagNames?: Readonly<Record<string, string>>;
 };
 

@@ -318,7 +318,7 @@ type AsReceived<Value> = 0 extends 1 & Value
 
 // biome-ignore lint/suspicious/noConfusingVoidType: a handler that returns nothing has this type
 type Nothing = undefined | void;
-/** JSON writes these as `{}`. The collections among them fail their task. */
+/** JSON writes these types as `{}`. Returning a Map or a Set makes the task fail. */
 type Opaque = ReadonlyMap<unknown, unknown> | ReadonlySet<unknown> | RegExp | ArrayBuffer;
 type Unserializable = ((...args: never[]) => unknown) | symbol;
 /** The type of a value after a JSON round trip: a Date is a string, and undefined is null. */
@@ -378,8 +378,9 @@ export class InvalidInputError extends Error {
 shareAcrossCopies(InvalidInputError, 'InvalidInputError');
 
 /**
- * Parses the input with the schema, and calls `next` with the result. A schema can be asynchronous,
- * and then this returns a promise. Throws or rejects with InvalidInputError, added to `thrown`.
+ * Parses the input with the schema, and calls `next` with the result. Returns a promise if the
+ * schema is asynchronous. If the input is invalid, this throws or rejects with an
+ * InvalidInputError, which is also added to `thrown`.
  */
 export function withInput(
   name: string,
@@ -402,6 +403,7 @@ function unwrapResult(
   thrown?: WeakSet<object>,
 ): unknown {
   if (result.issues === undefined) return result.value;
+
   const { issues } = result;
   const shown = issues.slice(0, MAX_SHOWN_ISSUES).map(({ message, path = [] }) => {
     const keys = path.map((part) => String(typeof part === 'object' ? part.key : part));
@@ -409,6 +411,7 @@ function unwrapResult(
   });
   const more =
     issues.length > MAX_SHOWN_ISSUES ? `, and ${issues.length - MAX_SHOWN_ISSUES} more` : '';
+
   const error = new InvalidInputError(
     `the input of '${name}' is not valid: ${shown.join('; ')}${more}`,
   );

@@ -37,25 +37,27 @@ export function validateImageName(image: string): string | null {
   const shown = JSON.stringify(image.slice(0, 200));
   if (/^\w+:\/\//.test(image))
     return `${shown} is not a valid image name: leave out ${image.slice(0, image.indexOf('//') + 2)}`;
+
   const { repository: name, tag, digest } = splitImageName(image);
   if (digest !== null && !DIGEST.test(digest))
     return `${shown} is not a valid image name: expected a digest after @, like sha256:...`;
   if (tag !== null && !TAG.test(tag))
     return `${shown} is not a valid image name: its tag is up to 128 letters, digits, _ . and -`;
+
   if (name.length <= MAX_NAME_CHARS && NAME.test(name)) return null;
   if (name !== name.toLowerCase() && NAME.test(name.toLowerCase()))
     return `${shown} is not a valid image name: it must be lowercase`;
   return `${shown} is not a valid image name: expected one like alpine:3.20 or registry.example/team/app`;
 }
 
-/** The most names about which a worker asks in one report. */
+/** The maximum number of image names that a worker can ask about in one report. */
 export const MAX_REPORTED_IMAGES = 1000;
 
-/** Docker leaves out what is the default in a name. Podman does not. */
+/** Removes `docker.io/` and `library/`, which Docker omits from names but Podman does not. */
 export const omitDefaultRegistry = (name: string): string =>
   name.replace(/^((index\.)?docker\.io\/)?(library\/)?/, '');
 
-/** One spelling for all that mean the same: `REPOSITORY@DIGEST`, or else `REPOSITORY:TAG`. */
+/** The canonical form of an image name: `REPOSITORY@DIGEST`, or otherwise `REPOSITORY:TAG`. */
 export function normalizeImageName(image: string): string {
   const { repository, tag, digest } = splitImageName(omitDefaultRegistry(image));
   return digest === null ? `${repository}:${tag ?? 'latest'}` : `${repository}@${digest}`;

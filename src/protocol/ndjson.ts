@@ -32,6 +32,7 @@ export class LineSplitter {
         this.#bytes += part.length;
         if (this.#bytes > this.#maxLineBytes) lines.push({ text: null, number: this.#number });
       }
+
       if (end < 0) break;
       lines.push(...this.end());
       start = end + 1;
@@ -46,6 +47,7 @@ export class LineSplitter {
     const number = this.#number++;
     this.#parts = [];
     this.#bytes = 0;
+
     // A file may begin with a byte order mark (RFC 8259, section 8.1), and files may be joined.
     return text.trim() === ''
       ? []
@@ -53,9 +55,10 @@ export class LineSplitter {
   }
 }
 
-/** Buffer.concat, which the dashboard does not have. */
+/** Replaces Buffer.concat, because the dashboard runs this code in a browser. */
 function concat(parts: readonly Uint8Array[], bytes: number): Uint8Array {
   if (parts.length === 1) return parts[0] as Uint8Array;
+
   const all = new Uint8Array(bytes);
   let offset = 0;
   for (const part of parts) {

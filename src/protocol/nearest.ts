@@ -3,8 +3,9 @@ import { distance as editDistance } from 'fastest-levenshtein';
 /** Returns the most similar known word, or null if none is close. Ignores case and separators. */
 export function nearest(word: string, known: readonly string[]): string | null {
   const target = normalize(word);
-  // Compose's name is too long to count as a misspelling.
+  // Compose calls this field `environment`, which is too far from `env` to count as a typo.
   if (target === 'environment' && known.includes('env')) return 'env';
+
   let found: string | null = null;
   // At most a third of the letters may differ.
   let minDistance = Math.floor(target.length / 3) + 1;
@@ -17,10 +18,11 @@ export function nearest(word: string, known: readonly string[]): string | null {
     minDistance = distance;
     found = candidate;
   }
+
   return found;
 }
 
-/** Ends a message about an unknown word with the nearest known one. Empty if none is close. */
+/** A suggestion to append to a message about an unknown word. Empty if no known word is close. */
 export function didYouMean(word: string, known: readonly string[]): string {
   const found = nearest(word.slice(0, MAX_WORD_CHARS), known);
   return found === null ? '' : `; did you mean ${found}?`;

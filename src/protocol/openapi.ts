@@ -124,6 +124,7 @@ export function createOpenApi(version: string) {
       [method.toLowerCase()]: toOperation(name as RouteName, components),
     };
   }
+
   const error = {
     schema: components.convert(common.ProblemSchema),
     example: problem('taskNotFound', 'there is no task resize-a'),
@@ -163,6 +164,7 @@ export function createOpenApi(version: string) {
 function toOperation(name: RouteName, components: Components) {
   const { role, summary }: Route = routes[name];
   const contract: Contract = contracts[name];
+
   const content = (part: 'body' | 'response') => {
     const [json, line] = [contract[part], part === 'response' && LINES[name]];
     const title = [name, part].map((word) => word.replace(/^./, (c) => c.toUpperCase())).join('');
@@ -177,6 +179,7 @@ function toOperation(name: RouteName, components: Components) {
       ...(name === 'getBackup' && { 'application/gzip': {}, 'application/octet-stream': {} }),
     };
   };
+
   const parameters = (schema: TSchema, location: string) => {
     const { properties, required = [] } = schema as { properties: object; required?: string[] };
     return Object.entries(properties).map(([name, field]) => ({
@@ -186,6 +189,7 @@ function toOperation(name: RouteName, components: Components) {
       schema: components.convert(field),
     }));
   };
+
   const failure = { $ref: '#/components/responses/Problem' };
   const { body } = contract;
   return {
@@ -224,7 +228,7 @@ class Components {
     return { $ref: `#/components/schemas/${name}` };
   }
 
-  /** Prefers the keywords that generators understand. */
+  /** Converts the nested schemas, and prefers the keywords that code generators understand. */
   #expand({ anyOf, items, properties, patternProperties = {}, ...result }: JsonObject): JsonObject {
     if (Array.isArray(result['enum'])) result['type'] = typeof result['enum'][0];
     if (Array.isArray(anyOf)) result['anyOf'] = anyOf.map((branch) => this.convert(branch));
@@ -233,10 +237,12 @@ class Components {
       result['properties'] = Object.fromEntries(
         Object.entries(properties).map(([name, field]) => [name, this.convert(field)]),
       );
+
     for (const [pattern, value] of Object.entries(patternProperties as object)) {
       result['propertyNames'] = { pattern };
       result['additionalProperties'] = this.convert(value);
     }
+
     return result;
   }
 }

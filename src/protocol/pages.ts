@@ -1,6 +1,6 @@
 /**
- * The pages of the dashboard, in the order of its navigation. `path` is the first part of the
- * address. With `detail`, an id may follow it. Managers respond to all of them with the same file.
+ * The pages of the dashboard, in the order of its navigation. `path` is the first part of the URL's
+ * path, and with `detail`, an id may follow. Managers serve the same file for all of these pages.
  */
 export const PAGES = [
   { path: '', title: 'Overview', detail: false },

@@ -62,7 +62,10 @@ export type RouteWith<Flag extends keyof Route> = {
 /** The routes that respond with a JSON value, not with a stream. */
 export type JsonRoute = Exclude<RouteName, RouteWith<'stream'>>;
 
-/** Whether a manager lets the caller in, whatever the request says. `rights` is null if tokens are off. */
+/**
+ * Whether the caller may use this route at all, regardless of what the request contains. `rights`
+ * is null if the managers require no tokens.
+ */
 export function mayCall(rights: Rights | null, name: RouteName): boolean {
   if (rights === null) return true;
   const { role, scoped }: Route = routes[name];

@@ -16,6 +16,7 @@ export function formatRun(view: unknown): string {
   if (run.type === 'exec') return formatWords(run.argv);
   if (run.type === 'container')
     return `[${run.image}] ${formatWords([...(run.entrypoint ?? []), ...(run.command ?? [])])}`.trim();
+
   const input = run.input == null ? describePayload(run) : stringifyJson(run.input);
   return input === null ? run.name : `${run.name} ${input}`;
 }
@@ -23,10 +24,14 @@ export function formatRun(view: unknown): string {
 const WORD = /(?:[^\s'"\\|&;<>$`]|\\.|'[^']*'|"(?:[^"\\]|\\.)*")+/gs;
 const QUOTED = /\\(.)|'([^']*)'|"((?:[^"\\]|\\.)*)"/gs;
 
-/** The reverse of `formatWords`. Throws an Error for an open quote, or for what needs a shell. */
+/**
+ * The reverse of `formatWords`. Throws an Error if a quote is not closed, or if the line has a
+ * character that only a shell could interpret, such as `|`.
+ */
 export function parseWords(line: string): string[] {
   // A backslash at the end of a line continues it.
   const joined = line.replace(QUOTED, (part) => (part === '\\\n' ? '' : part));
+
   const [stray] = joined.replace(WORD, '').trim();
   if (stray !== undefined)
     throw new Error(
@@ -34,6 +39,7 @@ export function parseWords(line: string): string[] {
         ? `a ${stray} is not closed`
         : `there is no shell to interpret ${stray}: put it in quotes, or write sh -c '…'`,
     );
+
   return (joined.match(WORD) ?? []).map((word) =>
     word.replace(
       QUOTED,

@@ -33,7 +33,10 @@ export interface ClusterRef {
   readonly proof?: string;
 }
 
-/** older: `other` is in a past timeline. other: another cluster, or one recovered independently. */
+/**
+ * Returns `older` if `other` is in an earlier timeline of the known cluster. Returns `other` if it
+ * is a different cluster, or a cluster that was recovered independently.
+ */
 export function compareClusters(
   known: ClusterRef,
   other: ClusterRef,

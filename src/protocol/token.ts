@@ -11,7 +11,7 @@ export interface ParsedToken {
   readonly caFingerprint: string | null;
 }
 
-/** 40 characters out of 31 are 198 random bits. */
+/** 40 characters from an alphabet of 31 give 198 random bits. */
 export const SECRET_LENGTH = 40;
 
 const TOKEN = new RegExp(
@@ -33,7 +33,7 @@ export const formatToken = ({ role, cluster, id, secret, caFingerprint }: Parsed
 export const pinsCa = (token: string | null | undefined): boolean =>
   parseToken(token ?? '')?.caFingerprint != null;
 
-/** The same token, for a holder that trusts the CAs of its system in place of the cluster's. */
+/** Marks a token so that its holder trusts the system's CAs instead of the cluster's CA. */
 export const withSystemCa = (token: string): string =>
   `${token.replace(/_([0-9a-f]{32}|system)$/, '')}_system`;
 

@@ -12,7 +12,7 @@ export interface Unreachable {
   readonly reason: string;
   /** Set if no retry can succeed: the manager belongs to another cluster, or does not use TLS. */
   readonly permanent?: Problem;
-  /** Set if a proxy responded in the manager's place: the pause that it asks for, or 0. */
+  /** Set if a proxy responded instead of the manager: how long the proxy asks to wait, or 0. */
   readonly retryAfterMs?: number;
 }
 
@@ -45,12 +45,12 @@ export interface WatchOptions {
 }
 
 /**
- * The port through which clients, workers and followers call a manager. The real one uses HTTP
- * (src/client/http-call.ts). The simulation has one with a faulty network. `address` is a base URL
- * such as http://127.0.0.1:7101. The methods never reject.
+ * The port through which clients, workers and followers call a manager. The real transport uses
+ * HTTP (src/client/http-call.ts), and the simulation's transport has a faulty network. `address` is
+ * a base URL such as http://127.0.0.1:7101. The methods never reject.
  */
 export interface Transport {
-  /** Whether https is verified by the CAs of the system, and not by one that is pinned. */
+  /** Whether HTTPS servers are verified with the system's CAs instead of a pinned CA. */
   readonly usesSystemCas?: boolean;
   /**
    * Makes one call, without retries. Resolves with the response, the problem, or `unreachable`

@@ -19,11 +19,17 @@ export type WorkerRoute = RouteWith<'onWorkerConnection'>;
 export type FromWorker =
   /** Requests a `leader` message; also a keepalive. The other fields are from the registration. */
   | { readonly hello: true; readonly cluster?: ClusterRef; readonly node?: string }
-  /** The response repeats `id`. It is the first key, so that a call can be rejected unparsed. */
+  /**
+   * A call, whose response repeats `id`. `id` must be the first key, so that a manager can reject
+   * the call without parsing it.
+   */
   | { readonly id: number; readonly call: WorkerRoute; readonly input: RequestInput<WorkerRoute> }
   /** Ends the stream with this id. */
   | { readonly stop: number }
-  /** `ack` counts the assignment updates received here. A lost worker started no later ones. */
+  /**
+   * `ack` counts the assignment updates that the worker has received on this connection. If the
+   * worker is lost, it cannot have started an attempt from any later update.
+   */
   | { readonly heartbeat: WorkerHeartbeat; readonly ack: number }
   | WorkerResponse;
 

@@ -7,7 +7,7 @@ export interface BarSeries {
   readonly label: string;
   /** The name of one of the six colours of styles/states.css. */
   readonly kind: string;
-  /** One for each interval, or null if it has none. */
+  /** One value for each interval. An entry is null if its interval has no value. */
   readonly values: readonly (number | null)[];
 }
 
@@ -16,7 +16,7 @@ interface Props {
   /** The beginning of the first interval, in milliseconds since 1970. */
   readonly startAt: number;
   readonly intervalMs: number;
-  /** Stacked, with the first at the bottom. Their number and kinds must not change. */
+  /** The series are stacked, first at the bottom. Their number and kinds must not change. */
   readonly series: readonly BarSeries[];
   readonly unit: keyof typeof UNITS;
   /** Whether nothing is known about an interval. It is then shaded. */
@@ -42,11 +42,15 @@ const UNITS = {
   },
 };
 
-/** Values over time as stacked bars. The pointer and the arrow keys show those of an interval. */
+/**
+ * Shows values over time as stacked bars. The user can choose an interval with the pointer or the
+ * arrow keys to see its values.
+ */
 export function BarChart(props: Props) {
   const { label, startAt, intervalMs, series, unit, isGap } = props;
   const [chosen, setChosen] = useState<number | null>(null);
   const { container, plot } = usePlot(props, setChosen);
+
   const last = (series[0]?.values.length ?? 1) - 1;
   const interval = Math.min(last, chosen ?? last);
   const time = (index: number) => formatTime(startAt + index * intervalMs, intervalMs < MINUTE_MS);
@@ -56,6 +60,7 @@ export function BarChart(props: Props) {
     return value === null ? 'no' : UNITS[unit].format(value);
   };
   const values = series.map((each) => `${format(each)} ${each.label}`).join(', ');
+
   const x = plot.current?.valToPos(startAt + (interval + 0.5) * intervalMs, 'x') ?? 0;
   const choose = (index: number): void => {
     const left = plot.current?.valToPos(startAt + (index + 0.5) * intervalMs, 'x') ?? 0;
@@ -68,8 +73,10 @@ export function BarChart(props: Props) {
     Home: 0,
     End: last,
   };
+
   const left = x + (plot.current?.over.offsetLeft ?? 0);
   const width = plot.current?.width ?? 0;
+
   return (
     <div
       class="chart"
@@ -128,36 +135,45 @@ function usePlot(props: Props, onCursor: (interval: number | null) => void) {
   const { startAt, intervalMs, series, isGap } = props;
   const container = useRef<HTMLDivElement>(null);
   const plot = useRef<uPlot | null>(null);
+
   useEffect(() => {
     const element = container.current as HTMLDivElement;
     const created = new uPlot(createOptions(element, props, onCursor), [[]], element);
     plot.current = created;
+
     const resize = new ResizeObserver(() =>
       created.setSize({ width: element.clientWidth, height: HEIGHT }),
     );
     resize.observe(element);
+
     const scheme = matchMedia('(prefers-color-scheme: dark)');
     const redraw = (): void => created.redraw();
     scheme.addEventListener('change', redraw);
+
     return () => {
       scheme.removeEventListener('change', redraw);
       resize.disconnect();
       created.destroy();
     };
   }, []);
+
   useEffect(() => {
     const times = (series[0]?.values ?? []).map(
       (_, interval) => startAt + (interval + 0.5) * intervalMs,
     );
-    // Each bar reaches from the axis to its sum, and the lower ones are drawn over it.
+
+    // To stack the series, draw each bar from the axis up to the running total, and then draw the
+    // bars of the lower series over it.
     let sums = times.map(() => 0);
     const tops = series.map(({ values }) => {
       sums = sums.map((sum, interval) => sum + (values[interval] ?? 0));
       return sums.map((sum, interval) => (values[interval] ? sum : null));
     });
+
     const gaps = times.map((_, interval) => (isGap(interval) ? 1 : null));
     plot.current?.setData([times, gaps, ...tops.reverse()]);
   }, [startAt, intervalMs, series]);
+
   return { container, plot };
 }
 
@@ -173,6 +189,7 @@ function createOptions(
   const line = { stroke: colour('line'), width: 1 };
   const halfInterval = ({ data: [times] }: uPlot): number =>
     ((times[1] ?? 0) - (times[0] ?? 0)) / 2;
+
   return {
     width: element.clientWidth,
     height: HEIGHT,

@@ -27,7 +27,7 @@ const COLUMNS: Column<ChannelView>[] = [
   },
 ];
 
-/** The notification channels. The section stays away until the leader has listed them. */
+/** The notification channels. The section is hidden until the list has been loaded. */
 export function Channels() {
   const { response } = useQuery('listChannels', {}, 10_000);
   if (!response) return null;

@@ -43,7 +43,7 @@ export const NodeLink = ({
   readonly isLinked: boolean;
 }) => (id !== null && isLinked ? <PageLink page="nodes" id={id} /> : <span>{id ?? '–'}</span>);
 
-/** A button for what cannot be undone: it must be clicked twice. */
+/** A button for an action that cannot be undone. The user must click it twice. */
 export function ConfirmButton({
   text,
   disabled = false,
@@ -59,6 +59,7 @@ export function ConfirmButton({
     const timer = setTimeout(() => setConfirming(false), 4000);
     return () => clearTimeout(timer);
   }, [confirming]);
+
   return (
     <button
       type="button"

@@ -20,6 +20,7 @@ export function ErrorView({
 }) {
   const [thrown, ...related] = listErrors({ error, errors });
   const stacks = [thrown, ...related].filter(({ frames }) => frames.length > 0);
+
   return (
     <div class="error-view">
       <p class="message">
@@ -45,7 +46,7 @@ export function ErrorView({
   );
 }
 
-/** The user's frames, then the whole stack in its order, folded again. */
+/** Shows the frames in the user's own code. The whole stack follows in a collapsed block. */
 function Stack({ error, hasTitle }: { readonly error: RelatedError; readonly hasTitle: boolean }) {
   const { relation, title, frames } = error;
   const own = frames.filter(({ isUser }) => isUser);

@@ -100,6 +100,6 @@ export const Choice = ({
   </label>
 );
 
-/** Text that is no number is sent as it is, so that the API alone judges it. */
+/** Converts a field to a number if possible. Other text is left for the API to validate. */
 export const toNumberOrText = (text: string): number | string =>
   Number.isFinite(Number(text)) ? Number(text) : text.trim();

@@ -5,14 +5,17 @@ import { type ApiError, callApi, callWithRetries, sleep } from '../api.js';
 import { untilVisible } from '../hooks.js';
 import { count } from '../text.js';
 
-/** A request that waited for output would hold one of the browser's six connections. */
+/**
+ * The log is polled, because a request that waited for output would occupy one of the browser's six
+ * connections to the host.
+ */
 const POLL_MS = 500;
 /** A longer line is shown in parts. */
 const MAX_LINE_CHARS = 20_000;
 const LINE_FEED = 0x0a;
 
 export interface Line {
-  /** Counts the lines of one reading. */
+  /** The line's position among the lines that its LineReader has produced. */
   readonly number: number;
   /** A notice is not output: it names an attempt, or says that output is missing. */
   readonly kind: 'stdout' | 'stderr' | 'notice';
@@ -40,6 +43,7 @@ export async function* readPages(
   let position: LogOffset = { epoch: 0, from: 0 };
   let filter = options.since === null ? null : { since: options.since };
   let last = 0;
+
   while (!signal.aborted) {
     if (options.follow) await untilVisible();
     const call = () => callApi('getLog', { params: { id }, query: { ...position, ...filter } });
@@ -47,6 +51,7 @@ export async function* readPages(
       ? call().catch(({ code }: ApiError) => (code === 'taskNotFound' ? 'deleted' : null))
       : callWithRetries(call, signal));
     if (signal.aborted || page === 'deleted') return;
+
     if (page !== null) {
       const { attempt, epoch, nodeId, from, sinceOffset = 0, output, next } = page;
       const skipped = from - Math.max(sinceOffset, epoch === position.epoch ? position.from : 0);
@@ -57,13 +62,16 @@ export async function* readPages(
       }
       if (skipped > 0)
         notices.push(`--- ${count(skipped)} bytes before this are not available any more`);
+
       if (page.outputTimes !== undefined) filter = null;
       const isSame = next?.epoch === position.epoch && next.from === position.from;
       yield { page, notices, isCaughtUp: next === null || isSame };
+
       if (next === null || (isSame && !options.follow)) return;
       position = next;
       if (!isSame) continue;
     }
+
     await sleep(POLL_MS);
   }
 }
@@ -93,11 +101,13 @@ export class LineReader {
     if (notices.length > 0) this.#open.clear();
     for (const text of notices)
       lines.push({ number: this.#count++, kind: 'notice', time: null, text });
+
     for (const { stream: kind, bytes, time } of toPieces(page)) {
       const texts = this.#decoders[kind].decode(bytes, { stream: true }).split('\n');
       for (const [index, text] of texts.entries()) {
         const isLast = index === texts.length - 1;
         if (isLast && text === '') break;
+
         const begun = this.#open.get(kind) ?? { number: this.#count++, kind, time, text: '' };
         const line = { ...begun, text: begun.text + text };
         this.#open.delete(kind);
@@ -105,11 +115,15 @@ export class LineReader {
         else lines.push(line);
       }
     }
+
     return lines;
   }
 }
 
-/** The whole log with its exact bytes, and with the times of `quorate logs --timestamps` if asked. */
+/**
+ * Reads the whole log with its exact bytes, for a download. With `hasTimes`, each line begins with
+ * its time, as in `quorate logs --timestamps`.
+ */
 export async function readFile(id: string, hasTimes: boolean, signal: AbortSignal): Promise<Blob> {
   const pages: Blob[] = [];
   let isInLine = false;
@@ -119,6 +133,7 @@ export async function readFile(id: string, hasTimes: boolean, signal: AbortSigna
       parts.push(`${isInLine ? '\n' : ''}${notice}\n`);
       isInLine = false;
     }
+
     for (const { bytes, time } of toPieces(page))
       for (let from = 0; from < bytes.length; ) {
         const to = (hasTimes && bytes.indexOf(LINE_FEED, from) + 1) || bytes.length;
@@ -127,8 +142,10 @@ export async function readFile(id: string, hasTimes: boolean, signal: AbortSigna
         isInLine = bytes[to - 1] !== LINE_FEED;
         from = to;
       }
+
     // The browser may keep a Blob on disk, so a large log need not fit into the page's memory.
     pages.push(new Blob(parts));
   }
+
   return new Blob(pages, { type: 'text/plain' });
 }

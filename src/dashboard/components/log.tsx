@@ -11,13 +11,16 @@ const MAX_CHARS = 400_000;
 const TYPING_MS = 200;
 /** While a long log is being read, the page is drawn this often. */
 const DRAW_MS = 250;
-/** A click on a line that was found shows up to this many lines before it, from the minute before. */
+/**
+ * Clicking a search result shows the line in its context, with up to `CONTEXT_LINES` earlier lines
+ * from the preceding `CONTEXT_MS`.
+ */
 const CONTEXT_LINES = 200;
 const CONTEXT_MS = 60_000;
 
 interface Filter {
   readonly search: string;
-  /** The value of the field, which is a local time without a zone, or empty. */
+  /** The value of the Since field: a local time without a zone, or empty. */
   readonly since: string;
   /** Milliseconds since 1970. The log is shown from a few lines before this time on. */
   readonly around?: number;
@@ -48,6 +51,7 @@ export function Log({ id }: { readonly id: string }) {
   const [isFull, setFull] = useState(false);
   const fullButton = useRef<HTMLButtonElement>(null);
   const wasFull = useRef(false);
+
   useEffect(() => {
     const controller = new AbortController();
     const begin = () => void read(id, filter, controller.signal, setShown);
@@ -57,11 +61,14 @@ export function Log({ id }: { readonly id: string }) {
       controller.abort();
     };
   }, [id, filter]);
+
   useEffect(() => {
     if (wasFull.current) fullButton.current?.focus();
     wasFull.current = isFull;
   }, [isFull]);
+
   if (filter === NO_FILTER && shown.lines.length === 0 && shown.missing === null) return null;
+
   const showContext = (time: number): void =>
     setFilter({ search: '', since: toLocalTime(time).slice(0, 19), around: time });
   const body = (
@@ -107,6 +114,7 @@ export function Log({ id }: { readonly id: string }) {
       )}
     </>
   );
+
   return (
     <Section title="Output">
       {isFull ? (
@@ -153,6 +161,7 @@ function Lines({
 }) {
   const box = useRef<HTMLPreElement>(null);
   const atEnd = useRef(true);
+
   useLayoutEffect(() => {
     // Somebody who has chosen a time wants to read from that time on.
     atEnd.current = filter.since === '';
@@ -160,9 +169,11 @@ function Lines({
     const found = box.current?.querySelector<HTMLElement>('.found');
     if (found) box.current?.scrollTo(0, found.offsetTop - box.current.clientHeight / 2);
   }, [filter]);
+
   useLayoutEffect(() => {
     if (atEnd.current) box.current?.scrollTo(0, box.current.scrollHeight);
   }, [lines, hasTimes]);
+
   return (
     <pre
       ref={box}
@@ -198,6 +209,7 @@ function LineTime({ at, onClick }: { readonly at: number; readonly onClick: (() 
       {time}
     </time>
   );
+
   return onClick === null ? (
     element
   ) : (
@@ -207,7 +219,10 @@ function LineTime({ at, onClick }: { readonly at: number; readonly onClick: (() 
   );
 }
 
-/** Matches the text literally, in upper or lower case. Its group keeps the matches in a `split`. */
+/**
+ * A pattern that matches the search text literally, ignoring case. The capturing group makes
+ * `split` return the matches too.
+ */
 const toPattern = (search: string): RegExp =>
   new RegExp(`(${search.replace(/[\\^$.*+?()[\]{}|]/g, '\\$&')})`, 'i');
 
@@ -235,6 +250,7 @@ function FullWindow({
     if (dialog.current?.querySelector<HTMLInputElement>('[type=datetime-local]')?.value === '')
       box?.scrollTo(0, box.scrollHeight);
   }, []);
+
   return (
     <dialog ref={dialog} class="log-window" aria-label={`Output of ${id}`} onClose={close}>
       <h2>
@@ -248,6 +264,7 @@ function FullWindow({
 function Download({ id, hasTimes }: { readonly id: string; readonly hasTimes: boolean }) {
   const [isBusy, setBusy] = useState(false);
   const [error, setError] = useState<Error | null>(null);
+
   const download = async (): Promise<void> => {
     setBusy(true);
     setError(null);
@@ -262,6 +279,7 @@ function Download({ id, hasTimes }: { readonly id: string; readonly hasTimes: bo
     }
     setBusy(false);
   };
+
   return (
     <>
       <button type="button" disabled={isBusy} onClick={() => void download()}>
@@ -272,7 +290,11 @@ function Download({ id, hasTimes }: { readonly id: string; readonly hasTimes: bo
   );
 }
 
-/** Shows the last lines that match. If the filter has a time, it shows the first lines instead. */
+/**
+ * Follows the log, and calls `show` with the last lines that match the filter. If the filter has a
+ * time, the first matching lines from that time on are shown instead, and the reading stops when no
+ * more lines can be shown.
+ */
 async function read(
   id: string,
   filter: Filter,
@@ -282,6 +304,7 @@ async function read(
   const { around } = filter;
   const chosen = filter.since === '' ? null : Math.max(0, new Date(filter.since).getTime() || 0);
   const since = around === undefined ? chosen : around - CONTEXT_MS;
+
   const pattern = toPattern(filter.search);
   const select = (lines: readonly Line[]): Line[] =>
     lines
@@ -289,16 +312,19 @@ async function read(
       .filter(({ kind, text }) => kind === 'notice' || pattern.test(text));
   const countOutput = (lines: readonly Line[]): number =>
     lines.filter(({ kind }) => kind !== 'notice').length;
+
   const reader = new LineReader();
   let kept: Line[] = [];
   let matches = 0;
   let isCut = false;
   let drawn = { at: performance.now(), missing: null as string | null, isCurrent: false };
+
   for await (const each of readPages(id, { since, follow: true }, signal)) {
     const { page, notices, isCaughtUp } = each;
     const { missing } = page;
     if (drawn.isCurrent && page.output === '' && notices.length === 0 && missing === drawn.missing)
       continue;
+
     const added = select(reader.push(each));
     const all = [...kept, ...added];
     const found = all.findIndex(({ time }) => time !== null && time >= (around ?? 0));
@@ -306,10 +332,12 @@ async function read(
     matches += countOutput(added);
     kept = since === null ? takeFirst(all.reverse()).reverse() : takeFirst(all);
     isCut ||= kept.length < all.length;
+
     const isDone = isCut && since !== null;
     drawn.isCurrent = false;
     if (!isCaughtUp && !isDone && (around !== undefined || performance.now() < drawn.at + DRAW_MS))
       continue;
+
     drawn = { at: performance.now(), missing, isCurrent: isCaughtUp };
     const unfinished = isDone ? [] : select(reader.unfinished);
     show({

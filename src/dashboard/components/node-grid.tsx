@@ -34,7 +34,9 @@ export function NodeGrid({ nodes }: { readonly nodes: Overview['nodes'] }) {
       utilization: nodes.utilization[index] ?? 0,
     }),
   );
+
   if (tiles.length <= MAX_NAMED_NODES) return <Tiles tiles={tiles.sort(worstFirst)} />;
+
   const unready = tiles.filter(({ state }) => state !== 'ready').sort(worstFirst);
   const more = unready.length - MAX_NAMED_UNREADY;
   return (
@@ -73,12 +75,16 @@ const Tiles = ({ tiles }: { readonly tiles: readonly Tile[] }) => (
 const GAP = 2;
 const MAX_HEIGHT = 260;
 
-/** PERF: 5,000 elements take longer than a frame, 5,000 rectangles on a canvas two milliseconds. */
+/**
+ * PERF: rendering 5,000 DOM elements takes longer than a frame, whereas drawing 5,000 rectangles on
+ * a canvas takes two milliseconds.
+ */
 function Canvas({ tiles }: { readonly tiles: readonly Tile[] }) {
   const canvas = useRef<HTMLCanvasElement>(null);
   const [width, setWidth] = useState(0);
   const [chosen, setChosen] = useState<number | null>(null);
   const { side, columns } = useMemo(() => layout(tiles.length, width), [tiles.length, width]);
+
   useEffect(() => {
     const element = canvas.current?.parentElement;
     if (element == null) return;
@@ -88,14 +94,17 @@ function Canvas({ tiles }: { readonly tiles: readonly Tile[] }) {
     observer.observe(element);
     return () => observer.disconnect();
   }, []);
+
   useEffect(() => {
     if (canvas.current !== null && width > 0)
       draw(canvas.current, tiles, side, columns, width, chosen);
   });
+
   const tile = chosen === null ? undefined : tiles[chosen];
   const move = (by: number): void =>
     setChosen(Math.min(tiles.length - 1, Math.max(0, (chosen ?? -1) + by)));
   const busy = tiles.filter(({ utilization }) => utilization >= 90).length;
+
   return (
     <div class="node-field">
       <canvas
@@ -150,6 +159,7 @@ function draw(
 ): void {
   const context = canvas.getContext('2d');
   if (context === null) return;
+
   const scale = devicePixelRatio;
   const height = Math.ceil(tiles.length / columns) * (side + GAP);
   if (canvas.width !== width * scale || canvas.height !== height * scale) {
@@ -158,6 +168,7 @@ function draw(
     canvas.style.width = `${width}px`;
     canvas.style.height = `${height}px`;
   }
+
   const style = getComputedStyle(canvas);
   const colour = (name: string): string => style.getPropertyValue(name);
   const [empty, full, lost, draining, text] = [
@@ -167,6 +178,7 @@ function draw(
     colour('--paused'),
     colour('--text'),
   ];
+
   context.setTransform(scale, 0, 0, scale, 0, 0);
   context.clearRect(0, 0, width, height);
   for (const [index, { state, utilization }] of tiles.entries()) {
@@ -174,10 +186,12 @@ function draw(
     const y = Math.floor(index / columns) * (side + GAP);
     const isBroken = state === 'lost' || state === 'degraded';
     const barHeight = Math.round((side * utilization) / 100);
+
     context.fillStyle = isBroken ? lost : empty;
     context.fillRect(x, y, side, side);
     context.fillStyle = state === 'draining' ? draining : full;
     if (!isBroken) context.fillRect(x, y + side - barHeight, side, barHeight);
+
     if (index !== chosen) continue;
     context.strokeStyle = text;
     context.lineWidth = 2;

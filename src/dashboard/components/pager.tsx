@@ -12,6 +12,7 @@ export function Pager({
 }) {
   const isFirst = query['cursor'] === undefined;
   if (isFirst && next === null) return null;
+
   const link = (text: string, cursor?: string) => (
     <a href={linkTo([page], { ...query, cursor })} onClick={() => scrollTo(0, 0)}>
       {text}

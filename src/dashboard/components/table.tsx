@@ -5,9 +5,9 @@ export interface Column<Row> {
   /** Empty for a column of buttons. */
   readonly title: string;
   readonly cell: (row: Row) => ComponentChildren;
-  /** For the heading and the cells. */
+  /** The CSS class of the heading and the cells. */
   readonly class?: string;
-  /** For the cells, in place of `class`. */
+  /** The CSS class of the cells, which overrides `class`. */
   readonly cellClass?: string;
   /** Whether the cells repeat the title on a small screen (styles/stacked.css). */
   readonly isLabelled?: boolean;
@@ -15,7 +15,7 @@ export interface Column<Row> {
 
 interface Props<Row> {
   readonly class?: string;
-  /** The first one names its row. */
+  /** The first column holds the heading of each row. */
   readonly columns: readonly Column<Row>[];
   readonly rows: readonly Row[];
   readonly keyOf: (row: Row) => string;
@@ -26,12 +26,14 @@ interface Props<Row> {
 /** A table with headings. Nothing if there are no rows. */
 export function Table<Row>({ columns, rows, keyOf, groupOf, ...attributes }: Props<Row>) {
   if (rows.length === 0) return null;
+
   const groups = new Map<string | undefined, Row[]>();
   for (const row of rows) {
     const group = groups.get(groupOf?.(row)) ?? [];
     group.push(row);
     groups.set(groupOf?.(row), group);
   }
+
   return (
     <table {...attributes}>
       <thead>
@@ -87,7 +89,7 @@ export const nodeColumn = (isLinked: boolean): Column<{ readonly nodeId: string 
 
 type Owned = { readonly application?: string };
 
-/** The `groupOf` that groups these rows by application, if any of them has one. */
+/** Returns a `groupOf` that groups rows by application, unless no row has an application. */
 export const byApplication = (rows: readonly Owned[]) =>
   rows.some(({ application }) => application)
     ? ({ application }: Owned) => (application ? `Application ${application}` : 'No application')

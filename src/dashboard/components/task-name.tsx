@@ -40,7 +40,7 @@ export const useDescription = (task: NamedTask): readonly [name: string, detail:
     return [name, isLong ? `${detail.slice(0, MAX_DETAIL_CHARS)}…` : detail];
   }, [task.id, task.submittedAt]);
 
-/** The workflow member that a task is, or else its id. */
+/** Shows the task's workflow and its name in that workflow, or otherwise the task's id. */
 export function TaskIdentity({ task }: { readonly task: NamedTask }) {
   const { id, workflowId } = task;
   if (workflowId === undefined)
@@ -53,7 +53,7 @@ export function TaskIdentity({ task }: { readonly task: NamedTask }) {
   );
 }
 
-/** How a task appears in a list: what it runs, as a link, and below that which one it is. */
+/** A task in a list: a link that says what the task runs, with the task's identity below. */
 export function TaskName({ task }: { readonly task: NamedTask }) {
   const [name, detail] = useDescription(task);
   const page = runOf(task).type === 'workflow' ? 'workflows' : 'tasks';

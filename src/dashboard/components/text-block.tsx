@@ -7,11 +7,15 @@ const UNFOLDED = { lines: 2000, chars: 100_000 };
 const cut = (text: string, { lines, chars }: typeof FOLDED): string =>
   text.slice(0, chars).split('\n', lines).join('\n');
 
-/** A section with text of any size, such as JSON. It shows the beginning, and copies all of it. */
+/**
+ * A section for a text of any size, such as JSON. Only the beginning of a long text is shown, but
+ * the Copy button copies the whole text.
+ */
 export function TextBlock({ title, text }: { readonly title: string; readonly text: string }) {
   const [isOpen, setOpen] = useState(false);
   const shown = cut(text, isOpen ? UNFOLDED : FOLDED);
   const isCut = shown.length < text.length;
+
   return (
     <section aria-label={title} class="text-block">
       <div>
@@ -36,7 +40,7 @@ export function TextBlock({ title, text }: { readonly title: string; readonly te
   );
 }
 
-/** Returns whether it worked. `navigator.clipboard` is missing on pages without TLS. */
+/** A fallback for pages without TLS, which lack `navigator.clipboard`. Returns true on success. */
 function copy(text: string): boolean {
   const onCopy = (event: ClipboardEvent): void => {
     event.clipboardData?.setData('text/plain', text);
@@ -55,6 +59,7 @@ function CopyButton({ text, name }: { readonly text: string; readonly name: stri
     const timer = setTimeout(() => setOutcome(null), 3000);
     return () => clearTimeout(timer);
   }, [outcome]);
+
   const onClick = async (): Promise<void> => {
     try {
       await navigator.clipboard.writeText(text);
@@ -63,6 +68,7 @@ function CopyButton({ text, name }: { readonly text: string; readonly name: stri
       setOutcome(copy(text) ? 'Copied' : 'The browser did not allow copying');
     }
   };
+
   return (
     <span>
       <small role="status">{outcome}</small>{' '}

@@ -20,7 +20,7 @@ export function readRange({ range = '' }: Query): ThroughputRange {
   return Object.hasOwn(RANGES, range) ? (range as ThroughputRange) : DEFAULT_RANGE;
 }
 
-/** A section with links that choose the range of its charts, which is `range` in the address. */
+/** A section with links that choose the time range of its charts. The URL stores it as `range`. */
 export const ChartSection = ({
   title,
   path,
@@ -59,6 +59,7 @@ export function Outcomes({
     { query: { range, ...(queue !== undefined && { queue }) } },
     POLL_MS,
   );
+
   return (
     <>
       <div class="finished">
@@ -108,6 +109,7 @@ function Chart({
   const isGap = (interval: number): boolean =>
     startAt + (interval + 1) * intervalMs <= completeSince &&
     series.every(({ values }) => values[interval] === 0);
+
   return (
     <>
       <BarChart

@@ -46,7 +46,10 @@ export const listTimes = (rows: readonly TimeRow[]): number[] =>
 
 const percent = (position: number): string => `${position * 100}%`;
 
-/** A CSS image that shades the folds. One element for each fold in each row would be thousands. */
+/**
+ * A CSS gradient that shades the folded parts of the axis. Using an element for each fold in each
+ * row would take thousands of elements.
+ */
 function paintFolds(axis: readonly AxisSection[]): string {
   const stops = axis.map(
     ({ isFolded, left, width }) =>
@@ -69,6 +72,7 @@ export function TimeChart({
   // Ticks need one scale. An axis with folds shows the duration of each section instead.
   const ticks = hasFolds ? [] : listTicks(spanMs);
   const sections = hasFolds ? axis.filter(({ width }) => width >= MIN_LABELLED_WIDTH) : [];
+
   const draw = ({ kind, from, to, tone }: Bar, index: number) => {
     const left = getPosition(axis, from);
     return (
@@ -80,6 +84,7 @@ export function TimeChart({
       />
     );
   };
+
   return (
     <div
       class="flow-timeline"

@@ -13,7 +13,10 @@ const POLL_MS = 3000;
 
 type Figures = TaskUsage | ServiceUsage;
 
-/** Null before the first response, and while there is no leader: old figures would look current. */
+/**
+ * Polls the usage. Returns null before the first response, and also while requests fail (for
+ * example without a leader), because old figures would look current.
+ */
 export function useUsage(query: QueryOf<'getUsage'>): Usage | null {
   const { response, error } = useQuery('getUsage', { query }, POLL_MS);
   return error === null ? response : null;
@@ -53,6 +56,7 @@ function Memory({ figures }: { readonly figures: Figures | undefined }) {
     if (!reason) return <span class="quiet">{figures === undefined ? '–' : 'not measured'}</span>;
     return <small title={UNAVAILABLE_USAGE[reason].text}>{UNAVAILABLE_USAGE[reason].short}</small>;
   }
+
   const { memoryMiB, memoryLimitMiB: limit } = figures;
   const text = memory(memoryMiB) + (limit === null ? '' : ` of ${memory(limit)}`);
   const isHigh = limit !== null && memoryMiB >= limit * HIGH_MEMORY_SHARE;
@@ -70,18 +74,23 @@ export function usageColumns(all: readonly Figures[] = []): Column<{ readonly id
 
 const [WIDTH, HEIGHT] = [240, 48];
 
-/** A line of an instance's memory over time, in which a leak is a slope. The top is its limit. */
+/**
+ * Plots an instance's memory over time, so that a leak shows as a slope. The top of the chart is
+ * the memory limit, or the highest value if that is more.
+ */
 function MemoryTrend({ usage }: { readonly usage: TaskUsage }) {
   const { memoryHistory, memoryMiB, memoryLimitMiB, measuredAt } = usage;
   const [first] = memoryHistory;
   if (first === undefined || memoryMiB === null || measuredAt === null || measuredAt <= first.at)
     return null;
+
   const points = [...memoryHistory, { at: measuredAt, memoryMiB }];
   const top = Math.max(1, memoryLimitMiB ?? 0, ...points.map((point) => point.memoryMiB));
   const line = points.map(
     (point) =>
       `${(WIDTH * (point.at - first.at)) / (measuredAt - first.at)},${HEIGHT * (1 - point.memoryMiB / top)}`,
   );
+
   return (
     <figure class="memory-trend">
       <svg viewBox={`0 0 ${WIDTH} ${HEIGHT}`} preserveAspectRatio="none" aria-hidden="true">
@@ -105,6 +114,7 @@ export function MemoryTrends({ tasks = [] }: { readonly tasks: readonly TaskUsag
   const reasons = new Set(tasks.flatMap(({ unavailable }) => unavailable ?? []));
   reasons.delete('notMeasuredYet');
   if (shown.length === 0 && reasons.size === 0) return null;
+
   return (
     <Section
       title="Memory over time"

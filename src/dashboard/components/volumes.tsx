@@ -7,7 +7,10 @@ import { ErrorMessage, Section, State } from './common.js';
 import { byApplication, type Column, nodeColumn, Table } from './table.js';
 
 const POLL_MS = 5000;
-/** The users of each volume take a request, so few rows are shown, and these are read seldom. */
+/**
+ * Each row needs its own request to find what uses the volume. So the number of rows is limited,
+ * and those requests are repeated rarely.
+ */
 const MAX_ROWS = 25;
 const USERS_POLL_MS = 30_000;
 
@@ -24,6 +27,7 @@ export function Volumes({
     .filter(filter)
     .sort((a, b) => Number(a.problem === null) - Number(b.problem === null));
   if (volumes.length === 0) return null;
+
   return (
     <Section title="Volumes" aside="each volume is stored on one node, and is not replicated">
       <ErrorMessage error={error} />

@@ -41,6 +41,7 @@ export function Failures({ query, role, scope }: ViewProps) {
   const filter = useMemo(() => readFilter(query), [address]);
   const error = findFilterError(filter);
   const { queue } = filter;
+
   return (
     <>
       <h1>Failures</h1>
@@ -106,14 +107,14 @@ function FilterForm({ filter }: { readonly filter: Filter }) {
   );
 }
 
-/** A service replaces its instances by itself. */
+/** Instances cannot be retried, because their service replaces them automatically. */
 function canRetry(caller: Caller, { kind, what, queues }: ErrorGroup): boolean {
   if (kind === null || kind === 'instance') return false;
   const run = kind === 'handler' ? { type: kind, name: what } : { type: kind };
   return queues.some(({ name }) => describeRunDenial(caller, name, run) === null);
 }
 
-/** Fewer than of the failed tasks, which must stay within reach below them. */
+/** Only a few groups are shown at first, so that the failed tasks below are easy to reach. */
 const RETRYING_GROUPS_PER_PAGE = 5;
 
 /** The latest errors of the tasks that wait for a retry. Nothing if there are none. */
@@ -122,6 +123,7 @@ function RetryingGroups({ filter: given }: { readonly filter: Filter }) {
   const { found, error } = useErrorGroups(filter);
   const [shown, setShown] = useState(RETRYING_GROUPS_PER_PAGE);
   if (found === null || found.count === 0) return <ErrorMessage error={error} />;
+
   const { groups, count, isComplete, axis } = found;
   return (
     <div class="retrying-groups">
@@ -146,8 +148,10 @@ function Groups({ filter, caller }: { readonly filter: Filter; readonly caller: 
   const { found, error, isSearching, reload, searchFurther } = useErrorGroups(filter);
   const [shown, setShown] = useState(GROUPS_PER_PAGE);
   const [retried, setRetried] = useState<string | null>(null);
+
   if (found === null)
     return error === null ? <p role="status">Loading…</p> : <ErrorMessage error={error} />;
+
   const { groups, count, isComplete, axis } = found;
   return (
     <div class="error-groups">

@@ -18,6 +18,7 @@ export function Node({ id, role, scope }: DetailProps) {
   const { response, error, refresh } = useQuery('getNode', { params: { id } }, 2000);
   const isGone = error?.code === 'nodeNotFound';
   const node = isGone ? null : response;
+
   return (
     <>
       <div class="title">
@@ -84,6 +85,7 @@ function Worker({ node }: { readonly node: NodeView }) {
   const kinds = (['programs', 'containers'] as const).filter(
     (kind) => capabilities?.[kind] === true,
   );
+
   const facts = {
     Labels: Object.keys(labels).length > 0 && <Labels labels={labels} />,
     Devices: Object.entries(devices)
@@ -101,6 +103,7 @@ function Worker({ node }: { readonly node: NodeView }) {
       </>
     ),
   };
+
   return (
     <Section title="Worker">
       <FactList facts={facts} />

@@ -32,11 +32,13 @@ export function Nodes({ query }: ViewProps) {
     { query: { text, order, limit: PAGE_SIZE, ...(cursor !== undefined && { cursor }) } },
     2000,
   );
-  // The old rows stay until the new ones come, so that a heading keeps the focus.
+
+  // Keep the old rows until the new rows arrive, so that a clicked heading keeps the focus.
   const [shown, setShown] = useState(response);
   useEffect(() => {
     if (response !== null || error !== null) setShown(response);
   }, [response, error]);
+
   return (
     <>
       <div class="title node-heading">
@@ -153,7 +155,7 @@ function Row({ node }: { readonly node: NodeView }) {
   );
 }
 
-/** On a small screen, there are no columns that would name the number. */
+/** A number with its noun, which is shown on small screens because they have no columns. */
 const Amount = ({ value, noun }: { readonly value: number | undefined; readonly noun: string }) => (
   <td class="number" data-noun={value === 1 ? noun : `${noun}s`}>
     {value === undefined ? '–' : count(value)}

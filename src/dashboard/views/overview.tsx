@@ -95,6 +95,7 @@ const Alerts = ({ overview: { alerts, cluster } }: { readonly overview: Overview
 function Figures({ overview: { cluster, finished, queues } }: { readonly overview: Overview }) {
   const { running, assigned } = cluster.tasks;
   const tasksIn = (state: string): string => linkTo(['tasks'], { state });
+
   const { paused } = queues.pending;
   const notes = {
     backlog: paused > 0 ? `due, ${count(paused)} paused` : 'due, not started',
@@ -111,6 +112,7 @@ function Figures({ overview: { cluster, finished, queues } }: { readonly overvie
       linkTo(['tasks'], toListFilter(each)),
     ],
   );
+
   const hour =
     finished.completeSince > finished.startAt
       ? `since ${formatTime(finished.completeSince)}`
@@ -160,6 +162,7 @@ function LastBackup({ overview: { at, cluster } }: { readonly overview: Overview
         <code>quorate backup store set s3://BUCKET/PREFIX</code>
       </p>
     );
+
   const place = <code>{formatStore(store)}</code>;
   if (store.isReadOnly) return <p>This cluster is an independent copy, and only reads {place}.</p>;
   if (store.last === null) return <p>No backup has reached {place} yet.</p>;
@@ -178,6 +181,7 @@ function Managers({ overview: { managers, cluster } }: { readonly overview: Over
       role: silentMs > 0 && role !== 'leader' ? 'silent' : role,
       lag,
     })) ?? cluster.managers.map(({ name, role }) => ({ name, role, lag: null }));
+
   const columns: Column<(typeof rows)[number]>[] = [
     { title: 'Name', cell: ({ name }) => name },
     { title: 'Role', cell: ({ role }) => <State of={role} /> },
@@ -213,6 +217,7 @@ function Subject({ event: { kind, id, handler } }: { readonly event: EventView }
         {handler ?? 'Task'} <TaskLink id={id} />
       </>
     );
+
   const page = PAGES.find(({ path, detail }) => detail && path === `${kind}s`);
   return (
     <>

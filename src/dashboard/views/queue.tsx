@@ -37,6 +37,7 @@ export function Queue(props: DetailProps) {
 function QueueInScope({ id, role, scope, query }: DetailProps) {
   const { response: queue, error, refresh } = useQuery('getQueue', { params: { id } }, POLL_MS);
   const [isEditing, setEditing] = useState(false);
+
   return (
     <>
       <div class="title queue-title">
@@ -79,6 +80,7 @@ function Figures({ queue }: { readonly queue: QueueView }) {
   const running = linkTo(['tasks'], { queue: name, state: 'running' });
   const due = linkTo(['tasks'], { queue: name, state: 'pending', pendingReason: 'backlog' });
   const failures = linkTo(['failures'], { queue: name });
+
   const rows: Figure<string>[] = [
     ['Running', 'or assigned to a node', count(countRunning(queue)), running],
     ['Backlog', 'due, not started', count(backlog), due],

@@ -21,11 +21,13 @@ export function Queues({ role, scope, overview, query, refreshOverview }: ViewPr
     { query: { order, limit: PAGE_SIZE, ...(cursor !== undefined && { cursor }) } },
     POLL_MS,
   );
+
   const onChange = (): void => {
     refresh();
     refreshOverview();
   };
   const resume = useAction(onChange);
+
   const canOperate = can({ role, scope }, 'updateQueue');
   const { total } = overview.queues;
   const hasPages = total > PAGE_SIZE;
@@ -33,6 +35,7 @@ export function Queues({ role, scope, overview, query, refreshOverview }: ViewPr
   const tabs = ['urgency', 'name'].map(
     (each): Tab => [`By ${each}`, linkTo(['queues'], { order: each }), each === order],
   );
+
   return (
     <>
       <div class="title queue-title">

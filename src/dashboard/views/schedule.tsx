@@ -28,6 +28,7 @@ export function Schedule(props: DetailProps) {
   const { response, error, refresh } = useQuery('getSchedule', { params: { id } }, 2000);
   const isGone = error?.code === 'scheduleNotFound';
   const schedule = isGone ? null : response;
+
   return (
     <>
       <div class="title">
@@ -63,6 +64,7 @@ function Details({ schedule }: Props) {
   const { runs: all, error } = useRuns(schedule, 'all');
   const runs = all.slice(0, MAX_RUNS);
   const failed = (schedule.failing ? all : runs).find(({ state }) => state === 'failed');
+
   return (
     <>
       {failed !== undefined && (
@@ -121,6 +123,7 @@ function Definition({ schedule }: Props) {
         </p>
       )),
   };
+
   return (
     <Section title="Details">
       <FactList facts={facts} />

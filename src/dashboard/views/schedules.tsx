@@ -31,6 +31,7 @@ export function Schedules(props: ViewProps) {
   );
   const schedules = response?.schedules ?? [];
   const withError = schedules.filter(({ failing }) => failing).slice(0, MAX_ERRORS);
+
   const columns: Column<ScheduleView>[] = [
     {
       title: 'Schedule',
@@ -59,10 +60,12 @@ export function Schedules(props: ViewProps) {
     },
     { title: '', cell: (schedule) => <ScheduleActions schedule={schedule} done={refresh} /> },
   ];
+
   const tabs: Tab[] = [
     ['All', linkTo(['schedules']), !onlyFailing],
     ['Failing', linkTo(['schedules'], { failing: 'true' }), onlyFailing],
   ];
+
   return (
     <>
       <div class="title">

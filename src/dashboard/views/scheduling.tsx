@@ -19,6 +19,7 @@ const COLUMNS: Column<Explanation['nodes'][number]>[] = [
 export function Scheduling({ task }: { readonly task: TaskView }) {
   const { response, error } = useQuery('explainTask', { params: { id: task.id } }, 5000);
   if (response === null) return <ErrorMessage error={error} />;
+
   const { summary, unblock, nodes, facts, waitsFor = [] } = response;
   const hasObstacles = nodes.some(({ fits }) => !fits);
   return (

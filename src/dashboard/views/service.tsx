@@ -36,6 +36,7 @@ export function Service({ id, role, scope }: DetailProps) {
     limit: Math.min(1000, Math.max(MAX_INSTANCES, service?.counts.total ?? 0)),
   });
   const action = useAction(refresh);
+
   if (service === null || error?.code === 'serviceNotFound')
     return (
       <>
@@ -43,6 +44,7 @@ export function Service({ id, role, scope }: DetailProps) {
         {error === null ? <p role="status">Loading…</p> : <ErrorMessage error={error} />}
       </>
     );
+
   const act = can({ role, scope }, 'scaleService') && service.state !== 'removing' ? action : null;
   return (
     <>
@@ -88,6 +90,7 @@ function Scale({ service: { id, counts, definition }, act }: Props) {
       setTyped(null);
     });
   const disabled = act?.busy === true || replicas === counts.desired;
+
   return (
     <Form act={() => replicas > 0 && scale()}>
       <label>

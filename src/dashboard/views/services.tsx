@@ -29,11 +29,13 @@ export function Services({ scope }: ViewProps) {
   const { response, error } = useQuery('listServices', {}, POLL_MS);
   const usage = useUsage({ kind: 'instance', limit: 0 });
   const [name, setName] = useState('');
+
   const all = response?.services ?? [];
   const matches = (text: string): boolean => text.toLowerCase().includes(name.trim().toLowerCase());
   const services = all
     .filter(({ application, id }) => matches(qualify(application, id)))
     .sort((a, b) => rank(a) - rank(b));
+
   return (
     <>
       <h1>Services</h1>

@@ -33,12 +33,14 @@ export function Task({ id, role, scope }: DetailProps) {
     refresh,
   } = useQuery('getTask', { params: { id }, query: {} }, POLL_MS);
   const exists = task !== null && error?.code !== 'taskNotFound';
+
   useEffect(() => {
     if (!exists) return;
     const controller = new AbortController();
     void follow({ task: id }, { onEvents: refresh, live: () => {} }, controller.signal);
     return () => controller.abort();
   }, [id, exists]);
+
   if (task === null && error === null) return <p role="status">Loading…</p>;
   return (
     <>
@@ -74,6 +76,7 @@ function Body({
 }: PartProps & { readonly exists: boolean; readonly caller: Caller }) {
   const hasRun = task.attempts.length > 0;
   const mayHaveStream = exists && hasRun && runOf(task).type === 'handler';
+
   return (
     <div class="task-page">
       <div>
@@ -119,6 +122,7 @@ function Notices({ task }: PartProps) {
     task.stuckAt > 0
       ? 'Stuck: its code does not stop, so the task still holds its slots and its key.'
       : task.cancelRequested && 'It is being cancelled.';
+
   return (
     <>
       {task.finishedAt === null && stopping && (
@@ -176,12 +180,13 @@ function Progress({ task: { progress, finishedAt } }: PartProps) {
 function Result({ task }: PartProps) {
   const { state, result, revision } = task;
   const { error = null, value = null, errors = [] } = result ?? {};
-  // The cluster writes the values of workflows.
+  // A workflow's value is only a tally that the cluster has written, so it is not shown.
   const hasValue = value !== null && !isWorkflow(task);
   const text = useMemo(
     () => (hasValue ? stringifyJson(value, 2) : describePayload(result ?? {})),
     [revision],
   );
+
   return (
     <>
       {error !== null && (

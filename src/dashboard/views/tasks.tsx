@@ -18,11 +18,13 @@ export function Tasks({ query, role, scope, overview }: ViewProps) {
   const address = linkTo(['tasks'], query);
   const filter = useMemo(() => readFilter(query), [address]);
   const error = findFilterError(filter);
+
   const { queue } = filter;
   const caller = { role, scope };
   const isHidden = queue !== undefined && !inScope(scope, queue);
   const countTasks = useTaskCounts(error !== null || isHidden ? null : filter, overview);
   const total = countTasks(filter.state, filter.pendingReason);
+
   return (
     <>
       <div class="title">
@@ -54,7 +56,10 @@ export function Tasks({ query, role, scope, overview }: ViewProps) {
   );
 }
 
-/** One page of the list. It stands still while the user points at it, is in it, or selects. */
+/**
+ * One page of the list. Updates are paused while the pointer or the keyboard focus is in the list,
+ * and while rows are selected.
+ */
 function Results({
   filter,
   cursor,
@@ -69,11 +74,13 @@ function Results({
   const [selection, select] = useState(NO_SELECTION);
   const [hasPointer, setPointer] = useState(false);
   const [focused, setFocused] = useState<Element | null>(null);
-  // Ask the element whether it has the focus: one that is removed fires no blur event.
+
+  // Ask the element whether it still has the focus, because a removed element fires no blur event.
   const isHeld = hasPointer || focused?.matches(':focus-visible') === true || !isEmpty(selection);
   const list = useTaskList(filter, cursor, isHeld);
   const { tasks = [], cursor: next = null } = list.page ?? {};
   const shared = { tasks, selection, select, caller };
+
   return (
     <div class="task-results">
       <ErrorMessage error={list.error} />
@@ -122,11 +129,13 @@ function describeList(
   isFirstPage: boolean,
 ): string {
   if (page === null) return error === null ? 'Loading…' : '';
+
   const { tasks, cursor, lastScannedAt } = page;
   const found = pluralize(tasks.length, 'task');
   const reached = lastScannedAt === null ? '' : ` back to ${formatDateTime(lastScannedAt)}`;
   if (phase === 'searching' && cursor !== null) return `Searching${reached}: ${found} so far`;
   if (phase === 'stopped') return `Searched${reached}: ${found}`;
+
   const isWhole = isFirstPage && cursor === null;
   if (tasks.length === 0 && isWhole)
     return Object.keys(filter).length > 0 ? 'No tasks match.' : 'There are no tasks yet.';

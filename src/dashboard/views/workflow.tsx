@@ -32,6 +32,7 @@ export function Workflow({ id, query, scope }: DetailProps) {
     refresh,
   } = useQuery('getWorkflow', { params: { id }, query: {} }, POLL_MS);
   const act = useAction(refresh);
+
   if (workflow === null || error?.code === 'workflowNotFound')
     return (
       <>
@@ -39,6 +40,7 @@ export function Workflow({ id, query, scope }: DetailProps) {
         {error === null ? <p role="status">Loading…</p> : <ErrorMessage error={error} />}
       </>
     );
+
   const { state, canChange, cancelRequested, finishedAt, counts, size, notRetried } = workflow;
   const params = { id };
   const body = { reason: 'cancelled in the dashboard', force: cancelRequested };
@@ -101,6 +103,7 @@ function Stages({
     error,
     refresh,
   } = useQuery('getWorkflowGraph', { params: { id } }, everyMs);
+
   // A finished workflow's graph is not polled. It is read again only after an error, or if a retry
   // has finished between two polls.
   const readAt = useRef(finishedAt);
@@ -109,11 +112,13 @@ function Stages({
     if (finishedAt !== null && (isOutdated || error !== null)) refresh();
     readAt.current = finishedAt;
   }, [workflow]);
+
   const stages = graph?.stages ?? [];
   const cause =
     stages.find(({ failedTask }) => failedTask !== null)?.failedTask ?? workflow.causedBy;
   const stage = stages.find((each) => each.id === opened && each.type !== 'task');
   const isOld = graph !== null && finishedAt === null && maxAgeMs > POLL_MS;
+
   return (
     <>
       {cause !== null && <Cause key={`${cause} ${finishedAt}`} workflow={workflow} id={cause} />}
@@ -158,6 +163,7 @@ function OpenedStage({
     stage.type === 'array'
       ? { id: stage.id, size: stage.size }
       : { id: workflow.id, stage: stage.id, size: workflow.size };
+
   return (
     <section class="flow-opened" aria-label={title} ref={section} tabIndex={-1}>
       <h2>
@@ -183,6 +189,7 @@ function Details({ workflow }: { readonly workflow: WorkflowView }) {
           `and ${count(ids.length - MAX_SHOWN_DEPENDENCIES)} more`}
       </>
     );
+
   return (
     <FactList
       facts={{

@@ -34,6 +34,7 @@ export function Workflows({ query, scope }: ViewProps) {
   const { response, error } = useLoader(readWorkflows, { ...filter, cursor } as Query, POLL_MS);
   const [workflows, next = null] = response ?? [];
   const isFiltered = Object.values({ ...filter, cursor }).some(Boolean);
+
   return (
     <>
       <h1>Workflows</h1>
@@ -76,6 +77,7 @@ function Filter(filter: { readonly [name: string]: string | undefined }) {
       ),
     );
   };
+
   return (
     <Form class="filter" act={() => show()}>
       <Choice

@@ -21,7 +21,10 @@ const IPV6 = '([\\da-fA-F]{0,4}:){2,7}[\\da-fA-F.]{0,15}';
 const EXTRA_HOST = `\\w[\\w.-]{0,252}[:=](${HOST_GATEWAY}|(${OCTET}\\.){3}${OCTET}|${IPV6}|\\[${IPV6}\\])`;
 const TMPFS_FLAG = '(size=\\d+[kmgKMG%]?|mode=[0-7]{3,5}|[ug]id=\\d+|r[ow]|(no)?exec|nosuid|nodev)';
 
-/** At most 64 texts. Unlike a pattern in the schema, its error shows the notation. */
+/**
+ * A list of at most 64 texts that match `pattern`. The pattern is not part of the schema, so that
+ * the error message can describe the expected notation.
+ */
 const listOf = (pattern: string, expected: string, normalize = (value: string) => value) => {
   const valid = new RegExp(`^${pattern}$`);
   const item: ValueType<string, string> = {
@@ -32,7 +35,7 @@ const listOf = (pattern: string, expected: string, normalize = (value: string) =
   return list(item, 64);
 };
 
-/** A text that YAML may have read as another type. */
+/** A value that is stored as text, but that YAML may have parsed as a number or a boolean. */
 const textOr = <Other>(schema: object, ...others: object[]): ValueType<string | Other, string> => ({
   schema: { anyOf: [{ type: 'string', ...schema }, ...others] },
   viewSchema: { type: 'string' },
@@ -136,7 +139,7 @@ export const ENGINE_ROWS = {
   }),
 };
 
-/** As in a stored run, which omits the defaults. */
+/** These options as a stored run holds them. Options with default values are left out. */
 export type EngineOptions = Partial<Values<typeof ENGINE_ROWS>>;
 export const ENGINE_OPTION_NAMES = Object.keys(ENGINE_ROWS) as readonly (keyof EngineOptions)[];
 
@@ -173,7 +176,10 @@ export function parseGrant(grant: string): string | null {
   return grant.replace(/(?<=^cap=).*/, normalizeCapability);
 }
 
-/** Only labels have a wildcard, because their names contain those of the user's routes. */
+/**
+ * Only grants for labels may end in a wildcard, because the names of labels contain the names of
+ * the user's routes.
+ */
 const covers = (given: string, needed: string): boolean =>
   given === needed ||
   (given.startsWith('label=') && given.endsWith('*') && needed.startsWith(given.slice(0, -1)));

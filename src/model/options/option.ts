@@ -3,7 +3,7 @@ import type { ClusterTime } from '../time.js';
 /** A JSON Schema as plain data, so that a command can read the rows without loading TypeBox. */
 export type Schema = { readonly [keyword: string]: unknown };
 
-/** What is wrong with a value, and where in it. */
+/** What is wrong with a value, and the path to the wrong part of that value. */
 export interface Problem {
   readonly path: readonly string[];
   readonly reason: string;
@@ -39,17 +39,17 @@ export type Syntax =
 
 /** The uses of an option beyond being stored and shown. */
 export type Trait =
-  /** Each assignment carries it to the worker. */
+  /** Each assignment carries the option to the worker. */
   | 'toWorker'
-  /** It decides which nodes can run a task, so it is part of the scheduling class. */
+  /** The option decides which nodes can run a task, so it is part of the scheduling class. */
   | 'placement'
-  /** A queue can have a default for it. */
+  /** A queue can have a default for the option. */
   | 'queueDefault'
-  /** The definition of a service accepts it for its instances. */
+  /** The definition of a service can set the option for the service's instances. */
   | 'service'
-  /** The manager sets it. A request cannot. */
+  /** The manager sets the option. A request cannot set it. */
   | 'readOnly'
-  /** It is a point in time. Follows from its type. */
+  /** The option is a point in time. This trait comes from the option's type. */
   | 'time';
 
 /** A type of value, such as a duration. A request gives `Input`, and the cluster keeps `Stored`. */
@@ -57,36 +57,39 @@ export interface ValueType<Input = unknown, Stored = unknown, Traits extends Tra
   readonly schema: Schema;
   /** The schema of the stored value in a response. */
   readonly viewSchema: Schema;
-  /** A sentence about its units or bounds, for the references. */
+  /** A sentence about the type's units or bounds, for the reference pages. */
   readonly hint?: string;
-  /** Without one, each of its `fields` has its own flag. */
+  /** How the value is written after a flag. If missing, each of the `fields` gets its own flag. */
   readonly syntax?: Syntax | undefined;
   readonly fields?: Rows | undefined;
   readonly traits?: readonly Traits[];
-  /** Checks what the schema cannot. The value matches the schema. */
+  /** Checks the rules that the schema cannot express. The value already matches the schema. */
   check?(value: Input, parseTime: TimeParser): Problem | null;
-  /** The value has passed `check`. */
+  /** Converts a value that has passed `check` to its stored form. */
   toStored(value: Input, parseTime: TimeParser): Stored;
-  /** For people, on one line. */
+  /** Formats a stored value for people, on one line. */
   format(value: Stored, formatTime: TimeFormatter): string;
 }
 
 /** What a row says besides the type and the default. */
 interface Details {
-  /** For the help of its flag, OpenAPI, the docstring in the SDK, and the references. */
+  /** Used in the help of the option's flag, OpenAPI, the SDK's docstring and the references. */
   readonly description: string;
   /** Describes a default that is not a plain value. */
   readonly defaultText?: string;
-  /** The page in docs/ that explains it. */
+  /** The page in docs/ that explains the option. */
   readonly see?: string;
-  /** Its flag without the dashes, or null for none. Default: its path, as in `backoff-jitter`. */
+  /**
+   * The option's flag without the leading dashes, or null if the option has no flag. By default,
+   * the flag is derived from the option's path, as in `backoff-jitter`.
+   */
   readonly flag?: string | null;
-  /** The name of the flag's value in the help. Default: that of its syntax. */
+  /** The name of the flag's value in the help. By default, the syntax provides the name. */
   readonly placeholder?: string;
-  /** These two replace those of its type. */
+  /** `hint` and `syntax` override the values from the option's type. */
   readonly hint?: string;
   readonly syntax?: Syntax | undefined;
-  /** The cluster version that it needs (versions.ts). Default: 1. */
+  /** The cluster version that the option needs (versions.ts). Default: 1. */
   readonly since?: number;
 }
 
@@ -153,7 +156,10 @@ export const having = <Table extends Rows, Wanted extends Trait>(rows: Table, tr
 export const lacking = <Table extends Rows, Unwanted extends Trait>(rows: Table, trait: Unwanted) =>
   filterRows(rows, ({ traits }) => !traits.includes(trait)) as Lacking<Table, Unwanted>;
 
-/** Does not compile if a row has no default. PERF: the copy has V8's fast layout. */
+/**
+ * The defaults of a table. A call does not compile if a row has no default. PERF: the object is
+ * copied, because the copy gets V8's fast layout.
+ */
 export const defaultsOf = <Table extends Rows>(
   rows: Table & { readonly [name: string]: { readonly default: NonNullable<unknown> | null } },
 ) => ({ ...mapRows(rows, (row) => row.default) }) as Values<Table>;

@@ -34,8 +34,9 @@ export type Patch<Table extends Rows> = {
 const orNull = (rows: Rows): Rows => mapRows(rows, (row) => ({ ...row, ...nullable(row) }));
 
 /**
- * Settings that are changed field by field. Only the given fields are converted, and null is kept,
- * for the command that merges them. `unset` is the value of the section before any change.
+ * A group of settings that a request can change field by field. Only the given fields are
+ * converted. A null is passed on unchanged, because the command that merges the changes uses null
+ * to restore a default. `unset` is the value of the section before any change.
  */
 function section<Fields extends Rows, Stored extends object>(
   fields: Fields,
@@ -90,11 +91,11 @@ const limits = (whose: string) => ({
 });
 const GROUP_ROWS = limits('each group');
 
-/** The most entries of `groupLimits`. They are written with each change of their queue's record. */
+/** `groupLimits` is limited, because each change of a queue's record rewrites all the entries. */
 export const MAX_GROUP_LIMITS = 256;
 
 type GroupLimits = Values<typeof GROUP_ROWS>;
-/** The command that merges them removes an entry that is null. */
+/** The limits of particular groups. Setting a group's entry to null removes that entry. */
 const GROUP_LIMITS = {
   ...map('^[\\s\\S]{1,128}$', nullable(object(orNull(GROUP_ROWS))), MAX_GROUP_LIMITS),
   syntax: 'json',

@@ -20,13 +20,13 @@ import { ULIMITS } from './ulimits.js';
 export const WORDS = list(text({ maxLength: 131_072 }), 4096);
 const ABSOLUTE_PATH = text({ pattern: '^/', maxLength: 4096 });
 
-/** Signals that a program can catch or that end it, by name (signal(7)). */
+/** The names of signals that a program can catch, or that end the program (signal(7)). */
 const SIGNAL = text({
   pattern:
     '^SIG(HUP|INT|QUIT|ABRT|KILL|USR1|USR2|ALRM|TERM|CONT|PWR|WINCH|IO|RTMIN(\\+[0-9]{1,2})?|RTMAX(-[0-9]{1,2})?)$',
 });
 
-/** The names that a process can have. Some shells drop names such as `a.b`. */
+/** The valid names of environment variables. Some shells drop names such as `a.b`. */
 export const VARIABLE_PATTERN = '^[^=\\x00-\\x1f\\x7f]{1,256}$';
 
 const env = option(
@@ -77,7 +77,7 @@ export interface Mount {
   readonly source: string;
   readonly target: string;
   readonly readOnly: boolean;
-  /** Others may write to it at once. Stored only if it is true. */
+  /** Other tasks may write to the mount at the same time. Stored only if it is true. */
   readonly shared?: boolean;
 }
 const MOUNT = object({
@@ -97,7 +97,7 @@ const MOUNT = object({
 /** Among the users that a worker allows, this word stands for the user of each image. */
 export const IMAGE_USER = 'image';
 
-/** The flags that allow one more user, and leave the other containers with the users they have. */
+/** The worker flags that allow one more user, without changing the users of other containers. */
 export const formatUserFlags = (user: string, allowed: readonly string[]): string =>
   `--allow-user ${user}${allowed.length === 0 ? ` --allow-user ${IMAGE_USER}` : ''}`;
 

@@ -1,4 +1,7 @@
-/** The options of a schedule itself. Its tasks have those of task.ts, except for points in time. */
+/**
+ * The options of a schedule itself. The tasks of a schedule have the options in task.ts, except for
+ * the options that are points in time.
+ */
 import { lacking, option } from './option.js';
 import { REQUEST_ROWS } from './task.js';
 import { duration, oneOf, text, time } from './types.js';

@@ -1,4 +1,4 @@
-/** The options of a service's updates and health checks, and those that it shares with tasks. */
+/** The options for a service's updates and health checks, and the options shared with tasks. */
 import { having, option } from './option.js';
 import { CONTAINER_ROWS, PROGRAM_ROWS } from './run.js';
 import { TASK_ROWS } from './task.js';
@@ -7,7 +7,7 @@ import { adjust, duration, integer, map, object, sortedKeys, text } from './type
 export const MAX_REPLICAS = 10_000;
 const INSTANCES = integer(0, MAX_REPLICAS);
 const CHECK_DURATION = duration({ min: '100ms', max: '1h' });
-/** A token, and printable ASCII (RFC 9110, section 5). */
+/** A header's name is a token, and its value is printable ASCII (RFC 9110, section 5). */
 const HEADER_PATTERN = "^[A-Za-z0-9!#$%&'*+.^_`|~-]{1,128}$";
 const HEADER_VALUE = text({ pattern: '^[\\x20-\\x7e]*$', maxLength: 4096 });
 
@@ -89,7 +89,8 @@ export const SERVICE_ROWS = {
 /** The options of a task, of a program and of either kind of run that a service accepts. */
 export const INSTANCE_ROWS = {
   ...having(TASK_ROWS, 'service'),
-  // A server needs time for its requests, and a worker for its tasks. Kubernetes has the same.
+  // A server needs time to finish its requests, and a worker needs time to finish its tasks.
+  // Kubernetes has the same default.
   stopTimeout: { ...TASK_ROWS.stopTimeout, default: 30_000 },
 };
 export const INSTANCE_PROGRAM_ROWS = having(PROGRAM_ROWS, 'service');

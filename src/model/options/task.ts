@@ -154,9 +154,9 @@ const UNIQUE = object({
   }),
 });
 
-/** After the submit, only commands/update-task.ts changes them. */
+/** After a task has been submitted, only commands/update-task.ts changes these options. */
 export const TASK_ROWS = {
-  // Stored as empty if it is the default. Read it with `queueOf`.
+  // The default queue is stored as an empty string, so read this option with `queueOf`.
   queue: option(id, {
     default: '',
     description: "The task's queue. A queue can have limits, and defaults for the other options",

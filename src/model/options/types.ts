@@ -77,6 +77,7 @@ export function duration(bounds: {
   const { min = '0', max, allowsNegative } = bounds;
   const [minMs, maxMs] = [toMilliseconds(min), toMilliseconds(max)];
   const range = minMs === 0 ? `at most ${max}` : `from ${min} to ${max}`;
+
   return {
     // Only `check` has the bounds, so that numbers and texts get the same error.
     schema: numberOrText({}),
@@ -87,6 +88,7 @@ export function duration(bounds: {
       const ms =
         typeof value === 'number' && value < 0 && !allowsNegative ? value : toMilliseconds(value);
       if (ms >= minMs && ms <= maxMs) return null;
+
       const advice = `give milliseconds, or a text like 90s, 10m or 1h30m; ${range}`;
       if (Number.isNaN(ms)) return invalid(value, `a valid duration: ${advice}`);
       const given = typeof value === 'string' ? value : formatExactDuration(value);
@@ -152,7 +154,7 @@ export const list = <Input, Stored>(
 
 export type MapOf<Value> = { readonly [key: string]: Value };
 
-/** Values by name. Its flag and its format suit only strings and numbers. */
+/** Values by name. The flag syntax and `format` work only if the values are strings or numbers. */
 export const map = <Input, Stored>(
   keyPattern: string,
   value: ValueType<Input, Stored>,
@@ -212,6 +214,7 @@ export function object<Fields extends Rows>(
   const names = Object.keys(fields);
   const required = names.filter((name) => fields[name]?.default === undefined);
   const defaults = { ...mapRows(fields, (row) => row.default) } as Values<Fields>;
+
   return {
     schema: {
       type: 'object',

@@ -41,7 +41,10 @@ export const ULIMITS: ValueType<MapOf<number | Ulimit>, MapOf<Ulimit>> = {
       .join(' '),
 };
 
-/** The flag that a worker lacks for these limits, or null. It allows any other limit only as 0. */
+/**
+ * Returns the flag that a worker would need to allow these limits, or null if the worker allows
+ * them already. A limit that is not listed in `allowed` may only be set to 0.
+ */
 export function findMissingUlimitFlag(
   limits: MapOf<Ulimit> | null | undefined,
   allowed: MapOf<number>,

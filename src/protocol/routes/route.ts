@@ -10,33 +10,45 @@ export interface Route {
   /** In the format of fastify: /v1/tasks/:id. `:id` is the only parameter. */
   readonly path: string;
   /**
-   * Which manager responds. leader: only the leader, and the others forward the request. any: every
-   * manager, from its own copy of the state. local: each manager, about itself. A read with
-   * `consistency=stale` is always served by the manager that gets it.
+   * Which manager responds:
+   *
+   * - leader: Only the leader. The other managers forward the request.
+   * - any: Every manager, from its own copy of the state.
+   * - local: Each manager, about itself.
+   *
+   * A read with `consistency=stale` is always served by the manager that receives it.
    */
   readonly where: 'leader' | 'any' | 'local';
   /**
-   * The role that a caller needs, if the manager requires tokens. anybody: no token is needed.
-   * known: any valid token. certificate: the token of a machine, or its certificate. For a renewal,
-   * that may have expired.
+   * The role that a caller needs, if the manager requires tokens. Three values are special:
+   *
+   * - anybody: No token is needed.
+   * - known: Any valid token is enough.
+   * - certificate: The caller needs the token or the certificate of a machine. For a renewal, the
+   *   certificate may have expired.
    */
   readonly role: RequiredRole;
   /**
-   * How it treats a token that is limited to queues. deny: rejects it. filter: the handler shows and
-   * changes only what belongs to the caller. allow: the route has no data of any queue.
+   * How the route treats a token that is limited to queues:
+   *
+   * - deny: The token is rejected.
+   * - filter: The handler shows and changes only what belongs to the caller.
+   * - allow: The token is accepted, because the route has no data of any queue.
    */
   readonly scoped: ScopePolicy;
   /**
-   * Its turn in an overloaded manager. submit: after all other requests. immediate: it never waits,
-   * because its silence would be taken for a failure. By default the routes for workers and
-   * managers come first, and then the others.
+   * When an overloaded manager serves this route. By default, the routes for workers and managers
+   * are served first, and then the other routes.
+   *
+   * - submit: The request is served after all other requests.
+   * - immediate: The request never waits, because the caller would take a delay for a failure.
    */
   readonly admission?: 'submit' | 'immediate';
-  /** It writes nothing to the cluster, and is a POST only because it needs a body. */
+  /** The route writes nothing to the cluster, and is a POST only because it needs a body. */
   readonly readOnly?: true;
-  /** It responds with a stream, not with a JSON value. A follower never forwards it. */
+  /** The route responds with a stream instead of a JSON value. Followers never forward it. */
   readonly stream?: true;
-  /** A worker can also call it over its WebSocket (../worker-messages.ts). */
+  /** A worker can also call the route over its WebSocket (../worker-messages.ts). */
   readonly onWorkerConnection?: true;
   readonly summary: string;
 }
@@ -50,9 +62,9 @@ export const READ = { method: 'GET', where: 'any', role: 'read', scoped: 'filter
 
 /** Reads of what only the leader knows. */
 export const LEADER_READ = { ...READ, where: 'leader' } as const;
-/** The same, for what belongs to no queue, such as nodes. */
+/** Reads from the leader of things that belong to no queue, such as nodes. */
 export const CLUSTER_READ = { ...LEADER_READ, scoped: 'deny' } as const;
-/** What each manager tells anybody. */
+/** Reads that every manager answers by itself, and that need no token. */
 export const PUBLIC = { method: 'GET', where: 'local', role: 'anybody', scoped: 'allow' } as const;
 /** Changes of tasks, workflows and schedules. */
 export const SUBMIT = { where: 'leader', role: 'submit', scoped: 'filter' } as const;

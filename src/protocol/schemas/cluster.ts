@@ -20,9 +20,9 @@ export const LeaderResponseSchema = Type.Object({
 /** The leader of a Raft term with its base URL, or null if none is known. */
 export type LeaderResponse = Static<typeof LeaderResponseSchema>;
 
-/** Without `queue` it applies to all tasks. */
+/** Without `queue`, the pause applies to all tasks. */
 export const PauseBodySchema = Closed({ queue: Type.Optional(Id) });
-/** With `after`, it only lets the group of `queue` continue that is halted at this failed task. */
+/** With `after`, only one group of `queue` resumes: the group halted at that failed task. */
 export const ResumeBodySchema = Closed({ queue: Type.Optional(Id), after: Type.Optional(Id) });
 /** An entry with `queue` null means that all tasks are paused. */
 const PausesSchema = Type.Array(

@@ -31,7 +31,7 @@ export const QueuePatterns = Type.Unsafe<readonly string[]>(
 export const Label = Type.Unsafe<string>(LABEL.schema);
 export const Labels = Type.Unsafe<Record<string, string>>(TASK_ROWS.labels.schema);
 
-/** The durations that are arguments of a request. Those that are stored have rows. */
+/** The durations that are only arguments of requests. Stored durations are in model/options/. */
 export const REQUEST_DURATIONS = {
   deadline: duration({ max: '365d' }),
   every: duration({ min: '1s', max: '30d' }),
@@ -44,7 +44,7 @@ export const REQUEST_DURATIONS = {
 export type DurationField = keyof typeof REQUEST_DURATIONS;
 const describe = ({ schema, hint }: Pick<typeof time, 'schema' | 'hint'>, description: string) =>
   Type.Unsafe<number | string>({ ...schema, description: `${description}. ${hint}` });
-/** The handler checks its form and its range, with `requireDuration`. */
+/** The schema does not check the format or range. The handler does that with `requireDuration`. */
 export const Duration = (field: DurationField, description: string) =>
   describe(REQUEST_DURATIONS[field], description);
 export const Time = (description: string) => describe(time, description);

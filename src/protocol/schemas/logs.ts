@@ -14,7 +14,7 @@ const sinceOffset = Type.Optional(
   }),
 );
 
-/** A log position: `from` bytes into the attempt with this epoch, or the first one after it. */
+/** A position in a log: `from` bytes into the first attempt that has this epoch or a later one. */
 const LogOffsetSchema = Closed({ epoch: Offset, from: Offset });
 /** A position in the output of a task: `from` bytes into the attempt with this `epoch`. */
 export type LogOffset = Static<typeof LogOffsetSchema>;
@@ -23,7 +23,7 @@ export type LogOffset = Static<typeof LogOffsetSchema>;
 export const LogPageSchema = Type.Object({
   /** The state of the task, as the responding manager knows it. */
   state: TaskStateSchema,
-  /** The attempt of the output. 0, 0 and null if there was no attempt yet. */
+  /** The attempt that wrote the output. The fields are 0, 0 and null before the first attempt. */
   attempt: Type.Integer(),
   epoch: Type.Integer(),
   nodeId: Type.Union([Type.String(), Type.Null()]),
@@ -58,7 +58,7 @@ export interface LogRequest extends LogOffset {
   readonly since?: number;
 }
 
-/** `finished` marks the end of the attempt's output. Null if the worker has no output of it. */
+/** `finished` marks the end of the output. Null if the worker has no output of the attempt. */
 export const LogResponseSchema = Type.Union([
   Closed({ from: Offset, to: Offset, sinceOffset, ...outputFields, finished: Type.Boolean() }),
   Type.Null(),

@@ -25,7 +25,10 @@ export const ManagerIdentitySchema = Type.Object({
   timeline: Nullable(Type.String()),
   peer: Type.String(),
   api: Type.String(),
-  /** Until it has a cluster: who will bootstrap it, --initial-cluster, and what it waits for. */
+  /**
+   * These three fields apply until the manager belongs to a cluster. They say who will bootstrap
+   * the cluster, what --initial-cluster lists, and what the manager is waiting for.
+   */
   bootstrapper: Nullable(Type.String()),
   initialCluster: Type.Array(Type.String()),
   waitsFor: Nullable(Type.String()),
@@ -55,9 +58,9 @@ export const ManagerViewSchema = Type.Object({
   labels: Type.Record(Type.String(), Type.String()),
   /** expected: the manager has not joined yet. replaced: another disk is taking over its name. */
   role: Type.Enum(['leader', 'follower', 'learner', 'expected', 'replaced']),
-  /** How many log entries it does not have yet, or null if the leader does not know. */
+  /** How many log entries the manager is missing, or null if the leader does not know. */
   lag: Nullable(Type.Integer()),
-  /** How long the leader has had no connection to it, or 0. */
+  /** How long the leader has had no connection to the manager, or 0. */
   silentMs: Type.Integer(),
 });
 export type ManagerView = Static<typeof ManagerViewSchema>;
@@ -84,7 +87,10 @@ export const VerificationSchema = Type.Object({
   revision: Type.Integer(),
   /** False while a manager is `pending`. The outcome can change until then. */
   done: Type.Boolean(),
-  /** incomplete: no difference, but a digest is missing. notCompared: one manager holds state. */
+  /**
+   * `incomplete` means that no difference was found, but a digest is missing. `notCompared` means
+   * that only one manager holds the state.
+   */
   outcome: Type.Enum(['consistent', 'mismatch', 'incomplete', 'notCompared']),
   /** The kinds of records that differ, such as `t` for unfinished tasks (docs/internals/state.md). */
   differingKinds: Type.Array(Type.String()),
@@ -93,9 +99,11 @@ export const VerificationSchema = Type.Object({
       name: Type.String(),
       serverId: Type.Integer(),
       /**
-       * diverged: it differs from a majority, now or earlier. disputed: digests differ, and none
-       * has a majority. unconfirmed: its digest is the only one. pending: it is catching up or
-       * hashing. skipped: it passed the revision without a digest, as after a snapshot.
+       * - diverged: The manager's state differs from that of a majority, now or earlier.
+       * - disputed: The digests differ, and no digest has a majority.
+       * - unconfirmed: No other manager has provided a digest.
+       * - pending: The manager is still catching up or hashing.
+       * - skipped: The manager passed the revision without a digest, as after a snapshot.
        */
       status: Type.Enum([
         'agrees',

@@ -104,19 +104,25 @@ export const NodeViewSchema = Type.Object({
   capabilities: Nullable(CapabilitiesSchema),
   capacity: ResourcesSchema,
   used: ResourcesSchema,
-  /** The room beyond `used` that replicas of services have or wait for. Absent if there is none. */
+  /** The room that replicas of services reserve or wait for, beyond `used`. Absent if none. */
   kept: Type.Optional(ResourcesSchema),
-  /** Measured, whereas `used` is reserved. Missing for a lost node, and in a follower's view. */
+  /**
+   * The measured usage, whereas `used` is what tasks have reserved. Missing if the node is lost, or
+   * if the response comes from a follower.
+   */
   usage: Type.Optional(NodeUsageSchema),
-  /** The ids of its devices, by kind, and how many of each are in use, with static ports as `tcp/80`. */
+  /**
+   * The ids of the node's devices, by kind. `usedDevices` counts the devices of each kind that are
+   * in use, and includes static ports, such as `tcp/80`.
+   */
   devices: DeviceIds,
   usedDevices: Type.Record(Type.String(), Type.Integer()),
-  /** The names of its secrets. */
+  /** The names of the secrets that the node's worker has. */
   secrets: Type.Unsafe<readonly string[]>(Type.Array(Type.String())),
   limits: Type.Boolean({
     description: 'Whether programs are limited to the memory and CPU time that they asked for',
   }),
-  /** Where others reach its instances, or null if its worker has not said so. */
+  /** The address of the node's instances, or null if the worker has declared none. */
   address: Nullable(Type.String()),
   /** HOST:PORT of the metrics of its worker, or null. */
   metrics: Nullable(Type.String()),
@@ -217,7 +223,10 @@ export const NodeViewSchema = Type.Object({
   tasks: Type.Integer(),
   /** How long a handler has blocked the worker's main loop, or 0. Null in a follower's view. */
   busyMs: Nullable(Type.Integer()),
-  /** The token that it joined with, even if expired. Null if it needed none, or it was revoked. */
+  /**
+   * The token with which the node joined, even if that token has expired. Null if the node needed
+   * no token, or if the token was revoked.
+   */
   joinToken: Nullable(Type.Object({ id: Type.String(), name: Type.String() })),
   queues: Type.Optional(QueuePatterns),
   incarnation: Type.String(),

@@ -150,7 +150,7 @@ export const QueueViewSchema = Type.Object({
     ),
   ),
   bottleneck: Type.Optional(Nullable(BottleneckSchema)),
-  /** Only the leader counts it. */
+  /** Only the leader counts the recent activity. */
   recent: Type.Optional(QueueActivitySchema),
 });
 /**

@@ -16,7 +16,7 @@ export type ScheduledTask = Static<typeof ScheduledTaskSchema>;
 
 /** One of `cron`, `every` and `at`, and one of `task` and `workflow`. */
 export const ScheduleBodySchema = Closed({
-  /** Shorter than the id of a task, because the ids of its tasks begin with it. */
+  /** The limit is lower than for a task's id, because the schedule's id prefixes its task ids. */
   id: Type.String({ pattern: ID_PATTERN, maxLength: 96 }),
   ...requestFields(SCHEDULE_ROWS),
   task: Type.Optional(ScheduledTaskSchema),

@@ -27,7 +27,7 @@ const AssignedPort = Type.Object({
   bind: Type.Optional(Type.Enum(['loopback', 'advertised'])),
 });
 
-/** What an assignment has only where it applies. */
+/** The fields that an assignment has only if they apply to its task. */
 const OptionalFields = {
   prefetched: Type.Boolean({
     description:

@@ -13,7 +13,7 @@ const Key = Type.Integer({
 
 const WaitRequestSchema = Closed({
   key: Key,
-  // Not `Id`, so that a malformed one fails only its own wait.
+  // This is not `Id`, so that a malformed id fails only its own wait, and not the whole request.
   taskId: Type.String({ maxLength: 1024 }),
   progressAfter: Type.Optional(
     Type.Integer({

@@ -65,24 +65,27 @@ const DeclaredVolumes = Type.Unsafe<readonly DeclaredVolume[]>(
 );
 
 export const RegisterBodySchema = Type.Object({
-  /** From the last registration. Managers of another cluster or an old timeline reject it. */
+  /**
+   * The cluster that the worker last registered with. A manager rejects the registration if the
+   * manager belongs to another cluster or to an older timeline.
+   */
   cluster: Type.Optional(ClusterRefSchema),
   id: Id,
   /** What the worker can run. If it is missing, the worker gets all types of tasks. */
   capabilities: Type.Optional(CapabilitiesSchema),
   labels: Type.Optional(Labels),
   capacity: ResourcesSchema,
-  /** The ids of its devices, by kind. Each serves one attempt at a time. */
+  /** The ids of the node's devices, by kind. Each device serves one attempt at a time. */
   devices: Type.Optional(DeviceIds),
-  /** The names of its secrets. The values never leave the worker. */
+  /** The names of the worker's secrets. The values never leave the worker. */
   secrets: Type.Optional(
     Type.Unsafe<readonly string[]>(Type.Array(SecretName, { maxItems: 10_000 })),
   ),
-  /** The volumes on its disk. Missing if it cannot keep any. */
+  /** The volumes on the node's disk. Missing if the worker cannot keep volumes. */
   volumes: Type.Optional(DeclaredVolumes),
   /** The directories of deleted volumes that are still on its disk. Missing before 0.7.0. */
   volumeLeftovers: Type.Optional(Type.Array(VolumeLeftoverSchema, { maxItems: MAX_LEFTOVERS })),
-  /** The data of replaced volumes that it has set aside. Missing if there is none. */
+  /** The data of replaced volumes that the worker has set aside. Missing if there is none. */
   setAsideCopies: Type.Optional(Type.Array(SetAsideCopySchema, { maxItems: MAX_SET_ASIDE_COPIES })),
   /** Whether its container engine enforces memory limits. Default: true. */
   limitsContainerMemory: Type.Optional(Type.Boolean()),
@@ -98,7 +101,7 @@ export const RegisterBodySchema = Type.Object({
   usage: Type.Optional(NodeUsageSchema),
   /** Whether programs are limited to the memory and CPU that they asked for. Default: false. */
   limits: Type.Optional(Type.Boolean()),
-  /** The worker is shutting down. If it is killed now, that costs its tasks nothing. */
+  /** The worker is shutting down, so its tasks are not to blame if it is killed now. */
   stopping: Type.Optional(Type.Boolean()),
   /** With `stopping`: the instances that the next worker process can adopt stay where they are. */
   restarting: Type.Optional(Type.Boolean()),
@@ -106,7 +109,10 @@ export const RegisterBodySchema = Type.Object({
   paused: Type.Optional(Type.Boolean()),
   /** Where others reach its instances: a name, or an IP address without brackets. */
   address: Type.Optional(Type.String({ pattern: '^[^\\s/@]+$', maxLength: 255 })),
-  /** Where containers publish ports, or null for `address`. Missing if it ignores `bind` of a port. */
+  /**
+   * The address on which containers publish their ports, or null to use `address`. Missing if the
+   * worker ignores the `bind` option of ports.
+   */
   bindAddress: Type.Optional(Nullable(Type.String({ maxLength: 255 }))),
   /** HOST:PORT of its metrics. */
   metrics: Type.Optional(Type.String({ pattern: '^[^\\s/@]+:\\d{1,5}$', maxLength: 300 })),
@@ -136,7 +142,7 @@ export const RegisterResponseSchema = Type.Object({
   id: Type.String(),
   /** The same as in the request, if the registration changed nothing. */
   session: Type.Integer(),
-  /** Marks the volumes of a restored cluster. Missing if that is `cluster.id`. */
+  /** The id with which a restored cluster marks its volumes. Missing if it equals `cluster.id`. */
   originId: Type.Optional(Type.String()),
   heartbeatMs: Type.Integer(),
   leaseMs: Type.Integer(),
@@ -241,12 +247,18 @@ export const ReportItemSchema = Type.Union([
   }),
   Type.Object({
     ...HeldAttemptSchema.properties,
-    /** released: the worker gave up the attempt. With `maxAttempts` 1 it is lost, unless `rejected`. */
+    /**
+     * `released` means that the worker gave up the attempt. If `maxAttempts` is 1, such an attempt
+     * counts as lost, unless `rejected` is set.
+     */
     state: Type.Enum(['succeeded', 'failed', 'timedOut', 'cancelled', 'released']),
     result: Type.Optional(ReportedResultSchema),
-    /** With `failed` or `released`: none of its code ran, and another node may accept it. */
+    /** With `failed` or `released`: the task's code never ran, and another node may accept it. */
     rejected: Type.Optional(Type.Boolean()),
-    /** For an exclusive attempt. expired: stopped for want of a lease. held: it may still run. */
+    /**
+     * Only for an exclusive attempt. `expired` means that the attempt was stopped because it had no
+     * lease. `held` means that the attempt's code may still be running.
+     */
     lease: Type.Optional(Type.Enum(['expired', 'held'])),
     /** With `released`: a handler's task is suspended until its history is longer than this. */
     suspend: Type.Optional(
@@ -285,11 +297,14 @@ export const ReportsBodySchema = Type.Object({
 export type ReportsBody = Static<typeof ReportsBodySchema>;
 /** `verdicts[i]` belongs to `items[i]`. A report without items is a heartbeat. */
 export const ReportsResponseSchema = Type.Object({
-  /** tooLarge, childRefused: a write cannot be stored. stateFull: it must be sent again later. */
+  /**
+   * After `tooLarge` or `childRefused`, a write to a history cannot be stored. After `stateFull`,
+   * the worker must send the write again later.
+   */
   verdicts: Type.Array(
     Type.Enum(['accepted', 'superseded', 'unknown', 'tooLarge', 'childRefused', 'stateFull']),
   ),
-  /** For each write of a current attempt: the length of its history, and why it was refused. */
+  /** For each write of a current attempt: the history's length, and the reason for any refusal. */
   writes: Type.Optional(
     Type.Array(
       Type.Object({
@@ -305,13 +320,13 @@ export const ReportsResponseSchema = Type.Object({
       Type.Object({ epoch: Type.Integer(), state: Type.Enum(['pending', 'failed', 'cancelled']) }),
     ),
   ),
-  /** For `usage`: how long the worker should wait before it sends the next. */
+  /** If the report had `usage`: how long the worker should wait before it sends usage again. */
   usageIntervalMs: Type.Optional(Type.Integer()),
-  /** Those of `images` that no kept version, unfinished task or schedule names. */
+  /** The reported `images` that no kept service version, unfinished task or schedule uses. */
   unneededImages: Type.Optional(Type.Array(Type.String())),
   /**
-   * Those of `images` that only older versions of services name, oldest first. The worker removes
-   * these images only when its disk is short of space.
+   * The reported `images` that only older versions of services use, oldest first. The worker
+   * removes these images only when its disk is short of space.
    */
   olderImages: Type.Optional(Type.Array(Type.String())),
   revision: Type.Integer(),
@@ -341,23 +356,26 @@ export interface Assignment extends RunOptions {
       };
   /** The limits for a program or container. Missing if the task asked for no memory or CPU. */
   readonly resources?: Resources;
-  /** It may start only when a slot is free, and is released if that takes more than 100 ms. */
+  /** The attempt may start only when a slot is free. It is released after waiting for 100 ms. */
   readonly prefetched?: true;
-  /** For a worker with the feature `prefetch`: how many slots it uses. Missing if that is 1. */
+  /** For a worker with the feature `prefetch`: the attempt's number of slots, unless that is 1. */
   readonly slots?: number;
   /** The default `maxAttempts` of its steps. Missing if that is the `maxAttempts` of the task. */
   readonly maxStepAttempts?: number;
-  /** Managers apply rate limits and holds to a step's retry in its slot, and let the timeout rest. */
+  /**
+   * Set if the managers apply rate limits and holds to a step that is retried while its task keeps
+   * the slot. The worker may pause the attempt's timeout while the retry is held back.
+   */
   readonly pacesRetries?: boolean;
   /** The rate limits of its queue and group, if any (worker/task/rate-guard.ts). */
   readonly rateLimits?: readonly KeyedRateLimit[];
   /** Missing if the task needs no devices. */
   readonly devices?: DeviceCounts;
-  /** Names of the worker's files, and ids of its application's secrets. */
+  /** The names of secret files on the worker, and the ids of the application's secrets. */
   readonly secrets?: readonly string[];
-  /** The value for each of those ids. A worker must not store or log it. */
+  /** The values of the application's secrets, by id. A worker must not store or log them. */
   readonly secretValues?: { readonly [id: string]: string };
-  /** The application's login for the registry of its image. The same holds for it. */
+  /** The application's login for the image's registry. A worker must not store or log it. */
   readonly registryLogin?: RegistryUser & { readonly password: string };
   readonly volumes?: readonly (VolumeUse & VolumeRef)[];
   readonly headers?: { readonly [name: string]: string };
@@ -365,33 +383,33 @@ export interface Assignment extends RunOptions {
   readonly submittedAt?: number;
   /** Missing if a job is in its default queue. Managers of 0.6.0 send it only for a handler. */
   readonly queue?: string;
-  /** For a handler. Missing if they are empty. */
+  /** `group` and `labels` are sent only for a handler, and only if they are not empty. */
   readonly group?: string;
   readonly labels?: { readonly [name: string]: string };
   /** Set for an exclusive attempt, which may run only under a lease of this many milliseconds. */
   readonly leaseDuration?: number;
-  /** Missing unless it, or its array, is a member of a workflow. `member` is its name there. */
+  /** Set if the task, or its array, is a member of a workflow. `member` is that member's name. */
   readonly workflowId?: string;
   readonly member?: string;
-  /** For a handler. Those of a program or container are filled into its run. */
+  /** Only for a handler. The parameters of a program or container are filled into `run`. */
   readonly parameters?: { readonly [name: string]: string };
-  /** Missing unless it is an element of an array. */
+  /** Set if the task is an element of an array. */
   readonly arrayIndex?: number;
   readonly arraySize?: number;
-  /** It has dependencies, whose results are at GET /v1/nodes/{id}/results. */
+  /** Set if the task has dependencies, whose results are at GET /v1/nodes/{id}/results. */
   readonly hasResults?: boolean;
   readonly dependencyTraces?: DependencyTraces;
   /** The beginning of a handler's history, if any. The rest is at GET /v1/nodes/{id}/history. */
   readonly history?: HistoryPage;
-  /** What the idempotency keys of its steps begin with, unless that is `taskId`. */
+  /** The prefix of the idempotency keys of the task's steps. Missing if the prefix is `taskId`. */
   readonly stepKey?: string;
   /** The length of the task's stream so far. Missing if the cluster cannot store streams yet. */
   readonly streamLength?: number;
-  /** For the steps of a handler, unless it is the default. */
+  /** The backoff for the steps of a handler. Missing if the task has the default backoff. */
   readonly backoff?: TaskSpecOptions['backoff'];
-  /** Missing unless its service or schedule belongs to an application. */
+  /** Set if the task's service or schedule belongs to an application. */
   readonly application?: string;
-  /** Missing unless it is an instance of a service. */
+  /** Set if the task is an instance of a service. */
   readonly instance?: InstanceOptions;
   /** If it is set, the worker ignores `run`, and backs up or restores volumes instead. */
   readonly volumeTask?: 'backup' | 'restore';
@@ -401,7 +419,7 @@ export interface Assignment extends RunOptions {
   readonly preflight?: PreflightOptions;
   /** The digest that a preflight or `beforeRollout` uses instead of the image's tag. */
   readonly imageDigest?: string;
-  /** Missing unless its run is that of a service, whose references the worker resolves. */
+  /** Set if `run` belongs to a service. The worker then resolves the references in `run`. */
   readonly config?: RunConfig;
 }
 /**
@@ -452,9 +470,12 @@ export interface StopRequest {
   readonly taskId: string;
   readonly epoch: number;
   readonly reason: Exclude<StopCause, 'preempted'> | 'superseded';
-  /** With `drain`: more urgent work needs its room. Workers of 0.4.0 know no such reason. */
+  /**
+   * With the reason `drain`: the attempt is stopped to make room for more urgent work. This is a
+   * separate flag because workers of 0.4.0 do not know preemption as a reason.
+   */
   readonly preempted?: true;
-  /** With `drain`, for a prefetched attempt: if it has started already, it runs on. */
+  /** With `drain`, for a prefetched attempt: stop the attempt only if it has not started yet. */
   readonly unlessStarted?: true;
 }
 /** The history of this attempt's task has grown to `length` entries. */

@@ -16,10 +16,12 @@ export function QueueActions({
   const action = useAction(onChange);
   const isHeld = paused || postponedUntil !== null;
   const verb = isHeld ? 'Resume' : 'Pause';
+
   return (
     <div class="queue-actions">
       {bottleneck?.code !== 'clusterPaused' && (
-        // Not disabled while it is busy: it would lose the focus, and a repeat does no harm.
+        // The button stays enabled during the request, because a disabled button would lose the
+        // focus. Repeating the request does no harm.
         <button
           type="button"
           aria-label={`${verb} ${name}`}

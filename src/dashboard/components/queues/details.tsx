@@ -27,7 +27,7 @@ const REMEDIES: { readonly [Code in Bottleneck['code']]: string } = {
   noSuchNode: 'Open a pending task to see what the nodes are missing.',
 };
 
-/** Nothing unless nearly all attempts of the queue fail. */
+/** A warning that is shown only if nearly all attempts in the queue are failing. */
 export const Failing = ({ queue: { name, failingSince } }: { readonly queue: QueueView }) =>
   failingSince === undefined ? null : (
     <Section title="Nearly all attempts are failing">
@@ -48,6 +48,7 @@ export function Cause({
 }) {
   const { name, bottleneck, backlog, oldestDueAgeMs, settings } = queue;
   if (bottleneck == null && !isFull(queue)) return null;
+
   const spentUntil = bottleneck?.quotaSpentUntil;
   const rate =
     bottleneck?.code === 'rateLimit' && spentUntil === undefined ? settings.rateLimit : null;
@@ -104,6 +105,7 @@ export function TaskCounts({ queue }: { readonly queue: QueueView }) {
     bottleneck?.code === 'rateLimit'
       ? { ...queue.pendingReasons, limit: limit + capacity, capacity: 0 }
       : queue.pendingReasons;
+
   const row = (label: string, tasks: number, state: string, pendingReason?: PendingReason) => (
     <tr key={label} class={pendingReason && 'part'}>
       <th scope="row">
@@ -115,6 +117,7 @@ export function TaskCounts({ queue }: { readonly queue: QueueView }) {
   const reasons = PENDING_CONDITIONS.flatMap(listReasons).filter(
     (reason) => pendingReasons[reason] > 0,
   );
+
   return (
     <Section title="Tasks" aside="finished tasks are counted until they are deleted">
       <table>
@@ -148,12 +151,14 @@ export function Settings({ queue: { settings } }: { readonly queue: QueueView })
     defaults: usual,
     ...others
   } = settings;
+
   const retention = Object.entries(kept).flatMap(([outcome, ms]) =>
     ms === null ? [] : `${outcome} ${formatExactDuration(ms)}`,
   );
   const defaults = Object.entries(usual).map(
     ([option, value]) => `${option} ${JSON.stringify(value)}`,
   );
+
   const rows = {
     Concurrency: formatLimit(concurrency),
     Rate: formatRate(rateLimit),
@@ -172,6 +177,7 @@ export function Settings({ queue: { settings } }: { readonly queue: QueueView })
       ]),
     ),
   };
+
   return (
     <Section title="Settings">
       <table class="queue-settings">

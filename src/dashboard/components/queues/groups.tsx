@@ -15,7 +15,7 @@ const ORDERS: { readonly [Order in GroupOrder]: string } = {
   backlog: 'Largest backlog',
 };
 
-/** The groups of a queue that wait most, or the one that the address names. */
+/** The groups of a queue with the longest waits or largest backlogs, or the group in the URL. */
 export function Groups({ queue, query }: { readonly queue: QueueView; readonly query: Query }) {
   const { name: id } = queue;
   const { group, order: wanted } = query;
@@ -24,6 +24,7 @@ export function Groups({ queue, query }: { readonly queue: QueueView; readonly q
   const { response, error } = useQuery('listGroups', input, POLL_MS);
   const { groups = [], total = 0 } = response ?? {};
   const linkWith = (changes: Query): string => linkTo(['queues', id], { ...query, ...changes });
+
   return (
     <Section title="Groups" aside={total > groups.length && `${groups.length} of ${count(total)}`}>
       <Tabs
@@ -81,6 +82,7 @@ function listColumns(queue: string): Column<GroupView>[] {
         <a href={linkToTasks(group, filter)}>{count(group[field])}</a>
       ),
   });
+
   return [
     {
       title: 'Group',

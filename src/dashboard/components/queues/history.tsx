@@ -19,6 +19,7 @@ export function History({ queue, query }: { readonly queue: string; readonly que
   const range = readRange(query);
   const input = { params: { id: queue }, query: { range } };
   const { response: history, error } = useQuery('getQueueHistory', input, POLL_MS);
+
   return (
     <ChartSection title="History" path={['queues', queue]} query={query}>
       <div class="charts">
@@ -51,6 +52,7 @@ function Chart({ history, name }: { readonly history: QueueHistory; readonly nam
 function Gaps({ history }: { readonly history: QueueHistory }) {
   const { startAt, intervalMs, recordedSince, backlog } = history;
   if (!backlog.includes(null)) return null;
+
   const wasLeftOut = backlog.some(
     (value, interval) => value === null && startAt + (interval + 1) * intervalMs > recordedSince,
   );

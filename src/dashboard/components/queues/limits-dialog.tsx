@@ -27,6 +27,7 @@ export function LimitsDialog({
     dialog.current?.close();
     onChange();
   });
+
   const input = (path: string, label: string, placeholder: string, disabled = false) => (
     <Field
       {...{ label, placeholder, disabled }}
@@ -43,6 +44,7 @@ export function LimitsDialog({
       {input(`${prefix}burst`, 'Burst', 'none', fields[`${prefix}max`] === '')}
     </fieldset>
   );
+
   return (
     <Dialog element={dialog} title={`Limits of ${queue.name}`} onClose={onClose}>
       <form
@@ -103,6 +105,7 @@ function toOptions(fields: Fields): Record<string, unknown> {
       rateLimit: max === null ? null : { max, per: number(`${prefix}per`) ?? '1s', burst },
     };
   };
+
   return {
     ...limits(''),
     perGroup: limits('perGroup.'),

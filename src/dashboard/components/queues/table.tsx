@@ -45,8 +45,10 @@ export function QueueTable({
 }) {
   const [edited, setEdited] = useState<QueueView | null>(null);
   const { table, rows } = useSteadyOrder(queues);
+
   if (rows.length === 0)
     return <p class="quiet">None yet. A queue is created when you submit the first task to it.</p>;
+
   const recent = queues[0]?.recent;
   return (
     <>

@@ -5,7 +5,7 @@ import { useQuery } from '../../hooks.js';
 import { Ago, ErrorMessage, Section, TaskLink } from '../common.js';
 
 const POLL_MS = 5000;
-/** Other services may share the queue, so more are read than shown. */
+/** Other services may share the queue, so more events are read than will be shown. */
 const READ_EVENTS = 200;
 const SHOWN_EVENTS = 15;
 
@@ -32,6 +32,7 @@ function describe({ kind, id, action, actor, after, node }: AuditEvent) {
         {node !== null && ` on ${node}`}
       </>
     );
+
   const request = ACTIONS[action];
   if (request === undefined) return ROLLOUTS[after ?? ''] ?? 'It was changed';
   return actor ? `${request} by ${actor}` : request;
@@ -50,6 +51,7 @@ export function History({
     limit: READ_EVENTS,
   };
   const { response, error } = useQuery('listAuditEvents', { query }, POLL_MS);
+
   const entries = [
     ...(response?.events ?? [])
       .filter((event) => event.id === id || event.id.startsWith(`${id}:`))
@@ -69,6 +71,7 @@ export function History({
       ),
     })),
   ].sort((a, b) => b.at - a.at);
+
   return (
     <Section title="Recent events">
       <ErrorMessage error={error} />

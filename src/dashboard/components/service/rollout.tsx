@@ -11,6 +11,7 @@ import { describeRollout } from './status.js';
 export function Rollout({ service }: { readonly service: ServiceView }) {
   const { rollout, counts, version, blocked, failures } = service;
   const { desired, updated, healthy } = counts;
+
   const isRunning = rollout.state === 'progressing' || rollout.state === 'rollingBack';
   const isTroubled = service.state === 'degraded' || (isRunning && rollout.failures > 0);
   const latest = rollout.failure === null && isTroubled ? failures.at(-1) : undefined;
@@ -18,6 +19,7 @@ export function Rollout({ service }: { readonly service: ServiceView }) {
     ({ state, message }) => state !== 'healthy' && message !== null,
   );
   const waiting = service.instances.find(({ state }) => state === 'pending');
+
   const tone =
     rollout.failure !== null || isTroubled
       ? 'bad'
@@ -26,6 +28,7 @@ export function Rollout({ service }: { readonly service: ServiceView }) {
         : isRunning
           ? ''
           : 'good';
+
   return (
     <section class={`callout service-rollout ${tone}`} aria-label="Rollout">
       <h2>

@@ -16,14 +16,16 @@ const MemberLink = ({ workflow, id }: Props & { readonly id: string }) => (
   <a href={linkTo(['tasks', id])}>{shortName(workflow.id, id)}</a>
 );
 
-/** Names the task because of which the workflow has failed, or will fail, with its error. */
+/** Shows the task that has caused, or will cause, the workflow to fail, with that task's error. */
 export function Cause({ workflow, id }: Props & { readonly id: string }) {
   const { response: task, error } = useQuery('getTask', { params: { id }, query: {} }, 0);
   if (task === null && error === null) return null;
+
   const hasFailed = task === null ? workflow.state !== 'cancelled' : task.state === 'failed';
   // The task was retried since the graph was computed, so it is no longer the cause.
   if (task !== null && !hasFailed && task.state !== 'cancelled') return null;
   const text = task?.result?.error ?? task?.attempts.at(-1)?.reason ?? workflow.error;
+
   return (
     <section class={`callout ${hasFailed ? 'bad' : ''}`} aria-label="Cause">
       <h2>
@@ -38,7 +40,7 @@ export function Cause({ workflow, id }: Props & { readonly id: string }) {
   );
 }
 
-/** Names the task for which an unfinished workflow waits, and why that has not ended. */
+/** Shows the task that an unfinished workflow is waiting for, and why that task has not ended. */
 export function Holdup({ workflow }: Props) {
   const { response } = useQuery('explainTask', { params: { id: workflow.id } }, POLL_MS);
   if (response?.state !== 'pending') return null;

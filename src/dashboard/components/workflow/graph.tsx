@@ -41,6 +41,7 @@ const shorten = (name: string): string =>
 function computeLayout(workflowId: string, stages: readonly WorkflowStage[]) {
   const graph = new Graph();
   graph.setGraph({ rankdir: 'LR', nodesep: 18, ranksep: 44, edgesep: 10, marginx: 8, marginy: 8 });
+
   const keys = new Map(stages.map(({ id }, index) => [id, String(index)]));
   for (const [index, stage] of stages.entries()) {
     const { width, height } = SIZES[stage.type === 'task' ? 'task' : 'collapsed'];
@@ -52,6 +53,7 @@ function computeLayout(workflowId: string, stages: readonly WorkflowStage[]) {
         ...(on in CONDITIONS && { ...LABEL, labelpos: 'c' }),
       });
   }
+
   layout(graph);
   const { width = 0, height = 0 } = graph.graph();
   return {
@@ -71,7 +73,10 @@ function computeLayout(workflowId: string, stages: readonly WorkflowStage[]) {
   };
 }
 
-/** A curve from the right side of one box to the left side of another, level at every point. */
+/**
+ * An SVG curve from the right side of one box to the left side of another box. The curve is
+ * horizontal at both ends, and at each of the points in `between`.
+ */
 function toPath(from: Box, between: readonly Point[], to: Box): string {
   let last = { x: from.x + from.width / 2, y: from.y };
   let path = `M${last.x},${last.y}`;
@@ -88,7 +93,8 @@ export function WorkflowGraphView({ workflowId, stages, opened }: Props) {
   const shape = JSON.stringify(stages.map(({ id, lastId, dependsOn }) => [id, lastId, dependsOn]));
   const { width, height, boxes, edges } = useMemo(() => computeLayout(workflowId, stages), [shape]);
   const area = useRef<HTMLDivElement>(null);
-  // A graph that does not fit begins at the stage that matters.
+
+  // If the graph does not fit, scroll to the first failed stage, or else the first unfinished one.
   useEffect(() => {
     const failed = stages.findIndex(({ failedTask }) => failedTask !== null);
     const box =
@@ -97,6 +103,7 @@ export function WorkflowGraphView({ workflowId, stages, opened }: Props) {
     if (box !== undefined)
       current?.scrollTo(box.x - current.clientWidth / 2, box.y - current.clientHeight / 2);
   }, [shape]);
+
   return (
     <div class="flow-graph" ref={area}>
       {/* biome-ignore lint/a11y/useSemanticElements: a fieldset cannot be drawn on */}
@@ -147,6 +154,7 @@ function Stage({
   const detail = { task: took, array: `array of ${count(size)}`, group: `${count(size)} tasks` }[
     type
   ];
+
   const after = dependsOn.map(({ id, on }) => {
     const other = stageName(workflowId, stages.find((each) => each.id === id) as WorkflowStage);
     return on in CONDITIONS ? `${other} (${CONDITIONS[on]})` : other;
@@ -157,6 +165,7 @@ function Stage({
     isCollapsed && formatCounts(counts),
     after.length > 0 && `after ${after.join(' and ')}`,
   ].filter(Boolean);
+
   return (
     <a
       href={stageLink(workflowId, stage)}

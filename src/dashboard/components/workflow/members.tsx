@@ -10,7 +10,10 @@ import { type Column, Table } from '../table.js';
 import { type Counts, listCounts } from './stages.js';
 
 const PAGE = 25;
-/** Finding the tasks of one state may read all the others, so a longer list is not kept current. */
+/**
+ * To find the tasks in one state, the manager may have to read all tasks of the workflow. So the
+ * list of a larger workflow is not refreshed automatically.
+ */
 const MAX_LIVE_TASKS = 1000;
 
 interface Props {
@@ -29,6 +32,7 @@ export function Members(props: Props) {
   const [chosen, choose] = useState<MemberState | null>(null);
   const states = listCounts(props.counts);
   const [state, total] = states.find(([each]) => each === chosen) ?? states[0] ?? ['purged', 0];
+
   return (
     <>
       <div class="flow-states">
@@ -68,6 +72,7 @@ function MemberList({
   const [found, setFound] = useState<Found | null>(null);
   const [error, setError] = useState<Error | null>(null);
   const isLive = size <= MAX_LIVE_TASKS;
+
   useEffect(() => {
     let isCurrent = true;
     const read = async (): Promise<void> => {
@@ -86,16 +91,20 @@ function MemberList({
         tasks.push(...page.tasks);
         cursor = tasks.length < total ? page.cursor : null;
       } while (cursor !== null && tasks.length < PAGE);
+
       setFound({ tasks, cursor });
       setError(null);
     };
+
     read().catch(setError);
     return () => {
       isCurrent = false;
     };
   }, [request, isLive && JSON.stringify(counts)]);
+
   const go = (cursor: string | null) => () => setRequest({ cursor });
   if (found === null && error === null) return <p role="status">Searching…</p>;
+
   return (
     <>
       <ErrorMessage error={error} />

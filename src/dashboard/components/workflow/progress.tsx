@@ -2,7 +2,7 @@ import { type Counts, listCounts } from './stages.js';
 
 const FILLED = ['succeeded', 'skipped', 'cancelled', 'failed', 'running'] as const;
 
-/** A bar of tasks by state. It needs the same facts in words beside it. */
+/** A bar of tasks by state. Screen readers skip the bar, so show the counts as text beside it. */
 export function Progress({ counts }: { readonly counts: Counts }) {
   const total = listCounts(counts).reduce((sum, [, tasks]) => sum + tasks, 0);
   return (

@@ -28,7 +28,7 @@ export const formatCounts = (counts: Counts, max = ORDER.length): string =>
     .map(([state, tasks]) => `${count(tasks)} ${state}`)
     .join(', ');
 
-/** The id of a task without that of its workflow. */
+/** The id of a task without the workflow's prefix, such as `zip` for `album:zip`. */
 export const shortName = (workflowId: string, id: string): string =>
   id.startsWith(`${workflowId}:`) ? id.slice(workflowId.length + 1) : id;
 
@@ -44,12 +44,14 @@ export function stageState(stage: WorkflowStage): { readonly tone: string; reado
   const { counts, size, failedTask, startedAt, readyAt, pendingReason, retrying } = stage;
   const unfinished = counts.pending + counts.running;
   const [[worst] = ['purged']] = listCounts(counts);
+
   if (unfinished > 0) {
     const unstarted = readyAt === null ? 'blocked' : 'pending';
     const state = counts.pending === size ? unstarted : 'running';
     const word = getCondition({ state, pendingReason, retrying });
     return { tone: word, word };
   }
+
   // Only the cause of a failure is red, so that it stands out.
   if (worst === 'failed' && failedTask === null && startedAt === null)
     return { tone: 'cancelled', word: 'not run' };

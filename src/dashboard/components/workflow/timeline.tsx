@@ -44,12 +44,14 @@ export function Timeline({
       </a>
     );
     const summary = describe(stage, waited, ran);
+
     const bars: Bar[] = [];
     if (waited !== null) bars.push({ kind: 'wait', from: waited[0], to: waited[1] });
     if (ran !== null)
       bars.push({ kind: 'work', from: ran[0], to: ran[1], tone: stageState(stage).tone });
     return { key: stage.id, label, bars, summary };
   });
+
   const times = listTimes(rows);
   if (times.length === 0) return null;
   return (

@@ -23,10 +23,12 @@ export function Group({
   const { fingerprint, what, code, output, frame, nodes, ids } = group;
   const isOnOneNode = group.count > 1 && nodes[0]?.count === group.count;
   const isRetrying = filter.state === 'retrying';
-  // In a list of unfinished tasks, times and the node would mean the submit and the current attempt.
+  // Leave the times and the node out of the link to retrying tasks. In a list of unfinished tasks,
+  // those filters would refer to the submit and the current attempt instead of the failure.
   const listed = isRetrying
     ? { ...filter, since: '', until: '', nodeId: '' }
     : { ...filter, state: 'failed' };
+
   return (
     <article class={isRetrying ? 'error-group retrying' : 'error-group'}>
       <b class="total">
@@ -98,7 +100,7 @@ export function Group({
   );
 }
 
-/** Leaves out the folders, which the stack has. */
+/** Removes the folders from a frame's path. The full path is still shown in the stack trace. */
 const shortenFrame = (frame: string): string =>
   frame.replace(/^async /, '').replace(/(^|[("])[^("]*[\\/]/, '$1');
 

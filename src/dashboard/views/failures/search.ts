@@ -25,9 +25,11 @@ export interface FoundGroups {
 async function search(filter: Filter, rounds: number, signal: AbortSignal): Promise<FoundGroups> {
   const totals = new ErrorGroupTotals(Number.POSITIVE_INFINITY);
   const query = toApiQuery(filter) as QueryOf<'listFailures'>;
+
   for (let requests = 1; ; requests++) {
     const { groups, cursor } = await callApi('listFailures', { query });
     for (const group of groups) totals.add(group);
+
     const isEnough = totals.count >= rounds * MAX_FAILURES || requests >= rounds * MAX_REQUESTS;
     if (cursor === null || isEnough || signal.aborted)
       return { ...summarize(totals, query, cursor === null), requests };
@@ -51,25 +53,31 @@ export function useErrorGroups(filter: Filter) {
   const [error, setError] = useState<ApiError | null>(null);
   const [isSearching, setSearching] = useState(true);
   const [depth, setDepth] = useState({ rounds: 1 });
+
   useEffect(() => {
     const controller = new AbortController();
     const { signal } = controller;
+
     const poll = async (): Promise<void> => {
       while (!signal.aborted) {
         const result = await search(filter, depth.rounds, signal).catch((error: ApiError) => error);
         if (signal.aborted) return;
+
         const hasFailed = result instanceof Error;
         if (!hasFailed) setFound(result);
         setError(hasFailed ? result : null);
         setSearching(false);
+
         await sleep((hasFailed ? 1 : result.requests) * POLL_MS_PER_REQUEST);
         await untilVisible();
       }
     };
+
     setSearching(true);
     void poll();
     return () => controller.abort();
   }, [filter, depth]);
+
   return {
     found,
     error,

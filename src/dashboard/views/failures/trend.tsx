@@ -31,7 +31,10 @@ export function toAxis(oldestAt: number, untilAt: number, searchedSince: number)
   };
 }
 
-/** How many tasks of a group failed in each interval. PERF: SVG, because a page has 50 of them. */
+/**
+ * How many tasks of a group failed in each interval. PERF: this is plain SVG, because a page has 50
+ * of these charts.
+ */
 export function Trend({
   failedAt,
   axis: { startAt, intervalMs, searchedSince },
@@ -43,9 +46,11 @@ export function Trend({
   const counts = new Map<number, number>();
   for (const at of failedAt) counts.set(toBar(at), (counts.get(toBar(at)) ?? 0) + 1);
   const max = Math.max(...counts.values());
+
   const format = (at: number): string =>
     BARS * intervalMs >= DAY_MS ? formatDayTime(at) : formatTime(at, intervalMs < 60_000);
   const peak = `up to ${count(max)} in ${formatExactDuration(intervalMs)}`;
+
   return (
     <figure class="trend">
       <svg viewBox={`0 0 ${BARS * BAR_WIDTH} ${HEIGHT}`} role="img" aria-label={`Trend: ${peak}`}>

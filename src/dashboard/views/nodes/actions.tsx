@@ -22,11 +22,14 @@ export function NodeActions({
 }) {
   const [deadline, setDeadline] = useState('');
   const { busy, error, run } = useAction(done);
+
   const params = { id: node.id };
   const drain = () => run(() => callApi('drainNode', { params, query: { deadline } }));
   const remove = () => callApi('removeNode', { params }).then(() => navigate(linkTo(['nodes'])));
   const isDraining = node.state === 'draining';
+
   if (node.stopping && node.state !== 'lost') return null;
+
   return (
     <div class="node-actions">
       {node.state === 'ready' && (

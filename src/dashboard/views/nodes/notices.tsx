@@ -28,6 +28,7 @@ export function Notices({ node }: { readonly node: NodeView }) {
         nodes. The node will be ready again when its worker reconnects.
       </Notice>
     );
+
   const suspect = rates.filter(({ work }) => !degraded.includes(work));
   return (
     <>

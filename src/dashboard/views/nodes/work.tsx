@@ -21,11 +21,13 @@ export function RunningWork({ node: { id, tasks: total } }: { readonly node: Nod
     ...column,
     class: 'wide',
   }));
+
   // A task that has just started can be in both lists.
   const all = [...(assigned.response?.tasks ?? []), ...(running.response?.tasks ?? [])];
   const unique = [...new Map(all.map((task) => [task.id, task])).values()];
   const instances = unique.filter(({ kind }) => kind === 'instance');
   const tasks = unique.filter(({ kind }) => kind === 'job');
+
   return (
     <>
       <Section title="Running tasks">

@@ -16,8 +16,9 @@ export function ScheduleActions({
   const [startedId, setStartedId] = useState<string | null>(null);
   const { busy, error, run } = useAction(done);
   if (!schedule.canChange) return null;
+
   const params = { id };
-  // Not `disabled`, which would take the focus from the button.
+  // Ignore clicks while busy. Setting `disabled` instead would take the focus from the button.
   const act = (work: () => Promise<unknown>) => () => {
     if (busy) return;
     setStartedId(null);
@@ -26,6 +27,7 @@ export function ScheduleActions({
   const runNow = async () =>
     setStartedId((await callApi('triggerSchedule', { params, body: {} })).taskId);
   const toggle = paused ? 'Resume' : 'Pause';
+
   return (
     <div class="schedule-actions">
       <button type="button" aria-label={`Run now: ${id}`} onClick={act(runNow)}>

@@ -25,6 +25,7 @@ export const ScheduleState = ({ schedule: { failing, paused, next } }: Props) =>
 /** A mark for each of the last due times, newest last, and their counts in words. */
 export function Outcomes({ schedule: { recentOutcomes } }: Props) {
   if (recentOutcomes.length === 0) return <span class="quiet">No run has ended yet</span>;
+
   const counts = [...new Set(recentOutcomes)].map(
     (outcome) => `${recentOutcomes.filter((each) => each === outcome).length} ${OUTCOMES[outcome]}`,
   );
@@ -45,7 +46,7 @@ export function Outcomes({ schedule: { recentOutcomes } }: Props) {
   );
 }
 
-/** A due time from now, and by the clock of the schedule's own zone if it has one. */
+/** Shows the time until a run is due, and the due time in the schedule's zone if it has a zone. */
 export const Due = ({ at, timeZone }: Pick<ScheduleView, 'timeZone'> & { readonly at: number }) => (
   <time dateTime={new Date(at).toISOString()} title={formatDateTime(at)}>
     {at > clusterNow() ? `in ${duration(at - clusterNow())}` : 'now'}{' '}

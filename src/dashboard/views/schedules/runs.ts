@@ -19,7 +19,10 @@ export interface Run extends NamedTask, Pick<TaskView, 'state' | 'finishedAt'> {
 
 export const labelOf = ({ id }: ScheduleView): string => `schedule=${id}`;
 
-/** The label finds the runs, but any caller can set it on other tasks. */
+/**
+ * Runs are found by their label, but any caller can put that label on other tasks. This keeps only
+ * the tasks that the schedule has really submitted.
+ */
 const keepRuns = <View extends Pick<TaskView, 'scheduleId'>>(
   { id }: ScheduleView,
   found: readonly View[],
@@ -31,7 +34,7 @@ const toRun = (task: TaskView): Run => ({
   errors: task.result?.errors ?? [],
 });
 
-/** With a state, the manager does not have to search the backlog. */
+/** Asks for one finished state at a time, so that the manager need not search the backlog. */
 const listTasks = (schedule: ScheduleView, state: FinishedState, limit: number): Promise<Run[]> =>
   collect(limit, async (page) => {
     const query = { ...page, label: labelOf(schedule), state };
@@ -51,11 +54,15 @@ const listWorkflows = (schedule: ScheduleView): Promise<Run[]> =>
 export const runsWorkflows = ({ workflow, task }: ScheduleView): boolean =>
   workflow !== undefined || task.array !== undefined;
 
-/** Newest first. `failed` asks only for the last failure, and may return more. */
+/**
+ * Lists runs, newest first. With `failed`, only the last failed run is needed, but the result may
+ * contain other runs too.
+ */
 async function listRuns(schedule: ScheduleView, which: 'all' | 'failed'): Promise<Run[]> {
   const { lastTaskId: id } = schedule;
   if (runsWorkflows(schedule)) return listWorkflows(schedule);
   if (which === 'failed') return listTasks(schedule, 'failed', 1);
+
   const lists = await Promise.all([
     // The last run is fetched by id, because it may be unfinished. It may also have been deleted.
     id === null ? [] : callApi('getTask', { params: { id } }).then(toRun, () => []),
@@ -63,11 +70,12 @@ async function listRuns(schedule: ScheduleView, which: 'all' | 'failed'): Promis
       listTasks(schedule, state, MAX_RUNS),
     ),
   ]);
+
   const unique = new Map(lists.flat().map((run) => [run.id, run]));
   return [...unique.values()].sort((a, b) => b.submittedAt - a.submittedAt);
 }
 
-/** Reads the runs whenever one begins or ends, and now and then. */
+/** Polls the schedule's runs, and also reloads them whenever a run begins or ends. */
 export function useRuns(
   schedule: ScheduleView,
   which: 'all' | 'failed',

@@ -20,14 +20,17 @@ export type BulkRequest = Pick<BodyOf<'cancelTasks'>, 'filter' | 'dryRun' | 'cur
 /** Something that the user can do with one task or with many. */
 export interface TaskAction {
   readonly name: string;
-  /** The participle for messages. */
+  /** The past participle for messages, such as `retried`. */
   readonly done: string;
-  /** What it does to several tasks. */
+  /** A sentence that tells the user what will happen to the selected tasks. */
   readonly effect: string;
   /** The filters that find the tasks to which this action can apply. */
   readonly lists: readonly { readonly state: string; readonly pendingReason?: PendingReason }[];
   appliesTo(task: TaskView): boolean;
-  /** Its route for many tasks. Only `RUN_NOW` has none, because its order does not matter. */
+  /**
+   * Calls the API route that changes many tasks. Only `RUN_NOW` has no such route, because the
+   * order in which its tasks are changed does not matter.
+   */
   readonly callBulk: ((request: BulkRequest) => Promise<BulkProgress>) | null;
 }
 
@@ -50,7 +53,10 @@ export const RETRY: TaskAction = {
   callBulk: (body) => callApi('retryTasks', { body }),
 };
 
-/** No error group shows the tasks that ended because of a failure, so they are retried with it. */
+/**
+ * Retries an error group. Tasks that only ended because another task failed appear in no error
+ * group, so they are retried together with the task that failed.
+ */
 export const RETRY_GROUP: TaskAction = {
   ...RETRY,
   effect:

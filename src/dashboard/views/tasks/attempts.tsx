@@ -14,7 +14,7 @@ const getOutcome = ({ outcome, startedAt }: Run): string =>
 export const mayLackRuns = ({ attempts }: TaskView): boolean =>
   attempts.length >= MAX_RETAINED_ATTEMPTS;
 
-/** A row for each attempt, with a bar for each of its runs and for the wait before that. */
+/** One row for each attempt, with a bar for each run and for the wait before each run. */
 export function listAttemptRows(task: TaskView, now: number): TimeRow[] {
   return groupRuns(task).map((runs, index) => {
     const first = runs[0] as Run;
@@ -22,6 +22,7 @@ export function listAttemptRows(task: TaskView, now: number): TimeRow[] {
     const ranMs = runs.reduce((sum, run) => sum + (run.finishedAt ?? now) - run.assignedAt, 0);
     const which = index === 0 && mayLackRuns(task) ? 'the last ' : '';
     const inRuns = runs.length > 1 ? ` in ${which}${runs.length} runs` : '';
+
     return {
       key: `attempt ${first.epoch}`,
       label: <b>Attempt {first.attempt}</b>,
@@ -55,6 +56,7 @@ function listBars(task: TaskView, run: Run, now: number): Bar[] {
     before?.finishedAt ?? (mayLackRuns(task) ? assignedAt : submittedAt),
     retriedAt <= assignedAt ? retriedAt : 0,
   );
+
   const tone = run.outcome === 'suspended' ? 'running' : getOutcome(run);
   const bars: Bar[] = [{ kind: 'run', from: assignedAt, to: finishedAt ?? now, tone }];
   if (pendingAt < assignedAt) bars.unshift({ kind: 'wait', from: pendingAt, to: assignedAt });

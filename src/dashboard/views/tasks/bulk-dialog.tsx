@@ -32,6 +32,7 @@ export function BulkDialog(props: BulkProps) {
   const [controller] = useState(() => new AbortController());
   const dialog = useRef<HTMLDialogElement>(null);
   const { signal } = controller;
+
   useLayoutEffect(() => () => controller.abort(), []);
   useEffect(() => {
     planAction(props, (found) => setPhase({ name: 'search', found, error: null }), signal).then(
@@ -39,6 +40,7 @@ export function BulkDialog(props: BulkProps) {
       ({ message }: Error) => setPhase({ name: 'search', found: 0, error: message }),
     );
   }, []);
+
   const exit = useRef<HTMLButtonElement>(null);
   const run = async (plan: Plan): Promise<void> => {
     let progress: Progress = { changed: 0, rejectedCount: 0, rejected: [] };
@@ -48,6 +50,7 @@ export function BulkDialog(props: BulkProps) {
     };
     onProgress(progress);
     exit.current?.focus();
+
     const warn = (event: Event): void => event.preventDefault();
     addEventListener('beforeunload', warn);
     const end = await plan.run(onProgress).then(
@@ -55,15 +58,18 @@ export function BulkDialog(props: BulkProps) {
       ({ message }: Error) => ({ isStopped: true, fatal: message }),
     );
     removeEventListener('beforeunload', warn);
+
     if (dialog.current === null)
       alert(
         `You have left the page, so the action has stopped: ${count(progress.changed)} of ${pluralize(plan.total, 'task')} ${action.done}.`,
       );
     setPhase({ name: 'report', plan, progress, ...end });
   };
+
   const total = phase.name === 'search' ? null : phase.plan.total;
   const title = formatTitle(action, total === null ? 'tasks' : pluralize(total, 'task'));
   const leave = (): void => (phase.name === 'run' ? controller.abort() : dialog.current?.close());
+
   return (
     <Dialog
       element={dialog}

@@ -21,7 +21,7 @@ export interface Plan extends Pick<BulkProgress, 'total' | 'found'> {
   readonly skipped: number;
   /** Whether more tasks may match than one action can change. */
   readonly isPartial: boolean;
-  /** Changes the tasks until the signal aborts, and returns whether it came to the end. */
+  /** Changes the tasks. Returns false if the signal has aborted the action before its end. */
   run(onProgress: (progress: Progress) => void): Promise<boolean>;
 }
 
@@ -37,6 +37,7 @@ export async function planAction(
   const skipped = (rows?.length ?? 0) - (ids?.length ?? 0);
   if (callBulk === null)
     return planRunNow(ids ?? (await findIds(options, onFound, signal)), skipped, signal);
+
   const request = { filter: ids === undefined ? toBulkFilter(filter) : { ids } };
   const call = (dryRun: boolean, cursor: string | null): Promise<BulkProgress> =>
     callWithRetries(() => callBulk({ ...request, dryRun, ...(cursor && { cursor }) }), signal);
@@ -45,6 +46,7 @@ export async function planAction(
     onFound(last.total);
     last = await call(true, last.cursor);
   }
+
   const run: Plan['run'] = async (onProgress) => {
     onProgress(last);
     while (last.cursor !== null && !signal.aborted) {
@@ -53,6 +55,7 @@ export async function planAction(
     }
     return last.cursor === null;
   };
+
   return { total: last.total, found: last.found, skipped, isPartial: false, run };
 }
 
@@ -94,6 +97,7 @@ function planRunNow(ids: readonly string[], skipped: number, signal: AbortSignal
     const progress: Progress = { changed: 0, rejectedCount: 0, rejected: [] };
     const remaining = ids.values();
     let fatal: ApiError | null = null;
+
     const work = async (): Promise<void> => {
       for (const id of remaining) {
         if (signal.aborted || fatal !== null) return;
@@ -108,9 +112,11 @@ function planRunNow(ids: readonly string[], skipped: number, signal: AbortSignal
         onProgress(progress);
       }
     };
+
     await Promise.all(Array.from({ length: MAX_CONCURRENT_REQUESTS }, work));
     if (fatal !== null) throw fatal;
     return progress.changed + progress.rejectedCount === total;
   };
+
   return { total, found: { pending: total }, skipped, isPartial: total === MAX_IDS, run };
 }

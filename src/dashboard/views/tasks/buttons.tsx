@@ -11,11 +11,14 @@ import { SubmitButton } from './submit-dialog.js';
 
 const POLL_MS = 10_000;
 
-/** The manager retries no cancelled task of a workflow that has succeeded, such as a skipped one. */
+/**
+ * Whether a workflow has succeeded. The manager then refuses to retry the workflow's cancelled
+ * tasks, such as skipped tasks.
+ */
 const hasSucceeded = async ({ id }: { readonly id: string | undefined }): Promise<boolean> =>
   id !== undefined && (await callApi('getWorkflow', { params: { id } })).state === 'succeeded';
 
-/** The actions on the page of a task, or why the token has none. */
+/** The buttons on a task's page, or the reason why the token may not change the task. */
 export function TaskButtons({
   task,
   caller,
@@ -29,6 +32,7 @@ export function TaskButtons({
   const act = useAction(refresh);
   /** How many tasks had ended because of this one, when it was retried. */
   const [dependents, setDependents] = useState(0);
+
   const force = task.finishedAt === null && task.stuckAt > 0;
   const retry = async (abortedSteps?: AbortedStepsChoice): Promise<void> => {
     const query = abortedSteps === undefined ? {} : { abortedSteps };
@@ -39,11 +43,13 @@ export function TaskButtons({
     await callApi('retryTask', { params: { id }, query: { dependents: 'retry' } });
     setDependents(0);
   };
+
   const workflowId = task.state === 'cancelled' ? task.workflowId : undefined;
   const { response: isSettled } = useLoader(hasSucceeded, { id: workflowId }, POLL_MS);
   const denial = describeDenial(caller, task);
   if (denial !== null)
     return task.state === 'succeeded' ? null : <small class="buttons">{denial}</small>;
+
   return (
     <>
       <div class="buttons">

@@ -28,6 +28,7 @@ function getLinks(task: TaskView) {
   const handler = handlerOf(task) ?? '';
   const ofKind = task.kind === 'job' ? {} : { kind: task.kind };
   const hidden = dependsOn.length - MAX_DEPENDENCIES_SHOWN;
+
   return {
     Id: <code>{task.id}</code>,
     Queue: task.kind === 'job' ? link('queues', queue) : queue,
@@ -113,6 +114,7 @@ function getOptions(task: TaskView) {
     slots > 0 && pluralize(slots, 'slot'),
     ...Object.entries(devices).map(([kind, number]) => `${number} ${kind}`),
   ];
+
   return {
     Image: run.type === 'container' && run.image,
     Directory: 'cwd' in run && run.cwd,

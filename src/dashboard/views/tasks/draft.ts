@@ -45,8 +45,8 @@ const pickOptions = (rows: Rows, view: object): Record<string, unknown> =>
   );
 
 /**
- * The draft of a new task like this one, without its dates, delay and dependencies. An input that
- * is binary or too large to edit is `kept` instead.
+ * Returns a draft for a copy of the task, without the task's dates, delay and dependencies. If the
+ * input is binary or too large to edit, the draft leaves it out, and `kept` holds the original run.
  */
 export function toDraft(task: TaskView): { readonly draft: Draft; readonly kept: Run | null } {
   const run = task.run as Run;
@@ -55,6 +55,7 @@ export function toDraft(task: TaskView): { readonly draft: Draft; readonly kept:
   const labels = task.scheduleId === undefined ? task.labels : ownLabels;
   const options = pickOptions(lacking(REQUEST_ROWS, 'time'), { ...task, labels, delay: 0 });
   const { queue: _queue, priority, maxAttempts, timeout: _timeout, ...more } = options;
+
   const draft = {
     ...EMPTY_DRAFT,
     type: run.type,
@@ -65,6 +66,7 @@ export function toDraft(task: TaskView): { readonly draft: Draft; readonly kept:
     unique: key,
   };
   if (key !== '') more['unique'] = unique;
+
   if (run.type === 'handler') {
     const input = run.input === null ? '' : stringifyJson(run.input, 2);
     const isKept = run.payload !== undefined || input.length > MAX_EDITED_CHARS;
@@ -73,6 +75,7 @@ export function toDraft(task: TaskView): { readonly draft: Draft; readonly kept:
       kept: isKept ? run : null,
     };
   }
+
   const { command = [], ...runOptions } = pickOptions(ROWS_BY_RUN_TYPE[run.type], run);
   draft.command = formatWords(run.type === 'exec' ? run.argv : (command as string[]));
   draft.image = run.type === 'container' ? run.image : '';
@@ -80,7 +83,7 @@ export function toDraft(task: TaskView): { readonly draft: Draft; readonly kept:
   return { draft, kept: null };
 }
 
-/** The form reports its own findings like those of a manager. */
+/** An error that the form has found itself, in the same shape as an error from a manager. */
 export const invalid = (path: readonly string[], reason: string): ApiError =>
   new ApiError('invalidRequest', reason, { path, reason });
 
@@ -94,7 +97,7 @@ function parseField<Value>(path: readonly string[], parse: () => Value): Value {
 
 export function parseJson(text: string): unknown {
   JSON.parse(text, (_, value) => {
-    // It would be sent as null.
+    // JSON.stringify would turn an infinite number into null.
     if (value === Infinity || value === -Infinity)
       throw new Error('a number is too large for JSON: write it as a string');
     return value;
@@ -113,9 +116,10 @@ function toRun({ type, name, input, image, command }: Draft, kept: Run | null): 
   return { type, name: name.trim(), input: parseField(['run', 'input'], () => parseJson(input)) };
 }
 
-/** Throws ApiError for text that cannot be sent. The manager judges all the rest. */
+/** Throws ApiError if the draft cannot be turned into a request. The manager validates the rest. */
 export function toRequest(draft: Draft, kept: Run | null): TaskRequest {
   const run = toRun(draft, kept);
+
   const more = parseField(['more'], () => parseJson(draft.more.trim() || '{}')) as {
     readonly run?: { readonly env?: object };
     readonly unique?: object;
@@ -125,6 +129,7 @@ export function toRequest(draft: Draft, kept: Run | null): TaskRequest {
   const [hidden] = Object.entries(more.run?.env ?? {}).find(([, value]) => value === HIDDEN) ?? [];
   if (hidden !== undefined)
     throw invalid(['run', 'env', hidden], 'your token cannot read this value: enter or remove it');
+
   const request: Record<string, unknown> = { ...more, run: { ...more.run, ...run } };
   for (const name of ['id', 'queue'] as const)
     if (draft[name].trim() !== '') request[name] = draft[name].trim();
@@ -133,5 +138,6 @@ export function toRequest(draft: Draft, kept: Run | null): TaskRequest {
   if (draft.unique !== '') request['unique'] = { ...more.unique, key: draft.unique };
   else if (typeof more.unique === 'object' && !('key' in (more.unique ?? {})))
     request['unique'] = undefined;
+
   return request as TaskRequest;
 }

@@ -28,12 +28,13 @@ export function describeWait(task: TaskView): string | null {
     return isWorkflow(task)
       ? 'Waits for its tasks'
       : capitalize(REASON_NAMES[task.pendingReason].text);
+
   const remainingMs = dueAt(task) - clusterNow();
   const what = task.pendingReason === 'backoff' ? 'Next attempt' : 'Due';
   return `${what} ${remainingMs > 0 ? `in ${duration(remainingMs)}` : 'now'}`;
 }
 
-/** The error of a finished task, or that of the attempt that an unfinished one repeats. */
+/** The error of a finished task. For an unfinished task, the failure that is being retried. */
 export function errorOf({
   finishedAt,
   result,

@@ -67,7 +67,10 @@ const FIELDS: readonly FilterName[] = [
 /** Filters that get an input field only if the URL contains them. */
 const RARE_FIELDS: readonly FilterName[] = ['serviceId', 'key', 'fingerprint'];
 
-/** The address has dates in UTC, so that it means the same to everybody. The form has local ones. */
+/**
+ * Reformats the dates of a filter. The URL has dates in UTC, so that a shared link means the same
+ * to everybody, but the form shows local dates.
+ */
 function convertDates(filter: Filter, format: (date: Date) => string): Filter {
   const convert = (text = ''): string => {
     const at = parseDate(text);
@@ -114,11 +117,13 @@ export function FilterForm({
   const [draft, setDraft] = useState(local);
   const [isOpen, setOpen] = useState(false);
   useLayoutEffect(() => setDraft(local), [filter]);
+
   const { state = '', pendingReason = state } = filter;
   const stateTitle = STATE_TITLES[pendingReason as keyof typeof STATE_TITLES] ?? pendingReason;
   const used = Object.entries({ ...local, state: state && stateTitle, pendingReason: '' }).filter(
     ([name, value]) => value !== '' && Object.hasOwn(FILTER_TITLES, name),
   );
+
   return (
     <div class="task-filters">
       <div class="buttons">

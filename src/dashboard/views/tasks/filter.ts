@@ -102,6 +102,7 @@ export function findFilterError(filter: Filter): FilterError | null {
         name,
         message: `There is no filter “${name}”. Use one of ${Object.keys(RULES).join(', ')}.`,
       };
+
     const [isValid, advice] = RULES[name as FilterName];
     if (!isValid(value))
       return {
@@ -109,6 +110,7 @@ export function findFilterError(filter: Filter): FilterError | null {
         message: `${FILTER_TITLES[name as FilterName]} “${value.slice(0, 80)}” is not valid. ${advice}`,
       };
   }
+
   const { state, pendingReason, since, until } = filter;
   if (pendingReason !== undefined && state !== 'pending' && !isCondition(state))
     return { name: 'pendingReason', message: 'Only pending tasks have a pending reason.' };
@@ -117,7 +119,7 @@ export function findFilterError(filter: Filter): FilterError | null {
   return null;
 }
 
-/** The API takes one label, so `schedule` is left out if the filter has another. */
+/** The API accepts only one label, so `schedule` is left out if the filter also has a `label`. */
 export const toApiQuery = ({ schedule, since, until, ...rest }: Filter): QueryOf<'listTasks'> =>
   ({
     ...(schedule !== undefined && { label: `schedule=${schedule}` }),

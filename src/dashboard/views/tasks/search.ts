@@ -8,9 +8,9 @@ import { type Filter, toApiQuery } from './filter.js';
 export type TaskPage = Omit<ResponseOf<'listTasks'>, 'revision'>;
 
 /**
- * Yields the pages of a search until the last one, or until `signal` aborts. A manager searches
- * only briefly for each, so a page can be empty although more follow. `paging` is read for
- * each request. Rejects with ApiError.
+ * Yields the pages of a search until the last page, or until `signal` aborts. A manager searches
+ * only briefly for each page, so a page can be empty although more pages follow. The caller may
+ * change `paging` between pages. Rejects with ApiError.
  */
 export async function* scanTasks(
   filter: Filter,
@@ -22,10 +22,12 @@ export async function* scanTasks(
   while (!signal.aborted) {
     const page = await callApi('listTasks', { query: { ...paging, ...query } });
     if (signal.aborted) return;
+
     const tasks = page.tasks.filter(
       ({ labels }) => schedule === undefined || labels['schedule'] === schedule,
     );
     yield { ...page, tasks };
+
     if (page.cursor === null) return;
     query.cursor = page.cursor;
   }
@@ -58,7 +60,10 @@ export interface TaskList {
   /** Null before the first response. */
   readonly page: TaskPage | null;
   readonly error: ApiError | null;
-  /** `searching` until the page is complete for the first time. `stopped`: the user ended that. */
+  /**
+   * The list is `searching` until the page is complete for the first time, and then `live`. It is
+   * `stopped` if the user has ended the search.
+   */
   readonly phase: 'searching' | 'stopped' | 'live';
 }
 
@@ -70,12 +75,14 @@ export function useTaskList(filter: Filter, cursor: string | undefined, isHeld: 
   const [controller, setController] = useState(() => new AbortController());
   const held = useRef(isHeld);
   held.current = isHeld;
+
   useEffect(() => {
     const { signal } = controller;
     const update = (change: Partial<TaskList>): void => {
       if (!signal.aborted) setList((before) => ({ ...before, ...change }));
     };
-    /** Returns the number of its requests. */
+
+    /** Loads the page, and returns how many requests that took. */
     const load = async (isFirst: boolean): Promise<number> => {
       let requests = 0;
       let page: TaskPage | null = null;
@@ -90,6 +97,7 @@ export function useTaskList(filter: Filter, cursor: string | undefined, isHeld: 
       }
       return requests;
     };
+
     const poll = async (): Promise<void> => {
       for (let isFirst = true; !signal.aborted; isFirst = false) {
         const requests = isFirst || !held.current ? await load(isFirst) : 0;
@@ -97,9 +105,11 @@ export function useTaskList(filter: Filter, cursor: string | undefined, isHeld: 
         await untilVisible();
       }
     };
+
     void poll();
     return () => controller.abort();
   }, [filter, cursor, controller]);
+
   return {
     ...list,
     reload(): void {

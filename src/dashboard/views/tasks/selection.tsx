@@ -38,6 +38,7 @@ export function SelectionBar({
       ? narrow(each, filter).length > 0
       : rows.some((task) => canApply(each, caller, task)),
   );
+
   return (
     <section class="task-selection" aria-label="Selection">
       <b role="status">{rows === null ? 'All that match' : `${count(rows.length)} selected`}</b>

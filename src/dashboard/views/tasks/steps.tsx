@@ -18,10 +18,12 @@ export function toStepRow(
   const isWait = kind === 'sleep' || kind === 'wait' || kind === 'children';
   const end = Math.max(createdAt, endedAt ?? now);
   const text = error ?? describeValue(checkpoint)?.slice(0, MAX_VALUE_CHARS);
+
   const tone = kind === 'cancel' ? 'cancelled' : error === null ? 'succeeded' : 'failed';
   const bars: Bar[] = [];
   if (!isWait) bars.push({ kind: 'work', from: createdAt - elapsedMs, to: createdAt, tone });
   if (isWait || kind === 'backoff') bars.push({ kind: 'wait', from: createdAt, to: end });
+
   return {
     key,
     label:

@@ -4,7 +4,10 @@ import { type ApiError, callApi, isTransient, sleep } from '../../api.js';
 import { ErrorMessage, Section } from '../../components/common.js';
 import { untilVisible } from '../../hooks.js';
 
-/** A request that waited for chunks would hold one of the browser's six connections. */
+/**
+ * The stream is polled, because a request that waited for chunks would occupy one of the browser's
+ * six connections to the host.
+ */
 const POLL_MS = 500;
 /** Most tasks never emit anything, so the page asks less often until the first chunk arrives. */
 const EMPTY_POLL_MS = 2000;

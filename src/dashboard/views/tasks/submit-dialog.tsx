@@ -40,7 +40,7 @@ const FIELD_BY_CODE: { readonly [code: string]: keyof Draft } = {
   taskFinished: 'id',
 };
 
-/** The field at which an error is shown, or null for the end of the form, and its text there. */
+/** Returns the field at which to show an error (null for the end of the form), and the text. */
 function locate({ code, message, problem }: ApiError): [field: string | null, text: string] {
   if (problem === null || problem.path.length === 0) return [FIELD_BY_CODE[code] ?? null, message];
   const [first, second] = problem.path;
@@ -59,9 +59,10 @@ function SubmitDialog({ caller, task, preset, onClose }: Props & { readonly onCl
   const [controller] = useState(() => new AbortController());
   const [isBusy, setBusy] = useState(false);
   const [error, setError] = useState<ApiError | null>(null);
-  /** The task that was there before, and stands in for the new one. */
+  /** The existing task that the submit has found instead of creating a new task. */
   const [otherId, setOtherId] = useState<string | null>(null);
   const dialog = useRef<HTMLDialogElement>(null);
+
   useEffect(() => () => controller.abort(), []);
   useEffect(() => {
     const control = dialog.current?.querySelector<HTMLElement>('[aria-invalid=true]');
@@ -72,10 +73,12 @@ function SubmitDialog({ caller, task, preset, onClose }: Props & { readonly onCl
   const send = async (): Promise<void> => {
     const body = { id: ownId, ...toRequest(draft, kept) };
     const { run, queue = defaultQueue(run) } = body;
+
     const limit = `your token is limited to ${caller.scope?.join(', ')}`;
     if (run.type === 'handler' && !inScope(caller.scope, run.name))
       throw invalid(['run', 'name'], limit);
     if (!inScope(caller.scope, queue)) throw invalid(['queue'], limit);
+
     const call = () => callApi('submitTask', { body });
     const showTask = (id: string): void => {
       if (!controller.signal.aborted) navigate(linkTo(['tasks', id]));
@@ -92,9 +95,11 @@ function SubmitDialog({ caller, task, preset, onClose }: Props & { readonly onCl
       else throw error;
     }
   };
+
   const submit = (event: Event): void => {
     event.preventDefault();
     if (isBusy) return;
+
     setBusy(true);
     setError(null);
     setOtherId(null);
@@ -118,6 +123,7 @@ function SubmitDialog({ caller, task, preset, onClose }: Props & { readonly onCl
   const keptInput =
     kept?.type === 'handler' &&
     `The input ${describePayload(kept) ?? '(too large to edit)'} is kept, unless you enter another.`;
+
   return (
     <Dialog element={dialog} title={task ? 'Run again' : 'Submit a task'} onClose={onClose}>
       <form onSubmit={submit}>

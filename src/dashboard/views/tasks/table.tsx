@@ -24,18 +24,21 @@ export function TaskTable({
   const selected = selection === 'all' ? new Set(ids) : selection;
   const isFull = selected.size === ids.length;
   const canSelect = can(caller, 'cancelTask');
+
   const lastToggled = useRef('');
   /** Toggles a row or, with `isRange`, all rows from the last toggled one to this one. */
   const toggle = (id: string, isRange: boolean): void => {
     const to = ids.indexOf(id);
     const from =
       isRange && ids.includes(lastToggled.current) ? ids.indexOf(lastToggled.current) : to;
+
     const next = new Set(selected);
     for (const each of ids.slice(Math.min(from, to), Math.max(from, to) + 1))
       next[selected.has(id) ? 'delete' : 'add'](each);
     lastToggled.current = id;
     select(next);
   };
+
   return (
     <table class={canSelect ? 'task-list selectable' : 'task-list'} aria-label="Tasks">
       <thead>
@@ -100,6 +103,7 @@ function Status({
   const summary = useMemo(() => error && summarizeError(error), [error]);
   const { state, finishedAt, cancelRequested } = task;
   const note = finishedAt === null && cancelRequested ? 'Being cancelled' : describeWait(task);
+
   return (
     <td class="status">
       <div>
@@ -153,6 +157,7 @@ function Effort({ task }: CellProps) {
     : attempts.at(-1);
   const hasRun = last !== undefined && last.assignedAt >= retriedAt;
   const ms = hasRun ? Math.max(0, (last.finishedAt ?? clusterNow()) - last.assignedAt) : null;
+
   return (
     <>
       <td class="effort" data-label="attempt">

@@ -46,6 +46,7 @@ export function Timeline({
   const { response, refresh } = useLoader(readSteps, { id, cursor }, POLL_MS);
   useEffect(() => void refresh(), [task.revision]);
   const { checkpoints = [], open = [], steps = 0, cursor: earlier = null } = response ?? {};
+
   const now = task.finishedAt ?? clusterNow();
   const stepRows = checkpoints.map((each, index) => toStepRow(each, index, task, now));
   // The axis covers only this page of steps, however long their attempt is.
@@ -53,6 +54,7 @@ export function Timeline({
   const to = cursor === null ? Infinity : Math.max(...listTimes(stepRows));
   const rows = merge(listAttemptRows(task, now), stepRows).map((row) => clip(row, from, to));
   if (rows.length === 0 && cursor === null) return null;
+
   const unused = new Map<string, number>();
   for (const { kind, name } of checkpoints)
     if (kind === 'signal') unused.set(name, (unused.get(name) ?? 0) + 1);
@@ -63,6 +65,7 @@ export function Timeline({
     steps > 0 && `${pluralize(steps, 'step')} finished`,
     times.length > 0 && `from ${formatDateTime(Math.min(...times))}`,
   ];
+
   return (
     <Section title="Timeline" aside={facts.filter(Boolean).join(', ')}>
       <OpenWaits
@@ -94,7 +97,10 @@ export function Timeline({
   );
 }
 
-/** Puts each step below the attempt in which it began. Steps of forgotten runs go below the first. */
+/**
+ * Puts each step below the attempt in which the step began. Steps from runs that are no longer kept
+ * go below the first attempt.
+ */
 function merge(attempts: readonly TimeRow[], steps: readonly TimeRow[]): TimeRow[] {
   const startOf = ({ bars }: TimeRow): number => bars[0]?.from ?? 0;
   const others = [...steps, ...attempts.slice(1)].sort((a, b) => startOf(a) - startOf(b));

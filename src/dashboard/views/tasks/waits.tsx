@@ -23,6 +23,7 @@ export function OpenWaits({
 }) {
   const act = useAction(refresh);
   const [signal, setSignal] = useState<string | null>(null);
+
   return (
     <>
       <ul class="task-waits">
@@ -76,12 +77,14 @@ function SignalDialog({
   const close = () => dialog.current?.close();
   const act = useAction(close);
   const [text, setText] = useState('');
+
   // Sending the same form again after a lost response must not deliver a second signal.
   const requestId = useMemo(() => v7(), [text]);
   const send = async () => {
     const value = parseJson(text.trim() || 'null');
     await callApi('signalTask', { params: { id }, body: { name, value, requestId } });
   };
+
   return (
     <Dialog element={dialog} title={`Send the signal "${name}"`} onClose={onClose}>
       <Form act={() => act.run(send)}>

@@ -15,6 +15,7 @@ const STATES = {
   schedule: ['active', 'paused', 'skipped', 'changed', 'removed'],
   service: [...ROLLOUT_STATES, 'changed', 'removed'],
   instance: [...TASK_EVENTS, ...HEALTH_STATES, 'exec'],
+  rollout: TASK_EVENTS,
   backupTask: TASK_EVENTS,
   volume: ['creating', 'created', 'deleting', 'changed'],
   secret: ['set', 'reverted', 'changed', 'removed'],

@@ -97,3 +97,13 @@ t.test('a restart cannot run a migration that the service does not have', async 
     conflict(/has no beforeRollout/),
   );
 });
+
+t.test('a restart can run a migration that has passed before', async () => {
+  const c = new Story().accepts(putService('web', {}, { beforeRollout: program() }));
+  c.accepts(c.reconcileOf('web', { hasHoldAction: true }));
+  const migration = c.state.services.byId.get('web')?.beforeRolloutTaskId as string;
+  c.run(migration).report(migration, 'succeeded');
+  c.accepts(c.reconcileOf('web', { hasHoldAction: true }));
+
+  c.accepts({ type: 'restartService', id: 'web', requestId: 'r', migrate: true });
+});

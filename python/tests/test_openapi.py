@@ -44,8 +44,9 @@ class OpenApiTests(unittest.TestCase):
                 self.compare(ours[name], theirs[name])
 
     def test_options(self):
-        self.compare(client.TaskOptions, SCHEMAS["TaskRequest"], ["run"])
-        self.compare(client.WorkflowOptions, SCHEMAS["WorkflowRequest"], ["tasks"])
+        # This client never cancels a task when its caller gives up, so it has no use for callerId.
+        self.compare(client.TaskOptions, SCHEMAS["TaskRequest"], ["run", "callerId"])
+        self.compare(client.WorkflowOptions, SCHEMAS["WorkflowRequest"], ["tasks", "callerId"])
         self.compare(client.ScheduleOptions, SCHEMAS["ScheduleBody"], ["id", "task", "workflow"])
         self.compare(_tasks.TaskState, SCHEMAS["TaskState"])
 

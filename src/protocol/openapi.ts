@@ -212,13 +212,19 @@ function toOperation(name: RouteName, components: Components) {
   };
 }
 
+/** Generated clients name their types after the components, so a released name must not change. */
+const RELEASED_NAMES: Readonly<Record<string, string>> = { SubmitRequestSchema: 'TaskRequest' };
+
+const toComponentName = (exportName: string): string =>
+  RELEASED_NAMES[exportName] ?? exportName.slice(0, -'Schema'.length);
+
 /** Replaces named schemas with references, and collects those that are used. */
 class Components {
   readonly named: JsonObject = {};
   readonly #names = new Map(
     Object.entries(EXPORTS)
       .filter(([name]) => name.endsWith('Schema'))
-      .map(([name, schema]) => [JSON.stringify(schema), name.slice(0, -'Schema'.length)]),
+      .map(([name, schema]) => [JSON.stringify(schema), toComponentName(name)]),
   );
 
   convert(schema: unknown, defaultName?: string): JsonObject {

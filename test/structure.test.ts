@@ -123,7 +123,7 @@ const ARROWS: Record<string, readonly string[]> = {
 const LAYERS: Record<string, readonly string[]> = {
   'src/cluster': ['codec', 'state', 'queries', 'commands', 'salvage'],
   'src/cli': ['lib', 'commands'],
-  'src/worker': ['shared', 'connection', 'resources', 'executors', 'volumes', 'services', 'task'],
+  'src/worker': ['shared', 'connection', 'resources', 'executors', 'volumes', 'services', 'backups', 'task'],
   'src/manager': [
     'shared',
     'keys',
@@ -132,7 +132,7 @@ const LAYERS: Record<string, readonly string[]> = {
     'cron',
     'leadership',
     'replica',
-    'backup',
+    'backups',
     'summaries',
     'alerts',
     'notify',

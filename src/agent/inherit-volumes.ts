@@ -1,7 +1,7 @@
 import { existsSync } from 'node:fs';
 import { LocalTransport } from '../client/local-transport.js';
 import type { RunningManager } from '../manager/manager.js';
-import { VolumeTurns } from '../manager/volume-turns.js';
+import { VolumeTurns } from '../scheduler/nodes/volume-turns.js';
 import { sleep, systemClock } from '../shared/clock.js';
 import { readNodeId } from '../worker/identity.js';
 import { getNodeFolder, readAccess } from './files.js';

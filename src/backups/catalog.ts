@@ -5,7 +5,7 @@ import type {
   BackupRef,
   Collapse,
   StoredBackup,
-} from '../model/backup.js';
+} from '../model/backups/store.js';
 import { QuorateError } from '../protocol/errors.js';
 import { compareNewestFirst, type ObjectKind, parseKey, toKey } from './layout.js';
 import { type ObjectStore, readText } from './object-store.js';

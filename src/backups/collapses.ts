@@ -6,7 +6,7 @@
  * Each manifest repeats the collapses whose protection has not ended. The newest manifest therefore
  * tells any leader what to keep, and tells a restore what is suspect even if the cluster is gone.
  */
-import type { BackupManifest, BackupName, BackupRef, Collapse } from '../model/backup.js';
+import type { BackupManifest, BackupName, BackupRef, Collapse } from '../model/backups/store.js';
 import { listBackups, listBackupsIn, readManifest } from './catalog.js';
 import { compareNewestFirst, toFolder } from './layout.js';
 import type { ObjectStore } from './object-store.js';

@@ -1,4 +1,4 @@
-import type { StoreCredentials } from '../model/backup.js';
+import type { StoreCredentials } from '../model/backups/store.js';
 import { QuorateError } from '../protocol/errors.js';
 
 /**

@@ -1,5 +1,5 @@
 import { createHash } from 'node:crypto';
-import type { BackupName, StoredBackup } from '../model/backup.js';
+import type { BackupName, StoredBackup } from '../model/backups/store.js';
 import { AgeError, decrypt } from './age.js';
 import { backupDamaged } from './errors.js';
 import { findKey, toAgeIdentity } from './keys.js';

@@ -1,4 +1,4 @@
-import type { BackupName } from '../model/backup.js';
+import type { BackupName } from '../model/backups/store.js';
 import { QuorateError } from '../protocol/errors.js';
 
 export const backupDamaged = ({ id }: BackupName, reason: string): QuorateError =>

@@ -19,7 +19,7 @@ import {
 } from 'node:crypto';
 // Bun's node:crypto lacks this cipher.
 import { chacha20poly1305 } from '@noble/ciphers/chacha.js';
-import type { StoredBackup } from '../model/backup.js';
+import type { StoredBackup } from '../model/backups/store.js';
 import { backupDamaged } from './errors.js';
 import { findKey, parsePrivateKey } from './keys.js';
 

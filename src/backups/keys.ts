@@ -4,7 +4,7 @@
  */
 import { createPrivateKey, createPublicKey, type KeyObject } from 'node:crypto';
 import { bech32 } from '@scure/base';
-import type { StoredBackup } from '../model/backup.js';
+import type { StoredBackup } from '../model/backups/store.js';
 import { QuorateError } from '../protocol/errors.js';
 import { backupDamaged } from './errors.js';
 

@@ -9,7 +9,7 @@
  * Each source has its own folder, and no key names a machine, because the leader changes. An object
  * with any other key belongs to somebody else, and is never read or deleted.
  */
-import type { BackupName, BackupSource } from '../model/backup.js';
+import type { BackupName, BackupSource } from '../model/backups/store.js';
 import type { WallTime } from '../model/time.js';
 import { type Random, randomString } from '../shared/random.js';
 

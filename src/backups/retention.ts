@@ -1,4 +1,4 @@
-import type { BackupManifest, BackupName, Retention } from '../model/backup.js';
+import type { BackupManifest, BackupName, Retention } from '../model/backups/store.js';
 import { deleteBackup, listObjects } from './catalog.js';
 import { toFolder, toKey } from './layout.js';
 import type { ObjectStore } from './object-store.js';

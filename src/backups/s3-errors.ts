@@ -1,4 +1,4 @@
-import { formatStore, parseStoreUrl, type StoreAddress } from '../model/backup.js';
+import { formatStore, parseStoreUrl, type StoreAddress } from '../model/backups/store.js';
 import type { WallTime } from '../model/time.js';
 import { QuorateError } from '../protocol/errors.js';
 

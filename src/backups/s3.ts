@@ -18,7 +18,7 @@ import {
   parseStoreUrl,
   type StoreAddress,
   type StoreCredentials,
-} from '../model/backup.js';
+} from '../model/backups/store.js';
 import { QuorateError } from '../protocol/errors.js';
 import { systemClock } from '../shared/clock.js';
 import type { ObjectStore, Part, StoredObject, StoreOptions } from './object-store.js';

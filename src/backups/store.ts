@@ -1,4 +1,4 @@
-import { STORE_URL_PATTERN, type StoreAddress, type StoreCredentials } from '../model/backup.js';
+import { STORE_URL_PATTERN, type StoreAddress, type StoreCredentials } from '../model/backups/store.js';
 import { fieldError } from '../protocol/errors.js';
 import type { ObjectStore, StoreOptions } from './object-store.js';
 import { ThreadedStore } from './threaded-store.js';

@@ -7,7 +7,7 @@
  * been open for a minute. The thread keeps the process alive only while a response is outstanding.
  */
 
-import { formatStore, type StoreAddress, type StoreCredentials } from '../model/backup.js';
+import { formatStore, type StoreAddress, type StoreCredentials } from '../model/backups/store.js';
 import { type ErrorCode, QuorateError } from '../protocol/errors.js';
 import type { ObjectStore, StoredObject, StoreOptions } from './object-store.js';
 import { startS3Thread } from './start-s3-thread.js';

@@ -1,5 +1,5 @@
 import { createHash } from 'node:crypto';
-import type { BackupManifest, BackupName } from '../model/backup.js';
+import type { BackupManifest, BackupName } from '../model/backups/store.js';
 import { toKey } from './layout.js';
 import type { ObjectStore, Part } from './object-store.js';
 

@@ -262,12 +262,12 @@ export const GROUPS: Readonly<Record<string, readonly CommandEntry[]>> = {
     {
       name: 'backup',
       summary: 'back up the cluster, to a file or to an S3 store',
-      load: () => import('./commands/backup.js'),
+      load: () => import('./commands/backups/backup.js'),
     },
     {
       name: 'restore',
       summary: 'start again from a backup',
-      load: () => import('./commands/restore.js'),
+      load: () => import('./commands/backups/restore.js'),
     },
     {
       name: 'recover',

@@ -1,5 +1,5 @@
 export type { Alert, AlertCode } from '../model/alert.js';
-export type { Retention, StoreCredentials, StoredBackup } from '../model/backup.js';
+export type { Retention, StoreCredentials, StoredBackup } from '../model/backups/store.js';
 export type { ErrorGroup, FailureCount } from '../model/error-groups.js';
 export type { EventAction, EventKind, EventType } from '../model/event-types.js';
 export { CompactedError, type ErrorCode, QuorateError } from '../protocol/errors.js';
@@ -9,7 +9,7 @@ export type {
   BackupStoreResponse,
   BackupStoreView,
   SetBackupStoreResult,
-} from '../protocol/schemas/backups.js';
+} from '../protocol/backups/store-schemas.js';
 export type { ChannelDefinition, ChannelView, DeliveryView } from '../protocol/schemas/channels.js';
 export type { ClusterView, LeaderResponse } from '../protocol/schemas/cluster.js';
 export type { AuditEvent } from '../protocol/schemas/events.js';
@@ -44,7 +44,7 @@ export type {
   RestorePlan,
   VolumeBackupStatus,
   VolumeDefinition,
-} from '../protocol/schemas/volume-backups.js';
+} from '../protocol/backups/volume-schemas.js';
 export type { SetAsideView, VolumeDeletion, VolumeView } from '../protocol/schemas/volumes.js';
 export type {
   SubmittedWorkflow,

@@ -9,7 +9,7 @@ import {
   MAX_KEPT,
   REGION_PATTERN,
   type Retention,
-} from '../model/backup.js';
+} from '../model/backups/store.js';
 import { parseDurationMs } from '../model/durations.js';
 import type { QuorateError } from '../protocol/errors.js';
 import { didYouMean } from '../protocol/nearest.js';

@@ -4,7 +4,7 @@ import { homedir } from 'node:os';
 import { join } from 'node:path';
 import pLimit from 'p-limit';
 import { clusterDigest } from '../client/fetch-ca.js';
-import { saveBackup } from '../manager/backup/file.js';
+import { saveBackup } from '../manager/backups/file.js';
 import { MAX_VOTERS } from '../manager/members/reconcile.js';
 import { SECRET_LENGTH } from '../protocol/token.js';
 import { systemClock } from '../shared/clock.js';
@@ -44,7 +44,7 @@ import {
   upload,
 } from './provision.js';
 import type { Release } from './release.js';
-import type { Restore } from './restore/restore.js';
+import type { Restore } from './backups/restore.js';
 import { hasMoved } from './settings.js';
 
 const JOIN_TOKEN_TTL = '10m';

@@ -7,9 +7,9 @@ import {
   isSamePlace,
   type Retention,
   type StoreAddress,
-} from '../model/backup.js';
+} from '../model/backups/store.js';
 import { formatExactDuration } from '../model/durations.js';
-import type { BackupStoreView } from '../protocol/schemas/backups.js';
+import type { BackupStoreView } from '../protocol/backups/store-schemas.js';
 import type { BackupsSection } from './file.js';
 
 export type CurrentStore = Omit<BackupStoreView, 'last' | 'error' | 'warning'>;

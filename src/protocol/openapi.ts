@@ -5,7 +5,7 @@ import type { Route } from './routes/route.js';
 import { RESOURCES, type RouteName, routes } from './routes.js';
 import * as access from './schemas/access.js';
 import * as alerts from './schemas/alerts.js';
-import * as backups from './schemas/backups.js';
+import * as backups from './backups/store-schemas.js';
 import * as channels from './schemas/channels.js';
 import * as cluster from './schemas/cluster.js';
 import * as common from './schemas/common.js';

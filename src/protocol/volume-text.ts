@@ -1,7 +1,7 @@
 import { formatBytes } from '../model/bytes.js';
 import { formatDuration } from '../model/durations.js';
 import type { WallTime } from '../model/time.js';
-import type { RestorePlan } from './schemas/volume-backups.js';
+import type { RestorePlan } from './backups/volume-schemas.js';
 import type { VolumeView } from './schemas/volumes.js';
 
 const REMARKS = {

@@ -1,5 +1,5 @@
 import type { StorageError } from '../../storage/storage.js';
-import type { BackupError } from '../manager/backup/header.js';
+import type { BackupError } from '../manager/backups/header.js';
 import type { FatalCode } from '../manager/peers/handshake.js';
 import type { ConfigError } from '../manager/shared/config.js';
 import type { FatalError } from '../manager/shared/fatal-error.js';

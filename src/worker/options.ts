@@ -13,7 +13,7 @@ import type { ConnectionPort } from './connection/port.js';
 import type { ContainerPolicy } from './executors/docker/policy.js';
 import type { Isolation } from './executors/exec/launcher.js';
 import type { WorkerIdentity } from './identity.js';
-import type { VolumeStore } from './resources/volume-store.js';
+import type { VolumeStore } from './volumes/volume-store.js';
 import type { Executors } from './task/launch.js';
 import type { VolumeShare } from './volumes/volume-locks.js';
 

@@ -15,7 +15,7 @@ import type { Devices } from './resources/devices.js';
 import { findGpus, resolveGpuIds } from './resources/gpus.js';
 import { createMeter } from './resources/meter.js';
 import { Secrets } from './resources/secrets.js';
-import type { VolumeStore } from './resources/volume-store.js';
+import type { VolumeStore } from './volumes/volume-store.js';
 import type { TaskMeter } from './task/task-meter.js';
 import { UsageReporter } from './usage.js';
 import { type Volumes, VolumesLockedError } from './volumes/volumes.js';

@@ -2,7 +2,7 @@ import {
   DEFAULT_RETENTION,
   type StoredBackup,
   type StoreSettings,
-} from '../../src/model/backup.js';
+} from '../../src/model/backups/store.js';
 
 export const STORE: StoreSettings = {
   to: 's3://bucket',

@@ -9,7 +9,7 @@ import {
   paginateListObjectsV2,
   S3Client,
 } from '@aws-sdk/client-s3';
-import type { StoreAddress, StoreCredentials } from '../../src/model/backup.js';
+import type { StoreAddress, StoreCredentials } from '../../src/model/backups/store.js';
 import {
   end,
   freePorts,

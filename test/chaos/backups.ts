@@ -4,7 +4,7 @@ import { join } from 'node:path';
 import { freePort } from '../../src/cli/lib/children.js';
 import { download } from '../../src/client/http-call.js';
 import { QuorateClient } from '../../src/client/index.js';
-import { openBackup, saveBackup } from '../../src/manager/backup/file.js';
+import { openBackup, saveBackup } from '../../src/manager/backups/file.js';
 import { restore } from '../../src/manager/bootstrap/restore.js';
 import type { TaskView } from '../../src/protocol/schemas/tasks.js';
 import { sleep, systemClock } from '../../src/shared/clock.js';

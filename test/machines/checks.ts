@@ -35,7 +35,7 @@ export const listParts: ListParts = () => [
     name: 'cluster-restore',
     what: 'A cluster backs up to MinIO and Garage, and `quorate cluster apply --restore` brings it back on other machines, although the command is killed in each phase.',
     tier: 'rotation',
-    guards: ['src/installer/restore', 'src/manager/backup', 'test/machines'],
+    guards: ['src/installer/backups', 'src/manager/backups', 'test/machines'],
     command: runTests(['machines/restore.long'], { timeoutMinutes: 60 }),
     env: { TAP_TIMEOUT: '3600' },
     tools: [...MACHINES, 'minio', 'garage'],

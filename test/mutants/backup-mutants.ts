@@ -37,7 +37,7 @@ export const BACKUPS: readonly Mutant[] = [
   mutant(
     'backups-of-outdated-volume',
     'the request to back up an outdated copy is accepted',
-    'src/cluster/commands/volume-backups.ts',
+    'src/cluster/commands/backups/volumes.ts',
     'findVolumeProblem(state, volume)',
     'null',
     unit('an outdated volume is not backed up'),

@@ -1,5 +1,5 @@
 import { type DeclaredVolume, isSameVolume, type VolumeRef } from '../../src/model/volume.js';
-import type { VolumeStore } from '../../src/worker/resources/volume-store.js';
+import type { VolumeStore } from '../../src/worker/volumes/volume-store.js';
 import type { World } from './world.js';
 
 /** Until the cluster is healed, an empty disk stands in for each worker's own at times. */

@@ -21,7 +21,7 @@ import {
   printJson,
   printStderr,
 } from '../../terminal/output.js';
-import { formatLastBackup } from '../lib/backup-text.js';
+import { formatLastBackup } from './backups/text.js';
 import {
   type ClusterFlags,
   createClusterCommand,

@@ -15,7 +15,7 @@ import { clusterNowMs } from '../lib/date.js';
 import { formatByApplication, resolveId } from '../lib/names.js';
 import { parseId } from '../lib/parse.js';
 import { column, formatFields, formatItems } from '../lib/table.js';
-import { backupCommand, backupsCommand, restoreCommand } from './volume-backups.js';
+import { backupCommand, backupsCommand, restoreCommand } from './backups/volumes.js';
 
 export const command = (): Command =>
   createListCommand(

@@ -1,6 +1,6 @@
 import { requirePermanent } from '../../backups/credentials.js';
-import type { Retention, StoreCredentials, StoredBackup } from '../../model/backup.js';
-import type { BackupStoreResponse, SetBackupStoreResult } from '../../protocol/schemas/backups.js';
+import type { Retention, StoreCredentials, StoredBackup } from '../../model/backups/store.js';
+import type { BackupStoreResponse, SetBackupStoreResult } from '../../protocol/backups/store-schemas.js';
 import type { Caller } from '../caller.js';
 import { createList, type List } from '../list.js';
 

@@ -1,7 +1,7 @@
-import type { StoredBackup } from '../../model/backup.js';
+import type { StoredBackup } from '../../model/backups/store.js';
 import { fromProblem, QuorateError } from '../../protocol/errors.js';
 import type { TaskView } from '../../protocol/schemas/tasks.js';
-import type { RestorePlan, VolumeBackupStatus } from '../../protocol/schemas/volume-backups.js';
+import type { RestorePlan, VolumeBackupStatus } from '../../protocol/backups/volume-schemas.js';
 import type { SetAsideView, VolumeDeletion, VolumeView } from '../../protocol/schemas/volumes.js';
 import type { Caller } from '../caller.js';
 import { checkOptions } from '../check-options.js';

@@ -1,5 +1,5 @@
 import type { CertificateAuthority, Token } from '../../model/access.js';
-import type { BackupStore } from '../../model/backup.js';
+import type { BackupStore } from '../../model/backups/store.js';
 import type { ClockSegment } from '../../model/dates.js';
 import type { EventPosition } from '../../model/event.js';
 import type { Epoch, Revision, Session, TaskId } from '../../model/ids.js';

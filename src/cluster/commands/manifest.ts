@@ -19,7 +19,7 @@ import {
 } from './schedules.js';
 import { checkSecrets, storeLogins } from './secrets.js';
 import { changeService, checkService, isServiceStored, storeService } from './services.js';
-import { storePolicies } from './volume-backups.js';
+import { storePolicies } from './backups/volumes.js';
 
 type Manifest = CommandOf<'applyManifest'>;
 type Upsert = CommandOf<'upsertQueue' | 'upsertService' | 'upsertSchedule'>;

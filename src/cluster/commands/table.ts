@@ -18,7 +18,7 @@ import {
   setRecoveryKey,
 } from './access.js';
 import { assign } from './assignments.js';
-import { deleteBackup, recordBackup, setBackupStore } from './backups.js';
+import { deleteBackup, recordBackup, setBackupStore } from './backups/store.js';
 import { muteChannels, putChannel, recordChannel, removeChannel } from './channels.js';
 import { setClock } from './clock.js';
 import { isJoined } from './creators.js';
@@ -63,7 +63,7 @@ import {
   backUpVolume,
   recordVolumeBackup,
   restoreVolume,
-} from './volume-backups.js';
+} from './backups/volumes.js';
 import { createVolume, deleteVolume, distrustVolumes, moveVolume } from './volumes.js';
 
 /** All that the managers need to know about one type of command. */

@@ -57,7 +57,7 @@ import type { ApplyContext, ClusterState, TaskEntry } from '../state/state.js';
 import { readTexts } from '../state/texts.js';
 import { enqueueUnlessBlocked } from '../state/unique-keys.js';
 import { checkSpace, mayOverdraw } from '../state/usage.js';
-import { onBackupTaskFinished } from './backup-tasks.js';
+import { onBackupTaskFinished } from './backups/tasks.js';
 import { haltGroup } from './halts.js';
 import { cancelHistory, endChildren, parkWaits } from './history/waits.js';
 import { onBeforeRolloutFinished, onInstanceFinished, onPreflightFinished } from './instances.js';

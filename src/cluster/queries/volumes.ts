@@ -15,7 +15,7 @@ import {
   type VolumeUse,
   volumesOf,
 } from '../../model/volume.js';
-import type { VolumeBackups } from '../../model/volume-backup.js';
+import type { VolumeBackups } from '../../model/backups/volumes.js';
 import { fromTemplate } from '../../model/workflow.js';
 import type { Requirements } from '../state/entries.js';
 import { canEverFit } from '../state/fit.js';

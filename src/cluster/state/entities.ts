@@ -16,7 +16,7 @@ import { DEFAULT_SETTINGS } from '../../model/settings.js';
 import { createTask } from '../../model/spec.js';
 import type { OpenWait } from '../../model/stored-history.js';
 import type { Volume } from '../../model/volume.js';
-import type { VolumeBackups } from '../../model/volume-backup.js';
+import type { VolumeBackups } from '../../model/backups/volumes.js';
 import type { WorkflowRecord } from '../../model/workflow.js';
 import { CodecError } from '../codec/bytes.js';
 import { pickFields } from '../codec/fields.js';

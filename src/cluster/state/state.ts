@@ -1,6 +1,6 @@
 import type { CertificateAuthority, NodeOwner, Token } from '../../model/access.js';
 import type { StopCause, TryOutcome } from '../../model/attempts.js';
-import type { BackupStore } from '../../model/backup.js';
+import type { BackupStore } from '../../model/backups/store.js';
 import type { Channel } from '../../model/channel.js';
 import type { Outcome } from '../../model/command.js';
 import type { ClockSegment } from '../../model/dates.js';

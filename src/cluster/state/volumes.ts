@@ -1,6 +1,6 @@
 import type { NodeId, TaskId } from '../../model/ids.js';
 import { generationOf, isSameVolume, type Volume, type VolumeRef } from '../../model/volume.js';
-import type { VolumeBackups } from '../../model/volume-backup.js';
+import type { VolumeBackups } from '../../model/backups/volumes.js';
 import type { NodeEntry } from './entries.js';
 
 const toKey = ({ name, id }: VolumeRef): string => `${name}/${id}`;

@@ -1,4 +1,4 @@
-import { formatStore } from '../../model/backup.js';
+import { formatStore } from '../../model/backups/store.js';
 import { CONDITIONS } from '../../model/task-condition.js';
 import type { EventView } from '../../protocol/events.js';
 import { PAGES } from '../../protocol/pages.js';

@@ -1,5 +1,5 @@
 import { type Alert, createAlert } from '../../model/alert.js';
-import { formatStore, getOverdueMs } from '../../model/backup.js';
+import { formatStore, getOverdueMs } from '../../model/backups/store.js';
 import { formatDuration } from '../../model/durations.js';
 import type { AlertSources } from './sources.js';
 

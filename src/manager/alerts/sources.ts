@@ -1,6 +1,6 @@
 import type { Alert } from '../../model/alert.js';
-import type { BackupSchedule } from '../backup/schedule.js';
-import type { StoreBackups } from '../backup/store-backups.js';
+import type { BackupSchedule } from '../backups/schedule.js';
+import type { StoreBackups } from '../backups/store-backups.js';
 import type { Replica } from '../replica/replica.js';
 import type { ManagerConfig } from '../shared/config.js';
 

@@ -3,7 +3,7 @@ import {
   hasHealthyInstance,
   listBusyVolumes,
   MAX_BACKUPS_PER_NODE,
-} from '../../cluster/queries/volume-backups.js';
+} from '../../cluster/queries/backups.js';
 import { findVolumeProblem } from '../../cluster/queries/volumes.js';
 import { ALL_SERVICES } from '../../cluster/state/queues/paused.js';
 import type { ClusterState } from '../../cluster/state/state.js';
@@ -12,9 +12,9 @@ import { formatBytes } from '../../model/bytes.js';
 import { formatDuration } from '../../model/durations.js';
 import { must } from '../../model/invariant.js';
 import { inScope, type Scope } from '../../model/scope.js';
-import type { VolumeBackupStatus } from '../../protocol/schemas/volume-backups.js';
+import type { VolumeBackupStatus } from '../../protocol/backups/volume-schemas.js';
 import type { Replica } from '../replica/replica.js';
-import { summarizeVolumeBackups } from '../summaries/volume-backups.js';
+import { summarizeVolumeBackups } from '../summaries/backups.js';
 
 const MAX_ALERTS = 5;
 

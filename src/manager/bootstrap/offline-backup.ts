@@ -1,8 +1,8 @@
 import { PeerStore } from '../../../storage/peer-book.js';
 import { systemClock } from '../../shared/clock.js';
 import { packageVersion } from '../../shared/package.js';
-import { packStorage } from '../backup/create.js';
-import { saveBackup } from '../backup/file.js';
+import { packStorage } from '../backups/create.js';
+import { saveBackup } from '../backups/file.js';
 import { readUnapplied, replayLog } from './replay.js';
 import { openStopped } from './stopped.js';
 

@@ -23,8 +23,8 @@ import type { WallTime } from '../../model/time.js';
 import { getNewestVersion, VERSIONS } from '../../model/versions.js';
 import { formatTimeline } from '../../protocol/timeline.js';
 import { type Random, randomString, uuidBytes } from '../../shared/random.js';
-import type { Backup } from '../backup/file.js';
-import { BackupError, type BackupHeader } from '../backup/header.js';
+import type { Backup } from '../backups/file.js';
+import { BackupError, type BackupHeader } from '../backups/header.js';
 import {
   findCredentials,
   isChannelKey,
@@ -32,7 +32,7 @@ import {
   restoreChannel,
   type SecretValues,
   withCredentials,
-} from '../backup/secrets.js';
+} from '../backups/secrets.js';
 import { isCaOf } from '../keys/certificates.js';
 import { readKeyring, writeKeyring } from '../keys/keyring.js';
 import { decrypt, type EncryptedBox } from '../keys/recovery-key.js';

@@ -14,7 +14,7 @@ import {
 } from '../../cluster/codec/records.js';
 import { formatTimeline } from '../../protocol/timeline.js';
 import { packageVersion } from '../../shared/package.js';
-import { BACKUP_FORMAT, type BackupHeader } from '../backup/header.js';
+import { BACKUP_FORMAT, type BackupHeader } from '../backups/header.js';
 import { readKeyring } from '../keys/keyring.js';
 import { findManager, hasJoined, parseAddressBook } from '../members/address-book.js';
 import { ConfigError } from '../shared/config.js';

@@ -1,7 +1,7 @@
 import type { MetricsPage, Sample } from '../../metrics/page.js';
-import type { BackupStore } from '../../model/backup.js';
-import type { BackupSchedule } from '../backup/schedule.js';
-import type { StoreBackups } from '../backup/store-backups.js';
+import type { BackupStore } from '../../model/backups/store.js';
+import type { BackupSchedule } from '../backups/schedule.js';
+import type { StoreBackups } from '../backups/store-backups.js';
 import type { Replica } from '../replica/replica.js';
 import { getLargest } from '../shared/cluster-flags.js';
 import { toSamples } from './samples.js';

@@ -4,7 +4,7 @@ import type { ServiceSummary } from '../../protocol/schemas/services.js';
 import { getProxySilentMs, hasRoute } from '../alerts/proxy.js';
 import { toSummary } from '../api/handlers/services/views.js';
 import type { Replica } from '../replica/replica.js';
-import { summarizeVolumeBackups } from '../summaries/volume-backups.js';
+import { summarizeVolumeBackups } from '../summaries/backups.js';
 import { oncePerScrape } from './samples.js';
 
 /**

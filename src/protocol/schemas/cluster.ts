@@ -1,5 +1,5 @@
 import { type Static, Type } from 'typebox';
-import { BackupStoreViewSchema } from './backups.js';
+import { BackupStoreViewSchema } from '../backups/store-schemas.js';
 import { Closed, closed, Id, Nullable } from './common.js';
 
 /** The id of a cluster and its timeline (timeline.ts). */

@@ -38,7 +38,7 @@ import { requestFields } from './options.js';
 import { QueueOptionsSchema } from './queues.js';
 import { ScheduleBodySchema } from './schedules.js';
 import { ApplicationSecretName } from './secrets.js';
-import { VolumeDefinitionSchema } from './volume-backups.js';
+import { VolumeDefinitionSchema } from '../backups/volume-schemas.js';
 
 const MAX_PORTS = 16;
 const MAX_FILES = 32;

@@ -2,7 +2,7 @@ import { type Static, Type } from 'typebox';
 import { VOLUME_NAME_PATTERN } from '../../model/ids.js';
 import { MAX_LEFTOVER_ERROR_CHARS, VOLUME_ID_PATTERN } from '../../model/volume.js';
 import { Application, Closed, Id, Nullable } from './common.js';
-import { VolumeBackupStatusSchema } from './volume-backups.js';
+import { VolumeBackupStatusSchema } from '../backups/volume-schemas.js';
 
 export const VolumeRefSchema = Type.Object({
   name: Type.String({ pattern: VOLUME_NAME_PATTERN }),

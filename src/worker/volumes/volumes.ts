@@ -27,14 +27,14 @@ import {
 import { type AttemptResources, NO_ATTEMPT_RESOURCES } from '../resources/attempt-resources.js';
 import { DirectoryLocks } from '../resources/directory-locks.js';
 import { findOrphanedVariables } from '../resources/processes.js';
-import { VolumeRemovals, type VolumeRemovalsOptions } from '../resources/volume-removals.js';
+import { VolumeRemovals, type VolumeRemovalsOptions } from './volume-removals.js';
 import {
   checkOwner,
   openTo,
   setOwnerOnce,
   VolumeDirectory,
   type VolumeStore,
-} from '../resources/volume-store.js';
+} from './volume-store.js';
 import { Generations } from './generations.js';
 import { hasLockedVolume, isUnreleased, VolumeLocks, type VolumeShare } from './volume-locks.js';
 

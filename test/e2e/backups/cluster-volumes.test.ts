@@ -3,7 +3,7 @@ import { existsSync, rmSync, writeFileSync } from 'node:fs';
 import { createHttpTransport } from '../../../src/client/http-call.js';
 import type { RestoreRecord } from '../../../src/installer/facts.js';
 import type { Machine } from '../../../src/installer/file.js';
-import { LostVolumes } from '../../../src/installer/restore/volumes.js';
+import { LostVolumes } from '../../../src/installer/backups/volumes.js';
 import { fromProblem } from '../../../src/protocol/errors.js';
 import { skipWithout } from '../../backups/stores.js';
 import t from '../../exact-tap.js';

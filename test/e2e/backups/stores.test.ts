@@ -27,7 +27,7 @@ import type {
   BackupSource,
   StoreAddress,
   StoreCredentials,
-} from '../../../src/model/backup.js';
+} from '../../../src/model/backups/store.js';
 import { systemRandom } from '../../../src/shared/random.js';
 import { startFaultyProxy } from '../../backups/faulty-proxy.js';
 import { BUCKET, STORE_KINDS, skipWithout, startStore } from '../../backups/stores.js';

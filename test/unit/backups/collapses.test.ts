@@ -3,7 +3,7 @@ import { listCollapses } from '../../../src/backups/collapses.js';
 import { createBackupName, toKey } from '../../../src/backups/layout.js';
 import { prune } from '../../../src/backups/retention.js';
 import { toPart, writeManifest } from '../../../src/backups/upload.js';
-import type { BackupManifest } from '../../../src/model/backup.js';
+import type { BackupManifest } from '../../../src/model/backups/store.js';
 import { createMemoryStore } from '../../backups/memory-store.js';
 import t from '../../exact-tap.js';
 

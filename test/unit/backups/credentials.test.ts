@@ -1,7 +1,7 @@
 /** A file with Windows line endings leaves a carriage return at the end of each variable. */
 import { readCredentials } from '../../../src/backups/credentials.js';
 import { compileValidator } from '../../../src/manager/api/http/validate.js';
-import { SetBackupStoreBodySchema } from '../../../src/protocol/schemas/backups.js';
+import { SetBackupStoreBodySchema } from '../../../src/protocol/backups/store-schemas.js';
 import t from '../../exact-tap.js';
 
 t.test('a malformed variable is named, and its value is not shown', async (t) => {

@@ -2,7 +2,7 @@
 import { readdirSync } from 'node:fs';
 import { join } from 'node:path';
 import { UNKNOWN_CLUSTER } from '../../../raft/membership.js';
-import { scheduleBackups } from '../../../src/manager/backup/schedule.js';
+import { scheduleBackups } from '../../../src/manager/backups/schedule.js';
 import type { Replica } from '../../../src/manager/replica/replica.js';
 import t from '../../exact-tap.js';
 import { ManualClock } from '../../manual-clock.js';

@@ -1,7 +1,7 @@
 import { chooseBackup, describeLaterBackup, listBackups } from '../../../src/backups/catalog.js';
 import { createBackupName, toKey } from '../../../src/backups/layout.js';
 import { prune } from '../../../src/backups/retention.js';
-import { type BackupSource, DEFAULT_RETENTION } from '../../../src/model/backup.js';
+import { type BackupSource, DEFAULT_RETENTION } from '../../../src/model/backups/store.js';
 import { systemRandom } from '../../../src/shared/random.js';
 import { createMemoryStore } from '../../backups/memory-store.js';
 import t from '../../exact-tap.js';

@@ -6,7 +6,7 @@ import {
   describeRestore,
   hasOldAddress,
   type Outcome,
-} from '../../../src/installer/restore/outcome.js';
+} from '../../../src/installer/backups/outcome.js';
 import {
   checkContinuation,
   checkOldManagers,
@@ -15,9 +15,9 @@ import {
   listSignsOfLife,
   type OldManager,
   planRestore,
-} from '../../../src/installer/restore/plan.js';
+} from '../../../src/installer/backups/plan.js';
 import { type CurrentStore, planStore } from '../../../src/installer/store-plan.js';
-import { DEFAULT_RETENTION } from '../../../src/model/backup.js';
+import { DEFAULT_RETENTION } from '../../../src/model/backups/store.js';
 import t from '../../exact-tap.js';
 import { formatStep, leaderless, toSituation } from './cluster-story.js';
 

@@ -12,7 +12,7 @@ import { ATTEMPT_OUTCOMES, CONDITIONS, TASK_STATES } from '../../../src/model/mo
 import { RUN_OUTCOMES } from '../../../src/model/schedule.js';
 import { HEALTH_STATES, ROLLOUT_STATES } from '../../../src/model/service.js';
 import type { Rule } from '../../../src/model/versions.js';
-import { VOLUME_CONTENTS } from '../../../src/model/volume-backup.js';
+import { VOLUME_CONTENTS } from '../../../src/model/backups/volumes.js';
 import t from '../../exact-tap.js';
 
 interface StoredNames {

@@ -2,7 +2,7 @@
 import { createRecoveryKey } from '../../../src/manager/keys/recovery-key.js';
 import type { Command } from '../../../src/model/command.js';
 import { nodeId, epoch as toEpoch } from '../../../src/model/ids.js';
-import type { VolumeStep } from '../../../src/protocol/schemas/volume-backups.js';
+import type { VolumeStep } from '../../../src/protocol/backups/volume-schemas.js';
 import { STORE } from '../../backups/examples.js';
 import t from '../../exact-tap.js';
 import { callerOf, nodesOf, ServiceCluster } from './helpers.js';

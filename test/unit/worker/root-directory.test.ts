@@ -1,6 +1,6 @@
 import * as fs from 'node:fs';
 import { join } from 'node:path';
-import { checkOwner } from '../../../src/worker/resources/volume-store.js';
+import { checkOwner } from '../../../src/worker/volumes/volume-store.js';
 import { lockFolder } from '../../../system/folder-lock.js';
 import t from '../../exact-tap.js';
 import { folder } from './programs.js';

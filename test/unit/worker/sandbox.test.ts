@@ -4,8 +4,8 @@ import { once } from 'node:events';
 import { mkdirSync, readdirSync, readFileSync, symlinkSync, writeFileSync } from 'node:fs';
 import { type AddressInfo, createServer } from 'node:net';
 import { join } from 'node:path';
-import { refuseRecreatedPaths } from '../../../src/worker/task/backups/isolation.js';
-import { openSandbox } from '../../../src/worker/task/backups/sandbox.js';
+import { refuseRecreatedPaths } from '../../../src/worker/backups/isolation.js';
+import { openSandbox } from '../../../src/worker/backups/sandbox.js';
 import { temporary } from '../../e2e/cluster.js';
 import t from '../../exact-tap.js';
 

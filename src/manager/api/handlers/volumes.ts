@@ -15,7 +15,7 @@ import { fieldError, QuorateError } from '../../../protocol/errors.js';
 import type { VolumeDeletion, VolumeView } from '../../../protocol/schemas/volumes.js';
 import { sleep } from '../../../shared/clock.js';
 import type { Replica } from '../../replica/replica.js';
-import { summarizeVolumeBackups } from '../../summaries/volume-backups.js';
+import { summarizeVolumeBackups } from '../../summaries/backups.js';
 import type { Caller } from '../access/roles.js';
 import { implement } from '../api.js';
 import { volumeNotFound } from './errors.js';

@@ -5,7 +5,7 @@ import {
   listServicesOn,
   listWrittenBy,
   MAX_BACKUPS_PER_NODE,
-} from '../../../cluster/queries/volume-backups.js';
+} from '../../../cluster/queries/backups.js';
 import { findVolumeProblem } from '../../../cluster/queries/volumes.js';
 import { ALL_SERVICES } from '../../../cluster/state/queues/paused.js';
 import type { ClusterState } from '../../../cluster/state/state.js';
@@ -13,7 +13,7 @@ import type { Command } from '../../../model/command.js';
 import { isRollingOut, type Service } from '../../../model/service.js';
 import type { ClusterTime } from '../../../model/time.js';
 import type { Volume } from '../../../model/volume.js';
-import type { VolumeBackups } from '../../../model/volume-backup.js';
+import type { VolumeBackups } from '../../../model/backups/volumes.js';
 import type { Controller } from './controller.js';
 
 const INTERVAL_MS = 1000;

@@ -1,5 +1,5 @@
 /** Which process of an embedded agent gets which volume. */
-import { TURN_MS, VolumeTurns } from '../../../../src/manager/volume-turns.js';
+import { TURN_MS, VolumeTurns } from '../../../../src/scheduler/nodes/volume-turns.js';
 import { nodeId } from '../../../../src/model/ids.js';
 import t from '../../../exact-tap.js';
 import { Cluster } from '../../cluster/helpers.js';

@@ -7,15 +7,15 @@ import { join } from 'node:path';
 import { gunzipSync } from 'node:zlib';
 import { UNKNOWN_CLUSTER } from '../../../../raft/membership.js';
 import { download } from '../../../../src/client/http-call.js';
-import { ChecksumVerifier } from '../../../../src/manager/backup/checksum.js';
+import { ChecksumVerifier } from '../../../../src/manager/backups/checksum.js';
 import {
   createBackup,
   MIN_BYTES_PER_PERIOD,
   PROGRESS_PERIOD_MS,
-} from '../../../../src/manager/backup/create.js';
-import { openBackup, packBackup, saveBackup } from '../../../../src/manager/backup/file.js';
-import { BACKUP_FORMAT, type BackupHeader } from '../../../../src/manager/backup/header.js';
-import { scheduleBackups } from '../../../../src/manager/backup/schedule.js';
+} from '../../../../src/manager/backups/create.js';
+import { openBackup, packBackup, saveBackup } from '../../../../src/manager/backups/file.js';
+import { BACKUP_FORMAT, type BackupHeader } from '../../../../src/manager/backups/header.js';
+import { scheduleBackups } from '../../../../src/manager/backups/schedule.js';
 import type { Replica } from '../../../../src/manager/replica/replica.js';
 import { ChunkReader } from '../../../../storage/snapshots.js';
 import t, { type Test } from '../../../exact-tap.js';

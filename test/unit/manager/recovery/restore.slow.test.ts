@@ -9,7 +9,7 @@ import { gunzipSync } from 'node:zlib';
 import { Client } from '../../../../src/client/client.js';
 import { createHttpTransport, download } from '../../../../src/client/http-call.js';
 import { ALL_SERVICES, ALL_TASKS } from '../../../../src/cluster/state/queues/paused.js';
-import { type Backup, openBackup, saveBackup } from '../../../../src/manager/backup/file.js';
+import { type Backup, openBackup, saveBackup } from '../../../../src/manager/backups/file.js';
 import { saveInitialRecoveryKey } from '../../../../src/manager/bootstrap/initial-access.js';
 import { decryptCas, restore } from '../../../../src/manager/bootstrap/restore.js';
 import { readKeyring } from '../../../../src/manager/keys/keyring.js';

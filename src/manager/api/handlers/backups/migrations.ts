@@ -1,13 +1,13 @@
 /* A restore takes a database back to the schema of its backup, but the services keep their versions. */
 import { isSame } from '../../../../cluster/queries/services.js';
-import { listServicesOn } from '../../../../cluster/queries/volume-backups.js';
+import { listServicesOn } from '../../../../cluster/queries/backups.js';
 import type { ClusterState } from '../../../../cluster/state/state.js';
-import type { BackupName } from '../../../../model/backup.js';
+import type { BackupName } from '../../../../model/backups/store.js';
 import { toWallTime } from '../../../../model/dates.js';
 import { inScope, type Scope } from '../../../../model/scope.js';
 import { getVersion, type Migration, type Service } from '../../../../model/service.js';
 import { hasRule } from '../../../../model/versions.js';
-import type { RestoreSource } from '../../../../model/volume-backup.js';
+import type { RestoreSource } from '../../../../model/backups/volumes.js';
 
 /** Returns a warning for each service whose migration may be undone by restoring this backup. */
 export function describeMigrations(

@@ -9,15 +9,15 @@ import { findLastingCollapse, selectEarlier } from '../../../../backups/collapse
 import { backupDamaged } from '../../../../backups/errors.js';
 import { hasCommandChanged } from '../../../../backups/fingerprints.js';
 import type { ObjectStore } from '../../../../backups/object-store.js';
-import { listWrittenBy } from '../../../../cluster/queries/volume-backups.js';
+import { listWrittenBy } from '../../../../cluster/queries/backups.js';
 import { findVolumeProblem } from '../../../../cluster/queries/volumes.js';
-import type { BackupManifest, BackupRef } from '../../../../model/backup.js';
+import type { BackupManifest, BackupRef } from '../../../../model/backups/store.js';
 import type { NodeId } from '../../../../model/ids.js';
 import { must } from '../../../../model/invariant.js';
 import type { Scope } from '../../../../model/scope.js';
-import { VOLUME_CONTENTS } from '../../../../model/volume-backup.js';
+import { VOLUME_CONTENTS } from '../../../../model/backups/volumes.js';
 import { QuorateError } from '../../../../protocol/errors.js';
-import { listOrigins, storeNotSet } from '../../../backup/cluster-store.js';
+import { listOrigins, storeNotSet } from '../../../backups/cluster-store.js';
 import type { Replica } from '../../../replica/replica.js';
 import { describeMigrations } from './migrations.js';
 

@@ -13,12 +13,12 @@ import {
   formatStore,
   isSamePlace,
   type StoreSettings,
-} from '../../../../model/backup.js';
+} from '../../../../model/backups/store.js';
 import { hasRule, RULES } from '../../../../model/versions.js';
 import { API_ERRORS, fieldError, QuorateError } from '../../../../protocol/errors.js';
 import type { BodyOf } from '../../../../protocol/http.js';
-import type { BackupStoreResponse, BackupStoreView } from '../../../../protocol/schemas/backups.js';
-import { listOrigins } from '../../../backup/cluster-store.js';
+import type { BackupStoreResponse, BackupStoreView } from '../../../../protocol/backups/store-schemas.js';
+import { listOrigins } from '../../../backups/cluster-store.js';
 import { isPublicKey } from '../../../keys/recovery-key.js';
 import { hasJoined } from '../../../members/address-book.js';
 import { implement } from '../../api.js';

@@ -5,7 +5,7 @@ import type { ClusterState, NodeEntry } from '../../../../cluster/state/state.js
 import { NO_VOLUMES, TASK_OPTIONS } from '../../../../model/model.js';
 import { asRunning, getVersion, type Service, toInstanceSpec } from '../../../../model/service.js';
 import { withOptions } from '../../../../model/spec.js';
-import type { VolumeContent } from '../../../../model/volume-backup.js';
+import type { VolumeContent } from '../../../../model/backups/volumes.js';
 import { describeMisfit } from '../../../../scheduler/services/obstacles.js';
 import { cannotRestore } from './restore-sources.js';
 

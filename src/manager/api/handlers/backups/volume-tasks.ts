@@ -1,5 +1,5 @@
 /*
- * The steps that a worker takes to back up or restore volumes (cluster/commands/volume-backups.ts).
+ * The steps that a worker takes to back up or restore volumes (cluster/commands/backups/volumes.ts).
  * Only the leader has the store's credentials. A worker gets presigned URLs for the parts of the one
  * object that its attempt writes, or for the objects that its attempt restores. Every step can be
  * repeated, also with another leader.
@@ -17,9 +17,9 @@ import {
   listServicesOn,
   listTaskRecords,
   listWrittenBy,
-} from '../../../../cluster/queries/volume-backups.js';
+} from '../../../../cluster/queries/backups.js';
 import type { TaskEntry } from '../../../../cluster/state/state.js';
-import { type BackupManifest, type BackupName, formatStore } from '../../../../model/backup.js';
+import { type BackupManifest, type BackupName, formatStore } from '../../../../model/backups/store.js';
 import type { Command } from '../../../../model/command.js';
 import { toWallTime } from '../../../../model/dates.js';
 import { FEATURES, type Feature } from '../../../../model/features.js';
@@ -34,19 +34,19 @@ import {
   type RestorePart,
   toRestoredId,
   type VolumeBackups,
-} from '../../../../model/volume-backup.js';
+} from '../../../../model/backups/volumes.js';
 import { QuorateError } from '../../../../protocol/errors.js';
-import type { VolumeStep } from '../../../../protocol/schemas/volume-backups.js';
+import type { VolumeStep } from '../../../../protocol/backups/volume-schemas.js';
 import { formatTimeline } from '../../../../protocol/timeline.js';
-import type { Loader, StepOf, StepResults } from '../../../../protocol/volume-steps.js';
-import { openClusterStore, requireStore } from '../../../backup/cluster-store.js';
-import { toggleSeal } from '../../../backup/file-keys.js';
+import type { Loader, StepOf, StepResults } from '../../../../protocol/backups/volume-steps.js';
+import { openClusterStore, requireStore } from '../../../backups/cluster-store.js';
+import { toggleSeal } from '../../../backups/file-keys.js';
 import { toTemporaryInstance } from '../../../leadership/assignment-update.js';
 import { requireOwnNode } from '../../access/roles.js';
 import { implement } from '../../api.js';
 import type { HandlersOptions } from '../options.js';
 import { COMMAND_BYTES, requireSuccess } from '../outcomes.js';
-import { listVolumeReferences } from '../services/dump-commands.js';
+import { listVolumeReferences } from './dump-commands.js';
 import { requireAttempt } from '../workers.js';
 
 const conflict = (reason: string): QuorateError => new QuorateError('volumeConflict', reason);

@@ -8,7 +8,7 @@ import {
   listRestoredTogether,
   listServicesOn,
   listTaskRecords,
-} from '../../../../cluster/queries/volume-backups.js';
+} from '../../../../cluster/queries/backups.js';
 import {
   describeForeign,
   findCopy,
@@ -28,12 +28,12 @@ import {
 } from '../../../../model/service.js';
 import { withOptions } from '../../../../model/spec.js';
 import { hasRule, RULES } from '../../../../model/versions.js';
-import type { RestorePart } from '../../../../model/volume-backup.js';
+import type { RestorePart } from '../../../../model/backups/volumes.js';
 import { fieldError, QuorateError } from '../../../../protocol/errors.js';
-import type { RestoreBody } from '../../../../protocol/schemas/volume-backups.js';
+import type { RestoreBody } from '../../../../protocol/backups/volume-schemas.js';
 import { describeMisfit } from '../../../../scheduler/services/obstacles.js';
-import { requireStore } from '../../../backup/cluster-store.js';
-import { toggleSeal } from '../../../backup/file-keys.js';
+import { requireStore } from '../../../backups/cluster-store.js';
+import { toggleSeal } from '../../../backups/file-keys.js';
 import type { Replica } from '../../../replica/replica.js';
 import type { Caller } from '../../access/roles.js';
 import { implement } from '../../api.js';

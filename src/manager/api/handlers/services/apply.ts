@@ -78,7 +78,7 @@ import { checkNewServiceId, checkSideEffects } from './rights.js';
 import { withRouteWarnings } from './routes.js';
 import type { FoundService, ServiceFinder } from './run-config.js';
 import { withSingleNode, withSingleNodeDefaults } from './single-node.js';
-import { VolumePolicies } from './volume-policies.js';
+import { VolumePolicies } from '../backups/volume-policies.js';
 import { createWriterCheck } from './writers.js';
 
 type Change = ApplyResult['changes'][number];

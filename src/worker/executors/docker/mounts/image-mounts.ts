@@ -8,7 +8,7 @@ import { isWithin } from '../../../../cluster/queries/services.js';
 import type { Mount } from '../../../../model/model.js';
 import { MAX_VOLUMES } from '../../../../model/volume.js';
 import type { RestoredFile, UserIds } from '../../../resources/attempt-resources.js';
-import { markOwned } from '../../../resources/volume-store.js';
+import { markOwned } from '../../../volumes/volume-store.js';
 import { DockerApiError } from '../client.js';
 import { type ContainerPolicy, PolicyError } from '../policy.js';
 import {

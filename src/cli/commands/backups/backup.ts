@@ -1,0 +1,241 @@
+import { Command } from 'commander';
+import { toAgeIdentity, toPublicKey, toRecipient } from '../../../backups/keys.js';
+import { openBackup, saveBackup } from '../../../manager/backups/file.js';
+import type { BackupHeader } from '../../../manager/backups/header.js';
+import { createRecoveryKey } from '../../../manager/keys/recovery-key.js';
+import { QuorateError } from '../../../protocol/errors.js';
+import { nearest } from '../../../protocol/nearest.js';
+import { UsageError } from '../../../terminal/exit.js';
+import {
+  formatBytes,
+  formatTime,
+  pluralize,
+  print,
+  printResult,
+  printStderr,
+} from '../../../terminal/output.js';
+import { sanitize } from '../../../terminal/text.js';
+import { createTokenFile } from '../../../terminal/token-file.js';
+import { downloadBackup, requireNewFile, withProgress } from './files.js';
+import { type ClusterFlags, createClusterCommand, jsonOption, withClient } from '../../lib/command.js';
+import { rethrowReadError } from '../../lib/file-error.js';
+import { readRecoveryKeys, recoveryKeyOption, recoveryKeysOption } from '../../lib/recovery-key.js';
+import { storeCommand } from './store.js';
+import {
+  deleteCommand,
+  downloadCommand,
+  listCommand,
+  nowCommand,
+  verifyCommand,
+} from './stored-backups.js';
+
+interface Flags extends ClusterFlags {
+  readonly force?: boolean;
+  readonly dataDir?: string;
+}
+
+export const command = (): Command =>
+  createClusterCommand(
+    'backup',
+    'The cluster keeps working while the backup is written. For automatic backups that leave the machines, see quorate backup store.',
+  )
+    .argument(
+      '<file>',
+      'the file to write. The backup appears under this name only when it is complete',
+    )
+    .option('--force', 'overwrite an existing file')
+    .option(
+      '--data-dir <directory>',
+      'make the backup from the data directory of a stopped manager, instead of from the running cluster',
+    )
+    .action(async (file: string, flags: Flags, self: Command) => {
+      rejectMistypedCommand(file, flags, self);
+      requireNewFile(file, flags);
+
+      const bytes = await withProgress('backup', async (onBytes) =>
+        flags.dataDir === undefined
+          ? saveBackup(file, await downloadBackup(flags), onBytes)
+          : backUpDirectory(flags.dataDir, file, onBytes),
+      );
+
+      const { header } = await openBackup(file);
+      const summary = `${formatBytes(bytes)}, ${formatTaskCounts(header)}, revision ${header.meta.index}`;
+      printResult(flags, toJson(file, bytes, header), `${file}: ${summary}`);
+      if (header.tls && header.cas === null) printStderr(NO_KEY);
+      if (header.secrets === null) printStderr(NO_SECRETS);
+    })
+    .addCommand(inspect())
+    .addCommand(storeCommand())
+    .addCommand(nowCommand())
+    .addCommand(listCommand())
+    .addCommand(verifyCommand())
+    .addCommand(downloadCommand())
+    .addCommand(deleteCommand())
+    .addCommand(newKey())
+    .addCommand(ageIdentity());
+
+/** Words that people expect to be commands, and what they should type instead. */
+const EXPECTED_COMMANDS: Readonly<Record<string, readonly string[]>> = {
+  'backup --help': ['help'],
+  'backup now': ['create', 'make', 'add', 'run', 'start', 'upload'],
+  'backup store': ['status', 'set', 'config'],
+  'backup inspect': ['show', 'info'],
+  'backup verify': ['check'],
+  'backup download': ['get'],
+  'backup delete': ['rm', 'del', 'remove', 'prune'],
+  restore: ['restore'],
+};
+/** These words are one letter away from a command, but they are more likely to be names of files. */
+const LIKELY_FILES = ['last', 'new'];
+
+/**
+ * Any word that is not a subcommand is the name of a file, so `quorate backup lsit` would write a
+ * backup. Scripts may use bare names such as `nightly`, so only a word that looks like a command is
+ * rejected, and only if no flag shows that a file is meant.
+ */
+function rejectMistypedCommand(word: string, { force, dataDir }: Flags, self: Command): void {
+  if (force === true || dataDir !== undefined) return;
+  if (!/^[a-z-]+$/i.test(word) || LIKELY_FILES.includes(word)) return;
+
+  const [expected] =
+    Object.entries(EXPECTED_COMMANDS).find(([, words]) => words.includes(word)) ?? [];
+  const similar = nearest(
+    word,
+    self.commands.flatMap((each) => [each.name(), ...each.aliases()]),
+  );
+  const meant = expected ?? (similar && `backup ${similar}`);
+  if (meant === null) return;
+
+  throw new UsageError(
+    `unknown command '${word}'. Did you mean quorate ${meant}? To write a backup to a file with that name, write ./${word}`,
+  );
+}
+
+const inspect = (): Command =>
+  new Command('inspect')
+    .description('Check a backup, and show what it contains.')
+    .argument('<file>')
+    .addOption(recoveryKeysOption('the file with the recovery key, if the backup is encrypted'))
+    .addOption(jsonOption())
+    .action(async (file: string, flags: { recoveryKeyFile?: string[] }, self: Command) => {
+      const keys = readRecoveryKeys(flags.recoveryKeyFile);
+      const { header, bytes } = await withProgress('checking', (onBytes) =>
+        openBackup(file, onBytes, keys),
+      ).catch(rethrowReadError(file));
+      printResult(self.optsWithGlobals(), toJson(file, bytes, header), formatBackup(header, bytes));
+    });
+
+const newKey = (): Command =>
+  createClusterCommand(
+    'key',
+    'Create a new recovery key. The new key opens the backups that are made from now on. Earlier backups still need the earlier key.',
+  )
+    .addOption(
+      recoveryKeyOption(
+        'write the key into this file, which only you can read, instead of printing it',
+      ),
+    )
+    .action(async (flags: ClusterFlags & { readonly recoveryKeyFile?: string }) => {
+      const { recoveryKeyFile } = flags;
+      const file = recoveryKeyFile === undefined ? null : createTokenFile(recoveryKeyFile);
+      const { text, publicKey } = createRecoveryKey();
+      // The key must be stored before the cluster uses it, or backups could not be opened.
+      file?.write(text);
+
+      const { revision } = await withClient(flags, (client) =>
+        client.ca.setRecoveryKey(publicKey),
+      ).catch((error: unknown) => {
+        if (file === null && error instanceof QuorateError && error.code === 'outcomeUnknown') {
+          printResult(flags, { revision: null, recoveryKey: text }, text);
+          printStderr(
+            'the cluster may be using this key already: keep it together with the previous one',
+          );
+        }
+        throw error;
+      });
+
+      const stored = `the recovery key is in ${recoveryKeyFile}: keep it apart from the backups`;
+      if (file === null) printResult(flags, { revision, recoveryKey: text }, text);
+      else printResult(flags, { revision }, stored);
+      printStderr(
+        'backups that were made before now still need the earlier key, so keep that key too',
+      );
+    });
+
+const ageIdentity = (): Command =>
+  new Command('age-identity')
+    .description(
+      'Print a recovery key as an identity for the age command, which can then decrypt the backups in a store.',
+    )
+    .addOption(recoveryKeysOption('the file with the recovery key').makeOptionMandatory())
+    .action(({ recoveryKeyFile }: { readonly recoveryKeyFile: readonly string[] }) => {
+      for (const key of readRecoveryKeys(recoveryKeyFile))
+        print(`# public key: ${toRecipient(toPublicKey(key))}\n${toAgeIdentity(key)}`);
+    });
+
+const NO_KEY =
+  'this cluster has no recovery key, so the backup does not contain its CA, and after a restore every worker must join again. Make a key with quorate backup key';
+
+const NO_SECRETS =
+  'this cluster has no recovery key, so the backup does not contain the values of its secrets. Make a key with quorate backup key';
+
+async function backUpDirectory(
+  directory: string,
+  file: string,
+  onBytes: (bytes: number) => void,
+): Promise<number> {
+  // This module is slow to load, and only --data-dir needs it.
+  const { backUpStopped } = await import('../../../manager/bootstrap/offline-backup.js');
+  const { bytes, warnings } = await backUpStopped(directory, file, onBytes);
+  for (const warning of warnings) printStderr(sanitize(warning));
+  return bytes;
+}
+
+const sum = ({ tasks }: BackupHeader, states: readonly (keyof BackupHeader['tasks'])[]): number =>
+  states.reduce((all, state) => all + tasks[state], 0);
+const countUnfinished = (header: BackupHeader): number =>
+  sum(header, ['pending', 'assigned', 'running']);
+const countFinished = (header: BackupHeader): number =>
+  sum(header, ['succeeded', 'failed', 'cancelled']);
+const formatTaskCounts = (header: BackupHeader): string =>
+  `${pluralize(countUnfinished(header), 'task')} not finished, ${pluralize(countFinished(header), 'finished one')}`;
+
+export const formatBackup = (header: BackupHeader, bytes: number): string =>
+  [
+    `Cluster ${header.clusterId}, timeline ${header.timeline}, as of revision ${header.meta.index}.`,
+    `Made ${formatTime(header.createdAt)} by manager ${header.createdBy} (Quorate ${header.version}); ${formatBytes(bytes)}, complete.`,
+    `It holds ${formatTaskCounts(header)}.`,
+    ...(header.secrets === null
+      ? ['It lacks the values of secrets: the cluster had no recovery key.']
+      : []),
+  ].join('\n');
+
+const toJson = (
+  file: string,
+  bytes: number,
+  {
+    clusterId,
+    timeline,
+    meta,
+    createdAt,
+    createdBy,
+    version,
+    tasks,
+    tls,
+    cas,
+    secrets,
+  }: BackupHeader,
+): object => ({
+  file,
+  bytes,
+  clusterId,
+  timeline,
+  revision: meta.index,
+  createdAt,
+  createdBy,
+  version,
+  tasks,
+  /** Whether workers can continue after a restore. Otherwise each must join again. */
+  keepsWorkers: !tls || cas !== null,
+  ...(secrets !== undefined && { keepsSecrets: secrets !== null }),
+});

@@ -1,0 +1,68 @@
+import { existsSync } from 'node:fs';
+import { download } from '../../../client/http-call.js';
+import { retryThroughProxy } from '../../../client/retry.js';
+import { fromProblem, QuorateError } from '../../../protocol/errors.js';
+import { systemClock } from '../../../shared/clock.js';
+import { systemRandom } from '../../../shared/random.js';
+import { UsageError } from '../../../terminal/exit.js';
+import { type ClusterFlags, openTunnel, replaceStoppedDefault, resolveTarget } from '../../lib/command.js';
+import { parseDurationFlag } from '../../lib/parse.js';
+import { ProgressBar } from '../../lib/progress.js';
+
+export function requireNewFile(file: string, { force }: { readonly force?: boolean }): void {
+  if (force !== true && existsSync(file))
+    throw new UsageError(
+      `${file} exists already: choose another name, or overwrite it with --force`,
+    );
+}
+
+/**
+ * Downloads a new backup or, with an id, the encrypted data of a backup in the store. Tries one
+ * manager after the other, because some can be down.
+ */
+export async function downloadBackup(
+  flags: ClusterFlags,
+  query: { readonly id?: string } = {},
+): Promise<AsyncIterable<Uint8Array>> {
+  const idleTimeoutMs = parseDurationFlag(flags.requestTimeout, '--request-timeout');
+  let rejection: QuorateError | null = null;
+  await replaceStoppedDefault(flags);
+  const target = resolveTarget(flags);
+  const { managers, credentials } = target;
+  await openTunnel(target, idleTimeoutMs);
+
+  for (const address of managers) {
+    const response = await retryThroughProxy(
+      { clock: systemClock, random: systemRandom },
+      idleTimeoutMs,
+      () => download(address, 'getBackup', idleTimeoutMs, credentials, query),
+    );
+    if (response.kind === 'ok') return response.bytes;
+    if (response.kind === 'rejected') rejection = fromProblem(response.problem);
+    else
+      rejection ??= new QuorateError(
+        response.permanent?.code ?? 'noLeader',
+        `the manager at ${address} could not be reached: ${response.reason}`,
+      );
+  }
+
+  throw rejection ?? new QuorateError('noLeader', '--managers names none');
+}
+
+/** Shows the progress of work that reports how many bytes it has processed. */
+export async function withProgress<T>(
+  label: string,
+  work: (onBytes: (bytes: number) => void) => Promise<T>,
+): Promise<T> {
+  let bytes = 0;
+  const bar = new ProgressBar(`${label}, MiB`, () => ({ done: Math.floor(bytes / MIB) }));
+  try {
+    return await work((sum) => {
+      bytes = sum;
+    });
+  } finally {
+    bar.stop();
+  }
+}
+
+const MIB = 1 << 20;

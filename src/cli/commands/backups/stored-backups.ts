@@ -1,0 +1,225 @@
+import type { Command } from 'commander';
+import { replaceFile } from '../../../../storage/files.js';
+import { chooseBackup } from '../../../backups/catalog.js';
+import { checkDigest, decryptBackup } from '../../../backups/download.js';
+import { backupDamaged } from '../../../backups/errors.js';
+import { ChecksumVerifier } from '../../../manager/backups/checksum.js';
+import { PART_SUFFIX } from '../../../manager/backups/file.js';
+import type { BackupRef, StoredBackup } from '../../../model/backups/store.js';
+import { EXIT, ExitError } from '../../../terminal/exit.js';
+import {
+  formatBytes,
+  formatTime,
+  pluralize,
+  printList,
+  printResult,
+  printStderr,
+} from '../../../terminal/output.js';
+import { sanitize } from '../../../terminal/text.js';
+import { requireNewFile, withProgress } from './files.js';
+import {
+  addChoiceOptions,
+  type Catalog,
+  type ChoiceFlags,
+  chooseAndWarn,
+  createSourceCommand,
+  type SourceFlags,
+  withCatalog,
+} from './source.js';
+import { formatAge } from './text.js';
+import { type ClusterFlags, createClusterCommand, forEachId, withClient } from '../../lib/command.js';
+import { confirm } from '../../lib/confirm.js';
+import { readRecoveryKeys, recoveryKeysOption } from '../../lib/recovery-key.js';
+import { column, formatItems, numberColumn } from '../../lib/table.js';
+
+interface ReadFlags extends SourceFlags, ChoiceFlags {
+  readonly recoveryKeyFile?: readonly string[];
+}
+
+/** Enough of `age1...` to tell the keys of one cluster apart. */
+const KEY_CHARS = 12;
+
+export const nowCommand = (): Command =>
+  createClusterCommand(
+    'now',
+    'Upload a backup to the store now, and wait until the store has it.',
+  ).action((flags: ClusterFlags) =>
+    withClient(flags, async ({ backups }) =>
+      printResult(
+        flags,
+        await backups.create(),
+        (backup) => `${formatSummary(backup)} is in the store`,
+      ),
+    ),
+  );
+
+export const listCommand = (): Command =>
+  createSourceCommand(
+    'list',
+    'List the backups in the store, newest first, with the recovery key that opens each backup.',
+  )
+    .alias('ls')
+    .action((flags: SourceFlags) =>
+      withCatalog(flags, async (catalog) =>
+        printList(
+          flags,
+          await catalog.describe(catalog.refs),
+          formatBackups,
+          'the store has no backups',
+        ),
+      ),
+    );
+
+export const verifyCommand = (): Command =>
+  addChoiceOptions(
+    createSourceCommand(
+      'verify',
+      'Download the newest backups, and decrypt and check them. The command also fails if a volume that declares backups has none. Nothing is written to the disk.',
+    ),
+  )
+    .addOption(recoveryKeysOption('the file with the recovery key').makeOptionMandatory())
+    .action((flags: ReadFlags) => {
+      const keys = readRecoveryKeys(flags.recoveryKeyFile);
+      return withCatalog(flags, async (catalog) => {
+        const ids = flags.backup === undefined ? listNewest(catalog, flags) : [flags.backup];
+        await forEachId(ids, async (id) => {
+          const backup = await choose(catalog, { backup: id });
+          await withProgress('checking', async (onBytes) => {
+            for await (const _chunk of countBytes(readChecked(catalog, backup, keys), onBytes));
+          });
+          printResult(flags, backup, `${formatSummary(backup)} is complete, and the key opens it`);
+        });
+        if (flags.backup === undefined) await requireVolumeBackups(catalog, flags);
+      });
+    });
+
+export const downloadCommand = (): Command =>
+  addChoiceOptions(createSourceCommand('download', 'Save a backup from the store as a file.'))
+    .argument(
+      '<file>',
+      'the file to write. The backup appears under this name only when it is complete',
+    )
+    .addOption(
+      recoveryKeysOption(
+        'decrypt the backup with the recovery key in this file. Without a key, the file stays encrypted in the age format',
+      ),
+    )
+    .option('--force', 'overwrite an existing file')
+    .action((file: string, flags: ReadFlags, self: Command) => {
+      // The parent command, `quorate backup`, also has --force, and commander gives the flag to the
+      // parent.
+      requireNewFile(file, self.optsWithGlobals());
+      const keys = readRecoveryKeys(flags.recoveryKeyFile);
+      return withCatalog(flags, async (catalog) => {
+        const backup = await choose(catalog, flags);
+        const isEncrypted = keys.length === 0;
+        const bytes = isEncrypted
+          ? checkDigest(backup, catalog.readEncrypted(backup))
+          : readChecked(catalog, backup, keys);
+
+        await withProgress('downloading', (onBytes) =>
+          replaceFile(file, countBytes(bytes, onBytes), {
+            temporary: `${file}${PART_SUFFIX}`,
+            mode: 0o600,
+          }),
+        );
+
+        const text = `${formatSummary(backup)} is in ${file}${isEncrypted ? ', still encrypted' : ''}`;
+        printResult(flags, { ...backup, file, isEncrypted }, text);
+      });
+    });
+
+export const deleteCommand = (): Command =>
+  createSourceCommand('delete', 'Delete backups from the store.')
+    .argument('<id...>', 'the backups')
+    .option('--yes', 'do not ask for confirmation')
+    .action((ids: string[], flags: SourceFlags & { readonly yes?: boolean }) =>
+      withCatalog(flags, async (catalog) => {
+        const refs = [...new Set(ids)].map((id) => chooseBackup(catalog.refs, { id }));
+        const question = `${refs.map(formatSummary).join('\n')}\nDelete ${pluralize(refs.length, 'backup')} for good?`;
+        if (flags.yes !== true && !(await confirm(question))) throw new ExitError(EXIT.failed);
+        for (const ref of refs) {
+          await catalog.delete(ref);
+          printResult(flags, { id: ref.id }, `${ref.id} is deleted`);
+        }
+      }),
+    );
+
+async function choose(
+  catalog: Catalog,
+  { backup: id, cluster }: ChoiceFlags,
+): Promise<StoredBackup> {
+  const clusterId = cluster ?? (id === undefined ? catalog.ownClusterId : undefined);
+  const [backup] = await catalog.describe([chooseAndWarn(catalog.refs, { id, clusterId })]);
+  return backup as StoredBackup;
+}
+
+/** The ids of the newest backup of a cluster's state, and of each of that cluster's volumes. */
+function listNewest({ refs, ownClusterId }: Catalog, { cluster }: ChoiceFlags): string[] {
+  const { clusterId } = chooseBackup(refs, { clusterId: cluster ?? ownClusterId }).source;
+  const own = refs.filter(({ source }) => source.clusterId === clusterId);
+  const volumes = new Set(own.map(({ source }) => source.volume?.name));
+  return Array.from(volumes, (volume) => chooseAndWarn(own, { volume }).id);
+}
+
+/** Fails, as a damaged backup does, if the store has no backup of a volume whose file declares backups. */
+async function requireVolumeBackups(catalog: Catalog, { cluster }: ChoiceFlags): Promise<void> {
+  const state = chooseBackup(catalog.refs, { clusterId: cluster ?? catalog.ownClusterId });
+  const own = catalog.refs.filter(({ source }) => source.clusterId === state.source.clusterId);
+  const saved = new Set(own.map(({ source }) => source.volume?.name));
+
+  const missing = (await catalog.listDeclaredVolumes(state)).filter((name) => !saved.has(name));
+  if (missing.length === 0) return;
+  printStderr(
+    `error: the store has no backup of these volumes, although their files declare backups: ${sanitize(missing.join(', '))}. To make a backup now, or to see why that fails, run quorate volumes backup NAME`,
+  );
+  throw new ExitError(EXIT.failed);
+}
+
+/** Yields the decrypted data. A backup of the state has a checksum of its own, which is checked too. */
+async function* readChecked(
+  catalog: Catalog,
+  backup: StoredBackup,
+  keys: readonly string[],
+): AsyncIterable<Uint8Array> {
+  const check = backup.source.volume === null ? new ChecksumVerifier() : null;
+  for await (const chunk of decryptBackup(backup, catalog.readEncrypted(backup), keys)) {
+    check?.add(chunk);
+    yield chunk;
+  }
+  if (check?.isValid() === false)
+    throw backupDamaged(backup, 'its content is not a complete backup');
+}
+
+async function* countBytes(
+  chunks: AsyncIterable<Uint8Array>,
+  onBytes: (bytes: number) => void,
+): AsyncIterable<Uint8Array> {
+  let bytes = 0;
+  for await (const chunk of chunks) {
+    bytes += chunk.byteLength;
+    onBytes(bytes);
+    yield chunk;
+  }
+}
+
+/** Whoever can write to the store chooses the names in it, so they must not reach the terminal raw. */
+const formatSource = ({ source }: BackupRef): string =>
+  source.volume === null ? 'state' : `volume ${sanitize(source.volume.name)}`;
+
+const formatSummary = (backup: BackupRef): string =>
+  `${backup.id} (${formatSource(backup)}, ${formatBytes(backup.bytes ?? 0)}, made ${formatTime(backup.createdAt)})`;
+
+export const formatBackups = (backups: readonly StoredBackup[]): string =>
+  formatItems(backups, [
+    column('ID', ({ id }) => id),
+    column('MADE', ({ createdAt }) => formatAge(createdAt)),
+    column('OF', formatSource),
+    numberColumn('SIZE', ({ bytes }) => (bytes === null ? '-' : formatBytes(bytes))),
+    column('KEY', ({ recipient }) => recipient?.slice(0, KEY_CHARS) ?? '-'),
+    column('CLUSTER', ({ source }) => sanitize(source.clusterId)),
+    column('TIMELINE', ({ source }) => source.timeline),
+    ...(backups.some(({ damage }) => damage !== null)
+      ? [column<StoredBackup>('DAMAGE', ({ damage }) => damage ?? '')]
+      : []),
+  ]);

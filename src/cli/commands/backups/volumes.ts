@@ -1,0 +1,137 @@
+import type { Command } from 'commander';
+import { findKey } from '../../../backups/keys.js';
+import type { Client } from '../../../client/client.js';
+import { readRecoveryKeys } from '../../../installer/recovery-keys.js';
+import type { RestorePlan } from '../../../protocol/backups/volume-schemas.js';
+import { describeRestorePlan } from '../../../protocol/volume-text.js';
+import { EXIT, ExitError, UsageError } from '../../../terminal/exit.js';
+import { formatBytes, printList, printResult, printStderr } from '../../../terminal/output.js';
+import { sanitize } from '../../../terminal/text.js';
+import { type ClusterFlags, createClusterCommand, withClient } from '../../lib/command.js';
+import { confirm } from '../../lib/confirm.js';
+import { clusterNowMs } from '../../lib/date.js';
+import { resolveId } from '../../lib/names.js';
+import { omitUndefined } from '../../lib/parse.js';
+import { recoveryKeysOption } from '../../lib/recovery-key.js';
+import { printLog } from '../logs.js';
+import { formatBackups } from './stored-backups.js';
+
+interface RestoreFlags extends ClusterFlags {
+  readonly node?: string;
+  readonly backup?: string;
+  readonly recoveryKeyFile?: readonly string[];
+  readonly test?: boolean;
+  readonly skipCheck?: readonly string[];
+  readonly yes?: boolean;
+}
+
+export const backupCommand = (): Command =>
+  createClusterCommand(
+    'backup',
+    'Back up a volume now, in the way that its file declares. Its services keep running.',
+  )
+    .argument('<name>', 'the volume')
+    .action((name: string, flags: ClusterFlags) =>
+      withClient(flags, async (client) => {
+        const id = await resolveId(client, 'volume', name);
+        const backup = await client.volumes.backup(id, {
+          onTask: (taskId) => printStderr(`waiting for task ${taskId}`),
+        });
+        printResult(
+          flags,
+          backup,
+          `${backup.id} (volume ${id}, ${formatBytes(backup.bytes)}) is in the store`,
+        );
+      }),
+    );
+
+export const backupsCommand = (): Command =>
+  createClusterCommand('backups', 'List the backups of a volume, newest first.')
+    .argument('<name>', 'the volume, which may have been deleted')
+    .action((name: string, flags: ClusterFlags) =>
+      withClient(flags, async (client) => {
+        const id = await resolveId(client, 'volume', name);
+        printList(
+          flags,
+          await client.volumes.listBackups(id),
+          formatBackups,
+          `the store has no backups of ${id}`,
+        );
+      }),
+    );
+
+export const restoreCommand = (): Command =>
+  createClusterCommand(
+    'restore',
+    'Restore a volume from a backup. The command says what will happen, and asks before it stops anything. The old data is set aside, not deleted.',
+  )
+    .argument('<name>', 'the volume')
+    .option('--node <node>', "the node that gets the volume (default: the volume's node)")
+    .option('--backup <id>', 'the backup to restore (default: the newest)')
+    .addOption(
+      recoveryKeysOption(
+        'the file with the recovery key (default: the keys that quorate cluster apply has saved on this computer)',
+      ),
+    )
+    .option(
+      '--test',
+      'only rehearse the restore, in isolation, while the services keep running. The exit code is 0 if the data came back',
+    )
+    .option(
+      '--skip-check <volume>',
+      "do not check that the service finds this volume's restored dump, as for a cache whose keys have expired (repeatable)",
+      (name: string, names: string[] = []) => [...names, name],
+    )
+    .option('--yes', 'do not ask for confirmation')
+    .action((name: string, flags: RestoreFlags) =>
+      withClient(flags, (client) => restore(client, name, flags)),
+    );
+
+async function restore(client: Client, name: string, flags: RestoreFlags): Promise<void> {
+  const recoveryKeys = readRecoveryKeys(flags.recoveryKeyFile ?? []);
+  const id = await resolveId(client, 'volume', name, true);
+  const plan = await client.volumes.planRestore(
+    id,
+    omitUndefined({ nodeId: flags.node, backup: flags.backup, test: flags.test }),
+  );
+  for (const { backup } of plan.volumes) if (backup !== null) findKey(backup, recoveryKeys);
+  const skipCheck = (flags.skipCheck ?? []).map((each) => findPlanned(plan, each));
+
+  for (const line of describeRestorePlan(plan, clusterNowMs())) printStderr(sanitize(line));
+  const isAgreed = plan.isTest || flags.yes || (await confirm('Restore?'));
+  if (!isAgreed) throw new ExitError(EXIT.failed);
+
+  const following = new AbortController();
+  const onTask = (taskId: string): void => {
+    printStderr(
+      `The ${plan.isTest ? 'test' : 'restore'} continues even if this command ends. To stop it, run quorate cancel ${taskId}`,
+    );
+    // The restore does not depend on its log, which may be lost with a worker.
+    printLog(
+      taskId,
+      client.logs(taskId, { follow: true, signal: following.signal }),
+      'stderr',
+    ).catch(() => {});
+  };
+  const { warnings } = await client.volumes
+    .restore(plan, { recoveryKeys, skipCheck, onTask })
+    .finally(() => following.abort());
+
+  for (const warning of warnings) printStderr(`Warning: ${sanitize(warning)}.`);
+  printResult(flags, { ...plan, warnings: [...plan.warnings, ...warnings] }, describeSuccess(plan));
+}
+
+/** The full name of a volume of the plan, which the user may have named without its application. */
+function findPlanned({ volumes }: RestorePlan, given: string): string {
+  const names = volumes.map(({ name }) => name);
+  const found = names.includes(given) ? given : names.find((name) => name.endsWith(`.${given}`));
+  if (found !== undefined) return found;
+  throw new UsageError(`--skip-check ${given}: this restore has only ${names.join(' and ')}`);
+}
+
+function describeSuccess({ volumes, nodeId, services, isTest }: RestorePlan): string {
+  const names = volumes.map(({ name }) => name).join(' and ');
+  if (isTest) return `the test of ${names} on node ${nodeId} has passed. Nothing was changed`;
+  const next = services.length > 0 ? `. Its services are starting: ${services.join(', ')}` : '';
+  return `restored ${names} on node ${nodeId}${next}`;
+}

@@ -1,0 +1,69 @@
+/*
+ * The store for backups is part of the record of tokens and keys. An independent copy of a cluster
+ * is restored without that record, so the copy starts without the store and its credentials.
+ */
+import { type BackupStore, isSamePlace } from '../../../model/backups/store.js';
+import type { CommandOf, Outcome } from '../../../model/command.js';
+import type { ApplyContext } from '../../state/state.js';
+
+function putStore({ state, index }: ApplyContext, store: BackupStore | undefined): Outcome {
+  state.access.backupStore = store;
+  state.dirty.access = true;
+  return { code: 'ok', revision: index };
+}
+
+export function setBackupStore(
+  context: ApplyContext,
+  { settings, publicKey }: CommandOf<'setBackupStore'>,
+): Outcome {
+  const { access, nowMs } = context.state;
+  if (settings === null) return putStore(context, undefined);
+  if (publicKey !== null && publicKey !== (access.recoveryKey ?? publicKey))
+    return { code: 'stale', reason: 'the recovery key has just been replaced' };
+
+  access.recoveryKey ??= publicKey;
+  const before = isSamePlace(settings, access.backupStore) ? access.backupStore : undefined;
+  return putStore(context, {
+    ...settings,
+    last: before?.last ?? null,
+    sinceAt: before?.sinceAt ?? nowMs,
+  });
+}
+
+export function recordBackup(
+  context: ApplyContext,
+  { place, backup, startedAt }: CommandOf<'recordBackup'>,
+): Outcome {
+  const store = context.state.access.backupStore;
+  if (store === undefined || !isSamePlace(place, store))
+    return { code: 'stale', reason: 'the store was changed during the backup' };
+  return putStore(context, { ...store, last: backup, sinceAt: startedAt });
+}
+
+/**
+ * If the deleted backup was the latest of the state or of a volume, the cluster stops showing it,
+ * and makes a new backup at once.
+ */
+export function deleteBackup(context: ApplyContext, { id }: CommandOf<'deleteBackup'>): Outcome {
+  const { state, index } = context;
+  const record = [...state.volumes.backups.values()].find(({ last }) => last?.id === id);
+  if (record !== undefined)
+    state.volumes.putBackups({ ...record, last: null, sinceAt: state.nowMs });
+  forgetCollapse(context, id);
+
+  const store = state.access.backupStore;
+  if (store?.last?.id !== id) return { code: 'ok', revision: index };
+  return putStore(context, { ...store, last: null, sinceAt: state.nowMs });
+}
+
+/**
+ * A user who deletes the backup from before a collapse does not need its data, so the warning about
+ * the collapse ends.
+ */
+function forgetCollapse({ state: { volumes } }: ApplyContext, backupId: string): void {
+  for (const record of [...volumes.backups.values()]) {
+    if (record.last?.collapse?.backupId !== backupId) continue;
+    const { collapse: _, ...last } = record.last;
+    volumes.putBackups({ ...record, last });
+  }
+}

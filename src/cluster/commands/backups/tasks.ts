@@ -1,0 +1,28 @@
+import type { Task } from '../../../model/model.js';
+import { queueOf } from '../../../model/queue.js';
+import { listTaskRecords } from '../../queries/backups.js';
+import type { ApplyContext } from '../../state/state.js';
+import { updateNode } from '../node-changes.js';
+
+const MAX_REASON_CHARS = 512;
+
+/**
+ * Called when a task that backs up or restores volumes finishes. If a restore has not replaced its
+ * volumes by now, they become ready again with their old data.
+ */
+export function onBackupTaskFinished(context: ApplyContext, task: Task): void {
+  const { id, status } = task;
+  const { volumes, nowMs } = context.state;
+  volumes.forgetTest(queueOf(task), id);
+
+  const error = status.result?.error ?? status.attempts.at(-1)?.reason ?? `it was ${status.state}`;
+  const failed = { taskId: id, reason: error.slice(0, MAX_REASON_CHARS), at: nowMs };
+  for (const record of listTaskRecords(context.state, id)) {
+    const ofBackup = status.state === 'succeeded' ? null : failed;
+    const failure = record.restore === null ? ofBackup : record.failure;
+    volumes.putBackups({ ...record, taskId: null, restore: null, failure });
+    const volume = volumes.byName.get(record.name);
+    if (volume !== undefined && record.restore?.phase === 'loading')
+      updateNode(context, volume.nodeId);
+  }
+}

@@ -1,0 +1,151 @@
+import { formatStore, getOverdueMs } from '../../model/backups/store.js';
+import type { NodeId, TaskId } from '../../model/ids.js';
+import { asRunning, getVersion, type Service } from '../../model/service.js';
+import type { ClusterTime } from '../../model/time.js';
+import { volumesOf } from '../../model/volume.js';
+import type { LastBackup, VolumeBackups } from '../../model/backups/volumes.js';
+import type { ClusterState, TaskEntry } from '../state/state.js';
+import { getVolumeClaims, listServiceVolumes, listTaskVolumes } from './applications.js';
+import { observeAll } from './services.js';
+import { mounts } from './volumes.js';
+
+/** After a backup has failed, the next task is submitted this much later at most. */
+const RETRY_MS = 300_000;
+/**
+ * Each backup keeps about one core busy, so a node runs at most this many automatic backups at
+ * once.
+ */
+export const MAX_BACKUPS_PER_NODE = 2;
+
+/** The records of the volumes that a task backs up or restores, sorted by name. */
+export const listTaskRecords = ({ volumes }: ClusterState, taskId: TaskId): VolumeBackups[] =>
+  [...volumes.backups.values()]
+    .filter((each) => each.taskId === taskId)
+    .sort((a, b) => (a.name < b.name ? -1 : 1));
+
+/** The tasks that may be running on one of these volumes, sorted by id. */
+export function listAttemptsOn(state: ClusterState, names: readonly string[]): TaskEntry[] {
+  const nodeIds = new Set(names.flatMap((name) => state.volumes.byName.get(name)?.nodeId ?? []));
+  const assigned = [...nodeIds].flatMap((id) => [
+    ...(state.nodes.get(id)?.assigned.values() ?? []),
+  ]);
+  return [...new Set([...assigned, ...state.revoked])]
+    .filter(({ options }) => names.some((name) => mounts(options, name)))
+    .sort((a, b) => (a.id < b.id ? -1 : 1));
+}
+
+/** The services whose desired or running version mounts one of these volumes, sorted by id. */
+export const listServicesOn = ({ services }: ClusterState, names: readonly string[]): Service[] =>
+  [...services.byId.values()]
+    .filter(
+      (service) => !service.isRemoving && listMounted(service).some((name) => names.includes(name)),
+    )
+    .sort((a, b) => (a.id < b.id ? -1 : 1));
+
+const listMounted = (service: Service): string[] =>
+  [service, asRunning(service)].flatMap((each) => listServiceVolumes(getVersion(each).template));
+
+/** The volumes to which the running version of a service writes. */
+export const listWrittenBy = (service: Service): string[] =>
+  volumesOf(getVersion(asRunning(service)).template.task).flatMap(({ name, readOnly }) =>
+    readOnly ? [] : name,
+  );
+
+/**
+ * The volumes that must be restored on a node if `name` is, beginning with `name`. A volume that is
+ * on another node must follow if something mounts both volumes, or if their application has
+ * `singleNode`. A database may keep its log in a second volume, so a dump also replaces all volumes
+ * to which its service writes.
+ */
+export function listRestoredTogether(state: ClusterState, name: string, nodeId: NodeId): string[] {
+  const { services, schedules, volumes } = state;
+  const sets = new Map<string, string[]>();
+  const add = (id: string, application: string | undefined, names: string[]): void => {
+    const key = application && services.applicationNodes.has(application) ? application : id;
+    sets.set(key, [...(sets.get(key) ?? []), ...names]);
+  };
+  for (const each of services.byId.values())
+    if (!each.isRemoving) add(`service ${each.id}`, each.application, listMounted(each));
+  for (const { id, task } of schedules.values())
+    add(`schedule ${id}`, task.options.application, listTaskVolumes(task));
+
+  const isElsewhere = (other: string): boolean => {
+    const volume = volumes.byName.get(other);
+    if (volume === undefined) return false;
+    const hasLostIt = state.nodes.get(nodeId)?.volumes?.every(({ id }) => id !== volume.id);
+    return volume.nodeId !== nodeId || (volume.state === 'created' && hasLostIt === true);
+  };
+
+  const group = new Set([name]);
+  for (const member of group) {
+    for (const set of sets.values())
+      if (set.includes(member)) for (const other of set.filter(isElsewhere)) group.add(other);
+    const { commands } = volumes.backups.get(member)?.policy || {};
+    const service = commands && services.byId.get(commands.service);
+    for (const other of service ? listWrittenBy(service) : []) group.add(other);
+  }
+  return [name, ...[...group].slice(1).sort()];
+}
+
+/**
+ * The last backup of a volume, unless that backup is in a store which the cluster no longer uses.
+ */
+export function findLastBackup(
+  { access }: ClusterState,
+  { last }: VolumeBackups,
+): LastBackup | null {
+  return access.backupStore && last?.store === formatStore(access.backupStore) ? last : null;
+}
+
+/**
+ * The volumes that should get backups now. A volume that nothing mounts cannot change, so it gets
+ * none.
+ */
+export function listBackedUp(state: ClusterState): VolumeBackups[] {
+  const { volumes, access } = state;
+  if (volumes.backups.size === 0 || access.backupStore?.isReadOnly !== false) return [];
+  const claims = getVolumeClaims(state);
+  return [...volumes.backups.values()].filter(
+    ({ name, policy }) =>
+      policy && claims.has(name) && volumes.byName.get(name)?.state === 'created',
+  );
+}
+
+/** The names of the existing volumes whose files declare backups. */
+export const listDeclaredVolumes = ({ volumes }: ClusterState): string[] =>
+  [...volumes.backups.values()]
+    .filter(({ name, policy }) => policy && volumes.byName.has(name))
+    .map(({ name }) => name);
+
+/** The volumes that this node is backing up or restoring. */
+export const listBusyVolumes = ({ tasks, volumes }: ClusterState, nodeId: NodeId): string[] =>
+  [...volumes.backups.values()]
+    .filter(({ taskId }) => taskId !== null && tasks.get(taskId)?.status.nodeId === nodeId)
+    .map(({ name }) => name);
+
+export const hasHealthyInstance = (state: ClusterState, serviceId: string): boolean =>
+  observeAll(state, serviceId).some((each) => each.state === 'healthy');
+
+/** When the next backup of a volume from `listBackedUp` is due. */
+export function getBackupDueAt(state: ClusterState, record: VolumeBackups): ClusterTime {
+  const { name, policy, failure, sinceAt } = record;
+  const everyMs = policy ? policy.everyMs : Number.POSITIVE_INFINITY;
+  if (failure !== null) return failure.at + Math.min(everyMs, RETRY_MS);
+  const last = findLastBackup(state, record);
+  const isOfThisData = last?.volumeId === state.volumes.byName.get(name)?.id;
+  const isOutdated = last?.needsOldKey || last?.hasOldCommand;
+  return isOfThisData && !isOutdated ? sinceAt + everyMs : 0;
+}
+
+/** Whether the last backup of a volume from `listBackedUp` is much older than it should be. */
+export function isBackupOverdue(
+  state: ClusterState,
+  { name, policy, sinceAt }: VolumeBackups,
+  nowMs: ClusterTime,
+): boolean {
+  // A database that somebody has scaled to zero cannot make a dump, and its data does not change.
+  const { commands } = policy || {};
+  if (commands && state.services.byId.get(commands.service)?.replicas === 0) return false;
+  const createdAt = state.volumes.byName.get(name)?.createdAt ?? 0;
+  return !!policy && nowMs - Math.max(sinceAt, createdAt) > getOverdueMs(policy.everyMs);
+}

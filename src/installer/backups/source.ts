@@ -1,0 +1,103 @@
+/** Chooses the backup of a restore, and checks all of it before any machine is changed. */
+
+import { createReadStream, createWriteStream } from 'node:fs';
+import { join } from 'node:path';
+import { Readable } from 'node:stream';
+import { finished, pipeline } from 'node:stream/promises';
+import {
+  chooseBackup,
+  describeBackup,
+  describeLaterBackup,
+  listBackups,
+} from '../../backups/catalog.js';
+import { decryptBackup, readBackup, readEncrypted } from '../../backups/download.js';
+import { findKey } from '../../backups/keys.js';
+import type { ObjectStore } from '../../backups/object-store.js';
+import { openBackup, readBackupHeader } from '../../manager/backups/file.js';
+import { BackupError, type BackupHeader } from '../../manager/backups/header.js';
+import { openPlainFile } from '../../manager/backups/plain-file.js';
+import { decrypt } from '../../manager/keys/recovery-key.js';
+import type { BackupRef } from '../../model/backups/store.js';
+import { QuorateError } from '../../protocol/errors.js';
+import { formatTime, print, printStderr } from '../../terminal/output.js';
+import type { RestoreRequest } from './plan.js';
+
+/** A backup that is complete, and that one of the user's keys opens. */
+export interface RestoreSource {
+  /** The id of the backup in the store, or the path of its file. */
+  readonly name: string;
+  readonly header: BackupHeader;
+  readonly recoveryKey: string;
+  /** Reads the backup file from this computer. */
+  read(): Readable;
+}
+
+/** `folder` gets a copy of the backup. That copy stays encrypted, in case this process is killed. */
+export async function fetchFromStore(
+  store: ObjectStore,
+  { backup: id, clusterId }: RestoreRequest,
+  keys: readonly string[],
+  folder: string,
+): Promise<RestoreSource> {
+  const all = (await listBackups(store, clusterId)).filter(({ source }) => source.volume === null);
+  const ref = chooseBackup(all, { id, clusterId });
+  const series = all.filter(({ source }) => source.clusterId === ref.source.clusterId);
+
+  const warning = id == null ? describeLaterBackup(all, ref) : null;
+  if (warning !== null) printStderr(`warning: ${warning}`);
+  print(`Downloading the backup ${ref.id}, which was made at ${formatTime(ref.createdAt)}.`);
+
+  try {
+    const backup = await describeBackup(store, ref);
+    const recoveryKey = findKey(backup, keys);
+    const path = join(folder, 'backup.age');
+    await pipeline(readEncrypted(store, backup), createWriteStream(path, { mode: 0o600 }));
+    const read = () => Readable.from(decryptBackup(backup, createReadStream(path), keys));
+
+    await finished(read().resume());
+    const header = await readBackupHeader(ref.id, read());
+    return { name: ref.id, header, recoveryKey, read };
+  } catch (error) {
+    throw withOlderBackup(error, series[series.indexOf(ref) + 1]);
+  }
+}
+
+/**
+ * The time of a cluster's newest backup, and its header, which has the last addresses of the
+ * managers. The header is null if it cannot be read, for example because that backup is damaged.
+ */
+export async function findNewest(store: ObjectStore, clusterId: string, keys: readonly string[]) {
+  const ref = (await listBackups(store, clusterId)).find(({ source }) => source.volume === null);
+  if (ref === undefined) return null;
+  const header = await describeBackup(store, ref)
+    .then((backup) => readBackupHeader(ref.id, readBackup(store, backup, keys)))
+    .catch(() => null);
+  return { createdAt: ref.createdAt, header };
+}
+
+/** An older backup loses more data, so only the user may decide to restore one. */
+function withOlderBackup(error: unknown, older: BackupRef | undefined): unknown {
+  if (!(error instanceof QuorateError) || error.code !== 'backupDamaged' || older === undefined)
+    return error;
+  return new QuorateError(
+    error.code,
+    `${error.message}. To restore the backup before it, which was made at ${formatTime(older.createdAt)}, add --backup ${older.id}`,
+  );
+}
+
+/** For a file that `quorate backup` has written, such as the backup that is saved before an upgrade. */
+export async function openFromFile(path: string, keys: readonly string[]): Promise<RestoreSource> {
+  const { header } = await openBackup(path, undefined, keys);
+  const { cas } = header;
+  const recoveryKey = keys.find((key) => cas !== null && decrypt(key, cas) !== null);
+  if (recoveryKey === undefined)
+    throw new BackupError(
+      'recoveryKeyWrong',
+      cas === null
+        ? `${path} was made without a recovery key, so it lacks the cluster's CA. Restore it by hand with quorate restore, as docs/operations/restore.md describes`
+        : `none of your recovery keys opens ${path}. Name the right key with --recovery-key-file. Nothing was changed`,
+    );
+
+  const file = await openPlainFile(path, keys);
+  return { name: path, header, recoveryKey, read: () => Readable.from(file.read()) };
+}

@@ -1,0 +1,40 @@
+import {
+  findLastBackup,
+  isBackupOverdue,
+  listBackedUp,
+} from '../../cluster/queries/backups.js';
+import type { ClusterState } from '../../cluster/state/state.js';
+import type { ClusterTime } from '../../model/time.js';
+import type { VolumeBackups } from '../../model/backups/volumes.js';
+import type { VolumeBackupStatus } from '../../protocol/backups/volume-schemas.js';
+
+/** The status of each volume whose file says something about backups, by the volume's name. */
+export function summarizeVolumeBackups(
+  state: ClusterState,
+  nowMs: ClusterTime,
+): Map<string, VolumeBackupStatus> {
+  const active = new Set(listBackedUp(state));
+
+  const getState = (record: VolumeBackups): VolumeBackupStatus['state'] => {
+    if (!record.policy) return 'off';
+    if (state.access.backupStore?.isReadOnly !== false) return 'noStore';
+    if (active.has(record) && isBackupOverdue(state, record, nowMs)) return 'overdue';
+    if (active.has(record) && record.failure !== null) return 'failing';
+    return findLastBackup(state, record) === null ? 'waiting' : 'ok';
+  };
+
+  const statuses = new Map<string, VolumeBackupStatus>();
+  for (const record of state.volumes.backups.values()) {
+    const { name, policy, failure, taskId } = record;
+    if (policy === null || !state.volumes.byName.has(name)) continue;
+    const last = findLastBackup(state, record);
+    statuses.set(name, {
+      state: getState(record),
+      everyMs: policy ? policy.everyMs : null,
+      last: last && { id: last.id, createdAt: last.createdAt, bytes: last.bytes },
+      error: failure?.reason ?? null,
+      taskId: taskId ?? failure?.taskId ?? null,
+    });
+  }
+  return statuses;
+}

@@ -1,0 +1,69 @@
+/* What the leader answers to the steps of a task that backs up or restores volumes. */
+import type { StoredBackup } from '../../model/backups/store.js';
+import type { VolumeRef } from '../../model/volume.js';
+import type { BackupPolicy, DumpCommands, VolumeContent } from '../../model/backups/volumes.js';
+import type { VolumeStep } from './volume-schemas.js';
+import type { Assignment } from '../schemas/workers.js';
+
+export type StepOf<Type extends VolumeStep['type']> = Extract<VolumeStep, { type: Type }>;
+
+/** A volume that a restore must fill. `id` is the id that the new directory gets. */
+export interface RestoredVolume extends VolumeRef {
+  /** Null if the volume stays empty. `fileKey` is in hex, and opens only this backup. */
+  readonly source: {
+    readonly backup: StoredBackup;
+    readonly content: VolumeContent;
+    readonly fileKey: string;
+  } | null;
+  /** Whether programs write to the volume. Their user may have another number on this machine. */
+  readonly isForPrograms: boolean;
+}
+
+export interface DumpCheck {
+  /** The volume's current dump command, and for how long that command may write nothing. */
+  readonly dump: readonly string[];
+  readonly idleTimeoutMs: number;
+  /** Whether another command has made the backup, so that the sizes may differ for a good reason. */
+  readonly hasDumpChanged: boolean;
+}
+
+/** A temporary instance of a service, and the dumps that it loads. */
+export interface Loader {
+  readonly assignment: Assignment;
+  readonly ready: readonly string[] | null;
+  readonly dumps: readonly {
+    readonly name: string;
+    readonly command: DumpCommands['restore'];
+    /** How the restored data is checked. Missing if the user skips the check, or if the leader is of 0.8.0. */
+    readonly check?: DumpCheck;
+  }[];
+}
+
+export interface StepResults {
+  beginBackup: Pick<BackupPolicy, 'isLive' | 'commands'> & {
+    readonly backupId: string;
+    readonly recipient: string;
+    /** For how long a dump may write nothing. Before cluster version 6 there is no limit. */
+    readonly idleTimeoutMs?: number;
+    /** The state of the service that makes the dump. A leader of 0.8.0 does not send this. */
+    readonly rollout?: { readonly version: number; readonly isUnderWay: boolean };
+  };
+  /** The URL accepts only this part of this upload. The first call begins the upload. */
+  signPart: { readonly uploadId: string; readonly url: string };
+  abortBackup: object;
+  /** The backup exists once this has succeeded. */
+  finishBackup: object;
+  /** With `isDone`, an earlier attempt has replaced the volumes, and `volumes` are the new volumes. */
+  beginRestore: {
+    readonly isDone: boolean;
+    readonly volumes: readonly RestoredVolume[];
+    /** A leader of 0.8.0 sends neither of these two fields. */
+    readonly isTest?: boolean;
+    readonly loaders?: readonly Loader[];
+  };
+  signDownload: { readonly url: string };
+  /** The worker repeats this step until no task is `running` on the old volumes. */
+  stopUsers: { readonly running: number; readonly loaders: readonly Loader[] };
+  /** Replaces the volumes. */
+  finishRestore: object;
+}

@@ -1,0 +1,165 @@
+/* Runs the commands that write and load a dump in an instance of the database's service. */
+import type { VolumeRef } from '../../model/volume.js';
+import type { CommandOutput, RunningCommand } from '../executors/command.js';
+import { SecretMask } from '../executors/mask.js';
+import type { InstanceAttempt } from '../services/instance.js';
+import type { VolumeTaskContext } from './context.js';
+
+/**
+ * A dump is paused when this much is waiting, and resumed only when all of that is consumed. Docker
+ * drops what is not read soon after a command's exit, so each resume must empty all its buffers.
+ */
+const PAUSE_BYTES = 4 << 20;
+/** Beyond this, the reader of a container's output no longer watches for the command's exit. */
+const MAX_WAITING_BYTES = 32 << 20;
+/** Shells, container engines and the worker all use these exit codes for a command that cannot start. */
+const START_ERRORS: Readonly<Record<number, string>> = {
+  126: ' (a command cannot be run)',
+  127: ' (a command was not found)',
+};
+
+/** `finished` rejects unless the command exits with 0. The command's stderr goes to the private output. */
+async function start(
+  { privateOutput, signal, volumes }: VolumeTaskContext,
+  instance: InstanceAttempt,
+  argv: readonly string[],
+  stdout: { write(bytes: Uint8Array): boolean } & Pick<CommandOutput, 'bufferedBytes'>,
+): Promise<{ command: RunningCommand; finished: Promise<void> }> {
+  const target = instance.execTarget;
+  if (target === null) throw new Error(`the instance of service ${instance.service} has ended`);
+
+  privateOutput.mask(new SecretMask(instance.secrets));
+  const output: CommandOutput = {
+    write(stream, bytes) {
+      if (stream === 'stdout') return stdout.write(bytes);
+      privateOutput.write(stream, Buffer.from(bytes));
+      return true;
+    },
+    get bufferedBytes() {
+      return stdout.bufferedBytes;
+    },
+  };
+
+  const findPath = (volume: VolumeRef): string => {
+    const path = volumes.findPath(volume);
+    if (path === null) throw new Error(`volume ${volume.name} is not on this node any more`);
+    return path;
+  };
+  const command = await target.start(
+    { command: instance.fillReferences(argv, findPath), terminal: null },
+    output,
+  );
+
+  const stopped = AbortSignal.any([signal, target.ended]);
+  const kill = (): void => {
+    command.kill();
+    command.resume();
+  };
+  if (stopped.aborted) kill();
+  stopped.addEventListener('abort', kill);
+
+  const finished = command.exited
+    .then((code) => {
+      if (code === 0) return;
+      throw new Error(`${argv[0]} has exited with the code ${code}${START_ERRORS[code] ?? ''}`);
+    })
+    .finally(() => stopped.removeEventListener('abort', kill));
+  finished.catch(() => {});
+  return { command, finished };
+}
+
+/** Yields the output of a command, and throws at the end unless the dump is good. */
+export async function* readDump(
+  context: VolumeTaskContext,
+  instance: InstanceAttempt,
+  argv: readonly string[],
+): AsyncIterable<Uint8Array> {
+  const waiting: Buffer[] = [];
+  let wake = (): void => {};
+  let totalBytes = 0;
+  let hasEnded = false;
+  let hasOverflowed = false;
+  const stdout = {
+    bufferedBytes: 0,
+    write(bytes: Uint8Array): boolean {
+      waiting.push(Buffer.from(bytes));
+      this.bufferedBytes += bytes.byteLength;
+      totalBytes += bytes.byteLength;
+      hasOverflowed ||= this.bufferedBytes > MAX_WAITING_BYTES;
+      wake();
+      return this.bufferedBytes < PAUSE_BYTES;
+    },
+  };
+
+  const { command, finished } = await start(context, instance, argv, stdout);
+  const onEnd = (): void => {
+    hasEnded = true;
+    wake();
+  };
+  finished.then(onEnd, onEnd);
+  command.endInput();
+
+  try {
+    while (waiting.length > 0 || !hasEnded) {
+      if (hasOverflowed)
+        throw new Error(
+          'the store and the container engine are both too slow, so the end of the dump could be lost',
+        );
+
+      const chunk = waiting.shift();
+      if (chunk === undefined) {
+        command.resume();
+        if (waiting.length === 0) await new Promise<void>((resolve) => (wake = resolve));
+      } else {
+        stdout.bufferedBytes -= chunk.byteLength;
+        yield chunk;
+      }
+    }
+
+    await finished;
+    if (totalBytes === 0) throw new Error(`${argv[0]} has written nothing to its standard output`);
+  } finally {
+    if (!hasEnded) {
+      command.kill();
+      command.resume();
+    }
+  }
+}
+
+/** Feeds a dump to a command. The command's stdout is dropped, because it may repeat the dump. */
+export async function loadDump(
+  context: VolumeTaskContext,
+  instance: InstanceAttempt,
+  argv: readonly string[],
+  dump: AsyncIterable<Uint8Array>,
+): Promise<void> {
+  const { command, finished } = await start(context, instance, argv, {
+    write: () => true,
+    bufferedBytes: 0,
+  });
+
+  let hasEnded = false;
+  let wake = (): void => {};
+  const onEnd = (): void => {
+    hasEnded = true;
+    wake();
+  };
+  finished.then(onEnd, onEnd);
+
+  try {
+    for await (const chunk of dump) {
+      if (hasEnded) {
+        await finished;
+        throw new Error(`${argv[0]} has exited before it had read the whole dump`);
+      }
+      await new Promise<void>((resolve) => {
+        wake = resolve;
+        command.write(Buffer.from(chunk), resolve);
+      });
+    }
+    command.endInput();
+    await finished;
+  } finally {
+    if (!hasEnded) command.kill();
+  }
+}

@@ -1,0 +1,87 @@
+import { pause } from '../../client/retry.js';
+import { API_ERRORS, QuorateError } from '../../protocol/errors.js';
+import type { VolumeStep } from '../../protocol/backups/volume-schemas.js';
+import type { Assignment } from '../../protocol/schemas/workers.js';
+import type { RestoredVolume, StepResults } from '../../protocol/backups/volume-steps.js';
+import { CALL_TIMEOUT_MS } from '../connection/port.js';
+import type { Executor, ExecutorHooks } from '../executors/executor.js';
+import type { AttemptOutput } from '../executors/output.js';
+import type { AttemptResources } from '../resources/attempt-resources.js';
+import type { StagedVolumes } from '../volumes/staged-volumes.js';
+import type { InstanceHost } from '../services/instance.js';
+import type { Volumes } from '../volumes/volumes.js';
+import type { ResultSource } from '../task/results.js';
+
+const RETRY_MS = 250;
+/** A store may take this long to join the parts of a large object. */
+const STEP_TIMEOUT_MS = 6 * CALL_TIMEOUT_MS;
+
+/** What the worker gives to an attempt that backs up or restores volumes. */
+export interface VolumeTaskHost {
+  readonly volumes: Volumes;
+  readonly instanceHost: InstanceHost;
+  readonly leader: ResultSource;
+  findExecutor(assignment: Assignment): Executor | undefined;
+  /** Throws if a secret is missing. */
+  readSecrets(assignment: Assignment): Pick<AttemptResources, 'secrets' | 'files'>;
+}
+
+export interface VolumeTaskContext extends VolumeTaskHost {
+  readonly assignment: Assignment;
+  /** A `read` token can see the task's output and errors, so neither may quote a program. */
+  readonly hooks: ExecutorHooks;
+  /** Receives everything that programs print, except for the data itself. It never leaves the node. */
+  readonly privateOutput: AttemptOutput;
+  /** Aborts when the attempt must stop. */
+  readonly signal: AbortSignal;
+}
+
+export interface RestoreContext extends VolumeTaskContext {
+  /** Whether the restore is only a test, during which the old volumes keep serving. */
+  readonly isTest: boolean;
+  readonly staging: StagedVolumes;
+  readonly restored: readonly RestoredVolume[];
+  /** The new directory of each volume, by the volume's name. */
+  readonly paths: ReadonlyMap<string, string>;
+}
+
+/** An error whose `advice` becomes the last line of the task's error. */
+export class AdvisedError extends Error {
+  readonly advice: string;
+
+  constructor(message: string, advice: string) {
+    super(message);
+    this.advice = advice;
+  }
+}
+
+/** Says what the attempt does now, in its progress and in its log. */
+export function announce({ hooks }: VolumeTaskContext, text: string): void {
+  hooks.progress(null, text);
+  hooks.output.write('stdout', Buffer.from(`${text}\n`));
+}
+
+/** Waits for a leader if there is none. Rejects if the leader or the store refuses the step. */
+export async function takeStep<Step extends VolumeStep>(
+  { leader: { connection, nodeId, clock }, assignment, signal }: VolumeTaskContext,
+  step: Step,
+): Promise<StepResults[Step['type']]> {
+  const body = { task: assignment.taskId, epoch: assignment.epoch, step };
+  for (; ; await pause(clock, RETRY_MS, signal)) {
+    signal.throwIfAborted();
+    const leader = await connection.findLeader(RETRY_MS);
+    if (leader === null) continue;
+
+    const input = { params: { id: nodeId }, query: {}, body };
+    const result = await connection.call(leader, 'takeVolumeStep', input, {
+      timeoutMs: STEP_TIMEOUT_MS,
+      signal,
+    });
+    if (result.kind === 'ok') return result.response as StepResults[Step['type']];
+    if (result.kind !== 'rejected') continue;
+
+    const { code, detail } = result.problem;
+    if (API_ERRORS[code]?.status < 429 || code.startsWith('store') || code === 'internal')
+      throw new QuorateError(code, detail);
+  }
+}

@@ -1,0 +1,161 @@
+/* Keeps the temporary instance of a restore away from the data that the restore replaces. */
+import { existsSync, realpathSync } from 'node:fs';
+import { opendir, realpath, stat } from 'node:fs/promises';
+import { join } from 'node:path';
+import { isWithin } from '../../cluster/queries/services.js';
+import type { ContainerRun } from '../../model/model.js';
+import { toVolumeReference } from '../../model/volume.js';
+import type { Assignment } from '../../protocol/schemas/workers.js';
+import type { Loader } from '../../protocol/backups/volume-steps.js';
+import { announce, type RestoreContext } from './context.js';
+import { type OpenSandbox, openSandbox } from './sandbox.js';
+
+/** A test looks at this many entries of a read-only mount to make sure that none is a socket. */
+const MAX_MOUNT_ENTRIES = 100_000;
+/** With these capabilities, a container can reach the node's files or network by itself. */
+const ESCAPING_CAPABILITIES = ['ALL', 'SYS_ADMIN', 'SYS_MODULE', 'SYS_RAWIO', 'DAC_READ_SEARCH'];
+
+const cannotTest = (reason: string): Error =>
+  new Error(
+    `the test was refused, because it could not be kept away from the live data: ${reason}`,
+  );
+
+/** Throws if a service names the directory of a restored volume by the path that the old data has. */
+export function refuseOldPaths({ staging, restored }: RestoreContext, loader: Loader): void {
+  const { run, config, instance, application, secretValues } = loader.assignment;
+  // Of a container's definition, only the sources of its mounts refer to paths on the node.
+  const definition = JSON.stringify(
+    run.type === 'container'
+      ? (run.mounts ?? []).map(({ source }) => source)
+      : [run, config?.files, instance?.healthCheck, secretValues, loader.ready, loader.dumps],
+  );
+
+  for (const parent of [staging.volumesPath, realpathSync(staging.volumesPath)])
+    for (const { name } of restored) {
+      const path = join(parent, name, 'data');
+      if (definition.includes(path))
+        throw new Error(
+          `service ${instance?.service} or its backup names the path ${path}, which has the old data until the restore is complete. Write \${${toVolumeReference(application, name)}} instead of that path, apply the file, and restore again`,
+        );
+    }
+}
+
+/**
+ * If a volume was lost, its old directory does not exist, so no sandbox can cover that directory. A
+ * script could create the path again and load the dump there. If the check is skipped, the switch
+ * would then set the loaded data aside. So this rejects if `load` has created such a path.
+ */
+export async function refuseRecreatedPaths(
+  volumesPath: string,
+  names: readonly string[],
+  load: () => Promise<void>,
+): Promise<void> {
+  const paths = names.map((name) => join(volumesPath, name, 'data'));
+  const missing = paths.filter((path) => !existsSync(path));
+
+  await load();
+
+  const created = missing.find((path) => existsSync(path));
+  if (created !== undefined)
+    throw new Error(
+      `the temporary instance or one of its commands has created ${created}, which is not the volume's directory until the restore is complete. Make your scripts take the path from QUORATE_VOLUME_NAME, and restore again`,
+    );
+}
+
+/** A failed restore must leave the old data as it was, and that includes the data in mounts. */
+export async function isolateRun(
+  context: RestoreContext,
+  run: Assignment['run'],
+  isOffline: boolean,
+): Promise<Assignment['run']> {
+  if (run.type !== 'container') return run;
+  const safe = context.isTest ? await sealContainer(context, run) : run;
+  const mounts = (safe.mounts ?? []).map((mount) => ({ ...mount, readOnly: true }));
+  return { ...safe, mounts, network: isOffline || run.network === 'none' ? 'none' : 'bridge' };
+}
+
+/**
+ * Even a read-only mount lets a container connect to a socket file. So a test gets an empty directory
+ * in the place of each directory to which the live service writes. Other mounts must have no sockets.
+ */
+async function sealContainer(
+  { staging }: RestoreContext,
+  run: ContainerRun,
+): Promise<ContainerRun> {
+  const capability = run.capAdd?.find((name) => ESCAPING_CAPABILITIES.includes(name));
+  if (capability !== undefined) throw cannotTest(`the container has the capability ${capability}`);
+  if (run.privileged) throw cannotTest('the container is privileged');
+  if (run.devicePaths?.length) throw cannotTest('the container has devices of the node');
+
+  const mounts = [];
+  const tmpfs = [...(run.tmpfs ?? [])];
+  const livePaths = [await realpath(staging.volumesPath)];
+  for (const mount of run.mounts ?? []) {
+    const stats = await stat(mount.source).catch(() => null);
+    if (mount.readOnly || stats?.isDirectory() === false) mounts.push(mount);
+    else {
+      tmpfs.push(`${mount.target}:ro`);
+      if (stats !== null) livePaths.push(await realpath(mount.source));
+    }
+  }
+
+  for (const { source } of mounts) {
+    const problem = await findMountProblem(source, livePaths).catch(
+      ({ code }: NodeJS.ErrnoException) => `cannot be searched for sockets (${code})`,
+    );
+    if (problem !== null) throw cannotTest(`the mount ${source} ${problem}`);
+  }
+  return { ...run, mounts, tmpfs };
+}
+
+async function findMountProblem(
+  source: string,
+  livePaths: readonly string[],
+): Promise<string | null> {
+  const path = await realpath(source);
+  const stats = await stat(path);
+  if (stats.isFile()) return null;
+  if (!stats.isDirectory()) return 'is a socket, a named pipe or a device';
+  if (livePaths.some((live) => isWithin(path, live) || isWithin(live, path)))
+    return 'overlaps the volumes or a writable mount';
+
+  let entries = 0;
+  const directories = [path];
+  for (const directory of directories)
+    for await (const entry of await opendir(directory)) {
+      if (++entries > MAX_MOUNT_ENTRIES) return 'has too many files to be searched for sockets';
+      if (entry.isSocket() || entry.isFIFO()) return 'contains a socket or a named pipe';
+      if (entry.isDirectory()) directories.push(join(directory, entry.name));
+    }
+  return null;
+}
+
+/**
+ * Opens the sandbox for a program. If the node cannot make a sandbox, a test is refused. A real
+ * restore continues with null, because somebody needs the data, and the live service is stopped.
+ */
+export async function isolateProgram(
+  context: RestoreContext,
+  isOffline: boolean,
+): Promise<OpenSandbox | null> {
+  const { staging, paths, isTest, assignment } = context;
+  const hiddenPaths = [...paths.keys()].map((name) => join(staging.volumesPath, name, 'data'));
+  const seal = isTest
+    ? {
+        mountPoint: staging.create(assignment.epoch, '~sandbox'),
+        writablePaths: [...paths.values()],
+      }
+    : null;
+
+  try {
+    return await openSandbox({ hiddenPaths, isOffline, seal });
+  } catch (error) {
+    const reason = `this node cannot isolate a program (${(error as Error).message})`;
+    if (isTest) throw cannotTest(`${reason}. Choose another node with --node`);
+    announce(
+      context,
+      `warning: ${reason}, so the temporary instance can reach the old directory and the network`,
+    );
+    return null;
+  }
+}

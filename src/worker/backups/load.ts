@@ -1,0 +1,139 @@
+/* Brings the dumps of one service into the new directories. */
+import { opendir } from 'node:fs/promises';
+import { join } from 'node:path';
+import { must } from '../../model/invariant.js';
+import { toVolumeReference } from '../../model/volume.js';
+import type { Loader } from '../../protocol/backups/volume-steps.js';
+import { loadDump } from './commands.js';
+import { announce, type RestoreContext } from './context.js';
+import { type CheckedDump, checkRestored } from './restore-check.js';
+import { putFiles } from './restored-files.js';
+import { withTemporaryInstance } from './temporary-instance.js';
+
+/** A dump in the store that has been read to its end once. */
+export interface StoredDump {
+  /** The uncompressed size. */
+  readonly bytes: number;
+  read(): AsyncIterable<Uint8Array>;
+}
+
+type Dump = Loader['dumps'][number] & StoredDump;
+
+/** `stored` has the dumps by the names of their volumes. */
+export async function loadAndCheck(
+  context: RestoreContext,
+  loader: Loader,
+  stored: ReadonlyMap<string, StoredDump>,
+): Promise<void> {
+  const dumps = loader.dumps.map((each) => ({
+    ...each,
+    ...must(stored.get(each.name), 'a dump belongs to a restored volume'),
+  }));
+  const checked = selectChecked(context, dumps);
+  const hasOnlyFiles = dumps.every(({ command }) => 'file' in command);
+
+  if (!hasOnlyFiles) {
+    await saveFiles(context, loader, dumps);
+    await runCommands(context, loader, dumps);
+    await refuseEmpty(context, loader);
+    if (checked.length > 0) await checkRestored(context, loader, checked);
+    return;
+  }
+
+  // With SQLite, the instance is the application itself. It is checked on a copy, so that the volume
+  // will have exactly the backup's data, whatever the application does when it starts.
+  if (checked.length > 0)
+    await withSpareDirectories(context, loader, async (spare) => {
+      await saveFiles(spare, loader, dumps);
+      await checkRestored(spare, loader, checked);
+    });
+  if (!context.isTest) await saveFiles(context, loader, dumps);
+}
+
+function selectChecked(context: RestoreContext, dumps: readonly Dump[]): CheckedDump[] {
+  return dumps.flatMap(({ name, bytes, check }) => {
+    if (check !== undefined) return { name, bytes, ...check };
+    announce(context, `warning: the restored data of ${name} is not checked`);
+    return [];
+  });
+}
+
+const getPath = ({ paths }: RestoreContext, name: string): string =>
+  must(paths.get(name), 'a restored volume has a directory');
+
+/** The restored volumes to which the service writes, except for those that an archive has filled. */
+function listLoadedVolumes({ restored }: RestoreContext, { assignment }: Loader): string[] {
+  return restored
+    .filter(({ source }) => source?.content !== 'tar.gz')
+    .map(({ name }) => name)
+    .filter((name) => assignment.volumes?.some((use) => use.name === name && !use.readOnly));
+}
+
+async function withSpareDirectories(
+  context: RestoreContext,
+  loader: Loader,
+  work: (spare: RestoreContext) => Promise<void>,
+): Promise<void> {
+  const { staging, assignment } = context;
+  const names = listLoadedVolumes(context, loader);
+  const paths = new Map(context.paths);
+  for (const name of names) paths.set(name, staging.create(assignment.epoch, `${name}~`));
+
+  await work({ ...context, paths });
+  for (const name of names) staging.discard(assignment.epoch, `${name}~`);
+}
+
+async function saveFiles(
+  context: RestoreContext,
+  { assignment }: Loader,
+  dumps: readonly Dump[],
+): Promise<void> {
+  const files = dumps.flatMap(({ name, command, bytes, read }) => {
+    if (!('file' in command)) return [];
+    announce(context, `saving the dump of ${name} as ${command.file}`);
+    return { directory: getPath(context, name), path: command.file, bytes, read };
+  });
+  await putFiles(context, assignment, files);
+}
+
+async function runCommands(
+  context: RestoreContext,
+  loader: Loader,
+  dumps: readonly Dump[],
+): Promise<void> {
+  announce(
+    context,
+    `starting a temporary instance of service ${loader.assignment.instance?.service}`,
+  );
+  await withTemporaryInstance(context, { ...loader, isOffline: false }, async (instance) => {
+    for (const { name, command, read } of dumps) {
+      if ('file' in command) continue;
+      announce(context, `loading the dump of ${name}`);
+      await loadDump(context, instance, command, read());
+    }
+  });
+}
+
+/**
+ * Throws if loading the dumps has left all new directories empty. That happens if the service keeps
+ * its data outside its volumes. The check would not notice, because a new dump would be complete.
+ */
+async function refuseEmpty(context: RestoreContext, loader: Loader): Promise<void> {
+  for (const name of listLoadedVolumes(context, loader))
+    if (await mayHaveFiles(getPath(context, name))) return;
+
+  const { application, instance } = loader.assignment;
+  const { name } = must(loader.dumps[0], 'a loader has a dump');
+  throw new Error(
+    `the new directory of ${name} has stayed empty, so the dump was loaded elsewhere or not at all. Make service ${instance?.service} and the restore command keep their data in \${${toVolumeReference(application, name)}}, apply the file, and restore again`,
+  );
+}
+
+async function mayHaveFiles(directory: string): Promise<boolean> {
+  // A worker without root may be unable to read what a container has created.
+  const entries = await opendir(directory).catch(() => null);
+  if (entries === null) return true;
+  for await (const entry of entries)
+    if (!entry.isDirectory() || (await mayHaveFiles(join(directory, entry.name)))) return true;
+  return false;
+}

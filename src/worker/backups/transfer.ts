@@ -1,0 +1,148 @@
+/* Moves the data of a backup between a worker and the store, with URLs that the leader has signed. */
+import { createHash } from 'node:crypto';
+import { type IncomingMessage, type RequestOptions, request as requestHttp } from 'node:http';
+import { request as requestHttps } from 'node:https';
+import type { Transform } from 'node:stream';
+import { text } from 'node:stream/consumers';
+import { pipeline } from 'node:stream/promises';
+import type { Part } from '../../backups/object-store.js';
+import { PART_BYTES, splitIntoParts } from '../../backups/upload.js';
+import { pause } from '../../client/retry.js';
+import { takeStep, type VolumeTaskContext } from './context.js';
+
+const IDLE_TIMEOUT_MS = 60_000;
+const MAX_PARTS = 10_000;
+/** The pauses before a request is repeated. Together they outlast the restart of a store. */
+const RETRY_PAUSES_MS = [0, 500, 2000, 5000, 15_000];
+/** PERF: every chunk is a message to the thread for age, so large chunks are cheaper. */
+export const CHUNK_BYTES = 256 << 10;
+
+/** Passes a stream through a transform such as gzip. The result throws the errors of both. */
+export async function* through(
+  source: AsyncIterable<Uint8Array>,
+  transform: Transform,
+): AsyncIterable<Uint8Array> {
+  pipeline(source, transform).catch(() => {});
+  yield* transform;
+}
+
+/** Errors name only the store's host, because anybody who saw the signed URL could use it. */
+async function send(
+  url: string,
+  options: RequestOptions,
+  body?: Uint8Array,
+): Promise<IncomingMessage> {
+  const { protocol, host } = new URL(url);
+  const response = await new Promise<IncomingMessage>((resolve, reject) => {
+    const request = (protocol === 'https:' ? requestHttps : requestHttp)(
+      url,
+      { ...options, timeout: IDLE_TIMEOUT_MS },
+      resolve,
+    );
+    request.on('timeout', () => request.destroy(new Error('the connection was idle for a minute')));
+    request.on('error', ({ message }) =>
+      reject(new Error(`this node cannot reach the store at ${host}: ${message}`)),
+    );
+    request.end(body);
+  });
+
+  const { statusCode = 0 } = response;
+  if (statusCode < 300) return response;
+  const code = /<Code>(\w+)</.exec(await text(response))?.[1] ?? '';
+  throw new Error(`the store at ${host} has answered with the status ${statusCode} ${code}`.trim());
+}
+
+async function waitToRetry(
+  { leader, signal }: VolumeTaskContext,
+  failures: number,
+  error: unknown,
+): Promise<void> {
+  const pauseMs = RETRY_PAUSES_MS[failures];
+  if (pauseMs === undefined || signal.aborted) throw error;
+  await pause(leader.clock, pauseMs, signal);
+}
+
+/** Uploads one part while it fills the next, so two parts are in memory. */
+export async function upload(context: VolumeTaskContext, encrypted: AsyncIterable<Uint8Array>) {
+  const sha256 = createHash('sha256');
+  const etags: string[] = [];
+  const buffer = Buffer.allocUnsafe(PART_BYTES);
+  let uploadId: string | null = null;
+  let bytes = 0;
+
+  const sendPart = async ({ bytes: body, md5 }: Part): Promise<void> => {
+    if (etags.length === MAX_PARTS)
+      throw new Error('the compressed backup is larger than 78 GiB, which is the limit');
+    for (let failures = 0; ; failures++) {
+      const signed = await takeStep(context, {
+        type: 'signPart',
+        uploadId,
+        number: etags.length + 1,
+        md5,
+      });
+      uploadId = signed.uploadId;
+
+      try {
+        const headers = { 'content-md5': md5, 'content-length': body.byteLength };
+        const response = await send(
+          signed.url,
+          { method: 'PUT', headers, signal: context.signal },
+          body,
+        );
+        await text(response);
+        etags.push(response.headers.etag ?? '');
+        return;
+      } catch (error) {
+        await waitToRetry(context, failures, error);
+      }
+    }
+  };
+
+  let sending = Promise.resolve();
+  try {
+    for await (const part of splitIntoParts(encrypted)) {
+      await sending;
+      buffer.set(part.bytes);
+      sha256.update(part.bytes);
+      bytes += part.bytes.byteLength;
+      sending = sendPart({ bytes: buffer.subarray(0, part.bytes.byteLength), md5: part.md5 });
+      sending.catch(() => {});
+    }
+    await sending;
+  } catch (error) {
+    await sending.catch(() => {});
+    // If this fails too, the parts will be discarded after the next good backup.
+    if (uploadId !== null) await takeStep(context, { type: 'abortBackup' }).catch(() => {});
+    throw error;
+  }
+
+  return { uploadId: uploadId ?? '', etags, bytes, sha256: sha256.digest('hex') };
+}
+
+/**
+ * Yields the encrypted backup of a volume, and resumes the download if it is interrupted. That is
+ * common: while a database builds an index, nothing reads from the connection, and the store closes
+ * it.
+ */
+export async function* download(
+  context: VolumeTaskContext,
+  name: string,
+  bytes: number,
+): AsyncIterable<Uint8Array> {
+  for (let offset = 0, failures = 0; offset < bytes; failures++) {
+    const { url } = await takeStep(context, { type: 'signDownload', name });
+    try {
+      for await (const chunk of await send(url, {
+        headers: { range: `bytes=${offset}-` },
+        signal: context.signal,
+      })) {
+        offset += chunk.byteLength;
+        failures = 0;
+        yield chunk;
+      }
+      if (offset < bytes) throw new Error(`the store has sent only ${offset} of ${bytes} bytes`);
+    } catch (error) {
+      await waitToRetry(context, failures, error);
+    }
+  }
+}

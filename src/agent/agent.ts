@@ -2,11 +2,10 @@
 import { resolve as resolvePath } from 'node:path';
 import type { Worker as Thread } from 'node:worker_threads';
 import { QuorateClient } from '../client/quorate-client.js';
-import { pause, waitAtMost } from '../client/retry.js';
 import { prepareThreadHeap } from '../manager/shared/heap-size.js';
 import { QuorateError } from '../protocol/errors.js';
 import type { NodeView } from '../protocol/schemas/nodes.js';
-import { systemClock } from '../shared/clock.js';
+import { systemClock, pause, waitAtMost } from '../shared/clock.js';
 import type { Logger } from '../shared/logger.js';
 import type { WorkerCloseOptions } from '../worker/options.js';
 import type {

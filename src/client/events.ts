@@ -3,7 +3,8 @@ import { CompactedError, fromProblem, QuorateError } from '../protocol/errors.js
 import { type EventLine, type EventView, isEvent } from '../protocol/events.js';
 import type { QueryOf } from '../protocol/http.js';
 import { jitter } from '../shared/random.js';
-import { pause, RETRYABLE_CODES, type RetryContext } from './retry.js';
+import { RETRYABLE_CODES, type RetryContext } from './retry.js';
+import { pause } from '../shared/clock.js';
 
 /** An event must match all given options. */
 export interface EventOptions extends Omit<QueryOf<'watchEvents'>, 'type' | 'follow'> {

@@ -3,7 +3,7 @@ import { EXEC_CHUNK_BYTES, EXEC_WAIT_MS } from '../protocol/exec.js';
 import type { ExecProgress, ExecStep, TerminalSize } from '../protocol/schemas/exec.js';
 import type { Caller } from './caller.js';
 import { checkOptions } from './check-options.js';
-import { pause } from './retry.js';
+import { pause } from '../shared/clock.js';
 
 /**
  * A destination for output, such as a Node.js stream. The command waits while the writer is busy.

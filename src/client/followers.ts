@@ -1,5 +1,4 @@
-import type { Clock } from '../shared/clock.js';
-import { pause } from './retry.js';
+import { type Clock, pause } from '../shared/clock.js';
 
 /** This is less than the transport's 256 connections, so that some remain for short requests. */
 const MAX_LONG_POLLS = 200;

@@ -2,7 +2,7 @@ import { type ErrorCode, type Problem, QuorateError } from '../protocol/errors.j
 import type { RequestInput, ResponseOf } from '../protocol/http.js';
 import { isWrite, type RouteName, routes } from '../protocol/routes.js';
 import type { RequestResult, UnaryTransport } from '../protocol/transport.js';
-import type { Clock } from '../shared/clock.js';
+import { type Clock, pause } from '../shared/clock.js';
 import { jitter, type Random } from '../shared/random.js';
 import { parseDurationOption } from './duration.js';
 import type { Managers } from './managers.js';
@@ -322,35 +322,3 @@ export async function retryThroughProxy<
   }
 }
 
-/** Resolves after `ms`, or when the signal aborts. */
-export function pause(clock: Clock, ms: number, signal?: AbortSignal): Promise<void> {
-  return new Promise((resolve) => {
-    if (signal?.aborted === true) {
-      resolve();
-      return;
-    }
-
-    const done = (): void => {
-      timer.cancel();
-      signal?.removeEventListener('abort', done);
-      resolve();
-    };
-    const timer = clock.after(ms, done);
-    signal?.addEventListener('abort', done);
-  });
-}
-
-/** Waits for `promise`, but at most `ms`. Returns false if it takes longer. */
-export async function waitAtMost(
-  clock: Clock,
-  ms: number,
-  promise: Promise<unknown>,
-): Promise<boolean> {
-  const timeout = new AbortController();
-  const inTime = await Promise.race([
-    promise.then(() => true),
-    pause(clock, ms, timeout.signal).then(() => false),
-  ]);
-  timeout.abort();
-  return inTime;
-}

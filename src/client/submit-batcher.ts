@@ -1,12 +1,12 @@
 import type { SerializedValue } from '../model/payload.js';
 import { formatFieldProblem, fromProblem, QuorateError } from '../protocol/errors.js';
 import type { SubmitRequest, SubmitResult, TaskRequest } from '../protocol/schemas/tasks.js';
-import type { Clock } from '../shared/clock.js';
+import { type Clock, pause } from '../shared/clock.js';
 import { encodeValue } from '../shared/payload.js';
 import { toRejectedResult } from './errors.js';
 import { getOrderKey } from './group-order.js';
 import { isCallerIdUnknown, withoutCallerId } from './join.js';
-import { execute, overloadBackoffMs, pause, RETRYABLE_CODES, type RetryContext } from './retry.js';
+import { execute, overloadBackoffMs, RETRYABLE_CODES, type RetryContext } from './retry.js';
 
 /** A task whose caller waits for the outcome. */
 export interface Submission {

@@ -13,9 +13,8 @@
  */
 import { createInterface } from 'node:readline';
 import { majority } from '../../raft/quorum.js';
-import { waitAtMost } from '../client/retry.js';
 import { shellQuote } from '../protocol/run-text.js';
-import { systemClock } from '../shared/clock.js';
+import { systemClock, waitAtMost } from '../shared/clock.js';
 import { InstallError } from './errors.js';
 import type { Host } from './host.js';
 import { BUSY, HOLDER, LOCK, runsManager } from './layout.js';

@@ -56,3 +56,36 @@ export const sleep = (clock: Clock, ms: number): Promise<void> =>
   new Promise((resolve) => {
     clock.after(ms, resolve);
   });
+
+/** Resolves after `ms`, or when the signal aborts. */
+export function pause(clock: Clock, ms: number, signal?: AbortSignal): Promise<void> {
+  return new Promise((resolve) => {
+    if (signal?.aborted === true) {
+      resolve();
+      return;
+    }
+
+    const done = (): void => {
+      timer.cancel();
+      signal?.removeEventListener('abort', done);
+      resolve();
+    };
+    const timer = clock.after(ms, done);
+    signal?.addEventListener('abort', done);
+  });
+}
+
+/** Waits for `promise`, but at most `ms`. Returns false if it takes longer. */
+export async function waitAtMost(
+  clock: Clock,
+  ms: number,
+  promise: Promise<unknown>,
+): Promise<boolean> {
+  const timeout = new AbortController();
+  const inTime = await Promise.race([
+    promise.then(() => true),
+    pause(clock, ms, timeout.signal).then(() => false),
+  ]);
+  timeout.abort();
+  return inTime;
+}

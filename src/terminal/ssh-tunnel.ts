@@ -16,9 +16,8 @@ import { once } from 'node:events';
 import { type AddressInfo, createServer, type Socket } from 'node:net';
 import { createHttpTransport } from '../client/http-call.js';
 import type { Redirect } from '../client/pool.js';
-import { waitAtMost } from '../client/retry.js';
 import { QuorateError } from '../protocol/errors.js';
-import { systemClock } from '../shared/clock.js';
+import { systemClock, waitAtMost } from '../shared/clock.js';
 import { readContexts, type Tunnel, writeContexts } from './contexts.js';
 import { findSharing } from './ssh-sharing.js';
 

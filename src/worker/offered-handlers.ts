@@ -1,9 +1,8 @@
-import { waitAtMost } from '../client/retry.js';
 import { FEATURES } from '../model/features.js';
 import type { Capabilities } from '../model/model.js';
 import { PREFETCH_FEATURE } from '../model/prefetch.js';
 import { QuorateError } from '../protocol/errors.js';
-import type { Clock } from '../shared/clock.js';
+import { type Clock, waitAtMost } from '../shared/clock.js';
 import type { Logger } from '../shared/logger.js';
 import { listAllowed } from './create-executors.js';
 import { createHandlers } from './create-handlers.js';

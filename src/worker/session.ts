@@ -28,14 +28,13 @@
  * Reasons: docs/decisions/failover.md#sessions-outlive-their-leader.
  */
 
-import { pause, waitAtMost } from '../client/retry.js';
 import type { ApplicationHosts } from '../model/addresses.js';
 import type { Resources } from '../model/model.js';
 import { isPermanent, QuorateError } from '../protocol/errors.js';
 import type { BodyOf, RequestInput } from '../protocol/http.js';
 import type { AssignmentUpdate, RegisterResponse } from '../protocol/schemas/workers.js';
 import type { ClusterRef } from '../protocol/timeline.js';
-import type { Clock } from '../shared/clock.js';
+import { type Clock, pause, waitAtMost } from '../shared/clock.js';
 import type { Logger } from '../shared/logger.js';
 import { jitter, type Random } from '../shared/random.js';
 import { CALL_TIMEOUT_MS, type ConnectionPort } from './connection/port.js';

@@ -1,8 +1,7 @@
-import { pause } from '../client/retry.js';
 import { isLow, type NodeUsage, USAGE_INTERVAL_MS } from '../model/node-usage.js';
 import { type AttemptUsage, MAX_REPORTED_ATTEMPTS } from '../model/task-usage.js';
 import type { RegisterResponse } from '../protocol/schemas/workers.js';
-import type { Clock } from '../shared/clock.js';
+import { type Clock, pause } from '../shared/clock.js';
 import { CALL_TIMEOUT_MS, type ConnectionPort } from './connection/port.js';
 import type { ImageAdvisor } from './executors/docker/image-advisor.js';
 import type { TaskMeter } from './task/task-meter.js';

@@ -1,9 +1,8 @@
 import { resolve } from 'node:path';
 import { checkAddresses } from '../client/managers.js';
-import { waitAtMost } from '../client/retry.js';
 import type { Resources } from '../model/model.js';
 import { QuorateError } from '../protocol/errors.js';
-import { type Clock, systemClock } from '../shared/clock.js';
+import { type Clock, systemClock, waitAtMost } from '../shared/clock.js';
 import type { Endpoint } from '../shared/endpoint.js';
 import { type Logger, toLogger, withCurrentFields } from '../shared/logger.js';
 import { type Random, systemRandom } from '../shared/random.js';

@@ -2,12 +2,11 @@ import { constants } from 'node:os';
 import type { Command } from 'commander';
 import type { Client } from '../../client/client.js';
 import { type GiveUpOptions, getGiveUpOptions, getSuccessor } from '../../client/join.js';
-import { pause } from '../../client/retry.js';
 import { attemptLimit } from '../../model/attempts.js';
 import { QuorateError } from '../../protocol/errors.js';
 import type { TaskView } from '../../protocol/schemas/tasks.js';
 import type { WorkflowRequest } from '../../protocol/schemas/workflows.js';
-import { systemClock, type Timer } from '../../shared/clock.js';
+import { systemClock, type Timer, pause } from '../../shared/clock.js';
 import { EXIT, ExitError, formatError } from '../../terminal/exit.js';
 import {
   colorize,

@@ -1,8 +1,7 @@
 import type { Client } from '../../client/client.js';
 import { createAddressPolicy } from '../../client/learned-address.js';
-import { waitAtMost } from '../../client/retry.js';
 import { pinsCa } from '../../protocol/token.js';
-import { systemClock } from '../../shared/clock.js';
+import { systemClock, waitAtMost } from '../../shared/clock.js';
 
 const ANSWER_MS = 500;
 

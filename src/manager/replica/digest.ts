@@ -1,11 +1,10 @@
 import { createHash, hash } from 'node:crypto';
 import type { LocalSnapshot } from '../../../storage/storage.js';
-import { pause } from '../../client/retry.js';
 import { decodeMeta, META_KEY } from '../../cluster/codec/records.js';
 import { readLogical } from '../../cluster/state/entities.js';
 import { COMPARED_RANGES, kindOfKey } from '../../cluster/state/logical.js';
 import { FIRST_VERSION } from '../../model/versions.js';
-import type { Clock } from '../../shared/clock.js';
+import { type Clock, pause } from '../../shared/clock.js';
 import type { StateDigest } from '../peers/transport.js';
 
 /** After this much work, hashing pauses. */

@@ -1,6 +1,5 @@
 import { createGzip } from 'node:zlib';
 import { encrypt } from '../../backups/age.js';
-import { pause } from '../../client/retry.js';
 import { must } from '../../model/invariant.js';
 import { isSameVolume, type VolumeRef } from '../../model/volume.js';
 import type { DumpCommands } from '../../model/backups/volumes.js';
@@ -12,6 +11,7 @@ import { announce, takeStep, type VolumeTaskContext } from './context.js';
 import { DumpInterruptedError, IdleDumpError } from './dump-errors.js';
 import { withIdleTimeout } from './idle-timeout.js';
 import { CHUNK_BYTES, through, upload } from './transfer.js';
+import { pause } from '../../shared/clock.js';
 
 /** PERF: the default level 6 makes a dump only slightly smaller, and takes twice the CPU from a database. */
 const GZIP_LEVEL = 3;

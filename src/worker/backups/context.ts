@@ -1,4 +1,3 @@
-import { pause } from '../../client/retry.js';
 import { API_ERRORS, QuorateError } from '../../protocol/errors.js';
 import type { VolumeStep } from '../../protocol/backups/volume-schemas.js';
 import type { Assignment } from '../../protocol/schemas/workers.js';
@@ -11,6 +10,7 @@ import type { StagedVolumes } from '../volumes/staged-volumes.js';
 import type { InstanceHost } from '../services/instance.js';
 import type { Volumes } from '../volumes/volumes.js';
 import type { ResultSource } from '../task/results.js';
+import { pause } from '../../shared/clock.js';
 
 const RETRY_MS = 250;
 /** A store may take this long to join the parts of a large object. */

@@ -4,7 +4,6 @@
  * service on the new data, dumps that data, and compares the dump's size with the backup's size.
  */
 
-import { pause } from '../../client/retry.js';
 import { must } from '../../model/invariant.js';
 import type { DumpCheck, Loader } from '../../protocol/backups/volume-steps.js';
 import type { InstanceAttempt } from '../services/instance.js';
@@ -12,6 +11,7 @@ import { readDump } from './commands.js';
 import { AdvisedError, announce, type RestoreContext } from './context.js';
 import { withIdleTimeout } from './idle-timeout.js';
 import { type TemporaryInstanceOptions, withTemporaryInstance } from './temporary-instance.js';
+import { pause } from '../../shared/clock.js';
 
 /** A dump of the restored data must have this share of the backup's uncompressed size. */
 const MIN_SHARE = 0.5;

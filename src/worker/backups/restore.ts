@@ -8,7 +8,6 @@ import { createGunzip } from 'node:zlib';
 import { AgeError, decryptWithFileKey } from '../../backups/age.js';
 import { checkDigest } from '../../backups/download.js';
 import { backupDamaged } from '../../backups/errors.js';
-import { pause } from '../../client/retry.js';
 import { must } from '../../model/invariant.js';
 import type { VolumeRef } from '../../model/volume.js';
 import type { Loader, RestoredVolume } from '../../protocol/backups/volume-steps.js';
@@ -18,6 +17,7 @@ import { announce, type RestoreContext, takeStep, type VolumeTaskContext } from 
 import { refuseOldPaths, refuseRecreatedPaths } from './isolation.js';
 import { loadAndCheck, type StoredDump } from './load.js';
 import { CHUNK_BYTES, download, through } from './transfer.js';
+import { pause } from '../../shared/clock.js';
 
 const POLL_MS = 200;
 /** After this, a restored directory that has not taken its volume's name counts as a failure. */

@@ -5,7 +5,6 @@
  * its own loopback interface.
  */
 
-import { pause } from '../../client/retry.js';
 import { toLocalName } from '../../model/application.js';
 import { must } from '../../model/invariant.js';
 import { SERVICE_ROWS } from '../../model/options/service.js';
@@ -26,6 +25,7 @@ import { InstanceAttempt } from '../services/instance.js';
 import { announce, type RestoreContext, type VolumeTaskContext } from './context.js';
 import { isolateProgram, isolateRun } from './isolation.js';
 import { type OpenSandbox, parseListeningPorts } from './sandbox.js';
+import { pause } from '../../shared/clock.js';
 
 const POLL_MS = 100;
 const CONNECT_MS = 1000;

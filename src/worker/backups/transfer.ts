@@ -7,8 +7,8 @@ import { text } from 'node:stream/consumers';
 import { pipeline } from 'node:stream/promises';
 import type { Part } from '../../backups/object-store.js';
 import { PART_BYTES, splitIntoParts } from '../../backups/upload.js';
-import { pause } from '../../client/retry.js';
 import { takeStep, type VolumeTaskContext } from './context.js';
+import { pause } from '../../shared/clock.js';
 
 const IDLE_TIMEOUT_MS = 60_000;
 const MAX_PARTS = 10_000;

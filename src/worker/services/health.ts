@@ -1,7 +1,6 @@
-import { pause } from '../../client/retry.js';
 import { SERVICE_ROWS } from '../../model/options/service.js';
 import { findDefaultPort, type HealthCheck, type InstanceOptions } from '../../model/service.js';
-import type { Clock, Timer } from '../../shared/clock.js';
+import { type Clock, type Timer, pause } from '../../shared/clock.js';
 import type { Endpoint } from '../../shared/endpoint.js';
 import {
   CheckNotRunError,

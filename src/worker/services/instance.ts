@@ -1,5 +1,4 @@
 import { setMaxListeners } from 'node:events';
-import { pause, waitAtMost } from '../../client/retry.js';
 import { isWildcardAddress } from '../../model/addresses.js';
 import { toLocalName } from '../../model/application.js';
 import {
@@ -11,7 +10,7 @@ import {
 import { getMaxStopWait, type StopOrderEntry } from '../../model/stop-order.js';
 import type { VolumeRef } from '../../model/volume.js';
 import type { Assignment } from '../../protocol/schemas/workers.js';
-import type { Clock, Timer } from '../../shared/clock.js';
+import { type Clock, type Timer, pause, waitAtMost } from '../../shared/clock.js';
 import type { Endpoint } from '../../shared/endpoint.js';
 import {
   type CommandRunner,

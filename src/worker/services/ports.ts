@@ -2,10 +2,9 @@ import { createSocket } from 'node:dgram';
 import { lookup } from 'node:dns/promises';
 import { once } from 'node:events';
 import { createServer, isIPv6 } from 'node:net';
-import { pause } from '../../client/retry.js';
 import { isWildcardAddress } from '../../model/addresses.js';
 import { type Port, toPortKind } from '../../model/service.js';
-import type { Clock } from '../../shared/clock.js';
+import { type Clock, pause } from '../../shared/clock.js';
 import type { Random } from '../../shared/random.js';
 
 /** Nomad's range. It lies below the ports that Linux gives to outgoing connections. */

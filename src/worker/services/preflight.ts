@@ -1,5 +1,4 @@
 /* Tries everything that the start of an instance needs, short of running it. */
-import { pause } from '../../client/retry.js';
 import type { PreflightOptions } from '../../model/service.js';
 import type { Assignment } from '../../protocol/schemas/workers.js';
 import {
@@ -14,6 +13,7 @@ import {
 import type { AttemptResources } from '../resources/attempt-resources.js';
 import type { InstanceHost } from './instance.js';
 import { waitUntilFree } from './ports.js';
+import { pause } from '../../shared/clock.js';
 
 const WRITER_POLL_MS = 250;
 

@@ -1,5 +1,4 @@
-import { waitAtMost } from '../../client/retry.js';
-import type { Clock } from '../../shared/clock.js';
+import { type Clock, waitAtMost } from '../../shared/clock.js';
 
 const POLL_MS = 500;
 

@@ -1,4 +1,3 @@
-import { waitAtMost } from '../../client/retry.js';
 import { TransientMap } from '../../cluster/state/transient-map.js';
 import { OutcomeCounts } from '../../metrics/counts.js';
 import type { Histogram } from '../../metrics/histogram.js';
@@ -7,7 +6,7 @@ import { type ErrorReport, formatErrorChain } from '../../model/error-text.js';
 import { NO_DEVICES } from '../../model/model.js';
 import { HANDED_BACK } from '../../model/prefetch.js';
 import type { Assignment, StopRequest } from '../../protocol/schemas/workers.js';
-import type { Clock } from '../../shared/clock.js';
+import { type Clock, waitAtMost } from '../../shared/clock.js';
 import type { Logger } from '../../shared/logger.js';
 import {
   type AdoptedAttempt,

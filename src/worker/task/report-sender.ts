@@ -1,7 +1,6 @@
-import { pause } from '../../client/retry.js';
 import type { RegisterResponse, ReportsResponse } from '../../protocol/schemas/workers.js';
 import type { RequestResult } from '../../protocol/transport.js';
-import type { Clock, Timer } from '../../shared/clock.js';
+import { type Clock, type Timer, pause } from '../../shared/clock.js';
 import type { Logger } from '../../shared/logger.js';
 import { jitter, type Random } from '../../shared/random.js';
 import { CALL_TIMEOUT_MS, type ConnectionPort } from '../connection/port.js';

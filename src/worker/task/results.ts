@@ -1,9 +1,8 @@
-import { pause } from '../../client/retry.js';
 import type { HistoryPage } from '../../model/history.js';
 import { API_ERRORS, QuorateError } from '../../protocol/errors.js';
 import type { Assignment } from '../../protocol/schemas/workers.js';
 import type { ResultsPage } from '../../protocol/schemas/workflows.js';
-import type { Clock } from '../../shared/clock.js';
+import { type Clock, pause } from '../../shared/clock.js';
 import { CALL_TIMEOUT_MS, type ConnectionPort } from '../connection/port.js';
 
 const RETRY_MS = 250;

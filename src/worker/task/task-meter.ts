@@ -3,11 +3,10 @@
  * when the report to the leader or a scrape of the metrics asks for figures. Starting and ending a
  * task cost nothing, and a task that is younger than a second is never measured.
  */
-import { waitAtMost } from '../../client/retry.js';
 import type { AttemptUsage } from '../../model/task-usage.js';
 import type { MonotonicTime } from '../../model/time.js';
 import type { Assignment } from '../../protocol/schemas/workers.js';
-import type { Clock } from '../../shared/clock.js';
+import { type Clock, waitAtMost } from '../../shared/clock.js';
 import type { ResourceSample } from '../resources/cgroups.js';
 import type { Attempt } from './attempt.js';
 

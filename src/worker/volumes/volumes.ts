@@ -2,7 +2,6 @@ import { existsSync, realpathSync } from 'node:fs';
 import { join, resolve } from 'node:path';
 import { type FolderLock, lockFolder } from '../../../system/folder-lock.js';
 import { createOwnDirectory } from '../../../system/root-directory.js';
-import { pause } from '../../client/retry.js';
 import { toLocalName } from '../../model/application.js';
 import type { SetAsideCopy } from '../../model/model.js';
 import {
@@ -12,7 +11,7 @@ import {
   type VolumeRef,
 } from '../../model/volume.js';
 import type { Assignment } from '../../protocol/schemas/workers.js';
-import type { Clock, Timer } from '../../shared/clock.js';
+import { type Clock, type Timer, pause } from '../../shared/clock.js';
 import type { Logger } from '../../shared/logger.js';
 import type { ExecUser } from '../executors/exec/exec-user.js';
 import {

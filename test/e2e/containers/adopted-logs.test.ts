@@ -1,9 +1,8 @@
 /** The logs and figures of containers, read from a real Docker without a cluster around it. */
 import { existsSync, mkdtempSync, readdirSync, renameSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { waitAtMost } from '../../../src/client/retry.js';
 import { RUN_OPTIONS } from '../../../src/model/model.js';
-import { systemClock } from '../../../src/shared/clock.js';
+import { systemClock, waitAtMost } from '../../../src/shared/clock.js';
 import { silentLogger } from '../../../src/shared/logger.js';
 import { DockerClient, type LogRange } from '../../../src/worker/executors/docker/client.js';
 import { ContainerMeter } from '../../../src/worker/executors/docker/container-meter.js';

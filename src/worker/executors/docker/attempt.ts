@@ -1,10 +1,9 @@
-import { pause, waitAtMost } from '../../../client/retry.js';
 import { CONTAINER_OPTIONS, type ContainerRun, type Mount } from '../../../model/model.js';
 import { listTmpfsTargets } from '../../../model/options/engine.js';
 import { hasPermissions } from '../../../model/service.js';
 import type { ExecSpec } from '../../../protocol/schemas/exec.js';
 import type { Assignment } from '../../../protocol/schemas/workers.js';
-import type { Timer } from '../../../shared/clock.js';
+import { type Timer, pause, waitAtMost } from '../../../shared/clock.js';
 import { jitter, systemRandom } from '../../../shared/random.js';
 import type { ResourceSample } from '../../resources/cgroups.js';
 import { getWritableMounts, type WriteAccess } from '../../resources/directories.js';

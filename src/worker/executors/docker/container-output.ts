@@ -1,7 +1,6 @@
 import { access, constants, stat } from 'node:fs/promises';
-import { pause } from '../../../client/retry.js';
 import type { WallTime } from '../../../model/time.js';
-import type { Clock } from '../../../shared/clock.js';
+import { type Clock, pause } from '../../../shared/clock.js';
 import type { AttemptOutput, StoredEnd } from '../output.js';
 import type { DockerClient, LogRange } from './client.js';
 import { LogContinuation } from './log-continuation.js';

@@ -1,4 +1,3 @@
-import { waitAtMost } from '../../../client/retry.js';
 import { joinsNetwork } from '../../../model/addresses.js';
 import { toLocalName } from '../../../model/application.js';
 import type { ContainerRun } from '../../../model/model.js';
@@ -10,7 +9,7 @@ import { isAdoptable } from '../../../model/service.js';
 import type { MonotonicTime } from '../../../model/time.js';
 import type { Assignment, RegisterBody } from '../../../protocol/schemas/workers.js';
 import type { ClusterRef } from '../../../protocol/timeline.js';
-import { type Clock, sleep, type Timer } from '../../../shared/clock.js';
+import { type Clock, sleep, type Timer, waitAtMost } from '../../../shared/clock.js';
 import type { Logger } from '../../../shared/logger.js';
 import {
   type AttemptResources,

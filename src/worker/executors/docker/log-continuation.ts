@@ -12,9 +12,8 @@
  * Nothing is written before both places are certain (log-overlap.ts), so the caller can still fall
  * back on the whole log.
  */
-import { pause } from '../../../client/retry.js';
 import type { WallTime } from '../../../model/time.js';
-import type { Clock } from '../../../shared/clock.js';
+import { type Clock, pause } from '../../../shared/clock.js';
 import type { OutputStream } from '../exec/launcher.js';
 import type { AttemptOutput, StoredEnd } from '../output.js';
 import { DockerApiError, type DockerClient, type LogRange } from './client.js';

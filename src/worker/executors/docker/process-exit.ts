@@ -1,6 +1,5 @@
 import { readFileSync } from 'node:fs';
-import { pause } from '../../../client/retry.js';
-import type { Clock } from '../../../shared/clock.js';
+import { type Clock, pause } from '../../../shared/clock.js';
 import { type FirstProcess, listFirstProcesses } from './networks/namespaces.js';
 
 const POLL_MS = 250;

@@ -4,8 +4,7 @@
  * came, the task would stay `running` for ever, so the worker also looks for itself now and then.
  */
 import { readFileSync } from 'node:fs';
-import { pause } from '../../../client/retry.js';
-import type { Clock } from '../../../shared/clock.js';
+import { type Clock, pause } from '../../../shared/clock.js';
 
 /**
  * The first check comes early, because the worker can notice that a process has ended only if it

@@ -1,6 +1,5 @@
 import { isLinux } from '../../../../../system/platform.js';
-import { waitAtMost } from '../../../../client/retry.js';
-import { systemClock, type Timer } from '../../../../shared/clock.js';
+import { systemClock, type Timer, waitAtMost } from '../../../../shared/clock.js';
 import type { Isolation, ProcessLauncher } from '../../exec/launcher.js';
 import { ProcessGroup } from '../../exec/process-group.js';
 import { ProcessReaper } from '../../exec/reaper.js';

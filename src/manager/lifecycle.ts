@@ -30,7 +30,9 @@ export class RetiredError extends Error {
 
 type Closer = () => Promise<void> | void;
 
-/** Closes the parts of a manager when it is stopped or fails, in the reverse order of their start. */
+/**
+ * Closes the parts of a manager when it is stopped or fails, in the reverse order of their start.
+ */
 export class Lifecycle {
   /** Resolves with the error of `fail`, when everything is closed. */
   readonly failed: Promise<Error>;

@@ -111,7 +111,9 @@ function createHttpLoader(
   };
 }
 
-/** Writes the key with which commands on this machine reach the API, and again when the CA changes. */
+/**
+ * Writes the key with which commands on this machine reach the API, and again when the CA changes.
+ */
 function publishConsoleKey(
   { config, keyring }: ManagerContext,
   { consoleKey }: Api,

@@ -1,3 +1,8 @@
+/**
+ * An alert is a problem that needs a person. Alerts are computed afresh for each request, by the
+ * other files of this folder. A *scope* is the list of queues that a token may see, and is
+ * undefined for a token that sees the whole cluster.
+ */
 import type { ClusterState } from '../../cluster/state/state.js';
 import { type Alert, compareAlerts, type DetailedAlert, withoutFacts } from '../../model/alert.js';
 import { inScope, type Scope } from '../../model/scope.js';
@@ -59,14 +64,20 @@ export function computeAlerts(sources: AlertSources, options: AlertOptions = {})
   return collectAlerts(sources, options).map(withoutFacts);
 }
 
-/** Lists the problems of the whole cluster for notifications and metrics, which tell all subjects apart. */
+/**
+ * Lists the problems of the whole cluster for notifications and metrics, which tell all subjects
+ * apart.
+ */
 export function computeDetailedAlerts(sources: AlertSources): DetailedAlert[] {
   return collectAlerts(sources, { maxNamed: MAX_TRACKED }).map((alert) =>
     withLostVolumeNode(sources.replica.state, alert),
   );
 }
 
-/** The backup of a volume becomes overdue hours after the volume's node has died, but that is no new outage. */
+/**
+ * The backup of a volume becomes overdue hours after the volume's node has died, but that is no new
+ * outage.
+ */
 function withLostVolumeNode({ volumes, nodes }: ClusterState, alert: DetailedAlert): DetailedAlert {
   if (alert.code !== 'volumeBackupOverdue') return alert;
 

@@ -4,8 +4,8 @@ import type { Replica } from '../replica/replica.js';
 import { MAX_PROXY_SILENCE_MS } from '../shared/proxy-polls.js';
 
 /**
- * For how long no proxy has fetched its routes from any manager. Returns null on a follower, and in a
- * cluster that has never had a proxy. The time before this leadership does not count, because no
+ * For how long no proxy has fetched its routes from any manager. Returns null on a follower, and in
+ * a cluster that has never had a proxy. The time before this leadership does not count, because no
  * poll can succeed without a leader.
  */
 export function getProxySilentMs({ state, leadership }: Replica): number | null {

@@ -1,4 +1,7 @@
-/* Tells whether a service lacks its instances for a harmless reason, or because something is broken. */
+/*
+ * Tells whether a service lacks its instances for a harmless reason, or because something is
+ * broken.
+ */
 import { type ObservedInstance, observeAll } from '../../cluster/queries/services.js';
 import { isOffApplicationNode, isSuitable } from '../../cluster/state/fit.js';
 import type { ClusterState, NodeEntry } from '../../cluster/state/state.js';
@@ -43,13 +46,18 @@ export function listSuitableNodes({ nodes }: ClusterState, service: Service): No
   );
 }
 
-/** For a global service without any node: whether the last node died, instead of leaving on purpose. */
+/**
+ * For a global service without any node: whether the last node died, instead of leaving on purpose.
+ */
 function hasLostLastNode(state: ClusterState, service: Service): boolean {
   const [last] = listSuitableNodes(state, service).sort((a, b) => b.updatedAt - a.updatedAt);
   return last?.state === 'lost' && !isStoppedOnPurpose(last);
 }
 
-/** For a service that is being updated: whether the new version has used up its declared time to start. */
+/**
+ * For a service that is being updated: whether the new version has used up its declared time to
+ * start.
+ */
 function isStartOverdue(state: ClusterState, service: Service, nowMs: ClusterTime): boolean {
   const { rollout, update, version } = service;
   if (nowMs - rollout.startedAt < update.healthyDeadline) return false;
@@ -76,8 +84,9 @@ function isStartOverdue(state: ClusterState, service: Service, nowMs: ClusterTim
 }
 
 /**
- * Whether all missing instances have recycled themselves, and their replacements are starting in time.
- * Such an exit is the only end of an instance that leads to a restart without leaving a failure.
+ * Whether all missing instances have recycled themselves, and their replacements are starting in
+ * time. Such an exit is the only end of an instance that leads to a restart without leaving a
+ * failure.
  */
 function isOnlyRecycling(
   state: ClusterState,
@@ -88,7 +97,8 @@ function isOnlyRecycling(
   const { healthyDeadline, minHealthyTime } = service.update;
   const isRecent = (at: ClusterTime): boolean => nowMs - at < healthyDeadline + minHealthyTime;
 
-  // The replacement of a crashed instance is created after a backoff, so it is younger than the failure.
+  // The replacement of a crashed instance is created after a backoff, so it is younger than the
+  // failure.
   const hasFailedLately = service.failures.some(({ at }) => isRecent(at + MAX_BACKOFF_MS));
   if (hasFailedLately) return false;
 

@@ -1,16 +1,16 @@
 /*
  * Where the epochs and sessions of a new timeline begin. Suppose that a backup is restored at noon,
  * and the same file is restored again in the evening. The epochs of the evening must be higher than
- * those of the afternoon, but the file knows nothing about the afternoon. Only the clock can tell the
- * two restores apart, so a timeline begins at
+ * those of the afternoon, but the file knows nothing about the afternoon. Only the clock can tell
+ * the two restores apart, so a timeline begins at
  *
  *     (microseconds since 2026) + TIMELINE_GAP
  *
  * A cluster makes far fewer than a million assignments per second, so the counters of every earlier
  * timeline have fallen behind that number.
  *
- * The command `beginTimeline` adds TIMELINE_GAP, as it has in every release. We only change the stored
- * record to which the command is applied, so an older release reaches the same state.
+ * The command `beginTimeline` adds TIMELINE_GAP, as it has in every release. We only change the
+ * stored record to which the command is applied, so an older release reaches the same state.
  *
  * Reasons: docs/decisions/membership.md#epochs-in-a-new-timeline.
  */
@@ -39,7 +39,7 @@ export function chooseStart(saved: number, wallMs: WallTime): number {
   const isPlausibleDate = nowMs >= FIRST_DATE_MS && nowMs < LAST_DATE_MS;
   if (isPlausibleDate && startByClock > saved) return startByClock;
 
-  // This clock is wrong, or the clock of an earlier restore was. The gap skips what the saved timeline
-  // has used since, and the last term keeps two restores of the same backup apart.
+  // This clock is wrong, or the clock of an earlier restore was. The gap skips what the saved
+  // timeline has used since, and the last term keeps two restores of the same backup apart.
   return saved + TIMELINE_GAP + ((nowMs * 1000) % TIMELINE_GAP);
 }

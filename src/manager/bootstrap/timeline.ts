@@ -1,3 +1,7 @@
+/**
+ * A *timeline* is a period of the cluster's life. A recovery or restore begins a new timeline, so
+ * that managers which return from the old timeline cannot mix their logs with the new log.
+ */
 import { encodeConfiguration } from '../../../raft/codec.js';
 import type { Configuration, Entry } from '../../../raft/entry.js';
 import {

@@ -1,3 +1,4 @@
+/** A login is the credential that a browser holds in place of the token with which it signed in. */
 import { SECRET_LENGTH } from '../../protocol/token.js';
 import { type Random, randomString } from '../../shared/random.js';
 import { hashSecret } from './token.js';

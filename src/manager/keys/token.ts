@@ -1,3 +1,4 @@
+/** Creates and checks API tokens. The cluster stores only the hash of their secrets. */
 import { createHash, timingSafeEqual } from 'node:crypto';
 import { clusterDigest } from '../../client/fetch-ca.js';
 import type { Token } from '../../model/access.js';

@@ -7,8 +7,9 @@ const NONE: ReadonlySet<Session> = new Set();
 const MIN_OUTAGE_MS = 4000;
 
 /**
- * Keeps the latest handoff state, in case this manager becomes the next leader. The state comes
- * from the most recent leader, which may have been this manager itself.
+ * A leader regularly sends all managers its *handoff state*, which is what a successor needs to
+ * know but is not in the log: the time, and which nodes have fallen silent. This class keeps the
+ * latest such state, in case this manager becomes the next leader.
  */
 export class HandoffCache {
   #last: HandoffState | null = null;

@@ -45,7 +45,9 @@ export function addPeerMetrics(
   );
 }
 
-/** Adds the connections and responses of the API. `http` returns null until the server is loaded. */
+/**
+ * Adds the connections and responses of the API. `http` returns null until the server is loaded.
+ */
 export function addHttpMetrics(
   { counter, gauge }: MetricsPage,
   http: () => HttpStats | null,

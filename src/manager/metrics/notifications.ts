@@ -2,7 +2,9 @@ import type { MetricsPage, Sample } from '../../metrics/page.js';
 import type { Notifier } from '../notify/notifier.js';
 import type { Replica } from '../replica/replica.js';
 
-/** Adds the deliveries to the notification channels. A cluster has at most MAX_CHANNELS channels. */
+/**
+ * Adds the deliveries to the notification channels. A cluster has at most MAX_CHANNELS channels.
+ */
 export function addNotificationMetrics(
   { counter, gauge }: MetricsPage,
   replica: Replica,

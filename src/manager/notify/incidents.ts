@@ -1,15 +1,18 @@
 /*
  * Divides the problems of a channel in Alertmanager's format into incidents.
  *
- * A paging service keeps one incident for each group of alerts, and wakes nobody for an incident that
- * has been acknowledged. Suppose that a machine dies with five services. That must be one incident.
- * But if a queue stalls an hour after somebody has acknowledged that incident, the stall must open
- * a second incident. A problem never moves to another incident, and all warnings share one incident.
+ * A paging service keeps one incident for each group of alerts, and wakes nobody for an incident
+ * that has been acknowledged. Suppose that a machine dies with five services. That must be one
+ * incident. But if a queue stalls an hour after somebody has acknowledged that incident, the stall
+ * must open a second incident. A problem never moves to another incident, and all warnings share
+ * one incident.
  */
 import { FIRST_INCIDENT, type Problem } from '../../model/channel.js';
 import { getAnnounced, type Report, toProblemKey } from './problems.js';
 
-/** The slowest direct effect of a machine's death is `proxySilent`, which appears after a minute. */
+/**
+ * The slowest direct effect of a machine's death is `proxySilent`, which appears after a minute.
+ */
 const SAME_OUTAGE_MS = 90_000;
 
 /** Gives an incident to each outage that is about to be announced. */
@@ -58,8 +61,8 @@ function chooseIncident(
 }
 
 /**
- * Keeps the reports of the incident with the most important change. The other incidents wait for the
- * next message, and the warnings go last. `reports` must be sorted as `listReports` sorts them.
+ * Keeps the reports of the incident with the most important change. The other incidents wait for
+ * the next message, and the warnings go last. `reports` must be sorted as `listReports` sorts them.
  */
 export function selectOneIncident(reports: readonly Report[]): Report[] {
   const isOutage = (report: Report): boolean => getAnnounced(report).level === 'bad';

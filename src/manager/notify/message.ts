@@ -56,7 +56,9 @@ export function toItem(report: Report, toDate: (at: ClusterTime) => WallTime): M
   };
 }
 
-/** People paste the command into a shell, so a subject with special characters is not put into it. */
+/**
+ * People paste the command into a shell, so a subject with special characters is not put into it.
+ */
 export function getNextCommand({ code, subject }: Pick<Alert, 'code' | 'subject'>): string {
   const { next } = ALERT_KINDS[code];
   if (!next.includes('SUBJECT')) return `quorate ${next}`;

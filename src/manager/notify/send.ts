@@ -20,8 +20,8 @@ export type Send = (
 ) => Promise<Response>;
 
 /**
- * If a host has several addresses, Node.js abandons each address but the last after 250 ms. A distant
- * receiver whose last address is an unreachable IPv6 address would then never get a message
+ * If a host has several addresses, Node.js abandons each address but the last after 250 ms. A
+ * distant receiver whose last address is an unreachable IPv6 address would then never get a message
  * (https://github.com/nodejs/node/issues/54359).
  */
 const CONNECT_ATTEMPT_MS = 2000;

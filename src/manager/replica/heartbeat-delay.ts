@@ -7,7 +7,9 @@ import type { Timing } from '../shared/config.js';
  * process, such as a full garbage collection, may be much longer.
  */
 const SAFETY_FACTOR = 8;
+/** The grace period lasts for at most this many election timeouts. */
 const MAX_GRACE_TIMEOUTS = 3;
+/** Without further delays, the grace period halves in this time. */
 const HALF_LIFE_MS = 30_000;
 /** An append of this many bytes can fill the queue of a slow link at once. */
 const LONG_APPEND_BYTES = 64 << 10;
@@ -24,6 +26,7 @@ export class HeartbeatDelay {
   readonly #timing: Timing;
   readonly #receivedAt = new Map<ServerId, number>();
   #term = 0;
+  /** The grace period as it was at `#peakAt`. It has been decaying since. */
   #peakTicks = 0;
   #peakAt = 0;
   #transferAt = Number.NEGATIVE_INFINITY;

@@ -18,8 +18,8 @@ export interface ManagerSettings {
   readonly name: string;
   readonly directory: string;
   /**
-   * Advertised addresses: host:port of the peer port, and the base URL of the API. If that is a Unix
-   * socket, it replaces `listen.api`.
+   * Advertised addresses: host:port of the peer port, and the base URL of the API. If that is a
+   * Unix socket, it replaces `listen.api`.
    */
   readonly at: { readonly peer: string; readonly api: string };
   readonly listen: { readonly peer: Endpoint; readonly api: Endpoint };

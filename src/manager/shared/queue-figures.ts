@@ -88,7 +88,9 @@ export class Bucket {
     return merged;
   }
 
-  /** Returns a copy with the `size` queues that have the largest backlog, then the most failures. */
+  /**
+   * Returns a copy with the `size` queues that have the largest backlog, then the most failures.
+   */
   trim(size: number): Bucket {
     const trimmed = new Bucket();
     if (this.#others !== null) addFigures(trimmed.#getOthers(), this.#others);

@@ -13,10 +13,10 @@ export type MeasuredValue =
 const HEADER_BYTES = 160;
 
 /**
- * Converts a result, signal or checkpoint to the form in which it is stored, and measures that form.
- * Only the returned `payload` may enter a command: it is a short text without control characters,
- * or its data is plain base64, so JSON escapes cannot multiply its size. `maxBytes` limits the
- * value both with and without compression.
+ * Converts a result, signal or checkpoint to the form in which it is stored, and measures that
+ * form. Only the returned `payload` may enter a command: it is a short text without control
+ * characters, or its data is plain base64, so JSON escapes cannot multiply its size. `maxBytes`
+ * limits the value both with and without compression.
  */
 export function measureValue(
   given: { readonly payload?: SerializedValue | undefined; readonly value?: unknown },

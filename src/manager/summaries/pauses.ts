@@ -4,6 +4,7 @@ import { toWallTime } from '../../model/dates.js';
 import { inScope, type Scope } from '../../model/scope.js';
 import type { PausesResponse } from '../../protocol/schemas/cluster.js';
 
+/** The paused queues of a scope. A pause of the whole cluster is listed with the queue null. */
 export const listPauses = (
   { paused, clockSegments }: ClusterState,
   scope: Scope,

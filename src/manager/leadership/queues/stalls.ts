@@ -9,8 +9,8 @@
  * - An attempt is *hung* if it has shown no progress for too long. `StallWatch` decides that.
  * - A queue is *stalled* if one of its tasks has blockers, and all of those blockers are hung.
  *
- * If a blocker ends, a new attempt takes its place, and a new attempt is not hung. So a backlog that
- * moves is never stalled.
+ * If a blocker ends, a new attempt takes its place, and a new attempt is not hung. So a backlog
+ * that moves is never stalled.
  */
 import { canEverRun } from '../../../cluster/queries/volumes.js';
 import type {
@@ -36,7 +36,9 @@ import type { ClusterTime } from '../../../model/time.js';
 
 /** The scheduler may not have looked at a task yet that has waited for less than this. */
 const MIN_WAIT_MS = 30_000;
-/** PERF: once a search has visited this many nodes, it leaves out the remaining scheduling classes. */
+/**
+ * PERF: once a search has visited this many nodes, it leaves out the remaining scheduling classes.
+ */
 const MAX_NODE_VISITS = 20_000;
 
 export interface Stall {
@@ -47,7 +49,9 @@ export interface Stall {
   readonly blockingQueues: readonly string[];
 }
 
-/** Lists the stalled queues. PERF: visits running attempts and scheduling classes, but no backlog. */
+/**
+ * Lists the stalled queues. PERF: visits running attempts and scheduling classes, but no backlog.
+ */
 export function findStalls(
   state: ClusterState,
   nowMs: ClusterTime,

@@ -6,7 +6,10 @@ import type { ClusterTime } from '../../../model/time.js';
 
 const MAX_SAMPLES = 100;
 const MAX_PACKS = 20;
-/** The longest runs are ignored, because an attempt that hung for a day may have succeeded in the end. */
+/**
+ * The longest runs are ignored, because an attempt that hung for a day may have succeeded in the
+ * end.
+ */
 const IGNORED_SHARE = 0.05;
 /** PERF: if many queues hang at once, their tasks are read in the course of several searches. */
 const MAX_READS_PER_SEARCH = 10;
@@ -21,8 +24,8 @@ interface Reading {
 }
 
 /**
- * How long the tasks of each queue usually run. The figures are read from the finished tasks on disk,
- * so a restarted manager still knows that the jobs of a queue take two hours.
+ * How long the tasks of each queue usually run. The figures are read from the finished tasks on
+ * disk, so a restarted manager still knows that the jobs of a queue take two hours.
  */
 export class UsualDurations {
   readonly #lookup: RecordLookup;
@@ -44,7 +47,10 @@ export class UsualDurations {
     this.#readsLeft = MAX_READS_PER_SEARCH;
   }
 
-  /** Returns milliseconds, null if no success is known, or `unread` if a later search has to ask again. */
+  /**
+   * Returns milliseconds, null if no success is known, or `unread` if a later search has to ask
+   * again.
+   */
   get(state: ClusterState, queue: string, nowMs: ClusterTime): number | null | 'unread' {
     const succeeded = state.finished.byQueue.get(queue)?.succeeded ?? 0;
     const known = this.#readings.get(queue);
@@ -91,8 +97,8 @@ function readLatestRuns({ finished }: ClusterState, queue: string, lookup: Recor
 }
 
 /**
- * The durations of a task's runs that went well. A handler may work for an hour, wait for an approval,
- * and then finish within a second, so the last run alone would say too little.
+ * The durations of a task's runs that went well. A handler may work for an hour, wait for an
+ * approval, and then finish within a second, so the last run alone would say too little.
  */
 function listGoodRuns(attempts: readonly Attempt[]): number[] {
   return attempts

@@ -1,3 +1,7 @@
+/**
+ * Applies the log of a stopped manager in memory, for a recovery or a salvage. If the replay fails,
+ * it is repeated with parts of the log, to find the command that causes the failure.
+ */
 import { decodeConfiguration } from '../../../raft/codec.js';
 import type { Entry, SnapshotMeta } from '../../../raft/entry.js';
 import { type LogIndex, plus } from '../../../raft/ids.js';
@@ -8,7 +12,7 @@ import type { Command, CommandBatch, Outcome } from '../../model/command.js';
 import type { Epoch } from '../../model/ids.js';
 import { VERSIONS } from '../../model/versions.js';
 import { applyEntry, formatCommand, readBatch } from '../replica/apply-entry.js';
-import { requireSupportedVersion, restoreState } from '../replica/snapshots.js';
+import { requireSupportedVersion, restoreState } from '../replica/load-state.js';
 import { FatalError, toFatalError } from '../shared/fatal-error.js';
 
 /** The manager's own `--event-retention` is not known here, so no event is deleted. */

@@ -1,3 +1,4 @@
+/** Decodes and applies one log entry, with errors that tell an operator which command failed. */
 import type { Entry } from '../../../raft/entry.js';
 import type { LogIndex } from '../../../raft/ids.js';
 import { applyBatch } from '../../cluster/commands/apply.js';
@@ -29,13 +30,17 @@ export function applyEntry(
   try {
     return applyBatch(state, batch, revision(index), lookup, progress);
   } catch (error) {
-    const { position } = progress;
-    const what =
-      position === 0 || position > batch.commands.length
-        ? `log entry ${index} cannot be applied, in the work ${position === 0 ? 'before' : 'after'} its commands`
-        : `${formatCommand(index, batch.commands, position)} cannot be applied`;
-    throw toFatalError('applyFailed', what, error);
+    throw toFatalError('applyFailed', describeFailure(index, batch, progress.position), error);
   }
+}
+
+/** `position` counts the commands from 1. It is 0 if `apply` failed before the first command. */
+function describeFailure(index: LogIndex, { commands }: CommandBatch, position: number): string {
+  const isInCommand = position >= 1 && position <= commands.length;
+  if (isInCommand) return `${formatCommand(index, commands, position)} cannot be applied`;
+
+  const when = position === 0 ? 'before' : 'after';
+  return `log entry ${index} cannot be applied, in the work ${when} its commands`;
 }
 
 /**

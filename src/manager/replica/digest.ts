@@ -13,6 +13,10 @@ const SLICE_MS = 4;
 const MAX_SHARE = 0.25;
 /** A sum has this many words of 32 bits. */
 const WORDS = 4;
+const HEX_DIGITS_PER_WORD = 8;
+
+const toHex = (sum: Uint32Array): string =>
+  Array.from(sum, (word) => word.toString(16).padStart(HEX_DIGITS_PER_WORD, '0')).join('');
 
 /**
  * Builds a digest of the state. For each kind of record, it adds up the SHA-256 hashes of the
@@ -35,13 +39,13 @@ export class DigestBuilder {
   }
 
   finish(revision: number): StateDigest {
-    const kinds = Array.from(this.#sums, ([kind, sum]): [string, string] => [
-      kind,
-      Array.from(sum, (word) => word.toString(16).padStart(8, '0')).join(''),
-    ]).sort(([a], [b]) => (a < b ? -1 : 1));
+    const kinds = Array.from(this.#sums, ([kind, sum]) => [kind, toHex(sum)] as const);
+    kinds.sort(([a], [b]) => (a < b ? -1 : 1));
+
+    const total = hash('sha256', JSON.stringify([this.#clusterVersion, kinds]));
     return {
       revision,
-      hash: hash('sha256', JSON.stringify([this.#clusterVersion, kinds])).slice(0, 8 * WORDS),
+      hash: total.slice(0, HEX_DIGITS_PER_WORD * WORDS),
       kinds: Object.fromEntries(kinds),
     };
   }
@@ -49,8 +53,10 @@ export class DigestBuilder {
   #addHash(kind: string, hex: string): void {
     const sum = this.#sums.get(kind) ?? new Uint32Array(WORDS);
     this.#sums.set(kind, sum);
-    for (let word = 0; word < WORDS; word++)
-      sum[word] = (sum[word] as number) + Number.parseInt(hex.slice(8 * word, 8 * word + 8), 16);
+    for (let word = 0; word < WORDS; word++) {
+      const digits = hex.slice(HEX_DIGITS_PER_WORD * word, HEX_DIGITS_PER_WORD * (word + 1));
+      sum[word] = (sum[word] as number) + Number.parseInt(digits, 16);
+    }
   }
 }
 

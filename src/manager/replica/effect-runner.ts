@@ -76,11 +76,9 @@ export class EffectRunner {
     // PERF: flush messages before the write starts and entries are applied, because a commit waits
     // for the other managers' disks. A leader whose own disk is busy does not flush, so that more
     // messages can be sent together.
-    if (
-      effects.send.length > 0 &&
-      (!raft.isLeader || (effects.writes.length > 0 && !groupCommit.busy))
-    )
-      transport.flush();
+    const isAboutToWrite = effects.writes.length > 0 && !groupCommit.busy;
+    const shouldFlush = !raft.isLeader || isAboutToWrite;
+    if (effects.send.length > 0 && shouldFlush) transport.flush();
     groupCommit.startWrite();
 
     for (const { to, term } of effects.snapshots) snapshots.send(to, term);
@@ -138,7 +136,9 @@ export class EffectRunner {
     }, fail);
   }
 
-  /** Applies committed entries until `deadline`, and at least one. Returns whether it did any work. */
+  /**
+   * Applies committed entries until `deadline`, and at least one. Returns whether it did any work.
+   */
   applyQueued(raft: Raft, deadline: MonotonicTime): boolean {
     const { machine, waiters, reads, role, clock, disk } = this.#options;
     if (machine.replacing !== null) return false;
@@ -152,17 +152,18 @@ export class EffectRunner {
     if (machine.queued.isEmpty()) return false;
     // Only followers pace applying. A leader paces its proposals instead.
     const isPaced = role.leadership === null;
-    const { index } = machine;
+    const indexBefore = machine.index;
 
     do {
       if (machine.state.payloads.unflushedBytes > MAX_UNFLUSHED_BYTES) break;
       if (hasTooManyTexts(machine.state)) break;
       if (isPaced && !this.#pacer.isOpen(clock.nowMs(), safeWriteRate(disk()))) break;
+
       const backlog = backlogBytes(machine.state);
       this.#applyEntry(raft, machine.queued.shift() as Entry);
       if (isPaced) this.#pacer.add(backlog - backlogBytes(machine.state));
     } while (!machine.queued.isEmpty() && !writer.needsCheckpoint && clock.nowMs() < deadline);
-    if (machine.index === index) return false;
+    if (machine.index === indexBefore) return false;
 
     raft.step({ type: 'applied', index: machine.index });
     reads.applied(machine.index);
@@ -191,7 +192,7 @@ export class EffectRunner {
     }
 
     // An entry of the leader's own term proves that all entries before it are applied.
-    if (leadership === null && entry.term === raft.term && raft.isLeader && isRunning())
-      role.begin(entry.term);
+    const isOfOwnTerm = raft.isLeader && entry.term === raft.term;
+    if (leadership === null && isOfOwnTerm && isRunning()) role.begin(entry.term);
   }
 }

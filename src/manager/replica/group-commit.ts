@@ -40,6 +40,7 @@ export class GroupCommit {
   #queue: WriteRequest[] = [];
   #writing: Promise<void> | null = null;
   #closed = false;
+  /** The callers of `forceWrite` that wait for the next batch. */
   readonly #forced: (() => void)[] = [];
 
   constructor(storage: Storage, host: GroupCommitHost) {
@@ -71,12 +72,12 @@ export class GroupCommit {
     for (const request of requests) if (request.snapshot !== null) snapshot = request.snapshot;
     const state = snapshot === null ? this.#host.takeState() : null;
     const compact = snapshot === null ? this.#host.takeCompaction() : null;
-    if (requests.length === 0 && state === null && compact === null && this.#forced.length === 0)
-      return;
+    const isEmpty = requests.length === 0 && state === null && compact === null;
+    if (isEmpty && this.#forced.length === 0) return;
 
     const forced = this.#forced.splice(0);
     this.#queue = [];
-    const seq = requests.length === 0 ? null : (requests[requests.length - 1] as WriteRequest).seq;
+    const seq = requests.at(-1)?.seq ?? null;
     const batch = {
       writes: requests,
       state: state === null ? [] : state.changes,
@@ -95,9 +96,9 @@ export class GroupCommit {
       },
       (error: unknown) => {
         this.#writing = null;
-        const first = !this.#closed;
+        const wasOpen = !this.#closed;
         this.#closed = true;
-        if (first) this.#host.writeFailed(error);
+        if (wasOpen) this.#host.writeFailed(error);
       },
     );
   }

@@ -21,8 +21,13 @@ export class ReplicationLag {
   /** Called at intervals, with null while this manager does not lead. */
   observe(status: Pick<RaftStatus, 'progress' | 'lastIndex'> | null, nowMs: MonotonicTime): void {
     const peers = new Map<ServerId, Peer>();
-    for (const { server, match } of status?.progress ?? []) {
-      const target = status?.lastIndex as number;
+    if (status === null) {
+      this.#peers = peers;
+      return;
+    }
+
+    const target = status.lastIndex;
+    for (const { server, match } of status.progress) {
       const peer = this.#peers.get(server) ?? {
         caughtUpAt: nowMs,
         target,

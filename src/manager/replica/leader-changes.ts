@@ -72,11 +72,9 @@ export class LeaderChanges {
   /** The durations of synced writes. */
   readonly writes: RecentDurations;
   readonly #options: LeaderChangesOptions;
-  /**
-   * The leader after the previous event, which may be NO_SERVER, and the most recent leader that
-   * was known.
-   */
+  /** The leader after the previous event, or NO_SERVER if none was known then. */
   #leader: ServerId = NO_SERVER;
+  /** Like `#leader`, but keeps its value while no leader is known. */
   #lastLeader: ServerId = NO_SERVER;
   #hasCampaigned = false;
   #isHandingOver = false;
@@ -96,32 +94,42 @@ export class LeaderChanges {
 
   /** Called after the core has handled the event. */
   observe(raft: Raft, event: RaftEvent): void {
-    const { self, clock, members } = this.#options;
-    const { leader } = raft;
+    const { clock, members } = this.#options;
+    this.#observeLeader(raft, event);
+    this.#observeHandover(raft, event);
+    if (event.type === 'message' && members.entry(event.message.from) !== null)
+      this.#heardAt.set(event.message.from, clock.nowMs());
+  }
 
-    if (leader !== this.#leader) {
+  #observeLeader(raft: Raft, event: RaftEvent): void {
+    const { self } = this.#options;
+    const { leader } = raft;
+    const hasChanged = leader !== this.#leader;
+    const hasWon = hasChanged && leader === self;
+
+    if (hasChanged) {
       if (this.#leader === self)
         this.#recordStepDown(raft, this.#explainStepDown(raft, event), event);
       else if (this.#leader !== NO_SERVER) this.campaignReason = this.#explainLoss(event);
     }
 
-    if (!this.#hasCampaigned && (raft.isCampaigning || (leader === self && this.#leader !== self)))
-      this.#recordCampaign(raft);
-    if (leader !== this.#leader && leader !== NO_SERVER) {
-      if (leader === self) this.counts.electionsWon[this.campaignReason] += 1;
+    // A single voter wins within one event, and is never seen campaigning.
+    if (!this.#hasCampaigned && (raft.isCampaigning || hasWon)) this.#recordCampaign(raft);
+
+    if (hasChanged && leader !== NO_SERVER) {
+      if (hasWon) this.counts.electionsWon[this.campaignReason] += 1;
       this.#lastLeader = leader;
       this.#hasCampaigned = false;
     }
     this.#leader = leader;
+  }
 
+  #observeHandover(raft: Raft, event: RaftEvent): void {
     const isHandingOver = raft.transferringTo !== NO_SERVER;
     // The core starts a transfer by itself only if its leader is no longer a voter.
     if (isHandingOver && !this.#isHandingOver && event.type !== 'transferLeadership')
       this.#handoverReason = 'removal';
     this.#isHandingOver = isHandingOver;
-
-    if (event.type === 'message' && members.entry(event.message.from) !== null)
-      this.#heardAt.set(event.message.from, clock.nowMs());
   }
 
   /**
@@ -138,9 +146,8 @@ export class LeaderChanges {
     const { message } = event;
     if (message.type === 'removed') return 'removal';
     // A slow successor may campaign after the transfer has expired.
-    return this.#isHandingOver || (message.type === 'voteRequest' && message.transfer)
-      ? this.#handoverReason
-      : 'higherTerm';
+    const isFromSuccessor = message.type === 'voteRequest' && message.transfer;
+    return this.#isHandingOver || isFromSuccessor ? this.#handoverReason : 'higherTerm';
   }
 
   #explainLoss(event: RaftEvent): CampaignReason {

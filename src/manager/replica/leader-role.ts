@@ -71,6 +71,7 @@ const MAX_JITTER_MS = 25;
  * nodes nor against the timeouts of tasks.
  */
 const STALL_MS = 500;
+const VERIFY_COMMAND_BYTES = 32;
 const UNFIT_TO_LEAD = { clockWrong: 'its clock is wrong', diskFull: 'its disk is nearly full' };
 
 /**
@@ -161,11 +162,8 @@ export class LeaderRole {
         if (outcome.code === 'proposed') return { index: outcome.first, term: outcome.term };
         // During a transfer of leadership, commands stay queued. They will be proposed if the
         // transfer fails, and rejected if the transfer succeeds.
-        return outcome.code === 'busy' ||
-          outcome.code === 'transferring' ||
-          transfer.successor !== NO_SERVER
-          ? 'busy'
-          : 'rejected';
+        const isTransferring = outcome.code === 'transferring' || transfer.successor !== NO_SERVER;
+        return outcome.code === 'busy' || isTransferring ? 'busy' : 'rejected';
       },
       (batch, maxBytes) => leadership.completeBatch(batch, maxBytes),
     );
@@ -180,18 +178,16 @@ export class LeaderRole {
     const { machine, proposals } = this.#options;
     const { leadership } = this;
     if (leadership === null) return false;
-    return (
-      !machine.queued.isEmpty() ||
-      leadership.watches.hasUnsent ||
-      (proposals.pendingOfWorkers > 0 && machine.state.counts.pending > MIN_BACKLOG_TASKS)
-    );
+    if (!machine.queued.isEmpty() || leadership.watches.hasUnsent) return true;
+    return proposals.pendingOfWorkers > 0 && machine.state.counts.pending > MIN_BACKLOG_TASKS;
   }
 
   /** Ends a leadership that Raft has lost, and rejects the commands that are not in the log. */
   endIfLost(raft: Raft): void {
     const { members, proposals, transfer, leader } = this.#options;
     const { leadership } = this;
-    if (leadership !== null && !(raft.isLeader && raft.term === leadership.term)) {
+    const stillLeads = raft.isLeader && raft.term === leadership?.term;
+    if (leadership !== null && !stillLeads) {
       this.leadership = null;
       const next = leader() ?? members.entry(transfer.successor);
       leadership.end({ type: 'end', reason: 'leadershipMoved', leader: next?.api ?? null });
@@ -199,8 +195,8 @@ export class LeaderRole {
 
     if (raft.isLeader || proposals.queued === 0) return;
     // During a transfer, callers wait until they can be redirected to the new leader.
-    if (transfer.successor === NO_SERVER || raft.leader !== NO_SERVER)
-      proposals.rejectQueued(noLeaderError(leader()));
+    const awaitsSuccessor = transfer.successor !== NO_SERVER && raft.leader === NO_SERVER;
+    if (!awaitsSuccessor) proposals.rejectQueued(noLeaderError(leader()));
   }
 
   /**
@@ -257,10 +253,11 @@ export class LeaderRole {
       logger.log(level, 'the event loop was blocked, so this manager could not react', {
         elapsedMs: Math.round(elapsedMs),
       });
+    } else if (lateMs > MAX_JITTER_MS) {
+      // Credit the delay to the nodes' leases: a late leader is also slow to accept their
+      // connections.
+      this.leadership?.liveness.onStall(lateMs, nowMs);
     }
-    // Credit the delay to the nodes' leases: a late leader is also slow to accept their
-    // connections.
-    else if (lateMs > MAX_JITTER_MS) this.leadership?.liveness.onStall(lateMs, nowMs);
   }
 
   verifyIfDue(nowMs: MonotonicTime): void {
@@ -268,7 +265,8 @@ export class LeaderRole {
     // Skip the verification while disk space is short, because the snapshot that is being hashed
     // keeps deleted records on disk.
     if (this.leadership === null || isAtLeast(monitor.diskLevel, 'short')) return;
-    if (verifier.takeDue(nowMs)) propose([{ type: 'verify' }], 32).catch(() => undefined);
+    if (verifier.takeDue(nowMs))
+      propose([{ type: 'verify' }], VERIFY_COMMAND_BYTES).catch(() => undefined);
   }
 
   /** Transfers leadership to `to` or the best successor. Resolves with whether it moved. */
@@ -284,8 +282,9 @@ export class LeaderRole {
     const { members, transport, config } = this.#options;
     // This manager may be the next leader too.
     this.receive(handoff);
-    for (const { id } of members.managers)
+    for (const { id } of members.managers) {
       if (id !== config.serverId) transport.sendHandoff(id, handoff);
+    }
   }
 
   /**

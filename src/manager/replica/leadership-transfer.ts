@@ -18,7 +18,7 @@ export interface TransferHost {
  * round trip or two instead of an election timeout (thesis, section 3.10).
  */
 export class LeadershipTransfer {
-  /** The target of the current transfer; 0 if there is none. */
+  /** The target of the current transfer, or NO_SERVER if there is none. */
   successor: ServerId = NO_SERVER;
   readonly #clock: Clock;
   readonly #logger: Logger;
@@ -45,11 +45,12 @@ export class LeadershipTransfer {
     this.successor = raft.transferringTo;
     this.#counters.transfers += 1;
 
-    const pending = (): boolean =>
-      raft.isLeader && raft.term === term
-        ? raft.transferringTo !== NO_SERVER
-        : raft.leader === NO_SERVER;
-    while (alive() && pending() && clock.nowMs() - startedAt < this.#timeoutMs)
+    // The transfer is over when the core has given it up, or when the next leader is known.
+    const isPending = (): boolean => {
+      const stillLeads = raft.isLeader && raft.term === term;
+      return stillLeads ? raft.transferringTo !== NO_SERVER : raft.leader === NO_SERVER;
+    };
+    while (alive() && isPending() && clock.nowMs() - startedAt < this.#timeoutMs)
       await sleep(clock, POLL_MS);
     this.successor = NO_SERVER;
 

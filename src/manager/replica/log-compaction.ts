@@ -6,9 +6,11 @@ import type { RecoveredState } from '../../../storage/storage.js';
 /** The part of the log that earlier processes have applied. */
 export type AppliedLog = Pick<RecoveredState, 'base' | 'configurations' | 'logSizes'>;
 
+/** A position up to which the log can be compacted, once enough bytes have followed it. */
 interface Mark {
   readonly index: LogIndex;
   readonly term: Term;
+  /** The size of all entries up to this index. */
   readonly bytes: number;
   /** The configuration in effect at this index, which a snapshot at this index must contain. */
   readonly configuration: Configuration;
@@ -20,7 +22,9 @@ const MARKS = 8;
 /** The log may grow by this factor during a snapshot transfer, so that the peer can catch up. */
 const STREAMING_FACTOR = 4;
 
-/** Decides how far to compact the log. It advances in increments of `retainedBytes / MARKS` bytes. */
+/**
+ * Decides how far to compact the log. It advances in increments of `retainedBytes / MARKS` bytes.
+ */
 export class LogCompaction {
   readonly #retainedBytes: number;
   #marks = new Denque<Mark>();
@@ -44,7 +48,7 @@ export class LogCompaction {
     this.begin(base);
     for (const { index, term, dataBytes } of logSizes) {
       this.#bytes = dataBytes + (index - base.index) * ENTRY_OVERHEAD;
-      const { configuration } = configurations.findLast((each) => each.index <= index) ?? base;
+      const { configuration } = configurations.findLast((change) => change.index <= index) ?? base;
       this.#markIfDue(index, term, configuration);
     }
   }
@@ -65,10 +69,10 @@ export class LogCompaction {
    * The position is never beyond `durable`, which is the position of the persisted state.
    */
   due(durable: SnapshotMeta, streaming: boolean): SnapshotMeta | null {
-    const kept = streaming ? this.#retainedBytes * STREAMING_FACTOR : this.#retainedBytes;
+    const keptBytes = streaming ? this.#retainedBytes * STREAMING_FACTOR : this.#retainedBytes;
     let found: Mark | null = null;
     for (let head = this.#marks.peekFront(); head !== undefined; head = this.#marks.peekFront()) {
-      if (this.#bytes - head.bytes < kept || head.index > durable.index) break;
+      if (this.#bytes - head.bytes < keptBytes || head.index > durable.index) break;
       found = head;
       this.#marks.shift();
     }

@@ -34,7 +34,9 @@ export interface MachineMonitorOptions {
   broadcast(status: MachineStatus): void;
 }
 
-/** Exchanges clock readings, flags and free disk space with the other managers, and compares them. */
+/**
+ * Exchanges clock readings, flags and free disk space with the other managers, and compares them.
+ */
 export class MachineMonitor {
   readonly machines = new Machines();
   readonly proxyPolls = new ProxyPolls();
@@ -64,19 +66,8 @@ export class MachineMonitor {
     if (nowMs < this.#nextBroadcastAt) return;
     this.#nextBroadcastAt = nowMs + BROADCAST_MS;
 
-    const { self, clock, broadcast, heapCapacityBytes } = this.#options;
-    const proxySilentMs = this.proxyPolls.getSilentMs(nowMs);
-    const status: MachineStatus = {
-      wallMs: Math.round(clock.wallMs()),
-      disk: this.disk(),
-      flags: this.#options.flags,
-      ...(this.isBackupFailing && { isBackupFailing: true }),
-      ...(proxySilentMs !== null && { proxySilentMs }),
-      readyIndex: this.#options.readyIndex(),
-      snapshotTooLarge: this.#options.snapshotTooLarge(),
-      verification: this.#options.verification(),
-      ...(heapCapacityBytes === undefined ? null : { heapCapacityBytes }),
-    };
+    const { self, broadcast } = this.#options;
+    const status = this.#measure(nowMs);
     broadcast(status);
     this.machines.record(self, status, nowMs);
 
@@ -91,6 +82,22 @@ export class MachineMonitor {
     this.#firstTickAt ??= nowMs;
     // Wait for the first reports: right after a start, the other managers only seem to be down.
     this.#needsFullDisks = level === 'full' && nowMs - this.#firstTickAt > REPORT_TTL_MS;
+  }
+
+  #measure(nowMs: MonotonicTime): MachineStatus {
+    const { clock, heapCapacityBytes } = this.#options;
+    const proxySilentMs = this.proxyPolls.getSilentMs(nowMs);
+    return {
+      wallMs: Math.round(clock.wallMs()),
+      disk: this.disk(),
+      flags: this.#options.flags,
+      ...(this.isBackupFailing && { isBackupFailing: true }),
+      ...(proxySilentMs !== null && { proxySilentMs }),
+      readyIndex: this.#options.readyIndex(),
+      snapshotTooLarge: this.#options.snapshotTooLarge(),
+      verification: this.#options.verification(),
+      ...(heapCapacityBytes !== undefined && { heapCapacityBytes }),
+    };
   }
 
   /** The flags of all members. */
@@ -110,11 +117,10 @@ export class MachineMonitor {
     const { clock, managers } = this.#options;
     return managers().flatMap(({ id, name }) => {
       const status = this.machines.getStatus(id, clock.nowMs());
-      return status?.flags?.backupEveryMs &&
-        status.readyIndex > 0 &&
-        !status.verification?.hasDiverged
-        ? { id, name, isFailing: status.isBackupFailing === true }
-        : [];
+      if (!status?.flags?.backupEveryMs) return [];
+
+      const isInService = status.readyIndex > 0 && !status.verification?.hasDiverged;
+      return isInService ? { id, name, isFailing: status.isBackupFailing === true } : [];
     });
   }
 

@@ -46,7 +46,8 @@ interface PendingRequest {
 
 /** The interval at which the membership is reconciled and blocked requests are retried. */
 const CHECK_MS = 200;
-const REQUEST_MS = 10_000;
+const REQUEST_TIMEOUT_MS = 10_000;
+const RETRY_AFTER_MS = 1000;
 
 /**
  * Changes the membership on the leader. Requests are carried out one at a time. When no request is
@@ -73,7 +74,7 @@ export class Membership {
     return new Promise((resolve, reject) => {
       this.#pending.push({
         request,
-        deadline: this.#host.clock.nowMs() + REQUEST_MS,
+        deadline: this.#host.clock.nowMs() + REQUEST_TIMEOUT_MS,
         resolve,
         reject,
         proposed: null,
@@ -112,7 +113,8 @@ export class Membership {
     }
 
     this.#settleDone(status, nowMs);
-    if (status.configurationIndex > status.commit) return;
+    const hasUncommittedChange = status.configurationIndex > status.commit;
+    if (hasUncommittedChange) return;
 
     const next = this.#pending.find(({ proposed }) => proposed === null);
     if (next === undefined) this.#reconcile(status.configuration);
@@ -149,7 +151,11 @@ export class Membership {
     if (decision.code === 'done') pending.resolve(decision.manager);
     else
       pending.reject(
-        new QuorateError(decision.reason, decision.text, decision.isTemporary ? 1000 : null),
+        new QuorateError(
+          decision.reason,
+          decision.text,
+          decision.isTemporary ? RETRY_AFTER_MS : null,
+        ),
       );
   }
 

@@ -1,7 +1,6 @@
 import type { RaftEvent, StepResult } from '../../../raft/event.js';
-import { NO_SERVER } from '../../../raft/ids.js';
 import { DEFAULT_OPTIONS, Raft, type RaftOptions } from '../../../raft/index.js';
-import { type InstallSnapshot, NO_ROUND } from '../../../raft/message.js';
+import type { InstallSnapshot } from '../../../raft/message.js';
 import type { Divergence } from '../../../storage/peer-book.js';
 import type { Storage } from '../../../storage/storage.js';
 import { dirtyCount } from '../../cluster/state/dirty-set.js';
@@ -14,7 +13,7 @@ import type { Logger } from '../../shared/logger.js';
 import type { Random } from '../../shared/random.js';
 import type { ManagerEntry } from '../members/address-book.js';
 import type { Members } from '../members/members.js';
-import type { PeerTransport, TransportEvents } from '../peers/transport.js';
+import type { PeerTransport } from '../peers/transport.js';
 import { getClusterFlags } from '../shared/cluster-flags.js';
 import type { ManagerConfig } from '../shared/config.js';
 import { canStageSnapshot, type DiskSpace } from '../shared/disk-space.js';
@@ -36,6 +35,7 @@ import { createCounters } from './replica-stats.js';
 import { Snapshots } from './snapshots.js';
 import { StateMachine } from './state-machine.js';
 import { Ticker, type TickerHost } from './ticker.js';
+import { createTransportEvents } from './transport-events.js';
 import { Verifier } from './verifier.js';
 import { Waiters } from './waiters.js';
 import { WriteAdmission } from './write-pacer.js';
@@ -99,6 +99,7 @@ export type Parts = Readonly<ReturnType<typeof createParts>>;
  * batch to be synced, and then for its own batch.
  */
 const MAX_WRITE_MS = 5000;
+const MAX_READ_MS = 5000;
 
 /** Creates the Raft core from the recovered storage. Throws if that is inconsistent. */
 export function createCore(options: ReplicaOptions): Raft {
@@ -134,13 +135,17 @@ export function createCore(options: ReplicaOptions): Raft {
   );
 }
 
-/** Creates the parts of a replica, and connects them with each other and with the transport. */
+/**
+ * Creates the parts of a replica, and connects them with each other and with the transport. The
+ * parts depend on each other in circles, so some callbacks refer to a part that is created later.
+ */
 export function createParts(options: ReplicaOptions, host: PartsHost) {
   const { config, storage, transport, members, clock, random, logger } = options;
   const { timing, limits } = config;
   const { core, isAlive, isRunning, step, writeFailed, fail } = host;
   const voters = () => core().status().configuration.voters;
   const counters = createCounters();
+  const electionTimeoutMs = timing.electionTicks * timing.tickMs;
 
   const monitor: MachineMonitor = new MachineMonitor({
     self: config.serverId,
@@ -156,8 +161,9 @@ export function createParts(options: ReplicaOptions, host: PartsHost) {
     snapshotTooLarge: () => snapshots.tooLarge,
     verification: () => verifier.report,
     broadcast: (status) => {
-      for (const { id } of members.managers)
+      for (const { id } of members.managers) {
         if (id !== config.serverId) transport.sendMachineStatus(id, status);
+      }
     },
   });
   const work = new WorkQueue(clock, {
@@ -191,12 +197,7 @@ export function createParts(options: ReplicaOptions, host: PartsHost) {
   const failover = new Failover(clock, step);
   const heartbeatDelay = new HeartbeatDelay(timing);
 
-  const transfer = new LeadershipTransfer(
-    clock,
-    logger,
-    counters,
-    2 * timing.electionTicks * timing.tickMs,
-  );
+  const transfer = new LeadershipTransfer(clock, logger, counters, 2 * electionTimeoutMs);
   const groupCommit = new GroupCommit(storage, {
     takeState: () => machine.takeWrite(),
     takeCompaction: () => machine.takeCompaction(snapshots.sending),
@@ -218,10 +219,7 @@ export function createParts(options: ReplicaOptions, host: PartsHost) {
     ({ message }) => limitedLog.log('unencodable', 'error', message),
   );
 
-  const reads = new Reads(
-    Math.min(timing.writeTimeoutMs, 5000),
-    2 * timing.electionTicks * timing.tickMs,
-  );
+  const reads = new Reads(Math.min(timing.writeTimeoutMs, MAX_READ_MS), 2 * electionTimeoutMs);
 
   const snapshots: Snapshots = new Snapshots({
     storage,
@@ -338,49 +336,16 @@ export function createParts(options: ReplicaOptions, host: PartsHost) {
     fail,
   });
 
-  // While a long message from the leader is arriving, a follower waits longer for its leader. For
-  // just as long, the follower must not help to elect another manager, whose own packets from the
-  // leader may have been dropped.
-  const awaitsTransfer = (): boolean =>
-    heartbeatDelay.isTransferring(clock.nowMs()) &&
-    isAlive() &&
-    !core().isLeader &&
-    core().leader !== NO_SERVER;
-
-  const transportEvents: TransportEvents = {
-    message: (message) => {
-      ticker.catchUp();
-      if (message.type === 'heartbeatResponse' && message.round === NO_ROUND)
-        heartbeatDelay.recordTransfer(message.from, clock.nowMs());
-      else if (message.type === 'heartbeat' || message.type === 'heartbeatResponse')
-        heartbeatDelay.record(message, clock.nowMs());
-
-      if (message.type === 'appendRequest' && message.entries.length > 0 && monitor.dropsEntries)
-        return;
-      if (message.type === 'preVoteRequest' && awaitsTransfer()) return;
-
-      // A stopping manager must not take over leadership.
-      if (message.type !== 'timeoutNow' || isRunning()) step({ type: 'message', message });
-    },
-    receiving: (server) => {
-      ticker.catchUp();
-      if (step({ type: 'receiving', server }).code === 'ok')
-        heartbeatDelay.recordTransfer(server, clock.nowMs());
-    },
-    unreachable: (server) => {
-      step({ type: 'unreachable', server });
-    },
-    refused: (server) => {
-      if (isRunning()) failover.onRefused(core(), server);
-    },
-    handoff: (handoff) => role.receive(handoff),
-    workerHeartbeats: (heartbeats) => role.leadership?.recordHeartbeats(heartbeats),
-    machineStatus: (from, status) => {
-      monitor.machines.record(from, status, clock.nowMs());
-      if (isAlive()) verifier.receive(from, status.verification?.digests ?? []);
-    },
-    snapshot: (from, term, meta, chunks) => snapshots.receive(from, term, meta, chunks),
-  };
+  const transportEvents = createTransportEvents(host, {
+    clock,
+    ticker,
+    heartbeatDelay,
+    failover,
+    monitor,
+    role,
+    snapshots,
+    verifier,
+  });
 
   return {
     admission: new WriteAdmission(clock, monitor, machine, () => isAlive() && core().isLeader),
@@ -404,6 +369,12 @@ export function createParts(options: ReplicaOptions, host: PartsHost) {
     waiters,
     work,
   };
+}
+
+/** Whether work is in progress. A change of the state counts as work until it is on disk. */
+export function isBusy({ machine, groupCommit, proposals, reads, membership }: Parts): boolean {
+  const hasUnwritten = !machine.writer.clean || !machine.queued.isEmpty() || groupCommit.busy;
+  return hasUnwritten || proposals.pendingCommands > 0 || reads.isBusy || membership.isBusy;
 }
 
 /** Counts since the process started; `leadership` counts since this leadership began. */

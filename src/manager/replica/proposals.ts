@@ -1,9 +1,22 @@
+/*
+ * Tracks proposed commands until they are applied, and answers their callers. A proposal passes
+ * through these stages, in the order of arrival:
+ *
+ * 1. Queued: `add` has accepted the proposal. If it is rejected now, it has had no effect.
+ * 2. Deferred: `pack` has put the proposal into a batch, but the log was busy. Most skip this
+ *    stage.
+ * 3. In flight: The batch is in the log. When it is applied, `resolve` returns the outcomes.
+ *
+ * If a batch in flight times out or is overwritten, another leader may still commit it. Its callers
+ * are then told that the outcome is unknown.
+ */
 import Denque from 'denque';
 import type { LogIndex, Term } from '../../../raft/ids.js';
 import type { Command, CommandBatch, Outcome } from '../../model/command.js';
 import type { ClusterTime, MonotonicTime } from '../../model/time.js';
 import { type ErrorCode, QuorateError } from '../../protocol/errors.js';
 import { MAX_BATCH_BYTES } from '../shared/pack-reads.js';
+import { NO_LEADER_RETRY_MS } from './errors.js';
 
 /** One call of propose(). Its commands are always in the same batch. */
 interface Proposal {
@@ -16,12 +29,22 @@ interface Proposal {
   settled: boolean;
 }
 
+/** An encoded batch that is ready to be appended to the log. */
+interface PackedBatch {
+  readonly batch: CommandBatch;
+  readonly data: Uint8Array;
+  readonly proposals: Proposal[];
+}
+
+type BatchEncoder = (batch: CommandBatch) => Uint8Array;
+
 /** A batch in this leader's log that is not applied yet. */
 export interface InFlightBatch {
   readonly index: LogIndex;
   readonly term: Term;
   readonly batch: CommandBatch;
   readonly proposals: readonly Proposal[];
+  /** Whether the callers were told that the outcome is unknown. */
   abandoned: boolean;
 }
 
@@ -32,6 +55,8 @@ export interface ProposalLimits {
 }
 
 /**
+ * Who has proposed the commands, which decides how the limits apply:
+ *
  *   client    ordinary work
  *   worker    reports and registrations: limits are twice as high, because they free capacity
  *   internal  the leader's own commands: no limits
@@ -47,6 +72,7 @@ const MAX_BATCH_COMMANDS = 4096;
  */
 export const MAX_ENTRY_BYTES = 32 << 20;
 const RETRY_AFTER_MS = 250;
+const NO_DEADLINE = Number.POSITIVE_INFINITY;
 
 /** A proposed batch's position in the log, `busy` to retry later, or `rejected`. */
 export type AppendResult = { readonly index: LogIndex; readonly term: Term } | 'busy' | 'rejected';
@@ -54,10 +80,7 @@ export type AppendResult = { readonly index: LogIndex; readonly term: Term } | '
 /** Returns a command of at most `maxBytes` for the leader to append to a batch, or null. */
 export type BatchCompleter = (batch: CommandBatch, maxBytes: number) => Command | null;
 
-/**
- * Tracks proposed commands until they are applied. Commands first wait in a queue, and are then
- * appended to the log in batches, in order. The limits count the commands in both stages.
- */
+/** The limits count all commands that are queued, deferred or in flight. */
 export class Proposals {
   readonly stats = {
     proposals: 0,
@@ -76,7 +99,7 @@ export class Proposals {
   readonly #queue = new Denque<Proposal>();
   readonly #inFlight = new Denque<InFlightBatch>();
   /** A batch that the log was too busy for. It must be proposed before all others. */
-  #deferred: { batch: CommandBatch; data: Uint8Array; proposals: Proposal[] } | null = null;
+  #deferred: PackedBatch | null = null;
 
   /**
    * `onUnencodable` is called whenever a proposal is rejected because it is too large or cannot be
@@ -107,26 +130,9 @@ export class Proposals {
     kind: ProposalClass,
     nowMs: MonotonicTime,
   ): Promise<Outcome[]> {
-    const { maxCommands, maxBytes, timeoutMs } = this.#limits;
-    if (kind !== 'internal') {
-      const factor = kind === 'worker' ? 2 : 1;
-      // A proposal that exceeds the limits is accepted if nothing else is waiting. Otherwise such a
-      // proposal could never be accepted.
-      if (
-        this.pendingCommands > 0 &&
-        (this.pendingCommands + commands.length > maxCommands * factor ||
-          this.pendingBytes + bytes > maxBytes * factor)
-      ) {
-        this.stats.rejected += 1;
-        return Promise.reject(
-          new QuorateError(
-            'overloaded',
-            `${this.pendingCommands} commands (${this.pendingBytes} bytes) are waiting for their commit, which is the limit of this manager. ` +
-              'The request had no effect: send it again later',
-            RETRY_AFTER_MS,
-          ),
-        );
-      }
+    if (!this.#hasRoom(commands.length, bytes, kind)) {
+      this.stats.rejected += 1;
+      return Promise.reject(overloaded(this.pendingCommands, this.pendingBytes));
     }
 
     this.stats.proposals += 1;
@@ -140,12 +146,26 @@ export class Proposals {
         commands,
         bytes,
         kind,
-        deadline: nowMs + timeoutMs,
+        deadline: nowMs + this.#limits.timeoutMs,
         resolve,
         reject,
         settled: false,
       });
     });
+  }
+
+  #hasRoom(commandCount: number, bytes: number, kind: ProposalClass): boolean {
+    if (kind === 'internal') return true;
+    // A proposal that exceeds the limits is accepted if nothing else is waiting. Otherwise such a
+    // proposal could never be accepted.
+    if (this.pendingCommands <= 0) return true;
+
+    const { maxCommands, maxBytes } = this.#limits;
+    const factor = kind === 'worker' ? 2 : 1;
+    const exceedsLimits =
+      this.pendingCommands + commandCount > maxCommands * factor ||
+      this.pendingBytes + bytes > maxBytes * factor;
+    return !exceedsLimits;
   }
 
   /**
@@ -154,7 +174,7 @@ export class Proposals {
    */
   pack(
     now: () => ClusterTime,
-    encode: (batch: CommandBatch) => Uint8Array,
+    encode: BatchEncoder,
     append: (data: Uint8Array) => AppendResult,
     complete: BatchCompleter,
   ): boolean {
@@ -189,9 +209,9 @@ export class Proposals {
 
   #nextBatch(
     now: () => ClusterTime,
-    encode: (batch: CommandBatch) => Uint8Array,
+    encode: BatchEncoder,
     complete: BatchCompleter,
-  ): { batch: CommandBatch; data: Uint8Array; proposals: Proposal[] } | null {
+  ): PackedBatch | null {
     const proposals: Proposal[] = [];
     let bytes = 0;
     let count = 0;
@@ -200,11 +220,9 @@ export class Proposals {
         this.#queue.shift();
         continue;
       }
-      if (
-        proposals.length > 0 &&
-        (bytes + head.bytes > MAX_BATCH_BYTES || count + head.commands.length > MAX_BATCH_COMMANDS)
-      )
-        break;
+      const isFull =
+        bytes + head.bytes > MAX_BATCH_BYTES || count + head.commands.length > MAX_BATCH_COMMANDS;
+      if (isFull && proposals.length > 0) break;
 
       this.#queue.shift();
       proposals.push(head);
@@ -214,8 +232,7 @@ export class Proposals {
     if (proposals.length === 0) return null;
 
     const commands: Command[] = [];
-    for (const proposal of proposals)
-      for (const command of proposal.commands) commands.push(command);
+    appendCommands(commands, proposals);
     const batch: CommandBatch = { at: now(), commands };
     const last = complete(batch, MAX_BATCH_BYTES - bytes);
     if (last !== null) {
@@ -226,11 +243,12 @@ export class Proposals {
     const data = encodeEntry(batch, encode);
     if (!(data instanceof QuorateError)) return { batch, data, proposals };
 
+    // The batch is too large, or one of its commands cannot be encoded.
     const rest = this.#keepStorable(proposals, batch.at, encode);
     // Change the array in place, because the scheduler identifies the batch by it. An assignment
     // that relied on a removed command is harmless, as `apply` checks it again.
     commands.length = 0;
-    for (const proposal of rest) for (const command of proposal.commands) commands.push(command);
+    appendCommands(commands, rest);
     return { batch, data: encode(batch), proposals: rest };
   }
 
@@ -238,11 +256,7 @@ export class Proposals {
    * Returns the proposals that fit into one entry. A proposal that cannot be stored even on its own
    * is rejected, and the proposals that no longer fit go back to the front of the queue.
    */
-  #keepStorable(
-    proposals: readonly Proposal[],
-    at: ClusterTime,
-    encode: (batch: CommandBatch) => Uint8Array,
-  ): Proposal[] {
+  #keepStorable(proposals: readonly Proposal[], at: ClusterTime, encode: BatchEncoder): Proposal[] {
     const kept: Proposal[] = [];
     const later: Proposal[] = [];
     let bytes = 0;
@@ -256,8 +270,9 @@ export class Proposals {
 
       bytes += data.length;
       // The command that the leader has added belongs to this batch, and is small.
-      const isAdded = proposal.deadline === Number.POSITIVE_INFINITY;
-      (bytes <= MAX_ENTRY_BYTES || isAdded ? kept : later).push(proposal);
+      const isAddedByLeader = proposal.deadline === NO_DEADLINE;
+      if (bytes <= MAX_ENTRY_BYTES || isAddedByLeader) kept.push(proposal);
+      else later.push(proposal);
     }
 
     for (const proposal of later.reverse()) this.#queue.unshift(proposal);
@@ -273,7 +288,7 @@ export class Proposals {
       commands: [command],
       bytes: 0,
       kind: 'internal',
-      deadline: Number.POSITIVE_INFINITY,
+      deadline: NO_DEADLINE,
       resolve: () => {},
       reject: () => {},
       settled: false,
@@ -299,16 +314,16 @@ export class Proposals {
 
   /** Settles the callers of an applied batch. `outcomes` has one outcome for each command. */
   resolve(inFlight: InFlightBatch, outcomes: Outcome[]): void {
-    let i = 0;
-    const whole = inFlight.proposals.length === 1;
+    let offset = 0;
+    const isOnlyProposal = inFlight.proposals.length === 1;
     for (const proposal of inFlight.proposals) {
       const count = proposal.commands.length;
       this.#release(proposal);
       if (!proposal.settled) {
         proposal.settled = true;
-        proposal.resolve(whole ? outcomes : outcomes.slice(i, i + count));
+        proposal.resolve(isOnlyProposal ? outcomes : outcomes.slice(offset, offset + count));
       }
-      i += count;
+      offset += count;
     }
   }
 
@@ -339,8 +354,9 @@ export class Proposals {
 
   /** Rejects commands that are not in the log yet, which certainly had no effect. */
   rejectQueued(error: QuorateError): void {
-    if (this.#deferred !== null)
+    if (this.#deferred !== null) {
       for (const proposal of this.#deferred.proposals) this.#reject(proposal, error);
+    }
     this.#deferred = null;
     for (let head = this.#queue.shift(); head !== undefined; head = this.#queue.shift())
       this.#reject(head, error);
@@ -370,8 +386,11 @@ export class Proposals {
 
     // The deferred batch will still be proposed with all its commands, so their outcome is unknown.
     if (this.#deferred !== null) this.#expireIn(this.#deferred.proposals, nowMs);
-    for (let i = 0; i < this.#inFlight.length; i += 1)
-      if (!this.#expireIn((this.#inFlight.peekAt(i) as InFlightBatch).proposals, nowMs)) break;
+    for (let i = 0; i < this.#inFlight.length; i += 1) {
+      const { proposals } = this.#inFlight.peekAt(i) as InFlightBatch;
+      const hasAnyExpired = this.#expireIn(proposals, nowMs);
+      if (!hasAnyExpired) break;
+    }
   }
 
   /** Rejects expired proposals. Returns false if even the first one has not expired yet. */
@@ -433,14 +452,17 @@ export class Proposals {
   }
 }
 
+function appendCommands(target: Command[], proposals: readonly Proposal[]): void {
+  for (const proposal of proposals) {
+    for (const command of proposal.commands) target.push(command);
+  }
+}
+
 /**
  * Encodes a batch as the data of a log entry, or returns an error that says why it cannot be
  * stored.
  */
-function encodeEntry(
-  batch: CommandBatch,
-  encode: (batch: CommandBatch) => Uint8Array,
-): Uint8Array | QuorateError {
+function encodeEntry(batch: CommandBatch, encode: BatchEncoder): Uint8Array | QuorateError {
   const refuse = (code: ErrorCode, reason: string) =>
     new QuorateError(
       code,
@@ -460,9 +482,17 @@ function encodeEntry(
   }
 }
 
+const overloaded = (pendingCommands: number, pendingBytes: number): QuorateError =>
+  new QuorateError(
+    'overloaded',
+    `${pendingCommands} commands (${pendingBytes} bytes) are waiting for their commit, which is the limit of this manager. ` +
+      'The request had no effect: send it again later',
+    RETRY_AFTER_MS,
+  );
+
 const notProposed = (): QuorateError =>
   new QuorateError(
     'noLeader',
     'this manager does not lead, so it could not propose the write. The request had no effect: send it again',
-    200,
+    NO_LEADER_RETRY_MS,
   );

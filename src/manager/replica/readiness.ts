@@ -1,4 +1,4 @@
-import type { ServerId } from '../../../raft/ids.js';
+import { NO_SERVER, type ServerId } from '../../../raft/ids.js';
 import { type Clock, sleep } from '../../shared/clock.js';
 import type { ProbedHealth } from '../members/requests.js';
 import { getDiskLevel, isAtLeast } from '../shared/disk-space.js';
@@ -34,7 +34,9 @@ export class Readiness {
 
   /** Null if this manager can vote, its disk syncs and it has caught up; otherwise the reason. */
   async check(): Promise<string | null> {
-    return this.#knownProblem() ?? (await this.#probe()) ?? this.#knownProblem();
+    const problem = this.#knownProblem() ?? (await this.#probe());
+    // Look again, because a problem may have appeared during the probe.
+    return problem ?? this.#knownProblem();
   }
 
   #knownProblem(): string | null {
@@ -45,7 +47,7 @@ export class Readiness {
       return 'its disk has too little free space to follow the leader';
     if (repair !== null)
       return `its data directory was damaged (${repair.damage.slice(0, 200)}): it will vote and be ready when the other managers have restored its log up to ${repair.until}`;
-    if (leaderId === 0)
+    if (leaderId === NO_SERVER)
       return 'no leader is known: an election is in progress, or fewer than a majority of the managers can reach each other';
     const { minVoters } = members.book;
     return minVoters > 0
@@ -108,11 +110,10 @@ export async function probeVoters(
       health.isReachable(server) && replica.getReadyIndex(server) > lastIndex,
   };
 
+  const mayStillCatchUp = (id: ServerId): boolean =>
+    !probed.isCaughtUp(id) && health.isReachable(id);
   const isSettled = (): boolean =>
-    suffices(probed) ||
-    replica
-      .status()
-      .configuration.voters.every((id) => probed.isCaughtUp(id) || !health.isReachable(id));
+    suffices(probed) || !replica.status().configuration.voters.some(mayStillCatchUp);
 
   if (!suffices(probed)) replica.appendEmptyEntry();
   const deadline = clock.nowMs() + PROBE_TIMEOUT_MS;

@@ -1,16 +1,21 @@
 import type { LogIndex } from '../../../raft/ids.js';
 import type { MonotonicTime } from '../../model/time.js';
 import { QuorateError } from '../../protocol/errors.js';
+import { NO_LEADER_RETRY_MS } from './errors.js';
 
 interface Reader {
   readonly deadline: MonotonicTime;
   readonly resolve: () => void;
   readonly reject: (error: QuorateError) => void;
 }
+
+/** One request for a read index, and the readers that share it. */
 interface Round {
+  /** Identifies the round in the core's response. */
   readonly context: number;
   readonly startedAt: MonotonicTime;
   readonly readers: readonly Reader[];
+  /** Null until the leader has granted the read. */
   index: LogIndex | null;
 }
 
@@ -94,8 +99,9 @@ export class Reads {
   expire(nowMs: MonotonicTime): void {
     for (let i = 0; i < this.#open.length; ) {
       const round = this.#open[i] as Round;
-      const late = (round.readers[0] as Reader).deadline <= nowMs;
-      if (!late && (round.index !== null || nowMs - round.startedAt < this.#roundMs)) {
+      const hasExpiredReader = (round.readers[0] as Reader).deadline <= nowMs;
+      const isLost = round.index === null && nowMs - round.startedAt >= this.#roundMs;
+      if (!hasExpiredReader && !isLost) {
         i += 1;
         continue;
       }
@@ -123,5 +129,5 @@ const noLeader = (): QuorateError =>
   new QuorateError(
     'noLeader',
     'no leader confirmed this read in time: send it again, or read the possibly outdated state of this manager with ?consistency=stale',
-    200,
+    NO_LEADER_RETRY_MS,
   );

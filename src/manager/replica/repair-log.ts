@@ -30,17 +30,18 @@ export class RepairLog {
     if (raft.isRepairing === this.#repairing) return;
     this.#repairing = raft.isRepairing;
 
-    if (this.#repairing)
+    if (this.#repairing) {
       this.#logger.log(
         'error',
         'entries that this manager acknowledged are missing on its disk: was it restored from an old copy?',
         { lastIndex: raft.lastIndex },
       );
-    this.#logger.log(
-      this.#repairing ? 'error' : 'info',
-      this.#repairing
-        ? REPAIRING
-        : 'the other managers have restored the lost entries: this manager votes again',
-    );
+      this.#logger.log('error', REPAIRING);
+    } else {
+      this.#logger.log(
+        'info',
+        'the other managers have restored the lost entries: this manager votes again',
+      );
+    }
   }
 }

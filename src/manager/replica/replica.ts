@@ -63,7 +63,14 @@ import {
   noLeaderError,
   stoppingError,
 } from './errors.js';
-import { collectStats, createCore, createParts, type Parts, type ReplicaOptions } from './parts.js';
+import {
+  collectStats,
+  isBusy,
+  createCore,
+  createParts,
+  type Parts,
+  type ReplicaOptions,
+} from './parts.js';
 import type { ProposalClass } from './proposals.js';
 import { MAX_CATCH_UP_TICKS, type Ticks } from './ticker.js';
 
@@ -194,7 +201,7 @@ export class Replica {
     return this.#alive && this.#raft?.isLeader === true;
   }
 
-  /** Returns 0 if no leader is known. */
+  /** Returns NO_SERVER if no leader is known. */
   get leaderId(): ServerId {
     return this.#raft === null || !this.#alive ? NO_SERVER : this.#raft.leader;
   }
@@ -203,9 +210,8 @@ export class Replica {
     const entry = this.members.entry(this.leaderId);
     // If this manager has moved, use its current address. The address book keeps the old address
     // until the move is committed, and another cluster may be running there by now.
-    return entry?.id === this.config.serverId && entry.api !== this.config.at.api
-      ? { ...entry, ...this.config.at }
-      : entry;
+    const hasMoved = entry?.id === this.config.serverId && entry.api !== this.config.at.api;
+    return hasMoved ? { ...entry, ...this.config.at } : entry;
   }
 
   /** Calls `listener` after each change of the term, of `leader`, or of `leadership`. */
@@ -427,21 +433,15 @@ export class Replica {
   /** Waits briefly for commits, then persists the state so that a restart replays no log. */
   async #drain(): Promise<void> {
     const clock = this.#clock;
+    const { proposals, groupCommit, machine } = this.#parts;
     const deadline = clock.nowMs() + STOP_WAIT_MS;
-    while (
-      this.#alive &&
-      this.#parts.proposals.batchesInFlight > 0 &&
-      this.isLeader &&
-      clock.nowMs() < deadline
-    )
-      await sleep(clock, 5);
 
-    this.#machine.writer.writeSoon();
-    while (
-      this.#alive &&
-      (this.#parts.groupCommit.busy || !this.#machine.writer.clean) &&
-      clock.nowMs() < deadline
-    ) {
+    const awaitsCommits = () => this.isLeader && proposals.batchesInFlight > 0;
+    while (awaitsCommits() && clock.nowMs() < deadline) await sleep(clock, 5);
+
+    machine.writer.writeSoon();
+    const awaitsWrite = () => this.#alive && (groupCommit.busy || !machine.writer.clean);
+    while (awaitsWrite() && clock.nowMs() < deadline) {
       this.#wake();
       // Sleep on a real timer, because the iteration that starts the write needs the event loop.
       await sleep(clock, 1);
@@ -457,11 +457,11 @@ export class Replica {
     return this.#phase === 'running' || this.#phase === 'stopping';
   }
 
-  /** See MachineStatus. */
+  /** The last index that is synced and applied, or 0 while this manager is unfit for a quorum. */
   get #readyIndex(): number {
-    return this.#phase === 'running' && !this.#core.isRepairing && !this.monitor.isDiskAt('out')
-      ? Math.min(this.#machine.index, this.#core.durableIndex)
-      : 0;
+    const isFit =
+      this.#phase === 'running' && !this.#core.isRepairing && !this.monitor.isDiskAt('out');
+    return isFit ? Math.min(this.#machine.index, this.#core.durableIndex) : 0;
   }
 
   /** The error for requests in any phase but `running`. */
@@ -517,26 +517,13 @@ export class Replica {
 
     if (more) this.#wake();
     this.work.wake();
-    if (this.#isBusy) this.#parts.ticker.wake();
+    if (isBusy(this.#parts)) this.#parts.ticker.wake();
     this.#announceLeader();
-  }
-
-  /** Whether work is in progress. A change of the state counts as work until it is on disk. */
-  get #isBusy(): boolean {
-    const { machine, groupCommit, proposals, reads, membership } = this.#parts;
-    return (
-      !machine.writer.clean ||
-      !machine.queued.isEmpty() ||
-      groupCommit.busy ||
-      proposals.pendingCommands > 0 ||
-      reads.isBusy ||
-      membership.isBusy
-    );
   }
 
   /** Returns how many ticks the replica can sleep before something may be due. */
   #getIdleTicks(): number {
-    if (this.#phase !== 'running' || this.#isBusy) return 1;
+    if (this.#phase !== 'running' || isBusy(this.#parts)) return 1;
 
     const { tickMs, workerHeartbeatMs } = this.config.timing;
     const idleMs = Math.min(
@@ -580,7 +567,8 @@ export class Replica {
       this.#checkRole(raft);
       if (applied) role.leadership?.iterate();
 
-      more = packed || drained || applied || (role.leadership !== null && proposals.ready);
+      const canPropose = role.leadership !== null && proposals.ready;
+      more = packed || drained || applied || canPropose;
       if (more && this.#clock.nowMs() - startedAt > MAX_ITERATION_MS) break;
     }
 

@@ -1,3 +1,9 @@
+/**
+ * If a follower needs entries that the leader has already compacted, the leader sends a snapshot of
+ * its whole state in chunks. The follower *stages* the chunks, which means that it writes them
+ * beside its old state, and installs the snapshot once it is complete. If the connection breaks,
+ * both sides keep what they have for a while, so that the next stream can resume.
+ */
 import type { SnapshotMeta } from '../../../raft/entry.js';
 import type { LogIndex, ServerId, Term } from '../../../raft/ids.js';
 import type { InstallSnapshot } from '../../../raft/message.js';
@@ -7,16 +13,9 @@ import {
   type Storage,
   StorageError,
 } from '../../../storage/storage.js';
-import { FINISHED_RANGE } from '../../cluster/codec/records.js';
-import type { FinishedTasks, RecordLookup } from '../../cluster/state/finished.js';
-import { RESTORE_RANGES, StateRestorer } from '../../cluster/state/restore.js';
-import type { ClusterState } from '../../cluster/state/state.js';
-import { getNewestVersion, VERSIONS, type Versions } from '../../model/versions.js';
 import type { Clock, Timer } from '../../shared/clock.js';
 import type { Logger } from '../../shared/logger.js';
-import { formatTooOld } from '../members/versions.js';
 import type { IncomingChunks, PeerTransport } from '../peers/transport.js';
-import { asTooOld, TooOldError } from '../shared/too-old.js';
 
 export interface SnapshotHost {
   readonly storage: Storage;
@@ -62,6 +61,10 @@ const MAX_BACKOFF_MS = 5000;
  */
 const NO_SPACE_PAUSE_MS = 15_000;
 
+const getBackoffMs = (failures: number): number =>
+  Math.min(MIN_BACKOFF_MS * 2 ** (failures - 1), MAX_BACKOFF_MS);
+
+/** The attempts to send a snapshot to one peer. */
 interface Outgoing {
   readonly term: Term;
   reader: SnapshotReader | null;
@@ -74,7 +77,8 @@ interface Outgoing {
 
 interface ResumableStage {
   readonly stage: SnapshotStage;
-  readonly first: Uint8Array;
+  /** Identifies the snapshot. A stream that begins with the same chunk can resume this stage. */
+  readonly firstChunk: Uint8Array;
   readonly timer: Timer;
 }
 
@@ -90,7 +94,7 @@ export class Snapshots {
   };
   readonly #host: SnapshotHost;
   readonly #outgoing = new Map<ServerId, Outgoing>();
-  #incoming = false;
+  #isReceiving = false;
   #kept: ResumableStage | null = null;
   /** The commit index and the time when a snapshot last failed to fit on the disk. */
   #noSpace: { readonly commit: LogIndex; readonly at: number } | null = null;
@@ -101,8 +105,9 @@ export class Snapshots {
 
   /** Whether a snapshot is being sent or may be resumed, so that the log after it is needed. */
   get sending(): boolean {
-    for (const { busy, reader } of this.#outgoing.values())
+    for (const { busy, reader } of this.#outgoing.values()) {
       if (busy || reader !== null) return true;
+    }
     return false;
   }
 
@@ -112,36 +117,38 @@ export class Snapshots {
   }
 
   send(to: ServerId, term: Term): void {
-    let peer = this.#outgoing.get(to);
-    // Wait for a stream in progress, even of an earlier term. A pause from an earlier term is
-    // cancelled.
-    if (peer?.busy === true && (peer.term === term || peer.timer === null)) return;
-
-    if (peer === undefined || peer.term !== term) {
-      if (peer !== undefined) this.#closeReader(peer);
-      peer = { term, reader: null, failures: 0, busy: false, timer: null };
-      this.#outgoing.set(to, peer);
+    const previous = this.#outgoing.get(to);
+    if (previous?.busy === true) {
+      // Wait for a stream in progress, even of an earlier term. Only a pause can be cancelled.
+      const isPauseOfOldTerm = previous.term !== term && previous.timer !== null;
+      if (!isPauseOfOldTerm) return;
     }
 
-    const { failures } = peer;
-    const current = peer;
-    current.busy = true;
+    const peer = this.#getOutgoing(to, term);
+    peer.busy = true;
+    peer.timer?.cancel();
+    peer.timer = null;
+
     const start = (): void => {
-      current.timer = null;
-      this.#stream(to, current).then(
-        (ok) => this.#sendEnded(to, current, ok, null),
-        (error: unknown) => this.#sendEnded(to, current, false, error),
+      peer.timer = null;
+      this.#stream(to, peer).then(
+        (ok) => this.#sendEnded(to, peer, ok, null),
+        (error: unknown) => this.#sendEnded(to, peer, false, error),
       );
     };
+    if (peer.failures === 0) start();
+    else peer.timer = this.#host.clock.after(getBackoffMs(peer.failures), start);
+  }
 
-    current.timer?.cancel();
-    current.timer = null;
-    if (failures === 0) start();
-    else
-      current.timer = this.#host.clock.after(
-        Math.min(MIN_BACKOFF_MS * 2 ** (failures - 1), MAX_BACKOFF_MS),
-        start,
-      );
+  /** Each term starts afresh, without the reader and the failures of earlier terms. */
+  #getOutgoing(to: ServerId, term: Term): Outgoing {
+    const previous = this.#outgoing.get(to);
+    if (previous?.term === term) return previous;
+    if (previous !== undefined) this.#closeReader(previous);
+
+    const peer: Outgoing = { term, reader: null, failures: 0, busy: false, timer: null };
+    this.#outgoing.set(to, peer);
+    return peer;
   }
 
   async #stream(to: ServerId, peer: Outgoing): Promise<boolean> {
@@ -223,8 +230,9 @@ export class Snapshots {
   }
 
   async close(): Promise<void> {
-    for (const peer of this.#outgoing.values())
+    for (const peer of this.#outgoing.values()) {
       if (!peer.busy || peer.timer !== null) this.#closeReader(peer);
+    }
     await this.#dropStage();
   }
 
@@ -237,7 +245,8 @@ export class Snapshots {
   ): Promise<boolean> {
     const host = this.#host;
     const current = host.now();
-    if (!current.alive || this.#incoming || current.installing || term < current.term) return false;
+    const isBusy = this.#isReceiving || current.installing;
+    if (!current.alive || isBusy || term < current.term) return false;
 
     const message: InstallSnapshot = {
       type: 'installSnapshot',
@@ -256,25 +265,15 @@ export class Snapshots {
     if (this.#noSpace !== null && host.clock.nowMs() < this.#noSpace.at + NO_SPACE_PAUSE_MS)
       return false;
 
-    this.#incoming = true;
+    this.#isReceiving = true;
+    // The stage is aborted at the end, unless it was handed on and this variable was reset.
     let stage: SnapshotStage | null = null;
-    let first: Uint8Array | null = null;
+    let firstChunk: Uint8Array | null = null;
     try {
       for await (const chunk of chunks) {
-        const { alive, term: newest } = host.now();
-        if (!alive || term < newest)
-          throw new AbandonedStreamError(
-            'the sender is no longer the leader, or this manager is stopping',
-          );
-        if (!host.hasSpace()) {
-          this.#noSpace = { commit: host.now().commit, at: host.clock.nowMs() };
-          throw new AbandonedStreamError(
-            'the disk has no space for it beside the old state: see docs/operations/runbook.md#quoratediskfull',
-          );
-        }
-
-        if (stage === null || first === null) {
-          first = chunk;
+        this.#requireCanStage(term);
+        if (stage === null || firstChunk === null) {
+          firstChunk = chunk;
           stage = await this.#openStage(meta, chunk, chunks);
         } else await stage.add(chunk);
       }
@@ -284,11 +283,9 @@ export class Snapshots {
       if (!host.now().alive) return false;
 
       this.stats.received += 1;
-      if (host.install(message)) {
-        stage = null;
-        return true;
-      }
-      return false;
+      const isInstalling = host.install(message);
+      if (isInstalling) stage = null;
+      return isInstalling;
     } catch (error) {
       this.stats.receiveFailures += 1;
       host.logger.log('warn', 'a snapshot from the leader could not be installed', {
@@ -300,32 +297,43 @@ export class Snapshots {
 
       if (error instanceof StorageError && error.code === 'storageWriteFailed')
         host.diskFailed(error);
-      else if (
-        stage !== null &&
-        first !== null &&
-        !(error instanceof StorageError) &&
-        !(error instanceof AbandonedStreamError)
-      ) {
-        // The connection broke. The chunks so far are verified and on disk, so a later stream can
-        // resume after them.
-        this.#keepStage(stage, first);
+      else if (stage !== null && firstChunk !== null && isBrokenConnection(error)) {
+        // The chunks so far are verified and on disk, so a later stream can resume after them.
+        this.#keepStage(stage, firstChunk);
         stage = null;
       }
       return false;
     } finally {
-      this.#incoming = false;
+      this.#isReceiving = false;
       if (stage !== null) await stage.abort().catch(() => undefined);
+    }
+  }
+
+  /** Throws AbandonedStreamError unless another chunk from the leader of `term` may be staged. */
+  #requireCanStage(term: Term): void {
+    const host = this.#host;
+    const { alive, term: newest } = host.now();
+    if (!alive || term < newest)
+      throw new AbandonedStreamError(
+        'the sender is no longer the leader, or this manager is stopping',
+      );
+
+    if (!host.hasSpace()) {
+      this.#noSpace = { commit: host.now().commit, at: host.clock.nowMs() };
+      throw new AbandonedStreamError(
+        'the disk has no space for it beside the old state: see docs/operations/runbook.md#quoratediskfull',
+      );
     }
   }
 
   /** Resumes the kept stage if its first chunk matches, and otherwise starts a new one. */
   async #openStage(
     meta: SnapshotMeta,
-    first: Uint8Array,
+    firstChunk: Uint8Array,
     chunks: IncomingChunks,
   ): Promise<SnapshotStage> {
     const kept = this.#kept;
-    if (kept !== null && Buffer.compare(kept.first, first) === 0) {
+    if (kept !== null && Buffer.compare(kept.firstChunk, firstChunk) === 0) {
       kept.timer.cancel();
       this.#kept = null;
       this.stats.resumed += 1;
@@ -336,7 +344,7 @@ export class Snapshots {
     await this.#dropStage();
     const stage = await this.#host.storage.stageSnapshot(meta);
     try {
-      await stage.add(first);
+      await stage.add(firstChunk);
       return stage;
     } catch (error) {
       await stage.abort().catch(() => undefined);
@@ -344,11 +352,11 @@ export class Snapshots {
     }
   }
 
-  #keepStage(stage: SnapshotStage, first: Uint8Array): void {
+  #keepStage(stage: SnapshotStage, firstChunk: Uint8Array): void {
     const timer = this.#host.clock.after(STAGE_TTL_MS, () => {
       void this.#dropStage();
     });
-    this.#kept = { stage, first, timer };
+    this.#kept = { stage, firstChunk, timer };
   }
 
   async #dropStage(): Promise<void> {
@@ -363,43 +371,5 @@ export class Snapshots {
 /** The stream must not be continued. */
 class AbandonedStreamError extends Error {}
 
-/** No limit: the maximum that LevelDB accepts. */
-const SCAN_LIMIT = 0x7fff_ffff;
-
-/**
- * Loads everything except the finished tasks into the new, empty `state`. Throws a TooOldError if a
- * newer build wrote the records.
- */
-export async function restoreState(
-  storage: Pick<Storage, 'scanState'>,
-  state: ClusterState,
-  versions: Versions = VERSIONS,
-  preloaded: { readonly finished: FinishedTasks; readonly lookup: RecordLookup } | null = null,
-): Promise<ClusterState> {
-  const restore = new StateRestorer(state);
-  try {
-    for (const { gte, lt } of RESTORE_RANGES) {
-      if (preloaded !== null && gte === FINISHED_RANGE.gte) {
-        restore.addFinished(preloaded.finished, preloaded.lookup);
-        continue;
-      }
-      for await (const [key, value] of storage.scanState({
-        gte,
-        lt,
-        limit: SCAN_LIMIT,
-        reverse: false,
-      }))
-        restore.add(key, value);
-      requireSupportedVersion(state, versions);
-    }
-  } catch (error) {
-    throw asTooOld(error);
-  }
-  return restore.finish();
-}
-
-/** Throws TooOldError if this build does not support the cluster's version. */
-export function requireSupportedVersion({ version }: ClusterState, versions: Versions): void {
-  if (version.number > getNewestVersion(versions))
-    throw new TooOldError(formatTooOld(getNewestVersion(versions), version));
-}
+const isBrokenConnection = (error: unknown): boolean =>
+  !(error instanceof StorageError || error instanceof AbandonedStreamError);

@@ -17,7 +17,7 @@ import type { Random } from '../../shared/random.js';
 import { QueueRecorder } from '../shared/queue-recorder.js';
 import { applyEntry, readBatch } from './apply-entry.js';
 import type { StateWrite } from './group-commit.js';
-import { requireSupportedVersion, restoreState } from './snapshots.js';
+import { requireSupportedVersion, restoreState } from './load-state.js';
 import { StateWriter } from './state-writer.js';
 
 const NOTHING: ApplyResult = { outcomes: [], events: [] };
@@ -98,17 +98,17 @@ export class StateMachine {
     this.writer.applied(entry);
     if (entry.kind !== 'command') return NOTHING;
 
-    const commands = batch ?? readBatch(entry);
+    const decoded = batch ?? readBatch(entry);
     this.entriesApplied += 1;
-    this.commandsApplied += commands.commands.length;
+    this.commandsApplied += decoded.commands.length;
 
     const { version } = this.state;
-    this.recorder.advance(this.state, commands.at);
-    const applied = applyEntry(this.state, entry.index, commands, this.finished);
+    this.recorder.advance(this.state, decoded.at);
+    const applied = applyEntry(this.state, entry.index, decoded, this.finished);
     this.recorder.record(applied.events);
 
     if (this.state.version !== version) requireSupportedVersion(this.state, this.#versions);
-    if (commands.commands.some(({ type }) => type === 'verify')) this.writer.requestCheckpoint();
+    if (decoded.commands.some(({ type }) => type === 'verify')) this.writer.requestCheckpoint();
     return applied;
   }
 

@@ -1,3 +1,14 @@
+/*
+ * `apply` changes the state only in memory. This file writes those changes in three steps:
+ *
+ * 1. A write becomes due, because the changes are old enough or exceed one of the limits below.
+ * 2. The changed packs (records with several tasks each) are encoded in slices, between other work.
+ * 3. `take` hands the changes to the next synced batch, and `written` reports them as durable.
+ *
+ * The *texts* of a task are its input, labels and headers. With a large backlog, they are dropped
+ * from memory once they are on disk. A *checkpoint* is a write of the state at exactly one log
+ * entry, which lets the managers compare their states (verifier.ts).
+ */
 import { decodeConfiguration } from '../../../raft/codec.js';
 import type { Configuration, Entry, SnapshotMeta } from '../../../raft/entry.js';
 import type { LogIndex, Term } from '../../../raft/ids.js';
@@ -219,16 +230,22 @@ export class StateWriter {
     const textBytes = hasLargeBacklog(state) ? state.tasks.texts.heldBytes : 0;
     const bytes = state.payloads.unflushedBytes + state.finished.addedBytes + textBytes;
 
-    return (
-      textBytes > (getTextBudget(state) / 2) * this.#share ||
-      state.tasks.dirtyTextBytes > MAX_DIRTY_TEXT_BYTES * this.#share ||
-      (this.#configuration.voters.length === 1 && bytes > MAX_LONE_WRITE_BYTES) ||
-      state.finished.addedBytes > MAX_FINISHED_BYTES * this.#share ||
-      state.payloads.unflushedBytes > MAX_UNWRITTEN_BYTES * this.#share ||
-      state.payloads.dirtyCount > MAX_UNWRITTEN_RECORDS * this.#share ||
-      unfinished + finished > MAX_DIRTY * this.#share ||
-      (unfinished > MAX_BACKLOG * this.#share && finished * 2 < unfinished)
-    );
+    const share = this.#share;
+
+    const hasManyTexts =
+      textBytes > (getTextBudget(state) / 2) * share ||
+      state.tasks.dirtyTextBytes > MAX_DIRTY_TEXT_BYTES * share;
+    const hasManyPayloads =
+      state.payloads.unflushedBytes > MAX_UNWRITTEN_BYTES * share ||
+      state.payloads.dirtyCount > MAX_UNWRITTEN_RECORDS * share;
+    const hasManyTasks =
+      state.finished.addedBytes > MAX_FINISHED_BYTES * share ||
+      unfinished + finished > MAX_DIRTY * share;
+    const isBacklogGrowing = unfinished > MAX_BACKLOG * share && finished * 2 < unfinished;
+    const isLargeLoneWrite =
+      this.#configuration.voters.length === 1 && bytes > MAX_LONE_WRITE_BYTES;
+
+    return hasManyTexts || hasManyPayloads || hasManyTasks || isBacklogGrowing || isLargeLoneWrite;
   }
 
   compaction(streaming: boolean): SnapshotMeta | null {

@@ -74,7 +74,7 @@ export class Ticker {
 
   /** Ends a sleep: the next tick is delivered when it is due. */
   wake(): void {
-    if (this.#timer === null || this.#plannedTicks === 1) return;
+    if (!this.#isSleeping) return;
     const nextTick = this.#countTicks(this.#clock.nowMs()) + 1;
     if (nextTick < this.#plannedTicks) this.#arm(nextTick);
   }
@@ -85,13 +85,18 @@ export class Ticker {
    * have been read.
    */
   catchUp(): void {
-    if (this.#timer === null || this.#plannedTicks === 1) return;
+    if (!this.#isSleeping) return;
     const ticks = Math.min(this.#countTicks(this.#clock.nowMs()), this.#plannedTicks - 1);
     if (ticks > 0 && !this.#isStalled) this.#deliver(ticks);
   }
 
   #countTicks(until: MonotonicTime): number {
     return Math.floor((until - this.#lastTickAt) / this.#tickMs);
+  }
+
+  /** Whether the ticker is running, and plans to pass over at least one tick. */
+  get #isSleeping(): boolean {
+    return this.#timer !== null && this.#plannedTicks !== 1;
   }
 
   get #isStalled(): boolean {

@@ -23,12 +23,15 @@ export function judgeDigests(
 ): Verdict {
   const votes = voters.flatMap((server) => digests.get(server) ?? []);
   const needed = Math.max(2, majority(voters.length));
+  const hasMajority = ({ hash }: StateDigest): boolean =>
+    votes.filter((vote) => vote.hash === hash).length >= needed;
+
   const all = [...digests.values()];
+  const allKinds = new Set(all.flatMap(({ kinds }) => Object.keys(kinds)));
+  const differs = (kind: string): boolean => new Set(all.map(({ kinds }) => kinds[kind])).size > 1;
+
   return {
-    agreed:
-      votes.find(({ hash }) => votes.filter((vote) => vote.hash === hash).length >= needed) ?? null,
-    differingKinds: [...new Set(all.flatMap(({ kinds }) => Object.keys(kinds)))]
-      .filter((kind) => new Set(all.map(({ kinds }) => kinds[kind])).size > 1)
-      .sort(),
+    agreed: votes.find(hasMajority) ?? null,
+    differingKinds: [...allKinds].filter(differs).sort(),
   };
 }

@@ -142,9 +142,14 @@ export class Verifier {
   hashStoredState(revision: number): void {
     const snapshot = this.#host.storage.openSnapshot();
     snapshot.catch(() => undefined);
-    const count = this.#scans.push({ revision, snapshot });
-    if (count === 1) this.#running = this.#runScans();
-    else if (count > 1 + MAX_WAITING) void closeScan(this.#scans.splice(1, 1)[0] as Scan);
+    this.#scans.push({ revision, snapshot });
+
+    const waitingCount = this.#scans.length - 1;
+    if (waitingCount === 0) this.#running = this.#runScans();
+    else if (waitingCount > MAX_WAITING) {
+      const [oldestWaiting] = this.#scans.splice(1, 1);
+      void closeScan(oldestWaiting as Scan);
+    }
   }
 
   receive(from: ServerId, digests: readonly StateDigest[]): void {

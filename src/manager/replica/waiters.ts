@@ -39,7 +39,7 @@ export class TaskWaiters {
     lingerMs: number,
   ): Promise<void> {
     return new Promise((resolve) => {
-      const left = new Set(taskIds);
+      const remaining = new Set(taskIds);
       let timer: Timer | null = null;
       let linger: Timer | null = null;
       let signal: AbortSignal | null = null;
@@ -48,24 +48,27 @@ export class TaskWaiters {
         const set = this.#waiters.get(taskId);
         if (set?.delete(onWake) === true) this.#count -= 1;
         if (set?.size === 0) this.#waiters.delete(taskId);
-        left.delete(taskId);
+        remaining.delete(taskId);
       };
       const done = (): void => {
         timer?.cancel();
         linger?.cancel();
         signal?.removeEventListener('abort', done);
-        for (const taskId of left) remove(taskId);
+        for (const taskId of remaining) remove(taskId);
         resolve();
       };
       const onWake = (taskId: TaskId): void => {
         remove(taskId);
-        if (left.size === 0) done();
+        if (remaining.size === 0) done();
         else linger ??= this.#clock.after(lingerMs, done);
       };
 
-      for (const taskId of left)
-        this.#waiters.set(taskId, (this.#waiters.get(taskId) ?? new Set()).add(onWake));
-      this.#count += left.size;
+      for (const taskId of remaining) {
+        const callbacks = this.#waiters.get(taskId) ?? new Set();
+        callbacks.add(onWake);
+        this.#waiters.set(taskId, callbacks);
+      }
+      this.#count += remaining.size;
 
       const watchCall = (): void => {
         timer = this.#clock.after(ms - lingerMs, done);
@@ -74,7 +77,8 @@ export class TaskWaiters {
         if (signal.aborted) done();
       };
       if (lingerMs === 0) watchCall();
-      else timer = this.#clock.after(Math.min(ms, lingerMs), ms > lingerMs ? watchCall : done);
+      else if (ms > lingerMs) timer = this.#clock.after(lingerMs, watchCall);
+      else timer = this.#clock.after(ms, done);
     });
   }
 

@@ -1,3 +1,7 @@
+/**
+ * Keeps disks from filling up faster than the managers can notice. On the leader, `WriteAdmission`
+ * delays or rejects new writes. On a follower, `ApplyPacer` delays committed entries.
+ */
 import { getRule } from '../../cluster/commands/table.js';
 import type { ClusterState } from '../../cluster/state/state.js';
 import { storedBytes, unexpandedBytes } from '../../cluster/state/usage.js';
@@ -11,8 +15,11 @@ import type { MachineMonitor } from './machine-monitor.js';
 import type { ProposalClass } from './proposals.js';
 import type { StateMachine } from './state-machine.js';
 
+/** Writes may run this far ahead of the allowed rate before they are delayed. */
 const BURST_MS = 500;
+/** A write that would have to wait for longer is rejected. */
 const MAX_WAIT_MS = 4000;
+const RETRY_AFTER_MS = 1000;
 /**
  * A follower may apply entries this many times as fast as a leader with the same disk may write
  * them, so that the follower can catch up.
@@ -52,12 +59,12 @@ export class WriteAdmission {
       return error === null ? propose() : Promise.reject(error);
     };
 
-    const paced = grows ? this.#checkDisks(expansion) === null : commands[0]?.type === 'cancel';
-    const { writeRate } = this.#monitor;
-    return (
-      (paced ? this.#pacer.admit(Math.max(bytes, expansion), writeRate)?.then(send) : null) ??
-      send()
-    );
+    // A write that will be rejected need not wait. A cancel is paced, as it writes its task again.
+    const isPaced = grows ? this.#checkDisks(expansion) === null : commands[0]?.type === 'cancel';
+    if (!isPaced) return send();
+
+    const delay = this.#pacer.admit(Math.max(bytes, expansion), this.#monitor.writeRate);
+    return delay === null ? send() : delay.then(send);
   }
 
   /**
@@ -86,11 +93,12 @@ export class WriteAdmission {
 function getExpansionBytes({ schedules }: ClusterState, commands: readonly Command[]): number {
   let bytes = 0;
   for (const command of commands) {
-    const spec =
-      command.type === 'submit' && command.task.options.kind === 'workflow'
-        ? command.task
-        : command.type === 'triggerSchedule' && schedules.get(command.id)?.task;
-    if (spec) bytes += storedBytes(spec);
+    if (command.type === 'submit' && command.task.options.kind === 'workflow') {
+      bytes += storedBytes(command.task);
+    } else if (command.type === 'triggerSchedule') {
+      const schedule = schedules.get(command.id);
+      if (schedule !== undefined) bytes += storedBytes(schedule.task);
+    }
   }
   return bytes;
 }
@@ -100,7 +108,7 @@ class WritePacer {
   readonly #clock: Clock;
   /** The time at which all admitted writes will have completed at the allowed rate. */
   #freeAt = Number.NEGATIVE_INFINITY;
-  #last: Promise<void> | null = null;
+  #lastDelayed: Promise<void> | null = null;
 
   constructor(clock: Clock) {
     this.#clock = clock;
@@ -118,27 +126,26 @@ class WritePacer {
         new QuorateError(
           'overloaded',
           'writes are slowed down, because the managers have little free disk space. The request had no effect: send it again',
-          1000,
+          RETRY_AFTER_MS,
         ),
       );
 
     this.#freeAt = Math.max(this.#freeAt, nowMs) + (1000 * bytes) / bytesPerSecond;
-    if (waitMs <= 0 && this.#last === null) return null;
+    if (waitMs <= 0 && this.#lastDelayed === null) return null;
 
-    const admitted = Promise.all([this.#last, waitMs > 0 ? sleep(this.#clock, waitMs) : null]).then(
-      () => {
-        if (this.#last === admitted) this.#last = null;
-      },
-    );
-    this.#last = admitted;
+    const ownDelay = waitMs > 0 ? sleep(this.#clock, waitMs) : null;
+    const admitted = Promise.all([this.#lastDelayed, ownDelay]).then(() => {
+      if (this.#lastDelayed === admitted) this.#lastDelayed = null;
+    });
+    this.#lastDelayed = admitted;
     return admitted;
   }
 }
 
 /**
  * Limits how fast a follower shrinks the backlog (a leaky bucket). A task that finishes is written
- * again, so a few small entries that cancel large tasks, applied at once, could fill the disk before
- * a compaction frees the old records.
+ * again, so a few small entries that cancel large tasks, applied at once, could fill the disk
+ * before a compaction frees the old records.
  */
 export class ApplyPacer {
   #bytes = 0;

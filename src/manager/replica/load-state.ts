@@ -1,0 +1,46 @@
+/** Loads the stored state into memory, at the start and after a snapshot was installed. */
+import type { Storage } from '../../../storage/storage.js';
+import { FINISHED_RANGE } from '../../cluster/codec/records.js';
+import type { FinishedTasks, RecordLookup } from '../../cluster/state/finished.js';
+import { RESTORE_RANGES, StateRestorer } from '../../cluster/state/restore.js';
+import type { ClusterState } from '../../cluster/state/state.js';
+import { getNewestVersion, VERSIONS, type Versions } from '../../model/versions.js';
+import { formatTooOld } from '../members/versions.js';
+import { asTooOld, TooOldError } from '../shared/too-old.js';
+
+/** No limit: the maximum that LevelDB accepts. */
+const SCAN_LIMIT = 0x7fff_ffff;
+
+/**
+ * Loads everything except the finished tasks into the new, empty `state`. Throws a TooOldError if a
+ * newer build wrote the records.
+ */
+export async function restoreState(
+  storage: Pick<Storage, 'scanState'>,
+  state: ClusterState,
+  versions: Versions = VERSIONS,
+  preloaded: { readonly finished: FinishedTasks; readonly lookup: RecordLookup } | null = null,
+): Promise<ClusterState> {
+  const restore = new StateRestorer(state);
+  try {
+    for (const { gte, lt } of RESTORE_RANGES) {
+      if (preloaded !== null && gte === FINISHED_RANGE.gte) {
+        restore.addFinished(preloaded.finished, preloaded.lookup);
+        continue;
+      }
+
+      const range = { gte, lt, limit: SCAN_LIMIT, reverse: false };
+      for await (const [key, value] of storage.scanState(range)) restore.add(key, value);
+      requireSupportedVersion(state, versions);
+    }
+  } catch (error) {
+    throw asTooOld(error);
+  }
+  return restore.finish();
+}
+
+/** Throws TooOldError if this build does not support the cluster's version. */
+export function requireSupportedVersion({ version }: ClusterState, versions: Versions): void {
+  if (version.number > getNewestVersion(versions))
+    throw new TooOldError(formatTooOld(getNewestVersion(versions), version));
+}

@@ -1,0 +1,87 @@
+import type { RaftEvent, StepResult } from '../../../raft/event.js';
+import { NO_SERVER } from '../../../raft/ids.js';
+import type { Raft } from '../../../raft/index.js';
+import { type Message, NO_ROUND } from '../../../raft/message.js';
+import type { Clock } from '../../shared/clock.js';
+import type { TransportEvents } from '../peers/transport.js';
+import type { Failover } from './failover.js';
+import type { HeartbeatDelay } from './heartbeat-delay.js';
+import type { LeaderRole } from './leader-role.js';
+import type { MachineMonitor } from './machine-monitor.js';
+import type { Snapshots } from './snapshots.js';
+import type { Ticker } from './ticker.js';
+import type { Verifier } from './verifier.js';
+
+interface Receivers {
+  readonly clock: Clock;
+  readonly ticker: Ticker;
+  readonly heartbeatDelay: HeartbeatDelay;
+  readonly failover: Failover;
+  readonly monitor: MachineMonitor;
+  readonly role: LeaderRole;
+  readonly snapshots: Snapshots;
+  readonly verifier: Verifier;
+}
+
+/** These functions are described in `PartsHost` (parts.ts). */
+interface Host {
+  readonly core: () => Raft;
+  readonly isAlive: () => boolean;
+  readonly isRunning: () => boolean;
+  readonly step: (event: RaftEvent) => StepResult;
+}
+
+/**
+ * Passes whatever arrives from the other managers to the Raft core, or to a part of the replica.
+ */
+export function createTransportEvents(
+  { core, isAlive, isRunning, step }: Host,
+  { clock, ticker, heartbeatDelay, failover, monitor, role, snapshots, verifier }: Receivers,
+): TransportEvents {
+  // While a long message from the leader is arriving, a follower waits longer for its leader. For
+  // just as long, the follower must not help to elect another manager, whose own packets from the
+  // leader may have been dropped.
+  const awaitsTransfer = (): boolean =>
+    heartbeatDelay.isTransferring(clock.nowMs()) &&
+    isAlive() &&
+    !core().isLeader &&
+    core().leader !== NO_SERVER;
+
+  const isIgnored = (message: Message): boolean => {
+    if (message.type === 'appendRequest') return message.entries.length > 0 && monitor.dropsEntries;
+    if (message.type === 'preVoteRequest') return awaitsTransfer();
+    // A stopping manager must not take over leadership.
+    return message.type === 'timeoutNow' && !isRunning();
+  };
+
+  return {
+    message: (message) => {
+      ticker.catchUp();
+      // A response without a round means that the follower is still receiving a long message.
+      if (message.type === 'heartbeatResponse' && message.round === NO_ROUND)
+        heartbeatDelay.recordTransfer(message.from, clock.nowMs());
+      else if (message.type === 'heartbeat' || message.type === 'heartbeatResponse')
+        heartbeatDelay.record(message, clock.nowMs());
+
+      if (!isIgnored(message)) step({ type: 'message', message });
+    },
+    receiving: (server) => {
+      ticker.catchUp();
+      if (step({ type: 'receiving', server }).code === 'ok')
+        heartbeatDelay.recordTransfer(server, clock.nowMs());
+    },
+    unreachable: (server) => {
+      step({ type: 'unreachable', server });
+    },
+    refused: (server) => {
+      if (isRunning()) failover.onRefused(core(), server);
+    },
+    handoff: (handoff) => role.receive(handoff),
+    workerHeartbeats: (heartbeats) => role.leadership?.recordHeartbeats(heartbeats),
+    machineStatus: (from, status) => {
+      monitor.machines.record(from, status, clock.nowMs());
+      if (isAlive()) verifier.receive(from, status.verification?.digests ?? []);
+    },
+    snapshot: (from, term, meta, chunks) => snapshots.receive(from, term, meta, chunks),
+  };
+}

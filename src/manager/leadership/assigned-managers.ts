@@ -6,7 +6,7 @@ import { COMMAND_FIELDS, type FillableRun, mapRunTexts } from '../../model/param
 import { getVersion, type Service } from '../../model/service.js';
 import { hasRule } from '../../model/versions.js';
 import type { Assignment } from '../../protocol/schemas/workers.js';
-import { getRolloutVersion } from './assignment-update.js';
+import { getRolloutVersion } from './assigned-services.js';
 
 interface Source {
   readonly state: ClusterState;
@@ -26,8 +26,9 @@ export function withManagers(assignment: Assignment, task: Task, source: Source)
 
 /** Whether a schedule has submitted the task, or the array or workflow that it belongs to. */
 function isScheduled(state: ClusterState, { options, own }: Task): boolean {
+  if (options.scheduleId !== '') return true;
   const parent = own.links?.parent && state.tasks.get(own.links.parent);
-  return options.scheduleId !== '' || (parent ? isScheduled(state, parent) : false);
+  return parent ? isScheduled(state, parent) : false;
 }
 
 function withServiceManagers(assignment: Assignment, task: Task, source: Source): Assignment {
@@ -39,11 +40,11 @@ function withServiceManagers(assignment: Assignment, task: Task, source: Source)
   if (version.managers === undefined) return assignment;
 
   const template = rebindManagers(version, source.formatManagers());
-  const own = instance || preflight ? template.task : template.beforeRollout;
-  const run = (own?.run ?? {}) as FillableRun;
-  const texts = [...COMMAND_FIELDS, 'env' as const].flatMap((field) =>
-    run[field] == null ? [] : [[field, run[field]]],
-  );
+  const definition = instance || preflight ? template.task : template.beforeRollout;
+  const run = (definition?.run ?? {}) as FillableRun;
+  const texts = [...COMMAND_FIELDS, 'env' as const]
+    .filter((field) => run[field] != null)
+    .map((field) => [field, run[field]]);
 
   return {
     ...assignment,

@@ -28,7 +28,7 @@ export function withSecrets(
   const { run } = assignment;
   const registry = run.type === 'container' ? getRegistry(run.image) : '';
   const secret = secrets.findPassword(options.application, registry);
-  const user = secret?.logins.find((each) => each.registry === registry);
+  const user = secret?.logins.find((login) => login.registry === registry);
   const password = findValue(secret);
 
   return {

@@ -1,17 +1,18 @@
+/**
+ * An *assignment* tells a worker everything that it needs to run one attempt of a task. The state
+ * does not store assignments, so the leader builds each from the task and its surroundings when
+ * sending it. A function named `with…` returns the extended assignment, and `add…` changes it in
+ * place.
+ */
 import { sameJson } from '../../cluster/codec/json.js';
-import { resolveReference } from '../../cluster/queries/addresses.js';
 import { getApplication } from '../../cluster/queries/applications.js';
 import { getStepKey, readHistory } from '../../cluster/queries/history.js';
 import { declaresPrefetch } from '../../cluster/queries/prefetch.js';
-import { getStartDeadline } from '../../cluster/queries/start-deadlines.js';
-import { toAssignment } from '../../cluster/queries/views.js';
 import { getDependencyTraces, hasResults, type Reader } from '../../cluster/queries/workflows.js';
 import { getQueueSettings } from '../../cluster/state/queues/queue-table.js';
-import type { Services } from '../../cluster/state/services.js';
 import type { ClusterState } from '../../cluster/state/state.js';
 import { toWallTime } from '../../model/dates.js';
-import type { NodeId, TaskId } from '../../model/ids.js';
-import { findLocalImage } from '../../model/local-images.js';
+import type { NodeId } from '../../model/ids.js';
 import {
   type FullTask,
   MAX_JSON_DEPTH,
@@ -21,28 +22,16 @@ import {
 } from '../../model/model.js';
 import { EMPTY_MAP } from '../../model/options/types.js';
 import { fillRun, getCombination } from '../../model/parameters.js';
-import type { PayloadReader } from '../../model/payload.js';
 import { getGroupLimits, queueOf } from '../../model/queue.js';
 import { paceOf, toTokenBucket } from '../../model/rate.js';
-import {
-  asRunning,
-  getVersion,
-  type Instance,
-  type InstanceTemplate,
-  type Port,
-  type PreflightOptions,
-  type RunConfig,
-  type Service,
-  type ServiceVersion,
-  toInstanceSpec,
-} from '../../model/service.js';
 import { hasRule } from '../../model/versions.js';
-import { toVolumeRef, volumesOf } from '../../model/volume.js';
 import { arraySize, getArrayIndex, workflowOf } from '../../model/workflow.js';
 import type { Assignment } from '../../protocol/schemas/workers.js';
 import { countCharacters, measureJson } from '../shared/json-size.js';
 import { measureView } from '../shared/page-size.js';
 import { withSecrets } from './assigned-secrets.js';
+import { withInstance, withRollout } from './assigned-services.js';
+import { withVolumes } from './assigned-volumes.js';
 
 /**
  * Adds the parts of an assignment that depend on more than the task itself: the date of the submit,
@@ -83,7 +72,9 @@ export function withContext(
 function addPrefetch(assignment: Assignment, { options, status }: Task, state: ClusterState): void {
   if (status.prefetch === 'waiting') Object.assign(assignment, { prefetched: true });
   const { slots } = options.resources;
-  const node = slots === 1 ? undefined : state.nodes.get(status.nodeId as NodeId);
+  if (slots === 1) return;
+
+  const node = state.nodes.get(status.nodeId as NodeId);
   if (node !== undefined && declaresPrefetch(node)) Object.assign(assignment, { slots });
 }
 
@@ -114,15 +105,6 @@ function addHistory(assignment: Assignment, task: Task, reader: Reader): void {
   Object.assign(assignment, { history });
 }
 
-/** A volume is neither moved nor deleted while a task is assigned to it. */
-const withVolumes = (assignment: Assignment, spec: TaskSpec, { volumes }: Reader['state']) => ({
-  ...assignment,
-  volumes: spec.options.volumes.map((use) => ({
-    ...use,
-    ...toVolumeRef(volumes.byName.get(use.name) ?? { name: use.name, id: '' }),
-  })),
-});
-
 /**
  * Adds the queue, and the details of the submit that a handler can read from its context.
  * PERF: leaves out empty fields, and modifies the assignment in place, because V8 gives each spread
@@ -131,7 +113,7 @@ const withVolumes = (assignment: Assignment, spec: TaskSpec, { volumes }: Reader
 function withSubmit(
   assignment: Assignment,
   { run, options: { queue }, own: { group, labels }, submitted }: FullTask,
-  { clockSegments }: Reader['state'],
+  { clockSegments }: ClusterState,
 ): Assignment {
   if (run.type !== 'handler')
     return queue === '' ? assignment : Object.assign(assignment, { queue });
@@ -147,177 +129,32 @@ function withSubmit(
  * Adds what a task inherits from its array and its workflow. These parents cannot finish before the
  * task does, so they are still in `tasks`.
  */
-function withParents(
-  assignment: Assignment,
-  spec: TaskSpec,
-  { tasks }: Reader['state'],
-): Assignment {
+function withParents(assignment: Assignment, spec: TaskSpec, { tasks }: ClusterState): Assignment {
   const getParent = ({ own }: TaskSpec) => own.links?.parent && tasks.get(own.links.parent);
   const arrayIndex = getArrayIndex(spec);
+  // The member of a workflow is the task itself, or the array of which the task is an element.
   const member = arrayIndex === null ? spec : (getParent(spec) as TaskSpec);
-  const owner = getParent(member);
+  const workflow = getParent(member);
   const { array, inputs, matrix } = workflowOf(member) ?? {};
 
   const values = {
-    ...(owner && workflowOf(owner)?.parameters),
+    ...(workflow && workflowOf(workflow)?.parameters),
     ...(matrix && getCombination(matrix, arrayIndex as number)),
   };
 
   const hasValues = Object.keys(values).length > 0;
-  const placed = {
+  const extended = {
     ...assignment,
-    ...(owner && { workflowId: owner.id, member: member.id.slice(owner.id.length + 1) }),
+    ...(workflow && { workflowId: workflow.id, member: member.id.slice(workflow.id.length + 1) }),
     ...(array && { arrayIndex: arrayIndex as number, arraySize: arraySize(array) }),
   };
 
-  if (placed.run.type === 'handler') return hasValues ? { ...placed, parameters: values } : placed;
-  const run = hasValues ? fillRun(placed.run, values) : placed.run;
-  if (inputs === undefined) return { ...placed, run };
+  if (extended.run.type === 'handler')
+    return hasValues ? { ...extended, parameters: values } : extended;
+  const run = hasValues ? fillRun(extended.run, values) : extended.run;
+  if (inputs === undefined) return { ...extended, run };
   const env = { ...run.env, QUORATE_ARRAY_INPUT: inputs[arrayIndex as number] as string };
-  return { ...placed, run: { ...run, env } };
-}
-
-/** The addresses, secret variables and files for an instance or a rollout task of a version. */
-function getRunConfig(
-  state: Reader['state'],
-  version: ServiceVersion,
-  ownNodeId: NodeId | null = null,
-): RunConfig {
-  const { secretEnv, files, addresses } = version.template;
-  const references = addresses?.map((each) => {
-    // The stored text decides when an instance is outdated, so the instance must get that text.
-    const stored = version.references?.[each.name]?.text;
-    const isLive = stored === undefined || each.service === version.settings.id;
-    return [
-      each.name,
-      (isLive && resolveReference(state, version, each, ownNodeId)) || stored || '',
-    ];
-  });
-
-  return {
-    ...(references && { references: Object.fromEntries(references) }),
-    ...(secretEnv && { secretEnv }),
-    ...(files && { files }),
-  };
-}
-
-function withInstance(
-  { devices: _withPorts, ...assignment }: Assignment,
-  spec: Task,
-  state: Reader['state'],
-): Assignment {
-  const { id, status } = spec;
-  const { services } = state;
-  const { serviceId, version, imageDigest: digest } = services.instances.get(id) as Instance;
-  const service = services.byId.get(serviceId) as Service;
-  const { template, secrets } = getVersion(service, version);
-  const { task, ports, healthCheck, shutdownDelay } = template;
-
-  const staticPorts = ports.some((port) => !port.static) ? services.listStaticPorts() : [];
-  const options = {
-    ports: ports.filter(({ bind }) => !bind),
-    ...(ports.some(({ bind }) => bind) && { allPorts: ports }),
-    healthCheck,
-    shutdownDelay,
-    ...(staticPorts.length > 0 && { staticPorts }),
-    ...(template.isInApplication && service.update.maxUnavailable > 0 && { stopsFirst: true }),
-    ...(service.dependsOn?.length ? { dependsOn: service.dependsOn } : null),
-  };
-
-  const imageDigest = digest ?? findLocalImage(getVersion(service, version), status.nodeId);
-  const healthyDeadline = getStartDeadline(service, getVersion(service, version));
-
-  return {
-    ...withSecrets(assignment, spec, state, secrets),
-    ...(task.devices && { devices: task.devices }),
-    config: getRunConfig(state, getVersion(service, version), status.nodeId),
-    // The task's stopTimeout includes shutdownDelay, so that the leader does not consider it stuck
-    // during the delay. The worker needs the timeout without it.
-    stopTimeout: assignment.stopTimeout - shutdownDelay,
-    instance: { ...options, service: serviceId, version, healthyDeadline, imageDigest },
-  };
-}
-
-/** The version for which a preflight or a `beforeRollout` task runs. */
-export const getRolloutVersion = (service: Service, id: TaskId): ServiceVersion =>
-  service.versions.find(({ hold }) => hold?.taskId === id) ??
-  getVersion(service, service.preflights?.find(({ taskId }) => taskId === id)?.version);
-
-/**
- * The instance of a service in which a restore loads dumps. The instance is part of the restore's
- * attempt, so it has that attempt's id and epoch. The worker keeps it from being reached.
- */
-export function toTemporaryInstance(
-  { state, readPayload }: { readonly state: ClusterState; readonly readPayload: PayloadReader },
-  restore: Task,
-  service: Service,
-): Assignment {
-  const version = getVersion(asRunning(service));
-  const { ports, healthCheck, task: template } = version.template;
-  const { status } = restore;
-  const task = { ...restore, ...toInstanceSpec(service, version), id: restore.id };
-  const { devices: _, leaseDuration: _lease, ...assignment } = toAssignment(task, readPayload);
-
-  return {
-    ...withSecrets(withVolumes(assignment, task, state), task, state, version.secrets),
-    ...(service.application && { application: service.application }),
-    stopTimeout: template.stopTimeout ?? TASK_OPTIONS.stopTimeout,
-    config: getRunConfig(state, version, status.nodeId),
-    isTemporary: true,
-    instance: {
-      service: service.id,
-      version: version.number,
-      ports,
-      healthCheck,
-      shutdownDelay: 0,
-      healthyDeadline: service.update.healthyDeadline,
-      staticPorts: state.services.listStaticPorts(),
-      imageDigest: version.imageDigest ?? findLocalImage(version, status.nodeId),
-    },
-  };
-}
-
-/** Completes the assignment of a preflight or of a `beforeRollout` task. */
-function withRollout(assignment: Assignment, spec: Task, state: Reader['state']): Assignment {
-  const { services } = state;
-  const service = services.byId.get(spec.options.serviceId as string) as Service;
-  const preflight = service.preflights?.find(({ taskId }) => taskId === spec.id);
-  const version = getRolloutVersion(service, spec.id);
-  const { template } = version;
-  const nodeId = state.tasks.get(spec.id)?.status.nodeId ?? null;
-  const imageDigest = version.imageDigest ?? findLocalImage(version, nodeId);
-
-  return {
-    ...withSecrets(assignment, spec, state, version.secrets),
-    config: getRunConfig(state, version),
-    ...(imageDigest !== null && { imageDigest }),
-    ...(preflight && { preflight: getPreflightOptions(service, template, services) }),
-  };
-}
-
-function getPreflightOptions(
-  service: Service,
-  { ports, healthCheck, task, files = [] }: InstanceTemplate,
-  services: Services,
-): PreflightOptions {
-  const inUse = new Set(
-    Array.from(services.instancesOf(service.id).values(), (each) => each.version),
-  );
-  // On the node's network, the old instance may listen on a port that only the new version names.
-  const mustBeFree = ({ name }: Port): boolean =>
-    [...inUse].every((number) => {
-      const old = getVersion(service, number).template;
-      const isIsolated = old.task.run.type === 'container' && old.task.run.network !== 'host';
-      return isIsolated || old.ports.some((each) => each.name === name);
-    });
-
-  return {
-    service: service.id,
-    ports: ports.filter((port) => port.static && mustBeFree(port)),
-    programs: healthCheck?.type === 'command' ? healthCheck.argv.slice(0, 1) : [],
-    targets: [...volumesOf(task), ...files].flatMap(({ target }) => target ?? []),
-    maxWait: service.update.healthyDeadline,
-  };
+  return { ...extended, run: { ...run, env } };
 }
 
 function withRateLimits(assignment: Assignment, spec: TaskSpec, state: ClusterState): Assignment {
@@ -344,8 +181,7 @@ export function assignmentBytes(assignment: Assignment): number {
   const { run, headers, labels, rateLimits, parameters, history, config } = assignment;
   const { secretValues, registryLogin } = assignment;
 
-  let bytes = OVERHEAD_BYTES + measureView(run);
-  for (const part of [
+  const parts = [
     headers,
     labels,
     rateLimits,
@@ -354,8 +190,12 @@ export function assignmentBytes(assignment: Assignment): number {
     config,
     secretValues,
     registryLogin,
-  ])
+  ];
+
+  let bytes = OVERHEAD_BYTES + measureView(run);
+  for (const part of parts) {
     if (part !== undefined) bytes += measureJson(part, MAX_JSON_DEPTH, countCharacters);
+  }
   return bytes + PORT_BYTES * (assignment.instance?.staticPorts?.length ?? 0);
 }
 

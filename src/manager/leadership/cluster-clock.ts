@@ -51,10 +51,10 @@ export class ClusterClock {
   constructor(clock: Clock, stateTime: ClusterTime, handoffTime: ClusterTime | null) {
     this.#clock = clock;
     this.#readAt = clock.nowMs();
-    this.#coldStart = stateTime !== 0 && handoffTime === null;
+    const isNewCluster = stateTime === 0;
+    this.#coldStart = !isNewCluster && handoffTime === null;
     this.outageAt = this.#coldStart ? stateTime : null;
-    this.#time =
-      stateTime === 0 ? (clock.wallMs() as number) : Math.max(stateTime, handoffTime ?? 0);
+    this.#time = isNewCluster ? (clock.wallMs() as number) : Math.max(stateTime, handoffTime ?? 0);
   }
 
   /** Whole milliseconds, never less than before. */
@@ -76,7 +76,8 @@ export class ClusterClock {
       return null;
     }
 
-    if (!coldStart || errorMs < 0)
+    const isDowntime = coldStart && errorMs > 0;
+    if (!isDowntime)
       return { type: 'setClock', downtimeMs: 0, aheadMs: Math.round(aheadMs + errorMs) };
     this.#time += errorMs;
     return { type: 'setClock', downtimeMs: Math.round(errorMs), aheadMs };

@@ -20,12 +20,15 @@ export class HandlerHistory {
 
   /** Records the current state of a node, or undefined if it was removed. */
   update(nodeId: NodeId, node: NodeEntry | undefined, nowMs: ClusterTime): void {
-    const has =
-      node === undefined || node.state === 'lost' ? [] : (node.capabilities?.handlers ?? []);
-    const had = this.#byNode.get(nodeId) ?? [];
-    if (has.length === 0) this.#byNode.delete(nodeId);
-    else this.#byNode.set(nodeId, has);
-    for (const name of had) if (!has.includes(name)) this.#recordDeparture(name, nodeId, nowMs);
+    const isAlive = node !== undefined && node.state !== 'lost';
+    const current = isAlive ? (node.capabilities?.handlers ?? []) : [];
+    const previous = this.#byNode.get(nodeId) ?? [];
+
+    if (current.length === 0) this.#byNode.delete(nodeId);
+    else this.#byNode.set(nodeId, current);
+    for (const name of previous) {
+      if (!current.includes(name)) this.#recordDeparture(name, nodeId, nowMs);
+    }
   }
 
   /** How many workers had the handler and when the last one left; null if unknown. */
@@ -50,7 +53,9 @@ export class HandlerHistory {
 
     this.#gone.delete(name);
     this.#gone.set(name, gone);
-    if (this.#gone.size > MAX_NAMES)
-      for (const oldest of [...this.#gone.keys()].slice(0, 1)) this.#gone.delete(oldest);
+    if (this.#gone.size > MAX_NAMES) {
+      const [oldest] = this.#gone.keys();
+      this.#gone.delete(oldest as string);
+    }
   }
 }

@@ -26,11 +26,12 @@ import { revocationController } from './controllers/exclusive.js';
 import { flagsController } from './controllers/flags.js';
 import { hostController } from './controllers/hosts.js';
 import { handoffController, leaseController } from './controllers/leases.js';
+import { nodeRetentionController } from './controllers/node-retention.js';
 import { PlacementController } from './controllers/placement.js';
 import { preemptionController } from './controllers/preemption.js';
 import { proxyController } from './controllers/proxy.js';
 import { rateLimitController } from './controllers/rate-limits.js';
-import { nodeRetentionController, taskRetentionController } from './controllers/retention.js';
+import { taskRetentionController } from './controllers/retention.js';
 import {
   ControllerRunner,
   callController,
@@ -56,7 +57,8 @@ import { PauseActors } from './queues/pause-actors.js';
 import { listStoredBlockingQueues, StallWatch } from './queues/stall-watch.js';
 import { TaskUsages } from './task-usage.js';
 import { WaitSets } from './wait-sets.js';
-import { toStopRequest, type Watch, Watches } from './watches.js';
+import { toStopRequest, type Watch, type WatchSource } from './watch.js';
+import { Watches } from './watches.js';
 
 /** The most assignment updates per iteration, so that commits can proceed in between. */
 const MAX_UPDATES = 64;
@@ -91,6 +93,17 @@ const CONTROLLERS: Record<ControllerName, (leadership: Leadership) => Controller
   handoff: handoffController,
   placement: ({ placement }) => placement,
 };
+
+const toWatchSource = (host: LeadershipHost, term: Term): WatchSource => ({
+  term,
+  lookup: (key) => host.storage.getState(key),
+  readPayload: host.readPayload,
+  readTexts: host.readTexts,
+  formatManagers: () => host.formatManagers(),
+  get state() {
+    return host.state;
+  },
+});
 
 /**
  * The work of a leader. This object is created when the first entry of the leader's own term is
@@ -157,19 +170,7 @@ export class Leadership implements ControllerContext {
     ]);
 
     this.liveness = new Liveness(livenessOptions(config.timing.leaseMs));
-    this.watches = new Watches(
-      {
-        term,
-        lookup: (key) => host.storage.getState(key),
-        readPayload: host.readPayload,
-        readTexts: host.readTexts,
-        formatManagers: () => host.formatManagers(),
-        get state() {
-          return host.state;
-        },
-      },
-      config.timing.workerHeartbeatMs,
-    );
+    this.watches = new Watches(toWatchSource(host, term), config.timing.workerHeartbeatMs);
 
     const alive = [...state.nodes.values()].filter((node) => node.state !== 'lost');
     this.liveness.begin(alive, handoffCache.silent(nowMs, config.timing.leaseMs), nowMs);
@@ -233,12 +234,7 @@ export class Leadership implements ControllerContext {
         this.host.counts.preempted(event.by, event.count);
         return;
       case 'finished':
-        this.host.counts.finished(event);
-        if (event.outcome === 'succeeded' && event.ranMs !== null && isJob(event)) {
-          this.host.counts.attempts.count('succeeded', event.queue);
-          this.stalls.recordSuccess(event.queue, event.ranMs);
-        }
-        this.waitSets.onTask(event.taskId, event.type);
+        this.#taskFinished(event);
         return;
       case 'tried':
         this.host.counts.attempts.count(
@@ -257,42 +253,52 @@ export class Leadership implements ControllerContext {
         this.host.counts.skippedRuns[event.reason] += event.count;
         return;
       case 'nodeRemoved':
-        this.nodeFailures.remove(event.nodeId);
-        this.liveness.remove(event.nodeId);
-        this.watches.clearUnconfirmed(event.nodeId);
-        this.busy.remove(event.nodeId);
-        this.usage.delete(event.nodeId);
-        this.taskUsage.remove(event.nodeId);
-        this.bindAddresses.delete(event.nodeId);
-        this.nodeProblems.delete(event.nodeId);
-        this.handlerHistory.update(event.nodeId, undefined, this.host.state.nowMs);
-        this.watches.endNode(event.nodeId, { type: 'end', reason: 'nodeRemoved', leader: null });
+        this.#nodeRemoved(event.nodeId);
         return;
       default:
         unreachable(event);
     }
   }
 
+  #taskFinished(event: Extract<ClusterEvent, { type: 'finished' }>): void {
+    this.host.counts.finished(event);
+    if (event.outcome === 'succeeded' && event.ranMs !== null && isJob(event)) {
+      this.host.counts.attempts.count('succeeded', event.queue);
+      this.stalls.recordSuccess(event.queue, event.ranMs);
+    }
+    this.waitSets.onTask(event.taskId, event.type);
+  }
+
   #nodeChanged(nodeId: NodeId, session: Session, nowMs: MonotonicTime): void {
     const node = this.host.state.nodes.get(nodeId);
     this.handlerHistory.update(nodeId, node, this.host.state.nowMs);
-    if (node === undefined || node.state === 'lost') {
-      this.liveness.remove(nodeId);
-      this.watches.clearUnconfirmed(nodeId);
-      this.busy.remove(nodeId);
-      this.usage.delete(nodeId);
-      this.taskUsage.remove(nodeId);
-      this.bindAddresses.delete(nodeId);
-      this.nodeProblems.delete(nodeId);
-    } else this.liveness.admit(nodeId, node.session, nowMs);
+
+    const isGone = node === undefined || node.state === 'lost';
+    if (isGone) this.#forgetWorker(nodeId);
+    else this.liveness.admit(nodeId, node.session, nowMs);
 
     const watch = this.watches.get(nodeId);
-    if (
-      watch !== undefined &&
-      (watch.session !== session || node === undefined || node.state === 'lost')
-    ) {
+    if (watch === undefined) return;
+    if (isGone || watch.session !== session)
       watch.end({ type: 'end', reason: 'sessionSuperseded', leader: null });
-    }
+  }
+
+  #nodeRemoved(nodeId: NodeId): void {
+    this.nodeFailures.remove(nodeId);
+    this.#forgetWorker(nodeId);
+    this.handlerHistory.update(nodeId, undefined, this.host.state.nowMs);
+    this.watches.endNode(nodeId, { type: 'end', reason: 'nodeRemoved', leader: null });
+  }
+
+  /** Drops what this leader knows about the worker of a node that is lost or removed. */
+  #forgetWorker(nodeId: NodeId): void {
+    this.liveness.remove(nodeId);
+    this.watches.clearUnconfirmed(nodeId);
+    this.busy.remove(nodeId);
+    this.usage.delete(nodeId);
+    this.taskUsage.remove(nodeId);
+    this.bindAddresses.delete(nodeId);
+    this.nodeProblems.delete(nodeId);
   }
 
   /** Returns the assignments to add to the batch, or null. */
@@ -385,12 +391,8 @@ export class Leadership implements ControllerContext {
    * attempt therefore gets its lease only once any old lease must have expired.
    */
   mayGrantLease(task: Task): boolean {
-    const { state } = task.status;
-    return (
-      !this.host.state.hasOldLeases ||
-      state === 'running' ||
-      this.host.clock.nowMs() - this.startedAt >= leaseWaitMs(task.options.leaseDuration)
-    );
+    if (!this.host.state.hasOldLeases || task.status.state === 'running') return true;
+    return this.host.clock.nowMs() - this.startedAt >= leaseWaitMs(task.options.leaseDuration);
   }
 
   /** Called for each request of the node's worker. */
@@ -404,6 +406,7 @@ export class Leadership implements ControllerContext {
     for (const heartbeat of heartbeats) {
       const { incarnation, blockedMs } = heartbeat;
       const nodeId = heartbeat.nodeId as NodeId;
+      // A worker that is still registering does not know its session, and sends its incarnation.
       const node = incarnation === undefined ? undefined : this.host.state.nodes.get(nodeId);
       const isRegistering = node !== undefined && node.incarnation === incarnation;
       const session = isRegistering ? node.session : (heartbeat.session as Session);

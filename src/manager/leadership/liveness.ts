@@ -117,6 +117,7 @@ export class Liveness {
     silent: ReadonlySet<Session>,
     nowMs: MonotonicTime,
   ): void {
+    // The silent nodes are inserted first, because their leases expire first.
     const others: [NodeId, Lease][] = [];
     for (const { id, session } of nodes) {
       if (silent.has(session))
@@ -186,8 +187,9 @@ export class Liveness {
     // Heartbeats that were read after the stall, but before it was noticed, would otherwise lie in
     // the future.
     const leaseTime = nowMs - this.#stalledMs;
-    for (const lease of this.#leases.values())
+    for (const lease of this.#leases.values()) {
       if (lease.lastSeenAt > leaseTime) lease.lastSeenAt = leaseTime;
+    }
   }
 
   /**
@@ -197,9 +199,10 @@ export class Liveness {
   due(nowMs: MonotonicTime): { nodeId: NodeId; session: Session }[] {
     const leaseTime = nowMs - this.#stalledMs;
     const lost = this.#newlyLost(leaseTime);
-    for (const [nodeId, declaration] of this.#declared)
+    for (const [nodeId, declaration] of this.#declared) {
       if (declaration.retryAt <= leaseTime && lost.length < MAX_LOSSES_AT_ONCE)
         lost.push({ nodeId, session: declaration.session });
+    }
 
     for (const { nodeId, session } of lost) {
       this.#leases.delete(nodeId);
@@ -270,8 +273,9 @@ export class Liveness {
       if (lease.seenByLeader || lease.wasSilent) sessions.push(lease.session);
     }
 
-    for (const declaration of this.#declared.values())
+    for (const declaration of this.#declared.values()) {
       if (!declaration.seenSince) sessions.push(declaration.session);
+    }
     return sessions;
   }
 

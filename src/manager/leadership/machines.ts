@@ -65,11 +65,11 @@ export class Machines {
     voters: readonly ServerId[],
     nowMs: MonotonicTime,
   ): { level: DiskLevel; writeRate: number; capacityBytes: number } {
-    const bestFirst = voters
-      .flatMap((server) => this.getStatus(server, nowMs) ?? [])
-      .filter(
-        ({ snapshotTooLarge, verification }) => !snapshotTooLarge && !verification?.hasDiverged,
-      )
+    const running = voters.flatMap((server) => this.getStatus(server, nowMs) ?? []);
+    const following = running.filter(
+      ({ snapshotTooLarge, verification }) => !snapshotTooLarge && !verification?.hasDiverged,
+    );
+    const bestFirst = following
       .map(({ disk }) => ({
         level: disk === null ? 'ample' : getDiskLevel(disk),
         rate: safeWriteRate(disk),

@@ -1,3 +1,4 @@
+/** Workers ask the leader which of their container images they may delete to free disk space. */
 import { findRollbackTarget } from '../../cluster/queries/services.js';
 import type { ClusterState } from '../../cluster/state/state.js';
 import type { StoredRun, WorkflowSpec } from '../../model/model.js';
@@ -27,7 +28,8 @@ export class NeededImages {
 
   /**
    * Says which of a worker's images nothing needs, and which only older versions of services need,
-   * oldest first. PERF: O(unfinished tasks), in slices, and shared by the workers that ask meanwhile.
+   * oldest first. PERF: O(unfinished tasks), in slices, and shared by the workers that ask
+   * meanwhile.
    */
   async judge(
     images: readonly string[],
@@ -39,13 +41,12 @@ export class NeededImages {
     const names = await this.#names;
     const older = addDefinitions(names, this.#host.state);
 
-    const spare = images
-      .filter((image) => !names.has(image))
-      .map((image) => ({ image, createdAt: older.get(normalizeImageName(image)) ?? -1 }))
-      .sort((a, b) => a.createdAt - b.createdAt);
+    const isOfOlderVersion = (image: string) => older.has(normalizeImageName(image));
+    const getCreatedAt = (image: string) => older.get(normalizeImageName(image)) as ClusterTime;
+    const spare = images.filter((image) => !names.has(image));
     return {
-      unneededImages: spare.filter(({ createdAt }) => createdAt < 0).map(({ image }) => image),
-      olderImages: spare.filter(({ createdAt }) => createdAt >= 0).map(({ image }) => image),
+      unneededImages: spare.filter((image) => !isOfOlderVersion(image)),
+      olderImages: spare.filter(isOfOlderVersion).sort((a, b) => getCreatedAt(a) - getCreatedAt(b)),
     };
   }
 
@@ -57,7 +58,8 @@ export class NeededImages {
     let count = 0;
     for (const task of state.tasks.values()) {
       names.add(task.run, workflowOf(task));
-      if (++count % TASKS_PER_SLICE === 0) await new Promise<void>((resume) => clock.soon(resume));
+      count += 1;
+      if (count % TASKS_PER_SLICE === 0) await new Promise<void>((resume) => clock.soon(resume));
     }
 
     this.#expiresAt = clock.nowMs() + Math.floor(count / TASKS_PER_SLICE) * REUSE_MS_PER_SLICE;
@@ -75,13 +77,14 @@ function addDefinitions(names: ImageNames, state: ClusterState): Map<string, Clu
   const older = new Map<string, ClusterTime>();
   for (const service of state.services.byId.values()) {
     const inUse = listVersionsInUse(state, service);
-    for (const version of service.versions)
+    for (const version of service.versions) {
       for (const run of listImageRuns(version)) {
         const name = normalizeImageName(run.image);
         // A version that may not pull could never get its image back.
         if (inUse.has(version.number) || run.pull === 'never') names.add(run);
         else older.set(name, Math.max(older.get(name) ?? 0, version.createdAt));
       }
+    }
   }
   return older;
 }
@@ -111,8 +114,8 @@ class ImageNames {
   readonly #prefixes = new Set<string>();
 
   add(run: StoredRun, workflow?: WorkflowSpec): void {
-    for (const member of workflow?.template ? [workflow.template] : (workflow?.members ?? []))
-      this.add(member.run, member.links?.workflow);
+    const members = workflow?.template ? [workflow.template] : workflow?.members;
+    for (const member of members ?? []) this.add(member.run, member.links?.workflow);
 
     if (run.type !== 'container') return;
     const parameterAt = run.image.indexOf('$');
@@ -123,8 +126,11 @@ class ImageNames {
   has(image: string): boolean {
     const name = normalizeImageName(image);
     if (this.#exact.has(name)) return true;
-    for (let length = 0; length <= name.length && this.#prefixes.size > 0; length++)
+    if (this.#prefixes.size === 0) return false;
+
+    for (let length = 0; length <= name.length; length++) {
       if (this.#prefixes.has(name.slice(0, length))) return true;
+    }
     return false;
   }
 }

@@ -47,22 +47,27 @@ export class NodeFailures {
     const interval = Math.floor(nowMs / INTERVAL_MS);
     const current = intervals.at(-1);
     if (current?.interval === interval) current.count++;
-    else if (intervals.push({ interval, count: 1 }) > INTERVALS) intervals.shift();
+    else intervals.push({ interval, count: 1 });
+    if (intervals.length > INTERVALS) intervals.shift();
 
     // Copied, because a slice would keep the whole stack trace in memory.
     const error = reason === null ? null : Buffer.from(summarizeError(reason)).toString();
-    if (last.unshift({ taskId, queue, outcome, error, at: nowMs }) > MAX_KEPT_FAILURES) last.pop();
-    for (const rate of node.failureRates)
-      if (error !== null && [work, MIXED_WORK].includes(rate.work))
-        this.#rateErrors.set(rate, error);
+    last.unshift({ taskId, queue, outcome, error, at: nowMs });
+    if (last.length > MAX_KEPT_FAILURES) last.pop();
+
+    if (error === null) return;
+    for (const rate of node.failureRates) {
+      if (rate.work === work || rate.work === MIXED_WORK) this.#rateErrors.set(rate, error);
+    }
   }
 
   /** How many attempts failed on the node in the last quarter of an hour. */
   count(nodeId: NodeId, nowMs: ClusterTime): number {
     const oldest = Math.floor(nowMs / INTERVAL_MS) - INTERVALS + 1;
     let sum = 0;
-    for (const { interval, count } of this.#byNode.get(nodeId)?.intervals ?? [])
+    for (const { interval, count } of this.#byNode.get(nodeId)?.intervals ?? []) {
       if (interval >= oldest) sum += count;
+    }
     return sum;
   }
 

@@ -22,7 +22,8 @@ export class SentHosts {
 
   /** Makes the next update carry the names that this task needs. */
   require(state: ClusterState, task: Task): void {
-    const application = joinsNetwork(task.run) && getApplication(state, task);
+    if (!joinsNetwork(task.run)) return;
+    const application = getApplication(state, task);
     if (!application) return;
     this.#sent.set(application, null);
     this.#isDue = true;

@@ -28,11 +28,13 @@ interface NodeFigures {
 const NO_HISTORY: readonly MemoryPoint[] = [];
 
 /**
- * The latest CPU and memory of running tasks. Each report replaces all figures of its node, and only
- * tasks that are assigned to that node count, so the running tasks bound the size.
+ * The latest CPU and memory of running tasks. Each report replaces all figures of its node, and
+ * only tasks that are assigned to that node count, so the running tasks bound the size.
  */
 export class TaskUsages {
-  /** Null for a node whose worker reports the usage of its machine, but is too old to measure tasks. */
+  /**
+   * Null for a node whose worker reports the usage of its machine, but is too old to measure tasks.
+   */
   readonly #byNode = new Map<NodeId, NodeFigures | null>();
 
   record(node: NodeEntry, reported: readonly AttemptUsage[] | undefined, at: WallTime): void {
@@ -82,8 +84,13 @@ export class TaskUsages {
 function extend(history: readonly MemoryPoint[], point: MemoryPoint): readonly MemoryPoint[] {
   const [first, second] = history;
   const last = history.at(-1);
-  // Reports do not arrive exactly on time, so one that is a little early counts too.
-  if (first && second && last && point.at - last.at < 0.9 * (second.at - first.at)) return history;
-  const kept = history.length < MAX_HISTORY ? history : history.filter((_, at) => at % 2 === 0);
+  if (first && second && last) {
+    // Reports do not arrive exactly on time, so a report that is a little early counts too.
+    const minDistanceMs = 0.9 * (second.at - first.at);
+    if (point.at - last.at < minDistanceMs) return history;
+  }
+
+  const isFull = history.length >= MAX_HISTORY;
+  const kept = isFull ? history.filter((_, index) => index % 2 === 0) : history;
   return [...kept, point];
 }

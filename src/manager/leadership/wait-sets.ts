@@ -79,7 +79,9 @@ export class WaitSets {
 
     const wait = { request, set };
     set.byKey.set(key, wait);
-    this.#byTask.set(taskId, (this.#byTask.get(taskId) ?? new Set<Wait>()).add(wait));
+    const ofTask = this.#byTask.get(taskId) ?? new Set<Wait>();
+    ofTask.add(wait);
+    this.#byTask.set(taskId, ofTask);
     this.size += 1;
     markDue(wait);
     return true;
@@ -101,8 +103,9 @@ export class WaitSets {
   /** PERF: one comparison while nobody waits. */
   onTask(taskId: string, change: TaskChange): void {
     if (this.size === 0) return;
-    for (const wait of this.#byTask.get(taskId) ?? [])
+    for (const wait of this.#byTask.get(taskId) ?? []) {
       if (isAwaited(change, wait.request)) markDue(wait);
+    }
   }
 
   /** Drops the sets whose clients have gone. */

@@ -44,10 +44,11 @@ export class WallClocks {
   date(managers: readonly ServerId[], nowMs: MonotonicTime): WallTime | null {
     const times = this.#readSorted(managers, nowMs);
     const majority = Math.floor(managers.length / 2) + 1;
-    const agree = times.some(
-      (wallMs, index) =>
-        (times[index + majority - 1] ?? Number.POSITIVE_INFINITY) - wallMs <= MAX_CLOCK_SKEW_MS,
-    );
+    // The times are sorted, so the clocks of a majority that agrees are next to each other.
+    const agree = times.some((earliest, index) => {
+      const latest = times[index + majority - 1];
+      return latest !== undefined && latest - earliest <= MAX_CLOCK_SKEW_MS;
+    });
     // The median is within the majority that agrees.
     return agree ? this.median(managers, nowMs) : null;
   }
@@ -56,7 +57,11 @@ export class WallClocks {
   median(managers: readonly ServerId[], nowMs: MonotonicTime): WallTime | null {
     const times = this.#readSorted(managers, nowMs);
     if (times.length === 0) return null;
-    return ((times[(times.length - 1) >> 1] as number) + (times[times.length >> 1] as number)) / 2;
+
+    const middle = (times.length - 1) / 2;
+    const lower = times[Math.floor(middle)] as number;
+    const upper = times[Math.ceil(middle)] as number;
+    return (lower + upper) / 2;
   }
 
   #readSorted(managers: readonly ServerId[], nowMs: MonotonicTime): WallTime[] {

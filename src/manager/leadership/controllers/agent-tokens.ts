@@ -1,11 +1,14 @@
 import type { Controller, ControllerContext } from './controller.js';
 
-/** Revokes the tokens of agents that have left the cluster, and with them their nodes' certificates. */
+/**
+ * Revokes the tokens of agents that have left the cluster, and with them their nodes' certificates.
+ */
 export const agentTokenController = ({ host }: ControllerContext): Controller => ({
   intervalMs: 1000,
   *reconcile({ access }) {
-    for (const { id, manager } of access.tokens.values())
+    for (const { id, manager } of access.tokens.values()) {
       if (manager !== undefined && !host.hasManager(manager))
         yield { commands: [{ type: 'removeToken', id }] };
+    }
   },
 });

@@ -4,8 +4,11 @@ import { nextDueMs } from '../../../scheduler/timers.js';
 import type { SkewedClock } from '../wall-clocks.js';
 import type { Controller, ControllerContext } from './controller.js';
 
-export const describeSkew = (name: string, skewMs: number): string =>
-  `The clock of manager ${name} is ${Math.round(Math.abs(skewMs) / 1000)} s ${skewMs > 0 ? 'ahead of' : 'behind'} the clocks of the other managers: synchronize it with NTP.`;
+export function describeSkew(name: string, skewMs: number): string {
+  const seconds = Math.round(Math.abs(skewMs) / 1000);
+  const direction = skewMs > 0 ? 'ahead of' : 'behind';
+  return `The clock of manager ${name} is ${seconds} s ${direction} the clocks of the other managers: synchronize it with NTP.`;
+}
 
 /** Keeps the date at the median of the managers' clocks, and logs skewed clocks. */
 export function dateController({ host, time }: ControllerContext): Controller {
@@ -17,14 +20,15 @@ export function dateController({ host, time }: ControllerContext): Controller {
       const date = host.machines.clocks.date(voters, now.monotonic);
       if (date === null) return;
 
-      const before = new Set(skewedClocks.map(({ server }) => server));
+      const alreadyLogged = new Set(skewedClocks.map(({ server }) => server));
       skewedClocks = host.machines.clocks.findSkewed(voters, now.monotonic);
-      for (const skewed of skewedClocks) {
-        if (!before.has(skewed.server))
-          host.logger.log('warn', describeSkew(host.nameOf(skewed.server), skewed.skewMs), {
-            manager: host.nameOf(skewed.server),
-            skewMs: Math.round(skewed.skewMs),
-          });
+      for (const { server, skewMs } of skewedClocks) {
+        if (alreadyLogged.has(server)) continue;
+        const manager = host.nameOf(server);
+        host.logger.log('warn', describeSkew(manager, skewMs), {
+          manager,
+          skewMs: Math.round(skewMs),
+        });
       }
 
       const handOverIfWrong = (): void => {
@@ -55,8 +59,8 @@ export const timerController = ({ stats }: ControllerContext): Controller => ({
     stats.ticks += 1;
     // If the last batch has left due timers unhandled, continue without waiting for the next tick.
     const { deadlines, nowMs } = state;
-    const requeue =
-      nextWaitEndsAt(state) <= nowMs || (deadlines.first?.at ?? Number.POSITIVE_INFINITY) <= nowMs;
+    const nextDeadlineAt = deadlines.first?.at ?? Number.POSITIVE_INFINITY;
+    const requeue = nextWaitEndsAt(state) <= nowMs || nextDeadlineAt <= nowMs;
     yield { commands: [{ type: 'tick' }], requeue };
   },
 });

@@ -17,7 +17,8 @@ export function diskController(context: ControllerContext): Controller {
 
       const space = machines.getStatus(config.serverId, nowMs)?.disk ?? null;
       const isShort = space !== null && isAtLeast(getDiskLevel(space), 'short');
-      if (isShort && voters.includes(config.serverId) && !isAtLeast(context.diskLevel, 'short'))
+      const hasQuorumWithSpace = !isAtLeast(context.diskLevel, 'short');
+      if (isShort && hasQuorumWithSpace && voters.includes(config.serverId))
         host.stepDown('diskFull');
       return [];
     },

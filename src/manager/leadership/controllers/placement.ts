@@ -1,3 +1,9 @@
+/**
+ * Assigns pending tasks to nodes. A *pass* of the scheduler returns *pairs* of a task and a node,
+ * which reach the log in one of two ways: `complete` adds them to a batch that is about to be
+ * proposed anyway, or `reconcile` proposes them after an event has woken this controller. Some
+ * obstacles end without an event, so a *sweep* also asks for a pass every second.
+ */
 import { anyPlaceable } from '../../../cluster/state/queue.js';
 import type { ClusterEvent, ClusterState, NodeEntry } from '../../../cluster/state/state.js';
 import type { AssignedPair, Command, CommandBatch } from '../../../model/command.js';
@@ -12,16 +18,17 @@ const MAX_PAIRS = 2048;
 const PAIR_BYTES = 96;
 /** Placement is tried again after this time, even without an event. */
 const REPLAN_MS = 1000;
-/** Each replan retries parked tasks on this many nodes, as some obstacles end without an event. */
+/** Each sweep offers this many nodes to the waiting tasks again. */
 const SWEPT_NODES = 256;
 
-/** Assigns pending tasks to nodes. */
 export class PlacementController implements Controller {
   readonly trigger = 'iteration';
   readonly scheduler: Scheduler;
   readonly #context: ControllerContext;
   readonly #iterateSoon: () => void;
+  /** Whether something has happened since the last pass that may let a task start. */
   #isWoken = true;
+  /** The number of calls of `holdDuring` in progress. */
   #holds = 0;
   /** Whether the last pass has placed every task that could start. */
   #isPassComplete = false;
@@ -77,8 +84,10 @@ export class PlacementController implements Controller {
       settled: (outcomes) => {
         // More tasks may be waiting. If no assignment was accepted, plan and state disagree: then
         // wait for an event, or for REPLAN_MS.
-        if (outcomes?.[0]?.code === 'assigned' && outcomes[0].epochs.some((epoch) => epoch > 0))
-          this.wake();
+        const outcome = outcomes?.[0];
+        const isAnyAccepted =
+          outcome?.code === 'assigned' && outcome.epochs.some((epoch) => epoch > 0);
+        if (isAnyAccepted) this.wake();
       },
     };
   }
@@ -154,7 +163,8 @@ export class PlacementController implements Controller {
       count += 1;
     }
 
-    return pairs.splice(count).length > 0;
+    const removed = pairs.splice(count);
+    return removed.length > 0;
   }
 
   #sweep(state: ClusterState, nowMs: MonotonicTime): void {

@@ -2,6 +2,8 @@ import { nextLimitOpensAt } from '../../../cluster/state/queues/queue-table.js';
 import type { Timer } from '../../../shared/clock.js';
 import type { Controller, ControllerContext } from './controller.js';
 
+const NEVER = 0;
+
 /**
  * Proposes a `tick` at the moment when a rate limit opens. The timer controller does so only at the
  * next tick of the replica, which would cost a limit with a small burst much of its rate.
@@ -9,15 +11,18 @@ import type { Controller, ControllerContext } from './controller.js';
 export function rateLimitController(context: ControllerContext): Controller {
   const { clock, config } = context.host;
   let timer: Timer | null = null;
-  let armedAt = 0;
-  let handledAt = 0;
+  /** The opening for which `timer` is running. */
+  let armedAt = NEVER;
+  /** The last opening for which a tick was proposed. */
+  let handledAt = NEVER;
 
   return {
     trigger: 'iteration',
     reconcile({ queues }, now) {
       const opensAt = nextLimitOpensAt(queues);
       const waitMs = opensAt - now.cluster;
-      if (opensAt === handledAt || waitMs > 2 * config.timing.tickMs) return [];
+      const isFarOff = waitMs > 2 * config.timing.tickMs;
+      if (opensAt === handledAt || isFarOff) return [];
 
       if (waitMs <= 0) {
         handledAt = opensAt;
@@ -28,7 +33,7 @@ export function rateLimitController(context: ControllerContext): Controller {
       armedAt = opensAt;
       timer?.cancel();
       timer = clock.after(waitMs, () => {
-        armedAt = 0;
+        armedAt = NEVER;
         context.iterate();
       });
       return [];

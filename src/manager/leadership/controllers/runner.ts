@@ -4,6 +4,8 @@ import type { ControllerName } from '../../shared/config.js';
 import { toFatalError } from '../../shared/fatal-error.js';
 import type { Controller, ControllerContext } from './controller.js';
 
+const DEFAULT_COMMAND_BYTES = 128;
+
 export interface NamedController {
   readonly name: ControllerName;
   readonly controller: Controller;
@@ -23,7 +25,9 @@ export function callController<T>(name: ControllerName, call: () => T): T {
 }
 
 interface Slot extends NamedController {
+  /** The number of the controller's decisions that wait for their commit. */
   inFlight: number;
+  /** The controller does not run before this time. */
   nextAt: MonotonicTime;
 }
 
@@ -42,18 +46,22 @@ export class ControllerRunner {
       inFlight: 0,
       nextAt: Number.NEGATIVE_INFINITY,
     }));
-    for (const slot of this.#slots)
+    for (const slot of this.#slots) {
       if (slot.controller.intervalMs !== undefined) this.#run(slot, nowMs);
+    }
   }
 
   tick(nowMs: MonotonicTime): void {
     const { clock } = this.#context.host;
     for (const slot of this.#slots) {
-      const { trigger } = slot.controller;
-      if (trigger !== 'afterIo') this.#run(slot, nowMs);
-      // One pass of the event loop reads all sockets. The second is for requests that arrived in
-      // two parts.
-      else clock.soon(() => clock.soon(() => this.failOnThrow(() => this.#run(slot, nowMs))));
+      if (slot.controller.trigger === 'afterIo') {
+        // One pass of the event loop reads all sockets. The second is for requests that arrived in
+        // two parts.
+        const run = () => this.failOnThrow(() => this.#run(slot, nowMs));
+        clock.soon(() => clock.soon(run));
+      } else {
+        this.#run(slot, nowMs);
+      }
     }
   }
 
@@ -68,9 +76,10 @@ export class ControllerRunner {
   }
 
   iterate(): void {
-    for (const slot of this.#slots)
+    for (const slot of this.#slots) {
       if (slot.controller.trigger === 'iteration')
         this.#run(slot, this.#context.host.clock.nowMs());
+    }
   }
 
   /**
@@ -94,11 +103,9 @@ export class ControllerRunner {
 
   #reconcile(slot: Slot, nowMs: MonotonicTime, maxInFlight: number): void {
     const { host, time } = this.#context;
-    for (const decision of slot.controller.reconcile(host.state, {
-      monotonic: nowMs,
-      cluster: time.nowMs(),
-    })) {
-      const { commands, bytes = commands.length * 128 } = decision;
+    const now = { monotonic: nowMs, cluster: time.nowMs() };
+    for (const decision of slot.controller.reconcile(host.state, now)) {
+      const { commands, bytes = commands.length * DEFAULT_COMMAND_BYTES } = decision;
       const settle = (outcomes: Outcome[] | null): void =>
         this.failOnThrow(() => {
           slot.inFlight -= 1;

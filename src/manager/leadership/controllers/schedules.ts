@@ -26,6 +26,7 @@ const MAX_TASKS = 2000;
 const MAX_SEARCHES = 100;
 /** If this manager cannot evaluate a schedule's trigger, it tries again after this time. */
 const RETRY_MS = 60_000;
+const COMMAND_BYTES = 256;
 
 /** The commands of one proposal, and their schedules. If it is `full`, more may be due. */
 export interface ScheduleBatch {
@@ -51,29 +52,48 @@ export function scheduleController(context: ControllerContext): Controller {
       // No runs are submitted while disks are short. They are caught up later, by each `catchUp`
       // rule.
       while (!isAtLeast(context.diskLevel, 'short')) {
-        const batch = due.take(
-          state,
-          now.cluster,
-          capacityBytes - unexpandedBytes(state) - inFlightBytes,
-        );
+        const diskBytes = capacityBytes - unexpandedBytes(state) - inFlightBytes;
+        const batch = due.take(state, now.cluster, diskBytes);
         if (batch.commands.length === 0) return;
 
         inFlightBytes += batch.storedBytes;
         yield {
           commands: batch.commands,
-          bytes: batch.commands.length * 256,
+          bytes: batch.commands.length * COMMAND_BYTES,
           requeue: true,
           settled() {
             inFlightBytes -= batch.storedBytes;
             due.done(batch);
           },
         };
-        // The rest must wait, because finding due times would block the event loop for too long.
+        // Either nothing more is due, or finding more due times would block the event loop.
         if (!batch.full) return;
       }
     },
   };
 }
+
+/** Counts the work that the commands of one batch cause. */
+class BatchCost {
+  tasks = 0;
+  /** Evaluations of cron patterns. */
+  searches = 0;
+  readonly #searchedPatterns = new Set<string>();
+
+  add({ task, trigger, dueAt }: Schedule, runs: number, missedRuns: number): void {
+    this.tasks += runs * countTasks(task) + Math.min(missedRuns, MAX_CATCH_UP_RUNS);
+    if (trigger.type !== 'cron') return;
+
+    // An equal search is free, because its results are cached.
+    const key = `${trigger.pattern} ${trigger.timeZone} ${dueAt}`;
+    if (!this.#searchedPatterns.has(key)) this.searches += runs + missedRuns;
+    this.#searchedPatterns.add(key);
+  }
+}
+
+/** A schedule can also be due without submitting anything, for example to be removed. */
+const submitsTasks = ({ paused, dueAt, waitingRuns }: Schedule): boolean =>
+  !paused && (dueAt !== null || waitingRuns.length > 0);
 
 /** Finds due schedules. Due times are replicated, so a new leader resumes where the last ended. */
 export class DueSchedules {
@@ -94,16 +114,13 @@ export class DueSchedules {
     const { schedules, clockSegments } = state;
     const batch: ScheduleBatch = { commands: [], schedules: [], full: false, storedBytes: 0 };
     const { commands } = batch;
-    const patterns = new Set<string>();
-    let tasks = 0;
-    let searches = 0;
+    const cost = new BatchCost();
     let waiting = 0;
     // The pause after a restore counts as downtime, so `catchUp` decides what runs at the resume.
     const isPausedByRestore = state.paused.has(ALL_SERVICES);
 
     for (const schedule of schedules.due(at, toWallTime(clockSegments, at))) {
-      const submits =
-        !schedule.paused && (schedule.dueAt !== null || schedule.waitingRuns.length > 0);
+      const submits = submitsTasks(schedule);
       const runBytes = submits ? storedBytes(schedule.task) : 0;
       const maxRuns = submits
         ? Math.floor((diskBytes - batch.storedBytes) / runBytes)
@@ -111,17 +128,14 @@ export class DueSchedules {
       const staysDue =
         submits && (isPausedByRestore || maxRuns < 1 || checkRunSpace(state, schedule) !== null);
       if (staysDue) {
-        if (++waiting >= MAX_TASKS) break;
+        waiting += 1;
+        if (waiting >= MAX_TASKS) break;
         continue;
       }
 
-      const command = this.#inFlight.has(schedule)
-        ? null
-        : this.#createCommand(
-            schedule,
-            toTriggerTime(schedule.trigger, clockSegments, at),
-            maxRuns,
-          );
+      if (this.#inFlight.has(schedule)) continue;
+      const triggerTime = toTriggerTime(schedule.trigger, clockSegments, at);
+      const command = this.#createCommand(schedule, triggerTime, maxRuns);
       if (command === null) continue;
 
       commands.push(command);
@@ -129,20 +143,10 @@ export class DueSchedules {
       this.#inFlight.add(schedule);
       batch.storedBytes += runBytes * (command.type === 'runSchedule' ? command.runs.length : 1);
 
-      if (command.type === 'runSchedule') {
-        const { runs, missedRuns } = command;
-        tasks += runs.length * countTasks(schedule.task) + Math.min(missedRuns, MAX_CATCH_UP_RUNS);
-        const { trigger, dueAt } = schedule;
-        const key = trigger.type === 'cron' && `${trigger.pattern} ${trigger.timeZone} ${dueAt}`;
-        if (key && !patterns.has(key)) {
-          searches += runs.length + missedRuns;
-          patterns.add(key);
-        }
-      }
-
-      batch.full = tasks >= MAX_TASKS || commands.length >= MAX_TASKS;
-      if (batch.full) break;
-      if (searches >= MAX_SEARCHES) break;
+      if (command.type === 'runSchedule')
+        cost.add(schedule, command.runs.length, command.missedRuns);
+      batch.full = cost.tasks >= MAX_TASKS || commands.length >= MAX_TASKS;
+      if (batch.full || cost.searches >= MAX_SEARCHES) break;
     }
     return batch;
   }

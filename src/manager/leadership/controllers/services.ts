@@ -1,16 +1,34 @@
+/*
+ * Starts and stops the instances of services. `planService` decides what a service needs, and this
+ * file decides when to ask, because planning a thousand unchanged services ten times a second would
+ * waste the leader's CPU.
+ *
+ * A *round* goes through all services. It takes one or more *passes*, each of which does a bounded
+ * amount of work. A round skips the services that are *resting*:
+ *
+ * - A service that needs nothing now, and would need nothing REST_MS later, rests until then. A
+ *   service with an earlier deadline, such as the end of a backoff, does not rest.
+ * - A change of any service, instance or node ends all rests.
+ * - Other changes of the state happen all the time in a cluster that runs jobs. They shorten the
+ *   rest of a steady service (see `isSteady`) to BUSY_REST_MS, and end the rests of the others.
+ */
 import { isLeaving, observe } from '../../../cluster/queries/services.js';
 import { ALL_SERVICES } from '../../../cluster/state/queues/paused.js';
-import type { ClusterState } from '../../../cluster/state/state.js';
+import type { ClusterEvent, ClusterState } from '../../../cluster/state/state.js';
 import type { Command } from '../../../model/command.js';
 import { isLow } from '../../../model/node-usage.js';
 import { isRollingOut, type Service } from '../../../model/service.js';
 import type { ClusterTime } from '../../../model/time.js';
 import { planService } from '../../../scheduler/services/reconcile.js';
 import type { ServiceContext } from '../../../scheduler/services/spread.js';
-import type { Controller, ControllerContext } from './controller.js';
+import type { Controller, ControllerContext, Decision, Now } from './controller.js';
 
 /** A pass ends once it has looked at this many instances and nodes. The next one continues. */
 const MAX_VISITS = 5000;
+/** The fixed cost of planning one service, or of placing one instance. */
+const OVERHEAD_VISITS = 10;
+/** To place an instance, comparing this many nodes costs about one visit. */
+const NODES_PER_VISIT = 10;
 const BYTES_PER_CHANGE = 128;
 const INTERVAL_MS = 100;
 /** Even while the state does not change, every service is planned this often. */
@@ -18,116 +36,156 @@ const REST_MS = 5000;
 /** A steady service rests for at most this long after a change of other things, such as jobs. */
 const BUSY_REST_MS = 1000;
 
-/**
- * Starts and stops the instances of services. It writes nothing while all are as they should be.
- *
- * After each change of the state, every service is planned. While the state then stays the same, a
- * service that needs nothing now, and would need nothing REST_MS later, rests until then. A service
- * with an earlier deadline, such as the end of a backoff, is planned in every pass.
- *
- * In a cluster that runs jobs, the state changes before every pass. So a change that has touched no
- * service, instance or node only shortens the rest of a steady service to BUSY_REST_MS.
- */
-export function serviceController({ watches, usage, handoffCache }: ControllerContext): Controller {
-  let cursor: Iterator<Service> | null = null;
-  let pausedAt = 0;
-  let wasPaused = false;
-  /** The revision of the state for which `restsUntil` holds. */
-  let plannedRevision = -1;
-  let plannedChangeCount = -1;
-  let hasNodeChanged = false;
-  /**
-   * When each service's rest ends, or 0 if the service is not resting. Contains only the services
-   * whose last plan is still valid.
-   */
-  const restsUntil = new Map<string, ClusterTime>();
-  /** The earliest end of a rest among the services that the cursor has passed. */
-  let earliestEnd = 0;
-  /** Until then, all services rest. */
-  let allRestUntil = 0;
+/** The end of the rest of a service that must be planned again in the next pass. */
+const NOT_RESTING = 0;
 
-  return {
-    intervalMs: INTERVAL_MS,
-    idleMs({ services, revision }, now) {
-      if (services.byId.size === 0) return Number.POSITIVE_INFINITY;
-      return Math.max(INTERVAL_MS, revision === plannedRevision ? allRestUntil - now.cluster : 0);
-    },
-    onEvent({ type }) {
-      if (type === 'nodeChanged' || type === 'nodeRemoved') hasNodeChanged = true;
-    },
-    *reconcile(state, now) {
-      const { services, nodes } = state;
-      if (services.byId.size === 0) {
-        wasPaused = false;
-        return;
-      }
+type Change = NonNullable<ReturnType<typeof planService>>;
 
-      const isPaused = state.paused.has(ALL_SERVICES);
-      // Passes are rare while services rest, so the first pass after a pause also sets `pausedAt`.
-      if (isPaused || wasPaused) pausedAt = now.cluster;
-      wasPaused = isPaused;
+export const serviceController = (context: ControllerContext): Controller =>
+  new ServiceController(context);
 
-      if (state.revision !== plannedRevision) {
-        if (hasNodeChanged || services.changeCount !== plannedChangeCount) restsUntil.clear();
-        for (const [id, end] of restsUntil)
-          if (isSteady(state, id)) restsUntil.set(id, Math.min(end, now.cluster + BUSY_REST_MS));
-          else restsUntil.delete(id);
-        plannedRevision = state.revision;
-        plannedChangeCount = services.changeCount;
-        hasNodeChanged = false;
-        earliestEnd = allRestUntil = 0;
-      }
-      if (now.cluster < allRestUntil) return;
+class ServiceController implements Controller {
+  readonly intervalMs = INTERVAL_MS;
+  readonly #leadership: ControllerContext;
+  /** The services that the current round has not reached yet. Null between two rounds. */
+  #remaining: Iterator<Service> | null = null;
+  /** The last time at which all services were known to be paused. */
+  #pausedAt: ClusterTime = 0;
+  #wasPaused = false;
 
-      const context: ServiceContext = {
-        state,
-        nowMs: now.cluster,
-        outageEndedAt: handoffCache.outageEndedAt(now.monotonic, now.cluster),
-        pausedAt,
-        isConnected: (nodeId) => watches.get(nodeId) !== undefined,
-        hasLowDisk: (nodeId) => isLow(usage.get(nodeId)?.disks.volumes),
-        loads: new Map(),
-      };
+  /** When each service's rest ends. Contains only the services whose last plan is still valid. */
+  readonly #restsUntil = new Map<string, ClusterTime>();
+  /** The earliest end of a rest among the services that the current round has passed. */
+  #earliestRestEnd: ClusterTime = NOT_RESTING;
+  #allRestUntil: ClusterTime = NOT_RESTING;
 
-      const commands: Command[] = [];
-      let changes = 0;
-      if (cursor === null) earliestEnd = Number.POSITIVE_INFINITY;
-      cursor ??= services.byId.values();
-      for (let visits = 0; visits < MAX_VISITS; ) {
-        const { value: service, done } = cursor.next();
-        if (done === true) {
-          cursor = null;
-          allRestUntil = earliestEnd;
-          break;
-        }
+  /** The revision and the `services.changeCount` for which the rests hold. Null at first. */
+  #plannedRevision: number | null = null;
+  #plannedChangeCount: number | null = null;
+  #hasNodeChanged = false;
 
-        const { id, revision, replicas } = service;
-        const restEnd = restsUntil.get(id);
-        if (restEnd !== undefined && now.cluster < restEnd) {
-          earliestEnd = Math.min(earliestEnd, restEnd);
-          continue;
-        }
+  constructor(leadership: ControllerContext) {
+    this.#leadership = leadership;
+  }
 
-        const change = planService(context, service);
-        // PERF: during a deploy, the next change of the state would end the rest at once. So a
-        // service is asked whether it can rest only after its plan has held for one pass.
-        const rests = change === null && restEnd !== undefined && canRest(context, service);
-        const nextEnd = rests ? now.cluster + REST_MS : 0;
-        restsUntil.set(id, nextEnd);
-        earliestEnd = Math.min(earliestEnd, nextEnd);
+  idleMs({ services, revision }: ClusterState, now: Now): number {
+    if (services.byId.size === 0) return Number.POSITIVE_INFINITY;
+    if (revision !== this.#plannedRevision) return INTERVAL_MS;
+    return Math.max(INTERVAL_MS, this.#allRestUntil - now.cluster);
+  }
 
-        const visitsNodes = replicas === null || isRollingOut(service) || change !== null;
-        visits += 10 + services.instancesOf(id).size + (visitsNodes ? nodes.size : 0);
-        if (change === null) continue;
+  onEvent({ type }: ClusterEvent): void {
+    if (type === 'nodeChanged' || type === 'nodeRemoved') this.#hasNodeChanged = true;
+  }
 
-        commands.push({ type: 'reconcileService', id, revision, change });
-        changes += 1 + change.start.length + change.stop.length + change.forget.length;
-        visits += change.start.length * (10 + nodes.size / 10);
-      }
+  *reconcile(state: ClusterState, now: Now): Iterable<Decision> {
+    if (state.services.byId.size === 0) {
+      this.#wasPaused = false;
+      return;
+    }
 
-      if (commands.length > 0) yield { commands, bytes: changes * BYTES_PER_CHANGE };
-    },
-  };
+    this.#trackPause(state, now.cluster);
+    if (state.revision !== this.#plannedRevision) this.#shortenRests(state, now.cluster);
+    if (now.cluster < this.#allRestUntil) return;
+
+    const decision = this.#runPass(this.#createContext(state, now));
+    if (decision.commands.length > 0) yield decision;
+  }
+
+  #trackPause(state: ClusterState, nowMs: ClusterTime): void {
+    const isPaused = state.paused.has(ALL_SERVICES);
+    // Passes are rare while services rest, so the first pass after a pause also sets the time.
+    if (isPaused || this.#wasPaused) this.#pausedAt = nowMs;
+    this.#wasPaused = isPaused;
+  }
+
+  /** Ends or shortens the rests after a change of the state. */
+  #shortenRests(state: ClusterState, nowMs: ClusterTime): void {
+    const restsUntil = this.#restsUntil;
+    const hasServiceChanged = state.services.changeCount !== this.#plannedChangeCount;
+    if (this.#hasNodeChanged || hasServiceChanged) restsUntil.clear();
+
+    for (const [id, end] of restsUntil) {
+      if (isSteady(state, id)) restsUntil.set(id, Math.min(end, nowMs + BUSY_REST_MS));
+      else restsUntil.delete(id);
+    }
+    this.#earliestRestEnd = NOT_RESTING;
+    this.#allRestUntil = NOT_RESTING;
+
+    this.#plannedRevision = state.revision;
+    this.#plannedChangeCount = state.services.changeCount;
+    this.#hasNodeChanged = false;
+  }
+
+  #createContext(state: ClusterState, now: Now): ServiceContext {
+    const { watches, usage, handoffCache } = this.#leadership;
+    return {
+      state,
+      nowMs: now.cluster,
+      outageEndedAt: handoffCache.outageEndedAt(now.monotonic, now.cluster),
+      pausedAt: this.#pausedAt,
+      isConnected: (nodeId) => watches.get(nodeId) !== undefined,
+      hasLowDisk: (nodeId) => isLow(usage.get(nodeId)?.disks.volumes),
+      loads: new Map(),
+    };
+  }
+
+  #runPass(context: ServiceContext): Decision {
+    const { services, nodes } = context.state;
+    const commands: Command[] = [];
+    let changes = 0;
+    let visits = 0;
+
+    while (visits < MAX_VISITS) {
+      const service = this.#takeNextDue(context);
+      if (service === null) break;
+
+      const change = this.#plan(context, service);
+      const { id, revision, replicas } = service;
+      const visitsNodes = replicas === null || isRollingOut(service) || change !== null;
+      visits += OVERHEAD_VISITS + services.instancesOf(id).size + (visitsNodes ? nodes.size : 0);
+      if (change === null) continue;
+
+      commands.push({ type: 'reconcileService', id, revision, change });
+      changes += 1 + change.start.length + change.stop.length + change.forget.length;
+      visits += change.start.length * (OVERHEAD_VISITS + nodes.size / NODES_PER_VISIT);
+    }
+
+    return { commands, bytes: changes * BYTES_PER_CHANGE };
+  }
+
+  /** Returns the next service that is not resting, or null at the end of the round. */
+  #takeNextDue({ state, nowMs }: ServiceContext): Service | null {
+    if (this.#remaining === null) {
+      this.#remaining = state.services.byId.values();
+      this.#earliestRestEnd = Number.POSITIVE_INFINITY;
+    }
+
+    for (let next = this.#remaining.next(); !next.done; next = this.#remaining.next()) {
+      const restEnd = this.#restsUntil.get(next.value.id);
+      if (restEnd === undefined || restEnd <= nowMs) return next.value;
+      this.#earliestRestEnd = Math.min(this.#earliestRestEnd, restEnd);
+    }
+
+    this.#remaining = null;
+    this.#allRestUntil = this.#earliestRestEnd;
+    return null;
+  }
+
+  /** Plans a service, and decides whether it may rest. Returns null if it needs no change. */
+  #plan(context: ServiceContext, service: Service): Change | null {
+    const change = planService(context, service);
+
+    // PERF: during a deploy, the next change of the state would end the rest at once. So a
+    // service is asked whether it can rest only after its plan has held for one pass.
+    const hasPlanHeld = change === null && this.#restsUntil.has(service.id);
+    const restEnd =
+      hasPlanHeld && canRest(context, service) ? context.nowMs + REST_MS : NOT_RESTING;
+    this.#restsUntil.set(service.id, restEnd);
+    this.#earliestRestEnd = Math.min(this.#earliestRestEnd, restEnd);
+
+    return change;
+  }
 }
 
 /**
@@ -138,7 +196,7 @@ function isSteady(state: ClusterState, id: string): boolean {
   const service = state.services.byId.get(id);
   const instances = state.services.instancesOf(id);
   if (service === undefined || service.isRemoving || isRollingOut(service)) return false;
-  if (instances.size !== (service.replicas ?? instances.size)) return false;
+  if (service.replicas !== null && instances.size !== service.replicas) return false;
 
   for (const instance of instances.values()) {
     const { state: health, nodeId } = observe(state, instance);
@@ -148,9 +206,10 @@ function isSteady(state: ClusterState, id: string): boolean {
 }
 
 /**
- * Asks the planner what it would do at the end of a rest, so that no list of deadlines has to be kept
- * in step with the planner's rules. A deadline that passes during the rest has passed at its end too.
- * Connections and disks change without a new revision, so a plan that looks at them allows no rest.
+ * Asks the planner what it would do at the end of a rest, so that no list of deadlines has to be
+ * kept in step with the planner's rules. A deadline that passes during the rest has passed at its
+ * end too. Connections and disks change without a new revision, so a plan that looks at them allows
+ * no rest.
  */
 function canRest(context: ServiceContext, service: Service): boolean {
   let needsOnlyState = true;

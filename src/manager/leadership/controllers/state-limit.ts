@@ -10,7 +10,8 @@ import type { Controller, ControllerContext, LeadershipHost } from './controller
 export function heapCapacityFor(host: LeadershipHost, maxStateBytes: number): number | null {
   const stored = host.state.settings.heapCapacityBytes ?? Number.POSITIVE_INFINITY;
   const smallest = Math.min(...host.heaps().map(({ capacityBytes }) => capacityBytes ?? stored));
-  return smallest < Math.max(maxStateBytes, DEFAULT_SETTINGS.maxStateBytes) ? smallest : null;
+  const neededBytes = Math.max(maxStateBytes, DEFAULT_SETTINGS.maxStateBytes);
+  return smallest < neededBytes ? smallest : null;
 }
 
 /** Keeps the replicated limit of the state within the smallest heap of the managers. */
@@ -18,12 +19,16 @@ export const stateLimitController = ({ host }: ControllerContext): Controller =>
   *reconcile(state, now) {
     const { settings, uniqueKeys } = state;
     const heapCapacityBytes = heapCapacityFor(host, settings.maxStateBytes);
-    // Expired keys are deleted only when an entry is applied. Schedules that are waiting for space
-    // propose nothing, so a `tick` is needed to free it.
-    const expired = (uniqueKeys.retained[0]?.expiresAt ?? Number.POSITIVE_INFINITY) <= now.cluster;
-    if (heapCapacityBytes !== settings.heapCapacityBytes)
+    if (heapCapacityBytes !== settings.heapCapacityBytes) {
       yield { commands: [{ type: 'updateSettings', settings: { heapCapacityBytes } }] };
-    else if (expired && stateBytes(state) > getStateLimit(settings) / 2)
+      return;
+    }
+
+    // Expired unique keys are deleted only when an entry is applied. Schedules that are waiting for
+    // space propose nothing, so a `tick` is needed to free that space.
+    const firstExpiryAt = uniqueKeys.retained[0]?.expiresAt ?? Number.POSITIVE_INFINITY;
+    const hasExpiredKey = firstExpiryAt <= now.cluster;
+    if (hasExpiredKey && stateBytes(state) > getStateLimit(settings) / 2)
       yield { commands: [{ type: 'tick' }] };
   },
 });

@@ -1,3 +1,9 @@
+/**
+ * A worker stops an attempt when its timeout is over, or when the leader asks for that. But the
+ * code of a handler may ignore the stop. So the leader keeps a deadline of its own, which is the
+ * timeout plus the time allowed for stopping plus a margin. An attempt that outlasts this deadline
+ * is *stuck*.
+ */
 import { Heap } from '../../../cluster/state/heap.js';
 import type { ClusterState } from '../../../cluster/state/state.js';
 import { getStopCause } from '../../../model/attempts.js';
@@ -16,6 +22,9 @@ interface TimeoutEntry {
 
 /** The leader's extra wait for the report of an attempt that should have stopped. */
 const MARGIN_MS = 5000;
+const NO_TIMEOUT = 0;
+/** The timeout of an attempt that should stop now. */
+const AT_ONCE_MS = 1;
 const MIN_SWEEP_SIZE = 1024;
 const MAX_TIMEOUTS_PER_TICK = 1000;
 
@@ -25,16 +34,20 @@ export function timeoutController({ host }: ControllerContext): Controller {
   const startedAt = host.clock.nowMs();
   const track = (task: Task | undefined, nowMs: MonotonicTime): void => {
     if (task === undefined) return;
-    const { id } = task;
+    const { id, status } = task;
     const { timeout, stopTimeout } = task.options;
-    const isStopping = getStopCause(task) !== null;
-    const stopMs = stopTimeout + (isStopping ? getWaitForDependents(host.state, task) : 0);
-    if (isStopping || task.status.state === 'running')
-      timeouts.add(id, task.status.epoch, isStopping ? 1 : timeout, stopMs, nowMs, host.state);
+
+    if (getStopCause(task) !== null) {
+      const stopMs = stopTimeout + getWaitForDependents(host.state, task);
+      timeouts.add(id, status.epoch, AT_ONCE_MS, stopMs, nowMs, host.state);
+    } else if (status.state === 'running') {
+      timeouts.add(id, status.epoch, timeout, stopTimeout, nowMs, host.state);
+    }
   };
 
-  for (const node of host.state.nodes.values())
+  for (const node of host.state.nodes.values()) {
     for (const task of node.assigned.values()) track(task, startedAt);
+  }
 
   return {
     maxInFlight: Number.POSITIVE_INFINITY,
@@ -59,9 +72,10 @@ export function timeoutController({ host }: ControllerContext): Controller {
       yield {
         commands: due.map((attempt) => ({ type: 'timeoutAttempt', ...attempt })),
         settled(outcomes) {
-          if (outcomes === null)
-            for (const { taskId, epoch } of due)
-              timeouts.add(taskId, epoch, 1, 0, host.clock.nowMs(), host.state);
+          if (outcomes !== null) return;
+          // The proposal has failed, so it is repeated after MARGIN_MS.
+          for (const { taskId, epoch } of due)
+            timeouts.add(taskId, epoch, AT_ONCE_MS, 0, host.clock.nowMs(), host.state);
         },
       };
     },
@@ -113,7 +127,7 @@ export class AttemptTimeouts {
     nowMs: MonotonicTime,
     state: ClusterState,
   ): void {
-    if (timeoutMs === 0) return;
+    if (timeoutMs === NO_TIMEOUT) return;
     if (this.size >= this.#sweepThreshold) this.#sweep(state);
     this.#heap.push({ at: nowMs + timeoutMs + stopTimeoutMs + MARGIN_MS, taskId, epoch });
   }
@@ -131,22 +145,27 @@ export class AttemptTimeouts {
   /** Removes and returns at most `max` attempts that are still running after their deadline. */
   due(nowMs: MonotonicTime, max: number, state: ClusterState): { taskId: TaskId; epoch: Epoch }[] {
     const found: { taskId: TaskId; epoch: Epoch }[] = [];
-    for (
-      let due = this.#heap.first;
-      found.length < max && due !== undefined && due.at <= nowMs;
-      due = this.#heap.first
-    ) {
+    while (found.length < max) {
+      const due = this.#heap.first;
+      if (due === undefined || due.at > nowMs) break;
       this.#heap.remove();
       if (!isRunning(due, state)) continue;
 
       const { taskId, epoch } = due;
       const task = state.tasks.get(taskId) as Task;
       const { timeout, stopTimeout } = task.options;
-      if (getStopCause(task) === null && (this.#renewed.delete(task) || mayRest(task, state)))
-        this.add(taskId, epoch, timeout, stopTimeout, nowMs, state);
+      const getsMoreTime = this.#takeExtension(task, state);
+      if (getsMoreTime) this.add(taskId, epoch, timeout, stopTimeout, nowMs, state);
       else found.push({ taskId, epoch });
     }
     return found;
+  }
+
+  /** Whether an overdue attempt gets its whole timeout again. Each renewal counts only once. */
+  #takeExtension(task: Task, state: ClusterState): boolean {
+    if (getStopCause(task) !== null) return false;
+    const wasRenewed = this.#renewed.delete(task);
+    return wasRenewed || mayAwaitRetry(task, state);
   }
 
   #sweep(state: ClusterState): void {
@@ -158,7 +177,7 @@ export class AttemptTimeouts {
 }
 
 /** Whether a step may be waiting in its slot for a retry. The timeout does not run meanwhile. */
-const mayRest = ({ id }: Task, { histories, nowMs }: ClusterState): boolean =>
+const mayAwaitRetry = ({ id }: Task, { histories, nowMs }: ClusterState): boolean =>
   histories
     .listWaits(id)
     .some(({ isPaced, until }) => isPaced && until <= nowMs + MAX_WAIT_IN_SLOT_MS);

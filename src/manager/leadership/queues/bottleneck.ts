@@ -36,7 +36,7 @@ export function findBottleneck(
   if (halted !== undefined) return { code: 'halted', detail: formatHalts(halted) };
   if (backlog === 0) return null;
 
-  const { concurrency, rateLimit, ordered, perGroup } = settings;
+  const { concurrency, rateLimit } = settings;
   const spentUntil = quotaSpentUntil(queue.bucket, rateLimit, nowMs);
   if (spentUntil !== null)
     return {
@@ -47,30 +47,37 @@ export function findBottleneck(
   if (blockingLimit === 'concurrency')
     return { code: 'concurrency', detail: `concurrency limit: ${formatConcurrency(concurrency)}` };
 
-  const { limit, nodeSlowed, noSuchNode } = pendingReasons;
-  const capacity = pendingReasons.capacity + nodeSlowed;
-  if (noSuchNode > Math.max(limit, capacity))
+  // Otherwise the reason with the most waiting tasks decides.
+  const { limit: heldByLimit, nodeSlowed, noSuchNode } = pendingReasons;
+  const lackingRoom = pendingReasons.capacity + nodeSlowed;
+  if (noSuchNode > Math.max(heldByLimit, lackingRoom))
     return { code: 'noSuchNode', detail: 'no node can run its tasks' };
 
   const opensAt = rateOpensAt(queue.bucket, rateLimit);
-  const isThrottled = opensAt > 0 && opensAt > nowMs - RATE_OPEN_MS && capacity >= limit;
+  const wasRateClosedLately = opensAt > 0 && opensAt > nowMs - RATE_OPEN_MS;
+  const isThrottled = wasRateClosedLately && lackingRoom >= heldByLimit;
   if (blockingLimit === 'rateLimit' || isThrottled)
     return { code: 'rateLimit', detail: `rate limit: ${formatRate(rateLimit)}` };
 
-  if (capacity > limit && nodeSlowed >= pendingReasons.capacity)
+  if (lackingRoom > heldByLimit && nodeSlowed >= pendingReasons.capacity)
     return {
       code: 'nodeSlowed',
       detail: 'a node has room, but is slowed because tasks have failed there',
     };
-  if (capacity > limit) return { code: 'capacity', detail: 'no node has room' };
+  if (lackingRoom > heldByLimit) return { code: 'capacity', detail: 'no node has room' };
 
+  return describeGroupLimits(settings);
+}
+
+function describeGroupLimits({ ordered, perGroup }: QueueView['settings']): Bottleneck {
   if (ordered) return { code: 'ordered', detail: 'order: one task at a time in each group' };
+
   const limits = formatLimits(perGroup);
-  const detail = limits && `limit for each group: ${limits}`;
-  return {
-    code: 'perGroup',
-    detail: detail || 'some groups are postponed, or have reached their own limits',
-  };
+  const detail =
+    limits === ''
+      ? 'some groups are postponed, or have reached their own limits'
+      : `limit for each group: ${limits}`;
+  return { code: 'perGroup', detail };
 }
 
 export function formatHalts({ groups, listed: [first] }: NonNullable<QueueView['halted']>): string {
@@ -87,9 +94,12 @@ const PERIODS: { readonly [ms: number]: string } = {
 
 export const formatConcurrency = (max: number | null): string =>
   max === null ? '' : `${max.toLocaleString('en')} at a time`;
-export const formatRate = (rate: RateLimit | null): string =>
-  rate === null
-    ? ''
-    : `${rate.max.toLocaleString('en')} ${PERIODS[rate.per] ?? `every ${formatExactDuration(rate.per)}`}`;
+
+export function formatRate(rate: RateLimit | null): string {
+  if (rate === null) return '';
+  const period = PERIODS[rate.per] ?? `every ${formatExactDuration(rate.per)}`;
+  return `${rate.max.toLocaleString('en')} ${period}`;
+}
+
 const formatLimits = ({ concurrency, rateLimit }: StartLimits): string =>
   [formatConcurrency(concurrency), formatRate(rateLimit)].filter(Boolean).join(', ');

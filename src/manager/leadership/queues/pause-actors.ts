@@ -12,8 +12,8 @@ const MAX_PACKS_PER_SECOND = 32;
 export class PauseActors {
   /** By queue. An entry is valid while the queue's pause has the same time. */
   readonly #known = new Map<string, { readonly at: ClusterTime; readonly actor: string | null }>();
-  #second = 0;
-  #packs = 0;
+  #currentSecond = 0;
+  #packsReadInSecond = 0;
 
   /**
    * Returns the name of the token that paused the queue. Returns null if the queue is not paused,
@@ -35,9 +35,9 @@ export class PauseActors {
 
   #mayRead(nowMs: ClusterTime): boolean {
     const second = Math.floor(nowMs / 1000);
-    if (second !== this.#second) this.#packs = 0;
-    this.#second = second;
-    return this.#packs < MAX_PACKS_PER_SECOND;
+    if (second !== this.#currentSecond) this.#packsReadInSecond = 0;
+    this.#currentSecond = second;
+    return this.#packsReadInSecond < MAX_PACKS_PER_SECOND;
   }
 
   /** Reads the packs that may have events from `time`, and remembers all current pauses in them. */
@@ -47,10 +47,11 @@ export class PauseActors {
     for (let number = first; number <= log.last; number++) {
       const pack = log.pack(number, lookup);
       if (pack === null || readEventPackHeader(pack).at > time) return;
-      this.#packs++;
-      for (const { kind, id, after, at, actor } of new EventReader().read(pack))
+      this.#packsReadInSecond++;
+      for (const { kind, id, after, at, actor } of new EventReader().read(pack)) {
         if (kind === 'queue' && after === 'paused' && paused.get(id) === at)
           this.#known.set(id, { at, actor });
+      }
     }
   }
 }

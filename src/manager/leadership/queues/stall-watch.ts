@@ -33,7 +33,9 @@ export class StallWatch {
   readonly #durations: UsualDurations;
   readonly #progressAt = new WeakMap<TaskEntry, ClusterTime>();
   readonly #unmeasured = new WeakSet<TaskEntry>();
-  /** The queues whose attempts cause stalls, as this leader or the previous leader last saw them. */
+  /**
+   * The queues whose attempts cause stalls, as this leader or the previous leader last saw them.
+   */
   #blockingQueues: ReadonlySet<string>;
   #stalls: readonly Stall[] | null = null;
   #searchedAt: ClusterTime;
@@ -45,7 +47,10 @@ export class StallWatch {
     this.#blockingQueues = new Set(inheritedQueues);
   }
 
-  /** Called when an attempt has reported its progress, or has written a step, a checkpoint or a chunk. */
+  /**
+   * Called when an attempt has reported its progress, or has written a step, a checkpoint or a
+   * chunk.
+   */
   recordProgress(node: NodeEntry, attempt: AttemptRef, nowMs: ClusterTime): void {
     const task = findCurrent(node, attempt);
     if (task !== null) this.#progressAt.set(task, nowMs);
@@ -90,9 +95,11 @@ export class StallWatch {
     this.#durations.beginSearch();
 
     const hung: TaskEntry[] = [];
-    for (const node of state.nodes.values())
-      for (const task of node.assigned.values())
+    for (const node of state.nodes.values()) {
+      for (const task of node.assigned.values()) {
         if (isJob(task.options) && this.#isHung(state, task, nowMs)) hung.push(task);
+      }
+    }
     return hung;
   }
 
@@ -135,7 +142,9 @@ function findCurrent(node: NodeEntry, attempt: AttemptRef): TaskEntry | null {
   return task?.status.epoch === attempt.epoch ? task : null;
 }
 
-/** After a restart of all managers there is no handoff, but the channels remember the open stalls. */
+/**
+ * After a restart of all managers there is no handoff, but the channels remember the open stalls.
+ */
 export function listStoredBlockingQueues({ notifications }: ClusterState): string[] {
   return [...notifications.channels.values()]
     .flatMap(({ problems }) => problems)

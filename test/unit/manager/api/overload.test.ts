@@ -1,6 +1,6 @@
 /** What keeps a busy leader in office, and a failover cheap. Uses virtual time. */
 
-import { MAX_NODES_WITH_HEARTBEATS } from '../../../../src/manager/leadership/watches.js';
+import { MAX_NODES_WITH_HEARTBEATS } from '../../../../src/manager/leadership/watch.js';
 import { nodeId, taskId, session as toSession } from '../../../../src/model/ids.js';
 import t from '../../../exact-tap.js';
 import { VirtualCluster } from '../helpers.js';

@@ -2,7 +2,7 @@
  * How the leader uses a worker's line: placement, undelivered attempts, node takeover, and leaving.
  */
 
-import type { Watch } from '../../../../src/manager/leadership/watches.js';
+import type { Watch } from '../../../../src/manager/leadership/watch.js';
 import { nodeId, session as toSession } from '../../../../src/model/ids.js';
 import t from '../../../exact-tap.js';
 import { VirtualCluster, type VirtualManager } from '../helpers.js';

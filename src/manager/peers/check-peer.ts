@@ -11,15 +11,14 @@ export type CheckContext = Pick<
   'clusterId' | 'self' | 'members' | 'boots' | 'log' | 'onRetired'
 >;
 
+type Rejection = readonly [code: RejectionCode, text: string];
+
 /**
  * Decides whether a peer may connect. Returns null, or a code and a message for the rejected peer.
  * Takes over a newer address book from the peer, and calls `onRetired` if the peer proves that this
  * manager is no longer a member of the cluster.
  */
-export function checkPeer(
-  context: CheckContext,
-  handshake: Handshake,
-): readonly [RejectionCode, string] | null {
+export function checkPeer(context: CheckContext, handshake: Handshake): Rejection | null {
   const { clusterId, self, members, boots } = context;
   const { serverId: server, name } = handshake;
   if (handshake.clusterId !== clusterId)
@@ -30,41 +29,8 @@ export function checkPeer(
 
   // A removed manager still has its certificate, so its handshake must change nothing here.
   const isRemoved = wasRemoved(members.book, server);
-  const { timeline } = members.book;
-  const peerTimeline =
-    handshake.book.text === ''
-      ? NO_TIMELINE
-      : parseAddressBook({ book: handshake.book.text }).timeline;
-  if (timeline.number > 0 && peerTimeline.number > 0) {
-    const order = compareTimelines(timeline, peerTimeline);
-    if (order === 'older')
-      return [
-        'staleTimeline',
-        `timeline ${formatTimeline(peerTimeline)} of this cluster is over: it was recovered or restored, and is now in timeline ${formatTimeline(timeline)}. ${HOW_TO_REJOIN}`,
-      ];
-    if (order === 'stranger')
-      return [
-        'timelineConflict',
-        `this cluster was recovered twice, into timeline ${formatTimeline(timeline)} and timeline ${formatTimeline(peerTimeline)}. Keep one of them, and let the managers of the other join again`,
-      ];
-    if (order === 'newer') {
-      // The code `timelineConflict` does not stop the peer. The cluster may really have been
-      // recovered from that peer's disk.
-      if (isRemoved)
-        return [
-          'timelineConflict',
-          `manager ${name} was removed in timeline ${formatTimeline(timeline)}, so its claim of a newer timeline is ignored`,
-        ];
-      context.onRetired(
-        'staleTimeline',
-        `manager ${name} is in timeline ${formatTimeline(peerTimeline)}: timeline ${formatTimeline(timeline)} is over. ${HOW_TO_REJOIN}`,
-      );
-      return [
-        'timelineConflict',
-        `manager ${members.getName(self)} is still in timeline ${formatTimeline(timeline)}, and stops now`,
-      ];
-    }
-  }
+  const timelineRejection = checkTimeline(context, handshake, isRemoved);
+  if (timelineRejection !== null) return timelineRejection;
 
   if (!isRemoved && handshake.book.text !== '') members.learn(handshake.book);
   const versionError = members.versions.checkSupported(handshake.maxVersion);
@@ -77,6 +43,63 @@ export function checkPeer(
       : ['managerRemoved', removal];
   }
 
+  const bootRejection = checkBoot(context, handshake);
+  if (bootRejection !== null) return bootRejection;
+
+  recordBoots(context, () => boots.record(server, handshake.start));
+  members.versions.record(server, handshake.maxVersion);
+  return null;
+}
+
+/** Each recovery or restore begins a new timeline. Managers of two timelines must not connect. */
+function checkTimeline(
+  context: CheckContext,
+  { name, book }: Handshake,
+  isRemoved: boolean,
+): Rejection | null {
+  const { self, members } = context;
+  const { timeline } = members.book;
+  const peerTimeline =
+    book.text === '' ? NO_TIMELINE : parseAddressBook({ book: book.text }).timeline;
+  const areBothKnown = timeline.number > 0 && peerTimeline.number > 0;
+  if (!areBothKnown) return null;
+
+  const ours = formatTimeline(timeline);
+  const theirs = formatTimeline(peerTimeline);
+  const peerIs = compareTimelines(timeline, peerTimeline);
+  if (peerIs === 'older')
+    return [
+      'staleTimeline',
+      `timeline ${theirs} of this cluster is over: it was recovered or restored, and is now in timeline ${ours}. ${HOW_TO_REJOIN}`,
+    ];
+  if (peerIs === 'stranger')
+    return [
+      'timelineConflict',
+      `this cluster was recovered twice, into timeline ${ours} and timeline ${theirs}. Keep one of them, and let the managers of the other join again`,
+    ];
+  if (peerIs !== 'newer') return null;
+
+  // The code `timelineConflict` does not stop the peer. The cluster may really have been recovered
+  // from that peer's disk.
+  if (isRemoved)
+    return [
+      'timelineConflict',
+      `manager ${name} was removed in timeline ${ours}, so its claim of a newer timeline is ignored`,
+    ];
+
+  context.onRetired(
+    'staleTimeline',
+    `manager ${name} is in timeline ${theirs}: timeline ${ours} is over. ${HOW_TO_REJOIN}`,
+  );
+  return [
+    'timelineConflict',
+    `manager ${members.getName(self)} is still in timeline ${ours}, and stops now`,
+  ];
+}
+
+/** Rejects a peer that runs on a copy of its disk (starts.ts). */
+function checkBoot({ self, members, boots }: CheckContext, handshake: Handshake): Rejection | null {
+  const { serverId: server, name } = handshake;
   switch (boots.check(server, handshake.start)) {
     case 'older':
       return [
@@ -96,11 +119,8 @@ export function checkPeer(
     case 'connected':
       return ['stillConnected', `an earlier start of manager ${name} is still connected here`];
     case 'ok':
+      return null;
   }
-
-  recordBoots(context, () => boots.record(server, handshake.start));
-  members.versions.record(server, handshake.maxVersion);
-  return null;
 }
 
 /**

@@ -23,6 +23,8 @@ export interface PeerConnectionEvents {
 const MAX_IDLE_TICKS = 4;
 /** Smaller chunks are copied together; larger ones are written as they are. */
 const MAX_COPY_BYTES = 4096;
+/** A run of small chunks ends at this size. */
+const MAX_RUN_BYTES = 16 * MAX_COPY_BYTES;
 const NO_CHUNKS: readonly Uint8Array[] = [];
 
 /** Frames over one socket. PERF: all frames of an event loop iteration leave in one writev. */
@@ -32,10 +34,11 @@ export class PeerConnection {
   readonly #reader = new FrameReader(MAX_HANDSHAKE_BYTES);
   #queue: Uint8Array[] = [PREAMBLE];
   #queueBytes = PREAMBLE.length;
-  #flushing = false;
+  #isFlushScheduled = false;
   #wroteSinceTick = false;
   #idleTicks = 0;
-  #reason: string | null = null;
+  /** Set as soon as the connection begins to close. */
+  #closeReason: string | null = null;
   #closed = false;
 
   constructor(socket: Socket, events: PeerConnectionEvents) {
@@ -44,14 +47,14 @@ export class PeerConnection {
     socket.setNoDelay(true);
     socket.on('data', (bytes: Uint8Array) => this.#onData(bytes));
     socket.on('error', (error: NodeJS.ErrnoException) => {
-      this.#reason ??= error.code ?? 'error';
+      this.#closeReason ??= error.code ?? 'error';
     });
     socket.on('close', () => {
       this.#closed = true;
       this.#reader.stop();
       this.#queue = [];
       this.#queueBytes = 0;
-      this.#events.closed(this.#reason ?? 'closed');
+      this.#events.closed(this.#closeReason ?? 'closed');
     });
   }
 
@@ -71,7 +74,7 @@ export class PeerConnection {
 
   /** The caller must not change `chunks` afterwards. */
   write(type: FrameType, chunks: readonly Uint8Array[] = NO_CHUNKS): void {
-    if (this.#closed || this.#reason !== null) return;
+    if (this.#isClosing) return;
 
     const header = encodeFrameHeader(type, chunks);
     this.#queue.push(header);
@@ -81,8 +84,8 @@ export class PeerConnection {
       this.#queueBytes += chunk.length;
     }
 
-    if (this.#flushing) return;
-    this.#flushing = true;
+    if (this.#isFlushScheduled) return;
+    this.#isFlushScheduled = true;
     process.nextTick(flush, this);
   }
 
@@ -103,23 +106,23 @@ export class PeerConnection {
 
   /** Closes at once, and drops queued frames. */
   close(reason: string): void {
-    this.#reason ??= reason;
+    this.#closeReason ??= reason;
     this.#reader.stop();
     this.#socket.destroy();
   }
 
   /** Sends queued frames, then closes. Ignores everything that is still received. */
   finish(reason: string): void {
-    if (this.#closed || this.#reason !== null) return;
+    if (this.#isClosing) return;
     this.flush();
-    this.#reason = reason;
+    this.#closeReason = reason;
     this.#reader.stop();
     this.#socket.end(() => this.#socket.destroy());
   }
 
   flush(): void {
-    this.#flushing = false;
-    if (this.#closed || this.#reason !== null || this.#queue.length === 0) return;
+    this.#isFlushScheduled = false;
+    if (this.#isClosing || this.#queue.length === 0) return;
 
     const queue = this.#queue;
     this.#queue = [];
@@ -127,25 +130,12 @@ export class PeerConnection {
     this.#wroteSinceTick = true;
 
     this.#socket.cork();
-    let start = 0;
-    let bytes = 0;
-    for (let index = 0; index <= queue.length; index += 1) {
-      const chunk = queue[index];
-      if (chunk !== undefined && chunk.length < MAX_COPY_BYTES && bytes < 16 * MAX_COPY_BYTES) {
-        bytes += chunk.length;
-        continue;
-      }
-      if (index > start)
-        this.#socket.write(
-          index - start === 1
-            ? (queue[start] as Uint8Array)
-            : Buffer.concat(queue.slice(start, index), bytes),
-        );
-      if (chunk !== undefined) this.#socket.write(chunk);
-      start = index + 1;
-      bytes = 0;
-    }
+    writeCoalesced(this.#socket, queue);
     this.#socket.uncork();
+  }
+
+  get #isClosing(): boolean {
+    return this.#closeReason !== null || this.#closed;
   }
 
   #onData(bytes: Uint8Array): void {
@@ -158,6 +148,37 @@ export class PeerConnection {
   readonly #frame = (type: FrameType, payload: Uint8Array): void => {
     if (type !== 'keepalive') this.#events.frame(type, payload);
   };
+}
+
+/** Writes the chunks in order, and copies each run of small chunks into one buffer. */
+function writeCoalesced(socket: Socket, chunks: readonly Uint8Array[]): void {
+  let runStart = 0;
+  let runBytes = 0;
+  for (let index = 0; index < chunks.length; index += 1) {
+    const chunk = chunks[index] as Uint8Array;
+    if (chunk.length < MAX_COPY_BYTES && runBytes < MAX_RUN_BYTES) {
+      runBytes += chunk.length;
+      continue;
+    }
+
+    writeRun(socket, chunks, runStart, index, runBytes);
+    socket.write(chunk);
+    runStart = index + 1;
+    runBytes = 0;
+  }
+  writeRun(socket, chunks, runStart, chunks.length, runBytes);
+}
+
+function writeRun(
+  socket: Socket,
+  chunks: readonly Uint8Array[],
+  start: number,
+  end: number,
+  bytes: number,
+): void {
+  const count = end - start;
+  if (count === 1) socket.write(chunks[start] as Uint8Array);
+  else if (count > 1) socket.write(Buffer.concat(chunks.slice(start, end), bytes));
 }
 
 const flush = (connection: PeerConnection): void => connection.flush();

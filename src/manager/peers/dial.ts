@@ -1,11 +1,12 @@
 import { connect, type Socket } from 'node:net';
 import { connect as connectTls, type TLSSocket } from 'node:tls';
 import type { ServerId } from '../../../raft/ids.js';
+import type { Timer } from '../../shared/clock.js';
 import { parseEndpoint } from '../../shared/endpoint.js';
 import type { Endpoint } from '../shared/config.js';
 import { checkPeer } from './check-peer.js';
 import { PeerConnection } from './connection.js';
-import type { FrameType } from './frames.js';
+import type { FrameFault, FrameType } from './frames.js';
 import {
   type ConnectionPurpose,
   decodeRejection,
@@ -39,97 +40,127 @@ export function dial(
   const endpoint = parseEndpoint(context.members.getAddresses(to)?.peer ?? '');
   if (endpoint === null) return null;
 
-  let connected = false;
-  let rejected = false;
-  let release: (() => void) | null = null;
-  const address = `${endpoint.host}:${endpoint.port}`;
-
-  const reject = (reason: string, text: string): void => {
-    // 'stillConnected' ends when the peer notices our restart, so it gets no log line or long
-    // backoff.
-    rejected = reason !== 'stillConnected';
-    if (rejected)
-      context.log.log(
-        `dial:${to}:${reason}`,
-        'warn',
-        `no connection to manager ${context.members.getName(to)} at ${address} (${reason}): ${text}`,
-        { peer: context.members.getName(to), code: reason },
-      );
-    connection.close(reason);
-  };
-
-  /** Returns null if the peer is accepted, else a code and a message. */
-  const checkWelcome = (handshake: Handshake | null): readonly [string, string] | null => {
-    if (handshake === null) return ['badWelcome', 'its response to the handshake is invalid'];
-    if (handshake.serverId !== to)
-      return ['wrongServer', `another disk responds there, of manager ${handshake.name}`];
-    const rejection = checkPeer(context, handshake);
-    if (rejection === null) release = context.boots.trackConnection(to);
-    return rejection;
-  };
-
-  const onWelcome = (payload: Uint8Array): void => {
-    const problem = checkWelcome(decodeWelcome(payload));
-    if (problem !== null) {
-      reject(...problem);
-      return;
-    }
-
-    connected = true;
-    deadline.cancel();
-    connection.allowLargeFrames();
-    events.connected(connection);
-  };
-
-  const { keys } = context;
-  const socket =
-    keys === null
-      ? connect({ ...endpoint, noDelay: true })
-      : connectSecurely(endpoint, keys, (socket) => {
-          const certificateError = checkCertificate(socket, context.clusterId, to, context.clock);
-          if (certificateError === null) return true;
-          reject(...certificateError);
-          return false;
-        });
-
-  const connection = new PeerConnection(socket, {
-    frame: (type, payload) => {
-      if (connected) events.frame(type, payload);
-      else if (type === 'welcome') onWelcome(payload);
-      else if (type === 'rejection') {
-        const { code, text } = decodeRejection(payload);
-        reject(code, text);
-        if (isFatal(code)) context.onRetired(code, text);
-      } else connection.close('badWelcome');
-    },
-    fault: (fault) => {
-      if (!connected)
-        reject(
-          fault,
-          'another program, or another version of Quorate, responds there: check the address and the versions',
-        );
-      else connection.close(fault);
-    },
-    closed: (reason) => {
-      deadline.cancel();
-      release?.();
-      context.connections.delete(connection);
-      if (!connected && NO_TLS.test(reason))
-        reject(
-          'noTls',
-          'only one of the two managers uses TLS: start all of them with the same options',
-        );
-      events.ended(reason, rejected);
-    },
-  });
-  context.connections.add(connection);
-
-  const deadline = context.clock.after(context.limits.handshakeMs, () =>
-    connection.close('handshakeTimeout'),
-  );
+  const { connection } = new OutgoingConnection(context, to, endpoint, events);
   const hello: Hello = { ...context.handshake(), purpose, to };
   connection.write('hello', [encodeJson(hello)]);
   return connection;
+}
+
+/** Waits for the peer's answer to the hello, and passes all later frames on to `events`. */
+class OutgoingConnection {
+  readonly connection: PeerConnection;
+  readonly #context: PeerContext;
+  readonly #to: ServerId;
+  readonly #endpoint: Endpoint;
+  readonly #events: DialEvents;
+  readonly #handshakeTimer: Timer;
+  #isWelcomed = false;
+  #isRejected = false;
+  /** Records that this boot of the peer has one connection fewer (starts.ts). */
+  #releaseBoot: (() => void) | null = null;
+
+  constructor(context: PeerContext, to: ServerId, endpoint: Endpoint, events: DialEvents) {
+    this.#context = context;
+    this.#to = to;
+    this.#endpoint = endpoint;
+    this.#events = events;
+
+    this.connection = new PeerConnection(this.#openSocket(), {
+      frame: (type, payload) => this.#onFrame(type, payload),
+      fault: (fault) => this.#onFault(fault),
+      closed: (reason) => this.#onClosed(reason),
+    });
+    context.connections.add(this.connection);
+    this.#handshakeTimer = context.clock.after(context.limits.handshakeMs, () =>
+      this.connection.close('handshakeTimeout'),
+    );
+  }
+
+  #openSocket(): Socket {
+    const { keys, clusterId, clock } = this.#context;
+    if (keys === null) return connect({ ...this.#endpoint, noDelay: true });
+
+    return connectSecurely(this.#endpoint, keys, (socket) => {
+      const certificateError = checkCertificate(socket, clusterId, this.#to, clock);
+      if (certificateError === null) return true;
+      this.#reject(...certificateError);
+      return false;
+    });
+  }
+
+  #onFrame(type: FrameType, payload: Uint8Array): void {
+    if (this.#isWelcomed) this.#events.frame(type, payload);
+    else if (type === 'welcome') this.#onWelcome(payload);
+    else if (type === 'rejection') this.#onRejection(payload);
+    else this.connection.close('badWelcome');
+  }
+
+  #onWelcome(payload: Uint8Array): void {
+    const problem = this.#checkWelcome(decodeWelcome(payload));
+    if (problem !== null) {
+      this.#reject(...problem);
+      return;
+    }
+
+    this.#releaseBoot = this.#context.boots.trackConnection(this.#to);
+    this.#isWelcomed = true;
+    this.#handshakeTimer.cancel();
+    this.connection.allowLargeFrames();
+    this.#events.connected(this.connection);
+  }
+
+  /** Returns null if the peer is accepted, else a code and a message. */
+  #checkWelcome(handshake: Handshake | null): readonly [string, string] | null {
+    if (handshake === null) return ['badWelcome', 'its response to the handshake is invalid'];
+    if (handshake.serverId !== this.#to)
+      return ['wrongServer', `another disk responds there, of manager ${handshake.name}`];
+    return checkPeer(this.#context, handshake);
+  }
+
+  #onRejection(payload: Uint8Array): void {
+    const { code, text } = decodeRejection(payload);
+    this.#reject(code, text);
+    if (isFatal(code)) this.#context.onRetired(code, text);
+  }
+
+  #onFault(fault: FrameFault): void {
+    if (this.#isWelcomed) this.connection.close(fault);
+    else
+      this.#reject(
+        fault,
+        'another program, or another version of Quorate, responds there: check the address and the versions',
+      );
+  }
+
+  #onClosed(reason: string): void {
+    this.#handshakeTimer.cancel();
+    this.#releaseBoot?.();
+    this.#context.connections.delete(this.connection);
+
+    if (!this.#isWelcomed && NO_TLS.test(reason))
+      this.#reject(
+        'noTls',
+        'only one of the two managers uses TLS: start all of them with the same options',
+      );
+    this.#events.ended(reason, this.#isRejected);
+  }
+
+  #reject(reason: string, text: string): void {
+    // 'stillConnected' ends when the peer notices our restart, so it gets no log line or long
+    // backoff.
+    this.#isRejected = reason !== 'stillConnected';
+    if (this.#isRejected) {
+      const { host, port } = this.#endpoint;
+      const peer = this.#context.members.getName(this.#to);
+      this.#context.log.log(
+        `dial:${this.#to}:${reason}`,
+        'warn',
+        `no connection to manager ${peer} at ${host}:${port} (${reason}): ${text}`,
+        { peer, code: reason },
+      );
+    }
+    this.connection.close(reason);
+  }
 }
 
 /** OpenSSL's error codes if the peer does not use TLS. */

@@ -33,6 +33,9 @@ export const FRAME_TYPES = [
 ] as const;
 export type FrameType = (typeof FRAME_TYPES)[number];
 
+const LENGTH_OFFSET = 0;
+const CRC_OFFSET = 4;
+const TYPE_OFFSET = 8;
 export const HEADER_BYTES = 9;
 /** The maximum payload until the handshake is done. */
 export const MAX_HANDSHAKE_BYTES = 20_480;
@@ -57,9 +60,9 @@ export function encodeFrameHeader(type: FrameType, chunks: readonly Uint8Array[]
   }
 
   const header = Buffer.allocUnsafe(HEADER_BYTES);
-  header.writeUInt32BE(length, 0);
-  header.writeUInt32BE(crc, 4);
-  header[8] = number;
+  header.writeUInt32BE(length, LENGTH_OFFSET);
+  header.writeUInt32BE(crc, CRC_OFFSET);
+  header[TYPE_OFFSET] = number;
   return header;
 }
 
@@ -72,6 +75,7 @@ export class FrameReader {
   #headerSeen = 0;
   #type: FrameType = 'keepalive';
   #crc = 0;
+  /** Null while a header is being read. */
   #payload: Uint8Array | null = null;
   #payloadSeen = 0;
   #stopped = false;
@@ -91,6 +95,7 @@ export class FrameReader {
     this.#payload = null;
   }
 
+  /** Calls `onFrame` for each frame that these bytes complete. A frame may span many calls. */
   push(
     bytes: Uint8Array,
     onFrame: (type: FrameType, payload: Uint8Array) => void,
@@ -105,28 +110,14 @@ export class FrameReader {
 
     while (offset < bytes.length && !this.#stopped) {
       if (this.#payload === null) {
-        const take = Math.min(HEADER_BYTES - this.#headerSeen, bytes.length - offset);
-        for (let i = 0; i < take; i += 1)
-          this.#header[this.#headerSeen + i] = bytes[offset + i] as number;
-        this.#headerSeen += take;
-        offset += take;
+        offset += this.#fillHeader(bytes, offset);
         if (this.#headerSeen < HEADER_BYTES) return null;
-
-        const length = this.#header.readUInt32BE(0);
-        const type = FRAME_TYPES[(this.#header[8] as number) - 1];
-        if (type === undefined) return this.#fault('frameType');
-        if (length > this.maxBytes) return this.#fault('frameTooLarge');
-        this.#type = type;
-        this.#crc = this.#header.readUInt32BE(4);
-        this.#payload = new Uint8Array(length);
-        this.#payloadSeen = 0;
+        const fault = this.#beginPayload();
+        if (fault !== null) return this.#fault(fault);
       }
 
-      const payload = this.#payload;
-      const take = Math.min(payload.length - this.#payloadSeen, bytes.length - offset);
-      if (take > 0) payload.set(bytes.subarray(offset, offset + take), this.#payloadSeen);
-      this.#payloadSeen += take;
-      offset += take;
+      const payload = this.#payload as Uint8Array;
+      offset += this.#fillPayload(payload, bytes, offset);
       if (this.#payloadSeen < payload.length) return null;
 
       this.#payload = null;
@@ -136,6 +127,37 @@ export class FrameReader {
       onFrame(this.#type, payload);
     }
     return null;
+  }
+
+  /** Returns how many bytes it has consumed. */
+  #fillHeader(bytes: Uint8Array, offset: number): number {
+    const count = Math.min(HEADER_BYTES - this.#headerSeen, bytes.length - offset);
+    for (let i = 0; i < count; i += 1)
+      this.#header[this.#headerSeen + i] = bytes[offset + i] as number;
+    this.#headerSeen += count;
+    return count;
+  }
+
+  /** Checks the complete header, and allocates the payload if the header is valid. */
+  #beginPayload(): FrameFault | null {
+    const length = this.#header.readUInt32BE(LENGTH_OFFSET);
+    const type = FRAME_TYPES[(this.#header[TYPE_OFFSET] as number) - 1];
+    if (type === undefined) return 'frameType';
+    if (length > this.maxBytes) return 'frameTooLarge';
+
+    this.#type = type;
+    this.#crc = this.#header.readUInt32BE(CRC_OFFSET);
+    this.#payload = new Uint8Array(length);
+    this.#payloadSeen = 0;
+    return null;
+  }
+
+  /** Returns how many bytes it has consumed. */
+  #fillPayload(payload: Uint8Array, bytes: Uint8Array, offset: number): number {
+    const count = Math.min(payload.length - this.#payloadSeen, bytes.length - offset);
+    if (count > 0) payload.set(bytes.subarray(offset, offset + count), this.#payloadSeen);
+    this.#payloadSeen += count;
+    return count;
   }
 
   #fault(fault: FrameFault): FrameFault {

@@ -1,3 +1,7 @@
+/**
+ * Encodes and decodes what managers tell each other outside of the log, as JSON. The types are
+ * described in transport.ts. An optional field that is invalid is left out.
+ */
 import type { Term } from '../../../raft/ids.js';
 import type { Session } from '../../model/ids.js';
 import { parseHeartbeat, type WorkerHeartbeat } from '../../protocol/worker-messages.js';
@@ -14,7 +18,7 @@ export const encodeWorkerHeartbeats = (heartbeats: readonly WorkerHeartbeat[]): 
 /** Leaves out invalid heartbeats. */
 export function decodeWorkerHeartbeats(payload: Uint8Array): WorkerHeartbeat[] {
   const heartbeats = decodeJson(payload)?.heartbeats;
-  return Array.isArray(heartbeats) ? heartbeats.flatMap((each) => parseHeartbeat(each) ?? []) : [];
+  return Array.isArray(heartbeats) ? heartbeats.flatMap((raw) => parseHeartbeat(raw) ?? []) : [];
 }
 
 const isCount = (value: unknown): value is number =>
@@ -23,14 +27,8 @@ const isCount = (value: unknown): value is number =>
 /** Returns null if the bytes are invalid. */
 export function decodeHandoff(payload: Uint8Array): HandoffState | null {
   const raw = decodeJson(payload);
-  if (
-    raw === null ||
-    !isCount(raw.term) ||
-    !isCount(raw.at) ||
-    !Array.isArray(raw.silent) ||
-    !raw.silent.every(isCount)
-  )
-    return null;
+  if (raw === null || !isCount(raw.term) || !isCount(raw.at)) return null;
+  if (!Array.isArray(raw.silent) || !raw.silent.every(isCount)) return null;
 
   return {
     term: raw.term as Term,
@@ -64,7 +62,7 @@ export function decodeMachineStatus(payload: Uint8Array): MachineStatus | null {
   const raw = decodeJson(payload);
   if (raw === null || !isCount(raw.wallMs) || !isCount(raw.readyIndex)) return null;
 
-  const disk = raw.disk as Partial<DiskSpace> | null;
+  const { wallMs, readyIndex } = raw;
   const optional = {
     ...(raw.isBackupFailing === true ? { isBackupFailing: true } : null),
     ...(isCount(raw.proxySilentMs) ? { proxySilentMs: raw.proxySilentMs } : null),
@@ -73,22 +71,29 @@ export function decodeMachineStatus(payload: Uint8Array): MachineStatus | null {
     ...(isDigestReport(raw.verification) ? { verification: raw.verification } : null),
   };
 
-  if (disk === null) return { wallMs: raw.wallMs, readyIndex: raw.readyIndex, disk, ...optional };
-  if (typeof disk !== 'object' || !isCount(disk.freeBytes) || !isCount(disk.sizeBytes)) return null;
-  const { backlogBytes, compactionBytes, snapshotBytes } = disk;
-  const needed =
-    isCount(backlogBytes) && isCount(compactionBytes) ? { backlogBytes, compactionBytes } : null;
+  if (raw.disk === null) return { wallMs, readyIndex, disk: null, ...optional };
+
+  const disk = parseDiskSpace(raw.disk as Partial<DiskSpace>);
+  if (disk === null) return null;
   return {
-    wallMs: raw.wallMs,
-    readyIndex: raw.readyIndex,
-    disk: {
-      freeBytes: disk.freeBytes,
-      sizeBytes: disk.sizeBytes,
-      ...needed,
-      ...(isCount(snapshotBytes) ? { snapshotBytes } : null),
-    },
-    ...(raw.snapshotTooLarge === true ? { snapshotTooLarge: true } : null),
+    wallMs,
+    readyIndex,
+    disk,
+    ...(raw.snapshotTooLarge === true && { snapshotTooLarge: true }),
     ...optional,
+  };
+}
+
+function parseDiskSpace(raw: Partial<DiskSpace>): DiskSpace | null {
+  if (typeof raw !== 'object') return null;
+  const { freeBytes, sizeBytes, backlogBytes, compactionBytes, snapshotBytes } = raw;
+  if (!isCount(freeBytes) || !isCount(sizeBytes)) return null;
+
+  return {
+    freeBytes,
+    sizeBytes,
+    ...(isCount(backlogBytes) && isCount(compactionBytes) && { backlogBytes, compactionBytes }),
+    ...(isCount(snapshotBytes) && { snapshotBytes }),
   };
 }
 

@@ -1,3 +1,9 @@
+/**
+ * The first exchange on a connection between managers. The side that connects sends `hello`, and
+ * the other side answers with `welcome` or `rejection`. These frames come from a peer that is not
+ * trusted yet, so every field is checked by a function such as `asName`, which returns null for an
+ * invalid value.
+ */
 import { type LogIndex, type ServerId, serverId } from '../../../raft/ids.js';
 import { isId } from '../../model/ids.js';
 import type { Addresses, KnownBook } from '../members/members.js';
@@ -87,8 +93,11 @@ export function decodeJson(payload: Uint8Array): Raw | null {
   }
 }
 
+const MAX_SERVER_ID = 0x7fff_ffff;
+const MAX_SHORT_LENGTH = 300;
+
 const asServer = (value: unknown): ServerId | null =>
-  typeof value === 'number' && Number.isInteger(value) && value >= 1 && value <= 0x7fffffff
+  typeof value === 'number' && Number.isInteger(value) && value >= 1 && value <= MAX_SERVER_ID
     ? serverId(value)
     : null;
 const asName = (value: unknown): string | null =>
@@ -96,7 +105,8 @@ const asName = (value: unknown): string | null =>
 const asCount = (value: unknown): number | null =>
   typeof value === 'number' && Number.isSafeInteger(value) && value >= 0 ? value : null;
 const asShortString = (value: unknown): string | null =>
-  typeof value === 'string' && value.length <= 300 ? value : null;
+  typeof value === 'string' && value.length <= MAX_SHORT_LENGTH ? value : null;
+/** Makes a peer's text safe for the log. */
 const asText = (value: unknown): string =>
   typeof value === 'string'
     ? value.replace(/[^\x20-\x7e]/g, '?').slice(0, MAX_HANDSHAKE_BYTES)
@@ -112,11 +122,9 @@ function asBoot(value: unknown, asNonce: (value: unknown) => string | null): Boo
   const earlier = asObject(raw.earlier);
   if (earlier === null) return null;
   const entries = Object.entries(earlier);
-  const isValid =
-    entries.length <= MAX_EARLIER_BOOTS &&
-    entries.every(
-      ([key, other]) => /^[1-9]\d*$/.test(key) && Number(key) < number && asName(other) !== null,
-    );
+  const isEarlierBoot = ([key, earlierNonce]: [string, unknown]): boolean =>
+    /^[1-9]\d*$/.test(key) && Number(key) < number && asName(earlierNonce) !== null;
+  const isValid = entries.length <= MAX_EARLIER_BOOTS && entries.every(isEarlierBoot);
   return isValid ? { number, nonce, earlier: earlier as Record<number, string> } : null;
 }
 
@@ -132,57 +140,45 @@ function isAddressBook(raw: Raw | null): boolean {
   );
 }
 
+function asAddresses(value: unknown): Addresses | null {
+  const raw = asObject(value);
+  const peer = asShortString(raw?.peer);
+  const api = asShortString(raw?.api);
+  return peer === null || api === null ? null : { peer, api };
+}
+
+function asKnownBook(value: unknown): KnownBook | null {
+  const raw = asObject(value);
+  const index = asCount(raw?.index);
+  const text = raw?.text;
+  if (index === null || typeof text !== 'string') return null;
+
+  const isValid = text === '' || isAddressBook(decodeJson(Buffer.from(text)));
+  return isValid ? { index: index as LogIndex, text } : null;
+}
+
 /** Returns null if any field is missing or invalid. */
 function parseHandshake(raw: Raw | null): Handshake | null {
   const clusterId = asName(raw?.clusterId);
   const server = asServer(raw?.serverId);
   const name = asName(raw?.name);
+  if (clusterId === null || server === null || name === null) return null;
+
   const start = asBoot(raw?.start, asName);
   const maxVersion = asCount(raw?.maxVersion);
-  const addresses = asObject(raw?.addresses);
-  const peer = asShortString(addresses?.peer);
-  const api = asShortString(addresses?.api);
-  const book = asObject(raw?.book);
-  const index = asCount(book?.index);
-  const text =
-    typeof book?.text === 'string' &&
-    (book.text === '' || isAddressBook(decodeJson(Buffer.from(book.text))))
-      ? book.text
-      : null;
+  const addresses = asAddresses(raw?.addresses);
+  const book = asKnownBook(raw?.book);
+  if (start === null || maxVersion === null || addresses === null || book === null) return null;
 
-  if (
-    clusterId === null ||
-    server === null ||
-    name === null ||
-    start === null ||
-    maxVersion === null ||
-    peer === null ||
-    api === null
-  )
-    return null;
-  if (index === null || text === null) return null;
-
-  return {
-    clusterId,
-    serverId: server,
-    name,
-    start,
-    maxVersion,
-    addresses: { peer, api },
-    book: { index: index as LogIndex, text },
-  };
+  return { clusterId, serverId: server, name, start, maxVersion, addresses, book };
 }
 
 export function decodeHello(payload: Uint8Array): Hello | null {
   const raw = decodeJson(payload);
   const handshake = parseHandshake(raw);
   const to = asServer(raw?.to);
-  if (
-    handshake === null ||
-    to === null ||
-    (raw?.purpose !== 'messages' && raw?.purpose !== 'snapshot')
-  )
-    return null;
+  if (handshake === null || to === null) return null;
+  if (raw?.purpose !== 'messages' && raw?.purpose !== 'snapshot') return null;
   return { ...handshake, purpose: raw.purpose, to };
 }
 
@@ -191,8 +187,11 @@ export const encodeBoots = (seen: SeenBoots): Uint8Array => encodeJson(Object.fr
 
 /** Returns null if the bytes are invalid. */
 export function decodeBoots(payload: Uint8Array): SeenBoots | null {
+  const raw = decodeJson(payload);
+  if (raw === null) return null;
+
   const seen = new Map<ServerId, BootRecord>();
-  for (const [key, value] of Object.entries(decodeJson(payload) ?? { none: null })) {
+  for (const [key, value] of Object.entries(raw)) {
     const server = asServer(Number(key));
     const start = asBoot(value, asShortString);
     if (server === null || start === null) return null;

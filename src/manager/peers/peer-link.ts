@@ -56,12 +56,9 @@ export class PeerLink {
 
   send(message: Message): void {
     if (this.#closed) return;
-    const { limits, stats } = this.#context;
+    const { stats } = this.#context;
     const connection = this.#connection;
-    if (
-      connection === null ||
-      (this.#isConnected ? connection.queuedBytes : this.#waitingBytes) > limits.maxQueueBytes
-    ) {
+    if (connection === null || this.#isFull(connection)) {
       stats.messagesDropped += 1;
       this.#reportUnreachable();
       return;
@@ -93,12 +90,13 @@ export class PeerLink {
   /** Drops the frame if the link is down or full. The same information is resent periodically. */
   #sendUnlessBusy(type: FrameType, payload: Uint8Array): void {
     const connection = this.#connection;
-    if (
-      connection !== null &&
-      this.#isConnected &&
-      connection.queuedBytes <= this.#context.limits.maxQueueBytes
-    )
-      connection.write(type, [payload]);
+    if (connection === null || !this.#isConnected) return;
+    if (!this.#isFull(connection)) connection.write(type, [payload]);
+  }
+
+  #isFull(connection: PeerConnection): boolean {
+    const queuedBytes = this.#isConnected ? connection.queuedBytes : this.#waitingBytes;
+    return queuedBytes > this.#context.limits.maxQueueBytes;
   }
 
   /** Sends the newest known boot of each server. */
@@ -137,9 +135,9 @@ export class PeerLink {
   }
 
   #onClosed(reason: string, rejected: boolean): void {
-    const { limits, log, clock, random, members } = this.#context;
+    const { limits, log, clock, members } = this.#context;
     const wasStable = this.#isConnected && clock.nowMs() - this.connectedAt > limits.minBackoffMs;
-    const lost = this.#isConnected || this.#waiting.length > 0;
+    const mayHaveLostMessages = this.#isConnected || this.#waiting.length > 0;
     if (this.#isConnected && !this.#closed)
       log.log(
         `link:${this.server}`,
@@ -157,20 +155,23 @@ export class PeerLink {
     this.#waitingBytes = 0;
     if (this.#closed) return;
 
-    if (lost) this.#reportUnreachable();
+    if (mayHaveLostMessages) this.#reportUnreachable();
     if (reason === 'ECONNREFUSED') this.#context.events.refused(this.server);
-    if (wasStable) {
-      // Redial at once: a refused connection then shows that the peer's process has ended.
-      this.#redial = clock.after(0, () => this.dial());
-      return;
-    }
 
+    // Redial a stable peer at once: a refused connection then shows that its process has ended.
+    const waitMs = wasStable ? 0 : this.#takeBackoffMs(rejected);
+    this.#redial = clock.after(waitMs, () => this.dial());
+  }
+
+  /** Returns the pause before the next attempt, and doubles the pause after that. */
+  #takeBackoffMs(rejected: boolean): number {
+    const { limits, random } = this.#context;
     const waitMs = jitter(
       random,
       rejected ? Math.max(this.#backoffMs, limits.rejectedBackoffMs) : this.#backoffMs,
     );
     this.#backoffMs = Math.min(this.#backoffMs * 2, limits.maxBackoffMs);
-    this.#redial = clock.after(waitMs, () => this.dial());
+    return waitMs;
   }
 
   /** Reports once for all messages dropped in this iteration, and never from within `send`. */

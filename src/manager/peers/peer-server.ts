@@ -1,13 +1,26 @@
+/*
+ * The peer port, which accepts connections from other managers. A connection goes through these
+ * steps:
+ *
+ * 1. `#accept` admits the socket, unless too many handshakes are in progress.
+ * 2. The first frame must be a small `hello`, and must arrive in time. `#onHello` checks who the
+ *    peer is, and answers with `welcome` or `rejection`.
+ * 3. Depending on the purpose in the hello, the further frames are either one snapshot, or Raft
+ *    messages and status reports. An invalid frame closes the connection.
+ *
+ * This manager sends its own messages over the connections that it dials (peer-link.ts).
+ */
 import { createServer, type Server, type Socket } from 'node:net';
 import { createServer as createTlsServer, type TLSSocket } from 'node:tls';
 import { decodeMessage } from '../../../raft/codec.js';
 import type { ServerId } from '../../../raft/ids.js';
 import type { Message } from '../../../raft/message.js';
+import type { Timer } from '../../shared/clock.js';
 import type { Endpoint } from '../shared/config.js';
 import { checkPeer, recordBoots } from './check-peer.js';
 import { PeerConnection } from './connection.js';
 import { FrameProgress } from './frame-progress.js';
-import type { FrameType } from './frames.js';
+import type { FrameFault, FrameType } from './frames.js';
 import { decodeHandoff, decodeMachineStatus, decodeWorkerHeartbeats } from './handoff.js';
 import {
   decodeBoots,
@@ -17,10 +30,27 @@ import {
   type RejectionCode,
 } from './handshake.js';
 import type { PeerContext } from './peer-context.js';
-import { SnapshotReceiver } from './snapshot-stream.js';
+import { SnapshotReceiver } from './snapshot-receiver.js';
 import { checkCertificate, MIN_TLS_VERSION, type PeerKeys } from './tls.js';
 
-/** Accepts connections from other managers. Each must begin with a small, timely handshake. */
+/** One accepted connection. */
+interface Incoming {
+  readonly socket: Socket;
+  readonly connection: PeerConnection;
+  readonly handshakeTimer: Timer;
+  readonly progress: FrameProgress;
+  /** Null until the handshake has succeeded. */
+  peer: WelcomedPeer | null;
+}
+
+interface WelcomedPeer {
+  readonly hello: Hello;
+  /** Records that this boot of the peer has one connection fewer (starts.ts). */
+  readonly releaseBoot: () => void;
+  /** Null on a connection for messages. */
+  readonly receiver: SnapshotReceiver | null;
+}
+
 export class PeerServer {
   readonly #context: PeerContext;
   readonly #onPeer: (from: ServerId) => void;
@@ -66,7 +96,7 @@ export class PeerServer {
       handshakes -= 1;
       // A connection reset during the handshake is not a protocol error.
       if (error.code !== 'ECONNRESET')
-        this.#count(
+        this.#recordRejection(
           'noTls',
           `${socket.remoteAddress ?? '?'}`,
           `its TLS handshake failed (${error.code ?? error.message})`,
@@ -124,7 +154,7 @@ export class PeerServer {
     const context = this.#context;
     if (this.#closing || this.#handshaking.size >= context.limits.maxHandshakes) {
       socket.on('error', () => {});
-      this.#count(
+      this.#recordRejection(
         'tooManyHandshakes',
         `${socket.remoteAddress ?? '?'}`,
         'too many handshakes are in progress',
@@ -133,70 +163,112 @@ export class PeerServer {
       return;
     }
 
-    let hello: Hello | null = null;
-    let release: (() => void) | null = null;
-    let receiver: SnapshotReceiver | null = null;
-    const progress = new FrameProgress();
-
-    const connection: PeerConnection = new PeerConnection(socket, {
-      partial: (bytes) => {
-        if (hello?.purpose === 'messages' && progress.advance(bytes, context.clock.nowMs()))
-          context.events.receiving(hello.serverId);
-      },
-      frame: (type, payload) => {
-        progress.finish();
-        if (hello === null) {
-          hello = this.#onHello(connection, socket, type, payload);
-          if (hello === null) return;
-          deadline.cancel();
-          release = context.boots.trackConnection(hello.serverId);
-          if (hello.purpose === 'snapshot')
-            receiver = new SnapshotReceiver(context, hello.serverId, connection);
-          this.#onPeer(hello.serverId);
-        } else if (receiver !== null) receiver.frame(type, payload);
-        else if (type === 'message') this.#onMessage(connection, hello.serverId, payload);
-        else if (type === 'handoff') this.#onHandoff(connection, hello.serverId, payload);
-        else if (type === 'machineStatus')
-          this.#onMachineStatus(connection, hello.serverId, payload);
-        else if (type === 'workerHeartbeats')
-          context.events.workerHeartbeats(decodeWorkerHeartbeats(payload));
-        else if (type === 'boots') this.#onBoots(connection, hello.serverId, payload);
-        else
-          this.#end(connection, 'unexpectedFrame', `a ${type} frame where messages are expected`);
-      },
-      fault: (fault) => {
-        if (hello === null && (fault === 'badMagic' || fault === 'version')) {
-          this.#reject(
-            connection,
-            fault,
-            fault === 'version'
-              ? 'another version of the peer protocol is spoken here'
-              : 'this is the peer port of a quorate manager; the API is on another port',
-          );
-        } else
-          this.#end(
-            connection,
-            fault,
-            hello === null ? 'in its handshake' : `from manager ${hello.name}`,
-          );
-      },
-      closed: (reason) => {
-        deadline.cancel();
-        release?.();
-        receiver?.ended(reason);
-        context.connections.delete(connection);
-        if (this.#handshaking.delete(connection) && reason === 'closed')
-          this.#count('noHandshake', connection.remote, 'it closed before the handshake');
-        for (const map of [this.#messages, this.#snapshots])
-          if (hello !== null && map.get(hello.serverId) === connection) map.delete(hello.serverId);
-      },
+    const connection = new PeerConnection(socket, {
+      partial: (bytes) => this.#onPartialFrame(incoming, bytes),
+      frame: (type, payload) => this.#onFrame(incoming, type, payload),
+      fault: (fault) => this.#onFault(incoming, fault),
+      closed: (reason) => this.#onClosed(incoming, reason),
     });
-
-    const deadline = context.clock.after(context.limits.handshakeMs, () =>
+    const handshakeTimer = context.clock.after(context.limits.handshakeMs, () =>
       this.#end(connection, 'handshakeTimeout', 'no handshake arrived in time'),
     );
+    const progress = new FrameProgress();
+    const incoming: Incoming = { socket, connection, handshakeTimer, progress, peer: null };
+
     this.#handshaking.add(connection);
     context.connections.add(connection);
+  }
+
+  /** A long message that is still arriving shows that its sender is alive. */
+  #onPartialFrame({ peer, progress }: Incoming, bytes: number): void {
+    if (peer?.hello.purpose !== 'messages') return;
+    const { clock, events } = this.#context;
+    const shouldReport = progress.advance(bytes, clock.nowMs());
+    if (shouldReport) events.receiving(peer.hello.serverId);
+  }
+
+  #onFrame(incoming: Incoming, type: FrameType, payload: Uint8Array): void {
+    const { connection, progress, peer } = incoming;
+    progress.finish();
+
+    if (peer === null) this.#onFirstFrame(incoming, type, payload);
+    else if (peer.receiver !== null) peer.receiver.frame(type, payload);
+    else this.#dispatch(connection, peer.hello.serverId, type, payload);
+  }
+
+  #onFirstFrame(incoming: Incoming, type: FrameType, payload: Uint8Array): void {
+    const { connection, socket, handshakeTimer } = incoming;
+    const hello = this.#onHello(connection, socket, type, payload);
+    if (hello === null) return;
+
+    const { serverId, purpose } = hello;
+    handshakeTimer.cancel();
+    incoming.peer = {
+      hello,
+      releaseBoot: this.#context.boots.trackConnection(serverId),
+      receiver:
+        purpose === 'snapshot' ? new SnapshotReceiver(this.#context, serverId, connection) : null,
+    };
+    this.#onPeer(serverId);
+  }
+
+  #dispatch(
+    connection: PeerConnection,
+    from: ServerId,
+    type: FrameType,
+    payload: Uint8Array,
+  ): void {
+    switch (type) {
+      case 'message':
+        this.#onMessage(connection, from, payload);
+        return;
+      case 'handoff':
+        this.#onHandoff(connection, from, payload);
+        return;
+      case 'machineStatus':
+        this.#onMachineStatus(connection, from, payload);
+        return;
+      case 'workerHeartbeats':
+        this.#context.events.workerHeartbeats(decodeWorkerHeartbeats(payload));
+        return;
+      case 'boots':
+        this.#onBoots(connection, from, payload);
+        return;
+      default:
+        this.#end(connection, 'unexpectedFrame', `a ${type} frame where messages are expected`);
+    }
+  }
+
+  #onFault({ connection, peer }: Incoming, fault: FrameFault): void {
+    if (peer !== null) {
+      this.#end(connection, fault, `from manager ${peer.hello.name}`);
+    } else if (fault === 'version') {
+      this.#reject(connection, fault, 'another version of the peer protocol is spoken here');
+    } else if (fault === 'badMagic') {
+      const text = 'this is the peer port of a quorate manager; the API is on another port';
+      this.#reject(connection, fault, text);
+    } else {
+      this.#end(connection, fault, 'in its handshake');
+    }
+  }
+
+  #onClosed({ connection, handshakeTimer, peer }: Incoming, reason: string): void {
+    handshakeTimer.cancel();
+    peer?.releaseBoot();
+    peer?.receiver?.ended(reason);
+    this.#context.connections.delete(connection);
+
+    const wasHandshaking = this.#handshaking.delete(connection);
+    if (wasHandshaking && reason === 'closed')
+      this.#recordRejection('noHandshake', connection.remote, 'it closed before the handshake');
+
+    if (peer === null) return;
+    const newest = this.#getNewest(peer.hello);
+    if (newest.get(peer.hello.serverId) === connection) newest.delete(peer.hello.serverId);
+  }
+
+  #getNewest({ purpose }: Hello): Map<ServerId, PeerConnection> {
+    return purpose === 'messages' ? this.#messages : this.#snapshots;
   }
 
   /** Checks the first frame. Returns null if the peer was rejected. */
@@ -229,9 +301,9 @@ export class PeerServer {
       );
 
     this.#handshaking.delete(connection);
-    const map = hello.purpose === 'messages' ? this.#messages : this.#snapshots;
-    map.get(hello.serverId)?.close('replaced');
-    map.set(hello.serverId, connection);
+    const newest = this.#getNewest(hello);
+    newest.get(hello.serverId)?.close('replaced');
+    newest.set(hello.serverId, connection);
     connection.allowLargeFrames();
     connection.write('welcome', [encodeJson(this.#context.handshake())]);
     return hello;
@@ -293,19 +365,21 @@ export class PeerServer {
     return `manager ${this.#context.members.getName(server)}`;
   }
 
+  /** Tells the peer why it is rejected, and closes the connection. */
   #reject(connection: PeerConnection, code: RejectionCode, text: string): null {
-    this.#count(code, connection.remote, text);
+    this.#recordRejection(code, connection.remote, text);
     connection.write('rejection', [encodeJson({ code, text })]);
     connection.finish(code);
     return null;
   }
 
+  /** Closes the connection without telling the peer why. */
   #end(connection: PeerConnection, reason: string, text: string): void {
-    this.#count(reason, connection.remote, text);
+    this.#recordRejection(reason, connection.remote, text);
     connection.close(reason);
   }
 
-  #count(reason: string, remote: string, text: string): void {
+  #recordRejection(reason: string, remote: string, text: string): void {
     const { rejected } = this.#context.stats;
     rejected[reason] = (rejected[reason] ?? 0) + 1;
     this.#context.log.log(

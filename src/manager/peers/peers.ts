@@ -1,3 +1,7 @@
+/**
+ * Connects this manager to the others. It sends over one `PeerLink` for each manager in the address
+ * book, and receives through one `PeerServer`.
+ */
 import type { ServerId, Term } from '../../../raft/ids.js';
 import type { Message } from '../../../raft/message.js';
 import type { SnapshotReader } from '../../../storage/storage.js';
@@ -105,13 +109,10 @@ export function createTcpTransport(options: TcpTransportOptions): TcpTransport {
   };
 
   // Only the handshake checks certificates, so all peers must repeat it when a CA is removed.
-  let trusted = options.keys?.tls.ca ?? [];
-  options.keys?.onChange(() => {
-    const before = trusted;
-    trusted = options.keys?.tls.ca ?? [];
-    if (before.some((ca) => !trusted.includes(ca)))
-      for (const connection of [...(context?.connections ?? [])]) connection.close('caRemoved');
-  });
+  const closeConnections = (): void => {
+    for (const connection of [...(context?.connections ?? [])]) connection.close('caRemoved');
+  };
+  if (options.keys) onCaRemoved(options.keys, closeConnections);
 
   return {
     stats,
@@ -125,32 +126,9 @@ export function createTcpTransport(options: TcpTransportOptions): TcpTransport {
     },
 
     async start(events: TransportEvents): Promise<void> {
-      const { clusterId, serverId, name, start, addresses, members } = options;
+      const { members } = options;
       startedAt = clock.nowMs();
-      context = {
-        self: serverId,
-        handshake: () => ({
-          clusterId,
-          serverId,
-          name,
-          start,
-          maxVersion: getNewestVersion(members.versions.own),
-          addresses,
-          book: members.known,
-        }),
-        clusterId,
-        keys: options.keys ?? null,
-        members,
-        boots: new BootCounters(options.bootStore),
-        onRetired: options.onRetired ?? (() => {}),
-        clock,
-        random: options.random ?? systemRandom,
-        log: new LimitedLog(options.logger, clock),
-        limits,
-        stats,
-        events,
-        connections: new Set(),
-      };
+      context = createContext(options, { clock, limits, stats, events });
       context.boots.onChange(shareBoots);
 
       server = new PeerServer(context, (from) => links.get(from)?.dial());
@@ -208,4 +186,44 @@ export function createTcpTransport(options: TcpTransportOptions): TcpTransport {
       await done;
     },
   };
+}
+
+function createContext(
+  options: TcpTransportOptions,
+  { clock, limits, stats, events }: Pick<PeerContext, 'clock' | 'limits' | 'stats' | 'events'>,
+): PeerContext {
+  const { clusterId, serverId, name, start, addresses, members } = options;
+  return {
+    self: serverId,
+    handshake: () => ({
+      clusterId,
+      serverId,
+      name,
+      start,
+      maxVersion: getNewestVersion(members.versions.own),
+      addresses,
+      book: members.known,
+    }),
+    clusterId,
+    keys: options.keys ?? null,
+    members,
+    boots: new BootCounters(options.bootStore),
+    onRetired: options.onRetired ?? (() => {}),
+    clock,
+    random: options.random ?? systemRandom,
+    log: new LimitedLog(options.logger, clock),
+    limits,
+    stats,
+    events,
+    connections: new Set(),
+  };
+}
+
+function onCaRemoved(keys: PeerKeys, listener: () => void): void {
+  let trusted = keys.tls.ca;
+  keys.onChange(() => {
+    const before = trusted;
+    trusted = keys.tls.ca;
+    if (before.some((ca) => !trusted.includes(ca))) listener();
+  });
 }

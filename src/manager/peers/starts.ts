@@ -64,7 +64,10 @@ function haveDiverged(a: BootRecord, b: BootRecord): boolean {
   if (a.nonce === DIVERGED || b.nonce === DIVERGED) return true;
   // A shared boot implies a shared history before it.
   if (getNonce(b, a.number) === a.nonce) return false;
-  return listHistory(a).some(([number, nonce]) => (getNonce(b, number) ?? nonce) !== nonce);
+  return listHistory(a).some(([number, nonce]) => {
+    const otherNonce = getNonce(b, number);
+    return otherNonce !== undefined && otherNonce !== nonce;
+  });
 }
 
 /** The newest boot that was seen of each server. */
@@ -122,7 +125,7 @@ export class BootCounters {
     if (haveDiverged(known, boot)) return 'copied';
     if (getNonce(boot, known.number) === undefined) return 'unproven';
     if (boot.number === known.number) return 'ok';
-    return (this.#connections.get(server) ?? 0) > 0 ? 'connected' : 'ok';
+    return this.#isConnected(server) ? 'connected' : 'ok';
   }
 
   /** Records a boot that `check` accepted. Throws if saving fails, but keeps it in memory. */
@@ -140,19 +143,22 @@ export class BootCounters {
       if (known?.nonce === DIVERGED) continue;
 
       const isNewer = known === undefined || boot.number > known.number;
-      const isOther = known !== undefined && haveDiverged(known, boot);
-      if (!isNewer && !isOther) continue;
-      this.#seen.set(server, isOther ? { number: 0, nonce: DIVERGED } : boot);
+      const isCopy = known !== undefined && haveDiverged(known, boot);
+      if (!isNewer && !isCopy) continue;
+      this.#seen.set(server, isCopy ? { number: 0, nonce: DIVERGED } : boot);
       updated.push(server);
     }
 
-    if (updated.length > 0)
-      this.#changed(updated.filter((server) => (this.#connections.get(server) ?? 0) > 0));
+    if (updated.length > 0) this.#changed(updated.filter((server) => this.#isConnected(server)));
   }
 
   /** Drops removed servers, which are rejected anyway. */
   purge(isRemoved: (server: ServerId) => boolean): void {
     for (const server of this.#seen.keys()) if (isRemoved(server)) this.#seen.delete(server);
+  }
+
+  #isConnected(server: ServerId): boolean {
+    return (this.#connections.get(server) ?? 0) > 0;
   }
 
   #changed(outdated: readonly ServerId[]): void {

@@ -1,5 +1,8 @@
 import type { TLSSocket } from 'node:tls';
-import { parseCertificateSubject } from '../../protocol/certificate-subject.js';
+import {
+  type CertificateSubject,
+  parseCertificateSubject,
+} from '../../protocol/certificate-subject.js';
 import type { Clock } from '../../shared/clock.js';
 import { formatValidityError, isTimeError } from '../keys/certificate-time.js';
 import type { RejectionCode } from './handshake.js';
@@ -39,14 +42,19 @@ export function checkCertificate(
   }
 
   const holder = parseCertificateSubject(certificate.subjectAltName);
-  if (
-    holder?.kind !== 'manager' ||
-    holder.clusterId !== clusterId ||
-    holder.name !== String(serverId)
-  )
-    return [
-      'certificateUntrusted',
-      `its certificate belongs to ${holder === null ? 'no manager' : `${holder.kind === 'manager' ? 'the manager with the server id' : holder.kind} ${holder.name} of cluster ${holder.clusterId}`}, not to the manager with the server id ${serverId}`,
-    ];
-  return null;
+  const isExpectedManager =
+    holder?.kind === 'manager' &&
+    holder.clusterId === clusterId &&
+    holder.name === String(serverId);
+  if (isExpectedManager) return null;
+  return [
+    'certificateUntrusted',
+    `its certificate belongs to ${describeHolder(holder)}, not to the manager with the server id ${serverId}`,
+  ];
+}
+
+function describeHolder(holder: CertificateSubject | null): string {
+  if (holder === null) return 'no manager';
+  const kind = holder.kind === 'manager' ? 'the manager with the server id' : holder.kind;
+  return `${kind} ${holder.name} of cluster ${holder.clusterId}`;
 }

@@ -29,8 +29,8 @@ export async function serveBootstrap(
     const [path, query] = request.url.split('?');
     // Clients and workers that know a cluster name it when they look for its leader.
     const clusterId = new URLSearchParams(query).get('cluster');
-    if ((path === routes.getLeader.path || path === WORKER_CONNECT_PATH) && clusterId)
-      bootstrapper.clusterRequested(clusterId.slice(0, 128));
+    const looksForLeader = path === routes.getLeader.path || path === WORKER_CONNECT_PATH;
+    if (looksForLeader && clusterId) bootstrapper.clusterRequested(clusterId.slice(0, 128));
 
     // The real server takes over this port soon.
     reply.header('connection', 'close');

@@ -1,3 +1,9 @@
+/**
+ * Gets an *identity* for an empty data directory, which is the id of a cluster and a server id in
+ * that cluster. The manager either bootstraps (creates) the cluster, or joins it. decide.ts chooses
+ * between the two, and this file makes the calls. Each choice is first saved in the *intent*, so
+ * that a manager which crashes halfway continues with the same choice.
+ */
 import type { Configuration } from '../../../raft/entry.js';
 import { type ServerId, serverId } from '../../../raft/ids.js';
 import { plainConfiguration, UNKNOWN_CLUSTER } from '../../../raft/membership.js';
@@ -62,7 +68,10 @@ export interface BootstrapperOptions {
   readonly version: string;
 }
 
+export const JOIN_KEY_LENGTH = 24;
+export const CLUSTER_ID_LENGTH = 20;
 const RETRY_MS = 300;
+const RETRY_AFTER_MS = 1000;
 const REQUEST_TIMEOUT_MS = 1000;
 const JOIN_TIMEOUT_MS = 12_000;
 
@@ -80,7 +89,7 @@ export class Bootstrapper {
     this.#options = options;
     this.#log = new LimitedLog(options.logger, options.clock);
     this.#intent = intent ?? {
-      key: randomString(random, 24),
+      key: randomString(random, JOIN_KEY_LENGTH),
       newClusterId: null,
       joinTarget: null,
       bootstrapper: null,
@@ -109,7 +118,7 @@ export class Bootstrapper {
     return problem(
       'notBootstrapped',
       `this manager belongs to no cluster yet: ${this.#waitsFor}. The request had no effect`,
-      1000,
+      RETRY_AFTER_MS,
     );
   }
 
@@ -139,8 +148,8 @@ export class Bootstrapper {
     if (joinTarget !== null) return this.#joinCluster(joinTarget.addresses, joinTarget.clusterId);
     // With TLS there are no certificates to talk with yet, so `quorate init` bootstraps alone.
     // enter.ts has already checked that no listed manager has a cluster.
-    if (newClusterId !== null && (expected.length === 0 || settings.tls === true))
-      return this.#createCluster(newClusterId, []);
+    const bootstrapsAlone = expected.length === 0 || settings.tls === true;
+    if (newClusterId !== null && bootstrapsAlone) return this.#createCluster(newClusterId, []);
 
     const others = expected.filter(({ name }) => name !== settings.name);
     const identities = await Promise.all(others.map(({ api }) => this.#fetchIdentity(api)));
@@ -173,7 +182,7 @@ export class Bootstrapper {
       case 'bootstrap':
         // After a crash during bootstrapping, continue with the same cluster id.
         return this.#createCluster(
-          newClusterId ?? randomString(random, 20),
+          newClusterId ?? randomString(random, CLUSTER_ID_LENGTH),
           identities as ManagerIdentity[],
         );
       case 'wait':
@@ -187,14 +196,11 @@ export class Bootstrapper {
     this.#save({ ...this.#intent, newClusterId: clusterId });
 
     const initialManagers =
-      others.length === 0
-        ? []
-        : [{ name: settings.name, ...settings.at }, ...others].sort((a, b) =>
-            a.name < b.name ? -1 : 1,
-          );
+      others.length === 0 ? [] : [{ name: settings.name, ...settings.at }, ...others];
+    initialManagers.sort((a, b) => (a.name < b.name ? -1 : 1));
     const book = createAddressBook(
       { number: 1, nonce: randomString(random, 8) },
-      this.#request(),
+      this.#createJoinRequest(),
       initialManagers,
     );
     logger.log('info', 'this manager bootstraps a cluster', {
@@ -219,9 +225,9 @@ export class Bootstrapper {
     const { transport } = this.#options;
     // A member's rejection matters more than managers that are waiting or unreachable.
     let rejection: Problem | null = null;
-    const others: string[] = [];
+    const obstacles: string[] = [];
     for (const address of new Set(addresses)) {
-      const body = { ...this.#request(), clusterId };
+      const body = { ...this.#createJoinRequest(), clusterId };
       const result = await transport.call(
         address,
         'joinCluster',
@@ -239,29 +245,37 @@ export class Bootstrapper {
       }
 
       if (result.kind === 'unreachable')
-        others.push(`${address} does not respond (${result.reason})`);
+        obstacles.push(`${address} does not respond (${result.reason})`);
       else if (result.problem.code === 'notBootstrapped')
-        others.push(`${address} has not joined it yet either`);
+        obstacles.push(`${address} has not joined it yet either`);
       else rejection = result.problem;
     }
 
+    this.#reportFailedJoin(clusterId, rejection, obstacles);
+    return null;
+  }
+
+  #reportFailedJoin(
+    clusterId: string,
+    rejection: Problem | null,
+    obstacles: readonly string[],
+  ): void {
     if (rejection?.code === 'noLeader') {
       this.#reportWait(
         `cluster ${clusterId} has no leader, so no manager can join. If that lasts, too few of its managers are running: start the others on their old disks, or recover from one that is left (quorate recover)`,
       );
-      return null;
+      return;
     }
 
-    const permanent =
-      rejection !== null && rejection.retryAfterMs === undefined ? rejection.code : null;
+    const isPermanent = rejection !== null && rejection.retryAfterMs === undefined;
+    const reason = rejection?.detail ?? obstacles.join('; ');
     this.#reportWait(
-      `cluster ${clusterId} has not accepted it: ${rejection?.detail ?? others.join('; ')}`,
-      permanent,
+      `cluster ${clusterId} has not accepted it: ${reason}`,
+      isPermanent ? rejection.code : null,
     );
-    return null;
   }
 
-  #request(): JoinRequest {
+  #createJoinRequest(): JoinRequest {
     const { name, at, labels } = this.#options.settings;
     return { name, ...at, labels, key: deriveJoinKey(this.#intent.key) };
   }
@@ -276,8 +290,8 @@ export class Bootstrapper {
   /** `rejection` is the error code if waiting does not help and a person must act, else null. */
   #reportWait(text: string, rejection: string | null = null): void {
     this.#waitsFor = text;
-    const [level, fields] =
-      rejection === null ? (['info', {}] as const) : (['warn', { code: rejection }] as const);
+    const level = rejection === null ? 'info' : 'warn';
+    const fields = rejection === null ? {} : { code: rejection };
     this.#log.log(
       `bootstrap:${rejection}`,
       level,

@@ -1,4 +1,15 @@
-/** Decides which manager bootstraps the cluster (docs/decisions/membership.md). */
+/*
+ * Suppose that three managers start on empty disks with the same --initial-cluster. Exactly one of
+ * them must create the cluster, and none may do so if the cluster already exists. So each manager
+ * asks all the others, and then decides:
+ *
+ * 1. If any of them belongs to a cluster, this manager joins that cluster.
+ * 2. If any of them is silent, or has another list, this manager waits.
+ * 3. Otherwise the manager with the lowest name is the *seed*. The seed creates the cluster once
+ *    all the others have recorded that they will never do so.
+ *
+ * Reasons: docs/decisions/membership.md.
+ */
 
 /** Another manager's response to `getManager`. */
 export type PeerState =
@@ -36,11 +47,12 @@ export function decideBootstrap(
 ): BootstrapDecision {
   const clusters = new Set<string>();
   let via: string | null = null;
-  for (const [name, response] of responses)
+  for (const [name, response] of responses) {
     if (response.state === 'member') {
       clusters.add(response.clusterId);
       via ??= name;
     }
+  }
   if (clusters.size > 1)
     return wait(
       `the managers in --initial-cluster belong to different clusters (${[...clusters].join(', ')}): choose one, and run \`quorate join ADDRESS --rejoin\` for the managers of the others`,
@@ -60,12 +72,20 @@ export function decideBootstrap(
       `a worker or client asked this manager for cluster ${local.requestedCluster}, so that cluster exists. Join it (quorate join ADDRESS), or bootstrap a new one (quorate init)`,
     );
 
-  for (const [name, response] of responses)
+  for (const [name, response] of responses) {
     if (response.state === 'empty' && !sameNames(response.initialCluster, local.initialCluster))
       return wait(
         `${name} was started with --initial-cluster ${response.initialCluster.join(',') || 'missing'}, this manager with ${local.initialCluster.join(',')}: give every manager the same list`,
       );
+  }
 
+  return agreeOnSeed(local, responses);
+}
+
+function agreeOnSeed(
+  local: LocalState,
+  responses: ReadonlyMap<string, PeerState>,
+): BootstrapDecision {
   const seed = [...local.initialCluster].sort()[0] as string;
   if (local.name !== seed)
     return local.bootstrapper === seed

@@ -32,25 +32,16 @@ export function startDiscovery(options: DiscoveryOptions): () => void {
     const result = await transport.call(address, 'getManager', NO_INPUT, {
       timeoutMs: REQUEST_TIMEOUT_MS,
     });
-    if (
-      result.kind !== 'ok' ||
-      result.response.clusterId !== clusterId ||
-      result.response.serverId === null
-    )
-      return;
+    if (result.kind !== 'ok') return;
 
-    members.learnAddresses(serverId(result.response.serverId), {
-      peer: result.response.peer,
-      api: result.response.api,
-    });
+    const manager = result.response;
+    if (manager.clusterId !== clusterId || manager.serverId === null) return;
+    members.learnAddresses(serverId(manager.serverId), { peer: manager.peer, api: manager.api });
   };
 
   const poll = async (): Promise<void> => {
-    const known = new Set(
-      members.managers
-        .filter(({ id }) => silentMs(id) === 0)
-        .map(({ id }) => members.getAddresses(id)?.api),
-    );
+    const connected = members.managers.filter(({ id }) => silentMs(id) === 0);
+    const known = new Set(connected.map(({ id }) => members.getAddresses(id)?.api));
     await Promise.all(addresses.filter((address) => !known.has(address)).map(probe));
     if (!closed) timer = atNextPeriod(clock, SEARCH_MS, () => void poll());
   };

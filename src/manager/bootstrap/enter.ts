@@ -1,3 +1,9 @@
+/**
+ * The first step of a start: finding out which cluster the data directory belongs to. A directory
+ * that has run before has an *identity*, which is its cluster id and server id. A blank directory
+ * may have an *intent*, in which `quorate init` or `quorate join` has recorded how to get an
+ * identity. Without either, the managers in --initial-cluster are asked.
+ */
 import { rmSync } from 'node:fs';
 import { join } from 'node:path';
 import { readChecksummed, writeChecksummed } from '../../../storage/checksummed-file.js';
@@ -12,7 +18,6 @@ import { isPermanent, QuorateError } from '../../protocol/errors.js';
 import type { Transport } from '../../protocol/transport.js';
 import { sleep, systemClock } from '../../shared/clock.js';
 import { ignoreInGit } from '../../shared/git-ignore.js';
-import type { Logger } from '../../shared/logger.js';
 import { systemRandom } from '../../shared/random.js';
 import { readSecret, removeSecret, writeSecret } from '../keys/secrets.js';
 import { findManager, parseAddressBook } from '../members/address-book.js';
@@ -28,6 +33,8 @@ import { createJoinIntent } from './join-intent.js';
 import { requireKeyring } from './keyring.js';
 import { ClusterExistsError, findExistingMember } from './live-cluster.js';
 
+const RETRY_MS = 1000;
+
 export interface EnterResult {
   readonly config: ManagerConfig;
   /** Null unless the disk has just got its identity. */
@@ -38,6 +45,20 @@ type DiskOptions = Pick<BootstrapperOptions, 'expected'> & {
   readonly token: () => string | undefined;
 };
 
+interface EnterOptions extends DiskOptions, Pick<BootstrapperOptions, 'version' | 'logger'> {
+  /** When this promise resolves, the manager stops waiting for an identity. */
+  readonly stop: Promise<unknown>;
+  readonly onWait?: () => void;
+}
+
+/** A data directory that has no identity yet. */
+interface BlankDisk {
+  readonly config: null;
+  readonly intent: BootstrapIntent | null;
+  /** The token with which the manager joins. */
+  readonly token: string | undefined;
+}
+
 /**
  * Checks whether the data directory has its cluster identity. If so, `config` is complete.
  * Otherwise `intent` says which cluster the directory is meant for. Changes nothing and uses no
@@ -47,14 +68,7 @@ type DiskOptions = Pick<BootstrapperOptions, 'expected'> & {
 export async function inspectDirectory(
   settings: ManagerSettings,
   { expected, token }: DiskOptions,
-): Promise<
-  | { readonly config: ManagerConfig }
-  | {
-      readonly config: null;
-      readonly intent: BootstrapIntent | null;
-      readonly token: string | undefined;
-    }
-> {
+): Promise<{ readonly config: ManagerConfig } | BlankDisk> {
   const { directory, tls } = settings;
   const identity = await readIdentity(directory);
   if (identity !== null) {
@@ -69,11 +83,13 @@ export async function inspectDirectory(
   if (intent?.joinTarget != null) requirePeerPort(settings);
   if (intent === null && expected.length === 0) throw new ConfigError(formatUnprepared(directory));
 
-  const joinToken =
-    intent?.newClusterId == null ? (token() ?? readJoinToken(directory)) : undefined;
-  if (tls === true && hasNoCluster(intent) && joinToken === undefined)
-    throw new ConfigError(formatTokenRequired(directory));
-  if (tls === true) requireKeyring(directory, () => joinToken);
+  const createsCluster = intent?.newClusterId != null;
+  const joinToken = createsCluster ? undefined : (token() ?? readJoinToken(directory));
+  if (tls === true) {
+    if (hasNoCluster(intent) && joinToken === undefined)
+      throw new ConfigError(formatTokenRequired(directory));
+    requireKeyring(directory, () => joinToken);
+  }
 
   return { config: null, intent, token: joinToken };
 }
@@ -89,28 +105,29 @@ const hasNoCluster = (intent: BootstrapIntent | null): boolean =>
  */
 export async function enterCluster(
   settings: ManagerSettings,
-  options: DiskOptions &
-    Pick<BootstrapperOptions, 'version'> & {
-      readonly logger: Logger;
-      readonly stop: Promise<unknown>;
-      readonly onWait?: () => void;
-    },
+  options: EnterOptions,
 ): Promise<EnterResult | null> {
   const inspected = await inspectDirectory(settings, options);
-  if (inspected.config !== null) {
-    const { config } = inspected;
-    ignoreInGit(settings.directory);
-    if (config.name !== settings.name)
-      options.logger.log(
-        'warn',
-        `--name ${settings.name} is ignored: this disk belongs to manager ${config.name}`,
-        { name: settings.name },
-      );
-    return { config, newIdentity: null };
-  }
+  if (inspected.config === null) return enterWithBlankDisk(settings, inspected, options);
 
-  const { token } = inspected;
-  let { intent } = inspected;
+  const { config } = inspected;
+  ignoreInGit(settings.directory);
+  if (config.name !== settings.name)
+    options.logger.log(
+      'warn',
+      `--name ${settings.name} is ignored: this disk belongs to manager ${config.name}`,
+      { name: settings.name },
+    );
+  return { config, newIdentity: null };
+}
+
+async function enterWithBlankDisk(
+  settings: ManagerSettings,
+  disk: BlankDisk,
+  options: EnterOptions,
+): Promise<EnterResult | null> {
+  const { token } = disk;
+  let { intent } = disk;
   await createDirectory(settings.directory).catch((error: unknown) => {
     throw openFailed(settings.directory, error);
   });
@@ -142,16 +159,7 @@ export async function enterCluster(
     logger: options.logger,
   });
 
-  // With TLS, nothing is served while waiting, because the manager has no certificate yet. A
-  // manager that runs alone has nobody to wait for.
-  const closeServer =
-    settings.tls === true || settings.isAlone === true
-      ? () => Promise.resolve()
-      : await (await import('./bootstrap-server.js'))
-          .serveBootstrap(bootstrapper, settings.listen.api)
-          .catch((error: unknown) => {
-            throw listenError(error, 'the API', settings.listen.api, '--listen');
-          });
+  const closeServer = await serveWhileWaiting(bootstrapper, settings);
 
   void options.stop.then(() => bootstrapper.close());
   try {
@@ -163,6 +171,21 @@ export async function enterCluster(
     await closeServer();
     await transport.close();
   }
+}
+
+/** Lets other managers ask this manager what it waits for. Returns a function that ends this. */
+async function serveWhileWaiting(
+  bootstrapper: Bootstrapper,
+  { tls, isAlone, listen }: ManagerSettings,
+): Promise<() => Promise<void>> {
+  // With TLS, nothing is served, because the manager has no certificate yet. A manager that runs
+  // alone has nobody to wait for.
+  if (tls === true || isAlone === true) return () => Promise.resolve();
+
+  const { serveBootstrap } = await import('./bootstrap-server.js');
+  return serveBootstrap(bootstrapper, listen.api).catch((error: unknown) => {
+    throw listenError(error, 'the API', listen.api, '--listen');
+  });
 }
 
 /**
@@ -186,7 +209,8 @@ function rejectDowngrade(
   { tls, insecure, directory, listen }: ManagerSettings,
   api: string | undefined,
 ): void {
-  if (tls === true || insecure === true || api?.startsWith('https:') !== true) return;
+  const clusterUsesTls = api?.startsWith('https:') === true;
+  if (!clusterUsesTls || tls === true || insecure === true) return;
   throw new ConfigError(
     `${directory} belongs to a cluster that requires TLS and tokens (${api}), but on ${listen.api.host}:${listen.api.port} this manager would require neither. ` +
       'Give --listen with the address at which the others reach it, or --tls to stay on loopback; --insecure gives everybody who reaches it access to the cluster',
@@ -221,14 +245,7 @@ function withIdentity(
 async function findCluster(
   transport: Transport,
   { name, directory }: ManagerSettings,
-  {
-    expected,
-    logger,
-    stop,
-  }: Pick<BootstrapperOptions, 'expected'> & {
-    readonly logger: Logger;
-    readonly stop: Promise<unknown>;
-  },
+  { expected, logger, stop }: EnterOptions,
 ): Promise<BootstrapIntent | null> {
   let stopped = false;
   void stop.then(() => {
@@ -259,7 +276,6 @@ async function findCluster(
   return null;
 }
 
-const RETRY_MS = 1000;
 const formatTokenRequired = (directory: string): string =>
   `${directory} is empty, and this manager listens beyond this machine, which requires TLS. Bootstrap a cluster with \`quorate init --data-dir ${directory}\`, or join one with a ` +
   'token (--token-file) of the role manager, or admin for an agent. In a network that you trust, give --insecure on all managers instead';

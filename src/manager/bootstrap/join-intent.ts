@@ -1,9 +1,10 @@
+/** The checks and calls with which a new manager prepares to join a running cluster. */
 import { fromProblem, isPermanent, QuorateError } from '../../protocol/errors.js';
 import type { Transport } from '../../protocol/transport.js';
 import type { Clock } from '../../shared/clock.js';
 import { type Random, randomString } from '../../shared/random.js';
 import { NO_INPUT } from '../shared/calls.js';
-import type { BootstrapIntent } from './bootstrapper.js';
+import { type BootstrapIntent, JOIN_KEY_LENGTH } from './bootstrapper.js';
 
 const CALL_OPTIONS = { timeoutMs: 5000 };
 /** Long enough for an election. */
@@ -37,7 +38,7 @@ export async function createJoinIntent(
   const all = await transport.call(address, 'listManagers', NO_INPUT, CALL_OPTIONS);
   const others = all.kind === 'ok' ? all.response.managers.map(({ api }) => api) : [];
   return {
-    key: randomString(random, 24),
+    key: randomString(random, JOIN_KEY_LENGTH),
     newClusterId: null,
     joinTarget: { clusterId, addresses: [...new Set([address, ...others])] },
     bootstrapper: null,
@@ -59,7 +60,8 @@ async function checkToken(transport: Transport, address: string): Promise<void> 
 
   if (result.kind !== 'ok') return;
   const { name, role } = result.response;
-  if (role !== null && role !== 'manager' && role !== 'admin')
+  const mayJoin = role === null || role === 'manager' || role === 'admin';
+  if (!mayJoin)
     throw new QuorateError(
       'permissionDenied',
       `token ${name} has the role ${role}; to join it needs the role manager: quorate tokens create NAME --role manager`,
@@ -75,7 +77,8 @@ export async function requireLeader(
   address: string,
   clock: Clock,
 ): Promise<void> {
-  for (const deadline = clock.nowMs() + LEADER_WAIT_MS; clock.nowMs() < deadline; ) {
+  const deadline = clock.nowMs() + LEADER_WAIT_MS;
+  while (clock.nowMs() < deadline) {
     const result = await transport.call(address, 'getLeader', NO_INPUT, CALL_OPTIONS);
     if (result.kind === 'ok' && result.response.leader !== null) return;
     await new Promise<void>((resolve) => clock.after(LEADER_POLL_MS, resolve));

@@ -1,3 +1,9 @@
+/**
+ * Gives a starting manager its *keyring*, which holds its TLS certificate and the cluster's
+ * certificate authorities (CAs). The manager that creates the cluster creates the first CA, and
+ * signs its own certificate. A manager that joins has no CA yet, so it asks another manager to
+ * sign. Once a manager runs, `syncCas` copies the CAs from the replicated state into its keyring.
+ */
 import { chmodSync } from 'node:fs';
 import { SALVAGE_ADVICE } from '../../../storage/record.js';
 import { computeFingerprint } from '../../client/fetch-ca.js';
@@ -11,13 +17,20 @@ import { atNextPeriod, type Clock, sleep, type Timer } from '../../shared/clock.
 import type { Logger } from '../../shared/logger.js';
 import type { Random } from '../../shared/random.js';
 import { createCa } from '../keys/certificates.js';
-import { isKeyringDamaged, Keyring, readKeyring, writeKeyring } from '../keys/keyring.js';
+import {
+  isKeyringDamaged,
+  Keyring,
+  type KeyringOptions,
+  readKeyring,
+  writeKeyring,
+} from '../keys/keyring.js';
 import type { Replica } from '../replica/replica.js';
 import { ConfigError, type ManagerConfig } from '../shared/config.js';
 
 const REQUEST_TIMEOUT_MS = 5000;
 const RETRY_MS = 1000;
 const SYNC_MS = 500;
+const ADD_CA_COMMAND_BYTES = 4096;
 
 /** Creates a new cluster's CA. Returns its fingerprint, which the cluster's tokens contain. */
 export function createInitialCa(
@@ -53,11 +66,13 @@ export function requireKeyring(
   token: KeyringSource['token'],
 ): ReturnType<typeof readKeyring> {
   const stored = readKeyring(directory);
-  if (stored === null && parseToken(token() ?? '')?.caFingerprint == null)
-    throw new ConfigError(
-      isKeyringDamaged(directory) ? formatKeysDamaged(directory) : formatKeysMissing(directory),
-    );
-  return stored;
+  if (stored !== null) return stored;
+
+  const hasTokenWithCa = parseToken(token() ?? '')?.caFingerprint != null;
+  if (hasTokenWithCa) return null;
+  throw new ConfigError(
+    isKeyringDamaged(directory) ? formatKeysDamaged(directory) : formatKeysMissing(directory),
+  );
 }
 
 /** A certificate request has at most 16 hosts, and the manager's own addresses take six. */
@@ -70,99 +85,133 @@ const HOST_NAME = /^[a-z0-9-]+(\.[a-z0-9-]+)*$/i;
  */
 export async function openKeyring(
   config: ManagerConfig,
-  { token, joinSecret, addresses, clock, random, logger, stop }: KeyringSource,
+  source: KeyringSource,
 ): Promise<Keyring | null> {
   if (config.tls !== true) return null;
 
-  const { directory, clusterId, serverId, listen, at } = config;
+  const { directory, clusterId, serverId } = config;
+  const { token, clock, random, logger, stop } = source;
   // The log, the state and the snapshots contain the CA's private key.
   chmodSync(directory, 0o700);
   const stored = requireKeyring(directory, token);
 
-  const aliases = (config.allowHosts ?? [])
-    .filter((host) => HOST_NAME.test(host))
-    .slice(0, MAX_ALIASES);
-  const hosts = [
-    ...new Set([
-      listen.api.host,
-      listen.peer.host,
-      new URL(at.api).hostname,
-      at.peer.replace(/:\d+$/, ''),
-      'localhost',
-      '127.0.0.1',
-      ...aliases,
-    ]),
-  ]
-    .map((host) => host.replace(/^\[|\]$/g, ''))
-    .filter((host) => host !== '0.0.0.0' && host !== '::');
+  const name = String(serverId);
+  const hosts = listCertificateHosts(config);
 
-  let stopped = false;
+  let isStopped = false;
   void stop.then(() => {
-    stopped = true;
+    isStopped = true;
   });
 
-  const options = {
+  const options: KeyringOptions = {
     directory,
-    holder: { clusterId, kind: 'manager', name: String(serverId), token: '' },
+    holder: { clusterId, kind: 'manager', name, token: '' },
     hosts,
     clock,
     random,
     logger,
-  } as const;
-  const keyring = new Keyring(
-    {
-      ...options,
-      requestCertificate: async (local, publicKey) => {
-        const joinToken = local.hasCertificate ? undefined : token();
-        const secret = local.hasCertificate ? undefined : joinSecret();
-        const transport = createHttpTransport({
-          clock,
-          trust: local.hasCertificate ? local.trust : createTrust(joinToken),
-          ...(joinToken === undefined ? {} : { token: joinToken }),
-        });
-
-        try {
-          for (;;) {
-            let reason = 'no other manager is known';
-            let permanentError: Problem | null = null;
-            for (const address of addresses()) {
-              const body = {
-                kind: 'manager',
-                name: String(serverId),
-                publicKey,
-                hosts,
-                ...(secret === undefined ? {} : { joinSecret: secret }),
-              } as const;
-              const result = await transport.call(
-                address,
-                'issueCertificate',
-                { params: {}, query: {}, body },
-                { timeoutMs: REQUEST_TIMEOUT_MS },
-              );
-              if (result.kind === 'ok') return result.response;
-
-              const rejection = result.kind === 'rejected' ? result.problem : result.permanent;
-              if (rejection !== undefined && isPermanent(rejection.code))
-                permanentError = rejection;
-              reason = `${address}: ${rejection?.detail ?? (result as Unreachable).reason}`;
-            }
-
-            if (permanentError !== null)
-              throw new QuorateError(permanentError.code, permanentError.detail);
-            if (stopped || local.hasCertificate) throw new Error(reason);
-            logger.log('info', `no manager has signed this manager's certificate yet: ${reason}`);
-            await sleep(clock, RETRY_MS);
-          }
-        } finally {
-          await transport.close();
-        }
-      },
-    },
-    stored ?? { cas: [], own: null },
-  );
-
+    requestCertificate: (requester, publicKey) =>
+      requestCertificate(
+        requester,
+        { kind: 'manager', name, publicKey, hosts },
+        source,
+        () => isStopped,
+      ),
+  };
+  const keyring = new Keyring(options, stored ?? { cas: [], own: null });
   await keyring.start();
   return keyring;
+}
+
+/** The names and IP addresses for which this manager's certificate must be valid. */
+function listCertificateHosts({ listen, at, allowHosts = [] }: ManagerConfig): string[] {
+  const aliases = allowHosts.filter((host) => HOST_NAME.test(host)).slice(0, MAX_ALIASES);
+  const hosts = new Set([
+    listen.api.host,
+    listen.peer.host,
+    new URL(at.api).hostname,
+    at.peer.replace(/:\d+$/, ''),
+    'localhost',
+    '127.0.0.1',
+    ...aliases,
+  ]);
+
+  const withoutBrackets = [...hosts].map((host) => host.replace(/^\[|\]$/g, ''));
+  return withoutBrackets.filter((host) => host !== '0.0.0.0' && host !== '::');
+}
+
+interface SigningRequest {
+  readonly kind: 'manager';
+  readonly name: string;
+  readonly publicKey: string;
+  readonly hosts: string[];
+  readonly joinSecret?: string;
+}
+
+/**
+ * Has another manager sign a certificate. For its first certificate, this manager identifies itself
+ * by its join token, and keeps trying. For a renewal, it shows its old certificate and tries each
+ * manager only once, because the keyring will ask again later.
+ */
+async function requestCertificate(
+  keyring: Keyring,
+  request: SigningRequest,
+  { token, joinSecret, addresses, clock, logger }: KeyringSource,
+  isStopped: () => boolean,
+) {
+  const isRenewal = keyring.hasCertificate;
+  const joinToken = isRenewal ? undefined : token();
+  const secret = isRenewal ? undefined : joinSecret();
+  const body = secret === undefined ? request : { ...request, joinSecret: secret };
+  const transport = createHttpTransport({
+    clock,
+    trust: isRenewal ? keyring.trust : createTrust(joinToken),
+    ...(joinToken !== undefined && { token: joinToken }),
+  });
+
+  try {
+    for (;;) {
+      const answer = await askManagers(transport, addresses(), body);
+      if (answer.isSigned) return answer.response;
+
+      const { reason } = answer;
+      if (isStopped() || keyring.hasCertificate) throw new Error(reason);
+      logger.log('info', `no manager has signed this manager's certificate yet: ${reason}`);
+      await sleep(clock, RETRY_MS);
+    }
+  } finally {
+    await transport.close();
+  }
+}
+
+/**
+ * Asks one manager after another, until one signs. Throws a QuorateError if none does, and any of
+ * them has refused permanently.
+ */
+async function askManagers(
+  transport: ReturnType<typeof createHttpTransport>,
+  addresses: readonly string[],
+  body: SigningRequest,
+) {
+  let reason = 'no other manager is known';
+  let permanentError: Problem | null = null;
+
+  for (const address of addresses) {
+    const result = await transport.call(
+      address,
+      'issueCertificate',
+      { params: {}, query: {}, body },
+      { timeoutMs: REQUEST_TIMEOUT_MS },
+    );
+    if (result.kind === 'ok') return { isSigned: true, response: result.response } as const;
+
+    const rejection = result.kind === 'rejected' ? result.problem : result.permanent;
+    if (rejection !== undefined && isPermanent(rejection.code)) permanentError = rejection;
+    reason = `${address}: ${rejection?.detail ?? (result as Unreachable).reason}`;
+  }
+
+  if (permanentError !== null) throw new QuorateError(permanentError.code, permanentError.detail);
+  return { isSigned: false, reason } as const;
 }
 
 const formatKeysDamaged = (directory: string): string =>
@@ -193,10 +242,14 @@ export function syncCas(
 
   const sync = async (): Promise<void> => {
     const { cas } = replica.state.access;
-    const [first] = keyring.cas;
-    if (cas.length > 0) await keyring.updateCas(cas);
-    else if (replica.leadership !== null && first !== undefined && first.key !== '')
-      await replica.propose([{ type: 'addCa', ca: first, after: null }], 4096);
+    const [initialCa] = keyring.cas;
+    const ownsInitialCa = initialCa !== undefined && initialCa.key !== '';
+    if (cas.length > 0) {
+      await keyring.updateCas(cas);
+    } else if (ownsInitialCa && replica.leadership !== null) {
+      // The cluster is new, and its CA exists only on this disk so far.
+      await replica.propose([{ type: 'addCa', ca: initialCa, after: null }], ADD_CA_COMMAND_BYTES);
+    }
 
     // This fails during every election, and the next pass tries again.
     await keyring
@@ -206,7 +259,7 @@ export function syncCas(
       );
   };
 
-  const next = (): void => {
+  const scheduleSync = (): void => {
     if (closed) return;
     timer = atNextPeriod(clock, SYNC_MS, () => {
       sync()
@@ -216,11 +269,11 @@ export function syncCas(
             `the cluster's CAs could not be synced, and will be retried: ${error.message}`,
           ),
         )
-        .finally(next);
+        .finally(scheduleSync);
     });
   };
 
-  next();
+  scheduleSync();
   return () => {
     closed = true;
     timer?.cancel();

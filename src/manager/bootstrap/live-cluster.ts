@@ -1,4 +1,8 @@
-/** Keeps copies of a cluster away from the live one: docs/decisions/membership.md. */
+/**
+ * Protects a running cluster from an operator's mistakes. `init` must not create a second cluster
+ * beside it, `recover` must not replace it while it works, and a copy that was restored from a
+ * backup must not take over its addresses (docs/decisions/membership.md).
+ */
 import { readdir } from 'node:fs/promises';
 import { createServer } from 'node:net';
 import { join } from 'node:path';
@@ -85,14 +89,14 @@ export async function requireNoQuorum(
   );
 
   const running = all.filter((manager) => manager.clusterId === clusterId);
-  if (
-    !running.some(({ hasLeader }) => hasLeader) &&
-    running.filter(({ id }) => voters.includes(id)).length < majority(voters.length)
-  )
-    return;
+  const knowsLeader = running.some(({ hasLeader }) => hasLeader);
+  const runningVoters = running.filter(({ id }) => voters.includes(id));
+  const hasQuorum = knowsLeader || runningVoters.length >= majority(voters.length);
+  if (!hasQuorum) return;
 
+  const addresses = running.map(({ name, api }) => `${name} (${api})`).join(', ');
   throw new ClusterRunningError(
-    `cluster ${clusterId} still has a quorum, and responds at ${running.map(({ name, api }) => `${name} (${api})`).join(', ')}. Nothing was changed. ` +
+    `cluster ${clusterId} still has a quorum, and responds at ${addresses}. Nothing was changed. ` +
       'To replace it, stop its managers first. For a drill, use quorate restore without --take-over',
   );
 }
@@ -130,7 +134,8 @@ export async function isolateFromOrigin(
   const isLive = (address: string): boolean =>
     origin.addresses.map(withoutScheme).includes(withoutScheme(address));
   const ownAddress = async (port: 'api' | 'peer', flag: string): Promise<string> => {
-    const [address, listen] = [settings.at[port], settings.listen[port]];
+    const address = settings.at[port];
+    const listen = settings.listen[port];
     if (!isLive(address) || (await listensOn(address, listen))) return address;
     const reason = `${address} belongs to cluster ${origin.clusterId}, from whose backup this one was restored`;
     if (isAnyHost(listen))
@@ -148,12 +153,7 @@ export async function isolateFromOrigin(
   };
 
   const { backups } = settings;
-  if (
-    backups !== undefined &&
-    (await readdir(backups.directory).catch(() => [])).some((name) =>
-      name.startsWith(`${origin.clusterId}-`),
-    )
-  ) {
+  if (backups !== undefined && (await holdsBackupsOf(backups.directory, origin.clusterId))) {
     const directory = join(backups.directory, origin.restoredClusterId);
     logger.log(
       'warn',
@@ -163,6 +163,11 @@ export async function isolateFromOrigin(
   }
 
   return { settings: isolated, hints: hints.filter((address) => !isLive(address)) };
+}
+
+async function holdsBackupsOf(directory: string, clusterId: string): Promise<boolean> {
+  const names = await readdir(directory).catch(() => []);
+  return names.some((name) => name.startsWith(`${clusterId}-`));
 }
 
 /** Call before listening. Rejects with ListenError if another manager has the address. */

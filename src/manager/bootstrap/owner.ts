@@ -3,12 +3,15 @@ import { join } from 'node:path';
 import { POSITION, RETIRED } from '../../../storage/directory.js';
 import { ConfigError } from '../shared/config.js';
 
+const ROOT_UID = 0;
+
 /**
  * Throws a ConfigError if root is about to write into the data of another user's manager, which
  * could not open the new files. A directory without data may be a new mount, so it passes.
  */
 export function requireOwner(directory: string): void {
-  if (process.geteuid?.() === 0) requireRoot(directory, findOwner(join(directory, POSITION)));
+  if (process.geteuid?.() === ROOT_UID)
+    requireRoot(directory, findOwner(join(directory, POSITION)));
 }
 
 /**
@@ -16,15 +19,15 @@ export function requireOwner(directory: string): void {
  * started later. The check passes if a manager has run as root in that directory before.
  */
 export function requireOwnerOfEmpty(directory: string): void {
-  if (process.geteuid?.() !== 0) return;
-  const wasRoots = readdirSync(directory).some(
-    (name) => name.startsWith(RETIRED) && findOwner(join(directory, name)) === 0,
+  if (process.geteuid?.() !== ROOT_UID) return;
+  const hasRunAsRoot = readdirSync(directory).some(
+    (name) => name.startsWith(RETIRED) && findOwner(join(directory, name)) === ROOT_UID,
   );
-  if (!wasRoots) requireRoot(directory, findOwner(directory));
+  if (!hasRunAsRoot) requireRoot(directory, findOwner(directory));
 }
 
 function requireRoot(directory: string, uid: number | null): void {
-  if (uid === null || uid === 0) return;
+  if (uid === null || uid === ROOT_UID) return;
   throw new ConfigError(
     `${directory} belongs to user ${uid}, whose manager could not open the files that root writes: run this with sudo -u '#${uid}'. If the manager runs as root, chown -R root the directory first`,
   );

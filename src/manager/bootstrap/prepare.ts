@@ -1,3 +1,7 @@
+/**
+ * `quorate init` and `quorate join` record in an empty directory which cluster it is for. That
+ * record is the *intent*, which the manager carries out at its first start (enter.ts).
+ */
 import { existsSync } from 'node:fs';
 import * as fsp from 'node:fs/promises';
 import { join, resolve } from 'node:path';
@@ -17,16 +21,14 @@ import { StorageError } from '../../../storage/storage.js';
 import { ignoreInGit } from '../../shared/git-ignore.js';
 import { type Random, randomString, systemRandom } from '../../shared/random.js';
 import { ConfigError } from '../shared/config.js';
-import type { BootstrapIntent } from './bootstrapper.js';
+import { type BootstrapIntent, CLUSTER_ID_LENGTH, JOIN_KEY_LENGTH } from './bootstrapper.js';
 import { readIntent, writeIntent } from './enter.js';
 import { requireOwner, requireOwnerOfEmpty } from './owner.js';
 
-/** `quorate init` and `quorate join` record in an empty directory which cluster it is for. */
-
 /** The intent of a disk to bootstrap a new cluster alone. */
 export const createInitIntent = (random: Random): BootstrapIntent => ({
-  key: randomString(random, 24),
-  newClusterId: randomString(random, 20),
+  key: randomString(random, JOIN_KEY_LENGTH),
+  newClusterId: randomString(random, CLUSTER_ID_LENGTH),
   joinTarget: null,
   bootstrapper: null,
 });
@@ -106,7 +108,7 @@ export async function retireDirectory(path: string): Promise<string | null> {
     (name) => !isIgnored(name) || [PEERS, START, KEYS].includes(name),
   );
   // Move the position file last, so that the directory keeps its identity if this is interrupted.
-  for (const name of names.sort((a, b) => Number(a === 'position') - Number(b === 'position')))
-    await fsp.rename(join(directory, name), join(retiredPath, name));
+  names.sort((a, b) => Number(a === 'position') - Number(b === 'position'));
+  for (const name of names) await fsp.rename(join(directory, name), join(retiredPath, name));
   return retiredPath;
 }

@@ -1,3 +1,9 @@
+/**
+ * If a majority of the managers is lost, `quorate recover` continues the cluster from the disk of
+ * one *survivor*. `open` shows what that disk holds, and `begin` makes the survivor the only
+ * manager of a new timeline (timeline.ts). On the way, the operator can *void* commands, which
+ * removes them from the log (void.ts).
+ */
 import { join } from 'node:path';
 import type { Entry } from '../../../raft/entry.js';
 import type { LogIndex } from '../../../raft/ids.js';
@@ -98,10 +104,13 @@ export class Recovery {
       const replay = await replayLog(storage, entries);
       const { state, failure } = replay;
       const { counts } = state;
-      const plan =
-        voided[0] === undefined || failure !== null
-          ? null
-          : { original, rewritten: entries, ...(await findEffects(storage, entries, voided[0])) };
+
+      const [firstVoided] = voided;
+      let plan: VoidPlan | null = null;
+      if (firstVoided !== undefined && failure === null) {
+        const effects = await findEffects(storage, entries, firstVoided);
+        plan = { original, rewritten: entries, ...effects };
+      }
 
       const { rejection, divergence } = new PeerStore(directory);
       const survivor: Survivor = {

@@ -1,3 +1,10 @@
+/**
+ * The *remains* of a damaged database are its readable records, its log entries, and its latest
+ * *batches* of writes. Each batch has a *head* with a sequence number, which shows whether a batch
+ * is missing. `salvageState` merges the batches into the records, makes the records consistent, and
+ * replays the later log entries. If the revocation of a token may have been lost, it revokes all
+ * tokens.
+ */
 import { decodeConfiguration } from '../../../raft/codec.js';
 import type { Entry, SnapshotMeta } from '../../../raft/entry.js';
 import { logIndex, NO_TERM } from '../../../raft/ids.js';
@@ -38,9 +45,13 @@ export interface SalvagedState extends Reconciliation {
 interface Merged {
   readonly records: Records;
   readonly appliedIndex: number;
+  /** Whether records may be missing, so that the others may contradict each other. */
   readonly needsReconciling: boolean;
+  /** Whether the records are known to be what they were before the damage. */
   readonly isExact: boolean;
+  /** The same for the record that holds the tokens. */
   readonly hasExactAccess: boolean;
+  /** Sentences for the operator about what may be lost. */
   readonly findings: string[];
 }
 
@@ -60,21 +71,24 @@ export async function salvageState(remains: Remains): Promise<SalvagedState> {
   );
   records.write(changes);
 
-  const lostCommands = [
-    ...gaps.map(([from, to]) => `the commands of log entries ${from} to ${to} are lost`),
-    ...(failure === null
-      ? []
-      : [`the log from entry ${failure.index} on is lost, because ${failure.error.message}`]),
-    ...(remains.hasUnknownEnd ? [`log entries after ${lastIndex} may be lost`] : []),
-  ];
+  const lostCommands = gaps.map(
+    ({ from, to }) => `the commands of log entries ${from} to ${to} are lost`,
+  );
+  if (failure !== null)
+    lostCommands.push(
+      `the log from entry ${failure.index} on is lost, because ${failure.error.message}`,
+    );
+  if (remains.hasUnknownEnd) lostCommands.push(`log entries after ${lastIndex} may be lost`);
 
   const hasRevokedTokens = !merged.hasExactAccess || lostCommands.length > 0;
   const access = records.get(ACCESS_KEY);
   if (hasRevokedTokens && access !== undefined)
     records.set(ACCESS_KEY, encodeAccess({ ...decodeAccess(access), tokens: [] }));
   // The owner of a node's name has a valid certificate, even without a token.
-  if (hasRevokedTokens || (!merged.isExact && remains.hasLostRecords(NODE_OWNERS.range)))
+  const hasLostOwners = !merged.isExact && remains.hasLostRecords(NODE_OWNERS.range);
+  if (hasRevokedTokens || hasLostOwners) {
     for (const key of records.keys(NODE_OWNERS.range)) records.set(key, null);
+  }
 
   return {
     records,
@@ -96,12 +110,8 @@ export async function salvageState(remains: Remains): Promise<SalvagedState> {
 
 async function mergeBatches(remains: Remains): Promise<Merged> {
   const { batches } = remains;
-  const hasGap = batches.some(
-    ({ head }, index) =>
-      head.sequence !== ((batches[index - 1] ?? remains).head?.sequence ?? 0) + 1,
-  );
   const findings: string[] = [];
-  const needsReconciling = hasGap || remains.hasLostRecords();
+  const needsReconciling = hasMissingBatch(remains) || remains.hasLostRecords();
   if (needsReconciling && canRebuildFromLog(remains))
     return {
       records: new Records(),
@@ -113,28 +123,20 @@ async function mergeBatches(remains: Remains): Promise<Merged> {
     };
 
   const records = new Records(remains.records);
-  const meta = records.get(META_KEY);
-  let appliedIndex = Math.max(
-    remains.head?.applied.index ?? 0,
-    meta === undefined ? 0 : decodeMeta(meta).revision,
-  );
-  // If neither the head nor the meta record has survived, we cannot tell which log entries the
-  // records already include, so those entries must not be applied again.
-  if (appliedIndex === 0 && records.readers.size > 0)
-    appliedIndex = batches[0]?.head.applied.index ?? remains.lastIndex;
-
+  let appliedIndex = findAppliedIndex(remains, records);
   let sequence = remains.head?.sequence ?? 0;
   let hasExactAccess = !remains.hasLostRecords({ gte: ACCESS_KEY, lt: `${ACCESS_KEY}\0` });
   for (const { head, changes } of batches) {
     const { index } = head.applied;
-    if (head.sequence !== sequence + 1 && index > appliedIndex) {
+    const followsMissingBatch = head.sequence !== sequence + 1;
+    if (followsMissingBatch && index > appliedIndex) {
       const reached = await redoWrites(remains, records, appliedIndex, index);
       if (reached < index)
         findings.push(`changes by log entries ${reached + 1} to ${index} may be lost`);
     }
     records.write(changes);
-    hasExactAccess ||= changes.some(({ key }) => key === ACCESS_KEY);
-    ({ sequence } = head);
+    if (changes.some(({ key }) => key === ACCESS_KEY)) hasExactAccess = true;
+    sequence = head.sequence;
     appliedIndex = index;
   }
 
@@ -149,10 +151,28 @@ async function mergeBatches(remains: Remains): Promise<Merged> {
   };
 }
 
+function hasMissingBatch({ head, batches }: Remains): boolean {
+  const firstSequence = (head?.sequence ?? 0) + 1;
+  return batches.some((batch, offset) => batch.head.sequence !== firstSequence + offset);
+}
+
+/** The last log entry that the records include, before any batch is added to them. */
+function findAppliedIndex({ head, batches, lastIndex }: Remains, records: Records): number {
+  const meta = records.get(META_KEY);
+  const indexByMeta = meta === undefined ? 0 : decodeMeta(meta).revision;
+  const index = Math.max(head?.applied.index ?? 0, indexByMeta);
+  if (index > 0 || records.readers.size === 0) return index;
+
+  // If neither the head nor the meta record has survived, we cannot tell which log entries the
+  // records already include, so those entries must not be applied again.
+  return batches[0]?.head.applied.index ?? lastIndex;
+}
+
 /**
- * Whether the log alone leads to the state. That is not so after a recovery, even if the entries that
- * the recovery has compacted are still on disk. Those entries lack the new counters (counters.ts), so
- * every later report of a worker would be rejected, and they still contain any voided command.
+ * Whether the log alone leads to the state. That is not so after a recovery, even if the entries
+ * that the recovery has compacted are still on disk. Those entries lack the new counters
+ * (counters.ts), so every later report of a worker would be rejected, and they still contain any
+ * voided command.
  */
 function canRebuildFromLog(remains: Remains): boolean {
   const { entries, batches, lastIndex } = remains;
@@ -176,7 +196,9 @@ async function redoWrites(
   to: number,
 ): Promise<number> {
   // Stop at the first gap. Beyond it, tasks would be numbered differently than in later records.
-  const end = (findGaps(remains, after, to)[0]?.[0] ?? to + 1) - 1;
+  const [firstGap] = findGaps(remains, after, to);
+  const end = firstGap === undefined ? to : firstGap.from - 1;
+
   try {
     const { changes } = await replay(
       toStoredState(records, after),
@@ -196,15 +218,26 @@ async function redoWrites(
   }
 }
 
-/** The runs of missing entries with after < index <= to. */
-function findGaps({ entries }: Remains, after: number, to: number): [from: number, to: number][] {
+/** A run of missing log entries, including both ends. */
+interface Gap {
+  readonly from: number;
+  readonly to: number;
+}
+
+/** The gaps among the entries with after < index <= to. */
+function findGaps({ entries }: Remains, after: number, to: number): Gap[] {
   const indexes = [...entries.keys()]
     .filter((index) => index > after && index <= to)
     .sort((a, b) => a - b);
-  return [...indexes, to + 1].flatMap((index, at): [number, number][] => {
-    const from = (indexes[at - 1] ?? after) + 1;
-    return from < index ? [[from, index - 1]] : [];
-  });
+
+  const gaps: Gap[] = [];
+  let expected = after + 1;
+  for (const index of indexes) {
+    if (expected < index) gaps.push({ from: expected, to: index - 1 });
+    expected = index + 1;
+  }
+  if (expected <= to) gaps.push({ from: expected, to });
+  return gaps;
 }
 
 function readEntries(remains: Remains, after: number, to: number) {

@@ -1,3 +1,8 @@
+/**
+ * The last resort for a damaged data directory that no peer can repair. A salvage builds a state
+ * from whatever is still readable (salvage-state.ts), and restores that state into a new directory
+ * as if it were a backup.
+ */
 import { existsSync } from 'node:fs';
 import { join } from 'node:path';
 import { logIndex, term } from '../../../raft/ids.js';
@@ -5,13 +10,14 @@ import { plainConfiguration } from '../../../raft/membership.js';
 import { DATABASE } from '../../../storage/directory.js';
 import { probeLock } from '../../../storage/level-storage.js';
 import { PeerStore } from '../../../storage/peer-book.js';
-import { readRemains, toChunks } from '../../../storage/salvage.js';
+import { type Remains, readRemains, toChunks } from '../../../storage/salvage.js';
 import {
   ACCESS_KEY,
   decodeAccess,
   encodeAccess,
   RECORD_VERSION,
 } from '../../cluster/codec/records.js';
+import type { CertificateAuthority } from '../../model/access.js';
 import { formatTimeline } from '../../protocol/timeline.js';
 import { packageVersion } from '../../shared/package.js';
 import { BACKUP_FORMAT, type BackupHeader } from '../backups/header.js';
@@ -54,10 +60,7 @@ export async function openSalvage(directory: string): Promise<Salvage> {
 
   const remains = readRemains(directory);
   const { identity } = remains;
-  const stored = (remains.batches.at(-1) ?? remains).head?.applied;
-  const known = new PeerStore(directory).book;
-  const isStoredNewer = stored !== undefined && (known.text === '' || stored.index > known.index);
-  const text = isStoredNewer ? stored.configuration.book : known.text;
+  const text = readNewestBook(directory, remains);
   const book = parseAddressBook({ book: text });
   const self = identity && findManager(book, identity.serverId);
   if (identity === null || self === null)
@@ -74,11 +77,9 @@ export async function openSalvage(directory: string): Promise<Salvage> {
   const { counts, access, version } = state;
   const meta = { index: logIndex(summary.lastIndex), term: term(remains.term), configuration };
 
-  // The keyring has a second copy of the CAs. Prefer that copy if the state may be outdated.
-  const copies = [access.cas, readKeyring(directory)?.cas ?? []];
-  const cas =
-    (summary.hasRevokedTokens ? copies.reverse() : copies).find((copy) => copy.at(-1)?.key) ?? null;
   const tls = self.api.startsWith('https:');
+  const cas = chooseCas(directory, access.cas, summary.hasRevokedTokens);
+  // As in a backup, the CAs are passed beside the records.
   const record = records.get(ACCESS_KEY);
   if (record !== undefined)
     records.set(ACCESS_KEY, encodeAccess({ ...decodeAccess(record), cas: [] }));
@@ -111,14 +112,35 @@ export async function openSalvage(directory: string): Promise<Salvage> {
       };
       const chunks = () => toChunks(records.readers, clusterId, meta);
       // An agent without TLS keeps its CA out of the state.
+      const needsCas = tls || access.cas.length > 0;
       return restore(
         { header, bytes: 0, chunks },
         {
           ...options,
           name: self.name,
-          takeOver: { cas: tls || access.cas.length > 0 ? cas : null },
+          takeOver: { cas: needsCas ? cas : null },
         },
       );
     },
   };
+}
+
+/** The address book as JSON, from the database or from the file of peers, whichever is newer. */
+function readNewestBook(directory: string, remains: Remains): string {
+  const { head } = remains.batches.at(-1) ?? remains;
+  const stored = head?.applied;
+  const known = new PeerStore(directory).book;
+  const isStoredNewer = stored !== undefined && (known.text === '' || stored.index > known.index);
+  return isStoredNewer ? stored.configuration.book : known.text;
+}
+
+/** The keyring has a second copy of the CAs. Returns a copy that can sign, or null. */
+function chooseCas(
+  directory: string,
+  ofState: readonly CertificateAuthority[],
+  mayStateBeOutdated: boolean,
+): readonly CertificateAuthority[] | null {
+  const ofKeyring = readKeyring(directory)?.cas ?? [];
+  const bestFirst = mayStateBeOutdated ? [ofKeyring, ofState] : [ofState, ofKeyring];
+  return bestFirst.find((cas) => cas.at(-1)?.key) ?? null;
 }

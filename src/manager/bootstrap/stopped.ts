@@ -59,6 +59,7 @@ export async function copyStopped(
 ): Promise<void> {
   const { identity, hardState, applied } = storage.recovered;
   const { clusterId, serverId, incarnation } = identity;
+  const hasState = applied.index > 0;
   const remove = (): Promise<void> => fsp.rm(target, { recursive: true, force: true });
   await remove();
 
@@ -70,7 +71,7 @@ export async function copyStopped(
         directory: target,
         clusterId,
         serverId,
-        bootstrap: applied.index === 0 ? applied.configuration : UNKNOWN_CLUSTER,
+        bootstrap: hasState ? UNKNOWN_CLUSTER : applied.configuration,
         randomIncarnation: () => incarnation,
       },
       {
@@ -81,15 +82,16 @@ export async function copyStopped(
           seq: 1 as WriteSeq,
           hardState,
           truncateFrom: null,
-          snapshot: applied.index === 0 ? null : applied,
+          snapshot: hasState ? applied : null,
           entries: unapplied,
         }),
       },
     );
 
-    for (const name of await fsp.readdir(directory))
+    for (const name of await fsp.readdir(directory)) {
       if ([KEYS, PEERS, START].includes(name))
         await copyDurably(join(directory, name), join(target, name));
+    }
     await syncPath(target);
   } catch (error) {
     await remove();

@@ -1,3 +1,8 @@
+/**
+ * If a bug makes `apply` throw on a committed command, every manager stops at that command. With
+ * `quorate recover --void`, an operator replaces the command by a harmless note. Later commands may
+ * have depended on the voided command, so this file also finds out what changes for them.
+ */
 import type { Entry } from '../../../raft/entry.js';
 import type { LogIndex } from '../../../raft/ids.js';
 import type { Storage } from '../../../storage/storage.js';
@@ -73,7 +78,7 @@ export function voidCommands(
       kind: 'timeline',
       id: `${index}:${position} ${command}`,
     };
-    const edited = commands.map((each) => (each === target ? note : each));
+    const edited = commands.map((other) => (other === target ? note : other));
     result[offset] = { ...entry, data: encodeBatch({ at, commands: edited }) };
     voided.push({ index, position, command });
   }
@@ -108,13 +113,18 @@ export async function findEffects(
 
 /** Returns null if the whole command had its effect. */
 function explainRejection(command: Command, outcome: Outcome): string | null {
-  let ignored: readonly { readonly taskId: string }[];
   if (command.type === 'assign' && outcome.code === 'assigned')
-    ignored = command.pairs.filter((_, at) => outcome.epochs[at] === 0);
-  else if (command.type === 'report' && outcome.code === 'reported')
-    ignored = command.items.filter((_, at) => outcome.verdicts[at] !== 'accepted');
-  else return 'revision' in outcome ? null : outcome.code;
-  return ignored.length === 0 ? null : `for ${ignored.map(({ taskId }) => taskId).join(', ')}`;
+    return nameIgnored(command.pairs.filter((_, index) => outcome.epochs[index] === 0));
+  if (command.type === 'report' && outcome.code === 'reported')
+    return nameIgnored(command.items.filter((_, index) => outcome.verdicts[index] !== 'accepted'));
+
+  const hasSucceeded = 'revision' in outcome;
+  return hasSucceeded ? null : outcome.code;
+}
+
+function nameIgnored(ignored: readonly { readonly taskId: string }[]): string | null {
+  if (ignored.length === 0) return null;
+  return `for ${ignored.map(({ taskId }) => taskId).join(', ')}`;
 }
 
 /**

@@ -1,3 +1,7 @@
+/**
+ * Creates the cluster's certificate authority (CA), and the certificates that the CA signs (RFC
+ * 5280). All keys are ECDSA on P-256, and are passed as PEM.
+ */
 import {
   createHash,
   createPrivateKey,
@@ -48,8 +52,6 @@ import {
 } from '../../protocol/certificate-subject.js';
 import type { Random } from '../../shared/random.js';
 
-/** Certificates (RFC 5280) of the cluster's CA: ECDSA on P-256, passed as PEM. */
-
 const DAY_MS = 86_400_000;
 /** Certificates are valid from a day ago, so that machines whose clocks are behind accept them. */
 export const BACKDATE_MS = DAY_MS;
@@ -57,6 +59,9 @@ const CA_TTL_MS = 30 * 365 * DAY_MS;
 export const CERTIFICATE_TTL_MS = 90 * DAY_MS;
 const ECDSA_WITH_SHA256 = '1.2.840.10045.4.3.2';
 const COMMON_NAME = '2.5.4.3';
+const MAX_COMMON_NAME_LENGTH = 64;
+/** A peer must reject a certificate with a critical extension that the peer does not know. */
+const CRITICAL = true;
 
 /** `previous` cross-signs the new CA, so that peers that know only the old CA trust the new CA. */
 export function createCa(
@@ -80,11 +85,11 @@ export function createCa(
         notAfter: nowMs + CA_TTL_MS,
       },
       [
-        extension(id_ce_basicConstraints, new BasicConstraints({ cA: true }), true),
+        extension(id_ce_basicConstraints, new BasicConstraints({ cA: true }), CRITICAL),
         extension(
           id_ce_keyUsage,
           new KeyUsage(KeyUsageFlags.keyCertSign | KeyUsageFlags.cRLSign),
-          true,
+          CRITICAL,
         ),
       ],
     );
@@ -113,14 +118,7 @@ export function issueCertificate(
 
   const names = [
     new GeneralName({ uniformResourceIdentifier: formatCertificateSubject(holder) }),
-    ...hosts.map(
-      (host) =>
-        new GeneralName(
-          isIP(host) === 0
-            ? { dNSName: host }
-            : { iPAddress: isIP(host) === 6 ? normalizeIpv6(host) : host },
-        ),
-    ),
+    ...hosts.map(toGeneralName),
   ];
 
   const issuer = formatCaName(holder.clusterId);
@@ -128,7 +126,7 @@ export function issueCertificate(
   return signCertificate(
     random,
     {
-      subject: `${holder.kind} ${holder.name}`.slice(0, 64),
+      subject: `${holder.kind} ${holder.name}`.slice(0, MAX_COMMON_NAME_LENGTH),
       issuer,
       publicKey: key,
       signer,
@@ -136,8 +134,8 @@ export function issueCertificate(
       notAfter: nowMs + CERTIFICATE_TTL_MS,
     },
     [
-      extension(id_ce_basicConstraints, new BasicConstraints({}), true),
-      extension(id_ce_keyUsage, new KeyUsage(KeyUsageFlags.digitalSignature), true),
+      extension(id_ce_basicConstraints, new BasicConstraints({}), CRITICAL),
+      extension(id_ce_keyUsage, new KeyUsage(KeyUsageFlags.digitalSignature), CRITICAL),
       extension(
         id_ce_extKeyUsage,
         new ExtendedKeyUsage(serves ? [id_kp_serverAuth, id_kp_clientAuth] : [id_kp_clientAuth]),
@@ -145,6 +143,13 @@ export function issueCertificate(
       extension(id_ce_subjectAltName, new SubjectAlternativeName(names)),
     ],
   );
+}
+
+function toGeneralName(host: string): GeneralName {
+  const ipVersion = isIP(host);
+  if (ipVersion === 4) return new GeneralName({ iPAddress: host });
+  if (ipVersion === 6) return new GeneralName({ iPAddress: normalizeIpv6(host) });
+  return new GeneralName({ dNSName: host });
 }
 
 /** Throws unless `pem` is an ECDSA key. */

@@ -43,6 +43,7 @@ export interface KeyringOptions {
 }
 
 const FILE = 'ring';
+const RENEW_BEFORE_MS = CERTIFICATE_TTL_MS / 3;
 /** Short, because a corrected clock can make the certificate invalid at any moment. */
 const CHECK_INTERVAL_MS = 10_000;
 
@@ -101,7 +102,7 @@ export class Keyring {
 
   /** Resolves once there is a certificate. An expired one may be renewed in the background. */
   async start(): Promise<void> {
-    const canSign = (this.#stored.cas.at(-1)?.key ?? '') !== '';
+    const canSign = this.#signingCa !== null;
     if (this.#needsRenewal && (canSign || !this.hasCertificate)) await this.#renew();
     this.#scheduleCheck(this.#needsRenewal ? 0 : CHECK_INTERVAL_MS);
   }
@@ -132,24 +133,27 @@ export class Keyring {
     }
   }
 
+  /** The newest CA, or null if its private key is not here. */
+  get #signingCa(): CertificateAuthority | null {
+    const newest = this.#stored.cas.at(-1);
+    return newest === undefined || newest.key === '' ? null : newest;
+  }
+
   get #needsRenewal(): boolean {
     const { own, cas } = this.#stored;
     if (own === null) return true;
 
     const certificate = new X509Certificate(own.certificate);
     const newest = cas.at(-1);
-    if (
-      newest === undefined ||
-      !certificate.verify(new X509Certificate(newest.certificate).publicKey)
-    )
-      return true;
+    const isSignedByNewest =
+      newest !== undefined && certificate.verify(new X509Certificate(newest.certificate).publicKey);
+    if (!isSignedByNewest) return true;
     if (!this.#options.hosts.every((host) => isValidFor(certificate, host))) return true;
 
     const nowMs = this.#options.clock.wallMs();
-    return (
-      nowMs < Date.parse(certificate.validFrom) ||
-      Date.parse(certificate.validTo) - nowMs < CERTIFICATE_TTL_MS / 3
-    );
+    const isNotYetValid = nowMs < Date.parse(certificate.validFrom);
+    const expiresSoon = Date.parse(certificate.validTo) - nowMs < RENEW_BEFORE_MS;
+    return isNotYetValid || expiresSoon;
   }
 
   async #renew(): Promise<void> {
@@ -160,8 +164,8 @@ export class Keyring {
       privateKeyEncoding: { type: 'pkcs8', format: 'pem' },
     });
 
-    const ca = this.#stored.cas.at(-1);
-    if (ca !== undefined && ca.key !== '') {
+    const ca = this.#signingCa;
+    if (ca !== null) {
       const certificate = issueCertificate(random, ca, {
         holder,
         publicKey: pair.publicKey,

@@ -1,3 +1,8 @@
+/**
+ * A recovery or restore begins a new *timeline* of the cluster, and a manager stops when it hears
+ * of a newer timeline than its own. So that nobody can stop a manager with a false claim, the
+ * cluster's certificate authorities (CAs) sign the timeline.
+ */
 import { sign, verify } from 'node:crypto';
 import type { CertificateAuthority } from '../../model/access.js';
 import type { ClusterRef } from '../../protocol/timeline.js';
@@ -18,18 +23,18 @@ export function signTimeline(
   cas: readonly CertificateAuthority[],
 ): ClusterRef {
   const message = toMessage(cluster);
-  const proof = cas
-    .filter(({ key }) => key !== '')
-    .slice(-MAX_SIGNATURES)
-    .map((ca) => {
-      const cached = signatures.get(ca);
-      if (cached?.message === message) return cached.signature;
-      const signature = sign('sha256', Buffer.from(message), ca.key).toString('base64url');
-      signatures.set(ca, { message, signature });
-      return signature;
-    })
-    .join('.');
-  return proof === '' ? cluster : { ...cluster, proof };
+  const signers = cas.filter(({ key }) => key !== '').slice(-MAX_SIGNATURES);
+  if (signers.length === 0) return cluster;
+  return { ...cluster, proof: signers.map((ca) => getSignature(ca, message)).join('.') };
+}
+
+function getSignature(ca: CertificateAuthority, message: string): string {
+  const cached = signatures.get(ca);
+  if (cached?.message === message) return cached.signature;
+
+  const signature = sign('sha256', Buffer.from(message), ca.key).toString('base64url');
+  signatures.set(ca, { message, signature });
+  return signature;
 }
 
 /** Whether one of the CAs has signed this timeline of this cluster. */

@@ -36,7 +36,10 @@ export function computeManagerDiskAlerts({ host, diskLevel }: Leadership): Alert
   }
 
   if (isAtLeast(diskLevel, 'short')) {
-    const text = `${isAtLeast(diskLevel, 'out') ? 'No tasks are accepted or started' : 'No tasks are accepted'} until the disks have free space again: use quorate purge --older-than 2d to delete finished tasks, or give the managers larger disks.`;
+    const effect = isAtLeast(diskLevel, 'out')
+      ? 'No tasks are accepted or started'
+      : 'No tasks are accepted';
+    const text = `${effect} until the disks have free space again: use quorate purge --older-than 2d to delete finished tasks, or give the managers larger disks.`;
     alerts.push(createAlert('disksFull', null, text));
   }
   return alerts;
@@ -45,14 +48,6 @@ export function computeManagerDiskAlerts({ host, diskLevel }: Leadership): Alert
 /** Warns before the state, or the inputs and steps on disk, reach their limits. */
 export function computeStateLimitAlerts({ host }: Leadership): Alert[] {
   const { state } = host;
-  const { maxStateBytes } = state.settings;
-  const ofHeaps = host
-    .heaps()
-    .flatMap(({ name, capacityBytes }) =>
-      capacityBytes !== null && capacityBytes < maxStateBytes
-        ? createAlert('heapTooSmall', name, formatHeapWarning(name, capacityBytes, maxStateBytes))
-        : [],
-    );
   const ofState = warnIfNearlyFull(
     'stateNearlyFull',
     'The state takes',
@@ -60,16 +55,24 @@ export function computeStateLimitAlerts({ host }: Leadership): Alert[] {
     getStateLimit(state.settings),
     () => describeLargeQueue(state),
   );
+  // A small heap lowers the limit, which matters only once the state comes near that limit.
+  const ofHeaps = ofState.length === 0 ? [] : computeHeapAlerts(host);
+  const ofPayloads = warnIfNearlyFull(
+    'payloadStorageNearlyFull',
+    'Inputs and steps on disk take',
+    payloadStorageBytes(state),
+    state.settings.maxPayloadStorageBytes,
+  );
 
-  return [
-    ...(ofState.length === 0 ? [] : [...ofState, ...ofHeaps]),
-    ...warnIfNearlyFull(
-      'payloadStorageNearlyFull',
-      'Inputs and steps on disk take',
-      payloadStorageBytes(state),
-      state.settings.maxPayloadStorageBytes,
-    ),
-  ];
+  return [...ofState, ...ofHeaps, ...ofPayloads];
+}
+
+function computeHeapAlerts(host: Leadership['host']): Alert[] {
+  const { maxStateBytes } = host.state.settings;
+  return host.heaps().flatMap(({ name, capacityBytes }) => {
+    if (capacityBytes === null || capacityBytes >= maxStateBytes) return [];
+    return createAlert('heapTooSmall', name, formatHeapWarning(name, capacityBytes, maxStateBytes));
+  });
 }
 
 function describeLargeQueue(state: ClusterState): string {
@@ -81,19 +84,14 @@ function describeLargeQueue(state: ClusterState): string {
   return ` Queue ${queue} holds over half of the limit${rule}.`;
 }
 
-const warnIfNearlyFull = (
+function warnIfNearlyFull(
   code: AlertCode,
   prefix: string,
   usedBytes: number,
   limitBytes: number,
   describeCause = (): string => '',
-): Alert[] =>
-  usedBytes < WARNING_SHARE * limitBytes
-    ? []
-    : [
-        createAlert(
-          code,
-          null,
-          `${prefix} ${formatMiB(usedBytes)} of ${formatMiB(limitBytes)}. When the limit is reached, submits are rejected and schedules wait. Add workers, cancel tasks, or raise the limit: see quorate settings.${describeCause()}`,
-        ),
-      ];
+): Alert[] {
+  if (usedBytes < WARNING_SHARE * limitBytes) return [];
+  const text = `${prefix} ${formatMiB(usedBytes)} of ${formatMiB(limitBytes)}. When the limit is reached, submits are rejected and schedules wait. Add workers, cancel tasks, or raise the limit: see quorate settings.${describeCause()}`;
+  return [createAlert(code, null, text)];
+}

@@ -2,7 +2,9 @@ import { type Alert, createAlert } from '../../model/alert.js';
 import { formatDuration } from '../../model/durations.js';
 import type { Replica } from '../replica/replica.js';
 
-/** A receiver that is busy for a moment is not worth an alert, because the message is sent again. */
+/**
+ * A receiver that is busy for a moment is not worth an alert, because the message is sent again.
+ */
 const MIN_FAILING_MS = 60_000;
 
 /** The notification channels that cannot deliver their messages. */
@@ -23,7 +25,8 @@ export function computeChannelAlerts(replica: Replica): Alert[] {
       return createAlert('channelFailing', name, text);
     }
 
-    const failingMs = replica.dateMs() - (lastDelivery?.failingSince ?? Number.POSITIVE_INFINITY);
+    const dateMs = replica.dateMs();
+    const failingMs = lastDelivery?.failingSince == null ? 0 : dateMs - lastDelivery.failingSince;
     if (failingMs < MIN_FAILING_MS) return [];
     const text = `Channel ${name} has been failing for ${formatDuration(failingMs)}: ${lastDelivery?.error}.${consequence} Repair the receiver or the URL, and then run: quorate notify test ${name}`;
     return createAlert('channelFailing', name, text);

@@ -34,9 +34,13 @@ export function computeCrashLoopAlerts(
     .flatMap(({ id }) => {
       const service = services.byId.get(id);
       const crashes = service === undefined ? [] : listCrashes(service);
-      const [first, last] = [crashes.at(-CRASHES), crashes.at(-1)];
+      const first = crashes.at(-CRASHES);
+      const last = crashes.at(-1);
       if (first === undefined || last === undefined) return [];
-      if (last.at - first.at > WINDOW_MS || nowMs - last.at >= CALM_MS) return [];
+
+      const areFarApart = last.at - first.at > WINDOW_MS;
+      const hasCalmedDown = nowMs - last.at >= CALM_MS;
+      if (areFarApart || hasCalmedDown) return [];
 
       const text = `Service ${id} keeps crashing: its instances have failed at least ${CRASHES} times within ${WINDOW_MS / 60_000} minutes. The last reason was: ${summarizeError(last.reason)}`;
       return createAlert('serviceCrashLooping', id, text, `services/${id}`);

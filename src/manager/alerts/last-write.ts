@@ -6,13 +6,13 @@ import type { ManagerConfig } from '../shared/config.js';
 /** How long the alert lasts if a loss is unlikely or impossible. */
 const WARNING_MS = 86_400_000;
 
-const WAY_BACK =
+const REMEDY =
   'submit the tasks from around that time again with the same ids (tasks that still exist are skipped), and repeat any other change from that time, such as revoking a token (docs/operations/restore.md#a-damaged-last-write)';
 const FINDINGS: Record<LastWrite['verdict'], string> = {
   corrected:
     'had a flipped bit, which was corrected. Nothing is lost. Make a backup, and check the disk',
-  incomplete: `was incomplete, and was dropped. A crash can cause that, and then nothing is lost. If the disk caused it, ${WAY_BACK}`,
-  garbled: `was unreadable, and was dropped. It may have been acknowledged: ${WAY_BACK}`,
+  incomplete: `was incomplete, and was dropped. A crash can cause that, and then nothing is lost. If the disk caused it, ${REMEDY}`,
+  garbled: `was unreadable, and was dropped. It may have been acknowledged: ${REMEDY}`,
 };
 
 /** Returns the alert about a damaged last write before a crash, or null. Reads from the disk. */

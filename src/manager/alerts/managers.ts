@@ -1,3 +1,6 @@
+/** The alerts about the managers themselves: their quorum, flags, states and clocks. */
+
+import { NO_SERVER } from '../../../raft/ids.js';
 import { type Alert, createAlert } from '../../model/alert.js';
 import { describeSkew } from '../leadership/controllers/clocks.js';
 import type { Leadership } from '../leadership/leadership.js';
@@ -7,7 +10,7 @@ import type { AlertSources } from './sources.js';
 
 export function* computeQuorumAlerts({ replica, config: { name } }: AlertSources): Iterable<Alert> {
   const { leader, commit } = replica.status();
-  if (leader === 0)
+  if (leader === NO_SERVER)
     yield createAlert(
       'noLeader',
       null,
@@ -44,7 +47,7 @@ export function computeSilentManagerAlerts(replica: Replica): Alert[] {
   const byName = new Map<string, Alert>();
   for (const { id, name } of replica.members.managers) {
     const silentMs = replica.membership.health.silentMs(id);
-    const isInactive = progress.some((each) => each.server === id && !each.recentlyActive);
+    const isInactive = progress.some((peer) => peer.server === id && !peer.recentlyActive);
     if (silentMs === 0 && !isInactive) continue;
 
     const text =

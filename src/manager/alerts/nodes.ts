@@ -1,4 +1,4 @@
-import type { ClusterState } from '../../cluster/state/state.js';
+import type { ClusterState, NodeEntry } from '../../cluster/state/state.js';
 import { joinsNetwork } from '../../model/addresses.js';
 import { type Alert, createAlert } from '../../model/alert.js';
 import { isLow, MEMORY_LIMIT_ADVICE } from '../../model/node-usage.js';
@@ -8,6 +8,17 @@ import { isStoppedOnPurpose } from '../members/targets.js';
 import type { Replica } from '../replica/replica.js';
 
 const MAX_NAMED_NODES = 5;
+
+const createNodeAlert = (code: Alert['code'], id: string, text: string): Alert =>
+  createAlert(code, id, text, `nodes/${encodeURIComponent(id)}`);
+
+const runsContainerWithMemoryLimit = ({ assigned }: NodeEntry): boolean =>
+  [...assigned.values()].some(
+    ({ run, options }) => run.type === 'container' && options.resources.memoryMiB > 0,
+  );
+
+const hasApplicationNetwork = ({ assigned }: NodeEntry): boolean =>
+  [...assigned.values()].some(({ options, run }) => options.application && joinsNetwork(run));
 
 /** The problems that workers have declared to the leader. */
 export function computeNodeProblemAlerts(
@@ -23,11 +34,10 @@ export function computeNodeProblemAlerts(
     const { volumeLeftovers = [], limitsContainerMemory, silentEngine } = problems;
     const node = state.nodes.get(id);
     if (node === undefined || !isWithin(node.queues, scope)) continue;
-    const about = `nodes/${encodeURIComponent(id)}`;
 
     if (silentEngine !== undefined) {
       const text = `The container engine (Docker or Podman) of node ${id} does not respond at ${silentEngine}, so no container can start there, and the outcomes of its container jobs have to wait: start the engine, for example with systemctl start docker.`;
-      const alert = createAlert('engineSilent', id, text, about);
+      const alert = createNodeAlert('engineSilent', id, text);
       // People drain a node in order to stop or upgrade its engine.
       silent.push(node.draining ? { ...alert, level: 'warn' } : alert);
     }
@@ -39,16 +49,12 @@ export function computeNodeProblemAlerts(
           ? ` The files of other deleted volumes (${others.length} more) also remain on that node.`
           : '';
       const text = `The files of a deleted volume remain in ${first.path} on node ${id} (${first.error}): remove that directory as root.${more}`;
-      leftovers.push(createAlert('volumeDataLeft', id, text, about));
+      leftovers.push(createNodeAlert('volumeDataLeft', id, text));
     }
 
-    if (limitsContainerMemory !== false) continue;
-    const tasks = [...node.assigned.values()];
-    if (
-      tasks.some(({ run, options }) => run.type === 'container' && options.resources.memoryMiB > 0)
-    ) {
+    if (limitsContainerMemory === false && runsContainerWithMemoryLimit(node)) {
       const text = `The container engine of node ${id} cannot enforce memory limits, so the containers there can use more memory than they have asked for: ${MEMORY_LIMIT_ADVICE}.`;
-      unlimited.push(createAlert('memoryLimitUnenforced', id, text, about));
+      unlimited.push(createNodeAlert('memoryLimitUnenforced', id, text));
     }
   }
 
@@ -61,17 +67,15 @@ export function computeFirewallAlerts(
   scope: Scope,
   maxNamed = MAX_NAMED_NODES,
 ): Alert[] {
-  return [...nodes.values()]
-    .filter(
-      ({ capabilities, queues }) => capabilities?.firewall === false && isWithin(queues, scope),
-    )
-    .filter(({ assigned }) =>
-      [...assigned.values()].some(({ options, run }) => options.application && joinsNetwork(run)),
-    )
+  const withoutFirewall = [...nodes.values()].filter(
+    ({ capabilities, queues }) => capabilities?.firewall === false && isWithin(queues, scope),
+  );
+  return withoutFirewall
+    .filter(hasApplicationNetwork)
     .slice(0, maxNamed)
     .map(({ id }) => {
       const text = `The container engine of node ${id} seems to run without its firewall, so any container there can reach the private ports of applications: start dockerd with its defaults for iptables, ip-masq and bridge, or give Podman the firewall_driver nftables or iptables.`;
-      return createAlert('firewallMissing', id, text, `nodes/${encodeURIComponent(id)}`);
+      return createNodeAlert('firewallMissing', id, text);
     });
 }
 
@@ -94,7 +98,7 @@ export function computeLostNodeAlerts(
       const text = isIntended
         ? `A node is lost: ${id}. The node had been drained, or its worker had been asked to stop.`
         : `A node is lost: ${id}. Work from a lost node is moved to other nodes.`;
-      const alert = createAlert('nodeLost', id, text, `nodes/${encodeURIComponent(id)}`);
+      const alert = createNodeAlert('nodeLost', id, text);
       return isIntended ? { ...alert, level: 'warn' } : alert;
     });
 
@@ -123,16 +127,18 @@ export function computeNodeDiskAlerts(
 ): Alert[] {
   const { nodes } = host.state;
   const low = [...usage].flatMap(([id, { disks }]) => {
-    const use = nodes.get(id)?.readyVolumes.length && isLow(disks.volumes) ? 'volumes' : 'images';
-    const disk = disks[use];
     const failed = nodeProblems.get(id)?.imageWithoutSpace;
     if (failed !== undefined) {
-      const free =
-        disks.images && ` (${disks.images.freeMiB} of ${disks.images.totalMiB} MiB free)`;
-      const text = `Node ${id} had no space for the image ${failed.image} in ${failed.directory ?? "its container engine's directory"}${free ?? ''}, and could not remove any further old image: free some space, or enlarge the disk.`;
+      const { images } = disks;
+      const free = images ? ` (${images.freeMiB} of ${images.totalMiB} MiB free)` : '';
+      const directory = failed.directory ?? "its container engine's directory";
+      const text = `Node ${id} had no space for the image ${failed.image} in ${directory}${free}, and could not remove any further old image: free some space, or enlarge the disk.`;
       return [{ id, text, freeMiB: 0 }];
     }
 
+    const hasVolumes = Boolean(nodes.get(id)?.readyVolumes.length);
+    const use = hasVolumes && isLow(disks.volumes) ? 'volumes' : 'images';
+    const disk = disks[use];
     if (disk === undefined || !isLow(disk)) return [];
     const text = `Node ${id} has ${disk.freeMiB} of ${disk.totalMiB} MiB free on the disk of its ${use}: free some space, or enlarge the disk.`;
     return [{ id, text, freeMiB: disk.freeMiB }];
@@ -141,5 +147,5 @@ export function computeNodeDiskAlerts(
   return low
     .sort((a, b) => a.freeMiB - b.freeMiB)
     .slice(0, maxNamed)
-    .map(({ id, text }) => createAlert('nodeDiskLow', id, text, `nodes/${encodeURIComponent(id)}`));
+    .map(({ id, text }) => createNodeAlert('nodeDiskLow', id, text));
 }

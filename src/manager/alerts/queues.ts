@@ -44,7 +44,9 @@ export function computeFailingQueueAlerts(
   return alerts;
 }
 
-/** The queues that are late, halted, full or paused. A few of each are named, and the rest counted. */
+/**
+ * The queues that are late, halted, full or paused. A few of each are named, and the rest counted.
+ */
 export function computeQueueAlerts(
   replica: Replica,
   { listed, late }: QueueSummary,
@@ -66,26 +68,29 @@ export function computeQueueAlerts(
     );
   }
 
-  for (const { name, halted } of listed)
-    if (halted !== undefined)
-      alerts.push(
-        warn(
-          'groupHalted',
-          `In queue ${name}, ${formatHalts(halted)}. Retry the failed task, or continue without it: quorate queues resume QUEUE --after TASK.`,
-          name,
-        ),
-      );
+  for (const { name, halted } of listed) {
+    if (halted === undefined) continue;
+    const text = `In queue ${name}, ${formatHalts(halted)}. Retry the failed task, or continue without it: quorate queues resume QUEUE --after TASK.`;
+    alerts.push(warn('groupHalted', text, name));
+  }
 
   const pauses = listPauses(replica.state, scope);
-  const paused = pauses.flatMap(({ queue }) => queue ?? []);
-  if (paused.length < pauses.length)
-    alerts.unshift(
-      warn(
-        'clusterPaused',
-        'The whole cluster is paused: no task will start until you run quorate resume.',
-      ),
-    );
+  const isClusterPaused = pauses.some(({ queue }) => queue === null);
+  if (isClusterPaused) {
+    const text = 'The whole cluster is paused: no task will start until you run quorate resume.';
+    alerts.unshift(warn('clusterPaused', text));
+  }
 
+  const pausedQueues = pauses.flatMap(({ queue }) => queue ?? []);
+  return [...alerts, ...describePaused(pausedQueues, listed, maxNamed)];
+}
+
+function describePaused(
+  paused: readonly string[],
+  listed: readonly QueueView[],
+  maxNamed: number,
+): Alert[] {
+  const alerts: Alert[] = [];
   for (const name of paused.slice(0, maxNamed)) {
     const { bottleneck, backlog = 0 } = listed.find((queue) => queue.name === name) ?? {};
     const state = bottleneck?.code === 'paused' ? bottleneck.detail : 'paused';
@@ -107,8 +112,8 @@ export function computeQueueAlerts(
 function describeHeldGroup(replica: Replica, { name, bottleneck }: QueueView): string {
   const { state } = replica;
   const queue = state.queues.byName.get(name);
-  if (queue === undefined || (bottleneck?.code !== 'perGroup' && bottleneck?.code !== 'ordered'))
-    return '';
+  const isHeldByGroups = bottleneck?.code === 'perGroup' || bottleneck?.code === 'ordered';
+  if (queue === undefined || !isHeldByGroups) return '';
 
   const group = findMostHeldGroup(state, queue, replica.clusterMs());
   if (group === null) return '';
@@ -130,7 +135,8 @@ function describeFailingBlockers({ state }: Replica, { name, bottleneck }: Queue
   const queue = state.queues.byName.get(name);
   if (queue === undefined || bottleneck?.code !== 'ordered') return '';
 
-  let [sampled, failing] = [0, 0];
+  let sampled = 0;
+  let failing = 0;
   for (const { first } of queue.heldGroups) {
     if (first === null) continue;
     // While a retry is running, the failure is the attempt before the open one.
@@ -138,14 +144,18 @@ function describeFailingBlockers({ state }: Replica, { name, bottleneck }: Queue
     const hasFailed =
       ended !== undefined && ended.assignedAt >= first.status.retriedAt && isFailure(ended.outcome);
     if (hasFailed || queue.retrying.has(first)) failing++;
-    if (++sampled >= MAX_SAMPLED_GROUPS) break;
+    sampled++;
+    if (sampled >= MAX_SAMPLED_GROUPS) break;
   }
   if (2 * failing <= sampled) return '';
 
-  const [one, many] = ['The task that blocks the others is', 'The tasks that block the others are'];
-  const who =
-    failing < sampled ? 'Most of the tasks that block the others are' : sampled === 1 ? one : many;
-  return ` ${who} failing. See the errors with: quorate failures --queue ${name}.`;
+  return ` ${nameBlockers(failing, sampled)} failing. See the errors with: quorate failures --queue ${name}.`;
+}
+
+function nameBlockers(failing: number, sampled: number): string {
+  if (failing < sampled) return 'Most of the tasks that block the others are';
+  if (sampled === 1) return 'The task that blocks the others is';
+  return 'The tasks that block the others are';
 }
 
 function describeLate(replica: Replica, queue: QueueView): Alert {

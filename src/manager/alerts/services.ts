@@ -24,11 +24,13 @@ export function computeServiceAlerts(
   const all = services
     .flatMap((service) => findServiceAlert(service, dateMs) ?? [])
     .sort((a, b) => compareAlerts(a, b) || a.text.localeCompare(b.text));
-  const more = all.splice(maxNamed);
-  if (more[0] === undefined) return all;
+  const worstUnnamed = all[maxNamed];
+  if (worstUnnamed === undefined) return all;
 
-  const text = `${more.length} more ${more.length === 1 ? 'service needs' : 'services need'} attention: see quorate services.`;
-  return [...all, { ...more[0], subject: null, text, about: 'services' }];
+  const more = all.length - maxNamed;
+  const servicesNeed = more === 1 ? 'service needs' : 'services need';
+  const text = `${more} more ${servicesNeed} attention: see quorate services.`;
+  return [...all.slice(0, maxNamed), { ...worstUnnamed, subject: null, text, about: 'services' }];
 }
 
 interface Finding {

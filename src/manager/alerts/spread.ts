@@ -27,6 +27,21 @@ function findSpreadAlert(state: ClusterState, service: Service): Alert | null {
   const { id, spreadBy } = service;
   if (spreadBy === null) return null;
 
+  const byName = [...countByZone(state, service, spreadBy)].sort();
+  const zones = byName.map(([name, count]) => ({ name, count })).sort((a, b) => b.count - a.count);
+  const most = zones[0];
+  const least = zones.at(-1);
+  if (most === undefined || least === undefined || most.count - least.count < 2) return null;
+
+  const text = `Service ${id} has ${most.count} instances in ${spreadBy}=${most.name}, and ${least.count} in ${spreadBy}=${least.name}: to spread the instances evenly, make sure that the nodes have room, then scale the service up and down again.`;
+  return createAlert('spreadUneven', id, text, `services/${id}`);
+}
+
+/**
+ * Counts the healthy instances in each zone, which is a value of the node label `spreadBy`. A zone
+ * without instances is listed if it has a node that could run the service.
+ */
+function countByZone(state: ClusterState, service: Service, spreadBy: string): Map<string, number> {
   const counts = new Map<string, number>();
   const add = (node: NodeEntry, count: number): void => {
     const zone = getLabel(node, spreadBy) ?? '';
@@ -35,16 +50,11 @@ function findSpreadAlert(state: ClusterState, service: Service): Alert | null {
 
   for (const node of findEligibleNodes(state, toInstanceSpec(service, getVersion(service))))
     add(node, 0);
-  for (const { instance, state: health } of observeAll(state, id)) {
+  for (const { instance, state: health } of observeAll(state, service.id)) {
     const nodeId = state.tasks.get(instance.id)?.status.nodeId;
     const node = nodeId && state.nodes.get(nodeId);
     if (node && health === 'healthy') add(node, 1);
   }
 
-  const zones = [...counts].sort().sort(([, a], [, b]) => b - a);
-  const [most, least] = [zones[0], zones.at(-1)];
-  if (most === undefined || least === undefined || most[1] - least[1] < 2) return null;
-
-  const text = `Service ${id} has ${most[1]} instances in ${spreadBy}=${most[0]}, and ${least[1]} in ${spreadBy}=${least[0]}: to spread the instances evenly, make sure that the nodes have room, then scale the service up and down again.`;
-  return createAlert('spreadUneven', id, text, `services/${id}`);
+  return counts;
 }

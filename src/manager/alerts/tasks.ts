@@ -27,28 +27,37 @@ export function computeUnschedulableAlerts(
   scope?: Scope,
   maxNamed = MAX_NAMED_CLASSES,
 ): DetailedAlert[] {
-  const { queues, nodes, paused } = state;
-  const all = [...nodes.values()];
-  const stuck = [...queues.active]
-    .filter(({ options }) => isJob(options))
-    .filter(({ queue }) => inScope(scope, queue) && !isPaused(paused, queue))
-    .sort((a, b) => b.placeable - a.placeable)
-    .slice(0, Math.max(MIN_CLASSES, MAX_COMPARISONS / all.length))
-    .filter(
-      (each) => findKeptVolume(state, each) || !all.some((node) => canEverRun(state, node, each)),
-    );
-
+  const stuck = listUnschedulable(state, scope);
   const alerts = stuck
     .slice(0, maxNamed)
     .flatMap(
-      (each, index) => describeUnschedulable(state, each, index < MAX_EXPLAINED_CLASSES) ?? [],
+      (schedulingClass, index) =>
+        describeUnschedulable(state, schedulingClass, index < MAX_EXPLAINED_CLASSES) ?? [],
     );
 
   const more = stuck.length - alerts.length;
   if (more === 0) return alerts;
-  const text = `Tasks of ${more.toLocaleString('en')} more ${more === 1 ? 'kind' : 'kinds'} cannot run on any node.`;
+  const kinds = more === 1 ? 'kind' : 'kinds';
+  const text = `Tasks of ${more.toLocaleString('en')} more ${kinds} cannot run on any node.`;
   const about = 'tasks?state=pending&pendingReason=noSuchNode';
   return [...alerts, createAlert('taskUnschedulable', null, text, about)];
+}
+
+/** A scheduling class stands for all waiting tasks that need the same kind of node. */
+function listUnschedulable(state: ClusterState, scope: Scope): SchedulingClass[] {
+  const nodes = [...state.nodes.values()];
+  const fitsAnyNode = (schedulingClass: SchedulingClass) =>
+    nodes.some((node) => canEverRun(state, node, schedulingClass));
+
+  const waiting = [...state.queues.active].filter(
+    ({ options, queue }) =>
+      isJob(options) && inScope(scope, queue) && !isPaused(state.paused, queue),
+  );
+  const maxClasses = Math.max(MIN_CLASSES, MAX_COMPARISONS / nodes.length);
+  const largest = waiting.sort((a, b) => b.placeable - a.placeable).slice(0, maxClasses);
+  return largest.filter(
+    (schedulingClass) => findKeptVolume(state, schedulingClass) || !fitsAnyNode(schedulingClass),
+  );
 }
 
 function describeUnschedulable(
@@ -90,6 +99,7 @@ export function computeFailureAlerts(lastHour: Throughput): Alert[] {
   const failed = lastHour.failed.reduce((sum, count) => sum + count, 0);
   if (failed === 0) return [];
   const orMore = lastHour.completeSince > lastHour.startAt ? ' or more' : '';
-  const text = `${failed === 1 ? 'A task' : `${failed} tasks`}${orMore} failed in the last hour.`;
+  const tasks = failed === 1 ? 'A task' : `${failed} tasks`;
+  const text = `${tasks}${orMore} failed in the last hour.`;
   return [createAlert('tasksFailed', null, text, 'failures?since=1h')];
 }

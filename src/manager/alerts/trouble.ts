@@ -22,7 +22,9 @@ export function listTrouble(state: ClusterState, scope?: Scope, maxNamed = MAX_N
     alerts.push(createAlert('nodeDegraded', null, text, 'nodes?text=degraded'));
   }
 
-  alerts.push(...[...findFailingNodes(state, scope)].slice(0, maxNamed).map(describeFailing));
+  const failingNodes = [...findFailingNodes(state, scope)];
+  alerts.push(...failingNodes.slice(0, maxNamed).map(describeFailing));
+
   alerts.push(...tasks.slice(0, maxNamed).map(describeStuck));
   if (tasks.length > maxNamed)
     alerts.push(createAlert('taskStuck', null, `There are ${tasks.length} stuck tasks in all.`));

@@ -8,7 +8,7 @@ import type { ClusterTime } from '../../model/time.js';
 
 const MAX_NAMED_WORKFLOWS = 3;
 const HOUR_MS = 3_600_000;
-/** The most packs and workflows that one search decodes. */
+/** The most workflows and packs (records with several finished tasks) that one search decodes. */
 const MAX_READS = 250;
 
 /**
@@ -56,9 +56,13 @@ function* findFailed(
       const slot = getSlot(header, offset);
       if (!isFailedWorkflow(slot) || slot.finishedAt < sinceMs) continue;
       if (header.members.includes(offset)) continue;
-      if (scope !== undefined) reads++;
-      if (scope === undefined || canSee(scope, pack.getTask(offset)))
-        yield { id: header.ids[offset] as string, failedAt: slot.finishedAt };
+
+      if (scope !== undefined) {
+        // The header does not say whether the scope may see the workflow, so it must be decoded.
+        reads++;
+        if (!canSee(scope, pack.getTask(offset))) continue;
+      }
+      yield { id: header.ids[offset] as string, failedAt: slot.finishedAt };
     }
   }
 }

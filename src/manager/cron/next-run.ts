@@ -1,3 +1,9 @@
+/**
+ * Finds the next run of a cron pattern in a time zone. The hard part is daylight saving time: 02:30
+ * does not exist on one day of the year, and comes twice on another. So time is divided into
+ * periods with a constant offset from UTC, and the pattern is matched within one period after
+ * another.
+ */
 import { Cron } from 'croner';
 import { Temporal } from 'temporal-polyfill';
 
@@ -8,6 +14,13 @@ interface Period {
   /** Infinity if the clock will not be changed again. */
   readonly until: number;
   readonly offsetMs: number;
+}
+
+interface ParsedPattern {
+  /** Whether the pattern names times of day, as `30 2 * * *` does and `30 * * * *` does not. */
+  readonly hasFixedTime: boolean;
+  /** Finds matching local times, which it treats as UTC. */
+  readonly wallClock: Cron;
 }
 
 /** A cron pattern or time zone is invalid. `field` is `cron` or `timeZone`. */
@@ -35,7 +48,7 @@ class Cache<Value> {
 }
 const MAX_CACHE_ENTRIES = 1000;
 
-const patterns = new Cache<{ readonly fixed: boolean; readonly wallClock: Cron }>();
+const patterns = new Cache<ParsedPattern>();
 const zones = new Cache<Period[]>();
 /** PERF: many schedules have the same pattern, and are due together. */
 const results = new Cache<{ readonly nextAt: number | null }>();
@@ -55,14 +68,14 @@ export function nextRun(pattern: string, timeZone: string, afterMs: number): num
 }
 
 function find(pattern: string, timeZone: string, afterMs: number): number | null {
-  const { fixed, wallClock } = patterns.get(pattern, () => parsePattern(pattern));
+  const { hasFixedTime, wallClock } = patterns.get(pattern, () => parsePattern(pattern));
   let current = periodAt(timeZone, afterMs);
 
   // croner computes wall-clock times as if they were UTC. Within a period, the actual time is that
   // minus the zone's offset.
   let from = afterMs + current.offsetMs;
   // Times that come a second time, because the clock was set back, have already run.
-  if (fixed && current.since !== null)
+  if (hasFixedTime && current.since !== null)
     from = Math.max(from, current.since.at + current.since.offsetMs - 1);
 
   for (;;) {
@@ -71,11 +84,16 @@ function find(pattern: string, timeZone: string, afterMs: number): number | null
     const { until, offsetMs } = current;
     if (wall - offsetMs < until) return wall - offsetMs;
 
+    // The clock changes before this run, so search again in the next period.
     current = periodAt(timeZone, until);
-    const set = until + current.offsetMs;
-    // The clock skips this time.
-    if (fixed && wall < set) return until;
-    from = (fixed ? Math.max(until + offsetMs, set) : set) - 1;
+    const wallBeforeChange = until + offsetMs;
+    const wallAfterChange = until + current.offsetMs;
+    const isSkippedByChange = wall < wallAfterChange;
+    if (hasFixedTime && isSkippedByChange) return until;
+
+    // The search excludes `from` itself, so it begins a millisecond early.
+    const resumeAt = hasFixedTime ? Math.max(wallBeforeChange, wallAfterChange) : wallAfterChange;
+    from = resumeAt - 1;
   }
 }
 
@@ -107,7 +125,7 @@ const MACROS = new Map([
 const FULL_NAME =
   /\b(?:(?:mon|tues|wednes|thurs|fri|satur|sun)day|(?:jan|febr)uary|march|april|june|july|august|(?:septem|octo|novem|decem)ber)\b/gi;
 
-function parsePattern(pattern: string): { readonly fixed: boolean; readonly wallClock: Cron } {
+function parsePattern(pattern: string): ParsedPattern {
   const text = MACROS.get(pattern.trim().toLowerCase()) ?? pattern.trim();
   if (text.startsWith('@'))
     throw new TriggerError(
@@ -132,10 +150,11 @@ function parsePattern(pattern: string): { readonly fixed: boolean; readonly wall
 
   // In the time of day, `0/5` means the same as a star with that step.
   const followsClock = [minute, hour].some((field) => /^([*?]|0?\/)/.test(field));
+  // If both the day of the month and the weekday are given, either may match. Otherwise both must.
   const domAndDow = [day, weekday].some((field) => /^[*?]/.test(field));
   try {
     return {
-      fixed: !followsClock,
+      hasFixedTime: !followsClock,
       wallClock: new Cron(fields.join(' '), { timezone: 'UTC', domAndDow, sloppyRanges: true }),
     };
   } catch (error) {

@@ -1,3 +1,8 @@
+/**
+ * Computes the due times of a schedule's trigger, which is a cron pattern, an interval or a single
+ * date. After a downtime, several due times may have passed. With `catchUp: 'all'`, they run in
+ * order. Otherwise only the latest runs, unless it is older than `startWithin`.
+ */
 import { MAX_CATCH_UP_RUNS, type Schedule, type Trigger } from '../../model/schedule.js';
 import { nextRun, TriggerError } from './next-run.js';
 
@@ -14,7 +19,8 @@ export function nextOccurrence(trigger: Trigger, afterMs: number, anchorAt: numb
       return nextRun(trigger.pattern, trigger.timeZone, afterMs);
     case 'every': {
       const { everyMs } = trigger;
-      return anchorAt + everyMs * Math.max(0, Math.floor((afterMs - anchorAt) / everyMs) + 1);
+      const passedIntervals = Math.floor((afterMs - anchorAt) / everyMs);
+      return anchorAt + everyMs * Math.max(0, passedIntervals + 1);
     }
     case 'once':
       return trigger.at > afterMs ? trigger.at : null;
@@ -55,6 +61,7 @@ export function getDueOccurrences(
 
   // Further missed runs stay due.
   if (runsAll) return { runs: oldest, missedRuns: 0, nextDueAt };
+
   let latest = oldest.at(-1) as number;
   if (nextDueAt !== null && nextDueAt <= at) {
     latest = findLatest(trigger, nextDueAt, at);
@@ -64,14 +71,18 @@ export function getDueOccurrences(
   const count =
     trigger.type === 'every' ? Math.round((latest - dueAt) / trigger.everyMs) + 1 : oldest.length;
   const isRecent = !startWithin || at - latest <= startWithin;
-  const runs = catchUp === 'all' ? oldest.slice(0, MAX_CATCH_UP_RUNS) : isRecent ? [latest] : [];
+
+  let runs: number[] = [];
+  if (catchUp === 'all') runs = oldest.slice(0, MAX_CATCH_UP_RUNS);
+  else if (isRecent) runs = [latest];
   return { runs, missedRuns: count - runs.length, nextDueAt };
 }
 
 /** The last due time from `dueAt` up to `at`, by bisection. */
 function findLatest(trigger: Trigger, dueAt: number, at: number): number {
   let latest = dueAt;
-  for (let until = at; until - latest >= 1; ) {
+  let until = at;
+  while (until - latest >= 1) {
     const middle = latest + Math.floor((until - latest) / 2);
     const next = nextOccurrence(trigger, middle, dueAt);
     if (next !== null && next <= until) latest = next;
@@ -85,12 +96,11 @@ export function upcoming({ trigger, dueAt, paused }: Schedule, count: number): n
   const times: number[] = [];
   if (paused) return times;
   try {
-    for (
-      let next = dueAt;
-      next !== null && times.length < count;
-      next = nextOccurrence(trigger, next, next)
-    )
+    let next = dueAt;
+    while (next !== null && times.length < count) {
       times.push(next);
+      next = nextOccurrence(trigger, next, next);
+    }
   } catch (error) {
     if (!(error instanceof TriggerError)) throw error;
   }

@@ -56,6 +56,9 @@ export const encodeAddressBook = (book: AddressBook): string =>
 
 export const hasJoined = ({ key }: ManagerEntry): boolean => key !== '';
 
+/** Whether this disk is still taking over from an older disk of the same manager. */
+export const isReplacement = ({ replaces }: ManagerEntry): boolean => replaces !== 0;
+
 export const findManager = ({ managers }: AddressBook, id: ServerId | 0): ManagerEntry | null =>
   managers.find((entry) => entry.id === id) ?? null;
 

@@ -24,6 +24,8 @@ export interface Addresses {
   readonly api: string;
 }
 
+const areSame = (a: Addresses, b: Addresses): boolean => a.peer === b.peer && a.api === b.api;
+
 /**
  * What this manager knows about all managers: the newest committed address book, which comes from
  * its own log or from another manager, and any newer addresses that managers have reported
@@ -83,9 +85,12 @@ export class Members {
   /** Returns null if this manager is not known. */
   getAddresses(id: ServerId): Addresses | null {
     const entry = this.entry(id);
-    const addresses = (this.#useBook.has(id) ? undefined : this.#moved.get(id)) ?? entry;
-    const peer = entry === null ? undefined : this.#overrides.get(entry.name);
-    return addresses === null || peer === undefined ? addresses : { ...addresses, peer };
+    const reported = this.#useBook.has(id) ? undefined : this.#moved.get(id);
+    if (entry === null) return reported ?? null;
+
+    const addresses = reported ?? entry;
+    const peerOverride = this.#overrides.get(entry.name);
+    return peerOverride === undefined ? addresses : { ...addresses, peer: peerOverride };
   }
 
   /** `listener` runs after each change of the book. */
@@ -106,10 +111,8 @@ export class Members {
 
   /** Takes a committed book from another manager, if it is newer and undoes no removal. */
   learn(known: KnownBook): void {
-    if (
-      known.index > this.#known.index &&
-      canFollow(parseAddressBook({ book: known.text }), this.#book)
-    )
+    const isNewer = known.index > this.#known.index;
+    if (isNewer && canFollow(parseAddressBook({ book: known.text }), this.#book))
       this.#replace(known);
   }
 
@@ -120,8 +123,7 @@ export class Members {
     this.#book = parseAddressBook({ book: known.text });
     for (const [id, addresses] of this.#moved) {
       const entry = this.entry(id);
-      if (entry === null || (entry.peer === addresses.peer && entry.api === addresses.api))
-        this.#moved.delete(id);
+      if (entry === null || areSame(entry, addresses)) this.#moved.delete(id);
     }
 
     this.#save(known);
@@ -133,13 +135,14 @@ export class Members {
     const entry = this.entry(id);
     this.#useBook.delete(id);
     if (entry === null) return;
-    if (entry.peer === addresses.peer && entry.api === addresses.api) this.#moved.delete(id);
+    if (areSame(entry, addresses)) this.#moved.delete(id);
     else this.#moved.set(id, addresses);
   }
 
   /** After each failed dial, alternates between the reported address and the one in the book. */
   noteUnreachable(id: ServerId): void {
-    if (!this.#useBook.delete(id)) this.#useBook.add(id);
+    if (this.#useBook.has(id)) this.#useBook.delete(id);
+    else this.#useBook.add(id);
   }
 
   /** Reported addresses that differ from the book. */

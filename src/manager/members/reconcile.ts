@@ -4,6 +4,7 @@ import {
   type AddressBook,
   encodeAddressBook,
   hasJoined,
+  isReplacement,
   parseAddressBook,
 } from './address-book.js';
 
@@ -28,15 +29,13 @@ export function reconcile(
   configuration: Configuration,
   reachability: Reachability,
 ): TargetMembership | null {
-  if (configuration.outgoing !== null) return null;
+  const isInJointChange = configuration.outgoing !== null;
+  if (isInJointChange) return null;
   const book = parseAddressBook(configuration);
   if (book.managers.length === 0) return null;
 
-  const voters = withNewVoters(
-    book,
-    withReplacements(configuration, book, reachability),
-    reachability,
-  );
+  const keptVoters = withReplacements(configuration, book, reachability);
+  const voters = withNewVoters(book, keptVoters, reachability);
   const target = toTarget(withoutReplaced(configuration, book), voters);
   return isCurrent(configuration, target) ? null : target;
 }
@@ -47,37 +46,34 @@ function withReplacements(
   { managers }: AddressBook,
   reachability: Reachability,
 ): ServerId[] {
-  return voters.map(
-    (voter) =>
-      managers.find(
-        ({ id, replaces, votes }) => replaces === voter && votes && reachability.isReachable(id),
-      )?.id ?? voter,
-  );
+  return voters.map((voter) => {
+    const replacement = managers.find(
+      ({ id, replaces, votes }) => replaces === voter && votes && reachability.isReachable(id),
+    );
+    return replacement?.id ?? voter;
+  });
 }
 
+/** Adds as many learners to the voters as possible, while making the number of voters odd. */
 function withNewVoters(
   book: AddressBook,
   voters: readonly ServerId[],
   reachability: Reachability,
 ): ServerId[] {
-  const result = [...voters];
-  const candidates = book.managers
-    .filter(
-      (entry) =>
-        hasJoined(entry) &&
-        entry.votes &&
-        entry.replaces === 0 &&
-        !result.includes(entry.id) &&
-        reachability.isReachable(entry.id),
-    )
-    .sort((a, b) => a.id - b.id);
+  const willing = book.managers.filter(
+    (entry) => hasJoined(entry) && entry.votes && !isReplacement(entry),
+  );
+  const candidates = willing
+    .map(({ id }) => id)
+    .filter((id) => !voters.includes(id) && reachability.isReachable(id))
+    .sort((a, b) => a - b);
 
+  const result = [...voters];
   for (;;) {
-    const missing = result.length % 2 === 0 ? 1 : 2;
-    const more = candidates.slice(0, missing).map(({ id }) => id);
-    if (more.length < missing || result.length + missing > MAX_VOTERS) return result;
-    result.push(...more);
-    candidates.splice(0, missing);
+    const toNextOdd = result.length % 2 === 0 ? 1 : 2;
+    if (candidates.length < toNextOdd || result.length + toNextOdd > MAX_VOTERS) return result;
+    const promoted = candidates.splice(0, toNextOdd);
+    result.push(...promoted);
   }
 }
 

@@ -1,3 +1,8 @@
+/**
+ * The changes of membership that an operator or a new manager can ask for: to join, remove,
+ * promote, demote or move a manager. A request may have to wait for another change, so each is a
+ * function, which replica/membership.ts calls with the newest configuration when its turn has come.
+ */
 import type { Configuration, TargetMembership } from '../../../raft/entry.js';
 import { type ServerId, serverId } from '../../../raft/ids.js';
 import { majority } from '../../../raft/quorum.js';
@@ -6,6 +11,7 @@ import {
   type AddressBook,
   findManagerByName,
   hasJoined,
+  isReplacement,
   type ManagerEntry,
   parseAddressBook,
 } from './address-book.js';
@@ -47,6 +53,8 @@ export interface MembershipRejection {
   readonly isTemporary: boolean;
 }
 
+const TEMPORARY = true;
+
 const rejected = (reason: ErrorCode, text: string, isTemporary = false): MembershipRejection => ({
   code: 'rejected',
   reason,
@@ -83,14 +91,8 @@ export const join =
     if (existing !== undefined) return { code: 'done', manager: existing };
 
     const holder = findManagerByName(book, request.name);
-    const conflicting = book.managers.find(
-      (entry) => entry !== holder && (entry.peer === request.peer || entry.api === request.api),
-    );
-    if (conflicting !== undefined)
-      return rejected(
-        'addressConflict',
-        `${conflicting.name} already uses the address ${conflicting.peer === request.peer ? conflicting.peer : conflicting.api}: give ${request.name} another one`,
-      );
+    const conflict = checkAddresses(book, request, holder);
+    if (conflict !== null) return conflict;
     if (holder === null && book.managers.length >= MAX_MANAGERS)
       return rejected(
         'tooManyManagers',
@@ -101,26 +103,52 @@ export const join =
       if (rejection !== null) return rejection;
     }
 
-    const expected = holder !== null && !hasJoined(holder);
-    const id = expected ? holder.id : book.nextId;
-    const manager: ManagerEntry = {
-      id,
-      ...request,
-      votes: holder?.votes ?? true,
-      replaces: expected || holder === null ? 0 : holder.id,
-    };
-    const managers = [...book.managers.filter((entry) => !(expected && entry === holder)), manager];
-    const voters = (configuration.next ?? configuration).voters;
-
-    return {
-      code: 'target',
-      manager,
-      target: toTarget(
-        { ...book, nextId: expected ? book.nextId : serverId(id + 1), managers },
-        voters,
-      ),
-    };
+    const { manager, newBook } = addManager(book, request, holder);
+    const { voters } = configuration.next ?? configuration;
+    return { code: 'target', manager, target: toTarget(newBook, voters) };
   };
+
+/**
+ * A new disk may use the addresses of `holder`, which has the same name, but of no other manager.
+ */
+function checkAddresses(
+  { managers }: AddressBook,
+  { name, peer, api }: JoinRequest,
+  holder: ManagerEntry | null,
+): MembershipRejection | null {
+  const conflicting = managers.find(
+    (entry) => entry !== holder && (entry.peer === peer || entry.api === api),
+  );
+  if (conflicting === undefined) return null;
+
+  const address = conflicting.peer === peer ? peer : api;
+  return rejected(
+    'addressConflict',
+    `${conflicting.name} already uses the address ${address}: give ${name} another one`,
+  );
+}
+
+/**
+ * `holder` is the entry that has the requested name, if any. Either the bootstrap has reserved that
+ * entry for this manager, or the entry belongs to an older disk, which the new disk will replace.
+ */
+function addManager(
+  book: AddressBook,
+  request: JoinRequest,
+  holder: ManagerEntry | null,
+): { manager: ManagerEntry; newBook: AddressBook } {
+  const votes = holder?.votes ?? true;
+  const isReserved = holder !== null && !hasJoined(holder);
+  if (isReserved) {
+    const manager: ManagerEntry = { id: holder.id, ...request, votes, replaces: 0 };
+    const others = book.managers.filter((entry) => entry !== holder);
+    return { manager, newBook: { ...book, managers: [...others, manager] } };
+  }
+
+  const manager: ManagerEntry = { id: book.nextId, ...request, votes, replaces: holder?.id ?? 0 };
+  const nextId = serverId(book.nextId + 1);
+  return { manager, newBook: { ...book, nextId, managers: [...book.managers, manager] } };
+}
 
 function checkReplace(
   configuration: Configuration,
@@ -137,19 +165,19 @@ function checkReplace(
       `${name} is alive at ${api}, connected for ${formatSeconds(health.connectedMs(id))}. Give this manager another --name, or stop the other one permanently first`,
     );
 
-  const other = book.managers.find((entry) => entry.replaces !== 0);
+  const other = book.managers.find(isReplacement);
   if (other !== undefined && other.name !== name)
     return rejected(
       'membershipChangeInProgress',
       `the disk of ${other.name} is being replaced; ${name} must wait until that is done`,
-      true,
+      TEMPORARY,
     );
 
   if (silentMs < replaceAfterMs) {
     return rejected(
       'nameConflict',
       `the manager at ${api} has the name ${name}. It has been silent for ${formatSeconds(silentMs)}; in ${formatSeconds(replaceAfterMs - silentMs + 999)} it can be replaced`,
-      true,
+      TEMPORARY,
     );
   }
 
@@ -160,7 +188,7 @@ function checkReplace(
     return rejected(
       'quorumAtRisk',
       `only ${reachable} of the ${configuration.voters.length} voters can be reached, too few to replace ${name}: start more of them first`,
-      true,
+      TEMPORARY,
     );
   return null;
 }
@@ -268,9 +296,10 @@ function formatLagging(
 ): string {
   return managers
     .filter(({ id }) => voters.includes(id) && !health.isCaughtUp(id))
-    .map(
-      ({ id, name }) =>
-        `; ${name} ${health.isReachable(id) ? 'is out of disk space, is under repair, or has not synced a new entry in time' : 'cannot be reached'}`,
+    .map(({ id, name }) =>
+      health.isReachable(id)
+        ? `; ${name} is out of disk space, is under repair, or has not synced a new entry in time`
+        : `; ${name} cannot be reached`,
     )
     .join('');
 }
@@ -305,29 +334,26 @@ export function checkOkToStop(
   const entry = findManagerByName(book, name);
   if (entry === null) return notFound(name, book);
 
-  const busy =
+  const isChanging =
     configuration.outgoing !== null ||
     configuration.next !== null ||
-    book.managers.some(({ replaces }) => replaces !== 0);
-  if (busy)
+    book.managers.some(isReplacement);
+  if (isChanging)
     return rejected(
       'membershipChangeInProgress',
       'the membership is being changed: try again in a few seconds',
-      true,
+      TEMPORARY,
     );
 
   if (!configuration.voters.includes(entry.id)) return null;
-  const remaining = configuration.voters.filter((id) => id !== entry.id && health.isCaughtUp(id));
+  const others = configuration.voters.filter((id) => id !== entry.id);
+  const remaining = others.filter((id) => health.isCaughtUp(id));
   const needed = majority(configuration.voters.length);
   if (remaining.length < needed)
     return rejected(
       'quorumAtRisk',
-      `without ${name} only ${remaining.length} of ${configuration.voters.length} voters can be reached and have caught up, but ${needed} are needed${formatLagging(
-        book,
-        configuration.voters.filter((id) => id !== entry.id),
-        health,
-      )}`,
-      true,
+      `without ${name} only ${remaining.length} of ${configuration.voters.length} voters can be reached and have caught up, but ${needed} are needed${formatLagging(book, others, health)}`,
+      TEMPORARY,
     );
   return null;
 }

@@ -13,40 +13,43 @@ export interface ScrapeTarget {
 }
 
 /**
- * Whether a node is gone because somebody wanted that: the node was drained, or its worker was asked
- * to stop and ended before it could remove the node.
+ * Whether a node is gone because somebody wanted that: the node was drained, or its worker was
+ * asked to stop and ended before it could remove the node.
  */
 export const isStoppedOnPurpose = ({ state, draining, stopping }: Node): boolean =>
   state === 'lost' && Boolean(draining || stopping);
 
-/** A node that was lost by accident stays in the list, so that Prometheus raises an alert for it. */
+/**
+ * A node that was lost by accident stays in the list, so that Prometheus raises an alert for it.
+ */
 export function listScrapeTargets(
   managers: readonly ManagerEntry[],
   { nodes }: ClusterState,
 ): ScrapeTarget[] {
   const isReplaced = ({ id }: ManagerEntry): boolean =>
     managers.some(({ replaces }) => replaces === id);
-  return [
-    ...managers
-      .filter((entry) => hasJoined(entry) && !isReplaced(entry))
-      .map(
-        ({ api, name, labels }): ScrapeTarget => ({
-          component: 'manager',
-          name,
-          address: api,
-          labels,
-        }),
-      ),
-    ...[...nodes.values()]
-      .filter((node) => node.metrics !== null && !isStoppedOnPurpose(node))
-      .sort((a, b) => (a.id < b.id ? -1 : 1))
-      .map(
-        ({ id, metrics, labels }): ScrapeTarget => ({
-          component: 'worker',
-          name: id,
-          address: `http://${metrics}`,
-          labels,
-        }),
-      ),
-  ];
+  const managerTargets = managers
+    .filter((entry) => hasJoined(entry) && !isReplaced(entry))
+    .map(
+      ({ api, name, labels }): ScrapeTarget => ({
+        component: 'manager',
+        name,
+        address: api,
+        labels,
+      }),
+    );
+
+  const workerTargets = [...nodes.values()]
+    .filter((node) => node.metrics !== null && !isStoppedOnPurpose(node))
+    .sort((a, b) => (a.id < b.id ? -1 : 1))
+    .map(
+      ({ id, metrics, labels }): ScrapeTarget => ({
+        component: 'worker',
+        name: id,
+        address: `http://${metrics}`,
+        labels,
+      }),
+    );
+
+  return [...managerTargets, ...workerTargets];
 }

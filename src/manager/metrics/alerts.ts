@@ -29,7 +29,8 @@ export function toAlertSamples(alerts: readonly DetailedAlert[]): Sample[] {
   const samples = new Map<string, Sample>();
   for (const { alert, subject } of sorted) {
     const named = subjectsByCode.get(alert.code) ?? new Set();
-    if (named.size < MAX_SUBJECTS_PER_CODE) subjectsByCode.set(alert.code, named.add(subject));
+    subjectsByCode.set(alert.code, named);
+    if (named.size < MAX_SUBJECTS_PER_CODE) named.add(subject);
 
     const labels = {
       code: alert.code,
@@ -38,7 +39,8 @@ export function toAlertSamples(alerts: readonly DetailedAlert[]): Sample[] {
       notify: String(isSentByDefault(alert)),
     };
     const key = JSON.stringify(labels);
-    samples.set(key, [labels, (samples.get(key)?.[1] ?? 0) + 1]);
+    const countSoFar = samples.get(key)?.[1] ?? 0;
+    samples.set(key, [labels, countSoFar + 1]);
   }
   return [...samples.values()];
 }

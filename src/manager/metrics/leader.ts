@@ -8,12 +8,17 @@ import { lacksState, toSamples } from './samples.js';
 
 const MAX_NAMED_SCHEDULES = 50;
 
-/** Adds the work of leaders. Each manager counts its own work, so queries must sum over all managers. */
-export function addLeaderMetrics(
-  { counter, gauge, register }: MetricsPage,
-  replica: Replica,
-  clock: Clock,
-): void {
+/**
+ * Adds the work of leaders. Each manager counts its own work, so queries must sum over all
+ * managers.
+ */
+export function addLeaderMetrics(page: MetricsPage, replica: Replica, clock: Clock): void {
+  addTasksAndWorkflows(page, replica);
+  addScheduling(page, replica);
+  addMachines(page, replica, clock);
+}
+
+function addTasksAndWorkflows({ counter, gauge, register }: MetricsPage, replica: Replica): void {
   const leaderCounts = replica.role.counts;
 
   counter(
@@ -54,6 +59,10 @@ export function addLeaderMetrics(
     'Tasks and workflows that wait to be expanded, retried or ended by a cascade',
     () => (lacksState(replica) ? [] : replica.state.graph.pendingWork.items.length),
   );
+}
+
+function addScheduling({ counter, gauge }: MetricsPage, replica: Replica): void {
+  const leaderCounts = replica.role.counts;
 
   counter(
     'preemptions_total',
@@ -81,11 +90,13 @@ export function addLeaderMetrics(
       return [...samples, [{ schedule: '(others)' }, failing.size - samples.length]];
     },
   );
+}
 
+function addMachines({ counter, gauge }: MetricsPage, replica: Replica, clock: Clock): void {
   counter(
     'nodes_lost_total',
     'Nodes that this manager declared lost',
-    () => leaderCounts.nodesLost,
+    () => replica.role.counts.nodesLost,
   );
   gauge(
     'prometheus_target',

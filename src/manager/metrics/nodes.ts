@@ -9,9 +9,11 @@ const MEBI = 2 ** 20;
 
 /** Adds what the nodes have measured, which only the leader knows. */
 export function addNodeMetrics({ gauge }: MetricsPage, replica: Replica): void {
-  const read = oncePerScrape(() =>
-    [...(replica.leadership?.usage ?? [])].sort(([a], [b]) => (a < b ? -1 : 1)).slice(0, MAX_NODES),
-  );
+  const read = oncePerScrape(() => {
+    const usageByNode = [...(replica.leadership?.usage ?? [])];
+    return usageByNode.sort(([a], [b]) => (a < b ? -1 : 1)).slice(0, MAX_NODES);
+  });
+
   const limits = `on the leader only, for at most ${MAX_NODES} nodes`;
   const byNode = (name: string, help: string, getValue: (usage: NodeUsage) => number) =>
     gauge(name, `${help}; ${limits}`, ['node'], () =>
@@ -27,22 +29,22 @@ export function addNodeMetrics({ gauge }: MetricsPage, replica: Replica): void {
   byNode(
     'node_cpu_used_cores',
     "The busy cores of a node's machine or container",
-    (each) => each.cpuMillis / 1000,
+    (usage) => usage.cpuMillis / 1000,
   );
   byNode(
     'node_cpu_cores',
     "All cores of a node's machine or container",
-    (each) => each.totalCpuMillis / 1000,
+    (usage) => usage.totalCpuMillis / 1000,
   );
   byNode(
     'node_memory_used_bytes',
     "The memory in use on a node's machine or container",
-    (each) => each.memoryMiB * MEBI,
+    (usage) => usage.memoryMiB * MEBI,
   );
   byNode(
     'node_memory_bytes',
     "All memory of a node's machine or container",
-    (each) => each.totalMemoryMiB * MEBI,
+    (usage) => usage.totalMemoryMiB * MEBI,
   );
   byDisk('node_disk_free_bytes', 'The free space', 'freeMiB');
   byDisk('node_disk_size_bytes', 'The size', 'totalMiB');

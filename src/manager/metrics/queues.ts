@@ -14,10 +14,13 @@ import { oncePerScrape } from './samples.js';
  */
 const OTHERS = '(others)';
 
-/** The handlers of unfinished jobs, then those of workers, with repeats. null stands for programs. */
+/**
+ * The handlers of unfinished jobs, then those of workers, with repeats. null stands for programs.
+ */
 export function* listHandlers({ queues, nodes }: ClusterState): Iterable<string | null> {
-  for (const { classes } of queues.byName.values())
+  for (const { classes } of queues.byName.values()) {
     for (const { run } of classes) yield handlerOf(run);
+  }
   for (const { capabilities } of nodes.values()) {
     if (capabilities === null || capabilities.programs || capabilities.containers) yield null;
     yield* capabilities?.handlers ?? [];
@@ -27,14 +30,12 @@ export function* listHandlers({ queues, nodes }: ClusterState): Iterable<string 
 /** Adds the gauges by queue. Only the leader exports them, because they need the scheduler. */
 export function addQueueMetrics({ counter, gauge }: MetricsPage, replica: Replica): void {
   const read = oncePerScrape(() => readQueues(replica));
-  const sumBy = (label: string, field: 'counts' | 'pendingReasons') => (): Sample[] =>
-    read().flatMap(([queue, views]) => {
-      const sums = new Map<string, number>();
-      for (const view of views)
-        for (const [key, count] of Object.entries(view[field]))
-          sums.set(key, (sums.get(key) ?? 0) + count);
-      return Array.from(sums, ([key, sum]): Sample => [{ queue, [label]: key }, sum]);
-    });
+  const sumBy = (label: string, field: CountsField) => (): Sample[] =>
+    read().flatMap(([queue, views]) =>
+      Array.from(sumCounts(views, field), ([key, sum]): Sample => [{ queue, [label]: key }, sum]),
+    );
+  const byQueue = (getValue: (views: QueueView[]) => number) => (): Sample[] =>
+    read().map(([queue, views]) => [{ queue }, getValue(views)]);
 
   gauge(
     'queue_tasks',
@@ -52,13 +53,7 @@ export function addQueueMetrics({ counter, gauge }: MetricsPage, replica: Replic
     'queue_retrying_tasks',
     'Tasks that wait for the next try after a failed attempt or step, by queue; on the leader only',
     ['queue'],
-    () =>
-      read().map(
-        ([queue, views]): Sample => [
-          { queue },
-          views.reduce((sum, view) => sum + (view.retrying ?? 0), 0),
-        ],
-      ),
+    byQueue((views) => views.reduce((sum, view) => sum + (view.retrying ?? 0), 0)),
   );
   counter(
     'queue_attempts_total',
@@ -86,30 +81,40 @@ export function addQueueMetrics({ counter, gauge }: MetricsPage, replica: Replic
     'queue_demand_tasks',
     'Tasks that would run now if there were enough workers, within the limits of their queue; on the leader only',
     ['queue'],
-    () => {
-      const { leadership, state } = replica;
-      if (leadership === null) return [];
-
-      // An autoscaler may read a missing series as zero, so no queue with work shares a label.
-      const names = new Set(state.queues.byName.keys());
-      for (const name of [...listServedQueues(state), ...collectQueueNames(state)])
-        if (names.size < MAX_QUEUES) names.add(name);
-      const nowMs = replica.clusterMs();
-      return Array.from(names, (queue): Sample => [{ queue }, countDemand(state, queue, nowMs)]);
-    },
+    () => readDemand(replica),
   );
   gauge(
     'queue_oldest_due_age_seconds',
     'How long the oldest due task of each queue has been waiting; on the leader only',
     ['queue'],
-    () =>
-      read().map(
-        ([queue, views]): Sample => [
-          { queue },
-          views.reduce((max, view) => Math.max(max, view.oldestDueAgeMs), 0) / 1000,
-        ],
-      ),
+    byQueue((views) => views.reduce((max, view) => Math.max(max, view.oldestDueAgeMs), 0) / 1000),
   );
+}
+
+type CountsField = 'counts' | 'pendingReasons';
+
+/** Adds up the counts of the queues that share a label. */
+function sumCounts(views: readonly QueueView[], field: CountsField): Map<string, number> {
+  const sums = new Map<string, number>();
+  for (const view of views) {
+    for (const [key, count] of Object.entries(view[field]))
+      sums.set(key, (sums.get(key) ?? 0) + count);
+  }
+  return sums;
+}
+
+function readDemand(replica: Replica): Sample[] {
+  const { leadership, state } = replica;
+  if (leadership === null) return [];
+
+  // An autoscaler may read a missing series as zero, so no queue with work shares a label.
+  const names = new Set(state.queues.byName.keys());
+  for (const name of [...listServedQueues(state), ...collectQueueNames(state)]) {
+    if (names.size < MAX_QUEUES) names.add(name);
+  }
+
+  const nowMs = replica.clusterMs();
+  return Array.from(names, (queue): Sample => [{ queue }, countDemand(state, queue, nowMs)]);
 }
 
 /**
@@ -118,8 +123,9 @@ export function addQueueMetrics({ counter, gauge }: MetricsPage, replica: Replic
  */
 function listServedQueues({ nodes }: ClusterState): Set<string> {
   const names = new Set<string>();
-  for (const { capabilities } of nodes.values())
+  for (const { capabilities } of nodes.values()) {
     for (const name of capabilities?.handlers ?? []) names.add(name);
+  }
   return names;
 }
 
@@ -135,7 +141,8 @@ function readQueues({ leadership, state }: Replica): (readonly [string, QueueVie
   for (const name of listServedQueues(state)) if (names.size < MAX_QUEUE_LABELS) names.add(name);
   const views = [...names].map((name): QueueView => leadership.countQueue(name));
 
-  const others = views.sort((a, b) => rank(b) - rank(a)).splice(MAX_QUEUE_LABELS);
+  views.sort((a, b) => rank(b) - rank(a));
+  const others = views.splice(MAX_QUEUE_LABELS);
   const labelled = views.map((view): [string, QueueView[]] => [view.name, [view]]);
   return others.length === 0 ? labelled : [...labelled, [OTHERS, others]];
 }

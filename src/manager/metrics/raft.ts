@@ -1,3 +1,4 @@
+import { NO_SERVER } from '../../../raft/ids.js';
 import type { MetricsPage } from '../../metrics/page.js';
 import type { Replica } from '../replica/replica.js';
 import { toSamples } from './samples.js';
@@ -10,7 +11,7 @@ export function addRaftMetrics({ counter, gauge }: MetricsPage, replica: Replica
     replica.leadership === null ? 0 : 1,
   );
   gauge('raft_has_leader', '1 while this manager knows a leader', () =>
-    replica.leaderId === 0 ? 0 : 1,
+    replica.leaderId === NO_SERVER ? 0 : 1,
   );
   gauge('raft_term', 'The current term', () => replica.status().term);
   gauge(

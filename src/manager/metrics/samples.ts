@@ -1,3 +1,4 @@
+import { NO_SERVER } from '../../../raft/ids.js';
 import type { Sample } from '../../metrics/page.js';
 import type { Replica } from '../replica/replica.js';
 
@@ -11,17 +12,18 @@ export const toSamples = (label: string, values: { readonly [name: string]: numb
  * with `max`, such figures could hide the current figures of the other managers.
  */
 export const lacksState = (replica: Replica): boolean =>
-  replica.verifier.divergence !== null || replica.leaderId === 0;
+  replica.verifier.divergence !== null || replica.leaderId === NO_SERVER;
 
 /** A scrape collects all gauges before the next microtask, so they can share one reading. */
 export function oncePerScrape<Value extends object>(read: () => Value): () => Value {
   let cached: Value | null = null;
   return () => {
-    if (cached === null)
-      queueMicrotask(() => {
-        cached = null;
-      });
-    cached ??= read();
+    if (cached !== null) return cached;
+
+    queueMicrotask(() => {
+      cached = null;
+    });
+    cached = read();
     return cached;
   };
 }

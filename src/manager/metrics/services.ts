@@ -11,7 +11,8 @@ import { oncePerScrape } from './samples.js';
  * Adds the metrics by service. Only the leader exports them, like those of queues. A service has at
  * most six series, and a cluster at most MAX_SERVICES services. Instances are never labels.
  */
-export function addServiceMetrics({ gauge, counter }: MetricsPage, replica: Replica): void {
+export function addServiceMetrics(page: MetricsPage, replica: Replica): void {
+  const { gauge, counter } = page;
   const read = oncePerScrape(() =>
     replica.leadership === null
       ? []
@@ -57,10 +58,21 @@ export function addServiceMetrics({ gauge, counter }: MetricsPage, replica: Repl
     [],
     (): Sample[] => {
       if (replica.leadership === null) return [];
-      return [[{}, hasRoute(replica) ? (getProxySilentMs(replica) ?? 0) / 1000 : 0]];
+      const silentMs = hasRoute(replica) ? (getProxySilentMs(replica) ?? 0) : 0;
+      return [[{}, silentMs / 1000]];
     },
   );
 
+  addVolumeMetrics(page, replica);
+  counter(
+    'service_instance_failures_total',
+    'Instances that ended, turned unhealthy or were lost, since their service was created; on the leader only',
+    ['service'],
+    byService(({ failureCount }) => failureCount),
+  );
+}
+
+function addVolumeMetrics({ gauge }: MetricsPage, replica: Replica): void {
   gauge(
     'volume_ready',
     '1 if tasks can start on a volume, else 0; on the leader only',
@@ -101,12 +113,5 @@ export function addServiceMetrics({ gauge, counter }: MetricsPage, replica: Repl
     ['volume'],
     () =>
       readBackups().map(([volume, { state }]): Sample => [{ volume }, Number(state === 'failing')]),
-  );
-
-  counter(
-    'service_instance_failures_total',
-    'Instances that ended, turned unhealthy or were lost, since their service was created; on the leader only',
-    ['service'],
-    byService(({ failureCount }) => failureCount),
   );
 }

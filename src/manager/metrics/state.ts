@@ -12,6 +12,14 @@ import { isStoppedOnPurpose } from '../members/targets.js';
 import type { Replica } from '../replica/replica.js';
 import { lacksState, toSamples } from './samples.js';
 
+const MAX_NAMED_NODES = 100;
+
+/** A sample of 1 for each node. */
+function markNodes(nodes: readonly { readonly id: string }[]) {
+  const named = nodes.slice(0, MAX_NAMED_NODES);
+  return toSamples('node', Object.fromEntries(named.map(({ id }) => [id, 1])));
+}
+
 /** Adds the totals of tasks, which every manager reads from its own copy of the state. */
 export function addTaskTotals({ gauge }: MetricsPage, replica: Replica): void {
   gauge(
@@ -60,24 +68,13 @@ export function addNodeHealth({ gauge }: MetricsPage, replica: Replica): void {
     'node_degraded',
     '1 for each node on which tasks fail that succeed on other nodes; at most 100 nodes',
     ['node'],
-    () =>
-      toSamples(
-        'node',
-        Object.fromEntries(
-          (lacksState(replica) ? [] : findDegradedNodes(replica.state))
-            .slice(0, 100)
-            .map(({ id }) => [id, 1]),
-        ),
-      ),
+    () => (lacksState(replica) ? [] : markNodes(findDegradedNodes(replica.state))),
   );
   gauge(
     'node_failing',
     '1 for each node that is not degraded, but that tasks avoid for their last attempts; at most 100 nodes',
     ['node'],
-    () => {
-      const nodes = lacksState(replica) ? [] : [...findFailingNodes(replica.state).keys()];
-      return toSamples('node', Object.fromEntries(nodes.slice(0, 100).map(({ id }) => [id, 1])));
-    },
+    () => (lacksState(replica) ? [] : markNodes([...findFailingNodes(replica.state).keys()])),
   );
   gauge(
     'nodes_connected',

@@ -52,7 +52,7 @@ export class Courier {
 
   /** Makes one attempt. Never rejects. */
   async deliver(request: OutgoingRequest): Promise<Delivery> {
-    const { clock, logger, dateMs, count } = this.#context;
+    const { dateMs } = this.#context;
     const { response, error } = await this.#request(request);
     const at = dateMs();
     const delivery = {
@@ -62,8 +62,14 @@ export class Courier {
       failingSince: error === null ? null : (this.last?.failingSince ?? at),
       retryAt: error === null ? null : parseRetryAfter(response?.retryAfter ?? null, at),
     };
-    if (this.#isClosed) return delivery;
+    if (!this.#isClosed) this.#record(delivery);
+    return delivery;
+  }
 
+  /** Counts and logs an attempt, and begins the backoff if the attempt has failed. */
+  #record(delivery: Delivery): void {
+    const { clock, logger, count } = this.#context;
+    const { error } = delivery;
     count(this.#channel, error === null ? 'success' : 'failure');
     const fields = { channel: this.#channel };
     if (error !== null && error !== this.last?.error)
@@ -72,10 +78,10 @@ export class Courier {
       logger.log('info', 'notifications are delivered again', fields);
 
     this.last = delivery;
-    this.#backoffMs =
-      error === null ? 0 : Math.min(2 * this.#backoffMs || FIRST_BACKOFF_MS, MAX_BACKOFF_MS);
+    if (error === null) this.#backoffMs = 0;
+    else if (this.#backoffMs === 0) this.#backoffMs = FIRST_BACKOFF_MS;
+    else this.#backoffMs = Math.min(2 * this.#backoffMs, MAX_BACKOFF_MS);
     this.#readyAt = clock.nowMs() + this.#backoffMs;
-    return delivery;
   }
 
   /** Aborts the requests that are on their way. */

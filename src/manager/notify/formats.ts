@@ -1,7 +1,7 @@
 /*
- * Puts a message into the format of a receiver. The texts of alerts quote the errors of tasks, which
- * anybody may have written. So each text becomes a single line, and chat services get the lines
- * inside a code block, where they interpret no markup and no mentions.
+ * Puts a message into the format of a receiver. The texts of alerts quote the errors of tasks,
+ * which anybody may have written. So each text becomes a single line, and chat services get the
+ * lines inside a code block, where they interpret no markup and no mentions.
  */
 import { createHash } from 'node:crypto';
 import { type ChannelFormat, type ChannelSettings, FIRST_INCIDENT } from '../../model/channel.js';
@@ -15,12 +15,15 @@ export interface OutgoingRequest {
   readonly body: string;
 }
 
-/** Uptime Kuma's push monitors accepted only GET for a long time, and healthchecks.io accepts it too. */
+/**
+ * Uptime Kuma's push monitors accepted only GET for a long time, and healthchecks.io accepts it
+ * too.
+ */
 export const HEARTBEAT: OutgoingRequest = { method: 'GET', headers: {}, body: '' };
 
 /**
- * The most UTF-8 bytes of a text. Discord refuses more than 2,000 characters, Slack splits a message
- * at 4,000, and ntfy turns more than 4,096 bytes into an attachment.
+ * The most UTF-8 bytes of a text. Discord refuses more than 2,000 characters, Slack splits a
+ * message at 4,000, and ntfy turns more than 4,096 bytes into an attachment.
  */
 const MAX_BYTES = { discord: 2000, slack: 3900, ntfy: 4000 };
 const MAX_JSON_ALERTS = 500;
@@ -121,7 +124,7 @@ function formatBody(message: Message, maxBytes: number, encode: (text: string) =
   const described = takeWithin(paragraphs, maxBytes / 2);
   const rest = changes.slice(described.length);
   const ending = (count: number): string =>
-    `${count > 0 ? `… and ${count} more\n` : ''}Next: quorate status`;
+    count > 0 ? `… and ${count} more\nNext: quorate status` : 'Next: quorate status';
   const head = described.map((paragraph) => `${paragraph}\n\n`).join('');
   const names = takeWithin(
     rest.map((item) => encode(`${formatLabel(item)}: ${toLine(item.key)}\n`)),
@@ -133,11 +136,11 @@ function formatBody(message: Message, maxBytes: number, encode: (text: string) =
 /** The first texts that fit together. Each text is counted with two bytes for a separator. */
 function takeWithin(texts: readonly string[], maxBytes: number): readonly string[] {
   let bytes = 0;
-  const firstTooMany = texts.findIndex((text) => {
+  for (const [index, text] of texts.entries()) {
     bytes += Buffer.byteLength(text) + 2;
-    return bytes > maxBytes;
-  });
-  return firstTooMany < 0 ? texts : texts.slice(0, firstTooMany);
+    if (bytes > maxBytes) return texts.slice(0, index);
+  }
+  return texts;
 }
 
 function formatChat(message: Message, maxBytes: number, encode: (text: string) => string): string {
@@ -225,7 +228,10 @@ function toAlertmanager(message: Message, receiver: string): OutgoingRequest {
   });
 }
 
+/** The labels that have the same value in all sets. */
 const findCommon = ([first = {}, ...others]: readonly Labels[]): Labels =>
   Object.fromEntries(
-    Object.entries(first).filter(([name, value]) => others.every((each) => each[name] === value)),
+    Object.entries(first).filter(([name, value]) =>
+      others.every((labels) => labels[name] === value),
+    ),
   );

@@ -1,3 +1,9 @@
+/**
+ * On each tick, the leader computes the alerts, and passes them to the outbox of each *channel* (a
+ * receiver such as Slack). What a channel has been told is stored through the log, so that the next
+ * leader does not repeat it. A heartbeat channel gets a request every minute instead, so that an
+ * external monitor notices when the cluster is down.
+ */
 import type { ClusterState } from '../../cluster/state/state.js';
 import { ALERT_KINDS } from '../../model/alert-kinds.js';
 import {
@@ -28,30 +34,39 @@ import { listReports, type Observation, type Report, toProblemKey } from './prob
  */
 const SETTLING_MS = 10_000;
 const HEARTBEAT_MS = 60_000;
-/** Timers fire a little early or late, and a heartbeat should not miss its round because of that. */
+/**
+ * Timers fire a little early or late, and a heartbeat should not miss its round because of that.
+ */
 const TOLERANCE_MS = 1000;
 /** If no channel has been reachable for this long, the heartbeats stop. */
 const UNREACHABLE_MS = 10 * 60_000;
-/** In a very large cluster the alerts are computed less often, so that they take only this share of the time. */
+/**
+ * In a very large cluster the alerts are computed less often, so that they take only this share of
+ * the time.
+ */
 const MAX_BUSY_SHARE = 0.02;
 const MAX_PAUSE_MS = 30_000;
+/** Differs from every summary, so the channel will be stored again. */
+const NOT_STORED = '';
+const COMMAND_BYTES = 256;
+const PROBLEM_BYTES = 400;
 
 /** What the leader knows about one channel. The replicated state catches up after a short delay. */
-interface Line {
+interface Sender {
   readonly revision: Channel['revision'];
   readonly outbox: Outbox;
   /** The result of `summarize` for the problems and the delivery that were last committed. */
   stored: string;
   isStoring: boolean;
   heartbeatAt: MonotonicTime;
-  isBeating: boolean;
+  isSendingHeartbeat: boolean;
 }
 
 /** Sends the cluster's notifications for as long as one leadership lasts. */
 export class LeaderNotifier {
   readonly leadership: Leadership;
   readonly #context: NotifierContext;
-  readonly #lines = new Map<string, Line>();
+  readonly #senders = new Map<string, Sender>();
   readonly #startedAt: ClusterTime;
   #observeAt: MonotonicTime = Number.NEGATIVE_INFINITY;
 
@@ -61,90 +76,99 @@ export class LeaderNotifier {
     this.#startedAt = context.sources.replica.clusterMs();
   }
 
-  /** Starts what is due. Each channel proceeds by itself, so a slow receiver delays no other channel. */
+  /**
+   * Starts what is due. Each channel proceeds by itself, so a slow receiver delays no other
+   * channel.
+   */
   tick(): Promise<void>[] {
     const { sources, clock } = this.#context;
     const { state } = sources.replica;
     const { channels } = state.notifications;
-    for (const [name, line] of this.#lines)
-      if (channels.get(name)?.revision !== line.revision) this.#drop(name);
+    for (const [name, sender] of this.#senders) {
+      if (channels.get(name)?.revision !== sender.revision) this.#drop(name);
+    }
     if (clock.nowMs() - this.leadership.startedAt < SETTLING_MS) return [];
 
     const active = [...channels.values()].filter(hasTarget);
-    const messageLines = active
+    const messageSenders = active
       .filter(({ format }) => format !== 'heartbeat')
-      .map((channel) => this.#getLine(channel));
-    const hasMessageChannel = messageLines.length > 0;
+      .map((channel) => this.#getSender(channel));
+    const hasMessageChannel = messageSenders.length > 0;
     this.leadership.isNobodyReachable =
-      hasMessageChannel && messageLines.every((line) => this.#isUnreachable(line));
+      hasMessageChannel && messageSenders.every((sender) => this.#isUnreachable(sender));
 
-    const seen = hasMessageChannel ? this.#observe() : null;
-    const toDate = (at: ClusterTime) => toWallTime(state.clockSegments, at);
+    const observation = hasMessageChannel ? this.#observe() : null;
     return active.map(async (channel) => {
-      const line = this.#getLine(channel);
-      const sending =
-        channel.format === 'heartbeat'
-          ? this.#beat(line)
-          : seen &&
-            line.outbox.update(channel, seen, (reports) =>
-              createMessage(
-                this.#context,
-                reports.map((report) => noteRemoval(state, report, toItem(report, toDate))),
-              ),
-            );
+      const sender = this.#getSender(channel);
+      const sending = this.#send(channel, sender, observation);
       // The problems are stored while the message is on its way, and again when it has arrived.
-      await Promise.all([this.#store(channel.name, line), sending]);
-      await this.#store(channel.name, line);
+      await Promise.all([this.#store(channel.name, sender), sending]);
+      await this.#store(channel.name, sender);
+    });
+  }
+
+  /** Sends the channel's heartbeat or message, if that is due. */
+  #send(channel: Channel, sender: Sender, observation: Observation | null): Promise<void> | null {
+    if (channel.format === 'heartbeat') return this.#sendHeartbeat(sender);
+    if (observation === null) return null;
+
+    const { state } = this.#context.sources.replica;
+    const toDate = (at: ClusterTime) => toWallTime(state.clockSegments, at);
+    return sender.outbox.update(channel, observation, (reports) => {
+      const items = reports.map((report) => noteRemoval(state, report, toItem(report, toDate)));
+      return createMessage(this.#context, items);
     });
   }
 
   /** Sends a test at once, even during a mute or a backoff. */
   async test(channel: Channel & { readonly target: ChannelTarget }): Promise<Delivery> {
-    const line = this.#getLine(channel);
+    const sender = this.#getSender(channel);
     const item = createTestItem(channel.name, this.#context.dateMs());
     const message = { ...createMessage(this.#context, [item]), isTest: true };
-    const delivery = await line.outbox.courier.deliver(formatRequest(channel, message));
-    line.stored = '';
-    void this.#store(channel.name, line);
+    const delivery = await sender.outbox.courier.deliver(formatRequest(channel, message));
+    sender.stored = NOT_STORED;
+    void this.#store(channel.name, sender);
     return delivery;
   }
 
   /** The stored delivery can be older, because not every heartbeat or retry is stored. */
   getLastDelivery({ name, revision, lastDelivery }: Channel): Delivery | null {
-    const line = this.#lines.get(name);
-    return line?.revision === revision ? line.outbox.courier.last : lastDelivery;
+    const sender = this.#senders.get(name);
+    return sender?.revision === revision ? sender.outbox.courier.last : lastDelivery;
   }
 
   close(): void {
-    for (const name of this.#lines.keys()) this.#drop(name);
+    for (const name of this.#senders.keys()) this.#drop(name);
   }
 
   #drop(name: string): void {
-    this.#lines.get(name)?.outbox.courier.close();
-    this.#lines.delete(name);
+    this.#senders.get(name)?.outbox.courier.close();
+    this.#senders.delete(name);
   }
 
-  #getLine(channel: Channel & { readonly target: ChannelTarget }): Line {
+  #getSender(channel: Channel & { readonly target: ChannelTarget }): Sender {
     const { name, revision, target, problems, lastDelivery } = channel;
-    const known = this.#lines.get(name);
+    const known = this.#senders.get(name);
     if (known?.revision === revision) return known;
 
     this.#drop(name);
     const outbox = new Outbox(new Courier(this.#context, name, target, lastDelivery), problems);
-    const line = {
+    const sender = {
       revision,
       outbox,
       stored: summarize(problems, lastDelivery),
       isStoring: false,
       heartbeatAt: Number.NEGATIVE_INFINITY,
-      isBeating: false,
+      isSendingHeartbeat: false,
     };
-    this.#lines.set(name, line);
-    return line;
+    this.#senders.set(name, sender);
+    return sender;
   }
 
-  /** Whether the channel has been failing for ten minutes, and has a message that it cannot deliver. */
-  #isUnreachable({ outbox }: Line): boolean {
+  /**
+   * Whether the channel has been failing for ten minutes, and has a message that it cannot deliver.
+   */
+  #isUnreachable({ outbox }: Sender): boolean {
     const { sources, dateMs } = this.#context;
     const failingMs = dateMs() - (outbox.courier.last?.failingSince ?? dateMs());
     if (failingMs < UNREACHABLE_MS || isMuted(this.#context)) return false;
@@ -159,11 +183,12 @@ export class LeaderNotifier {
     const startedAt = clock.nowMs();
     if (startedAt < this.#observeAt) return null;
     const alerts = computeDetailedAlerts(sources);
-    this.#observeAt =
-      startedAt + Math.min((clock.nowMs() - startedAt) / MAX_BUSY_SHARE, MAX_PAUSE_MS);
+    const busyMs = clock.nowMs() - startedAt;
+    this.#observeAt = startedAt + Math.min(busyMs / MAX_BUSY_SHARE, MAX_PAUSE_MS);
 
     const keys = new Set(alerts.flatMap((alert) => [toProblemKey(alert), alert.code]));
-    // A dead node cannot report its low disk. But if it was stopped on purpose, its problem is over.
+    // A dead node cannot report its low disk. But if it was stopped on purpose, its problem is
+    // over.
     const lost = new Set(
       alerts.filter(({ code, level }) => code === 'nodeLost' && level === 'bad').map(toProblemKey),
     );
@@ -178,36 +203,39 @@ export class LeaderNotifier {
     };
   }
 
-  async #beat(line: Line): Promise<void> {
+  async #sendHeartbeat(sender: Sender): Promise<void> {
     const { sources, clock } = this.#context;
-    const { courier } = line.outbox;
+    const { courier } = sender.outbox;
     const nowMs = clock.nowMs();
-    if (line.isBeating || !courier.isReady) return;
-    if (nowMs - line.heartbeatAt < HEARTBEAT_MS - TOLERANCE_MS) return;
+    if (sender.isSendingHeartbeat || !courier.isReady) return;
+    if (nowMs - sender.heartbeatAt < HEARTBEAT_MS - TOLERANCE_MS) return;
     // If no channel works, skip the heartbeat. The external monitor will then raise an alarm, which
     // is our last way to reach a person.
     if (this.leadership.isNobodyReachable) return;
 
-    line.isBeating = true;
+    sender.isSendingHeartbeat = true;
     // A linearizable read succeeds only if a majority of the managers still follows this leader.
     const hasMajority = await sources.replica.read().then(
       () => true,
       () => false,
     );
-    if (hasMajority && (await courier.deliver(HEARTBEAT)).error === null) line.heartbeatAt = nowMs;
-    line.isBeating = false;
+    if (hasMajority) {
+      const { error } = await courier.deliver(HEARTBEAT);
+      if (error === null) sender.heartbeatAt = nowMs;
+    }
+    sender.isSendingHeartbeat = false;
   }
 
   /** If the commit fails, the next tick tries again. Sending never waits for a commit. */
-  async #store(id: string, line: Line): Promise<void> {
+  async #store(id: string, sender: Sender): Promise<void> {
     const { replica } = this.#context.sources;
-    const { courier } = line.outbox;
-    const problems = selectStorableProblems(line.outbox.problems, replica.state.version);
+    const { courier } = sender.outbox;
+    const problems = selectStorableProblems(sender.outbox.problems, replica.state.version);
     const summary = summarize(problems, courier.last);
-    const isCurrent = this.#lines.get(id) === line && replica.leadership === this.leadership;
-    if (summary === line.stored || line.isStoring || !isCurrent) return;
+    const isCurrent = this.#senders.get(id) === sender && replica.leadership === this.leadership;
+    if (summary === sender.stored || sender.isStoring || !isCurrent) return;
 
-    const { revision } = line;
+    const { revision } = sender;
     const command = {
       type: 'recordChannel',
       id,
@@ -215,12 +243,12 @@ export class LeaderNotifier {
       problems,
       lastDelivery: courier.last,
     } as const;
-    line.isStoring = true;
-    line.stored = await replica.propose([command], estimateBytes(problems), 'internal').then(
+    sender.isStoring = true;
+    sender.stored = await replica.propose([command], estimateBytes(problems), 'internal').then(
       () => summary,
-      () => '',
+      () => NOT_STORED,
     );
-    line.isStoring = false;
+    sender.isStoring = false;
   }
 }
 
@@ -228,12 +256,15 @@ export const hasTarget = (channel: Channel): channel is Channel & { target: Chan
   channel.target !== null;
 
 const estimateBytes = (problems: readonly Problem[]): number =>
-  problems.reduce((sum, { alert }) => sum + 400 + alert.text.length, 256);
+  problems.reduce((sum, { alert }) => sum + PROBLEM_BYTES + alert.text.length, COMMAND_BYTES);
 
 const summarize = (problems: readonly Problem[], last: Delivery | null): string =>
   summarizeProblems(problems) + JSON.stringify([last?.error, last?.retryAt]);
 
-/** The alert about a dead node also ends when the node is removed, which happens by itself after a day. */
+/**
+ * The alert about a dead node also ends when the node is removed, which happens by itself after a
+ * day.
+ */
 function noteRemoval(state: ClusterState, { problem }: Report, item: MessageItem): MessageItem {
   const { code, subject } = problem.alert;
   if (code !== 'nodeLost' || subject === null || state.nodes.has(nodeId(subject))) return item;
@@ -264,6 +295,7 @@ function isHidden(
   if (service === undefined || service.replicas === 0) return false;
   // The dead node of a global service is removed after a day, but that does not repair the service.
   const hasNoNodeLeft = service.replicas === null && listSuitableNodes(state, service).length === 0;
-  // A service has no alert at the start of an update, although the update may not repair the service.
+  // A service has no alert at the start of an update, although the update may not repair the
+  // service.
   return isRollingOut(service) || (hasNoNodeLeft && alert.facts?.isDown === true);
 }

@@ -1,7 +1,8 @@
 import { join } from 'node:path';
+import { NO_SERVER } from '../../../raft/ids.js';
 import { readChecksummed, writeChecksummed } from '../../../storage/checksummed-file.js';
 import { createAlert } from '../../model/alert.js';
-import type { Problem } from '../../model/channel.js';
+import type { Channel, ChannelTarget, Problem } from '../../model/channel.js';
 import { createMessage, isMuted, type NotifierContext } from './context.js';
 import { Courier } from './courier.js';
 import { hasTarget } from './leader.js';
@@ -59,31 +60,35 @@ export class LeaderlessNotifier {
     }
 
     const text = `Manager ${config.name} sees no leader. Either a majority of the managers is down, or ${config.name} is cut off from the others while the cluster keeps working.`;
-    const seen = {
+    const observation = {
       nowMs: clock.nowMs() + this.#offsetMs,
-      alerts: replica.leaderId === 0 ? [createAlert('noLeader', null, text)] : [],
+      alerts: replica.leaderId === NO_SERVER ? [createAlert('noLeader', null, text)] : [],
       observingSince: this.#startedAt,
       isHidden: () => false,
       isMuted: isMuted(this.#context),
     };
 
     return [...channels.values()].filter(hasTarget).map(async (channel) => {
-      const { name, revision, target } = channel;
-      this.#saved ??= this.#store.load();
-      const outbox =
-        this.#outboxes.get(name)?.outbox ??
-        new Outbox(
-          new Courier(this.#context, name, target, null),
-          this.#saved[`${name} ${revision}`] ?? [],
-        );
-      this.#outboxes.set(name, { revision, outbox });
-
-      await outbox.update(channel, seen, (reports) => {
+      const key = `${channel.name} ${channel.revision}`;
+      const outbox = this.#getOutbox(channel, key);
+      await outbox.update(channel, observation, (reports) => {
         const items = reports.map((report) => toItem(report, (at: number): number => at));
         return { ...createMessage(this.#context, items), manager: config.name };
       });
-      this.#save(`${name} ${revision}`, outbox.problems);
+      this.#save(key, outbox.problems);
     });
+  }
+
+  /** A new outbox begins with the problems that were saved under `key` before a restart. */
+  #getOutbox({ name, revision, target }: Channel & { target: ChannelTarget }, key: string): Outbox {
+    this.#saved ??= this.#store.load();
+    const known = this.#outboxes.get(name);
+    if (known !== undefined) return known.outbox;
+
+    const courier = new Courier(this.#context, name, target, null);
+    const outbox = new Outbox(courier, this.#saved[key] ?? []);
+    this.#outboxes.set(name, { revision, outbox });
+    return outbox;
   }
 
   close(): void {

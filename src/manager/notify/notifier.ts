@@ -58,9 +58,11 @@ export class Notifier {
     this.#leaderless.close();
   }
 
+  /** The notifier of the current leadership, or null on a follower. Closes any earlier notifier. */
   #getLeader(): LeaderNotifier | null {
     const { leadership } = this.#context.sources.replica;
-    if ((this.#leader?.leadership ?? null) !== leadership) {
+    const previous = this.#leader?.leadership ?? null;
+    if (previous !== leadership) {
       this.#leader?.close();
       this.#leader = leadership && new LeaderNotifier(this.#context, leadership);
     }

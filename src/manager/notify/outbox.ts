@@ -12,7 +12,9 @@ import {
   updateProblems,
 } from './problems.js';
 
-/** A message waits this long, so that a lost node and the services on that node share one message. */
+/**
+ * A message waits this long, so that a lost node and the services on that node share one message.
+ */
 const GATHER_MS = 10_000;
 const MIN_INTERVAL_MS = 30_000;
 
@@ -34,25 +36,33 @@ export class Outbox {
    */
   async update(
     channel: Channel,
-    seen: Observation,
+    observation: Observation,
     toMessage: (reports: readonly Report[]) => Message,
   ): Promise<void> {
-    const { nowMs } = seen;
-    const alerts = seen.alerts.filter((alert) => acceptsAlert(channel, alert));
+    const { nowMs } = observation;
+    const alerts = observation.alerts.filter((alert) => acceptsAlert(channel, alert));
     // If a code has been excluded since, its problems must not be announced as resolved.
     const accepted = this.problems.filter(({ alert }) => acceptsAlert(channel, alert));
 
-    // A paging service wakes nobody for an incident that has been acknowledged, and a warning can stay
-    // open for months. So in Alertmanager's format, warnings and outages never share a message.
+    // A paging service wakes nobody for an incident that has been acknowledged, and a warning can
+    // stay open for months. So in Alertmanager's format, warnings and outages never share a
+    // message.
     const separatesLevels = channel.format === 'alertmanager';
-    this.problems = updateProblems(accepted, { ...seen, alerts }, { separatesLevels });
-    if (separatesLevels && seen.storesIncidents) this.problems = assignIncidents(this.problems);
+    this.problems = updateProblems(accepted, { ...observation, alerts }, { separatesLevels });
+    if (separatesLevels && observation.storesIncidents)
+      this.problems = assignIncidents(this.problems);
 
-    const due = seen.isMuted ? [] : listReports(this.problems, nowMs);
+    const due = observation.isMuted ? [] : listReports(this.problems, nowMs);
     const reports = separatesLevels ? selectOneIncident(due) : due;
-    this.#dueSince = reports.length === 0 ? null : (this.#dueSince ?? nowMs);
-    if (this.#dueSince === null || !this.courier.isReady) return;
-    if (nowMs - this.#dueSince < GATHER_MS || nowMs - this.#sentAt < MIN_INTERVAL_MS) return;
+    if (reports.length === 0) {
+      this.#dueSince = null;
+      return;
+    }
+
+    this.#dueSince ??= nowMs;
+    const isGathering = nowMs - this.#dueSince < GATHER_MS;
+    const hasJustSent = nowMs - this.#sentAt < MIN_INTERVAL_MS;
+    if (!this.courier.isReady || isGathering || hasJustSent) return;
 
     const { error } = await this.courier.deliver(formatRequest(channel, toMessage(reports)));
     if (error !== null) return;

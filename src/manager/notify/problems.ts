@@ -37,7 +37,9 @@ const MAX_TEXT_BYTES = 600;
 
 type AlertIdentity = Pick<DetailedAlert, 'code' | 'subject' | 'facts'>;
 
-/** The name that stays the same for as long as the alert's problem lasts, or null if there is none. */
+/**
+ * The name that stays the same for as long as the alert's problem lasts, or null if there is none.
+ */
 export function getLastingSubject({ code, subject, facts }: AlertIdentity): string | null {
   const kind = ALERT_KINDS[code].subject;
   if (kind === 'task' || kind === 'workflow') return facts?.queue ?? null;
@@ -50,7 +52,8 @@ export function toProblemKey(alert: AlertIdentity): string {
   const { code } = alert;
   const subject = getLastingSubject(alert);
   if (subject === null) return code;
-  // A stray task can stay in its queue for weeks, and must not hide that the other tasks there fail.
+  // A stray task can stay in its queue for weeks, and must not hide that the other tasks there
+  // fail.
   if (code === 'taskUnschedulable') return `no node for queue ${subject}`;
 
   const kind = ALERT_KINDS[code].subject;
@@ -81,26 +84,32 @@ export interface Observation {
  */
 export function updateProblems(
   problems: readonly Problem[],
-  seen: Observation,
+  observation: Observation,
   { separatesLevels = false } = {},
 ): Problem[] {
-  const alerts = pickWorstAlerts(problems, seen.alerts, separatesLevels);
-  if (separatesLevels && seen.storesIncidents) separateDowntimes(problems, alerts);
+  const alerts = pickWorstAlerts(problems, observation.alerts, separatesLevels);
+  if (separatesLevels && observation.storesIncidents) separateDowntimes(problems, alerts);
 
-  const updated = problems.flatMap((problem) => {
+  const updated: Problem[] = [];
+  for (const problem of problems) {
     const alert = alerts.get(problem.key);
     alerts.delete(problem.key);
-    return alert ? withAlert(problem, alert, seen) : (withoutAlert(problem, seen) ?? []);
-  });
-  for (const [key, alert] of alerts) updated.push(createProblem(key, alert, seen.nowMs));
+    const next = alert
+      ? withAlert(problem, alert, observation)
+      : withoutAlert(problem, observation);
+    if (next !== null) updated.push(next);
+  }
+  // The remaining alerts belong to no known problem.
+  for (const [key, alert] of alerts) updated.push(createProblem(key, alert, observation.nowMs));
 
   return updated.map((problem) => {
     const { down: _, ...rest } = problem;
-    const down = updateDowntime(problem, seen.nowMs);
+    const down = updateDowntime(problem, observation.nowMs);
     return down === null ? rest : { ...rest, down };
   });
 }
 
+/** Whether the alert's subject, such as a service or queue, has stopped working altogether. */
 const isDown = (alert: DetailedAlert | undefined): boolean => alert?.facts?.isDown === true;
 
 /** Returns the worst alert for the key of each problem. */
@@ -139,7 +148,9 @@ function separateDowntimes(problems: readonly Problem[], alerts: Map<string, Det
   }
 }
 
-/** An announced downtime outlasts a short recovery, so that a service which flaps is announced once. */
+/**
+ * An announced downtime outlasts a short recovery, so that a service which flaps is announced once.
+ */
 function updateDowntime({ alert, quietSince, down }: Problem, nowMs: ClusterTime): Downtime | null {
   if (quietSince === null && isDown(alert))
     return { since: nowMs, isAnnounced: false, ...down, endedAt: null };
@@ -167,11 +178,12 @@ const createProblem = (key: string, alert: DetailedAlert, nowMs: ClusterTime): P
   announced: null,
 });
 
-function withAlert(before: Problem, alert: DetailedAlert, seen: Observation): Problem {
-  const { nowMs } = seen;
+/** Updates a problem whose alert is present, and opens the problem if it has lasted long enough. */
+function withAlert(before: Problem, alert: DetailedAlert, observation: Observation): Problem {
+  const { nowMs } = observation;
   const badSince = alert.level === 'bad' ? (before.badSince ?? nowMs) : null;
   // During an update, a service shows its warnings but not its outage. That is no improvement.
-  const isOnlyWarning = alert.level === 'warn' && !seen.isHidden(before);
+  const isOnlyWarning = alert.level === 'warn' && !observation.isHidden(before);
   const warnSince = isOnlyWarning ? (before.warnSince ?? nowMs) : null;
   const problem = { ...before, alert, badSince, warnSince, quietSince: null };
   if (before.phase !== 'pending') return { ...problem, phase: 'open' };
@@ -207,12 +219,12 @@ function isFlapping({ alert, appearedAt, earlierMs }: Problem, nowMs: ClusterTim
   return nowMs - (appearedAt[0] ?? 0) <= FLAPPING.withinMs;
 }
 
-/** Returns null if the problem can be forgotten. */
-function withoutAlert(before: Problem, seen: Observation): Problem | null {
-  const { nowMs, observingSince, isMuted } = seen;
+/** Updates a problem whose alert is absent. Returns null if the problem can be forgotten. */
+function withoutAlert(before: Problem, observation: Observation): Problem | null {
+  const { nowMs, observingSince, isMuted } = observation;
   // Nobody wants to hear later of what came and went during a maintenance.
   if (isMuted && before.announced === null) return null;
-  if (before.phase === 'open' && seen.isHidden(before))
+  if (before.phase === 'open' && observation.isHidden(before))
     return { ...before, warnSince: null, quietSince: null };
 
   const quietSince = before.quietSince ?? nowMs;
@@ -272,19 +284,18 @@ function getNews(problem: Problem, reminds: boolean, nowMs: ClusterTime): News {
   if (phase === 'ended') return announced === null ? 'missed' : 'ended';
   if (announced === null) return 'new';
 
-  if (announced.level === 'warn' && badSince !== null && nowMs - badSince >= LASTING_MS)
-    return 'worse';
+  const hasStayedBad = badSince !== null && nowMs - badSince >= LASTING_MS;
+  if (announced.level === 'warn' && hasStayedBad) return 'worse';
   const hasGoneDown = down?.isAnnounced === false && nowMs - down.since >= LASTING_MS;
   if (hasGoneDown) return 'worse';
 
-  // A low disk can keep a node's problem open for months. If that node dies and returns, the receiver
-  // must hear that the outage is over, and later must hear of the node's next death.
+  // A low disk can keep a node's problem open for months. If that node dies and returns, the
+  // receiver must hear that the outage is over, and later must hear of the node's next death.
   const hasEased = quietSince === null && warnSince !== null && nowMs - warnSince >= QUIET_MS;
   if (announced.level === 'bad' && hasEased) return 'better';
 
-  return reminds && quietSince === null && nowMs - announced.at >= MIN_REMINDER_MS
-    ? 'reminder'
-    : 'unchanged';
+  const deservesReminder = quietSince === null && nowMs - announced.at >= MIN_REMINDER_MS;
+  return reminds && deservesReminder ? 'reminder' : 'unchanged';
 }
 
 /**
@@ -300,8 +311,10 @@ export function markDelivered(
   return problems.flatMap((problem) => {
     const report = byKey.get(problem.key);
     if (report === undefined || report.news === 'unchanged') return problem;
-    if (report.problem.phase === 'ended')
-      return problem.phase === 'ended' ? [] : createProblem(problem.key, problem.alert, nowMs);
+    if (report.problem.phase === 'ended') {
+      const hasReturned = problem.phase !== 'ended';
+      return hasReturned ? createProblem(problem.key, problem.alert, nowMs) : [];
+    }
 
     const announced = { ...getAnnounced(report), at: nowMs };
     const { down } = report.problem;

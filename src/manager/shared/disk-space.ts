@@ -1,3 +1,8 @@
+/**
+ * Decides what the free space of a disk allows: its level, the size of its reserve file, and how
+ * much and how fast the cluster may write. disk-watch.ts measures the space.
+ */
+
 /** Levels of free disk space, the worst last. */
 const LEVELS = ['ample', 'low', 'short', 'out', 'full'] as const;
 export type DiskLevel = (typeof LEVELS)[number];
@@ -19,6 +24,8 @@ const MEBI = 1 << 20;
 const GIBI = 1 << 30;
 
 const MIN_RESERVE_BYTES = 32 * MEBI;
+/** At the safe write rate, new tasks take this long to add up to the spare space of a disk. */
+const MIN_SECONDS_TO_FILL = 25;
 
 /**
  * The size of the reserve file, which is released on a full disk so that compaction can run. Each
@@ -49,15 +56,20 @@ export function getDiskThresholds(sizeBytes: number): {
   return { low, short: Math.min(low / 2, GIBI / 2), out, full: out / 2 };
 }
 
+/** The free space that is needed neither to finish the backlog nor to receive a snapshot. */
 const getSpareBytes = ({ freeBytes, backlogBytes = 0, snapshotBytes = 0 }: DiskSpace): number =>
   freeBytes - Math.max(backlogBytes, snapshotBytes);
 
 export function getDiskLevel(space: DiskSpace): DiskLevel {
   const { freeBytes, sizeBytes } = space;
   const { low, short, out, full } = getDiskThresholds(sizeBytes);
-  if (freeBytes < out) return freeBytes < full ? 'full' : 'out';
+  if (freeBytes < full) return 'full';
+  if (freeBytes < out) return 'out';
+
   const spareBytes = getSpareBytes(space);
-  return spareBytes < short ? 'short' : spareBytes < low ? 'low' : 'ample';
+  if (spareBytes < short) return 'short';
+  if (spareBytes < low) return 'low';
+  return 'ample';
 }
 
 /**
@@ -92,7 +104,9 @@ export function safeWriteRate(space: DiskSpace | null): number {
   const { out } = getDiskThresholds(sizeBytes);
   // Leave a wide margin for a pending compaction, because further writes make it larger.
   const spareBytes = freeBytes - 3 * compactionBytes;
-  return spareBytes < 0 ? out / 64 : Math.max((spareBytes - out) / 25, out / 16);
+  const minRate = out / 16;
+  if (spareBytes < 0) return minRate / 4;
+  return Math.max((spareBytes - out) / MIN_SECONDS_TO_FILL, minRate);
 }
 
 /** Sorts the best level first. */

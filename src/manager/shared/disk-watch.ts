@@ -117,9 +117,10 @@ export class DiskWatch {
   async #check(): Promise<void> {
     try {
       const { bavail, blocks, bsize } = await statfs(this.#directory);
-      const releasedBytes = Math.min(bavail * bsize, this.#releasedBytes);
+      const availableBytes = bavail * bsize;
+      const releasedBytes = Math.min(availableBytes, this.#releasedBytes);
       this.space = {
-        freeBytes: bavail * bsize - releasedBytes,
+        freeBytes: availableBytes - releasedBytes,
         releasedBytes,
         sizeBytes: blocks * bsize,
         backlogBytes: this.#data.backlogBytes(),
@@ -127,10 +128,13 @@ export class DiskWatch {
         snapshotBytes: this.#data.hasPeers() ? this.#data.compactor.totalBytes() : 0,
       };
 
-      await this.#setLevel(this.space);
+      const level = getDiskLevel(this.space);
+      this.#recordLevel(level, this.space);
+      await this.#adjustReserve(level, this.space);
+
       // Compact only with some space left, because running out during a compaction ends the
       // process.
-      if (bavail * bsize > getDiskThresholds(this.space.sizeBytes).out / 4)
+      if (availableBytes > getDiskThresholds(this.space.sizeBytes).out / 4)
         void this.#reclaim(this.space);
     } catch (error) {
       this.space = null;
@@ -140,6 +144,10 @@ export class DiskWatch {
       );
     }
 
+    this.#scheduleCheck();
+  }
+
+  #scheduleCheck(): void {
     const fillMs =
       this.space === null ? CHECK_INTERVAL_MS : this.space.freeBytes / MAX_BYTES_PER_MS;
     const intervalMs = fillMs > 4 * LONG_INTERVAL_MS ? LONG_INTERVAL_MS : CHECK_INTERVAL_MS;
@@ -147,6 +155,7 @@ export class DiskWatch {
     if (!this.#closed) this.#timer = atNextPeriod(this.#clock, delayMs, () => void this.#check());
   }
 
+  /** Compacts the database if that is due, which frees the space of deleted records. */
   async #reclaim({ freeBytes, sizeBytes }: DiskSpace): Promise<void> {
     const startedAt = this.#clock.nowMs();
     const worthwhile =
@@ -172,19 +181,21 @@ export class DiskWatch {
       Math.min(MAX_RECLAIM_PAUSE_MS, RECLAIM_PAUSE_FACTOR * (this.#clock.nowMs() - startedAt));
   }
 
-  async #setLevel(space: DiskSpace): Promise<void> {
-    const level = getDiskLevel(space);
-    if (isAtLeast(level, this.#level) || this.#clock.nowMs() > this.#levelAt + LEVEL_HOLD_MS) {
-      if (level !== this.#level)
-        this.#logger.log(
-          level === 'ample' ? 'info' : 'warn',
-          `the disk of ${this.#directory} has ${LEVEL_TEXT[level]}`,
-          { ...space },
-        );
-      this.#level = level;
-      this.#levelAt = this.#clock.nowMs();
-    }
+  #recordLevel(level: DiskLevel, space: DiskSpace): void {
+    const hasImproved = !isAtLeast(level, this.#level);
+    if (hasImproved && this.#clock.nowMs() <= this.#levelAt + LEVEL_HOLD_MS) return;
 
+    if (level !== this.#level)
+      this.#logger.log(
+        level === 'ample' ? 'info' : 'warn',
+        `the disk of ${this.#directory} has ${LEVEL_TEXT[level]}`,
+        { ...space },
+      );
+    this.#level = level;
+    this.#levelAt = this.#clock.nowMs();
+  }
+
+  async #adjustReserve(level: DiskLevel, space: DiskSpace): Promise<void> {
     const size = await getSize(this.#reserve);
     this.#reservedBytes = Math.max(this.#reservedBytes, size);
     const keptBytes = Math.floor(this.#reservedBytes / 2);
@@ -217,9 +228,14 @@ export class DiskWatch {
       await promisify(execFile)('fallocate', ['--length', String(bytes), this.#reserve]);
       this.#releasedBytes = 0;
     } catch (error) {
-      // If a reserve file exists, the file system supports it, so try again later. Else give up.
-      this.#growAt = size > 0 ? this.#clock.nowMs() + RESERVE_AFTER_MS : Number.POSITIVE_INFINITY;
-      await (size > 0 ? truncate(this.#reserve, size) : unlink(this.#reserve)).catch(() => {});
+      if (size > 0) {
+        // The file system supports a reserve file, since there is one, so try again later.
+        this.#growAt = this.#clock.nowMs() + RESERVE_AFTER_MS;
+        await truncate(this.#reserve, size).catch(() => {});
+      } else {
+        this.#growAt = Number.POSITIVE_INFINITY;
+        await unlink(this.#reserve).catch(() => {});
+      }
       this.#logger.log(
         'info',
         `no reserve file of ${bytes} bytes can be kept on the disk of ${this.#directory}: ${(error as Error).message.trim()}`,
@@ -231,8 +247,9 @@ export class DiskWatch {
   async #getLogBytes(): Promise<number> {
     const folder = join(this.#directory, DATABASE);
     let sum = 0;
-    for (const name of await readdir(folder).catch(() => []))
+    for (const name of await readdir(folder).catch(() => [])) {
       if (name.endsWith('.log')) sum += await getSize(join(folder, name));
+    }
     return sum;
   }
 }

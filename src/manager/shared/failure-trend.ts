@@ -54,29 +54,35 @@ export class FailureTrend {
   #failedGroup: string | null = null;
 
   add(outcome: TryOutcome, group: string, nowMs: ClusterTime): void {
-    const hasRecovered = !this.#hasFailedLast && nowMs - this.#lastFailedAt > NEW_INCIDENT_MS;
+    if (outcome === 'succeeded') this.#addSuccess(group);
+    else this.#addFailure(outcome, group, nowMs);
     this.#hasFailedLast = outcome !== 'succeeded';
+  }
 
-    if (outcome === 'succeeded') {
-      this.#succeededGroup = group;
-      this.#share = this.#share < HEALTHY_SHARE ? 0 : this.#share * (1 - NEWS_WEIGHT);
-      // While the share is high, only this field says that the failures are those of one receiver.
-      if (this.#share < BROAD_SHARE) this.#failedGroup = null;
-      if (this.#share === 0) this.#failures = 0;
-      return;
-    }
+  #addSuccess(group: string): void {
+    this.#succeededGroup = group;
+    this.#share = this.#share < HEALTHY_SHARE ? 0 : this.#share * (1 - NEWS_WEIGHT);
+    // While the share is high, only this field says that the failures are those of one receiver.
+    if (this.#share < BROAD_SHARE) this.#failedGroup = null;
+    if (this.#share === 0) this.#failures = 0;
+  }
 
-    if (hasRecovered) {
+  #addFailure(outcome: TryOutcome, group: string, nowMs: ClusterTime): void {
+    const isNewIncident = !this.#hasFailedLast && nowMs - this.#lastFailedAt > NEW_INCIDENT_MS;
+    if (isNewIncident) {
       this.#failures = 0;
       this.#share = 0;
       this.#failedGroup = null;
     }
 
     this.#lastFailedAt = nowMs;
-    if (this.#failures++ === 0) this.since = nowMs;
+    if (this.#failures === 0) this.since = nowMs;
+    this.#failures += 1;
     if (outcome === 'failedAgain') return;
+
     this.#share += (1 - this.#share) * NEWS_WEIGHT;
-    this.#failedGroup = (this.#failedGroup ?? group) === group ? group : '';
+    const isOnlyGroup = this.#failedGroup === null || this.#failedGroup === group;
+    this.#failedGroup = isOnlyGroup ? group : '';
   }
 
   /** `readWindow` returns the queue's figures for FAILING_WINDOW_MS. It is rarely called. */

@@ -32,9 +32,18 @@ export function getOldSpaceBytes(): number {
   const limitBytes = getHeapStatistics().heap_size_limit;
   const oldBytes = getSizeFlag('max-old-space-size');
   if (oldBytes > 0 && oldBytes < limitBytes) return oldBytes;
-  const youngBytes =
-    3 * getSizeFlag('max-semi-space-size') || (resourceLimits.maxYoungGenerationSizeMb ?? 0) * MEBI;
-  return limitBytes - (youngBytes || Math.min(MAX_YOUNG_BYTES, limitBytes / 8));
+  return limitBytes - getYoungBytes(limitBytes);
+}
+
+function getYoungBytes(heapLimitBytes: number): number {
+  // The young generation has two semi-spaces, and as much room again as one for large objects.
+  const byFlag = 3 * getSizeFlag('max-semi-space-size');
+  if (byFlag > 0) return byFlag;
+
+  const byThreadLimit = (resourceLimits.maxYoungGenerationSizeMb ?? 0) * MEBI;
+  if (byThreadLimit !== 0) return byThreadLimit;
+
+  return Math.min(MAX_YOUNG_BYTES, heapLimitBytes / 8);
 }
 
 /** The flags that the user gave to Node.js, with hyphens in place of underscores. */
@@ -45,6 +54,7 @@ export const getProcessFlags = (): string =>
 
 /** The last value of a V8 flag in bytes, or 0 if it is not given. */
 function getSizeFlag(name: string): number {
-  const flags = getProcessFlags();
-  return Number([...flags.matchAll(new RegExp(`-${name}="?(\\d+)`, 'g'))].at(-1)?.[1] ?? 0) * MEBI;
+  const pattern = new RegExp(`-${name}="?(\\d+)`, 'g');
+  const lastMatch = [...getProcessFlags().matchAll(pattern)].at(-1);
+  return lastMatch === undefined ? 0 : Number(lastMatch[1]) * MEBI;
 }

@@ -1,9 +1,10 @@
+/** Measures JSON values, in order to reject requests that are too large or too deeply nested. */
 import { RawNumber, stringifyJson } from '../../model/json-numbers.js';
 import { QuorateError } from '../../protocol/errors.js';
 
 /**
- * The deepest request that is parsed or forwarded: JSON.parse takes seconds for megabytes of nesting,
- * and JSON.stringify overflows the stack. Handlers allow far fewer levels in a task.
+ * The deepest request that is parsed or forwarded: JSON.parse takes seconds for megabytes of
+ * nesting, and JSON.stringify overflows the stack. Handlers allow far fewer levels in a task.
  */
 export const MAX_TEXT_DEPTH = 1000;
 export const tooDeep = (): QuorateError =>
@@ -14,6 +15,9 @@ export const TOO_DEEP = -1;
 export const NOT_A_NUMBER = -2;
 /** An array or object takes this much heap, however short its text is. */
 const CONTAINER_BYTES = 32;
+const NUMBER_BYTES = 8;
+const BOOLEAN_BYTES = 'false'.length;
+const NULL_BYTES = 'null'.length;
 
 /** A character that takes more than one byte in JSON. */
 const WIDE_CHARACTER = /[^ !#-[\]-~]/;
@@ -35,14 +39,14 @@ export function measureJson(value: unknown, levels: number, measureText = stored
     case 'string':
       return measureText(value);
     case 'number':
-      return Number.isFinite(value) ? 8 : NOT_A_NUMBER;
+      return Number.isFinite(value) ? NUMBER_BYTES : NOT_A_NUMBER;
     case 'object':
       break;
     default:
-      return 5;
+      return BOOLEAN_BYTES;
   }
 
-  if (value === null) return 4;
+  if (value === null) return NULL_BYTES;
   if (value instanceof RawNumber) return CONTAINER_BYTES + value.text.length;
   if (levels === 0) return TOO_DEEP;
 

@@ -1,5 +1,7 @@
 import type { Endpoint } from './config.js';
 
+const UNAVAILABLE_CODES = ['EADDRNOTAVAIL', 'EACCES', 'ENOTFOUND', 'EAI_AGAIN'];
+
 /** A port could not be opened. The text names the address, and the flag that changes it. */
 export class ListenError extends Error {
   readonly code: 'addressInUse' | 'addressUnavailable';
@@ -26,12 +28,7 @@ export function listenError(
       { cause: error },
     );
 
-  if (
-    code === 'EADDRNOTAVAIL' ||
-    code === 'EACCES' ||
-    code === 'ENOTFOUND' ||
-    code === 'EAI_AGAIN'
-  ) {
+  if (code !== undefined && UNAVAILABLE_CODES.includes(code)) {
     return new ListenError(
       'addressUnavailable',
       `${subject} cannot listen on ${address} (${message}): change ${flags}`,

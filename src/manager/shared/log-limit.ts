@@ -24,13 +24,8 @@ export class LimitedLog {
     }
 
     if (known === undefined && this.#last.size >= this.#maxKeys) this.#last.clear();
-    this.#logger.log(
-      level,
-      message,
-      known !== undefined && known.suppressed > 0
-        ? { ...fields, suppressed: known.suppressed }
-        : fields,
-    );
+    const suppressed = known?.suppressed ?? 0;
+    this.#logger.log(level, message, suppressed > 0 ? { ...fields, suppressed } : fields);
     this.#last.set(key, { at: nowMs, suppressed: 0 });
   }
 }

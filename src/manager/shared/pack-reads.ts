@@ -1,4 +1,9 @@
-/* The leader keeps its own commands within the budget that `apply` has for due work. */
+/*
+ * With a large backlog, the inputs of pending tasks are only on disk, in *packs* (records with
+ * several tasks each). A small command can then make `apply` read many packs. So the leader counts
+ * those reads towards the size of a batch, which keeps any one batch from blocking the managers for
+ * long.
+ */
 import { PACK_BUDGET_BYTES, PackBudget } from '../../cluster/state/pack-budget.js';
 import type { ClusterState } from '../../cluster/state/state.js';
 import { hasTexts } from '../../cluster/state/texts.js';
@@ -13,7 +18,9 @@ export const MAX_BATCH_BYTES = 1 << 20;
  * that a whole PackBudget fills one batch. Each pack counts once.
  */
 export function weighPackReads({ tasks, usage }: ClusterState): (id: TaskId) => number {
-  if (tasks.texts.heldBytes === usage.droppableBytes) return () => 0;
+  const isAllInMemory = tasks.texts.heldBytes === usage.droppableBytes;
+  if (isAllInMemory) return () => 0;
+
   const budget = new PackBudget(tasks);
   return (id) => {
     const task = tasks.get(id);

@@ -11,8 +11,9 @@ export const MAX_PAGE_BYTES = 4 << 20;
 /** The size of a view, with its payloads expanded, as its reader will hold them. */
 export function measureView(view: unknown): number {
   let bytes = measureJson(view, Number.POSITIVE_INFINITY, countCharacters);
-  for (const { payload } of findHolders(view))
+  for (const { payload } of findHolders(view)) {
     if (typeof payload === 'object') bytes += payload.length;
+  }
   return bytes;
 }
 
@@ -27,7 +28,9 @@ export class ExpansionBudget {
     return this.#bytes >= MAX_PAGE_BYTES;
   }
 
-  /** Like `decodeToJson`. Charges the declared length, which bounds the work even if it is false. */
+  /**
+   * Like `decodeToJson`. Charges the declared length, which bounds the work even if it is false.
+   */
   decode(run: { payload?: SerializedValue }): void {
     this.#bytes += measureView(run);
     decodeToJson(run);

@@ -1,3 +1,8 @@
+/**
+ * The figures behind the charts and rates of queues. Events are counted in an open *bucket*, which
+ * covers a *period* of ten seconds. When the period ends, the bucket is added to the current
+ * *interval* of each *range*. For example, the range of one hour has 60 intervals of one minute.
+ */
 import type { ClusterEvent, ClusterState } from '../../cluster/state/state.js';
 import type { TryOutcome } from '../../model/attempts.js';
 import { lastClockSegment, toWallTime } from '../../model/dates.js';
@@ -78,8 +83,8 @@ export class QueueRecorder {
 
     this.#store(sampleBacklogs(state, this.#open), closedAt - SAMPLE_MS, closedAt);
     this.#open = new Bucket();
-    if (closedAt < this.#openedAt)
-      this.#store(sampleBacklogs(state, new Bucket()), closedAt, this.#openedAt);
+    const hasIdlePeriods = closedAt < this.#openedAt;
+    if (hasIdlePeriods) this.#store(sampleBacklogs(state, new Bucket()), closedAt, this.#openedAt);
   }
 
   /** Counts the events of a batch. */
@@ -119,7 +124,9 @@ export class QueueRecorder {
     trend.add(outcome, group, this.#nowMs);
   }
 
-  /** Nothing else limits the number of short-lived queues. A busy queue soon has its trend again. */
+  /**
+   * Nothing else limits the number of short-lived queues. A busy queue soon has its trend again.
+   */
   #dropOldTrends(): void {
     for (const name of [...this.#trends.keys()].slice(0, MAX_QUEUES / 10))
       this.#trends.delete(name);
@@ -163,7 +170,8 @@ export class QueueRecorder {
     const { startAt, intervals } = this.#select(RECENT, nowMs);
     let since = Math.max(startAt, this.#beganAt ?? nowMs);
     for (const { endAt, buckets } of intervals) {
-      if (addQueue(sum, buckets, name)) continue;
+      const isComplete = addQueue(sum, buckets, name);
+      if (isComplete) continue;
       sum = createFigures();
       since = endAt;
     }
@@ -172,13 +180,15 @@ export class QueueRecorder {
     const attempts = failedAttempts + succeededAttempts;
     const windowMs = Math.max(0, nowMs - since);
     const ended = succeeded + failed;
+    const perTenMinutes = Math.round((ended * 600_000) / Math.max(MIN_RATE_WINDOW_MS, windowMs));
+
     return {
       windowMs: Math.round(windowMs),
       started,
       succeeded,
       failed,
       cancelled,
-      perMinute: Math.round((ended * 600_000) / Math.max(MIN_RATE_WINDOW_MS, windowMs)) / 10,
+      perMinute: perTenMinutes / 10,
       failureRate: ended === 0 ? null : failed / ended,
       failedAttempts,
       attemptFailureRate: attempts === 0 ? null : failedAttempts / attempts,
@@ -198,7 +208,10 @@ export class QueueRecorder {
     let since = this.#hasAllOutcomes ? startAt : Math.max(startAt, this.#beganAt ?? nowMs);
     const sums = intervals.map(({ endAt, buckets }) => {
       const sum = createFigures();
-      for (const bucket of buckets) if (!bucket.addScopeTo(sum, scope)) since = endAt;
+      for (const bucket of buckets) {
+        const isComplete = bucket.addScopeTo(sum, scope);
+        if (!isComplete) since = endAt;
+      }
       return sum;
     });
 
@@ -231,9 +244,13 @@ export class QueueRecorder {
     const since = Math.max(this.#beganAt ?? nowMs, clusterStartedAt);
     const { startAt, intervals } = this.#select(RANGES[range], nowMs);
     const sums = intervals.map(({ endAt, buckets }) => {
+      if (endAt <= since) return null;
+
       const sum = createFigures();
-      if (endAt > nowMs) sum.backlog = state.queues.byName.get(name)?.due.size ?? 0;
-      return endAt > since && addQueue(sum, buckets, name) ? sum : null;
+      const isInProgress = endAt > nowMs;
+      if (isInProgress) sum.backlog = state.queues.byName.get(name)?.due.size ?? 0;
+      const isComplete = addQueue(sum, buckets, name);
+      return isComplete ? sum : null;
     });
 
     return {
@@ -246,7 +263,9 @@ export class QueueRecorder {
     };
   }
 
-  /** The intervals of a range that ends now, oldest first, each with the buckets that fall in it. */
+  /**
+   * The intervals of a range that ends now, oldest first, each with the buckets that fall in it.
+   */
   #select({ intervalMs, intervals: count }: Range, nowMs: ClusterTime) {
     const open = Math.floor(this.#openedAt / intervalMs);
     const first = Math.max(open, Math.floor(nowMs / intervalMs)) - count + 1;
@@ -278,8 +297,9 @@ export class QueueRecorder {
 }
 
 function sampleBacklogs({ queues }: ClusterState, bucket: Bucket): Bucket {
-  for (const { name, due } of queues.byName.values())
+  for (const { name, due } of queues.byName.values()) {
     if (due.size > 0) bucket.getOrCreate(name).backlog = due.size;
+  }
   return bucket;
 }
 

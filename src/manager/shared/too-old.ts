@@ -8,11 +8,10 @@ export class TooOldError extends Error {
 
 /** Maps an unknown version or command to a TooOldError. Returns other errors unchanged. */
 export function asTooOld(error: unknown): unknown {
-  if (
-    !(error instanceof CodecError) ||
-    (error.code !== 'unknownVersion' && error.code !== 'unknownCommand')
-  )
-    return error;
+  if (!(error instanceof CodecError)) return error;
+  const isFromNewerBuild = error.code === 'unknownVersion' || error.code === 'unknownCommand';
+  if (!isFromNewerBuild) return error;
+
   return new TooOldError(
     `a newer release wrote data that this build cannot read: start that release again, or a newer one. ${error.message}`,
     { cause: error },

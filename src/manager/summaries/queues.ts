@@ -18,8 +18,9 @@ const MAX_LISTED_QUEUES = 10;
 const LATE_MS = 30_000;
 
 /**
- * The queues of a scope, for the overview. With `maxTroubled`, the list grows until it has up to that
- * many queues that are late, failing, halted or full. PERF: O(queues), with views only of those listed.
+ * The queues of a scope, for the overview. With `maxTroubled`, the list grows until it has up to
+ * that many queues that are late, failing, halted or full. PERF: O(queues), with views only of
+ * those listed.
  */
 export function summarizeQueues(replica: Replica, scope: Scope, maxTroubled = 0): QueueSummary {
   const { state, leadership } = replica;
@@ -58,17 +59,15 @@ export function rankQueues(replica: Replica, scope: Scope, limit: number, maxTro
   let troubled = 0;
   for (const name of collectQueueNames(state)) {
     if (!inScope(scope, name)) continue;
-    const rank = rankQueue(state, name, recorder.describe(state, name, nowMs), nowMs);
-    heap.push({ name, rank });
-    if (rank[0] === Tier.late) late++;
-    if (rank[0] >= Tier.full) troubled++;
+    const [tier, weight] = rankQueue(state, name, recorder.describe(state, name, nowMs), nowMs);
+    heap.push({ name, tier, weight });
+    if (tier === Tier.late) late++;
+    if (tier >= Tier.full) troubled++;
   }
 
   const total = heap.items.length;
-  const first = Array.from(
-    { length: Math.max(Math.min(limit, total), Math.min(maxTroubled, troubled)) },
-    () => (heap.remove() as Ranked).name,
-  );
+  const length = Math.max(Math.min(limit, total), Math.min(maxTroubled, troubled));
+  const first = Array.from({ length }, () => (heap.remove() as Ranked).name);
   return { first, total, late };
 }
 
@@ -84,15 +83,19 @@ const Tier = {
   idle: 0,
 };
 /** A tier, and a weight within it. Higher ones come first. */
-type Rank = readonly [number, number];
+type Rank = readonly [tier: number, weight: number];
 
 interface Ranked {
   readonly name: string;
-  readonly rank: Rank;
+  readonly tier: number;
+  readonly weight: number;
 }
 
-const isMoreUrgent = (a: Ranked, b: Ranked): boolean =>
-  (a.rank[0] - b.rank[0] || a.rank[1] - b.rank[1] || (a.name < b.name ? 1 : -1)) > 0;
+function isMoreUrgent(a: Ranked, b: Ranked): boolean {
+  if (a.tier !== b.tier) return a.tier > b.tier;
+  if (a.weight !== b.weight) return a.weight > b.weight;
+  return a.name < b.name;
+}
 
 /** The rule of urgency (docs/operations/dashboard.md). */
 function rankQueue(
@@ -125,19 +128,21 @@ function rankQueue(
  * due tasks, whichever is longer.
  */
 function longestWait({ due, settings: { rateLimit } }: QueueEntry, nowMs: ClusterTime): number {
-  const drainMs =
-    rateLimit === null
-      ? 0
-      : ((due.size - (isQuota(rateLimit) ? rateLimit.max : burstOf(rateLimit))) * rateLimit.per) /
-        rateLimit.max;
-  return Math.max(nowMs - (due.oldestAt ?? nowMs), drainMs);
+  const waitedMs = Math.max(0, nowMs - (due.oldestAt ?? nowMs));
+  if (rateLimit === null) return waitedMs;
+
+  const startsAtOnce = isQuota(rateLimit) ? rateLimit.max : burstOf(rateLimit);
+  const drainMs = ((due.size - startsAtOnce) * rateLimit.per) / rateLimit.max;
+  return Math.max(waitedMs, drainMs);
 }
 
 /** A follower has no scheduler, and does not look up who paused the queue. */
 function describeOnFollower(replica: Replica, name: string): QueueView {
   const { state, recorder } = replica;
   const nowMs = replica.clusterMs();
-  const view = queueView(state, name, nowMs, (each) => scanNodes(state, each));
+  const view = queueView(state, name, nowMs, (schedulingClass) =>
+    scanNodes(state, schedulingClass),
+  );
   const bottleneck = findBottleneck(state, view, nowMs, null);
   return { ...view, bottleneck, ...recorder.describe(state, name, nowMs) };
 }

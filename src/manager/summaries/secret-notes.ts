@@ -1,4 +1,7 @@
-/* What the diffs and views of a service say about its secrets: names and version numbers. */
+/*
+ * What the diffs and views of a service say about its secrets. Each version of a service *pins* the
+ * version numbers of its secrets. Only names and those numbers are shown, and never a value.
+ */
 import { listOutdatedSecrets } from '../../cluster/queries/secrets.js';
 import { isSame } from '../../cluster/queries/services.js';
 import type { ClusterState } from '../../cluster/state/state.js';
@@ -48,33 +51,42 @@ export function describeSecretFailure(state: ClusterState, service: Service): st
   // The advice is obsolete once the secret has changed again.
   const outdated = listOutdatedSecrets(state, failed);
   const changed = listChangedPins(old.secrets, failed.secrets).filter(
-    (each) => !outdated.includes(each),
+    (secret) => !outdated.includes(secret),
   );
-  if (changed.length > 0) {
-    const reverts = changed.map(
-      (each) => `quorate secrets revert ${toSecretArguments(each)} --to ${old.secrets?.[each]}`,
-    );
-    const cause = `This version had a new value of ${formatNames(changed)}`;
-    const sets = changed.map((each) => `quorate secrets set ${toSecretArguments(each)}`).join('; ');
-    const restart = `quorate services restart ${id}`;
-    const ifRevoked = `If the new value is right and the old value is revoked, run: ${restart}`;
-    const ifWrong = `If the new value is wrong and the old value still works, run: ${reverts.join('; ')}`;
-    const ifBoth = `If the new value is wrong and the old value is revoked, enter the right value with: ${sets}`;
+  if (changed.length > 0)
+    sentences.push(...adviseOnNewValues(id, changed, old.secrets, isRolledBack));
 
-    if (isRolledBack)
-      sentences.push(
-        `${cause}, and the old one is restored`,
-        ifRevoked,
-        ifWrong,
-        `${ifBoth}; and then run: ${restart}`,
-      );
-    else sentences.push(cause, ifWrong, ifBoth, 'In both cases, apply the file again afterwards');
-  }
-
-  const files = failed.template.task.secrets?.filter((each) => !isSecretId(each)) ?? [];
+  const files = failed.template.task.secrets?.filter((secret) => !isSecretId(secret)) ?? [];
   if (files.length > 0 && isSame(failed.template, old.template))
     sentences.push(
       `A secret in a worker's file is not rolled back: if you have changed ${files.join(' or ')}, correct it on each node, or no later instance may start`,
     );
   return sentences;
+}
+
+function adviseOnNewValues(
+  serviceId: string,
+  changed: readonly string[],
+  oldPins: SecretPins | undefined,
+  isRolledBack: boolean,
+): string[] {
+  const reverts = changed.map(
+    (id) => `quorate secrets revert ${toSecretArguments(id)} --to ${oldPins?.[id]}`,
+  );
+  const sets = changed.map((id) => `quorate secrets set ${toSecretArguments(id)}`);
+  const restart = `quorate services restart ${serviceId}`;
+
+  const cause = `This version had a new value of ${formatNames(changed)}`;
+  const ifRevoked = `If the new value is right and the old value is revoked, run: ${restart}`;
+  const ifWrong = `If the new value is wrong and the old value still works, run: ${reverts.join('; ')}`;
+  const ifBoth = `If the new value is wrong and the old value is revoked, enter the right value with: ${sets.join('; ')}`;
+
+  if (!isRolledBack)
+    return [cause, ifWrong, ifBoth, 'In both cases, apply the file again afterwards'];
+  return [
+    `${cause}, and the old one is restored`,
+    ifRevoked,
+    ifWrong,
+    `${ifBoth}; and then run: ${restart}`,
+  ];
 }

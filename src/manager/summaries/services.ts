@@ -31,7 +31,8 @@ export function getServiceStatus(
   const { id, version, rollout } = service;
   const healthy = all.filter(({ state }) => state === 'healthy');
   const nowMs = replica.clusterMs();
-  const unproven = healthy.filter((each) => !isAvailable(service, each, nowMs));
+  // These instances have not been healthy for long enough to count as available.
+  const unproven = healthy.filter((observed) => !isAvailable(service, observed, nowMs));
   const counts = {
     desired: countDesired(replica.state, service),
     healthy: healthy.length,
@@ -44,40 +45,56 @@ export function getServiceStatus(
   const restarted = unproven.filter(({ instance }) => instance.restarts > 0).length;
   const wanted = service.replicas === null ? Math.max(1, counts.desired) : counts.desired;
   const isDegraded = counts.healthy - restarted < wanted || rollout.state === 'failed';
+
   const { hold, template } = getVersion(service);
   const hasWork = counts.desired + counts.total > 0 || Boolean(hold && template.beforeRollout);
   const isUpdating = isRollingOut(service) && hasWork;
-  // With no replicas there is nothing to roll out, though the stored rollout waits for an instance.
-  const isIdle = service.replicas === 0 && !hasWork;
-  const settled = isDegraded ? 'degraded' : 'ready';
-
-  const failure = rollout.failure && failureView(replica, rollout.failure);
-  const secrets = listRotatedSecrets(service);
   const awaitsPreflight = service.preflights?.some(
-    (each) => each.state === 'unfinished' && each.restarts === 0 && each.version === version,
+    (preflight) =>
+      preflight.state === 'unfinished' && preflight.restarts === 0 && preflight.version === version,
   );
+  const isHeld = (hold && isUpdating) || awaitsPreflight;
+
+  let state: ServiceStatus['state'] = 'ready';
+  if (service.isRemoving) state = 'removing';
+  else if (isUpdating) state = 'updating';
+  else if (isDegraded) state = 'degraded';
 
   return {
     id,
-    state: service.isRemoving ? 'removing' : isUpdating ? 'updating' : settled,
+    state,
     version,
     counts,
     blocked: service.isRemoving ? null : findObstacle(replica.state, service, nowMs, scope, all),
-    rollout: {
-      state: isIdle && rollout.state === 'progressing' ? 'complete' : rollout.state,
-      failures: rollout.failures,
-      startedAt: toDate(replica, rollout.startedAt),
-      failure: failure && {
-        ...failure,
-        reason: [failure.reason, ...describeSecretFailure(replica.state, service)].join('. '),
-      },
-      ...(secrets.length > 0 && { secrets }),
-    },
-    ...(((hold && isUpdating) || awaitsPreflight) && { held: true }),
+    rollout: describeRollout(replica, service, hasWork),
+    ...(isHeld && { held: true }),
   };
 }
 
-/** `reason` is used in sentences. The stack stays with the instance's task. */
+function describeRollout(
+  replica: Replica,
+  service: Service,
+  hasWork: boolean,
+): ServiceStatus['rollout'] {
+  const { rollout } = service;
+  // With no replicas there is nothing to roll out, though the stored rollout waits for an instance.
+  const isIdle = service.replicas === 0 && !hasWork;
+  const failure = rollout.failure && failureView(replica, rollout.failure);
+  const secrets = listRotatedSecrets(service);
+
+  return {
+    state: isIdle && rollout.state === 'progressing' ? 'complete' : rollout.state,
+    failures: rollout.failures,
+    startedAt: toDate(replica, rollout.startedAt),
+    failure: failure && {
+      ...failure,
+      reason: [failure.reason, ...describeSecretFailure(replica.state, service)].join('. '),
+    },
+    ...(secrets.length > 0 && { secrets }),
+  };
+}
+
+/** Shortens the reason so that it fits into a sentence. The instance's task has the stack trace. */
 export const failureView = <T extends Pick<InstanceFailure, 'at' | 'reason'>>(
   replica: Replica,
   failure: T,

@@ -56,14 +56,7 @@ export function createApi(
   const consoleKey = newConsoleKey(random, config.clusterId);
   const authorizer = startAuthorizer(context, replica, consoleKey.token);
 
-  const backups =
-    config.backups === undefined
-      ? null
-      : scheduleBackups({ replica, clock, version, logger }, config.backups);
-  lifecycle.onStop(() => backups?.stop());
-  const storeBackups = new StoreBackups({ replica, clock, version, logger, random });
-  lifecycle.onStop(() => storeBackups.stop());
-
+  const { backups, storeBackups } = startBackups(context, replica);
   const workerRequests = new WorkerRequests(clock);
   const alertSources = {
     replica,
@@ -72,14 +65,7 @@ export function createApi(
     storeBackups,
     ...reportLastWrite(context, replica),
   };
-  const notifier = new Notifier({
-    sources: alertSources,
-    send: createHttpSend(version),
-    notices: createNoticeFile(config.directory),
-    clock,
-    logger,
-  });
-  lifecycle.onStop(() => notifier.stop());
+  const notifier = startNotifier(context, alertSources);
 
   const handlers = createHandlers({
     ...alertSources,
@@ -122,6 +108,37 @@ export function createApi(
     alertSources,
   });
   return { shared, local: new LocalServer(shared), gateway, consoleKey, servers, metrics };
+}
+
+/** Starts the automatic backups to a directory, if the flags ask for them, and to a store. */
+function startBackups(
+  { config, lifecycle, logger, clock, random, version }: ManagerContext,
+  replica: Replica,
+) {
+  const backups =
+    config.backups === undefined
+      ? null
+      : scheduleBackups({ replica, clock, version, logger }, config.backups);
+  lifecycle.onStop(() => backups?.stop());
+
+  const storeBackups = new StoreBackups({ replica, clock, version, logger, random });
+  lifecycle.onStop(() => storeBackups.stop());
+  return { backups, storeBackups };
+}
+
+function startNotifier(
+  { config, lifecycle, logger, clock, version }: ManagerContext,
+  sources: AlertSources,
+): Notifier {
+  const notifier = new Notifier({
+    sources,
+    send: createHttpSend(version),
+    notices: createNoticeFile(config.directory),
+    clock,
+    logger,
+  });
+  lifecycle.onStop(() => notifier.stop());
+  return notifier;
 }
 
 /** The context of a call that this manager makes to its own handlers. */
@@ -197,11 +214,13 @@ function startAuthorizer(
  * alert. Otherwise returns null.
  */
 function reportLastWrite({ config, logger, clock }: ManagerContext, replica: Replica) {
-  const lastWriteAlert = () =>
-    readLastWriteAlert(config, replica.status().configuration.voters.length === 1, clock.wallMs());
+  const isOnlyVoter = () => replica.status().configuration.voters.length === 1;
+  const lastWriteAlert = () => readLastWriteAlert(config, isOnlyVoter(), clock.wallMs());
   const damage = lastWriteAlert();
-  if (damage !== null) logger.log(damage.level === 'bad' ? 'error' : 'warn', damage.text);
-  return damage && { lastWriteAlert };
+  if (damage === null) return null;
+
+  logger.log(damage.level === 'bad' ? 'error' : 'warn', damage.text);
+  return { lastWriteAlert };
 }
 
 function loadMetricsOnDemand(

@@ -31,7 +31,9 @@ const GROWING_PERCENT = 50;
  * default, a follower with 140 MiB of live objects took 600 MiB (bench/payload-backlog.ts).
  */
 const LARGE_STATE_BYTES = 256 * MEBI;
-/** V8 itself grows a heap with a lower limit by less than `GROWING_PERCENT` (heap-controller.cc). */
+/**
+ * V8 itself grows a heap with a lower limit by less than `GROWING_PERCENT` (heap-controller.cc).
+ */
 const SMALL_LIMIT_BYTES = 768 * MEBI;
 /**
  * The newest release of Node.js that is known to have both flags. V8 prints an error for an unknown
@@ -87,13 +89,17 @@ export function createFlagChooser(
     ({ overriddenBy }) => release <= NEWEST_RELEASE && !overriddenBy.test(userFlags),
   );
   const values = new Map(flags.map((flag) => [flag, flag.initial]));
-  return (heap) =>
-    flags.flatMap((flag) => {
+
+  return (heap) => {
+    const changed: string[] = [];
+    for (const flag of flags) {
       const value = flag.isDue(heap) ? flag.limited : flag.initial;
-      if (values.get(flag) === value) return [];
+      if (values.get(flag) === value) continue;
       values.set(flag, value);
-      return `${flag.name}=${value}`;
-    });
+      changed.push(`${flag.name}=${value}`);
+    }
+    return changed;
+  };
 }
 
 /**
@@ -111,10 +117,11 @@ export function limitHeapGrowth(): void {
 
   new PerformanceObserver((collections) => {
     let oldBytes = 0;
-    for (const space of v8.getHeapSpaceStatistics())
+    for (const space of v8.getHeapSpaceStatistics()) {
       if (space.space_name === 'new_space')
         heap.semiSpaceBytes = space.space_used_size + space.space_available_size;
       else if (!space.space_name.startsWith('new_')) oldBytes += space.space_used_size;
+    }
     heap.peakOldBytes = Math.max(heap.peakOldBytes, oldBytes);
     if (collections.getEntries().some(isFullCollection)) heap.liveBytes = oldBytes;
 

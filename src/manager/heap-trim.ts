@@ -77,7 +77,10 @@ export function trimHeap(user: HeapUser, clock: Clock, heap = ownHeap): () => vo
   let leastSizeBytes = 0;
   let isTrimming = false;
 
-  const hasRested = (): boolean => {
+  /**
+   * Starts the next period if this one is over. Returns whether a period of rest has just ended.
+   */
+  const closePeriod = (): boolean => {
     if (clock.nowMs() - period.startedAt < PERIOD_MS) return false;
     const before = period.applied;
     period = { startedAt: clock.nowMs(), applied: user.commandsApplied() };
@@ -86,15 +89,20 @@ export function trimHeap(user: HeapUser, clock: Clock, heap = ownHeap): () => vo
 
   const trim = async (): Promise<void> => {
     isTrimming = true;
-    const [oldBytes, sizeBytes] = [heap.oldBytes(), heap.sizeBytes()];
+    const oldBytes = heap.oldBytes();
+    const sizeBytes = heap.sizeBytes();
     leastOldBytes = Math.min(leastOldBytes, oldBytes);
     leastSizeBytes = Math.min(leastSizeBytes, sizeBytes);
 
     const liveBytes = user.liveBytes();
-    if (hasRested() && sizeBytes > leastSizeBytes + Math.max(MIN_GROWTH_BYTES, liveBytes / 3)) {
+    const hasRested = closePeriod();
+    const hasGrown = sizeBytes > leastSizeBytes + Math.max(MIN_GROWTH_BYTES, liveBytes / 3);
+    const hasMuchGarbage = oldBytes > leastOldBytes + MAX_GARBAGE_BYTES;
+
+    if (hasRested && hasGrown) {
       await heap.shrink();
       leastSizeBytes = heap.sizeBytes();
-    } else if (liveBytes <= MAX_LIVE_BYTES && oldBytes > leastOldBytes + MAX_GARBAGE_BYTES) {
+    } else if (hasMuchGarbage && liveBytes <= MAX_LIVE_BYTES) {
       await heap.collect();
       leastOldBytes = heap.oldBytes();
     }

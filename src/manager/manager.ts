@@ -10,10 +10,10 @@ import { packageVersion } from '../shared/package.js';
 import { type Random, systemRandom } from '../shared/random.js';
 import type { LocalServer } from './api/local.js';
 import { openLocalSocket } from './api/workers/local-socket.js';
-import { asManager, createApi } from './create-api.js';
+import { type Api, asManager, createApi } from './create-api.js';
 import { trimHeap } from './heap-trim.js';
 import type { Keyring } from './keys/keyring.js';
-import { Lifecycle } from './lifecycle.js';
+import { Lifecycle, type ManagerContext } from './lifecycle.js';
 import type { Replica } from './replica/replica.js';
 import { importHttp, serveApi } from './serve-api.js';
 import type { ManagerConfig } from './shared/config.js';
@@ -44,6 +44,18 @@ export interface RunningManager {
   readonly failed: Promise<Error>;
 }
 
+interface StartOptions {
+  readonly logger?: Logger;
+  readonly clock?: Clock;
+  readonly random?: Random;
+  /** Null or absent without TLS. */
+  readonly ring?: Keyring | null;
+  /** API addresses to try for managers that are not where the address book says. */
+  readonly hints?: readonly string[];
+  /** Given at the first start only. */
+  readonly first?: FirstStart;
+}
+
 /**
  * Opens the data directory, the peer port, the replica and the API, in this order. Resolves when
  * the API is served, which may be before there is a leader (see /readyz). Rejects with ConfigError,
@@ -51,17 +63,7 @@ export interface RunningManager {
  */
 export async function startManager(
   configured: ManagerConfig,
-  options: {
-    readonly logger?: Logger;
-    readonly clock?: Clock;
-    readonly random?: Random;
-    /** Null or absent without TLS. */
-    readonly ring?: Keyring | null;
-    /** API addresses to try for managers that are not where the address book says. */
-    readonly hints?: readonly string[];
-    /** Given at the first start only. */
-    readonly first?: FirstStart;
-  } = {},
+  options: StartOptions = {},
 ): Promise<RunningManager> {
   const config = fitToMachine(configured);
   const {
@@ -106,34 +108,43 @@ export async function startManager(
       server: config.serverId,
     });
 
-    return {
-      apiAddress,
-      replica,
-      config,
-      keyring,
-      async createAgentToken(secret, adminToken) {
-        const authorization =
-          keyring === null && adminToken !== undefined ? bearer(adminToken) : null;
-        const input = { params: {}, query: {}, body: { manager: config.name, secret } };
-        const created = await api.shared.handlers.createAgentToken(
-          input,
-          asManager(config, authorization),
-        );
-        return created.token;
-      },
-      local: api.local,
-      dial: (authorization, events) =>
-        openLocalSocket(api.gateway, api.shared, authorization, events),
-      metrics: api.metrics,
-      stop: lifecycle.stop,
-      failed: lifecycle.failed,
-    };
+    return toRunningManager(context, replica, api, apiAddress);
   } catch (error) {
     await lifecycle.stop().catch(() => undefined);
     throw (error as NodeJS.ErrnoException).code === 'ENOSPC'
       ? openFailed(config.directory, error)
       : error;
   }
+}
+
+function toRunningManager(
+  { config, keyring, lifecycle }: ManagerContext,
+  replica: Replica,
+  api: Api,
+  apiAddress: string,
+): RunningManager {
+  return {
+    apiAddress,
+    replica,
+    config,
+    keyring,
+    async createAgentToken(secret, adminToken) {
+      const authorization =
+        keyring === null && adminToken !== undefined ? bearer(adminToken) : null;
+      const input = { params: {}, query: {}, body: { manager: config.name, secret } };
+      const created = await api.shared.handlers.createAgentToken(
+        input,
+        asManager(config, authorization),
+      );
+      return created.token;
+    },
+    local: api.local,
+    dial: (authorization, events) =>
+      openLocalSocket(api.gateway, api.shared, authorization, events),
+    metrics: api.metrics,
+    stop: lifecycle.stop,
+    failed: lifecycle.failed,
+  };
 }
 
 function startHeapTrim({ replica, members }: ReplicaParts, clock: Clock): () => void {

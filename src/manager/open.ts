@@ -59,18 +59,17 @@ export async function openManager(
   // Certificate renewals must reach the leader, which may have joined after this manager. So the
   // addresses come from the current address book.
   let unsavedBook = first?.known.text;
-  const others = (): string[] => {
-    const { managers } = parseAddressBook({
-      book: unsavedBook ?? new PeerStore(config.directory).book.text,
-    });
-    return [...new Set([...managers.filter(hasJoined).map(({ api }) => api), ...hints])].filter(
-      (api) => api !== config.at.api,
-    );
+  const listOtherManagers = (): string[] => {
+    const book = unsavedBook ?? new PeerStore(config.directory).book.text;
+    const joined = parseAddressBook({ book }).managers.filter(hasJoined);
+    const addresses = new Set([...joined.map(({ api }) => api), ...hints]);
+    addresses.delete(config.at.api);
+    return [...addresses];
   };
   const keyring = await openKeyring(config, {
     token: () => token?.() ?? readJoinToken(config.directory),
     joinSecret: () => readIntent(config.directory)?.key,
-    addresses: others,
+    addresses: listOtherManagers,
     clock,
     random: systemRandom,
     logger: logger(config.name),
@@ -85,6 +84,7 @@ export async function openManager(
     ...(first === null ? {} : { first }),
   });
 
+  // The running manager keeps the address book on disk up to date.
   unsavedBook = undefined;
   removeIntent(config.directory);
   return manager;

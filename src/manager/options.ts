@@ -1,3 +1,7 @@
+/**
+ * Turns the flags of a manager into its settings. Errors use `nameOf` to name a flag in the way
+ * that the user has set it. The flags with numbers are parsed in numeric-options.ts.
+ */
 import { hostname } from 'node:os';
 import { resolve } from 'node:path';
 import { toSocketAddress } from '../client/unix-socket.js';
@@ -10,22 +14,20 @@ import { parseBytes } from '../protocol/sizes.js';
 import { parseEndpoint } from '../shared/endpoint.js';
 import { isLoopback } from './api/http/host-check.js';
 import { readPem } from './keys/pem-files.js';
+import { DAY_MS, MIB, parseNumber, parseTimingAndLimits, quote } from './numeric-options.js';
 import {
   CONTROLLER_NAMES,
   ConfigError,
   type ControllerName,
-  DEFAULT_LIMITS,
-  DEFAULT_TIMING,
   type Endpoint,
-  formatDurationFlag,
   formatEndpoint,
   isAnyHost,
   type Limits,
   type ManagerSettings,
   type Timing,
-  toFlag,
 } from './shared/config.js';
 
+/** The flag for a duration has no unit in its name: `leaseMs` is set by `lease`. */
 type OptionKey<Name> = Name extends `${infer Duration}Ms` ? Duration : Name;
 
 /** Flags as text, in camel case: --data-dir is dataDir. */
@@ -88,36 +90,6 @@ const REPLACE_AFTER_MS = 60_000;
 const MIN_BACKUP_INTERVAL_MS = 1000;
 const BACKUPS_KEPT = 24;
 
-type Bounds = readonly [minimum: number, maximum: number];
-const DAY_MS = 86_400_000;
-const MIB = 1 << 20;
-
-const TIMING_BOUNDS: Record<keyof Timing, Bounds> = {
-  tickMs: [5, 1000],
-  electionTicks: [3, 1000],
-  heartbeatTicks: [1, 500],
-  workerHeartbeatMs: [50, 60_000],
-  leaseMs: [200, 600_000],
-  writeTimeoutMs: [100, 600_000],
-  flushIntervalMs: [0, 10_000],
-  upgradeAfterMs: [0, 365 * DAY_MS],
-  verifyIntervalMs: [0, 365 * DAY_MS],
-};
-const LIMIT_BOUNDS: Record<keyof Limits, Bounds> = {
-  maxTaskBytes: [1024, 16 * MIB],
-  maxBodyBytes: [1024, 512 * MIB],
-  maxPendingCommands: [1, 10_000_000],
-  maxPendingBytes: [MIB, 1 << 30],
-  maxConnections: [1, 1_000_000],
-  maxWorkers: [1, 1_000_000],
-  maxFinishedTasks: [0, 100_000_000],
-  taskRetentionMs: [0, 3650 * DAY_MS],
-  retryWindowMs: [0, DAY_MS],
-  lostNodeRetentionMs: [0, 3650 * DAY_MS],
-  logRetentionBytes: [0, 4 * 1024 * MIB],
-  maxReserveBytes: [0, 1024 * 1024 * MIB],
-};
-
 /** Validates the flags and fills in defaults, without data or network. Throws ConfigError. */
 export function parseManagerOptions(options: ManagerOptions): {
   readonly settings: ManagerSettings;
@@ -125,78 +97,23 @@ export function parseManagerOptions(options: ManagerOptions): {
 } {
   const nameFlag = (flag: string): string => nameOf(options, flag);
   const expected = parseInitialCluster(nameFlag('--initial-cluster'), options.initialCluster);
-  const name = options.name ?? hostname().replace(/[^A-Za-z0-9._:-]/g, '-');
-  if (!isId(name))
-    throw new ConfigError(
-      `${nameFlag('--name')} ${quote(options.name)}: expected a letter or digit, then letters, digits and . _ : -, at most 128 characters`,
-    );
-  const own = expected.find((each) => each.name === name);
+  const name = parseName(options);
 
   if (options.dataDir === undefined || options.dataDir.trim() === '')
     throw new ConfigError(
       '--data-dir is missing: give the data directory of this manager, which no other manager uses',
     );
 
-  const initialEndpoint = own === undefined ? undefined : (apiEndpoint(own.api) as Endpoint);
-  const api = parseListen(nameFlag('--listen'), options.listen) ??
-    initialEndpoint ?? { host: '127.0.0.1', port: API_PORT };
-  const peer = parseListen(nameFlag('--listen-peer'), options.listenPeer) ?? {
-    host: api.host,
-    port: api.port + PEER_PORT_OFFSET,
-  };
-  if (peer.host === api.host && peer.port === api.port)
-    throw new ConfigError(
-      `${nameFlag('--listen-peer')} ${formatEndpoint(peer)}: the API listens on this port: give another one`,
-    );
+  const listed = expected.find((member) => member.name === name);
+  const listedApi = listed === undefined ? null : apiEndpoint(listed.api);
+  const listen = parsePorts(options, listedApi);
+  const tls = usesTls(options, listen);
+  if (expected.length > 0 && listed === undefined) checkUnlisted(options, name, expected, tls);
 
-  const tls =
-    options.tls === true ||
-    (options.insecure !== true && !(isLoopback(api.host) && isLoopback(peer.host)));
-  // With TLS, the list only says where to join, so a manager that joins later need not be listed.
-  const mayJoin = options.advertise !== undefined && tls;
-  if (expected.length > 0 && own === undefined && !mayJoin)
-    throw new ConfigError(
-      `${nameFlag('--name')} ${name} is not in --initial-cluster (${expected.map((each) => each.name).join(', ')}): give every manager the whole list, itself included. With TLS, a manager that joins later can give --advertise instead`,
-    );
-
-  const listenProxy = parseListen(nameFlag('--listen-proxy'), options.listenProxy);
-  if (listenProxy !== null && !tls && options.tokens !== true)
-    throw new ConfigError(
-      `${nameFlag('--listen-proxy')}: this port needs tokens, and this manager has them off. Add --tls or --tokens`,
-    );
-
-  const scheme = tls ? 'https' : 'http';
-  const { advertise, advertisePeer } = options;
-  const advertisedApi = parseAdvertised(nameFlag('--advertise'), advertise, initialEndpoint ?? api);
-  const peerHost = advertise !== undefined || isAnyHost(peer) ? advertisedApi.host : peer.host;
-  const { socket } = options;
-  if (socket !== undefined && tls) throw new ConfigError('--tls needs a port: give --listen');
-  const at = {
-    api:
-      socket === undefined
-        ? `${scheme}://${formatEndpoint(advertisedApi)}`
-        : toSocketAddress(socket),
-    peer: formatEndpoint(
-      parseAdvertised(nameFlag('--advertise-peer'), advertisePeer, { ...peer, host: peerHost }),
-    ),
-  };
-
-  const timing = parseNumbers(options, DEFAULT_TIMING, TIMING_BOUNDS);
-  const limits = parseNumbers(options, DEFAULT_LIMITS, LIMIT_BOUNDS);
-  if (timing.electionTicks < 3 * timing.heartbeatTicks) {
-    throw new ConfigError(
-      `${nameFlag('--election-ticks')} ${timing.electionTicks} must be at least three times ${nameFlag('--heartbeat-ticks')} ${timing.heartbeatTicks}, or one lost heartbeat can cause an election`,
-    );
-  }
-  if (timing.leaseMs < 2 * timing.workerHeartbeatMs) {
-    throw new ConfigError(
-      `${nameFlag('--lease')} ${formatDurationFlag(timing.leaseMs)} must be at least twice ${nameFlag('--worker-heartbeat')} ${formatDurationFlag(timing.workerHeartbeatMs)}, or a node is lost after one lost report`,
-    );
-  }
-  if (limits.maxBodyBytes < limits.maxTaskBytes)
-    throw new ConfigError(
-      `${nameFlag('--max-body-bytes')} ${limits.maxBodyBytes} must be at least ${nameFlag('--max-task-bytes')} ${limits.maxTaskBytes}`,
-    );
+  const needsTokens = tls || options.tokens === true;
+  const listenProxy = parseProxyPort(options, needsTokens);
+  const at = parseOwnAddresses(options, listen, listedApi, tls);
+  const { timing, limits } = parseTimingAndLimits(options);
 
   const disabledControllers = options.disableController?.map((text) =>
     parseControllerName(nameFlag('--disable-controller'), text),
@@ -205,34 +122,114 @@ export function parseManagerOptions(options: ManagerOptions): {
     name,
     directory: resolve(options.dataDir),
     at,
-    listen: { peer, api },
+    listen,
     reach: parseReach(options.reach ?? []),
     labels: parseLabels(nameFlag('--label'), options.label ?? []),
-    replaceAfterMs: parseNumbers(
-      options,
-      { replaceAfterMs: REPLACE_AFTER_MS },
-      { replaceAfterMs: [0, 365 * DAY_MS] },
-    ).replaceAfterMs,
+    replaceAfterMs: parseNumber(options, 'replaceAfterMs', [0, 365 * DAY_MS]) ?? REPLACE_AFTER_MS,
     timing,
     limits,
-    ...(tls ? { tls } : {}),
+    ...(tls && { tls }),
     ...(listenProxy && { listenProxy }),
-    ...(options.isAlone === true ? { isAlone: true } : {}),
-    ...(options.insecure === true ? { insecure: true } : {}),
+    ...(options.isAlone === true && { isAlone: true }),
+    ...(options.insecure === true && { insecure: true }),
     ...(options.development && { isDevelopment: true }),
-    ...(options.allowHost === undefined ? {} : { allowHosts: options.allowHost }),
+    ...(options.allowHost !== undefined && { allowHosts: options.allowHost }),
     ...(disabledControllers && { disabledControllers }),
-    ...(tls || options.tokens === true ? { tokens: true } : {}),
+    ...(needsTokens && { tokens: true }),
     ...parseApiCertificate(options, tls),
     ...parseBackupPlan(options, resolve(options.dataDir)),
-    ...(options.eventRetention === undefined
-      ? {}
-      : { eventRetention: parseRetention(nameFlag('--event-retention'), options.eventRetention) }),
+    ...(options.eventRetention !== undefined && {
+      eventRetention: parseRetention(nameFlag('--event-retention'), options.eventRetention),
+    }),
   };
+
+  const scheme = getScheme(tls);
   return {
     settings,
-    expected: expected.map((each) => ({ ...each, api: each.api.replace(/^http/, scheme) })),
+    expected: expected.map((member) => ({ ...member, api: member.api.replace(/^http/, scheme) })),
   };
+}
+
+function parseName(options: ManagerOptions): string {
+  const name = options.name ?? hostname().replace(/[^A-Za-z0-9._:-]/g, '-');
+  if (!isId(name))
+    throw new ConfigError(
+      `${nameOf(options, '--name')} ${quote(options.name)}: expected a letter or digit, then letters, digits and . _ : -, at most 128 characters`,
+    );
+  return name;
+}
+
+type Ports = ManagerSettings['listen'];
+
+/** `listedApi` is this manager's address in --initial-cluster, or null if it is not listed. */
+function parsePorts(options: ManagerOptions, listedApi: Endpoint | null): Ports {
+  const defaultApi = listedApi ?? { host: '127.0.0.1', port: API_PORT };
+  const api = parseListen(nameOf(options, '--listen'), options.listen) ?? defaultApi;
+
+  const peerFlag = nameOf(options, '--listen-peer');
+  const defaultPeer = { host: api.host, port: api.port + PEER_PORT_OFFSET };
+  const peer = parseListen(peerFlag, options.listenPeer) ?? defaultPeer;
+
+  if (peer.host === api.host && peer.port === api.port)
+    throw new ConfigError(
+      `${peerFlag} ${formatEndpoint(peer)}: the API listens on this port: give another one`,
+    );
+  return { peer, api };
+}
+
+function usesTls(options: ManagerOptions, { api, peer }: Ports): boolean {
+  if (options.tls === true) return true;
+  if (options.insecure === true) return false;
+  const isLocalOnly = isLoopback(api.host) && isLoopback(peer.host);
+  return !isLocalOnly;
+}
+
+const getScheme = (tls: boolean): string => (tls ? 'https' : 'http');
+
+/** Throws unless this manager may be missing from --initial-cluster. */
+function checkUnlisted(
+  options: ManagerOptions,
+  name: string,
+  expected: readonly InitialMember[],
+  tls: boolean,
+): void {
+  // With TLS, the list only says where to join, so a manager that joins later need not be listed.
+  if (tls && options.advertise !== undefined) return;
+
+  const names = expected.map((member) => member.name).join(', ');
+  throw new ConfigError(
+    `${nameOf(options, '--name')} ${name} is not in --initial-cluster (${names}): give every manager the whole list, itself included. With TLS, a manager that joins later can give --advertise instead`,
+  );
+}
+
+function parseProxyPort(options: ManagerOptions, needsTokens: boolean): Endpoint | null {
+  const flag = nameOf(options, '--listen-proxy');
+  const endpoint = parseListen(flag, options.listenProxy);
+  if (endpoint !== null && !needsTokens)
+    throw new ConfigError(
+      `${flag}: this port needs tokens, and this manager has them off. Add --tls or --tokens`,
+    );
+  return endpoint;
+}
+
+/** The addresses at which others reach this manager. */
+function parseOwnAddresses(
+  options: ManagerOptions,
+  listen: Ports,
+  listedApi: Endpoint | null,
+  tls: boolean,
+): ManagerSettings['at'] {
+  const { advertise, advertisePeer, socket } = options;
+  const api = parseAdvertised(nameOf(options, '--advertise'), advertise, listedApi ?? listen.api);
+  if (socket !== undefined && tls) throw new ConfigError('--tls needs a port: give --listen');
+  const apiUrl =
+    socket === undefined ? `${getScheme(tls)}://${formatEndpoint(api)}` : toSocketAddress(socket);
+
+  const sharesApiHost = advertise !== undefined || isAnyHost(listen.peer);
+  const defaultPeer = sharesApiHost ? { ...listen.peer, host: api.host } : listen.peer;
+  const peer = parseAdvertised(nameOf(options, '--advertise-peer'), advertisePeer, defaultPeer);
+
+  return { api: apiUrl, peer: formatEndpoint(peer) };
 }
 
 /** Defaults to `listen`. Throws ConfigError if that is a wildcard address. */
@@ -256,9 +253,8 @@ function parseInitialCluster(
   flag: string,
   input: ManagerOptions['initialCluster'],
 ): InitialMember[] {
-  const entries = (typeof input === 'string' ? [input] : (input ?? []))
-    .flatMap((text) => text.split(/[\s,]+/))
-    .filter((text) => text !== '');
+  const lists = typeof input === 'string' ? [input] : (input ?? []);
+  const entries = lists.flatMap((text) => text.split(/[\s,]+/)).filter((text) => text !== '');
   const expected = entries.map((text): InitialMember => {
     const [, name = '', address = ''] = /^([^=]*)=(.*)$/.exec(text) ?? [];
     const endpoint = parseEndpoint(address.replace(/^http:\/\//, ''));
@@ -270,9 +266,9 @@ function parseInitialCluster(
   });
 
   for (const [index, { name, api }] of expected.entries()) {
-    if (expected.findIndex((each) => each.name === name) !== index)
+    if (expected.findIndex((member) => member.name === name) !== index)
       throw new ConfigError(`${flag} names ${name} twice`);
-    if (expected.findIndex((each) => each.api === api) !== index)
+    if (expected.findIndex((member) => member.api === api) !== index)
       throw new ConfigError(`${flag} gives ${api} twice: each manager needs its own address`);
   }
 
@@ -314,15 +310,10 @@ function parseLabels(flag: string, input: readonly string[]): { readonly [label:
 function apiEndpoint(text: string): Endpoint | null {
   if (!URL.canParse(text)) return null;
   const url = new URL(text);
-  if (
-    url.protocol !== 'http:' ||
-    url.pathname !== '/' ||
-    url.search !== '' ||
-    url.hash !== '' ||
-    url.username !== '' ||
-    url.hostname === ''
-  )
-    return null;
+  const hasExtras =
+    url.pathname !== '/' || url.search !== '' || url.hash !== '' || url.username !== '';
+  if (url.protocol !== 'http:' || url.hostname === '' || hasExtras) return null;
+
   return {
     host: url.hostname.replace(/^\[|\]$/g, ''),
     port: url.port === '' ? 80 : Number(url.port),
@@ -372,14 +363,8 @@ function parseBackupPlan(options: ManagerOptions, data: string): Pick<ManagerSet
       `${nameOf(options, '--backup-to')} ${directory} is inside the data directory, so backups would be lost with it: give a directory on another disk`,
     );
 
-  return {
-    backups: {
-      everyMs,
-      directory,
-      keep: parseNumbers(options, { backupKeep: BACKUPS_KEPT }, { backupKeep: [1, 100_000] })
-        .backupKeep,
-    },
-  };
+  const keep = parseNumber(options, 'backupKeep', [1, 100_000]) ?? BACKUPS_KEPT;
+  return { backups: { everyMs, directory, keep } };
 }
 
 function parseRetention(flag: string, text: string): Retention {
@@ -404,45 +389,8 @@ function parseListen(flag: string, text: string | undefined): Endpoint | null {
   return endpoint;
 }
 
-function parseNumbers<Of extends object>(
-  options: NamedFlags & { readonly [name: string]: unknown },
-  defaults: Of,
-  bounds: Record<keyof Of, Bounds>,
-): Of {
-  const values = { ...defaults };
-  for (const name of Object.keys(bounds) as (keyof Of & string)[]) {
-    const isDuration = name.endsWith('Ms');
-    const text = options[isDuration ? name.slice(0, -2) : name];
-    if (text === undefined) continue;
-
-    const [minimum, maximum] = bounds[name];
-    const value = isDuration
-      ? parseDurationMs(String(text))
-      : typeof text === 'string' && /^\d{1,15}$/.test(text)
-        ? Number(text)
-        : name.includes('Bytes')
-          ? parseBytes(String(text))
-          : Number.NaN;
-
-    if (!(value >= minimum && value <= maximum)) {
-      const expected = isDuration
-        ? `a duration with a unit, from ${formatDurationFlag(minimum)} to ${formatDurationFlag(maximum)}`
-        : `a whole number from ${minimum} to ${maximum}`;
-      throw new ConfigError(
-        `${nameOf(options, toFlag(name))}: expected ${expected}, got ${quote(text)}`,
-      );
-    }
-
-    (values as { [name: string]: unknown })[name] = value;
-  }
-  return values;
-}
-
-const quote = (text: unknown): string =>
-  text === undefined ? 'nothing' : JSON.stringify(String(text).slice(0, 200));
-
 function parseControllerName(flag: string, text: string): ControllerName {
-  const name = CONTROLLER_NAMES.find((each) => each === text);
+  const name = CONTROLLER_NAMES.find((known) => known === text);
   if (name !== undefined) return name;
   throw new ConfigError(
     `${flag} ${text}: there is no such controller. There are ${CONTROLLER_NAMES.join(', ')}`,

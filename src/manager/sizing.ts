@@ -39,8 +39,8 @@ export function warnOfSmallHeap(
 ): void {
   const meta = storage.getState(META_KEY);
   try {
-    const { maxStateBytes } =
-      (meta === undefined ? undefined : decodeMeta(meta).settings) ?? DEFAULT_SETTINGS;
+    const storedSettings = meta === undefined ? undefined : decodeMeta(meta).settings;
+    const { maxStateBytes } = storedSettings ?? DEFAULT_SETTINGS;
     if (heapCapacityBytes !== undefined && heapCapacityBytes < maxStateBytes)
       logger.log('warn', formatHeapWarning(name, heapCapacityBytes, maxStateBytes), {
         code: 'heapTooSmall',

@@ -22,8 +22,8 @@ export const LEADERSHIP: readonly Mutant[] = [
     'outcome-of-another',
     'a writer that gave up waiting shifts the outcomes of those that share its block',
     'src/manager/replica/proposals.ts',
-    'outcomes.slice(i, i + count));\n      }\n      i += count;',
-    'outcomes.slice(i, i + count));\n        i += count;\n      }',
+    'outcomes.slice(offset, offset + count));\n      }\n      offset += count;',
+    'outcomes.slice(offset, offset + count));\n        offset += count;\n      }',
     unit('proposals: when some writers of a batch time out, each of'),
   ),
   mutant(

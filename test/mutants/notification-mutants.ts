@@ -6,8 +6,8 @@ export const NOTIFICATIONS: readonly Mutant[] = [
     'notify-heartbeat-without-majority',
     'a leader that is cut off says that all is well',
     'src/manager/notify/leader.ts',
-    'if (hasMajority && ',
-    'if (',
+    'if (hasMajority) {',
+    '{',
     unit('a leader that has just been cut off sends'),
   ),
   mutant(

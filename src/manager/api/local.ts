@@ -59,7 +59,7 @@ class OpenCall extends EventEmitter implements CallContext {
     return this.#controller.signal;
   }
 
-  /** Only the first call has an effect. */
+  /** Sends the last response, or none if it is null. Does nothing if the call has already ended. */
   end(response: LocalResponse | null): void {
     if (this.destroyed) return;
     this.destroyed = true;

@@ -1,3 +1,5 @@
+/** The errors that several handlers share. */
+
 import type { GatedOption } from '../../../cluster/commands/versions.js';
 import type { NodeEntry } from '../../../cluster/state/state.js';
 import type { TaskId } from '../../../model/ids.js';

@@ -1,3 +1,8 @@
+/**
+ * Serves a task's stream, which has the chunks that the steps of its handler have emitted. A cursor
+ * has the form `STREAM-PART-POSITION`: the id of the stream, followed by an offset within it.
+ */
+
 import { getStreamEnd, readSegments, type StreamOffset } from '../../../cluster/queries/stream.js';
 import { taskView } from '../../../cluster/queries/views.js';
 import { headerOf } from '../../../cluster/state/history/records.js';

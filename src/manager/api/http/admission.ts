@@ -1,3 +1,5 @@
+/** Runs the authorizer for each HTTP request, and stores the caller on the request. */
+
 import type { FastifyInstance, FastifyRequest, HookHandlerDoneFunction } from 'fastify';
 import type { RequiredRole } from '../../../model/permissions.js';
 import { QuorateError } from '../../../protocol/errors.js';

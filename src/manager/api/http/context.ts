@@ -3,10 +3,13 @@ import type { FastifyReply } from 'fastify';
 import type { Caller } from '../access/roles.js';
 import type { CallContext } from '../api.js';
 
-/** PERF: without a reason, abort() builds an exception with a stack. */
+/** The reason of every abort. PERF: without a reason, abort() builds an exception with a stack. */
 export const ENDED = new Error('the call has ended');
 
-/** PERF: creates the AbortController lazily. Submits and reports never use it. */
+/**
+ * What a handler knows about its HTTP request. PERF: the AbortController is created lazily, because
+ * submits and reports never use it.
+ */
 export class RequestContext implements CallContext {
   readonly forwarded: boolean;
   readonly caller: Caller | null;

@@ -1,3 +1,5 @@
+/** Sends errors as problem documents (RFC 9457). */
+
 import { type IncomingHttpHeaders, type ServerResponse, STATUS_CODES } from 'node:http';
 import type { FastifyReply } from 'fastify';
 import {

@@ -18,7 +18,9 @@ export interface OperationsOptions {
   readonly metrics: () => Promise<{ readonly contentType: string; scrape(): Promise<string> }>;
 }
 
-/** Serves health, metrics and OpenAPI. They are never forwarded, so they are not in the route table. */
+/**
+ * Serves health, metrics and OpenAPI. They are never forwarded, so they are not in the route table.
+ */
 export function registerOperations(
   app: FastifyInstance,
   { health, metrics, version }: OperationsOptions,

@@ -1,3 +1,13 @@
+/**
+ * An overloaded manager rejects requests that have waited too long. How long is too long depends on
+ * the caller, so each request is given one of these kinds of patience:
+ *
+ * - long: the caller has announced a timeout that allows a long wait.
+ * - insistent: the caller came back after a rejection without the pause that it was asked for.
+ * - eager: the caller has sent this request soon after a delayed response.
+ * - short: any other request.
+ */
+
 import type { IncomingMessage } from 'node:http';
 import type { Socket } from 'node:net';
 import type { MonotonicTime } from '../../../model/time.js';

@@ -12,7 +12,10 @@ type GatewaySource = Omit<
   'handlers' | 'workerRequests' | 'limits' | 'clock' | 'logger'
 >;
 
-/** A follower forwards what it cannot handle: `relay` opens the stream at the leader. */
+/**
+ * Connects the gateway for workers (gateway.ts) to this manager's replica. If a worker can reach
+ * only a follower, `relay` opens the worker's stream of assignments at the leader.
+ */
 export function createGatewaySource(
   replica: Replica,
   call: Transport,

@@ -1,3 +1,8 @@
+/**
+ * Lists failed or retrying tasks, grouped by their error. Each page groups only its own tasks, and
+ * the client adds up the groups that have the same fingerprint.
+ */
+
 import { ANY_TASK, type TaskQuery } from '../../../../cluster/queries/pages.js';
 import { type FailureView, failureView } from '../../../../cluster/queries/views.js';
 import { toWallTime } from '../../../../model/dates.js';
@@ -37,7 +42,8 @@ export function failureHandlers({ replica, clock }: HandlersOptions) {
       const { queuedSeq, clockSegments } = replica.state;
       const filter = taskFilter({ ...rest, state }, clockSegments, caller?.queues);
 
-      // Unfinished tasks may be listed in the order of their records, which must be on disk for that.
+      // Unfinished tasks may be listed in the order of their records, which must be on disk for
+      // that.
       if (state === 'retrying' && consistency !== 'stale') await replica.flush();
       const listOptions = {
         ...(state === 'failed' ? { filter, accepts: isRootFailure } : selectRetrying(filter)),

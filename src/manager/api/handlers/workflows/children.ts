@@ -1,3 +1,8 @@
+/**
+ * When a handler calls `runChildren`, its children become the members of a new workflow. Workers
+ * cannot submit tasks themselves, so the children get the rights of the parent's submitter.
+ */
+
 import { createHash } from 'node:crypto';
 import { toTemplate } from '../../../../cluster/commands/links.js';
 import { getStepKey } from '../../../../cluster/queries/history.js';

@@ -1,8 +1,12 @@
+/**
+ * The types of handlers, for the workers that run them and the clients that call them. A handler is
+ * a function of the user's that a worker runs as a task. This file has the context that a handler
+ * gets, the types of its input and result, and the check of its input against a schema.
+ */
+
 import type { TaskState } from '../model/model.js';
 import { shareAcrossCopies } from '../model/shared-class.js';
 import type { TaskRequest } from './schemas/tasks.js';
-
-/** The types of handlers, for workers that have them and clients that call them. */
 
 /** How a dependency has ended. */
 export interface DependencyResult<Value = unknown> {
@@ -33,13 +37,13 @@ export interface StepContext {
   /** The handler's `signal`, except that a cancel does not abort it inside `nonCancellable`. */
   readonly signal: AbortSignal;
   /**
-   * Adds a chunk to the task's stream, which `client.stream(id)` reads. A chunk is any JSON value of
-   * at most 1 MiB. The call returns at once, and all chunks are stored before the step's value. If
-   * the step runs again, the chunks of the new try replace those of this try. Calls after the end of
-   * the try are ignored.
-   * @throws NonRetryableError with the code `invalidChunk` if the chunk is not JSON, is too large or
-   * contains a secret; `checkpointsTooLarge` if the task's history has reached its limit of 16 MiB;
-   * `upgradeUnfinished` if the cluster has not finished its upgrade to 0.9.0.
+   * Adds a chunk to the task's stream, which `client.stream(id)` reads. A chunk is any JSON value
+   * of at most 1 MiB. The call returns at once, and all chunks are stored before the step's value.
+   * If the step runs again, the chunks of the new try replace those of this try. Calls after the
+   * end of the try are ignored.
+   * @throws NonRetryableError with the code `invalidChunk` if the chunk is not JSON, is too large
+   * or contains a secret; `checkpointsTooLarge` if the task's history has reached its limit of 16
+   * MiB; `upgradeUnfinished` if the cluster has not finished its upgrade to 0.9.0.
    */
   readonly emit: (chunk: unknown) => void;
 }
@@ -71,7 +75,9 @@ export interface FailedChild {
   readonly index: number;
   /** The id of its task. */
   readonly id: string;
-  /** A copy of its error, with about 2 KiB of the fields that are plain data, but without a stack. */
+  /**
+   * A copy of its error, with about 2 KiB of the fields that are plain data, but without a stack.
+   */
   readonly error: Error & { readonly [field: string]: unknown };
 }
 
@@ -281,7 +287,11 @@ type BytesOrJson<Value> = Value extends Uint8Array ? Uint8Array : OnlyJson<Value
 interface InputMustBeJson {
   readonly 'use a string, number, array or plain object': never;
 }
-/** Replaces the types that JSON would change or lose. */
+
+/**
+ * Replaces the types that JSON would change or lose, at any depth, so that passing a Date or a Map
+ * as an input is a compile error. `Item[] extends Value` tells an array from a tuple.
+ */
 type OnlyJson<Value> = unknown extends Value
   ? Value
   : Value extends string | number | boolean | null | Nothing
@@ -293,6 +303,8 @@ type OnlyJson<Value> = unknown extends Value
           ? readonly OnlyJson<Item>[]
           : { [At in keyof Value]: OnlyJson<Value[At]> }
         : { [Key in keyof Value]: OnlyJson<Value[Key]> };
+
+/** The input of a handler's schema if it has a schema, and otherwise its first parameter. */
 type HandlerInput<Entry> = Entry extends { readonly input: infer Schema extends AnySchema }
   ? TypesOf<Schema>['input']
   : Entry extends (input: infer Input, context: HandlerContext) => unknown
@@ -300,6 +312,7 @@ type HandlerInput<Entry> = Entry extends { readonly input: infer Schema extends 
     : Entry extends { readonly run: infer Run }
       ? HandlerInput<Run>
       : never;
+
 /** The type of the result that a client gets from this handler. */
 export type ResultOf<HandlerMap extends Handlers, Name extends keyof HandlerMap> = HandlerResult<
   HandlerMap[Name]
@@ -309,7 +322,11 @@ type HandlerResult<Entry> = Entry extends { readonly run: (...args: never[]) => 
   : Entry extends (...args: never[]) => infer Result
     ? AsReceived<Awaited<Result>>
     : never;
-/** A Buffer arrives as a plain Uint8Array. */
+
+/**
+ * The type in which a returned value reaches its reader. A Buffer arrives as a plain Uint8Array.
+ * `0 extends 1 & Value` is true only for `any`, which stays as it is.
+ */
 type AsReceived<Value> = 0 extends 1 & Value
   ? Value
   : Value extends Uint8Array
@@ -321,6 +338,7 @@ type Nothing = undefined | void;
 /** JSON writes these types as `{}`. Returning a Map or a Set makes the task fail. */
 type Opaque = ReadonlyMap<unknown, unknown> | ReadonlySet<unknown> | RegExp | ArrayBuffer;
 type Unserializable = ((...args: never[]) => unknown) | symbol;
+
 /** The type of a value after a JSON round trip: a Date is a string, and undefined is null. */
 export type AsJson<Value> = 0 extends 1 & Value
   ? Value

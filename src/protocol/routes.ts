@@ -83,7 +83,9 @@ export const listRoutesWith = <Flag extends keyof Route>(flag: Flag): RouteWith<
 export const FORWARDED_HEADER = 'x-quorate-forwarded';
 /** For how many milliseconds the caller will wait for the response to this request. */
 export const TIMEOUT_HEADER = 'x-quorate-timeout-ms';
-/** Set to 1 in the response to a request that had to wait long, because the manager is overloaded. */
+/**
+ * Set to 1 in the response to a request that had to wait long, because the manager is overloaded.
+ */
 export const BUSY_HEADER = 'x-quorate-busy';
 /** Set to 1 by a caller that decodes payloads itself. Other callers get plain JSON. */
 export const PAYLOADS_HEADER = 'x-quorate-payloads';

@@ -1,6 +1,8 @@
 import { ROLES, type Role } from '../model/access.js';
 
-/** The parts of a token: `quorate_ROLE_CLUSTER_ID_SECRET`, and with TLS `_FINGERPRINT` or `_system`. */
+/**
+ * The parts of a token: `quorate_ROLE_CLUSTER_ID_SECRET`, and with TLS `_FINGERPRINT` or `_system`.
+ */
 export interface ParsedToken {
   readonly role: Role;
   /** Eight hexadecimal digits that are computed from the cluster's id. */

@@ -1,9 +1,9 @@
 import type { RequiredRole } from '../../model/permissions.js';
 
 /**
- * A route of the API. Paths appear only in this folder. The schemas of requests and responses are in
- * ../http.ts, under the same names. They are separate because a command needs only the routes, and
- * loading the schemas takes longer than its request.
+ * A route of the API. Paths appear only in this folder. The schemas of requests and responses are
+ * in ../http.ts, under the same names. They are separate because a command needs only the routes,
+ * and loading the schemas takes longer than its request.
  */
 export interface Route {
   readonly method: 'GET' | 'POST' | 'DELETE';

@@ -1,3 +1,5 @@
+/** The schemas for tokens and certificates. */
+
 import { type Static, Type } from 'typebox';
 import { ROLES } from '../../model/access.js';
 import { HOST_GRANT_PATTERN } from '../../model/route.js';

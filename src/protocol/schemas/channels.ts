@@ -1,3 +1,5 @@
+/** The schemas for notification channels, to which alerts are sent. */
+
 import { type Static, Type } from 'typebox';
 import { ALERT_KINDS, type AlertCode } from '../../model/alert-kinds.js';
 import { CHANNEL_FORMATS, CHANNEL_NAME_PATTERN } from '../../model/channel.js';

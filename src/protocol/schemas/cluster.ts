@@ -1,3 +1,5 @@
+/** The schemas for the cluster as a whole: its leader, status, pauses and settings. */
+
 import { type Static, Type } from 'typebox';
 import { BackupStoreViewSchema } from '../backups/store-schemas.js';
 import { Closed, closed, Id, Nullable } from './common.js';

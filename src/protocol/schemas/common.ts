@@ -1,3 +1,8 @@
+/**
+ * The building blocks of the other schemas. `Type.Unsafe<T>(schema)` is validated like `schema`,
+ * and only replaces the TypeScript type with `T`.
+ */
+
 import { Type } from 'typebox';
 import {
   DEVICE_ID_PATTERN,

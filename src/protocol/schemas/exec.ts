@@ -1,3 +1,8 @@
+/**
+ * The schemas for running a command in an instance of a service. A client creates the command, and
+ * then exchanges input and output in repeated calls, which are called steps.
+ */
+
 import { type Static, Type } from 'typebox';
 import { EXEC_CHUNK_BYTES } from '../exec.js';
 import { Closed, Id } from './common.js';

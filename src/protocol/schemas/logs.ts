@@ -1,3 +1,8 @@
+/**
+ * The schemas for reading the output of tasks. An attempt is identified by its epoch, a number that
+ * rises with every assignment in the cluster.
+ */
+
 import { type Static, Type } from 'typebox';
 import { Closed, Duration, Query } from './common.js';
 import { AttemptResultSchema, TaskStateSchema } from './tasks.js';

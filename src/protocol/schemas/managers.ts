@@ -1,7 +1,7 @@
+/** The schemas for managers: their identity, their addresses, and how a manager joins. */
+
 import { type Static, Type } from 'typebox';
 import { Closed, closed, Id, Nullable } from './common.js';
-
-/** The schemas for managers: their identity, their addresses, and how one joins. */
 
 /** host:port */
 const PeerAddress = Type.String({ minLength: 3, maxLength: 300 });
@@ -92,7 +92,9 @@ export const VerificationSchema = Type.Object({
    * that only one manager holds the state.
    */
   outcome: Type.Enum(['consistent', 'mismatch', 'incomplete', 'notCompared']),
-  /** The kinds of records that differ, such as `t` for unfinished tasks (docs/internals/state.md). */
+  /**
+   * The kinds of records that differ, such as `t` for unfinished tasks (docs/internals/state.md).
+   */
   differingKinds: Type.Array(Type.String()),
   managers: Type.Array(
     Type.Object({

@@ -1,3 +1,5 @@
+/** The schemas for nodes: what a worker declares and measures, and what users see. */
+
 import { type Static, Type } from 'typebox';
 import type { NodeUsage } from '../../model/node-usage.js';
 import { ULIMIT_PATTERN } from '../../model/options/ulimits.js';

@@ -1,3 +1,5 @@
+/** The schemas for the dashboard's summaries: charts, the first page, and error groups. */
+
 import { type Static, Type } from 'typebox';
 import { AlertsSchema } from './alerts.js';
 import { ClusterViewSchema } from './cluster.js';
@@ -38,7 +40,8 @@ export const ThroughputSchema = Type.Object(
   },
 );
 /**
- * How many tasks finished in each interval of `intervalMs`, from `startAt` (milliseconds since 1970) on.
+ * How many tasks finished in each interval of `intervalMs`, from `startAt` (milliseconds since
+ * 1970) on.
  */
 export type Throughput = Static<typeof ThroughputSchema>;
 
@@ -62,8 +65,8 @@ export const QueueHistorySchema = Type.Object({
   ),
 });
 /**
- * The backlog, wait and run time of a queue in each interval of `intervalMs`, from `startAt` (milliseconds
- * since 1970) on. `backlog` is null for an interval that was not recorded.
+ * The backlog, wait and run time of a queue in each interval of `intervalMs`, from `startAt`
+ * (milliseconds since 1970) on. `backlog` is null for an interval that was not recorded.
  */
 export type QueueHistory = Static<typeof QueueHistorySchema>;
 

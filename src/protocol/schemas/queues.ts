@@ -1,3 +1,5 @@
+/** The schemas for queues, and for the groups of tasks within a queue. */
+
 import { type Static, Type } from 'typebox';
 import { FINISHED_STATES } from '../../model/model.js';
 import { type Patch, QUEUE_PATCH, type QUEUE_ROWS } from '../../model/options/queue.js';

@@ -1,3 +1,5 @@
+/** The schema of what a task runs: a program, a container, or a handler with its input. */
+
 import { Type } from 'typebox';
 import { CONTAINER_ROWS, PROGRAM_ROWS, WORDS } from '../../model/options/run.js';
 import { MAX_IMAGE_CHARS } from '../image-name.js';

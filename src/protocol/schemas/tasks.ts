@@ -1,3 +1,9 @@
+/**
+ * The schemas for submitting, showing and changing tasks. The options of a task, such as `timeout`,
+ * are defined as rows in model/options/, from which `requestFields` and `viewFields` derive
+ * schemas.
+ */
+
 import { type Static, Type } from 'typebox';
 import {
   MAX_CHECKPOINT_NAME_CHARS,

@@ -1,3 +1,5 @@
+/** The schemas for the measured CPU and memory of running tasks. */
+
 import { type Static, Type } from 'typebox';
 import {
   type AttemptUsage,

@@ -1,3 +1,8 @@
+/**
+ * The schemas of `pollWaits`, with which a client waits for many tasks in one request. The client
+ * keeps a set of waits on the leader, and each request sends only the changes to that set.
+ */
+
 import { type Static, Type } from 'typebox';
 import { MAX_ADDED_WAITS, MAX_REMOVED_WAITS } from '../routes/tasks.js';
 import { Closed } from './common.js';
@@ -22,7 +27,9 @@ const WaitRequestSchema = Closed({
         'A revision of the task. The wait also becomes ready if the task reports progress after this revision',
     }),
   ),
-  /** The wait also becomes ready if the stream continues. Its result has `stream`, and no `task`. */
+  /**
+   * The wait also becomes ready if the stream continues. Its result has `stream`, and no `task`.
+   */
   streamCursor: Type.Optional(StreamCursor),
   immediate: Type.Optional(
     Type.Boolean({

@@ -1,3 +1,8 @@
+/**
+ * What a worker and the leader send each other: registration, reports, heartbeats and assignments.
+ * Unknown fields are dropped, because the other side can be newer.
+ */
+
 import { type Static, Type } from 'typebox';
 import type { ApplicationHosts } from '../../model/addresses.js';
 import { MAX_POSTPONE_MS, type StopCause } from '../../model/attempts.js';
@@ -50,11 +55,7 @@ import {
 import { AttemptUsageSchema } from './usage.js';
 import { SetAsideCopySchema, VolumeLeftoverSchema, VolumeRefSchema } from './volumes.js';
 
-/**
- * What a worker and the leader send each other: registration, reports, heartbeats and assignments.
- * Unknown fields are dropped, because the other side can be newer.
- */
-
+/** An attempt that a worker has. The epoch is unique to the attempt, and is its fencing token. */
 export const HeldAttemptSchema = Type.Object({
   taskId: Id,
   epoch: Type.Integer({ minimum: 1, maximum: Number.MAX_SAFE_INTEGER }),
@@ -124,8 +125,8 @@ export const RegisterBodySchema = Type.Object({
    */
   incarnation: Id,
   /**
-   * Whether this is the worker of an agent. Such a node belongs to its agent even while the agent is
-   * down, and other workers are rejected (nodeConflict). Workers before 0.7.0 do not say.
+   * Whether this is the worker of an agent. Such a node belongs to its agent even while the agent
+   * is down, and other workers are rejected (nodeConflict). Workers before 0.7.0 do not say.
    */
   agent: Type.Optional(Type.Boolean()),
   held: Type.Array(HeldAttemptSchema, { maxItems: 100_000 }),
@@ -413,7 +414,9 @@ export interface Assignment extends RunOptions {
   readonly instance?: InstanceOptions;
   /** If it is set, the worker ignores `run`, and backs up or restores volumes instead. */
   readonly volumeTask?: 'backup' | 'restore';
-  /** The instance only serves to load a dump, so the next process of the worker must not adopt it. */
+  /**
+   * The instance only serves to load a dump, so the next process of the worker must not adopt it.
+   */
   readonly isTemporary?: true;
   /** If it is set, the run must only be prepared and checked, and never started. */
   readonly preflight?: PreflightOptions;
@@ -422,6 +425,7 @@ export interface Assignment extends RunOptions {
   /** Set if `run` belongs to a service. The worker then resolves the references in `run`. */
   readonly config?: RunConfig;
 }
+
 /**
  * A line of GET /v1/nodes/{id}/assignments (NDJSON). A worker ignores a line whose (term, revision)
  * is older than one it has seen.
@@ -465,6 +469,7 @@ export type AssignmentUpdate =
       readonly reason: 'leadershipMoved' | 'sessionSuperseded' | 'nodeRemoved' | 'shuttingDown';
       readonly leader: string | null;
     };
+
 /** The worker stops the attempt. It reports the end, unless the attempt is superseded. */
 export interface StopRequest {
   readonly taskId: string;

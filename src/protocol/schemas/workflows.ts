@@ -1,3 +1,5 @@
+/** The schemas for workflows, which are graphs of tasks, and for arrays of tasks. */
+
 import { type Static, Type } from 'typebox';
 import { FINISHED_STATES } from '../../model/model.js';
 import { PENDING_REASONS } from '../../model/queue.js';
@@ -225,7 +227,9 @@ const WorkflowStageSchema = Type.Object({
   ),
   finishedAt: TimeOrNull,
 });
-/** A task, an array, or a group of tasks in a workflow's graph. Times are milliseconds since 1970. */
+/**
+ * A task, an array, or a group of tasks in a workflow's graph. Times are milliseconds since 1970.
+ */
 export type WorkflowStage = Static<typeof WorkflowStageSchema>;
 
 export const WorkflowGraphSchema = Type.Object({

@@ -1,4 +1,11 @@
+/**
+ * Identifies the caller of each request, and checks that the caller has the role that the route
+ * needs. A worker or manager identifies itself with a node token or a certificate. Everybody else
+ * sends a token or a dashboard login in the authorization header.
+ */
+
 import type { Socket } from 'node:net';
+import { NO_SERVER } from '../../../../raft/ids.js';
 import { clusterDigest } from '../../../client/fetch-ca.js';
 import type { Role, Token } from '../../../model/access.js';
 import type { NodeId } from '../../../model/ids.js';
@@ -41,6 +48,8 @@ interface CacheEntry {
 
 /** After this long without a leader, a manager may not know that a token was revoked. */
 const LEADERLESS_MS = 10_000;
+/** These routes work even then. Workers' connections must stay open for the next leader. */
+const ROLES_WITHOUT_LEADER: readonly RequiredRole[] = ['metrics', 'read', 'known', 'worker'];
 const CHECK_INTERVAL_MS = 1000;
 const MAX_CACHED_TOKENS = 10_000;
 
@@ -100,26 +109,23 @@ export class Authorizer {
     authorization: string | undefined,
     socket: Socket | null,
   ): Caller | Promise<Caller> {
-    const { ring: keyring } = this.#options;
-    const certified =
-      authenticateNode(this.#options.replica, authorization) ??
-      this.#certificates.authenticate(socket, authorization, path === routes.issueCertificate.path);
-    if (certified instanceof Promise)
-      return certified.then((caller) => this.#requireRole(requiredRole, this.#withScope(caller)));
-    if (certified !== null) return this.#requireRole(requiredRole, this.#withScope(certified));
+    const { replica, ring: keyring } = this.#options;
+    const isRenewal = path === routes.issueCertificate.path;
+    const machine =
+      authenticateNode(replica, authorization) ??
+      this.#certificates.authenticate(socket, authorization, isRenewal);
+    if (machine instanceof Promise)
+      return machine.then((caller) => this.#requireRole(requiredRole, this.#withScope(caller)));
+    if (machine !== null) return this.#requireRole(requiredRole, this.#withScope(machine));
 
-    if (
-      keyring === null &&
-      requiredRole === 'manager' &&
-      authorization === undefined &&
-      this.#isBootstrapping
-    )
-      return ANONYMOUS;
-    if (authorization === undefined)
+    if (authorization === undefined) {
+      const mayBeFounder = keyring === null && requiredRole === 'manager' && this.#isBootstrapping;
+      if (mayBeFounder) return ANONYMOUS;
       throw new QuorateError(
         'tokenMissing',
         `this manager requires a token: ${TOKEN_HINT}; over HTTP the header authorization: Bearer TOKEN`,
       );
+    }
 
     const known = this.#lookUp(authorization);
     return known !== null
@@ -144,33 +150,25 @@ export class Authorizer {
 
   #checkLeader(): void {
     this.#timer = atNextPeriod(this.#options.clock, CHECK_INTERVAL_MS, () => this.#checkLeader());
-    if (this.#options.replica.leaderId !== 0) this.#leaderSeenAt = this.#options.clock.nowMs();
+    if (this.#options.replica.leaderId !== NO_SERVER)
+      this.#leaderSeenAt = this.#options.clock.nowMs();
   }
 
   #requireRole(requiredRole: RequiredRole, caller: Caller): Caller {
     if (!allows(caller.role, requiredRole)) throw permissionDenied(caller, requiredRole);
 
     const { clock, replica, ring: keyring } = this.#options;
-    if (
-      requiredRole === 'worker' &&
-      keyring !== null &&
-      caller.boundTo === null &&
-      caller.role !== 'admin'
-    )
+    const needsCertificate = requiredRole === 'worker' && keyring !== null;
+    const hasOnlyJoinToken = caller.boundTo === null && caller.role !== 'admin';
+    if (needsCertificate && hasOnlyJoinToken)
       throw new QuorateError(
         'permissionDenied',
         `join token ${caller.name} only obtains a certificate (POST /v1/certificates): connect with that certificate. ${PROXY_HINT}`,
       );
 
-    // Workers are exempt: their connections must stay open for the next leader.
-    if (
-      requiredRole !== 'metrics' &&
-      requiredRole !== 'read' &&
-      requiredRole !== 'known' &&
-      requiredRole !== 'worker' &&
-      replica.leaderId === 0 &&
-      clock.nowMs() - this.#leaderSeenAt > LEADERLESS_MS
-    )
+    const lacksLeader =
+      replica.leaderId === NO_SERVER && !ROLES_WITHOUT_LEADER.includes(requiredRole);
+    if (lacksLeader && clock.nowMs() - this.#leaderSeenAt > LEADERLESS_MS)
       throw new QuorateError(
         'noLeader',
         'this manager has known no leader for more than 10 s, and allows only reads until it does',
@@ -202,19 +200,16 @@ export class Authorizer {
     const { replica } = this.#options;
     const token = replica.state.access.tokens.get(tokenId);
     const login = token?.logins?.find((item) => item.hash === hash);
-    if (
-      token === undefined ||
-      login === undefined ||
-      Math.min(login.expiresAt, token.expiresAt ?? login.expiresAt) <= replica.dateMs()
-    )
-      return null;
-    return toCaller(token, authorization);
+    if (token === undefined || login === undefined) return null;
+
+    const expiresAt = Math.min(login.expiresAt, token.expiresAt ?? Number.POSITIVE_INFINITY);
+    return expiresAt <= replica.dateMs() ? null : toCaller(token, authorization);
   }
 
   #isValid(token: Token): boolean {
     const { console, replica } = this.#options;
     if (token.expiresAt !== null && token.expiresAt <= replica.dateMs()) return false;
-    // The leader revokes the token of a removed agent a moment later.
+    // The token of a removed agent is invalid at once, although the leader revokes it only later.
     if (token.manager !== undefined && !replica.members.hasName(token.manager)) return false;
     return token === console || replica.state.access.tokens.get(token.id)?.hash === token.hash;
   }

@@ -1,3 +1,10 @@
+/**
+ * Identifies workers and managers by their TLS certificates. The machine that presents a
+ * certificate is its holder. The caller is usually the holder too. But when a follower forwards a
+ * worker's request to the leader, the holder is the follower, and the authorization header names
+ * the worker.
+ */
+
 import { X509Certificate } from 'node:crypto';
 import type { Socket } from 'node:net';
 import { TLSSocket } from 'node:tls';
@@ -55,45 +62,44 @@ export class CertificateVerifier {
     authorization: string | undefined,
     isRenewal: boolean,
   ): Caller | Promise<Caller> | null {
-    if (authorization?.startsWith(FORWARDED_SCHEME) === false || !(socket instanceof TLSSocket))
-      return null;
+    const hasToken = authorization !== undefined && !authorization.startsWith(FORWARDED_SCHEME);
+    if (hasToken || !(socket instanceof TLSSocket)) return null;
 
     const certificate = this.#certificateOn(socket);
     if (certificate === null) return null;
     const holder = certificate.caller;
-    if (holder === null || (!socket.authorized && !this.#isTrusted(certificate)))
-      throw this.#untrusted();
+    if (holder === null) throw this.#untrusted();
+    if (!socket.authorized && !this.#isTrusted(certificate)) throw this.#untrusted();
 
-    const caller =
-      authorization === undefined
-        ? holder
-        : holder.role === 'manager'
-          ? parseForwardedCaller(authorization)
-          : null;
+    const caller = findCaller(holder, authorization);
     if (caller === null) return null;
 
     const { clock, replica } = this.#options;
     const nowMs = clock.wallMs();
-    if (
-      !(isRenewal && caller === holder) &&
-      (nowMs < certificate.notBefore || nowMs > certificate.notAfter)
-    )
+    const isTooEarly = nowMs < certificate.notBefore;
+    const hasWrongDates = isTooEarly || nowMs > certificate.notAfter;
+    const isOwnRenewal = isRenewal && caller === holder;
+    if (hasWrongDates && !isOwnRenewal)
       throw new QuorateError(
-        nowMs < certificate.notBefore ? 'certificateNotYetValid' : 'certificateExpired',
+        isTooEarly ? 'certificateNotYetValid' : 'certificateExpired',
         formatValidityError(`the certificate of ${holder.name}`, certificate.x509, clock),
       );
 
-    const check = (): QuorateError | null =>
-      this.#isTrusted(certificate)
-        ? (this.#checkMember(holder) ?? this.#checkMember(caller) ?? checkForwarder(holder, caller))
-        : this.#untrusted();
-    if (check() === null) return caller;
+    if (this.#checkState(certificate, holder, caller) === null) return caller;
     // The member or the CA may be newer than this manager's state.
     return replica.read().then(() => {
-      const confirmed = check();
-      if (confirmed !== null) throw confirmed;
+      const error = this.#checkState(certificate, holder, caller);
+      if (error !== null) throw error;
       return caller;
     });
+  }
+
+  /**
+   * Returns an error unless the current state trusts the certificate, its holder and the caller.
+   */
+  #checkState(certificate: PeerCertificate, holder: Caller, caller: Caller): QuorateError | null {
+    if (!this.#isTrusted(certificate)) return this.#untrusted();
+    return this.#checkMember(holder) ?? this.#checkMember(caller) ?? checkForwarder(holder, caller);
   }
 
   #certificateOn(socket: TLSSocket): PeerCertificate | null {
@@ -112,9 +118,12 @@ export class CertificateVerifier {
    */
   #isTrusted(peer: PeerCertificate): boolean {
     const cas = getTrustedCas(this.#options.replica, this.#options.ring);
-    peer.issuer ??=
-      cas.find(({ certificate }) => peer.x509.verify(new X509Certificate(certificate).publicKey))
-        ?.certificate ?? null;
+    if (peer.issuer === null) {
+      const signer = cas.find((ca) =>
+        peer.x509.verify(new X509Certificate(ca.certificate).publicKey),
+      );
+      peer.issuer = signer?.certificate ?? null;
+    }
     return cas.some(({ certificate }) => certificate === peer.issuer);
   }
 
@@ -142,6 +151,12 @@ export class CertificateVerifier {
       `${name} ${status} the cluster, so its certificate is not valid: run quorate join --rejoin`,
     );
   }
+}
+
+/** The caller is the certificate's holder, unless a manager names another caller in the header. */
+function findCaller(holder: Caller, authorization: string | undefined): Caller | null {
+  if (authorization === undefined) return holder;
+  return holder.role === 'manager' ? parseForwardedCaller(authorization) : null;
 }
 
 function parse(x509: X509Certificate, { config, members }: Replica): PeerCertificate {
@@ -196,13 +211,11 @@ export const formatForwardedCaller = (caller: Caller): string =>
  */
 function parseForwardedCaller(authorization: string): Caller | null {
   try {
-    const { role, boundTo, token, key } = JSON.parse(
-      Buffer.from(authorization.slice(FORWARDED_SCHEME.length), 'base64url').toString(),
-    ) as Required<Caller>;
-    return (role === 'worker' || role === 'manager') &&
-      [boundTo, token, key].every((field) => typeof field === 'string')
-      ? { name: `${role} ${boundTo}`, role, boundTo, token, key, authorization }
-      : null;
+    const json = Buffer.from(authorization.slice(FORWARDED_SCHEME.length), 'base64url').toString();
+    const { role, boundTo, token, key } = JSON.parse(json) as Required<Caller>;
+    if (role !== 'worker' && role !== 'manager') return null;
+    if ([boundTo, token, key].some((field) => typeof field !== 'string')) return null;
+    return { name: `${role} ${boundTo}`, role, boundTo, token, key, authorization };
   } catch {
     return null;
   }

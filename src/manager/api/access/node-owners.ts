@@ -1,3 +1,9 @@
+/**
+ * Decides which worker may use the name of a node. A worker claims the name with its credential,
+ * which is its join token and, if it has a certificate, its key. From then on that credential owns
+ * the node, so that another worker cannot take over the node's tasks.
+ */
+
 import {
   type ClaimRejection,
   checkClaim,
@@ -15,9 +21,8 @@ import type { Caller } from './roles.js';
 
 /** Null if the caller may act for any node: an admin, a manager, or anyone if tokens are off. */
 export function toWorkerCredential(caller: Caller | null | undefined): WorkerCredential | null {
-  return caller == null || caller.role === 'admin' || caller.token === ''
-    ? null
-    : { tokenId: caller.token, key: caller.key ?? null };
+  const mayActForAnyNode = caller == null || caller.role === 'admin' || caller.token === '';
+  return mayActForAnyNode ? null : { tokenId: caller.token, key: caller.key ?? null };
 }
 
 /** The name of the agent whose token the caller uses, or undefined. */
@@ -55,23 +60,24 @@ export function refuseAgentNode(
 ): void {
   const nodeId = toNodeId(body.id);
   const servedBy = parseWorkerId(state.nodes.get(nodeId)?.incarnation ?? '');
-  if (
-    body.session !== undefined ||
-    (servedBy !== null && servedBy === parseWorkerId(body.incarnation))
-  )
-    return;
+  const isCurrentWorker = servedBy !== null && servedBy === parseWorkerId(body.incarnation);
+  if (body.session !== undefined || isCurrentWorker) return;
 
   const callingAgent = findCallingAgent(state, caller);
-  if (toWorkerCredential(caller) === null) {
-    const agent = findOwningAgent(state, nodeId);
-    if (agent !== undefined && (agent !== callingAgent || body.agent === false))
-      throw agentNodeError(nodeId, agent);
+  const isPlainWorker = body.agent === false;
+  const mayActForAnyNode = toWorkerCredential(caller) === null;
+  if (mayActForAnyNode) {
+    const owner = findOwningAgent(state, nodeId);
+    const isOwner = owner === callingAgent && !isPlainWorker;
+    if (owner !== undefined && !isOwner) throw agentNodeError(nodeId, owner);
+    return;
   }
+
   // With TLS, the owner's token does not show whether the name belongs to the agent or to a worker
   // that borrowed the agent's token. If such a worker has volumes, it may keep the name, because
   // the cluster knows its volumes under that name.
-  else if (body.agent === false && callingAgent === nodeId && !body.volumes?.length)
-    throw agentNodeError(nodeId, callingAgent);
+  const borrowsAgentName = isPlainWorker && callingAgent === nodeId;
+  if (borrowsAgentName && !body.volumes?.length) throw agentNodeError(nodeId, callingAgent);
 }
 
 const agentNodeError = (nodeId: string, agent: string): QuorateError =>
@@ -96,7 +102,9 @@ export function ownershipError(replica: Replica, outcome: ClaimRejection): Quora
   // A connected worker must own its node's name, unless the worker is an admin. If the name has no
   // owner, the worker's credential has just been revoked, so the name will soon be free.
   const watch = replica.leadership?.watches.get(nodeId);
-  if (watch !== undefined && (watch.isOfAdmin || replica.state.access.nodeOwners.has(nodeId)))
+  const hasRightfulWorker =
+    watch !== undefined && (watch.isOfAdmin || replica.state.access.nodeOwners.has(nodeId));
+  if (hasRightfulWorker)
     return new QuorateError(
       'nodeConflict',
       `another connected worker serves node ${nodeId}: use another name`,

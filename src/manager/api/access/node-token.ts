@@ -1,3 +1,8 @@
+/**
+ * A worker behind a proxy that ends TLS cannot present a certificate. It identifies itself with a
+ * node token instead, which is a secret that is valid for one node.
+ */
+
 import { createHash } from 'node:crypto';
 import type { NodeId } from '../../../model/ids.js';
 import type { Replica } from '../../replica/replica.js';
@@ -30,6 +35,9 @@ export function authenticateNode(
     const token = owner.token.id;
     return { name: `worker ${node}`, role: 'worker', boundTo: node, token, key, authorization };
   };
+  const caller = find();
+  if (caller !== null) return caller;
+
   // The claim may be newer than this manager's state.
-  return find() ?? replica.read().then(() => find() ?? Promise.reject(certificateRevoked(node)));
+  return replica.read().then(() => find() ?? Promise.reject(certificateRevoked(node)));
 }

@@ -23,12 +23,15 @@ export function restrictToProxyPort(authorizer: Admission): Admission {
 }
 
 function check(rule: AccessRule, caller: Caller): Caller {
-  if (rule.role === 'manager' || caller.role === 'manager' || rule === routes.issueCertificate)
+  const involvesManager = rule.role === 'manager' || caller.role === 'manager';
+  if (involvesManager || rule === routes.issueCertificate)
     throw new QuorateError(
       'permissionDenied',
       'the port for proxies admits no manager, and issues no certificate: use the address that a manager advertises',
     );
-  if (rule.role === 'worker' && caller.role === 'worker' && caller.boundTo === null)
+
+  const hasOnlyJoinToken = caller.role === 'worker' && caller.boundTo === null;
+  if (rule.role === 'worker' && hasOnlyJoinToken)
     throw new QuorateError(
       'permissionDenied',
       `on this port, join token ${caller.name} only obtains a node token. ${PROXY_HINT}`,

@@ -1,6 +1,11 @@
+/**
+ * The caller of a request, and the checks that handlers make on callers. A role says what a caller
+ * may do. A token can also be limited to some queues, which are called its scope.
+ */
+
 import type { TaskSnapshot } from '../../../cluster/queries/views.js';
 import { HIDDEN } from '../../../model/access.js';
-import { findDenial, type RequiredRole, type Rights } from '../../../model/permissions.js';
+import { allows, findDenial, type RequiredRole, type Rights } from '../../../model/permissions.js';
 import { inScope } from '../../../model/scope.js';
 import { QuorateError } from '../../../protocol/errors.js';
 import type { TaskRequest } from '../../../protocol/schemas/tasks.js';
@@ -57,14 +62,17 @@ export function requireOwnNode(caller: Caller | null | undefined, nodeId: string
     );
 }
 
-export const permissionDenied = (
-  { name, role }: Caller,
-  requiredRole: RequiredRole,
-): QuorateError =>
-  new QuorateError(
+export function requireRole(caller: Caller | null, role: RequiredRole): void {
+  if (caller !== null && !allows(caller.role, role)) throw permissionDenied(caller, role);
+}
+
+export function permissionDenied({ name, role }: Caller, requiredRole: RequiredRole): QuorateError {
+  const hint = requiredRole === 'submit' ? ' (execute for programs and containers)' : '';
+  return new QuorateError(
     'permissionDenied',
-    `${name} has the role ${role}, and this needs ${requiredRole}${requiredRole === 'submit' ? ' (execute for programs and containers)' : ''}: ask for another token (quorate tokens create)`,
+    `${name} has the role ${role}, and this needs ${requiredRole}${hint}: ask for another token (quorate tokens create)`,
   );
+}
 
 export const outOfScope = ({ name, queues }: Caller, subject: string): QuorateError =>
   new QuorateError(
@@ -82,14 +90,10 @@ export function redactFor<View extends Pick<TaskSnapshot, 'run' | 'tokenId'>>(
   task: View,
 ): View {
   const { run, tokenId } = task;
-  if (
-    caller == null ||
-    !('env' in run) ||
-    run.env === undefined ||
-    caller.role === 'admin' ||
-    (tokenId !== '' && caller.token === tokenId)
-  )
-    return task;
+  if (!('env' in run) || run.env === undefined) return task;
+  if (caller == null || caller.role === 'admin') return task;
+  const isSubmitter = tokenId !== '' && caller.token === tokenId;
+  if (isSubmitter) return task;
 
   const env = Object.fromEntries(Object.keys(run.env).map((name) => [name, HIDDEN]));
   return { ...task, run: { ...run, env } };

@@ -1,3 +1,9 @@
+/**
+ * Lists past events, newest first. The state has two event logs: `all` has every event, and `users`
+ * has only the changes that people have made. Both are stored in packs, which are records of many
+ * consecutive events.
+ */
+
 import { EventReader, readEventPackHeader } from '../../../cluster/codec/event-reader.js';
 import { EVENT_ACTIONS } from '../../../cluster/commands/table.js';
 import {
@@ -26,11 +32,11 @@ import { DEFAULT_PAGE_SIZE, untilConsistent } from './reads.js';
 
 /**
  * The work limit of a page, so that a filter with few matches gives short pages instead of slow
- * ones. Reading a pack costs 1, and so does checking 1,000 events.
+ * ones. Reading a pack costs 1, and so does checking EVENTS_PER_COST events.
  */
 const MAX_PAGE_COST = 64;
+const EVENTS_PER_COST = 1000;
 
-/** The event log, newest first. */
 export function auditHandlers({ replica }: HandlersOptions) {
   return implement({
     listAuditEvents: async ({ query }, { caller }) => {
@@ -76,29 +82,27 @@ function readEventPage(
   const sinceMs = toClusterTime(state.clockSegments, query.since ?? 0);
   const filter = toEventFilter(query);
 
+  const onlyUsers = of === 'users';
+  // No pack is skipped for a scoped caller, or the cursor would reveal what other queues contain.
+  const maySkipPacks = caller?.queues === undefined;
+
   const events: Event[] = [];
   let position = before;
   let cost = 0;
-  for (const log of of === 'users' ? [users] : [all, users]) {
-    // Skip events that are in both logs, because they were returned from the first.
-    if (log === users && of !== 'users' && isBefore(all.begin, position)) position = all.begin;
+  for (const log of onlyUsers ? [users] : [all, users]) {
+    // Skip events that are in both logs, because they were returned from the full log.
+    const followsFullLog = log === users && !onlyUsers;
+    if (followsFullLog && isBefore(all.begin, position)) position = all.begin;
 
-    for (
-      let number = findEventPack(log, position.revision, finished);
-      number >= log.first;
-      number--
-    ) {
+    const newestPack = findEventPack(log, position.revision, finished);
+    for (let number = newestPack; number >= log.first; number--) {
       const pack = log.pack(number, finished);
       if (pack === null) continue;
       if (cost >= MAX_PAGE_COST) return { events, next: formatPosition(position) };
 
-      // No pack is skipped for a scoped caller, or the cursor would reveal what other queues
-      // contain.
-      const found =
-        caller?.queues !== undefined || packMayMatch(pack, filter)
-          ? new EventReader().read(pack)
-          : [];
-      cost += 1 + found.length / 1000;
+      const isSkipped = maySkipPacks && !packMayMatch(pack, filter);
+      const found = isSkipped ? [] : new EventReader().read(pack);
+      cost += 1 + found.length / EVENTS_PER_COST;
 
       for (let index = found.length - 1; index >= 0; index--) {
         const event = found[index] as Event;
@@ -111,8 +115,8 @@ function readEventPage(
 
       const head = readEventPackHeader(pack);
       if (head.at < sinceMs) return { events, next: null };
-      if (isBefore({ revision: head.revision, index: 0 }, position))
-        position = { revision: head.revision, index: 0 };
+      const packStart = { revision: head.revision, index: 0 };
+      if (isBefore(packStart, position)) position = packStart;
     }
   }
   return { events, next: null };
@@ -137,6 +141,10 @@ function requireKnown(subject: 'type' | 'action', value: string, all: readonly s
   );
 }
 
+/**
+ * Some events store a detail in `before` instead of a state, such as the reason why a run was
+ * skipped. The view moves that detail to a field of its own.
+ */
 export const toEventView = (
   { clockSegments }: ClusterState,
   { otherQueues: _, ...event }: Event,
@@ -164,12 +172,11 @@ function toPreemptor({ before }: Event, caller: Caller | null): Preemptor | null
 function toCommand({ before, actor }: Event, caller: Caller | null): string[] {
   const words = JSON.parse(before as string) as string[];
   const seesAll = caller === null || caller.role === 'admin' || caller.name === actor;
-  return seesAll ? words : words.slice(0, 2).fill(HIDDEN, 1);
+  const hasArguments = words.length > 1;
+  return hasArguments && !seesAll ? [words[0] as string, HIDDEN] : words;
 }
 
-/**
- * Whether the caller may see the event. Like the lists of tokens and CAs, their events need admin.
- */
+/** Whether the caller may see the event. Only admins see the events of tokens and certificates. */
 export function mayRead(caller: Caller | null, { kind, queue, otherQueues }: Event): boolean {
   if (caller?.queues !== undefined) {
     const isVisible = (name: string): boolean => inScope(caller.queues, name);
@@ -177,6 +184,7 @@ export function mayRead(caller: Caller | null, { kind, queue, otherQueues }: Eve
   }
   return caller === null || caller.role === 'admin' || !ADMIN_ONLY_KINDS.has(kind);
 }
+
 const ADMIN_ONLY_KINDS: ReadonlySet<string> = new Set([
   'token',
   'certificate',

@@ -25,7 +25,10 @@ export function listOldCaUsers(replica: Replica): string[] {
   // tokens would lock them out. Agents replace their own tokens.
   const tokens = [...access.tokens.values()]
     .filter(({ role, manager }) => role !== 'worker' && manager === undefined)
-    .filter(({ createdAt, expiresAt }) => createdAt < rotatedAt && (expiresAt ?? nowMs) >= nowMs);
+    .filter(
+      ({ createdAt, expiresAt }) =>
+        createdAt < rotatedAt && (expiresAt === null || expiresAt >= nowMs),
+    );
 
   const users = {
     'managers that are down (start them)': silent.map(({ name }) => name),

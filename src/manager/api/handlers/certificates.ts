@@ -1,3 +1,8 @@
+/**
+ * The routes of the cluster's certificate authority (CA), which issues certificates to workers and
+ * managers. After a rotation there are several CAs: all are trusted, and the newest signs.
+ */
+
 import { X509Certificate } from 'node:crypto';
 import { computeFingerprint } from '../../../client/fetch-ca.js';
 import { checkClaim } from '../../../cluster/commands/node-owners.js';
@@ -202,12 +207,11 @@ function requireMember(
   const entry = parseAddressBook(replica.status().configuration).managers.find(
     ({ id }) => String(id) === name,
   );
-  if (
-    entry !== undefined &&
-    (caller.boundTo === name ||
-      (joinSecret !== undefined && deriveJoinKey(joinSecret) === entry.key))
-  )
-    return;
+  if (entry !== undefined) {
+    if (caller.boundTo === name) return;
+    if (joinSecret !== undefined && deriveJoinKey(joinSecret) === entry.key) return;
+  }
+
   const reason =
     entry === undefined
       ? `server ${name} is not a member of the cluster`
@@ -230,12 +234,11 @@ function workerClaim(replica: Replica, caller: Caller, name: string, key: string
       `a renewal cannot change the key of node ${name}: send the same public key, or use a join token`,
     );
   const claim = { nodeId, key, tokenId: caller.token, renewsKey: caller.key ?? null };
+  if (claim.renewsKey !== null) return claim;
+
   // Check as if all name reservations had expired, and leave those to `apply`: in an idle cluster
   // the state's time is out of date.
-  const rejection =
-    claim.renewsKey === null
-      ? checkClaim(replica.state, nodeId, claim, Number.POSITIVE_INFINITY)
-      : null;
+  const rejection = checkClaim(replica.state, nodeId, claim, Number.POSITIVE_INFINITY);
   if (rejection !== null) throw ownershipError(replica, rejection);
   return claim;
 }

@@ -1,3 +1,5 @@
+/** The routes for notification channels, which are the addresses to which alerts are sent. */
+
 import { ALERT_KINDS } from '../../../model/alert-kinds.js';
 import {
   type Channel,
@@ -41,14 +43,18 @@ export function channelHandlers({ replica, notifier }: HandlersOptions) {
     const last = notifier?.getLastDelivery(channel) ?? channel.lastDelivery;
     const until = replica.state.notifications.mutedUntil ?? 0;
     const isMuted = format !== 'heartbeat' && until > replica.dateMs();
-    const working = isMuted ? 'muted' : 'active';
+    const getState = (): ChannelView['state'] => {
+      if (channel.target === null) return 'off';
+      if (last?.error) return 'failing';
+      return isMuted ? 'muted' : 'active';
+    };
 
     return {
       name,
       format,
       include: [...include],
       exclude: [...exclude],
-      state: channel.target === null ? 'off' : last?.error ? 'failing' : working,
+      state: getState(),
       mutedUntil: isMuted ? until : null,
       lastDelivery: last && toDeliveryView(last),
     };

@@ -1,3 +1,9 @@
+/**
+ * The routes about the cluster as a whole: its leader, its settings, its upgrade, and
+ * verifications, in which the managers compare their states.
+ */
+
+import { NO_SERVER } from '../../../../raft/ids.js';
 import type { RaftStatus } from '../../../../raft/raft-types.js';
 import { raiseVersion } from '../../../cluster/commands/versions.js';
 import type { ClusterState } from '../../../cluster/state/state.js';
@@ -141,6 +147,12 @@ function getRole(replica: Replica, status: RaftStatus): string {
 const getFollowerRole = ({ configuration }: RaftStatus, id: RaftStatus['id']): string =>
   configuration.voters.includes(id) ? 'follower' : 'learner';
 
+/** The role of another manager, as far as this manager knows. */
+function getPeerRole(status: RaftStatus, id: RaftStatus['id']): string {
+  if (status.leader === NO_SERVER) return 'unknown';
+  return id === status.leader ? 'leader' : getFollowerRole(status, id);
+}
+
 export function clusterView(options: HandlersOptions, scope: Scope): ClusterView {
   const { replica, config, version } = options;
   const backupStore = scope === undefined && toStoreView(options);
@@ -152,14 +164,8 @@ export function clusterView(options: HandlersOptions, scope: Scope): ClusterView
 
   const managers = replica.members.managers.filter(hasJoined).map((member) => {
     const progress = status.progress.find(({ server }) => server === member.id);
-    const self = member.id === config.serverId;
-    const other = (): string =>
-      status.leader === 0
-        ? 'unknown'
-        : member.id === status.leader
-          ? 'leader'
-          : getFollowerRole(status, member.id);
-    const role = self ? getRole(replica, status) : other();
+    const isSelf = member.id === config.serverId;
+    const role = isSelf ? getRole(replica, status) : getPeerRole(status, member.id);
 
     return {
       serverId: member.id,
@@ -167,7 +173,7 @@ export function clusterView(options: HandlersOptions, scope: Scope): ClusterView
       address: member.api,
       role,
       match: progress?.match ?? null,
-      active: progress?.recentlyActive ?? (self ? true : null),
+      active: progress?.recentlyActive ?? (isSelf ? true : null),
     };
   });
 
@@ -177,7 +183,7 @@ export function clusterView(options: HandlersOptions, scope: Scope): ClusterView
     serverId: config.serverId,
     role: getRole(replica, status),
     term: status.term,
-    leader: status.leader === 0 ? null : status.leader,
+    leader: status.leader === NO_SERVER ? null : status.leader,
     commit: status.commit,
     revision: state.revision,
     managers,

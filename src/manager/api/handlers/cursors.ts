@@ -1,8 +1,11 @@
+/**
+ * The cursors of lists, which have the form `TIMELINE:POSITION`. A new timeline begins when a
+ * cluster is recovered or restored, and the positions of the old timeline then lose their meaning.
+ */
+
 import { fieldError, QuorateError } from '../../../protocol/errors.js';
 import { compareTimelines, formatTimeline, parseTimeline } from '../../../protocol/timeline.js';
 import type { Replica } from '../../replica/replica.js';
-
-/** A cursor is `TIMELINE:POSITION`, because a position has a meaning only in its timeline. */
 
 /** Returns null after the last page. */
 export const formatCursor = ({ members }: Replica, position: string | null): string | null =>
@@ -26,7 +29,7 @@ export function parseCursor(
 
   const [text = ''] = cursor.split(':', 1);
   const theirs = parseTimeline(text);
-  if (theirs === null || text === cursor) throw invalidCursor(cursor);
+  if (theirs === null || !cursor.includes(':')) throw invalidCursor(cursor);
   if (compareTimelines(timeline, theirs) === 'newer')
     throw new QuorateError(
       'staleTimeline',

@@ -98,6 +98,7 @@ export function eventHandlers({ replica, clock }: HandlersOptions) {
   });
 }
 
+/** Where a stream begins. Throws a CompactedError if it cannot continue at the reader's cursor. */
 function findStart(
   replica: Replica,
   { after, since }: QueryOf<'watchEvents'>,
@@ -110,16 +111,17 @@ function findStart(
       ? { revision: revision + 1, index: 0 }
       : positionSince(recorder.all, toClusterTime(clockSegments, since), replica.finished);
 
-  const position = parseCursor(replica, after, (timeline, ours, theirs) => {
-    const [seen, began] = [parsePosition(theirs), { revision: recorder.timelineStart, index: 0 }];
-    const text = `the cursor belongs to timeline ${timeline}, and this is timeline ${ours}: the cluster continued from an older state, so some events that this reader has seen may be undone`;
+  const createExpiredError = (oldTimeline: string, currentTimeline: string, position: string) => {
+    const seen = parsePosition(position);
+    const timelineStart = { revision: recorder.timelineStart, index: 0 };
+    const next = cursor(isBefore(seen, timelineStart) ? seen : timelineStart);
     return new CompactedError(
-      `${text}. Continue after ${cursor(isBefore(seen, began) ? seen : began)}`,
-      cursor(isBefore(seen, began) ? seen : began),
+      `the cursor belongs to timeline ${oldTimeline}, and this is timeline ${currentTimeline}: the cluster continued from an older state, so some events that this reader has seen may be undone. Continue after ${next}`,
+      next,
     );
-  });
+  };
 
-  const from = parsePosition(position as string);
+  const from = parsePosition(parseCursor(replica, after, createExpiredError) as string);
   if (!isBefore(from, begin)) return from;
   throw new CompactedError(
     `these events were deleted; the oldest ones begin after ${cursor(begin)}`,

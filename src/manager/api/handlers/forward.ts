@@ -48,7 +48,9 @@ export async function forward<Name extends JsonRoute>(
     const check = (): void => {
       if (wasReplaced) resolve(unreachable(true, 'another manager has become the leader'));
       else timer = clock.after(CHECK_LEADER_MS, check);
-      wasReplaced = (replica.leader ?? leader).id !== leader.id;
+      // This takes effect at the next check, which leaves the old leader time to respond.
+      const current = replica.leader;
+      wasReplaced = current !== null && current.id !== leader.id;
     };
     let timer = clock.after(CHECK_LEADER_MS, check);
     pending.then(resolve, reject).finally(() => timer.cancel());

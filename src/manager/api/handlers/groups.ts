@@ -1,3 +1,9 @@
+/**
+ * Lists the groups of a queue, with what is holding each group back. A group is the tasks that were
+ * submitted with the same `group`, such as those of one tenant. A queue can have very many groups,
+ * so they are ranked first, and only the top groups are described in full.
+ */
+
 import {
   collectActiveTasks,
   findLongestWait,
@@ -23,7 +29,10 @@ import type { HandlersOptions } from './options.js';
 
 const DEFAULT_LIMIT = 20;
 const MAX_LISTED_TASKS = 5;
-/** Each class costs a scan of the nodes, so a group with more classes is not checked. */
+/**
+ * Tasks that need the same from a node form a scheduling class. Checking a class costs a scan of
+ * the nodes, so a group with more classes than this is not checked.
+ */
 const MAX_CHECKED_CLASSES = 8;
 /** A ranking looks at about this many due tasks in total, but at least two for each group. */
 const RANKED_TASKS = 200_000;
@@ -48,6 +57,7 @@ export function groupHandlers({ replica, clock }: HandlersOptions) {
   ): Promise<string[]> {
     const { state } = replica;
     const nowMs = replica.clusterMs();
+    // The heap's first item has the lowest rank, and is dropped when a better group is found.
     const best = new Heap<{ name: string; rank: Rank }>((a, b) => compareRanks(a.rank, b.rank) < 0);
 
     // Groups can be added between slices. New groups come last, and must not prolong the search.
@@ -62,7 +72,8 @@ export function groupHandlers({ replica, clock }: HandlersOptions) {
       if (best.items.length < limit || compareRanks(rank, best.first?.rank as Rank) > 0)
         best.push({ name, rank });
       if (best.items.length > limit) best.remove();
-      if (--left === 0) break;
+      left--;
+      if (left === 0) break;
 
       work += 1 + Math.min(due, maxTasks);
       if (work < SLICE) continue;
@@ -80,8 +91,9 @@ export function groupHandlers({ replica, clock }: HandlersOptions) {
 
       const { group, order = 'wait', limit = DEFAULT_LIMIT } = query;
       const ranked = replica.state.queues.byName.get(id);
-      const names =
-        group !== undefined ? [group] : ranked ? await rankGroups(ranked, order, limit) : [];
+      let names: string[] = [];
+      if (group !== undefined) names = [group];
+      else if (ranked !== undefined) names = await rankGroups(ranked, order, limit);
 
       const { state } = replica;
       const queue = state.queues.byName.get(id);
@@ -165,7 +177,9 @@ function findGroupBottleneck(
 /** Whether no node could ever run any of the group's due tasks. */
 const lacksNode = (state: ClusterState, { lanes }: GroupEntry): boolean =>
   lanes.size <= MAX_CHECKED_CLASSES &&
-  [...lanes].every(([of, { due }]) => due.items.length === 0 || !scanNodes(state, of));
+  [...lanes].every(
+    ([schedulingClass, { due }]) => due.items.length === 0 || !scanNodes(state, schedulingClass),
+  );
 
 function describeOwnLimit(group: GroupEntry, nowMs: ClusterTime): GroupView['bottleneck'] {
   const { queue, name, first, active, heldUntil } = group;
@@ -175,12 +189,15 @@ function describeOwnLimit(group: GroupEntry, nowMs: ClusterTime): GroupView['bot
       code: 'postponed',
       detail: `postponed by a handler for another ${formatDuration(heldUntil - nowMs)}`,
     };
-  if (queue.settings.ordered && first !== null && (active > 0 || first.queued !== 'grouped'))
+
+  const waitsForFirstTask = first !== null && (active > 0 || first.queued !== 'grouped');
+  if (queue.settings.ordered && waitsForFirstTask)
     return {
       code: 'ordered',
       detail: 'order: an earlier task must finish first',
       taskId: first.id,
     };
+
   if (limit === null) return null;
   const { concurrency, rateLimit } = getGroupLimits(queue.settings, name);
   return concurrency !== null && active >= concurrency

@@ -1,3 +1,5 @@
+/** Combines the handlers of all routes, and forwards calls that only the leader can handle. */
+
 import type { RequestInput, ResponseOf } from '../../../protocol/http.js';
 import type { Route } from '../../../protocol/routes/route.js';
 import { isWrite, type JsonRoute, routes } from '../../../protocol/routes.js';
@@ -28,6 +30,7 @@ import { purgeHandlers } from './purge.js';
 import { queueHandlers } from './queues.js';
 import { scheduleHandlers } from './schedules.js';
 import { secretHandlers } from './secrets.js';
+import { discoveryHandlers } from './services/discovery.js';
 import { execHandlers } from './services/exec.js';
 import { serviceHandlers } from './services/services.js';
 import { taskStreamHandlers } from './task-streams.js';
@@ -49,6 +52,7 @@ export function createHandlers(options: HandlersOptions): ApiHandlers {
     ...logHandlers(options),
     ...scheduleHandlers(options),
     ...serviceHandlers(options),
+    ...discoveryHandlers(options),
     ...execHandlers(options),
     ...volumeHandlers(options),
     ...volumeBackupHandlers(options),
@@ -109,16 +113,17 @@ function handleOrForward<Name extends JsonRoute>(
     if (divergence !== null && where !== 'local') return Promise.reject(divergedError(divergence));
 
     const { consistency, view } = input.query as { consistency?: string; view?: string };
+    // If the leader cannot give its view, this manager's own view is better than none.
     if (view === 'leader' && !replica.isLeader)
       return forward(options, name, { ...input, query: {} } as typeof input, context).catch(() =>
         handle(input, context),
       );
 
-    const stale = consistency === 'stale';
-    if (where === 'leader' && isWrite(name) && awaitsFirstBatch(replica))
+    if (where !== 'leader') return handle(input, context);
+    if (isWrite(name) && awaitsFirstBatch(replica))
       return replica.propose([], 0, 'internal').then(() => handle(input, context));
-    return where !== 'leader' || stale || replica.isLeader || replica.isStopping
-      ? handle(input, context)
-      : forward(options, name, input, context);
+
+    const isHandledHere = consistency === 'stale' || replica.isLeader || replica.isStopping;
+    return isHandledHere ? handle(input, context) : forward(options, name, input, context);
   };
 }

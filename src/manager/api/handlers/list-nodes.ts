@@ -42,8 +42,12 @@ export function selectNodes(
   const measure = measures[order.replace('-', '') as NodeSortKey];
   const sign = order.startsWith('-') ? -1 : 1;
   const idSign = order === '-id' ? -1 : 1;
-  const compare = (a: Position, b: Position): number =>
-    (a.value - b.value) * sign || (a.id === b.id ? 0 : a.id < b.id ? -idSign : idSign);
+  const compare = (a: Position, b: Position): number => {
+    const byValue = (a.value - b.value) * sign;
+    if (byValue) return byValue;
+    if (a.id === b.id) return 0;
+    return a.id < b.id ? -idSign : idSign;
+  };
 
   const words = text.toLowerCase().match(/\S+/g) ?? [];
   const start = after === null ? null : parseNodePosition(after);

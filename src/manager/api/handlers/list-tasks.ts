@@ -1,3 +1,18 @@
+/**
+ * Lists tasks one page at a time, while those tasks keep changing. A list has two parts:
+ *
+ * 1. The unfinished tasks, ordered by `queuedSeq`, a number that a task gets when it is submitted
+ *    or retried. Their order comes from an index in memory if one suits the filter, and otherwise
+ *    from the records on disk. Their content always comes from the current state.
+ * 2. The finished tasks, ordered by `finishedSeq`, a number that a task gets when it finishes. They
+ *    are stored in packs of consecutive numbers. A summary of each pack (its head) is in memory, so
+ *    a pack that cannot match is skipped without being read.
+ *
+ * Each part has a scan, which offers tasks to a `Page`. A page ends after a limited amount of work,
+ * even if it is still empty. A task that finishes or is retried between two pages can appear twice,
+ * but is never missed.
+ */
+
 import type { Storage } from '../../../../storage/storage.js';
 import {
   decodeTaskIds,
@@ -38,8 +53,15 @@ import type { Clock } from '../../../shared/clock.js';
 import { payloadContains } from '../../../shared/payload.js';
 import type { Replica } from '../../replica/replica.js';
 import { MAX_PAGE_BYTES, measureView } from '../../shared/page-size.js';
-import { invalidCursor } from './cursors.js';
 import { getFingerprint, isRootFailure, withRetryCause } from './failures/fingerprint.js';
+import {
+  type FinishedCursor,
+  formatListCursor,
+  type ListCursor,
+  parseListCursor,
+  START_SEQ,
+  type UnfinishedCursor,
+} from './list-cursor.js';
 
 export interface TaskPage<View = TaskSnapshot> {
   readonly tasks: View[];
@@ -49,8 +71,10 @@ export interface TaskPage<View = TaskSnapshot> {
   readonly lastScannedAt: ClusterTime | null;
 }
 
+/** What a list reads from a replica. */
 export interface ListSource {
   readonly storage: Storage;
+  /** Returns the current state, which a snapshot can replace during any pause. */
   readonly live: () => ClusterState;
   readonly readPayload: PayloadReader;
   readonly readTexts: TextReader;
@@ -81,7 +105,9 @@ export interface TaskPageOptions {
   /** If given, this function receives the matching tasks, and the page stays empty. */
   readonly visit?: (task: Task) => void;
   readonly onlyUnfinished?: boolean;
-  /** Only the failed tasks of this error group, or the retrying ones if the filter asks for those. */
+  /**
+   * Only the failed tasks of this error group, or the retrying ones if the filter asks for those.
+   */
   readonly fingerprint?: string | undefined;
   readonly limit: number;
   /** Null: unfinished tasks in submission order, then finished ones newest first. */
@@ -99,13 +125,8 @@ export const TIME_SLICE_MS = 5;
 const NO_LIMIT = 0x7fff_ffff;
 
 /**
- * Returns a page of tasks: first the unfinished tasks, ordered by when they were submitted, and
- * then the finished tasks, ordered by when they finished.
- *
- * The order of unfinished tasks comes from the stored records, which the caller has flushed, but
- * their content comes from the current state. A task that finishes or is retried between two pages
- * can appear twice, but is never missed. `queuedSeq` is that of the last task whose record is
- * certain to be on disk.
+ * Returns the page of tasks that begins at `cursor`. The caller should flush the replica first.
+ * `queuedSeq` belongs to the last task whose record is certain to be on disk.
  */
 export const readTaskPage = (
   source: ListSource,
@@ -126,31 +147,24 @@ export async function readViewPage<View extends AnyView>(
   queuedSeq: number,
 ): Promise<TaskPage<View>> {
   const page = new Page(source, options, toView);
-  const { state, scope, queue } = options.filter;
+  const { scope, queue } = options.filter;
   if (queue !== null && !inScope(scope, queue))
     return { tasks: [], next: null, lastScannedAt: null };
 
   const position = parseListCursor(cursor, queuedSeq);
   let next: ListCursor | null = position;
   if (position.part === 'unfinished') {
-    next =
-      state === null || !FINISHED.has(state) ? await scanUnfinished(source, page, position) : null;
+    next = includesUnfinished(options) ? await scanUnfinished(source, page, position) : null;
     next ??= {
       part: 'finished',
-      seq: 0,
+      seq: START_SEQ,
       queuedSeq: position.queuedSeq,
       finishedSeq: source.live().finishedSeq,
     };
   }
 
   if (next.part === 'finished')
-    next = (
-      state === null
-        ? !options.onlyUnfinished && !options.filter.isRetrying
-        : FINISHED.has(state)
-    )
-      ? await scanFinished(source, page, next)
-      : null;
+    next = includesFinished(options) ? await scanFinished(source, page, next) : null;
 
   // Yield first, because building the response may take longer than the search did.
   await page.yieldIfDue();
@@ -161,15 +175,26 @@ export async function readViewPage<View extends AnyView>(
   };
 }
 
+const includesUnfinished = ({ filter: { state } }: TaskPageOptions): boolean =>
+  state === null || !FINISHED.has(state);
+
+function includesFinished({ filter, onlyUnfinished }: TaskPageOptions): boolean {
+  if (filter.state !== null) return FINISHED.has(filter.state);
+  return !onlyUnfinished && !filter.isRetrying;
+}
+
+/** Collects the tasks that match the filter, and limits the work that goes into one page. */
 class Page<View extends AnyView = AnyView> {
   readonly tasks: View[] = [];
   readonly options: TaskPageOptions;
+  /** How many tasks the scans have looked at, whether those tasks matched or not. */
   checked = 0;
   lastScannedAt: ClusterTime | null = null;
   readonly #source: ListSource;
   readonly #toView: ToView<View>;
   readonly #startedAt: number;
   #sliceStartedAt: number;
+  /** The ids of `tasks`. Null until `addOnce` needs them. */
   #shown: Set<string> | null = null;
   #bytes = 0;
   #searchedBytes = 0;
@@ -191,8 +216,8 @@ class Page<View extends AnyView = AnyView> {
     );
   }
 
-  /** Called between two records. Returns whether the page must end. */
-  async pause(): Promise<boolean> {
+  /** Returns true if the page must end. Otherwise lets other work run, if that is due. */
+  async endOrYield(): Promise<boolean> {
     if (this.full || this.#source.nowMs() - this.#startedAt >= MAX_SEARCH_MS) return true;
     await this.yieldIfDue();
     return false;
@@ -204,7 +229,10 @@ class Page<View extends AnyView = AnyView> {
     this.#sliceStartedAt = this.#source.nowMs();
   }
 
-  /** `scanned` has the records in which the task was found, so that they are not read again. */
+  /**
+   * Adds the task if it matches. `scanned` has the records in which the task was found, so that
+   * they are not read again.
+   */
   add(task: Task, scanned?: RecordLookup): void {
     this.checked += 1;
     this.lastScannedAt = getTaskTime(task);
@@ -213,25 +241,10 @@ class Page<View extends AnyView = AnyView> {
     const { readPayload, readTexts } = this.#source;
     const read = (): FullTask => readTexts(task, scanned);
     if (!matches(filter, task, read) || accepts?.(task, read) === false) return;
-    if (fingerprint !== undefined && !filter.isRetrying && !isRootFailure(task)) return;
-
-    if (filter.text !== null) {
-      this.#searchedBytes += expandedBytes(task);
-      const full = read();
-      const isFound = (text: string): boolean =>
-        containsText(full, text, (payload) => payloadContains(readPayload(payload), text));
-      const compact = compactJson(filter.text);
-      if (!isFound(filter.text) && (compact === filter.text || !isFound(compact))) return;
-    }
-
-    if (fingerprint !== undefined) {
-      this.#searchedBytes += expandedBytes(task) + (task.status.result?.output.length ?? 0);
-      const failed = withRetryCause(
-        failureView(read(), readPayload),
-        this.#source.findRetryCause(task.id),
-      );
-      if (getFingerprint(failed) !== fingerprint) return;
-    }
+    const needsRootFailure = fingerprint !== undefined && !filter.isRetrying;
+    if (needsRootFailure && !isRootFailure(task)) return;
+    if (filter.text !== null && !this.#containsText(task, read(), filter.text)) return;
+    if (fingerprint !== undefined && this.#getFingerprint(task, read()) !== fingerprint) return;
 
     if (visit !== undefined) {
       visit(task);
@@ -249,89 +262,141 @@ class Page<View extends AnyView = AnyView> {
     this.#shown ??= new Set(this.tasks.map(({ id }) => id));
     if (!this.#shown.has(task.id)) this.add(task);
   }
+
+  /** Searches for the text as it was given, and then as compact JSON. */
+  #containsText(task: Task, fullTask: FullTask, text: string): boolean {
+    const { readPayload } = this.#source;
+    this.#searchedBytes += expandedBytes(task);
+
+    const contains = (form: string): boolean =>
+      containsText(fullTask, form, (payload) => payloadContains(readPayload(payload), form));
+    const compact = compactJson(text);
+    return contains(text) || (compact !== text && contains(compact));
+  }
+
+  #getFingerprint(task: Task, fullTask: FullTask): string {
+    this.#searchedBytes += expandedBytes(task) + (task.status.result?.output.length ?? 0);
+    const failure = failureView(fullTask, this.#source.readPayload);
+    return getFingerprint(withRetryCause(failure, this.#source.findRetryCause(task.id)));
+  }
 }
+
+/** A scan that returns the newest tasks first begins at this `queuedSeq`. */
+const BEYOND_NEWEST = Number.MAX_SAFE_INTEGER;
 
 /** Returns the beginning of the next page, or null after the last unfinished task. */
 async function scanUnfinished(
-  { storage, live, readTexts }: ListSource,
+  source: ListSource,
   page: Page,
   position: UnfinishedCursor,
 ): Promise<ListCursor | null> {
+  const { storage, live, readTexts } = source;
   const { filter, limit, order } = page.options;
-  const newest = order === 'newest';
-  const after = newest && position.seq === 0 ? Number.MAX_SAFE_INTEGER : position.seq;
-  const cursorAfter = (seq: number): ListCursor => ({ ...position, seq });
+  const isNewestFirst = order === 'newest';
+  const afterSeq = isNewestFirst && position.seq === START_SEQ ? BEYOND_NEWEST : position.seq;
+  const scan = new UnfinishedScan(source, page, afterSeq);
+  const getCursor = (): ListCursor => ({ ...position, seq: scan.lastSeq });
 
-  const indexed = listFromIndex(live(), filter, after, limit, newest, readTexts);
+  const indexed = listFromIndex(live(), filter, afterSeq, limit, isNewestFirst, readTexts);
   if (indexed !== null) {
-    let last = after;
-    for (const task of indexed) {
-      if (page.full) break;
-      page.add(task);
-      last = task.queuedSeq;
-    }
-    return page.full || indexed.length >= limit ? cursorAfter(last) : null;
+    scan.addTasks(indexed);
+    return page.full || indexed.length >= limit ? getCursor() : null;
   }
 
-  let last = after;
-  let group = -1;
-  const records = new Map<string, Uint8Array>();
-  const scanned: RecordLookup = (key) => records.get(key);
-
-  /**
-   * Adds the tasks of one group of records, and returns whether the page is full. The tasks need
-   * sorting, because large tasks are stored after the others.
-   */
-  const addToPage = (): boolean => {
-    const ids = [...records.values()].flatMap(decodeTaskIds);
-    const unfinished: Task[] = [];
-    for (const id of ids) {
-      const task = live().tasks.get(id);
-      if (task !== undefined && (newest ? task.queuedSeq < after : task.queuedSeq > after))
-        unfinished.push(task);
-    }
-    page.checked += ids.length - unfinished.length;
-
-    unfinished.sort((a, b) => (newest ? b.queuedSeq - a.queuedSeq : a.queuedSeq - b.queuedSeq));
-    for (const task of unfinished) {
-      if (page.full) return true;
-      page.add(task, scanned);
-      last = task.queuedSeq;
-    }
-    records.clear();
-
-    // If the tasks of this group are gone, the next page must still begin after them.
-    if (group >= 0)
-      last = newest
-        ? Math.min(last, Math.max(group, 1))
-        : Math.max(last, group + TASKS_PER_UNFINISHED_PACK - 1);
-    return page.full;
-  };
-
-  const range = newest
-    ? {
-        gte: UNFINISHED_RANGE.gte,
-        lt:
-          after === Number.MAX_SAFE_INTEGER
-            ? UNFINISHED_RANGE.lt
-            : packKey(groupStart(after) + TASKS_PER_UNFINISHED_PACK, false),
-      }
-    : { gte: packKey(groupStart(after + 1), false), lt: UNFINISHED_RANGE.lt };
-  for await (const [key, value] of storage.scanState({
-    ...range,
+  const range = {
+    ...getKeyRange(afterSeq, isNewestFirst),
     limit: NO_LIMIT,
-    reverse: newest,
-  })) {
+    reverse: isNewestFirst,
+  };
+  let group: RecordGroup | null = null;
+  for await (const [key, value] of storage.scanState(range)) {
     // Yield, because the disk reads of many concurrent lists may complete at the same time.
     await page.yieldIfDue();
 
-    const current = groupStart(parsePackKey(key));
-    if (current !== group && (addToPage() || (group >= 0 && (await page.pause()))))
-      return cursorAfter(last);
-    group = current;
-    records.set(key, value);
+    const firstSeq = groupStart(parsePackKey(key));
+    if (group !== null && group.firstSeq !== firstSeq) {
+      scan.addGroup(group);
+      if (page.full || (await page.endOrYield())) return getCursor();
+      group = null;
+    }
+    group ??= { firstSeq, records: new Map() };
+    group.records.set(key, value);
   }
-  return addToPage() ? cursorAfter(last) : null;
+
+  if (group !== null) scan.addGroup(group);
+  return page.full ? getCursor() : null;
+}
+
+/** The keys of the records that may hold unfinished tasks which the list has after `afterSeq`. */
+function getKeyRange(afterSeq: number, isNewestFirst: boolean) {
+  const { gte, lt } = UNFINISHED_RANGE;
+  if (!isNewestFirst) return { gte: packKey(groupStart(afterSeq + 1), false), lt };
+  if (afterSeq === BEYOND_NEWEST) return { gte, lt };
+  return { gte, lt: packKey(groupStart(afterSeq) + TASKS_PER_UNFINISHED_PACK, false) };
+}
+
+/** The records of the TASKS_PER_UNFINISHED_PACK consecutive `queuedSeq`s from `firstSeq` on. */
+interface RecordGroup {
+  readonly firstSeq: number;
+  readonly records: Map<string, Uint8Array>;
+}
+
+/** Adds unfinished tasks to a page, and tracks where the next page must begin. */
+class UnfinishedScan {
+  /** The `queuedSeq` up to which the scan has checked all tasks. */
+  lastSeq: number;
+  readonly #source: ListSource;
+  readonly #page: Page;
+  readonly #afterSeq: number;
+  readonly #isNewestFirst: boolean;
+
+  constructor(source: ListSource, page: Page, afterSeq: number) {
+    this.lastSeq = afterSeq;
+    this.#source = source;
+    this.#page = page;
+    this.#afterSeq = afterSeq;
+    this.#isNewestFirst = page.options.order === 'newest';
+  }
+
+  /** Returns false if the page was full before all tasks had been checked. */
+  addTasks(tasks: readonly Task[], scanned?: RecordLookup): boolean {
+    for (const task of tasks) {
+      if (this.#page.full) return false;
+      this.#page.add(task, scanned);
+      this.lastSeq = task.queuedSeq;
+    }
+    return true;
+  }
+
+  addGroup({ firstSeq, records }: RecordGroup): void {
+    const ids = [...records.values()].flatMap(decodeTaskIds);
+    const tasks: Task[] = [];
+    for (const id of ids) {
+      const task = this.#source.live().tasks.get(id);
+      if (task !== undefined && this.#compare(task.queuedSeq, this.#afterSeq) > 0) tasks.push(task);
+    }
+    this.#page.checked += ids.length - tasks.length;
+
+    // The records are not in order, because large tasks are stored after the others.
+    tasks.sort((a, b) => this.#compare(a.queuedSeq, b.queuedSeq));
+    const hasCheckedAll = this.addTasks(tasks, (key) => records.get(key));
+    if (hasCheckedAll) this.#moveBeyondGroup(firstSeq);
+  }
+
+  /** Even if all tasks of a group have finished, the next page must begin after that group. */
+  #moveBeyondGroup(firstSeq: number): void {
+    if (this.#isNewestFirst) {
+      // A cursor with START_SEQ would begin the list again.
+      this.lastSeq = Math.min(this.lastSeq, Math.max(firstSeq, START_SEQ + 1));
+    } else {
+      this.lastSeq = Math.max(this.lastSeq, firstSeq + TASKS_PER_UNFINISHED_PACK - 1);
+    }
+  }
+
+  /** Compares two `queuedSeq`s in the order of the list. */
+  #compare(a: number, b: number): number {
+    return this.#isNewestFirst ? b - a : a - b;
+  }
 }
 
 /** Returns the beginning of the next page, or null after the last task. */
@@ -340,73 +405,119 @@ async function scanFinished(
   page: Page,
   position: FinishedCursor,
 ): Promise<ListCursor | null> {
-  const { storage, live } = source;
-  const { filter, order } = page.options;
-  const newest = order !== 'oldest';
-
-  // Skip no packs for a scoped caller: teams share packs, and the cursor would reveal their
-  // content.
-  const { scope } = filter;
-  const hashes = scope === undefined ? filterHashes(filter) : [];
-  const texts = scope === undefined ? toSearchTerms(filter.text) : [];
-  const lookup = (key: string): Uint8Array | undefined => storage.getState(key);
-
-  let { seq } = position;
+  const scan = new FinishedScan(source, page, position);
   for (;;) {
     // The state is read again after each pause, because tasks finish and are deleted meanwhile.
-    const state = live();
-    const { finished } = state;
-    const direction = newest ? -1 : 1;
-    const next = newest && seq === 0 ? state.finishedSeq : seq + direction;
-    const head = findHead(finished, next, direction);
-    if (head === null || (newest ? head.untilMs < filter.sinceMs : head.fromMs > filter.untilMs))
-      return null;
+    const outcome = scan.addNextPack(source.live());
+    if (outcome === 'noPackLeft') return null;
+    if (outcome === 'pageFull' || (await page.endOrYield()))
+      return { ...position, seq: scan.lastSeq };
+  }
+}
 
-    const { first, last } = head;
-    if (
-      packMayMatch(head, filter, hashes) &&
-      head.groups.some(({ queue }) => inScope(scope, queue))
-    ) {
-      const pack = readPack(finished, first, lookup);
-      const { ids, states } = pack.header;
-      const tasks =
-        texts.every((forms) => forms.some((text) => pack.lines.includes(text))) || pack.hasPayloads
-          ? pack.getTasks(filter.state)
-          : [];
+/** Adds finished tasks to a page, and tracks where the next page must begin. */
+class FinishedScan {
+  /** The `finishedSeq` up to which the scan has checked all tasks. */
+  lastSeq: number;
+  readonly #page: Page;
+  readonly #position: FinishedCursor;
+  readonly #lookup: RecordLookup;
+  readonly #isNewestFirst: boolean;
+  readonly #step: 1 | -1;
+  /** A pack that lacks any of these hashes or search terms cannot match, and is skipped. */
+  readonly #hashes: ReturnType<typeof filterHashes>;
+  readonly #searchTerms: Buffer[][];
 
-      for (
-        let current = Math.min(Math.max(next, first), last);
-        current >= first && current <= last;
-        current += direction
-      ) {
-        if (page.full) return { ...position, seq };
-        const task = tasks[current - first];
-        if (task != null) page.addOnce(task);
-        else if (states[current - first] === 'retried')
-          addRetried(state, ids[current - first] as TaskId);
-        // Where a scoped caller's page ends must not depend on the outcomes of other teams' tasks.
-        else if (scope !== undefined && holdsTask(states[current - first])) page.checked += 1;
-        seq = current;
-      }
-    }
+  constructor({ storage }: ListSource, page: Page, position: FinishedCursor) {
+    const { filter, order } = page.options;
+    this.lastSeq = position.seq;
+    this.#page = page;
+    this.#position = position;
+    this.#lookup = (key) => storage.getState(key);
+    this.#isNewestFirst = order !== 'oldest';
+    this.#step = this.#isNewestFirst ? -1 : 1;
 
-    seq = newest ? head.first : last;
-    page.lastScannedAt = newest ? head.fromMs : head.untilMs;
-    if (await page.pause()) return { ...position, seq };
+    // Teams share packs. If packs were skipped for a scoped caller, the cursor would reveal what
+    // the tasks of other teams contain.
+    const maySkip = filter.scope === undefined;
+    this.#hashes = maySkip ? filterHashes(filter) : [];
+    this.#searchTerms = maySkip ? toSearchTerms(filter.text) : [];
   }
 
-  /** Shows a retried task once, in its current state. */
-  function addRetried(state: ClusterState, id: TaskId): void {
-    const unfinished = state.tasks.get(id);
-    if (unfinished !== undefined) {
-      if (unfinished.queuedSeq > position.queuedSeq) page.addOnce(unfinished);
-      else page.checked += 1;
-    } else {
-      const now = findFinished(state.finished, id, lookup);
-      if (now !== null && newest && now.status.finishedSeq > position.finishedSeq)
-        page.addOnce(now);
-      else page.checked += 1;
+  addNextPack(state: ClusterState): 'added' | 'pageFull' | 'noPackLeft' {
+    const { finished } = state;
+    const { filter } = this.#page.options;
+    const beginsAtNewest = this.#isNewestFirst && this.lastSeq === START_SEQ;
+    const nextSeq = beginsAtNewest ? state.finishedSeq : this.lastSeq + this.#step;
+
+    const head = findHead(finished, nextSeq, this.#step);
+    if (head === null) return 'noPackLeft';
+    const isBeyondPeriod = this.#isNewestFirst
+      ? head.untilMs < filter.sinceMs
+      : head.fromMs > filter.untilMs;
+    if (isBeyondPeriod) return 'noPackLeft';
+
+    const { first, last } = head;
+    const mayMatch =
+      packMayMatch(head, filter, this.#hashes) &&
+      head.groups.some(({ queue }) => inScope(filter.scope, queue));
+    if (mayMatch) {
+      const hasCheckedAll = this.#addTasks(state, first, last, nextSeq);
+      if (!hasCheckedAll) return 'pageFull';
     }
+
+    this.lastSeq = this.#isNewestFirst ? first : last;
+    this.#page.lastScannedAt = this.#isNewestFirst ? head.fromMs : head.untilMs;
+    return 'added';
+  }
+
+  /**
+   * Reads the pack with the `finishedSeq`s from `first` to `last`, beginning at `nextSeq`. Returns
+   * false if the page was full before all tasks had been checked.
+   */
+  #addTasks(state: ClusterState, first: number, last: number, nextSeq: number): boolean {
+    const page = this.#page;
+    const { filter } = page.options;
+    const pack = readPack(state.finished, first, this.#lookup);
+    const { ids, states } = pack.header;
+    const hasAllTerms = this.#searchTerms.every((forms) =>
+      forms.some((form) => pack.lines.includes(form)),
+    );
+    const tasks = hasAllTerms || pack.hasPayloads ? pack.getTasks(filter.state) : [];
+
+    const startSeq = Math.min(Math.max(nextSeq, first), last);
+    for (let seq = startSeq; seq >= first && seq <= last; seq += this.#step) {
+      if (page.full) return false;
+
+      const index = seq - first;
+      const task = tasks[index];
+      if (task != null) {
+        page.addOnce(task);
+      } else if (states[index] === 'retried') {
+        const retried = this.#findMissedRetry(state, ids[index] as TaskId);
+        if (retried === null) page.checked += 1;
+        else page.addOnce(retried);
+      } else if (filter.scope !== undefined && holdsTask(states[index])) {
+        // Where a scoped caller's page ends must not depend on the outcomes of other teams' tasks.
+        page.checked += 1;
+      }
+      this.lastSeq = seq;
+    }
+    return true;
+  }
+
+  /**
+   * A retry moves a task out of its pack. Returns the task in its current state if it has moved to
+   * a place that the list has already passed, and otherwise null.
+   */
+  #findMissedRetry(state: ClusterState, id: TaskId): Task | null {
+    const { queuedSeq, finishedSeq } = this.#position;
+    const unfinished = state.tasks.get(id);
+    if (unfinished !== undefined) return unfinished.queuedSeq > queuedSeq ? unfinished : null;
+
+    const finishedAgain = findFinished(state.finished, id, this.#lookup);
+    if (finishedAgain === null || !this.#isNewestFirst) return null;
+    return finishedAgain.status.finishedSeq > finishedSeq ? finishedAgain : null;
   }
 }
 
@@ -415,53 +526,6 @@ const toSearchTerms = (text: string | null): Buffer[][] =>
   listStoredWords(text ?? '').map((word) =>
     [word, JSON.stringify(word).slice(1, -1)].map((form) => Buffer.from(form)),
   );
-
-/**
- * `a:<seq>:<queuedSeq>`: unfinished tasks after `seq`, where 0 means all. `queuedSeq` is the
- * state's counter from when the list began. A task that was retried later has a higher `queuedSeq`,
- * and is not found among the unfinished tasks.
- */
-interface UnfinishedCursor {
-  readonly part: 'unfinished';
-  readonly seq: number;
-  readonly queuedSeq: number;
-}
-/**
- * `f:<seq>:<queuedSeq>:<finishedSeq>`: finished tasks after `seq`, where 0 means all. `finishedSeq`
- * is the state's counter from when this part of the list began.
- */
-interface FinishedCursor {
-  readonly part: 'finished';
-  readonly seq: number;
-  readonly queuedSeq: number;
-  readonly finishedSeq: number;
-}
-type ListCursor = UnfinishedCursor | FinishedCursor;
-
-const formatListCursor = (position: ListCursor): string =>
-  position.part === 'unfinished'
-    ? `a:${position.seq}:${position.queuedSeq}`
-    : `f:${position.seq}:${position.queuedSeq}:${position.finishedSeq}`;
-
-function parseListCursor(cursor: string | null, last: number): ListCursor {
-  if (cursor === null) return { part: 'unfinished', seq: 0, queuedSeq: last };
-
-  const [part, ...numbers] = cursor.split(':');
-  const [seq = Number.NaN, queuedSeq = Number.NaN, finishedSeq = Number.NaN] = numbers.map(
-    (text) => (/^\d{1,16}$/.test(text) ? Number(text) : Number.NaN),
-  );
-
-  if (part === 'a' && numbers.length === 2 && [seq, queuedSeq].every(Number.isSafeInteger))
-    return { part: 'unfinished', seq, queuedSeq };
-  if (
-    part === 'f' &&
-    numbers.length === 3 &&
-    [seq, queuedSeq, finishedSeq].every(Number.isSafeInteger)
-  )
-    return { part: 'finished', seq, queuedSeq, finishedSeq };
-
-  throw invalidCursor(cursor);
-}
 
 const expandedBytes = (task: Task): number =>
   payloadsOf(task).reduce((bytes, { length, storedBytes }) => bytes + length + storedBytes, 0);

@@ -1,3 +1,8 @@
+/**
+ * The routes that list, add, change and remove managers. The managers are recorded in the address
+ * book, which is part of Raft's configuration. members/requests.ts decides which changes are safe.
+ */
+
 import type { RaftStatus } from '../../../../raft/raft-types.js';
 import type { ManagerAction } from '../../../model/event-types.js';
 import { QuorateError } from '../../../protocol/errors.js';
@@ -25,7 +30,6 @@ import { type CallContext, implement } from '../api.js';
 import type { HandlersOptions } from './options.js';
 import { proposeOrThrow } from './outcomes.js';
 
-/** The routes for managers. The leader handles them. */
 export function managerHandlers({ replica, version, clock }: HandlersOptions) {
   const { config, members, membership } = replica;
   const book = (): AddressBook => parseAddressBook(replica.status().configuration);
@@ -39,7 +43,8 @@ export function managerHandlers({ replica, version, clock }: HandlersOptions) {
     id: string,
     { caller }: CallContext,
   ): Promise<void> => {
-    if (book().minVoters === 0)
+    const acceptsCommands = book().minVoters === 0;
+    if (acceptsCommands)
       await proposeOrThrow(replica, { type: 'note', action, kind: 'manager', id }, caller);
   };
 
@@ -66,11 +71,11 @@ export function managerHandlers({ replica, version, clock }: HandlersOptions) {
   const requireManager = (name: string): ManagerEntry => {
     const entry = findManagerByName(book(), name);
     if (entry !== null) return entry;
+
+    const names = book().managers.map((manager) => manager.name);
     throw new QuorateError(
       'managerNotFound',
-      `there is no manager ${name}; there are ${book()
-        .managers.map((item) => item.name)
-        .join(', ')}`,
+      `there is no manager ${name}; there are ${names.join(', ')}`,
     );
   };
 
@@ -111,10 +116,9 @@ export function managerHandlers({ replica, version, clock }: HandlersOptions) {
         );
 
       const holder = findManagerByName(book(), request.name);
-      if (
-        context.caller?.role === null &&
-        (holder === null || (hasJoined(holder) && holder.key !== request.key))
-      )
+      const isAnonymous = context.caller?.role === null;
+      const isExpected = holder !== null && (!hasJoined(holder) || holder.key === request.key);
+      if (isAnonymous && !isExpected)
         throw new QuorateError(
           'tokenMissing',
           `${request.name} is not one of the expected managers: it needs a token with the role manager (--token-file)`,
@@ -169,8 +173,6 @@ function toView(
   entry: ManagerEntry,
 ): ManagerView {
   const { id, name, peer, api, labels } = entry;
-  const progress = status.progress.find(({ server }) => server === id);
-  const self = id === status.id;
   return {
     name,
     serverId: id,
@@ -178,9 +180,16 @@ function toView(
     api,
     labels,
     role: getRole(status, managers, entry),
-    lag: self ? 0 : progress === undefined ? null : Math.max(0, status.lastIndex - progress.match),
+    lag: getLag(status, entry),
     silentMs: Math.round(replica.membership.health.silentMs(id)),
   };
+}
+
+/** How many log entries the manager is missing, or null if the leader does not know. */
+function getLag(status: RaftStatus, { id }: ManagerEntry): number | null {
+  if (id === status.id) return 0;
+  const progress = status.progress.find(({ server }) => server === id);
+  return progress === undefined ? null : Math.max(0, status.lastIndex - progress.match);
 }
 
 function getRole(

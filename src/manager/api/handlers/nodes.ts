@@ -1,3 +1,5 @@
+/** The routes with which users inspect, drain and remove nodes. */
+
 import { nodeWithDates } from '../../../cluster/queries/dates.js';
 import { nodeView } from '../../../cluster/queries/views.js';
 import { failedShare } from '../../../cluster/state/health.js';
@@ -14,7 +16,7 @@ import { implement } from '../api.js';
 import { formatCursor, parseCursor } from './cursors.js';
 import { formatNodePosition, selectNodes } from './list-nodes.js';
 import type { HandlersOptions } from './options.js';
-import { getActor, proposeOrThrow, requireSuccess } from './outcomes.js';
+import { COMMAND_BYTES, getActor, proposeOrThrow, requireSuccess } from './outcomes.js';
 import { DEFAULT_PAGE_SIZE, requireLeadership, requireNode, untilConsistent } from './reads.js';
 import { requireDuration } from './task-options.js';
 
@@ -84,9 +86,10 @@ export function nodeHandlers({ replica, clock }: HandlersOptions) {
     getNode: async ({ params, query }) => {
       await untilConsistent(replica, query.consistency);
       const node = requireNode(replica, params.id);
-      const lastFailures = replica.leadership?.nodeFailures
-        .last(node.id)
-        .map((each) => ({ ...each, at: toWallTime(replica.state.clockSegments, each.at) }));
+      const lastFailures = replica.leadership?.nodeFailures.last(node.id).map((failure) => ({
+        ...failure,
+        at: toWallTime(replica.state.clockSegments, failure.at),
+      }));
       const quarantine = findQuarantine(replica, node);
       return {
         ...toView(node),
@@ -103,7 +106,7 @@ export function nodeHandlers({ replica, clock }: HandlersOptions) {
       const nodeId = toNodeId(params.id);
       const command: Command = { type: 'removeNode', nodeId, actor: getActor(caller) };
       const releases = requireLeadership(replica).releaseUnsent(nodeId);
-      const outcome = (await replica.propose([...releases, command], 256)).at(-1);
+      const outcome = (await replica.propose([...releases, command], COMMAND_BYTES)).at(-1);
       return { revision: requireSuccess(outcome, { replica, command, caller }).revision };
     },
   });
@@ -133,11 +136,8 @@ function findQuarantine({ state, leadership }: Replica, node: NodeEntry): NodeVi
   const idleSlots = node.capacity.slots - node.used.slots;
   if (idleSlots <= 0) return undefined;
 
-  for (const reserved of listReservedCapacity(
-    node,
-    leadership?.placement.scheduler.reservations ?? null,
-    nowMs,
-  )) {
+  const reservations = leadership?.placement.scheduler.reservations ?? null;
+  for (const reserved of listReservedCapacity(node, reservations, nowMs)) {
     if (reserved.reason !== 'runsAlone' && reserved.reason !== 'quarantine') continue;
 
     const taskId = reserved.holder.id;

@@ -1,3 +1,8 @@
+/**
+ * Proposes commands on behalf of a caller. The outcome of a command is what the state machine
+ * returns when it applies that command: either a success or a rejection.
+ */
+
 import { sameJson } from '../../../cluster/codec/json.js';
 import { recordBytes, toStoredValue } from '../../../cluster/codec/payload.js';
 import { isFirstToJoin } from '../../../cluster/commands/creators.js';
@@ -27,9 +32,12 @@ export const withCaller = <C extends Command>(
   actor: getActor(caller),
 });
 
+/** The assumed size of a command that carries no large data. */
 export const COMMAND_BYTES = 256;
 
-/** Proposes one command of about `bytes` for the caller, and returns its outcome, even a rejection. */
+/**
+ * Proposes one command of about `bytes` for the caller, and returns its outcome, even a rejection.
+ */
 export async function proposeOne(
   replica: Replica,
   command: Command,
@@ -53,6 +61,7 @@ export async function proposeOrThrow(
 /** Throws a rejection as QuorateError. */
 export function requireSuccess(outcome: Outcome | undefined, proposal: Proposal): Success {
   if (outcome === undefined || outcome.code === 'assigned') throw unexpected(outcome);
+  // Only a success has a revision.
   if ('revision' in outcome) return outcome;
   throw toError(outcome, proposal);
 }
@@ -75,7 +84,8 @@ export async function resolveConflict(
 ): Promise<Outcome> {
   const { id, input } = command.task;
   const revision = conflict.otherInputAt;
-  if (revision === undefined) return conflict;
+  const differsOnlyInInput = revision !== undefined;
+  if (!differsOnlyInInput) return conflict;
 
   await replica.work.resume('submit');
   if (replica.isReplacing) await replica.read();

@@ -1,3 +1,5 @@
+/** Computes the first page of the dashboard, and serves the alerts. */
+
 import { countPrefetched } from '../../../cluster/queries/prefetch.js';
 import { countDevices } from '../../../cluster/state/fit.js';
 import { isDegraded } from '../../../cluster/state/health.js';
@@ -98,10 +100,12 @@ export function utilizationPercent(
   const used = { ...node.used, slots: node.used.slots - prefetched };
 
   let largest = 0;
-  for (const name of ['cpuMillis', 'memoryMiB', 'slots'] as const)
+  for (const name of ['cpuMillis', 'memoryMiB', 'slots'] as const) {
     if (capacity[name] > 0) largest = Math.max(largest, used[name] / capacity[name]);
-  for (const [kind, count] of usedDevices)
+  }
+  for (const [kind, count] of usedDevices) {
     if (parsePortKind(kind) === null)
       largest = Math.max(largest, count / Math.max(1, countDevices(node, kind)));
+  }
   return Math.min(100, Math.round(largest * 100));
 }

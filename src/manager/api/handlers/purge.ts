@@ -1,3 +1,9 @@
+/**
+ * Deletes finished tasks at a user's request. Finished tasks are numbered in the order in which
+ * they finished, and each has a slot in a stored record. A purge walks through those numbers in
+ * slices, and proposes one command for each slice that has something to delete.
+ */
+
 import { holdsTask } from '../../../cluster/codec/records.js';
 import { Needs } from '../../../cluster/commands/purge.js';
 import { isOlderThan, type PurgeSlice, selectPurge } from '../../../cluster/queries/retention.js';
@@ -6,6 +12,7 @@ import type { SlotGroup } from '../../../cluster/state/pack-header.js';
 import { taskId } from '../../../model/ids.js';
 import { getSelectedKind, matchesKind } from '../../../model/kind.js';
 import { inScope } from '../../../model/scope.js';
+import type { Replica } from '../../replica/replica.js';
 import { requireQueueInScope } from '../access/roles.js';
 import { implement } from '../api.js';
 import type { HandlersOptions } from './options.js';
@@ -16,6 +23,17 @@ import { deleteMembers } from './workflows/cascades.js';
 
 /** The time limit of one call. If tasks remain, the caller repeats the call. */
 const MAX_CALL_MS = 1000;
+const FIRST_FINISHED_SEQ = 1;
+
+/**
+ * Members are purged before their workflow, and keep their payloads in case the workflow is
+ * retried. This selects the payloads that are no longer needed.
+ */
+function selectPayloads({ state, finished: lookup }: Replica, from: number): PurgeSlice {
+  const needs = new Needs({ state, lookup });
+  const isDeleted = (slot: SlotGroup): boolean => slot.state === 'deleted';
+  return selectPurge(state, lookup, from, isDeleted, (slot) => needs.hasUnusedPayload(slot));
+}
 
 export function purgeHandlers({ replica, clock, config }: HandlersOptions) {
   const { retryWindowMs } = config.limits;
@@ -31,34 +49,24 @@ export function purgeHandlers({ replica, clock, config }: HandlersOptions) {
         holdsTask(state) &&
         matchesKind(getSelectedKind(body), kind) &&
         inScope(caller?.queues, queue) &&
-        state === (body.state ?? state) &&
-        queue === (body.queue ?? queue) &&
+        (body.state === undefined || state === body.state) &&
+        (body.queue === undefined || queue === body.queue) &&
         isOlderThan(replica.state.clockSegments, finishedAt, minAgeMs, now);
       const selectTasks = (from: number): PurgeSlice =>
         selectPurge(replica.state, replica.finished, from, isDue);
 
-      // Members are purged before their workflow, and keep their payloads in case it is retried.
-      // This second pass selects the payloads that are no longer needed.
-      const selectPayloads = (from: number): PurgeSlice => {
-        const { state, finished: lookup } = replica;
-        const needs = new Needs({ state, lookup });
-        return selectPurge(
-          state,
-          lookup,
-          from,
-          (slot) => slot.state === 'deleted',
-          (slot) => needs.hasUnusedPayload(slot),
-        );
-      };
-
+      // A deleted task has no queue to check a scope against, so a scoped caller purges no
+      // payloads.
+      const passes = caller?.queues ? ['tasks'] : ['tasks', 'payloads'];
       let purged = 0;
       let hasProposed = false;
-      // A scoped caller skips the payload pass: a deleted task has no queue to check the scope
-      // against.
-      for (const select of caller?.queues ? [selectTasks] : [selectTasks, selectPayloads])
-        for (let from: number | null = 1; from !== null; ) {
+
+      for (const pass of passes) {
+        let from: number | null = FIRST_FINISHED_SEQ;
+        while (from !== null) {
           requireLeadership(replica);
-          const slice = select(from);
+          const slice: PurgeSlice =
+            pass === 'tasks' ? selectTasks(from) : selectPayloads(replica, from);
           const { upTo, seqs, slots } = slice;
           from = slice.next;
           if (slots === 0) {
@@ -69,8 +77,9 @@ export function purgeHandlers({ replica, clock, config }: HandlersOptions) {
           if (hasProposed && clock.nowMs() > deadline) return { purged, more: true };
           await proposeOrThrow(replica, { type: 'purge', upTo, seqs, retryWindowMs }, caller);
           hasProposed = true;
-          if (select === selectTasks) purged += slots;
+          if (pass === 'tasks') purged += slots;
         }
+      }
 
       return { purged, more: false };
     },

@@ -1,3 +1,5 @@
+/** The routes that show queues and change their settings. */
+
 import { listQueueNames } from '../../../cluster/queries/queues.js';
 import type { Command } from '../../../model/command.js';
 import { QUEUE_CHANGES } from '../../../model/options/queue.js';
@@ -28,7 +30,7 @@ export function queueHandlers({ replica }: HandlersOptions) {
   };
 
   const upsert =
-    (merge: boolean): ApiHandlers['upsertQueue'] =>
+    ({ merge }: { merge: boolean }): ApiHandlers['upsertQueue'] =>
     async ({ params: { id: name }, body }, context) =>
       change({ type: 'upsertQueue', name, settings: toPatch(replica, body), merge }, context);
 
@@ -58,25 +60,29 @@ export function queueHandlers({ replica }: HandlersOptions) {
         revision: state.revision,
       };
     },
+
     getQueue: async ({ params }, { caller }) => {
       requireQueueInScope(caller, params.id);
       await replica.read();
       return getView(params.id);
     },
+
     getQueueHistory: async ({ params, query: { range = '1h' } }, { caller }) => {
       requireQueueInScope(caller, params.id);
       await replica.read();
       const nowMs = requireLeadership(replica).time.nowMs();
       return replica.recorder.readHistory(replica.state, params.id, range, nowMs);
     },
+
     getThroughput: async ({ query: { queue, range = '1h', consistency } }, { caller }) => {
       if (queue !== undefined) requireQueueInScope(caller, queue);
       await untilConsistent(replica, consistency);
       const scope = queue === undefined ? caller?.queues : [queue];
       return replica.recorder.readThroughput(replica.state, scope, range, replica.clusterMs());
     },
-    upsertQueue: upsert(false),
-    updateQueue: upsert(true),
+
+    upsertQueue: upsert({ merge: false }),
+    updateQueue: upsert({ merge: true }),
     resetQueue: ({ params }, context) => change({ type: 'resetQueue', name: params.id }, context),
   });
 }

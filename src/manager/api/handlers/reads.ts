@@ -18,10 +18,11 @@ export function untilConsistent(
   replica: Replica,
   consistency: 'linearizable' | 'stale' | undefined,
 ): Promise<void> | undefined {
+  if (consistency !== 'stale') return replica.read();
+
   // A stale read may be old but not wrong, and a damaged or partly replaced state could lack tasks.
-  return consistency === 'stale' && replica.repair === null && !replica.isReplacing
-    ? undefined
-    : replica.read();
+  const isIntact = replica.repair === null && !replica.isReplacing;
+  return isIntact ? undefined : replica.read();
 }
 
 export const getClusterRef = ({ config, members }: Replica): ClusterRef => ({

@@ -1,3 +1,5 @@
+/** Turns the state machine's rejection of a command into the error that a user sees. */
+
 import { getRule } from '../../../cluster/commands/table.js';
 import { MAX_CHANNELS } from '../../../model/channel.js';
 import type { Command, CommandOf, Rejection } from '../../../model/command.js';
@@ -97,10 +99,11 @@ const REJECTIONS: {
     code,
     message: `task ${taskId} was not accepted: task ${holder} has the unique key ${JSON.stringify(key)}`,
   }),
-  deadlineExceeded: ({ code, taskId, deadline }) => ({
-    code,
-    message: `task ${taskId} cannot ${deadline === 'startDeadline' ? 'start' : 'end'} before its deadline (${deadline}): submit the task with a later deadline`,
-  }),
+  deadlineExceeded({ code, taskId, deadline }) {
+    const verb = deadline === 'startDeadline' ? 'start' : 'end';
+    const message = `task ${taskId} cannot ${verb} before its deadline (${deadline}): submit the task with a later deadline`;
+    return { code, message };
+  },
   dependencyNotFound: ({ code, taskId, dependency }) => ({
     code,
     message: `task ${taskId} depends on ${dependency}, and there is no such task: it was never submitted, or was deleted. Submit the dependency first, or submit both tasks in one workflow`,
@@ -111,10 +114,11 @@ const REJECTIONS: {
     message: `${nameSubject(command)} was rejected: queue ${queue} has reached its maxPending of ${maxPending}. Try again later, or raise maxPending with quorate queues set`,
     retryAfterMs: QUEUE_FULL_RETRY_MS,
   }),
-  tooManyQueues: ({ code, queue }, { command }) => ({
-    code,
-    message: `${command.type === 'upsertQueue' ? 'the settings' : nameSubject(command)} would create queue ${queue}, but ${MAX_QUEUES} queues have settings or unfinished tasks. If you have a queue for each tenant, use groups instead. You can also remove the settings of unused queues with quorate queues reset`,
-  }),
+  tooManyQueues({ code, queue }, { command }) {
+    const subject = command.type === 'upsertQueue' ? 'the settings' : nameSubject(command);
+    const message = `${subject} would create queue ${queue}, but ${MAX_QUEUES} queues have settings or unfinished tasks. If you have a queue for each tenant, use groups instead. You can also remove the settings of unused queues with quorate queues reset`;
+    return { code, message };
+  },
   tooManyPauses: ({ code }, { command }) => ({
     code,
     message: `${nameSubject(command)}: too many queues are paused already; resume some queues, or pause the whole cluster instead`,
@@ -159,12 +163,10 @@ const REJECTIONS: {
   nodeNotFound: ({ nodeId }) => nodeNotFound(nodeId),
   nodeOwned: (rejection, { replica }) => ownershipError(replica, rejection),
   credentialRevoked: (rejection, { replica }) => ownershipError(replica, rejection),
-  sessionSuperseded: ({ nodeId }, { replica, command }) =>
-    superseded(
-      nodeId,
-      ('session' in command && command.session) || 0,
-      replica.state.nodes.get(nodeId),
-    ),
+  sessionSuperseded({ nodeId }, { replica, command }) {
+    const session = 'session' in command ? command.session : undefined;
+    return superseded(nodeId, session ?? 0, replica.state.nodes.get(nodeId));
+  },
 
   scheduleNotFound: ({ id }) => scheduleNotFound(id),
   serviceNotFound: ({ id }) => serviceNotFound(id),
@@ -186,10 +188,13 @@ const REJECTIONS: {
   },
 
   outOfScope: ({ subject }, { caller }) => outOfScope(caller as Caller, subject),
-  permissionDenied: ({ code, kind, id, usesSecret }, { caller }) => ({
-    code,
-    message: `${kind} ${id} ${usesSecret ? 'uses a secret of its application' : 'runs a program or a container'}, and token ${caller?.name} has the role submit: use a token with the role execute`,
-  }),
+  permissionDenied({ code, kind, id, usesSecret }, { caller }) {
+    const reason = usesSecret
+      ? 'uses a secret of its application'
+      : 'runs a program or a container';
+    const message = `${kind} ${id} ${reason}, and token ${caller?.name} has the role submit: use a token with the role execute`;
+    return { code, message };
+  },
   tokenNotFound: ({ code, id }) => ({
     code,
     message: `there is no token ${id}; quorate tokens lists them`,

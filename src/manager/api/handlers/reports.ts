@@ -1,8 +1,14 @@
+/**
+ * Converts the items of a worker's report to their stored form, and divides them among commands of
+ * limited size. Each item is about one attempt, which is either still running or has ended. A value
+ * that cannot be stored, for example because it is too large, is replaced with an error message.
+ */
+
 import { pickFields } from '../../../cluster/codec/fields.js';
 import { recordBytes, toStoredValue } from '../../../cluster/codec/payload.js';
 import { pickHints } from '../../../model/attempts.js';
 import type { ReportItem } from '../../../model/command.js';
-import { epoch, type TaskId, taskId as toTaskId } from '../../../model/ids.js';
+import { type TaskId, epoch as toEpoch, taskId as toTaskId } from '../../../model/ids.js';
 import {
   type AttemptResult,
   MAX_JSON_DEPTH,
@@ -20,79 +26,103 @@ const ITEM_OVERHEAD = 64;
 /** Above this size, `errors` lose their frames and members. Quorate's own workers send less. */
 const MAX_ERRORS_BYTES = 128 << 10;
 
-/** Splits a report into commands. Unstorable values (too deep or large, 1e999) become errors. */
+type RunningItem = Extract<PreparedItem, { state: 'running' }>;
+type EndedItem = Exclude<PreparedItem, RunningItem>;
+type StoredRunningItem = Extract<ReportItem, { state: 'running' }>;
+/** Removes the fields of a result that the cluster's version does not allow yet. */
+type ResultFilter = (result: AttemptResult) => AttemptResult;
+
+/** The items of one command, and their estimated size. */
+interface Batch {
+  readonly items: ReportItem[];
+  bytes: number;
+}
+
+/** `weighRead` gives the cost, in bytes, of what `apply` must read from disk to finish a task. */
 export function splitReport(
   items: readonly PreparedItem[],
   maxValueBytes: number,
-  allowed: (result: AttemptResult) => AttemptResult,
+  allowed: ResultFilter,
   weighRead: (id: TaskId) => number = () => 0,
-): { items: ReportItem[]; bytes: number }[] {
-  const batches: { items: ReportItem[]; bytes: number }[] = [];
-  let batch: { items: ReportItem[]; bytes: number } = { items: [], bytes: 0 };
+): Batch[] {
+  const batches: Batch[] = [];
   for (const item of items) {
-    let bytes = ITEM_OVERHEAD;
-    let stored: ReportItem;
-    const id = toTaskId(item.taskId);
-    const attemptEpoch = epoch(item.epoch);
-
-    if (item.state === 'running' && item.write !== undefined) {
-      const { write } = item;
-      stored = { taskId: id, epoch: attemptEpoch, state: item.state, progress: null, write };
-      bytes += Buffer.byteLength(JSON.stringify(write));
-    } else if (item.state === 'running' && item.stuck !== undefined) {
-      const stuck = allowed(withoutValue(item.stuck));
-      stored = { taskId: id, epoch: attemptEpoch, state: item.state, progress: null, stuck };
-      bytes += measureJson(stuck, MAX_JSON_DEPTH);
-    } else if (item.state === 'running' && item.instance !== undefined) {
-      const { health, message, host, ports, restarts = 0, imageDigest } = item.instance;
-      const instance = {
-        health,
-        message,
-        host,
-        ports,
-        restarts,
-        ...(imageDigest && { imageDigest }),
-        ...(item.instance.imageVolumes && { imageVolumes: item.instance.imageVolumes }),
-      };
-      stored = { taskId: id, epoch: attemptEpoch, state: item.state, progress: null, instance };
-      bytes += measureJson(instance, MAX_JSON_DEPTH);
-    } else if (item.state === 'running') {
-      const progress = item.progress && normalizeProgress(item.progress);
-      stored = { taskId: id, epoch: attemptEpoch, state: item.state, progress };
-      bytes += measureJson(progress, MAX_JSON_DEPTH + 1);
+    if (item.state === 'running') {
+      const stored = toStoredRunning(item, allowed);
+      addToBatches(batches, stored, measureRunning(stored));
     } else {
-      const result: AttemptResult =
+      const result =
         item.result === undefined
           ? NO_RESULT
           : withValue(allowed(withoutValue(item.result)), item.result, maxValueBytes);
-      stored = { taskId: id, epoch: attemptEpoch, state: item.state, result };
-      const hints =
-        item.suspend === undefined
-          ? pickHints(item)
-          : { suspend: item.suspend, ...(item.place && { place: item.place }) };
-      if (hints !== null) stored = { ...stored, ...hints };
-
-      bytes +=
-        weighRead(id) +
-        measureJson(result.output, 0) +
-        measureJson(result.outputBase64, 0) +
-        measureJson(result.error, 0) +
-        (typeof result.payload === 'string'
-          ? measureJson(result.payload, 0)
-          : recordBytes(result.payload));
-      if (result.outputTimes !== undefined)
-        bytes += measureJson(result.outputTimes, MAX_JSON_DEPTH);
-      if (result.errors.length > 0) bytes += measureJson(result.errors, MAX_JSON_DEPTH);
+      const stored = toStoredEnded(item, result);
+      addToBatches(batches, stored, weighRead(stored.taskId) + measureResult(result));
     }
-
-    if (batch.items.length > 0 && batch.bytes + bytes > MAX_BATCH_BYTES)
-      batch = { items: [], bytes: 0 };
-    if (batch.items.length === 0) batches.push(batch);
-    batch.items.push(stored);
-    batch.bytes += bytes;
   }
-
   return batches;
+}
+
+function addToBatches(batches: Batch[], item: ReportItem, contentBytes: number): void {
+  const bytes = ITEM_OVERHEAD + contentBytes;
+  const last = batches.at(-1);
+  if (last === undefined || last.bytes + bytes > MAX_BATCH_BYTES) {
+    batches.push({ items: [item], bytes });
+  } else {
+    last.items.push(item);
+    last.bytes += bytes;
+  }
+}
+
+/** A stored item has only one of `write`, `stuck`, `instance` and `progress`. */
+function toStoredRunning(item: RunningItem, allowed: ResultFilter): StoredRunningItem {
+  const { state, write, stuck, instance, progress } = item;
+  const taskId = toTaskId(item.taskId);
+  const epoch = toEpoch(item.epoch);
+
+  if (write !== undefined) return { taskId, epoch, state, progress: null, write };
+  if (stuck !== undefined)
+    return { taskId, epoch, state, progress: null, stuck: allowed(withoutValue(stuck)) };
+  if (instance !== undefined)
+    return { taskId, epoch, state, progress: null, instance: toInstanceStatus(instance) };
+  return { taskId, epoch, state, progress: progress && normalizeProgress(progress) };
+}
+
+function toInstanceStatus(reported: NonNullable<RunningItem['instance']>) {
+  const { health, message, host, ports, restarts = 0, imageDigest, imageVolumes } = reported;
+  return {
+    health,
+    message,
+    host,
+    ports,
+    restarts,
+    ...(imageDigest && { imageDigest }),
+    ...(imageVolumes && { imageVolumes }),
+  };
+}
+
+function measureRunning({ write, stuck, instance, progress }: StoredRunningItem): number {
+  if (write !== undefined) return Buffer.byteLength(JSON.stringify(write));
+  if (stuck !== undefined) return measureJson(stuck, MAX_JSON_DEPTH);
+  if (instance !== undefined) return measureJson(instance, MAX_JSON_DEPTH);
+  return measureJson(progress, MAX_JSON_DEPTH + 1);
+}
+
+function toStoredEnded(item: EndedItem, result: AttemptResult): ReportItem {
+  const { state, suspend, place } = item;
+  const stored = { taskId: toTaskId(item.taskId), epoch: toEpoch(item.epoch), state, result };
+  const hints = suspend === undefined ? pickHints(item) : { suspend, ...(place && { place }) };
+  return hints === null ? stored : { ...stored, ...hints };
+}
+
+const measureText = (text: string | null): number => measureJson(text, 0);
+
+function measureResult(result: AttemptResult): number {
+  const { output, outputBase64, outputTimes, error, errors, payload } = result;
+  let bytes = measureText(output) + measureText(outputBase64) + measureText(error);
+  bytes += typeof payload === 'string' ? measureText(payload) : recordBytes(payload);
+  if (outputTimes !== undefined) bytes += measureJson(outputTimes, MAX_JSON_DEPTH);
+  if (errors.length > 0) bytes += measureJson(errors, MAX_JSON_DEPTH);
+  return bytes;
 }
 
 /**
@@ -102,7 +132,8 @@ export function splitReport(
 function normalizeProgress({ fraction, message, data }: Progress): Progress {
   if (data === undefined) return { fraction, message };
 
-  const text = measureJson(data, MAX_JSON_DEPTH) < 0 ? null : JSON.stringify(data);
+  const isValidJson = measureJson(data, MAX_JSON_DEPTH) >= 0;
+  const text = isValidJson ? JSON.stringify(data) : null;
   // Parsing the text again rounds its numbers, just as the other managers do when they read the
   // log.
   if (text !== null && Buffer.byteLength(text) <= MAX_PROGRESS_BYTES)
@@ -113,7 +144,7 @@ function normalizeProgress({ fraction, message, data }: Progress): Progress {
   };
 }
 
-type ReportedResult = NonNullable<Exclude<PreparedItem, { state: 'running' }>['result']>;
+type ReportedResult = NonNullable<EndedItem['result']>;
 
 function withoutValue(reported: ReportedResult): AttemptResult {
   const result = pickFields(NO_RESULT, reported as Partial<typeof NO_RESULT>);

@@ -1,3 +1,5 @@
+/** The routes for the secrets of applications. No response contains the value of a secret. */
+
 import { checkApplication } from '../../../cluster/queries/applications.js';
 import { findSecretUsers, listOutdatedSecrets } from '../../../cluster/queries/secrets.js';
 import type { ClusterState } from '../../../cluster/state/state.js';
@@ -31,9 +33,11 @@ export function secretHandlers(options: HandlersOptions) {
       const { state } = replica;
       const all = [...state.secrets.byId.keys()];
       const owners = new Set(query.application ? [query.application] : all.map(toSecretOwner));
-      if (caller?.queues !== undefined)
-        for (const owner of owners)
+      if (caller?.queues !== undefined) {
+        for (const owner of owners) {
           if (checkApplication(state, caller.queues, owner) !== null) owners.delete(owner);
+        }
+      }
 
       const ids = all.filter((id) => owners.has(toSecretOwner(id)));
       return { secrets: toViews(state, ids), revision: state.revision };
@@ -93,9 +97,11 @@ function checkValue(name: string, value: string): void {
 function toViews(state: ClusterState, ids: readonly string[]): SecretView[] {
   const users = findSecretUsers(state);
   const outdated = new Map<string, Set<string>>();
-  for (const service of state.services.byId.values())
-    for (const id of service.isRemoving ? [] : listOutdatedSecrets(state, getVersion(service)))
+  for (const service of state.services.byId.values()) {
+    if (service.isRemoving) continue;
+    for (const id of listOutdatedSecrets(state, getVersion(service)))
       addTo(outdated, id, service.id);
+  }
 
   return ids
     .toSorted()
@@ -105,7 +111,7 @@ function toViews(state: ClusterState, ids: readonly string[]): SecretView[] {
       name: toSecretName(id),
       version,
       previousVersion,
-      storedVersions: values.map((each) => each.version),
+      storedVersions: values.map((value) => value.version),
       updatedAt: toWallTime(state.clockSegments, updatedAt),
       usedBy: [...(users.get(id) ?? [])].sort(),
       outdatedServices: [...(outdated.get(id) ?? [])].sort(),

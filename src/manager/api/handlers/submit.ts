@@ -1,3 +1,14 @@
+/**
+ * Submits a task, in these steps:
+ *
+ * 1. `validateTask` checks the request, and measures its size.
+ * 2. `toTaskSpec` converts the request into the task that is stored.
+ * 3. `submitSpec` proposes the command, and turns its outcome into the caller's result.
+ * 4. `awaitResults` waits for the task to finish, if the caller has asked for that.
+ *
+ * Workflows, schedules and services use the first two steps for their own tasks.
+ */
+
 import { toStoredValue } from '../../../cluster/codec/payload.js';
 import { isCreator } from '../../../cluster/commands/creators.js';
 import { specFromRequest } from '../../../cluster/commands/spec.js';
@@ -21,7 +32,6 @@ import { hasRule } from '../../../model/versions.js';
 import { countTasks } from '../../../model/workflow.js';
 import {
   type ErrorCode,
-  type FieldPath,
   type FieldProblem,
   formatFieldProblem,
   fromProblem,
@@ -31,15 +41,16 @@ import type { SubmitRequest, SubmitResult, TaskRequest } from '../../../protocol
 import { encodeText, isInline, limitedBytes, receivedBytes } from '../../../shared/payload.js';
 import type { Replica } from '../../replica/replica.js';
 import { largerThan, measureJson, NOT_A_NUMBER, TOO_DEEP } from '../../shared/json-size.js';
-import { ExpansionBudget, MAX_PAGE_BYTES, measureView } from '../../shared/page-size.js';
+import { MAX_PAGE_BYTES, measureView } from '../../shared/page-size.js';
 import { type Caller, checkRunPermission } from '../access/roles.js';
 import type { CallContext } from '../api.js';
 import { formatTooEarly } from './errors.js';
 import { requireSuccess, resolveConflict } from './outcomes.js';
-import { describeRejection, type Proposal, STATE_FULL_RETRY_MS } from './rejections.js';
+import { describeRejection, type Proposal } from './rejections.js';
 import { findMountConflict } from './services/mount-writers.js';
 import type { TaskIds } from './task-ids.js';
 import { timeMs, validateTaskOptions } from './task-options.js';
+import { validateRun } from './validate-run.js';
 import {
   countOrderedWork,
   hasLinks,
@@ -52,14 +63,15 @@ import { validateReferences } from './workflows/parameters.js';
 
 /** The nesting levels that a request adds around the task's input. */
 const REQUEST_LEVELS = 2;
-/** An array is split into proposals with these limits, and other work runs in between. */
-const MAX_BATCH_COMMANDS = 1000;
-const MAX_BATCH_BYTES = 256 << 10;
-const COMMAND_OVERHEAD = 64;
+/** The bytes that a command needs in addition to its task. */
+export const COMMAND_OVERHEAD = 64;
+/** The weights of the ids that `apply` must look up (see `weighTask`). */
+const MEMBER_WEIGHT = 10;
+const DEPENDENCY_WEIGHT = 100;
 /** The bytes that the log needs for each payload of an array, in addition to the payload's data. */
 const PAYLOAD_HEADER_BYTES = 160;
 
-type Submit = CommandOf<'submit'>;
+export type Submit = CommandOf<'submit'>;
 
 export interface SubmitDeps {
   readonly replica: Replica;
@@ -91,7 +103,11 @@ export async function submitOne(
 }
 
 /** During an upgrade the `callerId` is dropped, and the result then lacks `isCreator`. */
-function toCommand({ state }: Replica, task: FullSpec, callerId: string | undefined): Submit {
+export function toCommand(
+  { state }: Replica,
+  task: FullSpec,
+  callerId: string | undefined,
+): Submit {
   const keepsCaller = callerId !== undefined && hasRule(state, 'callerIds');
   return keepsCaller ? { type: 'submit', task, callerId } : { type: 'submit', task };
 }
@@ -106,7 +122,7 @@ export async function submitSpec(
   bytes: number,
   callerId?: string,
 ): Promise<SubmitResult> {
-  const weight = task.own.links === null ? bytes : bytes + getLinksWeight(task);
+  const weight = weighTask(task, bytes);
   const command = toCommand(replica, task, callerId);
   let [outcome] = await replica.propose([command], weight + COMMAND_OVERHEAD);
   if (outcome?.code === 'taskConflict') outcome = await resolveConflict(replica, command, outcome);
@@ -120,108 +136,14 @@ export async function submitSpec(
 }
 
 /**
- * Returns a result for each task, in order. The call as a whole rejects only if the proposals of
- * all tasks have failed, or if the state has no room for any of the tasks.
+ * How many bytes a task counts for in a proposal. A task with members or dependencies weighs more
+ * than its size, which limits the work that `apply` must do for one batch.
  */
-export async function submitMany(
-  deps: SubmitDeps,
-  requests: readonly SubmitRequest[],
-  caller: Caller | null,
-): Promise<SubmitResult[]> {
-  const results: SubmitResult[] = new Array(requests.length);
-  const batches: { indexes: number[]; commands: Submit[]; outcomes: Promise<Outcome[]> }[] = [];
-  let indexes: number[] = [];
-  let commands: Submit[] = [];
-  let bytes = 0;
-  /**
-   * The outcome of a failed proposal that contained tasks of a group. All later proposals get the
-   * same outcome, because their tasks must not overtake the earlier tasks of the group.
-   */
-  let failedPart: Promise<Outcome[]> | undefined;
-
-  const send = (): void => {
-    if (commands.length === 0) return;
-    const outcomes = failedPart ?? deps.replica.propose(commands, bytes);
-    outcomes.catch(() => undefined);
-    batches.push({ indexes, commands, outcomes });
-    indexes = [];
-    commands = [];
-    bytes = 0;
-  };
-
-  for (let index = 0; index < requests.length; index += 1) {
-    const request = requests[index] as SubmitRequest;
-    const id = resolveId(deps, request);
-    const size = validateTask(deps, request, id, caller);
-    if (typeof size !== 'number') {
-      results[index] = rejected(id, size);
-      continue;
-    }
-
-    const task = toTaskSpec(deps.replica, request, id, caller);
-    const weight = task.own.links === null ? size : size + getLinksWeight(task);
-    if (commands.length >= MAX_BATCH_COMMANDS || (bytes > 0 && bytes + weight > MAX_BATCH_BYTES)) {
-      const hasGroups = indexes.some((each) => requests[each]?.group);
-      send();
-      const sent = batches.at(-1)?.outcomes;
-      if (hasGroups)
-        await sent?.catch(() => {
-          failedPart = sent;
-        });
-      await deps.replica.work.resume('submit');
-    }
-
-    indexes.push(index);
-    commands.push(toCommand(deps.replica, task, request.callerId));
-    bytes += weight + COMMAND_OVERHEAD;
-    // A placeholder that holds the id until the outcome is known.
-    results[index] = pending(id);
-  }
-  send();
-
-  let failure: unknown = null;
-  let committed = 0;
-  const budget = new ExpansionBudget();
-  for (const batch of batches) {
-    try {
-      const outcomes = await batch.outcomes;
-      for (let index = 0; index < batch.indexes.length; index++) {
-        const command = batch.commands[index] as Submit;
-        let outcome = outcomes[index] as Outcome;
-        if (outcome.code === 'taskConflict')
-          outcome = await resolveConflict(deps.replica, command, outcome, budget);
-        const proposal = { replica: deps.replica, command, caller };
-        results[batch.indexes[index] as number] = toResult(outcome, proposal);
-      }
-      committed += 1;
-    } catch (error) {
-      failure = error;
-      const { code, message } =
-        error instanceof QuorateError ? error : new QuorateError('internal', String(error));
-      for (const position of batch.indexes)
-        results[position] = rejected(taskId((results[position] as SubmitResult).id), {
-          code,
-          detail: message,
-        });
-    }
-  }
-
-  if (
-    failure !== null &&
-    committed === 0 &&
-    batches.reduce((sum, batch) => sum + batch.indexes.length, 0) === requests.length
-  )
-    throw failure;
-  throwIfAllFull(results);
-
-  if (deps.replica.state.graph.reservedBytes > 0)
-    await Promise.all(results.map(({ id }) => untilExpanded(deps.replica, taskId(id))));
-  return results;
+export function weighTask(task: FullSpec, bytes: number): number {
+  const { links } = task.own;
+  if (links === null) return bytes;
+  return bytes + MEMBER_WEIGHT * countTasks(task) + DEPENDENCY_WEIGHT * links.dependsOn.length;
 }
-
-/** Extra bytes charged for the ids that `apply` must look up, to limit the work of one batch. */
-const getLinksWeight = (task: FullSpec): number =>
-  10 * countTasks(task) + 100 * (task.own.links?.dependsOn.length ?? 0);
 
 /** How long a result waits for the other tasks of its request. */
 const LINGER_MS = 20;
@@ -241,9 +163,10 @@ export async function awaitResults(
     .map(({ id }) => taskId(id));
 
   const { finished } = replica.waiters;
-  const ms = unfinished.length < results.length ? Math.min(waitMs, LINGER_MS) : waitMs;
+  const hasFirstResult = unfinished.length < results.length;
+  const timeoutMs = hasFirstResult ? Math.min(waitMs, LINGER_MS) : waitMs;
   if (unfinished.length > 0 && !finished.full) {
-    await finished.waitForAll(unfinished, ms, call, LINGER_MS);
+    await finished.waitForAll(unfinished, timeoutMs, call, LINGER_MS);
     // One log entry can end thousands of waits, so take turns in the work queue.
     await replica.work.yield('request');
   }
@@ -254,6 +177,7 @@ export async function awaitResults(
     if (submitted.error !== null || bytes >= MAX_PAGE_BYTES) continue;
     const task = findTask(replica.state, taskId(submitted.id), replica.finished);
     if (task === null || !canSee(call.caller?.queues, task)) continue;
+
     submitted.state = task.status.state;
     if (!FINISHED.has(task.status.state)) continue;
     submitted.result = resultView(
@@ -264,16 +188,7 @@ export async function awaitResults(
   }
 }
 
-/**
- * If the state has no room for any task, rejects the whole request in order to send Retry-After.
- */
-function throwIfAllFull(results: readonly SubmitResult[]): void {
-  const detail = results[0]?.error?.detail;
-  if (detail !== undefined && results.every(({ error }) => error?.code === 'stateFull'))
-    throw new QuorateError('stateFull', detail, STATE_FULL_RETRY_MS);
-}
-
-/** The request must have passed `validateTask`. */
+/** Converts a request into the task that is stored. The request must have passed `validateTask`. */
 export const toTaskSpec = (
   { state }: Replica,
   request: TaskRequest,
@@ -303,7 +218,7 @@ export const toTaskSpec = (
   return hasLinks(request) ? withLinks(spec, request, caller) : spec;
 };
 
-const resolveId = (deps: SubmitDeps, request: TaskRequest): TaskId =>
+export const resolveId = (deps: SubmitDeps, request: TaskRequest): TaskId =>
   request.id === undefined ? deps.ids.next() : taskId(request.id);
 
 /** Returns the size of the task in bytes, or why it is rejected. */
@@ -352,7 +267,9 @@ export function validateTask(
     validateOrderedWork(countOrderedWork(deps.replica, request, size + storedBytes), 'array');
   if (invalid !== null) return rejectTask(id, invalid);
 
-  if (request.run.type === 'container' && !deps.isTemplate && !state.tasks.has(id)) {
+  const isNewContainerJob =
+    request.run.type === 'container' && !deps.isTemplate && !state.tasks.has(id);
+  if (isNewContainerJob) {
     const reason = findMountConflict(state, request, caller?.queues);
     if (reason !== null)
       return rejectTask(id, { path: ['run', 'mounts'], reason }, 'volumeConflict');
@@ -365,7 +282,8 @@ export function validateTask(
 function splitPayloads(request: TaskRequest) {
   const { run, array } = request;
   const sizes = { rest: request as object, storedBytes: 0, plainBytes: 0 };
-  if (run.type !== 'handler' || (run.payload ?? array?.payloads) === undefined) return sizes;
+  if (run.type !== 'handler') return sizes;
+  if (run.payload == null && array?.payloads === undefined) return sizes;
 
   sizes.rest = {
     ...request,
@@ -393,70 +311,34 @@ const rejectTask = (
   ...field,
 });
 
-/** Checks what the schema cannot, so that an invalid task fails here instead of on a worker. */
-function validateRun({ run, secrets = [] }: TaskRequest): FieldProblem | null {
-  const invalid = (path: FieldPath, reason: string) => ({ path: ['run', ...path], reason });
-  if (run.type === 'handler')
-    return run.payload !== undefined && run.input != null
-      ? invalid(['payload'], 'input is given too: remove one of them')
-      : null;
-
-  const withNul = findNul(run);
-  if (withNul !== null)
-    return invalid(withNul, 'it contains a NUL character, which cannot be passed to a program');
-
-  const twice = secrets.find((name) => Object.hasOwn(run.env ?? {}, name));
-  if (twice !== undefined)
-    return invalid(
-      ['env', twice],
-      'secrets has this name too, and a variable can have only one value: remove one of them',
-    );
-
-  if (run.type === 'exec')
-    return run.argv[0] === ''
-      ? invalid(['argv', 0], 'it is empty: give the name of the program')
-      : null;
-
-  if (run.entrypoint?.[0] === '')
-    return invalid(['entrypoint', 0], 'it is empty: name a program, or give [] for no entry point');
-  const targets = (run.mounts ?? []).map(({ target }) => target);
-  const index = targets.findIndex((target, at) => targets.indexOf(target) !== at);
-  return index < 0 ? null : invalid(['mounts', index], `two have the target ${targets[index]}`);
-}
-
-/** The path of the first text with a NUL character, or null. */
-function findNul(value: unknown): FieldPath | null {
-  if (typeof value !== 'object')
-    return typeof value === 'string' && value.includes('\0') ? [] : null;
-  for (const key in value) {
-    const path = findNul(value[key as keyof object]);
-    if (path !== null) return [Array.isArray(value) ? Number(key) : key, ...path];
-  }
-  return null;
-}
-
 /** Rejects `in` and `notIn` without values, which could make a task wait forever. */
 function validateConstraints(constraints: TaskRequest['constraints']): FieldProblem | null {
   if (constraints === undefined) return null;
-  for (const [index, { operator, values = [] }] of constraints.entries())
+  for (const [index, { operator, values = [] }] of constraints.entries()) {
     if ((operator === 'in' || operator === 'notIn') && values.length === 0)
       return {
         path: ['constraints', index, 'values'],
         reason: `it is missing or empty: ${operator} compares the label with at least one value`,
       };
+  }
   return null;
 }
 
-const pending = (id: TaskId): SubmitResult => ({
+/** A result that has only the task's id, until the outcome is known. */
+export const toBlankResult = (id: TaskId): SubmitResult => ({
   id,
   state: null,
   existing: false,
   revision: 0,
   error: null,
 });
-const rejected = (id: TaskId, error: Rejection): SubmitResult => ({ ...pending(id), error });
 
-function toResult(
+export const toRejectedResult = (id: TaskId, error: Rejection): SubmitResult => ({
+  ...toBlankResult(id),
+  error,
+});
+
+export function toResult(
   outcome: Outcome,
   proposal: Proposal & { readonly command: Submit },
 ): SubmitResult {
@@ -464,20 +346,22 @@ function toResult(
   if (outcome.code !== 'submitted' && outcome.code !== 'existing') {
     // A submit can succeed only with those two codes, so this outcome is a rejection.
     const { code, message } = describeRejection(outcome as CommandRejection, proposal);
-    return rejected(id, { code, detail: message });
+    return toRejectedResult(id, { code, detail: message });
   }
 
   const { state, revision } = outcome;
   // Another task holds the unique key, and the caller asked to get the holder in that case.
   if (outcome.taskId !== id)
     return { id: outcome.taskId, state, existing: true, revision, error: null };
-  // Reject a repeated submit of a failed or cancelled task, or the caller would expect it to
-  // run.
-  if (state === 'failed' || state === 'cancelled')
-    return rejected(id, {
+
+  // Reject a repeated submit of a failed or cancelled task, or the caller would expect it to run.
+  if (state === 'failed' || state === 'cancelled') {
+    const ending = state === 'failed' ? 'has failed' : 'was cancelled';
+    return toRejectedResult(id, {
       code: 'taskFinished',
-      detail: `task ${id} was submitted before and ${state === 'failed' ? 'has failed' : 'was cancelled'}: a submit does not run it again, quorate retry ${id} does`,
+      detail: `task ${id} was submitted before and ${ending}: a submit does not run it again, quorate retry ${id} does`,
     });
+  }
 
   const result = { id, state, existing: outcome.code === 'existing', revision, error: null };
   const { replica, command } = proposal;

@@ -46,7 +46,8 @@ function parseState({ state, pendingReason }: QueryOf<'listTasks'>): TaskQuery['
     return state === 'retrying' && pendingReason === undefined ? null : 'pending';
 
   if (pendingReason === undefined) return state === 'unfinished' ? null : (state ?? null);
-  if (state !== undefined && state !== 'pending' && state !== 'unfinished')
+  const includesPending = state === undefined || state === 'pending' || state === 'unfinished';
+  if (!includesPending)
     throw fieldError(
       ['state'],
       `only pending tasks have a pendingReason, and not ${state} ones: leave out one of them`,

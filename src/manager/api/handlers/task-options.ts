@@ -20,6 +20,7 @@ import type { TaskRequest } from '../../../protocol/schemas/tasks.js';
 import type { Replica } from '../../replica/replica.js';
 import { formatTooEarly } from './errors.js';
 
+/** Whether the request is debounced by its unique key. */
 export const hasMaxWait = ({ unique }: Pick<TaskRequest, 'unique'>): boolean =>
   typeof unique === 'object' && toMilliseconds(unique?.maxWait ?? 0) > 0;
 export const MAX_WAIT_PROBLEM: Problem = {
@@ -129,9 +130,11 @@ export function timeMs(time: number | string): number {
     return time === 0 || time >= MIN_TIMESTAMP_MS ? Math.ceil(time) : Number.NaN;
 
   const date = ISO_TIME.exec(time)?.[1];
+  if (date === undefined) return Number.NaN;
   // Date.parse takes February 30th for March 2nd.
-  if (date === undefined || !new Date(Date.parse(date)).toJSON()?.startsWith(date))
-    return Number.NaN;
+  const isRealDay = new Date(Date.parse(date)).toJSON()?.startsWith(date);
+  if (!isRealDay) return Number.NaN;
+
   const ms = Date.parse(time);
   return ms >= MIN_TIMESTAMP_MS ? ms : Number.NaN;
 }

@@ -1,3 +1,8 @@
+/**
+ * Adds to a stored task what depends on the caller or on the moment, such as why the task is
+ * waiting.
+ */
+
 import { taskWithDates } from '../../../cluster/queries/dates.js';
 import { findRetryCause } from '../../../cluster/queries/retrying.js';
 import { findTask, type TaskSnapshot } from '../../../cluster/queries/views.js';
@@ -52,9 +57,9 @@ export function toTaskView(
   const view = taskWithDates(redactFor(caller, snapshot), clockSegments) as TaskView;
   if (view.state === 'pending') view.pendingReason = getPendingReason(replica, view.id);
 
-  const cause =
-    view.finishedAt === null &&
-    findRetryCause({ state: replica.state, lookup: replica.finished }, toTaskId(view.id));
+  const { state, finished: lookup } = replica;
+  const id = toTaskId(view.id);
+  const cause = view.finishedAt === null ? findRetryCause({ state, lookup }, id) : null;
   if (cause) {
     const failedAt = toWallTime(clockSegments, cause.failedAt);
     view.retrying = { step: cause.step, error: summarizeError(cause.error), failedAt };
@@ -65,8 +70,7 @@ export function toTaskView(
 
   // Whether the caller may change a workflow depends on what its members run. The view does not
   // include that, so a client could not work out `canChange` itself.
-  const workflow =
-    view.kind === 'workflow' && findTask(replica.state, toTaskId(view.id), replica.finished);
+  const workflow = view.kind === 'workflow' ? findTask(state, id, lookup) : null;
   if (workflow) view.canChange = findDenial(caller ?? null, workflow) === null;
   return view;
 }

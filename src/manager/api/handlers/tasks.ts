@@ -1,3 +1,5 @@
+/** The routes that submit, read and change tasks. bulk/ changes many tasks by a filter. */
+
 import { listUnusedSignals } from '../../../cluster/queries/history.js';
 import { checkpointViews } from '../../../cluster/queries/history-views.js';
 import { taskView } from '../../../cluster/queries/views.js';
@@ -6,6 +8,7 @@ import type { Command } from '../../../model/command.js';
 import { getCorrectedMs, toOptionTime, toWallTime } from '../../../model/dates.js';
 import { MAX_HISTORY_BYTES } from '../../../model/history.js';
 import { taskId as toTaskId } from '../../../model/ids.js';
+import type { Task } from '../../../model/model.js';
 import { TIME_ADVICE } from '../../../model/options/types.js';
 import { canSee, inScope } from '../../../model/scope.js';
 import type { ClusterTime, WallTime } from '../../../model/time.js';
@@ -13,17 +16,18 @@ import { hasRule } from '../../../model/versions.js';
 import { fieldError, QuorateError } from '../../../protocol/errors.js';
 import type { SubmitResult, TaskView } from '../../../protocol/schemas/tasks.js';
 import { explain } from '../../../scheduler/explain/explain.js';
+import type { Replica } from '../../replica/replica.js';
 import { weighPackReads } from '../../shared/pack-reads.js';
 import { measureValue } from '../../shared/value-size.js';
-import type { Caller } from '../access/roles.js';
-import { implement } from '../api.js';
+import { type CallContext, implement } from '../api.js';
 import { formatCursor, parseCursor, parsePosition } from './cursors.js';
 import { requireAbortedSteps } from './errors.js';
 import { createListSource, readTaskPage, type TaskPageOptions } from './list-tasks.js';
 import type { HandlersOptions } from './options.js';
 import { proposeOne, proposeOrThrow, requireSuccess } from './outcomes.js';
 import { DEFAULT_PAGE_SIZE, requireTask, untilConsistent } from './reads.js';
-import { awaitResults, submitMany, submitOne } from './submit.js';
+import { awaitResults, submitOne } from './submit.js';
+import { submitMany } from './submit-many.js';
 import { taskFilter } from './task-filter.js';
 import { TaskIds } from './task-ids.js';
 import { requireDuration, timeMs } from './task-options.js';
@@ -31,25 +35,35 @@ import { createWaitTest, endsWait, toTaskView } from './task-view.js';
 import { visitDependents } from './workflows/cascades.js';
 
 const MAX_CHECKPOINT_ROWS = 1000;
+/** The `runAt` of a task that may start at once. */
+const RUN_NOW = 0;
 
 /** `2026-12-24 17:00:00` */
 const formatTime = (at: WallTime): string =>
   new Date(at).toISOString().slice(0, 19).replace('T', ' ');
 
-export function taskHandlers({ replica, config, clock, random }: HandlersOptions) {
+export const taskHandlers = (options: HandlersOptions) => ({
+  ...submitHandlers(options),
+  ...readHandlers(options),
+  ...changeHandlers(options),
+  ...stepHandlers(options),
+});
+
+const toDate = ({ state }: Replica, time: ClusterTime): WallTime =>
+  toWallTime(state.clockSegments, time);
+
+const toView = (replica: Replica, caller: CallContext['caller'], task: Task): TaskView =>
+  toTaskView(replica, caller, taskView(replica.readTexts(task), replica.readPayload));
+
+const getView = (replica: Replica, caller: CallContext['caller'], id: string): TaskView =>
+  toView(replica, caller, requireTask(replica, id, caller));
+
+function submitHandlers({ replica, config, clock, random }: HandlersOptions) {
   const submitDeps = {
     replica,
     ids: new TaskIds(clock, random),
     maxTaskBytes: config.limits.maxTaskBytes,
   };
-  const listSource = createListSource(replica, clock);
-  const date = (timeMs: ClusterTime): WallTime => toWallTime(replica.state.clockSegments, timeMs);
-  const getView = (caller: Caller | null | undefined, id: string): TaskView =>
-    toTaskView(
-      replica,
-      caller,
-      taskView(replica.readTexts(requireTask(replica, id, caller)), replica.readPayload),
-    );
 
   return implement({
     submitTask: async ({ query, body }, context) => {
@@ -65,7 +79,13 @@ export function taskHandlers({ replica, config, clock, random }: HandlersOptions
       if (waitMs > 0) await awaitResults(replica, results, waitMs, context);
       return { results };
     },
+  });
+}
 
+function readHandlers({ replica, clock }: HandlersOptions) {
+  const listSource = createListSource(replica, clock);
+
+  return implement({
     listTasks: async ({ query }, { caller }) => {
       await untilConsistent(replica, query.consistency);
       const { queuedSeq } = replica.state;
@@ -96,7 +116,7 @@ export function taskHandlers({ replica, config, clock, random }: HandlersOptions
       return {
         tasks: tasks.map((task) => toTaskView(replica, caller, task)),
         cursor: formatCursor(replica, next),
-        lastScannedAt: lastScannedAt === null ? null : date(lastScannedAt),
+        lastScannedAt: lastScannedAt === null ? null : toDate(replica, lastScannedAt),
         revision,
       };
     },
@@ -107,11 +127,7 @@ export function taskHandlers({ replica, config, clock, random }: HandlersOptions
       const waitMs = requireDuration('wait', query.wait);
       const { progressAfter } = query;
       if (waitMs === 0 || endsWait(task, progressAfter))
-        return toTaskView(
-          replica,
-          context.caller,
-          taskView(replica.readTexts(task), replica.readPayload),
-        );
+        return toView(replica, context.caller, task);
 
       const waiters = replica.waiters[progressAfter === undefined ? 'finished' : 'progress'];
       if (waiters.full)
@@ -126,9 +142,47 @@ export function taskHandlers({ replica, config, clock, random }: HandlersOptions
       // One log entry can end thousands of waits, so take turns in the work queue.
       await replica.work.yield('request');
       if (replica.isReplacing) await replica.read();
-      return getView(context.caller, params.id);
+      return getView(replica, context.caller, params.id);
     },
 
+    explainTask: async ({ params }, { caller }) => {
+      await replica.read();
+      return explainTask(replica, requireTask(replica, params.id, caller), caller);
+    },
+  });
+}
+
+function explainTask(replica: Replica, task: Task, caller: CallContext['caller']) {
+  // If leadership has moved meanwhile, the state is current but connections are unknown.
+  const { leadership, state, recorder } = replica;
+
+  const getRecentWaits = (queue: string) => {
+    const { started, meanWaitMs, maxWaitMs } = recorder.summarize(queue, replica.clusterMs());
+    if (meanWaitMs === null || maxWaitMs === null) return null;
+    return { count: started, meanMs: meanWaitMs, maxMs: maxWaitMs };
+  };
+
+  const describeFormerWorkers = (handler: string): string => {
+    const last = leadership?.handlerHistory.last(handler, leadership.time.nowMs());
+    if (last == null) return '';
+    const withoutSeconds = formatTime(toDate(replica, last.untilMs)).slice(0, 16);
+    return `${last.workers} had it until ${withoutSeconds} UTC`;
+  };
+
+  return explain(state, task, {
+    nowMs: replica.clusterMs(),
+    scheduler: leadership?.placement.scheduler ?? null,
+    getRecentWaits,
+    canSee: (queue) => inScope(caller?.queues, queue),
+    listUnusedSignals: (receiver) =>
+      listUnusedSignals({ state, lookup: replica.finished }, receiver),
+    describeFormerWorkers,
+    time: (at) => `${formatTime(toDate(replica, at))} UTC`,
+  });
+}
+
+function changeHandlers({ replica }: HandlersOptions) {
+  return implement({
     cancelTask: async ({ params, body }, { caller }) => {
       // The task's size counts for this proposal, because a cancel writes it again as a finished
       // task.
@@ -146,7 +200,7 @@ export function taskHandlers({ replica, config, clock, random }: HandlersOptions
       const isRepeat = outcome.code === 'taskFinished' && outcome.state === 'cancelled';
       const isLeftToOthers = outcome.code === 'stale';
       if (!isRepeat && !isLeftToOthers) requireSuccess(outcome, { replica, command, caller });
-      return getView(caller, params.id);
+      return getView(replica, caller, params.id);
     },
 
     retryTask: async ({ params, query }, { caller = null }) => {
@@ -166,15 +220,51 @@ export function taskHandlers({ replica, config, clock, random }: HandlersOptions
       const outcome = await proposeOne(replica, command, caller, taskBytes(task));
       if (outcome.code !== 'taskFinished') requireSuccess(outcome, { replica, command, caller });
 
-      const view = getView(caller, params.id);
+      const view = getView(replica, caller, params.id);
       const dependents = await visitDependents(replica, task, shouldRetry, caller);
       // A task that has succeeded is no error if dependents were retried: an earlier retry of the
       // task may have left them out.
-      if (!shouldRetry || dependents.length === 0)
-        requireSuccess(outcome, { replica, command, caller });
+      const hasRetriedDependents = shouldRetry && dependents.length > 0;
+      if (!hasRetriedDependents) requireSuccess(outcome, { replica, command, caller });
       return dependents.length === 0 ? view : { ...view, dependents };
     },
 
+    updateTask: async ({ params: { id }, body: { priority, runAt } }, { caller }) => {
+      if (priority === undefined && runAt === undefined)
+        throw fieldError([], 'give priority, runAt or both');
+      const dateMs = runAt === undefined || runAt === 'now' ? RUN_NOW : timeMs(runAt);
+      if (Number.isNaN(dateMs))
+        throw fieldError(
+          ['runAt'],
+          `${JSON.stringify(runAt)} is not valid: ${TIME_ADVICE}, or now`,
+        );
+
+      const task = replica.state.tasks.get(toTaskId(id));
+      if (task?.options.kind === 'workflow' && canSee(caller?.queues, task))
+        throw new QuorateError('invalidRequest', `${id} is a workflow or array: update its tasks`);
+      if (task?.options.kind === 'instance' && canSee(caller?.queues, task))
+        throw new QuorateError('invalidRequest', `${id} is an instance: change its service`);
+
+      const { clockSegments } = replica.state;
+      const startTime = runAt !== undefined && {
+        runAt: dateMs === RUN_NOW ? RUN_NOW : toOptionTime(clockSegments, dateMs),
+        correctedMs: getCorrectedMs(clockSegments),
+      };
+      const command: Command = {
+        type: 'updateTask',
+        taskId: toTaskId(id),
+        ...(priority !== undefined && { priority }),
+        ...startTime,
+      };
+      await proposeOrThrow(replica, command, caller, task && taskBytes(task));
+      return getView(replica, caller, id);
+    },
+  });
+}
+
+/** The routes for the signals, sleeps and checkpoints of handlers that use steps. */
+function stepHandlers({ replica, config }: HandlersOptions) {
+  return implement({
     signalTask: async ({ params, body: { name, requestId, ...given } }, { caller }) => {
       const maxBytes = Math.min(config.limits.maxTaskBytes, MAX_HISTORY_BYTES);
       const measured = measureValue(given, maxBytes);
@@ -209,71 +299,6 @@ export function taskHandlers({ replica, config, clock, random }: HandlersOptions
       const task = requireTask(replica, params.id, caller);
       const { next, ...page } = checkpointViews(reader, task, limit, parsePosition(cursor));
       return { ...page, cursor: next?.join('.') ?? null };
-    },
-
-    updateTask: async ({ params: { id }, body: { priority, runAt } }, { caller }) => {
-      if (priority === undefined && runAt === undefined)
-        throw fieldError([], 'give priority, runAt or both');
-      const dateMs = runAt === undefined || runAt === 'now' ? 0 : timeMs(runAt);
-      if (Number.isNaN(dateMs))
-        throw fieldError(
-          ['runAt'],
-          `${JSON.stringify(runAt)} is not valid: ${TIME_ADVICE}, or now`,
-        );
-
-      const task = replica.state.tasks.get(toTaskId(id));
-      if (task?.options.kind === 'workflow' && canSee(caller?.queues, task))
-        throw new QuorateError('invalidRequest', `${id} is a workflow or array: update its tasks`);
-      if (task?.options.kind === 'instance' && canSee(caller?.queues, task))
-        throw new QuorateError('invalidRequest', `${id} is an instance: change its service`);
-
-      await proposeOrThrow(
-        replica,
-        {
-          type: 'updateTask',
-          taskId: toTaskId(id),
-          ...(priority === undefined ? null : { priority }),
-          ...(runAt === undefined
-            ? null
-            : {
-                runAt: dateMs === 0 ? 0 : toOptionTime(replica.state.clockSegments, dateMs),
-                correctedMs: getCorrectedMs(replica.state.clockSegments),
-              }),
-        },
-        caller,
-        task && taskBytes(task),
-      );
-      return getView(caller, id);
-    },
-
-    explainTask: async ({ params }, { caller }) => {
-      await replica.read();
-      // If leadership has moved meanwhile, the state is current but connections are unknown.
-      const { leadership } = replica;
-      const task = requireTask(replica, params.id, caller);
-      return explain(replica.state, task, {
-        nowMs: replica.clusterMs(),
-        scheduler: leadership?.placement.scheduler ?? null,
-        getRecentWaits: (queue) => {
-          const { started, meanWaitMs, maxWaitMs } = replica.recorder.summarize(
-            queue,
-            replica.clusterMs(),
-          );
-          return meanWaitMs === null || maxWaitMs === null
-            ? null
-            : { count: started, meanMs: meanWaitMs, maxMs: maxWaitMs };
-        },
-        canSee: (queue) => inScope(caller?.queues, queue),
-        listUnusedSignals: (each) =>
-          listUnusedSignals({ state: replica.state, lookup: replica.finished }, each),
-        describeFormerWorkers: (name) => {
-          const last = leadership?.handlerHistory.last(name, leadership.time.nowMs()) ?? null;
-          return last === null
-            ? ''
-            : `${last.workers} had it until ${formatTime(date(last.untilMs)).slice(0, 16)} UTC`;
-        },
-        time: (at) => `${formatTime(date(at))} UTC`,
-      });
     },
   });
 }

@@ -1,3 +1,8 @@
+/**
+ * The routes for tokens and logins. A login is a credential for the dashboard, which is created
+ * from a token, has the rights of that token, and expires after a day.
+ */
+
 import { revocableTokens } from '../../../cluster/commands/node-owners.js';
 import { type JoinToken, MAX_TOKEN_BYTES, SCOPABLE_ROLES } from '../../../model/access.js';
 import { allows } from '../../../model/permissions.js';
@@ -34,8 +39,9 @@ export function tokenHandlers({ replica, config, random, ring: keyring }: Handle
       const views = new Map<string, TokenView & { reservedNodes: string[] }>();
       for (const [id, token] of revocableTokens(state))
         views.set(id, { ...toView(token), reservedNodes: [] });
-      for (const { nodeId, token } of state.access.nodeOwners.values())
+      for (const { nodeId, token } of state.access.nodeOwners.values()) {
         if (!state.nodes.has(nodeId)) views.get(token.id)?.reservedNodes.push(nodeId);
+      }
       return { tokens: [...views.values()] };
     },
 
@@ -56,7 +62,8 @@ export function tokenHandlers({ replica, config, random, ring: keyring }: Handle
           ['queues'],
           `the role ${role} is for the whole cluster; only ${SCOPABLE_ROLES.join(', ')} can be limited to queues`,
         );
-      if (hosts !== undefined && (queues === undefined || !allows(role, 'execute')))
+      const canHaveHosts = queues !== undefined && allows(role, 'execute');
+      if (hosts !== undefined && !canHaveHosts)
         throw fieldError(
           ['hosts'],
           'only a token with queues and the role execute or operate can have hosts. Without queues, it may route any host',
@@ -94,11 +101,9 @@ export function tokenHandlers({ replica, config, random, ring: keyring }: Handle
 
       // A member already has the CA's key, so an admin token gives it nothing new. That is not true
       // of a caller who merely holds a join token.
-      if (
-        caller != null &&
-        caller.role !== 'admin' &&
-        !entries.some(({ id }) => String(id) === caller.boundTo)
-      )
+      const isAdmin = caller == null || caller.role === 'admin';
+      const isThatManager = entries.some(({ id }) => String(id) === caller?.boundTo);
+      if (!isAdmin && !isThatManager)
         throw new QuorateError(
           'permissionDenied',
           `${caller.name} cannot get the token of agent ${manager}: that needs its certificate, or the role admin`,
@@ -120,10 +125,12 @@ export function tokenHandlers({ replica, config, random, ring: keyring }: Handle
       // Revoke the agent's earlier tokens, which are on a disk that was replaced. The sole manager
       // of a cluster is an exception: it can only have been restored, and a restore keeps all
       // tokens.
-      if (managers.length > 1)
-        for (const { id, manager: owner } of [...replica.state.access.tokens.values()])
+      if (managers.length > 1) {
+        for (const { id, manager: owner } of [...replica.state.access.tokens.values()]) {
           if (owner === manager && id !== token.id)
             await proposeOne(replica, { type: 'removeToken', id }, caller);
+        }
+      }
 
       await proposeOrThrow(replica, { type: 'putToken', token }, caller);
       return { ...toView(token), token: text };

@@ -1,3 +1,5 @@
+/** Reports the CPU and memory that running tasks use, as their workers last measured it. */
+
 import type { TaskEntry } from '../../../cluster/state/state.js';
 import { type NodeId, nodeId as toNodeId } from '../../../model/ids.js';
 import { queueOf } from '../../../model/queue.js';
@@ -15,6 +17,9 @@ import { requireVisibleService } from './services/rights.js';
 
 type UsageQuery = QueryOf<'getUsage'>;
 
+/** A task that asks for none of a resource may use any amount. */
+const NO_LIMIT = 0;
+
 /** PERF: one pass over the running tasks, which builds views only for those within the limit. */
 export const usageHandlers = ({ replica }: HandlersOptions) =>
   implement({
@@ -24,7 +29,7 @@ export const usageHandlers = ({ replica }: HandlersOptions) =>
 
       const { order = 'memory', limit = 100 } = query;
       const measured: { readonly task: TaskEntry; readonly value: number }[] = [];
-      const others: TaskEntry[] = [];
+      const unmeasured: TaskEntry[] = [];
       const services = new Map<string, ServiceUsage>();
       let total = 0;
 
@@ -34,12 +39,12 @@ export const usageHandlers = ({ replica }: HandlersOptions) =>
         const used = taskUsage.get(task)?.used;
         if (used !== undefined)
           measured.push({ task, value: order === 'cpu' ? used.cpuMillis : used.memoryMiB });
-        else if (others.length < limit) others.push(task);
+        else if (unmeasured.length < limit) unmeasured.push(task);
         if (task.options.kind === 'instance') addInstance(services, task, used);
       }
 
       if (limit > 0) measured.sort((a, b) => b.value - a.value);
-      const tasks = [...measured.slice(0, limit).map(({ task }) => task), ...others];
+      const tasks = [...measured.slice(0, limit).map(({ task }) => task), ...unmeasured];
       return {
         tasks: tasks.slice(0, limit).map((task) => toTaskUsage(task, taskUsage)),
         total,
@@ -67,15 +72,13 @@ function matches(task: TaskEntry, query: UsageQuery, caller: Caller | null): boo
   const { state, nodeId } = task.status;
   const { kind, serviceId } = task.options;
   const queue = queueOf(task);
-  return (
-    state === 'running' &&
-    nodeId !== null &&
-    inScope(caller?.queues, queue) &&
-    (query.kind ?? kind) === kind &&
-    (query.nodeId ?? nodeId) === nodeId &&
-    (query.serviceId ?? serviceId) === serviceId &&
-    (query.queue === undefined || (query.queue === queue && kind === 'job'))
-  );
+  if (state !== 'running' || nodeId === null) return false;
+  if (!inScope(caller?.queues, queue)) return false;
+
+  if (query.kind !== undefined && query.kind !== kind) return false;
+  if (query.nodeId !== undefined && query.nodeId !== nodeId) return false;
+  if (query.serviceId !== undefined && query.serviceId !== serviceId) return false;
+  return query.queue === undefined || (query.queue === queue && kind === 'job');
 }
 
 function addInstance(
@@ -98,8 +101,11 @@ function addInstance(
   if (used === undefined) return;
 
   // During an update, only some instances may have a limit. The service as a whole then has none.
-  const addLimit = (before: number | null, limit: number): number | null =>
-    limit === 0 || (before === null && sum.measured > 0) ? null : (before ?? 0) + limit;
+  const addLimit = (before: number | null, limit: number): number | null => {
+    if (limit === NO_LIMIT) return null;
+    if (sum.measured === 0) return limit;
+    return before === null ? null : before + limit;
+  };
   sum.cpuLimitMillis = addLimit(sum.cpuLimitMillis, resources.cpuMillis);
   sum.memoryLimitMiB = addLimit(sum.memoryLimitMiB, resources.memoryMiB);
   sum.cpuMillis = (sum.cpuMillis ?? 0) + used.cpuMillis;
@@ -111,16 +117,18 @@ function toTaskUsage(task: TaskEntry, usages: TaskUsages): TaskUsage {
   const measured = usages.get(task);
   const { resources, serviceId } = task.options;
   // The resources of a handler are reserved, but nothing limits the handler to them.
-  const isLimited = task.run.type !== 'handler';
+  const toLimit = (amount: number): number | null =>
+    task.run.type === 'handler' || amount === NO_LIMIT ? null : amount;
+
   return {
     id: task.id,
     nodeId: task.status.nodeId as NodeId,
     queue: queueOf(task),
     serviceId,
     cpuMillis: measured?.used?.cpuMillis ?? null,
-    cpuLimitMillis: (isLimited && resources.cpuMillis) || null,
+    cpuLimitMillis: toLimit(resources.cpuMillis),
     memoryMiB: measured?.used?.memoryMiB ?? null,
-    memoryLimitMiB: (isLimited && resources.memoryMiB) || null,
+    memoryLimitMiB: toLimit(resources.memoryMiB),
     unavailable: measured?.used === undefined ? explainAbsence(task, usages) : null,
     measuredAt: measured?.used === undefined ? null : measured.at,
     memoryHistory: [...(measured?.history ?? [])],

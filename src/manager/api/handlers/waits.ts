@@ -1,3 +1,10 @@
+/**
+ * Lets a client wait for thousands of tasks with one long poll. The client adds its waits to a wait
+ * set in the leader's memory (leadership/wait-sets.ts). A wait that may be ready is in the set's
+ * list `due`, where a poll checks it. If its result is large, the wait moves to the list `large`,
+ * so that it does not delay small results. A ready wait is returned until the client removes it.
+ */
+
 import { findTask, taskView } from '../../../cluster/queries/views.js';
 import { isId, taskId as toTaskId } from '../../../model/ids.js';
 import type { Task } from '../../../model/model.js';
@@ -24,6 +31,8 @@ const MAX_RESULTS = 1000;
 const MAX_PART_BYTES = 1 << 20;
 const MAX_SMALL_BYTES = 16 << 10;
 
+const SET_ID_LENGTH = 24;
+
 const NO_ROOM = {
   code: 'overloaded',
   detail: 'the leader holds too many waits: wait with GET /v1/tasks/:id',
@@ -36,7 +45,6 @@ const isLarge = ({ input, status }: Task): boolean =>
     (value) => typeof value === 'object' && value.length > MAX_SMALL_BYTES,
   );
 
-/** Serves the wait sets of leadership/wait-sets.ts. */
 export function waitHandlers({ replica, clock, random }: HandlersOptions) {
   /** Returns null if the task is missing, or outside the caller's scope. */
   function findVisibleTask({ taskId }: WaitRequest, { caller }: CallContext): Task | null {
@@ -81,7 +89,9 @@ export function waitHandlers({ replica, clock, random }: HandlersOptions) {
         results.push(result);
         bytes += measureView(result);
       }
-      if (results.length >= MAX_RESULTS || bytes >= MAX_PART_BYTES || clock.nowMs() >= endAt) break;
+
+      const isFull = results.length >= MAX_RESULTS || bytes >= MAX_PART_BYTES;
+      if (isFull || clock.nowMs() >= endAt) break;
     }
     return results;
   }
@@ -131,7 +141,7 @@ export function waitHandlers({ replica, clock, random }: HandlersOptions) {
       const owner = context.caller?.token ?? '';
       const set =
         id === undefined
-          ? waitSets.create(randomString(random, 24), owner, clock.nowMs())
+          ? waitSets.create(randomString(random, SET_ID_LENGTH), owner, clock.nowMs())
           : waitSets.find(id, owner);
       if (set === null)
         throw new QuorateError(
@@ -142,9 +152,14 @@ export function waitHandlers({ replica, clock, random }: HandlersOptions) {
       set.usedAt = clock.nowMs();
       for (const key of remove) waitSets.remove(set, key);
       const results: WaitResult[] = [];
-      for (const request of add)
-        if (!isId(request.taskId)) results.push({ key: request.key, error: MALFORMED });
-        else if (!waitSets.add(set, request)) results.push({ key: request.key, error: NO_ROOM });
+      for (const request of add) {
+        if (!isId(request.taskId)) {
+          results.push({ key: request.key, error: MALFORMED });
+          continue;
+        }
+        const isAdded = waitSets.add(set, request);
+        if (!isAdded) results.push({ key: request.key, error: NO_ROOM });
+      }
 
       if (query.wait !== undefined) {
         const hasNews = id === undefined || results.length > 0;

@@ -1,6 +1,16 @@
-import { pickFields } from '../../../cluster/codec/fields.js';
-import { checkClaim, ownsNode } from '../../../cluster/commands/node-owners.js';
-import { resumeSession } from '../../../cluster/commands/nodes.js';
+/**
+ * The routes that workers call. The leader handles all of them.
+ *
+ * 1. `registerNode` gives the worker a session, which is the number of its registration.
+ * 2. `watchAssignments` streams the attempts that the worker must start and stop.
+ * 3. `reportNode` stores the progress and results of attempts, and counts as a heartbeat.
+ * 4. `leaveNode` ends the session when the worker stops.
+ *
+ * If the node was lost, or was registered again meanwhile, a call with the old session is rejected,
+ * and the worker must register again.
+ */
+
+import { ownsNode } from '../../../cluster/commands/node-owners.js';
 import { resetGatedFields } from '../../../cluster/commands/versions.js';
 import { readHistory } from '../../../cluster/queries/history.js';
 import { getReplacementWait } from '../../../cluster/queries/start-deadlines.js';
@@ -15,7 +25,6 @@ import type {
 import { formatWorkerActor } from '../../../model/event.js';
 import {
   epoch,
-  parseWorkerId,
   nodeId as toNodeId,
   session as toSession,
   taskId as toTaskId,
@@ -23,15 +32,14 @@ import {
 import { type AttemptResult, MAX_JSON_DEPTH, NO_RESULT, NODE_SPEC } from '../../../model/model.js';
 import { USAGE_INTERVAL_MS } from '../../../model/node-usage.js';
 import { hasRule } from '../../../model/versions.js';
-import { FOREIGN_ID, toVolumeRef } from '../../../model/volume.js';
+import { toVolumeRef } from '../../../model/volume.js';
 import { QuorateError } from '../../../protocol/errors.js';
-import type { ResponseOf } from '../../../protocol/http.js';
-import { signTimeline } from '../../keys/timeline-proof.js';
+import type { ReportsBody, ReportsResponse } from '../../../protocol/schemas/workers.js';
+import type { Leadership } from '../../leadership/leadership.js';
 import { stoppingError } from '../../replica/errors.js';
 import type { Replica } from '../../replica/replica.js';
-import { measureJson, requireSize } from '../../shared/json-size.js';
+import { measureJson } from '../../shared/json-size.js';
 import { weighPackReads } from '../../shared/pack-reads.js';
-import { getTrustedCas } from '../access/client-certificate.js';
 import {
   ownershipError,
   refuseAgentNode,
@@ -43,11 +51,24 @@ import { implement } from '../api.js';
 import { checkWorkerCluster } from './check-cluster.js';
 import { superseded } from './errors.js';
 import type { HandlersOptions } from './options.js';
-import { requireSuccess, unexpected } from './outcomes.js';
-import { getClusterRef, requireLeadership, requireNode } from './reads.js';
+import { COMMAND_BYTES, requireSuccess, unexpected } from './outcomes.js';
+import { requireLeadership, requireNode } from './reads.js';
+import {
+  recordNodeFacts,
+  requireClaimable,
+  resumeWithoutWrite,
+  takeOverNode,
+  toNodeSpec,
+  toRegisterResponse,
+} from './registration.js';
 import { splitReport } from './reports.js';
 import { TaskIds } from './task-ids.js';
-import { type PreparedItem, prepareItems, usesHistory } from './workflows/history.js';
+import {
+  type PreparedItem,
+  prepareItems,
+  type RefusedWrite,
+  usesHistory,
+} from './workflows/history.js';
 
 /**
  * The usage interval grows by this much per node, so the leader gets about 200 reports a second at
@@ -56,9 +77,6 @@ import { type PreparedItem, prepareItems, usesHistory } from './workflows/histor
 const USAGE_MS_PER_NODE = 5;
 const HISTORY_PAGE_BYTES = 1 << 20;
 
-/** The limit for what a worker declares about its node. */
-const MAX_NODE_BYTES = 4 << 20;
-
 const withoutDetails = (result: AttemptResult): AttemptResult =>
   result.errors.length === 0
     ? result
@@ -66,7 +84,6 @@ const withoutDetails = (result: AttemptResult): AttemptResult =>
 
 const withoutTimes = ({ outputTimes: _, ...result }: AttemptResult): AttemptResult => result;
 
-/** The routes for workers. The leader handles them. */
 export function workerHandlers(options: HandlersOptions) {
   const { replica, config, clock, random } = options;
   const { maxTaskBytes } = config.limits;
@@ -95,20 +112,7 @@ export function workerHandlers(options: HandlersOptions) {
 
       // A manager that has only just been elected may not have applied the restore yet.
       if (body.volumes?.length && replica.leadership === null) await replica.read('worker');
-      const originId = replica.state.originId ?? config.clusterId;
-      const spec = pickFields(NODE_SPEC, body);
-      spec.volumes =
-        body.volumes?.map((each) =>
-          (each.cluster ?? originId) === originId
-            ? toVolumeRef(each)
-            : { name: each.name, id: FOREIGN_ID },
-        ) ?? null;
-      requireSize(
-        spec,
-        MAX_NODE_BYTES,
-        `node ${body.id}`,
-        'declare fewer handlers, devices or mounts',
-      );
+      const spec = toNodeSpec(body, replica.state.originId ?? config.clusterId);
 
       refuseAgentNode(replica.state, body, caller);
       const credential = toClaim(replica.state, body, caller);
@@ -124,72 +128,20 @@ export function workerHandlers(options: HandlersOptions) {
         ...(body.session === undefined ? {} : { session: toSession(body.session) }),
       };
 
-      // `apply` checks this too, but another token must not release the owner's assignments below.
-      const rejection =
-        credential?.key === null
-          ? checkClaim(replica.state, command.nodeId, credential, replica.state.nowMs)
-          : null;
-      if (rejection?.code === 'nodeOwned') throw ownershipError(replica, rejection);
+      requireClaimable(replica, command);
+      const hasSession = body.session !== undefined;
+      const releases = hasSession ? [] : takeOverNode(replica, command);
 
-      const holder = replica.state.nodes.get(command.nodeId);
-      if (
-        body.session === undefined &&
-        holder !== undefined &&
-        isOtherWorker(holder, body.incarnation) &&
-        requireLeadership(replica).watches.get(holder.id) !== undefined
-      )
-        throw new QuorateError(
-          'nodeConflict',
-          `another connected worker serves node ${body.id}: register under another id`,
-        );
-
-      // After a worker restart, assignments that it never received must not cost an attempt.
-      const releases =
-        holder === undefined ||
-        holder.incarnation === body.incarnation ||
-        body.session !== undefined
-          ? []
-          : requireLeadership(replica).releaseUnsent(holder.id);
-      const reply =
-        (body.session === undefined ? null : await resume(replica, command)) ??
-        (
-          await replica.propose(
-            [...releases, command],
-            measureJson(command, MAX_JSON_DEPTH),
-            'worker',
-          )
-        ).at(-1);
+      let reply = hasSession ? await resumeWithoutWrite(replica, command) : undefined;
+      if (reply === undefined) {
+        const bytes = measureJson(command, MAX_JSON_DEPTH);
+        reply = (await replica.propose([...releases, command], bytes, 'worker')).at(-1);
+      }
       const outcome = requireSuccess(reply, { replica, command, caller });
       if (outcome.code !== 'registered') throw unexpected(outcome);
 
-      replica.leadership?.bindAddresses.set(command.nodeId, body.bindAddress);
-      const {
-        volumeLeftovers,
-        silentEngine,
-        imageWithoutSpace,
-        limitsContainerMemory = true,
-      } = body;
-      replica.leadership?.nodeProblems.set(command.nodeId, {
-        limitsContainerMemory,
-        ...(volumeLeftovers && { volumeLeftovers }),
-        ...(silentEngine && { silentEngine }),
-        ...(imageWithoutSpace && { imageWithoutSpace }),
-      });
-      if (body.usage) replica.leadership?.usage.set(command.nodeId, body.usage);
-
-      return {
-        ...(replica.state.originId !== null && { originId: replica.state.originId }),
-        cluster: signTimeline(
-          getClusterRef(replica),
-          options.ring == null ? [] : getTrustedCas(replica, options.ring),
-        ),
-        id: body.id,
-        session: outcome.session,
-        heartbeatMs: config.timing.workerHeartbeatMs,
-        leaseMs: config.timing.leaseMs,
-        managers: replica.members.managers.map(({ api }) => api),
-        keep: outcome.keep.map((attempt) => ({ taskId: attempt.taskId, epoch: attempt.epoch })),
-      };
+      recordNodeFacts(replica, body);
+      return toRegisterResponse(options, body.id, outcome);
     },
 
     getRegistration: async ({ params }, { caller }) => {
@@ -209,9 +161,11 @@ export function workerHandlers(options: HandlersOptions) {
       const node = requireSession(replica, params.id, body.session, caller);
       leadership.recordHeartbeat(node.id, node.session);
 
-      if (body.items.length === 0) {
+      const isHeartbeat = body.items.length === 0;
+      if (isHeartbeat) {
         const { revision, nodes } = replica.state;
         if (body.usage === undefined) return { verdicts: [], revision };
+
         leadership.usage.set(node.id, body.usage);
         leadership.taskUsage.record(node, body.taskUsage, Math.round(clock.wallMs()));
         leadership.stalls.recordUsage(node, body.taskUsage ?? [], leadership.time.nowMs());
@@ -223,18 +177,9 @@ export function workerHandlers(options: HandlersOptions) {
         };
       }
 
-      for (const item of body.items) {
-        const showsProgress = item.state === 'running' && (item.progress ?? item.write) != null;
-        if (showsProgress) leadership.stalls.recordProgress(node, item, leadership.time.nowMs());
-      }
-      if (body.runTimes !== undefined)
-        leadership.placement.scheduler.prefetcher.record(
-          node,
-          body.runTimes,
-          leadership.time.nowMs(),
-        );
+      recordActivity(leadership, node, body);
 
-      const written = body.volumes && { volumes: body.volumes.map(toVolumeRef) };
+      const volumes = body.volumes && { volumes: body.volumes.map(toVolumeRef) };
       const { prepared, refused } = body.items.some(usesHistory)
         ? await prepareItems(submitDeps, node, body.items)
         : { prepared: body.items as PreparedItem[], refused: [] };
@@ -248,31 +193,13 @@ export function workerHandlers(options: HandlersOptions) {
       const outcomes = await Promise.all(
         batches.map(async ({ items, bytes }) => {
           const session = toSession(body.session);
-          const command: Command = { type: 'report', nodeId: node.id, session, items, ...written };
+          const command: Command = { type: 'report', nodeId: node.id, session, items, ...volumes };
           const [outcome] = await replica.propose([command], bytes, 'worker');
           return requireSuccess(outcome, { replica, command, caller });
         }),
       );
 
-      const verdicts: ResponseOf<'reportNode'>['verdicts'] = [];
-      const decisions: ReportDecision[] = [];
-      const writes: WriteReceipt[] = [];
-      let { revision } = replica.state;
-      for (const outcome of outcomes) {
-        if (outcome.code !== 'reported') throw unexpected(outcome);
-        for (const verdict of outcome.verdicts) verdicts.push(verdict);
-        if (outcome.decisions !== undefined) decisions.push(...outcome.decisions);
-        if (outcome.writes !== undefined) writes.push(...outcome.writes);
-        revision = outcome.revision;
-      }
-      for (const { position, verdict, ...receipt } of refused) {
-        verdicts.splice(position, 0, verdict);
-        writes.push(receipt);
-      }
-
-      const response =
-        decisions.length === 0 ? { verdicts, revision } : { verdicts, decisions, revision };
-      return writes.length === 0 ? response : { ...response, writes };
+      return toReportResponse(replica, outcomes, refused);
     },
 
     readHistory: async ({ params, query }, { caller }) => {
@@ -317,7 +244,7 @@ export function workerHandlers(options: HandlersOptions) {
       const commands: Command[] = [...requireLeadership(replica).releaseUnsent(nodeId), lost];
       if (!draining) commands.push({ type: 'removeNode', nodeId, session, actor });
 
-      const outcome = (await replica.propose(commands, 256, 'worker')).at(-1);
+      const outcome = (await replica.propose(commands, COMMAND_BYTES, 'worker')).at(-1);
       if (outcome?.code !== 'ok')
         throw superseded(params.id, body.session, replica.state.nodes.get(nodeId));
       return { revision: outcome.revision };
@@ -345,21 +272,49 @@ export function workerHandlers(options: HandlersOptions) {
   });
 }
 
-/** Continues the worker's session without a write. Null if the registration changes something. */
-async function resume(
+/** Tells the leader which attempts are making progress, and how long handlers take on the node. */
+function recordActivity(
+  leadership: Leadership,
+  node: NodeEntry,
+  { items, runTimes }: ReportsBody,
+): void {
+  for (const item of items) {
+    const showsProgress = item.state === 'running' && (item.progress ?? item.write) != null;
+    if (showsProgress) leadership.stalls.recordProgress(node, item, leadership.time.nowMs());
+  }
+  if (runTimes !== undefined)
+    leadership.placement.scheduler.prefetcher.record(node, runTimes, leadership.time.nowMs());
+}
+
+/**
+ * Joins the outcomes of a report's commands. The `refused` items were in no command, so their
+ * verdicts are put back at the positions that those items had in the report.
+ */
+function toReportResponse(
   replica: Replica,
-  command: Extract<Command, { type: 'registerNode' }>,
-): Promise<Outcome | null> {
-  if (resumeSession(replica.state, command) === null) return null;
+  outcomes: readonly Outcome[],
+  refused: readonly RefusedWrite[],
+): ReportsResponse {
+  const verdicts: ReportsResponse['verdicts'] = [];
+  const decisions: ReportDecision[] = [];
+  const writes: WriteReceipt[] = [];
+  let { revision } = replica.state;
+  for (const outcome of outcomes) {
+    if (outcome.code !== 'reported') throw unexpected(outcome);
+    for (const verdict of outcome.verdicts) verdicts.push(verdict);
+    if (outcome.decisions !== undefined) decisions.push(...outcome.decisions);
+    if (outcome.writes !== undefined) writes.push(...outcome.writes);
+    revision = outcome.revision;
+  }
 
-  // A deposed leader must not tell the worker which attempts to stop.
-  await replica.read('control');
-  const leadership = requireLeadership(replica);
-  const outcome = resumeSession(replica.state, command);
-  if (outcome === null || !leadership.liveness.has(command.nodeId)) return null;
+  for (const { position, verdict, ...receipt } of refused) {
+    verdicts.splice(position, 0, verdict);
+    writes.push(receipt);
+  }
 
-  leadership.recordHeartbeat(command.nodeId, outcome.session);
-  return outcome;
+  const response =
+    decisions.length === 0 ? { verdicts, revision } : { verdicts, decisions, revision };
+  return writes.length === 0 ? response : { ...response, writes };
 }
 
 /** Returns the node. Throws if the session is stale, so that the worker registers again. */
@@ -401,11 +356,4 @@ export function requireOwnedNode(
   if (credential !== null && !ownsNode(replica.state, node.id, credential))
     throw ownershipError(replica, { code: 'nodeOwned', nodeId: node.id, reason: 'otherToken' });
   return node;
-}
-
-/** Whether both incarnations have a worker key, and the keys differ. */
-function isOtherWorker(holder: NodeEntry, incarnation: string): boolean {
-  const mine = parseWorkerId(incarnation);
-  const theirs = parseWorkerId(holder.incarnation);
-  return holder.state !== 'lost' && mine !== null && theirs !== null && mine !== theirs;
 }

@@ -1,3 +1,8 @@
+/**
+ * Plans a cancel by filter, which change.ts then carries out. Each task is cancelled before the
+ * tasks that it waits for, so that a cancel does not let another selected task start.
+ */
+
 import { CancelOrder } from '../../../../cluster/queries/cancel-order.js';
 import { isRetrying } from '../../../../cluster/state/queues/retrying.js';
 import { taskBytes } from '../../../../cluster/state/sizes.js';
@@ -10,22 +15,21 @@ import type { Search, Selection } from './selection.js';
 
 export const planCancel = (reason: string, force: boolean): Planner =>
   async function* (selection, onFound, isResumed) {
-    const { replica, query, start } = selection;
+    const { replica, start } = selection;
     const { tasks } = replica.state;
     yield* expandArrays(selection);
 
     const order = new CancelOrder(replica.state);
-    const isWaiting = (task: Task): boolean =>
-      task.status.prefetch === 'waiting' && selection.includesPrefetched;
     yield* selection.visitMatches(['pending', 'assigned', 'running'], (task) => {
-      if (wasQueued(selection, task) && order.add(task as TaskEntry))
-        onFound(task, isWaiting(task) ? 'pending' : task.status.state);
+      if (!wasQueuedBeforeStart(selection, task)) return;
+      const isAdded = order.add(task as TaskEntry);
+      if (isAdded) onFound(task, countsAsPending(selection, task) ? 'pending' : task.status.state);
     });
 
     let maxChangedBefore = 0;
     if (isResumed)
       yield* selection.visitCancelled((task) => {
-        if (task.status.finishedSeq > start.finishedSeq && wasQueued(selection, task))
+        if (task.status.finishedSeq > start.finishedSeq && wasQueuedBeforeStart(selection, task))
           maxChangedBefore++;
       });
 
@@ -35,12 +39,11 @@ export const planCancel = (reason: string, force: boolean): Planner =>
       bytes: taskBytes(task) + reason.length + weighRead(task.id),
       holdsPlacement: order.together.has(task),
       decide() {
-        const { state } = task.status;
-        if (tasks.get(task.id) !== task) return state === 'cancelled' ? 'changed' : 'skipped';
-        if (isWaiting(task))
+        const hasFinished = tasks.get(task.id) !== task;
+        if (hasFinished) return task.status.state === 'cancelled' ? 'changed' : 'skipped';
+        if (countsAsPending(selection, task))
           return { type: 'cancel', taskId: task.id, reason, unlessStarted: true };
-        if (query.state === 'pending' && state !== 'pending') return 'skipped';
-        if (query.isRetrying && !isRetrying(replica.state, task.id)) return 'skipped';
+        if (!stillMatches(selection, task)) return 'skipped';
         return { type: 'cancel', taskId: task.id, reason, ...(force && { force }) };
       },
     });
@@ -51,13 +54,24 @@ export const planCancel = (reason: string, force: boolean): Planner =>
     return { targets: listTargets(), maxChangedBefore };
   };
 
+/** A prefetched task has been assigned, but is still waiting for a slot on its node. */
+const countsAsPending = (selection: Selection, task: Task): boolean =>
+  task.status.prefetch === 'waiting' && selection.includesPrefetched;
+
+/** A task that was selected as pending or retrying may have started since the search. */
+function stillMatches({ query, replica }: Selection, task: Task): boolean {
+  if (query.state === 'pending' && task.status.state !== 'pending') return false;
+  return !query.isRetrying || isRetrying(replica.state, task.id);
+}
+
 /** Waits until the arrays that were submitted before the bulk change have all their elements. */
 async function* expandArrays({ replica, start }: Selection): Search {
-  for (const { record, node } of replica.state.graph.workflows.values())
+  for (const { record, node } of replica.state.graph.workflows.values()) {
     while (record.unexpanded > 0 && node !== null && node.queuedSeq <= start.queuedSeq) {
       await replica.propose([{ type: 'tick' }], COMMAND_BYTES);
       yield;
     }
+  }
 }
 
 /**
@@ -65,10 +79,14 @@ async function* expandArrays({ replica, start }: Selection): Search {
  * Both counters are needed: a retried task keeps its old revision, and a coalesced task inherits an
  * old queuedSeq.
  */
-function wasQueued(selection: Selection, task: Task): boolean {
+function wasQueuedBeforeStart(selection: Selection, task: Task): boolean {
   const { revision, queuedSeq } = selection.start;
   if (task.submitted.revision <= revision) return task.queuedSeq <= queuedSeq;
+
+  // An element can be created long after its array was submitted, so the array's age counts.
   const { isElement, parent } = task.own.links ?? {};
-  const array = isElement && parent && task.status.retriedAt === 0 ? selection.find(parent) : null;
-  return array !== null && wasQueued(selection, array);
+  const wasRetried = task.status.retriedAt !== 0;
+  if (!isElement || !parent || wasRetried) return false;
+  const array = selection.find(parent);
+  return array !== null && wasQueuedBeforeStart(selection, array);
 }

@@ -1,3 +1,15 @@
+/**
+ * Carries out a cancel or retry by filter, such as for 100,000 pending tasks of one queue. The
+ * client repeats its call with the latest cursor until no cursor is returned.
+ *
+ * 1. The first calls search for the tasks, which are called the targets. A planner (cancel.ts or
+ *    retry.ts) puts the targets in order.
+ * 2. Each later call changes one slice of the targets with a single proposal.
+ *
+ * The targets exist only in the leader's memory. So a new leader searches again, and the cursor
+ * tells that leader when the change began and how far it had come.
+ */
+
 import type { Command, Outcome } from '../../../../model/command.js';
 import type { TaskId } from '../../../../model/ids.js';
 import type { Task, TaskState } from '../../../../model/model.js';
@@ -76,6 +88,7 @@ const MAX_LISTED_REJECTIONS = 100;
 
 /** A cancel or retry by filter. It searches first, and then changes one slice in each call. */
 export class BulkChange implements OpenChange {
+  /** How many targets the search has found. */
   size = 0;
   readonly #selection: Selection;
   readonly #caller: Caller | null;
@@ -84,12 +97,15 @@ export class BulkChange implements OpenChange {
   readonly #search: Search<Plan>;
   readonly #found: Record<string, number> = {};
   readonly #rejected: BulkProgress['rejected'] = [];
+  /** Null until the search has ended. */
   #plan: Plan | null = null;
   /** The current slice. If its proposal fails, the slice is kept for the next call to propose. */
   #slice: Target[] = [];
+  /** Unlike the other counts, `total` and `changed` include the work before a repeated search. */
   #total = 0;
   #changed: number;
   #rejectedCount = 0;
+  /** How many targets have been changed, skipped or rejected. */
   #settled = 0;
   #call: Promise<BulkProgress> | null = null;
 
@@ -110,7 +126,8 @@ export class BulkChange implements OpenChange {
       this.#found[name] = (this.#found[name] ?? 0) + 1;
       this.size++;
     };
-    this.#search = planner(selection, onFound, from.total > 0);
+    const isResumed = from.total > 0;
+    this.#search = planner(selection, onFound, isResumed);
   }
 
   get hasSlice(): boolean {
@@ -140,6 +157,7 @@ export class BulkChange implements OpenChange {
     if (this.#plan !== null && !isDryRun) await this.#changeSlices(this.#plan);
 
     const isSearching = this.#plan === null;
+    const hasMore = isSearching || this.#settled < this.size;
     const position = formatPosition({ start, total: this.#total, changed: this.#changed });
     return {
       isSearching,
@@ -148,7 +166,7 @@ export class BulkChange implements OpenChange {
       changed: this.#changed,
       rejectedCount: this.#rejectedCount,
       rejected: [...this.#rejected],
-      cursor: formatCursor(replica, isSearching || this.#settled < this.size ? position : null),
+      cursor: formatCursor(replica, hasMore ? position : null),
     };
   }
 
@@ -160,7 +178,8 @@ export class BulkChange implements OpenChange {
     this.#plan = plan;
     this.#total = Math.max(total, remaining);
     // If the response for a slice was lost, the count in the cursor does not include that slice.
-    this.#changed = Math.min(this.#total - remaining, Math.max(changed, plan.maxChangedBefore));
+    const noLongerFound = this.#total - remaining;
+    this.#changed = Math.min(noLongerFound, Math.max(changed, plan.maxChangedBefore));
 
     for (const id of missing) this.#reject(id, taskNotFound(id));
   }
@@ -187,13 +206,12 @@ export class BulkChange implements OpenChange {
   async #changeSlice(): Promise<void> {
     const decided = this.#slice.map((target) => ({ target, decision: target.decide() }));
     const commands = decided.map(({ decision }) => decision).filter(isCommand);
-    const outcomes =
-      commands.length === 0
-        ? []
-        : await this.#selection.replica.propose(
-            commands.map((command) => withCaller(command, this.#caller)),
-            this.#slice.reduce((sum, { bytes }) => sum + bytes, 0),
-          );
+    let outcomes: readonly Outcome[] = [];
+    if (commands.length > 0) {
+      const proposed = commands.map((command) => withCaller(command, this.#caller));
+      const bytes = this.#slice.reduce((sum, target) => sum + target.bytes, 0);
+      outcomes = await this.#selection.replica.propose(proposed, bytes);
+    }
 
     this.#slice = [];
     this.#settled += decided.length;
@@ -224,7 +242,8 @@ export class BulkChange implements OpenChange {
   }
 
   #reject(id: string, { code, message }: QuorateError): void {
-    if (this.#rejectedCount++ < MAX_LISTED_REJECTIONS)
+    this.#rejectedCount++;
+    if (this.#rejected.length < MAX_LISTED_REJECTIONS)
       this.#rejected.push({ id, code, detail: message });
   }
 }
@@ -240,7 +259,8 @@ function takeSlice(targets: Plan['targets']): Target[] {
     if (done === true) break;
     if (value === null) continue;
     bytes += value.bytes;
-    if (slice.push(value) >= MAX_SLICE_TASKS || bytes >= MAX_SLICE_BYTES) break;
+    slice.push(value);
+    if (slice.length >= MAX_SLICE_TASKS || bytes >= MAX_SLICE_BYTES) break;
   }
   return slice;
 }

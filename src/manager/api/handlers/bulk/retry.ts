@@ -1,3 +1,8 @@
+/**
+ * Plans a retry by filter, which change.ts then carries out. If task B has ended because task A
+ * failed, then A is the cause, and B is a dependent. With `dependents`, B is retried along with A.
+ */
+
 import { ANY_TASK, matches } from '../../../../cluster/queries/pages.js';
 import { isInOrderedGroup } from '../../../../cluster/state/queues/queue-table.js';
 import { taskBytes } from '../../../../cluster/state/sizes.js';
@@ -65,21 +70,23 @@ function* listTargets(selection: Selection, sorted: readonly Found[]): Generator
   // If a task of an ordered group is rejected because the queue or the state is full, the later
   // tasks of that group are rejected too, so that they do not overtake it.
   const blocked = new Map<string | null, QuorateError>();
-  for (const { id, queuedSeq, bytes, orderedGroup, options } of sorted)
+  for (const { id, queuedSeq, bytes, orderedGroup, options } of sorted) {
     yield {
       id,
       bytes,
       decide() {
         // The task may have been retried meanwhile, such as along with another task of its
         // workflow.
-        if ((selection.find(id)?.queuedSeq ?? queuedSeq) !== queuedSeq) return 'changed';
+        const current = selection.find(id);
+        if (current !== null && current.queuedSeq !== queuedSeq) return 'changed';
         return blocked.get(orderedGroup) ?? { type: 'retry', taskId: id, ...options };
       },
       onRejected(error) {
-        if (orderedGroup !== null && (error.code === 'queueFull' || error.code === 'stateFull'))
-          blocked.set(orderedGroup, error);
+        const lacksRoom = error.code === 'queueFull' || error.code === 'stateFull';
+        if (orderedGroup !== null && lacksRoom) blocked.set(orderedGroup, error);
       },
     };
+  }
 }
 
 /** Visits the jobs that ended because of `causes`, except those that their workflow will reopen. */
@@ -91,30 +98,33 @@ async function* visitDependents(
 ): Search {
   const { query, start } = selection;
   const { state, nodeId, sinceMs, untilMs } = ANY_TASK;
-  const lasting = { ...query, state, nodeId, sinceMs, untilMs };
+  // A retry changes a task's state, node and time, so this query accepts any of those.
+  const queryAfterRetry = { ...query, state, nodeId, sinceMs, untilMs };
 
   // A repeated search no longer finds the causes that have been retried already.
   const wasRetried = (cause: Task): boolean =>
     cause.queuedSeq > start.queuedSeq &&
     cause.submitted.revision <= start.revision &&
-    matches(lasting, cause, selection.replica.readTexts);
+    matches(queryAfterRetry, cause, selection.replica.readTexts);
 
   /** Whether the cause is selected, and the outermost workflow that its retry reopens. */
   const inspect = (id: TaskId) => {
     const cause = causes.has(id) || isResumed ? selection.find(id) : null;
     const parent = cause?.own.links?.parent;
     const workflowId = parent && (selection.find(parent)?.own.links?.parent ?? parent);
-    return { id, workflowId, isSelected: causes.has(id) || (cause !== null && wasRetried(cause)) };
+    const isSelected = causes.has(id) || (cause !== null && wasRetried(cause));
+    return { id, workflowId, isSelected };
   };
 
   // PERF: tasks with the same cause finished one after another, so caching one cause is enough.
   let last: ReturnType<typeof inspect> | null = null;
-  for (const each of STATES)
-    yield* selection.visitJobs(each, (task) => {
+  for (const finishedState of STATES) {
+    yield* selection.visitJobs(finishedState, (task) => {
       const id = getCause(task);
       if (id == null) return;
       if (last?.id !== id) last = inspect(id);
       const isReopened = last.workflowId && task.id.startsWith(`${last.workflowId}:`);
       if (last.isSelected && !isReopened) visit(task);
     });
+  }
 }

@@ -93,27 +93,32 @@ export class Selection {
     const { query, replica } = this;
     if (query.state !== null && !states.includes(query.state)) return;
 
-    const waits = createWaitTest(replica, this.#filter);
+    const waitsAsAsked = createWaitTest(replica, this.#filter);
     const accepts = (task: Task, read: () => FullTask): boolean =>
-      this.#hasSchedule(read) && waits?.(task) !== false;
+      this.#hasSchedule(read) && (waitsAsAsked === null || waitsAsAsked(task));
+    const acceptsPendingOrPrefetched: typeof accepts = (task, read) => {
+      if (task.status.prefetch === 'waiting')
+        return this.#hasSchedule(read) && this.#wouldWaitAsAsked(task as TaskEntry);
+      return task.status.state === 'pending' && accepts(task, read);
+    };
     const options = { accepts, fingerprint, visit };
 
     // One scan finds all unfinished tasks, so that none is missed while it changes its state.
-    if (this.includesPrefetched && states.includes('assigned'))
+    if (this.includesPrefetched && states.includes('assigned')) {
+      const filter = { ...query, state: null };
       yield* this.#scan({
         ...options,
-        filter: { ...query, state: null },
-        accepts: (task, read) =>
-          task.status.prefetch === 'waiting'
-            ? this.#hasSchedule(read) && this.#wouldWaitAsAsked(task as TaskEntry)
-            : task.status.state === 'pending' && accepts(task, read),
+        filter,
+        accepts: acceptsPendingOrPrefetched,
         onlyUnfinished: true,
       });
-    else if (states.includes('pending'))
+    } else if (states.includes('pending')) {
       yield* this.#scan({ ...options, filter: query, onlyUnfinished: true });
-    else if (state !== 'unfinished')
-      for (const each of query.state === null ? states : [query.state])
-        yield* this.#scan({ ...options, filter: { ...query, state: each } });
+    } else if (state !== 'unfinished') {
+      const finishedStates = query.state === null ? states : [query.state];
+      for (const finishedState of finishedStates)
+        yield* this.#scan({ ...options, filter: { ...query, state: finishedState } });
+    }
   }
 
   /** Visits the tasks that were cancelled since the start, and may have matched before. */
@@ -137,10 +142,10 @@ export class Selection {
     const live = this.replica.state;
     const reason =
       findQueueBlocker(live, schedulingClass.queueEntry, live.nowMs)?.reason ?? 'capacity';
-    return (
-      (!isCondition(state) || matchesCondition(state, reason, false)) &&
-      (pendingReason === undefined || matchesPendingFilter(pendingReason, reason))
-    );
+
+    const isRetrying = false;
+    if (isCondition(state) && !matchesCondition(state, reason, isRetrying)) return false;
+    return pendingReason === undefined || matchesPendingFilter(pendingReason, reason);
   }
 
   #hasSchedule(read: () => FullTask): boolean {

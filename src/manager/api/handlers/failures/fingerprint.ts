@@ -82,12 +82,11 @@ export function describeFailure(task: FailedTask): Failure {
   const { errors } = result;
   const error = result.error ?? 'failed';
 
+  const hasThrownErrors = !wasStopped && errors.length > 0;
+  const name = wasStopped ? outcome : '';
   const failure: Failure = {
     what: getSubject(run),
-    chain:
-      wasStopped || errors.length === 0
-        ? [toLink({ name: wasStopped ? outcome : '', message: error, code: null })]
-        : errors.map(toLink),
+    chain: hasThrownErrors ? errors.map(toLink) : [toLink({ name, message: error, code: null })],
     members: errors.flatMap(({ members = [] }) => members.map(toLink)),
     frame: findUserFrame(errors.flatMap(({ frames = [] }) => frames)),
     errors,
@@ -118,12 +117,13 @@ function withProgramOutput(failure: Failure, result: AttemptResult<unknown>): Fa
   const { exitCode, signal, errors } = result;
   const output = getLastLines(result.output).slice(-MAX_OUTPUT_LINES).join('\n');
   // The worker's own codes, such as outOfMemory, say more than the output.
-  if (errors[0]?.code != null || (exitCode === null && signal === null))
-    return { ...failure, output };
+  const hasWorkerCode = errors[0]?.code != null;
+  const hasExited = exitCode !== null || signal !== null;
+  if (hasWorkerCode || !hasExited) return { ...failure, output };
 
   const exit = { name: '', message: failure.text, code: signal ?? exitCode, status: null };
-  // Shells and container engines report a signal as 128 + its number.
-  const found = diagnose(result, signal !== null || KILLED_EXIT_CODES.includes(exitCode ?? 0));
+  const wasKilled = signal !== null || KILLED_EXIT_CODES.includes(exitCode ?? 0);
+  const found = diagnose(result, wasKilled);
   if (found === null) return { ...failure, output, chain: [exit] };
 
   const { name, message, frame } = found;
@@ -135,7 +135,8 @@ function withProgramOutput(failure: Failure, result: AttemptResult<unknown>): Fa
     summary: summarizeError([failure.text, name, message].filter(Boolean).join(': ')),
   };
 }
-/** SIGABRT, SIGKILL, SIGSEGV and SIGTERM. */
+
+/** SIGABRT, SIGKILL, SIGSEGV and SIGTERM, which shells and engines report as 128 + the signal. */
 const KILLED_EXIT_CODES = [134, 137, 139, 143];
 
 /**
@@ -148,11 +149,12 @@ export function getFingerprint(task: FailedTask, failure = describeFailure(task)
 
   const identify = (link: Link, causes: readonly Link[]): string => {
     const { name, message, code, status } = link;
-    const isKnown = frame !== null && [link, ...causes].some(isSpecific);
+    const ignoresMessage = frame !== null && [link, ...causes].some(isSpecific);
     // With an error code, use only the first line: the rest is an excerpt of the data, or a diff.
     const text = typeof code === 'string' ? (message.split('\n', 1)[0] as string) : message;
-    const words = isKnown ? '' : normalizeMessage(text, values, frame !== null);
-    return JSON.stringify([name, code, status, findPort(message), words.replace(/s\b/g, '')]);
+    const words = ignoresMessage ? '' : normalizeMessage(text, values, frame !== null);
+    const withoutPlurals = words.replace(/s\b/g, '');
+    return JSON.stringify([name, code, status, findPort(message), withoutPlurals]);
   };
 
   const parts = [
@@ -173,24 +175,37 @@ const isSpecific = ({ name, code, status }: Link): boolean =>
   status !== null ||
   /^SyntaxError$|JSONDecodeError$/.test(name);
 
+const MIN_EPHEMERAL_PORT = 32_768;
+
 /** The port of a failed connect, which tells a database from a cache. Ignores ephemeral ports. */
 function findPort(message: string): number | null {
   const port = Number(/\bconnect E[A-Z]+ \S{1,255}:(\d+)/.exec(message)?.[1]);
-  return port < 32_768 ? port : null;
+  return port < MIN_EPHEMERAL_PORT ? port : null;
 }
+
+/** What V8 and bundlers append to a function's name, as in `save [as store]` and `save$1`. */
+const FUNCTION_SUFFIX = / \[as .*|\$\d+$/;
+const EXTENSION = /\.\w+$/;
+/** Matches in `index-BxT4k9aQ`. Without a capital or a digit, the match is an ordinary word. */
+const BUNDLE_HASH = /[.-][\w-]{8}$/;
+/** Matches in `main.3fa9c1` and in `app-v2`. */
+const HEX_HASH_OR_VERSION = /(?:^|[.-])(?:[\da-f]{6,}|v?\d+)(?=$|[.-])/g;
 
 /**
  * Identifies a stack frame without the parts that change with a deploy: the line, the folder, the
  * hash of a bundle, and a minified function name.
  */
 function identifyFrame({ functionName, file, column }: Frame): string {
-  const name = /[\w$]*$/.exec(functionName.slice(0, 200).replace(/ \[as .*|\$\d+$/, ''))?.[0] ?? '';
+  const qualifiedName = functionName.slice(0, 200).replace(FUNCTION_SUFFIX, '');
+  const name = /[\w$]*$/.exec(qualifiedName)?.[0] ?? '';
   const isMinified = name.length <= 2 || (column ?? 0) >= 1000;
-  const base = (file.split('?', 1)[0] as string).split(/[\\/]/).at(-1) as string;
-  const stem = base
-    .replace(/\.\w+$/, '')
-    .replace(/[.-][\w-]{8}$/, (hash) => (/[A-Z\d]/.test(hash) ? '' : hash))
-    .replace(/(?:^|[.-])(?:[\da-f]{6,}|v?\d+)(?=$|[.-])/g, '');
+
+  const path = file.split('?', 1)[0] as string;
+  const fileName = path.split(/[\\/]/).at(-1) as string;
+  const stem = fileName
+    .replace(EXTENSION, '')
+    .replace(BUNDLE_HASH, (hash) => (/[A-Z\d]/.test(hash) ? '' : hash))
+    .replace(HEX_HASH_OR_VERSION, '');
   return `${stem} ${isMinified ? '' : name}`;
 }
 
@@ -202,22 +217,24 @@ const MAX_VISITED_VALUES = 100;
  */
 function getValues({ id, run, labels, group, nodeId }: FailedTask): string[] {
   if (run.type === 'workflow') return [];
-  const input = run.type === 'handler' && !isBytes(run.payload) ? inputOf(run) : null;
-  const data = run.type === 'handler' ? input : run.type === 'exec' ? run.argv : run.command;
 
-  const found: unknown[] = [id, group, nodeId, data, labels];
+  const found: unknown[] = [id, group, nodeId, getRunData(run), labels];
   // Breadth first: the loop also visits what it appends.
-  for (const value of found)
-    if (typeof value === 'object' && value !== null)
-      found.push(
-        ...(Array.isArray(value) ? value : Object.values(value)).slice(
-          0,
-          MAX_VISITED_VALUES - found.length,
-        ),
-      );
+  for (const value of found) {
+    if (typeof value !== 'object' || value === null) continue;
+    const children = Array.isArray(value) ? value : Object.values(value);
+    found.push(...children.slice(0, MAX_VISITED_VALUES - found.length));
+  }
 
+  const isPhrase = (text: string): boolean => / \p{Ll}/u.test(text);
   return found
     .filter((value) => typeof value === 'string')
-    .filter((value) => value.length >= 3 && value.length <= 100 && !/ \p{Ll}/u.test(value))
+    .filter((text) => text.length >= 3 && text.length <= 100 && !isPhrase(text))
     .sort((a, b) => b.length - a.length);
+}
+
+/** The input of a handler, or the command of a program or container. */
+function getRunData(run: Exclude<FailedTask['run'], { type: 'workflow' }>): unknown {
+  if (run.type === 'handler') return isBytes(run.payload) ? null : inputOf(run);
+  return run.type === 'exec' ? run.argv : run.command;
 }

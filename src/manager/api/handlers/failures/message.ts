@@ -1,3 +1,8 @@
+/**
+ * Reduces an error message to what all occurrences of that error have in common. For example,
+ * `order 17 timed out after 900 ms` becomes `order … timed out after …`.
+ */
+
 import { STATUS_CODES } from 'node:http';
 
 /** Stands for a part that differs between occurrences of one error. */
@@ -6,11 +11,16 @@ const BLANK = '…';
 const MAX_CHARS = 1000;
 const MAX_WORDS = 24;
 
+/** A number from 400 to 599, unless it is part of an id or a quantity, as in `500 ms`. */
 const STATUS = String.raw`([45]\d\d)(?![\w/-]|[.,]\d| ?(?:ms|s|[kmg]?i?b|bytes|rows|items|records)\b)`;
 const STATUS_PATTERNS = [
+  // status code 503, responded with 429
   String.raw`\b(?:http(?:/[\d.]+)?|status(?:[ _]?code)?|code|error|responded|response|replied|answered|returned|received|got|failed)(?: with| was| an?)?["':= ([]{1,3}${STATUS}`,
+  // GET /orders -> 404
   String.raw`\b(?:https?://|(?:GET|POST|PUT|PATCH|DELETE) /)\S* (?:[-=]>|→|-)? ?${STATUS}`,
+  // 502: no upstream
   String.raw`^\[?${STATUS}[\]:]?(?: |$)`,
+  // upload refused (403)
   String.raw`(?:^| )[([]${STATUS}[)\]]`,
 ].map((source) => new RegExp(source, 'i'));
 const STATUS_BY_PHRASE = new Map(
@@ -18,6 +28,7 @@ const STATUS_BY_PHRASE = new Map(
     Number(status) >= 400 ? [[phrase, Number(status)] as const] : [],
   ),
 );
+/** The standard phrase of a status, as in `upload: Bad Gateway`. */
 const PHRASE = new RegExp(
   String.raw`(?:^|: |\b[45]\d\d\W{1,3})(${[...STATUS_BY_PHRASE.keys()].join('|')})(?! [a-z]|\w)`,
 );
@@ -37,20 +48,26 @@ const DOCUMENT = /(?:<!doctype|<html|^\[\s*\{|\}(?:,\s*\{|\s*\])).*/is;
 /** Quoted text that names the error, not its data: fields of a JSON error, and V8's property. */
 const NAMING_QUOTE =
   /"(code|error|type|reason|message)": ?"([^"]*)"|\((reading|setting) '([^']*)'\)/g;
+/** Text in any kind of quotes. The apostrophe in `can't` does not open a quote. */
 const QUOTE = /(?<![\p{L}\p{N}])(?:"(?:[^"\\]|\\.)*"|'[^']*'|`[^`]*`|“[^”]*”|‘[^’]*’|«[^»]*»)/gu;
 /** The details of a database's error, such as `Key (name)=(Ann Lee)`, and `name=value`. */
 const ASSIGNED = /=(?:\([^)]*\)|[^\s,;)]+)/g;
+/** The words in a date, such as `Mon` and `Jan` in `Mon Jan 5`, and the name of its time zone. */
 const DATE_WORDS =
   /\b(?:(?:Mon|Tue|Wed|Thu|Fri|Sat|Sun)[a-z]*|(?:Jan|Feb|Mar|Apr|May|Jun|Jul|Aug|Sep|Oct|Nov|Dec)[a-z]*(?=,? \d)|(?<=GMT[+-]\d{4} )\([^)]*\))(?=,? (?:\d|[A-Z][a-z]{2,8} \d)|\W*$)/g;
+/** The unit after a number. Without units, `900 ms` and `2 seconds` become the same blank. */
 const UNITS =
   /(?<=\d) (?:[mµn]?s|(?:milli)?sec(?:ond)?s?|min(?:ute)?s?|h|hours?|days?|bytes?|[kmgt]?i?b|[ap]m)\b/gi;
 const WORD = /[^\s"'`()[\]{}<>,;=]+/g;
-/** Numbers and ids, e-mail addresses, URLs and paths, host and file names, hashes without a digit. */
+/**
+ * Numbers and ids, e-mail addresses, URLs and paths, host and file names, hashes without a digit.
+ */
 const VARIABLE_WORD = /[\d@/\\]|\p{L}\.\p{L}|^[a-f]{7,}$/u;
 /** A number that follows these words identifies the error, as in `exit code 3`. */
 const BEFORE_CODE = /(?:(?:exit|error|with) (?:code|status)|errno|signal):? $/i;
 /** A word in front of these phrases is source code, as in `user.save is not a function`. */
 const AFTER_EXPRESSION = /^ is not (?:a function|a constructor|iterable|defined)/;
+/** Capitalized words inside a sentence, as in `no seat for Ann Lee`. */
 const NAMES = /(?<=\p{Ll} )\p{Lu}[\p{Ll}'][\p{L}'-]*(?: \p{Lu}[\p{Ll}'][\p{L}'-]*)*/gu;
 /** Nouns that are often followed by a name, as in `user ann is locked` or `for user ann`. */
 const ACCOUNT = '(?:user|customer|tenant|account)';
@@ -58,6 +75,7 @@ const ACCOUNT_NAMES = new RegExp(
   String.raw`(?<=\b${ACCOUNT} )(?!(?:is|has|was|does|did|could) )[\w-]+(?= (?:is|has|was|does|not)\b)|(?<=\b(?:for|such|unknown) ${ACCOUNT}:? )[\w-]+$`,
   'gi',
 );
+/** A series of blanks with their brackets, such as `[…], … and …`, which becomes a single blank. */
 const BLANKS = /[(<[]?…[)>\]]?(?:(?:[\s,;:]| and )*[(<[]?…[)>\]]?)*/g;
 
 /**
@@ -83,16 +101,17 @@ export function normalizeMessage(
 
   // In a title such as `Access Denied`, capitals mean nothing.
   const isSentence = /(?:^| )\p{Ll}/u.test(text);
-  return (hasNames && isSentence ? text.replace(NAMES, BLANK) : text)
-    .replace(BLANKS, BLANK)
-    .trim()
-    .split(' ', MAX_WORDS)
-    .join(' ');
+  const withoutNames = hasNames && isSentence ? text.replace(NAMES, BLANK) : text;
+  const words = withoutNames.replace(BLANKS, BLANK).trim().split(' ', MAX_WORDS);
+  return words.join(' ');
 }
 
 function blankWord(word: string, index: number, text: string): string {
-  if (!VARIABLE_WORD.test(word) && !isRandom(word) && !word.includes(BLANK)) return word;
-  const namesError = /^\d{1,4}[.:]?$/.test(word)
+  const mayVary = VARIABLE_WORD.test(word) || isRandom(word) || word.includes(BLANK);
+  if (!mayVary) return word;
+
+  const isSmallNumber = /^\d{1,4}[.:]?$/.test(word);
+  const namesError = isSmallNumber
     ? BEFORE_CODE.test(text.slice(Math.max(0, index - 16), index))
     : AFTER_EXPRESSION.test(text.slice(index + word.length));
   return namesError ? word : BLANK;
@@ -110,10 +129,14 @@ const isLetter = (char: string | undefined): boolean => /[\p{L}\p{N}]/u.test(cha
  */
 function blankValues(message: string, values: readonly string[]): string {
   let text = message;
-  for (const value of values)
-    if (value.length <= message.length * 0.7 && text.includes(value))
-      text = text.replaceAll(value, (found, index: number, whole: string) =>
-        isLetter(whole[index - 1]) || isLetter(whole[index + found.length]) ? found : BLANK,
-      );
+  for (const value of values) {
+    const isMostOfMessage = value.length > message.length * 0.7;
+    if (isMostOfMessage || !text.includes(value)) continue;
+
+    text = text.replaceAll(value, (found, index: number, whole: string) => {
+      const isInsideWord = isLetter(whole[index - 1]) || isLetter(whole[index + found.length]);
+      return isInsideWord ? found : BLANK;
+    });
+  }
   return text;
 }

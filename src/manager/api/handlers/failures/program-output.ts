@@ -1,3 +1,5 @@
+/** Guesses from its output why a program or container has failed. */
+
 import { stripVTControlCharacters } from 'node:util';
 import { type EncodedOutput, splitByStream } from '../../../../client/output.js';
 import { formatFrame } from '../../../../model/error-text.js';
@@ -45,9 +47,8 @@ export const getLastLines = (output: string): string[] =>
 export function diagnose(output: EncodedOutput, wasKilled: boolean): Diagnosis | null {
   // Look at stderr first, because stdout is often buffered and then appears after the error.
   const stderr = splitByStream(output).filter(({ stream }) => stream === 'stderr');
-  const streams = [Buffer.concat(stderr.map(({ bytes }) => bytes)).toString(), output.output]
-    .map(getLastLines)
-    .filter((lines) => lines.length > 0);
+  const stderrText = Buffer.concat(stderr.map(({ bytes }) => bytes)).toString();
+  const streams = [stderrText, output.output].map(getLastLines).filter((lines) => lines.length > 0);
 
   for (const lines of streams) {
     const report = findPanic(lines) ?? (wasKilled ? null : findException(lines));
@@ -58,24 +59,23 @@ export function diagnose(output: EncodedOutput, wasKilled: boolean): Diagnosis |
   const ends = streams.map((lines) =>
     lines.filter((line) => !TRAILER.test(line)).slice(-LAST_LINES),
   );
-  const message =
-    ends.map((lines) => lines.findLast((line) => ERROR_LINE.test(line))).find(Boolean) ??
-    ends.map((lines) => lines.at(-1)).find(Boolean);
+  const errorLines = ends.map((lines) => lines.findLast((line) => ERROR_LINE.test(line)));
+  const lastLines = ends.map((lines) => lines.at(-1));
+  const message = errorLines.find(Boolean) ?? lastLines.find(Boolean);
   return message === undefined ? null : { name: '', message: message.trim(), frame: null };
 }
+
+const RUST_PANIC = /^thread .* panicked at /;
+const OTHER_PANIC = /^(?:panic|fatal error|FATAL ERROR): |: Assertion .* failed/;
 
 /**
  * Finds a panic of Go or Rust, an out-of-memory crash of V8, or a failed assert of C. Rust prints
  * its message on the line after `panicked at`.
  */
 function findPanic(lines: readonly string[]): Diagnosis | null {
-  const rust = lines.findLastIndex((line) => /^thread .* panicked at /.test(line));
+  const rustIndex = lines.findLastIndex((line) => RUST_PANIC.test(line));
   const message =
-    rust >= 0
-      ? lines[rust + 1]
-      : lines.findLast((line) =>
-          /^(?:panic|fatal error|FATAL ERROR): |: Assertion .* failed/.test(line),
-        );
+    rustIndex >= 0 ? lines[rustIndex + 1] : lines.findLast((line) => OTHER_PANIC.test(line));
   if (message === undefined) return null;
   // V8 words its out-of-memory crash in several ways, so keep only the part that they share.
   return {
@@ -89,18 +89,20 @@ const PYTHON_FRAME = /^ {2}File "(.*)", line \d+(?:, in (.*))?$/;
 const PYTHON_LIBRARY = /(?:site|dist)-packages|\/lib\/python\d|^<frozen/;
 /** Node.js and the JVM. */
 const AT_FRAME = /^(?: {4}|\t)at /;
+/** Captures the type and the message from a line such as `TypeError [CODE]: message`. */
 const EXCEPTION = /^(?:Exception in thread ".*" |Caused by: )?([\w.$]+)(?: \[\w+\])?(?:: (.*)|:?)$/;
 /** An exception followed by more unindented lines than this was handled, and is not the cause. */
 const MAX_LINES_AFTER = 5;
 
+/** Python prints an exception after its stack frames. Node.js and the JVM print it before them. */
 function findException(lines: readonly string[]): Diagnosis | null {
   const last = lines.findLastIndex((line) => PYTHON_FRAME.test(line) || AT_FRAME.test(line));
   const after = lines.slice(last + 1).filter((line) => /^\S/.test(line));
   if (last < 0 || after.length > MAX_LINES_AFTER) return null;
 
   const before = lines.slice(0, last + 1);
-  if (!AT_FRAME.test(lines[last] as string))
-    return toDiagnosis(after[0] ?? '', findPythonFrame(before));
+  const isPython = !AT_FRAME.test(lines[last] as string);
+  if (isPython) return toDiagnosis(after[0] ?? '', findPythonFrame(before));
 
   const head = before.findLastIndex((line) =>
     /(?:Error|Exception)$/i.test(EXCEPTION.exec(line)?.[1] ?? ''),

@@ -1,3 +1,9 @@
+/**
+ * Converts between the definition of a service, as a user writes it, and its stored form. The
+ * stored form has `settings` for the service as a whole, and a `template` from which each instance
+ * is created. `parseService` converts in one direction, and `toDefinition` in the other.
+ */
+
 import { nonDefaultFields } from '../../../../cluster/codec/fields.js';
 import { toLocalName } from '../../../../model/application.js';
 import type { TaskId } from '../../../../model/ids.js';
@@ -25,7 +31,7 @@ import {
 import { optionsOf } from '../../../../model/spec.js';
 import { hasRule, RULES } from '../../../../model/versions.js';
 import { toVolumeVariable } from '../../../../model/volume.js';
-import { fieldError, QuorateError } from '../../../../protocol/errors.js';
+import { type FieldPath, fieldError, QuorateError } from '../../../../protocol/errors.js';
 import { didYouMean } from '../../../../protocol/nearest.js';
 import type { ServiceDefinition } from '../../../../protocol/schemas/services.js';
 import type { TaskRequest } from '../../../../protocol/schemas/tasks.js';
@@ -45,8 +51,6 @@ import {
   type ServiceFinder,
   toConfigFields,
 } from './run-config.js';
-
-/* Converts between the definition of a service in a request, and what is stored. */
 
 /** The size limit of a template, which is small because each instance has a copy. */
 const MAX_TEMPLATE_BYTES = 64 << 10;
@@ -82,12 +86,7 @@ export function parseService(
 
   const ports = parsePorts(replica, definition);
   if (route !== null) {
-    const routed = requirePort(ports, route.port, 'route');
-    if (ports.some((each) => each.name === routed && !isReachable(each)))
-      throw fieldError(
-        ['route'],
-        `proxies use the node's address: give port ${routed} bind: advertised`,
-      );
+    checkRoutedPort(ports, route.port);
     checkRoute(replica, route, caller);
   }
 
@@ -141,6 +140,15 @@ export function parseService(
   return service;
 }
 
+function checkRoutedPort(ports: readonly Port[], name: string | undefined): void {
+  const routed = requirePort(ports, name, 'route');
+  if (ports.some((port) => port.name === routed && !isReachable(port)))
+    throw fieldError(
+      ['route'],
+      `proxies use the node's address: give port ${routed} bind: advertised`,
+    );
+}
+
 const getDefaultDelayMs = ({ ports = [], exclusive }: ServiceDefinition): number =>
   ports.length > 0 && !exclusive ? SERVICE_ROWS.shutdownDelay.default : 0;
 
@@ -150,15 +158,16 @@ export function findDerived(service: ParsedService): Record<string, boolean> {
   const { maxSurge, maxUnavailable } = service.settings.update;
   const definition = { ...toDefinition(service), update: {} };
   const update = parseUpdate(definition, undefined, findSingleWriterData(task));
+  const checksPort = healthCheck != null && 'port' in healthCheck;
   return {
-    'healthCheck.port':
-      !(healthCheck && 'port' in healthCheck) || healthCheck.port === findDefaultPort(ports)?.name,
+    'healthCheck.port': !checksPort || healthCheck.port === findDefaultPort(ports)?.name,
     'update.maxSurge': maxSurge === update.maxSurge,
-    'update.maxUnavailable': maxUnavailable === Number(maxSurge === 0),
+    'update.maxUnavailable': maxUnavailable === (maxSurge === 0 ? 1 : 0),
     shutdownDelay: shutdownDelay === getDefaultDelayMs(definition),
   };
 }
 
+/** Returns null for a global service. Without `replicas`, a service keeps its current number. */
 function parseReplicas(definition: ServiceDefinition, existing?: Service) {
   const { mode, replicas, exclusive, volumes = [] } = definition;
   const written = volumes.find(({ readOnly, shared }) => !readOnly && !shared);
@@ -183,18 +192,19 @@ function parseReplicas(definition: ServiceDefinition, existing?: Service) {
       `volume ${written.name} has one writer: remove replicas, or give the volume readOnly: true or shared: true`,
     );
 
-  return (
-    replicas ??
-    Math.min(existing?.replicas ?? 1, exclusive || written ? 1 : Number.POSITIVE_INFINITY)
-  );
+  if (replicas !== undefined) return replicas;
+  const current = existing?.replicas ?? 1;
+  return exclusive || written ? Math.min(current, 1) : current;
 }
 
+/** `written` names the volume or mount that only one instance may write to, if there is any. */
 function parseUpdate(
   { update = {}, exclusive, ports }: ServiceDefinition,
   parsed = SERVICE_ROWS.update.default,
   written?: string,
 ): ServiceSettings['update'] {
-  if (written !== undefined && (update.maxSurge || update.maxUnavailable === 0))
+  const asksForOverlap = Boolean(update.maxSurge) || update.maxUnavailable === 0;
+  if (written !== undefined && asksForOverlap)
     throw fieldError(
       ['update', update.maxSurge ? 'maxSurge' : 'maxUnavailable'],
       `an instance stops before its replacement starts, because both would write to ${written}: remove it, or give the mount readOnly: true or shared: true`,
@@ -208,10 +218,8 @@ function parseUpdate(
   // A replacement needs the static ports of its predecessor, unless another node is free.
   const isStatic = ports?.some((port) => typeof port !== 'string' && port.static !== undefined);
   const stopsFirst = exclusive || written || (isStatic && update.maxUnavailable !== 0);
-  const {
-    maxSurge = stopsFirst ? 0 : parsed.maxSurge,
-    maxUnavailable = maxSurge === 0 ? 1 : parsed.maxUnavailable,
-  } = update;
+  const maxSurge = update.maxSurge ?? (stopsFirst ? 0 : parsed.maxSurge);
+  const maxUnavailable = update.maxUnavailable ?? (maxSurge === 0 ? 1 : parsed.maxUnavailable);
   if (maxSurge + maxUnavailable === 0)
     throw fieldError(
       ['update', 'maxUnavailable'],
@@ -235,17 +243,18 @@ function parsePorts({ state }: Replica, { ports = [], image, network }: ServiceD
     };
   });
 
+  const usesNodeNetwork = image === undefined || network === 'host';
   for (const [index, port] of parsed.entries()) {
     const earlier = parsed.slice(0, index);
     if (earlier.some(({ name }) => name === port.name))
       throw fieldError(['ports', index], `two ports are named ${port.name}: rename one`);
 
-    if (port.containerPort !== null && (image === undefined || network === 'host'))
+    if (port.containerPort !== null && usesNodeNetwork)
       throw fieldError(
         ['ports', index, 'containerPort'],
         'only a container with a network of its own has one: remove it',
       );
-    if (port.bind && (image === undefined || network === 'host'))
+    if (port.bind && usesNodeNetwork)
       throw fieldError(
         ['ports', index, 'bind'],
         "a program, or a container on the node's network, chooses itself where it listens: remove it",
@@ -255,15 +264,16 @@ function parsePorts({ state }: Replica, { ports = [], image, network }: ServiceD
       throw fieldError(['ports', index, 'bind'], reason, 'body', 'upgradeUnfinished');
     }
 
-    for (const field of ['containerPort', 'static'] as const)
-      if (
-        port[field] &&
-        earlier.some((each) => each[field] === port[field] && each.protocol === port.protocol)
-      )
+    for (const field of ['containerPort', 'static'] as const) {
+      const isTaken = earlier.some(
+        (other) => other[field] === port[field] && other.protocol === port.protocol,
+      );
+      if (port[field] && isTaken)
         throw fieldError(
           ['ports', index, field],
           `two ports have the number ${port[field]}: remove one`,
         );
+    }
   }
   return parsed;
 }
@@ -271,21 +281,16 @@ function parsePorts({ state }: Replica, { ports = [], image, network }: ServiceD
 /** Returns the name of a TCP port, by default the first. */
 function requirePort(ports: readonly Port[], name: string | undefined, section: string): string {
   const port =
-    name === undefined ? findDefaultPort(ports) : ports.find((each) => each.name === name);
+    name === undefined ? findDefaultPort(ports) : ports.find((port) => port.name === name);
   if (port?.protocol === 'udp')
     throw fieldError([section, 'port'], `${name} is a UDP port: name a TCP port`);
   if (port !== undefined) return port.name;
-  throw name === undefined
-    ? fieldError([section], 'it needs a port: add one, as in ports: [http]')
-    : fieldError(
-        [section, 'port'],
-        `the service has no port ${name}${
-          didYouMean(
-            name,
-            ports.map((each) => each.name),
-          ) || ': add it to ports'
-        }`,
-      );
+
+  if (name === undefined)
+    throw fieldError([section], 'it needs a port: add one, as in ports: [http]');
+  const names = ports.map((known) => known.name);
+  const advice = didYouMean(name, names) || ': add it to ports';
+  throw fieldError([section, 'port'], `the service has no port ${name}${advice}`);
 }
 
 function parseHealthCheck(
@@ -305,7 +310,8 @@ function parseHealthCheck(
   if (disable) return { type: 'none' };
   if (command === undefined) {
     const isPrivate = typeof port === 'number';
-    if (isPrivate && (image === undefined || network === 'host' || network === 'none'))
+    const hasOwnNetwork = image !== undefined && network !== 'host' && network !== 'none';
+    if (isPrivate && !hasOwnNetwork)
       throw fieldError(
         ['healthCheck', 'port'],
         'only a container with a network of its own has private ports: give a name from ports',
@@ -356,7 +362,7 @@ function parseTask(
 ): InstanceTemplate['task'] {
   const { cpu = 0, memory = '0MiB', slots = 1 } = definition.resources ?? {};
   const memoryMiB = Math.ceil(parseBytes(memory) / 2 ** 20);
-  if (!(memoryMiB <= MAX_MEMORY_MIB))
+  if (Number.isNaN(memoryMiB) || memoryMiB > MAX_MEMORY_MIB)
     throw fieldError(
       ['resources', 'memory'],
       `${JSON.stringify(memory)} is not a size: write 256MiB or 2G`,
@@ -375,12 +381,8 @@ function parseTask(
   const secrets = definition.secrets?.filter((name) => definition.env?.[name] === undefined) ?? [];
   const size = validateTask(deps, { ...request, queue, secrets }, id as TaskId, caller);
   if (typeof size !== 'number') {
-    // Translate the error's path from a task to a service, which has the fields of `run` at the top
-    // level, and says `command` instead of `argv`.
     const { code, path = [], reason = size.detail } = size;
-    const [field = 'run', ...rest] = path[0] === 'run' ? path.slice(1) : path;
-    const own = field === 'run' ? [] : [field === 'argv' ? 'command' : field, ...rest];
-    throw fieldError(own, reason, 'body', code);
+    throw fieldError(toServicePath(path), reason, 'body', code);
   }
   if (size > MAX_TEMPLATE_BYTES)
     throw new QuorateError(
@@ -400,6 +402,15 @@ function parseTask(
   };
 }
 
+/**
+ * Translates the path of an error from a task to a service, which has the fields of `run` at the
+ * top level, and says `command` instead of `argv`.
+ */
+function toServicePath(taskPath: FieldPath): FieldPath {
+  const path = taskPath[0] === 'run' ? taskPath.slice(1) : taskPath;
+  return path[0] === 'argv' ? ['command', ...path.slice(1)] : path;
+}
+
 /** Nothing can be opened or created below this path. */
 const NO_VOLUME_PATH = '/dev/null/beforeRollout-has-no-writable-volumes';
 
@@ -412,7 +423,11 @@ const NO_VOLUME_PATH = '/dev/null/beforeRollout-has-no-writable-volumes';
  * be enforced for a program, which gets an unusable path instead.
  */
 function parseBeforeRollout(
-  ...[replica, id, queue, definition, caller]: Parameters<typeof parseTask>
+  replica: Replica,
+  id: string,
+  queue: string,
+  definition: ServiceDefinition,
+  caller: Caller | null,
 ): InstanceTemplate['task'] | undefined {
   const {
     beforeRollout,
@@ -421,11 +436,12 @@ function parseBeforeRollout(
     devices: _,
     hostname: _name,
     containerLabels: _labels,
-    ...shared
+    ...inherited
   } = definition;
   if (beforeRollout === undefined) return undefined;
 
-  const withheld = volumes.filter(({ readOnly }) => !readOnly && shared.image === undefined);
+  const isProgram = definition.image === undefined;
+  const withheld = isProgram ? volumes.filter(({ readOnly }) => !readOnly) : [];
   // Only the id of an application's service has a dot.
   const application = id.split('.').at(-2);
   const paths = withheld.map(({ name }) => [
@@ -435,9 +451,9 @@ function parseBeforeRollout(
 
   const own = {
     command: beforeRollout.command,
-    env: { ...omitPortVariables(shared.env), ...Object.fromEntries(paths) },
+    env: { ...omitPortVariables(inherited.env), ...Object.fromEntries(paths) },
     volumes: volumes
-      .filter((each) => !withheld.includes(each))
+      .filter((volume) => !withheld.includes(volume))
       .map(({ shared: _, ...use }) => ({ ...use, readOnly: true })),
     exclusive: true,
     resources: { slots: 0 },
@@ -447,7 +463,7 @@ function parseBeforeRollout(
   };
 
   try {
-    return parseTask(replica, id, queue, { ...shared, ...own }, caller);
+    return parseTask(replica, id, queue, { ...inherited, ...own }, caller);
   } catch (error) {
     if (!(error instanceof QuorateError)) throw error;
     throw fieldError(['beforeRollout', ...(error.path ?? [])], error.reason, 'body', error.code);

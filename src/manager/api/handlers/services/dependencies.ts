@@ -1,3 +1,5 @@
+/** Resolves the names by which services refer to each other, and checks `dependsOn`. */
+
 import type { ClusterState } from '../../../../cluster/state/state.js';
 import { inScope } from '../../../../model/scope.js';
 import { getVersion } from '../../../../model/service.js';
@@ -27,18 +29,20 @@ export function createServiceFinder(
 ): ServiceFinder {
   return (name, from) => {
     const { application } = from ?? file;
-    const id =
-      (application === file.application && file.ids.get(name)) ||
-      findServiceId(state, application, name);
+    const idInFile = application === file.application ? file.ids.get(name) : undefined;
+    const id = idInFile ?? findServiceId(state, application, name);
 
     const found = state.services.byId.get(id);
     const stored = found && inScope(caller?.queues, found.queue) ? found : undefined;
-    const kept = stored?.isRemoving || file.pruned.has(id) ? undefined : stored;
+    const queue = stored?.queue ?? id;
 
     const given = file.byId.get(id);
-    const definition = given ?? (kept && toDefinition({ ...getVersion(kept), settings: kept }));
-    const known = { id, application: (given ? file : kept)?.application };
-    return definition && { queue: stored?.queue ?? id, ...definition, ...known };
+    if (given !== undefined) return { queue, ...given, id, application: file.application };
+
+    const willExist = stored !== undefined && !stored.isRemoving && !file.pruned.has(id);
+    if (!willExist) return undefined;
+    const definition = toDefinition({ ...getVersion(stored), settings: stored });
+    return { queue, ...definition, id, application: stored.application };
   };
 }
 
@@ -63,7 +67,7 @@ export function checkDependencies(
   for (const [index, name] of own.dependsOn?.entries() ?? []) {
     const field = ['dependsOn', index];
     if (find(name) === undefined) {
-      const known = names.filter((each) => find(each));
+      const known = names.filter((candidate) => find(candidate));
       const place =
         own.application && !name.includes('.') ? ` in application ${own.application}` : '';
       const advice = didYouMean(name, known) || ': add it to the file, or apply it first';

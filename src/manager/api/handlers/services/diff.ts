@@ -1,3 +1,5 @@
+/** Computes the differences that `quorate apply` shows, such as `replicas` going from 2 to 3. */
+
 import { isSame } from '../../../../cluster/queries/services.js';
 import { HIDDEN } from '../../../../model/access.js';
 import { formatExactDuration } from '../../../../model/durations.js';
@@ -13,8 +15,16 @@ import { getDefaultMaxDelay, TASK_ROWS } from '../../../../model/options/task.js
 import type { ApplyResult, ServiceDefinition } from '../../../../protocol/schemas/services.js';
 import { findDerived, type ParsedService, toDefinition } from './definition.js';
 
-type Field = ApplyResult['changes'][number]['fields'][number];
+/** What applying a file does to one service, schedule, queue, volume or registry. */
+export type Change = ApplyResult['changes'][number];
+type Field = Change['fields'][number];
 
+export function chooseAction(isNew: boolean, isChanged: boolean): Change['action'] {
+  if (isNew) return 'create';
+  return isChanged ? 'update' : 'none';
+}
+
+/** A section is a field with fields of its own, such as `healthCheck`. */
 const isSection = (value: unknown): value is Record<string, unknown> =>
   typeof value === 'object' &&
   value !== null &&
@@ -45,35 +55,53 @@ export function diff(
 
   const field = path.join('.');
   if (isSection(before ?? {}) && isSection(after ?? {})) {
-    const shapes = new Map(Object.entries(shape.fields ?? {}));
-    const [a, b] = [before, after].map((value) => {
-      const values = new Map(Object.entries(value ?? {}));
-      if (
-        shapes.has('maxDelay') &&
-        values.get('maxDelay') === getDefaultMaxDelay(values.get('delay') as number)
-      )
-        values.delete('maxDelay');
-      return values;
-    });
-
-    const names = [...new Set([...(b?.keys() ?? []), ...(a?.keys() ?? [])])];
-    const isNotable = (name: string): boolean =>
-      (before != null && after != null) ||
-      !isSame(a?.get(name) ?? b?.get(name), shapes.get(name)?.default);
-    const fields = (names.some(isNotable) ? names.filter(isNotable) : names).flatMap((name) =>
-      diff(a?.get(name), b?.get(name), shapes.get(name) ?? shape.each, [...path, name]),
-    );
-    // An empty section equals a missing one, except for `route.tls` and within a handler's input.
-    if (fields.length > 0 || !(field === 'route.tls' || path.includes('input'))) return fields;
+    const fields = diffSections(before, after, shape, path);
+    // An empty section normally means the same as a missing section.
+    const countsIfEmpty = field === 'route.tls' || path.includes('input');
+    if (fields.length > 0 || !countsIfEmpty) return fields;
   }
 
-  const show = (value: unknown): unknown =>
-    typeof value === 'number' && value > 0 && shape.syntax === 'duration'
-      ? formatExactDuration(value)
-      : value == null
-        ? null
-        : hideEnv(value, path);
+  const show = (value: unknown): unknown => {
+    if (value == null) return null;
+    const isDuration = shape.syntax === 'duration' && typeof value === 'number';
+    return isDuration && value > 0 ? formatExactDuration(value) : hideEnv(value, path);
+  };
   return [{ field, before: show(before), after: show(after) }];
+}
+
+/** Compares two sections field by field. One of the sections may be missing. */
+function diffSections(
+  before: unknown,
+  after: unknown,
+  shape: Shape,
+  path: readonly string[],
+): Field[] {
+  const shapes = new Map(Object.entries(shape.fields ?? {}));
+  const oldValues = listValues(before, shapes);
+  const newValues = listValues(after, shapes);
+  let names = [...new Set([...newValues.keys(), ...oldValues.keys()])];
+
+  const isAddedOrRemoved = before == null || after == null;
+  if (isAddedOrRemoved) {
+    const nonDefault = names.filter(
+      (name) => !isSame(oldValues.get(name) ?? newValues.get(name), shapes.get(name)?.default),
+    );
+    if (nonDefault.length > 0) names = nonDefault;
+  }
+
+  return names.flatMap((name) =>
+    diff(oldValues.get(name), newValues.get(name), shapes.get(name) ?? shape.each, [...path, name]),
+  );
+}
+
+/** The fields of a section, except for a `maxDelay` that merely follows from `delay`. */
+function listValues(section: unknown, shapes: ReadonlyMap<string, Shape>): Map<string, unknown> {
+  const values = new Map<string, unknown>(Object.entries(section ?? {}));
+  if (!shapes.has('maxDelay')) return values;
+
+  const defaultMaxDelay = getDefaultMaxDelay(values.get('delay') as number);
+  if (values.get('maxDelay') === defaultMaxDelay) values.delete('maxDelay');
+  return values;
 }
 
 /** A definition with its files by target, so that they are compared one by one. */
@@ -83,17 +111,17 @@ export const keyFiles = ({ files = [], ...definition }: ServiceDefinition): obje
 });
 
 /**
- * Compares two versions of a service, and their `extras`. A field is left out if, in both versions,
- * its value is merely the default that follows from other fields.
+ * Compares the old and the new version of a service. `extras` has further fields for each version.
+ * A field is left out if, in both versions, it merely has the default that follows from others.
  */
 export function diffServices(versions: readonly ParsedService[], ...extras: object[]): Field[] {
-  const [before, after] = versions.map((each, index) => ({
-    ...keyFiles(toDefinition(each)),
+  const [before, after] = versions.map((version, index) => ({
+    ...keyFiles(toDefinition(version)),
     ...extras[index],
   }));
   const derived = versions.map(findDerived);
   return diff(before, after, SERVICE_SHAPE).filter(
-    ({ field }) => !derived.every((each) => each[field]),
+    ({ field }) => !derived.every((isDerived) => isDerived[field]),
   );
 }
 
@@ -132,9 +160,9 @@ export const SCHEDULE_SHAPE: Shape = {
  */
 function hideEnv(value: unknown, path: readonly string[]): unknown {
   if (path.at(-2) === 'env' || (path[0] === 'files' && path[2] === 'content')) return HIDDEN;
-  if (Array.isArray(value)) return value.map((each) => hideEnv(each, []));
+  if (Array.isArray(value)) return value.map((item) => hideEnv(item, []));
   if (!isSection(value)) return value;
   return Object.fromEntries(
-    Object.entries(value).map(([name, each]) => [name, hideEnv(each, [...path, name])]),
+    Object.entries(value).map(([name, field]) => [name, hideEnv(field, [...path, name])]),
   );
 }

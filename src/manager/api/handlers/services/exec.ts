@@ -1,3 +1,10 @@
+/**
+ * The routes that run a command in an instance of a service. `createExec` prepares the command on
+ * the worker, and repeated calls of `continueExec` exchange its input and output. The worker holds
+ * all the state, so any manager can continue a command (docs/decisions/services.md#commands-in-
+ * instances).
+ */
+
 import { checkApplication } from '../../../../cluster/queries/applications.js';
 import { findTask } from '../../../../cluster/queries/views.js';
 import { type NodeId, taskId } from '../../../../model/ids.js';
@@ -25,16 +32,12 @@ const TOKEN_CHECK_MS = 1000;
 const RETRY_MS = 100;
 const RELAY_MS = EXEC_WAIT_MS + 2000;
 
-/**
- * The routes that run commands in instances. The worker holds all the state of a command, so any
- * manager can continue that command (docs/decisions/services.md#commands-in-instances).
- */
-export function execHandlers(options: HandlersOptions) {
-  const { replica, workerRequests, call, clock, random } = options;
+/** The functions with which the routes reach the worker of a command. */
+function createWorkerLink({ replica, workerRequests, call, clock }: HandlersOptions) {
   /** For each command whose token is being watched, the time of its last call on this manager. */
   const lastCallAt = new Map<string, number>();
 
-  const askWorker = (nodeId: NodeId, request: ExecRequest) =>
+  const askDirectly = (nodeId: NodeId, request: ExecRequest) =>
     workerRequests.exec(nodeId, request, replica.state.access.nodeOwners.get(nodeId)?.token.id);
 
   /**
@@ -42,9 +45,9 @@ export function execHandlers(options: HandlersOptions) {
    * because a worker behind a proxy is connected to only one manager. Calls `createRequest` once
    * for each path, and returns the first response with its command's id.
    */
-  const askAnyWay = async (nodeId: NodeId, createRequest: () => ExecRequest) => {
+  const askDirectlyOrRelay = async (nodeId: NodeId, createRequest: () => ExecRequest) => {
     const request = createRequest();
-    const response = await askWorker(nodeId, request);
+    const response = await askDirectly(nodeId, request);
     if (response !== 'unconnected') return { id: request.id, response };
 
     const relayed = replica.members.managers
@@ -59,9 +62,9 @@ export function execHandlers(options: HandlersOptions) {
   };
 
   const ask = async (nodeId: NodeId, request: ExecRequest) =>
-    (await askAnyWay(nodeId, () => request)).response;
+    (await askDirectlyOrRelay(nodeId, () => request)).response;
 
-  const isValid = (tokenId: string): boolean => {
+  const isTokenValid = (tokenId: string): boolean => {
     const token = replica.state.access.tokens.get(tokenId);
     return token !== undefined && (token.expiresAt === null || token.expiresAt > replica.dateMs());
   };
@@ -72,14 +75,23 @@ export function execHandlers(options: HandlersOptions) {
     lastCallAt.set(id, clock.nowMs());
     if (isWatched) return;
 
-    while (!replica.isStopping && clock.nowMs() - (lastCallAt.get(id) as number) < EXEC_LEASE_MS) {
+    const hasLease = (): boolean => clock.nowMs() - (lastCallAt.get(id) as number) < EXEC_LEASE_MS;
+    while (!replica.isStopping && hasLease()) {
       await sleep(clock, TOKEN_CHECK_MS);
-      if (replica.isReplacing || isValid(tokenId)) continue;
+      if (replica.isReplacing || isTokenValid(tokenId)) continue;
       await ask(nodeId, { id, tokenId, step: { close: true } });
       break;
     }
     lastCallAt.delete(id);
   };
+
+  return { askDirectly, askDirectlyOrRelay, ask, isTokenValid, watchToken };
+}
+
+export function execHandlers(options: HandlersOptions) {
+  const { replica, random } = options;
+  const { askDirectly, askDirectlyOrRelay, ask, isTokenValid, watchToken } =
+    createWorkerLink(options);
 
   return implement({
     relayExec: async ({ params, body }, { caller }) => {
@@ -90,7 +102,7 @@ export function execHandlers(options: HandlersOptions) {
           'only a manager can relay a command: connect with its certificate, not a token',
         );
 
-      const response = await askWorker(params.id as NodeId, body);
+      const response = await askDirectly(params.id as NodeId, body);
       if (typeof response !== 'string') return response;
       throw new QuorateError(
         'execUnavailable',
@@ -108,12 +120,12 @@ export function execHandlers(options: HandlersOptions) {
       checkRights(replica, service, instance.version, caller);
 
       const nodeId = task.status.nodeId as NodeId;
-      const terminal = (task.run.type === 'container' && body.terminal) || null;
+      const terminal = task.run.type === 'container' ? (body.terminal ?? null) : null;
       const tokenId = caller?.token ?? '';
       const create = { command: body.command, terminal, epoch: task.status.epoch };
       // Each path to the worker uses its own id. With a shared id, a copy of the request that
       // arrived late would let the command start again.
-      const { id, response } = await askAnyWay(nodeId, () => ({
+      const { id, response } = await askDirectlyOrRelay(nodeId, () => ({
         id: randomString(random, ID_LENGTH),
         tokenId,
         create,
@@ -137,7 +149,7 @@ export function execHandlers(options: HandlersOptions) {
       } as const;
       await replica.propose([note], COMMAND_BYTES + Buffer.byteLength(detail));
 
-      if (isValid(tokenId)) void watchToken(nodeId, id, tokenId);
+      if (isTokenValid(tokenId)) void watchToken(nodeId, id, tokenId);
       return { id, instanceId: task.id, nodeId, hasTerminal: terminal !== null };
     },
 
@@ -155,9 +167,10 @@ export function execHandlers(options: HandlersOptions) {
       const nodeId = findNode();
       if (nodeId === null) throw interrupted(`instance ${instanceId} has ended`);
 
-      const hasToken = isValid(tokenId);
+      const hasToken = isTokenValid(tokenId);
       const response = await ask(nodeId, { id, tokenId, step });
-      if (hasToken && !replica.isReplacing && !isValid(tokenId))
+      const hasLostToken = hasToken && !replica.isReplacing && !isTokenValid(tokenId);
+      if (hasLostToken)
         throw new QuorateError(
           'tokenInvalid',
           `token ${tokenId} was revoked or has expired, so the command is killed`,
@@ -171,8 +184,8 @@ export function execHandlers(options: HandlersOptions) {
 
       if (response === 'unconnected' && !replica.isLeader)
         return forward(options, 'continueExec', input, context);
-      if ((replica.state.nodes.get(nodeId)?.state ?? 'lost') === 'lost')
-        throw interrupted(`node ${nodeId} is lost`);
+      const node = replica.state.nodes.get(nodeId);
+      if (node === undefined || node.state === 'lost') throw interrupted(`node ${nodeId} is lost`);
       throw new QuorateError(
         'overloaded',
         `node ${nodeId} does not respond now: repeat the call`,
@@ -223,7 +236,8 @@ function checkRights(replica: Replica, service: Service, number: number, caller:
 function chooseInstance(replica: Replica, service: Service, wanted: string | undefined) {
   const running = observeInOrder(replica, service.id).flatMap(({ instance, state }) => {
     const task = replica.state.tasks.get(instance.id);
-    const matches = task?.status.state === 'running' && (wanted ?? task.id) === task.id;
+    if (task?.status.state !== 'running') return [];
+    const matches = wanted === undefined || wanted === task.id;
     return matches ? { instance, state, task } : [];
   });
 
@@ -232,8 +246,10 @@ function chooseInstance(replica: Replica, service: Service, wanted: string | und
     running.findLast(({ state }) => state === 'starting' || state === 'unhealthy') ??
     running.at(-1);
   if (chosen !== undefined) return chosen;
+
+  const subject = wanted ? `instance ${wanted}` : 'instance';
   throw new QuorateError(
     'execUnavailable',
-    `service ${service.id} has no running instance${wanted ? ` ${wanted}` : ''}: see quorate services ${service.id}`,
+    `service ${service.id} has no running ${subject}: see quorate services ${service.id}`,
   );
 }

@@ -38,23 +38,25 @@ function mapTexts<Value>(
   if (typeof value !== 'object' || value === null || DATA_FIELDS.includes(path.at(-1)))
     return value;
   if (Array.isArray(value))
-    return value.map((each, index) => mapTexts(each, convert, [...path, index])) as Value;
+    return value.map((item, index) => mapTexts(item, convert, [...path, index])) as Value;
   return Object.fromEntries(
-    Object.entries(value).map(([key, each]) => [key, mapTexts(each, convert, [...path, key])]),
+    Object.entries(value).map(([key, item]) => [key, mapTexts(item, convert, [...path, key])]),
   ) as Value;
 }
 
 /** Whether the worker fills secrets into the text at this path. */
 const isFilled = (path: FieldPath): boolean =>
   path.at(-2) === 'env' || (path[0] === 'files' && path[2] === 'content');
-const isCommand = (path: FieldPath): boolean => COMMAND_FIELDS.some((each) => each === path.at(-2));
+const isCommand = (path: FieldPath): boolean =>
+  COMMAND_FIELDS.some((field) => field === path.at(-2));
 
 /** Each reference to a secret within a value. */
 function listReferences(value: object): { readonly name: string; readonly path: FieldPath }[] {
   const found: { name: string; path: FieldPath }[] = [];
   mapTexts(value, (text, path) => {
-    for (const [reference, name = ''] of text.matchAll(SECRET_REFERENCE))
+    for (const [reference, name = ''] of text.matchAll(SECRET_REFERENCE)) {
       if (!reference.startsWith('$$')) found.push({ name, path });
+    }
     return text;
   });
   return found;
@@ -64,12 +66,13 @@ function listReferences(value: object): { readonly name: string; readonly path: 
  * Unescapes `$${secrets.NAME}` where no worker will do so: in commands, and also in `env` and files
  * if the task uses no secrets of its application.
  */
-const withoutEscapes = <Value>(value: Value, secrets: readonly string[]): Value =>
-  mapTexts(value, (text, path) =>
-    isCommand(path) || (isFilled(path) && !secrets.some(isSecretId))
-      ? text.replace(SECRET_REFERENCE, (escaped) => escaped.slice(1))
-      : text,
-  );
+function withoutEscapes<Value>(value: Value, secrets: readonly string[]): Value {
+  const usesApplicationSecrets = secrets.some(isSecretId);
+  return mapTexts(value, (text, path) => {
+    const mustUnescape = isCommand(path) || (isFilled(path) && !usesApplicationSecrets);
+    return mustUnescape ? text.replace(SECRET_REFERENCE, (escaped) => escaped.slice(1)) : text;
+  });
+}
 
 export class FileSecrets {
   readonly #application: string;
@@ -95,7 +98,7 @@ export class FileSecrets {
     }
 
     const [unset, ...others] = secrets.filter(
-      (each) => !state.secrets.available.has(toSecretId(name, each)),
+      (secret) => !state.secrets.available.has(toSecretId(name, secret)),
     );
     if (unset === undefined) return;
     const more = others.length > 0 ? `. The same holds for ${others.join(', ')}` : '';
@@ -143,6 +146,7 @@ export class FileSecrets {
     return Array.from(names, this.#toEntry).sort();
   }
 
+  /** Replaces the declared names in a service's template with the ids of their secrets. */
   bindService(parsed: InstanceTemplate): InstanceTemplate {
     if (this.#names.length === 0) return parsed;
     const secrets = this.#listEntries(parsed.task, parsed);
@@ -151,7 +155,7 @@ export class FileSecrets {
 
     const { task, beforeRollout, files, secretEnv } = template;
     const variables =
-      secretEnv ?? Object.fromEntries((task.secrets ?? []).map((each) => [each, each]));
+      secretEnv ?? Object.fromEntries((task.secrets ?? []).map((name) => [name, name]));
     return {
       ...template,
       task: { ...task, secrets },
@@ -165,7 +169,7 @@ export class FileSecrets {
     };
   }
 
-  /** For the task, array or workflow of a schedule. */
+  /** Like `bindService`, for the task, array or workflow of a schedule. */
   bindSchedule(spec: FullSpec): FullSpec {
     return this.#names.length === 0 ? spec : fromTemplate(this.#bindTask(toTemplate(spec)));
   }
@@ -175,13 +179,16 @@ export class FileSecrets {
     if (links?.workflow === undefined) return this.#bindJob(task);
 
     const template = links.workflow.template && this.#bindTask(links.workflow.template);
-    const members = links.workflow.members?.map((each) => this.#bindTask(each));
+    const members = links.workflow.members?.map((member) => this.#bindTask(member));
     const workflow = {
       ...links.workflow,
       ...(template && { template }),
       ...(members && { members }),
     };
-    const secrets = [...new Set((members ?? [template ?? {}]).flatMap(listSecretIds))].sort();
+
+    // A workflow lists the secrets of its members, and an array lists those of its template.
+    const parts = members ?? [template ?? {}];
+    const secrets = [...new Set(parts.flatMap(listSecretIds))].sort();
     return { ...task, links: { ...links, workflow }, ...(secrets.length > 0 && { secrets }) };
   }
 

@@ -4,9 +4,8 @@ import {
 } from '../../../../cluster/queries/private-dependencies.js';
 import type { ClusterState } from '../../../../cluster/state/state.js';
 import { toLocalName } from '../../../../model/application.js';
-import type { ApplyResult, Manifest } from '../../../../protocol/schemas/services.js';
-
-type Change = ApplyResult['changes'][number];
+import type { Manifest } from '../../../../protocol/schemas/services.js';
+import type { Change } from './diff.js';
 
 /**
  * Warns about an address such as `db:5432` that works only if both services land on the same node.
@@ -19,8 +18,8 @@ export function withHostWarnings(
   changes: Change[],
 ): Change[] {
   if (manifest.name === undefined || manifest.singleNode) return changes;
-  if ([...nodes.values()].filter((each) => each.capabilities?.containers).length < 2)
-    return changes;
+  const containerNodes = [...nodes.values()].filter((node) => node.capabilities?.containers);
+  if (containerNodes.length < 2) return changes;
 
   const services = new Map(Object.entries(manifest.services ?? {}));
   return changes.map((change) => {
@@ -31,7 +30,9 @@ export function withHostWarnings(
       const [name = '', port] = address.split(':');
       const other = services.get(name);
       if (other === undefined || other === own || worksOnEveryNode(other, port)) continue;
-      const text = `whether it reaches ${address} depends on their nodes: set singleNode: true, or give ${name} one replica and ${port ? `the static port ${port}` : 'a static port'} with bind: advertised and no other containerPort`;
+
+      const staticPort = port ? `the static port ${port}` : 'a static port';
+      const text = `whether it reaches ${address} depends on their nodes: set singleNode: true, or give ${name} one replica and ${staticPort} with bind: advertised and no other containerPort`;
       const warning = { code: 'hostNameLocal', text } as const;
       return { ...change, warnings: [...(change.warnings ?? []), warning] };
     }

@@ -3,9 +3,7 @@ import { listVolumes } from '../../../../cluster/commands/manifest.js';
 import type { ClusterState } from '../../../../cluster/state/state.js';
 import type { ManifestPart } from '../../../../model/command.js';
 import { canSee, inScope, type Scope } from '../../../../model/scope.js';
-import type { ApplyResult } from '../../../../protocol/schemas/services.js';
-
-type Change = ApplyResult['changes'][number];
+import type { Change } from './diff.js';
 
 const byId = (a: { readonly id: string }, b: { readonly id: string }) => (a.id < b.id ? -1 : 1);
 
@@ -16,7 +14,10 @@ export const planServiceRemovals = (
   kept: ReadonlySet<string>,
 ) =>
   [...services.byId.values()]
-    .filter((each) => each.application === application && !each.isRemoving && !kept.has(each.id))
+    .filter(
+      (service) =>
+        service.application === application && !service.isRemoving && !kept.has(service.id),
+    )
     .map(({ id }) => ({ type: 'removeService', id }) as const)
     .sort(byId);
 
@@ -44,14 +45,21 @@ export function listVolumeChanges(
   const mounted = new Set(parts.flatMap(listVolumes));
   const changes: Change[] = [];
 
-  for (const id of settings.autoCreateVolumes ? written : [])
-    if (!volumes.byName.has(id)) changes.push({ kind: 'volume', id, action: 'create', fields: [] });
+  if (settings.autoCreateVolumes) {
+    for (const id of written) {
+      if (!volumes.byName.has(id))
+        changes.push({ kind: 'volume', id, action: 'create', fields: [] });
+    }
+  }
+
+  if (application === '') return changes.sort(byId);
 
   const fields = [{ field: 'application', before: null, after: application }];
-  for (const { name: id, application: owner } of application ? volumes.byName.values() : [])
+  for (const { name: id, application: owner } of volumes.byName.values()) {
     if (mounted.has(id) && owner === undefined)
       changes.push({ kind: 'volume', id, action: 'update', fields });
     else if (!mounted.has(id) && owner === application && inScope(scope, id))
       changes.push({ kind: 'volume', id, action: 'keep', fields: [] });
+  }
   return changes.sort(byId);
 }

@@ -35,19 +35,22 @@ function listScheduledPaths(task: TaskSpec): string[] {
  */
 function listServices({ services }: ClusterState, scope: Scope): Writers {
   const writers: Writers = new Map();
-  for (const each of services.byId.values())
-    if (!each.isRemoving && each.replicas !== 0 && inScope(scope, each.queue))
-      writers.set(each.id, listPaths(getVersion(each).template.task));
+  for (const service of services.byId.values()) {
+    const isActive = !service.isRemoving && service.replicas !== 0;
+    if (isActive && inScope(scope, service.queue))
+      writers.set(service.id, listPaths(getVersion(service).template.task));
+  }
   return writers;
 }
 
 function findOverlap(paths: readonly string[], kind: string, others: Writers): string | null {
-  for (const path of paths)
+  for (const path of paths) {
     for (const [id, theirs] of others) {
       const found = theirs.find((other) => isWithin(path, other) || isWithin(other, path));
       if (found !== undefined)
         return `${kind} ${id} writes to ${found} too: give the task's mount readOnly: true (:ro), or shared: true (:shared) if it may write beside the service`;
     }
+  }
   return null;
 }
 
@@ -55,6 +58,31 @@ function findOverlap(paths: readonly string[], kind: string, others: Writers): s
 export function findMountConflict(state: ClusterState, job: Mounter, scope: Scope): string | null {
   const paths = listPaths(job);
   return paths.length === 0 ? null : findOverlap(paths, 'service', listServices(state, scope));
+}
+
+/** The writers as they will be once all `parts` of a file are stored. */
+function listFutureWriters(state: ClusterState, parts: readonly ManifestPart[], scope: Scope) {
+  const services = listServices(state, scope);
+  const schedules: Writers = new Map();
+  if (parts.some(({ type }) => type === 'upsertService')) {
+    for (const { id, task } of state.schedules.values()) {
+      if (canSee(scope, task)) schedules.set(id, listScheduledPaths(task));
+    }
+  }
+
+  for (const part of parts) {
+    if (part.type === 'removeService') services.delete(part.id);
+    else if (part.type === 'removeSchedule') schedules.delete(part.id);
+    else if (part.type === 'upsertService')
+      services.set(
+        part.settings.id,
+        part.settings.replicas === 0 ? [] : listPaths(part.template.task),
+      );
+    else if (part.type === 'upsertSchedule')
+      schedules.set(part.schedule.id, listScheduledPaths(part.schedule.task));
+  }
+
+  return { services, schedules };
 }
 
 /**
@@ -66,23 +94,7 @@ export function createMountCheck(
   parts: readonly ManifestPart[],
   scope: Scope,
 ): (part: ManifestPart) => string | null {
-  const services = listServices(state, scope);
-  const schedules: Writers = new Map();
-  if (parts.some(({ type }) => type === 'upsertService'))
-    for (const { id, task } of state.schedules.values())
-      if (canSee(scope, task)) schedules.set(id, listScheduledPaths(task));
-
-  for (const part of parts)
-    if (part.type === 'removeService') services.delete(part.id);
-    else if (part.type === 'removeSchedule') schedules.delete(part.id);
-    else if (part.type === 'upsertService')
-      services.set(
-        part.settings.id,
-        part.settings.replicas === 0 ? [] : listPaths(part.template.task),
-      );
-    else if (part.type === 'upsertSchedule')
-      schedules.set(part.schedule.id, listScheduledPaths(part.schedule.task));
-
+  const { services, schedules } = listFutureWriters(state, parts, scope);
   const without = (paths: readonly string[], stored: readonly string[] = []): string[] =>
     paths.filter((path) => !stored.includes(path));
   return (part) => {

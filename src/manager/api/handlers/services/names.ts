@@ -1,3 +1,9 @@
+/**
+ * Within the file of the application `shop`, the name `db` normally stands for the qualified id
+ * `shop.db`. But if the application has adopted an existing service `db`, that service keeps its
+ * id.
+ */
+
 import { getVolumeOwners } from '../../../../cluster/queries/applications.js';
 import { listVolumeUsers } from '../../../../cluster/queries/volumes.js';
 import type { ClusterState } from '../../../../cluster/state/state.js';
@@ -9,6 +15,7 @@ import type { ScheduleBody } from '../../../../protocol/schemas/schedules.js';
 import type { ServiceDefinition } from '../../../../protocol/schemas/services.js';
 
 const MAX_ID_CHARS = { service: 96, schedule: 96, volume: 63 };
+const NO_OWNER = '';
 
 /** The id of the service that an application calls `name`, whether it exists or not. */
 export const findServiceId = (
@@ -54,10 +61,13 @@ export class FileNames {
     const own = [qualified, name].find((id) => this.#findOwner(kind, id) === application);
     if (own !== undefined) return own;
 
-    const id = this.#adopt !== false && this.#findOwner(kind, name) === '' ? name : qualified;
+    const usesUnowned = this.#adopt !== false && this.#findOwner(kind, name) === NO_OWNER;
+    const id = usesUnowned ? name : qualified;
     if (id.length > MAX_ID_CHARS[kind])
       throw fieldError([], `${kind} ${id} has over ${MAX_ID_CHARS[kind]} characters: shorten it`);
-    if (this.#adopt || (kind === 'volume' && id === qualified && this.#isPrepared(id)))
+
+    const isQualifiedVolume = kind === 'volume' && id === qualified;
+    if (this.#adopt || (isQualifiedVolume && this.#isPrepared(id)))
       this.adopts.add(`${kind} ${id}`);
     return id;
   }
@@ -69,7 +79,7 @@ export class FileNames {
 
   toScheduleBody(name: string, schedule: Omit<ScheduleBody, 'id'>): ScheduleBody {
     const { task, workflow } = schedule;
-    const tasks = workflow?.tasks.map((each) => this.withVolumeIds(each)) ?? [];
+    const tasks = workflow?.tasks.map((member) => this.withVolumeIds(member)) ?? [];
     return {
       ...schedule,
       id: this.toId('schedule', name),
@@ -85,25 +95,25 @@ export class FileNames {
   }
 
   /**
-   * Returns the application that owns the service, schedule or volume. The result is empty if there
-   * is no owner, and undefined if the item does not exist or is hidden from the caller.
+   * Returns the application that owns the service, schedule or volume, or NO_OWNER. The result is
+   * undefined if the item does not exist or is hidden from the caller.
    */
   #findOwner(kind: OwnedKind, id: string): string | undefined {
     const { services, schedules } = this.#state;
     // An item that the application has adopted is found even if it is hidden from the caller.
     // Otherwise the item would be created a second time.
-    const seen = (owner: string | undefined, isVisible: boolean) =>
+    const reveal = (owner: string | undefined, isVisible: boolean) =>
       isVisible || owner === this.application ? owner : undefined;
 
-    if (kind === 'volume') return seen(this.#volumeOwners.get(id), inScope(this.#scope, id));
+    if (kind === 'volume') return reveal(this.#volumeOwners.get(id), inScope(this.#scope, id));
     if (kind === 'schedule') {
       const task = schedules.get(scheduleId(id))?.task;
-      return task && seen(task.options.application, canSee(this.#scope, task));
+      return task && reveal(task.options.application, canSee(this.#scope, task));
     }
 
     const service = services.byId.get(id);
     if (service === undefined) return undefined;
     const isVisible = !service.isRemoving && inScope(this.#scope, service.queue);
-    return seen(service.application ?? '', isVisible);
+    return reveal(service.application ?? NO_OWNER, isVisible);
   }
 }

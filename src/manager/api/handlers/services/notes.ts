@@ -21,7 +21,8 @@ const MAX_NODES_NAMED = 3;
 function formatNodes(ids: readonly NodeId[]): string {
   const named = ids.toSorted().slice(0, MAX_NODES_NAMED).join(', ');
   const more = ids.length - MAX_NODES_NAMED;
-  return `${ids.length > 1 ? 'nodes' : 'node'} ${named}${more > 0 ? ` and ${more} more` : ''}`;
+  const noun = ids.length > 1 ? 'nodes' : 'node';
+  return more > 0 ? `${noun} ${named} and ${more} more` : `${noun} ${named}`;
 }
 
 /** The nodes that have the service, or may get it. PERF: O(nodes). */
@@ -42,16 +43,17 @@ export function describePorts(replica: Replica, service: ParsedService): Remarks
     task: { run },
   } = service.template;
   const remarks: Remarks = { notes: [], warnings: [] };
-  const known = replica.leadership?.bindAddresses;
-  if (!known || ports.length === 0 || run.type !== 'container' || run.network === 'host')
-    return remarks;
+  const bindAddresses = replica.leadership?.bindAddresses;
+  const publishesPorts = ports.length > 0 && run.type === 'container' && run.network !== 'host';
+  if (!bindAddresses || !publishesPorts) return remarks;
 
-  const nodeIds = listPossibleNodes(replica, service).filter((id) => known.has(id));
-  const open = nodeIds.filter((id) => isWildcardAddress(known.get(id) ?? ''));
-  const old = nodeIds.filter((id) => known.get(id) === undefined);
+  const nodeIds = listPossibleNodes(replica, service).filter((id) => bindAddresses.has(id));
+  const open = nodeIds.filter((id) => isWildcardAddress(bindAddresses.get(id) ?? ''));
+  // A worker that ignores `bind` has registered without a bind address.
+  const old = nodeIds.filter((id) => bindAddresses.get(id) === undefined);
 
   for (const { name, bind, static: number, protocol } of ports) {
-    const port = `port ${name}${number ? ` (${toPortKind(number, protocol)})` : ''}`;
+    const port = number ? `port ${name} (${toPortKind(number, protocol)})` : `port ${name}`;
     if (!bind && open.length > 0)
       remarks.notes.push({
         code: 'portPublic',
@@ -98,18 +100,22 @@ export function describeTag(service: Service): Remarks['notes'] {
   return [{ code: 'tagNotChecked', text }];
 }
 
-/** Warns of instances that cannot reach a private dependency, although they may look healthy. */
+/**
+ * A private dependency can be reached only from its own node. This warns of instances on other
+ * nodes, which may look healthy nonetheless.
+ */
 export function describeDependencies(
   { state }: Replica,
   service: Service,
-  all: readonly ObservedInstance[],
+  instances: readonly ObservedInstance[],
 ): Remarks['warnings'] {
   // The services of a `singleNode` application are on different nodes only during a move.
   if (service.applicationNodeId !== undefined) return [];
   return listPrivateDependencies(state, service).flatMap((id) => {
-    const apart = all.flatMap(({ nodeId, state: phase }) =>
-      nodeId === null || phase === 'stopping' || isPlacedOn(state, id, nodeId) ? [] : nodeId,
-    );
+    const apart = instances.flatMap(({ nodeId, state: instanceState }) => {
+      if (nodeId === null || instanceState === 'stopping') return [];
+      return isPlacedOn(state, id, nodeId) ? [] : nodeId;
+    });
     if (apart.length === 0) return [];
     const text = `on ${formatNodes([...new Set(apart)])} it cannot reach ${id} by its host name, because that runs elsewhere: set singleNode: true, or give ${id} one replica and a static port with bind: advertised and no other containerPort`;
     return { code: 'dependencyElsewhere', text } as const;

@@ -1,13 +1,12 @@
 import type { ClusterState } from '../../../../cluster/state/state.js';
 import type { RegistryChange } from '../../../../model/command.js';
-import { allows } from '../../../../model/permissions.js';
 import { MAX_REGISTRIES, toSecretId, toSecretName } from '../../../../model/secret.js';
 import { fieldError } from '../../../../protocol/errors.js';
 import { getRegistry } from '../../../../protocol/image-name.js';
 import type { ApplyResult, Manifest } from '../../../../protocol/schemas/services.js';
-import { type Caller, permissionDenied } from '../../access/roles.js';
+import { type Caller, requireRole } from '../../access/roles.js';
 import { getActor } from '../outcomes.js';
-import { diff } from './diff.js';
+import { chooseAction, diff } from './diff.js';
 
 type Login = NonNullable<Manifest['registries']>[string];
 
@@ -22,30 +21,33 @@ export function planRegistries(
   caller: Caller | null,
 ) {
   const given = new Map(Object.entries(registries));
-  for (const registry of given.keys())
+  for (const registry of given.keys()) {
     if (getRegistry(`${registry}/image`) !== registry)
       throw fieldError(
         ['registries', registry],
         'expected the host with which its images begin, such as ghcr.io, or docker.io for Docker Hub',
       );
+  }
 
   const stored = new Map<string, Login>();
-  for (const { id, logins } of secrets.listOf(name))
+  for (const { id, logins } of secrets.listOf(name)) {
     for (const { registry, username } of logins)
       stored.set(registry, { username, password: { secret: toSecretName(id) } });
+  }
 
   const changes: ApplyResult['changes'] = [];
   const actor = getActor(caller);
   const updates: RegistryChange[] = [];
   for (const [registry, { username, password }] of given) {
     const fields = diff(stored.get(registry), { username, password });
-    const action = !stored.delete(registry) ? 'create' : fields.length > 0 ? 'update' : 'none';
+    const action = chooseAction(!stored.has(registry), fields.length > 0);
     changes.push({ kind: 'registry', id: registry, action, fields });
     const login = { username, secret: toSecretId(name, password.secret) };
     if (action !== 'none') updates.push({ registry, login, actor });
   }
 
   for (const registry of stored.keys()) {
+    if (given.has(registry)) continue;
     changes.push({
       kind: 'registry',
       id: registry,
@@ -55,8 +57,7 @@ export function planRegistries(
     if (prunes) updates.push({ registry, login: null, actor });
   }
 
-  if (updates.length > 0 && caller !== null && !allows(caller.role, 'execute'))
-    throw permissionDenied(caller, 'execute');
+  if (updates.length > 0) requireRole(caller, 'execute');
   if (!prunes && changes.length > MAX_REGISTRIES)
     throw fieldError(
       ['registries'],

@@ -1,3 +1,5 @@
+/** Checks what a caller may do with services, beyond the role that a route requires. */
+
 import { listVolumes } from '../../../../cluster/commands/manifest.js';
 import { getVolumeOwners } from '../../../../cluster/queries/applications.js';
 import type { ClusterState } from '../../../../cluster/state/state.js';
@@ -10,6 +12,12 @@ import type { Replica } from '../../../replica/replica.js';
 import { type Caller, checkContainerLabels, outOfScope } from '../../access/roles.js';
 import { serviceNotFound } from '../errors.js';
 import { checkRoute } from './routes.js';
+
+/** The services within the caller's scope, sorted by id. */
+export const listVisibleServices = ({ state }: Replica, caller: Caller | null): Service[] =>
+  [...state.services.byId.values()]
+    .filter(({ queue }) => inScope(caller?.queues, queue))
+    .sort((a, b) => (a.id < b.id ? -1 : 1));
 
 /** Throws serviceNotFound also for the service of another team. */
 export function requireVisibleService(

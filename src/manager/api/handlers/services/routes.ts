@@ -1,4 +1,10 @@
-/** Checks the routes of services, lists them for Traefik, and warns of those that have no effect. */
+/**
+ * Checks the routes of services, lists them for Traefik, and warns of those that have no effect.
+ *
+ * A route says which requests the reverse proxy sends to a service. If two services (contenders)
+ * ask for the same host and path, the service that has had the route for longer wins. A service's
+ * shares say, for each part of its route, what the service gets and which rival has the rest.
+ */
 import {
   type Contender,
   listContenders,
@@ -27,7 +33,9 @@ export function checkRoute({ state }: Replica, route: ServiceRoute, caller: Call
   const { rule, host, hosts, pathPrefix } = route;
   if (host !== undefined && hosts !== undefined)
     throw fieldError(['route', 'host'], 'the route also has hosts: move this host into that list');
-  if ((rule === undefined) === ((host ?? hosts ?? pathPrefix) === undefined))
+  const hasRawRule = rule !== undefined;
+  const hasHostOrPath = host !== undefined || hosts !== undefined || pathPrefix !== undefined;
+  if (hasRawRule === hasHostOrPath)
     throw fieldError(
       ['route'],
       'give either a host and pathPrefix, or one of them, or else a rule',
@@ -37,7 +45,7 @@ export function checkRoute({ state }: Replica, route: ServiceRoute, caller: Call
     const reason = formatTooEarly({ option: 'it', version: RULES.routeHosts.since }, state.version);
     throw fieldError(['route', 'hosts'], reason, 'body', 'upgradeUnfinished');
   }
-  const repeated = hosts?.findIndex((each, index) => hosts.indexOf(each) < index) ?? -1;
+  const repeated = hosts?.findIndex((name, index) => hosts.indexOf(name) < index) ?? -1;
   if (repeated >= 0)
     throw fieldError(['route', 'hosts', repeated], 'this host is in the list twice: remove one');
 
@@ -54,7 +62,7 @@ export function checkRoute({ state }: Replica, route: ServiceRoute, caller: Call
 /** All teams share the proxy, so a limited token can only have the hosts that it was granted. */
 function checkGrants({ access }: ClusterState, hosts: readonly string[], caller: Caller): void {
   const grants = access.tokens.get(caller.token)?.hosts ?? [];
-  const foreign = hosts.find((each) => !isHostGranted(grants, each));
+  const foreign = hosts.find((host) => !isHostGranted(grants, host));
   if (hosts.length > 0 && foreign === undefined) return;
 
   const problem =
@@ -70,16 +78,17 @@ function checkGrants({ access }: ClusterState, hosts: readonly string[], caller:
 }
 
 /**
- * The route in effect and the routers of each service, by id. Only the services in the scope compete,
- * so that teams with separate proxies can go on using the same route.
+ * The route in effect and the routers of each service, by id. Only the services in the scope
+ * compete, so that teams with separate proxies can go on using the same route.
  */
 export function listTraefikRouters(state: ClusterState, scope: Scope) {
   const contenders = listContenders(state).filter(({ queue }) => inScope(scope, queue));
   const shares = shareRoutes(state, contenders);
   return new Map(
-    contenders.map((each) => {
-      const own = shares.get(each.id);
-      return [each.id, { route: each.route, routers: own ? toTraefikRouters(each, own) : [] }];
+    contenders.map((contender) => {
+      const ownShares = shares.get(contender.id);
+      const routers = ownShares ? toTraefikRouters(contender, ownShares) : [];
+      return [contender.id, { route: contender.route, routers }];
     }),
   );
 }
@@ -118,9 +127,10 @@ export function withRouteWarnings(
   const wanted = new Map<string, Pick<Service, 'id' | 'queue' | 'route'>>(
     [...byId].filter(([, { isRemoving }]) => !isRemoving),
   );
-  for (const part of parts)
+  for (const part of parts) {
     if (part.type === 'upsertService') wanted.set(part.settings.id, part.settings);
     else if (part.type === 'removeService') wanted.delete(part.id);
+  }
 
   const shares = shareRoutes(
     replica.state,
@@ -139,26 +149,29 @@ export function withRouteWarnings(
   });
 }
 
+/** Says where a service may still get requests, although it has lost this part of its route. */
+function describeException({ entryPoints, isCertain }: Share): string {
+  if (!isCertain) return ' (unless your proxy keeps the two routes apart by entry point or TLS)';
+  return entryPoints.size > 0 ? ` (except on ${[...entryPoints].join(', ')})` : '';
+}
+
 /** One warning for each service that has won a part of the route. */
 function describeConflicts(shares: ReadonlyMap<string, Share> | undefined, scope: Scope) {
   const lost = new Map<Contender | null, string[]>();
-  for (const [match, { rival, entryPoints, isCertain }] of shares ?? []) {
+  for (const [match, share] of shares ?? []) {
+    const { rival } = share;
     // A service that is being removed is about to hand its route over.
     if (rival === null || rival.stored?.isRemoving) continue;
-    const where = isCertain
-      ? entryPoints.size > 0 && ` (except on ${[...entryPoints].join(', ')})`
-      : ' (unless your proxy keeps the two routes apart by entry point or TLS)';
-    const visible = inScope(scope, rival.queue) ? rival : null;
-    lost.set(visible, [...(lost.get(visible) ?? []), `${match}${where || ''}`]);
+    const visibleRival = inScope(scope, rival.queue) ? rival : null;
+    const matches = lost.get(visibleRival) ?? [];
+    lost.set(visibleRival, [...matches, match + describeException(share)]);
   }
 
   return Array.from(lost, ([rival, matches]): Warning => {
-    const [who, advice] = rival
-      ? [
-          `service ${rival.id}`,
-          `change one of the two routes, or remove ${rival.id} (if you have renamed it, apply with --prune)`,
-        ]
-      : ['a service of another team', 'choose another host or path, or ask an admin'];
+    const who = rival ? `service ${rival.id}` : 'a service of another team';
+    const advice = rival
+      ? `change one of the two routes, or remove ${rival.id} (if you have renamed it, apply with --prune)`
+      : 'choose another host or path, or ask an admin';
     const text = `this service gets no requests for ${matches.join(' or ')}, because ${who} has had that route for longer: ${advice}`;
     return { code: 'routeConflict', text };
   });

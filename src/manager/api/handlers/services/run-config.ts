@@ -39,18 +39,20 @@ export function parseRunConfig(definition: ServiceDefinition) {
   const files = parseFiles(definition);
   const env = new Map<string, string>();
   const secretEnv = new Map(definition.secrets?.map((name) => [name, name]));
-  for (const [name, value] of Object.entries(definition.env ?? {}))
+  for (const [name, value] of Object.entries(definition.env ?? {})) {
     if (secretEnv.has(name))
       throw fieldError(['env', name], 'secrets has this name too: remove one of them');
     else if (typeof value === 'string') env.set(name, value);
     else secretEnv.set(name, value.secret);
+  }
 
   const secrets = [...secretEnv.values(), ...files.flatMap(({ secret }) => secret ?? [])];
+  // `secretEnv` is not stored if each secret simply becomes the variable with its own name.
+  const lacksOwnVariable = secrets.some((name) => secretEnv.get(name) !== name);
+  const hasExtraVariables = secretEnv.size > new Set(secrets).size;
+  const needsSecretEnv = lacksOwnVariable || hasExtraVariables;
   const config: RunConfig = {
-    ...(secrets.some((name) => secretEnv.get(name) !== name) ||
-    secretEnv.size > new Set(secrets).size
-      ? { secretEnv: sortedKeys(Object.fromEntries(secretEnv)) }
-      : null),
+    ...(needsSecretEnv && { secretEnv: sortedKeys(Object.fromEntries(secretEnv)) }),
     ...(files.length > 0 && { files }),
   };
   return { env: Object.fromEntries(env), secrets: [...new Set(secrets)], config };
@@ -73,7 +75,7 @@ export function toConfigFields({ task, secretEnv, files: stored }: InstanceTempl
 }
 
 function parseFiles(definition: ServiceDefinition): InstanceFile[] {
-  const { files = [], image, mounts = [], volumes = [] } = definition;
+  const { files = [], image } = definition;
   let bytes = 0;
   const parsed = files.map((file, index): InstanceFile => {
     const { target, content, secret } = file;
@@ -81,29 +83,11 @@ function parseFiles(definition: ServiceDefinition): InstanceFile[] {
       throw fieldError(['files', index, ...field], reason);
     };
 
-    if (!TARGET.test(target) || (image !== undefined && !target.startsWith('/')))
-      fail('expected the path of a file, without . and .., such as /etc/shop.toml', 'target');
+    const targetProblem = checkTarget(definition, target, files.slice(0, index));
+    if (targetProblem !== null) fail(targetProblem, 'target');
 
-    const mounted = image === undefined ? [] : volumes;
-    const around = mounted.filter(
-      ({ target: path }) => path && isWithin(target, path) && !isWithin(path, target),
-    );
-    // Inside a read-only volume, the engine would be unable to create the file's mount point.
-    if (around.some(({ readOnly }) => readOnly))
-      fail('it lies in a read-only volume: choose another path', 'target');
-
-    const other = [
-      ...files.slice(0, index),
-      ...mounts,
-      ...mounted.filter((each) => !around.includes(each)),
-    ]
-      .flatMap((each) => each.target ?? [])
-      .concat(listTmpfsTargets(definition))
-      .find((each) => isWithin(target, each) || isWithin(each, target));
-    if (other !== undefined) fail(`it overlaps ${other}: choose another path`, 'target');
-
-    if ((content === undefined) === (secret === undefined))
-      fail('give one of content and secret or, in a file, source');
+    const hasOneSource = (content === undefined) !== (secret === undefined);
+    if (!hasOneSource) fail('give one of content and secret or, in a file, source');
     bytes += Buffer.byteLength(content ?? '');
     if (bytes > MAX_FILES_BYTES)
       fail(
@@ -115,6 +99,33 @@ function parseFiles(definition: ServiceDefinition): InstanceFile[] {
   });
 
   return parsed.sort((a, b) => (a.target < b.target ? -1 : 1));
+}
+
+/** Returns the reason why a file cannot be put at `target`, or null. */
+function checkTarget(
+  definition: ServiceDefinition,
+  target: string,
+  earlierFiles: readonly { readonly target: string }[],
+): string | null {
+  const { image, mounts = [], volumes = [] } = definition;
+  const isContainer = image !== undefined;
+  if (!TARGET.test(target) || (isContainer && !target.startsWith('/')))
+    return 'expected the path of a file, without . and .., such as /etc/shop.toml';
+
+  const mountedVolumes = isContainer ? volumes : [];
+  const enclosing = mountedVolumes.filter(
+    ({ target: path }) => path && isWithin(target, path) && !isWithin(path, target),
+  );
+  // Inside a read-only volume, the engine would be unable to create the file's mount point.
+  if (enclosing.some(({ readOnly }) => readOnly))
+    return 'it lies in a read-only volume: choose another path';
+
+  const otherVolumes = mountedVolumes.filter((volume) => !enclosing.includes(volume));
+  const takenPaths = [...earlierFiles, ...mounts, ...otherVolumes]
+    .flatMap((item) => item.target ?? [])
+    .concat(listTmpfsTargets(definition));
+  const overlap = takenPaths.find((path) => isWithin(target, path) || isWithin(path, target));
+  return overlap === undefined ? null : `it overlaps ${overlap}: choose another path`;
 }
 
 function parsePermissions(
@@ -152,10 +163,12 @@ export function forEachReference(
   visit: (name: string, path: FieldPath) => undefined,
 ): void {
   const walk = (value: unknown, path: FieldPath): void => {
-    if (typeof value === 'string') fillReferences(value, (name) => visit(name, path));
-    else if (Array.isArray(value))
-      for (const [index, each] of value.entries()) walk(each, [...path, index]);
-    else for (const [key, each] of Object.entries(value ?? {})) walk(each, [...path, key]);
+    if (typeof value === 'string') {
+      fillReferences(value, (name) => visit(name, path));
+      return;
+    }
+    const entries = Array.isArray(value) ? value.entries() : Object.entries(value ?? {});
+    for (const [key, item] of entries) walk(item, [...path, key]);
   };
   walk({ command, entrypoint, env, files, healthCheck: { command: healthCheck?.command } }, []);
   walk(beforeRollout, ['beforeRollout']);
@@ -183,6 +196,7 @@ export type FoundService = ServiceDefinition & {
  */
 export type ServiceFinder = (name: string, from?: FoundService) => FoundService | undefined;
 
+/** Resolves a reference such as `services.db.sql`, which may end in `.host` or `.port`. */
 function toReference(name: string, path: FieldPath, find: ServiceFinder): ServiceReference {
   const [, service = '', portName, part] =
     /^services\.(.+?)\.([^.]+)(?:\.(host|port))?$/.exec(name) ?? [];
@@ -194,17 +208,17 @@ function toReference(name: string, path: FieldPath, find: ServiceFinder): Servic
     throw fieldError(path, `there is no service ${service}: add it to the file, or apply it first`);
 
   const { id, queue, ports = [], replicas = 1, mode } = other;
-  const isStatic = ports.some(
-    (each) => typeof each !== 'string' && each.name === portName && each.static,
-  );
-  if (!isStatic || replicas > 1 || mode === 'global')
+  const namedPorts = ports
+    .filter((port) => typeof port !== 'string')
+    .filter((port) => port.name === portName);
+  const isStatic = namedPorts.some((port) => port.static);
+  const hasManyInstances = replicas > 1 || mode === 'global';
+  if (!isStatic || hasManyInstances)
     throw fieldError(
       path,
       `for \${${name}}, service ${service} needs one replica and a static port named ${portName}: reach others by host name, or through a proxy`,
     );
-  if (
-    ports.some((each) => typeof each !== 'string' && each.name === portName && !isReachable(each))
-  )
+  if (namedPorts.some((port) => !isReachable(port)))
     throw fieldError(
       path,
       `port ${portName} of service ${service} is open only on loopback: write 127.0.0.1 and its number, or give it bind: advertised`,
@@ -239,10 +253,9 @@ export function parseReferences(
     if (name.startsWith('services.') && !addresses.has(name))
       addresses.set(name, toReference(name, path, find));
     if (known.includes(name) || addresses.has(name)) return;
-    throw fieldError(
-      path,
-      `there is no \${${name}}${didYouMean(name, known) || `: write $\${${name}} to keep the text`}`,
-    );
+
+    const advice = didYouMean(name, known) || `: write $\${${name}} to keep the text`;
+    throw fieldError(path, `there is no \${${name}}${advice}`);
   });
   return [...addresses.values()].sort((a, b) => (a.name < b.name ? -1 : 1));
 }

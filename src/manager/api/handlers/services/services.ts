@@ -1,10 +1,10 @@
+/** The routes that apply files, and that show, scale, restart and remove services. */
+
 import { findRollbackTarget } from '../../../../cluster/queries/services.js';
 import type { Command } from '../../../../model/command.js';
-import { inScope } from '../../../../model/scope.js';
-import { findDefaultPort, getVersion, type Service } from '../../../../model/service.js';
+import type { Service } from '../../../../model/service.js';
 import { QuorateError } from '../../../../protocol/errors.js';
 import { randomString } from '../../../../shared/random.js';
-import { formatEndpoint } from '../../../shared/config.js';
 import type { Caller } from '../../access/roles.js';
 import { implement } from '../../api.js';
 import type { HandlersOptions } from '../options.js';
@@ -12,27 +12,25 @@ import { proposeOrThrow } from '../outcomes.js';
 import { untilConsistent } from '../reads.js';
 import { requireRule } from '../rules.js';
 import { applyManifest } from './apply.js';
-import { checkVersionRights, requireVisibleService } from './rights.js';
-import { listTraefikRouters } from './routes.js';
-import { listEndpoints, toSummary, toView } from './views.js';
+import { checkVersionRights, listVisibleServices, requireVisibleService } from './rights.js';
+import { toSummary, toView } from './views.js';
 
 const REQUEST_ID_LENGTH = 16;
 
 export function serviceHandlers(options: HandlersOptions) {
-  const { replica, random, config, clock } = options;
+  const { replica, random } = options;
   const requireService = (id: string, caller: Caller | null): Service =>
     requireVisibleService(replica, id, caller);
-  const listVisible = (caller: Caller | null): Service[] =>
-    [...replica.state.services.byId.values()]
-      .filter(({ queue }) => inScope(caller?.queues, queue))
-      .sort((a, b) => (a.id < b.id ? -1 : 1));
 
   const change = async (command: Command & { readonly id: string }, caller: Caller | null) => {
     await replica.read();
     requireService(command.id, caller);
     return (await proposeOrThrow(replica, command, caller)).revision;
   };
-  const changeAndView = async (...[command, caller]: Parameters<typeof change>) => {
+  const changeAndView = async (
+    command: Command & { readonly id: string },
+    caller: Caller | null,
+  ) => {
     await change(command, caller);
     return toView(replica, requireService(command.id, caller), caller);
   };
@@ -56,7 +54,9 @@ export function serviceHandlers(options: HandlersOptions) {
 
     listServices: async ({ query }, { caller = null }) => {
       await untilConsistent(replica, query.consistency);
-      const services = listVisible(caller).map((each) => toSummary(replica, each, caller?.queues));
+      const services = listVisibleServices(replica, caller).map((service) =>
+        toSummary(replica, service, caller?.queues),
+      );
       return { services, revision: replica.state.revision };
     },
 
@@ -102,65 +102,6 @@ export function serviceHandlers(options: HandlersOptions) {
     removeService: async ({ params: { id } }, { caller = null }) => ({
       revision: await change({ type: 'removeService', id }, caller),
     }),
-
-    // Discovery fails without a quorum. An empty or stale list would remove or misdirect traffic.
-    listEndpoints: async ({ params }, { caller = null }) => {
-      await replica.read();
-      return { endpoints: listEndpoints(replica, requireService(params.id, caller).id) };
-    },
-
-    listServiceTargets: async ({ query }, { caller = null }) => {
-      await replica.read();
-      return listVisible(caller)
-        .filter(({ id }) => (query.service ?? id) === id)
-        .flatMap(({ id: service }) =>
-          listEndpoints(replica, service).flatMap(({ id, version, nodeId, host, ports }) =>
-            Object.entries(ports)
-              .filter(([name]) => (query.port ?? name) === name)
-              .map(([name, port]) => ({
-                targets: [formatEndpoint({ host, port })],
-                labels: {
-                  cluster: config.clusterId,
-                  service,
-                  node: nodeId,
-                  port: name,
-                  __meta_quorate_instance: id,
-                  __meta_quorate_version: String(version),
-                },
-              })),
-          ),
-        );
-    },
-
-    // Traefik rejects a document with an empty map, and then keeps its old routes.
-    getTraefikConfig: async (_input, { caller = null }) => {
-      await replica.read();
-      replica.monitor.proxyPolls.record(clock.nowMs(), caller?.role === 'metrics');
-
-      const routed = listTraefikRouters(replica.state, caller?.queues);
-      const routers: Record<string, unknown> = {};
-      const services: Record<string, unknown> = {};
-      for (const service of listVisible(caller)) {
-        const { id } = service;
-        const endpoints = listEndpoints(replica, id);
-        const { route, routers: own = [] } = routed.get(id) ?? {};
-        const named = route?.port;
-        const servers = endpoints.flatMap(({ version, host, ports }) => {
-          // An older version may have other ports.
-          const first = findDefaultPort(getVersion(service, version).template.ports);
-          const port =
-            new Map(Object.entries(ports)).get(named ?? '') ?? (first && ports[first.name]);
-          return port === undefined ? [] : [{ url: `http://${formatEndpoint({ host, port })}` }];
-        });
-
-        if (servers.length === 0 && !findDefaultPort(getVersion(service).template.ports)) continue;
-        services[id] = { loadBalancer: { servers } };
-        for (const [name, router] of own) routers[name] = router;
-      }
-
-      if (Object.keys(services).length === 0) return {};
-      return { http: Object.keys(routers).length === 0 ? { services } : { routers, services } };
-    },
   });
 }
 

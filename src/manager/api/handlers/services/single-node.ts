@@ -1,3 +1,8 @@
+/**
+ * A file with `singleNode: true` keeps all its services, schedules and volumes on one node. This
+ * module checks that this is possible when the file is applied.
+ */
+
 import {
   getParts,
   listDataNodes,
@@ -7,11 +12,9 @@ import type { ClusterState } from '../../../../cluster/state/state.js';
 import { toLocalName } from '../../../../model/application.js';
 import type { CommandOf } from '../../../../model/command.js';
 import { fieldError } from '../../../../protocol/errors.js';
-import type { ApplyResult, ServiceDefinition } from '../../../../protocol/schemas/services.js';
+import type { ServiceDefinition } from '../../../../protocol/schemas/services.js';
 import { describeNoSingleNode } from '../../../../scheduler/services/obstacles.js';
-import { diff } from './diff.js';
-
-type Change = ApplyResult['changes'][number];
+import { type Change, diff } from './diff.js';
 
 /**
  * A container without listed ports is reached only by its host name, and many clients resolve that
@@ -36,21 +39,25 @@ export function withSingleNode(
   const wasSingle = state.services.applicationNodes.has(application);
   const fields = diff({ singleNode: wasSingle }, { singleNode });
   const detail = singleNode ? findMisfit(state, command, wasSingle) : null;
-  return changes.map((change) =>
-    change.fit === undefined
-      ? change
-      : {
-          ...change,
-          ...(fields.length > 0 &&
-            change.action !== 'create' && {
-              action: 'update',
-              fields: [...change.fields, ...fields],
-            }),
-          ...(detail !== null && change.fit.fits && { fit: { fits: false, detail } }),
-        },
-  );
+
+  return changes.map((change) => {
+    // Only the changes of the file's services have a `fit`.
+    if (change.fit === undefined) return change;
+
+    const result = { ...change };
+    if (fields.length > 0 && change.action !== 'create') {
+      result.action = 'update';
+      result.fields = [...change.fields, ...fields];
+    }
+    if (detail !== null && change.fit.fits) result.fit = { fits: false, detail };
+    return result;
+  });
 }
 
+/**
+ * Returns the reason why no node can hold the whole application now, or null if a node can. Throws
+ * if the file must be refused.
+ */
 function findMisfit(
   state: ClusterState,
   command: CommandOf<'applyManifest'>,
@@ -61,11 +68,12 @@ function findMisfit(
     throw refuse('only an application can have it: give the file a name');
 
   const parts = getParts(state, command.application);
-  for (const part of command.parts)
+  for (const part of command.parts) {
     if (part.type === 'upsertService') parts.services.set(part.settings.id, part);
     else if (part.type === 'upsertSchedule') parts.tasks.set(part.schedule.id, part.schedule.task);
     else if (part.type === 'removeService') parts.services.delete(part.id);
     else if (part.type === 'removeSchedule') parts.tasks.delete(part.id);
+  }
   if (parts.services.size === 0)
     throw refuse('it needs a service: give the schedules a constraint on node.id instead');
   checkMountWriters(command);
@@ -75,15 +83,14 @@ function findMisfit(
     throw refuse(
       `its data is on the nodes ${home} and ${other}: first bring it to one of them (quorate volumes move)`,
     );
-  if (listFittingNodes(state, parts).some((id) => (home ?? id) === id)) return null;
+  if (listFittingNodes(state, parts).some((id) => home === undefined || id === home)) return null;
 
   const misfit = describeNoSingleNode(command.application, home);
   // Refuse to turn `singleNode` on, because the existing instances could no longer be replaced.
-  if (
-    !wasSingle &&
-    [...parts.services.keys()].some((id) => state.services.instancesOf(id).size > 0)
-  )
-    throw refuse(misfit);
+  const hasInstances = [...parts.services.keys()].some(
+    (id) => state.services.instancesOf(id).size > 0,
+  );
+  if (!wasSingle && hasInstances) throw refuse(misfit);
   return misfit;
 }
 
@@ -92,11 +99,14 @@ function checkMountWriters({ application, parts }: CommandOf<'applyManifest'>): 
   const writers = new Map<string, { readonly id: string; readonly shared: boolean }>();
   for (const part of parts) {
     if (part.type !== 'upsertService' || part.settings.replicas === 0) continue;
-    const [{ id }, { run }] = [part.settings, part.template.task];
+    const { id } = part.settings;
+    const { run } = part.template.task;
     const mounts = run.type === 'container' ? (run.mounts ?? []) : [];
     for (const { source, shared = false } of mounts.filter(({ readOnly }) => !readOnly)) {
       const rival = writers.get(source);
-      if (rival !== undefined && rival.id !== id && !(shared && rival.shared))
+      const hasOtherWriter = rival !== undefined && rival.id !== id;
+      const bothShare = shared && rival?.shared;
+      if (hasOtherWriter && !bothShare)
         throw fieldError(
           ['services', toLocalName(application, id), 'mounts'],
           `service ${rival.id} writes to ${source} too: give one readOnly: true, or both shared: true`,

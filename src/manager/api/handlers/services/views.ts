@@ -1,3 +1,5 @@
+/** Converts stored services and their instances into what the API shows. */
+
 import {
   getRestartTime,
   type ObservedInstance,
@@ -69,15 +71,13 @@ export function toSummary(
 const describeRun = ({ template: { task } }: ServiceVersion): string =>
   task.run.type === 'exec' ? task.run.argv.join(' ') : (task.run as { image: string }).image;
 
-function diffVersions(...versions: [ServiceVersion, ServiceVersion]) {
-  const fields = diffServices(versions, { replicas: null }, { replicas: null });
-  const digests = versions.map(({ imageDigest }) => ({ imageDigest }));
-  const isPinned = digests.every(({ imageDigest }) => imageDigest !== null);
-  return [
-    ...fields,
-    ...diffPins(versions[0].secrets, versions[1].secrets),
-    ...(isPinned ? diff(digests[0], digests[1]) : []),
-  ];
+/** How two stored versions differ, apart from their numbers of replicas. */
+function diffVersions(before: ServiceVersion, after: ServiceVersion) {
+  const fields = diffServices([before, after], { replicas: null }, { replicas: null });
+  fields.push(...diffPins(before.secrets, after.secrets));
+  if (before.imageDigest !== null && after.imageDigest !== null)
+    fields.push(...diff({ imageDigest: before.imageDigest }, { imageDigest: after.imageDigest }));
+  return fields;
 }
 
 export function toView(replica: Replica, service: Service, caller: Caller | null): ServiceView {
@@ -87,8 +87,9 @@ export function toView(replica: Replica, service: Service, caller: Caller | null
   const template = rebindManagers(getVersion(service), formatManagers(replica.members.managers));
   const definition = toDefinition({ settings: service, template });
 
-  // As for tasks, only the submitter and admins see the values.
-  if (caller !== null && caller.role !== 'admin' && caller.token !== tokenId) {
+  // Variables and files often hold secrets, so only the submitter and admins see their values.
+  const seesValues = caller === null || caller.role === 'admin' || caller.token === tokenId;
+  if (!seesValues) {
     const { env, files } = definition;
     if (env) definition.env = Object.fromEntries(Object.keys(env).map((name) => [name, HIDDEN]));
     if (files)
@@ -105,7 +106,7 @@ export function toView(replica: Replica, service: Service, caller: Caller | null
       changes: diffVersions(service.versions[index - 1] ?? version, version),
       ...(version.template.task.run.type === 'container' && { imageDigest: version.imageDigest }),
     })),
-    instances: all.map((each) => toInstanceView(replica, each)),
+    instances: all.map((instance) => toInstanceView(replica, instance)),
     failures: service.failures.map((failure) => failureView(replica, failure)),
   };
 }
@@ -137,7 +138,7 @@ function toInstanceView(
   };
 }
 
-/** The listed instances. The same state gives the same list. */
+/** The addresses of the instances that should get traffic. The same state gives the same list. */
 export const listEndpoints = (replica: Replica, serviceId: string): ServiceEndpoint[] =>
   selectListed(replica.state, observeInOrder(replica, serviceId)).map(({ instance, nodeId }) => {
     const { id, version } = instance;

@@ -1,5 +1,6 @@
 /*
- * A service holds its volumes even between two instances, so a second writer would wait for ever.
+ * Finds services and schedules that would write to the volume of another service. A service holds
+ * its volumes even between two instances, so a second writer would wait for ever.
  */
 import type { ClusterState } from '../../../../cluster/state/state.js';
 import type { ManifestPart } from '../../../../model/command.js';
@@ -35,24 +36,30 @@ export function createWriterCheck(
   scope: Scope,
 ): (part: ManifestPart) => string | null {
   const writers = new Map<string, Writer>();
-  for (const each of services.byId.values())
-    if (!each.isRemoving && each.replicas !== 0)
-      writers.set(each.id, { queue: each.queue, uses: volumesOf(getVersion(each).template.task) });
+  for (const service of services.byId.values()) {
+    if (!service.isRemoving && service.replicas !== 0)
+      writers.set(service.id, {
+        queue: service.queue,
+        uses: volumesOf(getVersion(service).template.task),
+      });
+  }
 
-  for (const part of parts)
+  for (const part of parts) {
     if (part.type === 'removeService') writers.delete(part.id);
     else if (part.type === 'upsertService')
       writers.set(part.settings.id, { queue: part.settings.queue, uses: listUses(part) });
+  }
 
   return (part) => {
     const ownId = part.type === 'upsertService' ? part.settings.id : null;
-    for (const use of listUses(part))
+    for (const use of listUses(part)) {
       for (const [id, { queue, uses }] of writers) {
         if (id === ownId || !uses.some((other) => areRivals(use, other))) continue;
         if (!inScope(scope, use.name)) continue;
         const who = inScope(scope, queue) ? `service ${id}` : 'another service';
         return `${who} writes to volume ${use.name} too: give one readOnly: true, or both shared: true`;
       }
+    }
     return null;
   };
 }

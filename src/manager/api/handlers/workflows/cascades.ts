@@ -1,3 +1,9 @@
+/**
+ * Extends a retry to the tasks that had ended because of the retried task, and a deletion to the
+ * members of the deleted workflow. The state has no index of these finished tasks, so they are
+ * searched for and changed one batch at a time.
+ */
+
 import { findEndedBy } from '../../../../cluster/queries/ended-by.js';
 import { MAX_PURGED_TASKS } from '../../../../cluster/queries/retention.js';
 import { listMembers } from '../../../../cluster/queries/workflows.js';
@@ -9,10 +15,6 @@ import { getCause, workflowOf, workflowSize } from '../../../../model/workflow.j
 import type { Replica } from '../../../replica/replica.js';
 import type { Caller } from '../../access/roles.js';
 import { proposeOrThrow, withCaller } from '../outcomes.js';
-
-/**
- * Retries or deletes, one batch at a time, related finished tasks that the state does not index.
- */
 
 const MAX_REPORTED_DEPENDENTS = 1000;
 const RETRIES_PER_BATCH = 250;
@@ -32,31 +34,33 @@ export async function visitDependents(
   const cause = getCause(retried) ?? retried.id;
   const workflowId = getRetryingWorkflow(replica, retried.id);
 
+  const isDependent = (task: Task): boolean => {
+    if (task.status.finishedSeq > last) return false;
+    // Workflows are skipped, because retrying a member reopens its workflow.
+    if (task.options.kind === 'workflow') return false;
+    const isReopened = workflowId !== undefined && task.id.startsWith(`${workflowId}:`);
+    return !isReopened && canSee(caller?.queues, task);
+  };
+
   const ids: string[] = [];
   for (let from: number | null = 1; from !== null && from <= last; ) {
     const page = findEndedBy({ state: replica.state, lookup: replica.finished }, cause, from);
-    from = shouldRetry ? page.next : null;
-    const tasks = page.tasks.filter(
-      (task) =>
-        // Workflows are skipped, because retrying a member reopens its workflow.
-        task.status.finishedSeq <= last &&
-        task.options.kind !== 'workflow' &&
-        !(workflowId !== undefined && task.id.startsWith(`${workflowId}:`)) &&
-        canSee(caller?.queues, task),
-    );
+    const tasks = page.tasks.filter(isDependent);
+    if (!shouldRetry) return tasks.slice(0, MAX_REPORTED_DEPENDENTS).map((task) => task.id);
 
-    if (!shouldRetry) ids.push(...tasks.map((task) => task.id));
-    while (shouldRetry && tasks.length > 0) {
+    from = page.next;
+    while (tasks.length > 0) {
       const batch = tasks.splice(0, RETRIES_PER_BATCH);
       const outcomes = await replica.propose(
         batch.map((task) => withCaller({ type: 'retry', taskId: task.id }, caller)),
         batch.reduce((bytes, task) => bytes + taskBytes(task), 0),
       );
-      for (const [index, { id }] of batch.entries())
+      for (const [index, { id }] of batch.entries()) {
         if (outcomes[index]?.code === 'ok' && ids.length < MAX_REPORTED_DEPENDENTS) ids.push(id);
+      }
     }
   }
-  return ids.slice(0, MAX_REPORTED_DEPENDENTS);
+  return ids;
 }
 
 /** The outermost workflow around a task, if its retry is still in progress. */
@@ -74,7 +78,9 @@ export async function deleteMembers(
   caller: Caller | null | undefined,
 ): Promise<void> {
   const workflow = workflowOf(owner);
-  for (let from = 0; workflow && from < workflowSize(workflow); from += MAX_PURGED_TASKS) {
+  if (!workflow) return;
+
+  for (let from = 0; from < workflowSize(workflow); from += MAX_PURGED_TASKS) {
     const members: Task[] = [];
     const reader = { state: replica.state, lookup: replica.finished };
     for (const { index, task } of listMembers(reader, owner, from)) {

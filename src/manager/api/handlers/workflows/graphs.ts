@@ -1,3 +1,8 @@
+/**
+ * Summarizes a workflow as a graph that is small enough to draw. The workflow's tasks (its members)
+ * are collapsed into stages. For example, 500 parallel `resize` tasks become a single stage.
+ */
+
 import { collapse } from '../../../../cluster/queries/workflow-stages.js';
 import {
   countActiveMembers,
@@ -200,47 +205,69 @@ function getProgram(task: Task | null): string {
 
 function findArrayStart(reader: Reader, array: Task): number | null {
   const starts: (number | null)[] = [];
-  for (const { id, task } of listMembers(reader, array, 0))
-    if (starts.push(memberView(reader.state, id, task).startedAt) === FIRST_ELEMENTS) break;
+  for (const { id, task } of listMembers(reader, array, 0)) {
+    starts.push(memberView(reader.state, id, task).startedAt);
+    if (starts.length === FIRST_ELEMENTS) break;
+  }
   return pickTime(starts, Math.min);
 }
 
 /** The earliest or latest of the times that are not null. */
-const pickTime = (times: readonly (number | null)[], pick: typeof Math.min): number | null =>
-  times.reduce((a, b) => (a === null || b === null ? (a ?? b) : pick(a, b)), null);
+function pickTime(times: readonly (number | null)[], pick: typeof Math.min): number | null {
+  let picked: number | null = null;
+  for (const time of times) {
+    if (time !== null) picked = picked === null ? time : pick(picked, time);
+  }
+  return picked;
+}
 
 interface Placed {
   readonly member: Member;
   readonly stageId: string;
 }
 
-/** `find` returns undefined for a task outside the workflow. */
-function toStage(
-  group: readonly Member[],
-  find: (id: string) => Placed | undefined,
-): WorkflowStage {
-  const first = group[0] as Member;
-  const isGroup = group.length > 1;
+/** Returns undefined for a task outside the workflow. */
+type MemberFinder = (id: string) => Placed | undefined;
 
-  const counts = { ...NO_COUNTS };
+/**
+ * Returns the other stages that a stage depends on, and the time at which each of its members
+ * became ready to run. That time is null while the member still waits for a dependency.
+ */
+function followDependencies(group: readonly Member[], ownId: string, find: MemberFinder) {
   const conditions = new Map<string, Condition>();
   const readyTimes: (number | null)[] = [];
-  for (const { state, dependsOn, queuedAt } of group) {
-    counts[state]++;
+  for (const { dependsOn, queuedAt } of group) {
     let readyAt = queuedAt;
     for (const { id, on } of dependsOn) {
-      const { member, stageId } = find(id) ?? {};
-      if (member === undefined || stageId === undefined) continue;
-      if (stageId !== first.id && conditions.get(stageId) !== 'succeeded')
-        conditions.set(stageId, on);
+      const dependency = find(id);
+      if (dependency === undefined) continue;
+
+      // If members depend on a stage under different conditions, `succeeded` is shown.
+      const { member, stageId } = dependency;
+      if (stageId !== ownId && conditions.get(stageId) !== 'succeeded') conditions.set(stageId, on);
+
       if (member.state === 'purged' || readyAt === null) continue;
       readyAt = member.finishedAt === null ? null : Math.max(readyAt, member.finishedAt);
     }
     readyTimes.push(readyAt);
   }
+  return { conditions, readyTimes };
+}
+
+function toStage(group: readonly Member[], find: MemberFinder): WorkflowStage {
+  const first = group[0] as Member;
+  const isGroup = group.length > 1;
+  const { conditions, readyTimes } = followDependencies(group, first.id, find);
+
+  const counts = { ...NO_COUNTS };
+  for (const { state } of group) counts[state]++;
 
   const unfinished = group.filter(({ state }) => state === 'pending' || state === 'running');
-  const [pendingReason, ...otherReasons] = new Set(unfinished.map((each) => each.pendingReason));
+  const [pendingReason, ...otherReasons] = new Set(
+    unfinished.map((member) => member.pendingReason),
+  );
+  const areAllRetrying = unfinished.length > 0 && unfinished.every(({ retrying }) => retrying);
+
   const timesOf = (name: 'startedAt' | 'finishedAt') => group.map((member) => member[name]);
   return {
     id: first.id,
@@ -251,12 +278,10 @@ function toStage(
     counts: isGroup ? counts : first.counts,
     dependsOn: Array.from(conditions, ([id, on]) => ({ id, on })),
     ...(pendingReason && otherReasons.length === 0 && { pendingReason }),
-    ...(unfinished.length > 0 &&
-      unfinished.every(({ retrying }) => retrying) && { retrying: true as const }),
+    ...(areAllRetrying && { retrying: true as const }),
     failedTask: group.find(({ failedTask }) => failedTask !== null)?.failedTask ?? null,
     readyAt: pickTime(readyTimes, Math.min),
     startedAt: pickTime(timesOf('startedAt'), Math.min),
-    finishedAt:
-      counts.pending + counts.running > 0 ? null : pickTime(timesOf('finishedAt'), Math.max),
+    finishedAt: unfinished.length > 0 ? null : pickTime(timesOf('finishedAt'), Math.max),
   };
 }

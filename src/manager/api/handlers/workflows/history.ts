@@ -1,3 +1,8 @@
+/**
+ * A handler that uses steps has a history, to which its worker appends by sending writes in its
+ * reports. This module checks those writes, and converts them to the form that goes into the log.
+ */
+
 import { findResumable } from '../../../../cluster/commands/history/write.js';
 import type { ClusterState, NodeEntry, TaskEntry } from '../../../../cluster/state/state.js';
 import type { WriteReceipt, WriteRefusal } from '../../../../model/command.js';
@@ -31,39 +36,53 @@ export type PreparedItem =
 export const usesHistory = (item: Item): boolean =>
   (item.state === 'running' ? item.write : item.suspend) !== undefined;
 
+/** A write that will not reach the log. `position` is the index of its item in the report. */
+export type RefusedWrite = WriteRefusal & WriteReceipt & { readonly position: number };
+
 /** Prepares writes and suspensions for the log. `refused` lists the writes that were rejected. */
 export async function prepareItems(deps: SubmitDeps, node: NodeEntry, items: readonly Item[]) {
   const prepared: PreparedItem[] = [];
-  const refused: (WriteRefusal & WriteReceipt & { readonly position: number })[] = [];
+  const refused: RefusedWrite[] = [];
   for (const [position, item] of items.entries()) {
+    const { state } = deps.replica;
     const { epoch } = item;
     const found = node.assigned.get(taskId(item.taskId));
     // Only the current attempt of a handler has a history.
     const task = found?.status.epoch === epoch && found.run.type === 'handler' ? found : null;
 
     if (item.state !== 'running') {
-      const { suspend, ...outcome } = item;
-      if (suspend === undefined || task === null) prepared.push(outcome);
-      else {
-        const place = findNextPlace(task, deps.replica.state.queuedSeq);
-        const { length, nextInputIndex } = suspend;
-        const next = nextInputIndex !== undefined && { nextInputIndex };
-        prepared.push({ ...outcome, suspend: { length, ...next }, place });
-      }
+      prepared.push(prepareOutcome(state, task, item));
       continue;
     }
 
     const { write: given, ...running } = item;
+    if (given === undefined) {
+      prepared.push(running);
+      continue;
+    }
+
     const writer =
-      task ??
-      (given &&
-        findResumable(deps.replica.state, node, { taskId: taskId(item.taskId), epoch }, given));
-    const write = given && (writer ? await prepareWrite(deps, node, writer, given) : SUPERSEDED);
-    if (write === undefined) prepared.push(running);
-    else if ('seq' in write) prepared.push({ ...running, write });
+      task ?? findResumable(state, node, { taskId: taskId(item.taskId), epoch }, given);
+    const write = writer ? await prepareWrite(deps, node, writer, given) : SUPERSEDED;
+    const isAccepted = 'seq' in write;
+    if (isAccepted) prepared.push({ ...running, write });
     else refused.push({ ...write, position, epoch, length: task?.status.history?.length ?? 0 });
   }
   return { prepared, refused };
+}
+
+/** If the attempt ends with a suspension, adds the place that the task will have in its queue. */
+function prepareOutcome(
+  state: ClusterState,
+  task: TaskEntry | null,
+  { suspend, ...outcome }: Exclude<Item, Running>,
+): PreparedItem {
+  if (suspend === undefined || task === null) return outcome;
+
+  const place = findNextPlace(task, state.queuedSeq);
+  const { length, nextInputIndex } = suspend;
+  const next = nextInputIndex !== undefined && { nextInputIndex };
+  return { ...outcome, suspend: { length, ...next }, place };
 }
 
 const SUPERSEDED: WriteRefusal = { verdict: 'superseded' };

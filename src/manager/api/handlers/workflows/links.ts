@@ -1,3 +1,9 @@
+/**
+ * Validates and converts the options that link a task to other tasks: `dependsOn`, `array` and
+ * `failFast`. An array runs one task many times. It is stored as a workflow with a template, from
+ * which the leader then creates (expands) the elements.
+ */
+
 import { createHash } from 'node:crypto';
 import { toStoredValue, toTemplateInput } from '../../../../cluster/codec/payload.js';
 import { toTemplate } from '../../../../cluster/commands/links.js';
@@ -31,20 +37,21 @@ import { acceptValue, identify } from '../../../../shared/payload.js';
 import type { Replica } from '../../../replica/replica.js';
 import type { Caller } from '../../access/roles.js';
 
-/** `dependsOn` and `array` of a request. */
-
 export const MAX_ID_LENGTH = 128;
 
 export const hasLinks = ({ dependsOn, array, failFast }: TaskRequest): boolean =>
   array !== undefined || failFast === true || (dependsOn !== undefined && dependsOn.length > 0);
 
+/** Gives each dependency its shortest form, which is a plain id if it has only defaults. */
 export const parseDependencies = (dependsOn: TaskRequest['dependsOn'] = []): Dependency[] =>
-  dependsOn.map((each) => {
-    if (typeof each === 'string') return each;
-    const { id, on = 'succeeded', results = true } = each;
+  dependsOn.map((dependency) => {
+    if (typeof dependency === 'string') return dependency;
+    const { id, on = 'succeeded', results = true } = dependency;
     if (!results) return { id, on, results };
     return on === 'succeeded' ? id : { id, on };
   });
+
+const invalid = (path: FieldPath, reason: string): FieldProblem => ({ path, reason });
 
 /** Returns what is wrong, or null. `maxDependencies` is higher within a workflow. */
 export function validateLinks(
@@ -52,8 +59,6 @@ export function validateLinks(
   id: string,
   maxDependencies = MAX_EARLIER_DEPENDENCIES,
 ): FieldProblem | null {
-  const invalid = (path: FieldPath, reason: string): FieldProblem => ({ path, reason });
-
   const seen = new Set<string>();
   for (const [index, dependency] of parseDependencies(dependsOn).map(dependencyId).entries()) {
     if (dependency === id) return invalid(['dependsOn', index], `it forms a cycle: ${id} -> ${id}`);
@@ -67,33 +72,42 @@ export function validateLinks(
       `it has ${seen.size} tasks, and at most ${maxDependencies} are allowed: depend on their workflow or array instead`,
     );
 
-  if (array === undefined)
-    return failFast
-      ? invalid(['failFast'], 'it is for an array or a whole workflow: move it')
-      : null;
+  if (array !== undefined) return validateArray(array, run, id);
+  return failFast ? invalid(['failFast'], 'it is for an array or a whole workflow: move it') : null;
+}
 
+function validateArray(
+  array: ArrayRequest,
+  run: TaskRequest['run'] | undefined,
+  id: string,
+): FieldProblem | null {
   const { from, to, inputs, payloads, matrix } = array;
   const forms = [from ?? to, inputs, payloads, matrix].filter((form) => form !== undefined);
-  if (forms.length !== 1 || (from === undefined) !== (to === undefined))
+  const hasHalfRange = (from === undefined) !== (to === undefined);
+  if (forms.length !== 1 || hasHalfRange)
     return invalid(['array'], 'give either from and to, or inputs, or matrix');
   const size = countElements(array);
   if (size < 1 && from !== undefined)
     return invalid(['array', 'to'], `${to} is less than array.from (${from})`);
 
-  if (payloads !== undefined && run?.type !== 'handler')
-    return invalid(['array', 'payloads'], 'it is for handlers: give inputs');
-  if (
-    (inputs ?? payloads) &&
-    run?.type === 'handler' &&
-    (run.input !== undefined || run.payload !== undefined)
-  )
-    return invalid(['run', 'input'], 'array.inputs gives each element its input: remove this one');
-  const unfit = run?.type === 'handler' ? -1 : (inputs?.findIndex(isUnfitVariable) ?? -1);
-  if (unfit >= 0)
-    return invalid(
-      ['array', 'inputs', unfit],
-      `a program gets it as a variable, which has at most ${MAX_VARIABLE_BYTES} bytes and no NUL`,
-    );
+  if (run?.type === 'handler') {
+    const hasElementInputs = inputs !== undefined || payloads !== undefined;
+    const hasOwnInput = run.input !== undefined || run.payload !== undefined;
+    if (hasElementInputs && hasOwnInput)
+      return invalid(
+        ['run', 'input'],
+        'array.inputs gives each element its input: remove this one',
+      );
+  } else {
+    if (payloads !== undefined)
+      return invalid(['array', 'payloads'], 'it is for handlers: give inputs');
+    const unfitIndex = (inputs ?? []).findIndex(isUnfitVariable);
+    if (unfitIndex >= 0)
+      return invalid(
+        ['array', 'inputs', unfitIndex],
+        `a program gets it as a variable, which has at most ${MAX_VARIABLE_BYTES} bytes and no NUL`,
+      );
+  }
 
   if (size > MAX_ARRAY_SIZE)
     return invalid(
@@ -106,10 +120,13 @@ export function validateLinks(
 type ArrayRequest = NonNullable<TaskRequest['array']>;
 
 /** The indexes of a list or matrix count from 0, so an empty list or matrix ends at -1. */
-const toRange = ({ from = 0, to, inputs, payloads, matrix = {} }: ArrayRequest) => ({
-  from,
-  to: to ?? ((inputs ?? payloads)?.length ?? countCombinations(matrix)) - 1,
-});
+function toRange({ from = 0, to, inputs, payloads, matrix = {} }: ArrayRequest) {
+  if (to !== undefined) return { from, to };
+  const list = inputs ?? payloads;
+  const size = list === undefined ? countCombinations(matrix) : list.length;
+  return { from, to: size - 1 };
+}
+
 export const countElements = (array: ArrayRequest): number => arraySize(toRange(array));
 
 /** Linux allows 128 KiB for one variable. */
@@ -120,14 +137,19 @@ function isUnfitVariable(input: unknown): boolean {
   return text.includes('\0') || Buffer.byteLength(text) > MAX_VARIABLE_BYTES;
 }
 
-/** The work units of creating an array in an ordered group, or 0. `bytes` is the size of the request. */
+/**
+ * The work units of creating an array in an ordered group, or 0. `bytes` is the size of the
+ * request.
+ */
 export function countOrderedWork(replica: Replica, request: TaskRequest, bytes: number): number {
   const { array, run, queue = '' } = request;
-  return array !== undefined &&
-    isInOrderedGroup(replica.state.queues, { run, options: { queue, kind: 'job' } })
-    ? countElements(array) *
-        Math.ceil(bytes / ((array.inputs ?? array.payloads)?.length || 1) / BYTES_PER_WORK_UNIT)
-    : 0;
+  if (array === undefined) return 0;
+  if (!isInOrderedGroup(replica.state.queues, { run, options: { queue, kind: 'job' } })) return 0;
+
+  // With a list of inputs, each element gets only its share of the request.
+  const inputs = array.inputs ?? array.payloads ?? [];
+  const bytesPerElement = bytes / Math.max(1, inputs.length);
+  return countElements(array) * Math.ceil(bytesPerElement / BYTES_PER_WORK_UNIT);
 }
 
 /** Rejects arrays in ordered groups that are too large for one log entry to create all elements. */
@@ -192,10 +214,12 @@ export function toWorkflowTask(
   links: TaskLinks,
   workflow: Omit<WorkflowSpec, 'uses'>,
 ): FullSpec {
+  // The distinct queues, handlers and volumes of the members decide who may access the workflow.
   const uses = new Map<string, WorkflowSpec['uses'][number]>();
   for (const part of members.flatMap(partsOf)) {
-    const [queue, name, { type }] = [part.queue, handlerOf(part.run), part.run];
-    const { volumes = [] } = part;
+    const { queue, volumes = [] } = part;
+    const { type } = part.run;
+    const name = handlerOf(part.run);
     const run = name === null ? { type } : { type, name };
     const use = { queue, run, ...(volumes.length > 0 && { volumes }) };
     uses.set(`${queue} ${type} ${name} ${volumes}`, use);
@@ -239,19 +263,15 @@ const MAX_EXPANSION_WAIT_MS = 3000;
  * can find all elements as soon as the submit returns.
  */
 export async function untilExpanded(replica: Replica, id: TaskId): Promise<void> {
-  const isExpanding = (of: TaskId): boolean => {
-    const entry = replica.state.graph.workflows.get(of);
+  const isExpanding = (): boolean => {
+    const entry = replica.state.graph.workflows.get(id);
     if (entry === undefined || replica.state.graph.reservedBytes === 0) return false;
     if (entry.spec?.array !== undefined) return entry.record.unexpanded > 0;
     return [...entry.members].some(({ workflow }) => (workflow?.record.unexpanded ?? 0) > 0);
   };
 
   const deadline = replica.clusterMs() + MAX_EXPANSION_WAIT_MS;
-  while (
-    replica.isLeader &&
-    !replica.isStopping &&
-    isExpanding(id) &&
-    replica.clusterMs() < deadline
-  )
+  const isLeading = (): boolean => replica.isLeader && !replica.isStopping;
+  while (isLeading() && isExpanding() && replica.clusterMs() < deadline)
     await replica.waiters.events.wait(MAX_EXPANSION_WAIT_MS / 10, new AbortController().signal);
 }

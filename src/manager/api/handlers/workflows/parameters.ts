@@ -1,3 +1,8 @@
+/**
+ * Checks references such as `${region}`, whose values come from the parameters of a workflow or
+ * from the matrix of an array.
+ */
+
 import type { ParameterValues } from '../../../../model/model.js';
 import { MAX_KEY_CHARS } from '../../../../model/options/task.js';
 import {
@@ -27,15 +32,24 @@ export function validateReferences(
     ...Object.entries(matrix),
   ]);
 
+  const problem = choices.size > 0 ? validateTexts(run, choices) : null;
+  if (problem !== null) return problem;
+  return run.image === undefined ? null : validateImage(run.image, choices);
+}
+
+/** Checks the command and the environment. `choices` has the possible values of each name. */
+function validateTexts(
+  run: FillableRun,
+  choices: ReadonlyMap<string, readonly string[]>,
+): FieldProblem | null {
   const texts: [FieldPath, string][] = [];
-  if (choices.size > 0) {
-    for (const field of COMMAND_FIELDS)
-      for (const [index, word] of (run[field] ?? []).entries()) texts.push([[field, index], word]);
-    for (const [name, text] of Object.entries(run.env ?? {})) texts.push([['env', name], text]);
+  for (const field of COMMAND_FIELDS) {
+    for (const [index, word] of (run[field] ?? []).entries()) texts.push([[field, index], word]);
   }
+  for (const [name, text] of Object.entries(run.env ?? {})) texts.push([['env', name], text]);
 
   let chars = 0;
-  for (const [path, text] of texts)
+  for (const [path, text] of texts) {
     for (const name of listReferences(text)) {
       const values = choices.get(name) ?? [];
       // An empty value counts too, which bounds the work here.
@@ -45,15 +59,17 @@ export function validateReferences(
           path: ['run', ...path],
           reason: `values would add more than ${MAX_FILLED_CHARS} characters to the task: read them from the environment, as $${name}`,
         };
-      const unsafe = path[0] === 'env' ? undefined : values.find((each) => !PLAIN_VALUE.test(each));
+
+      if (path[0] === 'env') continue;
+      const unsafe = values.find((value) => !PLAIN_VALUE.test(value));
       if (unsafe !== undefined)
         return {
           path: ['run', ...path],
           reason: `${name} is ${JSON.stringify(unsafe.slice(0, 100))}, which a shell could take for code: read it from the environment, as in [sh, -c, 'echo "$${name}"']`,
         };
     }
-
-  return run.image === undefined ? null : validateImage(run.image, choices);
+  }
+  return null;
 }
 
 /**

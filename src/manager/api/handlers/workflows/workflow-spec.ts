@@ -1,8 +1,16 @@
+/**
+ * Converts the definition of a workflow into the single task that stands for it in the log.
+ *
+ * The tasks of a workflow are called its members. The member `build` of the workflow `release` is
+ * stored as a template with the relative id `:build`, and later becomes the task `release:build`.
+ * The members are validated one by one, and then sorted so that each follows its dependencies.
+ */
+
 import { toTemplate } from '../../../../cluster/commands/links.js';
 import { scopedKey } from '../../../../cluster/state/unique-keys.js';
 import type { Rejection } from '../../../../model/command.js';
 import { type TaskId, taskId } from '../../../../model/ids.js';
-import type { FullSpec, ParameterValues } from '../../../../model/model.js';
+import type { Dependency, FullSpec, ParameterValues } from '../../../../model/model.js';
 import { TASK_ROWS } from '../../../../model/options/task.js';
 import { sortedKeys } from '../../../../model/options/types.js';
 import { withOptions } from '../../../../model/spec.js';
@@ -50,97 +58,210 @@ export interface WorkflowOptions {
   readonly maxBytes: number;
 }
 
+type Deps = Pick<SubmitDeps, 'maxTaskBytes' | 'replica'>;
+type MemberRequest = WorkflowDefinition['tasks'][number];
+
 /** Validates a workflow, and returns its task and its size in bytes. Throws QuorateError. */
 export async function toWorkflowSpec(
-  deps: Pick<SubmitDeps, 'maxTaskBytes' | 'replica'>,
+  deps: Deps,
   definition: WorkflowDefinition,
-  { id, maxBytes }: WorkflowOptions,
+  options: WorkflowOptions,
   caller: Caller | null,
 ): Promise<{ spec: FullSpec; bytes: number }> {
-  const { tasks, dependsOn = [], labels = {}, parameters: given, failFast = false } = definition;
-  const invalid = (path: FieldPath, reason: string): QuorateError => {
-    const detail = `workflow ${id}: ${formatFieldProblem({ path, reason })}`;
-    return new QuorateError('invalidRequest', detail, null, { path, reason });
-  };
-  const check = (problem: FieldProblem | null, ...prefix: FieldPath): void => {
-    if (problem !== null) throw invalid([...prefix, ...problem.path], problem.reason);
-  };
-
-  check(validateLinks({ dependsOn }, id));
-  for (const [name, value] of Object.entries(given ?? {}))
-    if (value === null)
-      throw invalid(
-        ['parameters', name],
-        `it has no value: give one, as with --param ${name}=VALUE`,
-      );
-
-  const parameters = given && (sortedKeys(given) as ParameterValues);
-  const keyed = fillKey(definition, parameters, (why) => invalid(['unique'], why));
-  const { unique = null } = parseOptions(deps.replica, { unique: TASK_ROWS.unique }, keyed);
-  if (hasMaxWait(keyed)) throw invalid([...MAX_WAIT_PROBLEM.path], MAX_WAIT_PROBLEM.reason);
-  const parametersText = JSON.stringify(parameters) ?? '';
-
-  const indexes = new Map(tasks.map((task, index) => [task.id, index]));
-  const earlier = new Set<string>(parseDependencies(dependsOn).map(dependencyId));
-  const keys = new Set<string>();
-  const members: FullSpec[] = [];
-  const edges: number[][] = [];
-  const totals = { bytes: parametersText.length, edges: 0, elements: 0, orderedWork: 0 };
-  let digest = parametersText;
-
-  for (const [index, written] of tasks.entries()) {
-    const task = fillKey(written, parameters, (why) => invalid(['tasks', index, 'unique'], why));
+  const builder = new WorkflowBuilder(deps, definition, options, caller);
+  for (const [index, request] of definition.tasks.entries()) {
+    const task = builder.fillUniqueKey(request, index);
     if (index > 0 && index % SLICE_TASKS === 0) await deps.replica.work.resume('submit');
-    const fullId = taskId(`${id}:${task.id}`);
-    if (indexes.get(task.id) !== index)
-      throw invalid(
-        ['tasks', indexes.get(task.id) as number, 'id'],
-        `two tasks are named ${task.id}`,
-      );
-    check(validateIdLength(fullId), 'tasks', index);
-    const bytes = validateTask(deps, task, fullId, caller, {
-      maxDependencies: MAX_DEPENDENCIES,
-      parameters,
+    builder.addMember(task, index);
+  }
+  return builder.build();
+}
+
+/** A member's `index` is its position in the definition. Any method may throw a QuorateError. */
+class WorkflowBuilder {
+  readonly #deps: Deps;
+  readonly #definition: WorkflowDefinition;
+  readonly #options: WorkflowOptions;
+  readonly #caller: Caller | null;
+  readonly #parameters: ParameterValues | undefined;
+  /** The unique key of the workflow as a whole. */
+  readonly #unique: FullSpec['own']['unique'];
+  /** If two members have the same name, this has the index of the later member. */
+  readonly #indexByName: ReadonlyMap<string, number>;
+
+  readonly #members: FullSpec[] = [];
+  /** For each member, the indexes of the members that it depends on. */
+  readonly #edges: number[][] = [];
+  /** The ids of the dependencies that are not members, and so must have been submitted earlier. */
+  readonly #earlierIds: Set<string>;
+  readonly #uniqueKeys = new Set<string>();
+  readonly #totals = { bytes: 0, edges: 0, elements: 0, orderedWork: 0 };
+  /** A hash of the parameters and members, by which a repeated submit is recognized. */
+  #digest: string;
+
+  constructor(
+    deps: Deps,
+    definition: WorkflowDefinition,
+    options: WorkflowOptions,
+    caller: Caller | null,
+  ) {
+    this.#deps = deps;
+    this.#definition = definition;
+    this.#options = options;
+    this.#caller = caller;
+
+    const { tasks, dependsOn = [] } = definition;
+    this.#check(validateLinks({ dependsOn }, options.id));
+    this.#parameters = this.#parseParameters();
+    this.#unique = this.#parseUnique();
+    this.#indexByName = new Map(tasks.map((task, index) => [task.id, index]));
+    this.#earlierIds = new Set(parseDependencies(dependsOn).map(dependencyId));
+
+    const parametersText = JSON.stringify(this.#parameters) ?? '';
+    this.#totals.bytes = parametersText.length;
+    this.#digest = parametersText;
+  }
+
+  fillUniqueKey(task: MemberRequest, index: number): MemberRequest {
+    return fillKey(task, this.#parameters, (reason) =>
+      this.#invalid(['tasks', index, 'unique'], reason),
+    );
+  }
+
+  addMember(task: MemberRequest, index: number): void {
+    const bytes = this.#validateMember(task, index);
+    const spec = toTaskSpec(this.#deps.replica, task, taskId(`:${task.id}`), this.#caller);
+    const dependsOn = this.#addEdges(spec);
+    this.#members.push(this.#withMemberLinks(task, spec, dependsOn));
+
+    this.#addUniqueKey(task, spec, index);
+    this.#hashIfSliceEnds(index);
+    this.#addToTotals(task, bytes, dependsOn.length);
+  }
+
+  build(): { spec: FullSpec; bytes: number } {
+    this.#checkTotals();
+    const order = this.#sortMembers();
+
+    const { dependsOn, labels = {}, failFast } = this.#definition;
+    const workflowOptions = {
+      id: this.#options.id,
+      labels,
+      unique: this.#unique,
+      submittedBy: this.#caller?.name ?? '',
+      tokenId: this.#caller?.token ?? '',
+    };
+    const spec = toWorkflowTask(workflowOptions, this.#members, toLinks(dependsOn, this.#caller), {
+      digest: this.#digest,
+      ...(this.#parameters && { parameters: this.#parameters }),
+      ...(failFast && { failFast }),
+      members: order.map((index) => toTemplate(this.#members[index] as FullSpec)),
     });
+    return { spec, bytes: this.#totals.bytes };
+  }
+
+  #parseParameters(): ParameterValues | undefined {
+    const { parameters } = this.#definition;
+    if (parameters === undefined) return undefined;
+
+    for (const [name, value] of Object.entries(parameters)) {
+      if (value !== null) continue;
+      const reason = `it has no value: give one, as with --param ${name}=VALUE`;
+      throw this.#invalid(['parameters', name], reason);
+    }
+    return sortedKeys(parameters) as ParameterValues;
+  }
+
+  #parseUnique(): FullSpec['own']['unique'] {
+    const filled = fillKey(this.#definition, this.#parameters, (reason) =>
+      this.#invalid(['unique'], reason),
+    );
+    const { unique = null } = parseOptions(
+      this.#deps.replica,
+      { unique: TASK_ROWS.unique },
+      filled,
+    );
+    if (hasMaxWait(filled))
+      throw this.#invalid([...MAX_WAIT_PROBLEM.path], MAX_WAIT_PROBLEM.reason);
+    return unique;
+  }
+
+  /** Returns the size of the member in bytes. */
+  #validateMember(task: MemberRequest, index: number): number {
+    const fullId = taskId(`${this.#options.id}:${task.id}`);
+    const lastIndex = this.#indexByName.get(task.id) as number;
+    if (lastIndex !== index)
+      throw this.#invalid(['tasks', lastIndex, 'id'], `two tasks are named ${task.id}`);
+    this.#check(validateIdLength(fullId), 'tasks', index);
+
+    const workflow = { maxDependencies: MAX_DEPENDENCIES, parameters: this.#parameters };
+    const bytes = validateTask(this.#deps, task, fullId, this.#caller, workflow);
     if (typeof bytes !== 'number') throw nestError(['tasks', index], fromProblem(bytes));
+    return bytes;
+  }
 
-    const spec = toTaskSpec(deps.replica, task, taskId(`:${task.id}`), caller);
-    const local: number[] = [];
-    const own = (spec.own.links?.dependsOn ?? []).map((dependency) => {
+  /** Records a member's dependencies, and returns them with relative ids for the other members. */
+  #addEdges(spec: FullSpec): Dependency[] {
+    const dependsOn: Dependency[] = [];
+    const edges: number[] = [];
+    for (const dependency of spec.own.links?.dependsOn ?? []) {
       const name = dependencyId(dependency);
-      const target = indexes.get(name);
-      if (target === undefined) earlier.add(name);
-      else local.push(target);
-      return target === undefined ? dependency : withId(dependency, `:${name}`);
-    });
-    const { scope: _, ...links } = { ...spec.own.links, dependsOn: own };
-    // Pass `failFast` on to an array. Otherwise the workflow would notice a failed element only
-    // after the whole array had ended.
-    if (failFast && links.workflow && task.failFast !== false && !task.allowFailure)
-      links.workflow = { ...links.workflow, failFast };
-    members.push(spec.own.links === null ? spec : withOptions(spec, { links }));
-    edges.push(local);
-
-    if (hasMaxWait(task))
-      throw invalid(['tasks', index, ...MAX_WAIT_PROBLEM.path], MAX_WAIT_PROBLEM.reason);
-    if (spec.own.unique !== null) {
-      const key = scopedKey(spec, spec.own.unique.key);
-      if (keys.has(key) || spec.own.unique.key === unique?.key)
-        throw invalid(
-          ['tasks', index, 'unique'],
-          `task ${task.id} repeats the unique key ${JSON.stringify(spec.own.unique.key)}`,
-        );
-      keys.add(key);
+      const index = this.#indexByName.get(name);
+      if (index === undefined) {
+        this.#earlierIds.add(name);
+        dependsOn.push(dependency);
+      } else {
+        edges.push(index);
+        dependsOn.push(withId(dependency, `:${name}`));
+      }
     }
 
-    // Hash a slice only after it was validated, because the digest recurses into the inputs.
-    if ((index + 1) % SLICE_TASKS === 0 || index === tasks.length - 1)
-      digest = digestRequests(tasks.slice(index - (index % SLICE_TASKS), index + 1), digest);
+    this.#edges.push(edges);
+    return dependsOn;
+  }
 
+  #withMemberLinks(task: MemberRequest, spec: FullSpec, dependsOn: Dependency[]): FullSpec {
+    if (spec.own.links === null) return spec;
+
+    const { scope: _, ...links } = { ...spec.own.links, dependsOn };
+    // Pass `failFast` on to an array. Otherwise the workflow would notice a failed element only
+    // after the whole array had ended.
+    const inheritsFailFast =
+      this.#definition.failFast && task.failFast !== false && !task.allowFailure;
+    if (links.workflow && inheritsFailFast) links.workflow = { ...links.workflow, failFast: true };
+    return withOptions(spec, { links });
+  }
+
+  #addUniqueKey(task: MemberRequest, spec: FullSpec, index: number): void {
+    if (hasMaxWait(task))
+      throw this.#invalid(['tasks', index, ...MAX_WAIT_PROBLEM.path], MAX_WAIT_PROBLEM.reason);
+    const { unique } = spec.own;
+    if (unique === null) return;
+
+    const key = scopedKey(spec, unique.key);
+    if (this.#uniqueKeys.has(key) || unique.key === this.#unique?.key) {
+      const reason = `task ${task.id} repeats the unique key ${JSON.stringify(unique.key)}`;
+      throw this.#invalid(['tasks', index, 'unique'], reason);
+    }
+    this.#uniqueKeys.add(key);
+  }
+
+  /** A slice is hashed only after it was validated, because the digest recurses into the inputs. */
+  #hashIfSliceEnds(index: number): void {
+    const { tasks } = this.#definition;
+    const start = index - (index % SLICE_TASKS);
+    const end = Math.min(start + SLICE_TASKS, tasks.length);
+    if (index === end - 1) this.#digest = digestRequests(tasks.slice(start, end), this.#digest);
+  }
+
+  #addToTotals(task: MemberRequest, bytes: number, edges: number): void {
+    const totals = this.#totals;
     totals.bytes += bytes;
-    totals.edges += own.length;
-    totals.elements += task.array === undefined ? 0 : countElements(task.array);
-    totals.orderedWork += countOrderedWork(deps.replica, task, bytes);
+    totals.edges += edges;
+    if (task.array !== undefined) totals.elements += countElements(task.array);
+    totals.orderedWork += countOrderedWork(this.#deps.replica, task, bytes);
+
+    const { id, maxBytes } = this.#options;
     if (totals.bytes > maxBytes)
       throw new QuorateError(
         'bodyTooLarge',
@@ -148,34 +269,39 @@ export async function toWorkflowSpec(
       );
   }
 
-  for (const [what, count, max] of [
-    ['dependencies', totals.edges, MAX_WORKFLOW_EDGES],
-    ['dependencies on earlier tasks', earlier.size, MAX_EARLIER_DEPENDENCIES],
-    ['elements of arrays', totals.elements, MAX_ARRAY_SIZE],
-  ] as const)
-    if (count > max)
-      throw invalid(['tasks'], `it has ${count} ${what}, and at most ${max} are allowed: split it`);
-  check(validateOrderedWork(totals.orderedWork, 'tasks'));
+  #checkTotals(): void {
+    const checkLimit = (noun: string, count: number, max: number): void => {
+      if (count <= max) return;
+      const reason = `it has ${count} ${noun}, and at most ${max} are allowed: split it`;
+      throw this.#invalid(['tasks'], reason);
+    };
 
-  const { order, cycle } = sortTopologically(edges);
-  if (cycle !== null) {
-    const names = cycle.map((index) => tasks[index]?.id);
-    if (names.length > MAX_SHOWN_CYCLE)
-      names.splice(MAX_SHOWN_CYCLE - 2, names.length - MAX_SHOWN_CYCLE + 1, '...');
-    throw invalid(
-      ['tasks', cycle[0] as number, 'dependsOn'],
-      `it forms a cycle: ${names.join(' -> ')}`,
-    );
+    checkLimit('dependencies', this.#totals.edges, MAX_WORKFLOW_EDGES);
+    checkLimit('dependencies on earlier tasks', this.#earlierIds.size, MAX_EARLIER_DEPENDENCIES);
+    checkLimit('elements of arrays', this.#totals.elements, MAX_ARRAY_SIZE);
+    this.#check(validateOrderedWork(this.#totals.orderedWork, 'tasks'));
   }
 
-  const own = { id, labels, unique, submittedBy: caller?.name ?? '', tokenId: caller?.token ?? '' };
-  const spec = toWorkflowTask(own, members, toLinks(dependsOn, caller), {
-    digest,
-    ...(parameters && { parameters }),
-    ...(failFast && { failFast }),
-    members: order.map((index) => toTemplate(members[index] as FullSpec)),
-  });
-  return { spec, bytes: totals.bytes };
+  /** Returns the indexes of the members, with each member after its dependencies. */
+  #sortMembers(): number[] {
+    const { order, cycle } = sortTopologically(this.#edges);
+    if (cycle === null) return order;
+
+    let names = cycle.map((index) => this.#definition.tasks[index]?.id);
+    if (names.length > MAX_SHOWN_CYCLE)
+      names = [...names.slice(0, MAX_SHOWN_CYCLE - 2), '...', names.at(-1)];
+    const reason = `it forms a cycle: ${names.join(' -> ')}`;
+    throw this.#invalid(['tasks', cycle[0] as number, 'dependsOn'], reason);
+  }
+
+  #check(problem: FieldProblem | null, ...prefix: FieldPath): void {
+    if (problem !== null) throw this.#invalid([...prefix, ...problem.path], problem.reason);
+  }
+
+  #invalid(path: FieldPath, reason: string): QuorateError {
+    const detail = `workflow ${this.#options.id}: ${formatFieldProblem({ path, reason })}`;
+    return new QuorateError('invalidRequest', detail, null, { path, reason });
+  }
 }
 
 /** Adds to the rejection of workflow `id` the field of the definition that caused it, if any. */
@@ -189,25 +315,33 @@ export function locateRejection(
   const rejection = error.cause as Rejection | undefined;
   if (rejection?.code === 'deadlineExceeded') {
     const index = tasks.findIndex((task) => `${id}:${task.id}` === rejection.taskId);
-    const path = [...(index < 0 ? [] : ['tasks', index]), rejection.deadline];
+    const path = index < 0 ? [rejection.deadline] : ['tasks', index, rejection.deadline];
     return new QuorateError(error.code, error.message, null, { path });
   }
 
   if (rejection?.code !== 'dependencyNotFound') return error;
-  for (const [at, owner] of [...tasks, { dependsOn }].entries()) {
-    const index = parseDependencies(owner.dependsOn)
-      .map(dependencyId)
-      .indexOf(rejection.dependency);
-    if (index < 0) continue;
+  const findDependency = (list: WorkflowDefinition['dependsOn']): number =>
+    parseDependencies(list).map(dependencyId).indexOf(rejection.dependency);
 
-    const isMember = at < tasks.length;
-    const siblings = isMember ? tasks.toSpliced(at, 1).map((task) => task.id) : [];
+  for (const [index, member] of tasks.entries()) {
+    const position = findDependency(member.dependsOn);
+    if (position < 0) continue;
+
+    const siblings = tasks.toSpliced(index, 1).map((task) => task.id);
     const reason = error.message + didYouMean(rejection.dependency, siblings);
-    const path = [...(isMember ? ['tasks', at] : []), 'dependsOn', index];
+    const path = ['tasks', index, 'dependsOn', position];
     return new QuorateError(error.code, reason, null, { path });
   }
-  return error;
+
+  const position = findDependency(dependsOn);
+  if (position < 0) return error;
+  return new QuorateError(error.code, error.message, null, { path: ['dependsOn', position] });
 }
+
+/** The states of an index during `sortTopologically`. */
+const UNVISITED = 0;
+const ON_PATH = 1;
+const SORTED = 2;
 
 /**
  * Orders the indexes so that each comes after those in its `edges`, and otherwise keeps their
@@ -215,24 +349,31 @@ export function locateRejection(
  */
 function sortTopologically(edges: readonly (readonly number[])[]) {
   const order: number[] = [];
-  const isSorted = new Uint8Array(edges.length);
-  /** For each index, 1 plus the number of edges followed so far, or 0 if it was not yet reached. */
-  const progress = new Uint32Array(edges.length);
+  const states = new Uint8Array(edges.length);
+  const followedEdges = new Uint32Array(edges.length);
 
+  // This is a depth-first search. It keeps its own stack, because a chain can be very long.
   for (let root = 0; root < edges.length; root++) {
-    const path = isSorted[root] ? [] : [root];
-    progress[root] ||= 1;
-    for (let index = path.at(-1); index !== undefined; index = path.at(-1)) {
-      const next = edges[index]?.[(progress[index] as number) - 1];
-      (progress[index] as number)++;
+    if (states[root] === SORTED) continue;
+    const path = [root];
+    states[root] = ON_PATH;
+
+    while (path.length > 0) {
+      const index = path.at(-1) as number;
+      const followed = followedEdges[index] as number;
+      const next = edges[index]?.[followed];
+      followedEdges[index] = followed + 1;
+
       if (next === undefined) {
-        isSorted[index] = 1;
-        order.push(path.pop() as number);
-      } else if (progress[next] === 0) {
-        progress[next] = 1;
+        states[index] = SORTED;
+        order.push(index);
+        path.pop();
+      } else if (states[next] === UNVISITED) {
+        states[next] = ON_PATH;
         path.push(next);
-      } else if (!isSorted[next])
+      } else if (states[next] === ON_PATH) {
         return { order, cycle: [...path.slice(path.indexOf(next)), next] };
+      }
     }
   }
   return { order, cycle: null };

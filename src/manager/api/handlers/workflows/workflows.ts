@@ -1,3 +1,8 @@
+/**
+ * The routes for workflows and arrays. Each is stored as a task of the kind `workflow`, which is
+ * called the owner here. The tasks that belong to the workflow are its members.
+ */
+
 import { listChildFailures, listChildResults } from '../../../../cluster/queries/history.js';
 import { findTask } from '../../../../cluster/queries/views.js';
 import {
@@ -20,6 +25,7 @@ import { MAX_WORKFLOW_BYTES, workflowOf } from '../../../../model/workflow.js';
 import { QuorateError } from '../../../../protocol/errors.js';
 import type { WorkflowView } from '../../../../protocol/schemas/workflows.js';
 import { findPendingReason } from '../../../../scheduler/explain/pending-reason.js';
+import type { Clock } from '../../../../shared/clock.js';
 import { measureView } from '../../../shared/page-size.js';
 import { type Caller, requireOwnNode } from '../../access/roles.js';
 import { implement } from '../../api.js';
@@ -76,7 +82,7 @@ export function workflowHandlers(options: HandlersOptions) {
   const toView = (task: Task, active = countActiveMembers(replica.state)) =>
     workflowView(replica.state, task, active) as WorkflowView;
 
-  /** Returns a test for the index of a member. */
+  /** Returns a function that tells whether the member with a given index belongs to the stage. */
   async function selectStage(owner: Task, stage: string | undefined) {
     if (stage === undefined) return () => true;
 
@@ -87,31 +93,6 @@ export function workflowHandlers(options: HandlersOptions) {
       'invalidRequest',
       `workflow ${owner.id} has no stage ${stage}: take the id of a stage from its graph`,
     );
-  }
-
-  /**
-   * Returns the views of the first items, and the item with which the next page begins. `toItem`
-   * returns null to leave one out.
-   */
-  function takePage<Item, View>(
-    items: Iterable<Item>,
-    limit: number,
-    toItem: (item: Item) => View | null,
-  ) {
-    const deadline = clock.nowMs() + MAX_PAGE_MS;
-    const views: View[] = [];
-    let bytes = 0;
-    let seen = 0;
-
-    for (const item of items) {
-      const isLate = seen++ > 0 && clock.nowMs() > deadline;
-      if (views.length >= limit || bytes >= MAX_PAGE_BYTES || isLate) return { views, next: item };
-      const view = toItem(item);
-      if (view === null) continue;
-      views.push(view);
-      bytes += measureView(view);
-    }
-    return { views, next: null };
   }
 
   return implement({
@@ -125,7 +106,7 @@ export function workflowHandlers(options: HandlersOptions) {
       });
 
       const { existing, isCreator } = submitted;
-      // With `ignore`, this may be the holder of the unique key.
+      // With `onConflict: 'ignore'`, the id may be that of the workflow that holds the unique key.
       return {
         ...toView(requireWorkflow(submitted.id, caller)),
         existing,
@@ -159,7 +140,7 @@ export function workflowHandlers(options: HandlersOptions) {
         workflows: tasks
           .flatMap(({ id }) => findWorkflow(id, caller) ?? [])
           .map((task) => toView(task, active))
-          .filter((view) => (state ?? view.state) === view.state),
+          .filter((view) => state === undefined || view.state === state),
         cursor: formatCursor(replica, next),
       };
     },
@@ -194,6 +175,7 @@ export function workflowHandlers(options: HandlersOptions) {
       const { matrix } = workflowOf(owner) ?? {};
       const active = query.state === undefined ? null : countActiveMembers(state);
       const { views, next } = takePage(
+        clock,
         listMembers(createReader(), owner, from),
         query.limit ?? DEFAULT_PAGE_SIZE,
         ({ index, id, task }) => {
@@ -221,7 +203,7 @@ export function workflowHandlers(options: HandlersOptions) {
 
       if (query.failedChildren !== undefined) {
         const children = listChildFailures(createReader(), task, query.failedChildren, position);
-        const { views, next } = takePage(children, MAX_RESULTS, ({ result }) => result);
+        const { views, next } = takePage(clock, children, MAX_RESULTS, ({ result }) => result);
         return {
           results: views,
           failedChildren: query.failedChildren,
@@ -229,10 +211,13 @@ export function workflowHandlers(options: HandlersOptions) {
         };
       }
 
-      const { views, next } = takePage(
+      const results =
         query.children === undefined
           ? listResults(createReader(), task, position)
-          : listChildResults(createReader(), task, query.children, position),
+          : listChildResults(createReader(), task, query.children, position);
+      const { views, next } = takePage(
+        clock,
+        results,
         MAX_RESULTS,
         ({ result: { payload, ...result } }) =>
           payload === undefined
@@ -242,4 +227,33 @@ export function workflowHandlers(options: HandlersOptions) {
       return { results: views, cursor: next?.position.join('.') ?? null };
     },
   });
+}
+
+/**
+ * Returns the views of the first items, and the item with which the next page begins. `toItem`
+ * returns null to leave one out.
+ */
+function takePage<Item, View>(
+  clock: Clock,
+  items: Iterable<Item>,
+  limit: number,
+  toItem: (item: Item) => View | null,
+) {
+  const deadline = clock.nowMs() + MAX_PAGE_MS;
+  const views: View[] = [];
+  let bytes = 0;
+  let seen = 0;
+
+  for (const item of items) {
+    const isLate = seen > 0 && clock.nowMs() > deadline;
+    const isFull = views.length >= limit || bytes >= MAX_PAGE_BYTES;
+    if (isFull || isLate) return { views, next: item };
+
+    seen++;
+    const view = toItem(item);
+    if (view === null) continue;
+    views.push(view);
+    bytes += measureView(view);
+  }
+  return { views, next: null };
 }

@@ -1,0 +1,135 @@
+/**
+ * The steps of `registerNode` (workers.ts). A worker registers in two situations:
+ *
+ * - Its process has just started, and has no session. The worker takes the node over from its
+ *   predecessor. The `incarnation` in the request identifies both the worker and this process.
+ * - It already has a session, as after a change of the leader. If nothing else has changed, the
+ *   session resumes without a write to the log.
+ */
+
+import { pickFields } from '../../../cluster/codec/fields.js';
+import { checkClaim } from '../../../cluster/commands/node-owners.js';
+import { resumeSession } from '../../../cluster/commands/nodes.js';
+import type { NodeEntry } from '../../../cluster/state/state.js';
+import type { Command, Outcome } from '../../../model/command.js';
+import { parseWorkerId, nodeId as toNodeId } from '../../../model/ids.js';
+import { NODE_SPEC } from '../../../model/model.js';
+import { FOREIGN_ID, toVolumeRef } from '../../../model/volume.js';
+import { QuorateError } from '../../../protocol/errors.js';
+import type { RegisterBody, RegisterResponse } from '../../../protocol/schemas/workers.js';
+import { signTimeline } from '../../keys/timeline-proof.js';
+import type { Replica } from '../../replica/replica.js';
+import { requireSize } from '../../shared/json-size.js';
+import { getTrustedCas } from '../access/client-certificate.js';
+import { ownershipError } from '../access/node-owners.js';
+import type { HandlersOptions } from './options.js';
+import { getClusterRef, requireLeadership } from './reads.js';
+
+/** The limit for what a worker declares about its node. */
+const MAX_NODE_BYTES = 4 << 20;
+
+type RegisterCommand = Extract<Command, { type: 'registerNode' }>;
+
+/** What the state stores about the node. `originId` is the mark of this cluster's own volumes. */
+export function toNodeSpec(body: RegisterBody, originId: string) {
+  const spec = pickFields(NODE_SPEC, body);
+  const volumes = body.volumes?.map((volume) => {
+    const isForeign = volume.cluster != null && volume.cluster !== originId;
+    return isForeign ? { name: volume.name, id: FOREIGN_ID } : toVolumeRef(volume);
+  });
+  spec.volumes = volumes ?? null;
+
+  requireSize(spec, MAX_NODE_BYTES, `node ${body.id}`, 'declare fewer handlers, devices or mounts');
+  return spec;
+}
+
+/**
+ * Throws if the worker has only a token, and the node belongs to another owner. `apply` checks this
+ * too, but by then `takeOverNode` would have released the owner's assignments.
+ */
+export function requireClaimable(replica: Replica, { nodeId, credential }: RegisterCommand): void {
+  if (credential === undefined || credential.key !== null) return;
+  const rejection = checkClaim(replica.state, nodeId, credential, replica.state.nowMs);
+  if (rejection?.code === 'nodeOwned') throw ownershipError(replica, rejection);
+}
+
+/**
+ * Prepares the first registration of a worker process. Throws if another worker is still connected
+ * for the node. Returns the commands that release the assignments which the previous process never
+ * received, so that those tasks do not lose an attempt.
+ */
+export function takeOverNode(
+  replica: Replica,
+  { nodeId, incarnation }: RegisterCommand,
+): readonly Command[] {
+  const node = replica.state.nodes.get(nodeId);
+  if (node === undefined || node.incarnation === incarnation) return [];
+
+  const leadership = requireLeadership(replica);
+  if (hasOtherWorker(node, incarnation) && leadership.watches.get(nodeId) !== undefined)
+    throw new QuorateError(
+      'nodeConflict',
+      `another connected worker serves node ${nodeId}: register under another id`,
+    );
+  return leadership.releaseUnsent(node.id);
+}
+
+/** Whether a different worker serves the node, as opposed to an earlier process of this worker. */
+function hasOtherWorker(node: NodeEntry, incarnation: string): boolean {
+  const newId = parseWorkerId(incarnation);
+  const currentId = parseWorkerId(node.incarnation);
+  if (newId === null || currentId === null) return false;
+  return node.state !== 'lost' && newId !== currentId;
+}
+
+/** Continues the worker's session. Returns undefined if the command must go through the log. */
+export async function resumeWithoutWrite(
+  replica: Replica,
+  command: RegisterCommand,
+): Promise<Outcome | undefined> {
+  if (resumeSession(replica.state, command) === null) return undefined;
+
+  // A deposed leader must not tell the worker which attempts to stop.
+  await replica.read('control');
+  const leadership = requireLeadership(replica);
+  const outcome = resumeSession(replica.state, command);
+  if (outcome === null || !leadership.liveness.has(command.nodeId)) return undefined;
+
+  leadership.recordHeartbeat(command.nodeId, outcome.session);
+  return outcome;
+}
+
+/** Records the parts of a registration that stay in the leader's memory, outside of the state. */
+export function recordNodeFacts({ leadership }: Replica, body: RegisterBody): void {
+  if (leadership === null) return;
+
+  const nodeId = toNodeId(body.id);
+  const { volumeLeftovers, silentEngine, imageWithoutSpace, limitsContainerMemory = true } = body;
+  leadership.bindAddresses.set(nodeId, body.bindAddress);
+  leadership.nodeProblems.set(nodeId, {
+    limitsContainerMemory,
+    ...(volumeLeftovers && { volumeLeftovers }),
+    ...(silentEngine && { silentEngine }),
+    ...(imageWithoutSpace && { imageWithoutSpace }),
+  });
+  if (body.usage) leadership.usage.set(nodeId, body.usage);
+}
+
+export function toRegisterResponse(
+  { replica, config, ring }: HandlersOptions,
+  id: string,
+  { session, keep }: Extract<Outcome, { code: 'registered' }>,
+): RegisterResponse {
+  const { originId } = replica.state;
+  const cas = ring == null ? [] : getTrustedCas(replica, ring);
+  return {
+    ...(originId !== null && { originId }),
+    cluster: signTimeline(getClusterRef(replica), cas),
+    id,
+    session,
+    heartbeatMs: config.timing.workerHeartbeatMs,
+    leaseMs: config.timing.leaseMs,
+    managers: replica.members.managers.map(({ api }) => api),
+    keep: keep.map((attempt) => ({ taskId: attempt.taskId, epoch: attempt.epoch })),
+  };
+}

@@ -1,0 +1,87 @@
+/**
+ * Tells proxies and monitors where the instances of services listen. These routes fail without a
+ * quorum, because an empty or stale list would remove or misdirect traffic.
+ */
+
+import { findDefaultPort, getVersion, type Service } from '../../../../model/service.js';
+import type { Replica } from '../../../replica/replica.js';
+import { formatEndpoint } from '../../../shared/config.js';
+import type { Caller } from '../../access/roles.js';
+import { implement } from '../../api.js';
+import type { HandlersOptions } from '../options.js';
+import { listVisibleServices, requireVisibleService } from './rights.js';
+import { listTraefikRouters } from './routes.js';
+import { listEndpoints } from './views.js';
+
+export function discoveryHandlers({ replica, config, clock }: HandlersOptions) {
+  return implement({
+    listEndpoints: async ({ params }, { caller = null }) => {
+      await replica.read();
+      const service = requireVisibleService(replica, params.id, caller);
+      return { endpoints: listEndpoints(replica, service.id) };
+    },
+
+    listServiceTargets: async ({ query }, { caller = null }) => {
+      await replica.read();
+      return listVisibleServices(replica, caller)
+        .filter(({ id }) => query.service === undefined || query.service === id)
+        .flatMap(({ id }) => listTargets(replica, config.clusterId, id, query.port));
+    },
+
+    getTraefikConfig: async (_input, { caller = null }) => {
+      await replica.read();
+      replica.monitor.proxyPolls.record(clock.nowMs(), caller?.role === 'metrics');
+      return toTraefikConfig(replica, caller);
+    },
+  });
+}
+
+/** A Prometheus target for each port of each endpoint, or only for the ports named `portName`. */
+function listTargets(replica: Replica, cluster: string, service: string, portName?: string) {
+  return listEndpoints(replica, service).flatMap(({ id, version, nodeId, host, ports }) => {
+    const wanted = Object.entries(ports).filter(
+      ([name]) => portName === undefined || name === portName,
+    );
+    return wanted.map(([name, port]) => ({
+      targets: [formatEndpoint({ host, port })],
+      labels: {
+        cluster,
+        service,
+        node: nodeId,
+        port: name,
+        __meta_quorate_instance: id,
+        __meta_quorate_version: String(version),
+      },
+    }));
+  });
+}
+
+function toTraefikConfig(replica: Replica, caller: Caller | null) {
+  const routed = listTraefikRouters(replica.state, caller?.queues);
+  const routers: Record<string, unknown> = {};
+  const services: Record<string, unknown> = {};
+  for (const service of listVisibleServices(replica, caller)) {
+    const { route, routers: ownRouters = [] } = routed.get(service.id) ?? {};
+    const servers = listServers(replica, service, route?.port);
+    if (servers.length === 0 && !findDefaultPort(getVersion(service).template.ports)) continue;
+
+    services[service.id] = { loadBalancer: { servers } };
+    for (const [name, router] of ownRouters) routers[name] = router;
+  }
+
+  // Traefik rejects a document with an empty map, and then keeps its old routes.
+  if (Object.keys(services).length === 0) return {};
+  return { http: Object.keys(routers).length === 0 ? { services } : { routers, services } };
+}
+
+/**
+ * The URL of each endpoint. An older version may lack the named port, and uses its default port.
+ */
+function listServers(replica: Replica, service: Service, portName = '') {
+  return listEndpoints(replica, service.id).flatMap(({ version, host, ports }) => {
+    const defaultPort = findDefaultPort(getVersion(service, version).template.ports);
+    const name = Object.hasOwn(ports, portName) ? portName : defaultPort?.name;
+    const port = name === undefined ? undefined : ports[name];
+    return port === undefined ? [] : [{ url: `http://${formatEndpoint({ host, port })}` }];
+  });
+}

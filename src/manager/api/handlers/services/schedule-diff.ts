@@ -1,0 +1,131 @@
+/**
+ * Lists the fields of a schedule that `quorate apply` will change. A stored schedule is first
+ * converted back to the form that it has in a file, so that users recognize the fields.
+ */
+
+import { isSame } from '../../../../cluster/queries/services.js';
+import { scheduledTaskView } from '../../../../cluster/queries/views.js';
+import type { FullSpec } from '../../../../model/model.js';
+import type { PayloadHeader } from '../../../../model/payload.js';
+import type { ScheduleSpec } from '../../../../model/schedule.js';
+import { dependencyId, fromTemplate, withId, workflowOf } from '../../../../model/workflow.js';
+import type { ScheduleBody } from '../../../../protocol/schemas/schedules.js';
+import type { TaskRequest } from '../../../../protocol/schemas/tasks.js';
+import { decodeToJson, findHolders, isBytes } from '../../../../shared/payload.js';
+import type { Replica } from '../../../replica/replica.js';
+import type { ExpansionBudget } from '../../../shared/page-size.js';
+import { type Change, diff, SCHEDULE_SHAPE } from './diff.js';
+
+export function diffNewSchedule(body: ScheduleBody, budget: ExpansionBudget): Change['fields'] {
+  const tasks = body.workflow?.tasks.map(({ id, ...task }) => [id, toRequestFields(task)] as const);
+  const workflow = tasks && { ...body.workflow, tasks: Object.fromEntries(tasks) };
+  const fields = { ...body, id: null, task: body.task && toRequestFields(body.task), workflow };
+
+  replacePayloads([fields], budget);
+  return diff(null, fields, SCHEDULE_SHAPE);
+}
+
+export function diffSchedules(
+  replica: Replica,
+  stored: ScheduleSpec,
+  wanted: ScheduleSpec,
+  budget: ExpansionBudget,
+): Change['fields'] {
+  const before = toScheduleFields(replica, stored);
+  const after = toScheduleFields(replica, wanted);
+  replacePayloads([before, after], budget);
+  if (!isSame(before, after)) return diff(before, after, SCHEDULE_SHAPE);
+
+  // The order of a workflow's tasks is shown only if nothing else differs.
+  const getOrder = ({ task }: ScheduleSpec) => ({
+    workflow: { order: workflowOf(task)?.members?.map(getMemberName) },
+  });
+  return diff(getOrder(stored), getOrder(wanted), SCHEDULE_SHAPE);
+}
+
+/** The member `build` of a stored workflow has the id `:build`. */
+const getMemberName = ({ id }: { readonly id: string }): string => id.slice(1);
+
+/** Copies a new task for the diff. An array's `payloads` become `inputs`, as a file calls them. */
+function toRequestFields({ run, array, ...options }: Pick<TaskRequest, 'run' | 'array'>): object {
+  const { payloads, ...range } = array ?? {};
+  const inputs = payloads?.map((payload) => {
+    if (typeof payload === 'object') return toHeader(payload);
+    const holder = { payload, value: null };
+    decodeToJson(holder);
+    return holder.value;
+  });
+  return { ...options, run: { ...run }, array: inputs ? { ...range, inputs } : array };
+}
+
+const toHeader = ({ type, length, sha256 }: PayloadHeader) => ({ type, length, sha256 });
+
+interface ScheduleFields {
+  readonly [name: string]: unknown;
+  readonly task?: object | undefined;
+  readonly workflow?: { readonly run?: null; readonly tasks: Record<string, object> } | undefined;
+}
+
+/**
+ * Prepares the old and the new version of a schedule for a diff. If a JSON payload differs between
+ * the versions, it is decoded so that the diff can show its value, for as long as the budget lasts.
+ * Every other payload is reduced to its header.
+ */
+function replacePayloads(versions: readonly ScheduleFields[], budget: ExpansionBudget): void {
+  const tasks = versions.map(
+    ({ task, workflow }) => new Map(workflow ? Object.entries(workflow.tasks) : [['', task]]),
+  );
+  const ids = new Set(tasks.flatMap((byId) => [...byId.keys()]));
+
+  for (const id of ids) {
+    const runs = findHolders(tasks.map((byId) => byId.get(id)));
+    const showsValues = !budget.isSpent && !isSame(runs[0]?.payload, runs[1]?.payload);
+    for (const run of runs) {
+      if (typeof run.payload === 'string' || (showsValues && !isBytes(run.payload)))
+        budget.decode(run);
+      if (typeof run.payload === 'object') Object.assign(run, { payload: toHeader(run.payload) });
+    }
+  }
+}
+
+/** Converts a stored task to the fields that a file has, without those that the cluster adds. */
+function toTaskFields(replica: Replica, spec: FullSpec) {
+  const { submittedBy: _, tokenId: _token, ...view } = scheduledTaskView(spec, replica.readPayload);
+  const {
+    digest: _digest,
+    uses: _uses,
+    template: _template,
+    members: _members,
+    inputs: stored,
+    ...contents
+  } = workflowOf(spec) ?? {};
+
+  const dependsOn = spec.own.links?.dependsOn.map((dependency) =>
+    withId(dependency, dependencyId(dependency).replace(/^:/, '')),
+  );
+  const inputs = stored?.map((input) => (typeof input === 'string' ? input : toHeader(input)));
+  return { ...view, ...contents, inputs, dependsOn: dependsOn?.length ? dependsOn : null };
+}
+
+/** Converts a stored schedule to the field names that a file uses. */
+function toScheduleFields(replica: Replica, schedule: ScheduleSpec): ScheduleFields {
+  const { trigger, overlap, catchUp, startWithin, task } = schedule;
+  // `overlap` is implemented with a unique key. Hide that key, because the user did not set it.
+  const own = { ...toTaskFields(replica, task), ...(overlap !== 'allow' && { unique: null }) };
+  const tasks = workflowOf(task)?.members?.map(
+    (member) => [getMemberName(member), toTaskFields(replica, fromTemplate(member))] as const,
+  );
+
+  return {
+    ...(trigger.type === 'cron' && { cron: trigger.pattern, timeZone: trigger.timeZone }),
+    ...(trigger.type === 'every' && { every: trigger.everyMs }),
+    ...(trigger.type === 'once' && { at: new Date(trigger.at).toISOString() }),
+    application: task.options.application || null,
+    overlap,
+    catchUp,
+    startWithin: startWithin || null,
+    ...(tasks
+      ? { workflow: { ...own, run: null, tasks: Object.fromEntries(tasks) } }
+      : { task: own }),
+  };
+}

@@ -1,0 +1,180 @@
+/**
+ * Submits the tasks of one request, which may be thousands. The valid tasks are divided into
+ * batches, and each batch is one proposal. Other work runs between two batches. The outcomes are
+ * collected once all batches have been sent.
+ *
+ * The tasks of a group must not overtake each other. So if a batch has such tasks, the next batch
+ * waits for its outcome, and if it fails, all later batches fail with it.
+ */
+
+import type { Outcome } from '../../../model/command.js';
+import { taskId } from '../../../model/ids.js';
+import { QuorateError } from '../../../protocol/errors.js';
+import type { SubmitRequest, SubmitResult } from '../../../protocol/schemas/tasks.js';
+import type { Replica } from '../../replica/replica.js';
+import { ExpansionBudget } from '../../shared/page-size.js';
+import type { Caller } from '../access/roles.js';
+import { resolveConflict } from './outcomes.js';
+import { STATE_FULL_RETRY_MS } from './rejections.js';
+import {
+  COMMAND_OVERHEAD,
+  resolveId,
+  type Submit,
+  type SubmitDeps,
+  toBlankResult,
+  toCommand,
+  toRejectedResult,
+  toResult,
+  toTaskSpec,
+  validateTask,
+  weighTask,
+} from './submit.js';
+import { untilExpanded } from './workflows/links.js';
+
+const MAX_BATCH_COMMANDS = 1000;
+const MAX_BATCH_BYTES = 256 << 10;
+
+/** The tasks of one proposal. */
+interface Batch {
+  readonly commands: Submit[];
+  /** For each command, the position of its task in the request. */
+  readonly positions: number[];
+  bytes: number;
+}
+
+interface SentBatch {
+  readonly batch: Batch;
+  readonly outcomes: Promise<Outcome[]>;
+}
+
+const createBatch = (): Batch => ({ commands: [], positions: [], bytes: 0 });
+
+/** Collects commands in the current batch, until that batch is sent. */
+class Batcher {
+  readonly sent: SentBatch[] = [];
+  readonly #replica: Replica;
+  #current = createBatch();
+  #failure: Promise<Outcome[]> | null = null;
+
+  constructor(replica: Replica) {
+    this.#replica = replica;
+  }
+
+  get isEmpty(): boolean {
+    return this.#current.commands.length === 0;
+  }
+
+  hasRoomFor(weight: number): boolean {
+    if (this.isEmpty) return true;
+    const { commands, bytes } = this.#current;
+    return commands.length < MAX_BATCH_COMMANDS && bytes + weight <= MAX_BATCH_BYTES;
+  }
+
+  add(position: number, command: Submit, weight: number): void {
+    this.#current.positions.push(position);
+    this.#current.commands.push(command);
+    this.#current.bytes += weight + COMMAND_OVERHEAD;
+  }
+
+  send(): SentBatch {
+    const batch = this.#current;
+    const outcomes = this.#failure ?? this.#replica.propose(batch.commands, batch.bytes);
+    // The outcomes are awaited only later, and a failure must not count as unhandled until then.
+    outcomes.catch(() => undefined);
+
+    const sent = { batch, outcomes };
+    this.sent.push(sent);
+    this.#current = createBatch();
+    return sent;
+  }
+
+  /** Later batches will not be proposed, and will get this rejected promise as their outcome. */
+  failLaterBatches(failure: Promise<Outcome[]>): void {
+    this.#failure = failure;
+  }
+}
+
+/**
+ * Returns a result for each task, in order. The call as a whole rejects only if the proposals of
+ * all tasks have failed, or if the state has no room for any of the tasks.
+ */
+export async function submitMany(
+  deps: SubmitDeps,
+  requests: readonly SubmitRequest[],
+  caller: Caller | null,
+): Promise<SubmitResult[]> {
+  const { replica } = deps;
+  const results: SubmitResult[] = new Array(requests.length);
+  const batcher = new Batcher(replica);
+
+  for (let position = 0; position < requests.length; position += 1) {
+    const request = requests[position] as SubmitRequest;
+    const id = resolveId(deps, request);
+    const size = validateTask(deps, request, id, caller);
+    if (typeof size !== 'number') {
+      results[position] = toRejectedResult(id, size);
+      continue;
+    }
+
+    const task = toTaskSpec(replica, request, id, caller);
+    const weight = weighTask(task, size);
+    if (!batcher.hasRoomFor(weight)) {
+      const { batch, outcomes } = batcher.send();
+      const hasGroups = batch.positions.some((index) => requests[index]?.group);
+      if (hasGroups) await outcomes.catch(() => batcher.failLaterBatches(outcomes));
+      await replica.work.resume('submit');
+    }
+
+    batcher.add(position, toCommand(replica, task, request.callerId), weight);
+    results[position] = toBlankResult(id);
+  }
+  if (!batcher.isEmpty) batcher.send();
+
+  const budget = new ExpansionBudget();
+  let failedTasks = 0;
+  for (const sent of batcher.sent) {
+    const { commands, positions } = sent.batch;
+    try {
+      const outcomes = await sent.outcomes;
+      for (let index = 0; index < commands.length; index++) {
+        const command = commands[index] as Submit;
+        let outcome = outcomes[index] as Outcome;
+        if (outcome.code === 'taskConflict')
+          outcome = await resolveConflict(replica, command, outcome, budget);
+        results[positions[index] as number] = toResult(outcome, { replica, command, caller });
+      }
+    } catch (error) {
+      failedTasks += positions.length;
+      if (failedTasks === requests.length) throw error;
+      rejectResults(results, positions, error);
+    }
+  }
+  throwIfAllFull(results);
+
+  const hasUnexpandedArrays = replica.state.graph.reservedBytes > 0;
+  if (hasUnexpandedArrays)
+    await Promise.all(results.map(({ id }) => untilExpanded(replica, taskId(id))));
+  return results;
+}
+
+function rejectResults(
+  results: SubmitResult[],
+  positions: readonly number[],
+  error: unknown,
+): void {
+  const { code, message } =
+    error instanceof QuorateError ? error : new QuorateError('internal', String(error));
+  for (const position of positions) {
+    const { id } = results[position] as SubmitResult;
+    results[position] = toRejectedResult(taskId(id), { code, detail: message });
+  }
+}
+
+/**
+ * If the state has no room for any task, rejects the whole request in order to send Retry-After.
+ */
+function throwIfAllFull(results: readonly SubmitResult[]): void {
+  const detail = results[0]?.error?.detail;
+  if (detail !== undefined && results.every(({ error }) => error?.code === 'stateFull'))
+    throw new QuorateError('stateFull', detail, STATE_FULL_RETRY_MS);
+}

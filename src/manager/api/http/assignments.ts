@@ -7,6 +7,8 @@ import type { ApiHandlers } from '../api.js';
 import { drained, type RequestContext } from './context.js';
 import { needsDecoding, type Replies } from './replies.js';
 
+const SHUTDOWN_LINE: AssignmentUpdate = { type: 'end', reason: 'shuttingDown', leader: null };
+
 /** The streams of assignments to workers, as NDJSON. */
 export class AssignmentStreams {
   /** The number of open streams. */
@@ -58,10 +60,7 @@ export class AssignmentStreams {
       let ended = false;
       stop = (): void => {
         ended = true;
-        if (!raw.writableEnded)
-          raw.end(
-            `${JSON.stringify({ type: 'end', reason: 'shuttingDown', leader: null } satisfies AssignmentUpdate)}\n`,
-          );
+        if (!raw.writableEnded) raw.end(`${JSON.stringify(SHUTDOWN_LINE)}\n`);
         context.abort();
       };
       this.#stops.add(stop);
@@ -69,7 +68,9 @@ export class AssignmentStreams {
       for await (const line of stream) {
         if (needsDecoding(request, line)) await this.#replies.decode(line, 'worker');
         if (ended) break;
-        if (!raw.write(`${stringifyJson(line)}\n`) && !(await drained(raw))) break;
+        const hasRoom = raw.write(`${stringifyJson(line)}\n`);
+        const canContinue = hasRoom || (await drained(raw));
+        if (!canContinue) break;
       }
       if (!raw.writableEnded) raw.end();
     } catch (error) {

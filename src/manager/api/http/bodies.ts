@@ -1,3 +1,8 @@
+/**
+ * Reads JSON bodies. A body stays unparsed until its request gets a turn in the work queue. A large
+ * array, such as a batch of tasks, is then parsed in parts, so that it does not block the manager.
+ */
+
 import { isUtf8 } from 'node:buffer';
 import type { IncomingHttpHeaders } from 'node:http';
 import type { FastifyInstance } from 'fastify';
@@ -63,7 +68,10 @@ export class JsonBody {
 
     const items: unknown[] = [];
     for (const [index, part] of parts.entries()) {
-      const text = `${index > 0 ? '[' : ''}${decode(part)}${index < parts.length - 1 ? ']' : ''}`;
+      // The array was cut at commas, so each part needs the brackets that it lacks.
+      const opening = index > 0 ? '[' : '';
+      const closing = index < parts.length - 1 ? ']' : '';
+      const text = opening + decode(part) + closing;
       const where = index > 0 ? `body, from item ${items.length} on` : 'body';
       const parsed = parseText(text, where) as unknown[];
       if (parsed.length === 0)

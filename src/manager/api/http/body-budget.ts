@@ -50,8 +50,8 @@ export function limitBodies(app: FastifyInstance, budget: BodyBudget): void {
 
     const length = request.headers['content-length'];
     const chunked = request.headers['transfer-encoding'] !== undefined;
-    if (!chunked && (length === undefined || Number(length) < MIN_HELD_BYTES))
-      return done(null, payload);
+    const isSmall = length === undefined || Number(length) < MIN_HELD_BYTES;
+    if (!chunked && isSmall) return done(null, payload);
 
     let held = 0;
     const hold = (bytes: number): QuorateError | null => {
@@ -71,6 +71,7 @@ export function limitBodies(app: FastifyInstance, budget: BodyBudget): void {
       return rejection === null ? done(null, payload) : done(rejection);
     }
 
+    // The length is unknown, so each chunk is counted as it arrives.
     const counted = new Transform({
       transform(chunk: Buffer, _encoding, next) {
         const rejection = reply.raw.destroyed ? null : hold(chunk.length);

@@ -140,13 +140,10 @@ export class Connections {
 
   /** Handles requests that are not HTTP, are too slow, or have too large headers. */
   onInvalidRequest(error: NodeJS.ErrnoException, socket: Socket): void {
-    // If the connection was reset or TLS has failed, there is no way to respond.
-    if (
-      error.code === 'ECONNRESET' ||
-      error.code?.startsWith('ERR_SSL') === true ||
-      error.code === 'ERR_TLS_HANDSHAKE_TIMEOUT'
-    )
-      socket.destroy();
+    const hasTlsFailed =
+      error.code?.startsWith('ERR_SSL') === true || error.code === 'ERR_TLS_HANDSHAKE_TIMEOUT';
+    const cannotRespond = error.code === 'ECONNRESET' || hasTlsFailed;
+    if (cannotRespond) socket.destroy();
     else if (error.code === 'HPE_HEADER_OVERFLOW')
       this.#reject(socket, problem('invalidRequest', 'the headers are larger than 16 KiB'));
     else if (error.code === 'ERR_HTTP_REQUEST_TIMEOUT')
@@ -165,19 +162,15 @@ export class Connections {
     this.#count('other', response.status);
 
     const last = this.#lastResponses.get(socket);
-    if (last !== undefined && !last.writableFinished && last.req.complete) {
+    const isResponding = last !== undefined && !last.writableFinished;
+    if (isResponding && last.req.complete) {
       last.once('finish', () => socket.end());
       return;
     }
 
-    if (
-      (last !== undefined && !last.writableFinished && last.headersSent) ||
-      socket.destroyed ||
-      !socket.writable
-    ) {
-      socket.destroy();
-      return;
-    }
-    socket.end(formatLastResponse(response));
+    const wouldCutIn = isResponding && last.headersSent;
+    const isClosed = socket.destroyed || !socket.writable;
+    if (wouldCutIn || isClosed) socket.destroy();
+    else socket.end(formatLastResponse(response));
   }
 }

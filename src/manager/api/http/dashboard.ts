@@ -57,19 +57,20 @@ export function registerDashboard(
     return found;
   };
 
-  for (const [url, { file, type }] of Object.entries(DASHBOARD_FILES))
+  for (const [url, { file, type }] of Object.entries(DASHBOARD_FILES)) {
     app.route({
       method: ['GET', 'HEAD'],
       url,
       config: { name: 'other', need: 'anybody' } as object,
       handler: async (request, reply) => {
         const { plain, zipped, etag } = loadAsset(file);
-        const known = request.headers['if-none-match'] === etag;
+        const isUnchanged = request.headers['if-none-match'] === etag;
         count('other', 200);
         reply.headers({ ...HEADERS, 'content-type': type, etag, vary: 'accept-encoding' });
-        if (known) return reply.code(304).send();
+        if (isUnchanged) return reply.code(304).send();
         if (request.headers['accept-encoding']?.includes('gzip') !== true) return reply.send(plain);
         return reply.header('content-encoding', 'gzip').send(zipped);
       },
     });
+  }
 }

@@ -1,3 +1,5 @@
+/** Writes the stream of events (handlers/events.ts) to an HTTP response. */
+
 import type { ServerResponse } from 'node:http';
 import type { FastifyReply, FastifyRequest } from 'fastify';
 import { QuorateError } from '../../../protocol/errors.js';
@@ -18,7 +20,8 @@ interface Format {
   readonly type: string;
   text(line: EventLine): string;
 }
-/** PERF: many readers get the same line. */
+
+/** PERF: many readers get the same line, so each line is serialized only once. */
 const jsons = new WeakMap<EventLine, string>();
 function toJson(line: EventLine): string {
   const known = jsons.get(line);
@@ -88,7 +91,8 @@ export class EventStreams {
       });
 
       for await (const lines of stream) {
-        if (raw.write(lines.map(format.text).join('')) || (await this.#canWrite(raw))) continue;
+        const hasRoom = raw.write(lines.map(format.text).join(''));
+        if (hasRoom || (await this.#canWrite(raw))) continue;
         if (!raw.destroyed) this.#endSlow(raw, format, lines.at(-1) as EventLine);
         break;
       }

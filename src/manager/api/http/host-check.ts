@@ -17,13 +17,15 @@ export class HostCheck {
 
   /** Returns what is wrong with the headers, or null. */
   check(host: string | undefined, origin: string | undefined): string | null {
-    if (origin !== undefined && (host === undefined || !sameOrigin(origin, host)))
+    const isCrossSite = origin !== undefined && (host === undefined || !sameOrigin(origin, host));
+    if (isCrossSite)
       return `header origin: requests of other web pages (${origin.slice(0, 200)}) are not allowed`;
-    if (host !== undefined && this.#passed.has(host)) return null;
     if (host === undefined) return 'header host: is missing';
+    if (this.#passed.has(host)) return null;
 
     const name = parseHostname(host);
-    if (isIP(name) === 0 && !this.#isOurs(canonical(name)))
+    const isDnsName = isIP(name) === 0;
+    if (isDnsName && !this.#isOurs(canonical(name)))
       return `header host: ${host.slice(0, 200)} is not a name of this manager; use its address, or start it with --allow-host`;
     if (this.#passed.size < MAX_CACHED_HOSTS) this.#passed.add(host);
     return null;

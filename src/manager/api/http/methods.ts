@@ -13,6 +13,17 @@ const OTHER_PATHS = [
   ...Object.keys(DASHBOARD_FILES),
 ];
 
+const ROUTED_METHODS: readonly HTTPMethods[] = [
+  'GET',
+  'HEAD',
+  'POST',
+  'PUT',
+  'PATCH',
+  'DELETE',
+  'OPTIONS',
+  'TRACE',
+];
+
 const METHODS_BY_PATH: ReadonlyMap<string, ReadonlySet<string>> = methodsByPath();
 
 function methodsByPath(): Map<string, Set<string>> {
@@ -41,11 +52,8 @@ export function registerFallbacks(app: FastifyInstance): void {
       );
     };
 
-    const method = (
-      ['GET', 'HEAD', 'POST', 'PUT', 'PATCH', 'DELETE', 'OPTIONS', 'TRACE'] satisfies HTTPMethods[]
-    ).filter((item) => !methods.includes(item));
     app.route({
-      method,
+      method: ROUTED_METHODS.filter((method) => !methods.includes(method)),
       url,
       config: { name: 'other', need: 'anybody' } as object,
       onRequest: async (request, reply) => reject(request, reply),
@@ -56,17 +64,15 @@ export function registerFallbacks(app: FastifyInstance): void {
   app.addHook('onRequest', (request, reply, done) => {
     if (!request.is404) return done();
     const { method, url } = request;
+    const allow = getAllowedMethods(url).join(', ');
+    if (allow === '') {
+      const detail = `there is no ${method} ${url.slice(0, 200)}; see /v1/openapi.json`;
+      return done(new QuorateError('routeNotFound', detail));
+    }
+
     // A known path arrives here with a method that fastify does not route, such as WebDAV's.
-    const allow = getAllowedMethods(url).join(', ') || null;
-    if (allow !== null) reply.header('allow', allow);
-    const error =
-      allow === null
-        ? new QuorateError(
-            'routeNotFound',
-            `there is no ${method} ${url.slice(0, 200)}; see /v1/openapi.json`,
-          )
-        : new QuorateError('methodNotAllowed', `${method} is not allowed here: use ${allow}`);
-    done(error);
+    reply.header('allow', allow);
+    done(new QuorateError('methodNotAllowed', `${method} is not allowed here: use ${allow}`));
   });
 }
 

@@ -44,7 +44,8 @@ export async function serveOnDemand(
 
   return async () => {
     isClosing = true;
-    await (await loading)?.close();
+    const server = await loading;
+    await server?.close();
     listener.close();
   };
 }

@@ -1,6 +1,21 @@
+/**
+ * Parsed JSON can take many times the memory of its text, so a few requests could exhaust the heap.
+ * This module estimates that memory before a text is parsed, and limits the total.
+ */
+
 import { isAscii } from 'node:buffer';
 import { QuorateError } from '../../../protocol/errors.js';
 
+const QUOTE = 0x22;
+const COMMA = 0x2c;
+const COLON = 0x3a;
+const BACKSLASH = 0x5c;
+const OPEN_BRACKET = 0x5b;
+const CLOSE_BRACKET = 0x5d;
+const OPEN_BRACE = 0x7b;
+const CLOSE_BRACE = 0x7d;
+
+/** The estimated heap for each object or array, and for each key or value in it. */
 const CONTAINER_BYTES = 56;
 const MEMBER_BYTES = 16;
 /** A text is in memory three times: as received, as parsed, and as encoded again. */
@@ -30,32 +45,43 @@ export function scanJson(json: Uint8Array, start = 0, minBytes = json.length) {
 
   for (; index < length; index++) {
     const byte = json[index];
-    if (byte === 0x22) index = findStringEnd(json, index);
-    else if (byte === 0x2c || byte === 0x3a) {
-      if (depth === 1 && byte === 0x2c && index >= cutFrom) break;
+    if (byte === QUOTE) {
+      index = findStringEnd(json, index);
+    } else if (byte === COMMA || byte === COLON) {
+      const isBetweenItems = depth === 1 && byte === COMMA;
+      if (isBetweenItems && index >= cutFrom) break;
       structureBytes += MEMBER_BYTES;
-    } else if (byte === 0x5b || byte === 0x7b) {
-      if (byte === 0x7b && depth === 0) cutFrom = length;
-      maxDepth = Math.max(maxDepth, ++depth);
+    } else if (byte === OPEN_BRACKET || byte === OPEN_BRACE) {
+      const isTopLevelObject = byte === OPEN_BRACE && depth === 0;
+      if (isTopLevelObject) cutFrom = length;
+      depth++;
+      maxDepth = Math.max(maxDepth, depth);
       structureBytes += CONTAINER_BYTES;
-    } else if (byte === 0x5d || byte === 0x7d) depth--;
+    } else if (byte === CLOSE_BRACKET || byte === CLOSE_BRACE) {
+      depth--;
+    }
   }
 
   const end = Math.min(index, length);
-  const textBytes = (end - start) * TEXT_COPIES * (isAscii(json.subarray(start, end)) ? 1 : 2);
+  const bytesPerChar = isAscii(json.subarray(start, end)) ? 1 : 2;
+  const textBytes = (end - start) * TEXT_COPIES * bytesPerChar;
   return { end, depth: maxDepth, heapBytes: textBytes + structureBytes };
 }
 
 /** The offset of the quote that ends the string at `start`, or the length if there is none. */
 function findStringEnd(json: Uint8Array, start: number): number {
-  for (let index = start + 1, skipAt = index + SHORT_STRING_BYTES; index < json.length; index++) {
-    if (json[index] === 0x22) return index;
-    if (json[index] === 0x5c) index++;
-    else if (index >= skipAt) {
-      // PERF: a native search skips the data of a payload. It stops before any backslashes.
-      const quote = json.indexOf(0x22, index);
+  let skipAt = start + 1 + SHORT_STRING_BYTES;
+  for (let index = start + 1; index < json.length; index++) {
+    if (json[index] === QUOTE) return index;
+    if (json[index] === BACKSLASH) {
+      index++;
+    } else if (index >= skipAt) {
+      // PERF: in a long string, a native search jumps to the next quote. That quote may be escaped,
+      // so the loop continues before the backslashes that precede it.
+      const quote = json.indexOf(QUOTE, index);
       if (quote < 0) break;
-      for (index = quote - 1; json[index] === 0x5c; ) index--;
+      index = quote - 1;
+      while (json[index] === BACKSLASH) index--;
       skipAt = quote + SHORT_STRING_BYTES;
     }
   }
@@ -80,8 +106,8 @@ export class ParseBudget {
   reserve(json: Uint8Array, heapBytes?: number): number | QuorateError {
     const worst = json.length * MAX_EXPANSION;
     // PERF: the text is scanned only when space is scarce.
-    const bytes =
-      heapBytes ?? (this.#usedBytes + worst < this.#maxBytes / 8 ? worst : parsedBytes(json));
+    const hasAmpleSpace = this.#usedBytes + worst < this.#maxBytes / 8;
+    const bytes = heapBytes ?? (hasAmpleSpace ? worst : parsedBytes(json));
 
     if (bytes > this.#maxBytes)
       return new QuorateError(

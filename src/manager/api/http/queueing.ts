@@ -1,3 +1,8 @@
+/**
+ * Passes requests through the manager's work queue (shared/work-queue.ts). The work class of a
+ * request decides its priority: for example, the reports of workers go before new submits.
+ */
+
 import type { FastifyInstance, FastifyRequest } from 'fastify';
 import { QuorateError } from '../../../protocol/errors.js';
 import type { Route } from '../../../protocol/routes/route.js';
@@ -22,7 +27,8 @@ export function queueRequests(app: FastifyInstance, work: WorkQueue, clock: Cloc
   let isScraping = false;
   app.addHook('preValidation', (request, reply, done) => {
     let workClass = classify(request);
-    if (request.routeOptions.url === '/metrics' && !isScraping && !reply.raw.destroyed) {
+    const isOnlyScrape = request.routeOptions.url === '/metrics' && !isScraping;
+    if (isOnlyScrape && !reply.raw.destroyed) {
       workClass = 'control';
       isScraping = true;
       reply.raw.once('close', () => {

@@ -84,12 +84,17 @@ async function sendBytes(
 
     reply.hijack();
     replies.count(name, 200);
+    // A request with an id downloads a stored backup, which stays encrypted.
     const isEncrypted = 'id' in (request.query as object);
     const type = isEncrypted ? 'application/octet-stream' : 'application/gzip';
     raw.writeHead(200, { 'content-type': type, 'cache-control': 'no-store' });
 
-    for await (const chunk of bytes)
-      if (signal.aborted || (!raw.write(chunk) && !(await drained(raw)))) break;
+    for await (const chunk of bytes) {
+      if (signal.aborted) break;
+      const hasRoom = raw.write(chunk);
+      const canContinue = hasRoom || (await drained(raw));
+      if (!canContinue) break;
+    }
     if (signal.aborted) raw.destroy();
     else raw.end();
   } catch (error) {

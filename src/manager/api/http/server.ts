@@ -1,3 +1,5 @@
+/** Assembles the HTTP server from the other files of this folder. ../README.md has a tour. */
+
 import type { Socket } from 'node:net';
 import type { Server as TlsServer } from 'node:tls';
 import fastify, { type FastifyInstance, type FastifyReply, type FastifyRequest } from 'fastify';
@@ -28,6 +30,9 @@ import { Replies, type ResponseCounts } from './replies.js';
 import { registerRoutes } from './routes.js';
 import { rejectPlainHttp, type ServerTls, tlsOptions, watchCertificates } from './tls.js';
 
+const MAX_DATE_ERROR_MS = 1000;
+const CLOSE_POLL_MS = 20;
+
 export interface HttpOptions extends OperationsOptions {
   readonly handlers: ApiHandlers;
   readonly work: WorkQueue;
@@ -52,6 +57,7 @@ export interface HttpOptions extends OperationsOptions {
 /** Numbers for metrics. */
 export interface HttpStats {
   readonly responses: { readonly [route: string]: ResponseCounts };
+  /** Open streams of assignments. */
   readonly watchers: number;
   /** Open streams of events. */
   readonly readers: number;
@@ -80,42 +86,17 @@ export async function createHttpServer(options: HttpOptions): Promise<HttpServer
   const assignments = new AssignmentStreams(handlers.watchAssignments, replies, limits.maxWorkers);
   const events = new EventStreams(handlers.watchEvents, replies, clock);
   const inFlight = new Set<RequestContext>();
-  const { hostCheck } = options;
   let closing = false;
 
   const { tls = null, authorizer = null } = options;
   const fail = (error: unknown, request: FastifyRequest, reply: FastifyReply): void => {
     if (authorizer !== null && getCaller(request) == null) refuseLargeBody(reply);
-    // Most rejections bypass the work queue.
+    // Most rejections bypass the work queue, which would normally let Raft's messages go first.
     options.work.serveConsensus();
     replies.fail(error, request, reply);
   };
 
-  const http = {
-    headersTimeout: 10_000,
-    connectionsCheckingInterval: 5000,
-    maxHeaderSize: 16_384,
-    noDelay: true,
-    requireHostHeader: false,
-  };
-  const app = fastify({
-    logger: false,
-    bodyLimit: limits.maxBodyBytes,
-    // Limits for slow clients: 10 s for the headers, 5 minutes for a request, and 90 s without a
-    // byte (long polls end after 60 s). requireHostHeader is off, because the host check below
-    // rejects a request without that header with a problem document.
-    ...(tls === null ? { http } : { https: { ...http, ...tlsOptions(tls) } as object }),
-    requestTimeout: 300_000,
-    connectionTimeout: 90_000,
-    keepAliveTimeout: 72_000,
-    forceCloseConnections: false,
-    return503OnClosing: false,
-    exposeHeadRoutes: false,
-    routerOptions: { maxParamLength: 1024, ignoreTrailingSlash: false },
-    clientErrorHandler: (error, socket) => connections.onInvalidRequest(error, socket as Socket),
-    frameworkErrors: fail,
-  });
-
+  const app = createApp(options, connections, fail);
   connections.watch(
     app.server,
     limits.maxConnections,
@@ -124,23 +105,16 @@ export async function createHttpServer(options: HttpOptions): Promise<HttpServer
   );
   const certificateWatcher =
     tls === null ? null : watchCertificates(app.server as unknown as TlsServer, tls, clock, logger);
-  const endSilent =
+  const closeSilentConnections =
     tls === null ? () => {} : rejectPlainHttp(app.server as unknown as TlsServer, tls, clock);
 
   app.setErrorHandler(fail);
   app.addHook('onRequest', (request, reply, done) => {
-    const { host, origin } = request.headers;
     if (options.isForProxies === true) delete request.raw.headers[FORWARDED_HEADER];
     connections.onRequest(request.raw, reply.raw);
-    // Node.js sends the local date. If that is wrong, send the date of the cluster.
-    if (Math.abs(options.dateMs() - clock.wallMs()) > 1000)
-      reply.header('date', new Date(options.dateMs()).toUTCString());
+    correctDate(options, reply);
 
-    // RFC 9112, section 3.2.
-    const validationError =
-      host === undefined && request.raw.httpVersionMinor > 0
-        ? 'header host: is missing'
-        : hostCheck.check(host, origin);
+    const validationError = checkHost(options, request);
     if (validationError !== null) done(new QuorateError('invalidRequest', validationError));
     else if (closing)
       done(
@@ -204,27 +178,82 @@ export async function createHttpServer(options: HttpOptions): Promise<HttpServer
       closing = true;
       reauthorization.cancel();
       certificateWatcher?.close();
-      endSilent();
+      closeSilentConnections();
       assignments.end();
       for (const context of [...inFlight]) context.abort();
       connections.destroyUnused();
 
-      let closed = false;
-      const done = app.close().then(() => {
-        closed = true;
-      });
-      const deadline = clock.nowMs() + graceMs;
-      // A kept-alive connection can be closed only when it is idle, after its last response.
-      while (!closed && clock.nowMs() < deadline) {
-        // Abort again on each pass, because a submit with `wait` becomes a long poll only some time
-        // after its commit.
-        for (const context of [...inFlight]) context.abort();
-        app.server.closeIdleConnections();
-        await Promise.race([done, new Promise<void>((resolve) => clock.after(20, resolve))]);
-      }
-
-      connections.destroyAll();
-      await done;
+      await closeGracefully(app, connections, inFlight, clock, graceMs);
     },
   };
+}
+
+function createApp(
+  { limits, tls = null }: HttpOptions,
+  connections: Connections,
+  fail: (error: unknown, request: FastifyRequest, reply: FastifyReply) => void,
+) {
+  const http = {
+    headersTimeout: 10_000,
+    connectionsCheckingInterval: 5000,
+    maxHeaderSize: 16_384,
+    noDelay: true,
+    requireHostHeader: false,
+  };
+  return fastify({
+    logger: false,
+    bodyLimit: limits.maxBodyBytes,
+    // Limits for slow clients: 10 s for the headers, 5 minutes for a request, and 90 s without a
+    // byte (long polls end after 60 s). requireHostHeader is off, because `checkHost`
+    // rejects a request without that header with a problem document.
+    ...(tls === null ? { http } : { https: { ...http, ...tlsOptions(tls) } as object }),
+    requestTimeout: 300_000,
+    connectionTimeout: 90_000,
+    keepAliveTimeout: 72_000,
+    forceCloseConnections: false,
+    return503OnClosing: false,
+    exposeHeadRoutes: false,
+    routerOptions: { maxParamLength: 1024, ignoreTrailingSlash: false },
+    clientErrorHandler: (error, socket) => connections.onInvalidRequest(error, socket as Socket),
+    frameworkErrors: fail,
+  });
+}
+
+/** Node.js sends the local date. If that is wrong, this sends the date of the cluster instead. */
+function correctDate(options: HttpOptions, reply: FastifyReply): void {
+  if (Math.abs(options.dateMs() - options.clock.wallMs()) > MAX_DATE_ERROR_MS)
+    reply.header('date', new Date(options.dateMs()).toUTCString());
+}
+
+/** Returns what is wrong with the headers `host` and `origin`, or null. */
+function checkHost({ hostCheck }: HttpOptions, request: FastifyRequest): string | null {
+  const { host, origin } = request.headers;
+  // HTTP/1.1 requires a host (RFC 9112, section 3.2).
+  if (host === undefined && request.raw.httpVersionMinor > 0) return 'header host: is missing';
+  return hostCheck.check(host, origin);
+}
+
+async function closeGracefully(
+  app: FastifyInstance,
+  connections: Connections,
+  inFlight: ReadonlySet<RequestContext>,
+  clock: Clock,
+  graceMs: number,
+): Promise<void> {
+  let closed = false;
+  const done = app.close().then(() => {
+    closed = true;
+  });
+  const deadline = clock.nowMs() + graceMs;
+  // A kept-alive connection can be closed only when it is idle, after its last response.
+  while (!closed && clock.nowMs() < deadline) {
+    // Abort again on each pass, because a submit with `wait` becomes a long poll only some time
+    // after its commit.
+    for (const context of [...inFlight]) context.abort();
+    app.server.closeIdleConnections();
+    await Promise.race([done, new Promise<void>((resolve) => clock.after(CLOSE_POLL_MS, resolve))]);
+  }
+
+  connections.destroyAll();
+  await done;
 }

@@ -1,3 +1,5 @@
+/** The TLS of the API: its options, its certificates, and the response to plain HTTP. */
+
 import type { Socket } from 'node:net';
 import type { Server, TlsOptions } from 'node:tls';
 import { CLUSTER_NAME } from '../../../client/trust.js';
@@ -37,10 +39,14 @@ const HANDSHAKE = 22;
 /** The limit of connections that have not sent a byte yet. Beyond it, the oldest is closed. */
 const MAX_SILENT_CONNECTIONS = 1000;
 
-/** Gives plain HTTP requests a readable error. The returned function closes silent connections. */
+/**
+ * Gives plain HTTP requests a readable error. This takes over the server's new connections, and
+ * passes a connection on only if its first byte begins a TLS handshake. The returned function
+ * closes the connections that are still silent.
+ */
 export function rejectPlainHttp(server: Server, { address }: ServerTls, clock: Clock): () => void {
   const silent = new Set<Socket>();
-  const accept = server.listeners('connection') as ((socket: Socket) => void)[];
+  const tlsListeners = server.listeners('connection') as ((socket: Socket) => void)[];
   const response = formatLastResponse(
     problem(
       'wrongScheme',
@@ -84,7 +90,7 @@ export function rejectPlainHttp(server: Server, { address }: ServerTls, clock: C
       silent.delete(socket);
       socket.off('end', end).off('error', end).off('close', end);
       socket.unshift(first);
-      for (const item of accept) item.call(server, socket);
+      for (const listener of tlsListeners) listener.call(server, socket);
     };
 
     socket.on('error', end).on('end', end).on('close', end);
@@ -122,9 +128,9 @@ export function watchCertificates(
   const checkFiles = (own: PemFiles): void => {
     timer = clock.after(CHECK_INTERVAL_MS, () => checkFiles(own));
     try {
-      const now = readPem(own);
-      if (now.cert === pem?.cert && now.key === pem.key) return;
-      pem = now;
+      const latest = readPem(own);
+      if (latest.cert === pem?.cert && latest.key === pem.key) return;
+      pem = latest;
       renew();
       logger.log('info', 'the API has a new certificate', { file: own.cert });
     } catch (error) {

@@ -1,3 +1,9 @@
+/**
+ * Validates requests against their schemas. TypeBox's compiled check decides whether a value is
+ * valid. If it is not, the `mismatch` functions walk through the schema again, in order to name the
+ * invalid field and say what was expected there.
+ */
+
 import type { TSchema } from 'typebox';
 import { Compile } from 'typebox/compile';
 import type { FieldPath, FieldProblem } from '../../../protocol/errors.js';
@@ -27,7 +33,10 @@ export function compilePruner(schema: TSchema): Pruner | null {
     if (pruners.every((prune) => prune === null)) return null;
     const fits = (branch: JsonSchema, value: unknown): boolean =>
       matchesType(branch, value) && (!isObject(value) || tagsMatch(branch, value));
-    return (value) => pruners[anyOf.findIndex((branch) => fits(branch, value))]?.(value);
+    return (value) => {
+      const index = anyOf.findIndex((branch) => fits(branch, value));
+      pruners[index]?.(value);
+    };
   }
 
   if (properties !== undefined) {
@@ -38,7 +47,8 @@ export function compilePruner(schema: TSchema): Pruner | null {
       if (!isObject(value)) return;
       for (const name in value) {
         const prune = known.get(name);
-        if (prune === undefined) Reflect.deleteProperty(value, name);
+        const isUnknownField = prune === undefined;
+        if (isUnknownField) Reflect.deleteProperty(value, name);
         else prune?.(value[name]);
       }
     };
@@ -76,13 +86,14 @@ interface JsonSchema {
   readonly writeOnly?: boolean;
 }
 
+/** The name of a field comes from the caller, so an error repeats only this much of it. */
+const MAX_NAME_CHARS = 128;
+
 /** Finds the first invalid field. In a union, follows the most likely branch. */
 function mismatch(schema: JsonSchema, value: unknown, path: FieldPath): FieldProblem | null {
   if (schema.writeOnly) {
     const found = mismatch({ ...schema, writeOnly: false }, value, path);
-    if (found === null) return null;
-    const reason = found.reason.replace(/^".*" does not match /s, 'the value does not match ');
-    return { ...found, reason: reason.replace(/, got .*/s, '') };
+    return found && { ...found, reason: withoutValue(found.reason) };
   }
   if (schema.anyOf !== undefined) return unionMismatch(schema, value, path);
 
@@ -95,44 +106,16 @@ function mismatch(schema: JsonSchema, value: unknown, path: FieldPath): FieldPro
       return isObject(value)
         ? objectMismatch(schema, value, path)
         : fail(`expected an object, got ${show(value)}`);
-    case 'array': {
-      if (!Array.isArray(value)) return fail(`expected an array, got ${show(value)}`);
-      if (value.length < (schema.minItems ?? 0))
-        return fail(`expected at least ${schema.minItems} items, got ${value.length}`);
-      if (value.length > (schema.maxItems ?? Infinity))
-        return fail(`expected at most ${schema.maxItems} items, got ${value.length}`);
-      for (let index = 0; index < value.length; index += 1) {
-        const found = mismatch(schema.items ?? {}, value[index], [...path, index]);
-        if (found !== null) return found;
-      }
-      return null;
-    }
-    case 'string': {
-      if (typeof value !== 'string') return fail(`expected a string, got ${show(value)}`);
-      if (value.length < (schema.minLength ?? 0))
-        return fail(`expected at least ${schema.minLength} characters, got ${value.length}`);
-      if (value.length > (schema.maxLength ?? Infinity))
-        return fail(`expected at most ${schema.maxLength} characters, got ${value.length}`);
-      return schema.pattern === undefined || new RegExp(schema.pattern).test(value)
-        ? null
-        : fail(`${show(value)} does not match ${schema.pattern}`);
-    }
+    case 'array':
+      return Array.isArray(value)
+        ? arrayMismatch(schema, value, path)
+        : fail(`expected an array, got ${show(value)}`);
+    case 'string':
     case 'integer':
     case 'number': {
-      const subject = schema.type === 'integer' ? 'an integer' : 'a number';
-      if (
-        typeof value !== 'number' ||
-        !Number.isFinite(value) ||
-        (schema.type === 'integer' && !Number.isInteger(value))
-      )
-        return fail(`expected ${subject}, got ${show(value)}`);
-      const { minimum = -Infinity, maximum = Infinity } = schema;
-      if (value >= minimum && value <= maximum) return null;
-      return fail(
-        maximum === Infinity
-          ? `expected ${subject} of ${minimum} or more, got ${value}`
-          : `expected ${subject} from ${minimum} to ${maximum}, got ${value}`,
-      );
+      const reason =
+        schema.type === 'string' ? checkString(schema, value) : checkNumber(schema, value);
+      return reason === null ? null : fail(reason);
     }
     case 'boolean':
       return typeof value === 'boolean' ? null : fail(`expected true or false, got ${show(value)}`);
@@ -141,6 +124,47 @@ function mismatch(schema: JsonSchema, value: unknown, path: FieldPath): FieldPro
     default:
       return null;
   }
+}
+
+/** Removes the quoted value from a reason, because that value may be a secret. */
+const withoutValue = (reason: string): string =>
+  reason.replace(/^".*" does not match /s, 'the value does not match ').replace(/, got .*/s, '');
+
+function checkString(schema: JsonSchema, value: unknown): string | null {
+  if (typeof value !== 'string') return `expected a string, got ${show(value)}`;
+
+  const { minLength = 0, maxLength = Infinity, pattern } = schema;
+  const { length } = value;
+  if (length < minLength) return `expected at least ${minLength} characters, got ${length}`;
+  if (length > maxLength) return `expected at most ${maxLength} characters, got ${length}`;
+  if (pattern === undefined || new RegExp(pattern).test(value)) return null;
+  return `${show(value)} does not match ${pattern}`;
+}
+
+function checkNumber(schema: JsonSchema, value: unknown): string | null {
+  const { type, minimum = -Infinity, maximum = Infinity } = schema;
+  const subject = type === 'integer' ? 'an integer' : 'a number';
+  const hasType = type === 'integer' ? Number.isInteger(value) : Number.isFinite(value);
+  if (typeof value !== 'number' || !hasType) return `expected ${subject}, got ${show(value)}`;
+
+  if (value >= minimum && value <= maximum) return null;
+  if (maximum === Infinity) return `expected ${subject} of ${minimum} or more, got ${value}`;
+  return `expected ${subject} from ${minimum} to ${maximum}, got ${value}`;
+}
+
+function arrayMismatch(schema: JsonSchema, value: unknown[], path: FieldPath): FieldProblem | null {
+  const { minItems = 0, maxItems = Infinity, items = {} } = schema;
+  const { length } = value;
+  if (length < minItems)
+    return { path, reason: `expected at least ${minItems} items, got ${length}` };
+  if (length > maxItems)
+    return { path, reason: `expected at most ${maxItems} items, got ${length}` };
+
+  for (let index = 0; index < length; index += 1) {
+    const found = mismatch(items, value[index], [...path, index]);
+    if (found !== null) return found;
+  }
+  return null;
 }
 
 function objectMismatch(
@@ -165,11 +189,15 @@ function objectMismatch(
     const hint = didYouMean(unknown, fields) || `; known: ${fields.join(', ') || 'none'}`;
     const [pattern] = patterns[0] ?? [];
     const reason = pattern ? `the name does not match ${pattern}` : `unknown field${hint}`;
-    return { path: [...path, unknown.slice(0, 128)], reason };
+    return { path: [...path, unknown.slice(0, MAX_NAME_CHARS)], reason };
   }
 
-  for (const name of names.filter((each) => value[each] !== undefined)) {
-    const found = mismatch(findSchema(name) ?? {}, value[name], [...path, name.slice(0, 128)]);
+  for (const name of names) {
+    if (value[name] === undefined) continue;
+    const found = mismatch(findSchema(name) ?? {}, value[name], [
+      ...path,
+      name.slice(0, MAX_NAME_CHARS),
+    ]);
     if (found !== null) return found;
   }
 
@@ -179,23 +207,25 @@ function objectMismatch(
 }
 
 function unionMismatch(union: JsonSchema, value: unknown, path: FieldPath): FieldProblem | null {
-  const open = listBranches(union).filter((branch) => matchesType(branch, value));
-  const tag = findTag(open);
+  const candidates = listBranches(union).filter((branch) => matchesType(branch, value));
+  const tag = findTag(candidates);
   if (tag !== null && isObject(value)) {
-    const branch = open.find((each) => tagsMatch(each, value));
+    const branch = candidates.find((candidate) => tagsMatch(candidate, value));
     if (branch !== undefined) return mismatch(branch, value, path);
+
+    // If the tag is missing, one of the other fields may be its misspelling.
     const names = value[tag.name] === undefined ? Object.keys(value) : [];
     const misspelled = names.find((name) => didYouMean(name, [tag.name]) !== '');
     return misspelled === undefined
       ? { path: [...path, tag.name], reason: expected({ enum: tag.values }, value[tag.name]) }
       : {
-          path: [...path, misspelled.slice(0, 128)],
+          path: [...path, misspelled.slice(0, MAX_NAME_CHARS)],
           reason: `unknown field; did you mean ${tag.name}?`,
         };
   }
 
-  if (open.length === 0) return { path, reason: expected(union, value) };
-  const found = open.map((branch) => mismatch(branch, value, path));
+  if (candidates.length === 0) return { path, reason: expected(union, value) };
+  const found = candidates.map((branch) => mismatch(branch, value, path));
   if (found.includes(null)) return null;
   // The branch that the value follows furthest is probably the intended one.
   return (found as FieldProblem[]).reduce((a, b) => (b.path.length > a.path.length ? b : a));
@@ -206,7 +236,8 @@ const listBranches = (schema: JsonSchema): readonly JsonSchema[] =>
 
 /** The field whose value tells several objects apart, such as `type`. */
 function findTag(objects: readonly JsonSchema[]) {
-  for (const name of objects.length > 1 ? (objects[0]?.required ?? []) : []) {
+  if (objects.length < 2) return null;
+  for (const name of objects[0]?.required ?? []) {
     const values = objects.map(({ properties }) => allowedValues(properties?.[name] ?? {}));
     if (!values.includes(null)) return { name, values: [...new Set(values.flat())] };
   }
@@ -252,13 +283,15 @@ function expected(schema: JsonSchema, value: unknown): string {
       return values.length === 1 ? show(values[0]) : `one of ${values.join(', ')}`;
     if (type === 'object' && tag !== null)
       return `an object whose ${tag.name} is one of ${tag.values.join(', ')}`;
-    return type === 'null' ? type : `${/^[aeiou]/.test(type) ? 'an' : 'a'} ${type}`;
+    if (type === 'null') return type;
+    return /^[aeiou]/.test(type) ? `an ${type}` : `a ${type}`;
   };
 
   const text = `expected ${[...new Set(branches.map(describe))].join(' or ')}`;
   if (value === undefined) return `is missing; ${text}`;
   const words = branches.flatMap((branch) => allowedValues(branch) ?? []).map(String);
-  return `${text}, got ${show(value)}${typeof value === 'string' ? didYouMean(value, words) : ''}`;
+  const suggestion = typeof value === 'string' ? didYouMean(value, words) : '';
+  return `${text}, got ${show(value)}${suggestion}`;
 }
 
 const isObject = (value: unknown): value is { readonly [key: string]: unknown } =>
@@ -274,7 +307,9 @@ function show(value: unknown): string {
   return text.length > 80 ? `${text.slice(0, 76)}..."` : text;
 }
 
-/** Converts query strings to the numbers and booleans of the schema. The validator rejects the rest. */
+/**
+ * Converts query strings to the numbers and booleans of the schema. The validator rejects the rest.
+ */
 export function queryCoercion(schema: TSchema): (query: { [name: string]: unknown }) => void {
   const findFields = (...types: unknown[]): string[] =>
     Object.entries((schema as JsonSchema).properties ?? {})
@@ -284,8 +319,9 @@ export function queryCoercion(schema: TSchema): (query: { [name: string]: unknow
   const booleans = findFields('boolean');
 
   return (query) => {
-    for (const name of booleans)
+    for (const name of booleans) {
       if (query[name] === 'true' || query[name] === 'false') query[name] = query[name] === 'true';
+    }
     for (const name of numbers) {
       const text = query[name];
       if (typeof text === 'string' && /^-?\d{1,16}(\.\d{1,16})?$/.test(text))

@@ -1,3 +1,9 @@
+/**
+ * Each worker keeps a connection to every manager. Over that connection, the worker learns who
+ * leads, sends heartbeats, makes calls, and receives its assignments. protocol/worker-messages.ts
+ * defines the messages, and `WorkerGateway` handles them.
+ */
+
 import { parseDocument } from '../../../model/json-numbers.js';
 import {
   API_ERRORS,
@@ -98,13 +104,14 @@ interface Connection {
   readonly peer: RemotePeer;
   /** Open streams by request id. */
   readonly streams: Map<number, AbortController>;
-  /** The stream of each unacknowledged update, oldest first. `confirmed` counts earlier ones. */
+  /** The stream of each unacknowledged update, oldest first. */
   readonly sent: UpdateStream[];
+  /** How many updates the worker has acknowledged so far. */
   confirmed: number;
   /** The number of calls in progress. */
   calls: number;
-  /** The term in which a worker registered over this connection. */
-  registeredTerm: number;
+  /** The term in which a worker registered over this connection, or null if none has. */
+  registeredTerm: number | null;
   /** The node that this connection's worker serves, or null until the worker names the node. */
   node: string | null;
 }
@@ -122,7 +129,9 @@ export interface AcceptedConnection {
   /** Calls `onHandled` when the message is no longer needed: for a call, after its response. */
   onMessage(text: string, onHandled?: () => void): void;
   closed(): void;
-  /** Whether the worker has been registered before, but gets no assignments from this leader yet. */
+  /**
+   * Whether the worker has been registered before, but gets no assignments from this leader yet.
+   */
   isRejoining(): boolean;
 }
 
@@ -144,6 +153,7 @@ export class WorkerGateway {
   readonly #connections = new Set<Connection>();
   /** Connections not yet notified of the current leader. */
   readonly #waiting = new Set<Connection>();
+  /** The time of each open invitation, oldest first. */
   readonly #invited = new Map<Connection, number>();
   /** Registrations in progress. They count against MAX_INVITED however long they take. */
   readonly #registering = new Set<Connection>();
@@ -151,7 +161,8 @@ export class WorkerGateway {
   #leader: LeaderInfo = { term: 0, address: null, ready: false };
   /** Only the latest heartbeat of each connection, so no worker can flood Raft's connection. */
   #heartbeats = new Map<Connection, WorkerHeartbeat>();
-  #notifying = false;
+  /** Whether the next batch of notifications is waiting in the work queue. */
+  #isBatchQueued = false;
   #notifyTimer: Timer | null = null;
   #isClosed = false;
   readonly #reauthorization: Timer;
@@ -179,7 +190,7 @@ export class WorkerGateway {
       sent: [],
       confirmed: 0,
       calls: 0,
-      registeredTerm: -1,
+      registeredTerm: null,
       node: null,
     };
     if (this.#isClosed) socket.close();
@@ -232,11 +243,7 @@ export class WorkerGateway {
   #notify(): void {
     this.#notifyTimer = null;
     const leader = this.#options.leader();
-    if (
-      leader.term !== this.#leader.term ||
-      leader.address !== this.#leader.address ||
-      leader.ready !== this.#leader.ready
-    ) {
+    if (!isSameLeader(leader, this.#leader)) {
       this.#leader = leader;
       this.#invited.clear();
       for (const connection of this.#connections) this.#waiting.add(connection);
@@ -256,17 +263,15 @@ export class WorkerGateway {
 
   #notifyBatch(): void {
     if (this.#waiting.size + this.#invited.size > 0) this.#notifyLater();
-    if (this.#notifying) return;
+    if (this.#isBatchQueued) return;
 
     const leader = this.#leader;
     const text = JSON.stringify({ leader });
     let notified = 0;
     for (const connection of this.#waiting) {
-      if (
-        notified >= NOTIFY_BATCH_SIZE ||
-        (leader.ready && this.#invited.size + this.#registering.size >= MAX_INVITED)
-      )
-        break;
+      const isAtLimit = leader.ready && this.#invited.size + this.#registering.size >= MAX_INVITED;
+      if (notified >= NOTIFY_BATCH_SIZE || isAtLimit) break;
+
       this.#waiting.delete(connection);
       if (leader.ready) this.#invited.set(connection, this.#clock.nowMs());
       connection.socket.send(text);
@@ -274,13 +279,14 @@ export class WorkerGateway {
     }
     if (notified < NOTIFY_BATCH_SIZE) return;
 
-    this.#notifying = true;
+    this.#isBatchQueued = true;
     void this.#options.work.yield('control').then(() => {
-      this.#notifying = false;
+      this.#isBatchQueued = false;
       this.#notifyBatch();
     });
   }
 
+  /** If the message is a call, returns a promise that resolves after the response. */
   #onMessage(connection: Connection, text: string): Promise<void> | undefined {
     if (!this.#connections.has(connection)) return;
 
@@ -294,20 +300,22 @@ export class WorkerGateway {
     }
 
     const { id, call, heartbeat, ack, stop, responseTo } = message;
-    if (typeof id === 'number' && Number.isSafeInteger(id) && id >= 0)
-      return this.#call(connection, id, call, message.input);
+    const isCall = typeof id === 'number' && Number.isSafeInteger(id) && id >= 0;
+    if (isCall) return this.#call(connection, id, call, message.input);
+
     if (heartbeat !== undefined) this.#onHeartbeat(connection, heartbeat, ack);
     else if (typeof stop === 'number') connection.streams.get(stop)?.abort(ENDED);
     else if (message.hello === true) this.#onHello(connection, message.cluster, message.node);
-    else if (responseTo !== undefined) {
-      const validationError = this.#options.workerRequests.onResponse(
-        connection.socket,
-        responseTo,
-        message.exec ?? message.log,
-      );
-      if (validationError !== null) this.#disconnect(connection, validationError);
-    } else this.#disconnect(connection, 'unknown message type');
+    else if (responseTo !== undefined)
+      this.#onResponse(connection, responseTo, message.exec ?? message.log);
+    else this.#disconnect(connection, 'unknown message type');
     return undefined;
+  }
+
+  #onResponse(connection: Connection, requestId: unknown, response: unknown): void {
+    const { workerRequests } = this.#options;
+    const validationError = workerRequests.onResponse(connection.socket, requestId, response);
+    if (validationError !== null) this.#disconnect(connection, validationError);
   }
 
   #disconnect({ socket }: Connection, reason: string): void {
@@ -320,7 +328,8 @@ export class WorkerGateway {
     if (validateId(node) === null && node !== connection.node)
       this.#bindNode(connection, node as string);
 
-    if (this.#leader.ready && connection.registeredTerm !== this.#leader.term) {
+    const needsInvitation = this.#leader.ready && connection.registeredTerm !== this.#leader.term;
+    if (needsInvitation) {
       this.#waiting.add(connection);
       this.#notifyBatch();
       // The worker is still queued. Respond anyway, or it would reconnect and lose its position.
@@ -370,8 +379,8 @@ export class WorkerGateway {
   /** Sends the response or a problem. Never rejects. */
   async #call(connection: Connection, id: number, call: unknown, raw: unknown): Promise<void> {
     const name = WORKER_ROUTES.find((route) => route === call);
-    const registers = name === 'registerNode';
-    if (registers) {
+    const isRegistration = name === 'registerNode';
+    if (isRegistration) {
       this.#invited.delete(connection);
       this.#registering.add(connection);
     }
@@ -402,7 +411,7 @@ export class WorkerGateway {
         connection.calls -= 1;
       }
 
-      if (registers) this.#registered(connection);
+      if (isRegistration) this.#registered(connection);
       connection.socket.send(JSON.stringify({ id, response }));
     } catch (error) {
       connection.socket.send(
@@ -410,7 +419,10 @@ export class WorkerGateway {
       );
       if (error instanceof QuorateError && isPermanent(error.code)) void this.#recheck(connection);
     } finally {
-      if (registers && this.#registering.delete(connection)) this.#notifyBatch();
+      if (isRegistration && this.#registering.has(connection)) {
+        this.#registering.delete(connection);
+        this.#notifyBatch();
+      }
     }
   }
 
@@ -427,8 +439,8 @@ export class WorkerGateway {
   #registered(connection: Connection): void {
     connection.registeredTerm = this.#leader.term;
     // The worker registered uninvited, and may still believe that this leader is not ready.
-    if (this.#waiting.delete(connection))
-      connection.socket.send(JSON.stringify({ leader: this.#leader }));
+    const wasWaiting = this.#waiting.delete(connection);
+    if (wasWaiting) connection.socket.send(JSON.stringify({ leader: this.#leader }));
   }
 
   async #stream(
@@ -445,10 +457,10 @@ export class WorkerGateway {
 
     try {
       const { address, ready } = leader();
-      const updates: UpdateStream =
-        ready || address === null
-          ? await handlers.watchAssignments(input, { forwarded: false, signal, caller })
-          : await relay(input, signal, caller);
+      const mustRelay = !ready && address !== null;
+      const updates: UpdateStream = mustRelay
+        ? await relay(input, signal, caller)
+        : await handlers.watchAssignments(input, { forwarded: false, signal, caller });
       updates.confirms = true;
       connection.socket.send(`{"id":${id},"response":null}`);
 
@@ -477,6 +489,9 @@ export class WorkerGateway {
     return problem('internal', `${name} failed with an unexpected error; see the manager's log`);
   }
 }
+
+const isSameLeader = (a: LeaderInfo, b: LeaderInfo): boolean =>
+  a.term === b.term && a.address === b.address && a.ready === b.ready;
 
 /** The worker acknowledges `ack` assignment updates in total. */
 function confirm(connection: Connection, ack: number): void {

@@ -1,3 +1,8 @@
+/**
+ * Queues the messages of a worker until the gateway can handle them. A message is parsed only when
+ * its turn has come, so its kind is recognized here by its first bytes.
+ */
+
 import { errorToProblem } from '../../../protocol/errors.js';
 import { getOldSpaceBytes } from '../../shared/heap-size.js';
 import { MAX_TEXT_DEPTH, tooDeep } from '../../shared/json-size.js';
@@ -35,9 +40,12 @@ export function createInbox(
     if (queued === 0) workClass = connection.isRejoining() ? 'control' : 'worker';
     const isRenewal = RENEWAL_PREFIX.test(data.toString('latin1', 0, 48));
 
-    if (++queued === MAX_QUEUED_MESSAGES) socket.pause?.();
+    queued++;
+    if (queued === MAX_QUEUED_MESSAGES) socket.pause?.();
     work.add(isRenewal ? 'control' : workClass, () => {
-      if (queued-- === MAX_QUEUED_MESSAGES) socket.resume?.();
+      const wasFull = queued === MAX_QUEUED_MESSAGES;
+      queued--;
+      if (wasFull) socket.resume?.();
       connection.onMessage(data.toString(), onHandled);
     });
   };
@@ -51,10 +59,8 @@ export function createInbox(
 
     if (data.length < MIN_COUNTED_BYTES) return enqueue(data);
     const scan = data.length >= MIN_SCANNED_LENGTH ? scanJson(data) : null;
-    const reserved =
-      scan !== null && scan.depth > MAX_TEXT_DEPTH
-        ? tooDeep()
-        : budget.reserve(data, scan?.heapBytes);
+    const isTooDeep = scan !== null && scan.depth > MAX_TEXT_DEPTH;
+    const reserved = isTooDeep ? tooDeep() : budget.reserve(data, scan?.heapBytes);
     if (typeof reserved === 'number') return enqueue(data, () => budget.release(reserved));
 
     // The message is rejected. Only a call has an id to respond to. Any other long message is a

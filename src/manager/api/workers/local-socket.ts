@@ -2,6 +2,7 @@ import { errorToProblem, isPermanent, type QuorateError } from '../../../protoco
 import type { Socket, SocketEvents } from '../../../protocol/worker-messages.js';
 import type { WorkQueue } from '../../shared/work-queue.js';
 import type { AccessRule, Authorizer } from '../access/authorizer.js';
+import type { Caller } from '../access/roles.js';
 import { type AcceptedConnection, CONNECT_RULE, type WorkerGateway } from './gateway.js';
 import { createInbox, createMessageBudget } from './inbox.js';
 
@@ -16,17 +17,17 @@ export function openLocalSocket(
   let receive = (_data: Buffer): void => {};
   let isClosed = false;
 
-  const end = (...why: Parameters<SocketEvents['onClosed']>): void => {
+  const end = (...reason: Parameters<SocketEvents['onClosed']>): void => {
     if (isClosed) return;
     isClosed = true;
     process.nextTick(() => {
       if (connection !== null) work.add('worker', connection.closed);
-      events.onClosed(...why);
+      events.onClosed(...reason);
     });
   };
 
   // Deliver on the next tick, because neither side expects a callback from within its own `send`.
-  const createEnd = (deliver: (text: string) => void): Socket => ({
+  const createSocket = (deliver: (text: string) => void): Socket => ({
     send: (text, onWritten) =>
       process.nextTick(() => {
         if (!isClosed) deliver(text);
@@ -36,22 +37,22 @@ export function openLocalSocket(
   });
 
   const admit = authorizer && ((rule: AccessRule) => authorizer.admit(rule, authorization, null));
+  const accept = (caller: Caller | null): void => {
+    if (isClosed) return;
+    const managerSocket = createSocket((text) => events.onText(text));
+    connection = gateway.accept(managerSocket, { caller, admit });
+    receive = createInbox(connection, managerSocket, work, createMessageBudget());
+    // A gateway that is shutting down has closed the socket again.
+    if (!isClosed) events.onOpen();
+  };
+  const refuse = (error: QuorateError): void => {
+    const permanentError = isPermanent(error.code) ? errorToProblem(error) : undefined;
+    end(`${error.code}: ${error.message}`, permanentError);
+  };
+
   Promise.resolve()
     .then(() => admit?.(CONNECT_RULE) ?? null)
-    .then(
-      (caller) => {
-        if (isClosed) return;
-        const socket = createEnd((text) => events.onText(text));
-        connection = gateway.accept(socket, { caller, admit });
-        receive = createInbox(connection, socket, work, createMessageBudget());
-        if (!isClosed) events.onOpen();
-      },
-      (error: QuorateError) =>
-        end(
-          `${error.code}: ${error.message}`,
-          isPermanent(error.code) ? errorToProblem(error) : undefined,
-        ),
-    );
+    .then(accept, refuse);
 
-  return createEnd((text) => receive(Buffer.from(text)));
+  return createSocket((text) => receive(Buffer.from(text)));
 }

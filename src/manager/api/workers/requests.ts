@@ -14,7 +14,10 @@ import type { Socket } from '../../../protocol/worker-messages.js';
 import type { Clock } from '../../../shared/clock.js';
 import { compilePruner, compileValidator } from '../http/validate.js';
 
-/** `unconnected`: no connection here. `silent`: timed out, perhaps blocked by a handler. */
+/**
+ * `unconnected`: the worker has no connection to this manager. `silent`: the worker did not respond
+ * in time, perhaps because a handler is blocking it.
+ */
 export type NoResponse = 'unconnected' | 'silent';
 
 interface PendingRequest {
@@ -35,7 +38,9 @@ const RESPONSES = {
 /** Without TLS a worker can name any node, so its claim counts only if its token owns that node. */
 const toKey = (nodeId: string, token = ''): string => `${token}/${nodeId}`;
 
-/** Requests to workers. Any manager with a connection to the worker can ask it, without a leader. */
+/**
+ * Requests to workers. Any manager with a connection to the worker can ask it, without a leader.
+ */
 export class WorkerRequests {
   readonly #clock: Clock;
   readonly #sockets = new Map<string, Socket>();
@@ -104,8 +109,9 @@ export class WorkerRequests {
   closed(nodeId: string, socket: Socket, token?: string): void {
     const key = toKey(nodeId, token);
     if (this.#sockets.get(key) === socket) this.#sockets.delete(key);
-    for (const pending of [...this.#pending.values()])
+    for (const pending of [...this.#pending.values()]) {
       if (pending.socket === socket) pending.settle('unconnected');
+    }
   }
 
   /** Returns why the response is invalid, or null. */

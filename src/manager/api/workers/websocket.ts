@@ -1,9 +1,12 @@
 import { type IncomingMessage, type Server, ServerResponse } from 'node:http';
 import type { Socket } from 'node:net';
 import type { Duplex } from 'node:stream';
-import { WebSocketServer } from 'ws';
+import { type WebSocket, WebSocketServer } from 'ws';
 import { type Problem, problem, QuorateError } from '../../../protocol/errors.js';
-import { WORKER_CONNECT_PATH } from '../../../protocol/worker-messages.js';
+import {
+  type Socket as MessageSocket,
+  WORKER_CONNECT_PATH,
+} from '../../../protocol/worker-messages.js';
 import type { WorkQueue } from '../../shared/work-queue.js';
 import type { AccessRule, Admission } from '../access/authorizer.js';
 import type { Caller } from '../access/roles.js';
@@ -11,6 +14,9 @@ import { writeProblem } from '../http/errors.js';
 import type { HostCheck } from '../http/host-check.js';
 import { ANONYMOUS_PEER, CONNECT_RULE, type RemotePeer, type WorkerGateway } from './gateway.js';
 import { createInbox, createMessageBudget } from './inbox.js';
+
+/** A close code of WebSockets (RFC 6455, section 7.4.1). */
+const UNSUPPORTED_DATA = 1003;
 
 export interface UpgradeOptions {
   readonly hostCheck: Pick<HostCheck, 'check'>;
@@ -44,69 +50,81 @@ export function acceptWorkerConnections(
       return;
     }
 
-    const validationError = hostCheck.check(request.headers.host, request.headers.origin);
-    if (validationError !== null)
-      reject(request, socket, problem('invalidRequest', validationError));
-    else if (request.url?.split('?', 1)[0] !== WORKER_CONNECT_PATH)
-      reject(
-        request,
-        socket,
-        problem(
-          'routeNotFound',
-          `there is no WebSocket at ${request.url?.slice(0, 200)}; workers connect to ${WORKER_CONNECT_PATH}`,
-        ),
-      );
-    else if (authorizer === null) open(request, socket, head, ANONYMOUS_PEER);
-    else {
-      const admit = (rule: AccessRule): Caller | Promise<Caller> =>
-        authorizer.admit(rule, request.headers.authorization, request.socket);
-      Promise.resolve(CONNECT_RULE)
-        .then(admit)
-        .then(
-          (caller) => open(request, socket, head, { caller, admit }),
-          (error: unknown) => {
-            const { code, message } =
-              error instanceof QuorateError ? error : new QuorateError('internal', String(error));
-            reject(request, socket, problem(code, message));
-          },
-        );
+    const refusal = checkUpgrade(request, hostCheck);
+    if (refusal !== null) {
+      reject(request, socket, refusal);
+      return;
     }
+    if (authorizer === null) {
+      open(request, socket, head, ANONYMOUS_PEER);
+      return;
+    }
+
+    const admit = (rule: AccessRule): Caller | Promise<Caller> =>
+      authorizer.admit(rule, request.headers.authorization, request.socket);
+    const admitted = Promise.resolve().then(() => admit(CONNECT_RULE));
+    admitted.then(
+      (caller) => open(request, socket, head, { caller, admit }),
+      (error: unknown) => reject(request, socket, toRefusal(error)),
+    );
   });
 
   const open = (request: IncomingMessage, socket: Duplex, head: Buffer, peer: RemotePeer): void => {
     if (socket.destroyed) return;
     sockets.handleUpgrade(request, socket, head, (accepted) => {
-      let corked = false;
-      const flush = (): void => {
-        if (!corked) return;
-        corked = false;
-        socket.uncork();
-      };
-
-      const connection = gateway.accept(
-        {
-          send: (text, written) => {
-            // PERF: a response and the resulting assignments share one system call.
-            if (!corked) {
-              corked = true;
-              socket.cork();
-              process.nextTick(flush);
-            }
-            accepted.send(text, () => written?.());
-          },
-          flush,
-          close: () => accepted.terminate(),
-        },
-        peer,
-      );
-
+      const connection = gateway.accept(toMessageSocket(accepted, socket), peer);
       const receive = createInbox(connection, accepted, work, budget);
       accepted.on('message', (data: Buffer, isBinary) =>
-        isBinary ? accepted.close(1003, 'texts only') : receive(data),
+        isBinary ? accepted.close(UNSUPPORTED_DATA, 'texts only') : receive(data),
       );
       accepted.on('error', () => accepted.terminate());
       accepted.on('close', () => work.add('worker', connection.closed));
     });
+  };
+}
+
+function checkUpgrade(
+  { headers, url }: IncomingMessage,
+  hostCheck: UpgradeOptions['hostCheck'],
+): Problem | null {
+  const validationError = hostCheck.check(headers.host, headers.origin);
+  if (validationError !== null) return problem('invalidRequest', validationError);
+
+  if (url?.split('?', 1)[0] === WORKER_CONNECT_PATH) return null;
+  return problem(
+    'routeNotFound',
+    `there is no WebSocket at ${url?.slice(0, 200)}; workers connect to ${WORKER_CONNECT_PATH}`,
+  );
+}
+
+const toRefusal = (error: unknown): Problem =>
+  error instanceof QuorateError
+    ? problem(error.code, error.message)
+    : problem('internal', String(error));
+
+/**
+ * PERF: messages are buffered until the next tick, so that a response and the resulting assignments
+ * share one system call.
+ */
+function toMessageSocket(webSocket: WebSocket, socket: Duplex): MessageSocket {
+  let isCorked = false;
+  const flush = (): void => {
+    if (!isCorked) return;
+    isCorked = false;
+    socket.uncork();
+  };
+
+  return {
+    send: (text, onWritten) => {
+      if (!isCorked) {
+        isCorked = true;
+        socket.cork();
+        process.nextTick(flush);
+      }
+      webSocket.send(text, () => onWritten?.());
+    },
+    flush,
+    close: () => webSocket.terminate(),
   };
 }
 

@@ -22,15 +22,16 @@ export const formatCertificateSubject = ({
 }: CertificateSubject): string =>
   `quorate:${clusterId}/${kind}/${name}${token === '' ? '' : `/${token}`}`;
 
+const SUBJECT_URI =
+  /(?:^|, )URI:quorate:([^/,"]+)\/(manager|worker)\/([^/,"]+)(?:\/([^/,"]+))?(?:,|$)/;
+
 /** Parses Node.js's `subjectaltname`. Null if the certificate is not from a cluster's CA. */
 export function parseCertificateSubject(
   alternativeNames: string | undefined,
 ): CertificateSubject | null {
-  const [, clusterId, kind, name, token = ''] =
-    /(?:^|, )URI:quorate:([^/,"]+)\/(manager|worker)\/([^/,"]+)(?:\/([^/,"]+))?(?:,|$)/.exec(
-      alternativeNames ?? '',
-    ) ?? [];
-  return name === undefined
-    ? null
-    : { clusterId: clusterId as string, kind: kind as CertificateSubject['kind'], name, token };
+  const match = SUBJECT_URI.exec(alternativeNames ?? '');
+  if (match === null) return null;
+
+  const [, clusterId = '', kind, name = '', token = ''] = match;
+  return { clusterId, kind: kind as CertificateSubject['kind'], name, token };
 }

@@ -119,11 +119,14 @@ export interface FieldProblem {
 }
 
 /** A path as people write it: `tasks[2].timeout`. */
-export const formatPath = (path: FieldPath): string =>
-  path.reduce<string>(
-    (text, key) => (typeof key === 'number' ? `${text}[${key}]` : text ? `${text}.${key}` : key),
-    '',
-  );
+export function formatPath(path: FieldPath): string {
+  let text = '';
+  for (const key of path) {
+    if (typeof key === 'number') text += `[${key}]`;
+    else text += text === '' ? key : `.${key}`;
+  }
+  return text;
+}
 
 /** `root` names what the path begins at, such as `body`. */
 export const formatFieldProblem = ({ path, reason }: FieldProblem, root = ''): string =>
@@ -164,8 +167,8 @@ export class QuorateError extends Error {
   /** After how many milliseconds the same call may succeed, or null if the manager did not say. */
   readonly retryAfterMs: number | null;
   /**
-   * The names and list indexes that lead to the field at fault, such as `['tasks', 2, 'timeout']`, or
-   * the name of a parameter. Null if the error is not about a field of the request.
+   * The names and list indexes that lead to the field at fault, such as `['tasks', 2, 'timeout']`,
+   * or the name of a parameter. Null if the error is not about a field of the request.
    */
   readonly path: readonly (string | number)[] | null;
   /**

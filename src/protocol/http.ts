@@ -1,13 +1,16 @@
+/** The schemas of each route's request and response. routes/ has the paths and roles. */
+
 import { type Static, type TSchema, Type } from 'typebox';
 import { FINGERPRINT_PATTERN } from '../model/error-groups.js';
 import { ABORTED_STEPS_CHOICES } from '../model/history.js';
 import { NODE_ORDERS } from '../model/node-order.js';
 import { CONDITIONS, PENDING_FILTERS } from '../model/task-condition.js';
+import * as backups from './backups/store-schemas.js';
+import * as volumeBackups from './backups/volume-schemas.js';
 import { MAX_BULK_IDS } from './routes/tasks.js';
 import { type RouteName, routes } from './routes.js';
 import * as access from './schemas/access.js';
 import * as alerts from './schemas/alerts.js';
-import * as backups from './backups/store-schemas.js';
 import * as channels from './schemas/channels.js';
 import * as cluster from './schemas/cluster.js';
 import { Closed, Duration, Id, Query, TargetsResponseSchema } from './schemas/common.js';
@@ -24,7 +27,6 @@ import * as services from './schemas/services.js';
 import * as taskStreams from './schemas/task-streams.js';
 import * as tasks from './schemas/tasks.js';
 import * as usage from './schemas/usage.js';
-import * as volumeBackups from './backups/volume-schemas.js';
 import * as volumes from './schemas/volumes.js';
 import * as waits from './schemas/waits.js';
 import * as workers from './schemas/workers.js';

@@ -1,7 +1,9 @@
 /** Image names, by the grammar in reference.go of https://github.com/distribution/reference. */
 
-const HOST =
-  '(?:[A-Za-z0-9](?:[A-Za-z0-9-]*[A-Za-z0-9])?(?:\\.[A-Za-z0-9](?:[A-Za-z0-9-]*[A-Za-z0-9])?)*|\\[[A-Fa-f0-9:]+\\])(?::[0-9]+)?';
+const DNS_LABEL = '[A-Za-z0-9](?:[A-Za-z0-9-]*[A-Za-z0-9])?';
+const IPV6_ADDRESS = '\\[[A-Fa-f0-9:]+\\]';
+const HOST = `(?:${DNS_LABEL}(?:\\.${DNS_LABEL})*|${IPV6_ADDRESS})(?::[0-9]+)?`;
+/** One part of the path, such as `team` or `my-app`. */
 const PART = '[a-z0-9]+(?:(?:\\.|__?|-+)[a-z0-9]+)*';
 const NAME = new RegExp(`^(?:${HOST}/)?${PART}(?:/${PART})*$`);
 const TAG = /^\w[\w.-]{0,127}$/;

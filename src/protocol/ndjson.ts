@@ -22,15 +22,19 @@ export class LineSplitter {
     this.#maxLineBytes = maxLineBytes;
   }
 
+  get #isTooLong(): boolean {
+    return this.#bytes > this.#maxLineBytes;
+  }
+
   push(chunk: Uint8Array): NdjsonLine[] {
     const lines: NdjsonLine[] = [];
     for (let start = 0; start < chunk.length; ) {
       const end = chunk.indexOf(NEWLINE, start);
-      if (this.#bytes <= this.#maxLineBytes) {
+      if (!this.#isTooLong) {
         const part = chunk.subarray(start, end < 0 ? chunk.length : end);
         this.#parts.push(part);
         this.#bytes += part.length;
-        if (this.#bytes > this.#maxLineBytes) lines.push({ text: null, number: this.#number });
+        if (this.#isTooLong) lines.push({ text: null, number: this.#number });
       }
 
       if (end < 0) break;
@@ -42,16 +46,14 @@ export class LineSplitter {
 
   /** Ends the current line. Call it at the end of a stream whose last line may lack a newline. */
   end(): NdjsonLine[] {
-    const text =
-      this.#bytes > this.#maxLineBytes ? '' : decoder.decode(concat(this.#parts, this.#bytes));
+    const text = this.#isTooLong ? '' : decoder.decode(concat(this.#parts, this.#bytes));
     const number = this.#number++;
     this.#parts = [];
     this.#bytes = 0;
 
+    if (text.trim() === '') return [];
     // A file may begin with a byte order mark (RFC 8259, section 8.1), and files may be joined.
-    return text.trim() === ''
-      ? []
-      : [{ text: text.startsWith('\ufeff') ? text.slice(1) : text, number }];
+    return [{ text: text.startsWith('\ufeff') ? text.slice(1) : text, number }];
   }
 }
 

@@ -13,7 +13,8 @@ export function nearest(word: string, known: readonly string[]): string | null {
     const name = normalize(candidate);
     const edits = editDistance(target, name);
     const isSwap = edits === 2 && sortLetters(name) === sortLetters(target);
-    const distance = isSwap || (target.length > 3 && name.startsWith(target)) ? 1 : edits;
+    const isAbbreviation = target.length > 3 && name.startsWith(target);
+    const distance = isSwap || isAbbreviation ? 1 : edits;
     if (distance >= minDistance) continue;
     minDistance = distance;
     found = candidate;

@@ -1,11 +1,13 @@
+/** Generates the OpenAPI document from the routes and their schemas. */
+
 import type { TSchema } from 'typebox';
+import * as backups from './backups/store-schemas.js';
 import { problem } from './errors.js';
 import { type BodyOf, type Contract, contracts, type ResponseOf } from './http.js';
 import type { Route } from './routes/route.js';
 import { RESOURCES, type RouteName, routes } from './routes.js';
 import * as access from './schemas/access.js';
 import * as alerts from './schemas/alerts.js';
-import * as backups from './backups/store-schemas.js';
 import * as channels from './schemas/channels.js';
 import * as cluster from './schemas/cluster.js';
 import * as common from './schemas/common.js';
@@ -166,8 +168,9 @@ function toOperation(name: RouteName, components: Components) {
   const contract: Contract = contracts[name];
 
   const content = (part: 'body' | 'response') => {
-    const [json, line] = [contract[part], part === 'response' && LINES[name]];
-    const title = [name, part].map((word) => word.replace(/^./, (c) => c.toUpperCase())).join('');
+    const json = contract[part];
+    const line = part === 'response' ? LINES[name] : undefined;
+    const title = capitalize(name) + capitalize(part);
     return {
       ...(json && {
         'application/json': {
@@ -196,10 +199,7 @@ function toOperation(name: RouteName, components: Components) {
     operationId: name,
     tags: Object.entries(RESOURCES).flatMap(([tag, { routes }]) => (name in routes ? [tag] : [])),
     summary,
-    security:
-      role === 'anybody'
-        ? []
-        : [{ token: role === 'known' || role === 'certificate' ? [] : [role] }],
+    security: toSecurity(role),
     parameters: [...parameters(contract.params, 'path'), ...parameters(contract.query, 'query')],
     ...(body && {
       requestBody: { required: 'anyOf' in body || 'required' in body, content: content('body') },
@@ -210,6 +210,14 @@ function toOperation(name: RouteName, components: Components) {
       '5XX': failure,
     },
   };
+}
+
+const capitalize = (word: string): string => word.charAt(0).toUpperCase() + word.slice(1);
+
+function toSecurity(role: Route['role']): { token: string[] }[] {
+  if (role === 'anybody') return [];
+  const acceptsSeveralRoles = role === 'known' || role === 'certificate';
+  return [{ token: acceptsSeveralRoles ? [] : [role] }];
 }
 
 /** Generated clients name their types after the components, so a released name must not change. */

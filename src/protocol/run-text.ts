@@ -21,7 +21,9 @@ export function formatRun(view: unknown): string {
   return input === null ? run.name : `${run.name} ${input}`;
 }
 
+/** A word of a shell: any sequence of plain characters, escaped characters and quoted texts. */
 const WORD = /(?:[^\s'"\\|&;<>$`]|\\.|'[^']*'|"(?:[^"\\]|\\.)*")+/gs;
+/** Captures an escaped character, a text in single quotes, or a text in double quotes. */
 const QUOTED = /\\(.)|'([^']*)'|"((?:[^"\\]|\\.)*)"/gs;
 
 /**
@@ -33,18 +35,17 @@ export function parseWords(line: string): string[] {
   const joined = line.replace(QUOTED, (part) => (part === '\\\n' ? '' : part));
 
   const [stray] = joined.replace(WORD, '').trim();
-  if (stray !== undefined)
-    throw new Error(
-      `'"\\`.includes(stray)
-        ? `a ${stray} is not closed`
-        : `there is no shell to interpret ${stray}: put it in quotes, or write sh -c '…'`,
-    );
+  if (stray === undefined) return (joined.match(WORD) ?? []).map(unquote);
 
-  return (joined.match(WORD) ?? []).map((word) =>
-    word.replace(
-      QUOTED,
-      (_, escaped?: string, single?: string, double = '') =>
-        escaped ?? single ?? double.replace(/\\(["\\$`])/g, '$1'),
-    ),
-  );
+  const isUnclosed = `'"\\`.includes(stray);
+  if (isUnclosed) throw new Error(`a ${stray} is not closed`);
+  throw new Error(`there is no shell to interpret ${stray}: put it in quotes, or write sh -c '…'`);
+}
+
+function unquote(word: string): string {
+  return word.replace(QUOTED, (_, escaped?: string, singleQuoted?: string, doubleQuoted = '') => {
+    if (escaped !== undefined) return escaped;
+    if (singleQuoted !== undefined) return singleQuoted;
+    return doubleQuoted.replace(/\\(["\\$`])/g, '$1');
+  });
 }

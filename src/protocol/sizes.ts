@@ -1,7 +1,7 @@
 /** Parses a size into bytes, or NaN. As in Kubernetes, `G` or `GB` is 1000^3 and `Gi` 1024^3. */
 export function parseBytes(text: string): number {
   const [, amount, prefix = '', binary] = /^(\d{1,15}(?:\.\d+)?)([KMGT])(i)?B?$/.exec(text) ?? [];
-  return Math.round(
-    Number(amount) * (binary === undefined ? 1000 : 1024) ** ('KMGT'.indexOf(prefix) + 1),
-  );
+  const base = binary === undefined ? 1000 : 1024;
+  const exponent = 'KMGT'.indexOf(prefix) + 1;
+  return Math.round(Number(amount) * base ** exponent);
 }

@@ -8,10 +8,9 @@ import { requestFields, viewFields } from './options.js';
 import { DependencyViewSchema, TaskRequestSchema, TaskViewFields } from './tasks.js';
 import { WorkflowDefinitionSchema, WorkflowViewSchema } from './workflows.js';
 
+const { id: _id, ...TaskFields } = TaskRequestSchema.properties;
 /** The options of a task, without those that make sense for a single task only. */
-const ScheduledTaskSchema = Closed(
-  (({ id: _id, ...rest }) => omitTimeOptions(rest))(TaskRequestSchema.properties),
-);
+const ScheduledTaskSchema = Closed(omitTimeOptions(TaskFields));
 export type ScheduledTask = Static<typeof ScheduledTaskSchema>;
 
 /** One of `cron`, `every` and `at`, and one of `task` and `workflow`. */

@@ -1,3 +1,8 @@
+/**
+ * The schemas for services: their definition in a file, the result of applying that file, and the
+ * views of running services.
+ */
+
 import { type Static, type TSchema, Type } from 'typebox';
 import { APPLICATION_PATTERN, SERVICE_REFERENCE_PATTERN } from '../../model/application.js';
 import { ID_PATTERN, VOLUME_NAME_PATTERN } from '../../model/ids.js';
@@ -22,6 +27,7 @@ import {
   ROLLOUT_STATES,
   SERVICE_ID_PATTERN,
 } from '../../model/service.js';
+import { VolumeDefinitionSchema } from '../backups/volume-schemas.js';
 import { MAX_IMAGE_CHARS } from '../image-name.js';
 import {
   Application,
@@ -38,7 +44,6 @@ import { requestFields } from './options.js';
 import { QueueOptionsSchema } from './queues.js';
 import { ScheduleBodySchema } from './schedules.js';
 import { ApplicationSecretName } from './secrets.js';
-import { VolumeDefinitionSchema } from '../backups/volume-schemas.js';
 
 const MAX_PORTS = 16;
 const MAX_FILES = 32;

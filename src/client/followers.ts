@@ -4,15 +4,18 @@ import { type Clock, pause } from '../shared/clock.js';
 const MAX_LONG_POLLS = 200;
 const MIN_PAUSE_MS = 1000;
 const MAX_PAUSE_MS = 10_000;
-/** The pauses grow with the number of followers, so that the managers do not get ever more requests. */
+/**
+ * The pauses grow with the number of followers, so that the managers do not get ever more requests.
+ */
 const PAUSE_PER_FOLLOWER_MS = 5;
 
 /**
  * Limits the long polls with which one client follows the output of tasks.
  *
  * Suppose that a client follows 300 quiet logs, and then one busy log. If every follower held a
- * connection, the busy log would have to wait until a quiet poll has ended. Therefore only the first
- * followers get long polls. The others ask without waiting, and pause if there was nothing new.
+ * connection, the busy log would have to wait until a quiet poll has ended. Therefore only the
+ * first followers get long polls. The others ask without waiting, and pause if there was nothing
+ * new.
  */
 export class Followers {
   readonly #clock: Clock;

@@ -1,10 +1,10 @@
+/* The types of requests. A client that knows the handlers accepts only their names and inputs. */
+
 import type { TimeOption } from '../model/model.js';
 import type { Handlers, InputOf, NameOf } from '../protocol/handlers.js';
 import type { ScheduleBody, ScheduledTask } from '../protocol/schemas/schedules.js';
 import type { TaskRequest } from '../protocol/schemas/tasks.js';
 import type { WorkflowDefinition } from '../protocol/schemas/workflows.js';
-
-/** Request types. A client that knows the handlers accepts only their names and inputs. */
 
 export type AnyRun = TaskRequest['run'];
 type HandlerRun<Name, Input> = {

@@ -10,7 +10,9 @@ export const toSocketAddress = (path: string): string => SCHEME + encodeURICompo
 export const getSocketPath = (address: string): string | null =>
   address.startsWith(SCHEME) ? decodeURIComponent(address.slice(SCHEME.length)) : null;
 
-/** The options with which a request of node:http or ws reaches the socket `path`, if there is one. */
+/**
+ * The options with which a request of node:http or ws reaches the socket `path`, if there is one.
+ */
 export function toRequestOptions(path: string | null): object {
   if (path === null) return {};
   return {

@@ -10,7 +10,10 @@ export interface Clock {
   after(ms: number, call: () => void): Timer;
   /** Calls after the event loop's current work, before timers. The real clock uses setImmediate. */
   soon(call: () => void): void;
-  /** For a test's clock that lets long timers fire late: one that does not, for a caller's timeout. */
+  /**
+   * The clock of a test may let long timers fire late. It then has a punctual clock here, which is
+   * used for the timeouts that a caller has asked for.
+   */
   readonly exact?: Clock;
 }
 
@@ -23,6 +26,7 @@ export interface Timer {
 /** The longest delay of a Node.js timer (about 25 days). A longer timer would fire at once. */
 const MAX_TIMER_MS = 0x7fff_ffff;
 
+/** A timer of Node.js can fire this much too early. */
 const EARLY_MS = 2;
 
 export const systemClock: Clock = {

@@ -1,8 +1,9 @@
 import { packageVersion } from './package.js';
 
 /**
- * Returns the first `value` that any copy of this release has given for `name`. A process has several
- * copies if a development server loads a module again, or if only a part of the package is bundled.
+ * Returns the first `value` that any copy of this release has given for `name`. A process has
+ * several copies if a development server loads a module again, or if only a part of the package is
+ * bundled.
  */
 export function getProcessWide<Value>(name: string, value: Value): Value {
   const globals = globalThis as Record<symbol, Value>;

@@ -27,7 +27,9 @@ export const listClusterPaths = (dataDir: string, managers: readonly string[]): 
       join(dataDir, 'workers', new URL(address).host.replace(/[^A-Za-z0-9.-]/g, '_')),
     );
 
-/** Whether the worker of this name has joined these managers before, and has kept its certificate. */
+/**
+ * Whether the worker of this name has joined these managers before, and has kept its certificate.
+ */
 export function hasCertificate(
   dataDir: string,
   name: string,

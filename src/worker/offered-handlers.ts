@@ -33,7 +33,9 @@ interface OfferedHandlersDeps {
   readonly updateSpec: () => Promise<void>;
 }
 
-/** The handlers that a node declares. An embedded agent adds and removes sets of them as it runs. */
+/**
+ * The handlers that a node declares. An embedded agent adds and removes sets of them as it runs.
+ */
 export class OfferedHandlers {
   readonly #deps: OfferedHandlersDeps;
   #capabilities: Omit<Capabilities, 'programs'> = { handlers: [] };

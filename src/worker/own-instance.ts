@@ -1,6 +1,9 @@
 import { TEMPORARY_VARIABLE } from './executors/executor.js';
 
-/** How a worker behaves by default if it runs as the instance of a service (docs/guides/services.md). */
+/**
+ * How a worker behaves by default if it runs as the instance of a service
+ * (docs/guides/services.md).
+ */
 export interface OwnInstance {
   readonly nodeId: string;
   /** The options for close(), chosen so that the worker has left before the instance is killed. */
@@ -15,8 +18,9 @@ export interface OwnInstance {
 const RESERVE_MS = 10_000;
 
 /**
- * A worker must take no tasks in the instance in which a restore loads a dump. Its handlers would see a
- * database that is empty or half loaded, and the dump would then overwrite whatever they have written.
+ * A worker must take no tasks in the instance in which a restore loads a dump. Its handlers would
+ * see a database that is empty or half loaded, and the dump would then overwrite whatever they have
+ * written.
  */
 export const isInTemporaryInstance = (): boolean => process.env[TEMPORARY_VARIABLE] === '1';
 

@@ -12,7 +12,9 @@ interface OldImages {
   removeOld(): Promise<void>;
 }
 
-/** Sends the leader what the machine and its tasks use, and asks which old images may be removed. */
+/**
+ * Sends the leader what the machine and its tasks use, and asks which old images may be removed.
+ */
 export class UsageReporter {
   readonly measure: () => NodeUsage;
   readonly #tasks: TaskMeter;

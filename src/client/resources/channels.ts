@@ -6,7 +6,9 @@ import type {
 import type { Caller } from '../caller.js';
 import type { List } from '../list.js';
 
-/** How much longer than other requests a test may take, because the leader waits for the receiver. */
+/**
+ * How much longer than other requests a test may take, because the leader waits for the receiver.
+ */
 const TEST_WAIT_MS = 10_000;
 
 /**

@@ -16,8 +16,9 @@ export class NodesApi {
   }
 
   /**
-   * The nodes. Each word of `text` must occur in the id, state or labels. `order` is `id` (the
-   * default), `state`, `utilization`, `tasks` or `failures`, with a minus for downwards.
+   * Lists the nodes. Each word of `text` must occur in a node's id, state or labels. `order` is
+   * `id` (the default), `state`, `utilization`, `tasks` or `failures`. Put a minus in front, as in
+   * `-tasks`, to sort in descending order.
    */
   list(filter: Pick<QueryOf<'listNodes'>, 'text' | 'order'> = {}): List<NodeView> {
     checkOptions('nodes.list', filter, { text: true, order: true });

@@ -39,7 +39,8 @@ export class QueuesApi {
 
   /**
    * The groups of a queue with the longest waits, or with `order: 'backlog'` those with the largest
-   * backlogs. Returns at most `limit` groups (default 20, at most 100), and the number of all.
+   * backlogs. Returns at most `limit` groups (default 20, at most 100), and the total number of
+   * groups.
    *
    * @throws QuorateError permissionDenied if the token is limited to other queues.
    */
@@ -51,8 +52,9 @@ export class QueuesApi {
   }
 
   /**
-   * The counts of one group of a queue, and what holds the group back. This does not list its tasks,
-   * so it is cheap for a group of any size. A group without unfinished tasks has counts of 0.
+   * The counts of one group of a queue, and what holds the group back. This does not list its
+   * tasks, so it is cheap for a group of any size. A group without unfinished tasks has counts of
+   * 0.
    *
    * @throws QuorateError permissionDenied if the token is limited to other queues.
    */

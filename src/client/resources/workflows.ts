@@ -18,7 +18,7 @@ export type SendWorkflow = (workflow: AnyWorkflow) => Promise<SubmittedWorkflow>
 /** Wraps each submit, and may change the workflow before it calls `send`. */
 type Intercept = (workflow: AnyWorkflow, send: SendWorkflow) => Promise<SubmittedWorkflow>;
 
-/** `client.workflows.list`: graphs and arrays of tasks. */
+/** `client.workflows`: graphs and arrays of tasks. */
 export class WorkflowsApi<Run extends AnyRun = AnyRun> {
   readonly #caller: Caller;
   readonly #intercept: Intercept;
@@ -59,7 +59,7 @@ export class WorkflowsApi<Run extends AnyRun = AnyRun> {
     );
   }
 
-  /** The workflows and arrays, newest first, the unfinished ones before the others. */
+  /** Lists the unfinished workflows and arrays, and then the finished ones, each newest first. */
   list(filter: Omit<QueryOf<'listWorkflows'>, 'cursor'> = {}): List<WorkflowView> {
     return this.#caller.list(
       'listWorkflows',

@@ -57,13 +57,16 @@ export interface AttemptResources {
   readonly instance?: InstanceResources;
   /** Set if this program is the health check of an attempt, and runs beside it. */
   readonly isCheck?: true;
-  /** If this is set, a container is never started. Its volumes are only prepared, and get these files. */
+  /**
+   * If this is set, a container is never started. Its volumes are only prepared, and get these
+   * files.
+   */
   readonly restoredFiles?: readonly RestoredFile[];
   /** Only for a program that is the temporary instance of a restore. Its commands run there too. */
   readonly sandbox?: Sandbox;
 }
 
-/** Linux namespaces in which several programs can run (task/backups/sandbox.ts). */
+/** Linux namespaces in which several programs can run (backups/sandbox.ts). */
 export interface Sandbox {
   /** Whether each program must also be kept from seeing the machine's processes. */
   readonly hidesProcesses: boolean;
@@ -108,6 +111,7 @@ export function toEnvironment(
   inherited: NodeJS.ProcessEnv = {},
   { secretEnv }: RunConfig = {},
 ): Record<string, string> {
+  // If the task chooses its variables with `secretEnv`, no secret appears under its own name.
   const named = secretEnv ? [] : Object.entries(secrets).filter(([name]) => !isSecretId(name));
   const variables: Record<string, string> = Object.fromEntries(named);
   for (const [name, secret] of Object.entries(secretEnv ?? {}))

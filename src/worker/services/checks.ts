@@ -3,7 +3,9 @@ import { connect } from 'node:net';
 import type { Clock } from '../../shared/clock.js';
 import type { Endpoint } from '../../shared/endpoint.js';
 
-/* Each check resolves with the reason of its failure, or with null. It ends when `signal` aborts. */
+/*
+ * Each check resolves with the reason of its failure, or with null. It ends when `signal` aborts.
+ */
 
 const MAX_BODY_BYTES = 64 << 10;
 

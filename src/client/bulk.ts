@@ -22,7 +22,7 @@ export interface BulkResult {
   readonly rejected: readonly { readonly id: string; readonly error: QuorateError }[];
 }
 
-/** Follows the cursor of a bulk change to its end. */
+/** The leader changes only some tasks per request, so this repeats the call until none is left. */
 export async function changeAll(
   caller: Caller,
   route: 'cancelTasks' | 'retryTasks',
@@ -31,7 +31,8 @@ export async function changeAll(
 ): Promise<BulkResult> {
   // The first call is a dry run that only selects the tasks. If it changed them and its response
   // was lost, the repeated call would select a different set of tasks.
-  for (let body: typeof request = { ...request, dryRun: true }; ; ) {
+  let body: typeof request = { ...request, dryRun: true };
+  for (;;) {
     const response = await caller.request(route, { body });
     const { total, changed, rejectedCount, cursor } = response;
     const rejected = response.rejected.map(({ id, ...problem }) => ({

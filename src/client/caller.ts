@@ -8,7 +8,7 @@ import { parseDurationOption } from './duration.js';
 import { createList, type List } from './list.js';
 import { Managers } from './managers.js';
 import { execute, type OperationResult, type RetryContext, type RetryLimits } from './retry.js';
-import { withPayloads } from './submit-batcher.js';
+import { withPayloads } from './task-payloads.js';
 
 export interface ClientOptions {
   /** Base URLs of some managers, such as http://127.0.0.1:7101. The client finds the others. */
@@ -39,13 +39,13 @@ const PAGE_SIZES: Partial<Record<RouteName, number>> = {
   listAuditEvents: 1000,
 };
 
+/** Whether a part of an input (its `params`, `query` or `body`) has no required field. */
+type IsOptional<Part> = [Part] extends [null] ? true : AcceptsEmpty<Part>;
+type AcceptsEmpty<Part> = object extends Part ? true : false;
+
 /** The input of a call. The parts that have no required field may be omitted. */
 type CallInput<Name extends RouteName, Input = RequestInput<Name>> = Partial<RequestInput<Name>> & {
-  [Part in keyof Input as Input[Part] extends null
-    ? never
-    : object extends Input[Part]
-      ? never
-      : Part]: Input[Part];
+  [Part in keyof Input as IsOptional<Input[Part]> extends true ? never : Part]: Input[Part];
 };
 
 /**
@@ -117,7 +117,8 @@ export class Caller {
     input: CallInput<Name>,
     limits?: RetryLimits,
   ): AsyncIterable<ResponseOf<Name>> {
-    for (let next = input; ; ) {
+    let next = input;
+    for (;;) {
       const page = await this.request(name, next, limits);
       yield page;
       const { cursor = null } = page as { readonly cursor?: string | null };
@@ -145,10 +146,22 @@ export class Caller {
     limits?: RetryLimits,
   ): Promise<void> {
     const result = await this.execute(route, { params: { id } }, limits);
-    if (result.kind === 'ok' || (result.ambiguous && result.problem.code === notFoundCode)) return;
+    if (result.kind === 'ok' || isRejectedRepeat(result, notFoundCode)) return;
     throw fromProblem(result.problem);
   }
 }
+
+/**
+ * Whether a call was rejected with `code` after an attempt that got no response. That attempt may
+ * have caused the error. For example, a repeated delete finds that the task is already gone.
+ */
+export const isRejectedRepeat = (
+  {
+    ambiguous,
+    problem,
+  }: { readonly ambiguous: boolean; readonly problem: { readonly code: ErrorCode } },
+  code: ErrorCode,
+): boolean => ambiguous && problem.code === code;
 
 /**
  * Throws for NaN and Infinity. JSON would turn them into null, which silently removes a setting.
@@ -159,7 +172,8 @@ export function checkFinite<Value>(value: Value, path: readonly string[] = []): 
       'invalidRequest',
       `${path.join('.')} is ${value}: give a finite number, or null for the default`,
     );
-  if (typeof value === 'object' && value !== null)
+  if (typeof value === 'object' && value !== null) {
     for (const [name, field] of Object.entries(value)) checkFinite(field, [...path, name]);
+  }
   return value;
 }

@@ -4,15 +4,19 @@ import { InvalidInputError } from '../protocol/handlers.js';
 
 /** Throws InvalidInputError if JSON would change or lose a part of an input that is not bytes. */
 export function checkJsonInput(handler: string, input: unknown): void {
-  const found =
-    input === undefined || types.isUint8Array(input) ? null : findNonJson(input, MAX_JSON_DEPTH);
+  if (input === undefined || types.isUint8Array(input)) return;
+
+  const found = findNonJson(input, MAX_JSON_DEPTH);
   if (found !== null)
     throw new InvalidInputError(
       `the input of '${handler}' is not JSON: input${found.path.slice(0, 120)} is ${found.kind}. Convert it to a string, number, array or plain object`,
     );
 }
 
-/** The first part of a value that JSON would change or lose, or null. */
+/**
+ * Finds the first part of a value that JSON would change or lose, such as `{ path: '.a[0]', kind:
+ * 'NaN' }`, or returns null. `levels` is how much deeper the value may be nested.
+ */
 export function findNonJson(value: unknown, levels: number): { path: string; kind: string } | null {
   const kind = describeNonJson(value);
   if (kind !== null) return { path: '', kind };

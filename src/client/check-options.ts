@@ -26,3 +26,21 @@ export function checkName(owner: string, kind: string, name: string, known: obje
     `${owner}: unknown ${kind} '${name}'. Use one of: ${names}`,
   );
 }
+
+/**
+ * Rejects a filter that is empty, or that has a field without a value. Such a field would be left
+ * out of the query, so the filter would match more tasks than the caller meant.
+ */
+export function requireValues<Filter extends object>(owner: string, filter: Filter): Filter {
+  const entries = Object.entries(filter ?? {});
+  const emptyField = entries.find(([, value]) => value == null)?.[0];
+  const missing = entries.length === 0 ? 'the filter' : emptyField;
+  if (missing === undefined) return filter;
+  throw new QuorateError('invalidRequest', `${owner}: ${missing} is empty: give it a value`);
+}
+
+/** Names the type of a wrong argument, for an error message. */
+export function describeType(value: unknown): string {
+  if (value === null) return 'null';
+  return Array.isArray(value) ? 'an array' : typeof value;
+}

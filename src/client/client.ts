@@ -17,9 +17,9 @@ import type {
 import { encodeValue } from '../shared/payload.js';
 import { randomString } from '../shared/random.js';
 import { type BulkFilter, type BulkResult, changeAll } from './bulk.js';
-import { Caller, type ClientOptions, checkFinite } from './caller.js';
+import { Caller, type ClientOptions, checkFinite, isRejectedRepeat } from './caller.js';
 import { checkJsonInput } from './check-input.js';
-import { checkOptions } from './check-options.js';
+import { checkOptions, describeType, requireValues } from './check-options.js';
 import { TasksRejectedError, toErrorCode, toRejectedResult, withTaskId } from './errors.js';
 import { type EventOptions, follow } from './events.js';
 import { Followers } from './followers.js';
@@ -28,7 +28,7 @@ import { getSuccessor } from './join.js';
 import { createList, type List } from './list.js';
 import { type LogChunk, type LogOptions, readLog } from './logs.js';
 import { toQuery } from './request.js';
-import { ApplicationsApi } from './resources/applications.js';
+import { ApplicationsApi, type ApplyOptions } from './resources/applications.js';
 import { BackupsApi } from './resources/backups.js';
 import { CaApi } from './resources/ca.js';
 import { ChannelsApi } from './resources/channels.js';
@@ -42,9 +42,9 @@ import { ServicesApi } from './resources/services.js';
 import { TokensApi } from './resources/tokens.js';
 import { VolumesApi } from './resources/volumes.js';
 import { WorkflowsApi } from './resources/workflows.js';
-import type { ApplyOptions } from './services.js';
 import { type StreamEvent, type StreamOptions, StreamReader } from './stream.js';
-import { estimateBytes, SubmitBatcher, withPayload } from './submit-batcher.js';
+import { SubmitBatcher } from './submit-batcher.js';
+import { estimateBytes, withPayload } from './task-payloads.js';
 import { type GetTaskOptions, TaskWaiter, type WaitOptions } from './wait.js';
 
 /** Selects tasks, which must match all given fields. */
@@ -148,16 +148,16 @@ export class Client<Name extends string = string, Run extends AnyRun = AnyRun> {
    * but each call has its own outcome.
    */
   submit(task: TaskWithId<Run>): Promise<SubmitResult> {
-    return this.submitOne(task, false);
+    return this.submitOne(task);
   }
 
   /**
    * With `awaitsResult`, the manager may delay its response briefly, so that the response can
-   * include the `result` of a task that finishes quickly.
+   * include the `result` of a task that finishes quickly. Tasks with the same `list` stay in order.
    */
   protected submitOne(
     task: TaskWithId<Run>,
-    awaitsResult: boolean,
+    awaitsResult = false,
     list?: object,
   ): Promise<SubmitResult> {
     return new Promise((resolve, reject) => {
@@ -187,22 +187,24 @@ export class Client<Name extends string = string, Run extends AnyRun = AnyRun> {
 
     return new Promise((resolve, reject) => {
       const results = new Array<SubmitResult>(tasks.length);
-      let left = tasks.length;
+      let unsettled = tasks.length;
       const done = (): void => {
         if (results.some(({ error }) => error !== null)) reject(new TasksRejectedError(results));
         else resolve(results);
       };
 
-      if (left === 0) done();
+      const awaitsResult = false;
+      if (unsettled === 0) done();
       for (let index = 0; index < tasks.length; index++) {
         this.#enqueue(
           tasks[index] as TaskWithId<Run>,
           (result) => {
             results[index] = result;
-            if (--left === 0) done();
+            unsettled--;
+            if (unsettled === 0) done();
           },
           reject,
-          false,
+          awaitsResult,
           tasks,
         );
       }
@@ -324,10 +326,11 @@ export class Client<Name extends string = string, Run extends AnyRun = AnyRun> {
   }
 
   /**
-   * Reads the chunks that the task's steps pass to `emit`, from the beginning of the stream until the
-   * task has finished. You get each chunk of a try once and in order, even across a failover. If a
-   * step runs again, you get a `reset` for that step, followed by the chunks of the new try. The last
-   * event is `end`, also if the task has failed. Leaving the loop does not cancel the task.
+   * Reads the chunks that the task's steps pass to `emit`, from the beginning of the stream until
+   * the task has finished. You get each chunk of a try once and in order, even across a failover.
+   * If a step runs again, you get a `reset` for that step, followed by the chunks of the new try.
+   * The last event is `end`, also if the task has failed. Leaving the loop does not cancel the
+   * task.
    *
    * `Chunk` is the type that you expect the chunks to have. It is not checked.
    * @throws QuorateError taskNotFound, also if the task is deleted while you are reading.
@@ -377,7 +380,7 @@ export class Client<Name extends string = string, Run extends AnyRun = AnyRun> {
     const result = await this.caller.execute('cancelTask', input);
     if (result.kind === 'ok') return result.response;
 
-    if (result.ambiguous && result.problem.code === 'taskFinished') {
+    if (isRejectedRepeat(result, 'taskFinished')) {
       // An earlier attempt of this call may have cancelled the task.
       const task = await this.getTask(id);
       if (task.state === 'cancelled') return task;
@@ -420,7 +423,8 @@ export class Client<Name extends string = string, Run extends AnyRun = AnyRun> {
    *
    * If a step has returned after a cancel aborted its signal, the step may have done only part of
    * its work. The retry is then rejected, unless `abortedSteps` says whether to `repeat` such steps
-   * or to `keep` their values. The choice also applies to children and to the members of a workflow.
+   * or to `keep` their values. The choice also applies to children and to the members of a
+   * workflow.
    * @throws QuorateError taskNotFound; taskFinished if it has succeeded; taskNotFinished while it
    * is being cancelled; retryRejected, and what `submit` throws.
    */
@@ -442,7 +446,7 @@ export class Client<Name extends string = string, Run extends AnyRun = AnyRun> {
     const result = await this.caller.execute('retryTask', { params: { id }, query });
     if (result.kind === 'ok') return result.response;
     // The task may have succeeded after an earlier attempt of this call.
-    if (result.ambiguous && result.problem.code === 'taskFinished') return this.getTask(id);
+    if (isRejectedRepeat(result, 'taskFinished')) return this.getTask(id);
     throw fromProblem(result.problem);
   }
 
@@ -474,9 +478,8 @@ export class Client<Name extends string = string, Run extends AnyRun = AnyRun> {
    */
   async wake(id: string, name: string): Promise<void> {
     const result = await this.caller.execute('wakeTask', { params: { id }, body: { name } });
-    // An earlier attempt of this call may have ended the sleep.
-    if (result.kind !== 'ok' && !(result.ambiguous && result.problem.code === 'notSleeping'))
-      throw fromProblem(result.problem);
+    if (result.kind === 'ok' || isRejectedRepeat(result, 'notSleeping')) return;
+    throw fromProblem(result.problem);
   }
 
   /**
@@ -510,7 +513,8 @@ export class Client<Name extends string = string, Run extends AnyRun = AnyRun> {
       throw new QuorateError('invalidRequest', `maxTasks: expected at least 1, got ${maxTasks}`);
 
     const totals = new ErrorGroupTotals();
-    for (let query = toQuery<QueryOf<'listFailures'>>(filter); ; ) {
+    let query = toQuery<QueryOf<'listFailures'>>(filter);
+    for (;;) {
       const { groups, cursor } = await this.caller.request('listFailures', { query });
       for (const group of groups) totals.add(group);
       if (cursor === null || totals.count >= maxTasks)
@@ -565,15 +569,12 @@ export class Client<Name extends string = string, Run extends AnyRun = AnyRun> {
     });
     if (result.kind === 'ok') return result.response;
 
-    if (result.ambiguous && result.problem.code === 'taskNotPending') {
+    if (isRejectedRepeat(result, 'taskNotPending')) {
       // The task may have started because of an earlier attempt of this call.
       const task = await this.getTask(id);
       const { priority = task.priority, runAt = 'now' } = update;
-      if (
-        priority === task.priority &&
-        (runAt === 'now' || new Date(runAt).getTime() <= task.runAt)
-      )
-        return task;
+      const hasRunAt = runAt === 'now' || new Date(runAt).getTime() <= task.runAt;
+      if (priority === task.priority && hasRunAt) return task;
     }
     throw fromProblem(result.problem);
   }
@@ -608,8 +609,9 @@ export class Client<Name extends string = string, Run extends AnyRun = AnyRun> {
    */
   async apply(manifest: Manifest, options: ApplyOptions = {}): Promise<ApplyResult> {
     const query: QueryOf<'apply'> = options.source === undefined ? {} : { source: options.source };
-    for (const flag of ['dryRun', 'prune', 'adopt', 'replace'] as const)
+    for (const flag of ['dryRun', 'prune', 'adopt', 'replace'] as const) {
       if (options[flag] !== undefined) query[flag] = options[flag] ? 'true' : 'false';
+    }
     return this.caller.request('apply', { query, body: checkFinite(manifest) });
   }
 
@@ -646,7 +648,8 @@ export class Client<Name extends string = string, Run extends AnyRun = AnyRun> {
    * times this is null.
    */
   get withoutLeader(): string | null {
-    return this.caller.context.managers.searching ? this.caller.context.managers.summary() : null;
+    const { managers } = this.caller.context;
+    return managers.searching ? managers.summary() : null;
   }
 
   /** Stops looking for managers. Later calls reject with `shuttingDown`. */
@@ -673,21 +676,6 @@ export class Client<Name extends string = string, Run extends AnyRun = AnyRun> {
     this.#batcher.add({ task: prepared, bytes, awaitsResult, list, settle, fail });
   }
 }
-
-/**
- * Rejects a filter that is empty, or that has a field without a value. Such a field would be left
- * out of the query, so the filter would match more tasks than the caller meant.
- */
-function requireValues<Filter extends object>(owner: string, filter: Filter): Filter {
-  const entries = Object.entries(filter ?? {});
-  const missing = entries.length === 0 ? 'the filter' : entries.find(([, is]) => is == null)?.[0];
-  if (missing === undefined) return filter;
-  throw new QuorateError('invalidRequest', `${owner}: ${missing} is empty: give it a value`);
-}
-
-/** Callers without TypeScript can pass anything. */
-const describeType = (value: unknown): string =>
-  value === null ? 'null' : Array.isArray(value) ? 'an array' : typeof value;
 
 async function* reversed<Page>(pages: AsyncIterable<Page>): AsyncIterable<Page> {
   const all: Page[] = [];

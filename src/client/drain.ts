@@ -1,3 +1,9 @@
+/*
+ * Waits until a drained node has no tasks left. The wait fails early if the node would never become
+ * empty. That happens if an instance cannot leave its data, or if all remaining tasks are *stuck*,
+ * which means that their code ignores the request to stop.
+ */
+
 import type { TaskTemplate } from '../model/model.js';
 import { findSingleWriterMount } from '../model/service.js';
 import { QuorateError } from '../protocol/errors.js';
@@ -27,6 +33,8 @@ export interface DrainSource {
 
 const POLL_MS = 250;
 
+const hasDeadline = (node: NodeView): boolean => node.drainDeadline !== 0;
+
 /** Rejects with `drainIncomplete` if the node is undrained, or would never become empty. */
 export async function waitUntilDrained(
   source: DrainSource,
@@ -35,16 +43,20 @@ export async function waitUntilDrained(
   { onProgress }: DrainOptions,
 ): Promise<NodeView> {
   let node = first;
-  for (let shown = 0; node.tasks > 0; ) {
+  let previousTasks = 0;
+  while (node.tasks > 0) {
     if (node.state === 'ready')
       throw new QuorateError('drainIncomplete', `node ${node.id} was undrained: drain it again`);
-    if (node.tasks !== shown) {
+
+    if (node.tasks !== previousTasks) {
       onProgress?.(node);
       const obstacle = await findWriter(source, node);
       if (obstacle !== null) throw new QuorateError('drainIncomplete', obstacle);
     }
-    shown = node.tasks;
-    if (node.drainDeadline === 0 && node.stuckTasks === node.tasks) await rejectStuck(source, node);
+    previousTasks = node.tasks;
+
+    const areAllStuck = node.stuckTasks === node.tasks;
+    if (areAllStuck && !hasDeadline(node)) await rejectStuck(source, node);
 
     await sleep(clock, POLL_MS);
     node = await source.nodes.get(node.id);
@@ -57,22 +69,18 @@ export async function waitUntilDrained(
  * deadline. Returns a message for the user, or null if there is no such instance.
  */
 export async function findWriter(source: DrainSource, node: NodeView): Promise<string | null> {
-  if (node.drainDeadline !== 0) return null;
-  for await (const task of source.listTasks({
-    kind: 'instance',
-    nodeId: node.id,
-    state: 'running',
-  })) {
+  if (hasDeadline(node)) return null;
+
+  const running = source.listTasks({ kind: 'instance', nodeId: node.id, state: 'running' });
+  for await (const task of running) {
     const mount = findSingleWriterMount(task as Pick<TaskTemplate, 'run'>);
     const [volume] = task.volumes;
     if (mount === undefined && volume === undefined) continue;
 
     const data = mount ? `writes to ${mount.source}` : `has volume ${volume?.name}`;
     const { mode, instances } = await source.services.get(task.serviceId as string);
-    if (
-      mode !== 'global' &&
-      instances.some(({ id, state }) => id === task.id && state !== 'stopping')
-    )
+    const isStaying = instances.some(({ id, state }) => id === task.id && state !== 'stopping');
+    if (mode !== 'global' && isStaying)
       return `instance ${task.id} ${data}, and does not move from node ${node.id}: give the drain a deadline, or run quorate services scale ${task.serviceId} 0`;
   }
   return null;
@@ -80,8 +88,9 @@ export async function findWriter(source: DrainSource, node: NodeView): Promise<s
 
 async function rejectStuck(source: DrainSource, { id: nodeId }: NodeView): Promise<void> {
   const ids: string[] = [];
-  for (const state of ['assigned', 'running'] as const)
+  for (const state of ['assigned', 'running'] as const) {
     for await (const { id } of source.listTasks({ kind: 'all', nodeId, state })) ids.push(id);
+  }
   if (ids.length > 0)
     throw new QuorateError(
       'drainIncomplete',

@@ -8,7 +8,10 @@ import type { SubmitResult, TaskView } from '../protocol/schemas/tasks.js';
 export const toErrorCode = ({ code }: { readonly code: string }): ErrorCode =>
   Object.hasOwn(API_ERRORS, code) ? (code as ErrorCode) : 'internal';
 
-/** Adds the id of a task to a QuorateError. It makes a copy, because several calls can share one error. */
+/**
+ * Adds the id of a task to a QuorateError. It makes a copy, because several calls can share one
+ * error.
+ */
 export function withTaskId(error: unknown, taskId: unknown): unknown {
   if (!(error instanceof QuorateError) || typeof taskId !== 'string') return error;
   const { code, message, retryAfterMs, path, reason } = error;
@@ -28,19 +31,19 @@ export const toRejectedResult = (
 export class TasksRejectedError extends QuorateError {
   /** One result for each task, in the same order. `error` is null for an accepted task. */
   readonly results: readonly SubmitResult[];
-  /** The client creates it. At least one of `results` must have an `error`. */
+
+  /** The client creates this error. At least one of `results` must have an `error`. */
   constructor(results: readonly SubmitResult[]) {
     const rejected = results.filter(({ error }) => error !== null);
-    const { id, error } = rejected[0] as SubmitResult;
-    const { detail, path, reason = detail } = error as NonNullable<typeof error>;
-    super(
-      toErrorCode(error as NonNullable<typeof error>),
-      `${rejected.length} of ${results.length} tasks were rejected. The first, ${id || 'without an id'}: ${detail}`,
-      null,
-      path === undefined
-        ? undefined
-        : { path: [results.indexOf(rejected[0] as SubmitResult), ...path], reason },
-    );
+    const first = rejected[0] as SubmitResult;
+    const error = first.error as NonNullable<SubmitResult['error']>;
+    const { detail, path, reason = detail } = error;
+
+    const name = first.id || 'without an id';
+    const message = `${rejected.length} of ${results.length} tasks were rejected. The first, ${name}: ${detail}`;
+    const field =
+      path === undefined ? undefined : { path: [results.indexOf(first), ...path], reason };
+    super(toErrorCode(error), message, null, field);
     this.name = 'TasksRejectedError';
     this.results = results;
   }
@@ -58,7 +61,7 @@ export class TaskFailedError extends Error {
   readonly taskId: string;
   readonly #task: TaskView;
 
-  /** The client creates it from the finished task. */
+  /** The client creates this error from the finished task. */
   constructor(task: TaskView) {
     const [first, ...causes] = task.result?.errors ?? [];
     const text = task.result?.error ?? `task ${task.id} ${task.state}`;
@@ -72,10 +75,9 @@ export class TaskFailedError extends Error {
     this.taskId = task.id;
     this.#task = task;
 
-    const own = this.stack ?? '';
-    const frames = own.indexOf('\n    at ');
-    const stack = formatErrorChain({ error: text, errors: task.result?.errors ?? [] });
-    this.stack = `${stack}\n    at task ${task.id}${task.nodeId === null ? '' : `, attempt ${task.attempt} on node ${task.nodeId}`}${frames < 0 ? '' : own.slice(frames)}`;
+    const handlerStack = formatErrorChain({ error: text, errors: task.result?.errors ?? [] });
+    const where = task.nodeId === null ? '' : `, attempt ${task.attempt} on node ${task.nodeId}`;
+    this.stack = `${handlerStack}\n    at task ${task.id}${where}${getFrames(this.stack ?? '')}`;
   }
 
   /** The finished task. */
@@ -84,6 +86,12 @@ export class TaskFailedError extends Error {
   }
 }
 shareAcrossCopies(TaskFailedError, 'TaskFailedError');
+
+/** A stack without the message at its beginning. */
+function getFrames(stack: string): string {
+  const start = stack.indexOf('\n    at ');
+  return start < 0 ? '' : stack.slice(start);
+}
 
 /**
  * The last attempt can have any outcome, because a task can also miss its deadline while it waits

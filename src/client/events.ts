@@ -2,29 +2,30 @@ import type { EventAction, EventKind, EventType } from '../model/event-types.js'
 import { CompactedError, fromProblem, QuorateError } from '../protocol/errors.js';
 import { type EventLine, type EventView, isEvent } from '../protocol/events.js';
 import type { QueryOf } from '../protocol/http.js';
+import type { StreamResult } from '../protocol/transport.js';
+import { pause } from '../shared/clock.js';
 import { jitter } from '../shared/random.js';
 import { RETRYABLE_CODES, type RetryContext } from './retry.js';
-import { pause } from '../shared/clock.js';
 
 /** An event must match all given options. */
 export interface EventOptions extends Omit<QueryOf<'watchEvents'>, 'type' | 'follow'> {
-  /** Who caused it: the name of a token, `worker NODE`, `manager NAME` or `anybody`. */
+  /** Who caused the event: the name of a token, `worker NODE`, `manager NAME` or `anybody`. */
   readonly actor?: string;
-  /** What caused it, such as `submit`, `cancel` or `deadline`. */
+  /** What caused the event, such as `submit`, `cancel` or `deadline`. */
   readonly action?: EventAction;
   /** The id of a task. */
   readonly task?: string;
-  /** The id of a node, for its own events and those of the attempts on it. */
+  /** The id of a node. Selects the events of the node, and of the attempts that run there. */
   readonly node?: string;
   /** The name of the handler that the task runs. */
   readonly handler?: string;
-  /** The name of a queue, for its own events and those of what belongs to it. */
+  /** The name of a queue. Selects the events of the queue, and of everything in the queue. */
   readonly queue?: string;
   /** Types such as `task.succeeded`, or kinds such as `task`. An event must match one of them. */
   readonly types?: readonly (EventType | EventKind)[];
   /** With false, the iteration ends after the newest event. Default: true. */
   readonly follow?: boolean;
-  /** When it aborts, the iteration throws its reason. */
+  /** When the signal aborts, the iteration throws its reason. */
   readonly signal?: AbortSignal;
 }
 
@@ -44,22 +45,20 @@ export async function* follow(
   options: EventOptions,
   timeoutMs: number,
 ): AsyncGenerator<EventView, void, undefined> {
-  const { types, signal, follow: follows = true, ...query } = options;
+  const { types, signal, follow: follows = true, after, since, ...filter } = options;
   if (transport.follow === undefined)
     throw new QuorateError(
       'invalidRequest',
       'the transport of this client cannot read events: it has no method `follow`',
     );
 
-  const { after: _, since: _since, ...filter } = query;
   const baseQuery = {
     ...filter,
     ...(types === undefined ? {} : { type: types.join(',') }),
     ...(follows ? {} : { follow: 'no' as const }),
   };
-  const begin = query.since === undefined ? {} : { since: query.since };
 
-  let { after } = options;
+  let cursor = after;
   let servedAt = clock.nowMs();
   let status = 'no manager was asked';
   for (;;) {
@@ -74,11 +73,7 @@ export async function* follow(
     signal?.addEventListener('abort', abort);
     try {
       const address = managers.next();
-      const input = {
-        params: {},
-        query: { ...baseQuery, ...(after === undefined ? begin : { after }) },
-        body: null,
-      };
+      const input = { params: {}, query: { ...baseQuery, ...toStart(cursor, since) }, body: null };
       const result = await transport.follow(address, input, {
         silenceMs: SILENCE_MS,
         signal: reading.signal,
@@ -88,22 +83,18 @@ export async function* follow(
         if (managers.addresses.length === 1) void managers.discover(address, SILENCE_MS);
         for await (const line of result.lines) {
           servedAt = clock.nowMs();
-          after = line.cursor;
+          cursor = line.cursor;
           if (isEvent(line)) yield line;
           else if (line.type === 'end' && line.reason === 'upToDate') return;
           else if (line.type === 'end' && line.reason === 'compacted') throw toCompactedError(line);
         }
         status = `the stream from ${address} ended`;
       } else {
-        if (result.kind === 'rejected' && !RETRYABLE_CODES.has(result.problem.code))
-          throw fromProblem(result.problem);
-        if (result.kind === 'unreachable') {
-          managers.markUnreachable(address, result);
-          retryAfterMs = Math.min(result.retryAfterMs ?? 0, timeoutMs);
-        }
+        status = recordFailure(managers, address, result);
         const permanent = managers.permanentErrorSince(servedAt);
         if (permanent !== null) throw fromProblem(permanent);
-        status = `${address}: ${result.kind === 'rejected' ? result.problem.detail : result.reason}`;
+        if (result.kind === 'unreachable')
+          retryAfterMs = Math.min(result.retryAfterMs ?? 0, timeoutMs);
       }
     } finally {
       signal?.removeEventListener('abort', abort);
@@ -112,6 +103,26 @@ export async function* follow(
 
     await pause(clock, retryAfterMs + jitter(random, PAUSE_MS), signal);
   }
+}
+
+/** Where a connection begins to read. A cursor takes precedence over a time. */
+function toStart(cursor: EventOptions['after'], since: EventOptions['since']) {
+  if (cursor !== undefined) return { after: cursor };
+  return since === undefined ? {} : { since };
+}
+
+/** Returns the status of the manager, for an error message. Throws if a retry cannot help. */
+function recordFailure(
+  managers: RetryContext['managers'],
+  address: string,
+  failure: Exclude<StreamResult<EventLine>, { readonly kind: 'ok' }>,
+): string {
+  if (failure.kind === 'unreachable') {
+    managers.markUnreachable(address, failure);
+    return `${address}: ${failure.reason}`;
+  }
+  if (!RETRYABLE_CODES.has(failure.problem.code)) throw fromProblem(failure.problem);
+  return `${address}: ${failure.problem.detail}`;
 }
 
 const toCompactedError = ({ cursor }: EventLine): CompactedError =>

@@ -1,9 +1,17 @@
-import { API_ERRORS, QuorateError } from '../protocol/errors.js';
+/*
+ * Runs a command in an instance of a service. The client creates the command, and then calls
+ * `continueExec` in three concurrent loops: one sends the input, one fetches the output, and one
+ * shows the worker that the caller is still there. Input and output are addressed by offsets, so
+ * every call is safe to repeat.
+ */
+
+import { QuorateError } from '../protocol/errors.js';
 import { EXEC_CHUNK_BYTES, EXEC_WAIT_MS } from '../protocol/exec.js';
 import type { ExecProgress, ExecStep, TerminalSize } from '../protocol/schemas/exec.js';
+import { pause } from '../shared/clock.js';
 import type { Caller } from './caller.js';
 import { checkOptions } from './check-options.js';
-import { pause } from '../shared/clock.js';
+import { isRequestAtFault } from './response.js';
 
 /**
  * A destination for output, such as a Node.js stream. The command waits while the writer is busy.
@@ -90,13 +98,17 @@ export async function runCommand(
   const { id, instanceId } = created;
 
   const toInput = (step: ExecStep) => ({ params: { id }, body: { instanceId, ...step } });
-  const send: Send = (step) => caller.request('continueExec', toInput(step), limits).catch(explain);
+  const send: Send = (step) =>
+    caller.request('continueExec', toInput(step), limits).catch(throwAsInterrupted);
   /**
    * Keeps the command's lease alive, because no other calls are made while an output writer is
    * slow.
    */
   const keepAlive = async (): Promise<void> => {
-    for (; ; await send({})) await pause(caller.context.clock, EXEC_WAIT_MS, signal);
+    for (;;) {
+      await pause(caller.context.clock, EXEC_WAIT_MS, signal);
+      await send({});
+    }
   };
 
   const [stdout, stderr] = [new Collector('stdout'), new Collector('stderr')];
@@ -125,8 +137,8 @@ export async function runCommand(
  * Turns a temporary error into `execInterrupted`. The original error would invite the caller to
  * retry, although a part of the command may already have run.
  */
-function explain(cause: unknown): never {
-  if (!(cause instanceof QuorateError) || API_ERRORS[cause.code]?.status < 429) throw cause;
+function throwAsInterrupted(cause: unknown): never {
+  if (!(cause instanceof QuorateError) || isRequestAtFault(cause.code)) throw cause;
   const detail = `the command was interrupted: its node could not be reached (${cause.code})`;
   throw new QuorateError('execInterrupted', detail, null, { cause });
 }
@@ -163,7 +175,8 @@ async function copyInput(send: Send, source: NonNullable<ExecOptions['stdin']>):
 
 /** Returns the exit code. */
 async function copyOutput(send: Send, writers: Writers): Promise<number> {
-  for (let outputFrom = 0; ; ) {
+  let outputFrom = 0;
+  for (;;) {
     const { output, exitCode } = await send({ outputFrom });
     if (exitCode !== null) return exitCode;
     for (const { stream, data } of output) {
@@ -176,6 +189,7 @@ async function copyOutput(send: Send, writers: Writers): Promise<number> {
   }
 }
 
+/** Keeps the output in memory, if the caller has given no writer for it. */
 class Collector implements ExecWriter {
   readonly #name: string;
   readonly #chunks: Uint8Array[] = [];

@@ -1,3 +1,9 @@
+/*
+ * A token contains the fingerprint of its cluster's certificate authority (CA), but not the CA's
+ * certificate. So a client first downloads the certificate over an unverified connection, and
+ * checks it against the fingerprint. All later connections are verified with that certificate.
+ */
+
 import { PROXY_HINT, QuorateError } from '../protocol/errors.js';
 import type { RequestInput } from '../protocol/http.js';
 import type { RequestResult } from '../protocol/transport.js';
@@ -48,8 +54,9 @@ export async function fetchCa(
 
   // An untrusted server can send any JSON.
   const certificates: unknown = result.response?.certificates;
-  const found = (Array.isArray(certificates) ? certificates : []).find(
-    (each) => isCertificate(each) && computeFingerprint(each) === fingerprint,
+  const candidates = Array.isArray(certificates) ? certificates : [];
+  const found = candidates.find(
+    (pem) => isCertificate(pem) && computeFingerprint(pem) === fingerprint,
   );
   // Return only the certificate that was checked, because the text could contain further ones.
   if (found !== undefined) return parseCertificate(found).toString();
@@ -91,6 +98,6 @@ function isCertificate(text: string): boolean {
   }
 }
 
-/** The cluster's part of a token. */
+/** The short hash of a cluster's id, by which a token names the cluster that it belongs to. */
 export const clusterDigest = (clusterId: string): string =>
   loadCrypto().createHash('sha256').update(clusterId).digest('hex').slice(0, 8);

@@ -17,6 +17,7 @@ type Submit<Result> = (onQueued: () => void) => Promise<Result>;
 
 /** Marks the code that the middleware of a submit runs. */
 const inMiddleware = new AsyncLocalStorage<{ isQueued: boolean }>();
+const isInUnqueuedSubmit = (): boolean => inMiddleware.getStore()?.isQueued === false;
 
 /**
  * Keeps the submits of a group in order although middleware and input schemas can be asynchronous.
@@ -41,7 +42,7 @@ export class GroupOrder {
    */
   inTurn<Result>(key: string | null, submit: Submit<Result>): Promise<Result> {
     // A middleware that submits a task of its own would otherwise wait for itself.
-    if (key === null || inMiddleware.getStore()?.isQueued === false) return submit(() => {});
+    if (key === null || isInUnqueuedSubmit()) return submit(() => {});
 
     const previous = this.#last.get(key);
     const turn = { isQueued: false };
@@ -59,6 +60,8 @@ export class GroupOrder {
     const start = () =>
       this.#hasMiddleware ? inMiddleware.run(turn, submit, release) : submit(release);
     const result = previous === undefined ? start() : previous.then(start);
-    return turn.isQueued ? result : Promise.resolve(result).finally(release);
+    if (turn.isQueued) return result;
+    // A task that is refused never reaches the batcher, but must end its turn too.
+    return Promise.resolve(result).finally(release);
   }
 }

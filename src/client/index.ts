@@ -2,14 +2,19 @@ export type { Alert, AlertCode } from '../model/alert.js';
 export type { Retention, StoreCredentials, StoredBackup } from '../model/backups/store.js';
 export type { ErrorGroup, FailureCount } from '../model/error-groups.js';
 export type { EventAction, EventKind, EventType } from '../model/event-types.js';
-export { CompactedError, type ErrorCode, QuorateError } from '../protocol/errors.js';
-export type { EventView } from '../protocol/events.js';
-export { InvalidInputError } from '../protocol/handlers.js';
 export type {
   BackupStoreResponse,
   BackupStoreView,
   SetBackupStoreResult,
 } from '../protocol/backups/store-schemas.js';
+export type {
+  RestorePlan,
+  VolumeBackupStatus,
+  VolumeDefinition,
+} from '../protocol/backups/volume-schemas.js';
+export { CompactedError, type ErrorCode, QuorateError } from '../protocol/errors.js';
+export type { EventView } from '../protocol/events.js';
+export { InvalidInputError } from '../protocol/handlers.js';
 export type { ChannelDefinition, ChannelView, DeliveryView } from '../protocol/schemas/channels.js';
 export type { ClusterView, LeaderResponse } from '../protocol/schemas/cluster.js';
 export type { AuditEvent } from '../protocol/schemas/events.js';
@@ -40,11 +45,6 @@ export type {
   TaskView,
 } from '../protocol/schemas/tasks.js';
 export type { ServiceUsage, TaskUsage, Usage } from '../protocol/schemas/usage.js';
-export type {
-  RestorePlan,
-  VolumeBackupStatus,
-  VolumeDefinition,
-} from '../protocol/backups/volume-schemas.js';
 export type { SetAsideView, VolumeDeletion, VolumeView } from '../protocol/schemas/volumes.js';
 export type {
   SubmittedWorkflow,
@@ -58,6 +58,7 @@ export type { Clock, Timer } from '../shared/clock.js';
 export { InvalidPayloadError } from '../shared/payload.js';
 export type { Random } from '../shared/random.js';
 export type { BulkFilter, BulkResult } from './bulk.js';
+export { AddressError } from './check-addresses.js';
 export type {
   ErrorGroupList,
   FailureFilter,
@@ -71,7 +72,6 @@ export type { TypedTaskRequest } from './handler-types.js';
 export { createHttpTransport, type HttpTransportOptions } from './http-call.js';
 export type { List } from './list.js';
 export type { LogChunk, LogOffset, LogOptions } from './logs.js';
-export { AddressError } from './managers.js';
 export {
   type ClientMiddleware,
   QuorateClient,
@@ -79,7 +79,7 @@ export {
   type ScheduleOptions,
   type TaskOptions,
 } from './quorate-client.js';
-export type { ApplicationsApi, ApplicationView } from './resources/applications.js';
+export type { ApplicationsApi, ApplicationView, ApplyOptions } from './resources/applications.js';
 export type { BackupStoreOptions, BackupsApi } from './resources/backups.js';
 export type { CaApi } from './resources/ca.js';
 export type { ChannelsApi } from './resources/channels.js';
@@ -93,7 +93,7 @@ export type { ServicesApi } from './resources/services.js';
 export type { TokensApi } from './resources/tokens.js';
 export type { VolumesApi, VolumeTaskOptions } from './resources/volumes.js';
 export type { WorkflowsApi } from './resources/workflows.js';
-export { type ApplyOptions, RolloutError, type RolloutOptions } from './services.js';
+export { RolloutError, type RolloutOptions } from './rollout.js';
 export type { StreamEvent, StreamOptions } from './stream.js';
 export { toTaskId } from './task-id.js';
 export type { VerifyOptions } from './verify.js';

@@ -1,3 +1,9 @@
+/*
+ * Several callers can share one task: a submit with an existing id or unique key *joins* that task.
+ * If one caller of `run` gives up, it must not cancel a task that others still wait for. So each
+ * such submit has a `callerId`, with which the managers tell the callers apart.
+ */
+
 import type { Problem } from '../protocol/errors.js';
 import type { SubmitResult, TaskRequest, TaskView } from '../protocol/schemas/tasks.js';
 
@@ -18,7 +24,8 @@ export function getGiveUpOptions(
 
   // Before cluster version 6, the managers do not say who has created a task. With a generated id,
   // `existing` only means that the request was repeated.
-  const isOwnTask = !result.existing || (hasGeneratedId && result.id === id);
+  const isOwnRepeat = hasGeneratedId && result.id === id;
+  const isOwnTask = !result.existing || isOwnRepeat;
   return isOwnTask ? {} : null;
 }
 

@@ -26,8 +26,8 @@ export function createAddressPolicy(
   usesSystemCas: boolean,
 ): AddressPolicy {
   const needsTls = given.every(isHttps);
-  const isFixed =
-    (needsTls && usesSystemCas) || given.every((each) => getSocketPath(each) !== null);
+  const usesOnlySockets = given.every((address) => getSocketPath(address) !== null);
+  const isFixed = (needsTls && usesSystemCas) || usesOnlySockets;
   return {
     isFixed,
     allows: (address) => (isFixed ? given.includes(address) : !needsTls || isHttps(address)),

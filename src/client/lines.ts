@@ -5,14 +5,20 @@ interface QueueHooks {
   readonly onLeft: () => void;
 }
 
-/** A queue with one reader and back-pressure. */
+const MAX_QUEUED_LINES = 64;
+
+/**
+ * Passes the lines of a streamed response to one reader, which uses `for await`. If the reader
+ * falls behind, `onFull` asks the source to pause. `onDrained` follows when the reader has caught
+ * up.
+ */
 export class LineQueue<Line> implements AsyncIterable<Line>, AsyncIterator<Line> {
   readonly #queued: Line[] = [];
   readonly #hooks: QueueHooks;
-  #index = 0;
+  #nextIndex = 0;
   #full = false;
   #ended = false;
-  #waiting: ((result: IteratorResult<Line>) => void) | null = null;
+  #waitingReader: ((result: IteratorResult<Line>) => void) | null = null;
 
   constructor(hooks: QueueHooks) {
     this.#hooks = hooks;
@@ -20,15 +26,15 @@ export class LineQueue<Line> implements AsyncIterable<Line>, AsyncIterator<Line>
 
   push(line: Line): void {
     if (this.#ended) return;
-    if (this.#waiting !== null) {
-      const resolve = this.#waiting;
-      this.#waiting = null;
+    if (this.#waitingReader !== null) {
+      const resolve = this.#waitingReader;
+      this.#waitingReader = null;
       resolve({ done: false, value: line });
       return;
     }
 
     this.#queued.push(line);
-    if (!this.#full && this.#queued.length - this.#index >= MAX_QUEUED_LINES) {
+    if (!this.#full && this.#queued.length - this.#nextIndex >= MAX_QUEUED_LINES) {
       this.#full = true;
       this.#hooks.onFull();
     }
@@ -37,18 +43,18 @@ export class LineQueue<Line> implements AsyncIterable<Line>, AsyncIterator<Line>
   /** Ends the queue. The reader still gets the queued lines. */
   end(): void {
     this.#ended = true;
-    if (this.#waiting === null) return;
-    const resolve = this.#waiting;
-    this.#waiting = null;
+    if (this.#waitingReader === null) return;
+    const resolve = this.#waitingReader;
+    this.#waitingReader = null;
     resolve({ done: true, value: undefined });
   }
 
   next(): Promise<IteratorResult<Line>> {
-    if (this.#index < this.#queued.length) {
-      const value = this.#queued[this.#index++] as Line;
-      if (this.#index === this.#queued.length) {
+    if (this.#nextIndex < this.#queued.length) {
+      const value = this.#queued[this.#nextIndex++] as Line;
+      if (this.#nextIndex === this.#queued.length) {
         this.#queued.length = 0;
-        this.#index = 0;
+        this.#nextIndex = 0;
         if (this.#full) {
           this.#full = false;
           this.#hooks.onDrained();
@@ -59,13 +65,13 @@ export class LineQueue<Line> implements AsyncIterable<Line>, AsyncIterator<Line>
 
     if (this.#ended) return Promise.resolve({ done: true, value: undefined });
     return new Promise((resolve) => {
-      this.#waiting = resolve;
+      this.#waitingReader = resolve;
     });
   }
 
   return(): Promise<IteratorResult<Line>> {
     this.#queued.length = 0;
-    this.#index = 0;
+    this.#nextIndex = 0;
     this.end();
     this.#hooks.onLeft();
     return Promise.resolve({ done: true, value: undefined });
@@ -75,5 +81,3 @@ export class LineQueue<Line> implements AsyncIterable<Line>, AsyncIterator<Line>
     return this;
   }
 }
-
-const MAX_QUEUED_LINES = 64;

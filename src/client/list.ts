@@ -27,11 +27,13 @@ export function createList<Page, Item>(
 
   const collect = async (): Promise<Item[]> => {
     const found = new Map<string | number, Item>();
-    for await (const page of open())
+    for await (const page of open()) {
       for (const item of itemsOf(page)) {
+        // Without `keyOf`, the position serves as the key, so that no item replaces another.
         found.set(keyOf?.(item) ?? found.size, item);
         if (found.size === limit) return [...found.values()];
       }
+    }
     return [...found.values()];
   };
 
@@ -49,11 +51,13 @@ export function createList<Page, Item>(
     finally: (onFinally) => all().finally(onFinally),
     async *[Symbol.asyncIterator]() {
       let count = 0;
-      for await (const page of open())
+      for await (const page of open()) {
         for (const item of itemsOf(page)) {
           yield item;
-          if (++count === limit) return;
+          count++;
+          if (count === limit) return;
         }
+      }
     },
   };
 }

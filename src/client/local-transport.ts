@@ -156,7 +156,8 @@ export class LocalTransport implements Transport {
 /** The values as a URL would carry them. */
 function toTexts(values: unknown): Record<string, string> {
   const texts: Record<string, string> = {};
-  for (const [name, value] of Object.entries(values as object))
+  for (const [name, value] of Object.entries(values as object)) {
     if (value !== undefined) texts[name] = String(value);
+  }
   return texts;
 }

@@ -13,7 +13,8 @@ export interface LogOptions {
   readonly follow?: boolean;
   /**
    * Where to begin: the `next` of a chunk, or `{ epoch: 0, from: 0 }` for the first attempt.
-   * Default: the beginning of the latest attempt. A handler with steps has one log for all its runs.
+   * Default: the beginning of the latest attempt. A handler with steps has one log for all its
+   * runs.
    */
   readonly after?: LogOffset;
   /** Without `after`: begin this many bytes before the end of the current output. */
@@ -26,7 +27,7 @@ export interface LogOptions {
   readonly since?: Date | number;
   /** Give each chunk its `time`. Lines with different times then come in different chunks. */
   readonly timestamps?: boolean;
-  /** When it aborts, the iteration throws its reason. */
+  /** When the signal aborts, the iteration throws its reason. */
   readonly signal?: AbortSignal;
 }
 
@@ -80,7 +81,10 @@ function toStartQuery(position: LogOffset | null, last: number | undefined): Que
   return last === undefined ? {} : { from: -last };
 }
 
-/** `fetchPage` gets a page from any manager. */
+/**
+ * Reads the output of a task page by page: see `Client.logs`. A position consists of the `epoch` of
+ * an attempt, and the offset `from` in that attempt's output. Each page says where the next begins.
+ */
 export async function* readLog(
   fetchPage: (query: QueryOf<'getLog'>, signal: AbortSignal | undefined) => Promise<LogPage>,
   { follow = false, after, last, since, timestamps = false, signal }: LogOptions,
@@ -88,7 +92,7 @@ export async function* readLog(
   followers: Followers,
 ): AsyncGenerator<LogChunk, void, undefined> {
   let position = after ?? null;
-  let reported: string | null = null;
+  let lastNotice: string | null = null;
   let filter = since === undefined ? null : { since: toMilliseconds(since) };
   for (;;) {
     signal?.throwIfAborted();
@@ -100,45 +104,59 @@ export async function* readLog(
       next === null || next.epoch !== position?.epoch || next.from !== position.from;
     const page = await (follow ? followers.poll(request, hasMoved, signal) : request(false));
 
-    const { attempt, epoch, nodeId, continues, missing, next } = page;
-    const source = { attempt, epoch, nodeId, ...(continues && { continues }) };
-    let { from } = page;
-    if (missing !== null && missing !== reported)
-      yield {
-        stream: 'stdout',
-        bytes: Buffer.alloc(0),
-        ...source,
-        skipped: 0,
-        missing,
-        next: position ?? { epoch, from: 0 },
-      };
-    reported = missing;
+    const { missing, next } = page;
+    const hasNewNotice = missing !== null && missing !== lastNotice;
+    if (hasNewNotice) yield toNotice(page, position);
+    lastNotice = missing;
 
-    let skipped =
-      epoch === position?.epoch
-        ? from - position.from
-        : position === null && last !== undefined
-          ? 0
-          : from;
-    skipped = Math.min(skipped, from - (page.sinceOffset ?? 0));
     // Everything after the first line that is new enough is wanted.
     if (page.outputTimes !== undefined) filter = null;
-    for (const piece of timestamps ? splitByTime(page) : splitByStream(page)) {
-      from += piece.bytes.length;
-      yield {
-        ...piece,
-        ...source,
-        skipped,
-        missing: null,
-        next: { epoch, from },
-      };
-      skipped = 0;
-    }
+    for (const chunk of toChunks(page, countSkipped(page, position, last), timestamps)) yield chunk;
 
     if (next === null) return;
-    const isSame = !hasMoved(page);
-    if (isSame && !follow) return;
-    if (isSame && missing !== null) await sleep(clock, RETRY_MS);
+    if (!hasMoved(page)) {
+      if (!follow) return;
+      if (missing !== null) await sleep(clock, RETRY_MS);
+    }
     position = next;
+  }
+}
+
+/** The bytes that the reader has asked for, but that were gone before this page was read. */
+function countSkipped(page: LogPage, position: LogOffset | null, last: number | undefined): number {
+  const wantsOnlyTail = position === null && last !== undefined;
+  let wantedFrom = 0;
+  if (page.epoch === position?.epoch) wantedFrom = position.from;
+  else if (wantsOnlyTail) wantedFrom = page.from;
+
+  return page.from - Math.max(wantedFrom, page.sinceOffset ?? 0);
+}
+
+const getSource = ({ attempt, epoch, nodeId, continues }: LogPage) => ({
+  attempt,
+  epoch,
+  nodeId,
+  ...(continues && { continues }),
+});
+
+/** A chunk without bytes, which says why output is missing. */
+const toNotice = (page: LogPage, position: LogOffset | null): LogChunk => ({
+  stream: 'stdout',
+  bytes: Buffer.alloc(0),
+  ...getSource(page),
+  skipped: 0,
+  missing: page.missing,
+  next: position ?? { epoch: page.epoch, from: 0 },
+});
+
+function* toChunks(page: LogPage, skippedBytes: number, timestamps: boolean): Generator<LogChunk> {
+  const source = getSource(page);
+  const pieces = timestamps ? splitByTime(page) : splitByStream(page);
+  let { from } = page;
+  let skipped = skippedBytes;
+  for (const piece of pieces) {
+    from += piece.bytes.length;
+    yield { ...piece, ...source, skipped, missing: null, next: { epoch: page.epoch, from } };
+    skipped = 0;
   }
 }

@@ -1,4 +1,22 @@
-import { shareAcrossCopies } from '../model/shared-class.js';
+/*
+ * Finds the leader, and chooses the manager for the client's next call.
+ *
+ * Calls go to the *target*, which is usually the leader. Suppose that the target is killed:
+ *
+ *   1. A call fails there, and reports that (`failed`, `markUnreachable`). There is now no target.
+ *   2. `find` sends rounds of *probes*, which are `getLeader` requests, to all managers.
+ *   3. For a moment, the other managers still name the dead leader. The client distrusts them.
+ *   4. A manager names the leader of a newer term, which becomes the target (`#onLeaderNamed`).
+ *
+ * A frozen leader fails no call. So a call that has to wait uses `check`, which is a single round
+ * of probes, to learn of a newer leader.
+ *
+ * - An address is either *given* by the user, or *learned* from a manager. A learned address gets
+ *   calls only after it has answered a probe. Until then, a follower forwards the calls.
+ * - Each manager has at most one open probe.
+ * - While the cluster is *busy*, which means overloaded, the client sends far fewer probes.
+ */
+
 import type { Problem } from '../protocol/errors.js';
 import { DEFAULT_RETRY_WINDOW_MS } from '../protocol/routes.js';
 import type { LeaderResponse } from '../protocol/schemas/cluster.js';
@@ -6,8 +24,9 @@ import { type ClusterRef, compareClusters } from '../protocol/timeline.js';
 import type { RequestResult, UnaryTransport, Unreachable } from '../protocol/transport.js';
 import type { Clock, Timer } from '../shared/clock.js';
 import { jitter, type Random } from '../shared/random.js';
+import { checkAddresses } from './check-addresses.js';
 import { type AddressPolicy, createAddressPolicy } from './learned-address.js';
-import { getSocketPath } from './unix-socket.js';
+import { ManagerState, NEVER } from './manager-state.js';
 
 /**
  * While no leader is known, all managers are asked every SEARCH_MS. After SEARCH_FAST_MS, the
@@ -23,12 +42,11 @@ const SEARCH_FAST_MS = 3000;
  */
 const BUSY_SEARCH_MS = 1500;
 
-/** A slow manager gets a longer timeout, because each timeout costs it a new TLS handshake. */
-const PROBE_TIMEOUT_MS = 1000;
-const MAX_PROBE_TIMEOUT_MS = 4000;
 /** A probe that has timed out keeps its connection until this long after its start. */
 const LATE_PROBE_MS = 8000;
-/** A manager responds to a probe before all other work, so a slower response suggests an overload. */
+/**
+ * A manager responds to a probe before all other work, so a slower response suggests an overload.
+ */
 const SLOW_PROBE_MS = 750;
 /** How long managers that still name a failed leader are ignored, unless the term is newer. */
 const DISTRUST_OTHERS_MS = 1000;
@@ -36,94 +54,20 @@ const DISTRUST_OTHERS_MS = 1000;
 const DISTRUST_SELF_MS = 25;
 /** After this long without a leader an older term is accepted: a new cluster starts at term 1. */
 const TERM_RESET_MS = 5000;
+/** How long `check` waits for its probes. */
+const CHECK_MS = 300;
 const CONNECT_BACKOFF_MS = 250;
 const MAX_ADDRESSES = 32;
 /** The cluster counts as overloaded for this long after the latest sign of an overload. */
 const BUSY_MS = 15_000;
 
-/** What the client knows of one manager. */
-interface ManagerState {
-  readonly address: string;
-  /** False for an address that a manager has named. */
-  readonly isGiven: boolean;
-  /** Whether this address has ever answered a probe as a manager of this cluster. */
-  hasAnswered: boolean;
-  /** Whether a manager has named this address, which therefore is not that of a proxy. */
-  isNamed: boolean;
-  /** Whether its last response to a probe came from another cluster. */
-  isForeign: boolean;
-  probing: boolean;
-  /** When the manager last responded to a probe only after SLOW_PROBE_MS. */
-  slowAt: number;
-  probeTimeoutMs: number;
-  /** The manager is not asked before this time. */
-  nextProbeAt: number;
-  /** Its last response or error, for error messages. */
-  status: string;
-  /** When the last attempt ended without a response. Otherwise -Infinity. */
-  unreachableAt: number;
-  /** Why the manager can never respond, or null. */
-  permanent: Problem | null;
-  failedAt: number;
-  failedTerm: number;
-  retryWindowMs?: number;
-}
-
+/** A caller of `find`. */
 interface Waiter {
   readonly startedAt: number;
   readonly resolve: (address: string | null) => void;
   timer: Timer | null;
 }
 
-/** An address of a manager is not valid. */
-export class AddressError extends TypeError {
-  /** A stable code that programs can check, like the `code` of a QuorateError. */
-  readonly code = 'invalidConfig';
-}
-shareAcrossCopies(AddressError, 'AddressError');
-
-function checkAddress(address: string): void {
-  const url = URL.canParse(address) ? new URL(address) : null;
-  if (
-    url === null ||
-    !/^http(s|\+unix)?:$/.test(url.protocol) ||
-    !/^\/*$/.test(url.pathname) ||
-    url.search !== '' ||
-    url.hash !== ''
-  )
-    throw new AddressError(
-      `managers: ${JSON.stringify(address)} is not the base URL of a manager, such as http://127.0.0.1:7101`,
-    );
-
-  // The address is not in the message, because the password would end up in logs.
-  if (url.username !== '' || url.password !== '')
-    throw new AddressError(
-      'managers: an address contains a user or password: remove it, and use a token instead',
-    );
-}
-
-/** @throws AddressError */
-export function checkAddresses(addresses: readonly string[]): void {
-  // Callers without TypeScript can pass anything.
-  if (!Array.isArray(addresses))
-    throw new AddressError(
-      'managers: expected an array of base URLs, such as http://127.0.0.1:7101',
-    );
-  for (const address of addresses) checkAddress(address);
-  if (addresses.length === 0)
-    throw new AddressError('managers: give at least one address, such as http://127.0.0.1:7101');
-}
-
-/**
- * Tracks the managers, finds the leader, and chooses the manager for the next call.
- *
- * Calls go to `target`. When the target fails, `find` sends *probes* (`getLeader` requests) to all
- * managers until one of them names a leader. Some managers will still name the leader that has just
- * failed, so that answer is distrusted for a moment unless its term is newer.
- *
- * An address is either *given* by the user, or *learned* from a manager. A learned address may be
- * unreachable from this network, so it gets calls only after it has answered a probe.
- */
 export class Managers {
   /** The leader, or a follower that has forwarded a call. null while no leader is known. */
   target: string | null = null;
@@ -140,11 +84,12 @@ export class Managers {
   readonly #random: Random;
   readonly #managers = new Map<string, ManagerState>();
   readonly #waiters = new Set<Waiter>();
+  /** When the search for a leader began. It is reset to null when a call succeeds. */
   #leaderLostAt: number | null = null;
-  #polling = false;
+  #isSearchRunning = false;
   #hasDiscovered = false;
   #nextIndex = 0;
-  #busyUntil = Number.NEGATIVE_INFINITY;
+  #busyUntil = NEVER;
   #checking: Promise<void> | null = null;
 
   constructor(options: {
@@ -159,7 +104,7 @@ export class Managers {
 
     checkAddresses(options.addresses);
     this.#policy = createAddressPolicy(options.addresses, options.transport.usesSystemCas === true);
-    for (const address of options.addresses) this.#getState(address, true);
+    for (const address of options.addresses) this.#findOrAdd(address, 'given');
     this.#nextIndex = options.random.uint32() % this.#managers.size;
   }
 
@@ -169,7 +114,7 @@ export class Managers {
 
   /** The addresses that get calls. A learned address gets only probes until it has answered. */
   get usable(): string[] {
-    return [...this.#managers.values()].filter(isUsable).map(({ address }) => address);
+    return this.#listUsable().map(({ address }) => address);
   }
 
   /** Whether there is one address, and no other can be learned, as behind a proxy that ends TLS. */
@@ -177,35 +122,35 @@ export class Managers {
     return this.#policy.isFixed && this.#managers.size === 1;
   }
 
-  /** Whether calls may go through a load balancer, which passes each call to a different manager. */
+  /**
+   * Whether calls may go through a load balancer, which passes each call to a different manager.
+   */
   get mayBeBalanced(): boolean {
-    const isProxy = ({ address, isNamed }: ManagerState): boolean =>
-      !isNamed && getSocketPath(address) === null;
     const target = this.target === null ? undefined : this.#managers.get(this.target);
-    return target === undefined
-      ? [...this.#managers.values()].filter(isUsable).every(isProxy)
-      : isProxy(target);
+    if (target !== undefined) return target.mayBeProxy;
+    return this.#listUsable().every(({ mayBeProxy }) => mayBeProxy);
   }
 
   /** Whether every address now leads to a manager of another cluster. */
   get areAllForeign(): boolean {
-    return [...this.#managers.values()].filter(isUsable).every(({ isForeign }) => isForeign);
+    return this.#listUsable().every(({ isForeign }) => isForeign);
   }
 
   /**
    * The client's only address, or null if there are several or that address has failed. Any manager
    * forwards calls to the leader, so the first call can go there without waiting for a probe.
    */
-  get entry(): string | null {
-    const [only] = this.#managers.values();
-    return this.#managers.size === 1 && only?.failedAt === Number.NEGATIVE_INFINITY
-      ? only.address
-      : null;
+  get soleAddress(): string | null {
+    if (this.#managers.size !== 1) return null;
+    const [manager] = this.#managers.values();
+    return manager?.failedAt === NEVER ? manager.address : null;
   }
 
-  /** Whether the last probe of this manager, or the last call that failed there, had no response. */
+  /**
+   * Whether the last probe of this manager, or the last call that failed there, had no response.
+   */
   isSilent(address: string): boolean {
-    return Number.isFinite(this.#managers.get(address)?.unreachableAt);
+    return this.#managers.get(address)?.isSilent === true;
   }
 
   learn(addresses: readonly string[]): void {
@@ -219,15 +164,16 @@ export class Managers {
   async discover(address: string, timeoutMs: number): Promise<boolean> {
     if (this.#policy.isFixed) return true;
     const input = { params: {}, query: {}, body: null };
-    const [result] = await Promise.all([
-      this.#transport.call(address, 'getCluster', input, { timeoutMs }),
-      this.cluster === null && this.check(),
-    ]);
+    const request = this.#transport.call(address, 'getCluster', input, { timeoutMs });
+    // A probe tells the client which cluster it is talking to.
+    const probes = this.cluster === null ? this.check() : null;
+    const [result] = await Promise.all([request, probes]);
 
     // A wrong address may belong to any HTTP server.
     if (result.kind === 'ok' && Array.isArray(result.response?.managers))
-      this.learn(result.response.managers.map((each) => each.address));
-    return result.kind === 'rejected' ? result.problem.code !== 'overloaded' : result.kind === 'ok';
+      this.learn(result.response.managers.map((manager) => manager.address));
+    if (result.kind === 'rejected') return result.problem.code !== 'overloaded';
+    return result.kind === 'ok';
   }
 
   /**
@@ -235,13 +181,14 @@ export class Managers {
    */
   async discoverOnce(address: string, timeoutMs: number): Promise<void> {
     if (this.#hasDiscovered || this.#managers.size > 1) return;
+    // Keep concurrent calls from asking too. If the request fails, a later call may ask again.
     this.#hasDiscovered = true;
     this.#hasDiscovered = await this.discover(address, timeoutMs);
   }
 
   /** The shortest time for which a manager has said that it remembers a submit. */
   get retryWindowMs(): number {
-    const known = [...this.#managers.values()].flatMap((each) => each.retryWindowMs ?? []);
+    const known = [...this.#managers.values()].flatMap((manager) => manager.retryWindowMs ?? []);
     return known.length === 0 ? DEFAULT_RETRY_WINDOW_MS : Math.min(...known);
   }
 
@@ -263,10 +210,10 @@ export class Managers {
 
   /** Reports that `address` could not serve a call, because it knows no leader or shuts down. */
   failed(address: string, status: string): void {
-    const manager = this.#getState(address);
+    const manager = this.#findOrAdd(address);
     if (manager !== null) {
       manager.status = status;
-      manager.unreachableAt = Number.NEGATIVE_INFINITY;
+      manager.unreachableAt = NEVER;
       manager.failedAt = this.#clock.nowMs();
       manager.failedTerm = this.term;
     }
@@ -292,7 +239,7 @@ export class Managers {
 
     this.failed(address, manager.status);
     manager.unreachableAt = this.#clock.nowMs();
-    manager.permanent = permanent ?? null;
+    manager.permanentError = permanent ?? null;
   }
 
   /**
@@ -304,7 +251,7 @@ export class Managers {
     for (const manager of this.#managers.values()) {
       if (manager.unreachableAt <= startedAt) return null;
       // From this network, a learned address may lead to an unrelated server.
-      if (isUsable(manager)) rejection ??= manager.permanent;
+      if (manager.isUsable) rejection ??= manager.permanentError;
     }
     return rejection;
   }
@@ -315,8 +262,8 @@ export class Managers {
    * stop.
    */
   find(timeoutMs: number | null): Promise<string | null> {
-    if (this.target !== null || this.closed)
-      return Promise.resolve(this.closed ? null : this.target);
+    if (this.closed) return Promise.resolve(null);
+    if (this.target !== null) return Promise.resolve(this.target);
 
     return new Promise((resolve) => {
       const waiter: Waiter = { startedAt: this.#clock.nowMs(), resolve, timer: null };
@@ -327,9 +274,9 @@ export class Managers {
         });
       }
       this.#waiters.add(waiter);
-      if (this.#polling) return;
+      if (this.#isSearchRunning) return;
 
-      this.#polling = true;
+      this.#isSearchRunning = true;
       if (this.isBusy) this.#searchAfter(BUSY_SEARCH_MS);
       else this.#search();
     });
@@ -343,12 +290,11 @@ export class Managers {
     this.#checking ??= new Promise<void>((resolve) => {
       const timer = this.#clock.after(CHECK_MS, resolve);
       this.#probeLearned();
-      void Promise.all(this.#chooseToCheck(waitingAt).map((manager) => this.#probe(manager))).then(
-        () => {
-          timer.cancel();
-          resolve();
-        },
-      );
+      const probes = this.#chooseToCheck(waitingAt).map((manager) => this.#probe(manager));
+      void Promise.all(probes).then(() => {
+        timer.cancel();
+        resolve();
+      });
     }).then(() => {
       this.#checking = null;
     });
@@ -360,11 +306,9 @@ export class Managers {
    * connection, and if the leader has been replaced, the other managers will say so.
    */
   #chooseToCheck(waitingAt: string | undefined): ManagerState[] {
-    const usable = [...this.#managers.values()].filter(isUsable);
+    const usable = this.#listUsable();
     const others = usable.filter(({ address }) => address !== waitingAt);
-    const canAskOthers = others.some(
-      ({ address, hasAnswered, probing }) => probing || (hasAnswered && !this.isSilent(address)),
-    );
+    const canAskOthers = others.some(({ isProbing, isResponsive }) => isProbing || isResponsive);
     return waitingAt === this.target && canAskOthers ? others : usable;
   }
 
@@ -391,9 +335,14 @@ export class Managers {
     this.#wake(null);
   }
 
+  #listUsable(): ManagerState[] {
+    return [...this.#managers.values()].filter(({ isUsable }) => isUsable);
+  }
+
+  /** Sends a round of probes, and plans the next round, for as long as somebody waits in `find`. */
   #search(): void {
     if (this.#waiters.size === 0 || this.closed) {
-      this.#polling = false;
+      this.#isSearchRunning = false;
       return;
     }
 
@@ -408,22 +357,22 @@ export class Managers {
   }
 
   #probeLearned(): void {
-    for (const manager of this.#managers.values())
-      if (!isUsable(manager)) void this.#probe(manager);
+    for (const manager of this.#managers.values()) {
+      if (!manager.isUsable) void this.#probe(manager);
+    }
   }
 
   /** Each manager has one probe at a time with its own timeout, so none can delay the others. */
   async #probe(manager: ManagerState): Promise<void> {
-    if (manager.probing || this.closed || this.#clock.nowMs() < manager.nextProbeAt) return;
-    manager.probing = true;
+    if (manager.isProbing || this.closed || this.#clock.nowMs() < manager.nextProbeAt) return;
+    manager.isProbing = true;
     const startedAt = this.#clock.nowMs();
     const result = await this.#askForLeader(manager);
     const tookMs = this.#clock.nowMs() - startedAt;
-    manager.probing = false;
+    manager.isProbing = false;
 
-    if (/^https:/.test(manager.address))
-      manager.probeTimeoutMs = Math.min(MAX_PROBE_TIMEOUT_MS, PROBE_TIMEOUT_MS + 4 * tookMs);
-    this.#onResponse(manager, result);
+    manager.adaptProbeTimeout(tookMs);
+    this.#onProbeResult(manager, result);
     if (result.kind === 'ok' && tookMs > SLOW_PROBE_MS) this.#onSlowProbe(manager);
   }
 
@@ -437,9 +386,10 @@ export class Managers {
   }
 
   /**
-   * After the probe's timeout, the manager counts as silent, but the probe stays open. If a crowd of
-   * clients hung up and connected again, the manager would do nothing but accept dead connections.
-   * A client with only one address does hang up, because a proxy may then pick another manager.
+   * After the probe's timeout, the manager counts as silent, but the probe stays open. If a crowd
+   * of clients hung up and connected again, the manager would do nothing but accept dead
+   * connections. A client with only one address does hang up, because a proxy may then pick another
+   * manager.
    */
   async #askForLeader(manager: ManagerState): Promise<RequestResult<'getLeader'>> {
     const { address, probeTimeoutMs } = manager;
@@ -450,48 +400,63 @@ export class Managers {
 
     const reason = `no response within ${Math.round(probeTimeoutMs)} ms`;
     const timer = this.#clock.after(probeTimeoutMs, () =>
-      this.#onResponse(manager, { kind: 'unreachable', sent: true, reason }),
+      this.#onProbeResult(manager, { kind: 'unreachable', sent: true, reason }),
     );
     const result = await ask(LATE_PROBE_MS);
     timer.cancel();
     return result;
   }
 
-  #onResponse(manager: ManagerState, result: RequestResult<'getLeader'>): void {
+  #onProbeResult(manager: ManagerState, result: RequestResult<'getLeader'>): void {
     manager.isForeign = false;
-    manager.unreachableAt =
-      result.kind === 'unreachable' ? this.#clock.nowMs() : Number.NEGATIVE_INFINITY;
+    manager.unreachableAt = result.kind === 'unreachable' ? this.#clock.nowMs() : NEVER;
 
-    if (result.kind === 'unreachable') {
-      manager.status = `not reached (${result.reason})`;
-      manager.permanent = result.permanent ?? null;
-      this.#wake(null, ({ startedAt }) => this.permanentErrorSince(startedAt) !== null);
-      // Pause the probes, because no manager is listening there. A manager needs time to start, and
-      // failed connects are expensive.
-      if (!result.sent || result.retryAfterMs !== undefined)
-        manager.nextProbeAt = this.#clock.nowMs() + jitter(this.#random, CONNECT_BACKOFF_MS);
-    } else if (result.kind === 'rejected')
-      manager.status = `${result.problem.code} (${result.problem.detail})`;
-    else if (!isLeaderResponse(result.response))
-      manager.status = 'is not a Quorate manager (unexpected response to GET /v1/leader)';
-    else if (!this.#isOurs(result.response.cluster)) {
-      const { id, timeline } = result.response.cluster;
-      manager.isForeign = id !== this.cluster?.id;
-      manager.status = `belongs to cluster ${id} in timeline ${timeline}, not to ${this.cluster?.id} in timeline ${this.cluster?.timeline}`;
-    } else {
-      const { leader, term, retryWindowMs } = result.response;
-      manager.retryWindowMs = retryWindowMs;
-      manager.status =
-        leader === null
-          ? `knows no leader in term ${term}`
-          : `says ${leader.address} leads term ${term}`;
-      if (leader !== null) this.#onLeaderNamed(leader.address, term, manager);
-      manager.hasAnswered = true;
-    }
+    if (result.kind === 'ok') this.#onProbeAnswered(manager, result.response);
+    else if (result.kind === 'unreachable') this.#onProbeUnanswered(manager, result);
+    else manager.status = `${result.problem.code} (${result.problem.detail})`;
   }
 
-  /** The client stays with the first cluster that responds, and follows it to newer timelines. */
-  #isOurs(cluster: ClusterRef): boolean {
+  #onProbeUnanswered(manager: ManagerState, result: Unreachable): void {
+    manager.status = `not reached (${result.reason})`;
+    manager.permanentError = result.permanent ?? null;
+    this.#wake(null, ({ startedAt }) => this.permanentErrorSince(startedAt) !== null);
+
+    // If no manager is listening there, pause the probes. A manager needs time to start, and failed
+    // connects are expensive.
+    const isProxyError = result.retryAfterMs !== undefined;
+    if (!result.sent || isProxyError)
+      manager.nextProbeAt = this.#clock.nowMs() + jitter(this.#random, CONNECT_BACKOFF_MS);
+  }
+
+  #onProbeAnswered(manager: ManagerState, response: LeaderResponse): void {
+    if (!isLeaderResponse(response)) {
+      manager.status = 'is not a Quorate manager (unexpected response to GET /v1/leader)';
+      return;
+    }
+
+    const { cluster, leader, term, retryWindowMs } = response;
+    const isOurCluster = this.#acceptCluster(cluster);
+    if (!isOurCluster) {
+      manager.isForeign = cluster.id !== this.cluster?.id;
+      manager.status = `belongs to cluster ${cluster.id} in timeline ${cluster.timeline}, not to ${this.cluster?.id} in timeline ${this.cluster?.timeline}`;
+      return;
+    }
+
+    manager.retryWindowMs = retryWindowMs;
+    if (leader === null) {
+      manager.status = `knows no leader in term ${term}`;
+    } else {
+      manager.status = `says ${leader.address} leads term ${term}`;
+      this.#onLeaderNamed(leader.address, term, manager);
+    }
+    manager.hasAnswered = true;
+  }
+
+  /**
+   * The client stays with the first cluster that responds, and follows that cluster to a newer
+   * timeline, which a recovery begins. Returns false for another cluster or an older timeline.
+   */
+  #acceptCluster(cluster: ClusterRef): boolean {
     const order = this.cluster === null ? 'newer' : compareClusters(this.cluster, cluster);
     if (order === 'newer') {
       this.cluster = cluster;
@@ -501,35 +466,61 @@ export class Managers {
     return order === 'newer' || order === 'same';
   }
 
-  #onLeaderNamed(leader: string, term: number, reporter: ManagerState): void {
+  /** Chooses the target, after `reporter` has said that the manager at `address` leads `term`. */
+  #onLeaderNamed(address: string, term: number, reporter: ManagerState): void {
     const nowMs = this.#clock.nowMs();
-    if (
-      term < this.term &&
-      (this.#leaderLostAt === null || nowMs - this.#leaderLostAt < TERM_RESET_MS)
-    )
-      return;
+    const leaderlessMs = this.#leaderLostAt === null ? 0 : nowMs - this.#leaderLostAt;
+    if (term < this.term && leaderlessMs < TERM_RESET_MS) return;
 
-    const named = this.#learnNamed(leader);
-    // The leader's own response will free the probe's connection. A call that did not wait for that
-    // response would open a second connection, and so would every other client of the crowd.
-    if (this.isBusy && this.target === null && named?.probing) return;
+    const leader = this.#learnNamed(address);
+    // In a busy cluster, wait for the leader's own answer, which frees the probe's connection.
+    // Otherwise the next call would open a second connection, and so would every other client.
+    const isBusySearch = this.isBusy && this.target === null;
+    if (isBusySearch && leader?.isProbing) return;
 
-    const isDirect = named !== null && (named === reporter || named.hasAnswered);
-    let distrustMs = named === reporter ? DISTRUST_SELF_MS : DISTRUST_OTHERS_MS;
-    if (!isDirect) {
-      // If the leader has a given address, it was probed together with the reporter. Give the
-      // leader until the next round to answer for itself.
-      if (named?.isGiven && named.probing && !reporter.hasAnswered) return;
-      // Until the leader has answered a probe, calls go to the reporter, which forwards them.
-      if (named !== null) void this.#probe(named);
-      if (this.target !== null && term === this.term) return;
-      // The longer forwarding has failed, the longer the pause before the next try.
-      const failingMs = reporter.failedAt - (this.#leaderLostAt ?? nowMs);
-      distrustMs = Math.min(DISTRUST_OTHERS_MS, Math.max(DISTRUST_SELF_MS, failingMs));
+    if (leader === reporter) this.#targetUnlessDistrusted(leader, term, nowMs, DISTRUST_SELF_MS);
+    else if (leader?.hasAnswered)
+      this.#targetUnlessDistrusted(leader, term, nowMs, DISTRUST_OTHERS_MS);
+    else this.#forwardThrough(reporter, leader, term, nowMs);
+  }
+
+  /**
+   * Until the leader has answered a probe, calls go to the reporter, which forwards them. `leader`
+   * is null if the client may not use the leader's address.
+   */
+  #forwardThrough(
+    reporter: ManagerState,
+    leader: ManagerState | null,
+    term: number,
+    nowMs: number,
+  ): void {
+    if (leader !== null) {
+      // The first round probes all given addresses together, so the leader may be about to answer.
+      const isFirstRound = leader.isGiven && !reporter.hasAnswered;
+      if (isFirstRound && leader.isProbing) return;
+      void this.#probe(leader);
     }
+    const hasCurrentTarget = this.target !== null && term === this.term;
+    if (hasCurrentTarget) return;
 
-    const manager = isDirect ? named : reporter;
-    if (term <= manager.failedTerm && nowMs - manager.failedAt < distrustMs) return;
+    // The longer forwarding has failed, the longer the pause before the next try.
+    const failingMs = reporter.failedAt - (this.#leaderLostAt ?? nowMs);
+    const distrustMs = Math.min(DISTRUST_OTHERS_MS, Math.max(DISTRUST_SELF_MS, failingMs));
+    this.#targetUnlessDistrusted(reporter, term, nowMs, distrustMs);
+  }
+
+  /**
+   * A manager is distrusted for `distrustMs` after a call has failed there, or until a new term.
+   */
+  #targetUnlessDistrusted(
+    manager: ManagerState,
+    term: number,
+    nowMs: number,
+    distrustMs: number,
+  ): void {
+    const isDistrusted = term <= manager.failedTerm && nowMs - manager.failedAt < distrustMs;
+    if (isDistrusted) return;
+
     this.term = term;
     if (this.target !== manager.address) this.#setTarget(manager.address);
   }
@@ -548,40 +539,25 @@ export class Managers {
   }
 
   #learnNamed(address: string): ManagerState | null {
-    const manager = this.#getState(address);
+    const manager = this.#findOrAdd(address);
     if (manager !== null) manager.isNamed = true;
     return manager;
   }
 
-  #getState(url: string, isGiven = false): ManagerState | null {
+  /** Returns null if the policy forbids a new address, or if there are too many addresses. */
+  #findOrAdd(url: string, origin: 'given' | 'learned' = 'learned'): ManagerState | null {
     const address = url.replace(/\/+$/, '');
-    let manager = this.#managers.get(address);
-    if (manager === undefined) {
-      if (this.#managers.size >= MAX_ADDRESSES || !(isGiven || this.#policy.allows(address)))
-        return null;
-      manager = {
-        address,
-        isGiven,
-        hasAnswered: false,
-        isNamed: false,
-        isForeign: false,
-        probing: false,
-        slowAt: Number.NEGATIVE_INFINITY,
-        probeTimeoutMs: PROBE_TIMEOUT_MS,
-        nextProbeAt: 0,
-        status: 'not asked yet',
-        unreachableAt: Number.NEGATIVE_INFINITY,
-        permanent: null,
-        failedAt: Number.NEGATIVE_INFINITY,
-        failedTerm: 0,
-      };
-      this.#managers.set(address, manager);
-    }
+    const known = this.#managers.get(address);
+    if (known !== undefined) return known;
+
+    if (this.#managers.size >= MAX_ADDRESSES) return null;
+    if (origin === 'learned' && !this.#policy.allows(address)) return null;
+
+    const manager = new ManagerState(address, origin === 'given');
+    this.#managers.set(address, manager);
     return manager;
   }
 }
-
-const isUsable = (manager: ManagerState): boolean => manager.isGiven || manager.hasAnswered;
 
 /** A wrong address may belong to any HTTP server. */
 const isLeaderResponse = (response: Partial<LeaderResponse> | null): boolean =>
@@ -590,9 +566,9 @@ const isLeaderResponse = (response: Partial<LeaderResponse> | null): boolean =>
   typeof response.cluster.timeline === 'string' &&
   (response.leader === null || typeof response.leader?.address === 'string');
 
-const CHECK_MS = 300;
-
-const searchPauseMs = (lostMs: number): number =>
-  lostMs < SEARCH_FAST_MS
-    ? SEARCH_MS
-    : Math.min(MAX_SEARCH_MS, SEARCH_MS * 2 ** (1 + (lostMs - SEARCH_FAST_MS) / 1000));
+/** The pause between two rounds of probes. After SEARCH_FAST_MS, it doubles every second. */
+function searchPauseMs(leaderlessMs: number): number {
+  if (leaderlessMs < SEARCH_FAST_MS) return SEARCH_MS;
+  const doublings = 1 + (leaderlessMs - SEARCH_FAST_MS) / 1000;
+  return Math.min(MAX_SEARCH_MS, SEARCH_MS * 2 ** doublings);
+}

@@ -1,3 +1,9 @@
+/*
+ * Encodes and decodes the output of a task. stdout and stderr are stored as one sequence of bytes,
+ * together with *segments*. For example, the segments [5, 2, 3] stand for 5 bytes of stdout, 2 of
+ * stderr, and 3 more of stdout. *Marks* record when the lines arrived.
+ */
+
 import { isUtf8 } from 'node:buffer';
 import type { AttemptResult } from '../model/model.js';
 import {
@@ -50,7 +56,10 @@ export function sliceSegments(segments: readonly number[], from: number, to: num
     if (position >= to) break;
     between.push(Math.max(0, Math.min(to, position + length) - Math.max(from, position)));
     position += length;
-    if (between.length === 2 && between[0] === 0 && between[1] === 0) between.length = 0;
+
+    // Empty segments can only be dropped in pairs, because the list must begin with stdout.
+    const isEmptyPair = between.length === 2 && between[0] === 0 && between[1] === 0;
+    if (isEmptyPair) between.length = 0;
   }
   return between;
 }

@@ -1,3 +1,9 @@
+/*
+ * Opens and limits the connections to one manager. An overloaded manager is slow to complete TLS
+ * handshakes, and every new connection makes that worse. So after a slow handshake, the pool opens
+ * connections one at a time, and tries to keep the connections that it has.
+ */
+
 import { Agent, type AgentOptions, type ClientRequest } from 'node:http';
 import { connect, isIP, type Socket } from 'node:net';
 import type { ConnectionOptions, PeerCertificate, SecureContext } from 'node:tls';
@@ -55,6 +61,7 @@ export class ConnectionPool {
   readonly #sockets = new Set<Socket>();
   readonly #waiting = new Set<() => void>();
   readonly #hasShortCalls: boolean;
+  /** How many more requests may start before the limit of connections is reached. */
   #free: number;
   #connecting = 0;
   /** Whether the latest TLS handshake has taken longer than SLOW_HANDSHAKE_MS. */
@@ -79,33 +86,36 @@ export class ConnectionPool {
     this.#options = options;
     this.#free = maxConnections ?? Number.POSITIVE_INFINITY;
 
-    // PERF: without a server name, the agent tests whether the host is an IPv6 address, and compiling
-    // that pattern takes a tenth of a short command's time. `#connect` sets the real name.
-    const shared = { servername: '' } as AgentOptions;
-    this.agent = Object.assign(
-      new Agent({
-        ...shared,
-        ...(maxConnections !== null && { keepAlive: true, timeout: MAX_IDLE_MS }),
-      }),
-      {
-        createConnection: (_: unknown, done: (error: Error | null, socket?: Socket) => void) => {
-          this.#connecting += 1;
-          void this.#connect()
-            .then((socket) => done(null, socket), done)
-            .finally(() => {
-              this.#connecting -= 1;
-              // Deferred, because the agent frees the socket of an abandoned request in the next tick.
-              process.nextTick(() => this.#startWaiting());
-            });
-        },
-      },
-    );
+    // PERF: without a server name, the agent tests whether the host is an IPv6 address, and
+    // compiling that pattern takes a tenth of a short command's time. `#connect` sets the real
+    // name.
+    const agent = new Agent({
+      ...({ servername: '' } as AgentOptions),
+      ...(maxConnections !== null && { keepAlive: true, timeout: MAX_IDLE_MS }),
+    });
+    this.agent = Object.assign(agent, { createConnection: this.#createConnection });
   }
+
+  /** The agent calls this when it has no idle socket for a request. */
+  readonly #createConnection = (
+    _: unknown,
+    done: (error: Error | null, socket?: Socket) => void,
+  ): void => {
+    this.#connecting += 1;
+    void this.#connect()
+      .then((socket) => done(null, socket), done)
+      .finally(() => {
+        this.#connecting -= 1;
+        // Deferred, because the agent frees the socket of an abandoned request in the next tick.
+        process.nextTick(() => this.#startWaiting());
+      });
+  };
 
   /** Calls `start` when a connection is available. The caller must then call release() once. */
   acquire(start: () => void): void {
-    if (this.#waiting.size > 0 || !this.#canStart()) this.#waiting.add(start);
-    else {
+    if (this.#waiting.size > 0 || !this.#canStart()) {
+      this.#waiting.add(start);
+    } else {
       this.#free -= 1;
       start();
     }
@@ -141,13 +151,17 @@ export class ConnectionPool {
   #canStart(): boolean {
     if (this.#free === 0) return false;
     // Long polls and streams hold their connections, so they cannot take turns.
-    if (!this.#isSlow || !this.#hasShortCalls || Object.keys(this.agent.freeSockets).length > 0)
-      return true;
+    const mustTakeTurns = this.#isSlow && this.#hasShortCalls;
+    if (!mustTakeTurns) return true;
+
+    const hasIdleSocket = Object.keys(this.agent.freeSockets).length > 0;
+    if (hasIdleSocket) return true;
     if (this.#connecting > 0) return false;
 
     const { clock } = this.#options;
     const pauseMs = this.#nextConnectAt - clock.nowMs();
-    if (pauseMs <= 0 || this.#sockets.size === 0 || this.#closed) return true;
+    const hasSocketToShare = this.#sockets.size > 0 && !this.#closed;
+    if (pauseMs <= 0 || !hasSocketToShare) return true;
     this.#wakeTimer ??= clock.after(pauseMs, () => this.#startWaiting());
     return false;
   }
@@ -157,8 +171,9 @@ export class ConnectionPool {
    * can be reused if the response still arrives.
    */
   giveUp(request: ClientRequest): void {
-    if (!this.#isSlow || request.socket == null) request.destroy();
-    else {
+    if (!this.#isSlow || request.socket == null) {
+      request.destroy();
+    } else {
       const timer = this.#options.clock.after(LINGER_MS, () => request.destroy());
       request.once('close', () => timer.cancel());
     }
@@ -182,30 +197,36 @@ export class ConnectionPool {
   async #connect(): Promise<Socket> {
     if (this.#socketPath !== null) return this.#connectLocally(this.#socketPath);
 
-    const { trust, clock, connectTimeoutMs } = this.#options;
+    const { trust, redirect } = this.#options;
     // Commands that need no TLS do not load it.
     const tls = this.url.protocol === 'https:' ? process.getBuiltinModule('node:tls') : null;
     const trusted = tls === null ? {} : ((await trust(this.url.origin)) as ConnectionOptions);
-    const { redirect } = this.#options;
     const redirected = redirect && (await redirect(this.url.origin));
     if (this.#closed) throw new Error('closed');
 
     const host = this.url.hostname.replace(/^\[|\]$/g, '');
     const port = Number(this.url.port || (tls === null ? 80 : 443));
     const target = redirected ?? { host, port };
+    const serverName = () => (isIP(host) ? {} : { servername: host });
     // No TLS session is resumed: only a full handshake checks the certificate.
     const socket =
-      tls?.connect({ ...target, ...(isIP(host) ? {} : { servername: host }), ...trusted }) ??
-      connect(target);
+      tls === null ? connect(target) : tls.connect({ ...target, ...serverName(), ...trusted });
     this.#sockets.add(socket);
     socket.setNoDelay().on('close', () => this.#sockets.delete(socket));
+    return this.#awaitHandshake(socket);
+  }
 
+  /** Resolves when the socket is ready for requests. Also notes whether the manager is slow. */
+  #awaitHandshake(socket: Socket): Promise<Socket> {
+    const { clock, connectTimeoutMs } = this.#options;
+    const usesTls = this.url.protocol === 'https:';
     const limit = (ms: number) =>
       clock.after(ms, () => socket.destroy(new Error(`no connection within ${ms} ms`)));
     let timer = limit(connectTimeoutMs);
+
     // Once TCP is connected, allow more time for the TLS handshake, because giving up would waste
     // the manager's work. If the request times out first, a later request can use the connection.
-    if (tls !== null && this.#options.awaitsSlowHandshakes)
+    if (usesTls && this.#options.awaitsSlowHandshakes)
       socket.once('connect', () => {
         timer.cancel();
         const startedAt = clock.nowMs();
@@ -221,7 +242,7 @@ export class ConnectionPool {
       });
 
     return new Promise<Socket>((resolve, reject) => {
-      socket.on('error', reject).once(tls === null ? 'connect' : 'secureConnect', () => {
+      socket.on('error', reject).once(usesTls ? 'secureConnect' : 'connect', () => {
         const refusal = this.#options.checkServer?.(this.url.origin) ?? null;
         if (refusal === null) resolve(socket);
         else socket.destroy(new Error(refusal));

@@ -129,7 +129,7 @@ export class QuorateClient<
   constructor(options: QuorateClientOptions<HandlerMap>) {
     checkOptions('QuorateClient', options, OPTION_NAMES);
     const { middleware = [] } = options;
-    if (!Array.isArray(middleware) || middleware.some((each) => typeof each !== 'function'))
+    if (!Array.isArray(middleware) || middleware.some((item) => typeof item !== 'function'))
       throw new QuorateError('invalidRequest', 'middleware: expected an array of functions');
 
     const ownTransport =
@@ -163,10 +163,9 @@ export class QuorateClient<
     input?: unknown,
     options?: TaskOptions,
   ): Promise<SubmitResult> {
-    if (typeof taskOrName !== 'string' && isOptions(input)) return rejectOptions('submit', input);
-    return typeof taskOrName === 'string'
-      ? this.#submitHandler(taskOrName, input, options)
-      : this.#submitInTurn(this.#withId(taskOrName), false);
+    if (typeof taskOrName === 'string') return this.#submitHandler(taskOrName, input, options);
+    if (isOptions(input)) return rejectOptions('submit', input);
+    return this.#submitInTurn(this.#withId(taskOrName));
   }
 
   /**
@@ -183,37 +182,42 @@ export class QuorateClient<
     if (isOptions(options)) return rejectOptions('submitMany', options);
     if (!Array.isArray(tasks)) return super.submitMany(tasks as never);
 
-    const all = tasks.map((task) => this.#withId(task));
+    const list = tasks.map((task) => this.#withId(task));
     // PERF: avoid a promise for each task, unless this client could delay or reject a task.
-    if (
-      this.#handlers === null &&
-      this.#middleware.length === 0 &&
-      this.#groupOrder.isEmpty &&
-      all.every(hasJsonInput)
-    )
-      return super.submitMany(all);
+    const hasHooks = this.#handlers !== null || this.#middleware.length > 0;
+    const canQueueAtOnce = !hasHooks && this.#groupOrder.isEmpty && list.every(hasJsonInput);
+    if (canQueueAtOnce) return super.submitMany(list);
 
-    // Each task waits until the one before is queued, so that slow middleware keeps the order.
-    let previous: Promise<unknown> | undefined;
-    const pending = all.map((task) => {
-      const before = previous;
-      let proceed!: (value: unknown) => void;
-      previous = new Promise((resolve) => {
-        proceed = resolve;
-      });
-      const result = this.#groupOrder
-        .inTurn(getOrderKey(task), async (release) => {
-          if (before !== undefined) await before;
-          return this.#submit(task, { list: all, onQueued: () => proceed(release()) });
-        })
-        .catch((error) => toRejected(task, error));
-      result.then(proceed, proceed);
-      return result;
-    });
-
-    const results = await Promise.all(pending);
+    const results = await Promise.all(this.#submitInOrder(list));
     if (results.some(({ error }) => error !== null)) throw new TasksRejectedError(results);
     return results;
+  }
+
+  /** Each task waits until the one before is queued, so that slow middleware keeps the order. */
+  #submitInOrder(list: readonly TaskWithId[]): Promise<SubmitResult>[] {
+    let lastQueued: Promise<void> | undefined;
+    return list.map((task) => {
+      const previousQueued = lastQueued;
+      let startNext!: () => void;
+      lastQueued = new Promise((resolve) => {
+        startNext = () => resolve();
+      });
+
+      const submit = async (releaseGroup: () => void): Promise<SubmitResult> => {
+        if (previousQueued !== undefined) await previousQueued;
+        const onQueued = (): void => {
+          releaseGroup();
+          startNext();
+        };
+        return this.#submit(task, { list, onQueued });
+      };
+      const result = this.#groupOrder
+        .inTurn(getOrderKey(task), submit)
+        .catch((error) => toRejected(task, error));
+      // A task that is refused never gets queued, and must not hold up the next task.
+      result.then(startNext, startNext);
+      return result;
+    });
   }
 
   /**
@@ -256,7 +260,8 @@ export class QuorateClient<
       if (task.state !== 'succeeded') throw new TaskFailedError(task);
       return (task.result?.value ?? null) as ResultOf<HandlerMap, Name>;
     } catch (error) {
-      const giveUp = getGiveUpOptions(request, submitted, rest.id === undefined);
+      const hasGeneratedId = rest.id === undefined;
+      const giveUp = getGiveUpOptions(request, submitted, hasGeneratedId);
       if (signal?.aborted === true && giveUp !== null) {
         const reason = 'the caller does not wait for the result any more';
         // The caller gets the reason of its abort, even if the task cannot be cancelled.
@@ -281,10 +286,12 @@ export class QuorateClient<
   ): Promise<ScheduleView> {
     checkScheduleOptions(options);
     const given = Object.entries(options).filter(([, value]) => value !== undefined);
-    const args = Object.fromEntries(given.filter(([name]) => Object.hasOwn(SCHEDULE_ROWS, name)));
+    const trigger = Object.fromEntries(
+      given.filter(([name]) => Object.hasOwn(SCHEDULE_ROWS, name)),
+    );
     const task = Object.fromEntries(given.filter(([name]) => !Object.hasOwn(SCHEDULE_ROWS, name)));
     return this.schedules.upsert(id, {
-      ...args,
+      ...trigger,
       task: { ...task, run: toHandlerRun(name, input) as Run },
     });
   }
@@ -304,14 +311,20 @@ export class QuorateClient<
     return new Workflow(this, id, options);
   }
 
-  /** Gives the workflow an id, runs the middleware for each task, and checks the inputs. */
+  /**
+   * Gives the workflow an id, runs the middleware for each task, and checks the inputs.
+   *
+   * Middleware wraps the submit of one task, but a workflow is sent as a whole. So each task passes
+   * through the middleware as far as `deliver`, which collects the task and waits. When all tasks
+   * are collected, the workflow is sent, and all those calls of `deliver` resolve.
+   */
   async #submitWorkflow(
     workflow: AnyWorkflow,
     sendWorkflow: SendWorkflow,
   ): Promise<SubmittedWorkflow> {
     const { id = this.#newId() } = workflow;
     const tasks: TaskWithId<Run>[] = [];
-    const passes: Promise<unknown>[] = [];
+    const middlewareCalls: Promise<unknown>[] = [];
     let settle!: (submitted: Promise<SubmittedWorkflow>) => void;
     const submitted = new Promise<SubmittedWorkflow>((resolve) => {
       settle = resolve;
@@ -324,15 +337,17 @@ export class QuorateClient<
         return;
       }
 
-      // Each `next` of a middleware resolves once the whole workflow is stored.
       const fullId = `${id}:${task.id}`;
-      await new Promise<unknown>((proceed, reject) => {
+      await new Promise<void>((proceed, reject) => {
         const deliver = async (changed: TaskWithId): Promise<SubmitResult> => {
-          proceed(tasks.push({ ...changed, id: task.id } as TaskWithId<Run>));
+          tasks.push({ ...changed, id: task.id } as TaskWithId<Run>);
+          proceed();
           const { existing } = await submitted;
           return { id: fullId, state: 'pending', existing, revision: 0, error: null };
         };
-        passes.push(this.#submit({ ...task, id: fullId }, { deliver }).then(proceed, reject));
+        const call = this.#submit({ ...task, id: fullId }, { deliver });
+        // A middleware may also return or throw without calling `next`.
+        middlewareCalls.push(call.then(() => proceed(), reject));
       });
     };
 
@@ -341,7 +356,7 @@ export class QuorateClient<
       return sendWorkflow({ ...workflow, id, tasks });
     };
     settle(send());
-    return submitted.finally(() => Promise.all(passes));
+    return submitted.finally(() => Promise.all(middlewareCalls));
   }
 
   /** Closes the connections. Calls that are still open reject with `shuttingDown`. */
@@ -362,7 +377,7 @@ export class QuorateClient<
     );
   }
 
-  #submitInTurn(task: TaskWithId, awaitsResult: boolean): Promise<SubmitResult> {
+  #submitInTurn(task: TaskWithId, awaitsResult = false): Promise<SubmitResult> {
     const key = getOrderKey(task);
     if (key === null) return this.#submit(task, { awaitsResult });
     // A response that waited for the task's result would hold back the next submit of its group.
@@ -387,12 +402,11 @@ export class QuorateClient<
 
       const send = (): Promise<SubmitResult> => {
         options.onQueued?.(task);
-        return (
-          options.deliver?.(task) ??
-          this.submitOne(task as TaskWithId<Run>, options.awaitsResult === true, options.list)
-        );
+        if (options.deliver !== undefined) return options.deliver(task);
+        return this.submitOne(task as TaskWithId<Run>, options.awaitsResult, options.list);
       };
-      return this.#check(task)?.then(send) ?? send();
+      const checking = this.#check(task);
+      return checking === null ? send() : checking.then(send);
     } catch (error) {
       return Promise.reject(error);
     }
@@ -409,18 +423,17 @@ export class QuorateClient<
 
   #checkInput(name: string, input: unknown): Promise<unknown> | null {
     checkJsonInput(name, input);
-    const handler =
-      this.#handlers !== null && Object.hasOwn(this.#handlers, name)
-        ? this.#handlers[name]
-        : undefined;
+    if (this.#handlers === null || !Object.hasOwn(this.#handlers, name)) return null;
+
+    const handler = this.#handlers[name];
     if (typeof handler !== 'object' || handler.input === undefined) return null;
     return withInput(name, handler.input, asJson(input), () => null) as Promise<null> | null;
   }
 
   /** Adds an id if there is none. The client rejects a value that is not an object. */
   #withId(task: RequestOf<Run>): TaskWithId<Run> {
-    const lacksId =
-      typeof task === 'object' && task !== null && !Array.isArray(task) && task.id === undefined;
+    const isObject = typeof task === 'object' && task !== null && !Array.isArray(task);
+    const lacksId = isObject && task.id === undefined;
     return (lacksId ? { ...task, id: this.#newId() } : task) as TaskWithId<Run>;
   }
 
@@ -429,8 +442,11 @@ export class QuorateClient<
     const wallMs = Math.floor(this.#clock.wallMs());
     if (wallMs > this.#lastIdAt) {
       this.#lastIdAt = wallMs;
+      // Start in the lowest quarter of the range, so that the counter has room to grow.
       this.#idSeq = this.#random.uint32() >>> 2;
-    } else this.#idSeq++;
+    } else {
+      this.#idSeq++;
+    }
     return v7({ msecs: this.#lastIdAt, seq: this.#idSeq, random: uuidBytes(this.#random) });
   }
 }

@@ -1,3 +1,9 @@
+/*
+ * Turns an HTTP response or a network error into the result of a call: `ok`, `rejected` or
+ * `unreachable`. A manager sends its errors as *problem documents*, which are JSON with a `code`
+ * and a `detail`. An error in any other format comes from a proxy, or from an unrelated server.
+ */
+
 import {
   API_ERRORS,
   type ErrorCode,
@@ -12,6 +18,13 @@ import type { ResponseOf } from '../protocol/http.js';
 import type { RouteName } from '../protocol/routes.js';
 import type { RequestResult, Unreachable } from '../protocol/transport.js';
 
+/**
+ * Whether repeating the request would give the same error. That holds for the statuses below 429
+ * (Too Many Requests). The result is false for a code that only a newer manager knows.
+ */
+export const isRequestAtFault = (code: ErrorCode): boolean => API_ERRORS[code]?.status < 429;
+
+/** `sent` is false if the request has certainly not reached a manager. */
 export const unreachable = (sent: boolean, reason: string): Unreachable => ({
   kind: 'unreachable',
   sent,
@@ -70,19 +83,23 @@ export function toPermanentProblem(error: unknown, address: string): Problem | n
     : null;
 }
 
+interface ResponseContext {
+  /** The header Retry-After. */
+  readonly retryAfter?: string | undefined;
+  /** Whether this address has served a call before. */
+  readonly hasServed?: boolean;
+}
+
+/** `label` names the request in error messages, and `bytes` is the total length of `chunks`. */
 export function parseResponse<Name extends RouteName>(
   label: string,
   status: number,
   chunks: readonly Buffer[],
   bytes: number,
-  {
-    retryAfter,
-    hasServed,
-  }: { readonly retryAfter?: string | undefined; readonly hasServed?: boolean } = {},
+  { retryAfter, hasServed }: ResponseContext = {},
 ): RequestResult<Name> {
-  const text = (
-    chunks.length === 1 ? (chunks[0] as Buffer) : Buffer.concat(chunks, bytes)
-  ).toString('utf8');
+  const body = chunks.length === 1 ? (chunks[0] as Buffer) : Buffer.concat(chunks, bytes);
+  const text = body.toString('utf8');
   if (status >= 200 && status < 300) {
     try {
       return { kind: 'ok', response: JSON.parse(text) as ResponseOf<Name> };
@@ -92,9 +109,11 @@ export function parseResponse<Name extends RouteName>(
     }
   }
 
-  if (!isProblemDocument(text)) {
+  const isFromProxy = readProblemDocument(text) === null;
+  if (isFromProxy) {
+    const isRouteMissing = status === 404 && hasServed;
     // The proxy may have passed the request on before it failed.
-    if (isPathFailure(status) || (status === 404 && hasServed))
+    if (isTemporaryProxyStatus(status) || isRouteMissing)
       return {
         ...unreachable(true, `a proxy responded with status ${status}`),
         retryAfterMs: /^\d+$/.test(retryAfter ?? '') ? 1000 * Number(retryAfter) : 0,
@@ -113,40 +132,36 @@ export function parseResponse<Name extends RouteName>(
 }
 
 /** Besides 502 to 504, proxies use 500 and numbers of their own, such as 520, for a lost server. */
-const isPathFailure = (status: number): boolean =>
+const isTemporaryProxyStatus = (status: number): boolean =>
   status === 408 || status === 429 || (status >= 500 && status !== 501);
 
-/** Also true if a newer manager has sent a code that this release does not know. */
-function isProblemDocument(text: string): boolean {
+/**
+ * Returns null unless the text is a problem document. The document may have a code that this
+ * release does not know, and its other fields are unchecked.
+ */
+function readProblemDocument(text: string): Problem | null {
   try {
-    const { code, detail } = JSON.parse(text) as Partial<Problem>;
-    return typeof code === 'string' && typeof detail === 'string';
+    const document = JSON.parse(text) as Problem;
+    return typeof document.code === 'string' && typeof document.detail === 'string'
+      ? document
+      : null;
   } catch {
-    return false;
+    return null;
   }
 }
 
 /** Parses a problem document. Any other body becomes `internal`. */
 export function parseProblem(label: string, status: number, text: string): Problem {
-  try {
-    const value = JSON.parse(text) as Partial<Problem> | null;
-    if (
-      value !== null &&
-      typeof value === 'object' &&
-      typeof value.code === 'string' &&
-      Object.hasOwn(API_ERRORS, value.code) &&
-      typeof value.detail === 'string'
-    ) {
-      const { code, detail, retryAfterMs, cursor, path, reason } = value;
-      return {
-        ...problem(code, detail, typeof retryAfterMs === 'number' ? retryAfterMs : undefined),
-        ...(typeof cursor === 'string' && { cursor }),
-        ...(Array.isArray(path) && typeof reason === 'string' && { path, reason }),
-      };
-    }
-  } catch {
-    // Not JSON: reported below.
+  const document = readProblemDocument(text);
+  if (document !== null && Object.hasOwn(API_ERRORS, document.code)) {
+    const { code, detail, retryAfterMs, cursor, path, reason } = document;
+    return {
+      ...problem(code, detail, typeof retryAfterMs === 'number' ? retryAfterMs : undefined),
+      ...(typeof cursor === 'string' && { cursor }),
+      ...(Array.isArray(path) && typeof reason === 'string' && { path, reason }),
+    };
   }
+
   return problem(
     'internal',
     `${label}: responded with status ${status} and no problem document. Is this a Quorate manager? Its response: ${excerpt(text)}`,

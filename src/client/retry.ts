@@ -1,7 +1,25 @@
+/*
+ * Carries out one call of the API across failovers. The whole call is an *operation*, and each
+ * request that it sends is an *attempt*.
+ *
+ * Suppose that a client submits a task, and the leader dies before it responds. The task may or may
+ * not have been committed, so the operation is now *ambiguous*. The client finds the next leader,
+ * and sends the same request again. `execute` repeats three steps until it has a final response:
+ *
+ *   1. Choose a manager (managers.ts).
+ *   2. Send an attempt, and watch for a newer leader meanwhile (`sendAttempt`).
+ *   3. Decide whether to return the response, to retry, or to give up (`Operation.decide`).
+ *
+ * - Every call of the API is safe to repeat. For a submit, that holds only within the *retry
+ *   window*, which is how long the managers remember the id of a task.
+ * - If an ambiguous write runs out of time, it fails with `outcomeUnknown`. The codes `noLeader`
+ *   and `overloaded` tell the caller that nothing has happened.
+ */
+
 import { type ErrorCode, type Problem, QuorateError } from '../protocol/errors.js';
 import type { RequestInput, ResponseOf } from '../protocol/http.js';
 import { isWrite, type RouteName, routes } from '../protocol/routes.js';
-import type { RequestResult, UnaryTransport } from '../protocol/transport.js';
+import type { RequestResult, UnaryTransport, Unreachable } from '../protocol/transport.js';
 import { type Clock, pause } from '../shared/clock.js';
 import { jitter, type Random } from '../shared/random.js';
 import { parseDurationOption } from './duration.js';
@@ -55,170 +73,8 @@ const FAIR_ATTEMPT_MS = 250;
  */
 const STOPPED_MS = 1000;
 
-/**
- * Carries out one operation. Repeats it, also at other managers, until it gets a response or
- * `timeoutMs` is over. That is safe, because all operations of the API can be sent again when their
- * outcome is unknown. For a submit, that holds only within the managers' retry window.
- *
- * @throws QuorateError noLeader, overloaded, or outcomeUnknown when a write may have been carried
- * out; the signal's reason when aborted.
- */
-export async function execute<Name extends RouteName>(
-  context: RetryContext,
-  name: Name,
-  input: RequestInput<Name>,
-  limits: RetryLimits,
-): Promise<OperationResult<Name>> {
-  const { managers, clock } = context;
-  const startedAt = clock.nowMs();
-  let deadlineAt = startedAt + limits.timeoutMs;
-  const isLongPoll = !isWrite(name) && (input.query as { readonly wait?: unknown }).wait != null;
-  const leaderless =
-    routes[name].where === 'local' ||
-    (input.query as { readonly consistency?: string }).consistency === 'stale';
-
-  let ambiguous = false;
-  let { ambiguousSince } = limits;
-  let sentAt = startedAt;
-  let overloads = 0;
-  let code: ErrorCode = 'noLeader';
-  let last = 'no manager names a leader';
-
-  for (let attempt = 0; ; attempt++) {
-    limits.signal?.throwIfAborted();
-    if (ambiguous) ambiguousSince ??= sentAt;
-    const repeatedSince = SUBMITS.has(name) ? ambiguousSince : undefined;
-    // The first attempt may have been sent before any probe. Learn the managers' retry window
-    // before repeating a submit.
-    if (repeatedSince !== undefined && managers.cluster === null) await managers.check();
-
-    const findMs = managers.isBusy ? BUSY_FIND_MS : FIND_MS;
-    const address =
-      managers.target ??
-      managers.entry ??
-      (leaderless ? null : await managers.find(Math.min(findMs, deadlineAt - clock.nowMs()))) ??
-      managers.next();
-
-    if (managers.closed) throw new QuorateError('shuttingDown', 'the client was closed');
-    const leftMs = deadlineAt - clock.nowMs();
-    if (leftMs <= 0 && attempt > 0) break;
-    if (leftMs <= 0 && managers.target === null && !leaderless) break;
-    const permanent = managers.permanentErrorSince(startedAt);
-    if (permanent !== null) return { kind: 'rejected', problem: permanent, ambiguous };
-
-    sentAt = deadlineAt - leftMs;
-    if (repeatedSince !== undefined)
-      checkRetryWindow(sentAt - repeatedSince, managers.retryWindowMs);
-    const attemptMs = Math.max(1, Math.min(getAttemptMs(managers, name, limits), leftMs));
-    const result = await attemptAt(
-      context,
-      address,
-      name,
-      ambiguous ? shortenWait(input, sentAt - startedAt) : input,
-      attemptMs,
-      limits.signal,
-    );
-    if (result.kind === 'ok' || result.kind === 'rejected') managers.hasResponded = true;
-
-    if (result.kind === 'ok') {
-      if (!leaderless) managers.succeeded(address);
-      if (managers.target !== null) void managers.discoverOnce(managers.target, limits.attemptMs);
-      if (result.isBusy) managers.markBusy();
-      return { kind: 'ok', response: result.response, ambiguous };
-    }
-    if (result.kind === 'moved') {
-      ambiguous = true;
-      last = `${address}: had not responded when another manager became the leader`;
-      continue;
-    }
-
-    let waitMs = 0;
-    if (result.kind === 'unreachable') {
-      // An abort says nothing about the manager.
-      limits.signal?.throwIfAborted();
-      // The time for which this process was stopped, as by Ctrl-Z, is not an outage of the cluster.
-      const lateMs = clock.nowMs() - sentAt - attemptMs;
-      if (isLongPoll && lateMs > STOPPED_MS) deadlineAt += lateMs + STOPPED_MS;
-
-      if (attempt === 0 || leftMs >= FAIR_ATTEMPT_MS || clock.nowMs() < deadlineAt) {
-        last = `${address}: ${result.reason}`;
-        managers.markUnreachable(address, result);
-      }
-      code = 'noLeader';
-      if (result.sent) ambiguous = true;
-      if (result.retryAfterMs !== undefined) {
-        // A proxy that ends a long poll is not overloaded.
-        if (clock.nowMs() - sentAt > CHECK_LEADER_MS) overloads = 0;
-        waitMs = result.retryAfterMs + overloadBackoffMs(context.random, overloads++, 0);
-      }
-    } else {
-      const rejection = result.problem;
-      if (!RETRYABLE_CODES.has(rejection.code)) {
-        if (!leaderless) managers.succeeded(address);
-        if (!leaderless && managers.cluster === null)
-          void managers.discoverOnce(address, limits.attemptMs);
-        return { kind: 'rejected', problem: rejection, ambiguous };
-      }
-
-      last = `${address}: ${rejection.code}: ${rejection.detail}`;
-      code = rejection.code === 'overloaded' ? 'overloaded' : 'noLeader';
-      if (rejection.code === 'overloaded') {
-        const tookMs = clock.nowMs() - sentAt;
-        if (SUBMITS.has(name) || tookMs >= MIN_SHED_MS) managers.markBusy();
-        waitMs = overloadBackoffMs(context.random, overloads++, rejection.retryAfterMs);
-        // A last attempt without the time for a response would turn this refusal into an unknown
-        // outcome, so the call lets its time run out instead.
-        const neededMs = Math.min(tookMs, REFUSAL_MS);
-        if (clock.nowMs() + waitMs + neededMs > deadlineAt) {
-          await pause(clock, Math.max(0, deadlineAt - clock.nowMs()), limits.signal);
-          break;
-        }
-      } else {
-        managers.failed(address, `${rejection.code} (${rejection.detail})`);
-        if (rejection.code === 'outcomeUnknown') ambiguous = true;
-      }
-    }
-
-    // Calls that need a leader already wait in find(). Other calls pause each time they have tried
-    // all managers.
-    if (leaderless && (attempt + 1) % managers.usable.length === 0)
-      waitMs = Math.max(waitMs, jitter(context.random, 100));
-    if (waitMs > 0)
-      await pause(clock, Math.min(waitMs, Math.max(0, deadlineAt - clock.nowMs())), limits.signal);
-  }
-
-  limits.signal?.throwIfAborted();
-  const summary = `${routes[name].method} ${routes[name].path} did not succeed within ${limits.timeoutMs} ms. Last: ${last}. Managers: ${managers.summary()}.`;
-  if (isWrite(name) && ambiguous)
-    throw new QuorateError(
-      'outcomeUnknown',
-      `${summary} The request may have been carried out: repeating it with the same id is safe.`,
-    );
-  throw new QuorateError(
-    code,
-    `${summary} ${code === 'overloaded' ? 'Send fewer requests, or try again later.' : 'Check that a majority of the managers is running and can be reached.'}`,
-  );
-}
-
-/**
- * A submit waits twice as long at an overloaded manager, because sending the submit again would cost
- * that manager a new connection. Behind a load balancer, only the timeout reveals a frozen manager.
- */
-function getAttemptMs(managers: Managers, name: RouteName, { attemptMs }: RetryLimits): number {
-  const shouldWait = managers.isBusy && SUBMITS.has(name) && !managers.mayBeBalanced;
-  return shouldWait ? 2 * attemptMs : attemptMs;
-}
-
-/** A repeated long poll waits only for the rest of its time, so it ends even if a proxy keeps cutting it. */
-function shortenWait<Input extends { readonly query: unknown }>(
-  input: Input,
-  elapsedMs: number,
-): Input {
-  const query = input.query as { readonly wait?: number | string };
-  if (query.wait == null) return input;
-  const wait = Math.max(0, Math.ceil(parseDurationOption('wait', query.wait) - elapsedMs));
-  return { ...input, query: { ...query, wait } };
-}
+/** The pause of a call that needs no leader, after it has tried every manager. */
+const ROUND_PAUSE_MS = 100;
 
 const SUBMITS: ReadonlySet<RouteName> = new Set(['submitTask', 'submitTasks', 'submitWorkflow']);
 /**
@@ -226,15 +82,6 @@ const SUBMITS: ReadonlySet<RouteName> = new Set(['submitTask', 'submitTasks', 's
  * time for the repeated submit to reach the log.
  */
 const USABLE_WINDOW_SHARE = 0.9;
-
-/** After the retry window, a task may have run and been forgotten, and a repeat would run it again. */
-function checkRetryWindow(elapsedMs: number, windowMs: number): void {
-  if (elapsedMs <= USABLE_WINDOW_SHARE * windowMs) return;
-  throw new QuorateError(
-    'outcomeUnknown',
-    `the submit may have been carried out ${Math.round(elapsedMs)} ms ago. It is not repeated, because the managers may forget a task after ${windowMs} ms, and the task could then run twice. If the queue keeps finished tasks for longer than that, you can safely submit the task again with the same id. To let the client retry for longer, raise --retry-window.`,
-  );
-}
 
 /** After these errors another manager may serve the call, or the same manager a little later. */
 export const RETRYABLE_CODES: ReadonlySet<string> = new Set<ErrorCode>([
@@ -249,10 +96,307 @@ export const RETRYABLE_CODES: ReadonlySet<string> = new Set<ErrorCode>([
 const MIN_WAIT_MS = 25;
 const MAX_BACKOFF_MS = 4000;
 
+/**
+ * Carries out one operation, and returns the first final response.
+ *
+ * @throws QuorateError noLeader, overloaded, or outcomeUnknown when a write may have been carried
+ * out; the signal's reason when aborted.
+ */
+export async function execute<Name extends RouteName>(
+  context: RetryContext,
+  name: Name,
+  input: RequestInput<Name>,
+  limits: RetryLimits,
+): Promise<OperationResult<Name>> {
+  const { managers, clock } = context;
+  const { signal } = limits;
+  const operation = new Operation(context, name, input, limits);
+
+  for (;;) {
+    signal?.throwIfAborted();
+    // The first attempt may have been sent before any probe. Learn the managers' retry window
+    // before repeating a submit.
+    if (operation.mayHaveSubmittedAt !== undefined && managers.cluster === null)
+      await managers.check();
+
+    const findMs = managers.isBusy ? BUSY_FIND_MS : FIND_MS;
+    let address = managers.target ?? managers.soleAddress;
+    if (address === null && operation.needsLeader)
+      address = await managers.find(Math.min(findMs, operation.getLeftMs()));
+    address ??= managers.next();
+
+    if (managers.closed) throw new QuorateError('shuttingDown', 'the client was closed');
+    const leftMs = operation.getLeftMs();
+    if (leftMs <= 0 && !operation.mayStartLate) break;
+    const permanent = managers.permanentErrorSince(operation.startedAt);
+    if (permanent !== null)
+      return { kind: 'rejected', problem: permanent, ambiguous: operation.isAmbiguous };
+
+    const attempt = operation.beginAttempt(address, leftMs);
+    const result = await sendAttempt(context, name, attempt, signal);
+
+    const decision = operation.decide(attempt, result);
+    if (decision.kind === 'ok' || decision.kind === 'rejected') return decision;
+    if (decision.kind === 'retryNow') continue;
+    await pause(clock, decision.pauseMs, signal);
+    if (decision.kind === 'giveUp') break;
+  }
+
+  signal?.throwIfAborted();
+  throw operation.toTimeoutError();
+}
+
+/** One request to one manager. */
+interface Attempt<Name extends RouteName> {
+  readonly address: string;
+  readonly input: RequestInput<Name>;
+  readonly sentAt: number;
+  readonly timeoutMs: number;
+  /** The time that the whole operation had left at `sentAt`. */
+  readonly leftMs: number;
+}
+
+/** What follows an attempt. A pause never goes beyond the operation's deadline. */
+type Decision<Name extends RouteName> =
+  | OperationResult<Name>
+  | { readonly kind: 'retryNow' }
+  | { readonly kind: 'retryLater'; readonly pauseMs: number }
+  | { readonly kind: 'giveUp'; readonly pauseMs: number };
+
+/** Remembers what the attempts of one operation have shown, and decides what to do next. */
+class Operation<Name extends RouteName> {
+  readonly startedAt: number;
+  readonly needsLeader: boolean;
+  /** Whether an attempt may have been carried out, although no response has said so. */
+  isAmbiguous = false;
+  readonly #context: RetryContext;
+  readonly #name: Name;
+  readonly #input: RequestInput<Name>;
+  readonly #limits: RetryLimits;
+  readonly #isLongPoll: boolean;
+  #deadlineAt: number;
+  #ambiguousSince: number | undefined;
+  #attempts = 0;
+  /** How often the operation has backed off. Each backoff doubles the next one. */
+  #backoffs = 0;
+  /** The code and the cause for the error, in case the time runs out. */
+  #timeoutCode: 'noLeader' | 'overloaded' = 'noLeader';
+  #lastFailure = 'no manager names a leader';
+
+  constructor(context: RetryContext, name: Name, input: RequestInput<Name>, limits: RetryLimits) {
+    this.#context = context;
+    this.#name = name;
+    this.#input = input;
+    this.#limits = limits;
+    this.startedAt = context.clock.nowMs();
+    this.#deadlineAt = this.startedAt + limits.timeoutMs;
+    this.#ambiguousSince = limits.ambiguousSince;
+
+    const query = input.query as { readonly wait?: unknown; readonly consistency?: string };
+    this.#isLongPoll = !isWrite(name) && query.wait != null;
+    this.needsLeader = routes[name].where !== 'local' && query.consistency !== 'stale';
+  }
+
+  /** For a submit that may have been carried out, the earliest time at which that happened. */
+  get mayHaveSubmittedAt(): number | undefined {
+    return SUBMITS.has(this.#name) ? this.#ambiguousSince : undefined;
+  }
+
+  /** The first attempt is made even after the deadline, if a manager is known that can serve it. */
+  get mayStartLate(): boolean {
+    if (this.#attempts > 0) return false;
+    return !this.needsLeader || this.#context.managers.target !== null;
+  }
+
+  /** Negative after the deadline. */
+  getLeftMs(): number {
+    return this.#deadlineAt - this.#context.clock.nowMs();
+  }
+
+  /** Throws `outcomeUnknown` if it is too late to repeat a submit safely. */
+  beginAttempt(address: string, leftMs: number): Attempt<Name> {
+    const { managers } = this.#context;
+    const sentAt = this.#deadlineAt - leftMs;
+    if (this.mayHaveSubmittedAt !== undefined)
+      checkRetryWindow(sentAt - this.mayHaveSubmittedAt, managers.retryWindowMs);
+
+    this.#attempts++;
+    const attemptMs = getAttemptMs(managers, this.#name, this.#limits);
+    const timeoutMs = Math.max(1, Math.min(attemptMs, leftMs));
+    const input = this.isAmbiguous
+      ? shortenWait(this.#input, sentAt - this.startedAt)
+      : this.#input;
+    return { address, input, sentAt, timeoutMs, leftMs };
+  }
+
+  /** Also tells `Managers` what the attempt has shown about its manager. */
+  decide(attempt: Attempt<Name>, result: AttemptResult<Name>): Decision<Name> {
+    switch (result.kind) {
+      case 'ok':
+        this.#recordSuccess(attempt);
+        if (result.isBusy) this.#context.managers.markBusy();
+        return { kind: 'ok', response: result.response, ambiguous: this.isAmbiguous };
+      case 'rejected':
+        return this.#onRejected(attempt, result.problem);
+      case 'unreachable':
+        return this.#onUnreachable(attempt, result);
+      case 'moved':
+        this.#markAmbiguous(attempt);
+        this.#lastFailure = `${attempt.address}: had not responded when another manager became the leader`;
+        return { kind: 'retryNow' };
+    }
+  }
+
+  toTimeoutError(): QuorateError {
+    const { method, path } = routes[this.#name];
+    const summary = `${method} ${path} did not succeed within ${this.#limits.timeoutMs} ms. Last: ${this.#lastFailure}. Managers: ${this.#context.managers.summary()}.`;
+    if (isWrite(this.#name) && this.isAmbiguous)
+      return new QuorateError(
+        'outcomeUnknown',
+        `${summary} The request may have been carried out: repeating it with the same id is safe.`,
+      );
+
+    const advice =
+      this.#timeoutCode === 'overloaded'
+        ? 'Send fewer requests, or try again later.'
+        : 'Check that a majority of the managers is running and can be reached.';
+    return new QuorateError(this.#timeoutCode, `${summary} ${advice}`);
+  }
+
+  #recordSuccess({ address }: Attempt<Name>): void {
+    const { managers } = this.#context;
+    managers.hasResponded = true;
+    if (this.needsLeader) managers.succeeded(address);
+    if (managers.target !== null)
+      void managers.discoverOnce(managers.target, this.#limits.attemptMs);
+  }
+
+  #onRejected(attempt: Attempt<Name>, problem: Problem): Decision<Name> {
+    const { managers } = this.#context;
+    const { address } = attempt;
+    const { code, detail } = problem;
+    managers.hasResponded = true;
+
+    if (!RETRYABLE_CODES.has(code)) {
+      // The manager has served the call, even though its answer is an error.
+      if (this.needsLeader) {
+        managers.succeeded(address);
+        if (managers.cluster === null) void managers.discoverOnce(address, this.#limits.attemptMs);
+      }
+      return { kind: 'rejected', problem, ambiguous: this.isAmbiguous };
+    }
+
+    this.#lastFailure = `${address}: ${code}: ${detail}`;
+    if (code === 'overloaded') return this.#onOverloaded(attempt, problem);
+
+    this.#timeoutCode = 'noLeader';
+    managers.failed(address, `${code} (${detail})`);
+    if (code === 'outcomeUnknown') this.#markAmbiguous(attempt);
+    return this.#retryAfter(0);
+  }
+
+  #onOverloaded({ sentAt }: Attempt<Name>, { retryAfterMs }: Problem): Decision<Name> {
+    const { managers, clock, random } = this.#context;
+    this.#timeoutCode = 'overloaded';
+    const tookMs = clock.nowMs() - sentAt;
+    if (SUBMITS.has(this.#name) || tookMs >= MIN_SHED_MS) managers.markBusy();
+
+    // A last attempt without the time for a response would turn this refusal into an unknown
+    // outcome, so the call lets its time run out instead.
+    const backoffMs = overloadBackoffMs(random, this.#backoffs++, retryAfterMs);
+    const nextResponseAt = clock.nowMs() + backoffMs + Math.min(tookMs, REFUSAL_MS);
+    if (nextResponseAt > this.#deadlineAt)
+      return { kind: 'giveUp', pauseMs: Math.max(0, this.getLeftMs()) };
+    return this.#retryAfter(backoffMs);
+  }
+
+  #onUnreachable(attempt: Attempt<Name>, result: Unreachable): Decision<Name> {
+    const { managers, clock, random } = this.#context;
+    // An abort says nothing about the manager.
+    this.#limits.signal?.throwIfAborted();
+
+    // The time for which this process was stopped, as by Ctrl-Z, is not an outage of the cluster.
+    const lateMs = clock.nowMs() - attempt.sentAt - attempt.timeoutMs;
+    if (this.#isLongPoll && lateMs > STOPPED_MS) this.#deadlineAt += lateMs + STOPPED_MS;
+
+    const isLastMomentRetry = this.#attempts > 1 && attempt.leftMs < FAIR_ATTEMPT_MS;
+    const wasCutShort = isLastMomentRetry && this.getLeftMs() <= 0;
+    if (!wasCutShort) {
+      this.#lastFailure = `${attempt.address}: ${result.reason}`;
+      managers.markUnreachable(attempt.address, result);
+    }
+    this.#timeoutCode = 'noLeader';
+    if (result.sent) this.#markAmbiguous(attempt);
+
+    // Only the error of a proxy has `retryAfterMs`.
+    if (result.retryAfterMs === undefined) return this.#retryAfter(0);
+    // A proxy that ends a long poll is not overloaded, so the backoff starts over.
+    if (clock.nowMs() - attempt.sentAt > CHECK_LEADER_MS) this.#backoffs = 0;
+    return this.#retryAfter(result.retryAfterMs + overloadBackoffMs(random, this.#backoffs++, 0));
+  }
+
+  #markAmbiguous({ sentAt }: Attempt<Name>): void {
+    this.isAmbiguous = true;
+    this.#ambiguousSince ??= sentAt;
+  }
+
+  #retryAfter(backoffMs: number): Decision<Name> {
+    const { managers, random } = this.#context;
+    let pauseMs = backoffMs;
+    // Calls that need a leader already wait in `Managers.find`.
+    if (!this.needsLeader) {
+      const hasTriedAll = this.#attempts % managers.usable.length === 0;
+      if (hasTriedAll) pauseMs = Math.max(pauseMs, jitter(random, ROUND_PAUSE_MS));
+    }
+
+    if (pauseMs <= 0) return { kind: 'retryNow' };
+    return { kind: 'retryLater', pauseMs: Math.min(pauseMs, Math.max(0, this.getLeftMs())) };
+  }
+}
+
+/**
+ * A submit waits twice as long at an overloaded manager, because sending the submit again would
+ * cost that manager a new connection. Behind a load balancer, only the timeout reveals a frozen
+ * manager.
+ */
+function getAttemptMs(managers: Managers, name: RouteName, { attemptMs }: RetryLimits): number {
+  const shouldWait = managers.isBusy && SUBMITS.has(name) && !managers.mayBeBalanced;
+  return shouldWait ? 2 * attemptMs : attemptMs;
+}
+
+/**
+ * A repeated long poll waits only for the rest of its time, so it ends even if a proxy keeps
+ * cutting it.
+ */
+function shortenWait<Input extends { readonly query: unknown }>(
+  input: Input,
+  elapsedMs: number,
+): Input {
+  const query = input.query as { readonly wait?: number | string };
+  if (query.wait == null) return input;
+  const wait = Math.max(0, Math.ceil(parseDurationOption('wait', query.wait) - elapsedMs));
+  return { ...input, query: { ...query, wait } };
+}
+
+/**
+ * After the retry window, a task may have run and been forgotten, and a repeat would run it again.
+ */
+function checkRetryWindow(elapsedMs: number, windowMs: number): void {
+  if (elapsedMs <= USABLE_WINDOW_SHARE * windowMs) return;
+  throw new QuorateError(
+    'outcomeUnknown',
+    `the submit may have been carried out ${Math.round(elapsedMs)} ms ago. It is not repeated, because the managers may forget a task after ${windowMs} ms, and the task could then run twice. If the queue keeps finished tasks for longer than that, you can safely submit the task again with the same id. To let the client retry for longer, raise --retry-window.`,
+  );
+}
+
 /** The manager's hint, plus a random pause that doubles with each earlier rejection. */
-export function overloadBackoffMs(random: Random, earlier: number, retryAfterMs = 50): number {
+export function overloadBackoffMs(
+  random: Random,
+  earlierRejections: number,
+  retryAfterMs = 50,
+): number {
   const hintMs = Math.max(MIN_WAIT_MS, retryAfterMs);
-  return hintMs + jitter(random, Math.min(MAX_BACKOFF_MS, hintMs * 2 ** earlier));
+  return hintMs + jitter(random, Math.min(MAX_BACKOFF_MS, hintMs * 2 ** earlierRejections));
 }
 
 type AttemptResult<Name extends RouteName> = RequestResult<Name> | { readonly kind: 'moved' };
@@ -261,12 +405,10 @@ type AttemptResult<Name extends RouteName> = RequestResult<Name> | { readonly ki
  * Makes one attempt. The attempt ends early with `moved` if another manager becomes the leader,
  * because the connection to a dead leader can stay open without ever responding.
  */
-function attemptAt<Name extends RouteName>(
+function sendAttempt<Name extends RouteName>(
   context: RetryContext,
-  address: string,
   name: Name,
-  input: RequestInput<Name>,
-  timeoutMs: number,
+  { address, input, timeoutMs }: Attempt<Name>,
   signal: AbortSignal | undefined,
 ): Promise<AttemptResult<Name>> {
   const { managers, clock } = context;
@@ -286,12 +428,13 @@ function attemptAt<Name extends RouteName>(
       await managers.check(address);
       if (responded) return;
 
-      term ||= managers.term;
+      // The term is 0 if the attempt was sent before any probe.
+      if (term === 0) term = managers.term;
       // The target also changes when the client switches from a forwarding follower to the leader
       // itself. That alone is no reason to send the call a second time.
       const isStuck = managers.term !== term || managers.isSilent(address);
-      if (isStuck && managers.target !== null && managers.target !== address)
-        resolve({ kind: 'moved' });
+      const hasOtherTarget = managers.target !== null && managers.target !== address;
+      if (isStuck && hasOtherTarget) resolve({ kind: 'moved' });
       else timer = clock.after(getPauseMs(), checkLeader);
     };
 
@@ -321,4 +464,3 @@ export async function retryThroughProxy<
     await pause(clock, waitMs);
   }
 }
-

@@ -15,9 +15,10 @@ export interface StreamOptions {
 }
 
 /**
- * An event of a task's stream. `chunk` has a `value` that a step has passed to `emit`. `reset` means
- * that the chunks which you have received from this step no longer count, usually because the step
- * is being tried again. `end` is the last event, and has the finished task, which may have failed.
+ * An event of a task's stream. `chunk` has a `value` that a step has passed to `emit`. `reset`
+ * means that the chunks which you have received from this step no longer count, usually because the
+ * step is being tried again. `end` is the last event, and has the finished task, which may have
+ * failed.
  */
 export type StreamEvent<Chunk = unknown> =
   | { readonly type: 'chunk'; readonly step: string; readonly value: Chunk }
@@ -104,7 +105,9 @@ function* toEvents(page: StreamPage, stepsWithChunks: Set<string>): Generator<St
     if (type === 'chunks') {
       stepsWithChunks.add(step);
       for (const value of values) yield { type: 'chunk', step, value };
-    } else if (stepsWithChunks.delete(step)) yield { type: 'reset', step };
+    } else if (stepsWithChunks.delete(step)) {
+      yield { type: 'reset', step };
+    }
   }
 
   if (page.task !== undefined) yield { type: 'end', task: page.task };

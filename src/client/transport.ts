@@ -35,7 +35,8 @@ export interface HttpTransportOptions {
   readonly maxConnections?: number;
   /**
    * The most connections to each manager for long polls (`wait`). They have their own limit so that
-   * they cannot block short calls (default 256). The readers of logs and streams have as many connections again.
+   * they cannot block short calls (default 256). The readers of logs and streams have as many
+   * connections again.
    */
   readonly maxPollConnections?: number;
   /** Such as `'2s'`, or milliseconds. Default: 2 s, and then 9 s for the TLS handshake. */
@@ -78,6 +79,7 @@ export class HttpTransport implements Transport {
   #options: HttpTransportOptions & PoolOptions;
   readonly #pools = new Map<string, ConnectionPool>();
   readonly #closing = new AbortController();
+  /** A part of each pool's key. `reconnect` raises it, so that later calls get new pools. */
   #generation = 0;
   /**
    * The addresses that have served a call. At these addresses, a proxy's untrusted certificate or
@@ -188,12 +190,10 @@ export class HttpTransport implements Transport {
     options: RequestOptions,
     stream: ((response: IncomingMessage) => Result) | null,
   ): Promise<Result | Failure> {
-    const { clock, onDate, parseNumber = toBigInt, maxResponseBytes = 256 << 20 } = this.#options;
-    const { signal, timeoutMs } = options;
     const outgoing = encodeRequest(name, input);
     if (outgoing.kind === 'rejected') return Promise.resolve(outgoing);
     if (this.#closing.signal.aborted) return Promise.resolve(unreachable(false, 'closed'));
-    if (signal?.aborted === true) return Promise.resolve(unreachable(false, 'aborted'));
+    if (options.signal?.aborted === true) return Promise.resolve(unreachable(false, 'aborted'));
 
     let pool: ConnectionPool;
     try {
@@ -202,7 +202,21 @@ export class HttpTransport implements Transport {
       return Promise.resolve(toUnreachable(false, error, address));
     }
 
+    return this.#exchange(address, pool, outgoing, options, stream);
+  }
+
+  /** Waits for a connection of the pool, sends the request, and receives the response. */
+  #exchange<Result>(
+    address: string,
+    pool: ConnectionPool,
+    outgoing: EncodedRequest,
+    options: RequestOptions,
+    stream: ((response: IncomingMessage) => Result) | null,
+  ): Promise<Result | Failure> {
+    const { clock, onDate } = this.#options;
+    const { signal, timeoutMs } = options;
     const deadlineAt = clock.nowMs() + timeoutMs;
+
     return new Promise((resolve) => {
       let request: ClientRequest | null = null;
       const cleanUp = (): void => {
@@ -210,53 +224,30 @@ export class HttpTransport implements Transport {
         signal?.removeEventListener('abort', onAbort);
       };
 
-      const fail = (error: unknown, isLate = false): void => {
-        const failure = toUnreachable(request?.socket != null, error, address);
-        const mayPass =
-          this.usesSystemCas &&
-          this.#served.has(address) &&
-          failure.permanent?.code === 'certificateUntrusted';
-        resolve(mayPass ? unreachable(failure.sent, failure.reason) : failure);
+      const fail = (error: unknown, cause?: 'timeout'): void => {
+        const wasSent = request?.socket != null;
+        resolve(this.#toFailure(wasSent, error, address));
         cleanUp();
         pool.cancel(start);
-        if (isLate && stream === null && request !== null) pool.giveUp(request);
+
+        const mayReuseConnection = cause === 'timeout' && stream === null;
+        if (mayReuseConnection && request !== null) pool.giveUp(request);
         else request?.destroy();
       };
       const onAbort = (): void => fail('aborted');
 
       const onResponse = (response: IncomingMessage): void => {
-        const { statusCode = 0 } = response;
-        if (statusCode < 300) this.#served.add(address);
+        const isSuccess = (response.statusCode ?? 0) < 300;
+        if (isSuccess) this.#served.add(address);
         onDate?.(response.headers.date);
         response.on('error', fail).on('close', cleanUp);
-        if (stream !== null && statusCode < 300) {
+
+        if (stream !== null && isSuccess) {
           timer.cancel();
           resolve(stream(response));
-          return;
+        } else {
+          this.#readBody(address, outgoing, response, resolve as (result: unknown) => void);
         }
-
-        const label = `${outgoing.label} at ${address}`;
-        const chunks: Buffer[] = [];
-        let bytes = 0;
-        response.on('data', (chunk: Buffer) => {
-          chunks.push(chunk);
-          bytes += chunk.length;
-          if (bytes <= maxResponseBytes) return;
-          const detail = `${label}: the response is larger than ${maxResponseBytes} bytes`;
-          resolve(rejected('internal', detail));
-          response.destroy();
-        });
-
-        response.on('end', () => {
-          const result = parseResponse(label, statusCode, chunks, bytes, {
-            retryAfter: response.headers['retry-after'],
-            hasServed: this.#served.has(address),
-          });
-          const { decodePayloads = decodeToValues } = this.#options;
-          if (result.kind === 'ok') decodePayloads(result.response, parseNumber);
-          const isBusy = result.kind === 'ok' && response.headers[BUSY_HEADER] === '1';
-          resolve((isBusy ? { ...result, isBusy } : result) as Result | Failure);
-        });
       };
 
       const start = (): void => {
@@ -272,10 +263,54 @@ export class HttpTransport implements Transport {
       };
 
       const timer = clock.after(timeoutMs, () =>
-        fail(`no response within ${Math.round(timeoutMs)} ms`, true),
+        fail(`no response within ${Math.round(timeoutMs)} ms`, 'timeout'),
       );
       signal?.addEventListener('abort', onAbort);
       pool.acquire(start);
+    });
+  }
+
+  /** `#served` explains why an untrusted certificate is not always a permanent error. */
+  #toFailure(wasSent: boolean, error: unknown, address: string): Failure {
+    const failure = toUnreachable(wasSent, error, address);
+    const isKnownProxy = this.usesSystemCas && this.#served.has(address);
+    const isTemporary = isKnownProxy && failure.permanent?.code === 'certificateUntrusted';
+    return isTemporary ? unreachable(failure.sent, failure.reason) : failure;
+  }
+
+  /** Collects the whole body, and parses it as a response or an error. */
+  #readBody(
+    address: string,
+    outgoing: EncodedRequest,
+    response: IncomingMessage,
+    resolve: (result: RequestResult<RouteName>) => void,
+  ): void {
+    const {
+      parseNumber = toBigInt,
+      maxResponseBytes = 256 << 20,
+      decodePayloads = decodeToValues,
+    } = this.#options;
+    const label = `${outgoing.label} at ${address}`;
+    const chunks: Buffer[] = [];
+    let bytes = 0;
+
+    response.on('data', (chunk: Buffer) => {
+      chunks.push(chunk);
+      bytes += chunk.length;
+      if (bytes <= maxResponseBytes) return;
+      const detail = `${label}: the response is larger than ${maxResponseBytes} bytes`;
+      resolve(rejected('internal', detail));
+      response.destroy();
+    });
+
+    response.on('end', () => {
+      const result = parseResponse(label, response.statusCode ?? 0, chunks, bytes, {
+        retryAfter: response.headers['retry-after'],
+        hasServed: this.#served.has(address),
+      });
+      if (result.kind === 'ok') decodePayloads(result.response, parseNumber);
+      const isBusy = result.kind === 'ok' && response.headers[BUSY_HEADER] === '1';
+      resolve(isBusy ? { ...result, isBusy } : result);
     });
   }
 
@@ -320,6 +355,7 @@ export class HttpTransport implements Transport {
   }
 }
 
+/** Each kind of call has its own connections to a manager, so that no kind can block another. */
 type PoolKind = 'short' | 'worker' | 'poll' | 'reader' | 'stream';
 
 /** A client may follow the output of hundreds of tasks, which must not delay its other calls. */

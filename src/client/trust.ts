@@ -32,19 +32,19 @@ export function createTrust(
   const fingerprint = token === undefined ? null : (parseToken(token)?.caFingerprint ?? null);
   if (fingerprint === null) return () => Promise.resolve({});
 
-  let found: string | null = null;
+  let caCertificate: string | null = null;
   // By address, so that one manager that is down does not fail the calls to the others.
   const pending = new Map<string, Promise<string>>();
   return async (address) => {
-    if (found === null) {
+    if (caCertificate === null) {
       const request = pending.get(address) ?? fetchCa(address, fingerprint, signal, redirect);
       pending.set(address, request);
       try {
-        found = await request;
+        caCertificate = await request;
       } finally {
         pending.delete(address);
       }
     }
-    return { ca: [found], servername: CLUSTER_NAME, checkServerIdentity: isManager };
+    return { ca: [caCertificate], servername: CLUSTER_NAME, checkServerIdentity: isManager };
   };
 }

@@ -18,7 +18,10 @@ const MIN_POLL_MS = 25;
 const MAX_POLL_MS = 1000;
 const MAX_ATTEMPTS = 3;
 
-/** Starts a verification and polls it. Starts again if a restart or a snapshot interrupted it. */
+/**
+ * Has the managers compare the digests of their states, and polls for the result. Starts again if a
+ * restart or a snapshot has interrupted the comparison.
+ */
 export async function verifyState(
   calls: VerifyCalls,
   clock: Clock,
@@ -29,15 +32,18 @@ export async function verifyState(
   for (let attempt = 1; ; attempt++) {
     try {
       let result = await calls.start();
-      for (let ms = MIN_POLL_MS; !result.done && hasTime(); ms = Math.min(2 * ms, MAX_POLL_MS)) {
-        await sleep(clock, ms);
+      let pollMs = MIN_POLL_MS;
+      while (!result.done && hasTime()) {
+        await sleep(clock, pollMs);
+        pollMs = Math.min(2 * pollMs, MAX_POLL_MS);
         result = await calls.get(result.revision);
       }
 
       const wasInterrupted =
         result.outcome === 'incomplete' &&
         result.managers.some(({ status }) => status === 'skipped');
-      if (!wasInterrupted || attempt === MAX_ATTEMPTS || !hasTime()) return result;
+      const shouldStartAgain = wasInterrupted && attempt < MAX_ATTEMPTS && hasTime();
+      if (!shouldStartAgain) return result;
     } catch (error) {
       const isLost = error instanceof QuorateError && error.code === 'verificationNotFound';
       if (!isLost || attempt === MAX_ATTEMPTS) throw error;

@@ -1,8 +1,13 @@
 /*
- * The client's side of a wait set (docs/decisions/sdk.md#shared-waits). At most two requests are
- * open: the *poll*, which returns results, and an *update*, which brings the waits that have begun
- * or were given up since the poll left. Each wait is sent once, unless the leader loses the set.
- * Behind a load balancer, overlap.ts sends copies of a request that may have reached a hung manager.
+ * A client that waits for 1,000 tasks should not need 1,000 long polls. Instead, the leader keeps a
+ * *wait set* with all the tasks that the client waits for, and one poll returns whichever are
+ * ready.
+ *
+ * This is the client's side of that set (docs/decisions/sdk.md#shared-waits). At most two requests
+ * are open: the *poll*, which returns results, and an *update*, which brings the waits that have
+ * begun or were given up since the poll left. Each wait is sent once, unless the leader loses the
+ * set. Behind a load balancer, overlap.ts sends copies of a request that may have reached a hung
+ * manager.
  */
 import { fromProblem, type Problem } from '../protocol/errors.js';
 import { MAX_ADDED_WAITS, MAX_REMOVED_WAITS } from '../protocol/routes/tasks.js';
@@ -53,10 +58,15 @@ class RemoteSet {
   /** The body of the next request. */
   takeChanges(willBeCopied: boolean) {
     const add: WaitRequest[] = [];
-    for (const wait of willBeCopied && this.added.size > MAX_COPIED_WAITS ? [] : this.added) {
-      this.added.delete(wait);
-      if (add.push(wait.request) === MAX_ADDED_WAITS) break;
+    const leavesWaitsToUpdate = willBeCopied && this.added.size > MAX_COPIED_WAITS;
+    if (!leavesWaitsToUpdate) {
+      for (const wait of this.added) {
+        this.added.delete(wait);
+        add.push(wait.request);
+        if (add.length === MAX_ADDED_WAITS) break;
+      }
     }
+
     // Send the newest removals first. Otherwise the poll would return the latest results again.
     const remove = this.removed.splice(-MAX_REMOVED_WAITS);
     return { ...(this.id !== null && { set: this.id }), add, remove };
@@ -91,21 +101,25 @@ export class WaitSet<Result = TaskView> {
     return new Promise((resolve, reject) => {
       signal?.throwIfAborted();
       const key = this.#nextKey++;
-      const ending =
-        <Value>(settle: (value: Value) => void) =>
-        (value: Value): void => {
-          timer?.cancel();
-          signal?.removeEventListener('abort', onAbort);
-          this.#waits.delete(key);
-          if (!this.#remote.added.delete(wait)) this.#remote.removed.push(key);
-          this.#schedule();
-          settle(value);
-        };
+      const cleanUp = (): void => {
+        timer?.cancel();
+        signal?.removeEventListener('abort', onAbort);
+        this.#waits.delete(key);
+        const wasUnsent = this.#remote.added.delete(wait);
+        if (!wasUnsent) this.#remote.removed.push(key);
+        this.#schedule();
+      };
 
       const wait: Wait = {
         request: { key, ...request },
-        resolve: ending(resolve),
-        reject: ending(reject),
+        resolve(outcome) {
+          cleanUp();
+          resolve(outcome as WaitOutcome<Result>);
+        },
+        reject(error) {
+          cleanUp();
+          reject(error);
+        },
       };
       const onAbort = (): void => wait.reject(signal?.reason);
       const timer = Number.isFinite(deadlineAt)
@@ -138,8 +152,10 @@ export class WaitSet<Result = TaskView> {
     }
 
     if (!open.has('poll')) void this.#send('poll');
-    if (id !== null && !open.has('update') && added.size + removed.length > 0)
-      void this.#send('update');
+
+    const canUpdate = id !== null && !open.has('update');
+    const hasChangesLeft = added.size + removed.length > 0;
+    if (canUpdate && hasChangesLeft) void this.#send('update');
   }
 
   /** Never rejects. */
@@ -163,16 +179,19 @@ export class WaitSet<Result = TaskView> {
         },
       );
       if (remote !== this.#remote) return;
-      if (result.kind === 'rejected') this.#onRejected(result.problem);
-      else {
+      if (result.kind === 'rejected') {
+        this.#onRejected(result.problem);
+      } else {
         remote.id = result.response.set;
-        for (const each of result.response.results) this.#onResult(each);
+        for (const waitResult of result.response.results) this.#onResult(waitResult);
       }
     } catch (error) {
       if (remote !== this.#remote) return;
       // Reject only the waits that began before this request. Later waits have not used up their
       // time.
-      for (const [key, wait] of this.#waits) if (key < firstLaterKey) wait.reject(error);
+      for (const [key, wait] of this.#waits) {
+        if (key < firstLaterKey) wait.reject(error);
+      }
       this.#replaceRemote();
     }
 
@@ -191,9 +210,10 @@ export class WaitSet<Result = TaskView> {
   }
 
   #onRejected(problem: Problem): void {
-    if (problem.status === 401)
+    const isTokenRejected = problem.status === 401;
+    if (isTokenRejected) {
       for (const wait of this.#waits.values()) wait.reject(fromProblem(problem));
-    else if (problem.code !== 'waitSetNotFound') {
+    } else if (problem.code !== 'waitSetNotFound') {
       // Fall back to separate polls for a while. The cause may be an older manager, a proxy that
       // forbids the route, or a single task that cannot be read.
       this.#availableAt = this.#caller.context.clock.nowMs() + UNAVAILABLE_MS;
@@ -202,6 +222,7 @@ export class WaitSet<Result = TaskView> {
     this.#replaceRemote();
   }
 
+  /** Aborts the open requests. The next poll creates a new set with all current waits. */
   #replaceRemote(): void {
     this.#remote.dropped.abort();
     this.#remote = new RemoteSet(this.#waits.values());

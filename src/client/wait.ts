@@ -10,6 +10,7 @@ import { checkOptions } from './check-options.js';
 import { parseDurationOption } from './duration.js';
 import { withTaskId } from './errors.js';
 import type { Managers } from './managers.js';
+import { Semaphore } from './semaphore.js';
 import { POLL_MS, type WaitOutcome, WaitSet } from './wait-set.js';
 
 /** The options of `getTask` and `workflows.get`. */
@@ -25,7 +26,7 @@ export interface GetTaskOptions {
 
 /** The options of `waitFor`. */
 export interface WaitOptions {
-  /** When it aborts, the wait rejects with its reason. */
+  /** When the signal aborts, the wait rejects with its reason. */
   readonly signal?: AbortSignal | undefined;
   /** `'30s'`, or milliseconds. Default: no limit. */
   readonly timeout?: number | string;
@@ -42,7 +43,7 @@ export class WaitTimeoutError extends Error {
   readonly code = 'waitTimeout';
   /** The last known state of the task, or null. */
   readonly task: TaskView | null;
-  /** The client creates it after it has waited for `timeoutMs`. */
+  /** The client creates this error after it has waited for `timeoutMs`. */
   constructor(id: string, timeoutMs: number, task: TaskView | null) {
     super(
       `task ${id} is ${task === null ? 'not finished' : task.state} after ${timeoutMs} ms of waiting: wait longer, or call explain('${id}') to find out why`,
@@ -74,9 +75,10 @@ interface Poll {
 }
 
 /**
- * Waits for the end of tasks. Concurrent waits share a wait set. A wait polls its task by itself if
- * it is the only one, which saves a request, or if the managers refuse to share it. Behind a load
- * balancer even a lone wait uses the set, because only the set's poll can get past a hung manager.
+ * Waits for the end of tasks. Concurrent waits share one long poll (wait-set.ts). A wait polls its
+ * task by itself if it is the only one, which saves a request, or if the managers refuse to share
+ * it. Behind a load balancer even a lone wait uses the set, because only the set's poll can get
+ * past a hung manager.
  *
  * When a poll runs out of time during an outage, the next poll follows. Reporting `noLeader` would
  * tell the caller of `run` that nothing has happened, and its retry would run the task twice.
@@ -87,7 +89,7 @@ export class TaskWaiter {
   readonly #set: WaitSet;
   readonly #polls: Semaphore;
   readonly #endsInOutage: boolean;
-  #open = 0;
+  #openWaits = 0;
 
   constructor(caller: Caller, endsInOutage: boolean) {
     this.#endsInOutage = endsInOutage;
@@ -108,7 +110,7 @@ export class TaskWaiter {
 
     let task: TaskView | null = null;
     let lastProgress = '';
-    this.#open += 1;
+    this.#openWaits += 1;
     try {
       // Let the caller begin its other waits first, or this wait would seem to be the only one.
       await Promise.resolve();
@@ -127,7 +129,7 @@ export class TaskWaiter {
         if (FINISHED.has(task.state)) return task;
       } while (this.#clock.nowMs() < deadlineAt);
     } finally {
-      this.#open -= 1;
+      this.#openWaits -= 1;
     }
 
     signal?.throwIfAborted();
@@ -136,9 +138,9 @@ export class TaskWaiter {
 
   async #poll(poll: Poll): Promise<TaskView | 'expired' | 'outage'> {
     const { managers } = this.#caller.context;
+    const isWorthSharing = this.#openWaits > 1 || managers.mayBeBalanced;
     // A malformed id could make the manager reject the request of all waits.
-    const isShared =
-      (this.#open > 1 || managers.mayBeBalanced) && typeof poll.id === 'string' && isId(poll.id);
+    const isShared = isWorthSharing && typeof poll.id === 'string' && isId(poll.id);
 
     try {
       const outcome = isShared ? await this.#pollShared(poll) : 'refused';
@@ -196,7 +198,8 @@ export function throwUnlessOutage(
   if (!(error instanceof QuorateError)) throw error;
 
   const isOutage = TIMED_OUT.has(error.code);
-  if ((isOutage || error.code === 'taskNotFound') && managers.areAllForeign) {
+  const maySeeOtherCluster = isOutage || error.code === 'taskNotFound';
+  if (maySeeOtherCluster && managers.areAllForeign) {
     const detail = `the wait for task ${taskId} has ended, because the managers at these addresses now belong to another cluster (${managers.summary()}). Create a client with the addresses of the task's cluster`;
     throw new QuorateError('wrongCluster', detail, null, { taskId });
   }
@@ -204,58 +207,4 @@ export function throwUnlessOutage(
   // A client that has never had a response probably has a wrong address.
   const shouldPollAgain = isOutage && managers.hasResponded && !endsInOutage;
   if (!shouldPollAgain) throw withTaskId(error, taskId);
-}
-
-interface Waiter {
-  gone: boolean;
-  readonly admit: () => void;
-}
-
-/** Lets at most `max` callers run at the same time. The others wait in order. */
-class Semaphore {
-  readonly #max: number;
-  readonly #clock: Clock;
-  #acquired = 0;
-  readonly #waiters: Waiter[] = [];
-
-  constructor(max: number, clock: Clock) {
-    this.#max = max;
-    this.#clock = clock;
-  }
-
-  get waiting(): number {
-    return this.#waiters.length;
-  }
-
-  /** True when acquired: the caller must then release(). False after the deadline or an abort. */
-  acquire(deadlineAt: number, signal: AbortSignal | undefined): Promise<boolean> {
-    if (this.#acquired < this.#max) {
-      this.#acquired++;
-      return Promise.resolve(true);
-    }
-
-    return new Promise((resolve) => {
-      const settle = (admitted: boolean): void => {
-        waiter.gone = true;
-        timer?.cancel();
-        signal?.removeEventListener('abort', giveUp);
-        resolve(admitted);
-      };
-      const giveUp = (): void => settle(false);
-      const waiter: Waiter = { gone: false, admit: () => settle(true) };
-      const timer = Number.isFinite(deadlineAt)
-        ? this.#clock.after(Math.max(0, deadlineAt - this.#clock.nowMs()), giveUp)
-        : null;
-
-      signal?.addEventListener('abort', giveUp);
-      this.#waiters.push(waiter);
-    });
-  }
-
-  release(): void {
-    let next = this.#waiters.shift();
-    while (next?.gone === true) next = this.#waiters.shift();
-    if (next === undefined) this.#acquired--;
-    else next.admit();
-  }
 }

@@ -15,8 +15,7 @@ type Target = TaskHandle<unknown> | Pick<Workflow, 'id' | 'get'> | string;
  * not passed to the task.
  */
 export type WorkflowDependency =
-  | Target
-  | { readonly task: Target; readonly on?: Condition; readonly results?: boolean };
+  Target | { readonly task: Target; readonly on?: Condition; readonly results?: boolean };
 
 /**
  * The options of a task in a workflow. `id` is the task's name within the workflow, and defaults to
@@ -223,17 +222,26 @@ export class Workflow<
   }
 
   #toDependsOn(dependencies: readonly WorkflowDependency[] | undefined) {
-    const toId = (target: Target): string =>
-      target instanceof TaskHandle && target.workflowId === this.id
-        ? target.name
-        : ((target as { readonly id?: string })?.id ?? (target as string));
-
-    const dependsOn = dependencies?.map((each) => {
-      if (typeof each !== 'object' || each === null || !('task' in each))
-        return each instanceof TaskHandle || each instanceof Workflow ? toId(each) : each;
-      const { task, ...rest } = each;
-      return { ...rest, id: toId(task) };
-    });
+    const dependsOn = dependencies?.map((dependency) => this.#toDependency(dependency));
     return dependsOn === undefined ? null : { dependsOn };
+  }
+
+  /** Replaces handles with ids. An invalid value is passed on, for the manager to reject. */
+  #toDependency(dependency: WorkflowDependency) {
+    const hasOptions =
+      typeof dependency === 'object' && dependency !== null && 'task' in dependency;
+    if (hasOptions) {
+      const { task, ...options } = dependency;
+      return { ...options, id: this.#toId(task) };
+    }
+
+    const isHandle = dependency instanceof TaskHandle || dependency instanceof Workflow;
+    return isHandle ? this.#toId(dependency) : dependency;
+  }
+
+  /** A task of this workflow is referred to by its name, and anything else by its full id. */
+  #toId(target: Target): string {
+    if (target instanceof TaskHandle && target.workflowId === this.id) return target.name;
+    return (target as { readonly id?: string })?.id ?? (target as string);
   }
 }

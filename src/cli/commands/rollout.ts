@@ -1,6 +1,6 @@
 import type { Command } from 'commander';
 import type { Client } from '../../client/client.js';
-import { RolloutError } from '../../client/services.js';
+import { RolloutError } from '../../client/rollout.js';
 import type { ServiceView } from '../../protocol/schemas/services.js';
 import { printStderr } from '../../terminal/output.js';
 import { sanitize } from '../../terminal/text.js';

@@ -14,6 +14,33 @@ export interface ApplicationView {
   readonly volumes: string[];
 }
 
+/** The options of `client.apply` (docs/guides/applications.md). */
+export interface ApplyOptions {
+  /** Only returns what would change. */
+  readonly dryRun?: boolean | undefined;
+  /**
+   * Removes the services and schedules that are no longer in the application's manifest. Volumes
+   * are never removed.
+   */
+  readonly prune?: boolean | undefined;
+  /**
+   * What to do if something with the same name already exists and belongs to no application. With
+   * true, the application takes it over. With false, the application creates its own beside it. By
+   * default, the manifest is refused.
+   */
+  readonly adopt?: boolean | undefined;
+  /**
+   * Allows changing a service that has a volume, even if the service was applied from another
+   * manifest without a name.
+   */
+  readonly replace?: boolean | undefined;
+  /**
+   * Identifies this manifest among the manifests without a name, so that it can change its own
+   * services with volumes without `replace`. `quorate apply` passes the path of the file.
+   */
+  readonly source?: string | undefined;
+}
+
 /** `client.applications`: what `client.apply` has created from manifests with a name. */
 export class ApplicationsApi {
   readonly #caller: Caller;
@@ -35,7 +62,7 @@ export class ApplicationsApi {
 
   /** One application. Throws QuorateError applicationNotFound. */
   async get(name: string): Promise<ApplicationView> {
-    const found = (await this.list()).find((each) => each.name === name);
+    const found = (await this.list()).find((application) => application.name === name);
     if (found !== undefined) return found;
     const detail = `there is no application ${name}: quorate applications lists them`;
     throw new QuorateError('applicationNotFound', detail);
@@ -64,7 +91,7 @@ export class ApplicationsApi {
     };
 
     const byName = new Map<string, ApplicationView>();
-    for (const kind of ['services', 'schedules', 'volumes'] as const)
+    for (const kind of ['services', 'schedules', 'volumes'] as const) {
       for await (const part of parts[kind]) {
         const { application: name } = part;
         if (!name) continue;
@@ -72,6 +99,7 @@ export class ApplicationsApi {
         view[kind].push('id' in part ? part.id : part.name);
         byName.set(name, view);
       }
+    }
 
     yield [...byName.values()].sort((a, b) => (a.name < b.name ? -1 : 1));
   }

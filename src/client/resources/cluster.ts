@@ -13,7 +13,10 @@ import type { Caller } from '../caller.js';
 import { retryThroughProxy } from '../retry.js';
 import { type VerifyOptions, verifyState } from '../verify.js';
 
-/** `client.cluster.get`: the status and settings of the cluster as a whole. */
+/** The calls that also work without a leader wait at most this long to learn who leads. */
+const FIND_LEADER_MS = 1000;
+
+/** `client.cluster`: the status and settings of the cluster as a whole. */
 export class ClusterApi {
   readonly #caller: Caller;
 
@@ -22,12 +25,13 @@ export class ClusterApi {
   }
 
   /**
-   * The managers, the counts of tasks and nodes, and the pauses, as the leader sees
-   * them. Without a leader, as any manager sees them.
+   * Returns the managers, the counts of tasks and nodes, and the pauses. The leader answers if
+   * there is one, and otherwise any manager does.
    */
   async get(): Promise<ClusterView> {
     const managers = this.#caller.context.managers;
-    if (managers.target === null) await managers.find(Math.min(1000, this.#caller.timeoutMs));
+    if (managers.target === null)
+      await managers.find(Math.min(FIND_LEADER_MS, this.#caller.timeoutMs));
     const view = await this.#caller.request('getCluster', {});
     if (view.role === 'leader') return view;
 
@@ -47,10 +51,10 @@ export class ClusterApi {
   }
 
   /**
-   * The problems that need a person, worst first, as the leader sees them. Without a leader, as any
-   * manager sees them. With `address`, asks only the manager at that base URL, as `getAt` does.
+   * Returns the problems that need a person, worst first. The leader answers if there is one, and
+   * otherwise any manager does. With `address`, only the manager at that base URL is asked.
    *
-   * @throws QuorateError noLeader if no manager, or not that one, can be reached.
+   * @throws QuorateError noLeader if none of the managers that were asked can be reached.
    */
   async getAlerts(address?: string): Promise<Alert[]> {
     if (address !== undefined) return (await this.#askManager(address, 'getAlerts')).alerts;
@@ -103,20 +107,22 @@ export class ClusterApi {
   async getLeader(): Promise<LeaderResponse> {
     this.#checkOpen();
     const { addresses, usable } = this.#caller.context.managers;
-    const timeoutMs = Math.min(this.#caller.limitsFor().attemptMs, 1000);
+    const timeoutMs = Math.min(this.#caller.limitsFor().attemptMs, FIND_LEADER_MS);
 
-    const ask = (some: readonly string[]) =>
-      Promise.all(some.map((address) => this.#callAt(address, 'getLeader', timeoutMs)));
+    const ask = (asked: readonly string[]) =>
+      Promise.all(asked.map((address) => this.#callAt(address, 'getLeader', timeoutMs)));
     const results = await ask(usable);
-    if (!results.some((result) => result.kind === 'ok' && result.response.leader !== null))
-      results.push(...(await ask(addresses.filter((address) => !usable.includes(address)))));
+    const knowsLeader = results.some(
+      (result) => result.kind === 'ok' && result.response.leader !== null,
+    );
+    if (!knowsLeader) {
+      const untried = addresses.filter((address) => !usable.includes(address));
+      results.push(...(await ask(untried)));
+    }
 
     let best: LeaderResponse | null = null;
     for (const result of results) {
-      if (result.kind !== 'ok') continue;
-      const { leader, term } = result.response;
-      if (best === null || term > best.term || (term === best.term && leader !== null))
-        best = result.response;
+      if (result.kind === 'ok' && isBetterInformed(result.response, best)) best = result.response;
     }
     if (best === null)
       throw new QuorateError(
@@ -161,9 +167,9 @@ export class ClusterApi {
   }
 
   /**
-   * Sets the cluster's name, and the limits for the size of the state and of stored inputs (1 MiB to
-   * 1 TiB each, else `invalidRequest`). Beyond them, submits are rejected with `stateFull`. Needs
-   * the admin role.
+   * Sets the cluster's name, and the limits for the size of the state and of stored inputs (1 MiB
+   * to 1 TiB each, else `invalidRequest`). Beyond them, submits are rejected with `stateFull`.
+   * Needs the admin role.
    */
   updateSettings(settings: {
     readonly name?: string;
@@ -220,4 +226,9 @@ export class ClusterApi {
     if (this.#caller.context.managers.closed)
       throw new QuorateError('shuttingDown', 'the client was closed');
   }
+}
+
+function isBetterInformed({ term, leader }: LeaderResponse, best: LeaderResponse | null): boolean {
+  if (best === null) return true;
+  return term === best.term ? leader !== null : term > best.term;
 }

@@ -34,9 +34,10 @@ export class SecretsApi {
   ): Promise<SetSecretsResult> {
     // Reject undefined, as from an unset environment variable. JSON would drop the entry, and the
     // secret would silently keep its old value.
-    for (const [name, value] of Object.entries(values))
+    for (const [name, value] of Object.entries(values)) {
       if (value === undefined)
         throw new QuorateError('invalidRequest', `values.${name} is undefined: give a text`);
+    }
     return this.#caller.request('setSecrets', { body: { application, values } });
   }
 
@@ -48,13 +49,14 @@ export class SecretsApi {
   async revert(application: string, name: string, version?: number): Promise<SecretView> {
     const id = toSecretId(application, name);
     // Always send an explicit version. A retry of "the previous version" would undo the revert.
-    const secret = (await this.list(application)).find((each) => each.name === name);
+    const secret = (await this.list(application)).find((stored) => stored.name === name);
     if (version === undefined && secret?.previousVersion === null)
       throw new QuorateError(
         'secretConflict',
         `secret ${id} has no previous value: set a new value instead`,
       );
 
+    // If the secret does not exist, any version will do, and the manager responds `secretNotFound`.
     const body = { version: version ?? secret?.previousVersion ?? 1 };
     return this.#caller.request('revertSecret', { params: { id }, body });
   }

@@ -10,7 +10,7 @@ import { type Caller, checkFinite } from '../caller.js';
 import { checkOptions } from '../check-options.js';
 import { type ExecOptions, type ExecResult, runCommand } from '../exec.js';
 import type { List } from '../list.js';
-import { type RolloutOptions, waitForRollout } from '../services.js';
+import { type RolloutOptions, waitForRollout } from '../rollout.js';
 
 /** `client.services`: programs and containers that are kept running. */
 export class ServicesApi {
@@ -88,8 +88,8 @@ export class ServicesApi {
   }
 
   /**
-   * Begins to stop its instances. The service is deleted when they have ended. Needs the role
-   * execute.
+   * Begins to stop the service's instances. The service is deleted when they have ended. Needs the
+   * role execute.
    *
    * @throws QuorateError serviceNotFound.
    */

@@ -3,7 +3,7 @@ import type { ResponseOf } from '../../protocol/http.js';
 import type { CreatedToken, CreateTokenBody, TokenView } from '../../protocol/schemas/access.js';
 import { SECRET_LENGTH } from '../../protocol/token.js';
 import { randomString, systemRandom } from '../../shared/random.js';
-import type { Caller } from '../caller.js';
+import { type Caller, isRejectedRepeat } from '../caller.js';
 import type { List } from '../list.js';
 
 /** `client.tokens`: the credentials of people, programs and nodes. */
@@ -50,8 +50,7 @@ export class TokensApi {
   ): Promise<ResponseOf<'revokeToken'> | { readonly revision: null; readonly schedules: null }> {
     const result = await this.#caller.execute('revokeToken', { params: { id } });
     if (result.kind === 'ok') return result.response;
-    if (result.ambiguous && result.problem.code === 'tokenNotFound')
-      return { revision: null, schedules: null };
+    if (isRejectedRepeat(result, 'tokenNotFound')) return { revision: null, schedules: null };
     throw fromProblem(result.problem);
   }
 }

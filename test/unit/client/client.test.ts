@@ -3,7 +3,7 @@ import { Client } from '../../../src/client/client.js';
 import { QuorateClient, QuorateError, WaitTimeoutError } from '../../../src/client/index.js';
 import { Managers } from '../../../src/client/managers.js';
 import { RETRYABLE_CODES } from '../../../src/client/retry.js';
-import { estimateBytes, SubmitBatcher, withPayload } from '../../../src/client/submit-batcher.js';
+import { SubmitBatcher } from '../../../src/client/submit-batcher.js';
 import type { EncodedPayload } from '../../../src/model/payload.js';
 import { errorToProblem, fieldError, problem } from '../../../src/protocol/errors.js';
 import type { SubmitResult, TaskRequest } from '../../../src/protocol/schemas/tasks.js';
@@ -12,6 +12,7 @@ import t from '../../exact-tap.js';
 import { ManualClock, settle } from '../../manual-clock.js';
 import { seededRandom } from '../../support/seeded-random.js';
 import { FakeCluster, refusal } from './fake-cluster.js';
+import { estimateBytes, withPayload } from '../../../src/client/task-payloads.js';
 
 const run = { type: 'exec' as const, argv: ['true'] };
 

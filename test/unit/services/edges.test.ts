@@ -1,6 +1,6 @@
 /** The rules of docs/reference/service-rules.md where two troubles meet. */
 
-import { waitForRollout } from '../../../src/client/services.js';
+import { waitForRollout } from '../../../src/client/rollout.js';
 import { changeService, checkService } from '../../../src/cluster/commands/services.js';
 import type { ApplyContext, NodeEntry } from '../../../src/cluster/state/state.js';
 import { type NodeId, taskId } from '../../../src/model/ids.js';

@@ -1,7 +1,7 @@
 /** A new version waits for `dependsOn`, and then for `beforeRollout`. */
 
 import { logIndex } from '../../../raft/ids.js';
-import { waitForRollout } from '../../../src/client/services.js';
+import { waitForRollout } from '../../../src/client/rollout.js';
 import { reconcile } from '../../../src/cluster/salvage/reconcile.js';
 import { Records } from '../../../src/cluster/salvage/records.js';
 import type { ServiceDefinition, ServiceView } from '../../../src/protocol/schemas/services.js';

@@ -1,6 +1,6 @@
 /** Whatever can fail without a stop happens before the stop. */
 
-import { waitForRollout } from '../../../src/client/services.js';
+import { waitForRollout } from '../../../src/client/rollout.js';
 import type { ServiceDefinition, ServiceView } from '../../../src/protocol/schemas/services.js';
 import { systemClock } from '../../../src/shared/clock.js';
 import t from '../../exact-tap.js';

@@ -7,8 +7,8 @@ import { GRANT_ADVICE, parseGrant } from '../model/options/engine.js';
 import type { Clock } from '../shared/clock.js';
 import type { Logger } from '../shared/logger.js';
 import { type CreatedHandlers, createHandlers } from './create-handlers.js';
-import { findDockerSocket } from './executors/docker/client.js';
 import { ContainerExecutor, type ContainerExecutorOptions } from './executors/docker/executor.js';
+import { findDockerSocket } from './executors/docker/find-socket.js';
 import { ALLOW_ALL, type ContainerPolicy } from './executors/docker/policy.js';
 import { createExecExecutor } from './executors/exec/exec.js';
 import { chooseExecUser, type ExecUser, warnIfReadable } from './executors/exec/exec-user.js';
@@ -36,8 +36,11 @@ export interface ExecutorSet {
 }
 
 /** If all managers are local, any client that can submit tasks can already run programs here. */
-const runsProgramsByDefault = ({ handlers, managers }: WorkerOptions): boolean =>
-  !isWindows && handlers === undefined && managers.every(isLoopback) && findOwnInstance() === null;
+function runsProgramsByDefault({ handlers, managers }: WorkerOptions): boolean {
+  if (isWindows || handlers !== undefined) return false;
+  const isInstanceOfService = findOwnInstance() !== null;
+  return managers.every(isLoopback) && !isInstanceOfService;
+}
 
 /**
  * Throws `invalidConfig` on Windows, where a worker runs only handlers. `option` names the option
@@ -49,6 +52,20 @@ export function rejectOnWindows(option: string, what: 'programs' | 'containers')
   throw Object.assign(new Error(message), { code: 'invalidConfig' });
 }
 
+function checkExecutorOptions({
+  maxProcesses = DEFAULT_MAX_PROCESSES,
+  exec,
+  containers,
+}: WorkerOptions): void {
+  if (!Number.isInteger(maxProcesses) || maxProcesses < 1)
+    throw new RangeError(`maxProcesses: expected a whole number from 1, got ${maxProcesses}`);
+  // This throws for an invalid grant.
+  toPolicy(containers);
+  if (exec) rejectOnWindows('exec', 'programs');
+  if (containers) rejectOnWindows('containers', 'containers');
+}
+
+/** Creates the executor for handlers, and the executor for programs if the worker may run them. */
 export function createExecutors(
   options: WorkerOptions,
   devices: Devices,
@@ -57,12 +74,7 @@ export function createExecutors(
   logger: Logger,
   onHandlersChanged?: () => void,
 ): ExecutorSet {
-  const { maxProcesses } = options;
-  if (maxProcesses !== undefined && !(Number.isInteger(maxProcesses) && maxProcesses >= 1))
-    throw new RangeError(`maxProcesses: expected a whole number from 1, got ${maxProcesses}`);
-  toPolicy(options.containers);
-  if (options.exec) rejectOnWindows('exec', 'programs');
-  if (options.containers) rejectOnWindows('containers', 'containers');
+  checkExecutorOptions(options);
 
   const runsPrograms =
     options.executors === undefined && (options.exec ?? runsProgramsByDefault(options));
@@ -83,7 +95,7 @@ export function createExecutors(
   // executor starts any processes, because they inherit the group.
   const limits = openLimits(clock, logger, {
     maxMemoryMiB: options.capacity?.memoryMiB,
-    maxProcesses,
+    maxProcesses: options.maxProcesses,
   });
   const exec = createExecExecutor({
     get nodeId() {
@@ -168,10 +180,11 @@ export function createContainerExecutor(
   options: WorkerOptions,
   rest: Omit<ContainerExecutorOptions, 'socket' | 'policy' | 'limits' | 'imageRetentionMs'>,
 ): ContainerExecutor | null {
-  const { containers = options.exec !== false && runsProgramsByDefault(options), executors } =
-    options;
+  const isAllowedByDefault = options.exec !== false && runsProgramsByDefault(options);
+  const { containers = isAllowedByDefault } = options;
+  const isWanted = containers !== false && options.executors === undefined;
   const socket = options.dockerHost ?? findDockerSocket();
-  if (containers === false || executors !== undefined || socket === null) return null;
+  if (!isWanted || socket === null) return null;
 
   const limits = {
     maxMemoryMiB: maxTaskMemoryMiB(options.capacity?.memoryMiB),

@@ -1,4 +1,9 @@
-/** Turns the option `handlers` into one executor. */
+/*
+ * Turns the option `handlers` into one executor. The option has one or more *sources*. An object
+ * of functions runs in the main thread, the URL of a module runs in a pool of threads, and the URL
+ * of a Python file or program runs in a pool of processes.
+ */
+
 import { statSync } from 'node:fs';
 import { availableParallelism } from 'node:os';
 import { fileURLToPath } from 'node:url';
@@ -42,7 +47,8 @@ export function runsInProcesses(source: Source): boolean {
   if (/\.[mc]?[jt]sx?$/.test(source.pathname)) return false;
   try {
     const stats = statSync(source);
-    return stats.isFile() && (stats.mode & 0o111) !== 0;
+    const isExecutable = (stats.mode & 0o111) !== 0;
+    return stats.isFile() && isExecutable;
   } catch {
     return false;
   }
@@ -71,11 +77,12 @@ function checkHandlerOptions(options: HandlerOptions): void {
         ? 'threads: these handlers run in processes. Use the option processes'
         : 'threads: functions cannot be sent to other threads. Give handlers as the URL of their module: new URL("./handlers.js", import.meta.url)',
     );
-  for (const name of ['processes', 'maxTasksPerProcess', 'python'] as const)
+  for (const name of ['processes', 'maxTasksPerProcess', 'python'] as const) {
     if (options[name] !== undefined && !sources.some(runsInProcesses))
       throw new TypeError(
         `${name}: no handlers run in processes. Give the URL of their file: new URL("./tasks.py", import.meta.url)`,
       );
+  }
 
   for (const name of ['threads', 'processes', 'maxTasksPerProcess'] as const) {
     const { [name]: count = 1 } = options;
@@ -83,7 +90,9 @@ function checkHandlerOptions(options: HandlerOptions): void {
       throw new RangeError(`${name}: expected a whole number from 1, got ${count}`);
   }
 
-  for (const source of sources) if (!(source instanceof URL)) checkHandlers(source);
+  for (const source of sources) {
+    if (!(source instanceof URL)) checkHandlers(source);
+  }
   if (isWindows && sources.some(runsInProcesses))
     throw Object.assign(
       new Error('handlers: on Windows, a worker runs only those of Node.js. Start it in WSL 2'),
@@ -101,6 +110,20 @@ export function createHandlers(
   const maxBlockMs = parseDurationOption('maxBlock', options.maxBlock ?? '5m');
   checkHandlerOptions(options);
 
+  const createProcessPool = (source: URL, size: number): ProcessPool =>
+    new ProcessPool({
+      file: isPythonModule(source) ? source.pathname : fileURLToPath(source),
+      python: isPython(source)
+        ? { interpreter: options.python ?? 'python3', files: readPythonFiles() }
+        : null,
+      size,
+      maxTasks: options.maxTasksPerProcess ?? Number.POSITIVE_INFINITY,
+      isolation: options.isolation ?? null,
+      onChange,
+      clock,
+      logger,
+    });
+
   const create = (source: Source): CreatedHandlers => {
     if (!(source instanceof URL))
       return {
@@ -112,21 +135,7 @@ export function createHandlers(
     const size = countSlots(source, options);
     const pool = runsInThreads(source)
       ? createHandlerThreads({ module: source, threads: size, clock, logger })
-      : new ProcessPool({
-          file: isPythonModule(source) ? source.pathname : fileURLToPath(source),
-          python: isPython(source)
-            ? {
-                interpreter: options.python ?? 'python3',
-                files: readPythonFiles(),
-              }
-            : null,
-          size,
-          maxTasks: options.maxTasksPerProcess ?? Number.POSITIVE_INFINITY,
-          isolation: options.isolation ?? null,
-          onChange,
-          clock,
-          logger,
-        });
+      : createProcessPool(source, size);
     return { handler: pool, handlers: pool.handlers, close: () => pool.close() };
   };
 
@@ -134,6 +143,7 @@ export function createHandlers(
   return sources.length === 1 ? create(sources[0] as Source) : combine(sources, create, logger);
 }
 
+/** Returns an executor that passes each task to the last source that has the task's handler. */
 function combine(
   sources: readonly Source[],
   create: (source: Source) => CreatedHandlers,

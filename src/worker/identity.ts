@@ -32,7 +32,9 @@ export interface WorkerIdentity {
   readonly instancesFile?: string;
   /** The directory for logs of tasks, or null if they are not stored. */
   readonly logsDir: string | null;
-  /** The default directory for volumes, or null. Programs of other users must be able to reach it. */
+  /**
+   * The default directory for volumes, or null. Programs of other users must be able to reach it.
+   */
   readonly volumesDir: string | null;
   /** Switches to another node id after a name conflict. */
   rename(nodeId: string): void;
@@ -72,9 +74,11 @@ function readBootId(): string | undefined {
   }
 }
 
-export const getDefaultNodeId = (): string =>
-  (findOwnInstance()?.nodeId ?? hostname()).replace(/^[^a-z0-9]+|[^\w.-]/gi, '').slice(0, 100) ||
-  'worker';
+export function getDefaultNodeId(): string {
+  const name = findOwnInstance()?.nodeId ?? hostname();
+  const validName = name.replace(/^[^a-z0-9]+|[^\w.-]/gi, '').slice(0, 100);
+  return validName || 'worker';
+}
 
 /**
  * Opens the identity that is stored under `dataDir` for a worker of this name and these managers.
@@ -128,13 +132,14 @@ function openClusterDirectory(dataDir: string, managers: readonly string[]): str
   // Do not hide all of `dataDir` from Git, because it may hold the user's own files.
   ignoreInGit(directory);
 
-  for (const path of paths)
+  for (const path of paths) {
     try {
       // On Windows, only a junction needs no privilege. Other systems ignore the type.
       symlinkSync(basename(realpathSync(directory)), path, 'junction');
     } catch {
       // It exists already.
     }
+  }
 
   return directory;
 }
@@ -201,9 +206,8 @@ export const readNodeId = (directory: string): string | null =>
 function read(path: string): IdentityFile | null {
   try {
     const { key, nodeId } = JSON.parse(readFileSync(path, 'utf8')) as Partial<IdentityFile>;
-    return typeof key === 'string' && /^[0-9a-f-]{36}$/.test(key) && typeof nodeId === 'string'
-      ? { key, nodeId }
-      : null;
+    const isUuid = typeof key === 'string' && /^[0-9a-f-]{36}$/.test(key);
+    return isUuid && typeof nodeId === 'string' ? { key, nodeId } : null;
   } catch {
     return null;
   }

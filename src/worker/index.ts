@@ -1,4 +1,4 @@
-export { AddressError } from '../client/managers.js';
+export { AddressError } from '../client/check-addresses.js';
 export type { Resources } from '../model/model.js';
 export { type ErrorCode, QuorateError } from '../protocol/errors.js';
 export {

@@ -44,22 +44,16 @@ export async function serveMetrics(options: WorkerMetricsOptions): Promise<Metri
     if (path === '/metrics') {
       measured = await options.meter.measure();
       response.setHeader('content-type', page.contentType).end(await page.scrape());
-    } else if (path === '/healthz') send(response, 200, { status: 'ok' });
-    else if (path !== '/readyz')
+    } else if (path === '/healthz') {
+      send(response, 200, { status: 'ok' });
+    } else if (path === '/readyz') {
+      sendReadiness(response, session);
+    } else {
       sendError(
         response,
         problem('routeNotFound', 'a worker serves /metrics, /healthz and /readyz'),
       );
-    else if (session.isRegistered) send(response, 200, { status: 'ok' });
-    else
-      sendError(
-        response,
-        problem(
-          'notReady',
-          'this worker is not registered: it is looking for the leader of its cluster',
-          1000,
-        ),
-      );
+    }
   };
 
   const server = createServer((request, response) => {
@@ -81,17 +75,7 @@ export async function serveMetrics(options: WorkerMetricsOptions): Promise<Metri
     server.listen({ host: listen.host, port: listen.port });
     await once(server, 'listening');
   } catch (error) {
-    const code =
-      (error as NodeJS.ErrnoException).code === 'EADDRINUSE'
-        ? 'addressInUse'
-        : 'addressUnavailable';
-    throw Object.assign(
-      new Error(
-        `metrics cannot be served on ${listen.host}:${listen.port} (${(error as Error).message}): choose another address`,
-        { cause: error },
-      ),
-      { code },
-    );
+    throw toListenError(listen, error as NodeJS.ErrnoException);
   }
 
   const { port } = server.address() as AddressInfo;
@@ -106,6 +90,19 @@ export async function serveMetrics(options: WorkerMetricsOptions): Promise<Metri
       await closed;
     },
   };
+}
+
+function sendReadiness(response: ServerResponse, session: WorkerSession): void {
+  const detail = 'this worker is not registered: it is looking for the leader of its cluster';
+  const retryAfterMs = 1000;
+  if (session.isRegistered) send(response, 200, { status: 'ok' });
+  else sendError(response, problem('notReady', detail, retryAfterMs));
+}
+
+function toListenError({ host, port }: Endpoint, cause: NodeJS.ErrnoException): Error {
+  const code = cause.code === 'EADDRINUSE' ? 'addressInUse' : 'addressUnavailable';
+  const message = `metrics cannot be served on ${host}:${port} (${cause.message}): choose another address`;
+  return Object.assign(new Error(message, { cause }), { code });
 }
 
 function createPage(options: WorkerMetricsOptions): MetricsPage {
@@ -124,18 +121,18 @@ function createPage(options: WorkerMetricsOptions): MetricsPage {
     'Attempts of jobs that finished here, by outcome and handler',
     ['handler', 'outcome'],
     () => {
-      attempts.ends.declare([null, ...listHandlers()]);
-      return [...attempts.ends.byHandler].flatMap(([handler, ends]) =>
-        Object.entries(ends).map(([outcome, count]): Sample => [{ handler, outcome }, count]),
+      attempts.counts.jobOutcomes.declare([null, ...listHandlers()]);
+      return [...attempts.counts.jobOutcomes.byHandler].flatMap(([handler, counts]) =>
+        Object.entries(counts).map(([outcome, count]): Sample => [{ handler, outcome }, count]),
       );
     },
   );
-  attempts.runSeconds = new Histogram(
+  attempts.counts.runSeconds = new Histogram(
     'worker_run_duration_seconds',
     'How long attempts of jobs ran here',
     TASK_BUCKETS,
   );
-  page.register(attempts.runSeconds);
+  page.register(attempts.counts.runSeconds);
 
   gauge('worker_log_bytes', "Logs of tasks on this worker's disk", () => logs.diskBytes);
   counter(

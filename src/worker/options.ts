@@ -13,9 +13,9 @@ import type { ConnectionPort } from './connection/port.js';
 import type { ContainerPolicy } from './executors/docker/policy.js';
 import type { Isolation } from './executors/exec/launcher.js';
 import type { WorkerIdentity } from './identity.js';
-import type { VolumeStore } from './volumes/volume-store.js';
 import type { Executors } from './task/launch.js';
 import type { VolumeShare } from './volumes/volume-locks.js';
+import type { VolumeStore } from './volumes/volume-store.js';
 
 /** The options of a worker. */
 export interface WorkerOptions {
@@ -44,7 +44,9 @@ export interface WorkerOptions {
   readonly devices?: { readonly [kind: string]: readonly string[] };
   /** A directory with one file per secret (docs/guides/worker.md). Default: no secrets. */
   readonly secrets?: string;
-  /** The directory for its volumes (docs/guides/volumes.md). Default: `volumes/NODE` in `dataDir`. */
+  /**
+   * The directory for its volumes (docs/guides/volumes.md). Default: `volumes/NODE` in `dataDir`.
+   */
   readonly volumes?: string;
   /**
    * The handlers that tasks can run. Pass an object with the functions by name, a URL, or a list of
@@ -76,9 +78,9 @@ export interface WorkerOptions {
    */
   readonly maxBlock?: number | string;
   /**
-   * Whether the worker accepts up to 16 tasks beyond its slots while its handlers are quick, so that
-   * a slot does not idle between two tasks. A prefetched task that has not started within 100 ms
-   * returns to the cluster. Default: true.
+   * Whether the worker accepts up to 16 tasks beyond its slots while its handlers are quick, so
+   * that a slot does not idle between two tasks. A prefetched task that has not started within 100
+   * ms returns to the cluster. Default: true.
    */
   readonly prefetch?: boolean;
   /**
@@ -102,7 +104,10 @@ export interface WorkerOptions {
   readonly containers?: boolean | ContainerPolicy;
   /** The path of the engine's unix socket. Default: DOCKER_HOST, else Docker's or Podman's. */
   readonly dockerHost?: string;
-  /** How a program's processes are tracked (docs/reference/node-rules.md). Default: the best available mode. */
+  /**
+   * How a program's processes are tracked (docs/reference/node-rules.md). Default: the best
+   * available mode.
+   */
   readonly isolation?: Isolation;
   /** Serves `/metrics`, `/healthz` and `/readyz` if set. For port 0, see `Worker.metricsPort`. */
   readonly listenMetrics?: Endpoint;
@@ -293,8 +298,9 @@ export function checkWorkerOptions(options: WorkerOptions): void {
 /** Each duration is a number of milliseconds, or a string such as `'30s'`. */
 export interface WorkerCloseOptions {
   /**
-   * How long running tasks may continue before they are stopped. Unless it is 0, instances of services
-   * then wait up to their `healthyDeadline` for replacements that are starting. Default: 10 s.
+   * How long running tasks may continue before they are stopped. Unless it is 0, instances of
+   * services then wait up to their `healthyDeadline` for replacements that are starting. Default:
+   * 10 s.
    */
   readonly timeout?: number | string;
   /** An upper limit on each task's own `stopTimeout`. Default: none. */

@@ -28,57 +28,41 @@
  * Reasons: docs/decisions/failover.md#sessions-outlive-their-leader.
  */
 
-import type { ApplicationHosts } from '../model/addresses.js';
 import type { Resources } from '../model/model.js';
-import { isPermanent, QuorateError } from '../protocol/errors.js';
+import { isPermanent, type Problem, QuorateError } from '../protocol/errors.js';
 import type { BodyOf, RequestInput } from '../protocol/http.js';
-import type { AssignmentUpdate, RegisterResponse } from '../protocol/schemas/workers.js';
+import type { RegisterResponse } from '../protocol/schemas/workers.js';
 import type { ClusterRef } from '../protocol/timeline.js';
 import { type Clock, pause, waitAtMost } from '../shared/clock.js';
 import type { Logger } from '../shared/logger.js';
-import { jitter, type Random } from '../shared/random.js';
-import { CALL_TIMEOUT_MS, type ConnectionPort } from './connection/port.js';
-import type { Attempts } from './task/attempts.js';
+import { jitter } from '../shared/random.js';
 import {
-  FinishedEpochs,
-  isOlder,
-  reconcile,
-  type StateUpdate,
-  type StateVersion,
-} from './task/reconcile.js';
+  AssignmentReader,
+  type AssignmentReaderOptions,
+  type AssignmentsEnd,
+} from './assignment-reader.js';
+import { CALL_TIMEOUT_MS, type ConnectionPort, describeFailure } from './connection/port.js';
+import type { Attempts } from './task/attempts.js';
+import { FinishedEpochs } from './task/reconcile.js';
 import {
   MAX_REPORT_BYTES,
   MAX_REPORT_ITEMS,
   ReportSender,
   type ReportStats,
-  type ReportsEnd,
 } from './task/report-sender.js';
 import type { Outbox } from './task/reports.js';
 import type { UsageReporter } from './usage.js';
 import type { Volumes } from './volumes/volumes.js';
 
 /** What the worker says about its node when it registers. */
-type NodeSpec = Omit<BodyOf<'registerNode'>, 'id' | 'held'>;
+export type NodeSpec = Omit<BodyOf<'registerNode'>, 'id' | 'held'>;
 
-/** `nodeId` and `connection` can change while the worker runs, so they are read at each use. */
-export interface SessionOptions {
-  readonly nodeId: string;
+export interface SessionOptions extends AssignmentReaderOptions {
   readonly getSpec: () => NodeSpec;
   readonly volumes: Pick<Volumes, 'change' | 'removeAbandoned' | 'generations' | 'originId'>;
   /** null if the worker measures nothing. */
   readonly usage: UsageReporter | null;
-  readonly connection: ConnectionPort;
-  readonly attempts: Attempts;
-  readonly outbox: Outbox;
-  readonly clock: Clock;
-  readonly random: Random;
-  readonly logger: Logger;
   readonly onRegistered: () => void;
-  /**
-   * Called before the attempts in the same update start. `isComplete` is true if `hosts` is the
-   * complete list, and false if it holds only changes.
-   */
-  readonly onHosts: (hosts: ApplicationHosts, isComplete: boolean) => void;
   /** Called if another worker serves this node. The callback must choose another `nodeId`. */
   readonly onNodeConflict: (reason: string) => void;
   /** Whether a rejected token will be replaced. If so, the worker does not stop at a rejection. */
@@ -93,9 +77,10 @@ export interface SessionStats extends ReportStats {
 }
 
 /** Why the worker must register again. The top of this file describes each reason. */
-type SessionEnd = ReportsEnd | 'removed' | 'changed';
+type SessionEnd = AssignmentsEnd | 'changed';
 
 const RETRY_MS = 100;
+const INTERNAL_ERROR_PAUSE_MS = 500;
 /** The interval between heartbeats, until a leader tells the worker which interval to use. */
 const FIRST_HEARTBEAT_MS = 1500;
 const REMOVED_PAUSE_MS = 1000;
@@ -106,7 +91,6 @@ const REMOVED_PAUSE_MS = 1000;
 const NO_LEADER_MS = 5000;
 const NO_LEADER_AGAIN_MS = 30_000;
 const NO_CAPACITY: Resources = { cpuMillis: 0, memoryMiB: 0, slots: 0 };
-const STREAM_BROKEN = 'the assignment stream ended unexpectedly';
 
 /**
  * Registers a worker with the leader, reads the worker's assignments, and sends its reports. After
@@ -123,10 +107,8 @@ export class WorkerSession {
   readonly #closing = new AbortController();
   readonly #finishedEpochs = new FinishedEpochs();
   readonly #sender: ReportSender;
-  /** The term and revision of the newest assignment update that this session has received. */
-  #latestVersion: StateVersion = { term: 0, revision: 0 };
-  /** The epochs of assignments that the last complete set has announced for later updates. */
-  #laterEpochs = new Set<number>();
+  readonly #reader: AssignmentReader;
+  /** Ends `#serve`. It is null while the worker is not registered. */
   #endServing: ((endReason: SessionEnd) => void) | null = null;
   /** The manager that the worker is registered with now, or null. */
   #leaderAddress: string | null = null;
@@ -159,6 +141,14 @@ export class WorkerSession {
     this.#clock = options.clock;
     this.#logger = options.logger;
     this.#sender = new ReportSender(options, this.#finishedEpochs, this.stats);
+    this.#reader = new AssignmentReader(options, {
+      finishedEpochs: this.#finishedEpochs,
+      stats: this.stats,
+      sendHeartbeats: (...heartbeat) => this.#sendHeartbeats(...heartbeat),
+      onSetApplied: () => {
+        for (const resolve of this.#specWaiters.sent.splice(0)) resolve();
+      },
+    });
   }
 
   /** Whether the worker is registered with a manager that leads, as far as it knows. */
@@ -185,8 +175,9 @@ export class WorkerSession {
         if (registered === null) continue;
 
         const endReason = await this.#serve(leader, registered);
-        if (endReason === 'superseded') await this.#checkTakeover();
-        else if (endReason === 'removed') {
+        if (endReason === 'superseded') {
+          await this.#checkTakeover();
+        } else if (endReason === 'removed') {
           this.#logger.log(
             'warn',
             'the node was removed from the registry while its worker runs: registering again',
@@ -209,9 +200,9 @@ export class WorkerSession {
   async stopAssignments(timeoutMs: number, isRestarting: boolean): Promise<void> {
     this.#leaving = true;
     this.#restarting = isRestarting;
-    const last = this.updateSpec();
+    const assignmentsArrived = this.updateSpec();
     if (this.stats.registrations === 0) return;
-    await waitAtMost(this.#clock, timeoutMs, last);
+    await waitAtMost(this.#clock, timeoutMs, assignmentsArrived);
   }
 
   /**
@@ -229,7 +220,8 @@ export class WorkerSession {
     outbox.requeue();
     const body = { ...this.#registration(), capacity: NO_CAPACITY };
     const announcesShutdown = body.stopping === true && body.held.length > 0;
-    if (connection.callSync === undefined || (outbox.size === 0 && !announcesShutdown)) return;
+    const hasNews = outbox.size > 0 || announcesShutdown;
+    if (connection.callSync === undefined || !hasNews) return;
 
     const registration = { params: {}, query: {}, body };
     const [registered] = connection.callSync(leader, 'registerNode', [registration], timeoutMs);
@@ -326,7 +318,7 @@ export class WorkerSession {
         this.#rename(rejection.detail);
         continue;
       }
-      if (rejection !== null && !(this.#options.expectsNewToken && isPermanent(rejection.code)))
+      if (rejection !== null && !this.#canNewTokenFix(rejection))
         throw new QuorateError(
           rejection.code,
           `the managers reject this worker: ${rejection.detail}`,
@@ -339,6 +331,10 @@ export class WorkerSession {
       );
     }
     return null;
+  }
+
+  #canNewTokenFix({ code }: Problem): boolean {
+    return this.#options.expectsNewToken && isPermanent(code);
   }
 
   /** Switches to another node id after a conflict. Throws if the worker has no other id to try. */
@@ -355,12 +351,8 @@ export class WorkerSession {
   #registration(): BodyOf<'registerNode'> {
     // A finished attempt is declared like a running attempt until its report has been acknowledged.
     // Otherwise, the leader would count the attempt as lost.
-    const held = new Map(
-      [...this.#attempts.held(), ...this.#outbox.unacknowledged()].map((attempt) => [
-        attempt.epoch,
-        attempt,
-      ]),
-    );
+    const attempts = [...this.#attempts.held(), ...this.#outbox.unacknowledged()];
+    const held = new Map(attempts.map((attempt) => [attempt.epoch, attempt]));
 
     return {
       ...(this.#cluster === null ? {} : { cluster: this.#cluster }),
@@ -375,6 +367,7 @@ export class WorkerSession {
     };
   }
 
+  /** Returns null if the registration has failed, and `run` must start over. */
   async #register(leader: string): Promise<RegisterResponse | null> {
     const { nodeId } = this.#options;
     this.#withoutCapacity = this.#leaving;
@@ -405,37 +398,53 @@ export class WorkerSession {
       return result.response;
     }
 
-    this.#warnIfStuck(
-      leader,
-      result.kind === 'unreachable' ? result.reason : result.problem.detail,
-    );
-    if (result.kind === 'unreachable')
-      this.#connection.markFailed(leader, `not reached (${result.reason})`);
-    else {
-      const { code, detail, retryAfterMs } = result.problem;
-      if (code !== this.#rejectedWith)
-        this.#logger.log(
-          code === 'stateFull' ? 'warn' : 'info',
-          'a manager rejected the registration',
-          { leader, code, detail },
-        );
-      this.#rejectedWith = code;
-      // Stop the heartbeats and let the lease expire. A node that cannot register cannot report
-      // either, so its tasks must move to other nodes.
-      if (code === 'stateFull' || code === 'nodeConflict') this.#connection.setHeartbeat(null);
-
-      if (code === 'invalidRequest' || code === 'bodyTooLarge')
-        this.#fatal(new QuorateError(code, `node ${nodeId} cannot be registered: ${detail}`));
-      else if (code === 'nodeConflict' && retryAfterMs === undefined) this.#rename(detail);
-      else if (code === 'sessionSuperseded') await this.#checkTakeover();
-      else if (code === 'overloaded' || code === 'nodeConflict' || code === 'stateFull')
-        await this.#pause(2 * (retryAfterMs ?? RETRY_MS));
-      else {
-        this.#connection.markFailed(leader, `${code} (${detail})`);
-        if (code === 'internal') await this.#pause(5 * RETRY_MS);
-      }
+    if (result.kind === 'unreachable') {
+      this.#warnIfStuck(leader, result.reason);
+      this.#connection.markFailed(leader, describeFailure(result));
+    } else {
+      this.#logRejection(leader, result.problem);
+      const beforeRetry = this.#onRejected(leader, nodeId, result.problem);
+      if (beforeRetry !== null) await beforeRetry;
     }
     return null;
+  }
+
+  #logRejection(leader: string, { code, detail }: Problem): void {
+    this.#warnIfStuck(leader, detail);
+    if (code === this.#rejectedWith) return;
+
+    const level = code === 'stateFull' ? 'warn' : 'info';
+    this.#logger.log(level, 'a manager rejected the registration', { leader, code, detail });
+    this.#rejectedWith = code;
+  }
+
+  /** Handles a rejected registration. Returns what the next registration must wait for, or null. */
+  #onRejected(leader: string, nodeId: string, problem: Problem): Promise<void> | null {
+    const { code, detail, retryAfterMs } = problem;
+    const backoffMs = 2 * (retryAfterMs ?? RETRY_MS);
+    // Stop the heartbeats and let the lease expire. A node that cannot register cannot report
+    // either, so its tasks must move to other nodes.
+    if (code === 'stateFull' || code === 'nodeConflict') this.#connection.setHeartbeat(null);
+
+    switch (code) {
+      case 'invalidRequest':
+      case 'bodyTooLarge':
+        this.#fatal(new QuorateError(code, `node ${nodeId} cannot be registered: ${detail}`));
+        return null;
+      case 'nodeConflict':
+        // With `retryAfterMs`, the node may still become free.
+        if (retryAfterMs !== undefined) return this.#pause(backoffMs);
+        this.#rename(detail);
+        return null;
+      case 'sessionSuperseded':
+        return this.#checkTakeover();
+      case 'overloaded':
+      case 'stateFull':
+        return this.#pause(backoffMs);
+      default:
+        this.#connection.markFailed(leader, `${code} (${detail})`);
+        return code === 'internal' ? this.#pause(INTERNAL_ERROR_PAUSE_MS) : null;
+    }
   }
 
   /**
@@ -487,9 +496,7 @@ export class WorkerSession {
       this.#outbox.drop(epoch);
     }
 
-    // Accept any version from now on. That is safe because only a leader with a quorum can register
-    // a node, and the worker no longer reads the updates of earlier sessions.
-    this.#latestVersion = { term: 0, revision: 0 };
+    this.#reader.onRegistered();
     const message = this.#withoutCapacity
       ? 'registered without capacity, to stop: no more tasks arrive'
       : 'registered';
@@ -530,7 +537,7 @@ export class WorkerSession {
     this.#sendHeartbeats(leader, registered);
 
     await Promise.all([
-      this.#readAssignments(leader, registered, aborter.signal).then(end, crashed),
+      this.#reader.run(leader, registered, aborter.signal).then(end, crashed),
       this.#sender.run(leader, registered, aborter.signal).then(end, crashed),
       this.#options.usage?.run(this.#connection, leader, registered, aborter.signal).catch(crashed),
     ]);
@@ -553,130 +560,6 @@ export class WorkerSession {
   ): void {
     const { nodeId } = this.#options;
     this.#connection.setHeartbeat({ address, nodeId, session, intervalMs, silenceMs });
-  }
-
-  async #readAssignments(
-    leader: string,
-    registered: RegisterResponse,
-    signal: AbortSignal,
-  ): Promise<SessionEnd> {
-    const { nodeId } = this.#options;
-    const { session } = registered;
-    for (;;) {
-      const opened = await this.#connection.watch(
-        leader,
-        { params: { id: nodeId }, query: { session }, body: null },
-        { silenceMs: CALL_TIMEOUT_MS, signal },
-      );
-      if (signal.aborted) return 'lost';
-
-      if (opened.kind === 'ok') {
-        for await (const update of opened.lines) {
-          if (signal.aborted) return 'lost';
-          // From now on, a silent connection counts as failed, unless the leader has said that it
-          // sends no heartbeats on this stream (`quiet`).
-          if (update.type === 'set')
-            this.#sendHeartbeats(leader, registered, update.quiet ? undefined : registered.leaseMs);
-          const endReason = this.#onUpdate(leader, update);
-          if (endReason !== null) return endReason;
-        }
-
-        if (signal.aborted) return 'lost';
-        this.#connection.markFailed(leader, STREAM_BROKEN);
-        this.#logger.log('info', STREAM_BROKEN, { leader, session });
-        return 'lost';
-      }
-
-      if (opened.kind === 'unreachable') {
-        this.#connection.markFailed(leader, `not reached (${opened.reason})`);
-        return 'lost';
-      }
-
-      const { code, detail, retryAfterMs } = opened.problem;
-      if (code === 'sessionSuperseded') return 'superseded';
-      if (code === 'nodeNotFound') return 'unregistered';
-      if (code !== 'overloaded') {
-        this.#connection.markFailed(leader, `${code} (${detail})`);
-        return 'lost';
-      }
-
-      await pause(
-        this.#clock,
-        jitter(this.#options.random, 2 * (retryAfterMs ?? RETRY_MS)),
-        signal,
-      );
-      if (signal.aborted) return 'lost';
-    }
-  }
-
-  /** Returns why the session is over, or null if it continues. */
-  #onUpdate(leader: string, update: AssignmentUpdate): SessionEnd | null {
-    this.stats.updates++;
-    switch (update.type) {
-      case 'heartbeat':
-        return update.term < this.#latestVersion.term ? this.#leaveDeposed(leader) : null;
-      case 'end':
-        if (update.reason === 'sessionSuperseded') return 'superseded';
-        if (update.reason === 'nodeRemoved') return 'removed';
-        this.#connection.markFailed(leader, update.reason, update.leader);
-        return 'lost';
-      case 'set':
-      case 'change':
-        if (update.term < this.#latestVersion.term) return this.#leaveDeposed(leader);
-        if (!isOlder(update, this.#latestVersion)) this.#apply(update);
-        return null;
-    }
-  }
-
-  /** A leader with a stale term has been deposed, even if it does not know yet. */
-  #leaveDeposed(leader: string): SessionEnd {
-    this.#connection.markFailed(leader, 'its term is older than one already seen');
-    return 'lost';
-  }
-
-  #apply(update: StateUpdate): void {
-    const attempts = this.#attempts;
-    const outbox = this.#outbox;
-    const finishedEpochs = this.#finishedEpochs;
-    this.#latestVersion = { term: update.term, revision: update.revision };
-    const plan = reconcile(update, {
-      running: attempts.epochs(),
-      isKnown: (epoch) =>
-        attempts.has(epoch) || outbox.hasOutcome(epoch) || finishedEpochs.has(epoch),
-    });
-
-    if (update.hosts) this.#options.onHosts(update.hosts, update.type === 'set');
-    if (update.type === 'set') for (const each of update.assignments) attempts.refresh(each);
-    for (const { epoch, reason } of plan.stop)
-      if (reason === 'handBack') attempts.handBack(epoch);
-      else attempts.stop(epoch, reason);
-    for (const request of plan.neverStarted) attempts.neverStarted(request);
-    for (const assignment of plan.start) {
-      attempts.start(assignment);
-      if (this.#laterEpochs.delete(assignment.epoch)) attempts.handBack(assignment.epoch);
-    }
-
-    // A complete set replaces any changes that the worker has missed. One of those changes may have
-    // recalled a prefetched attempt, so return all prefetched attempts.
-    if (update.type === 'set') {
-      attempts.prefetched.handBackAll();
-      this.#laterEpochs = new Set(update.later);
-    }
-
-    for (const { epoch, length } of update.histories ?? []) attempts.onHistoryGrown(epoch, length);
-    finishedEpochs.pruneThrough(update.revision);
-
-    if (update.type === 'set' && update.volumes) this.#options.volumes.change(update.volumes);
-    if (update.type === 'set') {
-      const epochs = () => [
-        ...update.assignments.map(({ epoch }) => epoch),
-        ...(update.later ?? []),
-        ...attempts.epochs(),
-      ];
-      this.#options.volumes.removeAbandoned(epochs, update.volumes?.install);
-    }
-
-    if (update.type === 'set') for (const resolve of this.#specWaiters.sent.splice(0)) resolve();
   }
 
   /**
@@ -712,12 +595,7 @@ export class WorkerSession {
       // worker.
       const code = result.kind === 'rejected' ? result.problem.code : null;
       if (code === 'nodeNotFound' || code === 'nodeConflict') return;
-      this.#connection.markFailed(
-        leader,
-        result.kind === 'unreachable'
-          ? `not reached (${result.reason})`
-          : `${result.problem.code} (${result.problem.detail})`,
-      );
+      this.#connection.markFailed(leader, describeFailure(result));
       await this.#pause(RETRY_MS);
     }
   }

@@ -32,7 +32,9 @@ export const closeOnSignals = getProcessWide('closeOnSignals', addWorker);
 function addWorker(worker: Closable): () => void {
   // Our listener must run first in order to count the application's `once` listeners, because those
   // are removed when they run.
-  if (workers.size === 0) for (const signal of SIGNALS) process.prependListener(signal, onSignal);
+  if (workers.size === 0) {
+    for (const signal of SIGNALS) process.prependListener(signal, onSignal);
+  }
   workers.add(worker);
   return () => {
     workers.delete(worker);
@@ -52,14 +54,16 @@ function onSignal(signal: NodeJS.Signals): void {
     process.kill(process.pid, isWindows ? 'SIGTERM' : signal);
   };
 
-  if (process.listenerCount(signal) > 1) {
+  const hasOtherListeners = process.listenerCount(signal) > 1;
+  if (hasOtherListeners) {
     // Remove this listener, because some libraries end the process only if theirs is the last one.
     process.off(signal, onSignal);
     if (!SHUTDOWN_SIGNALS.includes(signal)) return;
     removeListeners();
     for (const worker of workers) worker.announceShutdown();
-  } else if (draining) raise();
-  else {
+  } else if (draining) {
+    raise();
+  } else {
     draining = true;
     const { timeout = DRAIN_MS, stopTimeout = Number.POSITIVE_INFINITY } = findOwnInstance() ?? {};
     const options = { timeout, stopTimeout, keepContainers: isRestartSignal(signal) };

@@ -15,9 +15,9 @@ import type { Devices } from './resources/devices.js';
 import { findGpus, resolveGpuIds } from './resources/gpus.js';
 import { createMeter } from './resources/meter.js';
 import { Secrets } from './resources/secrets.js';
-import type { VolumeStore } from './volumes/volume-store.js';
 import type { TaskMeter } from './task/task-meter.js';
 import { UsageReporter } from './usage.js';
+import type { VolumeStore } from './volumes/volume-store.js';
 import { type Volumes, VolumesLockedError } from './volumes/volumes.js';
 
 export interface Startup {
@@ -59,8 +59,9 @@ export async function findDevices(
   devices: Devices,
 ): Promise<void> {
   const configured = options.devices?.['gpu'];
-  if (configured !== undefined) devices.add('gpu', resolveGpuIds(configured, process.env));
-  else {
+  if (configured !== undefined) {
+    devices.add('gpu', resolveGpuIds(configured, process.env));
+  } else {
     const gpus = await findGpus(clock, logger);
     if (gpus.length > 0) {
       devices.add('gpu', gpus);
@@ -94,22 +95,24 @@ export async function openVolumes(
   startup: Startup,
   volumes: Volumes,
   source: string | VolumeStore,
-  isGiven: boolean,
-  mustWork = isGiven,
+  { isGiven, mustWork = isGiven }: { readonly isGiven: boolean; readonly mustWork?: boolean },
 ): Promise<void> {
   const { embedded } = startup.options;
   const isolation = await startup.isolation.catch(() => null);
+  const defaultDir = !isGiven && typeof source === 'string' ? source : null;
+  const open = async (): Promise<void> => {
+    await volumes.open(source, isolation !== 'group');
+    if (defaultDir !== null) ignoreInGit(defaultDir);
+  };
+
   try {
-    const open = async (): Promise<void> => {
-      await volumes.open(source, isolation !== 'group');
-      if (!isGiven && typeof source === 'string') ignoreInGit(source);
-    };
     // Most applications have no volumes, and should not find a directory for them in their project.
-    if (embedded !== undefined && !isGiven && typeof source === 'string')
-      await volumes.openOnDemand(source, open);
+    if (embedded !== undefined && defaultDir !== null) await volumes.openOnDemand(defaultDir, open);
     else await open();
   } catch (cause) {
-    if (cause instanceof VolumesLockedError && embedded?.sharesVolumes?.()) return;
+    const isHeldByOtherAgent = cause instanceof VolumesLockedError && embedded?.sharesVolumes?.();
+    if (isHeldByOtherAgent) return;
+
     const message = `the directory for volumes ${source} cannot be used: ${(cause as Error).message}`;
     if (!mustWork) startup.logger.log('warn', message);
     else throw Object.assign(new Error(message, { cause }), { code: 'invalidConfig' });

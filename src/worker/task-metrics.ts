@@ -1,9 +1,21 @@
-/** The metrics for the CPU and memory of running tasks. Their labels never have the id of a task. */
+/**
+ * The metrics for the CPU and memory of running tasks. Their labels never have the id of a task.
+ */
 import type { MetricsPage, Sample } from '../metrics/page.js';
 import { getOwner } from './task/attempt.js';
 import type { MeasuredAttempt } from './task/task-meter.js';
 
 const MIB = 2 ** 20;
+
+/** The attempt's limit times `scale`. Undefined if it has no limit, or could not be measured. */
+function getLimit(
+  { assignment, used }: MeasuredAttempt,
+  name: 'cpuMillis' | 'memoryMiB',
+  scale = 1,
+): number | undefined {
+  const limit = assignment.resources?.[name] ?? 0;
+  return used === undefined || limit === 0 ? undefined : limit * scale;
+}
 
 /** `read` returns the figures that were measured for the current scrape. */
 export function addTaskMetrics(
@@ -11,7 +23,7 @@ export function addTaskMetrics(
   read: () => readonly MeasuredAttempt[],
 ): void {
   /** `getValue` returns undefined for an attempt that does not count. */
-  const byOwner = (
+  const addGaugeByOwner = (
     name: string,
     help: string,
     getValue: (attempt: MeasuredAttempt) => number | undefined,
@@ -29,42 +41,39 @@ export function addTaskMetrics(
       return [...samples.values()];
     });
 
-  const getLimit = (
-    { assignment, used }: MeasuredAttempt,
-    name: 'cpuMillis' | 'memoryMiB',
-    unit = 1,
-  ) => (used && (assignment.resources?.[name] ?? 0) * unit) || undefined;
-
-  byOwner(
+  addGaugeByOwner(
     'cpu_cores',
     'Cores that the running programs and containers of a service or queue use here, on average over the last few seconds',
     ({ used }) => used && used.cpuMillis / 1000,
   );
-  byOwner('cpu_limit_cores', 'The sum of the CPU limits of those tasks that have one', (attempt) =>
-    getLimit(attempt, 'cpuMillis', 1 / 1000),
+  addGaugeByOwner(
+    'cpu_limit_cores',
+    'The sum of the CPU limits of those tasks that have one',
+    (attempt) => getLimit(attempt, 'cpuMillis', 1 / 1000),
   );
 
-  byOwner(
+  addGaugeByOwner(
     'memory_bytes',
     'Memory that the running programs and containers of a service or queue use here, without inactive cached files',
     ({ used }) => used && used.memoryMiB * MIB,
   );
-  byOwner(
+  addGaugeByOwner(
     'memory_limit_bytes',
     'The sum of the memory limits of those tasks that have one',
     (attempt) => getLimit(attempt, 'memoryMiB', MIB),
   );
-  byOwner(
+  addGaugeByOwner(
     'max_memory_ratio',
     'The highest share of its own memory limit that one of those tasks uses, from 0 to 1',
     (attempt) => {
       const limit = getLimit(attempt, 'memoryMiB');
-      return limit && attempt.used && attempt.used.memoryMiB / limit;
+      if (limit === undefined || attempt.used === undefined) return undefined;
+      return attempt.used.memoryMiB / limit;
     },
     Math.max,
   );
 
-  byOwner(
+  addGaugeByOwner(
     'unmeasured',
     'Running programs and containers without figures, because control groups or the engine give none. Handlers are never measured',
     ({ used }) => Number(used === undefined),

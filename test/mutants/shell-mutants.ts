@@ -525,7 +525,7 @@ const worker: readonly Mutant[] = [
   mutant(
     'older-view-acted-upon',
     'an outdated message changes which attempts run',
-    'src/worker/session.ts',
+    'src/worker/assignment-reader.ts',
     '        if (!isOlder(update, this.#latestVersion)) this.#apply(update);\n',
     '        this.#apply(update);\n',
     unit('assignment updates from older terms are ignored'),
@@ -549,7 +549,7 @@ const worker: readonly Mutant[] = [
   mutant(
     'device-given-away-too-soon',
     'the devices of an attempt that cannot be ended are given to the next one',
-    'src/worker/task/attempts.ts',
+    'src/worker/task/device-queue.ts',
     "leftover === null ? 'free' : 'stuck'",
     "'free'",
     unit('an attempt has exclusive devices'),
@@ -557,7 +557,7 @@ const worker: readonly Mutant[] = [
   mutant(
     'secret-in-a-result',
     "a handler's result is reported although it contains a secret",
-    'src/worker/task/attempts.ts',
+    'src/worker/task/outcomes.ts',
     'attempt.mask?.outcome(unmasked) ?? unmasked',
     'unmasked',
     unit('secrets: each is a file that is read forevery attempt; new names are'),

@@ -12,7 +12,7 @@ import type { FromManager, FromWorker, ManagerRequest } from '../../protocol/wor
 import type { Clock } from '../../shared/clock.js';
 import { SharedLease } from '../shared/lease.js';
 import { PrefetchClaims } from '../shared/prefetch-claims.js';
-import type { ConnectionCommand, ConnectionEvent } from './manager-connections.js';
+import type { ConnectionCommand, ConnectionEvent } from './messages.js';
 import type { ConnectionPort, HeartbeatConfig, LeaseTerms, ReportedItem } from './port.js';
 
 type ResponseMessage = Exclude<FromManager, { readonly leader: unknown }>;
@@ -106,8 +106,8 @@ export class ConnectionClient implements ConnectionPort {
   }
 
   findLeader(timeoutMs: number): Promise<string | null> {
-    if (this.#closed || this.#target !== null)
-      return Promise.resolve(this.#closed ? null : this.#target);
+    if (this.#closed) return Promise.resolve(null);
+    if (this.#target !== null) return Promise.resolve(this.#target);
 
     return new Promise((resolve) => {
       const done = (address: string | null): void => {
@@ -137,8 +137,9 @@ export class ConnectionClient implements ConnectionPort {
   }
 
   holdLease(terms: LeaseTerms, onAcquired: () => void): SharedLease {
-    for (const [epoch, { lease }] of this.#requestedLeases)
+    for (const [epoch, { lease }] of this.#requestedLeases) {
       if (lease.isReleased) this.#requestedLeases.delete(epoch);
+    }
 
     const lease = new SharedLease(this.#clock);
     this.#requestedLeases.set(terms.epoch, { lease, onAcquired });
@@ -237,12 +238,11 @@ export class ConnectionClient implements ConnectionPort {
     }
 
     const deadline = this.#clock.nowMs() + timeoutMs;
-    for (
-      let remainingMs = timeoutMs;
-      pendingIds.size > 0 && remainingMs > 0;
-      remainingMs = deadline - this.#clock.nowMs()
-    )
+    let remainingMs = timeoutMs;
+    while (pendingIds.size > 0 && remainingMs > 0) {
       for (const event of this.#receive(remainingMs)) this.onMessage(event);
+      remainingMs = deadline - this.#clock.nowMs();
+    }
     return responses;
   }
 
@@ -273,14 +273,17 @@ export class ConnectionClient implements ConnectionPort {
         this.#pending.delete(id);
         signal.removeEventListener('abort', cancel);
         updates.end();
+        // This has no effect if the stream has already been opened or rejected.
         resolve(unreachable(sent, reason));
       };
 
       this.#pending.set(id, {
         onMessage: (message) => {
-          if ('update' in message) updates.push(message.update);
-          else if ('response' in message) resolve({ kind: 'ok', lines: updates });
-          else {
+          if ('update' in message) {
+            updates.push(message.update);
+          } else if ('response' in message) {
+            resolve({ kind: 'ok', lines: updates });
+          } else {
             if ('problem' in message)
               resolve({ kind: 'rejected', problem: message.problem as Problem });
             finish('ended');

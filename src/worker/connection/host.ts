@@ -4,11 +4,8 @@ import { systemClock } from '../../shared/clock.js';
 import { systemRandom } from '../../shared/random.js';
 import { inspectMainThread } from './inspect-main.js';
 import type { WorkerCredentials } from './keys.js';
-import {
-  type ConnectionCommand,
-  type ConnectionEvent,
-  ManagerConnections,
-} from './manager-connections.js';
+import { ManagerConnections } from './manager-connections.js';
+import type { ConnectionCommand, ConnectionEvent } from './messages.js';
 import {
   type CredentialsCommand,
   type Envelope,
@@ -32,7 +29,11 @@ const CHECK_INTERVAL_MS = 100;
 /** Shorter pauses of the main loop are normal, and are not reported. */
 const MIN_BLOCKED_MS = 1000;
 
-/** Returns a function that tells for how long the main loop has been blocked. */
+/**
+ * Returns a function that tells for how long the main loop has been blocked. The main loop *ticks*
+ * twice a second, by writing the time into the shared array `counts`. If the ticks stop, this
+ * thread interrupts the main thread, to find out which handler is responsible.
+ */
 function watchMainLoop(counts: Int32Array): () => number {
   let lastTick = -1;
   /** The main loop is not blamed for a block that began before it was watched. */
@@ -56,7 +57,9 @@ function watchMainLoop(counts: Int32Array): () => number {
       // If the whole process was stopped, the main loop gets a moment to tick again.
       busyMs = Math.min(getSilentMs(tick), MIN_BLOCKED_MS - CHECK_INTERVAL_MS);
       inspectAfterMs = MIN_BLOCKED_MS;
-    } else busyMs += Math.min(nowMs - lastCheckAt, MIN_BLOCKED_MS);
+    } else {
+      busyMs += Math.min(nowMs - lastCheckAt, MIN_BLOCKED_MS);
+    }
     lastCheckAt = nowMs;
 
     if (busyMs >= inspectAfterMs) {
@@ -82,7 +85,10 @@ export function hostConnections({ counts, port }: ThreadData, openDialer: OpenDi
   let events: Envelope<ConnectionEvent>[] = [];
 
   function emit(worker: number, event: ConnectionEvent): void {
-    if (events.push([worker, event]) > 1) return;
+    const isPostPlanned = events.length > 0;
+    events.push([worker, event]);
+    if (isPostPlanned) return;
+
     systemClock.soon(() => {
       port.postMessage(events);
       events = [];
@@ -97,25 +103,31 @@ export function hostConnections({ counts, port }: ThreadData, openDialer: OpenDi
     { readonly connections: ManagerConnections; readonly dialer: ReturnType<OpenDialer> }
   >();
 
+  function open(worker: number, credentials: WorkerCredentials): void {
+    blockedMs ??= watchMainLoop(counts);
+    const dialer = openDialer(credentials);
+    const options = {
+      dial: dialer.dial,
+      usesSystemCas: dialer.usesSystemCas === true,
+      clock: sharedClock,
+      random: systemRandom,
+      blockedMs,
+      emit: (event: ConnectionEvent) => emit(worker, event),
+    };
+    workers.set(worker, { connections: new ManagerConnections(options), dialer });
+  }
+
   port.on('message', (commands: readonly Envelope<ConnectionCommand | CredentialsCommand>[]) => {
     for (const [worker, command] of commands) {
-      if (command.type === 'open') {
-        blockedMs ??= watchMainLoop(counts);
-        const dialer = openDialer(command.credentials);
-        const options = {
-          dial: dialer.dial,
-          usesSystemCas: dialer.usesSystemCas === true,
-          clock: sharedClock,
-          random: systemRandom,
-          blockedMs,
-          emit: (event: ConnectionEvent) => emit(worker, event),
-        };
-        workers.set(worker, { connections: new ManagerConnections(options), dialer });
-      } else if (command.type === 'token') workers.get(worker)?.dialer.setToken(command.token);
-      else workers.get(worker)?.connections.handle(command);
-      if (command.type !== 'close') continue;
-      workers.get(worker)?.dialer.close();
-      workers.delete(worker);
+      const hosted = workers.get(worker);
+      if (command.type === 'open') open(worker, command.credentials);
+      else if (command.type === 'token') hosted?.dialer.setToken(command.token);
+      else hosted?.connections.handle(command);
+
+      if (command.type === 'close') {
+        hosted?.dialer.close();
+        workers.delete(worker);
+      }
     }
   });
 }

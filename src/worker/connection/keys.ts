@@ -101,8 +101,9 @@ export class WorkerKeys {
     // worker authenticates with its token.
     if (!this.usesCertificate) return {};
     this.#address = address;
-    if (this.#current === null || this.#needsToken) await this.#renew(address);
-    else if (this.#isRenewalDue(this.#current)) {
+    if (this.#current === null || this.#needsToken) {
+      await this.#renew(address);
+    } else if (this.#isRenewalDue(this.#current)) {
       const renewed = this.#renew(address);
       // A certificate that is still valid can be used meanwhile.
       if (this.#hasWrongDates(this.#current)) await renewed;
@@ -113,14 +114,13 @@ export class WorkerKeys {
 
   /** Records a rejected connection. If the certificate was the cause, the retry replaces it. */
   onRejected(tls: TlsOptions, code: ErrorCode): void {
-    if (
-      tls !== this.#current?.tls ||
-      !(isPermanent(code) || code === 'certificateExpired' || code === 'certificateNotYetValid')
-    )
-      return;
+    const usedCurrentCertificate = tls === this.#current?.tls;
+    const isCertificateAtFault = isPermanent(code) || isDateError(code);
+    if (!usedCurrentCertificate || !isCertificateAtFault) return;
+
     this.#rejection = code;
-    if (code === 'certificateRevoked' && this.#privateKey === tls.key && this.#hasJoinToken)
-      this.#privateKey = null;
+    const isKeyRevoked = code === 'certificateRevoked' && this.#privateKey === tls.key;
+    if (isKeyRevoked && this.#hasJoinToken) this.#privateKey = null;
   }
 
   get #needsToken(): boolean {
@@ -129,12 +129,8 @@ export class WorkerKeys {
 
   #hasWrongDates({ validAt, expiresAt }: ParsedKeys): boolean {
     const nowMs = this.#clock.wallMs();
-    return (
-      nowMs < validAt ||
-      nowMs >= expiresAt ||
-      this.#rejection === 'certificateExpired' ||
-      this.#rejection === 'certificateNotYetValid'
-    );
+    const isOutOfDate = nowMs < validAt || nowMs >= expiresAt;
+    return isOutOfDate || isDateError(this.#rejection);
   }
 
   /** Whether the worker authenticates with a certificate instead of its token. */
@@ -151,12 +147,10 @@ export class WorkerKeys {
     const address = this.#address;
     if (current === null) return;
     const result = await this.#call(address, 'getCa', null, { trust: async () => current.tls });
+    if (result.kind !== 'ok') return;
 
-    if (
-      result.kind === 'ok' &&
-      (this.#isRenewalDue(current) || result.response.certificates.join() !== current.cas.join())
-    )
-      await this.#renew(address);
+    const haveCasChanged = result.response.certificates.join() !== current.cas.join();
+    if (this.#isRenewalDue(current) || haveCasChanged) await this.#renew(address);
   }
 
   get #hasJoinToken(): boolean {
@@ -180,15 +174,16 @@ export class WorkerKeys {
     const { token, nodeId, file } = this.#credentials;
     const current = this.#needsToken ? null : this.#current;
 
-    this.#privateKey ??= (
-      await promisify(generateKeyPair)('ec', { namedCurve: 'P-256' })
-    ).privateKey.export({ type: 'pkcs8', format: 'pem' }) as string;
+    if (this.#privateKey === null) {
+      const { privateKey } = await promisify(generateKeyPair)('ec', { namedCurve: 'P-256' });
+      this.#privateKey = privateKey.export({ type: 'pkcs8', format: 'pem' }) as string;
+    }
     const key = this.#privateKey;
     const publicKey = createPublicKey(key).export({ type: 'spki', format: 'pem' }) as string;
 
     const credentials =
       current === null
-        ? { trust: createTrust(token ?? undefined), ...(token === null ? {} : { token }) }
+        ? { trust: createTrust(token ?? undefined), ...(token !== null && { token }) }
         : { trust: async () => current.tls };
     const body = { kind: 'worker', name: nodeId, publicKey } as const;
     const result = await this.#call(address, 'issueCertificate', body, credentials);
@@ -227,6 +222,9 @@ export class WorkerKeys {
       .finally(() => transport.close());
   }
 }
+
+const isDateError = (code: ErrorCode | null): boolean =>
+  code === 'certificateExpired' || code === 'certificateNotYetValid';
 
 /** Throws if the key or the certificate is damaged. */
 function parse({ key, certificate, chain, cas }: StoredKeys): ParsedKeys {

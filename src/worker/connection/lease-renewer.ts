@@ -21,7 +21,11 @@ interface HeldLease extends LeaseTerms {
   renewAt: MonotonicTime;
 }
 
-/** Renews the leases of a worker's exclusive attempts, all with one request. */
+/**
+ * An exclusive attempt may run only while it has a lease from the leader. This class renews all
+ * leases of a worker with one request. A renewed lease counts from the moment at which the request
+ * was sent, so that it never ends later for the worker than for the leader.
+ */
 export class LeaseRenewer {
   readonly #clock: Clock;
   readonly #send: SendRenewal;
@@ -62,12 +66,16 @@ export class LeaseRenewer {
     const nowMs = this.#clock.nowMs();
     for (const lease of leases) {
       const expiresAt = sentAt + lease.durationMs;
-      if (renewed.has(lease.epoch) && isRenewable(lease) && expiresAt - nowMs > lease.graceMs) {
+      const isGranted = renewed.has(lease.epoch) && isRenewable(lease);
+      const isInTime = expiresAt - nowMs > lease.graceMs;
+      if (isGranted && isInTime) {
         lease.shared.extend(expiresAt);
         lease.renewAt = sentAt + lease.durationMs * RENEW_SHARE;
         lease.onAcquired?.();
         lease.onAcquired = null;
-      } else lease.renewAt = nowMs + RETRY_MS;
+      } else {
+        lease.renewAt = nowMs + RETRY_MS;
+      }
     }
 
     const waitMs = smallest(this.#leases, ({ renewAt }) => Math.max(0, renewAt - nowMs));
@@ -79,8 +87,11 @@ export class LeaseRenewer {
  * A lease that has entered its grace period must not be extended. If this process was frozen, the
  * response to a renewal can be read when the watchdog has already killed the attempt.
  */
-const isRenewable = ({ shared, onAcquired, graceMs }: HeldLease): boolean =>
-  !shared.isReleased && (onAcquired !== null || shared.remainingMs > graceMs);
+function isRenewable({ shared, onAcquired, graceMs }: HeldLease): boolean {
+  if (shared.isReleased) return false;
+  const isAcquired = onAcquired === null;
+  return !isAcquired || shared.remainingMs > graceMs;
+}
 
 const smallest = (leases: readonly HeldLease[], measure: (lease: HeldLease) => number): number =>
   leases.reduce((least, lease) => Math.min(least, measure(lease)), Number.POSITIVE_INFINITY);

@@ -1,5 +1,20 @@
+/*
+ * The connections of one worker. The worker keeps a connection open to every manager, so that it
+ * can register immediately when a manager becomes the leader. Suppose that the leader crashes:
+ *
+ *   1. Its connection closes. The open calls fail, and the worker redials with a backoff.
+ *   2. The other managers elect a leader, and tell the worker over their open connections. The
+ *      worker can also ask a manager who leads, by sending it a *hello*.
+ *   3. `#retarget` makes the new leader the *target*, with which the main thread then registers.
+ *
+ * If the worker cannot reach the leader, the target is a follower, which *relays* the calls.
+ *
+ * This code runs in a thread of its own, and exchanges the messages of messages.ts with the main
+ * thread. It also sends what must not wait for a blocked main thread: heartbeats, the renewals of
+ * leases (lease-renewer.ts), and reports on prefetched attempts (prefetch-guard.ts).
+ */
+
 import { type AddressPolicy, createAddressPolicy } from '../../client/learned-address.js';
-import type { Problem } from '../../protocol/errors.js';
 import type { BodyOf, ResponseOf } from '../../protocol/http.js';
 import type { ClusterRef } from '../../protocol/timeline.js';
 import type {
@@ -8,114 +23,27 @@ import type {
   FromWorker,
   LeaderInfo,
   ManagerRequest,
-  Socket,
   SocketEvents,
-  WorkerResponse,
 } from '../../protocol/worker-messages.js';
 import type { Clock, Timer } from '../../shared/clock.js';
 import { jitter, type Random } from '../../shared/random.js';
 import { SharedLease } from '../shared/lease.js';
 import { PrefetchClaims } from '../shared/prefetch-claims.js';
-import { LeaseRenewer } from './lease-renewer.js';
 import {
-  CALL_TIMEOUT_MS,
-  type HeartbeatConfig,
-  type LeaseTerms,
-  type ReportedItem,
-} from './port.js';
+  type Connection,
+  describeLeaderInfo,
+  findBestInformed,
+  findPermanentError,
+  isProxy,
+  isUsable,
+  leadsOrIsAhead,
+  reachesLeader,
+  summarize,
+} from './connection.js';
+import { LeaseRenewer } from './lease-renewer.js';
+import type { ConnectionCommand, ConnectionEvent } from './messages.js';
+import { CALL_TIMEOUT_MS, type HeartbeatConfig, type ReportedItem } from './port.js';
 import { PrefetchGuard } from './prefetch-guard.js';
-
-/** A message from the worker's main thread to its connections. */
-export type ConnectionCommand =
-  /**
-   * `cluster` is the cluster that the worker has registered with, or null if it has not changed.
-   */
-  | {
-      readonly type: 'addManagers';
-      readonly addresses: readonly string[];
-      readonly cluster: ClusterRef | null;
-    }
-  /** `timeoutMs` applies to the first response. With `stream`, more responses follow. */
-  | {
-      readonly type: 'send';
-      readonly address: string;
-      readonly id: number;
-      readonly text: string;
-      readonly timeoutMs: number;
-      readonly stream: boolean;
-    }
-  /** The response of this call, or the rest of this stream, is not needed any more. */
-  | { readonly type: 'cancel'; readonly address: string; readonly id: number }
-  | { readonly type: 'failed'; readonly address: string; readonly status: string }
-  | { readonly type: 'heartbeat'; readonly config: HeartbeatConfig | null }
-  /** `memory` is the shared memory of a SharedLease. */
-  | { readonly type: 'holdLease'; readonly terms: LeaseTerms; readonly memory: BigInt64Array }
-  /** `memory` is the shared memory of the worker's PrefetchClaims. */
-  | { readonly type: 'guardPrefetched'; readonly memory: BigInt64Array }
-  /** Outcomes to report if the main thread does not do so soon. */
-  | { readonly type: 'keepOutcomes'; readonly items: readonly ReportedItem[] }
-  /** Responds to a request from this manager. */
-  | { readonly type: 'response'; readonly address: string; readonly response: WorkerResponse }
-  | { readonly type: 'close' };
-
-/** A message from the connections to the worker's main thread. */
-export type ConnectionEvent =
-  /** The manager with which the worker can register now, or null. */
-  | { readonly type: 'target'; readonly address: string | null }
-  /** The unparsed response of a manager to the call with this id. */
-  | { readonly type: 'text'; readonly id: number; readonly text: string }
-  /** No more responses will come. If `sent` is false, the request never reached the manager. */
-  | {
-      readonly type: 'broken';
-      readonly id: number;
-      readonly sent: boolean;
-      readonly reason: string;
-    }
-  | { readonly type: 'leaseAcquired'; readonly epoch: number }
-  /** A request of a manager. */
-  | { readonly type: 'request'; readonly address: string; readonly request: ManagerRequest }
-  /**
-   * The last status of each manager, and the error if the managers have rejected this worker for
-   * good.
-   */
-  | { readonly type: 'summary'; readonly text: string; readonly permanentError: Problem | null };
-
-/** The connection to one manager, and what the worker knows about that manager. */
-interface Connection {
-  readonly address: string;
-  /** True if the worker was configured with this address, and false if a manager has named it. */
-  readonly isGiven: boolean;
-  hasOpened: boolean;
-  /** If this manager leads but is unreachable for this long, the worker uses another as a relay. */
-  relayDelayMs: number;
-  socket: Socket | null;
-  open: boolean;
-  /** The leader according to this manager. Reset to null on a reconnect or a failure. */
-  leaderInfo: LeaderInfo | null;
-  status: string;
-  /** Why this manager permanently rejects this worker, or null. */
-  permanentError: Problem | null;
-  lastMessageAt: number;
-  /** The number of assignment updates that arrived over this connection. */
-  updatesReceived: number;
-  connectTimeoutMs: number;
-  /** The pause before the next attempt to connect, without jitter. */
-  retryMs: number;
-  /** The timer of that pause, or null while there is a socket. */
-  redial: Timer | null;
-  /** When the connection closed, or when this manager became the leader, whichever was later. */
-  unreachableAt: number;
-  /** The last term in which this manager was named as the leader, or 0. */
-  leaderTerm: number;
-  /** Open streams, and calls without a response. */
-  readonly pending: Map<number, PendingRequest>;
-}
-interface PendingRequest {
-  readonly timer: Timer;
-  readonly stream: boolean;
-  /** If the request is relayed, this is the leader's term. For a direct request it is Infinity. */
-  readonly relayTerm: number;
-}
 
 /**
  * This timeout doubles each time it expires, because a manager is slow when thousands of workers
@@ -150,11 +78,11 @@ const MAX_ADDRESSES = 32;
 /** This thread numbers its own calls from here on, far above the ids that the main thread uses. */
 const FIRST_OWN_ID = 2 ** 48;
 
-/**
- * The connections of one worker. The worker keeps a connection open to every manager, so that it
- * can register immediately when a manager becomes the leader. This class runs in its own thread,
- * where it also sends the heartbeats and renews leases.
- */
+/** Matches the beginning of a report from the main thread. */
+const REPORT_PREFIX = /^\{"id":\d+,"call":"reportNode"/;
+/** The beginning of a response: the id of its call and its kind. */
+const RESPONSE_PREFIX = /^\{"id":(\d+),"(\w+)":/;
+
 export class ManagerConnections {
   readonly #dial: Dial;
   readonly #usesSystemCas: boolean;
@@ -175,7 +103,7 @@ export class ManagerConnections {
   #target: string | null = null;
   #cluster: ClusterRef | null = null;
   /** The worker's node id. All managers are told, because any of them may have requests for it. */
-  #node: string | null = null;
+  #nodeId: string | null = null;
   #probeTimer: Timer;
   #relayTimer: Timer | null = null;
   #closed = false;
@@ -194,7 +122,8 @@ export class ManagerConnections {
     this.#clock = options.clock;
     this.#random = options.random;
     this.#emit = (event) => {
-      if ('id' in event && event.id === this.#renewal.id) this.#renewal.resolve(readRenewed(event));
+      const answersRenewal = 'id' in event && event.id === this.#renewal.id;
+      if (answersRenewal) this.#renewal.resolve(readRenewed(event));
       else options.emit(event);
     };
     this.#leases = new LeaseRenewer(this.#clock, (...call) => this.#sendRenewal(...call));
@@ -251,11 +180,10 @@ export class ManagerConnections {
    * was cut off may still be running in an old timeline.
    */
   #announceCluster(cluster: ClusterRef | null): void {
-    if (
-      cluster === null ||
-      (cluster.id === this.#cluster?.id && cluster.timeline === this.#cluster.timeline)
-    )
-      return;
+    if (cluster === null) return;
+    const isKnown = cluster.id === this.#cluster?.id && cluster.timeline === this.#cluster.timeline;
+    if (isKnown) return;
+
     this.#cluster = cluster;
     for (const connection of this.#connections.values()) this.#sendHello(connection);
   }
@@ -313,21 +241,13 @@ export class ManagerConnections {
       // gave up, it would lose its position in that queue, and the manager's work would be wasted.
       onAccepted: () => {
         if (connection.relayDelayMs > 0) connection.relayDelayMs = RELAY_DELAY_MS;
-        if (this.#isProxy(connection)) return;
+        if (isProxy(connection, this.#connections)) return;
         connectTimer.cancel();
         connectTimer = this.#clock.after(CALL_TIMEOUT_MS, () => socket.close());
       },
       onOpen: () => {
         connectTimer.cancel();
-        connection.open = true;
-        connection.hasOpened = true;
-        connection.relayDelayMs = RELAY_DELAY_MS;
-        connection.permanentError = null;
-        connection.updatesReceived = 0;
-        connection.lastMessageAt = this.#clock.nowMs();
-        connection.connectTimeoutMs = CONNECT_TIMEOUT_MS;
-        connection.retryMs = RETRY_MS;
-        this.#sendHello(connection);
+        this.#onOpen(connection);
       },
       onBytes: () => {
         connection.lastMessageAt = this.#clock.nowMs();
@@ -354,6 +274,18 @@ export class ManagerConnections {
     connection.socket = socket;
   }
 
+  #onOpen(connection: Connection): void {
+    connection.open = true;
+    connection.hasOpened = true;
+    connection.relayDelayMs = RELAY_DELAY_MS;
+    connection.permanentError = null;
+    connection.updatesReceived = 0;
+    connection.lastMessageAt = this.#clock.nowMs();
+    connection.connectTimeoutMs = CONNECT_TIMEOUT_MS;
+    connection.retryMs = RETRY_MS;
+    this.#sendHello(connection);
+  }
+
   #write(connection: Connection, message: FromWorker): void {
     connection.socket?.send(JSON.stringify(message));
   }
@@ -366,7 +298,7 @@ export class ManagerConnections {
     this.#write(connection, {
       hello: true,
       ...(this.#cluster === null ? {} : { cluster: this.#cluster }),
-      ...(this.#node === null ? {} : { node: this.#node }),
+      ...(this.#nodeId === null ? {} : { node: this.#nodeId }),
     });
     this.#clock.after(timeoutMs, () => {
       if (connection.socket === socket) this.#closeIfSilent(connection, sentAt);
@@ -376,6 +308,7 @@ export class ManagerConnections {
   #onClosed(connection: Connection, reason: string): void {
     const nowMs = this.#clock.nowMs();
     if (connection.open) connection.unreachableAt = nowMs;
+    // This address has never worked, so use a relay at once if its manager leads.
     if (!isUsable(connection)) connection.relayDelayMs = 0;
 
     connection.socket = null;
@@ -390,7 +323,8 @@ export class ManagerConnections {
       connection.retryMs,
       allDisconnected ? MAX_DISCONNECTED_RETRY_MS : MAX_RETRY_MS,
     );
-    connection.retryMs = Math.min(MAX_RETRY_MS, connection.retryMs * (allDisconnected ? 2 : 4));
+    const backoffFactor = allDisconnected ? 2 : 4;
+    connection.retryMs = Math.min(MAX_RETRY_MS, connection.retryMs * backoffFactor);
     connection.redial = this.#clock.after(jitter(this.#random, waitMs), () =>
       this.#reconnect(connection, MAX_RETRY_MS - waitMs),
     );
@@ -409,35 +343,18 @@ export class ManagerConnections {
    * first waits for a random time. That lets the workers' registrations go first.
    */
   #reconnect(connection: Connection, standbyDelayMs: number): void {
-    if (this.#reachesLeader())
+    if (reachesLeader(this.#connections))
       connection.redial = this.#clock.after(jitter(this.#random, standbyDelayMs), () =>
         this.#connect(connection),
       );
     else this.#connect(connection);
   }
 
-  #reachesLeader(): boolean {
-    const leaderInfo = this.#bestInformed()?.leaderInfo;
-    return (
-      leaderInfo != null &&
-      (leaderInfo.ready || this.#connections.get(leaderInfo.address as string)?.open === true)
-    );
-  }
-
   /** PERF: responses for the main thread are not parsed here. */
   #onMessage(connection: Connection, text: string): void {
-    const start = RESPONSE_PREFIX.exec(text);
-    if (start !== null) {
-      const id = Number(start[1]);
-      const request = connection.pending.get(id);
-      if (request === undefined) return;
-
-      const key = start[2];
-      if (key === 'update') connection.updatesReceived++;
-      else request.timer.cancel();
-      if (key === 'update') this.#guard?.onUpdate(text);
-      if (!request.stream || key === 'problem' || key === 'end') connection.pending.delete(id);
-      this.#emit({ type: 'text', id, text });
+    const prefix = RESPONSE_PREFIX.exec(text);
+    if (prefix !== null) {
+      this.#onResponse(connection, Number(prefix[1]), prefix[2] as string, text);
       return;
     }
 
@@ -450,35 +367,37 @@ export class ManagerConnections {
         address: connection.address,
         request: message as ManagerRequest,
       });
-    if (message.leader === undefined) return;
+    if (message.leader !== undefined) this.#onLeaderInfo(connection, message.leader);
+  }
 
-    connection.leaderInfo = message.leader;
-    const { term, address, ready } = message.leader;
+  #onResponse(connection: Connection, id: number, kind: string, text: string): void {
+    const request = connection.pending.get(id);
+    if (request === undefined) return;
+
+    if (kind === 'update') {
+      connection.updatesReceived++;
+      this.#guard?.onUpdate(text);
+    } else {
+      request.timer.cancel();
+    }
+
+    const isLastResponse = !request.stream || kind === 'problem' || kind === 'end';
+    if (isLastResponse) connection.pending.delete(id);
+    this.#emit({ type: 'text', id, text });
+  }
+
+  #onLeaderInfo(connection: Connection, leaderInfo: LeaderInfo): void {
+    connection.leaderInfo = leaderInfo;
+    const { term, address } = leaderInfo;
     if (address !== null) this.#onLeaderNamed(address, term);
-    else if (this.#isProxy(connection)) this.#closeIfLeaderless(connection);
-    connection.status = ready
-      ? `leads term ${term}`
-      : address === null
-        ? `knows no leader in term ${term}`
-        : `says ${address} leads term ${term}`;
+    else if (isProxy(connection, this.#connections)) this.#closeIfLeaderless(connection);
+    connection.status = describeLeaderInfo(leaderInfo);
     this.#retarget();
 
     // Fail the calls that were relayed to an older leader. If that leader's machine has died, the
     // relaying manager may still be waiting for a response.
     if ([...connection.pending.values()].some(({ relayTerm }) => relayTerm < term))
       this.#failPending(connection, connection.status);
-  }
-
-  /**
-   * Whether the address seems to be a proxy: it is the only usable address, and no leader has ever
-   * been named by it. Behind a proxy, a new connection may reach a different manager.
-   */
-  #isProxy(connection: Connection): boolean {
-    return (
-      connection.hasOpened &&
-      connection.leaderTerm === 0 &&
-      [...this.#connections.values()].every((other) => other === connection || !isUsable(other))
-    );
   }
 
   #closeIfLeaderless(connection: Connection): void {
@@ -515,14 +434,10 @@ export class ManagerConnections {
         reason: `no response within ${Math.round(timeoutMs)} ms`,
       });
     });
-    connection.pending.set(id, {
-      timer,
-      stream,
-      relayTerm:
-        connection.leaderInfo?.ready === false
-          ? connection.leaderInfo.term
-          : Number.POSITIVE_INFINITY,
-    });
+    const { leaderInfo } = connection;
+    const isRelayed = leaderInfo?.ready === false;
+    const relayTerm = isRelayed ? leaderInfo.term : Number.POSITIVE_INFINITY;
+    connection.pending.set(id, { timer, stream, relayTerm });
     connection.socket.send(text);
   }
 
@@ -591,17 +506,18 @@ export class ManagerConnections {
     const previous = this.#heartbeat;
     // Keep the existing timer. If each change restarted it, frequent changes could prevent all
     // heartbeats.
-    if (previous !== null && config?.intervalMs === previous.config.intervalMs)
+    if (previous !== null && config?.intervalMs === previous.config.intervalMs) {
       this.#heartbeat = { config, timer: previous.timer };
-    else {
+    } else {
       previous?.timer.cancel();
       this.#heartbeat = config === null ? null : { config, timer: this.#armHeartbeat(config) };
     }
 
     // Announce the node only after it has been registered. Until then, the id may belong to another
     // worker.
-    if (config === null || config.incarnation !== undefined || this.#node === config.nodeId) return;
-    this.#node = config.nodeId;
+    const isRegistered = config !== null && config.incarnation === undefined;
+    if (!isRegistered || this.#nodeId === config.nodeId) return;
+    this.#nodeId = config.nodeId;
     for (const connection of this.#connections.values()) this.#sendHello(connection);
   }
 
@@ -614,24 +530,17 @@ export class ManagerConnections {
     const { config } = this.#heartbeat;
     this.#heartbeat.timer = this.#armHeartbeat(config);
 
-    const own = this.#connections.get(config.address);
-    if (own?.open === true) this.#closeIfSilent(own, this.#clock.nowMs() - config.silenceMs);
+    const sessionConnection = this.#connections.get(config.address);
+    if (sessionConnection?.open === true) this.#checkSessionConnection(sessionConnection, config);
 
-    // Behind a proxy, no other connection can carry the heartbeats. So check the connection often
-    // enough to replace a dead one before the lease expires.
-    if (
-      own?.open === true &&
-      this.#isProxy(own) &&
-      own.lastMessageAt < this.#clock.nowMs() - config.intervalMs / 2
-    )
-      this.#sendHello(own, Math.max(config.intervalMs, PROXY_PATIENCE_MS));
-
-    const informed = this.#bestInformed();
+    const informed = findBestInformed(this.#connections);
     const leader = this.#connections.get(
       this.#target ?? informed?.leaderInfo?.address ?? config.address,
     );
     // If the leader is not connected, any other manager will forward the heartbeat.
-    const connection = [leader, informed, own].find((each) => each?.open === true);
+    const connection = [leader, informed, sessionConnection].find(
+      (candidate) => candidate?.open === true,
+    );
     if (connection == null) return;
 
     const { nodeId, session, incarnation } = config;
@@ -640,6 +549,19 @@ export class ManagerConnections {
       heartbeat: incarnation === undefined ? heartbeat : { ...heartbeat, incarnation },
       ack: connection.updatesReceived,
     });
+  }
+
+  #checkSessionConnection(
+    connection: Connection,
+    { silenceMs, intervalMs }: HeartbeatConfig,
+  ): void {
+    this.#closeIfSilent(connection, this.#clock.nowMs() - silenceMs);
+    if (!isProxy(connection, this.#connections)) return;
+
+    // Behind a proxy, no other connection can carry the heartbeats. So check the connection often
+    // enough to replace a dead one before the lease expires.
+    const isQuiet = connection.lastMessageAt < this.#clock.nowMs() - intervalMs / 2;
+    if (isQuiet) this.#sendHello(connection, Math.max(intervalMs, PROXY_PATIENCE_MS));
   }
 
   /**
@@ -658,20 +580,17 @@ export class ManagerConnections {
   #probe(): void {
     const nowMs = this.#clock.nowMs();
     const quietMs = (this.#heartbeat === null ? PROBE_MS : STANDBY_PROBE_MS) - PROBE_MS / 2;
-    for (const connection of this.#connections.values())
+    for (const connection of this.#connections.values()) {
       if (nowMs - connection.lastMessageAt > quietMs) this.#sendHello(connection);
+    }
     this.#probeTimer = this.#clock.after(jitter(this.#random, PROBE_MS), () => this.#probe());
   }
 
   #retarget(): void {
     const target = this.#closed ? null : this.#chooseTarget();
-    this.#emit({
-      type: 'summary',
-      text: [...this.#connections.values()]
-        .map((connection) => `${connection.address}: ${connection.status}`)
-        .join('; '),
-      permanentError: this.#permanentError,
-    });
+    const hasRegistered = this.#cluster !== null;
+    const permanentError = findPermanentError(this.#connections, hasRegistered);
+    this.#emit({ type: 'summary', text: summarize(this.#connections), permanentError });
 
     if (target === this.#target) return;
     this.#target = target;
@@ -688,43 +607,9 @@ export class ManagerConnections {
   #failStaleRequests(term: number, reason: string): void {
     for (const connection of this.#connections.values()) {
       const { leaderInfo } = connection;
-      if (
-        leaderInfo !== null &&
-        (leaderInfo.term < term || (leaderInfo.term === term && !leaderInfo.ready))
-      )
+      if (leaderInfo !== null && !leadsOrIsAhead(leaderInfo, term))
         this.#failPending(connection, reason);
     }
-  }
-
-  /**
-   * The error with which the worker must stop, or null. A worker only stops if it has no open
-   * connection. For a new worker, a permanent rejection by one manager is then enough. A worker
-   * that has been registered before must be rejected by a majority.
-   */
-  get #permanentError(): Problem | null {
-    const connections = [...this.#connections.values()].filter(isUsable);
-    const rejections = connections.flatMap(({ permanentError }) => permanentError ?? []);
-    const enough = this.#cluster === null || 2 * rejections.length > connections.length;
-    return enough && connections.every(({ open }) => !open) ? (rejections[0] ?? null) : null;
-  }
-
-  /** The manager that knows the newest leader, preferably the leader itself, or null. */
-  #bestInformed(): Connection | null {
-    let newest: LeaderInfo | null = null;
-    let source: Connection | null = null;
-    for (const connection of this.#connections.values()) {
-      const { leaderInfo } = connection;
-      if (
-        leaderInfo === null ||
-        leaderInfo.address === null ||
-        (newest !== null &&
-          (leaderInfo.term < newest.term || (leaderInfo.term === newest.term && !leaderInfo.ready)))
-      )
-        continue;
-      newest = leaderInfo;
-      source = connection;
-    }
-    return source;
   }
 
   /**
@@ -735,7 +620,7 @@ export class ManagerConnections {
     this.#relayTimer?.cancel();
     this.#relayTimer = null;
 
-    const source = this.#bestInformed();
+    const source = findBestInformed(this.#connections);
     if (source?.leaderInfo == null) return null;
     const newest = source.leaderInfo;
     if (newest.ready) return source.address;
@@ -769,15 +654,8 @@ export class ManagerConnections {
   }
 }
 
-const isUsable = ({ isGiven, hasOpened }: Connection): boolean => isGiven || hasOpened;
-
 function readRenewed(event: ConnectionEvent): readonly number[] {
   if (event.type !== 'text') return [];
   const { response } = JSON.parse(event.text) as { response?: ResponseOf<'renewLeases'> };
   return response?.renewed ?? [];
 }
-
-/** Matches the beginning of a report from the main thread. */
-const REPORT_PREFIX = /^\{"id":\d+,"call":"reportNode"/;
-/** The beginning of a response: the id of its call and its kind. */
-const RESPONSE_PREFIX = /^\{"id":(\d+),"(\w+)":/;

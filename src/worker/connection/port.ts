@@ -5,7 +5,7 @@ import type { ExecRequest, ExecResponse } from '../../protocol/schemas/exec.js';
 import type { LogRequest, LogResponse } from '../../protocol/schemas/logs.js';
 import type { ReportsBody } from '../../protocol/schemas/workers.js';
 import type { ClusterRef } from '../../protocol/timeline.js';
-import type { Transport } from '../../protocol/transport.js';
+import type { RequestResult, Transport } from '../../protocol/transport.js';
 import type { SharedLease } from '../shared/lease.js';
 
 /**
@@ -62,14 +62,23 @@ export interface ConnectionPort extends Transport {
  */
 export const CALL_TIMEOUT_MS = 30_000;
 
+export type CallFailure = Exclude<RequestResult<RouteName>, { readonly kind: 'ok' }>;
+
+/** The status to pass to `markFailed` after a call has failed. */
+export const describeFailure = (failure: CallFailure): string =>
+  failure.kind === 'unreachable'
+    ? `not reached (${failure.reason})`
+    : `${failure.problem.code} (${failure.problem.detail})`;
+
 export type ReportedItem = ReportsBody['items'][number];
 
 export interface HeartbeatConfig {
   /** The manager of the session. After a failover, heartbeats go to the new leader at once. */
   readonly address: string;
   readonly nodeId: string;
-  /** See WorkerHeartbeat. */
+  /** The number of the node's registration, or 0 before the first registration. */
   readonly session: number;
+  /** Set only while a registration awaits its response, to identify this start of the worker. */
   readonly incarnation?: string;
   readonly intervalMs: number;
   /** The connection to `address` is closed when nothing was received for this long. */

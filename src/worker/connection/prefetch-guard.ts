@@ -22,7 +22,9 @@ import type { ReportedItem } from './port.js';
  * started or handed back a prefetched attempt by then.
  */
 const GUARD_MS = MAX_PREFETCH_WAIT_MS + 20;
-/** Checks are at least this far apart, so that a stream of updates does not need a timer for each. */
+/**
+ * Checks are at least this far apart, so that a stream of updates does not need a timer for each.
+ */
 const MIN_CHECK_INTERVAL_MS = 20;
 
 interface Received {
@@ -48,19 +50,24 @@ export class PrefetchGuard {
     this.#report = report;
   }
 
-  /** Called with the text of each assignment update. PERF: parses only those with prefetched tasks. */
+  /**
+   * Called with the text of each assignment update. PERF: parses only those with prefetched tasks.
+   */
   onUpdate(text: string): void {
     if (!text.includes('"prefetched":true')) return;
     const { update } = JSON.parse(text) as { readonly update: AssignmentUpdate };
     if (update.type !== 'change') return;
 
     const at = this.#clock.nowMs();
-    for (const { taskId, epoch, prefetched } of update.start)
+    for (const { taskId, epoch, prefetched } of update.start) {
       if (prefetched) this.#received.push({ taskId, epoch, at });
+    }
     this.#arm();
   }
 
-  /** The main thread is about to start a prefetched attempt, and has not reported these outcomes. */
+  /**
+   * The main thread is about to start a prefetched attempt, and has not reported these outcomes.
+   */
   keep(outcomes: readonly ReportedItem[]): void {
     if (this.#outcomes.length === 0) this.#outcomesAt = this.#clock.nowMs();
     this.#outcomes.push(...outcomes);
@@ -93,13 +100,15 @@ export class PrefetchGuard {
     const overdue = this.#received.filter(({ at }) => at <= dueAt);
     this.#received = this.#received.slice(overdue.length);
 
-    const claimed = this.#claims.claimThrough(overdue.at(-1)?.epoch ?? 0);
+    const lastEpoch = overdue.at(-1)?.epoch ?? 0;
+    const claimedBefore = this.#claims.claimThrough(lastEpoch);
     const result = { error: HANDED_BACK };
     // The claim covers only the epochs up to that of the last overdue attempt. If a higher epoch
     // arrived out of order, that attempt is left to the main thread.
-    for (const { taskId, epoch } of overdue)
-      if (epoch > claimed && epoch <= (overdue.at(-1) as Received).epoch)
+    for (const { taskId, epoch } of overdue) {
+      if (epoch > claimedBefore && epoch <= lastEpoch)
         items.push({ taskId, epoch, state: 'released', result, rejected: true });
+    }
 
     if (items.length > 0) this.#report(items);
     this.#arm();

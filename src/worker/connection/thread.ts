@@ -1,3 +1,10 @@
+/*
+ * A handler can block the main thread, so a worker's connections live in another thread (host.ts).
+ * This file is the main thread's side. It starts that thread, and passes messages to and from it.
+ * It also *ticks*, by writing the time into shared memory, so that the other thread can see when
+ * the main thread is blocked.
+ */
+
 import {
   MessageChannel,
   type MessagePort,
@@ -9,7 +16,7 @@ import { getProcessWide } from '../../shared/process-wide.js';
 import { startThread } from '../shared/assets.js';
 import { ConnectionClient } from './client.js';
 import type { WorkerCredentials } from './keys.js';
-import type { ConnectionCommand, ConnectionEvent } from './manager-connections.js';
+import type { ConnectionCommand, ConnectionEvent } from './messages.js';
 import type { ConnectionPort } from './port.js';
 
 /** How often the main loop shows that it is not blocked. */
@@ -22,7 +29,10 @@ const TICK_INTERVAL_MS = 500;
 export const LAST_TICK = 0;
 export const MESSAGE_COUNT = 1;
 
-/** Monotonic milliseconds that are the same in all threads. They wrap around, so subtract with `| 0`. */
+/**
+ * Monotonic milliseconds that are the same in all threads. They wrap around, so subtract with `|
+ * 0`.
+ */
 export const getSharedMs = (): number =>
   Number(BigInt.asIntN(32, process.hrtime.bigint() / 1_000_000n));
 
@@ -79,17 +89,17 @@ export function openConnections(
   onCrash: (error: Error) => void,
 ): ConnectionPort {
   shared ??= start();
-  const state = shared;
+  const sharedThread = shared;
   const onError = (error: Error): void =>
     onCrash(
       new Error(`the connection thread crashed: ${error.message}`, {
         cause: error,
       }),
     );
-  state.thread.on('error', onError);
-  return connect(state.channel, managers, credentials, () => {
-    state.thread.off('error', onError);
-    if (state.channel.clients.size === 0) stop(state);
+  sharedThread.thread.on('error', onError);
+  return connect(sharedThread.channel, managers, credentials, () => {
+    sharedThread.thread.off('error', onError);
+    if (sharedThread.channel.clients.size === 0) stop(sharedThread);
   });
 }
 
@@ -108,57 +118,60 @@ export function createConnectionChannel() {
 }
 
 function connect(
-  state: Channel,
+  channel: Channel,
   managers: readonly string[],
   credentials: WorkerCredentials,
   onClose: () => void,
 ): ConnectionPort {
   const worker = ++lastWorker;
-  if (ticking.workers++ === 0) tick();
-  post(state, worker, { type: 'open', credentials });
+  ticking.workers++;
+  if (ticking.workers === 1) tick();
+  post(channel, worker, { type: 'open', credentials });
 
   const client = new ConnectionClient({
     managers,
     clock: sharedClock,
-    post: (command) => post(state, worker, command),
-    flush: () => flush(state),
-    receive: (timeoutMs) => receive(state, worker, timeoutMs),
+    post: (command) => post(channel, worker, command),
+    flush: () => flush(channel),
+    receive: (timeoutMs) => receive(channel, worker, timeoutMs),
     onClose: () => {
-      state.clients.delete(worker);
-      if (--ticking.workers === 0) ticking.timer?.cancel();
+      channel.clients.delete(worker);
+      ticking.workers--;
+      if (ticking.workers === 0) ticking.timer?.cancel();
       onClose();
     },
   });
-  state.clients.set(worker, client);
+  channel.clients.set(worker, client);
   return Object.assign(client, {
-    setToken: (token: string) => post(state, worker, { type: 'token', token }),
+    setToken: (token: string) => post(channel, worker, { type: 'token', token }),
   });
 }
 
 function post(
-  state: Channel,
+  channel: Channel,
   worker: number,
   command: ConnectionCommand | CredentialsCommand,
 ): void {
-  if (state.commands.push([worker, command]) === 1) systemClock.soon(() => flush(state));
+  channel.commands.push([worker, command]);
+  if (channel.commands.length === 1) systemClock.soon(() => flush(channel));
 }
 
-function flush(state: Channel): void {
-  if (state.commands.length > 0) state.port.postMessage(state.commands);
-  state.commands = [];
+function flush(channel: Channel): void {
+  if (channel.commands.length > 0) channel.port.postMessage(channel.commands);
+  channel.commands = [];
 }
 
-function dispatch(state: Channel, events: readonly Envelope<ConnectionEvent>[]): void {
-  for (const [worker, event] of events) state.clients.get(worker)?.onMessage(event);
+function dispatch(channel: Channel, events: readonly Envelope<ConnectionEvent>[]): void {
+  for (const [worker, event] of events) channel.clients.get(worker)?.onMessage(event);
 }
 
 /** Blocks until messages arrive. Returns those for this worker, and dispatches the rest. */
-function receive(state: Channel, worker: number, timeoutMs: number): readonly ConnectionEvent[] {
-  flush(state);
+function receive(channel: Channel, worker: number, timeoutMs: number): readonly ConnectionEvent[] {
+  flush(channel);
 
   const messageCount = Atomics.load(counts, MESSAGE_COUNT);
   const next = (): readonly Envelope<ConnectionEvent>[] | undefined =>
-    receiveMessageOnPort(state.port)?.message as readonly Envelope<ConnectionEvent>[] | undefined;
+    receiveMessageOnPort(channel.port)?.message as readonly Envelope<ConnectionEvent>[] | undefined;
   let events = next();
   if (events === undefined) {
     Atomics.wait(counts, MESSAGE_COUNT, messageCount, timeoutMs);
@@ -166,7 +179,7 @@ function receive(state: Channel, worker: number, timeoutMs: number): readonly Co
   }
 
   dispatch(
-    state,
+    channel,
     events.filter(([to]) => to !== worker),
   );
   return events.filter(([to]) => to === worker).map(([, event]) => event);
@@ -193,10 +206,10 @@ function start(): SharedThread {
     name: 'quorate-connections',
   });
 
-  const state = { thread, channel };
+  const sharedThread = { thread, channel };
   thread.setMaxListeners(0);
-  thread.on('error', () => stop(state));
-  return state;
+  thread.on('error', () => stop(sharedThread));
+  return sharedThread;
 }
 
 function tick(): void {
@@ -206,8 +219,8 @@ function tick(): void {
   ticking.timer = systemClock.after(TICK_INTERVAL_MS, tick);
 }
 
-function stop(state: SharedThread): void {
-  if (shared === state) shared = null;
-  state.channel.port.close();
-  void state.thread.terminate();
+function stop(sharedThread: SharedThread): void {
+  if (shared === sharedThread) shared = null;
+  sharedThread.channel.port.close();
+  void sharedThread.thread.terminate();
 }

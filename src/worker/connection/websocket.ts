@@ -1,3 +1,9 @@
+/*
+ * Opens the WebSockets from a worker to the managers. A *dialer* does that with the worker's
+ * credential, which it may have to obtain first: a client certificate (keys.ts), or a secret for
+ * the node if a proxy terminates TLS (node-token.ts). Otherwise the worker sends its token.
+ */
+
 import { WebSocket } from 'ws';
 import { errorMessage, toPermanentProblem } from '../../client/response.js';
 import type { TlsOptions } from '../../client/trust.js';
@@ -37,7 +43,8 @@ interface DialEvents extends SocketEvents {
 /** Reports why the connection is closed. */
 function reportRejection(events: DialEvents, { code, detail, retryAfterMs }: Problem): void {
   events.onRejected?.(code);
-  const permanent = isPermanent(code) || (code === 'nodeConflict' && retryAfterMs === undefined);
+  const isNodeTaken = code === 'nodeConflict' && retryAfterMs === undefined;
+  const permanent = isPermanent(code) || isNodeTaken;
   events.onClosed(`${code}: ${detail}`, permanent ? problem(code, detail) : undefined);
 }
 
@@ -134,7 +141,8 @@ function open(
 ): Socket {
   const path = getSocketPath(address);
   const base = path === null ? address : 'http://localhost';
-  const url = `${base.replace(/^http/, 'ws')}${WORKER_CONNECT_PATH}${cluster === null ? '' : `?cluster=${encodeURIComponent(cluster)}`}`;
+  const query = cluster === null ? '' : `?cluster=${encodeURIComponent(cluster)}`;
+  const url = `${base.replace(/^http/, 'ws')}${WORKER_CONNECT_PATH}${query}`;
   const onAccepted = () => events.onAccepted?.();
   const socket = new WebSocket(url, {
     ...toRequestOptions(path),
@@ -149,6 +157,14 @@ function open(
     ...(authorization === null ? {} : { headers: { authorization } }),
   });
 
+  forwardEvents(socket, address, events);
+  return {
+    send: (text, written) => socket.send(text, () => written?.()),
+    close: () => socket.terminate(),
+  };
+}
+
+function forwardEvents(socket: WebSocket, address: string, events: DialEvents): void {
   let error = new Error('closed');
   let rejection: Problem | null = null;
   socket.on('upgrade', ({ socket: raw }) =>
@@ -181,9 +197,4 @@ function open(
   socket.on('close', () =>
     rejection === null ? reportFailure(events, error, address) : reportRejection(events, rejection),
   );
-
-  return {
-    send: (text, written) => socket.send(text, () => written?.()),
-    close: () => socket.terminate(),
-  };
 }

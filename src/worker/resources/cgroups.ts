@@ -1,8 +1,12 @@
+/*
+ * Finds the control groups of a process, and reads their limits and usage: see cgroups(7). Linux
+ * has two versions of them, with different file names. Version 1 mounts a hierarchy for each
+ * *controller*, such as memory or CPU, and version 2 has one hierarchy for all controllers.
+ */
+
 import { readFileSync } from 'node:fs';
 import { availableParallelism, totalmem } from 'node:os';
 import { dirname, join, relative } from 'node:path';
-
-/** Finds this process's cgroups (cgroups(7), versions 1 and 2) and their limits. */
 
 export type CgroupController = 'memory' | 'cpu' | 'pids';
 
@@ -20,32 +24,10 @@ export function parseCgroupPath(
   groups: string,
   mounts: string,
 ): CgroupPath | null {
-  const mounted = mounts.split('\n').flatMap((line) => {
-    const [before = '', after = ''] = line.split(' - ');
-    const [, , , root = '', mount = ''] = before.split(' ');
-    const [type = '', , options = ''] = after.split(' ');
-    return type === 'cgroup' || type === 'cgroup2'
-      ? [
-          {
-            root,
-            mount,
-            version: type === 'cgroup' ? (1 as const) : (2 as const),
-            options: options.split(','),
-          },
-        ]
-      : [];
-  });
-  const joined = groups.split('\n').map((line) => /^\d+:([^:]*):(.*)$/.exec(line) ?? []);
-
   // A controller belongs to one version at a time.
   for (const version of [1, 2] as const) {
-    const hierarchy = mounted.find(
-      (item) => item.version === version && (version === 2 || item.options.includes(controller)),
-    );
-    const [, , path] =
-      joined.find(([, controllers]) =>
-        version === 1 ? controllers?.split(',').includes(controller) : controllers === '',
-      ) ?? [];
+    const hierarchy = findHierarchy(mounts, version, controller);
+    const path = findGroupPath(groups, version, controller);
     if (hierarchy === undefined || path === undefined) continue;
 
     // In a container, the mount's root is the container's own group. Version 1 still shows the path
@@ -58,6 +40,32 @@ export function parseCgroupPath(
     };
   }
   return null;
+}
+
+/** A line of mountinfo reads `ID PARENT DEVICE ROOT MOUNT ... - TYPE SOURCE OPTIONS`. */
+function findHierarchy(mounts: string, version: 1 | 2, controller: string) {
+  for (const line of mounts.split('\n')) {
+    const [before = '', after = ''] = line.split(' - ');
+    const [, , , root = '', mount = ''] = before.split(' ');
+    const [type = '', , options = ''] = after.split(' ');
+    const matches =
+      version === 1
+        ? type === 'cgroup' && options.split(',').includes(controller)
+        : type === 'cgroup2';
+    if (matches) return { root, mount };
+  }
+  return undefined;
+}
+
+/** A line of /proc/PID/cgroup reads `ID:CONTROLLERS:PATH`. Version 2 lists no controllers. */
+function findGroupPath(groups: string, version: 1 | 2, controller: string): string | undefined {
+  for (const line of groups.split('\n')) {
+    const [, controllers, path] = /^\d+:([^:]*):(.*)$/.exec(line) ?? [];
+    const matches =
+      version === 1 ? controllers?.split(',').includes(controller) : controllers === '';
+    if (matches) return path;
+  }
+  return undefined;
 }
 
 export const findOwnCgroup = (controller: CgroupController | 'cpuacct'): CgroupPath | null =>
@@ -97,7 +105,8 @@ export function readLimit(controller: CgroupController, version: 1 | 2, group: s
     version === 1
       ? [readFields('cpu.cfs_quota_us')[0], readFields('cpu.cfs_period_us')[0]]
       : readFields('cpu.max');
-  return (1000 * amount(quota)) / Number(period || Number.NaN) || Number.POSITIVE_INFINITY;
+  const millicores = (1000 * amount(quota)) / Number(period);
+  return millicores > 0 ? millicores : Number.POSITIVE_INFINITY;
 }
 
 /** The CPU and memory available to this process, within its container or systemd unit. */
@@ -125,6 +134,7 @@ export const maxTaskMemoryMiB = (capacityMiB = 0): number =>
 
 /** How far the oom_score_adj of an agent's handlers lies above that of its manager. */
 export const HANDLER_OOM_SCORE_OFFSET = 250;
+const MAX_OOM_SCORE_ADJ = 1000;
 
 /**
  * The oom_score_adj of a task that requested `memoryMiB`. When memory runs out, the kernel should
@@ -132,19 +142,21 @@ export const HANDLER_OOM_SCORE_OFFSET = 250;
  * worker already has a high score, so every task needs the maximum in order to rank above it.
  */
 export function oomScoreAdjFor(memoryMiB: number): number {
-  return memoryMiB === 0 ||
-    Number(tryReadFile('/proc/self/oom_score_adj')) > HANDLER_OOM_SCORE_OFFSET
-    ? 1000
-    : 500;
+  if (memoryMiB === 0) return MAX_OOM_SCORE_ADJ;
+  const workerScore = Number(tryReadFile('/proc/self/oom_score_adj'));
+  return workerScore > HANDLER_OOM_SCORE_OFFSET ? MAX_OOM_SCORE_ADJ : MAX_OOM_SCORE_ADJ / 2;
 }
 
 /** How many processes of a group the kernel has killed for lack of memory. */
 export function countOomKills(version: 1 | 2, group: string): number {
-  return Number(
-    /^oom_kill (\d+)/m.exec(
-      tryReadFile(join(group, version === 1 ? 'memory.oom_control' : 'memory.events')) ?? '',
-    )?.[1] ?? 0,
-  );
+  const file = version === 1 ? 'memory.oom_control' : 'memory.events';
+  return readCounters(group, file)['oom_kill'] ?? 0;
+}
+
+/** Reads a file with a name and a number on each line. A missing file gives no counters. */
+function readCounters(group: string, file: string): Record<string, number> {
+  const lines = (tryReadFile(join(group, file)) ?? '').matchAll(/^(\w+) (\d+)$/gm);
+  return Object.fromEntries(Array.from(lines, ([, name, value]) => [name, Number(value)]));
 }
 
 /** What the processes of an attempt use at one moment. */
@@ -171,30 +183,26 @@ export function toMemoryFigures(usedBytes: number, stat: { readonly [name: strin
  * the group's processor time from another controller passes it as `cpuMs`.
  */
 export function measureGroup(version: 1 | 2, group: string, cpuMs?: number): ResourceSample | null {
-  const readTable = (file: string): Record<string, number> =>
-    Object.fromEntries(
-      Array.from(
-        (tryReadFile(join(group, file)) ?? '').matchAll(/^(\w+) (\d+)$/gm),
-        ([, name, value]) => [name, Number(value)],
-      ),
-    );
-
   const used = tryReadFile(join(group, version === 1 ? 'memory.usage_in_bytes' : 'memory.current'));
   if (used === null) return null;
   return {
-    cpuMs:
-      cpuMs ??
-      (version === 1 ? sumCpuMs(group) : (readTable('cpu.stat')['usage_usec'] ?? 0) / 1000),
-    ...toMemoryFigures(Number(used), readTable('memory.stat')),
+    cpuMs: cpuMs ?? readCpuMs(version, group),
+    ...toMemoryFigures(Number(used), readCounters(group, 'memory.stat')),
   };
+}
+
+function readCpuMs(version: 1 | 2, group: string): number {
+  if (version === 1) return sumCpuMs(group);
+  return (readCounters(group, 'cpu.stat')['usage_usec'] ?? 0) / 1000;
 }
 
 /** Linux gives the times of processes in hundredths of a second (USER_HZ). */
 const TICK_MS = 10;
 
 /**
- * Version 1 counts processor time in a controller of its own, and one more group would slow down the
- * start of every program. So this adds up the times of the processes and of their ended children.
+ * Version 1 counts processor time in a controller of its own, and one more group would slow down
+ * the start of every program. So this adds up the times of the processes and of their ended
+ * children.
  */
 function sumCpuMs(group: string): number {
   let ticks = 0;

@@ -41,6 +41,7 @@ export class DeviceClaims {
     const requested = this.#devices.allocatable;
     if (isEmpty(requested)) return;
 
+    // A stuck device is not offered. Each device stays stuck until this worker has claimed it.
     this.#devices.mark(requested, 'stuck');
     const unclaimed = await this.#claim(requested);
     if (isEmpty(unclaimed)) return;
@@ -81,8 +82,8 @@ export class DeviceClaims {
       );
 
       for (const id of ids) {
-        if (!used.has(id) && (await this.#lock(`quorate ${kind} ${id}`)))
-          this.#devices.mark({ [kind]: [id] }, 'free');
+        const isClaimed = !used.has(id) && (await this.#lock(`quorate ${kind} ${id}`));
+        if (isClaimed) this.#devices.mark({ [kind]: [id] }, 'free');
         else remaining[kind] = [...(remaining[kind] ?? []), id];
       }
     }

@@ -53,9 +53,11 @@ export class Devices {
 
   /** Ignores ids that this worker does not offer, which an adopted container may have. */
   mark(devices: DeviceIds, state: DeviceState): void {
-    for (const [kind, ids] of Object.entries(devices))
-      for (const id of ids)
+    for (const [kind, ids] of Object.entries(devices)) {
+      for (const id of ids) {
         if (this.#states.get(kind)?.has(id)) this.#states.get(kind)?.set(id, state);
+      }
+    }
   }
 
   #ids(kind: string, matches: (state: DeviceState) => boolean): string[] {

@@ -32,6 +32,11 @@ export const withParents = (path: string): string[] =>
 const contains = (outer: WriteAccess, inner: WriteAccess): boolean =>
   inner.ids.includes(outer.ids[0] as string);
 
+function areInConflict(first: WriteAccess, second: WriteAccess): boolean {
+  if (first.isShared && second.isShared) return false;
+  return contains(first, second) || contains(second, first);
+}
+
 /**
  * Returns a message that says for which of `others` an instance must wait, or null if it can start.
  * Two instances conflict if they write to the same directory or to nested ones, such as /data and
@@ -41,12 +46,11 @@ export function findConflict(
   writes: readonly WriteAccess[],
   others: Iterable<Writer>,
 ): string | null {
-  for (const other of others)
+  for (const other of others) {
     for (const theirs of other.writes) {
-      const isInConflict = (own: WriteAccess): boolean =>
-        !(own.isShared && theirs.isShared) && (contains(own, theirs) || contains(theirs, own));
-      if (writes.some(isInConflict))
+      if (writes.some((own) => areInConflict(own, theirs)))
         return `it waits for ${other.name}, which writes to ${theirs.path}`;
     }
+  }
   return null;
 }

@@ -63,6 +63,8 @@ export class DirectoryLocks {
   }
 
   release(writer: Writer): void {
-    if (this.#holders.delete(writer)) for (const wake of [...this.#waiters]) wake();
+    if (this.#holders.delete(writer)) {
+      for (const wake of [...this.#waiters]) wake();
+    }
   }
 }

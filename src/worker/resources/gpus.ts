@@ -73,8 +73,9 @@ export function parseGpuList(text: string, environment: NodeJS.ProcessEnv = {}):
   let gpus = new Map<number, Gpu>();
   let instances: string[] = [];
   for (const [, index, uuid = ''] of text.matchAll(/^(?:GPU (\d+):)?.*\(UUID: ([^)\s]+)\)/gm)) {
-    if (index === undefined) instances.push(uuid);
-    else {
+    if (index === undefined) {
+      instances.push(uuid);
+    } else {
       instances = [];
       gpus.set(Number(index), { uuid, instances });
     }
@@ -84,7 +85,8 @@ export function parseGpuList(text: string, environment: NodeJS.ProcessEnv = {}):
   if (granted === 'none') return [];
   // NVIDIA's container runtime usually hides the GPUs that were not granted, and renumbers the
   // rest. In a privileged container it does not, so they are filtered here.
-  if (/^(\d|GPU-|MIG-)/.test(granted) && splitList(granted).length < gpus.size) {
+  const isListOfGpus = /^(\d|GPU-|MIG-)/.test(granted);
+  if (isListOfGpus && splitList(granted).length < gpus.size) {
     const selected = selectGpus(gpus, granted);
     if (selected.length > 0) gpus = new Map(selected.entries());
   }
@@ -138,8 +140,12 @@ export function resolveGpuIds(
   ids: readonly string[],
   environment: NodeJS.ProcessEnv,
 ): readonly string[] {
-  const visible = splitList(SELECTORS.map((name) => environment[name]).find(Boolean) ?? '');
-  if (visible.includes('-1') || ids.every((id) => visible.includes(id))) return ids;
+  const firstSelector = SELECTORS.map((name) => environment[name]).find(Boolean);
+  const visible = splitList(firstSelector ?? '');
+  const hidesGpus = visible.includes('-1');
+  const areMachineIds = ids.every((id) => visible.includes(id));
+  if (hidesGpus || areMachineIds) return ids;
+
   const resolved = ids.flatMap((id) => visible[Number(id)] ?? []);
   return resolved.length === ids.length ? resolved : ids;
 }

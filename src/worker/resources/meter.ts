@@ -40,17 +40,14 @@ export function createMeter(
 
   return () => {
     const { busyMs, allMs, cores } = readGroupTimes() ?? readMachineCpu();
-    if (Math.abs(allMs - last.allMs) > MIN_SAMPLE_MS * cores)
-      last = {
-        busyMs,
-        allMs,
-        share: Math.min(1, Math.max(0, (busyMs - last.busyMs) / (allMs - last.allMs))),
-      };
+    const isLongEnough = Math.abs(allMs - last.allMs) > MIN_SAMPLE_MS * cores;
+    if (isLongEnough) {
+      const share = (busyMs - last.busyMs) / (allMs - last.allMs);
+      last = { busyMs, allMs, share: Math.min(1, Math.max(0, share)) };
+    }
 
-    const [usedBytes, totalBytes] = (memory && readGroupMemory(memory)) ?? [
-      totalmem() - freemem(),
-      totalmem(),
-    ];
+    const groupMemory = memory ? readGroupMemory(memory) : null;
+    const [usedBytes, totalBytes] = groupMemory ?? [totalmem() - freemem(), totalmem()];
     const directories = getDirectories();
     const volumes = directories.volumes && measureDisk(findExisting(directories.volumes));
     const images = directories.images && measureDisk(directories.images);
@@ -66,7 +63,7 @@ export function createMeter(
 }
 
 function readMachineCpu(): CpuTimes {
-  const times = cpus().map((each) => each.times);
+  const times = cpus().map((core) => core.times);
   const busyMs = times.reduce((sum, { user, nice, sys, irq }) => sum + user + nice + sys + irq, 0);
   return {
     busyMs,
@@ -75,7 +72,10 @@ function readMachineCpu(): CpuTimes {
   };
 }
 
-/** The innermost group with the lowest limit, or null if none is at most `machineTotal`. */
+/**
+ * Finds the lowest limit among a group and its ancestors, and the innermost group that has this
+ * limit. Returns null if there is no limit, or if the limit is more than the machine has.
+ */
 function findLimiting(
   controller: 'memory' | 'cpu',
   { version, mount, directory }: CgroupPath,
@@ -90,8 +90,11 @@ function findLimiting(
 }
 
 /** The number in a file of a group, or that after `key` in it. NaN if it is missing. */
-const readCounter = (group: string, file: string, key = ''): number =>
-  Number(new RegExp(`^${key} ?(\\d+)$`, 'm').exec(tryReadFile(join(group, file)) ?? '')?.[1]);
+function readCounter(group: string, file: string, key = ''): number {
+  const text = tryReadFile(join(group, file)) ?? '';
+  const match = new RegExp(`^${key} ?(\\d+)$`, 'm').exec(text);
+  return Number(match?.[1]);
+}
 
 /** The working set, as `kubectl top` shows it, and the limit. Null without a limit. */
 function readGroupMemory(cgroup: CgroupPath): [usedBytes: number, totalBytes: number] | null {
@@ -125,7 +128,7 @@ function readGroupCpu(cgroup: CgroupPath, accounting: CgroupPath, clock: Clock):
  * until the first volume is created.
  */
 const findExisting = (path: string): string =>
-  withParents(resolve(path)).find((each) => existsSync(each)) ?? path;
+  withParents(resolve(path)).find((candidate) => existsSync(candidate)) ?? path;
 
 function measureDisk(path: string): DiskUsage | null {
   try {

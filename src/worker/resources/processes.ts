@@ -13,8 +13,11 @@ export function readProcessKey(pid: number | string): string {
   // proc_pid_stat(5): the state is field 3, the start time field 22. Field 2 is in brackets and
   // can hold any character.
   const fields = stat.slice(stat.lastIndexOf(')') + 2).split(' ');
+  const state = fields[0];
+  const startTime = fields[19];
   // A zombie has ended, and its parent has not read its status yet.
-  return fields[0] === 'Z' || fields[0] === 'X' ? '' : `${pid}.${fields[19]}`;
+  const hasEnded = state === 'Z' || state === 'X';
+  return hasEnded ? '' : `${pid}.${startTime}`;
 }
 
 export const isAlive = (processKey: string): boolean =>
@@ -39,11 +42,10 @@ export function findOrphanedVariables(): string[] {
   }
 
   return pids.flatMap((pid) => {
-    const [name, processKey = '', ...devices] = (tryReadFile(`/proc/${pid}/cmdline`) ?? '')
-      .replace(/\0.*$/s, '')
-      .trim()
-      .split(' ');
-    return name === SUPERVISOR && devices.length > 0 && !isAlive(processKey) ? devices : [];
+    const [title = ''] = (tryReadFile(`/proc/${pid}/cmdline`) ?? '').split('\0');
+    const [name, workerKey = '', ...variables] = title.trim().split(' ');
+    if (name !== SUPERVISOR || variables.length === 0) return [];
+    return isAlive(workerKey) ? [] : variables;
   });
 }
 
@@ -57,9 +59,10 @@ export function findOrphanedVariables(): string[] {
 export function getInitialFileLimit(parent: number = process.ppid): number | null {
   const own = readFileLimits('self');
   const parents = readFileLimits(String(parent));
-  return own !== null && parents !== null && parents.hard === own.hard && parents.soft < own.soft
-    ? parents.soft
-    : null;
+  if (own === null || parents === null) return null;
+
+  const wasRaised = parents.hard === own.hard && parents.soft < own.soft;
+  return wasRaised ? parents.soft : null;
 }
 
 function readFileLimits(pid: string): { readonly soft: number; readonly hard: number } | null {

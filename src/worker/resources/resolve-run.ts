@@ -1,5 +1,6 @@
 /*
- * Fills the references of a service, and the secrets of an application, into a run and its files.
+ * Replaces references, such as `${ports.http}` or a reference to a secret, with their values in the
+ * command, variables and files of an attempt.
  * Each text is read once, so nothing that is filled in is taken for a reference.
  *
  * When the next process of the worker adopts a container, it must mask the secrets in the
@@ -23,7 +24,10 @@ const MAX_FILLED_CHARS = 8 << 20;
 type Source = { readonly variable: string } | { readonly file: string };
 type Position = Source & { readonly start: number; readonly end: number; readonly isUrl: boolean };
 
-/** The value of a reference such as `volumes.db`, which is the path at which the attempt sees that volume. */
+/**
+ * The value of a reference such as `volumes.db`, which is the path at which the attempt sees that
+ * volume.
+ */
 function findVolumePath(
   reference: string,
   { run, application }: Assignment,
@@ -33,9 +37,28 @@ function findVolumePath(
   if (run.type !== 'exec') return volume?.target ?? undefined;
   if (volume !== undefined) return volume.path;
 
-  // A program in `beforeRollout` has no writable volumes. Its variables have an unusable path instead.
+  // A program in `beforeRollout` has no writable volumes. Its variables have an unusable path
+  // instead.
   const [, localName] = /^volumes\.(.+)/.exec(reference) ?? [];
   return localName === undefined ? undefined : run.env[toVolumeVariable(localName)];
+}
+
+/** Returns a function that fills all references into a text, except those to secrets. */
+function createFill(
+  assignment: Assignment,
+  resources: AttemptResources,
+  filesDir: string,
+): (text: string) => string {
+  const { config } = assignment;
+  if (config === undefined) return (text) => text;
+
+  const values = new Map([['files.dir', filesDir], ...Object.entries(config.references ?? {})]);
+  for (const { name, port } of resources.instance?.ports ?? [])
+    values.set(`ports.${name}`, String(port));
+
+  const findValue = (name: string) =>
+    values.get(name) ?? findVolumePath(name, assignment, resources);
+  return (text) => fillReferences(text, findValue);
 }
 
 /**
@@ -50,17 +73,7 @@ export function resolveRun<Run extends FillableRun>(
   filesDir: string,
 ) {
   const { config, secretValues, application = '' } = assignment;
-  const values = new Map([['files.dir', filesDir], ...Object.entries(config?.references ?? {})]);
-  for (const { name, port } of resources.instance?.ports ?? [])
-    values.set(`ports.${name}`, String(port));
-  const fill = (text: string): string =>
-    config === undefined
-      ? text
-      : fillReferences(
-          text,
-          (name) => values.get(name) ?? findVolumePath(name, assignment, resources),
-        );
-
+  const fill = createFill(assignment, resources, filesDir);
   const positions: Record<string, Position> = {};
   let filledChars = 0;
 
@@ -68,17 +81,22 @@ export function resolveRun<Run extends FillableRun>(
     if (secretValues === undefined) return fill(text);
 
     let result = '';
-    let done = 0;
-    for (const { 0: reference, 1: name = '', 2: url, index } of text.matchAll(SECRET_REFERENCE)) {
-      result += fill(text.slice(done, index));
-      done = index + reference.length;
+    let consumed = 0;
+    for (const match of text.matchAll(SECRET_REFERENCE)) {
+      const [reference, name = '', url] = match;
+      const { index } = match;
+      result += fill(text.slice(consumed, index));
+      consumed = index + reference.length;
 
       const id = toSecretId(application, name);
       const value = secretValues[id];
       const start = result.length;
-      if (reference.startsWith('$$')) result += reference.slice(1);
-      else if (value === undefined) result += reference;
-      else {
+      const isEscaped = reference.startsWith('$$');
+      if (isEscaped) {
+        result += reference.slice(1);
+      } else if (value === undefined) {
+        result += reference;
+      } else {
         result += url ? encodeForUrl(value) : value;
         positions[id] ??= { ...source, start, end: result.length, isUrl: Boolean(url) };
       }
@@ -87,7 +105,7 @@ export function resolveRun<Run extends FillableRun>(
       if (filledChars > MAX_FILLED_CHARS)
         throw new Error(`its references to secrets add over ${MAX_FILLED_CHARS} characters`);
     }
-    return result + fill(text.slice(done));
+    return result + fill(text.slice(consumed));
   }
 
   // Only the first position of each secret is recorded. Fill the variables before the files,
@@ -113,7 +131,9 @@ export function resolveRun<Run extends FillableRun>(
   };
 }
 
-/** Reads the values that `resolveRun` has filled in, by id, from a container's variables and files. */
+/**
+ * Reads the values that `resolveRun` has filled in, by id, from a container's variables and files.
+ */
 export function recoverSecrets(
   env: Readonly<Record<string, string>>,
   files: ReadonlyMap<string, string>,
@@ -125,5 +145,7 @@ export function recoverSecrets(
     // Both steps accept any text, because the container may have changed the file.
     return Buffer.from(isUrl ? percentDecode(found) : found).toString();
   };
-  return Object.fromEntries(Object.entries(positions).map(([id, each]) => [id, read(each)]));
+  return Object.fromEntries(
+    Object.entries(positions).map(([id, position]) => [id, read(position)]),
+  );
 }

@@ -126,8 +126,8 @@ export class Secrets {
           this.names = [];
         })
         .then(() => {
-          if (!this.#closed && this.names !== before && this.names.join() !== before.join())
-            onChange();
+          const hasChanged = this.names.join() !== before.join();
+          if (hasChanged && !this.#closed) onChange();
           this.#watch(onChange);
         });
     });

@@ -16,7 +16,12 @@ export interface ExecTarget {
 const MAX_OUTPUT_BYTES = 2 * EXEC_CHUNK_BYTES;
 const MAX_OUTPUT_PARTS = 4096;
 
-/** One command in an instance. Input and output have offsets, so a repeated step does no harm. */
+/**
+ * One command of `services.exec` in an instance. The caller drives the command with requests,
+ * called *steps*, which bring input or ask for output. A step that asks for the output from offset
+ * 100 also *confirms* the first 100 bytes, and only then are they dropped here. Input has offsets
+ * too, so a repeated step does no harm.
+ */
 export class ExecSession implements CommandOutput {
   bufferedBytes = 0;
   readonly #spec: ExecSpec;
@@ -49,19 +54,30 @@ export class ExecSession implements CommandOutput {
     }
 
     if (this.#phase === 'created') void this.#run();
-    if (outputFrom !== undefined) this.#confirm(outputFrom);
+    if (outputFrom !== undefined) this.#confirmOutput(outputFrom);
 
-    const canWrite = (): boolean => this.#command !== null && !this.#isWriting;
-    const canRead = (): boolean => this.bufferedBytes > 0 || this.#exitCode !== null;
-    await this.#until(() => {
-      if (this.#failure !== null || (outputFrom !== undefined && canRead())) return true;
-      return stdin === undefined ? outputFrom === undefined && this.#command !== null : canWrite();
-    });
+    await this.#until(() => this.#canRespond(stdin, outputFrom));
 
     if (this.#failure !== null) throw this.#failure;
     if (terminal !== undefined) this.#command?.resize?.(terminal);
-    if (stdin !== undefined) this.#accept(stdin, canWrite());
+    if (stdin !== undefined) this.#acceptInput(stdin);
     return this.#progress(outputFrom);
+  }
+
+  /** A step that both reads and writes is answered as soon as either is possible. */
+  #canRespond(stdin: ExecStep['stdin'], outputFrom: number | undefined): boolean {
+    if (this.#failure !== null) return true;
+
+    const wantsToRead = outputFrom !== undefined;
+    const wantsToWrite = stdin !== undefined;
+    if (!wantsToRead && !wantsToWrite) return this.#command !== null;
+
+    const canRead = this.bufferedBytes > 0 || this.#exitCode !== null;
+    return (wantsToRead && canRead) || (wantsToWrite && this.#canWrite);
+  }
+
+  get #canWrite(): boolean {
+    return this.#command !== null && !this.#isWriting;
   }
 
   /**
@@ -113,7 +129,7 @@ export class ExecSession implements CommandOutput {
     this.#wake();
   }
 
-  #accept({ from, data, end }: NonNullable<ExecStep['stdin']>, hasRoom: boolean): void {
+  #acceptInput({ from, data, end }: NonNullable<ExecStep['stdin']>): void {
     const bytes = Buffer.from(data, 'base64');
     const fresh = bytes.subarray(this.#stdinBytes - from);
     if (bytes.toString('base64') !== data) throw invalid('stdin.data: expected padded base64');
@@ -121,7 +137,8 @@ export class ExecSession implements CommandOutput {
 
     if (fresh.length > 0) {
       if (this.#hasInputEnded) throw invalid('stdin: it is closed already');
-      if (!hasRoom) return;
+      // The response tells the caller how much was taken, and the caller sends the rest again.
+      if (!this.#canWrite) return;
       this.#stdinBytes += fresh.length;
       this.#isWriting = true;
       this.#command?.write(fresh, () => {
@@ -135,7 +152,7 @@ export class ExecSession implements CommandOutput {
     this.#command?.endInput();
   }
 
-  #confirm(offset: number): void {
+  #confirmOutput(offset: number): void {
     if (this.#failure !== null) return;
     const end = this.#confirmedBytes + this.bufferedBytes;
     if (offset < this.#confirmedBytes || offset > end)
@@ -182,7 +199,9 @@ export class ExecSession implements CommandOutput {
         this.#waiters.delete(check);
         resolve();
       };
-      const check = (): void => void (condition() && finish());
+      const check = (): void => {
+        if (condition()) finish();
+      };
       const timer = this.#clock.after(EXEC_WAIT_MS, finish);
       this.#waiters.add(check);
       check();

@@ -1,6 +1,6 @@
 import { SERVICE_ROWS } from '../../model/options/service.js';
 import { findDefaultPort, type HealthCheck, type InstanceOptions } from '../../model/service.js';
-import { type Clock, type Timer, pause } from '../../shared/clock.js';
+import { type Clock, pause, type Timer } from '../../shared/clock.js';
 import type { Endpoint } from '../../shared/endpoint.js';
 import {
   CheckNotRunError,
@@ -36,7 +36,9 @@ const ROUNDS_PER_INTERVAL = 5;
  * engine needs seconds, which say nothing about the instance, and so are not part of the timeout.
  */
 const ENGINE_DELAY_MS = 30_000;
-/** The result of a check that has not reached the instance, because the container engine is down. */
+/**
+ * The result of a check that has not reached the instance, because the container engine is down.
+ */
 const NO_VERDICT = Symbol('no verdict');
 
 /**
@@ -66,8 +68,10 @@ export async function watchHealth(target: CheckTarget): Promise<void> {
   let deadline = clock.nowMs() - ranMs + limitMs;
   let isStarting = ranMs < limitMs;
   let failures = 0;
-  const pauseUntilNext = (): Promise<void> =>
-    pause(clock, Math.min(check.interval, isStarting ? STARTING_INTERVAL_MS : Infinity), signal);
+  const pauseUntilNext = (): Promise<void> => {
+    const intervalMs = isStarting ? Math.min(check.interval, STARTING_INTERVAL_MS) : check.interval;
+    return pause(clock, intervalMs, signal);
+  };
 
   while (!signal.aborted) {
     const beganAt = clock.nowMs();
@@ -87,9 +91,10 @@ export async function watchHealth(target: CheckTarget): Promise<void> {
     } else if (isStarting && clock.nowMs() >= deadline) {
       isStarting = false;
       report('unhealthy', `not healthy within ${limitMs / 1000} s: ${problem}`);
-    } else if (failures >= check.failureThreshold)
+    } else if (failures >= check.failureThreshold) {
       // An adopted instance may still be listed as healthy. Reporting `starting` unlists it.
       report(isStarting ? 'starting' : 'unhealthy', problem);
+    }
 
     // A failing instance gets its whole interval to recover. Commands stay spread out, because each
     // command starts a process.
@@ -106,6 +111,7 @@ export async function watchHealth(target: CheckTarget): Promise<void> {
 const getMsUntilRound = (clock: Clock, intervalMs: number): number =>
   Math.ceil(intervalMs - (clock.nowMs() % (intervalMs / ROUNDS_PER_INTERVAL)));
 
+/** Runs one check with its timeout. Returns why the check has failed, or null if it has passed. */
 async function checkInTime(
   check: Exclude<HealthCheck, { readonly type: 'none' }>,
   target: CheckTarget,
@@ -133,9 +139,9 @@ async function checkInTime(
 
     timers.push(clock.after(check.timeout, timeOut));
     const endpoint = target.getEndpoint(check.port);
-    return check.type === 'http'
-      ? checkHttp(endpoint, check, signal)
-      : checkTcp(endpoint, target.isPublished && typeof check.port === 'string', clock, signal);
+    if (check.type === 'http') return checkHttp(endpoint, check, signal);
+    const isProxied = target.isPublished && typeof check.port === 'string';
+    return checkTcp(endpoint, isProxied, clock, signal);
   };
 
   const abort = (): void => ending.abort();
@@ -146,5 +152,7 @@ async function checkInTime(
   for (const timer of timers) timer.cancel();
   target.signal.removeEventListener('abort', abort);
 
-  return typeof problem === 'string' && signal.aborted ? (signal.reason as Error).message : problem;
+  // The error of an aborted check says only that it was aborted, so report the abort's reason.
+  const wasAborted = typeof problem === 'string' && signal.aborted;
+  return wasAborted ? (signal.reason as Error).message : problem;
 }

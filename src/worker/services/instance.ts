@@ -1,3 +1,17 @@
+/*
+ * The attempt of a service's instance, such as one copy of a web server. `#runToEnd` has its steps:
+ *
+ *   1. Take ports and lock directories. An *adopted* instance, which an earlier process of the
+ *      worker has started, keeps the ones that it has.
+ *   2. Start a *run* of the program or container, and check its health. While the instance is
+ *      healthy it is *listed*, which means that proxies send requests to it.
+ *   3. If the run exits, the attempt ends, and the cluster replaces the instance. But if no manager
+ *      responds, the worker starts another run itself, which is a *restart in place*.
+ *
+ * An instance that must stop is first unlisted, and gets its signal only after its shutdown delay.
+ * That gives the proxies time to stop sending requests.
+ */
+
 import { setMaxListeners } from 'node:events';
 import { isWildcardAddress } from '../../model/addresses.js';
 import { toLocalName } from '../../model/application.js';
@@ -10,7 +24,7 @@ import {
 import { getMaxStopWait, type StopOrderEntry } from '../../model/stop-order.js';
 import type { VolumeRef } from '../../model/volume.js';
 import type { Assignment } from '../../protocol/schemas/workers.js';
-import { type Clock, type Timer, pause, waitAtMost } from '../../shared/clock.js';
+import { type Clock, pause, type Timer, waitAtMost } from '../../shared/clock.js';
 import type { Endpoint } from '../../shared/endpoint.js';
 import {
   type CommandRunner,
@@ -33,7 +47,7 @@ import type { Writer } from '../resources/directories.js';
 import { type DirectoryLocks, toWriter } from '../resources/directory-locks.js';
 import { resolveRun } from '../resources/resolve-run.js';
 import type { ExecTarget } from './exec-session.js';
-import { watchHealth } from './health.js';
+import { type CheckTarget, watchHealth } from './health.js';
 import { type PortPool, waitUntilFree } from './ports.js';
 
 /** What all instances of a worker share. */
@@ -44,7 +58,10 @@ export interface InstanceHost {
   readonly instances: Set<InstanceAttempt>;
   /** Where others reach this machine. */
   getAddress(): Promise<string>;
-  /** The IP address at which a container publishes this port, on a node with this address, or null for none. */
+  /**
+   * The IP address at which a container publishes this port, on a node with this address, or null
+   * for none.
+   */
   getBindAddress(address: string, port: Port): Promise<string | null>;
   readonly clock: Clock;
 }
@@ -58,7 +75,9 @@ export interface InstanceLaunch {
   readonly resources: AttemptResources;
   /** How long an adopted instance has run under the earlier process. */
   readonly ranMs: number;
-  /** Called when the health has changed. `onAccepted` is called if the cluster stores this status. */
+  /**
+   * Called when the health has changed. `onAccepted` is called if the cluster stores this status.
+   */
   report(status: InstanceStatus, onAccepted?: () => void): void;
 }
 
@@ -84,10 +103,6 @@ function getPrivateEndpoint(container: StartedContainer | undefined, port: numbe
   );
 }
 
-/**
- * The attempt of a service's instance. It has ports and health checks, and a delay before its end.
- * If it exits while the managers are away, it is restarted in place.
- */
 export class InstanceAttempt implements RunningAttempt, StopOrderEntry {
   readonly done: Promise<ExecutionOutcome>;
   readonly service: string;
@@ -116,8 +131,9 @@ export class InstanceAttempt implements RunningAttempt, StopOrderEntry {
   #wasListed: boolean;
   #stopReason: StopReason | null = null;
   #graceMs = Number.POSITIVE_INFINITY;
+  /** When the shutdown delay ends. A second request to stop can only bring this time forward. */
   #signalAt = Number.POSITIVE_INFINITY;
-  #delay: Timer | null = null;
+  #delayTimer: Timer | null = null;
 
   constructor(launch: InstanceLaunch, host: InstanceHost) {
     this.#launch = launch;
@@ -128,14 +144,16 @@ export class InstanceAttempt implements RunningAttempt, StopOrderEntry {
     host.instances.add(this);
     this.#writer = toWriter(launch.assignment);
     this.#imageDigest = launch.options.imageDigest;
-    this.#hasStarted = this.#wasListed = launch.resources.instance !== undefined;
+    const isAdopted = launch.resources.instance !== undefined;
+    this.#hasStarted = isAdopted;
+    this.#wasListed = isAdopted;
 
     this.done = this.#runToEnd()
       .catch((error: Error) => failure(`the instance could not be started: ${error.message}`))
       .finally(() => {
         host.instances.delete(this);
         this.#activity.abort();
-        this.#delay?.cancel();
+        this.#delayTimer?.cancel();
         for (const port of Object.values(this.#ports)) host.ports.release(port);
         const unlock = (): void => host.directories.release(this.#writer);
         if (this.#leftover === null) unlock();
@@ -193,7 +211,7 @@ export class InstanceAttempt implements RunningAttempt, StopOrderEntry {
   detach(): void {
     this.#host.instances.delete(this);
     this.#activity.abort();
-    this.#delay?.cancel();
+    this.#delayTimer?.cancel();
     this.#stopReason ??= 'shutdown';
     this.#run?.detach?.();
   }
@@ -210,6 +228,8 @@ export class InstanceAttempt implements RunningAttempt, StopOrderEntry {
    * and after those of its dependents on this node that are stopping too.
    */
   unlistAndStop(reason: StopReason, graceMs: number, maxDelayMs: number): void {
+    // No delay is needed if no proxy has ever known the instance. And no delay is allowed if the
+    // cluster has already given up an exclusive instance.
     if (!this.#wasListed || (reason === 'superseded' && this.#isExclusive)) {
       this.stop(reason, graceMs);
       return;
@@ -225,8 +245,8 @@ export class InstanceAttempt implements RunningAttempt, StopOrderEntry {
     const delayMs = Math.min(this.#launch.options.shutdownDelay, maxDelayMs);
     if (clock.nowMs() + delayMs >= this.#signalAt) return;
     this.#signalAt = clock.nowMs() + delayMs;
-    this.#delay?.cancel();
-    this.#delay = clock.after(delayMs, () => void this.#stopAfterDependents(reason));
+    this.#delayTimer?.cancel();
+    this.#delayTimer = clock.after(delayMs, () => void this.#stopAfterDependents(reason));
   }
 
   async #stopAfterDependents(reason: StopReason): Promise<void> {
@@ -234,7 +254,7 @@ export class InstanceAttempt implements RunningAttempt, StopOrderEntry {
     const deadline = clock.nowMs() + this.maxStopWaitMs;
     while (instances.has(this)) {
       const dependent = [...instances].find(
-        (each) => each.#stopReason !== null && each.dependsOn.includes(this.service),
+        (other) => other.#stopReason !== null && other.dependsOn.includes(this.service),
       );
       const leftMs = deadline - clock.nowMs();
       if (dependent === undefined || leftMs <= 0) return this.stop(reason, this.#graceMs);
@@ -262,7 +282,8 @@ export class InstanceAttempt implements RunningAttempt, StopOrderEntry {
     let resources = this.#keepResources() ?? (await this.#takeResources());
     if (this.#stopReason !== null) return stoppedBeforeStart(this.#stopReason, 0);
 
-    for (let backoffMs = MIN_BACKOFF_MS; ; backoffMs = Math.min(2 * backoffMs, MAX_BACKOFF_MS)) {
+    let backoffMs = MIN_BACKOFF_MS;
+    for (;;) {
       const startedAt = clock.nowMs();
       this.#run = this.#start(resources);
       const outcome = await this.#run.done;
@@ -277,6 +298,7 @@ export class InstanceAttempt implements RunningAttempt, StopOrderEntry {
       if (!(await this.#shouldRestart(reason, backoffMs))) return outcome;
 
       this.#restarts++;
+      backoffMs = Math.min(2 * backoffMs, MAX_BACKOFF_MS);
       const instance = resources.instance as InstanceResources;
       resources = { ...resources, instance: { ...instance, isRestart: true } };
       const notice = `\n[quorate: no manager responds, so it is restarted in place: ${reason}]\n`;
@@ -348,20 +370,10 @@ export class InstanceAttempt implements RunningAttempt, StopOrderEntry {
       // An adopted instance stays as it is listed until its checks have a verdict.
       if (!isAdopted) this.#setHealth('starting', null);
 
-      const isRecovery = this.#wasListed && resources.instance?.isRestart === true;
-      const healthyDeadline = Math.max(options.healthyDeadline, isRecovery ? PROVEN_START_MS : 0);
       void watchHealth({
-        options: { ...options, healthyDeadline },
-        imageCheck: container?.healthCheck ?? null,
+        ...this.#describeForChecks(resources, container),
         ranMs: isAdopted ? this.#launch.ranMs : 0,
-        isPublished: this.#isPublished,
-        clock: this.#host.clock,
         signal,
-        runCommand: container?.exec ?? ((...rest) => this.#runProgram(resources, ...rest)),
-        getEndpoint: (port) =>
-          typeof port === 'number'
-            ? getPrivateEndpoint(container, port)
-            : getCheckEndpoint(resources.instance as InstanceResources, port),
         report: (health, message) => {
           if (hasExited && health !== 'unhealthy') return;
           container?.setHealthy?.(health === 'healthy');
@@ -385,6 +397,28 @@ export class InstanceAttempt implements RunningAttempt, StopOrderEntry {
 
     const pinned = { ...assignment, instance: { ...options, imageDigest: this.#imageDigest } };
     return executor.start(pinned, { ...hooks, onStarted, onExited, onWaiting }, resources);
+  }
+
+  #describeForChecks(
+    resources: AttemptResources,
+    container: StartedContainer | undefined,
+  ): Omit<CheckTarget, 'ranMs' | 'signal' | 'report'> {
+    const { options } = this.#launch;
+    // An instance that has been healthy before gets more time, to recover from its crash.
+    const isRecovery = this.#wasListed && resources.instance?.isRestart === true;
+    const healthyDeadline = Math.max(options.healthyDeadline, isRecovery ? PROVEN_START_MS : 0);
+
+    return {
+      options: { ...options, healthyDeadline },
+      imageCheck: container?.healthCheck ?? null,
+      isPublished: this.#isPublished,
+      clock: this.#host.clock,
+      runCommand: container?.exec ?? ((...rest) => this.#runProgram(resources, ...rest)),
+      getEndpoint: (port) =>
+        typeof port === 'number'
+          ? getPrivateEndpoint(container, port)
+          : getCheckEndpoint(resources.instance as InstanceResources, port),
+    };
   }
 
   /**

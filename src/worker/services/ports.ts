@@ -10,7 +10,9 @@ import type { Random } from '../../shared/random.js';
 /** Nomad's range. It lies below the ports that Linux gives to outgoing connections. */
 const DEFAULT_RANGE = [20_000, 32_000] as const;
 
-/** How often, and at which interval, a static port is tried. An engine closes ports with a delay. */
+/**
+ * How often, and at which interval, a static port is tried. An engine closes ports with a delay.
+ */
 const STATIC_TRIES = 20;
 const STATIC_RETRY_MS = 250;
 
@@ -88,7 +90,8 @@ export async function waitUntilFree(
   clock: Clock,
   signal: AbortSignal,
 ): Promise<void> {
-  for (let tries = 1; port !== undefined && !signal.aborted; tries++) {
+  if (port === undefined) return;
+  for (let tries = 1; !signal.aborted; tries++) {
     if ((await tryListen(port, protocol, host)) !== 'EADDRINUSE') return;
     if (tries === STATIC_TRIES)
       throw new Error(`another process has the port ${toPortKind(port, protocol)} of this node`);
@@ -110,11 +113,16 @@ export async function chooseBindAddress(
   }: { readonly bindAddress?: string; readonly managers: readonly string[] },
 ): Promise<string> {
   if (bind === 'loopback') return '127.0.0.1';
-  if (bindAddress !== undefined && (bind === undefined || isLoopbackIp(bindAddress)))
-    return bindAddress;
+  if (bindAddress !== undefined) {
+    const hasNoPreference = bind === undefined;
+    if (hasNoPreference || isLoopbackIp(bindAddress)) return bindAddress;
+  }
 
+  // The port is published at the advertised address, if the worker's bind address allows that.
   const own = await findBindAddress(advertised, managers);
-  if (bindAddress === undefined || bindAddress === own || isLoopbackIp(own)) return own;
+  const isAllowed = bindAddress === undefined || bindAddress === own || isLoopbackIp(own);
+  if (isAllowed) return own;
+
   const isLocal = (await tryListen(0, undefined, own)) !== 'EADDRNOTAVAIL';
   if (isLocal && isWildcardAddress(bindAddress)) return own;
   // Behind NAT, the advertised address leads to the bind address.
@@ -131,8 +139,9 @@ export async function chooseBindAddress(
 /** The IP address of this machine that others reach under its advertised name or address. */
 async function findBindAddress(advertised: string, managers: readonly string[]): Promise<string> {
   const { address } = await lookup(advertised);
-  if (!isLoopbackIp(address) || advertised === address || advertised === 'localhost')
-    return address;
+  const isMeantLiterally = advertised === address || advertised === 'localhost';
+  if (isMeantLiterally || !isLoopbackIp(address)) return address;
+
   // Debian resolves the machine's own name to 127.0.1.1, but other machines get its real address.
   const own = await findOwnAddress(managers).catch(() => address);
   return isLoopbackIp(own) ? address : own;

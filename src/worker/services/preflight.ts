@@ -1,6 +1,11 @@
-/* Tries everything that the start of an instance needs, short of running it. */
+/*
+ * A *preflight* tests whether a new version of a service can start on this node, before a rollout
+ * stops the old version. It tries the ports, the mounts and the image, but runs no instance.
+ */
+
 import type { PreflightOptions } from '../../model/service.js';
 import type { Assignment } from '../../protocol/schemas/workers.js';
+import { pause } from '../../shared/clock.js';
 import {
   createOutcome,
   type ExecutionOutcome,
@@ -13,7 +18,6 @@ import {
 import type { AttemptResources } from '../resources/attempt-resources.js';
 import type { InstanceHost } from './instance.js';
 import { waitUntilFree } from './ports.js';
-import { pause } from '../../shared/clock.js';
 
 const WRITER_POLL_MS = 250;
 

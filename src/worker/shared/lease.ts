@@ -15,10 +15,12 @@ const EXPIRES_AT = 0;
 const IS_RELEASED = 1;
 /** The descriptor of the deadline file. It is negated during a write. */
 const FILE = 2;
+const NO_FILE = 0n;
 
 /**
  * The lease of an exclusive attempt, in shared memory. The connection thread extends it and tells
- * the watchdog, so neither depends on a main thread that a handler may block.
+ * the watchdog, so neither depends on a main thread that a handler may block. The *watchdog* is a
+ * separate process that reads a deadline from a file, and kills the attempt at that time.
  */
 export class SharedLease {
   readonly memory: BigInt64Array;
@@ -47,7 +49,10 @@ export class SharedLease {
   extend(expiresAt: MonotonicTime): void {
     Atomics.store(this.memory, EXPIRES_AT, BigInt(Math.floor(expiresAt)));
     const file = Atomics.load(this.memory, FILE);
-    if (file === 0n || Atomics.compareExchange(this.memory, FILE, file, -file) !== file) return;
+    if (file === NO_FILE) return;
+    // Negate the descriptor, so that the main thread does not close the file during the write.
+    const isStillAttached = Atomics.compareExchange(this.memory, FILE, file, -file) === file;
+    if (!isStillAttached) return;
 
     try {
       // The second copy lets the watchdog recognize a write that is half done.
@@ -75,6 +80,7 @@ export class SharedLease {
 
   /** Returns false during a write. The descriptor must stay open until a call returns true. */
   detach(file: number): boolean {
-    return Atomics.compareExchange(this.memory, FILE, BigInt(file), 0n) >= 0n;
+    const isBeingWritten = Atomics.compareExchange(this.memory, FILE, BigInt(file), NO_FILE) < 0n;
+    return !isBeingWritten;
   }
 }

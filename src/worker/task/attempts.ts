@@ -1,9 +1,23 @@
+/*
+ * Starts and stops this node's attempts, and puts their outcomes into the outbox. An attempt is
+ * identified by its *epoch*, a number that is unique in the cluster. It takes these steps, and
+ * usually passes the first four without waiting:
+ *
+ *   start         wait until an older attempt of the same task has ended
+ *   #begin        wait for a slot if it is prefetched, or for its lease if it is exclusive
+ *   #reserve      wait for a thread or process of its executor
+ *   DeviceQueue   wait for its devices
+ *   #launch       hand it to the executor, and start its timeout
+ *   #onFinished   wait for any code that has outlived the stop timeout
+ *   #end          free its resources, queue its outcome, and begin its successor
+ *
+ * - No attempt starts twice, and each task has only one attempt beyond the first step.
+ * - An attempt can be stopped at any step. Its outcome is queued unless it is *superseded*, which
+ *   means that the cluster has given the attempt up.
+ */
+
 import { TransientMap } from '../../cluster/state/transient-map.js';
-import { OutcomeCounts } from '../../metrics/counts.js';
-import type { Histogram } from '../../metrics/histogram.js';
-import { pickHints } from '../../model/attempts.js';
 import { type ErrorReport, formatErrorChain } from '../../model/error-text.js';
-import { NO_DEVICES } from '../../model/model.js';
 import { HANDED_BACK } from '../../model/prefetch.js';
 import type { Assignment, StopRequest } from '../../protocol/schemas/workers.js';
 import { type Clock, waitAtMost } from '../../shared/clock.js';
@@ -23,7 +37,9 @@ import { NO_ATTEMPT_RESOURCES } from '../resources/attempt-resources.js';
 import type { Devices } from '../resources/devices.js';
 import { InstanceAttempt } from '../services/instance.js';
 import type { ReplacementWait } from '../services/replacements.js';
-import { type Attempt, blameLease, isAdoptable, LEASE_EXPIRED } from './attempt.js';
+import { Attempt } from './attempt.js';
+import { AttemptCounts } from './attempt-counts.js';
+import { DeviceQueue } from './device-queue.js';
 import type { WorkerEmitter } from './events.js';
 import {
   executorFailure,
@@ -34,21 +50,11 @@ import {
 } from './launch.js';
 import { Lease } from './leases.js';
 import type { TaskLogs } from './logs.js';
+import { blameLease, LEASE_EXPIRED, maskSecrets, toOutcomeItem } from './outcomes.js';
 import { PrefetchedAttempts } from './prefetched.js';
 import { RateGuard } from './rate-guard.js';
 import type { Outbox, OutcomeItem } from './reports.js';
 import type { ResultCache } from './result-cache.js';
-
-/** Counters since the worker's start. */
-export interface AttemptStats {
-  started: number;
-  succeeded: number;
-  failed: number;
-  timedOut: number;
-  cancelled: number;
-  released: number;
-  superseded: number;
-}
 
 export interface AttemptsOptions extends Omit<LaunchOptions, 'rateGuard' | 'resetTimeout'> {
   readonly events: WorkerEmitter;
@@ -62,30 +68,26 @@ export interface AttemptsOptions extends Omit<LaunchOptions, 'rateGuard' | 'rese
   readonly getSlots?: (() => number) | undefined;
 }
 
+interface CloseOptions {
+  /** The upper limit of the time that an attempt gets to stop. */
+  readonly graceMs: number;
+  /** How long running attempts may continue before they are stopped. Default: 0. */
+  readonly drainMs?: number;
+  /**
+   * Leaves the attempts running that the worker's next process can adopt. The caller must then call
+   * `detach` at the end.
+   */
+  readonly keepsAdoptable: boolean;
+  /** Set if no other node can run the instances, so that they need not wait for replacements. */
+  readonly isLastNode?: boolean;
+}
+
 /** A task's code sees a drain as a shutdown. */
 const toStopReason = (cause: StopReason | 'drain'): StopReason =>
   cause === 'drain' ? 'shutdown' : cause;
 
-/** Starts and stops this node's attempts, and queues their outcomes. No attempt starts twice. */
 export class Attempts {
-  readonly stats: AttemptStats = {
-    started: 0,
-    succeeded: 0,
-    failed: 0,
-    timedOut: 0,
-    cancelled: 0,
-    released: 0,
-    superseded: 0,
-  };
-  readonly ends = new OutcomeCounts({
-    succeeded: 0,
-    failed: 0,
-    timedOut: 0,
-    cancelled: 0,
-    released: 0,
-  });
-  /** Null unless the worker serves metrics, so that other workers do not load prom-client. */
-  runSeconds: Histogram | null = null;
+  readonly counts = new AttemptCounts();
   readonly resultCache: ResultCache;
   readonly prefetched: PrefetchedAttempts;
   /** The slots that all attempts take up, including the attempts that are waiting to start. */
@@ -97,7 +99,7 @@ export class Attempts {
   readonly #logger: Logger;
   readonly #events: WorkerEmitter;
   readonly #byEpoch = new TransientMap<number, Attempt>();
-  /** The running attempt of each task. */
+  /** The current attempt of each task. A newer attempt waits as its `successor`. */
   readonly #byTask = new TransientMap<string, Attempt>();
   readonly #rateGuard = new RateGuard();
   /**
@@ -105,9 +107,7 @@ export class Attempts {
    * arrived far apart can get their processes at the same moment.
    */
   readonly #reservedRateGuard = new RateGuard();
-  readonly #devices: Devices;
-  /** Attempts that wait for devices, oldest first. */
-  #deviceQueue: Attempt[] = [];
+  readonly #deviceQueue: DeviceQueue;
   readonly #idleWaiters: (() => void)[] = [];
   #maxGraceMs = Number.POSITIVE_INFINITY;
   #closed = false;
@@ -130,7 +130,14 @@ export class Attempts {
     this.#events = options.events;
     this.#clock = options.clock;
     this.#logger = options.logger;
-    this.#devices = options.devices;
+
+    this.#deviceQueue = new DeviceQueue({
+      devices: options.devices,
+      logger: options.logger,
+      launch: (attempt) => this.#launch(attempt),
+      refuse: (attempt, error) => this.#releaseUnstarted(attempt, error),
+      onDevicesChanged: options.onDevicesChanged,
+    });
     this.prefetched = new PrefetchedAttempts({
       clock: options.clock,
       outbox: options.outbox,
@@ -139,7 +146,7 @@ export class Attempts {
       admit: (attempt) => this.#reserve(attempt),
       handBack: (attempt) => {
         // Set a stop reason, so that the attempt does not start if its reservation becomes ready.
-        attempt.reason = 'shutdown';
+        attempt.stopReason = 'shutdown';
         this.#releaseUnstarted(attempt, HANDED_BACK);
         this.#wakeIfIdle();
       },
@@ -185,15 +192,15 @@ export class Attempts {
   /** Lists the attempts that have not been superseded. */
   held(): { taskId: string; epoch: number }[] {
     const held: { taskId: string; epoch: number }[] = [];
-    for (const { assignment, reason } of this.#byEpoch.values())
-      if (reason !== 'superseded')
-        held.push({ taskId: assignment.taskId, epoch: assignment.epoch });
+    for (const { assignment, isSuperseded } of this.#byEpoch.values()) {
+      if (!isSuperseded) held.push({ taskId: assignment.taskId, epoch: assignment.epoch });
+    }
     return held;
   }
 
   /** Whether some attempt could outlive this process. */
   get hasAdoptable(): boolean {
-    return [...this.#byEpoch.values()].some(isAdoptable);
+    return [...this.#byEpoch.values()].some(({ isAdoptable }) => isAdoptable);
   }
 
   start(assignment: Assignment, adopted: AdoptedAttempt | null = null): void {
@@ -204,32 +211,13 @@ export class Attempts {
       return;
     }
 
-    const { rateLimits } = assignment;
-    if (rateLimits && adopted === null && !this.#rateGuard.admit(rateLimits, this.#clock.nowMs())) {
+    if (adopted === null && !this.#admit(assignment, this.#rateGuard)) {
       const error = 'it reached its worker late, and would have exceeded the rate limit';
       this.#report(assignment, asUnstarted(createOutcome('released', { error })));
       return;
     }
 
-    const attempt: Attempt = {
-      assignment,
-      run: null,
-      slots: assignment.slots ?? 1,
-      reservation: null,
-      resources: adopted?.resources ?? NO_ATTEMPT_RESOURCES,
-      isAdopted: adopted !== null,
-      lease: null,
-      isLeaseLost: false,
-      mask: null,
-      reason: null,
-      startedAt: -(adopted?.ranMs ?? 0),
-      timeout: null,
-      next: null,
-      abandoned: false,
-      stopWaiting: null,
-      reading: assignment.hasResults ? new AbortController() : null,
-      history: null,
-    };
+    const attempt = new Attempt(assignment, adopted);
     this.#byEpoch.set(assignment.epoch, attempt);
     this.#usedSlots += attempt.slots;
 
@@ -238,8 +226,8 @@ export class Attempts {
       this.#begin(attempt);
       return;
     }
-    if (earlier.next !== null) this.#remove(earlier.next);
-    earlier.next = attempt;
+    if (earlier.successor !== null) this.#remove(earlier.successor);
+    earlier.successor = attempt;
     this.stop(earlier.assignment.epoch, 'superseded');
   }
 
@@ -250,33 +238,44 @@ export class Attempts {
 
     const { assignment, run } = attempt;
     if (reason === 'superseded') {
-      attempt.reason = reason;
+      attempt.stopReason = reason;
       this.#outbox.drop(epoch);
-    } else attempt.reason ??= reason;
-    if (cause === 'superseded' || cause === 'shutdown') {
-      attempt.abandoned = true;
-      attempt.stopWaiting?.();
+    } else {
+      attempt.stopReason ??= reason;
     }
+    if (cause === 'superseded' || cause === 'shutdown') attempt.abandon();
 
-    if (run !== null) {
-      const graceMs = Math.min(assignment.stopTimeout, maxGraceMs);
-      if (run instanceof InstanceAttempt) run.unlistAndStop(reason, graceMs, this.#maxDelayMs);
-      else run.stop(reason, graceMs, this.#closed);
-      attempt.reading?.abort();
+    if (run === null) {
+      this.#stopWaitingAttempt(attempt, reason);
       return;
     }
 
+    const graceMs = Math.min(assignment.stopTimeout, maxGraceMs);
+    if (run instanceof InstanceAttempt) run.unlistAndStop(reason, graceMs, this.#maxDelayMs);
+    else run.stop(reason, graceMs, this.#closed);
+    attempt.resultRequests?.abort();
+  }
+
+  /** Ends an attempt that has not been launched. */
+  #stopWaitingAttempt(attempt: Attempt, reason: StopReason): void {
+    const { assignment } = attempt;
     this.#remove(attempt);
-    const before = this.#byTask.get(assignment.taskId);
-    if (before?.next === attempt) before.next = null;
+    const current = this.#byTask.get(assignment.taskId);
+    if (current?.successor === attempt) current.successor = null;
 
     const outcome = attempt.isLeaseLost
       ? asUnstarted(createOutcome(stoppedState(reason), { error: LEASE_EXPIRED }))
       : stoppedBeforeStart(reason, assignment.timeout);
+    // `rejected` says that no code has run, but an adopted attempt ran under the earlier process.
     if (reason !== 'superseded')
       this.#report(assignment, attempt.isAdopted ? { ...outcome, rejected: false } : outcome);
 
-    if (before === attempt) this.#leaveDeviceQueue(attempt);
+    if (current === attempt) {
+      this.#byTask.delete(assignment.taskId);
+      this.#deviceQueue.delete(attempt);
+      if (attempt.successor !== null) this.#begin(attempt.successor);
+      this.#deviceQueue.serve();
+    }
     this.#wakeIfIdle();
   }
 
@@ -319,28 +318,15 @@ export class Attempts {
   /**
    * Stops starting attempts, and waits up to `drainMs` for the running attempts to finish. Those
    * that remain are then stopped, with a grace period of at most `graceMs`.
-   *
-   * With `keepsAdoptable`, the attempts that the next worker process can adopt keep running, and
-   * the caller must call detach() at the end. WorkerCloseOptions describes `isLastNode`.
    */
-  async close(
-    reason: 'shutdown' | 'superseded',
-    graceMs: number,
-    drainMs = 0,
-    keepsAdoptable = false,
-    isLastNode = false,
-  ): Promise<void> {
+  async close(reason: 'shutdown' | 'superseded', options: CloseOptions): Promise<void> {
+    const { graceMs, drainMs = 0, keepsAdoptable, isLastNode = false } = options;
     this.#closed = true;
+    this.#deviceQueue.close();
     this.#keepsAdoptable = keepsAdoptable;
     this.#drainsOnlyTasks = isLastNode;
 
-    if (reason === 'shutdown') this.prefetched.handBackAll();
-    for (const [epoch, { run }] of [...this.#byEpoch]) if (run === null) this.stop(epoch, reason);
-    for (const attempt of this.#byEpoch.values())
-      if (attempt.assignment.run.type === 'handler')
-        openHistory(attempt, this.#options).onWorkerClosing();
-    if (reason === 'shutdown') this.#options.executors.handler?.drain?.();
-
+    this.#beginDrain(reason);
     if (drainMs > 0 && !this.#isIdle) await waitAtMost(this.#clock, drainMs, this.#idle());
     this.warnOfInterruption(this.#byEpoch.keys(), drainMs);
 
@@ -348,16 +334,31 @@ export class Attempts {
     this.#maxGraceMs = graceMs;
     this.#maxDelayMs = isLastNode ? 0 : graceMs;
     if (drainMs > 0 && !isLastNode) await this.#awaitReplacements(reason);
-    for (const [epoch, attempt] of [...this.#byEpoch])
+    for (const [epoch, attempt] of [...this.#byEpoch]) {
       if (!this.#isKept(attempt)) this.stop(epoch, reason);
+    }
     await this.#idle();
+  }
+
+  /** Ends the attempts that are still waiting, and tells the running handlers of the close. */
+  #beginDrain(reason: StopReason): void {
+    if (reason === 'shutdown') this.prefetched.handBackAll();
+    for (const [epoch, { run }] of [...this.#byEpoch]) {
+      if (run === null) this.stop(epoch, reason);
+    }
+
+    for (const attempt of this.#byEpoch.values()) {
+      if (attempt.assignment.run.type === 'handler')
+        openHistory(attempt, this.#options).onWorkerClosing();
+    }
+    if (reason === 'shutdown') this.#options.executors.handler?.drain?.();
   }
 
   /** Warns that tasks will be interrupted. Call it after a drain, before stopping what is left. */
   warnOfInterruption(epochs: Iterable<number>, drainMs: number): void {
     const tasks = [...epochs]
       .flatMap((epoch) => this.#byEpoch.get(epoch) ?? [])
-      .filter(({ assignment, reason }) => assignment.instance === undefined && reason === null);
+      .filter(({ assignment, isStopping }) => assignment.instance === undefined && !isStopping);
     if (drainMs === 0 || tasks.length === 0) return;
     this.#options.logger.log(
       'warn',
@@ -372,9 +373,10 @@ export class Attempts {
    */
   async #awaitReplacements(reason: StopReason): Promise<void> {
     let hasInstance = false;
-    for (const [epoch, attempt] of [...this.#byEpoch])
+    for (const [epoch, attempt] of [...this.#byEpoch]) {
       if (attempt.assignment.instance === undefined) this.stop(epoch, reason);
-      else hasInstance ||= attempt.reason === null && !this.#isKept(attempt);
+      else if (!attempt.isStopping && !this.#isKept(attempt)) hasInstance = true;
+    }
     if (hasInstance) await this.#options.replacements.run(this.#idle());
   }
 
@@ -404,30 +406,30 @@ export class Attempts {
   ): void {
     this.prefetched.handBackAll();
     for (const attempt of this.#byEpoch.values()) {
-      if (isAdoptable(attempt)) continue;
-      const { assignment, mask, reason, lease } = attempt;
+      if (attempt.isAdoptable) continue;
+      const { assignment, mask, stopReason, lease } = attempt;
       const { taskId, epoch, timeout } = assignment;
       const output = this.#logs.end(assignment, false)?.result();
-      if (reason === 'superseded') continue;
+      if (attempt.isSuperseded) continue;
 
-      if (epoch === owner.epoch && taskId === owner.taskId)
-        this.#report(
-          assignment,
-          createOutcome(state, { ...output, ...(mask?.error(error) ?? error) }),
-        );
-      else if (reason !== null)
-        this.#report(assignment, stoppedOutcome(reason, timeout, output), lease !== null);
-      else
-        this.#report(
-          assignment,
-          createOutcome('released', { error: `task ${owner.taskId} ended the worker` }),
-          lease !== null,
-        );
+      const isOwner = epoch === owner.epoch && taskId === owner.taskId;
+      const holdsLease = lease !== null;
+      if (isOwner) {
+        const maskedError = mask?.error(error) ?? error;
+        this.#report(assignment, createOutcome(state, { ...output, ...maskedError }));
+      } else if (stopReason !== null) {
+        this.#report(assignment, stoppedOutcome(stopReason, timeout, output), holdsLease);
+      } else {
+        const outcome = createOutcome('released', {
+          error: `task ${owner.taskId} ended the worker`,
+        });
+        this.#report(assignment, outcome, holdsLease);
+      }
     }
   }
 
   #isKept(attempt: Attempt): boolean {
-    return this.#keepsAdoptable && isAdoptable(attempt);
+    return this.#keepsAdoptable && attempt.isAdoptable;
   }
 
   /** Whether close() has nothing to wait for. */
@@ -479,11 +481,12 @@ export class Attempts {
       epoch,
     });
 
-    attempt.isLeaseLost = attempt.reason === null;
-    if (attempt.run === null) this.stop(epoch, 'drain');
-    else {
-      attempt.reason ??= 'shutdown';
-      attempt.run.stop(attempt.reason, graceMs);
+    attempt.isLeaseLost = !attempt.isStopping;
+    if (attempt.run === null) {
+      this.stop(epoch, 'drain');
+    } else {
+      attempt.stopReason ??= 'shutdown';
+      attempt.run.stop(attempt.stopReason, graceMs);
     }
   }
 
@@ -501,109 +504,42 @@ export class Attempts {
     const { assignment } = attempt;
     const executor = this.#options.executors[assignment.run.type];
     attempt.reservation = executor?.reserve?.(assignment) ?? null;
-    if (attempt.reservation === null) this.#launchWithDevices(attempt);
-    else
-      void attempt.reservation.ready.then((refusal) => {
-        if (attempt.reason !== null) return;
-        const { rateLimits } = assignment;
-        if (refusal !== null) this.#releaseUnstarted(attempt, refusal);
-        else if (rateLimits && !this.#reservedRateGuard.admit(rateLimits, this.#clock.nowMs()))
-          this.#releaseUnstarted(
-            attempt,
-            'it got its thread or process late, and would have exceeded the rate limit',
-          );
-        else this.#launchWithDevices(attempt);
-      });
+    if (attempt.reservation === null) this.#deviceQueue.add(attempt);
+    else void attempt.reservation.ready.then((refusal) => this.#onReserved(attempt, refusal));
+  }
+
+  #onReserved(attempt: Attempt, refusal: string | null): void {
+    if (attempt.isStopping) return;
+
+    if (refusal !== null) {
+      this.#releaseUnstarted(attempt, refusal);
+    } else if (this.#admit(attempt.assignment, this.#reservedRateGuard)) {
+      this.#deviceQueue.add(attempt);
+    } else {
+      const error = 'it got its thread or process late, and would have exceeded the rate limit';
+      this.#releaseUnstarted(attempt, error);
+    }
+  }
+
+  /** Charges a start to the task's rate limits. Returns false if the start would exceed a limit. */
+  #admit({ rateLimits }: Assignment, guard: RateGuard): boolean {
+    return !rateLimits || guard.admit(rateLimits, this.#clock.nowMs());
   }
 
   #releaseUnstarted(attempt: Attempt, error: string): void {
-    const { assignment, next } = attempt;
+    const { assignment, successor } = attempt;
     this.#remove(attempt);
     this.#byTask.delete(assignment.taskId);
     this.#report(assignment, asUnstarted(createOutcome('released', { error })));
-    if (next !== null) this.#begin(next);
-  }
-
-  #launchWithDevices(attempt: Attempt): void {
-    // PERF: most tasks need no devices.
-    if (attempt.assignment.devices === undefined || attempt.isAdopted) {
-      if (attempt.isAdopted) this.#devices.mark(attempt.resources.devices, 'taken');
-      this.#launch(attempt);
-      return;
-    }
-    this.#deviceQueue.push(attempt);
-    this.#serveDeviceQueue();
-  }
-
-  /** Starts queued attempts in FIFO order, so that one that needs many devices cannot starve. */
-  #serveDeviceQueue(): void {
-    if (this.#closed) return;
-    for (
-      let attempt = this.#deviceQueue[0];
-      attempt !== undefined;
-      attempt = this.#deviceQueue[0]
-    ) {
-      const { assignment } = attempt;
-      const requested = assignment.devices ?? NO_DEVICES;
-      const devices = this.#devices.allocate(requested);
-      if (devices === null && this.#devices.canSatisfy(requested)) return;
-
-      this.#deviceQueue.shift();
-      if (devices !== null) {
-        attempt.resources = { ...attempt.resources, devices };
-        this.#launch(attempt);
-        continue;
-      }
-      this.#releaseUnstarted(
-        attempt,
-        'the devices that it needs are still used by an attempt that could not be ended',
-      );
-    }
-  }
-
-  /**
-   * Frees the devices of an attempt. If some of its code is left over, such as a handler that
-   * ignores its signal or a process that hangs in a driver, the devices stay in use until that code
-   * ends.
-   */
-  #releaseDevices(
-    { assignment, resources: { devices } }: Attempt,
-    leftover: Promise<void> | null,
-  ): void {
-    this.#devices.mark(devices, leftover === null ? 'free' : 'stuck');
-    if (leftover === null) return;
-
-    const names = { taskId: assignment.taskId, epoch: assignment.epoch, devices };
-    this.#logger.log(
-      'warn',
-      'a part of an attempt could not be ended: its devices are not offered until that part is gone',
-      names,
-    );
-    this.#options.onDevicesChanged();
-
-    void leftover.then(() => {
-      this.#logger.log('info', 'the devices of an attempt are free again', names);
-      this.#devices.mark(devices, 'free');
-      this.#options.onDevicesChanged();
-      this.#serveDeviceQueue();
-    });
-  }
-
-  /** Cleans up an attempt that was stopped while waiting for its lease, reservation or devices. */
-  #leaveDeviceQueue(attempt: Attempt): void {
-    this.#byTask.delete(attempt.assignment.taskId);
-    this.#deviceQueue = this.#deviceQueue.filter((item) => item !== attempt);
-    if (attempt.next !== null) this.#begin(attempt.next);
-    this.#serveDeviceQueue();
+    if (successor !== null) this.#begin(successor);
   }
 
   #launch(attempt: Attempt): void {
     const { taskId, epoch, timeout, prefetched } = attempt.assignment;
     if (prefetched && !this.prefetched.claim(attempt)) return;
 
-    this.stats.started++;
-    const ranMs = -attempt.startedAt;
-    attempt.startedAt += this.#clock.nowMs();
+    this.counts.stats.started++;
+    attempt.startedAt = this.#clock.nowMs() - attempt.ranBeforeMs;
     // Report `running` before the attempt starts. Otherwise this report could overwrite progress
     // that a handler reports straight away.
     this.#outbox.running(taskId, epoch, null);
@@ -612,11 +548,11 @@ export class Attempts {
     // The attempt must already count as started, or it would be released while its code runs on.
     const starting = new StartingAttempt();
     attempt.run = starting;
-    attempt.run = launch(attempt, ranMs, this.#options);
+    attempt.run = launch(attempt, this.#options);
     starting.handOver(attempt.run);
 
     // PERF: most tasks have no timeout, and need no timer.
-    if (timeout > 0) this.#startTimeout(attempt, timeout - ranMs);
+    if (timeout > 0) this.#startTimeout(attempt, timeout - attempt.ranBeforeMs);
     void attempt.run.done.then(
       (outcome) => this.#onFinished(attempt, outcome),
       (error) => this.#onFinished(attempt, executorFailure(attempt, error)),
@@ -624,7 +560,7 @@ export class Attempts {
   }
 
   #startTimeout(attempt: Attempt, ms: number): void {
-    attempt.timeout = this.#clock.after(ms, () =>
+    attempt.timeoutTimer = this.#clock.after(ms, () =>
       // If the task has had to wait because the cluster was full, the timeout is not its fault.
       // Release it, so that it does not lose an attempt.
       this.stop(attempt.assignment.epoch, attempt.history?.hasWaitedForRoom ? 'drain' : 'timeout'),
@@ -633,25 +569,22 @@ export class Attempts {
 
   #resetTimeout(epoch: number, isRunning: boolean): void {
     const attempt = this.#byEpoch.get(epoch);
-    if (!attempt?.timeout || attempt.reason !== null) return;
-    attempt.timeout.cancel();
+    if (!attempt?.timeoutTimer || attempt.isStopping) return;
+    attempt.timeoutTimer.cancel();
     if (isRunning) this.#startTimeout(attempt, attempt.assignment.timeout);
   }
 
   #onFinished(attempt: Attempt, unmasked: ExecutionOutcome): void {
     const { assignment } = attempt;
-    // Do not mask the image digest that a preflight reports. A short secret could appear in the
-    // digest by chance, and masking it would corrupt the digest.
-    const isDigest = assignment.preflight !== undefined && unmasked.state === 'succeeded';
-    const masked = isDigest ? unmasked : (attempt.mask?.outcome(unmasked) ?? unmasked);
-    const outcome = attempt.lease === null ? masked : blameLease(attempt, masked);
+    const outcome = blameLease(attempt, maskSecrets(attempt, unmasked));
 
-    attempt.timeout?.cancel();
-    attempt.reading?.abort();
-    this.#logs.end(assignment, outcome.state === 'succeeded' && attempt.reason !== 'superseded');
+    attempt.timeoutTimer?.cancel();
+    attempt.resultRequests?.abort();
+    const hasSucceeded = outcome.state === 'succeeded' && !attempt.isSuperseded;
+    this.#logs.end(assignment, hasSucceeded);
 
     const leftover = attempt.run?.leftover?.() ?? null;
-    if (leftover === null || attempt.abandoned) this.#end(attempt, outcome, leftover);
+    if (leftover === null || attempt.isAbandoned) this.#end(attempt, outcome, leftover);
     else void this.#endWhenStopped(attempt, outcome, leftover);
   }
 
@@ -666,79 +599,54 @@ export class Attempts {
   ): Promise<void> {
     const { taskId, epoch } = attempt.assignment;
     this.#outbox.stuck(taskId, epoch, toReportedResult(outcome.result), outcome.bytes);
-    await new Promise<void>((resolve) => {
-      attempt.stopWaiting = resolve;
-      void leftover.then(resolve);
-    });
-    this.#end(attempt, outcome, attempt.abandoned ? leftover : null);
+    await attempt.waitForLeftover(leftover);
+    this.#end(attempt, outcome, attempt.isAbandoned ? leftover : null);
   }
 
   #end(attempt: Attempt, outcome: ExecutionOutcome, leftover: Promise<void> | null): void {
-    const { assignment, next } = attempt;
-    if (assignment.devices !== undefined) this.#releaseDevices(attempt, leftover);
+    const { assignment, successor } = attempt;
+    if (assignment.devices !== undefined) this.#deviceQueue.release(attempt, leftover);
     this.#remove(attempt);
     this.#byTask.delete(assignment.taskId);
 
-    if (attempt.reason === 'superseded') {
-      this.stats.superseded++;
+    if (attempt.isSuperseded) {
+      this.counts.stats.superseded++;
       this.#logger.log('info', 'a superseded attempt has ended', {
         taskId: assignment.taskId,
         epoch: assignment.epoch,
       });
     } else {
-      this.stats[outcome.state]++;
-      // These metrics only cover jobs, and leave out instances and preflights.
-      if (assignment.instance === undefined && assignment.preflight === undefined) {
-        this.ends.count(
-          outcome.state,
-          assignment.run.type === 'handler' ? assignment.run.name : null,
-        );
-        this.runSeconds?.observe((this.#clock.nowMs() - attempt.startedAt) / 1000);
-      }
-      if (outcome.state === 'failed' && assignment.run.type === 'handler')
-        this.#logger.log('warn', 'a handler failed', {
-          taskId: assignment.taskId,
-          epoch: assignment.epoch,
-          attempt: assignment.attempt,
-          handler: assignment.run.name,
-          error: formatErrorChain(outcome.result),
-        });
+      this.counts.countOutcome(attempt, outcome, this.#clock);
+      this.#logHandlerFailure(assignment, outcome);
 
       const reported = attempt.history?.toReported(outcome) ?? outcome;
-      const item = this.#report(assignment, reported, attempt.lease !== null && leftover !== null);
+      const holdsLease = attempt.lease !== null && leftover !== null;
+      const item = this.#report(assignment, reported, holdsLease);
       if (this.#options.getSlots) this.prefetched.onOutcome(attempt, item, reported.bytes);
     }
 
-    if (next !== null) this.#begin(next);
-    if (this.#deviceQueue.length > 0) this.#serveDeviceQueue();
+    if (successor !== null) this.#begin(successor);
+    this.#deviceQueue.serve();
     this.#wakeIfIdle();
+  }
+
+  #logHandlerFailure(assignment: Assignment, { state, result }: ExecutionOutcome): void {
+    const { taskId, epoch, attempt, run } = assignment;
+    if (state !== 'failed' || run.type !== 'handler') return;
+    const fields = { taskId, epoch, attempt, handler: run.name, error: formatErrorChain(result) };
+    this.#logger.log('warn', 'a handler failed', fields);
   }
 
   /** `holdsLease` means that the attempt is exclusive, and that its code may still be running. */
   #report(assignment: Assignment, outcome: ExecutionOutcome, holdsLease = false): OutcomeItem {
-    const result = toReportedResult(outcome.result);
-    // Report an instance that never started as rejected. It has written no data, so it must not tie
-    // its service to this node.
-    const isUnused =
-      assignment.instance !== undefined &&
-      outcome.state === 'released' &&
-      (result.exitCode ?? result.signal ?? null) === null;
-    const hints = isUnused ? { ...outcome, rejected: true } : outcome;
-
-    const item: OutcomeItem = {
-      taskId: assignment.taskId,
-      epoch: assignment.epoch,
-      state: outcome.state,
-      result,
-      ...pickHints(holdsLease ? { lease: 'held' } : hints),
-      ...(outcome.suspend && { suspend: outcome.suspend }),
-    };
+    const item = toOutcomeItem(assignment, outcome, holdsLease);
     this.#outbox.end(item, outcome.bytes, this.#events.prepare(assignment, outcome));
     return item;
   }
 
   #wakeIfIdle(): void {
-    if (this.#idleWaiters.length > 0 && this.#isIdle)
+    if (this.#idleWaiters.length > 0 && this.#isIdle) {
       for (const resolve of this.#idleWaiters.splice(0)) resolve();
+    }
   }
 }

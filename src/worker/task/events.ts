@@ -3,7 +3,7 @@ import type { Json } from '../../model/model.js';
 import type { Assignment } from '../../protocol/schemas/workers.js';
 import type { Logger } from '../../shared/logger.js';
 import { decodeValue, inputOf } from '../../shared/payload.js';
-import { resultToError } from '../executors/errors.js';
+import { resultToError } from '../executors/describe-thrown.js';
 import type { ExecutionOutcome } from '../executors/executor.js';
 import type { OnDecided } from './reports.js';
 
@@ -92,8 +92,9 @@ export class WorkerEmitter {
       const hasFailed = state === 'failed' || state === 'timedOut';
       const value = decodeValue(result.payload ?? 'null') as Json;
 
+      const willRetry = decision === 'pending' && hasFailed;
       if (decision === 'succeeded') this.#emit('succeeded', { ...common, value });
-      else if (decision === 'failed' || (decision === 'pending' && hasFailed))
+      else if (decision === 'failed' || willRetry)
         this.#emit(decision === 'failed' ? 'failed' : 'retrying', {
           ...common,
           state: hasFailed ? state : 'failed',
@@ -105,6 +106,7 @@ export class WorkerEmitter {
   }
 
   #emit<Name extends keyof WorkerEvents>(name: Name, event: WorkerEvents[Name]): void {
+    // The async wrapper catches both an exception and the rejection of an async listener.
     for (const listener of this.#listeners[name])
       (async () => listener(event))().catch((error) =>
         this.#logger.log('error', `a listener of '${name}' threw`, {

@@ -21,7 +21,9 @@ export interface HistoryOptions {
 }
 
 /**
- * Reads and writes a task's history in the cluster. It still works while the attempt is stopping.
+ * A task's *history* is the append-only list in which the cluster records the steps and waits of
+ * its handler. This class reads and writes that list for one attempt, even while the attempt is
+ * stopping. `HistoryPort` describes the methods that the handler's executor calls.
  */
 export class RemoteHistory implements HistoryPort {
   /** Whether a write has found the state of the cluster full. */
@@ -100,13 +102,15 @@ export class RemoteHistory implements HistoryPort {
   }
 
   async pauseTimeout(length: number): Promise<void> {
-    this.#resetTimeout(this.#length > length ? null : length);
+    const hasAlreadyGrown = this.#length > length;
+    this.#resetTimeout(hasAlreadyGrown ? null : length);
   }
 
   async restartTimeout(): Promise<void> {
     this.#resetTimeout(null);
   }
 
+  /** Pauses the timeout at this length of the history. With null, the timeout starts over. */
   #resetTimeout(pausedAtLength: number | null): void {
     this.#pausedAtLength = pausedAtLength;
     this.#options.resetTimeout(this.#assignment.epoch, pausedAtLength === null);

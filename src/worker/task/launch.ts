@@ -1,7 +1,11 @@
-/** Hands an attempt to its executor, with its secrets, its volumes and the hooks for its reports. */
+/**
+ * Hands an attempt to its executor, with its secrets, its volumes and the hooks for its reports.
+ */
 
 import { describeUnset, isSecretId, toSecretName } from '../../model/secret.js';
 import type { InstanceStatus } from '../../model/service.js';
+import type { VolumeTaskHost } from '../backups/context.js';
+import { createVolumeTaskExecutor } from '../backups/task.js';
 import {
   codedFailure,
   type ExecutionOutcome,
@@ -19,8 +23,6 @@ import { InstanceAttempt, type InstanceHost } from '../services/instance.js';
 import { startPreflight } from '../services/preflight.js';
 import type { Volumes } from '../volumes/volumes.js';
 import type { Attempt } from './attempt.js';
-import type { VolumeTaskHost } from '../backups/context.js';
-import { createVolumeTaskExecutor } from '../backups/task.js';
 import { type HistoryOptions, RemoteHistory } from './history.js';
 import type { TaskLogs } from './logs.js';
 import { fetchResults } from './results.js';
@@ -49,8 +51,8 @@ const MAX_HEALTH_CHARS = 500;
 export const executorFailure = ({ assignment }: Attempt, error: unknown): ExecutionOutcome =>
   failure(`the ${assignment.run.type} executor failed: ${safeString(error)}`);
 
-/** Never throws. `ranMs` is how long the attempt has run under an earlier process. */
-export function launch(attempt: Attempt, ranMs: number, options: LaunchOptions): RunningAttempt {
+/** Never throws. An attempt that cannot start is returned as already failed. */
+export function launch(attempt: Attempt, options: LaunchOptions): RunningAttempt {
   const { type } = attempt.assignment.run;
   const executor = attempt.assignment.volumeTask
     ? createVolumeTaskExecutor(toVolumeTaskHost(options))
@@ -64,7 +66,7 @@ export function launch(attempt: Attempt, ranMs: number, options: LaunchOptions):
         failure(`this worker does not run ${type} tasks: constrain the task to nodes that do`),
       );
     if (secretsFailure !== null) return finishedAttempt(secretsFailure);
-    return execute(attempt, executor, hooks, ranMs, options);
+    return execute(attempt, executor, hooks, options);
   } catch (error) {
     // Executors must not throw. If one does, only this attempt fails, not the worker.
     return finishedAttempt(executorFailure(attempt, error));
@@ -101,14 +103,14 @@ export function openHistory(attempt: Attempt, options: LaunchOptions): RemoteHis
 
 function createHooks(attempt: Attempt, options: LaunchOptions): ExecutorHooks {
   const { outbox, logs, resultSource } = options;
-  const { assignment, reading, mask } = attempt;
+  const { assignment, resultRequests, mask } = attempt;
   const { taskId, epoch } = assignment;
   const output = logs.begin(assignment);
   if (mask !== null) output.mask(mask);
 
   return {
     progress: (fraction, message, data) => {
-      if (attempt.reason !== 'superseded')
+      if (!attempt.isSuperseded)
         outbox.running(taskId, epoch, {
           fraction,
           message: message === null ? null : (mask?.text(message) ?? message),
@@ -118,9 +120,9 @@ function createHooks(attempt: Attempt, options: LaunchOptions): ExecutorHooks {
     onStuck: ({ result, bytes }) => outbox.stuck(taskId, epoch, toReportedResult(result), bytes),
     output,
     readResults:
-      reading === null
+      resultRequests === null
         ? undefined
-        : (cursor) => fetchResults(resultSource(), assignment, cursor, reading.signal),
+        : (cursor) => fetchResults(resultSource(), assignment, cursor, resultRequests.signal),
     resume: (...values) => void outbox.write(...values),
     openHistory: () => openHistory(attempt, options),
   };
@@ -128,22 +130,23 @@ function createHooks(attempt: Attempt, options: LaunchOptions): ExecutorHooks {
 
 function execute(
   attempt: Attempt,
-  plain: Executor,
+  baseExecutor: Executor,
   hooks: ExecutorHooks,
-  ranMs: number,
   { outbox, volumes, instanceHost }: LaunchOptions,
 ): RunningAttempt {
   const { assignment, resources, mask } = attempt;
   const { taskId, epoch, instance: options } = assignment;
   if (assignment.preflight)
-    return startPreflight(assignment, plain, hooks, resources, instanceHost);
+    return startPreflight(assignment, baseExecutor, hooks, resources, instanceHost);
 
-  const executor = assignment.volumes ? volumes.wrap(plain, attempt.isAdopted) : plain;
+  const executor = assignment.volumes
+    ? volumes.wrap(baseExecutor, attempt.isAdopted)
+    : baseExecutor;
   if (options === undefined) return executor.start(assignment, hooks, resources);
 
   const report = ({ message, ...status }: InstanceStatus, onAccepted?: () => void): void => {
     const masked = message && (mask?.text(message) ?? message).slice(0, MAX_HEALTH_CHARS);
-    if (attempt.reason !== 'superseded')
+    if (!attempt.isSuperseded)
       outbox.health(taskId, epoch, { ...status, message: masked }, onAccepted);
   };
   const ports = options.allPorts ?? options.ports;
@@ -153,7 +156,7 @@ function execute(
     executor,
     hooks,
     resources,
-    ranMs,
+    ranMs: attempt.ranBeforeMs,
     report,
   };
   return new InstanceAttempt(instance, instanceHost);
@@ -180,7 +183,7 @@ function readSecrets(attempt: Attempt, options: LaunchOptions): ExecutionOutcome
  */
 function readValues({ assignment }: Pick<Attempt, 'assignment'>, options: LaunchOptions) {
   const { secrets: entries = [], secretValues = {}, config, run } = assignment;
-  const names = entries.filter((each) => !isSecretId(each));
+  const names = entries.filter((entry) => !isSecretId(entry));
   const source = options.secrets();
   if (source === null && names.length > 0)
     throw new Error(`the task needs ${names.join(', ')}, and this worker has no secrets`);
@@ -193,12 +196,13 @@ function readValues({ assignment }: Pick<Attempt, 'assignment'>, options: Launch
   }
 
   const files = new Map<string, string>();
-  for (const { target, secret } of config?.files ?? [])
+  for (const { target, secret } of config?.files ?? []) {
     if (secret !== undefined)
       files.set(
         target,
         (isSecretId(secret) ? secrets[secret] : source?.readFile(secret)) as string,
       );
+  }
 
   return { secrets, files };
 }

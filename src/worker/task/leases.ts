@@ -50,8 +50,9 @@ export class Lease {
     const { isReleased, remainingMs } = this.shared;
     if (isReleased) return;
     const waitMs = Math.ceil(remainingMs - this.#graceMs);
-    if (waitMs > 0) this.#timer = this.#options.clock.after(waitMs, () => this.#watch());
-    else {
+    if (waitMs > 0) {
+      this.#timer = this.#options.clock.after(waitMs, () => this.#watch());
+    } else {
       this.close();
       this.#options.onExpiring(Math.max(0, remainingMs));
     }

@@ -84,20 +84,14 @@ export class LogStore implements OutputStoreFactory {
     mkdirSync(this.#directory, { recursive: true, mode: 0o700 });
     this.#maxBytes = options.maxBytes ?? getDefaultMaxBytes(this.#directory);
 
-    const found = readdirSync(this.#directory).flatMap((file) => {
-      const [, epoch, retentionMs, taskId, from = 0] = NAME.exec(file) ?? [];
-      return taskId === undefined
-        ? []
-        : [
-            {
-              file,
-              epoch: Number(epoch),
-              retentionMs: Number(retentionMs),
-              taskId: fromFileName(taskId),
-              from: Number(from),
-            },
-          ];
-    });
+    this.#loadExisting();
+    this.#timer = this.clock.after(0, () => this.#sweep());
+  }
+
+  #loadExisting(): void {
+    const found = readdirSync(this.#directory)
+      .map(parseFileName)
+      .filter((part) => part !== null);
     found.sort((a, b) => a.epoch - b.epoch || a.from - b.from);
 
     for (const { file, epoch, retentionMs, taskId, from } of found) {
@@ -111,8 +105,6 @@ export class LogStore implements OutputStoreFactory {
       if (!isRetained(entry)) this.#markUnsuccessful(epoch);
     }
     for (const { log } of this.#retained.entries) this.#retained.bytes += log.roundUp();
-
-    this.#timer = this.clock.after(0, () => this.#sweep());
   }
 
   /** The size of all logs. */
@@ -181,12 +173,16 @@ export class LogStore implements OutputStoreFactory {
       // Count whole disk blocks, because nothing else limits the number of tiny retained logs.
       this.#retained.bytes += entry.log.roundUp();
       this.#makeRoom(0);
-    } else if (how === 'inResult') this.#remove(epoch);
-    else if (how === 'unsuccessful') this.#markUnsuccessful(epoch);
+    } else if (how === 'inResult') {
+      this.#remove(epoch);
+    } else if (how === 'unsuccessful') {
+      this.#markUnsuccessful(epoch);
+    }
   }
 
   #markUnsuccessful(epoch: number): void {
-    const [oldest = epoch] = this.#unsuccessful.add(epoch);
+    this.#unsuccessful.add(epoch);
+    const [oldest = epoch] = this.#unsuccessful;
     if (this.#unsuccessful.size > MAX_UNSUCCESSFUL_LOGS) this.#remove(oldest);
   }
 
@@ -219,17 +215,16 @@ export class LogStore implements OutputStoreFactory {
    * million.
    */
   #freeSome(): void {
-    const pool =
-      this.#others.bytes === 0 || this.#retained.bytes > this.#maxBytes * RETAINED_SHARE
-        ? this.#retained
-        : this.#others;
+    const areRetainedOverShare = this.#retained.bytes > this.#maxBytes * RETAINED_SHARE;
+    const pool = areRetainedOverShare || this.#others.bytes === 0 ? this.#retained : this.#others;
 
     const running = [...this.#running].filter((entry) => pool.entries.has(entry));
     const [largest] = running.sort((a, b) => b.log.bytes - a.log.bytes);
-    const { epoch, log, finishedAt } =
-      largest !== undefined && largest.log.bytes > pool.bytes - sumBytes(running)
-        ? largest
-        : (findOldestFinished(pool) as Entry);
+    const finishedBytes = pool.bytes - sumBytes(running);
+    const outweighsFinished = largest !== undefined && largest.log.bytes > finishedBytes;
+    const { epoch, log, finishedAt } = outweighsFinished
+      ? largest
+      : (findOldestFinished(pool) as Entry);
 
     pool.bytes -= log.dropOldest();
     if (log.bytes === 0 && finishedAt !== null) this.#remove(epoch);
@@ -257,8 +252,23 @@ export class LogStore implements OutputStoreFactory {
   }
 }
 
+/** Returns null unless the file has the output of a part of a log. */
+function parseFileName(file: string) {
+  const [, epoch, retentionMs, taskId, from = 0] = NAME.exec(file) ?? [];
+  if (taskId === undefined) return null;
+  return {
+    file,
+    epoch: Number(epoch),
+    retentionMs: Number(retentionMs),
+    taskId: fromFileName(taskId),
+    from: Number(from),
+  };
+}
+
 function findOldestFinished({ entries }: Pool): Entry | undefined {
-  for (const entry of entries) if (entry.finishedAt !== null) return entry;
+  for (const entry of entries) {
+    if (entry.finishedAt !== null) return entry;
+  }
   return undefined;
 }
 

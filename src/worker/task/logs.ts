@@ -80,10 +80,8 @@ export class TaskLogs {
     // PERF: many handlers print nothing, so nothing is kept for them. A program's empty output is
     // kept, because it shows a reader that nothing is missing.
     if (output.total === 0 && run.type === 'handler') return output;
-    this.#logStore?.markFinished(
-      epoch,
-      !succeeded ? 'unsuccessful' : output.keptBytes < output.total ? 'truncated' : 'inResult',
-    );
+    const afterSuccess = output.keptBytes < output.total ? 'truncated' : 'inResult';
+    this.#logStore?.markFinished(epoch, succeeded ? afterSuccess : 'unsuccessful');
 
     this.#finished.set(epoch, { output, bytes: output.heldBytes });
     this.#finishedBytes += output.heldBytes;
@@ -103,7 +101,9 @@ export class TaskLogs {
     const log = this.#logStore?.find(taskId, epoch) ?? null;
     if (log === null) return null;
     const sinceOffset = since === undefined ? null : await log.findSince(since);
-    return log.read(Math.max(sinceOffset ?? 0, from < 0 ? log.total + from : from)).then(
+    // A negative position counts from the end of the log.
+    const position = from < 0 ? log.total + from : from;
+    return log.read(Math.max(sinceOffset ?? 0, position)).then(
       (chunk) => toLogResponse(chunk, (to) => to >= log.total, sinceOffset),
       () => null,
     );

@@ -152,7 +152,8 @@ class LineSplitter {
       this.#beganAt = null;
     }
 
-    if (chunk.at(-1) !== 0x0a) this.#beganAt ??= time;
+    const endsWithNewline = chunk.at(-1) === 0x0a;
+    if (!endsWithNewline) this.#beganAt ??= time;
     this.#rest = this.#printParts(rest, this.#beganAt ?? time);
   }
 
@@ -167,8 +168,8 @@ class LineSplitter {
     let rest = line;
     while (rest.length > MAX_LINE_CHARS) {
       // A character outside the basic plane has two code units, which must stay together.
-      const cut =
-        MAX_LINE_CHARS - ((rest.codePointAt(MAX_LINE_CHARS - 1) as number) > 0xffff ? 1 : 0);
+      const wouldSplitCharacter = (rest.codePointAt(MAX_LINE_CHARS - 1) as number) > 0xffff;
+      const cut = wouldSplitCharacter ? MAX_LINE_CHARS - 1 : MAX_LINE_CHARS;
       this.#onLine(time, rest.slice(0, cut), true);
       rest = rest.slice(cut);
     }

@@ -1,6 +1,8 @@
 /*
- * The prefetched attempts of a worker (scheduler/prefetch.ts). Such an attempt is in one of three
- * phases, and is handed back from the first two if it has not started within MAX_PREFETCH_WAIT_MS:
+ * The leader may assign a few more quick tasks than a worker has slots, so that no slot idles
+ * between two tasks. Those extra attempts are *prefetched* (scheduler/prefetch.ts). Such an attempt
+ * is in one of three phases, and is handed back from the first two if it has not started within
+ * MAX_PREFETCH_WAIT_MS:
  *
  *   queued      it waits for a slot, behind the prefetched attempts that arrived before it
  *   admitted    it has a slot, and may still wait for a thread or process
@@ -95,8 +97,9 @@ export class PrefetchedAttempts {
   }
 
   /**
-   * Admits attempts in the next iteration of the event loop. Without that pause, handlers that never
-   * wait would run one after the other, and the worker would neither report nor hear of a cancel.
+   * Admits attempts in the next iteration of the event loop. Without that pause, handlers that
+   * never wait would run one after the other, and the worker would neither report nor hear of a
+   * cancel.
    */
   #admitSoon(): void {
     if (this.#isAdmissionDue || this.#queued.size === 0) return;
@@ -104,26 +107,34 @@ export class PrefetchedAttempts {
     this.#options.clock.soon(() => {
       this.#isAdmissionDue = false;
       for (const attempt of this.#queued) {
-        if (this.#options.countFreeSlots() + this.#queued.size < 1) return;
+        const idleSlots = this.#options.countFreeSlots() + this.#queued.size;
+        if (idleSlots < 1) return;
         this.#queued.delete(attempt);
         this.#options.admit(attempt);
       }
     });
   }
 
-  /** Called just before an admitted attempt starts. If it returns false, the attempt was handed back. */
+  /**
+   * Called just before an admitted attempt starts. If it returns false, the attempt was handed
+   * back.
+   */
   claim(attempt: Attempt): boolean {
     const { clock, getConnection } = this.#options;
     // Check the deadline here too, because the timer is late if a handler has blocked the loop.
-    const mayStart =
-      clock.nowMs() <= (this.#unstarted.get(attempt) as MonotonicTime) &&
-      (getConnection().claimPrefetched?.(attempt.assignment.epoch, this.#successes.splice(0)) ??
-        true);
+    let mayStart = clock.nowMs() <= (this.#unstarted.get(attempt) as MonotonicTime);
+    const connection = getConnection();
+    if (mayStart && connection.claimPrefetched !== undefined) {
+      const unreported = this.#successes.splice(0);
+      mayStart = connection.claimPrefetched(attempt.assignment.epoch, unreported);
+    }
 
     if (mayStart) {
       this.#unstarted.delete(attempt);
       if (this.#unstarted.size === 0) this.#stopTimer();
-    } else this.#retreat(attempt);
+    } else {
+      this.#retreat(attempt);
+    }
     return mayStart;
   }
 
@@ -151,7 +162,8 @@ export class PrefetchedAttempts {
 
     // If the attempt has a history or volumes, only the main thread may report its success. A
     // report from the connection thread could overtake the reports of what the attempt has written.
-    if (history !== null || assignment.volumes !== undefined || bytes > MAX_KEPT_BYTES) return;
+    const mayHaveWritten = history !== null || assignment.volumes !== undefined;
+    if (mayHaveWritten || bytes > MAX_KEPT_BYTES) return;
     const lastProgress = this.#options.outbox.findProgress(item.epoch);
     if (lastProgress !== null) this.#successes.push(lastProgress);
     this.#successes.push(item);

@@ -43,12 +43,13 @@ export function reconcile(update: StateUpdate, local: LocalAttempts): ReconcileP
     for (const assignment of assignments) desired.add(assignment.epoch);
     for (const stop of update.stop) desired.add(stop.epoch);
     for (const epoch of update.later ?? []) desired.add(epoch);
-    for (const epoch of local.running)
+    for (const epoch of local.running) {
       if (!desired.has(epoch)) plan.stop.push({ epoch, reason: 'superseded' });
+    }
   }
 
   for (const stop of update.stop) {
-    const reason = stop.unlessStarted ? 'handBack' : stop.preempted ? 'preempted' : stop.reason;
+    const reason = getStopReason(stop);
     if (local.isKnown(stop.epoch)) plan.stop.push({ epoch: stop.epoch, reason });
     else if (stop.reason !== 'superseded') plan.neverStarted.push(stop);
   }
@@ -61,6 +62,11 @@ export function reconcile(update: StateUpdate, local: LocalAttempts): ReconcileP
   }
 
   return plan;
+}
+
+function getStopReason({ unlessStarted, preempted, reason }: StopRequest) {
+  if (unlessStarted) return 'handBack';
+  return preempted ? 'preempted' : reason;
 }
 
 /**
@@ -89,14 +95,16 @@ export class FinishedEpochs {
 
   /** Drops the epochs that no update after this revision can list. */
   pruneThrough(revision: number): void {
-    while (
-      this.#head < this.#queue.length &&
-      (this.#queue[this.#head] as { revision: number }).revision <= revision
-    ) {
-      this.#epochs.delete((this.#queue[this.#head++] as { epoch: number }).epoch);
+    while (this.#head < this.#queue.length) {
+      const oldest = this.#queue[this.#head] as { epoch: number; revision: number };
+      if (oldest.revision > revision) break;
+      this.#epochs.delete(oldest.epoch);
+      this.#head++;
     }
 
-    if (this.#head > 1024 && this.#head * 2 > this.#queue.length) {
+    // PERF: the entries before `#head` are dead, and are removed in bulk.
+    const isMostlyDead = this.#head > 1024 && this.#head * 2 > this.#queue.length;
+    if (isMostlyDead) {
       this.#queue.splice(0, this.#head);
       this.#head = 0;
     }

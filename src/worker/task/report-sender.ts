@@ -1,9 +1,9 @@
 import type { RegisterResponse, ReportsResponse } from '../../protocol/schemas/workers.js';
 import type { RequestResult } from '../../protocol/transport.js';
-import { type Clock, type Timer, pause } from '../../shared/clock.js';
+import { type Clock, pause, type Timer } from '../../shared/clock.js';
 import type { Logger } from '../../shared/logger.js';
 import { jitter, type Random } from '../../shared/random.js';
-import { CALL_TIMEOUT_MS, type ConnectionPort } from '../connection/port.js';
+import { CALL_TIMEOUT_MS, type ConnectionPort, describeFailure } from '../connection/port.js';
 import { createOutcome, toReportedResult } from '../executors/executor.js';
 import type { Volumes } from '../volumes/volumes.js';
 import type { Attempts } from './attempts.js';
@@ -105,17 +105,17 @@ export class ReportSender {
       const end = this.#onFailure(leader, items, result);
       if (end !== null) return end;
 
-      const isBusy = result.kind === 'rejected' && result.problem.code === 'overloaded';
-      if (!isBusy && ++failures >= MAX_FAILURES) {
+      const problem = result.kind === 'rejected' ? result.problem : null;
+      if (problem?.code !== 'overloaded') failures++;
+      if (failures >= MAX_FAILURES) {
         connection.markFailed(leader, `accepted none of ${failures} reports`);
         return 'lost';
       }
 
       // Do not pause. The next report will have different items, and other attempts are waiting for
       // their writes.
-      if (result.kind === 'rejected' && result.problem.code === 'invalidRequest') continue;
-      const retryAfterMs =
-        result.kind === 'rejected' ? (result.problem.retryAfterMs ?? RETRY_MS) : RETRY_MS;
+      if (problem?.code === 'invalidRequest') continue;
+      const retryAfterMs = problem?.retryAfterMs ?? RETRY_MS;
       await pause(clock, retryAfterMs + jitter(random, retryAfterMs), signal);
     }
     return 'lost';
@@ -152,7 +152,7 @@ export class ReportSender {
   ): ReportsEnd | null {
     const { connection, logger } = this.#options;
     if (result.kind === 'unreachable') {
-      connection.markFailed(leader, `not reached (${result.reason})`);
+      connection.markFailed(leader, describeFailure(result));
       return 'lost';
     }
     if (result.kind === 'ok') {
@@ -173,7 +173,7 @@ export class ReportSender {
         return 'unregistered';
       case 'noLeader':
       case 'shuttingDown':
-        connection.markFailed(leader, `${code} (${detail})`);
+        connection.markFailed(leader, describeFailure(result));
         return 'lost';
       case 'invalidRequest':
       case 'bodyTooLarge':
@@ -219,8 +219,8 @@ export class ReportSender {
     const failed = createOutcome('failed', { error });
     const result = toReportedResult(failed.result);
     substitutes.add(result);
-    if (item.state !== 'running' && !substitutes.has(item.result ?? {}))
-      outbox.end({ taskId, epoch, state: failed.state, result }, failed.bytes);
+    const isOriginalOutcome = item.state !== 'running' && !substitutes.has(item.result ?? {});
+    if (isOriginalOutcome) outbox.end({ taskId, epoch, state: failed.state, result }, failed.bytes);
     else outbox.drop(epoch);
   }
 

@@ -27,7 +27,8 @@ const RUNNING_BYTES = 150;
 
 /**
  * An item replaces the unsent item with the same key. The key for the state of an attempt is its
- * epoch. Progress has a separate key, because the outcome would otherwise replace the last progress.
+ * epoch. Progress has a separate key, because the outcome would otherwise replace the last
+ * progress.
  */
 type Key = number | string;
 const toProgressKey = (epoch: number): Key => `progress ${epoch}`;
@@ -89,7 +90,10 @@ export class Outbox {
     this.#pending.delete(toProgressKey(epoch));
   }
 
-  /** Reports the health of a service's instance. `onAccepted` is dropped if a newer item replaces it. */
+  /**
+   * Reports the health of a service's instance. `onAccepted` is dropped if a newer item replaces
+   * it.
+   */
   health(taskId: string, epoch: number, instance: InstanceStatus, onAccepted?: () => void): void {
     if (this.#outcomes.has(epoch)) return;
     this.#pending.set(epoch, {
@@ -139,7 +143,9 @@ export class Outbox {
   /** Removes the items of an attempt that no longer counts. Unsent writes resolve with `result`. */
   drop(epoch: number, result: WriteResult = { verdict: 'superseded' }): void {
     // PERF: a worker without writes needs no scan.
-    for (const [key, { item, write }] of this.#lastWriteKey === 0 ? [] : [...this.#pending]) {
+    const hasEverWritten = this.#lastWriteKey !== 0;
+    const candidates = hasEverWritten ? [...this.#pending] : [];
+    for (const [key, { item, write }] of candidates) {
       if (item.epoch !== epoch) continue;
       write?.resolve(result);
       this.#pending.delete(key);
@@ -157,7 +163,8 @@ export class Outbox {
     let bytes = 0;
     for (const [key, entry] of this.#pending) {
       bytes += entry.bytes;
-      if (items.length > 0 && (items.length >= maxItems || bytes > maxBytes)) break;
+      const isFull = items.length >= maxItems || bytes > maxBytes;
+      if (isFull && items.length > 0) break;
       items.push(entry.item);
       this.#inFlight.push(entry);
       this.#pending.delete(key);
@@ -167,12 +174,15 @@ export class Outbox {
 
   /** The items in flight were acknowledged. Whatever the verdicts, they are not sent again. */
   acknowledge({ verdicts, decisions = [], writes }: Omit<ReportsResponse, 'revision'>): void {
-    const written = writes && new Map(writes.map((each) => [each.epoch, each]));
+    const written = writes && new Map(writes.map((result) => [result.epoch, result]));
     this.#inFlight.forEach(({ item, onDecided, write }, index) => {
       write?.resolve({ ...written?.get(item.epoch), verdict: verdicts[index] as ReportVerdict });
       if (isOutcome(item)) this.#outcomes.delete(item.epoch);
-      if (verdicts[index] === 'accepted')
-        onDecided?.(decisions.find(({ epoch }) => epoch === item.epoch)?.state ?? 'succeeded');
+      if (onDecided && verdicts[index] === 'accepted') {
+        // The response lists no decision for a task that has succeeded.
+        const decision = decisions.find(({ epoch }) => epoch === item.epoch);
+        onDecided(decision?.state ?? 'succeeded');
+      }
     });
     this.#inFlight = [];
     this.#wakeIfDrained();
@@ -211,7 +221,8 @@ export class Outbox {
   }
 
   #wakeIfDrained(): void {
-    if (this.#outcomes.size === 0 && this.#drainWaiters.length > 0)
+    if (this.#outcomes.size === 0 && this.#drainWaiters.length > 0) {
       for (const resolve of this.#drainWaiters.splice(0)) resolve();
+    }
   }
 }

@@ -22,7 +22,8 @@ export class ResultCache {
     const kept = pages.get(key);
     if (kept !== undefined) return JSON.parse(kept);
     const page = await fetch();
-    if (pages === this.#pages && !pages.has(key)) this.#add(key, JSON.stringify(page));
+    const wasCleared = pages !== this.#pages;
+    if (!wasCleared && !pages.has(key)) this.#add(key, JSON.stringify(page));
     return page;
   }
 
@@ -39,8 +40,9 @@ export class ResultCache {
       entries.push(...JSON.parse(kept));
 
     const page = await fetch(from + entries.length);
-    if (page.entries.length > 0 && pages === this.#pages && !pages.has(nextKey()))
-      this.#add(nextKey(), JSON.stringify(page.entries));
+    const wasCleared = pages !== this.#pages;
+    const hasNewEntries = page.entries.length > 0 && !pages.has(nextKey());
+    if (hasNewEntries && !wasCleared) this.#add(nextKey(), JSON.stringify(page.entries));
     return { ...page, entries: entries.concat(page.entries) };
   }
 

@@ -1,5 +1,6 @@
+import { isRequestAtFault } from '../../client/response.js';
 import type { HistoryPage } from '../../model/history.js';
-import { API_ERRORS, QuorateError } from '../../protocol/errors.js';
+import { QuorateError } from '../../protocol/errors.js';
 import type { Assignment } from '../../protocol/schemas/workers.js';
 import type { ResultsPage } from '../../protocol/schemas/workflows.js';
 import { type Clock, pause } from '../../shared/clock.js';
@@ -49,18 +50,16 @@ async function readFromLeader<Route extends 'listResults' | 'readHistory'>(
   signal: AbortSignal,
 ) {
   const input = { params: { id: nodeId }, query, body: null } as never;
-  for (; ; await pause(clock, RETRY_MS, signal)) {
+  for (;;) {
     signal.throwIfAborted();
     const leader = await connection.findLeader(RETRY_MS);
-    if (leader === null) continue;
-
-    const limits = { timeoutMs: CALL_TIMEOUT_MS, signal };
-    const result = await connection.call(leader, route, input, limits);
-    if (result.kind === 'ok') return result.response;
-    if (result.kind !== 'rejected') continue;
-
-    const { code, detail } = result.problem;
-    // The code of a newer manager may be unknown here, and is then retried.
-    if (API_ERRORS[code]?.status < 429) throw new QuorateError(code, detail);
+    if (leader !== null) {
+      const limits = { timeoutMs: CALL_TIMEOUT_MS, signal };
+      const result = await connection.call(leader, route, input, limits);
+      if (result.kind === 'ok') return result.response;
+      if (result.kind === 'rejected' && isRequestAtFault(result.problem.code))
+        throw new QuorateError(result.problem.code, result.problem.detail);
+    }
+    await pause(clock, RETRY_MS, signal);
   }
 }

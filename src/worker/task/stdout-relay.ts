@@ -3,9 +3,9 @@
  *
  * Whether a pipe blocks is a property that all its writers share. Suppose that a handler starts a
  * program that inherits stdout. Node.js then makes the pipe blocking, as the program expects. From
- * then on, a write to the full pipe would freeze the worker. If we made the pipe non-blocking again,
- * the program's own writes would fail with EAGAIN. A thread cannot do the waiting either, because a
- * process does not exit while one of Node's threads is stuck in a write.
+ * then on, a write to the full pipe would freeze the worker. If we made the pipe non-blocking
+ * again, the program's own writes would fail with EAGAIN. A thread cannot do the waiting either,
+ * because a process does not exit while one of Node's threads is stuck in a write.
  *
  * So a small child process writes to the shared pipe, and `process.stdout` is diverted to a private
  * pipe of that process. So is `process.stderr` if it is the same pipe, as with `2>&1` or under
@@ -13,8 +13,8 @@
  * until the process ends.
  *
  * Docker and systemd kill the relay as soon as the worker has exited. The relay therefore confirms
- * what it has printed, and an exiting process waits for that confirmation. This also keeps the stack
- * trace of a crash behind the lines that led to the crash.
+ * what it has printed, and an exiting process waits for that confirmation. This also keeps the
+ * stack trace of a crash behind the lines that led to the crash.
  *
  * Reasons: docs/decisions/worker.md.
  */
@@ -59,7 +59,9 @@ async function confirm() {
 (async () => {
   for await (let rest of process.stdin) {
     while (rest.length > 0) {
-      const length = Math.max(rest.indexOf(10), rest.lastIndexOf(10, 4095)) + 1 || rest.length;
+      const NEWLINE = 10;
+      const lineEnd = Math.max(rest.indexOf(NEWLINE), rest.lastIndexOf(NEWLINE, 4095));
+      const length = lineEnd < 0 ? rest.length : lineEnd + 1;
       try {
         const { bytesWritten } = await write(3, rest, 0, length);
         rest = rest.subarray(bytesWritten);
@@ -121,7 +123,9 @@ class StdoutRelay {
     });
   }
 
-  /** Replaces only the lowest layer of the streams, because pm2 and test runners replace `write`. */
+  /**
+   * Replaces only the lowest layer of the streams, because pm2 and test runners replace `write`.
+   */
   readonly divert = (): void => {
     if (this.#wasDiverted) return;
     this.#wasDiverted = true;
@@ -134,11 +138,14 @@ class StdoutRelay {
   };
 
   #write(write: PendingWrite): void {
-    if (this.#pending.push(write) === 1) this.#send();
+    this.#pending.push(write);
+    if (this.#pending.length === 1) this.#send();
     if (this.#exitDeadline !== null) this.#waitForLastLines(this.#exitDeadline);
   }
 
-  /** Sends as much as the relay's pipe takes. The next confirmation means that there is room again. */
+  /**
+   * Sends as much as the relay's pipe takes. The next confirmation means that there is room again.
+   */
   #send(): void {
     for (let write = this.#pending[0]; write !== undefined; write = this.#pending[0]) {
       this.#child ??= this.#start();
@@ -198,10 +205,13 @@ class StdoutRelay {
     this.#send();
   }
 
-  /** Gives the streams their own methods back, because a stdout that may block is better than none. */
+  /**
+   * Gives the streams their own methods back, because a stdout that may block is better than none.
+   */
   #writeDirectly(): void {
-    for (const stream of this.#streams)
+    for (const stream of this.#streams) {
       for (const method of ['_write', '_writev']) Reflect.deleteProperty(stream, method);
+    }
     for (const { stream, rest, done } of this.#pending.splice(0))
       stream._write(rest, 'buffer' as BufferEncoding, done);
   }

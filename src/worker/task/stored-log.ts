@@ -1,9 +1,17 @@
+/*
+ * The output of one attempt on disk. A log consists of *parts*, and each part has three files: the
+ * bytes of stdout and stderr in the order of their arrival, the offsets of the *switches* between
+ * those two streams, and *marks* that say at which time an offset was written. The last two files
+ * have sorted entries of a fixed size, so a reader finds its place by binary search.
+ */
+
 import { closeSync, openSync, rmSync, statSync, writeSync } from 'node:fs';
 import { type FileHandle, open } from 'node:fs/promises';
 import { MAX_TIME_MARKS, sliceMarks, type TimeMark } from '../../model/output-times.js';
 import type { WallTime } from '../../model/time.js';
 import type { OutputStream } from '../executors/exec/launcher.js';
-import { type OutputChunk, type OutputStore, PAGE_BYTES } from '../executors/output.js';
+import type { OutputChunk } from '../executors/output-ring.js';
+import { type OutputStore, PAGE_BYTES } from '../executors/output.js';
 
 /** The most switches between the streams in one chunk that is read. */
 const MAX_SWITCHES = 4096;
@@ -114,7 +122,8 @@ export class StoredLog implements OutputStore {
 
       if (time !== null && time !== this.#time) {
         const mark = Buffer.allocUnsafe(MARK_BYTES);
-        mark.writeDoubleBE(time, mark.writeDoubleBE(part.length));
+        mark.writeDoubleBE(part.length, 0);
+        mark.writeDoubleBE(time, MARK_BYTES / 2);
         writeAll(this.#files.times, mark);
         this.#time = time;
       }
@@ -157,7 +166,7 @@ export class StoredLog implements OutputStore {
 
   async read(position: number): Promise<OutputChunk> {
     const from = position < 0 ? Math.max(0, this.total + position) : position;
-    const part = this.#parts.find((each) => from < each.from + each.length);
+    const part = this.#parts.find((candidate) => from < candidate.from + candidate.length);
     if (part === undefined)
       return { from: this.total, bytes: Buffer.alloc(0), segments: [], marks: [] };
 
@@ -187,8 +196,11 @@ export class StoredLog implements OutputStore {
 
   end(): void {
     const files = this.#files;
-    this.#files = this.#time = null;
-    if (files !== null) for (const file of Object.values(files)) closeSync(file);
+    this.#files = null;
+    this.#time = null;
+    if (files !== null) {
+      for (const file of Object.values(files)) closeSync(file);
+    }
   }
 
   #pathOf({ from }: Pick<LogPart, 'from'>): string {
@@ -213,6 +225,7 @@ async function readPart(path: string, begin: number, length: number): Promise<Ou
           return readMarks(file, Math.max(0, before - 1), MAX_TIME_MARKS);
         })) ?? [];
 
+      // The chunk must end where the switches or the marks that were read run out.
       const cut = Math.min(
         switches.next[MAX_SWITCHES - 1] ?? length,
         marks[MAX_TIME_MARKS - 1]?.offset ?? length,

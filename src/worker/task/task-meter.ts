@@ -38,7 +38,9 @@ export class TaskMeter {
   readonly #listAttempts: () => Iterable<Measured>;
   readonly #clock: Clock;
   readonly #readings = new WeakMap<Measured, Reading>();
-  /** The attempts whose measurement is under way, so that requests to a stuck engine do not pile up. */
+  /**
+   * The attempts whose measurement is under way, so that requests to a stuck engine do not pile up.
+   */
   readonly #pending = new Set<Measured>();
 
   constructor(listAttempts: () => Iterable<Measured>, clock: Clock) {
@@ -49,29 +51,9 @@ export class TaskMeter {
   /** Returns the attempts that have been measured, or that cannot be. Never rejects. */
   async measure(): Promise<MeasuredAttempt[]> {
     const nowMs = this.#clock.nowMs();
-    const due = [...this.#listAttempts()].filter(
-      (attempt) =>
-        attempt.assignment.run.type !== 'handler' &&
-        attempt.run?.measure !== undefined &&
-        !this.#pending.has(attempt) &&
-        nowMs - (this.#readings.get(attempt)?.at ?? attempt.startedAt) >= MIN_INTERVAL_MS,
-    );
+    const due = [...this.#listAttempts()].filter((attempt) => this.#isDue(attempt, nowMs));
     for (const attempt of due) this.#pending.add(attempt);
-
-    if (due.length > 0) {
-      // Measure programs first, so that they do not wait behind the containers of a stuck engine.
-      // They are sorted to the end, because `pop` takes from there.
-      const isProgram = ({ assignment }: Measured): number =>
-        Number(assignment.run.type === 'exec');
-      due.sort((a, b) => isProgram(a) - isProgram(b));
-      const loops = due.slice(0, CONCURRENCY).map(async () => {
-        for (let attempt = due.pop(); attempt !== undefined; attempt = due.pop()) {
-          await this.#read(attempt);
-          await new Promise<void>((resolve) => this.#clock.soon(resolve));
-        }
-      });
-      await waitAtMost(this.#clock, MAX_WAIT_MS, Promise.all(loops));
-    }
+    if (due.length > 0) await waitAtMost(this.#clock, MAX_WAIT_MS, this.#readAll(due));
 
     return [...this.#listAttempts()].flatMap((attempt) => {
       const reading = this.#readings.get(attempt);
@@ -81,6 +63,32 @@ export class TaskMeter {
     });
   }
 
+  #isDue(attempt: Measured, nowMs: MonotonicTime): boolean {
+    const isMeasurable =
+      attempt.assignment.run.type !== 'handler' && attempt.run?.measure !== undefined;
+    if (!isMeasurable || this.#pending.has(attempt)) return false;
+
+    const lastReadAt = this.#readings.get(attempt)?.at ?? attempt.startedAt;
+    return nowMs - lastReadAt >= MIN_INTERVAL_MS;
+  }
+
+  /** Several loops take attempts from `due`, until it is empty. */
+  #readAll(due: Measured[]): Promise<unknown> {
+    // Measure programs first, so that they do not wait behind the containers of a stuck engine.
+    // They are sorted to the end, because `pop` takes from there.
+    const rank = ({ assignment }: Measured): number => (assignment.run.type === 'exec' ? 1 : 0);
+    due.sort((a, b) => rank(a) - rank(b));
+
+    const runLoop = async (): Promise<void> => {
+      for (let attempt = due.pop(); attempt !== undefined; attempt = due.pop()) {
+        await this.#read(attempt);
+        await new Promise<void>((resolve) => this.#clock.soon(resolve));
+      }
+    };
+    return Promise.all(Array.from({ length: Math.min(CONCURRENCY, due.length) }, runLoop));
+  }
+
+  /** A sample is undefined if nothing runs at the moment, and null if it could not be taken. */
   async #read(attempt: Measured): Promise<void> {
     const sample = await attempt.run?.measure?.()?.catch(() => null);
     this.#pending.delete(attempt);

@@ -3,13 +3,11 @@ import type {
   LeaderInfo,
   SocketEvents,
 } from '../../../src/protocol/worker-messages.js';
-import {
-  type ConnectionEvent,
-  ManagerConnections,
-} from '../../../src/worker/connection/manager-connections.js';
+import { ManagerConnections } from '../../../src/worker/connection/manager-connections.js';
 import t from '../../exact-tap.js';
 import { ManualClock, settle } from '../../manual-clock.js';
 import { seededRandom } from '../../support/seeded-random.js';
+import type { ConnectionEvent } from '../../../src/worker/connection/messages.js';
 
 const A = 'http://a:1';
 const B = 'http://b:1';

@@ -1,0 +1,222 @@
+/*
+ * Reads the leader's stream of assignments, and starts and stops attempts accordingly. The stream
+ * begins with a `set`, which lists everything that the node should run. After that, a `change`
+ * lists only what to start and what to stop. The leader may send another `set` at any time.
+ * session.ts runs the reader for as long as the worker is registered.
+ */
+
+import type { ApplicationHosts } from '../model/addresses.js';
+import type { AssignmentUpdate, RegisterResponse } from '../protocol/schemas/workers.js';
+import { type Clock, pause } from '../shared/clock.js';
+import type { Logger } from '../shared/logger.js';
+import { jitter, type Random } from '../shared/random.js';
+import {
+  CALL_TIMEOUT_MS,
+  type CallFailure,
+  type ConnectionPort,
+  describeFailure,
+} from './connection/port.js';
+import type { Attempts } from './task/attempts.js';
+import {
+  type FinishedEpochs,
+  isOlder,
+  type ReconcilePlan,
+  reconcile,
+  type StateUpdate,
+  type StateVersion,
+} from './task/reconcile.js';
+import type { ReportsEnd } from './task/report-sender.js';
+import type { Outbox } from './task/reports.js';
+import type { Volumes } from './volumes/volumes.js';
+
+/** `nodeId` and `connection` can change while the worker runs, so they are read at each use. */
+export interface AssignmentReaderOptions {
+  readonly nodeId: string;
+  readonly connection: ConnectionPort;
+  readonly attempts: Attempts;
+  readonly outbox: Outbox;
+  readonly volumes: Pick<Volumes, 'change' | 'removeAbandoned'>;
+  readonly clock: Clock;
+  readonly random: Random;
+  readonly logger: Logger;
+  /**
+   * Called before the attempts in the same update start. `isComplete` is true if `hosts` is the
+   * complete list, and false if it holds only changes.
+   */
+  readonly onHosts: (hosts: ApplicationHosts, isComplete: boolean) => void;
+}
+
+/** What the reader shares with its session. */
+interface Session {
+  readonly finishedEpochs: FinishedEpochs;
+  readonly stats: { updates: number };
+  sendHeartbeats(leader: string, registered: RegisterResponse, silenceMs: number): void;
+  onSetApplied(): void;
+}
+
+/** Why the stream is over. The top of session.ts describes each reason. */
+export type AssignmentsEnd = ReportsEnd | 'removed';
+
+const RETRY_MS = 100;
+const STREAM_BROKEN = 'the assignment stream ended unexpectedly';
+
+export class AssignmentReader {
+  readonly #options: AssignmentReaderOptions;
+  readonly #session: Session;
+  /** The term and revision of the newest assignment update that this session has received. */
+  #latestVersion: StateVersion = { term: 0, revision: 0 };
+  /** The epochs of assignments that the last complete set has announced for later updates. */
+  #laterEpochs = new Set<number>();
+
+  constructor(options: AssignmentReaderOptions, session: Session) {
+    this.#options = options;
+    this.#session = session;
+  }
+
+  /**
+   * Accepts any version again. That is safe because only a leader with a quorum can register a
+   * node, and the worker no longer reads the updates of earlier sessions.
+   */
+  onRegistered(): void {
+    this.#latestVersion = { term: 0, revision: 0 };
+  }
+
+  /** Runs until `signal` is aborted, or until this manager sends no more assignments. */
+  async run(
+    leader: string,
+    registered: RegisterResponse,
+    signal: AbortSignal,
+  ): Promise<AssignmentsEnd> {
+    const { nodeId, clock, random, logger } = this.#options;
+    const { session } = registered;
+    const open = () =>
+      this.#options.connection.watch(
+        leader,
+        { params: { id: nodeId }, query: { session }, body: null },
+        { silenceMs: CALL_TIMEOUT_MS, signal },
+      );
+
+    let opened = await open();
+    while (opened.kind === 'rejected' && opened.problem.code === 'overloaded') {
+      if (signal.aborted) return 'lost';
+      await pause(clock, jitter(random, 2 * (opened.problem.retryAfterMs ?? RETRY_MS)), signal);
+      if (signal.aborted) return 'lost';
+      opened = await open();
+    }
+    if (signal.aborted) return 'lost';
+    if (opened.kind !== 'ok') return this.#onNotOpened(leader, opened);
+
+    for await (const update of opened.lines) {
+      if (signal.aborted) return 'lost';
+      if (update.type === 'set') {
+        // From now on, a silent connection counts as failed, unless the leader has said that it
+        // sends no heartbeats on this stream.
+        const silenceMs = update.quiet ? Number.POSITIVE_INFINITY : registered.leaseMs;
+        this.#session.sendHeartbeats(leader, registered, silenceMs);
+      }
+      const endReason = this.#onUpdate(leader, update);
+      if (endReason !== null) return endReason;
+    }
+
+    if (!signal.aborted) {
+      this.#options.connection.markFailed(leader, STREAM_BROKEN);
+      logger.log('info', STREAM_BROKEN, { leader, session });
+    }
+    return 'lost';
+  }
+
+  #onNotOpened(leader: string, failure: CallFailure): AssignmentsEnd {
+    const code = failure.kind === 'rejected' ? failure.problem.code : null;
+    if (code === 'sessionSuperseded') return 'superseded';
+    if (code === 'nodeNotFound') return 'unregistered';
+
+    this.#options.connection.markFailed(leader, describeFailure(failure));
+    return 'lost';
+  }
+
+  /** Returns why the session is over, or null if it continues. */
+  #onUpdate(leader: string, update: AssignmentUpdate): AssignmentsEnd | null {
+    this.#session.stats.updates++;
+    switch (update.type) {
+      case 'heartbeat':
+        return update.term < this.#latestVersion.term ? this.#leaveDeposed(leader) : null;
+      case 'end':
+        if (update.reason === 'sessionSuperseded') return 'superseded';
+        if (update.reason === 'nodeRemoved') return 'removed';
+        this.#options.connection.markFailed(leader, update.reason, update.leader);
+        return 'lost';
+      case 'set':
+      case 'change':
+        if (update.term < this.#latestVersion.term) return this.#leaveDeposed(leader);
+        if (!isOlder(update, this.#latestVersion)) this.#apply(update);
+        return null;
+    }
+  }
+
+  /** A leader with a stale term has been deposed, even if it does not know yet. */
+  #leaveDeposed(leader: string): AssignmentsEnd {
+    this.#options.connection.markFailed(leader, 'its term is older than one already seen');
+    return 'lost';
+  }
+
+  #apply(update: StateUpdate): void {
+    const { attempts, outbox, onHosts } = this.#options;
+    const { finishedEpochs } = this.#session;
+    const isSet = update.type === 'set';
+    this.#latestVersion = { term: update.term, revision: update.revision };
+    const plan = reconcile(update, {
+      running: attempts.epochs(),
+      isKnown: (epoch) =>
+        attempts.has(epoch) || outbox.hasOutcome(epoch) || finishedEpochs.has(epoch),
+    });
+
+    if (update.hosts) onHosts(update.hosts, isSet);
+    if (isSet) {
+      for (const assignment of update.assignments) attempts.refresh(assignment);
+    }
+    this.#carryOut(plan);
+
+    // A complete set replaces any changes that the worker has missed. One of those changes may have
+    // recalled a prefetched attempt, so return all prefetched attempts.
+    if (isSet) {
+      attempts.prefetched.handBackAll();
+      this.#laterEpochs = new Set(update.later);
+    }
+
+    for (const { epoch, length } of update.histories ?? []) attempts.onHistoryGrown(epoch, length);
+    finishedEpochs.pruneThrough(update.revision);
+
+    if (isSet) {
+      this.#updateVolumes(update);
+      this.#session.onSetApplied();
+    }
+  }
+
+  #carryOut(plan: ReconcilePlan): void {
+    const { attempts } = this.#options;
+    for (const { epoch, reason } of plan.stop) {
+      if (reason === 'handBack') attempts.handBack(epoch);
+      else attempts.stop(epoch, reason);
+    }
+    for (const request of plan.neverStarted) attempts.neverStarted(request);
+
+    for (const assignment of plan.start) {
+      attempts.start(assignment);
+      // If this attempt is prefetched, it is returned like the others of its set.
+      const isRestOfSet = this.#laterEpochs.delete(assignment.epoch);
+      if (isRestOfSet) attempts.handBack(assignment.epoch);
+    }
+  }
+
+  #updateVolumes(update: Extract<StateUpdate, { readonly type: 'set' }>): void {
+    const { volumes, attempts } = this.#options;
+    if (update.volumes) volumes.change(update.volumes);
+
+    const listLiveEpochs = () => [
+      ...update.assignments.map(({ epoch }) => epoch),
+      ...(update.later ?? []),
+      ...attempts.epochs(),
+    ];
+    volumes.removeAbandoned(listLiveEpochs, update.volumes?.install);
+  }
+}

@@ -1,0 +1,313 @@
+/*
+ * Starts and stops the parts of a worker (parts.ts) in the right order.
+ *
+ * A start first prepares the machine (`#prepare`), and then runs the session with the leader. The
+ * worker can end in three ways, even in the middle of its start:
+ *
+ *   close            running tasks get time to finish, and everything is reported (`#shutDown`)
+ *   a fatal error    the attempts are stopped, and nothing is reported (`#fatal`)
+ *   process exit     there is only time for one synchronous report (`#onProcessExit`)
+ *
+ * The first two ways finish with `#closeParts`.
+ */
+
+import { QuorateError } from '../protocol/errors.js';
+import { systemClock, waitAtMost } from '../shared/clock.js';
+import type { Endpoint } from '../shared/endpoint.js';
+import { InstanceHint } from './executors/docker/instance-hint.js';
+import { describeThrown } from './executors/describe-thrown.js';
+import type { CodeOwner } from './executors/handler/code-owner.js';
+import { installFaultHandlers } from './executors/handler/faults.js';
+import { LAST_ASSIGNMENTS_MS } from './offered-handlers.js';
+import { parseCloseOptions, type WorkerCloseOptions } from './options.js';
+import { WorkerParts } from './parts.js';
+import { closeOnSignals } from './signals.js';
+import { findDevices, loadIdentity, openSecrets, openVolumes, type Startup } from './startup.js';
+
+/** How long a stopping worker waits for its last acknowledgements. */
+const LAST_ACKS_MS = 5000;
+const REMOVE_NODE_MS = 2000;
+/** If a handler ends the process, the worker waits this long for a response to its last report. */
+const LAST_REPORT_MS = 2000;
+/** How long attempts get to stop when the worker gives up, and their results no longer count. */
+const ABANDON_GRACE_MS = 5000;
+const SLOW_LOAD_MS = 30_000;
+
+export class WorkerLifecycle {
+  readonly parts: WorkerParts;
+  /** Resolves with the reason if the worker stops by itself. */
+  readonly failed: Promise<Error>;
+  readonly #closeOnSignal: (options: WorkerCloseOptions) => Promise<void>;
+  readonly #registered: Promise<void>;
+  #settleRegistered!: {
+    readonly resolve: () => void;
+    readonly reject: (error: Error) => void;
+  };
+  #fail!: (error: Error) => void;
+  /** Resolves when the worker has adopted its containers. It is false if the worker was stopped. */
+  #prepared: Promise<boolean> | null = null;
+  #running: Promise<void> | null = null;
+  #stopping: Promise<void> | null = null;
+  #unhookProcess: () => void = () => {};
+
+  constructor(
+    options: Startup['options'],
+    closeOnSignal: (options: WorkerCloseOptions) => Promise<void>,
+  ) {
+    this.#closeOnSignal = closeOnSignal;
+    this.parts = new WorkerParts(options, {
+      isStarted: () => this.#running !== null,
+      isStopping: () => this.#isStopping,
+      onRegistered: () => this.#settleRegistered.resolve(),
+      onFatal: (error) => this.#fatal(error),
+    });
+
+    this.#registered = new Promise((resolve, reject) => {
+      this.#settleRegistered = { resolve, reject };
+    });
+    this.#registered.catch(() => {});
+    this.failed = new Promise((resolve) => {
+      this.#fail = resolve;
+    });
+  }
+
+  /** Resolves when the node has registered for the first time. */
+  start(): Promise<void> {
+    this.#running ??= this.#run().catch((error: Error) => this.#fatal(error));
+    return this.#registered;
+  }
+
+  /** Throws if an option is invalid. */
+  close(options: WorkerCloseOptions): Promise<void> {
+    const { drainMs, graceMs } = parseCloseOptions(options);
+    this.#stopping ??= this.#shutDown(drainMs, graceMs, options);
+    return this.#stopping;
+  }
+
+  get #isStopping(): boolean {
+    return this.#stopping !== null;
+  }
+
+  async #run(): Promise<void> {
+    this.#prepared = this.#prepare();
+    if (await this.#prepared) await this.parts.session.run();
+  }
+
+  /** Returns false if it ends early, because the worker is stopping. */
+  async #prepare(): Promise<boolean> {
+    const { parts } = this;
+    const { options, startup } = parts;
+    // A worker with the connection of a test leaves the process and the machine alone.
+    const isRealWorker = options.connection === undefined;
+
+    if (isRealWorker) {
+      this.#hookProcess();
+      parts.identity = (await loadIdentity(startup)) ?? parts.identity;
+      if (this.#isStopping) return false;
+      parts.connect();
+    }
+
+    this.#openLogStore();
+    if (options.listenMetrics !== undefined) await this.#serveMetrics(options.listenMetrics);
+    if (isRealWorker) {
+      await findDevices(startup, parts.devices);
+      await parts.claims.begin();
+    }
+    parts.secrets = await openSecrets(startup, parts.reregister);
+
+    await this.#awaitHandlers().catch((cause: Error) => {
+      if (!this.#isStopping) throw new Error(`the handler module ${cause.message}`, { cause });
+    });
+    if (!parts.offered.isLoaded) return false;
+
+    const source = options.volumeStore ?? options.volumes ?? parts.identity.volumesDir;
+    if (source !== null)
+      await openVolumes(startup, parts.volumes, source, { isGiven: options.volumes !== undefined });
+
+    // Adopt the containers that an earlier process of this worker has left running.
+    parts.containers?.images.open(parts.identity.imagesFile);
+    const hint = new InstanceHint(parts.identity.instancesFile, parts.identity.bootId);
+    await parts.containers?.open(hint, () => this.#isStopping);
+
+    await parts.refreshAddress();
+    return true;
+  }
+
+  /** Listens for signals, and for handlers that crash or block the process. */
+  #hookProcess(): void {
+    const { options, session } = this.parts;
+    const removeFaultHandlers = installFaultHandlers({
+      onProcessExit: (...exit) => this.#onProcessExit(...exit),
+      onBlocked: options.embedded === undefined ? null : (...block) => this.#onBlocked(...block),
+    });
+    const removeSignalHandlers = closeOnSignals({
+      close: this.#closeOnSignal,
+      announceShutdown: () => session.announceShutdown(),
+    });
+
+    this.#unhookProcess = () => {
+      removeFaultHandlers();
+      removeSignalHandlers();
+    };
+  }
+
+  /** Waits for the handlers. If their import is slow or hangs, it logs why `start()` is waiting. */
+  async #awaitHandlers(): Promise<void> {
+    const { parts } = this;
+    // Modules load in real time, even under the clock of a test.
+    const timer = systemClock.after(SLOW_LOAD_MS, () =>
+      parts.logger.log(
+        'warn',
+        'the worker has not started yet, because its handlers are still being loaded: check what their module waits for when it is imported',
+      ),
+    );
+    await parts.handlerNames.finally(() => timer.cancel());
+  }
+
+  #openLogStore(): void {
+    const { parts } = this;
+    const { maxLogSize } = parts.options;
+    const { logsDir } = parts.identity;
+    if (logsDir !== null && maxLogSize !== 0) parts.logs.storeIn(logsDir, maxLogSize);
+  }
+
+  /** Starts the metrics server. Rejects if the worker cannot listen on the address. */
+  async #serveMetrics(listen: Endpoint): Promise<void> {
+    const { parts } = this;
+    const { serveMetrics } = await import('./metrics.js');
+    parts.metrics = await serveMetrics({
+      listen,
+      attempts: parts.attempts,
+      logs: parts.logs,
+      meter: parts.meter,
+      session: parts.session,
+      getSlots: () => parts.capacity.slots,
+      listHandlers: () => parts.offered.capabilities.handlers,
+    });
+  }
+
+  async #shutDown(
+    drainMs: number,
+    graceMs: number,
+    { keepContainers = false, isLastNode = false }: WorkerCloseOptions,
+  ): Promise<void> {
+    const { parts } = this;
+    // Wait until the containers have been adopted, or they would be removed without getting their
+    // stop signal. There is no need to wait while the handlers are still loading, which can take
+    // minutes, because no container is touched before then.
+    if (parts.containers !== null && parts.offered.isLoaded) await this.#prepared?.catch(() => {});
+
+    const isRestarting = keepContainers && parts.attempts.hasAdoptable;
+    await Promise.all([
+      parts.session.stopAssignments(LAST_ASSIGNMENTS_MS, isRestarting),
+      parts.attempts.close('shutdown', {
+        graceMs,
+        drainMs,
+        keepsAdoptable: isRestarting,
+        isLastNode,
+      }),
+    ]);
+
+    await waitAtMost(parts.clock, LAST_ACKS_MS, parts.outbox.drained());
+    const unreported = parts.outbox.unacknowledged().length;
+    if (unreported > 0)
+      parts.logger.log(
+        'warn',
+        'some attempts could not be reported before the worker stopped: the cluster will count them as lost',
+        { unreported },
+      );
+
+    if (isRestarting)
+      parts.logger.log(
+        'info',
+        'the containers of services keep running, for the next worker to adopt: to stop them too, end a worker with SIGINT',
+      );
+    else await parts.session.removeNode(REMOVE_NODE_MS);
+
+    await this.#closeParts();
+    this.#settleRegistered.reject(
+      new QuorateError('shuttingDown', 'the worker was stopped before it was registered'),
+    );
+  }
+
+  #onBlocked({ taskId, epoch }: CodeOwner, error: Error): void {
+    const { parts } = this;
+    parts.logger.log('error', error.message, { taskId, epoch });
+    parts.options.embedded?.onBlocked(error);
+  }
+
+  /** Sends the last reports. This must be synchronous, because the process ends when it returns. */
+  #onProcessExit(
+    owner: CodeOwner | null,
+    state: 'failed' | 'timedOut',
+    cause: Error,
+    isShutdown: boolean,
+  ): void {
+    const { parts } = this;
+    if (owner !== null) {
+      const { taskId, epoch } = owner;
+      parts.logger.log(
+        'error',
+        `task ${taskId} ends this worker's process: its other tasks return to the cluster`,
+        { taskId, epoch, error: cause.message },
+      );
+      parts.attempts.onProcessExit(owner, state, describeThrown(cause));
+    }
+
+    parts.logs.printer?.flush();
+    parts.session.reportSync(LAST_REPORT_MS, isShutdown && owner === null);
+  }
+
+  #fatal(error: Error): void {
+    const { parts } = this;
+    parts.logger.log('error', 'the worker cannot continue, and stops', { error: error.message });
+    this.#settleRegistered.reject(error);
+    // Set a failure exit code, so that the service manager does not see a planned stop.
+    const { connection, embedded } = parts.options;
+    if (connection === undefined && embedded === undefined) process.exitCode ??= 1;
+
+    const isTakenOver = error instanceof QuorateError && error.code === 'sessionSuperseded';
+    const abandoned = this.#abandon({ keepContainers: !isTakenOver });
+    this.#stopping ??= abandoned;
+    void abandoned.then(() => this.#fail(error));
+  }
+
+  /**
+   * Stops the attempts without reporting them, because the cluster would not accept the reports.
+   */
+  async #abandon({ keepContainers }: { readonly keepContainers: boolean }): Promise<void> {
+    const { parts } = this;
+    await parts.attempts.close('superseded', {
+      graceMs: ABANDON_GRACE_MS,
+      keepsAdoptable: keepContainers,
+    });
+    await this.#closeParts();
+  }
+
+  async #closeParts(): Promise<void> {
+    const { parts } = this;
+    parts.session.close();
+    const executorsClosed = parts.closeExecutors();
+    // Close the connection first. Otherwise, somebody who is following the log of a container that
+    // keeps running would be told that the log is complete.
+    await parts.connection?.close();
+
+    parts.execSessions.close();
+    parts.attempts.detach();
+    parts.logs.close();
+    await parts.containers?.close((epoch) => parts.attempts.has(epoch));
+
+    await this.#running;
+    await executorsClosed;
+
+    // Close these only now, because run() may have opened them at any time before it ended.
+    parts.claims.close();
+    if (parts.openingVolumes !== null) await parts.openingVolumes;
+    await parts.volumes.close();
+    parts.secrets?.close();
+    await parts.metrics?.close();
+    parts.logs.printer?.flush();
+    await parts.identity.release();
+    this.#unhookProcess();
+  }
+}

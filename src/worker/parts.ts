@@ -1,0 +1,432 @@
+/*
+ * Creates the parts of a worker, and connects them. A task passes through them in this order:
+ *
+ *   connection -> session -> attempts -> an executor -> outbox -> session -> connection
+ *
+ * The session reads the task's assignment, `attempts` has an executor run it, and the outbox keeps
+ * the outcome until the session has reported it.
+ *
+ * The constructor is synchronous, so lifecycle.ts fills in the stored identity, the connection, the
+ * secrets and the metrics server later. The parts therefore read those fields through callbacks and
+ * getters, which is also how they reach a part that is created after them.
+ */
+
+import { resolve } from 'node:path';
+import type { Resources } from '../model/model.js';
+import { type Clock, systemClock } from '../shared/clock.js';
+import { type Logger, toLogger, withCurrentFields } from '../shared/logger.js';
+import { type Random, systemRandom } from '../shared/random.js';
+import type { ConnectionPort } from './connection/port.js';
+import { openConnections } from './connection/thread.js';
+import { createContainerExecutor, createExecutors, type ExecutorSet } from './create-executors.js';
+import { createHandlers, getDefaultSlots } from './create-handlers.js';
+import type { ContainerExecutor } from './executors/docker/executor.js';
+import type { Executor } from './executors/executor.js';
+import type { HandlerInfo } from './executors/handler/describe.js';
+import { type HandlerSet, HandlerSets } from './executors/handler/sets.js';
+import { createIdentity, type WorkerIdentity } from './identity.js';
+import type { MetricsServer } from './metrics.js';
+import { describeNode, type NodeFacts } from './node-spec.js';
+import { OfferedHandlers } from './offered-handlers.js';
+import { DeviceClaims } from './resources/claims.js';
+import { Devices } from './resources/devices.js';
+import { DirectoryLocks } from './resources/directory-locks.js';
+import type { Secrets } from './resources/secrets.js';
+import { ExecSessions } from './services/exec-sessions.js';
+import { chooseBindAddress, findOwnAddress, PortPool } from './services/ports.js';
+import { ReplacementWait } from './services/replacements.js';
+import { WorkerSession } from './session.js';
+import { createUsageReporter, openVolumes, resolveCapacity, type Startup } from './startup.js';
+import { Attempts } from './task/attempts.js';
+import { WorkerEmitter } from './task/events.js';
+import type { Executors } from './task/launch.js';
+import { TaskLogs } from './task/logs.js';
+import { OutputPrinter } from './task/output-printer.js';
+import { Outbox } from './task/reports.js';
+import { ResultCache } from './task/result-cache.js';
+import { prepareStdout } from './task/stdout-relay.js';
+import { TaskMeter } from './task/task-meter.js';
+import { Volumes } from './volumes/volumes.js';
+
+export const MAX_SLOTS = 100_000;
+const ASK_LEADER_MS = 2000;
+/**
+ * A renamed node has a prefix of its old id and of its key, and must stay within 128 characters.
+ */
+const RENAMED_ID_CHARS = 118;
+const RENAMED_KEY_CHARS = 8;
+
+/** What the parts need from lifecycle.ts. */
+interface Lifecycle {
+  isStarted(): boolean;
+  isStopping(): boolean;
+  onRegistered(): void;
+  onFatal(error: Error): void;
+}
+
+export class WorkerParts implements NodeFacts {
+  readonly options: Startup['options'];
+  readonly clock: Clock;
+  readonly logger: Logger;
+  readonly startup: Startup;
+  readonly startId: string;
+
+  readonly devices: Devices;
+  readonly claims: DeviceClaims;
+  readonly volumes: Volumes;
+  /** The executors for programs and handlers. */
+  readonly executorSet: ExecutorSet;
+  /** null if tasks may not run containers here. */
+  readonly containers: ContainerExecutor | null;
+  /** Resolves when the handlers are loaded and offered. */
+  readonly handlerNames: Promise<readonly string[]>;
+  readonly offered: OfferedHandlers;
+
+  readonly session: WorkerSession;
+  readonly attempts: Attempts;
+  readonly outbox = new Outbox();
+  readonly events: WorkerEmitter;
+  readonly logs: TaskLogs;
+  readonly meter: TaskMeter;
+  readonly execSessions: ExecSessions;
+
+  identity: WorkerIdentity;
+  connection: ConnectionPort | null;
+  secrets: Secrets | null = null;
+  metrics: MetricsServer | null = null;
+  /** Set if an agent has opened the directory for volumes after the start. Never rejects. */
+  openingVolumes: Promise<void> | null = null;
+
+  capacity: Resources;
+  isPaused = false;
+  address: string | null;
+
+  readonly #lifecycle: Lifecycle;
+  readonly #random: Random;
+  /** Only an embedded agent has these, because it adds and removes handlers while it runs. */
+  readonly #handlerSets: HandlerSets | undefined;
+  #token: string | null;
+  #hasChosenSlots: boolean;
+
+  constructor(options: Startup['options'], lifecycle: Lifecycle) {
+    const clock = options.clock ?? systemClock;
+    const random = options.random ?? systemRandom;
+    // The id of the node changes if another worker turns out to serve that node.
+    const logger = withCurrentFields(toLogger(options.logger), () => ({ nodeId: this.nodeId }));
+    this.options = options;
+    this.clock = clock;
+    this.logger = logger;
+    this.#random = random;
+    this.#lifecycle = lifecycle;
+
+    this.identity = options.identity ?? createIdentity(options.nodeId, random);
+    this.connection = options.connection ?? null;
+    if (this.connection !== null) this.#serveRequests(this.connection);
+    this.#token = options.token ?? null;
+    this.address = options.advertise ?? null;
+    options.watchToken?.((token) => {
+      this.#token = token;
+      this.connection?.setToken?.(token);
+    });
+    this.startId = createStartId(random);
+
+    const devices = new Devices(options.devices);
+    this.devices = devices;
+    this.claims = new DeviceClaims({ devices, clock, logger, onDevicesChanged: this.reregister });
+
+    this.executorSet = this.#createExecutorSet();
+    this.containers = this.#createContainers();
+    if (options.embedded?.onControls)
+      this.#handlerSets = new HandlerSets(createHandlers({}, clock, logger).handler);
+    this.startup = { options, isolation: this.executorSet.isolation, clock, random, logger };
+    this.handlerNames = this.executorSet.handlers.then((info) => this.#onHandlersLoaded(info));
+    this.handlerNames.catch(() => {});
+
+    this.events = new WorkerEmitter(logger);
+    this.logs = new TaskLogs(clock, logger, this.#createPrinter());
+    this.volumes = this.#createVolumes();
+    this.attempts = this.#createAttempts();
+    this.meter = new TaskMeter(() => this.attempts.list(), clock);
+    this.offered = this.#createOfferedHandlers();
+    this.execSessions = this.#createExecSessions();
+
+    const { maxMemoryMiB } = this.executorSet;
+    this.#hasChosenSlots = options.capacity?.slots !== undefined;
+    this.capacity = resolveCapacity(
+      { ...(maxMemoryMiB === null ? null : { memoryMiB: maxMemoryMiB }), ...options.capacity },
+      getDefaultSlots(options),
+    );
+    this.session = this.#createSession();
+  }
+
+  get nodeId(): string {
+    return this.identity.nodeId;
+  }
+
+  get runsContainers(): boolean {
+    if (this.containers !== null) return this.containers.available;
+    return this.options.executors?.container !== undefined;
+  }
+
+  /** Tells the leader that something in the node's spec (node-spec.ts) has changed. */
+  readonly reregister = (): void => this.session.reregister();
+
+  /** Like `reregister`, but waits until the cluster knows. Does nothing before the start. */
+  async updateSpec(): Promise<void> {
+    if (this.#lifecycle.isStarted()) await this.session.updateSpec();
+  }
+
+  setSlots(slots: number): void {
+    this.#hasChosenSlots = true;
+    this.capacity = { ...this.capacity, slots };
+    this.offered.onSlotsChanged();
+  }
+
+  /** Opens the connections to the managers, under the current identity. */
+  connect(): void {
+    const { managers, embedded } = this.options;
+    const { nodeId, keysFile } = this.identity;
+    const credentials = { token: this.#token, nodeId, file: keysFile };
+    const open: typeof openConnections = embedded?.connect ?? openConnections;
+    this.connection = open(managers, credentials, (error) => this.#lifecycle.onFatal(error));
+    this.#serveRequests(this.connection);
+  }
+
+  /** Only a worker that can run the instances of services needs an address. Never rejects. */
+  async refreshAddress(): Promise<void> {
+    const hasRealExecutors = this.options.executors === undefined;
+    const runsInstances = this.executorSet.executors.exec !== undefined || this.containers !== null;
+    if (hasRealExecutors && runsInstances) await this.#findAddress().catch(() => {});
+  }
+
+  closeExecutors(): Promise<unknown> {
+    return Promise.all([this.executorSet.close(), this.#handlerSets?.close()]);
+  }
+
+  #createExecutorSet(): ExecutorSet {
+    const { options, devices, clock, logger } = this;
+    const onHandlersChanged = (): void => this.offered.refresh();
+    return createExecutors(options, devices, () => this.nodeId, clock, logger, onHandlersChanged);
+  }
+
+  #createContainers(): ContainerExecutor | null {
+    const parts = this;
+    return createContainerExecutor(this.options, {
+      worker: {
+        get key() {
+          return parts.identity.key;
+        },
+        get hostsDir() {
+          const { logsDir } = parts.identity;
+          return logsDir && resolve(logsDir, '../hosts');
+        },
+        get isStored() {
+          return parts.identity.logsDir !== null;
+        },
+        start: createStartId(this.#random),
+        get nodeId() {
+          return parts.nodeId;
+        },
+        get cluster() {
+          return parts.session.cluster;
+        },
+      },
+      hasGpus: () => this.devices.has('gpu'),
+      isNeeded: (epoch) => this.attempts.has(epoch) || this.outbox.hasOutcome(epoch),
+      onAdopted: (attempt) => this.attempts.start(attempt.assignment, attempt),
+      onChange: this.reregister,
+      clock: this.clock,
+      logger: this.logger,
+    });
+  }
+
+  #createPrinter(): OutputPrinter | null {
+    const { options, clock, logger } = this;
+    if (options.printTaskOutput !== true) return null;
+    return new OutputPrinter(process.stdout, () => this.nodeId, clock, logger, prepareStdout());
+  }
+
+  #createVolumes(): Volumes {
+    return new Volumes({
+      isShared: this.options.embedded?.sharesVolumes !== undefined,
+      execUser: this.executorSet.execUser,
+      removeAsEngine: (path) => this.containers?.removeVolumeData(path),
+      clock: this.clock,
+      logger: this.logger,
+      onChange: this.reregister,
+    });
+  }
+
+  #createAttempts(): Attempts {
+    const { options } = this;
+    const executors: Executors = {
+      ...this.executorSet.executors,
+      ...(this.containers && { container: this.containers }),
+      ...(this.#handlerSets && { handler: this.#handlerSets }),
+    };
+
+    return new Attempts({
+      volumes: this.volumes,
+      executors,
+      events: this.events,
+      outbox: this.outbox,
+      logs: this.logs,
+      clock: this.clock,
+      logger: this.logger,
+      devices: this.devices,
+      secrets: () => this.secrets,
+      replacements: new ReplacementWait(this.clock, () =>
+        this.session.getReplacementWait(ASK_LEADER_MS),
+      ),
+      resultCache: new ResultCache(),
+      resultSource: () => ({
+        connection: this.connection as ConnectionPort,
+        nodeId: this.nodeId,
+        clock: this.clock,
+      }),
+      onDevicesChanged: this.reregister,
+      getSlots: options.prefetch === false ? undefined : () => this.capacity.slots,
+      instanceHost: {
+        ports: new PortPool(this.#random, options.portRange),
+        directories: new DirectoryLocks(),
+        instances: new Set(),
+        getBindAddress: (address, port) => chooseBindAddress(port, address, options),
+        getAddress: () => this.#findAddress(),
+        clock: this.clock,
+      },
+    });
+  }
+
+  #createOfferedHandlers(): OfferedHandlers {
+    return new OfferedHandlers({
+      options: this.options,
+      attempts: this.attempts,
+      clock: this.clock,
+      logger: this.logger,
+      getSlots: () => this.capacity.slots,
+      isStopping: () => this.#lifecycle.isStopping(),
+      onChange: this.reregister,
+      updateSpec: () => this.updateSpec(),
+    });
+  }
+
+  #createExecSessions(): ExecSessions {
+    return new ExecSessions({
+      isAllowed: this.options.allowServiceExec === true,
+      findTarget: (epoch) => this.attempts.findExecTarget(epoch),
+      nodeId: () => this.nodeId,
+      clock: this.clock,
+    });
+  }
+
+  #createSession(): WorkerSession {
+    const parts = this;
+    return new WorkerSession({
+      usage: createUsageReporter(this.startup, this.containers, () => this.identity, this.meter),
+      get nodeId() {
+        return parts.identity.nodeId;
+      },
+      getSpec: () => describeNode(this),
+      onHosts: (...update) => this.containers?.networks.setHosts(...update),
+      volumes: this.volumes,
+      get connection() {
+        return parts.connection as ConnectionPort;
+      },
+      attempts: this.attempts,
+      outbox: this.outbox,
+      clock: this.clock,
+      random: this.#random,
+      logger: this.logger,
+      expectsNewToken: this.options.watchToken !== undefined,
+      onNodeConflict: (reason) => this.#renameNode(reason),
+      onRegistered: () => {
+        this.#lifecycle.onRegistered();
+        // The machine may have had no network when the worker started, or its address may have
+        // changed since then.
+        void this.refreshAddress();
+      },
+      onFatal: (error) => this.#lifecycle.onFatal(error),
+    });
+  }
+
+  #onHandlersLoaded(info: HandlerInfo): readonly string[] {
+    if (info.extraSlots && !this.#hasChosenSlots) {
+      const slots = Math.min(MAX_SLOTS, this.capacity.slots + info.extraSlots);
+      this.capacity = { ...this.capacity, slots };
+    }
+
+    this.offered.setLoaded(info, this.#handlerSets);
+    if (this.#handlerSets !== undefined) this.#offerControls(this.#handlerSets, info);
+    return info.names;
+  }
+
+  /** Lets an embedded agent change the handlers and volumes of its running worker. */
+  #offerControls(sets: HandlerSets, info: HandlerInfo): void {
+    const { executors, close } = this.executorSet;
+    const first: HandlerSet = {
+      executor: executors.handler as Executor,
+      info,
+      running: new Map(),
+      close,
+    };
+    sets.add(first);
+
+    this.options.embedded?.onControls?.({
+      addHandlers: (options) => this.offered.add(sets, options),
+      removeHandlers: (options) => this.offered.remove(sets, first, options),
+      shareVolumes: async (path, isGiven, share) => {
+        await this.volumes.setShare(path, share, {
+          register: () => this.updateSpec(),
+          listUsed: () => this.attempts.listVolumes(),
+        });
+        if (this.#lifecycle.isStopping() || this.volumes.declared !== null) return;
+
+        const opening = openVolumes(this.startup, this.volumes, path, { isGiven, mustWork: true });
+        // If the worker stops in the meantime, it must wait for this before it can release the
+        // volumes directory.
+        this.openingVolumes = opening.catch(() => {});
+        await opening;
+        if (this.volumes.declared !== null) this.session.reregister();
+      },
+    });
+  }
+
+  /**
+   * Finds this node's address, and registers again if the address has changed. Rejects if no
+   * address can be found.
+   */
+  async #findAddress(): Promise<string> {
+    const address = this.options.advertise ?? (await findOwnAddress(this.options.managers));
+    const hasChanged = address !== this.address;
+    this.address = address;
+    if (hasChanged) this.session.reregister();
+    return address;
+  }
+
+  #serveRequests(connection: ConnectionPort): void {
+    connection.onLog?.((request) => this.logs.read(request));
+    connection.onExec?.((request) => this.execSessions.handle(request));
+  }
+
+  /** Switches to a unique node id, because another worker already serves the node with this id. */
+  #renameNode(reason: string): void {
+    const { options } = this;
+    const { nodeId, key } = this.identity;
+    const newId = `${options.nodeId.slice(0, RENAMED_ID_CHARS)}-${key.slice(0, RENAMED_KEY_CHARS)}`;
+    if (nodeId === newId) return;
+    this.identity.rename(newId);
+
+    // Reconnect to get a new certificate, because the current one names the previous node.
+    const usesTls = options.managers.some((address) => address.startsWith('https:'));
+    if (options.connection === undefined && usesTls) {
+      void this.connection?.close();
+      this.connect();
+    }
+
+    const message = `node ${nodeId} is served by another worker: this one serves ${newId}`;
+    this.logger.log('warn', message, { reason });
+  }
+}
+
+/** Eight hexadecimal digits that distinguish this start of the worker from its other starts. */
+const createStartId = (random: Random): string => random.uint32().toString(16).padStart(8, '0');

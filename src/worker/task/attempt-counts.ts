@@ -1,0 +1,52 @@
+import { OutcomeCounts } from '../../metrics/counts.js';
+import type { Histogram } from '../../metrics/histogram.js';
+import type { Clock } from '../../shared/clock.js';
+import type { ExecutionOutcome } from '../executors/executor.js';
+import type { Attempt } from './attempt.js';
+
+/** Counters since the worker's start. */
+export interface AttemptStats {
+  started: number;
+  succeeded: number;
+  failed: number;
+  timedOut: number;
+  cancelled: number;
+  released: number;
+  superseded: number;
+}
+
+/** Counts how the attempts of a worker end, for `worker.stats` and for the metrics. */
+export class AttemptCounts {
+  readonly stats: AttemptStats = {
+    started: 0,
+    succeeded: 0,
+    failed: 0,
+    timedOut: 0,
+    cancelled: 0,
+    released: 0,
+    superseded: 0,
+  };
+  readonly jobOutcomes = new OutcomeCounts({
+    succeeded: 0,
+    failed: 0,
+    timedOut: 0,
+    cancelled: 0,
+    released: 0,
+  });
+  /** Null unless the worker serves metrics, so that other workers do not load prom-client. */
+  runSeconds: Histogram | null = null;
+
+  countOutcome(
+    { assignment, startedAt }: Attempt,
+    { state }: ExecutionOutcome,
+    clock: Clock,
+  ): void {
+    this.stats[state]++;
+
+    const { run, instance, preflight } = assignment;
+    const isJob = instance === undefined && preflight === undefined;
+    if (!isJob) return;
+    this.jobOutcomes.count(state, run.type === 'handler' ? run.name : null);
+    this.runSeconds?.observe((clock.nowMs() - startedAt) / 1000);
+  }
+}

@@ -1,11 +1,16 @@
-/** A manager in a thread and a worker beside it, for both `quorate agent` and `quorate/agent`. */
+/*
+ * An agent is a manager in a thread (thread.ts), and a worker beside it. This is the main thread's
+ * side, for both the command `quorate agent` and the library `quorate/agent`. It starts the thread,
+ * waits until the manager serves, and then starts the worker. They stop in the reverse order.
+ */
+
 import { resolve as resolvePath } from 'node:path';
 import type { Worker as Thread } from 'node:worker_threads';
 import { QuorateClient } from '../client/quorate-client.js';
 import { prepareThreadHeap } from '../manager/shared/heap-size.js';
 import { QuorateError } from '../protocol/errors.js';
 import type { NodeView } from '../protocol/schemas/nodes.js';
-import { systemClock, pause, waitAtMost } from '../shared/clock.js';
+import { pause, systemClock, waitAtMost } from '../shared/clock.js';
 import type { Logger } from '../shared/logger.js';
 import type { WorkerCloseOptions } from '../worker/options.js';
 import type {
@@ -42,6 +47,13 @@ export interface AgentSetup<Worker extends AgentWorker> {
   /** Called with the agent's first token, and with each later one. */
   readonly onToken?: (token: string) => void;
   readonly logger: Logger;
+}
+
+function canRunInstances({ state, capabilities }: NodeView): boolean {
+  if (state !== 'ready') return false;
+  // A node that declares no capabilities may run anything.
+  if (capabilities === null) return true;
+  return capabilities.programs || capabilities.containers === true;
 }
 
 export class RunningAgent<Worker extends AgentWorker> {
@@ -99,21 +111,40 @@ export class RunningAgent<Worker extends AgentWorker> {
     this.exited = new Promise((resolve) => thread.once('exit', resolve));
 
     this.serving = new Promise((resolve, reject) => {
-      thread.on('message', (message: ManagerMessage) => {
-        if (message.type === 'log') setup.logger.log(...message.record);
-        else if (message.type === 'metrics') this.#onMetrics(message.text);
-        else if (message.type === 'volumes') setup.onVolumesTurn?.(message);
-        else if (message.type === 'locked') {
-          this.#isLocked = true;
-          onLocked();
-        } else if (message.type === 'ready') {
-          this.#nodeNumber = message.nodeNumber;
-          this.#setToken(message.info.token);
-          resolve(message.info);
-        } else this.#fail(Object.assign(message.error, { code: message.code }));
-      });
+      thread.on('message', (message: ManagerMessage) =>
+        this.#onMessage(message, onLocked, resolve),
+      );
       void this.exited.then(() => reject(this.#whyEnded));
     });
+  }
+
+  #onMessage(
+    message: ManagerMessage,
+    onLocked: () => void,
+    onServing: (info: ManagerInfo) => void,
+  ): void {
+    switch (message.type) {
+      case 'log':
+        this.#setup.logger.log(...message.record);
+        return;
+      case 'metrics':
+        this.#onMetrics(message.text);
+        return;
+      case 'volumes':
+        this.#setup.onVolumesTurn?.(message);
+        return;
+      case 'locked':
+        this.#isLocked = true;
+        onLocked();
+        return;
+      case 'ready':
+        this.#nodeNumber = message.nodeNumber;
+        this.#setToken(message.info.token);
+        onServing(message.info);
+        return;
+      case 'failed':
+        this.#fail(Object.assign(message.error, { code: message.code }));
+    }
   }
 
   /** The latest worker, or null before the first. */
@@ -127,7 +158,9 @@ export class RunningAgent<Worker extends AgentWorker> {
     return volumes ?? prepareVolumesDir((await this.serving).directory, logger);
   }
 
-  /** The manager's metrics as text. Rejects with `shuttingDown`, or after a while with `noLeader`. */
+  /**
+   * The manager's metrics as text. Rejects with `shuttingDown`, or after a while with `noLeader`.
+   */
   async metrics(): Promise<string> {
     let waiter!: (text: string | null) => void;
     const response = new Promise<string | null>((resolve) => {
@@ -150,11 +183,14 @@ export class RunningAgent<Worker extends AgentWorker> {
     return text;
   }
 
+  /** `text` is null if the agent has closed. */
   #onMetrics(text: string | null): void {
     for (const waiter of this.#metricsWaiters) waiter(text);
   }
 
-  /** Resolves when a new worker is registered. Rejects if it fails first, or if the agent closes. */
+  /**
+   * Resolves when a new worker is registered. Rejects if it fails first, or if the agent closes.
+   */
   async startWorker(): Promise<Worker> {
     const [info] = await Promise.all([this.serving, this.#setup.loadWorker?.()]);
     const volumesDir = this.#isLocked ? await this.#findVolumesDir() : null;
@@ -194,8 +230,10 @@ export class RunningAgent<Worker extends AgentWorker> {
   async #restartAfter(first: Promise<Worker>): Promise<void> {
     const { signal } = this.#stopping;
     let pauseMs = 0;
-    for (let started = first; ; started = this.startWorker()) {
+    let started = first;
+    for (;;) {
       const startedAt = systemClock.nowMs();
+      // The worker fails either at its start, or at some time afterwards.
       const { message } = await started.then(
         ({ failed }) => failed,
         (error: Error) => error,
@@ -208,6 +246,7 @@ export class RunningAgent<Worker extends AgentWorker> {
         pauseMs,
       });
       await pause(systemClock, pauseMs, signal);
+      started = this.startWorker();
     }
   }
 
@@ -234,11 +273,8 @@ export class RunningAgent<Worker extends AgentWorker> {
     const nodes = await client.nodes.list().catch(() => null);
     await client.close();
 
-    const isOther = ({ id, state, capabilities: runs }: NodeView): boolean =>
-      id !== nodeId &&
-      state === 'ready' &&
-      (runs === null || runs.programs || runs.containers === true);
-    return nodes?.some(isOther) === false;
+    if (nodes === null) return false;
+    return !nodes.some((node) => node.id !== nodeId && canRunInstances(node));
   }
 
   /** Stops the worker as `Worker.close` does, then the manager, and frees the directory. */

@@ -43,11 +43,11 @@ export async function shareAgent(options: AgentOptions): Promise<Share> {
 
   const path = toRealPath(dataDir);
   const agents = getProcessWide('agents', new Map<string, EmbeddedAgent>());
-  for (let open = agents.get(path); open !== undefined; open = agents.get(path)) {
+  for (let existing = agents.get(path); existing !== undefined; existing = agents.get(path)) {
     // An earlier call may fail because of its own options or signal. This call must not inherit
     // that failure, and starts a new agent instead.
-    await unlessAborted(Promise.allSettled([open.started]), signal);
-    if (agents.get(path) === open) return open.share(options);
+    await unlessAborted(Promise.allSettled([existing.started]), signal);
+    if (agents.get(path) === existing) return existing.share(options);
   }
 
   const agent: EmbeddedAgent = new EmbeddedAgent(options, () => {
@@ -114,6 +114,17 @@ export class EmbeddedAgent {
     });
 
     port.on('message', (response) => local.onResponse(response));
+    this.transport = this.#createTransport(http, local);
+    void this.running.exited.then(this.transport.close);
+
+    this.started = this.#start();
+  }
+
+  /** Switches from HTTP to the message port once this process runs a manager without peers. */
+  #createTransport(
+    http: ReturnType<typeof createHttpTransport>,
+    local: LocalTransport,
+  ): UnaryTransport {
     let current: typeof http | LocalTransport = http;
     void Promise.all([this.running.serving, this.running.locked]).then(
       ([{ isAlone }]) => {
@@ -121,14 +132,14 @@ export class EmbeddedAgent {
       },
       () => {},
     );
-    this.transport = {
+
+    return {
       call: (...call) => current.call(...call),
       follow: (...call) => current.follow(...call),
-      close: async () => void (await Promise.all([http.close(), local.close()])),
+      close: async () => {
+        await Promise.all([http.close(), local.close()]);
+      },
     };
-    void this.running.exited.then(this.transport.close);
-
-    this.started = this.#start();
   }
 
   /** Valid once `started` has resolved. */
@@ -138,10 +149,11 @@ export class EmbeddedAgent {
 
   /** Adds the handlers of a later call, which replace older handlers with the same names. */
   async share(options: AgentOptions): Promise<Share> {
-    const adding = this.#adopt(options);
-    const share = this.#addShare(options, async (closeOptions) =>
-      (await adding.catch(() => null))?.(closeOptions),
-    );
+    const adding = this.#addHandlers(options);
+    const share = this.#addShare(options, async (closeOptions) => {
+      const removeHandlers = await adding.catch(() => null);
+      return removeHandlers?.(closeOptions);
+    });
 
     try {
       await adding;
@@ -155,15 +167,16 @@ export class EmbeddedAgent {
     }
   }
 
-  async #adopt(options: AgentOptions): Promise<RemoveHandlers> {
+  async #addHandlers(options: AgentOptions): Promise<RemoveHandlers> {
     const info = await this.running.serving;
     const differs = (read: (options: AgentOptions) => unknown): boolean =>
       JSON.stringify(read(options)) !== JSON.stringify(read(this.#options));
-    if (
-      (options.name ?? info.name) !== info.name ||
-      differs(({ listen, initialCluster }) => [listen, String(initialCluster)])
-    )
-      throw differentAgent(info);
+    const hasOtherName = options.name != null && options.name !== info.name;
+    const hasOtherAddress = differs(({ listen, initialCluster }) => [
+      listen,
+      String(initialCluster),
+    ]);
+    if (hasOtherName || hasOtherAddress) throw differentAgent(info);
 
     if (differs(listFixedOptions))
       toLogger(options.logger).log(
@@ -190,6 +203,11 @@ export class EmbeddedAgent {
     }
   }
 
+  /**
+   * Takes and frees volumes, as the process with the manager has planned. The plan is repeated
+   * until it has been carried out, so a turn can be skipped, and the same error is logged only
+   * once.
+   */
   async #takeTurn({ share, volumes }: VolumesTurn): Promise<void> {
     if (this.#isTakingTurn) return;
     this.#isTakingTurn = true;
@@ -223,11 +241,13 @@ export class EmbeddedAgent {
         containers: false,
         devices: { gpu: [] },
         embedded: {
-          onBlocked: (error) =>
-            ([...this.#shares].findLast((each) => each.onBlocked) ?? this.#options).onBlocked?.(
-              error,
-            ),
+          onBlocked: (error) => {
+            const newest =
+              [...this.#shares].findLast((options) => options.onBlocked) ?? this.#options;
+            newest.onBlocked?.(error);
+          },
           ...(setup.isAlone && { connect: this.#connections.open }),
+          // The folder of node 2 exists once a second process has used the directory.
           sharesVolumes: () => existsSync(getNodeFolder(setup.directory, 2)),
           onControls: (controls) => {
             this.#controls = controls;
@@ -247,7 +267,11 @@ export class EmbeddedAgent {
       this.#shares.delete(options);
       const isLast = this.#shares.size === 0;
       if (isLast) this.#onClosing();
-      if (!isLast || this.#removals.size > 0) {
+
+      // Closing the agent drains the last share's handlers, unless earlier shares are still
+      // draining.
+      const drainsOwnHandlers = !isLast || this.#removals.size > 0;
+      if (drainsOwnHandlers) {
         const removal = removeHandlers(closeOptions);
         this.#removals.add(removal);
         // The last share must not cut short the time that an earlier share gave its tasks to end.
@@ -261,6 +285,7 @@ export class EmbeddedAgent {
     return {
       agent: this,
       async close(closeOptions = {}) {
+        // Reject invalid options before anything is closed.
         parseCloseOptions(closeOptions);
         leaving ??= leave(closeOptions);
         return leaving;

@@ -1,4 +1,6 @@
-/** What an agent keeps beside its manager's data. Short commands load this, so it imports little. */
+/**
+ * What an agent keeps beside its manager's data. Short commands load this, so it imports little.
+ */
 import { existsSync, readFileSync, readlinkSync, realpathSync, rmSync, statSync } from 'node:fs';
 import { basename, dirname, join, resolve } from 'node:path';
 import { replaceFileSync } from '../../storage/files.js';
@@ -11,7 +13,9 @@ import { getSocketPath, toSocketAddress } from '../client/unix-socket.js';
  */
 export const getAgentFolder = (dataDir: string): string => join(dataDir, 'agent');
 
-/** The folder with the identity and logs of a worker. Each process on the directory has a number. */
+/**
+ * The folder with the identity and logs of a worker. Each process on the directory has a number.
+ */
 export const getNodeFolder = (dataDir: string, number: number): string =>
   number === 1 ? getAgentFolder(dataDir) : join(getAgentFolder(dataDir), 'nodes', String(number));
 
@@ -86,7 +90,10 @@ export function identifyProcess(pid: number): string {
     .split(' ');
   // A zombie counts as ended, because it has freed its port even before its parent reaps it.
   if (fields[0] === 'Z') throw new Error(`process ${pid} has ended`);
-  return `${pid}-${fields[19]}-${readFileSync('/proc/sys/kernel/random/boot_id', 'utf8').slice(0, 8)}`;
+
+  const startTime = fields[19];
+  const bootId = readFileSync('/proc/sys/kernel/random/boot_id', 'utf8').slice(0, 8);
+  return `${pid}-${startTime}-${bootId}`;
 }
 
 /** Whether the process with this result of `identifyProcess` still runs. */
@@ -123,9 +130,11 @@ export function isServing(dataDir: string): boolean {
   const folder = getAgentFolder(dataDir);
   try {
     if (isRunning(readLinkText(join(folder, 'process')))) return true;
-    if (readLinkText(join(folder, 'namespace')) === readPidNamespace()) return false;
+    const isInThisContainer = readLinkText(join(folder, 'namespace')) === readPidNamespace();
+    if (isInThisContainer) return false;
 
     const { protocol, hostname, port } = new URL(readAccess(dataDir)?.address ?? '');
+    // Nobody else can pose as the agent behind TLS, or behind the socket in its private folder.
     if (protocol !== 'http:') return true;
     if (!['127.0.0.1', '[::1]', 'localhost'].includes(hostname)) return false;
     const users = listListeningUsers(Number(port || 80));
@@ -138,12 +147,14 @@ export function isServing(dataDir: string): boolean {
 /** The owners of the sockets that listen on a TCP port of this network namespace: proc_net(5). */
 function listListeningUsers(port: number): number[] {
   const LISTEN = '0A';
-  return ['/proc/net/tcp', '/proc/net/tcp6']
-    .flatMap((table) => (existsSync(table) ? readFileSync(table, 'utf8').split('\n') : []))
-    .map((line) => line.trim().split(/ +/))
-    .filter(
-      ([, local = '', , state]) =>
-        state === LISTEN && Number.parseInt(local.slice(-4), 16) === port,
-    )
-    .map((fields) => Number(fields[7]));
+  const tables = ['/proc/net/tcp', '/proc/net/tcp6'].filter((table) => existsSync(table));
+  const lines = tables.flatMap((table) => readFileSync(table, 'utf8').split('\n'));
+
+  const users: number[] = [];
+  for (const line of lines) {
+    const [, localAddress = '', , state, , , , uid] = line.trim().split(/ +/);
+    const localPort = Number.parseInt(localAddress.slice(-4), 16);
+    if (state === LISTEN && localPort === port) users.push(Number(uid));
+  }
+  return users;
 }

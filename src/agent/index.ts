@@ -16,7 +16,9 @@ export interface Agent<HandlerMap extends Handlers = Handlers> {
   readonly worker: Worker;
   /** The base URL of the API, for the `managers` of other clients and workers. */
   readonly address: string;
-  /** The admin token of `client`. If it is revoked, the agent creates another, which appears here. */
+  /**
+   * The admin token of `client`. If it is revoked, the agent creates another, which appears here.
+   */
   readonly token: string;
   /**
    * Resolves with the reason if the agent has stopped by itself, for example on a disk failure.
@@ -62,13 +64,14 @@ export async function startAgent<HandlerMap extends Handlers = Handlers>(
   const { agent, close } = await shareAgent(options);
   try {
     const { address } = await agent.running.serving;
+    // The client can check inputs only if it has the handlers themselves, and not their files.
+    const isHandlerMap =
+      handlers !== undefined && !(handlers instanceof URL || Array.isArray(handlers));
     const client = new QuorateClient<HandlerMap>({
       managers: [address],
       transport: agent.transport,
       middleware,
-      ...(handlers === undefined || handlers instanceof URL || Array.isArray(handlers)
-        ? {}
-        : { handlers: handlers as HandlerMap }),
+      ...(isHandlerMap && { handlers: handlers as HandlerMap }),
     });
     // Otherwise a waiting client would mistake the ended manager for an outage, and wait forever.
     void agent.running.exited.then(() => client.close());

@@ -1,4 +1,9 @@
-/** Finds a dependency that the thread loads late, when a deployment may have replaced the packages. */
+/*
+ * The agent's thread loads a few packages only when it first needs them, such as prom-client for
+ * the first scrape. By then, a deployment may have deleted or half reinstalled this `node_modules`.
+ * This file finds a complete copy of such a package.
+ */
+
 import { existsSync, lstatSync, readFileSync, realpathSync, rmSync, statSync } from 'node:fs';
 import { createRequire } from 'node:module';
 import { join } from 'node:path';
@@ -45,16 +50,15 @@ export function createFinder(dataDir: string): (name: string) => string {
   return (name) => {
     // Yarn's Plug'n'Play has no folders to search.
     if (process.versions['pnp'] !== undefined) return name;
-    for (const getRoot of roots)
+    for (const getRoot of roots) {
       try {
-        return locateComplete(
-          name,
-          getRoot(),
-          lstatSync(record, { throwIfNoEntry: false })?.mtimeMs ?? Infinity,
-        );
+        const root = getRoot();
+        const lastStartAt = lstatSync(record, { throwIfNoEntry: false })?.mtimeMs ?? Infinity;
+        return locateComplete(name, root, lastStartAt);
       } catch {
         // This installation is gone or incomplete.
       }
+    }
     throw new Error(`the package ${name} was removed while this agent ran: install it again`);
   };
 }
@@ -70,16 +74,16 @@ function locateComplete(name: string, from: string, completeAt: number): string 
 
   // The loop also visits the folders that it adds.
   const needed = new Set([folder]);
-  for (const each of needed) {
-    const { dependencies = {} } = JSON.parse(readFileSync(join(each, 'package.json'), 'utf8'));
-    for (const dependency of Object.keys(dependencies)) needed.add(locate(dependency, each));
+  for (const path of needed) {
+    const { dependencies = {} } = JSON.parse(readFileSync(join(path, 'package.json'), 'utf8'));
+    for (const dependency of Object.keys(dependencies)) needed.add(locate(dependency, path));
   }
   return folder;
 }
 
 function locate(name: string, from: string): string {
   const parents = createRequire(join(from, 'package.json')).resolve.paths(name) ?? [];
-  const parent = parents.find((each) => existsSync(join(each, name, 'package.json')));
+  const parent = parents.find((path) => existsSync(join(path, name, 'package.json')));
   if (parent === undefined) throw new Error(`${name} is missing`);
   return realpathSync(join(parent, name));
 }

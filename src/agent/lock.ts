@@ -1,7 +1,8 @@
 /**
- * The agent that holds the lock of a directory runs its manager. Embedded agents that find it locked
- * stay connected to the lock's socket: the holder tells them how to reach the manager, and the end of
- * the connection tells them to try the lock again. Only the directory's owner can reach that socket.
+ * The agent that holds the lock of a directory runs its manager. Embedded agents that find it
+ * locked stay connected to the lock's socket: the holder tells them how to reach the manager, and
+ * the end of the connection tells them to try the lock again. Only the directory's owner can reach
+ * that socket.
  */
 import { statSync } from 'node:fs';
 import type { Socket } from 'node:net';
@@ -57,6 +58,7 @@ export async function lockDirectory(directory: string, sharing: Sharing | null):
   const path = join(getAgentFolder(realPath), 'lock');
   let hasJoined = false;
 
+  // An agent that has joined a holder keeps trying, until it can take over or join the next holder.
   for (let waitedMs = 0; hasJoined || waitedMs < LOCK_WAIT_MS; waitedMs += RETRY_MS) {
     const holder = sharing === null ? null : await connectToHolder(path);
     if (holder !== null) {
@@ -85,9 +87,10 @@ export async function lockDirectory(directory: string, sharing: Sharing | null):
 /** Locks the first node of the directory that no process serves, and returns its number. */
 export async function lockNode(directory: string): Promise<number> {
   try {
-    for (let number = 1; ; number++)
-      if ((await lockFolder(join(getNodeFolder(directory, number), 'node-lock'))) !== null)
-        return number;
+    for (let number = 1; ; number++) {
+      const lock = await lockFolder(join(getNodeFolder(directory, number), 'node-lock'));
+      if (lock !== null) return number;
+    }
   } catch (error) {
     throw openFailed(directory, error);
   }
@@ -114,7 +117,8 @@ async function prepareFolder(directory: string): Promise<void> {
  */
 function requireOwner(directory: string): void {
   const { uid } = statSync(getAgentFolder(directory));
-  if (uid !== (process.geteuid?.() ?? uid))
+  const isOwner = process.geteuid === undefined || process.geteuid() === uid;
+  if (!isOwner)
     throw new StorageError(
       'storageLocked',
       `The data directory ${directory} is in use by an agent of user ${uid}, and only that user can join it.`,
@@ -124,8 +128,9 @@ function requireOwner(directory: string): void {
 async function* readMessages(holder: Socket): AsyncGenerator<HolderMessage> {
   const splitter = new LineSplitter(MAX_LINE_BYTES);
   try {
-    for await (const chunk of holder)
+    for await (const chunk of holder) {
       for (const { text } of splitter.push(chunk)) yield JSON.parse(text ?? '');
+    }
   } catch {
     // The holder was killed.
   }

@@ -14,7 +14,8 @@ import type { ThreadSetup } from './messages.js';
 const SAVE_CACHE_AFTER_MS = 3000;
 
 const setup = workerData as ThreadSetup;
-if (import.meta.filename.endsWith('.cjs')) {
+const isBundled = import.meta.filename.endsWith('.cjs');
+if (isBundled) {
   // `quorate agent` changes V8's flags as it starts, and V8 would then reject the cached code.
   const cache = setup.embedded && openCodeCache(import.meta.dirname, 'agent');
   keepChunks(import.meta.filename, createFinder(setup.flags.dataDir ?? '.'), cache);

@@ -67,10 +67,16 @@ async function openWhenFree(
       if (!isTakeover || code !== 'storageLocked') throw error;
       if (isFirst) logger.log('warn', `this agent waits to take the manager over: ${message}`);
     }
-    if ((await Promise.race([stop, sleep(systemClock, RETRY_MS)])) === null) return null;
+
+    const isStopped = (await Promise.race([stop, sleep(systemClock, RETRY_MS)])) === null;
+    if (isStopped) return null;
   }
 }
 
+/**
+ * Writes the manager's address and the agent's token into the data directory, where commands find
+ * them. Does so again for each new token, or just once if the manager requires no tokens.
+ */
 async function publishAccess(
   manager: RunningManager,
   joinToken: string | undefined,

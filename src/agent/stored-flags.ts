@@ -11,39 +11,44 @@ import type { ManagerOptions } from '../manager/options.js';
 import { ConfigError } from '../manager/shared/config.js';
 import { getAgentFolder } from './files.js';
 
-const NAMES = [
+const STORED_NAMES = [
   ...['backupEvery', 'backupTo', 'backupKeep'],
   ...['taskRetention', 'maxFinishedTasks', 'retryWindow', 'eventRetention'],
 ];
 
 const getPath = (directory: string): string => join(getAgentFolder(directory), 'options.json');
 
-const filter = (
+const filterFlags = (
   flags: ManagerOptions,
   keeps: (name: string, value: unknown) => boolean,
 ): ManagerOptions => Object.fromEntries(Object.entries(flags).filter((entry) => keeps(...entry)));
 
 const withoutBackups = (flags: ManagerOptions) =>
-  filter(flags, (name) => !name.startsWith('backup'));
+  filterFlags(flags, (name) => !name.startsWith('backup'));
 
 export class StoredFlags {
   /** The given flags without those that are `false`, which stands for the default. */
   readonly own: ManagerOptions;
+  /** The given flags that must be stored. A value of `false` removes the stored flag. */
   readonly #given: ManagerOptions;
 
   constructor(flags: ManagerOptions) {
     const given = { ...flags, ...(flags.backupTo && { backupTo: resolve(flags.backupTo) }) };
-    this.#given = filter(given, (name, value) => NAMES.includes(name) && value !== undefined);
-    this.own = filter(given, (name, value) => !NAMES.includes(name) || value !== false);
+    this.#given = filterFlags(
+      given,
+      (name, value) => STORED_NAMES.includes(name) && value !== undefined,
+    );
+    this.own = filterFlags(given, (name, value) => !STORED_NAMES.includes(name) || value !== false);
   }
 
   /** The stored flags, overridden by the given flags. `directory` must be a real path. */
   merge(directory: string): ManagerOptions {
-    const flags = filter(
+    const flags = filterFlags(
       { ...read(directory).flags, ...this.#given },
       (_, value) => value !== false,
     );
-    return flags.backupEvery && flags.backupTo ? flags : withoutBackups(flags);
+    const canBackUp = flags.backupEvery && flags.backupTo;
+    return canBackUp ? flags : withoutBackups(flags);
   }
 
   /** Writes only if something has changed, so that an agent can start on a full disk. */

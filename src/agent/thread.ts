@@ -13,6 +13,7 @@ import { watchDirectory } from './directory-watch.js';
 import { getApiSocket, toRealPath, unmarkServing } from './files.js';
 import { recordInstallation } from './installed.js';
 import { type HolderMessage, lockDirectory, lockNode, sendToJoiner } from './lock.js';
+import type { AgentManagerOptions } from './manager.js';
 import type {
   AgentMessage,
   ManagerInfo,
@@ -24,6 +25,10 @@ import { differentAgent } from './messages.js';
 import { toAgentFlags } from './settings.js';
 import { StoredFlags } from './stored-flags.js';
 import { recordMount } from './volumes-dir.js';
+
+/** Together, these cover the 30 s for which the application waits for metrics. */
+const SCRAPE_RETRIES = 29;
+const SCRAPE_RETRY_MS = 1000;
 
 /**
  * The work of an agent's thread. Several processes can start an agent on one data directory, but
@@ -81,12 +86,12 @@ export class AgentThread {
     // Resolve the path now. Before a takeover happens, the working directory may change, or a
     // deployment may remove a link.
     const realPath = toRealPath(directory);
-    const { embedded, token } = this.#setup;
+    const { embedded } = this.#setup;
 
     // This thread hosts the worker's connections only if the manager runs alone. With peers, the
     // connections keep their own thread, so that this manager cannot delay heartbeats to a leader.
-    const local = flags.isAlone === true ? embedded : null;
-    if (local !== null) hostConnections(local.connections, this.#dialer.open);
+    if (embedded !== null && flags.isAlone === true)
+      hostConnections(embedded.connections, this.#dialer.open);
 
     const sharing = embedded && {
       accept: (joiner: Socket) => this.#accept(joiner),
@@ -94,8 +99,21 @@ export class AgentThread {
       onMessage: (message: HolderMessage, holder: Socket) =>
         this.#onHolderMessage(message, holder, settings.at.api, directory),
     };
-    if ((await Promise.race([lockDirectory(directory, sharing), this.#stop])) === null) return;
+    const isStopped =
+      (await Promise.race([lockDirectory(directory, sharing), this.#stop])) === null;
+    if (!isStopped) await this.#runManager(flags, hasPeers, directory, realPath);
+  }
 
+  /**
+   * The second phase, in which this thread holds the lock. Resolves when the manager has stopped.
+   */
+  async #runManager(
+    flags: ManagerOptions,
+    hasPeers: boolean,
+    directory: string,
+    realPath: string,
+  ): Promise<void> {
+    const { embedded, token } = this.#setup;
     const isTakeover = this.#holder !== null;
     const dataDir = isTakeover ? realPath : directory;
     const onStarted = this.#dialer.expectManager();
@@ -116,18 +134,7 @@ export class AgentThread {
       hasPeers,
       token,
       nodeNumber,
-      joiners: {
-        isEmpty: () => this.#joiners.size === 0,
-        next: () =>
-          new Promise((resolve) => {
-            this.#onJoiner = resolve;
-          }),
-        announce: (plan) => {
-          this.#onPlan(plan, true);
-          if (plan.isOpen)
-            for (const joiner of this.#joiners) sendToJoiner(joiner, { type: 'volumes', plan });
-        },
-      },
+      joiners: this.#describeJoiners(),
       isTakeover,
       stop: this.#stop,
       logger: this.#createLogger({}),
@@ -135,8 +142,7 @@ export class AgentThread {
       onReady: (info) => {
         this.#info = info;
         this.#post({ type: 'ready', info, nodeNumber });
-        for (const joiner of this.#joiners)
-          sendToJoiner(joiner, { type: 'ready', info, flags: this.#flags, volumes: this.#volumes });
+        for (const joiner of this.#joiners) this.#sendReady(joiner, info);
       },
     });
     if (manager === null) return;
@@ -157,10 +163,27 @@ export class AgentThread {
     }
   }
 
+  /** What the manager needs in order to divide the volumes among the processes of the directory. */
+  #describeJoiners(): AgentManagerOptions['joiners'] {
+    return {
+      isEmpty: () => this.#joiners.size === 0,
+      next: () =>
+        new Promise((resolve) => {
+          this.#onJoiner = resolve;
+        }),
+      announce: (plan) => {
+        this.#onPlan(plan, { isOwner: true });
+        if (!plan.isOpen) return;
+        for (const joiner of this.#joiners) sendToJoiner(joiner, { type: 'volumes', plan });
+      },
+    };
+  }
+
   #parseFlags() {
     let flags: ManagerOptions = toAgentFlags(this.#flags);
-    for (const name of ['backupTo', 'tlsCert', 'tlsKey'] as const)
+    for (const name of ['backupTo', 'tlsCert', 'tlsKey'] as const) {
       if (flags[name]) flags = { ...flags, [name]: resolve(flags[name]) };
+    }
     if (this.#setup.usesSocket) flags = { ...flags, socket: getApiSocket(flags.dataDir as string) };
 
     const { settings, expected } = parseManagerOptions(flags);
@@ -176,15 +199,15 @@ export class AgentThread {
     directory: string,
   ): Promise<void> {
     if (message.type === 'metrics') return this.#sendMetrics(message.text);
-    if (message.type === 'volumes') return this.#onPlan(message.plan, false);
+    if (message.type === 'volumes') return this.#onPlan(message.plan, { isOwner: false });
 
     this.#volumes = message.volumes;
     const { info } = message;
     const { name = info.name } = this.#flags;
     // The holder may have the directory, and the socket in it, at another path.
     const usesSockets = this.#setup.usesSocket && getSocketPath(info.address) !== null;
-    if ((!usesSockets && info.address !== address) || info.name !== name)
-      throw differentAgent(info);
+    const hasOtherAddress = !usesSockets && info.address !== address;
+    if (hasOtherAddress || info.name !== name) throw differentAgent(info);
     if (this.#holder === null) this.#warnOfOtherFlags(message.flags, directory);
     this.#holder = holder;
 
@@ -207,7 +230,7 @@ export class AgentThread {
     this.#requestMetrics();
   }
 
-  #onPlan({ keepers, deleted }: VolumePlan, isOwner: boolean): void {
+  #onPlan({ keepers, deleted }: VolumePlan, { isOwner }: { readonly isOwner: boolean }): void {
     const keeps = new Map(keepers.map(([name, number]) => [name, number === this.#nodeNumber]));
     const share = { isOwner, keeps, deleted: isOwner ? deleted : [] };
     this.#post({ type: 'volumes', share, volumes: this.#volumes });
@@ -232,9 +255,10 @@ export class AgentThread {
   /** Differing flags are only a warning, because an application changes its flags by reloading. */
   #warnOfOtherFlags(theirs: ManagerOptions, directory: string): void {
     const own = { ...this.#flags, ...this.#stored?.merge(toRealPath(directory)) };
-    const names = (Object.keys({ ...own, ...theirs }) as (keyof ManagerOptions)[]).filter(
-      (name) => name !== 'dataDir' && name !== 'name' && String(own[name]) !== String(theirs[name]),
-    );
+    const allNames = Object.keys({ ...own, ...theirs }) as (keyof ManagerOptions)[];
+    const names = allNames
+      .filter((name) => name !== 'dataDir' && name !== 'name')
+      .filter((name) => String(own[name]) !== String(theirs[name]));
     if (names.length > 0)
       this.#createLogger({}).log(
         'warn',
@@ -246,17 +270,16 @@ export class AgentThread {
     this.#joiners.add(joiner);
     this.#onJoiner();
     joiner.on('close', () => this.#joiners.delete(joiner));
+    // The only thing that a joiner ever sends is a request for the metrics.
     joiner.on('data', () =>
       this.#scrape((text) => sendToJoiner(joiner, { type: 'metrics', text })),
     );
 
-    if (this.#info !== null)
-      sendToJoiner(joiner, {
-        type: 'ready',
-        info: this.#info,
-        flags: this.#flags,
-        volumes: this.#volumes,
-      });
+    if (this.#info !== null) this.#sendReady(joiner, this.#info);
+  }
+
+  #sendReady(joiner: Socket, info: ManagerInfo): void {
+    sendToJoiner(joiner, { type: 'ready', info, flags: this.#flags, volumes: this.#volumes });
   }
 
   #requestMetrics(): void {
@@ -266,12 +289,12 @@ export class AgentThread {
   }
 
   /** Retries for as long as the caller waits, because npm may be reinstalling prom-client. */
-  #scrape(send: (text: string) => void, retries = 29): void {
+  #scrape(send: (text: string) => void, retries = SCRAPE_RETRIES): void {
     this.#manager
       ?.metrics()
       .then((page) => page.scrapeOwn())
       .then(send, ({ message }: Error) => {
-        if (retries > 0) systemClock.after(1000, () => this.#scrape(send, retries - 1));
+        if (retries > 0) systemClock.after(SCRAPE_RETRY_MS, () => this.#scrape(send, retries - 1));
         else this.#createLogger({}).log('error', `the metrics cannot be read: ${message}`);
       });
   }

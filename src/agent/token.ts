@@ -1,4 +1,7 @@
-/** The agent's own admin token, which it gets from its manager's membership. */
+/*
+ * An agent needs an admin token for its own worker and client. It may create that token itself,
+ * because its manager is a member of the cluster.
+ */
 
 import { readConsoleKey } from '../manager/keys/console.js';
 import { hasSecret } from '../manager/keys/token.js';
@@ -12,6 +15,7 @@ import { readAccess } from './files.js';
 
 const CHECK_MS = 1000;
 const RETRY_MS = 100;
+const TRANSIENT_CODES = ['noLeader', 'overloaded', 'outcomeUnknown', 'shuttingDown'];
 
 /**
  * Yields a valid token, and a new token whenever the current one is revoked or the CA changes.
@@ -44,7 +48,7 @@ export async function* watchOwnToken(
   while (!replica.isStopping) {
     let waitMs = CHECK_MS;
     try {
-      // This manager's state may be older than the token.
+      // This manager's state may be older than the token, so catch up before giving the token up.
       if (!isValid()) await replica.read();
       if (!isValid()) {
         secret ??= randomString(systemRandom, SECRET_LENGTH);
@@ -63,22 +67,22 @@ export async function* watchOwnToken(
       if (text !== null && text !== yielded) yield text;
       yielded = text;
     } catch (error) {
-      const { code, message } = error as QuorateError;
-      if (['noLeader', 'overloaded', 'outcomeUnknown', 'shuttingDown'].includes(code))
+      const { code } = error as QuorateError;
+      if (TRANSIENT_CODES.includes(code)) {
         waitMs = RETRY_MS;
-      else if (code !== loggedCode) {
+      } else if (code !== loggedCode) {
         loggedCode = code;
-        const advice =
-          isPermanent(code) && manager.keyring === null
-            ? ' Without TLS, start it once with an admin token (--token-file).'
-            : '';
-        logger.log(
-          'error',
-          `this agent has no token, so only its manager works: ${message}.${advice}`,
-        );
+        logger.log('error', describeMissingToken(error as QuorateError, manager));
       }
     }
 
     await new Promise<void>((resolve) => atNextPeriod(systemClock, waitMs, resolve));
   }
+}
+
+function describeMissingToken({ code, message }: QuorateError, manager: RunningManager): string {
+  const text = `this agent has no token, so only its manager works: ${message}.`;
+  const usesTls = manager.keyring !== null;
+  if (usesTls || !isPermanent(code)) return text;
+  return `${text} Without TLS, start it once with an admin token (--token-file).`;
 }

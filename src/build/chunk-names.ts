@@ -5,7 +5,8 @@ import { relative } from 'node:path';
 function getArea(id: string): string {
   const path = relative('.', id).replaceAll('\\', '/');
   const found = /.*node_modules\/(?:@[^/]+\/)?([^/]+)|^dist\/(?:src\/)?([\w-]+)/.exec(path);
-  return found?.[1] ?? found?.[2] ?? 'bundler';
+  const [, packageName, ownFolder] = found ?? [];
+  return packageName ?? ownFolder ?? 'bundler';
 }
 
 /**
@@ -16,10 +17,13 @@ function getArea(id: string): string {
 export function nameChunk(name: string, moduleIds: readonly string[], release: string): string {
   const bytes = new Map<string, number>();
   for (const id of moduleIds) {
-    const size = id.startsWith('\0') ? 0 : (statSync(id, { throwIfNoEntry: false })?.size ?? 0);
+    const isGeneratedByBundler = id.startsWith('\0');
+    const size = isGeneratedByBundler ? 0 : (statSync(id, { throwIfNoEntry: false })?.size ?? 0);
     bytes.set(getArea(id), (bytes.get(getArea(id)) ?? 0) + size);
   }
 
-  const [area = name] = [...bytes].sort((a, b) => b[1] - a[1])[0] ?? [];
-  return `${name.startsWith(area) ? name : `${area}-${name}`}.${release}.cjs`;
+  const [largest] = [...bytes].sort(([, a], [, b]) => b - a);
+  const area = largest?.[0] ?? name;
+  const fullName = name.startsWith(area) ? name : `${area}-${name}`;
+  return `${fullName}.${release}.cjs`;
 }

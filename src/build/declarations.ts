@@ -7,6 +7,7 @@ const BUNDLED: Record<string, string> = {
   typebox: 'node_modules/typebox/build/index.mjs',
   denque: 'node_modules/denque/index.js',
 };
+/** Matches the name of the module in an import or export, such as `./errors.js`. */
 const SPECIFIER = /(?<=^(?:import|export|\}).* from ['"]|^import ['"]|import\(['"])[^'"]+/gm;
 
 const toDeclaration = (module: string): string => module.replace(/\.(m?)js$/, '.d.$1ts');
@@ -42,6 +43,7 @@ export function copyDeclarations(
 
   // The `.d.ts` files of bundled packages describe CommonJS, unlike ours. An empty package.json
   // tells TypeScript to read them that way.
-  for (const name of readdirSync(join(root, 'dist/types')))
+  for (const name of readdirSync(join(root, 'dist/types'))) {
     if (name in BUNDLED) writeFileSync(join(root, 'dist/types', name, 'package.json'), '{}\n');
+  }
 }

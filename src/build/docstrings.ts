@@ -1,4 +1,6 @@
-/** Copies the descriptions of schemas and options into the declarations, so that editors show them. */
+/**
+ * Copies the descriptions of schemas and options into the declarations, so that editors show them.
+ */
 import { readdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { pathToFileURL } from 'node:url';
@@ -13,10 +15,17 @@ interface Described {
 }
 
 /** The objects that a value of this schema can be, or can have as items. */
-const objectsOf = (schema: Described | undefined): Described[] =>
-  schema?.properties
-    ? [schema]
-    : (schema?.anyOf ?? (schema?.items ? [schema.items] : [])).flatMap(objectsOf);
+function objectsOf(schema: Described | undefined): Described[] {
+  if (schema?.properties) return [schema];
+  if (schema?.anyOf) return schema.anyOf.flatMap(objectsOf);
+  return schema?.items ? objectsOf(schema.items) : [];
+}
+
+/** Captures the name of an exported constant or type, or of a member. */
+const DECLARED_NAME = /^(?:export (?:declare const|type) | +(?:readonly )?)(\w+)/;
+/** The line on which one object of a union ends, and the next object begins. */
+const NEXT_IN_UNION = /^ *\}>, Type\.TObject<\{$/;
+const INDENT = 4;
 
 /**
  * Matches the docstrings that an earlier build has added. They are on the same line as their
@@ -33,33 +42,43 @@ function annotate(declarations: string, schemaOf: (name: string) => Described | 
   const levels: Described[][] = [];
   const lines = declarations.replace(ADDED, '$1').split('\n');
 
-  return lines
-    .map((line, index) => {
-      const level = line.search(/\S|$/) / 4;
-      const name = /^(?:export (?:declare const|type) | +(?:readonly )?)(\w+)/.exec(line)?.[1];
-      if (/^ *\}>, Type\.TObject<\{$/.test(line)) levels[level]?.shift();
-      if (name === undefined) return line;
+  const annotated = lines.map((line, index) => {
+    const level = line.search(/\S|$/) / INDENT;
+    if (NEXT_IN_UNION.test(line)) levels[level]?.shift();
+    const name = DECLARED_NAME.exec(line)?.[1];
+    if (name === undefined) return line;
 
-      const schema = level === 0 ? schemaOf(name) : levels[level - 1]?.[0]?.properties?.[name];
-      levels[level] = objectsOf(schema);
-      return level === 0 || !schema?.description || lines[index - 1]?.endsWith('*/')
-        ? line
-        : line.replace(/\S/, (first) => `/** ${schema.description} */ ${first}`);
-    })
-    .join('\n');
+    if (level === 0) {
+      levels[0] = objectsOf(schemaOf(name));
+      return line;
+    }
+
+    const parent = levels[level - 1]?.[0];
+    const schema = parent?.properties?.[name];
+    levels[level] = objectsOf(schema);
+
+    const hasDocstring = lines[index - 1]?.endsWith('*/');
+    if (hasDocstring || !schema?.description) return line;
+    return line.replace(/\S/, (first) => `/** ${schema.description} */ ${first}`);
+  });
+  return annotated.join('\n');
 }
 
 export async function addDocstrings(root: string): Promise<void> {
-  for (const folder of ['dist/src/protocol/schemas', 'dist/src/model/options'])
+  for (const folder of [
+    'dist/src/protocol/schemas',
+    'dist/src/protocol/backups',
+    'dist/src/model/options',
+  ]) {
     for (const file of readdirSync(join(root, folder)).filter((name) => name.endsWith('.d.ts'))) {
       const path = join(root, folder, file);
       const exported = await import(pathToFileURL(path.replace(/\.d\.ts$/, '.js')).href);
-      const schemaOf = (name: string): Described | undefined =>
-        name.endsWith('_ROWS')
-          ? object(exported[name]).schema
-          : name.endsWith('Fields')
-            ? { properties: exported[name] }
-            : exported[name];
+      const schemaOf = (name: string): Described | undefined => {
+        if (name.endsWith('_ROWS')) return object(exported[name]).schema;
+        if (name.endsWith('Fields')) return { properties: exported[name] };
+        return exported[name];
+      };
       writeFileSync(path, annotate(readFileSync(path, 'utf8'), schemaOf));
     }
+  }
 }

@@ -50,6 +50,12 @@ const toAssetFile = (path: string): string => `${basename(path)}.json`;
  */
 const toChunkFile = (path: string): string => `${basename(path, '.js')}.${version}.cjs`;
 
+/** The members of two object literals, for the code that replaces assets.js. */
+const THREAD_LOADERS = THREADS.map((path) => `'${path}': () => require('./${toAssetFile(path)}')`);
+const SCRIPT_TEXTS = SCRIPTS.map(
+  (path) => `'${path}': ${JSON.stringify(read(`src/worker/${path}`))}`,
+);
+
 const TABLE = 'dist/src/cli/lib/table.js';
 const ABSENT = 'throw new Error("not part of this build");';
 const ABSENT_FUNCTION = `module.exports = () => { ${ABSENT} };`;
@@ -60,7 +66,8 @@ const REPLACED: Record<string, string> = {
   'node_modules/dockerode/lib/session.js': ABSENT_FUNCTION,
   'node_modules/dockerode/lib/buildkit.js': ABSENT,
   'node_modules/pino/lib/transport.js': ABSENT_FUNCTION,
-  // The store for backups always gets its credentials from us, and never from SSO or an instance's role.
+  // The store for backups always gets its credentials from us, and never from SSO or an instance's
+  // role.
   'node_modules/@aws-sdk/credential-provider-node/dist-cjs/index.js': `exports.defaultProvider = () => () => { ${ABSENT} };`,
   [TABLE]: read(TABLE)
     .replace(/^const require = .*$/m, '')
@@ -79,18 +86,19 @@ const REPLACED: Record<string, string> = {
       new Worker(require('./${toChunkFile(S3_THREAD)}'), { ...options, eval: true });`,
   'dist/src/worker/shared/assets.js': `
     import { Worker } from 'node:worker_threads';
-    const assets = {${THREADS.map((path) => `'${path}': () => require('./${toAssetFile(path)}')`)}};
+    const assets = {${THREAD_LOADERS.join(',')}};
     export const startThread = (path, options) => new Worker(assets[path](), { ...options, eval: true });
     // They are part of the code, because an upgrade replaces the files under a running worker.
-    const scripts = {${SCRIPTS.map((path) => `'${path}': ${JSON.stringify(read(`src/worker/${path}`))}`)}};
+    const scripts = {${SCRIPT_TEXTS.join(',')}};
     export const readScript = (path) => scripts[path];
     export const readPythonFiles = () => (${JSON.stringify(readPythonFiles())});`,
 };
 
 /**
- * @scure/base passes an arrow function to a helper that only calls the function and freezes the result.
- * If a bundle uses that helper just once, the minifier of webpack 5.114.2 inlines the helper and loses
- * the function's body, and the application fails with a SyntaxError. So we inline the helper ourselves.
+ * @scure/base passes an arrow function to a helper that only calls the function and freezes the
+ * result. If a bundle uses that helper just once, the minifier of webpack 5.114.2 inlines the
+ * helper and loses the function's body, and the application fails with a SyntaxError. So we inline
+ * the helper ourselves.
  */
 const inlineFreeze = (code: string): string =>
   code.replace(/ freeze\(\(\) => (\w+\("\w+"\))\);/g, ' Object.freeze($1);');
@@ -116,6 +124,7 @@ function neverCalled() {
   require('node:fs').readdirSync(__dirname + '/../src/dashboard');
 }`;
 
+/** The inputs of all bundles, beginning with the dashboard's. `bundle` adds to this list. */
 const bundledFiles = Object.keys(JSON.parse(read('dist/.dashboard-meta.json')).inputs);
 
 async function bundle(options: BuildOptions): Promise<OutputChunk[]> {
@@ -158,64 +167,106 @@ async function bundleThread(path: string): Promise<string> {
   return JSON.stringify(`{${chunk?.code}\n}//# sourceURL=quorate/${basename(path)}`);
 }
 
-rmSync('dist/.cache', { recursive: true, force: true, maxRetries: 3 });
-for (const folder of ['dist/lib', 'dist/bin', 'dist/python']) {
-  rmSync(folder, { recursive: true, force: true });
-  mkdirSync(folder);
-}
-const chunks = await bundle({
-  input: Object.fromEntries(
-    Object.entries({ ...ENTRIES, ...PROGRAMS }).map(([name, path]) => [name, `dist/${path}`]),
-  ),
-  output: {
-    dir: 'dist/lib',
-    entryFileNames: '[name].cjs',
-    chunkFileNames: ({ name, moduleIds }) => nameChunk(name, moduleIds, version),
-    postFooter: ({ fileName }) => (fileName === 'agent.cjs' ? FILES_OF_AGENT : ''),
-    paths: { 'prom-client': './prom-client.cjs' },
-  },
-});
-copyFileSync('src/build/prom-client.cjs', 'dist/lib/prom-client.cjs');
-// The command is CommonJS, because the loader of ES modules would make a short command 10 % slower.
-writeFileSync('dist/bin/package.json', '{ "type": "commonjs" }\n');
-writeFileSync('dist/bin/quorate.js', "#!/usr/bin/env node\nrequire('../lib/command.cjs');\n", {
-  mode: 0o755,
-});
-for (const path of THREADS) write(toAssetFile(path), await bundleThread(`worker/${path}`));
-for (const path of [AGE_THREAD, S3_THREAD])
-  write(toChunkFile(path), `module.exports = ${await bundleThread(path)};\n`);
-// The loop also visits the chunks that it adds.
-const threadChunks = new Set(['./manager-thread.cjs']);
-for (const id of threadChunks)
-  for (const [found] of read(`dist/lib/${id}`).matchAll(/(?<=require\(")\.\/[\w.-]+\.cjs/g))
-    threadChunks.add(found);
-write(THREAD_CHUNKS_FILE, JSON.stringify([...threadChunks]));
-// `import` and `require` get the same classes, and the same declarations.
-for (const [name, path] of Object.entries(ENTRIES)) {
-  const names = chunks.find(({ fileName }) => fileName === `${name}.cjs`)?.exports.join(', ');
-  write(`${name}.js`, `export { ${names} } from './${name}.cjs';\n`);
-  write(
-    `${name}.d.cts`,
-    `// @ts-ignore Only the types come from an ES module.\nexport * from '../types/${path}';\n`,
-  );
+function emptyOutputFolders(): void {
+  rmSync('dist/.cache', { recursive: true, force: true, maxRetries: 3 });
+  for (const folder of ['dist/lib', 'dist/bin', 'dist/python']) {
+    rmSync(folder, { recursive: true, force: true });
+    mkdirSync(folder);
+  }
 }
 
-for (const path of SCRIPTS) {
-  // For the tests, which load the compiled files.
-  copyFileSync(`src/worker/${path}`, `dist/src/worker/${path}`);
+/** Bundles all entry points and programs together, so that they share their chunks. */
+async function bundleLibrary(): Promise<OutputChunk[]> {
+  const chunks = await bundle({
+    input: Object.fromEntries(
+      Object.entries({ ...ENTRIES, ...PROGRAMS }).map(([name, path]) => [name, `dist/${path}`]),
+    ),
+    output: {
+      dir: 'dist/lib',
+      entryFileNames: '[name].cjs',
+      chunkFileNames: ({ name, moduleIds }) => nameChunk(name, moduleIds, version),
+      postFooter: ({ fileName }) => (fileName === 'agent.cjs' ? FILES_OF_AGENT : ''),
+      paths: { 'prom-client': './prom-client.cjs' },
+    },
+  });
+  copyFileSync('src/build/prom-client.cjs', 'dist/lib/prom-client.cjs');
+  return chunks;
 }
 
-// The wheel is for pip and uv, and the folder for PYTHONPATH. A worker has its own copy in its code.
-const python = Object.entries(readPythonFiles()).filter(([path]) => path.startsWith('quorate/'));
-for (const [path, text] of python) {
-  mkdirSync(dirname(`dist/python/${path}`), { recursive: true });
-  writeFileSync(`dist/python/${path}`, text);
+/**
+ * The command is CommonJS, because the loader of ES modules would make a short command 10 % slower.
+ */
+function writeCommand(): void {
+  writeFileSync('dist/bin/package.json', '{ "type": "commonjs" }\n');
+  writeFileSync('dist/bin/quorate.js', "#!/usr/bin/env node\nrequire('../lib/command.cjs');\n", {
+    mode: 0o755,
+  });
 }
-const wheel = createWheel(version, Object.fromEntries(python), read('LICENSE'));
-writeFileSync(`dist/python/${wheel.name}`, wheel.bytes);
 
-const shipped = listShippedPackages(bundledFiles);
-write('LICENSES.txt', formatNotices(shipped));
-writeFileSync(SBOM_FILE, `${JSON.stringify(toSbom(shipped), null, 2)}\n`);
+async function writeThreads(): Promise<void> {
+  for (const path of THREADS) write(toAssetFile(path), await bundleThread(`worker/${path}`));
+  for (const path of [AGE_THREAD, S3_THREAD])
+    write(toChunkFile(path), `module.exports = ${await bundleThread(path)};\n`);
+}
+
+/** Lists the chunks that the manager's thread can reach, for `keepChunks`. */
+function writeThreadChunkList(): void {
+  // The loop also visits the chunks that it adds.
+  const threadChunks = new Set(['./manager-thread.cjs']);
+  for (const id of threadChunks) {
+    for (const [found] of read(`dist/lib/${id}`).matchAll(/(?<=require\(")\.\/[\w.-]+\.cjs/g))
+      threadChunks.add(found);
+  }
+  write(THREAD_CHUNKS_FILE, JSON.stringify([...threadChunks]));
+}
+
+/** With these wrappers, `import` and `require` get the same classes and the same declarations. */
+function writeEntryWrappers(chunks: readonly OutputChunk[]): void {
+  for (const [name, path] of Object.entries(ENTRIES)) {
+    const names = chunks.find(({ fileName }) => fileName === `${name}.cjs`)?.exports.join(', ');
+    write(`${name}.js`, `export { ${names} } from './${name}.cjs';\n`);
+    write(
+      `${name}.d.cts`,
+      `// @ts-ignore Only the types come from an ES module.\nexport * from '../types/${path}';\n`,
+    );
+  }
+}
+
+/**
+ * The tests load the compiled files instead of the bundle, and need the Perl programs beside them.
+ */
+function copyScripts(): void {
+  for (const path of SCRIPTS) copyFileSync(`src/worker/${path}`, `dist/src/worker/${path}`);
+}
+
+/**
+ * The wheel is for pip and uv, and the folder for PYTHONPATH. A worker has its own copy in its
+ * code.
+ */
+function writePythonPackage(): void {
+  const python = Object.entries(readPythonFiles()).filter(([path]) => path.startsWith('quorate/'));
+  for (const [path, text] of python) {
+    mkdirSync(dirname(`dist/python/${path}`), { recursive: true });
+    writeFileSync(`dist/python/${path}`, text);
+  }
+  const wheel = createWheel(version, Object.fromEntries(python), read('LICENSE'));
+  writeFileSync(`dist/python/${wheel.name}`, wheel.bytes);
+}
+
+function writeLicensesAndSbom(): void {
+  const shipped = listShippedPackages(bundledFiles);
+  write('LICENSES.txt', formatNotices(shipped));
+  writeFileSync(SBOM_FILE, `${JSON.stringify(toSbom(shipped), null, 2)}\n`);
+}
+
+emptyOutputFolders();
+const libraryChunks = await bundleLibrary();
+writeCommand();
+await writeThreads();
+writeThreadChunkList();
+writeEntryWrappers(libraryChunks);
+copyScripts();
+writePythonPackage();
+writeLicensesAndSbom();
 await addDocstrings(packageRoot());
 copyDeclarations(packageRoot(), Object.values(ENTRIES), INSTALLED);

@@ -1,4 +1,7 @@
-/** The list of other people's code that users get. The notices, the SBOM and the audit follow from it. */
+/**
+ * The list of other people's code that users get. The notices, the SBOM and the audit follow from
+ * it.
+ */
 import { readdirSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { packageRoot, packageVersion } from '../shared/package.js';
@@ -26,22 +29,34 @@ export interface ShippedPackage extends LockedPackage {
 
 const read = (...path: string[]): string => readFileSync(join(packageRoot(), ...path), 'utf8');
 
+/**
+ * Returns `node_modules/ws` for `node_modules/ws/lib/sender.js`, and undefined for our own files.
+ */
+const findPackagePath = (file: string): string | undefined =>
+  /(?:node_modules\/(?:@[^/]+\/)?[^/]+\/)+/.exec(file)?.[0].slice(0, -1);
+
+/** The key of Quorate itself in package-lock.json. */
+const OWN_PATH = '';
+
 /** `bundledFiles` are the inputs of all bundles. */
 export function listShippedPackages(bundledFiles: readonly string[]): ShippedPackage[] {
-  const bundled = new Set(
-    bundledFiles
-      .flatMap(
-        (file) => /(?:node_modules\/(?:@[^/]+\/)?[^/]+\/)+/.exec(file)?.[0].slice(0, -1) ?? [],
-      )
-      .flatMap((path) => [path, CONTAINED[path] ?? path]),
-  );
+  const bundled = new Set<string>();
+  for (const file of bundledFiles) {
+    const path = findPackagePath(file);
+    if (path === undefined) continue;
+    bundled.add(path);
+    const contained = CONTAINED[path];
+    if (contained !== undefined) bundled.add(contained);
+  }
 
   const locked: Record<string, LockedPackage> = JSON.parse(read('package-lock.json')).packages;
-  for (const path of bundled)
+  for (const path of bundled) {
     if (!(path in locked)) throw new Error(`${path} is bundled, but not locked: run npm ci`);
+  }
 
   return Object.entries(locked)
-    .filter(([path, { dev }]) => path !== '' && (dev !== true || bundled.has(path)))
+    .filter(([path]) => path !== OWN_PATH)
+    .filter(([path, { dev }]) => dev !== true || bundled.has(path))
     .map(([path, entry]) => ({
       ...entry,
       path,

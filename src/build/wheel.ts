@@ -13,6 +13,9 @@ const ZIP_VERSION = 20;
 const MADE_ON_UNIX = 3 << 8;
 const JANUARY_1_1980 = 0x21;
 const FILE_MODE = 0o100644;
+const FILE_HEADER_SIGNATURE = 0x04034b50;
+const DIRECTORY_HEADER_SIGNATURE = 0x02014b50;
+const END_SIGNATURE = 0x06054b50;
 
 export function createWheel(
   version: string,
@@ -70,7 +73,8 @@ const [u16, u32] = [littleEndian(2), littleEndian(4)];
  * Writes a ZIP file without compression, because compressed output differs between zlib releases.
  */
 function zip(files: Files): Buffer {
-  const [entries, directory]: [Buffer[], Buffer[]] = [[], []];
+  const entries: Buffer[] = [];
+  const directory: Buffer[] = [];
   let offset = 0;
   for (const [path, text] of Object.entries(files)) {
     const [name, data] = [Buffer.from(path), Buffer.from(text)];
@@ -81,15 +85,17 @@ function zip(files: Files): Buffer {
       u16(name.length, 0),
     ]);
 
-    const entry = Buffer.concat([u32(0x04034b50), header, name, data]);
+    const entry = Buffer.concat([u32(FILE_HEADER_SIGNATURE), header, name, data]);
     entries.push(entry);
-    directory.push(u32(0x02014b50), u16(MADE_ON_UNIX | ZIP_VERSION), header);
+    directory.push(u32(DIRECTORY_HEADER_SIGNATURE), u16(MADE_ON_UNIX | ZIP_VERSION), header);
     // No comment, the first disk, and no attributes but the mode.
     directory.push(u16(0, 0, 0, 0, FILE_MODE), u32(offset), name);
     offset += entry.length;
   }
 
-  const [list, count] = [Buffer.concat(directory), entries.length];
-  const end = [u32(0x06054b50), u16(0, 0, count, count), u32(list.length, offset), u16(0)];
+  const list = Buffer.concat(directory);
+  const count = entries.length;
+  // The end record says where the directory is. Its zeros are disk numbers and an empty comment.
+  const end = [u32(END_SIGNATURE), u16(0, 0, count, count), u32(list.length, offset), u16(0)];
   return Buffer.concat([...entries, list, ...end]);
 }

@@ -30,19 +30,22 @@ export function connectInMemory(
     heartbeat: null,
     progressIntervalMs: 0,
     call(address, route, input, options) {
-      // Drop `wait`: a waiting submit would hold back the results of others until the clock is moved.
+      // Drop `wait`: a waiting submit would hold back the results of others until the clock is
+      // moved.
       const sent = route === 'submitTasks' ? { ...input, query: {} } : input;
       const response = transport.call(address, route, sent as typeof input, options);
-      return (sent.query as { wait?: unknown }).wait === undefined ? track(response) : response;
+      const isLongPoll = (sent.query as { wait?: unknown }).wait !== undefined;
+      return isLongPoll ? response : track(response);
     },
     watch: (...call) => track(transport.watch(...call)),
     follow: (...call) => track(transport.follow(...call)),
     setHeartbeat(config) {
       this.heartbeat = config;
-      if (config !== null && config.incarnation === undefined && socket !== null)
-        workerRequests.opened(config.nodeId, socket);
+      const isRegistered = config !== null && config.incarnation === undefined;
+      if (isRegistered && socket !== null) workerRequests.opened(config.nodeId, socket);
     },
     onLog(readLog) {
+      // The manager sends its requests for logs to this stand-in for the worker's WebSocket.
       socket = {
         async send(text) {
           const request = JSON.parse(text) as ManagerRequest;

@@ -11,7 +11,7 @@ export function createMemoryDevice(): Device {
   const current: Records = new Map();
   const views = new WeakMap<ReadView, Records>();
   const read = (view: ReadView | null): Records => (view && views.get(view)) ?? current;
-  const done = async (): Promise<void> => {};
+  const doNothing = async (): Promise<void> => {};
 
   return {
     identityBytes: null,
@@ -19,38 +19,41 @@ export function createMemoryDevice(): Device {
     note: null,
     boot: 0,
     damage: null,
-    repaired: done,
-    initialize: done,
-    initialized: done,
-    writeSlot: done,
-    writeNote: done,
-    close: done,
+    repaired: doNothing,
+    initialize: doNothing,
+    initialized: doNothing,
+    writeSlot: doNothing,
+    writeNote: doNothing,
+    close: doNothing,
     batch() {
       const changes = new Map<string, Uint8Array | null>();
       return {
         put: (key, value) => changes.set(toText(key), new Uint8Array(value)),
         delete: (key) => changes.set(toText(key), null),
         async write() {
-          for (const [key, value] of changes)
+          for (const [key, value] of changes) {
             if (value === null) current.delete(key);
             else current.set(key, value);
+          }
         },
       };
     },
     get: (key, view) => read(view).get(toText(key))?.slice(),
     pages({ gte, lt, reverse, limit, keysOnly }, view) {
       const [from, to] = [toText(gte), toText(lt)];
-      const found = [...read(view)]
-        .filter(([key]) => key >= from && key < to)
-        .sort(([a], [b]) => (a < b === reverse ? 1 : -1))
-        .slice(0, limit);
+      const inRange = [...read(view)].filter(([key]) => key >= from && key < to);
+      inRange.sort(([a], [b]) => (a < b ? -1 : 1));
+      if (reverse) inRange.reverse();
+      const found = inRange.slice(0, limit);
+
+      // Each record is a page of its own.
       return (async function* (): AsyncGenerator<DeviceRecord[]> {
         for (const [key, value] of found)
           yield [[Buffer.from(key, 'latin1'), value.slice(0, keysOnly ? 0 : undefined)]];
       })();
     },
     readView() {
-      const view = { close: done };
+      const view = { close: doNothing };
       views.set(view, new Map(current));
       return view;
     },

@@ -1,3 +1,10 @@
+/*
+ * `quorate/testing`: the real manager and workers in one thread, on a clock that the test moves.
+ * `advance('1h')` repeats two steps. It lets the cluster *settle*, by running the leader's
+ * controllers and waiting for busy handlers until nothing changes. Then it moves the clock to the
+ * next time at which something is due. A handler is *busy* unless it waits for that clock.
+ */
+
 import { checkOptions } from '../client/check-options.js';
 import { parseDurationOption } from '../client/duration.js';
 import { QuorateClient, type QuorateClientOptions } from '../client/quorate-client.js';
@@ -40,6 +47,7 @@ const STEP_SHARE = 0.25;
 const CLIENT_WATCH_MS = 500;
 /** The capacity of a worker is fixed, so that tests behave the same on every machine. */
 const CAPACITY = { cpuMillis: 64_000, memoryMiB: 262_144 };
+const ESTIMATED_COMMAND_BYTES = 128;
 
 /** How many handlers, steps, sleeps and backoffs are in progress in one attempt. */
 type Activity = Record<'handlers' | 'steps' | 'sleeps' | 'backoffs', number>;
@@ -87,7 +95,9 @@ export class TestCluster<HandlerMap extends Handlers = Handlers> {
   readonly #activities = new Map<number, Activity>();
   /** The names of the handlers whose next success is lost. */
   readonly #faults: string[] = [];
-  /** For each handler of `loseWorkerAtEachStep`: the idempotency keys of the steps that were lost. */
+  /**
+   * For each handler of `loseWorkerAtEachStep`: the idempotency keys of the steps that were lost.
+   */
   readonly #lostSteps = new Map<string, Set<string>>();
   #lastChange = { revision: 0, at: 0 };
   #closing: Promise<void> | null = null;
@@ -121,8 +131,9 @@ export class TestCluster<HandlerMap extends Handlers = Handlers> {
   }
 
   /**
-   * Starts another worker. It runs handlers only, and none in threads. `close` closes it. Unlike a real
-   * worker, it prefetches only with `prefetch: true`, because on this clock every handler seems quick.
+   * Starts another worker. It runs handlers only, and none in threads. `close` closes it. Unlike a
+   * real worker, it prefetches only with `prefetch: true`, because on this clock every handler
+   * seems quick.
    */
   async startWorker(
     options: Pick<
@@ -152,19 +163,23 @@ export class TestCluster<HandlerMap extends Handlers = Handlers> {
       logger: this.#logger,
     });
 
-    const close = worker.close.bind(worker);
-    worker.close = (closeOptions) => {
-      const closing = close(closeOptions);
-      // The default timeout would never end on a clock that stands still.
-      if (closeOptions?.timeout === undefined && worker.stats.running > 0)
-        void this.#settle().then(() => this.#runUntil(closing, () => this.#runControllers()));
-      return closing;
-    };
+    this.#moveClockDuringClose(worker);
 
     this.workers.push(worker);
     await worker.start();
     await this.#clock.idle();
     return worker;
+  }
+
+  /** The default timeout of `worker.close` would never end on a clock that stands still. */
+  #moveClockDuringClose(worker: Worker): void {
+    const close = worker.close.bind(worker);
+    worker.close = (closeOptions) => {
+      const closing = close(closeOptions);
+      if (closeOptions?.timeout === undefined && worker.stats.running > 0)
+        void this.#settle().then(() => this.#runUntil(closing, () => this.#runControllers()));
+      return closing;
+    };
   }
 
   /**
@@ -217,10 +232,11 @@ export class TestCluster<HandlerMap extends Handlers = Handlers> {
    * do not count, their signals abort, and their tasks run again. The worker then reconnects.
    */
   async loseWorker(worker: Worker | undefined = this.workers[0]): Promise<void> {
-    await this.#lose(worker, false);
+    await this.#lose(worker, 'lost');
   }
 
-  async #lose(worker: Worker | undefined, isFree: boolean): Promise<void> {
+  /** With `released`, the worker's attempts end as if they had never started. */
+  async #lose(worker: Worker | undefined, attemptsEndAs: 'lost' | 'released'): Promise<void> {
     const { replica } = this.#manager;
     const node = worker && replica.state.nodes.get(nodeId(worker.nodeId));
     if (node === undefined)
@@ -228,7 +244,8 @@ export class TestCluster<HandlerMap extends Handlers = Handlers> {
 
     const reason = 'the test ordered it';
     const target = { nodeId: node.id, session: node.session };
-    const items = [...(isFree ? node.assigned.values() : [])].map(
+    const released = attemptsEndAs === 'released' ? [...node.assigned.values()] : [];
+    const items = released.map(
       ({ id, status: { epoch } }) =>
         ({ taskId: id, epoch, state: 'released', result: NO_RESULT, rejected: true }) as const,
     );
@@ -238,7 +255,7 @@ export class TestCluster<HandlerMap extends Handlers = Handlers> {
         { type: 'report', ...target, items },
         { type: 'loseNode', ...target, reason },
       ],
-      128,
+      ESTIMATED_COMMAND_BYTES,
       'internal',
     );
     await this.#clock.idle();
@@ -264,9 +281,10 @@ export class TestCluster<HandlerMap extends Handlers = Handlers> {
       throw new Error(
         `loseWorkerAfter('${this.#faults[0]}') had no effect: that handler did not return`,
       );
-    for (const [handler, lost] of this.#lostSteps)
+    for (const [handler, lost] of this.#lostSteps) {
       if (lost.size === 0)
         throw new Error(`loseWorkerAtEachStep('${handler}') had no effect: no step of it returned`);
+    }
   }
 
   #connect(): MemoryConnection {
@@ -282,20 +300,24 @@ export class TestCluster<HandlerMap extends Handlers = Handlers> {
     void Promise.allSettled([promise]).then(() => {
       settled = true;
     });
-    for (await this.#clock.idle(); !settled; await this.#clock.idle()) {
+
+    await this.#clock.idle();
+    while (!settled) {
       this.#clock.move(Math.max(0, Math.min(this.#clock.untilDueMs, TICK_MS)));
       onMoved?.();
+      await this.#clock.idle();
     }
   }
 
+  /** Returns the middleware that tracks what each handler is doing, and injects the faults. */
   #supervise(getWorker: () => Worker): Middleware {
     return (_input, { handler, step }, next) => {
       const lost = this.#lostSteps.get(handler);
       const runBody = async (body: (context: StepContext) => unknown, context: StepContext) => {
         const value = await body(context);
-        if (lost?.has(context.idempotencyKey) === false) {
+        if (lost !== undefined && !lost.has(context.idempotencyKey)) {
           lost.add(context.idempotencyKey);
-          await this.#lose(getWorker(), true);
+          await this.#lose(getWorker(), 'released');
         }
         return value;
       };
@@ -335,24 +357,29 @@ export class TestCluster<HandlerMap extends Handlers = Handlers> {
     };
     this.#activities.set(owner.epoch, activity);
 
-    const count = (change: number): void => {
-      activity[kind] += change;
-      if (Math.max(activity.handlers, activity.steps) > activity.sleeps + activity.backoffs)
-        this.#markBusy(owner.epoch);
-      else this.#markIdle(owner.epoch);
-    };
+    // The worker calls an attempt idle while it waits for the retry of a step.
     owner.onIdleChanged ??= (isIdle) => {
-      if (activity.backoffs === Number(isIdle)) return;
-      activity.backoffs = Number(isIdle);
-      count(0);
+      const backoffs = isIdle ? 1 : 0;
+      if (activity.backoffs === backoffs) return;
+      activity.backoffs = backoffs;
+      this.#updateBusy(owner.epoch, activity);
     };
 
-    count(1);
+    activity[kind]++;
+    this.#updateBusy(owner.epoch, activity);
     try {
       return await work();
     } finally {
-      count(-1);
+      activity[kind]--;
+      this.#updateBusy(owner.epoch, activity);
     }
+  }
+
+  #updateBusy(epoch: number, { handlers, steps, sleeps, backoffs }: Activity): void {
+    const inProgress = Math.max(handlers, steps);
+    const waitingForClock = sleeps + backoffs;
+    if (inProgress > waitingForClock) this.#markBusy(epoch);
+    else this.#markIdle(epoch);
   }
 
   #markBusy(epoch: number): void {
@@ -371,9 +398,10 @@ export class TestCluster<HandlerMap extends Handlers = Handlers> {
 
   #runControllers(): void {
     const { leadership } = this.#manager.replica;
-    for (const { heartbeat } of this.#connections)
+    for (const { heartbeat } of this.#connections) {
       if (heartbeat !== null)
         leadership?.recordHeartbeat(nodeId(heartbeat.nodeId), session(heartbeat.session));
+    }
     leadership?.tick(this.#clock.nowMs());
     leadership?.iterate();
   }
@@ -393,12 +421,16 @@ export class TestCluster<HandlerMap extends Handlers = Handlers> {
 
       if (busy.length > 0)
         await clock.waitReally(Promise.all(busy.map(([, { done }]) => done)), this.#handlerWaitMs);
-      for (const [epoch, waited] of busy)
+      // A handler that is still busy has used up `handlerWait`, so the clock moves on without it.
+      for (const [epoch, waited] of busy) {
         if (this.#busy.get(epoch) === waited) this.#markIdle(epoch);
+      }
     }
   }
 
-  /** The distance to the next known event. Housekeeping, such as retention, may be a little late. */
+  /**
+   * The distance to the next known event. Housekeeping, such as retention, may be a little late.
+   */
   #getStepMs(): number {
     const { replica } = this.#manager;
     const { state } = replica;

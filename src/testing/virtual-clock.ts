@@ -62,15 +62,21 @@ export class VirtualClock implements Clock {
   /** Milliseconds until the next timer that is not lazy, or Infinity. */
   get untilDueMs(): number {
     let next = Number.POSITIVE_INFINITY;
-    for (const { at, lazy } of this.#timers) if (!lazy) next = Math.min(next, at);
+    for (const { at, lazy } of this.#timers) {
+      if (!lazy) next = Math.min(next, at);
+    }
     return next - this.#elapsedMs;
   }
 
   /** Moves the time, and fires the timers that are due then. */
   move(ms: number): void {
     this.#elapsedMs += ms;
-    for (const timer of [...this.#timers])
-      if (timer.at <= this.#elapsedMs && this.#timers.delete(timer)) timer.call();
+    for (const timer of [...this.#timers]) {
+      if (!(timer.at <= this.#elapsedMs)) continue;
+      // The call of an earlier timer may have cancelled this timer.
+      const wasPending = this.#timers.delete(timer);
+      if (wasPending) timer.call();
+    }
   }
 
   /** Resolves when no promise callback and no call of `soon` is left. */
@@ -97,6 +103,7 @@ export class VirtualClock implements Clock {
     this.#channel.port1.close();
   }
 
+  /** Plans a call of `#iterate`. A message arrives only after all promise callbacks have run. */
   #post(): void {
     if (this.#posted) return;
     this.#posted = true;
@@ -108,13 +115,17 @@ export class VirtualClock implements Clock {
   #iterate(): void {
     this.#posted = false;
     this.#hold(-1);
-    for (const call of (this.#queue.length > 0 ? this.#queue : this.#idleWaiters).splice(0)) call();
+
+    const isIdle = this.#queue.length === 0;
+    const due = isIdle ? this.#idleWaiters : this.#queue;
+    for (const call of due.splice(0)) call();
     if (this.#idleWaiters.length > 0) this.#post();
   }
 
   /** Keeps the process running only while there is something to wait for. */
   #hold(change: 1 | -1): void {
     this.#holds += change;
-    this.#channel.port1[this.#holds > 0 ? 'ref' : 'unref']();
+    if (this.#holds > 0) this.#channel.port1.ref();
+    else this.#channel.port1.unref();
   }
 }

@@ -6,7 +6,9 @@ const MAX_HANDLERS = 50;
 const PROGRAMS = '(programs)';
 const OTHERS = '(others)';
 
-/** Counts how tasks or attempts ended, by handler or by another name, such as that of their queue. */
+/**
+ * Counts how tasks or attempts ended, by handler or by another name, such as that of their queue.
+ */
 export class OutcomeCounts<Outcome extends string> {
   readonly byHandler = new Map<string, { [Each in Outcome]: number }>();
   readonly #zeroCounts: Readonly<{ [Each in Outcome]: number }>;
@@ -20,7 +22,8 @@ export class OutcomeCounts<Outcome extends string> {
   /** `handler` is null for a program. PERF: allocates nothing for a known handler. */
   count(outcome: Outcome, handler: string | null): void {
     const name = handler ?? PROGRAMS;
-    (this.byHandler.get(name) ?? this.#add(name))[outcome] += 1;
+    const counts = this.byHandler.get(name) ?? this.#add(name);
+    counts[outcome] += 1;
   }
 
   /**
@@ -29,8 +32,9 @@ export class OutcomeCounts<Outcome extends string> {
    * that begins above zero.
    */
   declare(handlers: Iterable<string | null>): void {
-    for (const [name, counts] of this.byHandler)
+    for (const [name, counts] of this.byHandler) {
       if (Object.values(counts).every((count) => count === 0)) this.byHandler.delete(name);
+    }
 
     for (const handler of handlers) {
       if (!this.byHandler.has(handler ?? PROGRAMS)) this.#add(handler ?? PROGRAMS);
@@ -40,7 +44,9 @@ export class OutcomeCounts<Outcome extends string> {
   }
 
   get #isFull(): boolean {
-    return this.byHandler.size - Number(this.byHandler.has(OTHERS)) >= this.#maxNames;
+    const { size } = this.byHandler;
+    const realNames = this.byHandler.has(OTHERS) ? size - 1 : size;
+    return realNames >= this.#maxNames;
   }
 
   #add(name: string): { [Each in Outcome]: number } {

@@ -15,8 +15,8 @@ let processRegistry: Registry | null = null;
 
 function createProcessRegistry(): Registry {
   const register = new Registry();
-  // Sampling the event loop would wake an idle process 50 times a second. prom-client cannot turn it
-  // off, so it gets an interval that never ends, and its metrics are removed.
+  // Sampling the event loop would wake an idle process 50 times a second. prom-client cannot turn
+  // it off, so it gets an interval that never ends, and its metrics are removed.
   collectDefaultMetrics({ register, eventLoopMonitoringPrecision: 2 ** 31 - 1 });
   for (const kind of ['min', 'max', 'mean', 'stddev', 'p50', 'p90', 'p99'])
     register.removeSingleMetric(`nodejs_eventloop_lag_${kind}_seconds`);
@@ -79,8 +79,11 @@ export class MetricsPage {
       this.reset();
       // Without labels, reset() leaves a sample of 0.
       this.remove({});
-      if (typeof value === 'number') this.inc(value);
-      else for (const [labels, each] of value) this.inc(labels, each);
+      if (typeof value === 'number') {
+        this.inc(value);
+      } else {
+        for (const [labels, sampleValue] of value) this.inc(labels, sampleValue);
+      }
     }
     return { name: `quorate_${name}`, help, labelNames, registers: [this.#registry], collect };
   }

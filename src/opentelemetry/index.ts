@@ -49,8 +49,8 @@ export function traceSubmits(): ClientMiddleware {
  * continue the trace.
  */
 export function traceAttempts(): Middleware<{ readonly span: Span }> {
-  return (_input, given, next) => {
-    const { handler, taskId, attempt, epoch, headers, signal, dependencyTraces } = given;
+  return (_input, handlerContext, next) => {
+    const { handler, taskId, attempt, epoch, headers, signal, dependencyTraces } = handlerContext;
     const attributes = {
       ...describe('process', handler, taskId),
       'quorate.attempt': attempt,
@@ -59,34 +59,34 @@ export function traceAttempts(): Middleware<{ readonly span: Span }> {
     };
     const links = (dependencyTraces?.traceparents ?? []).flatMap(toLink);
 
-    return trace
-      .getTracer('quorate')
-      .startActiveSpan(
-        `process ${handler}`,
-        { kind: SpanKind.CONSUMER, attributes, links },
-        propagation.extract(ROOT_CONTEXT, headers),
-        (span) =>
-          record(span, async () => {
-            const result = await next({ span, ...traceSteps(given) });
-            // The attempt has failed, although its handler returned.
-            const stop = peekReason(signal) as StoppedError | undefined;
-            if (stop?.reason === 'timeout' || stop?.reason === 'deadline')
-              markFailed(span, stop.name, stop.message);
-            return result;
-          }),
-      );
+    const runHandler = async (span: Span) => {
+      const result = await next({ span, ...traceSteps(handlerContext) });
+      // An attempt that has run out of time has failed, even if its handler returns.
+      const stop = peekReason(signal) as StoppedError | undefined;
+      if (stop?.reason === 'timeout' || stop?.reason === 'deadline')
+        markFailed(span, stop.name, stop.message);
+      return result;
+    };
+
+    const tracer = trace.getTracer('quorate');
+    const options = { kind: SpanKind.CONSUMER, attributes, links };
+    const parent = propagation.extract(ROOT_CONTEXT, headers);
+    return tracer.startActiveSpan(`process ${handler}`, options, parent, (span) =>
+      record(span, () => runHandler(span)),
+    );
   };
 }
 
+/** Returns replacements for the handler's `step` and `runChildren`, which continue the trace. */
 function traceSteps({ step, runChildren }: HandlerContext): object {
   const traced: Pick<HandlerContext, 'step' | 'runChildren'> = {
     step: (name, body, options) =>
       step(
         name,
-        (own) =>
+        (stepContext) =>
           trace
             .getTracer('quorate')
-            .startActiveSpan(`step ${name}`, (span) => record(span, async () => body(own))),
+            .startActiveSpan(`step ${name}`, (span) => record(span, async () => body(stepContext))),
         options,
       ) as never,
     runChildren(name, children) {
@@ -118,6 +118,7 @@ const describe = (operation: 'send' | 'process', name: string, taskId: string): 
 const markFailed = (span: Span, type: string, message: string): Span =>
   span.setAttribute('error.type', type).setStatus({ code: SpanStatusCode.ERROR, message });
 
+/** Ends the span when `run` has settled, and records an error in it. */
 async function record<Result>(span: Span, run: () => Promise<Result>): Promise<Result> {
   try {
     return await run();

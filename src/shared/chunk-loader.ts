@@ -2,8 +2,8 @@
  * Loads the chunks of the bundle in dist/lib through V8's code cache, so that a process does not
  * compile the same code at every start (docs/decisions/code.md#the-code-cache).
  *
- * The first process compiles each chunk as usual. When its start is over, it stores V8's bytecode in
- * dist/.cache, which by then includes every function that the start has called. Later processes
+ * The first process compiles each chunk as usual. When its start is over, it stores V8's bytecode
+ * in dist/.cache, which by then includes every function that the start has called. Later processes
  * read that bytecode. The cache is only ever an aid: if a file is missing, stale or damaged, or if
  * the package is read-only, the chunk is compiled from its source.
  */
@@ -44,7 +44,9 @@ export class CodeCache {
     const checksum = crc32(source);
     const cachedData = readBytecode(path, checksum);
     const script = new Script(Module.wrap(source.toString()), { filename, cachedData });
-    if (script.cachedDataRejected !== false) this.#missed.set(path, { script, checksum });
+    // `cachedDataRejected` is undefined if there was no cached data.
+    const isHit = script.cachedDataRejected === false;
+    if (!isHit) this.#missed.set(path, { script, checksum });
     return script.runInThisContext();
   }
 
@@ -57,7 +59,9 @@ export class CodeCache {
     try {
       // After `sudo quorate`, the owner of the package must still be able to delete the package.
       const { uid } = statSync(join(this.#folder, '..'));
-      if (uid !== (process.geteuid?.() ?? uid)) return;
+      const isOwner = process.geteuid === undefined || process.geteuid() === uid;
+      if (!isOwner) return;
+
       if (statSync(this.#folder, { throwIfNoEntry: false }) === undefined)
         mkdirSync(this.#folder, { mode: 0o755 });
       for (const [path, { script, checksum }] of missed)

@@ -1,7 +1,9 @@
+/* Logs go to stderr only through this file. Each record is a line of JSON, except on a terminal. */
+
 import type { Writable } from 'node:stream';
 import { pino } from 'pino';
 
-/** Logs go to stderr only through this file. Each record is a line of JSON, except on a terminal. */
+/** How important a log record is. */
 export type LogLevel = 'debug' | 'info' | 'warn' | 'error';
 /** Receives log records: a message for people, and fields for programs. */
 export interface Logger {
@@ -26,7 +28,10 @@ export function stderrLogger(
   // Errors are handled in the callback of each write.
   if (!stream.listeners('error').includes(ignore)) stream.on('error', ignore);
 
-  /** `weight` is the number of lines that are lost if a write fails. */
+  /**
+   * `weight` is the number of lines that are lost if a write fails. That is 1, except for the line
+   * that reports dropped lines, which stands for all of them.
+   */
   const create = (level: LogLevel, weight: number) =>
     pino(
       {
@@ -40,8 +45,9 @@ export function stderrLogger(
     );
 
   const onWritten = (error: unknown, weight: number): void => {
-    if (error != null) dropped += weight;
-    else if (dropped > 0) {
+    if (error != null) {
+      dropped += weight;
+    } else if (dropped > 0) {
       create('warn', dropped).warn(
         { ...fields, dropped },
         'log lines were dropped: they could not be written',
@@ -91,18 +97,18 @@ export function toLogger(logger: Logger | ExternalLogger | undefined): Logger {
   return 'warn' in logger ? adaptLogger(logger, {}) : logger;
 }
 
-function adaptLogger(to: ExternalLogger, fields: Record<string, unknown>): Logger {
+function adaptLogger(external: ExternalLogger, fields: Record<string, unknown>): Logger {
   // pino and bunyan expect the fields first. They can be recognized by `child` and a missing `log`.
-  const fieldsFirst = 'child' in to && !('log' in to);
-  const methods = to as Partial<Record<LogLevel | 'log', (...args: unknown[]) => void>>;
+  const fieldsFirst = 'child' in external && !('log' in external);
+  const methods = external as Partial<Record<LogLevel | 'log', (...args: unknown[]) => void>>;
   return {
     log(level, message, more) {
       const all = { ...fields, ...more };
       if (fieldsFirst) methods[level]?.(all, message);
-      else if ('info' in to) methods[level]?.(message, all);
+      else if ('info' in external) methods[level]?.(message, all);
       // NestJS reads a second argument as a stack or another message, so the fields go in the text.
       else methods[level === 'info' ? 'log' : level]?.(`${message} ${JSON.stringify(all)}`);
     },
-    child: (more) => adaptLogger(to, { ...fields, ...more }),
+    child: (more) => adaptLogger(external, { ...fields, ...more }),
   };
 }

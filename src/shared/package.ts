@@ -14,10 +14,10 @@ export function packageRoot(): string {
 /** Returns `unknown` if an application has bundled this package. */
 export function packageVersion(): string {
   const folder = findPackageRoot();
-  return folder === null
-    ? 'unknown'
-    : (JSON.parse(readFileSync(join(folder, 'package.json'), 'utf8')) as { version: string })
-        .version;
+  if (folder === null) return 'unknown';
+
+  const text = readFileSync(join(folder, 'package.json'), 'utf8');
+  return (JSON.parse(text) as { version: string }).version;
 }
 
 function findPackageRoot(): string | null {

@@ -2,6 +2,10 @@
  * Turns inputs and results into payloads, and back (docs/decisions/state.md). Normally only the
  * sender and the reader of a value do this. The API also does it for callers that use plain JSON,
  * for searches and for error groups. `apply` never does.
+ *
+ * A payload has one of two forms. A short JSON text is *inline*, and stays a string. Longer JSON
+ * and bytes become an EncodedPayload, which has the base64 of the (perhaps compressed) data, its
+ * length and its hash. A *holder* is an object in a response that has a payload.
  */
 import { isUtf8 } from 'node:buffer';
 import { types } from 'node:util';
@@ -37,7 +41,7 @@ const BROTLI_OPTIONS = { params: { [constants.BROTLI_PARAM_QUALITY]: 0 } };
 const hash = (bytes: Uint8Array): string =>
   process.getBuiltinModule('node:crypto').createHash('sha256').update(bytes).digest('base64');
 
-function describe(type: EncodedPayload['type'], plain: Buffer): EncodedPayload {
+function encodeBytes(type: EncodedPayload['type'], plain: Buffer): EncodedPayload {
   const compressed =
     plain.length > MAX_INLINE_CHARS ? brotliCompressSync(plain, BROTLI_OPTIONS) : plain;
   const isSmaller = compressed.length < plain.length;
@@ -64,7 +68,7 @@ export const isInline = (payload: SerializedValue): boolean =>
 
 /** Returns a short text as it is, and any other as an EncodedPayload. It need not be valid JSON. */
 export const encodeText = (text: string): SerializedValue =>
-  isInline(text) ? text : describe('json', Buffer.from(text));
+  isInline(text) ? text : encodeBytes('json', Buffer.from(text));
 
 /**
  * Returns the form in which the API stores `payload`, or the `plain` JSON if there is no payload.
@@ -89,14 +93,19 @@ export const receivedBytes = (payload: SerializedValue): number =>
     ? Buffer.byteLength(payload)
     : Buffer.byteLength(payload.data, 'base64');
 
-/** The size for `--max-task-bytes`. The declared length counts, as it bounds what readers expand. */
+/**
+ * The size that `--max-task-bytes` limits. A compressed payload counts with its declared plain
+ * length, because that is how much memory a reader will need.
+ */
 export const limitedBytes = (payload: SerializedValue): number =>
   Math.max(receivedBytes(payload), typeof payload === 'string' ? 0 : payload.length);
 
-/** Like `encodeText`, for a value or bytes. Returns or throws what JSON.stringify does if it fails. */
+/**
+ * Like `encodeText`, for a value or bytes. Returns or throws what JSON.stringify does if it fails.
+ */
 export function encodeValue(value: unknown): SerializedValue | undefined {
   if (types.isUint8Array(value))
-    return describe('bytes', Buffer.from(value.buffer, value.byteOffset, value.length));
+    return encodeBytes('bytes', Buffer.from(value.buffer, value.byteOffset, value.length));
   const text: string | undefined = stringifyJson(value);
   return text === undefined ? text : encodeText(text);
 }
@@ -110,7 +119,7 @@ export function expand(payload: SerializedValue): Buffer {
 
   let plain: Buffer = Buffer.from(data, 'base64');
   try {
-    // PERF: one chunk that has room to spare saves a copy.
+    // PERF: if the output fits into a single chunk with room to spare, zlib need not copy it.
     if (encoding === 'br')
       plain = brotliDecompressSync(plain, { chunkSize: length + 64, maxOutputLength: length || 1 });
   } catch {
@@ -150,7 +159,7 @@ function requireFinite(number: string): void {
 }
 
 /** Returns null for an invalid payload. */
-function orNull<Value>(read: () => Value): Value | null {
+function nullIfInvalid<Value>(read: () => Value): Value | null {
   try {
     return read();
   } catch (error) {
@@ -161,18 +170,19 @@ function orNull<Value>(read: () => Value): Value | null {
 
 /** Whether the plain bytes contain the text. An invalid payload contains nothing. */
 export const payloadContains = (payload: EncodedPayload, text: string): boolean =>
-  orNull(() => expand(payload).includes(text)) === true;
+  nullIfInvalid(() => expand(payload).includes(text)) === true;
 
 /** The input of a run, or null if its payload is invalid. */
 export const inputOf = ({ input = null, payload }: Holder): unknown =>
-  payload === undefined ? input : orNull(() => decodeValue(payload));
+  payload === undefined ? input : nullIfInvalid(() => decodeValue(payload));
 
 /** Whether `value`, which must be parsed JSON, is nested more than `levels` deep. */
 export function nestsDeeper(value: unknown, levels: number): boolean {
   if (typeof value !== 'object' || value === null || value instanceof RawNumber) return false;
   if (levels === 0) return true;
-  for (const part of Array.isArray(value) ? value : Object.values(value))
+  for (const part of Array.isArray(value) ? value : Object.values(value)) {
     if (nestsDeeper(part, levels - 1)) return true;
+  }
   return false;
 }
 
@@ -202,9 +212,13 @@ const PATH_FIELDS = [
 /** The runs and results with a payload in a response, or in a part of one. */
 export function findHolders(part: unknown, found: Holder[] = []): Holder[] {
   if (typeof part !== 'object' || part === null) return found;
-  if (Array.isArray(part)) for (const item of part) findHolders(item, found);
-  else if ((part as Holder).payload !== undefined) found.push(part);
-  else for (const name of PATH_FIELDS) findHolders(part[name as keyof object], found);
+  if (Array.isArray(part)) {
+    for (const item of part) findHolders(item, found);
+  } else if ((part as Holder).payload !== undefined) {
+    found.push(part);
+  } else {
+    for (const name of PATH_FIELDS) findHolders(part[name as keyof object], found);
+  }
   return found;
 }
 

@@ -14,14 +14,15 @@ export const parseStack = (stack: string): StackFrame[] =>
 
 /** Reads `name (file:line:column)` or `file:line:column`. A path may contain parentheses. */
 function parseFrame(call: string): StackFrame {
-  const open = call.endsWith(')') ? call.indexOf(' (') : -1;
-  const location = open < 0 ? call : call.slice(open + 2, -1);
+  const nameEnd = call.indexOf(' (');
+  const hasName = nameEnd >= 0 && call.endsWith(')');
+  const location = hasName ? call.slice(nameEnd + ' ('.length, -1) : call;
   const position = /:(\d{1,9})(?::(\d{1,9}))?$/.exec(location);
   const file = location.slice(0, position?.index);
   const [, line, column] = position ?? [];
 
   return {
-    functionName: open < 0 ? '' : call.slice(0, open),
+    functionName: hasName ? call.slice(0, nameEnd) : '',
     file,
     line: line === undefined ? null : Number(line),
     column: column === undefined ? null : Number(column),

@@ -9,6 +9,7 @@
  *   batch is halved again and again, so that only the task at fault is rejected.
  *
  * A task is *ambiguous* if an earlier request may have committed it without the client knowing.
+ * Every later request inherits that ambiguity, and the deadline of the first request.
  */
 
 import { formatFieldProblem, fromProblem, type Problem, QuorateError } from '../protocol/errors.js';
@@ -149,14 +150,15 @@ export class BatchSender {
     request: BatchRequest,
     { problem, ambiguous }: SubmitResponse<'rejected'>,
     startedAt: number,
-  ): BatchRequest[] {
-    const { batch, waitMs } = request;
+  ): Iterable<BatchRequest> {
+    const batch = ambiguous ? request.batch.map(asAmbiguous) : request.batch;
+    const ambiguousSince = request.ambiguousSince ?? (ambiguous ? startedAt : undefined);
+    const deadlineAt = startedAt + request.timeoutMs;
+
     if (isCallerIdUnknown(problem) && batch.some(({ task }) => task.callerId)) {
-      const plain = batch.map(dropCallerId);
-      const ambiguousSince = request.ambiguousSince ?? (ambiguous ? startedAt : undefined);
-      const timeoutMs = startedAt + request.timeoutMs - this.#clock.nowMs();
+      const timeoutMs = deadlineAt - this.#clock.nowMs();
       return [
-        { batch: ambiguous ? plain.map(asAmbiguous) : plain, timeoutMs, waitMs, ambiguousSince },
+        { batch: batch.map(dropCallerId), timeoutMs, waitMs: request.waitMs, ambiguousSince },
       ];
     }
 
@@ -166,10 +168,27 @@ export class BatchSender {
       rejectAlone(batch[0] as Submission, problem);
       return [];
     }
+    return this.#halve(batch, deadlineAt, ambiguousSince);
+  }
 
+  /** This is a generator, because the second half gets only the time that the first has left. */
+  *#halve(
+    batch: readonly Submission[],
+    deadlineAt: number,
+    ambiguousSince: number | undefined,
+  ): Generator<BatchRequest> {
     const middle = Math.floor(batch.length / 2);
-    const halves = [batch.slice(0, middle), batch.slice(middle)];
-    return halves.map((half) => ({ batch: half, timeoutMs: this.#options.timeoutMs, waitMs: 0 }));
+    for (const half of [batch.slice(0, middle), batch.slice(middle)]) {
+      const timeoutMs = Math.floor(deadlineAt - this.#clock.nowMs());
+      if (timeoutMs > 0) yield { batch: half, timeoutMs, waitMs: 0, ambiguousSince };
+      else this.#failUnsent(half);
+    }
+  }
+
+  /** A request without any time for its response could only make the outcome unknown. */
+  #failUnsent(batch: readonly Submission[]): void {
+    const detail = `the submit did not succeed within ${this.#options.timeoutMs} ms: the request that it shared with other tasks was rejected, and no time was left to send it separately. Try again`;
+    for (const submission of batch) submission.fail(new QuorateError('overloaded', detail));
   }
 }
 

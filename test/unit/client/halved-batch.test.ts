@@ -1,0 +1,62 @@
+/* A batch that is rejected as a whole is sent again in halves, which must not forget its past. */
+
+import { QuorateClient, type QuorateError } from '../../../src/client/index.js';
+import t from '../../exact-tap.js';
+import { ManualClock } from '../../manual-clock.js';
+import { seededRandom } from '../../support/seeded-random.js';
+import { FakeCluster, refusal } from './fake-cluster.js';
+
+/** Submits two tasks. Together they are too large, and each half finds the cluster overloaded. */
+function submitTwoTasks({ requestTimeout = 10_000, losesFirstResponse = false }) {
+  const clock = new ManualClock();
+  const cluster = new FakeCluster(clock);
+  cluster.intercept = ({ name, input }) => {
+    if (name !== 'submitTasks') return null;
+    if (losesFirstResponse && cluster.count('submitTasks') === 1) return 'lose';
+    const isWholeBatch = (input.body as unknown[]).length === 2;
+    return refusal(isWholeBatch ? 'bodyTooLarge' : 'overloaded');
+  };
+
+  const client = new QuorateClient({
+    managers: cluster.addresses,
+    transport: cluster.port(),
+    clock,
+    random: seededRandom(1),
+    requestTimeout,
+  });
+  const errorCodes: string[] = [];
+  for (const id of ['a', 'b']) {
+    client
+      .submit({ id, run: { type: 'exec', argv: ['true'] } })
+      .catch((error: QuorateError) => errorCodes.push(error.code));
+  }
+  return { clock, cluster, errorCodes };
+}
+
+t.test(
+  'the halves of a batch that may have been committed are not reported as refused',
+  async (t) => {
+    const { clock, cluster, errorCodes } = submitTwoTasks({ losesFirstResponse: true });
+    await clock.advance(30_000);
+
+    t.same([...cluster.tasks.keys()], ['a', 'b'], 'the first request has committed both tasks');
+    t.same(errorCodes, ['outcomeUnknown', 'outcomeUnknown']);
+  },
+);
+
+t.test('the halves are not repeated beyond the retry window of 60 s', async (t) => {
+  const { clock, errorCodes } = submitTwoTasks({
+    losesFirstResponse: true,
+    requestTimeout: 600_000,
+  });
+  await clock.advance(60_000);
+
+  t.same(errorCodes, ['outcomeUnknown', 'outcomeUnknown']);
+});
+
+t.test('both halves end by the deadline of their batch', async (t) => {
+  const { clock, errorCodes } = submitTwoTasks({ requestTimeout: 10_000 });
+  await clock.advance(10_100);
+
+  t.same(errorCodes, ['overloaded', 'overloaded']);
+});

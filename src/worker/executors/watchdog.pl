@@ -24,6 +24,7 @@ sub slurp {
   return <$file> // '';
 }
 
+# If the time cannot be read, it counts as infinite, so that the lease is over.
 sub now { return slurp('/proc/uptime') =~ /^([\d.]+)/ ? $1 : 9**9**9 }
 
 # The parent and start time of each live process (proc_pid_stat(5)). The main thread of a process
@@ -91,6 +92,7 @@ sub kill_container {
   return 0;
 }
 
+# The seconds until the attempt must be killed. A renewal counts only if its two copies agree.
 sub remaining {
   my $now = now();
   sysseek $renewals, 0, 0;
@@ -99,6 +101,7 @@ sub remaining {
   return $must_kill ? 0 : $deadline - $now;
 }
 
+# Wait for the deadline or a command. $orphaned means that the worker has died.
 my ($commands, $orphaned) = ('', 0);
 syswrite STDOUT, "ready\n" if remaining() > 0;
 for (;;) {
@@ -117,6 +120,8 @@ for (;;) {
     $must_kill = 1;
   }
 }
+
+# Keep killing until the attempt is gone: quickly at first, and then once a second for an hour.
 for my $round (1 .. 3600) {
   exit if $kind eq 'program' ? kill_program() : kill_container();
   select undef, undef, undef, $round < 20 ? 0.02 : 1;

@@ -100,6 +100,8 @@ sub kill_from_host {
 my $kills_from_host = $> == 0 && kill 0, keys %{processes()};
 exit 1 unless $kills_from_host || run_inside('echo $0-works', 'shell') =~ /shell-works/;
 syswrite STDOUT, "ready\n";
+
+# Wait for the end of stdin, and then keep killing until the engine says that the command has ended.
 1 while <STDIN>;
 for (my $round = 1; ; $round++) {
   my $details = request('GET', "/exec/$exec/json");
@@ -108,6 +110,7 @@ for (my $round = 1; ; $round++) {
     || $details eq '' && IO::Socket::UNIX->new(Peer => $socket)
     || $details =~ /"ExitCode":null/ && $round <= 20;
   exit if $round > 1 && !$is_running;
+
   my $leader = $details =~ /"Pid":([1-9]\d*)/ ? $1 : -1;
   if ($kills_from_host) { kill_from_host($leader) }
   else {

@@ -2,8 +2,8 @@
 export interface ImageAdvisor {
   /**
    * Asks the leader about these names of images. Nothing needs the `unneeded` names. Only older
-   * versions of services need the `older` names, which are sorted oldest first. Both lists are empty
-   * if the leader does not answer.
+   * versions of services need the `older` names, which are sorted oldest first. Both lists are
+   * empty if the leader does not answer.
    */
   judge(
     names: string[],

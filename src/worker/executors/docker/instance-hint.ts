@@ -2,8 +2,9 @@ import { readFileSync, rmSync, writeFileSync } from 'node:fs';
 
 /**
  * A file which says that the engine may have instances that the next worker process can
- * adopt. The file only decides whether that process waits for an engine that is down. The containers
- * remain the record of what runs, so a wrong or missing file costs no more than a wait or a restart.
+ * adopt. The file only decides whether that process waits for an engine that is down. The
+ * containers remain the record of what runs, so a wrong or missing file costs no more than a wait
+ * or a restart.
  *
  * No container survives a reboot, so the file holds the id of the boot in which it was written.
  */

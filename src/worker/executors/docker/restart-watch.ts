@@ -3,9 +3,9 @@ import { type DockerClient, DockerUnavailableError } from './client.js';
 
 /**
  * Notices a restart of Docker even if no call has failed. Under systemd, Docker's socket stays open
- * during a restart, so a call waits until the new daemon answers it. That daemon reports a container
- * that the restart has stopped like a container that has ended by itself, often with exit code 0
- * (findings/docker-socket-activation.sh).
+ * during a restart, so a call waits until the new daemon answers it. That daemon reports a
+ * container that the restart has stopped like a container that has ended by itself, often with exit
+ * code 0 (findings/docker-socket-activation.sh).
  *
  * The watch keeps one request open, because a request cannot outlive the daemon that accepted it.
  * Podman needs no watch, because Podman's containers keep running when its service restarts.

@@ -26,10 +26,10 @@ export interface EngineClaim {
 }
 
 /**
- * Resolves when the engine says that the container has exited, or when `signal` aborts. Rejects with
- * an ExitUnreportedError if the engine keeps denying an exit that the worker has seen. `askEngine`
- * returns null if the engine does not respond. Such a silence never ends the watch, because the
- * engine may know the outcome when it is back.
+ * Resolves when the engine says that the container has exited, or when `signal` aborts. Rejects
+ * with an ExitUnreportedError if the engine keeps denying an exit that the worker has seen.
+ * `askEngine` returns null if the engine does not respond. Such a silence never ends the watch,
+ * because the engine may know the outcome when it is back.
  */
 export async function findUnreportedExit(
   containerId: string,

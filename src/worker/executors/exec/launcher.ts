@@ -1,3 +1,7 @@
+/**
+ * The contract of a *launcher*, which starts a task's program and keeps track of all processes that
+ * the program starts. supervisor.ts and process-group.ts implement it.
+ */
 import type { ProgramOptions } from '../../../model/model.js';
 import type { ExecUser } from './exec-user.js';
 

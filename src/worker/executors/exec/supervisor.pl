@@ -50,7 +50,12 @@ use strict;
 my ($prctl, $grace, $name) = @ARGV;
 $0 = $name;
 close_inherited();
+# PR_SET_CHILD_SUBREAPER (36)
 syscall $prctl + 0, 36, 1, 0, 0, 0 if $prctl;
+
+# $program and $group are the ids of the program and of its process group, or 0. $busy: the attempt
+# still has processes. $orphaned: the worker has died, and those processes have until $deadline.
+# $commands is the input that has not been handled yet.
 my ($program, $group, $busy, $killing, $orphaned, $deadline, $poll_interval, $commands) = (0, 0, 0, 0, 0, 0, 0, '');
 # While an attempt is being stopped: the signal, the processes that got it, those that get it later, and when.
 my ($stop_signal, $deferred_at, @signalled, @deferred) = (0, 0);
@@ -82,6 +87,7 @@ sub respond {
   while ($sent < length $text) {
     my $length = syswrite STDOUT, $text, length($text) - $sent, $sent;
     if (defined $length) { $sent += $length }
+    # Only EINTR (4) is worth another try.
     elsif ($! != 4) { return }
   }
 }
@@ -244,6 +250,7 @@ sub kill_all {
   kill 'KILL', -$group if $group;
 }
 
+# Collects the children that have ended. Reports the program's exit, and the end of the last process.
 sub reap {
   my $pid;
   while (($pid = waitpid -1, 1) > 0) {
@@ -348,6 +355,7 @@ sub clean_up_and_exit {
   exit 1;
 }
 
+# Carries out the command `run`: parses its fields, opens the pipes, and forks the program.
 sub run {
   (my $directory, $scratch, my ($user, $oom_score_adj, $merge), $stop_scope, my ($bind_calls, $groups, @rest)) =
     split /\0/, $_[0], -1;
@@ -358,15 +366,18 @@ sub run {
   my @read_only = ($mount_calls, splice @rest, 0, $paths);
   my $count = shift @rest;
   my @environment = splice @rest, 0, $count;
+
   # The next worker on this machine reads from the process name which devices and volumes are in use.
   my $own_name = join ' ', $name, grep { /^QUORATE_(DEVICE|VOLUME)_/ } @environment;
   $0 = $own_name if $0 ne $own_name;
+
   pipe $output{stdout}, my $stdout or return fork_failed();
   pipe $output{stderr}, my $stderr or return fork_failed();
   chmod 0666, $stdout, $stderr;
   my $stdin = defined $unwritten && (open_input() // return fork_failed());
   my $channel;
   pipe $output{channel}, $channel or return fork_failed() if $has_channel;
+
   my $pid = fork // return fork_failed();
   if (!$pid) {
     setpgrp 0, 0;
@@ -384,6 +395,7 @@ sub run {
       # PR_SET_PDEATHSIG (1): without its supervisor, nobody could stop it or hear from it.
       syscall $prctl + 0, 1, 9, 0, 0, 0 if $prctl;
     }
+
     # Perl ignores SIGFPE.
     $SIG{$_} = 'DEFAULT' for 'PIPE', 'CHLD', 'FPE';
     my $phase = exec_program(\@groups, \@read_only, $oom_score_adj, $bind_calls, $directory, @rest);
@@ -392,6 +404,7 @@ sub run {
     syswrite $responses, "failed @failure\n";
     kill 'KILL', $$;
   }
+
   setpgrp $pid, $pid;
   ($program, $group, $busy, $poll_interval) = ($pid, $pid, 1, 0.002);
 }
@@ -409,6 +422,8 @@ for (;;) {
     $deferred_at ||= time + 5;
     signal_next() if time > $deferred_at;
   }
+
+  # Wait for a command, for output, or for room in the input pipe.
   my ($read_set, $write_set) = ('', '');
   vec($read_set, 0, 1) = 1 unless $orphaned;
   vec($read_set, fileno $_, 1) = 1 for $paused ? () : values %output;
@@ -417,8 +432,11 @@ for (;;) {
   # short.
   $poll_interval *= 2 if $poll_interval < 0.5;
   next if select($read_set, $write_set, undef, $killing || $orphaned ? 0.02 : $busy ? $poll_interval : undef) <= 0;
+
   # The channel comes last, because it empties the other pipes.
   for (@streams) { relay($_) if $output{$_} && vec($read_set, fileno $output{$_}, 1) }
+
+  # Read commands. The end of the input means that the worker has died.
   next unless vec($read_set, 0, 1);
   my $length = sysread STDIN, $commands, 65536, length $commands;
   next unless defined $length;
@@ -427,6 +445,7 @@ for (;;) {
     stop(15) unless defined $unwritten;
     next;
   }
+
   while ($commands =~ /^(\w+) ?(\d*)\n/) {
     my ($command, $number, $head) = ($1, $2, $+[0]);
     if ($command eq 'run' || $command eq 'input') {

@@ -19,7 +19,10 @@ export interface CodeOwner {
   onUncaughtError(error: unknown): void;
   /** Whether the attempt's run has ended, and its steps have thrown a SuspendedError. */
   readonly hasRejectedSteps?: boolean;
-  /** Set by a test cluster, whose clock must move while the attempt only waits for a backoff or a batch. */
+  /**
+   * Set by a test cluster, whose clock must move while the attempt only waits for a backoff or a
+   * batch.
+   */
   onIdleChanged?: ((isIdle: boolean) => void) | undefined;
 }
 

@@ -3,8 +3,8 @@ import type { DockerClient } from '../client.js';
 import { HELPER_TARGET } from './image-files.js';
 
 /**
- * Lets the engine remove the directory `data` of a deleted volume, whose files belong to the users of
- * containers. The node may have no image with `rm` in it, so nothing is run. Instead, the engine
+ * Lets the engine remove the directory `data` of a deleted volume, whose files belong to the users
+ * of containers. The node may have no image with `rm` in it, so nothing is run. Instead, the engine
  * extracts an empty file in the place of the directory, which removes the directory first.
  */
 export async function removeData(docker: DockerClient, volumePath: string): Promise<void> {
@@ -28,7 +28,8 @@ export async function removeData(docker: DockerClient, volumePath: string): Prom
   await cleanUp();
   try {
     await docker.importImage(image, packEmptyFile(key));
-    // Whatever is mounted inside the volume is not its data, and must stay out of the engine's reach.
+    // Whatever is mounted inside the volume is not its data, and must stay out of the engine's
+    // reach.
     const BindOptions = { NonRecursive: true };
     const id = await docker.create(name, {
       Image: image,

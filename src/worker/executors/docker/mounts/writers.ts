@@ -1,3 +1,7 @@
+/**
+ * Keeps two containers from writing to the same directory at once, even if they belong to different
+ * workers on one engine. Each container lists its writable directories in a label.
+ */
 import { realpath, stat } from 'node:fs/promises';
 import type { Mount } from '../../../../model/model.js';
 import type { Assignment } from '../../../../protocol/schemas/workers.js';

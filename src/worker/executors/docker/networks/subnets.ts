@@ -1,6 +1,6 @@
 /**
- * The engine gives out the lower half of an application's IPv4 subnet, and the worker the upper half
- * (docs/decisions/applications.md#a-service-keeps-its-addresses).
+ * The engine gives out the lower half of an application's IPv4 subnet, and the worker the upper
+ * half (docs/decisions/applications.md#a-service-keeps-its-addresses).
  */
 import { createHash } from 'node:crypto';
 import { BlockList } from 'node:net';
@@ -19,6 +19,7 @@ export function getMiddle(subnet: string, offset: number): string {
 /** The default gateway. */
 export const getFirstHost = (subnet: string): string => getMiddle(subnet, 1 - countHalf(subnet));
 
+/** How many addresses half of the subnet has: 128 for a /24. */
 const countHalf = (subnet: string): number => 2 ** (31 - Number(subnet.split('/')[1]));
 
 export function isInUpperHalf(subnet: string, address: string): boolean {
@@ -27,6 +28,7 @@ export function isInUpperHalf(subnet: string, address: string): boolean {
   return half.check(address);
 }
 
+/** Each key begins its search at another address, so that services rarely want the same one. */
 const toOffset = (key: string): number => createHash('sha256').update(key).digest().readUInt32BE();
 const toNumber = (address: string): number =>
   Buffer.from(address.split('.').map(Number)).readUInt32BE();
@@ -39,7 +41,9 @@ export function sortAddresses(subnet: string, key: string, addresses: readonly s
   return addresses.toSorted((a, b) => toStep(a) - toStep(b));
 }
 
-/** The first free address of the upper half, in an order that `key` decides; or null if it is full. */
+/**
+ * The first free address of the upper half, in an order that `key` decides; or null if it is full.
+ */
 export function chooseAddress(
   subnet: string,
   key: string,

@@ -1,6 +1,7 @@
 /*
- * Suppose that tasks call `limit(() => step(...))`, and one step keeps the limiter through a backoff of
- * 30 s. The tasks behind it time out outside their steps, which must not use up their attempts.
+ * Suppose that tasks call `limit(() => step(...))`, and one step keeps the limiter through a
+ * backoff of 30 s. The tasks behind it time out outside their steps, which must not use up their
+ * attempts.
  *
  * JavaScript does not show what a handler awaits. But a limiter starts its next function in the
  * microtasks that follow the end of the previous function. So a call counts as *delayed* if it has

@@ -2,8 +2,8 @@
  * Sends the chunks that the steps of one run emit. A model produces a token every few milliseconds,
  * and a commit for each token would overload the managers. So the writer collects the chunks, and
  * sends them at the next multiple of a period. All the streams of a thread are due at the same
- * moment, which lets them share a report. If the managers are slow, the writer waits for its previous
- * write and takes a longer period, so the next write simply has more chunks.
+ * moment, which lets them share a report. If the managers are slow, the writer waits for its
+ * previous write and takes a longer period, so the next write simply has more chunks.
  *
  * The chunks take the same queue as the entries of the history. A try flushes its chunks before its
  * outcome is appended, so a step whose value is stored has all of its chunks stored too.

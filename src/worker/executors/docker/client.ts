@@ -1,6 +1,10 @@
-import { accessSync, constants, existsSync } from 'node:fs';
+/**
+ * The worker's calls to its container engine, which is Docker or Podman. Both serve Docker's API on
+ * a Unix socket. Where Podman's version of that API falls short, a method uses Podman's own API
+ * instead, so that callers rarely need to know which engine they have.
+ */
+import { accessSync, constants } from 'node:fs';
 import { Agent } from 'node:http';
-import { join } from 'node:path';
 import { addAbortSignal, type Readable } from 'node:stream';
 import { text } from 'node:stream/consumers';
 import { inspect, promisify } from 'node:util';
@@ -18,8 +22,20 @@ import {
 } from '../../resources/cgroups.js';
 import type { CommandRunner } from '../executor.js';
 import { signalNumber } from '../signals.js';
+import type {
+  ContainerDetails,
+  ContainerEvent,
+  ContainerState,
+  ContainerStats,
+  ContainerSummary,
+  EngineInfo,
+  EngineVersion,
+  ImageDetails,
+  NetworkDetails,
+  PullEvent,
+} from './api-types.js';
 import { runCheckCommand } from './check-command.js';
-import { findContextHost, type RegistryLogin } from './docker-config.js';
+import type { RegistryLogin } from './docker-config.js';
 import { type EngineClaim, findUnreportedExit } from './unreported-exit.js';
 
 /** The engine rejected a call, with this HTTP status and message. */
@@ -34,120 +50,16 @@ export class DockerApiError extends Error {
 /** The engine did not respond. It may have carried out the call all the same. */
 export class DockerUnavailableError extends Error {}
 
-export interface EngineInfo {
-  /** The directory in which the engine keeps images and containers. */
-  readonly DockerRootDir: string;
-  readonly MemoryLimit?: boolean;
-  readonly LiveRestoreEnabled?: boolean;
-  readonly CgroupDriver?: string;
-  readonly CgroupVersion?: string;
-  readonly SecurityOptions?: readonly string[] | null;
-}
-
 /**
  * Whether the engine enforces the memory limits of containers. Podman's `MemoryLimit` only says
  * what the kernel supports. It is true even for a rootless engine with version 1 of control groups,
  * which such an engine cannot use.
  */
-export const limitsMemory = (info: EngineInfo): boolean =>
-  info.MemoryLimit !== false &&
-  info.CgroupDriver !== 'none' &&
-  !(info.CgroupVersion === '1' && info.SecurityOptions?.includes('name=rootless'));
-
-export interface ContainerState {
-  /** The id of the container's first process, as the engine sees it. */
-  readonly Pid?: number;
-  readonly Status:
-    | 'created'
-    | 'running'
-    | 'paused'
-    | 'restarting'
-    | 'removing'
-    | 'exited'
-    | 'dead'
-    | 'configured'
-    | 'initialized'
-    | 'stopped';
-  readonly ExitCode: number;
-  readonly OOMKilled: boolean;
-  /** Only in Podman's own API. Any signal that was sent through the engine sets this field. */
-  readonly StoppedByUser?: boolean;
-  /** In the format of RFC 3339. */
-  readonly FinishedAt: string;
-  readonly StartedAt: string;
-}
-export interface ContainerSummary {
-  readonly Id: string;
-  /** Each name begins with a slash. */
-  readonly Names: readonly string[];
-  readonly State: ContainerState['Status'];
-  /** Unix time in seconds. */
-  readonly Created: number;
-  readonly Labels: { readonly [name: string]: string };
-}
-
-interface ContainerDetails {
-  readonly Id: string;
-  readonly Name: string;
-  readonly State: ContainerState;
-  readonly LogPath: string;
-  /** The id of the container's image. */
-  readonly Image: string;
-  readonly Config: {
-    readonly Labels: ContainerSummary['Labels'];
-    /** Each entry has the form NAME=VALUE. */
-    readonly Env: readonly string[];
-    readonly StopSignal?: string;
-    readonly User?: string;
-    readonly WorkingDir?: string;
-    readonly Entrypoint?: readonly string[] | string | null;
-    readonly Cmd?: readonly string[] | null;
-  };
-  readonly HostConfig: { readonly Init?: boolean };
-  readonly NetworkSettings?: {
-    readonly Networks?: { readonly [name: string]: { readonly IPAddress: string } } | null;
-  };
-}
-
-export interface ImageDetails {
-  readonly Id?: string;
-  /** The architecture under its Go name, such as `amd64`. */
-  readonly Architecture?: string;
-  readonly RepoTags?: readonly string[] | null;
-  /** Each entry has the form REPOSITORY@DIGEST. */
-  readonly RepoDigests?: readonly string[] | null;
-  readonly Config?: {
-    readonly Shell?: readonly string[];
-    /** The keys are the paths that the image declares with VOLUME. */
-    readonly Volumes?: object | null;
-    /** The keys have the form `5432/tcp`. */
-    readonly ExposedPorts?: object | null;
-    /** Durations are nanoseconds. 0 stands for the default. */
-    readonly Healthcheck?: {
-      readonly Test?: readonly string[];
-      readonly Interval?: number;
-      readonly Timeout?: number;
-      readonly StartPeriod?: number;
-      readonly Retries?: number;
-    };
-  };
-}
-
-export interface NetworkDetails {
-  readonly Id: string;
-  readonly Name: string;
-  readonly Labels?: ContainerSummary['Labels'] | null | undefined;
-  readonly IPAM?:
-    | {
-        readonly Config?:
-          | readonly {
-              readonly Subnet?: string | undefined;
-              readonly Gateway?: string | undefined;
-            }[]
-          | undefined;
-      }
-    | undefined;
-  readonly Options?: { readonly [name: string]: string } | null | undefined;
+export function limitsMemory(info: EngineInfo): boolean {
+  if (info.MemoryLimit === false || info.CgroupDriver === 'none') return false;
+  const isRootlessOnVersion1 =
+    info.CgroupVersion === '1' && info.SecurityOptions?.includes('name=rootless');
+  return !isRootlessOnVersion1;
 }
 
 export interface LogRange {
@@ -159,23 +71,11 @@ export interface LogRange {
   readonly tail?: number;
 }
 
-interface ContainerEvent {
-  readonly Action: string;
-  /** Only Docker's `kill` events have a signal, which is given as its number. */
-  readonly Actor?: { readonly Attributes?: { readonly signal?: string } };
-}
-
-export interface PullEvent {
-  /** The layer. */
-  readonly id?: string;
-  readonly status?: string;
-  /** In bytes. */
-  readonly progressDetail?: { readonly current?: number; readonly total?: number };
-  readonly error?: string;
-}
-
 /** The default timeout. It is long, because removing a large container is slow on a slow disk. */
 const TIMEOUT_MS = 60_000;
+/** For requests that wait for a container, a registry or a large copy. */
+export const NO_TIMEOUT = null;
+const SIGKILL = 9;
 /** Docker records a signal after sending it, which may be this long after the container's exit. */
 const KILL_EVENT_DELAY_MS = 3000;
 /** The prefix of Podman's own API, which it serves on the same socket. */
@@ -223,20 +123,51 @@ export class DockerClient {
     this.#agent.destroy();
   }
 
+  // The engine.
+
+  async isPodman(): Promise<boolean> {
+    if (this.#isPodman === null) {
+      const { Components } = await this.#get<EngineVersion>('/version');
+      this.#isPodman = (Components ?? []).some(({ Name }) => Name.startsWith('Podman'));
+    }
+    return this.#isPodman;
+  }
+
+  getInfo(): Promise<EngineInfo> {
+    return this.#get('/info');
+  }
+
+  async getKernelVersion(): Promise<string> {
+    return (await this.#get<EngineVersion>('/version')).KernelVersion;
+  }
+
+  /**
+   * Whether Docker leaves its containers running when it stops. Docker starts several programs to
+   * answer this, so a "no" that is younger than `maxAgeMs` is used again. A "yes" is never used
+   * again, because an outdated "yes" could turn an interrupted job into a success.
+   */
+  async hasLiveRestore(maxAgeMs = 0): Promise<boolean> {
+    if (systemClock.nowMs() - this.#lackedLiveRestoreAt < maxAgeMs) return false;
+    const isOn = !(await this.isPodman()) && (await this.getInfo()).LiveRestoreEnabled === true;
+    if (!isOn) this.#lackedLiveRestoreAt = systemClock.nowMs();
+    return isOn;
+  }
+
+  // Containers.
+
   /**
    * Lists the containers that workers have created with this label, in any state. The name is
    * checked too, because any container can inherit a label from its image, but not a name.
    */
   async list(label: string, timeoutMs = TIMEOUT_MS): Promise<ContainerSummary[]> {
-    const listed = await (
-      this.#request(
-        (docker, abortSignal) =>
-          docker.listContainers({ all: true, filters: { label: [label] }, abortSignal }),
-        timeoutMs,
-      ) as Promise<ContainerSummary[]>
-    ).catch(async (error: unknown) => {
-      if (error instanceof DockerApiError && error.status === 500 && (await this.isPodman()))
-        return this.#listOnPodman(label, timeoutMs);
+    const listing = this.#request(
+      (docker, abortSignal) =>
+        docker.listContainers({ all: true, filters: { label: [label] }, abortSignal }),
+      timeoutMs,
+    ) as Promise<ContainerSummary[]>;
+    const listed = await listing.catch(async (error: unknown) => {
+      const isServerError = error instanceof DockerApiError && error.status === 500;
+      if (isServerError && (await this.isPodman())) return this.#listOnPodman(label, timeoutMs);
       throw error;
     });
 
@@ -264,93 +195,10 @@ export class DockerClient {
   async create(name: string, body: object): Promise<string> {
     // Without `_query` and `_body`, dockerode repeats the body in the URL, secrets included.
     const options = { _query: { name }, _body: body };
-    return (
-      await this.#request((docker, abortSignal) =>
-        docker.createContainer({ ...options, abortSignal }),
-      )
-    ).id;
-  }
-
-  listNetworks(label: string): Promise<NetworkDetails[]> {
-    return this.#request((docker, abortSignal) =>
-      docker.listNetworks({ filters: { label: [label] }, abortSignal }),
+    const container = await this.#request((docker, abortSignal) =>
+      docker.createContainer({ ...options, abortSignal }),
     );
-  }
-
-  /** Takes a name, an id or the beginning of an id. Returns null if there is no such network. */
-  inspectNetwork(name: string): Promise<NetworkDetails | null> {
-    return this.#request((docker) => docker.getNetwork(name).inspect()).catch(
-      (error) => ignoreStatus(404)(error) ?? null,
-    );
-  }
-
-  async createNetwork(options: { Name: string; [field: string]: unknown }): Promise<void> {
-    await this.#request((docker, abortSignal) => docker.createNetwork({ ...options, abortSignal }));
-  }
-
-  /** Creates a network through Podman's own API. `network` must be in the format of that API. */
-  async createPodmanNetwork(network: object): Promise<void> {
-    await this.#request(async (docker) =>
-      text(await openStream(docker, 'POST', `${LIBPOD}/networks/create`, network)),
-    );
-  }
-
-  /**
-   * Removes a network, unless it is gone or in use. The engines use different statuses for that.
-   */
-  async removeNetwork(id: string): Promise<void> {
-    await this.#request((docker) => docker.getNetwork(id).remove()).catch(
-      ignoreStatus(403, 404, 409, 500),
-    );
-  }
-
-  /** Extracts a tar archive into a directory of a container. */
-  async extract(id: string, archive: Readable, path = '/'): Promise<void> {
-    await this.#request((docker, abortSignal) =>
-      docker.getContainer(id).putArchive(archive, { path, abortSignal }),
-    );
-  }
-
-  /** Like `extract`, but the files keep the owners that they have in the archive, on any engine. */
-  async extractWithOwners(id: string, archive: Readable, path: string): Promise<void> {
-    const options = { path, copyUIDGID: false };
-    await this.#request((docker, abortSignal) =>
-      docker.getContainer(id).putArchive(archive, { ...options, abortSignal }),
-    );
-  }
-
-  /** Like `extractWithOwners`, but it has no timeout. */
-  async extractUntil(id: string, archive: Readable, path: string, abortSignal: AbortSignal) {
-    const options = { path, abortSignal, copyUIDGID: false };
-    await this.#request((docker) => docker.getContainer(id).putArchive(archive, options), null);
-  }
-
-  /** Passes a container's path to `read`, as a tar archive. Returns null if the path is missing. */
-  readArchive<Result>(
-    id: string,
-    path: string,
-    read: (archive: Readable) => Promise<Result>,
-    timeoutMs: number | null = TIMEOUT_MS,
-  ): Promise<Result | null> {
-    return this.#request(async (docker, abortSignal) => {
-      const archive = (await docker.getContainer(id).getArchive({ path, abortSignal })) as Readable;
-      return read(archive).finally(() => archive.destroy());
-    }, timeoutMs).catch((error) => ignoreStatus(404)(error) ?? null);
-  }
-
-  /** Passes all files of a container to `read`, as a tar archive, without those of its mounts. */
-  readExport(id: string, read: (archive: Readable) => Promise<void>): Promise<void> {
-    return this.#request(async (docker) => {
-      const archive = await openStream(docker, 'GET', `/containers/${id}/export`);
-      return read(archive).finally(() => archive.destroy());
-    }, null);
-  }
-
-  hasNetwork(name: string): Promise<boolean> {
-    return this.#request((docker) => docker.getNetwork(name).inspect()).then(
-      () => true,
-      (error) => ignoreStatus(404)(error) ?? false,
-    );
+    return container.id;
   }
 
   /** Does nothing if the container runs already. */
@@ -366,32 +214,13 @@ export class DockerClient {
     ) as Promise<ContainerDetails>;
   }
 
-  /** Returns an empty object if the image was deleted by force while a container was using it. */
-  async inspectImage(id: string): Promise<ImageDetails> {
-    try {
-      const image = (await this.#request((docker) =>
-        docker.getImage(id).inspect(),
-      )) as ImageDetails;
-      if (!(await this.isPodman())) return image;
-
-      // Only Podman's own API has the HEALTHCHECK.
-      const { Healthcheck } = await this.#get<NonNullable<ImageDetails['Config']>>(
-        `${LIBPOD}/images/${image.Id}/json`,
-      );
-      return { ...image, Config: { ...image.Config, ...(Healthcheck && { Healthcheck }) } };
-    } catch (error) {
-      if (error instanceof DockerApiError) return {};
-      throw error;
-    }
-  }
-
   /** Reads what `docker stats` shows. Returns null if the engine has no control groups. */
   async measure(id: string): Promise<ResourceSample | null> {
     // Without `one-shot`, the engine would wait for a second sample.
-    const { cpu_stats: cpu, memory_stats: memory } = await this.#get<{
-      readonly cpu_stats?: { readonly cpu_usage?: { readonly total_usage?: number } };
-      readonly memory_stats?: { readonly usage?: number; readonly stats?: Record<string, number> };
-    }>(`/containers/${id}/stats`, { stream: false, 'one-shot': true });
+    const { cpu_stats: cpu, memory_stats: memory } = await this.#get<ContainerStats>(
+      `/containers/${id}/stats`,
+      { stream: false, 'one-shot': true },
+    );
     if (!memory?.usage) return null;
 
     const cpuMs = (cpu?.cpu_usage?.total_usage ?? 0) / 1e6;
@@ -402,88 +231,8 @@ export class DockerClient {
     // If the worker runs in a container itself, it sees different process ids than the engine does.
     // So check that the control group really belongs to this container.
     const sample = group?.directory.includes(id) && measureGroup(group.version, group.directory);
-    return { ...(sample || { memoryBytes: memory.usage, anonymousBytes: 0 }), cpuMs };
-  }
-
-  async isPodman(): Promise<boolean> {
-    type Version = { readonly Components?: readonly { readonly Name: string }[] };
-    this.#isPodman ??= ((await this.#get<Version>('/version')).Components ?? []).some(({ Name }) =>
-      Name.startsWith('Podman'),
-    );
-    return this.#isPodman;
-  }
-
-  getInfo(): Promise<EngineInfo> {
-    return this.#get('/info');
-  }
-
-  /**
-   * Whether Docker leaves its containers running when it stops. Docker starts several programs to
-   * answer this, so a "no" that is younger than `maxAgeMs` is used again. A "yes" is never used
-   * again, because an outdated "yes" could turn an interrupted job into a success.
-   */
-  async hasLiveRestore(maxAgeMs = 0): Promise<boolean> {
-    if (systemClock.nowMs() - this.#lackedLiveRestoreAt < maxAgeMs) return false;
-    const isOn = !(await this.isPodman()) && (await this.getInfo()).LiveRestoreEnabled === true;
-    if (!isOn) this.#lackedLiveRestoreAt = systemClock.nowMs();
-    return isOn;
-  }
-
-  /** Creates an image with the files of a tar archive. */
-  async importImage(repo: string, archive: Readable): Promise<void> {
-    await this.#request(async (docker, abortSignal) =>
-      text(await docker.importImage(archive, { repo, abortSignal })),
-    );
-  }
-
-  async getKernelVersion(): Promise<string> {
-    return (await this.#get<{ readonly KernelVersion: string }>('/version')).KernelVersion;
-  }
-
-  listImages(): Promise<ImageDetails[]> {
-    return this.#get('/images/json');
-  }
-
-  /**
-   * Lists the ids of the images that containers use, whoever has created those containers. Without
-   * `all`, only running containers count.
-   */
-  async listUsedImages(query = { all: true }): Promise<string[]> {
-    const containers = await this.#get<{ readonly ImageID: string }[]>('/containers/json', query);
-    return containers.map(({ ImageID }) => ImageID);
-  }
-
-  /**
-   * Removes an image by name or id. The engine deletes the image when its last name is removed,
-   * unless a container uses the image.
-   */
-  async removeImage(name: string): Promise<void> {
-    await this.#request((docker) => docker.getImage(name).remove({ noprune: true })).catch(
-      ignoreStatus(404),
-    );
-  }
-
-  /**
-   * Returns the name under which the engine knows an image. Podman forgets REPOSITORY@DIGEST when
-   * the tag moves to another image, so on Podman such a name is replaced by the image's id.
-   */
-  async toLocalName(image: string): Promise<string> {
-    const { digest } = splitImageName(image);
-    if (digest === null || !(await this.isPodman())) return image;
-    const filters = JSON.stringify({ digest: [digest] });
-    const [found] = await this.#get<ImageDetails[]>(`${LIBPOD}/images/json`, {
-      all: true,
-      filters,
-    });
-    return found?.Id ?? image;
-  }
-
-  /** `path` must not contain a query, because docker-modem would cut off its last character. */
-  #get<Response>(path: string, query: object = {}, timeoutMs = TIMEOUT_MS): Promise<Response> {
-    return this.#request(
-      async (docker) => JSON.parse(await text(await openStream(docker, 'GET', `${path}?`, query))),
-      timeoutMs,
-    );
+    if (sample) return { ...sample, cpuMs };
+    return { memoryBytes: memory.usage, anonymousBytes: 0, cpuMs };
   }
 
   async rename(id: string, name: string): Promise<void> {
@@ -491,6 +240,51 @@ export class DockerClient {
       docker.getContainer(id).rename({ name, abortSignal }),
     );
   }
+
+  /** Sends the stop signal, then SIGKILL after `graceS` seconds. Ignores a finished container. */
+  async stop(id: string, graceS: number): Promise<void> {
+    await this.#request((docker) => docker.getContainer(id).stop({ t: graceS }), NO_TIMEOUT).catch(
+      ignoreStatus(304, 404),
+    );
+  }
+
+  /** Whether stop() cannot interrupt the program: it ignores its stop signal, or has exited. */
+  async ignoresStop(id: string): Promise<boolean> {
+    const { State, Config, HostConfig } = await this.inspect(id);
+    if (State.Status === 'exited') return true;
+    if (HostConfig.Init !== true) return false;
+
+    const stopSignal = signalNumber(Config.StopSignal || 'SIGTERM') ?? SIGKILL;
+    const signalBit = 1n << BigInt(stopSignal - 1);
+    // Podman runs ps in the container, and does not select the processes for it.
+    const options = `${(await this.isPodman()) ? '-eo' : '-o'} pid,ppid,ignored`;
+    const { Processes }: { readonly Processes: readonly string[][] } = await this.#request(
+      (docker, abortSignal) => docker.getContainer(id).top({ ps_args: options, abortSignal }),
+    );
+
+    // The init process forwards the signal only to its direct children, so only they matter.
+    const pids = new Set(Processes.map(([pid]) => pid));
+    const roots = Processes.filter(([, parent]) => !pids.has(parent)).map(([pid]) => pid);
+    const children = Processes.filter(([, parent]) => roots.includes(parent));
+    const ignoredMasks = children.map(([, , hexMask]) => `0x${hexMask}`);
+    return children.length > 0 && ignoredMasks.every((mask) => (BigInt(mask) & signalBit) !== 0n);
+  }
+
+  async kill(id: string): Promise<void> {
+    await this.#request((docker, abortSignal) =>
+      docker.getContainer(id).kill({ abortSignal }),
+    ).catch(ignoreStatus(404, 409));
+  }
+
+  /** Removes a container in any state, with its anonymous volumes. */
+  async remove(id: string): Promise<void> {
+    // Status 409 means that another client is already removing the container.
+    await this.#request((docker, abortSignal) =>
+      docker.getContainer(id).remove({ force: true, v: true, abortSignal } as object),
+    ).catch(ignoreStatus(404, 409));
+  }
+
+  // Waiting for an exit, and finding its cause.
 
   /**
    * Resolves when the container exits. Call start() first, or it resolves immediately. Rejects with
@@ -511,7 +305,7 @@ export class DockerClient {
     const response = await this.#request(async (docker) => {
       const stream = await openStream(docker, 'POST', `/containers/${id}/wait`);
       return text(addAbortSignal(signal, stream));
-    }, null);
+    }, NO_TIMEOUT);
 
     // The status -1 means that Docker has given up the wait, and not that the container has exited.
     if ((await this.isPodman()) || /"StatusCode":\d/.test(response)) return;
@@ -544,74 +338,69 @@ export class DockerClient {
     await this.#request(async (docker) => {
       const stream = await openStream(docker, 'POST', `/containers/${id}/wait?`, options);
       return text(addAbortSignal(signal, stream));
-    }, null);
+    }, NO_TIMEOUT);
   }
 
-  /** Sends the stop signal, then SIGKILL after `graceS` seconds. Ignores a finished container. */
-  async stop(id: string, graceS: number): Promise<void> {
-    await this.#request((docker) => docker.getContainer(id).stop({ t: graceS }), null).catch(
-      ignoreStatus(304, 404),
-    );
+  /**
+   * Returns a container's events up to the time `wallMs`, oldest first, such as `start`, `kill`,
+   * `oom` and `die`. The engine remembers only the last 256 events of all containers together, and
+   * forgets them when it restarts.
+   */
+  async events(id: string, wallMs: WallTime): Promise<string[]> {
+    const events = await this.#readEvents(id, Math.ceil(wallMs / 1000) + 1);
+    return events.map(({ Action }) => Action);
   }
 
-  /** Whether stop() cannot interrupt the program: it ignores its stop signal, or has exited. */
-  async ignoresStop(id: string): Promise<boolean> {
-    const { State, Config, HostConfig } = await this.inspect(id);
-    if (State.Status === 'exited') return true;
-    if (HostConfig.Init !== true) return false;
-
-    const bit = 1n << BigInt((signalNumber(Config.StopSignal || 'SIGTERM') ?? 9) - 1);
-    // Podman runs ps in the container, and does not select the processes for it.
-    const options = `${(await this.isPodman()) ? '-eo' : '-o'} pid,ppid,ignored`;
-    const { Processes }: { readonly Processes: readonly string[][] } = await this.#request(
-      (docker, abortSignal) => docker.getContainer(id).top({ ps_args: options, abortSignal }),
-    );
-
-    // The init process forwards the signal only to its direct children, so only they matter.
-    const pids = new Set(Processes.map(([pid]) => pid));
-    const roots = Processes.filter(([, parent]) => !pids.has(parent)).map(([pid]) => pid);
-    const children = Processes.filter(([, parent]) => roots.includes(parent));
-    return (
-      children.length > 0 && children.every(([, , mask]) => (BigInt(`0x${mask}`) & bit) !== 0n)
-    );
-  }
-
-  /** Runs a health check in a container. */
-  exec(id: string, ...check: Parameters<CommandRunner>): ReturnType<CommandRunner> {
-    return this.#request((docker) => runCheckCommand(docker.getContainer(id), ...check), null);
-  }
-
-  /** Prepares a command in a container, and returns its id. command.ts starts it. */
-  async createExec(id: string, body: object): Promise<string> {
-    const exec = await this.#request((docker, abortSignal) =>
-      docker.getContainer(id).exec({ ...body, abortSignal }),
-    );
-    return exec.id;
-  }
-
-  inspectExec(
+  /**
+   * Whether somebody has stopped a container that has just exited, as with `docker stop`. Other
+   * signals, such as a request to reload, do not count. `stopSignal` is that of the container.
+   * `wallMs` is the worker's time, and `exitedAt` is the time of the exit on the engine's clock.
+   */
+  async wasStopped(
     id: string,
-  ): Promise<{ readonly Running: boolean; readonly ExitCode: number | null }> {
-    return this.#request((docker, abortSignal) => docker.getExec(id).inspect({ abortSignal }));
+    stopSignal: string | undefined,
+    { wallMs, exitedAt }: { readonly wallMs: WallTime; readonly exitedAt: WallTime },
+  ): Promise<boolean> {
+    if (await this.isPodman()) return this.#wasStoppedOnPodman(id, wallMs);
+
+    const signal = String(signalNumber(stopSignal || 'SIGTERM'));
+    // An engine in a virtual machine, such as Docker Desktop, can be hours behind after a laptop
+    // has slept. That engine would not finish its response until its clock had reached the worker's
+    // time.
+    const until = exitedAt > 0 ? Math.min(wallMs, exitedAt + KILL_EVENT_DELAY_MS) : wallMs;
+    const events = await this.#readEvents(id, Math.floor(until) / 1000);
+    return events.some(
+      ({ Action, Actor }) => Action === 'kill' && Actor?.Attributes?.signal === signal,
+    );
   }
 
-  async resizeExec(id: string, { rows, columns }: TerminalSize): Promise<void> {
-    await this.#request((docker) => docker.getExec(id).resize({ h: rows, w: columns }));
+  async #wasStoppedOnPodman(id: string, wallMs: WallTime): Promise<boolean> {
+    // Check the container's state before reading events. Podman's events are complete only if the
+    // request lasts into the future, which would delay every job (findings/podman-past-events.sh).
+    const { State } = await this.#get<ContainerDetails>(`${LIBPOD}/containers/${id}/json`);
+    if (State.StoppedByUser !== true) return false;
+
+    // Somebody has used either `podman stop` or `podman kill`. The event `stop` is often missing
+    // (findings/podman-missing-stop-event.sh), so whatever was not a kill counts as a stop.
+    const events = await this.events(id, wallMs);
+    return events.includes('stop') || !events.includes('kill');
   }
 
-  async kill(id: string): Promise<void> {
-    await this.#request((docker, abortSignal) =>
-      docker.getContainer(id).kill({ abortSignal }),
-    ).catch(ignoreStatus(404, 409));
+  /**
+   * `until` is a Unix time in seconds. The engine does not finish its response before that time.
+   */
+  async #readEvents(id: string, until: number): Promise<ContainerEvent[]> {
+    const query = { since: 0, until, filters: { container: [id] } };
+    const events: ContainerEvent[] = [];
+    await this.#request(async (docker, abortSignal) =>
+      forEachLine<ContainerEvent>(await docker.getEvents({ ...query, abortSignal }), (event) =>
+        events.push(event),
+      ),
+    );
+    return events;
   }
 
-  /** Removes a container in any state, with its anonymous volumes. */
-  async remove(id: string): Promise<void> {
-    // Status 409 means that another client is already removing the container.
-    await this.#request((docker, abortSignal) =>
-      docker.getContainer(id).remove({ force: true, v: true, abortSignal } as object),
-    ).catch(ignoreStatus(404, 409));
-  }
+  // Output.
 
   /**
    * Streams the container's output until it exits (log-frames.ts). The caller must keep reading the
@@ -651,61 +440,82 @@ export class DockerClient {
     return addAbortSignal(signal, stream);
   }
 
-  /**
-   * Returns a container's events up to the time `wallMs`, oldest first, such as `start`, `kill`,
-   * `oom` and `die`. The engine remembers only the last 256 events of all containers together, and
-   * forgets them when it restarts.
-   */
-  async events(id: string, wallMs: WallTime): Promise<string[]> {
-    const events = await this.#readEvents(id, Math.ceil(wallMs / 1000) + 1);
-    return events.map(({ Action }) => Action);
+  // Files in containers.
+
+  /** Extracts a tar archive into a directory of a container. */
+  async extract(id: string, archive: Readable, path = '/'): Promise<void> {
+    await this.#request((docker, abortSignal) =>
+      docker.getContainer(id).putArchive(archive, { path, abortSignal }),
+    );
   }
 
-  /**
-   * Whether somebody has stopped a container that has just exited, as with `docker stop`. Other
-   * signals, such as a request to reload, do not count. `stopSignal` is that of the container.
-   * `wallMs` is the worker's time, and `exitedAt` is the time of the exit on the engine's clock.
-   */
-  async wasStopped(
+  /** Like `extract`, but the files keep the owners that they have in the archive, on any engine. */
+  async extractWithOwners(id: string, archive: Readable, path: string): Promise<void> {
+    const options = { path, copyUIDGID: false };
+    await this.#request((docker, abortSignal) =>
+      docker.getContainer(id).putArchive(archive, { ...options, abortSignal }),
+    );
+  }
+
+  /** Like `extractWithOwners`, but it has no timeout. */
+  async extractUntil(id: string, archive: Readable, path: string, abortSignal: AbortSignal) {
+    const options = { path, abortSignal, copyUIDGID: false };
+    await this.#request(
+      (docker) => docker.getContainer(id).putArchive(archive, options),
+      NO_TIMEOUT,
+    );
+  }
+
+  /** Passes a container's path to `read`, as a tar archive. Returns null if the path is missing. */
+  readArchive<Result>(
     id: string,
-    stopSignal: string | undefined,
-    { wallMs, exitedAt }: { readonly wallMs: WallTime; readonly exitedAt: WallTime },
-  ): Promise<boolean> {
-    if (await this.isPodman()) return this.#wasStoppedOnPodman(id, wallMs);
+    path: string,
+    read: (archive: Readable) => Promise<Result>,
+    timeoutMs: number | null = TIMEOUT_MS,
+  ): Promise<Result | null> {
+    return this.#request(async (docker, abortSignal) => {
+      const archive = (await docker.getContainer(id).getArchive({ path, abortSignal })) as Readable;
+      return read(archive).finally(() => archive.destroy());
+    }, timeoutMs).catch(ignoreStatus(404));
+  }
 
-    const signal = String(signalNumber(stopSignal || 'SIGTERM'));
-    // An engine in a virtual machine, such as Docker Desktop, can be hours behind after a laptop has
-    // slept. That engine would not finish its response until its clock had reached the worker's time.
-    const until = exitedAt > 0 ? Math.min(wallMs, exitedAt + KILL_EVENT_DELAY_MS) : wallMs;
-    const events = await this.#readEvents(id, Math.floor(until) / 1000);
-    return events.some(
-      ({ Action, Actor }) => Action === 'kill' && Actor?.Attributes?.signal === signal,
+  /** Passes all files of a container to `read`, as a tar archive, without those of its mounts. */
+  readExport(id: string, read: (archive: Readable) => Promise<void>): Promise<void> {
+    return this.#request(async (docker) => {
+      const archive = await openStream(docker, 'GET', `/containers/${id}/export`);
+      return read(archive).finally(() => archive.destroy());
+    }, NO_TIMEOUT);
+  }
+
+  // Commands in containers.
+
+  /** Runs a health check in a container. */
+  exec(id: string, ...check: Parameters<CommandRunner>): ReturnType<CommandRunner> {
+    return this.#request(
+      (docker) => runCheckCommand(docker.getContainer(id), ...check),
+      NO_TIMEOUT,
     );
   }
 
-  async #wasStoppedOnPodman(id: string, wallMs: WallTime): Promise<boolean> {
-    // Check the container's state before reading events. Podman's events are complete only if the
-    // request lasts into the future, which would delay every job (findings/podman-past-events.sh).
-    const { State } = await this.#get<ContainerDetails>(`${LIBPOD}/containers/${id}/json`);
-    if (State.StoppedByUser !== true) return false;
-
-    // Somebody has used either `podman stop` or `podman kill`. The event `stop` is often missing
-    // (findings/podman-missing-stop-event.sh), so whatever was not a kill counts as a stop.
-    const events = await this.events(id, wallMs);
-    return events.includes('stop') || !events.includes('kill');
-  }
-
-  /** `until` is a Unix time in seconds. The engine does not finish its response before that time. */
-  async #readEvents(id: string, until: number): Promise<ContainerEvent[]> {
-    const query = { since: 0, until, filters: { container: [id] } };
-    const events: ContainerEvent[] = [];
-    await this.#request(async (docker, abortSignal) =>
-      forEachLine<ContainerEvent>(await docker.getEvents({ ...query, abortSignal }), (event) =>
-        events.push(event),
-      ),
+  /** Prepares a command in a container, and returns its id. command.ts starts it. */
+  async createExec(id: string, body: object): Promise<string> {
+    const exec = await this.#request((docker, abortSignal) =>
+      docker.getContainer(id).exec({ ...body, abortSignal }),
     );
-    return events;
+    return exec.id;
   }
+
+  inspectExec(
+    id: string,
+  ): Promise<{ readonly Running: boolean; readonly ExitCode: number | null }> {
+    return this.#request((docker, abortSignal) => docker.getExec(id).inspect({ abortSignal }));
+  }
+
+  async resizeExec(id: string, { rows, columns }: TerminalSize): Promise<void> {
+    await this.#request((docker) => docker.getExec(id).resize({ h: rows, w: columns }));
+  }
+
+  // Images.
 
   /** Pulls an image. Rejects with the error of the registry. */
   async pull(
@@ -722,17 +532,126 @@ export class DockerClient {
           error ??= event.error;
           onEvent(event);
         }),
-      null,
+      NO_TIMEOUT,
     );
 
-    if (error !== undefined)
-      throw new DockerApiError(
-        /not found|unknown|denied|does not exist/i.test(error) ? 404 : 500,
-        error,
-      );
+    if (error === undefined) return;
+    const isMissing = /not found|unknown|denied|does not exist/i.test(error);
+    throw new DockerApiError(isMissing ? 404 : 500, error);
   }
 
-  /** `timeoutMs` is null for requests that wait for a container or a registry. */
+  /** Creates an image with the files of a tar archive. */
+  async importImage(repo: string, archive: Readable): Promise<void> {
+    await this.#request(async (docker, abortSignal) =>
+      text(await docker.importImage(archive, { repo, abortSignal })),
+    );
+  }
+
+  listImages(): Promise<ImageDetails[]> {
+    return this.#get('/images/json');
+  }
+
+  /**
+   * Lists the ids of the images that containers use, whoever has created those containers. Without
+   * `all`, only running containers count.
+   */
+  async listUsedImages(query = { all: true }): Promise<string[]> {
+    const containers = await this.#get<{ readonly ImageID: string }[]>('/containers/json', query);
+    return containers.map(({ ImageID }) => ImageID);
+  }
+
+  /** Returns an empty object if the image was deleted by force while a container was using it. */
+  async inspectImage(id: string): Promise<ImageDetails> {
+    try {
+      const image = (await this.#request((docker) =>
+        docker.getImage(id).inspect(),
+      )) as ImageDetails;
+      if (!(await this.isPodman())) return image;
+
+      // Only Podman's own API has the HEALTHCHECK.
+      const { Healthcheck } = await this.#get<NonNullable<ImageDetails['Config']>>(
+        `${LIBPOD}/images/${image.Id}/json`,
+      );
+      return { ...image, Config: { ...image.Config, ...(Healthcheck && { Healthcheck }) } };
+    } catch (error) {
+      if (error instanceof DockerApiError) return {};
+      throw error;
+    }
+  }
+
+  /**
+   * Returns the name under which the engine knows an image. Podman forgets REPOSITORY@DIGEST when
+   * the tag moves to another image, so on Podman such a name is replaced by the image's id.
+   */
+  async toLocalName(image: string): Promise<string> {
+    const { digest } = splitImageName(image);
+    if (digest === null || !(await this.isPodman())) return image;
+    const filters = JSON.stringify({ digest: [digest] });
+    const [found] = await this.#get<ImageDetails[]>(`${LIBPOD}/images/json`, {
+      all: true,
+      filters,
+    });
+    return found?.Id ?? image;
+  }
+
+  /**
+   * Removes an image by name or id. The engine deletes the image when its last name is removed,
+   * unless a container uses the image.
+   */
+  async removeImage(name: string): Promise<void> {
+    await this.#request((docker) => docker.getImage(name).remove({ noprune: true })).catch(
+      ignoreStatus(404),
+    );
+  }
+
+  // Networks.
+
+  listNetworks(label: string): Promise<NetworkDetails[]> {
+    return this.#request((docker, abortSignal) =>
+      docker.listNetworks({ filters: { label: [label] }, abortSignal }),
+    );
+  }
+
+  /** Takes a name, an id or the beginning of an id. Returns null if there is no such network. */
+  inspectNetwork(name: string): Promise<NetworkDetails | null> {
+    return this.#request((docker) => docker.getNetwork(name).inspect()).catch(ignoreStatus(404));
+  }
+
+  async hasNetwork(name: string): Promise<boolean> {
+    return (await this.inspectNetwork(name)) !== null;
+  }
+
+  async createNetwork(options: { Name: string; [field: string]: unknown }): Promise<void> {
+    await this.#request((docker, abortSignal) => docker.createNetwork({ ...options, abortSignal }));
+  }
+
+  /** Creates a network through Podman's own API. `network` must be in the format of that API. */
+  async createPodmanNetwork(network: object): Promise<void> {
+    await this.#request(async (docker) =>
+      text(await openStream(docker, 'POST', `${LIBPOD}/networks/create`, network)),
+    );
+  }
+
+  /**
+   * Removes a network, unless it is gone or in use. The engines use different statuses for that.
+   */
+  async removeNetwork(id: string): Promise<void> {
+    await this.#request((docker) => docker.getNetwork(id).remove()).catch(
+      ignoreStatus(403, 404, 409, 500),
+    );
+  }
+
+  // Sending requests.
+
+  /** `path` must not contain a query, because docker-modem would cut off its last character. */
+  #get<Response>(path: string, query: object = {}, timeoutMs = TIMEOUT_MS): Promise<Response> {
+    return this.#request(
+      async (docker) => JSON.parse(await text(await openStream(docker, 'GET', `${path}?`, query))),
+      timeoutMs,
+    );
+  }
+
+  /** Sends a request, and turns any failure into a DockerApiError or a DockerUnavailableError. */
   async #request<Result>(
     send: (docker: Docker, signal: AbortSignal) => Promise<Result>,
     timeoutMs: number | null = TIMEOUT_MS,
@@ -747,7 +666,7 @@ export class DockerClient {
       const response = send(this.#docker, aborter.signal);
       return await new Promise((resolve, reject) => {
         response.then(resolve, reject);
-        if (timeoutMs !== null)
+        if (timeoutMs !== NO_TIMEOUT)
           timer = systemClock.after(timeoutMs, () =>
             reject(new Error(`no response within ${timeoutMs} ms`)),
           );
@@ -790,9 +709,13 @@ async function connect(socketPath: string, agent: Agent): Promise<Docker> {
   } as Docker.DockerOptions);
 }
 
-function ignoreStatus(...statuses: number[]): (error: unknown) => void {
+/**
+ * Returns a handler for `catch` that turns these HTTP statuses into null, and rethrows the rest.
+ */
+function ignoreStatus(...statuses: number[]): (error: unknown) => null {
   return (error) => {
-    if (!(error instanceof DockerApiError && statuses.includes(error.status))) throw error;
+    if (error instanceof DockerApiError && statuses.includes(error.status)) return null;
+    throw error;
   };
 }
 
@@ -812,27 +735,7 @@ async function forEachLine<Line>(
   onLine: (line: Line) => void,
 ): Promise<void> {
   const splitter = new LineSplitter(MAX_LINE_BYTES);
-  for await (const chunk of stream)
+  for await (const chunk of stream) {
     for (const line of splitter.push(chunk as Buffer)) onLine(JSON.parse(line.text ?? '{}'));
-}
-
-/**
- * Finds the engine's socket. If DOCKER_HOST is set, it decides, and the result is null unless it
- * names a Unix socket. Otherwise the function tries Docker's current context, and then the usual
- * paths of Docker and Podman. If none of them exists, it returns Docker's default path.
- */
-export function findDockerSocket(environment: NodeJS.ProcessEnv = process.env): string | null {
-  const { DOCKER_HOST: dockerHost = '', XDG_RUNTIME_DIR: runtimeDir = '' } = environment;
-  if (dockerHost !== '')
-    return dockerHost.startsWith('unix://') ? dockerHost.slice('unix://'.length) : null;
-
-  const contextHost = findContextHost(environment);
-  if (contextHost.startsWith('unix://')) return contextHost.slice('unix://'.length);
-
-  const userSockets =
-    runtimeDir === ''
-      ? []
-      : [join(runtimeDir, 'docker.sock'), join(runtimeDir, 'podman', 'podman.sock')];
-  const candidates = ['/var/run/docker.sock', ...userSockets, '/run/podman/podman.sock'];
-  return candidates.find((path) => existsSync(path)) ?? (candidates[0] as string);
+  }
 }

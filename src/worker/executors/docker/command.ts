@@ -1,10 +1,15 @@
+/**
+ * Runs a command in a service's container, for `quorate services exec`. The engine has no call to
+ * kill such a command, so a separate process, the guard, does that (command-guard.pl). The guard
+ * recognizes the command's processes by a marker in their environment.
+ */
 import { spawn } from 'node:child_process';
 import { once } from 'node:events';
 import { request } from 'node:http';
 import { connect, type Socket } from 'node:net';
 import { text } from 'node:stream/consumers';
 import type { ExecSpec, TerminalSize } from '../../../protocol/schemas/exec.js';
-import { type Clock, sleep, pause, waitAtMost } from '../../../shared/clock.js';
+import { type Clock, pause, sleep, waitAtMost } from '../../../shared/clock.js';
 import { randomString, systemRandom } from '../../../shared/random.js';
 import { readScript } from '../../shared/assets.js';
 import type { CommandOutput, RunningCommand } from '../command.js';
@@ -12,13 +17,16 @@ import type { DockerClient } from './client.js';
 import { type OutputFrame, readFrames } from './log-frames.js';
 
 const EXIT_POLL_MS = 50;
+const NOT_RUNNABLE_EXIT_CODE = 126;
 const SIGKILL_EXIT_CODE = 137;
 /**
  * When a container ends, its commands are killed. The engine may take this much longer to report
  * that the container itself has exited.
  */
 const CONTAINER_EXIT_MS = 500;
-/** While the output is paused, how often the engine is asked, and how long it may take to respond. */
+/**
+ * While the output is paused, how often the engine is asked, and how long it may take to respond.
+ */
 const PAUSED_POLL_MS = 400;
 /**
  * How much output is read without a pause once the command seems to have exited. This is more than
@@ -49,6 +57,7 @@ export async function startContainerCommand(
   });
 
   const socket = connect({ path: docker.socket, allowHalfOpen: true });
+  // Until the guard runs, there is no command to kill.
   let kill = (): Promise<unknown> => Promise.resolve();
   const close = (): Promise<unknown> => kill().then(() => socket.destroy());
   try {
@@ -64,45 +73,12 @@ export async function startContainerCommand(
   const resize = (size: TerminalSize): void => void docker.resizeExec(id, size).catch(() => {});
   // Older engines ignore ConsoleSize.
   if (terminal !== null) resize(terminal);
-  let paused = new AbortController();
 
-  /**
-   * Pauses the output until its reader has caught up, or until the command seems to have exited.
-   * Returns how many bytes must be read before the next pause.
-   *
-   * The pause must not outlast the command. Docker drops any output that it could not pass on
-   * within two seconds of the command's exit, and during those seconds it does not answer questions
-   * about the command (findings/docker-exec-slow-reader.sh).
-   */
-  const waitForReader = async (): Promise<number> => {
-    paused = new AbortController();
-    for (;;) {
-      await pause(clock, PAUSED_POLL_MS, paused.signal);
-      if (paused.signal.aborted) return 0;
-      if (output.bufferedBytes > MAX_BUFFERED_BYTES) continue;
-      const state = docker.inspectExec(id);
-      const hasResponded = await waitAtMost(clock, PAUSED_POLL_MS, state);
-      if (!hasResponded || !(await state).Running) return TAIL_BYTES;
-    }
-  };
-
+  const copier = new OutputCopier(docker, id, output, clock);
   const runToEnd = async (): Promise<number> => {
     const chunks = readUntilClosed(socket);
-    let owedBytes = 0;
-    for await (const { stream, bytes } of terminal ? asStdout(chunks) : readFrames(chunks)) {
-      owedBytes -= bytes.length;
-      if (!output.write(stream, bytes) && owedBytes <= 0) owedBytes = await waitForReader();
-    }
-
-    // The output can end before the engine has the exit code.
-    for (; ; await sleep(clock, EXIT_POLL_MS)) {
-      const { Running, ExitCode } = await docker.inspectExec(id);
-      if (Running) continue;
-      if (ExitCode !== SIGKILL_EXIT_CODE) return ExitCode ?? 126;
-      await sleep(clock, CONTAINER_EXIT_MS);
-      if ((await docker.inspect(containerId)).State.Status === 'running') return ExitCode;
-      throw new Error('its instance has ended');
-    }
+    await copier.copy(terminal ? asStdout(chunks) : readFrames(chunks));
+    return waitForExitCode(docker, containerId, id, clock);
   };
 
   return {
@@ -110,10 +86,82 @@ export async function startContainerCommand(
     write: (bytes, onDrained) => socket.write(bytes, onDrained),
     // Closing a terminal's input would make the engine close its output too, so send Ctrl-D.
     endInput: () => (terminal === null ? socket.end() : socket.write(END_OF_TRANSMISSION)),
-    resume: () => paused.abort(),
+    resume: () => copier.resume(),
     resize,
     kill,
   };
+}
+
+/**
+ * Copies a command's output, and pauses while the output's reader is behind.
+ *
+ * A pause must not outlast the command. Docker drops any output that it could not pass on within
+ * two seconds of the command's exit, and during those seconds it does not answer questions about
+ * the command (findings/docker-exec-slow-reader.sh).
+ */
+class OutputCopier {
+  readonly #docker: DockerClient;
+  readonly #execId: string;
+  readonly #output: CommandOutput;
+  readonly #clock: Clock;
+  #paused = new AbortController();
+
+  constructor(docker: DockerClient, execId: string, output: CommandOutput, clock: Clock) {
+    this.#docker = docker;
+    this.#execId = execId;
+    this.#output = output;
+    this.#clock = clock;
+  }
+
+  async copy(frames: AsyncIterable<OutputFrame>): Promise<void> {
+    let bytesUntilNextPause = 0;
+    for await (const { stream, bytes } of frames) {
+      bytesUntilNextPause -= bytes.length;
+      const hasRoom = this.#output.write(stream, bytes);
+      if (hasRoom || bytesUntilNextPause > 0) continue;
+
+      const reason = await this.#waitForReader();
+      bytesUntilNextPause = reason === 'mayHaveExited' ? TAIL_BYTES : 0;
+    }
+  }
+
+  resume(): void {
+    this.#paused.abort();
+  }
+
+  async #waitForReader(): Promise<'resumed' | 'mayHaveExited'> {
+    this.#paused = new AbortController();
+    for (;;) {
+      await pause(this.#clock, PAUSED_POLL_MS, this.#paused.signal);
+      if (this.#paused.signal.aborted) return 'resumed';
+      if (this.#output.bufferedBytes > MAX_BUFFERED_BYTES) continue;
+
+      const state = this.#docker.inspectExec(this.#execId);
+      const hasResponded = await waitAtMost(this.#clock, PAUSED_POLL_MS, state);
+      if (!hasResponded || !(await state).Running) return 'mayHaveExited';
+    }
+  }
+}
+
+/** Rejects if the command was killed because its container has ended. */
+async function waitForExitCode(
+  docker: DockerClient,
+  containerId: string,
+  execId: string,
+  clock: Clock,
+): Promise<number> {
+  let state = await docker.inspectExec(execId);
+  // The output can end before the engine has the exit code.
+  while (state.Running) {
+    await sleep(clock, EXIT_POLL_MS);
+    state = await docker.inspectExec(execId);
+  }
+  if (state.ExitCode !== SIGKILL_EXIT_CODE) return state.ExitCode ?? NOT_RUNNABLE_EXIT_CODE;
+
+  await sleep(clock, CONTAINER_EXIT_MS);
+  const container = await docker.inspect(containerId);
+  if (container.State.Status !== 'running') throw new Error('its instance has ended');
+  return state.ExitCode;
 }
 
 /**
@@ -173,7 +221,10 @@ function attach(socket: Socket, id: string, body: object): Promise<void> {
     })
       // Node.js paused the socket when the socket was passed to the guard process.
       .on('socket', () => socket.resume())
-      .on('upgrade', (_response, _socket, head) => resolve(socket.unshift(head)))
+      .on('upgrade', (_response, _socket, head) => {
+        socket.unshift(head);
+        resolve();
+      })
       .on('response', (response) => text(response).then((why) => reject(new Error(why)), reject))
       .on('error', reject)
       .end(JSON.stringify(body));

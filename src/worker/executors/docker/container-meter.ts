@@ -23,11 +23,7 @@ interface ContainerGroups {
 export class ContainerMeter {
   readonly #docker: Pick<DockerClient, 'inspect' | 'measure'>;
   readonly #id: string;
-  /**
-   * Undefined until the engine has been asked for the container's process. Null if the worker
-   * cannot see the control groups of that process.
-   */
-  #groups: ContainerGroups | null | undefined;
+  #groups: ContainerGroups | 'notLookedUp' | 'invisible' = 'notLookedUp';
 
   constructor(docker: Pick<DockerClient, 'inspect' | 'measure'>, id: string) {
     this.#docker = docker;
@@ -36,14 +32,15 @@ export class ContainerMeter {
 
   /** Resolves with null if there are no figures. Rejects with the engine's errors. */
   async measure(): Promise<ResourceSample | null> {
-    if (this.#groups === undefined) {
+    if (this.#groups === 'notLookedUp') {
       const { Pid = 0 } = (await this.#docker.inspect(this.#id)).State;
       const memory = toContainerGroup(findCgroupOf(Pid, 'memory'), this.#id);
       const accounting = toContainerGroup(findCgroupOf(Pid, 'cpuacct'), this.#id);
-      this.#groups = memory && accounting && { memory, accounting };
+      this.#groups = memory && accounting ? { memory, accounting } : 'invisible';
     }
 
-    return (this.#groups && readGroups(this.#groups)) ?? this.#docker.measure(this.#id);
+    const sample = this.#groups === 'invisible' ? null : readGroups(this.#groups);
+    return sample ?? this.#docker.measure(this.#id);
   }
 }
 
@@ -53,9 +50,10 @@ export class ContainerMeter {
  * in a container of its own sees other processes under the ids that the engine reports.
  */
 export function toContainerGroup(group: CgroupPath | null, id: string): CgroupPath | null {
-  const names = group?.directory.split('/') ?? [];
-  const depth = names.findIndex((name) => name.includes(id)) + 1;
-  return group && depth > 0 ? { ...group, directory: names.slice(0, depth).join('/') } : null;
+  if (group === null) return null;
+  const names = group.directory.split('/');
+  const index = names.findIndex((name) => name.includes(id));
+  return index < 0 ? null : { ...group, directory: names.slice(0, index + 1).join('/') };
 }
 
 function readGroups({ memory, accounting }: ContainerGroups): ResourceSample | null {

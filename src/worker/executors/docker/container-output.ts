@@ -1,3 +1,17 @@
+/**
+ * Copies the output of a container to its attempt (docs/decisions/worker.md).
+ *
+ * Normally the worker attaches to the container before the start, and receives the exact bytes. If
+ * the worker restarts, it has to get the output that it missed from the engine's log. It uses the
+ * first of these ways that works:
+ *
+ * 1. Continue the log that the previous worker process has stored (log-continuation.ts).
+ * 2. If the engine still has all the output, discard the stored log and copy the engine's log.
+ * 3. Bridge the gap: copy the missed lines by their times, and attach again. This is not exact, so
+ *    a notice in the output says that something may be missing or repeated.
+ *
+ * A worker that has only lost its connection to the engine always bridges the gap.
+ */
 import { access, constants, stat } from 'node:fs/promises';
 import type { WallTime } from '../../../model/time.js';
 import { type Clock, pause } from '../../../shared/clock.js';
@@ -5,7 +19,8 @@ import type { AttemptOutput, StoredEnd } from '../output.js';
 import type { DockerClient, LogRange } from './client.js';
 import { LogContinuation } from './log-continuation.js';
 import {
-  LINE_PART_BYTES,
+  DroppedLineFeeds,
+  LINE_FEED,
   type LogLine,
   type OutputFrame,
   parseLogFrame,
@@ -13,7 +28,9 @@ import {
 } from './log-frames.js';
 import { readPodmanLog } from './podman-log.js';
 
-/** The engine keeps the last 16 to 32 MB. Unlike `json-file`, `local` does not alter binary data. */
+/**
+ * The engine keeps the last 16 to 32 MB. Unlike `json-file`, `local` does not alter binary data.
+ */
 export const LOG_CONFIG = {
   Type: 'local',
   Config: { 'max-size': '16m', 'max-file': '2', compress: 'false' },
@@ -25,7 +42,6 @@ const MAX_UNROTATED_BYTES = 15e6;
 /** An upper bound for what the driver stores with each line. */
 const LINE_OVERHEAD_BYTES = 32;
 const LOG_POLL_MS = 200;
-const LINE_FEED = Buffer.from('\n');
 
 /**
  * Docker buffers 1 MB of output for the worker, and another 1 MB for its own log. If either buffer
@@ -35,10 +51,7 @@ const LINE_FEED = Buffer.from('\n');
 const MAX_BUFFERED_BYTES = 900_000;
 const MAX_LAG_MS = 1000;
 
-/**
- * Copies the output of a container to its attempt (docs/decisions/worker.md). An attached stream has the
- * exact bytes. The engine's log is read only for times in which the worker was not attached.
- */
+/** Copies the output of one container. Only one `attach` or `resume` is active at a time. */
 export class ContainerOutput {
   /** The number of frames read so far, which shows whether copying makes progress. */
   frames = 0;
@@ -53,9 +66,13 @@ export class ContainerOutput {
   #logBeganAt: WallTime | null = null;
   /** Streams whose log so far ends with a long line, whose line feed Docker may have dropped. */
   readonly #lacksLineFeed = new Set<OutputFrame['stream']>();
+  /** Nothing has been copied since the last notice of a gap, so a second notice would be noise. */
   #isAtGap = false;
-  /** The end of the log that an earlier process has stored, while that log is being taken over. */
-  #stored: Promise<StoredEnd | null> | null = null;
+  /**
+   * The end of the log that an earlier worker process has stored. It is kept for the next `resume`,
+   * in case this one is interrupted. It resolves with null if there is nothing to continue.
+   */
+  #storedEnd: Promise<StoredEnd | null> | null = null;
 
   constructor(docker: DockerClient, output: AttemptOutput, clock: Clock) {
     this.#docker = docker;
@@ -68,25 +85,28 @@ export class ContainerOutput {
    * resolves when the output ends, and never rejects.
    */
   async attach(id: string): Promise<{ readonly copied: Promise<void> }> {
-    const signal = this.#restart();
+    const signal = this.#beginReading();
     const stream = await this.#docker.attach(id, signal);
     this.#copiedUntil = this.#clock.wallMs();
-    return { copied: this.#markFailure(this.#copyAttached(stream), signal) };
+    return { copied: this.#markGapOnFailure(this.#copyAttached(stream), signal) };
   }
 
   /**
    * Copies the output of a container that has been running while the worker was not attached.
+   * `isPartial` means that earlier containers have written a part of the attempt's output.
    * Resolves when the output ends, and never rejects.
    */
   resume(id: string, isPartial = false): Promise<void> {
-    const signal = this.#restart();
-    return this.#markFailure(this.#resume(id, isPartial, signal), signal);
+    const signal = this.#beginReading();
+    return this.#markGapOnFailure(this.#resume(id, isPartial, signal), signal);
   }
 
   /** Marks a gap if the engine's buffer may have been full for too long after this exit. */
   checkEnd(exitedAt: WallTime): void {
     const { stdout, stderr } = this.#copiedBytes;
-    if (stdout + stderr > MAX_BUFFERED_BYTES && (this.#copiedUntil ?? 0) > exitedAt + MAX_LAG_MS)
+    const couldFillBuffer = stdout + stderr > MAX_BUFFERED_BYTES;
+    const wasCopiedLate = (this.#copiedUntil ?? 0) > exitedAt + MAX_LAG_MS;
+    if (couldFillBuffer && wasCopiedLate)
       this.markGap('the worker or the engine was far behind when the container exited');
   }
 
@@ -103,13 +123,13 @@ export class ContainerOutput {
     this.#reading.abort();
   }
 
-  #restart(): AbortSignal {
+  #beginReading(): AbortSignal {
     this.close();
     this.#reading = new AbortController();
     return this.#reading.signal;
   }
 
-  #markFailure(copying: Promise<void>, signal: AbortSignal): Promise<void> {
+  #markGapOnFailure(copying: Promise<void>, signal: AbortSignal): Promise<void> {
     return copying.catch((error: Error) => {
       if (signal.aborted) return;
       this.markGap(error.message);
@@ -119,28 +139,41 @@ export class ContainerOutput {
   }
 
   async #resume(id: string, isPartial: boolean, signal: AbortSignal): Promise<void> {
-    if (this.#copiedUntil !== null)
+    const hasCopiedBefore = this.#copiedUntil !== null;
+    if (hasCopiedBefore)
       return this.#bridgeGap(id, 'the connection to the container engine was lost', signal);
 
-    this.#stored ??= this.#output.resumeStored();
-    const stored = await this.#stored;
-    if (stored !== null && (await this.#continueStored(id, stored, signal))) return;
+    this.#storedEnd ??= this.#output.resumeStored();
+    const stored = await this.#storedEnd;
+    if (stored !== null) {
+      const wasContinued = await this.#continueStored(id, stored, signal);
+      if (wasContinued) return;
+    }
 
-    const isWhole = !isPartial && (await this.#readWholeLog(id, 'check', signal));
-    if (isWhole && stored !== null) this.#output.discard();
-    else this.#copiedUntil ??= stored?.writtenAt ?? null;
-    this.#stored = Promise.resolve(null);
+    // The stored log is either replaced by the engine's log, or kept and followed by a gap.
+    const engineHasAllOutput = !isPartial && (await this.#readWholeLog(id, 'check', signal));
+    if (stored !== null) {
+      if (engineHasAllOutput) this.#output.discard();
+      else this.#copiedUntil ??= stored.writtenAt;
+    }
+    this.#storedEnd = Promise.resolve(null);
 
-    const isComplete =
-      isWhole &&
-      (await this.#readWholeLog(id, 'follow', signal)) &&
-      // Read the log once more, because following it can miss the last lines before the exit.
-      (await this.#readWholeLog(id, 'copy', signal));
-
-    if (isComplete && this.#lacksLineFeed.size > 0)
-      this.markGap("the engine's log does not show whether the last line ended with a line feed");
-    if (isComplete) return;
+    if (engineHasAllOutput) {
+      const wasCopied = await this.#copyWholeLog(id, signal);
+      if (wasCopied) return;
+    }
     return this.#bridgeGap(id, "the worker restarted, and the engine's log is incomplete", signal);
+  }
+
+  /** Resolves with true at the container's exit, or with false if the log may have been rotated. */
+  async #copyWholeLog(id: string, signal: AbortSignal): Promise<boolean> {
+    if (!(await this.#readWholeLog(id, 'follow', signal))) return false;
+    // Read the log once more, because following it can miss the last lines before the exit.
+    if (!(await this.#readWholeLog(id, 'copy', signal))) return false;
+
+    if (this.#lacksLineFeed.size > 0)
+      this.markGap("the engine's log does not show whether the last line ended with a line feed");
+    return true;
   }
 
   /**
@@ -161,7 +194,7 @@ export class ContainerOutput {
       noteProgress: () => this.frames++,
       copy: (line) => {
         this.frames++;
-        this.#stored = null;
+        this.#storedEnd = null;
         // The lines have their times from two sources, and the stored times must stay in order.
         this.#copy(line, Math.max(line.loggedAt, this.#copiedUntil ?? 0));
       },
@@ -181,14 +214,15 @@ export class ContainerOutput {
     const file = await access(LogPath, constants.R_OK)
       .then(() => stat(LogPath))
       .catch(() => null);
+    if (!file?.birthtimeMs) return null;
+
     // Podman replaces a full log with an empty file. The only sign of this is that the file was
     // created after the container started.
-    if (!file?.birthtimeMs || Math.floor(file.birthtimeMs) > Date.parse(State.StartedAt))
-      return null;
-    return this.#readLogFile(id, LogPath, follow, signal);
+    const wasReplaced = Math.floor(file.birthtimeMs) > Date.parse(State.StartedAt);
+    return wasReplaced ? null : this.#readPodmanFile(id, LogPath, follow, signal);
   }
 
-  async *#readLogFile(
+  async *#readPodmanFile(
     id: string,
     path: string,
     follow: boolean,
@@ -215,8 +249,12 @@ export class ContainerOutput {
   }
 
   /**
-   * Reads the engine's log from its beginning, and copies the lines that have not been copied yet
-   * (except in the mode `check`). Returns false as soon as the log may have been rotated.
+   * Reads the engine's log from its beginning. Returns false as soon as the log may have been
+   * rotated, which means that the engine has dropped its oldest lines. The modes are:
+   *
+   * - `check` copies nothing.
+   * - `copy` copies the lines that have not been copied yet.
+   * - `follow` does the same, and continues until the container exits.
    */
   async #readWholeLog(
     id: string,
@@ -227,16 +265,17 @@ export class ContainerOutput {
     if (lines === null) return false;
 
     const offsets = { stdout: 0, stderr: 0 };
-    let storedBytes = 0;
+    let logFileBytes = 0;
     for await (const { stream, bytes, loggedAt } of lines) {
       this.#logBeganAt ??= loggedAt;
-      if (storedBytes === 0 && loggedAt !== this.#logBeganAt) return false;
-      storedBytes += bytes.length + LINE_OVERHEAD_BYTES;
-      if (storedBytes > MAX_UNROTATED_BYTES) return false;
+      const isFirstLine = logFileBytes === 0;
+      if (isFirstLine && loggedAt !== this.#logBeganAt) return false;
+      logFileBytes += bytes.length + LINE_OVERHEAD_BYTES;
+      if (logFileBytes > MAX_UNROTATED_BYTES) return false;
 
       offsets[stream] += bytes.length;
-      if (mode !== 'check' && offsets[stream] > this.#copiedBytes[stream])
-        this.#copy({ stream, bytes }, loggedAt);
+      const isNew = offsets[stream] > this.#copiedBytes[stream];
+      if (mode !== 'check' && isNew) this.#copy({ stream, bytes }, loggedAt);
     }
     return true;
   }
@@ -263,19 +302,23 @@ export class ContainerOutput {
     await this.#copyAttached(stream);
   }
 
+  /** Yields a range of the engine's log, as the engine's API delivers it. */
   async *#readLog(id: string, range: LogRange, signal: AbortSignal): AsyncGenerator<LogLine> {
-    const inLongLine = { stdout: false, stderr: false };
+    const droppedLineFeeds = new DroppedLineFeeds();
     this.#lacksLineFeed.clear();
     for await (const frame of readFrames(await this.#docker.logs(id, range, signal))) {
       this.frames++;
-      const { stream, bytes, loggedAt } = parseLogFrame(frame);
-      if (this.#lacksLineFeed.delete(stream)) yield { stream, bytes: LINE_FEED, loggedAt };
+      const line = parseLogFrame(frame);
+      const { stream, loggedAt } = line;
 
-      const isOpen = bytes.at(-1) !== LINE_FEED[0];
-      if (inLongLine[stream] && isOpen && bytes.length < LINE_PART_BYTES)
-        this.#lacksLineFeed.add(stream);
-      inLongLine[stream] = isOpen && bytes.length === LINE_PART_BYTES;
-      yield { stream, bytes, loggedAt };
+      // Further output proves that the previous line did end with a line feed.
+      if (this.#lacksLineFeed.has(stream)) {
+        this.#lacksLineFeed.delete(stream);
+        yield { stream, bytes: LINE_FEED, loggedAt };
+      }
+
+      if (droppedLineFeeds.checkNext(line)) this.#lacksLineFeed.add(stream);
+      yield line;
     }
   }
 

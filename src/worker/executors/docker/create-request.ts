@@ -1,3 +1,4 @@
+/** Translates an attempt into the request with which Docker or Podman creates its container. */
 import { cpus } from 'node:os';
 import { toLocalName } from '../../../model/application.js';
 import { CONTAINER_OPTIONS, type ContainerRun, type Mount } from '../../../model/model.js';
@@ -13,7 +14,7 @@ import { toHostConfig } from './engine-options.js';
 import { type LateMounts, withLateMounts } from './mounts/late-mounts.js';
 import type { VolumeFile } from './mounts/volume-files.js';
 import { WRITES_LABEL } from './mounts/writers.js';
-import { NETWORK_LABEL } from './networks/networks.js';
+import { NETWORK_LABEL, type NetworkMembership } from './networks/networks.js';
 import { ADDRESS_LABEL } from './networks/service-addresses.js';
 
 /** The smallest limits that Docker accepts. */
@@ -51,7 +52,9 @@ function getDefaultHostname(
   return [...context.volumes, ...mounts].some(isOwn) ? name : '';
 }
 
-/** How long the container may take to exit when the engine stops it, as Docker does at a restart. */
+/**
+ * How long the container may take to exit when the engine stops it, as Docker does at a restart.
+ */
 function getStopSeconds({ stopTimeout, instance }: Assignment): number {
   const seconds = Math.max(Math.ceil(stopTimeout / 1000), DEFAULT_STOP_SECONDS);
   return instance === undefined ? Math.min(seconds, MAX_JOB_STOP_SECONDS) : seconds;
@@ -59,11 +62,78 @@ function getStopSeconds({ stopTimeout, instance }: Assignment): number {
 
 /** The body of the engine's `POST /containers/create`. `run` has passed the policy. */
 export function buildCreateRequest(run: ContainerRun, options: CreateOptions): object {
-  const { assignment, context, writes, resultVariables, lateMounts, volumeFiles, logConfig } =
-    options;
-  const { taskId, epoch, attempt, resources, instance } = assignment;
+  const { assignment, context, writes } = options;
+  const { network } = context;
+  const variables = listVariables(run, options);
+  const bindings = toPortBindings(context);
+  // For the engine, one empty string clears the entry point.
+  const entrypoint = run.entrypoint?.length === 0 ? [''] : run.entrypoint;
 
-  const own = {
+  return {
+    Image: run.image,
+    Hostname: run.hostname ?? getDefaultHostname(run, options),
+    ...(network && { NetworkingConfig: toNetworkingConfig(network) }),
+    ExposedPorts: Object.fromEntries(Object.keys(bindings).map((port) => [port, {}])),
+    ...(entrypoint == null ? {} : { Entrypoint: entrypoint }),
+    ...(run.command === undefined ? {} : { Cmd: run.command }),
+    Env: variables,
+    WorkingDir: run.cwd ?? '',
+    User: run.user ?? '',
+    ...(run.stopSignal == null ? {} : { StopSignal: run.stopSignal }),
+    StopTimeout: getStopSeconds(assignment),
+    // The worker runs the health checks of an instance, so turn off the engine's checks.
+    ...(assignment.instance && { Healthcheck: { Test: ['NONE'] } }),
+    // A container inherits the labels of its image. Always set every label that the worker reads
+    // back, so that an image cannot supply the value.
+    Labels: {
+      ...run.containerLabels,
+      ...context.labels,
+      [WRITES_LABEL]: JSON.stringify(writes),
+      [NETWORK_LABEL]: network?.name ?? '',
+      [ADDRESS_LABEL]: network?.address ?? '',
+    },
+    HostConfig: buildHostConfig(run, options, bindings),
+  };
+}
+
+function buildHostConfig(run: ContainerRun, options: CreateOptions, bindings: object): object {
+  const { assignment, context, lateMounts, logConfig } = options;
+  const { memoryMiB = 0, cpuMillis = 0 } = assignment.resources ?? {};
+  const memory = Math.max(memoryMiB || context.limits.maxMemoryMiB, MIN_MEMORY_MIB) * 2 ** 20;
+
+  return {
+    // Without an init, the program is process 1, and signals without a handler do not end it.
+    Init: run.init ?? CONTAINER_OPTIONS.init,
+    // The limit for memory and swap together. By default the container could use the same
+    // amount of swap in addition.
+    Memory: memory,
+    MemorySwap: memory,
+    ...(run.shmSizeMiB == null ? {} : { ShmSize: run.shmSizeMiB * 2 ** 20 }),
+    ...(run.ulimits && {
+      Ulimits: Object.entries(run.ulimits).map(([Name, { soft, hard }]) => ({
+        Name,
+        Soft: soft,
+        Hard: hard,
+      })),
+    }),
+    OomScoreAdj: oomScoreAdjFor(memoryMiB),
+    PidsLimit: context.limits.maxProcesses,
+    NanoCpus: toNanoCpus(cpuMillis),
+    Mounts: listMounts(run, options),
+    ...(run.network == null ? {} : { NetworkMode: run.network }),
+    PortBindings: bindings,
+    ...toHostConfig(run, lateMounts),
+    LogConfig: logConfig,
+  };
+}
+
+/** A task's `env` overrides the defaults, but not the variables that the worker sets. */
+function listVariables(
+  run: ContainerRun,
+  { assignment, context, resultVariables }: CreateOptions,
+): string[] {
+  const { taskId, epoch, attempt } = assignment;
+  const fromWorker = {
     ...context.variables,
     ...toTraceVariables(assignment),
     ...resultVariables,
@@ -76,91 +146,45 @@ export function buildCreateRequest(run: ContainerRun, options: CreateOptions): o
     ...(context.watchdog && { [LEASE_VARIABLE]: context.watchdog.marker }),
   };
 
-  const { memoryMiB = 0, cpuMillis = 0 } = resources ?? {};
-  const memory = Math.max(memoryMiB || context.limits.maxMemoryMiB, MIN_MEMORY_MIB) * 2 ** 20;
+  const variables = { ...context.defaults, ...run.env, ...fromWorker };
+  return Object.entries(variables).map(([name, value]) => `${name}=${value}`);
+}
 
+/** The node's addresses for each published port of the container, under keys such as `80/tcp`. */
+function toPortBindings({ ports }: AttemptContext): Record<string, object[]> {
   const bindings: Record<string, object[]> = {};
-  for (const { port, protocol = 'tcp', bindAddress, hostPort } of context.ports) {
+  for (const { port, protocol = 'tcp', bindAddress, hostPort } of ports) {
     if (bindAddress === null) continue;
     const binding = { HostIp: bindAddress, HostPort: String(hostPort) };
     const key = `${port}/${protocol}`;
     bindings[key] = [...(bindings[key] ?? []), binding];
   }
+  return bindings;
+}
 
-  const { network } = context;
-  return {
-    Image: run.image,
-    Hostname: run.hostname ?? getDefaultHostname(run, options),
-    ...(network && {
-      NetworkingConfig: {
-        EndpointsConfig: {
-          [network.name]: {
-            Aliases: network.aliases,
-            ...(network.address && { IPAMConfig: { IPv4Address: network.address } }),
-          },
-        },
-      },
-    }),
-    ExposedPorts: Object.fromEntries(Object.keys(bindings).map((port) => [port, {}])),
-    // For the engine, one empty string clears the entry point.
-    ...(run.entrypoint == null
-      ? {}
-      : { Entrypoint: run.entrypoint.length === 0 ? [''] : run.entrypoint }),
-    ...(run.command === undefined ? {} : { Cmd: run.command }),
-    Env: Object.entries({ ...context.defaults, ...run.env, ...own }).map(
-      ([name, value]) => `${name}=${value}`,
-    ),
-    WorkingDir: run.cwd ?? '',
-    User: run.user ?? '',
-    ...(run.stopSignal == null ? {} : { StopSignal: run.stopSignal }),
-    StopTimeout: getStopSeconds(assignment),
-    // The worker runs the health checks of an instance, so turn off the engine's checks.
-    ...(instance && { Healthcheck: { Test: ['NONE'] } }),
-    // A container inherits the labels of its image. Always set every label that the worker reads
-    // back, so that an image cannot supply the value.
-    Labels: {
-      ...run.containerLabels,
-      ...context.labels,
-      [WRITES_LABEL]: JSON.stringify(writes),
-      [NETWORK_LABEL]: network?.name ?? '',
-      [ADDRESS_LABEL]: network?.address ?? '',
-    },
-    HostConfig: {
-      // Without an init, the program is process 1, and signals without a handler do not end it.
-      Init: run.init ?? CONTAINER_OPTIONS.init,
-      // The limit for memory and swap together. By default the container could use the same
-      // amount of swap in addition.
-      Memory: memory,
-      MemorySwap: memory,
-      ...(run.shmSizeMiB == null ? {} : { ShmSize: run.shmSizeMiB * 2 ** 20 }),
-      ...(run.ulimits && {
-        Ulimits: Object.entries(run.ulimits).map(([Name, { soft, hard }]) => ({
-          Name,
-          Soft: soft,
-          Hard: hard,
-        })),
-      }),
-      OomScoreAdj: oomScoreAdjFor(memoryMiB),
-      PidsLimit: context.limits.maxProcesses,
-      // Docker rejects more processors than the machine has.
-      NanoCpus:
-        cpuMillis === 0
-          ? 0
-          : Math.min(Math.max(cpuMillis, MIN_CPU_MILLIS), cpus().length * 1000) * 1_000_000,
-      Mounts: withLateMounts(lateMounts, [
-        ...(run.mounts ?? []),
-        ...context.volumes,
-        ...volumeFiles.map((file) => ({ ...file, readOnly: true })),
-      ]).map(({ source, target, readOnly }) => ({
-        Type: 'bind',
-        Source: source,
-        Target: target,
-        ReadOnly: readOnly,
-      })),
-      ...(run.network == null ? {} : { NetworkMode: run.network }),
-      PortBindings: bindings,
-      ...toHostConfig(run, lateMounts),
-      LogConfig: logConfig,
-    },
-  };
+function toNetworkingConfig({ name, aliases, address }: NetworkMembership): object {
+  const endpoint = { Aliases: aliases, ...(address && { IPAMConfig: { IPv4Address: address } }) };
+  return { EndpointsConfig: { [name]: endpoint } };
+}
+
+/** In both units, 0 means no limit. */
+function toNanoCpus(cpuMillis: number): number {
+  if (cpuMillis === 0) return 0;
+  // Docker rejects more processors than the machine has.
+  const machineMillis = cpus().length * 1000;
+  return Math.min(Math.max(cpuMillis, MIN_CPU_MILLIS), machineMillis) * 1_000_000;
+}
+
+function listMounts(
+  { mounts = [] }: ContainerRun,
+  { context, lateMounts, volumeFiles }: CreateOptions,
+): object[] {
+  const files = volumeFiles.map((file) => ({ ...file, readOnly: true }));
+  const all = withLateMounts(lateMounts, [...mounts, ...context.volumes, ...files]);
+  return all.map(({ source, target, readOnly }) => ({
+    Type: 'bind',
+    Source: source,
+    Target: target,
+    ReadOnly: readOnly,
+  }));
 }

@@ -1,4 +1,6 @@
-/** Translates model/options/engine.ts into the `HostConfig` of Docker's API, which Podman has too. */
+/**
+ * Translates model/options/engine.ts into the `HostConfig` of Docker's API, which Podman has too.
+ */
 import { CONTAINER_OPTIONS, type ContainerRun } from '../../../model/model.js';
 import { splitEntry } from '../../../model/options/engine.js';
 import { type LateMounts, toLateTarget } from './mounts/late-mounts.js';
@@ -22,6 +24,7 @@ export function toHostConfig(run: ContainerRun, late: LateMounts | null): object
   };
 }
 
+/** Parses `SOURCE[:TARGET][:PERMISSIONS]`, such as `/dev/sda:/dev/xvda:r`. */
 function toDevice(entry: string): object {
   const [source, ...rest] = entry.split(':');
   return {
@@ -33,10 +36,14 @@ function toDevice(entry: string): object {
 
 function toCapabilities(run: ContainerRun): object {
   const { capAdd = [], capDrop = [], privileged, init = CONTAINER_OPTIONS.init } = run;
-  const [added, dropped] = [new Set(capAdd), new Set(capDrop)];
+  const added = new Set(capAdd);
+  const dropped = new Set(capDrop);
+
   // With MKNOD, a container could create a device file in a volume. The engine would keep the
   // container from opening that file, but the programs of the node could still open it.
-  if (!privileged && !added.has('MKNOD') && !added.has('ALL')) dropped.add('MKNOD');
+  const asksForMknod = privileged || added.has('MKNOD') || added.has('ALL');
+  if (!asksForMknod) dropped.add('MKNOD');
+
   // The init needs KILL to pass the stop signal to a program that has changed its user, as the
   // images of databases do. That adds no right: with SETUID, a process can signal as any user.
   if (init && dropped.has('ALL') && added.has('SETUID')) added.add('KILL');

@@ -21,7 +21,7 @@ interface RejectedAttempt {
 /** The outcome after the engine or this worker's policy rejected an attempt. Never rejects. */
 export async function toErrorOutcome(
   error: Error,
-  { docker, id, image, output }: RejectedAttempt,
+  attempt: RejectedAttempt,
 ): Promise<ExecutionOutcome> {
   if (isResultPurged(error)) return errorToOutcome(error);
   if (error instanceof PolicyError)
@@ -33,11 +33,16 @@ export async function toErrorOutcome(
       nonRetryable: error.code === 'imageNotFound',
     });
   if (error instanceof ExitUnreportedError)
-    return codedFailure('exitUnreported', error.message, output.result());
-  if (!(error instanceof DockerApiError))
-    return failure(`the container could not be run: ${error.message}`);
+    return codedFailure('exitUnreported', error.message, attempt.output.result());
+  if (error instanceof DockerApiError) return explainApiError(error, attempt);
+  return failure(`the container could not be run: ${error.message}`);
+}
 
-  const { status, message } = error;
+/** The engines have no error codes, so the cause is recognized by its message. */
+async function explainApiError(
+  { status, message }: DockerApiError,
+  { docker, id, image, output }: RejectedAttempt,
+): Promise<ExecutionOutcome> {
   if (/no such image/i.test(message))
     return codedFailure(
       'imageNotFound',
@@ -68,10 +73,9 @@ export async function toErrorOutcome(
       `the advertised address is not one of this machine: start its worker with --bind-address (${message})`,
     );
 
-  const exitCode =
-    status === 400 || /executable|exec format|permission denied/i.test(message)
-      ? await findStartExitCode(docker, id)
-      : null;
+  const isAboutProgram =
+    status === 400 || /executable|exec format|permission denied/i.test(message);
+  const exitCode = isAboutProgram ? await findStartExitCode(docker, id) : null;
   return codedFailure(
     'containerNotStarted',
     `the container of ${image} could not be started: ${message}`,

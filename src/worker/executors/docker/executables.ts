@@ -1,4 +1,8 @@
-/* Whether the kernel could start a program of a created container (execve(2), elf(5)). */
+/**
+ * Finds out whether the kernel could start a program in a created container, without starting the
+ * container. It reads the first bytes of the program, called its head, and checks what execve(2)
+ * would check: the architecture of a binary, and the interpreter or loader that it names (elf(5)).
+ */
 import { readdir, readFile } from 'node:fs/promises';
 import { machine, release } from 'node:os';
 import { posix } from 'node:path';
@@ -9,8 +13,16 @@ const HEAD_BYTES = 4096;
 /** How many links and interpreters are followed. */
 const MAX_DEPTH = 8;
 const ELF_MAGIC = '7f454c46';
-const MACHINE_OFFSET = 18;
+/** The size of a 64-bit ELF header, and the offsets of its fields. */
+const ELF_HEADER = { bytes: 64, class: 4, byteOrder: 5, machine: 18, table: 32, entryCount: 56 };
+/** The same for one entry in the table of program headers. */
+const PROGRAM_HEADER = { bytes: 56, type: 0, fileOffset: 8 };
+const CLASS_64_BIT = 2;
+const LITTLE_ENDIAN = 1;
+/** The type of the program header that points to the name of the dynamic loader. */
 const PT_INTERP = 3;
+/** Captures the interpreter and its first argument. */
+const SHEBANG = /^#![ \t]*(\/[^ \t\n]+)[ \t]*([^ \t\n]*)/;
 const EMULATORS = '/proc/sys/fs/binfmt_misc';
 
 /**
@@ -44,7 +56,8 @@ export async function findStartProblem(
   program: string,
   depth = 0,
 ): Promise<string | null> {
-  for (const directory of program.includes('/') ? [''] : container.path.split(':')) {
+  const directories = program.includes('/') ? [''] : container.path.split(':');
+  for (const directory of directories) {
     const file = posix.resolve('/', container.cwd, directory, program);
     const head = await readHead(container, file, depth);
     if (head === null) continue;
@@ -75,7 +88,9 @@ async function readHead(
 ): Promise<Buffer | null> {
   if (depth > MAX_DEPTH || container.isMounted(file)) return UNKNOWN;
   const entry = await readEntry(container.docker, container.id, file);
-  if (typeof entry !== 'string') return entry;
+  const isLink = typeof entry === 'string';
+  if (!isLink) return entry;
+
   // The directory of a link may be a link too, so a missing target proves nothing.
   return (await readHead(container, posix.resolve(file, '..', entry), depth + 1)) ?? UNKNOWN;
 }
@@ -91,9 +106,10 @@ export async function readEntry(docker: DockerClient, id: string, path: string) 
         const entries = tar.extract().on('entry', ({ type, mode = 0, linkname }, content) => {
           content.on('error', reject);
           if (type === 'symlink') return resolve(linkname ?? '');
-          if (type === 'directory' || (mode & 0o111) === 0) return resolve(null);
+          const isExecutable = type !== 'directory' && (mode & 0o111) !== 0;
+          if (!isExecutable) return resolve(null);
 
-          let head = UNKNOWN;
+          let head = Buffer.alloc(0);
           content.on('end', () => resolve(head));
           content.on('data', (chunk) => {
             head = Buffer.concat([head, chunk as Buffer]).subarray(0, HEAD_BYTES);
@@ -107,7 +123,9 @@ export async function readEntry(docker: DockerClient, id: string, path: string) 
 }
 
 const isLittleEndianElf = (head: Buffer): boolean =>
-  head.length >= 64 && head.toString('hex', 0, 4) === ELF_MAGIC && head[5] === 1;
+  head.length >= ELF_HEADER.bytes &&
+  head.toString('hex', 0, 4) === ELF_MAGIC &&
+  head[ELF_HEADER.byteOrder] === LITTLE_ENDIAN;
 
 /**
  * Lists the other programs that an executable needs. For a script, that is its interpreter:
@@ -115,37 +133,60 @@ const isLittleEndianElf = (head: Buffer): boolean =>
  * loader.
  */
 function listInterpreters(head: Buffer): string[] {
-  const [, path, argument = ''] = /^#![ \t]*(\/[^ \t\n]+)[ \t]*([^ \t\n]*)/.exec(`${head}`) ?? [];
-  if (path !== undefined)
-    return path.endsWith('/env') && /^[^-][^=]*$/.test(argument) ? [path, argument] : [path];
-
-  const is64Bit = isLittleEndianElf(head) && head[4] === 2;
-  if (!is64Bit) return [];
-  const [table, size, count] = [head.readUInt32LE(32), 56, head.readUInt16LE(56)];
-  for (let at = table; at + size <= Math.min(table + count * size, head.length); at += size) {
-    const start = head.readUInt32LE(at + 8);
-    const end = head.indexOf(0, start);
-    if (head.readUInt32LE(at) === PT_INTERP && end > start)
-      return [head.toString('utf8', start, end)];
+  const [, path, argument = ''] = SHEBANG.exec(head.toString()) ?? [];
+  if (path !== undefined) {
+    // The argument of `env` names a program, unless it is an option or sets a variable.
+    const runsArgument = path.endsWith('/env') && /^[^-][^=]*$/.test(argument);
+    return runsArgument ? [path, argument] : [path];
   }
-  return [];
+
+  const loader = findDynamicLoader(head);
+  return loader === null ? [] : [loader];
+}
+
+function findDynamicLoader(head: Buffer): string | null {
+  if (!isLittleEndianElf(head) || head[ELF_HEADER.class] !== CLASS_64_BIT) return null;
+
+  const table = head.readUInt32LE(ELF_HEADER.table);
+  const entryCount = head.readUInt16LE(ELF_HEADER.entryCount);
+  for (let index = 0; index < entryCount; index++) {
+    const entry = table + index * PROGRAM_HEADER.bytes;
+    if (entry + PROGRAM_HEADER.bytes > head.length) break;
+    if (head.readUInt32LE(entry + PROGRAM_HEADER.type) !== PT_INTERP) continue;
+
+    const start = head.readUInt32LE(entry + PROGRAM_HEADER.fileOffset);
+    const end = head.indexOf(0, start);
+    if (end > start) return head.toString('utf8', start, end);
+  }
+  return null;
+}
+
+/** Whether the kernel has an emulator, such as QEMU, for the architecture of this binary. */
+async function hasEmulator(head: Buffer): Promise<boolean> {
+  // Each emulator lists the first bytes of the files that it runs, in hexadecimal.
+  const machineCode = head.toString('hex', ELF_HEADER.machine, ELF_HEADER.machine + 2);
+  const pattern = new RegExp(`^enabled.*magic ${ELF_MAGIC}\\w{28}${machineCode}`, 's');
+  for (const name of await readdir(EMULATORS).catch(() => [])) {
+    const description = await readFile(`${EMULATORS}/${name}`, 'utf8').catch(() => '');
+    if (pattern.test(description)) return true;
+  }
+  return false;
 }
 
 /** The architecture of a binary that this machine neither has nor emulates, or null. */
 async function findForeignArchitecture(docker: DockerClient, head: Buffer): Promise<string | null> {
-  const found = isLittleEndianElf(head) && ARCHITECTURES[head.readUInt16LE(MACHINE_OFFSET)];
-  if (!found || found.machines.test(machine())) return null;
+  const architecture =
+    isLittleEndianElf(head) && ARCHITECTURES[head.readUInt16LE(ELF_HEADER.machine)];
+  if (!architecture || architecture.machines.test(machine())) return null;
 
   // An engine in a virtual machine, such as Docker Desktop, has emulators of its own.
   if ((await docker.getKernelVersion()) !== release()) return null;
-  const code = head.toString('hex', MACHINE_OFFSET, MACHINE_OFFSET + 2);
-  const emulator = new RegExp(`^enabled.*magic ${ELF_MAGIC}\\w{28}${code}`, 's');
-  for (const name of await readdir(EMULATORS).catch(() => []))
-    if (emulator.test(await readFile(`${EMULATORS}/${name}`, 'utf8').catch(() => ''))) return null;
+  if (await hasEmulator(head)) return null;
 
   // A worker that runs in a container cannot see the emulators. But if a container of this
   // architecture is running, there must be an emulator for it.
-  for (const image of new Set(await docker.listUsedImages({ all: false })))
-    if ((await docker.inspectImage(image)).Architecture === found.name) return null;
-  return found.name;
+  for (const image of new Set(await docker.listUsedImages({ all: false }))) {
+    if ((await docker.inspectImage(image)).Architecture === architecture.name) return null;
+  }
+  return architecture.name;
 }

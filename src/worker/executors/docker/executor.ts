@@ -1,10 +1,20 @@
+/**
+ * Runs attempts in containers. attempt.ts drives each container, and this file looks after all of
+ * them together. It does so in a sweep, which runs every few seconds:
+ *
+ * 1. List the containers that have this worker's label. The first sweep that succeeds adopts the
+ *    containers that an earlier process of the worker has left behind (adoption.ts).
+ * 2. Remove the containers that no attempt needs any more, and then the unused networks.
+ * 3. Note whether the engine has responded. While the engine is silent, the worker does not offer
+ *    to run containers, and running attempts wait for a sweep that succeeds.
+ *
+ * If the worker is killed and does not return, a separate process, the reaper, removes its
+ * containers (reaper.ts). Only adoptable instances of services are left running.
+ */
 import { joinsNetwork } from '../../../model/addresses.js';
 import { toLocalName } from '../../../model/application.js';
 import type { ContainerRun } from '../../../model/model.js';
 import { MEMORY_LIMIT_ADVICE } from '../../../model/node-usage.js';
-import { ENGINE_OPTION_NAMES } from '../../../model/options/engine.js';
-import { mapRunTexts, SERVICE_REFERENCE } from '../../../model/parameters.js';
-import { isSecretId } from '../../../model/secret.js';
 import { isAdoptable } from '../../../model/service.js';
 import type { MonotonicTime } from '../../../model/time.js';
 import type { Assignment, RegisterBody } from '../../../protocol/schemas/workers.js';
@@ -18,7 +28,7 @@ import {
   toEnvironment,
 } from '../../resources/attempt-resources.js';
 import { GPU_VARIABLES, toGpuVariables } from '../../resources/gpus.js';
-import { POSITIONS_VARIABLE, recoverSecrets, resolveRun } from '../../resources/resolve-run.js';
+import { POSITIONS_VARIABLE, resolveRun } from '../../resources/resolve-run.js';
 import {
   type AdoptedAttempt,
   type Executor,
@@ -28,25 +38,27 @@ import {
   type RunningAttempt,
 } from '../executor.js';
 import { Watchdog } from '../watchdog.js';
-import { ContainerAttempt } from './attempt.js';
 import {
-  type ContainerSummary,
-  DockerClient,
-  DockerUnavailableError,
-  limitsMemory,
-} from './client.js';
+  CLUSTER_LABEL,
+  createLabels,
+  EPOCH_LABEL,
+  parseLabels,
+  recoverAttempt,
+  WORKER_LABEL,
+} from './adoption.js';
+import type { ContainerSummary } from './api-types.js';
+import { ContainerAttempt } from './attempt.js';
+import { DockerClient, DockerUnavailableError, limitsMemory } from './client.js';
 import type { AttemptContext } from './context.js';
 import { DEFAULT_STOP_SECONDS } from './create-request.js';
-import { findDigest } from './image.js';
 import { InstanceHint } from './instance-hint.js';
 import { removeData } from './mounts/remove-data.js';
 import { pruneVolumeFiles } from './mounts/volume-files.js';
 import { ApplicationNetworks, type NetworkMembership } from './networks/networks.js';
-import { applyPolicy, type ContainerPolicy, PolicyError } from './policy.js';
+import { type ContainerPolicy, PolicyError } from './policy.js';
 import { ExitWatch } from './process-exit.js';
 import { PulledImages } from './pulled-images.js';
 import { ContainerReaper } from './reaper.js';
-import { fetchValueFile } from './results-archive.js';
 import { renameKeepingMark, type StopMark } from './stop-marks.js';
 
 export interface ContainerExecutorOptions {
@@ -57,17 +69,16 @@ export interface ContainerExecutorOptions {
   readonly limits: AttemptContext['limits'];
   /** Whether this node has GPUs. If so, a container sees only those allocated to its task. */
   readonly hasGpus: () => boolean;
-  /**
-   * `key` stays the same over restarts of the worker, and `start` is new each time (hexadecimal).
-   * `cluster` is null before the first registration. Unless the key `isStored`, no later process
-   * can adopt a container.
-   */
   readonly worker: {
+    /** Identifies the worker across restarts. */
     readonly key: string;
+    /** Whether the key is kept on disk. Otherwise no later process can adopt a container. */
     readonly isStored: boolean;
     readonly hostsDir: string | null;
+    /** A hexadecimal id that is new at each start of the worker. */
     readonly start: string;
     readonly nodeId: string;
+    /** Null before the first registration. */
     readonly cluster: ClusterRef | null;
   };
   /** Whether the attempt is still running, or its outcome is unacknowledged. */
@@ -79,11 +90,6 @@ export interface ContainerExecutorOptions {
   readonly clock: Clock;
   readonly logger: Logger;
 }
-
-const WORKER = 'quorate.worker';
-const EPOCH = 'quorate.epoch';
-const ASSIGNMENT = 'quorate.assignment';
-const RESOURCES = 'quorate.resources';
 
 /** How often the worker lists its containers. */
 const SWEEP_MS = 10_000;
@@ -107,11 +113,7 @@ const LAST_SWEEP_MS = 10_000;
 /** An engine that is silent for this long is reported. An ordinary restart is usually faster. */
 const SILENCE_REPORT_MS = 20_000;
 
-/**
- * Runs attempts in containers. It lists the containers of this worker at intervals, and removes
- * those that are not needed any more. While the engine does not respond, the worker does not offer
- * to run containers.
- */
+/** Call `open` before the worker registers, so that the registration lists adopted attempts. */
 export class ContainerExecutor implements Executor {
   readonly networks: ApplicationNetworks;
   readonly images: PulledImages;
@@ -134,8 +136,7 @@ export class ContainerExecutor implements Executor {
   #adoptedClusterId = '';
   /** null until the first container is started. */
   #reaper: ContainerReaper | null = null;
-  /** null until the engine has been asked for the first time. */
-  #engineAvailable: boolean | null = null;
+  #engineState: 'notAsked' | 'available' | 'silent' = 'notAsked';
   /** Null while the engine responds. */
   #silentSince: MonotonicTime | null = null;
   #isSilenceReported = false;
@@ -157,7 +158,7 @@ export class ContainerExecutor implements Executor {
 
   /** Whether the engine responds. */
   get available(): boolean {
-    return this.#engineAvailable === true;
+    return this.#engineState === 'available';
   }
 
   /** What the node's registration says about the engine's problems, which become alerts. */
@@ -166,12 +167,11 @@ export class ContainerExecutor implements Executor {
     'limitsContainerMemory' | 'silentEngine' | 'imageWithoutSpace'
   > {
     const image = this.images.withoutSpace;
+    const location = this.dataDir === null ? {} : { directory: this.dataDir };
     return {
       ...(!this.limitsMemory && { limitsContainerMemory: false }),
       ...(this.#isSilenceReported && { silentEngine: this.#docker.socket }),
-      ...(image !== null && {
-        imageWithoutSpace: { image, ...(this.dataDir !== null && { directory: this.dataDir }) },
-      }),
+      ...(image !== null && { imageWithoutSpace: { image, ...location } }),
     };
   }
 
@@ -205,7 +205,7 @@ export class ContainerExecutor implements Executor {
     hooks: ExecutorHooks,
     resources: AttemptResources = NO_ATTEMPT_RESOURCES,
   ): RunningAttempt {
-    const { run, epoch, config } = assignment;
+    const { run, epoch } = assignment;
     if (run.type !== 'container')
       return finishedAttempt(failure(`container executor: cannot run a task of type ${run.type}`));
 
@@ -216,14 +216,10 @@ export class ContainerExecutor implements Executor {
     const { id: existingId = null, stopMark = null } = this.#recovered.get(epoch) ?? {};
     this.#recovered.delete(epoch);
 
-    const inherited = Object.fromEntries(
-      Object.entries(process.env).filter(([name]) => GPU_VARIABLES.includes(name)),
-    ) as Record<string, string>;
-
     const { lease, volumes = [] } = resources;
-    if (assignment.instance !== undefined)
+    if (assignment.instance !== undefined) {
       for (const { path } of volumes) this.#volumePaths.add(path);
-    const inside = volumes.map((volume) => ({ ...volume, path: volume.target as string }));
+    }
 
     const { run: resolved, fill, files, positions } = resolveRun(run, assignment, resources, '');
     const network = this.#joinNetwork(assignment, run);
@@ -238,7 +234,7 @@ export class ContainerExecutor implements Executor {
       clock,
       logger,
       nodeId: () => worker.nodeId,
-      labels: this.#createLabels(assignment, run, resources),
+      labels: createLabels(worker, this.#clusterId, assignment, run, resources),
       containerName: this.#containerName(assignment),
       stopMark,
       isAdoptable: this.#outlivesWorker(assignment),
@@ -247,12 +243,7 @@ export class ContainerExecutor implements Executor {
       waitForEngine: () => this.#waitForEngine(),
       isEngineSilent: () => !this.available,
       probeEngine: () => this.#sweepWithin(SWEEP_SOON_MS),
-      defaults: { ...inherited, ...(this.#options.hasGpus() ? toGpuVariables([], inherited) : {}) },
-      variables: {
-        ...toEnvironment({ ...resources, volumes: inside }, inherited, config),
-        ...(files.length > 0 && { [FILES_VARIABLE]: '' }),
-        ...(positions !== null && { [POSITIONS_VARIABLE]: positions }),
-      },
+      ...this.#buildEnvironment(assignment, resources, { files, positions }),
       volumes: volumes.map(({ path, target, readOnly, shared }) => ({
         source: path,
         target: target as string,
@@ -268,6 +259,30 @@ export class ContainerExecutor implements Executor {
     void attempt.done.then(() => this.#sweepWithin(SWEEP_SOON_MS));
     void attempt.done.then(() => network?.leave());
     return attempt;
+  }
+
+  #buildEnvironment(
+    { config }: Assignment,
+    resources: AttemptResources,
+    { files, positions }: Pick<ReturnType<typeof resolveRun>, 'files' | 'positions'>,
+  ): Pick<AttemptContext, 'defaults' | 'variables'> {
+    const inherited = Object.fromEntries(
+      Object.entries(process.env).filter(([name]) => GPU_VARIABLES.includes(name)),
+    ) as Record<string, string>;
+    const noGpusVisible = this.#options.hasGpus() ? toGpuVariables([], inherited) : {};
+
+    // The variables must name each volume by its path inside the container.
+    const { volumes = [] } = resources;
+    const mounted = volumes.map((volume) => ({ ...volume, path: volume.target as string }));
+
+    return {
+      defaults: { ...inherited, ...noGpusVisible },
+      variables: {
+        ...toEnvironment({ ...resources, volumes: mounted }, inherited, config),
+        ...(files.length > 0 && { [FILES_VARIABLE]: '' }),
+        ...(positions !== null && { [POSITIONS_VARIABLE]: positions }),
+      },
+    };
   }
 
   /** The attempt of a preflight ends when it has created and checked its container. */
@@ -293,12 +308,14 @@ export class ContainerExecutor implements Executor {
   async close(isDetached: (epoch: number) => boolean): Promise<void> {
     this.#closed = true;
     this.#timer?.cancel();
-    if (this.#engineAvailable !== false)
+    if (this.#engineState !== 'silent')
       await waitAtMost(this.#options.clock, LAST_SWEEP_MS, this.#sweepLast(isDetached));
     this.#docker.close();
   }
 
-  /** If the engine is down, the reaper stays, and removes the containers when the engine returns. */
+  /**
+   * If the engine is down, the reaper stays, and removes the containers when the engine returns.
+   */
   async #sweepLast(isDetached: (epoch: number) => boolean): Promise<void> {
     await this.#sweeping;
     if (this.available) await this.#sweep(isDetached);
@@ -316,41 +333,9 @@ export class ContainerExecutor implements Executor {
     const { key, start } = this.#options.worker;
     const owner = this.#outlivesWorker(assignment) ? `${key.slice(0, 8)}.instance` : start;
     // One attempt of a restore has several containers, which all stay until that attempt has ended.
-    const suffix = assignment.isTemporary ? `-${++this.#temporaryCount}` : '';
+    if (assignment.isTemporary) this.#temporaryCount += 1;
+    const suffix = assignment.isTemporary ? `-${this.#temporaryCount}` : '';
     return `quorate-${assignment.epoch}${suffix}.${owner}`;
-  }
-
-  /** Labels omit variables, secrets and file contents, because monitoring tools export labels. */
-  #createLabels(
-    { secretValues: _values, registryLogin: _login, ...assignment }: Assignment,
-    { env: _, ...run }: ContainerRun,
-    { devices, instance }: AttemptResources,
-  ): Record<string, string> {
-    const { key, nodeId } = this.#options.worker;
-    const { config } = assignment;
-    const { type, image, mounts, user, network, ulimits } = run;
-    const options = Object.fromEntries(ENGINE_OPTION_NAMES.map((name) => [name, run[name]]));
-    return {
-      [WORKER]: key,
-      'quorate.cluster': this.#clusterId,
-      'quorate.node': nodeId,
-      'quorate.task': assignment.taskId,
-      [EPOCH]: String(assignment.epoch),
-      [ASSIGNMENT]: JSON.stringify({
-        ...assignment,
-        config: config && {
-          ...config,
-          files: config.files?.map(({ content: _, ...file }) => file),
-        },
-        // An adopted instance may be restarted from this label, so it needs its whole `run`. A job
-        // needs only the fields that the policy checks.
-        run:
-          instance === undefined
-            ? { type, image, mounts, user, network, ulimits, ...options }
-            : run,
-      }),
-      [RESOURCES]: JSON.stringify({ devices, instance }),
-    };
   }
 
   #waitForEngine(): Promise<void> {
@@ -377,66 +362,86 @@ export class ContainerExecutor implements Executor {
 
   /** Removes the containers of this worker for which `shouldKeep` is false. Never rejects. */
   async #sweep(shouldKeep: (epoch: number) => boolean): Promise<void> {
-    const { worker, logger, onChange } = this.#options;
-    let listed: ContainerSummary[] = [];
-    let isAvailable = true;
     const hadFirewall = this.networks.hasFirewall;
+    const { isAvailable, containers } = await this.#listAndAdopt();
 
+    const retained = containers.filter(({ Labels }) => shouldKeep(Number(Labels[EPOCH_LABEL])));
+    const leavesNothingBehind = this.#closed && isAvailable && retained.length === 0;
+    if (leavesNothingBehind) this.#instanceHint.set(false);
+    await this.#removeAll(containers.filter((container) => !retained.includes(container)));
+    for (const path of this.#volumePaths) await pruneVolumeFiles(path, shouldKeep);
+
+    const hasEngineChanged = this.#updateEngineState(isAvailable);
+    if (hasEngineChanged || hadFirewall !== this.networks.hasFirewall) this.#options.onChange();
+    if (isAvailable) await this.networks.sweep(retained);
+
+    const awaitsRemoval = retained.some(({ State }) => State === 'exited');
+    const awaitsEngine = this.#engineWaiters.length > 0;
+    this.#sweepWithin(awaitsRemoval || awaitsEngine ? SWEEP_SOON_MS : SWEEP_MS);
+  }
+
+  /** Lists this worker's containers. The first time that the engine responds, it adopts them. */
+  async #listAndAdopt(): Promise<{ isAvailable: boolean; containers: ContainerSummary[] }> {
+    const { worker, logger } = this.#options;
     try {
-      const timeoutMs = this.#engineAvailable === null ? FIRST_LIST_TIMEOUT_MS : LIST_TIMEOUT_MS;
-      listed = await this.#docker.list(`${WORKER}=${worker.key}`, timeoutMs);
+      const timeoutMs = this.#engineState === 'notAsked' ? FIRST_LIST_TIMEOUT_MS : LIST_TIMEOUT_MS;
+      const containers = await this.#docker.list(`${WORKER_LABEL}=${worker.key}`, timeoutMs);
       await this.networks.inspectEngine();
-      if (!this.#hasAdopted) await this.#adopt(listed);
+      if (!this.#hasAdopted) await this.#adopt(containers);
+      return { isAvailable: true, containers };
     } catch (error) {
-      listed = [];
-      isAvailable = false;
       // Most machines have no engine, so its absence at the start is not a warning.
-      if (this.#engineAvailable !== false && !this.#closed)
+      if (this.#engineState !== 'silent' && !this.#closed)
         logger.log(
-          this.#engineAvailable === null ? 'info' : 'warn',
+          this.#engineState === 'notAsked' ? 'info' : 'warn',
           `the container engine at ${this.#docker.socket} does not respond: no containers are started here until it does`,
           { error: (error as Error).message },
         );
+      return { isAvailable: false, containers: [] };
+    }
+  }
+
+  /** Records whether the engine responds. Returns true if the node's registration must change. */
+  #updateEngineState(isAvailable: boolean): boolean {
+    this.networks.setEngineSilent(!isAvailable);
+    if (isAvailable) {
+      for (const resolve of this.#engineWaiters.splice(0)) resolve();
     }
 
-    const retained = listed.filter(({ Labels }) => shouldKeep(Number(Labels[EPOCH])));
-    if (this.#closed && isAvailable && retained.length === 0) this.#instanceHint.set(false);
-    const unwanted = listed.filter((item) => !retained.includes(item));
-    const removed = await Promise.allSettled(unwanted.map((each) => this.#remove(each)));
-    for (const item of removed)
-      if (item.status === 'rejected')
-        logger.log('warn', 'a container could not be removed: the worker will try again', {
-          error: String(item.reason),
-        });
-    for (const path of this.#volumePaths) await pruneVolumeFiles(path, shouldKeep);
-
-    this.networks.setEngineSilent(!isAvailable);
-    if (isAvailable) for (const resolve of this.#engineWaiters.splice(0)) resolve();
-    const wasAvailable = this.#engineAvailable === true;
-    this.#engineAvailable = isAvailable;
+    const wasAvailable = this.available;
+    this.#engineState = isAvailable ? 'available' : 'silent';
     if (isAvailable && !wasAvailable) void this.#readInfo();
 
     const wasReported = this.#isSilenceReported;
     this.#trackSilence();
-    if (
-      isAvailable !== wasAvailable ||
-      wasReported !== this.#isSilenceReported ||
-      hadFirewall !== this.networks.hasFirewall
-    )
-      onChange();
-
-    if (isAvailable) await this.networks.sweep(retained);
-    const soon = retained.some(({ State }) => State === 'exited') || this.#engineWaiters.length > 0;
-    this.#sweepWithin(soon ? SWEEP_SOON_MS : SWEEP_MS);
+    return isAvailable !== wasAvailable || wasReported !== this.#isSilenceReported;
   }
 
-  /** Most machines have no engine, so silence is a problem only where an engine has worked before. */
+  /**
+   * Most machines have no engine, so silence is a problem only where an engine has worked before.
+   */
   #trackSilence(): void {
     const nowMs = this.#options.clock.nowMs();
-    this.#silentSince = this.available ? null : (this.#silentSince ?? nowMs);
+    if (this.available) {
+      this.#silentSince = null;
+      this.#isSilenceReported = false;
+      return;
+    }
+
+    this.#silentSince ??= nowMs;
     const hasWorked = this.#hasAdopted || this.images.hasAny;
-    this.#isSilenceReported =
-      hasWorked && nowMs - (this.#silentSince ?? nowMs) >= SILENCE_REPORT_MS;
+    this.#isSilenceReported = hasWorked && nowMs - this.#silentSince >= SILENCE_REPORT_MS;
+  }
+
+  async #removeAll(containers: readonly ContainerSummary[]): Promise<void> {
+    const { logger } = this.#options;
+    const removals = containers.map((container) => this.#remove(container));
+    for (const removal of await Promise.allSettled(removals)) {
+      if (removal.status === 'rejected')
+        logger.log('warn', 'a container could not be removed: the worker will try again', {
+          error: String(removal.reason),
+        });
+    }
   }
 
   async #remove({ Id, State }: ContainerSummary): Promise<void> {
@@ -465,80 +470,40 @@ export class ContainerExecutor implements Executor {
   async #adopt(listed: readonly ContainerSummary[]): Promise<void> {
     const found = await Promise.all(listed.map((container) => this.#recover(container)));
     this.#hasAdopted = true;
+
+    const attempts = found.filter((attempt) => attempt !== null);
     // If a task has two attempts, the newer one must be started last.
-    for (const attempt of found
-      .filter((each) => each !== null)
-      .sort((a, b) => a.assignment.epoch - b.assignment.epoch))
-      this.#options.onAdopted(attempt);
+    attempts.sort((a, b) => a.assignment.epoch - b.assignment.epoch);
+    for (const attempt of attempts) this.#options.onAdopted(attempt);
   }
 
   /** Returns null for a container that must be removed. Rejects if the engine does not respond. */
   async #recover({ Id, State, Created, Labels }: ContainerSummary): Promise<AdoptedAttempt | null> {
+    const { policy, clock, logger } = this.#options;
     // A late call of the earlier process could still start this container.
     if (State === 'created') return null;
 
     try {
-      const assignment = JSON.parse(Labels[ASSIGNMENT] ?? '') as Assignment;
-      const resources = JSON.parse(Labels[RESOURCES] ?? '') as AttemptResources;
+      const labelled = parseLabels(Labels);
       // The watchdog of an exclusive attempt belongs to the earlier process, and will kill the
       // container.
-      if (assignment.leaseDuration !== undefined) return null;
+      if (labelled.assignment.leaseDuration !== undefined) return null;
       // The restore that was loading a dump in this container begins again.
-      if (assignment.isTemporary) return null;
+      if (labelled.assignment.isTemporary) return null;
 
       // Rename the container, so that the reaper of the earlier process does not remove it.
-      const stopMark = await renameKeepingMark(this.#docker, Id, this.#containerName(assignment));
-      const { Config, Image } = await this.#docker.inspect(Id);
-      const { instance, run, config } = assignment as Assignment & { run: ContainerRun };
+      const name = this.#containerName(labelled.assignment);
+      const stopMark = await renameKeepingMark(this.#docker, Id, name);
+      const { assignment, resources } = await recoverAttempt(this.#docker, Id, labelled, policy);
 
-      // The worker may allow less than its predecessor did.
-      const { user } = await applyPolicy(run, this.#options.policy, Boolean(config?.files?.length));
-      if (user != null && user !== Config.User)
-        throw new PolicyError('userNotAllowed', `it must now run as user ${user}`);
-
-      // A restart in place must run the same image, wherever its tag points by then.
-      const imageDigest =
-        instance?.imageDigest ?? findDigest(run.image, await this.#docker.inspectImage(Image));
-      const env = Object.fromEntries(Config.Env.map((each) => each.split(/=(.*)/s, 2)));
-
-      // Recover the secrets that the container was started with. Those values must be masked in its
-      // output, even if the secrets' files have changed since.
-      const { secrets: entries = [] } = assignment;
-      const secretEnv =
-        config?.secretEnv ??
-        Object.fromEntries(entries.filter((each) => !isSecretId(each)).map((name) => [name, name]));
-      const secrets = Object.fromEntries(
-        Object.entries(secretEnv).map(([name, secret]) => [secret, env[name]]),
-      );
-
-      const files = new Map<string, string>();
-      for (const { target, secret } of config?.files ?? []) {
-        const file = await fetchValueFile(this.#docker, Id, target);
-        const content = typeof file === 'string' ? '' : Buffer.from(file).toString();
-        files.set(target, content);
-        if (secret !== undefined) secrets[secret] ??= content.trimEnd();
-      }
-      const filled = entries.some(isSecretId) ? recoverSecrets(env, files) : {};
-
-      // The references in the container's variables have already been filled in. Escape whatever
-      // looks like a reference, so that a restart does not fill in the variables a second time.
-      const escaped = mapRunTexts({ env }, (text) => text.replace(SERVICE_REFERENCE, '$$$&'));
-      this.#adoptedClusterId = Labels['quorate.cluster'] ?? '';
+      this.#adoptedClusterId = Labels[CLUSTER_LABEL] ?? '';
       this.#recovered.set(assignment.epoch, { id: Id, stopMark });
-      return {
-        assignment: {
-          ...assignment,
-          run: { ...run, env: config === undefined ? env : escaped.env },
-          ...(instance && { instance: { ...instance, imageDigest } }),
-        },
-        ranMs: Math.max(0, this.#options.clock.wallMs() - Created * 1000),
-        resources: { ...resources, secrets: { ...filled, ...secrets }, files },
-      };
+      return { assignment, ranMs: Math.max(0, clock.wallMs() - Created * 1000), resources };
     } catch (error) {
       if (error instanceof DockerUnavailableError) throw error;
       if (error instanceof PolicyError) {
         const message = `the container of ${Labels['quorate.task']} is not adopted: ${error.message}`;
-        this.#options.logger.log('warn', message, { code: error.code });
+        logger.log('warn', message, { code: error.code });
         await this.#docker.stop(Id, DEFAULT_STOP_SECONDS).catch(() => {});
       }
       return null;

@@ -1,18 +1,24 @@
+/** Reads what an image says about itself, and pins a container to one exact image. */
 import { posix } from 'node:path';
 import { MAX_IMAGE_VOLUME_CHARS, MAX_IMAGE_VOLUMES } from '../../../model/image-volumes.js';
 import { LOCAL_IMAGE_PREFIX } from '../../../model/local-images.js';
 import type { ContainerRun } from '../../../model/model.js';
 import { omitDefaultRegistry, splitImageName } from '../../../protocol/image-name.js';
 import type { StartedContainer } from '../executor.js';
-import type { ImageDetails } from './client.js';
+import type { ImageDetails } from './api-types.js';
+
+const NANOSECONDS_PER_MS = 1e6;
 
 /** Returns a run that uses the image with this digest, even if the tag has moved since. */
 export function pinImage(run: ContainerRun, digest: string | null | undefined): ContainerRun {
   if (digest == null) return run;
-  if (digest.startsWith(LOCAL_IMAGE_PREFIX))
-    return run.pull === 'always'
-      ? run
-      : { ...run, image: digest.slice(LOCAL_IMAGE_PREFIX.length), pull: 'never' };
+
+  // An image that was built or loaded on the node is pinned by its id, which no registry serves.
+  if (digest.startsWith(LOCAL_IMAGE_PREFIX)) {
+    if (run.pull === 'always') return run;
+    return { ...run, image: digest.slice(LOCAL_IMAGE_PREFIX.length), pull: 'never' };
+  }
+
   const image = `${splitImageName(run.image).repository}@${digest}`;
   // A digest always names the same image, so there is no need to pull if the engine has the image.
   return { ...run, image, pull: run.pull === 'never' ? 'never' : 'missing' };
@@ -29,7 +35,8 @@ const toShortName = (name: string): string => omitDefaultRegistry(splitImageName
 export function findDigest(name: string, { Id, RepoDigests }: ImageDetails): string | null {
   // Podman also gives a digest to locally built images, under a name that no registry serves.
   const pulled = RepoDigests?.find(
-    (each) => !each.startsWith('localhost/') && toShortName(each) === toShortName(name),
+    (reference) =>
+      !reference.startsWith('localhost/') && toShortName(reference) === toShortName(name),
   );
   const digest = splitImageName(name).digest ?? splitImageName(pulled ?? '').digest;
   if (digest !== null) return isSha256(digest) ? digest : null;
@@ -44,10 +51,10 @@ export function findHealthCheck({ Config }: ImageDetails): StartedContainer['hea
   return {
     type: 'command',
     argv: form === 'CMD' ? words : [...(Config?.Shell ?? ['/bin/sh', '-c']), ...words],
-    interval: Interval ? Interval / 1e6 : 30_000,
-    timeout: Timeout ? Timeout / 1e6 : 30_000,
+    interval: Interval ? Interval / NANOSECONDS_PER_MS : 30_000,
+    timeout: Timeout ? Timeout / NANOSECONDS_PER_MS : 30_000,
     failureThreshold: Retries || 3,
-    startPeriod: StartPeriod / 1e6,
+    startPeriod: StartPeriod / NANOSECONDS_PER_MS,
   };
 }
 

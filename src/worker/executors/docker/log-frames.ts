@@ -1,3 +1,4 @@
+/** The format in which the engine's API sends the output and the log of a container. */
 import type { WallTime } from '../../../model/time.js';
 import type { OutputStream } from '../exec/launcher.js';
 
@@ -8,6 +9,9 @@ const MAX_FRAME_BYTES = 1 << 20;
 /** Docker stores a longer line in parts. Version 20 drops the line feed after the last one. */
 export const LINE_PART_BYTES = 16_384;
 
+export const LINE_FEED = Buffer.from('\n');
+export const endsWithLineFeed = (bytes: Buffer): boolean => bytes.at(-1) === LINE_FEED[0];
+
 export interface OutputFrame {
   readonly stream: OutputStream;
   readonly bytes: Buffer;
@@ -16,6 +20,19 @@ export interface OutputFrame {
 /** A line of the engine's log, or a part of one. */
 export interface LogLine extends OutputFrame {
   readonly loggedAt: WallTime;
+}
+
+/** Notices where Docker may have dropped the line feed of a long line (see LINE_PART_BYTES). */
+export class DroppedLineFeeds {
+  readonly #isInLongLine = { stdout: false, stderr: false };
+
+  /** Call this for every frame in order. Returns true if a long line ends without a line feed. */
+  checkNext({ stream, bytes }: OutputFrame): boolean {
+    const lacksLineFeed = !endsWithLineFeed(bytes);
+    const isLastPart = this.#isInLongLine[stream] && bytes.length < LINE_PART_BYTES;
+    this.#isInLongLine[stream] = lacksLineFeed && bytes.length === LINE_PART_BYTES;
+    return isLastPart && lacksLineFeed;
+  }
 }
 
 /** A frame of the engine's log begins with a time and a space. */

@@ -5,10 +5,11 @@
  *   the engine's log               3 4 5 6 7 8
  *   a new attachment                       7 8 9 ...
  *
- * The sources have no positions in common, so their lines are compared. The text alone is not enough,
- * because a program may print the same line every few seconds. The time alone is not enough either,
- * because the engine and the worker each note their own time for a line. So a place must fit both
- * the texts and the times, and it counts only if no other place fits. Nothing is ever guessed.
+ * The sources have no positions in common, so their lines are compared. The text alone is not
+ * enough, because a program may print the same line every few seconds. The time alone is not enough
+ * either, because the engine and the worker each note their own time for a line. So a place must
+ * fit both the texts and the times, and it counts only if no other place fits. Nothing is ever
+ * guessed.
  *
  * stdout and stderr are joined separately, because the sources may interleave them differently.
  */
@@ -28,20 +29,20 @@ export interface Line {
 export interface StreamLines {
   readonly lines: Line[];
   /** What follows the last line feed. */
-  open: string;
+  unfinished: string;
 }
 
 export function splitLines(chunks: Iterable<LogLine>): Record<OutputStream, StreamLines> {
   const streams: Record<OutputStream, StreamLines> = {
-    stdout: { lines: [], open: '' },
-    stderr: { lines: [], open: '' },
+    stdout: { lines: [], unfinished: '' },
+    stderr: { lines: [], unfinished: '' },
   };
   for (const { stream, bytes, loggedAt } of chunks) {
-    const own = streams[stream];
+    const target = streams[stream];
     const texts = bytes.toString('latin1').split('\n');
-    texts[0] = own.open + texts[0];
-    own.open = texts.pop() ?? '';
-    for (const text of texts) own.lines.push({ text: `${text}\n`, at: loggedAt });
+    texts[0] = target.unfinished + texts[0];
+    target.unfinished = texts.pop() ?? '';
+    for (const text of texts) target.lines.push({ text: `${text}\n`, at: loggedAt });
   }
   return streams;
 }
@@ -66,14 +67,20 @@ export function countStored(
   const recentAt = lastLineAt - TOLERANCE_MS;
   return findOnlyCount(logged, writtenAt + TOLERANCE_MS, (count) => {
     // The worker would have stored such an old line before it stored its newest line.
-    if ((logged[count]?.at ?? recentAt) < recentAt) return false;
+    const firstUnstored = logged[count];
+    if (firstUnstored !== undefined && firstUnstored.at < recentAt) return false;
 
+    // Compare backwards from this place, until one of the sources runs out.
     for (let back = 1; ; back++) {
-      const [ours, theirs] = [stored[stored.length - back], logged[count - back]];
-      if (ours === undefined) return true;
-      if (theirs === undefined) return ours.at < recentAt;
-      if (ours.text !== theirs.text) return false;
-      if (ours.at >= recentAt && theirs.at < ours.at - TOLERANCE_MS) return false;
+      const storedLine = stored[stored.length - back];
+      const loggedLine = logged[count - back];
+      if (storedLine === undefined) return true;
+      // Only an old line can lie before the part of the engine's log that was read.
+      if (loggedLine === undefined) return storedLine.at < recentAt;
+      if (storedLine.text !== loggedLine.text) return false;
+
+      const wasLoggedTooEarly = loggedLine.at < storedLine.at - TOLERANCE_MS;
+      if (storedLine.at >= recentAt && wasLoggedTooEarly) return false;
     }
   });
 }
@@ -102,10 +109,13 @@ export function countUnattached(
     if (missing !== undefined && missing.at <= readAt - TOLERANCE_MS) return false;
 
     for (let index = 0; ; index++) {
-      const [ours, theirs] = [attached[index], logged[count + index]];
-      if (ours === undefined || theirs === undefined) return true;
+      const attachedText = attached[index]?.text;
+      const loggedText = logged[count + index]?.text;
+      if (attachedText === undefined || loggedText === undefined) return true;
+
       // The attachment may begin in the middle of a line.
-      if (index === 0 ? !theirs.text.endsWith(ours.text) : theirs.text !== ours.text) return false;
+      const matches = index === 0 ? loggedText.endsWith(attachedText) : loggedText === attachedText;
+      if (!matches) return false;
     }
   });
 }

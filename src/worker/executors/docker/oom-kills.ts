@@ -33,14 +33,16 @@ function* readKernelLog(): Generator<string> {
   let fd: number | undefined;
   try {
     fd = openSync('/dev/kmsg', constants.O_RDONLY | constants.O_NONBLOCK);
-    for (let length = -1; length !== 0; )
+    for (;;) {
       try {
-        length = readSync(fd, record);
+        const length = readSync(fd, record);
+        if (length === 0) return;
         yield record.toString('latin1', 0, length);
       } catch (error) {
         // After EPIPE, reading continues with the oldest record that was not overwritten.
         if ((error as NodeJS.ErrnoException).code !== 'EPIPE') throw error;
       }
+    }
   } catch {
     // The log ends with EAGAIN. After any other error, only the engine's report counts.
   } finally {

@@ -7,8 +7,9 @@ import type { LogLine } from './log-frames.js';
 
 const CHUNK_BYTES = 65_536;
 /**
- * `F` stands for a full line, and `P` for a part that has no line feed. Some versions of conmon end
- * the last part with an `F` without a space, which is no output.
+ * Each line begins with its time, its stream and a tag: `F` for a full line, or `P` for a part that
+ * has no line feed. Some versions of conmon, which writes the file, end the last part with an `F`
+ * without a space. That tag stands for no output.
  */
 const HEAD = /^(\S+) (stdout|stderr) ([FP] ?)/;
 
@@ -23,7 +24,8 @@ export async function* readPodmanLog(
   const file = await open(path);
   try {
     const chunk = Buffer.alloc(CHUNK_BYTES);
-    for (let rest = ''; ; ) {
+    let rest = '';
+    for (;;) {
       const { bytesRead } = await file.read(chunk, 0, CHUNK_BYTES, null);
       if (bytesRead === 0 && !(await waitForMore())) return;
       const lines = (rest + chunk.toString('latin1', 0, bytesRead)).split('\n');

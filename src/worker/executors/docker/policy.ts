@@ -1,3 +1,8 @@
+/**
+ * A container with the right mount or option can take over its machine. So the operator of each
+ * worker decides what containers may have, with flags such as `--allow-mount`. This file enforces
+ * those flags.
+ */
 import { access, readlink, realpath } from 'node:fs/promises';
 import { join, relative, resolve, sep } from 'node:path';
 import type { ContainerRun } from '../../../model/model.js';
@@ -14,8 +19,8 @@ export interface ContainerPolicy {
   /** The directories from which containers may mount files and directories, or null for any. */
   readonly mounts: readonly string[] | null;
   /**
-   * The users that a task may name, or null for any. A task that names none runs as the first, or as
-   * its image's user if the list is empty or has the word `image`.
+   * The users that a task may name, or null for any. A task that names none runs as the first, or
+   * as its image's user if the list is empty or has the word `image`.
    */
   readonly users: readonly string[] | null;
   /** The allowed networks, or null for any. `none` and `bridge` are always allowed. */
@@ -54,23 +59,41 @@ export async function applyPolicy(
   policy: ContainerPolicy,
   hasFiles = false,
 ): Promise<ContainerRun> {
-  const { mounts = [], user = null, network = null } = run;
-  if (
-    network !== null &&
-    network !== 'none' &&
-    network !== 'bridge' &&
-    policy.networks?.includes(network) === false
-  )
+  const { mounts = [], user = null } = run;
+  checkOptionsAllowed(run, policy);
+
+  // The engine would notice a missing device only at the start, which a preflight leaves out.
+  for (const path of listDeviceSources(run)) await resolveMountSource(path, null);
+
+  const defaultUser = policy.users?.includes(IMAGE_USER) ? null : (policy.users?.[0] ?? null);
+  // The engine writes files as root, and follows the links of the image into a mount.
+  const couldWriteAsRoot = hasFiles && mounts.some(({ readOnly }) => !readOnly);
+  if (couldWriteAsRoot && defaultUser !== null)
+    throw new PolicyError(
+      'mountNotAllowed',
+      'a worker with --allow-user gives no files to a container with a writable mount: use a volume, or mount the files',
+    );
+
+  const resolved = [];
+  for (const mount of mounts)
+    resolved.push({ ...mount, source: await resolveMountSource(mount.source, policy.mounts) });
+  return { ...run, mounts: resolved, user: user ?? defaultUser };
+}
+
+/** Throws PolicyError if the run's network, user, ulimits or grants are not allowed. */
+function checkOptionsAllowed(run: ContainerRun, policy: ContainerPolicy): void {
+  const { user = null, network = null } = run;
+  const isAlwaysAllowed = network === null || network === 'none' || network === 'bridge';
+  if (!isAlwaysAllowed && policy.networks?.includes(network) === false)
     throw new PolicyError(
       'networkNotAllowed',
       `network ${network} is not allowed on this node: its worker needs --allow-network ${network}`,
     );
 
-  if (user !== null && policy.users?.includes(user) === false)
-    throw new PolicyError(
-      'userNotAllowed',
-      `user ${user} is not allowed on this node: ${formatAllowed(policy.users, `its worker needs ${formatUserFlags(user, [])}`)}`,
-    );
+  if (user !== null && policy.users?.includes(user) === false) {
+    const advice = formatAllowed(policy.users, `its worker needs ${formatUserFlags(user, [])}`);
+    throw new PolicyError('userNotAllowed', `user ${user} is not allowed on this node: ${advice}`);
+  }
 
   const { ulimits = {} } = policy;
   const flag = ulimits && findMissingUlimitFlag(run.ulimits, ulimits);
@@ -86,22 +109,6 @@ export async function applyPolicy(
       'grantMissing',
       `its options are not allowed on this node: its worker needs ${grantFlags}`,
     );
-
-  // The engine would notice a missing device only at the start, which a preflight leaves out.
-  for (const path of listDeviceSources(run)) await resolveMountSource(path, null);
-
-  const defaultUser = policy.users?.includes(IMAGE_USER) ? null : (policy.users?.[0] ?? null);
-  // The engine writes files as root, and follows the links of the image into a mount.
-  if (hasFiles && defaultUser !== null && mounts.some(({ readOnly }) => !readOnly))
-    throw new PolicyError(
-      'mountNotAllowed',
-      'a worker with --allow-user gives no files to a container with a writable mount: use a volume, or mount the files',
-    );
-
-  const resolved = [];
-  for (const mount of mounts)
-    resolved.push({ ...mount, source: await resolveMountSource(mount.source, policy.mounts) });
-  return { ...run, mounts: resolved, user: user ?? defaultUser };
 }
 
 const formatAllowed = (allowed: readonly string[], otherwise: string): string =>
@@ -151,17 +158,18 @@ async function findAllowedStart(
 ): Promise<{ readonly directory: string; readonly rest: string } | null> {
   // Try the longest path first, because an allowed directory can be a symbolic link inside another
   // allowed directory.
-  for (const given of directories
-    .map((each) => resolve(each))
-    .sort((a, b) => b.length - a.length)) {
+  const absolute = directories.map((directory) => resolve(directory));
+  for (const given of absolute.sort((a, b) => b.length - a.length)) {
     const directory = await realpath(given).catch(() => given);
-    const prefix = [given, directory].find((each) => isBelow(path, each));
+    const prefix = [given, directory].find((candidate) => isBelow(path, candidate));
     if (prefix !== undefined) return { directory, rest: relative(prefix, path) };
   }
   return null;
 }
 
-/** Walks down from `directory`, and replaces the first link by its target. Rejects like readlink. */
+/**
+ * Walks down from `directory`, and replaces the first link by its target. Rejects like readlink.
+ */
 async function followFirstLink(
   directory: string,
   names: readonly string[],

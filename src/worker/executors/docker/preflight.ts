@@ -1,3 +1,7 @@
+/**
+ * A preflight checks a new version of a service before any old instance is stopped. For a
+ * container, it creates the container without starting it, and looks inside.
+ */
 import { posix } from 'node:path';
 import type { ContainerRun } from '../../../model/model.js';
 import { isInVolume } from '../../../model/parameters.js';
@@ -8,6 +12,8 @@ import { findStartProblem, readEntry } from './executables.js';
 import { findDigest } from './image.js';
 import { findUser } from './results-archive.js';
 
+/** Modes such as `host` and `container:NAME` do not name a network that could be missing. */
+const NETWORK_MODE = /^(host|none|bridge|default|private|pasta|slirp4netns)$|:/;
 /** The PATH that the engines use if the image does not set one. */
 const DEFAULT_PATH = '/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin';
 
@@ -23,24 +29,29 @@ export async function checkCreated(
 ): Promise<ExecutionOutcome> {
   const { Config, Image } = await docker.inspect(id);
 
-  // Modes such as `host` and `container:NAME` do not name a network that could be missing.
-  if (network && !/^(host|none|bridge|default|private|pasta|slirp4netns)$|:/.test(network))
-    if (!(await docker.hasNetwork(network)))
-      return codedFailure(
-        'networkMissing',
-        `the container engine of this node has no network ${network}`,
-      );
+  const namesNetwork = network && !NETWORK_MODE.test(network);
+  if (namesNetwork && !(await docker.hasNetwork(network)))
+    return codedFailure(
+      'networkMissing',
+      `the container engine of this node has no network ${network}`,
+    );
 
   const mounted = [...targets, ...mounts.map(({ target }) => target)];
   const isMounted = (file: string): boolean =>
     mounted.some((target) => !posix.relative(target, file).startsWith('..'));
-  if (Config.User && typeof (await readEntry(docker, id, '/etc/passwd')) !== 'string')
-    if (!isMounted('/etc/passwd')) await findUser(docker, id);
 
-  const path = Config.Env.findLast((each) => each.startsWith('PATH='))?.slice(5) ?? DEFAULT_PATH;
+  if (Config.User) {
+    const isPasswdLink = typeof (await readEntry(docker, id, '/etc/passwd')) === 'string';
+    // This throws if the image does not have the user.
+    if (!isPasswdLink && !isMounted('/etc/passwd')) await findUser(docker, id);
+  }
+
+  const pathVariable = Config.Env.findLast((variable) => variable.startsWith('PATH='));
+  const path = pathVariable?.slice('PATH='.length) ?? DEFAULT_PATH;
   const container = { docker, id, cwd: Config.WorkingDir ?? '', path, isMounted };
-  const own = [Config.Entrypoint ?? [], Config.Cmd ?? []].flat().filter(Boolean).slice(0, 1);
-  for (const program of [...own, ...programs].filter((each) => !isInVolume(each))) {
+  const argv = [Config.Entrypoint ?? [], Config.Cmd ?? []].flat().filter(Boolean);
+  for (const program of [...argv.slice(0, 1), ...programs]) {
+    if (isInVolume(program)) continue;
     const problem = await findStartProblem(container, program);
     if (problem !== null) return codedFailure('containerNotStarted', `image ${image} ${problem}`);
   }

@@ -1,8 +1,10 @@
+/** Pulls an image, first with the application's login and then with the worker's own. */
 import type { Assignment } from '../../../protocol/schemas/workers.js';
 import type { Clock } from '../../../shared/clock.js';
 import type { ExecutorHooks } from '../executor.js';
 import { SecretMask } from '../mask.js';
-import { DockerApiError, type DockerClient, type PullEvent } from './client.js';
+import type { PullEvent } from './api-types.js';
+import { DockerApiError, type DockerClient } from './client.js';
 import { findRegistryLogin, toServerAddress } from './registry-login.js';
 
 /** Each progress report is a write to the cluster's log. */
@@ -35,11 +37,15 @@ export async function pullImage(image: string, options: PullOptions): Promise<vo
   const signal = AbortSignal.any([options.signal, timeout.signal]);
 
   progress(null, `pulling the image ${image}`);
+
+  // These become parts of the error message if the pull fails.
   let loginError = '';
-  let refusal: string | null = '';
+  let refusal = '';
   try {
-    if (options.login) refusal = await pullAs(options.login, image, { ...options, signal });
-    if (refusal !== null) {
+    if (options.login)
+      refusal = await pullWithApplicationLogin(options.login, image, { ...options, signal });
+    const isPulled = options.login && refusal === '';
+    if (!isPulled) {
       // A public image needs no login, so the pull is tried anyway.
       const login = await findRegistryLogin(image, signal).catch((error: Error) => {
         loginError = ` (no login was sent: ${error.message})`;
@@ -56,34 +62,35 @@ export async function pullImage(image: string, options: PullOptions): Promise<vo
       );
 
     if (!(error instanceof DockerApiError)) throw error;
-    throw error.status === 404 && loginError === ''
-      ? new ImagePullError(
-          'imageNotFound',
-          `image ${image} does not exist, or its registry does not allow this node to pull it: ${refusal}${error.message}`,
-        )
-      : new ImagePullError(
-          'imagePullFailed',
-          `image ${image} could not be pulled: ${refusal}${error.message}${loginError}`,
-        );
+    // A registry hides private images, so a 404 proves nothing if the login could not be read.
+    if (error.status === 404 && loginError === '')
+      throw new ImagePullError(
+        'imageNotFound',
+        `image ${image} does not exist, or its registry does not allow this node to pull it: ${refusal}${error.message}`,
+      );
+    throw new ImagePullError(
+      'imagePullFailed',
+      `image ${image} could not be pulled: ${refusal}${error.message}${loginError}`,
+    );
   } finally {
     timer?.cancel();
   }
 }
 
 /**
- * Pulls with the application's login. Returns null on success, and otherwise the beginning of an
+ * Pulls with the application's login. Returns '' on success, and otherwise the beginning of an
  * error message. Any error from the engine is treated as a refusal, because the engine has no
  * separate status for a refused login.
  */
-async function pullAs(
+async function pullWithApplicationLogin(
   { registry, username, password }: NonNullable<PullOptions['login']>,
   image: string,
   options: PullOptions,
-): Promise<string | null> {
+): Promise<string> {
   const login = { username, password, serveraddress: toServerAddress(registry) };
   try {
     await options.docker.pull(image, login, options.signal, trackProgress(image, options));
-    return null;
+    return '';
   } catch (error) {
     if (!(error instanceof DockerApiError)) throw error;
     const reason = new SecretMask({ password }).text(error.message);

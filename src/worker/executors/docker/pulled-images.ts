@@ -1,3 +1,12 @@
+/**
+ * Removes old images, so that deploys do not fill the engine's disk. The worker records the images
+ * that it has pulled, and never removes any other image. Before each removal it asks the leader,
+ * through an `ImageAdvisor`, whether the cluster still needs the image.
+ *
+ * - Normally, an image is removed when nothing has used or needed it for the retention period.
+ * - If the disk is nearly full, or a call has failed for lack of space, images are removed sooner.
+ *   That includes the images that only older versions of services need.
+ */
 import { readFileSync } from 'node:fs';
 import { replaceFileSync } from '../../../../storage/files.js';
 import type { MonotonicTime, WallTime } from '../../../model/time.js';
@@ -8,7 +17,8 @@ import {
 } from '../../../protocol/image-name.js';
 import type { Clock } from '../../../shared/clock.js';
 import type { Logger } from '../../../shared/logger.js';
-import type { DockerClient, ImageDetails } from './client.js';
+import type { ImageDetails } from './api-types.js';
+import type { DockerClient } from './client.js';
 import type { ImageAdvisor } from './image-advisor.js';
 
 interface PulledImage {
@@ -40,7 +50,9 @@ interface UnusedImage {
   readonly names: readonly string[];
 }
 
-/** The longest retention on a nearly full disk, and how often the engine is asked what is in use. */
+/**
+ * The longest retention on a nearly full disk, and how often the engine is asked what is in use.
+ */
 const SHORT_RETENTION_MS = 60_000;
 
 /** How far the time of an image's last use may lag in the file. */
@@ -58,7 +70,6 @@ const isDigest = (name: string): boolean => name.includes('@');
 const listTags = ({ RepoTags }: ImageDetails): string[] =>
   (RepoTags ?? []).filter((name) => !name.startsWith('<') && !isDigest(name));
 
-/** The images that this worker has brought to its engine. It removes no others. */
 export class PulledImages {
   readonly #docker: DockerClient;
   readonly #options: Options;
@@ -119,11 +130,11 @@ export class PulledImages {
     const { Id, RepoDigests } = await this.#docker.inspectImage(normalizeImageName(name));
     if (Id === undefined) return;
     const known = this.#byId.get(Id)?.names;
-    if (known === undefined && before.some((each) => each.Id === Id)) return;
+    const belongsToOthers = known === undefined && before.some((image) => image.Id === Id);
+    if (belongsToOthers) return;
 
-    const names = [
-      ...new Set([...(known ?? []), name, ...(RepoDigests ?? [])].map(normalizeImageName)),
-    ];
+    const allNames = [...(known ?? []), name, ...(RepoDigests ?? [])];
+    const names = [...new Set(allNames.map(normalizeImageName))];
     this.#byId.set(Id, { names, usedAt: this.#options.clock.nowMs() });
     if (names.length !== known?.length) this.#save();
   }
@@ -139,9 +150,10 @@ export class PulledImages {
   }
 
   /**
-   * Runs a call that needs space on the engine's disk for the image `name`. While the call fails for
-   * lack of space, old images are removed and the call is repeated. Nobody knows how much space is
-   * missing, and each try may download the image again, so each round removes twice as many images.
+   * Runs a call that needs space on the engine's disk for the image `name`. While the call fails
+   * for lack of space, old images are removed and the call is repeated. Nobody knows how much space
+   * is missing, and each try may download the image again, so each round removes twice as many
+   * images.
    */
   async withSpace<Result>(name: string, call: () => Promise<Result>): Promise<Result> {
     for (let batchSize = 1; ; batchSize *= 2) {
@@ -155,8 +167,9 @@ export class PulledImages {
         if (!(error instanceof Error && NO_SPACE.test(error.message))) throw error;
 
         const { unneeded, older } = await this.#listRemovable();
-        for (const each of [...unneeded, ...older])
-          if (this.#removalCount < countBefore + batchSize) await this.#remove(each);
+        for (const image of [...unneeded, ...older]) {
+          if (this.#removalCount < countBefore + batchSize) await this.#remove(image);
+        }
         if (this.#removalCount > countBefore) continue;
 
         this.#setWithoutSpace(name);
@@ -185,13 +198,16 @@ export class PulledImages {
     if (advisor === null || this.#byId.size === 0 || clock.nowMs() < this.#nextPassAt) return;
 
     const shortMs = Math.min(imageRetentionMs, SHORT_RETENTION_MS);
+    // No other pass may begin while this one runs.
     this.#nextPassAt = Number.POSITIVE_INFINITY;
     const count = this.#byId.size;
     try {
       const retentionMs = advisor.isDiskLow() ? shortMs : imageRetentionMs;
       await this.#removeUnusedSince(clock.nowMs() - retentionMs, advisor);
       const older = advisor.isDiskLow() ? (await this.#listRemovable()).older : [];
-      for (const each of older) if (advisor.isDiskLow()) await this.#remove(each);
+      for (const image of older) {
+        if (advisor.isDiskLow()) await this.#remove(image);
+      }
     } catch (error) {
       logger.log('info', 'old images could not be listed', { error: (error as Error).message });
     }
@@ -205,11 +221,14 @@ export class PulledImages {
     if (old.length === 0) return;
 
     const unneeded = new Set((await advisor.judge(old.flatMap(({ names }) => names))).unneeded);
-    for (const each of old) {
-      const { id, image, names } = each;
-      if (image.usedAt >= since || this.#byId.get(id) !== image) continue;
+    for (const unused of old) {
+      const { id, image, names } = unused;
+      const wasUsedMeanwhile = image.usedAt >= since || this.#byId.get(id) !== image;
+      if (wasUsedMeanwhile) continue;
+
+      // If the image stays, the leader is asked again only after another retention period.
       image.usedAt = this.#options.clock.nowMs();
-      if (names.every((name) => unneeded.has(name))) await this.#remove(each);
+      if (names.every((name) => unneeded.has(name))) await this.#remove(unused);
     }
   }
 
@@ -224,11 +243,12 @@ export class PulledImages {
     const verdict = await this.#advisor.judge(unused.flatMap(({ names }) => names));
     const allowed = new Set([...verdict.unneeded, ...verdict.older]);
 
+    // An image ranks by the newest version that needs it. The rank -1 means that nothing needs it.
     const getRank = ({ names }: UnusedImage): number =>
       Math.max(-1, ...names.map((name) => verdict.older.indexOf(name)));
     const removable = unused
       .filter(({ names }) => names.every((name) => allowed.has(name)))
-      .map((each) => ({ ...each, rank: getRank(each) }))
+      .map((image) => ({ ...image, rank: getRank(image) }))
       .sort((a, b) => a.rank - b.rank || a.image.usedAt - b.image.usedAt);
     return {
       unneeded: removable.filter(({ rank }) => rank < 0),
@@ -251,29 +271,40 @@ export class PulledImages {
     }
   }
 
-  /** Lists as many images as fit into a report. */
+  /**
+   * Lists as many unused images as fit into one question to the leader. It also forgets the images
+   * that are gone, and refreshes `usedAt` of those that a container uses.
+   */
   async #listUnusedSince(since: MonotonicTime): Promise<UnusedImage[]> {
     const recorded = [...this.#byId];
     const present = new Map(
-      (await this.#docker.listImages()).map((each) => [each.Id, listTags(each)]),
+      (await this.#docker.listImages()).map((details) => [details.Id, listTags(details)]),
     );
     const used = new Set(await this.#docker.listUsedImages());
 
-    let room = MAX_REPORTED_IMAGES;
-    return recorded.flatMap(([id, image]) => {
+    const unused: UnusedImage[] = [];
+    let remainingNames = MAX_REPORTED_IMAGES;
+    for (const [id, image] of recorded) {
       const tags = present.get(id);
-      // If somebody else has tagged the image, it is no longer the worker's to remove.
-      if (!tags?.every((tag) => image.names.includes(normalizeImageName(tag)))) {
-        if (tags === undefined) this.#byId.delete(id);
-        return [];
+      if (tags === undefined) {
+        this.#byId.delete(id);
+        continue;
       }
 
-      if (used.has(id)) image.usedAt = this.#options.clock.nowMs();
+      // If somebody else has tagged the image, it is no longer the worker's to remove.
+      const hasForeignTag = tags.some((tag) => !image.names.includes(normalizeImageName(tag)));
+      if (hasForeignTag) continue;
+      if (used.has(id)) {
+        image.usedAt = this.#options.clock.nowMs();
+        continue;
+      }
+
       const names = [...tags, ...image.names.filter(isDigest)];
-      if (used.has(id) || image.usedAt >= since || names.length > room) return [];
-      room -= names.length;
-      return [{ id, image, tags, names }];
-    });
+      if (image.usedAt >= since || names.length > remainingNames) continue;
+      remainingNames -= names.length;
+      unused.push({ id, image, tags, names });
+    }
+    return unused;
   }
 
   #save(): void {

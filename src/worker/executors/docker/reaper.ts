@@ -28,23 +28,34 @@ const call = (method, path, api = '') => new Promise((resolve, reject) => {
     .on('error', reject).end();
 }).then(load('stream/consumers').text);
 const get = (path, api) => call('GET', path, api).then(JSON.parse);
+
+// Whether the children of the container's init process all ignore its stop signal.
 const ignoresStop = async (id) => {
   const { Config, HostConfig } = await get(id + '/json');
   const signal = String(Config.StopSignal || 'TERM').replace(/^SIG/, '');
   const bit = 1n << BigInt((load('os').constants.signals['SIG' + signal] ?? signal) - 1);
   const { Processes: all } = await get(id + '/top?ps_args=-eo+pid,ppid,ignored');
-  const isChildOf = (parents) => (each) => parents.some(([pid]) => pid === each[1]);
-  const children = all.filter(isChildOf(all.filter((each) => !isChildOf(all)(each))));
-  return HostConfig.Init && children.length > 0 && children.every((each) => BigInt('0x' + each[2]) & bit);
+  const pids = all.map(([pid]) => pid);
+  const roots = all.filter(([, parent]) => !pids.includes(parent)).map(([pid]) => pid);
+  const children = all.filter(([, parent]) => roots.includes(parent));
+  const ignores = ([, , mask]) => BigInt('0x' + mask) & bit;
+  return HostConfig.Init && children.length > 0 && children.every(ignores);
 };
+
+// Calls by name fail if a restarted worker has renamed the container, which saves the container.
 const remove = async ({ Id, Names, State }) => {
   const name = Names[0].replace('/', '');
   const ignores = !name.includes('.interrupted.') && (await ignoresStop(Id).catch(() => false));
   const marked = [name.split('.')[0], ignores ? 'ignoring' : 'interrupted', start].join('.');
-  const isMarked = State === 'running' && (await call('POST', name + '/rename?name=' + marked)) === '';
+  let isMarked = false;
+  if (State === 'running') {
+    const error = await call('POST', name + '/rename?name=' + marked);
+    isMarked = error === '';
+  }
   await call('POST', (isMarked ? Id : name) + '/stop?t=' + graceS);
   await call('DELETE', (isMarked ? marked : name) + '?force=1&v=1');
 };
+
 process.stdin.on('data', () => process.exit()).on('close', async () => {
   await sleep(restartS);
   const filters = encodeURIComponent(JSON.stringify({ name: ['[.]' + start + '$'] }));

@@ -54,15 +54,21 @@ function findEntry<Value>(
   registry: string,
 ): Value | undefined {
   const entries = Object.entries(table ?? {}).filter(([key]) => toHost(key) === toHost(registry));
-  return (entries.find(([key]) => key === registry) ?? entries[0])?.[1];
+  const exactMatch = entries.find(([key]) => key === registry);
+  const [, value] = exactMatch ?? entries[0] ?? [];
+  return value;
 }
 
 function findStoredLogin({ auths }: DockerConfig, serveraddress: string): RegistryLogin | null {
   const entry = findEntry(auths, serveraddress);
   if (entry == null) return null;
   const { auth, identitytoken, registrytoken } = entry;
-  const [, username = entry.username, password = entry.password] =
-    /^([^:]*):(.*?)\0*$/s.exec(Buffer.from(auth ?? '', 'base64').toString()) ?? [];
+
+  // `auth` is USER:PASSWORD in base64, and takes precedence over the separate fields.
+  const decoded = Buffer.from(auth ?? '', 'base64').toString();
+  const match = /^([^:]*):(.*?)\0*$/s.exec(decoded);
+  const username = match?.[1] ?? entry.username;
+  const password = match?.[2] ?? entry.password;
   return { username, password, identitytoken, registrytoken, serveraddress };
 }
 

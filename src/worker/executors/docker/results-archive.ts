@@ -7,7 +7,13 @@ import type { Readable } from 'node:stream';
 import { buffer } from 'node:stream/consumers';
 import type { ResolvedFile } from '../../resources/attempt-resources.js';
 import { RESULTS_FILE } from '../results.js';
-import { checkValueFile, NO_VALUE, VALUE_FILE, type ValueFile } from '../value-file.js';
+import {
+  checkValueSize,
+  NO_VALUE,
+  NOT_REGULAR,
+  VALUE_FILE,
+  type ValueFile,
+} from '../value-file.js';
 import type { DockerClient } from './client.js';
 
 /**
@@ -47,8 +53,9 @@ export async function copyFiles(
   const archive = tar.pack();
   archive.entry({ name: VALUE_FILE, mode: 0o666 }, '');
 
-  if (results === null) archive.finalize();
-  else {
+  if (results === null) {
+    archive.finalize();
+  } else {
     const { size } = await results.stat();
     const entry = archive.entry({ name: RESULTS_FILE, size, mode: 0o444 }, () =>
       archive.finalize(),
@@ -75,6 +82,8 @@ export async function findUser(docker: DockerClient, id: string) {
  */
 export async function lookUpOwner(docker: DockerClient, id: string, owner: string) {
   const [user, group] = owner.split(':');
+
+  // The lines of /etc/passwd begin with NAME:x:UID:GID, and those of /etc/group with NAME:x:GID.
   const lookUp = async (path: string, key = ''): Promise<string[]> => {
     const file = await fetchValueFile(docker, id, path);
     const entries = (Buffer.isBuffer(file) ? `${file}` : '')
@@ -84,7 +93,9 @@ export async function lookUpOwner(docker: DockerClient, id: string, owner: strin
   };
 
   const [, , uid = user, ownGid = '0'] = await lookUp('/etc/passwd', user);
-  const gid = group === undefined ? ownGid : ((await lookUp('/etc/group', group))[2] ?? group);
+  if (group === undefined) return { uid: Number(uid), gid: Number(ownGid) };
+
+  const [, , gid = group] = await lookUp('/etc/group', group);
   return { uid: Number(uid), gid: Number(gid) };
 }
 
@@ -97,9 +108,10 @@ export async function fetchValueFile(
   const { default: tar } = await import('tar-stream');
   const readFirstEntry = (archive: Readable) =>
     new Promise<ValueFile>((resolve, reject) => {
-      if (isIrregular(archive)) return resolve(checkValueFile(false, 0) as ValueFile);
+      if (isIrregular(archive)) return resolve(NOT_REGULAR);
       const entries = tar.extract().on('entry', ({ type, size = 0 }, content) => {
-        resolve(checkValueFile(type === 'file', size) ?? buffer(content));
+        const problem = type === 'file' ? checkValueSize(size) : NOT_REGULAR;
+        resolve(problem ?? buffer(content));
       });
       entries.on('error', reject).on('finish', () => reject(new Error(`it sent no ${path}`)));
       archive.on('error', (error) => entries.destroy(error)).pipe(entries);

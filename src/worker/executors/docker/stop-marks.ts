@@ -30,7 +30,9 @@ export async function renameKeepingMark(
   id: string,
   name: string,
 ): Promise<StopMark | null> {
-  for (let tried = ''; ; ) {
+  // A failed rename is repeated only if the reaper has changed the name in the meantime.
+  let tried = '';
+  for (;;) {
     const current = (await docker.inspect(id)).Name.replace(/^\//, '');
     const mark = findMark(current);
     if (current === tried || current === withMark(name, mark)) return mark;

@@ -22,7 +22,7 @@ export async function findOwners(
     const ids = await lookUpOwner(docker, id, owner);
     const [user, group] = owner.split(':');
     const missing = Number.isNaN(ids.uid) ? `user ${user}` : `group ${group}`;
-    if (Number.isNaN(ids.uid + ids.gid))
+    if (Number.isNaN(ids.uid) || Number.isNaN(ids.gid))
       throw new Error(
         `its image has no ${missing}, which is named as the owner of ${target}: correct the name, or use a number`,
       );
@@ -32,8 +32,8 @@ export async function findOwners(
 }
 
 /**
- * Writes files with their permissions into the created container `id`. A file in a volume is mounted
- * from the node, so it is replaced there, through a container that `createWriter` returns.
+ * Writes files with their permissions into the created container `id`. A file in a volume is
+ * mounted from the node, so it is replaced there, through a container that `createWriter` returns.
  */
 export async function putFilesWithPermissions(
   docker: DockerClient,
@@ -46,17 +46,20 @@ export async function putFilesWithPermissions(
   const { default: tar } = await import('tar-stream');
   for (const file of files) {
     const { target, content, mode = '0444', owner = '' } = file;
-    const name = 'source' in file ? basename(file.source) : target.slice(1);
+    const isInVolume = 'source' in file;
+    const name = isInVolume ? basename(file.source) : target.slice(1);
     const archive = tar.pack();
     archive.entry({ name, mode: Number.parseInt(mode, 8), ...owners.get(owner) }, content);
     archive.finalize();
 
-    if ('source' in file) {
+    if (isInVolume) {
       const source = dirname(file.source);
       const writer = await createWriter({ source, target: HELPER_TARGET, readOnly: false });
       await docker
         .extractWithOwners(writer, archive, HELPER_TARGET)
         .finally(() => docker.remove(writer));
-    } else await docker.extractWithOwners(id, archive, '/');
+    } else {
+      await docker.extractWithOwners(id, archive, '/');
+    }
   }
 }

@@ -2,11 +2,11 @@
 import { stat } from 'node:fs/promises';
 import { posix } from 'node:path';
 import { addAbortSignal, type Readable } from 'node:stream';
-import { finished } from 'node:stream/promises';
-import type { Headers } from 'tar-stream';
+import type { Pack } from 'tar-stream';
 import type { Mount } from '../../../../model/model.js';
 import type { DockerClient } from '../client.js';
-import { findUser, getPathStat } from '../results-archive.js';
+import { findUser } from '../results-archive.js';
+import { readDirectory, type Visitor } from './read-directory.js';
 import { createParents } from './volume-files.js';
 
 export interface ImageSource {
@@ -64,56 +64,87 @@ export async function copyImageFiles(
 
   // An engine locks a container while reading or writing its files, so use one container to read
   // from and another to write to.
-  const from = await createHelper(null);
-  let to: string | undefined;
+  const reader = await createHelper(null);
+  let writer: string | undefined;
   try {
-    to = await createHelper(volume);
-    const user = await findUser(docker, from);
-    await createParents(docker, to, [{ target: posix.join(HELPER_TARGET, prefix), volume }]);
+    writer = await createHelper(volume);
+    const user = await findUser(docker, reader);
+    await createParents(docker, writer, [{ target: posix.join(HELPER_TARGET, prefix), volume }]);
 
     signal.throwIfAborted();
     signal.addEventListener('abort', abort);
 
-    const output = tar.pack();
-    let directory: Permissions | null = null;
-    let hasFiles = false;
-    let top = { ...user, mode: 0o755 };
-    const copy: Visitor = async (header, content) => {
-      const { name, type, size, mtime, linkname, uid = 0, gid = 0, mode = 0 } = header;
-      if (name === '' && type === 'directory') {
-        directory = { uid, gid, mode: mode & 0o7777 };
-        top = { ...(user.uid === 0 ? { uid, gid } : user), mode };
-      }
-      if (name === '' || !COPIED_TYPES.includes(`${type}`)) return;
-
-      if (!hasFiles) await beforeCopy();
-      hasFiles = true;
-      const copied = {
-        name: posix.join(prefix, name),
-        type,
-        size,
-        mtime,
-        ...(keepsOwners ? { uid, gid } : user),
-        mode: type === 'directory' ? mode : mode & 0o777,
-        linkname: type === 'link' ? posix.join(prefix, linkname as string) : linkname,
-      };
-      await new Promise((resolve, reject) =>
-        content.pipe(output.entry(copied, resolve).on('error', reject)),
-      );
-    };
-
+    const archive = tar.pack();
+    const repacker = new Repacker(archive, { prefix, user, keepsOwners, beforeCopy });
     await Promise.all([
-      docker.extractUntil(to, output, HELPER_TARGET, ended.signal),
-      readDirectory(docker, from, path, ended.signal, copy).then(() => {
-        if (prefix !== '') output.entry({ name: prefix, type: 'directory', ...top });
-        output.finalize();
-      }),
+      docker.extractUntil(writer, archive, HELPER_TARGET, ended.signal),
+      readDirectory(docker, reader, path, ended.signal, repacker.add).then(() => repacker.end()),
     ]);
-    return { user, directory, hasFiles };
+    return { user, directory: repacker.directory, hasFiles: repacker.hasFiles };
   } finally {
     abort();
     signal.removeEventListener('abort', abort);
-    await Promise.all([docker.remove(from), to && docker.remove(to)]);
+    await Promise.all([docker.remove(reader), writer && docker.remove(writer)]);
+  }
+}
+
+interface RepackOptions {
+  /** The path of the copied directory inside the mount, or '' for the mount itself. */
+  readonly prefix: string;
+  readonly user: Owner;
+  readonly keepsOwners: boolean;
+  beforeCopy(): Promise<void>;
+}
+
+/** Packs the entries of the image's directory into the archive that is extracted into the mount. */
+class Repacker {
+  directory: CopyResult['directory'] = null;
+  hasFiles = false;
+  readonly #archive: Pack;
+  readonly #options: RepackOptions;
+  /** The permissions for the directory at `prefix`. */
+  #topPermissions: Permissions;
+
+  constructor(archive: Pack, options: RepackOptions) {
+    this.#archive = archive;
+    this.#options = options;
+    this.#topPermissions = { ...options.user, mode: 0o755 };
+  }
+
+  readonly add: Visitor = async (header, content) => {
+    const { prefix, user, keepsOwners, beforeCopy } = this.#options;
+    const { name, type, size, mtime, linkname, uid = 0, gid = 0, mode = 0 } = header;
+
+    const isTop = name === '';
+    if (isTop && type === 'directory') {
+      this.directory = { uid, gid, mode: mode & 0o7777 };
+      const owner = user.uid === 0 ? { uid, gid } : user;
+      this.#topPermissions = { ...owner, mode };
+    }
+    if (isTop || !COPIED_TYPES.includes(`${type}`)) return;
+
+    if (!this.hasFiles) await beforeCopy();
+    this.hasFiles = true;
+
+    const copied = {
+      name: posix.join(prefix, name),
+      type,
+      size,
+      mtime,
+      ...(keepsOwners ? { uid, gid } : user),
+      mode: type === 'directory' ? mode : mode & 0o777,
+      linkname: type === 'link' ? posix.join(prefix, linkname as string) : linkname,
+    };
+    await new Promise((resolve, reject) =>
+      content.pipe(this.#archive.entry(copied, resolve).on('error', reject)),
+    );
+  };
+
+  end(): void {
+    const { prefix } = this.#options;
+    if (prefix !== '')
+      this.#archive.entry({ name: prefix, type: 'directory', ...this.#topPermissions });
+    this.#archive.finalize();
   }
 }
 
@@ -137,7 +168,8 @@ export async function isEmptyForEngine(
         // modes to tell the two apart.
         const isItself =
           posix.resolve('/', name) === HELPER_TARGET && (mode & 0o777) === (ownMode & 0o777);
-        if (++count > 1 || !isItself) resolve(false);
+        count += 1;
+        if (count > 1 || !isItself) resolve(false);
         else next();
       });
       entries.on('error', reject).on('finish', () => resolve(count === 1));
@@ -148,66 +180,5 @@ export async function isEmptyForEngine(
     return (await docker.readArchive(id, HELPER_TARGET, hasOnlyItself)) === true;
   } finally {
     await docker.remove(id);
-  }
-}
-
-/** Called for each entry of an archive. A visitor does not have to read the entry's content. */
-type Visitor = (header: Headers, content: Readable) => Promise<void>;
-
-/** Visits a directory of a container, if it exists. Names and hard links are relative to it. */
-async function readDirectory(
-  docker: DockerClient,
-  id: string,
-  path: string,
-  signal: AbortSignal,
-  visit: Visitor,
-): Promise<void> {
-  const { default: tar } = await import('tar-stream');
-  const forEachEntry = (onEntry: Visitor) => (archive: Readable) =>
-    new Promise<void>((resolve, reject) => {
-      const entries = tar.extract().on('entry', (header, content, next) => {
-        onEntry(header, content.on('error', reject)).then(() => {
-          content.resume();
-          next();
-        }, reject);
-      });
-      entries.on('error', reject).on('finish', resolve);
-      addAbortSignal(signal, archive).on('error', reject).pipe(entries);
-    });
-
-  const isOutside = (name: string): boolean => name.split('/')[0] === '..';
-  /** Hard links whose content came with a file outside of the directory. */
-  const unresolved: Headers[] = [];
-  const readBelow = (root: string) =>
-    forEachEntry(async (header, content) => {
-      const name = posix.relative(root, `/${header.name}`);
-      if (isOutside(name)) return;
-      if (header.type !== 'link') return visit({ ...header, name }, content);
-      const linkname = posix.relative(root, `/${header.linkname}`);
-      if (isOutside(linkname)) unresolved.push({ ...header, name });
-      else await visit({ ...header, name, linkname }, content);
-    });
-
-  // With the slash, a link to a directory is followed.
-  if (!(await docker.isPodman()))
-    return void (await docker.readArchive(
-      id,
-      `${path}/`,
-      readBelow(`/${posix.basename(path)}`),
-      null,
-    ));
-
-  // Podman's archive of a path has the wrong owners, and omits the files in a VOLUME. So read the
-  // export of the whole container, which has neither problem.
-  const readStat = (archive: Readable) =>
-    finished(addAbortSignal(signal, archive).resume()).then(() => getPathStat(archive));
-  const found = await docker.readArchive(id, path, readStat, null);
-  await docker.readExport(id, readBelow(found?.linkTarget || path));
-
-  for (const { linkname, ...header } of unresolved) {
-    const read = forEachEntry(({ type, size }, content) =>
-      visit({ ...header, type, size }, content),
-    );
-    await docker.readArchive(id, `/${linkname}`, read, null);
   }
 }

@@ -1,105 +1,144 @@
-/* What an image means for a container's mounts (docs/decisions/services.md#volumes-and-images). */
+/**
+ * Prepares the mounts of a container for its image (docs/decisions/services.md#volumes-and-images).
+ * Empty volumes get the image's files (fill.ts), and the image's VOLUME lines are kept from hiding
+ * data.
+ *
+ * Suppose that a task mounts /data, and its image declares VOLUME /data/db. The engine would hide
+ * the `db` directory behind an anonymous volume, which is deleted with the container. There are two
+ * remedies:
+ *
+ * - The directory gets a mount of its own, so that the engine creates no anonymous volume.
+ * - If that is not safe, the task's volume is mounted late, which means on top of the anonymous
+ *   volume (late-mounts.ts).
+ */
 
-import { createHash } from 'node:crypto';
-import { lstat, opendir, rm, stat, writeFile } from 'node:fs/promises';
-import { dirname, join, posix } from 'node:path';
-import { syncDirectorySync, syncFileSystem } from '../../../../../system/sync.js';
+import { constants, type Stats } from 'node:fs';
+import { lstat } from 'node:fs/promises';
+import { join, posix } from 'node:path';
 import { isWithin } from '../../../../cluster/queries/services.js';
 import type { Mount } from '../../../../model/model.js';
-import { MAX_VOLUMES } from '../../../../model/volume.js';
 import type { RestoredFile, UserIds } from '../../../resources/attempt-resources.js';
-import { markOwned } from '../../../volumes/volume-store.js';
 import { DockerApiError } from '../client.js';
-import { type ContainerPolicy, PolicyError } from '../policy.js';
-import {
-  type CopyResult,
-  copyImageFiles,
-  type ImageSource,
-  isEmptyForEngine,
-} from './image-files.js';
+import { PolicyError } from '../policy.js';
+import { type FillOptions, fillDirectory, fillVolume } from './fill.js';
 import { type LateMounts, prepareLateMounts } from './late-mounts.js';
 import { putRestoredFile } from './restored-file.js';
-import { choosePermissions, hasOtherOwner, openToUser, setPermissions } from './volume-owner.js';
 
-export interface ImageMountOptions extends ImageSource {
+export interface ImageMountOptions extends FillOptions {
   readonly image: string;
-  /** The user that the task or the worker's policy names, or null for the image's. */
-  readonly user: string | null;
-  readonly volumes: readonly Mount[];
   readonly mounts: readonly Mount[];
   readonly tmpfsTargets: readonly string[];
-  readonly policy: ContainerPolicy;
-  readonly execUser: UserIds | null;
   /**
    * A `beforeRollout` task mounts its volumes read-only, but still prepares them for the instance
    * that follows.
    */
   readonly isBeforeRollout: boolean;
-  /** These are written after the image's files, because only an empty volume takes the image's owner. */
+  /**
+   * These are written after the image's files, because only an empty volume takes the image's
+   * owner.
+   */
   readonly restoredFiles?: readonly RestoredFile[] | undefined;
 }
 
-/**
- * Fills empty volumes from the image, and keeps the image's VOLUME lines from hiding data.
- *
- * Suppose that a task mounts /data, and its image declares VOLUME /data/db. The engine would hide
- * the `db` directory behind an anonymous volume. To prevent that, the directory gets a mount of its
- * own (`added`), or the task's volume is mounted over the anonymous volume (`late`).
- *
- * Throws PolicyError, and the engine's errors.
- */
+/** A VOLUME of the image that lies inside one of the task's mounts. */
+interface NestedVolume {
+  /** The path of the VOLUME in the container, such as /data/db. */
+  readonly target: string;
+  /** The innermost mount that contains that path, such as /data. */
+  readonly outer: Mount;
+  /** The path relative to the mount, such as `db`. */
+  readonly name: string;
+}
+
+/** Throws PolicyError, and the engine's errors. */
 export async function prepareMounts(
   options: ImageMountOptions,
 ): Promise<{ readonly added: Mount[]; readonly late: LateMounts | null }> {
-  const { docker, image, volumes, mounts, policy, isBeforeRollout } = options;
+  const { docker, image, volumes, mounts } = options;
   if (volumes.length + mounts.length === 0) return { added: [], late: null };
 
   const { Id, Config } = await docker.inspectImage(image);
   if (Id === undefined) throw new DockerApiError(404, `no such image: ${image}`);
 
-  const fills = (mount: Mount) => !mount.readOnly || (isBeforeRollout && volumes.includes(mount));
-  for (const volume of volumes.filter(fills))
-    await inTurn(volume.source, () => fillVolume(options, volume, Id));
+  for (const volume of volumes) {
+    if (mayFill(options, volume))
+      await inTurn(volume.source, () => fillVolume(options, volume, Id));
+  }
 
   const innermostFirst = [...volumes, ...mounts].sort((a, b) => b.target.length - a.target.length);
-  const paths = Object.keys(Config?.Volumes ?? {}).map((path) => posix.resolve('/', path));
+  const imageVolumes = Object.keys(Config?.Volumes ?? {}).map((path) => posix.resolve('/', path));
   const added: Mount[] = [];
-  const covering: Mount[] = [];
-  for (const target of new Set(paths.sort())) {
-    const outer = innermostFirst.find((each) => isWithin(target, each.target));
-    const name = outer && posix.relative(outer.target, target);
-    if (!outer || !name || options.tmpfsTargets.includes(target)) continue;
+  const lateVolumes: Mount[] = [];
+  for (const nested of findNestedVolumes(imageVolumes, innermostFirst, options.tmpfsTargets)) {
+    const { target, outer, name } = nested;
+    if (mayFill(options, outer) && (await inspectPath(outer, name)) !== 'unsafe')
+      await inTurn(outer.source, () => fillDirectory(options, outer, target));
 
-    const isVolume = volumes.includes(outer);
-    if (fills(outer) && (await inspectPath(outer, name, null)) !== 'unsafe')
-      await inTurn(outer.source, () => fill(options, outer, target));
-
-    // The engine follows symbolic links in the source of a mount. So if the policy restricts
-    // mounts, no other task must be able to replace this directory with a link. Only volumes are
-    // guarded: by allowing a mount, the worker's operator has accepted that risk.
-    const isGuarded = policy.mounts !== null && isVolume;
-    const found =
-      isGuarded && (outer.readOnly || outer.shared)
-        ? 'unsafe'
-        : await inspectPath(outer, name, isGuarded ? options.execUser : null);
-    if (found === 'directory') added.push({ ...outer, source: join(outer.source, name), target });
-    else if (isVolume) covering.push(outer);
-    else if (found === 'unsafe')
-      throw new PolicyError(
-        'mountNotAllowed',
-        `the image's VOLUME ${target} would hide a part of ${outer.target}, and cannot be kept there because its path has a link, a file or an unreadable directory: choose another target, or add a mount with exactly that one`,
-      );
+    const remedy = await chooseRemedy(options, nested);
+    if (remedy === 'ownMount') added.push({ ...outer, source: join(outer.source, name), target });
+    else if (remedy === 'lateMount') lateVolumes.push(outer);
   }
 
   for (const file of options.restoredFiles ?? []) await putRestoredFile(options, file);
 
-  if (covering[0] === undefined) return { added, late: null };
+  if (lateVolumes[0] === undefined) return { added, late: null };
   // Any mount that contains a late volume must be mounted late too. Otherwise the engine would
   // create the VOLUME's mount point inside that mount.
-  const targets = innermostFirst
+  const lateTargets = innermostFirst
     .map(({ target }) => target)
-    .filter((target) => covering.some((volume) => isWithin(volume.target, target)));
-  return { added, late: await prepareLateMounts(covering[0], targets, paths) };
+    .filter((target) => lateVolumes.some((volume) => isWithin(volume.target, target)));
+  return { added, late: await prepareLateMounts(lateVolumes[0], lateTargets, imageVolumes) };
+}
+
+const mayFill = ({ isBeforeRollout, volumes }: ImageMountOptions, mount: Mount): boolean =>
+  !mount.readOnly || (isBeforeRollout && volumes.includes(mount));
+
+function findNestedVolumes(
+  imageVolumes: readonly string[],
+  innermostFirst: readonly Mount[],
+  tmpfsTargets: readonly string[],
+): NestedVolume[] {
+  const nested: NestedVolume[] = [];
+  for (const target of new Set(imageVolumes.toSorted())) {
+    const outer = innermostFirst.find((mount) => isWithin(target, mount.target));
+    if (outer === undefined) continue;
+
+    const name = posix.relative(outer.target, target);
+    const hasOwnMount = name === '' || tmpfsTargets.includes(target);
+    if (!hasOwnMount) nested.push({ target, outer, name });
+  }
+  return nested;
+}
+
+/** Decides how to keep a VOLUME from hiding data. Throws PolicyError if there is no safe way. */
+async function chooseRemedy(
+  { volumes, policy, execUser }: ImageMountOptions,
+  { target, outer, name }: NestedVolume,
+): Promise<'ownMount' | 'lateMount' | 'none'> {
+  const isVolume = volumes.includes(outer);
+
+  // The engine follows symbolic links in the source of a mount. So if the policy restricts mounts,
+  // no other task must be able to replace this directory with a link. Only volumes are guarded: by
+  // allowing a mount, the worker's operator has accepted that risk.
+  const isGuarded = policy.mounts !== null && isVolume;
+  const mayHaveOtherWriters = outer.readOnly || outer.shared;
+  if (isGuarded && mayHaveOtherWriters) return 'lateMount';
+
+  const found = await inspectPath(outer, name, isGuarded ? execUser : null);
+  if (found === 'directory') return 'ownMount';
+  if (isVolume) return 'lateMount';
+  if (found === 'missing') return 'none';
+  throw new PolicyError(
+    'mountNotAllowed',
+    `the image's VOLUME ${target} would hide a part of ${outer.target}, and cannot be kept there because its path has a link, a file or an unreadable directory: choose another target, or add a mount with exactly that one`,
+  );
+}
+
+function canWrite(user: UserIds, { uid, gid, mode }: Stats): boolean {
+  // An owner can always change the mode.
+  if (uid === user.uid) return true;
+  const writeBit = user.groups.includes(gid) ? constants.S_IWGRP : constants.S_IWOTH;
+  return (mode & writeBit) !== 0;
 }
 
 /**
@@ -109,13 +148,12 @@ export async function prepareMounts(
 async function inspectPath(
   mount: Mount,
   name: string,
-  user: UserIds | null,
+  user: UserIds | null = null,
 ): Promise<'directory' | 'missing' | 'unsafe'> {
   let path = mount.source;
   for (const part of name.split('/')) {
-    const { uid, gid, mode } = await lstat(`${path}/`);
-    if (user && (uid === user.uid || mode & (user.groups.includes(gid) ? 0o020 : 0o002)))
-      return 'unsafe';
+    const parent = await lstat(`${path}/`);
+    if (user && canWrite(user, parent)) return 'unsafe';
 
     path = join(path, part);
     const found = await lstat(path).then(
@@ -127,94 +165,6 @@ async function inspectPath(
   return 'directory';
 }
 
-/**
- * PERF: for each volume, describes the last copy that found no files and left the volume empty.
- * Without this cache, every job that mounts the empty volume would read its image again.
- */
-const emptyCopies = new Map<string, string>();
-
-/** Gives an empty volume the image's files, owner and mode. A volume with data is left alone. */
-async function fillVolume(options: ImageMountOptions, volume: Mount, imageId: string) {
-  const { source, target, readOnly, shared } = volume;
-  // The old instance keeps running during a `beforeRollout` task, and must still be able to write.
-  if (readOnly && (await hasOtherOwner(source))) return;
-
-  const describeCopy = async (): Promise<string> => {
-    const { uid, gid, mode } = await stat(source);
-    return JSON.stringify([imageId, options.user, target, shared, uid, gid, mode]);
-  };
-  if (emptyCopies.get(source) !== (await describeCopy()))
-    await fill(options, volume, posix.resolve(target), async ({ user, directory, hasFiles }) => {
-      const wanted = directory && choosePermissions(directory, user, options.user !== null);
-      // Do not hand a shared volume from another user to root. Root can write to it anyway, and the
-      // other user would be locked out.
-      const staysWithOther =
-        shared && !hasFiles && wanted?.uid === 0 && (await hasOtherOwner(source));
-      if (wanted === null) await openToUser(options, source, user);
-      else if (!staysWithOther) await setPermissions(options, source, wanted);
-      if (emptyCopies.size >= MAX_VOLUMES) emptyCopies.clear();
-      if (!hasFiles) emptyCopies.set(source, await describeCopy());
-    });
-
-  // A program that writes later must not take the volume over.
-  if (!readOnly || (await hasOtherOwner(source))) markOwned(source);
-}
-
-/**
- * Copies the image's files into a directory that is empty or missing, and then calls `finish`. A
- * marker exists until all is durable, so that a copy which was interrupted is repeated.
- */
-async function fill(
-  options: ImageMountOptions,
-  mount: Mount,
-  path: string,
-  finish?: (copy: CopyResult) => Promise<void>,
-): Promise<void> {
-  const isVolume = options.volumes.includes(mount);
-  const name = posix.relative(mount.target, path);
-  const directory = join(mount.source, name);
-  const folder = isVolume ? dirname(mount.source) : mount.source;
-  const key = createHash('sha256').update(name).digest('hex').slice(0, 8);
-  const marker = join(folder, `.quorate-filling-${key}`);
-
-  const wasInterrupted = (await lstat(marker).catch(ignore('ENOENT'))) !== null;
-  // A task could swap a directory below the mount for a link, so the engine gets only the mount.
-  const askEngine = () => name === '' && isEmptyForEngine(options, directory);
-  if (!wasInterrupted && !((await isEmpty(directory)) ?? (await askEngine()))) return;
-
-  const keepsOwners = isVolume || options.policy.users === null;
-  const copy = await copyImageFiles(options, mount, path, keepsOwners, async () => {
-    if (wasInterrupted) return;
-    // A worker without root may not be able to write to a mount.
-    const written = await writeFile(marker, '', { flag: 'wx' }).catch(ignore('EACCES'));
-    if (written !== null) syncDirectorySync(folder);
-  });
-  // Another writer of this shared mount was interrupted while copying, and this image has nothing
-  // to copy. Keep the marker, so that the other writer repeats its copy when it starts.
-  if (wasInterrupted && mount.shared && !copy.hasFiles) return;
-
-  await finish?.(copy);
-  if (copy.hasFiles) await syncFileSystem(folder);
-  await rm(marker, { force: true });
-  syncDirectorySync(folder);
-}
-
-/** A missing directory is empty. Returns null if the worker may not look. */
-async function isEmpty(path: string): Promise<boolean | null> {
-  try {
-    for await (const _ of await opendir(path)) return false;
-    return true;
-  } catch (error) {
-    const { code } = error as NodeJS.ErrnoException;
-    return code === 'EACCES' ? null : code === 'ENOENT';
-  }
-}
-
-const ignore = (code: string) => (error: NodeJS.ErrnoException) => {
-  if (error.code !== code) throw error;
-  return null;
-};
-
 /** For each directory, the last copy in the queue of copies into that directory. */
 const turns = new Map<string, Promise<unknown>>();
 
@@ -223,7 +173,10 @@ const turns = new Map<string, Promise<unknown>>();
  * start together, and none of them may run while another is still filling the directory.
  */
 async function inTurn(path: string, work: () => Promise<unknown>): Promise<void> {
-  const turn = turns.get(path)?.then(work, work) ?? work();
+  const previous = turns.get(path);
+  const turn = previous === undefined ? work() : previous.then(work, work);
   turns.set(path, turn);
-  await turn.finally(() => turns.get(path) === turn && turns.delete(path));
+  await turn.finally(() => {
+    if (turns.get(path) === turn) turns.delete(path);
+  });
 }

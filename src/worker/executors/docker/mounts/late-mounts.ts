@@ -1,7 +1,10 @@
-/*
+/**
  * Mounts a volume over the VOLUME of an image (docs/decisions/services.md#volumes-and-images).
- * Engines mount in the order of the depth of the targets, so a VOLUME hides a part of the volume
- * above it. A longer path to the same target, through a link, reverses that order.
+ *
+ * Engines mount shallow targets first. So if a task mounts /data, and the image declares VOLUME
+ * /data/db, the engine's anonymous volume is mounted last and hides the task's `db` directory. To
+ * reverse that order, the task's volume is given the target /.quorate-links/root/data, where `root`
+ * is a link to the container's root. That path is deeper, but leads to the same place.
  */
 import { chmod, mkdir, symlink } from 'node:fs/promises';
 import { join, posix } from 'node:path';
@@ -44,10 +47,11 @@ export async function prepareLateMounts(
 }
 
 /** Returns a target as the engine must get it. */
-export const toLateTarget = (late: LateMounts | null, target: string): string =>
-  late?.targets.some((each) => isWithin(target, each))
-    ? late.prefix + posix.resolve(target)
-    : target;
+export function toLateTarget(late: LateMounts | null, target: string): string {
+  if (late === null) return target;
+  const isLate = late.targets.some((lateTarget) => isWithin(target, lateTarget));
+  return isLate ? late.prefix + posix.resolve(target) : target;
+}
 
 /** Returns all mounts of a container as the engine must get them. */
 export function withLateMounts(late: LateMounts | null, mounts: Mount[]): Mount[] {

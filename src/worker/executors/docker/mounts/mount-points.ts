@@ -24,13 +24,14 @@ export async function createMountPoints(
   for (const { source, target } of mounts) {
     if (!isWithin(target, volume.target)) continue;
     const name = relative(volume.target, target);
-    const code = await lstat(join(volume.source, name)).then(
-      () => null,
-      (error: NodeJS.ErrnoException) => error.code,
+    const isMissing = await lstat(join(volume.source, name)).then(
+      () => false,
+      (error: NodeJS.ErrnoException) => error.code === 'ENOENT',
     );
-    if (code !== 'ENOENT') continue;
+    if (!isMissing) continue;
 
-    const type = source === undefined || (await stat(source)).isDirectory() ? 'directory' : 'file';
+    const isTmpfs = source === undefined;
+    const type = isTmpfs || (await stat(source)).isDirectory() ? 'directory' : 'file';
     const id = await createWriter(moved);
     try {
       await createParents(docker, id, [{ target: join(HELPER_TARGET, name), volume: moved }]);

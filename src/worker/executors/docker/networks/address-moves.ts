@@ -13,9 +13,9 @@
  *    instance that has several. It also takes the addresses that arrived together with that
  *    address, because clients that started later may have cached those.
  *
- * Rule 2 breaks open connections. So it is not applied during a surge, when rule 1 is about to give
- * each new instance the addresses of an old instance anyway. An instance never loses the address
- * with which it started.
+ * Rule 2 breaks open connections. So it is not applied during a surge, in which an update starts
+ * new instances before it stops old ones. Rule 1 is then about to give each new instance the
+ * addresses of an old instance anyway. An instance never loses the address with which it started.
  */
 
 export interface AddressHolder {
@@ -36,7 +36,10 @@ export interface AddressMove<Holder> {
 
 /** What is remembered about one service. PERF: a few addresses for each instance. */
 export class AddressMoves {
-  /** The addresses of each instance at the last call of `next`. */
+  /**
+   * The addresses of each instance at the last call of `next`. An instance that has ended stays in
+   * this list until its addresses have moved on.
+   */
   #lastHeld: (readonly string[])[] = [];
   /**
    * When an instance ends, its addresses move on as a group. This maps each address to the group in
@@ -53,43 +56,56 @@ export class AddressMoves {
     unused: readonly string[],
     holders: readonly Holder[],
   ): AddressMove<Holder> | null {
-    const waiting = this.#lastHeld.map((held) => held.filter((each) => unused.includes(each)));
-    this.#lastHeld = [...waiting, ...holders.map(({ held }) => held)].filter(([first]) => first);
+    const ofEnded = this.#lastHeld.map((held) =>
+      held.filter((address) => unused.includes(address)),
+    );
+    const ofRunning = holders.map(({ held }) => held);
+    this.#lastHeld = [...ofEnded, ...ofRunning].filter((held) => held.length > 0);
+
     return this.#inherit(unused, holders) ?? this.#share(all, holders);
   }
 
-  #inherit<Holder extends AddressHolder>([first]: readonly string[], holders: readonly Holder[]) {
-    const [to] = holders
-      .filter(({ isHealthy }) => isHealthy)
-      .reverse()
-      .sort((a, b) => a.held.length - b.held.length);
-    if (first === undefined || to === undefined) return null;
+  /** Rule 1. If several instances have equally few addresses, the newest instance inherits. */
+  #inherit<Holder extends AddressHolder>(unused: readonly string[], holders: readonly Holder[]) {
+    const [firstUnused] = unused;
+    const newestFirst = holders.filter(({ isHealthy }) => isHealthy).reverse();
+    const [heir] = newestFirst.sort((a, b) => a.held.length - b.held.length);
+    if (firstUnused === undefined || heir === undefined) return null;
 
-    const addresses = this.#lastHeld.find((held) => held.includes(first)) ?? [first];
-    for (const each of addresses) {
-      this.#companions.delete(each);
-      this.#companions.set(each, addresses);
+    const addresses = this.#lastHeld.find((held) => held.includes(firstUnused)) ?? [firstUnused];
+    for (const address of addresses) {
+      // Deleting the key first moves it to the end of the map.
+      this.#companions.delete(address);
+      this.#companions.set(address, addresses);
     }
-    return { addresses, to };
+    return { addresses, to: heir };
   }
 
+  /** Rule 2. */
   #share<Holder extends AddressHolder>(all: readonly string[], holders: readonly Holder[]) {
     const newest = holders.at(-1);
-    const isSurge = !newest?.stopsFirst && holders.some((each) => each.version !== newest?.version);
+    const isUpdating = holders.some(({ version }) => version !== newest?.version);
+    const isSurge = isUpdating && !newest?.stopsFirst;
     if (isSurge) return null;
 
     const oldest = all.slice(0, holders.length);
-    const listOldest = ({ held }: Holder) => oldest.filter((each) => held.includes(each));
-    const to = holders.findLast((each) => each.isHealthy && listOldest(each).length === 0);
-    const from = holders.find((each) => listOldest(each).length > 1);
-    if (to === undefined || from === undefined) return null;
+    const countOldest = ({ held }: Holder) =>
+      oldest.filter((address) => held.includes(address)).length;
+    const taker = holders.findLast((holder) => holder.isHealthy && countOldest(holder) === 0);
+    const giver = holders.find((holder) => countOldest(holder) > 1);
+    if (taker === undefined || giver === undefined) return null;
 
-    const isMovable = (each: string) => each !== from.address && from.held.includes(each);
-    const taken = [...oldest, ...this.#companions.keys()].findLast(
-      (each) => oldest.includes(each) && isMovable(each),
-    ) as string;
+    // Take the address that has moved most recently. If none has ever moved, take the youngest.
+    const isMovable = (address: string) =>
+      address !== giver.address && giver.held.includes(address);
+    const candidates = oldest.filter(isMovable);
+    const lastMoved = [...this.#companions.keys()].findLast((address) =>
+      candidates.includes(address),
+    );
+    const taken = lastMoved ?? (candidates.at(-1) as string);
+
     const companions = this.#companions.get(taken) ?? [];
-    const others = companions.filter((each) => isMovable(each) && !oldest.includes(each));
-    return { addresses: [taken, ...others], to };
+    const others = companions.filter((address) => isMovable(address) && !oldest.includes(address));
+    return { addresses: [taken, ...others], to: taker };
   }
 }

@@ -37,7 +37,9 @@ export class HostsFiles {
     this.#options = options;
   }
 
-  /** Remembers the leader's entries for the next `write`. With `isComplete` it forgets all others. */
+  /**
+   * Remembers the leader's entries for the next `write`. With `isComplete` it forgets all others.
+   */
   set(hosts: ApplicationHosts, isComplete: boolean): void {
     if (isComplete) this.#entries.clear();
     for (const [application, entries] of Object.entries(hosts))
@@ -56,24 +58,24 @@ export class HostsFiles {
   ): Promise<string> {
     const directory = this.#options.hostsDir ?? this.#openTemporary();
     const extraLines = extra.map(toLine).join('');
-    const suffix =
-      extraLines && `@${createHash('sha256').update(extraLines).digest('hex').slice(0, 16)}`;
-    const path = join(directory, `${application}@${service ?? ''}${suffix}`);
+    const path = join(directory, toFileName(application, service, extraLines));
 
+    // An extra host overrides a service of the same name.
     const isWanted = ({ name }: Pick<HostEntry, 'name'>) =>
-      !extra.some((each) => each.name === name);
+      !extra.some((entry) => entry.name === name);
     const entries = this.#entries.get(application)?.filter(isWanted);
 
     // PERF: the worker compares every file every ten seconds. An asynchronous read would wake the
     // worker and a thread of its pool several times for each file.
     const before = existsSync(path) ? readFileSync(path, 'utf8') : '';
-    const [known = ''] = before.split(HEALTHY_HEADING);
+    const [oldHead = ''] = before.split(HEALTHY_HEADING);
 
     const remote = entries?.filter(({ aliasNodeId }) => aliasNodeId !== this.#options.nodeId);
-    const lines = await Promise.all((remote ?? []).map((entry) => formatLine(entry, known)));
-    const head =
-      remote === undefined && known !== '' ? [known] : [LOCAL_LINES, extraLines, ...lines];
+    const lines = await Promise.all((remote ?? []).map((entry) => formatLine(entry, oldHead)));
+    const keepsOldHead = entries === undefined && oldHead !== '';
+    const head = keepsOldHead ? [oldHead] : [LOCAL_LINES, extraLines, ...lines];
     const tail = healthy.filter(isWanted).map(toLine);
+
     // Overwrite the file in place, padded to its old length. A mount would not follow a rename, and
     // truncating the file would let a reader find it empty.
     const text = [...head, HEALTHY_HEADING, ...tail].join('').padEnd(before.length, '\n');
@@ -97,7 +99,9 @@ export class HostsFiles {
 
     const names = await readdir(directory);
     const isKept = (name: string): boolean => isUsed(name.replace(/@.*/, ''));
-    for (const name of names) if (!isKept(name)) await rm(join(directory, name), { force: true });
+    for (const name of names) {
+      if (!isKept(name)) await rm(join(directory, name), { force: true });
+    }
 
     if (this.#temporary === null || names.some(isKept)) return;
     this.#temporary = null;
@@ -108,6 +112,13 @@ export class HostsFiles {
     this.#temporary ??= mkdtempSync(join(tmpdir(), 'quorate-hosts-'));
     return this.#temporary;
   }
+}
+
+/** APPLICATION@SERVICE, followed by @HASH for a file with extra hosts. */
+function toFileName(application: string, service: string | null, extraLines: string): string {
+  const name = `${application}@${service ?? ''}`;
+  if (extraLines === '') return name;
+  return `${name}@${createHash('sha256').update(extraLines).digest('hex').slice(0, 16)}`;
 }
 
 const toLine = ({ name, host }: Pick<HostEntry, 'name' | 'host'>): string => `${host} ${name}\n`;

@@ -7,6 +7,9 @@ import { sleep, systemClock } from '../../../../shared/clock.js';
 import { tryReadFile } from '../../../resources/cgroups.js';
 import { run } from './system-tools.js';
 
+/** Matches the status of a process whose id is 1 in a nested PID namespace. */
+const FIRST_IN_NAMESPACE = /^NSpid:.*\d\t1$/m;
+/** Matches a namespace's own addresses in its routing table, /proc/PID/net/fib_trie. */
 const LOCAL_ADDRESS = /[\d.]+(?=\n\s+\/32 host LOCAL)/g;
 /** The interface of the network with which a container was created. */
 const INTERFACE = 'eth0';
@@ -35,8 +38,9 @@ export async function listFirstProcesses(): Promise<FirstProcess[]> {
   const found: FirstProcess[] = [];
   let count = 0;
   for (const pid of await readdir('/proc').catch(() => [])) {
-    if (++count % BATCH_SIZE === 0) await sleep(systemClock, 0);
-    if (/^\d+$/.test(pid) && /^NSpid:.*\d\t1$/m.test(read(pid, 'status')))
+    count += 1;
+    if (count % BATCH_SIZE === 0) await sleep(systemClock, 0);
+    if (/^\d+$/.test(pid) && FIRST_IN_NAMESPACE.test(read(pid, 'status')))
       found.push({ pid, cgroup: read(pid, 'cgroup') });
   }
   return found;
@@ -63,10 +67,12 @@ export async function changeAddress(
   await runIp(namespace, `address ${action} ${address}/32 dev ${INTERFACE}`);
 }
 
-/** Without this, containers send to the previous holder of an address for a while. Never rejects. */
+/**
+ * Without this, containers send to the previous holder of an address for a while. Never rejects.
+ */
 export async function flushArpCaches(namespaces: readonly NetworkNamespace[]): Promise<void> {
   await Promise.allSettled(
-    namespaces.map((each) => runIp(each, `neighbour flush dev ${INTERFACE}`)),
+    namespaces.map((namespace) => runIp(namespace, `neighbour flush dev ${INTERFACE}`)),
   );
 }
 

@@ -1,3 +1,16 @@
+/**
+ * Gives the containers of each application a private network, in which they reach each other by the
+ * names of their services (docs/guides/networks.md). An attempt is a *member* of that network:
+ *
+ * 1. `join` registers the attempt. `prepare` then creates the network if necessary, chooses an
+ *    instance's address, and writes the container's /etc/hosts (hosts-files.ts).
+ * 2. When an instance becomes healthy or leaves, the addresses of ended instances are handed over
+ *    to healthy instances (service-addresses.ts), and the hosts files are updated.
+ * 3. `sweep` removes the networks and files that have no members left.
+ *
+ * Workers that share an engine also share its networks, so another worker may create or remove a
+ * network at any time.
+ */
 import { createHash } from 'node:crypto';
 import type { ApplicationHosts } from '../../../../model/addresses.js';
 import type { ContainerRun } from '../../../../model/model.js';
@@ -5,7 +18,8 @@ import { groupBy } from '../../../../model/multimap.js';
 import { HOST_GATEWAY, splitEntry } from '../../../../model/options/engine.js';
 import type { InstanceOptions } from '../../../../model/service.js';
 import type { Logger } from '../../../../shared/logger.js';
-import { type ContainerSummary, DockerApiError, type DockerClient } from '../client.js';
+import type { ContainerSummary } from '../api-types.js';
+import { DockerApiError, type DockerClient } from '../client.js';
 import { PolicyError } from '../policy.js';
 import { HostsFiles, type HostsFilesOptions } from './hosts-files.js';
 import { amendFirewall, BRIDGE_PREFIX, listBridges } from './podman-firewall.js';
@@ -64,10 +78,6 @@ interface Member {
   healthyAddress: string | null;
 }
 
-/**
- * Manages the networks of applications in one engine (docs/guides/networks.md). Workers that share
- * an engine also share its networks, so another worker may create or remove a network at any time.
- */
 export class ApplicationNetworks {
   readonly #docker: DockerClient;
   readonly #logger: Logger;
@@ -86,7 +96,7 @@ export class ApplicationNetworks {
   #isPodman = false;
   #hasFirewall = true;
   /** Podman's bridges that had no rules at the last inspection. */
-  #openBridges: readonly string[] = [];
+  #unprotectedBridges: readonly string[] = [];
   readonly #warnings = new Set<keyof typeof WARNINGS>();
 
   constructor(docker: DockerClient, worker: HostsFilesOptions, logger: Logger) {
@@ -126,9 +136,9 @@ export class ApplicationNetworks {
     const isolated = bridges.length === 0 ? [] : await amendFirewall();
     if (isolated === null) return;
 
-    const open = bridges.filter((each) => !isolated.includes(each));
-    this.#hasFirewall = !open.some((each) => this.#openBridges.includes(each));
-    this.#openBridges = open;
+    const unprotected = bridges.filter((bridge) => !isolated.includes(bridge));
+    this.#hasFirewall = !unprotected.some((bridge) => this.#unprotectedBridges.includes(bridge));
+    this.#unprotectedBridges = unprotected;
     if (!this.#hasFirewall) this.#warnOnce('firewallMissing');
   }
 
@@ -149,14 +159,13 @@ export class ApplicationNetworks {
     { version = 0, stopsFirst = false }: Partial<InstanceOptions> = {},
   ): NetworkMembership {
     const name = `quorate-${application}-${hash(clusterId).slice(0, 8)}`;
-    const writeFiles = (): Promise<void> => this.#writeFiles((each) => each === application);
     const addresses = this.#addresses.get(name) ?? new ServiceAddresses(this.#worker);
     this.#addresses.set(name, addresses);
 
     const member: Member = {
       application,
       service,
-      aliases: [...new Set([service, hostname])].filter((each) => each !== null),
+      aliases: [...new Set([service, hostname])].filter((alias) => alias !== null),
       addresses,
       extraHosts,
       version,
@@ -165,6 +174,17 @@ export class ApplicationNetworks {
       network: name,
     };
 
+    const membership = this.#createMembership(member);
+    this.#members.set(membership, member);
+
+    if (this.#hasFirewall) this.#warnings.delete('firewallMissing');
+    else this.#warnOnce('firewallMissing');
+    return membership;
+  }
+
+  #createMembership(member: Member): NetworkMembership {
+    const { network: name, application, service, addresses } = member;
+    const writeFiles = (): Promise<void> => this.#writeFiles((other) => other === application);
     const handOver = (): Promise<void> => {
       this.#unsettled.add(name);
       return this.#tryChange(() => this.#settle().finally(writeFiles));
@@ -176,7 +196,7 @@ export class ApplicationNetworks {
       address: null,
       prepare: () =>
         this.#enqueue(async () => {
-          const subnet = await this.#ensure(name, application);
+          const subnet = await this.#ensureNetwork(name, application);
           membership.address = null;
           if (service !== null) {
             const use = await this.#findUse(name, subnet);
@@ -190,8 +210,8 @@ export class ApplicationNetworks {
       onStarted: async (address) => {
         membership.address = address;
         if (!this.#isPodman) return;
-        if (listBridges().length === 0 || (await this.#enqueue(amendFirewall)) === null)
-          this.#warnOnce('firewallUnknown');
+        const isolated = listBridges().length === 0 ? null : await this.#enqueue(amendFirewall);
+        if (isolated === null) this.#warnOnce('firewallUnknown');
       },
       setHealthy: (address) => {
         if (address === member.healthyAddress) return;
@@ -207,10 +227,6 @@ export class ApplicationNetworks {
         void handOver();
       },
     };
-
-    this.#members.set(membership, member);
-    if (this.#hasFirewall) this.#warnings.delete('firewallMissing');
-    else this.#warnOnce('firewallMissing');
     return membership;
   }
 
@@ -220,7 +236,7 @@ export class ApplicationNetworks {
    */
   setHosts(hosts: ApplicationHosts, isComplete: boolean): void {
     this.#files.set(hosts, isComplete);
-    void this.#logFailure(this.#writeFiles((each) => Object.hasOwn(hosts, each)));
+    void this.#logFailure(this.#writeFiles((application) => Object.hasOwn(hosts, application)));
   }
 
   /** Docker's DNS server stops with its daemon, so the hosts files stand in during an outage. */
@@ -241,7 +257,7 @@ export class ApplicationNetworks {
       await this.#removeUnused();
       const isUsed = (application: string): boolean =>
         kept.includes(application) ||
-        [...this.#members.values()].some((each) => each.application === application);
+        [...this.#members.values()].some((member) => member.application === application);
       await this.#changeFiles(() => this.#files.prune(isUsed));
       await this.#writeFiles(() => true);
       await this.#settle();
@@ -249,10 +265,12 @@ export class ApplicationNetworks {
   }
 
   async #writeFiles(isWanted: (application: string) => boolean): Promise<void> {
+    // Members with the same key read the same file, which is written only once.
     const readers = new Map<string, Member>();
-    for (const each of this.#members.values())
-      if (isWanted(each.application))
-        readers.set(`${each.application} ${each.service} ${each.extraHosts}`, each);
+    for (const member of this.#members.values()) {
+      if (isWanted(member.application))
+        readers.set(`${member.application} ${member.service} ${member.extraHosts}`, member);
+    }
     await Promise.all(Array.from(readers.values(), (reader) => this.#writeFile(reader)));
   }
 
@@ -277,10 +295,10 @@ export class ApplicationNetworks {
    */
   #listLocalHosts(reader: Member): { name: string; host: string }[] {
     const entries = [...this.#members.values()].flatMap(
-      ({ application, service, aliases, healthyAddress: first, addresses }) => {
+      ({ application, service, aliases, healthyAddress: startAddress, addresses }) => {
         if (application !== reader.application || service === null) return [];
-        const host = first && addresses.toListed(service, first);
-        return aliases.map((name) => ({ name, service, first, host }));
+        const host = startAddress && addresses.toListed(service, startAddress);
+        return aliases.map((name) => ({ name, service, startAddress, host }));
       },
     );
 
@@ -288,7 +306,7 @@ export class ApplicationNetworks {
       const isOwn = instances.some(({ service }) => service === reader.service);
       const overridesDns =
         instances.length === 1 ||
-        instances.some(({ first, host }) => host === null || host !== first);
+        instances.some(({ startAddress, host }) => host === null || host !== startAddress);
       if (!this.#isEngineSilent && (isOwn || !overridesDns)) return [];
       return instances.flatMap(({ host }) => (host === null ? [] : { name, host }));
     });
@@ -340,22 +358,15 @@ export class ApplicationNetworks {
 
   async #findUse(name: string, subnet: string): Promise<NetworkUse> {
     const containers = await this.#docker.list(`${NETWORK_LABEL}=${name}`);
-    const members = [...this.#members].flatMap(
-      ([each, { service, version, stopsFirst, healthyAddress }]) =>
-        each.name === name
-          ? {
-              service,
-              version,
-              stopsFirst,
-              address: each.address,
-              isHealthy: healthyAddress !== null,
-            }
-          : [],
-    );
+    const members = [...this.#members]
+      .filter(([membership]) => membership.name === name)
+      .map(([{ address }, { service, version, stopsFirst, healthyAddress }]) => {
+        return { service, version, stopsFirst, address, isHealthy: healthyAddress !== null };
+      });
     return { subnet, containers, members };
   }
 
-  /** If the engine does not respond, the next sweep tries again. */
+  /** Hands over addresses in the unsettled networks. If that fails, the next sweep tries again. */
   async #settle(): Promise<void> {
     for (const name of [...this.#unsettled]) {
       this.#unsettled.delete(name);
@@ -367,8 +378,10 @@ export class ApplicationNetworks {
   }
 
   async #handOver(name: string): Promise<void> {
-    if (![...this.#members].some(([each, member]) => each.name === name && member.healthyAddress))
-      return;
+    const hasHealthyMember = [...this.#members.values()].some(
+      ({ network, healthyAddress }) => network === name && healthyAddress,
+    );
+    if (!hasHealthyMember) return;
 
     const subnet = await this.#findSubnet(name);
     if (subnet === undefined) return;
@@ -388,8 +401,8 @@ export class ApplicationNetworks {
     return network?.IPAM?.Config?.find(({ Subnet }) => Subnet?.includes('.'));
   }
 
-  /** Returns the subnet of the network. */
-  async #ensure(name: string, application: string): Promise<string> {
+  /** Creates the network unless it exists, and returns its subnet. */
+  async #ensureNetwork(name: string, application: string): Promise<string> {
     for (let tries = 1; ; tries++) {
       const subnet = await this.#findSubnet(name);
       if (subnet !== undefined) return subnet;
@@ -467,7 +480,9 @@ export class ApplicationNetworks {
 
   async #removeUnused(): Promise<void> {
     const own = new Set(Array.from(this.#members.keys(), ({ name }) => name));
-    for (const name of this.#addresses.keys()) if (!own.has(name)) this.#addresses.delete(name);
+    for (const name of this.#addresses.keys()) {
+      if (!own.has(name)) this.#addresses.delete(name);
+    }
 
     const others = (await this.#docker.listNetworks(APPLICATION_LABEL)).filter(
       ({ Name }) => !own.has(Name),
@@ -477,7 +492,9 @@ export class ApplicationNetworks {
     // Docker itself protects only the networks of containers that have started.
     const containers = await this.#docker.list(NETWORK_LABEL);
     const used = new Set(containers.map(({ Labels }) => Labels[NETWORK_LABEL]));
-    for (const { Id, Name } of others) if (!used.has(Name)) await this.#docker.removeNetwork(Id);
+    for (const { Id, Name } of others) {
+      if (!used.has(Name)) await this.#docker.removeNetwork(Id);
+    }
   }
 }
 

@@ -1,7 +1,7 @@
 /**
  * Podman's API shows nothing of its firewall, and its isolation of networks also blocks published
- * ports. So the worker reads the rules that netavark has written, and exempts those ports
- * (docs/decisions/applications.md#the-worker-amends-podmans-firewall).
+ * ports. So the worker reads the rules that netavark, Podman's network tool, has written, and
+ * exempts those ports (docs/decisions/applications.md#the-worker-amends-podmans-firewall).
  */
 import { tryReadFile } from '../../../resources/cgroups.js';
 import { run } from './system-tools.js';
@@ -19,14 +19,19 @@ export const listBridges = (): string[] => tryReadFile('/proc/net/dev')?.match(B
  */
 export async function amendFirewall(): Promise<string[] | null> {
   const results = await Promise.allSettled([amendIptables(), amendNftables()]);
-  const rules = results.flatMap((each) => (each.status === 'fulfilled' ? each.value : []));
+  const rules = results.flatMap((result) => (result.status === 'fulfilled' ? result.value : []));
   const isolated = rules.join('\n').match(BRIDGE);
+  if (isolated !== null) return isolated;
+
   // Netavark cannot use a program that is not installed. Any other failure may hide its rules.
-  const hasFailed = results.some((each) => 'reason' in each && each.reason.code !== 'ENOENT');
-  return isolated ?? (hasFailed || rules.length === 0 ? null : []);
+  const hasFailed = results.some((result) => 'reason' in result && result.reason.code !== 'ENOENT');
+  return hasFailed || rules.length === 0 ? null : [];
 }
 
-/** Returns the rules that drop packets to isolated bridges. */
+/**
+ * Lets connections to published ports (DNAT) skip the isolation. Returns the rules that drop
+ * packets to isolated bridges.
+ */
 async function amendIptables(): Promise<string> {
   // The first line is the policy, so the index of a rule is its number.
   const forward = (await run('iptables', '-w -S FORWARD')).split('\n');

@@ -1,4 +1,12 @@
-import type { ContainerSummary } from '../client.js';
+/**
+ * Keeps an IP address with its service after an instance has ended, because clients such as nginx
+ * may have cached the address (docs/decisions/applications.md#a-service-keeps-its-addresses).
+ *
+ * `take` chooses the address with which a new instance starts. When an instance has ended,
+ * `handOver` adds its addresses to the network namespace of a healthy instance of the same service.
+ * So one container can hold several addresses.
+ */
+import type { ContainerSummary } from '../api-types.js';
 import { AddressMoves } from './address-moves.js';
 import {
   changeAddress,
@@ -31,11 +39,12 @@ export interface NetworkUse {
 /** Moves addresses to a container. They must all come from the same container, or all be unused. */
 type Mover = (addresses: readonly string[], to: NetworkNamespace) => Promise<void>;
 
-/**
- * The IP addresses of the services in one network. An address stays with its service, because
- * clients may have cached it (docs/decisions/applications.md#a-service-keeps-its-addresses). Calls
- * must not overlap.
- */
+/** A container in one of these states has given up its address. */
+const ENDED = /exited|stopped|removing/;
+/** A container that could not start stays `created` until it is removed. */
+const ENDED_OR_UNSTARTED = /created|exited|stopped|removing/;
+
+/** The IP addresses of the services in one network. Calls must not overlap. */
 export class ServiceAddresses {
   /** Maps each address to the service that owns it, because one of its instances has or had it. */
   readonly #owners = new Map<string, string>();
@@ -58,20 +67,25 @@ export class ServiceAddresses {
    */
   async take(service: string, use: NetworkUse): Promise<string | null> {
     const namespaces = await this.#inspect(use);
-    const taken = listTaken(use, namespaces, /exited|stopped|removing/);
-    for (const [address, owner] of this.#owners) if (owner !== service) taken.add(address);
+    const taken = listTaken(use, namespaces, ENDED);
+    for (const [address, owner] of this.#owners) {
+      if (owner !== service) taken.add(address);
+    }
     const address = chooseAddress(use.subnet, this.#toKey(service), taken);
     if (address === null) return null;
 
-    const instances = use.members.filter((each) => each.service === service).length;
-    if (this.#owners.has(address)) await flushArpCaches(namespaces);
+    const instances = use.members.filter((member) => member.service === service).length;
+    const isReused = this.#owners.has(address);
+    if (isReused) await flushArpCaches(namespaces);
     else if (this.#listOwn(service, use.subnet).length >= instances + MAX_SPARE_ADDRESSES)
       return null;
     this.#owners.set(address, service);
     return address;
   }
 
-  /** The address that clients should use for a healthy instance which has started with `address`. */
+  /**
+   * The address that clients should use for a healthy instance which has started with `address`.
+   */
   toListed(service: string, address: string): string {
     return this.#listed.get(`${service} ${address}`) ?? address;
   }
@@ -86,13 +100,13 @@ export class ServiceAddresses {
     const move: Mover = async (addresses, to) => {
       const from = findHolder(namespaces, addresses[0] ?? null);
       const change = (action: 'add' | 'delete', namespace: NetworkNamespace) =>
-        Promise.all(addresses.map((each) => changeAddress(action, each, namespace)));
+        Promise.all(addresses.map((address) => changeAddress(action, address, namespace)));
       hasChanged = true;
       await change('add', to);
       to.addresses.push(...addresses);
       if (from === undefined) return;
       await change('delete', from);
-      from.addresses = from.addresses.filter((each) => !addresses.includes(each));
+      from.addresses = from.addresses.filter((address) => !addresses.includes(address));
     };
 
     try {
@@ -104,6 +118,7 @@ export class ServiceAddresses {
     }
   }
 
+  /** Carries out the moves that address-moves.ts asks for, until none is left. */
   async #spread(
     service: string,
     use: NetworkUse,
@@ -113,36 +128,42 @@ export class ServiceAddresses {
     const moves = this.#moves.get(service) ?? new AddressMoves();
     this.#moves.set(service, moves);
     const all = this.#listOwn(service, use.subnet);
-    const members = use.members.filter((each) => each.service === service);
+    const members = use.members.filter((member) => member.service === service);
 
     for (;;) {
-      // A container that could not start stays `created` until it is removed.
-      const taken = listTaken(use, namespaces, /created|exited|stopped|removing/);
-      const unused = all.filter((each) => !taken.has(each));
+      const taken = listTaken(use, namespaces, ENDED_OR_UNSTARTED);
+      const unused = all.filter((address) => !taken.has(address));
       const holders = members.flatMap(({ address, ...member }) => {
         const namespace = findHolder(namespaces, address);
         if (address === null || namespace === undefined) return [];
-        const held = all.filter((each) => namespace.addresses.includes(each));
+        const held = all.filter((owned) => namespace.addresses.includes(owned));
         return { ...member, address, namespace, held };
       });
 
       const next = moves.next(all, unused, holders);
-      if (next === null && unused.length > 0 && members.some(({ isHealthy }) => isHealthy))
-        throw new Error(`it sees no process of service ${service}`);
-      if (next === null) return;
+      if (next === null) {
+        // A healthy instance would have taken the unused addresses, had its namespace been found.
+        const hasMissedInstance = unused.length > 0 && members.some(({ isHealthy }) => isHealthy);
+        if (hasMissedInstance) throw new Error(`it sees no process of service ${service}`);
+        return;
+      }
       await move(next.addresses, next.to.namespace);
     }
   }
 
+  /**
+   * Decides at which address each healthy instance is listed in the hosts files. An instance that
+   * has only an address from the engine takes a spare address from another instance for that.
+   */
   async #reuseSpares(
     { members, subnet }: NetworkUse,
     namespaces: readonly NetworkNamespace[],
     move: Mover,
   ): Promise<void> {
-    const findListed = ({ address }: NetworkUse['members'][number]) =>
-      [address ?? '', ...(findHolder(namespaces, address)?.addresses ?? [])].find((each) =>
-        this.#owners.has(each),
-      );
+    const findListed = ({ address }: NetworkUse['members'][number]) => {
+      const held = findHolder(namespaces, address)?.addresses ?? [];
+      return [address ?? '', ...held].find((candidate) => this.#owners.has(candidate));
+    };
 
     this.#listed.clear();
     for (const member of members) {
@@ -153,11 +174,11 @@ export class ServiceAddresses {
       if (findListed(member) === undefined) {
         // Long-lived clients have the oldest addresses, and a move breaks their open connections.
         const held = members
-          .filter((each) => each.service === service)
-          .flatMap((each) => findHolder(namespaces, each.address)?.addresses ?? []);
+          .filter((peer) => peer.service === service)
+          .flatMap((peer) => findHolder(namespaces, peer.address)?.addresses ?? []);
         const listed = members.map(findListed);
         const newest = this.#listOwn(service, subnet).findLast(
-          (each) => held.includes(each) && !listed.includes(each),
+          (owned) => held.includes(owned) && !listed.includes(owned),
         );
         if (newest !== undefined) await move([newest], namespace);
       }
@@ -182,9 +203,11 @@ export class ServiceAddresses {
    */
   async #inspect({ subnet, containers, members }: NetworkUse): Promise<NetworkNamespace[]> {
     const namespaces = await findNamespaces(containers.map(({ Id }) => Id));
-    for (const { service, address } of members)
-      for (const each of findHolder(namespaces, address)?.addresses ?? [])
-        if (service !== null && isInUpperHalf(subnet, each)) this.#owners.set(each, service);
+    for (const { service, address } of members) {
+      for (const held of findHolder(namespaces, address)?.addresses ?? []) {
+        if (service !== null && isInUpperHalf(subnet, held)) this.#owners.set(held, service);
+      }
+    }
     return namespaces;
   }
 }

@@ -1,0 +1,332 @@
+/**
+ * Builds the container of an attempt, up to the point at which attempt.ts can start it:
+ *
+ * 1. `writeNodeFiles` writes the files that must exist on the node beforehand.
+ * 2. `create` checks the policy, pulls the image, prepares the mounts and creates the container.
+ * 3. `populate` copies files into the container.
+ *
+ * Each step throws the engine's errors, and may be repeated after an outage of the engine.
+ */
+
+import type { FileHandle } from 'node:fs/promises';
+import { CONTAINER_OPTIONS, type ContainerRun, type Mount } from '../../../model/model.js';
+import { listTmpfsTargets } from '../../../model/options/engine.js';
+import { hasPermissions } from '../../../model/service.js';
+import type { Assignment } from '../../../protocol/schemas/workers.js';
+import { pause } from '../../../shared/clock.js';
+import { jitter, systemRandom } from '../../../shared/random.js';
+import { getWritableMounts, type WriteAccess } from '../../resources/directories.js';
+import type { ExecutorHooks } from '../executor.js';
+import { writeResults } from '../results.js';
+import { DockerApiError } from './client.js';
+import { FALLBACK_LOG_CONFIG, LOG_CONFIG } from './container-output.js';
+import type { AttemptContext } from './context.js';
+import { buildCreateRequest } from './create-request.js';
+import { NETWORK_NOT_FOUND } from './error-outcome.js';
+import { findOwners, putFilesWithPermissions } from './mounts/file-permissions.js';
+import { prepareMounts } from './mounts/image-mounts.js';
+import type { LateMounts } from './mounts/late-mounts.js';
+import { createMountPoints } from './mounts/mount-points.js';
+import {
+  createParents,
+  findVolumeFiles,
+  type VolumeFile,
+  writeVolumeFiles,
+} from './mounts/volume-files.js';
+import { findOtherWriter, identifyMounts, WRITES_LABEL } from './mounts/writers.js';
+import { NETWORK_LABEL, refuseApplicationNetwork } from './networks/networks.js';
+import { ADDRESS_LABEL } from './networks/service-addresses.js';
+import { applyPolicy } from './policy.js';
+import { pullImage } from './pull.js';
+import { copyFiles, putFiles } from './results-archive.js';
+
+/** How often a waiting attempt checks whether another container still writes to its mounts. */
+const WRITER_POLL_MS = 1000;
+const HOSTS_FILE = '/etc/hosts';
+const MAX_NETWORK_LOSSES = 3;
+/** The paths at which a file or volume replaces the image's list of users or groups. */
+const USER_LIST_PATH = /^\/etc(\/passwd|\/group|\/)?$/;
+
+export class ContainerSetup {
+  readonly #assignment: Assignment;
+  readonly #run: ContainerRun;
+  readonly #hooks: ExecutorHooks;
+  readonly #context: AttemptContext;
+  readonly #signal: AbortSignal;
+  /** The service's files whose targets lie inside a volume. */
+  readonly #volumeFiles: readonly VolumeFile[];
+  #resultVariables: Record<string, string> = {};
+  #lateMounts: LateMounts | null = null;
+  #hasPulled = false;
+  #logConfig: object = LOG_CONFIG;
+
+  /** `signal` aborts an image pull, or the wait for another writer of the same mounts. */
+  constructor(
+    assignment: Assignment,
+    run: ContainerRun,
+    hooks: ExecutorHooks,
+    context: AttemptContext,
+    signal: AbortSignal,
+  ) {
+    this.#assignment = assignment;
+    this.#run = run;
+    this.#hooks = hooks;
+    this.#context = context;
+    this.#signal = signal;
+    this.#volumeFiles = assignment.preflight
+      ? []
+      : findVolumeFiles(context.files, context.volumes, assignment.epoch);
+  }
+
+  /** Writes the results of the task's dependencies into `results`, and the files for volumes. */
+  async writeNodeFiles(results: FileHandle | null): Promise<void> {
+    if (results !== null)
+      this.#resultVariables = await writeResults(this.#assignment, this.#hooks, results.fd);
+    await writeVolumeFiles(this.#volumeFiles);
+  }
+
+  /**
+   * Creates the container, and returns its id. Returns null if the attempt is stopped before that.
+   */
+  async create(): Promise<string | null> {
+    const { docker, policy, clock, files } = this.#context;
+    const signal = this.#signal;
+    while (!signal.aborted) {
+      const run = await applyPolicy(this.#run, policy, files.length > 0);
+      if (run.pull === 'always' && !this.#hasPulled) await this.#pull(run.image);
+
+      const mounts = await identifyMounts(getWritableMounts({ ...this.#assignment, run }));
+      const written = this.#context.volumes.filter(({ readOnly }) => !readOnly);
+      const writes = [...mounts, ...(await identifyMounts(written))];
+      let conflict = await findOtherWriter(docker, this.#assignment, writes);
+
+      if (conflict === null && !signal.aborted) {
+        const id = await this.#tryCreate(run, writes);
+        if (id === null) continue;
+        // Check again, because two workers may have checked at the same time. Now that this
+        // container exists, at least one of the workers will see the other's container.
+        conflict = await findOtherWriter(docker, this.#assignment, writes);
+        if (conflict === null) return id;
+        await docker.remove(id);
+      }
+
+      if (conflict !== null) this.#hooks.onWaiting?.(conflict);
+      await pause(clock, jitter(systemRandom, WRITER_POLL_MS), signal);
+    }
+    return null;
+  }
+
+  /**
+   * Tries to create the container, and returns its id. Returns null if the caller should try again,
+   * for example because the image was missing and has now been pulled.
+   */
+  async #tryCreate(run: ContainerRun, writes: readonly WriteAccess[]): Promise<string | null> {
+    const { docker, containerName } = this.#context;
+    try {
+      this.#context.images.use(run.image);
+      const image = await docker.toLocalName(run.image);
+      await refuseApplicationNetwork(docker, run.network);
+      const joined = await this.#joinNetwork(await this.#withImageMounts({ ...run, image }));
+
+      const options = {
+        assignment: this.#assignment,
+        context: this.#context,
+        writes,
+        resultVariables: this.#resultVariables,
+        lateMounts: this.#lateMounts,
+        volumeFiles: this.#volumeFiles,
+        logConfig: this.#logConfig,
+      };
+      return await this.withNetwork(() =>
+        this.#context.images.withSpace(run.image, () =>
+          docker.create(containerName, buildCreateRequest(joined, options)),
+        ),
+      );
+    } catch (error) {
+      if (!(error instanceof DockerApiError)) throw error;
+
+      // Podman reports a name conflict with status 500 instead of 409.
+      if (error.status === 409 || /name is already in use/.test(error.message))
+        return this.#findCreated(error);
+
+      const lacksLogDriver = this.#logConfig === LOG_CONFIG && /log driver/i.test(error.message);
+      if (lacksLogDriver) {
+        this.#logConfig = FALLBACK_LOG_CONFIG;
+        return null;
+      }
+
+      const canPullHelp = error.status === 404 && run.pull !== 'never' && !this.#hasPulled;
+      if (!canPullHelp) throw error;
+      await this.#pull(run.image);
+      return null;
+    }
+  }
+
+  /**
+   * Handles a container name that is already taken. If an earlier call created the container and
+   * its response was lost, that container is used. If the instance is being restarted in place, its
+   * previous container is removed.
+   */
+  async #findCreated(error: Error): Promise<string | null> {
+    const { docker, containerName } = this.#context;
+    const { Id, Config, State } = await docker.inspect(containerName);
+    if (Config.Labels['quorate.task'] !== this.#assignment.taskId) throw error;
+    if (State.Status === 'created') return Id;
+    await docker.remove(Id);
+    return null;
+  }
+
+  /**
+   * Connects the container to its application's network. It also mounts the hosts file with the
+   * names of the application's services, unless the container has its own /etc/hosts.
+   */
+  async #joinNetwork(run: ContainerRun): Promise<ContainerRun> {
+    const { network, files } = this.#context;
+    if (network === null) return run;
+
+    const source = await network.prepare();
+    const mounts = [...(run.mounts ?? [])];
+    if (![...mounts, ...files].some(({ target }) => target === HOSTS_FILE))
+      mounts.push({ source, target: HOSTS_FILE, readOnly: true });
+    // The hosts file already includes the container's extra hosts.
+    return { ...run, mounts, network: network.name, extraHosts: [] };
+  }
+
+  /**
+   * Runs a call that needs the application's network. Another worker on the same engine may just
+   * have removed that network as unused. In that case, the network is recreated and the call
+   * repeated.
+   */
+  async withNetwork<Result>(call: () => Promise<Result>): Promise<Result> {
+    const { network } = this.#context;
+    for (let losses = 0; ; losses++) {
+      try {
+        return await call();
+      } catch (error) {
+        const isLost = error instanceof DockerApiError && NETWORK_NOT_FOUND.test(error.message);
+        if (network === null || !isLost || losses === MAX_NETWORK_LOSSES) throw error;
+        await network.prepare();
+      }
+    }
+  }
+
+  async #pull(image: string): Promise<void> {
+    await this.#context.images.track(image, () =>
+      pullImage(image, {
+        docker: this.#context.docker,
+        clock: this.#context.clock,
+        login: this.#assignment.registryLogin,
+        timeoutMs: this.#run.pullTimeout ?? CONTAINER_OPTIONS.pullTimeout,
+        signal: this.#signal,
+        progress: (fraction, message) => this.#hooks.progress(fraction, message),
+      }),
+    );
+    this.#hasPulled = true;
+  }
+
+  /** Puts the mount points and files that the program expects into the created container. */
+  async populate(id: string, results: FileHandle | null): Promise<void> {
+    await this.#createMountPoints(id);
+    // Create the parent directories first, because any access to the container's files makes the
+    // engine create the mount points.
+    await createParents(this.#context.docker, id, this.#volumeFiles);
+
+    // A preflight copies no files. A file could be inside a mount, where the old instance would
+    // see it.
+    if (this.#assignment.preflight) return await this.#checkOwners(id);
+    await this.#putFiles(id);
+    if (this.#assignment.instance === undefined) await copyFiles(this.#context.docker, id, results);
+  }
+
+  async #putFiles(id: string): Promise<void> {
+    const { docker, files } = this.#context;
+    const copied = files.filter(
+      ({ target }) => !this.#volumeFiles.some((file) => file.target === target),
+    );
+
+    // Copy the files without permissions first, because one of them may be the /etc/passwd that
+    // defines the owner of another file.
+    await putFiles(
+      docker,
+      id,
+      copied.filter((file) => !hasPermissions(file)),
+    );
+
+    const withPermissions = [...copied, ...this.#volumeFiles].filter(hasPermissions);
+    if (withPermissions.length === 0) return;
+    const { Image } = await docker.inspect(id);
+    await putFilesWithPermissions(docker, id, withPermissions, (mount) =>
+      this.#createHelper(Image, '', mount),
+    );
+  }
+
+  /** Checks the owners of files, so that a typo fails the rollout before the old instance stops. */
+  async #checkOwners(id: string): Promise<void> {
+    const { docker, files } = this.#context;
+    const { targets = [] } = this.#assignment.preflight ?? {};
+    // Skip the check if a file or volume replaces the list of users or groups. The container of a
+    // preflight has no files or volumes, so it would not know those users.
+    if (!targets.some((target) => USER_LIST_PATH.test(target))) await findOwners(docker, id, files);
+  }
+
+  /** Apart from instances and preflights, only a `beforeRollout` task has a service's config. */
+  get #isBeforeRollout(): boolean {
+    const { config, instance, preflight } = this.#assignment;
+    return config !== undefined && instance === undefined && !preflight;
+  }
+
+  async #createMountPoints(id: string): Promise<void> {
+    // The engine usually creates the mount points itself. It cannot do so in the read-only volumes
+    // of a `beforeRollout` task, and Podman cannot copy files into a late mount (late-mounts.ts).
+    if (!this.#isBeforeRollout && this.#lateMounts === null) return;
+
+    const { docker, volumes } = this.#context;
+    const tmpfs = listTmpfsTargets(this.#run).map((target) => ({ target }));
+    const mounts = [...volumes, ...(this.#run.mounts ?? []), ...this.#volumeFiles, ...tmpfs];
+    for (const volume of volumes.filter(({ readOnly }) => !readOnly || this.#isBeforeRollout))
+      await createMountPoints(docker, volume, mounts, async (moved) => {
+        const { Image, Config } = await docker.inspect(id);
+        return this.#createHelper(Image, Config.User ?? '', moved);
+      });
+  }
+
+  /**
+   * Creates a container that is never started. It is used to read the image, or to write to a
+   * mount.
+   */
+  async #createHelper(image: string, user: string, mount: Mount | null): Promise<string> {
+    const { docker, labels, containerName } = this.#context;
+    const name = `${containerName}.${mount === null ? 'reader' : 'writer'}`;
+    await docker.remove(name);
+    return docker.create(name, {
+      Image: image,
+      User: user,
+      Cmd: ['unused'],
+      Labels: { ...labels, [WRITES_LABEL]: '[]', [NETWORK_LABEL]: '', [ADDRESS_LABEL]: '' },
+      HostConfig: {
+        NetworkMode: 'none',
+        Mounts:
+          mount === null ? [] : [{ Type: 'bind', Source: mount.source, Target: mount.target }],
+      },
+    });
+  }
+
+  /** Prepares the volumes, and adds the mounts that the image's VOLUME lines make necessary. */
+  async #withImageMounts(run: ContainerRun): Promise<ContainerRun> {
+    if (this.#assignment.preflight) return run;
+    const { image, user, mounts = [] } = run;
+    const { added, late } = await prepareMounts({
+      ...this.#context,
+      image,
+      mounts,
+      tmpfsTargets: listTmpfsTargets(run),
+      user: user ?? null,
+      signal: this.#signal,
+      isBeforeRollout: this.#isBeforeRollout,
+      createHelper: (mount) => this.#createHelper(image, user ?? '', mount),
+    });
+
+    this.#lateMounts = late;
+    return { ...run, mounts: [...mounts, ...added] };
+  }
+}

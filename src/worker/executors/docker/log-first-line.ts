@@ -1,0 +1,150 @@
+/**
+ * Completes the first line that a new attachment delivers on stdout or stderr. This is part of step
+ * 4 in log-continuation.ts. The worker may attach while the container is in the middle of a line:
+ *
+ *   the container writes       "loading... done\n"
+ *   the attachment delivers               "done\n"
+ *
+ * Only the engine's log has the beginning, and the engine logs a line only when the line has ended.
+ * So the attachment's text is held back until its first line feed, and the whole line is then
+ * copied from the engine's log.
+ *
+ * A long line is the exception, because the engine logs it in parts of LINE_PART_BYTES. Some of
+ * those parts may have been copied already, and the line can often be joined before it has ended.
+ *
+ * All texts here are decoded as latin1, so that one character stands for one byte.
+ */
+import type { WallTime } from '../../../model/time.js';
+import { type Clock, pause } from '../../../shared/clock.js';
+import type { OutputStream } from '../exec/launcher.js';
+import { endsWithLineFeed, LINE_FEED, LINE_PART_BYTES, type LogLine } from './log-frames.js';
+import { type LogReader, MAX_COMPARED_BYTES } from './log-reader.js';
+
+/** The engine may log a line a little later than it sends the line to an attachment. */
+const LOOKUP_TRIES = 10;
+const LOOKUP_PAUSE_MS = 200;
+/** A line is searched for in the engine's log from this long before it reached the worker. */
+const LOOKUP_WINDOW_MS = 10_000;
+/** When the attachment has this much of an unfinished line, the engine has logged half of it. */
+const LONG_LINE_BYTES = 2 * LINE_PART_BYTES;
+
+interface FirstLineOptions {
+  readonly stream: OutputStream;
+  /** The whole line, or null if the engine had not logged it yet when the sources were compared. */
+  readonly loggedText: string | null;
+  /** The engine logs the line at this time or later. */
+  readonly since: WallTime;
+  readonly log: LogReader;
+  readonly clock: Clock;
+  readonly signal: AbortSignal;
+  copyFromLog(line: LogLine): void;
+  copyFromAttachment(frame: LogLine): void;
+  markGap(reason: string): void;
+}
+
+export class FirstLine {
+  readonly #options: FirstLineOptions;
+  /** What the attachment has delivered of the line so far. */
+  #attachedText = '';
+  #firstFrameAt: WallTime | null = null;
+  /** The parts of a long line that are already copied. The engine gives all parts the same time. */
+  #copiedParts: { readonly length: number; readonly loggedAt: WallTime } | null = null;
+
+  constructor(options: FirstLineOptions) {
+    this.#options = options;
+  }
+
+  /**
+   * Call this for everything that the engine has logged on this stream before the attachment.
+   * Whatever follows the last line feed there is the beginning of this line.
+   */
+  noteCopied({ bytes, loggedAt }: LogLine): void {
+    const length = (this.#copiedParts?.length ?? 0) + bytes.length;
+    this.#copiedParts = endsWithLineFeed(bytes) ? null : { length, loggedAt };
+  }
+
+  /** Takes the attachment's next frame. After `copied`, later frames can be copied directly. */
+  async add(frame: LogLine): Promise<'copied' | 'heldBack'> {
+    const { bytes, loggedAt } = frame;
+    this.#firstFrameAt ??= loggedAt;
+
+    const lineFeedIndex = bytes.indexOf(LINE_FEED);
+    if (lineFeedIndex >= 0) {
+      this.#attachedText += bytes.toString('latin1', 0, lineFeedIndex + 1);
+      await this.finish(loggedAt);
+      this.#options.copyFromAttachment({ ...frame, bytes: bytes.subarray(lineFeedIndex + 1) });
+      return 'copied';
+    }
+
+    const wasShort = this.#attachedText.length < LONG_LINE_BYTES;
+    this.#attachedText += bytes.toString('latin1');
+    const hasBecomeLong = wasShort && this.#attachedText.length >= LONG_LINE_BYTES;
+    if (hasBecomeLong && (await this.#tryJoinUnfinished(loggedAt))) return 'copied';
+    if (this.#attachedText.length < MAX_COMPARED_BYTES) return 'heldBack';
+
+    await this.finish(loggedAt);
+    return 'copied';
+  }
+
+  /** Copies the line from the engine's log. If it is not there, copies the attachment's part. */
+  async finish(nowMs: WallTime): Promise<void> {
+    const { stream, markGap, copyFromAttachment } = this.#options;
+    let text = await this.#waitUntilLogged(nowMs);
+
+    // LogReader ends every long line with a line feed. Only the attachment shows if there was one.
+    const isLong = text.length > LINE_PART_BYTES;
+    if (isLong && !this.#attachedText.endsWith('\n')) text = text.replace(/\n$/, '');
+    if (text.endsWith(this.#attachedText)) return this.#copyRemainder(text, nowMs);
+
+    markGap("the worker restarted, and the engine's log lacks the beginning of the next line");
+    const bytes = Buffer.from(this.#attachedText, 'latin1');
+    copyFromAttachment({ stream, bytes, loggedAt: nowMs });
+  }
+
+  /**
+   * A progress bar may not end its line for hours, so the line is joined before its end. Returns
+   * false if the attachment fits several places in the line, as it does in a row of dots.
+   */
+  async #tryJoinUnfinished(nowMs: WallTime): Promise<boolean> {
+    const logged = await this.#readFromLog(nowMs);
+    const sample = this.#attachedText.slice(0, LINE_PART_BYTES);
+    const offset = logged.indexOf(sample);
+    const occursOnce = offset >= 0 && offset === logged.lastIndexOf(sample);
+    if (!occursOnce || logged.length <= LINE_PART_BYTES) return false;
+
+    this.#copyRemainder(logged.slice(0, offset) + this.#attachedText, nowMs);
+    return true;
+  }
+
+  /** Returns the logged line. Tries a few times while the log has less than the attachment. */
+  async #waitUntilLogged(nowMs: WallTime): Promise<string> {
+    const { loggedText, clock, signal } = this.#options;
+    let text = loggedText ?? (await this.#readFromLog(nowMs));
+    for (let tries = 1; text.length < this.#attachedText.length && tries < LOOKUP_TRIES; tries++) {
+      await pause(clock, LOOKUP_PAUSE_MS, signal);
+      text = await this.#readFromLog(nowMs);
+    }
+    return text;
+  }
+
+  /** Returns as much of the line as the engine has logged so far. */
+  async #readFromLog(nowMs: WallTime): Promise<string> {
+    const { log, stream, since } = this.#options;
+    const windowBeginsAt = Math.floor(this.#firstFrameAt ?? nowMs) - LOOKUP_WINDOW_MS;
+    const searchSince = this.#copiedParts?.loggedAt ?? Math.max(since, windowBeginsAt);
+
+    let text = '';
+    for await (const part of log.readSince(searchSince)) {
+      if (part.stream === stream) text += part.bytes.toString('latin1');
+      if (text.endsWith('\n') || text.length > MAX_COMPARED_BYTES) break;
+    }
+    return text;
+  }
+
+  /** Copies the line's text, without the parts that are already copied. */
+  #copyRemainder(text: string, loggedAt: WallTime): void {
+    const { stream, copyFromLog } = this.#options;
+    const bytes = Buffer.from(text.slice(this.#copiedParts?.length ?? 0), 'latin1');
+    copyFromLog({ stream, bytes, loggedAt });
+  }
+}

@@ -1,0 +1,68 @@
+/** Reads the files below a directory of a container, which the engine sends as a tar archive. */
+import { posix } from 'node:path';
+import { addAbortSignal, type Readable } from 'node:stream';
+import { finished } from 'node:stream/promises';
+import type { Headers } from 'tar-stream';
+import { type DockerClient, NO_TIMEOUT } from '../client.js';
+import { getPathStat } from '../results-archive.js';
+
+/** Called for each entry of an archive. A visitor does not have to read the entry's content. */
+export type Visitor = (header: Headers, content: Readable) => Promise<void>;
+
+/** Visits a directory of a container, if it exists. Names and hard links are relative to it. */
+export async function readDirectory(
+  docker: DockerClient,
+  id: string,
+  path: string,
+  signal: AbortSignal,
+  visit: Visitor,
+): Promise<void> {
+  const { default: tar } = await import('tar-stream');
+
+  /** Returns a function that reads a whole archive, and waits for `onEntry` after each entry. */
+  const forEachEntry = (onEntry: Visitor) => (archive: Readable) =>
+    new Promise<void>((resolve, reject) => {
+      const entries = tar.extract().on('entry', (header, content, next) => {
+        onEntry(header, content.on('error', reject)).then(() => {
+          content.resume();
+          next();
+        }, reject);
+      });
+      entries.on('error', reject).on('finish', resolve);
+      addAbortSignal(signal, archive).on('error', reject).pipe(entries);
+    });
+
+  const isOutside = (name: string): boolean => name.split('/')[0] === '..';
+  /** Hard links whose content came with a file outside of the directory. */
+  const linksToOutside: Headers[] = [];
+  const readBelow = (root: string) =>
+    forEachEntry(async (header, content) => {
+      const name = posix.relative(root, `/${header.name}`);
+      if (isOutside(name)) return;
+      if (header.type !== 'link') return visit({ ...header, name }, content);
+      const linkname = posix.relative(root, `/${header.linkname}`);
+      if (isOutside(linkname)) linksToOutside.push({ ...header, name });
+      else await visit({ ...header, name, linkname }, content);
+    });
+
+  if (!(await docker.isPodman())) {
+    // With the slash, a link to a directory is followed.
+    await docker.readArchive(id, `${path}/`, readBelow(`/${posix.basename(path)}`), NO_TIMEOUT);
+    return;
+  }
+
+  // Podman's archive of a path has the wrong owners, and omits the files in a VOLUME. So read the
+  // export of the whole container, which has neither problem.
+  const readStat = (archive: Readable) =>
+    finished(addAbortSignal(signal, archive).resume()).then(() => getPathStat(archive));
+  const found = await docker.readArchive(id, path, readStat, NO_TIMEOUT);
+  await docker.readExport(id, readBelow(found?.linkTarget || path));
+
+  // Visit each link to the outside as an ordinary file, with the content of its target.
+  for (const { linkname, ...header } of linksToOutside) {
+    const read = forEachEntry(({ type, size }, content) =>
+      visit({ ...header, type, size }, content),
+    );
+    await docker.readArchive(id, `/${linkname}`, read, NO_TIMEOUT);
+  }
+}

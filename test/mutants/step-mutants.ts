@@ -52,7 +52,7 @@ export const STEPS: readonly Mutant[] = [
   mutant(
     'replay-out-of-order',
     'a replay returns the newest outcome first, so a race has another winner',
-    `${WORKER}/steps.ts`,
+    `${WORKER}/answers.ts`,
     'this.#turns.add(turn,',
     'this.#turns.add(-turn,',
     REFERENCE,

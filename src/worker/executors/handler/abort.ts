@@ -33,13 +33,14 @@ export const peekReason = (signal: AbortSignal): unknown =>
   Reflect.get(AbortSignal.prototype, 'reason', signal);
 
 /**
- * Whether `AbortSignal.any` may have derived a signal from this signal. That function adds no listener.
- * In Node.js it fills in a hidden field instead, which was absent or, in newer releases, undefined. We
- * find that field by trying the function on a probe. If a runtime has no such field, the answer is true.
+ * Whether `AbortSignal.any` may have derived a signal from this signal. That function adds no
+ * listener. In Node.js it fills in a hidden field instead, which was absent or, in newer releases,
+ * undefined. We find that field by trying the function on a probe. If a runtime has no such field,
+ * the answer is true.
  */
 function mayHaveDependents(signal: AbortSignal): boolean {
-  const listFilled = (each: AbortSignal) =>
-    Reflect.ownKeys(each).filter((key) => Reflect.get(each, key) !== undefined);
+  const listFilled = (target: AbortSignal) =>
+    Reflect.ownKeys(target).filter((key) => Reflect.get(target, key) !== undefined);
 
   const probe = new AbortController().signal;
   const before = listFilled(probe);

@@ -1,3 +1,4 @@
+/** Checks the handlers that a user has passed to a worker, and describes them to the cluster. */
 import { createHash } from 'node:crypto';
 import { QuorateError } from '../../../protocol/errors.js';
 import type { CheckedHandler, Handlers } from '../../../protocol/handlers.js';
@@ -41,9 +42,13 @@ export function checkHandlers(handlers: Handlers): void {
     if (!isHandler(handler)) fail(`handler '${name}': expected a function, or { input, run }`);
 
     const { errors = [] } = handler as Partial<CheckedHandler>;
-    if (!Array.isArray(errors) || !errors.every((each) => each?.prototype !== undefined))
+    if (
+      !Array.isArray(errors) ||
+      !errors.every((errorClass) => errorClass?.prototype !== undefined)
+    )
       fail(`handler '${name}': errors must be a list of classes`);
-    if (new Set(errors.map((each) => each.name)).size < new Set(errors).size)
+    const classNames = new Set(errors.map((errorClass) => errorClass.name));
+    if (classNames.size < new Set(errors).size)
       fail(`handler '${name}': two classes in errors have the same name`);
 
     const schema = typeof handler === 'function' ? undefined : handler.input;
@@ -87,13 +92,14 @@ export function describeHandlers(handlers: Handlers): HandlerInfo {
 /** A hash of a value's data and source code. It is only a hint: closures are invisible. */
 export function fingerprint(root: unknown): string {
   const hash = createHash('sha256');
+  // The loop also visits the objects that it adds to the set, and visits each of them only once.
   const objects = new Set<object>([{ root }]);
   for (const object of objects) {
     for (const [key, value] of readEntries(object)) {
       const isObject = typeof value === 'object' && value !== null && !(value instanceof RegExp);
       hash.update(`${key}=${isObject ? '' : String(value)};`);
-      if (Object(value) === value && objects.size < MAX_VISITED_OBJECTS)
-        objects.add(value as object);
+      const isObjectOrFunction = Object(value) === value;
+      if (isObjectOrFunction && objects.size < MAX_VISITED_OBJECTS) objects.add(value as object);
     }
   }
   return hash.digest('hex').slice(0, 12);

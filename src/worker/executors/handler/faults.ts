@@ -1,14 +1,19 @@
+/**
+ * All handlers of a worker share one process, so the fault of one handler can hit every task. This
+ * file finds the attempt that is to blame (code-owner.ts) for three such faults:
+ *
+ * - An error that is thrown outside the handler's promise, as in a timer, fails only that attempt.
+ *   Errors of other code have their usual effect.
+ * - A handler that blocks the event loop for too long is reported, or ends the process.
+ * - If a handler calls `process.exit`, the worker's last report names the attempt.
+ */
 import { inspect } from 'node:util';
 import { getProcessWide } from '../../../shared/process-wide.js';
 import { LOOP_BLOCKED } from '../../connection/inspect-main.js';
 import { getLastTick } from '../../connection/thread.js';
 import { type CodeOwner, getCurrentOwner } from './code-owner.js';
 
-/**
- * An error that a handler throws outside of its promise would end the whole process, with every
- * task in it. This file finds the attempt whose code threw, so that only that attempt fails. Errors
- * of other code have their usual effect.
- */
+/** A worker in this process. */
 interface ExitListener {
   /** Must be synchronous. `owner` is the attempt that caused the exit, `state` its outcome. */
   onProcessExit(
@@ -20,7 +25,13 @@ interface ExitListener {
   /** Reports a handler that blocks for too long. null if the process may be ended instead. */
   readonly onBlocked: ((owner: CodeOwner, error: Error) => void) | null;
 }
+
 const workers = new Set<ExitListener>();
+/** Set while a blocked loop is being handled, so that `onExit` can name it as the cause. */
+let blockedError: Error | null = null;
+let isExiting = false;
+/** Identifies the last block that was reported, because several threads may watch the main loop. */
+let reportedTick: number | null = null;
 
 /**
  * Installs the fault handlers, and returns a function that uninstalls them. All copies of the
@@ -50,7 +61,7 @@ function install(worker: ExitListener): () => void {
 function onUncaught(error: unknown): void {
   const attempt = getCurrentOwner();
   // An `exit` listener threw. Node.js would keep running, but all attempts are already reported.
-  if (exiting) {
+  if (isExiting) {
     process.stderr.write(`${inspect(error)}\n`);
     process.exit(1);
   }
@@ -67,11 +78,6 @@ function onUncaught(error: unknown): void {
   process.exit(1);
 }
 
-let blockedError: Error | null = null;
-let exiting = false;
-/** Identifies the last block that was reported, because several threads may watch the main loop. */
-let reportedTick: number | null = null;
-
 /**
  * Called in the middle of the code that has been blocking the main loop for `blockedMs`. `tick`
  * identifies the loop's last tick before the block. If the block has lasted too long, this ends the
@@ -80,7 +86,9 @@ let reportedTick: number | null = null;
  */
 function onLoopBlocked(blockedMs: number, tick: number): number {
   const owner = getCurrentOwner();
-  if (owner === null || tick !== getLastTick() || tick === reportedTick) return 0;
+  if (owner === null) return 0;
+  const isBlockOver = tick !== getLastTick();
+  if (isBlockOver || tick === reportedTick) return 0;
 
   const remainingMs = owner.remainingBlockMs(blockedMs);
   if (remainingMs > 0) return remainingMs;
@@ -106,7 +114,7 @@ function onLoopBlocked(blockedMs: number, tick: number): number {
 const SHUTDOWN_EXIT_CODES = new Set([0, 129, 130, 143]);
 
 function onExit(code: number): void {
-  exiting = true;
+  isExiting = true;
   const cause =
     blockedError ??
     new Error(
@@ -116,8 +124,8 @@ function onExit(code: number): void {
   if (blockedError === null) Error.captureStackTrace(cause, process.exit);
 
   const owner = getCurrentOwner();
-  const state =
-    blockedError !== null && owner !== null && owner.timeoutMs > 0 ? 'timedOut' : 'failed';
+  const hasTimeout = owner !== null && owner.timeoutMs > 0;
+  const state = blockedError !== null && hasTimeout ? 'timedOut' : 'failed';
   for (const worker of workers)
     worker.onProcessExit(owner, state, cause, SHUTDOWN_EXIT_CODES.has(code));
 

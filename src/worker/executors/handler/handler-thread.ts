@@ -3,9 +3,9 @@ import { parentPort, workerData } from 'node:worker_threads';
 import type { Assignment } from '../../../protocol/schemas/workers.js';
 import { systemClock } from '../../../shared/clock.js';
 import type { Logger } from '../../../shared/logger.js';
-import { describeThrown } from '../errors.js';
+import { describeThrown } from '../describe-thrown.js';
 import type { OutputStream } from '../exec/launcher.js';
-import type { ExecutorHooks, HistoryPort, RunningAttempt } from '../executor.js';
+import type { Executor, ExecutorHooks, HistoryPort, RunningAttempt } from '../executor.js';
 import { AttemptOutput } from '../output.js';
 import { refuseBatchesInThreads } from './batches/slots.js';
 import { getCurrentOwner } from './code-owner.js';
@@ -33,6 +33,7 @@ class ForwardedOutput extends AttemptOutput {
 let assignment: Assignment | null = null;
 let running: RunningAttempt | null = null;
 
+/** The calls of hooks that wait for the main thread's response, by their number. */
 const requests = new Map<number, (response: { value?: unknown; error?: string }) => void>();
 let lastRequest = 0;
 /** The announced length of the running attempt's history, and who is told of it. */
@@ -40,7 +41,10 @@ let watched: { length: number; listener?: (length: number) => void } = { length:
 /** Whether the worker has begun to close, and who is told of it. */
 const closing: { hasBegun: boolean; listener?: (() => void) | undefined } = { hasBegun: false };
 
-/** Code that outlives its attempt must not call the hooks of the next one. */
+/**
+ * Returns a function that calls a hook in the main thread. The function works only during the
+ * attempt `owner`, because code that outlives its attempt must not call the next attempt's hooks.
+ */
 const forwardHook =
   (owner: Assignment, hook: CalledHook) =>
   (...args: unknown[]) =>
@@ -83,51 +87,59 @@ async function serve(): Promise<void> {
     maxBlockMs: NO_LIMIT_MS,
   });
 
-  parentPort?.on('message', (command: ThreadCommand) => {
-    if (command.type === 'stop') {
-      running?.stop(command.reason, NO_LIMIT_MS, command.isWorkerClosing);
-      return;
-    }
-
-    if (command.type === 'response') {
-      requests.get(command.request)?.(command);
-      requests.delete(command.request);
-      return;
-    }
-
-    if (command.type === 'historyGrown') {
-      watched.length = command.length;
-      watched.listener?.(command.length);
-      return;
-    }
-
-    if (command.type === 'workerClosing') {
-      closing.hasBegun = true;
-      closing.listener?.();
-      return;
-    }
-
-    assignment = command.assignment;
-    watched = { length: 0 };
-    const hooks: ExecutorHooks = {
-      progress: (...values) => emit({ type: 'progress', values }),
-      output: new ForwardedOutput(),
-      readResults: assignment.hasResults ? forwardHook(assignment, 'readResults') : undefined,
-      resume: (...values) => emit({ type: 'resume', values }),
-      openHistory: () => forwardHistory(command.assignment),
-    };
-
-    running = executor.start(assignment, hooks, command.resources);
-    void running.done.then((outcome) => {
-      assignment = running = null;
-      closing.listener = undefined;
-      emit({ type: 'end', end: outcome });
-    });
-  });
+  parentPort?.on('message', (command: ThreadCommand) => onCommand(executor, command));
 
   const info = describeHandlers(handlers);
   refuseBatchesInThreads(info);
   emit({ type: 'ready', handlers: info });
+}
+
+function onCommand(executor: Executor, command: ThreadCommand): void {
+  switch (command.type) {
+    case 'start':
+      startAttempt(executor, command);
+      return;
+    case 'stop':
+      running?.stop(command.reason, NO_LIMIT_MS, command.isWorkerClosing);
+      return;
+    case 'response':
+      requests.get(command.request)?.(command);
+      requests.delete(command.request);
+      return;
+    case 'historyGrown':
+      watched.length = command.length;
+      watched.listener?.(command.length);
+      return;
+    case 'workerClosing':
+      closing.hasBegun = true;
+      closing.listener?.();
+      return;
+    default:
+      command satisfies never;
+  }
+}
+
+function startAttempt(
+  executor: Executor,
+  command: Extract<ThreadCommand, { type: 'start' }>,
+): void {
+  assignment = command.assignment;
+  watched = { length: 0 };
+  const hooks: ExecutorHooks = {
+    progress: (...values) => emit({ type: 'progress', values }),
+    output: new ForwardedOutput(),
+    readResults: assignment.hasResults ? forwardHook(assignment, 'readResults') : undefined,
+    resume: (...values) => emit({ type: 'resume', values }),
+    openHistory: () => forwardHistory(command.assignment),
+  };
+
+  running = executor.start(assignment, hooks, command.resources);
+  void running.done.then((outcome) => {
+    assignment = null;
+    running = null;
+    closing.listener = undefined;
+    emit({ type: 'end', end: outcome });
+  });
 }
 
 function reportFaults(): void {

@@ -1,7 +1,18 @@
+/**
+ * Runs attempts whose work is a JavaScript function, called a handler. In the simple case, the
+ * attempt calls the function with its input and a context, and the returned value or the thrown
+ * error becomes the outcome. Two things complicate that:
+ *
+ * - A function cannot be killed. `stop` aborts the context's signal, and ends the attempt after a
+ *   grace period even if the function is still running. So the end of the attempt (`#finished`)
+ *   can come before the end of the function (`#settled`).
+ * - If the handler uses steps or checkpoints, a `Steps` object decides when its run has ended
+ *   (steps/steps.ts). For example, the task may be suspended while the function awaits a sleep.
+ */
 import { setMaxListeners } from 'node:events';
 import { checkOptions } from '../../../client/check-options.js';
 import { formatErrorChain } from '../../../model/error-text.js';
-import { MAX_JSON_DEPTH, NO_HEADERS } from '../../../model/model.js';
+import { NO_HEADERS } from '../../../model/model.js';
 import { EMPTY_MAP } from '../../../model/options/types.js';
 import {
   type AnySchema,
@@ -15,25 +26,14 @@ import {
 import type { Assignment } from '../../../protocol/schemas/workers.js';
 import type { Clock, Timer } from '../../../shared/clock.js';
 import type { Logger } from '../../../shared/logger.js';
-import {
-  decodeValue,
-  encodeValue,
-  isBytes,
-  nestsDeeper,
-  receivedBytes,
-} from '../../../shared/payload.js';
+import { decodeValue } from '../../../shared/payload.js';
 import {
   type AttemptResources,
   listVolumePaths,
   NO_ATTEMPT_RESOURCES,
 } from '../../resources/attempt-resources.js';
-import {
-  describeThrown,
-  errorToOutcome,
-  StoppedError,
-  SuspendedError,
-  schemaErrors,
-} from '../errors.js';
+import { describeThrown } from '../describe-thrown.js';
+import { errorToOutcome, StoppedError, SuspendedError, schemaErrors } from '../errors.js';
 import {
   asUnstarted,
   codedFailure,
@@ -45,7 +45,6 @@ import {
   finishedAttempt,
   formatStopReason,
   type HistoryPort,
-  MAX_VALUE_BYTES,
   mayRunToEnd,
   type ResultReader,
   type RunningAttempt,
@@ -61,7 +60,6 @@ import type { BatchSettings } from './batches/batched.js';
 import { Batcher } from './batches/batcher.js';
 import { ATTEMPT, type CodeOwner, runAs } from './code-owner.js';
 import { checkHandlers } from './describe.js';
-import { checkJsonLoss, isCollection } from './json-loss.js';
 import {
   applyMiddleware,
   getMiddleware,
@@ -70,7 +68,8 @@ import {
   type Suspendable,
 } from './middleware.js';
 import { reportProgress } from './progress.js';
-import { describeEnd, type HandlerEnd, type RunEnd } from './steps/calls.js';
+import { valueToOutcome } from './returned-value.js';
+import { describeEnd, type HandlerEnd, type RunEnd, type StepsHost } from './steps/calls.js';
 import { isChild, withDetails } from './steps/failed-children.js';
 import { loadHistory, NO_HISTORY, type StoredHistory } from './steps/history.js';
 import { followsBackoff } from './steps/limiter-waits.js';
@@ -192,6 +191,12 @@ const streamNoResults: HandlerContext['streamResults'] = () => streamResults(und
 interface OfAttempt {
   [ATTEMPT]: HandlerAttempt;
 }
+
+/** A context before its signal and its hidden properties have been added. */
+type UnfinishedContext = Omit<HandlerContext, 'signal'> &
+  Partial<OfAttempt & Suspendable> &
+  FormerNames;
+
 /**
  * PERF: all contexts share one getter. V8 keeps the getter of an object literal in its old
  * generation, so a getter per context would keep each attempt and its input alive until the next
@@ -219,12 +224,15 @@ class HandlerAttempt implements RunningAttempt, CodeOwner {
   /** When the attempt times out. Infinity if it has no timeout, or while the timeout is paused. */
   #timeoutAt: number;
   #resolve!: (outcome: ExecutionOutcome) => void;
+  /** The handler's function has been called. */
   #hasRun = false;
+  /** The attempt has its outcome. */
   #finished = false;
   /** The handler's function has returned or thrown. The attempt may have ended before that. */
   #settled = false;
   #onSettled: (() => void) | null = null;
   #stopReason: StopReason | null = null;
+  /** The handler's code has seen that its signal is aborted (abort.ts). */
   #noticedStop = false;
   #isWorkerClosing = false;
   #controller: AbortController | null = null;
@@ -263,15 +271,19 @@ class HandlerAttempt implements RunningAttempt, CodeOwner {
     this.#handler = handler;
 
     if (assignment.history === undefined) this.#run(input);
-    else
-      loadHistory(assignment.history, this.#openHistory())
-        .then((history) => {
-          const { continuedWith } = this.#getSteps(history);
-          if (this.#stopReason === null)
-            this.#run(continuedWith === null ? input : decodeValue(continuedWith));
-          else this.#onRunEnd({ type: 'stopped', reason: this.#stopReason });
-        })
-        .catch((error) => this.#onRunEnd({ type: 'aborted', error }));
+    else this.#runWithHistory(assignment.history, input);
+  }
+
+  /** Runs a task that has run before, as soon as the rest of its history has been fetched. */
+  #runWithHistory(firstPage: NonNullable<Assignment['history']>, input: unknown): void {
+    loadHistory(firstPage, this.#openHistory())
+      .then((history) => {
+        const { continuedWith } = this.#getSteps(history);
+        if (this.#stopReason === null)
+          this.#run(continuedWith === null ? input : decodeValue(continuedWith));
+        else this.#onRunEnd({ type: 'stopped', reason: this.#stopReason });
+      })
+      .catch((error) => this.#onRunEnd({ type: 'aborted', error }));
   }
 
   #run(input: unknown): void {
@@ -320,7 +332,8 @@ class HandlerAttempt implements RunningAttempt, CodeOwner {
     const reason = this.#finished ? 'superseded' : this.#stopReason;
     if (reason !== null) this.#batchController.abort(this.#stoppedError(reason));
 
-    // A lost attempt raises `maxAttempts`. In that case, `maxStepAttempts` has the task's own option.
+    // A lost attempt raises `maxAttempts`. In that case, `maxStepAttempts` has the task's own
+    // option.
     const { maxAttempts, maxStepAttempts = maxAttempts } = this.#assignment;
     const runsAtMostOnce = maxStepAttempts === 1;
 
@@ -361,47 +374,46 @@ class HandlerAttempt implements RunningAttempt, CodeOwner {
     const read: ResultReader | undefined =
       readResults && ((cursor) => this.#getSteps().inTurn(readResults(cursor).then(requireKept)));
 
-    const context: Omit<HandlerContext, 'signal'> & Partial<OfAttempt & Suspendable> & FormerNames =
-      {
-        taskId,
-        handler: name,
-        queue: this.#assignment.queue ?? name,
-        group: this.#assignment.group ?? '',
-        labels: this.#assignment.labels ?? EMPTY_MAP,
-        submittedAt: this.#assignment.submittedAt ?? 0,
-        headers,
-        epoch,
-        attempt,
-        maxAttempts,
-        devices: this.#resources.devices,
-        secrets: this.#resources.secrets,
-        volumes: this.#resources.volumes
-          ? Object.fromEntries(listVolumePaths(this.#resources.volumes))
-          : {},
-        arrayIndex: this.#assignment.arrayIndex ?? null,
-        arraySize: this.#assignment.arraySize ?? null,
-        workflowId: this.#assignment.workflowId ?? null,
-        workflowMember: this.#assignment.member ?? null,
-        workflowStep: this.#assignment.member ?? null,
-        parameters: this.#assignment.parameters ?? EMPTY_MAP,
-        dependencyTraces: this.#assignment.dependencyTraces ?? null,
-        results: read === undefined ? noResults : () => collectResults(read),
-        streamResults: read === undefined ? streamNoResults : () => streamResults(read),
-        step: (name, body, options) => this.#step(name, body, options) as never,
-        sleep: (name, duration) => this.#getSteps().sleep(name, duration) as never,
-        waitForSignal: (name, options) => this.#getSteps().waitForSignal(name, options) as never,
-        runChildren: (name, children) => this.#getSteps().runChildren(name, children) as never,
-        getFailedChildren: (name) => this.#getSteps().getFailedChildren(name) as never,
-        continueAsNew: (input) => this.#getSteps().continueAsNew(input),
-        nonCancellable: (body) => this.#getSteps().nonCancellable(body) as never,
-        getCheckpoint: (name) => this.#getSteps().getCheckpoint(name) as never,
-        setCheckpoint: (name, value) => this.#getSteps().setCheckpoint(name, value),
-        progress: (value, message) => this.#progress(value, message),
-        log: (text) => {
-          if (!this.#finished && this.#steps?.admitOutput() !== false)
-            this.#hooks.output.write('stdout', Buffer.from(`${safeString(text)}\n`));
-        },
-      };
+    const context: UnfinishedContext = {
+      taskId,
+      handler: name,
+      queue: this.#assignment.queue ?? name,
+      group: this.#assignment.group ?? '',
+      labels: this.#assignment.labels ?? EMPTY_MAP,
+      submittedAt: this.#assignment.submittedAt ?? 0,
+      headers,
+      epoch,
+      attempt,
+      maxAttempts,
+      devices: this.#resources.devices,
+      secrets: this.#resources.secrets,
+      volumes: this.#resources.volumes
+        ? Object.fromEntries(listVolumePaths(this.#resources.volumes))
+        : {},
+      arrayIndex: this.#assignment.arrayIndex ?? null,
+      arraySize: this.#assignment.arraySize ?? null,
+      workflowId: this.#assignment.workflowId ?? null,
+      workflowMember: this.#assignment.member ?? null,
+      workflowStep: this.#assignment.member ?? null,
+      parameters: this.#assignment.parameters ?? EMPTY_MAP,
+      dependencyTraces: this.#assignment.dependencyTraces ?? null,
+      results: read === undefined ? noResults : () => collectResults(read),
+      streamResults: read === undefined ? streamNoResults : () => streamResults(read),
+      step: (name, body, options) => this.#step(name, body, options) as never,
+      sleep: (name, duration) => this.#getSteps().sleep(name, duration) as never,
+      waitForSignal: (name, options) => this.#getSteps().waitForSignal(name, options) as never,
+      runChildren: (name, children) => this.#getSteps().runChildren(name, children) as never,
+      getFailedChildren: (name) => this.#getSteps().getFailedChildren(name) as never,
+      continueAsNew: (input) => this.#getSteps().continueAsNew(input),
+      nonCancellable: (body) => this.#getSteps().nonCancellable(body) as never,
+      getCheckpoint: (name) => this.#getSteps().getCheckpoint(name) as never,
+      setCheckpoint: (name, value) => this.#getSteps().setCheckpoint(name, value),
+      progress: (value, message) => this.#progress(value, message),
+      log: (text) => {
+        if (this.#admitOutput())
+          this.#hooks.output.write('stdout', Buffer.from(`${safeString(text)}\n`));
+      },
+    };
 
     // PERF: computed keys in the literal would be added by slow calls into V8's runtime.
     context[ATTEMPT] = this;
@@ -417,9 +429,10 @@ class HandlerAttempt implements RunningAttempt, CodeOwner {
   }
 
   #step(...values: Parameters<Steps['step']>): Promise<unknown> {
-    // The attempt has timed out while this step was waiting behind a limiter. Suspend the task so
+    // A wait behind a limiter is not the task's fault (steps/limiter-waits.ts). Suspend the task so
     // that it can continue, unless it has only one attempt and so must not start again.
-    if (this.#stopReason === 'timeout' && followsBackoff() && this.#assignment.maxAttempts > 1)
+    const timedOutBehindLimiter = this.#stopReason === 'timeout' && followsBackoff();
+    if (timedOutBehindLimiter && this.#assignment.maxAttempts > 1)
       this.#openHistory()
         .suspendAfterStop()
         .catch(() => {});
@@ -434,47 +447,50 @@ class HandlerAttempt implements RunningAttempt, CodeOwner {
 
   #getSteps(history: StoredHistory = NO_HISTORY): Steps {
     if (this.#steps !== null) return this.#steps;
+    this.#steps = new Steps(this.#createStepsHost(), history);
 
-    const port = this.#openHistory();
-    const { timeout } = this.#assignment;
-    this.#steps = new Steps(
-      {
-        assignment: this.#assignment,
-        port,
-        secrets: this.#resources.secrets,
-        clock: this.#clock,
-        errorClasses: this.#handler.errors,
-        getSignal: (isCancellable) => this.getSignal(isCancellable),
-        hasNoticedStop: () => this.#noticedStop,
-        onCancel: (error) => {
-          this.getSignal();
-          const controller = this.#controller as AbortController;
-          runAs(this, () => this.#getSteps().cancelWatch.abort(controller, error));
-        },
-        hasMiddleware: () => this.#onSuspended !== null,
-        isWorkerClosing: () => this.#isWorkerClosing,
-        onIdleChanged: (isIdle) => this.onIdleChanged?.(isIdle),
-        getTimeoutAt: () => this.#timeoutAt,
-        pauseTimeout: (length) => {
-          this.#timeoutAt = Number.POSITIVE_INFINITY;
-          if (timeout > 0) port.pauseTimeout(length).catch(() => {});
-        },
-        restartTimeout: () => {
-          if (timeout === 0) return;
-          this.#timeoutAt = this.#clock.nowMs() + timeout;
-          port.restartTimeout().catch(() => {});
-        },
-        resume: (write) => this.#hooks.resume?.(this.taskId, this.epoch, write),
-        onEnd: (end) => this.#onRunEnd(end),
-      },
-      history,
-    );
-
-    if (this.#controller !== null) this.#steps.cancelWatch.watch(this.#controller.signal, false);
+    // The steps are created on first use, so tell them what has happened before.
+    if (this.#controller !== null)
+      this.#steps.cancelWatch.watch(this.#controller.signal, { isNew: false });
     if (this.#parsedInput !== null) this.#steps.storeInput(this.#parsedInput);
     const reason = this.#finished ? 'superseded' : this.#stopReason;
     if (reason !== null) this.#steps.stop(reason);
     return this.#steps;
+  }
+
+  #createStepsHost(): StepsHost {
+    const port = this.#openHistory();
+    const { timeout } = this.#assignment;
+    return {
+      assignment: this.#assignment,
+      port,
+      secrets: this.#resources.secrets,
+      clock: this.#clock,
+      errorClasses: this.#handler.errors,
+      getSignal: (isCancellable) => this.getSignal(isCancellable),
+      hasNoticedStop: () => this.#noticedStop,
+      onCancel: (error) => {
+        // Asking for the signal creates its controller.
+        this.getSignal();
+        const controller = this.#controller as AbortController;
+        runAs(this, () => this.#getSteps().cancelWatch.abort(controller, error));
+      },
+      hasMiddleware: () => this.#onSuspended !== null,
+      isWorkerClosing: () => this.#isWorkerClosing,
+      onIdleChanged: (isIdle) => this.onIdleChanged?.(isIdle),
+      getTimeoutAt: () => this.#timeoutAt,
+      pauseTimeout: (length) => {
+        this.#timeoutAt = Number.POSITIVE_INFINITY;
+        if (timeout > 0) port.pauseTimeout(length).catch(() => {});
+      },
+      restartTimeout: () => {
+        if (timeout === 0) return;
+        this.#timeoutAt = this.#clock.nowMs() + timeout;
+        port.restartTimeout().catch(() => {});
+      },
+      resume: (write) => this.#hooks.resume?.(this.taskId, this.epoch, write),
+      onEnd: (end) => this.#onRunEnd(end),
+    };
   }
 
   /**
@@ -486,20 +502,29 @@ class HandlerAttempt implements RunningAttempt, CodeOwner {
   }
 
   getSignal(isCancellable = true): AbortSignal {
-    let controller = isCancellable ? this.#controller : this.#uncancelledController;
-    if (controller === null) {
-      controller = new AbortController();
-      if (isCancellable) this.#controller = controller;
-      else this.#uncancelledController = controller;
+    const existing = isCancellable ? this.#controller : this.#uncancelledController;
+    if (existing !== null) return existing.signal;
 
-      if (isCancellable) this.#steps?.cancelWatch.watch(controller.signal, true);
-      if (this.#stopReason !== null) this.#abort(this.#stoppedError(this.#stopReason));
+    const controller = new AbortController();
+    if (isCancellable) {
+      this.#controller = controller;
+      this.#steps?.cancelWatch.watch(controller.signal, { isNew: true });
+    } else {
+      this.#uncancelledController = controller;
     }
+
+    if (this.#stopReason !== null) this.#abort(this.#stoppedError(this.#stopReason));
     return controller.signal;
   }
 
+  /** Logs and progress are dropped after the attempt's end, and while a replay repeats them. */
+  #admitOutput(): boolean {
+    if (this.#finished) return false;
+    return this.#steps === null || this.#steps.admitOutput();
+  }
+
   #progress(value: unknown = null, message: string | null = null): void {
-    if (this.#finished || this.#steps?.admitOutput() === false) return;
+    if (!this.#admitOutput()) return;
     reportProgress(this.#hooks, value, message, this.#resources.secrets);
   }
 
@@ -547,8 +572,9 @@ class HandlerAttempt implements RunningAttempt, CodeOwner {
     const { timeout, stopTimeout } = this.#assignment;
     if (timeout === 0) return this.#maxBlockMs - blockedMs;
     // Code outside the steps can block the event loop even while the timeout is paused.
-    const isResting = this.#timeoutAt === Number.POSITIVE_INFINITY;
-    return stopTimeout + (isResting ? timeout - blockedMs : this.#timeoutAt - this.#clock.nowMs());
+    const isPaused = this.#timeoutAt === Number.POSITIVE_INFINITY;
+    const untilTimeoutMs = isPaused ? timeout - blockedMs : this.#timeoutAt - this.#clock.nowMs();
+    return stopTimeout + untilTimeoutMs;
   }
 
   get hasRejectedSteps(): boolean {
@@ -570,8 +596,12 @@ class HandlerAttempt implements RunningAttempt, CodeOwner {
       return;
     }
 
-    if (this.#steps === null) this.#onRunEnd({ type: 'threw', error });
-    else if (!this.#steps.onUncaughtError(error)) return;
+    if (this.#steps === null) {
+      this.#onRunEnd({ type: 'threw', error });
+    } else {
+      const hasFailed = this.#steps.onUncaughtError(error);
+      if (!hasFailed) return;
+    }
     this.#abort(new StoppedError('superseded', 'the attempt has failed'));
   }
 
@@ -580,9 +610,10 @@ class HandlerAttempt implements RunningAttempt, CodeOwner {
     const onNoticed = (): void => {
       this.#noticedStop = true;
     };
-    for (const controller of [this.#controller, this.#uncancelledController])
+    for (const controller of [this.#controller, this.#uncancelledController]) {
       if (controller !== null && peekReason(controller.signal) === undefined)
         runAs(this, () => abortAndWatch(controller, reason, onNoticed));
+    }
     this.#batchController?.abort(reason);
   }
 
@@ -594,7 +625,10 @@ class HandlerAttempt implements RunningAttempt, CodeOwner {
   }
 
   #onHandlerEnd(end: HandlerEnd): void {
-    if (this.#onSuspended === null) this.#steps?.onContinued();
+    // With middleware, NEXT_SETTLED reports when the handler's own code has continued.
+    const hasMiddleware = this.#onSuspended !== null;
+    if (!hasMiddleware) this.#steps?.onContinued();
+
     if (this.#steps === null) this.#onRunEnd(end);
     else this.#steps.onHandlerEnd(end);
   }
@@ -612,7 +646,8 @@ class HandlerAttempt implements RunningAttempt, CodeOwner {
     // The handler's promise may never settle now, so notify its middleware and abort its signal.
     const message = describeEnd(end);
     if (end.type === 'suspended') this.#onSuspended?.(new SuspendedError(message));
-    else this.#onSuspended?.(end.type === 'aborted' ? end.error : this.#stoppedError(end.reason));
+    else if (end.type === 'aborted') this.#onSuspended?.(end.error);
+    else this.#onSuspended?.(this.#stoppedError(end.reason));
     this.#abort(new StoppedError('superseded', message));
   }
 
@@ -649,41 +684,6 @@ class HandlerAttempt implements RunningAttempt, CodeOwner {
   #stoppedError(reason: StopReason): StoppedError {
     return new StoppedError(reason, formatStopReason(reason, this.#assignment.timeout));
   }
-}
-
-/** The failure for a result that cannot be stored. The work is done, so the task is not retried. */
-const invalidResult = (error: string): ExecutionOutcome =>
-  createOutcome('failed', { error, nonRetryable: true });
-
-function valueToOutcome(value: unknown): ExecutionOutcome {
-  if (value === undefined || value === null) return createOutcome('succeeded', {});
-
-  let encoded: ReturnType<typeof encodeValue>;
-  try {
-    encoded = encodeValue(value);
-    checkJsonLoss(value, isCollection);
-  } catch (error) {
-    return invalidResult(`the handler's result cannot be written as JSON: ${safeString(error)}`);
-  }
-  if (encoded === undefined)
-    return invalidResult(`the handler's result cannot be written as JSON: it is a ${typeof value}`);
-
-  // Clients that read plain JSON would reject a value that nests too deeply. Each level takes at
-  // least two characters, so a short value does not need to be parsed.
-  if (
-    typeof encoded === 'string' &&
-    encoded.length > 2 * MAX_JSON_DEPTH &&
-    nestsDeeper(JSON.parse(encoded), MAX_JSON_DEPTH)
-  )
-    return invalidResult(
-      `the handler's result nests deeper than ${MAX_JSON_DEPTH} levels: flatten it, or return it as a string`,
-    );
-
-  return encoded.length <= MAX_VALUE_BYTES
-    ? createOutcome('succeeded', { payload: encoded }, receivedBytes(encoded))
-    : invalidResult(
-        `the handler's result is ${encoded.length} bytes${isBytes(encoded) ? '' : ' of JSON'}; at most ${MAX_VALUE_BYTES} are allowed: store it elsewhere and return where`,
-      );
 }
 
 const isThenable = (value: unknown): value is PromiseLike<unknown> =>

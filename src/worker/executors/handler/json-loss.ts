@@ -1,3 +1,4 @@
+/** Finds what `JSON.stringify` would silently lose: a Set becomes `{}`, and NaN becomes null. */
 import { types } from 'node:util';
 import { MAX_JSON_DEPTH } from '../../../model/model.js';
 
@@ -11,9 +12,9 @@ type Filter = (part: unknown) => boolean;
 export const isCollection: Filter = (part) =>
   types.isMap(part) || types.isSet(part) || types.isAnyArrayBuffer(part);
 
-/** Throws a TypeError if JSON would drop a part of `value` that `counts`. */
-export function checkJsonLoss(value: unknown, counts: Filter = () => true): void {
-  const loss = types.isUint8Array(value) ? null : findLoss(value, MAX_JSON_DEPTH, counts);
+/** Throws a TypeError if JSON would lose a part of `value`. `matters` can excuse some losses. */
+export function checkJsonLoss(value: unknown, matters: Filter = () => true): void {
+  const loss = types.isUint8Array(value) ? null : findLoss(value, MAX_JSON_DEPTH, matters);
   if (loss !== null) throw toLossError(loss);
 }
 
@@ -23,17 +24,19 @@ export const toLossError = (loss: string): TypeError =>
   );
 
 /** Describes the first part whose content JSON drops, such as `.ids is an instance of Set`. */
-function findLoss(value: unknown, levels: number, counts: Filter): string | null {
-  if (typeof value === 'number')
-    return Number.isFinite(value) || !counts(value) ? null : ` is ${value}`;
+function findLoss(value: unknown, levels: number, matters: Filter): string | null {
+  if (typeof value === 'number' && !Number.isFinite(value))
+    return matters(value) ? ` is ${value}` : null;
   if (typeof value !== 'object' || value === null || 'toJSON' in value) return null;
   if (levels === 0) return ` nests deeper than ${MAX_JSON_DEPTH} levels`;
 
   const isArray = Array.isArray(value);
-  if (!isArray && Object.prototype.toString.call(value) !== '[object Object]')
-    return counts(value) ? ` is an instance of ${value.constructor?.name}` : null;
+  const hasHiddenContent = !isArray && Object.prototype.toString.call(value) !== '[object Object]';
+  if (hasHiddenContent)
+    return matters(value) ? ` is an instance of ${value.constructor?.name}` : null;
+
   for (const key of isArray ? value.keys() : Object.keys(value)) {
-    const loss = findLoss((value as Record<string, unknown>)[key], levels - 1, counts);
+    const loss = findLoss((value as Record<string, unknown>)[key], levels - 1, matters);
     if (loss !== null) return `.${key}${loss}`;
   }
   return null;

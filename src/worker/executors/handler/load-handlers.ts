@@ -10,18 +10,13 @@ export async function loadHandlers(module: URL): Promise<Handlers> {
   try {
     loaded = (await import(module.href)) as typeof loaded;
   } catch (error) {
-    throw new Error(
-      `could not be loaded: ${safeString(error instanceof Error ? error.message : error)}${formatHint(error, module)}`,
-      { cause: error },
-    );
+    const reason = safeString(error instanceof Error ? error.message : error);
+    throw new Error(`could not be loaded: ${reason}${formatHint(error, module)}`, { cause: error });
   }
 
   const handlers = loaded.default;
-  if (
-    typeof handlers !== 'object' ||
-    handlers === null ||
-    !Object.values(handlers).every(isHandler)
-  )
+  const isObject = typeof handlers === 'object' && handlers !== null;
+  if (!isObject || !Object.values(handlers).every(isHandler))
     throw new Error('its default export is not defineHandlers({...}) of quorate/worker');
   return handlers as Handlers;
 }

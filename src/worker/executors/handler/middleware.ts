@@ -48,7 +48,7 @@ type Definition<Schema, Context> =
       readonly run: (input: OutputOf<Schema>, context: Context) => unknown;
     });
 
-/** The worker supplies only a HandlerContext. */
+/** A wrapped handler as the worker sees it: it needs none of the fields that middleware adds. */
 type WithoutContext<Entry> = Entry extends (input: infer Input, context: never) => infer Result
   ? (input: Input, context: HandlerContext) => Promise<Awaited<Result>>
   : { [Key in keyof Entry]: Key extends 'run' ? WithoutContext<Entry[Key]> : Entry[Key] };
@@ -86,27 +86,34 @@ function createChain<Context>(chain: readonly Middleware[]): MiddlewareChain<Con
 /** Global, like MIDDLEWARE. */
 export const ON_SUSPENDED = Symbol.for('quorate.onSuspended');
 export const NEXT_SETTLED = Symbol.for('quorate.nextSettled');
-/** A suspended handler may never settle, so its middleware gets a SuspendedError from `next` instead. */
+/**
+ * A suspended handler may never settle, so its middleware gets a SuspendedError from `next`
+ * instead.
+ */
 export interface Suspendable {
   [ON_SUSPENDED]: (listener: (error: unknown) => void) => void;
   /** Tells the attempt that the code inside the middleware with this listener has ended. */
   [NEXT_SETTLED]: (listener: (error: unknown) => void) => void;
 }
 
-export const applyMiddleware = (chain: readonly Middleware[], handler: Handler): Handler =>
-  chain.reduceRight<Handler>(
-    (inner, middleware) => (input, context) =>
-      middleware(
-        input,
-        context,
-        (added) =>
-          new Promise((resolve, reject) => {
-            (context as Partial<Suspendable>)[ON_SUSPENDED]?.(reject);
-            const result = inner(input, added === undefined ? context : { ...context, ...added });
-            Promise.resolve(result as never)
-              .finally(() => (context as Partial<Suspendable>)[NEXT_SETTLED]?.(reject))
-              .then(resolve, reject);
-          }),
-      ),
-    handler,
-  );
+/** Wraps a handler in a chain of middleware, of which the first is the outermost. */
+export function applyMiddleware(chain: readonly Middleware[], handler: Handler): Handler {
+  let wrapped = handler;
+  for (const middleware of chain.toReversed()) wrapped = wrapOnce(middleware, wrapped);
+  return wrapped;
+}
+
+function wrapOnce(middleware: Middleware, inner: Handler): Handler {
+  return (input, context) => {
+    const attempt = context as Partial<Suspendable>;
+    const next = (added?: object) =>
+      new Promise<never>((resolve, reject) => {
+        attempt[ON_SUSPENDED]?.(reject);
+        const result = inner(input, added === undefined ? context : { ...context, ...added });
+        Promise.resolve(result as never)
+          .finally(() => attempt[NEXT_SETTLED]?.(reject))
+          .then(resolve, reject);
+      });
+    return middleware(input, context, next);
+  };
+}

@@ -11,7 +11,10 @@ export interface HandlerSet {
   readonly close: () => unknown;
 }
 
-/** Runs each attempt in the newest set that has its handler. */
+/**
+ * Several calls of `startAgent` can share one worker, and each call brings a set of handlers. This
+ * executor runs each attempt in the newest set that has the attempt's handler.
+ */
 export class HandlerSets implements Executor {
   /** Oldest first. */
   #offered: HandlerSet[] = [];
@@ -29,10 +32,10 @@ export class HandlerSets implements Executor {
     const { run, epoch } = assignment;
     const set = run.type === 'handler' ? this.#byName.get(run.name) : undefined;
     const attempt = (set?.executor ?? this.#fallback).start(assignment, hooks, resources);
-    set?.running.set(
-      epoch,
-      attempt.done.then(() => set.running.delete(epoch)),
-    );
+    if (set !== undefined) {
+      const ended = attempt.done.then(() => set.running.delete(epoch));
+      set.running.set(epoch, ended);
+    }
     return attempt;
   };
 
@@ -71,6 +74,8 @@ export class HandlerSets implements Executor {
   /** Describes the handlers that are offered to the cluster. */
   get info(): HandlerInfo {
     const newest = [...indexByName(this.#offered)];
+    // Merges one table of all sets. Each handler's entry comes from the newest set with that
+    // handler.
     const collect = <Value>(read: (info: HandlerInfo) => Record<string, Value>) =>
       Object.fromEntries(
         newest
@@ -89,13 +94,17 @@ export class HandlerSets implements Executor {
   add(set: HandlerSet): void {
     this.#offered.push(set);
     this.#index();
-    // A development server adds a set with each edit, and closes none.
+
+    // A development server adds a set with each edit, and closes none. So free the threads and
+    // processes of the sets whose handlers have all been replaced.
     const used = new Set(this.#byName.values());
-    for (const each of this.#offered) if (!used.has(each)) each.executor.endIdle?.();
+    for (const other of this.#offered) {
+      if (!used.has(other)) other.executor.endIdle?.();
+    }
   }
 
   withdraw(set: HandlerSet): void {
-    this.#offered = this.#offered.filter((each) => each !== set);
+    this.#offered = this.#offered.filter((other) => other !== set);
     this.#withdrawn.push(set);
     this.#index();
     set.executor.drain?.();
@@ -103,7 +112,7 @@ export class HandlerSets implements Executor {
 
   /** Closes a set that was withdrawn. */
   async remove(set: HandlerSet): Promise<void> {
-    this.#withdrawn = this.#withdrawn.filter((each) => each !== set);
+    this.#withdrawn = this.#withdrawn.filter((other) => other !== set);
     this.#index();
     await set.close();
   }

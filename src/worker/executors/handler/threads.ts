@@ -1,3 +1,8 @@
+/**
+ * Runs handlers in worker threads. This is the main thread's side, and handler-thread.ts is the
+ * other side. `ThreadPool` hands out threads, `HandlerThread` exchanges messages with one thread,
+ * and `ThreadAttempt` is one attempt in a thread.
+ */
 import type { Worker as Thread } from 'node:worker_threads';
 import type { ErrorReport } from '../../../model/error-text.js';
 import type { Assignment } from '../../../protocol/schemas/workers.js';
@@ -43,8 +48,7 @@ export type ThreadCommand =
     };
 /** The hook, and the methods of the history, that have a response. */
 export type CalledHook =
-  | 'readResults'
-  | Exclude<keyof HistoryPort, 'watch' | 'watchClosing' | 'sendsChunksAtOnce'>;
+  'readResults' | Exclude<keyof HistoryPort, 'watch' | 'watchClosing' | 'sendsChunksAtOnce'>;
 export type ThreadEvent =
   | { readonly type: 'ready'; readonly handlers: HandlerInfo }
   | { readonly type: 'progress'; readonly values: Parameters<ExecutorHooks['progress']> }
@@ -83,7 +87,9 @@ export interface HandlerThreads extends Executor {
  * threads have loaded.
  */
 const RELOAD_PAUSE_MS = 5000;
-/** A further thread may load for ten times as long as the first thread did, and at least this long. */
+/**
+ * A further thread may load for ten times as long as the first thread did, and at least this long.
+ */
 const MIN_LOAD_LIMIT_MS = 60_000;
 const LOAD_LIMIT_FACTOR = 10;
 
@@ -147,7 +153,8 @@ class ThreadPool implements HandlerThreads {
     // While other attempts keep all threads busy, another worker may be able to run this one.
     const limitWait = (): void => {
       timer = clock.after(timeout, () => {
-        if (this.#count('ready') < this.#threads.size) return limitWait();
+        const isThreadComing = this.#count('ready') < this.#threads.size;
+        if (isThreadComing) return limitWait();
         stopWaiting();
         resolve(`no thread was free within its timeout of ${timeout} ms`);
       });
@@ -182,7 +189,9 @@ class ThreadPool implements HandlerThreads {
 
   endIdle(): void {
     if (this.#waiting.size > 0) return;
-    for (const thread of this.#threads) if (!thread.isReserved) thread.end();
+    for (const thread of this.#threads) {
+      if (!thread.isReserved) thread.end();
+    }
   }
 
   close(): void {
@@ -199,9 +208,9 @@ class ThreadPool implements HandlerThreads {
   #reconcile(): void {
     if (this.#isClosed) return;
     for (const thread of this.#threads) {
-      const [oldest] = this.#waiting;
-      if (oldest === undefined) return;
-      if (thread.phase === 'ready' && !thread.isReserved) oldest(thread);
+      const [grantOldest] = this.#waiting;
+      if (grantOldest === undefined) return;
+      if (thread.phase === 'ready' && !thread.isReserved) grantOldest(thread);
     }
 
     if (this.#reloadPause !== null && this.#count('ready') > 0) return;
@@ -217,7 +226,8 @@ class ThreadPool implements HandlerThreads {
     const openedAt = clock.nowMs();
     const limitMs = this.#loadLimitMs;
 
-    // No timeout of a task covers the loading, so an import that hangs would hold its tasks for ever.
+    // No timeout of a task covers the loading, so an import that hangs would hold its tasks for
+    // ever.
     const limit =
       limitMs === null
         ? null
@@ -246,8 +256,8 @@ class ThreadPool implements HandlerThreads {
   #onLoadFailed(error: Error): void {
     const { module, clock, logger } = this.#options;
     if (this.#count('ready') === 0) {
-      const [oldest] = this.#waiting;
-      oldest?.(error);
+      const [grantOldest] = this.#waiting;
+      grantOldest?.(error);
     } else if (this.#reloadPause === null) {
       logger.log(
         'warn',
@@ -274,77 +284,90 @@ class HandlerThread {
   /** An attempt has this thread, from before its start until after its end. */
   isReserved = false;
   readonly #thread: Thread;
+  readonly #logger: Logger;
+  readonly #pool: ThreadListener;
+  /** Settles `handlers`. */
+  #load!: { resolve(info: HandlerInfo): void; reject(error: Error): void };
+  #hasLoaded = false;
   #attempt: ThreadAttempt | null = null;
+  /** Why the thread has died, if it could not report that itself, for example without memory. */
+  #crash: string | null = null;
+  /** The first report that the thread cannot continue. */
   #broken: Extract<ThreadEvent, { readonly type: 'broken' }> | null = null;
   /** Kept apart from `#attempt`, because this hook is called after the attempt has ended. */
   #resume: ExecutorHooks['resume'];
 
   constructor(module: URL, logger: Logger, pool: ThreadListener) {
+    this.#logger = logger;
+    this.#pool = pool;
     this.#thread = startThread('executors/handler/handler-thread.js', {
       workerData: module.href,
       name: 'quorate-handlers',
     });
 
     this.handlers = new Promise((resolve, reject) => {
-      let hasLoaded = false;
-      this.#thread.on('message', (event: ThreadEvent) => {
-        switch (event.type) {
-          case 'ready':
-            if (this.phase !== 'loading') return;
-            this.phase = 'ready';
-            hasLoaded = true;
-            resolve(event.handlers);
-            pool.onReady();
-            return;
-          case 'progress':
-            this.#attempt?.hooks.progress(...event.values);
-            return;
-          case 'resume':
-            this.#resume?.(...event.values);
-            return;
-          case 'output':
-            this.#attempt?.hooks.output.write(event.stream, event.chunk);
-            return;
-          case 'log':
-            logger.log(event.level, event.message, event.fields);
-            return;
-          case 'call':
-            void this.#callHook(event);
-            return;
-          case 'end':
-            this.#onFinished(event.end);
-            return;
-          case 'broken':
-            this.#broken ??= event;
-            this.end();
-        }
-      });
-
-      let fatal: string | null = null;
-      // Raised when the thread could not report its end itself, for example without memory.
-      this.#thread.on('error', (error) => {
-        fatal = `the handler's thread ended: ${error.message}`;
-      });
-
-      this.#thread.on('exit', (code) => {
-        const reason =
-          this.#broken?.error ?? fatal ?? `the handler's thread ended with exit code ${code}`;
-        const wasUnneeded = this.phase === 'ending' && this.#broken === null;
-        this.phase = 'ending';
-        reject(new Error(reason));
-
-        const loadError = this.#broken?.error ?? `could not be loaded: ${reason}`;
-        this.#attempt?.onThreadExit(
-          { error: reason, errors: this.#broken?.errors ?? [] },
-          this.#broken === null || this.#broken.epoch === this.#attempt.assignment.epoch,
-        );
-        this.#attempt = null;
-        pool.onExit(hasLoaded || wasUnneeded ? null : new Error(loadError));
-      });
+      this.#load = { resolve, reject };
     });
-
     // Only the promise of the first thread is used.
     this.handlers.catch(() => {});
+
+    this.#thread.on('message', (event: ThreadEvent) => this.#onEvent(event));
+    this.#thread.on('error', (error) => {
+      this.#crash = `the handler's thread ended: ${error.message}`;
+    });
+    this.#thread.on('exit', (code) => this.#onExit(code));
+  }
+
+  #onEvent(event: ThreadEvent): void {
+    switch (event.type) {
+      case 'ready':
+        if (this.phase !== 'loading') return;
+        this.phase = 'ready';
+        this.#hasLoaded = true;
+        this.#load.resolve(event.handlers);
+        this.#pool.onReady();
+        return;
+      case 'progress':
+        this.#attempt?.hooks.progress(...event.values);
+        return;
+      case 'resume':
+        this.#resume?.(...event.values);
+        return;
+      case 'output':
+        this.#attempt?.hooks.output.write(event.stream, event.chunk);
+        return;
+      case 'log':
+        this.#logger.log(event.level, event.message, event.fields);
+        return;
+      case 'call':
+        void this.#callHook(event);
+        return;
+      case 'end':
+        this.#onFinished(event.end);
+        return;
+      case 'broken':
+        this.#broken ??= event;
+        this.end();
+    }
+  }
+
+  #onExit(code: number): void {
+    const broken = this.#broken;
+    const reason =
+      broken?.error ?? this.#crash ?? `the handler's thread ended with exit code ${code}`;
+    const wasUnneeded = this.phase === 'ending' && broken === null;
+    this.phase = 'ending';
+    this.#load.reject(new Error(reason));
+
+    if (this.#attempt !== null) {
+      const causedExit = broken === null || broken.epoch === this.#attempt.assignment.epoch;
+      this.#attempt.onThreadExit({ error: reason, errors: broken?.errors ?? [] }, causedExit);
+      this.#attempt = null;
+    }
+
+    const hasFailedToLoad = !this.#hasLoaded && !wasUnneeded;
+    const loadError = broken?.error ?? `could not be loaded: ${reason}`;
+    this.#pool.onExit(hasFailedToLoad ? new Error(loadError) : null);
   }
 
   run(attempt: ThreadAttempt, resources: AttemptResources): void {
@@ -454,13 +477,10 @@ class ThreadAttempt implements RunningAttempt {
     const { timeout } = this.assignment;
     if (this.#stopReason !== null)
       this.end(stoppedOutcome(this.#stopReason, timeout, {}, ', and its thread was ended'));
+    else if (causedExit) this.end(createOutcome('failed', cause));
     else
       this.end(
-        causedExit
-          ? createOutcome('failed', cause)
-          : createOutcome('released', {
-              error: `an earlier task ended the thread: ${cause.error}`,
-            }),
+        createOutcome('released', { error: `an earlier task ended the thread: ${cause.error}` }),
       );
   }
 

@@ -47,8 +47,9 @@ export class Batcher {
   /** Sends all open batches now. Items that arrive later will not wait either. */
   drain(): void {
     this.#isDraining = true;
-    for (const batches of this.#open.values())
+    for (const batches of this.#open.values()) {
       for (const batch of batches.values()) this.#send(batch);
+    }
   }
 
   #findOrOpen(settings: BatchSettings, key: string): OpenBatch {

@@ -7,7 +7,8 @@
  * to blame: we send each half of the batch by itself, and keep halving until the bad row is alone.
  */
 import type { HandlerContext } from '../../../../protocol/handlers.js';
-import { asksForDelay, codedError, isError, isNonRetryable, StoppedError } from '../../errors.js';
+import { isError } from '../../describe-thrown.js';
+import { asksForDelay, codedError, isNonRetryable, StoppedError } from '../../errors.js';
 import { abortAndWatch } from '../abort.js';
 import { type CodeOwner, runAs } from '../code-owner.js';
 import type { BatchSettings } from './batched.js';
@@ -85,7 +86,8 @@ async function callRun(run: Run, first: BatchItem, items: readonly BatchItem[]):
 
 /**
  * The code of a call belongs to all of its items. For example, if `run` starts a timer that throws,
- * the whole call fails. Where only one task can be named, as in a log line, the first item is named.
+ * the whole call fails. Where only one task can be named, as in a log line, the first item is
+ * named.
  */
 function createOwner(
   first: BatchItem,

@@ -16,11 +16,12 @@ export function refuseBatchesInThreads(info: HandlerInfo): void {
 
 /** Throws if a batched handler could never hold two items at once. */
 export function refuseBatchesOfOne(info: HandlerInfo, slots: number): void {
-  for (const { handler, size, maxItems } of listShortBatches(info, slots))
+  for (const { handler, size, maxItems } of listShortBatches(info, slots)) {
     if (maxItems === 1)
       throw new Error(
         `has the batched handler '${handler}', whose batches cannot form, because this worker would hold only one item at a time: raise the worker's slots and the handler's concurrency to at least ${size}`,
       );
+  }
 }
 
 export function warnOfShortBatches(info: HandlerInfo, slots: number, logger: Logger): void {

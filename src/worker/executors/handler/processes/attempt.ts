@@ -4,7 +4,7 @@ import type { Clock, Timer } from '../../../../shared/clock.js';
 import type { Logger } from '../../../../shared/logger.js';
 import { decodeToValues } from '../../../../shared/payload.js';
 import type { AttemptResources } from '../../../resources/attempt-resources.js';
-import { readProperty } from '../../errors.js';
+import { readProperty } from '../../describe-thrown.js';
 import type { OutputStream } from '../../exec/launcher.js';
 import {
   asUnstarted,
@@ -27,6 +27,7 @@ import {
   type ProcessListener,
 } from './process.js';
 
+/** The fields of a handler's context that are sent to the process. */
 const CONTEXT_FIELDS = [
   ...['taskId', 'attempt', 'maxAttempts', 'queue', 'group', 'labels', 'headers', 'submittedAt'],
   ...['devices', 'secrets', 'volumes', 'parameters'],
@@ -77,6 +78,7 @@ export class ProcessAttempt implements RunningAttempt, ProcessListener {
   #resolve!: (outcome: ExecutionOutcome) => void;
   #call: Call | null = null;
   #outcome: ExecutionOutcome | null = null;
+  /** The process has sent a request, such as `getCheckpoint`, that has not been answered yet. */
   #awaitsReply = false;
   #wasInterrupted = false;
   #onCallEnd: (() => void) | null = null;
@@ -133,24 +135,14 @@ export class ProcessAttempt implements RunningAttempt, ProcessListener {
   }
 
   onMessage(message: Message): void {
-    const { context, resolve, reject } = this.#call as Call;
-    const { type, name, epoch, cursor, stream, text } = message;
+    const { context, reject } = this.#call as Call;
+    const { type, name, cursor, stream, text } = message;
     switch (type) {
       case 'result':
       case 'error':
       case 'postpone':
-        if (this.#wasInterrupted) {
-          this.#retire();
-          return;
-        }
-
-        if (epoch !== this.#assignment.epoch)
-          throw protocolError(`"${type}" without the "epoch" of its "run"`);
-        if (this.#awaitsReply) throw protocolError(`"${type}" before the reply to its request`);
-
-        if (type === 'result') resolve(unpackValue(message));
-        else reject(parseFailure(message));
-        this.#endCall();
+        if (this.#wasInterrupted) this.#retire();
+        else this.#onHandlerEnd(message);
         return;
       case 'log':
         if (typeof text !== 'string') throw protocolError('a "log" without a "text"');
@@ -179,12 +171,25 @@ export class ProcessAttempt implements RunningAttempt, ProcessListener {
     }
   }
 
+  #onHandlerEnd(message: Message): void {
+    const { resolve, reject } = this.#call as Call;
+    const { type, epoch } = message;
+    if (epoch !== this.#assignment.epoch)
+      throw protocolError(`"${type}" without the "epoch" of its "run"`);
+    if (this.#awaitsReply) throw protocolError(`"${type}" before the reply to its request`);
+
+    if (type === 'result') resolve(unpackValue(message));
+    else reject(parseFailure(message));
+    this.#endCall();
+  }
+
   #progress(context: HandlerContext, { value = null, message = null }: Message): void {
     // The proxy has ended at the stop timeout, but an interrupted handler still runs its `finally`.
     if (this.#wasInterrupted) reportProgress(this.#hooks, value, message, context.secrets);
     else context.progress(value as never, message as never);
   }
 
+  /** The proxy's function. Its promise settles when the process reports the handler's end. */
   #run(input: unknown, context: HandlerContext): Promise<unknown> | null {
     if (!this.#process.isReady) {
       const error = "the handler's process ended before the attempt began";
@@ -239,8 +244,9 @@ export class ProcessAttempt implements RunningAttempt, ProcessListener {
   /** The proxy can end before the process, for example over an invalid checkpoint. */
   #onOutcome(outcome: ExecutionOutcome): void {
     this.#outcome ??= outcome;
-    if (this.#call === null) this.#finish();
-    else {
+    if (this.#call === null) {
+      this.#finish();
+    } else {
       this.#stopProcess('superseded', this.#assignment.stopTimeout);
       this.#refuse();
     }
@@ -260,9 +266,10 @@ export class ProcessAttempt implements RunningAttempt, ProcessListener {
       const when = this.#process.slots > 1 ? ' when its other tasks have ended' : '';
       const text = `${IGNORED_STOP.message}: killing its process${when}`;
       this.#logger.log('warn', text, { taskId, epoch, reason, graceMs });
-      if (isFirst && this.#process.canInterrupt && INTERRUPTING_REASONS.includes(reason))
-        this.#interrupt();
-      else this.#retire(reason === 'shutdown');
+
+      const mayInterrupt = this.#process.canInterrupt && INTERRUPTING_REASONS.includes(reason);
+      if (isFirst && mayInterrupt) this.#interrupt();
+      else this.#retire({ waitsForKill: reason === 'shutdown' });
     });
   }
 
@@ -277,11 +284,12 @@ export class ProcessAttempt implements RunningAttempt, ProcessListener {
    * there. A worker that is shutting down does not wait for a `leftover`, so with `waitsForKill`
    * the outcome is held back until the process has been killed.
    */
-  #retire(waitsForKill = false): void {
+  #retire({ waitsForKill = false } = {}): void {
     const giveUpLater = (): void => {
-      this.#timer = this.#clock.after(KILL_WAIT_MS, () =>
-        waitsForKill && !this.#process.isEnding ? giveUpLater() : this.#finish(),
-      );
+      this.#timer = this.#clock.after(KILL_WAIT_MS, () => {
+        if (waitsForKill && !this.#process.isEnding) giveUpLater();
+        else this.#finish();
+      });
     };
     this.#timer?.cancel();
     this.#process.retire(this.#assignment.epoch);

@@ -1,10 +1,13 @@
-/** Reads and writes the lines of docs/reference/handler-protocol.md. A process can send anything. */
+/**
+ * Reads and writes the lines of docs/reference/handler-protocol.md. A process can send anything.
+ */
 import { types } from 'node:util';
 import { formatStack } from '../../../../model/error-text.js';
 import { isId } from '../../../../model/ids.js';
 import type { StackFrame } from '../../../../model/model.js';
 import { decodeValue } from '../../../../shared/payload.js';
-import { foreignFrames, PostponeError, RetryAfterError } from '../../errors.js';
+import { foreignFrames } from '../../describe-thrown.js';
+import { PostponeError, RetryAfterError } from '../../errors.js';
 import type { HandlerInfo } from '../describe.js';
 
 export const MAX_LINE_BYTES = 8 << 20;
@@ -82,34 +85,38 @@ export interface Ready extends HandlerInfo {
   readonly slots: number;
 }
 
-/** Throws unless it is a valid `ready`. */
+/** Parses the first message of a process. Throws unless that message is a valid `ready`. */
 export function parseReady({ type, handlers, concurrency, slots = 1 }: Message): Ready {
   if (type !== 'ready') throw protocolError('another message before "ready"');
 
   if (!Array.isArray(handlers) || handlers.length === 0 || handlers.length > MAX_HANDLERS)
     throw protocolError(`a "ready" without a list of 1 to ${MAX_HANDLERS} "handlers"`);
-  for (const name of handlers)
+  for (const name of handlers) {
     if (typeof name !== 'string' || !isId(name))
       throw new Error(
         `'${name}' cannot be the name of a handler: begin with a letter or digit, and use only ASCII letters, digits and ._:-`,
       );
+  }
 
-  if (typeof slots !== 'number' || !Number.isInteger(slots) || slots < 1 || slots > MAX_SLOTS)
+  const isWholeNumber = typeof slots === 'number' && Number.isInteger(slots);
+  if (!isWholeNumber || slots < 1 || slots > MAX_SLOTS)
     throw protocolError(`a "ready" whose "slots" are not a whole number from 1 to ${MAX_SLOTS}`);
 
   const limits = isObject(concurrency) ? concurrency : {};
-  for (const [name, max] of Object.entries(limits))
+  for (const [name, max] of Object.entries(limits)) {
     if (!Number.isInteger(max) || (max as number) < 1)
       throw new Error(
         `concurrency of handler '${name}': expected a whole number from 1, got ${max}`,
       );
+  }
 
   return { names: [...new Set(handlers)], concurrency: limits as never, schemas: {}, slots };
 }
 
 /** What a handler in TypeScript would have thrown, for an `error` or a `postpone`. */
 export function parseFailure({ type, error, nonRetryable, delay, queue, group }: Message): unknown {
-  if (type === 'error' && !(isObject(error) && typeof error['message'] === 'string'))
+  const hasMessage = isObject(error) && typeof error['message'] === 'string';
+  if (type === 'error' && !hasMessage)
     throw protocolError('an "error" whose field "error" is not an object with a "message"');
 
   const scope = { queue: queue === true, group: group === true };
@@ -125,6 +132,7 @@ export function parseFailure({ type, error, nonRetryable, delay, queue, group }:
 const listObjects = (list: unknown): Message[] =>
   Array.isArray(list) ? list.filter(isObject) : [];
 
+/** Fills `error` with the fields that a process has sent, and with up to `causes` nested causes. */
 function toError(fields: Message, causes: number, error = new Error()): Error {
   const { name, message, code, status, frames, cause, members } = fields;
   foreignFrames.set(error, listObjects(frames).map(toFrame));
@@ -133,11 +141,9 @@ function toError(fields: Message, causes: number, error = new Error()): Error {
 
   if (causes === 0) return error;
   if (isObject(cause)) error.cause = toError(cause, causes - 1);
-  const errors = listObjects(members).slice(0, MAX_CAUSES);
-  return Object.assign(
-    error,
-    errors.length > 0 && { errors: errors.map((each) => toError(each, 0)) },
-  );
+  const keptMembers = listObjects(members).slice(0, MAX_CAUSES);
+  if (keptMembers.length === 0) return error;
+  return Object.assign(error, { errors: keptMembers.map((member) => toError(member, 0)) });
 }
 
 const toFrame = ({ functionName, file, line, isUser }: Message): StackFrame => ({

@@ -1,3 +1,8 @@
+/**
+ * Runs handlers that are written in another language, such as Python, in a pool of long-lived
+ * processes. An attempt first reserves a slot in a process (process.ts), and then runs there
+ * (attempt.ts).
+ */
 import { isLinux } from '../../../../../system/platform.js';
 import { systemClock, type Timer, waitAtMost } from '../../../../shared/clock.js';
 import type { Isolation, ProcessLauncher } from '../../exec/launcher.js';
@@ -35,7 +40,7 @@ export interface PoolOptions extends Omit<ProcessOptions, 'createLauncher'> {
   readonly onChange: () => void;
 }
 
-/** The place of one process, and of its successors. */
+/** One of the pool's `size` positions. When its process ends, a new process takes the position. */
 interface Place {
   process: HandlerProcess | null;
   /**
@@ -50,6 +55,7 @@ interface Place {
 
 /** The reservations of a process. */
 interface Usage {
+  /** The reservations that have not been released. */
   held: number;
   /** All reservations so far, including those whose attempts have ended. */
   total: number;
@@ -73,6 +79,7 @@ export class ProcessPool implements Executor {
    */
   readonly #waiting = new Set<(process: HandlerProcess | null) => void>();
   #load!: { resolve(info: HandlerInfo): void; reject(error: Error): void };
+  /** The names of the file's handlers, or null until the first process is ready. */
   #names: readonly string[] | null = null;
   /** unused: newer handlers have replaced these, so processes start only for a reservation. */
   #phase: 'serving' | 'unused' | 'closed' = 'serving';
@@ -177,24 +184,25 @@ export class ProcessPool implements Executor {
       grant(process);
     }
 
-    if (this.#names !== null) this.#updateOffer(false);
+    if (this.#names !== null) this.#updateOffer('later');
   }
 
   #reconcilePlace(place: Place): void {
     const { process } = place;
     // With one slot, the successor waits for the exit: a GPU may have room for only one model.
-    if (
-      process !== null &&
-      process.slots > 1 &&
-      this.#isSpent(process) &&
-      place.predecessor === null
-    )
-      [place.process, place.predecessor] = [null, process];
+    const canBeReplacedEarly = process !== null && process.slots > 1 && this.#isSpent(process);
+    if (canBeReplacedEarly && place.predecessor === null) {
+      place.predecessor = process;
+      place.process = null;
+    }
 
     if (place.predecessor !== null) this.#endIfIdle(place.predecessor);
     if (place.process === null) {
-      if (place.timer === null && this.#isNeeded) this.#startProcess(place);
-    } else if (!this.#isNeeded || this.#isSpent(place.process)) this.#endIfIdle(place.process);
+      const isPausing = place.timer !== null;
+      if (this.#isNeeded && !isPausing) this.#startProcess(place);
+    } else if (!this.#isNeeded || this.#isSpent(place.process)) {
+      this.#endIfIdle(place.process);
+    }
   }
 
   #endIfIdle(process: HandlerProcess): void {
@@ -205,17 +213,22 @@ export class ProcessPool implements Executor {
     return this.#usage.get(process) as Usage;
   }
 
+  /** A spent process takes no more attempts, and is replaced. */
   #isSpent(process: HandlerProcess): boolean {
     return process.isRetired || this.#getUsage(process).total >= this.#options.maxTasks;
   }
 
   /** The process with the most free slots, or null if none takes an attempt. */
   #findEmptiest(): HandlerProcess | null {
-    let [emptiest, most]: [HandlerProcess | null, number] = [null, 0];
+    let emptiest: HandlerProcess | null = null;
+    let mostFree = 0;
     for (const { process } of this.#places) {
       if (process === null || !process.isReady || this.#isSpent(process)) continue;
       const free = process.slots - this.#getUsage(process).held;
-      if (free > most) [emptiest, most] = [process, free];
+      if (free > mostFree) {
+        emptiest = process;
+        mostFree = free;
+      }
     }
     return emptiest;
   }
@@ -230,16 +243,16 @@ export class ProcessPool implements Executor {
 
   /**
    * Updates the capacity that is offered to the cluster. An increase is announced at once. A
-   * decrease is announced only if it still applies after WITHDRAW_MS (`isDue`).
+   * decrease is announced only if it still applies after WITHDRAW_MS.
    */
-  #updateOffer(isDue: boolean): void {
+  #updateOffer(decrease: 'now' | 'later'): void {
     const { clock, size, onChange } = this.#options;
     const ready = this.#isNeeded
       ? this.#places.filter(({ process }) => this.#isOffered(process)).length
       : size;
     const isLess = ready < this.#offered;
-    if (isLess && !isDue) {
-      this.#withdrawal ??= clock.after(WITHDRAW_MS, () => this.#updateOffer(true));
+    if (isLess && decrease === 'later') {
+      this.#withdrawal ??= clock.after(WITHDRAW_MS, () => this.#updateOffer('now'));
       return;
     }
 
@@ -249,7 +262,9 @@ export class ProcessPool implements Executor {
 
     this.#offered = ready;
     onChange();
-    if (isLess) for (const grant of this.#waiting) grant(null);
+    if (isLess) {
+      for (const grant of this.#waiting) grant(null);
+    }
   }
 
   #startProcess(place: Place): void {
@@ -310,7 +325,8 @@ export class ProcessPool implements Executor {
       return;
     }
 
-    if (hasSuccessor || process.tasks > 0 || process.wasEndedByWorker) {
+    const mayRestartAtOnce = hasSuccessor || process.tasks > 0 || process.wasEndedByWorker;
+    if (mayRestartAtOnce) {
       place.pauseMs = 0;
       if (!process.wasEndedByWorker)
         logger.log('warn', 'a process for handlers has ended, and is replaced', {

@@ -85,8 +85,9 @@ export class HandlerProcess {
   readonly #overdue = new Set<unknown>();
   readonly #output = new WorkerOutput((stream, text) => this.#log(stream, text));
   #slots = 1;
-  /** The end of the process's output while it loads, or null once the process has been ready. */
-  #startOutput: string | null = '';
+  #hasLoaded = false;
+  /** The end of the process's output while it loads. It is cleared when the process is ready. */
+  #startOutput = '';
   /** Why the process is ending, or null. */
   #cause: Error | null = null;
   #timer: Timer | null = null;
@@ -111,7 +112,7 @@ export class HandlerProcess {
 
   /** Whether the process has loaded its handlers, and takes attempts. */
   get isReady(): boolean {
-    return this.#startOutput === null && !this.isRetired && !this.isEnding;
+    return this.#hasLoaded && !this.isRetired && !this.isEnding;
   }
 
   get isRetired(): boolean {
@@ -173,15 +174,16 @@ export class HandlerProcess {
   }
 
   #killIfOnlyOverdue(): void {
-    if (this.isRetired && [...this.#listeners.keys()].every((epoch) => this.#overdue.has(epoch)))
-      this.kill(IGNORED_STOP);
+    if (!this.isRetired) return;
+    const runningEpochs = [...this.#listeners.keys()];
+    if (runningEpochs.every((epoch) => this.#overdue.has(epoch))) this.kill(IGNORED_STOP);
   }
 
   send(message: Message): void {
-    if (this.#cause === null) this.#launcher?.send(`${stringifyJson(message)}\n`);
+    if (!this.isEnding) this.#launcher?.send(`${stringifyJson(message)}\n`);
   }
 
-  /** The first cause counts. */
+  /** Kills the process. If it is already ending, it keeps its earlier cause. */
   kill(cause: Error): void {
     this.#cause ??= cause;
     this.#launcher?.kill();
@@ -189,12 +191,14 @@ export class HandlerProcess {
 
   /** Lets an idle process exit by itself, so that it can clean up. Kills any other. */
   end(): void {
-    if (this.#cause !== null) return;
+    if (this.isEnding) return;
     if (this.isReady && this.#listeners.size === 0) {
       this.#cause = ENDED_BY_WORKER;
       this.#launcher?.endInput();
       this.#timer = this.#options.clock.after(EXIT_GRACE_MS, () => this.kill(ENDED_BY_WORKER));
-    } else this.kill(ENDED_BY_WORKER);
+    } else {
+      this.kill(ENDED_BY_WORKER);
+    }
   }
 
   async #run(): Promise<void> {
@@ -206,7 +210,7 @@ export class HandlerProcess {
 
     let scratch: string | null = null;
     try {
-      if (this.#cause !== null) return;
+      if (this.isEnding) return;
 
       // Do not await anything between here and the launch. If the worker dies, the supervisor
       // removes this directory, but it learns of the directory only at the launch.
@@ -242,17 +246,17 @@ export class HandlerProcess {
 
   #launch(launcher: ProcessLauncher, program: Program): Promise<void> {
     const onExit = (text: string): void => this.kill(processError('processExited', text));
-    let hasViolated = false;
+    let hasBrokenProtocol = false;
 
     return new Promise((onEmpty) =>
       launcher.run(program, {
         output: (stream, chunk) => this.#onOutput(stream, chunk),
         onChannelData: (chunk) => {
-          if (hasViolated) return;
+          if (hasBrokenProtocol) return;
           try {
             for (const message of this.#reader.read(chunk)) this.#onMessage(message);
           } catch (error) {
-            hasViolated = true;
+            hasBrokenProtocol = true;
             // Replace any earlier cause. An exit can be reported before the last lines have been
             // read, and the invalid message explains more than the exit does.
             this.#cause = error as Error;
@@ -282,14 +286,18 @@ export class HandlerProcess {
 
   #onMessage(message: Message): void {
     const listener = this.#onlyListener ?? this.#listeners.get(message['epoch']);
-    if (listener !== undefined) listener.onMessage(message);
-    else if (this.#startOutput === null) throw protocolError('a message for no task that it runs');
-    else if (this.#cause === null) {
-      const ready = parseReady(message);
-      this.#startOutput = null;
-      this.#slots = ready.slots;
-      this.#events.onReady(ready);
+    if (listener !== undefined) {
+      listener.onMessage(message);
+      return;
     }
+    if (this.#hasLoaded) throw protocolError('a message for no task that it runs');
+    if (this.isEnding) return;
+
+    const ready = parseReady(message);
+    this.#hasLoaded = true;
+    this.#startOutput = '';
+    this.#slots = ready.slots;
+    this.#events.onReady(ready);
   }
 
   #onOutput(stream: OutputStream, chunk: Uint8Array): void {
@@ -300,8 +308,7 @@ export class HandlerProcess {
 
   #log(stream: OutputStream, text: string): void {
     const { file, logger } = this.#options;
-    if (this.#startOutput !== null)
-      this.#startOutput = (this.#startOutput + text).slice(-MAX_START_CHARS);
+    if (!this.#hasLoaded) this.#startOutput = (this.#startOutput + text).slice(-MAX_START_CHARS);
     if (text.trim() !== '') logger.log('info', text.trimEnd(), { file, stream });
   }
 }
@@ -309,7 +316,8 @@ export class HandlerProcess {
 function describeExit({ code, signal }: ProgramExit): string {
   if (signal === null) return `exited with code ${code}`;
   const name = signalName(signal) ?? `signal ${signal}`;
-  return `was ended by ${name}${name === 'SIGKILL' ? ', perhaps for lack of memory' : ''}`;
+  const hint = name === 'SIGKILL' ? ', perhaps for lack of memory' : '';
+  return `was ended by ${name}${hint}`;
 }
 
 /**
@@ -317,11 +325,11 @@ function describeExit({ code, signal }: ProgramExit): string {
  * the values are checked too. A token with the role `submit` is kept if it has such a custom name,
  * so that handlers can submit tasks.
  */
-const omitTokens = (environment: NodeJS.ProcessEnv): Record<string, string> =>
-  Object.fromEntries(
-    Object.entries(environment as Record<string, string>).filter(
-      ([name, value]) =>
-        !/^QUORATE_\w*TOKEN/.test(name) &&
-        (parseToken(value.trim())?.role ?? 'submit') === 'submit',
-    ),
-  );
+function omitTokens(environment: NodeJS.ProcessEnv): Record<string, string> {
+  const kept = Object.entries(environment as Record<string, string>).filter(([name, value]) => {
+    if (/^QUORATE_\w*TOKEN/.test(name)) return false;
+    const role = parseToken(value.trim())?.role;
+    return role == null || role === 'submit';
+  });
+  return Object.fromEntries(kept);
+}

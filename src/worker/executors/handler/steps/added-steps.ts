@@ -1,3 +1,18 @@
+/**
+ * Delays a cancel for steps that a deploy has added. Suppose that a task has stored the step
+ * `charge`, a deploy inserts the step `validate` before it, and the task is then cancelled:
+ *
+ *   the history     charge, cancel
+ *   the new code    await step('validate'); await step('charge'); ... and a refund after a cancel
+ *
+ * The handler now runs again from its first line (replay.ts). If `validate` threw the cancel, the
+ * handler would never reach `charge`, nor the refund. So two things happen instead:
+ *
+ * 1. `delayCancel` lets `validate` run. A step counts as added if it has no outcome, although the
+ *    history has later work that this run has not reached yet.
+ * 2. The history becomes `charge, cancel, validate`. `assignTurn` makes this run and all later runs
+ *    answer `validate` before the cancel all the same.
+ */
 import type { Call } from './calls.js';
 import type { Replay, StoredCall } from './replay.js';
 import type { Turns } from './turns.js';
@@ -8,19 +23,16 @@ import type { Turns } from './turns.js';
  */
 const MAX_ROUNDS = 10;
 
-/**
- * Delays a cancel for steps that a deploy has added. Suppose that a task has stored the step
- * `charge`, a deploy inserts the step `validate` before it, and the task is then cancelled. If
- * `validate` threw the cancel in the replay, the handler would never reach `charge`, nor the code
- * that refunds the charge. So `validate` runs first, and the cancel waits.
- */
+/** Comes before every index of the history. */
+const NO_INDEX = -1;
+
 export class AddedSteps {
   readonly #replay: Replay;
   readonly #open: ReadonlyMap<string, Call>;
   readonly #calledNames: ReadonlySet<string>;
   #rounds = 0;
 
-  /** The run keeps `open` and `calledNames` up to date. */
+  /** `open` has the run's unanswered calls. The run keeps it and `calledNames` up to date. */
   constructor(replay: Replay, open: ReadonlyMap<string, Call>, calledNames: ReadonlySet<string>) {
     this.#replay = replay;
     this.#open = open;
@@ -32,44 +44,68 @@ export class AddedSteps {
    * steps then run as if they were inside `nonCancellable`.
    */
   delayCancel(turns: Turns): boolean {
-    const { cancelIndex, calls } = this.#replay;
-    if (cancelIndex === null || turns.hasAnswerBefore(cancelIndex)) return false;
-    for (const call of this.#open.values()) if (call.delaysCancel) return true;
+    const { cancelIndex } = this.#replay;
+    const isCancelNext = cancelIndex !== null && !turns.hasAnswerBefore(cancelIndex);
+    if (!isCancelNext) return false;
 
-    const unreached = this.#findLastUnreached(cancelIndex);
-    const added = [...this.#open.values()].filter(
-      ({ kind, key, isCancellable, seen }) =>
-        kind === 'step' && isCancellable && seen <= unreached && !calls.get(key)?.outcome,
-    );
-    if (added.length === 0 || ++this.#rounds > MAX_ROUNDS) return false;
+    const openCalls = [...this.#open.values()];
+    const isAlreadyDelayed = openCalls.some((call) => call.delaysCancel);
+    if (isAlreadyDelayed) return true;
 
-    for (const call of added) Object.assign(call, { delaysCancel: true, isCancellable: false });
+    const lastUnreachedIndex = this.#findLastUnreached(cancelIndex);
+    const addedSteps = openCalls.filter((call) => this.#isAdded(call, lastUnreachedIndex));
+    if (addedSteps.length === 0) return false;
+
+    this.#rounds += 1;
+    if (this.#rounds > MAX_ROUNDS) return false;
+
+    for (const step of addedSteps) {
+      step.delaysCancel = true;
+      step.isCancellable = false;
+    }
     return true;
   }
 
   /**
    * Returns the position of an outcome in the order of answers, for a handler that has not received
-   * a cancel yet. That is normally the outcome's index. A step that has delayed the cancel is
-   * stored after the cancel, but must be answered before it. Such steps get fractional positions
-   * just below the cancel's index, which keep their order.
+   * a cancel yet. That is the outcome's index, except for a step that has delayed the cancel.
    */
-  getTurn(call: Call, { entry, index }: NonNullable<StoredCall['outcome']>): number {
+  assignTurn(call: Call, { entry, index }: NonNullable<StoredCall['outcome']>): number {
     const { cancelIndex } = this.#replay;
     if (cancelIndex === null || index < cancelIndex) return index;
-    if (call.kind === 'step' && call.isCancellable && entry.nonCancellable)
-      call.delaysCancel = true;
-    return call.delaysCancel ? cancelIndex - 1 / (index + 1) : index;
+
+    // `delayCancel` is what makes a cancellable step store its outcome as `nonCancellable`.
+    const delayedInEarlierRun = call.kind === 'step' && call.isCancellable && entry.nonCancellable;
+    if (delayedInEarlierRun) call.delaysCancel = true;
+    if (!call.delaysCancel) return index;
+
+    // Fractions put these steps just before the cancel, and keep their order. With the cancel at
+    // index 2, the outcomes at 3 and 4 get the positions 1.75 and 1.8.
+    return cancelIndex - 1 / (index + 1);
   }
 
-  /** The index of the last outcome of a step or children that this run has not called, or -1. */
+  #isAdded(call: Call, lastUnreachedIndex: number): boolean {
+    if (call.kind !== 'step' || !call.isCancellable) return false;
+
+    const hasOutcome = this.#replay.calls.get(call.key)?.outcome != null;
+    const precedesUnreachedWork = call.seen <= lastUnreachedIndex;
+    return precedesUnreachedWork && !hasOutcome;
+  }
+
+  /**
+   * The index of the last work that was done before the cancel, and that this run has not called.
+   */
   #findLastUnreached(cancelIndex: number): number {
     const { calls, restartIndex } = this.#replay;
-    let last = -1;
+    let lastIndex = NO_INDEX;
     for (const { kind, name, outcome } of calls.values()) {
-      if (outcome === null || outcome.index > cancelIndex || outcome.index < restartIndex) continue;
-      if ((kind === 'step' || kind === 'children') && !this.#calledNames.has(name))
-        last = Math.max(last, outcome.index);
+      const isFinishedWork = (kind === 'step' || kind === 'children') && outcome !== null;
+      if (!isFinishedWork || this.#calledNames.has(name)) continue;
+
+      // A handler that has restarted from a checkpoint skips the earlier work on purpose.
+      const shouldBeReached = outcome.index >= restartIndex && outcome.index <= cancelIndex;
+      if (shouldBeReached) lastIndex = Math.max(lastIndex, outcome.index);
     }
-    return last;
+    return lastIndex;
   }
 }

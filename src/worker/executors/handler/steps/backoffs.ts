@@ -26,8 +26,12 @@ export class Backoffs {
   readonly #host: StepsHost;
   readonly #replay: Replay;
   readonly #onAdmitted: () => void;
+  /** `checking`: the step is due, and waits for the worker's own check of the rate limits. */
   readonly #phases = new Map<Call, 'backoff' | 'checking' | 'admitted'>();
-  /** Without `pacesRetries` the history has no sums, so only the backoffs of this run are known. */
+  /**
+   * The sum of each step's backoffs in this run. It is used only with older managers, whose
+   * assignments lack `pacesRetries`, and whose histories have no sums.
+   */
   readonly #unpaced = new Map<Call, number>();
   #isResting = false;
 
@@ -39,8 +43,9 @@ export class Backoffs {
 
   /** Whether the run waits for the next try of a step, instead of suspending. */
   get keepsSlot(): boolean {
-    for (const [call, phase] of this.#phases)
+    for (const [call, phase] of this.#phases) {
       if (phase !== 'backoff' || this.#isShort(call)) return true;
+    }
     return false;
   }
 
@@ -56,19 +61,20 @@ export class Backoffs {
 
     const { assignment, clock } = this.#host;
     const { tries = 0, totalDelay = 0 } = this.#replay.calls.get(call.key) ?? {};
-    const delay = entry.tries === tries ? 0 : (entry.delay ?? 0);
+    const isPostponed = entry.tries === tries;
+    const delay = isPostponed ? 0 : (entry.delay ?? 0);
 
     if (assignment.pacesRetries)
       return { ...entry, totalDelay: Math.min(totalDelay + delay, MAX_WAIT_MS) };
 
     // Older managers apply rate limits and holds only to a new attempt, and cannot pause a timeout.
     // So the step waits in its slot only if it needs none of those.
-    const fits =
+    const mayWaitInSlot =
       assignment.rateLimits === undefined &&
       entry.postpone === undefined &&
       clock.nowMs() + delay <= this.#host.getTimeoutAt() - assignment.timeout / 2;
     const totalMs = (this.#unpaced.get(call) ?? 0) + delay;
-    this.#unpaced.set(call, fits ? totalMs : Number.POSITIVE_INFINITY);
+    this.#unpaced.set(call, mayWaitInSlot ? totalMs : Number.POSITIVE_INFINITY);
     return entry;
   }
 
@@ -86,7 +92,8 @@ export class Backoffs {
   /** Whether a step that is due may run now. If not, `onAdmitted` follows. */
   admit(call: Call): boolean {
     const { assignment, port } = this.#host;
-    if (this.#phases.get(call) === 'backoff' && assignment.pacesRetries && assignment.rateLimits) {
+    const hasLimitsToCheck = assignment.pacesRetries && assignment.rateLimits;
+    if (this.#phases.get(call) === 'backoff' && hasLimitsToCheck) {
       this.#phases.set(call, 'checking');
       const proceed = (): void => {
         if (this.#phases.has(call)) this.#phases.set(call, 'admitted');
@@ -101,7 +108,9 @@ export class Backoffs {
    * Called when the body of a step begins. Returns whether the timeout was restarted for this try.
    */
   onTry(call: Call): boolean {
-    if (!this.#phases.delete(call) || !this.#host.assignment.pacesRetries) return false;
+    const wasInBackoff = this.#phases.delete(call);
+    if (!wasInBackoff || !this.#host.assignment.pacesRetries) return false;
+
     // A step can be postponed for ever. If each of those tries restarted the timeout, a parallel
     // step that hangs would never time out.
     if (this.#replay.calls.get(call.key)?.isPostponed) return false;

@@ -1,3 +1,16 @@
+/**
+ * Runs the bodies of one run's steps, and appends their outcomes to the history. A *body* is the
+ * function that the handler has passed to `step`, and a *try* is one call of that function.
+ *
+ * A step is *due* if the history has no outcome for it, and it is not in a backoff. It then goes
+ * through these stages. The run (steps.ts) calls `start` again after each of them:
+ *
+ * 1. A `begin` entry is stored, unless an earlier one covers the step. It tells later runs that the
+ *    step may have done work, so that a cancel must not simply skip the step.
+ * 2. A retry waits for the worker's check of the rate limits (backoffs.ts).
+ * 3. A step with `maxAttempts: 1` stores the note `started`, so that no later run repeats the step.
+ * 4. The body runs, and its value, its failure or a backoff is appended.
+ */
 import { isPostponement } from '../../errors.js';
 import { formatStopReason } from '../../executor.js';
 import type { SecretMask } from '../../mask.js';
@@ -36,7 +49,6 @@ interface Run {
 
 type Step = NonNullable<Call['step']>;
 
-/** Runs the bodies of one run's steps, and appends their outcomes. */
 export class Bodies {
   /** The steps whose body is due. */
   readonly due = new Set<Call>();
@@ -54,6 +66,9 @@ export class Bodies {
   /** The at-most-once steps whose start this run has noted, and whose body has not begun. */
   readonly #starting = new Set<Call>();
   readonly #running = new Set<Call>();
+  /**
+   * The `beginsAt` of the last `begin` entry that this run has appended, or -1 before the first.
+   */
   #requestedBegin = -1;
   /** Whether a step has used a part of the current timeout, and has finished. */
   #hasFinishedStep = false;
@@ -103,10 +118,14 @@ export class Bodies {
    * timeout is outside the steps, and so uses an attempt of the task.
    */
   listTimedOut(isWriting: boolean): string[] | null {
-    const isBetweenSteps = isWriting || [...this.#run.open.values()].some(({ step }) => step);
-    if (!this.isRunning)
-      return this.isInBackoff || (this.#hasFinishedStep && isBetweenSteps) ? [] : null;
-    // A step with a single try is never repeated, even if other steps have used up its time.
+    if (!this.isRunning) {
+      const hasOpenStep = [...this.#run.open.values()].some(({ step }) => step !== null);
+      const isBetweenSteps = this.#hasFinishedStep && (isWriting || hasOpenStep);
+      return this.isInBackoff || isBetweenSteps ? [] : null;
+    }
+
+    // If earlier steps have used a part of the timeout, a running step is not to blame and keeps
+    // its try. But a step with a single try must never be repeated.
     return [...this.#running]
       .filter(({ step }) => !this.#hasFinishedStep || step?.policy.maxAttempts === 1)
       .map(({ name }) => name);
@@ -126,9 +145,10 @@ export class Bodies {
       this.#run.note({ type: 'openAtCancel', index, steps }, 'openAtCancel');
     }
 
-    return [...this.due].filter(
-      (call) => call.isCancellable && (!this.#hasBegun(call) || noted?.has(call.name) === false),
-    );
+    return [...this.due].filter((call) => {
+      const wasCalledAfterCancel = noted !== undefined && !noted.has(call.name);
+      return call.isCancellable && (wasCalledAfterCancel || !this.#hasBegun(call));
+    });
   }
 
   /** For the end of a run: notes which at-most-once steps have not started after all. */
@@ -143,34 +163,44 @@ export class Bodies {
    */
   start(isCancelDelayed: boolean): void {
     for (const call of this.due) {
-      const step = call.step as Step;
       if (this.#run.isEnding()) return;
-      if ((isCancelDelayed && call.isCancellable) || this.#isLeftToOthers(call)) continue;
+      const waitsForCancel = isCancelDelayed && call.isCancellable;
+      if (waitsForCancel || this.#isLeftToOthers(call)) continue;
 
-      if (!this.#hasBegun(call)) {
-        if (this.#requestedBegin >= step.beginsAt) continue;
-        this.#requestedBegin = step.beginsAt;
-        this.#run.append(call, { kind: 'begin', seen: step.beginsAt });
-        continue;
-      }
-
-      if (!this.backoffs.admit(call)) continue;
-      const needsNote = step.policy.isAtMostOnce && !this.#starting.has(call);
-      const wasInterrupted = needsNote && this.#replay.started.has(call.name);
-
-      if (wasInterrupted || this.#replay.timedOut.has(call.name)) {
-        this.due.delete(call);
-        const error = wasInterrupted ? toInterruption(call) : this.#toTimeout(call);
-        this.#run.append(call, this.#describeFailedTry(call, error));
-      } else if (needsNote) {
-        this.#starting.add(call);
-        this.#run.note({ type: 'started' }, call.name);
-      } else if (!this.#run.hasUnstoredNotes()) {
-        this.due.delete(call);
-        this.#starting.delete(call);
-        void step.context.runInAsyncScope(() => this.#runBody(call, step));
-      }
+      const step = call.step as Step;
+      if (!this.#hasBegun(call)) this.#requestBegin(call, step);
+      else if (this.backoffs.admit(call)) this.#startTry(call, step);
     }
+  }
+
+  #requestBegin(call: Call, { beginsAt }: Step): void {
+    if (this.#requestedBegin >= beginsAt) return;
+    this.#requestedBegin = beginsAt;
+    this.#run.append(call, { kind: 'begin', seen: beginsAt });
+  }
+
+  #startTry(call: Call, step: Step): void {
+    const needsStartNote = step.policy.isAtMostOnce && !this.#starting.has(call);
+    const wasInterrupted = needsStartNote && this.#replay.started.has(call.name);
+
+    // A try of an earlier run has ended without an outcome, and must first be counted as failed.
+    if (wasInterrupted || this.#replay.timedOut.has(call.name)) {
+      this.due.delete(call);
+      const error = wasInterrupted ? toInterruption(call) : this.#toTimeout(call);
+      this.#run.append(call, this.#describeFailedTry(call, error));
+      return;
+    }
+
+    if (needsStartNote) {
+      this.#starting.add(call);
+      this.#run.note({ type: 'started' }, call.name);
+      return;
+    }
+    if (this.#run.hasUnstoredNotes()) return;
+
+    this.due.delete(call);
+    this.#starting.delete(call);
+    void step.context.runInAsyncScope(() => this.#runBody(call, step));
   }
 
   #toTimeout({ name }: Call): Error {
@@ -196,7 +226,8 @@ export class Bodies {
     const startedAt = host.clock.nowMs();
     const getElapsedMs = (): number => Math.round(host.clock.nowMs() - startedAt);
 
-    if (this.backoffs.onTry(call)) this.#hasFinishedStep = false;
+    const hasNewTimeout = this.backoffs.onTry(call);
+    if (hasNewTimeout) this.#hasFinishedStep = false;
     this.#running.add(call);
     cancelWatch.onBodyStart(scope);
     if (this.outcomes === 'unknown') this.outcomes = 'complete';
@@ -218,16 +249,11 @@ export class Bodies {
       else this.#storeValue(call, value, attempt, getElapsedMs(), scope);
     } catch (error) {
       stream.end();
-      if (this.#run.isEnding()) this.outcomes = 'incomplete';
-      // If nothing else is open the task itself is postponed, so polling adds nothing to its history.
-      else if (
-        isPostponement(error) &&
-        !policy.isAtMostOnce &&
-        this.#run.open.size === 1 &&
-        this.#replay.cancelIndex === null
-      )
+      if (this.#run.isEnding()) {
+        this.outcomes = 'incomplete';
+      } else if (isPostponement(error) && this.#canPostponeTask(policy)) {
         this.#run.abort(error);
-      else {
+      } else {
         const entry = this.#describeFailedTry(call, error);
         if (entry.kind === 'failure') this.#hasFinishedStep = true;
         this.#run.append(call, { ...entry, elapsedMs: getElapsedMs() });
@@ -238,6 +264,15 @@ export class Bodies {
       this.#running.delete(call);
       this.#run.onChange();
     }
+  }
+
+  /**
+   * Postponing the whole task instead of the step means that polling adds nothing to the history.
+   */
+  #canPostponeTask({ isAtMostOnce }: Step['policy']): boolean {
+    const isOnlyOpenCall = this.#run.open.size === 1;
+    const hasCancel = this.#replay.cancelIndex !== null;
+    return isOnlyOpenCall && !isAtMostOnce && !hasCancel;
   }
 
   #describeFailedTry(call: Call, error: unknown): Omit<NewEntry, 'name'> {

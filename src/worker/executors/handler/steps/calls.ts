@@ -1,4 +1,8 @@
-/** The types and small functions that the parts of a run share. */
+/**
+ * The types and small functions that the files of this folder share. A *run* is one execution of a
+ * handler from its first line, and a *call* is one use of `step`, `sleep` or another wait in that
+ * run. steps.ts has the whole model.
+ */
 import { AsyncLocalStorage, type AsyncResource } from 'node:async_hooks';
 import type { HistoryWrite, SuspendRequest } from '../../../../model/history.js';
 import type { SerializedValue } from '../../../../model/payload.js';
@@ -7,7 +11,8 @@ import type { Assignment } from '../../../../protocol/schemas/workers.js';
 import type { Clock } from '../../../../shared/clock.js';
 import { encodeValue } from '../../../../shared/payload.js';
 import type { AttemptResources } from '../../../resources/attempt-resources.js';
-import { codedError, NonRetryableError, readProperty, type StoppedError } from '../../errors.js';
+import { readProperty } from '../../describe-thrown.js';
+import { codedError, NonRetryableError, type StoppedError } from '../../errors.js';
 import { type HistoryPort, type StopReason, safeString } from '../../executor.js';
 import { followsBackoff, markDelayed, onAnswer } from './limiter-waits.js';
 import type { CallKind, Note } from './replay.js';
@@ -75,6 +80,7 @@ export interface Call {
   readonly answer: Promise<unknown>;
   readonly resolve: (value: unknown) => void;
   readonly reject: (error: unknown) => void;
+  /** Null unless the call is a step. */
   step: {
     readonly body: (context: StepContext) => unknown;
     readonly policy: RetryPolicy;
@@ -129,7 +135,7 @@ export const toEngineError = (name: string, error: unknown): Error =>
 export const describeEnd = (end: RunEnd): string =>
   end.type === 'suspended' ? `the task waits for ${end.waits}` : 'the attempt has ended';
 
-/** Like `Promise.withResolvers`, which Node.js 20 lacks. */
+/** Creates the promise that a call returns to the handler, and lets limiter-waits.ts observe it. */
 export function createAnswer(): Pick<Call, 'answer' | 'resolve' | 'reject'> {
   let resolve!: Call['resolve'];
   let reject!: Call['reject'];

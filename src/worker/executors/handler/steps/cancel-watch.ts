@@ -1,7 +1,7 @@
 /*
- * Finds the steps that may have returned early because of a cancel. Suppose that one step passes the
- * signal to a model's client, while a parallel step charges a card without the signal. Both steps
- * return after the cancel, but only the first step may be incomplete.
+ * Finds the steps that may have returned early because of a cancel. Suppose that one step passes
+ * the signal to a model's client, while a parallel step charges a card without the signal. Both
+ * steps return after the cancel, but only the first step may be incomplete.
  *
  * A handler and its steps share one signal, so we record from which body the signal is used. A step
  * counts as aborted in these cases:
@@ -24,8 +24,11 @@ export class CancelWatch {
   #isUsedOutside = false;
   #isAborting = false;
 
-  /** Call this once, as soon as the handler has both a signal and steps. */
-  watch(signal: AbortSignal, isNew: boolean): void {
+  /**
+   * Call this once, as soon as the handler has both a signal and steps. `isNew` means that the
+   * signal has just been created, so that nothing can have used it yet.
+   */
+  watch(signal: AbortSignal, { isNew }: { readonly isNew: boolean }): void {
     // After a stop, abort.ts watches the signal, and a body that notices the stop stores no value.
     if (peekReason(signal) !== undefined) return;
     this.#isUsedOutside = !isNew && isObserved(signal);
@@ -70,16 +73,21 @@ export class CancelWatch {
     const isInBody = scope !== undefined && this.#bodies.has(scope);
     const isAborted = peekReason(signal) !== undefined;
 
-    if (isInBody && isAborted) scope.wasAborted = true;
-    else if (isInBody) this.onSignalTaken(scope);
-    // A body's callback can run outside the body's scope, for example on a shared event emitter.
-    else if (isAborted) this.#markUsers();
-    // `AbortSignal.any` only reads `aborted`, so that counts as listening too.
-    else if (member !== 'throwIfAborted') this.#isUsedOutside = true;
+    if (isInBody) {
+      if (isAborted) scope.wasAborted = true;
+      else this.onSignalTaken(scope);
+    } else if (isAborted) {
+      // A body's callback can run outside the body's scope, for example on a shared event emitter.
+      this.#markUsers();
+    } else if (member !== 'throwIfAborted') {
+      // `AbortSignal.any` only reads `aborted`, so that counts as listening too.
+      this.#isUsedOutside = true;
+    }
   }
 
   #markUsers(): void {
-    for (const [scope, hasUsedSignal] of this.#bodies)
+    for (const [scope, hasUsedSignal] of this.#bodies) {
       if (hasUsedSignal || this.#isUsedOutside) scope.wasAborted = true;
+    }
   }
 }

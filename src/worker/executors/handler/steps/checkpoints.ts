@@ -1,53 +1,77 @@
+/**
+ * The checkpoints of a task, as one run of its handler sees them. A checkpoint is a named value
+ * that survives the attempt. Only its latest value is stored, together with `seen`: the handler's
+ * *place* in its history (replay.ts) at the time of the write.
+ *
+ * Code inside a step is never replayed, and simply uses the latest value. Code outside the steps
+ * runs again in every replay, and must take the same path each time. It follows three rules:
+ *
+ * 1. A read is recorded in the history, and the same read in a replay gets the recorded value.
+ *    If the first run read 3 and then set 4, the replay must still read 3.
+ * 2. A write is dropped if an earlier run has made the same write, or one from a later place.
+ *    Otherwise a replay would move the checkpoint backwards.
+ * 3. A *cursor* is the exception to rule 1. No step records the work of the following loop, so a
+ *    later run must read the latest value to continue where the loop was:
+ *
+ *      for (let page = getCheckpoint('page') ?? 0; page < 100; page++) {
+ *        await importPage(page);
+ *        await setCheckpoint('page', page + 1);
+ *      }
+ *
+ *    A checkpoint becomes a cursor when it is read, and then set repeatedly at the same place, with
+ *    other awaits in between. When it is set from another place, the loop is over, and the loop's
+ *    last value becomes the recorded value of the read.
+ */
 import { isDeepStrictEqual } from 'node:util';
 import type { CheckpointValue } from '../../../../model/history.js';
 import type { SerializedValue } from '../../../../model/payload.js';
 import type { Note, Replay } from './replay.js';
 
+/** The value of a checkpoint, or null if the checkpoint has never been set. */
 type Payload = SerializedValue | null;
 
-/**
- * The checkpoints as one run sees them. Only the latest value of each checkpoint is stored, but a
- * replay must take the same path as the first run. So each read outside a step is recorded in the
- * history, and later runs get the recorded answer. `seen` is the handler's place in the history.
- *
- * A *cursor* is the exception. Suppose that a handler reads the checkpoint `page`, and then fetches
- * pages in a loop without steps, setting `page` after each fetch. No step records that work, so a
- * later run must read the latest value to continue where the loop was. A checkpoint becomes a
- * cursor when it is read, and then set repeatedly at the same place, with other awaits in between.
- */
-export class Checkpoints {
-  readonly #stored: Map<string, CheckpointValue>;
-  readonly #reads: Replay['reads'];
-  readonly #record: (name: string, note: Note) => void;
-  readonly #readCounts = new Map<string, number>();
-  /** What the handler has last read or set outside its steps. */
-  readonly #known = new Map<string, { readonly payload: Payload; readonly seen: number }>();
-  /** The names that this run has written. */
-  readonly #written = new Set<string>();
-  readonly #cursors: Replay['cursors'];
-  /**
-   * For each checkpoint, the place of its last read, and how often the handler has set it at that
-   * place after awaiting something outside its steps.
-   */
-  readonly #moves = new Map<string, { readonly seen: number; count: number }>();
+const MIN_WRITES_OF_LOOP = 2;
 
+/** The latest read of a checkpoint outside the steps. */
+interface Read {
+  /** The reads of each checkpoint are numbered from 0, and have the same numbers in every run. */
+  readonly number: number;
+  readonly seen: number;
+  /** How often the handler has since set the checkpoint at the same place, after another await. */
+  loopWrites: number;
+}
+
+/** All maps and sets are by the name of the checkpoint. */
+export class Checkpoints {
+  readonly #latest: Map<string, CheckpointValue>;
+  readonly #recordedReads: Replay['reads'];
+  /** For each cursor, the number of the read with which its loop began. */
+  readonly #cursors: Replay['cursors'];
+  readonly #record: (name: string, note: Note) => void;
+  readonly #lastReads = new Map<string, Read>();
+  /** What the handler has last read or set outside its steps, even if rule 2 dropped the write. */
+  readonly #handlerView = new Map<string, { readonly payload: Payload; readonly seen: number }>();
+  readonly #writtenInThisRun = new Set<string>();
+
+  /** `record` appends a note to the history. */
   constructor(
     values: readonly CheckpointValue[],
     { reads, cursors }: Replay,
     record: (name: string, note: Note) => void,
   ) {
-    this.#stored = new Map(values.map((value) => [value.name, value]));
-    this.#reads = reads;
+    this.#latest = new Map(values.map((value) => [value.name, value]));
+    this.#recordedReads = reads;
     this.#cursors = new Map(cursors);
     this.#record = record;
   }
 
+  /** Whether this run has read any checkpoint outside its steps. */
   get wasRead(): boolean {
-    return this.#readCounts.size > 0;
+    return this.#lastReads.size > 0;
   }
 
-  getInStep(name: string): Payload {
-    return this.#stored.get(name)?.payload ?? null;
+  getLatest(name: string): Payload {
+    return this.#latest.get(name)?.payload ?? null;
   }
 
   /** Returns the value to write, with a place after everything that the handler has done so far. */
@@ -55,60 +79,77 @@ export class Checkpoints {
     return this.#store({ name, payload, seen: seen + 1 });
   }
 
-  get(name: string, seen: number): Payload {
-    const known = this.#known.get(name);
-    if (known?.seen === seen) return known.payload;
+  getOutsideSteps(name: string, seen: number): Payload {
+    // While the handler stays at one place, it keeps seeing what it has last read or set there.
+    const view = this.#handlerView.get(name);
+    if (view?.seen === seen) return view.payload;
 
-    const count = this.#readCounts.get(name) ?? 0;
-    this.#readCounts.set(name, count + 1);
-    this.#moves.set(name, { seen, count: 0 });
+    const previous = this.#lastReads.get(name);
+    const read = { number: previous === undefined ? 0 : previous.number + 1, seen, loopWrites: 0 };
+    this.#lastReads.set(name, read);
 
-    let payload =
-      this.#cursors.get(name) === count ? this.getInStep(name) : this.#reads.get(name)?.[count];
-    if (payload === undefined) {
-      payload = known && this.#isAhead(name, seen) ? known.payload : this.getInStep(name);
-      this.#record(name, { type: 'read', payload });
-    }
-
-    this.#known.set(name, { payload, seen });
+    const payload = this.#answerRead(name, read);
+    this.#handlerView.set(name, { payload, seen });
     return payload;
   }
 
-  /**
-   * Returns the value to write, or null if an earlier run has written this value or a later one.
-   */
-  set(name: string, payload: SerializedValue, seen: number): CheckpointValue | null {
-    this.#known.set(name, { payload, seen });
+  #answerRead(name: string, { number, seen }: Read): Payload {
+    const beginsLoop = this.#cursors.get(name) === number;
+    if (beginsLoop) return this.getLatest(name);
+
+    const recorded = this.#recordedReads.get(name)?.[number];
+    if (recorded !== undefined) return recorded;
+
+    // No run has made this read before. If possible, it must not get a value from a later place.
+    const view = this.#handlerView.get(name);
+    const keepsView = view !== undefined && this.#isEarlierRunAhead(name, seen);
+    const payload = keepsView ? view.payload : this.getLatest(name);
+    this.#record(name, { type: 'read', payload });
+    return payload;
+  }
+
+  /** Returns the value to write, or null if rule 2 drops the write. */
+  setOutsideSteps(name: string, payload: SerializedValue, seen: number): CheckpointValue | null {
+    this.#handlerView.set(name, { payload, seen });
+
     const value = { name, payload, seen };
-    const isRepeat = !this.#written.has(name) && isDeepStrictEqual(this.#stored.get(name), value);
-    return isRepeat || this.#isAhead(name, seen) ? null : this.#store(value);
+    const isRepeat = isDeepStrictEqual(this.#getFromEarlierRun(name), value);
+    if (isRepeat || this.#isEarlierRunAhead(name, seen)) return null;
+    return this.#store(value);
   }
 
-  /** The handler has set this checkpoint after it has awaited something other than its context. */
-  onMoved(name: string, seen: number): void {
-    const moves = this.#moves.get(name);
-    if (moves?.seen !== seen || ++moves.count < 2 || this.#cursors.has(name)) return;
-    const read = (this.#readCounts.get(name) as number) - 1;
-    this.#cursors.set(name, read);
-    this.#record(name, { type: 'cursor', read });
+  /** Detects the loop of rule 3. Call this for a write that follows an await outside the steps. */
+  onSetAfterAwait(name: string, seen: number): void {
+    const read = this.#lastReads.get(name);
+    if (read?.seen !== seen) return;
+
+    read.loopWrites += 1;
+    if (read.loopWrites < MIN_WRITES_OF_LOOP || this.#cursors.has(name)) return;
+
+    this.#cursors.set(name, read.number);
+    this.#record(name, { type: 'cursor', read: read.number });
   }
 
-  /** Records where a cursor's loop has ended, before its value is replaced from another place. */
-  #endCursor({ name, seen }: CheckpointValue): void {
-    const read = this.#cursors.get(name);
-    if (read === undefined || this.#stored.get(name)?.seen === seen) return;
-    this.#cursors.delete(name);
-    this.#record(name, { type: 'cursor', read, payload: this.getInStep(name) });
+  /** The value that an earlier run has left, unless this run has replaced it. */
+  #getFromEarlierRun(name: string): CheckpointValue | undefined {
+    return this.#writtenInThisRun.has(name) ? undefined : this.#latest.get(name);
   }
 
-  #isAhead(name: string, seen: number): boolean {
-    return !this.#written.has(name) && (this.#stored.get(name)?.seen ?? 0) > seen;
+  #isEarlierRunAhead(name: string, seen: number): boolean {
+    return (this.#getFromEarlierRun(name)?.seen ?? 0) > seen;
   }
 
   #store(value: CheckpointValue): CheckpointValue {
-    this.#endCursor(value);
-    this.#written.add(value.name);
-    this.#stored.set(value.name, value);
+    const { name, seen } = value;
+    const cursorRead = this.#cursors.get(name);
+    const endsLoop = cursorRead !== undefined && this.#latest.get(name)?.seen !== seen;
+    if (endsLoop) {
+      this.#cursors.delete(name);
+      this.#record(name, { type: 'cursor', read: cursorRead, payload: this.getLatest(name) });
+    }
+
+    this.#writtenInThisRun.add(name);
+    this.#latest.set(name, value);
     return value;
   }
 }

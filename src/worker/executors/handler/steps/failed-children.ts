@@ -1,4 +1,8 @@
-/** Carries the errors of children to their parent. */
+/**
+ * Carries the errors of child tasks, which `runChildren` has started, to their parent. The child's
+ * worker adds the error's class and fields to its report, and the parent's worker rebuilds the
+ * error for `getFailedChildren`.
+ */
 import { createHash } from 'node:crypto';
 import { MAX_CHECKPOINT_NAME_CHARS, MAX_ERROR_DETAILS_CHARS } from '../../../../model/history.js';
 import type { SerializedError } from '../../../../model/model.js';
@@ -32,7 +36,10 @@ export function withDetails(
   const { classes, symbolMarks } = stored;
   const fields = Object.entries(stored.fields);
   const encode = () => JSON.stringify({ classes, symbolMarks, fields: Object.fromEntries(fields) });
-  while (encode().length > MAX_ERROR_DETAILS_CHARS) if (fields.pop() === undefined) return outcome;
+  while (encode().length > MAX_ERROR_DETAILS_CHARS) {
+    if (fields.length === 0) return outcome;
+    fields.pop();
+  }
 
   const details = encode();
   // Change the error in place, because the worker's events look up the thrown error by the identity
@@ -48,13 +55,13 @@ export function toFailuresStep(name: string): string {
   return prefix + (fits ? name : createHash('sha256').update(name).digest('hex'));
 }
 
-/** `entryIndex` is that of the entry which has started the children. */
+/** Lists the children that have not succeeded. The entry at `entryIndex` has started them. */
 export async function readFailedChildren(
   { port, errorClasses }: StepsHost,
   entryIndex: number,
 ): Promise<FailedChild[]> {
   const failed: FailedChild[] = [];
-  let room = MAX_ERRORS_BYTES;
+  let remainingBytes = MAX_ERRORS_BYTES;
   let cursor: string | null = null;
 
   do {
@@ -69,10 +76,11 @@ export async function readFailedChildren(
       const message = error ?? 'it was retried or deleted after it had failed';
       const code = state === 'cancelled' ? state : null;
       let stored = toStored(errors.length > 0 ? errors : [{ name: '', message, code }]);
-      room -= Buffer.byteLength(JSON.stringify(stored));
-      if (room < 0)
+      remainingBytes -= Buffer.byteLength(JSON.stringify(stored));
+      if (remainingBytes < 0)
         stored = toStored([{ name: '', message: 'too many errors: see the task', code }]);
 
+      // A child's id ends with its position in the list that the parent has passed.
       const index = Number(id.slice(id.lastIndexOf(':') + 1));
       failed.push({ index, id, error: restoreError(stored, errorClasses) as FailedChild['error'] });
     }

@@ -1,3 +1,9 @@
+/**
+ * Keeps an attempt's copy of its task's history in step with the cluster. The attempt writes three
+ * kinds of items: entries of the history, values of checkpoints, and segments with the chunks that
+ * steps emit. They are sent in order, one write at a time. Between writes, the attempt reads the
+ * entries that managers have appended, such as a signal or a cancel.
+ */
 import {
   type CheckpointValue,
   type EntryWrite,
@@ -15,7 +21,9 @@ import type { HistoryPort } from '../../executor.js';
 
 /** The size limit of a write. A single value that is larger gets a write of its own. */
 const MAX_WRITE_CHARS = 1 << 20;
-/** The leader parses every chunk, so it needs more time for chunks than for values of the same size. */
+/**
+ * The leader parses every chunk, so it needs more time for chunks than for values of the same size.
+ */
 const MAX_STREAM_WRITE_BYTES = 128 << 10;
 /** How often a write is repeated while the state of the cluster is full. */
 const NO_ROOM_DELAY_MS = 1000;
@@ -54,7 +62,6 @@ interface Queued {
   readonly onDone: ((isStored: boolean) => void) | undefined;
 }
 
-/** Writes an attempt's entries, values and chunks in order, and reads what managers append meanwhile. */
 export class HistorySync {
   readonly #port: HistoryPort;
   readonly #clock: Clock;
@@ -96,8 +103,9 @@ export class HistorySync {
   }
 
   write(item: Item, onDone?: Queued['onDone']): void {
-    if (this.#isClosed || this.#followsLostChunks(item)) onDone?.(false);
-    else {
+    if (this.#isClosed || this.#followsLostChunks(item)) {
+      onDone?.(false);
+    } else {
       this.#queue.push({ item, onDone });
       this.#start();
     }
@@ -146,7 +154,8 @@ export class HistorySync {
 
   async #send(): Promise<void> {
     this.#inFlight = this.#queue.splice(0, countNextWrite(this.#queue));
-    const write = toWrite(++this.#seq, this.#inFlight);
+    this.#seq += 1;
+    const write = toWrite(this.#seq, this.#inFlight);
 
     let result = await this.#port.write(write);
     while (result.verdict === 'stateFull') {
@@ -155,23 +164,28 @@ export class HistorySync {
       result = await this.#port.write(write);
     }
 
-    const { entries, segments } = write;
     const { verdict, length = 0, error = verdict } = result;
-    if (verdict === 'accepted') {
-      // PERF: if nothing else was appended, the entries need not be read back.
-      if (length === this.#length + entries.length) this.#add(entries);
-      else this.#onGrown(Math.max(length, this.#length + entries.length));
-    } else if (verdict === 'superseded' || verdict === 'unknown') this.#listener.onSuperseded();
-    else if (segments !== undefined) this.#onChunksRefused(segments, error);
-    else {
-      const code = verdict === 'tooLarge' ? 'checkpointsTooLarge' : verdict;
-      const name = this.#inFlight.at(-1)?.item.name;
-      const what =
-        code === 'childRefused' ? `children '${name}' were refused` : `'${name}' was not stored`;
-      this.#listener.onRefused(codedError(code, `${what}: ${error}`));
-    }
+    if (verdict === 'accepted') this.#onAccepted(write.entries, length);
+    else if (verdict === 'superseded' || verdict === 'unknown') this.#listener.onSuperseded();
+    else if (write.segments !== undefined) this.#onChunksRefused(write.segments, error);
+    else this.#onEntriesRefused(verdict, error);
 
     for (const { onDone } of this.#inFlight.splice(0)) onDone?.(verdict === 'accepted');
+  }
+
+  #onAccepted(entries: readonly NewEntry[], remoteLength: number): void {
+    const expectedLength = this.#length + entries.length;
+    // PERF: if nothing else was appended, the entries need not be read back.
+    if (remoteLength === expectedLength) this.#add(entries);
+    else this.#onGrown(Math.max(remoteLength, expectedLength));
+  }
+
+  #onEntriesRefused(verdict: string, reason: string): void {
+    const code = verdict === 'tooLarge' ? 'checkpointsTooLarge' : verdict;
+    const name = this.#inFlight.at(-1)?.item.name;
+    const summary =
+      code === 'childRefused' ? `children '${name}' were refused` : `'${name}' was not stored`;
+    this.#listener.onRefused(codedError(code, `${summary}: ${reason}`));
   }
 
   #onChunksRefused(segments: readonly Segment[], reason: string): void {
@@ -183,7 +197,9 @@ export class HistorySync {
     this.#listener.onRefused(codedError('checkpointsTooLarge', message));
   }
 
-  /** Later chunks would leave a gap in the stream, and the step's value would make the gap final. */
+  /**
+   * Later chunks would leave a gap in the stream, and the step's value would make the gap final.
+   */
   #followsLostChunks(item: Item): boolean {
     const isStepValue = 'kind' in item && item.kind === 'step';
     return (isSegment(item) || isStepValue) && this.hasLostChunks(item.name);
@@ -210,8 +226,9 @@ function toWrite(seq: number, queued: readonly Queued[]): HistoryWrite<ChildRequ
 }
 
 /**
- * Children are sent alone, and chunks are sent only with other chunks, so that their refusal does
- * not take the value of another step with it.
+ * Returns how many items go into the next write. A write is refused as a whole. So children are
+ * sent alone, and chunks only with other chunks, or their refusal would lose the value of another
+ * step.
  */
 function countNextWrite(queue: readonly Queued[]): number {
   const isForStream = queue[0] !== undefined && isSegment(queue[0].item);

@@ -1,13 +1,22 @@
+/**
+ * Writes notes into the task's history at the end of a run (steps.ts). The next run executes the
+ * handler from its first line, and the notes tell it what the other entries do not show:
+ *
+ * - `logged`: the handler has logged up to this place, so those lines must not be printed again.
+ * - `restart`: the handler has failed outside its steps, so it must read its checkpoints anew.
+ * - `idle`: every step that has begun has a stored outcome, so a cancel may skip all other steps.
+ */
 import type { Bodies } from './bodies.js';
 import type { RunEnd } from './calls.js';
 import type { Checkpoints } from './checkpoints.js';
 import type { Phase } from './phase.js';
 import type { Note, Replay } from './replay.js';
 
-/** Writes the notes at the end of a run, which tell the next run what other entries do not show. */
+const NOT_LOGGED = -1;
+
 export class LastNotes {
-  /** How much of the history the handler had received when it last logged, or -1. */
-  loggedAt = -1;
+  /** How much of the history the handler had received when it last logged. */
+  loggedAt = NOT_LOGGED;
   readonly #replay: Replay;
   readonly #bodies: Bodies;
   readonly #checkpoints: Checkpoints;
@@ -29,19 +38,21 @@ export class LastNotes {
 
   write(end: RunEnd, stop: Phase['stop']): void {
     const hasHandlerEnded = end.type === 'threw' || end.type === 'returned';
-    if (!hasHandlerEnded && this.loggedAt > this.#replay.seen) this.#note({ type: 'logged' });
-    this.loggedAt = -1;
+    const wouldLogAgain = this.loggedAt > this.#replay.seen;
+    if (!hasHandlerEnded && wouldLogAgain) this.#note({ type: 'logged' });
+    this.loggedAt = NOT_LOGGED;
 
     this.#bodies.withdrawStarts();
     if (end.type === 'suspended' || this.#isWritten) return;
     this.#isWritten = true;
 
-    const hasFailed =
-      stop === null
-        ? end.type === 'threw' && !end.isFinal
-        : hasHandlerEnded && stop.reason === 'timeout' && !stop.isTimeoutInStep;
+    const isStopped = stop !== null;
+    const threwOutsideSteps = !isStopped && end.type === 'threw' && !end.isFinal;
+    const timedOutOutsideSteps = stop?.reason === 'timeout' && !stop.isTimeoutInStep;
+    const hasFailed = threwOutsideSteps || (hasHandlerEnded && timedOutOutsideSteps);
     if (hasFailed && this.#checkpoints.wasRead) this.#note({ type: 'restart' });
-    if ((hasFailed || stop !== null) && this.#bodies.outcomes === 'complete')
-      this.#note({ type: 'idle' });
+
+    const mayRunAgain = hasFailed || isStopped;
+    if (mayRunAgain && this.#bodies.outcomes === 'complete') this.#note({ type: 'idle' });
   }
 }

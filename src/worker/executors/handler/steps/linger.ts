@@ -19,16 +19,16 @@ const MAX_TIMER_MS = 86_400_000;
  */
 export class Linger {
   readonly #clock: Clock;
-  readonly #knownMs: number;
+  readonly #longestAwaitMs: number;
   readonly #getTimeoutAt: () => number;
   #activeAt: number;
   #endedAt = 0;
   #timer: Timer | null = null;
 
-  /** `knownMs` is the longest await of earlier runs, or 0. */
-  constructor(clock: Clock, knownMs: number, getTimeoutAt: () => number) {
+  /** `longestAwaitMs` is the longest await of earlier runs, or 0. */
+  constructor(clock: Clock, longestAwaitMs: number, getTimeoutAt: () => number) {
     this.#clock = clock;
-    this.#knownMs = knownMs;
+    this.#longestAwaitMs = longestAwaitMs;
     this.#activeAt = clock.nowMs();
     this.#getTimeoutAt = getTimeoutAt;
   }
@@ -40,11 +40,14 @@ export class Linger {
 
   /** Returns true, and calls `onOver` later, if the handler may still go on by itself. */
   wait(onOver: () => void): boolean {
-    if (this.#knownMs === 0) return false;
+    if (this.#longestAwaitMs === 0) return false;
 
-    const wantedMs = Math.max(MIN_LINGER_MS, MARGIN * this.#knownMs);
+    const wantedMs = Math.max(MIN_LINGER_MS, MARGIN * this.#longestAwaitMs);
     // The margin must not make the attempt time out.
-    const affordableMs = Math.max(this.#knownMs, (this.#getTimeoutAt() - this.#activeAt) / 2);
+    const affordableMs = Math.max(
+      this.#longestAwaitMs,
+      (this.#getTimeoutAt() - this.#activeAt) / 2,
+    );
     const leftMs = this.#activeAt + Math.min(wantedMs, affordableMs) - this.#clock.nowMs();
     if (leftMs <= 0) return false;
 
@@ -66,8 +69,12 @@ export class Linger {
   measure(wasTold: boolean): number | null {
     const now = this.#clock.nowMs();
     const awaitedMs = Math.max(1, Math.ceil(now - this.#activeAt));
-    if (!wasTold || now - this.#endedAt >= MIN_LINGER_MS) return awaitedMs;
-    const mayGrow = this.#knownMs < MAX_DOUBTFUL_MS && awaitedMs >= 2 * this.#knownMs;
+    const isDoubtful = wasTold && now - this.#endedAt < MIN_LINGER_MS;
+    if (!isDoubtful) return awaitedMs;
+
+    // Each doubtful case resumes the task. It must double the known await, so that this cannot
+    // loop.
+    const mayGrow = this.#longestAwaitMs < MAX_DOUBTFUL_MS && awaitedMs >= 2 * this.#longestAwaitMs;
     return mayGrow ? awaitedMs : null;
   }
 }

@@ -9,7 +9,14 @@ type Stage =
   | { readonly name: 'running' }
   | { readonly name: 'finishing'; readonly handlerEnd: HandlerResult }
   | { readonly name: 'aborting'; readonly end: RunEnd }
-  | { readonly name: 'suspending' | 'suspended' | 'ended'; readonly isAborted: boolean };
+  | EndedStage;
+
+interface EndedStage {
+  readonly name: 'suspending' | 'suspended' | 'ended';
+  readonly isAborted: boolean;
+}
+
+const isEnded = (stage: Stage): stage is EndedStage => 'isAborted' in stage;
 
 /** The worker's request to end the attempt. */
 interface Stop {
@@ -20,10 +27,13 @@ interface Stop {
 
 /**
  * How far a run has come on the way to its end. The model at the top of steps.ts describes the
- * phases. A run never returns to an earlier phase, so its first reason to end is the one that counts.
+ * phases. A run never returns to an earlier phase, so its first reason to end is the one that
+ * counts.
  */
 export class Phase {
-  /** The error that cancelled calls throw, once the handler has reached the cancel in its history. */
+  /**
+   * The error that cancelled calls throw, once the handler has reached the cancel in its history.
+   */
   cancel: StoppedError | null = null;
   /** The first stop. Like a cancel it can come in any phase, and the handler may still finish. */
   stop: Stop | null = null;
@@ -33,15 +43,24 @@ export class Phase {
     return this.#stage.name;
   }
 
+  get isRunning(): boolean {
+    return this.#stage.name === 'running';
+  }
+
+  /** Whether the handler has reached a cancel in its history. */
+  get isCancelled(): boolean {
+    return this.cancel !== null;
+  }
+
   /** Whether the worker has been told how the run has ended. */
   get hasEnded(): boolean {
-    return 'isAborted' in this.#stage;
+    return isEnded(this.#stage);
   }
 
   /** Whether something has aborted the run, before or after its end. */
   get isAborted(): boolean {
     const stage = this.#stage;
-    return 'isAborted' in stage ? stage.isAborted : stage.name === 'aborting';
+    return isEnded(stage) ? stage.isAborted : stage.name === 'aborting';
   }
 
   /** How the handler has ended while the run is `finishing`, and otherwise null. */
@@ -55,12 +74,12 @@ export class Phase {
   }
 
   finish(handlerEnd: HandlerResult): void {
-    if (this.name === 'running') this.#stage = { name: 'finishing', handlerEnd };
+    if (this.isRunning) this.#stage = { name: 'finishing', handlerEnd };
   }
 
   abort(end: RunEnd): void {
     const stage = this.#stage;
-    if ('isAborted' in stage) this.#stage = { ...stage, isAborted: true };
+    if (isEnded(stage)) this.#stage = { ...stage, isAborted: true };
     else if (stage.name !== 'aborting') this.#stage = { name: 'aborting', end };
   }
 

@@ -60,7 +60,9 @@ export type Note =
   | { readonly type: 'restart' }
   /** The body of an at-most-once step is about to run, or has not run after all. */
   | { readonly type: 'started' | 'notStarted' }
-  /** The run has timed out. That is a failed try of these steps, unless they still get an outcome. */
+  /**
+   * The run has timed out. That is a failed try of these steps, unless they still get an outcome.
+   */
   | { readonly type: 'timedOut'; readonly steps: readonly string[] }
   /** These steps were open when the handler first got the cancel at `index`. */
   | { readonly type: 'openAtCancel'; readonly index: number; readonly steps: readonly string[] }
@@ -111,13 +113,17 @@ export class Replay {
   readonly calls = new Map<string, StoredCall>();
   /** The answers that earlier runs got from `getCheckpoint`, by name and in order. */
   readonly reads = new Map<string, (SerializedValue | null)[]>();
-  /** The cursors whose loop has not ended, with the number of the read that gets the latest value. */
+  /**
+   * The cursors whose loop has not ended, with the number of the read that gets the latest value.
+   */
   readonly cursors = new Map<string, number>();
   /** The names of the at-most-once steps whose try may have begun, and has no stored end. */
   readonly started = new Set<string>();
   /** The names of the steps whose last try has timed out, and has not been counted yet. */
   readonly timedOut = new Set<string>();
-  /** The stored error, if the handler has read a lost part of a value, and no retry has followed. */
+  /**
+   * The stored error, if the handler has read a lost part of a value, and no retry has followed.
+   */
   unreadable: SerializedValue | null = null;
   /**
    * The index of the last `restart` or `cursor` note, or -1. After such a note, the handler may
@@ -139,6 +145,7 @@ export class Replay {
   seen = -1;
   /** The greatest `seen` of the `begin` entries that are in force, or -1. */
   #begun = -1;
+  /** Like `#begun`, but it ignores the entries after a cancel. */
   #begunBeforeCancel = -1;
   /** By the index of the entry that began the wait. */
   readonly #waits = new Map<number, StoredCall>();
@@ -148,34 +155,40 @@ export class Replay {
 
   constructor(entries: readonly HistoryEntry[]) {
     const withdrawn = new Set<number | undefined>();
-    for (const { kind, ref } of entries) if (kind === 'reopen') withdrawn.add(ref);
+    for (const { kind, ref } of entries) {
+      if (kind === 'reopen') withdrawn.add(ref);
+    }
     entries.forEach((entry, index) => {
-      if (!withdrawn.has(index)) this.add(entry, index);
-      else if (entry.kind === 'failure' || entry.kind === 'step') {
+      if (!withdrawn.has(index)) {
+        this.add(entry, index);
+      } else if (entry.kind === 'failure' || entry.kind === 'step') {
         this.calls.delete(toKey(entry.name));
         this.#endTry(entry.name);
       }
     });
 
-    for (const { outcome } of this.calls.values())
+    for (const { outcome } of this.calls.values()) {
       if (outcome !== null) this.#outcomeIndexes.add(outcome.index);
+    }
   }
 
   /** Whether an outcome from before this run has an index with `from <= index < to`. */
   hasOutcomeBetween(from: number, to: number): boolean {
-    for (let index = from; index < to; index++) if (this.#outcomeIndexes.has(index)) return true;
+    for (let index = from; index < to; index++) {
+      if (this.#outcomeIndexes.has(index)) return true;
+    }
     return false;
   }
 
   /**
-   * Whether a stored `begin` covers the steps that were called after `seen` entries. If none does,
-   * no body of such a step has run without a stored outcome.
+   * Whether a step that was called after `seen` entries may have started. A body runs only after a
+   * `begin` entry with at least that `seen` is stored (bodies.ts).
    */
   hasBegun(seen: number, isCancellable: boolean): boolean {
     return (isCancellable ? this.#begunBeforeCancel : this.#begun) >= seen;
   }
 
-  /** Returns the call that has changed, or null. */
+  /** Indexes the next entry of the history. Returns the call that may now proceed, or null. */
   add(entry: HistoryEntry, index: number): StoredCall | null {
     const { kind, name, seen = -1 } = entry;
     this.seen = Math.max(this.seen, seen);
@@ -185,36 +198,25 @@ export class Replay {
         this.#setBegun(Math.max(this.#begun, seen));
         return null;
       case 'step':
-      case 'failure': {
-        this.#endTry(name);
-        const call = this.#getCall('step', entry);
-        if (kind === 'failure' && call.outcome?.entry.kind === 'step')
-          this.unreadable = entry.payload ?? null;
-        if (entry.fingerprint === HAS_PARTS) call.parts = this.#parts.get(name);
-        return Object.assign(call, { outcome: { entry, index } });
-      }
-      case 'backoff': {
-        this.#endTry(name);
-        const call = this.#getCall('step', entry);
-        this.#waits.set(index, call);
-        const { tries = 0, totalDelay } = entry;
-        const backoff = { totalDelay, isPostponed: tries === call.tries, isHeld: false };
-        return Object.assign(call, { tries, isInBackoff: true }, backoff);
-      }
+      case 'failure':
+        return this.#addStepOutcome(entry, index);
+      case 'backoff':
+        return this.#addBackoff(entry, index);
       case 'sleep':
       case 'children':
-        this.#waits.set(index, this.#getCall(kind, entry));
+        this.#waits.set(index, this.#getOrAddCall(kind, entry));
         return null;
       case 'wait': {
         const count = this.#waitCounts.get(name) ?? 0;
         this.#waitCounts.set(name, count + 1);
-        this.#waits.set(index, this.#getCall(kind, entry, count));
+        this.#waits.set(index, this.#getOrAddCall(kind, entry, count));
         return null;
       }
       case 'end': {
         const call = this.#waits.get(entry.ref as number) as StoredCall;
         call.isInBackoff = false;
-        if (call.kind !== 'step' || entry.code !== undefined) call.outcome = { entry, index };
+        const allowsNextTry = call.kind === 'step' && entry.code === undefined;
+        if (!allowsNextTry) call.outcome = { entry, index };
         return call;
       }
       case 'cancel':
@@ -227,6 +229,33 @@ export class Replay {
     }
   }
 
+  #addStepOutcome(entry: HistoryEntry, index: number): StoredCall {
+    this.#endTry(entry.name);
+    const call = this.#getOrAddCall('step', entry);
+
+    // A step fails after it has succeeded if the handler reads a part that its value has lost.
+    const failsAfterSuccess = entry.kind === 'failure' && call.outcome?.entry.kind === 'step';
+    if (failsAfterSuccess) this.unreadable = entry.payload ?? null;
+
+    if (entry.fingerprint === HAS_PARTS) call.parts = this.#parts.get(entry.name);
+    call.outcome = { entry, index };
+    return call;
+  }
+
+  #addBackoff(entry: HistoryEntry, index: number): StoredCall {
+    this.#endTry(entry.name);
+    const call = this.#getOrAddCall('step', entry);
+    this.#waits.set(index, call);
+
+    const { tries = 0 } = entry;
+    call.totalDelay = entry.totalDelay;
+    call.isPostponed = tries === call.tries;
+    call.isHeld = false;
+    call.tries = tries;
+    call.isInBackoff = true;
+    return call;
+  }
+
   #endTry(name: string): void {
     this.started.delete(name);
     this.timedOut.delete(name);
@@ -237,7 +266,7 @@ export class Replay {
     const { name } = entry;
     switch (note.type) {
       case 'noChildren':
-        return Object.assign(this.#getCall('children', entry), { outcome: { entry, index } });
+        return Object.assign(this.#getOrAddCall('children', entry), { outcome: { entry, index } });
       case 'input':
         this.input = note.input;
         return null;
@@ -299,8 +328,9 @@ export class Replay {
   }
 
   #addCursor(name: string, { read, payload }: Extract<Note, { type: 'cursor' }>): void {
-    if (payload === undefined) this.cursors.set(name, read);
-    else {
+    if (payload === undefined) {
+      this.cursors.set(name, read);
+    } else {
       this.cursors.delete(name);
       this.reads.get(name)?.splice(read, 1, payload);
     }
@@ -311,7 +341,7 @@ export class Replay {
     if (this.cancelIndex === null) this.#begunBeforeCancel = seen;
   }
 
-  #getCall(kind: CallKind, entry: HistoryEntry, occurrence: number | null = null): StoredCall {
+  #getOrAddCall(kind: CallKind, entry: HistoryEntry, occurrence: number | null = null): StoredCall {
     const key = toKey(entry.name, occurrence);
     const { fingerprint, nonCancellable = false } = entry;
     let call = this.calls.get(key);

@@ -8,7 +8,8 @@ import type { SerializedValue } from '../../../../model/payload.js';
 import type { ChildTask } from '../../../../protocol/handlers.js';
 import type { ChildRequest } from '../../../../protocol/schemas/workers.js';
 import { encodeValue, limitedBytes } from '../../../../shared/payload.js';
-import { codedError, isError } from '../../errors.js';
+import { isError } from '../../describe-thrown.js';
+import { codedError } from '../../errors.js';
 import type { SecretMask } from '../../mask.js';
 import { checkJsonLoss } from '../json-loss.js';
 import { splitValue } from './stored-values.js';
@@ -23,6 +24,9 @@ export function checkName(name: string, mask: SecretMask): void {
   checkSecrets('a name', name, mask);
 }
 
+/**
+ * Encodes a value for the history. Throws if it is not JSON, is too large, or contains a secret.
+ */
 export function encodeStored(name: string, value: unknown, mask: SecretMask): SerializedValue {
   const payload = encodeJson(name, value, mask);
   checkJsonLoss(value);
@@ -86,17 +90,20 @@ export function encodeChildren(
 export function fingerprintChildren(tasks: readonly ChildTask[]): string | undefined {
   if (tasks.length === 0) return undefined;
   const hash = createHash('sha256');
-  for (const { name, input } of tasks)
+  for (const { name, input } of tasks) {
     if (types.isUint8Array(input))
       hash.update(JSON.stringify({ [name]: input.length })).update(input);
     else hash.update(JSON.stringify([name, input], sortKeys));
+  }
   return hash.digest('base64url').slice(0, 22);
 }
 
-const sortKeys = (_key: string, value: unknown): unknown =>
-  typeof value !== 'object' || value === null || Array.isArray(value)
-    ? value
-    : Object.fromEntries(Object.entries(value).sort(([a], [b]) => (a < b ? -1 : 1)));
+/** A replacer for `JSON.stringify` that makes the order of keys irrelevant. */
+function sortKeys(_key: string, value: unknown): unknown {
+  const isObject = typeof value === 'object' && value !== null && !Array.isArray(value);
+  if (!isObject) return value;
+  return Object.fromEntries(Object.entries(value).sort(([a], [b]) => (a < b ? -1 : 1)));
+}
 
 /** The delay is at least a millisecond, so that the tasks behind this task get their turn. */
 export function toDelay(option: string, duration: number | string): number {

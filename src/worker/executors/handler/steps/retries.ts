@@ -1,3 +1,4 @@
+/** Decides whether a step that has thrown is tried again, and after which delay. */
 import { createHash } from 'node:crypto';
 import { checkOptions } from '../../../../client/check-options.js';
 import { parseDurationOption } from '../../../../client/duration.js';
@@ -29,10 +30,8 @@ export function toRetryPolicy(task: Assignment, options: StepOptions = {}): Retr
   checkOptions('backoff', own, { delay: true, maxDelay: true, jitter: true });
   const inherited = task.backoff ?? TASK_ROWS.backoff.default;
   const delay = parseDurationOption('backoff.delay', own.delay ?? inherited.delay);
-  const maxDelay = parseDurationOption(
-    'backoff.maxDelay',
-    own.maxDelay ?? (own.delay === undefined ? inherited.maxDelay : getDefaultMaxDelay(delay)),
-  );
+  const defaultMaxDelay = own.delay === undefined ? inherited.maxDelay : getDefaultMaxDelay(delay);
+  const maxDelay = parseDurationOption('backoff.maxDelay', own.maxDelay ?? defaultMaxDelay);
   const { jitter = inherited.jitter } = own;
   if (!(jitter >= 0 && jitter <= 1))
     throw new RangeError(`backoff.jitter: expected a number from 0 to 1, got ${jitter}`);
@@ -64,17 +63,21 @@ export function describeFailedTry(
   mask: SecretMask,
 ): Omit<NewEntry, 'name'> {
   const { state, result, postpone } = errorToOutcome(thrown);
+  // A try that was postponed or cancelled does not count towards `maxAttempts`.
   const isFree = state === 'released' || failed.isCancelled;
-  if (result.nonRetryable || (!isFree && failed.attempt >= failed.policy.maxAttempts))
+  const wasLastTry = !isFree && failed.attempt >= failed.policy.maxAttempts;
+  if (result.nonRetryable || wasLastTry)
     return { ...describeFailure(thrown, mask), tries: failed.attempt };
 
+  const postponesOthers = postpone?.queue || postpone?.group;
+  const scope = postpone?.queue ? 'queue' : 'group';
   return {
     kind: 'backoff',
     error: summarize(thrown, mask),
     tries: failed.attempt - (isFree ? 1 : 0),
     delay: postpone?.delay ?? computeBackoff(failed),
     ...(isFree && { isPostponed: true }),
-    ...((postpone?.queue || postpone?.group) && { postpone: postpone.queue ? 'queue' : 'group' }),
+    ...(postponesOthers && { postpone: scope }),
   };
 }
 
@@ -87,6 +90,7 @@ export const describeFailure = (thrown: unknown, mask: SecretMask): Omit<NewEntr
 const summarize = (thrown: unknown, mask: SecretMask): string =>
   mask.text(errorToOutcome(thrown).result.error ?? '').slice(0, MAX_ENTRY_ERROR_CHARS);
 
+/** The delay doubles with each try. The jitter comes from a hash, so it needs no random source. */
 function computeBackoff({ policy, idempotencyKey, attempt }: Try): number {
   const { delay, maxDelay, jitter } = policy.backoff;
   const doubled = delay * 2 ** Math.min(attempt - 1, 64);

@@ -6,8 +6,9 @@
  *
  * A call such as `step` or `sleep` only appends entries to the task's history, and the handler gets
  * its answers only from that history. So a first run and a replay are the same code. Whenever the
- * handler has reacted to all that it has got, `#advance` gives it the next answer. If there is no
- * answer to give, it starts the bodies that are due (bodies.ts), and then sees if the run can end.
+ * handler has reacted to its last answer, `#advance` gives it the next one (answers.ts). If there
+ * is no answer to give, `#advance` starts the steps' functions, called bodies, that are due
+ * (bodies.ts). Then it checks whether the run can end (run-end.ts).
  *
  * A run is in one of these phases (phase.ts):
  *
@@ -38,7 +39,7 @@
 
 import { AsyncResource } from 'node:async_hooks';
 import { checkOptions } from '../../../../client/check-options.js';
-import { describeWaits, type HistoryEntry, MAX_STEPS } from '../../../../model/history.js';
+import { type CheckpointValue, MAX_STEPS } from '../../../../model/history.js';
 import type { SerializedValue } from '../../../../model/payload.js';
 import type {
   ChildTask,
@@ -50,8 +51,7 @@ import { decodeValue } from '../../../../shared/payload.js';
 import { codedError, StoppedError } from '../../errors.js';
 import { type StopReason, safeString, stoppedState } from '../../executor.js';
 import { SecretMask } from '../../mask.js';
-import { collectResults } from '../../results.js';
-import { AddedSteps } from './added-steps.js';
+import { Answers } from './answers.js';
 import { Bodies } from './bodies.js';
 import {
   type Call,
@@ -66,16 +66,16 @@ import {
   scopes,
   toEngineError,
   toEntry,
-  toWaitError,
 } from './calls.js';
 import { Checkpoints } from './checkpoints.js';
+import { EntryWriter } from './entry-writer.js';
 import { readFailedChildren, toFailuresStep } from './failed-children.js';
-import { HistorySync, type NewEntry, type StoredHistory } from './history.js';
+import { HistorySync, type StoredHistory } from './history.js';
 import { LastNotes } from './last-notes.js';
 import { Linger } from './linger.js';
 import type { ParsedInput } from './parsed-input.js';
 import { Phase } from './phase.js';
-import { type CallKind, type Note, Replay, toKey } from './replay.js';
+import { type CallKind, Replay, toKey } from './replay.js';
 import {
   checkName,
   encodeCheckpoint,
@@ -85,11 +85,13 @@ import {
   toDelay,
 } from './requests.js';
 import { describeFailure, toRetryPolicy } from './retries.js';
-import { listWrappedErrors, restoreError, type StoredError } from './stored-errors.js';
-import { restoreParts } from './stored-values.js';
+import { findRunEnd } from './run-end.js';
+import { listWrappedErrors } from './stored-errors.js';
 import { StreamWriter } from './stream-writer.js';
-import { Turns } from './turns.js';
 import { UnansweredSteps } from './unanswered.js';
+
+/** After `continueAsNew`, a history begins with the input, followed by any undelivered cancel. */
+const INHERITED_CANCEL_INDEX = 1;
 
 /** The steps, waits and checkpoints of one run of a handler. */
 export class Steps {
@@ -100,31 +102,16 @@ export class Steps {
   readonly #checkpoints: Checkpoints;
   readonly #linger: Linger;
   readonly #bodies: Bodies;
-  readonly #added: AddedSteps;
+  readonly #answers: Answers;
+  readonly #writer: EntryWriter;
   readonly #unanswered: UnansweredSteps;
   readonly #lastNotes: LastNotes;
-  readonly #turns = new Turns();
-  readonly #names = new Set<string>();
+  readonly #calledNames = new Set<string>();
+  /** How often the handler has waited for each signal. */
   readonly #waitCounts = new Map<string, number>();
   #callCount = 0;
   /** The calls that have no answer yet, by key. */
   readonly #open = new Map<string, Call>();
-  /**
-   * How far the handler has come in its history. It has not been given any entry from this index
-   * on.
-   */
-  #seen = 0;
-  /** The value that `#seen` had after the last answer other than a step's result. */
-  #beginsAt = 0;
-  /** How far in the history earlier runs are known to have come. */
-  readonly #replayedThrough: number;
-  /**
-   * Notes that have not been written, because the task has no history yet and may never need one.
-   * This is null once the task has a history.
-   */
-  #deferredNotes: NewEntry[] | null;
-  #unstoredNotes = 0;
-  readonly #storedErrors = new Set<unknown>();
   readonly #phase = new Phase();
   #isScheduled = false;
 
@@ -132,10 +119,8 @@ export class Steps {
     this.#host = host;
     this.#mask = new SecretMask(host.secrets);
     this.#replay = new Replay(entries);
-    this.#replayedThrough = this.#replay.seen;
-    this.#deferredNotes = entries.length === 0 ? [] : null;
     this.#checkpoints = new Checkpoints(values, this.#replay, (name, note) =>
-      this.#note(note, name),
+      this.#writer.note(note, name),
     );
     this.#linger = new Linger(host.clock, this.#replay.awaitedMs, host.getTimeoutAt);
 
@@ -143,7 +128,7 @@ export class Steps {
       onEntry: (entry, index) => {
         const changed = this.#replay.add(entry, index);
         const call = changed && this.#open.get(changed.key);
-        if (call) this.#follow(call);
+        if (call) this.#answers.follow(call);
         this.#schedule();
       },
       onIdle: () => this.#schedule(),
@@ -151,38 +136,54 @@ export class Steps {
       onSuperseded: () => this.stop('superseded'),
     });
 
-    this.#added = new AddedSteps(this.#replay, this.#open, this.#names);
+    this.#writer = new EntryWriter(this.#sync, () => this.#answers.seen);
     this.#unanswered = new UnansweredSteps(host.clock);
     this.#bodies = new Bodies(host, this.#replay, this.#mask, {
       open: this.#open,
       stream: new StreamWriter(host, this.#sync, this.#mask),
       isEnding: () => this.#phase.stop !== null || this.#phase.isAborted,
-      isCancelled: () => this.#phase.cancel !== null,
-      hasUnstoredNotes: () => this.#unstoredNotes > 0,
-      append: (call, fields) => this.#append(call, fields),
-      note: (note, name) => this.#note(note, name),
+      isCancelled: () => this.#phase.isCancelled,
+      hasUnstoredNotes: () => this.#writer.hasUnstoredNotes,
+      append: (call, fields) => this.#writer.append(call, fields),
+      note: (note, name) => this.#writer.note(note, name),
       abort: (error) => this.#abort(error),
-      onChange: () => this.#sync.isBusy || this.#schedule(),
+      onChange: () => {
+        if (!this.#sync.isBusy) this.#schedule();
+      },
+    });
+
+    this.#answers = new Answers(host, this.#replay, {
+      phase: this.#phase,
+      bodies: this.#bodies,
+      unanswered: this.#unanswered,
+      open: this.#open,
+      calledNames: this.#calledNames,
+      schedule: () => this.#schedule(),
+      abort: (error) => this.#abort(error),
+      onLostPartRead: (step, error) => this.#onLostPartRead(step, error),
     });
     this.#lastNotes = new LastNotes(this.#replay, this.#bodies, this.#checkpoints, (note) =>
-      this.#note(note),
+      this.#writer.note(note),
     );
 
     const { unreadable } = this.#replay;
-    if (unreadable !== null) this.#abort(this.#restoreError(unreadable));
+    if (unreadable !== null) this.#abort(this.#answers.restoreError(unreadable));
   }
+
+  // The functions of the handler's context.
 
   step(name: string, body: (context: StepContext) => unknown, options?: StepOptions) {
     return this.#call('step', name, (call) => {
       if (typeof body !== 'function') throw new TypeError('its body must be a function');
       const policy = toRetryPolicy(this.#host.assignment, options);
-      call.step = { body, policy, context: new AsyncResource('Step'), beginsAt: this.#beginsAt };
+      const { beginsAt } = this.#answers;
+      call.step = { body, policy, context: new AsyncResource('Step'), beginsAt };
     });
   }
 
   sleep(name: string, duration: number | string) {
     return this.#call('sleep', name, (call, isNew) => {
-      if (isNew) this.#append(call, { kind: 'sleep', delay: toDelay('sleep', duration) });
+      if (isNew) this.#writer.append(call, { kind: 'sleep', delay: toDelay('sleep', duration) });
     });
   }
 
@@ -197,15 +198,15 @@ export class Steps {
 
       const limit = options.timeout !== undefined && { delay: toDelay('timeout', options.timeout) };
       this.#waitCounts.set(name, (this.#waitCounts.get(name) ?? 0) + 1);
-      if (isNew) this.#append(call, { kind: 'wait', ...limit });
+      if (isNew) this.#writer.append(call, { kind: 'wait', ...limit });
     });
   }
 
   /** Whether a wait for this signal is still open from before the handler's most recent answer. */
   #hasEarlierWait(name: string): boolean {
     for (const call of this.#open.values()) {
-      if (call.seen === this.#seen) break;
-      const isCancelled = call.isCancellable && this.#phase.cancel !== null;
+      if (call.seen === this.#answers.seen) break;
+      const isCancelled = call.isCancellable && this.#phase.isCancelled;
       if (call.kind === 'wait' && call.name === name && !isCancelled) return true;
     }
     return false;
@@ -221,8 +222,12 @@ export class Steps {
             'stepMismatch',
             `children '${name}' were started with other handlers or inputs, or in another order: compute their list in a step, or give new children a new name`,
           );
-      } else if (fingerprint === undefined) this.#append(call, toEntry({ type: 'noChildren' }));
-      else this.#append(call, { kind: 'children', children, fingerprint });
+        return;
+      }
+
+      const isEmptyList = fingerprint === undefined;
+      if (isEmptyList) this.#writer.append(call, toEntry({ type: 'noChildren' }));
+      else this.#writer.append(call, { kind: 'children', children, fingerprint });
     });
   }
 
@@ -236,6 +241,7 @@ export class Steps {
       return this.#refuse(name, error, () => this.#unanswered.create());
     }
 
+    // `ref` points to the entry that has started the children. An empty list has no such entry.
     const { ref } = stored.outcome.entry;
     return this.step(toFailuresStep(name), () =>
       ref === undefined ? [] : readFailedChildren(this.#host, ref),
@@ -252,20 +258,18 @@ export class Steps {
 
     try {
       this.#requireOutsideBody(name);
-      if (this.#phase.name !== 'running') return forever();
+      if (!this.#phase.isRunning) return forever();
       const payload = encodeStored(name, input, this.#mask);
 
       // If this history has inherited a cancel from the previous history, deliver the cancel now.
       // Otherwise a handler could keep passing it on and never stop.
-      if (
-        this.#phase.cancel === null &&
-        this.continuedWith !== null &&
-        this.#replay.cancelIndex === 1
-      )
-        this.#noticeCancel(1);
-      if (this.#phase.cancel !== null) return Promise.reject(this.#phase.cancel);
+      const hasInheritedCancel =
+        this.continuedWith !== null && this.#replay.cancelIndex === INHERITED_CANCEL_INDEX;
+      if (hasInheritedCancel && !this.#phase.isCancelled)
+        this.#answers.deliverCancel(INHERITED_CANCEL_INDEX);
+      if (this.#phase.isCancelled) return Promise.reject(this.#phase.cancel);
 
-      this.#append({ name, isCancellable: true }, toEntry({ type: 'nextInput', payload }));
+      this.#writer.append({ name, isCancellable: true }, toEntry({ type: 'nextInput', payload }));
       this.#phase.finish({ type: 'continued' });
       this.#schedule();
       return forever();
@@ -292,59 +296,60 @@ export class Steps {
     }
 
     const payload = this.#isInBody
-      ? this.#checkpoints.getInStep(name)
-      : this.#checkpoints.get(name, this.#seen);
+      ? this.#checkpoints.getLatest(name)
+      : this.#checkpoints.getOutsideSteps(name, this.#answers.seen);
     return payload === null ? undefined : decodeValue(payload);
   }
 
   setCheckpoint(name: string, value: unknown): Promise<void> {
     this.#onCall();
-    if (
-      this.#unanswered.hasRejected ||
-      (this.#phase.isAborted && this.#callCount > 0 && !this.#isInBody)
-    )
-      return this.#unanswered.create();
+    const usesSteps = this.#callCount > 0;
+    const isAfterAbort = this.#phase.isAborted && usesSteps && !this.#isInBody;
+    if (this.#unanswered.hasRejected || isAfterAbort) return this.#unanswered.create();
 
     try {
       checkName(name, this.#mask);
       const payload = encodeCheckpoint(name, value, this.#mask);
-      const written = this.#checkpoints[this.#isInBody ? 'setInStep' : 'set'](
-        name,
-        payload,
-        this.#seen,
-      );
+      const { seen } = this.#answers;
+      const toWrite = this.#isInBody
+        ? this.#checkpoints.setInStep(name, payload, seen)
+        : this.#checkpoints.setOutsideSteps(name, payload, seen);
 
       // Code that reacts to an answer always runs while the next turn is scheduled. If no turn is
       // scheduled, the handler has moved on by itself, after awaiting something outside its steps.
-      if (written !== null && !this.#isInBody && !this.#isScheduled && this.#turns.isEmpty)
-        this.#checkpoints.onMoved(name, this.#seen);
+      const hasMovedOn = !this.#isInBody && !this.#isScheduled && !this.#answers.hasQueued;
+      if (toWrite !== null && hasMovedOn) this.#checkpoints.onSetAfterAwait(name, seen);
+
       // The first step writes its `begin` entry only later. Write the notes now, because the value
       // that the handler has read from a checkpoint must be stored before the checkpoint changes.
-      if (this.#callCount > 0) this.#writeDeferredNotes();
-
-      // If the write fails, only code that is never replayed may see the error. Other code could
-      // catch the error, and take a path that its replay would not take.
-      const mayCatch = this.#isInBody || this.#deferredNotes !== null;
-      return this.inTurn(
-        new Promise((resolve, reject) => {
-          if (written === null) resolve();
-          else
-            this.#sync.write(written, (isStored) => {
-              if (isStored) resolve();
-              else if (!mayCatch) {
-                this.#phase.abort({ type: 'stopped', reason: 'superseded' });
-                this.#schedule();
-              } else
-                reject(
-                  new StoppedError('superseded', `'${name}' was not stored: its attempt is over`),
-                );
-            });
-        }),
-      );
+      if (this.#callCount > 0) this.#writer.writeDeferredNotes();
+      return this.inTurn(toWrite === null ? Promise.resolve() : this.#writeCheckpoint(toWrite));
     } catch (error) {
       return this.#refuse(name, error);
     }
   }
+
+  #writeCheckpoint(value: CheckpointValue): Promise<void> {
+    // If the write fails, only code that is never replayed may see the error. Other code could
+    // catch the error, and take a path that its replay would not take.
+    const maySeeError = this.#isInBody || !this.#writer.hasHistory;
+
+    return new Promise((resolve, reject) => {
+      this.#sync.write(value, (isStored) => {
+        if (isStored) {
+          resolve();
+        } else if (maySeeError) {
+          const message = `'${value.name}' was not stored: its attempt is over`;
+          reject(new StoppedError('superseded', message));
+        } else {
+          this.#phase.abort({ type: 'stopped', reason: 'superseded' });
+          this.#schedule();
+        }
+      });
+    });
+  }
+
+  // What the attempt (handler.ts) asks of its run, and reports to it.
 
   /**
    * Delivers the result of `work` to the handler in its turn. Until then, the handler gets no other
@@ -352,7 +357,7 @@ export class Steps {
    */
   inTurn<Value>(work: Promise<Value>): Promise<Value> {
     if (this.#isInBody || this.#phase.hasEnded) return work;
-    return new Promise((resolve, reject) => this.#answer(work, resolve, reject));
+    return new Promise((resolve, reject) => this.#answers.queueWork(work, resolve, reject));
   }
 
   /** The input as the handler's schema parsed it in an earlier run, or null. */
@@ -361,7 +366,7 @@ export class Steps {
   }
 
   storeInput(input: ParsedInput): void {
-    this.#note({ type: 'input', input });
+    this.#writer.note({ type: 'input', input });
   }
 
   /**
@@ -370,8 +375,8 @@ export class Steps {
    */
   admitOutput(): boolean {
     if (this.#isInBody) return true;
-    this.#lastNotes.loggedAt = this.#seen;
-    return this.#seen > this.#replayedThrough;
+    this.#lastNotes.loggedAt = this.#answers.seen;
+    return !this.#answers.isReplaying;
   }
 
   /**
@@ -379,7 +384,7 @@ export class Steps {
    * every open wait rejects with that error, whether or not the handler awaits the wait.
    */
   onUncaughtError(error: unknown): boolean {
-    if (this.#phase.cancel !== null && error === this.#phase.cancel) return false;
+    if (this.#phase.isCancelled && error === this.#phase.cancel) return false;
     this.#abort(error);
     return true;
   }
@@ -396,7 +401,12 @@ export class Steps {
   /** Stops starting the bodies of steps. The handler can continue in another attempt. */
   stop(reason: StopReason): void {
     const isUnderWay = !this.#phase.isAborted && !this.#phase.hasEnded;
-    this.#phase.stop ??= { reason, isTimeoutInStep: isUnderWay && this.#suspendIfFree(reason) };
+    if (this.#phase.stop === null) {
+      let isTimeoutInStep = false;
+      if (isUnderWay) isTimeoutInStep = this.#suspendIfFree(reason);
+      this.#phase.stop = { reason, isTimeoutInStep };
+    }
+
     if (reason === 'superseded') this.#sync.close();
     this.#schedule();
   }
@@ -408,14 +418,16 @@ export class Steps {
   #suspendIfFree(reason: StopReason): boolean {
     const suspend = () => void this.#host.port.suspendAfterStop().catch(() => {});
     const { isInBackoff, isRunning, leavesRetry } = this.#bodies;
-    if (stoppedState(reason) === 'released' && (isInBackoff || (leavesRetry && !isRunning)))
-      suspend();
+    const onlyAwaitsRetry = isInBackoff || (leavesRetry && !isRunning);
+    if (stoppedState(reason) === 'released' && onlyAwaitsRetry) suspend();
 
     const steps = reason === 'timeout' ? this.#bodies.listTimedOut(this.#sync.isBusy) : null;
     if (steps === null) return false;
 
     const entry = { ...toEntry({ type: 'timedOut', steps }), name: 'timedOut' };
-    this.#sync.write(entry, (isStored) => isStored && suspend());
+    this.#sync.write(entry, (isStored) => {
+      if (isStored) suspend();
+    });
     return true;
   }
 
@@ -433,12 +445,12 @@ export class Steps {
    */
   onHandlerEnd(end: HandlerEnd): void {
     const errors = end.type === 'threw' ? listWrappedErrors(end.error) : [];
-    const isFinal = errors.some((error) => this.#storedErrors.has(error));
+    const isFinal = errors.some((error) => this.#answers.isStoredError(error));
     // If the handler throws the cancel together with the error of a step that failed to undo its
     // work (in an AggregateError), the task has failed.
     const isCancel = errors.includes(this.#phase.cancel) && !isFinal;
 
-    if (this.#phase.cancel !== null && (end.type === 'returned' || isCancel))
+    if (this.#phase.isCancelled && (end.type === 'returned' || isCancel))
       this.#phase.finish({ type: 'stopped', reason: 'cancelled' });
     else this.#phase.finish(end.type === 'threw' ? { ...end, isFinal } : end);
     this.#schedule();
@@ -452,18 +464,28 @@ export class Steps {
     if (this.#phase.name !== 'suspending' && this.#phase.name !== 'suspended') return;
     this.#phase.end('ended');
 
-    const ms = this.#linger.measure(this.#host.hasNoticedStop() || this.#host.hasMiddleware());
+    const mayKnowOfSuspension = this.#host.hasNoticedStop() || this.#host.hasMiddleware();
+    const ms = this.#linger.measure(mayKnowOfSuspension);
     if (ms === null) return;
     const entries = [{ ...toEntry({ type: 'awaited', ms }), name: 'awaited' }];
     this.#host.resume({ seq: this.#sync.nextSeq, entries, values: [] });
   }
 
+  // Handling a call of the handler.
+
   #onCall(): void {
-    if (!this.#phase.hasEnded) this.#linger.onActivity();
-    else if (this.#unanswered.hasRejected) return;
-    else if (this.#phase.name !== 'suspending' || !this.#host.hasMiddleware()) this.onContinued();
+    if (!this.#phase.hasEnded) {
+      this.#linger.onActivity();
+      return;
+    }
+
+    // A call after the end shows that the handler has continued, unless it only reacts to that end.
+    const mayReactToRejection = this.#unanswered.hasRejected;
+    const mayBeMiddleware = this.#phase.name === 'suspending' && this.#host.hasMiddleware();
+    if (!mayReactToRejection && !mayBeMiddleware) this.onContinued();
   }
 
+  /** The body or `nonCancellable` block of this run in which the calling code runs, or null. */
   get #scope(): Scope | null {
     const scope = scopes.getStore();
     return scope?.owner === this.#host ? scope : null;
@@ -483,12 +505,13 @@ export class Steps {
     begin: (call: Call, isNew: boolean) => void,
   ): Promise<unknown> {
     this.#onCall();
-    const drop = () => (kind === 'step' ? this.#unanswered.create() : forever());
-    if (this.#phase.name !== 'running' && !this.#isInBody) return drop();
+    const leaveUnanswered = () => (kind === 'step' ? this.#unanswered.create() : forever());
+    if (!this.#phase.isRunning && !this.#isInBody) return leaveUnanswered();
 
     try {
       this.#admit(kind, name);
-      const key = toKey(name, kind === 'wait' ? (this.#waitCounts.get(name) ?? 0) : null);
+      const occurrence = kind === 'wait' ? (this.#waitCounts.get(name) ?? 0) : null;
+      const key = toKey(name, occurrence);
       const stored = this.#replay.calls.get(key);
       if (stored !== undefined && stored.kind !== kind)
         throw codedError(
@@ -497,27 +520,30 @@ export class Steps {
         );
 
       const isCancellable = this.#scope === null;
-      const seen = this.#seen;
+      const seen = this.#answers.seen;
       const call: Call = { kind, name, key, isCancellable, seen, step: null, ...createAnswer() };
       // A wait can fail while the handler is awaiting a step, and only be awaited later. That must
       // not count as an unhandled rejection.
       if (kind !== 'step') call.answer.catch(() => {});
 
-      if (isCancellable && this.#phase.cancel !== null && (stored?.nonCancellable ?? true))
-        this.#rejectAsCancelled(call);
-      else {
+      // After a cancel, the history still answers the calls that it has stored as cancellable.
+      const isNew = stored === undefined;
+      const isCancelled = isCancellable && this.#phase.isCancelled;
+      if (isCancelled && (isNew || stored.nonCancellable)) {
+        this.#answers.rejectAsCancelled(call);
+      } else {
         // Do not store a new wait after a stop. A handler that has noticed the stop may be on a
         // path that its next run will not take.
-        if (kind === 'step' || stored !== undefined || this.#phase.stop === null)
-          begin(call, stored === undefined);
+        const isNewWaitAfterStop = isNew && kind !== 'step' && this.#phase.stop !== null;
+        if (!isNewWaitAfterStop) begin(call, isNew);
         this.#open.set(key, call);
-        this.#follow(call);
+        this.#answers.follow(call);
       }
 
       this.#schedule();
       return call.answer;
     } catch (error) {
-      return this.#refuse(name, error, drop);
+      return this.#refuse(name, error, leaveUnanswered);
     }
   }
 
@@ -529,29 +555,31 @@ export class Steps {
       );
   }
 
+  /** Counts a call and reserves its name. Throws if the call is not allowed. */
   #admit(kind: CallKind, name: string): void {
     checkName(name, this.#mask);
     this.#requireOutsideBody(name);
 
-    if (++this.#callCount > MAX_STEPS)
+    this.#callCount += 1;
+    if (this.#callCount > MAX_STEPS)
       throw codedError(
         'checkpointsTooLarge',
         `'${name}' was not begun: a task has at most ${MAX_STEPS} steps and waits. Use children, or continueAsNew`,
       );
 
     if (kind === 'wait') return;
-    if (this.#names.has(name))
+    if (this.#calledNames.has(name))
       throw codedError('duplicateStep', `the step name '${name}' is used twice: make it unique`);
-    this.#names.add(name);
+    this.#calledNames.add(name);
   }
 
   /**
    * Fails the task because of an invalid call. The error is thrown only inside a step's body,
    * because the attempt cannot end until that body has ended.
    */
-  #refuse(name: string, error: unknown, drop = forever): Promise<never> {
+  #refuse(name: string, error: unknown, leaveUnanswered = forever): Promise<never> {
     this.#abort(toEngineError(name, error));
-    if (!this.#isInBody) return drop();
+    if (!this.#isInBody) return leaveUnanswered();
     (this.#scope as Scope).isRefused = true;
     return Promise.reject(error);
   }
@@ -563,12 +591,8 @@ export class Steps {
   #onLostPartRead(name: string, error: Error): void {
     if (this.#isInBody) (this.#scope as Scope).isRefused = true;
     if (this.#phase.isAborted) return;
-    this.#append({ name, isCancellable: true }, describeFailure(error, this.#mask));
+    this.#writer.append({ name, isCancellable: true }, describeFailure(error, this.#mask));
     this.#abort(error);
-  }
-
-  #restoreError(payload: SerializedValue): unknown {
-    return restoreError(decodeValue(payload) as StoredError, this.#host.errorClasses);
   }
 
   #abort(error: unknown): void {
@@ -577,114 +601,7 @@ export class Steps {
     this.#schedule();
   }
 
-  #append(
-    { name, isCancellable }: Pick<Call, 'name' | 'isCancellable'>,
-    fields: Omit<NewEntry, 'name'>,
-  ): void {
-    this.#writeDeferredNotes();
-    this.#sync.write({
-      seen: this.#seen,
-      ...fields,
-      name,
-      ...(!isCancellable && { nonCancellable: true }),
-    });
-  }
-
-  #note(note: Note, name: string = note.type): void {
-    const entry = { ...toEntry(note), name, ...(note.type === 'logged' && { seen: this.#seen }) };
-    if (this.#deferredNotes === null) this.#writeNote(entry);
-    else this.#deferredNotes.push(entry);
-  }
-
-  #writeDeferredNotes(): void {
-    const notes = this.#deferredNotes ?? [];
-    this.#deferredNotes = null;
-    for (const note of notes) this.#writeNote(note);
-  }
-
-  #writeNote(entry: NewEntry): void {
-    this.#unstoredNotes++;
-    this.#sync.write(entry, () => {
-      this.#unstoredNotes--;
-    });
-  }
-
-  /** Acts on what the history says about an open call. */
-  #follow(call: Call): void {
-    const stored = this.#replay.calls.get(call.key);
-    const outcome = stored?.outcome;
-    if (outcome) {
-      const turn = this.#phase.cancel === null ? this.#added.getTurn(call, outcome) : outcome.index;
-      this.#turns.add(turn, () => this.#deliver(call, outcome.entry, outcome.index));
-    } else if (stored?.isInBackoff) this.#bodies.backoffs.add(call);
-    else if (call.kind === 'step') this.#bodies.due.add(call);
-  }
-
-  #deliver(call: Call, { kind, payload = 'null', code, error }: HistoryEntry, index: number): void {
-    this.#open.delete(call.key);
-    this.#bodies.backoffs.delete(call);
-    if (!call.delaysCancel) this.#seen = Math.max(this.#seen, index + 1);
-    if (kind !== 'step') this.#beginsAt = this.#seen;
-
-    if (code === 'cancelled' && this.#phase.cancel !== null) call.reject(this.#phase.cancel);
-    else if (kind === 'failure' || code !== undefined) {
-      const thrown = kind === 'failure' ? this.#restoreError(payload) : toWaitError(call, error);
-      this.#storedErrors.add(thrown);
-      call.reject(thrown);
-    } else if (call.kind === 'sleep') call.resolve(undefined);
-    else if (call.kind !== 'children') {
-      const parts = this.#replay.calls.get(call.key)?.parts ?? [];
-      const onRead = this.#onLostPartRead.bind(this);
-      call.resolve(restoreParts(decodeValue(payload), parts, this.#host.errorClasses, onRead));
-    } else if (kind === 'note') call.resolve([]);
-    else this.#answer(this.#readChildren(call.name), call.resolve, (cause) => this.#abort(cause));
-  }
-
-  async #readChildren(name: string): Promise<unknown[]> {
-    const results = await collectResults((cursor) => this.#host.port.readChildren(name, cursor));
-    return results.map(({ value }) => value);
-  }
-
-  #answer<Value>(work: Promise<Value>, resolve: (value: Value) => void, reject: Call['reject']) {
-    const supply = this.#turns.reserve();
-    void work
-      .then(
-        (value) => supply(() => resolve(value)),
-        (error) => supply(() => reject(error)),
-      )
-      .then(() => this.#schedule());
-  }
-
-  /**
-   * Delivers a cancel if its turn has come, and returns whether it did. The managers end the open
-   * waits. A step that may already have begun still runs, so that the handler learns its outcome.
-   */
-  #deliverCancel(): boolean {
-    const index = this.#replay.cancelIndex;
-    if (index === null || this.#phase.cancel !== null || this.#turns.hasAnswerBefore(index))
-      return false;
-    // This replay has not yet repeated the calls that the handler made before the cancel.
-    if (this.#open.size === 0 && this.#seen <= this.#replayedThrough) return false;
-    this.#noticeCancel(index);
-    return true;
-  }
-
-  #noticeCancel(index: number): void {
-    this.#phase.cancel = new StoppedError('cancelled', 'cancelled');
-    this.#beginsAt = this.#seen = Math.max(this.#seen, index + 1);
-    for (const call of this.#bodies.onCancel(index)) this.#rejectAsCancelled(call);
-    this.#host.onCancel(this.#phase.cancel);
-  }
-
-  #rejectAsCancelled(call: Call): void {
-    if (this.#bodies.due.delete(call)) this.#open.delete(call.key);
-    this.#bodies.backoffs.delete(call);
-    if (call.kind === 'step') this.#unanswered.calls.add(call);
-    this.#turns.reserve()(() => {
-      this.#unanswered.calls.delete(call);
-      call.reject(this.#phase.cancel);
-    });
-  }
+  // Moving the run forward.
 
   /** Schedules `#advance` for when the handler has reacted to all the answers that it has got. */
   #schedule(): void {
@@ -707,38 +624,49 @@ export class Steps {
 
   #advance(): void {
     if (this.#phase.hasEnded) return;
+    if (this.#phase.isAborted) {
+      this.#endIfIdle();
+      return;
+    }
 
-    if (!this.#phase.isAborted) {
-      if (this.#wouldSkipOutcome() && this.#lingers()) return;
+    if (this.#answers.wouldSkipOutcome() && this.#tryLinger()) return;
 
-      const isCancelDelayed =
-        this.#phase.cancel === null &&
-        this.#phase.name === 'running' &&
-        this.#added.delayCancel(this.#turns);
-      if (!isCancelDelayed && (this.#deliverCancel() || this.#turns.deliverNext())) {
+    const isCancelDelayed = this.#answers.delayCancel();
+    if (!isCancelDelayed) {
+      const wasAnswered = this.#answers.deliverNext();
+      if (wasAnswered) {
         this.#linger.onActivity();
         this.#schedule();
         return;
       }
 
-      if (!isCancelDelayed && !this.#turns.isEmpty && this.#phase.name === 'running') return;
-      this.#bodies.start(isCancelDelayed);
+      const isAnswerBeingFetched = this.#answers.hasQueued;
+      if (isAnswerBeingFetched && this.#phase.isRunning) return;
     }
 
-    const end = this.#bodies.isRunning || this.#sync.isBusy ? null : this.#findEnd();
-    if (end?.type === 'suspended' && this.#bodies.leavesRetry) {
-      // Stop now, so that the task can continue on another worker without waiting for the drain to
-      // end.
-      this.stop('shutdown');
-      return;
+    this.#bodies.start(isCancelDelayed);
+    this.#endIfIdle();
+  }
+
+  #endIfIdle(): void {
+    if (this.#bodies.isRunning || this.#sync.isBusy) return;
+    const end = findRunEnd(this.#phase, this.#open, this.#sync.length, this.#replay.nextInputIndex);
+    if (end === null) return;
+
+    if (end.type === 'suspended') {
+      if (this.#bodies.leavesRetry) {
+        // Stop now, so that the task can continue on another worker before the drain has ended.
+        this.stop('shutdown');
+        return;
+      }
+      if (this.#bodies.isInBackoff) {
+        this.#bodies.backoffs.rest(this.#sync.length);
+        return;
+      }
+      if (this.#tryLinger()) return;
     }
 
-    if (end?.type === 'suspended' && this.#bodies.isInBackoff) {
-      this.#bodies.backoffs.rest(this.#sync.length);
-      return;
-    }
-
-    if (end === null || (end.type === 'suspended' && this.#lingers())) return;
+    // If there are notes to write, the run comes back here when they are stored.
     this.#lastNotes.write(end, this.#phase.stop);
     if (!this.#sync.isBusy) this.#end(end);
   }
@@ -747,8 +675,7 @@ export class Steps {
     const steps = [...this.#open.values()].filter(({ kind }) => kind === 'step');
     // Open steps are rejected below, which makes the handler continue. That must not be mistaken
     // for a suspension that came too early, so only a run without open steps may resume its task.
-    const mayResume =
-      end.type === 'suspended' && this.#phase.name === 'running' && steps.length === 0;
+    const mayResume = end.type === 'suspended' && this.#phase.isRunning && steps.length === 0;
 
     this.#phase.end(mayResume ? 'suspending' : 'ended');
     this.#sync.close();
@@ -763,49 +690,9 @@ export class Steps {
       this.#unanswered.reject(steps, describeEnd(end));
   }
 
-  /**
-   * Whether the history has an earlier answer, for a call that this run has not made yet.
-   * Delivering the next answer now would change the order of the answers.
-   */
-  #wouldSkipOutcome(): boolean {
-    const cancelIndex = this.#phase.cancel === null ? this.#replay.cancelIndex : null;
-    const next = Math.min(this.#turns.nextIndex, cancelIndex ?? Number.POSITIVE_INFINITY);
-    return Number.isFinite(next) && this.#replay.hasOutcomeBetween(this.#seen, next);
-  }
-
-  #lingers(): boolean {
-    const mayGoOn = this.#phase.name === 'running' && this.#phase.stop === null;
+  /** Returns true if the run now waits a while for the handler to go on by itself (linger.ts). */
+  #tryLinger(): boolean {
+    const mayGoOn = this.#phase.isRunning && this.#phase.stop === null;
     return mayGoOn && this.#linger.wait(() => this.#schedule());
-  }
-
-  /**
-   * Decides how the run ends, once no body is running and no write is under way. Returns null if
-   * the handler is still busy with code outside its steps.
-   */
-  #findEnd(): RunEnd | null {
-    const { abortion, handlerEnd, stop } = this.#phase;
-    if (abortion !== null) return abortion;
-
-    const isWaiting = [...this.#open.values()].some(({ kind, isAbandoned }) =>
-      handlerEnd === null ? !isAbandoned : kind === 'step',
-    );
-    if (!isWaiting && handlerEnd?.type !== 'continued') return handlerEnd;
-    if (stop !== null) return { type: 'stopped', reason: stop.reason };
-
-    const { length } = this.#sync;
-    if (!isWaiting) {
-      const { nextInputIndex } = this.#replay;
-      return { type: 'suspended', request: { length, nextInputIndex }, waits: 'its next run' };
-    }
-    return {
-      type: 'suspended',
-      request: { length },
-      waits: describeWaits(
-        [...this.#open.values()].map(({ kind, name }) => ({
-          kind: kind === 'step' ? 'backoff' : kind,
-          name,
-        })),
-      ),
-    };
   }
 }

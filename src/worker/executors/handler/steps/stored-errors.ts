@@ -1,14 +1,11 @@
+/**
+ * Turns the error of a step into JSON and back. A handler may catch the error and test its class or
+ * its `code`. A replay only has the stored copy, and must take the same branch.
+ */
 import { QuorateError } from '../../../../protocol/errors.js';
 import type { ErrorClass } from '../../../../protocol/handlers.js';
-import {
-  isError,
-  MAX_MESSAGE_CHARS,
-  NonRetryableError,
-  RetryAfterError,
-  readProperty,
-  SkipError,
-  StoppedError,
-} from '../../errors.js';
+import { isError, MAX_MESSAGE_CHARS, readProperty } from '../../describe-thrown.js';
+import { NonRetryableError, RetryAfterError, SkipError, StoppedError } from '../../errors.js';
 import { safeString } from '../../executor.js';
 import type { SecretMask } from '../../mask.js';
 
@@ -54,6 +51,8 @@ const MAX_DEPTH = 8;
 /** Fields with a value up to this length are kept even if larger ones have used up the room. */
 const SHORT_CHARS = 256;
 const MAX_FIELDS = 100;
+/** The estimated size of any value other than a string, without its members. */
+const NON_STRING_CHARS = 8;
 
 /** HTTP clients attach the request to their errors, with its body and credentials. */
 const REQUEST_FIELD = /^(?:config|request)$/;
@@ -67,68 +66,98 @@ export function storeError(
   mask: SecretMask,
   maxFieldChars = MAX_FIELD_CHARS,
 ): StoredError {
-  let errorCount = 0;
-  let room = maxFieldChars;
+  try {
+    return new ErrorCopier(mask, maxFieldChars).copyThrown(thrown);
+  } catch {
+    return { thrown: 'something that cannot be described' };
+  }
+}
 
-  const copyData = (value: unknown, parents: readonly unknown[]): unknown => {
-    const chars = typeof value === 'string' ? value.length + 2 : 8;
-    if (chars > room && (parents.length > 1 || chars > SHORT_CHARS)) return undefined;
-    room -= chars;
+/** Copies one thrown value. Its causes and members share the limits on number and size. */
+class ErrorCopier {
+  readonly #mask: SecretMask;
+  #remainingChars: number;
+  #errorCount = 0;
 
-    if (typeof value === 'string') return mask.findLeak(value) === null ? value : mask.text(value);
-    if (value === null || typeof value === 'boolean' || Number.isFinite(value)) return value;
-    if (typeof value !== 'object' || parents.length > MAX_DEPTH || parents.includes(value)) return;
-    if (value instanceof Date) return value.toJSON();
+  constructor(mask: SecretMask, maxFieldChars: number) {
+    this.#mask = mask;
+    this.#remainingChars = maxFieldChars;
+  }
 
-    const path = [...parents, value];
-    if (Array.isArray(value))
-      return value.flatMap((item) => (room > 0 ? [copyData(item, path)] : []));
-    return listPrototypes(value).length > 1 ? undefined : copyFields(Object.keys(value), path);
-  };
+  copyThrown(thrown: unknown): StoredError {
+    this.#errorCount++;
+    const isObject = typeof thrown === 'object' && thrown !== null && !Array.isArray(thrown);
+    if (!isObject) return { thrown: this.#copyData(thrown, []) };
+    if (!isError(thrown)) return { thrown: this.#copyFields(listFields(thrown), [thrown]) };
+    return this.#copyError(thrown);
+  }
 
-  const copyFields = (names: readonly string[], path: readonly unknown[]): object => {
-    const fields = names
-      .slice(0, MAX_FIELDS)
-      .filter((name) => name.length <= SHORT_CHARS && mask.findLeak(name) === null)
-      .map((name) => [name, readProperty(path.at(-1), name)] as const)
-      .filter(([name]) => !CREDENTIAL_FIELD.test(name))
-      .filter(([name, value]) => typeof value !== 'object' || !REQUEST_FIELD.test(name));
-    for (const [name] of fields) room -= name.length;
-    return Object.fromEntries(fields.map(([name, value]) => [name, copyData(value, path)]));
-  };
-
-  const store = (error: unknown): StoredError => {
-    errorCount++;
-    if (typeof error !== 'object' || error === null || Array.isArray(error))
-      return { thrown: copyData(error, []) };
-    if (!isError(error)) return { thrown: copyFields(listFields(error), [error]) };
-
-    const text = (name: string, maxChars: number): string =>
-      mask.text(safeString(readProperty(error, name) ?? '').slice(0, maxChars));
+  #copyError(error: Error): StoredError {
+    const copyText = (name: string, maxChars: number): string =>
+      this.#mask.text(safeString(readProperty(error, name) ?? '').slice(0, maxChars));
     const members = readProperty(error, 'errors');
     const isAggregate =
       Array.isArray(members) && (error instanceof AggregateError || members.some(isError));
     const names = listFields(error).filter((name) => !STANDARD_FIELDS.has(name));
     const marks = listMarks(error);
 
-    return {
-      classes: listPrototypes(error).map((each) => safeString(each.constructor?.name)),
-      name: text('name', MAX_MESSAGE_CHARS),
-      message: text('message', MAX_MESSAGE_CHARS),
-      stack: text('stack', 2 * MAX_MESSAGE_CHARS),
-      ...(marks.length > 0 && { symbolMarks: copyData(Object.fromEntries(marks), []) ?? {} }),
-      fields: copyFields(names, [error]),
-      ...(error.cause !== undefined && errorCount < MAX_ERRORS && { cause: store(error.cause) }),
-      ...(isAggregate && {
-        errors: members.flatMap((member) => (errorCount < MAX_ERRORS ? [store(member)] : [])),
-      }),
+    let stored: StoredError = {
+      classes: listPrototypes(error).map((prototype) => safeString(prototype.constructor?.name)),
+      name: copyText('name', MAX_MESSAGE_CHARS),
+      message: copyText('message', MAX_MESSAGE_CHARS),
+      stack: copyText('stack', 2 * MAX_MESSAGE_CHARS),
+      ...(marks.length > 0 && { symbolMarks: this.#copyData(Object.fromEntries(marks), []) ?? {} }),
+      fields: this.#copyFields(names, [error]),
     };
-  };
 
-  try {
-    return store(thrown);
-  } catch {
-    return { thrown: 'something that cannot be described' };
+    const hasRoom = (): boolean => this.#errorCount < MAX_ERRORS;
+    if (error.cause !== undefined && hasRoom())
+      stored = { ...stored, cause: this.copyThrown(error.cause) };
+    if (!isAggregate) return stored;
+
+    const errors = members.flatMap((member) => (hasRoom() ? [this.copyThrown(member)] : []));
+    return { ...stored, errors };
+  }
+
+  /** Copies fields of the last object in `path`. The objects before it are its parents. */
+  #copyFields(names: readonly string[], path: readonly unknown[]): object {
+    const fields: [name: string, value: unknown][] = [];
+    for (const name of names.slice(0, MAX_FIELDS)) {
+      if (name.length > SHORT_CHARS || this.#mask.findLeak(name) !== null) continue;
+
+      const value = readProperty(path.at(-1), name);
+      const isRequest = typeof value === 'object' && REQUEST_FIELD.test(name);
+      if (isRequest || CREDENTIAL_FIELD.test(name)) continue;
+
+      fields.push([name, value]);
+      this.#remainingChars -= name.length;
+    }
+    return Object.fromEntries(fields.map(([name, value]) => [name, this.#copyData(value, path)]));
+  }
+
+  /** Returns undefined for a value that does not fit, or that is not plain data. */
+  #copyData(value: unknown, parents: readonly unknown[]): unknown {
+    const chars = typeof value === 'string' ? value.length + '""'.length : NON_STRING_CHARS;
+    const isShortTopField = parents.length <= 1 && chars <= SHORT_CHARS;
+    if (chars > this.#remainingChars && !isShortTopField) return undefined;
+    this.#remainingChars -= chars;
+
+    if (typeof value === 'string')
+      return this.#mask.findLeak(value) === null ? value : this.#mask.text(value);
+    if (value === null || typeof value === 'boolean' || Number.isFinite(value)) return value;
+    if (typeof value !== 'object') return undefined;
+
+    const isCycle = parents.includes(value);
+    if (isCycle || parents.length > MAX_DEPTH) return undefined;
+    if (value instanceof Date) return value.toJSON();
+
+    const path = [...parents, value];
+    if (Array.isArray(value))
+      return value.flatMap((item) =>
+        this.#remainingChars > 0 ? [this.#copyData(item, path)] : [],
+      );
+    const isClassInstance = listPrototypes(value).length > 1;
+    return isClassInstance ? undefined : this.#copyFields(Object.keys(value), path);
   }
 }
 
@@ -142,7 +171,7 @@ export function restoreError(stored: StoredError, declared: readonly ErrorClass[
   const { classes, fields, symbolMarks = {}, cause, errors, ...texts } = stored;
   const candidates = [...declared, ...KNOWN_CLASSES];
   const [match = Error] = classes.flatMap((name) =>
-    candidates.filter((each) => each.name === name),
+    candidates.filter((candidate) => candidate.name === name),
   );
   const error = Object.setPrototypeOf(new Error(), match.prototype);
 
@@ -172,14 +201,19 @@ export function listWrappedErrors(thrown: unknown): unknown[] {
   return found;
 }
 
+/** Lists an error's `symbolMarks`. Only primitive values are kept. */
 function listMarks(error: object): [key: string, value: unknown][] {
-  return [error, ...listPrototypes(error)]
-    .flatMap((each) => Object.getOwnPropertySymbols(each))
-    .flatMap((symbol): [string, unknown][] => {
-      const key = Symbol.keyFor(symbol);
-      const value = key && readProperty(error, symbol);
-      return key && value !== Object(value) ? [[key, value]] : [];
-    });
+  const owners = [error, ...listPrototypes(error)];
+  const marks: [string, unknown][] = [];
+  for (const symbol of owners.flatMap((owner) => Object.getOwnPropertySymbols(owner))) {
+    const key = Symbol.keyFor(symbol);
+    if (!key) continue;
+
+    const value = readProperty(error, symbol);
+    const isPrimitive = value !== Object(value);
+    if (isPrimitive) marks.push([key, value]);
+  }
+  return marks;
 }
 
 export function listPrototypes(value: object): object[] {
@@ -187,14 +221,20 @@ export function listPrototypes(value: object): object[] {
   return prototype === null ? [] : [prototype, ...listPrototypes(prototype)];
 }
 
+/** The names of the getters of an object's classes, and optionally of their methods. */
+export function listClassMembers(value: object, wanted: 'getters' | 'all'): string[] {
+  const withoutObjectPrototype = listPrototypes(value).slice(0, -1);
+  const members = withoutObjectPrototype.flatMap((prototype) =>
+    Object.entries(Object.getOwnPropertyDescriptors(prototype)),
+  );
+  return members.flatMap(([name, { get }]) => (wanted === 'all' || get !== undefined ? name : []));
+}
+
 /**
  * Lists an object's fields and inherited getters. The getters are included because they may read
  * private fields, which a restored copy would lack.
  */
 function listFields(value: object): string[] {
-  const getters = listPrototypes(value)
-    .slice(0, -1)
-    .flatMap((prototype) => Object.entries(Object.getOwnPropertyDescriptors(prototype)))
-    .flatMap(([name, { get }]) => (get === undefined ? [] : name));
+  const getters = listClassMembers(value, 'getters');
   return [...new Set([...Object.getOwnPropertyNames(value), ...getters])];
 }

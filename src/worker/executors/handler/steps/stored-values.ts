@@ -8,10 +8,17 @@ import { Stream } from 'node:stream';
 import { types } from 'node:util';
 import { MAX_JSON_DEPTH } from '../../../../model/model.js';
 import type { ErrorClass } from '../../../../protocol/handlers.js';
-import { codedError, isError } from '../../errors.js';
+import { isError } from '../../describe-thrown.js';
+import { codedError } from '../../errors.js';
 import type { SecretMask } from '../../mask.js';
 import { isCollection, toLossError } from '../json-loss.js';
-import { listPrototypes, restoreError, type StoredError, storeError } from './stored-errors.js';
+import {
+  listClassMembers,
+  listPrototypes,
+  restoreError,
+  type StoredError,
+  storeError,
+} from './stored-errors.js';
 
 type Path = readonly (string | number)[];
 type Fields = Record<PropertyKey, unknown>;
@@ -41,7 +48,10 @@ const MAX_SEARCHED_ITEMS = 1000;
 const NEVER_MARKED = new Set(['constructor', 'then', 'toJSON']);
 /** The names under which lost symbols are stored. */
 const SYMBOLS = new Map<string, symbol>(
-  [Symbol.iterator, Symbol.asyncIterator, Symbol.toPrimitive].map((each) => [String(each), each]),
+  [Symbol.iterator, Symbol.asyncIterator, Symbol.toPrimitive].map((symbol) => [
+    String(symbol),
+    symbol,
+  ]),
 );
 
 /**
@@ -56,124 +66,162 @@ export function splitValue(
   value: unknown,
   mask: SecretMask,
 ): { json: unknown; parts: StoredPart[] } {
-  const parts = new Map<string, StoredPart>();
-  const path: (string | number)[] = [];
-  const parents: unknown[] = [];
-  const inherited = new Map<unknown, string[]>();
-  let visits = 0;
+  const splitter = new ValueSplitter(step, mask);
+  const json = types.isUint8Array(value) ? value : splitter.copy(value);
+  return { json, parts: [...splitter.parts.values()] };
+}
 
-  const add = (part: Part): null => {
-    const key = JSON.stringify(part);
-    const stored = parts.get(key) ?? { ...part, paths: [] };
-    parts.set(key, stored);
-    stored.paths.push([...path]);
-    return null;
-  };
+/** Walks through one value. It returns a copy for JSON, and collects the parts on the way. */
+class ValueSplitter {
+  /** The key is the part's own JSON, so that equal parts are merged. */
+  readonly parts = new Map<string, StoredPart>();
+  readonly #step: string;
+  readonly #mask: SecretMask;
+  /** The keys, and the objects, that lead from the root to the value that is being copied. */
+  readonly #path: (string | number)[] = [];
+  readonly #parents: unknown[] = [];
+  readonly #membersByPrototype = new Map<unknown, string[]>();
+  #visits = 0;
 
-  const copy = (part: unknown): unknown => {
-    if (++visits > MAX_VISITS)
+  constructor(step: string, mask: SecretMask) {
+    this.#step = step;
+    this.#mask = mask;
+  }
+
+  copy(value: unknown): unknown {
+    this.#visits += 1;
+    if (this.#visits > MAX_VISITS)
       throw codedError(
         'checkpointsTooLarge',
-        `the value of '${step}' has too many parts: return only those that you need`,
+        `the value of '${this.#step}' has too many parts: return only those that you need`,
       );
 
-    if (typeof part === 'number' && !Number.isFinite(part)) return add({ number: String(part) });
-    if (typeof part === 'bigint' && Number.isSafeInteger(Number(part)) && !hasToJson(part))
-      return add({ bigint: String(part) });
-    if (typeof part !== 'object' || part === null || types.isBoxedPrimitive(part)) return part;
+    if (typeof value === 'number' && !Number.isFinite(value)) {
+      this.#addPart({ number: String(value) });
+      return null;
+    }
+    const isSmallBigint = typeof value === 'bigint' && Number.isSafeInteger(Number(value));
+    if (isSmallBigint && !hasToJson(value)) {
+      this.#addPart({ bigint: String(value) });
+      return null;
+    }
+    if (typeof value !== 'object' || value === null || types.isBoxedPrimitive(value)) return value;
 
-    if (isError(part)) return copyError(part);
-    if (hasToJson(part)) return copyByToJson(part);
+    if (isError(value)) return this.#copyError(value);
+    if (hasToJson(value)) return this.#copyByToJson(value);
 
-    if (isCollection(part))
-      throw toLossError(`${formatPath(path)} is an instance of ${part.constructor?.name}`);
-    if (parents.length === MAX_JSON_DEPTH)
-      throw toLossError(`${formatPath(path)} nests deeper than ${MAX_JSON_DEPTH} levels`);
-    return copyObject(part as Fields);
-  };
+    if (isCollection(value))
+      throw toLossError(`${formatPath(this.#path)} is an instance of ${value.constructor?.name}`);
+    if (this.#parents.length === MAX_JSON_DEPTH)
+      throw toLossError(`${formatPath(this.#path)} nests deeper than ${MAX_JSON_DEPTH} levels`);
+    return this.#copyObject(value as Fields);
+  }
 
   /** Also returns plain JSON, for readers that do not restore errors: the API and 0.4.0 workers. */
-  const copyError = (original: Error): unknown => {
-    const error = storeError(original, mask);
-    add({ error, hasToJson: hasToJson(original) });
-    const shown = hasToJson(original) ? storeError(original.toJSON(''), mask) : error;
+  #copyError(original: Error): unknown {
+    const error = storeError(original, this.#mask);
+    this.#addPart({ error, hasToJson: hasToJson(original) });
+
+    const shown = hasToJson(original) ? storeError(original.toJSON(''), this.#mask) : error;
     if ('thrown' in shown) return shown.thrown ?? null;
     return { name: shown.name, message: shown.message, ...shown.fields };
-  };
+  }
 
-  const copyByToJson = (part: { toJSON(key: string): unknown }): unknown => {
+  /** An object with `toJSON`, such as an ORM's row, loses the getters that its JSON leaves out. */
+  #copyByToJson(object: { toJSON(key: string): unknown }): unknown {
     // A Buffer gets no markers. `Buffer.from` accepts the JSON form of a Buffer, but first reads
     // `buffer` and `length` to find out what it was given.
-    const getters = ArrayBuffer.isView(part) ? [] : listInherited(part, false);
-    if (getters.length === 0) return part;
+    const getters = ArrayBuffer.isView(object) ? [] : this.#listInherited(object, 'getters');
+    if (getters.length === 0) return object;
 
-    const given = part.toJSON(String(path.at(-1) ?? ''));
-    if (typeof given !== 'object' || given === null || isOpaque(given) || given === part)
-      return { toJSON: () => given };
+    // The result is returned in a wrapper, so that the encoder does not call `toJSON` a second
+    // time.
+    const result = object.toJSON(String(this.#path.at(-1) ?? ''));
+    const hasFields = typeof result === 'object' && result !== null && !isOpaque(result);
+    if (!hasFields || result === object) return { toJSON: () => result };
 
-    const json = getters.includes('id') ? withId(part, given) : given;
-    mark(
-      part,
-      getters.filter((name) => !Object.hasOwn(json, name) && !isUnsetField(part, name)),
+    const json = getters.includes('id') ? withId(object, result) : result;
+    const lost = getters.filter(
+      (name) => !Object.hasOwn(json, name) && !isUnsetField(object, name),
     );
+    this.#addLoss(object, lost);
     return { toJSON: () => json };
-  };
+  }
 
-  const copyObject = (part: Fields): unknown => {
-    const isArray = Array.isArray(part);
+  #copyObject(object: Fields): unknown {
+    const isArray = Array.isArray(object);
     // PERF: an object without a prototype is slow, and only a field named `__proto__` needs one.
-    const empty = Object.hasOwn(part, '__proto__') ? Object.create(null) : {};
-    const json: Fields = isArray ? new Array(part.length) : empty;
+    const empty = Object.hasOwn(object, '__proto__') ? Object.create(null) : {};
+    const json: Fields = isArray ? new Array(object.length) : empty;
     const lost: string[] = [];
 
-    parents.push(part);
-    for (const key of isArray ? part.keys() : listStoredKeys(part)) {
-      const field = part[key];
-      path.push(key);
-      if (
-        typeof field === 'symbol' ||
-        (typeof field === 'object' && parents.includes(field)) ||
-        (typeof field === 'function' && !hasToJson(field))
-      )
-        lost.push(String(key));
-      else json[key] = copy(field);
-      path.pop();
+    this.#parents.push(object);
+    for (const key of isArray ? object.keys() : listStoredKeys(object)) {
+      const field = object[key];
+      this.#path.push(key);
+      if (this.#isLost(field)) lost.push(String(key));
+      else json[key] = this.copy(field);
+      this.#path.pop();
     }
-    parents.pop();
+    this.#parents.pop();
 
-    const isLong = isArray && part.constructor === Array && part.length > MAX_SEARCHED_ITEMS;
-    const own = isLong ? [] : Object.getOwnPropertyNames(part);
-    const hasState = isOpaque(part);
-    for (const name of own.concat(listInherited(part, hasState)))
+    // JSON also loses whatever is inherited or not enumerable.
+    const isLongArray =
+      isArray && object.constructor === Array && object.length > MAX_SEARCHED_ITEMS;
+    const ownNames = isLongArray ? [] : Object.getOwnPropertyNames(object);
+    const hasHiddenState = isOpaque(object);
+    const inheritedNames = this.#listInherited(object, hasHiddenState ? 'all' : 'getters');
+    for (const name of ownNames.concat(inheritedNames)) {
       if (!Object.hasOwn(json, name)) lost.push(name);
-    if (hasState || marked.has(part))
-      for (const [name, symbol] of SYMBOLS) if (!isArray && symbol in part) lost.push(name);
+    }
 
-    mark(part, lost);
+    const mayLoseSymbols = !isArray && (hasHiddenState || marked.has(object));
+    if (mayLoseSymbols) {
+      for (const [name, symbol] of SYMBOLS) {
+        if (symbol in object) lost.push(name);
+      }
+    }
+
+    this.#addLoss(object, lost);
     return json;
-  };
+  }
 
-  const listInherited = (part: object, withMethods: boolean): string[] => {
-    const prototype = Object.getPrototypeOf(part);
+  /** JSON cannot hold a cycle, a function or a symbol. */
+  #isLost(field: unknown): boolean {
+    if (typeof field === 'object') return this.#parents.includes(field);
+    if (typeof field === 'function') return !hasToJson(field);
+    return typeof field === 'symbol';
+  }
+
+  #listInherited(object: object, wanted: 'getters' | 'all'): string[] {
+    const prototype = Object.getPrototypeOf(object);
     if (prototype === Object.prototype || prototype === Array.prototype) return [];
-    const names = inherited.get(prototype) ?? listMembers(part, withMethods);
-    inherited.set(prototype, names);
+
+    const names = this.#membersByPrototype.get(prototype) ?? listClassMembers(object, wanted);
+    this.#membersByPrototype.set(prototype, names);
     return names;
-  };
+  }
 
-  const mark = (part: object, names: readonly string[]): void => {
+  /** Records that these properties of the current object must become markers. */
+  #addLoss(object: object, names: readonly string[]): void {
     if (names.length === 0) return;
-    // A promise inside a value must not look as if it had resolved with an empty object.
-    const lost = [...new Set(names)].filter(
-      (name) =>
-        !NEVER_MARKED.has(name) || (name === 'then' && (types.isPromise(part) || marked.has(part))),
-    );
-    const className = String(part.constructor?.name ?? 'Object');
-    if (lost.length > 0) add({ step, className, ...marked.get(part), lost });
-  };
 
-  const json = types.isUint8Array(value) ? value : copy(value);
-  return { json, parts: [...parts.values()] };
+    const lost = [...new Set(names)].filter((name) => {
+      // A promise inside a value must not look as if it had resolved with an empty object.
+      if (name === 'then') return types.isPromise(object) || marked.has(object);
+      return !NEVER_MARKED.has(name);
+    });
+    const className = String(object.constructor?.name ?? 'Object');
+    if (lost.length > 0)
+      this.#addPart({ step: this.#step, className, ...marked.get(object), lost });
+  }
+
+  #addPart(part: Part): void {
+    const key = JSON.stringify(part);
+    const stored = this.parts.get(key) ?? { ...part, paths: [] };
+    this.parts.set(key, stored);
+    stored.paths.push([...this.#path]);
+  }
 }
 
 const hasToJson = (value: unknown): value is { toJSON(key: string): unknown } =>
@@ -191,7 +239,8 @@ function isUnsetField(row: object, name: string): boolean {
     const value = (row as Fields)[name];
     // The getter of a lazy relation returns a promise, whose rejection must not go unhandled.
     if (types.isPromise(value)) value.catch(() => {});
-    return value === undefined || (value !== null && hasToJson(value) && isEmpty(value.toJSON('')));
+    if (value === undefined) return true;
+    return value !== null && hasToJson(value) && isEmpty(value.toJSON(''));
   } catch {
     return false;
   }
@@ -204,7 +253,9 @@ const isEmpty = (json: unknown): boolean =>
     listPrototypes(json as object).length <= 1 &&
     Object.values(json as object).every(isEmpty));
 
-/** The `id` of a Mongoose document is a getter for its `_id` as a string, which `toJSON` leaves out. */
+/**
+ * The `id` of a Mongoose document is a getter for its `_id` as a string, which `toJSON` leaves out.
+ */
 function withId(document: object, json: object): object {
   if (!Object.hasOwn(json, '_id') || Object.hasOwn(json, 'id')) return json;
   try {
@@ -231,13 +282,6 @@ function listStoredKeys(value: Fields): string[] {
   return isResponse ? keys.filter((key) => key !== 'config') : keys;
 }
 
-/** The names of the getters of an object's classes, and optionally of their methods. */
-const listMembers = (value: object, withMethods: boolean): string[] =>
-  listPrototypes(value)
-    .slice(0, -1)
-    .flatMap((prototype) => Object.entries(Object.getOwnPropertyDescriptors(prototype)))
-    .flatMap(([name, { get }]) => (withMethods || get !== undefined ? name : []));
-
 const formatPath = (path: Path): string => path.map((key) => `.${key}`).join('');
 
 /** Puts the parts into `json`, which it changes. A marker calls `onRead` before it throws. */
@@ -248,30 +292,39 @@ export function restoreParts(
   onRead: (step: string, error: Error) => void,
 ): unknown {
   const root: Fields = { json };
-  for (const { paths, ...part } of parts)
+  for (const { paths, ...part } of parts) {
     for (const path of paths) {
-      let [parent, key]: [Fields, PropertyKey] = [root, 'json'];
+      // Walk down the path, until `parent[key]` is the place of the part.
+      let parent = root;
+      let key: PropertyKey = 'json';
       for (const next of path) {
-        [parent, key] = [parent[key] as Fields, next];
+        parent = parent[key] as Fields;
+        key = next;
         if (!Object.hasOwn(parent, key)) throw new TypeError(`it lacks value${formatPath(path)}`);
       }
 
       const plain = parent[key] as object;
-      if ('lost' in part) addMarkers(plain, part, path, onRead);
-      else if ('number' in part) parent[key] = Number(part.number);
-      else if ('bigint' in part) parent[key] = BigInt(part.bigint);
-      else {
+      if ('lost' in part) {
+        addMarkers(plain, part, path, onRead);
+      } else if ('number' in part) {
+        parent[key] = Number(part.number);
+      } else if ('bigint' in part) {
+        parent[key] = BigInt(part.bigint);
+      } else {
         const error = restoreError(structuredClone(part.error), errorClasses);
         parent[key] = part.hasToJson && isError(error) ? withJson(error, plain) : error;
       }
     }
+  }
   return root['json'];
 }
 
 /** Gives an error the fields and the result of its own `toJSON`. */
 function withJson(error: Error, json: unknown): Error {
-  for (const [name, value] of Object.entries(typeof json === 'object' ? (json ?? {}) : {}))
+  const fields = typeof json === 'object' && json !== null ? json : {};
+  for (const [name, value] of Object.entries(fields)) {
     if (!(name in error)) Object.assign(error, { [name]: value });
+  }
   return Object.defineProperty(error, 'toJSON', { value: () => json, configurable: true });
 }
 

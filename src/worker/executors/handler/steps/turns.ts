@@ -46,7 +46,9 @@ export class Turns {
 
   /** Delivers the next answer. Returns false if there is none, or if it is not supplied yet. */
   deliverNext(): boolean {
-    if (this.#reserved[0]?.deliver === null) return false;
+    const isNextUnsupplied = this.#reserved[0]?.deliver === null;
+    if (isNextUnsupplied) return false;
+
     const next = this.#reserved.shift() ?? this.#outcomes.remove();
     next?.deliver?.();
     return next !== undefined;

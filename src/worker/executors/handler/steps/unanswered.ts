@@ -18,7 +18,7 @@ export class UnansweredSteps {
   /** Why the run has ended, or null until then. */
   #message: string | null = null;
   #error: SuspendedError | null = null;
-  #turns = 0;
+  #rounds = 0;
   #isScheduled = false;
 
   constructor(clock: Clock) {
@@ -52,7 +52,8 @@ export class UnansweredSteps {
   #schedule(): void {
     const message = this.#message;
     if (message === null || this.#isScheduled || this.calls.size === 0) return;
-    if (this.#turns++ > MAX_STEPS) return;
+    if (this.#rounds > MAX_STEPS) return;
+    this.#rounds += 1;
 
     this.#isScheduled = true;
     this.#clock.soon(() => {
@@ -70,7 +71,7 @@ export class UnansweredSteps {
 
 /** Whether this is a SuspendedError, or has one among its causes. */
 export const isSuspension = (error: unknown): boolean =>
-  listWrappedErrors(error).some((each) => each instanceof SuspendedError);
+  listWrappedErrors(error).some((wrapped) => wrapped instanceof SuspendedError);
 
 const filter = getProcessWide('suspensionFilter', { isInstalled: false });
 
@@ -87,14 +88,20 @@ function ignoreUnhandledSuspensions(): void {
   const { emit } = process;
   const ignored = new WeakSet<object>();
   process.emit = function (this: unknown, event: string, ...values: object[]): boolean {
+    // The first argument is a promise for `rejectionHandled`, and an error for the other two
+    // events.
     const [first, promise] = values as [object, object?];
     if (event === 'rejectionHandled' && ignored.has(first)) return true;
 
     const isError = event === 'unhandledRejection' || event === 'uncaughtException';
-    // A `catch` may have replaced the suspension with an error that has no cause. That is logged.
     const owner = event === 'unhandledRejection' ? getCurrentOwner() : null;
-    if (owner?.hasRejectedSteps) owner.onUncaughtError(first);
-    else if (!isError || !isSuspension(first)) return Reflect.apply(emit, this, [event, ...values]);
+    if (owner?.hasRejectedSteps) {
+      // A `catch` may have replaced the suspension with another error, which the attempt only logs.
+      owner.onUncaughtError(first);
+    } else {
+      const isUnhandledSuspension = isError && isSuspension(first);
+      if (!isUnhandledSuspension) return Reflect.apply(emit, this, [event, ...values]);
+    }
 
     if (typeof promise === 'object') ignored.add(promise);
     return true;

@@ -1,0 +1,42 @@
+/** Turns the value that a handler has returned into the outcome of its attempt. */
+import { MAX_JSON_DEPTH } from '../../../model/model.js';
+import { encodeValue, isBytes, nestsDeeper, receivedBytes } from '../../../shared/payload.js';
+import { createOutcome, type ExecutionOutcome, MAX_VALUE_BYTES, safeString } from '../executor.js';
+import { checkJsonLoss, isCollection } from './json-loss.js';
+
+/** The failure for a result that cannot be stored. The work is done, so the task is not retried. */
+const invalidResult = (error: string): ExecutionOutcome =>
+  createOutcome('failed', { error, nonRetryable: true });
+
+export function valueToOutcome(value: unknown): ExecutionOutcome {
+  if (value === undefined || value === null) return createOutcome('succeeded', {});
+
+  let encoded: ReturnType<typeof encodeValue>;
+  try {
+    encoded = encodeValue(value);
+    checkJsonLoss(value, isCollection);
+  } catch (error) {
+    return invalidResult(`the handler's result cannot be written as JSON: ${safeString(error)}`);
+  }
+  if (encoded === undefined)
+    return invalidResult(`the handler's result cannot be written as JSON: it is a ${typeof value}`);
+
+  if (typeof encoded === 'string' && nestsTooDeeply(encoded))
+    return invalidResult(
+      `the handler's result nests deeper than ${MAX_JSON_DEPTH} levels: flatten it, or return it as a string`,
+    );
+
+  if (encoded.length > MAX_VALUE_BYTES) {
+    const unit = isBytes(encoded) ? 'bytes' : 'bytes of JSON';
+    return invalidResult(
+      `the handler's result is ${encoded.length} ${unit}; at most ${MAX_VALUE_BYTES} are allowed: store it elsewhere and return where`,
+    );
+  }
+  return createOutcome('succeeded', { payload: encoded }, receivedBytes(encoded));
+}
+
+/** Clients that read plain JSON would reject a value that nests too deeply. */
+function nestsTooDeeply(json: string): boolean {
+  // Each level takes at least two characters, so a short value does not need to be parsed.
+  return json.length > 2 * MAX_JSON_DEPTH && nestsDeeper(JSON.parse(json), MAX_JSON_DEPTH);
+}

@@ -1,9 +1,13 @@
 import type { CommandOutput, RunningCommand } from '../command.js';
+import { SIGNAL_EXIT_BASE } from './exit-outcome.js';
 import type { Program } from './launcher.js';
-import { explainStartError } from './start-error.js';
+import { explainStartError, NOT_RUNNABLE } from './start-error.js';
 import type { Supervisor } from './supervisor.js';
 
-/** Runs a command under a supervisor of its own, in the control groups of the program `instance`. */
+/**
+ * Runs a command for `quorate services exec`. The command has a supervisor of its own, but shares
+ * the user, environment and control groups of the service's program, `instance`.
+ */
 export function runBeside(
   supervisor: Supervisor,
   instance: Program,
@@ -24,11 +28,11 @@ export function runBeside(
       onStartError(failure) {
         const explained = explainStartError(program, failure);
         output.write('stderr', Buffer.from(`${explained.error}\n`));
-        exitCode = explained.exitCode ?? 126;
+        exitCode = explained.exitCode ?? NOT_RUNNABLE;
       },
       onInterrupted() {},
       onExit({ code, signal }) {
-        exitCode = code ?? 128 + (signal as number);
+        exitCode = code ?? SIGNAL_EXIT_BASE + (signal as number);
         supervisor.kill();
       },
       onEmpty: () => resolve(exitCode),

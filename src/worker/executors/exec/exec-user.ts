@@ -1,3 +1,7 @@
+/**
+ * A worker that is root runs the programs of tasks as another user, so that they cannot read the
+ * worker's token and secrets. This file finds that user.
+ */
 import { spawnSync } from 'node:child_process';
 import { readFileSync, statSync } from 'node:fs';
 import type { Logger } from '../../../shared/logger.js';
@@ -32,10 +36,12 @@ export function chooseExecUser(
   development: boolean,
 ): ExecUser | null {
   const ownUid = process.getuid?.();
+  const isRoot = ownUid === 0;
   if (requested === undefined) {
-    if (ownUid !== 0) return null;
-    const user = findUser(DEFAULT_USER) ?? (development ? null : findUser(NOBODY));
-    return user !== null && succeedsAs(user, 'true') ? user : null;
+    if (!isRoot) return null;
+    let user = findUser(DEFAULT_USER);
+    if (user === null && !development) user = findUser(NOBODY);
+    return user !== null && canSwitchTo(user) ? user : null;
   }
 
   if (requested === String(ownUid)) return null;
@@ -47,7 +53,7 @@ export function chooseExecUser(
 
   if (user.uid === ownUid) return null;
   // Root is required: otherwise programs would inherit the worker's capability to switch users.
-  if (ownUid !== 0 || !succeedsAs(user, 'true'))
+  if (!isRoot || !canSwitchTo(user))
     throw new ExecUserError(
       `this worker cannot run programs as ${user.name}: start it as root, with CAP_SETUID and CAP_SETGID`,
     );
@@ -64,11 +70,16 @@ export function warnIfReadable(user: ExecUser, path: string, logger: Logger): vo
 }
 
 function succeedsAs({ uid, gid }: ExecUser, script: string, ...args: string[]): boolean {
-  return (
-    spawnSync('/bin/sh', ['-c', script, ...args], { uid, gid, env: {}, stdio: 'ignore' }).status ===
-    0
-  );
+  const shell = spawnSync('/bin/sh', ['-c', script, ...args], {
+    uid,
+    gid,
+    env: {},
+    stdio: 'ignore',
+  });
+  return shell.status === 0;
 }
+
+const canSwitchTo = (user: ExecUser): boolean => succeedsAs(user, 'true');
 
 /** Looks up a name or a user id. An id needs no account: its group then has the same number. */
 function findUser(nameOrId: string): ExecUser | null {
@@ -84,9 +95,8 @@ function findUser(nameOrId: string): ExecUser | null {
   }
 
   const [name = '', , uid, gid, , home = ''] = entry;
-  const groups = spawnSync('id', ['-G', '--', name], { encoding: 'utf8' }).stdout?.match(
-    /\d+/g,
-  ) ?? [gid];
+  const { stdout } = spawnSync('id', ['-G', '--', name], { encoding: 'utf8' });
+  const groups = stdout?.match(/\d+/g) ?? [gid];
   return {
     name,
     uid: Number(uid),

@@ -89,25 +89,27 @@ export class LauncherPool {
       : Supervisor.start({ namespace: mode === 'namespace', maxOpenFiles, clock });
   }
 
-  /** Without root, `namespace` is opt-in: its user namespace breaks sudo and setuid. */
+  /** The modes to try, the strongest first. */
+  #listCandidates(): readonly Isolation[] {
+    const { isolation } = this.#options;
+    if (isolation !== null) return [isolation];
+
+    // Without root, `namespace` is opt-in, because its user namespace breaks sudo and setuid.
+    const isRoot = process.getuid?.() === 0;
+    return isRoot ? ['namespace', 'tree', 'group'] : ['tree', 'group'];
+  }
+
   async #detectIsolation(): Promise<Isolation> {
     const { isolation, logger } = this.#options;
-    const modes: readonly Isolation[] =
-      isolation !== null
-        ? [isolation]
-        : process.getuid?.() === 0
-          ? ['namespace', 'tree', 'group']
-          : ['tree', 'group'];
-
     const failures: Record<string, string> = {};
-    for (const mode of modes) {
+    for (const mode of this.#listCandidates()) {
       try {
         // On other systems a supervisor would start, but it could neither adopt orphans nor find
         // them in /proc.
         if (mode !== 'group' && !isLinux) throw new Error(`the isolation ${mode} needs Linux`);
         this.release(await this.#create(mode));
-        const weak = mode === 'group' && isolation === null;
-        logger.log(weak ? 'warn' : 'info', DESCRIPTIONS[mode], {
+        const isWeakFallback = mode === 'group' && isolation === null;
+        logger.log(isWeakFallback ? 'warn' : 'info', DESCRIPTIONS[mode], {
           isolation: mode,
           ...(Object.keys(failures).length === 0 ? {} : { failures }),
         });

@@ -1,3 +1,14 @@
+/**
+ * Limits the memory, processor time and processes of programs, with Linux control groups:
+ *
+ *   the group in which the worker was started
+ *     quorate-worker       the worker itself (only in version 2 of control groups)
+ *     quorate-KEY-N        the *pool* of all programs, which leaves room for the rest of the machine
+ *       attempt-EPOCH-N    one attempt, with the limits of its task
+ *
+ * Version 1 has a separate tree like this for each controller (memory, cpu and pids). Version 2 has
+ * one tree for all of them.
+ */
 import {
   accessSync,
   constants,
@@ -48,6 +59,7 @@ export interface AttemptCgroup {
   remove(): void;
 }
 
+const DEFAULT_PID_MAX = 32_768;
 const CPU_PERIOD_US = 100_000;
 /** The smallest quota that the kernel accepts. */
 const MIN_CPU_QUOTA_US = 1000;
@@ -69,11 +81,7 @@ export interface CgroupLimitsOptions {
 /** Makes group names unique, also among several workers in one process. */
 let sequence = 0;
 
-/**
- * Limits programs with two levels of control groups. The pool holds all programs, and keeps memory
- * and process ids free for the rest of the machine. In it, each attempt has a group with the limits
- * of its task.
- */
+/** The pool of one worker. */
 export class CgroupLimits {
   /** The memory limit of all programs together. */
   readonly maxMemoryMiB: number;
@@ -98,11 +106,9 @@ export class CgroupLimits {
       throw new Error('the control groups for memory and processor time have different versions');
     for (const { directory } of [memory, cpu]) accessSync(directory, constants.W_OK);
 
-    const hasPids =
-      pids?.version === memory.version &&
-      (pids.version === 1 ||
-        /\bpids\b/.test(tryReadFile(join(pids.directory, 'cgroup.controllers')) ?? ''));
-    const name = `${PREFIX}${OWN_PROCESS_KEY}-${++sequence}`;
+    const hasPids = pids?.version === memory.version && offersPidsController(pids);
+    sequence += 1;
+    const name = `${PREFIX}${OWN_PROCESS_KEY}-${sequence}`;
     this.#pool = {
       memory: join(memory.directory, name),
       cpu: join(cpu.directory, name),
@@ -112,15 +118,8 @@ export class CgroupLimits {
     this.#clock = clock;
 
     this.maxMemoryMiB = maxTaskMemoryMiB(options.maxMemoryMiB);
-    const kernelLimits = ['pid_max', 'threads-max'].map((file) =>
-      Number(tryReadFile(`/proc/sys/kernel/${file}`) ?? 32_768),
-    );
-    this.#maxPoolProcesses = Math.ceil(
-      Math.min(
-        ...kernelLimits,
-        hasPids ? readEffectiveLimit('pids', pids) : Number.POSITIVE_INFINITY,
-      ) / 2,
-    );
+    // The pool may take half of the available processes, and one attempt half of the pool's.
+    this.#maxPoolProcesses = Math.ceil(readProcessLimit(hasPids ? pids : null) / 2);
     this.#maxProcesses = Math.min(
       options.maxProcesses ?? DEFAULT_MAX_PROCESSES,
       Math.ceil(this.#maxPoolProcesses / 2),
@@ -132,13 +131,14 @@ export class CgroupLimits {
     try {
       this.create(0, { cpuMillis: 0, memoryMiB: 0 }).remove();
     } finally {
-      this.#remove(this.#poolDirectories, 1);
+      this.#remove(this.#poolDirectories, { tries: 1 });
     }
   }
 
   /** Throws the error of the system if a group cannot be created. */
   create(epoch: number, { cpuMillis, memoryMiB }: ResourceRequest): AttemptCgroup {
-    const name = `attempt-${epoch}-${++sequence}`;
+    sequence += 1;
+    const name = `attempt-${epoch}-${sequence}`;
     const memory = join(this.#pool.memory, name);
     const cpu = cpuMillis > 0 ? join(this.#pool.cpu, name) : null;
     const pids = this.#pool.pids === null ? null : join(this.#pool.pids, name);
@@ -165,7 +165,7 @@ export class CgroupLimits {
         this.#limitCpu(cpu, Math.max(MIN_CPU_QUOTA_US, (cpuMillis * CPU_PERIOD_US) / 1000));
       if (pids !== null) writeFileSync(join(pids, 'pids.max'), String(this.#maxProcesses));
     } catch (error) {
-      this.#remove([...directories, ...this.#poolDirectories], 1);
+      this.#remove([...directories, ...this.#poolDirectories], { tries: 1 });
       throw error;
     }
 
@@ -208,21 +208,19 @@ export class CgroupLimits {
     return Number(tryReadFile(join(group, 'memory.max_usage_in_bytes'))) >= bytes * 0.99;
   }
 
-  /** Limits the swap space, too. A system without swap accounting has no such file. */
+  /** Also keeps the group from using swap space to exceed the limit. */
   #limitMemory(group: string, bytes: number): void {
-    writeFileSync(
-      join(group, this.#version === 1 ? 'memory.limit_in_bytes' : 'memory.max'),
-      String(bytes),
-    );
+    const isVersion1 = this.#version === 1;
+    writeFileSync(join(group, isVersion1 ? 'memory.limit_in_bytes' : 'memory.max'), String(bytes));
+
+    // Version 1 limits memory and swap together, whereas version 2 limits swap by itself.
+    const swapFile = isVersion1 ? 'memory.memsw.limit_in_bytes' : 'memory.swap.max';
+    const swapLimit = isVersion1 ? bytes : 0;
     try {
-      writeFileSync(
-        join(group, this.#version === 1 ? 'memory.memsw.limit_in_bytes' : 'memory.swap.max'),
-        this.#version === 1 ? String(bytes) : '0',
-        {
-          flag: 'r+',
-        },
-      );
-    } catch {}
+      writeFileSync(join(group, swapFile), String(swapLimit), { flag: 'r+' });
+    } catch {
+      // A system without swap accounting has no such file.
+    }
   }
 
   #limitCpu(group: string, quotaUs: number): void {
@@ -243,12 +241,12 @@ export class CgroupLimits {
   /** Removes the groups of workers that were killed. */
   #removeOrphans(): void {
     for (const parent of this.#poolDirectories.map((pool) => dirname(pool))) {
-      const remaining = readdirSync(parent).filter((name) => {
+      const orphans = readdirSync(parent).filter((name) => {
         const [, processKey] = /^quorate-(\d+\.\d+)-\d+$/.exec(name) ?? [];
         return processKey !== undefined && !isAlive(processKey);
       });
-      const directories = remaining.flatMap((name) => withChildren(join(parent, name)));
-      this.#remove(directories, REMOVE_TRIES, true);
+      const directories = orphans.flatMap((name) => withChildren(join(parent, name)));
+      this.#remove(directories, { areOrphans: true });
     }
   }
 
@@ -256,12 +254,30 @@ export class CgroupLimits {
    * The kernel refuses to remove a group that has processes, so this tries again. After `close`,
    * orphans are left to the next worker, because the tries would delay the end of this process.
    */
-  #remove(directories: readonly string[], tries = REMOVE_TRIES, areOrphans = false): void {
+  #remove(directories: readonly string[], { tries = REMOVE_TRIES, areOrphans = false } = {}): void {
     const remaining = directories.filter((directory) => !removeGroup(directory));
-    if (this.#closed) for (const pool of this.#poolDirectories) removeGroup(pool);
-    if (remaining.length > 0 && tries > 1 && !(areOrphans && this.#closed))
-      this.#clock.after(REMOVE_MS, () => this.#remove(remaining, tries - 1, areOrphans));
+    if (this.#closed) {
+      for (const pool of this.#poolDirectories) removeGroup(pool);
+    }
+
+    const isLeftToNextWorker = areOrphans && this.#closed;
+    if (remaining.length === 0 || tries <= 1 || isLeftToNextWorker) return;
+    this.#clock.after(REMOVE_MS, () => this.#remove(remaining, { tries: tries - 1, areOrphans }));
   }
+}
+
+function offersPidsController({ version, directory }: CgroupPath): boolean {
+  if (version === 1) return true;
+  return /\bpids\b/.test(tryReadFile(join(directory, 'cgroup.controllers')) ?? '');
+}
+
+/** How many processes and threads the kernel and this control group allow. */
+function readProcessLimit(group: CgroupPath | null): number {
+  const limits = ['pid_max', 'threads-max'].map((file) =>
+    Number(tryReadFile(`/proc/sys/kernel/${file}`) ?? DEFAULT_PID_MAX),
+  );
+  if (group !== null) limits.push(readEffectiveLimit('pids', group));
+  return Math.min(...limits);
 }
 
 /**
@@ -327,12 +343,8 @@ function removeGroup(directory: string): boolean {
 /** The groups of a pool, and then the pool itself. Empty if another worker has just removed it. */
 function withChildren(pool: string): string[] {
   try {
-    return [
-      ...readdirSync(pool).flatMap((name) =>
-        name.startsWith('attempt-') ? [join(pool, name)] : [],
-      ),
-      pool,
-    ];
+    const names = readdirSync(pool).filter((name) => name.startsWith('attempt-'));
+    return [...names.map((name) => join(pool, name)), pool];
   } catch {
     return [];
   }

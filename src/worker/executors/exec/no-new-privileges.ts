@@ -16,11 +16,14 @@ export function withNoNewPrivileges(
 ): { readonly command: readonly string[]; readonly environment: Program['environment'] } {
   if (user === null || process.platform !== 'linux') return { command, environment };
 
+  // The loader's variables are set by `env`, which runs only after setpriv has done its work.
   const variables = Object.entries(environment);
-  const late = variables.filter(([name]) => LOADER_VARIABLE.test(name));
-  const assignments = late.map(([name, value]) => `${name}=${value}`);
+  const loaderVariables = variables.filter(([name]) => LOADER_VARIABLE.test(name));
+  const assignments = loaderVariables.map(([name, value]) => `${name}=${value}`);
   return {
     command: [SETPRIV, '--no-new-privs', '/usr/bin/env', ...assignments, ...command],
-    environment: Object.fromEntries(variables.filter((variable) => !late.includes(variable))),
+    environment: Object.fromEntries(
+      variables.filter((variable) => !loaderVariables.includes(variable)),
+    ),
   };
 }

@@ -8,7 +8,7 @@ import type { OutputStream } from './launcher.js';
 
 const run = promisify(execFile);
 /** The buffer of drain(). A listener must copy the chunk at once. */
-const scratch = Buffer.allocUnsafe(1 << 16);
+const drainBuffer = Buffer.allocUnsafe(1 << 16);
 /** Enough to empty any pipe. Bounded, because an escaped process could write forever. */
 const MAX_DRAIN_READS = 64;
 
@@ -47,13 +47,11 @@ export class OutputPipes {
       // A program that runs as another user can open them by name, too.
       await run('mkfifo', ['-m', '666', out, err]);
 
-      const reading = [out, err].map((path) =>
-        open(path, constants.O_RDONLY | constants.O_NONBLOCK),
-      ) as [number, number];
-      const [stdout, stderr] = [out, err].map((path) => open(path, constants.O_WRONLY)) as [
-        number,
-        number,
-      ];
+      // Open the read ends first, because opening a FIFO for writing blocks until it has a reader.
+      const readFlags = constants.O_RDONLY | constants.O_NONBLOCK;
+      const reading = [open(out, readFlags), open(err, readFlags)] as const;
+      const stdout = open(out, constants.O_WRONLY);
+      const stderr = open(err, constants.O_WRONLY);
       return { pipes: new OutputPipes(reading), ends: { stdout, stderr } };
     } catch (error) {
       for (const fd of opened) closeSync(fd);
@@ -80,12 +78,12 @@ export class OutputPipes {
       for (let reads = 0; reads < MAX_DRAIN_READS; reads++) {
         let length = 0;
         try {
-          length = readSync(fd, scratch);
+          length = readSync(fd, drainBuffer);
         } catch {
           // EAGAIN: the pipe is empty.
         }
         if (length === 0) break;
-        this.onChunk(name, scratch.subarray(0, length));
+        this.onChunk(name, drainBuffer.subarray(0, length));
       }
     }
   }

@@ -36,7 +36,7 @@ export function findPrograms(
   const run = assignment.run as ExecRun;
   const program = run.argv[0] as string;
   const programs = [program, ...(assignment.preflight?.programs ?? [])];
-  const argv = ['/bin/sh', '-c', SCRIPT, 'sh', ...programs.filter((each) => !isInVolume(each))];
+  const argv = ['/bin/sh', '-c', SCRIPT, 'sh', ...programs.filter((path) => !isInVolume(path))];
   const shell = start({ ...assignment, run: { ...run, argv } });
 
   return {

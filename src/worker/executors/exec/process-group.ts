@@ -1,3 +1,8 @@
+/**
+ * The launcher for machines on which supervisor.ts does not work. It runs one program in a process
+ * group of its own, and signals that group. It cannot find a process that has left the group, such
+ * as a daemon.
+ */
 import { type ChildProcess, spawn } from 'node:child_process';
 import { closeSync, writeFileSync } from 'node:fs';
 import { constants } from 'node:os';
@@ -20,7 +25,10 @@ const ORPHAN_CHECK_MS = 200;
 /** Enough for two paths. */
 const MAX_REPORT_LENGTH = 10_000;
 
-/** The fallback without a supervisor. Serves one attempt; misses processes that leave the group. */
+/** The descriptors of start-script.ts on which it reports a failed start, and has its channel. */
+const REPORT_DESCRIPTOR = 3;
+const FIRST_CHANNEL_DESCRIPTOR = 5;
+
 export class ProcessGroup implements ProcessLauncher {
   readonly reusable = false;
   readonly #reaper: ProcessReaper;
@@ -48,7 +56,6 @@ export class ProcessGroup implements ProcessLauncher {
   }
 
   run(program: Program, events: ProgramEvents): void {
-    const { user, mergeOutput } = program;
     this.#events = events;
     this.#stopScope = program.stopScope;
     const ends = this.#ends as WriteEnds;
@@ -64,31 +71,7 @@ export class ProcessGroup implements ProcessLauncher {
     };
 
     try {
-      const stderr = mergeOutput ? ends.stdout : ends.stderr;
-      const channel = program.hasChannel ? (['pipe', 'pipe'] as const) : [];
-      const { stdio, masked } = maskDescriptors([
-        'pipe',
-        ends.stdout,
-        'ignore',
-        'pipe',
-        stderr,
-        ...channel,
-      ]);
-
-      const { command, environment } = withNoNewPrivileges(
-        toStartCommand(program, masked),
-        program,
-      );
-
-      const child = spawn(command[0] as string, command.slice(1), {
-        env: environment,
-        // The worker's directory can be below one that the user may not enter.
-        cwd: user === null ? undefined : '/',
-        detached: true,
-        uid: user?.uid,
-        gid: user?.gid,
-        stdio,
-      });
+      const child = spawnStartScript(program, ends);
       this.#child = child;
       child.on('error', (error) => {
         // A failed kill also emits 'error'. The start has failed only if the child has no pid.
@@ -99,25 +82,7 @@ export class ProcessGroup implements ProcessLauncher {
       this.#reaper.add(child.pid);
       confine(child, program, events);
       if (program.hasChannel) this.#openChannel(child, events);
-
-      let report = '';
-      (child.stdio[3] as Readable)
-        .setEncoding('utf8')
-        .on('error', () => {})
-        .on('data', (text: string) => {
-          report = (report + text).slice(0, MAX_REPORT_LENGTH);
-        });
-
-      // 'close' comes after the report was read.
-      child.on('close', (code, signal) => {
-        if (report !== '') events.onStartError(parseStartFailure(report));
-        else
-          events.onExit({
-            code: signal === null ? code : null,
-            signal: signal === null ? null : constants.signals[signal],
-          });
-        this.#checkGroup(events);
-      });
+      this.#watchExit(child, events);
     } catch (error) {
       failed(error as NodeJS.ErrnoException);
     } finally {
@@ -125,8 +90,26 @@ export class ProcessGroup implements ProcessLauncher {
     }
   }
 
+  #watchExit(child: ChildProcess, events: ProgramEvents): void {
+    let report = '';
+    (child.stdio[REPORT_DESCRIPTOR] as Readable)
+      .setEncoding('utf8')
+      .on('error', () => {})
+      .on('data', (text: string) => {
+        report = (report + text).slice(0, MAX_REPORT_LENGTH);
+      });
+
+    // 'close' comes after the report was read.
+    child.on('close', (code, signal) => {
+      if (report !== '') events.onStartError(parseStartFailure(report));
+      else if (signal === null) events.onExit({ code, signal: null });
+      else events.onExit({ code: null, signal: constants.signals[signal] });
+      this.#checkGroup(events);
+    });
+  }
+
   #openChannel(child: ChildProcess, events: ProgramEvents): void {
-    const [input, output] = child.stdio.slice(5) as [Writable, Readable];
+    const [input, output] = child.stdio.slice(FIRST_CHANNEL_DESCRIPTOR) as [Writable, Readable];
     this.#input = input.on('error', () => {});
     output
       .on('error', () => {})
@@ -158,23 +141,27 @@ export class ProcessGroup implements ProcessLauncher {
     if (pid === undefined) return;
 
     this.#events?.onInterrupted();
-    const isMain = this.#stopScope === 'main' || hasClaimedDescendants(pid);
-    if (isMain && !this.#killed) void this.#signalRoots(pid, signal);
+    const stopsOwnChildren = this.#stopScope === 'main' || hasClaimedDescendants(pid);
+    if (stopsOwnChildren && !this.#killed) void this.#signalRoots(pid, signal);
     else sendSignal(-pid, signal);
   }
 
   /** Signals the program, and each other process once its parent has ended. */
   async #signalRoots(group: number, signal: number): Promise<void> {
     const signalled = new Set<number>();
-    for (let roots = [group]; this.#child !== null && !this.#killed; ) {
-      for (const pid of roots.filter((each) => !signalled.has(each))) {
+    let roots = [group];
+    while (this.#child !== null && !this.#killed) {
+      for (const pid of roots.filter((root) => !signalled.has(root))) {
         signalled.add(pid);
         sendSignal(pid, signal);
       }
 
       await sleep(this.#clock, ORPHAN_CHECK_MS);
       // Without `ps`, signal the whole group as soon as the program itself has ended.
-      roots = await listGroupRoots(group).catch(() => (this.#timer === null ? [] : [-group]));
+      roots = await listGroupRoots(group).catch(() => {
+        const hasProgramEnded = this.#timer !== null;
+        return hasProgramEnded ? [-group] : [];
+      });
     }
   }
 
@@ -198,14 +185,7 @@ export class ProcessGroup implements ProcessLauncher {
   /** Repeats until no process is left in the group. */
   #checkGroup(events: ProgramEvents, sinceKillMs = 0): void {
     const pid = this.#child?.pid as number;
-    let remaining = sinceKillMs < KILL_WAIT_MS;
-    try {
-      process.kill(-pid, 0);
-    } catch (error) {
-      if ((error as NodeJS.ErrnoException).code === 'ESRCH') remaining = false;
-    }
-
-    if (remaining) {
+    if (hasProcesses(pid) && sinceKillMs < KILL_WAIT_MS) {
       this.#timer = this.#clock.after(CHECK_MS, () =>
         this.#checkGroup(events, this.#killed ? sinceKillMs + CHECK_MS : 0),
       );
@@ -225,6 +205,35 @@ export class ProcessGroup implements ProcessLauncher {
     closeSync(this.#ends.stdout);
     closeSync(this.#ends.stderr);
     this.#ends = null;
+  }
+}
+
+/** Starts the script that becomes the program. start-script.ts explains the descriptors. */
+function spawnStartScript(program: Program, ends: WriteEnds): ChildProcess {
+  const { user, mergeOutput, hasChannel } = program;
+  const stderr = mergeOutput ? ends.stdout : ends.stderr;
+  const channel = hasChannel ? (['pipe', 'pipe'] as const) : [];
+  const descriptors = ['pipe', ends.stdout, 'ignore', 'pipe', stderr, ...channel] as const;
+  const { stdio, masked } = maskDescriptors(descriptors);
+  const { command, environment } = withNoNewPrivileges(toStartCommand(program, masked), program);
+
+  return spawn(command[0] as string, command.slice(1), {
+    env: environment,
+    // The worker's directory can be below one that the user may not enter.
+    cwd: user === null ? undefined : '/',
+    detached: true,
+    uid: user?.uid,
+    gid: user?.gid,
+    stdio,
+  });
+}
+
+function hasProcesses(group: number): boolean {
+  try {
+    process.kill(-group, 0);
+    return true;
+  } catch (error) {
+    return (error as NodeJS.ErrnoException).code !== 'ESRCH';
   }
 }
 

@@ -5,8 +5,11 @@ import type { Logger } from '../../../shared/logger.js';
 const GRACE_S = 5;
 
 /** Reads `+ group` and `- group` lines, and terminates the remaining groups at end of input. */
-const createScript = (kills: boolean): string => `
-${kills ? "trap '' TERM INT" : ''}
+function createScript(kills: boolean): string {
+  const ignoreSignals = kills ? "trap '' TERM INT" : '';
+  const firstSignal = kills ? 'KILL' : 'TERM';
+  return `
+${ignoreSignals}
 groups=' '
 while read -r change group; do
   case "$change$groups" in
@@ -14,7 +17,7 @@ while read -r change group; do
     -*" $group "*) groups="\${groups%%" $group "*} \${groups#*" $group "}" ;;
   esac
 done
-for group in $groups; do kill -s ${kills ? 'KILL' : 'TERM'} -- "-$group" 2>/dev/null; done
+for group in $groups; do kill -s ${firstSignal} -- "-$group" 2>/dev/null; done
 left=${GRACE_S}
 while [ "$left" -gt 0 ]; do
   alive=
@@ -25,6 +28,7 @@ while [ "$left" -gt 0 ]; do
 done
 for group in $groups; do kill -s KILL -- "-$group" 2>/dev/null; done
 `;
+}
 
 /**
  * Ends the programs of a worker that crashed or was killed with SIGKILL. The reaper is a shell in
@@ -37,8 +41,8 @@ export class ProcessReaper {
   readonly #script: string;
   readonly #groups = new Set<number>();
   #shell: ChildProcess | null = null;
-  #missing = false;
-  #warned = false;
+  #isShellMissing = false;
+  #hasWarned = false;
 
   /**
    * Set `kills` for programs that survive SIGTERM and SIGINT. The reaper then ignores those signals
@@ -66,7 +70,7 @@ export class ProcessReaper {
   }
 
   #open(): void {
-    if (this.#missing) return;
+    if (this.#isShellMissing) return;
 
     let shell: ChildProcess;
     try {
@@ -78,20 +82,20 @@ export class ProcessReaper {
       });
     } catch (error) {
       // ENOMEM and similar errors. A throw would fail an attempt whose program runs already.
-      this.#failed(error as NodeJS.ErrnoException);
+      this.#onSpawnFailed(error as NodeJS.ErrnoException);
       return;
     }
 
     shell.on('error', (error) => {
       if (this.#shell === shell) this.#shell = null;
-      this.#failed(error);
+      this.#onSpawnFailed(error);
     });
     // If the reaper was killed, the next program starts another one, which gets all groups.
     shell.on('exit', () => {
       if (this.#shell === shell) this.#shell = null;
     });
     shell.on('spawn', () => {
-      this.#warned = false;
+      this.#hasWarned = false;
     });
 
     shell.stdin?.on('error', () => {});
@@ -104,10 +108,10 @@ export class ProcessReaper {
   }
 
   /** The next program tries again, unless there is no usable shell. */
-  #failed(error: NodeJS.ErrnoException): void {
-    this.#missing = error.code === 'ENOENT' || error.code === 'EACCES';
-    if (this.#warned) return;
-    this.#warned = true;
+  #onSpawnFailed(error: NodeJS.ErrnoException): void {
+    this.#isShellMissing = error.code === 'ENOENT' || error.code === 'EACCES';
+    if (this.#hasWarned) return;
+    this.#hasWarned = true;
     this.#logger.log(
       'warn',
       '/bin/sh cannot be started to guard programs: if this worker is killed, its programs keep running',

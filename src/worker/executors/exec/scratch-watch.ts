@@ -1,3 +1,8 @@
+/**
+ * Keeps the temporary (scratch) directories of programs from filling the disk. The watch polls the
+ * free space, which is cheap. Only when that falls below a reserve does it measure the directories,
+ * and then it evicts (kills) the program with the largest directory (docs/decisions/worker.md).
+ */
 import { execFile } from 'node:child_process';
 import { statfs } from 'node:fs/promises';
 import { dirname } from 'node:path';
@@ -21,13 +26,13 @@ const getReserve = (sizeBytes: number): number =>
 /** Kills a program. */
 type Evict = (reason: string) => void;
 
-/** Evicts programs before their scratch directories fill the disk: docs/decisions/worker.md. */
 export class ScratchWatch {
   readonly #clock: Clock;
   readonly #byPath = new Map<string, Evict>();
   /** Evicted directories whose space is not free yet. */
   readonly #evictedBytes = new Map<string, number>();
   #timer: Timer | null = null;
+  /** The free space when the directories were last measured. Infinite while there is enough. */
   #lastFreeBytes = Number.POSITIVE_INFINITY;
 
   constructor(clock: Clock) {
@@ -72,7 +77,8 @@ export class ScratchWatch {
     }
 
     const paths = [...this.#byPath.keys()].filter((path) => !this.#evictedBytes.has(path));
-    if (paths.length === 0 || Math.abs(this.#lastFreeBytes - freeBytes) < MEBI) return 0;
+    const isUnchanged = Math.abs(this.#lastFreeBytes - freeBytes) < MEBI;
+    if (paths.length === 0 || isUnchanged) return MIN_CHECK_MS;
     this.#lastFreeBytes = freeBytes;
 
     const startedAt = this.#clock.nowMs();
@@ -82,18 +88,20 @@ export class ScratchWatch {
     if (sum(sizes.values()) <= Math.max(freeBytes, reserveBytes / 4))
       return Math.min(MAX_CHECK_MS, PAUSE_FACTOR * (this.#clock.nowMs() - startedAt));
 
-    const [path, bytes] = [...sizes].reduce((a, b) => (b[1] > a[1] ? b : a));
+    const [path, bytes] = findLargest(sizes);
     const evict = this.#byPath.get(path);
-    if (evict === undefined) return 0;
+    if (evict === undefined) return MIN_CHECK_MS;
     this.#evictedBytes.set(path, bytes);
     evict(
       `its scratch directory took ${toMiB(bytes)} MiB, and left only ${toMiB(freeBytes)} MiB free in ${parent}`,
     );
-    return 0;
+    return MIN_CHECK_MS;
   }
 }
 
 const sum = (values: Iterable<number>): number => [...values].reduce((a, b) => a + b, 0);
+const findLargest = (sizes: Map<string, number>): [path: string, bytes: number] =>
+  [...sizes].reduce((largest, entry) => (entry[1] > largest[1] ? entry : largest));
 const toMiB = (bytes: number): number => Math.round(bytes / MEBI);
 
 /** Bytes by path. du follows no link, and still prints a total if files vanish meanwhile. */

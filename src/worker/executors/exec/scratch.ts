@@ -109,9 +109,10 @@ export class ScratchDirectories {
 
   async #removeOrphans(): Promise<void> {
     for (const name of await readdir(this.#parent).catch(() => [])) {
-      const processKey = name.startsWith(this.#prefix)
-        ? /^(\d+\.\d+)-\w{6}$/.exec(name.slice(this.#prefix.length))?.[1]
-        : undefined;
+      if (!name.startsWith(this.#prefix)) continue;
+
+      // After the prefix come the key of the worker's process, and the random suffix of mkdtemp.
+      const processKey = /^(\d+\.\d+)-\w{6}$/.exec(name.slice(this.#prefix.length))?.[1];
       if (processKey !== undefined && !isAlive(processKey))
         await this.remove(join(this.#parent, name));
     }

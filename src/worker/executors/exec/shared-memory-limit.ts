@@ -34,21 +34,24 @@ export class SharedMemoryLimit {
 
   create(): AttemptCgroup {
     this.#countKills();
-    const seen: Kills[] = [];
-    this.#running.add(seen);
+    const killsSinceStart: Kills[] = [];
+    this.#running.add(killsSinceStart);
 
     return {
       directories: [],
       outOfMemory: (killed) => {
         this.#countKills();
-        const open = seen.findLast(({ unexplained }) => unexplained > 0);
-        if (killed && open !== undefined) open.unexplained--;
-        if (seen.some(({ hasOneSuspect }) => killed || hasOneSuspect)) return 'node';
-        return open === undefined ? null : 'possibly';
+        const unmatched = killsSinceStart.findLast(({ unexplained }) => unexplained > 0);
+        if (killed && unmatched !== undefined) unmatched.unexplained--;
+
+        const diedDuringKills = killed && killsSinceStart.length > 0;
+        const wasOnlySuspect = killsSinceStart.some(({ hasOneSuspect }) => hasOneSuspect);
+        if (diedDuringKills || wasOnlySuspect) return 'node';
+        return unmatched === undefined ? null : 'possibly';
       },
       remove: () => {
         this.#countKills();
-        this.#running.delete(seen);
+        this.#running.delete(killsSinceStart);
       },
     };
   }
@@ -58,6 +61,6 @@ export class SharedMemoryLimit {
     if (count <= this.#count) return;
     const kills = { unexplained: count - this.#count, hasOneSuspect: this.#running.size === 1 };
     this.#count = count;
-    for (const seen of this.#running) seen.push(kills);
+    for (const killsSinceStart of this.#running) killsSinceStart.push(kills);
   }
 }

@@ -1,10 +1,10 @@
 import type { AttemptResult } from '../../../model/model.js';
-import { MAX_MESSAGE_CHARS } from '../errors.js';
+import { MAX_MESSAGE_CHARS } from '../describe-thrown.js';
 import type { Program, StartFailure } from './launcher.js';
 
 /** The exit codes of shells for commands that they cannot start. */
 const NOT_FOUND = 127;
-const NOT_RUNNABLE = 126;
+export const NOT_RUNNABLE = 126;
 
 /**
  * The result of a failed start. `errors` distinguishes it from the result of a program that has
@@ -12,73 +12,84 @@ const NOT_RUNNABLE = 126;
  */
 export type StartError = Pick<AttemptResult, 'exitCode' | 'error' | 'errors'>;
 
-/** Explains a failed start. ENOENT can mean a missing program, directory, interpreter or loader. */
+interface Diagnosis {
+  readonly exitCode: number;
+  readonly reason: string;
+}
+
+const notFound = (reason: string): Diagnosis => ({ exitCode: NOT_FOUND, reason });
+const notRunnable = (reason: string): Diagnosis => ({ exitCode: NOT_RUNNABLE, reason });
+
+/** Turns the errno of a failed start into a message that tells the user what to fix. */
 export function explainStartError(program: Program, failure: StartFailure): StartError {
-  const { phase, code, file, interpreter } = failure;
-  const { argv, cwd } = program;
-  const name = argv[0] as string;
-  const toError = (exitCode: number, reason: string): StartError => {
-    const error = `cannot start ${name}: ${reason}`;
-    const message = error.slice(0, MAX_MESSAGE_CHARS);
-    return { exitCode, error, errors: [{ name: 'StartError', message, code: null }] };
-  };
+  const { exitCode, reason } = diagnose(program, failure);
+  const error = `cannot start ${program.argv[0]}: ${reason}`;
+  const message = error.slice(0, MAX_MESSAGE_CHARS);
+  return { exitCode, error, errors: [{ name: 'StartError', message, code: null }] };
+}
 
-  if (phase === 'fork')
-    return toError(NOT_RUNNABLE, `this node could not create a process (${code})`);
-  if (phase === 'group')
-    return toError(NOT_RUNNABLE, `its memory and processor time could not be limited (${code})`);
-  if (phase === 'mount')
-    return toError(NOT_RUNNABLE, `its volume could not be made read-only (${code})`);
-  if (phase === 'user')
-    return toError(
-      NOT_RUNNABLE,
-      `the worker could not switch to the user ${program.user?.name} (${code})`,
-    );
-  if (phase === 'chdir')
-    return toError(
-      NOT_RUNNABLE,
-      `the working directory ${cwd} ${code === 'ENOTDIR' ? 'is not a directory' : 'cannot be used'} (${code})`,
-    );
-
-  switch (code) {
-    case 'ENOENT': {
-      if (file === undefined) {
-        const line =
-          argv.length === 1 && /\s/.test(name)
-            ? `; if it is a line for the shell, run sh -c '${name}'`
-            : '';
-        return toError(NOT_FOUND, `not found on this node (ENOENT)${line}`);
-      }
-      if (interpreter === undefined)
-        return toError(
-          NOT_RUNNABLE,
-          `${file} is there, but the loader or library that it needs is not (ENOENT)`,
-        );
-      const written = JSON.stringify(interpreter);
-      const hint = interpreter.endsWith('\r') ? '; the file has Windows line ends' : '';
-      return toError(
-        NOT_RUNNABLE,
-        `${file} is there, but its interpreter ${written} is not found (ENOENT)${hint}`,
-      );
+function diagnose(program: Program, failure: StartFailure): Diagnosis {
+  const { phase, code } = failure;
+  switch (phase) {
+    case 'fork':
+      return notRunnable(`this node could not create a process (${code})`);
+    case 'group':
+      return notRunnable(`its memory and processor time could not be limited (${code})`);
+    case 'mount':
+      return notRunnable(`its volume could not be made read-only (${code})`);
+    case 'user':
+      return notRunnable(`the worker could not switch to the user ${program.user?.name} (${code})`);
+    case 'chdir': {
+      const problem = code === 'ENOTDIR' ? 'is not a directory' : 'cannot be used';
+      return notRunnable(`the working directory ${program.cwd} ${problem} (${code})`);
     }
-    case 'EACCES':
-      // execvp(3) reports EACCES for a missing program if PATH has a directory that the user cannot
-      // search.
-      if (file === undefined && !name.includes('/'))
-        return explainStartError(program, { phase, code: 'ENOENT' });
-      if (failure.isDirectory === true)
-        return toError(NOT_RUNNABLE, `${file} is a directory (EACCES)`);
-      return toError(
-        NOT_RUNNABLE,
-        `not allowed${program.user === null ? '' : ` for the user ${program.user.name}`}, or not executable (EACCES)`,
-      );
-    case 'ENOTDIR':
-      return toError(NOT_FOUND, 'a part of its path is not a directory (ENOTDIR)');
-    case 'E2BIG':
-      return toError(NOT_RUNNABLE, 'arguments and environment are too long (E2BIG)');
-    case 'ENOEXEC':
-      return toError(NOT_RUNNABLE, 'it is not a program for this machine (ENOEXEC)');
     default:
-      return toError(NOT_RUNNABLE, code);
+      return diagnoseExec(program, failure);
   }
+}
+
+function diagnoseExec(program: Program, failure: StartFailure): Diagnosis {
+  switch (failure.code) {
+    case 'ENOENT':
+      return diagnoseMissing(program, failure);
+    case 'EACCES':
+      return diagnoseForbidden(program, failure);
+    case 'ENOTDIR':
+      return notFound('a part of its path is not a directory (ENOTDIR)');
+    case 'E2BIG':
+      return notRunnable('arguments and environment are too long (E2BIG)');
+    case 'ENOEXEC':
+      return notRunnable('it is not a program for this machine (ENOEXEC)');
+    default:
+      return notRunnable(failure.code);
+  }
+}
+
+/** ENOENT can mean a missing program, loader or interpreter. */
+function diagnoseMissing({ argv }: Program, { file, interpreter }: StartFailure): Diagnosis {
+  if (file === undefined) {
+    const name = argv[0] as string;
+    const mayBeShellLine = argv.length === 1 && /\s/.test(name);
+    const hint = mayBeShellLine ? `; if it is a line for the shell, run sh -c '${name}'` : '';
+    return notFound(`not found on this node (ENOENT)${hint}`);
+  }
+  if (interpreter === undefined)
+    return notRunnable(`${file} is there, but the loader or library that it needs is not (ENOENT)`);
+
+  const quoted = JSON.stringify(interpreter);
+  const hint = interpreter.endsWith('\r') ? '; the file has Windows line ends' : '';
+  return notRunnable(
+    `${file} is there, but its interpreter ${quoted} is not found (ENOENT)${hint}`,
+  );
+}
+
+function diagnoseForbidden(program: Program, failure: StartFailure): Diagnosis {
+  const { file, isDirectory } = failure;
+  // execvp(3) reports EACCES for a missing program if the user cannot search a directory of PATH.
+  const isMissingFromPath = file === undefined && !program.argv[0]?.includes('/');
+  if (isMissingFromPath) return diagnoseMissing(program, failure);
+  if (isDirectory === true) return notRunnable(`${file} is a directory (EACCES)`);
+
+  const forUser = program.user === null ? '' : ` for the user ${program.user.name}`;
+  return notRunnable(`not allowed${forUser}, or not executable (EACCES)`);
 }

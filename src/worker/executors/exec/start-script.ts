@@ -72,9 +72,11 @@ export function toStartCommand(
   masked: readonly number[],
 ): string[] {
   // The subshell tries first, because a shell that cannot close the descriptor exits.
-  const close = masked.map((each) => `(exec ${each}<&-) >&2 && exec ${each}<&-\n`).join('');
+  const close = masked.map((fd) => `(exec ${fd}<&-) >&2 && exec ${fd}<&-\n`).join('');
   // Without "./", cd would search CDPATH, and read "-" as an option.
-  const directory = !cwd || cwd.startsWith('/') ? (cwd ?? '') : `./${cwd}`;
+  const isRelative = cwd && !cwd.startsWith('/');
+  const directory = isRelative ? `./${cwd}` : (cwd ?? '');
+  // These redirections continue the script's last line. The program gets its channel as 3 and 4.
   const channel = hasChannel ? ' 3<&5 4>&6 5<&- 6>&-' : ' 3>&- 4>&-';
   return [...SHELL, '-c', close + SCRIPT + channel, 'sh', directory, ...argv];
 }

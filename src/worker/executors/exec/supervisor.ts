@@ -1,3 +1,8 @@
+/**
+ * The usual launcher of programs. A supervisor is a small Perl process that starts a program, and
+ * adopts every process that the program leaves behind. This file starts a supervisor and speaks its
+ * protocol, which supervisor.pl describes.
+ */
 import { type ChildProcess, spawn } from 'node:child_process';
 import type { Writable } from 'node:stream';
 import { getSystemErrorName } from 'node:util';
@@ -9,6 +14,7 @@ import type {
   ProcessLauncher,
   Program,
   ProgramEvents,
+  ProgramExit,
   StartPhase,
 } from './launcher.js';
 import { REMOVE_SCRATCH } from './scratch.js';
@@ -76,7 +82,6 @@ const fromHex = (hex = ''): string | undefined => Buffer.from(hex, 'hex').toStri
  */
 let script: string | undefined;
 
-/** Starts a supervisor process and speaks its protocol, which supervisor.pl describes. */
 export class Supervisor implements ProcessLauncher {
   readonly #child: ChildProcess;
   readonly #stdin: Writable;
@@ -86,7 +91,7 @@ export class Supervisor implements ProcessLauncher {
   /** The output that the last line has announced, and that is still missing. */
   #expected: { readonly stream: OutputStream | 'channel'; bytes: number } | null = null;
   #finished = false;
-  #notStarted = false;
+  #hasStartFailed = false;
   #onReady: () => void = () => {};
   #onDrained: () => void = () => {};
 
@@ -146,7 +151,7 @@ export class Supervisor implements ProcessLauncher {
 
     this.#onReady = () => {
       timer.cancel();
-      this.#setRef(false);
+      this.#setKeepsWorkerAlive(false);
       resolve(this);
     };
   }
@@ -166,18 +171,10 @@ export class Supervisor implements ProcessLauncher {
     }
 
     this.#events = events;
-    this.#notStarted = false;
-    this.#setRef(true);
+    this.#hasStartFailed = false;
+    this.#setKeepsWorkerAlive(true);
 
-    const { argv, environment, cwd, scratch, user, oomScoreAdj, mergeOutput, groups } = program;
-    const ids = user === null ? '' : [user.uid, user.gid, ...user.groups].join(' ');
-    const calls =
-      program.bindsLowPorts && user !== null ? (SYSCALLS[process.arch]?.join(' ') ?? '') : '';
-    const variables = Object.entries(environment).map(([name, value]) => `${name}=${value}`);
-    const { readOnlyPaths = [], stopScope = 'all' } = program;
-    const mounts = [MOUNT_SYSCALLS[process.arch] ?? '', readOnlyPaths.length, ...readOnlyPaths];
-    const body = `${[cwd ?? '', scratch, ids, oomScoreAdj, mergeOutput ? 1 : 0, stopScope, calls, groups.length, ...groups, ...mounts, variables.length, ...variables, ...argv].join('\0')}\0`;
-
+    const body = encodeProgram(program);
     if (program.hasChannel) this.#stdin.write('open_channel\n');
     this.#stdin.write(`run ${Buffer.byteLength(body)}\n${body}`);
   }
@@ -263,7 +260,7 @@ export class Supervisor implements ProcessLauncher {
         break;
       case 'failed': {
         const [errno, file, kind, interpreter] = rest;
-        this.#notStarted = true;
+        this.#hasStartFailed = true;
         this.#events?.onStartError({
           phase: first as StartPhase,
           code: Number(errno) > 0 ? getSystemErrorName(-Number(errno)) : 'no errno',
@@ -281,18 +278,14 @@ export class Supervisor implements ProcessLauncher {
         break;
       case 'exit': {
         // If the program was not started, this is only the exit status of the supervisor's fork.
-        if (this.#notStarted) break;
-        const status = Number(first);
-        const signal = status & 0x7f;
-        this.#events?.onExit(
-          signal === 0 ? { code: status >> 8, signal: null } : { code: null, signal },
-        );
+        if (this.#hasStartFailed) break;
+        this.#events?.onExit(parseWaitStatus(Number(first)));
         break;
       }
       case 'empty': {
         const events = this.#events;
         this.#events = null;
-        this.#setRef(false);
+        this.#setKeepsWorkerAlive(false);
         events?.onEmpty();
         break;
       }
@@ -306,16 +299,50 @@ export class Supervisor implements ProcessLauncher {
   }
 
   /** An idle supervisor does not keep the worker's process alive. */
-  #setRef(referenced: boolean): void {
+  #setKeepsWorkerAlive(referenced: boolean): void {
     const child = this.#child;
-    for (const handle of [child, child.stdin, child.stdout, child.stderr] as unknown as {
-      ref(): void;
-      unref(): void;
-    }[]) {
+    const handles = [child, child.stdin, child.stdout, child.stderr];
+    for (const handle of handles as unknown as Pick<ChildProcess, 'ref' | 'unref'>[]) {
       if (referenced) handle.ref();
       else handle.unref();
     }
   }
+}
+
+/** The fields of the command `run`, in the order that supervisor.pl describes. */
+function encodeProgram(program: Program): string {
+  const { user, groups, readOnlyPaths = [], stopScope = 'all' } = program;
+  const userIds = user === null ? [] : [user.uid, user.gid, ...user.groups];
+  const needsBindCapability = program.bindsLowPorts && user !== null;
+  const bindSyscalls = needsBindCapability ? (SYSCALLS[process.arch] ?? []) : [];
+  const variables = Object.entries(program.environment).map(([name, value]) => `${name}=${value}`);
+
+  const fields = [
+    program.cwd ?? '',
+    program.scratch,
+    userIds.join(' '),
+    program.oomScoreAdj,
+    program.mergeOutput ? 1 : 0,
+    stopScope,
+    bindSyscalls.join(' '),
+    groups.length,
+    ...groups,
+    MOUNT_SYSCALLS[process.arch] ?? '',
+    readOnlyPaths.length,
+    ...readOnlyPaths,
+    variables.length,
+    ...variables,
+    ...program.argv,
+  ];
+  return `${fields.join('\0')}\0`;
+}
+
+/**
+ * A status of wait(2) has the signal in its low seven bits, and the exit code in its second byte.
+ */
+function parseWaitStatus(status: number): ProgramExit {
+  const signal = status & 0x7f;
+  return signal === 0 ? { code: status >> 8, signal: null } : { code: null, signal };
 }
 
 function buildCommand({ namespace, maxOpenFiles, prefix = [] }: SupervisorOptions): string[] {
@@ -324,7 +351,8 @@ function buildCommand({ namespace, maxOpenFiles, prefix = [] }: SupervisorOption
   if (prctl === undefined)
     throw new Error(`the number of prctl(2) is not known on ${process.arch}`);
 
-  const wrapper = !namespace ? [] : process.getuid?.() === 0 ? NAMESPACE : USER_NAMESPACE;
+  const unshare = process.getuid?.() === 0 ? NAMESPACE : USER_NAMESPACE;
+  const wrapper = namespace ? unshare : [];
   const command = [
     ...prefix,
     ...wrapper,

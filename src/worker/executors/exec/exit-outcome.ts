@@ -1,0 +1,67 @@
+/** Turns the exit of a program into the outcome of its attempt. */
+import type { Assignment } from '../../../protocol/schemas/workers.js';
+import type { AttemptResult } from '../executor.js';
+import { codedFailure, createOutcome, type ExecutionOutcome } from '../executor.js';
+import { signalName } from '../signals.js';
+import { readValueFile, succeedWith } from '../value-file.js';
+import type { Program, ProgramExit } from './launcher.js';
+import type { AttemptCgroup } from './limits.js';
+
+export const SIGKILL = 9;
+/** A shell reports a command that a signal has killed with this code, plus the signal's number. */
+export const SIGNAL_EXIT_BASE = 128;
+
+interface EndedProgram {
+  readonly assignment: Assignment;
+  readonly program: Program;
+  readonly group: AttemptCgroup | null;
+}
+
+export function describeExit({
+  code,
+  signal,
+}: ProgramExit): Pick<AttemptResult, 'exitCode' | 'signal'> {
+  if (signal === null) return { exitCode: code, signal: null };
+
+  // Real-time signals have no names, so report them as a shell does.
+  const name = signalName(signal);
+  return { exitCode: name === null ? SIGNAL_EXIT_BASE + signal : code, signal: name };
+}
+
+/** The outcome of a program that the worker has not interrupted. `fields` go into the result. */
+export function toExitOutcome(
+  { assignment, program, group }: EndedProgram,
+  { code, signal }: ProgramExit,
+  fields: Partial<AttemptResult>,
+): ExecutionOutcome {
+  const cause = signal === null ? `exited with code ${code}` : `killed by ${formatSignal(signal)}`;
+  const wasKilled = signal === SIGKILL || code === SIGNAL_EXIT_BASE + SIGKILL;
+
+  // Check this before the exit code, because a shell pipeline exits with 0 if only its first
+  // command was killed.
+  const exhausted = group?.outOfMemory(wasKilled) ?? null;
+  if (exhausted === 'task')
+    return codedFailure(
+      'outOfMemory',
+      `it took more than the ${assignment.resources?.memoryMiB} MiB of memory that it asked for (${cause})`,
+      fields,
+    );
+  if (exhausted === 'node')
+    return codedFailure(
+      'outOfMemory',
+      `the node ran out of memory for tasks, and the kernel killed a process of this one (${cause})`,
+      fields,
+    );
+
+  if (code !== 0) return createOutcome('failed', { ...fields, error: cause });
+  if (assignment.instance !== undefined) return createOutcome('succeeded', fields);
+  if (exhausted === 'possibly')
+    return codedFailure(
+      'outOfMemory',
+      `the node ran out of memory, and the kernel killed a process that may have been one of this task (${cause}): a worker needs control groups to tell`,
+      fields,
+    );
+  return succeedWith(readValueFile(program.scratch, program.user?.uid), fields);
+}
+
+const formatSignal = (signal: number): string => signalName(signal) ?? `signal ${signal}`;

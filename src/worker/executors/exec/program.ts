@@ -1,0 +1,175 @@
+/** Works out the arguments, environment and directory with which a task's program is started. */
+import { userInfo } from 'node:os';
+import { isAbsolute } from 'node:path';
+import type { ExecRun, ProgramOptions } from '../../../model/model.js';
+import { FIRST_UNPRIVILEGED_PORT } from '../../../model/service.js';
+import type { Assignment } from '../../../protocol/schemas/workers.js';
+import {
+  type AttemptResources,
+  FILES_VARIABLE,
+  NO_ATTEMPT_RESOURCES,
+  type Sandbox,
+  toEnvironment,
+} from '../../resources/attempt-resources.js';
+import { oomScoreAdjFor } from '../../resources/cgroups.js';
+import { GPU_VARIABLES, toGpuVariables } from '../../resources/gpus.js';
+import { TEMPORARY_VARIABLE } from '../executor.js';
+import { toWorkflowVariables } from '../results.js';
+import { toTraceVariables } from '../trace-variables.js';
+import { LEASE_VARIABLE, type Watchdog } from '../watchdog.js';
+import type { ExecUser } from './exec-user.js';
+import type { Program } from './launcher.js';
+import type { AttemptCgroup } from './limits.js';
+
+/** The only variables that programs inherit, so that the worker's secrets do not leak. */
+const INHERITED_VARIABLES = [
+  'PATH',
+  'HOME',
+  'USER',
+  'LOGNAME',
+  'SHELL',
+  'LANG',
+  'LANGUAGE',
+  'LC_ALL',
+  'LC_CTYPE',
+  'TZ',
+  ...GPU_VARIABLES,
+] as const;
+
+export type Variables = Record<string, string>;
+
+/** The variables that every program of this worker starts from. */
+export function readInheritedVariables(environment: NodeJS.ProcessEnv): Variables {
+  const inherited = ownLoginVariables();
+  for (const name of INHERITED_VARIABLES) {
+    const value = environment[name];
+    if (value !== undefined) inherited[name] = value;
+  }
+  return inherited;
+}
+
+/** The variables that describe an attempt and its resources. A task cannot override them. */
+export function buildAttemptVariables(
+  assignment: Assignment,
+  allocated: AttemptResources,
+  inherited: Variables,
+  nodeId: string,
+  watchdog: Watchdog | null,
+): Variables {
+  const hasResources = allocated !== NO_ATTEMPT_RESOURCES;
+  return {
+    ...(hasResources && toEnvironment(allocated, inherited, assignment.config)),
+    ...toTraceVariables(assignment),
+    QUORATE_TASK_ID: assignment.taskId,
+    QUORATE_EPOCH: String(assignment.epoch),
+    QUORATE_ATTEMPT: String(assignment.attempt),
+    QUORATE_NODE_ID: nodeId,
+    ...(assignment.isTemporary && { [TEMPORARY_VARIABLE]: '1' }),
+    ...(watchdog && { [LEASE_VARIABLE]: watchdog.marker }),
+  };
+}
+
+/** The operating system, and the protocol of the supervisor, end each string at its first NUL. */
+export function containsNul({ argv, env, cwd }: ExecRun, variables: Variables): boolean {
+  const namesAndValues = Object.entries({ ...env, ...variables }).flat();
+  return [...argv, ...namesAndValues, cwd ?? ''].some((text) => text.includes('\0'));
+}
+
+/** What the executor has put on disk for an attempt. */
+export interface Workspace {
+  /** The attempt's temporary directory. */
+  readonly scratch: string;
+  /** The task's `run`, with its references to secrets and files filled in. */
+  readonly run: ExecRun;
+  /** The directory with the files of a service, or null if there are none. */
+  readonly filesDirectory: string | null;
+  /** The descriptor of the empty file for the results of dependencies, if the task has any. */
+  readonly resultsFile: number | undefined;
+}
+
+interface ProgramParts {
+  readonly workspace: Workspace;
+  readonly settings: ProgramOptions;
+  /** From `chooseDirectory`. */
+  readonly cwd: string | null;
+  readonly group: AttemptCgroup | null;
+  readonly user: ExecUser | null;
+  readonly hasGpus: boolean;
+  readonly inherited: Variables;
+  readonly variables: Variables;
+}
+
+export function buildProgram(
+  assignment: Assignment,
+  allocated: AttemptResources,
+  parts: ProgramParts,
+): Program {
+  const { workspace, settings, cwd, group, user } = parts;
+  return {
+    argv: workspace.run.argv,
+    environment: buildEnvironment(assignment, parts),
+    // Another user may not be allowed to enter the worker's directory.
+    cwd: user !== null && !cwd ? workspace.scratch : cwd,
+    scratch: workspace.scratch,
+    user,
+    oomScoreAdj: oomScoreAdjFor(assignment.resources?.memoryMiB ?? 0),
+    mergeOutput: settings.mergeOutput,
+    stopScope: settings.stopScope,
+    groups: group?.directories ?? [],
+    bindsLowPorts: allocated.instance?.ports.some(({ port }) => port < FIRST_UNPRIVILEGED_PORT),
+    readOnlyPaths: allocated.volumes?.flatMap(({ path, readOnly }) => (readOnly ? path : [])),
+  };
+}
+
+/** Each source of variables overrides the sources before it. */
+function buildEnvironment(
+  assignment: Assignment,
+  { workspace, user, hasGpus, inherited, variables }: ProgramParts,
+): Variables {
+  const { scratch, run, filesDirectory } = workspace;
+  const login = user === null ? null : { ...loginVariables(user.name), HOME: user.home ?? scratch };
+  const noGpusVisible = hasGpus ? toGpuVariables([], inherited) : null;
+
+  return {
+    HOME: scratch,
+    ...inherited,
+    ...login,
+    TMPDIR: scratch,
+    ...noGpusVisible,
+    ...run.env,
+    ...variables,
+    ...(filesDirectory !== null && { [FILES_VARIABLE]: filesDirectory }),
+    ...toWorkflowVariables(assignment, scratch),
+  };
+}
+
+/**
+ * Chooses a program's working directory. A program that runs as another user, or in a sandbox, does
+ * not start in the worker's directory, so a relative path must be made absolute.
+ */
+export function chooseDirectory(
+  cwd: string | null,
+  user: ExecUser | null,
+  sandbox: Sandbox | undefined,
+): string | null {
+  if (user === null && sandbox === undefined) return cwd;
+  if (!cwd) return user === null ? process.cwd() : null;
+  return isAbsolute(cwd) ? cwd : `${process.cwd()}/${cwd}`;
+}
+
+const loginVariables = (name: string): Record<string, string> => ({
+  USER: name,
+  LOGNAME: name,
+  SHELL: '/bin/sh',
+});
+
+/** Defaults for a worker started without these variables, as under systemd. */
+function ownLoginVariables(): Record<string, string> {
+  try {
+    const { username, homedir } = userInfo();
+    return { ...loginVariables(username), HOME: homedir };
+  } catch {
+    // The worker's user id has no entry in the system's list of accounts.
+    return loginVariables(String(process.getuid?.()));
+  }
+}

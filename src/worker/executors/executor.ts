@@ -1,3 +1,9 @@
+/**
+ * The contract between the worker and its executors, and the functions that build outcomes. An
+ * executor runs attempts of one type of task: programs (exec/), functions (handler/) or containers
+ * (docker/). The worker calls `Executor.start`, gets a `RunningAttempt`, hears from it through
+ * `ExecutorHooks`, and finally reports its `ExecutionOutcome` to the cluster.
+ */
 import type { Static } from 'typebox';
 import { nonDefaultFields } from '../../cluster/codec/fields.js';
 import type { RetryHints } from '../../model/attempts.js';
@@ -20,7 +26,9 @@ import type { AttemptOutput } from './output.js';
 /** This variable is 1 in the temporary instance in which a restore loads a dump. */
 export const TEMPORARY_VARIABLE = 'QUORATE_TEMPORARY_INSTANCE';
 
-/** What an attempt has left: its exit code or signal, the end of its output, and its value or error. */
+/**
+ * What an attempt has left: its exit code or signal, the end of its output, and its value or error.
+ */
 export type AttemptResult = ResultWith<SerializedValue>;
 export type ReportedResult = Static<typeof ReportedResultSchema>;
 
@@ -29,12 +37,7 @@ export type ReportedResult = Static<typeof ReportedResultSchema>;
  * `preempted` means that more urgent work needs the room, and that the task will run again later.
  */
 export type StopReason =
-  | 'cancelled'
-  | 'superseded'
-  | 'timeout'
-  | 'deadline'
-  | 'shutdown'
-  | 'preempted';
+  'cancelled' | 'superseded' | 'timeout' | 'deadline' | 'shutdown' | 'preempted';
 
 /**
  * Whether an attempt that is stopped for this reason keeps its own outcome, if it finishes without
@@ -45,7 +48,10 @@ export const mayRunToEnd = (reason: StopReason | null): boolean =>
 
 /** How an attempt finished. `bytes` is the approximate length of the result as JSON. */
 export interface ExecutionOutcome extends RetryHints {
-  /** released: the worker gave the attempt up, which is free unless it was the task's only one. */
+  /**
+   * `released` means that the worker has given the attempt back, for example at a shutdown. That
+   * does not use up an attempt, unless the task has `maxAttempts: 1`.
+   */
   readonly state: 'succeeded' | 'failed' | 'timedOut' | 'cancelled' | 'released';
   /** What is stored with the task. */
   readonly result: AttemptResult;
@@ -58,8 +64,9 @@ export interface ExecutionOutcome extends RetryHints {
 /** An attempt that an executor has started. */
 export interface RunningAttempt {
   /**
-   * Forced after `graceMs`. The first reason counts; later calls can only shorten the wait. Without
-   * `isWorkerClosing`, the worker runs other attempts afterwards, even if the reason is `shutdown`.
+   * Asks the attempt to end, and forces it to end after `graceMs`. The first reason counts, and
+   * later calls can only shorten the wait. Unless `isWorkerClosing` is set, the worker will run
+   * other attempts afterwards, even if the reason is `shutdown`.
    */
   stop(reason: StopReason, graceMs: number, isWorkerClosing?: boolean): void;
   /** Settles exactly once, never rejects. */
@@ -69,16 +76,16 @@ export interface RunningAttempt {
    * ended, and the promise resolves when that part is gone. Called at most once, after `done`.
    */
   leftover?(): Promise<void> | null;
-  /** Whether it can outlive this process, so that the next one adopts it. */
+  /** Whether the attempt can outlive this worker process, and be adopted by the next process. */
   readonly isAdoptable?: boolean;
   /** Stops watching an adoptable attempt, and leaves it running. `done` may never settle. */
   detach?(): void;
   /**
-   * Reads its CPU and memory. Resolves with null, or rejects, if they cannot be measured here.
-   * Returns undefined while its program or container does not run.
+   * Reads the attempt's use of CPU and memory. Resolves with null, or rejects, if this node cannot
+   * measure them. Returns undefined while the program or container is not running.
    */
   measure?(): Promise<ResourceSample | null> | undefined;
-  /** Starts a command in it. Called only after `onStarted`. */
+  /** Starts a command beside the attempt's program. Called only after `onStarted`. */
   readonly startCommand?: CommandStarter | undefined;
 }
 
@@ -90,7 +97,9 @@ export interface AdoptedAttempt {
   readonly resources: AttemptResources;
 }
 
-/** Reads the page of results at `cursor`, or with null the first. Rejects if the attempt is stopped. */
+/**
+ * Reads the page of results at `cursor`, or with null the first. Rejects if the attempt is stopped.
+ */
 export type ResultReader = (cursor: string | null) => Promise<ResultsPage>;
 
 /** The cluster's answer to a write. `length` is that of the history afterwards. */
@@ -100,16 +109,23 @@ export interface WriteResult {
   readonly error?: string;
 }
 
-/** The history of a handler's task. Calls wait for a leader, and reject only if the attempt is over. */
+/**
+ * The history of a handler's task. Calls wait for a leader, and reject only if the attempt is over.
+ */
 export interface HistoryPort {
-  /** Set in a test cluster, where chunks must not wait for a timer because the clock stands still. */
+  /**
+   * Set in a test cluster, where chunks must not wait for a timer because the clock stands still.
+   */
   readonly sendsChunksAtOnce?: boolean;
   write(write: HistoryWrite<ChildRequest[]>): Promise<WriteResult>;
   /** Without `valuesFrom`, the page has no checkpoint values. */
   read(from: number, valuesFrom?: number): Promise<HistoryPage>;
   /** Reads a page of the results of the children with this name. */
   readChildren(name: string, cursor: string | null): Promise<ResultsPage>;
-  /** Reads a page of the children that the entry at `index` has started, and that have not succeeded. */
+  /**
+   * Reads a page of the children that the entry at `index` has started, and that have not
+   * succeeded.
+   */
   readFailedChildren(index: number, cursor: string | null): Promise<ResultsPage>;
   /** Resolves when the worker's own check of the rate limits allows the retry of a step. */
   admitRetry(): Promise<void>;
@@ -117,7 +133,9 @@ export interface HistoryPort {
   pauseTimeout(length: number): Promise<void>;
   /** Gives the attempt its whole timeout from now. */
   restartTimeout(): Promise<void>;
-  /** Makes the timeout or shutdown of this attempt a suspension, even if its thread must be ended. */
+  /**
+   * Makes the timeout or shutdown of this attempt a suspension, even if its thread must be ended.
+   */
   suspendAfterStop(): Promise<void>;
   /** Calls the one listener with the announced length of the history, now and whenever it grows. */
   watch(listener: (length: number) => void): void;
@@ -126,9 +144,9 @@ export interface HistoryPort {
 }
 
 /**
- * Runs a health check beside an attempt. `error` is null if the check has succeeded. The runner calls
- * `onStarted` when it sees that the command has begun, unless the command has already ended by then.
- * `isRunning` looks whether the command is still running, and never rejects.
+ * Runs a health check beside an attempt. `error` is null if the check has succeeded. The runner
+ * calls `onStarted` when it sees that the command has begun, unless the command has already ended
+ * by then. `isRunning` looks whether the command is still running, and never rejects.
  */
 export type CommandRunner = (
   argv: readonly string[],
@@ -184,7 +202,9 @@ export interface ExecutorHooks {
 export interface Executor {
   /** Starts one attempt, and returns at once. `resources` has its devices and secrets. */
   start(assignment: Assignment, hooks: ExecutorHooks, resources?: AttemptResources): RunningAttempt;
-  /** Prepares and checks the run of a service without starting it. Without this, every run passes. */
+  /**
+   * Prepares and checks the run of a service without starting it. Without this, every run passes.
+   */
   readonly preflight?: Executor['start'];
   /** Unless this returns null, the attempt waits for the reservation, and is started through it. */
   reserve?(assignment: Assignment): Reservation | null;
@@ -194,7 +214,9 @@ export interface Executor {
 
 /** What an attempt needs before it begins, such as a free process. Its timeout does not run yet. */
 export interface Reservation extends Pick<Executor, 'start'> {
-  /** Resolves with null if the attempt may start, or with the reason why it returns to the cluster. */
+  /**
+   * Resolves with null if the attempt may start, or with the reason why it returns to the cluster.
+   */
   readonly ready: Promise<string | null>;
   /** Called when the attempt has ended, whether or not it was started. */
   release(): void;
@@ -204,6 +226,9 @@ export interface Reservation extends Pick<Executor, 'start'> {
 export const MAX_VALUE_BYTES = 1 << 20;
 /** Longer error texts are cut. */
 const MAX_ERROR_CHARS = 16_384;
+/** Estimates for the size of a result as JSON: its fixed fields, and one number in a list. */
+const BASE_RESULT_BYTES = 200;
+const NUMBER_BYTES = 6;
 
 export const failure = (error: string): ExecutionOutcome => createOutcome('failed', { error });
 
@@ -268,11 +293,11 @@ export function createOutcome(
   const outputBytes =
     result.output.length +
     (result.outputBase64?.length ?? 0) +
-    6 * (result.outputSegments.length + (result.outputTimes?.length ?? 0));
+    NUMBER_BYTES * (result.outputSegments.length + (result.outputTimes?.length ?? 0));
   const errorBytes =
     (result.error?.length ?? 0) +
     (result.errors.length > 0 ? JSON.stringify(result.errors).length : 0);
-  return { state, result, bytes: 200 + outputBytes + errorBytes + valueBytes };
+  return { state, result, bytes: BASE_RESULT_BYTES + outputBytes + errorBytes + valueBytes };
 }
 
 /** Adds the output of the attempt, if there is some. */
@@ -283,7 +308,8 @@ export function withOutput(outcome: ExecutionOutcome, output: AttemptOutput): Ex
   return {
     ...outcome,
     result: { ...outcome.result, ...written },
-    bytes: outcome.bytes + written.output.length + 6 * (written.outputTimes?.length ?? 0),
+    bytes:
+      outcome.bytes + written.output.length + NUMBER_BYTES * (written.outputTimes?.length ?? 0),
   };
 }
 

@@ -42,16 +42,20 @@ export class SecretMask {
         .split('\n')
         .map((line) => line.trim())
         .filter((line) => !STRUCTURE_LINE.test(line));
+      // A program may print a part of a secret by itself, such as the password in a URL.
       const parts = [value.trim(), ...(findJsonParts(value) ?? lines), ...findUrlPasswords(value)];
       if (isSecretId(name)) parts.push(encodeForUrl(value.trim()));
 
-      for (const part of [...parts, ...lines, ...listUrlForms(value.trim())])
+      for (const part of [...parts, ...lines, ...listUrlForms(value.trim())]) {
         if (part.length >= MIN_SECRET_LENGTH) values.add(part).add(escapeJson(part));
+      }
 
-      for (const part of parts)
-        if (part.length >= MIN_UNIQUE_LENGTH)
-          for (const form of [part, escapeJson(part), escapeJson(escapeJson(part))])
-            this.#forbidden.set(form, name);
+      for (const part of parts) {
+        if (part.length < MIN_UNIQUE_LENGTH) continue;
+        // A JSON result can contain a string that is itself JSON, which escapes the secret twice.
+        const forms = [part, escapeJson(part), escapeJson(escapeJson(part))];
+        for (const form of forms) this.#forbidden.set(form, name);
+      }
     }
 
     this.#values = [...values].sort((a, b) => b.length - a.length);
@@ -61,6 +65,10 @@ export class SecretMask {
     return this.#values.length === 0;
   }
 
+  /**
+   * Masks the secrets in a text. A long text may have been cut in the middle of a secret, as in
+   * `password: hunt...`, so the beginning of a secret is masked too if it ends such a text.
+   */
   text(text: string): string {
     const stream = this.stream();
     const mayBeCut = text.length >= MIN_CUT_CHARS;
@@ -91,16 +99,16 @@ export class SecretMask {
   }
 
   error({ error, errors }: ErrorReport): ErrorReport {
-    const mask = (each: SerializedError): SerializedError => ({
-      ...each,
+    const mask = (original: SerializedError): SerializedError => ({
+      ...original,
       // Programs compare an error's name and code, so these are replaced only if they leak a
       // secret.
-      name: this.#findSecret(each.name) === null ? each.name : MASK,
-      code: this.#findSecret(each.code) === null ? each.code : MASK,
-      message: this.text(each.message),
-      ...(each.members && { members: each.members.map(mask) }),
-      ...(each.frames && {
-        frames: each.frames.map((frame) => ({
+      name: this.#findSecret(original.name) === null ? original.name : MASK,
+      code: this.#findSecret(original.code) === null ? original.code : MASK,
+      message: this.text(original.message),
+      ...(original.members && { members: original.members.map(mask) }),
+      ...(original.frames && {
+        frames: original.frames.map((frame) => ({
           ...frame,
           functionName: this.text(frame.functionName),
           file: this.text(frame.file),
@@ -116,7 +124,9 @@ export class SecretMask {
   }
 
   #search(text: string | Buffer): string | null {
-    for (const [form, name] of this.#forbidden) if (text.includes(form)) return name;
+    for (const [form, name] of this.#forbidden) {
+      if (text.includes(form)) return name;
+    }
     return null;
   }
 
@@ -211,12 +221,12 @@ export class MaskedStream {
     let first = text.length;
     for (const value of this.#values) {
       const start = value.charAt(0);
-      for (
-        let offset = text.indexOf(start, Math.max(from, text.length - value.length + 1));
-        offset >= 0 && offset < first;
-        offset = text.indexOf(start, offset + 1)
-      )
+      const earliest = Math.max(from, text.length - value.length + 1);
+      let offset = text.indexOf(start, earliest);
+      while (offset >= 0 && offset < first) {
         if (value.startsWith(text.slice(offset))) first = offset;
+        offset = text.indexOf(start, offset + 1);
+      }
     }
     return first;
   }

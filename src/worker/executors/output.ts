@@ -1,202 +1,28 @@
-import { type EncodedOutput, encodeOutput, sliceSegments } from '../../client/output.js';
+/**
+ * The output of an attempt. Each chunk has its secrets masked, and then goes into a ring buffer in
+ * memory (output-ring.ts), from which the attempt's result is taken. The output also goes to a
+ * *store* on disk once it outgrows the ring, has a reader, or is more than a moment old. So a quick
+ * attempt never touches the disk, unless its task asks for its log to be retained.
+ */
+import { type EncodedOutput, encodeOutput } from '../../client/output.js';
 import type { AttemptResult } from '../../model/model.js';
-import {
-  findSince,
-  MAX_TIME_MARKS,
-  sliceMarks,
-  splitOutput,
-  type TimeMark,
-  thinMarks,
-} from '../../model/output-times.js';
+import { splitOutput } from '../../model/output-times.js';
 import type { WallTime } from '../../model/time.js';
 import type { LogResponse } from '../../protocol/schemas/logs.js';
 import type { Assignment } from '../../protocol/schemas/workers.js';
 import type { Clock, Timer } from '../../shared/clock.js';
 import type { OutputStream } from './exec/launcher.js';
+import { type OutputChunk, OutputRing, trimPartialCharacter } from './output-ring.js';
 
 /** How much output stays with the result: the last bytes of stdout and stderr together. */
 export const OUTPUT_BYTES = 64 << 10;
-/** The number of stdout and stderr segments kept. Older output is dropped. */
-export const MAX_SEGMENTS = 4096;
 
-const INITIAL_BYTES = 1024;
-/** Upper bounds for the memory of an output's own objects, of its store, and of a segment's length. */
+/** Upper bounds for the memory of an output's own objects, and of its store. */
 const OBJECT_BYTES = 768;
 const STORE_BYTES = 1536;
-const SEGMENT_BYTES = 8;
-/** An upper bound for the memory of one time mark. */
-const MARK_BYTES = 64;
 const LINE_FEED = 0x0a;
 /** Short output stays in memory for this long, so that quick attempts do not touch the disk. */
 const PERSIST_DELAY_MS = 500;
-
-/** A part of what a program wrote, in the order in which it was read. */
-export interface OutputChunk {
-  /** The position of the first byte in the whole output. */
-  readonly from: number;
-  readonly bytes: Buffer;
-  /** Byte lengths of the alternating stdout and stderr segments of `bytes`. The first can be 0. */
-  readonly segments: readonly number[];
-  /** When the lines of `bytes` arrived. */
-  readonly marks: readonly TimeMark[];
-}
-
-/** A ring buffer with the last `capacity` bytes of output. It grows on demand. */
-export class OutputRing {
-  #capacity: number;
-  #ring: Buffer | null = null;
-  #written = 0;
-  /** The lengths of the parts, as in `OutputChunk`, from the oldest one that is kept. */
-  #segments: number[] = [0];
-  /** The number of bytes before the first part in `segments`. */
-  #droppedBytes = 0;
-  /** When the lines arrived. The offsets of these marks are positions in the whole output. */
-  #marks: TimeMark[] = [];
-
-  constructor(capacity: number) {
-    this.#capacity = capacity;
-  }
-
-  /** The number of bytes that were written. */
-  get total(): number {
-    return this.#written;
-  }
-
-  /** The position of the oldest byte that is kept. */
-  get begin(): number {
-    return Math.max(this.#droppedBytes, this.#written - this.#capacity);
-  }
-
-  /** The memory of the buffer, the segments and the times. */
-  get heldBytes(): number {
-    return (
-      (this.#ring?.length ?? 0) +
-      SEGMENT_BYTES * this.#segments.length +
-      MARK_BYTES * this.#marks.length
-    );
-  }
-
-  /** The time of the newest line, or null if there is none. */
-  get lastTime(): WallTime | null {
-    return this.#marks.at(-1)?.time ?? null;
-  }
-
-  write(stream: OutputStream, chunk: Uint8Array, time: WallTime | null = null): void {
-    if (chunk.length === 0) return;
-    if (time !== null && time !== this.lastTime) this.#marks.push({ offset: this.#written, time });
-
-    this.#ring = this.#grow(Math.min(this.#capacity, this.#written + chunk.length));
-    this.#written += chunk.length;
-    const tail =
-      chunk.length > this.#capacity ? chunk.subarray(chunk.length - this.#capacity) : chunk;
-    // The byte at position N is stored at N modulo the capacity.
-    const offset = (this.#written - tail.length) % this.#capacity;
-    const first = Math.min(tail.length, this.#capacity - offset);
-    this.#ring.set(tail.subarray(0, first), offset);
-    if (first < tail.length) this.#ring.set(tail.subarray(first), 0);
-
-    const odd = this.#segments.length % 2 === 0;
-    if (odd !== (stream === 'stderr')) this.#segments.push(0);
-    (this.#segments[this.#segments.length - 1] as number) += chunk.length;
-
-    if (this.#segments.length > 2 * MAX_SEGMENTS) this.#dropOldestSegments();
-    if (this.#marks.length > 2 * MAX_TIME_MARKS) this.#dropOldestMarks();
-  }
-
-  /** See `findSince` in model/output-times.ts. */
-  findSince(since: WallTime): number | null {
-    const position = findSince(this.#marks, since, this.#written);
-    // A position before the kept bytes may rest on marks that were thinned out.
-    return position !== null && position >= this.begin ? position : null;
-  }
-
-  #dropOldestMarks(): void {
-    const { begin } = this;
-    const first = this.#marks.findLastIndex(({ offset }) => offset <= begin);
-    this.#marks = thinMarks(this.#marks.slice(Math.max(0, first))) as TimeMark[];
-  }
-
-  /** Makes an empty ring begin at this position, because the earlier bytes are kept elsewhere. */
-  skipTo(position: number): void {
-    this.#written = this.#droppedBytes = position;
-  }
-
-  /**
-   * PERF: the buffer grows on demand, because most programs write little. Growing does not move any
-   * byte to another index, because the ring wraps around only at its full capacity.
-   */
-  #grow(bytes: number): Buffer {
-    const ring = this.#ring;
-    if (ring !== null && ring.length >= bytes) return ring;
-    const larger = Buffer.allocUnsafe(Math.min(this.#capacity, Math.max(INITIAL_BYTES, 2 * bytes)));
-    ring?.copy(larger);
-    return larger;
-  }
-
-  /** Returns all retained output, starting at a UTF-8 character boundary. */
-  output(): OutputChunk {
-    if (this.#segments.length > MAX_SEGMENTS) this.#dropOldestSegments();
-    const whole = this.slice(this.begin, this.#written);
-    if (whole.from === 0) return whole;
-
-    let cut = 0;
-    // At most three continuation bytes (10xxxxxx) belong to a character whose start is gone.
-    while (cut < 3 && cut < whole.bytes.length && ((whole.bytes[cut] as number) & 0xc0) === 0x80)
-      cut++;
-    return cut === 0 ? whole : this.slice(whole.from + cut, this.#written);
-  }
-
-  /** Returns a copy of the bytes at these positions: begin <= from <= to <= total. */
-  slice(from: number, to: number): OutputChunk {
-    const ring = this.#ring;
-    const capacity = this.#capacity;
-    if (ring === null || from === to)
-      return { from, bytes: Buffer.alloc(0), segments: [], marks: [] };
-
-    const [start, end] = [from % capacity, ((to - 1) % capacity) + 1];
-    const bytes =
-      start < end
-        ? Buffer.from(ring.subarray(start, end))
-        : Buffer.concat([ring.subarray(start), ring.subarray(0, end)]);
-
-    return {
-      from,
-      bytes,
-      segments: sliceSegments(this.#segments, from - this.#droppedBytes, to - this.#droppedBytes),
-      marks: sliceMarks(this.#marks, from, to),
-    };
-  }
-
-  /** Whether the ring can take `length` more bytes and still hold the whole output. */
-  canHold(length: number): boolean {
-    return this.#written + length <= this.#capacity && this.#segments.length < 2 * MAX_SEGMENTS;
-  }
-
-  /** Frees unused memory. Nothing can be written after this. */
-  shrink(): void {
-    if (this.#ring === null) return;
-
-    // An array that has grown has spare capacity.
-    this.#segments = this.#segments.slice();
-    this.#dropOldestMarks();
-    const { from, bytes } = this.slice(this.begin, this.#written);
-    if (bytes.length === this.#capacity) return;
-
-    this.#capacity = Math.max(1, bytes.length);
-    const offset = from % this.#capacity;
-    // Not `Buffer.concat`: a small result would keep a whole block of Node's buffer pool alive.
-    this.#ring = Buffer.alloc(bytes.length);
-    this.#ring.set(bytes.subarray(this.#capacity - offset));
-    this.#ring.set(bytes.subarray(0, this.#capacity - offset), offset);
-  }
-
-  /** Drops an even number of the oldest segments, so that the first segment is still stdout's. */
-  #dropOldestSegments(): void {
-    const surplus = this.#segments.length - MAX_SEGMENTS;
-    for (const length of this.#segments.splice(0, surplus + (surplus % 2)))
-      this.#droppedBytes += length;
-  }
-}
 
 type OutputFields = EncodedOutput & Pick<AttemptResult, 'outputOffset' | 'outputTruncated'>;
 
@@ -240,7 +66,9 @@ export interface StoredEnd {
 
 /** Receives the output of an attempt as it arrives, after its secrets were masked. */
 export interface OutputCopy {
-  /** `position` is that of the chunk in the whole output. The chunk is valid only during the call. */
+  /**
+   * `position` is that of the chunk in the whole output. The chunk is valid only during the call.
+   */
   write(stream: OutputStream, chunk: Uint8Array, time: WallTime, position: number): void;
   end(): void;
 }
@@ -268,7 +96,7 @@ export class AttemptOutput {
   /** PERF: created with the first reader that waits. */
   #readers: Set<() => void> | null = null;
   #finished = false;
-  #masked: Readonly<Record<OutputStream, StreamFilter>> | null = null;
+  #filters: Readonly<Record<OutputStream, StreamFilter>> | null = null;
   #mask: { stream(): StreamFilter } | null = null;
   /** For each stream, the bytes that the next writes will repeat. */
   #repeated: Map<OutputStream, Uint8Array> | null = null;
@@ -322,8 +150,9 @@ export class AttemptOutput {
     this.#ring.skipTo(total);
 
     const parts = await readEnd(store);
-    const from = parts.reduce((position, { bytes }) => position - bytes.length, total);
-    if (this.total === total && !this.#finished) {
+    const from = total - parts.reduce((sum, { bytes }) => sum + bytes.length, 0);
+    const isUnchangedMeanwhile = this.total === total && !this.#finished;
+    if (isUnchangedMeanwhile) {
       // The attempt's result has the end of the output, no matter which process has stored it.
       this.#ring = new OutputRing(OUTPUT_BYTES);
       this.#ring.skipTo(from);
@@ -341,7 +170,8 @@ export class AttemptOutput {
     if (this.#finished) return;
     this.#ring = new OutputRing(OUTPUT_BYTES);
     this.#store = null;
-    this.#isInStdoutLine = this.#isInStderrLine = false;
+    this.#isInStdoutLine = false;
+    this.#isInStderrLine = false;
     this.#openStore();
   }
 
@@ -376,7 +206,7 @@ export class AttemptOutput {
   mask(mask: { readonly isEmpty: boolean; stream(): StreamFilter }): void {
     if (mask.isEmpty) return;
     this.#mask = mask;
-    this.#masked = { stdout: mask.stream(), stderr: mask.stream() };
+    this.#filters = { stdout: mask.stream(), stderr: mask.stream() };
   }
 
   /** From now on, the output is also given to `copy`. */
@@ -386,23 +216,24 @@ export class AttemptOutput {
 
   /** Copies the chunk. `writtenAt` is for output that is read late, from the log of an engine. */
   write(stream: OutputStream, chunk: Uint8Array, writtenAt?: WallTime): void {
-    const masked = this.#masked === null ? chunk : this.#masked[stream].write(chunk);
+    const masked = this.#filters === null ? chunk : this.#filters[stream].write(chunk);
     this.#append(stream, this.#dropRepeated(stream, masked), writtenAt);
   }
 
   /** Writes the bytes that were held back as a possible prefix of a secret. */
   #flush(): void {
-    if (this.#masked !== null)
+    if (this.#filters !== null) {
       for (const stream of ['stdout', 'stderr'] as const)
-        this.#append(stream, this.#masked[stream].end());
+        this.#append(stream, this.#filters[stream].end());
+    }
   }
 
   #append(stream: OutputStream, chunk: Uint8Array, writtenAt?: WallTime): void {
     if (chunk.length === 0 || this.#finished) return;
 
     if (this.#store === null) {
-      if ((this.#assignment?.logRetention ?? 0) > 0 || !this.#ring.canHold(chunk.length))
-        this.#openStore();
+      const isRetained = (this.#assignment?.logRetention ?? 0) > 0;
+      if (isRetained || !this.#ring.canHold(chunk.length)) this.#openStore();
       else
         this.#persistTimer ??= this.#logStore?.clock.after(PERSIST_DELAY_MS, () => this.persist());
     }
@@ -414,13 +245,16 @@ export class AttemptOutput {
     const { lastTime } = this.#ring;
     if (isInLine && time !== lastTime) {
       // The new time begins with the next line, so that `since` never cuts a line in two.
-      const lineEnd = chunk.indexOf(LINE_FEED) + 1 || chunk.length;
+      const lineFeedIndex = chunk.indexOf(LINE_FEED);
+      const lineEnd = lineFeedIndex < 0 ? chunk.length : lineFeedIndex + 1;
       this.#keep(stream, chunk.subarray(0, lineEnd), lastTime);
       this.#keep(stream, chunk.subarray(lineEnd), time);
-    } else this.#keep(stream, chunk, time);
+    } else {
+      this.#keep(stream, chunk, time);
+    }
 
     this.#noteLineEnd(stream, chunk);
-    this.#wake();
+    this.#wakeReaders();
   }
 
   #noteLineEnd(stream: OutputStream, chunk: Uint8Array): void {
@@ -466,11 +300,15 @@ export class AttemptOutput {
     this.#ring.shrink();
     this.#store?.end();
     this.#copy?.end();
-    this.#wake();
+    this.#wakeReaders();
 
     // The output outlives its attempt, and must not keep the input and secrets in memory. The timer
     // is dropped too, because it holds the asynchronous context of the handler that started it.
-    this.#assignment = this.#mask = this.#masked = this.#readers = this.#copy = null;
+    this.#assignment = null;
+    this.#mask = null;
+    this.#filters = null;
+    this.#readers = null;
+    this.#copy = null;
     this.#persistTimer = undefined;
   }
 
@@ -484,17 +322,16 @@ export class AttemptOutput {
     clock: Clock,
     since?: WallTime,
   ): Promise<NonNullable<LogResponse>> {
-    if (waitMs > 0 && Math.max(from, 0) >= this.total && !this.#finished)
-      await this.#waitForOutput(waitMs, clock);
+    const isAtEnd = Math.max(from, 0) >= this.total;
+    if (waitMs > 0 && isAtEnd && !this.#finished) await this.#waitForOutput(waitMs, clock);
 
     const sinceOffset = since === undefined ? null : await this.#findSince(since);
     // Persist the output, so that what a reader has seen survives a restart of the worker.
     this.persist();
-    return toLogResponse(
-      await this.#readChunk(Math.max(sinceOffset ?? 0, from < 0 ? this.total + from : from)),
-      (to) => this.#finished && to >= this.total,
-      sinceOffset,
-    );
+
+    const position = from < 0 ? this.total + from : from;
+    const chunk = await this.#readChunk(Math.max(sinceOffset ?? 0, position));
+    return toLogResponse(chunk, (to) => this.#finished && to >= this.total, sinceOffset);
   }
 
   async #findSince(since: WallTime): Promise<number | null> {
@@ -504,9 +341,11 @@ export class AttemptOutput {
   async #readChunk(from: number): Promise<OutputChunk> {
     const ring = this.#ring;
     const store = this.#store;
-    if (from < ring.begin && store !== null && from < store.total) {
+    const isOnlyInStore = from < ring.begin && store !== null && from < store.total;
+    if (isOnlyInStore) {
       const chunk = await store.read(from).catch(() => null);
-      if (chunk !== null && chunk.from < ring.begin && chunk.bytes.length > 0) return chunk;
+      const hasOlderBytes = chunk !== null && chunk.from < ring.begin && chunk.bytes.length > 0;
+      if (hasOlderBytes) return chunk;
     }
     return from < ring.begin
       ? ring.output()
@@ -527,8 +366,10 @@ export class AttemptOutput {
     });
   }
 
-  #wake(): void {
-    if (this.#readers !== null) for (const done of [...this.#readers]) done();
+  #wakeReaders(): void {
+    if (this.#readers !== null) {
+      for (const done of [...this.#readers]) done();
+    }
   }
 }
 
@@ -542,7 +383,8 @@ async function readEnd(store: OutputStore): Promise<StoredEnd['parts']> {
     const added = [...splitOutput(chunk.bytes, chunk.segments, chunk.marks)].map(
       ({ stream, bytes, time }) => ({ stream, bytes: Buffer.from(bytes), time }),
     );
-    parts = chunk.from === position ? [...parts, ...added] : added;
+    const followsGap = chunk.from !== position;
+    parts = followsGap ? added : [...parts, ...added];
     position = chunk.from + chunk.bytes.length;
   }
   return parts;
@@ -570,25 +412,5 @@ export function toLogResponse(
     from: whole.from,
     to,
     finished: isComplete(to),
-  };
-}
-
-/** Cuts off an incomplete character (UTF-8) at the end. The next chunk has all of it. */
-function trimPartialCharacter(chunk: OutputChunk): OutputChunk {
-  const { from, bytes, segments, marks } = chunk;
-  let lead = bytes.length - 1;
-  while (lead > bytes.length - 4 && lead > 0 && ((bytes[lead] as number) & 0xc0) === 0x80) lead--;
-  const first = bytes[lead] ?? 0;
-  const length = first >= 0xf0 ? 4 : first >= 0xe0 ? 3 : first >= 0xc0 ? 2 : 1;
-
-  const surplus = bytes.length - lead;
-  const last = segments.at(-1) ?? 0;
-  if (lead <= 0 || surplus >= length || last < surplus) return chunk;
-
-  return {
-    from,
-    bytes: bytes.subarray(0, lead),
-    segments: [...segments.slice(0, -1), last - surplus],
-    marks: sliceMarks(marks, 0, lead),
   };
 }

@@ -1,3 +1,7 @@
+/**
+ * Gives a task the results of the tasks that it depends on. A handler reads them through its
+ * context. A program or container gets them in a file, and also in environment variables.
+ */
 import { appendFile } from 'node:fs';
 import { promisify } from 'node:util';
 import { stringifyJson } from '../../model/json-numbers.js';
@@ -6,7 +10,8 @@ import type { DependencyResult } from '../../protocol/handlers.js';
 import type { Assignment } from '../../protocol/schemas/workers.js';
 import type { ResultsPage } from '../../protocol/schemas/workflows.js';
 import { decodeToJson, decodeToValues } from '../../shared/payload.js';
-import { codedError, readProperty } from './errors.js';
+import { readProperty } from './describe-thrown.js';
+import { codedError } from './errors.js';
 import type { ExecutorHooks, ResultReader } from './executor.js';
 import { VALUE_FILE } from './value-file.js';
 
@@ -67,39 +72,42 @@ export async function writeResults(
    * workflow could forge the result of another.
    */
   const seen = new Set<string>();
-  let remaining = MAX_VARIABLE_BYTES;
-  let omitted: string | undefined;
+  let remainingBytes = MAX_VARIABLE_BYTES;
+  let firstOmitted: string | undefined;
 
   const read: ResultReader | undefined =
     readResults && ((cursor) => readResults(cursor).then(requireKept));
   for await (const page of readPages(read, decodeToJson)) {
-    await promisify(appendFile)(
-      descriptor,
-      page.map((each) => `${stringifyJson(each)}\n`).join(''),
-    );
+    const lines = page.map((result) => `${stringifyJson(result)}\n`);
+    await promisify(appendFile)(descriptor, lines.join(''));
 
     for (const [name, text] of page.flatMap((result) => toVariables(result, workflowId))) {
       const bytes = name.length + Buffer.byteLength(text);
-      const fits = bytes <= remaining && !text.includes('\0') && !seen.has(name);
-      if (name.length <= remaining) seen.add(name);
-      remaining -= fits ? bytes : name.length;
+      const fits = bytes <= remainingBytes && !text.includes('\0') && !seen.has(name);
+      // The name of an omitted variable counts towards the limit too, which keeps `seen` small.
+      if (name.length <= remainingBytes) seen.add(name);
+      remainingBytes -= fits ? bytes : name.length;
 
-      if (fits) variables[name] = text;
-      else {
+      if (fits) {
+        variables[name] = text;
+      } else {
         delete variables[name];
-        omitted ??= name;
+        firstOmitted ??= name;
       }
     }
   }
 
-  if (omitted !== undefined) {
-    const notice = `quorate: ${omitted.slice(0, 200)} is too large, has a NUL or is given twice: read it from $QUORATE_RESULTS_FILE\n`;
+  if (firstOmitted !== undefined) {
+    const notice = `quorate: ${firstOmitted.slice(0, 200)} is too large, has a NUL or is given twice: read it from $QUORATE_RESULTS_FILE\n`;
     output.write('stderr', Buffer.from(notice));
   }
   return variables;
 }
 
-/** The prefix keeps a result from setting PATH, LD_PRELOAD or any other variable with a meaning. */
+/**
+ * For example, the value `{ tag: 'v1' }` of the task `build` becomes QUORATE_RESULT_BUILD_TAG=v1.
+ * The prefix keeps a result from setting PATH, LD_PRELOAD or any other variable with a meaning.
+ */
 function toVariables(
   { id, state, value }: ResultsPage['results'][number],
   workflowId: string | undefined,
@@ -111,17 +119,18 @@ function toVariables(
 
   const isObject = Object.getPrototypeOf(value) === Object.prototype;
   const fields: [string, unknown][] = isObject
-    ? Object.entries(value).map(([field, each]) => [`${member}_${field}`, each])
+    ? Object.entries(value).map(([field, content]) => [`${member}_${field}`, content])
     : [[member, value]];
 
-  return fields.map(([name, each]) => [
+  return fields.map(([name, content]) => [
     `QUORATE_RESULT_${name.replace(/\W/g, '_').toUpperCase()}`,
-    toVariableText(each),
+    toVariableText(content),
   ]);
 }
 
 async function* readPages(read: ResultReader | undefined, decode: (page: unknown) => void) {
-  for (let page = await read?.(null); page !== undefined; ) {
+  let page = await read?.(null);
+  while (page !== undefined) {
     decode(page);
     yield page.results;
     page = page.cursor === null ? undefined : await read?.(page.cursor);

@@ -6,16 +6,18 @@ const RTMAX = 64;
 
 /** Parses SIGINT, INT, int, 2 or SIGRTMIN+3. Returns null if there is no such signal. */
 export function signalNumber(text: string): number | null {
-  const name = text.toUpperCase().replace(/^SIG/, '');
-  const realTime = /^RT(MIN|MAX)(?:([+-])(\d{1,2}))?$/.exec(name);
-  let number =
-    constants.signals[`SIG${name}` as NodeJS.Signals] ??
-    Number(/^\d{1,2}$/.test(name) ? name : Number.NaN);
-  if (realTime !== null)
-    number =
-      (realTime[1] === 'MIN' ? RTMIN : RTMAX) +
-      Number(realTime[3] ?? 0) * (realTime[2] === '-' ? -1 : 1);
-  return number >= 1 && number <= RTMAX ? number : null;
+  const number = parseName(text.toUpperCase().replace(/^SIG/, ''));
+  const isInRange = number !== undefined && number >= 1 && number <= RTMAX;
+  return isInRange ? number : null;
+}
+
+function parseName(name: string): number | undefined {
+  if (/^\d{1,2}$/.test(name)) return Number(name);
+
+  const realTime = /^RT(MIN|MAX)([+-]\d{1,2})?$/.exec(name);
+  if (realTime === null) return constants.signals[`SIG${name}` as NodeJS.Signals];
+  const [, base, offset = '0'] = realTime;
+  return (base === 'MIN' ? RTMIN : RTMAX) + Number(offset);
 }
 
 /** Returns null for real-time signals, which have no names. */

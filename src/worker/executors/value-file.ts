@@ -18,9 +18,10 @@ export const VALUE_FILE = 'quorate-value.json';
 export type ValueFile = Uint8Array | string;
 export const NO_VALUE: ValueFile = new Uint8Array();
 
-/** Why a file with these properties must not be read, or null. */
-export function checkValueFile(isRegular: boolean, size: number): string | null {
-  if (!isRegular) return 'is not a regular file';
+export const NOT_REGULAR: ValueFile = 'is not a regular file';
+
+/** Why a file of this size must not be read, or null. */
+export function checkValueSize(size: number): string | null {
   return size > MAX_VALUE_BYTES
     ? `has ${size} bytes, and at most ${MAX_VALUE_BYTES} are allowed: store the data elsewhere`
     : null;
@@ -37,13 +38,14 @@ export function readValueFile(scratch: string, uid: number | undefined): ValueFi
     if (lstatSync(scratch, { throwIfNoEntry: false })?.isDirectory() !== true) return NO_VALUE;
     const found = lstatSync(path, { throwIfNoEntry: false });
     if (found === undefined) return NO_VALUE;
-    if (!found.isFile()) return checkValueFile(false, 0) as string;
+    if (!found.isFile()) return NOT_REGULAR;
 
     // Another program can replace the file at any time, so check it again after opening it.
     descriptor = openSync(path, constants.O_RDONLY | constants.O_NOFOLLOW | constants.O_NONBLOCK);
     const stats = fstatSync(descriptor);
     if (uid !== undefined && stats.uid !== uid) return 'belongs to another user';
-    const problem = checkValueFile(stats.isFile(), stats.size);
+    if (!stats.isFile()) return NOT_REGULAR;
+    const problem = checkValueSize(stats.size);
     if (problem !== null) return problem;
 
     const bytes = Buffer.alloc(stats.size);
@@ -82,7 +84,7 @@ export function succeedWith(file: ValueFile, fields: Partial<AttemptResult>): Ex
   // Check the size again. The text can grow, because 1e20 is written out with all its digits.
   const text = stringifyJson(value);
   const bytes = Buffer.byteLength(text);
-  const problem = checkValueFile(true, bytes);
+  const problem = checkValueSize(bytes);
   if (problem !== null) return invalid(problem);
 
   const payload = encodeText(text);

@@ -1,3 +1,8 @@
+/**
+ * An exclusive task must never run twice at once, so its attempt may run only as long as its lease
+ * is renewed. A frozen or crashed worker could not enforce that. Each exclusive attempt therefore
+ * has a watchdog: a separate process (watchdog.pl) that kills the attempt when the lease ends.
+ */
 import { type ChildProcess, spawn } from 'node:child_process';
 import { closeSync, openSync, rmSync, unlink, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
@@ -32,7 +37,6 @@ export const exclusiveUnsupported = (reason: string): ExecutionOutcome =>
     `exclusive tasks need Linux, perl, and the isolation namespace or tree (${reason})`,
   );
 
-/** A process that kills an exclusive attempt when its lease ends: see watchdog.pl. */
 export class Watchdog {
   /** The value of LEASE_VARIABLE for the attempt. */
   readonly marker: string;
@@ -103,10 +107,14 @@ export class Watchdog {
 
   #closeDeadlineFile(): void {
     if (this.#deadlineFile === null) return;
-    if (this.#lease.detach(this.#deadlineFile)) {
+    // Detaching fails while another thread is writing a renewal to the file.
+    const isDetached = this.#lease.detach(this.#deadlineFile);
+    if (isDetached) {
       closeSync(this.#deadlineFile);
       this.#deadlineFile = null;
-    } else this.#clock.after(1, () => this.#closeDeadlineFile());
+    } else {
+      this.#clock.after(1, () => this.#closeDeadlineFile());
+    }
   }
 
   /** Replaces the watchdog's process if it has died, and passes on a pending request to kill. */
@@ -172,7 +180,7 @@ function openDeadlineFile(directory = '/dev/shm'): number {
 function writeStopScript(args: readonly string[]): string | null {
   const directory = process.env['RUNTIME_DIRECTORY']
     ?.split(':')
-    .find((each) => basename(each).startsWith('quorate-'));
+    .find((path) => basename(path).startsWith('quorate-'));
   if (directory === undefined) return null;
 
   const path = join(directory, `${randomString(systemRandom, 16)}.pl`);

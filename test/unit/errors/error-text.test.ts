@@ -3,7 +3,8 @@
 import { splitReport } from '../../../src/manager/api/handlers/reports.js';
 import { formatErrorChain, summarizeError } from '../../../src/model/error-text.js';
 import { parseStack } from '../../../src/shared/v8-stack.js';
-import { describeThrown, errorToOutcome } from '../../../src/worker/executors/errors.js';
+import { describeThrown } from '../../../src/worker/executors/describe-thrown.js';
+import { errorToOutcome } from '../../../src/worker/executors/errors.js';
 import { SecretMask } from '../../../src/worker/executors/mask.js';
 import t from '../../exact-tap.js';
 

@@ -10,12 +10,8 @@ import { createExecExecutor } from '../../../src/worker/executors/exec/exec.js';
 import type { ExecutorHooks } from '../../../src/worker/executors/executor.js';
 import { getCurrentOwner } from '../../../src/worker/executors/handler/code-owner.js';
 import { createHandlerExecutor } from '../../../src/worker/executors/handler/handler.js';
-import {
-  AttemptOutput,
-  MAX_SEGMENTS,
-  OUTPUT_BYTES,
-  OutputRing,
-} from '../../../src/worker/executors/output.js';
+import { MAX_SEGMENTS, OutputRing } from '../../../src/worker/executors/output-ring.js';
+import { AttemptOutput, OUTPUT_BYTES } from '../../../src/worker/executors/output.js';
 import t, { type Test } from '../../exact-tap.js';
 import { ManualClock, settle } from '../../manual-clock.js';
 import { folder } from './programs.js';

@@ -248,11 +248,19 @@ const asAmbiguous = (submission: Submission): Submission => ({
 });
 
 /**
- * Treats `taskFinished` as a success if an earlier attempt got no response. That attempt may have
- * submitted the task, which has finished since then.
+ * Corrects the result of a task that an earlier attempt may have submitted without a response.
+ * `taskFinished` is then a success, because the task has finished since that attempt. An error such
+ * as `overloaded` would promise that nothing has happened, so it becomes `outcomeUnknown`.
  */
 function resolveAmbiguity(result: SubmitResult, ambiguous: boolean): SubmitResult {
-  return ambiguous && result.error?.code === 'taskFinished'
-    ? { ...result, existing: true, error: null }
-    : result;
+  if (!ambiguous || result.error === null || isOutcomeUnknown(result)) return result;
+
+  const { code, detail } = result.error;
+  if (code === 'taskFinished') return { ...result, existing: true, error: null };
+  if (!isTransient(result)) return result;
+
+  return toRejectedResult(result.id, {
+    code: 'outcomeUnknown',
+    detail: `task ${result.id} may have been submitted, and sending it again failed: ${detail}`,
+  });
 }

@@ -1,5 +1,6 @@
 /* A batch that is rejected as a whole is sent again in halves, which must not forget its past. */
 
+import { toRejectedResult } from '../../../src/client/errors.js';
 import { QuorateClient, type QuorateError } from '../../../src/client/index.js';
 import t from '../../exact-tap.js';
 import { ManualClock } from '../../manual-clock.js';
@@ -59,4 +60,18 @@ t.test('both halves end by the deadline of their batch', async (t) => {
   await clock.advance(10_100);
 
   t.same(errorCodes, ['overloaded', 'overloaded']);
+});
+
+t.test('a task that may have been committed is never reported as overloaded', async (t) => {
+  const { clock, cluster, errorCodes } = submitTwoTasks({});
+  const error = { code: 'overloaded', detail: 'too many proposals are waiting' } as const;
+  const results = ['a', 'b'].map((id) => toRejectedResult(id, error));
+  cluster.intercept = ({ name }) => {
+    if (name !== 'submitTasks') return null;
+    return cluster.count('submitTasks') === 1 ? 'lose' : { kind: 'ok', response: { results } };
+  };
+
+  await clock.advance(30_000);
+
+  t.same(errorCodes, ['outcomeUnknown', 'outcomeUnknown']);
 });

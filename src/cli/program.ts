@@ -10,6 +10,7 @@ import {
   overview,
   VERSION_HELP,
 } from './commands.js';
+import { shortenHelp } from './short-help.js';
 
 /** Creates the commander program. Only the command that `argv` names is loaded. */
 export async function program(argv: readonly string[]): Promise<Command> {
@@ -41,10 +42,11 @@ export async function program(argv: readonly string[]): Promise<Command> {
 
 /**
  * Configures a command and its subcommands: commander throws instead of ending the process, errors
- * have our format, and `remove` gets the alias `rm`.
+ * have our format, a long help is shortened, and `remove` gets the alias `rm`.
  */
 function configure(command: Command): void {
   if (command.name() === 'remove') command.alias('rm');
+  shortenHelp(command);
   command.exitOverride();
   command.configureOutput({
     outputError: (text, write) =>

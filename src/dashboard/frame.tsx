@@ -129,29 +129,31 @@ function StaleBanner({
   if (error === null) return <div role="status" />;
 
   const old = `What you see is ${duration(Date.now() - since)} old.`;
+  if (error.code === 'noLeader')
+    return (
+      <div role="status" class="trouble">
+        <b>There is no leader.</b> {old} An election takes about a second. Running tasks continue,
+        and nothing is lost.
+      </div>
+    );
+
+  if (error.code !== 'unreachable')
+    return (
+      <div role="status" class="trouble">
+        <b>This page could not be updated.</b> {old} The manager responded: {error.message}
+      </div>
+    );
+
   const others = managers.filter(({ address }) => new URL(address).host !== location.host);
   return (
     <div role="status" class="trouble">
-      {error.code === 'unreachable' ? (
-        <>
-          <b>This manager does not respond.</b> {old} The page reconnects by itself.{' '}
-          {others.length > 0 && (
-            <>
-              Other managers:{' '}
-              {others.map(({ name, address }) => (
-                <a key={name} href={`${address}${location.pathname}${location.search}`}>
-                  {name}
-                </a>
-              ))}
-            </>
-          )}
-        </>
-      ) : (
-        <>
-          <b>There is no leader.</b> {old} An election takes about a second. Running tasks continue,
-          and nothing is lost. {error.code === 'noLeader' ? '' : error.message}
-        </>
-      )}
+      <b>This manager does not respond.</b> {old} The page reconnects by itself.{' '}
+      {others.length > 0 && 'Other managers: '}
+      {others.map(({ name, address }) => (
+        <a key={name} href={`${address}${location.pathname}${location.search}`}>
+          {name}
+        </a>
+      ))}
     </div>
   );
 }

@@ -148,6 +148,42 @@ t.test('a read-only token is offered no forbidden action', async (t) => {
   t.same(wrong, []);
 });
 
+t.test('a page explains conditions, forbidden secrets and errors in the right words', async (t) => {
+  const browser = await openBrowser(t);
+  if (browser === null) return;
+  const cluster = await InProcessCluster.open(t, 1, { tokens: true });
+  const key = readConsoleKey(cluster.directoryOf(1));
+  if (key === null) throw new Error('the manager left no key');
+  const client = cluster.closing(new QuorateClient({ managers: [key.address], token: key.token }));
+
+  const run = { type: 'handler', name: 'x' } as const;
+  await client.submit({ id: 'first', run });
+  await client.submit({ id: 'last', run, dependsOn: [{ id: 'first', on: 'always' }] });
+  const { token } = await client.tokens.create({ name: 'ann', role: 'submit' });
+
+  const { page } = await openPage(browser, `${cluster.at(1).apiAddress}/tasks/last`);
+  await page.getByLabel('Token').fill(token);
+  await page.keyboard.press('Enter');
+  t.match(await page.getByText('once it has').innerText(), /finished, even if/);
+  const cancel = page.getByRole('button', { name: 'Cancel' });
+  t.equal(await cancel.count(), 1);
+
+  await page.route(/\/v1\/tasks\/last(\?|$)/, async (route) => {
+    const task = await (await route.fetch()).json();
+    await route.fulfill({ json: { ...task, secrets: ['shop:KEY'] } });
+  });
+  await page.reload();
+  await page.getByText('tasks that use the secrets of an application').waitFor();
+  t.equal(await cancel.count(), 0);
+  await page.unrouteAll({ behavior: 'wait' });
+
+  const json = { code: 'overloaded', detail: 'too many requests' };
+  await page.route('**/v1/overview', (route) => route.fulfill({ status: 503, json }));
+  t.match(await page.getByText(json.detail).innerText(), /^This page could not be updated/);
+  json.code = 'noLeader';
+  await page.getByText('There is no leader.').waitFor();
+});
+
 t.test('a lost node can be removed, and a drain can stop tasks at once', async (t) => {
   const browser = await openBrowser(t);
   if (browser === null) return;

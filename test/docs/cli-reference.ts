@@ -1,38 +1,102 @@
+/**
+ * Renders docs/reference/cli-reference.md from the definitions that `--help` uses. Flags that
+ * several commands share are listed once, and each of those commands links to the list.
+ */
 import type { Command } from 'commander';
 import { COMMANDS, loadCommand } from '../../src/cli/commands.js';
 import { packageRoot } from '../support/package-root.js';
 
-function renderCommand(command: Command, path: string): string[] {
-  const help = command.createHelp();
-  const rows = [
-    ...command.registeredArguments.map((arg) => [
-      `\`${arg.name()}\``,
-      help.argumentDescription(arg),
-    ]),
-    ...command.options
-      .filter(({ hidden }) => !hidden)
-      .map((option) => [
-        `\`${option.flags}\``,
-        help.optionDescription(option) + (option.mandatory ? ' (required)' : ''),
-      ]),
-  ].map((cells) => `| ${cells.map((cell) => cell.replaceAll('|', '\\|')).join(' | ')} |`);
-  return [
-    `## ${path}`,
-    `\`quorate ${path} ${command.usage()}\``,
-    command.description(),
-    ...(rows.length === 0 ? [] : [['| argument or flag | |', '|---|---|', ...rows].join('\n')]),
-    ...command.commands
-      .filter((child) => !['ls', 'show'].includes(child.name()))
-      .flatMap((child) => renderCommand(child, `${path} ${child.name()}`)),
-  ];
+/** Each group has the flags that are the same in these commands, and are in no earlier group. */
+const FLAG_GROUPS = {
+  'Connection flags': ['status', 'submit'],
+  'Task flags': ['run', 'submit', 'schedules add'],
+  'Filter flags': ['tasks', 'cancel', 'retry', 'update', 'delete'],
+  'Logging flags': ['agent', 'manager', 'worker'],
+  'Manager flags': ['agent', 'manager'],
+  'Worker flags': ['agent', 'worker'],
+};
+
+interface Section {
+  /** Such as `schedules add`. */
+  readonly path: string;
+  readonly command: Command;
+  /** The table rows of the flags that have not been moved to a group. */
+  flagRows: string[];
+  readonly groupTitles: string[];
 }
 
-/** Renders docs/reference/cli-reference.md from the definitions that `--help` uses. */
+const renderRow = (term: string, description: string): string =>
+  `| \`${term.replaceAll('|', '\\|')}\` | ${description.replaceAll('|', '\\|')} |`;
+
+const renderTable = (heading: string, rows: readonly string[]): string =>
+  [`| ${heading} | |`, '|---|---|', ...rows].join('\n');
+
+function listSections(command: Command, path: string): Section[] {
+  const help = command.createHelp();
+  const flagRows = command.options
+    .filter(({ hidden }) => !hidden)
+    .map((option) => {
+      const suffix = option.mandatory ? ' (required)' : '';
+      return renderRow(option.flags, help.optionDescription(option) + suffix);
+    });
+
+  const children = command.commands
+    .filter((child) => !['ls', 'show'].includes(child.name()))
+    .flatMap((child) => listSections(child, `${path} ${child.name()}`));
+  return [{ path, command, flagRows, groupTitles: [] }, ...children];
+}
+
+/** Takes a group's rows out of every section that has all of those rows, and returns the rows. */
+function extractGroup(sections: Section[], title: string, paths: readonly string[]): string[] {
+  const groupRows = sections
+    .filter(({ path }) => paths.includes(path))
+    .map(({ flagRows }) => flagRows)
+    .reduce((shared, rows) => shared.filter((row) => rows.includes(row)));
+  if (groupRows.length === 0) throw new Error(`${paths.join(', ')} have no flags in common`);
+
+  for (const section of sections) {
+    if (!groupRows.every((row) => section.flagRows.includes(row))) continue;
+    section.flagRows = section.flagRows.filter((row) => !groupRows.includes(row));
+    section.groupTitles.push(title);
+  }
+  return groupRows;
+}
+
+function renderSection({ path, command, flagRows, groupTitles }: Section): string[] {
+  const blocks = [`## ${path}`, `\`quorate ${path} ${command.usage()}\``, command.description()];
+
+  const links = groupTitles
+    .map((title) => title.toLowerCase())
+    .map((title) => `[${title}](#${title.replaceAll(' ', '-')})`);
+  if (links.length > 0) blocks.push(`Accepts the ${new Intl.ListFormat('en-GB').format(links)}.`);
+
+  const help = command.createHelp();
+  const argumentRows = command.registeredArguments.map((argument) =>
+    renderRow(argument.name(), help.argumentDescription(argument)),
+  );
+  const rows = [...argumentRows, ...flagRows];
+  if (rows.length > 0) blocks.push(renderTable('argument or flag', rows));
+
+  return blocks;
+}
+
 export async function renderCliReference(): Promise<string> {
+  const sections: Section[] = [];
+  for (const entry of COMMANDS)
+    sections.push(...listSections(await loadCommand(entry), entry.name));
+
+  const groupBlocks: string[] = [];
+  for (const [title, paths] of Object.entries(FLAG_GROUPS)) {
+    const rows = extractGroup(sections, title, paths);
+    groupBlocks.push(`### ${title}`, renderTable('flag', rows));
+  }
+
   const blocks = [
     '# CLI reference',
-    'Generated by `make docs`; do not edit. [cli.md](cli.md) explains the commands, values and exit codes, and the subcommands [`ls` and `show`](cli.md#listing-and-showing).',
+    'Generated by `make docs`; do not edit. [cli.md](cli.md) explains the commands, values and exit codes, and the subcommands [`ls` and `show`](cli.md#listing-and-showing). The [flags that several commands share](#common-flags) are listed once, at the end of this page.',
+    ...sections.flatMap(renderSection),
+    '## Common flags',
+    ...groupBlocks,
   ];
-  for (const entry of COMMANDS) blocks.push(...renderCommand(await loadCommand(entry), entry.name));
   return `${blocks.join('\n\n').replaceAll(packageRoot(), 'PACKAGE')}\n`;
 }

@@ -19,7 +19,7 @@ interface Flags extends ClusterFlags {
 export const command = (): Command =>
   createClusterCommand(
     'stats',
-    'Show the CPU (in cores) and the memory of running tasks and instances of services, each next to its limit. Those that use the most memory come first.',
+    'CPU is counted in cores, and each figure is shown next to its limit. The tasks and instances that use the most memory come first.',
   )
     .argument('[id]', 'only this task or instance')
     .option('--service <name>', 'only the instances of this service')

@@ -21,7 +21,7 @@ export interface Setting {
 
 export const listSettings = (command: Command): Setting[] =>
   command.options
-    .filter(({ hidden, long }) => !hidden && long !== '--config')
+    .filter(({ hidden, long }) => !hidden && long !== '--config' && long !== '--help-all')
     .map((option) => ({
       option,
       flag: option.long as string,

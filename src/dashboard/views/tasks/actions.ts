@@ -2,6 +2,7 @@ import { hasBegun } from '../../../model/attempts.js';
 import { isJob } from '../../../model/kind.js';
 import { findDenial } from '../../../model/permissions.js';
 import type { PendingReason } from '../../../model/queue.js';
+import { listSecretIds } from '../../../model/secret.js';
 import {
   isCondition,
   matchesPendingFilter,
@@ -96,7 +97,7 @@ export const CANCEL: TaskAction = {
 
 /** Why the manager would not let the token change the task, or null. */
 export function describeDenial(caller: Caller, task: TaskView): string | null {
-  if (!isWorkflow(task)) return describeRunDenial(caller, task.queue, runOf(task), task.volumes);
+  if (!isWorkflow(task)) return describeRunDenial(caller, task.queue, runOf(task), task);
   return task.canChange === true ? null : 'Your token cannot change the tasks of this workflow.';
 }
 
@@ -105,14 +106,16 @@ export function describeRunDenial(
   caller: Caller,
   queue: string,
   run: { readonly type: string; readonly name?: string },
-  volumes: TaskView['volumes'] = [],
+  { volumes = [], secrets = [] }: Partial<Pick<TaskView, 'volumes' | 'secrets'>> = {},
 ): string | null {
-  const denial = findDenial(toRights(caller), { run, options: { queue, volumes } });
+  const denial = findDenial(toRights(caller), { run, options: { queue, volumes, secrets } });
   if (denial === null) return null;
   if (denial.code === 'scope')
     return `Your token cannot change this task: the token does not cover ${denial.subject}.`;
-  return denial.needs === 'submit'
-    ? 'Your token can only read.'
+  if (denial.needs === 'submit') return 'Your token can only read.';
+
+  return listSecretIds({ secrets }).length > 0
+    ? 'Your token cannot change tasks that use the secrets of an application.'
     : 'Your token cannot change programs and containers.';
 }
 

@@ -1,4 +1,5 @@
 import type { ComponentChildren } from 'preact';
+import type { Condition } from '../../../model/model.js';
 import { formatOtherOptions } from '../../../model/options/task.js';
 import { formatPreemptor } from '../../../model/preemption.js';
 import type { TaskView } from '../../../protocol/schemas/tasks.js';
@@ -10,6 +11,15 @@ import { dueAt, handlerOf, isDelayed, isWorkflow, runOf } from './facts.js';
 import type { Filter } from './filter.js';
 
 const MAX_DEPENDENCIES_SHOWN = 20;
+
+/** When a task will start, in words that follow the id of its dependency. */
+const CONDITION_TEXTS: Readonly<Record<Exclude<Condition, 'succeeded'>, string>> = {
+  succeededOrSkipped: 'once it has succeeded or was skipped',
+  failed: 'once it has failed',
+  ranAndFailed: 'once it has run and failed',
+  finished: 'once it has finished',
+  always: 'once it has finished, even if the workflow is cancelled',
+};
 
 const link = (page: string, id: string | null | undefined) =>
   id && <a href={linkTo([page, id])}>{id}</a>;
@@ -47,7 +57,7 @@ function getLinks(task: TaskView) {
     'Depends on': stack([
       ...dependsOn.slice(0, MAX_DEPENDENCIES_SHOWN).map(({ id, on }) => (
         <span key={id}>
-          <TaskLink id={id} /> {on !== 'succeeded' && <small>once it has {on}</small>}
+          <TaskLink id={id} /> {on !== 'succeeded' && <small>{CONDITION_TEXTS[on]}</small>}
         </span>
       )),
       ...(hidden > 0 ? [`and ${count(hidden)} more`] : []),

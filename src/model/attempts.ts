@@ -171,3 +171,16 @@ export function pickHints({ rejected, postpone, lease }: RetryHints): RetryHints
   const { delay, queue, group } = postpone;
   return { postpone: { delay, queue, ...(group === true && { group }) } };
 }
+
+/**
+ * The progress message of an item that has been stopped while the call of its batch goes on.
+ * Managers recognise this text, so it must stay the same in later releases.
+ */
+export const STOPPED_IN_BATCH = 'stopped while its batch was still running';
+
+/**
+ * Whether users should be told that a task is stuck. A stopped item of a long batch gets a `stuckAt`
+ * too, so that the scheduler does not count on the item's slot, but nothing is wrong with that item.
+ */
+export const isStuck = ({ status }: Task): boolean =>
+  status.stuckAt > 0 && status.progress?.message !== STOPPED_IN_BATCH;

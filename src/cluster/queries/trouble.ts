@@ -1,3 +1,4 @@
+import { isStuck } from '../../model/attempts.js';
 import type { Task } from '../../model/model.js';
 import { canSee, isWithin, type Scope } from '../../model/scope.js';
 import type { SchedulingClass } from '../state/entries.js';
@@ -14,7 +15,7 @@ const SAMPLE = { classes: 1024, lines: 8 };
 export function findStuckTasks({ nodes }: ClusterState): Task[] {
   const stuck: Task[] = [];
   for (const { assigned } of nodes.values())
-    for (const task of assigned.values()) if (task.status.stuckAt > 0) stuck.push(task);
+    for (const task of assigned.values()) if (isStuck(task)) stuck.push(task);
   return stuck;
 }
 

@@ -1,4 +1,4 @@
-import { attemptLimit } from '../../model/attempts.js';
+import { attemptLimit, isStuck } from '../../model/attempts.js';
 import type { TaskId } from '../../model/ids.js';
 import { invariant } from '../../model/invariant.js';
 import type { TaskKind } from '../../model/kind.js';
@@ -131,6 +131,7 @@ export function taskView(task: FullTask, readPayload: PayloadReader): TaskSnapsh
     ...pickFields<TaskSpecOptions>(TASK_OPTIONS, optionsOf(task)),
     queue: queueOf(task),
     ...pickFields<StatusView>(VIEW_FIELDS, task.status),
+    stuckAt: isStuck(task) ? task.status.stuckAt : 0,
     result: task.status.result && resultView(task.status.result, readPayload),
     attempts: [...task.status.attempts],
     submittedAt: task.submitted.at,
@@ -239,7 +240,7 @@ export function nodeView(node: NodeEntry): NodeSnapshot {
     }),
     usedDevices: Object.fromEntries(node.usedDevices),
     tasks: node.assigned.size,
-    stuckTasks: [...node.assigned.values()].filter((task) => task.status.stuckAt > 0).length,
+    stuckTasks: [...node.assigned.values()].filter(isStuck).length,
     slowed: node.failureRates.filter(isSlowed).map(({ work }) => work),
     degraded: node.failureRates.filter(isDegraded).map(({ work }) => work),
     drainDeadline: node.drainDeadline,

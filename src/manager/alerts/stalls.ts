@@ -1,5 +1,6 @@
 import type { ClusterState } from '../../cluster/state/state.js';
 import { createAlert, type DetailedAlert } from '../../model/alert.js';
+import { isStuck } from '../../model/attempts.js';
 import { formatDuration } from '../../model/durations.js';
 import { canSee, inScope, type Scope } from '../../model/scope.js';
 import type { ClusterTime } from '../../model/time.js';
@@ -49,12 +50,11 @@ function describeStall(
   if (!canSee(scope, oldest))
     return `${summary} Your token cannot see the oldest of those tasks, so ask an operator of the cluster.`;
 
-  const { attempts, nodeId, stuckAt } = oldest.status;
+  const { attempts, nodeId } = oldest.status;
   const ranMs = nowMs - (attempts.at(-1)?.assignedAt ?? nowMs);
   const culprit = `The oldest is task ${oldest.id}, which has run on node ${nodeId} for ${formatDuration(ranMs)}.`;
-  const advice =
-    stuckAt > 0
-      ? 'That task has ignored its timeout or a request to stop, so restart its worker.'
-      : `If that task hangs, restart its worker, and give such tasks a timeout. If they really take so long, a long timeout turns this alert off: quorate queues set ${oldest.schedulingClass.queue} --defaults '{"timeout":"7d"}'`;
+  const advice = isStuck(oldest)
+    ? 'That task has ignored its timeout or a request to stop, so restart its worker.'
+    : `If that task hangs, restart its worker, and give such tasks a timeout. If they really take so long, a long timeout turns this alert off: quorate queues set ${oldest.schedulingClass.queue} --defaults '{"timeout":"7d"}'`;
   return `${summary} ${culprit} ${advice}`;
 }

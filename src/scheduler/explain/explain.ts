@@ -11,7 +11,7 @@ import {
   type StartBlocker,
 } from '../../cluster/state/queues/start-blockers.js';
 import type { ClusterState, NodeEntry, TaskEntry } from '../../cluster/state/state.js';
-import { attemptLimit, getStopCause, type StopCause } from '../../model/attempts.js';
+import { attemptLimit, getStopCause, isStuck, type StopCause } from '../../model/attempts.js';
 import { formatDuration } from '../../model/durations.js';
 import { summarizeError } from '../../model/error-text.js';
 import { findGrants } from '../../model/features.js';
@@ -291,10 +291,9 @@ function stateSummary(task: Task, nowMs: number): string {
     return `The exclusive ${tries} was given up on node ${task.status.nodeId}${formatReason(task.status.revocation.reason ?? last?.reason)}. The attempt will end when its lease has run out.`;
 
   const cause = getStopCause(task);
-  const progress =
-    task.status.stuckAt > 0
-      ? 'but its code is stuck: quorate cancel --force releases the slots and keys that the task holds'
-      : 'its worker is stopping it';
+  const progress = isStuck(task)
+    ? 'but its code is stuck: quorate cancel --force releases the slots and keys that the task holds'
+    : 'its worker is stopping it';
   const stopNote = cause === null ? '' : `; ${STOP_CAUSES[cause]}, ${progress}`;
 
   switch (task.status.state) {

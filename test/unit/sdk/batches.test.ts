@@ -211,6 +211,31 @@ t.test('a short timeout sends the batch early, and stops only its own item', asy
   t.same(await getOutcomes('ab'), { 'succeeded 1': 'a', 'failed 1': 'b' });
 });
 
+t.test('a stopped item is stuck only if the whole call ignores its signal', async (t) => {
+  const { cluster, client, submit, getOutcomes } = await start(
+    t,
+    (): Promise<void> => cluster.sleep('15s'),
+  );
+  const listStuck = async (): Promise<string[]> =>
+    (await client.listTasks()).filter(({ stuckAt }) => stuckAt > 0).map(({ id }) => id);
+
+  await submit('abc', { stopTimeout: '2s' });
+  await submit('d', { stopTimeout: '2s', timeout: '1s', maxAttempts: 1 });
+  await client.cancel('a');
+  await cluster.advance('10s');
+  t.same(await listStuck(), [], 'neither the worker nor the leader blames a and d');
+
+  for (const id of 'bc') await client.cancel(id);
+  await cluster.advance('1s');
+  t.same(await listStuck(), [], 'the call gets a whole stop timeout');
+
+  await cluster.advance('2s');
+  t.same((await listStuck()).sort(), [...'abcd']);
+
+  await cluster.advance('3s');
+  t.same(await getOutcomes('abcd'), { 'cancelled 1': 'abc', 'failed 1': 'd' });
+});
+
 t.test("the call's signal aborts when all items have stopped", async (t) => {
   let hasAborted = false;
   const { cluster, client, submit } = await start(t, async (_, { signal }) => {

@@ -461,3 +461,25 @@ t.test(
     t.equal(clock.pending, 0);
   },
 );
+
+t.test('handler: a second stop can shorten the grace period, but not extend it', async (t) => {
+  for (const { first, secondGraceMs, remainingMs } of [
+    { first: 'timeout', secondGraceMs: 1000, remainingMs: 400 },
+    { first: 'preempted', secondGraceMs: 1000, remainingMs: 400 },
+    { first: 'timeout', secondGraceMs: 100, remainingMs: 100 },
+  ] as const) {
+    const { start, clock } = handlers({ ignores: () => new Promise(() => {}) });
+    const attempt = start('ignores');
+    const hasEnded = () =>
+      Promise.race([attempt.done.then(() => true), settle().then(() => false)]);
+
+    attempt.stop(first, 1000);
+    await clock.advance(600);
+    attempt.stop('cancelled', secondGraceMs);
+
+    await clock.advance(remainingMs - 1);
+    t.notOk(await hasEnded());
+    await clock.advance(1);
+    t.ok(await hasEnded(), `${first}, and then a cancel with ${secondGraceMs} ms`);
+  }
+});

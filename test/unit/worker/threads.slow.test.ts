@@ -3,7 +3,7 @@
 import { formatErrorChain } from '../../../src/model/error-text.js';
 import type { EncodedPayload } from '../../../src/model/payload.js';
 import type { Assignment } from '../../../src/protocol/schemas/workers.js';
-import { systemClock } from '../../../src/shared/clock.js';
+import { type Clock, systemClock } from '../../../src/shared/clock.js';
 import { silentLogger } from '../../../src/shared/logger.js';
 import { decodeValue, encodeValue } from '../../../src/shared/payload.js';
 import { createHandlerThreads } from '../../../src/worker/executors/handler/threads.js';
@@ -12,16 +12,16 @@ import type { ExecutionOutcome, RunningAttempt } from '../../../src/worker/index
 import type { AttemptResources } from '../../../src/worker/resources/attempt-resources.js';
 import { Worker } from '../../../src/worker/worker.js';
 import t, { type Test } from '../../exact-tap.js';
-import { settle } from '../../manual-clock.js';
+import { ManualClock, settle } from '../../manual-clock.js';
 import { assignment, handler } from './helpers.js';
 
 const MODULE = new URL('./thread-handlers.js', import.meta.url);
 
-function open(t: Test, threads: number, module = MODULE) {
+function open(t: Test, threads: number, module = MODULE, clock: Clock = systemClock) {
   const executor = createHandlerThreads({
     module,
     threads,
-    clock: systemClock,
+    clock,
     logger: silentLogger,
   });
   t.teardown(() => executor.close());
@@ -133,6 +133,20 @@ t.test(
     t.match(await beside.done, { state: 'released' }, 'the other attempt survived');
   },
 );
+
+t.test('a second stop does not extend the grace period', async (t) => {
+  const clock = new ManualClock();
+  const blocks = await open(t, 1, MODULE, clock).start('block');
+
+  blocks.stop('timeout', 1000);
+  await clock.advance(600);
+  blocks.stop('cancelled', 1000);
+  await clock.advance(400);
+  t.equal(clock.pending, 0, 'the grace period is over');
+
+  await clock.advance(1000);
+  t.match(await blocks.done, { state: 'timedOut' });
+});
 
 t.test('attempts wait when all threads are busy', async (t) => {
   const { executor, start, run } = open(t, 1);

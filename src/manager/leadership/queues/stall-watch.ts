@@ -1,6 +1,7 @@
 import type { NodeEntry, TaskEntry } from '../../../cluster/state/entries.js';
 import type { RecordLookup } from '../../../cluster/state/finished.js';
 import type { ClusterState } from '../../../cluster/state/state.js';
+import { isStuck } from '../../../model/attempts.js';
 import { downtimeSince } from '../../../model/dates.js';
 import { taskId } from '../../../model/ids.js';
 import { isJob } from '../../../model/kind.js';
@@ -98,14 +99,13 @@ export class StallWatch {
 
   #isHung(state: ClusterState, task: TaskEntry, nowMs: ClusterTime): boolean {
     // A timeout will end the attempt, unless the attempt's code has already ignored that timeout.
-    const isStuck = task.status.stuckAt > 0;
-    if (task.options.timeout > 0 && !isStuck) return false;
+    if (task.options.timeout > 0 && !isStuck(task)) return false;
 
     // While all managers were down, the attempt could not show any progress.
     const quietSince = this.#getQuietSince(task);
     const quietMs = nowMs - quietSince - downtimeSince(state.clockSegments, quietSince);
     if (quietMs < MIN_QUIET_MS) return false;
-    if (isStuck) return true;
+    if (isStuck(task)) return true;
 
     // A new default timeout applies only to new tasks, but it must also end a false alarm about the
     // tasks that are already running.

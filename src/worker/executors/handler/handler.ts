@@ -1,5 +1,6 @@
 import { setMaxListeners } from 'node:events';
 import { checkOptions } from '../../../client/check-options.js';
+import { STOPPED_IN_BATCH } from '../../../model/attempts.js';
 import { formatErrorChain } from '../../../model/error-text.js';
 import { MAX_JSON_DEPTH, NO_HEADERS } from '../../../model/model.js';
 import { EMPTY_MAP } from '../../../model/options/types.js';
@@ -229,6 +230,14 @@ class HandlerAttempt implements RunningAttempt, CodeOwner {
   #isWorkerClosing = false;
   #controller: AbortController | null = null;
   #timer: Timer | null = null;
+  /** When the stop timeout ends, on the monotonic clock. It is null until that timeout begins. */
+  #killAt: number | null = null;
+  /** The attempt has been preempted, and has not been stopped for any other reason. */
+  #isOnlyPreempted = false;
+  /** The attempt is waiting for a batch whose call has not been asked to stop. */
+  #awaitsBatch = false;
+  /** The stop timeout that will begin when the attempt no longer waits for its batch. */
+  #deferredGraceMs: number | null = null;
   /** The controller for steps inside `nonCancellable`. A cancel does not abort its signal. */
   #uncancelledController: AbortController | null = null;
   /** Tells the attempt's batch about a stop. It is null unless the handler is batched. */
@@ -327,6 +336,7 @@ class HandlerAttempt implements RunningAttempt, CodeOwner {
     const onStopNoticed = (): void => {
       this.#noticedStop = true;
     };
+    this.#awaitsBatch = true;
     return new Promise((resolve, reject) => {
       const item = {
         input,
@@ -335,11 +345,23 @@ class HandlerAttempt implements RunningAttempt, CodeOwner {
         runsAtMostOnce,
         stopped,
         onStopNoticed,
+        onCallStopped: () => this.#endBatchWait(),
         resolve,
-        reject,
+        reject: (error: unknown) => {
+          this.#endBatchWait();
+          reject(error);
+        },
       };
       this.#batcher.add(settings, item);
-    }).finally(() => this.onIdleChanged?.(false));
+    }).finally(() => {
+      this.#endBatchWait();
+      this.onIdleChanged?.(false);
+    });
+  }
+
+  #endBatchWait(): void {
+    this.#awaitsBatch = false;
+    if (this.#deferredGraceMs !== null && !this.#finished) this.#endWithin(this.#deferredGraceMs);
   }
 
   get taskId(): string {
@@ -500,6 +522,8 @@ class HandlerAttempt implements RunningAttempt, CodeOwner {
 
   #progress(value: unknown = null, message: string | null = null): void {
     if (this.#finished || this.#steps?.admitOutput() === false) return;
+    // The handler must not replace the message STOPPED_IN_BATCH.
+    if (this.#deferredGraceMs !== null) return;
     reportProgress(this.#hooks, value, message, this.#resources.secrets);
   }
 
@@ -516,31 +540,52 @@ class HandlerAttempt implements RunningAttempt, CodeOwner {
       this.#stopReason = reason;
       this.#abort(this.#stoppedError(reason));
     } else if (reason === 'preempted') return;
-    else if (this.#timer === null) {
-      if (this.#stopReason === 'preempted') this.#end(this.#stoppedOutcome());
-      return;
-    }
+    this.#isOnlyPreempted = reason === 'preempted';
 
+    // Only a preempted attempt can be unfinished after its stop timeout.
+    const hasGraceEnded = this.#killAt !== null && this.#timer === null;
+    // The call of a batch has to go on for the other items, so a stopped item is not stuck. After
+    // any other kind of stop, the worker or the cluster cannot wait for that call.
+    const canWait = reason === 'cancelled' || reason === 'timeout' || reason === 'deadline';
+
+    if (hasGraceEnded) this.#end(this.#stoppedOutcome());
+    else if (this.#awaitsBatch && canWait) this.#deferGrace(graceMs);
+    else this.#endWithin(graceMs);
+  }
+
+  /** The leader watches the stop timeout too, so the progress tells the leader why the item waits. */
+  #deferGrace(graceMs: number): void {
+    this.#deferredGraceMs ??= graceMs;
+    this.#hooks.progress(null, STOPPED_IN_BATCH);
+  }
+
+  /** Begins the stop timeout. A later call can shorten that timeout, but never extends it. */
+  #endWithin(graceMs: number): void {
+    const killAt = this.#clock.nowMs() + graceMs;
+    if (this.#killAt !== null && killAt >= this.#killAt) return;
+
+    this.#killAt = killAt;
     this.#timer?.cancel();
-    this.#timer = this.#clock.after(graceMs, () => {
+    this.#timer = this.#clock.after(graceMs, () => this.#onGraceEnded(graceMs));
+  }
+
+  #onGraceEnded(graceMs: number): void {
+    this.#timer = null;
+    // From now on, the batch no longer explains why the attempt is still running.
+    if (this.#deferredGraceMs !== null) this.#hooks.progress(null, null);
+
+    if (!this.#awaitsBatch)
       this.#logger.log(
         'warn',
         'a handler ignores its signal: it is still running after its stop timeout',
-        {
-          taskId: this.taskId,
-          epoch: this.epoch,
-          reason: this.#stopReason,
-          graceMs,
-        },
+        { taskId: this.taskId, epoch: this.epoch, reason: this.#stopReason, graceMs },
       );
 
-      this.#timer = null;
-      // A preempted handler occupies its slot until it returns, whatever the worker does. Dropping
-      // its result would free nothing, so only report the attempt as stuck.
-      if (reason === 'preempted' && !this.#noticedStop)
-        this.#hooks.onStuck?.(withOutput(this.#stoppedOutcome(), this.#hooks.output));
-      else this.#end(this.#stoppedOutcome());
-    });
+    // A preempted handler occupies its slot until it returns, whatever the worker does. Dropping
+    // its result would free nothing, so only report the attempt as stuck.
+    if (this.#isOnlyPreempted && !this.#noticedStop)
+      this.#hooks.onStuck?.(withOutput(this.#stoppedOutcome(), this.#hooks.output));
+    else this.#end(this.#stoppedOutcome());
   }
 
   remainingBlockMs(blockedMs: number): number {

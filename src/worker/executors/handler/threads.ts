@@ -404,6 +404,8 @@ class ThreadAttempt implements RunningAttempt {
   #resolve!: (outcome: ExecutionOutcome) => void;
   #finished = false;
   #stopReason: StopReason | null = null;
+  /** When the stop timeout ends, on the monotonic clock. Infinite until a stop is requested. */
+  #killAt = Number.POSITIVE_INFINITY;
   #timer: Timer | null = null;
 
   constructor(
@@ -433,6 +435,10 @@ class ThreadAttempt implements RunningAttempt {
       thread.send({ type: 'stop', reason, isWorkerClosing });
     }
 
+    const killAt = this.#clock.nowMs() + graceMs;
+    if (killAt >= this.#killAt) return;
+
+    this.#killAt = killAt;
     this.#timer?.cancel();
     this.#timer = this.#clock.after(graceMs, () => {
       this.#logger.log(

@@ -26,6 +26,8 @@ export interface BatchItem {
   readonly stopped: AbortSignal;
   /** Tells the attempt that `run` has noticed the stop, and so may have left its work undone. */
   readonly onStopNoticed: () => void;
+  /** Tells the attempt that all items of its call have been stopped, so `run` should return now. */
+  readonly onCallStopped: () => void;
   readonly resolve: (result: unknown) => void;
   readonly reject: (error: unknown) => void;
 }
@@ -67,6 +69,7 @@ async function callRun(run: Run, first: BatchItem, items: readonly BatchItem[]):
       controller.abort(new StoppedError('superseded', 'the batch has failed'));
     });
     whenAllStopped(items, (reason) => {
+      for (const item of items) item.onCallStopped();
       if (!hasEnded) runAs(owner, () => abortAndWatch(controller, reason, () => noticeStop(items)));
     });
 

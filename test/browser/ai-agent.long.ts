@@ -65,6 +65,28 @@ async function recordTexts(page: Page): Promise<() => Promise<string[]>> {
   return () => page.evaluate<string[]>('shown');
 }
 
+t.test('the page reconnects after a 502, but not after a 404', async (t) => {
+  const browser = await openBrowser(t);
+  if (browser === null) return;
+
+  const page = await browser.newPage();
+  const path = join(packageRoot(), 'examples/ai-agent/index.html');
+  const body = 'data: {"type":"end","state":"succeeded"}\n\n';
+  let statuses = [502, 502];
+  await page.route('**/*', (route) => route.fulfill({ path }));
+  await page.route(/\/stream/, (route) =>
+    route.fulfill({ status: statuses.shift() ?? 200, contentType: 'text/event-stream', body }),
+  );
+  const finalStatus = page.getByText(/succeeded|not available/);
+
+  await page.goto('http://localhost/?id=a');
+  t.equal(await finalStatus.innerText(), 'succeeded');
+
+  statuses = [404, 404];
+  await page.reload();
+  t.equal(await finalStatus.innerText(), 'This answer is not available.');
+});
+
 t.test('the example can be installed, and its types are right', { skip }, async (t) => {
   for (const folder of ['examples/ai-agent', 'test/browser/ai-agent'])
     cpSync(join(packageRoot(), folder), project, { recursive: true });

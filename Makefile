@@ -73,8 +73,8 @@ verify: build ## compile, lint, and check imports, cycles, pure folders and link
 fix: $(NODE_MODULES) ## format the code and apply the linter's fixes
 	npx --no-install biome check --write
 
-sim: build ## simulate clusters under virtual time and faults (SEEDS=1..300, PROFILE=storm, FAULTS_MS=500 for short seeds, JOBS=2, WRITE=1 records the result)
-	node dist/test/sim/main.js --seeds $(SEEDS) $(if $(PROFILE),--profile $(PROFILE)) $(if $(FAULTS_MS),--faults-ms $(FAULTS_MS)) $(if $(JOBS),--jobs $(JOBS)) $(if $(WRITE),--keep-going --write)
+sim: build ## simulate clusters under virtual time and faults (SEEDS=1..300, PROFILE=storm, FAULTS_MS=500 for short seeds, JOBS=2)
+	node dist/test/sim/main.js --seeds $(SEEDS) $(if $(PROFILE),--profile $(PROFILE)) $(if $(FAULTS_MS),--faults-ms $(FAULTS_MS)) $(if $(JOBS),--jobs $(JOBS))
 
 site/node_modules/.package-lock.json: site/package-lock.json
 	cd site && npm ci --no-audit --no-fund --loglevel=error

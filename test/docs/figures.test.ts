@@ -14,19 +14,15 @@ t.test('the chart of README.md shows the committed results', async (t) => {
   checkFile(t, 'docs/images/speed.svg', drawSpeedChart());
 });
 
-/** The pages with tables, and the path from each page to the results. */
-const PAGES = { 'bench/README.md': 'results', 'test/README.md': '../bench/results' };
-
 t.test('bench/README.md has a table for each result', async (t) => {
   const shown: ResultName[] = [];
-  for (const [path, resultsPath] of Object.entries(PAGES)) {
-    const page = readFileSync(join(packageRoot(), path), 'utf8');
-    const text = page.replace(GENERATED, (_, marker: string, name: ResultName) => {
-      shown.push(name);
-      return `${marker}\n${renderFigures(name, resultsPath)}\n\n`;
-    });
-    checkFile(t, path, text);
-  }
+  const page = readFileSync(join(packageRoot(), 'bench/README.md'), 'utf8');
+  const text = page.replace(GENERATED, (_, marker: string, name: ResultName) => {
+    shown.push(name);
+    return `${marker}\n${renderFigures(name, 'results')}\n\n`;
+  });
+  checkFile(t, 'bench/README.md', text);
+
   const vague = FIGURE_NAMES.filter((name) => /baseline|the base\b/.test(renderFigures(name, '')));
   t.same(vague, [], 'each table names the release that it compares with');
   t.same(shown.sort(), FIGURE_NAMES);

@@ -223,20 +223,6 @@ const TABLES: { readonly [Name in ResultName]: (result: Result<Name>) => string[
   ],
   fleet: ({ rows }) => [['', 'measured'], ...rows.map(([what, measured]) => [what, measured])],
   scheduler: ({ columns, rows }) => [['', ...columns], ...rows],
-  model: ({ states, families }) => [
-    ['states', 'searches', 'searched to their end', 'violations'],
-    [
-      states,
-      families.length,
-      families.filter(({ exhausted }) => exhausted).length,
-      families.filter(({ found }) => found !== null).length,
-    ].map(count),
-  ],
-  sim: ({ seeds, simulatedHours, failed }) => [
-    ['seeds', 'simulated hours', 'failures'],
-    [count(seeds), number(simulatedHours), count(failed.length)],
-  ],
-  mutants: ({ mutants, killed }) => [['injected bugs', 'caught'], [mutants, killed].map(count)],
 };
 
 export const FIGURE_NAMES: readonly ResultName[] = (Object.keys(TABLES) as ResultName[]).sort();

@@ -83,9 +83,6 @@ interface Results {
   overload: { curves: { name: string; points: Record<OverloadFigure, number>[] }[] };
   fleet: { rows: [what: string, measured: string, goal: string][] };
   scheduler: { columns: string[]; rows: string[][] };
-  model: { states: number; families: { exhausted: boolean; found: unknown }[] };
-  sim: { seeds: number; failed: unknown[]; simulatedHours: number };
-  mutants: { mutants: number; killed: number };
 }
 export type ResultName = keyof Results;
 export type Result<Name extends ResultName> = Provenance & Results[Name];

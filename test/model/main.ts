@@ -2,11 +2,7 @@
  * The model check. Breadth first over the production core, with loss, duplication, reordering, and
  * a crash between any write and its fsync.
  */
-import { existsSync, readFileSync } from 'node:fs';
-import { join } from 'node:path';
 import { parseArgs } from 'node:util';
-import { packageRoot } from '../support/package-root.js';
-import { revision, writeResult } from '../support/report.js';
 import { BUGS } from './bugs.js';
 import { explore, type Progress, type Result } from './explore.js';
 import { begin, FAMILIES, type Family } from './families.js';
@@ -15,11 +11,10 @@ import { INSIDE, plant } from './planted.js';
 import { story } from './words.js';
 import type { Model } from './world.js';
 
-const USAGE = `usage: node dist/test/model/main.js [--family F,F] [--short | --long] [--states N] [--minutes M] [--bug B] [--budget JSON] [--write]
+const USAGE = `usage: node dist/test/model/main.js [--family F,F] [--short | --long] [--states N] [--minutes M] [--bug B] [--budget JSON]
   --short    budgets of tens of thousands of states; --long: tens of millions
   --states   at most N states in total; a family's unused share goes to the next
-  --minutes  at most M minutes
-  --write    write each family's result to bench/results/model.json as soon as it finishes`;
+  --minutes  at most M minutes`;
 
 const NOT_COVERED = [
   'clusters of more than three servers; more choices than the budgets name',
@@ -41,7 +36,6 @@ const { values } = parseArgs({
     budget: { type: 'string' },
     short: { type: 'boolean', default: false },
     long: { type: 'boolean', default: false },
-    write: { type: 'boolean', default: false },
     help: { type: 'boolean', default: false },
   },
 });
@@ -98,7 +92,6 @@ runs.forEach((run, at) => {
   const report = check(run, Math.max(1, Math.ceil(statesLeft / share)), mayEndMs);
   statesLeft -= report.states;
   if (report.found !== null || (report.never.length > 0 && report.exhausted)) broken = true;
-  if (values.write) write(report);
 });
 process.stdout.write(
   `\n${count(maxStates - statesLeft)} states in ${count(performance.now() / 1000)} s\nnot covered:\n${NOT_COVERED.map((line) => `  ${line}\n`).join('')}`,
@@ -112,8 +105,6 @@ function budgetWords(budget: Partial<Budget>): string {
 }
 
 interface Report {
-  readonly family: string;
-  readonly budget: Partial<Budget>;
   readonly states: number;
   readonly exhausted: boolean;
   readonly never: readonly string[];
@@ -144,30 +135,7 @@ function check({ family, budget }: Run, states: number, mayEndMs: number): Repor
   for (const mark of marks) process.stdout.write(`  sometimes: ${mark}\n`);
   for (const mark of never) process.stdout.write(`  ${exhausted ? 'NEVER' : 'not yet'}: ${mark}\n`);
   if (result.found !== null) process.stdout.write(`\n${story(result.found)}\n`);
-  return {
-    family: family.name,
-    ...{ what: family.what, budget, symmetric: family.symmetric, promptDisk: family.promptDisk },
-    ...{
-      states: result.states,
-      steps: result.steps,
-      depth: result.depth,
-      widest: result.widest,
-      exhausted,
-      left: result.left,
-    },
-    ...{
-      seconds: Math.round(seconds),
-      statesPerSecond: Math.round(result.states / seconds),
-      statesPerCpuSecond: perCpuSecond(result),
-    },
-    ...{ peakRssMb: Math.round(rss / 2 ** 20), collision: collision(model, result.states) },
-    ...{
-      serverStates: model.workshop.servers.length,
-      coreSteps: model.workshop.transitionCount,
-      messagesOnWireMax: result.maxInFlight,
-    },
-    ...{ sometimes: marks, never, found: result.found === null ? null : result.found.text },
-  };
+  return { states: result.states, exhausted, never, found: result.found?.text ?? null };
 }
 
 function progressWords(
@@ -203,30 +171,4 @@ function perCpuSecond(result: Result): number {
  */
 function collision(model: Model, states: number): number {
   return (states * states * (model.workshop.permutations.length === 6 ? 36 / 11 : 1)) / 2 ** 65;
-}
-
-/**
- * Replaces this revision's earlier result for the same family and budget. Drops the results of other
- * revisions.
- */
-function write(report: Report): void {
-  const path = join(packageRoot(), 'bench', 'results', 'model.json');
-  const before = existsSync(path)
-    ? (JSON.parse(readFileSync(path, 'utf8')) as { revision?: string; families: Report[] })
-    : { families: [] };
-  const kept =
-    before.revision === revision
-      ? before.families.filter((one) => getName(one) !== getName(report))
-      : [];
-  const names = FAMILIES.flatMap(({ name, short, budget, long }) =>
-    [short, budget, ...long].map((one) => `${name}: ${budgetWords(one)}`),
-  );
-  const order = (one: Report): number => names.indexOf(getName(one));
-  const families = [...kept, report].sort((a, b) => order(a) - order(b));
-  const states = families.reduce((sum, one) => sum + one.states, 0);
-  writeResult('model', { states, families, notCovered: NOT_COVERED });
-}
-
-function getName(report: Report): string {
-  return `${report.family}: ${budgetWords(report.budget)}`;
 }

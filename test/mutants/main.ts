@@ -2,15 +2,14 @@ import { mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { parseArgs } from 'node:util';
-import { printTable, progress, writeResult } from '../support/report.js';
+import { printTable, progress } from '../support/report.js';
 import { type Campaign, campaign } from './campaign.js';
 import { MUTANTS } from './mutants.js';
 
-const USAGE = `usage: node dist/test/mutants/main.js [--only ID,ID] [--every] [--jobs 2] [--no-control] [--write] [--list]
+const USAGE = `usage: node dist/test/mutants/main.js [--only ID,ID] [--every] [--jobs 2] [--no-control] [--list]
   --only        mutants whose id contains one of these
   --every       run all checkers of a mutant, even after one has detected it
-  --no-control  do not run the checkers on unmodified code first
-  --write       write bench/results/mutants.json`;
+  --no-control  do not run the checkers on unmodified code first`;
 
 async function main(): Promise<number> {
   const { values } = parseArgs({
@@ -19,7 +18,6 @@ async function main(): Promise<number> {
       every: { type: 'boolean', default: false },
       jobs: { type: 'string', default: '2' },
       'no-control': { type: 'boolean', default: false },
-      write: { type: 'boolean', default: false },
       list: { type: 'boolean', default: false },
       help: { type: 'boolean', default: false },
     },
@@ -50,7 +48,6 @@ async function main(): Promise<number> {
       log: progress,
     });
     report(done);
-    if (values.write) writeResult('mutants', json(done));
     return done.survivors.length === 0 ? 0 : 1;
   } finally {
     rmSync(directory, { recursive: true, force: true });
@@ -77,27 +74,6 @@ function report({ control, results, survivors, ms }: Campaign): void {
       `${(ms / 1000).toFixed(0)} s in all${survivors.length === 0 ? '' : `; SURVIVED: ${survivors.join(', ')}`}\n`,
   );
 }
-
-const json = ({ control, results, survivors, ms }: Campaign): object => ({
-  mutants: results.length,
-  killed: results.length - survivors.length,
-  survivors,
-  seconds: Math.round(ms / 1000),
-  control: control.map(({ checker, kind, ms: took }) => ({ checker, verdict: kind, ms: took })),
-  results: results.map(({ mutant, killedBy, asked, ms: took }) => ({
-    id: mutant.id,
-    why: mutant.why,
-    files: [...new Set(mutant.edits.map((edit) => edit.file))],
-    killedBy,
-    ms: took,
-    asked: asked.map(({ checker, kind, text, ms: each }) => ({
-      checker,
-      verdict: kind,
-      said: text,
-      ms: each,
-    })),
-  })),
-});
 
 main().then(
   (code) => {

@@ -62,35 +62,6 @@ export class RunTotals {
     return this.sums[name] ?? 0;
   }
 
-  /** For bench/results/sim.json. */
-  json(): object {
-    const speed = ({ events, cpuMs }: { events: number; cpuMs: number }): number =>
-      Math.round((events / cpuMs) * 1000);
-    return {
-      seeds: this.results.length,
-      failed: this.failures.map((result) => ({
-        seed: result.seed,
-        checker: result.failure?.checker,
-        message: result.failure?.message,
-      })),
-      simulatedHours: round(this.virtualMs / 3_600_000),
-      events: this.events,
-      eventsPerCpuSecond: speed(this),
-      cpuSeconds: round(this.cpuMs / 1000),
-      profiles: Object.fromEntries(
-        [...this.profiles].sort().map(([name, { virtualMs, cpuMs, ...rest }]) => [
-          name,
-          {
-            ...rest,
-            simulatedHours: round(virtualMs / 3_600_000),
-            eventsPerCpuSecond: speed({ events: rest.events, cpuMs }),
-          },
-        ]),
-      ),
-      counters: Object.fromEntries(Object.entries(this.sums).sort(([a], [b]) => (a < b ? -1 : 1))),
-    };
-  }
-
   /**
    * The events that never occurred, but must occur at least once for a large campaign to be
    * meaningful.
@@ -101,8 +72,6 @@ export class RunTotals {
     ).map(({ what, counter }) => `${what} (${counter})`);
   }
 }
-
-const round = (value: number): number => Math.round(value * 1000) / 1000;
 
 /** `slow` marks events that take longer than a hasty seed runs. */
 export const SOMETIMES: readonly {

@@ -1,6 +1,5 @@
 import { availableParallelism } from 'node:os';
 import { parseArgs } from 'node:util';
-import { writeResult } from '../support/report.js';
 import { failureText, RunTotals, summary } from './campaign.js';
 import { deal, getRunners } from './pool.js';
 import { HASTY_BELOW_MS, PROFILE_NAMES, type ProfileName } from './profiles.js';
@@ -12,14 +11,13 @@ const FULL_COVERAGE_MS = 3 * 3_600_000;
 
 const RERUN_EVERY = 20;
 
-const USAGE = `usage: node dist/test/sim/main.js --seeds 1..500 [--profile ${PROFILE_NAMES.join('|')}] [--faults-ms ${DEFAULT_FAULTS_MS}] [--jobs N] [--verbose] [--keep-going] [--twice] [--write]
+const USAGE = `usage: node dist/test/sim/main.js --seeds 1..500 [--profile ${PROFILE_NAMES.join('|')}] [--faults-ms ${DEFAULT_FAULTS_MS}] [--jobs N] [--verbose] [--keep-going] [--twice]
   --seeds       one seed (7), a range (1..500), or a list (3,9,12..20); the default is the variable SEEDS
   --faults-ms   virtual time of faults and load of one seed, before it is healed and judged; below ${HASTY_BELOW_MS} everything else is shorter too
   --jobs        processes that the seeds are dealt out to (as many as there are cores; 1: this one)
   --verbose     write each thing that happens to stderr, with its virtual time
   --keep-going  go on after a failed seed
-  --twice       run each seed a second time and compare the traces (else each ${RERUN_EVERY}th, where there are so many)
-  --write       write bench/results/sim.json`;
+  --twice       run each seed a second time and compare the traces (else each ${RERUN_EVERY}th, where there are so many)`;
 
 async function main(): Promise<number> {
   const { values } = parseArgs({
@@ -31,7 +29,6 @@ async function main(): Promise<number> {
       verbose: { type: 'boolean', default: false },
       'keep-going': { type: 'boolean', default: false },
       twice: { type: 'boolean', default: false },
-      write: { type: 'boolean', default: false },
       help: { type: 'boolean', default: false },
     },
   });
@@ -107,16 +104,6 @@ async function main(): Promise<number> {
     process.stdout.write(
       `failed seeds: ${totals.failures.map((result) => `${result.seed} (${result.failure?.checker})`).join(', ')}\n`,
     );
-  if (values.write)
-    writeResult('sim', {
-      faultsMs,
-      jobs,
-      seconds: Math.round(seconds),
-      eventsPerSecond: Math.round(totals.events / seconds),
-      reruns,
-      differing,
-      ...totals.json(),
-    });
   return totals.failures.length > 0 || missing.length > 0 || differing > 0 ? 1 : 0;
 }
 

@@ -3,27 +3,47 @@ import { cpSync, existsSync, readdirSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { slug } from 'github-slugger';
 import { defineConfig } from 'vitepress';
+import { addCodeAnchors, checkSearchWords, SEARCH } from './search.js';
 
 const ROOT = join(import.meta.dirname, '../..');
 const read = (path) => readFileSync(join(ROOT, path), 'utf8');
 /** The path under which the site is served, such as `/quorate/`. */
 const BASE = process.env.SITE_BASE || '/';
 
-/** The sidebar has the sections and the pages of docs/README.md, in the same order. */
+/**
+ * The sidebar has the sections and the pages of docs/README.md, in the same order. A line such as
+ * "Run tasks:" begins a group inside its section. Only the first section is unfolded, and VitePress
+ * unfolds the section and the group of the current page.
+ */
 function readSidebar() {
   const seen = new Set();
+  function listNewPages(text) {
+    const pages = [];
+    for (const [, link] of text.matchAll(/\]\(([^)#]+\.md)\)/g)) {
+      const path = join('docs', link);
+      if (!seen.has(path)) pages.push(toSidebarLink(path));
+      seen.add(path);
+    }
+    return pages;
+  }
+
   const [, ...sections] = read('docs/README.md').split(/^## /m);
-  return sections.map((section) => ({
-    text: section.slice(0, section.indexOf('\n')),
-    collapsed: false,
-    items: Array.from(section.matchAll(/\]\(([^)#]+\.md)\)/g), ([, link]) => join('docs', link))
-      .filter((path) => !seen.has(path) && seen.add(path))
-      .map((path) => ({
-        text: /^# ([^:\n]+)/m.exec(read(path))[1].replaceAll('`', ''),
-        link: `/${path.replace(/README\.md$|\.md$/, '')}`,
-      })),
-  }));
+  return sections.map((section, index) => {
+    const [ungrouped, ...groups] = section.split(/^(?=\w.*:$)/m);
+    const items = listNewPages(ungrouped);
+    for (const group of groups)
+      items.push({ text: getTitle(group), collapsed: true, items: listNewPages(group) });
+
+    return { text: getTitle(section), collapsed: index > 0, items };
+  });
 }
+
+const getTitle = (text) => text.split(/[:\n]/, 1)[0];
+
+const toSidebarLink = (path) => ({
+  text: /^# ([^:\n]+)/m.exec(read(path))[1].replaceAll('`', ''),
+  link: `/${path.replace(/README\.md$|\.md$/, '')}`,
+});
 
 /** VitePress checks that a linked page exists, but not that the page has the linked heading. */
 function checkAnchors(outDir) {
@@ -62,6 +82,8 @@ export default defineConfig({
     anchor: { slugify: slug },
     attrs: { disable: true },
     config(markdown) {
+      markdown.core.ruler.push('code-anchors', addCodeAnchors);
+
       const renderCode = markdown.renderer.rules.code_inline;
       markdown.renderer.rules.code_inline = (...args) =>
         renderCode(...args).replace('<code', '<code v-pre');
@@ -69,6 +91,7 @@ export default defineConfig({
   },
   buildEnd({ outDir }) {
     checkAnchors(outDir);
+    checkSearchWords();
     publishMarkdown(outDir);
   },
   themeConfig: {
@@ -80,21 +103,6 @@ export default defineConfig({
     ],
     sidebar: readSidebar(),
     outline: [2, 3],
-    search: {
-      provider: 'local',
-      options: {
-        // Pages about the code would crowd out the pages that a user looks for.
-        _render: (text, env, markdown) =>
-          /^(docs\/(?!decisions|internals)|SECURITY|index)/.test(env.relativePath)
-            ? markdown.render(text, env)
-            : '',
-        miniSearch: {
-          searchOptions: {
-            // A guide explains a subject, while the reference lists the rare cases.
-            boostDocument: (id) => (/\/(guides|operations)\//.test(id) ? 3 : 1),
-          },
-        },
-      },
-    },
+    search: SEARCH,
   },
 });

@@ -1,11 +1,14 @@
 /** Builds the documentation's site, and uses it in Chromium at the widths of a desktop and a phone. */
-import { spawnSync } from 'node:child_process';
+import { execFileSync, spawnSync } from 'node:child_process';
 import { once } from 'node:events';
 import { existsSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { createServer } from 'node:http';
 import type { AddressInfo } from 'node:net';
 import { extname, join } from 'node:path';
-import t from '../exact-tap.js';
+import type { Page } from 'playwright-core';
+import { ALERT_KINDS } from '../../src/model/alert-kinds.js';
+import { API_ERRORS } from '../../src/protocol/errors.js';
+import t, { type Test } from '../exact-tap.js';
 import { packageRoot } from '../support/package-root.js';
 import { openBrowser } from './browser.js';
 
@@ -26,6 +29,21 @@ const SEARCHES = {
   cron: 'guides/schedules',
   Traefik: 'guides/load-balancing',
 };
+/** What people type, and the place that the first result must lead to. */
+const FIRST_RESULTS = {
+  'disaster recovery': 'operations/restore',
+  'add a node': 'operations/maintenance',
+  'How do I add nodes?': 'operations/maintenance',
+  volumeConflict: 'reference/errors.html#code-volumeConflict',
+  timedOut: 'reference/task-errors',
+  QuorateDiskFull: 'operations/runbook',
+  CrashLoopBackOff: 'guides/services',
+  'liveness probes': 'guides/services.html#health-checks',
+  'periodic job': 'guides/schedules',
+  allocation: 'concepts',
+  FlowProducer: 'guides/workflows',
+  'dead-letter queue': 'guides/managing-tasks',
+};
 const SHOWN_PAGES = {
   first: '',
   concepts: 'docs/concepts.html',
@@ -39,6 +57,31 @@ const build = () =>
     env: { ...process.env, SITE_BASE: BASE },
     encoding: 'utf8',
   });
+
+async function checkFirstResults(t: Test, page: Page): Promise<void> {
+  const input = page.locator('#localsearch-input');
+  const first = page.locator('.results a.result').first();
+  for (const [query, place] of Object.entries(FIRST_RESULTS)) {
+    await input.fill('');
+    await first.waitFor({ state: 'detached' });
+    await input.fill(query);
+    const href = await first.getAttribute('href');
+    t.ok(href?.includes(place), `${query} finds ${href}`);
+  }
+}
+
+/** The search box waits 200 ms after each change, so all codes are searched without the browser. */
+function checkCodes(t: Test): void {
+  const codes = Object.keys({ ...API_ERRORS, ...ALERT_KINDS });
+  const output = execFileSync(process.execPath, ['site/find.js', ...codes], {
+    cwd: ROOT,
+    encoding: 'utf8',
+  });
+
+  const lines = output.split('\n');
+  const missed = codes.filter((code, index) => !lines[index]?.endsWith(`#code-${code}`));
+  t.same(missed, [], 'every error code and alert code finds its own row first');
+}
 
 t.test('a link to a missing file fails the build', async (t) => {
   const page = join(ROOT, 'site/broken-link.md');
@@ -113,4 +156,17 @@ t.test('the site can be read and searched', async (t) => {
     t.same(faults, []);
     await page.close();
   }
+
+  const page = await browser.newPage({ viewport: { width: 1440, height: 900 } });
+  await page.goto(`${home}docs/guides/queues.html`);
+  await page.locator('.VPSidebarItem.is-active').waitFor();
+  const shownLinks = await page.locator('.VPSidebar a:visible').count();
+  t.ok(shownLinks <= 20, `the sidebar is folded around the current page: ${shownLinks} links`);
+
+  await page.locator('#local-search button').click();
+  await checkFirstResults(t, page);
+  checkCodes(t);
+
+  await page.goto(`${home}docs/${FIRST_RESULTS.volumeConflict}`);
+  t.match(await page.locator('#code-volumeConflict').innerText(), /The volume is in use/);
 });

@@ -21,7 +21,7 @@ export interface LogOptions {
   /**
    * Begin with the first line that arrived at this time or later: a Date, or milliseconds since
    * 1970. Without `after` and `last`, all attempts are searched. Output without recorded times is
-   * left out only if its attempt ended earlier. Managers of 0.6.0 reject it (`invalidRequest`).
+   * left out only if its attempt ended earlier.
    */
   readonly since?: Date | number;
   /** Give each chunk its `time`. Lines with different times then come in different chunks. */
@@ -38,7 +38,7 @@ export interface LogChunk {
   readonly bytes: Buffer;
   /**
    * Only with `timestamps`: when the lines that begin in this chunk arrived at the worker, in
-   * milliseconds since 1970 by the clock of its node. Null for output of a worker of 0.6.0.
+   * milliseconds since 1970 by the clock of its node. Null if no times were recorded.
    */
   readonly time?: number | null;
   /** The number of the attempt, from 1. */

@@ -1,7 +1,7 @@
 /**
  * What can be done to one machine. `cluster apply` does it over SSH, and `cluster install` on the
  * machine itself. Each operation can be repeated after an interruption. The operations use only
- * commands that release 0.6.0 has, so the package may be older or newer than this program.
+ * commands that release 0.7.0 has, so the package may be older or newer than this program.
  */
 
 import { createReadStream } from 'node:fs';

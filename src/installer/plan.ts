@@ -22,6 +22,7 @@
  * manager. No connected manager is restarted while a voter is down and will stay down.
  */
 import { majority } from '../../raft/quorum.js';
+import { OLDEST_VERSION } from '../model/versions.js';
 import { checkMachines } from './checks.js';
 import {
   type ClusterFacts,
@@ -508,6 +509,8 @@ function* checkAgainstCluster(situation: Situation, cluster: LedCluster): Iterab
   const { reached, version } = situation;
   if (isOlder(version, cluster.version.release))
     yield `Release ${version} cannot read the data of this cluster, which needs release ${cluster.version.release} or newer. Name such a release as the package.`;
+  if (cluster.version.number < OLDEST_VERSION.number && !isOlder(version, '0.9.0'))
+    yield `Release ${version} cannot read the data of this cluster, which is still in the format of ${cluster.version.release}. Upgrade through 0.8.0 first: see docs/operations/upgrade.md#skipping-releases.`;
 
   const voters = cluster.managers.filter(isVoter);
   const unlocked = voters.filter(({ name }) => !reached.some((machine) => machine.name === name));

@@ -27,7 +27,7 @@ import { CACHE_FILES } from './layout.js';
 import { openRuntime, type Runtime, readArchive } from './runtime.js';
 
 /** The scripts in host.ts work with this release and all later ones. */
-const OLDEST_RELEASE = '0.6.0';
+const OLDEST_RELEASE = '0.7.0';
 
 export interface Release {
   readonly version: string;

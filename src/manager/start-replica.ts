@@ -17,6 +17,7 @@ import { type KnownBook, Members } from './members/members.js';
 import { explainRemoval } from './peers/check-peer.js';
 import { createTcpTransport, type TcpTransport } from './peers/peers.js';
 import { nextBoot } from './peers/starts.js';
+import { checkLogAge } from './replica/old-data.js';
 import { Replica } from './replica/replica.js';
 import type { ManagerConfig } from './shared/config.js';
 import { DiskWatch } from './shared/disk-watch.js';
@@ -66,6 +67,8 @@ export async function startReplica(
   });
 
   warnOfSmallHeap(config, storage, logger);
+  const { beginsWithOldEntries } = await checkLogAge(storage);
+
   const disk: DiskWatch = new DiskWatch(
     config.directory,
     config.limits.maxReserveBytes,
@@ -84,6 +87,7 @@ export async function startReplica(
     config,
     storage,
     preload,
+    beginsWithOldEntries,
     transport,
     members,
     clock,

@@ -371,7 +371,7 @@ type CommandBody =
 export interface AssignedPair {
   readonly taskId: TaskId;
   readonly nodeId: NodeId;
-  /** The task may wait on the node for a slot (scheduler/prefetch.ts). Needs cluster version 4. */
+  /** The task may wait on the node for a slot (scheduler/prefetch.ts). */
   readonly prefetched?: true;
 }
 

@@ -114,7 +114,7 @@ export interface EntryWrite<Children> extends Omit<HistoryEntry, 'ref' | 'code'>
   readonly delay?: number;
   /** For a backoff: the task's queue or group waits for `delay`, too. */
   readonly postpone?: 'queue' | 'group';
-  /** For a backoff: the try has not failed, but was postponed. Workers of 0.6.0 never set it. */
+  /** For a backoff: the try has not failed, but was postponed. */
   readonly isPostponed?: boolean;
   readonly children?: Children;
 }

@@ -754,7 +754,7 @@ export interface FailureRate {
   peerSucceededAt: ClusterTime;
   /**
    * When such a peer last completed a task that had failed on this node, or that had begun before
-   * these failures, and how long that task ran. This is recorded from cluster version 2 on.
+   * these failures, and how long that task ran.
    */
   backlogProgress?: { readonly at: ClusterTime; readonly ranMs: number };
   /** How many such tasks the peers have completed since this node last started one. */

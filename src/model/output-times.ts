@@ -8,7 +8,7 @@
  *
  * In results and in pages of a log, each mark is stored as its distance from the mark before, in
  * bytes and in milliseconds: `[0, 5000, 8, 20]`. The times come from the node's clock, so the
- * distance in milliseconds is negative if that clock was set back. Workers of 0.6.0 record no times.
+ * distance in milliseconds is negative if that clock was set back.
  */
 import type { WallTime } from './time.js';
 

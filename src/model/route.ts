@@ -19,7 +19,7 @@ export const isHostGranted = (grants: readonly string[], host: string): boolean 
 export interface ServiceRoute {
   readonly rule?: string;
   readonly host?: string;
-  /** Each of these hosts gets a router of its own. Needs cluster version 4. */
+  /** Each of these hosts gets a router of its own. */
   readonly hosts?: readonly string[];
   readonly pathPrefix?: string;
   readonly port?: string;

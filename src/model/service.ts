@@ -34,7 +34,6 @@ export interface Port {
   readonly protocol?: 'udp';
   /**
    * The address on which a container's port is published. The default is the worker's bind address.
-   * This field needs cluster version 2.
    */
   readonly bind?: 'loopback' | 'advertised';
 }
@@ -60,7 +59,7 @@ export const parsePortKind = (kind: string): number | null =>
 export const listPortKinds = ({ ports }: InstanceTemplate): string[] =>
   ports.flatMap((port) => (port.static ? toPortKind(port.static, port.protocol) : []));
 
-/** Who may use a file. Both fields need cluster version 4. */
+/** Who may use a file. */
 export interface FilePermissions {
   /** Four octal digits, such as `0600`. */
   readonly mode?: string;

@@ -21,7 +21,7 @@ export interface ClusterSettings {
    * Set by the leader.
    */
   readonly managerFlags: Readonly<Record<number, Readonly<Record<string, number>>>> | null;
-  /** Set by the leader once a proxy has fetched the routes. Needs cluster version 4. */
+  /** Set by the leader once a proxy has fetched the routes. */
   readonly hasProxy?: true;
 }
 

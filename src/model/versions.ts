@@ -13,7 +13,7 @@ import type { ClusterTime } from './time.js';
 export interface Versions {
   /** Version n came with releases[n - 1]. The last is the newest that this build knows. */
   readonly releases: readonly string[];
-  /** The options of tasks that came later than version 1, by path, and with which version. */
+  /** The options of tasks that need a certain version, by path, with that version. */
   readonly options: { readonly [path: string]: number };
   /** The fields of NODE_SPEC and of a result (model.ts) that came later, with their versions. */
   readonly nodeSpecs: { readonly [Name in keyof NodeSpec]?: number };
@@ -42,25 +42,33 @@ export interface ClusterVersion {
   readonly next: { readonly number: number; readonly at: ClusterTime } | null;
 }
 
+/** Every log begins at this version, and the first leader raises it at once. */
 export const FIRST_VERSION: ClusterVersion = {
   number: 1,
   release: VERSIONS.releases[0] as string,
   next: null,
 };
 
+/** The oldest version at which this build runs a cluster (manager/replica/old-data.ts). */
+export const OLDEST_VERSION: ClusterVersion = { number: 4, release: '0.7.0', next: null };
+
+export const isBeforeOldest = ({ number }: ClusterVersion): boolean =>
+  number < OLDEST_VERSION.number;
+
 /**
- * The commands, fields and rules of `apply` that came after version 1, each with the version that
+ * The commands, fields and rules of `apply` that depend on the version, each with the version that
  * introduced it. Until that version takes effect, managers of the previous release may apply the
  * same log, and must reach the same state. The versions of options, and of the fields of nodes and
  * results, are listed in `Versions` instead.
+ *
+ * A rule of OLDEST_VERSION or earlier is listed only if it can matter before any task was assigned,
+ * because the first commands of a new cluster may still be applied at version 1.
  */
 export const RULES = {
   /** A retry must say what happens to a step that a cancel has aborted (history/aborted-steps.ts). */
   abortedSteps: { since: 6 },
   /** The worker of an agent takes its node's name from any other token (commands/node-owners.ts). */
   agentsOwnTheirNodes: { since: 4 },
-  /** The commands for secrets exist, and a file can declare `secrets` and `registries`. */
-  applicationSecrets: { since: 3 },
   /** A backup can have `idleTimeout` and `mayShrink`, and the last backup records a collapse. */
   backupSafeguards: { since: 6 },
   /** The commands for the store of backups exist, and a copy remembers its latest origin. */
@@ -73,40 +81,18 @@ export const RULES = {
   cancelUnlessStarted: { since: 5 },
   /** A changed dump command replaces a running backup, and makes a new backup due. */
   changedDumpRunsAtOnce: { since: 6 },
-  /** A failed attempt stores the details of its error. */
-  errorDetails: { since: 2 },
-  /** A task with `maxAttempts: 1` follows a `maxLostAttempts` that its submit names. */
-  explicitLostAttempts: { since: 2 },
   /** The retry that ends a halt may pass a task that has its key (commands/halts.ts). */
   haltRetryPassesKey: { since: 4 },
-  /** The file of a service can have a `mode` and an `owner`. */
-  filePermissions: { since: 4 },
   /** The `restore` of a volume can name a file instead of a command. */
   fileRestores: { since: 6 },
   /** A queue that fills half of the state leaves the last tenth to other queues. */
   largeQueueLeavesSpace: { since: 2 },
-  /** A last attempt stays off a failing node for a limited time (queries/last-attempts.ts). */
-  lastAttemptHold: { since: 2 },
   /** The leader fills in `${cluster.managers}` when it starts a task (cluster-managers.ts). */
   managersFilledAtStart: { since: 5 },
   /** The commands for notification channels exist (commands/channels.ts). */
   notifications: { since: 5 },
-  /** A result stores when the lines of its output arrived (output-times.ts). */
-  outputTimes: { since: 4 },
-  /** The retry of a step in its slot waits for rate limits and holds (history/retry-limits.ts). */
-  pacedRetries: { since: 3 },
-  /** A service's port can have `bind`. */
-  portBind: { since: 2 },
-  /** The backoff of a step says whether the step was postponed, and so has not failed. */
-  postponedStepsMarked: { since: 4 },
-  /** The command `preempt` exists. Only tests check this: the option `preemptible` gates it. */
-  preemption: { since: 2 },
-  /** `assign` can prefetch a task, whose loss before a reported start does not count. */
-  prefetching: { since: 4 },
   /** The problem of a channel stores its incident, and whether its subject is down (channel.ts). */
   problemDetails: { since: 6 },
-  /** The settings say whether the cluster has ever had a proxy (controllers/proxy.ts). */
-  proxyRemembered: { since: 4 },
   /** Purging a task that has not succeeded frees its unique key. */
   purgeFreesUniqueKey: { since: 2 },
   /** A rate limit without `burst` and with a period above a minute is a quota (rate.ts). */
@@ -125,18 +111,8 @@ export const RULES = {
   rootPrefixIsNoPrefix: { since: 5 },
   /** A service stores since when it has had each part of its route (queries/routes.ts). */
   routeClaims: { since: 4 },
-  /** A route can have `hosts`. */
-  routeHosts: { since: 4 },
-  /** A quarantine separates jobs from each other, and not from instances of services. */
-  servicesIgnoreQuarantine: { since: 2 },
   /** A write to a history can append to the task's stream (commands/history/stream.ts). */
   streams: { since: 6 },
-  /** A success counts as a node's recovery, if its attempt began after the node's failures did. */
-  successShowsRecovery: { since: 2 },
-  /** A crash quarantines a job only at its second loss in a row (commands/quarantine.ts). */
-  suspectAtSecondLoss: { since: 3 },
-  /** A suspended attempt keeps the error that its worker reported. */
-  suspensionKeepsError: { since: 2 },
   /** The texts of pending tasks count towards the limit of payloads (state/usage.ts). */
   textsCountAsPayloads: { since: 2 },
   /** A file can declare the backups of volumes, and the commands that back up and restore exist. */

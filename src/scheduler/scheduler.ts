@@ -4,7 +4,6 @@ import type { NodeId } from '../model/ids.js';
 import type { TaskSpec } from '../model/model.js';
 import { schedulingQueueOf } from '../model/queue.js';
 import type { ClusterTime } from '../model/time.js';
-import { hasRule } from '../model/versions.js';
 import { Chains } from './chains.js';
 import { InFlight } from './in-flight/in-flight.js';
 import type { WaitingTask } from './in-flight/new-tasks.js';
@@ -250,9 +249,7 @@ export class Scheduler implements PlacementObserver, PassContext {
       const isQuarantined = reserved.some(isWholeNode);
       if (isQuarantined) this.#quarantined.add(node);
       else if (this.#quarantined.delete(node)) this.#reopened.add(node);
-      const isClosed =
-        (isQuarantined && !hasRule(this.state, 'servicesIgnoreQuarantine')) ||
-        !this.isConnected(node.id);
+      const isClosed = !this.isConnected(node.id);
       const gain = this.nodes.update(node, load, isClosed, this.#reopened.delete(node));
 
       const indexed = this.nodes.get(node);

@@ -90,13 +90,14 @@ export function toExitCode(error: unknown): number {
 }
 
 /** The error codes after which a manager must not be restarted unchanged. */
-const NO_RESTART_CODES: ReadonlySet<string> = new Set<FatalCode | 'clusterExists'>([
+const NO_RESTART_CODES: ReadonlySet<string> = new Set<FatalCode | 'clusterExists' | 'dataTooOld'>([
   'clusterExists',
   'managerRemoved',
   'staleTimeline',
   'diskRolledBack',
   'diskCopied',
   'versionTooOld',
+  'dataTooOld',
 ]);
 
 /** The codes that only the command line has. */
@@ -117,6 +118,7 @@ const OWN_CODES = [
   'diskRolledBack',
   'diskCopied',
   'versionTooOld',
+  'dataTooOld',
 ] as const;
 const OTHER_CODES: Record<
   | StorageError['code']

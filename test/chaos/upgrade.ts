@@ -197,17 +197,12 @@ const NEW_FIELD: Feature = {
 
 /** For each earlier release, a feature that the cluster version of that release lacks. */
 const FEATURES_AFTER: { readonly [release: string]: Feature } = {
-  '0.6.0': {
-    name: 'a route with several hosts',
+  '0.8.0': {
+    name: 'a reference to a volume',
     path: '/v1/apply',
     body: {
       services: {
-        trial: {
-          command: ['true'],
-          replicas: 0,
-          ports: ['http'],
-          route: { hosts: ['one.example', 'two.example'] },
-        },
+        trial: { command: ['ls', `\${volumes.trial}`], replicas: 0, volumes: [{ name: 'trial' }] },
       },
     },
   },

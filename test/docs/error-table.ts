@@ -518,6 +518,11 @@ export const ERRORS: Record<CliCode, Entry> = {
     "The cluster was upgraded, and this manager runs an older release. The manager's data has not been changed",
     'Start the release that the message names, or a newer release. See [upgrade.md](../operations/upgrade.md#how-to-go-back)',
   ],
+  dataTooOld: [
+    'startup',
+    "The data directory, the backup or the leader's log was written at a cluster version from before release 0.7.0. The data has not been changed",
+    '[Upgrade through 0.8.0](../operations/upgrade.md#skipping-releases)',
+  ],
   applyFailed: [
     'startup',
     'A bug: applying a log entry threw an error',

@@ -53,7 +53,6 @@ export const PROPOSALS: { readonly [Type in Command['type']]?: Propose<Type> } =
     return task === undefined ? null : { taskId: task.id, epoch: task.status.epoch };
   },
   preempt(state, draw) {
-    if (!hasRule(state, 'preemption')) return null;
     const [victim, urgent, node] = [
       taskId(draw.newId()),
       taskId(draw.newId()),
@@ -69,8 +68,7 @@ export const PROPOSALS: { readonly [Type in Command['type']]?: Propose<Type> } =
     return { prelude, taskId: urgent, nodeId: node, victims, isSecondChoice: false };
   },
   // The leader prefetches only beside a plain backlog, which random options rarely leave.
-  assign(state, draw) {
-    if (!hasRule(state, 'prefetching')) return null;
+  assign(_, draw) {
     const node = nodeId(draw.node());
     const ids = draw.many(6, () => taskId(draw.newId()));
     return {
@@ -87,8 +85,7 @@ export const PROPOSALS: { readonly [Type in Command['type']]?: Propose<Type> } =
     const prelude: Command[] = [submit(id, { run }), { type: 'assign', pairs }];
     return { prelude, taskId: id, reason: 'emptied', unlessStarted: true };
   },
-  updateSettings: (state) =>
-    hasRule(state, 'proxyRemembered') ? { settings: { hasProxy: true } } : null,
+  updateSettings: () => ({ settings: { hasProxy: true } }),
   recordChannel({ notifications }, { one, date }) {
     const channel = notifications.channels.get(one('a', 'b'));
     if (channel === undefined) return null;
@@ -114,7 +111,7 @@ export const PROPOSALS: { readonly [Type in Command['type']]?: Propose<Type> } =
   }),
   logout: (state, draw) => ({ tokenId: pickToken(state, draw), hash: draw.one('h1', 'h2') }),
   issueCertificate(state, draw) {
-    const isAgent = hasRule(state, 'agentsOwnTheirNodes') && draw.flag();
+    const isAgent = draw.flag();
     const credential = {
       tokenId: pickToken(state, draw),
       key: draw.one('k1', 'k2'),

@@ -11,7 +11,7 @@ export interface Line {
   readonly time: LogChunk['time'];
 }
 
-/** What --timestamps prints before a line. Output of a worker of 0.6.0 has no times. */
+/** What --timestamps prints before a line. Some output has no recorded times. */
 export const formatLineTime = (time: Line['time']): string =>
   time === undefined ? '' : `${time === null ? '-'.padEnd(24) : new Date(time).toISOString()} `;
 

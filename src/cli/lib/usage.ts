@@ -11,7 +11,7 @@ type Figures = TaskUsage | ServiceUsage;
 
 /**
  * Returns the usage, or null if the request fails. This is for commands that only add the figures
- * to their output, because managers of 0.6.0 cannot report usage.
+ * to their output.
  */
 export const tryGetUsage = (client: Client, query: QueryOf<'getUsage'>): Promise<Usage | null> =>
   client.cluster.getUsage(query).catch((error: unknown) => {

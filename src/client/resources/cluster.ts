@@ -62,7 +62,7 @@ export class ClusterApi {
   async #askLeader<Name extends 'getCluster' | 'getAlerts'>(name: Name): Promise<ResponseOf<Name>> {
     const route: 'getCluster' | 'getAlerts' = name;
     const result = await this.#caller.execute(route, { query: { view: 'leader' } });
-    // A manager of 0.4.0 rejects the parameter.
+    // If the leader's view is not available, any manager's view will do.
     const response = result.kind === 'ok' ? result.response : await this.#caller.request(route, {});
     return response as ResponseOf<Name>;
   }
@@ -149,7 +149,7 @@ export class ClusterApi {
    * with `order: 'cpu'`. Workers read the figures from control groups or the container engine about
    * every five seconds. A task without figures, such as a handler, has the reason in `unavailable`.
    *
-   * @throws QuorateError taskNotFound, serviceNotFound; routeNotFound from managers of 0.6.0.
+   * @throws QuorateError taskNotFound, serviceNotFound.
    */
   getUsage(query: QueryOf<'getUsage'> = {}): Promise<Usage> {
     return this.#caller.request('getUsage', { query });

@@ -117,9 +117,7 @@ export class VolumesApi {
     if (result.kind !== 'ok' && !(result.ambiguous && result.problem.code === 'volumeNotFound'))
       throw fromProblem(result.problem);
 
-    // A manager of 0.6.0 says nothing about the files.
-    if (result.kind === 'ok' && result.response.data !== undefined)
-      return { data: result.response.data, detail: result.response.detail };
+    if (result.kind === 'ok') return { data: result.response.data, detail: result.response.detail };
     return { data: 'pending', detail: 'its worker has not confirmed that the files are removed' };
   }
 

@@ -10,7 +10,6 @@ import type { AssignedPair, Outcome } from '../../model/command.js';
 import { type Epoch, epoch } from '../../model/ids.js';
 import { type Attempt, NEW_ATTEMPT } from '../../model/model.js';
 import { addTo } from '../../model/multimap.js';
-import { hasRule } from '../../model/versions.js';
 import { excludesNode } from '../queries/avoid.js';
 import { acceptsPrefetched, canPrefetchOn, isPrefetchable } from '../queries/prefetch.js';
 import { changeTask } from '../state/change-task.js';
@@ -42,7 +41,7 @@ export function assign(context: ApplyContext, pairs: readonly AssignedPair[]): O
   for (const pair of pairs) {
     const task = state.tasks.get(pair.taskId);
     const node = state.nodes.get(pair.nodeId);
-    const isPrefetched = pair.prefetched === true && hasRule(state, 'prefetching');
+    const isPrefetched = pair.prefetched === true;
     if (task?.status.state !== 'pending') epochs.push(epoch(0));
     else if (node && (mayPrefetch || !isPrefetched) && canAssign(state, task, node, isPrefetched))
       epochs.push(assignOne(context, task, node, isPrefetched));

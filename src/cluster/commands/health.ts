@@ -33,7 +33,6 @@
 
 import { isJob } from '../../model/kind.js';
 import type { FailureRate } from '../../model/model.js';
-import { hasRule } from '../../model/versions.js';
 import {
   avoidsNode,
   hasBetterNode,
@@ -109,13 +108,11 @@ export function recordSuccess(context: ApplyContext, task: TaskEntry, node: Node
   for (const each of [work, MIXED_WORK]) informPeers(context, task, node, each);
 
   const before = findOutlier(node, task);
-  if (hasRule(context.state, 'successShowsRecovery')) {
-    // An attempt that began before the failures does not show that they are over.
-    if (task.status.epoch > (findRate(node, work)?.firstEpoch ?? Number.POSITIVE_INFINITY))
-      recordRecovery(context, node, work);
-    else if (before !== undefined && failsMost(before)) return;
-    if (before !== undefined && failsMost(before)) notify(context, node);
-  }
+  // An attempt that began before the failures does not show that they are over.
+  if (task.status.epoch > (findRate(node, work)?.firstEpoch ?? Number.POSITIVE_INFINITY))
+    recordRecovery(context, node, work);
+  else if (before !== undefined && failsMost(before)) return;
+  if (before !== undefined && failsMost(before)) notify(context, node);
 
   for (const rate of findCounting(node, work)) {
     rate.likelihood *= Math.max(1 / WINDOW_STARTS, 1 - failedShare(rate));
@@ -238,7 +235,7 @@ function countFailure(
 
   // A task that has already waited out its hold may simply have a bad input. Its failure must not
   // slow the node, or the remaining tasks with bad inputs would have to wait again.
-  const isOldInput = !isSlowed(rate) && hasWaitedOutHold(state, task);
+  const isOldInput = !isSlowed(rate) && hasWaitedOutHold(task);
   if (rate.isOutlier && !isOldInput && hasBetterNode(state, task, node)) {
     if (!isSlowed(rate) && (hasComparison(state, task, rate) || isSlowedForMixed(state, node))) {
       rate.slowedAt = assignedAt(task);
@@ -305,8 +302,7 @@ function informPeers(context: ApplyContext, task: TaskEntry, peer: NodeEntry, wo
     if (findOutlier(peer, task) === undefined) {
       rate.peerSucceededAt = nowMs;
       const isOfBacklog = task.status.epoch < rate.firstEpoch || avoidsNode(task, node);
-      if (isOfBacklog && hasRule(context.state, 'lastAttemptHold'))
-        rate.backlogProgress = { at: nowMs, ranMs };
+      if (isOfBacklog) rate.backlogProgress = { at: nowMs, ranMs };
       if (rate.isOutlier && task.status.epoch > rate.firstEpoch) rate.confirmedAt ||= nowMs;
     }
     save(context, node, rate);

@@ -21,7 +21,6 @@ import { requestStop } from './tasks.js';
  */
 export const PREEMPTED = 'preempted: more urgent work needed its room';
 
-/** Before cluster version 2 no task is preemptible, so no leader proposes this. */
 export function preempt(context: ApplyContext, command: CommandOf<'preempt'>): Outcome {
   const { state, events } = context;
   const { taskId, nodeId, isSecondChoice } = command;

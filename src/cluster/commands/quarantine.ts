@@ -13,7 +13,6 @@
 import { countLosses, mayRunAgain } from '../../model/attempts.js';
 import { isJob } from '../../model/kind.js';
 import type { ClusterTime } from '../../model/time.js';
-import { hasRule } from '../../model/versions.js';
 import { changeTask } from '../state/change-task.js';
 import type { ApplyContext, TaskEntry } from '../state/state.js';
 import { abandonAttempt, lastAttempt, wasLostBefore } from './tasks.js';
@@ -60,9 +59,7 @@ export function loseTasks(
 
   const { nowMs } = context.state;
   const jobs = tasks.filter((task) => isJob(task.options));
-  const isCrash = cause !== 'silent' && cause !== 'rebooted';
-  const excusesFirstCrash = hasRule(context.state, 'suspectAtSecondLoss');
-  const suspects = new Set(isCrash && !excusesFirstCrash ? jobs : jobs.filter(wasLostBefore));
+  const suspects = new Set(jobs.filter(wasLostBefore));
 
   let ranMs = 0;
   for (const task of suspects) ranMs += nowMs - lastAttempt(task).assignedAt;
@@ -75,10 +72,7 @@ export function loseTasks(
     const isPoison = cause === 'restarted' && wasQuarantined && !isExcused;
     // A newly quarantined task needs an empty node, and this node is empty now. During a backoff,
     // other jobs would fill the node and outlast the quarantine, so skip the backoff.
-    const delayMs =
-      excusesFirstCrash && cause === 'restarted' && suspects.has(task) && !wasQuarantined
-        ? 0
-        : null;
+    const delayMs = cause === 'restarted' && suspects.has(task) && !wasQuarantined ? 0 : null;
 
     if (suspects.has(task)) changeTask(context, task, { quarantinedUntil });
     abandonAttempt(context, task, 'lost', isPoison ? POISON_TASK_ERROR : reason, isPoison, delayMs);

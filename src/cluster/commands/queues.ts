@@ -123,7 +123,7 @@ const hasQuota = (settings: QueueSettings): boolean =>
     isQuota(rateLimit ?? null),
   );
 
-/** Called when cluster version 2 takes effect. Version 1 has kept no record of earlier starts. */
+/** Called when the cluster leaves version 1, which has kept no record of earlier starts. */
 export function beginCountingQuotas({ queues, nowMs }: ClusterState): void {
   for (const queue of queues.byName.values()) {
     if (!hasQuota(queue.settings)) continue;

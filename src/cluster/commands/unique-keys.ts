@@ -45,7 +45,6 @@ import { findOutOfScope } from '../../model/scope.js';
 import { listSecretIds, toSecretOwner } from '../../model/secret.js';
 import { withOptions } from '../../model/spec.js';
 import type { ClusterTime } from '../../model/time.js';
-import { hasRule } from '../../model/versions.js';
 import { workflowOf } from '../../model/workflow.js';
 import { sameJson } from '../codec/json.js';
 import { changeTask, findEnded } from '../state/change-task.js';
@@ -178,7 +177,7 @@ export function addInPlaceOf(context: ApplyContext, spec: FullSpec, rival: Rival
   const now = context.submitted.at;
   // `maxWait` counts from the first of a series of tasks that have replaced each other without
   // running. Once the rival has begun to run, a new series starts.
-  const waiting = rival?.task && hasOnlyWaited(context, rival.task) ? rival.task : null;
+  const waiting = rival?.task && hasOnlyWaited(rival.task) ? rival.task : null;
   const debouncedSince = waiting?.status.debouncedSince || (waiting?.submitted.at ?? now);
   const remainingMs = Math.max(0, debouncedSince + unique.maxWait - now);
 
@@ -191,11 +190,8 @@ export function addInPlaceOf(context: ApplyContext, spec: FullSpec, rival: Rival
 }
 
 /** Whether the task has had no attempt, apart from a prefetched one that was handed back. */
-const hasOnlyWaited = ({ state }: ApplyContext, { status }: TaskEntry): boolean =>
-  status.attempts.every(
-    ({ outcome, reason }) =>
-      outcome === 'released' && reason === HANDED_BACK && hasRule(state, 'prefetching'),
-  );
+const hasOnlyWaited = ({ status }: TaskEntry): boolean =>
+  status.attempts.every(({ outcome, reason }) => outcome === 'released' && reason === HANDED_BACK);
 
 export function replace(context: ApplyContext, task: TaskEntry, replacedBy: TaskId): void {
   if (!task.status.cancelRequested && task.status.closing === null)

@@ -5,7 +5,6 @@ import {
   type Task,
   type TaskSpec,
 } from '../../model/model.js';
-import { hasRule } from '../../model/versions.js';
 import type { Requirements } from '../state/entries.js';
 import { canPlace, isSuitable, NO_LOAD } from '../state/fit.js';
 import {
@@ -20,7 +19,7 @@ import {
 } from '../state/health.js';
 import { requirementsKey } from '../state/queue.js';
 import type { ClusterState, NodeEntry } from '../state/state.js';
-import { getLastAttemptHold, isOnLastAttempt } from './last-attempts.js';
+import { getLastAttemptHold } from './last-attempts.js';
 import { getInstanceLoad } from './services.js';
 
 /**
@@ -75,9 +74,7 @@ function isKeptAway(
   // bad input, and its failure here would hide that the node has been repaired.
   if (isSlowed(rate) && (rate.isDegraded || isDegradable(rate)))
     return task.status.attempts.some((each) => isFailure(each) && each.nodeId !== node.id);
-  return hasRule(state, 'lastAttemptHold')
-    ? getLastAttemptHold(state, task, node) > state.nowMs
-    : isSlowed(rate) && isOnLastAttempt(task) && failsMost(rate);
+  return getLastAttemptHold(state, task, node) > state.nowMs;
 }
 
 /** Whether the task waits for a better node than this one, because it has only one attempt left. */

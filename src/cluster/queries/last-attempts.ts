@@ -6,7 +6,6 @@
 import { attemptLimit } from '../../model/attempts.js';
 import type { Attempt, Task } from '../../model/model.js';
 import type { ClusterTime } from '../../model/time.js';
-import { hasRule } from '../../model/versions.js';
 import { describeWork, failsMost, findOutlier, isFailure, isSlowed } from '../state/health.js';
 import type { ClusterState, NodeEntry } from '../state/state.js';
 
@@ -27,8 +26,7 @@ export const isOnLastAttempt = (task: Task): boolean =>
 /** Until when the task stays off the node if a better node exists, or 0 if there is no hold. */
 export function getLastAttemptHold(state: ClusterState, task: Task, node: NodeEntry): ClusterTime {
   const rate = findOutlier(node, task);
-  if (!rate || !hasRule(state, 'lastAttemptHold') || !failsMost(rate) || !isOnLastAttempt(task))
-    return 0;
+  if (!rate || !failsMost(rate) || !isOnLastAttempt(task)) return 0;
 
   const { attempts, retriedAt } = task.status;
   const failures = attempts.filter(isFailure);
@@ -63,9 +61,9 @@ export function getLastAttemptHold(state: ClusterState, task: Task, node: NodeEn
 }
 
 /** Whether the running attempt is the task's last, and has waited for a whole hour. */
-export function hasWaitedOutHold(state: ClusterState, task: Task): boolean {
+export function hasWaitedOutHold(task: Task): boolean {
   const { attempt, attempts } = task.status;
-  if (!hasRule(state, 'lastAttemptHold') || attempt < attemptLimit(task)) return false;
+  if (attempt < attemptLimit(task)) return false;
   const failure = attempts.at(-2);
   if (failure === undefined || !isFailure(failure)) return false;
   return (attempts.at(-1) as Attempt).assignedAt - endOf(failure) >= MAX_HOLD_MS;

@@ -8,7 +8,6 @@ import { NO_DEVICES, type Task, type TaskSpec } from '../../model/model.js';
 import { MAX_PREFETCHED_TASKS, PREFETCH_FEATURE } from '../../model/prefetch.js';
 import { getGroupLimits, queueOf } from '../../model/queue.js';
 import type { ClusterTime } from '../../model/time.js';
-import { hasRule } from '../../model/versions.js';
 import { workflowOf } from '../../model/workflow.js';
 import type { NodeEntry, NodeLoad, Requirements, TaskEntry } from '../state/entries.js';
 import { canPlace } from '../state/fit.js';
@@ -89,7 +88,7 @@ export const declaresPrefetch = ({ capabilities }: NodeEntry): boolean =>
  * preemption would count the prefetched tasks, and would stop more jobs than necessary.
  */
 export function acceptsPrefetched(state: ClusterState, node: NodeEntry): boolean {
-  if (!hasRule(state, 'prefetching') || !declaresPrefetch(node)) return false;
+  if (!declaresPrefetch(node)) return false;
   if (node.stopping || node.kept !== null) return false;
   if (state.preemptible.size > 0)
     for (const { options } of node.assigned.values()) if (options.preemptible) return false;

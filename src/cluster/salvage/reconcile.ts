@@ -11,6 +11,7 @@ import {
 import type { Schedule } from '../../model/schedule.js';
 import type { Instance, Service } from '../../model/service.js';
 import { withStatus } from '../../model/spec.js';
+import { OLDEST_VERSION } from '../../model/versions.js';
 import {
   dependencyId,
   getEnding,
@@ -50,6 +51,10 @@ interface Context {
 
 const UNREADABLE = 'its record is unreadable';
 
+/** Replaces a lost meta record. The cluster's version is unknown, so it is the oldest possible. */
+export const encodeDefaultMeta = (): Uint8Array =>
+  encodeMeta({ ...createState(), version: OLDEST_VERSION });
+
 /**
  * Turns the records that were saved from a damaged disk into a valid state at `revision`. Any
  * record may be missing or outdated. For example, a task may depend on a task whose pack is lost.
@@ -59,7 +64,7 @@ export function reconcile(records: Records, revision: Revision): Reconciliation 
   const stored = records.get(META_KEY);
   const findings =
     stored === undefined ? ['the settings of the cluster have their defaults again'] : [];
-  const counters: Counters = { ...decodeMeta(stored ?? encodeMeta(createState())), revision };
+  const counters: Counters = { ...decodeMeta(stored ?? encodeDefaultMeta()), revision };
   const countJobs = (): number =>
     Object.values(counters.counts).reduce((sum, count) => sum + count);
   const jobs = countJobs();

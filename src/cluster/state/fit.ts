@@ -15,7 +15,6 @@ import { findOutOfScope } from '../../model/scope.js';
 import { isSecretId, listSecretIds } from '../../model/secret.js';
 import { FIRST_UNPRIVILEGED_PORT, parsePortKind } from '../../model/service.js';
 import type { ClusterTime } from '../../model/time.js';
-import { type ClusterVersion, hasRule } from '../../model/versions.js';
 import type { VolumeUse } from '../../model/volume.js';
 import type { NodeEntry, NodeLoad, Requirements, TaskEntry } from './entries.js';
 
@@ -479,16 +478,14 @@ export function findQuarantinedTask(node: NodeEntry, nowMs: ClusterTime): TaskEn
   return job !== null && job.status.quarantinedUntil > nowMs ? job : null;
 }
 
-/** Whether the task may run beside the tasks of the node. From version 2 on, only jobs count. */
+/** Whether the task may run beside the tasks of the node. Only jobs count. */
 export function canColocate(
-  state: { readonly version: ClusterVersion; readonly nowMs: ClusterTime },
+  state: { readonly nowMs: ClusterTime },
   node: NodeEntry,
   task: Task,
 ): boolean {
-  if (hasRule(state, 'servicesIgnoreQuarantine') && !isJob(task.options)) return true;
+  if (!isJob(task.options)) return true;
   if (task.status.quarantinedUntil <= state.nowMs)
     return findQuarantinedTask(node, state.nowMs) === null;
-  return hasRule(state, 'servicesIgnoreQuarantine')
-    ? findJob(node) === null
-    : node.assigned.size === 0 && node.kept === null;
+  return findJob(node) === null;
 }

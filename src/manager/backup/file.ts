@@ -190,7 +190,7 @@ function parseHeader(path: string, line: string): BackupHeader {
   if (header.format !== BACKUP_FORMAT)
     throw new BackupError(
       'backupFormat',
-      `${path} has format ${header.format}, but this version reads only format ${BACKUP_FORMAT}: restore it with the build of Quorate ${header.version} that created it. A backup of 0.3.0 moves up through 0.4.0 (docs/operations/upgrade.md)`,
+      `${path} has format ${header.format}, but this version reads only format ${BACKUP_FORMAT}: restore it with the build of Quorate ${header.version} that created it`,
     );
   return header;
 }

@@ -20,7 +20,7 @@ import { type AtMostOnceCounts, isAtMostOnce, RESTORE_REASON } from '../../model
 import type { Command } from '../../model/command.js';
 import { findValue } from '../../model/secret.js';
 import type { WallTime } from '../../model/time.js';
-import { getNewestVersion, VERSIONS } from '../../model/versions.js';
+import { getNewestVersion, OLDEST_VERSION, VERSIONS } from '../../model/versions.js';
 import { formatTimeline } from '../../protocol/timeline.js';
 import { type Random, randomString, uuidBytes } from '../../shared/random.js';
 import type { Backup } from '../backup/file.js';
@@ -38,6 +38,7 @@ import { readKeyring, writeKeyring } from '../keys/keyring.js';
 import { decrypt, type EncryptedBox } from '../keys/recovery-key.js';
 import { encodeAddressBook, type ManagerEntry, parseAddressBook } from '../members/address-book.js';
 import type { KnownBook } from '../members/members.js';
+import { DataTooOldError } from '../shared/too-old.js';
 import { encodeTimelineCounters } from './counters.js';
 import { createInitialCa } from './keyring.js';
 import { requireNoQuorum, writeOrigin } from './live-cluster.js';
@@ -130,6 +131,8 @@ export async function restore(
       'backupFormat',
       `this version cannot read the backup's records: restore it with Quorate ${version}, which made it. Nothing was changed`,
     );
+  if (clusterVersion < OLDEST_VERSION.number)
+    throw new DataTooOldError('restore the backup with Quorate 0.8.0, start that manager');
 
   const isIndependent = takeOver === undefined;
   if (!isIndependent) await requireNoQuorum(originId, meta.configuration);

@@ -14,13 +14,18 @@ import {
   USER_EVENTS_PREFIX,
 } from '../../cluster/codec/records.js';
 import { listMissingSecrets } from '../../cluster/queries/secrets.js';
-import { type Reconciliation, reconcile } from '../../cluster/salvage/reconcile.js';
+import {
+  encodeDefaultMeta,
+  type Reconciliation,
+  reconcile,
+} from '../../cluster/salvage/reconcile.js';
 import { Records } from '../../cluster/salvage/records.js';
 import { NODE_OWNERS } from '../../cluster/state/entities.js';
 import type { ClusterState } from '../../cluster/state/state.js';
 import { revision } from '../../model/ids.js';
 import { describeUnset } from '../../model/secret.js';
 import { parseAddressBook } from '../members/address-book.js';
+import { getAgeOfEntries } from '../replica/old-data.js';
 import { replay, replayLog, type StoredState } from './replay.js';
 
 export interface SalvagedState extends Reconciliation {
@@ -54,6 +59,9 @@ export async function salvageState(remains: Remains): Promise<SalvagedState> {
 
   const lastIndex = Math.max(remains.lastIndex, appliedIndex);
   const { entries, gaps } = readEntries(remains, appliedIndex, lastIndex);
+  if (records.get(META_KEY) === undefined && hasLostFirstRaise(entries, gaps[0]?.[0]))
+    records.set(META_KEY, encodeDefaultMeta());
+
   const { state, changes, failure } = await replayLog(
     toStoredState(records, appliedIndex),
     entries,
@@ -92,6 +100,12 @@ export async function salvageState(remains: Remains): Promise<SalvagedState> {
       ...listMissingSecrets(state).map(describeUnset),
     ],
   };
+}
+
+/** Whether the entry that raised a new cluster from version 1 may be in the log's first gap. */
+function hasLostFirstRaise(entries: readonly Entry[], gapIndex: number | undefined): boolean {
+  if (gapIndex === undefined) return false;
+  return getAgeOfEntries(entries.filter(({ index }) => index < gapIndex)) === 'open';
 }
 
 async function mergeBatches(remains: Remains): Promise<Merged> {
@@ -158,6 +172,7 @@ function canRebuildFromLog(remains: Remains): boolean {
   const { entries, batches, lastIndex } = remains;
   const isWhole = entries.has(1) && findGaps(remains, 0, lastIndex).length === 0;
   if (!isWhole) return false;
+  if (getAgeOfEntries(readEntries(remains, 0, lastIndex).entries) === 'tooOld') return false;
 
   // A recovery by release 0.8.0 has put everything into the log, and has compacted nothing.
   const { head } = batches.at(-1) ?? remains;

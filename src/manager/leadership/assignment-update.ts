@@ -99,7 +99,8 @@ const MAX_INLINE_ENTRIES = 32;
 function addHistory(assignment: Assignment, task: Task, reader: Reader): void {
   const { backoff } = task.options;
   const stepKey = getStepKey(reader.state, task);
-  if (hasRule(reader.state, 'pacedRetries')) Object.assign(assignment, { pacesRetries: true });
+  // Workers of 0.7.0 and 0.8.0 still look for this field.
+  Object.assign(assignment, { pacesRetries: true });
   if (stepKey !== task.id) Object.assign(assignment, { stepKey });
   if (!sameJson(backoff, TASK_OPTIONS.backoff)) Object.assign(assignment, { backoff });
 
@@ -329,11 +330,11 @@ function withRateLimits(assignment: Assignment, spec: TaskSpec, state: ClusterSt
   const rateLimits = [
     settings.rateLimit && {
       key: name,
-      ...toTokenBucket(paceOf(settings.rateLimit, hasRule(state, 'quotas'))),
+      ...toTokenBucket(paceOf(settings.rateLimit, true)),
     },
     groupLimit && {
       key: `${name}/${spec.own.group}`,
-      ...toTokenBucket(paceOf(groupLimit, hasRule(state, 'quotas'))),
+      ...toTokenBucket(paceOf(groupLimit, true)),
     },
   ].filter((limit) => limit !== null);
   return { ...assignment, rateLimits };

@@ -41,7 +41,7 @@ import { scheduleController } from './controllers/schedules.js';
 import { serviceController } from './controllers/services.js';
 import { stateLimitController } from './controllers/state-limit.js';
 import { timeoutController } from './controllers/timeouts.js';
-import { versionController } from './controllers/version.js';
+import { oldestVersionController, versionController } from './controllers/version.js';
 import { volumeBackupController } from './controllers/volume-backups.js';
 import { volumeController } from './controllers/volumes.js';
 import { workflowController } from './controllers/workflows.js';
@@ -185,10 +185,13 @@ export class Leadership implements ControllerContext {
     );
     this.#isPlacing = enabled.includes('placement');
     if (!this.#isPlacing) this.placement.scheduler.detach();
-    this.#controllers = enabled.map((name) => ({
+    const controllers = enabled.map((name) => ({
       name,
       controller: callController(name, () => CONTROLLERS[name](this)),
     }));
+    if (!enabled.includes('version'))
+      controllers.unshift({ name: 'version', controller: oldestVersionController(this) });
+    this.#controllers = controllers;
     this.#listeners = this.#controllers.filter(
       ({ controller }) => controller.onEvent !== undefined,
     );

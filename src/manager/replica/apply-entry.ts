@@ -8,6 +8,7 @@ import type { Command, CommandBatch } from '../../model/command.js';
 import { revision } from '../../model/ids.js';
 import { toFatalError } from '../shared/fatal-error.js';
 import { asTooOld } from '../shared/too-old.js';
+import { refuseOldCommands } from './old-data.js';
 
 /** Decodes an entry with commands. Throws TooOldError if a newer build wrote it, or FatalError. */
 export function readBatch({ index, data }: Entry): CommandBatch {
@@ -18,13 +19,18 @@ export function readBatch({ index, data }: Entry): CommandBatch {
   }
 }
 
-/** Applies a batch. Throws a FatalError that names the entry and the command, or StorageError. */
+/**
+ * Applies a batch. Throws a FatalError that names the entry and the command, DataTooOldError or
+ * StorageError.
+ */
 export function applyEntry(
   state: ClusterState,
   index: LogIndex,
   batch: CommandBatch,
   lookup: RecordLookup,
 ): ApplyResult {
+  refuseOldCommands(state, batch.commands);
+
   const progress = { position: 0 };
   try {
     return applyBatch(state, batch, revision(index), lookup, progress);

@@ -17,6 +17,7 @@ import type { Logger } from '../../shared/logger.js';
 import { formatTooOld } from '../members/versions.js';
 import type { IncomingChunks, PeerTransport } from '../peers/transport.js';
 import { asTooOld, TooOldError } from '../shared/too-old.js';
+import { refuseOldState } from './old-data.js';
 
 export interface SnapshotHost {
   readonly storage: Storage;
@@ -368,7 +369,7 @@ const SCAN_LIMIT = 0x7fff_ffff;
 
 /**
  * Loads everything except the finished tasks into the new, empty `state`. Throws a TooOldError if a
- * newer build wrote the records.
+ * newer build wrote the records, and a DataTooOldError if their cluster version is too old.
  */
 export async function restoreState(
   storage: Pick<Storage, 'scanState'>,
@@ -395,7 +396,10 @@ export async function restoreState(
   } catch (error) {
     throw asTooOld(error);
   }
-  return restore.finish();
+
+  const restored = restore.finish();
+  refuseOldState(restored);
+  return restored;
 }
 
 /** Throws TooOldError if this build does not support the cluster's version. */

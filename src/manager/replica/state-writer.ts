@@ -231,6 +231,11 @@ export class StateWriter {
     );
   }
 
+  /** Drops the entries that the persisted state covers. Call this before applying any entry. */
+  dropAppliedLog(): void {
+    this.#logCompaction.dropApplied(this.durable);
+  }
+
   compaction(streaming: boolean): SnapshotMeta | null {
     return this.#logCompaction.due(this.durable, streaming);
   }

@@ -6,6 +6,18 @@ export class TooOldError extends Error {
   override readonly name = 'TooOldError';
 }
 
+/** The records or the log need rules that this build no longer has (replica/old-data.ts). */
+export class DataTooOldError extends Error {
+  readonly code = 'dataTooOld';
+  override readonly name = 'DataTooOldError';
+
+  constructor(firstStep = 'start the managers with Quorate 0.8.0') {
+    super(
+      `this data was written at a cluster version from before release 0.7.0, and was not changed. Upgrade through 0.8.0: ${firstStep}, run quorate upgrade finish and quorate verify, and then install this release. See docs/operations/upgrade.md#skipping-releases`,
+    );
+  }
+}
+
 /** Maps an unknown version or command to a TooOldError. Returns other errors unchanged. */
 export function asTooOld(error: unknown): unknown {
   if (

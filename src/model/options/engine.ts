@@ -58,7 +58,7 @@ const LABELS: ValueType<MapOf<string | number | boolean>, MapOf<string>> = {
 };
 const isReservedLabel = (name: string): boolean => /^quorate\./i.test(name);
 
-const DETAILS = { flag: null, since: 3 } as const;
+const DETAILS = { flag: null } as const;
 
 export const ENGINE_ROWS = {
   extraHosts: option(

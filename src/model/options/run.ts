@@ -58,7 +58,6 @@ export const PROGRAM_ROWS = {
       'Which processes get the stop signal. With all, every process gets it at once. With main, the main process gets it first, and each other process gets it when its parent has ended',
     placeholder: 'scope',
     traits: ['service'],
-    since: 3,
   }),
   mergeOutput: option(boolean, {
     default: false,

@@ -180,6 +180,7 @@ export const TASK_ROWS = {
       'Allows Quorate to stop the task to make room for a task with a higher priority, or for a missing replica of a service. The task will run again later',
     see: 'scheduling.md#preemption',
     traits: ['queueDefault'],
+    // This version also decides which bit the option has in stored masks (model/queue.ts).
     since: 2,
   }),
   maxAttempts: option(integer(1, 1000), {

@@ -54,7 +54,7 @@ export interface LogRequest extends LogOffset {
   readonly taskId: string;
   /** How long the response can wait for new output. */
   readonly waitMs: number;
-  /** Leaves out the lines before this time. Workers of 0.6.0 ignore it. */
+  /** Leaves out the lines before this time. */
   readonly since?: number;
 }
 

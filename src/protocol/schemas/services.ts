@@ -320,7 +320,6 @@ const Warnings = Type.Optional(
         'hostNameLocal',
         'imageVolumeNotKept',
         'dependencyElsewhere',
-        'bindUnsupported',
         'secretOutdated',
         'routeConflict',
         'routeInvalid',

@@ -287,7 +287,7 @@ export const ReportsBodySchema = Type.Object({
   ),
   /** Without items: what the machine uses now. */
   usage: Type.Optional(NodeUsageSchema),
-  /** With `usage`: what its programs and containers use. Workers of 0.6.0 leave it out. */
+  /** With `usage`: what its programs and containers use. */
   taskUsage: Type.Optional(Type.Array(AttemptUsageSchema, { maxItems: MAX_REPORTED_ATTEMPTS })),
   /** With `usage`: names of images that the worker would like to remove. */
   images: Type.Optional(
@@ -381,7 +381,7 @@ export interface Assignment extends RunOptions {
   readonly headers?: { readonly [name: string]: string };
   /** Set for a handler: milliseconds since 1970. */
   readonly submittedAt?: number;
-  /** Missing if a job is in its default queue. Managers of 0.6.0 send it only for a handler. */
+  /** Missing if a job is in its default queue. */
   readonly queue?: string;
   /** `group` and `labels` are sent only for a handler, and only if they are not empty. */
   readonly group?: string;

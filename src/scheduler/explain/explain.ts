@@ -130,16 +130,10 @@ function judge(
     reasons.unshift(NOT_CONNECTED);
 
   const service = (id: string): boolean => canSee(state.services.byId.get(id)?.queue ?? '');
-  for (const reserved of listReservedAgainst(
-    state,
-    task,
-    node,
-    scheduler?.reservations ?? null,
-    nowMs,
-  ))
+  for (const reserved of listReservedAgainst(task, node, scheduler?.reservations ?? null, nowMs))
     reasons.push(...describeReservedCapacity(reserved, node, task, { queue: canSee, service }));
 
-  const obstacle = findQuarantineObstacle(state, node, task, nowMs);
+  const obstacle = findQuarantineObstacle(node, task, nowMs);
   if (obstacle !== null) reasons.push(obstacle);
   if (keepsLastAttempt(state, task, node)) reasons.push(FAILING);
   else if (excludesNode(state, task, node))
@@ -186,21 +180,19 @@ function findReservations(
     const own = listReservedCapacity(node, reservations, nowMs).filter(
       (reserved) => 'holder' in reserved && reserved.holder.id === task.id,
     );
-    return [...own, ...listReservedAgainst(state, task, node, reservations, nowMs)].flatMap(
-      (reserved) => {
-        if (reserved.reason !== 'largeTask' && reserved.reason !== 'preemption') return [];
-        const {
-          id,
-          options: { kind, priority },
-        } = reserved.holder;
-        return {
-          nodeId: node.id,
-          taskId: canSee(queueOf(reserved.holder)) ? id : null,
-          kind,
-          priority,
-        };
-      },
-    );
+    return [...own, ...listReservedAgainst(task, node, reservations, nowMs)].flatMap((reserved) => {
+      if (reserved.reason !== 'largeTask' && reserved.reason !== 'preemption') return [];
+      const {
+        id,
+        options: { kind, priority },
+      } = reserved.holder;
+      return {
+        nodeId: node.id,
+        taskId: canSee(queueOf(reserved.holder)) ? id : null,
+        kind,
+        priority,
+      };
+    });
   });
 }
 

@@ -12,7 +12,7 @@ import {
   NODE_CHECKS,
   satisfies,
 } from '../../cluster/state/fit.js';
-import type { ClusterState, NodeEntry } from '../../cluster/state/state.js';
+import type { NodeEntry } from '../../cluster/state/state.js';
 import { FEATURES, type Feature } from '../../model/features.js';
 import { invariant } from '../../model/invariant.js';
 import { isJob } from '../../model/kind.js';
@@ -23,7 +23,6 @@ import { findOutOfScope } from '../../model/scope.js';
 import { describeUnset } from '../../model/secret.js';
 import { parsePortKind } from '../../model/service.js';
 import type { ClusterTime } from '../../model/time.js';
-import { hasRule } from '../../model/versions.js';
 import type { ReservedCapacity } from '../room/reserved-capacity.js';
 
 /**
@@ -265,16 +264,13 @@ function formatLabel(node: NodeEntry, label: string): string {
 
 /** Why a task that must run alone cannot start on the node, or null. */
 export function findQuarantineObstacle(
-  state: ClusterState,
   node: NodeEntry,
   task: Task,
   nowMs: ClusterTime,
 ): Reason | null {
   if (task.status.quarantinedUntil <= nowMs) return null;
 
-  const counts = ({ options }: Task): boolean =>
-    isJob(options) || !hasRule(state, 'servicesIgnoreQuarantine');
-  const tasks = [...node.assigned.values()].filter(counts).length;
+  const tasks = [...node.assigned.values()].filter(({ options }) => isJob(options)).length;
   if (tasks === 0) return null;
   return {
     code: 'nodeNotEmpty',

@@ -8,7 +8,6 @@ import type { ClusterState } from '../../cluster/state/state.js';
 import type { NodeId } from '../../model/ids.js';
 import type { Task } from '../../model/model.js';
 import type { ClusterTime } from '../../model/time.js';
-import { hasRule } from '../../model/versions.js';
 import type { InFlight } from '../in-flight/in-flight.js';
 
 /** A plan for the tasks that must run alone (src/cluster/commands/quarantine.ts). */
@@ -46,11 +45,7 @@ export function planQuarantined(
   let skipped = 0;
   let reserved: QuarantinePlan['reserved'] = null;
   const hasNoJob = (node: NodeEntry): boolean =>
-    (hasRule(state, 'servicesIgnoreQuarantine')
-      ? findJob(node) === null
-      : node.assigned.size === 0) &&
-    inFlight.usedBy(node) === null &&
-    !taken.has(node);
+    findJob(node) === null && inFlight.usedBy(node) === null && !taken.has(node);
 
   for (const task of quarantined.sorted(olderFirst)) {
     const { schedulingClass } = task;
@@ -65,8 +60,7 @@ export function planQuarantined(
     const ofClass = [...candidatesOf(schedulingClass, taken), ...taken].filter(
       (node) =>
         canEverFit(node, schedulingClass) &&
-        (!hasInstances(state, node) ||
-          (hasRule(state, 'servicesIgnoreQuarantine') && couldRun(state, node, task))),
+        (!hasInstances(state, node) || couldRun(state, node, task)),
     );
     const feasible = sparingServices(
       state,

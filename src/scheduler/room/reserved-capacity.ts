@@ -6,11 +6,9 @@ import {
   findQuarantinedTask,
   listKeptKeys,
 } from '../../cluster/state/fit.js';
-import type { ClusterState } from '../../cluster/state/state.js';
 import { isJob } from '../../model/kind.js';
 import type { Task, TaskSpec } from '../../model/model.js';
 import type { ClusterTime } from '../../model/time.js';
-import { hasRule } from '../../model/versions.js';
 import { type FirmReservation, withReserved } from './firm-reservations.js';
 import type { Reservation, Reservations } from './reservations.js';
 
@@ -55,7 +53,6 @@ export const canExpire = (reserved: ReservedCapacity): boolean =>
 
 /** Lists the reservations for other work that keep this task off the node. */
 export function listReservedAgainst(
-  state: ClusterState,
   task: Task,
   node: NodeEntry,
   reservations: Reservations | null,
@@ -66,11 +63,7 @@ export function listReservedAgainst(
     if (reserved.holder.id === task.id) return false;
     // A quarantine does not keep out other tasks that must run alone, because they take turns on
     // the node. It does not keep out services either.
-    if (isWholeNode(reserved))
-      return (
-        task.status.quarantinedUntil <= nowMs &&
-        (isJob(task.options) || !hasRule(state, 'servicesIgnoreQuarantine'))
-      );
+    if (isWholeNode(reserved)) return task.status.quarantinedUntil <= nowMs && isJob(task.options);
 
     if (reservations === null || !canEverFit(node, task)) return false;
     if (reserved.reason === 'largeTask')

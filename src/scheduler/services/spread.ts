@@ -1,14 +1,7 @@
 import { isPlacedOn, listPrivateDependencies } from '../../cluster/queries/private-dependencies.js';
 import { findOpenNodes, getInstanceLoad } from '../../cluster/queries/services.js';
 import type { NodeLoad } from '../../cluster/state/entries.js';
-import {
-  addUsage,
-  canPlace,
-  copyLoad,
-  findQuarantinedTask,
-  fitsLoad,
-  getLabel,
-} from '../../cluster/state/fit.js';
+import { addUsage, canPlace, copyLoad, fitsLoad, getLabel } from '../../cluster/state/fit.js';
 import type { ClusterState, NodeEntry } from '../../cluster/state/state.js';
 import type { NodeId } from '../../model/ids.js';
 import type { TaskSpec } from '../../model/model.js';
@@ -18,7 +11,6 @@ import {
   type ServiceVersion,
   toInstanceSpec,
 } from '../../model/service.js';
-import { hasRule } from '../../model/versions.js';
 
 /** The state, and what else the leader knows, for one pass over the services. */
 export interface ServiceContext {
@@ -101,7 +93,7 @@ export class Spread {
    * if no other node has room.
    */
   findNode(avoided: ReadonlySet<NodeId | null>): NodeEntry | null {
-    const { state, loads, isConnected, nowMs } = this.#context;
+    const { loads, isConnected } = this.#context;
     const slots = (node: NodeEntry): number => (loads.get(node) ?? node).used.slots;
     // A node that has all private dependencies is never avoided. One failure is no reason to move
     // away from dependencies without which the instance cannot work at all.
@@ -118,8 +110,7 @@ export class Spread {
       if (
         (best === null || compare(node, best) < 0) &&
         canPlace(node, this.#spec, loads.get(node)) &&
-        isConnected(node.id) &&
-        (hasRule(state, 'servicesIgnoreQuarantine') || findQuarantinedTask(node, nowMs) === null)
+        isConnected(node.id)
       )
         best = node;
     return best;

@@ -131,7 +131,7 @@ export class Ledger {
   #session = 0;
   readonly #diedAt = new WeakMap<Account, number>();
   /** The losses in a row after which a crash makes a task a suspect. */
-  #suspectAfter = 1;
+  readonly #suspectAfter = 2;
   #hasServices = false;
   #atMs = 0;
   /** A setClock command has corrected the date. */
@@ -162,8 +162,6 @@ export class Ledger {
 
   #command(command: Command, outcome: Outcome, index: number): void {
     this.dates.command(command, outcome);
-    if (command.type === 'setVersion' && outcome.code === 'ok' && command.number >= 3)
-      this.#suspectAfter = 2;
     this.#hasServices ||= command.type === 'reconcileService';
     switch (command.type) {
       case 'submit': {

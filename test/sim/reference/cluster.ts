@@ -1,6 +1,5 @@
 import pLimit from 'p-limit';
 import { QuorateClient } from '../../../src/client/index.js';
-import { VERSIONS } from '../../../src/model/versions.js';
 import { sleep } from '../../../src/shared/clock.js';
 import type { HandlerContext } from '../../../src/worker/index.js';
 import { SimFailure } from '../failure.js';
@@ -65,8 +64,6 @@ export class ProgramCluster {
   constructor(seed: number) {
     this.#hasRateLimit = seed % 4 !== 0;
     this.scenario = new Scenario('reference', seed, {
-      // Before cluster version 3, every backoff under a rate limit suspends its task.
-      ...(seed % 2 === 1 && { build: { ...VERSIONS, releases: VERSIONS.releases.slice(0, 2) } }),
       managers: 3,
       workers: 2,
       timing: TIMING,

@@ -184,7 +184,7 @@ t.test('a release is known by the content of its package', async (t) => {
     message: containing('not a release of Quorate'),
   });
   await t.rejects(open('c', { ...manifest, version: '0.5.0' }), {
-    message: containing('only release 0.6.0'),
+    message: containing('only release 0.7.0'),
   });
 });
 

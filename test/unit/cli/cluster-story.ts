@@ -30,6 +30,7 @@ export interface Story
   extends Partial<Pick<Situation, 'cluster' | 'create' | 'prepare' | 'hasStarted'>> {
   /** The members of the cluster, which run the release OLD. The first one leads. */
   readonly members?: string;
+  readonly clusterVersion?: LedCluster['version'];
   /** The machines in the file. Default: the members. Those that are no members are empty. */
   readonly file?: string;
   /** The members with which the leader has no connection. */
@@ -79,7 +80,7 @@ export function toSituation(story: Story): Situation {
   const cluster: LedCluster = {
     kind: 'led',
     id: 'ours',
-    version: { number: 3, release: '0.6.0', next: null },
+    version: story.clusterVersion ?? { number: 3, release: '0.6.0', next: null },
     volumes: [],
     managers: members.filter(runsManager).map((machine, index) => ({
       name: machine.name,

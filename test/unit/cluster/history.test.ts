@@ -14,7 +14,7 @@ import { queueOf } from '../../../src/model/queue.js';
 import { nextDueMs } from '../../../src/scheduler/timers.js';
 import t from '../../exact-tap.js';
 import { containing } from '../../pattern.js';
-import { Cluster, NEWEST_VERSION, submit } from './helpers.js';
+import { Cluster, submit } from './helpers.js';
 
 type Entry = EntryWrite<TaskTemplate>;
 type Options = Parameters<typeof submit>[1];
@@ -497,19 +497,15 @@ t.test(
   },
 );
 
-t.test('a postponed step is no failure, and from version 4 its task is not retrying', async (t) => {
-  for (const number of [3, 4]) {
-    const { c } = start();
-    for (const { state } of [c.leader, c.follower, c.restarted])
-      state.version = { ...NEWEST_VERSION, number };
-    /** Returns the failures that were counted, and the retrying tasks after a restart. */
-    const backOff = (tries: number): number[] => {
-      c.wait(100).apply(TICK);
-      c.write('a', [{ kind: 'backoff', name: 'call', delay: 100, tries }]);
-      const { retrying } = c.restarted.state.queues.byName.get('work') ?? {};
-      return [c.events.filter(({ type }) => type === 'tried').length, retrying?.size ?? -1];
-    };
-    const postponed = [0, number < 4 ? 1 : 0];
-    t.same([0, 1, 1, 2].map(backOff), [postponed, [1, 1], postponed, [1, 1]], `version ${number}`);
-  }
+t.test('a postponed step is no failure, and its task is not retrying', async (t) => {
+  const { c } = start();
+  /** Returns the failures that were counted, and the retrying tasks after a restart. */
+  const backOff = (tries: number): number[] => {
+    c.wait(100).apply(TICK);
+    c.write('a', [{ kind: 'backoff', name: 'call', delay: 100, tries }]);
+    const { retrying } = c.restarted.state.queues.byName.get('work') ?? {};
+    return [c.events.filter(({ type }) => type === 'tried').length, retrying?.size ?? -1];
+  };
+  const postponed = [0, 0];
+  t.same([0, 1, 1, 2].map(backOff), [postponed, [1, 1], postponed, [1, 1]]);
 });

@@ -1,7 +1,6 @@
 import { listTrouble } from '../../../src/manager/alerts/trouble.js';
-import { nodeId, taskId } from '../../../src/model/ids.js';
+import { taskId } from '../../../src/model/ids.js';
 import type { Task } from '../../../src/model/model.js';
-import { FIRST_VERSION } from '../../../src/model/versions.js';
 import { explain } from '../../../src/scheduler/explain/explain.js';
 import t from '../../exact-tap.js';
 import { createHalfFull, Fleet, failIf, on, run, START } from './fleet.js';
@@ -34,16 +33,11 @@ t.test('a node that breaks during a backlog fails few of 200 tasks', async (t) =
 });
 
 t.test('last attempts wait while the healthy nodes are full of other work', async (t) => {
-  for (const [slots, isUpgraded, failed] of [
-    [10, true, 0],
-    [2, true, 0],
-    [10, false, 200],
-  ] as const) {
+  for (const slots of [10, 2]) {
     const fleet = Object.assign(new Fleet(4, undefined, slots), { runMs: 10 * MINUTE });
-    if (!isUpgraded) fleet.state.version = FIRST_VERSION;
     fleet.fate = (node) => failIf(node === 'n0');
     fleet.submit(3 * slots, { ...run('other'), ...on('n1', 'n2', 'n3') }).run(MINUTE);
-    t.match(fleet.submit(200).run(1e9).state.counts, { failed, pending: 0 }, `${slots} slots`);
+    t.match(fleet.submit(200).run(1e9).state.counts, { failed: 0, pending: 0 }, `${slots} slots`);
   }
 });
 
@@ -141,14 +135,6 @@ t.test('a last attempt returns to its node once such work has succeeded there', 
 t.test('a success with other work frees no last attempt', async (t) => {
   const fleet = withBadInputs(20).submit(5, { ...GOOD, ...run('other') });
   t.match(fleet.run(MINUTE).state.counts, { succeeded: 5, failed: 0 });
-});
-
-t.test('before cluster version 2, no recovery is stored', async (t) => {
-  const fleet = Object.assign(createHalfFull(), { runMs: 100 });
-  fleet.state.version = FIRST_VERSION;
-  fleet.fate = (_, task) => failIf(task.status.attempt === 1);
-  t.equal(fleet.submit(1).run(MINUTE).state.counts.succeeded, 1);
-  t.equal(fleet.state.nodes.get(nodeId('n0'))?.recoveries, undefined);
 });
 
 t.test('a few tasks keep their last attempts, but one is too few for a verdict', async (t) => {

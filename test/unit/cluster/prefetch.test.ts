@@ -104,19 +104,6 @@ t.test(
 );
 
 t.test(
-  'before cluster version 4, a prefetched pair is an ordinary one, as for 0.6.0',
-  async (t) => {
-    const c = new Cluster();
-    for (const { state } of [c.leader, c.follower, c.restarted])
-      state.version = { number: 3, release: '0.6.0', next: null };
-    start(c);
-    for (const id of ['first', 'second']) c.submit(id);
-    t.same([prefetch(c, 'first'), prefetch(c, 'second')], [true, false]);
-    t.equal(c.task('first').status.prefetch, null);
-  },
-);
-
-t.test(
   'a task that was handed back keeps its place and attempts, and is not prefetched again',
   async (t) => {
     const c = withFullNode();

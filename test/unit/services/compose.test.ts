@@ -1,6 +1,5 @@
 /** What an application that comes from Compose needs of the leader. */
 
-import { FIRST_VERSION } from '../../../src/model/versions.js';
 import { didYouMean } from '../../../src/protocol/nearest.js';
 import t from '../../exact-tap.js';
 import { callerOf, idsOf, nodesOf, ServiceCluster } from './helpers.js';
@@ -102,14 +101,10 @@ t.test('after an outage, a removed dependency stays as long as its dependent', a
   t.equal(c.state.services.instances.size, 0);
 });
 
-t.test('bind waits for cluster version 2, and an old worker never opens such a port', async (t) => {
+t.test('bind reaches the worker, and apply names the ports that are public', async (t) => {
   const { c, apply } = await open(['a']);
   const file = { db: { ...db, ports: [{ ...sql, bind: 'advertised' }, 'http'] } };
-  const { version } = c.state;
-  c.state.version = FIRST_VERSION;
-  await t.rejects(apply(file), { code: 'upgradeUnfinished', message: /bind.*cluster version 2/ });
-  c.state.version = version;
-  t.match(await apply(file), [{ warnings: [{ code: 'bindUnsupported', text: /sql.* node w1/ }] }]);
+  await apply(file);
   t.same((await c.settle('shop.db')).definition.ports, file.db.ports);
   t.match(
     [...(c.workers.get('w1')?.attempts.values() ?? [])],

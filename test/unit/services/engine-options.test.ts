@@ -132,10 +132,3 @@ t.test('a limited token sets no labels', async (t) => {
   await c.deploy('q', { image: 'x' });
   await t.rejects(c.rollback('q', {}, team), denied);
 });
-
-t.test('the options wait for cluster version 3', async (t) => {
-  const { c, submit } = await open();
-  await c.setVersion({ number: 2, release: '0.5.0', next: null });
-  await t.rejects(submit('a', { tmpfs: ['/run'] }), { code: 'upgradeUnfinished' });
-  await t.rejects(c.apply('web', { stopScope: 'main' }), { code: 'upgradeUnfinished' });
-});

@@ -26,9 +26,6 @@ t.test('the mode and owner of a file are checked, and reach the worker', async (
     ...withFile({ mode: '0o640', owner: 'postgres' }),
   });
   t.match(changes, [{ replacesInstances: true, fields: [{ before: '0600', after: '0640' }] }]);
-
-  await c.setVersion({ number: 3, release: '0.6.0', next: null });
-  await t.rejects(c.apply('other', withFile({ mode: '600' })), { code: 'upgradeUnfinished' });
 });
 
 for (const run of [{ image: 'db' }, {}])

@@ -1,10 +1,8 @@
 /** Services and writers of volumes on nodes that are full of preemptible jobs. */
 
 import { formatTaskDetail } from '../../../src/cli/lib/describe.js';
-import { FIRST_VERSION } from '../../../src/model/versions.js';
 import type { ServiceDefinition } from '../../../src/protocol/schemas/services.js';
 import t from '../../exact-tap.js';
-import { NEWEST_VERSION } from '../cluster/helpers.js';
 import { callerOf, idsOf, nodesOf, ServiceCluster } from './helpers.js';
 
 const run = { type: 'handler', name: 'work' };
@@ -67,23 +65,4 @@ t.test('the new volume of an urgent job is created where it can preempt', async 
   await c.call('submitTask', { body: { id: 'u', run, priority: 6, volumes: [{ name: 'db' }] } });
   await c.elapse(3000);
   t.match(await c.call('getTask', { params: { id: 'u' } }), { state: 'running', nodeId: 'w2' });
-});
-
-t.test('the option waits for cluster version 2', async (t) => {
-  const c = await ServiceCluster.open([]);
-  const task = { run, preemptible: true };
-  const calls: (() => Promise<unknown>)[] = [
-    () => c.call('submitTask', { body: task }),
-    () => c.call('submitWorkflow', { body: { tasks: [{ id: 'a', ...task }] } }),
-    () => c.call('upsertSchedule', { body: { id: 's', every: '1h', task } }),
-    () =>
-      c.call('upsertQueue', {
-        params: { id: 'q' },
-        body: { defaults: { preemptible: true } },
-      }),
-  ];
-  await c.setVersion(FIRST_VERSION);
-  for (const call of calls) await t.rejects(async () => call(), { code: 'upgradeUnfinished' });
-  await c.setVersion(NEWEST_VERSION);
-  for (const call of calls) await call();
 });

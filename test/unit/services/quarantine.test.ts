@@ -1,6 +1,5 @@
 /** The jobs of a crashed worker, in a cluster where every node has a service. */
 
-import { FIRST_VERSION } from '../../../src/model/versions.js';
 import t from '../../exact-tap.js';
 import { ServiceCluster } from './helpers.js';
 
@@ -29,16 +28,10 @@ async function crashWorker(c: ServiceCluster, start = 2): Promise<void> {
   await c.elapse(500);
 }
 
-t.test('after one crash they run side by side, but not before cluster version 3', async (t) => {
-  for (const [number, jobs] of [
-    [2, 1],
-    [3, 2],
-  ] as const) {
-    const c = await open(['a']);
-    await c.setVersion({ ...FIRST_VERSION, number });
-    await crashWorker(c);
-    t.equal(listJobs(c, 'w1').length, jobs);
-  }
+t.test('after one crash they run side by side', async (t) => {
+  const c = await open(['a']);
+  await crashWorker(c);
+  t.equal(listJobs(c, 'w1').length, 2);
 });
 
 t.test('the view of a node says that a quarantine keeps its slots idle', async (t) => {
@@ -92,10 +85,3 @@ t.test(
     }
   },
 );
-
-t.test('before cluster version 2, they wait for the end of their quarantine', async (t) => {
-  const c = await open(['a']);
-  await c.setVersion(FIRST_VERSION);
-  await crashWorker(c);
-  t.same([c.state.version.number, listJobs(c, 'w1')], [1, []]);
-});

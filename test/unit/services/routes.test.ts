@@ -4,11 +4,9 @@ import { getVersion, type Service } from '../../../src/model/service.js';
 import { VERSIONS } from '../../../src/model/versions.js';
 import type { ServiceDefinition } from '../../../src/protocol/schemas/services.js';
 import t from '../../exact-tap.js';
-import { NEWEST_VERSION } from '../cluster/helpers.js';
 import { VirtualCluster, type VirtualManager } from '../manager/helpers.js';
 import { callerOf, ServiceCluster } from './helpers.js';
 
-const VERSION_3 = { number: 3, release: '0.6.0', next: null };
 const SHOP = { host: 'shop.example' };
 const RULE = 'Host(`shop.example`)';
 
@@ -28,10 +26,15 @@ async function restartManager({ sim }: ServiceCluster): Promise<void> {
   await sim.until(() => sim.leading !== null, 'there is a leader');
 }
 
-for (const version of [VERSION_3, NEWEST_VERSION])
-  t.test(`the service that had a route first keeps it, in version ${version.number}`, async (t) => {
+/** Makes the services look as if they had not changed since a release that stored no claims. */
+function removeClaims(c: ServiceCluster): void {
+  for (const service of c.state.services.byId.values())
+    Reflect.deleteProperty(service, 'routeClaims');
+}
+
+for (const hasClaims of [false, true])
+  t.test(`the service that had a route first keeps it (stored claims: ${hasClaims})`, async (t) => {
     const c = await ServiceCluster.open(['a']);
-    await c.setVersion(version);
     // The copy is the older service, and its id sorts first.
     await c.deploy('copy', web({ host: 'staging.example' }));
     await c.deploy('live', web(SHOP));
@@ -44,13 +47,12 @@ for (const version of [VERSION_3, NEWEST_VERSION])
     await c.apply('live', web({ host: 'typo.example' }, { command: ['crash'] }));
     await c.until('live', ({ rollout }) => rollout.state === 'rolledBack');
     await c.scale('live', 0);
+    t.ok(c.state.services.byId.get('live')?.routeClaims);
+    if (!hasClaims) removeClaims(c);
     t.same(await listRouted(c), ['live']);
     t.same(listWarnings(await c.get('copy')), ['routeConflict']);
     t.same(listWarnings(await c.get('live')), []);
-    const { routeClaims } = c.state.services.byId.get('live') as Service;
-    t.equal(routeClaims === undefined, version === VERSION_3);
 
-    await c.setVersion(NEWEST_VERSION);
     await c.scale('copy', 2);
     await c.scale('live', 1);
     await restartManager(c);
@@ -138,12 +140,9 @@ t.test('an older service does not take a host by moving to its entry point', asy
   t.same(await listRouted(c), ['live']);
 });
 
-t.test('each of several hosts gets a router, once the upgrade is finished', async (t) => {
+t.test('each of several hosts gets a router', async (t) => {
   const c = await ServiceCluster.open([]);
   const route = { hosts: ['a', 'b'], pathPrefix: '/x', middlewares: ['login@file'] };
-  await c.setVersion(VERSION_3);
-  await t.rejects(c.apply('api', web(route)), { code: 'upgradeUnfinished' });
-  await c.setVersion(NEWEST_VERSION);
   await c.apply('api', web(route));
   const common = { middlewares: ['login@file'], service: 'api' };
   t.same(await getRouters(c), {
@@ -252,14 +251,6 @@ t.test('a single manager with default settings remembers its proxy after a resta
   t.equal(await hasAlert(), true);
 });
 
-t.test('a poll writes nothing before cluster version 4', async (t) => {
-  const c = await ServiceCluster.open([]);
-  await c.setVersion(VERSION_3);
-  await getRouters(c, callerOf('metrics'));
-  await c.elapse(3000);
-  t.equal(c.state.settings.hasProxy, undefined);
-});
-
 const VERSION_4 = { number: 4, release: '0.7.0', next: null };
 const SHOP_ROOT = { ...SHOP, pathPrefix: '/' };
 
@@ -286,15 +277,16 @@ t.test('the path prefix / does not take a site from an older service', async (t)
   for (const id of ['fallback', 'twice']) t.same(listWarnings(await c.get(id)), [], id);
 });
 
-for (const version of [VERSION_3, VERSION_4])
+for (const hasClaims of [false, true])
   t.test(
-    `a site that the prefix / has won in version ${version.number} keeps its service`,
+    `a site that the prefix / has won in version 4 keeps its service (stored claims: ${hasClaims})`,
     async (t) => {
       const c = await ServiceCluster.open(['a']);
-      await c.setVersion(version);
+      await c.setVersion(VERSION_4);
       const on = (...entryPoints: string[]) => ({ entryPoints });
       await c.deploy('older', web({ ...SHOP, ...on('web', 'admin') }));
       await c.deploy('serving', web({ ...SHOP_ROOT, ...on('web') }));
+      if (!hasClaims) removeClaims(c);
       t.match(await getRouters(c), { older: on('web', 'admin'), serving: on('web') });
       await c.sim.wait(c.sim.leader.replica.propose([raiseVersion(5, VERSIONS)], 100));
       const expected = { older: on('admin'), serving: on('web') };

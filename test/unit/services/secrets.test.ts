@@ -288,13 +288,10 @@ t.test(
   },
 );
 
-t.test('older workers get no such work, and older managers no such command', async (t) => {
-  const { c, set, apply, settle } = await open();
+t.test('older workers get no such work', async (t) => {
+  const { c, apply, settle } = await open();
   await c.join('old', 'a', 10, { capabilities: OLD, secrets: ['A'] });
   t.same(nodesOf(await settle(apply(toFile({ replicas: 2 })))), ['w1', 'w1']);
-  await c.setVersion({ number: 2, release: '0.5.0', next: null });
-  await t.rejects(set('two'), { code: 'upgradeUnfinished' });
-  await t.rejects(apply(), { code: 'upgradeUnfinished' });
 });
 
 for (const singleNode of [false, true])

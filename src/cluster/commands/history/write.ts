@@ -15,7 +15,6 @@ import {
 import type { TaskId } from '../../../model/ids.js';
 import type { AttemptResult, TaskTemplate } from '../../../model/model.js';
 import { type EntryRecord, HISTORY_RECORD_BYTES } from '../../../model/stored-history.js';
-import { hasRule } from '../../../model/versions.js';
 import { changeTask } from '../../state/change-task.js';
 import { changeHeader, findRow, headerOf, putRow } from '../../state/history/records.js';
 import { compressedBytes, plainBytes } from '../../state/history/value-bytes.js';
@@ -161,8 +160,7 @@ function storeEntry(
     kind === 'backoff' && (isDeclared === true || isPostponement(context, task, entry));
   if (!isPostponed) countStepTry(context, task, entry);
 
-  const isMarked = isPostponed && hasRule(context.state, 'postponedStepsMarked');
-  const record: EntryRecord = { entry, at, ...end, ...(isMarked && { isPostponed }) };
+  const record: EntryRecord = { entry, at, ...end, ...(isPostponed && { isPostponed }) };
   append(context, task, record);
   if (entry.wasAborted) noteAbortedChild(context, task);
 
@@ -221,13 +219,7 @@ export function suspend(
 
   const reason = waits.length === 0 ? 'its wait has ended' : `it waits for ${describeWaits(waits)}`;
   // If the run has timed out in a step, that error becomes the reason of the attempt.
-  endAttempt(
-    context,
-    task,
-    'suspended',
-    (hasRule(state, 'suspensionKeepsError') && result.error) || reason,
-    result,
-  );
+  endAttempt(context, task, 'suspended', result.error || reason, result);
 
   // End the backoffs that are in line for a limit. From here on the task itself waits for that
   // limit, so that `explain` and the queue's figures show the wait.

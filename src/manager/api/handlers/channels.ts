@@ -6,7 +6,7 @@ import {
   type Delivery,
   FORMAT_VERSIONS,
 } from '../../../model/channel.js';
-import { type ClusterVersion, hasRule, RULES } from '../../../model/versions.js';
+import type { ClusterVersion } from '../../../model/versions.js';
 import { fieldError, QuorateError } from '../../../protocol/errors.js';
 import type {
   ChannelDefinition,
@@ -19,15 +19,14 @@ import { implement } from '../api.js';
 import { channelNotFound, formatTooEarly } from './errors.js';
 import type { HandlersOptions } from './options.js';
 import { proposeOrThrow } from './outcomes.js';
+import { requireRule } from './rules.js';
 import { requireDuration } from './task-options.js';
 
 export function channelHandlers({ replica, notifier }: HandlersOptions) {
   /** Managers of the previous release could not apply the commands for channels. */
   const requireChannels = async (): Promise<void> => {
     await replica.read();
-    if (hasRule(replica.state, 'notifications')) return;
-    const gate = { option: 'a notification channel', version: RULES.notifications.since };
-    throw new QuorateError('upgradeUnfinished', formatTooEarly(gate, replica.state.version));
+    requireRule(replica.state, 'notifications', 'a notification channel');
   };
 
   const getChannel = (name: string): Channel => {

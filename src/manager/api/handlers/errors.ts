@@ -42,13 +42,6 @@ export const formatTooEarly = (
 ): string =>
   `${option} needs cluster version ${version}, and version ${number} is in effect until the upgrade is finished. quorate status shows when that will happen, and quorate upgrade finish finishes it now`;
 
-/** Throws while managers of the previous release, which know no secrets, may apply the log. */
-export function requireSecrets(state: { readonly version: ClusterVersion }): void {
-  if (hasRule(state, 'applicationSecrets')) return;
-  const gate = { option: 'a secret of an application', version: RULES.applicationSecrets.since };
-  throw new QuorateError('upgradeUnfinished', formatTooEarly(gate, state.version));
-}
-
 /** Throws upgradeUnfinished for the field at `path`, unless the rule that the field needs is in effect. */
 export function requireFieldRule(
   state: { readonly version: ClusterVersion },
@@ -59,11 +52,4 @@ export function requireFieldRule(
   if (hasRule(state, rule)) return;
   const reason = formatTooEarly({ option: subject, version: RULES[rule].since }, state.version);
   throw fieldError(path, reason, 'body', 'upgradeUnfinished');
-}
-
-/** Throws while managers of the previous release, which would ignore the choice, may apply the log. */
-export function requireAbortedSteps(state: { readonly version: ClusterVersion }): void {
-  if (hasRule(state, 'abortedSteps')) return;
-  const gate = { option: 'abortedSteps', version: RULES.abortedSteps.since };
-  throw new QuorateError('upgradeUnfinished', formatTooEarly(gate, state.version));
 }

@@ -15,7 +15,7 @@ import type { SecretView } from '../../../protocol/schemas/secrets.js';
 import { findBackupWarning } from '../../alerts/backups.js';
 import { measureJson, requireSize } from '../../shared/json-size.js';
 import { implement } from '../api.js';
-import { requireSecrets, secretNotFound } from './errors.js';
+import { secretNotFound } from './errors.js';
 import type { HandlersOptions } from './options.js';
 import { proposeOrThrow } from './outcomes.js';
 import { untilConsistent } from './reads.js';
@@ -46,7 +46,6 @@ export function secretHandlers(options: HandlersOptions) {
       requireSize(values, MAX_REQUEST_BYTES, 'values', 'set fewer at once');
 
       await replica.read();
-      requireSecrets(replica.state);
 
       const ids = values.map(([name]) => toSecretId(application, name));
       const getVersionOf = (id: string) => replica.state.secrets.byId.get(id)?.version;
@@ -66,7 +65,6 @@ export function secretHandlers(options: HandlersOptions) {
 
     revertSecret: async ({ params: { id }, body: { version } }, { caller }) => {
       await replica.read();
-      requireSecrets(replica.state);
       await proposeOrThrow(replica, { type: 'revertSecret', id, version }, caller);
       const [view] = toViews(replica.state, [id]);
       if (view === undefined) throw secretNotFound(id);
@@ -75,7 +73,6 @@ export function secretHandlers(options: HandlersOptions) {
 
     removeSecret: async ({ params: { id } }, { caller }) => {
       await replica.read();
-      requireSecrets(replica.state);
       const { revision } = await proposeOrThrow(replica, { type: 'removeSecret', id }, caller);
       return { revision };
     },

@@ -284,11 +284,7 @@ export const toTaskSpec = (
     time === 0 ? 0 : toOptionTime(state.clockSegments, timeMs(time)),
   );
 
-  if (
-    request.maxAttempts === 1 &&
-    request.maxLostAttempts &&
-    hasRule(state, 'explicitLostAttempts')
-  )
+  if (request.maxAttempts === 1 && request.maxLostAttempts)
     spec = withOptions(spec, { explicitMask: spec.options.explicitMask | EXPLICIT_LOST_ATTEMPTS });
   if (hasDates(spec.own))
     spec = withOptions(spec, { correctedMs: getCorrectedMs(state.clockSegments) });

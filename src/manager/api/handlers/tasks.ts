@@ -18,11 +18,11 @@ import { measureValue } from '../../shared/value-size.js';
 import type { Caller } from '../access/roles.js';
 import { implement } from '../api.js';
 import { formatCursor, parseCursor, parsePosition } from './cursors.js';
-import { requireAbortedSteps } from './errors.js';
 import { createListSource, readTaskPage, type TaskPageOptions } from './list-tasks.js';
 import type { HandlersOptions } from './options.js';
 import { proposeOne, proposeOrThrow, requireSuccess } from './outcomes.js';
 import { DEFAULT_PAGE_SIZE, requireTask, untilConsistent } from './reads.js';
+import { requireRule } from './rules.js';
 import { awaitResults, submitMany, submitOne } from './submit.js';
 import { taskFilter } from './task-filter.js';
 import { TaskIds } from './task-ids.js';
@@ -153,7 +153,7 @@ export function taskHandlers({ replica, config, clock, random }: HandlersOptions
       await replica.read();
       const task = requireTask(replica, params.id, caller);
       const { abortedSteps } = query;
-      if (abortedSteps) requireAbortedSteps(replica.state);
+      if (abortedSteps) requireRule(replica.state, 'abortedSteps', 'abortedSteps');
 
       const shouldRetry = query.dependents === 'retry';
       const command: Command = {

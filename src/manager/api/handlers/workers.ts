@@ -22,7 +22,6 @@ import {
 } from '../../../model/ids.js';
 import { type AttemptResult, MAX_JSON_DEPTH, NO_RESULT, NODE_SPEC } from '../../../model/model.js';
 import { USAGE_INTERVAL_MS } from '../../../model/node-usage.js';
-import { hasRule } from '../../../model/versions.js';
 import { FOREIGN_ID, toVolumeRef } from '../../../model/volume.js';
 import { QuorateError } from '../../../protocol/errors.js';
 import type { ResponseOf } from '../../../protocol/http.js';
@@ -59,13 +58,6 @@ const HISTORY_PAGE_BYTES = 1 << 20;
 /** The limit for what a worker declares about its node. */
 const MAX_NODE_BYTES = 4 << 20;
 
-const withoutDetails = (result: AttemptResult): AttemptResult =>
-  result.errors.length === 0
-    ? result
-    : { ...result, errors: result.errors.map(({ details: _, ...error }) => error) };
-
-const withoutTimes = ({ outputTimes: _, ...result }: AttemptResult): AttemptResult => result;
-
 /** The routes for workers. The leader handles them. */
 export function workerHandlers(options: HandlersOptions) {
   const { replica, config, clock, random } = options;
@@ -73,15 +65,8 @@ export function workerHandlers(options: HandlersOptions) {
   const submitDeps = { replica, ids: new TaskIds(clock, random), maxTaskBytes };
   const versions = replica.members.versions.own;
 
-  const allowedResult = (reported: AttemptResult): AttemptResult => {
-    const result = hasRule(replica.state, 'outputTimes') ? reported : withoutTimes(reported);
-    return resetGatedFields(
-      NO_RESULT,
-      hasRule(replica.state, 'errorDetails') ? result : withoutDetails(result),
-      versions.results,
-      replica.state.version.number,
-    );
-  };
+  const allowedResult = (reported: AttemptResult): AttemptResult =>
+    resetGatedFields(NO_RESULT, reported, versions.results, replica.state.version.number);
 
   return implement({
     registerNode: async ({ body }, { caller }) => {

@@ -1,4 +1,3 @@
-import { hasRule } from '../../../model/versions.js';
 import type { Controller, ControllerContext } from './controller.js';
 
 /** Records that a proxy has polled, so that the proxy's silence is noticed even after a restart. */
@@ -6,7 +5,6 @@ export const proxyController = ({ host }: ControllerContext): Controller => ({
   intervalMs: 1000,
   *reconcile(state) {
     if (state.settings.hasProxy || host.machines.proxyPolledAt === null) return;
-    if (hasRule(state, 'proxyRemembered'))
-      yield { commands: [{ type: 'updateSettings', settings: { hasProxy: true } }] };
+    yield { commands: [{ type: 'updateSettings', settings: { hasProxy: true } }] };
   },
 });

@@ -111,12 +111,6 @@ t.test('a refused assignment also refuses the prefetched ones behind it', async 
   c.refuses(behind({ ...pair('a'), prefetched: true }), { code: 'assigned', epochs: [0, 0] });
   c.apply({ type: 'assign', pairs: [{ ...pair('a'), prefetched: true }] }, behind(pair('b')));
   t.same([c.stateOf('a'), c.stateOf('b')], ['assigned', 'assigned']);
-
-  const old = start();
-  for (const { state } of [old.leader, old.follower, old.restarted])
-    state.version = { number: 3, release: '0.6.0', next: null };
-  old.apply(behind({ ...pair('a'), prefetched: true }));
-  t.equal(old.stateOf('a'), 'assigned', 'before version 4, the mark means nothing');
 });
 
 t.test('a task is not assigned again to a node that has rejected it', async (t) => {

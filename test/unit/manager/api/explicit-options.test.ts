@@ -1,6 +1,7 @@
-/** One attempt with lost ones, and the keys of deleted tasks, before and after cluster version 2. */
+/** One attempt with lost ones, and the keys of deleted tasks. */
 
 import { defineHandlers } from '../../../../src/index.js';
+import { EXPLICIT_LOST_ATTEMPTS } from '../../../../src/model/attempts.js';
 import { taskId } from '../../../../src/model/ids.js';
 import { FIRST_VERSION } from '../../../../src/model/versions.js';
 import { createTestCluster } from '../../../../src/testing/index.js';
@@ -11,16 +12,25 @@ import { ServiceCluster } from '../../services/helpers.js';
 const run = { type: 'handler', name: 'work' };
 const BOTH = { maxAttempts: 1, maxLostAttempts: 3 };
 
+const removeMark = (key: string, value: unknown) =>
+  key === 'explicitMask' ? (value as number) & ~EXPLICIT_LOST_ATTEMPTS : value;
+
 t.test('only a new task that gives both options runs again after a loss', async (t) => {
   const c = await ServiceCluster.open(['a']);
   const submit = (id: string, options: object) =>
     c.call('submitTask', { body: { id, run, ...options } });
   const schedule = (id: string) =>
     c.call('upsertSchedule', { body: { id, every: '1d', task: { run, ...BOTH } } });
-  await c.setVersion(FIRST_VERSION);
+
+  // An upgraded cluster can still hold tasks and schedules that 0.4.0 has stored without the mark.
+  const { replica } = c.sim.leader;
+  const propose = replica.propose.bind(replica);
+  replica.propose = (commands, ...rest) =>
+    propose(JSON.parse(JSON.stringify(commands, removeMark)), ...rest);
   await submit('stored', BOTH);
   await schedule('stored-schedule');
-  await c.setVersion(NEWEST_VERSION);
+  replica.propose = propose;
+
   t.match(await submit('stored', BOTH), { existing: true });
   // As a program does at each start.
   await schedule('stored-schedule');

@@ -297,26 +297,20 @@ t.test(
   },
 );
 
-for (const version of [3, 4])
-  t.test(`the times of the stored output at cluster version ${version}`, async (t) => {
-    const sim = await VirtualCluster.open({ disabledControllers: ['version'] });
-    const { leader } = sim;
-    const { state } = leader.replica;
-    state.version = { ...state.version, number: version };
-    const { session, begin } = await started(sim, 'a');
-    const result = { exitCode: 0, output: 'one\ntwo\n', outputOffset: 100 };
-    const outputTimes = [0, 5000, 4, 20];
-    const item = ended('a', await begin(), 'succeeded', { ...result, outputTimes });
-    await sim.wait(sim.report(leader, 'n1', session, [item]));
-    const { result: stored } = await sim.wait(sim.call(leader, 'getTask', { params: { id: 'a' } }));
-    t.same(stored?.outputTimes, version === 4 ? outputTimes : undefined);
-    const page = await log(sim, leader, 'a', { since: 5001 });
-    if (version === 3) t.match(page, { from: 100, output: 'one\ntwo\n' }, 'nothing is left out');
-    else {
-      t.match(page, { from: 104, sinceOffset: 104, output: 'two\n', outputTimes: [0, 5020] });
-      t.equal(page.missing, null, 'the node is not needed');
-      const all = await log(sim, leader, 'a', { since: 5000 });
-      t.same([all.from, all.sinceOffset], [100, undefined], 'lost lines may have been new enough');
-    }
-    t.match(await log(sim, leader, 'a', { since: 2 ** 44 }), { output: '', next: null });
-  });
+t.test('the times of the stored output', async (t) => {
+  const sim = await VirtualCluster.open();
+  const { leader } = sim;
+  const { session, begin } = await started(sim, 'a');
+  const result = { exitCode: 0, output: 'one\ntwo\n', outputOffset: 100 };
+  const outputTimes = [0, 5000, 4, 20];
+  const item = ended('a', await begin(), 'succeeded', { ...result, outputTimes });
+  await sim.wait(sim.report(leader, 'n1', session, [item]));
+  const { result: stored } = await sim.wait(sim.call(leader, 'getTask', { params: { id: 'a' } }));
+  t.same(stored?.outputTimes, outputTimes);
+  const page = await log(sim, leader, 'a', { since: 5001 });
+  t.match(page, { from: 104, sinceOffset: 104, output: 'two\n', outputTimes: [0, 5020] });
+  t.equal(page.missing, null, 'the node is not needed');
+  const all = await log(sim, leader, 'a', { since: 5000 });
+  t.same([all.from, all.sinceOffset], [100, undefined], 'lost lines may have been new enough');
+  t.match(await log(sim, leader, 'a', { since: 2 ** 44 }), { output: '', next: null });
+});

@@ -109,6 +109,7 @@ const assign = (...ids: string[]): Command => ({
   pairs: ids.map((id) => ({ taskId: taskId(id), nodeId: nodeId('n') })),
 });
 const cancel = (id: string): Command => ({ type: 'cancel', taskId: taskId(id), reason: '' });
+const RAISE: Command = { type: 'setVersion', number: 4, release: '0.7.0' };
 const ref = (index: number, position: number) => ({ index: logIndex(index), position });
 
 t.test('recover counts the tasks that are only in the log', async (t) => {
@@ -126,7 +127,7 @@ for (const stored of [0, 1])
     const directory = await withLog(
       t,
       [
-        [register('n', {}), submit('old'), assign('old')],
+        [RAISE, register('n', {}), submit('old'), assign('old')],
         [cancel('nobody'), submit('bad'), submit('next'), assign('bad', 'next')],
         [{ type: 'report', nodeId: nodeId('n'), session: session(1), items: [done] }],
         [cancel('bad'), submit('last')],

@@ -12,9 +12,8 @@ const OF_AGENT = {
   retryAfterMs: null,
 };
 
-async function open(version: 3 | 4) {
+async function open() {
   const cluster = await ServiceCluster.open([]);
-  await cluster.setVersion({ number: version, release: '0.6.0', next: null });
   const createCaller = async (id: string, role: Role, more = {}): Promise<Caller> => {
     const token = { id, name: id, role, hash: id, createdAt: 0, expiresAt: null, ...more };
     await cluster.sim.wait(cluster.sim.leader.replica.propose([{ type: 'putToken', token }], 1));
@@ -31,54 +30,44 @@ async function open(version: 3 | 4) {
   return { cluster, createCaller, register, agent, admin, worker };
 }
 
-for (const version of [3, 4] as const)
-  t.test(`no worker gets an agent's node, at cluster version ${version}`, async (t) => {
-    for (const id of ['m1', 'chosen']) {
-      const { cluster, register, agent, admin, worker } = await open(version);
-      const refuseAll = async (when: string) => {
-        for (const caller of [worker, admin, agent])
-          await t.rejects(
-            register(caller, id, 'other', false),
-            OF_AGENT,
-            `${caller.name}, ${when}`,
-          );
-        await t.rejects(register(worker, id, 'other'), OF_AGENT, `a worker of 0.6.0, ${when}`);
-      };
-      await register(agent, id, 'own', true);
-      await refuseAll('while it runs');
-      await cluster.elapse(15_000);
-      t.equal(cluster.state.nodes.get(id as NodeId)?.state, 'lost');
-      await refuseAll('while it is lost');
-      const { session } = await register(agent, id, 'own', true);
-      await cluster.call('leaveNode', { params: { id }, body: { session } }, { caller: agent });
-      await refuseAll('after it has stopped');
-      await t.resolves(register(agent, id, 'newdisk', true));
-      await cluster.call('removeNode', { params: { id } });
-      await t.resolves(register(worker, id, 'other', false), 'an operator has freed the name');
-    }
-  });
-
-t.test('an agent that succeeds a worker owns the name from cluster version 4', async (t) => {
-  for (const [version, owner] of [
-    [3, 'worker'],
-    [4, 'agent'],
-  ] as const) {
-    const { cluster, register, agent, worker } = await open(version);
-    await register(worker, 'chosen', 'earlier', false);
-    await register(agent, 'chosen', 'own', true);
-    t.equal(cluster.state.access.nodeOwners.get('chosen' as NodeId)?.token.id, owner);
+t.test("no worker gets an agent's node", async (t) => {
+  for (const id of ['m1', 'chosen']) {
+    const { cluster, register, agent, admin, worker } = await open();
+    const refuseAll = async (when: string) => {
+      for (const caller of [worker, admin, agent])
+        await t.rejects(register(caller, id, 'other', false), OF_AGENT, `${caller.name}, ${when}`);
+      await t.rejects(register(worker, id, 'other'), OF_AGENT, `without the field agent, ${when}`);
+    };
+    await register(agent, id, 'own', true);
+    await refuseAll('while it runs');
+    await cluster.elapse(15_000);
+    t.equal(cluster.state.nodes.get(id as NodeId)?.state, 'lost');
+    await refuseAll('while it is lost');
+    const { session } = await register(agent, id, 'own', true);
+    await cluster.call('leaveNode', { params: { id }, body: { session } }, { caller: agent });
+    await refuseAll('after it has stopped');
+    await t.resolves(register(agent, id, 'newdisk', true));
+    await cluster.call('removeNode', { params: { id } });
+    await t.resolves(register(worker, id, 'other', false), 'an operator has freed the name');
   }
 });
 
+t.test('an agent that succeeds a worker owns the name', async (t) => {
+  const { cluster, register, agent, worker } = await open();
+  await register(worker, 'chosen', 'earlier', false);
+  await register(agent, 'chosen', 'own', true);
+  t.equal(cluster.state.access.nodeOwners.get('chosen' as NodeId)?.token.id, 'agent');
+});
+
 t.test('an agent claims only the node that it serves', async (t) => {
-  const { register, agent, admin, worker } = await open(4);
+  const { register, agent, admin, worker } = await open();
   await register(agent, 'chosen', 'own', true);
   await t.resolves(register(worker, 'm1', 'first', false));
   await t.resolves(register(admin, 'm1-2', 'second', false));
 });
 
 t.test('a worker does not wait for a name that a connected admin serves', async (t) => {
-  const { cluster, register, admin, worker } = await open(4);
+  const { cluster, register, admin, worker } = await open();
   const { session } = await register(admin, 'w', 'first', false);
   await t.rejects(register(worker, 'w', 'second', false), {
     message: /until it is lost/,

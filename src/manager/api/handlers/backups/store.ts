@@ -5,7 +5,6 @@ import type { ObjectStore } from '../../../../backups/object-store.js';
 import { probeStore } from '../../../../backups/probe.js';
 import { checkAddress, openStore } from '../../../../backups/store.js';
 import type { ClusterState } from '../../../../cluster/state/state.js';
-import { formatTooEarly } from '../../../../manager/api/handlers/errors.js';
 import {
   DEFAULT_BACKUP_EVERY_MS,
   DEFAULT_REGION,
@@ -14,7 +13,6 @@ import {
   isSamePlace,
   type StoreSettings,
 } from '../../../../model/backup.js';
-import { hasRule, RULES } from '../../../../model/versions.js';
 import { API_ERRORS, fieldError, QuorateError } from '../../../../protocol/errors.js';
 import type { BodyOf } from '../../../../protocol/http.js';
 import type { BackupStoreResponse, BackupStoreView } from '../../../../protocol/schemas/backups.js';
@@ -24,6 +22,7 @@ import { hasJoined } from '../../../members/address-book.js';
 import { implement } from '../../api.js';
 import type { HandlersOptions } from '../options.js';
 import { proposeOrThrow } from '../outcomes.js';
+import { requireRule } from '../rules.js';
 import { requireDuration } from '../task-options.js';
 
 /** A follower waits 10 s for the leader by default, and the probes must end before that. */
@@ -50,7 +49,7 @@ export function backupStoreHandlers(options: HandlersOptions) {
       checkAddress(address);
 
       await replica.read();
-      requireStoreRule(replica.state);
+      requireRule(replica.state, 'backupStore', 'a store for backups');
       const before = replica.state.access.backupStore;
 
       // A program may make this call at every start. If an admin has raised the retention since the
@@ -138,12 +137,6 @@ export function toStoreView({ replica, storeBackups }: HandlersOptions): BackupS
 function toResponse(options: HandlersOptions): BackupStoreResponse {
   const { recoveryKey } = options.replica.state.access;
   return { store: toStoreView(options), recipient: recoveryKey && toRecipient(recoveryKey) };
-}
-
-function requireStoreRule(state: ClusterState): void {
-  if (hasRule(state, 'backupStore')) return;
-  const gate = { option: 'a store for backups', version: RULES.backupStore.since };
-  throw new QuorateError('upgradeUnfinished', formatTooEarly(gate, state.version));
 }
 
 function keyNotShown({ access: { recoveryKey } }: ClusterState): QuorateError {

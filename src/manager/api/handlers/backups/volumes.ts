@@ -27,7 +27,6 @@ import {
   toInstanceSpec,
 } from '../../../../model/service.js';
 import { withOptions } from '../../../../model/spec.js';
-import { hasRule, RULES } from '../../../../model/versions.js';
 import type { RestorePart } from '../../../../model/volume-backup.js';
 import { fieldError, QuorateError } from '../../../../protocol/errors.js';
 import type { RestoreBody } from '../../../../protocol/schemas/volume-backups.js';
@@ -37,7 +36,7 @@ import { toggleSeal } from '../../../backup/file-keys.js';
 import type { Replica } from '../../../replica/replica.js';
 import type { Caller } from '../../access/roles.js';
 import { implement } from '../../api.js';
-import { formatTooEarly, volumeNotFound } from '../errors.js';
+import { volumeNotFound } from '../errors.js';
 import type { HandlersOptions } from '../options.js';
 import { proposeOrThrow } from '../outcomes.js';
 import { requireLeadership, requireNode } from '../reads.js';
@@ -47,12 +46,6 @@ import { cannotRestore, choosePart, listOwnBackups } from './restore-sources.js'
 import { planTemporaryInstances } from './temporary-instances.js';
 
 const BYTES_PER_PART = 1024;
-
-export function requireVolumeBackups(state: ClusterState): void {
-  if (hasRule(state, 'volumeBackups')) return;
-  const gate = { option: 'a backup of a volume', version: RULES.volumeBackups.since };
-  throw new QuorateError('upgradeUnfinished', formatTooEarly(gate, state.version));
-}
 
 export function volumeBackupHandlers(options: HandlersOptions) {
   const { replica } = options;

@@ -3,10 +3,10 @@ import type { BulkProgress } from '../../../../protocol/schemas/tasks.js';
 import type { Caller } from '../../access/roles.js';
 import { implement } from '../../api.js';
 import { parseCursor } from '../cursors.js';
-import { requireAbortedSteps } from '../errors.js';
 import { createListSource } from '../list-tasks.js';
 import type { HandlersOptions } from '../options.js';
 import { requireLeadership } from '../reads.js';
+import { requireRule } from '../rules.js';
 import { planCancel } from './cancel.js';
 import { BulkChange, type Planner, type Position, parseBulkPosition } from './change.js';
 import { planRetry } from './retry.js';
@@ -61,7 +61,7 @@ export function bulkHandlers({ replica, clock }: HandlersOptions) {
 
     retryTasks: ({ body }, { caller = null }) => {
       const { dependents, fresh, abortedSteps } = body;
-      if (abortedSteps) requireAbortedSteps(replica.state);
+      if (abortedSteps) requireRule(replica.state, 'abortedSteps', 'abortedSteps');
 
       const planner = planRetry({
         ...(dependents && { dependents }),

@@ -23,7 +23,6 @@ import {
   type ServiceSettings,
 } from '../../../../model/service.js';
 import { optionsOf } from '../../../../model/spec.js';
-import { hasRule, RULES } from '../../../../model/versions.js';
 import { toVolumeVariable } from '../../../../model/volume.js';
 import { fieldError, QuorateError } from '../../../../protocol/errors.js';
 import { didYouMean } from '../../../../protocol/nearest.js';
@@ -33,7 +32,7 @@ import { parseBytes } from '../../../../protocol/sizes.js';
 import type { Replica } from '../../../replica/replica.js';
 import { requireSize } from '../../../shared/json-size.js';
 import type { Caller } from '../../access/roles.js';
-import { formatTooEarly, requireFieldRule } from '../errors.js';
+import { requireFieldRule } from '../errors.js';
 import { toTaskSpec, validateTask } from '../submit.js';
 import { parseOptions } from '../task-options.js';
 import { checkRoute } from './routes.js';
@@ -80,7 +79,7 @@ export function parseService(
   const { queue = existing?.queue ?? id, route = null, spreadBy = null } = definition;
   const options = parseOptions(replica, SERVICE_ROWS, definition);
 
-  const ports = parsePorts(replica, definition);
+  const ports = parsePorts(definition);
   if (route !== null) {
     const routed = requirePort(ports, route.port, 'route');
     if (ports.some((each) => each.name === routed && !isReachable(each)))
@@ -96,9 +95,6 @@ export function parseService(
   const replicas = parseReplicas(definition, existing?.isRemoving ? undefined : existing);
 
   const { config, ...variables } = parseRunConfig(definition);
-  const permitted = definition.files?.findIndex(hasPermissions) ?? -1;
-  if (permitted >= 0)
-    requireFieldRule(replica.state, 'filePermissions', ['files', permitted], 'a mode or an owner');
   for (const path of findVolumeReferences(definition))
     requireFieldRule(replica.state, 'volumeReferences', path, 'a reference to a volume');
   const addresses = parseReferences(definition, ports, find, application);
@@ -220,7 +216,7 @@ function parseUpdate(
   return { ...parsed, maxSurge, maxUnavailable };
 }
 
-function parsePorts({ state }: Replica, { ports = [], image, network }: ServiceDefinition): Port[] {
+function parsePorts({ ports = [], image, network }: ServiceDefinition): Port[] {
   if (ports.length > 0 && network === 'none')
     throw fieldError(['ports'], 'a container without a network has none: remove ports or network');
 
@@ -250,10 +246,6 @@ function parsePorts({ state }: Replica, { ports = [], image, network }: ServiceD
         ['ports', index, 'bind'],
         "a program, or a container on the node's network, chooses itself where it listens: remove it",
       );
-    if (port.bind && !hasRule(state, 'portBind')) {
-      const reason = formatTooEarly({ option: 'it', version: RULES.portBind.since }, state.version);
-      throw fieldError(['ports', index, 'bind'], reason, 'body', 'upgradeUnfinished');
-    }
 
     for (const field of ['containerPort', 'static'] as const)
       if (

@@ -20,10 +20,9 @@ import {
 } from '../../../../model/secret.js';
 import type { InstanceTemplate } from '../../../../model/service.js';
 import { fromTemplate } from '../../../../model/workflow.js';
-import { type FieldPath, fieldError, nestError } from '../../../../protocol/errors.js';
+import { type FieldPath, fieldError } from '../../../../protocol/errors.js';
 import { didYouMean } from '../../../../protocol/nearest.js';
 import type { Manifest } from '../../../../protocol/schemas/services.js';
-import { requireSecrets } from '../errors.js';
 
 /** These fields hold the input of handlers, which is never searched or changed. */
 const DATA_FIELDS: readonly unknown[] = ['input', 'inputs', 'payload', 'payloads'];
@@ -88,11 +87,6 @@ export class FileSecrets {
 
     if (name === '')
       throw fieldError(['secrets'], 'secrets belong to an application: give the file a name');
-    try {
-      requireSecrets(state);
-    } catch (error) {
-      throw nestError(['secrets'], error);
-    }
 
     const [unset, ...others] = secrets.filter(
       (each) => !state.secrets.available.has(toSecretId(name, each)),

@@ -35,7 +35,7 @@ function listPossibleNodes({ state }: Replica, { settings, template }: ParsedSer
   return [...new Set([...eligible.map(({ id }) => id), ...placed.map(({ nodeId }) => nodeId)])];
 }
 
-/** Names the ports that open on every interface, and those that an old worker leaves closed. */
+/** Names the ports that open on every interface. */
 export function describePorts(replica: Replica, service: ParsedService): Remarks {
   const {
     ports,
@@ -48,7 +48,6 @@ export function describePorts(replica: Replica, service: ParsedService): Remarks
 
   const nodeIds = listPossibleNodes(replica, service).filter((id) => known.has(id));
   const open = nodeIds.filter((id) => isWildcardAddress(known.get(id) ?? ''));
-  const old = nodeIds.filter((id) => known.get(id) === undefined);
 
   for (const { name, bind, static: number, protocol } of ports) {
     const port = `port ${name}${number ? ` (${toPortKind(number, protocol)})` : ''}`;
@@ -56,11 +55,6 @@ export function describePorts(replica: Replica, service: ParsedService): Remarks
       remarks.notes.push({
         code: 'portPublic',
         text: `${port} is open on every interface of ${formatNodes(open)}: to limit that, give it bind: advertised or bind: loopback`,
-      });
-    if (bind && old.length > 0)
-      remarks.warnings.push({
-        code: 'bindUnsupported',
-        text: `${port} stays closed on ${formatNodes(old)}, because bind needs a worker of 0.5.0: upgrade the workers first`,
       });
   }
   return remarks;

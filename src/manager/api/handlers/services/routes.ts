@@ -11,13 +11,11 @@ import type { ManifestPart } from '../../../../model/command.js';
 import { findInvalidText, isHostGranted, type ServiceRoute } from '../../../../model/route.js';
 import { inScope, type Scope } from '../../../../model/scope.js';
 import type { Service } from '../../../../model/service.js';
-import { hasRule, RULES } from '../../../../model/versions.js';
 import { fieldError } from '../../../../protocol/errors.js';
 import type { ApplyResult } from '../../../../protocol/schemas/services.js';
 import { findProxyProblem } from '../../../alerts/proxy.js';
 import type { Replica } from '../../../replica/replica.js';
 import type { Caller } from '../../access/roles.js';
-import { formatTooEarly } from '../errors.js';
 
 type Change = ApplyResult['changes'][number];
 type Warning = NonNullable<Change['warnings']>[number];
@@ -33,10 +31,6 @@ export function checkRoute({ state }: Replica, route: ServiceRoute, caller: Call
       'give either a host and pathPrefix, or one of them, or else a rule',
     );
 
-  if (hosts !== undefined && !hasRule(state, 'routeHosts')) {
-    const reason = formatTooEarly({ option: 'it', version: RULES.routeHosts.since }, state.version);
-    throw fieldError(['route', 'hosts'], reason, 'body', 'upgradeUnfinished');
-  }
   const repeated = hosts?.findIndex((each, index) => hosts.indexOf(each) < index) ?? -1;
   if (repeated >= 0)
     throw fieldError(['route', 'hosts', repeated], 'this host is in the list twice: remove one');

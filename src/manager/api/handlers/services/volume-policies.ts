@@ -17,7 +17,6 @@ import { fieldError, QuorateError } from '../../../../protocol/errors.js';
 import type { ApplyResult, Manifest } from '../../../../protocol/schemas/services.js';
 import type { VolumeDefinition } from '../../../../protocol/schemas/volume-backups.js';
 import { type Caller, permissionDenied } from '../../access/roles.js';
-import { requireVolumeBackups } from '../backups/volumes.js';
 import { requireRule } from '../rules.js';
 import { requireDuration } from '../task-options.js';
 import { diff } from './diff.js';
@@ -69,7 +68,7 @@ export class VolumePolicies {
             'no service or schedule of this file mounts a volume with this name',
           );
 
-        if (backup !== undefined) requireVolumeBackups(state);
+        if (backup !== undefined) requireRule(state, 'volumeBackups', 'a backup of a volume');
         const policy = backup ? this.#parse(id, backup, names) : (backup ?? null);
         const { commands } = policy || {};
         if (commands)

@@ -122,9 +122,6 @@ function toStoredWrite(
   state: ClusterState,
   { seq, entries, values, segments }: Write,
 ): HistoryWrite<TaskTemplate> | null {
-  const isPaced = hasRule(state, 'pacedRetries');
-  const marksPostponed = hasRule(state, 'postponedStepsMarked');
-
   let fits = true;
   const toStored = (payload: SerializedValue): SerializedValue => {
     const measured = measureValue({ payload }, MAX_HISTORY_BYTES);
@@ -144,8 +141,8 @@ function toStoredWrite(
         ...entry
       }): EntryWrite<TaskTemplate> => ({
         ...entry,
-        ...(isPaced && totalDelay !== undefined && { totalDelay }),
-        ...(marksPostponed && isPostponed === true && { isPostponed }),
+        ...(totalDelay !== undefined && { totalDelay }),
+        ...(isPostponed === true && { isPostponed }),
         ...(wasAborted === true && hasRule(state, 'abortedSteps') && { wasAborted }),
         ...(payload !== undefined && { payload: toStored(payload) }),
       }),

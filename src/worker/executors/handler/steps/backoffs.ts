@@ -27,8 +27,6 @@ export class Backoffs {
   readonly #replay: Replay;
   readonly #onAdmitted: () => void;
   readonly #phases = new Map<Call, 'backoff' | 'checking' | 'admitted'>();
-  /** Without `pacesRetries` the history has no sums, so only the backoffs of this run are known. */
-  readonly #unpaced = new Map<Call, number>();
   #isResting = false;
 
   constructor(host: StepsHost, replay: Replay, onAdmitted: () => void) {
@@ -46,7 +44,7 @@ export class Backoffs {
 
   #isShort(call: Call): boolean {
     const stored = this.#replay.calls.get(call.key);
-    const totalMs = stored?.totalDelay ?? this.#unpaced.get(call) ?? Number.POSITIVE_INFINITY;
+    const totalMs = stored?.totalDelay ?? Number.POSITIVE_INFINITY;
     return totalMs <= MAX_WAIT_IN_SLOT_MS && !stored?.isHeld && !stored?.isPostponed;
   }
 
@@ -54,22 +52,10 @@ export class Backoffs {
   addTotal(call: Call, entry: Omit<NewEntry, 'name'>): Omit<NewEntry, 'name'> {
     if (entry.kind !== 'backoff') return entry;
 
-    const { assignment, clock } = this.#host;
     const { tries = 0, totalDelay = 0 } = this.#replay.calls.get(call.key) ?? {};
     const delay = entry.tries === tries ? 0 : (entry.delay ?? 0);
 
-    if (assignment.pacesRetries)
-      return { ...entry, totalDelay: Math.min(totalDelay + delay, MAX_WAIT_MS) };
-
-    // Older managers apply rate limits and holds only to a new attempt, and cannot pause a timeout.
-    // So the step waits in its slot only if it needs none of those.
-    const fits =
-      assignment.rateLimits === undefined &&
-      entry.postpone === undefined &&
-      clock.nowMs() + delay <= this.#host.getTimeoutAt() - assignment.timeout / 2;
-    const totalMs = (this.#unpaced.get(call) ?? 0) + delay;
-    this.#unpaced.set(call, fits ? totalMs : Number.POSITIVE_INFINITY);
-    return entry;
+    return { ...entry, totalDelay: Math.min(totalDelay + delay, MAX_WAIT_MS) };
   }
 
   /** The history shows this step in a backoff. */
@@ -86,7 +72,7 @@ export class Backoffs {
   /** Whether a step that is due may run now. If not, `onAdmitted` follows. */
   admit(call: Call): boolean {
     const { assignment, port } = this.#host;
-    if (this.#phases.get(call) === 'backoff' && assignment.pacesRetries && assignment.rateLimits) {
+    if (this.#phases.get(call) === 'backoff' && assignment.rateLimits) {
       this.#phases.set(call, 'checking');
       const proceed = (): void => {
         if (this.#phases.has(call)) this.#phases.set(call, 'admitted');
@@ -101,7 +87,7 @@ export class Backoffs {
    * Called when the body of a step begins. Returns whether the timeout was restarted for this try.
    */
   onTry(call: Call): boolean {
-    if (!this.#phases.delete(call) || !this.#host.assignment.pacesRetries) return false;
+    if (!this.#phases.delete(call)) return false;
     // A step can be postponed for ever. If each of those tries restarted the timeout, a parallel
     // step that hangs would never time out.
     if (this.#replay.calls.get(call.key)?.isPostponed) return false;
@@ -112,7 +98,7 @@ export class Backoffs {
   /** Called when the run, having seen `length` entries, only waits for a backoff. */
   rest(length: number): void {
     this.#isResting = true;
-    if (this.#host.assignment.pacesRetries) this.#host.pauseTimeout(length);
+    this.#host.pauseTimeout(length);
     this.#host.onIdleChanged(true);
   }
 
@@ -123,7 +109,7 @@ export class Backoffs {
   wake(): void {
     if (!this.#isResting) return;
     this.#isResting = false;
-    if (this.#host.assignment.pacesRetries) this.#host.restartTimeout();
+    this.#host.restartTimeout();
     this.#host.onIdleChanged(false);
   }
 }

@@ -59,11 +59,6 @@ export async function readFailedChildren(
 
   do {
     const page = await port.readFailedChildren(entryIndex, cursor);
-    // A manager of 0.4.0 ignores the question, and responds with the results of dependencies.
-    if (page.failedChildren !== entryIndex)
-      throw new Error(
-        'getFailedChildren needs managers of 0.5.0: upgrade them, and retry the task',
-      );
 
     for (const { id, state, error, errors = [] } of page.results) {
       const message = error ?? 'it was retried or deleted after it had failed';

@@ -1,0 +1,38 @@
+/** A new cluster leaves version 1 before it assigns a task. */
+import { createState } from '../../../../src/cluster/state/state.js';
+import { versionController } from '../../../../src/manager/leadership/controllers/version.js';
+import { revision } from '../../../../src/model/ids.js';
+import { getNewestVersion, OLDEST_VERSION, VERSIONS } from '../../../../src/model/versions.js';
+import { silentLogger } from '../../../../src/shared/logger.js';
+import t from '../../../exact-tap.js';
+import { VirtualCluster } from '../helpers.js';
+
+const NEWEST = getNewestVersion(VERSIONS);
+
+for (const [peerVersion, expected] of [
+  [NEWEST, NEWEST],
+  [null, NEWEST],
+  [5, 5],
+  [3, OLDEST_VERSION.number],
+])
+  t.test(
+    `with a peer that knows version ${peerVersion}, the cluster takes ${expected}`,
+    async (t) => {
+      const versionsKnown = () => [{ version: NEWEST }, { version: peerVersion }];
+      const host = { versions: VERSIONS, logger: silentLogger, versionsKnown };
+      // An earlier leader has committed a request, but not its raise.
+      const state = { ...createState(), revision: revision(2) };
+
+      const decisions = versionController({ host } as never).reconcile(state, {
+        monotonic: 0,
+        cluster: 0,
+      });
+      t.match([...decisions], [{ commands: [{ type: 'setVersion', number: expected }] }]);
+    },
+  );
+
+t.test('without the version controller, a new cluster takes the oldest version', async (t) => {
+  const sim = await VirtualCluster.open({ disabledControllers: ['version'] });
+  await sim.wait(sim.leader.replica.propose([{ type: 'tick' }], 1));
+  t.same(sim.leader.replica.state.version, OLDEST_VERSION);
+});

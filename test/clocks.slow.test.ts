@@ -3,9 +3,9 @@
  * these types, and this test checks arithmetic.
  */
 import { join, relative } from 'node:path';
-import { type Expression, type Node, type SourceFile, SyntaxKind } from 'typescript/unstable/ast';
-import * as is from 'typescript/unstable/ast/is';
-import { API, type Project, type Type } from 'typescript/unstable/sync';
+import { type Expression, type Node, type SourceFile, SyntaxKind } from 'typescript/ast';
+import * as is from 'typescript/ast/is';
+import { API, type Project, type Type } from 'typescript/sync';
 import type { ClusterTime, MonotonicTime, WallTime } from '../src/model/time.js';
 import t from './exact-tap.js';
 import { packageRoot } from './support/package-root.js';
@@ -14,9 +14,9 @@ const root = packageRoot();
 const api = new API({ cwd: root });
 t.teardown(() => api.close());
 const config = join(root, 'tsconfig.json');
-const { program, checker, rootFiles } = api
-  .updateSnapshot({ openProjects: [config] })
-  .getProject(config) as Project;
+const { program, checker } = api
+  .createSnapshot({ openProjects: [config] })
+  .getConfiguredProject(config) as Project;
 
 const clocksByType = new Map<Type, string | undefined>();
 function clockOfType(type: Type | undefined): string | undefined {
@@ -94,7 +94,7 @@ function findMixed(path: string): string[] {
 }
 
 t.test('no expression in the product mixes clocks', async (t) => {
-  const paths = rootFiles.filter((path) => path.startsWith(join(root, 'src')));
+  const paths = program.getRootFileNames().filter((path) => path.startsWith(join(root, 'src')));
   t.ok(paths.length > 100);
   t.same(
     paths.flatMap((path) => findMixed(path).map((text) => `${relative(root, path)}: ${text}`)),

@@ -1,14 +1,14 @@
 /** Renders docs/reference/sdk-reference.md from the declaration files that applications compile against. */
 import { readFileSync, writeFileSync } from 'node:fs';
 import { join, relative } from 'node:path';
-import type { Node } from 'typescript/unstable/ast';
+import type { Node } from 'typescript/ast';
 import {
   API,
   type Checker,
   type Project,
   SymbolFlags,
   type Symbol as TsSymbol,
-} from 'typescript/unstable/sync';
+} from 'typescript/sync';
 import { createOpenApi } from '../../src/protocol/openapi.js';
 import { packageRoot } from '../support/package-root.js';
 
@@ -30,8 +30,8 @@ export function renderSdkReference(directory: string): { page: string; undocumen
   const api = new API({ cwd: ROOT });
   try {
     const { program, checker } = api
-      .updateSnapshot({ openProjects: [config] })
-      .getProject(config) as Project;
+      .createSnapshot({ openProjects: [config] })
+      .getConfiguredProject(config) as Project;
     const seen = new Set<TsSymbol>();
     const undocumented = new Set<string>();
     const describe = (node: Node): string => {

@@ -1,7 +1,7 @@
 import { readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import type { Node } from 'typescript/unstable/ast';
-import { API, type Project, type Symbol as TsSymbol, type Type } from 'typescript/unstable/sync';
+import type { Node } from 'typescript/ast';
+import { API, type Project, type Symbol as TsSymbol, type Type } from 'typescript/sync';
 import { documentRow, type Row, type Rows } from '../../src/model/options/option.js';
 import { DEFAULTABLE_ROWS, QUEUE_ROWS } from '../../src/model/options/queue.js';
 import { CONTAINER_ROWS, PROGRAM_ROWS } from '../../src/model/options/run.js';
@@ -75,8 +75,8 @@ t.test('editors show the description of each option in the types of the SDK', as
   const api = new API({ cwd: packageRoot() });
   t.teardown(() => api.close());
   const { program, checker } = api
-    .updateSnapshot({ openProjects: [config] })
-    .getProject(config) as Project;
+    .createSnapshot({ openProjects: [config] })
+    .getConfiguredProject(config) as Project;
   const module = checker.getSymbolAtLocation(program.getSourceFile(file) as Node) as TsSymbol;
   const exported = checker.getExportsOfModule(module);
   for (const [index, [title, rows]] of Object.entries(types).entries()) {

@@ -23,7 +23,9 @@ help:
 
 $(NODE_MODULES): package-lock.json
 	@command -v npm >/dev/null || { echo 'error: npm is not installed; Quorate needs Node.js 20.19 or newer with npm' >&2; exit 1; }
-	npm ci --no-audit --no-fund --loglevel=error
+	@# The other install scripts would spend a minute on compiling optional add-ons that we never load.
+	npm ci --no-audit --no-fund --loglevel=error --ignore-scripts
+	npm rebuild classic-level esbuild >/dev/null
 	@touch $@
 
 $(DIST): $(NODE_MODULES) $(SOURCES) $(DASHBOARD)

@@ -12,5 +12,6 @@ fi
 rm -rf .out/base && mkdir -p .out/base
 git archive "$revision" | tar -x -C .out/base --exclude biome.json
 cd .out/base
-npm ci --no-audit --no-fund --loglevel=error
+npm ci --no-audit --no-fund --loglevel=error --ignore-scripts
+npm rebuild classic-level esbuild >/dev/null
 npm run --silent build

@@ -11,6 +11,7 @@ import { script } from '../sides.js';
 
 const MANAGER_CORE = 0;
 const LOAD_CORE = 1;
+const IS_LEADER = '\nquorate_raft_is_leader 1';
 export const POLL_MS = 500;
 
 export type CrowdCluster = Awaited<ReturnType<typeof startCluster>>;
@@ -68,6 +69,7 @@ export async function startCluster(
       );
     return {
       at: performance.now(),
+      leaderAddress: living[pages.findIndex((page) => page.includes(IS_LEADER))],
       completed: highest('tasks{state="succeeded"}'),
       connected: highest('nodes_connected'),
       lost: highest('nodes_lost_total'),
@@ -97,12 +99,20 @@ export async function startCluster(
       return (1000 * (last.completed - first.completed)) / (last.at - first.at);
     },
 
-    /** Resolves with the last metrics before the kill. */
+    /**
+     * Resolves with the last metrics before the kill. The metrics also say who leads, because an
+     * overloaded manager may not accept the new connection that a probe would need.
+     */
     async killLeader() {
-      const { id, address } = await processes.leader();
-      const before = await read();
-      living = living.filter((each) => each !== address);
-      await processes.kill(id);
+      let before = await read();
+      while (before.leaderAddress === undefined) {
+        await sleep(POLL_MS);
+        before = await read();
+      }
+
+      const { leaderAddress } = before;
+      living = living.filter((address) => address !== leaderAddress);
+      await processes.kill(managers.indexOf(leaderAddress) + 1);
       return before;
     },
   };

@@ -8,6 +8,8 @@
  * So a lane has one queue for each kind of caller, and the queues take turns:
  *
  * - `short`: The caller has a short or unknown timeout. Its job is overdue after 500 ms.
+ * - `newcomer`: The caller's timeout is unknown, and this is the first request of its connection.
+ *   Its job is also overdue after 500 ms. A flood begins here.
  * - `eager`: The caller's timeout is unknown, and it sends one request right after the other. Its
  *   job is also overdue after 500 ms. A flood waits here until it has ignored a rejection.
  * - `long`: The caller has announced a long timeout. Its job is overdue after 3.5 s.
@@ -29,11 +31,11 @@ import Denque from 'denque';
 import type { MonotonicTime } from '../../model/time.js';
 import type { QuorateError } from '../../protocol/errors.js';
 
-export type Patience = 'short' | 'eager' | 'long' | 'insistent';
+export type Patience = 'short' | 'newcomer' | 'eager' | 'long' | 'insistent';
 
 /** A lane that was never empty for this long is overloaded, not just absorbing a burst. */
 export const BURST_MS = 2000;
-/** A job in the queues `short` and `eager` is overdue after this time. */
+/** A job in the queues `short`, `newcomer` and `eager` is overdue after this time. */
 export const MAX_DELAY_MS = 500;
 /** A job in the other queues is overdue after this time. */
 export const MAX_LONG_DELAY_MS = 3500;
@@ -74,6 +76,10 @@ interface Queue {
   readonly rejections: TimeShare;
 }
 
+/** When the oldest job of the queue arrived, or infinity if the queue is empty. */
+const getOldestAt = ({ jobs }: Queue): MonotonicTime =>
+  jobs.peekFront()?.queuedAt ?? Number.POSITIVE_INFINITY;
+
 export class Lane {
   /** The share of the time that the lane gets even while more important work waits, if any. */
   readonly minShare: TimeShare | null;
@@ -81,6 +87,7 @@ export class Lane {
   shed = 0;
   readonly #byPatience: Record<Patience, Queue> = {
     short: { jobs: new Denque(), maxDelayMs: MAX_DELAY_MS, rejections: new TimeShare(0.15) },
+    newcomer: { jobs: new Denque(), maxDelayMs: MAX_DELAY_MS, rejections: new TimeShare(0.15) },
     eager: { jobs: new Denque(), maxDelayMs: MAX_DELAY_MS, rejections: new TimeShare(0.15) },
     long: { jobs: new Denque(), maxDelayMs: MAX_LONG_DELAY_MS, rejections: new TimeShare(0.1) },
     insistent: {
@@ -163,22 +170,20 @@ export class Lane {
   /** How long the oldest job has waited, or 0 if the lane is empty. */
   delayMs(nowMs: MonotonicTime): number {
     let oldestAt = this.#resumed[0]?.queuedAt ?? nowMs;
-    for (const { jobs } of this.#queues)
-      oldestAt = Math.min(oldestAt, jobs.peekFront()?.queuedAt ?? nowMs);
+    for (const queue of this.#queues) oldestAt = Math.min(oldestAt, getOldestAt(queue));
     return nowMs - oldestAt;
   }
 
   /**
-   * An eager job never overtakes an older job in `short`. When a flood begins, the first request of
-   * each connection is in `short`, and polite callers have to wait until those requests are gone.
+   * An eager job never overtakes an older job in `short` or `newcomer`. When a flood begins, the
+   * first request of each of its connections is in `newcomer`, and a polite caller that connects at
+   * that time has to wait until those requests are gone.
    */
   #mustGiveWay(queue: Queue): boolean {
-    const { short, eager } = this.#byPatience;
+    const { short, newcomer, eager } = this.#byPatience;
     if (queue !== eager) return false;
 
-    const own = eager.jobs.peekFront();
-    const other = short.jobs.peekFront();
-    return own !== undefined && other !== undefined && other.queuedAt < own.queuedAt;
+    return Math.min(getOldestAt(short), getOldestAt(newcomer)) < getOldestAt(eager);
   }
 
   #onQueued(nowMs: MonotonicTime): void {

@@ -18,6 +18,7 @@ const INSISTENT_MS = 60_000;
 export class PatienceTracker {
   readonly #rejections = new WeakMap<Socket, { readonly at: MonotonicTime; isIgnored: boolean }>();
   readonly #respondedAt = new WeakMap<Socket, MonotonicTime>();
+  readonly #knownConnections = new WeakSet<Socket>();
 
   /** Reports the response to a request that had to wait for its turn. */
   onDelayedResponse(socket: Socket, nowMs: MonotonicTime): void {
@@ -35,6 +36,11 @@ export class PatienceTracker {
 
     const timeout = headers[TIMEOUT_HEADER];
     if (timeout !== undefined) return Number(timeout) >= MIN_LONG_TIMEOUT_MS ? 'long' : 'short';
+
+    if (!this.#knownConnections.has(socket)) {
+      this.#knownConnections.add(socket);
+      return 'newcomer';
+    }
 
     if (this.#hasIgnoredRejection(socket, nowMs)) return 'insistent';
 

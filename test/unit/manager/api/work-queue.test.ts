@@ -121,7 +121,7 @@ t.test('workers that rejoin go first, but reports keep their share', async (t) =
 });
 
 t.test('rejections leave most of the time to reports, however many are overdue', async (t) => {
-  for (const patience of ['short', 'eager', 'long', 'insistent'] as const) {
+  for (const patience of ['short', 'newcomer', 'eager', 'long', 'insistent'] as const) {
     const { work, spend, add, until, count } = setUp();
     add('worker', 1000);
     const takeTime = (): void => spend(1);
@@ -189,6 +189,20 @@ t.test('polite callers overtake eager ones, but are not overtaken', async (t) =>
   t.same(order, ['short', 'short', 'eager', 'short', 'eager']);
 });
 
+t.test('a caller that was there before a flood does not wait behind the flood', async (t) => {
+  const { work, add, until } = setUp();
+  const order: Patience[] = [];
+  const submit = (patience: Patience) =>
+    work.add('submit', () => order.push(patience), null, patience);
+  add('worker', SLICE_MS);
+
+  for (let connection = 0; connection < 1000; connection += 1) submit('newcomer');
+  submit('short');
+  await until(() => order.length === 1001);
+
+  t.equal(order.indexOf('short'), 1);
+});
+
 t.test('waiting requests take bounded memory', async (t) => {
   const { work, rejected, add } = setUp();
   add('worker', SLICE_MS);
@@ -216,7 +230,7 @@ t.test('over HTTP, the timeout and the conduct of a caller decide how long it wa
     return added()[0]?.args[3];
   };
 
-  t.equal(await classify(), 'short');
+  t.equal(await classify(), 'newcomer');
   spend(MAX_DELAY_MS);
   t.equal(await classify(), 'short', 'after the pause that the rejection has asked for');
   t.equal(await classify(), 'insistent', 'without that pause');
@@ -240,7 +254,7 @@ t.test('a flood leaves the queue of polite callers without any rejection', async
     return added()[0]?.args[3];
   };
 
-  t.equal(await classify(), 'short');
+  t.equal(await classify(), 'newcomer');
   t.equal(await classify(), 'eager');
   t.equal(await classify({ [TIMEOUT_HEADER]: '2000' }), 'short');
   spend(MAX_DELAY_MS);

@@ -39,6 +39,8 @@ export const SLICE_MS = 10;
 const MAX_JOBS_PER_SLICE = 256;
 /** At most this many new connections are accepted between two slices. */
 const MAX_ACCEPTS_IN_A_ROW = 256;
+/** Accepting them may take this long. On a slow machine, waiting callers would otherwise time out. */
+export const MAX_ACCEPTING_MS = 100;
 /** A burst of clients may open this many connections in all while slices are skipped for them. */
 const MAX_ACCEPT_CREDIT = 4096;
 /**
@@ -98,6 +100,8 @@ export class WorkQueue {
   /** Whether the latest slice was skipped because of a new connection. */
   #isAccepting = false;
   #skippedSlices = 0;
+  /** When the first of those slices was skipped. */
+  #firstSkippedAt: MonotonicTime = 0;
   #acceptCredit = MAX_ACCEPT_CREDIT;
   /** The number of jobs for which the scheduled slice has callbacks. */
   #turns = 0;
@@ -226,7 +230,11 @@ export class WorkQueue {
   }
 
   #maySkipSlice(): boolean {
-    return this.#skippedSlices < MAX_ACCEPTS_IN_A_ROW && this.#acceptCredit > 0;
+    if (this.#acceptCredit <= 0) return false;
+    if (this.#skippedSlices === 0) return true;
+
+    const acceptingMs = this.#clock.nowMs() - this.#firstSkippedAt;
+    return this.#skippedSlices < MAX_ACCEPTS_IN_A_ROW && acceptingMs < MAX_ACCEPTING_MS;
   }
 
   readonly #beginSlice = (): void => {
@@ -236,6 +244,7 @@ export class WorkQueue {
     this.#sliceEndsAt = this.#isAccepting ? nowMs : nowMs + sliceMs;
 
     if (this.#isAccepting) {
+      if (this.#skippedSlices === 0) this.#firstSkippedAt = nowMs;
       this.#skippedSlices += 1;
       this.#acceptCredit -= 1;
     } else if (this.#turns > 0) {

@@ -12,6 +12,7 @@ import {
   type Patience,
 } from '../../../../src/manager/shared/work-lane.js';
 import {
+  MAX_ACCEPTING_MS,
   REJOIN_SLICE_MS,
   SLICE_MS,
   type WorkClass,
@@ -280,6 +281,20 @@ t.test('the client announces its timeout, and learns that the manager is busy', 
     added().map(({ args }) => args[3]),
     ['short', 'long'],
   );
+});
+
+t.test('on a slow machine, jobs do not wait until a whole crowd has been accepted', async (t) => {
+  const { work, ran, add, spend } = setUp();
+  add('worker', 100);
+  const ranBefore = ran.length;
+
+  for (let connection = 0; connection < 15; connection += 1) {
+    spend(MAX_ACCEPTING_MS / 10);
+    work.onConnection();
+    await nextIteration();
+  }
+
+  t.equal(ran.length - ranBefore, SLICE_MS, 'one slice has run');
 });
 
 t.test('waiting connections are accepted between slices, but cannot starve jobs', async (t) => {

@@ -23,7 +23,9 @@ help:
 
 $(NODE_MODULES): package-lock.json
 	@command -v npm >/dev/null || { echo 'error: npm is not installed; Quorate needs Node.js 20.19 or newer with npm' >&2; exit 1; }
-	npm ci --no-audit --no-fund --loglevel=error
+	@# The other install scripts would spend a minute on compiling optional add-ons that we never load.
+	npm ci --no-audit --no-fund --loglevel=error --ignore-scripts
+	npm rebuild classic-level esbuild >/dev/null
 	@touch $@
 
 $(DIST): $(NODE_MODULES) $(SOURCES) $(DASHBOARD)
@@ -73,8 +75,8 @@ verify: build ## compile, lint, and check imports, cycles, pure folders and link
 fix: $(NODE_MODULES) ## format the code and apply the linter's fixes
 	npx --no-install biome check --write
 
-sim: build ## simulate clusters under virtual time and faults (SEEDS=1..300, PROFILE=storm, FAULTS_MS=500 for short seeds, JOBS=2, WRITE=1 records the result)
-	node dist/test/sim/main.js --seeds $(SEEDS) $(if $(PROFILE),--profile $(PROFILE)) $(if $(FAULTS_MS),--faults-ms $(FAULTS_MS)) $(if $(JOBS),--jobs $(JOBS)) $(if $(WRITE),--keep-going --write)
+sim: build ## simulate clusters under virtual time and faults (SEEDS=1..300, PROFILE=storm, FAULTS_MS=500 for short seeds, JOBS=2)
+	node dist/test/sim/main.js --seeds $(SEEDS) $(if $(PROFILE),--profile $(PROFILE)) $(if $(FAULTS_MS),--faults-ms $(FAULTS_MS)) $(if $(JOBS),--jobs $(JOBS))
 
 site/node_modules/.package-lock.json: site/package-lock.json
 	cd site && npm ci --no-audit --no-fund --loglevel=error

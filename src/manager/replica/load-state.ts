@@ -7,13 +7,14 @@ import type { ClusterState } from '../../cluster/state/state.js';
 import { getNewestVersion, VERSIONS, type Versions } from '../../model/versions.js';
 import { formatTooOld } from '../members/versions.js';
 import { asTooOld, TooOldError } from '../shared/too-old.js';
+import { refuseOldState } from './old-data.js';
 
 /** No limit: the maximum that LevelDB accepts. */
 const SCAN_LIMIT = 0x7fff_ffff;
 
 /**
  * Loads everything except the finished tasks into the new, empty `state`. Throws a TooOldError if a
- * newer build wrote the records.
+ * newer build wrote the records, and a DataTooOldError if their cluster version is too old.
  */
 export async function restoreState(
   storage: Pick<Storage, 'scanState'>,
@@ -36,7 +37,10 @@ export async function restoreState(
   } catch (error) {
     throw asTooOld(error);
   }
-  return restore.finish();
+
+  const restored = restore.finish();
+  refuseOldState(restored);
+  return restored;
 }
 
 /** Throws TooOldError if this build does not support the cluster's version. */

@@ -248,6 +248,11 @@ export class StateWriter {
     return hasManyTexts || hasManyPayloads || hasManyTasks || isBacklogGrowing || isLargeLoneWrite;
   }
 
+  /** Drops the entries that the persisted state covers. Call this before applying any entry. */
+  dropAppliedLog(): void {
+    this.#logCompaction.dropApplied(this.durable);
+  }
+
   compaction(streaming: boolean): SnapshotMeta | null {
     return this.#logCompaction.due(this.durable, streaming);
   }

@@ -325,7 +325,6 @@ const Warnings = Type.Optional(
         'hostNameLocal',
         'imageVolumeNotKept',
         'dependencyElsewhere',
-        'bindUnsupported',
         'secretOutdated',
         'routeConflict',
         'routeInvalid',

@@ -11,7 +11,7 @@ import {
   type StartBlocker,
 } from '../../cluster/state/queues/start-blockers.js';
 import type { ClusterState, NodeEntry, TaskEntry } from '../../cluster/state/state.js';
-import { attemptLimit, getStopCause, type StopCause } from '../../model/attempts.js';
+import { attemptLimit, getStopCause, isStuck, type StopCause } from '../../model/attempts.js';
 import { formatDuration } from '../../model/durations.js';
 import { summarizeError } from '../../model/error-text.js';
 import { findGrants } from '../../model/features.js';
@@ -130,16 +130,10 @@ function judge(
     reasons.unshift(NOT_CONNECTED);
 
   const service = (id: string): boolean => canSee(state.services.byId.get(id)?.queue ?? '');
-  for (const reserved of listReservedAgainst(
-    state,
-    task,
-    node,
-    scheduler?.reservations ?? null,
-    nowMs,
-  ))
+  for (const reserved of listReservedAgainst(task, node, scheduler?.reservations ?? null, nowMs))
     reasons.push(...describeReservedCapacity(reserved, node, task, { queue: canSee, service }));
 
-  const obstacle = findQuarantineObstacle(state, node, task, nowMs);
+  const obstacle = findQuarantineObstacle(node, task, nowMs);
   if (obstacle !== null) reasons.push(obstacle);
   if (keepsLastAttempt(state, task, node)) reasons.push(FAILING);
   else if (excludesNode(state, task, node))
@@ -186,21 +180,19 @@ function findReservations(
     const own = listReservedCapacity(node, reservations, nowMs).filter(
       (reserved) => 'holder' in reserved && reserved.holder.id === task.id,
     );
-    return [...own, ...listReservedAgainst(state, task, node, reservations, nowMs)].flatMap(
-      (reserved) => {
-        if (reserved.reason !== 'largeTask' && reserved.reason !== 'preemption') return [];
-        const {
-          id,
-          options: { kind, priority },
-        } = reserved.holder;
-        return {
-          nodeId: node.id,
-          taskId: canSee(queueOf(reserved.holder)) ? id : null,
-          kind,
-          priority,
-        };
-      },
-    );
+    return [...own, ...listReservedAgainst(task, node, reservations, nowMs)].flatMap((reserved) => {
+      if (reserved.reason !== 'largeTask' && reserved.reason !== 'preemption') return [];
+      const {
+        id,
+        options: { kind, priority },
+      } = reserved.holder;
+      return {
+        nodeId: node.id,
+        taskId: canSee(queueOf(reserved.holder)) ? id : null,
+        kind,
+        priority,
+      };
+    });
   });
 }
 
@@ -291,10 +283,9 @@ function stateSummary(task: Task, nowMs: number): string {
     return `The exclusive ${tries} was given up on node ${task.status.nodeId}${formatReason(task.status.revocation.reason ?? last?.reason)}. The attempt will end when its lease has run out.`;
 
   const cause = getStopCause(task);
-  const progress =
-    task.status.stuckAt > 0
-      ? 'but its code is stuck: quorate cancel --force releases the slots and keys that the task holds'
-      : 'its worker is stopping it';
+  const progress = isStuck(task)
+    ? 'but its code is stuck: quorate cancel --force releases the slots and keys that the task holds'
+    : 'its worker is stopping it';
   const stopNote = cause === null ? '' : `; ${STOP_CAUSES[cause]}, ${progress}`;
 
   switch (task.status.state) {

@@ -21,11 +21,11 @@ import { weighPackReads } from '../../shared/pack-reads.js';
 import { measureValue } from '../../shared/value-size.js';
 import { type CallContext, implement } from '../api.js';
 import { formatCursor, parseCursor, parsePosition } from './cursors.js';
-import { requireAbortedSteps } from './errors.js';
 import { createListSource, readTaskPage, type TaskPageOptions } from './list-tasks.js';
 import type { HandlersOptions } from './options.js';
 import { proposeOne, proposeOrThrow, requireSuccess } from './outcomes.js';
 import { DEFAULT_PAGE_SIZE, requireTask, untilConsistent } from './reads.js';
+import { requireRule } from './rules.js';
 import { awaitResults, submitOne } from './submit.js';
 import { submitMany } from './submit-many.js';
 import { taskFilter } from './task-filter.js';
@@ -207,7 +207,7 @@ function changeHandlers({ replica }: HandlersOptions) {
       await replica.read();
       const task = requireTask(replica, params.id, caller);
       const { abortedSteps } = query;
-      if (abortedSteps) requireAbortedSteps(replica.state);
+      if (abortedSteps) requireRule(replica.state, 'abortedSteps', 'abortedSteps');
 
       const shouldRetry = query.dependents === 'retry';
       const command: Command = {

@@ -12,6 +12,7 @@ import {
   type Patience,
 } from '../../../../src/manager/shared/work-lane.js';
 import {
+  MAX_ACCEPTING_MS,
   REJOIN_SLICE_MS,
   SLICE_MS,
   type WorkClass,
@@ -121,7 +122,7 @@ t.test('workers that rejoin go first, but reports keep their share', async (t) =
 });
 
 t.test('rejections leave most of the time to reports, however many are overdue', async (t) => {
-  for (const patience of ['short', 'eager', 'long', 'insistent'] as const) {
+  for (const patience of ['short', 'newcomer', 'eager', 'long', 'insistent'] as const) {
     const { work, spend, add, until, count } = setUp();
     add('worker', 1000);
     const takeTime = (): void => spend(1);
@@ -189,6 +190,20 @@ t.test('polite callers overtake eager ones, but are not overtaken', async (t) =>
   t.same(order, ['short', 'short', 'eager', 'short', 'eager']);
 });
 
+t.test('a caller that was there before a flood does not wait behind the flood', async (t) => {
+  const { work, add, until } = setUp();
+  const order: Patience[] = [];
+  const submit = (patience: Patience) =>
+    work.add('submit', () => order.push(patience), null, patience);
+  add('worker', SLICE_MS);
+
+  for (let connection = 0; connection < 1000; connection += 1) submit('newcomer');
+  submit('short');
+  await until(() => order.length === 1001);
+
+  t.equal(order.indexOf('short'), 1);
+});
+
 t.test('waiting requests take bounded memory', async (t) => {
   const { work, rejected, add } = setUp();
   add('worker', SLICE_MS);
@@ -216,7 +231,7 @@ t.test('over HTTP, the timeout and the conduct of a caller decide how long it wa
     return added()[0]?.args[3];
   };
 
-  t.equal(await classify(), 'short');
+  t.equal(await classify(), 'newcomer');
   spend(MAX_DELAY_MS);
   t.equal(await classify(), 'short', 'after the pause that the rejection has asked for');
   t.equal(await classify(), 'insistent', 'without that pause');
@@ -240,7 +255,7 @@ t.test('a flood leaves the queue of polite callers without any rejection', async
     return added()[0]?.args[3];
   };
 
-  t.equal(await classify(), 'short');
+  t.equal(await classify(), 'newcomer');
   t.equal(await classify(), 'eager');
   t.equal(await classify({ [TIMEOUT_HEADER]: '2000' }), 'short');
   spend(MAX_DELAY_MS);
@@ -266,6 +281,20 @@ t.test('the client announces its timeout, and learns that the manager is busy', 
     added().map(({ args }) => args[3]),
     ['short', 'long'],
   );
+});
+
+t.test('on a slow machine, jobs do not wait until a whole crowd has been accepted', async (t) => {
+  const { work, ran, add, spend } = setUp();
+  add('worker', 100);
+  const ranBefore = ran.length;
+
+  for (let connection = 0; connection < 15; connection += 1) {
+    spend(MAX_ACCEPTING_MS / 10);
+    work.onConnection();
+    await nextIteration();
+  }
+
+  t.equal(ran.length - ranBefore, SLICE_MS, 'one slice has run');
 });
 
 t.test('waiting connections are accepted between slices, but cannot starve jobs', async (t) => {

@@ -36,7 +36,7 @@ function listPossibleNodes({ state }: Replica, { settings, template }: ParsedSer
   return [...new Set([...eligible.map(({ id }) => id), ...placed.map(({ nodeId }) => nodeId)])];
 }
 
-/** Names the ports that open on every interface, and those that an old worker leaves closed. */
+/** Names the ports that open on every interface. */
 export function describePorts(replica: Replica, service: ParsedService): Remarks {
   const {
     ports,
@@ -49,8 +49,6 @@ export function describePorts(replica: Replica, service: ParsedService): Remarks
 
   const nodeIds = listPossibleNodes(replica, service).filter((id) => bindAddresses.has(id));
   const open = nodeIds.filter((id) => isWildcardAddress(bindAddresses.get(id) ?? ''));
-  // A worker that ignores `bind` has registered without a bind address.
-  const old = nodeIds.filter((id) => bindAddresses.get(id) === undefined);
 
   for (const { name, bind, static: number, protocol } of ports) {
     const port = number ? `port ${name} (${toPortKind(number, protocol)})` : `port ${name}`;
@@ -58,11 +56,6 @@ export function describePorts(replica: Replica, service: ParsedService): Remarks
       remarks.notes.push({
         code: 'portPublic',
         text: `${port} is open on every interface of ${formatNodes(open)}: to limit that, give it bind: advertised or bind: loopback`,
-      });
-    if (bind && old.length > 0)
-      remarks.warnings.push({
-        code: 'bindUnsupported',
-        text: `${port} stays closed on ${formatNodes(old)}, because bind needs a worker of 0.5.0: upgrade the workers first`,
       });
   }
   return remarks;

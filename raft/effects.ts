@@ -1,3 +1,8 @@
+/*
+ * The outputs of the Raft core. The core does no I/O itself. It describes the work in these values,
+ * and the code that runs the core, called the *shell*, carries it out.
+ */
+
 import type { Entry, HardState, SnapshotMeta } from './entry.js';
 import type { LogIndex, ServerId, Term, WriteSeq } from './ids.js';
 import type { Message } from './message.js';

@@ -24,6 +24,7 @@ export interface VoteRequest extends Envelope {
   readonly type: 'voteRequest';
   readonly lastIndex: LogIndex;
   readonly lastTerm: Term;
+  /** The leader has asked for this election, so servers vote even though a leader is alive. */
   readonly transfer: boolean;
 }
 export interface VoteResponse extends Envelope {
@@ -83,6 +84,7 @@ export interface InstallSnapshot extends Envelope {
   readonly snapshot: SnapshotMeta;
 }
 
+/** The leader tells its chosen successor to start an election immediately (transfer.ts). */
 export interface TimeoutNow extends Envelope {
   readonly type: 'timeoutNow';
 }

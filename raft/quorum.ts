@@ -34,6 +34,8 @@ export function reachedByMajority<Context>(
 /** Whether a majority of `servers` is among `members`. */
 export function majorityAmong(servers: readonly ServerId[], members: readonly ServerId[]): boolean {
   let count = 0;
-  for (const server of servers) if (members.includes(server)) count += 1;
+  for (const server of servers) {
+    if (members.includes(server)) count += 1;
+  }
   return servers.length > 0 && count >= majority(servers.length);
 }

@@ -1,3 +1,9 @@
+/*
+ * The transitions between roles (paper figure 4). A server goes from follower to pre-candidate,
+ * candidate and leader, and can fall back to follower from any role. Each transition creates a new
+ * role object, so that the votes or progress of an old role cannot leak into a later term.
+ */
+
 import { mayCampaign } from './history.js';
 import {
   type LogIndex,
@@ -22,7 +28,7 @@ import {
 } from './state.js';
 import { hardStateDurable, writeHardState } from './write-queue.js';
 
-/** Transitions between roles (paper figure 4). Only this file assigns role, term and vote. */
+/** These fields are readonly in RaftState, so that only this file can assign them. */
 type Mutable = { term: Term; vote: ServerId; role: RoleState };
 
 /**
@@ -139,6 +145,7 @@ function raiseTerm(state: RaftState, term: Term): void {
   writeHardState(state.writes);
 }
 
+/** Restarts the election timer with a new random length. */
 function resetTimer(state: RaftState): void {
   state.timerAt = state.tick;
   state.timerTicks = randomElectionTimeout(state);

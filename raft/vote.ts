@@ -1,3 +1,9 @@
+/*
+ * How a server answers candidates (paper section 5.2). A *pre-vote* only asks whether this server
+ * would vote, and binds nobody. A real vote is given once per term, and is on disk before it is
+ * sent. candidate.ts has the other side, and README.md explains the references to traps.
+ */
+
 import type { StepResult } from './event.js';
 import { type LogIndex, NO_SERVER, type Term } from './ids.js';
 import type { PreVoteRequest, VoteRequest } from './message.js';

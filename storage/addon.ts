@@ -28,9 +28,10 @@ export function pinAddon(): void {
   // Bun and Deno never unload an addon.
   if ('bun' in process.versions || 'deno' in process.versions) return;
 
-  for (const file of Object.keys(createRequire(import.meta.filename).cache))
+  for (const file of Object.keys(createRequire(import.meta.filename).cache)) {
     if (ADDON_FILE.test(file))
       process.dlopen({ exports: {} }, file, constants.dlopen.RTLD_LAZY | noDelete);
+  }
 }
 
 /**

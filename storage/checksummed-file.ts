@@ -1,13 +1,13 @@
+/*
+ * Reads and writes a small file that holds a checksum and one JSON value. The functions are
+ * synchronous, because their callers must not continue before the value is durable.
+ */
+
 import * as fs from 'node:fs';
 import { dirname } from 'node:path';
 import { crc32 } from 'node:zlib';
 import { syncDirectorySync } from '../system/sync.js';
 import { replaceFileSync } from './files.js';
-
-/**
- * Reads and writes a small file that holds a checksum and one JSON value. The functions are
- * synchronous, because their callers must not continue before the value is durable.
- */
 
 const computeChecksum = (text: string): string => crc32(text).toString(16).padStart(8, '0');
 

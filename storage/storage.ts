@@ -1,12 +1,12 @@
-import type { WriteRequest } from '../raft/effects.js';
-import type { Entry, HardState, IndexedConfiguration, SnapshotMeta } from '../raft/entry.js';
-import type { LogIndex, ServerId, Term } from '../raft/ids.js';
-
-/**
+/*
  * The storage port, which holds one manager's log, vote and cluster state. It is implemented on
  * LevelDB (level-storage.ts) and on the simulator's disk, and the contract suite in
  * test/unit/storage/ runs against both. Only one `write` may be pending at a time.
  */
+
+import type { WriteRequest } from '../raft/effects.js';
+import type { Entry, HardState, IndexedConfiguration, SnapshotMeta } from '../raft/entry.js';
+import type { LogIndex, ServerId, Term } from '../raft/ids.js';
 
 /** Sets a state record, or deletes it if the value is null (src/cluster/codec/records.ts). */
 export interface StateChange {

@@ -76,7 +76,10 @@ function prepareSocket(path: string): ListenOptions {
   return { path, backlog: BACKLOG, exclusive: true };
 }
 
-/** Resolves with a connected socket, which needs no listener for errors. Rejects with the system's error. */
+/**
+ * Resolves with a connected socket, which needs no listener for errors. Rejects with the system's
+ * error.
+ */
 export async function connectToSocket(path: string): Promise<Socket> {
   if (isWindows) return connectToPipe(path);
   const folder = openShortPath(dirname(path));

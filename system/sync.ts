@@ -50,7 +50,10 @@ export async function writeAndSync(
 export const writeAndSyncSync = (path: string, text: string, mode = 0o666): void =>
   fs.writeFileSync(path, text, { flush: true, mode });
 
-/** Like `writeAndSyncSync`, but keeps the file's blocks, which works on a full disk. Follows no link. */
+/**
+ * Like `writeAndSyncSync`, but keeps the file's blocks, which works on a full disk. Follows no
+ * link.
+ */
 export function overwriteAndSyncSync(path: string, text: string, mode: number): void {
   const { O_WRONLY, O_CREAT, O_NOFOLLOW } = fs.constants;
   const file = fs.openSync(path, O_WRONLY | O_CREAT | O_NOFOLLOW, mode);

@@ -1,3 +1,10 @@
+/*
+ * The search tree behind the scheduler's indexes. Each item has an array of values, such as a
+ * node's free CPU and memory. If the most free CPU in a subtree is 2 cores, a search for 4 cores
+ * skips that subtree. The tree stays balanced because each branch has a random weight, and is never
+ * heavier than its parent.
+ */
+
 import type { TurnRank } from '../../cluster/state/entries.js';
 import { ranksFirst } from '../../cluster/state/queues/groups.js';
 
@@ -40,6 +47,7 @@ export class MaxTree<Item, Values extends number[]> {
   }
 
   insert(branch: Branch<Item, Values>): void {
+    // A linear congruential generator keeps the shape of the tree the same in every run.
     this.#seed = (Math.imul(this.#seed, 1_664_525) + 1_013_904_223) & 0x3fff_ffff;
     branch.weight = this.#seed | 1;
     this.root = this.#insert(this.root, branch);
@@ -60,6 +68,7 @@ export class MaxTree<Item, Values extends number[]> {
     refresh(parent);
   }
 
+  /** Returns the new top of the subtree. A child that is heavier than `top` is rotated above it. */
   #insert(top: Branch<Item, Values> | null, added: Branch<Item, Values>): Branch<Item, Values> {
     if (top === null) return link(null, added, null);
     if (this.#before(added.values, top.values)) {
@@ -81,6 +90,7 @@ export function refresh<Item, Values extends number[]>(from: Branch<Item, Values
     link(branch.left, branch, branch.right);
 }
 
+/** Joins two subtrees. All items of `a` must come before those of `b`. */
 function merge<Item, Values extends number[]>(
   a: Branch<Item, Values> | null,
   b: Branch<Item, Values> | null,
@@ -91,6 +101,7 @@ function merge<Item, Values extends number[]>(
     : link(merge(a, b.left), b, b.right);
 }
 
+/** Makes `left` and `right` the children of `top`, computes its maxima again, and returns it. */
 function link<Item, Values extends number[]>(
   left: Branch<Item, Values> | null,
   top: Branch<Item, Values>,

@@ -45,12 +45,13 @@ export class FirstWriters {
    * connection, because a worker reconnects after it has created a volume.
    */
   deleteReady(isConnected: (node: NodeId) => boolean): void {
-    for (const [writer, { node }] of this.turns)
+    for (const [writer, { node }] of this.turns) {
       if (
         isConnected(node.id) &&
         writer.options.volumes.every(({ name }) => node.readyVolumes.includes(name))
       )
         this.delete(writer);
+    }
   }
 
   /**

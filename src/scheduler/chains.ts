@@ -1,8 +1,8 @@
 /*
- * Keeps prefetched tasks out of the way of chains. Suppose that a worker with one slot has a backlog
- * of mails, and a caller awaits one `run` after another in a second queue. Each of the caller's
- * tasks goes before the mails, but has to wait for the mails that the node has prefetched. If the
- * node were filled again after every link of that chain, the waits would add up.
+ * Keeps prefetched tasks out of the way of chains. Suppose that a worker with one slot has a
+ * backlog of mails, and a caller awaits one `run` after another in a second queue. Each of the
+ * caller's tasks goes before the mails, but has to wait for the mails that the node has prefetched.
+ * If the node were filled again after every link of that chain, the waits would add up.
  *
  * The leader cannot know whether a task will be followed by another. So it remembers each placed
  * task that may be a *link*: a task that was placed soon after its submit, or soon after it became
@@ -16,7 +16,8 @@
  * - A chain can alternate between handlers on different nodes. While the chain goes on, its earlier
  *   links therefore count for up to LINK_TTL_MS.
  * - A pipeline can have each stage on a node of its own, and would wait once on each of them. So if
- *   new kinds of links appear on two prefetching nodes in a row, the second link counts on all nodes.
+ *   new kinds of links appear on two prefetching nodes in a row, the second link counts on all
+ *   nodes.
  *
  * Reasons: docs/decisions/scheduling.md#prefetching.
  */
@@ -47,7 +48,9 @@ interface Link {
   readonly priority: number;
   dueAt: ClusterTime;
   placedAt: ClusterTime;
-  /** Until this time the link counts on all nodes, because its successor could go to any of them. */
+  /**
+   * Until this time the link counts on all nodes, because its successor could go to any of them.
+   */
   spreadsUntil: ClusterTime;
 }
 
@@ -77,7 +80,9 @@ export class Chains {
   watch(candidates: Iterable<{ readonly node: NodeEntry }>, nowMs: ClusterTime): void {
     for (const { node } of candidates) this.#candidateAt.set(node, nowMs);
     this.#watchedUntil = nowMs + LINK_TTL_MS;
-    const ttlMs = this.#overtakenAt > nowMs - PAUSE_MS ? LINK_TTL_MS : PAUSE_MS;
+
+    const isChainActive = this.#overtakenAt > nowMs - PAUSE_MS;
+    const ttlMs = isChainActive ? LINK_TTL_MS : PAUSE_MS;
     this.#links = this.#links.filter(({ placedAt }) => placedAt > nowMs - ttlMs);
   }
 
@@ -97,24 +102,31 @@ export class Chains {
         sameRequirements(link.requirements, requirements),
     );
 
-    const spreads = index < 0 && this.#recordStage(requirements, node, nowMs);
-    const known = index < 0 ? undefined : this.#links.splice(index, 1)[0];
-    const link = known ?? {
-      requirements: withResources(requirements, requirements.options.resources),
-      queue: schedulingQueueOf(requirements),
-      group,
-      priority,
-      dueAt,
-      placedAt: nowMs,
-      spreadsUntil: spreads ? nowMs + PAUSE_MS : 0,
-    };
+    let link = index < 0 ? undefined : this.#links[index];
+    if (link === undefined) {
+      const isPipelineStage = this.#recordStage(requirements, node, nowMs);
+      link = {
+        requirements: withResources(requirements, requirements.options.resources),
+        queue: schedulingQueueOf(requirements),
+        group,
+        priority,
+        dueAt,
+        placedAt: nowMs,
+        spreadsUntil: isPipelineStage ? nowMs + PAUSE_MS : 0,
+      };
+    } else {
+      this.#links.splice(index, 1);
+    }
 
     link.dueAt = dueAt;
     link.placedAt = nowMs;
-    if (this.#links.push(link) > MAX_LINKS) this.#links.shift();
+    this.#links.push(link);
+    if (this.#links.length > MAX_LINKS) this.#links.shift();
   }
 
-  /** Returns true if the link looks like the next stage of a pipeline that moves from node to node. */
+  /**
+   * Returns true if the link looks like the next stage of a pipeline that moves from node to node.
+   */
   #recordStage(requirements: Requirements, node: NodeEntry, nowMs: ClusterTime): boolean {
     const sinceMs = nowMs - MAX_LINK_WAIT_MS;
     if ((this.#candidateAt.get(node) ?? Number.NEGATIVE_INFINITY) < sinceMs) return false;
@@ -133,11 +145,14 @@ export class Chains {
     if (this.#links.length === 0) return () => false;
     const dueAt = this.#getDueAt(next, nowMs);
     const links = this.#links.filter((link) => this.#overtakes(link, next, dueAt));
-    this.#overtakenAt = Math.max(this.#overtakenAt, links.at(-1)?.placedAt ?? this.#overtakenAt);
+    const latest = links.at(-1);
+    if (latest !== undefined) this.#overtakenAt = Math.max(this.#overtakenAt, latest.placedAt);
+
     return (node) =>
       links.some((link) => link.spreadsUntil > nowMs || canEverFit(node, link.requirements));
   }
 
+  /** Whether the link's successor would go before this task, which has been due since `dueAt`. */
   #overtakes(link: Link, { task, requirements }: NextTask, dueAt: ClusterTime): boolean {
     if (link.priority !== task.options.priority) return link.priority > task.options.priority;
     const queue = schedulingQueueOf(requirements);

@@ -10,9 +10,11 @@ import type { QueueEntry, Requirements, SchedulingClass } from '../cluster/state
 import type { TaskGroup, WaitingTask } from './in-flight/new-tasks.js';
 import type { Scope } from './nodes/node-index.js';
 import type { NextTask } from './order/order.js';
-import type { PassContext } from './pass.js';
+import type { PassContext } from './pass-context.js';
 
-/** To find the lowest priority, a plan reads at most this many groups and grouped tasks of a queue. */
+/**
+ * To find the lowest priority, a plan reads at most this many groups and grouped tasks of a queue.
+ */
 const MAX_PRIORITY_READS = 256;
 
 export class LessUrgentWork {
@@ -35,12 +37,14 @@ export class LessUrgentWork {
     this.#context = context;
     this.#classes = new Set(classes);
 
-    for (const { requirements, tasks } of arrivals)
+    for (const { requirements, tasks } of arrivals) {
       for (const { options } of tasks) this.#add(requirements, options.priority);
-    for (const each of classes) {
-      const last = each.priorityQueues.at(-1);
-      if (last !== undefined && (last.first !== null || last.requeued.items.length > 0))
-        this.#add(each, last.priority);
+    }
+    for (const schedulingClass of classes) {
+      const last = schedulingClass.priorityQueues.at(-1);
+      if (last === undefined) continue;
+      const hasDueTasks = last.first !== null || last.requeued.items.length > 0;
+      if (hasDueTasks) this.#add(schedulingClass, last.priority);
     }
     for (const queue of new Set(classes.map(({ queueEntry }) => queueEntry)))
       this.#addGroups(queue);
@@ -77,7 +81,8 @@ export class LessUrgentWork {
   #addGroups({ groups }: QueueEntry): void {
     let reads = MAX_PRIORITY_READS;
     for (const { lanes } of groups.values()) {
-      if (--reads <= 0) break;
+      reads--;
+      if (reads <= 0) break;
       for (const { due, schedulingClass } of lanes.values()) {
         if (!this.#classes.has(schedulingClass)) continue;
         for (let n = due.items.length - 1; n >= 0 && reads > 0; n--, reads--)

@@ -3,10 +3,12 @@
  * are waiting behind it. The mails must start, but they must not starve the GPU job. The pass must
  * also avoid searching for a node for each of the other GPU jobs.
  *
- * A *class* consists of the tasks of one queue that have the same requirements. The pass takes the
- * next task from order.ts, and looks for a node. It tries the node that the task has reserved, then
- * the best unreserved node, and then a node that is reserved for another task but admits this task.
- * A task prefers nodes on which it has not failed. The search has four possible results:
+ * A *class* consists of the tasks of one queue that have the same requirements. A class or task
+ * that fits nowhere is *parked*: later passes try it only on nodes that have gained room. Classes
+ * that differ only in size share a *bucket*, which sleeps while all of them are parked.
+ *
+ * The pass takes the next task from order.ts, which class-feed.ts supplies from the buckets that
+ * are awake. It then looks for a node (node-search.ts), with four possible results:
  *
  * - A node is found. The task is placed, and its room counts as used for the rest of the pass.
  * - The task excludes every node on which it fits. If it is a retried task, it is parked alone, and
@@ -17,8 +19,8 @@
  *
  * The first task of a class that finds no node may reserve a node (reservations.ts), unless the
  * task needs just one slot and no CPU, memory or device. Later tasks of the same queue must then
- * leave one start under the queue's limits for that task. Otherwise they would reach the limit,
- * which ends the reservation, and the task would starve.
+ * leave one start under the queue's limits for this *holder*. Otherwise they would reach the limit,
+ * which ends the reservation, and the holder would starve.
  *
  * - A pass never changes the state. It yields pairs of a task and a node, which `assign` checks
  *   again.
@@ -29,18 +31,7 @@
  * Rules: docs/reference/placement-rules.md.
  */
 
-import {
-  avoidsNode,
-  excludesNode,
-  findNodesToTry,
-  hasBetterNode,
-  isPaced,
-} from '../cluster/queries/avoid.js';
-import {
-  getDeadline,
-  getLastAttemptHold,
-  isOnLastAttempt,
-} from '../cluster/queries/last-attempts.js';
+import { getDeadline, isOnLastAttempt } from '../cluster/queries/last-attempts.js';
 import type {
   NodeEntry,
   QueueEntry,
@@ -49,56 +40,29 @@ import type {
 } from '../cluster/state/entries.js';
 import { findQueue } from '../cluster/state/queues/queue-table.js';
 import { findQueueBlocker } from '../cluster/state/queues/start-blockers.js';
-import type { ClusterState } from '../cluster/state/state.js';
 import type { NodeId, TaskId } from '../model/ids.js';
-import type { Task, TaskSpec } from '../model/model.js';
+import type { TaskSpec } from '../model/model.js';
 import { schedulingQueueOf } from '../model/queue.js';
-import type { ClusterTime } from '../model/time.js';
-import type { Chains } from './chains.js';
-import type { InFlight } from './in-flight/in-flight.js';
 import type { WaitingTask } from './in-flight/new-tasks.js';
+import { hasAttempts, NodeSearch } from './node-search.js';
 import type { IndexedNode } from './nodes/node-group.js';
-import type { NodeIndex, NodeQuery } from './nodes/node-index.js';
+import type { NodeQuery } from './nodes/node-index.js';
 import { takesOneSlot } from './nodes/packing.js';
 import { ClassFeed } from './order/class-feed.js';
-import { type Bucket, type ClassIndex, parkedAt } from './order/class-index.js';
+import type { Bucket } from './order/class-index.js';
 import type { NextTask, TaskOrder } from './order/order.js';
+import type { PassContext } from './pass-context.js';
 import type { FirmReservation } from './room/firm-reservations.js';
-import type { FirstWriter, FirstWriters } from './room/first-writers.js';
-import type { Reservation, Reservations } from './room/reservations.js';
+import type { FirstWriter } from './room/first-writers.js';
+import type { Reservation } from './room/reservations.js';
 
 export interface Placement {
   readonly taskId: TaskId;
   readonly nodeId: NodeId;
 }
 
-/** The parts of the scheduler that a pass uses, and that live longer than one pass. */
-export interface PassContext {
-  readonly state: ClusterState;
-  readonly inFlight: InFlight;
-  readonly nodes: NodeIndex;
-  readonly classes: ClassIndex;
-  readonly reservations: Reservations;
-  readonly firstWriters: FirstWriters;
-  readonly chains: Chains;
-  /**
-   * Tasks that exclude every node on which their class fits, each with the NodeIndex.clock at which
-   * that was found.
-   */
-  readonly parkedTasks: WeakMap<WaitingTask, number>;
-  /** The classes of tasks that exclude nodes. A change of any node can change what they exclude. */
-  readonly excluding: Set<SchedulingClass>;
-  /** Tasks that were parked before this clock must be checked against all nodes again. */
-  readonly exclusionsChangedAt: number;
-  /** The earliest time at which one of those exclusions ends by itself. */
-  exclusionEndsAt: ClusterTime;
-  readonly budget: number;
-  isFeasible(schedulingClass: SchedulingClass): boolean;
-}
-
 /** In each pass, only this many blocked classes try to reserve a node. */
 const MAX_RESERVING_CLASSES = 32;
-
 /** A pass skips a class once this many of its tasks exclude all free nodes, to bound its work. */
 const MAX_SKIPPED_TASKS = 512;
 /**
@@ -115,319 +79,121 @@ export class Pass {
   readonly #context: PassContext;
   readonly #order: TaskOrder;
   readonly #feed: ClassFeed;
+  readonly #search: NodeSearch;
   readonly #pairs: Placement[];
-  readonly #queries = new Map<Requirements, NodeQuery>();
   /** The classes with a task that found no node, in order. */
-  readonly #waiting = new Set<Requirements>();
+  readonly #waitingClasses = new Set<Requirements>();
   /** The classes of which no further task can start in this pass. */
-  readonly #blocked = new Set<Requirements>();
-  readonly #skipped = new Map<Requirements, number>();
+  readonly #blockedClasses = new Set<Requirements>();
+  /** How many retried tasks of each class were skipped because they exclude all free nodes. */
+  readonly #skipCounts = new Map<Requirements, number>();
   /** The reservations for which one start under the queue's limits has been set aside. */
-  readonly #kept = new Set<Reservation | FirmReservation>();
-  /** The reservations of the tasks that wait for their victims, or null if there are none. */
-  readonly #urgent: ReadonlyMap<TaskId, FirmReservation> | null;
-  /** The tasks that this pass has placed on nodes that are outliers for them. */
-  readonly #onOutliers = new Map<NodeEntry, TaskSpec[]>();
-  /** The first writers that this pass has yet to look at, or null if there were none. */
-  #writers: Set<SchedulingClass> | null = null;
-  #reserving = 0;
+  readonly #withKeptStart = new Set<Reservation | FirmReservation>();
+  /** The tasks that wait for preempted jobs to end, or null if there are none (preemptions.ts). */
+  readonly #preemptors: ReadonlyMap<TaskId, FirmReservation> | null;
+  /** The classes whose volumes do not exist yet, and that have had no turn in this pass. */
+  #firstWriters: Set<SchedulingClass> | null = null;
+  #reservingClasses = 0;
   #passedLastAttempts = 0;
-  /** A reservation has ended that may have kept earlier tasks of this pass from starting. */
-  #isOutdated = false;
+  /** Set when a reservation ends that may have kept earlier tasks of this pass from starting. */
+  #mustRestart = false;
 
   /** Placements are appended to `pairs`. */
   constructor(context: PassContext, order: TaskOrder, pairs: Placement[]) {
     this.#context = context;
     this.#order = order;
     this.#pairs = pairs;
-    const urgent = context.reservations.firm.list('preemption');
-    this.#urgent =
-      urgent.length === 0 ? null : new Map(urgent.map((each) => [each.holder.id, each]));
+    this.#search = new NodeSearch(context);
     this.#feed = new ClassFeed(order, context.nodes, context.reservations, context.budget);
+
+    const preemptions = context.reservations.firm.list('preemption');
+    this.#preemptors =
+      preemptions.length === 0
+        ? null
+        : new Map(preemptions.map((reservation) => [reservation.holder.id, reservation]));
   }
 
   /**
-   * Runs the pass. Returns false if the pass stopped before it had looked at every task that could
-   * start.
+   * Returns false if the pass stopped before it had looked at every task that could start.
+   * `arrivals` are the tasks that batches in flight submit or release.
    */
   run(maxPairs: number, arrivals: WaitingTask[]): boolean {
-    const { state, classes } = this.#context;
     const order = this.#order;
-
     order.addFreed();
     order.addArrivals(arrivals);
-    const { waiting } = this.#context.firstWriters;
-    if (waiting.size > 0) {
-      this.#writers = new Set(waiting.keys());
-      for (const each of this.#writers) if (each.placeable > 0) order.add(each);
-    }
+    this.#addFirstWriters();
+    this.#addAwakeBuckets();
 
-    for (const [queue, buckets] of classes.awake) {
-      if (order.isOpen(queue)) this.#include(queue, buckets);
-      // Hold the queue only if the applied state closes it: a batch in flight may yet be rejected.
-      else if (findQueueBlocker(state, findQueue(state.queues, queue) as QueueEntry, state.nowMs))
-        classes.hold(queue);
-    }
-
-    const mayContinue = (): boolean => !this.#isOutdated && !this.#feed.isOverBudget;
     let next = order.peek();
-    for (; next !== null && this.#pairs.length < maxPairs && mayContinue(); next = order.peek()) {
-      if (this.#waitsLikeEarlierTasks(next)) order.skipTask();
-      else if (!this.#keepStart(next)) this.#decide(next);
+    while (next !== null && this.#pairs.length < maxPairs && this.#mayContinue) {
+      this.#step(next);
       this.#feed.fill(schedulingQueueOf(next.requirements));
+      next = order.peek();
     }
 
-    const isComplete = next === null && mayContinue();
-    if (isComplete)
-      for (const each of this.#waiting)
-        if (order.isOpen(schedulingQueueOf(each))) this.#blocked.add(each);
-    for (const bucket of this.#feed.exhausted(this.#blocked)) classes.sleep(bucket);
+    const isComplete = next === null && this.#mayContinue;
+    if (isComplete) this.#blockWaitingClasses();
+    for (const bucket of this.#feed.exhausted(this.#blockedClasses))
+      this.#context.classes.sleep(bucket);
     return isComplete && !this.#feed.hasLeftOut;
   }
 
-  /**
-   * Adds buckets of a queue to this pass. Returns whether any of the buckets is new to the pass.
-   */
-  #include(queue: string, buckets: Iterable<Bucket>): boolean {
-    if (!this.#order.isOpen(queue)) return false;
-
-    const { state, reservations } = this.#context;
-    let isNew = false;
-    for (const bucket of buckets) isNew = this.#feed.include(bucket) || isNew;
-    if (!isNew) return false;
-
-    // Add the holders' classes directly: the feed does not know that they may use their reserved
-    // nodes.
-    for (const { classKey } of reservations.all) {
-      const holder = state.queues.classes.get(classKey);
-      if (holder?.queueEntry.name === queue) this.#order.add(holder);
-    }
-    this.#feed.fill(queue);
-    return true;
+  get #mayContinue(): boolean {
+    return !this.#mustRestart && !this.#feed.isOverBudget;
   }
 
-  #includeAllFor(indexed: IndexedNode): boolean {
-    let isNew = false;
-    for (const bucket of this.#context.classes.bucketsOf(indexed))
-      isNew = this.#include(bucket.queue, [bucket]) || isNew;
-    return isNew;
-  }
-
-  /**
-   * If the holder of a reservation is ahead of this task, sets aside one of the starts that the
-   * queue's limits allow for that holder. Returns whether a start was set aside, in which case
-   * another task may be next.
-   */
-  #keepStart({ task, requirements, schedulingClass }: NextTask): boolean {
-    const { reservations } = this.#context;
-    if (reservations.all.length === 0 && this.#urgent === null) return false;
-    const queue = schedulingQueueOf(task);
-    if (!this.#order.isLimited(queue) || this.#urgent?.has(task.id)) return false;
-
-    for (const each of this.#urgent?.values() ?? []) {
-      if (this.#kept.has(each) || schedulingQueueOf(each.holder) !== queue) continue;
-      this.#kept.add(each);
-      this.#order.keepStart(each.holder);
-      return true;
+  /** Places or skips the next task, or changes the order so that another task may be next. */
+  #step(next: NextTask): void {
+    const { task, schedulingClass } = next;
+    if (this.#savesLastAttempt(next)) {
+      this.#passedLastAttempts++;
+      if (this.#passedLastAttempts <= MAX_PASSED_LAST_ATTEMPTS) {
+        this.#order.skipTask();
+        return;
+      }
     }
 
-    const writer = schedulingClass && this.#context.firstWriters.waiting.get(schedulingClass);
-    if (reservations.findOwn(task, writer?.requirements ?? requirements) !== undefined)
-      return false;
-    for (const each of reservations.findAhead(task)) {
-      if (this.#kept.has(each)) continue;
-      if (this.#findNode(each.spec, this.#queryOf(each.requirements, null)) !== null) continue;
-      this.#kept.add(each);
-      this.#order.keepStart(each.spec);
-      return true;
+    const hasKeptStart = this.#keepStartForHolder(next);
+    if (hasKeptStart) return;
+
+    if (schedulingClass !== null && this.#firstWriters?.has(schedulingClass)) {
+      const outcome = this.#serveFirstWriter(task, schedulingClass);
+      if (outcome !== 'noRoom') return;
     }
-    return false;
+    this.#placeOrSetAside(next);
   }
 
-  /**
-   * Whether the task can be skipped without a search for a node. That is the case if the task is on
-   * its last attempt, many tasks of its class have already been skipped because they wait for a
-   * better node, and no deadline makes the task urgent.
-   */
-  #waitsLikeEarlierTasks({ task, requirements }: NextTask): boolean {
-    if (this.#skipped.size === 0 || !hasAttempts(task)) return false;
-    const skipped = this.#skipped.get(requirements) ?? 0;
-    if (skipped < MAX_SEARCHED_LAST_ATTEMPTS || !isOnLastAttempt(task)) return false;
-
-    const { state } = this.#context;
-    if (Number.isFinite(getDeadline(state, task))) {
-      const node = state.nodes.get(task.status.attempts.at(-1)?.nodeId as NodeId);
-      if (node === undefined || !this.#watchHold(task, node)) return false;
-    }
-    return this.#passedLastAttempts++ < MAX_PASSED_LAST_ATTEMPTS;
-  }
-
-  #excludes(task: WaitingTask, node: NodeEntry): boolean {
-    if (!excludesNode(this.#context.state, task, node)) return false;
-    if (hasAttempts(task)) this.#watchHold(task, node);
-    return true;
-  }
-
-  /**
-   * Returns whether the task stays off this node in order to save its last attempt for a better
-   * node. If so, this also records when that exclusion ends.
-   */
-  #watchHold(task: Task, node: NodeEntry): boolean {
-    const context = this.#context;
-    const until = getLastAttemptHold(context.state, task, node);
-    if (until <= context.state.nowMs) return false;
-    context.exclusionEndsAt = Math.min(context.exclusionEndsAt, until);
-    return true;
-  }
-
-  #decide(next: NextTask): void {
+  #placeOrSetAside(next: NextTask): void {
     const { task, requirements, schedulingClass } = next;
-    const { state, nodes, classes, reservations, parkedTasks } = this.#context;
-    if (
-      schedulingClass &&
-      this.#writers?.has(schedulingClass) &&
-      this.#giveTurn(task, schedulingClass)
-    )
-      return;
+    const search = this.#search;
+    const classQuery = search.getClassQuery(requirements, schedulingClass);
+    const isSelective = search.isSelective(task);
+    const query = isSelective ? search.narrowQuery(task, classQuery) : classQuery;
 
-    const ofClass = this.#queryOf(requirements, schedulingClass);
-    let query = ofClass;
-    let found: IndexedNode | null = null;
-    const accepts = (node: NodeEntry): boolean =>
-      !this.#excludes(task, node) && !(isPaced(state, task, node) && this.#hasStart(node, isPaced));
-    const prefers = (node: NodeEntry): boolean =>
-      !hasBetterNode(state, task, node) &&
-      accepts(node) &&
-      !(hasAttempts(task) && avoidsNode(task, node));
-
-    if (hasAttempts(task)) {
-      const parked = parkedTasks.get(task) ?? 0;
-      const since = parked < this.#context.exclusionsChangedAt ? 0 : parked;
-      query = { ...ofClass, since: Math.max(ofClass.since, since), accepts };
-      found = this.#findNode(task, { ...query, accepts: prefers });
-    } else if (state.health.outliers.size > 0) {
-      query = { ...ofClass, accepts };
-      found =
-        this.#findOutlierToTry(task, query) ?? this.#findNode(task, { ...query, accepts: prefers });
-    }
-    found ??= this.#findNode(task, query);
-
+    const found = isSelective ? search.findPreferred(task, query) : search.find(task, query);
     if (found !== null) {
       this.#place(next, found);
       return;
     }
 
-    if (query !== ofClass && schedulingClass !== null) this.#context.excluding.add(schedulingClass);
-    if (this.#urgent?.has(task.id)) {
+    if (isSelective && schedulingClass !== null) this.#context.excluding.add(schedulingClass);
+    if (this.#preemptors?.has(task.id)) {
       // This task already has a reservation. Skip only the task, because the next task of its class
       // may need a reservation too.
       this.#order.skipTask();
       return;
     }
 
-    if (!this.#waiting.has(requirements) && !this.#reserve(task, query)) return;
-    this.#waiting.add(requirements);
-
-    if (query !== ofClass && nodes.findBest(ofClass) !== null) {
-      // The class fits somewhere, but this task excludes those nodes. If this is a first attempt,
-      // the first attempts behind it would exclude the same nodes, but they may be able to backfill
-      // a reserved node.
-      if (!hasAttempts(task)) {
-        if (reservations.mayAdmit(query, task.options.priority)) this.#skipToBackfill();
-        else this.#order.skipClass();
-        return;
-      }
-
-      if (!parkedTasks.has(task)) this.#feed.parked++;
-      parkedTasks.set(task, nodes.clock);
-      const skipped = (this.#skipped.get(requirements) ?? 0) + 1;
-      this.#skipped.set(requirements, skipped);
-      if (skipped < MAX_SKIPPED_TASKS) this.#order.skipTask();
-      else this.#order.skipClass();
-      return;
+    if (!this.#waitingClasses.has(requirements)) {
+      const outcome = this.#reserveIfNeeded(task, query);
+      if (outcome === 'orderChanged') return;
+      this.#waitingClasses.add(requirements);
     }
 
-    for (const branch of (schedulingClass && classes.get(schedulingClass))?.branches ?? [])
-      if (branch !== null) this.#feed.block(branch);
-    const own = reservations.findOwn(task, requirements);
-    if (
-      own ? nodes.fits(own.indexed, ofClass) : reservations.mayAdmit(ofClass, task.options.priority)
-    ) {
-      this.#skipToBackfill();
-    } else {
-      this.#blocked.add(requirements);
-      this.#order.skipClass();
-    }
-  }
-
-  /**
-   * Gives a first writer its turn, by reserving the room that the job would get now if its volumes
-   * existed. Returns false if there is no such room, and the job's class must be parked.
-   */
-  #giveTurn(task: TaskSpec, writer: SchedulingClass): boolean {
-    const { nodes, reservations, firstWriters } = this.#context;
-    if (!firstWriters.turns.has(writer)) {
-      const { requirements, nodes: allowed } = firstWriters.waiting.get(writer) as FirstWriter;
-      const accepts = (node: NodeEntry): boolean => firstWriters.waitsFor(writer, node);
-      const query = { scope: nodes.scopeOf(requirements), requirements, since: 0, accepts };
-      const found = this.#findNode(task, query);
-      if (found === null) return !this.#reserve(task, query, accepts);
-
-      const fits = (node: NodeEntry): boolean => {
-        const indexed = nodes.get(node);
-        return indexed === found || (indexed?.isReserved === false && nodes.fits(indexed, query));
-      };
-      const node = firstWriters.choose(writer, task, [...allowed].filter(fits));
-
-      const indexed = nodes.get(node) as IndexedNode;
-      nodes.allocate(indexed, requirements);
-      reservations.nodeChanged(indexed);
-
-      const own = reservations.findOwn(task, requirements);
-      if (own !== undefined) {
-        reservations.release(own);
-        this.#isOutdated = true;
-      }
-    }
-
-    this.#writers?.delete(writer);
-    // The job counts towards the limits and the fair share of its queue, although it has not
-    // started yet.
-    this.#order.take();
-    return true;
-  }
-
-  /**
-   * Skips only this task, because a later task of its class may have a timeout that is short enough
-   * to backfill a reserved node.
-   */
-  #skipToBackfill(): void {
-    this.#context.reservations.backfillSkips++;
-    this.#order.skipTask();
-  }
-
-  #findOutlierToTry(spec: TaskSpec, query: NodeQuery): IndexedNode | null {
-    const { state, nodes } = this.#context;
-    for (const node of findNodesToTry(state, spec)) {
-      const indexed = nodes.get(node);
-      if (indexed?.isReserved !== false || !hasBetterNode(state, spec, node)) continue;
-      if (!this.#hasStart(node, hasBetterNode) && nodes.fits(indexed, query)) return indexed;
-    }
-    return null;
-  }
-
-  /** Whether the outlier has an assignment that passes the test and is not applied yet. */
-  #hasStart(node: NodeEntry, test: typeof isPaced): boolean {
-    const { state, inFlight } = this.#context;
-    const starts = [...(this.#onOutliers.get(node) ?? []), ...inFlight.assignedTo(node)];
-    return starts.some((task) => test(state, task, node));
-  }
-
-  #findNode(spec: TaskSpec, query: NodeQuery): IndexedNode | null {
-    const { nodes, reservations } = this.#context;
-    const own = reservations.findOwn(spec, query.requirements);
-    if (own !== undefined && nodes.fits(own.indexed, query)) return own.indexed;
-    return nodes.findBest(query) ?? reservations.findAdmitting(query, spec);
+    const excludesFreeNodes = isSelective && this.#context.nodes.findBest(classQuery) !== null;
+    if (!excludesFreeNodes) this.#parkClass(next, classQuery);
+    else if (hasAttempts(task)) this.#parkRetriedTask(next);
+    else this.#skipFirstAttempts(task, query);
   }
 
   #place(next: NextTask, indexed: IndexedNode): void {
@@ -438,65 +204,273 @@ export class Pass {
     this.#pairs.push({ taskId: task.id, nodeId: node.id });
     chains.onPlaced(next, node, this.#order.nowMs);
     this.#order.take();
-    if (hasBetterNode(this.#context.state, task, node))
-      this.#onOutliers.set(node, [...(this.#onOutliers.get(node) ?? []), task]);
+    this.#search.onPlaced(task, node);
 
     nodes.allocate(indexed, requirements);
-    if (schedulingClass === null)
-      nodes.packing.recordDemand(this.#queryOf(requirements, null).scope, requirements, 1);
+    // The class index records the demand of other tasks, but it will never see this new task.
+    if (schedulingClass === null) {
+      const { scope } = this.#search.getClassQuery(requirements, null);
+      nodes.packing.recordDemand(scope, requirements, 1);
+    }
+
     reservations.planned.push({ node, requirements });
     if (indexed.isReserved) reservations.nodeChanged(indexed);
+    this.#releaseReservationsOf(task, requirements);
+  }
 
-    const firm = this.#urgent?.get(task.id);
-    if (firm !== undefined) {
-      reservations.firm.release(firm);
-      this.#isOutdated = true;
+  #releaseReservationsOf(task: TaskSpec, requirements: Requirements): void {
+    const { reservations } = this.#context;
+    const preemption = this.#preemptors?.get(task.id);
+    if (preemption !== undefined) {
+      reservations.firm.release(preemption);
+      this.#mustRestart = true;
     }
 
     const own = reservations.findOwn(task, requirements);
     if (own === undefined) return;
     reservations.release(own);
-    if (this.#waiting.size > 0) this.#isOutdated = true;
-    else this.#includeAllFor(own.indexed);
+    if (this.#waitingClasses.size > 0) this.#mustRestart = true;
+    else this.#addBucketsFor(own.indexed);
   }
 
-  /** Reserves a node if the task needs one. Returns false if other tasks must be decided first. */
-  #reserve(spec: TaskSpec, query: NodeQuery, accepts: NodeQuery['accepts'] = null): boolean {
-    const { reservations } = this.#context;
-    const { requirements } = query;
-    if (
-      takesOneSlot(requirements) ||
-      reservations.findOwn(spec, requirements) !== undefined ||
-      !this.#context.nodes.isFeasible(query.scope, requirements) ||
-      this.#reserving++ >= MAX_RESERVING_CLASSES
-    )
-      return true;
+  /** Handles a task whose class fits on no unreserved node. */
+  #parkClass({ task, requirements, schedulingClass }: NextTask, classQuery: NodeQuery): void {
+    const { nodes, classes, reservations } = this.#context;
+    const indexedClass = schedulingClass === null ? undefined : classes.get(schedulingClass);
+    for (const branch of indexedClass?.branches ?? []) {
+      if (branch !== null) this.#feed.block(branch);
+    }
 
-    const indexed = reservations.choose(query, spec.options.priority, [...this.#waiting]);
-    if (indexed === null) return true;
+    const own = reservations.findOwn(task, requirements);
+    const mayUseReservedNode = own
+      ? nodes.fits(own.indexed, classQuery)
+      : reservations.mayAdmit(classQuery, task.options.priority);
+    if (mayUseReservedNode) {
+      this.#skipToBackfill();
+    } else {
+      this.#blockedClasses.add(requirements);
+      this.#order.skipClass();
+    }
+  }
+
+  /** Handles a retried task that excludes all free nodes, which its class may still use. */
+  #parkRetriedTask({ task, requirements }: NextTask): void {
+    const { nodes, parkedTasks } = this.#context;
+    if (!parkedTasks.has(task)) this.#feed.parked++;
+    parkedTasks.set(task, nodes.clock);
+
+    const skipCount = (this.#skipCounts.get(requirements) ?? 0) + 1;
+    this.#skipCounts.set(requirements, skipCount);
+    if (skipCount < MAX_SKIPPED_TASKS) this.#order.skipTask();
+    else this.#order.skipClass();
+  }
+
+  /**
+   * Handles a first attempt that excludes all free nodes. The first attempts behind it would
+   * exclude the same nodes, so their only chance is a reserved node.
+   */
+  #skipFirstAttempts(task: TaskSpec, query: NodeQuery): void {
+    if (this.#context.reservations.mayAdmit(query, task.options.priority)) this.#skipToBackfill();
+    else this.#order.skipClass();
+  }
+
+  /**
+   * Skips only this task. A later task of its class may have such a short timeout that it can run
+   * on a reserved node without delaying the holder, which is called *backfill*.
+   */
+  #skipToBackfill(): void {
+    this.#context.reservations.backfillSkips++;
+    this.#order.skipTask();
+  }
+
+  /** After a complete pass, a class that is still waiting in an open queue can only lack a node. */
+  #blockWaitingClasses(): void {
+    for (const waiting of this.#waitingClasses) {
+      if (this.#order.isOpen(schedulingQueueOf(waiting))) this.#blockedClasses.add(waiting);
+    }
+  }
+
+  /**
+   * Guesses, without a search, that the task will save its last attempt for a better node, because
+   * many tasks of its class have already been skipped, and no deadline makes the task urgent.
+   */
+  #savesLastAttempt({ task, requirements }: NextTask): boolean {
+    if (this.#skipCounts.size === 0 || !hasAttempts(task)) return false;
+    const skipCount = this.#skipCounts.get(requirements) ?? 0;
+    if (skipCount < MAX_SEARCHED_LAST_ATTEMPTS || !isOnLastAttempt(task)) return false;
+
+    const { state } = this.#context;
+    if (!Number.isFinite(getDeadline(state, task))) return true;
+    const lastNode = state.nodes.get(task.status.attempts.at(-1)?.nodeId as NodeId);
+    return lastNode !== undefined && this.#search.watchLastAttempt(task, lastNode);
+  }
+
+  /**
+   * Reserves a node for a task that has found none, if smaller tasks could starve it. The result
+   * 'orderChanged' means that nothing was reserved, because other tasks may have to go first.
+   */
+  #reserveIfNeeded(
+    task: TaskSpec,
+    query: NodeQuery,
+    accepts: NodeQuery['accepts'] = null,
+  ): 'done' | 'orderChanged' {
+    const { nodes, reservations } = this.#context;
+    const { scope, requirements } = query;
+    if (takesOneSlot(requirements)) return 'done';
+    if (reservations.findOwn(task, requirements) !== undefined) return 'done';
+    if (!nodes.isFeasible(scope, requirements)) return 'done';
+    if (this.#reservingClasses >= MAX_RESERVING_CLASSES) return 'done';
+    this.#reservingClasses++;
+
+    const indexed = reservations.choose(query, task.options.priority, [...this.#waitingClasses]);
+    if (indexed === null) return 'done';
 
     // A sleeping class that could use this node may be ahead of this task's class.
-    if (this.#includeAllFor(indexed)) return false;
-    if (reservations.reserve(spec, requirements, indexed, accepts)) this.#isOutdated = true;
+    const hasAddedBuckets = this.#addBucketsFor(indexed);
+    if (hasAddedBuckets) return 'orderChanged';
+
+    const hasDisplacedOthers = reservations.reserve(task, requirements, indexed, accepts);
+    if (hasDisplacedOthers) this.#mustRestart = true;
+    return 'done';
+  }
+
+  /**
+   * If the holder of a reservation is ahead of this task, sets aside one of the starts that the
+   * queue's limits allow for that holder. Returns whether a start was set aside.
+   */
+  #keepStartForHolder({ task, requirements, schedulingClass }: NextTask): boolean {
+    const { reservations, firstWriters } = this.#context;
+    if (reservations.all.length === 0 && this.#preemptors === null) return false;
+    const queue = schedulingQueueOf(task);
+    if (!this.#order.isLimited(queue) || this.#preemptors?.has(task.id)) return false;
+
+    for (const preemption of this.#preemptors?.values() ?? []) {
+      if (this.#withKeptStart.has(preemption)) continue;
+      if (schedulingQueueOf(preemption.holder) !== queue) continue;
+      this.#withKeptStart.add(preemption);
+      this.#order.keepStart(preemption.holder);
+      return true;
+    }
+
+    const writer = schedulingClass && firstWriters.waiting.get(schedulingClass);
+    const isHolder = reservations.findOwn(task, writer?.requirements ?? requirements) !== undefined;
+    if (isHolder) return false;
+
+    for (const reservation of reservations.findAhead(task)) {
+      if (this.#withKeptStart.has(reservation)) continue;
+      const query = this.#search.getClassQuery(reservation.requirements, null);
+      const canHolderStart = this.#search.find(reservation.spec, query) !== null;
+      if (canHolderStart) continue;
+      this.#withKeptStart.add(reservation);
+      this.#order.keepStart(reservation.spec);
+      return true;
+    }
+    return false;
+  }
+
+  /**
+   * A *first writer* is a job that cannot start because its volumes do not exist yet. When its turn
+   * comes, the room that it would get is reserved, and the volumes are then created on that node.
+   */
+  #serveFirstWriter(task: TaskSpec, writer: SchedulingClass): 'served' | 'orderChanged' | 'noRoom' {
+    const { nodes, firstWriters } = this.#context;
+    if (!firstWriters.turns.has(writer)) {
+      const { requirements } = firstWriters.waiting.get(writer) as FirstWriter;
+      const accepts = (node: NodeEntry): boolean => firstWriters.waitsFor(writer, node);
+      const query = { scope: nodes.scopeOf(requirements), requirements, since: 0, accepts };
+      const found = this.#search.find(task, query);
+      if (found === null) {
+        const outcome = this.#reserveIfNeeded(task, query, accepts);
+        return outcome === 'orderChanged' ? outcome : 'noRoom';
+      }
+      this.#allocateForFirstWriter(task, writer, query, found);
+    }
+
+    this.#firstWriters?.delete(writer);
+    // The job counts towards the limits and the fair share of its queue, although it has not
+    // started yet.
+    this.#order.take();
+    return 'served';
+  }
+
+  /** `found` has room for the job, but another node with room may be better for the volumes. */
+  #allocateForFirstWriter(
+    task: TaskSpec,
+    writer: SchedulingClass,
+    query: NodeQuery,
+    found: IndexedNode,
+  ): void {
+    const { nodes, reservations, firstWriters } = this.#context;
+    const { requirements, nodes: allowed } = firstWriters.waiting.get(writer) as FirstWriter;
+    const fits = (node: NodeEntry): boolean => {
+      const indexed = nodes.get(node);
+      if (indexed === found) return true;
+      return indexed !== undefined && !indexed.isReserved && nodes.fits(indexed, query);
+    };
+    const node = firstWriters.choose(writer, task, [...allowed].filter(fits));
+
+    const indexed = nodes.get(node) as IndexedNode;
+    nodes.allocate(indexed, requirements);
+    reservations.nodeChanged(indexed);
+
+    const own = reservations.findOwn(task, requirements);
+    if (own !== undefined) {
+      reservations.release(own);
+      this.#mustRestart = true;
+    }
+  }
+
+  #addFirstWriters(): void {
+    const { waiting } = this.#context.firstWriters;
+    if (waiting.size === 0) return;
+
+    this.#firstWriters = new Set(waiting.keys());
+    for (const writer of this.#firstWriters) {
+      if (writer.placeable > 0) this.#order.add(writer);
+    }
+  }
+
+  #addAwakeBuckets(): void {
+    const { state, classes } = this.#context;
+    for (const [queue, buckets] of classes.awake) {
+      if (this.#order.isOpen(queue)) {
+        this.#addBuckets(queue, buckets);
+        continue;
+      }
+
+      // Hold the queue only if the applied state closes it: a batch in flight may yet be rejected.
+      const entry = findQueue(state.queues, queue) as QueueEntry;
+      if (findQueueBlocker(state, entry, state.nowMs)) classes.hold(queue);
+    }
+  }
+
+  /** Adds all buckets that may use this node. Returns whether any of them is new to the pass. */
+  #addBucketsFor(indexed: IndexedNode): boolean {
+    let hasAdded = false;
+    for (const bucket of this.#context.classes.bucketsOf(indexed)) {
+      if (this.#addBuckets(bucket.queue, [bucket])) hasAdded = true;
+    }
+    return hasAdded;
+  }
+
+  /** Adds buckets of one queue. Returns whether any of them is new to the pass. */
+  #addBuckets(queue: string, buckets: Iterable<Bucket>): boolean {
+    if (!this.#order.isOpen(queue)) return false;
+
+    let hasAdded = false;
+    for (const bucket of buckets) {
+      if (this.#feed.include(bucket)) hasAdded = true;
+    }
+    if (!hasAdded) return false;
+
+    // Add the holders' classes directly: the feed does not know that they may use their reserved
+    // nodes.
+    const { state, reservations } = this.#context;
+    for (const { classKey } of reservations.all) {
+      const holder = state.queues.classes.get(classKey);
+      if (holder?.queueEntry.name === queue) this.#order.add(holder);
+    }
+    this.#feed.fill(queue);
     return true;
   }
-
-  #queryOf(requirements: Requirements, schedulingClass: SchedulingClass | null): NodeQuery {
-    let query = this.#queries.get(requirements);
-    if (query === undefined) {
-      const { state, nodes, classes } = this.#context;
-      const known = schedulingClass === null ? undefined : classes.get(schedulingClass);
-      const scope = known?.scope ?? nodes.scopeOf(requirements);
-      // For a new task, use the parking time of the class with the same requirements but no CPU and
-      // memory: where that does not fit, the new task does not either.
-      const smaller = schedulingClass ?? state.queues.classes.get(scope.key);
-      const branch = smaller && classes.get(smaller)?.branches.find((each) => each !== null);
-      query = { scope, requirements, since: branch ? parkedAt(branch.values) : 0, accepts: null };
-      this.#queries.set(requirements, query);
-    }
-    return query;
-  }
 }
-
-const hasAttempts = (task: WaitingTask): task is Task =>
-  ((task as Partial<Task>).status?.attempts.length ?? 0) > 0;

@@ -1,15 +1,15 @@
 /*
  * Prefetching. Suppose that a worker with one slot runs mails that take a millisecond each, and a
- * commit takes four. If the worker got each mail only after it had reported the one before, the slot
- * would idle most of the time. So the leader assigns it some more mails than it has slots.
+ * commit takes four. If the worker got each mail only after it had reported the one before, the
+ * slot would idle most of the time. So the leader assigns it some more mails than it has slots.
  *
- * A prefetched task is an ordinary assignment with a mark. It counts in its node's load, so the node
- * has no free slot until all its prefetched tasks have started. The worker starts them in order as
- * slots become free, and hands back those that wait too long (worker/task/prefetched.ts).
+ * A prefetched task is an ordinary assignment with a mark. It counts in its node's load, so the
+ * node has no free slot until all its prefetched tasks have started. The worker starts them in
+ * order as slots become free, and hands back those that wait too long (worker/task/prefetched.ts).
  *
  * The plan follows a complete scheduling pass, so no task that is left has a free slot anywhere. It
- * considers only the nodes that report a success in this very batch. It takes the next task from the
- * usual order (order.ts):
+ * considers only the nodes that report a success in this very batch. It takes the next task from
+ * the usual order (order.ts):
  *
  *   one of the nodes can prefetch it     it is assigned there
  *   none can                             every node that could run it gets no more tasks
@@ -28,7 +28,8 @@
  * - A node whose handler has become slow reports no success, and so gets nothing more.
  * - Run times are in the leader's memory only. `assign` checks everything else again.
  *
- * Rules: docs/reference/placement-rules.md#prefetching. Reasons: docs/decisions/scheduling.md#prefetching.
+ * Rules: docs/reference/placement-rules.md#prefetching. Reasons:
+ * docs/decisions/scheduling.md#prefetching.
  */
 
 import {
@@ -56,7 +57,7 @@ import type { ClusterTime } from '../model/time.js';
 import { groupByRequirements } from './in-flight/new-tasks.js';
 import { LessUrgentWork } from './less-urgent.js';
 import { type NextTask, TaskOrder } from './order/order.js';
-import type { PassContext } from './pass.js';
+import type { PassContext } from './pass-context.js';
 import type { Offers } from './room/offers.js';
 import { listReservedCapacity } from './room/reserved-capacity.js';
 
@@ -100,10 +101,13 @@ export class Prefetcher {
   record(node: NodeEntry, runTimes: readonly RunTime[], nowMs: ClusterTime): void {
     const known = this.#runTimes.get(node) ?? new Map();
     this.#runTimes.set(node, known);
-    for (const [handler, { at }] of known) if (at < nowMs - RUN_TIME_TTL_MS) known.delete(handler);
-    for (const { handler, ms } of runTimes)
+    for (const [handler, { at }] of known) {
+      if (at < nowMs - RUN_TIME_TTL_MS) known.delete(handler);
+    }
+    for (const { handler, ms } of runTimes) {
       if (ms > TARGET_WAIT_MS) known.delete(handler);
       else if (node.capabilities?.handlers.includes(handler)) known.set(handler, { ms, at: nowMs });
+    }
   }
 
   /**
@@ -118,9 +122,10 @@ export class Prefetcher {
   ): AssignedPair[] {
     const { state, inFlight, firstWriters, chains } = this.#context;
     const { active } = state.queues;
-    // First writers and unbound replicas wait for a free slot too, but have no place in the order.
-    if (active.size > MAX_CLASSES || firstWriters.waiting.size > 0 || this.#offers.hasReplicas)
-      return [];
+    // Jobs whose volumes do not exist yet (first-writers.ts) and replicas that could change nodes
+    // (offers.ts) wait for a free slot too, but the order does not list them.
+    const hasUnlistedWork = firstWriters.waiting.size > 0 || this.#offers.hasReplicas;
+    if (active.size > MAX_CLASSES || hasUnlistedWork) return [];
 
     const candidates = new Set(this.#findCandidates(commands, placed, nowMs));
     if (candidates.size === 0) return [];
@@ -144,13 +149,18 @@ export class Prefetcher {
       const { node, load } = chosen;
       addUsage(load, next.requirements, 1);
       pairs.push({ taskId: next.task.id, nodeId: node.id, prefetched: true });
-      const queues = this.#latestQueues.get(node) ?? [];
-      if (queues.push(schedulingQueueOf(next.requirements)) > MAX_PREFETCHED_TASKS) queues.shift();
-      this.#latestQueues.set(node, queues);
+      this.#rememberQueue(node, schedulingQueueOf(next.requirements));
       chains.onPlaced(next, node, nowMs);
       order.take();
     }
     return pairs;
+  }
+
+  #rememberQueue(node: NodeEntry, queue: string): void {
+    const queues = this.#latestQueues.get(node) ?? [];
+    queues.push(queue);
+    if (queues.length > MAX_PREFETCHED_TASKS) queues.shift();
+    this.#latestQueues.set(node, queues);
   }
 
   /**
@@ -166,17 +176,20 @@ export class Prefetcher {
     const arriving = groupByRequirements(arrivals).filter(
       ({ requirements }) => !isPaused(state.paused, schedulingQueueOf(requirements)),
     );
-    for (const { requirements } of arriving) dropAwaited(candidates, requirements, false);
+    for (const { requirements } of arriving) dropAwaited(candidates, requirements);
 
     const startable: SchedulingClass[] = [];
-    for (const each of state.queues.active) {
-      const { name } = each.queueEntry;
+    for (const schedulingClass of state.queues.active) {
+      const { name } = schedulingClass.queueEntry;
       if (isPaused(state.paused, name)) continue;
-      order.add(each);
-      const waitsForLimit = this.#waitsForLimit(each, order, nowMs);
-      dropAwaited(candidates, each, waitsForLimit);
-      if (waitsForLimit || (order.isOpen(name) && each.placeable > each.heldByGroup))
-        startable.push(each);
+      order.add(schedulingClass);
+      const waitsForLimit = this.#waitsForLimit(schedulingClass, order, nowMs);
+      dropAwaited(candidates, schedulingClass, waitsForLimit);
+      if (
+        waitsForLimit ||
+        (order.isOpen(name) && schedulingClass.placeable > schedulingClass.heldByGroup)
+      )
+        startable.push(schedulingClass);
     }
 
     return new LessUrgentWork(this.#context, startable, arriving);
@@ -193,7 +206,9 @@ export class Prefetcher {
       const change = this.#context.inFlight.usedBy(node)?.used.slots ?? 0;
       const excess = node.used.slots + change - node.capacity.slots;
       if (excess <= 0) this.#latestQueues.delete(node);
-      else for (const queue of queues.slice(-excess)) addToSum(counts, queue, 1);
+      else {
+        for (const queue of queues.slice(-excess)) addToSum(counts, queue, 1);
+      }
     }
     return counts;
   }
@@ -209,11 +224,12 @@ export class Prefetcher {
     nowMs: ClusterTime,
   ): boolean {
     const { name, active } = queueEntry;
-    return (
-      order.isLimited(name) &&
-      (heldByGroup > 0 || !order.isOpen(name)) &&
-      (active > 0 || nextLimitOpensAt(this.#context.state.queues) <= nowMs + LIMIT_HORIZON_MS)
-    );
+    if (!order.isLimited(name)) return false;
+    const isHeldBack = heldByGroup > 0 || !order.isOpen(name);
+    if (!isHeldBack) return false;
+
+    // The limit opens when an active task ends, or when enough time has passed.
+    return active > 0 || nextLimitOpensAt(this.#context.state.queues) <= nowMs + LIMIT_HORIZON_MS;
   }
 
   /**
@@ -228,23 +244,31 @@ export class Prefetcher {
     nowMs: ClusterTime,
   ): Candidate | null {
     const isAwaited = mayPrefetch ? this.#context.chains.findAwaited(next, nowMs) : null;
-    for (const each of candidates) {
-      if (isAwaited !== null && this.#hasRoom(each, next, nowMs) && !isAwaited(each.node)) {
-        candidates.delete(each);
-        candidates.add(each);
-        return each;
+    for (const candidate of candidates) {
+      if (
+        isAwaited !== null &&
+        this.#hasRoom(candidate, next, nowMs) &&
+        !isAwaited(candidate.node)
+      ) {
+        candidates.delete(candidate);
+        candidates.add(candidate);
+        return candidate;
       }
-      if (lacksOnlySlots(each.node, next.requirements, each.load)) candidates.delete(each);
+      if (lacksOnlySlots(candidate.node, next.requirements, candidate.load))
+        candidates.delete(candidate);
     }
     return null;
   }
 
-  #findCandidates(
+  /**
+   * Counts, for each node, the slots in which these commands report the success of a quick task.
+   */
+  #countQuickSlots(
     commands: readonly Command[],
     placed: readonly AssignedPair[],
     nowMs: ClusterTime,
-  ): Candidate[] {
-    const { state, inFlight, nodes, reservations } = this.#context;
+  ): Map<NodeEntry, number> {
+    const { state } = this.#context;
     const successes = new Map<NodeEntry, number>();
     for (const command of commands) {
       if (command.type !== 'report' || successes.size >= MAX_NODES) continue;
@@ -253,32 +277,46 @@ export class Prefetcher {
       const count = command.items.filter((item) => item.state === 'succeeded').length;
       if (count > 0) successes.set(node, Math.min(count, node.capacity.slots));
     }
-    if (successes.size === 0) return [];
+    if (successes.size === 0) return successes;
 
     // A freed slot that has just gone to other work will not take a prefetched task soon.
     for (const { taskId, nodeId } of placed) {
       const node = state.nodes.get(nodeId) as NodeEntry;
-      const [count, task] = [successes.get(node), state.tasks.get(taskId)];
-      if (count !== undefined && task && this.#getRunMs(node, handlerOf(task.run), nowMs) === null)
-        successes.set(node, count - 1);
+      const count = successes.get(node);
+      const task = state.tasks.get(taskId);
+      if (count === undefined || task === undefined) continue;
+      const isQuick = this.#getRunMs(node, handlerOf(task.run), nowMs) !== null;
+      if (!isQuick) successes.set(node, count - 1);
     }
-    for (const { node, task } of inFlight.listAssigned())
+    return successes;
+  }
+
+  #findCandidates(
+    commands: readonly Command[],
+    placed: readonly AssignedPair[],
+    nowMs: ClusterTime,
+  ): Candidate[] {
+    const { state, inFlight, nodes, reservations } = this.#context;
+    const successes = this.#countQuickSlots(commands, placed, nowMs);
+    if (successes.size === 0) return [];
+
+    for (const { node, task } of inFlight.listAssigned()) {
       if (!survivesLoss(task)) successes.delete(node);
+    }
 
     const candidates: Candidate[] = [];
     for (const [node, quickSlots] of successes) {
-      if (quickSlots <= 0 || nodes.get(node)?.isClosed !== false) continue;
+      const takesTasks = nodes.get(node)?.isClosed === false;
+      if (quickSlots <= 0 || !takesTasks) continue;
+
       const load = copyLoad(node);
       const change = inFlight.usedBy(node);
       if (change !== null) addLoad(load, change);
 
-      if (
-        load.used.slots >= node.capacity.slots &&
-        acceptsPrefetched(state, node) &&
-        listReservedCapacity(node, reservations, nowMs).length === 0 &&
-        !hasFragileJob(node)
-      )
-        candidates.push({ node, load, quickSlots });
+      const isFull = load.used.slots >= node.capacity.slots;
+      if (!isFull || !acceptsPrefetched(state, node)) continue;
+      const hasReservedRoom = listReservedCapacity(node, reservations, nowMs).length > 0;
+      if (!hasReservedRoom && !hasFragileJob(node)) candidates.push({ node, load, quickSlots });
     }
     return candidates;
   }
@@ -286,11 +324,8 @@ export class Prefetcher {
   #hasRoom({ node, load, quickSlots }: Candidate, next: NextTask, nowMs: ClusterTime): boolean {
     const runMs = this.#getRunMs(node, handlerOf(next.task.run), nowMs);
     const position = load.used.slots - node.capacity.slots + 1;
-    return (
-      runMs !== null &&
-      position * runMs <= TARGET_WAIT_MS * quickSlots &&
-      canPrefetchOn(node, next.requirements, load)
-    );
+    const wouldStartInTime = runMs !== null && position * runMs <= TARGET_WAIT_MS * quickSlots;
+    return wouldStartInTime && canPrefetchOn(node, next.requirements, load);
   }
 
   /** Returns null unless the handler has recently succeeded quickly on the node. */
@@ -305,16 +340,18 @@ export class Prefetcher {
  * or for a resource that a running task holds there. When that wait ends, prefetched tasks would be
  * in the task's way.
  */
-function dropAwaited(candidates: Set<Candidate>, task: Requirements, waitsForLimit: boolean): void {
-  for (const each of candidates)
-    if (
-      canEverFit(each.node, task) &&
-      (waitsForLimit || !lacksOnlySlots(each.node, task, each.load))
-    )
-      candidates.delete(each);
+function dropAwaited(candidates: Set<Candidate>, task: Requirements, waitsForLimit = false): void {
+  for (const candidate of candidates) {
+    const { node, load } = candidate;
+    if (!canEverFit(node, task)) continue;
+    if (waitsForLimit || !lacksOnlySlots(node, task, load)) candidates.delete(candidate);
+  }
 }
 
+/** Whether the node has a job that would fail permanently if the worker crashed. */
 function hasFragileJob({ assigned }: NodeEntry): boolean {
-  for (const task of assigned.values()) if (!survivesLoss(task)) return true;
+  for (const task of assigned.values()) {
+    if (!survivesLoss(task)) return true;
+  }
   return false;
 }

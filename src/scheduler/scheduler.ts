@@ -1,3 +1,21 @@
+/*
+ * Chooses nodes for pending tasks (docs/guides/scheduling.md). Suppose that a million tasks wait in
+ * a full cluster, and one task ends. To refill that slot cheaply, the scheduler keeps indexes of
+ * the nodes and of the *classes*, which are the tasks of one queue with the same requirements. The
+ * state tells the scheduler which nodes and classes have changed. Each call of `plan` then takes
+ * these steps:
+ *
+ * 1. If preempted jobs have made room for urgent tasks, place only those tasks.
+ * 2. Read the changed nodes and classes into the indexes.
+ * 3. Place the *quarantined* tasks, which must run alone because a worker crashed while running
+ *    them.
+ * 4. Wake the classes that may fit on the nodes that have *opened*, which means gained room.
+ * 5. Run a pass over the classes that are awake (pass.ts).
+ *
+ * The scheduler never changes the state. It plans as if the batches *in flight*, which are proposed
+ * but not yet applied, had already taken effect.
+ */
+
 import type { PlacementObserver, SchedulingClass } from '../cluster/state/entries.js';
 import type { ClusterState, NodeEntry } from '../cluster/state/state.js';
 import type { NodeId } from '../model/ids.js';
@@ -9,18 +27,19 @@ import { Chains } from './chains.js';
 import { InFlight } from './in-flight/in-flight.js';
 import type { WaitingTask } from './in-flight/new-tasks.js';
 import { type IndexedNode, SLOTS } from './nodes/node-group.js';
-import { NodeIndex } from './nodes/node-index.js';
+import { NO_VERSION, NodeIndex } from './nodes/node-index.js';
 import { takesOneSlot } from './nodes/packing.js';
 import { ClassIndex } from './order/class-index.js';
 import { TaskOrder } from './order/order.js';
-import { Pass, type PassContext, type Placement } from './pass.js';
+import { Pass, type Placement } from './pass.js';
+import type { PassContext } from './pass-context.js';
 import { Prefetcher } from './prefetch.js';
 import { FirmReservations, withReserved } from './room/firm-reservations.js';
 import { FirstWriters } from './room/first-writers.js';
 import { Offers } from './room/offers.js';
 import { Preemptions } from './room/preemptions.js';
 import { planQuarantined } from './room/quarantine.js';
-import { type Opening, Reservations } from './room/reservations.js';
+import { ANY_GAIN, type Opening, Reservations } from './room/reservations.js';
 import { canExpire, isWholeNode, listReservedCapacity } from './room/reserved-capacity.js';
 
 export interface SchedulerOptions {
@@ -38,11 +57,6 @@ const DEFAULT_BUDGET = 1024;
 const MAX_QUARANTINED_PAIRS = 256;
 const QUARANTINE_SAMPLE_SIZE = 16;
 
-/**
- * Chooses nodes for pending tasks (docs/guides/scheduling.md). The scheduler keeps indexes between
- * passes, so that the cost of a pass depends only on what has changed. The indexes are derived from
- * the state, and the scheduler never changes the state.
- */
 export class Scheduler implements PlacementObserver, PassContext {
   readonly state: ClusterState;
   readonly inFlight: InFlight;
@@ -58,6 +72,7 @@ export class Scheduler implements PlacementObserver, PassContext {
   readonly excluding = new Set<SchedulingClass>();
   exclusionsChangedAt = 0;
   exclusionEndsAt = Number.POSITIVE_INFINITY;
+  /** The NodeIndex.version at which the tasks that exclude nodes were last reviewed. */
   #exclusionsVersion = 0;
   readonly budget: number;
   readonly isConnected: (node: NodeId) => boolean;
@@ -93,7 +108,7 @@ export class Scheduler implements PlacementObserver, PassContext {
       inFlight,
       firm,
       isConnected,
-      (indexed) => this.classes.nodeOpened(indexed, -1),
+      (indexed) => this.classes.nodeOpened(indexed, ANY_GAIN),
     );
 
     this.#changedClasses = new Set(state.queues.active);
@@ -128,7 +143,7 @@ export class Scheduler implements PlacementObserver, PassContext {
   }
 
   exclusionsChanged(): void {
-    this.#exclusionsVersion = -1;
+    this.#exclusionsVersion = NO_VERSION;
     this.#offers.placesChanged();
   }
 
@@ -162,9 +177,11 @@ export class Scheduler implements PlacementObserver, PassContext {
 
     const urgent = this.reservations.firm.list('preemption').map(({ holder }) => holder);
     if (urgent.some(({ id }) => id === spec.id)) return undefined;
-    for (const each of [...urgent, ...this.reservations.findAhead(spec).map((each) => each.spec)]) {
-      order.keepStart(each);
-      if (!order.allows(spec)) return each;
+
+    const large = this.reservations.findAhead(spec).map((reservation) => reservation.spec);
+    for (const holder of [...urgent, ...large]) {
+      order.keepStart(holder);
+      if (!order.allows(spec)) return holder;
     }
     return undefined;
   }
@@ -206,16 +223,22 @@ export class Scheduler implements PlacementObserver, PassContext {
 
     const arrivals = this.inFlight.arrivals();
     // PERF: most passes of a full cluster end here.
-    const mayStart =
-      hasWriters ||
-      (arrivals.length > 0 && (this.nodes.hasFreeSlots || !arrivals.every(takesOneSlot)));
-    if (classes.awake.size === 0 && !mayStart && !this.inFlight.opensGroups) return pairs;
+    const hasWaitingWork = classes.awake.size > 0 || hasWriters || this.inFlight.opensGroups;
+    if (!hasWaitingWork && !this.#mayStartOrReserve(arrivals)) return pairs;
 
     const order = new TaskOrder(state, this.inFlight, nowMs, this.prefetcher.countWaiting());
-    if (!new Pass(this, order, pairs).run(maxPairs, arrivals)) this.hasMore = true;
+    const isComplete = new Pass(this, order, pairs).run(maxPairs, arrivals);
+    if (!isComplete) this.hasMore = true;
+
     // Read these nodes again in the next pass, because the plan may be rejected.
     for (const { node } of reservations.planned) this.#changedNodes.add(node);
     return pairs;
+  }
+
+  /** Without a free slot, new tasks matter only if they are large enough to reserve a node. */
+  #mayStartOrReserve(arrivals: readonly WaitingTask[]): boolean {
+    if (arrivals.length === 0) return false;
+    return this.nodes.hasFreeSlots || !arrivals.every(takesOneSlot);
   }
 
   /**
@@ -231,11 +254,16 @@ export class Scheduler implements PlacementObserver, PassContext {
     }
   }
 
+  /**
+   * Updates the index with the changed nodes, and adds those that have gained room to `opened`.
+   * Returns false if the budget did not suffice for all new nodes.
+   */
   #readNodes(nowMs: ClusterTime, opened: Opening[]): boolean {
     let added = 0;
     for (const node of this.#changedNodes) {
       const known = this.nodes.get(node);
-      if (known === undefined && ++added > this.budget) return false;
+      if (known === undefined) added++;
+      if (added > this.budget) return false;
 
       const inFlight = this.inFlight.usedBy(node);
       this.#offers.update(node, inFlight, nowMs);
@@ -253,13 +281,14 @@ export class Scheduler implements PlacementObserver, PassContext {
       const isClosed =
         (isQuarantined && !hasRule(this.state, 'servicesIgnoreQuarantine')) ||
         !this.isConnected(node.id);
-      const gain = this.nodes.update(node, load, isClosed, this.#reopened.delete(node));
+      const wasReopened = this.#reopened.delete(node);
+      const gain = this.nodes.update(node, load, isClosed, wasReopened);
 
       const indexed = this.nodes.get(node);
       if (indexed === undefined || isClosed) continue;
       if (indexed.isReserved) this.reservations.nodeChanged(indexed);
       else if (gain === 'nothing') continue;
-      const slotsBefore = gain === 'slots' && !indexed.isReserved ? freeSlots : -1;
+      const slotsBefore = gain === 'slots' && !indexed.isReserved ? freeSlots : ANY_GAIN;
       this.classes.nodeOpened(indexed, slotsBefore);
       opened.push({ indexed, slotsBefore });
     }
@@ -272,25 +301,32 @@ export class Scheduler implements PlacementObserver, PassContext {
    * node may make the avoided node acceptable.
    */
   #reviewExclusions(nowMs: ClusterTime, opened: Opening[]): void {
-    if (this.exclusionEndsAt <= this.state.nowMs) this.exclusionEndsAt = Number.POSITIVE_INFINITY;
-    else if (this.#exclusionsVersion === this.nodes.version) return;
+    const hasExpired = this.exclusionEndsAt <= this.state.nowMs;
+    const haveNodesChanged = this.#exclusionsVersion !== this.nodes.version;
+    if (!hasExpired && !haveNodesChanged) return;
+    if (hasExpired) this.exclusionEndsAt = Number.POSITIVE_INFINITY;
 
-    for (const [{ pausedUntil }, node] of this.state.health.outliers)
+    for (const [{ pausedUntil }, node] of this.state.health.outliers) {
       if (pausedUntil > 0) this.reopen(node);
+    }
     this.#readNodes(nowMs, opened);
 
     this.#exclusionsVersion = this.nodes.version;
-    this.exclusionsChangedAt = ++this.nodes.clock;
-    for (const each of this.excluding) this.#changedClasses.add(each);
+    this.nodes.clock++;
+    this.exclusionsChangedAt = this.nodes.clock;
+    for (const schedulingClass of this.excluding) this.#changedClasses.add(schedulingClass);
   }
 
+  /** Updates the index with the changed classes. Returns false if the budget did not suffice. */
   #readClasses(): boolean {
     let added = 0;
     for (const schedulingClass of this.#changedClasses) {
       if (added >= this.budget) return false;
       this.#changedClasses.delete(schedulingClass);
       this.excluding.delete(schedulingClass);
-      if (this.classes.update(schedulingClass, this.reservations.all.length > 0)) added++;
+      const hasReservations = this.reservations.all.length > 0;
+      const isNew = this.classes.update(schedulingClass, hasReservations);
+      if (isNew) added++;
     }
     return true;
   }
@@ -313,7 +349,7 @@ export class Scheduler implements PlacementObserver, PassContext {
     });
 
     const { pairs, reserved } = plan;
-    for (const each of before) firm.release(each);
+    for (const reservation of before) firm.release(reservation);
     for (const { task, node } of pairs.concat(reserved ?? [])) firm.add('quarantine', node, task);
     this.#readNodes(nowMs, opened);
     for (const { task, node } of pairs) nodes.allocate(nodes.get(node) as IndexedNode, task);

@@ -24,11 +24,14 @@ export function nextChangeAt(state: ClusterState): ClusterTime {
 /** When the next delay, backoff, rate limit or deadline ends and a `tick` is due, or null. */
 export function nextDueMs(state: ClusterState): ClusterTime | null {
   const exclusionEndsAt = state.queues.observer?.exclusionEndsAt ?? 0;
+  // Cleaning up is done in slices, and each slice needs a tick.
+  const hasCleanup =
+    state.histories.dropped.first !== undefined || state.clockSegments.at(-1)?.sweeps !== undefined;
+
   const at = Math.min(
     exclusionEndsAt > state.nowMs ? exclusionEndsAt : Number.POSITIVE_INFINITY,
     nextChangeAt(state),
-    state.histories.dropped.first === undefined ? Number.POSITIVE_INFINITY : state.nowMs,
-    state.clockSegments.at(-1)?.sweeps === undefined ? Number.POSITIVE_INFINITY : state.nowMs,
+    hasCleanup ? state.nowMs : Number.POSITIVE_INFINITY,
     nextLimitOpensAt(state.queues),
     state.queues.idleGroups.first?.wakeAt ?? Number.POSITIVE_INFINITY,
   );

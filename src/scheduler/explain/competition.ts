@@ -1,3 +1,9 @@
+/*
+ * Tells a user which other work wants the same nodes as a waiting job. The result has one row for
+ * each queue, such as "video: 8 running and 250 pending, up to priority 5". Tasks are counted by
+ * *class*, which is the tasks of one queue with the same requirements.
+ */
+
 import type { NodeEntry, SchedulingClass, TaskEntry } from '../../cluster/state/entries.js';
 import { findQueueBlocker } from '../../cluster/state/queues/start-blockers.js';
 import { firstUngrouped } from '../../cluster/state/walk.js';
@@ -31,9 +37,11 @@ export function findCompetition(
     return rows.get(queue) as Competitor;
   };
 
-  for (const { assigned } of nodes)
-    for (const { schedulingClass } of assigned.values())
+  for (const { assigned } of nodes) {
+    for (const { schedulingClass } of assigned.values()) {
       if (isJob(schedulingClass.options)) rowOf(schedulingClass.queue).running++;
+    }
+  }
 
   const competes = createOverlapTest(scheduler, nodes);
   const ofSameQueue: SchedulingClass[] = [];
@@ -44,22 +52,23 @@ export function findCompetition(
     if (other !== own && !competes(other)) continue;
     if (isSameQueue) ofSameQueue.push(other);
 
-    const isCounted = other === own && isInOpenList(scheduler, task, own);
-    const pending = other.placeable - other.heldByGroup - Number(isCounted);
+    const includesTaskItself = other === own && isInOpenList(scheduler, task, own);
+    const pending = other.placeable - other.heldByGroup - (includesTaskItself ? 1 : 0);
     if (pending <= 0) continue;
 
     const row = rowOf(other.queue);
     row.pending += pending;
-    const top = [firstUngrouped(other)?.options.priority, other.openLanes.first?.priority];
-    row.maxPriority = top.reduce(higher, row.maxPriority);
+    row.maxPriority = higher(row.maxPriority, firstUngrouped(other)?.options.priority);
+    row.maxPriority = higher(row.maxPriority, other.openLanes.first?.priority);
   }
 
   const visible = [...rows.values()].filter(({ queue }) => canSee(queue as string));
   visible.sort((a, b) => b.pending + b.running - a.pending - a.running);
   const rest = visible.splice(MAX_LISTED_QUEUES);
+  if (rest.length > 0) visible.push(rest.reduce(addRows));
 
   const position = estimatePosition(state.tasks.get(task.id) as TaskEntry, ofSameQueue, nowMs);
-  return { position, competing: rest.length > 0 ? [...visible, rest.reduce(addRows)] : visible };
+  return { position, competing: visible };
 }
 
 /** Whether the task itself is among the due tasks that no group holds back. */
@@ -67,7 +76,8 @@ function isInOpenList({ state }: Scheduler, task: Task, own: SchedulingClass): b
   if (state.tasks.get(task.id)?.queued === 'quarantined') return false;
   const lane = own.queueEntry.groups.get(task.own.group)?.lanes.get(own);
   if (lane === undefined || lane.held === 0) return true;
-  return lane.heapIndex >= 0 && lane.group.first?.id === task.id;
+  const isLaneOpen = lane.heapIndex >= 0;
+  return isLaneOpen && lane.group.first?.id === task.id;
 }
 
 const createRow = (queue: string): Competitor => ({
@@ -84,8 +94,11 @@ const addRows = (a: Competitor, b: Competitor): Competitor => ({
   maxPriority: higher(a.maxPriority, b.maxPriority),
 });
 
-const higher = (a: number | null, b: number | null | undefined): number | null =>
-  a === null ? (b ?? null) : Math.max(a, b ?? a);
+/** The higher of two priorities, either of which may be missing. */
+function higher(a: number | null, b: number | null = null): number | null {
+  if (a === null) return b;
+  return b === null ? a : Math.max(a, b);
+}
 
 /**
  * Returns a test of whether a class competes for these nodes. A class competes if it can run at
@@ -93,7 +106,7 @@ const higher = (a: number | null, b: number | null | undefined): number | null =
  */
 function createOverlapTest(scheduler: Scheduler, nodes: readonly NodeEntry[]) {
   const indexed = new Set(nodes.map((node) => scheduler.nodes.get(node)));
-  const groups = new Set(Array.from(indexed, (each) => each?.group));
+  const groups = new Set(Array.from(indexed, (node) => node?.group));
   const known = new Map<Scope, boolean>();
   return (other: SchedulingClass): boolean => {
     const scope = scheduler.classes.get(other)?.scope;

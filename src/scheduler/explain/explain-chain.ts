@@ -28,28 +28,26 @@ interface ChainContext {
  */
 export function explainChain(
   state: ClusterState,
-  each: Task,
+  waiting: Task,
   { canSee, time }: ChainContext,
   explainOne: (task: Task) => Explanation,
 ): Pick<Explanation, 'summary' | 'unblock' | 'waitsFor'> | null {
   const { graph, tasks } = state;
-  const start = graph.nodes.get(each.id);
-  if (start === undefined || !isHeld(start) || tasks.get(each.id)?.status.state !== 'pending')
-    return null;
+  const start = graph.nodes.get(waiting.id);
+  if (start === undefined || !isHeld(start)) return null;
+  if (tasks.get(waiting.id)?.status.state !== 'pending') return null;
 
   const chain: TaskId[] = [];
   const sentences = [describeWait(start)];
   const done = (unblock: string[] = []) => ({
     summary: sentences.join(' '),
     unblock,
-    waitsFor:
-      chain.length > MAX_LISTED
-        ? chain.toSpliced(MAX_LISTED - 1, chain.length - MAX_LISTED)
-        : chain,
+    waitsFor: shorten(chain),
   });
 
   let node = start;
   while (chain.length < MAX_CHAIN) {
+    // An edge is stale if the dependency failed before this task was retried.
     const stale = node.stale > 0 && node.edges.find((edge) => getEdgeState(edge) === 'stale');
     if (stale) {
       const { id } = stale.target;
@@ -60,9 +58,7 @@ export function explainChain(
       return done([`Retry the dependency: quorate retry ${id}.`]);
     }
 
-    let id = findNext(state, node);
-    while (id !== undefined && graph.earlyEnds.has(id))
-      id = graph.earlyEnds.get(id)?.edges.find(isOpenEdge)?.target.id;
+    const id = skipEarlyEnds(state, findNext(state, node));
     const task = id === undefined ? undefined : tasks.get(id);
     if (task === undefined) break;
     if (!partsOf(task).every(({ queue }) => canSee(queue))) {
@@ -72,7 +68,8 @@ export function explainChain(
 
     chain.push(task.id);
     const next = graph.nodes.get(task.id);
-    if (next === undefined || task.status.state !== 'pending' || !isHeld(next)) {
+    const waitsForOthers = next !== undefined && task.status.state === 'pending' && isHeld(next);
+    if (!waitsForOthers) {
       const { summary, unblock } = explainOne(task);
       const through = chain.length === 1 ? '' : `, through ${chain.length - 1} more`;
       sentences.push(`It is held up by task ${id}${through}: ${summary}`);
@@ -83,8 +80,26 @@ export function explainChain(
   return done();
 }
 
+/** Keeps the beginning of a long chain, and its last task. */
+const shorten = (chain: TaskId[]): TaskId[] =>
+  chain.length > MAX_LISTED ? [...chain.slice(0, MAX_LISTED - 1), ...chain.slice(-1)] : chain;
+
+/**
+ * A task can end before its own dependencies, for example if it is cancelled. Its dependents then
+ * wait for those dependencies instead.
+ */
+function skipEarlyEnds({ graph }: ClusterState, first: TaskId | undefined): TaskId | undefined {
+  let id = first;
+  while (id !== undefined && graph.earlyEnds.has(id))
+    id = graph.earlyEnds.get(id)?.edges.find(isOpenEdge)?.target.id;
+  return id;
+}
+
+/** Whether the task is an element of an array that already runs `maxParallel` elements. */
+const waitsForArraySlot = (node: GraphNode): boolean => node.waitingIndex >= 0;
+
 function describeWait(node: GraphNode): string {
-  const { open, edges, waitingIndex, waitsForKey, joined, parent, workflow } = node;
+  const { open, edges, waitsForKey, joined, parent, workflow } = node;
   if ((workflow?.record.stop ?? getStop(node)) !== null) return 'It is being cancelled.';
   const unfinished = edges.filter(({ target }) => target.end === null).length;
   if (unfinished > 0) return `It waits for ${unfinished} of its ${edges.length} dependencies.`;
@@ -92,7 +107,7 @@ function describeWait(node: GraphNode): string {
     return 'Its dependencies have ended, but an earlier task that they depend on has not.';
   if (parent?.isOpen === false) return `It waits until its workflow ${parent.record.id} may start.`;
   if (waitsForRetry(node)) return 'It will run again once the tasks that depend on it have ended.';
-  if (waitingIndex >= 0)
+  if (waitsForArraySlot(node))
     return `Its array runs at most ${parent?.spec?.array?.maxParallel} elements at once.`;
   if (joined !== null)
     return 'Another task has the same unique key, and this task will end with the same outcome.';
@@ -104,7 +119,7 @@ function describeWait(node: GraphNode): string {
 
 /** Returns the task that a held task is waiting for first, which is the next task in the chain. */
 function findNext({ tasks, uniqueKeys }: ClusterState, node: GraphNode): TaskId | undefined {
-  const { edges, parent, workflow, waitingIndex } = node;
+  const { edges, parent, workflow } = node;
   if (workflow?.record.stop != null) return pickMember(workflow.members);
   if (node.open > 0) return edges.find(isOpenEdge)?.target.id;
   if (node.waitsForKey) return uniqueKeys.getBlocker(tasks.get(node.id) as Task) ?? undefined;
@@ -112,7 +127,9 @@ function findNext({ tasks, uniqueKeys }: ClusterState, node: GraphNode): TaskId 
   const retry = waitsForRetry(node) ? parent?.record.retry : workflow?.record.retry;
   if (retry != null) return retry.waitsFor ?? undefined;
   if (node.joined !== null) return node.joined.target.id;
-  return pickMember((waitingIndex >= 0 ? parent : workflow)?.members ?? []);
+
+  const awaitedWorkflow = waitsForArraySlot(node) ? parent : workflow;
+  return pickMember(awaitedWorkflow?.members ?? []);
 }
 
 /**
@@ -121,9 +138,10 @@ function findNext({ tasks, uniqueKeys }: ClusterState, node: GraphNode): TaskId 
  */
 function pickMember(members: Iterable<GraphNode>): TaskId | undefined {
   let first: TaskId | undefined;
-  for (const { id, isActive, waitingIndex, delayedUntil } of members) {
-    if (isActive) return id;
-    if (waitingIndex < 0 && delayedUntil === Number.POSITIVE_INFINITY) first ??= id;
+  for (const member of members) {
+    if (member.isActive) return member.id;
+    const isDelayed = member.delayedUntil !== Number.POSITIVE_INFINITY;
+    if (!isDelayed && !waitsForArraySlot(member)) first ??= member.id;
   }
   return first;
 }

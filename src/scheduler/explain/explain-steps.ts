@@ -26,22 +26,24 @@ export function describeRetries(
     .listWaits(id)
     .filter(({ kind }) => kind === 'backoff')
     .slice(0, MAX_LISTED)
-    .map(
-      ({ name, until, line }) =>
-        `The next try of step ${JSON.stringify(name)} waits ${line ? 'for a rate limit or hold of its queue or group' : `until ${time(until)}`}.`,
-    );
+    .map(({ name, until, line }) => {
+      const wait = line ? 'for a rate limit or hold of its queue or group' : `until ${time(until)}`;
+      return `The next try of step ${JSON.stringify(name)} waits ${wait}.`;
+    });
 }
 
 /**
  * A sentence for a task that was cancelled or has missed its deadline, but whose handler is still
  * running to undo its work.
  */
-export const describeUndo = ({ id, status }: Task): string[] =>
-  status.undoReason === null || status.closing !== null
-    ? []
-    : [
-        `It ${status.cancelRequested ? 'was cancelled' : 'has missed its deadline'}, and its handler is still running to undo its work. To end the task without undoing its work: quorate cancel --force ${id}.`,
-      ];
+export function describeUndo({ id, status }: Task): string[] {
+  if (status.undoReason === null || status.closing !== null) return [];
+
+  const cause = status.cancelRequested ? 'was cancelled' : 'has missed its deadline';
+  return [
+    `It ${cause}, and its handler is still running to undo its work. To end the task without undoing its work: quorate cancel --force ${id}.`,
+  ];
+}
 
 /** Explains what a suspended task waits for, and how to end the wait. */
 export function explainSuspension(

@@ -1,3 +1,9 @@
+/*
+ * Puts into words why one node cannot run a task, as in "needs 4 cores, 1 free of 8: busy with
+ * other tasks". The checks themselves are NODE_CHECKS in cluster/state/fit.ts. This file has a text
+ * for each check, and for each kind of reserved room.
+ */
+
 import type { Requirements } from '../../cluster/state/entries.js';
 import {
   type CheckCode,
@@ -133,16 +139,17 @@ const DETAILS: Record<CheckCode, (node: NodeEntry, needed: Requirements) => Reas
   roomKept: (node, task) => describePlaces(node, task, () => false),
 };
 
+/** Names each resource that the task needs, but that the node keeps for replicas of services. */
 const describePlaces = (node: NodeEntry, task: Requirements, canSee: CanSeeService): Reason[] =>
   listKeptKeys(node, task, node).map((key) => {
     const owners = (node.kept ?? [])
       .filter(({ serviceId, room }) => key in room && serviceId !== task.options.serviceId)
       .map(({ serviceId }) => (canSee(serviceId) ? `service ${serviceId}` : 'another service'));
-    const what = KEPT[key] ?? `${key.replace(DEVICE_PREFIX, '')} is`;
+    const what = KEPT_SUBJECTS[key] ?? `${key.replace(DEVICE_PREFIX, '')} is`;
     return { code: 'roomKept', detail: `${what} kept for ${[...new Set(owners)].join(' and ')}` };
   });
 
-const KEPT: Record<string, string> = {
+const KEPT_SUBJECTS: Record<string, string> = {
   cpuMillis: 'its free cores are',
   memoryMiB: 'its free memory is',
   slots: 'its free slots are',
@@ -184,7 +191,7 @@ const NO_CAPACITY: Reason = {
   code: 'noCapacity',
   detail: 'the node has no capacity: its worker is being stopped, or was started without capacity',
 };
-const CODES = {
+const SHORTAGE_CODES = {
   cpuMillis: ['cpuInsufficient', 'cpuBusy'],
   memoryMiB: ['memoryInsufficient', 'memoryBusy'],
   slots: ['slotsInsufficient', 'slotsBusy'],
@@ -208,9 +215,10 @@ function describeResource(node: NodeEntry, needed: Resources, name: keyof Resour
   if (hasNoCapacity(node)) return node.state === 'lost' ? [] : NO_CAPACITY;
 
   const { capacity, used } = node;
-  const [never, busy] = CODES[name];
+  const [never, busy] = SHORTAGE_CODES[name];
   const free = Math.max(0, capacity[name] - used[name]);
-  const numbers = `needs ${formatAmount(needed, name)}, ${getAmount({ ...capacity, [name]: free }, name)} free of ${getAmount(capacity, name)}`;
+  const freeAmount = getAmount({ ...capacity, [name]: free }, name);
+  const numbers = `needs ${formatAmount(needed, name)}, ${freeAmount} free of ${getAmount(capacity, name)}`;
   return needed[name] > capacity[name]
     ? { code: never, detail: `${numbers}: can never fit here` }
     : { code: busy, detail: `${numbers}: busy with other tasks` };
@@ -276,20 +284,19 @@ export function findQuarantineObstacle(
     isJob(options) || !hasRule(state, 'servicesIgnoreQuarantine');
   const tasks = [...node.assigned.values()].filter(counts).length;
   if (tasks === 0) return null;
-  return {
-    code: 'nodeNotEmpty',
-    detail: `the task must run alone, and ${tasks === 1 ? 'another one runs' : `${tasks} others run`} there`,
-  };
+  const others = tasks === 1 ? 'another one runs' : `${tasks} others run`;
+  return { code: 'nodeNotEmpty', detail: `the task must run alone, and ${others} there` };
 }
 
 /** `taskId` is null if the reader may not see the task. */
-export const formatHolder = (
+export function formatHolder(
   taskId: string | null,
   { kind, priority }: Pick<TaskSpec['options'], 'kind' | 'priority'>,
-): string =>
-  kind === 'instance'
-    ? `instance ${taskId ?? 'of another team'}`
-    : `${taskId === null ? 'another task' : `task ${taskId}`} (priority ${priority})`;
+): string {
+  if (kind === 'instance') return `instance ${taskId ?? 'of another team'}`;
+  const name = taskId === null ? 'another task' : `task ${taskId}`;
+  return `${name} (priority ${priority})`;
+}
 
 /**
  * Explains for which other work, and why, the room that the task needs on this node is reserved.

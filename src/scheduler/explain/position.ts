@@ -4,6 +4,10 @@
  * each other group starts up to two tasks before this task, and a third task if that group's turn
  * comes earlier in the round. Tasks with a higher priority go first in any case.
  *
+ * A *class* consists of the tasks of a queue that have the same requirements, and a *lane* holds
+ * the tasks of one group in one class. Tasks without a group have no lane, and count as one more
+ * group.
+ *
  * The result is only an estimate, because new groups arrive, limits open and close, and large
  * numbers of tasks are sampled.
  */
@@ -48,8 +52,10 @@ export function estimatePosition(
 ): number {
   const own = countOwnGroup(task, classes);
   let ahead = own.higher + own.same;
-  for (const { higher, same, isEarlier, weight } of collectRivals(task, classes, nowMs))
-    ahead += weight * (higher + Math.min(same, own.same + Number(isEarlier)));
+  for (const { higher, same, isEarlier, weight } of collectRivals(task, classes, nowMs)) {
+    const turnsBeforeTask = own.same + (isEarlier ? 1 : 0);
+    ahead += weight * (higher + Math.min(same, turnsBeforeTask));
+  }
   return 1 + Math.round(ahead);
 }
 
@@ -58,15 +64,18 @@ function countOwnGroup(task: TaskEntry, classes: readonly SchedulingClass[]) {
   const { priority } = task.options;
   const { ordered } = task.schedulingClass.queueEntry.settings;
   const own = { higher: 0, same: 0 };
-  for (const each of classes) {
+  for (const schedulingClass of classes) {
     if (task.lane === null) {
-      const higher = countBefore(each, priority, 0);
+      const higher = countBefore(schedulingClass, priority, 0);
       own.higher += higher;
-      own.same += countBefore(each, priority, placeOf(task)) - higher;
+      own.same += countBefore(schedulingClass, priority, placeOf(task)) - higher;
     }
-    for (const other of task.lane?.group.lanes.get(each)?.due.items ?? [])
-      if (ordered ? groupSeqOf(other) < groupSeqOf(task) : urgentFirst(other, task))
-        own[!ordered && other.options.priority > priority ? 'higher' : 'same']++;
+    for (const other of task.lane?.group.lanes.get(schedulingClass)?.due.items ?? []) {
+      const isAhead = ordered ? groupSeqOf(other) < groupSeqOf(task) : urgentFirst(other, task);
+      if (!isAhead) continue;
+      if (!ordered && other.options.priority > priority) own.higher++;
+      else own.same++;
+    }
   }
   return own;
 }
@@ -76,70 +85,98 @@ function collectRivals(
   classes: readonly SchedulingClass[],
   nowMs: ClusterTime,
 ): Iterable<Rivals> {
-  const { lane: ownLane, schedulingClass } = task;
-  const { ungrouped, heldGroups, settings } = schedulingClass.queueEntry;
-  const { priority } = task.options;
-  const toRank = ({ turn }: GroupTurn, next: Task): TurnRank => ({
-    priority,
-    turn,
-    queuedSeq: placeOf(next),
-  });
-  const ownNext = (ownLane === null ? firstUngrouped(schedulingClass) : ownLane.due.first) ?? task;
-  const ownRank = toRank(ownLane?.group ?? ungrouped, ownNext);
-
-  const rivals = new Map<GroupTurn, Rivals>();
-  const getRivals = (group: GroupTurn, weight: number): Rivals => {
-    const found = rivals.get(group) ?? { higher: 0, same: 0, isEarlier: false, weight };
-    rivals.set(group, found);
-    return found;
-  };
-
-  const addLane = ({ group, due, heapIndex, priority: top }: Lane, weight: number): void => {
-    if (group === ownLane?.group || due.first === undefined) return;
-    const found = getRivals(group, weight);
-    const isOpen = heapIndex >= 0;
-    const tasks = sample(due.items, SAMPLE.tasks);
-    const share = due.items.length / tasks.length;
-    for (const { options } of tasks) {
-      // A higher priority does not put all of a group's tasks ahead if the group is closed or
-      // ordered. A closed group starts nothing in this round, and an ordered group starts only its
-      // first task.
-      const lead = (settings.ordered && isOpen ? top : options.priority) - priority;
-      if (lead >= 0) found[lead > 0 && isOpen && !settings.ordered ? 'higher' : 'same'] += share;
-    }
-
-    const isUrgent = settings.ordered && top > priority;
-    found.isEarlier ||= isOpen && (isUrgent || ranksFirst(toRank(group, due.first), ownRank));
-  };
-
-  for (const each of classes) {
-    const { items } = each.openLanes;
+  const counter = new RivalCounter(task);
+  for (const schedulingClass of classes) {
+    const { items } = schedulingClass.openLanes;
     const lanes = sample(items, Math.ceil(SAMPLE.lanes / classes.length));
-    for (const lane of lanes) addLane(lane, items.length / lanes.length);
-
-    const next = ownLane === null ? null : firstUngrouped(each);
-    if (next === null || next.options.priority < priority) continue;
-    const found = getRivals(ungrouped, 1);
-    found.higher += countBefore(each, priority, 0);
-    if (each.priorityQueues.some((line) => line.priority === priority))
-      found.same = ungrouped.due - found.higher;
-    found.isEarlier ||= ranksFirst(toRank(ungrouped, next), ownRank);
+    for (const lane of lanes) counter.addLane(lane, items.length / lanes.length);
+    if (task.lane !== null) counter.addUngrouped(schedulingClass);
   }
 
   // A group that is at its limit competes too, because it gets its turn again when one of its tasks
   // ends.
+  const { heldGroups } = task.schedulingClass.queueEntry;
   const competing = new Set(classes);
   const visited = Math.min(heldGroups.size, SAMPLE.lanes);
   let left = visited;
   for (const group of heldGroups) {
-    if (left-- === 0) break;
+    if (left === 0) break;
+    left--;
+
     const limit = findGroupLimit(group, nowMs);
     if (limit === null || limit === 'halted' || limit === 'groupPostponed') continue;
-    for (const lane of group.lanes.values())
-      if (competing.has(lane.schedulingClass)) addLane(lane, heldGroups.size / visited);
+    for (const lane of group.lanes.values()) {
+      if (competing.has(lane.schedulingClass)) counter.addLane(lane, heldGroups.size / visited);
+    }
   }
 
-  return rivals.values();
+  return counter.byGroup.values();
+}
+
+/** Counts the rivals of one task in each of the other groups. */
+class RivalCounter {
+  readonly byGroup = new Map<GroupTurn, Rivals>();
+  readonly #task: TaskEntry;
+  /** The rank of the task's own group in the current round. */
+  readonly #ownRank: TurnRank;
+
+  constructor(task: TaskEntry) {
+    const { lane, schedulingClass } = task;
+    const group = lane?.group ?? schedulingClass.queueEntry.ungrouped;
+    const next = lane === null ? firstUngrouped(schedulingClass) : lane.due.first;
+    this.#task = task;
+    this.#ownRank = this.#toRank(group, next ?? task);
+  }
+
+  addLane(lane: Lane, weight: number): void {
+    const { group, due } = lane;
+    if (group === this.#task.lane?.group || due.first === undefined) return;
+
+    const { priority } = this.#task.options;
+    const { ordered } = this.#task.schedulingClass.queueEntry.settings;
+    const isOpen = lane.heapIndex >= 0;
+    // A closed group starts nothing in this round, and an ordered group starts only its first task.
+    const canAllOvertake = isOpen && !ordered;
+
+    const rivals = this.#getRivals(group, weight);
+    const tasks = sample(due.items, SAMPLE.tasks);
+    const share = due.items.length / tasks.length;
+    for (const { options } of tasks) {
+      const rivalPriority = ordered && isOpen ? lane.priority : options.priority;
+      if (rivalPriority > priority && canAllOvertake) rivals.higher += share;
+      else if (rivalPriority >= priority) rivals.same += share;
+    }
+
+    const isUrgent = ordered && lane.priority > priority;
+    if (isOpen && (isUrgent || this.#hasEarlierTurn(group, due.first))) rivals.isEarlier = true;
+  }
+
+  addUngrouped(schedulingClass: SchedulingClass): void {
+    const { priority } = this.#task.options;
+    const { ungrouped } = this.#task.schedulingClass.queueEntry;
+    const next = firstUngrouped(schedulingClass);
+    if (next === null || next.options.priority < priority) return;
+
+    const rivals = this.#getRivals(ungrouped, 1);
+    rivals.higher += countBefore(schedulingClass, priority, 0);
+    if (schedulingClass.priorityQueues.some((queue) => queue.priority === priority))
+      rivals.same = ungrouped.due - rivals.higher;
+    if (this.#hasEarlierTurn(ungrouped, next)) rivals.isEarlier = true;
+  }
+
+  #getRivals(group: GroupTurn, weight: number): Rivals {
+    const rivals = this.byGroup.get(group) ?? { higher: 0, same: 0, isEarlier: false, weight };
+    this.byGroup.set(group, rivals);
+    return rivals;
+  }
+
+  #hasEarlierTurn(group: GroupTurn, next: Task): boolean {
+    return ranksFirst(this.#toRank(group, next), this.#ownRank);
+  }
+
+  #toRank({ turn }: GroupTurn, next: Task): TurnRank {
+    return { priority: this.#task.options.priority, turn, queuedSeq: placeOf(next) };
+  }
 }
 
 /** At most `size` items, evenly spread. */

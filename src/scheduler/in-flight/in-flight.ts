@@ -120,8 +120,11 @@ export class InFlight {
   }
 
   *assignedTo(node: NodeEntry): Iterable<Requirements> {
-    for (const { uses } of this.#effects)
-      for (const use of uses) if (use.node === node && use.sign === 1) yield use.requirements;
+    for (const { uses } of this.#effects) {
+      for (const use of uses) {
+        if (use.node === node && use.sign === 1) yield use.requirements;
+      }
+    }
   }
 
   /** Whether a batch in flight assigns this task. */
@@ -156,8 +159,9 @@ export class InFlight {
    * may let a task start.
    */
   add(state: ClusterState, commands: readonly Command[], nowMs = state.nowMs): boolean {
+    this.added++;
     const added: BatchEffect = {
-      number: ++this.added,
+      number: this.added,
       status: 'unread',
       commands,
       queues: new QueueChanges(nowMs),
@@ -170,8 +174,9 @@ export class InFlight {
     };
     this.#effects.push(added);
 
-    for (const command of commands)
+    for (const command of commands) {
       if (command.type === 'assign') this.complete(state, command.pairs);
+    }
 
     for (const effect of this.#effects) {
       if (effect.status === 'unread')
@@ -223,14 +228,13 @@ export class InFlight {
     return anyPlaceable(queues) || this.arrivals().length > 0;
   }
 
-  /** Records what the batch frees and adds. Returns false, and records nothing, if that is unknown. */
+  /**
+   * Records what the batch frees and adds. Returns false, and records nothing, if that is unknown.
+   */
   #foresee(state: ClusterState, effect: BatchEffect, nowMs: ClusterTime): boolean {
-    const { throttledGroups } = state.queues;
-    if (
-      Math.min(nextChangeAt(state), throttledGroups.first?.wakeAt ?? Number.POSITIVE_INFINITY) <=
-      nowMs
-    )
-      return false;
+    const groupOpensAt = state.queues.throttledGroups.first?.wakeAt ?? Number.POSITIVE_INFINITY;
+    const isTimerDue = Math.min(nextChangeAt(state), groupOpensAt) <= nowMs;
+    if (isTimerDue) return false;
 
     const reported = new Set<TaskEntry>();
     const submits: WaitingTask[] = [];
@@ -246,7 +250,8 @@ export class InFlight {
       if (command.type === 'report') startsAtReport = starts;
       if (command.type !== 'submit') continue;
       if (!this.#takeKey(state, effect, command.task, nowMs)) return false;
-      submits.push(toWaiting(withQueueDefaults(state.queues, command.task), ++this.#queuedSeq));
+      this.#queuedSeq++;
+      submits.push(toWaiting(withQueueDefaults(state.queues, command.task), this.#queuedSeq));
       positions.push(starts);
     }
 
@@ -254,7 +259,7 @@ export class InFlight {
     const successes = [...reported].filter(({ status }) => !this.#succeeded.has(status.epoch));
     const ending = state.graph.nodes.size === 0 ? NO_IDS : new Set(successes.map(({ id }) => id));
     const isEnding = (id: TaskId): boolean =>
-      ending.has(id) || this.#effects.some((each) => each.ending.has(id));
+      ending.has(id) || this.#effects.some((batch) => batch.ending.has(id));
     const released = findReleasedTasks(state, successes, isEnding);
     if (released === null || released.some((task) => isInOrderedGroup(state.queues, task)))
       return false;
@@ -267,16 +272,18 @@ export class InFlight {
     for (const [i, task] of arrivals.entries())
       effect.queues.arrive(task, positions[i] ?? startsAtReport);
 
-    for (const task of successes) {
-      const node = state.nodes.get(task.status.nodeId as NodeId) as NodeEntry;
-      this.#use(node, task.schedulingClass, -1);
-      effect.uses.push({ node, requirements: task.schedulingClass, sign: -1 });
-      effect.queues.succeed(task);
-      effect.succeeded.push(task.status.epoch);
-      this.#succeeded.add(task.status.epoch);
-      this.observer?.queueOpened(task.schedulingClass.queueEntry.name);
-    }
+    for (const task of successes) this.#recordSuccess(state, effect, task);
     return true;
+  }
+
+  #recordSuccess(state: ClusterState, effect: BatchEffect, task: TaskEntry): void {
+    const node = state.nodes.get(task.status.nodeId as NodeId) as NodeEntry;
+    this.#use(node, task.schedulingClass, -1);
+    effect.uses.push({ node, requirements: task.schedulingClass, sign: -1 });
+    effect.queues.succeed(task);
+    effect.succeeded.push(task.status.epoch);
+    this.#succeeded.add(task.status.epoch);
+    this.observer?.queueOpened(task.schedulingClass.queueEntry.name);
   }
 
   /**
@@ -308,7 +315,9 @@ export class InFlight {
       const { active = 0, counts } = findQueue(state.queues, name) ?? {};
       const change = sumChanges(changes, name, null);
       const keepsTasks = Math.max(counts?.pending ?? 0, change.starts.length) > 0;
-      return keepsTasks || active > change.ends + ends || (active === 0 && !hasStarts);
+      const staysActive = active > change.ends + ends;
+      const isEmptyWithKnownTurn = active === 0 && !hasStarts;
+      return keepsTasks || staysActive || isEmptyWithKnownTurn;
     });
   }
 
@@ -339,6 +348,7 @@ function readCommand(
   if (command.type !== 'report') return ['assign', 'tick', 'purge'].includes(command.type);
 
   const node = state.nodes.get(command.nodeId);
+  // A report from an earlier session of the node will be ignored.
   if (node?.session !== command.session) return true;
 
   for (const { taskId, epoch, state: end } of command.items) {

@@ -1,3 +1,9 @@
+/*
+ * The scheduler can place a task while the batch that submits or releases it is still *in flight*,
+ * which means proposed but not yet applied (in-flight.ts). The state's queues do not list such
+ * tasks yet, so these functions group and sort them.
+ */
+
 import type { Requirements } from '../../cluster/state/entries.js';
 import { requirementsKey, sameRequirements } from '../../cluster/state/queue.js';
 import type { ClusterState } from '../../cluster/state/state.js';
@@ -56,6 +62,9 @@ export function* inOrder(
   tasks: WaitingTask[],
 ): Generator<WaitingTask, void, undefined> {
   tasks.sort((a, b) => b.options.priority - a.options.priority || placeOf(a) - placeOf(b));
-  for (const task of tasks)
-    if (task.own.links !== null || state.tasks.get(task.id) === undefined) yield task;
+  for (const task of tasks) {
+    // A task with links to other tasks is being released by them, so it exists already.
+    const isRepeatedSubmit = task.own.links === null && state.tasks.get(task.id) !== undefined;
+    if (!isRepeatedSubmit) yield task;
+  }
 }

@@ -1,3 +1,10 @@
+/*
+ * Predicts how the batches *in flight*, which are proposed but not yet applied, will change the
+ * counters of queues and groups. For example, if a queue may run 5 tasks, runs 3, and a batch in
+ * flight starts 2 more, the next plan must start none. Groups are served in rotation, so each start
+ * also changes whose *turn* is next.
+ */
+
 import type { GroupEntry, GroupTurn, QueueEntry, TaskEntry } from '../../cluster/state/entries.js';
 import { countDue, takeGroupTurn } from '../../cluster/state/queues/groups.js';
 import { fairSlots } from '../../cluster/state/queues/queue-table.js';
@@ -55,7 +62,8 @@ export class QueueChanges {
   }
 
   start(spec: TaskSpec): void {
-    this.#getQueue(spec).due.push({ group: spec.own.group, sign: -1, position: ++this.starts });
+    this.starts++;
+    this.#getQueue(spec).due.push({ group: spec.own.group, sign: -1, position: this.starts });
     for (const change of this.#changesOf(spec)) {
       change.starts.push(this.#at);
       change.slots += fairSlots(spec.options.resources);

@@ -1,3 +1,9 @@
+/*
+ * Suppose that task B depends on task A, and a batch that reports A's success has been proposed.
+ * That success will *release* B, so the leader can assign B in the same batch (in-flight.ts). In
+ * the graph of dependencies, an *edge* leads from the waiting task B to its *target* A.
+ */
+
 import type { Edge, GraphNode, WorkflowEntry } from '../../cluster/state/graph.js';
 import { dueAt } from '../../cluster/state/queue.js';
 import type { ClusterState } from '../../cluster/state/state.js';
@@ -19,41 +25,34 @@ const MAX_EDGES = 4096;
  * it gives up unless jobs simply wait for the success of other jobs.
  */
 export function findReleasedTasks(
-  { graph, tasks, uniqueKeys, nowMs }: ClusterState,
+  state: ClusterState,
   successes: readonly Task[],
   isEnding: (id: TaskId) => boolean,
 ): Task[] | null {
-  let edges = 0;
-  const staysUnfinished = ({ target }: Edge): boolean =>
-    ++edges <= MAX_EDGES && target.end === null && !isEnding(target.id);
-  const isPlain = ({ on, target }: Edge): boolean =>
-    on === 'succeeded' && (target.end?.outcome ?? 'succeeded') === 'succeeded';
-  const isUnaffected = ({ spec, record, members }: WorkflowEntry): boolean => {
-    if (spec?.array?.maxParallel != null || record.retry !== null) return false;
-    for (const { id } of members) if (!isEnding(id)) return true;
-    return false;
-  };
+  const { graph, tasks, nowMs } = state;
+  if (successes.some((task) => sharesKey(state, task))) return null;
 
+  let edges = 0;
   const parents = new Set<WorkflowEntry>();
   const dependents = new Set<GraphNode>();
-  /** Whether other tasks may be waiting for the task's unique key, or have joined it. */
-  const sharesKey = (task: Task): boolean =>
-    task.own.unique !== null &&
-    (task.options.scheduleId !== '' ||
-      graph.targets.has(task.id) ||
-      uniqueKeys.getWaiter(scopedKey(task, task.own.unique.key)) !== null);
-  if (successes.some(sharesKey)) return null;
-
   for (const { id, own } of successes) {
     const parent = own.links === null ? null : graph.nodes.get(id)?.parent;
     if (parent != null) parents.add(parent);
     if (graph.targets.size === 0) continue;
     for (const edge of graph.targets.get(id)?.edges ?? []) {
-      if (++edges > MAX_EDGES || !isPlain(edge)) return null;
+      edges++;
+      if (edges > MAX_EDGES || !isPlain(edge)) return null;
       dependents.add(edge.node);
     }
   }
-  for (const parent of parents) if (!isUnaffected(parent)) return null;
+  for (const parent of parents) {
+    if (!isUnaffected(parent, isEnding)) return null;
+  }
+
+  const staysUnfinished = ({ target }: Edge): boolean => {
+    edges++;
+    return edges <= MAX_EDGES && target.end === null && !isEnding(target.id);
+  };
 
   const released: Task[] = [];
   for (const node of dependents) {
@@ -65,4 +64,31 @@ export function findReleasedTasks(
     released.push(task);
   }
   return released;
+}
+
+/** Whether the edge waits for a success, and its dependency has not ended in any other way. */
+const isPlain = ({ on, target }: Edge): boolean =>
+  on === 'succeeded' && (target.end === null || target.end.outcome === 'succeeded');
+
+/** Whether other tasks may be waiting for the task's unique key, or have joined it. */
+function sharesKey({ graph, uniqueKeys }: ClusterState, task: Task): boolean {
+  if (task.own.unique === null) return false;
+
+  const isFromSchedule = task.options.scheduleId !== '';
+  if (isFromSchedule || graph.targets.has(task.id)) return true;
+  return uniqueKeys.getWaiter(scopedKey(task, task.own.unique.key)) !== null;
+}
+
+/**
+ * Whether the successes will neither end the workflow, nor make it start tasks that it holds back.
+ */
+function isUnaffected(
+  { spec, record, members }: WorkflowEntry,
+  isEnding: (id: TaskId) => boolean,
+): boolean {
+  if (spec?.array?.maxParallel != null || record.retry !== null) return false;
+  for (const { id } of members) {
+    if (!isEnding(id)) return true;
+  }
+  return false;
 }

@@ -1,3 +1,10 @@
+/*
+ * The groups in which node-index.ts keeps the nodes. Each node is reduced to an array of numbers,
+ * such as its free CPU. A group sorts its nodes by those numbers in two trees (max-tree.ts): with
+ * the fullest node first for tasks that are packed, and with the emptiest node first for tasks that
+ * are spread.
+ */
+
 import type { NodeEntry, NodeLoad } from '../../cluster/state/entries.js';
 import { countDevices } from '../../cluster/state/fit.js';
 import { Branch, MaxTree } from './max-tree.js';
@@ -33,6 +40,7 @@ export const OPENED_AT = 6;
 export const TOTAL_CPU = 7;
 export const TOTAL_MEMORY = 8;
 export const TOTAL_SLOTS = 9;
+/** From this index on, there is a count of free devices for each of NodeGroup.kinds. */
 export const FIRST_KIND = 10;
 
 export type NodeBranch = Branch<IndexedNode, NodeValues>;
@@ -50,7 +58,7 @@ export interface IndexedNode {
   readonly values: NodeValues;
   group: NodeGroup;
   load: NodeLoad;
-  /** The node's kept room when it was last read. */
+  /** The room that the node kept for replicas of services when it was last read. */
   kept: NodeEntry['kept'];
   /** The node's revision when it was last read. */
   revision: number;
@@ -75,6 +83,9 @@ export const isFuller = (a: NodeValues, b: NodeValues): boolean =>
 export const isEmptier = (a: NodeValues, b: NodeValues): boolean =>
   (b[SHARE] - a[SHARE] || a[SESSION] - b[SESSION]) < 0;
 
+/** Whether the branch has been taken out of its tree, and waits to be put back. */
+const isStale = (branch: NodeBranch): boolean => branch.weight === 0;
+
 /**
  * Keeps nodes sorted in one order. PERF: changed nodes are put back into the tree only when the
  * tree is read, because most clusters use only one of the two orders.
@@ -98,7 +109,7 @@ class SortedNodes {
     if (branch === undefined) {
       branch = new Branch(indexed, indexed.values);
       this.#branches.set(indexed, branch);
-    } else if (branch.weight === 0) return;
+    } else if (isStale(branch)) return;
     this.#tree.remove(branch);
     this.#stale.push(branch);
   }
@@ -106,7 +117,7 @@ class SortedNodes {
   delete(indexed: IndexedNode): void {
     const branch = this.#branches.get(indexed) as NodeBranch;
     this.#branches.delete(indexed);
-    if (branch.weight === 0) this.#stale.splice(this.#stale.indexOf(branch), 1);
+    if (isStale(branch)) this.#stale.splice(this.#stale.indexOf(branch), 1);
     else this.#tree.remove(branch);
   }
 }
@@ -175,6 +186,7 @@ export class NodeGroup {
     this.emptiestFirst.update(indexed);
   }
 
+  /** Adds a node's free resources to those of the group, or subtracts them. */
   #count(values: NodeValues, sign: 1 | -1): void {
     this.free.cpuMillis += sign * values[CPU];
     this.free.memoryMiB += sign * values[MEMORY];

@@ -1,3 +1,16 @@
+/*
+ * The scheduler's index of the ready nodes. Suppose that a task needs 4 cores and the label
+ * `disk=ssd`, and the cluster has 5,000 nodes. The search narrows them down in two steps:
+ *
+ * 1. Nodes that suit the same tasks, apart from their size, form a *group* (node-group.ts). The
+ *    task's *scope* caches the groups that suit it. If the task can use only a few specific nodes,
+ *    the scope lists those *pinned* nodes instead.
+ * 2. Each group is a tree that knows the most free CPU, memory and slots in every subtree, so the
+ *    search skips the subtrees that have no node with 4 free cores.
+ *
+ * A task is either spread, and takes the emptiest node, or *packed* onto a full node (packing.ts).
+ */
+
 import { pickFields } from '../../cluster/codec/fields.js';
 import { isPausedFor } from '../../cluster/queries/avoid.js';
 import type { NodeEntry, NodeLoad, Requirements } from '../../cluster/state/entries.js';
@@ -60,6 +73,13 @@ const MAX_PINNED_NODES = 256;
 const MAX_UNBALANCED_NODES = 4;
 const MAX_CACHED_SCOPES = 4096;
 const NO_NODE = '' as NodeId;
+/** Differs from every NodeIndex.version, so a cached result with this version is computed again. */
+export const NO_VERSION = -1;
+
+/** The capacity that a node has gained since it was last read. */
+type Gain = 'nothing' | 'slots' | 'anything';
+/** A search can skip the nodes on which a task would leave devices unusable (packing.ts). */
+type SearchMode = 'anyFit' | 'keepDevicesUsable';
 
 /** Where to look for nodes, for all requirements that differ only in CPU and memory. */
 export interface Scope {
@@ -113,7 +133,7 @@ export class NodeIndex {
    */
   readonly #labels = new Map<string, 'value' | 'presence'>();
   readonly #scopes = new Map<string, Scope>();
-  #latest: Scope | null = null;
+  #latestScope: Scope | null = null;
 
   constructor(
     state: ClusterState,
@@ -130,7 +150,9 @@ export class NodeIndex {
   }
 
   get hasFreeSlots(): boolean {
-    for (const { free } of this.#groups.values()) if (free.slots > 0) return true;
+    for (const { free } of this.#groups.values()) {
+      if (free.slots > 0) return true;
+    }
     return false;
   }
 
@@ -139,12 +161,7 @@ export class NodeIndex {
    * gained: nothing, only slots, or possibly anything. With `force`, a ready node counts as having
    * gained anything.
    */
-  update(
-    node: NodeEntry,
-    inFlight: NodeLoad | null,
-    isClosed: boolean,
-    force: boolean,
-  ): 'nothing' | 'slots' | 'anything' {
+  update(node: NodeEntry, inFlight: NodeLoad | null, isClosed: boolean, force: boolean): Gain {
     const isReady =
       node.state === 'ready' && !node.paused && this.#state.nodes.get(node.id) === node;
     const known = this.#nodes.get(node);
@@ -157,15 +174,12 @@ export class NodeIndex {
     addLoad(load, node);
     if (inFlight !== null) addLoad(load, inFlight);
 
-    let gain: ReturnType<NodeIndex['update']> = 'nothing';
     const hasChanged = indexed.revision !== node.revision;
-    if (force || hasChanged || indexed.isClosed !== isClosed || hasReleased(before, load))
-      gain = 'anything';
-    else if (indexed.kept !== node.kept) gain = 'anything';
-    // If the node keeps room for replicas, some of its free slots were not available to other
-    // tasks. Their number then does not tell which tasks were blocked.
-    else if (load.used.slots < before.used.slots) gain = node.kept === null ? 'slots' : 'anything';
-    else if (load.used.slots === before.used.slots && !hasReleased(load, before)) return gain;
+    const mayAcceptOtherTasks = force || hasChanged || indexed.isClosed !== isClosed;
+    const gain = mayAcceptOtherTasks ? 'anything' : findGain(indexed, load);
+    const isUnchanged =
+      gain === 'nothing' && load.used.slots === before.used.slots && !hasReleased(load, before);
+    if (isUnchanged) return gain;
 
     if (hasChanged) this.version++;
     if (gain !== 'nothing') indexed.openedAt = ++this.clock;
@@ -197,21 +211,24 @@ export class NodeIndex {
         ? full
         : withResources(full, { cpuMillis: 0, memoryMiB: 0, slots });
 
-    if (this.#latest !== null && sameRequirements(this.#latest.requirements, requirements))
-      return this.#latest;
+    if (
+      this.#latestScope !== null &&
+      sameRequirements(this.#latestScope.requirements, requirements)
+    )
+      return this.#latestScope;
 
     const key = requirementsKey(requirements);
     if (this.#scopes.size >= MAX_CACHED_SCOPES) this.#scopes.clear();
-    this.#latest = this.#scopes.get(key) ?? {
+    this.#latestScope = this.#scopes.get(key) ?? {
       key,
       requirements: withResources(requirements, requirements.options.resources),
-      version: -1,
+      version: NO_VERSION,
       groups: [],
       pinned: [],
       shares: null,
     };
-    this.#scopes.set(key, this.#latest);
-    return this.#latest;
+    this.#scopes.set(key, this.#latestScope);
+    return this.#latestScope;
   }
 
   /** Whether a quarantine keeps such a task off the node. A quarantine never delays a service. */
@@ -244,20 +261,18 @@ export class NodeIndex {
         i < groups.length
           ? rootOf(groups[i] as NodeGroup, packs)
           : (pinned[i - groups.length] as NodeBranch);
-      let found = this.#findFirst(root, query, false);
+      let found = this.#findFirst(root, query, 'anyFit');
       if (found === null) continue;
       if (packs && this.packing.strands(found, requirements))
         found = this.#findUnstranded(root, query) ?? found;
 
-      if (
-        best === null ||
-        (packs
-          ? this.packing.isBetter(found, best, requirements)
-          : isEmptier(found.values, best.values))
-      )
-        best = found;
+      if (best === null || this.#isBetter(found, best, requirements, packs)) best = found;
     }
     return best;
+  }
+
+  #isBetter(a: IndexedNode, b: IndexedNode, requirements: Requirements, packs: boolean): boolean {
+    return packs ? this.packing.isBetter(a, b, requirements) : isEmptier(a.values, b.values);
   }
 
   /**
@@ -274,9 +289,11 @@ export class NodeIndex {
       if (branch === null || found.length >= limit) return;
       this.visits++;
       const { max: top, item, left, right } = branch;
-      if (cpuMillis > top[TOTAL_CPU] || memoryMiB > top[TOTAL_MEMORY] || slots > top[TOTAL_SLOTS])
-        return;
+      const areAllTooSmall =
+        cpuMillis > top[TOTAL_CPU] || memoryMiB > top[TOTAL_MEMORY] || slots > top[TOTAL_SLOTS];
+      if (areAllTooSmall) return;
 
+      // Only the tree with the fullest nodes first is sorted by devices, so it is read backwards.
       visit(byDevices ? right : left, limit);
       if (found.length >= limit) return;
       if (canEverFit(item.node, requirements) && (accepts?.(item.node) ?? true)) found.push(item);
@@ -316,30 +333,36 @@ export class NodeIndex {
     return isShared;
   }
 
+  /** Looks at a few nodes for one on which the task would leave no resource unusable. */
   #findUnstranded(root: NodeBranch | null, query: NodeQuery): IndexedNode | null {
     const strands = (node: NodeEntry): boolean =>
       this.packing.strands(this.#nodes.get(node) as IndexedNode, query.requirements);
     let tried = 0;
-    const accepts = (node: NodeEntry): boolean =>
-      (query.accepts?.(node) ?? true) && (!strands(node) || ++tried >= MAX_UNBALANCED_NODES);
-    const found = this.#findFirst(root, { ...query, accepts }, true);
+    const accepts = (node: NodeEntry): boolean => {
+      if (query.accepts?.(node) === false) return false;
+      if (!strands(node)) return true;
+      // After too many tries, accept a node merely to end the search. It is discarded below.
+      tried++;
+      return tried >= MAX_UNBALANCED_NODES;
+    };
+
+    const found = this.#findFirst(root, { ...query, accepts }, 'keepDevicesUsable');
     return tried < MAX_UNBALANCED_NODES ? found : null;
   }
 
-  #findFirst(branch: NodeBranch | null, query: NodeQuery, guarded: boolean): IndexedNode | null {
+  #findFirst(branch: NodeBranch | null, query: NodeQuery, mode: SearchMode): IndexedNode | null {
     if (branch === null) return null;
     this.visits++;
     const { item } = branch;
-    if (!this.#mayFit(branch.max, item.group, query, guarded)) return null;
-    return (
-      this.#findFirst(branch.left, query, guarded) ??
-      (this.#mayFit(item.values, item.group, query, guarded) && this.fits(item, query)
-        ? item
-        : this.#findFirst(branch.right, query, guarded))
-    );
+    if (!this.#mayFit(branch.max, item.group, query, mode)) return null;
+
+    const earlier = this.#findFirst(branch.left, query, mode);
+    if (earlier !== null) return earlier;
+    if (this.#mayFit(item.values, item.group, query, mode) && this.fits(item, query)) return item;
+    return this.#findFirst(branch.right, query, mode);
   }
 
-  #mayFit(free: NodeValues, { kinds }: NodeGroup, query: NodeQuery, guarded: boolean): boolean {
+  #mayFit(free: NodeValues, { kinds }: NodeGroup, query: NodeQuery, mode: SearchMode): boolean {
     const { resources, devices } = query.requirements.options;
     if (
       free[OPENED_AT] <= query.since ||
@@ -349,25 +372,30 @@ export class NodeIndex {
     )
       return false;
 
-    if (devices !== NO_DEVICES)
-      for (let i = 0; i < kinds.length; i++)
+    if (devices !== NO_DEVICES) {
+      for (let i = 0; i < kinds.length; i++) {
         if ((free[FIRST_KIND + i] as number) < (devices[kinds[i] as string] ?? 0)) return false;
-    return !(guarded && this.packing.strandsDevices(free, query.requirements));
+      }
+    }
+    return mode === 'anyFit' || !this.packing.strandsDevices(free, query.requirements);
   }
 
+  /** Finds the scope's groups or pinned nodes again, if the nodes have changed. */
   #resolve(scope: Scope): Scope {
     if (scope.version === this.version) return scope;
 
     const { requirements } = scope;
     const { constraints, devices, pinnedNodeId } = requirements.options;
     const { labels } = this.#state;
-    for (const { label } of constraints)
+    for (const { label } of constraints) {
       if (labels.has(label) && label !== NODE_ID_LABEL) this.#groupBy(label);
+    }
 
-    const isExact = ({ label, operator }: Constraint): boolean =>
-      (label !== NODE_ID_LABEL && this.#labels.get(label) !== 'presence') ||
-      operator === 'exists' ||
-      operator === 'notExists';
+    // A constraint is *exact* if it has the same result for all nodes of a group.
+    const isExact = ({ label, operator }: Constraint): boolean => {
+      const valuesDifferInGroup = label === NODE_ID_LABEL || this.#labels.get(label) === 'presence';
+      return !valuesDifferInGroup || operator === 'exists' || operator === 'notExists';
+    };
     const inexact = constraints.filter((constraint) => !isExact(constraint));
 
     const [volume] = requirements.options.volumes;
@@ -414,8 +442,9 @@ export class NodeIndex {
 
   #groupOf(node: NodeEntry): NodeGroup {
     const labels: Record<string, string> = {};
-    for (const [label, value] of Object.entries(node.labels))
+    for (const [label, value] of Object.entries(node.labels)) {
       if (this.#labels.has(label)) labels[label] = this.#labels.get(label) === 'value' ? value : '';
+    }
 
     const key = JSON.stringify({
       ...pickFields(NODE_SPEC, node),
@@ -434,7 +463,9 @@ export class NodeIndex {
   }
 
   #add(node: NodeEntry): IndexedNode {
-    for (const label in node.labels) if (this.#labels.has(label)) this.#groupBy(label);
+    for (const label in node.labels) {
+      if (this.#labels.has(label)) this.#groupBy(label);
+    }
 
     const indexed: IndexedNode = {
       node,
@@ -461,6 +492,16 @@ export class NodeIndex {
     if (indexed.group.size === 0) this.#groups.delete(indexed.group.key);
     this.version++;
   }
+}
+
+/** Compares a node's new load with the load that the index has for it. */
+function findGain({ node, kept, load: before }: IndexedNode, load: NodeLoad): Gain {
+  if (hasReleased(before, load) || kept !== node.kept) return 'anything';
+  if (load.used.slots >= before.used.slots) return 'nothing';
+
+  // If the node keeps room for replicas, some of its free slots were not available to other tasks.
+  // Their number then does not tell which tasks were blocked.
+  return node.kept === null ? 'slots' : 'anything';
 }
 
 const rootOf = (group: NodeGroup, fullestFirst: boolean): NodeBranch | null =>

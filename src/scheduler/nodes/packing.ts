@@ -71,6 +71,14 @@ const DECAY = 0.9995;
 /** Scarcity is computed again after this many starts. */
 const REFRESH_STARTS = 16;
 const MAX_TRACKED_SCOPES = 128;
+/** An imbalance of up to this many usual tasks is always tolerated. */
+const IMBALANCE_SLACK = 0.5;
+/**
+ * How far a task's ratio of CPU to memory may be from the usual ratio, and still count as usual.
+ */
+const RATIO_TOLERANCE = 0.05;
+/** Differs from every version of the nodes, so the next `refresh` computes the scarcity again. */
+const OUTDATED = -1;
 
 export class Packing<Scope> {
   readonly #groupsOf: (scope: Scope) => readonly NodeGroup[];
@@ -81,7 +89,8 @@ export class Packing<Scope> {
   /** The mean request of started tasks with CPU or memory, but no devices. */
   readonly #usual = { cpuMillis: 0, memoryMiB: 0, weight: 0 };
   #starts = 0;
-  #version = -1;
+  /** The NodeIndex.version for which the scarcity was computed. */
+  #version = OUTDATED;
 
   constructor(groupsOf: (scope: Scope) => readonly NodeGroup[]) {
     this.#groupsOf = groupsOf;
@@ -92,7 +101,8 @@ export class Packing<Scope> {
     if (!isSized(requirements) && requirements.options.constraints.length === 0) return;
 
     const demand = this.#demand.get(scope) ?? createAmounts();
-    if (!this.#demand.delete(scope)) this.#version = -1;
+    const wasTracked = this.#demand.delete(scope);
+    if (!wasTracked) this.#version = OUTDATED;
     this.#demand.set(scope, demand);
     add(demand, requirements, count);
     if (this.#demand.size > MAX_TRACKED_SCOPES)
@@ -161,10 +171,10 @@ export class Packing<Scope> {
     const memory = requirements.options.resources.memoryMiB / memoryMiB;
     const cpuLeft = values[CPU] / cpuMillis - cpu;
     const memoryLeft = values[MEMORY] / memoryMiB - memory;
-    const outlasts = (a: number, b: number): boolean => a > MAX_IMBALANCE * b + 0.5;
+    const outlasts = (a: number, b: number): boolean => a > MAX_IMBALANCE * b + IMBALANCE_SLACK;
 
     // A task with about the usual ratio of CPU to memory does not make the imbalance worse.
-    if (Math.abs(cpu - memory) <= 0.05 * (cpu + memory)) return false;
+    if (Math.abs(cpu - memory) <= RATIO_TOLERANCE * (cpu + memory)) return false;
     return cpu > memory ? outlasts(memoryLeft, cpuLeft) : outlasts(cpuLeft, memoryLeft);
   }
 

@@ -1,3 +1,9 @@
+/*
+ * Suppose that a handler sleeps between two steps, while 10,000 new tasks wait in its queue. Its
+ * task has *begun*, and should not have to wait behind all of them when it wakes. This file chooses
+ * the task's *place*, the number by which the due tasks of one priority are sorted.
+ */
+
 import type { TaskEntry } from '../../cluster/state/entries.js';
 import { tasksInList } from '../../cluster/state/walk.js';
 import { FIRST_PLACE, placeOf, type Task } from '../../model/model.js';
@@ -25,7 +31,7 @@ const BLIND_SHARE = 1 / 16;
 export function findNextPlace(task: TaskEntry, lastSeq: number): number {
   const place = task.status.begunPlace || FIRST_PLACE;
   const { priority } = task.options;
-  const places: number[] = [];
+  let nextNewPlace = Number.POSITIVE_INFINITY;
   let lastBegun = place + 1;
   let hasGivenUp = false;
   let lists = 0;
@@ -33,11 +39,18 @@ export function findNextPlace(task: TaskEntry, lastSeq: number): number {
   for (const due of listRivals(task)) {
     let visits = 0;
     for (const other of due) {
+      if (other.options.priority < priority) break;
+
       const isBehind = other.options.priority === priority && placeOf(other) > place;
-      const isNext = isBehind && other.status.begunPlace === 0;
-      if (isNext) places.push(placeOf(other));
-      else if (isBehind) lastBegun = Math.max(lastBegun, placeOf(other));
-      if (isNext || other.options.priority < priority || ++visits === MAX_TASKS_PER_LIST) break;
+      const hasBegun = other.status.begunPlace !== 0;
+      if (isBehind && !hasBegun) {
+        nextNewPlace = Math.min(nextNewPlace, placeOf(other));
+        break;
+      }
+      if (isBehind) lastBegun = Math.max(lastBegun, placeOf(other));
+
+      visits++;
+      if (visits === MAX_TASKS_PER_LIST) break;
     }
 
     lists++;
@@ -45,18 +58,24 @@ export function findNextPlace(task: TaskEntry, lastSeq: number): number {
     if (lists === MAX_LISTS) break;
   }
 
-  if (places.length === 0)
-    places.push(lastBegun + (hasGivenUp ? (lastSeq - place) * BLIND_SHARE : 0));
-  return Math.floor(Math.min(...places)) + FIRST_PLACE;
+  if (Number.isFinite(nextNewPlace)) return justBehind(nextNewPlace);
+  const unseenDistance = hasGivenUp ? (lastSeq - place) * BLIND_SHARE : 0;
+  return justBehind(lastBegun + unseenDistance);
 }
+
+/** New tasks have whole numbers as places. FIRST_PLACE is a fraction, which lies between them. */
+const justBehind = (place: number): number => Math.floor(place) + FIRST_PLACE;
 
 /** The due tasks of the task's queue and group, in several lists that are each in order. */
 function* listRivals({ lane, schedulingClass, options }: TaskEntry): Generator<Iterable<Task>> {
-  if (lane !== null) for (const { due } of lane.group.lanes.values()) yield due.sorted();
-  else
-    for (const { priorityQueues } of schedulingClass.queueEntry.classes) {
-      const queue = priorityQueues.find(({ priority }) => priority === options.priority);
-      yield tasksInList(queue?.first ?? null);
-      yield queue?.requeued.sorted() ?? [];
-    }
+  if (lane !== null) {
+    for (const { due } of lane.group.lanes.values()) yield due.sorted();
+    return;
+  }
+
+  for (const { priorityQueues } of schedulingClass.queueEntry.classes) {
+    const queue = priorityQueues.find(({ priority }) => priority === options.priority);
+    yield tasksInList(queue?.first ?? null);
+    yield queue?.requeued.sorted() ?? [];
+  }
 }

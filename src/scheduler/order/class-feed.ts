@@ -1,3 +1,14 @@
+/*
+ * Supplies the order of tasks (order.ts) during one pass. Suppose that 10,000 jobs wait, each with
+ * a different size, and so each in a *class* of its own. Adding all classes to the order would make
+ * every pass slow, so the feed adds a class only when it could contain the next task.
+ *
+ * Classes that differ only in size form a tree, called a *bucket* (class-index.ts). The feed keeps
+ * a heap of subtrees, sorted by their first task, and splits the first subtree until it reaches a
+ * single class. If even the smallest request in a subtree fits nowhere, the feed *parks* the whole
+ * subtree: later passes will try it only on nodes that have gained room.
+ */
+
 import type { Requirements, SchedulingClass, TurnRank } from '../../cluster/state/entries.js';
 import { Heap } from '../../cluster/state/heap.js';
 import { ranksFirst } from '../../cluster/state/queues/groups.js';
@@ -33,11 +44,6 @@ const BUCKETS_PER_BUDGET = 10;
 
 const candidateFirst = (a: Candidate, b: Candidate): boolean => ranksFirst(a.rank, b.rank);
 
-/**
- * Gives a TaskOrder only the classes that could contain the order's next task. The feed runs a
- * best-first search through the buckets (class-index.ts), and parks a whole subtree if even the
- * subtree's smallest request fits nowhere.
- */
 export class ClassFeed {
   /** How many classes, subtrees and tasks this pass has parked. Later passes keep that progress. */
   parked = 0;
@@ -53,7 +59,7 @@ export class ClassFeed {
    */
   readonly #candidates = new Map<string, readonly [Heap<Candidate>, Heap<Candidate>]>();
   readonly #budget: number;
-  #counted = 0;
+  #countedBuckets = 0;
 
   constructor(order: TaskOrder, nodes: NodeIndex, reservations: Reservations, budget: number) {
     this.#order = order;
@@ -75,7 +81,9 @@ export class ClassFeed {
     if (this.#searches.has(bucket)) return false;
     // Buckets of a queue that keeps a start for a reservation do not count towards the limit: they
     // cannot sleep, so they would fill every pass.
-    if (!this.#mayKeepStart(bucket.queue) && ++this.#counted > BUCKETS_PER_BUDGET * this.#budget) {
+    const isCounted = !this.#mayKeepStart(bucket.queue);
+    if (isCounted) this.#countedBuckets++;
+    if (isCounted && this.#countedBuckets > BUCKETS_PER_BUDGET * this.#budget) {
       this.hasLeftOut = true;
       return false;
     }
@@ -84,13 +92,13 @@ export class ClassFeed {
     this.#searches.set(bucket, search);
     if (!this.#candidates.has(bucket.queue))
       this.#candidates.set(bucket.queue, [new Heap(candidateFirst), new Heap(candidateFirst)]);
-    this.#push(search, bucket.tree.root, true);
+    this.#push(search, bucket.tree.root, 'subtree');
     return true;
   }
 
   /** Must be called whenever the next task of the queue has changed. */
   fill(queue: string): void {
-    for (const heap of this.#candidates.get(queue) ?? [])
+    for (const heap of this.#candidates.get(queue) ?? []) {
       for (let next = heap.first; next !== undefined && !this.isOverBudget; next = heap.first) {
         const { search, branch, isSubtree, rank } = next;
         if (!this.#order.wouldLead(queue, rank, search.bucket.isGrouped)) break;
@@ -99,14 +107,15 @@ export class ClassFeed {
         search.unread--;
         if (!this.#mayStart(next)) continue;
         if (isSubtree) {
-          this.#push(search, branch.left, true);
-          this.#push(search, branch, false);
-          this.#push(search, branch.right, true);
+          this.#push(search, branch.left, 'subtree');
+          this.#push(search, branch, 'class');
+          this.#push(search, branch.right, 'subtree');
         } else {
           search.offered.push(branch.item.schedulingClass);
           this.#order.add(branch.item.schedulingClass);
         }
       }
+    }
   }
 
   /** Parks a class that fits on no unreserved node, and marks its bucket as blocked. */
@@ -118,8 +127,10 @@ export class ClassFeed {
 
   /** The buckets that were searched to the end, and whose offered classes are all `blocked`. */
   *exhausted(blocked: ReadonlySet<Requirements>): Iterable<Bucket> {
-    for (const { bucket, unread, offered } of this.#searches.values())
-      if (unread === 0 && offered.every((each) => blocked.has(each))) yield bucket;
+    for (const { bucket, unread, offered } of this.#searches.values()) {
+      if (unread === 0 && offered.every((schedulingClass) => blocked.has(schedulingClass)))
+        yield bucket;
+    }
   }
 
   #mayKeepStart(queue: string): boolean {
@@ -129,11 +140,15 @@ export class ClassFeed {
     );
   }
 
+  /**
+   * Whether the candidate may have a task that can start or reserve a node. Parks what cannot fit.
+   */
   #mayStart({ search, branch, isSubtree, rank }: Candidate): boolean {
     const { scope, tree } = search.bucket;
     // PERF: most buckets have one class, and the pass checks that anyway.
     if (branch === tree.root && isLeaf(branch)) return true;
 
+    // The tree stores negated CPU and memory, so a subtree's maxima are its smallest request.
     const least = isSubtree ? branch.max : branch.values;
     const requirements = withResources(scope.requirements, {
       cpuMillis: -least[0] | 0,
@@ -153,9 +168,12 @@ export class ClassFeed {
     park(branch, this.#nodes.clock, isSubtree);
   }
 
-  #push(search: BucketSearch, branch: ClassBranch | null, isSubtree: boolean): void {
-    const rank = (isSubtree ? branch?.firstRank : branch?.rank) ?? null;
-    if (branch === null || rank === null) return;
+  #push(search: BucketSearch, branch: ClassBranch | null, extent: 'class' | 'subtree'): void {
+    if (branch === null) return;
+    const isSubtree = extent === 'subtree';
+    const rank = isSubtree ? branch.firstRank : branch.rank;
+    if (rank === null) return;
+
     const { queue, isGrouped } = search.bucket;
     const heap = this.#candidates.get(queue)?.[isGrouped ? 1 : 0];
     heap?.push({ search, branch, isSubtree: isSubtree && !isLeaf(branch), rank });

@@ -32,7 +32,7 @@ import { placeOf } from '../../model/model.js';
 import { addTo, deleteFrom } from '../../model/multimap.js';
 import { Branch, MaxTree, refresh } from '../nodes/max-tree.js';
 import type { IndexedNode } from '../nodes/node-group.js';
-import type { NodeIndex, Scope } from '../nodes/node-index.js';
+import { NO_VERSION, type NodeIndex, type Scope } from '../nodes/node-index.js';
 import { takesOneSlot } from '../nodes/packing.js';
 
 /** Values are negated, so a subtree's maxima give its smallest request and earliest parking. */
@@ -76,6 +76,7 @@ export interface IndexedClass {
 
 /** Z-order (Morton, 1966) keeps requests together that are similar in both CPU and memory. */
 function isBeforeInZOrder(a: ClassValues, b: ClassValues): boolean {
+  // Compare by the resource whose two values differ in the higher bit.
   const axis = Math.clz32(-a[0] ^ -b[0]) <= Math.clz32(-a[1] ^ -b[1]) ? 0 : 1;
   return a[axis] > b[axis];
 }
@@ -128,7 +129,9 @@ export class ClassIndex {
     const { placeable, openLanes } = schedulingClass;
     const known = this.#classes.get(schedulingClass);
     if (placeable === 0) {
-      for (const branch of known?.branches ?? []) if (branch !== null) this.#remove(branch);
+      for (const branch of known?.branches ?? []) {
+        if (branch !== null) this.#remove(branch);
+      }
       this.#classes.delete(schedulingClass);
       return false;
     }
@@ -138,7 +141,7 @@ export class ClassIndex {
       branches: [null, null],
       placeable: 0,
       isFeasible: false,
-      checkedAt: -1,
+      checkedAt: NO_VERSION,
     };
     this.#classes.set(schedulingClass, indexed);
 
@@ -155,7 +158,8 @@ export class ClassIndex {
 
     ranks.forEach((rank, i) => {
       if (rank === null && indexed.branches[i] === null) return;
-      const branch = indexed.branches[i] ?? this.#insert(schedulingClass, indexed.scope, i === 1);
+      const isGrouped = i === 1;
+      const branch = indexed.branches[i] ?? this.#insert(schedulingClass, indexed.scope, isGrouped);
       indexed.branches[i] = branch;
       branch.rank = rank;
       refresh(branch);
@@ -189,24 +193,28 @@ export class ClassIndex {
    */
   wakeOpened(max: number): boolean {
     if (this.#toWake.size > 0) {
-      for (const [buckets, slots] of this.#toWake)
-        for (const bucket of buckets)
+      for (const [buckets, slots] of this.#toWake) {
+        for (const bucket of buckets) {
           if (bucket.scope.requirements.options.resources.slots > slots) this.wake(bucket);
+        }
+      }
       this.#toWake.clear();
     }
 
     let checked = 0;
     for (const [bucket, version] of this.#unmatched) {
       if (version === this.#nodes.version) break;
-      if (++checked > max) return false;
+      checked++;
+      if (checked > max) return false;
       this.#match(bucket);
     }
     return true;
   }
 
   wake(bucket: Bucket): void {
-    if (!this.#unmatched.has(bucket))
-      addTo(this.#held.has(bucket.queue) ? this.#held : this.awake, bucket.queue, bucket);
+    if (this.#unmatched.has(bucket)) return;
+    const buckets = this.#held.has(bucket.queue) ? this.#held : this.awake;
+    addTo(buckets, bucket.queue, bucket);
   }
 
   sleep(bucket: Bucket): void {
@@ -218,12 +226,14 @@ export class ClassIndex {
     move(this.awake, this.#held, queue);
   }
 
+  /** Lets passes read the queue again, or all queues if `queue` is null. */
   unhold(queue: string | null): void {
     if (this.#held.size === 0) return;
     for (const name of queue === null ? this.#held.keys() : [queue])
       move(this.#held, this.awake, name);
   }
 
+  /** Wakes the bucket if any node is suitable for it, and otherwise lists it as unmatched. */
   #match(bucket: Bucket): void {
     this.#unmatched.delete(bucket);
     if (this.#nodes.isFeasible(bucket.scope, bucket.scope.requirements)) {

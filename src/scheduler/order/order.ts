@@ -14,7 +14,8 @@
  *
  * To find the next task, we keep a heap of queues. Each queue has a heap of groups, and each group
  * has a heap of *streams*. A stream holds the tasks of one group that belong to one class, which
- * means that they have the same requirements.
+ * means that they have the same requirements. The state keeps those tasks in a *lane*, and the
+ * order turns a lane into a stream only when the lane could have the next task.
  *
  * When a task is placed, `take` charges its queue and group for the task's slots, for one turn, and
  * for one start under their limits. The order therefore changes during a scheduling pass. Skipping
@@ -105,6 +106,7 @@ interface Contender extends TurnRank {
 
 interface PassGroup extends Contender {
   readonly streams: Heap<Stream>;
+  /** A task whose success is in flight. In an ordered group, the task behind it may start. */
   readonly succeeded: TaskId | null;
 }
 
@@ -136,8 +138,11 @@ const cursorFirst = (a: LaneCursor, b: LaneCursor): boolean => ranksFirst(a.lane
 
 function queueFirst(a: PassQueue, b: PassQueue): boolean {
   if (a.hasInstances !== b.hasInstances) return a.hasInstances;
-  const lead = b.priority - a.priority || a.slots * b.settings.weight - b.slots * a.settings.weight;
-  return lead === 0 ? ranksFirst(a, b) : lead < 0;
+  if (a.priority !== b.priority) return a.priority > b.priority;
+
+  // This compares the slots per weight, without a division.
+  const usageDifference = a.slots * b.settings.weight - b.slots * a.settings.weight;
+  return usageDifference === 0 ? ranksFirst(a, b) : usageDifference < 0;
 }
 
 /**
@@ -174,7 +179,7 @@ export class TaskOrder {
     this.#changes = inFlight.queueChanges();
     this.nowMs = nowMs;
     this.#freed = this.#findFreed();
-    const starts = this.#changes.reduce((sum, each) => sum + each.starts, 0);
+    const starts = this.#changes.reduce((sum, batch) => sum + batch.starts, 0);
     this.#turn = state.queues.turn + TURN_INCREMENT * starts;
   }
 
@@ -219,12 +224,14 @@ export class TaskOrder {
   wouldLead(queueName: string, rank: TurnRank, isGrouped: boolean): boolean {
     const queue = this.#getQueue(queueName);
     const next = queue.ready.first;
-    if (queue.allowed <= 0 || next === undefined) return queue.allowed > 0;
+    if (queue.allowed <= 0) return false;
+    if (next === undefined) return true;
     return ranksFirst(isGrouped ? rank : { ...rank, turn: this.#getGroup(queue, '').turn }, next);
   }
 
   /** Adds the tasks that batches in flight submit or release. Call once. */
   addArrivals(arrivals: WaitingTask[]): void {
+    // In an ordered group, only the first arrival can start, and only if no older task remains.
     const seen = new Set<PassGroup>();
     const isInTurn = (task: WaitingTask): boolean => {
       if (!isInOrderedGroup(this.#state.queues, task)) return true;
@@ -260,7 +267,8 @@ export class TaskOrder {
     queue.slots += fairSlots((group.streams.first as Stream).requirements.options.resources);
     queue.allowed--;
     group.allowed--;
-    queue.turn = ++this.#turn;
+    this.#turn++;
+    queue.turn = this.#turn;
     group.turn = this.#turn;
     this.skipTask();
   }
@@ -289,9 +297,8 @@ export class TaskOrder {
 
     // If groups compete for the queue's limit, another start in this group would use up the turn
     // that the reserved task needs.
-    const hasRivals =
-      entry !== undefined &&
-      entry.groups.size > (spec.own.group === '' && !entry.settings.ordered ? 0 : 1);
+    const ownGroups = spec.own.group === '' && !entry?.settings.ordered ? 0 : 1;
+    const hasRivals = entry !== undefined && entry.groups.size > ownGroups;
     if (hasRivals && entry.due.size > queue.allowed) group.allowed = 0;
 
     rankGroup(queue, group);
@@ -326,10 +333,16 @@ export class TaskOrder {
     while (queue.allowed > 0) {
       const group = queue.ready.first;
       const cursor = queue.cursors.first;
-      if (cursor !== undefined && (group === undefined || ranksFirst(cursor.lane, group)))
+      const isUnreadLaneFirst =
+        cursor !== undefined && (group === undefined || ranksFirst(cursor.lane, group));
+      if (isUnreadLaneFirst) {
         this.#advance(queue, cursor);
-      else if (group === undefined) break;
-      else if (this.#skipped.get((group.streams.first as Stream).requirements) === true) {
+        continue;
+      }
+      if (group === undefined) break;
+
+      const isClassSkipped = this.#skipped.get((group.streams.first as Stream).requirements);
+      if (isClassSkipped) {
         group.streams.remove();
         rankGroup(queue, group);
       } else {
@@ -342,10 +355,15 @@ export class TaskOrder {
     this.#ready.delete(queue.heapIndex);
   }
 
+  /** Turns the cursor's lane into a stream, and moves the cursor to the next lane of its class. */
   #advance(queue: PassQueue, cursor: LaneCursor): void {
-    const isSkipped = this.#skipped.get(cursor.lane.schedulingClass);
-    if (!isSkipped) this.#addLane(queue, cursor.lane);
-    const next = isSkipped ? undefined : cursor.rest.next().value;
+    if (this.#skipped.get(cursor.lane.schedulingClass)) {
+      queue.cursors.remove();
+      return;
+    }
+
+    this.#addLane(queue, cursor.lane);
+    const next = cursor.rest.next().value;
     if (next) {
       cursor.lane = next;
       queue.cursors.firstChanged();
@@ -359,6 +377,7 @@ export class TaskOrder {
       return;
     }
 
+    // An ordered group offers only its first unfinished task, which may be in another lane.
     let { first } = group;
     if (first?.id === this.#getGroup(queue, group.name).succeeded)
       first = first.next as TaskEntry | null;
@@ -383,8 +402,9 @@ export class TaskOrder {
 
   /** The next task that no batch in flight assigns, or null. */
   #nextTask(tasks: Stream['rest']): WaitingTask | null {
-    for (let next = tasks.next(); next.done !== true; next = tasks.next())
+    for (let next = tasks.next(); next.done !== true; next = tasks.next()) {
       if (!this.#inFlight.assigns(next.value)) return next.value;
+    }
     return null;
   }
 
@@ -422,15 +442,20 @@ export class TaskOrder {
     const { throttledGroups } = this.#state.queues;
     const lanes = new Set<Lane>();
     const addClosed = (group: GroupEntry): void => {
-      for (const lane of group.lanes.values())
-        if (lane.heapIndex < 0 && lane.held > 0) lanes.add(lane);
+      for (const lane of group.lanes.values()) {
+        const isClosed = lane.heapIndex < 0;
+        if (isClosed && lane.held > 0) lanes.add(lane);
+      }
     };
 
-    for (const { endedGroups } of this.#changes) for (const group of endedGroups) addClosed(group);
+    for (const { endedGroups } of this.#changes) {
+      for (const group of endedGroups) addClosed(group);
+    }
 
     let remaining = MAX_EARLY_GROUPS;
     for (const group of throttledGroups.sorted()) {
-      if (group.wakeAt > this.nowMs || remaining-- === 0) break;
+      if (group.wakeAt > this.nowMs || remaining === 0) break;
+      remaining--;
       addClosed(group);
     }
     return groupBy(lanes, (lane) => lane.schedulingClass);
@@ -466,6 +491,7 @@ export class TaskOrder {
   }
 }
 
+/** Moves the group to its position in the queue's heap, or removes it if it can start nothing. */
 function rankGroup({ ready }: PassQueue, group: PassGroup): void {
   const task = group.streams.first?.task;
   if (task === undefined || group.allowed <= 0) {

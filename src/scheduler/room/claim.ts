@@ -1,3 +1,12 @@
+/*
+ * The arithmetic of a reservation (reservations.ts). Suppose that a job needs 8 cores and has
+ * reserved a node on which jobs of 2 cores are running. That job is the *holder*. The next job to
+ * end will free 2 cores anyway, so only 6 cores must be kept free. Those are the holder's *claim*.
+ *
+ * A list of *amounts* holds CPU, memory and slots, followed by a count for each kind of device that
+ * the holder needs.
+ */
+
 import type { Requirements, TaskEntry } from '../../cluster/state/entries.js';
 import {
   addLoad,
@@ -11,11 +20,6 @@ import type { RunOptions } from '../../model/model.js';
 import { DEVICE_PREFIX } from '../../model/places.js';
 import type { ClusterTime } from '../../model/time.js';
 import { CPU, type IndexedNode, MEMORY, SLOTS } from '../nodes/node-group.js';
-
-/**
- * The arithmetic of a reservation (reservations.ts). A list of *amounts* holds CPU, memory and
- * slots, followed by a count for each kind of device that the holder needs.
- */
 
 const amountsOf = (task: Requirements, holder: Requirements): number[] => [
   task.options.resources.cpuMillis,
@@ -44,12 +48,10 @@ function freeAmounts(indexed: IndexedNode, holder: Requirements): number[] {
 
   const needed = amountsOf(holder, holder);
   const devices = Object.keys(holder.options.devices).map((kind) => DEVICE_PREFIX + kind);
-  return ['cpuMillis', 'memoryMiB', 'slots', ...devices].map((key, i) =>
-    Math.max(
-      0,
-      (unused[i] as number) - getKeptFrom(indexed.node, holder, key, needed[i] as number),
-    ),
-  );
+  return ['cpuMillis', 'memoryMiB', 'slots', ...devices].map((key, i) => {
+    const kept = getKeptFrom(indexed.node, holder, key, needed[i] as number);
+    return Math.max(0, (unused[i] as number) - kept);
+  });
 }
 
 /**
@@ -77,12 +79,14 @@ export function computeClaim(
 ): number[] {
   const needed = amountsOf(holder, holder);
   const free = freeAmounts(indexed, holder);
-  const all = Array.from(running, (each) => amountsOf(each, holder));
+  const all = Array.from(running, (task) => amountsOf(task, holder));
 
   const claim = [...needed];
   needed.forEach((amount, lacking) => {
     const users = all.filter((amounts) => (amounts[lacking] as number) > 0);
     if (amount <= (free[lacking] as number) || users.length === 0) return;
+
+    // Any of these tasks may be the one that ends, so count only on the least that they use.
     needed.forEach((whole, i) => {
       const freed = users.reduce((min, amounts) => Math.min(min, amounts[i] as number), whole);
       claim[i] = Math.min(claim[i] as number, whole - freed);
@@ -142,7 +146,9 @@ export function computeFitTime(
   if (canPlace(node, holder, load)) return 0;
 
   const ends = Array.from(node.assigned.values(), (task) => ({ task, at: endOf(task) }));
-  for (const { task, at } of ends.sort((a, b) => a.at - b.at || 0)) {
+  // The difference of two infinite times is NaN, which must count as a tie.
+  ends.sort((a, b) => a.at - b.at || 0);
+  for (const { task, at } of ends) {
     addUsage(load, task.schedulingClass, -1);
     if (canPlace(node, holder, load)) return at;
   }

@@ -3,7 +3,10 @@ import { addExcess, addUsage, copyLoad, createLoad, NO_LOAD } from '../../cluste
 import { getOpenPreemption } from '../../model/attempts.js';
 import type { TaskSpec } from '../../model/model.js';
 
-/** Room that no other task may use, whatever its priority or timeout. */
+/**
+ * Room on a node that is reserved for one task, the *holder*. Unlike with an ordinary reservation
+ * (reservations.ts), no other task may use that room, whatever its priority or timeout.
+ */
 export interface FirmReservation {
   /**
    * - quarantine: The whole node is reserved for a task that must run alone (quarantine.ts).
@@ -37,7 +40,7 @@ export class FirmReservations {
 
   list(reason: FirmReservation['reason']): readonly FirmReservation[] {
     if (this.isEmpty) return NONE;
-    return [...this.#byNode.values()].flat().filter((each) => each.reason === reason);
+    return [...this.#byNode.values()].flat().filter((reservation) => reservation.reason === reason);
   }
 
   add(reason: FirmReservation['reason'], node: NodeEntry, holder: TaskSpec): FirmReservation {
@@ -49,7 +52,7 @@ export class FirmReservations {
 
   release(reservation: FirmReservation): void {
     const { node } = reservation;
-    const rest = this.on(node).filter((each) => each !== reservation);
+    const rest = this.on(node).filter((other) => other !== reservation);
     if (rest.length === 0) this.#byNode.delete(node);
     else this.#byNode.set(node, rest);
     this.#onChange(node);
@@ -75,9 +78,14 @@ export function withReserved<Load extends NodeLoad | null>(
     if (reason !== 'quarantine') addUsage(needed, holder, 1);
     if (reason === 'preemption') urgent.add(holder.id);
   }
-  for (const task of urgent.size > 0 ? node.assigned.values() : [])
-    if (urgent.has(getOpenPreemption(task)?.by.taskId) && task.status.stuckAt === 0)
-      addUsage(needed, task, -1);
+
+  if (urgent.size > 0) {
+    for (const task of node.assigned.values()) {
+      const isVictim = urgent.has(getOpenPreemption(task)?.by.taskId);
+      const isStuck = task.status.stuckAt !== 0;
+      if (isVictim && !isStuck) addUsage(needed, task, -1);
+    }
+  }
 
   const sum = copyLoad(node, load ?? NO_LOAD);
   addExcess(sum, needed);

@@ -1,7 +1,9 @@
 /*
  * Lets a replica that is waiting for room on one node take the room that becomes free on another
- * node first (docs/decisions/services.md#places).
+ * node first. The room that a node reserves for a replica is the replica's *place*, and the part of
+ * it that other tasks still occupy is *awaited* (docs/decisions/services.md#places).
  */
+
 import { findMissingFlag, isLeaving } from '../../cluster/queries/services.js';
 import type { NodeLoad } from '../../cluster/state/entries.js';
 import { addLoad, canPlace, copyLoad } from '../../cluster/state/fit.js';
@@ -28,15 +30,16 @@ export function findUnboundReplica(state: ClusterState, service: Service): TaskS
   if (waiting.length === 0 || replicas === null) return null;
 
   const version = getVersion(service);
-  const uses = volumesOf(version.template.task);
-  if (uses.some(({ name }) => state.volumes.byName.has(name))) return null;
-  if (uses.length === 0 && !isSingleWriter(version) && !version.template.task.exclusive)
-    return null;
+  const volumes = volumesOf(version.template.task);
+  if (volumes.some(({ name }) => state.volumes.byName.has(name))) return null;
+  const waitsOnOneNode =
+    volumes.length > 0 || isSingleWriter(version) || version.template.task.exclusive;
+  if (!waitsOnOneNode) return null;
 
-  const used = [...state.services.instancesOf(id).keys()].map(
-    (each) => state.tasks.get(each)?.status.nodeId,
+  const nodeIdsInUse = [...state.services.instancesOf(id).keys()].map(
+    (instanceId) => state.tasks.get(instanceId)?.status.nodeId,
   );
-  if (waiting.every(({ nodeId }) => used.includes(nodeId))) return null;
+  if (waiting.every(({ nodeId }) => nodeIdsInUse.includes(nodeId))) return null;
   return withOptions(toInstanceSpec(service, version), { volumes: NO_VOLUMES });
 }
 
@@ -86,28 +89,46 @@ export class Offers {
     this.#replicas = null;
   }
 
-  /** Makes and ends the node's offers. PERF: O(waiting replicas), and O(services) after a change. */
+  /**
+   * Makes and ends the node's offers. PERF: O(waiting replicas), and O(services) after a change.
+   */
   update(node: NodeEntry, inFlight: NodeLoad | null, nowMs: number): void {
     const state = this.#state;
     const firm = this.#firm;
-    for (const each of firm.on(node)) if (each.reason === 'offer') firm.release(each);
-
-    if (this.#replicas === null) {
-      const services = [...state.services.byId.values()];
-      this.#replicas = services.flatMap((each) => findUnboundReplica(state, each) ?? []);
-      if (this.#replicas.length === 0) this.#offers.clear();
+    for (const reservation of firm.on(node)) {
+      if (reservation.reason === 'offer') firm.release(reservation);
     }
-    if (this.#replicas.length === 0) return;
+
+    const replicas = this.#getReplicas();
+    if (replicas.length === 0) return;
 
     const load = withReserved(copyLoad(node), firm.on(node));
     if (inFlight !== null) addLoad(load, inFlight);
-    const fitting = this.#replicas.filter((spec) => hasRoomInstead(state, node, spec, load));
-    const to = fitting.map(({ options }) => options.serviceId).join();
+    const fitting = replicas.filter((spec) => hasRoomInstead(state, node, spec, load));
+    if (fitting.length === 0) {
+      // An offer that has expired is remembered, so that it is not made again.
+      if (this.#hasOpenOffer(node, nowMs)) this.#offers.delete(node);
+      return;
+    }
 
-    const isOpen = (): boolean => nowMs < (this.#offers.get(node)?.until ?? 0);
-    if (to === '' && isOpen()) this.#offers.delete(node);
-    if (to !== '' && this.#offers.get(node)?.to !== to)
-      this.#offers.set(node, { to, until: nowMs + OFFER_MS });
-    if (isOpen()) for (const spec of fitting) firm.add('offer', node, spec);
+    const to = fitting.map(({ options }) => options.serviceId).join();
+    if (this.#offers.get(node)?.to !== to) this.#offers.set(node, { to, until: nowMs + OFFER_MS });
+    if (!this.#hasOpenOffer(node, nowMs)) return;
+    for (const spec of fitting) firm.add('offer', node, spec);
+  }
+
+  #hasOpenOffer(node: NodeEntry, nowMs: number): boolean {
+    return nowMs < (this.#offers.get(node)?.until ?? 0);
+  }
+
+  #getReplicas(): TaskSpec[] {
+    if (this.#replicas === null) {
+      const services = [...this.#state.services.byId.values()];
+      this.#replicas = services.flatMap(
+        (service) => findUnboundReplica(this.#state, service) ?? [],
+      );
+      if (this.#replicas.length === 0) this.#offers.clear();
+    }
+    return this.#replicas;
   }
 }

@@ -77,7 +77,9 @@ export class Preemptions {
    * were ending anyway.
    */
   readonly #withVictims = new WeakSet<FirmReservation>();
-  /** The classes and tasks that found no room. They are skipped until a plan has reached its end. */
+  /**
+   * The classes and tasks that found no room. They are skipped until a plan has reached its end.
+   */
   readonly #hopeless = new Set<Requirements>();
 
   /** Restores the reservations of an earlier leader from their victims. */
@@ -108,11 +110,14 @@ export class Preemptions {
       if (pairs.length >= maxPairs || !isConnected(node.id) || !canPlace(node, task, load))
         continue;
 
+      // The holder must not take the room that the victims of other holders have freed.
       const others = firm
         .on(node)
         .filter(
-          (each) =>
-            each !== reservation && this.#withVictims.has(each) && !hasKeptRoom(node, each.holder),
+          (other) =>
+            other !== reservation &&
+            this.#withVictims.has(other) &&
+            !hasKeptRoom(node, other.holder),
         );
       if (!canPlace(node, task, withReserved(load, others))) continue;
 
@@ -142,8 +147,10 @@ export class Preemptions {
     for (const task of holders.values()) order.keepStart(task);
 
     const lowest = this.#lowestPriority;
-    for (const each of state.queues.active)
-      if (getTopRank(each) > lowest && !this.#hopeless.has(each)) order.add(each);
+    for (const schedulingClass of state.queues.active) {
+      if (getTopRank(schedulingClass) > lowest && !this.#hopeless.has(schedulingClass))
+        order.add(schedulingClass);
+    }
 
     const commands = order.peek() === null ? [] : this.#serve(order, search, holders);
     this.visits += search.visits + state.queues.active.size;
@@ -166,6 +173,9 @@ export class Preemptions {
     return Math.min(...this.#context.state.preemptible.keys());
   }
 
+  /**
+   * Finds room for the tasks in `order`, and adds each task that gets a reservation to `holders`.
+   */
   #serve(
     order: TaskOrder,
     search: RoomSearch,
@@ -173,28 +183,23 @@ export class Preemptions {
   ): CommandOf<'preempt'>[] {
     const { state, inFlight } = this.#context;
     const commands: CommandOf<'preempt'>[] = [];
-    const earlier = this.#listVictims();
+    const earlierVictims = this.#listVictims();
     const lowest = this.#lowestPriority;
     const kept = new Set<TaskId>();
     const hasRoom = (task: Pick<TaskSpec, 'id'>): boolean =>
       holders.has(task.id) || inFlight.assigns(task);
 
     let skipped = 0;
-    for (
-      let next = order.peek();
-      next !== null && holders.size < MAX_HOLDERS;
-      next = order.peek()
-    ) {
+    while (holders.size < MAX_HOLDERS) {
+      const next = order.peek();
+      if (next === null) break;
       const task = next.task as TaskEntry;
       if (rankOf(task.options) <= lowest) break;
       this.hasMore = search.visits >= MAX_VISITS;
       if (this.hasMore) break;
 
-      if (
-        holders.has(task.id) ||
-        this.#hopeless.has(task) ||
-        earlier.get(task.id)?.some(isSecondChoice)
-      ) {
+      const hasChosenTwice = earlierVictims.get(task.id)?.some(isSecondChoice);
+      if (holders.has(task.id) || this.#hopeless.has(task) || hasChosenTwice) {
         order.skipTask();
         continue;
       }
@@ -202,6 +207,7 @@ export class Preemptions {
 
       const { serviceId } = task.options;
       if (serviceId !== null) search.visits += state.services.instancesOf(serviceId).size;
+      // An extra instance during an update does not preempt, because no replica is missing.
       const found = isSurge(state, task, hasRoom) ? null : search.find(task, state.nodes.values());
       if (found === 'free') {
         order.skipClass();
@@ -210,10 +216,11 @@ export class Preemptions {
         order.take();
         search.take(found);
         holders.set(task.id, task);
-        commands.push(...this.#reserve(task, found, earlier.has(task.id)));
-      } else if (task.status.attempts.length > 0 && ++skipped < MAX_SKIPPED_TASKS) {
+        commands.push(...this.#reserve(task, found, earlierVictims.has(task.id)));
+      } else if (task.status.attempts.length > 0 && skipped + 1 < MAX_SKIPPED_TASKS) {
         // A retried task may exclude nodes that the next task of its class accepts.
         this.#hopeless.add(task);
+        skipped++;
       } else {
         this.#hopeless.add(next.requirements);
         order.skipClass();
@@ -261,7 +268,8 @@ export class Preemptions {
    */
   #releaseBlocked(nowMs: ClusterTime): { reservation: FirmReservation; task: TaskEntry }[] {
     const { state, inFlight, reservations } = this.#context;
-    return reservations.firm.list('preemption').flatMap((reservation) => {
+    const remaining: { reservation: FirmReservation; task: TaskEntry }[] = [];
+    for (const reservation of reservations.firm.list('preemption')) {
       const { node, holder } = reservation;
       const task = state.tasks.get(holder.id);
       const isWaiting =
@@ -271,10 +279,10 @@ export class Preemptions {
         !inFlight.assigns(task) &&
         !excludesNode(state, task, node) &&
         canColocate(state, node, task);
-      if (isWaiting) return { reservation, task };
-      reservations.firm.release(reservation);
-      return [];
-    });
+      if (isWaiting) remaining.push({ reservation, task });
+      else reservations.firm.release(reservation);
+    }
+    return remaining;
   }
 
   /**
@@ -288,9 +296,11 @@ export class Preemptions {
     // If a node cannot serve all its holders, the holders with a stuck victim lose their
     // reservations first, followed by the newest holders.
     const stuck = new Set<string | undefined>();
-    for (const { assigned } of new Set(all.map(({ reservation }) => reservation.node)))
-      for (const each of assigned.values())
-        if (each.status.stuckAt > 0) stuck.add(getOpenPreemption(each)?.by.taskId);
+    for (const { assigned } of new Set(all.map(({ reservation }) => reservation.node))) {
+      for (const task of assigned.values()) {
+        if (task.status.stuckAt > 0) stuck.add(getOpenPreemption(task)?.by.taskId);
+      }
+    }
     all.sort((a, b) => Number(stuck.has(b.task.id)) - Number(stuck.has(a.task.id)));
 
     for (const { reservation, task } of all) {
@@ -307,7 +317,9 @@ export class Preemptions {
     const victims: TaskEntry[] = [];
     for (const tasks of this.#context.state.preemptible.values()) {
       this.visits += tasks.size;
-      for (const task of tasks) if (getOpenPreemption(task) !== null) victims.push(task);
+      for (const task of tasks) {
+        if (getOpenPreemption(task) !== null) victims.push(task);
+      }
     }
     return groupBy(victims, ({ status }) => status.preemption?.by.taskId);
   }

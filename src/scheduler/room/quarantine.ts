@@ -1,3 +1,10 @@
+/*
+ * Suppose that a worker's process dies while it runs ten tasks. Any of them may be the cause, so
+ * they are *quarantined*: each must run without other jobs on its node, where it cannot take them
+ * down again. This file gives such tasks the nodes that have no jobs. If there is no such node, it
+ * chooses one node to be emptied.
+ */
+
 import { couldRun, excludesNode } from '../../cluster/queries/avoid.js';
 import { hasInstances } from '../../cluster/queries/services.js';
 import type { NodeEntry, SchedulingClass } from '../../cluster/state/entries.js';
@@ -83,16 +90,28 @@ export function planQuarantined(
     }
 
     // The next task of the class may accept a node that this one excludes.
-    if (!ofClass.some(isEmpty) || ++skipped >= MAX_SKIPPED_TASKS) unavailable.add(schedulingClass);
-    // Choose a node to wait for. Prefer a node on which another quarantined task runs alone, or is
-    // about to. Otherwise take the emptiest node. That node gets no more tasks from now on, so the
-    // next plan will choose it again.
-    const next =
-      feasible.find((node) => findQuarantinedTask(node, nowMs) !== null || taken.has(node)) ??
-      fewestTasks(feasible, () => true);
-    if (next !== null) reserved ??= { task, node: next };
+    const classHasEmptyNode = ofClass.some(isEmpty);
+    if (classHasEmptyNode) skipped++;
+    if (!classHasEmptyNode || skipped >= MAX_SKIPPED_TASKS) unavailable.add(schedulingClass);
+
+    const awaited = chooseNodeToEmpty(feasible, taken, nowMs);
+    if (awaited !== null) reserved ??= { task, node: awaited };
   }
   return { pairs, reserved };
+}
+
+/**
+ * Prefers a node on which another quarantined task runs alone, or is about to. Otherwise it takes
+ * the emptiest node. That node gets no more jobs from now on, so the next plan will choose it
+ * again.
+ */
+function chooseNodeToEmpty(
+  nodes: readonly NodeEntry[],
+  taken: ReadonlySet<NodeEntry>,
+  nowMs: ClusterTime,
+): NodeEntry | null {
+  const closed = nodes.find((node) => findQuarantinedTask(node, nowMs) !== null || taken.has(node));
+  return closed ?? fewestTasks(nodes, () => true);
 }
 
 /**
@@ -112,6 +131,9 @@ function sparingServices(state: ClusterState, task: Task, nodes: NodeEntry[]): N
 }
 
 /** Ties go to the oldest session, so that the plan does not depend on Map order. */
+const byTaskCount = (a: NodeEntry, b: NodeEntry): number =>
+  a.assigned.size - b.assigned.size || a.session - b.session;
+
 function fewestTasks(
   nodes: Iterable<NodeEntry>,
   fits: (node: NodeEntry) => boolean,
@@ -119,9 +141,7 @@ function fewestTasks(
   let best: NodeEntry | null = null;
   for (const node of nodes) {
     if (!fits(node)) continue;
-    const less =
-      best === null ? -1 : node.assigned.size - best.assigned.size || node.session - best.session;
-    if (less < 0) best = node;
+    if (best === null || byTaskCount(node, best) < 0) best = node;
   }
   return best;
 }

@@ -107,10 +107,18 @@ export interface Reservation {
 
 const holderRank = ({ spec }: Reservation): number => rankOf(spec.options);
 
+/**
+ * As `slotsBefore`, this is less than any task needs, so that all waiting tasks are tried again.
+ */
+export const ANY_GAIN = -1;
+
 /** A node that has gained capacity. */
 export interface Opening {
   readonly indexed: IndexedNode;
-  /** The node's free slots before the gain if it gained only slots, or else -1. */
+  /**
+   * If the node has gained only slots, this is how many were free before. Only tasks that need more
+   * than that can benefit. After any other gain, this is ANY_GAIN.
+   */
   readonly slotsBefore: number;
 }
 
@@ -156,29 +164,35 @@ export class Reservations {
     this.planned = [];
     this.backfillSkips = 0;
     for (const reservation of this.all) {
-      if (!this.#isValid(reservation, reservation.indexed)) this.release(reservation);
-      else
-        for (const { indexed, slotsBefore } of opened)
-          if (reservation.requirements.options.resources.slots > slotsBefore)
-            this.#moveIfBetter(reservation, indexed);
+      if (!this.#isValid(reservation, reservation.indexed)) {
+        this.release(reservation);
+        continue;
+      }
+      for (const { indexed, slotsBefore } of opened) {
+        if (reservation.requirements.options.resources.slots > slotsBefore)
+          this.#moveIfBetter(reservation, indexed);
+      }
     }
   }
 
   nodeChanged(indexed: IndexedNode): void {
-    for (const reservation of this.all)
+    for (const reservation of this.all) {
       if (reservation.indexed === indexed) reservation.terms = null;
+    }
   }
 
-  /** Tasks of one class and priority are interchangeable, so any of them may use the reservation. */
+  /**
+   * Tasks of one class and priority are interchangeable, so any of them may use the reservation.
+   */
   findOwn(
     { options: { priority } }: TaskSpec,
     requirements: Requirements,
   ): Reservation | undefined {
     if (this.all.length === 0) return undefined;
     return this.all.find(
-      (each) =>
-        each.spec.options.priority === priority &&
-        sameRequirements(each.requirements, requirements),
+      (reservation) =>
+        reservation.spec.options.priority === priority &&
+        sameRequirements(reservation.requirements, requirements),
     );
   }
 
@@ -201,20 +215,21 @@ export class Reservations {
 
   /** A reserved node on which the task may start now, or null. */
   findAdmitting(query: NodeQuery, spec: TaskSpec): IndexedNode | null {
-    for (const each of this.all)
-      if (this.#nodes.fits(each.indexed, query) && this.admits(each, spec)) return each.indexed;
+    for (const reservation of this.all) {
+      if (this.#nodes.fits(reservation.indexed, query) && this.admits(reservation, spec))
+        return reservation.indexed;
+    }
     return null;
   }
 
   /** Whether such a task could start on a reserved node, if its timeout was short enough. */
   mayAdmit(query: NodeQuery, priority: number): boolean {
-    return this.all.some((each) => {
-      if (!this.#nodes.fits(each.indexed, query)) return false;
-      if (this.#admitsAny(each, query.requirements, priority)) return true;
-      const { fitsAt } = this.termsOf(each);
-      return (
-        Number.isFinite(fitsAt) && fitsAt > this.#nowMs && this.backfillSkips < MAX_BACKFILL_SKIPS
-      );
+    return this.all.some((reservation) => {
+      if (!this.#nodes.fits(reservation.indexed, query)) return false;
+      if (this.#admitsAny(reservation, query.requirements, priority)) return true;
+      const { fitsAt } = this.termsOf(reservation);
+      const hasTimeForBackfill = Number.isFinite(fitsAt) && fitsAt > this.#nowMs;
+      return hasTimeForBackfill && this.backfillSkips < MAX_BACKFILL_SKIPS;
     });
   }
 
@@ -226,21 +241,24 @@ export class Reservations {
   choose(query: NodeQuery, priority: number, ahead: readonly Requirements[]): IndexedNode | null {
     const { requirements } = query;
     const holders = this.all.filter(
-      (each) => holderRank(each) >= rankOf({ kind: requirements.options.kind, priority }),
+      (reservation) =>
+        holderRank(reservation) >= rankOf({ kind: requirements.options.kind, priority }),
     );
     if (holders.length >= MAX_RESERVATIONS) return null;
 
-    const rivals = [...holders.map((each) => each.requirements), ...ahead];
+    const rivals = [...holders.map((reservation) => reservation.requirements), ...ahead];
     // Instances of services do not end, so even one of the emptiest nodes may never have enough
     // room. Leave such nodes out of the sample.
     const accepts = (node: NodeEntry): boolean =>
       (query.accepts?.(node) ?? true) && canPlace(node, requirements, getInstanceLoad(node));
+    const sampleQuery = this.#state.services.instances.size > 0 ? { ...query, accepts } : query;
+    const isAwaitedByOthers = (indexed: IndexedNode): boolean =>
+      holders.some((holder) => holder.indexed === indexed) ||
+      rivals.some((rival) => this.#waitsFor(rival, indexed));
     const sample = (size: number) =>
       this.#nodes
-        .findFeasible(this.#state.services.instances.size > 0 ? { ...query, accepts } : query, size)
-        .filter((indexed) => !holders.some((each) => each.indexed === indexed))
-        .filter((indexed) => !rivals.some((rival) => this.#waitsFor(rival, indexed)))
-        .filter((indexed) => this.#waitsFor(requirements, indexed))
+        .findFeasible(sampleQuery, size)
+        .filter((indexed) => !isAwaitedByOthers(indexed) && this.#waitsFor(requirements, indexed))
         .map((indexed) => ({
           indexed,
           fitsAt: computeLatestFit(indexed, requirements),
@@ -249,11 +267,15 @@ export class Reservations {
 
     const emptiest = sample(SAMPLE_SIZE);
     const hasTimeouts = emptiest.some(({ fitsAt }) => Number.isFinite(fitsAt));
-    const best = (hasTimeouts ? sample(TIMED_SAMPLE_SIZE) : emptiest)
-      .sort(
-        (a, b) => a.fitsAt - b.fitsAt || a.lack - b.lack || a.indexed.session - b.indexed.session,
-      )
-      .find(({ indexed }) => this.#claimOn(indexed, requirements).some((amount) => amount > 0));
+    const candidates = hasTimeouts ? sample(TIMED_SAMPLE_SIZE) : emptiest;
+    candidates.sort(
+      (a, b) => a.fitsAt - b.fitsAt || a.lack - b.lack || a.indexed.session - b.indexed.session,
+    );
+
+    // A reservation without a claim would keep nothing free.
+    const best = candidates.find(({ indexed }) =>
+      this.#claimOn(indexed, requirements).some((amount) => amount > 0),
+    );
     return best?.indexed ?? null;
   }
 
@@ -268,11 +290,12 @@ export class Reservations {
     accepts: NodeQuery['accepts'] = null,
   ): boolean {
     const displaced = this.all.filter(
-      (each) => each.indexed === indexed || this.#waitsFor(each.requirements, indexed),
+      (reservation) =>
+        reservation.indexed === indexed || this.#waitsFor(reservation.requirements, indexed),
     );
     if (displaced.length === 0 && this.all.length >= MAX_RESERVATIONS)
       displaced.push(this.all.reduce((a, b) => (holderRank(a) < holderRank(b) ? a : b)));
-    for (const each of displaced) this.release(each);
+    for (const reservation of displaced) this.release(reservation);
 
     this.all = this.all.concat({
       // A copy, so that a later update of the task can be noticed.
@@ -292,7 +315,7 @@ export class Reservations {
   }
 
   release(reservation: Reservation): void {
-    this.all = this.all.filter((each) => each !== reservation);
+    this.all = this.all.filter((other) => other !== reservation);
     this.#open(reservation.indexed);
   }
 
@@ -307,11 +330,13 @@ export class Reservations {
     const claim = this.#claimOn(indexed, requirements);
     const fitsAt = computeLatestFit(indexed, requirements);
     reservation.hasCollected ||= mustCollect(indexed, requirements, claim);
-    if (fitsAt === 0 && !reservation.hasCollected) claim.fill(0);
+    const fitsNow = fitsAt === 0;
+    if (fitsNow && !reservation.hasCollected) claim.fill(0);
     reservation.terms = { claim, fitsAt };
     return reservation.terms;
   }
 
+  /** Whether the reserved node admits such a task whatever its timeout. */
   #admitsAny(reservation: Reservation, other: Requirements, priority: number): boolean {
     const { indexed, requirements } = reservation;
     return (
@@ -324,8 +349,9 @@ export class Reservations {
   #claimOn(indexed: IndexedNode, holder: Requirements): number[] {
     const running = new Set(this.#inFlight.assignedTo(indexed.node));
     for (const task of indexed.node.assigned.values()) running.add(task.schedulingClass);
-    for (const { node, requirements } of this.planned)
+    for (const { node, requirements } of this.planned) {
       if (node === indexed.node) running.add(requirements);
+    }
     return computeClaim(indexed, holder, running);
   }
 
@@ -362,7 +388,9 @@ export class Reservations {
 
     const here = computeLatestFit(indexed, requirements);
     const there = Number.isFinite(here) ? computeLatestFit(other, requirements) : here;
-    if (!(Number.isFinite(there) ? there < here : this.#seemsBetter(reservation, other))) return;
+    const areBothKnown = Number.isFinite(there);
+    const isBetter = areBothKnown ? there < here : this.#seemsBetter(reservation, other);
+    if (!isBetter) return;
 
     reservation.indexed = other;
     reservation.terms = null;
@@ -383,9 +411,12 @@ export class Reservations {
 
     const here = this.#guessDrainMs(indexed, requirements);
     const there = this.#guessDrainMs(other, requirements);
-    if (lacksLess ? there > STUCK_FACTOR * here : here <= STUCK_FACTOR * there) return false;
-    if (!lacksLess) reservation.patienceMs = 2 * waitedMs;
-    return true;
+    const isOtherStuck = there > STUCK_FACTOR * here;
+    if (lacksLess) return !isOtherStuck;
+
+    const isReservedStuck = here > STUCK_FACTOR * there;
+    if (isReservedStuck) reservation.patienceMs = 2 * waitedMs;
+    return isReservedStuck;
   }
 
   /**

@@ -1,4 +1,14 @@
-/* Which room of a node is held, for which work and why (docs/decisions/scheduling.md#held-room). */
+/*
+ * Lists all the room on a node that is set aside, so that the scheduler and `quorate explain` agree
+ * on why a task cannot use it (docs/decisions/scheduling.md#held-room). The task for which room is
+ * reserved is its *holder*. These are the reasons:
+ *
+ * - places: The room is kept for replicas of services, even while they have no instance.
+ * - runsAlone: A task has the node to itself, because it may have crashed a worker.
+ * - largeTask: A large task collects room as smaller tasks end (reservations.ts).
+ * - The four reasons in firm-reservations.ts.
+ */
+
 import type { KeptRoom, NodeEntry } from '../../cluster/state/entries.js';
 import {
   canEverFit,
@@ -24,7 +34,10 @@ export type ReservedCapacity =
   | { readonly reason: 'largeTask'; readonly holder: TaskSpec; readonly reservation: Reservation }
   | FirmReservation;
 
-/** All capacity that is reserved on the node. `reservations` is null on a manager that does not lead. */
+/**
+ * All capacity that is reserved on the node. `reservations` is null on a manager that does not
+ * lead.
+ */
 export function listReservedCapacity(
   node: NodeEntry,
   reservations: Reservations | null,
@@ -36,11 +49,13 @@ export function listReservedCapacity(
   if (alone !== null) reserved.push({ reason: 'runsAlone', holder: alone });
   if (reservations === null) return reserved;
 
-  for (const each of reservations.firm.on(node))
-    if (each.reason !== 'quarantine' || alone === null) reserved.push(each);
-  for (const reservation of reservations.all)
+  for (const firm of reservations.firm.on(node)) {
+    if (firm.reason !== 'quarantine' || alone === null) reserved.push(firm);
+  }
+  for (const reservation of reservations.all) {
     if (reservation.indexed.node === node)
       reserved.push({ reason: 'largeTask', holder: reservation.spec, reservation });
+  }
   return reserved;
 }
 

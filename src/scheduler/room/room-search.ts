@@ -1,3 +1,9 @@
+/*
+ * Chooses the node on which an urgent task preempts other jobs (preemptions.ts). For each node,
+ * victims.ts finds the jobs that would have to stop, the *victims*, and how much work they would
+ * lose. The node with the least loss wins. If any node has free room, nothing is stopped.
+ */
+
 import { excludesNode, hasBetterNode, isPaced, isPausedFor } from '../../cluster/queries/avoid.js';
 import {
   type FutureNode,
@@ -93,11 +99,13 @@ export class RoomSearch {
 
     // Work that could not preempt anything waits for its ordinary turn.
     if (!choices.some(({ hasLowerJobs }) => hasLowerJobs)) return null;
-    const isRisky = ({ node, loss }: RoomChoice): number =>
-      Number(loss > 0 && hasBetterNode(state, task, node));
-    return choices.reduce((a, b) =>
-      (isRisky(a) - isRisky(b) || a.loss - b.loss || a.node.session - b.node.session) < 0 ? a : b,
-    );
+
+    // Avoid stopping work on a node where the task is likely to fail.
+    const isRisky = ({ node, loss }: RoomChoice): boolean =>
+      loss > 0 && hasBetterNode(state, task, node);
+    const compare = (a: RoomChoice, b: RoomChoice): number =>
+      Number(isRisky(a)) - Number(isRisky(b)) || a.loss - b.loss || a.node.session - b.node.session;
+    return choices.reduce((best, choice) => (compare(best, choice) < 0 ? best : choice));
   }
 
   /** Records a choice, so that later searches assume that its victims will end. */
@@ -119,25 +127,27 @@ export class RoomSearch {
     // replica must not be counted in the load as well.
     const isInPlace = (other: Requirements): boolean =>
       hasKeptRoom(future.node, other) && !hasKeptRoom(future.node, task);
-    for (const other of inFlight.assignedTo(node))
+    for (const other of inFlight.assignedTo(node)) {
       if (isInPlace(other)) addUsage(future.load, other, -1);
-    for (const { reason, holder } of reservations.firm.on(node))
+    }
+    for (const { reason, holder } of reservations.firm.on(node)) {
       if (reason !== 'quarantine' && holder.id !== task.id && !isInPlace(holder))
         addUsage(future.load, holder, 1);
+    }
     return future;
   }
 
   #examine(task: TaskSpec, node: NodeEntry): Finding {
-    const { state, inFlight, reservations, isConnected } = this.#context;
+    const { state, inFlight, reservations } = this.#context;
     if (!canEverFit(node, task) || isPausedFor(state, task, node) || isPaced(state, task, node))
       return null;
 
     const reserved = listReservedCapacity(node, reservations, this.#nowMs);
     const isReserved = reserved.some(
-      (each) =>
-        each.reason === 'largeTask' &&
-        !isAlike(each.holder, task) &&
-        !reservations.admits(each.reservation, task, this.#nowMs),
+      (capacity) =>
+        capacity.reason === 'largeTask' &&
+        !isAlike(capacity.holder, task) &&
+        !reservations.admits(capacity.reservation, task, this.#nowMs),
     );
     // Instances ignore such a reservation, because a missing replica goes first even if a surge
     // instance has reserved the node.
@@ -151,7 +161,13 @@ export class RoomSearch {
     if (!isReserved && canPlace(node, task, withReserved(load, reservations.firm.on(node))))
       return 'free';
 
+    return this.#findVictims(task, node);
+  }
+
+  #findVictims(task: TaskSpec, node: NodeEntry): RoomChoice | null {
+    const { isConnected } = this.#context;
     this.visits += node.assigned.size;
+
     const candidates: Candidate[] = [];
     let hasLowerJobs = false;
     for (const other of node.assigned.values()) {
@@ -162,6 +178,7 @@ export class RoomSearch {
     }
 
     const victims = chooseVictims(this.foresee(task, node), task, candidates);
-    return victims && { node, victims, loss: sumLoss(victims), hasLowerJobs };
+    if (victims === null) return null;
+    return { node, victims, loss: sumLoss(victims), hasLowerJobs };
   }
 }

@@ -24,7 +24,8 @@ export const sumLoss = (victims: readonly Candidate[]): number =>
 
 /**
  * Measures the work that a stop would lose: the milliseconds since the job's start, last step or
- * last checkpoint, times its dominant share of the cluster (Ghodsi et al., NSDI 2011).
+ * last checkpoint, times its dominant share of the cluster (Ghodsi et al., NSDI 2011). A job that
+ * uses 1 % of all CPU and 5 % of all memory has a dominant share of 5 %.
  */
 export function createLossMeter({ nodes }: ClusterState, nowMs: ClusterTime) {
   const totals = new Map<string, number>();
@@ -43,7 +44,8 @@ export function createLossMeter({ nodes }: ClusterState, nowMs: ClusterTime) {
   return (task: TaskEntry): number => {
     const share = shares.get(task.schedulingClass) ?? computeShare(task);
     shares.set(task.schedulingClass, share);
-    return share * Math.max(1, nowMs - Math.max(startOf(task), task.status.history?.savedAt ?? 0));
+    const lastSavedAt = Math.max(startOf(task), task.status.history?.savedAt ?? 0);
+    return share * Math.max(1, nowMs - lastSavedAt);
   };
 }
 
@@ -111,10 +113,13 @@ function spareMost(
     taken.push(next);
   }
 
-  return taken.reverse().filter(({ task }) => {
-    addUsage(load, task, 1);
-    if (canPlace(node, needed, load)) return false;
-    addUsage(load, task, -1);
-    return true;
-  });
+  const victims: Candidate[] = [];
+  for (const candidate of taken.reverse()) {
+    addUsage(load, candidate.task, 1);
+    const canBeSpared = canPlace(node, needed, load);
+    if (canBeSpared) continue;
+    addUsage(load, candidate.task, -1);
+    victims.push(candidate);
+  }
+  return victims;
 }

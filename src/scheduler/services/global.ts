@@ -6,7 +6,7 @@
  *
  * An instance on a node that is not a site, such as a draining node, is a *stray*.
  *
- * Rules: docs/reference/service-rules.md.
+ * facts.ts explains the other terms. Rules: docs/reference/service-rules.md.
  */
 
 import {
@@ -18,7 +18,7 @@ import {
   type ObservedInstance,
 } from '../../cluster/queries/services.js';
 import { matches } from '../../cluster/state/fit.js';
-import type { TaskEntry } from '../../cluster/state/state.js';
+import type { NodeEntry, TaskEntry } from '../../cluster/state/state.js';
 import type { NodeId } from '../../model/ids.js';
 import { groupBy } from '../../model/multimap.js';
 import type { ServiceVersion } from '../../model/service.js';
@@ -33,7 +33,7 @@ interface UpdateUsage {
    * pace as if they were serving, but their nodes count as unavailable before a healthy instance is
    * stopped.
    */
-  readonly lacking: { healthy: number; unhealthy: number };
+  readonly unavailable: { healthy: number; unhealthy: number };
 }
 
 /** A matching node and its instances. */
@@ -51,7 +51,7 @@ interface Site {
 export function planGlobal(plan: Plan): boolean {
   const { service, fallback } = plan;
   const { state } = plan.context;
-  const byNode = groupBy(plan.all, (each) => each.nodeId);
+  const byNode = groupBy(plan.instances, (observed) => observed.nodeId);
   const restored = fallback === null ? null : startFallback(plan, fallback, byNode);
 
   const sites = findEligibleNodes(state, plan.spec).map(
@@ -69,33 +69,39 @@ export function planGlobal(plan: Plan): boolean {
   for (const site of sites) {
     const current = stopDuplicates(plan, site);
     if (current !== undefined && plan.isAvailable(current)) updated.add(site);
-    for (const each of plan.active(site.instances))
-      if (!plan.isCurrent(each) && (updated.has(site) || allowEarlyStop(plan, site, each, usage)))
-        plan.stopOutdated(each);
+
+    for (const observed of plan.active(site.instances)) {
+      if (plan.isCurrent(observed)) continue;
+      if (updated.has(site)) plan.stopOutdated(observed);
+      else stopEarlyIfAllowed(plan, site, observed, usage);
+    }
+
     if (current !== undefined) forgetFailed(plan, site);
     else if (!restored?.has(site.nodeId)) startCurrent(plan, site, usage);
   }
 
   const isComplete = updated.size > 0 && sites.every((site) => site.isExempt || updated.has(site));
   const nodeIds = new Set<NodeId | null>(sites.map(({ nodeId }) => nodeId));
-  for (const each of plan.all) if (!nodeIds.has(each.nodeId)) planStray(plan, each, isComplete);
-  return isComplete && plan.live().every((each) => plan.isCurrent(each));
+  for (const observed of plan.instances) {
+    if (!nodeIds.has(observed.nodeId)) planStray(plan, observed, isComplete);
+  }
+  return isComplete && plan.live().every((observed) => plan.isCurrent(observed));
 }
 
 const isServed = (plan: Plan, { instances }: Site): boolean =>
-  instances.some((each) => plan.isServing(each));
+  instances.some((observed) => plan.isServing(observed));
 
 function countUsage(plan: Plan, sites: readonly Site[]): UpdateUsage {
-  const usage = { surge: 0, lacking: { healthy: 0, unhealthy: 0 } };
-  const isReplacing = (each: ObservedInstance): boolean =>
-    each.state === 'stopping' || (plan.isCurrent(each) && each.state !== 'unhealthy');
+  const usage = { surge: 0, unavailable: { healthy: 0, unhealthy: 0 } };
+  const isReplacing = (observed: ObservedInstance): boolean =>
+    observed.state === 'stopping' || (plan.isCurrent(observed) && observed.state !== 'unhealthy');
 
   for (const site of sites) {
     const { instances } = site;
     usage.surge += Math.max(0, plan.live(instances).length - 1);
     if (isServed(plan, site)) continue;
-    if (!site.isExempt) usage.lacking.healthy++;
-    if (instances.length === 0 || instances.some(isReplacing)) usage.lacking.unhealthy++;
+    if (!site.isExempt) usage.unavailable.healthy++;
+    if (instances.length === 0 || instances.some(isReplacing)) usage.unavailable.unhealthy++;
   }
   return usage;
 }
@@ -107,49 +113,55 @@ function countUsage(plan: Plan, sites: readonly Site[]): UpdateUsage {
 function stopDuplicates(plan: Plan, { instances }: Site): ObservedInstance | undefined {
   const active = plan.active(instances);
   const [current, ...extra] = active
-    .filter((each) => plan.isCurrent(each))
+    .filter((observed) => plan.isCurrent(observed))
     .sort((a, b) => Number(plan.isAvailable(b)) - Number(plan.isAvailable(a)));
   // An update that was interrupted leaves two old instances, which use up the surge.
   const [, ...doubles] = active
-    .filter((each) => !plan.isCurrent(each) && each.state === 'healthy')
+    .filter((observed) => !plan.isCurrent(observed) && observed.state === 'healthy')
     .sort((a, b) => a.instance.createdAt - b.instance.createdAt);
 
-  for (const each of [...extra, ...doubles.filter((one) => plan.room().fitsInstead(one))])
-    plan.stop(each, 'its node has another instance');
+  const replaceable = doubles.filter((old) => plan.room().fitsReplacementOf(old));
+  for (const observed of [...extra, ...replaceable])
+    plan.stop(observed, 'its node has another instance');
   return current;
 }
 
 /**
- * Returns whether an old instance may stop before its replacement serves. If a healthy or unhealthy
- * instance may, its node is counted as unavailable in `usage`.
+ * Stops an old instance before its replacement serves, if `maxUnavailable` and the room allow that.
+ * If the instance was healthy or unhealthy, its node is then counted as unavailable in `usage`.
  */
-function allowEarlyStop(
+function stopEarlyIfAllowed(
   plan: Plan,
   site: Site,
   old: ObservedInstance,
   usage: UpdateUsage,
-): boolean {
+): void {
   const { state } = old;
   if (state !== 'healthy' && state !== 'unhealthy') {
-    const isStandIn =
-      plan.isFallback(old) &&
-      (state !== 'pending' || plan.room(plan.versionOf(old)).fits(site.nodeId));
-    return !isStandIn || plan.room().fitsInstead(old);
+    if (!isNeededAsFallback(plan, site, old)) plan.stopOutdated(old);
+    return;
   }
 
-  if (usage.lacking[state] >= plan.update.maxUnavailable) return false;
+  if (usage.unavailable[state] >= plan.update.maxUnavailable) return;
   // On a node where the service did not work, a healthy instance may still be in a crash loop. Wait
   // until it has proved itself, so that its node will count as unavailable once it stops.
   const isInDoubt = state === 'healthy' && site.isExempt;
-  if (isInDoubt && !hasWorked(plan.service, old, plan.context.nowMs)) return false;
-  if (!plan.room().fitsInstead(old)) return false;
+  if (isInDoubt && !hasWorked(plan.service, old, plan.context.nowMs)) return;
+  if (!plan.room().fitsReplacementOf(old)) return;
 
-  usage.lacking[state]++;
-  return true;
+  usage.unavailable[state]++;
+  plan.stopOutdated(old);
+}
+
+/** Whether this instance of the old version can run on a site where the new version has no room. */
+function isNeededAsFallback(plan: Plan, site: Site, old: ObservedInstance): boolean {
+  if (!plan.isFallback(old)) return false;
+  const canRun = old.state !== 'pending' || plan.room(plan.versionOf(old)).fitsOn(site.nodeId);
+  return canRun && !plan.room().fitsReplacementOf(old);
 }
 
 const findFailed = (plan: Plan, { instances }: Site): ObservedInstance | undefined =>
-  instances.find((each) => each.state === 'failed' && plan.isCurrent(each));
+  instances.find((observed) => observed.state === 'failed' && plan.isCurrent(observed));
 
 function forgetFailed(plan: Plan, site: Site): void {
   const failed = findFailed(plan, site);
@@ -160,19 +172,26 @@ function startCurrent(plan: Plan, site: Site, usage: UpdateUsage): void {
   const { nodeId } = site;
   const live = plan.live(site.instances);
   const failed = findFailed(plan, site);
-  const mustWait =
-    !plan.room().nodes.has(nodeId) ||
-    (failed !== undefined && !plan.isDue(failed)) ||
-    live.some((each) => plan.isCurrent(each)) ||
-    (live.length > 0 && usage.surge >= plan.update.maxSurge) ||
-    plan.starts.length >= (plan.maxStarts && MAX_CHANGES);
-  if (mustWait) return;
+  if (!plan.room().nodes.has(nodeId) || isInBackoff(plan, failed)) return;
+  if (live.some((observed) => plan.isCurrent(observed))) return;
 
-  if (live.length > 0) usage.surge++;
+  const isSurge = live.length > 0;
+  if (isSurge && usage.surge >= plan.update.maxSurge) return;
+  // These starts need no search for a node, so the size of the cluster does not limit them.
+  const isStateFull = plan.maxStarts === 0;
+  if (isStateFull || plan.starts.length >= MAX_CHANGES) return;
+
+  if (isSurge) usage.surge++;
   forgetFailed(plan, site);
-  const restarts = (failed?.instance.restarts ?? -1) + 1;
+  const restarts = countRestartsAfter(failed);
   plan.starts.push({ version: plan.service.version, nodeId, zone: null, restarts });
 }
+
+const isInBackoff = (plan: Plan, failed: ObservedInstance | undefined): boolean =>
+  failed !== undefined && !plan.isBackoffOver(failed);
+
+const countRestartsAfter = (failed: ObservedInstance | undefined): number =>
+  failed === undefined ? 0 : failed.instance.restarts + 1;
 
 /**
  * Starts the old version on the nodes that have lost their instance and have no room for the new
@@ -189,14 +208,19 @@ function startFallback(
   for (const { id: nodeId } of plan.room(fallback).nodes.values()) {
     const instances = byNode.get(nodeId) ?? [];
     const live = plan.live(instances);
-    const failed = instances.find((each) => each.state === 'failed' && plan.isFallback(each));
-    if (live.some((each) => each.state !== 'pending' || !plan.isCurrent(each))) continue;
-    if (plan.room().fits(nodeId) || !plan.room(fallback).fits(nodeId)) continue;
-    if ((failed && !plan.isDue(failed)) || restored.size >= plan.maxStarts) continue;
+    const failed = instances.find(
+      (observed) => observed.state === 'failed' && plan.isFallback(observed),
+    );
+    const isOnlyWaiting = live.every(
+      (observed) => observed.state === 'pending' && plan.isCurrent(observed),
+    );
+    if (!isOnlyWaiting) continue;
+    const fitsOnlyFallback = !plan.room().fitsOn(nodeId) && plan.room(fallback).fitsOn(nodeId);
+    if (!fitsOnlyFallback || isInBackoff(plan, failed) || restored.size >= plan.maxStarts) continue;
 
-    for (const each of live)
-      plan.stop(each, `version ${fallback.number} runs until there is room for it`);
-    const restarts = (failed?.instance.restarts ?? -1) + 1;
+    for (const observed of live)
+      plan.stop(observed, `version ${fallback.number} runs until there is room for it`);
+    const restarts = countRestartsAfter(failed);
     plan.starts.push({ version: fallback.number, nodeId, zone: null, restarts });
     restored.add(nodeId);
   }
@@ -204,23 +228,37 @@ function startFallback(
 }
 
 /** Decides what happens to an instance whose node is not eligible for a new instance. */
-function planStray(plan: Plan, each: ObservedInstance, isComplete: boolean): void {
-  const { nodes, services } = plan.context.state;
-  const node = nodes.get(each.nodeId as NodeId);
+function planStray(plan: Plan, stray: ObservedInstance, isUpdateComplete: boolean): void {
+  const node = plan.context.state.nodes.get(stray.nodeId as NodeId);
   const reason = 'its node does not match any more';
 
-  if (each.state === 'failed') {
-    if (plan.isCurrent(each)) plan.forgotten.add(each.instance.id);
-  } else if (each.state === 'stopping') return;
-  else if (node === undefined || each.state === 'pending') {
-    if (isLeaving(node) || !plan.isFallback(each)) plan.stop(each, reason);
-  } else if (plan.isMoving(each)) {
+  if (stray.state === 'stopping') return;
+  if (stray.state === 'failed') {
+    if (plan.isCurrent(stray)) plan.forgotten.add(stray.instance.id);
+    return;
+  }
+  if (node === undefined || stray.state === 'pending') {
+    if (isLeaving(node) || !plan.isFallback(stray)) plan.stop(stray, reason);
+    return;
+  }
+
+  if (plan.mustLeaveNode(stray)) {
     // On a draining node, stop the instance last, because it may serve the other tasks there, as a
     // log shipper does.
-    const stays = (task: TaskEntry): boolean =>
-      awaitsAdoption(node, task) ||
-      services.byId.get(task.options.serviceId ?? '')?.replicas === null;
-    if (!isLeaving(node) || [...node.assigned.values()].every(stays)) plan.stopOutdated(each);
-  } else if (isLeaving(node)) return;
-  else if (plan.isCurrent(each) ? !matches(node, plan.spec) : isComplete) plan.stop(each, reason);
+    if (!isLeaving(node) || isOtherwiseDrained(plan, node)) plan.stopOutdated(stray);
+    return;
+  }
+  if (isLeaving(node)) return;
+
+  // If an update selects other nodes, the old instances keep serving until it is complete.
+  const isObsolete = plan.isCurrent(stray) ? !matches(node, plan.spec) : isUpdateComplete;
+  if (isObsolete) plan.stop(stray, reason);
+}
+
+/** Whether the node runs only global services, and tasks that its next worker will take over. */
+function isOtherwiseDrained(plan: Plan, node: NodeEntry): boolean {
+  const { services } = plan.context.state;
+  const isGlobal = ({ options }: TaskEntry): boolean =>
+    services.byId.get(options.serviceId ?? '')?.replicas === null;
+  return [...node.assigned.values()].every((task) => awaitsAdoption(node, task) || isGlobal(task));
 }

@@ -1,3 +1,10 @@
+/*
+ * Tells a user why a service is not running as desired, as in "no ready node can run version 2: on
+ * n1, its worker needs --allow container". `findObstacle` gathers the facts, and then runs a list
+ * of small checks. The first check that finds an obstacle supplies the text. facts.ts and places.ts
+ * explain the terms.
+ */
+
 import { findApplicationMove } from '../../cluster/queries/application-node.js';
 import { describeRolloutGate } from '../../cluster/queries/rollout-gates.js';
 import { listLostPins } from '../../cluster/queries/secrets.js';
@@ -54,7 +61,8 @@ function listReasons(node: NodeEntry, spec: TaskSpec): string[] {
     reasons.add('to use a secret that the cluster stores, list it under secrets: in the file');
 
   const flag = findMissingFlag(node, spec);
-  return [...(flag === null ? reasons : reasons.add(`its worker needs ${flag}`))];
+  if (flag !== null) reasons.add(`its worker needs ${flag}`);
+  return [...reasons];
 }
 
 /**
@@ -72,7 +80,8 @@ export function describeMisfit(nodes: Iterable<NodeEntry>, spec: TaskSpec, queue
     ready.length > 0 ? visible.filter(isAllowed) : [],
   ];
 
-  const [closest] = (choices.find(({ length }) => length > 0) ?? ready)
+  const candidates = choices.find((choice) => choice.length > 0) ?? ready;
+  const [closest] = candidates
     .slice(0, MAX_EXPLAINED_NODES)
     .map((node) => ({ id: node.id, reasons: listReasons(node, spec) }))
     .sort((a, b) => a.reasons.length - b.reasons.length || (a.id < b.id ? -1 : 1));
@@ -170,16 +179,20 @@ export function findObstacle(
   if (unset !== undefined) return describeUnset(unset);
   if (service.applicationNodeId === null) return noSingleNode(situation);
 
-  const isComplete =
-    replicas !== null && current.length >= replicas && placed.length === all.length;
-  return (
-    findFirst(SERVICE_CHECKS, situation) ??
-    (isComplete ? null : findFirst(SHORTAGE_CHECKS, toShortage(situation)))
-  );
+  const obstacle = findFirst(SERVICE_CHECKS, situation);
+  if (obstacle !== null) return obstacle;
+
+  const hasAllReplicas = replicas !== null && current.length >= replicas;
+  if (hasAllReplicas && placed.length === all.length) return null;
+  return findFirst(SHORTAGE_CHECKS, toShortage(situation));
 }
 
 function findFirst<Facts>(checks: readonly ((facts: Facts) => string | null)[], facts: Facts) {
-  return checks.reduce<string | null>((found, check) => found ?? check(facts), null);
+  for (const check of checks) {
+    const obstacle = check(facts);
+    if (obstacle !== null) return obstacle;
+  }
+  return null;
 }
 
 function toShortage(situation: Situation): Shortage {
@@ -206,7 +219,9 @@ function versionAtGate({ state, service }: Situation): string | null {
 }
 
 function awaitedMember({ state, service: { id, version }, nowMs, all }: Situation): string | null {
-  const hasOld = all.some((each) => each.state === 'healthy' && each.instance.version !== version);
+  const hasOld = all.some(
+    (observed) => observed.state === 'healthy' && observed.instance.version !== version,
+  );
   const member = hasOld ? findAwaitedMember(state, id, nowMs) : undefined;
   // While that member is being updated, the wait is the normal course of the update.
   if (member === undefined || member.rollout.state === 'progressing') return null;
@@ -215,13 +230,13 @@ function awaitedMember({ state, service: { id, version }, nowMs, all }: Situatio
 
 function waitingInstance({ all }: Situation): string | null {
   const waiting = all.find(
-    (each) => each.state === 'starting' && each.instance.status?.health === 'waiting',
+    (observed) => observed.state === 'starting' && observed.instance.status?.health === 'waiting',
   )?.instance;
   return waiting === undefined ? null : `instance ${waiting.id} waits: ${waiting.status?.message}`;
 }
 
 function missingVolume({ state, service, spec, current }: Situation): string | null {
-  const serving = current.filter((each) => each.state === 'healthy');
+  const serving = current.filter((observed) => observed.state === 'healthy');
   if (serving.length >= (service.replicas ?? 1)) return null;
   const obstacle = findVolumeObstacle(state, spec.options.volumes);
   if (obstacle === null) return null;
@@ -229,15 +244,18 @@ function missingVolume({ state, service, spec, current }: Situation): string | n
   // If no node can run the service, its volume is never created. Report that cause first.
   const plain = withOptions(spec, { volumes: NO_VOLUMES });
   const isNew = spec.options.volumes.every(({ name }) => !state.volumes.byName.has(name));
-  return isNew && state.nodes.size > 0 && findEligibleNodes(state, plain).length === 0
-    ? `no ready node can run it: ${describeMisfit(state.nodes.values(), plain, service.queue)}. Also, ${obstacle}`
-    : obstacle;
+  if (!isNew || state.nodes.size === 0) return obstacle;
+  if (findEligibleNodes(state, plain).length > 0) return obstacle;
+
+  const misfit = describeMisfit(state.nodes.values(), plain, service.queue);
+  return `no ready node can run it: ${misfit}. Also, ${obstacle}`;
 }
 
 function absentDataNode({ state: { nodes }, mount, dataNodeIds }: Situation): string | null {
   const nodeId = dataNodeIds.find((id) => nodes.get(id)?.state !== 'ready');
   if (nodeId === undefined) return null;
-  return `its data in ${mount?.source} is on node ${nodeId}, which is ${nodes.get(nodeId)?.state ?? 'gone'}, and it does not move: bring the node back, or remove the service and apply it again to start elsewhere`;
+  const nodeState = nodes.get(nodeId)?.state ?? 'gone';
+  return `its data in ${mount?.source} is on node ${nodeId}, which is ${nodeState}, and it does not move: bring the node back, or remove the service and apply it again to start elsewhere`;
 }
 
 /** Explains why no instance fits on `nodes`, or on any node if `nodes` is null. */
@@ -267,7 +285,8 @@ function closedNode(shortage: Shortage): string | null {
   const { state, service, spec, scope, bound, eligible, desired } = shortage;
   const open = new Set(findOpenNodes(state, service, getVersion(service)));
   const closed = (bound ?? eligible).find((node) => !open.has(node));
-  if (closed === undefined || (bound === null && open.size >= desired)) return null;
+  const canUseOtherNodes = bound === null && open.size >= desired;
+  if (closed === undefined || canUseOtherNodes) return null;
 
   const [holder, kind] = state.services.findPortHolder(closed.id, spec) ?? [];
   if (holder === undefined)
@@ -294,28 +313,34 @@ function blockedInstance(shortage: Shortage): string | null {
 
   if (findStartBlocker(state, state.tasks.get(pending.id) as TaskEntry, nowMs)?.reason === 'paused')
     return `instance ${pending.id} cannot start during a pause: quorate resume`;
-  if (eligible.some((each) => spec.options.volumes.some((use) => isVolumeBusy(each, use))))
+  const hasBusyVolume = (node: NodeEntry): boolean =>
+    spec.options.volumes.some((volume) => isVolumeBusy(node, volume));
+  if (eligible.some(hasBusyVolume))
     return `instance ${pending.id} waits: ${explain(shortage, null)}. Wait until that ends, or cancel it`;
 
   const node = pending.nodeId === null ? undefined : state.nodes.get(pending.nodeId);
   const couldStopFirst = service.update.maxUnavailable === 0 && fitsInsteadOfOld(shortage);
   const advice = couldStopFirst ? ', or set update.maxSurge to 0' : '';
-  return `no room for instance ${pending.id}: ${explain(shortage, node ? [node] : null)}. Add a node, or ask for less${advice}`;
+  const misfit = explain(shortage, node ? [node] : null);
+  return `no room for instance ${pending.id}: ${misfit}. Add a node, or ask for less${advice}`;
 }
 
 function stuckUpdate(shortage: Shortage): string | null {
   const { service, current, desired } = shortage;
   const old = listOld(shortage);
   if (old.length === 0 || current.length >= desired) return null;
-  if (old.some((each) => each.state === 'stopping') || fitsInsteadOfOld(shortage)) return null;
+  if (old.some((observed) => observed.state === 'stopping') || fitsInsteadOfOld(shortage))
+    return null;
   return `no room for version ${service.version}, even in place of an old instance: ${explain(shortage)}`;
 }
 
 const listOld = ({ placed, service }: Situation): ObservedInstance[] =>
-  placed.filter((each) => each.instance.version !== service.version && each.state !== 'unknown');
+  placed.filter(
+    (observed) => observed.instance.version !== service.version && observed.state !== 'unknown',
+  );
 
 function fitsInsteadOfOld(situation: Situation): boolean {
   const { state, service } = situation;
   const room = new Room(state, service, getVersion(service));
-  return listOld(situation).some((each) => room.fitsInstead(each));
+  return listOld(situation).some((observed) => room.fitsReplacementOf(observed));
 }

@@ -30,38 +30,17 @@
  *   returns to the node that has its data.
  *
  * `maxSurge` and `maxUnavailable` are the same bounds as in a Kubernetes Deployment.
- * Rules: docs/reference/service-rules.md.
+ * targets.ts computes the numbers to aim at, stops.ts chooses the instances to stop, and placer.ts
+ * chooses the nodes. facts.ts explains the terms. Rules: docs/reference/service-rules.md.
  */
 
-import { keepsFailing } from '../../cluster/queries/places.js';
-import {
-  fitsLater,
-  isLeaving,
-  type ObservedInstance,
-  wasStable,
-} from '../../cluster/queries/services.js';
-import { findStartBlocker } from '../../cluster/state/queues/start-blockers.js';
-import type { NodeEntry, TaskEntry } from '../../cluster/state/state.js';
+import { type ObservedInstance, wasStable } from '../../cluster/queries/services.js';
 import type { NodeId } from '../../model/ids.js';
-import { groupBy } from '../../model/multimap.js';
-import {
-  getDataNodeIds,
-  isBoundToData,
-  isSingleWriter,
-  listPortKinds,
-  type Place,
-  type ServiceVersion,
-} from '../../model/service.js';
-import { MAX_CHANGES, PATIENCE_MS, type Plan } from './plan.js';
-import { Room } from './room.js';
-import { Spread } from './spread.js';
-
-/** An instance that is still pending on its chosen node after this long may be placed again. */
-const NODE_PATIENCE_MS = 2000;
-/** For this long, new instances avoid a node on which an instance of the service has failed. */
-const AVOID_MS = 300_000;
-/** The order in which surplus instances are stopped. Available ones come last. */
-const SURPLUS_ORDER = ['pending', 'unknown', 'unhealthy', 'starting', 'healthy'];
+import { isBoundToData, type Place, type ServiceVersion } from '../../model/service.js';
+import { Placer } from './placer.js';
+import type { Plan } from './plan.js';
+import { scaleDown, stopOutdated } from './stops.js';
+import { computeTargets, type Targets } from './targets.js';
 
 /** Returns whether the service is as it should be. `unhealthy` is the instance to replace next. */
 export const planReplicated = (plan: Plan, replicas: number, unhealthy?: ObservedInstance) =>
@@ -69,443 +48,195 @@ export const planReplicated = (plan: Plan, replicas: number, unhealthy?: Observe
 
 class ReplicatedPlanner {
   readonly #plan: Plan;
-  readonly #byNode: ReadonlyMap<NodeId | null, readonly ObservedInstance[]>;
+  readonly #targets: Targets;
+  readonly #placer: Placer;
   /**
-   * The unhealthy instance that keeps running while its replacement starts, if a surge is allowed.
+   * The unhealthy instance that keeps running while its replacement starts, if there is a surge.
    */
   readonly #unhealthy: ObservedInstance | undefined;
-  /** The old version to start because the desired version has no room, or null. */
-  readonly #fallback: ServiceVersion | null;
-  /**
-   * Whether only one instance may exist at a time. That is the case if either the old version or
-   * the new version is exclusive.
-   */
-  readonly #isExclusive: boolean;
-  readonly #desired: number;
-  /** Whether no node could run the desired version even without jobs and old instances. */
-  readonly #isHopeless: boolean;
-  /**
-   * How many instances of any version to keep. If the desired version is hopeless, this is at least
-   * as many as the old version had.
-   */
-  readonly #strength: number;
-  readonly #avoided = new Set<NodeId | null>();
-  /** The `restarts` that the next instances inherit. */
-  readonly #inherited: number[] = [];
-  /** PERF: caches, for each version, whether pending instances could go to another node. */
-  readonly #alternatives = new Map<ServiceVersion, { spread: Spread; hasRoom: boolean }>();
 
   constructor(plan: Plan, replicas: number, unhealthy?: ObservedInstance) {
-    const { fallback, spec, service } = plan;
-    const isExclusive = ({ template }: ServiceVersion): boolean => template.task.exclusive === true;
-    const running = plan.live().filter(({ state }) => state !== 'pending');
-    const canFallBack =
-      fallback !== null &&
-      !plan.room().fits(null) &&
-      !(isExclusive(fallback) && running.some((each) => plan.isCurrent(each)));
-
     this.#plan = plan;
-    this.#byNode = groupBy(plan.all, (each) => each.nodeId);
+    this.#targets = computeTargets(plan, replicas);
+    this.#placer = new Placer(plan, this.#targets.total);
     this.#unhealthy = plan.update.maxSurge > 0 ? unhealthy : undefined;
-    this.#fallback = canFallBack ? fallback : null;
-
-    const wasExclusive =
-      (canFallBack && isExclusive(fallback)) ||
-      plan.live().some((each) => isExclusive(plan.versionOf(each)));
-    this.#isExclusive = spec.options.exclusive || wasExclusive;
-    this.#desired = this.#isExclusive ? Math.min(1, replicas) : replicas;
-
-    const fits = (node: NodeEntry): boolean => fitsLater(node, service, spec);
-    this.#isHopeless = canFallBack && replicas > 0 && !this.#count([]).nodes.some(fits);
-    const old = this.#isHopeless && !isExclusive(fallback as ServiceVersion) ? fallback : null;
-    const before = old && (old.settings.replicas ?? this.#count([], old).nodes.length);
-    this.#strength = Math.max(this.#desired, before ?? 0);
   }
 
   run(): boolean {
     const plan = this.#plan;
-    const desired = this.#desired;
-    plan.minHealthy = this.#getMinHealthy();
-    this.#giveUpSilent();
+    const { desired, minHealthy, fallback } = this.#targets;
+    plan.minHealthy = minHealthy;
 
-    for (const each of plan.active())
-      if (each.state === 'pending' && this.#isMisplaced(each)) {
-        plan.stop(each, 'it is placed again');
-        this.#avoided.add(each.nodeId);
-        this.#inherited.push(each.instance.restarts);
-      }
+    this.#giveUpLost();
+    const misplaced = this.#stopMisplaced();
+    this.#stopOnSurplusDataNodes();
 
-    const spare = plan.service.dataNodeIds.slice(
-      Math.max(this.#strength, plan.service.replicas ?? 0),
-    );
-    for (const each of plan.active())
-      if (spare.includes(each.nodeId as NodeId) && isBoundToData(plan.versionOf(each)))
-        plan.stop(each, 'its service has too many instances');
+    const mayStay = (observed: ObservedInstance): boolean =>
+      plan.isCurrent(observed) && !plan.mustLeaveNode(observed);
+    const kept = plan
+      .active()
+      .filter((observed) => mayStay(observed) && observed !== this.#unhealthy);
+    const failed = this.#keepFailed(Math.max(0, desired - kept.length));
+    scaleDown(plan, kept, desired);
 
-    const isKept = (each: ObservedInstance) => plan.isCurrent(each) && !plan.isMoving(each);
-    const kept = plan.active().filter((each) => isKept(each) && each !== this.#unhealthy);
-    const failed = plan.all.filter((each) => each.state === 'failed' && plan.isCurrent(each));
-    for (const { instance } of failed.splice(Math.max(0, desired - kept.length)))
-      plan.forgotten.add(instance.id);
+    const outdated = plan.active().filter((observed) => !mayStay(observed));
+    stopOutdated(plan, this.#targets, outdated);
 
-    this.#scaleDown(kept, kept.length - desired);
-    this.#stopOutdated(plan.active().filter((each) => !isKept(each)));
-    if (this.#fallback !== null) this.#startFallback(this.#fallback);
-    this.#startCurrent(
-      kept.filter((each) => !plan.stops.has(each)),
-      failed,
-    );
+    if (fallback !== null) this.#startFallback(fallback);
+    this.#startCurrent(plan.active(kept), failed, misplaced);
 
     const live = plan.live();
+    const isSettled = live.length === desired && failed.length === 0 && plan.starts.length === 0;
     return (
-      live.length === desired &&
-      failed.length + plan.starts.length === 0 &&
-      live.every((each) => plan.isCurrent(each) && plan.isAvailable(each))
+      isSettled && live.every((observed) => plan.isCurrent(observed) && plan.isAvailable(observed))
     );
   }
 
-  #getMinHealthy(): number {
+  /** An instance on a lost node may still be serving, so it is kept until it has been replaced. */
+  #giveUpLost(): void {
     const plan = this.#plan;
-    let count = this.#isExclusive ? 0 : this.#desired;
-    // An update that removes the single-writer mount would otherwise wait for replicas that the old
-    // restriction keeps from starting.
-    if (plan.isSingleWriter && !isSingleWriter(plan.version)) {
-      const spread = this.#count([]);
-      const taken = new Set(plan.live().map(({ nodeId }) => nodeId));
-      spread.exclude(taken);
-      if (spread.nodes.length === 0) count = Math.min(count, taken.size);
+    const { total, isExclusive, isHopeless } = this.#targets;
+    if (plan.lost.length === 0) return;
+
+    const serving = plan.instances.filter(
+      (observed) => plan.isAvailable(observed) && !plan.mustLeaveNode(observed),
+    );
+    const blocksReplacement = isExclusive && !isHopeless;
+    const needed = blocksReplacement ? 0 : Math.max(0, total - serving.length);
+
+    const newestFirst = plan.lost.toSorted((a, b) => b.instance.createdAt - a.instance.createdAt);
+    for (const lost of newestFirst.slice(needed)) plan.stop(lost, `node ${lost.nodeId} was lost`);
+  }
+
+  /** Stops and returns the pending instances that have better chances elsewhere. */
+  #stopMisplaced(): ObservedInstance[] {
+    const misplaced: ObservedInstance[] = [];
+    for (const observed of this.#plan.active()) {
+      if (observed.state !== 'pending' || !this.#placer.isMisplaced(observed)) continue;
+      this.#plan.stop(observed, 'it is placed again');
+      this.#placer.avoid(observed.nodeId);
+      misplaced.push(observed);
     }
-    return Math.max(0, count - plan.update.maxUnavailable);
+    return misplaced;
   }
 
-  #giveUpSilent(): void {
+  /** If a service with data on nodes A, B and C scales down to two, it always keeps A and B. */
+  #stopOnSurplusDataNodes(): void {
     const plan = this.#plan;
-    if (plan.silent.length === 0) return;
+    const { dataNodeIds, replicas } = plan.service;
+    const surplusNodeIds = dataNodeIds.slice(Math.max(this.#targets.total, replicas ?? 0));
 
-    const serving = plan.all.filter((each) => plan.isAvailable(each) && !plan.isMoving(each));
-    const isAlone = this.#isExclusive && !this.#isHopeless;
-    const needed = isAlone ? 0 : Math.max(0, this.#strength - serving.length);
-    const newestFirst = plan.silent.toSorted((a, b) => b.instance.createdAt - a.instance.createdAt);
-    for (const each of newestFirst.slice(needed)) plan.stop(each, `node ${each.nodeId} was lost`);
-  }
-
-  /**
-   * Stops `count` instances, and removes them from `kept`. The instances that serve least go first,
-   * and among equals, the instances in the most crowded zones and nodes.
-   */
-  #scaleDown(kept: ObservedInstance[], count: number): void {
-    if (count <= 0) return;
-
-    const plan = this.#plan;
-    const rank = (each: ObservedInstance): number =>
-      plan.isAvailable(each) ? SURPLUS_ORDER.length : SURPLUS_ORDER.indexOf(each.state);
-    const spread = this.#count(kept);
-    for (let left = Math.min(count, MAX_CHANGES); left > 0; left--) {
-      const each = findFirst(kept, spread, rank);
-      kept.splice(kept.indexOf(each), 1);
-      plan.stop(each, 'its service has too many instances');
+    for (const observed of plan.active()) {
+      const isOnSurplusNode = surplusNodeIds.includes(observed.nodeId as NodeId);
+      if (isOnSurplusNode && isBoundToData(plan.versionOf(observed)))
+        plan.stop(observed, 'its service has too many instances');
     }
   }
 
-  #stopOutdated(outdated: readonly ObservedInstance[]): void {
-    if (outdated.length === 0) return;
+  /** Returns up to `max` failed current instances, which will be restarted. Forgets the rest. */
+  #keepFailed(max: number): ObservedInstance[] {
     const plan = this.#plan;
-    for (const each of outdated) {
-      if (each.state !== 'pending' && each.state !== 'starting') continue;
-      const isStandIn = plan.isFallback(each) && !plan.isMoving(each);
-      if (!isStandIn || plan.room().fitsInstead(each)) plan.stopOutdated(each);
-    }
-
-    const inState = (state: string) => outdated.filter((each) => each.state === state);
-    const [healthy, unhealthy] = [inState('healthy'), inState('unhealthy')];
-    const stopsFirst = this.#isExclusive || plan.isSingleWriter;
-    const minInDrain =
-      stopsFirst && this.#strength === this.#desired ? plan.minHealthy : this.#strength;
-    const moving = healthy.filter((each) => plan.isMoving(each));
-    const staying = healthy.filter((each) => !plan.isMoving(each));
-
-    this.#stopDownTo(unhealthy, plan.minHealthy, plan.active(unhealthy).length);
-    this.#stopDownTo(moving, minInDrain);
-    this.#stopDownTo(staying, plan.minHealthy);
+    const failed = plan.instances.filter(
+      (observed) => observed.state === 'failed' && plan.isCurrent(observed),
+    );
+    for (const { instance } of failed.slice(max)) plan.forgotten.add(instance.id);
+    return failed.slice(0, max);
   }
 
-  /**
-   * Stops instances from `given` for as long as more than `min` instances are serving. `others` is
-   * a number of further instances to count as serving. An instance is stopped only if its
-   * replacement is already serving, or will have room after the stop.
-   */
-  #stopDownTo(given: readonly ObservedInstance[], min: number, others = 0): void {
-    const plan = this.#plan;
-    const candidates = plan.active(given);
-    const active = plan.active();
-    const healthy = active.filter(({ state }) => state === 'healthy');
-    let serving = healthy.filter((each) => plan.isServing(each) || plan.isMoving(each)).length;
-    serving += others;
-    if (candidates.length === 0 || serving <= min) return;
-
-    const room = new Room(plan.context.state, plan.service, plan.version);
-    for (const each of plan.live())
-      if (each.state === 'stopping' || plan.stops.has(each)) room.free(each);
-    const placed = active.filter(({ state }) => state !== 'pending').length;
-    for (let left = Math.min(this.#desired - placed, MAX_CHANGES); left > 0 && room.take(); )
-      left--;
-
-    const hasReplacement = (each: ObservedInstance): boolean =>
-      room.fitsInstead(each) || (plan.isMoving(each) && plan.isReplaceable(each));
-    const spread = this.#count(healthy);
-    for (let left = MAX_CHANGES; left > 0 && serving > min; left--, serving--) {
-      const isSurplus = serving > this.#strength;
-      const choice = isSurplus ? candidates : candidates.filter(hasReplacement);
-      if (choice.length === 0) return;
-      // Among surplus instances, first stop those whose end makes room for the next replacement.
-      const each = findFirst(choice, spread, (one) => Number(isSurplus && !room.fitsInstead(one)));
-      candidates.splice(candidates.indexOf(each), 1);
-
-      const mustMove = !isSurplus && !room.fitsInPlaceOf(each);
-      const nextNodeId = mustMove ? this.#findNextNode(room, spread) : undefined;
-      plan.stopOutdated(each, nextNodeId);
-      room.free(each);
-      if (!isSurplus) room.take(nextNodeId);
-    }
-  }
-
-  /**
-   * Finds a node for a replacement. The node must have room both now, and after the stops and
-   * starts that `room` assumes. A node that has a preflight is preferred.
-   */
-  #findNextNode(room: Room, spread: Spread): NodeId | undefined {
-    const checked = new Set(this.#plan.service.preflights?.map(({ nodeId }) => nodeId));
-    return spread.nodes
-      .map(({ id }) => id)
-      .filter((id) => room.fits(id) && this.#plan.room().fits(id))
-      .sort((a, b) => Number(checked.has(b)) - Number(checked.has(a)) || spread.compare(a, b))[0];
-  }
-
-  /**
-   * Replaces lost instances with instances of the old version. Pending instances of the new version
-   * are stopped if they are in the way.
-   */
+  /** Replaces missing instances with the old version, because the desired version has no room. */
   #startFallback(fallback: ServiceVersion): void {
     const plan = this.#plan;
-    const isWaiting = (each: ObservedInstance) => each.state === 'pending' && plan.isCurrent(each);
-    const waiting = plan.active().filter(isWaiting);
-    const placed = this.#counted().filter((each) => !isWaiting(each));
-    const failed = plan.all.filter((each) => each.state === 'failed' && plan.isFallback(each));
-    const due = failed.filter((each) => plan.isDue(each));
-    const intact = placed.filter((each) => each !== this.#unhealthy && !each.instance.failure);
-
-    const count = Math.min(
-      this.#strength - intact.length - (failed.length - due.length),
-      this.#strength + this.#maxSurge - placed.length,
+    const { desired, total, maxSurge } = this.#targets;
+    const waitsForRoom = (observed: ObservedInstance): boolean =>
+      observed.state === 'pending' && plan.isCurrent(observed);
+    const placed = this.#listCountedForSurge().filter((observed) => !waitsForRoom(observed));
+    const intact = placed.filter(
+      (observed) => observed !== this.#unhealthy && !observed.instance.failure,
     );
-    if (count <= 0 || !plan.room(fallback).fits(null)) return;
 
-    const room = this.#desired + this.#maxSurge - placed.length - count;
-    for (const each of waiting.slice(plan.isSingleWriter ? 0 : Math.max(0, room)))
-      plan.stop(each, `version ${fallback.number} runs until there is room for it`);
+    const failed = plan.instances.filter(
+      (observed) => observed.state === 'failed' && plan.isFallback(observed),
+    );
+    const restartable = failed.filter((observed) => plan.isBackoffOver(observed));
+    const inBackoff = failed.length - restartable.length;
 
-    const inherited = due.map(({ instance }) => instance.restarts + 1);
-    for (const place of this.#place(fallback, count, intact))
-      plan.starts.push({ ...place, version: fallback.number, restarts: inherited.pop() ?? 0 });
+    const missing = total - intact.length - inBackoff;
+    const allowed = total + maxSurge - placed.length;
+    const count = Math.min(missing, allowed);
+    if (count <= 0 || !plan.room(fallback).fitsAnywhere()) return;
+
+    // Instances of the desired version may go on waiting only as far as `maxSurge` allows.
+    const unusedSurge = Math.max(0, desired + maxSurge - placed.length - count);
+    const maxWaiting = plan.hasSingleWriter ? 0 : unusedSurge;
+    for (const waiting of plan.active().filter(waitsForRoom).slice(maxWaiting))
+      plan.stop(waiting, `version ${fallback.number} runs until there is room for it`);
+
+    const restartCounts = restartable.map(({ instance }) => instance.restarts + 1);
+    this.#start(fallback, this.#placer.place(fallback, count, intact), restartCounts);
   }
 
-  #startCurrent(kept: readonly ObservedInstance[], failed: readonly ObservedInstance[]): void {
+  #startCurrent(
+    kept: readonly ObservedInstance[],
+    failed: readonly ObservedInstance[],
+    misplaced: readonly ObservedInstance[],
+  ): void {
     const plan = this.#plan;
-    const due = failed.filter((each) => plan.isDue(each));
-    const failing = plan
-      .live()
-      .filter(
-        (each) =>
-          plan.isCurrent(each) && (each.instance.failure ?? plan.stops.get(each)?.isFailure),
-      );
+    const { desired, maxSurge } = this.#targets;
+    const restartable = failed.filter((observed) => plan.isBackoffOver(observed));
+    const inBackoff = failed.length - restartable.length;
+
     // A failing instance is replaced while it is still stopping, unless it is in a crash loop.
-    const looping = failing.filter(
+    const failing = plan.live().filter((observed) => this.#isFailingCurrent(observed));
+    const inCrashLoop = failing.filter(
       ({ instance }) => instance.restarts > 0 && !wasStable(instance, plan.context.nowMs),
     ).length;
 
-    const count = Math.min(
-      this.#desired - kept.length - looping - (failed.length - due.length),
-      this.#desired + this.#maxSurge - this.#counted().length - plan.starts.length,
-    );
-    if (count <= 0 || (plan.starts.length > 0 && plan.isSingleWriter)) return;
-    // An instance on a lost node may still be running, so an exclusive instance must not start yet.
-    if (this.#isExclusive && plan.silent.length > 0) return;
+    const missing = desired - kept.length - inCrashLoop - inBackoff;
+    const allowed = desired + maxSurge - this.#listCountedForSurge().length - plan.starts.length;
+    const count = Math.min(missing, allowed);
+    if (count <= 0 || this.#mayCollide()) return;
 
-    const places = this.#place(plan.version, count, kept);
-    const inherited = this.#inherited;
-    for (const { instance } of due.slice(0, places.length)) {
-      plan.forgotten.add(instance.id);
-      inherited.push(instance.restarts + 1);
-    }
-    const replaced = failing.length - looping + Number(this.#unhealthy !== undefined);
-    for (let left = replaced; left > 0; left--) inherited.unshift(1);
+    const places = this.#placer.place(plan.version, count, kept);
+    const restarted = restartable.slice(0, places.length);
+    for (const { instance } of restarted) plan.forgotten.add(instance.id);
 
-    for (const place of places)
-      plan.starts.push({ ...place, version: plan.version.number, restarts: inherited.pop() ?? 0 });
-  }
-
-  /** Places up to `wanted` instances. A single writer returns to the nodes that have its data. */
-  #place(version: ServiceVersion, wanted: number, beside: readonly ObservedInstance[]): Place[] {
-    const plan = this.#plan;
-    const { context, service } = plan;
-    const dataNodeIds = getDataNodeIds(service, version);
-    const count = Math.min(wanted, plan.maxStarts);
-    const spread = this.#count(beside, version);
-
-    for (const { nodeId, at } of service.failures)
-      if (context.nowMs - at < AVOID_MS) this.#avoided.add(nodeId);
-
-    const hasPort = listPortKinds(version.template).length > 0;
-    if (hasPort && spread.nodes.length === 0) return [];
-    // If there is a choice of nodes, an instance with a static port is not pinned, so that it can
-    // take the first node that has room.
-    const method = hasPort && spread.feasibleNodes.length <= count ? 'pin' : 'place';
-
-    if (!plan.isSingleWriter && !isSingleWriter(version)) {
-      const places = this.#takeVacant(version, count, spread);
-      while (places.length < count) places.push(spread[method](this.#avoided));
-      return places;
-    }
-
-    const taken = new Set(plan.live().map(({ nodeId }) => nodeId));
-    const places: Place[] = [];
-    let maxNew = count;
-    if (isSingleWriter(version)) {
-      const own = plan.live().filter((each) => plan.versionOf(each) === version);
-      const occupied = new Set([...dataNodeIds, ...own.map(({ nodeId }) => nodeId)]);
-      maxNew = this.#strength - occupied.size;
-
-      for (const each of plan.all)
-        if (each.state === 'failed' && plan.isCurrent(each) && !plan.isDue(each))
-          if (dataNodeIds.includes(each.nodeId as NodeId)) taken.add(each.nodeId);
-      for (const nodeId of dataNodeIds.slice(0, this.#strength))
-        if (!taken.has(nodeId) && places.length < count && plan.room(version).nodes.has(nodeId))
-          places.push({ nodeId, zone: null });
-      for (const nodeId of dataNodeIds) taken.add(nodeId);
-    }
-
-    spread.exclude(taken);
-    for (; maxNew > 0 && places.length < count && spread.nodes.length > 0; maxNew--) {
-      places.push(spread.pin(this.#avoided));
-      spread.exclude(new Set(places.map(({ nodeId }) => nodeId)));
-    }
-    return places;
+    const firstRestarts = failing.length - inCrashLoop + (this.#unhealthy === undefined ? 0 : 1);
+    this.#start(plan.version, places, [
+      ...new Array<number>(firstRestarts).fill(1),
+      ...misplaced.map(({ instance }) => instance.restarts),
+      ...restarted.map(({ instance }) => instance.restarts + 1),
+    ]);
   }
 
   /**
-   * Picks up to `max` of the service's places that have no instance, so that replicas return to
-   * their own nodes. A surge instance has no such place.
+   * Starts an instance in each place. A replacement continues its predecessor's count of restarts,
+   * so that the backoff grows. The counts are taken from the end of `restartCounts`.
    */
-  #takeVacant(version: ServiceVersion, max: number, spread: Spread): Place[] {
-    const plan = this.#plan;
-    const { places = [], rollout, stableVersion } = plan.service;
-    const staying = plan.active().filter((each) => !plan.isMoving(each));
-    const count = Math.min(max, this.#strength - staying.length);
-    const hasPort = listPortKinds(version.template).length > 0;
-    const isFreeToMove = rollout.state === 'progressing' && (!hasPort || stableVersion === null);
-
-    const taken: Place[] = [];
-    for (const { nodeId } of places) {
-      const here = this.#byNode.get(nodeId) ?? [];
-      // One broken node must not fail a rollout, so a version that cannot start on its node tries
-      // another node.
-      const isSkipped = (each: ObservedInstance): boolean =>
-        each.state === 'failed' &&
-        plan.versionOf(each) === version &&
-        !plan.forgotten.has(each.instance.id) &&
-        (!plan.isDue(each) ||
-          keepsFailing(each) ||
-          (isFreeToMove && !each.instance.status?.wasHealthy));
-
-      let vacant = this.#countVacant(nodeId) - here.filter(isSkipped).length;
-      vacant -= plan.starts.filter((each) => each.nodeId === nodeId).length;
-      for (; vacant > 0 && taken.length < count && this.#canReturn(version, nodeId); vacant--) {
-        if (isFreeToMove && spread.hasEmptierZone(nodeId)) break;
-        spread.add(nodeId, null);
-        taken.push({ nodeId, zone: null });
-      }
+  #start(version: ServiceVersion, places: readonly Place[], restartCounts: number[]): void {
+    for (const place of places) {
+      const restarts = restartCounts.pop() ?? 0;
+      this.#plan.starts.push({ ...place, version: version.number, restarts });
     }
-    return taken;
   }
 
-  /**
-   * Counts the service's places on the node that have no active instance. The result is negative if
-   * the node has more active instances than places.
-   */
-  #countVacant(nodeId: NodeId): number {
-    const { context, service } = this.#plan;
-    const places = context.state.services.placesOn(nodeId).get(service.id);
-    return (places?.replicas ?? 0) - this.#plan.active(this.#byNode.get(nodeId) ?? []).length;
-  }
-
-  #canReturn(version: ServiceVersion, nodeId: NodeId): boolean {
-    const room = this.#plan.room(version);
-    return room.isOwned(nodeId) && room.nodes.get(nodeId)?.paused === false;
-  }
-
-  get #maxSurge(): number {
-    return this.#isExclusive ? 0 : this.#plan.update.maxSurge;
-  }
-
-  /** The instances that count towards `maxSurge`. */
-  #counted(): ObservedInstance[] {
+  /** Whether a new instance could end up beside another instance, although it must run alone. */
+  #mayCollide(): boolean {
     const plan = this.#plan;
-    const stopsFirst = this.#isExclusive || plan.isSingleWriter;
-    return plan.live().filter((each) => stopsFirst || !plan.isMoving(each));
+    const mayMeetFallback = plan.hasSingleWriter && plan.starts.length > 0;
+    const mayMeetLost = this.#targets.isExclusive && plan.lost.length > 0;
+    return mayMeetFallback || mayMeetLost;
   }
 
-  #count(instances: readonly ObservedInstance[], version = this.#plan.version): Spread {
-    const spread = new Spread(this.#plan.context, this.#plan.service, version);
-    for (const { instance, nodeId } of instances) spread.add(nodeId, instance.zone);
-    return spread;
+  /** Whether a current instance is being stopped for a failure, by this plan or an earlier one. */
+  #isFailingCurrent(observed: ObservedInstance): boolean {
+    if (!this.#plan.isCurrent(observed)) return false;
+    return Boolean(observed.instance.failure ?? this.#plan.stops.get(observed)?.isFailure);
   }
 
-  #isMisplaced(each: ObservedInstance): boolean {
-    const plan = this.#plan;
-    const { state, nowMs } = plan.context;
-    const { id, nodeId, zone, createdAt } = each.instance;
-    const version = plan.versionOf(each);
-    const dataNodeIds = getDataNodeIds(plan.service, version);
-
-    if (nodeId !== null && dataNodeIds.includes(nodeId)) return false;
-    if (nodeId !== null && isLeaving(state.nodes.get(nodeId))) return true;
-    if (findStartBlocker(state, state.tasks.get(id) as TaskEntry, nowMs) !== null) return false;
-    if (nowMs - createdAt < (nodeId === null ? PATIENCE_MS : NODE_PATIENCE_MS)) return false;
-    if (nodeId !== null && this.#countVacant(nodeId) >= 0 && this.#canReturn(version, nodeId))
-      return false;
-
-    const isPinned = plan.isSingleWriter || listPortKinds(version.template).length > 0;
-    if (nodeId === null ? zone === null : !isPinned) return nodeId !== null;
-
-    let found = this.#alternatives.get(version);
-    if (found === undefined) {
-      const spread = this.#count([], version);
-      // An instance that is always pinned to a node is placed again only if another node has room.
-      if (plan.isSingleWriter)
-        spread.exclude(new Set([...dataNodeIds, ...plan.live().map((other) => other.nodeId)]));
-      found = { spread, hasRoom: spread.findNode(new Set()) !== null };
-      this.#alternatives.set(version, found);
-    }
-    return found.hasRoom || (zone !== null && !found.spread.feasibleZones.includes(zone));
+  /** The instances that count towards the limit of `replicas + maxSurge`. */
+  #listCountedForSurge(): ObservedInstance[] {
+    const live = this.#plan.live();
+    if (this.#targets.stopsFirst) return live;
+    return live.filter((observed) => !this.#plan.mustLeaveNode(observed));
   }
-}
-
-/**
- * Picks the instance with the lowest rank. Ties go to the most crowded zone and node, and then to
- * the newest instance. The picked instance is subtracted from the counts in `spread`.
- */
-function findFirst(
-  instances: readonly ObservedInstance[],
-  spread: Spread,
-  rank: (each: ObservedInstance) => number,
-): ObservedInstance {
-  const first = instances.reduce((a, b) =>
-    (rank(a) - rank(b) ||
-      spread.compare(b.nodeId, a.nodeId) ||
-      b.instance.createdAt - a.instance.createdAt) <= 0
-      ? a
-      : b,
-  );
-  spread.add(first.nodeId, first.instance.zone, -1);
-  return first;
 }

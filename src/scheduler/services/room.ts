@@ -1,15 +1,25 @@
+/*
+ * Tells where an instance of one version has *room*: enough free CPU, memory, slots and devices.
+ *
+ * Suppose that an update may stop two old instances, but the new version needs more memory, and
+ * only one replacement would fit. Stopping both would lose a replica. So the planner tries each
+ * replacement out before it stops anything:
+ *
+ *     room.fitsReplacementOf(first)    // true
+ *     room.assumeEnded(first)
+ *     room.assumeStart()
+ *     room.fitsReplacementOf(second)   // false, so the second instance keeps running
+ *
+ * These assumptions change only this object's copies of the nodes' loads, and never the state.
+ */
+
 import { findOpenNodes, type ObservedInstance } from '../../cluster/queries/services.js';
 import type { NodeLoad } from '../../cluster/state/entries.js';
 import { addUsage, canPlace, copyLoad, fitsLoad, toAmounts } from '../../cluster/state/fit.js';
 import type { ClusterState, NodeEntry } from '../../cluster/state/state.js';
 import type { NodeId } from '../../model/ids.js';
 import type { TaskSpec } from '../../model/model.js';
-import {
-  hasAmounts,
-  type ReplicaPlaces,
-  scaleAmounts,
-  subtractAmounts,
-} from '../../model/places.js';
+import { hasAmounts, scaleAmounts, subtractAmounts } from '../../model/places.js';
 import {
   getDataNodeIds,
   listPortKinds,
@@ -18,112 +28,136 @@ import {
   toInstanceSpec,
 } from '../../model/service.js';
 
-/**
- * Tells on which nodes an instance of one version fits, either beside everything that is running
- * now, or after another instance has stopped. `free` and `take` let a planner try out stops and
- * starts without changing the state.
- */
+export const hasStaticPort = ({ template }: ServiceVersion): boolean =>
+  listPortKinds(template).length > 0;
+
 export class Room {
+  /** The nodes that the version may use, whether or not they have room now. */
+  readonly nodes: ReadonlyMap<NodeId, NodeEntry>;
   readonly #state: ClusterState;
+  readonly #serviceId: string;
   readonly #spec: TaskSpec;
-  readonly nodes: ReadonlyMap<NodeId | null, NodeEntry>;
-  /**
-   * An instance on one of these nodes must be replaced on the same node. Null means that this holds
-   * for all nodes, as it does for a global service.
-   */
-  readonly #fixedNodeIds: readonly (NodeId | null)[] | null;
-  readonly #portNodeIds: ReadonlySet<NodeId | null>;
-  /** The loads that `free` and `take` have changed. */
-  readonly #loads = new Map<NodeEntry, NodeLoad>();
-  /** A node with room, null if there is none, or undefined if that must be looked up. */
-  #vacant: NodeEntry | null | undefined;
+  readonly #isGlobal: boolean;
+  /** The nodes on which replicas have written data, which cannot move. */
+  readonly #dataNodeIds: readonly NodeId[];
+  /** The nodes on which the service holds a static port, and will keep it through an update. */
+  readonly #portNodeIds = new Set<NodeId>();
+  /** The loads of the nodes on which an end or a start has been assumed. */
+  readonly #assumedLoads = new Map<NodeEntry, NodeLoad>();
+  /** PERF: caches the search for a node with room, which is O(nodes). */
+  #nodeWithRoom: NodeEntry | 'none' | 'notSearched' = 'notSearched';
 
   constructor(state: ClusterState, service: Service, version: ServiceVersion) {
-    const { replicas } = service;
+    const { replicas, places = [] } = service;
     const dataNodeIds = getDataNodeIds(service, version);
-    const isBound = replicas !== null && dataNodeIds.length >= Math.max(1, replicas);
     this.#state = state;
+    this.#serviceId = service.id;
     this.#spec = toInstanceSpec(service, version);
+    this.#isGlobal = replicas === null;
+    this.#dataNodeIds = dataNodeIds;
 
-    // A static port stays on its node through an update, if the version will fit there.
-    const staysOn = ({ nodeId }: ReplicaPlaces): NodeId | [] =>
-      listPortKinds(version.template).length > 0 && this.nodes.has(nodeId) ? nodeId : [];
-    this.nodes = new Map(
-      findOpenNodes(state, service, version)
-        .filter(({ id }) => !isBound || dataNodeIds.includes(id))
-        .map((node) => [node.id, node]),
-    );
-    this.#fixedNodeIds = replicas === null ? null : dataNodeIds;
-    this.#portNodeIds = new Set(service.places?.flatMap(staysOn));
+    let nodes = findOpenNodes(state, service, version);
+    const allReplicasHaveData = replicas !== null && dataNodeIds.length >= Math.max(1, replicas);
+    if (allReplicasHaveData) nodes = nodes.filter(({ id }) => dataNodeIds.includes(id));
+    this.nodes = new Map(nodes.map((node) => [node.id, node]));
+
+    if (hasStaticPort(version)) {
+      for (const { nodeId } of places) {
+        if (this.nodes.has(nodeId)) this.#portNodeIds.add(nodeId);
+      }
+    }
   }
 
-  /** Whether an instance fits on this node, or on any node if `nodeId` is null. */
-  fits(nodeId: NodeId | null): boolean {
-    const node = nodeId === null ? this.#findVacant() : this.nodes.get(nodeId);
-    return node != null && canPlace(node, this.#spec, this.#loads.get(node));
+  /** Whether one more instance fits on this node, beside everything that is running there. */
+  fitsOn(nodeId: NodeId): boolean {
+    const node = this.nodes.get(nodeId);
+    return node !== undefined && canPlace(node, this.#spec, this.#assumedLoads.get(node));
   }
 
-  /**
-   * Whether the replacement of this instance will fit, on any node that it may use, once this
-   * instance has ended.
-   */
-  fitsInstead(each: ObservedInstance): boolean {
-    const mayMove =
-      this.#fixedNodeIds?.includes(each.nodeId) === false && !this.#portNodeIds.has(each.nodeId);
-    return (mayMove && this.fits(null)) || this.fitsInPlaceOf(each);
+  fitsAnywhere(): boolean {
+    const node = this.#findNodeWithRoom();
+    return node !== undefined && this.fitsOn(node.id);
   }
 
-  /**
-   * Whether the replacement of this instance will fit on the same node, once this instance has
-   * ended.
-   */
-  fitsInPlaceOf(each: ObservedInstance): boolean {
-    const node = this.nodes.get(each.nodeId);
+  /** Whether a replacement will fit on any node that it may use, once `old` has ended. */
+  fitsReplacementOf(old: ObservedInstance): boolean {
+    if (this.#isTiedToNode(old)) return this.fitsInPlaceOf(old);
+    return this.fitsAnywhere() || this.fitsInPlaceOf(old);
+  }
+
+  /** Whether a replacement will fit on the node of `old`, once `old` has ended. */
+  fitsInPlaceOf(old: ObservedInstance): boolean {
+    const node = this.#getNode(old.nodeId);
     if (node === undefined) return false;
-    const fits = node.kept !== null && this.isOwned(node.id) ? fitsLoad : canPlace;
-    return fits(node, this.#spec, this.#without(node, each));
-  }
 
-  /** Whether the service's places on this node already have the room for this version. */
-  isOwned(nodeId: NodeId): boolean {
-    const places = this.#state.services.placesOn(nodeId).get(this.#spec.options.serviceId ?? '');
-    if (places === undefined || !this.nodes.has(nodeId)) return false;
-    const needed = scaleAmounts(toAmounts(this.#spec), places.replicas);
-    return !hasAmounts(subtractAmounts(needed, subtractAmounts(places.room, places.awaited)));
-  }
-
-  /** Assumes from now on that this instance has ended, so that its room counts as free. */
-  free(each: ObservedInstance): void {
-    const node = this.nodes.get(each.nodeId);
-    if (node === undefined) return;
-    this.#loads.set(node, this.#without(node, each));
-    if (this.#vacant === null && this.fits(node.id)) this.#vacant = node;
+    // A node keeps room free for the replicas that belong on it, and `canPlace` respects that. If
+    // this service's own share is large enough, only the node's real load matters (`fitsLoad`).
+    const load = this.#getLoadWithout(node, old);
+    const usesOwnShare = node.kept !== null && this.isReservedOn(node.id);
+    return usesOwnShare ? fitsLoad(node, this.#spec, load) : canPlace(node, this.#spec, load);
   }
 
   /**
-   * Sets room aside for one instance, unless instances are tied to their nodes. Returns whether
-   * room was set aside.
+   * Whether the node reserves enough room to run all the service's replicas there at this version.
    */
-  take(nodeId: NodeId | null = null): boolean {
-    if (this.#fixedNodeIds?.length !== 0) return false;
-    const node = this.nodes.get(nodeId) ?? this.#findVacant();
-    if (node === null) return false;
+  isReservedOn(nodeId: NodeId): boolean {
+    const places = this.#state.services.placesOn(nodeId).get(this.#serviceId);
+    if (places === undefined || !this.nodes.has(nodeId)) return false;
 
-    const load = copyLoad(node, this.#loads.get(node));
+    const needed = scaleAmounts(toAmounts(this.#spec), places.replicas);
+    // The awaited part of the reserved room is still occupied by other tasks.
+    const usable = subtractAmounts(places.room, places.awaited);
+    const missing = subtractAmounts(needed, usable);
+    return !hasAmounts(missing);
+  }
+
+  /** Counts the room of this instance as free from now on. */
+  assumeEnded(old: ObservedInstance): void {
+    const node = this.#getNode(old.nodeId);
+    if (node === undefined) return;
+
+    this.#assumedLoads.set(node, this.#getLoadWithout(node, old));
+    if (this.#nodeWithRoom === 'none' && this.fitsOn(node.id)) this.#nodeWithRoom = node;
+  }
+
+  /**
+   * Counts the room of one new instance as used, on the given node or else on any node with room.
+   * Returns whether it has counted anything.
+   */
+  assumeStart(nodeId: NodeId | null = null): boolean {
+    // Instances that each have a node of their own do not compete for room.
+    const hasNodePerInstance = this.#isGlobal || this.#dataNodeIds.length > 0;
+    if (hasNodePerInstance) return false;
+
+    const node = this.#getNode(nodeId) ?? this.#findNodeWithRoom();
+    if (node === undefined) return false;
+
+    const load = copyLoad(node, this.#assumedLoads.get(node));
     addUsage(load, this.#spec, 1);
-    this.#loads.set(node, load);
-    this.#vacant = undefined;
+    this.#assumedLoads.set(node, load);
+    this.#nodeWithRoom = 'notSearched';
     return true;
   }
 
-  #findVacant(): NodeEntry | null {
-    if (this.#vacant === undefined)
-      this.#vacant = [...this.nodes.values()].find(({ id }) => this.fits(id)) ?? null;
-    return this.#vacant;
+  /** Whether the instance's replacement must run on the same node. */
+  #isTiedToNode({ nodeId }: ObservedInstance): boolean {
+    if (this.#isGlobal) return true;
+    if (nodeId === null) return false;
+    return this.#dataNodeIds.includes(nodeId) || this.#portNodeIds.has(nodeId);
   }
 
-  #without(node: NodeEntry, { instance }: ObservedInstance): NodeLoad {
-    const load = copyLoad(node, this.#loads.get(node));
+  #getNode(nodeId: NodeId | null): NodeEntry | undefined {
+    return nodeId === null ? undefined : this.nodes.get(nodeId);
+  }
+
+  #findNodeWithRoom(): NodeEntry | undefined {
+    if (this.#nodeWithRoom === 'notSearched')
+      this.#nodeWithRoom = [...this.nodes.values()].find(({ id }) => this.fitsOn(id)) ?? 'none';
+    return this.#nodeWithRoom === 'none' ? undefined : this.#nodeWithRoom;
+  }
+
+  #getLoadWithout(node: NodeEntry, { instance }: ObservedInstance): NodeLoad {
+    const load = copyLoad(node, this.#assumedLoads.get(node));
     const task = node.assigned.get(instance.id);
     if (task !== undefined) addUsage(load, task.schedulingClass, -1);
     return load;

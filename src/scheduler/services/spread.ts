@@ -1,3 +1,12 @@
+/*
+ * Spreads the instances of a service, so that one failure takes down as few of them as possible. A
+ * *zone* is a value of the label that the service names in `spreadBy`, such as a rack. If rack A
+ * has two instances and rack B has one, the next instance goes to the node in B with the fewest
+ * instances. Nodes without the label share the zone ''.
+ *
+ * A *private dependency* is a service that an instance can reach only on its own node.
+ */
+
 import { isPlacedOn, listPrivateDependencies } from '../../cluster/queries/private-dependencies.js';
 import { findOpenNodes, getInstanceLoad } from '../../cluster/queries/services.js';
 import type { NodeLoad } from '../../cluster/state/entries.js';
@@ -38,10 +47,10 @@ export interface ServiceContext {
 export class Spread {
   readonly #context: ServiceContext;
   readonly #spec: TaskSpec;
-  readonly #label: string | null;
+  readonly #zoneLabel: string | null;
   readonly #byZone = new Map<string, number>();
   readonly #byNode = new Map<NodeId, number>();
-  readonly #claimed: ReadonlySet<NodeId | null>;
+  readonly #nodeIdsWithPlace: ReadonlySet<NodeId | null>;
   readonly #dependencies: readonly string[];
   /** The nodes that may get an instance, if they have room. */
   nodes: NodeEntry[];
@@ -50,8 +59,8 @@ export class Spread {
   constructor(context: ServiceContext, service: Service, version: ServiceVersion) {
     this.#context = context;
     this.#spec = toInstanceSpec(service, version);
-    this.#label = service.spreadBy;
-    this.#claimed = new Set(service.places?.map(({ nodeId }) => nodeId));
+    this.#zoneLabel = service.spreadBy;
+    this.#nodeIdsWithPlace = new Set(service.places?.map(({ nodeId }) => nodeId));
     this.#dependencies = listPrivateDependencies(context.state, service);
     this.nodes = findOpenNodes(context.state, service, version);
   }
@@ -73,6 +82,7 @@ export class Spread {
     return this.#feasibleZones;
   }
 
+  /** Counts instances on a node, or instances that wait in `zone` if they have no node yet. */
   add(nodeId: NodeId | null, zone: string | null, count = 1): void {
     const name = nodeId === null ? (zone ?? '') : this.#zoneOf(nodeId);
     this.#byZone.set(name, (this.#byZone.get(name) ?? 0) + count);
@@ -86,11 +96,11 @@ export class Spread {
    */
   compare(a: NodeId | null, b: NodeId | null): number {
     const inZone = (id: NodeId | null): number => this.#byZone.get(this.#zoneOf(id)) ?? 0;
-    const onNode = (id: NodeId | null): number => (id && this.#byNode.get(id)) || 0;
-    const isNew = (id: NodeId | null): number => Number(!this.#claimed.has(id));
+    const onNode = (id: NodeId | null): number => (id === null ? 0 : (this.#byNode.get(id) ?? 0));
+    const isNew = (id: NodeId | null): number => Number(!this.#nodeIdsWithPlace.has(id));
     return (
       inZone(a) - inZone(b) ||
-      this.#countMissing(a) - this.#countMissing(b) ||
+      this.#countMissingDependencies(a) - this.#countMissingDependencies(b) ||
       onNode(a) - onNode(b) ||
       isNew(a) - isNew(b)
     );
@@ -106,7 +116,8 @@ export class Spread {
     // A node that has all private dependencies is never avoided. One failure is no reason to move
     // away from dependencies without which the instance cannot work at all.
     const isAvoided = ({ id }: NodeEntry): boolean =>
-      avoided.has(id) && (this.#dependencies.length === 0 || this.#countMissing(id) > 0);
+      avoided.has(id) &&
+      (this.#dependencies.length === 0 || this.#countMissingDependencies(id) > 0);
     const compare = (a: NodeEntry, b: NodeEntry): number =>
       Number(isAvoided(a)) - Number(isAvoided(b)) ||
       this.compare(a.id, b.id) ||
@@ -130,7 +141,7 @@ export class Spread {
    * `nodeId`.
    */
   hasEmptierZone(nodeId: NodeId): boolean {
-    const best = this.#label === null ? null : this.findNode(new Set());
+    const best = this.#zoneLabel === null ? null : this.findNode(new Set());
     const count = (id: NodeId): number => this.#byZone.get(this.#zoneOf(id)) ?? 0;
     return best !== null && count(best.id) < count(nodeId);
   }
@@ -140,11 +151,19 @@ export class Spread {
     const node = this.findNode(avoided);
     if (node !== null) return this.#placeOn(node);
 
-    const count = (zone: string): number => this.#byZone.get(zone) ?? 0;
-    const zones = this.#label === null ? [] : this.feasibleZones;
-    const zone = zones.reduce((a, b) => (count(b) < count(a) ? b : a), zones[0] ?? '') || null;
+    const zone = this.#findEmptiestZone();
     this.add(null, zone);
     return { nodeId: null, zone };
+  }
+
+  #findEmptiestZone(): string | null {
+    if (this.#zoneLabel === null || this.feasibleZones.length === 0) return null;
+
+    const count = (zone: string): number => this.#byZone.get(zone) ?? 0;
+    const emptiest = this.feasibleZones.reduce((best, zone) =>
+      count(zone) < count(best) ? zone : best,
+    );
+    return emptiest === '' ? null : emptiest;
   }
 
   /**
@@ -157,7 +176,9 @@ export class Spread {
     if (node !== null) return this.#placeOn(node);
 
     const nodes = this.nodes.toSorted((a, b) => this.compare(a.id, b.id));
-    const later = nodes.find((each) => canPlace(each, this.#spec, getInstanceLoad(each)));
+    const later = nodes.find((candidate) =>
+      canPlace(candidate, this.#spec, getInstanceLoad(candidate)),
+    );
     return this.#placeOn(later ?? (nodes[0] as NodeEntry));
   }
 
@@ -170,16 +191,18 @@ export class Spread {
   }
 
   /** How many of the private dependencies the node lacks. */
-  #countMissing(nodeId: NodeId | null): number {
+  #countMissingDependencies(nodeId: NodeId | null): number {
     let count = 0;
-    for (const id of this.#dependencies)
+    for (const id of this.#dependencies) {
       if (nodeId === null || !isPlacedOn(this.#context.state, id, nodeId)) count++;
+    }
     return count;
   }
 
   #zoneOf(id: NodeId | null): string {
     const node = id === null ? undefined : this.#context.state.nodes.get(id);
-    return (node && this.#label !== null && getLabel(node, this.#label)) || '';
+    if (node === undefined || this.#zoneLabel === null) return '';
+    return getLabel(node, this.#zoneLabel) ?? '';
   }
 }
 

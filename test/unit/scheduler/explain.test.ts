@@ -1,7 +1,8 @@
 /** The facts in an explanation. */
 
 import { PENDING_REASONS } from '../../../src/model/queue.js';
-import { type ExplainContext, explain } from '../../../src/scheduler/explain/explain.js';
+import type { ExplainContext } from '../../../src/scheduler/explain/context.js';
+import { explain } from '../../../src/scheduler/explain/explain.js';
 import { findPendingReason } from '../../../src/scheduler/explain/pending-reason.js';
 import t from '../../exact-tap.js';
 import { containing } from '../../pattern.js';

@@ -1,0 +1,256 @@
+/*
+ * Tells a user what would let a pending task start. The advice on delays, pauses and limits comes
+ * first. If the task needs something that no node has, such as its handler, one more sentence says
+ * so. Otherwise the advice names the nodes that have only one kind of obstacle (verdicts.ts).
+ */
+
+import { findKeptVolume, findVolumeObstacle } from '../../cluster/queries/volumes.js';
+import type { Requirements } from '../../cluster/state/entries.js';
+import { dueAt } from '../../cluster/state/queue.js';
+import { toClusterPause } from '../../cluster/state/queues/paused.js';
+import {
+  findSpentQuota,
+  findStartBlocker,
+  type StartBlocker,
+} from '../../cluster/state/queues/start-blockers.js';
+import type { ClusterState, TaskEntry } from '../../cluster/state/state.js';
+import { findGrants } from '../../model/features.js';
+import { isJob } from '../../model/kind.js';
+import { NO_DEVICES, type Task } from '../../model/model.js';
+import { findMissingGrantFlags } from '../../model/options/engine.js';
+import { queueOf, schedulingQueueOf } from '../../model/queue.js';
+import { SPENT_QUOTA_ADVICE } from '../../model/rate.js';
+import { describeUnset, isSecretId, listSecretIds } from '../../model/secret.js';
+import type { Explanation } from '../../protocol/schemas/tasks.js';
+import type { ExplainContext } from './context.js';
+import { formatAmount, formatConstraint, formatDevices, type ReasonCode } from './filters.js';
+import {
+  fitsNow,
+  has,
+  hasOnly,
+  hasUnknownSize,
+  isOnlyBusy,
+  listMissingSecrets,
+  type Verdict,
+} from './verdicts.js';
+import { formatList, formatSecrets } from './wording.js';
+
+const MAX_PRIORITY = 1000;
+
+const INSUFFICIENT: readonly ReasonCode[] = [
+  'cpuInsufficient',
+  'memoryInsufficient',
+  'slotsInsufficient',
+  'devicesInsufficient',
+];
+
+export function advise(
+  state: ClusterState,
+  task: TaskEntry,
+  verdicts: readonly Verdict[],
+  context: ExplainContext,
+): string[] {
+  const blocker = findStartBlocker(state, task, context.nowMs);
+  const help = adviseOnWaits(state, task, blocker, context);
+
+  const onGeneralLack = adviseOnGeneralLack(state, task, verdicts);
+  if (onGeneralLack !== null) return [...help, onGeneralLack];
+
+  if (verdicts.some(fitsNow)) {
+    if (blocker === null) help.push(adviseWithFreeNode(task, context));
+    return help;
+  }
+
+  help.push(
+    ...adviseOnNodeStates(verdicts),
+    ...adviseOnLabels(task, verdicts),
+    ...adviseOnSize(task, verdicts),
+  );
+  if (help.length > 0) return help;
+  return [`Add a node with ${formatList(describeRequirements(task.schedulingClass))}.`];
+}
+
+/** Suggests a higher priority, but only if that would put the task ahead of a competing task. */
+export function adviseOnPriority(
+  task: Task,
+  { pendingReason, position, competing, reservation }: Explanation,
+  verdicts: readonly Verdict[],
+): string[] {
+  if (pendingReason !== 'capacity' || verdicts.some(fitsNow)) return [];
+  // A priority would not help here: an instance has no priority, and a job can never go ahead of an
+  // instance.
+  if (!isJob(task.options) || (reservation !== null && !isJob(reservation))) return [];
+
+  const { priority } = task.options;
+  const holdsReservation = reservation?.taskId === task.id;
+  const isFirstInQueue = position === 1 && task.own.group === '';
+
+  const prioritiesToBeat: number[] = [];
+  for (const { queue, maxPriority } of competing) {
+    const winsTie = holdsReservation || (queue === queueOf(task) && isFirstInQueue);
+    const isAlreadyAhead = maxPriority === priority && winsTie;
+    if (maxPriority !== null && !isAlreadyAhead) prioritiesToBeat.push(maxPriority);
+  }
+  if (reservation !== null && !holdsReservation) prioritiesToBeat.push(reservation.priority);
+
+  const needed = Math.max(...prioritiesToBeat) + 1;
+  if (needed <= priority || needed > MAX_PRIORITY) return [];
+  return [`Put it before the other pending tasks: quorate update ${task.id} --priority ${needed}.`];
+}
+
+function adviseOnWaits(
+  { paused }: ClusterState,
+  task: TaskEntry,
+  blocker: StartBlocker | null,
+  { time, nowMs }: ExplainContext,
+): string[] {
+  const help: string[] = [];
+  if (task.queued === 'delayed') help.push(`Wait until ${time(dueAt(task))}.`);
+
+  const queue = schedulingQueueOf(task);
+  if (paused.has(toClusterPause(queue))) help.push('Let tasks start again: quorate resume.');
+  if (paused.has(queue))
+    help.push(`Let tasks of ${queue} start again: quorate queues resume ${queue}.`);
+
+  if (blocker?.ahead) help.push(`Wait for task ${blocker.ahead}, or cancel it.`);
+  else if (blocker?.limit === 'postponed' || blocker?.limit === 'groupPostponed')
+    help.push(`Wait, or end the postponement now: quorate queues resume ${queue}.`);
+  else if (blocker?.limit)
+    help.push(`Wait, or change ${blocker.limit} with quorate queues set ${queue}.`);
+  if (blocker?.reason === 'limit' && findSpentQuota(task, nowMs) !== null)
+    help.push(SPENT_QUOTA_ADVICE);
+  return help;
+}
+
+/** Advises on something that the task needs and no node can give it. Returns null otherwise. */
+function adviseOnGeneralLack(
+  state: ClusterState,
+  task: TaskEntry,
+  verdicts: readonly Verdict[],
+): string | null {
+  const { run } = task;
+  if (verdicts.length === 0) return 'Start a worker: quorate worker --managers ...';
+  if (run.type === 'handler' && verdicts.every(has('handlerMissing')))
+    return `Start a worker that has the handler ${run.name}.`;
+  if (verdicts.every(has('programsNotAllowed')))
+    return 'Start a worker that may run programs (not on Windows): quorate worker --allow exec.';
+  if (verdicts.every(has('noContainers')))
+    return 'Start a worker that may run containers, on a machine with Docker or Podman: quorate worker --allow container.';
+  if (verdicts.every(has('featureMissing'))) return 'Upgrade a worker.';
+  if (verdicts.every(has('grantMissing')))
+    return `Start a worker with ${findMissingGrantFlags(findGrants(run) ?? [])}.`;
+
+  const unset = listSecretIds(task.options).find((id) => !state.secrets.available.has(id));
+  if (unset !== undefined) return `It waits, because ${describeUnset(unset)}.`;
+  const lacksVolume = findVolumeObstacle(state, task.options.volumes);
+  if (lacksVolume !== null) return `It waits, because ${lacksVolume}.`;
+  const owned = findKeptVolume(state, task);
+  if (owned !== undefined)
+    return `A service writes to volume ${owned.name}, and keeps it even between one instance and the next: scale that service to 0. If this task only reads the volume, set readOnly.`;
+  if (verdicts.some(has('volumeBusy')))
+    return 'Wait until that writer ends, or stop it. If this task only reads the volume, set readOnly.';
+
+  if (verdicts.every(has('secretMissing'))) {
+    const missing = formatSecrets(listMissingSecrets(task.schedulingClass, verdicts));
+    return `Put ${missing} into the directory of secrets of a worker (quorate worker --secrets DIR): no restart is needed.`;
+  }
+  if (verdicts.every(has('devicesInsufficient')))
+    return `Start a worker that offers ${formatDevices(task.options.devices)} (quorate worker --device KIND=ID,ID...), or request fewer resources.`;
+  return null;
+}
+
+function adviseWithFreeNode(task: Task, { scheduler, nowMs }: ExplainContext): string {
+  const keeper = scheduler?.findKeeper(task, nowMs);
+  if (keeper !== undefined)
+    return `Wait until task ${keeper.id} has got its reserved node, or cancel it.`;
+  return 'Nothing is needed: a node is free, and the task will start there unless other tasks are ahead of it.';
+}
+
+/** Advises on the nodes that suit the task, but are busy, draining, lost or the like. */
+function adviseOnNodeStates(verdicts: readonly Verdict[]): string[] {
+  const help: string[] = [];
+  const busy = verdicts.find(isOnlyBusy);
+  if (busy !== undefined)
+    help.push(`Wait until tasks on node ${busy.node.id} or another busy node end, or add a node.`);
+
+  /** Adds the advice for the first node that has no other obstacle. */
+  const adviseOn = (code: ReasonCode, format: (nodeId: string) => string): void => {
+    const found = verdicts.find(hasOnly(code));
+    if (found !== undefined) help.push(format(found.node.id));
+  };
+  const suffices = 'nothing else keeps the task from running there';
+
+  adviseOn(
+    'nodeNotConnected',
+    (id) => `Wait for the worker of node ${id} to connect again: ${suffices}.`,
+  );
+  adviseOn(
+    'nodeSlowed',
+    (id) =>
+      `Check the errors of node ${id}: the node will return to full speed once such tasks succeed there, or when its worker restarts.`,
+  );
+  if (verdicts.some(hasOnly('outOfScope')) && !verdicts.some(isOnlyBusy))
+    help.push(
+      'Start a worker with a join token that covers the queue and the handler of this task.',
+    );
+  adviseOn('nodeDraining', (id) => `Undrain node ${id}: ${suffices}.`);
+  adviseOn('nodePaused', (id) => `Call worker.resume() on node ${id}: ${suffices}.`);
+
+  const lostNodes = verdicts.filter(hasOnly('nodeLost'));
+  const lost = lostNodes.find((verdict) => !hasUnknownSize(verdict)) ?? lostNodes[0];
+  if (lost !== undefined) {
+    const outlook = hasUnknownSize(lost) ? 'its capacity is not known until then' : suffices;
+    help.push(`Bring the worker of node ${lost.node.id} back: ${outlook}.`);
+  }
+  adviseOn(
+    'noCapacity',
+    (id) => `Start a worker for node ${id} again, with capacity: ${suffices}.`,
+  );
+  return help;
+}
+
+function adviseOnLabels({ options }: Task, verdicts: readonly Verdict[]): string[] {
+  const labels = options.constraints.map(formatConstraint).join('; ');
+  const unlabelled = verdicts.find(hasOnly('labelMismatch'));
+  if (unlabelled !== undefined)
+    return [`Give node ${unlabelled.node.id} or another node the required labels: ${labels}.`];
+  if (verdicts.every(has('labelMismatch')))
+    return [`No node satisfies the constraints: add a node with ${labels}.`];
+  return [];
+}
+
+function adviseOnSize({ options }: Task, verdicts: readonly Verdict[]): string[] {
+  const isTooSmall = ({ reasons }: Verdict): boolean =>
+    reasons.some(({ code }) => INSUFFICIENT.includes(code));
+  const sized = verdicts.filter((verdict) => !hasUnknownSize(verdict));
+  if (sized.length === 0 || !sized.every(isTooSmall)) return [];
+
+  const subject = sized.length < verdicts.length ? 'No node whose size is known' : 'No node';
+  return [
+    `${subject} is large enough: add a node with at least ${formatSize(options)}, or request fewer resources.`,
+  ];
+}
+
+/** Everything that a node must have to take the task. */
+function describeRequirements({ run, options }: Requirements): string[] {
+  const parts = [`at least ${formatSize(options)}`, describeCapability(run)];
+  // A secret with an id is stored by the cluster. The other secrets are files on the worker.
+  const secretFiles = options.secrets.filter((name) => !isSecretId(name));
+  if (secretFiles.length > 0) parts.push(formatSecrets(secretFiles));
+  return [...parts, ...options.constraints.map(formatConstraint)];
+}
+
+function describeCapability(run: Requirements['run']): string {
+  if (run.type === 'handler') return `the handler ${run.name}`;
+  if (run.type === 'exec') return 'permission to run programs (--allow exec)';
+  return 'permission to run containers (--allow container)';
+}
+
+/** `1 gpu, 2 cores and 1 slot` */
+function formatSize({ resources, devices }: Requirements['options']): string {
+  const parts = devices === NO_DEVICES ? [] : [formatDevices(devices)];
+  for (const name of ['cpuMillis', 'memoryMiB', 'slots'] as const) {
+    if (resources[name] > 0) parts.push(formatAmount(resources, name));
+  }
+  return formatList(parts);
+}

@@ -1,0 +1,31 @@
+import type { Task } from '../../model/model.js';
+import type { ClusterTime } from '../../model/time.js';
+import type { Explanation } from '../../protocol/schemas/tasks.js';
+import type { Scheduler } from '../scheduler.js';
+
+/** The information that an explanation needs in addition to the cluster state. */
+export interface ExplainContext {
+  /**
+   * The leader's scheduler. Without it, connections, reservations and competing work are unknown.
+   */
+  readonly scheduler: Scheduler | null;
+  getRecentWaits(queue: string): Explanation['recentWaits'];
+  /** Whether the caller may learn about the tasks of this queue. */
+  canSee(queue: string): boolean;
+  /** Describes the workers that last had this handler, as in `3 had it until ...`, or is empty. */
+  describeFormerWorkers(name: string): string;
+  /** Reads from disk how many unused signals of each name a task has. */
+  listUnusedSignals(task: Task): readonly (readonly [name: string, count: number])[];
+  /** Formats a cluster time. */
+  time(at: ClusterTime): string;
+  readonly nowMs: ClusterTime;
+}
+
+export const DEFAULT_CONTEXT: Omit<ExplainContext, 'nowMs'> = {
+  scheduler: null,
+  getRecentWaits: () => null,
+  canSee: () => true,
+  describeFormerWorkers: () => '',
+  listUnusedSignals: () => [],
+  time: String,
+};

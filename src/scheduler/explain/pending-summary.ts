@@ -1,0 +1,190 @@
+/*
+ * Says why a task is pending: first what holds it back wherever it might run, such as a delay or a
+ * limit, and then how the nodes stand. For example: "Pending. The limit concurrency of queue mail
+ * holds it back. 2 nodes of 3 could run it now."
+ */
+
+import { nextDeadline } from '../../cluster/state/deadlines.js';
+import { dueAt } from '../../cluster/state/queue.js';
+import { toClusterPause } from '../../cluster/state/queues/paused.js';
+import {
+  findSpentQuota,
+  findStartBlocker,
+  type StartBlocker,
+} from '../../cluster/state/queues/start-blockers.js';
+import type { ClusterState, TaskEntry } from '../../cluster/state/state.js';
+import type { Task } from '../../model/model.js';
+import { queueOf, schedulingQueueOf } from '../../model/queue.js';
+import type { ExplainContext } from './context.js';
+import { formatDevices } from './filters.js';
+import {
+  FAILING,
+  fitsNow,
+  has,
+  hasOnly,
+  isOnlyBusy,
+  listMissingSecrets,
+  MAX_LISTED_NODES,
+  type Verdict,
+} from './verdicts.js';
+import { countOf, formatReason, formatSecrets } from './wording.js';
+
+export function summarizePending(
+  state: ClusterState,
+  task: TaskEntry,
+  verdicts: readonly Verdict[],
+  context: ExplainContext,
+): string {
+  const sentences = [
+    `Pending${formatAttempts(task)}.`,
+    ...describeWaits(state, task, context),
+    ...describeLimits(state, task, context),
+    ...describeDeadline(task, context),
+  ];
+
+  if (task.queued === 'quarantined')
+    sentences.push(
+      'The worker process ended while this task was running, so the task must now run alone.',
+    );
+  if (verdicts.some(has('volumeBusy'))) sentences.push('Its volume has another writer.');
+  sentences.push(
+    describeGeneralLack(task, verdicts, context) ?? describeBestNodes(task, verdicts, context),
+  );
+
+  if (verdicts.length > MAX_LISTED_NODES)
+    sentences.push(
+      `${MAX_LISTED_NODES} of ${verdicts.length} nodes are listed, starting with the nodes that have the fewest obstacles.`,
+    );
+  return sentences.join(' ');
+}
+
+function formatAttempts(task: Task): string {
+  const { attempt, attempts, lostAttempts } = task.status;
+  const last = attempts.at(-1);
+  return last === undefined
+    ? ''
+    : ` after ${countOf(attempt, 'attempt')} of ${task.options.maxAttempts + lostAttempts}: the last outcome was ${last.outcome}${formatReason(last.reason)}`;
+}
+
+/** Describes a wait for a time, for a unique key, or for the end of a pause. */
+function describeWaits(state: ClusterState, task: TaskEntry, { time }: ExplainContext): string[] {
+  const sentences: string[] = [];
+  if (task.queued === 'delayed')
+    sentences.push(`It waits until ${time(dueAt(task))} (${describeDelay(task)}).`);
+
+  const keyHolder = state.uniqueKeys.getBlocker(task);
+  if (keyHolder !== null)
+    sentences.push(
+      `It waits until task ${keyHolder} has ended, because that task has the same unique key.`,
+    );
+
+  const queue = schedulingQueueOf(task);
+  const clusterPausedAt = state.paused.get(toClusterPause(queue));
+  const pausedAt = clusterPausedAt ?? state.paused.get(queue);
+  if (pausedAt !== undefined) {
+    const subject = clusterPausedAt === undefined ? 'Its queue' : 'The whole cluster';
+    sentences.push(`${subject} is paused since ${time(pausedAt)}, so the task cannot start.`);
+  }
+  return sentences;
+}
+
+/** Names the reason why a pending task is not due until `dueAt`. */
+function describeDelay(task: Task): string {
+  const due = dueAt(task);
+  if (task.status.backoffUntil === due) return 'the backoff after its last attempt';
+  return task.own.runAt === due ? 'its runAt' : 'its delay';
+}
+
+function describeLimits(
+  state: ClusterState,
+  task: TaskEntry,
+  { time, nowMs, scheduler }: ExplainContext,
+): string[] {
+  const blocker = findStartBlocker(state, task, nowMs);
+  if (blocker === null) {
+    const keeper = scheduler?.findKeeper(task, nowMs);
+    if (keeper === undefined) return [];
+    return [`The next start that the limits allow is kept for task ${keeper.id}.`];
+  }
+  if (blocker.reason !== 'limit') return [];
+
+  const sentences = [describeLimit(task, blocker, time)];
+  const quota = findSpentQuota(task, nowMs);
+  if (quota !== null)
+    sentences.push(`The quota of its ${quota.of} is spent until ${time(quota.until)}.`);
+  return sentences;
+}
+
+function describeLimit(
+  task: Task,
+  { limit, until, ahead }: StartBlocker,
+  time: ExplainContext['time'],
+): string {
+  const end = until === null ? '' : ` until ${time(until)}`;
+  if (limit === 'postponed') return `A handler has postponed its queue${end}.`;
+  if (limit === 'groupPostponed')
+    return `A handler has postponed its group ${task.own.group}${end}.`;
+  if (limit === 'halted')
+    return `Its ${describeGroup(task)} is halted, because task ${ahead} has failed. Run quorate retry ${ahead}, or continue without it: quorate queues resume ${queueOf(task)} --after ${ahead}.`;
+  if (limit === 'ordered') {
+    const predecessor = ahead === null ? 'another task' : `task ${ahead}`;
+    return `Its ${describeGroup(task)} runs in order, and ${predecessor} must finish first.`;
+  }
+  return `The limit ${limit} of queue ${queueOf(task)} holds it back${end}.`;
+}
+
+const describeGroup = ({ own }: Task): string =>
+  own.group === '' ? 'group (the tasks without one)' : `group ${own.group}`;
+
+function describeDeadline(task: Task, { time }: ExplainContext): string[] {
+  const next = nextDeadline(task);
+  if (next === null) return [];
+  const event = next.deadline === 'startDeadline' ? 'begun' : 'ended';
+  return [`The task will fail if it has not ${event} by ${time(next.at)} (${next.deadline}).`];
+}
+
+/** Names something that the task needs and no node has, or returns null. */
+function describeGeneralLack(
+  { run, schedulingClass }: TaskEntry,
+  verdicts: readonly Verdict[],
+  { describeFormerWorkers }: ExplainContext,
+): string | null {
+  if (run.type === 'handler') {
+    const formerWorkers = describeFormerWorkers(run.name);
+    if (verdicts.every(has('handlerMissing'))) {
+      if (formerWorkers !== '') return `No worker has the handler ${run.name}; ${formerWorkers}.`;
+      if (verdicts.length > 0) return `No worker has the handler ${run.name}.`;
+    }
+  }
+
+  if (verdicts.length === 0) return 'No node is registered.';
+  if (verdicts.every(has('secretMissing')))
+    return `No worker has ${formatSecrets(listMissingSecrets(schedulingClass, verdicts))}.`;
+  if (verdicts.every(has('devicesInsufficient')))
+    return `No worker offers ${formatDevices(schedulingClass.options.devices)}.`;
+  return null;
+}
+
+/** Describes the nodes that come closest to running the task. */
+function describeBestNodes(
+  task: TaskEntry,
+  verdicts: readonly Verdict[],
+  { scheduler }: ExplainContext,
+): string {
+  const free = verdicts.filter(fitsNow).length;
+  if (free > 0) return `${countOf(free, 'node')} of ${verdicts.length} could run it now.`;
+
+  const slowed = verdicts.find(hasOnly('nodeSlowed'));
+  if (slowed?.reasons.includes(FAILING))
+    return `Node ${slowed.node.id} has room, but fails most such tasks, so this task keeps its last attempt for another node.`;
+  if (slowed !== undefined)
+    return `Node ${slowed.node.id} has room, but is slowed because such tasks have failed there.`;
+
+  const busy = verdicts.filter(isOnlyBusy).length;
+  if (busy > 0)
+    return `${countOf(busy, 'node')} of ${verdicts.length} could run it when other tasks end; none has free capacity now.`;
+
+  if (scheduler?.firstWriters.waiting.has(task.schedulingClass))
+    return 'Its volume does not exist yet. When it is the turn of this task, the volume will be created on a node that has room.';
+  return `None of ${countOf(verdicts.length, 'node')} can run it.`;
+}

@@ -1,0 +1,133 @@
+/*
+ * A *verdict* lists all the reasons why one node cannot run a pending task now. The summary and the
+ * advice look for patterns in the verdicts. For example, `verdicts.every(has('handlerMissing'))`
+ * means that no worker has the task's handler.
+ */
+
+import { excludesNode, isPaced, keepsLastAttempt } from '../../cluster/queries/avoid.js';
+import type { Requirements } from '../../cluster/state/entries.js';
+import { listMissingFiles } from '../../cluster/state/fit.js';
+import type { ClusterState, NodeEntry, TaskEntry } from '../../cluster/state/state.js';
+import { listReservedAgainst } from '../room/reserved-capacity.js';
+import type { ExplainContext } from './context.js';
+import {
+  describeReservedCapacity,
+  findObstacles,
+  findQuarantineObstacle,
+  hasNoCapacity,
+  type Reason,
+  type ReasonCode,
+} from './filters.js';
+
+export interface Verdict {
+  readonly node: NodeEntry;
+  readonly reasons: Reason[];
+}
+
+/** An explanation shows the verdicts of at most this many nodes. */
+export const MAX_LISTED_NODES = 100;
+
+const NOT_CONNECTED: Reason = {
+  code: 'nodeNotConnected',
+  detail:
+    'its worker is not connected: unless the worker reconnects before its lease runs out, the node will be declared lost',
+};
+
+const SLOWED: Reason = {
+  code: 'nodeSlowed',
+  detail:
+    'the node is slowed: tasks of this kind fail there more often than on other nodes, so they are only started at intervals',
+};
+export const FAILING: Reason = {
+  code: 'nodeSlowed',
+  detail: 'the node fails most such tasks, so this task keeps its last attempt for another node',
+};
+const AVOIDED: Reason = {
+  code: 'nodeAvoided',
+  detail:
+    'this node or a similar node rejected the task, so the task is waiting for a more suitable node',
+};
+
+/** Returns a verdict for every node, beginning with the nodes that have the fewest obstacles. */
+export function judgeNodes(
+  state: ClusterState,
+  task: TaskEntry,
+  context: ExplainContext,
+): Verdict[] {
+  const verdicts = Array.from(state.nodes.values(), (node) => judge(state, task, node, context));
+  return verdicts.sort(
+    (a, b) => a.reasons.length - b.reasons.length || (a.node.id < b.node.id ? -1 : 1),
+  );
+}
+
+function judge(
+  state: ClusterState,
+  task: TaskEntry,
+  node: NodeEntry,
+  { scheduler, nowMs, canSee }: ExplainContext,
+): Verdict {
+  // Leave out the room that is kept for replicas. It is described below, with other reservations.
+  const reasons = findObstacles(node, task).filter(({ code }) => code !== 'roomKept');
+  if (node.state !== 'lost' && scheduler?.isConnected(node.id) === false)
+    reasons.unshift(NOT_CONNECTED);
+
+  const service = (id: string): boolean => canSee(state.services.byId.get(id)?.queue ?? '');
+  const reservations = scheduler?.reservations ?? null;
+  for (const reserved of listReservedAgainst(state, task, node, reservations, nowMs))
+    reasons.push(...describeReservedCapacity(reserved, node, task, { queue: canSee, service }));
+
+  const obstacle = findQuarantineObstacle(state, node, task, nowMs);
+  if (obstacle !== null) reasons.push(obstacle);
+  if (keepsLastAttempt(state, task, node)) reasons.push(FAILING);
+  else if (excludesNode(state, task, node))
+    reasons.push(isPaced(state, task, node) ? SLOWED : AVOIDED);
+  return { node, reasons };
+}
+
+/** The reasons that go away when other tasks end. */
+const BUSY: ReadonlySet<ReasonCode> = new Set([
+  'cpuBusy',
+  'memoryBusy',
+  'slotsBusy',
+  'handlerBusy',
+  'devicesBusy',
+  'volumeBusy',
+  'roomKept',
+  'nodeNotEmpty',
+  'nodeReserved',
+]);
+
+export const isOnlyBusy = ({ reasons }: Verdict): boolean =>
+  reasons.length > 0 && reasons.every((reason) => BUSY.has(reason.code));
+
+export const fitsNow = ({ reasons }: Verdict): boolean => reasons.length === 0;
+
+export const has =
+  (code: ReasonCode) =>
+  ({ reasons }: Verdict): boolean =>
+    reasons.some((reason) => reason.code === code);
+
+export const hasOnly =
+  (code: ReasonCode) =>
+  ({ reasons }: Verdict): boolean =>
+    reasons.length > 0 && reasons.every((reason) => reason.code === code);
+
+/** Whether the capacity of the node is unknown, because its worker was stopped. */
+export const hasUnknownSize = ({ node }: Verdict): boolean =>
+  node.state === 'lost' && hasNoCapacity(node);
+
+/**
+ * Returns the secrets that no worker has. If each secret exists somewhere, it returns the secrets
+ * that are missing on the worker that lacks the fewest.
+ */
+export function listMissingSecrets(
+  needed: Requirements,
+  verdicts: readonly Verdict[],
+): readonly string[] {
+  const { secrets } = needed.options;
+  const lacking = verdicts.map(({ node }) => listMissingFiles(node, needed));
+  const unavailable = secrets.filter((name) => lacking.every((names) => names.includes(name)));
+  return unavailable.length > 0
+    ? unavailable
+    : lacking.reduce((min, names) => (names.length < min.length ? names : min), secrets);
+}

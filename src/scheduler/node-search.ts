@@ -1,0 +1,160 @@
+/*
+ * Finds the node for one task during a scheduling pass (pass.ts). Most tasks can use any node on
+ * which their requirements fit. But failures make tasks selective (cluster/queries/avoid.ts):
+ *
+ * - A retried task prefers the nodes on which it has not failed, and may *exclude* some nodes.
+ * - An *outlier* is a node on which a kind of task fails more often than elsewhere, for example
+ *   because its disk is full. Such tasks prefer other nodes. An outlier still gets one of them now
+ *   and then, so that the cluster notices when the node has recovered.
+ */
+
+import {
+  avoidsNode,
+  excludesNode,
+  findNodesToTry,
+  hasBetterNode,
+  isPaced,
+} from '../cluster/queries/avoid.js';
+import { getLastAttemptHold } from '../cluster/queries/last-attempts.js';
+import type { NodeEntry, Requirements, SchedulingClass } from '../cluster/state/entries.js';
+import type { Task, TaskSpec } from '../model/model.js';
+import type { WaitingTask } from './in-flight/new-tasks.js';
+import type { IndexedNode } from './nodes/node-group.js';
+import type { NodeQuery } from './nodes/node-index.js';
+import { parkedAt } from './order/class-index.js';
+import type { PassContext } from './pass-context.js';
+
+export const hasAttempts = (task: WaitingTask): task is Task =>
+  ((task as Partial<Task>).status?.attempts.length ?? 0) > 0;
+
+export class NodeSearch {
+  readonly #context: PassContext;
+  readonly #classQueries = new Map<Requirements, NodeQuery>();
+  /** The tasks that this pass has placed on nodes that are outliers for them. */
+  readonly #placedOnOutliers = new Map<NodeEntry, TaskSpec[]>();
+
+  constructor(context: PassContext) {
+    this.#context = context;
+  }
+
+  /**
+   * The query that all tasks with these requirements share. If such tasks have fitted nowhere
+   * before, it covers only the nodes that have gained capacity since (class-index.ts).
+   * `schedulingClass` is null for a task whose submit has not been applied yet.
+   */
+  getClassQuery(requirements: Requirements, schedulingClass: SchedulingClass | null): NodeQuery {
+    const cached = this.#classQueries.get(requirements);
+    if (cached !== undefined) return cached;
+
+    const { state, nodes, classes } = this.#context;
+    const known = schedulingClass === null ? undefined : classes.get(schedulingClass);
+    const scope = known?.scope ?? nodes.scopeOf(requirements);
+
+    // For a new task, use the class with the same requirements but no CPU and memory. Where that
+    // class does not fit, the new task does not either.
+    const parkedClass = schedulingClass ?? state.queues.classes.get(scope.key);
+    const parked =
+      parkedClass && classes.get(parkedClass)?.branches.find((branch) => branch !== null);
+    const since = parked ? parkedAt(parked.values) : 0;
+
+    const query = { scope, requirements, since, accepts: null };
+    this.#classQueries.set(requirements, query);
+    return query;
+  }
+
+  /** Whether the task may avoid some of the nodes on which its class fits. */
+  isSelective(task: WaitingTask): boolean {
+    return hasAttempts(task) || this.#context.state.health.outliers.size > 0;
+  }
+
+  /** Narrows the query of a class to the nodes that a selective task accepts. */
+  narrowQuery(task: WaitingTask, classQuery: NodeQuery): NodeQuery {
+    const accepts = (node: NodeEntry): boolean => this.#accepts(task, node);
+    if (!hasAttempts(task)) return { ...classQuery, accepts };
+
+    const { parkedTasks, exclusionsChangedAt } = this.#context;
+    const taskParkedAt = parkedTasks.get(task) ?? 0;
+    const since = taskParkedAt < exclusionsChangedAt ? 0 : taskParkedAt;
+    return { ...classQuery, since: Math.max(classQuery.since, since), accepts };
+  }
+
+  /**
+   * Tries the node that the task has reserved, then the best unreserved node, and then a node that
+   * is reserved for another task but admits this task.
+   */
+  find(task: TaskSpec, query: NodeQuery): IndexedNode | null {
+    const { nodes, reservations } = this.#context;
+    const own = reservations.findOwn(task, query.requirements);
+    if (own !== undefined && nodes.fits(own.indexed, query)) return own.indexed;
+    return nodes.findBest(query) ?? reservations.findAdmitting(query, task);
+  }
+
+  /** Like `find`, but first tries the nodes that a selective task prefers. */
+  findPreferred(task: WaitingTask, query: NodeQuery): IndexedNode | null {
+    const outlier = hasAttempts(task) ? null : this.#findOutlierToTry(task, query);
+    if (outlier !== null) return outlier;
+
+    const prefers = (node: NodeEntry): boolean => this.#prefers(task, node);
+    return this.find(task, { ...query, accepts: prefers }) ?? this.find(task, query);
+  }
+
+  onPlaced(task: WaitingTask, node: NodeEntry): void {
+    if (!hasBetterNode(this.#context.state, task, node)) return;
+    const earlier = this.#placedOnOutliers.get(node) ?? [];
+    this.#placedOnOutliers.set(node, [...earlier, task]);
+  }
+
+  /**
+   * A task may stay off a node in order to save its last attempt for a better node. If this task
+   * does, records when the scheduler must look at the task again, and returns true.
+   */
+  watchLastAttempt(task: Task, node: NodeEntry): boolean {
+    const context = this.#context;
+    const until = getLastAttemptHold(context.state, task, node);
+    if (until <= context.state.nowMs) return false;
+    context.exclusionEndsAt = Math.min(context.exclusionEndsAt, until);
+    return true;
+  }
+
+  #accepts(task: WaitingTask, node: NodeEntry): boolean {
+    const { state } = this.#context;
+    if (excludesNode(state, task, node)) {
+      if (hasAttempts(task)) this.watchLastAttempt(task, node);
+      return false;
+    }
+
+    // A *paced* outlier starts such tasks one by one, at intervals.
+    const isIntervalTaken = isPaced(state, task, node) && this.#hasUnappliedStart(node, isPaced);
+    return !isIntervalTaken;
+  }
+
+  #prefers(task: WaitingTask, node: NodeEntry): boolean {
+    if (hasBetterNode(this.#context.state, task, node)) return false;
+    if (!this.#accepts(task, node)) return false;
+    const hasFailedThere = hasAttempts(task) && avoidsNode(task, node);
+    return !hasFailedThere;
+  }
+
+  #findOutlierToTry(task: TaskSpec, query: NodeQuery): IndexedNode | null {
+    const { state, nodes } = this.#context;
+    for (const node of findNodesToTry(state, task)) {
+      const indexed = nodes.get(node);
+      if (indexed === undefined || indexed.isReserved) continue;
+      if (!hasBetterNode(state, task, node)) continue;
+
+      const isBeingTried = this.#hasUnappliedStart(node, hasBetterNode);
+      if (!isBeingTried && nodes.fits(indexed, query)) return indexed;
+    }
+    return null;
+  }
+
+  /** Whether this pass, or a batch in flight, gives the outlier a task that passes the test. */
+  #hasUnappliedStart(outlier: NodeEntry, test: typeof isPaced): boolean {
+    const { state, inFlight } = this.#context;
+    const starts = [
+      ...(this.#placedOnOutliers.get(outlier) ?? []),
+      ...inFlight.assignedTo(outlier),
+    ];
+    return starts.some((task) => test(state, task, outlier));
+  }
+}

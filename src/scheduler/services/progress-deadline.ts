@@ -1,0 +1,85 @@
+/*
+ * A rollout is *overdue* if it has made no progress for `progressDeadline`, for example because the
+ * new version fits on no node. The time starts again after a pause or an outage of the managers. A
+ * rollout is not overdue while it waits for something that has a deadline of its own.
+ */
+
+import { isPreflightRunning } from '../../cluster/queries/preflights.js';
+import {
+  findAwaitedService,
+  findBeforeRollout,
+  isInCycle,
+} from '../../cluster/queries/rollout-gates.js';
+import type { ObservedInstance } from '../../cluster/queries/services.js';
+import { listOtherMembers } from '../../cluster/queries/update-groups.js';
+import { formatExactDuration } from '../../model/durations.js';
+import { getVersion, isRollingOut, type Service } from '../../model/service.js';
+import { ServiceFacts } from './facts.js';
+import { findObstacle } from './obstacles.js';
+import type { ServiceContext } from './spread.js';
+
+/**
+ * The services of an update group wait for each other, so progress of any member counts for all.
+ */
+export function isOverdue(facts: ServiceFacts): boolean {
+  const { context, service } = facts;
+  if (!isStalled(facts)) return false;
+
+  return listOtherMembers(context.state, service.id).every((member) => {
+    const isAtGate = getVersion(member).hold !== undefined;
+    if (hasRolloutWork(member) && !isAtGate) return isStalled(new ServiceFacts(context, member));
+    return context.nowMs - member.rollout.progressAt >= service.update.progressDeadline;
+  });
+}
+
+/**
+ * Like `isOverdue`, for a version that may not start instances yet, because it waits at its *gate*
+ * for a dependency or for its `beforeRollout` task.
+ */
+export function isGateOverdue(context: ServiceContext, service: Service): boolean {
+  const { state, nowMs } = context;
+  if (service.rollout.state !== 'progressing' || !isPastDeadline(context, service)) return false;
+
+  const status = findBeforeRollout(state, service)?.status;
+  if (status === undefined) {
+    const waitsForOtherRollout =
+      findAwaitedService(state, service)?.problem === 'is being rolled out';
+    return !waitsForOtherRollout || isInCycle(state, service);
+  }
+
+  // If the `beforeRollout` task has lost its node, it gets the full time to find another node.
+  const lostAt = status.attempts.findLast(({ outcome }) => outcome === 'lost')?.finishedAt ?? 0;
+  return status.state === 'pending' && nowMs - lostAt >= service.update.progressDeadline;
+}
+
+export function describeOverdue({ state, nowMs }: ServiceContext, service: Service): string {
+  const cause =
+    findObstacle(state, service, nowMs, [service.queue]) ?? 'its instances do not stay healthy';
+  return `no progress for ${formatExactDuration(service.update.progressDeadline)}: ${cause}`;
+}
+
+const hasRolloutWork = (service: Service): boolean =>
+  isRollingOut(service) && service.replicas !== 0;
+
+function isPastDeadline(context: ServiceContext, service: Service): boolean {
+  const { state, nowMs, outageEndedAt, pausedAt } = context;
+  if (isPreflightRunning(state, service)) return false;
+
+  const since = Math.max(service.rollout.progressAt, outageEndedAt, pausedAt);
+  return hasRolloutWork(service) && nowMs - since >= service.update.progressDeadline;
+}
+
+/** Whether this service is overdue, leaving its update group aside. */
+function isStalled(facts: ServiceFacts): boolean {
+  if (!isPastDeadline(facts.context, facts.service)) return false;
+  return !facts.instances.some((observed) => isStartingOrStopping(facts, observed));
+}
+
+/** A stop that is stuck and a start in a crash loop do not count, because they may never end. */
+function isStartingOrStopping(facts: ServiceFacts, observed: ObservedInstance): boolean {
+  const { id, status, restarts } = observed.instance;
+  if (observed.state === 'stopping') return facts.context.state.tasks.get(id)?.status.stuckAt === 0;
+
+  const isStarting = observed.state === 'starting' && status?.health !== 'waiting';
+  return isStarting && facts.isCurrent(observed) && restarts <= facts.service.update.maxFailures;
+}

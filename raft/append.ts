@@ -24,6 +24,17 @@ export function appendAsLeader(
   leader.uncommittedBytes += entryCost(entry);
 }
 
+/**
+ * Whether the leader must refuse proposals for now. This is checked before appending, so that a
+ * single large proposal can exceed the limits instead of being rejected for ever.
+ */
+export const hasTooMuchUncommitted = (
+  { log, commit, options }: RaftState,
+  leader: Leader,
+): boolean =>
+  log.last - commit >= options.maxUncommittedCount ||
+  leader.uncommittedBytes >= options.maxUncommittedBytes;
+
 /** Appends a configuration, which takes effect immediately (paper section 6). */
 export function appendConfiguration(
   state: RaftState,
@@ -43,7 +54,7 @@ export function appendConfiguration(
 export function trackProposed(state: RaftState, first: Entry['index']): void {
   const { last } = state.log;
   const range = state.proposed[state.proposed.length - 1];
-  if (range !== undefined && range.term === state.term && range.last + 1 === first)
-    range.last = last;
+  const extendsRange = range !== undefined && range.term === state.term && range.last + 1 === first;
+  if (extendsRange) range.last = last;
   else state.proposed.push({ term: state.term, first, last });
 }

@@ -1,10 +1,19 @@
+/*
+ * How a server gets elected (paper section 5.2). When its election timer expires, it first holds a
+ * *pre-vote*, which asks whether the others would vote for it, and changes nobody's term. Only if a
+ * quorum agrees does it raise its term and ask for real votes. vote.ts has the voters' side.
+ *
+ * README.md explains the references to rules (R3) and traps (A0).
+ */
+
 import type { StepResult } from './event.js';
 import { mayCampaign } from './history.js';
-import { NO_SERVER, nextTerm, type ServerId } from './ids.js';
+import { NO_INDEX, NO_SERVER, nextTerm, type ServerId } from './ids.js';
 import { takeLeadership } from './leader.js';
 import { isElectionLost, isQuorum, isVoter, members } from './membership.js';
 import type { PreVoteResponse, TimeoutNow, VoteResponse } from './message.js';
 import { ignored, OK } from './outcome.js';
+import { NO_FETCH } from './progress.js';
 import { becomeCandidate, becomeFollower, becomePreCandidate, becomeSuccessor } from './roles.js';
 import { getVotes, MAX_TERM_OR_INDEX, type RaftState } from './state.js';
 import { hardStateDurable, oldestWriteTicks, sendWhenDurable } from './write-queue.js';
@@ -12,10 +21,10 @@ import { hardStateDurable, oldestWriteTicks, sendWhenDurable } from './write-que
 /** Returns the reason why this server may not campaign, or null if it may. */
 export function checkCanCampaign(state: RaftState): string | null {
   if (state.role.name === 'leader') return 'it is already the leader';
-  if (state.removedAt !== 0) return 'it was removed from the cluster';
+  if (state.removedAt !== NO_INDEX) return 'it was removed from the cluster';
   if (!mayCampaign(state)) return 'only voters campaign';
   if (state.repair !== null) return 'it is under repair: acknowledged entries may be missing';
-  if (state.gapFetch !== 0) return 'its log is being read from storage';
+  if (state.gapFetch !== NO_FETCH) return 'its log is being read from storage';
   if (state.installing !== null) return 'a snapshot is being installed';
   if (state.term >= MAX_TERM_OR_INDEX) return 'there are no terms left';
   // A server with a stalled disk could never make its vote durable, so its campaign would only

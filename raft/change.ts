@@ -1,8 +1,8 @@
-import { appendConfiguration, trackProposed } from './append.js';
+import { appendConfiguration, hasTooMuchUncommitted, trackProposed } from './append.js';
 import type { TargetMembership } from './entry.js';
 import type { StepResult } from './event.js';
 import { configurationAt, newestConfiguration } from './history.js';
-import { NO_SERVER } from './ids.js';
+import { NO_INDEX, NO_SERVER } from './ids.js';
 import {
   firstStep,
   leaveJoint,
@@ -30,7 +30,7 @@ import { onTransferLeadership } from './transfer.js';
  * change keeps the same voters, it needs no joint configuration.
  */
 export function changeMembership(state: RaftState, target: TargetMembership): StepResult {
-  const { role, commit, options, log } = state;
+  const { role, commit, log } = state;
   if (role.name !== 'leader') return { code: 'notLeader', leader: getLeader(state) };
   if (!isTarget(target))
     return reject('invalidTarget', 'voters and learners must be lists of server ids');
@@ -63,11 +63,7 @@ export function changeMembership(state: RaftState, target: TargetMembership): St
         : 'this change is already in progress',
     );
 
-  if (
-    log.last - commit >= options.maxUncommittedCount ||
-    role.uncommittedBytes >= options.maxUncommittedBytes
-  )
-    return BUSY;
+  if (hasTooMuchUncommitted(state, role)) return BUSY;
 
   const first = firstStep(configuration, target, (server) => {
     const peer = findPeer(role, server);
@@ -104,9 +100,10 @@ export function advanceChange(state: RaftState, leader: Leader): void {
 }
 
 function allCaughtUp(state: RaftState, leader: Leader, voters: readonly number[]): boolean {
-  for (const peer of leader.peers)
-    if (voters.includes(peer.server) && peer.catchUpIndex !== 0 && !hasCaughtUp(state, peer))
-      return false;
+  for (const peer of leader.peers) {
+    const isNewVoter = voters.includes(peer.server) && peer.catchUpIndex !== NO_INDEX;
+    if (isNewVoter && !hasCaughtUp(state, peer)) return false;
+  }
   return true;
 }
 

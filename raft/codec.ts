@@ -1,9 +1,4 @@
-import { type Configuration, ENTRY_KINDS, type Entry, type EntryKind } from './entry.js';
-import type { LogIndex, ServerId, Term } from './ids.js';
-import { unreachable } from './invariant.js';
-import { MESSAGE_TYPES, type Message } from './message.js';
-
-/**
+/*
  * This file encodes entries and messages for the disk and the network. All values are big-endian. A
  * number of type `n` takes 8 bytes and is at most 2^53 - 1.
  *
@@ -20,6 +15,12 @@ import { MESSAGE_TYPES, type Message } from './message.js';
  * transport add their own checksums. Decoding either returns exactly what was encoded, or throws a
  * DecodeError.
  */
+
+import { type Configuration, ENTRY_KINDS, type Entry, type EntryKind } from './entry.js';
+import type { LogIndex, ServerId, Term } from './ids.js';
+import { unreachable } from './invariant.js';
+import { MESSAGE_TYPES, type Message } from './message.js';
+
 export const CODEC_VERSION = 2;
 
 export type DecodeErrorCode = 'truncated' | 'trailing' | 'version' | 'type' | 'range' | 'order';
@@ -41,6 +42,7 @@ const WAITING = 2;
 const BOOK = 4;
 const UTF8_ENCODER = new TextEncoder();
 const UTF8_DECODER = new TextDecoder('utf-8', { fatal: true, ignoreBOM: true });
+/** The upper 32 bits of 2^53 - 1. */
 const MAX_HIGH_BITS = 0x1fffff;
 const TWO_32 = 0x1_0000_0000;
 /**
@@ -304,8 +306,11 @@ const listBytes = (list: readonly ServerId[]): number => 2 + 4 * list.length;
 /**
  * Returns the kind of an encoded entry without decoding it, or null if the bytes are not an entry.
  */
-export const entryKind = (bytes: Uint8Array): EntryKind | null =>
-  bytes[0] === CODEC_VERSION ? (ENTRY_KINDS[bytes[1] ?? ENTRY_KINDS.length] ?? null) : null;
+export function entryKind(bytes: Uint8Array): EntryKind | null {
+  const code = bytes[1];
+  if (bytes[0] !== CODEC_VERSION || code === undefined) return null;
+  return ENTRY_KINDS[code] ?? null;
+}
 
 /** Writes to a buffer, from offset `offset` on. */
 class Writer {
@@ -364,11 +369,13 @@ class Writer {
   }
 
   configuration({ voters, outgoing, learners, next, book }: Configuration): void {
-    this.u8(
-      (outgoing === null ? 0 : JOINT) + (next === null ? 0 : WAITING) + (book === '' ? 0 : BOOK),
-    );
-    this.servers(voters);
+    let flags = 0;
+    if (outgoing !== null) flags |= JOINT;
+    if (next !== null) flags |= WAITING;
+    if (book !== '') flags |= BOOK;
+    this.u8(flags);
 
+    this.servers(voters);
     if (outgoing !== null) this.servers(outgoing);
     this.servers(learners);
     if (next !== null) {

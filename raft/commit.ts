@@ -1,3 +1,11 @@
+/*
+ * An entry is *committed* once it is durable on a quorum. It is then *delivered* to the *shell*,
+ * the code that runs this core and does its I/O. Finally, the shell reports the entry as *applied*.
+ * This file advances those three indexes, so that always applied <= delivered <= commit.
+ *
+ * README.md explains the references to rules (R2) and traps (A24).
+ */
+
 import { advanceChange } from './change.js';
 import type { Effects } from './effects.js';
 import type { Entry } from './entry.js';
@@ -7,8 +15,9 @@ import { invariant } from './invariant.js';
 import { entryCost } from './log.js';
 import { reachedByQuorum } from './membership.js';
 import { ignored, OK } from './outcome.js';
+import { NO_FETCH } from './progress.js';
 import { endRepair } from './repair.js';
-import { fetch, findPeer, type Leader, type RaftState } from './state.js';
+import { fetch, findPeer, type Leader, type ProposedRange, type RaftState } from './state.js';
 
 /**
  * Commits the entries that are durable on a quorum, provided that the last of them is from the
@@ -77,7 +86,7 @@ export function deliverCommitted(state: RaftState, effects: Effects): void {
   } else if (from >= state.log.first) {
     entries = state.log.slice(from, to, state.options.maxApplyBytes);
   } else {
-    if (state.applyFetch === 0)
+    if (state.applyFetch === NO_FETCH)
       state.applyFetch = fetch(
         state,
         from,
@@ -98,10 +107,8 @@ export function deliverCommitted(state: RaftState, effects: Effects): void {
   );
   state.delivered = last.index;
 
-  while (
-    state.proposed.length > 0 &&
-    (state.proposed[0] as { last: LogIndex }).last <= state.delivered
-  )
+  // Forget the proposals whose outcome the shell now knows.
+  while (state.proposed.length > 0 && (state.proposed[0] as ProposedRange).last <= state.delivered)
     state.proposed.shift();
 }
 
@@ -110,7 +117,7 @@ export function deliverCommitted(state: RaftState, effects: Effects): void {
  * these entries, because they are committed but not yet applied.
  */
 export function onApplyFetched(state: RaftState, entries: readonly Entry[]): StepResult {
-  state.applyFetch = 0;
+  state.applyFetch = NO_FETCH;
   const head = entries[0];
   invariant(
     head !== undefined && head.index === state.delivered + 1,

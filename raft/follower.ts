@@ -1,3 +1,9 @@
+/*
+ * How a follower handles the appends, heartbeats and snapshots of its leader (paper sections 5.3
+ * and 7). The log in memory changes at once, but an acknowledgement is held back until the change
+ * is on disk (write-queue.ts). README.md explains the references to traps.
+ */
+
 import { decodeConfiguration } from './codec.js';
 import { followCommit } from './commit.js';
 import type { Entry } from './entry.js';
@@ -13,7 +19,9 @@ import {
   type LogIndex,
   maxIndex,
   minIndex,
+  NO_INDEX,
   NO_SERVER,
+  NO_TERM,
   plus,
   type ServerId,
   type Term,
@@ -22,6 +30,7 @@ import { areConsecutive } from './log.js';
 import { sameConfiguration, validateConfiguration } from './membership.js';
 import { type AppendRequest, type Heartbeat, type InstallSnapshot, NO_ROUND } from './message.js';
 import { ignored, OK } from './outcome.js';
+import { NO_FETCH } from './progress.js';
 import { beginRepair, endRepair, requestRepairBound, sendTailLost } from './repair.js';
 import { becomeFollower, restartTimer } from './roles.js';
 import { MAX_TERM_OR_INDEX, type RaftState } from './state.js';
@@ -44,7 +53,7 @@ export function onAppendRequest(state: RaftState, message: AppendRequest): StepR
 
   const error = acceptLeader(state, message.from);
   if (error !== null) return ignored(error);
-  if (state.gapFetch !== 0) return ignored('its log is being read from storage');
+  if (state.gapFetch !== NO_FETCH) return ignored('its log is being read from storage');
 
   const last = plus(prevIndex, entries.length);
   if (prevIndex < state.commit) {
@@ -102,6 +111,7 @@ function validateEntries(entries: readonly Entry[]): string | null {
   return null;
 }
 
+/** Whether an append disagrees with an entry that this server knows to be committed. */
 function contradicts(
   state: RaftState,
   prevIndex: LogIndex,
@@ -131,10 +141,10 @@ function rejectAppend(state: RaftState, message: AppendRequest): StepResult {
     to: message.from,
     term: state.term,
     accepted: false,
-    matchIndex: 0 as LogIndex,
+    matchIndex: NO_INDEX,
     rejectedIndex: message.prevIndex,
     hintIndex,
-    hintTerm: state.log.termAt(hintIndex) ?? (0 as Term),
+    hintTerm: state.log.termAt(hintIndex) ?? NO_TERM,
   });
   return ignored('the log does not have the entry before these');
 }
@@ -204,9 +214,12 @@ function hasCommittedEntry(
   { commit, commitTerm }: Heartbeat,
 ): boolean {
   if (commit > log.last) return false;
-  return (
-    commit <= committed || commitTerm === 0 || (log.termAt(commit) ?? commitTerm) === commitTerm
-  );
+  if (commit <= committed) return true;
+
+  // The terms can be compared only if both servers still have the entry in memory.
+  if (commitTerm === NO_TERM) return true;
+  const ownTerm = log.termAt(commit);
+  return ownTerm === null || ownTerm === commitTerm;
 }
 
 /**
@@ -216,14 +229,10 @@ function hasCommittedEntry(
 export function onInstallSnapshot(state: RaftState, message: InstallSnapshot): StepResult {
   const { log } = state;
   const { snapshot } = message;
-  if (
-    snapshot.term > message.term ||
-    snapshot.term < 1 ||
-    snapshot.index > MAX_TERM_OR_INDEX ||
-    validateConfiguration(snapshot.configuration) !== null
-  ) {
+  const isInRange =
+    snapshot.term >= 1 && snapshot.term <= message.term && snapshot.index <= MAX_TERM_OR_INDEX;
+  if (!isInRange || validateConfiguration(snapshot.configuration) !== null)
     return ignored('the snapshot is invalid');
-  }
 
   const error = acceptLeader(state, message.from);
   if (error !== null) return ignored(error);
@@ -233,21 +242,22 @@ export function onInstallSnapshot(state: RaftState, message: InstallSnapshot): S
   }
   if (state.installing !== null) return ignored('another snapshot is being installed');
 
-  const kept = state.gapFetch === 0 && log.termAt(snapshot.index) === snapshot.term;
-  const known = kept ? configurationAt(state, snapshot.index) : null;
+  // If the log has the last entry of the snapshot, the rest of the log stays valid.
+  const keepsRest = state.gapFetch === NO_FETCH && log.termAt(snapshot.index) === snapshot.term;
+  const known = keepsRest ? configurationAt(state, snapshot.index) : null;
   if (known !== null && !sameConfiguration(known, snapshot.configuration))
     return ignored('its configuration is not the one at its index in this log');
 
-  writeSnapshot(state.writes, snapshot, kept, state.commit);
-  if (kept) log.compact(snapshot);
+  writeSnapshot(state.writes, snapshot, keepsRest, state.commit);
+  if (keepsRest) log.compact(snapshot);
   else log.reset(snapshot);
-  rebaseConfigurations(state, snapshot, kept);
+  rebaseConfigurations(state, snapshot, keepsRest);
   state.commit = snapshot.index;
   state.installing = { seq: state.writes.nextSeq, index: snapshot.index };
   endRepair(state);
 
-  state.gapFetch = 0;
-  state.applyFetch = 0;
+  state.gapFetch = NO_FETCH;
+  state.applyFetch = NO_FETCH;
   state.applyReady = [];
 
   rejectCovered(state);

@@ -1,4 +1,4 @@
-import { maxIndex, minIndex, type ServerId, type Term } from './ids.js';
+import { maxIndex, minIndex, NO_TERM, type ServerId } from './ids.js';
 import type { FollowerProgress } from './progress.js';
 import { findPeer, type Leader, type RaftState } from './state.js';
 
@@ -15,8 +15,7 @@ export function startRound(state: RaftState, leader: Leader): void {
 export function sendHeartbeat(state: RaftState, leader: Leader, peer: FollowerProgress): void {
   const commit = minIndex(state.commit, peer.match);
   peer.commitSent = maxIndex(peer.commitSent, commit);
-  const commitTerm =
-    commit >= leader.first ? state.term : (state.log.termAt(commit) ?? (0 as Term));
+  const commitTerm = commit >= leader.first ? state.term : (state.log.termAt(commit) ?? NO_TERM);
 
   state.outbox.push({
     type: 'heartbeat',

@@ -1,3 +1,10 @@
+/*
+ * The history of the cluster's membership, as far as it is in the log. A configuration takes effect
+ * as soon as it is appended, but a new leader may overwrite its entry. So the earlier
+ * configurations are kept too, and this file updates their list whenever the log grows, is
+ * truncated or is compacted.
+ */
+
 import { decodeConfiguration } from './codec.js';
 import type { Configuration, Entry, IndexedConfiguration, SnapshotMeta } from './entry.js';
 import { type LogIndex, NO_INDEX, type ServerId } from './ids.js';
@@ -49,19 +56,23 @@ export function truncateConfigurations(state: RaftState, from: LogIndex): void {
 }
 
 /**
- * Called when the log has changed so that it begins after `meta`. `kept` says whether the log still
- * has its entries after that point.
+ * Called when the log has changed so that it begins after `meta`. `keepsRest` says whether the log
+ * still has its entries after that point.
  */
-export function rebaseConfigurations(state: RaftState, meta: SnapshotMeta, kept: boolean): void {
+export function rebaseConfigurations(
+  state: RaftState,
+  meta: SnapshotMeta,
+  keepsRest: boolean,
+): void {
   const { configurations } = state;
   const known = configurationAt(state, meta.index);
   invariant(
-    !kept || known === null || sameConfiguration(known, meta.configuration),
+    !keepsRest || known === null || sameConfiguration(known, meta.configuration),
     'a snapshot carries the configuration at its index (trap A42): index',
     meta.index,
   );
 
-  const later = kept ? configurations.filter((item) => item.index > meta.index) : [];
+  const later = keepsRest ? configurations.filter((item) => item.index > meta.index) : [];
   configurations.splice(
     0,
     configurations.length,

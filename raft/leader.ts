@@ -1,4 +1,18 @@
-import { appendAsLeader, trackProposed } from './append.js';
+/*
+ * How a leader replicates its log (paper section 5.3). Proposals are only appended here. They are
+ * sent at the next *drain*, when the *shell* (the code that does the core's I/O) collects the
+ * effects. What a peer gets depends on its state (progress.ts):
+ *
+ * - probe: It is unknown where the two logs agree. The leader sends one append, and goes back in
+ *   the log after each rejection.
+ * - replicate: The logs agree, so the leader sends appends without waiting for responses.
+ * - snapshot: The entries that the peer needs are compacted, so the shell sends the whole state.
+ *
+ * Entries that are no longer in memory are first *fetched* from storage. README.md explains the
+ * references to traps.
+ */
+
+import { appendAsLeader, hasTooMuchUncommitted, trackProposed } from './append.js';
 import { advanceCatchUpRounds, advanceChange } from './change.js';
 import { advanceLeaderCommit } from './commit.js';
 import type { Entry } from './entry.js';
@@ -26,6 +40,7 @@ import {
   becomeSnapshot,
   type FollowerProgress,
   isWindowFull,
+  NO_FETCH,
 } from './progress.js';
 import { settleLeaderReads } from './reads.js';
 import { becomeFollower, becomeLeader } from './roles.js';
@@ -43,19 +58,12 @@ export function takeLeadership(state: RaftState): void {
 
 /** Appends one entry for each command. */
 export function propose(state: RaftState, commands: readonly Uint8Array[]): StepResult {
-  const { role, options, log } = state;
+  const { role, log } = state;
   if (role.name !== 'leader') return { code: 'notLeader', leader: getLeader(state) };
   if (commands.length === 0) return ignored('nothing was proposed');
   // Proposals are rejected during a transfer, or the successor might never catch up with the log.
   if (role.transferTo !== NO_SERVER) return { code: 'transferring', to: role.transferTo };
-
-  // The limits are checked before appending, so that a single large proposal can exceed them
-  // instead of being rejected for ever.
-  if (
-    log.last - state.commit >= options.maxUncommittedCount ||
-    role.uncommittedBytes >= options.maxUncommittedBytes
-  )
-    return BUSY;
+  if (hasTooMuchUncommitted(state, role)) return BUSY;
 
   const first = plus(log.last, 1);
   for (const command of commands) appendAsLeader(state, role, 'command', command);
@@ -87,6 +95,7 @@ export function leaderTick(
     return OK;
   }
 
+  // A leader that no longer hears from a quorum steps down (thesis 6.2).
   const silentTicks = tick - reachedByQuorum(state.configuration, state, getLastContact);
   if (silentTicks >= options.electionTicks + graceTicks) {
     becomeFollower(state, state.term, NO_SERVER);
@@ -107,8 +116,9 @@ export function leaderTick(
     leader.heartbeatAt = tick;
     startRound(state, leader);
   } else if (options.commitWithTick) {
-    for (const peer of leader.peers)
+    for (const peer of leader.peers) {
       if (needsCommitIndex(state, peer)) sendHeartbeat(state, leader, peer);
+    }
   }
 
   advanceCatchUpRounds(state, leader);
@@ -233,14 +243,11 @@ export function replicateAll(state: RaftState, leader: Leader): void {
       }
 
       const beforeTerm = termBefore(state, peer, before);
-      if (beforeTerm === null || (peer.next < log.first && peer.next <= log.last)) {
+      const isOnlyOnDisk = peer.next < log.first && peer.next <= log.last;
+      if (beforeTerm === null || isOnlyOnDisk) {
+        const from = beforeTerm === null ? before : peer.next;
         peer.fetchNext = peer.next;
-        peer.fetchId = fetch(
-          state,
-          beforeTerm === null ? before : peer.next,
-          log.first,
-          options.maxAppendBytes,
-        );
+        peer.fetchId = fetch(state, from, log.first, options.maxAppendBytes);
         break;
       }
 
@@ -271,7 +278,7 @@ export function onPeerFetched(
   peer: FollowerProgress,
   entries: readonly Entry[],
 ): StepResult {
-  peer.fetchId = 0;
+  peer.fetchId = NO_FETCH;
   if (peer.state === 'snapshot' || peer.next !== peer.fetchNext)
     return ignored('the peer needs other entries by now');
 
@@ -281,6 +288,7 @@ export function onPeerFetched(
     return OK;
   }
 
+  // The entry before `peer.next` may have been fetched only to learn its term.
   let rest = entries;
   if (head.index === peer.next - 1) {
     peer.knownIndex = head.index;
@@ -290,12 +298,11 @@ export function onPeerFetched(
 
   const before = plus(peer.next, -1);
   const beforeTerm = termBefore(state, peer, before);
-  if (
-    beforeTerm === null ||
-    !areConsecutive(rest, before, beforeTerm, state.term) ||
-    plus(before, rest.length) > state.log.last
-  )
-    return ignored('these are not the requested entries');
+  const areRequested =
+    beforeTerm !== null &&
+    areConsecutive(rest, before, beforeTerm, state.term) &&
+    plus(before, rest.length) <= state.log.last;
+  if (!areRequested) return ignored('these are not the requested entries');
 
   const to = sendLimit(state, peer);
   rest = rest.filter((entry) => entry.index <= to);
@@ -315,7 +322,8 @@ export function onSnapshotSent(state: RaftState, to: ServerId, ok: boolean): Ste
   if (peer === null || peer.state !== 'snapshot') return ignored('it is not being sent a snapshot');
   // The peer's next response will show how much of the log it has. Until then, assume that it has
   // the snapshot if sending succeeded, and wait in the state probe.
-  becomeProbe(peer, plus(ok ? maxIndex(peer.match, state.log.baseIndex) : peer.match, 1));
+  const assumedMatch = ok ? maxIndex(peer.match, state.log.baseIndex) : peer.match;
+  becomeProbe(peer, plus(assumedMatch, 1));
   peer.probeSent = true;
   return OK;
 }
@@ -335,7 +343,7 @@ const needsCommitIndex = (state: RaftState, peer: FollowerProgress): boolean =>
   peer.commitSent < minIndex(state.commit, peer.match);
 
 function canSend(state: RaftState, peer: FollowerProgress): boolean {
-  if (peer.fetchId !== 0 || peer.state === 'snapshot') return false;
+  if (peer.fetchId !== NO_FETCH || peer.state === 'snapshot') return false;
   if (peer.state === 'probe') return !peer.probeSent;
   return (
     peer.next <= sendLimit(state, peer) &&
@@ -351,9 +359,12 @@ function sendLimit(state: RaftState, peer: FollowerProgress): LogIndex {
   return isVoter(state.configuration, peer.server) ? state.log.last : state.commit;
 }
 
+/** The term of the entry before an append, from memory or from an earlier fetch, or else null. */
 function termBefore(state: RaftState, peer: FollowerProgress, index: LogIndex): Term | null {
   const known = state.log.termAt(index);
-  return known === null && peer.knownIndex === index && index > 0 ? peer.knownTerm : known;
+  if (known !== null) return known;
+  const wasFetched = peer.knownIndex === index && index > NO_INDEX;
+  return wasFetched ? peer.knownTerm : null;
 }
 
 function sendAppend(

@@ -45,7 +45,11 @@ export class RaftLog {
     this.first = plus(last, 1 - tail.length);
     this.last = last;
     this.lastTerm = lastTerm;
-    this.beforeTerm = this.first - 1 === baseIndex ? baseTerm : tail.length === 0 ? lastTerm : null;
+
+    if (this.first - 1 === baseIndex) this.beforeTerm = baseTerm;
+    else if (tail.length === 0) this.beforeTerm = lastTerm;
+    else this.beforeTerm = null;
+
     this.bytes = 0;
     this.#tail = tail.length === 0 ? [] : tail.slice();
     this.#head = 0;
@@ -189,6 +193,7 @@ export class RaftLog {
     return i;
   }
 
+  /** Removes the entries before `first` from memory. */
   #drop(first: LogIndex): void {
     const before = first === this.last + 1 ? this.lastTerm : this.entryAt(plus(first, -1)).term;
     for (let index = this.first; index < first; index = plus(index, 1))

@@ -1,12 +1,12 @@
-import type { Configuration, TargetMembership } from './entry.js';
-import type { ServerId } from './ids.js';
-import { majority, majorityAmong, reachedByMajority } from './quorum.js';
-
-/**
+/*
  * This file defines the quorums of a configuration, validates configurations, and computes the
  * steps of a membership change (paper section 6). In a joint configuration, a quorum needs both a
  * majority of `voters` and a majority of `outgoing`. change.ts carries out the steps.
  */
+
+import type { Configuration, TargetMembership } from './entry.js';
+import type { ServerId } from './ids.js';
+import { majority, majorityAmong, reachedByMajority } from './quorum.js';
 
 /** A configuration with only these voters. */
 export const plainConfiguration = (voters: readonly ServerId[]): Configuration => ({
@@ -116,22 +116,24 @@ export const leaveJoint = (joint: Configuration): Configuration => ({
 });
 
 /** Returns whether two configurations have the same lists in the same order. */
-export const sameConfiguration = (a: Configuration, b: Configuration): boolean =>
-  a === b ||
-  (same(a.voters, b.voters) &&
-    (a.outgoing === null
-      ? b.outgoing === null
-      : b.outgoing !== null && same(a.outgoing, b.outgoing)) &&
+export function sameConfiguration(a: Configuration, b: Configuration): boolean {
+  if (a === b) return true;
+  return (
+    sameList(a.voters, b.voters) &&
+    sameList(a.outgoing, b.outgoing) &&
     a.book === b.book &&
-    same(a.learners, b.learners) &&
-    (a.next === null
-      ? b.next === null
-      : b.next !== null &&
-        same(a.next.voters, b.next.voters) &&
-        same(a.next.learners, b.next.learners)));
+    sameList(a.learners, b.learners) &&
+    sameList(a.next?.voters, b.next?.voters) &&
+    sameList(a.next?.learners, b.next?.learners)
+  );
+}
 
-const same = (a: readonly ServerId[], b: readonly ServerId[]): boolean =>
-  a.length === b.length && a.every((server, i) => server === b[i]);
+/** An absent list equals only another absent list. */
+function sameList(a?: readonly ServerId[] | null, b?: readonly ServerId[] | null): boolean {
+  if (a == null || b == null) return a === b;
+  return a.length === b.length && a.every((server, i) => server === b[i]);
+}
+
 const sameServers = (a: readonly ServerId[], b: readonly ServerId[]): boolean =>
   a.length === b.length && a.every((server) => b.includes(server));
 const union = (...lists: readonly (readonly ServerId[])[]): ServerId[] =>
@@ -160,6 +162,8 @@ export const isElectionLost = (configuration: Configuration, no: readonly Server
 
 function lostAmong(servers: readonly ServerId[], no: readonly ServerId[]): boolean {
   let left = 0;
-  for (const server of servers) if (!no.includes(server)) left += 1;
+  for (const server of servers) {
+    if (!no.includes(server)) left += 1;
+  }
   return left < majority(servers.length);
 }

@@ -1,7 +1,14 @@
+/*
+ * Which servers a leader replicates to, and whether they keep up. A new server is a learner until
+ * it has caught up, which is measured in *rounds* (thesis 4.2.1). A round ends when the learner has
+ * all entries that the log had when the round began. A short round shows that it is close behind.
+ */
+
+import type { IndexedConfiguration } from './entry.js';
 import { newestConfiguration } from './history.js';
-import type { LogIndex } from './ids.js';
+import { type LogIndex, NO_INDEX } from './ids.js';
 import { members } from './membership.js';
-import { createProgress, type FollowerProgress } from './progress.js';
+import { createProgress, type FollowerProgress, NOT_MEASURED } from './progress.js';
 import type { Leader, RaftState } from './state.js';
 
 /**
@@ -11,9 +18,7 @@ import type { Leader, RaftState } from './state.js';
  */
 export function addPeers(state: RaftState, leader: Leader, next: LogIndex): void {
   for (let i = state.configurations.length - 1; i >= 0; i -= 1) {
-    const { index, configuration } = state.configurations[
-      i
-    ] as (typeof state.configurations)[number];
+    const { index, configuration } = state.configurations[i] as IndexedConfiguration;
     for (const server of members(configuration)) {
       if (server === state.id || leader.peers.some((peer) => peer.server === server)) continue;
       leader.peers.push(createProgress(server, next, state.tick));
@@ -28,11 +33,12 @@ export function addPeers(state: RaftState, leader: Leader, next: LogIndex): void
 /** Starts or ends the catch-up rounds of a learner that will become a voter (thesis 4.2.1). */
 function updateCatchUp(state: RaftState, peer: FollowerProgress): void {
   const { next, learners } = newestConfiguration(state).configuration;
-  if (next === null || !next.voters.includes(peer.server) || !learners.includes(peer.server)) {
-    peer.catchUpIndex = 0 as LogIndex;
+  const willBePromoted = next?.voters.includes(peer.server) && learners.includes(peer.server);
+  if (!willBePromoted) {
+    peer.catchUpIndex = NO_INDEX;
     peer.catchUpStartedAt = 0;
-    peer.roundTicks = -1;
-  } else if (peer.catchUpIndex === 0) {
+    peer.roundTicks = NOT_MEASURED;
+  } else if (peer.catchUpIndex === NO_INDEX) {
     peer.catchUpIndex = state.log.last;
     peer.catchUpStartedAt = state.tick;
   }
@@ -40,7 +46,7 @@ function updateCatchUp(state: RaftState, peer: FollowerProgress): void {
 
 /** Called on each tick. Starts the next round once the peer has reached `catchUpIndex`. */
 export function advanceCatchUpRound(state: RaftState, peer: FollowerProgress): void {
-  if (peer.catchUpIndex === 0 || peer.match < peer.catchUpIndex) return;
+  if (peer.catchUpIndex === NO_INDEX || peer.match < peer.catchUpIndex) return;
   peer.roundTicks = state.tick - peer.catchUpStartedAt;
   peer.catchUpIndex = state.log.last;
   peer.catchUpStartedAt = state.tick;
@@ -51,7 +57,8 @@ export function advanceCatchUpRound(state: RaftState, peer: FollowerProgress): v
  */
 export function hasCaughtUp(state: RaftState, peer: FollowerProgress): boolean {
   const { electionTicks } = state.options;
-  return peer.roundTicks >= 0 && peer.roundTicks < electionTicks && isActive(state, peer);
+  const wasRoundShort = peer.roundTicks > NOT_MEASURED && peer.roundTicks < electionTicks;
+  return wasRoundShort && isActive(state, peer);
 }
 
 /** Whether the peer has everything that is committed. */

@@ -1,5 +1,10 @@
-import { type LogIndex, NO_INDEX, plus, type ServerId, type Term } from './ids.js';
+import { type LogIndex, NO_INDEX, NO_TERM, plus, type ServerId, type Term } from './ids.js';
 import { invariant } from './invariant.js';
+
+/** Stands for "no fetch is pending". The ids of fetches from storage begin at 1. */
+export const NO_FETCH = 0;
+/** The value of `roundTicks` until the peer has completed a catch-up round. */
+export const NOT_MEASURED = -1;
 
 export type ProgressState = 'probe' | 'replicate' | 'snapshot';
 
@@ -46,7 +51,7 @@ export interface FollowerProgress {
   /**
    * These three fields track the catch-up rounds of a learner that will become a voter (thesis
    * 4.2.1). They hold the end of the log when the current round began (0 if there is no round), the
-   * tick at which that round began, and how many ticks the previous round took (or -1).
+   * tick at which that round began, and how many ticks the previous round took.
    */
   catchUpIndex: LogIndex;
   catchUpStartedAt: number;
@@ -75,13 +80,13 @@ export function createProgress(server: ServerId, next: LogIndex, tick: number): 
     roundAcked: 0,
     matchAtHeartbeat: NO_INDEX,
     snapshotAt: 0,
-    fetchId: 0,
+    fetchId: NO_FETCH,
     fetchNext: NO_INDEX,
     knownIndex: NO_INDEX,
-    knownTerm: 0 as Term,
+    knownTerm: NO_TERM,
     catchUpIndex: NO_INDEX,
     catchUpStartedAt: 0,
-    roundTicks: -1,
+    roundTicks: NOT_MEASURED,
     window: { last: [], cost: [], head: 0, count: 0, bytes: 0 },
   };
 }
@@ -91,7 +96,7 @@ export function becomeProbe(peer: FollowerProgress, next: LogIndex): void {
   peer.state = 'probe';
   peer.next = next;
   peer.probeSent = false;
-  peer.fetchId = 0;
+  peer.fetchId = NO_FETCH;
   clearWindow(peer.window);
 }
 
@@ -99,14 +104,14 @@ export function becomeReplicate(peer: FollowerProgress): void {
   peer.state = 'replicate';
   peer.next = plus(peer.match, 1);
   peer.probeSent = false;
-  peer.fetchId = 0;
+  peer.fetchId = NO_FETCH;
   clearWindow(peer.window);
 }
 
 export function becomeSnapshot(peer: FollowerProgress, tick: number): void {
   peer.state = 'snapshot';
   peer.snapshotAt = tick;
-  peer.fetchId = 0;
+  peer.fetchId = NO_FETCH;
   clearWindow(peer.window);
 }
 
@@ -141,17 +146,7 @@ export function addToWindow(
   if (window.count === size) {
     // PERF: the ring grows as needed and never shrinks.
     invariant(size < maxCount, 'a window holds no more than it may: count', window.count);
-    const lasts: LogIndex[] = [];
-    const costs: number[] = [];
-    for (let i = 0; i < size; i += 1) {
-      lasts.push(window.last[(window.head + i) % size] as LogIndex);
-      costs.push(window.cost[(window.head + i) % size] as number);
-    }
-    window.head = 0;
-    for (let i = 0; i < size; i += 1) {
-      window.last[i] = lasts[i] as LogIndex;
-      window.cost[i] = costs[i] as number;
-    }
+    rotateToStart(window);
     window.last.push(last);
     window.cost.push(cost);
   } else {
@@ -162,6 +157,13 @@ export function addToWindow(
 
   window.count += 1;
   window.bytes += cost;
+}
+
+/** Moves the oldest append of a full ring to position 0, so that the ring can grow at its end. */
+function rotateToStart(window: InflightWindow): void {
+  for (const last of window.last.splice(0, window.head)) window.last.push(last);
+  for (const cost of window.cost.splice(0, window.head)) window.cost.push(cost);
+  window.head = 0;
 }
 
 function clearWindow(window: InflightWindow): void {

@@ -22,7 +22,9 @@ import { configurationAt, mayCampaign, rebaseConfigurations } from './history.js
 import {
   type LogIndex,
   minIndex,
+  NO_INDEX,
   NO_SERVER,
+  NO_TERM,
   type ServerId,
   type Term,
   type WriteSeq,
@@ -43,6 +45,7 @@ import {
 import { reachedByQuorum } from './membership.js';
 import type { Message } from './message.js';
 import { HALTED, ignored, OK } from './outcome.js';
+import { NO_FETCH } from './progress.js';
 import type { RaftInit, RaftOptions, RaftStatus } from './raft-types.js';
 import {
   expireReads,
@@ -79,10 +82,8 @@ export class Raft {
   constructor(init: RaftInit, options: RaftOptions);
   constructor(init: RaftInit | RaftState, options: RaftOptions) {
     // The model checker copies a core by its state (test/model/clone.ts).
-    this.#state =
-      (init as RaftState | undefined)?.writes === undefined
-        ? createState(init as RaftInit, { ...options })
-        : (init as RaftState);
+    const isCopy = (init as RaftState | undefined)?.writes !== undefined;
+    this.#state = isCopy ? (init as RaftState) : createState(init as RaftInit, { ...options });
   }
 
   /**
@@ -263,7 +264,9 @@ function onTick(state: RaftState, stalled: boolean, graceTicks: number): StepRes
   if (!hardStateDurable(state.writes)) restartTimer(state);
   const timeout = state.timerTicks + (getLeader(state) === NO_SERVER ? 0 : graceTicks);
   if (state.tick - state.timerAt < timeout) return OK;
-  return state.repair !== null || !mayCampaign(state) ? requestMembership(state) : campaign(state);
+
+  const couldLead = state.repair === null && mayCampaign(state);
+  return couldLead ? campaign(state) : requestMembership(state);
 }
 
 function getIdleTicks(state: RaftState): number {
@@ -296,12 +299,11 @@ function onMessage(state: RaftState, message: Message): StepResult {
   if (message.term > state.term) {
     if (message.type === 'voteRequest' && !message.transfer && hasRecentLeader(state))
       return ignored('a leader is alive');
-    if (
+    const isResponseOfStranger =
       state.role.name === 'leader' &&
       isResponse(message.type) &&
-      findPeer(state.role, message.from) === null
-    )
-      return ignored('the sender is not a member');
+      findPeer(state.role, message.from) === null;
+    if (isResponseOfStranger) return ignored('the sender is not a member');
     becomeFollower(state, message.term, NO_SERVER);
   } else if (message.term < state.term && message.type !== 'preVoteResponse') {
     return onStale(state, message);
@@ -362,7 +364,7 @@ function onStale(state: RaftState, message: Message): StepResult {
   else if (message.type === 'heartbeat')
     sendWhenDurable(state, { type: 'heartbeatResponse', from: id, to, term, round: message.round });
   else if (message.type === 'readIndexRequest')
-    respondToRead(state, to, message.context, false, 0 as LogIndex);
+    respondToRead(state, to, message.context, false, NO_INDEX);
   else if (message.type === 'appendRequest' || message.type === 'installSnapshot') {
     const rejectedIndex =
       message.type === 'appendRequest' ? message.prevIndex : message.snapshot.index;
@@ -372,10 +374,10 @@ function onStale(state: RaftState, message: Message): StepResult {
       to,
       term,
       accepted: false,
-      matchIndex: 0 as LogIndex,
+      matchIndex: NO_INDEX,
       rejectedIndex,
-      hintIndex: 0 as LogIndex,
-      hintTerm: 0 as Term,
+      hintIndex: NO_INDEX,
+      hintTerm: NO_TERM,
     });
   }
   return ignored('its term is old');
@@ -404,14 +406,15 @@ function onPersisted(state: RaftState, seq: WriteSeq): StepResult {
 function onFetched(state: RaftState, id: number, entries: readonly Entry[]): StepResult {
   if (id < 1) return ignored('no such fetch');
   if (id === state.gapFetch) {
-    state.gapFetch = 0;
+    state.gapFetch = NO_FETCH;
     state.log.prepend(entries);
     return OK;
   }
   if (id === state.applyFetch) return onApplyFetched(state, entries);
   if (state.role.name === 'leader') {
-    for (const peer of state.role.peers)
+    for (const peer of state.role.peers) {
       if (peer.fetchId === id) return onPeerFetched(state, peer, entries);
+    }
   }
   return ignored('the fetch is no longer needed');
 }
@@ -440,6 +443,7 @@ function onCompacted(state: RaftState, meta: SnapshotMeta): StepResult {
   return OK;
 }
 
+/** Drops old entries from memory. They stay in storage, from where they can be fetched again. */
 function trimTail(state: RaftState, canApply: boolean): void {
   const { log, options, role, writes } = state;
   // If the shell cannot apply now, undelivered entries may be evicted too, and fetched later.
@@ -447,7 +451,9 @@ function trimTail(state: RaftState, canApply: boolean): void {
   log.trim(minIndex(evictable, writes.durableIndex), options.maxTailBytes);
 
   let spare = minIndex(state.delivered, writes.durableIndex);
-  if (role.name === 'leader') for (const peer of role.peers) spare = minIndex(spare, peer.match);
+  if (role.name === 'leader') {
+    for (const peer of role.peers) spare = minIndex(spare, peer.match);
+  }
   log.trim(spare, options.spareTailBytes);
 }
 

@@ -1,30 +1,34 @@
-import type { StepResult } from './event.js';
-import { getAckedRound, startRound } from './heartbeat.js';
-import { type LogIndex, NO_INDEX, NO_SERVER, type ServerId } from './ids.js';
-import { reachedByQuorum } from './membership.js';
-import type { ReadIndexRequest, ReadIndexResponse } from './message.js';
-import { BUSY, ignored, OK } from './outcome.js';
-import type { ForwardedRead, Leader, LeaderRead, RaftState } from './state.js';
-
-/**
+/*
  * Linearizable reads (paper section 8, thesis 6.4). When a read is requested, the leader remembers
  * its commit index, and then sends a round of heartbeats to confirm that it is still the leader.
  * The read may be served once the remembered index is applied. The core numbers the rounds itself
  * (trap A45). Every read ends within an election timeout, whether or not it is granted.
  */
 
+import type { StepResult } from './event.js';
+import { getAckedRound, startRound } from './heartbeat.js';
+import { type LogIndex, NO_INDEX, NO_SERVER, type ServerId } from './ids.js';
+import { reachedByQuorum } from './membership.js';
+import type { ReadIndexRequest, ReadIndexResponse } from './message.js';
+import { BUSY, ignored, OK } from './outcome.js';
+import type { Follower, ForwardedRead, Leader, LeaderRead, RaftState } from './state.js';
+
 /** The maximum number of pending reads. Any further read gets `busy`, or is not granted. */
 const MAX_PENDING_READS = 65536;
+/**
+ * The `round` or `forward` of a read until the next drain starts it. Such reads are listed last.
+ */
+const NOT_STARTED = 0;
 
 export function onRead(state: RaftState, context: number): StepResult {
   const { role } = state;
   const deadline = state.tick + state.options.electionTicks;
   if (role.name === 'leader') {
     if (role.reads.length >= MAX_PENDING_READS) return BUSY;
-    role.reads.push({ context, from: state.id, deadline, round: 0, index: NO_INDEX });
+    role.reads.push({ context, from: state.id, deadline, round: NOT_STARTED, index: NO_INDEX });
   } else if (role.name === 'follower' && role.leader !== NO_SERVER) {
     if (role.reads.length >= MAX_PENDING_READS) return BUSY;
-    role.reads.push({ context, forward: 0, deadline });
+    role.reads.push({ context, forward: NOT_STARTED, deadline });
   } else {
     state.grants.push({ context, granted: false, index: NO_INDEX });
   }
@@ -42,7 +46,7 @@ export function onReadIndexRequest(state: RaftState, message: ReadIndexRequest):
     context: message.context,
     from: message.from,
     deadline: state.tick + state.options.electionTicks,
-    round: 0,
+    round: NOT_STARTED,
     index: NO_INDEX,
   });
   return OK;
@@ -80,33 +84,40 @@ export function onReadIndexResponse(state: RaftState, message: ReadIndexResponse
 export function startReads(state: RaftState): void {
   const { role } = state;
   if (role.name === 'leader') startLeaderReads(state, role);
-  else if (role.name === 'follower') {
-    const { reads } = role;
-    if (reads.length === 0 || (reads[reads.length - 1] as ForwardedRead).forward !== 0) return;
+  else if (role.name === 'follower') forwardReads(state, role);
+}
 
-    state.forward += 1;
-    for (let i = reads.length - 1; i >= 0 && (reads[i] as ForwardedRead).forward === 0; i -= 1)
-      (reads[i] as ForwardedRead).forward = state.forward;
-    state.outbox.push({
-      type: 'readIndexRequest',
-      from: state.id,
-      to: role.leader,
-      term: state.term,
-      context: state.forward,
-    });
+function forwardReads(state: RaftState, { reads, leader }: Follower): void {
+  if (reads.length === 0 || (reads[reads.length - 1] as ForwardedRead).forward !== NOT_STARTED)
+    return;
+
+  state.forward += 1;
+  for (let i = reads.length - 1; i >= 0; i -= 1) {
+    const read = reads[i] as ForwardedRead;
+    if (read.forward !== NOT_STARTED) break;
+    read.forward = state.forward;
   }
+
+  state.outbox.push({
+    type: 'readIndexRequest',
+    from: state.id,
+    to: leader,
+    term: state.term,
+    context: state.forward,
+  });
 }
 
 function startLeaderReads(state: RaftState, leader: Leader): void {
   const { reads } = leader;
-  if (reads.length === 0 || (reads[reads.length - 1] as LeaderRead).round !== 0) return;
+  if (reads.length === 0 || (reads[reads.length - 1] as LeaderRead).round !== NOT_STARTED) return;
   // A leader does not know what is committed until it has committed an entry of its own term, so
   // the reads must wait until then (trap A44).
   if (state.commit < leader.first) return;
 
   startRound(state, leader);
-  for (let i = reads.length - 1; i >= 0 && (reads[i] as LeaderRead).round === 0; i -= 1) {
+  for (let i = reads.length - 1; i >= 0; i -= 1) {
     const read = reads[i] as LeaderRead;
+    if (read.round !== NOT_STARTED) break;
     read.round = leader.round;
     read.index = state.commit;
   }
@@ -120,12 +131,10 @@ export function settleLeaderReads(state: RaftState, leader: Leader): void {
 
   const reached = reachedByQuorum(state.configuration, state, getAckedRound);
   let done = 0;
-  while (
-    done < reads.length &&
-    (reads[done] as LeaderRead).round !== 0 &&
-    (reads[done] as LeaderRead).round <= reached
-  ) {
-    finish(state, reads[done] as LeaderRead, true);
+  for (const read of reads) {
+    const isConfirmed = read.round !== NOT_STARTED && read.round <= reached;
+    if (!isConfirmed) break;
+    finish(state, read, true);
     done += 1;
   }
   if (done > 0) reads.splice(0, done);
@@ -134,34 +143,28 @@ export function settleLeaderReads(state: RaftState, leader: Leader): void {
 /** Ends reads that have waited for an election timeout. */
 export function expireReads(state: RaftState): void {
   const { role } = state;
-  if (role.name === 'leader') {
-    let done = 0;
-    while (done < role.reads.length && (role.reads[done] as LeaderRead).deadline <= state.tick) {
-      finish(state, role.reads[done] as LeaderRead, false);
-      done += 1;
-    }
-    if (done > 0) role.reads.splice(0, done);
-  } else if (role.name === 'follower') {
-    let done = 0;
-    while (done < role.reads.length && (role.reads[done] as ForwardedRead).deadline <= state.tick) {
-      state.grants.push({
-        context: (role.reads[done] as ForwardedRead).context,
-        granted: false,
-        index: NO_INDEX,
-      });
-      done += 1;
-    }
-    if (done > 0) role.reads.splice(0, done);
+  if (role.name !== 'leader' && role.name !== 'follower') return;
+
+  let expired = 0;
+  for (const read of role.reads) {
+    if (read.deadline > state.tick) break;
+    refuse(state, read);
+    expired += 1;
   }
+  if (expired > 0) role.reads.splice(0, expired);
 }
 
 /** Ends all reads when the role ends. */
 export function endReads(state: RaftState): void {
   const { role } = state;
-  if (role.name === 'leader') for (const read of role.reads.splice(0)) finish(state, read, false);
-  else if (role.name === 'follower')
-    for (const read of role.reads.splice(0))
-      state.grants.push({ context: read.context, granted: false, index: NO_INDEX });
+  if (role.name !== 'leader' && role.name !== 'follower') return;
+  for (const read of role.reads.splice(0)) refuse(state, read);
+}
+
+function refuse(state: RaftState, read: LeaderRead | ForwardedRead): void {
+  const isLeaderRead = 'from' in read;
+  if (isLeaderRead) finish(state, read, false);
+  else state.grants.push({ context: read.context, granted: false, index: NO_INDEX });
 }
 
 function finish(state: RaftState, read: LeaderRead, granted: boolean): void {

@@ -1,23 +1,23 @@
-import type { StepResult } from './event.js';
-import { isExcluded, newestConfiguration } from './history.js';
-import { NO_SERVER, type ServerId } from './ids.js';
-import { members } from './membership.js';
-import type { MembershipRequest, RemovalNotice } from './message.js';
-import { ignored, OK } from './outcome.js';
-import { becomeFollower } from './roles.js';
-import type { RaftState } from './state.js';
-
-/**
+/*
  * This file lets a removed server learn of its removal. Usually the leader sends the server the
  * committed configuration that excludes it (change.ts). If the server misses that configuration, it
  * will never hear from a leader again. So after each election timeout, the server asks all members
  * that it knows, until a member responds with `removed`.
  */
 
+import type { StepResult } from './event.js';
+import { isExcluded, newestConfiguration } from './history.js';
+import { NO_INDEX, NO_SERVER, type ServerId } from './ids.js';
+import { members } from './membership.js';
+import type { MembershipRequest, RemovalNotice } from './message.js';
+import { ignored, OK } from './outcome.js';
+import { becomeFollower } from './roles.js';
+import type { RaftState } from './state.js';
+
 /** Called when the election timer expires on a server that may not campaign. */
 export function requestMembership(state: RaftState): StepResult {
   becomeFollower(state, state.term, NO_SERVER);
-  if (state.removedAt !== 0) return OK;
+  if (state.removedAt !== NO_INDEX) return OK;
   for (const to of members(state.configuration)) {
     if (to !== state.id)
       state.outbox.push({ type: 'membershipRequest', from: state.id, to, term: state.term });
@@ -50,8 +50,9 @@ export function onRemoved(state: RaftState, message: RemovalNotice): StepResult 
   // If this server has a configuration after `message.index`, that configuration overrides the
   // notice. The exception is a configuration from an older term than the notice's, because such an
   // entry is going to be replaced.
-  const isNewer =
-    message.index >= index || message.indexTerm > (state.log.termAt(index) ?? message.indexTerm);
+  const ownTerm = state.log.termAt(index);
+  const willBeReplaced = ownTerm !== null && ownTerm < message.indexTerm;
+  const isNewer = message.index >= index || willBeReplaced;
   if (!isNewer) return ignored('this server has a later configuration that includes it');
 
   becomeFollower(state, state.term, NO_SERVER);

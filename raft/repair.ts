@@ -29,7 +29,7 @@
 
 import type { RepairMark } from './entry.js';
 import type { StepResult } from './event.js';
-import { type LogIndex, plus, type ServerId, type Term } from './ids.js';
+import { type LogIndex, NO_INDEX, plus, type ServerId, type Term } from './ids.js';
 import type { RepairRequest, RepairResponse } from './message.js';
 import { ignored, OK } from './outcome.js';
 import { CONTEXT_SPACING, MAX_TERM_OR_INDEX, type RaftState } from './state.js';
@@ -113,8 +113,8 @@ export function onRepairResponse(
   state: RaftState,
   { context, lastIndex }: RepairResponse,
 ): StepResult {
-  if (context > state.forward || state.forward - context >= CONTEXT_SPACING)
-    return ignored('it was requested before a restart');
+  const isFromThisRun = context <= state.forward && state.forward - context < CONTEXT_SPACING;
+  if (!isFromThisRun) return ignored('it was requested before a restart');
   if (state.repair === null || state.repair.index <= lastIndex)
     return ignored('it does not shorten a repair');
 
@@ -125,9 +125,8 @@ export function onRepairResponse(
 }
 
 /** Returns the last index that may be missing, for display, or 0 if there is no repair. */
-export const repairUntil = (state: RaftState): LogIndex =>
-  state.repair === null
-    ? (0 as LogIndex)
-    : state.repair.index < MAX_TERM_OR_INDEX
-      ? state.repair.index
-      : plus(state.commit, 1);
+export function repairUntil({ repair, commit }: RaftState): LogIndex {
+  if (repair === null) return NO_INDEX;
+  const isBounded = repair.index < MAX_TERM_OR_INDEX;
+  return isBounded ? repair.index : plus(commit, 1);
+}

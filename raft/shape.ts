@@ -1,3 +1,9 @@
+/*
+ * This file checks the types of values that come from outside, before the core reads them. The
+ * checks can be given any value. Whether a well-formed value is also valid is decided by the code
+ * that uses the value.
+ */
+
 import {
   type Configuration,
   ENTRY_KINDS,
@@ -10,12 +16,6 @@ import {
 } from './entry.js';
 import type { Message } from './message.js';
 import type { RaftInit } from './raft-types.js';
-
-/**
- * This file checks the types of values that come from outside, before the core reads them. The
- * checks can be given any value. Whether a well-formed value is also valid is decided by the code
- * that uses the value.
- */
 
 type Predicate = (value: unknown) => boolean;
 type FieldPredicates<Shape> = { readonly [Name in keyof Shape]-?: Predicate };
@@ -42,10 +42,13 @@ const either =
 
 /** Works like Array.every, but also tests the holes of a sparse array. */
 function every(list: readonly unknown[], test: Predicate): boolean {
-  for (let i = 0; i < list.length; i += 1) if (!test(list[i])) return false;
+  for (let i = 0; i < list.length; i += 1) {
+    if (!test(list[i])) return false;
+  }
   return true;
 }
 
+/** Returns a test of whether a value is an object whose fields all pass their tests. */
 function fields<Shape>(tests: FieldPredicates<Shape>): Predicate {
   const list = Object.entries(tests) as [string, Predicate][];
   return (value) =>
@@ -132,9 +135,10 @@ export function validateMessage(message: unknown): string | null {
   if (typeof message !== 'object' || message === null) return 'it is not a message';
   const tests = MESSAGES.get((message as Message).type);
   if (tests === undefined) return 'its type is unknown';
-  for (const [name, test] of tests)
+  for (const [name, test] of tests) {
     if (!test((message as unknown as Record<string, unknown>)[name]))
       return `its field ${name} is missing or malformed`;
+  }
   return null;
 }
 
@@ -172,8 +176,9 @@ export function validateInitShape(init: unknown): string | null {
     return 'there is no state to start from: see RaftInit';
   for (const [name, test] of RECOVERED) {
     const value = (init as Record<string, unknown>)[name];
-    if (!test(value))
-      return `${name} is missing or malformed${typeof value === 'number' ? ` (${value})` : ''}: see RaftInit`;
+    if (test(value)) continue;
+    const shown = typeof value === 'number' ? ` (${value})` : '';
+    return `${name} is missing or malformed${shown}: see RaftInit`;
   }
   return null;
 }

@@ -1,9 +1,10 @@
 import { decodeConfiguration } from './codec.js';
 import type { IndexedConfiguration } from './entry.js';
 import { recordConfiguration, validateConfigurationEntry } from './history.js';
-import { type LogIndex, maxIndex, NO_SERVER, type ServerId } from './ids.js';
+import { type LogIndex, maxIndex, NO_INDEX, NO_SERVER, type ServerId } from './ids.js';
 import { RaftLog } from './log.js';
 import { members, validateConfiguration } from './membership.js';
+import { NO_FETCH } from './progress.js';
 import { DEFAULT_OPTIONS, type RaftInit, type RaftOptions } from './raft-types.js';
 import { endRepair } from './repair.js';
 import { validateInitShape } from './shape.js';
@@ -43,16 +44,16 @@ export function createState(init: RaftInit, options: RaftOptions): RaftState {
     delivered: init.applied,
     installing: null,
     repair: hardState.repair ?? null,
-    removedAt: 0 as LogIndex,
+    removedAt: NO_INDEX,
     tick: 0,
     timerAt: 0,
     timerTicks: 0,
     random: initialRandom(init.seed, init.id),
     proposed: [],
     nextFetchId: 1,
-    applyFetch: 0,
+    applyFetch: NO_FETCH,
     applyReady: [],
-    gapFetch: 0,
+    gapFetch: NO_FETCH,
     forward: 0,
     halted: false,
     outbox: [],
@@ -67,6 +68,7 @@ export function createState(init: RaftInit, options: RaftOptions): RaftState {
   state.timerTicks = randomElectionTimeout(state);
   state.forward = randomBits(state) * CONTEXT_SPACING;
 
+  // The core needs all uncommitted entries in memory, and the term at the commit index.
   const from = maxIndex(commit, (snapshot.index + 1) as LogIndex);
   if (log.first > commit + 1 || log.termAt(commit) === null)
     state.gapFetch = fetch(state, from, log.first, Number.MAX_SAFE_INTEGER);
@@ -84,11 +86,13 @@ function recoverConfigurations(init: RaftInit): [IndexedConfiguration, ...Indexe
     { index: snapshot.index, configuration: snapshot.configuration },
   ];
 
-  for (const item of init.configurations ?? [])
+  for (const item of init.configurations ?? []) {
     if (item.index > snapshot.index && item.index < tailFirst) found.push(item);
-  for (const entry of tail)
+  }
+  for (const entry of tail) {
     if (entry.kind === 'configuration')
       found.push({ index: entry.index, configuration: decodeConfiguration(entry.data) });
+  }
   return found;
 }
 
@@ -147,8 +151,9 @@ function validateOptions(options: RaftOptions): string | null {
       return `option ${name} must be a whole number of 1 or more, got ${String(value)}`;
   }
 
-  for (const name of Object.keys(options))
+  for (const name of Object.keys(options)) {
     if (!(name in DEFAULT_OPTIONS)) return `there is no option ${name}`;
+  }
 
   if (options.electionTicks < 2)
     return `option electionTicks must be 2 or more, got ${options.electionTicks}`;
@@ -162,7 +167,7 @@ function validateInit(init: RaftInit): string | null {
   const malformed = validateInitShape(init);
   if (malformed !== null) return malformed;
 
-  const { hardState, snapshot, tail, lastIndex, lastTerm, applied } = init;
+  const { hardState, snapshot, lastIndex, lastTerm, applied } = init;
   if (snapshot.index === 0 && snapshot.term !== 0) return 'a snapshot at index 0 has term 0';
   if (lastIndex < snapshot.index)
     return `the log ends at ${lastIndex}, before its snapshot at ${snapshot.index}`;
@@ -178,7 +183,12 @@ function validateInit(init: RaftInit): string | null {
   if (applied < snapshot.index || applied > lastIndex)
     return `applied is ${applied}, not within ${snapshot.index} to ${lastIndex}`;
 
+  return validateTail(init) ?? validateConfigurations(init);
+}
+
+function validateTail({ snapshot, tail, lastIndex, lastTerm }: RaftInit): string | null {
   if (tail.length > lastIndex - snapshot.index) return 'the tail reaches below the snapshot';
+
   let index = lastIndex - tail.length;
   let newest: number = index === snapshot.index ? snapshot.term : 0;
   for (const entry of tail) {
@@ -189,6 +199,5 @@ function validateInit(init: RaftInit): string | null {
   }
   if (tail.length > 0 && newest !== lastTerm)
     return `lastTerm is ${lastTerm}, but the tail ends with term ${newest}`;
-
-  return validateConfigurations(init);
+  return null;
 }

@@ -1,3 +1,10 @@
+/*
+ * All the data of one Raft server. The other files of the core are functions that change this
+ * state. They do no I/O, but collect requests for the *shell*, the code that runs the core, which
+ * takes them in the next *drain* (raft.ts). README.md explains the references to rules (R3) and
+ * traps (A45).
+ */
+
 import type { FetchRequest, ReadGrant, RejectedProposal, SendSnapshotRequest } from './effects.js';
 import type {
   Configuration,
@@ -190,16 +197,16 @@ export interface RaftState {
 }
 
 /** The leader of this term, or NO_SERVER if unknown. */
-export const getLeader = (state: RaftState): ServerId =>
-  state.role.name === 'leader'
-    ? state.id
-    : state.role.name === 'follower'
-      ? state.role.leader
-      : NO_SERVER;
+export function getLeader({ id, role }: RaftState): ServerId {
+  if (role.name === 'leader') return id;
+  return role.name === 'follower' ? role.leader : NO_SERVER;
+}
 
 /** The votes of others in an election that this server can still win, or null. */
-export const getVotes = (role: RoleState): ServerId[] | null =>
-  role.name === 'candidate' ? role.yes : role.name === 'preCandidate' ? role.votes : null;
+export function getVotes(role: RoleState): ServerId[] | null {
+  if (role.name === 'candidate') return role.yes;
+  return role.name === 'preCandidate' ? role.votes : null;
+}
 
 /** Requests the durable entries from <= index < to from storage. Returns the request id. */
 export function fetch(state: RaftState, from: LogIndex, to: LogIndex, maxBytes: number): number {
@@ -225,7 +232,9 @@ export const randomElectionTimeout = (state: RaftState): number =>
   state.options.electionTicks + (randomBits(state) % state.options.electionTicks);
 
 export function findPeer(leader: Leader, server: ServerId): FollowerProgress | null {
-  for (const peer of leader.peers) if (peer.server === server) return peer;
+  for (const peer of leader.peers) {
+    if (peer.server === server) return peer;
+  }
   return null;
 }
 

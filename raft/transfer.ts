@@ -1,15 +1,15 @@
+/*
+ * Transfers leadership (thesis 3.10). The leader rejects new proposals, brings its successor up to
+ * date, and then tells the successor to campaign immediately. The transfer ends when the successor
+ * has become leader, or after one election timeout. Nothing extends that deadline (trap A48).
+ */
+
 import type { StepResult } from './event.js';
 import { NO_SERVER, type ServerId } from './ids.js';
 import { OK, reject } from './outcome.js';
 import { isActive } from './peers.js';
 import type { FollowerProgress } from './progress.js';
 import { findPeer, getLeader, type Leader, NO_ROUND, type RaftState } from './state.js';
-
-/**
- * Transfers leadership (thesis 3.10). The leader rejects new proposals, brings its successor up to
- * date, and then tells the successor to campaign immediately. The transfer ends when the successor
- * has become leader, or after one election timeout. Nothing extends that deadline (trap A48).
- */
 
 export function onTransferLeadership(state: RaftState, to: ServerId): StepResult {
   const { role } = state;
@@ -86,18 +86,13 @@ function validateSuccessor(state: RaftState, leader: Leader, to: ServerId): stri
 function pickSuccessor(state: RaftState, leader: Leader): ServerId {
   let best: FollowerProgress | null = null;
   for (const peer of leader.peers) {
-    if (
-      peer.state !== 'replicate' ||
-      !state.configuration.voters.includes(peer.server) ||
-      !isActive(state, peer)
-    )
-      continue;
-    if (
-      best === null ||
-      peer.match > best.match ||
-      (peer.match === best.match && peer.lastContactAt > best.lastContactAt)
-    )
-      best = peer;
+    const isKeepingUp = peer.state === 'replicate' && isActive(state, peer);
+    if (!isKeepingUp || !state.configuration.voters.includes(peer.server)) continue;
+    if (best === null || isBetterSuccessor(peer, best)) best = peer;
   }
   return best === null ? NO_SERVER : best.server;
+}
+
+function isBetterSuccessor(a: FollowerProgress, b: FollowerProgress): boolean {
+  return a.match === b.match ? a.lastContactAt > b.lastContactAt : a.match > b.match;
 }

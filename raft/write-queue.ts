@@ -1,24 +1,25 @@
+/*
+ * The queue of writes (R1 to R4 in README.md). The core collects changes into one write, which the
+ * next `drain` issues with the next sequence number. A message that depends on that write is held
+ * back until a `persisted` event reports the write's number. Messages never wait for a term and
+ * index instead, because those may belong to another entry by the time they are durable (trap A5).
+ */
+
 import type { WriteRequest } from './effects.js';
 import type { Entry, HardState, SnapshotMeta } from './entry.js';
 import {
   type LogIndex,
   maxIndex,
   minIndex,
+  NO_INDEX,
+  NO_TERM,
   plus,
   type ServerId,
-  type Term,
   type WriteSeq,
 } from './ids.js';
 import { invariant } from './invariant.js';
 import type { AppendResponse, Message } from './message.js';
 import type { RaftState, WriteQueue } from './state.js';
-
-/**
- * The queue of writes (R1 to R4 in README.md). The core collects changes into one write, which the
- * next `drain` issues with the next sequence number. A message that depends on that write is held
- * back until a `persisted` event reports the write's number. Messages never wait for a term and
- * index instead, because those may belong to another entry by the time they are durable (trap A5).
- */
 
 export function createWriteQueue(durableIndex: LogIndex, commitWritten: LogIndex): WriteQueue {
   return {
@@ -62,20 +63,20 @@ export function writeTruncation(writes: WriteQueue, from: LogIndex): void {
 }
 
 /**
- * Requests the write that makes a staged snapshot live. `kept` says whether the entries after the
- * snapshot stay in the log. If they do not, the log counts as durable only up to `commit`.
+ * Requests the write that makes a staged snapshot live. `keepsRest` says whether the entries after
+ * the snapshot stay in the log. If they do not, the log counts as durable only up to `commit`.
  */
 export function writeSnapshot(
   writes: WriteQueue,
   snapshot: SnapshotMeta,
-  kept: boolean,
+  keepsRest: boolean,
   commit: LogIndex,
 ): void {
   const after = plus(snapshot.index, 1);
   writes.dirty = true;
   writes.snapshot = snapshot;
 
-  if (kept) {
+  if (keepsRest) {
     writes.entries = writes.entries.filter((entry) => entry.index >= after);
     if (writes.truncateFrom !== null) writes.truncateFrom = maxIndex(writes.truncateFrom, after);
   } else {
@@ -85,6 +86,7 @@ export function writeSnapshot(
   }
 }
 
+/** The entries after `last` have been replaced, so no earlier write makes those indexes durable. */
 function limitDurable(writes: WriteQueue, last: LogIndex): void {
   writes.durableIndex = minIndex(writes.durableIndex, last);
   for (const write of writes.issued) write.last = minIndex(write.last, last);
@@ -140,21 +142,16 @@ export function markPersisted(state: RaftState, seq: WriteSeq): boolean {
   writes.persistedSeq = seq;
 
   let completed = 0;
-  while (
-    completed < writes.issued.length &&
-    (writes.issued[completed] as { seq: WriteSeq }).seq <= seq
-  ) {
-    writes.durableIndex = maxIndex(
-      writes.durableIndex,
-      (writes.issued[completed] as { last: LogIndex }).last,
-    );
+  for (const write of writes.issued) {
+    if (write.seq > seq) break;
+    writes.durableIndex = maxIndex(writes.durableIndex, write.last);
     completed += 1;
   }
   writes.issued.splice(0, completed);
 
   let released = 0;
-  while (released < writes.held.length && (writes.held[released] as { seq: WriteSeq }).seq <= seq) {
-    const { message } = writes.held[released] as { message: Message };
+  for (const { seq: awaitedSeq, message } of writes.held) {
+    if (awaitedSeq > seq) break;
     if (message.term === state.term) state.outbox.push(message);
     released += 1;
   }
@@ -186,9 +183,9 @@ export function acknowledge(state: RaftState, to: ServerId, match: LogIndex): vo
     term: state.term,
     accepted: true,
     matchIndex: match,
-    rejectedIndex: 0 as LogIndex,
-    hintIndex: 0 as LogIndex,
-    hintTerm: 0 as Term,
+    rejectedIndex: NO_INDEX,
+    hintIndex: NO_INDEX,
+    hintTerm: NO_TERM,
   };
 
   if (match <= writes.durableIndex && hardStateDurable(writes) && state.installing === null) {
@@ -199,14 +196,7 @@ export function acknowledge(state: RaftState, to: ServerId, match: LogIndex): vo
   const seq = newestSeq(writes);
   const newest = writes.held[writes.held.length - 1];
   // Appends in the same write are acknowledged together.
-  if (
-    newest !== undefined &&
-    newest.seq === seq &&
-    newest.message.type === 'appendResponse' &&
-    newest.message.accepted &&
-    newest.message.to === to &&
-    newest.message.term === message.term
-  ) {
+  if (newest?.seq === seq && acknowledgesSameLeader(newest.message, message)) {
     if (newest.message.matchIndex < match) newest.message = message;
     return;
   }
@@ -214,6 +204,12 @@ export function acknowledge(state: RaftState, to: ServerId, match: LogIndex): vo
   hold(writes, seq, message);
 }
 
+const acknowledgesSameLeader = (held: Message, next: AppendResponse): held is AppendResponse =>
+  held.type === 'appendResponse' && held.accepted && held.to === next.to && held.term === next.term;
+
+/**
+ * Keeps a message back until the write `seq` is durable. The held messages stay sorted by `seq`.
+ */
 function hold(writes: WriteQueue, seq: WriteSeq, message: Message): void {
   invariant(
     seq > writes.persistedSeq,

@@ -124,7 +124,7 @@ const membership: readonly Mutant[] = [
     'removed-server-campaigns',
     'A21: a server that is in no configuration keeps campaigning',
     'raft/candidate.ts',
-    "  if (state.removedAt !== 0) return 'it was removed from the cluster';\n  if (!mayCampaign(state)) return 'only voters campaign';\n",
+    "  if (state.removedAt !== NO_INDEX) return 'it was removed from the cluster';\n  if (!mayCampaign(state)) return 'only voters campaign';\n",
     '',
     unit(
       'thesis 4.2.2: a server that its latest configuration excludes is never needed as a leader',
@@ -152,7 +152,7 @@ const membership: readonly Mutant[] = [
     'removed-by-an-old-word',
     'A58: a re-added server accepts a removal notice from an outdated member',
     'raft/removal.ts',
-    '  const isNewer =\n    message.index >= index || ',
+    '  const isNewer = message.index >= index || ',
     '  const isNewer = message.index >= 0 || ',
     unit('A58 a server ignores a removal notice that is older than the entry that added it'),
   ),

@@ -120,17 +120,9 @@ export class Compactor {
 
   /** Splits a range of keys into slices, and returns the last key of each slice. */
   #splitRange({ first, last }: KeyRange): Buffer[] {
-    // Each table is listed as ` NUMBER:BYTES['FIRST KEY' @ ...`, with unprintable bytes as \xNN.
-    const starts = Array.from(
-      this.#property('sstables').matchAll(/^ \d+:\d+\['(.*?)' @ /gm),
-      ([, text = '']) =>
-        Buffer.from(
-          text.replace(/\\x([0-9a-f]{2})/g, (_, hex: string) =>
-            String.fromCharCode(Number.parseInt(hex, 16)),
-          ),
-          'latin1',
-        ),
-    );
+    // Each table is listed as ` NUMBER:BYTES['FIRST KEY' @ ...`.
+    const tables = this.#property('sstables').matchAll(/^ \d+:\d+\['(.*?)' @ /gm);
+    const starts = Array.from(tables, ([, firstKey = '']) => unescapeKey(firstKey));
 
     const inside = starts
       .filter((key) => key.compare(first) > 0 && key.compare(last) < 0)
@@ -140,15 +132,20 @@ export class Compactor {
 
   /** The statistics have a row for each level in use: number, files, size in MiB. */
   #levelBytes(level: number): number {
-    return (
-      Number(
-        new RegExp(`^ +${level} +\\d+ +(\\d+) `, 'm').exec(this.#property('stats'))?.[1] ?? 0,
-      ) *
-      2 ** 20
-    );
+    const row = new RegExp(`^ +${level} +\\d+ +(\\d+) `, 'm').exec(this.#property('stats'));
+    const sizeMiB = Number(row?.[1] ?? 0);
+    return sizeMiB * 2 ** 20;
   }
 
   #property(name: string): string {
     return this.#isOpen ? this.#database.getProperty(`leveldb.${name}`) : '';
   }
+}
+
+/** LevelDB prints the unprintable bytes of a key as \xNN. */
+function unescapeKey(text: string): Buffer {
+  const unescaped = text.replace(/\\x([0-9a-f]{2})/g, (_, hex: string) =>
+    String.fromCharCode(Number.parseInt(hex, 16)),
+  );
+  return Buffer.from(unescaped, 'latin1');
 }

@@ -1,11 +1,4 @@
-import * as fsp from 'node:fs/promises';
-import { dirname, join, resolve } from 'node:path';
-import { syncPath } from '../system/sync.js';
-import { getNextPath, writeFileDurably } from './files.js';
-import { damaged, HARD_STATE_UNKNOWN, unrepairable } from './record.js';
-import { StorageError } from './storage.js';
-
-/**
+/*
  * A data directory can contain these files and folders:
  *
  *   db/        LevelDB
@@ -30,6 +23,14 @@ import { StorageError } from './storage.js';
  *   db.damaged the damaged database, kept until the other managers have restored its data
  *   db.lock    exists while db/ is being moved (prepareLockDirectory)
  */
+
+import * as fsp from 'node:fs/promises';
+import { dirname, join, resolve } from 'node:path';
+import { syncPath } from '../system/sync.js';
+import { getNextPath, writeFileDurably } from './files.js';
+import { damaged, HARD_STATE_UNKNOWN, unrepairable } from './record.js';
+import { StorageError } from './storage.js';
+
 export const POSITION = 'position';
 export const DATABASE = 'db';
 export const CREATING = 'creating';
@@ -95,29 +96,9 @@ export async function openDirectory(location: string): Promise<DataDirectory> {
     const directory = { path, databasePath: join(path, DATABASE), damage: null };
 
     if (names.includes(CREATING)) return { ...directory, isNew: true };
-    if (names.includes(POSITION)) {
-      let damage: string | null = null;
-      if (names.includes(DAMAGED))
-        damage = `${path} was found damaged before: ${(await fsp.readFile(join(path, DAMAGED), 'utf8')).trim()}`;
-      else if (!names.includes(DATABASE))
-        damage = `${path} holds a position file but no database folder ${DATABASE}/`;
-      return { ...directory, isNew: false, damage };
-    }
-
-    if (names.length > 0 && names.every((name) => STORAGE_FILES.includes(name)))
-      throw unrepairable(
-        damaged(`${path} holds a database but no position file`),
-        HARD_STATE_UNKNOWN,
-      );
-    if (names.length > 0) {
-      const description = names.includes('CURRENT')
-        ? "holds another program's LevelDB"
-        : 'is not empty and is not a data directory of Quorate';
-      throw new StorageError(
-        'storageOpenFailed',
-        `${path} ${description} (it holds ${names.slice(0, 5).join(', ')}${names.length > 5 ? ', ...' : ''}). Nothing was changed: give the manager an empty directory of its own.`,
-      );
-    }
+    if (names.includes(POSITION))
+      return { ...directory, isNew: false, damage: await findKnownDamage(path, names) };
+    if (names.length > 0) throw createUnusableError(path, names);
 
     // An operator may have created the directory with wider permissions. If it is a volume that
     // belongs to another user, it keeps its permissions.
@@ -130,6 +111,37 @@ export async function openDirectory(location: string): Promise<DataDirectory> {
   } catch (error) {
     throw error instanceof StorageError ? error : openFailed(path, error);
   }
+}
+
+async function findKnownDamage(path: string, names: readonly string[]): Promise<string | null> {
+  if (names.includes(DAMAGED)) {
+    const reason = await fsp.readFile(join(path, DAMAGED), 'utf8');
+    return `${path} was found damaged before: ${reason.trim()}`;
+  }
+  if (!names.includes(DATABASE))
+    return `${path} holds a position file but no database folder ${DATABASE}/`;
+  return null;
+}
+
+const MAX_LISTED_NAMES = 5;
+
+/** The error for a directory that is not empty, but has no position file. */
+function createUnusableError(path: string, names: readonly string[]): StorageError {
+  if (names.every((name) => STORAGE_FILES.includes(name)))
+    return unrepairable(
+      damaged(`${path} holds a database but no position file`),
+      HARD_STATE_UNKNOWN,
+    );
+
+  const description = names.includes('CURRENT')
+    ? "holds another program's LevelDB"
+    : 'is not empty and is not a data directory of Quorate';
+  const listed = names.slice(0, MAX_LISTED_NAMES);
+  if (names.length > MAX_LISTED_NAMES) listed.push('...');
+  return new StorageError(
+    'storageOpenFailed',
+    `${path} ${description} (it holds ${listed.join(', ')}). Nothing was changed: give the manager an empty directory of its own.`,
+  );
 }
 
 export const openFailed = (path: string, error: unknown): StorageError =>

@@ -1,3 +1,19 @@
+/*
+ * Implements the storage port (storage.ts) on a key-value device (device.ts). A write takes these
+ * steps:
+ *
+ * 1. plan.ts checks the batch, and works out which records change.
+ * 2. The log entries, the state changes and a new *head* go into one synced batch. The head is the
+ *    record that says where the log and the state stand (head.ts).
+ * 3. In parallel, the batch's *position* goes into a separate file, as a synced *slot* or an
+ *    unsynced *note*, so that a later start can notice lost batches (position.ts).
+ * 4. The sweeper deletes the records that are no longer needed, in the background.
+ *
+ * The keys of state records begin with a *generation*. An incoming snapshot is *staged* under a new
+ * generation, and becomes the live state when a head names that generation. After any failed write,
+ * the engine refuses all further work.
+ */
+
 import type { Entry, SnapshotMeta } from '../raft/entry.js';
 import type { LogIndex } from '../raft/ids.js';
 import { type Device, toRange } from './device.js';
@@ -109,7 +125,7 @@ class Engine implements Storage {
    * that batch's sequence number.
    */
   async begin(): Promise<void> {
-    await this.#settle(withReach).catch((error: unknown) => {
+    await this.#writeSlot(withReach(this.#getSettledPosition())).catch((error: unknown) => {
       throw this.#fail('Writing the position file failed', error);
     });
     this.#sweeper.start();
@@ -225,11 +241,9 @@ class Engine implements Storage {
     return this.#device.writeSlot(slotIndex, encodePosition(position));
   }
 
-  /** Records the current head as the position, with no write pending. */
-  #settle(reach: (position: Position) => Position): Promise<void> {
-    return this.#writeSlot(
-      reach(settledPosition(this.#head, this.#headHash, this.#slotSequence + 1, this.#device.boot)),
-    );
+  /** The position of the current head, with no write pending. */
+  #getSettledPosition(): Position {
+    return settledPosition(this.#head, this.#headHash, this.#slotSequence + 1, this.#device.boot);
   }
 
   #recordAt(index: number): { readonly term: number; readonly hash: number } {
@@ -263,10 +277,8 @@ class Engine implements Storage {
       limit: end - from,
     };
 
-    for await (const page of readPages(
-      this.#device.pages(range, null),
-      `log entries ${from} to ${end - 1}`,
-    )) {
+    const pages = readPages(this.#device.pages(range, null), `log entries ${from} to ${end - 1}`);
+    for await (const page of pages) {
       for (const [key, value] of page) {
         const record = decodeLogRecord(key, value);
         const expected = from + entries.length;
@@ -402,12 +414,8 @@ class Engine implements Storage {
 
   #finishedStage(meta: SnapshotMeta): Stage {
     for (const stage of this.#stages) {
-      if (
-        stage.state === 'finished' &&
-        stage.meta.index === meta.index &&
-        stage.meta.term === meta.term
-      )
-        return stage;
+      const isSameSnapshot = stage.meta.index === meta.index && stage.meta.term === meta.term;
+      if (stage.state === 'finished' && isSameSnapshot) return stage;
     }
     throw new Error(
       `storage: no finished snapshot is staged for index ${meta.index} of term ${meta.term}`,
@@ -425,7 +433,7 @@ class Engine implements Storage {
     try {
       // Record that no write is pending, so that the next open can detect the loss of even the last
       // batch.
-      if (this.#failure === null) await this.#settle((position) => position);
+      if (this.#failure === null) await this.#writeSlot(this.#getSettledPosition());
     } finally {
       await this.#device.close();
     }

@@ -15,14 +15,16 @@ export interface Head {
   /** The checksum of the previous head, or 0 for the first head. */
   readonly previousHash: number;
   readonly hardState: HardState;
+  /** The last compacted entry. The log begins after it. */
   readonly base: SnapshotMeta;
   /** The previousHash of the record at base.index + 1. */
   readonly baseHash: number;
   readonly lastIndex: LogIndex;
   readonly lastTerm: Term;
   readonly lastHash: number;
+  /** The last entry that the stored state includes. */
   readonly applied: SnapshotMeta;
-  /** The generation of the live state records. */
+  /** The number in the keys of the live state records. Each installed snapshot has a new number. */
   readonly generation: number;
   /** The damage that caused the current repair (hardState.repair), if any. */
   readonly damage?: string | null;
@@ -69,7 +71,7 @@ export function serializeHead(head: Head): string {
   ] satisfies StoredHead[0]);
   const ofBase = serializeConfiguration(base.configuration);
   const ofApplied = serializeConfiguration(applied.configuration);
-  return `[${position},${ofBase}${ofApplied === ofBase ? '' : `,${ofApplied}`}]`;
+  return ofApplied === ofBase ? `[${position},${ofBase}]` : `[${position},${ofBase},${ofApplied}]`;
 }
 
 const configurationTexts = new WeakMap<Configuration, string>();

@@ -1,3 +1,16 @@
+/*
+ * The storage on a real disk: LevelDB, with the position file beside it (position.ts). LevelDB
+ * changes its files when it opens them, and hides damage. So an existing directory is opened in
+ * these steps:
+ *
+ * 1. Check in the position file that the directory belongs to this server.
+ * 2. Verify LevelDB's files (leveldb-files.ts), and cut off a *torn tail*, which is a last write
+ *    that a crash has left unfinished.
+ * 3. Open LevelDB. If it is damaged, move it aside and begin an empty database, which the other
+ *    managers will fill.
+ * 4. Hand the result to engine.ts as a device.
+ */
+
 import * as fsp from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join, resolve } from 'node:path';
@@ -102,9 +115,9 @@ export async function probeLock(path: string): Promise<void> {
     const lockFile = await fsp.realpath(resolve(path, DATABASE, 'LOCK'));
     databasePath = await fsp.mkdtemp(join(tmpdir(), 'quorate-lock-'));
     await fsp.symlink(lockFile, join(databasePath, 'LOCK'));
-    await (
-      await openDatabase({ path, databasePath, isNew: false, damage: null }, LOCK_HOLDER, true)
-    ).close();
+    const directory = { path, databasePath, isNew: false, damage: null };
+    const database = await openDatabase(directory, LOCK_HOLDER, { createIfMissing: true });
+    await database.close();
   } catch (error) {
     if (error instanceof StorageError && error.code === 'storageLocked') throw error;
   } finally {
@@ -123,7 +136,9 @@ async function withLock<Result>(
   try {
     const databasePath = await prepareLockDirectory(directory);
     if (databasePath !== null)
-      lock = await openDatabase({ ...directory, databasePath }, LOCK_HOLDER, true);
+      lock = await openDatabase({ ...directory, databasePath }, LOCK_HOLDER, {
+        createIfMissing: true,
+      });
     return await work();
   } catch (error) {
     throw error instanceof StorageError ? error : openFailed(directory.path, error);
@@ -156,45 +171,26 @@ async function openLevelDevice(
   directory: DataDirectory,
   options: LevelStorageOptions,
 ): Promise<LevelDevice> {
-  let position: PositionFile | null = null;
-  if (!directory.isNew) {
-    position = await PositionFile.open(directory).catch((error: unknown) => {
-      throw error instanceof StorageError ? error : openFailed(directory.path, error);
-    });
+  const onSynced = options.onSynced ?? null;
+  if (directory.isNew) {
+    const database = await createDatabase(directory, options);
+    return new LevelDevice({ directory, database, position: null, onSynced });
   }
 
+  const position = await PositionFile.open(directory).catch((error: unknown) => {
+    throw error instanceof StorageError ? error : openFailed(directory.path, error);
+  });
   try {
-    if (position !== null) {
-      // The identity is checked first, because LevelDB changes its files as soon as it is opened.
-      verifyIdentity(position.identityBytes, options);
-      const opened = await openChecked(directory, position, options).catch((error: unknown) => {
-        if (!(error instanceof StorageError) || error.code !== 'storageDamaged') throw error;
-        return error;
-      });
-
-      const database =
-        opened instanceof StorageError
-          ? await replaceDatabase(directory, position, options, opened)
-          : opened.database;
-      return new LevelDevice(
-        directory,
-        database,
-        position,
-        options.onSynced ?? null,
-        opened instanceof StorageError ? describeDamage(opened) : null,
-        opened instanceof StorageError ? null : opened.droppedTail,
-      );
-    }
-
-    return new LevelDevice(
-      directory,
-      await createDatabase(directory, options),
-      null,
-      options.onSynced ?? null,
-      null,
-    );
+    // The identity is checked first, because LevelDB changes its files as soon as it is opened.
+    verifyIdentity(position.identityBytes, options);
+    const opened = await openChecked(directory, position, options).catch(async (error: unknown) => {
+      if (!(error instanceof StorageError) || error.code !== 'storageDamaged') throw error;
+      const database = await replaceDatabase(directory, position, options, error);
+      return { database, damage: describeDamage(error) };
+    });
+    return new LevelDevice({ directory, position, onSynced, ...opened });
   } catch (error) {
-    position?.close();
+    position.close();
     throw error;
   }
 }
@@ -215,13 +211,20 @@ async function openChecked(
 
   // Tails are dropped only while holding the lock. Without the lock, what looks like a torn tail
   // may be a write that another process is making.
-  const droppedTail =
-    (await findTails()).length === 0
-      ? await dropTails(directory, [], isComplete)
-      : await withLock(directory, async () =>
-          dropTails(directory, await correctTails(directory, await findTails()), isComplete),
-        );
-  return { database: await openDatabase(directory, owner, false), droppedTail };
+  const repairTails = async () => {
+    const uncorrected = await correctTails(directory, await findTails());
+    return dropTails(directory, uncorrected, isComplete);
+  };
+
+  // Even without tails, `dropTails` reports what an earlier, interrupted start has dropped.
+  const hasTails = (await findTails()).length > 0;
+  const droppedTail = hasTails
+    ? await withLock(directory, repairTails)
+    : await dropTails(directory, [], isComplete);
+  return {
+    database: await openDatabase(directory, owner, { createIfMissing: false }),
+    droppedTail,
+  };
 }
 
 /**
@@ -240,7 +243,7 @@ async function replaceDatabase(
   return withLock(directory, async () => {
     if (directory.damage === null) await markDamaged(directory, describeDamage(cause));
     await quarantineDatabase(directory);
-    return openDatabase(directory, options, true);
+    return openDatabase(directory, options, { createIfMissing: true });
   });
 }
 
@@ -250,18 +253,18 @@ async function replaceDatabase(
  */
 async function createDatabase(directory: DataDirectory, owner: Owner): Promise<Database> {
   try {
-    return await openDatabase(directory, owner, true);
+    return await openDatabase(directory, owner, { createIfMissing: true });
   } catch (error) {
     if (!(error instanceof StorageError) || error.code !== 'storageDamaged') throw error;
     await fsp.rm(directory.databasePath, { recursive: true, force: true });
-    return openDatabase(directory, owner, true);
+    return openDatabase(directory, owner, { createIfMissing: true });
   }
 }
 
 async function openDatabase(
   directory: DataDirectory,
   owner: Owner,
-  createIfMissing: boolean,
+  { createIfMissing }: { readonly createIfMissing: boolean },
 ): Promise<Database> {
   const diskBytes = getDiskSize(directory.path);
   const sizes = {
@@ -289,7 +292,8 @@ async function openDatabase(
 }
 
 async function checkFiles(directory: DataDirectory, acknowledged: number): Promise<TornTail[]> {
-  for (let before = await readManifestVersion(directory); ; ) {
+  let before = await readManifestVersion(directory);
+  for (;;) {
     const found = await inspectFiles(directory.databasePath, acknowledged).catch(
       (error: NodeJS.ErrnoException) => {
         if (error.code === 'ENOENT') return `${error.path ?? 'a file'} is missing`;
@@ -322,6 +326,16 @@ async function readManifestVersion(directory: DataDirectory): Promise<string> {
   return names.map((name, index) => `${name} ${sizes[index]}`).join(', ');
 }
 
+interface LevelDeviceParts {
+  readonly directory: DataDirectory;
+  readonly database: Database;
+  /** This is null at first boot, when `initialize` creates the file. */
+  readonly position: PositionFile | null;
+  readonly onSynced: (() => void) | null;
+  readonly damage?: string | null;
+  readonly droppedTail?: DroppedTail | null;
+}
+
 /** LevelDB and the position file beside it, as one device. */
 class LevelDevice implements Device {
   readonly #directory: DataDirectory;
@@ -333,14 +347,8 @@ class LevelDevice implements Device {
   #position: PositionFile | null;
   readonly compactor: Compactor;
 
-  constructor(
-    directory: DataDirectory,
-    database: Database,
-    position: PositionFile | null,
-    onSynced: (() => void) | null,
-    damage: string | null,
-    droppedTail: DroppedTail | null = null,
-  ) {
+  constructor(parts: LevelDeviceParts) {
+    const { directory, database, position, onSynced, damage = null, droppedTail = null } = parts;
     this.droppedTail = droppedTail;
     this.#directory = directory;
     this.#database = database;
@@ -471,7 +479,9 @@ async function* readIterator(
       // PERF: the records are changed in place. If pairs that come from an array literal outlive a
       // few scavenges, as they do while a snapshot is loading, V8 allocates all later pairs in the
       // old generation. There they kept 50 MiB of dead keys alive until the next major collection.
-      if (keysOnly) for (const record of page) record[1] = NO_VALUE;
+      if (keysOnly) {
+        for (const record of page) record[1] = NO_VALUE;
+      }
       yield page;
     }
   } finally {

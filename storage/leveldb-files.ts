@@ -1,3 +1,15 @@
+/*
+ * Verifies LevelDB's files before LevelDB opens them. LevelDB 1.20, as it is built here, never
+ * checks the checksums of its tables. After a flipped bit, it returns wrong values, silently loses
+ * keys, or aborts the process. In a write-ahead file, it skips the damaged parts and then deletes
+ * the file.
+ *
+ * The file CURRENT names the *manifest*, which lists the *tables* of sorted records. Newer batches
+ * are in the *write-ahead files*. A table must be wholly intact. The other files may end in an
+ * unreadable *tail*, provided that a crash can explain it. To decide that, we follow the *heads*:
+ * each batch of the log or the live state writes a head with the next sequence number (head.ts).
+ */
+
 import * as fsp from 'node:fs/promises';
 import { join } from 'node:path';
 import { decodeHead, type Head } from './head.js';
@@ -5,6 +17,7 @@ import { HEAD_KEY } from './keys.js';
 import type { KeyVersion } from './leveldb/bytes.js';
 import {
   type Correction,
+  type LogTail,
   type Manifest,
   parseBatch,
   parseManifest,
@@ -14,13 +27,6 @@ import {
 } from './leveldb/log.js';
 import { findBlockDamage, readFirstVersion } from './leveldb/table.js';
 import { isRecordIntact } from './record.js';
-
-/**
- * Verifies LevelDB's files before LevelDB opens them. LevelDB 1.20, as it is built here, never
- * checks the checksums of its tables. After a flipped bit, it returns wrong values, silently loses
- * keys, or aborts the process. In a write-ahead file, it skips the damaged parts and then deletes
- * the file.
- */
 
 /** The end of a file, which a crash may have left unfinished (docs/decisions/disks.md). */
 export interface TornTail {
@@ -53,9 +59,25 @@ export async function inspectFiles(
   const names = await fsp.readdir(path);
   // LevelDB deletes the files that an edit replaces only after it has synced the edit.
   const needed = [...manifest.tables.keys(), toFileName(manifest.logNumber, 'log')];
-  if (tail !== null && (tail.records.length > 0 || !needed.every((name) => names.includes(name))))
-    return `${file} does not match its checksums`;
+  if (tail !== null) {
+    const mayBeUnsynced = tail.records.length === 0 && needed.every((name) => names.includes(name));
+    if (!mayBeUnsynced) return `${file} does not match its checksums`;
+  }
 
+  const tableDamage = await findTableDamage(path, names, manifest);
+  if (tableDamage !== null) return tableDamage;
+
+  const logFiles = selectLogs(names, manifest.logNumber);
+  const found = await inspectLogs(path, logFiles, manifest, acknowledged);
+  if (typeof found === 'string' || tail === null) return found;
+  return [...found, { file, offset: tail.offset, isInDoubt: false, head: null, corrections: [] }];
+}
+
+async function findTableDamage(
+  path: string,
+  names: readonly string[],
+  manifest: Manifest,
+): Promise<string | null> {
   // PERF: one buffer serves all tables, because fresh memory costs more time than the read.
   const buffer = allocatePages(
     [...manifest.tables.values()].reduce((most, { bytes }) => Math.max(most, bytes), 0),
@@ -68,15 +90,7 @@ export async function inspectFiles(
     const description = findBlockDamage(table);
     if (description !== null) return `table file ${name}: ${description}`;
   }
-
-  const found = await inspectLogs(
-    path,
-    selectLogs(names, manifest.logNumber),
-    manifest,
-    acknowledged,
-  );
-  if (typeof found === 'string' || tail === null) return found;
-  return [...found, { file, offset: tail.offset, isInDoubt: false, head: null, corrections: [] }];
+  return null;
 }
 
 /**
@@ -131,33 +145,52 @@ async function inspectLogs(
     // pending batch.
     if (following.slice(0, -1).some(hasPut)) return damage;
 
-    const newer = findHeads(logs.slice(index + 1).flatMap(({ records }) => records)).map(toHead);
-    if (
-      [...findHeads(following).map(toHead), ...newer.slice(0, 1)].some(
-        ({ sequence }) => sequence !== head.sequence + 1,
-      )
-    )
-      return damage;
+    const laterRecords = logs.slice(index + 1).flatMap(({ records }) => records);
+    const laterHeads = findHeads(laterRecords).map(toHead);
+    const verdict = judgeTail(tail, { head, following, laterHeads }, acknowledged);
+    if (verdict === 'damaged') return damage;
+    if (verdict === 'olderDatabase') continue;
 
-    // LevelDB does not sync a file when it begins the next file. If the chain of heads continues in
-    // the next file, then the tail held either deletions or a part of a snapshot.
-    const isNeeded =
-      newer.length > 0
-        ? newer.some(({ generation }) => generation !== head.generation)
-        : head.sequence < acknowledged;
-    if (!isNeeded)
-      tails.push({
-        file,
-        offset: tail.offset,
-        isInDoubt: newer.length === 0 && tail.fault === 'garbled',
-        head: newer.length === 0 ? head : null,
-        corrections: findCorrections(await fsp.readFile(join(path, file))),
-      });
-    // A file that merely ends early amounts to an older database, which recover.ts detects and
-    // repairs at a lower cost.
-    else if (tail.fault !== 'short' || following.length > 0) return damage;
+    const mayHoldLastBatch = laterHeads.length === 0;
+    tails.push({
+      file,
+      offset: tail.offset,
+      isInDoubt: mayHoldLastBatch && tail.fault === 'garbled',
+      head: mayHoldLastBatch ? head : null,
+      corrections: findCorrections(await fsp.readFile(join(path, file))),
+    });
   }
   return tails;
+}
+
+/** What can be read around the fault in a write-ahead file. */
+interface Surroundings {
+  /** The last head before the fault. */
+  readonly head: Head;
+  /** The intact batches after the fault, in the same file. */
+  readonly following: readonly Buffer[];
+  /** The heads in later files. */
+  readonly laterHeads: readonly Head[];
+}
+
+function judgeTail(
+  { fault }: LogTail,
+  { head, following, laterHeads }: Surroundings,
+  acknowledged: number,
+): 'torn' | 'olderDatabase' | 'damaged' {
+  const nextHeads = [...findHeads(following).map(toHead), ...laterHeads.slice(0, 1)];
+  const hasGap = nextHeads.some(({ sequence }) => sequence !== head.sequence + 1);
+  if (hasGap) return 'damaged';
+
+  // LevelDB does not sync a file when it begins the next file. If the chain of heads continues in
+  // the next file, then the tail held either deletions or a part of a snapshot.
+  const hasInstalledSnapshot = laterHeads.some(({ generation }) => generation !== head.generation);
+  const isNeeded = laterHeads.length > 0 ? hasInstalledSnapshot : head.sequence < acknowledged;
+  if (!isNeeded) return 'torn';
+
+  // A file that merely ends early amounts to an older database, which recover.ts detects and
+  // repairs at a lower cost.
+  return fault === 'short' && following.length === 0 ? 'olderDatabase' : 'damaged';
 }
 
 /**

@@ -1,8 +1,9 @@
-import type { Device, DeviceRecord } from './device.js';
+import type { Device, DeviceRecord, ReadView, ScanRange } from './device.js';
 import { stateKey } from './keys.js';
 import { encodeRecord } from './record.js';
 import type { StateChange } from './storage.js';
 
+/** A null value means that the key is deleted. */
 type Change = readonly [key: Uint8Array, value: Uint8Array | null];
 
 /** Reads a device as if changes of the state had been written to it. */
@@ -21,17 +22,18 @@ export class Overlay implements Pick<Device, 'get' | 'pages'> {
     }).sort(([a], [b]) => Buffer.compare(a, b));
   }
 
-  get(...[key, view]: Parameters<Device['get']>): Uint8Array | undefined {
+  get(key: Uint8Array, view: ReadView | null): Uint8Array | undefined {
     const change = this.#changes.find(([changed]) => Buffer.compare(changed, key) === 0);
     return change === undefined ? this.#device.get(key, view) : (change[1] ?? undefined);
   }
 
   /** This supports only ranges that are in ascending order and have no limit. */
-  async *pages(...[range, view]: Parameters<Device['pages']>): AsyncGenerator<DeviceRecord[]> {
+  async *pages(range: ScanRange, view: ReadView | null): AsyncGenerator<DeviceRecord[]> {
     const changes = this.#changes.filter(
       ([key]) => Buffer.compare(key, range.gte) >= 0 && Buffer.compare(key, range.lt) < 0,
     );
 
+    // Both lists are sorted. Before each stored record, insert the changes up to its key.
     let next = 0;
     for await (const page of this.#device.pages(range, view)) {
       const merged: Change[] = [];

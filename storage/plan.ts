@@ -11,6 +11,7 @@ import type { StorageBatch } from './storage.js';
  */
 export interface WritePlan {
   readonly hardState: HardState;
+  /** The last compacted entry. The log begins after it. */
   readonly base: SnapshotMeta;
   readonly baseHash: number;
   /** New log entries, without a gap. */
@@ -84,32 +85,8 @@ export function planWrite(head: Head, batch: StorageBatch, recordAt: RecordAt): 
   }
   checkHardState(hardState, head.hardState);
 
-  let applied: SnapshotMeta = head.applied;
-  const includeState =
-    snapshot === null || (batch.applied !== null && batch.applied.index > snapshot.index);
-  if (snapshot !== null) {
-    assert(
-      !includeState,
-      'no state after a snapshot goes into the batch that makes it live',
-      batch.applied?.index,
-      snapshot.index,
-    );
-    applied = snapshot;
-  } else if (batch.applied !== null) {
-    assert(
-      batch.applied.index >= head.applied.index,
-      'the applied index never decreases',
-      batch.applied.index,
-      head.applied.index,
-    );
-    assert(
-      batch.applied.index <= log.lastIndex,
-      'what is applied is in the log',
-      batch.applied.index,
-      log.lastIndex,
-    );
-    applied = batch.applied;
-  }
+  const applied = findApplied(head, batch, snapshot, log.lastIndex);
+  const includeState = snapshot === null;
   assert(
     batch.applied !== null || batch.state.length === 0,
     'state changes come with their applied index',
@@ -136,17 +113,45 @@ export function planWrite(head: Head, batch: StorageBatch, recordAt: RecordAt): 
   return log.plan(hardState, snapshot, applied, includeState);
 }
 
+/** Returns the last entry that the stored state will include after the batch. */
+function findApplied(
+  head: Head,
+  { applied }: StorageBatch,
+  snapshot: SnapshotMeta | null,
+  lastIndex: number,
+): SnapshotMeta {
+  if (snapshot !== null) {
+    assert(
+      applied === null || applied.index <= snapshot.index,
+      'no state after a snapshot goes into the batch that makes it live',
+      applied?.index,
+      snapshot.index,
+    );
+    return snapshot;
+  }
+  if (applied === null) return head.applied;
+
+  assert(
+    applied.index >= head.applied.index,
+    'the applied index never decreases',
+    applied.index,
+    head.applied.index,
+  );
+  assert(applied.index <= lastIndex, 'what is applied is in the log', applied.index, lastIndex);
+  return applied;
+}
+
 /**
- * A model of the log as it will be after the batch: the old records up to #kept, followed by the
- * new entries.
+ * A model of the log as it will be after the batch: the old records up to #lastKept, followed by
+ * the new entries.
  */
 class LogModel {
   readonly #head: Head;
   readonly #recordAt: RecordAt;
   base: SnapshotMeta;
   #baseHash: number;
-  /** Old records with base.index < index <= #kept stay. */
-  #kept: number;
+  /** Old records with base.index < index <= #lastKept stay. */
+  #lastKept: number;
   #entries: Entry[] = [];
   changed = false;
 
@@ -155,25 +160,25 @@ class LogModel {
     this.#recordAt = recordAt;
     this.base = head.base;
     this.#baseHash = head.baseHash;
-    this.#kept = head.lastIndex;
+    this.#lastKept = head.lastIndex;
   }
 
   get lastIndex(): number {
-    return Math.max(this.#kept, this.base.index) + this.#entries.length;
+    return Math.max(this.#lastKept, this.base.index) + this.#entries.length;
   }
 
   #termAt(index: number): number {
     if (index === this.base.index) return this.base.term;
-    return index <= this.#kept
-      ? this.#old(index).term
+    return index <= this.#lastKept
+      ? this.#oldRecordAt(index).term
       : (this.#entries[index - this.#firstNew] as Entry).term;
   }
 
   get #firstNew(): number {
-    return Math.max(this.#kept, this.base.index) + 1;
+    return Math.max(this.#lastKept, this.base.index) + 1;
   }
 
-  #old(index: number): { readonly term: number; readonly hash: number } {
+  #oldRecordAt(index: number): { readonly term: number; readonly hash: number } {
     return index === this.#head.lastIndex
       ? { term: this.#head.lastTerm, hash: this.#head.lastHash }
       : this.#recordAt(index);
@@ -194,7 +199,7 @@ class LogModel {
       this.#entries.length = from - this.#firstNew;
     } else {
       this.#entries = [];
-      this.#kept = from - 1;
+      this.#lastKept = from - 1;
     }
   }
 
@@ -223,7 +228,7 @@ class LogModel {
       this.compact(meta);
     } else {
       this.#entries = [];
-      this.#kept = Math.min(this.#kept, meta.index);
+      this.#lastKept = Math.min(this.#lastKept, meta.index);
       this.#setBase(meta, hashMeta(meta));
     }
   }
@@ -236,8 +241,8 @@ class LogModel {
       meta.term,
       this.#termAt(meta.index),
     );
-    if (meta.index <= this.#kept) {
-      this.#setBase(meta, this.#old(meta.index).hash);
+    if (meta.index <= this.#lastKept) {
+      this.#setBase(meta, this.#oldRecordAt(meta.index).hash);
     } else {
       // The new base is an entry of this batch and will never be written, so it has no checksum.
       // The hash chain starts again after it.
@@ -269,7 +274,7 @@ class LogModel {
       base,
       baseHash: this.#baseHash,
       entries: this.#entries,
-      hashBeforeNew: beforeNew === base.index ? this.#baseHash : this.#old(beforeNew).hash,
+      hashBeforeNew: beforeNew === base.index ? this.#baseHash : this.#oldRecordAt(beforeNew).hash,
       lastIndex: logIndex(lastIndex),
       lastTerm: this.#termAt(lastIndex) as Term,
       deleteFrom: firstNew + this.#entries.length,

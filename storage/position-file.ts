@@ -11,6 +11,11 @@ import { damaged, HARD_STATE_UNKNOWN, unrepairable } from './record.js';
 
 const BLOCK_BYTES = 4096;
 const MAGIC = Buffer.from('QUORATE1');
+/** The header is magic(8) length(4) identity checksum(4). */
+const LENGTH_OFFSET = 8;
+const IDENTITY_OFFSET = 12;
+const CHECKSUM_BYTES = 4;
+const MAX_IDENTITY_BYTES = BLOCK_BYTES - IDENTITY_OFFSET - CHECKSUM_BYTES;
 /** The file has four blocks: the header, two slots and the note. */
 const BLOCKS = 4;
 /**
@@ -23,7 +28,7 @@ const BOOT_ID = '/proc/sys/kernel/random/boot_id';
 
 /**
  * The file `position`. It holds a header with the identity, two synced slots and an unsynced note,
- * each of which takes 4 KiB.
+ * each of which takes 4 KiB. position.ts explains what the slots and the note are for.
  */
 export class PositionFile {
   readonly identityBytes: Uint8Array;
@@ -49,13 +54,11 @@ export class PositionFile {
   static async create(directory: DataDirectory, identityBytes: Uint8Array): Promise<PositionFile> {
     const content = Buffer.alloc(BLOCKS * BLOCK_BYTES);
     MAGIC.copy(content);
-    content.writeUInt32BE(identityBytes.byteLength, 8);
-    content.set(identityBytes, 12);
-    content.writeUInt32BE(
-      crc32(content.subarray(0, 12 + identityBytes.byteLength)),
-      12 + identityBytes.byteLength,
-    );
-    if (identityBytes.byteLength + 16 > BLOCK_BYTES)
+    content.writeUInt32BE(identityBytes.byteLength, LENGTH_OFFSET);
+    content.set(identityBytes, IDENTITY_OFFSET);
+    const end = IDENTITY_OFFSET + identityBytes.byteLength;
+    content.writeUInt32BE(crc32(content.subarray(0, end)), end);
+    if (identityBytes.byteLength > MAX_IDENTITY_BYTES)
       throw new RangeError(
         `the cluster id is too long: the identity takes ${identityBytes.byteLength} bytes`,
       );
@@ -110,18 +113,24 @@ export class PositionFile {
 export function parsePositionFile(
   content: Buffer,
 ): Pick<Device, 'identityBytes' | 'slots' | 'note'> {
-  const isComplete =
-    content.byteLength === BLOCKS * BLOCK_BYTES || content.byteLength === MIN_BLOCKS * BLOCK_BYTES;
-  const length =
-    isComplete && content.subarray(0, 8).equals(MAGIC) ? content.readUInt32BE(8) : BLOCK_BYTES;
-  const isIntact =
-    length <= BLOCK_BYTES - 16 &&
-    content.readUInt32BE(12 + length) === crc32(content.subarray(0, 12 + length));
   return {
-    identityBytes: isIntact ? Buffer.from(content.subarray(12, 12 + length)) : null,
+    identityBytes: parseHeader(content),
     slots: [readBlock(content, 1), readBlock(content, 2)],
     note: readBlock(content, NOTE),
   };
+}
+
+function parseHeader(content: Buffer): Buffer | null {
+  const isComplete =
+    content.byteLength === BLOCKS * BLOCK_BYTES || content.byteLength === MIN_BLOCKS * BLOCK_BYTES;
+  if (!isComplete || !content.subarray(0, MAGIC.length).equals(MAGIC)) return null;
+
+  const length = content.readUInt32BE(LENGTH_OFFSET);
+  if (length > MAX_IDENTITY_BYTES) return null;
+
+  const end = IDENTITY_OFFSET + length;
+  const isIntact = content.readUInt32BE(end) === crc32(content.subarray(0, end));
+  return isIntact ? Buffer.from(content.subarray(IDENTITY_OFFSET, end)) : null;
 }
 
 /** Identifies the current boot of the machine, or is 0 on systems other than Linux. */

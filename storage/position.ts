@@ -98,14 +98,12 @@ export function encodePosition(
 export function decodePosition(bytes: Uint8Array | null): Position | null {
   if (bytes === null || bytes.byteLength !== SLOT_BYTES) return null;
   const view = new DataView(bytes.buffer, bytes.byteOffset, bytes.byteLength);
-  if (
-    view.getUint32(SLOT_BYTES - 4) !== crc32(bytes.subarray(0, SLOT_BYTES - 4)) ||
-    getUint53(view, 0) === 0
-  )
-    return null;
+  const isIntact = view.getUint32(SLOT_BYTES - 4) === crc32(bytes.subarray(0, SLOT_BYTES - 4));
+  const slotSequence = getUint53(view, 0);
+  if (!isIntact || slotSequence === 0) return null;
 
   return {
-    slotSequence: getUint53(view, 0),
+    slotSequence,
     acknowledged: { sequence: getUint53(view, 8), hash: view.getUint32(16) },
     next: { sequence: getUint53(view, 20), hash: view.getUint32(28) },
     term: getUint53(view, 32),
@@ -116,6 +114,12 @@ export function decodePosition(bytes: Uint8Array | null): Position | null {
     reach: { sequence: getUint53(view, 64), index: getUint53(view, 72) },
     boot: view.getUint32(80),
   };
+}
+
+/** Whether a slot or the note was written, but cannot be read. */
+export function isDamagedPosition(bytes: Uint8Array | null): boolean {
+  const wasWritten = bytes?.some((byte) => byte !== 0) === true;
+  return wasWritten && decodePosition(bytes) === null;
 }
 
 export function newestPosition({ slots, note }: Pick<Slots, 'slots' | 'note'>): Position | null {
@@ -178,8 +182,10 @@ export const withReach = (position: Position): Position => ({
 
 /** Whether `newest` is certainly the last position written, so that no later note was lost. */
 export function isExact(newest: Position, { note, boot }: Slots): boolean {
-  const damagedNote = note?.some((byte) => byte !== 0) === true && decodePosition(note) === null;
+  const damagedNote = isDamagedPosition(note);
   if (!damagedNote && boot !== 0 && newest.boot === boot) return true;
+
+  // After a clean close, the reach allows no further note.
   return newest.reach.sequence === newest.next.sequence && newest.reach.index === newest.lastIndex;
 }
 

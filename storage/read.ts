@@ -10,11 +10,12 @@ export type StateVisitor = (key: string, value: Uint8Array) => void;
 /** Verifies the checksum of every record of the live state. Throws `storageDamaged`. */
 export async function verifyState(device: Device, head: Head, visit?: StateVisitor): Promise<void> {
   const live = toRange(stateKey(head.generation, ''), generationEnd(head.generation));
-  for await (const page of readAhead(readPages(device.pages(live, null), 'the state')))
+  for await (const page of readAhead(readPages(device.pages(live, null), 'the state'))) {
     for (const [key, value] of page) {
       const body = decodeRecord(key, value);
       visit?.(parseStateKey(key), body);
     }
+  }
 }
 
 /**
@@ -36,14 +37,17 @@ export async function* readAhead<T>(pages: AsyncGenerator<T>): AsyncGenerator<T>
   }
 }
 
+/** The highest generation (keys.ts) that has a state record on the device, or 0 if none has. */
 export async function newestGeneration(device: Device): Promise<number> {
-  for await (const page of readPages(
-    device.pages(
-      { gte: stateKey(0, ''), lt: END_KEY, reverse: true, limit: 1, pageBytes: 1, keysOnly: true },
-      null,
-    ),
-    'the state',
-  )) {
+  const lastKey = {
+    gte: stateKey(0, ''),
+    lt: END_KEY,
+    reverse: true,
+    limit: 1,
+    pageBytes: 1,
+    keysOnly: true,
+  };
+  for await (const page of readPages(device.pages(lastKey, null), 'the state')) {
     for (const [key] of page) return parseGeneration(key);
   }
   return 0;

@@ -1,14 +1,15 @@
+/*
+ * A value on disk is checksum(4) body. The checksum is a CRC-32 over the key and the body, so it
+ * detects a changed bit in either of them, and also a value that is stored under the wrong key.
+ * LevelDB itself returns such values without an error.
+ */
+
 import { crc32 } from 'node:zlib';
 import { decodeEntry, encodedEntryBytes, encodeEntryInto } from '../raft/codec.js';
 import type { Entry } from '../raft/entry.js';
 import { describeKey } from './keys.js';
 import { StorageError } from './storage.js';
 
-/**
- * A value on disk is checksum(4) body. The checksum is a CRC-32 over the key and the body, so it
- * detects a changed bit in either of them, and also a value that is stored under the wrong key.
- * LevelDB itself returns such values without an error.
- */
 const CHECKSUM_BYTES = 4;
 
 // Advice for the operator in three situations: damage that is found by a running process, damage
@@ -42,15 +43,19 @@ export const HARD_STATE_UNKNOWN =
  * Creates the error for damage that nothing can repair. The directory is left as it is.
  * `isSingleManager` means that the cluster has no other manager.
  */
-export const unrepairable = (
+export function unrepairable(
   cause: StorageError,
   reason: string,
-  isSingleManager = false,
-): StorageError =>
-  createDamageError(
-    `${describeDamage(cause)}. It cannot be repaired: ${reason}. ${isSingleManager ? 'Restore a backup, or' : `${REPLACE_ADVICE} If no other manager has the data,`} ${SALVAGE_ADVICE}.`,
+  { isSingleManager = false } = {},
+): StorageError {
+  const advice = isSingleManager
+    ? `Restore a backup, or ${SALVAGE_ADVICE}`
+    : `${REPLACE_ADVICE} If no other manager has the data, ${SALVAGE_ADVICE}`;
+  return createDamageError(
+    `${describeDamage(cause)}. It cannot be repaired: ${reason}. ${advice}.`,
     cause,
   );
+}
 
 export const encodeRecord = (key: Uint8Array, body: Uint8Array): Buffer =>
   Buffer.from(new RecordEncoder(CHECKSUM_BYTES + body.byteLength).encode(key, body));
@@ -132,15 +137,13 @@ export class RecordEncoder {
   }
 
   #reserve(bytes: number): Buffer {
-    if (
-      bytes > this.#buffer.length ||
-      (this.#buffer.length > MAX_RETAINED_BYTES && bytes <= MAX_RETAINED_BYTES)
-    )
-      this.#buffer = Buffer.allocUnsafeSlow(
-        bytes > this.#buffer.length
-          ? Math.max(bytes, Math.min(this.#buffer.length * 2, MAX_RETAINED_BYTES))
-          : MAX_RETAINED_BYTES,
-      );
+    const capacity = this.#buffer.length;
+    if (bytes > capacity) {
+      const doubled = Math.min(capacity * 2, MAX_RETAINED_BYTES);
+      this.#buffer = Buffer.allocUnsafeSlow(Math.max(bytes, doubled));
+    } else if (capacity > MAX_RETAINED_BYTES && bytes <= MAX_RETAINED_BYTES) {
+      this.#buffer = Buffer.allocUnsafeSlow(MAX_RETAINED_BYTES);
+    }
     return this.#buffer.subarray(0, bytes);
   }
 

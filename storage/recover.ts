@@ -1,3 +1,16 @@
+/*
+ * Opens a device when a manager starts. An empty device gets an identity and its first *head*, the
+ * record that says where the log and the state stand (head.ts). On any other device, these things
+ * are verified in order:
+ *
+ * 1. The identity belongs to this server.
+ * 2. The head matches the position file, so no acknowledged batch is missing (position.ts).
+ * 3. The log is an unbroken chain of checksums, and ends where the head says.
+ * 4. Every record of the state matches its checksum.
+ *
+ * If a check finds damage, repair.ts drops the damaged data, and the checks run once more.
+ */
+
 import { decodeConfiguration, entryKind } from '../raft/codec.js';
 import type { Configuration, Entry, IndexedConfiguration, SnapshotMeta } from '../raft/entry.js';
 import {
@@ -9,12 +22,15 @@ import {
   type Term,
 } from '../raft/ids.js';
 import { type Device, toRange } from './device.js';
+import { recordDroppedTail } from './dropped-tail.js';
 import { decodeHead, encodeHead, type Head, hashMeta, headHash } from './head.js';
+import type { ChainEnd } from './intact-log.js';
 import { FORMAT_VERSION, HEAD_KEY, IDENTITY_KEY, LOG_END, logKey, parseLogIndex } from './keys.js';
 import {
   encodePosition,
   isHeadConsistent,
   newestPosition,
+  type Position,
   settledPosition,
   slotToOverwrite,
 } from './position.js';
@@ -28,7 +44,7 @@ import {
   type LogRecord,
   toEntry,
 } from './record.js';
-import { recordDroppedTail, repairDevice } from './repair.js';
+import { repairDevice } from './repair.js';
 import { type LogSize, StorageError, type StorageIdentity } from './storage.js';
 
 export interface EngineOptions {
@@ -195,20 +211,20 @@ const encodeIdentity = (identity: StorageIdentity): Buffer =>
 
 /** Decodes a stored identity. Throws `formatVersion` or `storageDamaged`. */
 export function decodeIdentity(bytes: Uint8Array): StorageIdentity {
-  let identityBytes: StoredIdentity;
+  let identity: StoredIdentity;
   try {
-    identityBytes = JSON.parse(
+    identity = JSON.parse(
       Buffer.from(bytes.buffer, bytes.byteOffset, bytes.byteLength).toString(),
     ) as StoredIdentity;
   } catch (error) {
     throw damaged('The identity cannot be read, although its checksum is valid', error);
   }
 
-  checkFormatVersion(identityBytes.formatVersion);
+  checkFormatVersion(identity.formatVersion);
   return {
-    clusterId: identityBytes.clusterId,
-    serverId: identityBytes.serverId,
-    incarnation: identityBytes.incarnation,
+    clusterId: identity.clusterId,
+    serverId: identity.serverId,
+    incarnation: identity.incarnation,
   };
 }
 
@@ -221,20 +237,20 @@ export function verifyIdentity(
   bytes: Uint8Array,
   expected: { readonly clusterId: string; readonly serverId: ServerId },
 ): StorageIdentity {
-  const identityBytes = decodeIdentity(bytes);
-  if (identityBytes.clusterId !== expected.clusterId) {
+  const identity = decodeIdentity(bytes);
+  if (identity.clusterId !== expected.clusterId) {
     throw new StorageError(
       'identityMismatch',
-      `The data directory belongs to cluster ${JSON.stringify(identityBytes.clusterId)}, and this manager is started for cluster ${JSON.stringify(expected.clusterId)}. Give it its own directory, or the right cluster id.`,
+      `The data directory belongs to cluster ${JSON.stringify(identity.clusterId)}, and this manager is started for cluster ${JSON.stringify(expected.clusterId)}. Give it its own directory, or the right cluster id.`,
     );
   }
-  if (identityBytes.serverId !== expected.serverId) {
+  if (identity.serverId !== expected.serverId) {
     throw new StorageError(
       'identityMismatch',
-      `The data directory belongs to server ${identityBytes.serverId}, and this manager is started as server ${expected.serverId}. Two managers may never share or swap directories: give it its own.`,
+      `The data directory belongs to server ${identity.serverId}, and this manager is started as server ${expected.serverId}. Two managers may never share or swap directories: give it its own.`,
     );
   }
-  return identityBytes;
+  return identity;
 }
 
 function checkIdentity(
@@ -265,12 +281,7 @@ function checkHead(device: Device): {
   const newest = newestPosition(device);
   if (newest === null) throw damaged('Neither slot of the position file can be read');
   if (!isHeadConsistent(head, hash, newest, device)) {
-    const relation =
-      head.sequence < newest.acknowledged.sequence
-        ? 'older than'
-        : head.sequence > newest.next.sequence + 1
-          ? 'newer than'
-          : 'different from';
+    const relation = describeRelation(head, newest);
     throw damaged(
       `The database is at batch ${head.sequence} (last log entry ${head.lastIndex}), ${relation} what the position file records: batch ${newest.acknowledged.sequence} was ` +
         `acknowledged, and batch ${newest.next.sequence} led to log entry ${newest.lastIndex} in term ${newest.term}. Acknowledged writes were lost, or an old copy was put in place`,
@@ -283,6 +294,12 @@ function checkHead(device: Device): {
     );
   }
   return { head, hash, slotSequence: newest.slotSequence };
+}
+
+function describeRelation({ sequence }: Head, position: Position): string {
+  if (sequence < position.acknowledged.sequence) return 'older than';
+  if (sequence > position.next.sequence + 1) return 'newer than';
+  return 'different from';
 }
 
 /**
@@ -306,32 +323,16 @@ async function checkLog(
   const tail: LogRecord[] = [];
   let tailFrom = 0;
   let tailBytes = 0;
-  let index = head.base.index as number;
-  let hash = head.baseHash;
-  let term = head.base.term as number;
+  let last: ChainEnd = { index: head.base.index, term: head.base.term, hash: head.baseHash };
 
   const all = toRange(logKey(head.base.index + 1), LOG_END);
   for await (const page of readAhead(readPages(device.pages(all, null), 'the log'))) {
     for (const [key, value] of page) {
       const record = decodeLogRecord(key, value);
-      if (parseLogIndex(key) !== index + 1)
-        throw damaged(
-          `Log entry ${index + 1} is missing: the next one on disk is ${parseLogIndex(key)}`,
-        );
-      if (record.index !== index + 1)
-        throw damaged(`Log entry ${index + 1} contains entry ${record.index}`);
-      if (record.index > head.lastIndex)
-        throw damaged(`Log entry ${record.index} lies after the last one, ${head.lastIndex}`);
-      if (record.previousHash !== hash)
-        throw damaged(
-          `Log entry ${record.index} does not follow the entry ${index} that is on disk: the hash chain is broken between the two`,
-        );
-      if (record.term < term)
-        throw damaged(
-          `Log entry ${record.index} has term ${record.term}, less than the term ${term} of the entry before it`,
-        );
+      checkFollows(last, key, record, head);
+      last = record;
 
-      ({ index, hash, term } = record);
+      const { index, term } = record;
       if (entryKind(record.encoded) === 'configuration')
         configurations.push(toConfiguration(record));
 
@@ -352,12 +353,34 @@ async function checkLog(
     tailFrom = 0;
   }
 
+  const { index, hash, term } = last;
   if (index !== head.lastIndex || hash !== head.lastHash || term !== head.lastTerm) {
     throw damaged(
       `The log ends at entry ${index}; the head record says ${head.lastIndex}, term ${head.lastTerm}`,
     );
   }
   return { tail: tail.map(toEntry), configurations, logSizes };
+}
+
+/** Throws `storageDamaged` unless the record is the next link of the log's hash chain. */
+function checkFollows(previous: ChainEnd, key: Uint8Array, record: LogRecord, head: Head): void {
+  const { index, hash, term } = previous;
+  if (parseLogIndex(key) !== index + 1)
+    throw damaged(
+      `Log entry ${index + 1} is missing: the next one on disk is ${parseLogIndex(key)}`,
+    );
+  if (record.index !== index + 1)
+    throw damaged(`Log entry ${index + 1} contains entry ${record.index}`);
+  if (record.index > head.lastIndex)
+    throw damaged(`Log entry ${record.index} lies after the last one, ${head.lastIndex}`);
+  if (record.previousHash !== hash)
+    throw damaged(
+      `Log entry ${record.index} does not follow the entry ${index} that is on disk: the hash chain is broken between the two`,
+    );
+  if (record.term < term)
+    throw damaged(
+      `Log entry ${record.index} has term ${record.term}, less than the term ${term} of the entry before it`,
+    );
 }
 
 function toConfiguration(record: LogRecord): IndexedConfiguration {

@@ -2,7 +2,7 @@
  * The repair of a damaged directory. Suppose that a bit has flipped in entry 90 of a log that ends
  * at entry 100. The peers can send those entries again, but until they have, this server must not
  * vote. So the damaged data is dropped, and the head gets a *mark* that holds the old end of the
- * log (raft/repair.ts).
+ * log (raft/repair.ts). The *head* is the record that says where the log and the state stand.
  *
  *   what is damaged                           what is kept                          mark
  *   a log record up to the applied index      the state, and the log after it       no
@@ -22,27 +22,15 @@
  * Source and proof: docs/decisions/disks.md#disk-damage.
  */
 
-import type {
-  Configuration,
-  IndexedConfiguration,
-  RepairMark,
-  SnapshotMeta,
-} from '../raft/entry.js';
-import { logIndex, NO_INDEX, NO_TERM, type ServerId, term } from '../raft/ids.js';
-import { type Device, type DroppedTail, toRange } from './device.js';
-import {
-  decodeHead,
-  encodeHead,
-  type Head,
-  hashMeta,
-  headHash,
-  repairBoundsFromHead,
-} from './head.js';
+import type { Configuration, HardState, RepairMark, SnapshotMeta } from '../raft/entry.js';
+import { logIndex, NO_INDEX, NO_TERM, type ServerId } from '../raft/ids.js';
+import { type Device, toRange } from './device.js';
+import { decodeHead, encodeHead, type Head, headHash, repairBoundsFromHead } from './head.js';
+import { createEmptyLog, findIntactLog, type LogBounds } from './intact-log.js';
 import { HEAD_KEY, IDENTITY_KEY, LOG_END, logKey, parseLogIndex } from './keys.js';
 import {
-  decodePosition,
   encodePosition,
-  hasAllEntries,
+  isDamagedPosition,
   isHeadConsistent,
   newestPosition,
   type Position,
@@ -53,8 +41,6 @@ import {
 } from './position.js';
 import { newestGeneration, readPages, verifyState } from './read.js';
 import {
-  damaged,
-  decodeLogRecord,
   decodeRecord,
   describeDamage,
   encodeRecord,
@@ -63,7 +49,41 @@ import {
 } from './record.js';
 import { StorageError } from './storage.js';
 
-/** Repairs a damaged directory so that it can be opened, or rejects with an `unrepairable` error. */
+export interface RepairOptions {
+  readonly serverId: ServerId;
+  readonly bootstrap: Configuration;
+}
+
+interface StoredHead {
+  readonly head: Head;
+  readonly hash: number;
+}
+
+/** What this server may have told its peers before the damage. */
+interface Acknowledged {
+  readonly source: 'head' | 'positionFile';
+  readonly hardState: HardState;
+  /** The mark to set if entries are missing. */
+  readonly lost: RepairMark;
+  /** The head that the repaired head will follow. */
+  readonly lastHead: { readonly sequence: number; readonly hash: number };
+}
+
+/** The data that the repaired directory will have. */
+interface KeptData {
+  readonly log: LogBounds;
+  readonly applied: SnapshotMeta;
+  readonly generation: number;
+}
+
+const TWO_HISTORIES =
+  'the database and the position file contradict each other, as if one of them was restored from a copy';
+const NO_PEERS =
+  'this manager is alone in its cluster, so no other manager can restore the lost data';
+
+/**
+ * Repairs a damaged directory so that it can be opened, or rejects with an `unrepairable` error.
+ */
 export async function repairDevice(
   device: Device,
   options: RepairOptions,
@@ -77,57 +97,25 @@ export async function repairDevice(
 
   const damage = device.damage ?? describeDamage(cause);
   const found = hasIdentity(device, identityBytes) ? readHead(device) : null;
-  const isConsistent = found !== null && isHeadConsistent(found.head, found.hash, newest, device);
-  // The head is newer than the slots allow, or differs from the head that the slots record.
-  if (found !== null && !isConsistent && found.head.sequence >= newest.acknowledged.sequence)
-    throw unrepairable(cause, TWO_HISTORIES);
-  if (!isConsistent) {
-    const problem = validateSlots(device);
-    if (problem !== null) throw unrepairable(cause, problem);
+  const old = found?.head;
+  const acknowledged = findAcknowledged(device, found, newest, cause);
+
+  let kept: KeptData | null = null;
+  let isComplete = false;
+  if (old !== undefined && (await isStateIntact(device, old))) {
+    const log = await findIntactLog(device, old);
+    const hasSameEnd = log.lastIndex === old.lastIndex && log.lastHash === old.lastHash;
+    kept = { log, applied: old.applied, generation: old.generation };
+    isComplete = acknowledged.source === 'head' && hasSameEnd;
   }
 
-  const old = found?.head ?? null;
-  const { hardState, lost } = isConsistent
-    ? repairBoundsFromHead((found as StoredHead).head)
-    : repairBoundsFromPosition(newest, device);
-  const before = isConsistent
-    ? { sequence: (found as StoredHead).head.sequence, hash: (found as StoredHead).hash }
-    : newest.next;
-
-  const kept =
-    old !== null && (await isStateIntact(device, old)) ? await findIntactLog(device, old) : null;
-  // If the head and the end of the log are both intact, no acknowledged entry is missing.
-  const isComplete =
-    isConsistent &&
-    kept !== null &&
-    kept.lastHash === (old as Head).lastHash &&
-    kept.lastIndex === (old as Head).lastIndex;
   const configuration = old?.applied.configuration ?? options.bootstrap;
-  if (!isComplete && isOnlyVoter(configuration, options)) throw unrepairable(cause, NO_PEERS, true);
+  if (!isComplete && isOnlyVoter(configuration, options)) throw noPeers(cause);
+  if (kept === null) kept = createEmptyData(configuration, (await newestGeneration(device)) + 1);
 
-  const empty: SnapshotMeta = { index: NO_INDEX, term: NO_TERM, configuration };
-  const log = kept ?? {
-    base: empty,
-    baseHash: hashMeta(empty),
-    lastIndex: NO_INDEX,
-    lastTerm: NO_TERM,
-    lastHash: hashMeta(empty),
-  };
-  const repair: RepairMark | null = isComplete ? (hardState.repair ?? null) : lost;
-  const head: Head = {
-    sequence: before.sequence + 1,
-    previousHash: before.hash,
-    hardState: {
-      term: hardState.term,
-      vote: hardState.vote,
-      commit: logIndex(Math.min(hardState.commit, log.lastIndex)),
-      ...(repair === null ? {} : { repair }),
-    },
-    ...log,
-    applied: kept === null ? empty : (old as Head).applied,
-    generation: kept === null ? (await newestGeneration(device)) + 1 : (old as Head).generation,
-    damage: repair === null ? null : (old?.damage ?? damage),
-  };
+  const earlierMark = acknowledged.hardState.repair ?? null;
+  const mark = isComplete ? earlierMark : acknowledged.lost;
+  const head = createHead(acknowledged, kept, mark, old?.damage ?? damage);
 
   const encoded = encodeHead(head);
   const batch = device.batch();
@@ -146,84 +134,55 @@ export async function repairDevice(
   if (device.droppedTail == null) await device.repaired();
 }
 
-/** The head of an open device, and where its next position goes. */
-interface OpenHead {
-  readonly head: Head;
-  readonly headHash: number;
-  readonly slotSequence: number;
-  readonly nextSlot: 0 | 1;
-  readonly damage: string | null;
+/** Trusts the head if it matches the position file, and otherwise the position file. May throw. */
+function findAcknowledged(
+  device: Device,
+  found: StoredHead | null,
+  newest: Position,
+  cause: StorageError,
+): Acknowledged {
+  if (found !== null) {
+    const { head, hash } = found;
+    if (isHeadConsistent(head, hash, newest, device)) {
+      const lastHead = { sequence: head.sequence, hash };
+      return { source: 'head', lastHead, ...repairBoundsFromHead(head) };
+    }
+
+    const isOldCopy = head.sequence < newest.acknowledged.sequence;
+    if (!isOldCopy) throw unrepairable(cause, TWO_HISTORIES);
+  }
+
+  const problem = validateSlots(device);
+  if (problem !== null) throw unrepairable(cause, problem);
+  return {
+    source: 'positionFile',
+    lastHead: newest.next,
+    ...repairBoundsFromPosition(newest, device),
+  };
 }
 
-/**
- * Writes a head in place of a batch that was dropped. The new head has the term and vote of that
- * batch. It also has a repair mark if entries in the batch may have been acknowledged
- * (docs/decisions/disks.md#torn-writes).
- */
-export async function recordDroppedTail(
-  device: Device,
-  { serverId }: RepairOptions,
-  opened: OpenHead & { readonly configurations: readonly IndexedConfiguration[] },
-  { description, isInDoubt }: DroppedTail,
-): Promise<OpenHead> {
-  const { head: old, slotSequence, nextSlot } = opened;
-  const newest = newestPosition(device) as Position;
-  const { hardState: given, lost } = repairBoundsFromPosition(newest, device);
+/** The keys of state records begin with a generation, so an unused generation is an empty state. */
+function createEmptyData(configuration: Configuration, unusedGeneration: number): KeptData {
+  const applied: SnapshotMeta = { index: NO_INDEX, term: NO_TERM, configuration };
+  return { log: createEmptyLog(applied), applied, generation: unusedGeneration };
+}
 
-  const { voters, outgoing } = (opened.configurations.at(-1) ?? old.base).configuration;
-  // A cluster with one or two voters cannot elect a leader without this server, and each of its
-  // voters has every committed entry.
-  const isInEveryQuorum = outgoing === null && voters.length <= 2 && voters.includes(serverId);
-  const needsProof = isInDoubt && !isInEveryQuorum;
-  const problem = needsProof ? validateSlots(device) : null;
-  if (problem !== null) throw unrepairable(damaged(`The manager has ${description}`), problem);
-
-  const own = repairBoundsFromHead(old).lost;
-  const mark =
-    needsProof && !hasAllEntries(old, newest, device)
-      ? {
-          index: logIndex(Math.max(lost.index, own.index)),
-          term: term(Math.max(lost.term, own.term)),
-        }
-      : null;
-
-  const head: Head = {
-    ...old,
-    sequence: old.sequence + 1,
-    previousHash: opened.headHash,
-    hardState: {
-      ...old.hardState,
-      ...(old.sequence < newest.next.sequence && { term: given.term, vote: given.vote }),
-      ...(mark && { repair: mark }),
-    },
-    damage: old.damage ?? (mark && description),
-  };
-  const encoded = encodeHead(head);
-  const hash = headHash(encoded);
-
-  // The slot is written first, because the old slot may name another head with this sequence
-  // number. If there is a mark, the new slot names a different end of the log, so that the next
-  // open will also set the mark if the process crashes here.
-  await device.writeSlot(
-    nextSlot,
-    encodePosition({
-      ...settledPosition(head, hash, slotSequence + 1, device.boot),
-      acknowledged: { sequence: old.sequence, hash: opened.headHash },
-      ...(mark && { lastHash: ~old.lastHash >>> 0 }),
-    }),
-  );
-
-  const batch = device.batch();
-  batch.put(HEAD_KEY, encoded);
-  await batch.write(true);
-  await device.repaired();
-
+function createHead(
+  { hardState, lastHead }: Acknowledged,
+  { log, applied, generation }: KeptData,
+  mark: RepairMark | null,
+  damage: string,
+): Head {
+  const { term, vote } = hardState;
+  const commit = logIndex(Math.min(hardState.commit, log.lastIndex));
   return {
-    head,
-    headHash: hash,
-    slotSequence: slotSequence + 1,
-    nextSlot: nextSlot === 0 ? 1 : 0,
-    damage: opened.damage ?? head.damage ?? null,
+    sequence: lastHead.sequence + 1,
+    previousHash: lastHead.hash,
+    hardState: mark === null ? { term, vote, commit } : { term, vote, commit, repair: mark },
+    ...log,
+    applied,
+    generation,
+    damage: mark === null ? null : damage,
   };
 }
 
@@ -236,7 +195,7 @@ export function checkCanRebuild(
   cause: StorageError,
   options: RepairOptions,
 ): StorageError | null {
-  if (isOnlyVoter(options.bootstrap, options)) return unrepairable(cause, NO_PEERS, true);
+  if (isOnlyVoter(options.bootstrap, options)) return noPeers(cause);
   const problem = validateSlots(device);
   return problem === null ? null : unrepairable(cause, problem);
 }
@@ -245,32 +204,16 @@ export function checkCanRebuild(
  * Returns the reason why the newest term and vote are unknown, or null if they are known. A corrupt
  * slot may hold a newer vote than the readable slot does.
  */
-function validateSlots({ slots, note }: Pick<Slots, 'slots' | 'note'>): string | null {
-  const unread = slots.filter(
-    (slot) => slot?.some((byte) => byte !== 0) && decodePosition(slot) === null,
-  );
-  return unread.length === 0 && newestPosition({ slots, note }) !== null
-    ? null
-    : 'a slot of the position file cannot be read either, so the newest term and vote that this server gave are not known';
+export function validateSlots({ slots, note }: Pick<Slots, 'slots' | 'note'>): string | null {
+  if (!slots.some(isDamagedPosition) && newestPosition({ slots, note }) !== null) return null;
+  return 'a slot of the position file cannot be read either, so the newest term and vote that this server gave are not known';
 }
 
-const TWO_HISTORIES =
-  'the database and the position file contradict each other, as if one of them was restored from a copy';
-const NO_PEERS =
-  'this manager is alone in its cluster, so no other manager can restore the lost data';
+const noPeers = (cause: StorageError): StorageError =>
+  unrepairable(cause, NO_PEERS, { isSingleManager: true });
 
 const isOnlyVoter = ({ voters }: Configuration, { serverId }: RepairOptions): boolean =>
   voters.length === 1 && voters[0] === serverId;
-
-export interface RepairOptions {
-  readonly serverId: ServerId;
-  readonly bootstrap: Configuration;
-}
-
-interface StoredHead {
-  readonly head: Head;
-  readonly hash: number;
-}
 
 function hasIdentity(device: Device, identityBytes: Uint8Array): boolean {
   try {
@@ -303,86 +246,6 @@ async function isStateIntact(device: Device, head: Head): Promise<boolean> {
   }
 }
 
-type IntactLog = Pick<Head, 'base' | 'baseHash' | 'lastIndex' | 'lastTerm' | 'lastHash'>;
-
-interface Link {
-  readonly index: number;
-  readonly term: number;
-  readonly hash: number;
-}
-
-/**
- * Finds the part of the log that can be kept. That part must have no gap after the applied index.
- * Earlier entries are not needed, because the state covers them. Two parts of the log may be
- * intact: the records that are chained to the base, and the records that are chained to the head.
- */
-async function findIntactLog(device: Device, head: Head): Promise<IntactLog> {
-  const { base, baseHash, applied } = head;
-  let first: Link = { index: base.index, term: base.term, hash: baseHash };
-  // The newest run of chained records: the index and the previousHash of the run's first record.
-  let run: { readonly from: number; readonly before: number } = {
-    from: base.index + 1,
-    before: baseHash,
-  };
-  let previous: Link = first;
-  let appliedHash = applied.index === base.index ? baseHash : null;
-
-  const range = toRange(logKey(base.index + 1), LOG_END);
-  for await (const page of readPages(device.pages(range, null), 'the log')) {
-    for (const [key, value] of page) {
-      const record = readRecord(key, value);
-      if (record === null || record.index > head.lastIndex) continue;
-
-      const follows =
-        record.index === previous.index + 1 &&
-        record.previousHash === previous.hash &&
-        record.term >= previous.term;
-      if (!follows) run = { from: record.index, before: record.previousHash };
-      else if (first === previous) first = record;
-      previous = record;
-      if (record.index === applied.index) appliedHash = record.hash;
-    }
-  }
-
-  const reachesEnd = previous.index === head.lastIndex && previous.hash === head.lastHash;
-  const end = { lastIndex: head.lastIndex, lastTerm: head.lastTerm, lastHash: head.lastHash };
-  if (reachesEnd && run.from <= applied.index + 1) {
-    const hash = run.from === applied.index + 1 ? run.before : appliedHash;
-    if (run.from === base.index + 1 && run.before === baseHash) return { base, baseHash, ...end };
-    return { base: applied, baseHash: hash as number, ...end };
-  }
-
-  if (first.index >= applied.index)
-    return {
-      base,
-      baseHash,
-      lastIndex: logIndex(first.index),
-      lastTerm: term(first.term),
-      lastHash: first.hash,
-    };
-
-  const hash = applied.index === head.lastIndex ? head.lastHash : hashMeta(applied);
-  return {
-    base: applied,
-    baseHash: hash,
-    lastIndex: applied.index,
-    lastTerm: applied.term,
-    lastHash: hash,
-  };
-}
-
-function readRecord(
-  key: Uint8Array,
-  value: Uint8Array,
-): (Link & { readonly previousHash: number }) | null {
-  try {
-    const record = decodeLogRecord(key, value);
-    return record.index === parseLogIndex(key) ? record : null;
-  } catch {
-    return null;
-  }
-}
-
 /**
  * Finds the log records that lie after the end of the new head's log. New entries would collide
  * with those records.
@@ -390,7 +253,8 @@ function readRecord(
 async function findStrayRecords(device: Device, head: Head): Promise<number[]> {
   const stray: number[] = [];
   const range = { ...toRange(logKey(head.lastIndex + 1), LOG_END), keysOnly: true };
-  for await (const page of readPages(device.pages(range, null), 'the log'))
+  for await (const page of readPages(device.pages(range, null), 'the log')) {
     for (const [key] of page) stray.push(parseLogIndex(key));
+  }
   return stray;
 }

@@ -1,3 +1,11 @@
+/*
+ * Collects what `quorate recover --salvage-to` can save from a damaged data directory when no other
+ * manager has the data. LevelDB keeps older records in sorted *tables*, and the newest batches in
+ * write-ahead files. Both are read directly (leveldb/damaged.ts), and only records with a valid
+ * checksum are kept. The *heads* among them (head.ts) tell where the log ended, and which copy of
+ * the state, or *generation*, was live.
+ */
+
 import { existsSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import type { Entry, SnapshotMeta } from '../raft/entry.js';
@@ -25,7 +33,10 @@ import { decodeIdentity } from './recover.js';
 import { ChunkSource } from './snapshots.js';
 import type { StateChange, StorageIdentity } from './storage.js';
 
-/** The readable parts of a damaged data directory. Values in tables stay on disk until they are read. */
+/**
+ * The readable parts of a damaged data directory. Values in tables stay on disk until they are
+ * read.
+ */
 export interface Remains {
   readonly identity: StorageIdentity | null;
   /** The state records in LevelDB's tables, and the newest head in those tables. */
@@ -66,67 +77,30 @@ interface TableRecord {
 export function readRemains(directory: string): Remains {
   const database = new DamagedDatabase(join(directory, DATABASE));
   const { findings, lostRanges } = database;
-  const isUsable = ({ key, value }: KeyVersion): boolean => {
-    if (value === null) return key[0] !== LOG;
-    if (isRecordIntact(key, value)) return true;
-    lostRanges.push({ from: key, to: key });
-    return false;
-  };
-
-  const tables = new Map<string, TableRecord>();
-  database.readTables((version, reread) => {
-    const { key, sequence, value } = version;
-    if (sequence > (tables.get(toText(key))?.sequence ?? -1) && isUsable(version))
-      tables.set(toText(key), { sequence, read: value && reread });
-  });
-  const written = Array.from(database.readBatches(), (batch) => batch.filter(isUsable));
+  const { tables, written } = readVersions(database);
 
   const tableHead = tables.get(toText(HEAD_KEY))?.read?.();
   const head = tableHead === undefined ? null : decodeHead(tableHead);
   const last = written.flatMap((batch) => findHead(batch) ?? []).at(-1) ?? head;
   const generation = last?.generation ?? findGeneration(tables);
-  const isLive = (key: Buffer): boolean => key[0] === STATE && parseGeneration(key) === generation;
+  const contents = new Contents(generation);
+  contents.addTables(tables);
+  contents.addBatches(written);
+  const { records, batches, entries, lastEntry } = contents;
 
-  const records = new Map<string, () => Uint8Array>();
-  const entries = new Map<number, () => Entry>();
+  const positionPath = join(directory, POSITION);
   const position = parsePositionFile(
-    existsSync(join(directory, POSITION)) ? readFileSync(join(directory, POSITION)) : Buffer.of(),
+    existsSync(positionPath) ? readFileSync(positionPath) : Buffer.of(),
   );
-  let { identityBytes } = position;
-  let lastEntry = 0;
-  const addOther = (key: Buffer, read: () => Buffer): void => {
-    if (key.equals(IDENTITY_KEY)) identityBytes = decodeRecord(key, read());
-    if (key[0] !== LOG) return;
-    const index = parseLogIndex(key);
-    entries.set(index, () => toEntry(decodeLogRecord(logKey(index), read())));
-    lastEntry = Math.max(lastEntry, index);
-  };
-
-  for (const [text, { read }] of tables) {
-    const key = Buffer.from(text, 'latin1');
-    if (read === null) continue;
-    if (isLive(key)) records.set(parseStateKey(key), () => decodeRecord(key, read()));
-    else addOther(key, read);
-  }
-
-  const batches: Remains['batches'][number][] = [];
-  const changes: StateChange[] = [];
-  for (const batch of written) {
-    for (const { key, value } of batch)
-      if (isLive(key))
-        changes.push({ key: parseStateKey(key), value: value && decodeRecord(key, value) });
-      else if (value !== null) addOther(key, () => value);
-    // The records of a snapshot come before the head that makes them live.
-    const next = findHead(batch);
-    if (next !== null) batches.push({ head: next, changes: changes.splice(0) });
-  }
-
+  const identityBytes = contents.identityBytes ?? position.identityBytes;
   const newest = newestPosition(position);
   if (newest === null || position.identityBytes === null)
     findings.push('the position file is unreadable');
   const isHeadCurrent = last !== null && last.sequence >= (newest?.next.sequence ?? 0);
   // Only a clean stop leaves a position that no batch can follow.
   const wasClosed = newest !== null && newest.reach.sequence === newest.next.sequence;
+  const mayLackBatches = !wasClosed && (database.hasLostEnd || !isHeadCurrent);
+  const wasUnderRepair = last?.hardState.repair != null;
 
   return {
     identity: identityBytes && decodeIdentity(identityBytes),
@@ -135,8 +109,7 @@ export function readRemains(directory: string): Remains {
     batches,
     entries,
     lastIndex: isHeadCurrent ? last.lastIndex : (newest?.lastIndex ?? lastEntry),
-    hasUnknownEnd:
-      ((database.hasLostEnd || !isHeadCurrent) && !wasClosed) || last?.hardState.repair != null,
+    hasUnknownEnd: mayLackBatches || wasUnderRepair,
     term: Math.max(last?.hardState.term ?? 1, newest?.term ?? 1),
     hasLostRecords(range) {
       const gte = stateKey(generation, range?.gte ?? '');
@@ -145,6 +118,85 @@ export function readRemains(directory: string): Remains {
     },
     findings: [...findings, ...mergeRanges(lostRanges).map(describeRange)],
   };
+}
+
+/**
+ * Reads the newest intact version of each key in the tables, and the batches written after them.
+ */
+function readVersions(database: DamagedDatabase) {
+  const isUsable = ({ key, value }: KeyVersion): boolean => {
+    // Deletions of log entries are ignored, because compacted entries can restore lost state.
+    if (value === null) return key[0] !== LOG;
+    if (isRecordIntact(key, value)) return true;
+    database.lostRanges.push({ from: key, to: key });
+    return false;
+  };
+
+  const tables = new Map<string, TableRecord>();
+  database.readTables((version, reread) => {
+    const { key, sequence, value } = version;
+    const known = tables.get(toText(key));
+    const isNewer = known === undefined || sequence > known.sequence;
+    if (isNewer && isUsable(version))
+      tables.set(toText(key), { sequence, read: value === null ? null : reread });
+  });
+
+  const written = Array.from(database.readBatches(), (batch) => batch.filter(isUsable));
+  return { tables, written };
+}
+
+/** Sorts the database's keys into the live state, the log and the identity. */
+class Contents {
+  readonly records = new Map<string, () => Uint8Array>();
+  readonly batches: Remains['batches'][number][] = [];
+  readonly entries = new Map<number, () => Entry>();
+  lastEntry = 0;
+  identityBytes: Uint8Array | null = null;
+  readonly #liveGeneration: number;
+
+  constructor(liveGeneration: number) {
+    this.#liveGeneration = liveGeneration;
+  }
+
+  addTables(tables: ReadonlyMap<string, TableRecord>): void {
+    for (const [text, { read }] of tables) {
+      if (read === null) continue;
+      const key = Buffer.from(text, 'latin1');
+      if (this.#isLiveState(key))
+        this.records.set(parseStateKey(key), () => decodeRecord(key, read()));
+      else this.#addEntryOrIdentity(key, read);
+    }
+  }
+
+  addBatches(batches: readonly (readonly KeyVersion[])[]): void {
+    let changes: StateChange[] = [];
+    for (const batch of batches) {
+      for (const { key, value } of batch) {
+        if (this.#isLiveState(key))
+          changes.push({ key: parseStateKey(key), value: value && decodeRecord(key, value) });
+        else if (value !== null) this.#addEntryOrIdentity(key, () => value);
+      }
+
+      // The records of a snapshot come in batches without a head, and count with the next head.
+      const head = findHead(batch);
+      if (head === null) continue;
+      this.batches.push({ head, changes });
+      changes = [];
+    }
+  }
+
+  #isLiveState(key: Buffer): boolean {
+    return key[0] === STATE && parseGeneration(key) === this.#liveGeneration;
+  }
+
+  #addEntryOrIdentity(key: Buffer, read: () => Buffer): void {
+    if (key.equals(IDENTITY_KEY)) this.identityBytes = decodeRecord(key, read());
+    if (key[0] !== LOG) return;
+
+    const index = parseLogIndex(key);
+    this.entries.set(index, () => toEntry(decodeLogRecord(logKey(index), read())));
+    this.lastEntry = Math.max(this.lastEntry, index);
+  }
 }
 
 const toText = (key: Uint8Array): string => Buffer.from(key).toString('latin1');
@@ -157,9 +209,10 @@ function findHead(batch: readonly KeyVersion[]): Head | null {
 /** The newest generation that has records. */
 function findGeneration(tables: ReadonlyMap<string, TableRecord>): number {
   let generation = 1;
-  for (const [text, { read }] of tables)
+  for (const [text, { read }] of tables) {
     if (read !== null && text.charCodeAt(0) === STATE)
       generation = Math.max(generation, parseGeneration(Buffer.from(text, 'latin1')));
+  }
   return generation;
 }
 
@@ -182,7 +235,10 @@ export function toChunks(
   const keys = Array.from(records.keys(), (name) => stateKey(1, name)).sort(Buffer.compare);
   const range = { gte: stateKey(1, ''), lt: generationEnd(1) };
   return new ChunkSource({ clusterId, meta, id: 'salvage' }, range, async function* () {
-    for (const key of keys)
-      yield [[key, encodeRecord(key, records.get(parseStateKey(key))?.() as Uint8Array)] as const];
+    for (const key of keys) {
+      const read = records.get(parseStateKey(key)) as () => Uint8Array;
+      const record = [key, encodeRecord(key, read())] as const;
+      yield [record];
+    }
   }).chunks(0);
 }

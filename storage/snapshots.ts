@@ -1,12 +1,4 @@
-import { isDeepStrictEqual } from 'node:util';
-import { crc32 } from 'node:zlib';
-import type { SnapshotMeta } from '../raft/entry.js';
-import type { DeviceRecord } from './device.js';
-import { parseStateKey } from './keys.js';
-import { decodeRecord, getUint53, writeUint53 } from './record.js';
-import { type SnapshotSource, StorageError } from './storage.js';
-
-/**
+/*
  * A snapshot is sent in numbered chunks. The body of a chunk is `first`, `records` or `last`:
  *
  *   chunk   = magic(4) stream(4) number(4) kind(1) bodyLength(4) body checksum(4)
@@ -18,10 +10,23 @@ import { type SnapshotSource, StorageError } from './storage.js';
  * chunk's body, and identifies the snapshot. `total` is the CRC-32 of all bodies that hold records.
  * If a receiver has got all chunks without a gap, it has exactly what was sent.
  */
+
+import { isDeepStrictEqual } from 'node:util';
+import { crc32 } from 'node:zlib';
+import type { SnapshotMeta } from '../raft/entry.js';
+import type { DeviceRecord } from './device.js';
+import { parseStateKey } from './keys.js';
+import { decodeRecord, getUint53, writeUint53 } from './record.js';
+import { type SnapshotSource, StorageError } from './storage.js';
+
 export const CHUNK_BYTES = 256 << 10;
 const FORMAT = 1;
 const MAGIC = 0x51534e31;
 const HEADER_BYTES = 17;
+/** Where the fields of a chunk's header begin. */
+const OFFSET = { stream: 4, number: 8, kind: 12, bodyLength: 13 } as const;
+const RECORD_HEADER_BYTES = 8;
+const LAST_BODY_BYTES = 12;
 const CHECKSUM_BYTES = 4;
 const KIND = { first: 1, records: 2, last: 3 } as const;
 
@@ -82,7 +87,7 @@ export class ChunkSource {
     );
 
     this.#stream = crc32(first);
-    this.#first = chunk(this.#stream, 0, KIND.first, [first], first.byteLength);
+    this.#first = encodeChunk(this.#stream, 0, KIND.first, [first], first.byteLength);
     this.#pages = pages;
     this.#mapValue = mapValue;
     this.#end = range.lt;
@@ -100,7 +105,7 @@ export class ChunkSource {
     let bytes = 0;
 
     const flush = (next: Uint8Array): Uint8Array => {
-      const full = chunk(this.#stream, number, KIND.records, parts, bytes);
+      const full = encodeChunk(this.#stream, number, KIND.records, parts, bytes);
       total = crc32(full.subarray(HEADER_BYTES, HEADER_BYTES + bytes), total);
       number += 1;
       if (this.#checkpoints.length < number)
@@ -115,16 +120,17 @@ export class ChunkSource {
         const name = parseStateKey(deviceKey);
         const key = Buffer.from(name);
         const value = this.#mapValue(name, decodeRecord(deviceKey, encoded));
-        if (bytes > 0 && bytes + 8 + key.byteLength + value.byteLength > CHUNK_BYTES) {
+        const recordBytes = RECORD_HEADER_BYTES + key.byteLength + value.byteLength;
+        if (bytes > 0 && bytes + recordBytes > CHUNK_BYTES) {
           const full = flush(deviceKey);
           if (number > from) yield full;
         }
 
-        const lengths = Buffer.allocUnsafe(8);
+        const lengths = Buffer.allocUnsafe(RECORD_HEADER_BYTES);
         lengths.writeUInt32BE(key.byteLength, 0);
         lengths.writeUInt32BE(value.byteLength, 4);
         parts.push(lengths, key, value);
-        bytes += 8 + key.byteLength + value.byteLength;
+        bytes += recordBytes;
         recordCount += 1;
       }
     }
@@ -135,14 +141,14 @@ export class ChunkSource {
     }
     if (number < from) return;
 
-    const last = Buffer.allocUnsafe(12);
+    const last = Buffer.allocUnsafe(LAST_BODY_BYTES);
     writeUint53(last, recordCount, 0);
     last.writeUInt32BE(total, 8);
-    yield chunk(this.#stream, number, KIND.last, [last], last.byteLength);
+    yield encodeChunk(this.#stream, number, KIND.last, [last], last.byteLength);
   }
 }
 
-function chunk(
+function encodeChunk(
   stream: number,
   number: number,
   kind: number,
@@ -153,10 +159,10 @@ function chunk(
   // long time.
   const bytes = Buffer.alloc(HEADER_BYTES + bodyBytes + CHECKSUM_BYTES);
   bytes.writeUInt32BE(MAGIC, 0);
-  bytes.writeUInt32BE(stream, 4);
-  bytes.writeUInt32BE(number, 8);
-  bytes.writeUInt8(kind, 12);
-  bytes.writeUInt32BE(bodyBytes, 13);
+  bytes.writeUInt32BE(stream, OFFSET.stream);
+  bytes.writeUInt32BE(number, OFFSET.number);
+  bytes.writeUInt8(kind, OFFSET.kind);
+  bytes.writeUInt32BE(bodyBytes, OFFSET.bodyLength);
 
   let offset = HEADER_BYTES;
   for (const part of parts) {
@@ -202,19 +208,21 @@ export class ChunkReader {
 
     const end = bytes.byteLength - CHECKSUM_BYTES;
     if (
-      view.getUint32(13) !== end - HEADER_BYTES ||
+      view.getUint32(OFFSET.bodyLength) !== end - HEADER_BYTES ||
       view.getUint32(end) !== crc32(bytes.subarray(0, end))
     )
       throw invalidSnapshot(`${label} does not match its checksum`);
 
-    if (view.getUint32(8) !== this.#number)
-      throw invalidSnapshot(`${label} was expected, but number ${view.getUint32(8)} was received`);
-    const kind = view.getUint8(12);
+    if (view.getUint32(OFFSET.number) !== this.#number)
+      throw invalidSnapshot(
+        `${label} was expected, but number ${view.getUint32(OFFSET.number)} was received`,
+      );
+    const kind = view.getUint8(OFFSET.kind);
     const body = bytes.subarray(HEADER_BYTES, end);
     if ((kind === KIND.first) !== (this.#number === 0))
       throw invalidSnapshot(`${label} has the wrong kind, ${kind}`);
     if (kind === KIND.first) this.#begin(body);
-    else if (view.getUint32(4) !== this.#stream)
+    else if (view.getUint32(OFFSET.stream) !== this.#stream)
       throw invalidSnapshot(`${label} belongs to another snapshot`);
 
     const records: (readonly [string, Uint8Array])[] = [];
@@ -259,7 +267,8 @@ export class ChunkReader {
 
   #end(body: Uint8Array): void {
     const view = new DataView(body.buffer, body.byteOffset, body.byteLength);
-    if (body.byteLength !== 12) throw invalidSnapshot('The last snapshot chunk cannot be read');
+    if (body.byteLength !== LAST_BODY_BYTES)
+      throw invalidSnapshot('The last snapshot chunk cannot be read');
     const recordCount = getUint53(view, 0);
     if (recordCount !== this.#recordCount || view.getUint32(8) !== this.#total) {
       throw invalidSnapshot(
@@ -278,16 +287,17 @@ function parseRecords(
   const view = new DataView(body.buffer, body.byteOffset, body.byteLength);
   let offset = 0;
   while (offset < body.byteLength) {
-    const keyEnd =
-      offset + 8 <= body.byteLength
-        ? offset + 8 + view.getUint32(offset)
-        : Number.POSITIVE_INFINITY;
-    const end =
-      keyEnd <= body.byteLength ? keyEnd + view.getUint32(offset + 4) : Number.POSITIVE_INFINITY;
+    const keyStart = offset + RECORD_HEADER_BYTES;
+    if (keyStart > body.byteLength) throw invalidSnapshot(`${description} ends within a record`);
+
+    const keyBytes = view.getUint32(offset);
+    const valueBytes = view.getUint32(offset + 4);
+    const keyEnd = keyStart + keyBytes;
+    const end = keyEnd + valueBytes;
     if (end > body.byteLength) throw invalidSnapshot(`${description} ends within a record`);
 
     into.push([
-      Buffer.from(body.buffer, body.byteOffset + offset + 8, keyEnd - offset - 8).toString(),
+      Buffer.from(body.buffer, body.byteOffset + keyStart, keyBytes).toString(),
       body.subarray(keyEnd, end),
     ]);
     offset = end;

@@ -11,14 +11,14 @@ type SweepJob = {
 };
 
 /**
- * Deletes the log records before the base, and the state generations that are not live. The sweeper
+ * Deletes compacted log records, and unused copies of the state (*generations*). The sweeper
  * uses small unsynced batches beside the normal writes. If a crash brings deleted records back,
  * they are deleted again after the next open. Their keys are never reused.
  */
 export class Sweeper {
   readonly #device: Device;
   readonly #failed: (error: unknown) => void;
-  readonly #tasks: SweepJob[] = [];
+  readonly #jobs: SweepJob[] = [];
   #running: Promise<void> | null = null;
   #started = false;
   #halted = false;
@@ -53,15 +53,17 @@ export class Sweeper {
     await this.#running;
   }
 
-  #add(task: SweepJob): void {
-    if (task.from >= task.to || this.#halted) return;
-    this.#tasks.push(task);
+  #add(job: SweepJob): void {
+    if (job.from >= job.to || this.#halted) return;
+    this.#jobs.push(job);
     this.#wake();
   }
 
   #wake(): void {
-    if (this.#running !== null || !this.#started || this.#halted || this.#tasks.length === 0)
-      return;
+    const isEnabled = this.#started && !this.#halted;
+    const isIdle = this.#running === null;
+    if (!isEnabled || !isIdle || this.#jobs.length === 0) return;
+
     this.#running = this.#run()
       .catch((error: unknown) => {
         this.#failed(error);
@@ -73,13 +75,11 @@ export class Sweeper {
   }
 
   async #run(): Promise<void> {
-    for (
-      let task = this.#tasks.shift();
-      task !== undefined && !this.#halted;
-      task = this.#tasks.shift()
-    ) {
-      if (task.kind === 'log') await this.#sweepLog(task.from, task.to);
-      else await this.#sweepGenerations(task.from, task.to);
+    while (!this.#halted) {
+      const job = this.#jobs.shift();
+      if (job === undefined) return;
+      if (job.kind === 'log') await this.#sweepLog(job.from, job.to);
+      else await this.#sweepGenerations(job.from, job.to);
     }
   }
 

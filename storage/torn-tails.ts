@@ -1,3 +1,10 @@
+/*
+ * A crash can leave one of LevelDB's files with an unreadable end, called a *torn tail*
+ * (leveldb-files.ts finds them). If only single bits have flipped, the tail is corrected. Otherwise
+ * it is cut off, and a copy is kept for the operator. A tail is *in doubt* if it could also be a
+ * write that was acknowledged, and was damaged later. dropped-tail.ts deals with that doubt.
+ */
+
 import { existsSync, readFileSync, statSync } from 'node:fs';
 import * as fsp from 'node:fs/promises';
 import { join } from 'node:path';
@@ -107,9 +114,8 @@ export async function dropTails(
     const copy = await keepTail(folder, `${file}-from-${offset}`, bytes);
     await fsp.truncate(path, offset);
     await syncPath(path);
-    parts.push(
-      `the last ${bytes.length} bytes of ${file} (${copy === null ? 'the disk has no space for a copy' : `kept in ${copy}`})`,
-    );
+    const whereabouts = copy === null ? 'the disk has no space for a copy' : `kept in ${copy}`;
+    parts.push(`the last ${bytes.length} bytes of ${file} (${whereabouts})`);
   }
 
   const isInDoubt = existsSync(marker);

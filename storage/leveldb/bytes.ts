@@ -76,10 +76,14 @@ export class Cursor {
   }
 }
 
-export const mask = (crc: number): number => (((crc >>> 15) | (crc << 17)) + 0xa282ead8) >>> 0;
+const MASK_DELTA = 0xa282ead8;
+const CASTAGNOLI_POLYNOMIAL = 0x82f63b78;
+
+/** LevelDB stores each checksum rotated and with a constant added (util/crc32c.h in LevelDB). */
+export const mask = (crc: number): number => (((crc >>> 15) | (crc << 17)) + MASK_DELTA) >>> 0;
 
 export function unmask(masked: number): number {
-  const rotated = (masked - 0xa282ead8) >>> 0;
+  const rotated = (masked - MASK_DELTA) >>> 0;
   return ((rotated >>> 17) | (rotated << 15)) >>> 0;
 }
 
@@ -136,7 +140,7 @@ export function crc32c(bytes: Uint8Array, from: number, to: number, before = 0):
 }
 
 function shiftBit(crc: number): number {
-  return (crc & 1) === 1 ? (crc >>> 1) ^ 0x82f63b78 : crc >>> 1;
+  return (crc & 1) === 1 ? (crc >>> 1) ^ CASTAGNOLI_POLYNOMIAL : crc >>> 1;
 }
 
 /**
@@ -151,9 +155,15 @@ export function correctBit(bytes: Buffer, masked: number): Buffer | null {
   const actual = crc32c(bytes, 0, bytes.length);
   const difference = actual ^ unmask(masked);
   if (difference === 0) return bytes;
-  for (let bit = 0; bit < 32; bit++) if (unmask(masked ^ (1 << bit)) === actual) return bytes;
 
-  for (let bit = bytes.length * 8 - 1, effect = 1; bit >= 0; bit--) {
+  // The flipped bit may be in the checksum itself.
+  for (let bit = 0; bit < 32; bit++) {
+    if (unmask(masked ^ (1 << bit)) === actual) return bytes;
+  }
+
+  // Going backwards through the data, `effect` is how a flip of this bit would change the checksum.
+  let effect = 1;
+  for (let bit = bytes.length * 8 - 1; bit >= 0; bit--) {
     effect = shiftBit(effect);
     if (effect !== difference) continue;
     const corrected = Buffer.from(bytes);

@@ -1,7 +1,13 @@
-/**
+/*
  * Reads what is left of a damaged database. It does not use LevelDB, because LevelDB would change
  * the files.
+ *
+ * The *manifest* lists the *tables*. A table consists of checksummed *blocks* of sorted keys, and
+ * an index with a *handle* (offset and size) for each block. The newest batches are in the
+ * write-ahead files. A key can have *versions* in several files, and the highest sequence number
+ * wins. Whatever is unreadable is skipped, and reported in `findings` and `lostRanges`.
  */
+
 import * as fs from 'node:fs';
 import { join } from 'node:path';
 import { isRecordIntact } from '../record.js';
@@ -83,12 +89,14 @@ export class DamagedDatabase {
     // The manifest may have lost the edit that replaced a missing table.
     const unlisted = listed.every((name) => present.includes(name)) ? [] : present;
 
-    for (const name of new Set([...listed, ...unlisted]))
-      for (const [handle, versions] of this.#readTable(name, tables?.get(name)))
+    for (const name of new Set([...listed, ...unlisted])) {
+      for (const [handle, versions] of this.#readTable(name, tables?.get(name))) {
         for (const [index, version] of versions.entries()) {
           this.#sequence = Math.max(this.#sequence, version.sequence);
           visit(version, this.#createReader(name, handle, index));
         }
+      }
+    }
 
     for (const version of this.#rescued) visit(version, () => version.value as Buffer);
   }
@@ -120,11 +128,15 @@ export class DamagedDatabase {
     }
   }
 
+  /**
+   * Yields the readable blocks of a table, and records the key ranges of the other blocks as lost.
+   */
   *#readTable(name: string, info: TableInfo | undefined): Generator<[Handle, KeyVersion[]]> {
     const file = this.#read(name);
     const damage = this.#names.includes(name) ? findBlockDamage(file) : 'it is missing';
     const lostBefore = this.lostRanges.length;
     let from = info?.smallest.key ?? ALL_KEYS.from;
+    const lastKey = info?.largest.key ?? ALL_KEYS.to;
 
     const index = orNull(() =>
       decodeBlock(file, readFooter(file).index).map(([key, value]) => ({
@@ -135,22 +147,21 @@ export class DamagedDatabase {
 
     // Without the index, the blocks are found one after the other, up to the first damaged one.
     for (let offset = 0, count = 0; index === null || count < index.length; count++) {
-      const handle = index?.[count]?.handle ?? findBlock(file, offset);
+      const indexEntry = index?.[count];
+      const handle = indexEntry?.handle ?? findBlock(file, offset);
       const versions = handle && orNull(() => toVersions(file, handle));
       const last = versions?.at(-1);
       if (handle === null || versions === null || last === undefined) {
-        this.lostRanges.push({ from, to: index?.[count]?.to ?? info?.largest.key ?? ALL_KEYS.to });
+        this.lostRanges.push({ from, to: indexEntry?.to ?? lastKey });
         if (index === null) break;
-        // Small records share a block with the large record that follows them. Damage is more
-        // likely to hit the large record, so the small records may still be intact.
-        for (const { key, sequence, value } of guessVersions(file, handle as Handle))
-          if (value !== null && isRecordIntact(key, value))
-            this.#rescued.push({ key, sequence, value: Buffer.from(value) });
+        this.#rescueRecords(file, handle as Handle);
         continue;
       }
 
       yield [handle, versions];
-      if (last.sequence === info?.largest.sequence && last.key.equals(info.largest.key)) break;
+      const isLastBlock = last.sequence === info?.largest.sequence && last.key.equals(lastKey);
+      if (isLastBlock) break;
+
       // The versions of the last key that come later in the table are older, so losing them does no
       // harm.
       from = Buffer.concat([last.key, Buffer.of(0)]);
@@ -158,10 +169,19 @@ export class DamagedDatabase {
     }
 
     const isWhole = this.lostRanges.length === lostBefore;
-    if (damage !== null)
-      this.findings.push(
-        `${name}: ${damage}${isWhole ? ', but all its records were recovered' : ''}`,
-      );
+    const outcome = isWhole ? ', but all its records were recovered' : '';
+    if (damage !== null) this.findings.push(`${name}: ${damage}${outcome}`);
+  }
+
+  /**
+   * Small records share a block with the large record that follows them. Damage is more likely to
+   * hit the large record, so the small records of a damaged block may still be intact.
+   */
+  #rescueRecords(file: Buffer, block: Handle): void {
+    for (const { key, sequence, value } of guessVersions(file, block)) {
+      if (value !== null && isRecordIntact(key, value))
+        this.#rescued.push({ key, sequence, value: Buffer.from(value) });
+    }
   }
 
   /** This is a separate method, so that the returned closure does not keep the table in memory. */
@@ -186,13 +206,16 @@ export class DamagedDatabase {
     const file = fs.openSync(join(this.#path, name), 'r');
     try {
       const bytes = Buffer.alloc(length ?? fs.fstatSync(file).size);
-      for (let at = 0; at < bytes.length; )
+      for (let at = 0; at < bytes.length; ) {
         try {
-          at += fs.readSync(file, bytes, at, bytes.length - at, offset + at) || bytes.length;
+          const bytesRead = fs.readSync(file, bytes, at, bytes.length - at, offset + at);
+          if (bytesRead === 0) break;
+          at += bytesRead;
         } catch (error) {
           if ((error as NodeJS.ErrnoException).code !== 'EIO') throw error;
           at += PAGE_BYTES - ((offset + at) % PAGE_BYTES);
         }
+      }
       return bytes;
     } finally {
       fs.closeSync(file);

@@ -15,6 +15,8 @@ import {
 
 const BLOCK_BYTES = 32768;
 const HEADER_BYTES = 7;
+const LENGTH_OFFSET = 4;
+const TYPE_OFFSET = 6;
 const SECTOR_BYTES = 512;
 const TYPE = { full: 1, first: 2, middle: 3, last: 4 } as const;
 
@@ -47,6 +49,7 @@ export function readLog(file: Buffer, corrects = false): LogFile {
   let parts: Buffer[] = [];
   let intactBytes = 0;
   const corrections: Correction[] = [];
+  // After an unreadable fragment, the next fragment is searched for byte by byte.
   let isSearching = false;
 
   for (let offset = 0; offset < file.length; ) {
@@ -63,18 +66,31 @@ export function readLog(file: Buffer, corrects = false): LogFile {
 
     const type = fragment?.[0];
     const begins = type === TYPE.full || type === TYPE.first;
-    if (fragment === null || begins !== (parts.length === 0)) {
+    const isWithinRecord = parts.length > 0;
+    const isOutOfOrder = begins ? isWithinRecord : !isWithinRecord;
+    if (fragment === null || isOutOfOrder) {
       tail ??= { offset: intactBytes, fault: classifyFault(file, offset), records: [] };
       parts = [];
     }
 
     isSearching = fragment === null;
-    offset += fragment === null ? 1 : HEADER_BYTES - 1 + fragment.length;
-    if (fragment === null || (!begins && parts.length === 0)) continue;
+    if (fragment === null) {
+      offset++;
+      continue;
+    }
 
-    parts.push(fragment.subarray(1));
-    if (type !== TYPE.full && type !== TYPE.last) continue;
-    (tail?.records ?? records).push(begins ? fragment.subarray(1) : Buffer.concat(parts));
+    const data = fragment.subarray(1);
+    offset += HEADER_BYTES + data.length;
+    const hasLostBeginning = !begins && !isWithinRecord;
+    if (hasLostBeginning) continue;
+
+    parts.push(data);
+    const ends = type === TYPE.full || type === TYPE.last;
+    if (!ends) continue;
+
+    const record = begins ? data : Buffer.concat(parts);
+    if (tail === null) records.push(record);
+    else tail.records.push(record);
     parts = [];
     intactBytes = offset;
   }
@@ -90,7 +106,7 @@ export function readLog(file: Buffer, corrects = false): LogFile {
 const getSpace = (offset: number): number => BLOCK_BYTES - (offset % BLOCK_BYTES) - HEADER_BYTES;
 
 function isPlausible(file: Buffer, offset: number, length: number): boolean {
-  const type = file[offset + 6];
+  const type = file[offset + TYPE_OFFSET];
   if (type === TYPE.first || type === TYPE.middle) return length === getSpace(offset);
   return (type === TYPE.full || type === TYPE.last) && length <= getSpace(offset);
 }
@@ -101,11 +117,11 @@ function isPlausible(file: Buffer, offset: number, length: number): boolean {
  */
 function readFragment(file: Buffer, offset: number, lengthMask = 0): Buffer | null {
   if (offset + HEADER_BYTES > file.length) return null;
-  const length = file.readUInt16LE(offset + 4) ^ lengthMask;
+  const length = file.readUInt16LE(offset + LENGTH_OFFSET) ^ lengthMask;
   const end = offset + HEADER_BYTES + length;
   if (end > file.length || !isPlausible(file, offset, length)) return null;
-  const isIntact = unmask(file.readUInt32LE(offset)) === crc32c(file, offset + 6, end);
-  return isIntact ? file.subarray(offset + 6, end) : null;
+  const isIntact = unmask(file.readUInt32LE(offset)) === crc32c(file, offset + TYPE_OFFSET, end);
+  return isIntact ? file.subarray(offset + TYPE_OFFSET, end) : null;
 }
 
 function correctFragment(file: Buffer, offset: number): Buffer | null {
@@ -116,14 +132,14 @@ function correctFragment(file: Buffer, offset: number): Buffer | null {
     if (fragment !== null) return fragment;
   }
 
-  const end = offset + HEADER_BYTES + file.readUInt16LE(offset + 4);
-  return correctBit(file.subarray(offset + 6, end), file.readUInt32LE(offset));
+  const end = offset + HEADER_BYTES + file.readUInt16LE(offset + LENGTH_OFFSET);
+  return correctBit(file.subarray(offset + TYPE_OFFSET, end), file.readUInt32LE(offset));
 }
 
 function withHeader(fragment: Buffer): Buffer {
   const header = Buffer.alloc(HEADER_BYTES - 1);
   header.writeUInt32LE(mask(crc32c(fragment, 0, fragment.length)));
-  header.writeUInt16LE(fragment.length - 1, 4);
+  header.writeUInt16LE(fragment.length - 1, LENGTH_OFFSET);
   return Buffer.concat([header, fragment]);
 }
 
@@ -132,13 +148,14 @@ function classifyFault(file: Buffer, offset: number): LogTail['fault'] {
   // A flipped bit is no sign of a torn write, even in data that consists of zeros.
   if (correctFragment(file, offset) !== null) return 'garbled';
 
-  const length = file.readUInt16LE(offset + 4);
+  const length = file.readUInt16LE(offset + LENGTH_OFFSET);
   const end = offset + HEADER_BYTES + (isPlausible(file, offset, length) ? length : 0);
   if (end > file.length) return 'short';
 
   const isZero = (from: number, to: number) => file.subarray(from, to).every((byte) => byte === 0);
-  for (let sector = offset - (offset % SECTOR_BYTES); sector < end; sector += SECTOR_BYTES)
+  for (let sector = offset - (offset % SECTOR_BYTES); sector < end; sector += SECTOR_BYTES) {
     if (isZero(Math.max(sector, offset), sector + SECTOR_BYTES)) return 'unwritten';
+  }
   return isZero(end - 1, file.length) ? 'unwritten' : 'garbled';
 }
 
@@ -201,22 +218,8 @@ export function parseManifest(records: readonly Buffer[]): Manifest | null {
     for (const record of records) {
       const cursor = new Cursor(record, 0, record.byteLength);
       while (!cursor.done) {
-        const tag = cursor.varint();
-        // Depending on the tag, this number is a length, a counter or a level.
-        const number = cursor.varint();
-        if (tag === TAG.comparator) cursor.take(number);
-        else if (tag === TAG.log) manifest.logNumber = number;
-        else if (tag === TAG.compactPointer) cursor.take();
-        else if (tag === TAG.deletedFile)
-          manifest.tables.delete(toFileName(cursor.varint(), 'ldb'));
-        else if (tag === TAG.newFile)
-          manifest.tables.set(toFileName(cursor.varint(), 'ldb'), {
-            bytes: cursor.varint(),
-            smallest: parseInternalKey(cursor.take()),
-            largest: parseInternalKey(cursor.take()),
-          });
-        else if (tag !== TAG.nextFile && tag !== TAG.lastSequence && tag !== TAG.previousLog)
-          return null;
+        const isKnown = applyField(manifest, cursor);
+        if (!isKnown) return null;
       }
     }
   } catch (error) {
@@ -224,4 +227,39 @@ export function parseManifest(records: readonly Buffer[]): Manifest | null {
     throw error;
   }
   return manifest;
+}
+
+/** Applies the next field of an edit. Returns false if its tag is unknown. */
+function applyField(manifest: Manifest, cursor: Cursor): boolean {
+  const tag = cursor.varint();
+  // Depending on the tag, this number is a length, a counter or a level.
+  const number = cursor.varint();
+
+  switch (tag) {
+    case TAG.comparator:
+      cursor.take(number);
+      return true;
+    case TAG.log:
+      manifest.logNumber = number;
+      return true;
+    case TAG.compactPointer:
+      cursor.take();
+      return true;
+    case TAG.deletedFile:
+      manifest.tables.delete(toFileName(cursor.varint(), 'ldb'));
+      return true;
+    case TAG.newFile:
+      manifest.tables.set(toFileName(cursor.varint(), 'ldb'), {
+        bytes: cursor.varint(),
+        smallest: parseInternalKey(cursor.take()),
+        largest: parseInternalKey(cursor.take()),
+      });
+      return true;
+    case TAG.nextFile:
+    case TAG.lastSequence:
+    case TAG.previousLog:
+      return true;
+    default:
+      return false;
+  }
 }

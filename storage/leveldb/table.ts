@@ -16,7 +16,7 @@ const TABLE_MAGIC = Buffer.from('57fb808b247547db', 'hex');
  */
 export function findBlockDamage(file: Buffer): string | null {
   const footer = file.byteLength - FOOTER_BYTES;
-  if (footer < 0 || !file.subarray(footer + 40).equals(TABLE_MAGIC))
+  if (footer < 0 || !file.subarray(-TABLE_MAGIC.length).equals(TABLE_MAGIC))
     return 'it has no valid footer';
 
   try {
@@ -64,7 +64,8 @@ export const toHandle = (value: Buffer): Handle => new Cursor(value, 0, value.le
 export function findBlock(file: Buffer, offset: number): Handle | null {
   for (let end = offset, crc = 0; end + TRAILER_BYTES <= file.length; end++) {
     crc = crc32c(file, end, end + 1, crc);
-    if (file.readUInt8(end) <= SNAPPY && unmask(file.readUInt32LE(end + 1)) === crc)
+    const isKnownType = file.readUInt8(end) <= SNAPPY;
+    if (isKnownType && unmask(file.readUInt32LE(end + 1)) === crc)
       return { offset, size: end - offset };
   }
   return null;

@@ -15,9 +15,10 @@ export function renameOverSync(from: string, to: string): void {
       fs.renameSync(from, to);
       return;
     } catch (error) {
-      if (!isWindows || !hasCode(error, 'EPERM', 'EBUSY') || waitedMs >= RENAME_WAIT_MS)
-        throw error;
+      const isInUse = isWindows && hasCode(error, 'EPERM', 'EBUSY');
+      if (!isInUse || waitedMs >= RENAME_WAIT_MS) throw error;
     }
+    // Nobody notifies this buffer, so the call is a synchronous sleep.
     Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, RETRY_MS);
   }
 }
@@ -35,7 +36,9 @@ export function writeLinkText(path: string, text: string): void {
 export const readLinkText = (path: string): string =>
   isWindows ? fs.readFileSync(path, 'utf8') : fs.readlinkSync(path);
 
-/** Makes an id usable in a file name. On Windows, a colon would begin the name of a hidden stream. */
+/**
+ * Makes an id usable in a file name. On Windows, a colon would begin the name of a hidden stream.
+ */
 export const toFileName = (id: string): string => (isWindows ? id.replaceAll(':', '%3A') : id);
 
 export const fromFileName = (name: string): string => name.replaceAll('%3A', ':');

@@ -31,10 +31,10 @@ export function requireRootOwner(path: string): void {
  * along the path, such as a home directory. But root must own every link, and every parent
  * directory that anybody could have created, such as a directory in /tmp.
  */
-function checkWay(path: string, isParent: boolean): void {
+function checkComponents(path: string, role: 'target' | 'ancestor'): void {
   const parent = dirname(path);
   if (parent === path) return;
-  checkWay(parent, true);
+  checkComponents(parent, 'ancestor');
 
   const stats = fs.lstatSync(path, { throwIfNoEntry: false });
   if (stats === undefined) return;
@@ -42,8 +42,11 @@ function checkWay(path: string, isParent: boolean): void {
     requireRootOwner(path);
     // This throws for a loop of links.
     fs.statSync(path);
-    checkWay(resolve(fs.realpathSync(parent), fs.readlinkSync(path)), isParent);
-  } else if (isParent && (fs.statSync(parent).mode & WRITABLE_BY_ALL) !== 0) requireRootOwner(path);
+    checkComponents(resolve(fs.realpathSync(parent), fs.readlinkSync(path)), role);
+  } else if (role === 'ancestor') {
+    const couldAnybodyCreateIt = (fs.statSync(parent).mode & WRITABLE_BY_ALL) !== 0;
+    if (couldAnybodyCreateIt) requireRootOwner(path);
+  }
 }
 
 /**
@@ -54,17 +57,19 @@ function checkWay(path: string, isParent: boolean): void {
  */
 export function createOwnDirectory(location: string, mode: number): void {
   const path = resolve(location);
-  if (isRoot()) checkWay(path, false);
+  if (isRoot()) checkComponents(path, 'target');
   fs.mkdirSync(path, { recursive: true, mode });
   if (!isRoot()) return;
 
   const real = fs.realpathSync(path);
-  // Each check is repeated after the change that it guards, because another user may have been faster.
-  checkWay(path, false);
+  // Each check is repeated after the change that it guards, because another user may have been
+  // faster.
+  checkComponents(path, 'target');
   const descriptor = fs.openSync(real, fs.constants.O_DIRECTORY | fs.constants.O_NOFOLLOW);
   try {
     const stats = fs.fstatSync(descriptor);
-    if (stats.uid === 0 && (stats.mode & WRITABLE_BY_OTHERS) === 0) return;
+    const canOnlyRootWrite = stats.uid === 0 && (stats.mode & WRITABLE_BY_OTHERS) === 0;
+    if (canOnlyRootWrite) return;
 
     const names = fs.readdirSync(real);
     if ((stats.mode & STICKY) !== 0 && names.length > 0)

@@ -1,4 +1,6 @@
-/** Bytes to upload, with their MD5 in base64. The store refuses bytes that were changed on the way. */
+/**
+ * Bytes to upload, with their MD5 in base64. The store refuses bytes that were changed on the way.
+ */
 export interface Part {
   readonly bytes: Uint8Array;
   readonly md5: string;
@@ -18,12 +20,16 @@ export interface ObjectStore {
   readonly name: string;
   /** Yields all objects whose keys begin with `prefix`. The order differs between stores. */
   list(prefix: string): AsyncIterable<StoredObject>;
-  /** Returns null if there is no such object. The caller must read to the end or stop the iterator. */
+  /**
+   * Returns null if there is no such object. The caller must read to the end or stop the iterator.
+   */
   get(key: string): Promise<AsyncIterable<Uint8Array> | null>;
   put(key: string, part: Part): Promise<void>;
   /** Succeeds also if there is no such object. */
   delete(key: string): Promise<void>;
-  /** Begins a multipart upload, and returns its id. The object appears when the upload is completed. */
+  /**
+   * Begins a multipart upload, and returns its id. The object appears when the upload is completed.
+   */
   createUpload(key: string): Promise<string>;
   /** Parts are numbered from 1. Returns the part's ETag. */
   uploadPart(key: string, uploadId: string, number: number, part: Part): Promise<string>;
@@ -36,7 +42,9 @@ export interface ObjectStore {
   ): Promise<void>;
   /** Discards the parts of all unfinished uploads to exactly this key. */
   abortUploads(key: string): Promise<void>;
-  /** Returns a URL to which anybody can PUT this one part for some minutes, with its Content-MD5. */
+  /**
+   * Returns a URL to which anybody can PUT this one part for some minutes, with its Content-MD5.
+   */
   signPart(key: string, uploadId: string, number: number, md5: string): Promise<string>;
   /** Returns a URL from which anybody can GET this object for some minutes. */
   signDownload(key: string): Promise<string>;
@@ -53,7 +61,9 @@ export interface StoreOptions {
   readonly maxAttempts?: number;
 }
 
-/** Reads a small object as text. Returns null if the object is missing or larger than `maxBytes`. */
+/**
+ * Reads a small object as text. Returns null if the object is missing or larger than `maxBytes`.
+ */
 export async function readText(
   store: ObjectStore,
   key: string,

@@ -50,7 +50,7 @@ export interface Preparing {
   readonly checksum: string;
 }
 
-/** What a run with --restore leaves on the managers' machines for the next run (restore/plan.ts). */
+/** What a run with --restore leaves on the managers' machines for the next run (backups/plan.ts). */
 export interface RestoreRecord {
   /** The name of the machine that gets the backup. */
   readonly founder: string;

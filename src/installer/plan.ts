@@ -76,7 +76,7 @@ export type Step =
   | { readonly kind: 'start'; readonly starts: readonly Start[] }
   /** confirm: wait for a restart of an earlier run. update: write files, without a restart. */
   | { readonly kind: 'create' | 'confirm' | 'update'; readonly machine: Reached }
-  /** The first manager gets a backup, and thereby becomes the cluster (restore/plan.ts). */
+  /** The first manager gets a backup, and thereby becomes the cluster (backups/plan.ts). */
   | { readonly kind: 'restore'; readonly machine: Reached; readonly record: RestoreRecord }
   /** A worker that has outlived its managers restarts with the addresses of the restored cluster. */
   | { readonly kind: 'rejoin'; readonly machine: Reached }

@@ -3,7 +3,9 @@
 import { type AtMostOnceCounts, RESTORE_REASON } from '../model/attempts.js';
 import { pluralize } from './output.js';
 
-/** Returns one paragraph for each check. `counts` is absent if an older release made the restore. */
+/**
+ * Returns one paragraph for each check. `counts` is absent if an older release made the restore.
+ */
 export function listTaskChecks(counts: AtMostOnceCounts | undefined): string[] {
   const { pending = 0, running = 0 } = counts ?? {};
   const checks = [

@@ -12,7 +12,8 @@ export function computeRestorePauseAlerts(state: ClusterState, nowMs: ClusterTim
   const pausedAt = state.paused.get(ALL_SERVICES);
   if (pausedAt === undefined) return [];
 
-  // The pause has the time of the backup. The restored manager records the backup's age as downtime.
+  // `pausedAt` is the time of the backup, and not the time of the restore. The cluster's clock has
+  // recorded the gap between the two as downtime, which must not count as part of the pause.
   const pausedMs = nowMs - pausedAt - downtimeSince(state.clockSegments, pausedAt);
   if (pausedMs < MAX_PAUSE_MS || isDrill(state)) return [];
 
@@ -23,7 +24,7 @@ export function computeRestorePauseAlerts(state: ClusterState, nowMs: ClusterTim
 /**
  * Whether the latest restore was a drill, which makes an independent copy of a cluster. `copyOf`
  * alone does not prove that: a copy can become the real cluster, and be restored with `--take-over`
- * a year later. Only such a takeover leaves the backup's channels switched on.
+ * a year later. Only such a takeover leaves the backup's notification channels switched on.
  */
 function isDrill({ access, notifications, recorder }: ClusterState): boolean {
   const hasKeptChannel = [...notifications.channels.values()].some(

@@ -16,7 +16,10 @@ export function requireStore({ access: { backupStore } }: ClusterState): BackupS
   return backupStore;
 }
 
-/** Opens the cluster's store. If the store is read-only for this cluster, every change will be rejected. */
+/**
+ * Opens the cluster's store. If the store is read-only for this cluster, every change will be
+ * rejected.
+ */
 export async function openClusterStore(
   state: ClusterState,
   options: Omit<StoreOptions, 'readOnly'> = {},

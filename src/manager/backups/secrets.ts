@@ -1,4 +1,8 @@
-/* In a backup, the records of secrets have no values. The header has those, sealed for the recovery key. */
+/*
+ * A backup file must not reveal the values of secrets, the store's credentials, or the targets
+ * (URLs) of notification channels. These are removed from their records, and are put into the
+ * backup's header, *sealed*: encrypted so that only the recovery key opens them.
+ */
 
 import type { LocalSnapshot } from '../../../storage/storage.js';
 import {

@@ -1,3 +1,4 @@
+/* The requests and responses for the S3-compatible store, and for the backups in that store. */
 import { type Static, Type } from 'typebox';
 import { MAX_KEPT, REGION_PATTERN } from '../../model/backups/store.js';
 import { RecoveryKeyBodySchema } from '../schemas/access.js';

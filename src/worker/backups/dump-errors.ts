@@ -1,6 +1,9 @@
 import { formatExactDuration } from '../../model/durations.js';
 
-/** A dump has written nothing for too long. Its task fails at once, so that the alert is not hours late. */
+/**
+ * A dump has written nothing for too long. Its task fails at once, so that the alert is not hours
+ * late.
+ */
 export class IdleDumpError extends Error {
   constructor(timeoutMs: number) {
     super(

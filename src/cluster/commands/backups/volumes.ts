@@ -22,7 +22,7 @@
  *              the old directories aside, and give the new directories their names.
  *
  * - The old directory is never written to or deleted. If the task ends before `done`, the old
- *   volume becomes ready again (backup-tasks.ts).
+ *   volume becomes ready again (./tasks.ts).
  * - Only the current attempt can reach `done`, and only after its directories are synced to the
  *   disk. Every attempt has its own directories, so a retry starts with empty ones.
  * - A directory is mounted only if its id is that of the volume in the state. So neither a new

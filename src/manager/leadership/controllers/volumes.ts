@@ -2,7 +2,11 @@ import { planVolumes } from '../../../scheduler/nodes/volumes.js';
 import type { Controller, ControllerContext } from './controller.js';
 import type { PlacementController } from './placement.js';
 
-/** Chooses the nodes of the volumes that services and tasks name for the first time. */
+/**
+ * Chooses the nodes of the volumes that services and tasks name for the first time. A *first
+ * writer* is a task that waits for such a volume. The scheduler shares the list of those tasks, so
+ * placement is woken whenever that list may have changed.
+ */
 export function volumeController({
   watches,
   usage,

@@ -51,6 +51,10 @@ export const listWrittenBy = (service: Service): string[] =>
     readOnly ? [] : name,
   );
 
+/** The services whose running version writes to this volume, sorted by id. */
+export const listWritingServices = (state: ClusterState, name: string): Service[] =>
+  listServicesOn(state, [name]).filter((service) => listWrittenBy(service).includes(name));
+
 /**
  * The volumes that must be restored on a node if `name` is, beginning with `name`. A volume that is
  * on another node must follow if something mounts both volumes, or if their application has

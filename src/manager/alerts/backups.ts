@@ -1,3 +1,4 @@
+/* The alerts about the backups of the cluster's state. */
 import { type Alert, createAlert } from '../../model/alert.js';
 import { formatStore, getOverdueMs } from '../../model/backups/store.js';
 import { formatDuration } from '../../model/durations.js';
@@ -19,12 +20,15 @@ export function computeBackupAlerts({ replica, backups, config }: AlertSources):
     return [createAlert('backupFailing', config.name, text), ...alerts];
   }
 
+  // The only managers that are configured to make backups may all be down.
   const name = monitor.listFlags().find(({ flags }) => flags?.backupEveryMs)?.name;
-  if (backups || active.length > 0 || name === undefined) return alerts;
+  const isAnyManagerBackingUp = Boolean(backups) || active.length > 0;
+  if (isAnyManagerBackingUp || name === undefined) return alerts;
   const text = `No backups are made, because no manager with --backup-every is in service: start manager ${name}, or start the other managers with the backup flags too.`;
   return [createAlert('backupFailing', name, text)];
 }
 
+/** The backups that the leader uploads to the store. Returns only the most serious alert. */
 export function computeStoreAlerts({ replica, storeBackups }: AlertSources): Alert[] {
   const store = replica.state.access.backupStore;
   if (store === undefined || store.isReadOnly) return [];
@@ -56,11 +60,12 @@ export function computeStoreAlerts({ replica, storeBackups }: AlertSources): Ale
 /** Returns null unless a backup would omit the values of secrets. */
 export function findBackupWarning({ replica: { state }, config }: AlertSources): string | null {
   const hasChannel = [...state.notifications.channels.values()].some(({ target }) => target);
-  if ((state.secrets.available.size === 0 && !hasChannel) || state.access.recoveryKey !== null)
-    return null;
-  return config.isDevelopment
-    ? null
-    : `Backups omit the values of secrets${hasChannel ? ' and the URLs of channels' : ''}, because the cluster has no recovery key: create one with quorate backup key.`;
+  const hasSecrets = state.secrets.available.size > 0 || hasChannel;
+  const omitsSecrets = hasSecrets && state.access.recoveryKey === null;
+  if (!omitsSecrets || config.isDevelopment) return null;
+
+  const andChannels = hasChannel ? ' and the URLs of channels' : '';
+  return `Backups omit the values of secrets${andChannels}, because the cluster has no recovery key: create one with quorate backup key.`;
 }
 
 export function computeSecretAlerts(sources: AlertSources): Alert[] {

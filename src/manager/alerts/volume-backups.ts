@@ -1,3 +1,4 @@
+/* The alerts for volumes whose backups fail, are overdue, or have suddenly become much smaller. */
 import {
   findLastBackup,
   hasHealthyInstance,
@@ -8,6 +9,7 @@ import { findVolumeProblem } from '../../cluster/queries/volumes.js';
 import { ALL_SERVICES } from '../../cluster/state/queues/paused.js';
 import type { ClusterState } from '../../cluster/state/state.js';
 import { type Alert, createAlert } from '../../model/alert.js';
+import { getDumpCommands } from '../../model/backups/volumes.js';
 import { formatBytes } from '../../model/bytes.js';
 import { formatDuration } from '../../model/durations.js';
 import { must } from '../../model/invariant.js';
@@ -81,7 +83,7 @@ function explainDelay(state: ClusterState, name: string, scope: Scope): string {
     return `node ${volume.nodeId} makes only ${MAX_BACKUPS_PER_NODE} backups at a time, and is still busy with ${others.join(' and ')}`;
   }
 
-  const { commands } = policy || {};
+  const commands = getDumpCommands(policy);
   if (commands && !hasHealthyInstance(state, commands.service))
     return `service ${commands.service}, which makes the dump, has no healthy instance`;
   return failure?.reason ?? 'the next backup is about to begin';

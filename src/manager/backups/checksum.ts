@@ -9,7 +9,10 @@ import { crc32 } from 'node:zlib';
 
 const GZIP_HEADER = Buffer.from([0x1f, 0x8b, 8, 0, 0, 0, 0, 0, 0, 0xff]);
 const TEXT_BYTES = 72;
-export const TRAILER_BYTES = GZIP_HEADER.length + 5 + TEXT_BYTES + 8;
+const BLOCK_HEADER_BYTES = 5;
+/** A gzip member ends with the CRC-32 and the length of its content. */
+const GZIP_END_BYTES = 8;
+export const TRAILER_BYTES = GZIP_HEADER.length + BLOCK_HEADER_BYTES + TEXT_BYTES + GZIP_END_BYTES;
 
 /**
  * Encodes the trailer. `hash` must cover all bytes before the trailer. The trailer is not
@@ -23,7 +26,7 @@ export function encodeTrailer(hash: Hash): Buffer {
   block.writeUInt16LE(text.length, 1);
   block.writeUInt16LE(~text.length & 0xffff, 3);
 
-  const end = Buffer.alloc(8);
+  const end = Buffer.alloc(GZIP_END_BYTES);
   end.writeUInt32LE(crc32(text), 0);
   end.writeUInt32LE(text.length, 4);
   return Buffer.concat([GZIP_HEADER, block, text, end]);
@@ -32,13 +35,14 @@ export function encodeTrailer(hash: Hash): Buffer {
 /** Checks a whole file, whose bytes are added in order. */
 export class ChecksumVerifier {
   readonly #hash = createHash('sha256');
+  /** The last bytes so far. They are not hashed yet, because they may be the trailer. */
   #tail: Buffer = Buffer.alloc(0);
 
   add(bytes: Uint8Array): void {
     const seen = Buffer.concat([this.#tail, bytes]);
-    const before = Math.max(0, seen.length - TRAILER_BYTES);
-    this.#hash.update(seen.subarray(0, before));
-    this.#tail = seen.subarray(before);
+    const hashedBytes = Math.max(0, seen.length - TRAILER_BYTES);
+    this.#hash.update(seen.subarray(0, hashedBytes));
+    this.#tail = seen.subarray(hashedBytes);
   }
 
   /** Must be called once, after the last byte. */

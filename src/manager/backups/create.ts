@@ -1,3 +1,7 @@
+/*
+ * Makes a backup of the cluster's state from a snapshot of a manager's storage. file.ts has the
+ * format.
+ */
 import type { LocalSnapshot, SnapshotOptions, Storage } from '../../../storage/storage.js';
 import {
   ACCESS_KEY,
@@ -33,7 +37,7 @@ import {
 export const PROGRESS_PERIOD_MS = 600_000;
 export const MIN_BYTES_PER_PERIOD = 16 << 20;
 
-export interface BackupSource {
+export interface BackupContext {
   readonly replica: Replica;
   readonly clock: Clock;
   readonly version: string;
@@ -48,7 +52,7 @@ export async function createBackup({
   replica,
   clock,
   version,
-}: BackupSource): Promise<AsyncIterable<Uint8Array>> {
+}: BackupContext): Promise<AsyncIterable<Uint8Array>> {
   await replica.read();
   await replica.flush();
   const { clusterId, name } = replica.config;
@@ -56,7 +60,7 @@ export async function createBackup({
 }
 
 /** The manager whose storage is backed up. */
-interface BackupOrigin extends Omit<BackupSource, 'replica'> {
+interface BackupOrigin extends Omit<BackupContext, 'replica'> {
   readonly clusterId: string;
   readonly name: string;
 }
@@ -93,6 +97,7 @@ async function createHeader(
   const record = snapshot.get(ACCESS_KEY);
   const { counts, version } = counters === undefined ? createState() : decodeMeta(counters);
   const { cas, recoveryKey } = record === undefined ? createState().access : decodeAccess(record);
+  const canSealCas = cas.length > 0 && recoveryKey !== null;
 
   return {
     format: BACKUP_FORMAT,
@@ -103,15 +108,15 @@ async function createHeader(
     tasks: counts,
     clusterVersion: version.number,
     tls: cas.length > 0,
-    cas:
-      cas.length === 0 || recoveryKey === null
-        ? null
-        : encryptFor(recoveryKey, JSON.stringify(cas)),
+    cas: canSealCas ? encryptFor(recoveryKey, JSON.stringify(cas)) : null,
     ...(await sealSecrets(snapshot, recoveryKey)),
   };
 }
 
-/** Removes the CAs, the store's credentials, the values of secrets and the URLs of channels. The header has them encrypted. */
+/**
+ * Removes the CAs, the store's credentials, the values of secrets and the URLs of channels. The
+ * header has them encrypted.
+ */
 function withoutKeys(key: string, value: Uint8Array): Uint8Array {
   if (key === ACCESS_KEY)
     return encodeAccess({ ...withCredentials(decodeAccess(value), null), cas: [] });
@@ -122,8 +127,8 @@ function withoutKeys(key: string, value: Uint8Array): Uint8Array {
 /** Yields the chunks. Closes the snapshot after the last, or when the reader has stalled. */
 function closeAfter(snapshot: LocalSnapshot, clock: Clock): AsyncIterable<Uint8Array> {
   const chunks = snapshot.chunks()[Symbol.asyncIterator]();
-  let reading = false;
-  let timedOut = false;
+  let isReading = false;
+  let hasStalled = false;
 
   const close = async (): Promise<void> => {
     // End the iterator first, because it keeps the snapshot open.
@@ -133,25 +138,26 @@ function closeAfter(snapshot: LocalSnapshot, clock: Clock): AsyncIterable<Uint8A
 
   let bytesInPeriod = 0;
   const checkProgress = (): void => {
-    timedOut = bytesInPeriod < MIN_BYTES_PER_PERIOD;
+    hasStalled = bytesInPeriod < MIN_BYTES_PER_PERIOD;
     bytesInPeriod = 0;
-    if (!timedOut) timer = clock.after(PROGRESS_PERIOD_MS, checkProgress);
-    else if (!reading) close().catch(() => undefined);
+    if (!hasStalled) timer = clock.after(PROGRESS_PERIOD_MS, checkProgress);
+    // During a read, the generator below closes the snapshot instead.
+    else if (!isReading) close().catch(() => undefined);
   };
   let timer = clock.after(PROGRESS_PERIOD_MS, checkProgress);
 
   return (async function* () {
     try {
       for (;;) {
-        if (timedOut)
+        if (hasStalled)
           throw new QuorateError(
             'overloaded',
             `the backup was stopped after ${PROGRESS_PERIOD_MS / 60_000} minutes with almost no progress: write it to a faster disk or network`,
           );
 
-        reading = true;
+        isReading = true;
         const { done, value } = await chunks.next();
-        reading = false;
+        isReading = false;
         if (done === true) return;
         bytesInPeriod += value.length;
         yield value;

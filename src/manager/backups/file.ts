@@ -121,41 +121,40 @@ export async function openBackup(
       `${path} is not a complete backup: it was truncated or changed, or is another kind of file. Nothing was changed; use another backup`,
     );
 
-  const content = (): ByteReader => {
+  const openContent = (): ByteReader => {
     const gunzip = createGunzip({ chunkSize: 256 << 10 });
     pipeline(takeBytes(file.read(), bytes - TRAILER_BYTES), gunzip, () => {});
     return new ByteReader(gunzip as AsyncIterable<Buffer>);
   };
 
-  const first = content();
-  const header = parseHeader(path, await first.line());
-  await first.close();
+  const reader = openContent();
+  const header = parseHeader(path, await reader.line());
+  await reader.close();
 
-  return {
-    header,
-    bytes,
-    async *chunks() {
-      const all = content();
-      try {
-        await all.line();
-        for (
-          let length = await all.take(LENGTH_BYTES);
-          length !== null;
-          length = await all.take(LENGTH_BYTES)
-        ) {
-          const chunk = await all.take(length.readUInt32BE());
-          if (chunk === null)
-            throw new BackupError(
-              'backupDamaged',
-              `${path} ends within a chunk, although its checksum is right: it was written by a faulty program. Use another backup`,
-            );
-          yield chunk;
-        }
-      } finally {
-        await all.close();
-      }
-    },
-  };
+  return { header, bytes, chunks: () => readChunks(path, openContent) };
+}
+
+async function* readChunks(path: string, openContent: () => ByteReader): AsyncIterable<Uint8Array> {
+  const reader = openContent();
+  try {
+    // Skip the header.
+    await reader.line();
+
+    for (;;) {
+      const length = await reader.take(LENGTH_BYTES);
+      if (length === null) return;
+
+      const chunk = await reader.take(length.readUInt32BE());
+      if (chunk === null)
+        throw new BackupError(
+          'backupDamaged',
+          `${path} ends within a chunk, although its checksum is right: it was written by a faulty program. Use another backup`,
+        );
+      yield chunk;
+    }
+  } finally {
+    await reader.close();
+  }
 }
 
 async function* takeBytes(
@@ -170,7 +169,10 @@ async function* takeBytes(
   }
 }
 
-/** Reads only the header from the bytes of a backup, and does not check the rest. `name` is for errors. */
+/**
+ * Reads only the header from the bytes of a backup, and does not check the rest. `name` is for
+ * errors.
+ */
 export async function readBackupHeader(
   name: string,
   bytes: AsyncIterable<Uint8Array>,

@@ -34,7 +34,7 @@ export async function openPlainFile(path: string, keys: readonly string[]): Prom
 }
 
 function findIdentity(path: string, header: Uint8Array, keys: readonly string[]): string {
-  const key = keys.find((each) => openFileKey(header, each) !== null);
+  const key = keys.find((candidate) => openFileKey(header, candidate) !== null);
   if (key !== undefined) return toAgeIdentity(key);
 
   const problem = keys.length === 0 ? 'is encrypted' : 'is encrypted for another recovery key';

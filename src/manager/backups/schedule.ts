@@ -1,3 +1,4 @@
+/* The automatic backups that each manager writes to the directory in its --backup-to. */
 import * as fsp from 'node:fs/promises';
 import { join } from 'node:path';
 import { createDirectory } from '../../../storage/directory.js';
@@ -6,11 +7,14 @@ import type { Timer } from '../../shared/clock.js';
 import type { Logger } from '../../shared/logger.js';
 import { getLargest } from '../shared/cluster-flags.js';
 import type { BackupPlan } from '../shared/config.js';
-import { type BackupSource, createBackup, PROGRESS_PERIOD_MS } from './create.js';
+import { type BackupContext, createBackup, PROGRESS_PERIOD_MS } from './create.js';
 import { PART_SUFFIX, saveBackup } from './file.js';
 
 const CHECK_INTERVAL_MS = 10_000;
-/** The managers check at different moments, so one check would not keep their turns apart. */
+/**
+ * A follower waits this many checks for each manager whose turn comes earlier. The managers check
+ * at different moments, so a single check would not keep their turns apart.
+ */
 const CHECKS_PER_TURN = 2;
 const RETRY_MS = 60_000;
 /** A backup of another manager may be this far in the future, because clocks differ. */
@@ -38,11 +42,12 @@ export interface BackupSchedule {
  * next backup is due, also after a restart.
  *
  * The managers cannot tell whether they share the directory, so they take turns. The leader goes
- * first, and each follower waits for a few more checks. In a shared directory, a follower then finds
- * the new file, and has nothing to do. In a directory of its own, the follower makes a backup too.
+ * first, and each follower waits for a few more checks. In a shared directory, a follower then
+ * finds the new file, and has nothing to do. In a directory of its own, the follower makes a backup
+ * too.
  */
 export function scheduleBackups(
-  source: BackupSource & { readonly logger: Logger },
+  source: BackupContext & { readonly logger: Logger },
   plan: BackupPlan,
 ): BackupSchedule {
   const { replica, clock, logger } = source;
@@ -57,22 +62,22 @@ export function scheduleBackups(
     const { leadership, leaderId, monitor, config } = replica;
     if (leadership !== null) return true;
 
-    const before = monitor
+    const managersAhead = monitor
       .listBackupManagers()
       .filter(({ id }) => id === leaderId || id < config.serverId);
-    if (dueChecks <= CHECKS_PER_TURN * before.length) return false;
+    if (dueChecks <= CHECKS_PER_TURN * managersAhead.length) return false;
     return !(await isBeingWritten(plan.directory, prefix, clock.wallMs()));
   };
 
   const backUpIfDue = async (): Promise<void> => {
-    if (replica.leadership === null && replica.leader === null) return;
+    const hasLeader = replica.leadership !== null || replica.leader !== null;
+    if (!hasLeader) return;
 
     await createDirectory(plan.directory);
     const nowMs = clock.wallMs();
-    stats.newestAt =
-      (await listBackups(plan.directory, prefix))
-        .map(({ at }) => at)
-        .findLast((at) => at <= nowMs + CLOCK_SKEW_MS) ?? null;
+    const files = await listBackupFiles(plan.directory, prefix);
+    stats.newestAt = files.findLast(({ at }) => at <= nowMs + CLOCK_SKEW_MS)?.at ?? null;
+
     const isDue = stats.newestAt === null || nowMs - stats.newestAt >= plan.everyMs;
     dueChecks = isDue ? dueChecks + 1 : 0;
     if (!isDue || !(await isOwnTurn())) return;
@@ -97,14 +102,16 @@ export function scheduleBackups(
   };
 
   const removeOld = async (nowMs: WallTime): Promise<void> => {
-    // Backups from before the clock was set back sort last, and must not displace newer ones.
-    const old = (await listBackups(plan.directory, prefix))
-      .filter(({ at }) => at <= nowMs + CLOCK_SKEW_MS)
-      .slice(0, -Math.max(plan.keep, getLargest(replica.monitor.listFlags(), 'backupKeep')));
-    // Partial files of crashed managers. Newer ones may still be in progress.
-    const abandoned = (await listBackups(plan.directory, prefix, PART_SUFFIX)).filter(
-      ({ at }) => at < nowMs - 2 * PROGRESS_PERIOD_MS,
-    );
+    const files = await listBackupFiles(plan.directory, prefix);
+    // Managers that share a directory must not delete what another manager wants to keep.
+    const keepCount = Math.max(plan.keep, getLargest(replica.monitor.listFlags(), 'backupKeep'));
+    // Backups from before the clock was set back sort last, and must not displace newer backups.
+    const old = files.filter(({ at }) => at <= nowMs + CLOCK_SKEW_MS).slice(0, -keepCount);
+
+    // A manager that crashes leaves a partial file, but a recent partial file may be in progress.
+    const partialFiles = await listBackupFiles(plan.directory, prefix, PART_SUFFIX);
+    const abandoned = partialFiles.filter(({ at }) => at < nowMs - 2 * PROGRESS_PERIOD_MS);
+
     for (const { name } of [...old, ...abandoned])
       await fsp.rm(join(plan.directory, name), { force: true });
   };
@@ -156,7 +163,7 @@ const formatTimestamp = (wallMs: WallTime): string =>
     .replaceAll(':', '-');
 
 /** This cluster's backups, oldest first. With PART_SUFFIX, only the unfinished ones. */
-async function listBackups(
+async function listBackupFiles(
   directory: string,
   prefix: string,
   extraSuffix = '',
@@ -178,7 +185,7 @@ async function isBeingWritten(
   prefix: string,
   nowMs: WallTime,
 ): Promise<boolean> {
-  for (const { name } of await listBackups(directory, prefix, PART_SUFFIX)) {
+  for (const { name } of await listBackupFiles(directory, prefix, PART_SUFFIX)) {
     // A file that has vanished since the listing has just been finished.
     const stats = await fsp.stat(join(directory, name)).catch(() => null);
     if (stats === null || Math.abs(nowMs - stats.mtimeMs) < CLOCK_SKEW_MS) return true;

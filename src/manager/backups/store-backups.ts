@@ -25,13 +25,13 @@ import { atNextPeriod, type Timer } from '../../shared/clock.js';
 import type { Logger } from '../../shared/logger.js';
 import type { Random } from '../../shared/random.js';
 import { openClusterStore, requireStore } from './cluster-store.js';
-import { type BackupSource, createBackup } from './create.js';
+import { type BackupContext, createBackup } from './create.js';
 
 const CHECK_MS = 10_000;
 const RETRY_MS = 60_000;
 const RECORD_BYTES = 1024;
 
-export interface StoreBackupsOptions extends BackupSource {
+export interface StoreBackupsOptions extends BackupContext {
   readonly random: Random;
   readonly logger: Logger;
 }
@@ -78,7 +78,8 @@ export class StoreBackups {
   /** Why the last attempt with the current settings has failed, or null. */
   get error(): Error | null {
     const { backupStore } = this.#options.replica.state.access;
-    return this.#failure?.store === backupStore ? (this.#failure?.error ?? null) : null;
+    const failure = this.#failure;
+    return failure !== null && failure.store === backupStore ? failure.error : null;
   }
 
   /** Asks for a backup now, even if the last attempt has only just failed. */
@@ -122,10 +123,8 @@ export class StoreBackups {
     if (isIdle && waitMs <= 0) this.#begin(store);
 
     const wake = () => this.wake();
-    this.#timer =
-      waitMs > 0 && waitMs < CHECK_MS
-        ? clock.after(waitMs, wake)
-        : atNextPeriod(clock, CHECK_MS, wake);
+    const isDueSoon = waitMs > 0 && waitMs < CHECK_MS;
+    this.#timer = isDueSoon ? clock.after(waitMs, wake) : atNextPeriod(clock, CHECK_MS, wake);
   }
 
   /** Resolves when no backup is being uploaded any more. */
@@ -138,10 +137,11 @@ export class StoreBackups {
 
   /** The error of an attempt that began after the request, or null. */
   #findRequestError(): Error | null {
-    const [failure, request] = [this.#failure, this.#request];
-    return failure && request && failure.attempt >= request.firstAttempt ? failure.error : null;
+    if (this.#failure === null || this.#request === null) return null;
+    return this.#failure.attempt >= this.#request.firstAttempt ? this.#failure.error : null;
   }
 
+  /** The time until the next backup should begin. It is 0 or less if a backup is due. */
   #getWaitMs(store: BackupStore): number {
     const { replica, clock } = this.#options;
     const { last } = store;
@@ -150,7 +150,8 @@ export class StoreBackups {
     if (isRequested && this.#findRequestError() === null) return 0;
     if (failure !== null) return failure.retryAt - clock.nowMs();
 
-    // A key is usually replaced because it was lost, and then no existing backup can be opened.
+    // A backup is due at once after a restore, and after the recovery key was replaced. A key is
+    // usually replaced because it was lost, and then no existing backup can be opened.
     const isUsable =
       last?.source.timeline === formatTimeline(replica.members.book.timeline) &&
       last.recipient === toRecipient(replica.state.access.recoveryKey ?? '');
@@ -188,7 +189,8 @@ export class StoreBackups {
     await replica.read();
     if (replica.state.access.backupStore !== settings) return;
 
-    const [startedAt, startedMs] = [replica.clusterMs(), clock.nowMs()];
+    const startedAt = replica.clusterMs();
+    const startedMs = clock.nowMs();
     const store = await openClusterStore(replica.state, { signal });
     try {
       const backup = await uploadState(this.#options, store);

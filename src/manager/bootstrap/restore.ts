@@ -1,3 +1,9 @@
+/*
+ * Fills a manager's data directory from a backup. The backup becomes the manager's snapshot, and a
+ * few log entries after the snapshot begin a new *timeline*, which is a period of the cluster's
+ * life that the managers of earlier periods cannot join. Those entries make this manager the only
+ * member, pause the cluster, and declare all nodes lost.
+ */
 import { v4 } from 'uuid';
 import { plus, type ServerId, serverId, term, type WriteSeq } from '../../../raft/ids.js';
 import { UNKNOWN_CLUSTER } from '../../../raft/membership.js';
@@ -72,14 +78,17 @@ function openBox<Content>(box: EncryptedBox, recoveryKey: string): Content {
   return JSON.parse(text) as Content;
 }
 
-/** The CAs of the backup's cluster, if `directory` still has them with their keys. Otherwise null. */
+/**
+ * The CAs of the backup's cluster, if `directory` still has them with their keys. Otherwise null.
+ */
 export function readStoredCas(
   { clusterId }: BackupHeader,
   directory: string,
 ): readonly CertificateAuthority[] | null {
   const cas = readKeyring(directory)?.cas ?? [];
   const newest = cas.at(-1);
-  return newest !== undefined && newest.key !== '' && isCaOf(newest, clusterId) ? cas : null;
+  const hasPrivateKey = newest !== undefined && newest.key !== '';
+  return hasPrivateKey && isCaOf(newest, clusterId) ? cas : null;
 }
 
 export interface RestoreOptions {
@@ -107,8 +116,11 @@ export interface RestoreOptions {
 
 /** What the operator must be told about the records of a backup. */
 export interface RestoreFindings {
+  /** The ids of the secrets that have no value. */
   readonly missingSecrets: string[];
+  /** The notification channels that are switched off, because they have no URL. */
   readonly offChannels: string[];
+  /** How many unfinished tasks have `maxAttempts: 1`. */
   readonly atMostOnce: AtMostOnceCounts;
 }
 
@@ -229,8 +241,9 @@ export function planTimeline(
 }
 
 /**
- * Decides which records of a backup are restored, and with which values. As the records pass through
- * `filter` and `mapValue`, the editor collects the timeline's first commands, and its findings.
+ * Decides which records of a backup are restored, and with which values. As the records pass
+ * through `filter` and `mapValue`, the editor collects the timeline's first commands, and its
+ * findings.
  */
 function createRecordEditor({ takeOver, secrets, wallMs }: TimelineOptions) {
   const isIndependent = takeOver === undefined;
@@ -247,6 +260,7 @@ function createRecordEditor({ takeOver, secrets, wallMs }: TimelineOptions) {
     if (key.startsWith(UNFINISHED_RANGE.gte)) countAtMostOnce(atMostOnce, value);
 
     const kind = findEntityKind(key);
+    // An independent copy must not accept the tokens and workers of the original cluster.
     if (key === ACCESS_KEY || kind === NODE_OWNERS) return !isIndependent;
     if (kind !== NODES) return true;
 

@@ -1,11 +1,7 @@
-import {
-  findLastBackup,
-  isBackupOverdue,
-  listBackedUp,
-} from '../../cluster/queries/backups.js';
+import { findLastBackup, isBackupOverdue, listBackedUp } from '../../cluster/queries/backups.js';
 import type { ClusterState } from '../../cluster/state/state.js';
+import { type VolumeBackups, isUndeclared } from '../../model/backups/volumes.js';
 import type { ClusterTime } from '../../model/time.js';
-import type { VolumeBackups } from '../../model/backups/volumes.js';
 import type { VolumeBackupStatus } from '../../protocol/backups/volume-schemas.js';
 
 /** The status of each volume whose file says something about backups, by the volume's name. */
@@ -14,10 +10,11 @@ export function summarizeVolumeBackups(
   nowMs: ClusterTime,
 ): Map<string, VolumeBackupStatus> {
   const active = new Set(listBackedUp(state));
+  const hasWritableStore = state.access.backupStore?.isReadOnly === false;
 
   const getState = (record: VolumeBackups): VolumeBackupStatus['state'] => {
     if (!record.policy) return 'off';
-    if (state.access.backupStore?.isReadOnly !== false) return 'noStore';
+    if (!hasWritableStore) return 'noStore';
     if (active.has(record) && isBackupOverdue(state, record, nowMs)) return 'overdue';
     if (active.has(record) && record.failure !== null) return 'failing';
     return findLastBackup(state, record) === null ? 'waiting' : 'ok';
@@ -26,7 +23,7 @@ export function summarizeVolumeBackups(
   const statuses = new Map<string, VolumeBackupStatus>();
   for (const record of state.volumes.backups.values()) {
     const { name, policy, failure, taskId } = record;
-    if (policy === null || !state.volumes.byName.has(name)) continue;
+    if (isUndeclared(policy) || !state.volumes.byName.has(name)) continue;
     const last = findLastBackup(state, record);
     statuses.set(name, {
       state: getState(record),

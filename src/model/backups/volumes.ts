@@ -46,6 +46,14 @@ export interface BackupPolicy {
 /** False means that the file says `backup: false`, and null that the file says nothing. */
 export type DeclaredPolicy = BackupPolicy | false | null;
 
+export const hasOptedOut = (policy: DeclaredPolicy | undefined): policy is false =>
+  policy === false;
+export const isUndeclared = (policy: DeclaredPolicy): policy is null => policy === null;
+
+/** Returns null unless the policy saves the volume as a dump. */
+export const getDumpCommands = (policy: DeclaredPolicy | undefined): DumpCommands | null =>
+  policy ? policy.commands : null;
+
 export interface LastBackup {
   readonly id: string;
   readonly createdAt: WallTime;

@@ -1,3 +1,7 @@
+/*
+ * The routes that list, create, move and delete volumes. Only a worker can see or change the files,
+ * so a move or a deletion waits a few seconds for the worker to declare what is on its disk.
+ */
 import {
   findCopy,
   findCopyDefect,
@@ -40,14 +44,31 @@ function lacksCopy(
   nodeId: NodeId,
   allowOutdated: boolean,
 ): boolean {
-  const [volume, node] = [state.volumes.byName.get(name), state.nodes.get(nodeId)];
+  const volume = state.volumes.byName.get(name);
+  const node = state.nodes.get(nodeId);
   if (volume === undefined || node?.state !== 'ready') return false;
 
-  // To undo a restore, a user swaps two directories on the volume's own node, and then asks for a move.
-  // The worker may not have noticed the swap yet.
+  // To undo a restore, a user swaps two directories on the volume's own node, and then asks for a
+  // move. The worker may not have noticed the swap yet.
   if (node.readyVolumes.includes(name)) return allowOutdated;
+
   const copy = findCopy(state, node, name);
-  return copy === undefined || (!allowOutdated && findCopyDefect(volume, copy) !== null);
+  if (copy === undefined) return true;
+  return !allowOutdated && findCopyDefect(volume, copy) !== null;
+}
+
+function getViewState(
+  state: ClusterState,
+  volume: Volume,
+  problem: string | null,
+): VolumeView['state'] {
+  if (state.volumes.findRestoreTask(volume.name) !== null) return 'restoring';
+  if (volume.state === 'creating') return 'creating';
+  if (problem === null) return 'ready';
+
+  const node = state.nodes.get(volume.nodeId);
+  if (node?.state !== 'ready') return 'unavailable';
+  return isHome(node, volume) ? 'outdated' : 'missing';
 }
 
 function toVolumeView(
@@ -57,131 +78,135 @@ function toVolumeView(
 ): VolumeView {
   const { name, nodeId } = volume;
   const problem = findVolumeProblem(state, volume);
-  const node = state.nodes.get(nodeId);
-  const unusable =
-    node?.state !== 'ready' ? 'unavailable' : isHome(node, volume) ? 'outdated' : 'missing';
-  const usual = volume.state === 'creating' ? 'creating' : problem === null ? 'ready' : unusable;
   return {
     name,
     ...(volume.application && { application: volume.application }),
     nodeId,
-    state: state.volumes.findRestoreTask(name) === null ? usual : 'restoring',
+    state: getViewState(state, volume, problem),
     problem,
     createdAt: toWallTime(state.clockSegments, volume.createdAt),
     ...(backup && { backup }),
   };
 }
 
-type Deleted = Pick<Volume, 'name' | 'id' | 'nodeId'>;
+type DeletedVolume = Pick<Volume, 'name' | 'id' | 'nodeId'>;
 
 /** What is known about the files of a deleted volume. `isFinal` means that waiting is pointless. */
 function describeDeletion(
   { state, leadership }: Replica,
-  volume: Deleted,
+  volume: DeletedVolume,
 ): VolumeDeletion & { readonly isFinal: boolean } {
   const { nodeId } = volume;
-  const pending = (detail: string, isFinal: boolean) => ({
-    data: 'pending' as const,
-    detail,
-    isFinal,
-  });
+  const inProgress = (detail: string) => ({ data: 'pending' as const, detail, isFinal: false });
+  const unconfirmed = (detail: string) => ({ data: 'pending' as const, detail, isFinal: true });
 
   if (leadership === null)
-    return pending(
-      `the worker of node ${nodeId} has not confirmed that the files are removed`,
-      true,
+    return unconfirmed(`the worker of node ${nodeId} has not confirmed that the files are removed`);
+
+  // The volume's record stays until the worker no longer declares the volume.
+  if (state.volumes.get(volume) !== undefined) {
+    const isConnected = leadership.watches.get(nodeId) !== undefined;
+    if (isConnected || state.nodes.get(nodeId)?.state === 'ready')
+      return inProgress(
+        `its files are still on node ${nodeId}, whose worker has not removed them yet`,
+      );
+    return unconfirmed(
+      `node ${nodeId} is down, and ALL FILES OF THE VOLUME WILL BE ERASED when that node returns. If you create the volume on another node before then, the files will be set aside instead. To get the volume back from a backup, use quorate volumes restore ${volume.name} --node NODE`,
     );
+  }
 
-  if (state.volumes.get(volume) !== undefined)
-    return leadership.watches.get(nodeId) === undefined &&
-      state.nodes.get(nodeId)?.state !== 'ready'
-      ? pending(
-          `node ${nodeId} is down, and ALL FILES OF THE VOLUME WILL BE ERASED when that node returns. If you create the volume on another node before then, the files will be set aside instead. To get the volume back from a backup, use quorate volumes restore ${volume.name} --node NODE`,
-          true,
-        )
-      : pending(
-          `its files are still on node ${nodeId}, whose worker has not removed them yet`,
-          false,
-        );
-
+  // The worker has renamed the directory, and reports it as a leftover until all files are gone.
   const leftovers = leadership.nodeProblems.get(nodeId)?.volumeLeftovers;
   if (leftovers === undefined)
-    return pending(
+    return unconfirmed(
       `only the log of the worker on node ${nodeId} says whether all files were removed`,
-      true,
     );
 
   const leftover = leftovers.find(({ path }) => path.endsWith(toLeftoverName(volume)));
   if (leftover === undefined) return { data: 'removed', detail: null, isFinal: true };
+
   const { path, error } = leftover;
   if (error === null)
-    return pending(
+    return inProgress(
       `node ${nodeId} is still removing ${path}. If that fails, quorate status will say so`,
-      false,
     );
   const detail = `its files remain in ${path} on node ${nodeId} (${error}): remove that directory as root`;
   return { data: 'left', detail, isFinal: true };
 }
 
-export function volumeHandlers({ replica, clock }: HandlersOptions) {
-  const getView = (name: string, caller: Caller | null): VolumeView => {
-    const { state } = replica;
-    const volume = state.volumes.byName.get(name);
-    if (volume === undefined || !inScope(caller?.queues, name)) throw volumeNotFound(name);
-    const backup = summarizeVolumeBackups(state, replica.clusterMs()).get(name);
-    return {
-      ...toVolumeView(state, volume, backup),
-      usedBy: listVolumeUsers(state, name, caller?.queues),
-    };
+function getView(replica: Replica, name: string, caller: Caller | null): VolumeView {
+  const { state } = replica;
+  const volume = state.volumes.byName.get(name);
+  if (volume === undefined || !inScope(caller?.queues, name)) throw volumeNotFound(name);
+  const backup = summarizeVolumeBackups(state, replica.clusterMs()).get(name);
+  return {
+    ...toVolumeView(state, volume, backup),
+    usedBy: listVolumeUsers(state, name, caller?.queues),
   };
+}
 
-  const waitForRemoval = async (volume: Deleted, untilMs: number): Promise<VolumeDeletion> => {
-    for (; ; await sleep(clock, REMOVAL_POLL_MS)) {
-      const { isFinal, ...deletion } = describeDeletion(replica, volume);
-      if (isFinal || clock.nowMs() >= untilMs) return deletion;
-    }
-  };
+async function waitForRemoval(
+  { replica, clock }: HandlersOptions,
+  volume: DeletedVolume,
+  untilMs: number,
+): Promise<VolumeDeletion> {
+  for (;;) {
+    const { isFinal, ...deletion } = describeDeletion(replica, volume);
+    if (isFinal || clock.nowMs() >= untilMs) return deletion;
+    await sleep(clock, REMOVAL_POLL_MS);
+  }
+}
 
-  /**
-   * Deletes a copy that a worker has set aside. The request is deliberately not stored in the
-   * state, so that a copy is never deleted long after somebody asked for the deletion.
-   */
-  const deleteCopy = async (name: string, id: string, caller: Caller | null) => {
-    await replica.read();
-    const find = () =>
-      listSetAsideCopies(replica.state, caller?.queues).find(
-        (each) => each.name === name && each.id === id,
-      );
-    const copy = find();
-    if (copy === undefined) throw volumeNotFound(`${name}@${id}`);
+/**
+ * Deletes a copy that a worker has set aside. The request is deliberately not stored in the
+ * state, so that a copy is never deleted long after somebody asked for the deletion.
+ */
+async function deleteCopy(
+  options: HandlersOptions,
+  name: string,
+  id: string,
+  caller: Caller | null,
+) {
+  const { replica, clock } = options;
+  await replica.read();
+  const find = () =>
+    listSetAsideCopies(replica.state, caller?.queues).find(
+      (copy) => copy.name === name && copy.id === id,
+    );
+  const copy = find();
+  if (copy === undefined) throw volumeNotFound(`${name}@${id}`);
 
-    const { nodeId, path } = copy;
-    const { watches } = requireLeadership(replica);
-    if (watches.get(nodeId) === undefined)
-      throw new QuorateError(
-        'volumeConflict',
-        `the copy is on node ${nodeId}, whose worker is not connected: try again when that node is back`,
-      );
+  const { nodeId, path } = copy;
+  const { watches } = requireLeadership(replica);
+  if (watches.get(nodeId) === undefined)
+    throw new QuorateError(
+      'volumeConflict',
+      `the copy is on node ${nodeId}, whose worker is not connected: try again when that node is back`,
+    );
 
-    // Propose the note without the caller's scope, because `apply` would refuse a note from a
-    // team's token. `find` has already checked the scope.
-    const note = { type: 'note', action: 'deleteVolume', kind: 'volume', id: name } as const;
-    await replica.propose([{ ...note, actor: getActor(caller) }], COMMAND_BYTES);
-    const { revision } = replica.state;
+  // Propose the note without the caller's scope, because `apply` would refuse a note from a
+  // team's token. `find` has already checked the scope.
+  const note = { type: 'note', action: 'deleteVolume', kind: 'volume', id: name } as const;
+  await replica.propose([{ ...note, actor: getActor(caller) }], COMMAND_BYTES);
+  const { revision } = replica.state;
 
-    const untilMs = clock.nowMs() + REMOVAL_WAIT_MS;
-    for (; find() !== undefined; await sleep(clock, COPY_POLL_MS)) {
-      if (clock.nowMs() >= untilMs)
-        return {
-          data: 'pending',
-          detail: `node ${nodeId} has not confirmed that ${path} is removed`,
-          revision,
-        } as const;
-      watches.get(nodeId)?.copiesToDelete.push({ name, id });
-      watches.requestVolumeScan(nodeId);
-    }
-    return { ...(await waitForRemoval(copy, untilMs)), revision };
-  };
+  const untilMs = clock.nowMs() + REMOVAL_WAIT_MS;
+  while (find() !== undefined) {
+    if (clock.nowMs() >= untilMs)
+      return {
+        data: 'pending',
+        detail: `node ${nodeId} has not confirmed that ${path} is removed`,
+        revision,
+      } as const;
+    watches.get(nodeId)?.copiesToDelete.push({ name, id });
+    watches.requestVolumeScan(nodeId);
+    await sleep(clock, COPY_POLL_MS);
+  }
+  return { ...(await waitForRemoval(options, copy, untilMs)), revision };
+}
+
+export function volumeHandlers(options: HandlersOptions) {
+  const { replica, clock } = options;
 
   return implement({
     listVolumes: async ({ query }, { caller }) => {
@@ -198,7 +223,7 @@ export function volumeHandlers({ replica, clock }: HandlersOptions) {
 
     getVolume: async ({ params, query }, { caller = null }) => {
       await untilConsistent(replica, query.consistency);
-      return getView(params.id, caller);
+      return getView(replica, params.id, caller);
     },
 
     createVolume: async ({ params: { id }, body }, { caller = null }) => {
@@ -206,31 +231,37 @@ export function volumeHandlers({ replica, clock }: HandlersOptions) {
         throw fieldError(['id'], 'use at most 63 letters, digits, ".", "_" and "-"', 'params');
       const nodeId = toNodeId(body.nodeId);
       await proposeOrThrow(replica, { type: 'createVolume', id, nodeId, isPinned: true }, caller);
-      return getView(id, caller);
+      return getView(replica, id, caller);
     },
 
     moveVolume: async ({ params: { id }, body }, { caller = null }) => {
       const nodeId = toNodeId(body.nodeId);
       const { allowOutdated = false } = body;
-      const untilMs = clock.nowMs() + (inScope(caller?.queues, id) ? COPY_WAIT_MS : 0);
+
+      // The user may have copied the files just now, so let the worker look for them first.
+      const maxWaitMs = inScope(caller?.queues, id) ? COPY_WAIT_MS : 0;
+      const untilMs = clock.nowMs() + maxWaitMs;
       while (clock.nowMs() < untilMs && lacksCopy(replica.state, id, nodeId, allowOutdated)) {
         replica.leadership?.watches.requestVolumeScan(nodeId);
         await sleep(clock, COPY_POLL_MS);
       }
 
       await proposeOrThrow(replica, { type: 'moveVolume', id, nodeId, allowOutdated }, caller);
-      return getView(id, caller);
+      return getView(replica, id, caller);
     },
 
     deleteVolumeCopy: ({ params, query }, { caller = null }) =>
-      deleteCopy(params.id, query.copy, caller),
+      deleteCopy(options, params.id, query.copy, caller),
 
     deleteVolume: async ({ params: { id } }, { caller }) => {
       const before = replica.state.volumes.byName.get(id);
       const { revision } = await proposeOrThrow(replica, { type: 'deleteVolume', id }, caller);
       if (before === undefined)
         return { data: 'pending', detail: 'its worker has not confirmed that yet', revision };
-      return { ...(await waitForRemoval(before, clock.nowMs() + REMOVAL_WAIT_MS)), revision };
+      return {
+        ...(await waitForRemoval(options, before, clock.nowMs() + REMOVAL_WAIT_MS)),
+        revision,
+      };
     },
   });
 }

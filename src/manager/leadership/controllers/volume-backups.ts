@@ -2,18 +2,17 @@ import {
   getBackupDueAt,
   hasHealthyInstance,
   listBackedUp,
-  listServicesOn,
-  listWrittenBy,
+  listWritingServices,
   MAX_BACKUPS_PER_NODE,
 } from '../../../cluster/queries/backups.js';
 import { findVolumeProblem } from '../../../cluster/queries/volumes.js';
 import { ALL_SERVICES } from '../../../cluster/state/queues/paused.js';
 import type { ClusterState } from '../../../cluster/state/state.js';
+import type { VolumeBackups } from '../../../model/backups/volumes.js';
 import type { Command } from '../../../model/command.js';
 import { isRollingOut, type Service } from '../../../model/service.js';
 import type { ClusterTime } from '../../../model/time.js';
 import type { Volume } from '../../../model/volume.js';
-import type { VolumeBackups } from '../../../model/backups/volumes.js';
 import type { Controller } from './controller.js';
 
 const INTERVAL_MS = 1000;
@@ -38,25 +37,28 @@ function* planBackups(state: ClusterState, nowMs: ClusterTime): Iterable<Command
 
   const records = listBackedUp(state).sort((a, b) => a.sinceAt - b.sinceAt);
   const { byName } = state.volumes;
-  // A task that waits for a missing volume has no node, and must not hold up the other volumes.
-  const busy = records.map(({ taskId }) => taskId && state.tasks.get(taskId)?.status.nodeId);
+  // A node appears here once for each backup that it runs. A task that waits for a missing volume
+  // has no node, and so does not hold up the other volumes.
+  const busyNodeIds = records.map(({ taskId }) => taskId && state.tasks.get(taskId)?.status.nodeId);
 
   for (const record of records) {
     const { name, taskId } = record;
     const volume = byName.get(name);
-    if (volume === undefined || taskId !== null || getBackupDueAt(state, record) > nowMs) continue;
+    if (volume === undefined || taskId !== null) continue;
+    if (getBackupDueAt(state, record) > nowMs) continue;
     if (findVolumeProblem(state, volume) !== null) continue;
-    if (busy.filter((id) => id === volume.nodeId).length >= MAX_BACKUPS_PER_NODE) continue;
+    if (busyNodeIds.filter((id) => id === volume.nodeId).length >= MAX_BACKUPS_PER_NODE) continue;
     if (waitsForService(state, record, volume, nowMs)) continue;
 
-    busy.push(volume.nodeId);
+    busyNodeIds.push(volume.nodeId);
     yield { type: 'backUpVolume', id: name };
   }
 }
 
 /**
- * A dump needs a healthy instance. The first archive of a volume waits for the volume's writers too,
- * because it would otherwise be empty. A writer may never start, so that wait ends after one interval.
+ * A dump needs a healthy instance. The first archive of a volume waits for the volume's writers
+ * too, because it would otherwise be empty. A writer may never start, so that wait ends after one
+ * interval.
  */
 function waitsForService(
   state: ClusterState,
@@ -71,10 +73,7 @@ function waitsForService(
   const waitedMs = nowMs - Math.max(sinceAt, volume.createdAt);
   if (!isFirst || waitedMs >= policy.everyMs) return false;
 
-  const writers = listServicesOn(state, [name]).filter((each) =>
-    listWrittenBy(each).includes(name),
-  );
-  return writers.some((writer) => isStarting(state, writer));
+  return listWritingServices(state, name).some((writer) => isStarting(state, writer));
 }
 
 function isStarting(state: ClusterState, service: Service): boolean {
@@ -86,17 +85,16 @@ function isStarting(state: ClusterState, service: Service): boolean {
 
 function* planCancels({ volumes, tasks }: ClusterState, nowMs: ClusterTime): Iterable<Command> {
   const records = [...volumes.backups.values()];
-  const restores = records.flatMap((each) => (each.restore && each.taskId) ?? []);
-  const tests = records.flatMap((each) => each.test?.taskId ?? []);
+  const restores = records
+    .filter(({ restore }) => restore !== null)
+    .flatMap(({ taskId }) => taskId ?? []);
+  const tests = records.flatMap(({ test }) => test?.taskId ?? []);
 
   for (const taskId of new Set([...restores, ...tests])) {
     const task = tasks.get(taskId);
     if (task?.status.state !== 'pending') continue;
-    if (
-      nowMs - (task.status.attempts.at(-1)?.finishedAt ?? task.submitted.at) <
-      MAX_RESTORE_WAIT_MS
-    )
-      continue;
+    const pendingSince = task.status.attempts.at(-1)?.finishedAt ?? task.submitted.at;
+    if (nowMs - pendingSince < MAX_RESTORE_WAIT_MS) continue;
 
     yield {
       type: 'cancel',

@@ -1,3 +1,6 @@
+/*
+ * The routes that make and download backups of the cluster, and list and delete those in the store.
+ */
 import {
   chooseBackup,
   deleteBackup,
@@ -6,6 +9,7 @@ import {
 } from '../../../../backups/catalog.js';
 import { readEncrypted } from '../../../../backups/download.js';
 import type { ObjectStore } from '../../../../backups/object-store.js';
+import type { BackupRef } from '../../../../model/backups/store.js';
 import { QuorateError } from '../../../../protocol/errors.js';
 import { sleep } from '../../../../shared/clock.js';
 import { listOrigins, openClusterStore, requireStore } from '../../../backups/cluster-store.js';
@@ -17,8 +21,10 @@ import { proposeOrThrow } from '../outcomes.js';
 import { DEFAULT_PAGE_SIZE } from '../reads.js';
 import { requireDuration } from '../task-options.js';
 
-/** A follower waits 10 s for the leader by default, and should get the store's error before that. */
-const STORE_MS = 9000;
+/**
+ * A follower waits 10 s for the leader by default, and should get the store's error before that.
+ */
+const STORE_TIMEOUT_MS = 9000;
 const POLL_MS = 50;
 
 /** Runs `work` with the cluster's store, and gives up before a forwarding follower times out. */
@@ -36,9 +42,9 @@ export async function withStore<Result>(
     options.openStore,
   );
 
-  const silence = `${store.name} did not respond within ${STORE_MS / 1000} s. Check the store, or read it without the managers: quorate backup list --from s3://BUCKET/PREFIX`;
-  const timer = clock.after(STORE_MS, () =>
-    controller.abort(new QuorateError('storeUnreachable', silence)),
+  const timeoutMessage = `${store.name} did not respond within ${STORE_TIMEOUT_MS / 1000} s. Check the store, or read it without the managers: quorate backup list --from s3://BUCKET/PREFIX`;
+  const timer = clock.after(STORE_TIMEOUT_MS, () =>
+    controller.abort(new QuorateError('storeUnreachable', timeoutMessage)),
   );
 
   try {
@@ -59,14 +65,7 @@ export function backupHandlers(options: HandlersOptions) {
       const ref = await withStore(options, async (store) =>
         chooseBackup(await listBackups(store), { id }),
       );
-      return (async function* () {
-        const store = await openClusterStore(replica.state, { signal }, options.openStore);
-        try {
-          yield* readEncrypted(store, ref);
-        } finally {
-          store.close();
-        }
-      })();
+      return streamStoredBackup(options, ref, signal);
     },
 
     createBackup: async ({ query }, { signal }) => {
@@ -76,6 +75,8 @@ export function backupHandlers(options: HandlersOptions) {
       if (storeBackups === undefined)
         throw new QuorateError('invalidRequest', 'a test cluster uploads no backups');
 
+      // The first request has no revision, and asks for a backup. The client then polls with the
+      // revision from the response, until the store has a backup that includes that revision.
       const revision = Math.min(query.revision ?? Number.POSITIVE_INFINITY, replica.state.revision);
       if (query.revision === undefined) storeBackups.request(revision);
 
@@ -93,14 +94,16 @@ export function backupHandlers(options: HandlersOptions) {
         const afterId = parseCursor(replica, cursor);
         const all = (await listBackups(store)).filter((ref) => id === undefined || ref.id === id);
         const start = all.findIndex((ref) => ref.id === afterId) + 1;
-        if (afterId !== null && start === 0)
+        const isCursorGone = afterId !== null && start === 0;
+        if (isCursorGone)
           throw new QuorateError(
             'cursorExpired',
             `the backup ${afterId} has just been deleted: begin the list again`,
           );
 
         const page = all.slice(start, start + limit);
-        const lastId = start + limit < all.length ? (page.at(-1)?.id ?? null) : null;
+        const hasMore = start + limit < all.length;
+        const lastId = hasMore ? (page.at(-1)?.id ?? null) : null;
         return {
           backups: await describeBackups(store, page),
           cursor: formatCursor(replica, lastId),
@@ -119,6 +122,16 @@ export function backupHandlers(options: HandlersOptions) {
       return { revision };
     },
   });
+}
+
+/** Opens its own store, because a download may take longer than `withStore` allows. */
+async function* streamStoredBackup(options: HandlersOptions, ref: BackupRef, signal: AbortSignal) {
+  const store = await openClusterStore(options.replica.state, { signal }, options.openStore);
+  try {
+    yield* readEncrypted(store, ref);
+  } finally {
+    store.close();
+  }
 }
 
 export const originIsProtected = (): QuorateError =>

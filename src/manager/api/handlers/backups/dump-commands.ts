@@ -1,6 +1,6 @@
 import type { ClusterState } from '../../../../cluster/state/state.js';
-import { fillReferences } from '../../../../model/parameters.js';
 import type { DumpCommands } from '../../../../model/backups/volumes.js';
+import { fillReferences } from '../../../../model/parameters.js';
 import { fieldError } from '../../../../protocol/errors.js';
 import { requireFieldRule } from '../errors.js';
 import { isInnerPath } from '../services/run-config.js';

@@ -1,13 +1,17 @@
-/* A restore takes a database back to the schema of its backup, but the services keep their versions. */
-import { isSame } from '../../../../cluster/queries/services.js';
+/*
+ * A restore takes a database back to the schema of its backup, but the services keep their
+ * versions.
+ */
+
 import { listServicesOn } from '../../../../cluster/queries/backups.js';
+import { isSame } from '../../../../cluster/queries/services.js';
 import type { ClusterState } from '../../../../cluster/state/state.js';
 import type { BackupName } from '../../../../model/backups/store.js';
+import type { RestoreSource } from '../../../../model/backups/volumes.js';
 import { toWallTime } from '../../../../model/dates.js';
 import { inScope, type Scope } from '../../../../model/scope.js';
 import { getVersion, type Migration, type Service } from '../../../../model/service.js';
 import { hasRule } from '../../../../model/versions.js';
-import type { RestoreSource } from '../../../../model/backups/volumes.js';
 
 /** Returns a warning for each service whose migration may be undone by restoring this backup. */
 export function describeMigrations(
@@ -38,7 +42,7 @@ export function describeMigrations(
 
 function refersTo(service: Service, { id }: Service): boolean {
   const references = getVersion(service).template.addresses ?? [];
-  return service.dependsOn?.includes(id) || references.some((each) => each.service === id);
+  return service.dependsOn?.includes(id) || references.some((address) => address.service === id);
 }
 
 function hasMigratedSince(state: ClusterState, service: Service, backup: BackupName): boolean {
@@ -46,9 +50,9 @@ function hasMigratedSince(state: ClusterState, service: Service, backup: BackupN
   if (migration === null) return false;
 
   // The time of a backup is rounded down to a second, so within that second we compare revisions.
-  const laterMs = toWallTime(state.clockSegments, migration.finishedAt) - backup.createdAt;
-  const isSameSecond = laterMs >= 0 && laterMs < 1000;
-  return isSameSecond ? migration.revision > backup.revision : laterMs > 0;
+  const afterBackupMs = toWallTime(state.clockSegments, migration.finishedAt) - backup.createdAt;
+  const isSameSecond = afterBackupMs >= 0 && afterBackupMs < 1000;
+  return isSameSecond ? migration.revision > backup.revision : afterBackupMs > 0;
 }
 
 /**
@@ -58,7 +62,9 @@ function hasMigratedSince(state: ClusterState, service: Service, backup: BackupN
 function estimateMigration({ versions, revision }: Service): Migration | null {
   const migrated = versions.findLast(({ template, hold }, index) => {
     const isRestart = isSame(template, versions[index - 1]?.template);
-    return template.beforeRollout !== undefined && hold === undefined && !isRestart;
+    // A version has a `hold` until the tasks that prepare its rollout have succeeded.
+    const hasRunMigration = template.beforeRollout !== undefined && hold === undefined;
+    return hasRunMigration && !isRestart;
   });
   return migrated === undefined ? null : { finishedAt: migrated.createdAt, revision };
 }

@@ -11,11 +11,21 @@ import { hasCommandChanged } from '../../../../backups/fingerprints.js';
 import type { ObjectStore } from '../../../../backups/object-store.js';
 import { listWrittenBy } from '../../../../cluster/queries/backups.js';
 import { findVolumeProblem } from '../../../../cluster/queries/volumes.js';
-import type { BackupManifest, BackupRef } from '../../../../model/backups/store.js';
+import type {
+  BackupManifest,
+  BackupRef,
+  Collapse,
+  StoredBackup,
+} from '../../../../model/backups/store.js';
+import {
+  type VolumeContent,
+  getDumpCommands,
+  hasOptedOut,
+  VOLUME_CONTENTS,
+} from '../../../../model/backups/volumes.js';
 import type { NodeId } from '../../../../model/ids.js';
 import { must } from '../../../../model/invariant.js';
 import type { Scope } from '../../../../model/scope.js';
-import { VOLUME_CONTENTS } from '../../../../model/backups/volumes.js';
 import { QuorateError } from '../../../../protocol/errors.js';
 import { listOrigins, storeNotSet } from '../../../backups/cluster-store.js';
 import type { Replica } from '../../../replica/replica.js';
@@ -30,16 +40,39 @@ export interface SourceRequest {
   readonly name: string;
   readonly nodeId: NodeId;
   /** The ids of the backups that the user has named, by volume. */
-  readonly chosen: ReadonlyMap<string, string>;
+  readonly backupIds: ReadonlyMap<string, string>;
   readonly scope: Scope;
 }
 
-type Source = Awaited<ReturnType<typeof readSource>>;
+/** What a restore will do with one volume. */
+export interface PlannedVolume {
+  readonly name: string;
+  /** The volume whose data will be set aside, or null if no volume has this name now. */
+  readonly replaces: { readonly id: string; readonly nodeId: NodeId } | null;
+  /** Null if the volume is created empty. */
+  readonly source: ChosenBackup | null;
+  readonly warnings: readonly string[];
+}
+
+type BackupSize = Required<Pick<BackupManifest, 'bytes' | 'plainBytes'>>;
+
+interface ChosenBackup {
+  readonly backup: StoredBackup;
+  readonly content: VolumeContent;
+  readonly size: BackupSize;
+  /** The backup before this backup, so that the user can compare their sizes. */
+  readonly predecessor: { readonly id: string; readonly size: BackupSize } | null;
+  /** Set if an earlier backup had over ten times as much data (src/backups/collapses.ts). */
+  readonly collapse: Collapse | undefined;
+  /** Whether the volume's commands `dump` and `restore` have changed since the backup. */
+  readonly hasDumpChanged: boolean;
+  readonly hasRestoreChanged: boolean;
+}
 
 export const cannotRestore = (reason: string): QuorateError =>
   new QuorateError('volumeConflict', `${reason}. Nothing was changed`);
 
-const isOf = (name: string) => (ref: BackupRef) => ref.source.volume?.name === name;
+const isOfVolume = (name: string) => (ref: BackupRef) => ref.source.volume?.name === name;
 const formatDate = ({ createdAt }: BackupRef): string => new Date(createdAt).toISOString();
 const toSize = ({ bytes, plainBytes = 0 }: BackupManifest) => ({ bytes, plainBytes });
 
@@ -58,30 +91,31 @@ export async function listOwnBackups(
   name: string,
 ): Promise<BackupRef[]> {
   const lists = await Promise.all(listOwnClusterIds(replica).map((id) => listBackups(store, id)));
-  return lists.flat().filter(isOf(name));
+  return lists.flat().filter(isOfVolume(name));
 }
 
-const selectOwn = ({ replica, refs }: SourceRequest, name: string): BackupRef[] =>
+const selectOwnBackups = ({ replica, refs }: SourceRequest, name: string): BackupRef[] =>
   listOwnClusterIds(replica)
     .flatMap((id) => refs.filter(({ source }) => source.clusterId === id))
-    .filter(isOf(name));
+    .filter(isOfVolume(name));
 
-/** Plans the restore of one volume. A `source` of null means that the volume is created empty. */
-export async function choosePart(request: SourceRequest, name: string) {
+/** Plans the restore of the requested volume, or of a volume that must be restored with it. */
+export async function planVolume(request: SourceRequest, name: string): Promise<PlannedVolume> {
   const { state } = request.replica;
   const volume = state.volumes.byName.get(name);
   const replaces = volume ? { id: volume.id, nodeId: volume.nodeId } : null;
 
   // A volume with `backup: false` is created empty, but only if the volume is lost, or has to be
   // restored together with the volume that the user asked for.
-  const hasOptedOut = state.volumes.backups.get(name)?.policy === false;
+  const policy = state.volumes.backups.get(name)?.policy;
+  const mayStartEmpty = hasOptedOut(policy) && !request.backupIds.has(name);
   const isLost = volume !== undefined && findVolumeProblem(state, volume) !== null;
   const isCompanion = name !== request.name;
-  if (hasOptedOut && !request.chosen.has(name) && (isCompanion || isLost))
+  if (mayStartEmpty && (isCompanion || isLost))
     return { name, replaces, source: null, warnings: describeUnusedBackup(request, name) };
 
   const source = await readSource(request, name, chooseRef(request, name));
-  const isNewest = request.chosen.size === 0;
+  const isNewest = request.backupIds.size === 0;
   const warnings = [
     ...(isNewest ? describeAlternatives(request, name, source.backup) : []),
     ...describeSource(request, name, source),
@@ -95,8 +129,11 @@ function chooseRef(request: SourceRequest, name: string): BackupRef {
   const named = findNamed(request, name);
   if (named !== null) return named;
 
-  const leading = findNamed(request, request.name);
-  const ref = leading === null ? selectOwn(request, name)[0] : findNearest(request, name, leading);
+  const mainBackup = findNamed(request, request.name);
+  const ref =
+    mainBackup === null
+      ? selectOwnBackups(request, name)[0]
+      : findNearest(request, name, mainBackup);
   if (ref !== undefined) return ref;
 
   if (name !== request.name)
@@ -114,26 +151,26 @@ function chooseRef(request: SourceRequest, name: string): BackupRef {
   );
 }
 
-function findNamed({ store, refs, chosen }: SourceRequest, name: string): BackupRef | null {
-  const id = chosen.get(name);
+function findNamed({ store, refs, backupIds }: SourceRequest, name: string): BackupRef | null {
+  const id = backupIds.get(name);
   if (id === undefined) return null;
   if (store === null) throw storeNotSet();
-  return chooseBackup(refs.filter(isOf(name)), { id });
+  return chooseBackup(refs.filter(isOfVolume(name)), { id });
 }
 
 /** A database and its uploads agree best if their backups were made at about the same time. */
 function findNearest(
   request: SourceRequest,
   name: string,
-  leading: BackupRef,
+  mainBackup: BackupRef,
 ): BackupRef | undefined {
   const ofSameCluster = request.refs
-    .filter(isOf(name))
-    .filter(({ source }) => source.clusterId === leading.source.clusterId);
-  const candidates = ofSameCluster.length > 0 ? ofSameCluster : selectOwn(request, name);
+    .filter(isOfVolume(name))
+    .filter(({ source }) => source.clusterId === mainBackup.source.clusterId);
+  const candidates = ofSameCluster.length > 0 ? ofSameCluster : selectOwnBackups(request, name);
 
   const getDistance = (ref: BackupRef, field: 'createdAt' | 'revision'): number =>
-    Math.abs(ref[field] - leading[field]);
+    Math.abs(ref[field] - mainBackup[field]);
   return candidates
     .filter(({ bytes }) => bytes !== null)
     .sort(
@@ -144,7 +181,11 @@ function findNearest(
     .at(0);
 }
 
-async function readSource(request: SourceRequest, name: string, ref: BackupRef) {
+async function readSource(
+  request: SourceRequest,
+  name: string,
+  ref: BackupRef,
+): Promise<ChosenBackup> {
   const { state } = request.replica;
   const store = must(request.store, 'a backup was found in the store');
   const [earlier] = selectEarlier(request.refs, ref);
@@ -155,11 +196,11 @@ async function readSource(request: SourceRequest, name: string, ref: BackupRef) 
     earlier && readManifest(store, earlier).catch(() => null),
   ]);
 
-  const content = VOLUME_CONTENTS.find((each) => each === manifest?.content);
+  const content = VOLUME_CONTENTS.find((known) => known === manifest?.content);
   if (backup.damage !== null || manifest === null || content === undefined)
     throw backupDamaged(backup, backup.damage ?? 'it holds neither files nor a dump');
 
-  const { commands } = state.volumes.backups.get(name)?.policy || {};
+  const commands = getDumpCommands(state.volumes.backups.get(name)?.policy);
   const service = commands && state.services.byId.get(commands.service);
   const canLoadDump = service && !service.isRemoving && listWrittenBy(service).includes(name);
   if (content === 'dump.gz' && !canLoadDump)
@@ -171,17 +212,17 @@ async function readSource(request: SourceRequest, name: string, ref: BackupRef) 
     backup,
     content,
     size: toSize(manifest),
-    predecessor: predecessor && { id: predecessor.id, size: toSize(predecessor) },
+    predecessor: predecessor ? { id: predecessor.id, size: toSize(predecessor) } : null,
     collapse: findLastingCollapse(manifest),
-    hasDumpChanged: !!commands && hasCommandChanged(manifest, commands, 'dump'),
-    hasRestoreChanged: !!commands && hasCommandChanged(manifest, commands, 'restore'),
+    hasDumpChanged: commands !== null && hasCommandChanged(manifest, commands, 'dump'),
+    hasRestoreChanged: commands !== null && hasCommandChanged(manifest, commands, 'restore'),
   };
 }
 
 function* describeSource(
   { replica, refs }: SourceRequest,
   name: string,
-  source: Source,
+  source: ChosenBackup,
 ): Iterable<string> {
   const { clusterId } = source.backup.source;
   if (!listOwnClusterIds(replica).includes(clusterId))
@@ -201,7 +242,7 @@ function* describeAlternatives(
   name: string,
   newest: BackupRef,
 ): Iterable<string> {
-  const own = selectOwn(request, name);
+  const own = selectOwnBackups(request, name);
   const last = request.replica.state.volumes.backups.get(name)?.last;
   if (last && !own.some(({ id }) => id === last.id))
     yield `the last backup of ${name}, ${last.id}, is not in the store`;
@@ -215,14 +256,15 @@ function* describeAlternatives(
 }
 
 /**
- * A cluster that was built anew soon has a backup of its own empty volume. If the backups of another
- * cluster have ended before those of this cluster began, that cluster probably has the wanted data.
+ * A cluster that was built anew soon has a backup of its own empty volume. If the backups of
+ * another cluster have ended before those of this cluster began, that cluster probably has the
+ * wanted data.
  */
 function describeEarlierCluster(request: SourceRequest, name: string): string[] {
   const ownIds = listOwnClusterIds(request.replica);
-  const firstOwnAt = selectOwn(request, name).at(-1)?.createdAt ?? Number.POSITIVE_INFINITY;
+  const firstOwnAt = selectOwnBackups(request, name).at(-1)?.createdAt ?? Number.POSITIVE_INFINITY;
 
-  const oldestFirst = request.refs.filter(isOf(name)).reverse();
+  const oldestFirst = request.refs.filter(isOfVolume(name)).reverse();
   const newestByCluster = new Map(oldestFirst.map((ref) => [ref.source.clusterId, ref]));
   const [ref] = [...newestByCluster.values()]
     .filter(
@@ -237,7 +279,7 @@ function describeEarlierCluster(request: SourceRequest, name: string): string[] 
 }
 
 function describeUnusedBackup(request: SourceRequest, name: string): string[] {
-  const [older] = selectOwn(request, name);
+  const [older] = selectOwnBackups(request, name);
   if (older === undefined) return [];
   return [
     `the store still has a backup of ${name} from ${formatDate(older)}. To get that data instead of an empty volume, run quorate volumes restore ${name} --node ${request.nodeId} --backup ${older.id}. If that backup is a dump, first declare the volume's dump and restore commands again`,

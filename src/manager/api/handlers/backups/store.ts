@@ -1,3 +1,11 @@
+/*
+ * The routes that show, set and remove the cluster's store for backups. Before a store is set,
+ * every manager probes it by writing and reading a small object.
+ *
+ * A cluster that was restored as an independent copy, for example in a drill, may be given the
+ * store of the original cluster. That store is then read-only, so the copy cannot harm the real
+ * backups.
+ */
 import { isDeepStrictEqual } from 'node:util';
 import { requirePermanent } from '../../../../backups/credentials.js';
 import { toRecipient } from '../../../../backups/keys.js';
@@ -5,8 +13,8 @@ import type { ObjectStore } from '../../../../backups/object-store.js';
 import { probeStore } from '../../../../backups/probe.js';
 import { checkAddress, openStore } from '../../../../backups/store.js';
 import type { ClusterState } from '../../../../cluster/state/state.js';
-import { formatTooEarly } from '../../../../manager/api/handlers/errors.js';
 import {
+  type BackupStore,
   DEFAULT_BACKUP_EVERY_MS,
   DEFAULT_REGION,
   DEFAULT_RETENTION,
@@ -14,16 +22,20 @@ import {
   isSamePlace,
   type StoreSettings,
 } from '../../../../model/backups/store.js';
-import { hasRule, RULES } from '../../../../model/versions.js';
+import type {
+  BackupStoreResponse,
+  BackupStoreView,
+} from '../../../../protocol/backups/store-schemas.js';
 import { API_ERRORS, fieldError, QuorateError } from '../../../../protocol/errors.js';
 import type { BodyOf } from '../../../../protocol/http.js';
-import type { BackupStoreResponse, BackupStoreView } from '../../../../protocol/backups/store-schemas.js';
 import { listOrigins } from '../../../backups/cluster-store.js';
 import { isPublicKey } from '../../../keys/recovery-key.js';
 import { hasJoined } from '../../../members/address-book.js';
+import type { Caller } from '../../access/roles.js';
 import { implement } from '../../api.js';
 import type { HandlersOptions } from '../options.js';
 import { proposeOrThrow } from '../outcomes.js';
+import { requireRule } from '../rules.js';
 import { requireDuration } from '../task-options.js';
 
 /** A follower waits 10 s for the leader by default, and the probes must end before that. */
@@ -41,64 +53,7 @@ export function backupStoreHandlers(options: HandlersOptions) {
       return toResponse(options);
     },
 
-    setBackupStore: async ({ body }, { caller }) => {
-      const address = {
-        to: body.to.replace(/\/$/, ''),
-        endpoint: body.endpoint?.replace(/\/+$/, '') ?? null,
-        region: body.region ?? DEFAULT_REGION,
-      };
-      checkAddress(address);
-
-      await replica.read();
-      requireStoreRule(replica.state);
-      const before = replica.state.access.backupStore;
-
-      // A program may make this call at every start. If an admin has raised the retention since the
-      // last start, a return to the defaults would delete backups.
-      const everyMs = requireDuration(
-        'every',
-        body.every ?? before?.everyMs ?? DEFAULT_BACKUP_EVERY_MS,
-      );
-      const keep = { ...(before?.keep ?? DEFAULT_RETENTION), ...body.keep };
-
-      const credentials = body.credentials ? { ...body.credentials } : before?.credentials;
-      if (credentials == null)
-        throw fieldError(
-          ['credentials'],
-          'the cluster has no credentials for the store yet: give an access key',
-        );
-      requirePermanent(credentials);
-
-      const target = { ...address, credentials };
-      const wanted = { ...target, everyMs, keep };
-      const isUnchanged =
-        before !== undefined && isDeepStrictEqual({ ...before, ...wanted }, before);
-      const isReadOnly = isUnchanged ? before.isReadOnly : await holdsOrigin(options, target);
-
-      // A copy has its own recovery key, but in a drill the user presents the key of the original
-      // cluster. A read-only store needs no key, so the presented key is ignored.
-      const publicKey = isReadOnly ? null : (body.recoveryPublicKey ?? null);
-      if (publicKey !== null) checkRecoveryKey(replica.state, publicKey);
-      if (isUnchanged) return { ...toResponse(options), changed: false, warnings: [] };
-
-      const settings: StoreSettings = { ...wanted, isReadOnly };
-      const isNew = !isSamePlace(address, before) || before?.isReadOnly === true;
-      if (isNew && !isReadOnly && publicKey === null) throw keyNotShown(replica.state);
-      const warnings = isReadOnly
-        ? [
-            `this cluster is an independent copy of the cluster whose backups are in ${formatStore(address)}, so it will only read that store, and will make no backups`,
-          ]
-        : await probeFromAllManagers(options, target);
-
-      await proposeOrThrow(
-        replica,
-        { type: 'setBackupStore', settings, publicKey },
-        caller,
-        COMMAND_BYTES,
-      );
-      storeBackups?.wake();
-      return { ...toResponse(options), changed: true, warnings };
-    },
+    setBackupStore: ({ body }, { caller }) => setStore(options, body, caller),
 
     removeBackupStore: async (_input, { caller }) => {
       await replica.read();
@@ -114,6 +69,74 @@ export function backupStoreHandlers(options: HandlersOptions) {
 
     probeBackupStore: async ({ body }) => ({ warning: await probe(options, body) }),
   });
+}
+
+async function setStore(
+  options: HandlersOptions,
+  body: BodyOf<'setBackupStore'>,
+  caller: Caller | null | undefined,
+) {
+  const { replica, storeBackups } = options;
+  const address = {
+    to: body.to.replace(/\/$/, ''),
+    endpoint: body.endpoint?.replace(/\/+$/, '') ?? null,
+    region: body.region ?? DEFAULT_REGION,
+  };
+  checkAddress(address);
+
+  await replica.read();
+  requireRule(replica.state, 'backupStore', 'a store for backups');
+  const before = replica.state.access.backupStore;
+  const { credentials, everyMs, keep } = fillOmittedSettings(body, before);
+
+  const target = { ...address, credentials };
+  const wanted = { ...target, everyMs, keep };
+  const isUnchanged = before !== undefined && isDeepStrictEqual({ ...before, ...wanted }, before);
+  const isReadOnly = isUnchanged ? before.isReadOnly : await holdsOrigin(options, target);
+
+  // A copy has its own recovery key, but in a drill the user presents the key of the original
+  // cluster. A read-only store needs no key, so the presented key is ignored.
+  const publicKey = isReadOnly ? null : (body.recoveryPublicKey ?? null);
+  if (publicKey !== null) checkRecoveryKey(replica.state, publicKey);
+  if (isUnchanged) return { ...toResponse(options), changed: false, warnings: [] };
+
+  let warnings: string[];
+  if (isReadOnly) {
+    warnings = [
+      `this cluster is an independent copy of the cluster whose backups are in ${formatStore(address)}, so it will only read that store, and will make no backups`,
+    ];
+  } else {
+    const isNewDestination = !isSamePlace(address, before) || before?.isReadOnly === true;
+    if (isNewDestination && publicKey === null) throw keyNotShown(replica.state);
+    warnings = await probeFromAllManagers(options, target);
+  }
+
+  const settings: StoreSettings = { ...wanted, isReadOnly };
+  const command = { type: 'setBackupStore', settings, publicKey } as const;
+  await proposeOrThrow(replica, command, caller, COMMAND_BYTES);
+  storeBackups?.wake();
+  return { ...toResponse(options), changed: true, warnings };
+}
+
+/**
+ * An omitted setting keeps its stored value. A program may set the store at every start, and if an
+ * admin has raised the retention since the last start, a return to the defaults would delete
+ * backups.
+ */
+function fillOmittedSettings(body: BodyOf<'setBackupStore'>, before: BackupStore | undefined) {
+  const every = body.every ?? before?.everyMs ?? DEFAULT_BACKUP_EVERY_MS;
+  const everyMs = requireDuration('every', every);
+  const keep = { ...(before?.keep ?? DEFAULT_RETENTION), ...body.keep };
+
+  const credentials = body.credentials ? { ...body.credentials } : before?.credentials;
+  if (credentials == null)
+    throw fieldError(
+      ['credentials'],
+      'the cluster has no credentials for the store yet: give an access key',
+    );
+  requirePermanent(credentials);
+
+  return { credentials, everyMs, keep };
 }
 
 /** Returns null if the cluster has no store. */
@@ -138,12 +161,6 @@ export function toStoreView({ replica, storeBackups }: HandlersOptions): BackupS
 function toResponse(options: HandlersOptions): BackupStoreResponse {
   const { recoveryKey } = options.replica.state.access;
   return { store: toStoreView(options), recipient: recoveryKey && toRecipient(recoveryKey) };
-}
-
-function requireStoreRule(state: ClusterState): void {
-  if (hasRule(state, 'backupStore')) return;
-  const gate = { option: 'a store for backups', version: RULES.backupStore.since };
-  throw new QuorateError('upgradeUnfinished', formatTooEarly(gate, state.version));
 }
 
 function keyNotShown({ access: { recoveryKey } }: ClusterState): QuorateError {
@@ -172,8 +189,9 @@ async function holdsOrigin(options: HandlersOptions, target: Target): Promise<bo
   const origins = listOrigins(options.replica.state);
   if (origins.length === 0) return false;
   return withProbeLimits(options, target, async (store) => {
-    for (const clusterId of origins)
+    for (const clusterId of origins) {
       for await (const _object of store.list(`${clusterId}/`)) return true;
+    }
     return false;
   });
 }
@@ -182,7 +200,7 @@ async function holdsOrigin(options: HandlersOptions, target: Target): Promise<bo
 async function probeFromAllManagers(options: HandlersOptions, target: Target): Promise<string[]> {
   const { replica, config, call } = options;
   const others = replica.members.managers.filter(
-    (each) => each.id !== config.serverId && hasJoined(each),
+    (manager) => manager.id !== config.serverId && hasJoined(manager),
   );
 
   const input = { params: {}, query: {}, body: target };
@@ -193,11 +211,11 @@ async function probeFromAllManagers(options: HandlersOptions, target: Target): P
         timeoutMs: PROBE_MS + RELAY_MS,
       });
       if (result.kind === 'ok') return result.response.warning;
-      if (
-        result.kind === 'rejected' &&
-        result.problem.status === API_ERRORS.storeUnreachable.status
-      )
-        throw new QuorateError(result.problem.code, result.problem.detail);
+
+      // All errors of a store have the same HTTP status.
+      const isStoreError =
+        result.kind === 'rejected' && result.problem.status === API_ERRORS.storeUnreachable.status;
+      if (isStoreError) throw new QuorateError(result.problem.code, result.problem.detail);
       return `manager ${name} did not respond, so it is not known whether that manager can reach the store`;
     }),
   ]);
@@ -227,9 +245,9 @@ async function withProbeLimits<Result>(
     maxAttempts: 1,
   });
 
-  const silence = `${store.name} did not respond within ${PROBE_MS / 1000} s. Check the endpoint and the firewall`;
+  const timeoutMessage = `${store.name} did not respond within ${PROBE_MS / 1000} s. Check the endpoint and the firewall`;
   const timer = clock.after(PROBE_MS, () =>
-    controller.abort(new QuorateError('storeUnreachable', silence)),
+    controller.abort(new QuorateError('storeUnreachable', timeoutMessage)),
   );
 
   try {

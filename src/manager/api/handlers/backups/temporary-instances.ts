@@ -1,18 +1,17 @@
-/* What the plan of a restore checks and says about the temporary instances of that restore. */
+/*
+ * To load or check a dump, a restore starts a temporary instance of the database's service on the
+ * new data. This file makes sure, while the restore is planned, that the node can run those
+ * instances.
+ */
 import { getInstanceLoad } from '../../../../cluster/queries/services.js';
 import { canEverFit, fitsLoad } from '../../../../cluster/state/fit.js';
 import type { ClusterState, NodeEntry } from '../../../../cluster/state/state.js';
+import { type DumpCommands, getDumpCommands } from '../../../../model/backups/volumes.js';
 import { NO_VOLUMES, TASK_OPTIONS } from '../../../../model/model.js';
 import { asRunning, getVersion, type Service, toInstanceSpec } from '../../../../model/service.js';
 import { withOptions } from '../../../../model/spec.js';
-import type { VolumeContent } from '../../../../model/backups/volumes.js';
 import { describeMisfit } from '../../../../scheduler/services/obstacles.js';
-import { cannotRestore } from './restore-sources.js';
-
-type Parts = readonly {
-  readonly name: string;
-  readonly source: { readonly content: VolumeContent } | null;
-}[];
+import { type PlannedVolume, cannotRestore } from './restore-sources.js';
 
 /**
  * Throws if the node cannot run the temporary instances. `memoryMiB` is what a test must reserve,
@@ -21,30 +20,18 @@ type Parts = readonly {
 export function planTemporaryInstances(
   state: ClusterState,
   node: NodeEntry,
-  parts: Parts,
+  volumes: readonly PlannedVolume[],
   isTest: boolean,
 ) {
-  const commands = parts.flatMap(({ name, source }) => {
-    const { commands } = state.volumes.backups.get(name)?.policy || {};
-    return source?.content === 'dump.gz' && commands ? commands : [];
-  });
+  const commands = volumes
+    .filter(({ source }) => source?.content === 'dump.gz')
+    .flatMap(({ name }) => getDumpCommands(state.volumes.backups.get(name)?.policy) ?? []);
   const serviceIds = [...new Set(commands.map(({ service }) => service))].sort();
 
-  const warnings: string[] = [];
-  if (!node.capabilities?.features?.includes('checkedRestores')) {
-    const cannot = `the worker of node ${node.id} is older than 0.9.0, and cannot`;
-    if (isTest) throw cannotRestore(`${cannot} test a restore`);
-    if (commands.some(({ restore }) => 'file' in restore))
-      throw cannotRestore(`${cannot} restore a dump as a file`);
-    if (commands.length > 0)
-      warnings.push(
-        `${cannot} check the restored data or protect the old directory. Upgrade that worker first, or look at the data afterwards`,
-      );
-  }
-
+  const warnings = checkWorkerRelease(node, commands, isTest);
   if (!isTest) return { serviceIds, warnings, memoryMiB: 0 };
 
-  if (parts.every(({ source }) => source === null))
+  if (volumes.every(({ source }) => source === null))
     throw cannotRestore('the volume says backup: false, so there is nothing to test');
 
   const services = serviceIds.flatMap((id) => state.services.byId.get(id) ?? []);
@@ -52,7 +39,32 @@ export function planTemporaryInstances(
   return { serviceIds, warnings, memoryMiB };
 }
 
-/** Returns the memory in MiB that a test instance of the service needs. That instance takes no port or slot. */
+/**
+ * Throws if the worker is too old for this restore, and returns a warning if it only lacks
+ * safeguards.
+ */
+function checkWorkerRelease(
+  node: NodeEntry,
+  commands: readonly DumpCommands[],
+  isTest: boolean,
+): string[] {
+  if (node.capabilities?.features?.includes('checkedRestores')) return [];
+
+  const cannot = `the worker of node ${node.id} is older than 0.9.0, and cannot`;
+  if (isTest) throw cannotRestore(`${cannot} test a restore`);
+  if (commands.some(({ restore }) => 'file' in restore))
+    throw cannotRestore(`${cannot} restore a dump as a file`);
+
+  if (commands.length === 0) return [];
+  return [
+    `${cannot} check the restored data or protect the old directory. Upgrade that worker first, or look at the data afterwards`,
+  ];
+}
+
+/**
+ * Returns the memory in MiB that a test instance of the service needs. That instance takes no port
+ * or slot.
+ */
 function requireRoom(node: NodeEntry, service: Service): number {
   const usual = toInstanceSpec(service, getVersion(asRunning(service)));
   const { memoryMiB } = usual.options.resources;
@@ -60,7 +72,8 @@ function requireRoom(node: NodeEntry, service: Service): number {
     volumes: NO_VOLUMES,
     application: '',
     devices: TASK_OPTIONS.devices,
-    // A database is often constrained to its one node, and the user has chosen this node for the test.
+    // A database is often constrained to its one node, and the user has chosen this node for the
+    // test.
     constraints: TASK_OPTIONS.constraints,
     resources: { cpuMillis: 0, memoryMiB, slots: 0 },
   });

@@ -1,8 +1,12 @@
 /*
- * The steps that a worker takes to back up or restore volumes (cluster/commands/backups/volumes.ts).
- * Only the leader has the store's credentials. A worker gets presigned URLs for the parts of the one
- * object that its attempt writes, or for the objects that its attempt restores. Every step can be
- * repeated, also with another leader.
+ * The steps that a worker takes to back up or restore volumes
+ * (cluster/commands/backups/volumes.ts). Only the leader has the store's credentials. A worker gets
+ * presigned URLs for the parts of the one object that its attempt writes, or for the objects that
+ * its attempt restores. Every step can be repeated, also with another leader.
+ *
+ *   a backup    beginBackup, signPart for each part, and then finishBackup or abortBackup
+ *   a restore   beginRestore, signDownload for each download, stopUsers, finishRestore
+ *   a test      only beginRestore and signDownload, because a test of a restore changes nothing
  */
 
 import { findLastingCollapse, listCollapses } from '../../../../backups/collapses.js';
@@ -14,12 +18,25 @@ import { prune } from '../../../../backups/retention.js';
 import { beginUpload, writeManifest } from '../../../../backups/upload.js';
 import {
   listAttemptsOn,
-  listServicesOn,
   listTaskRecords,
+  listWritingServices,
   listWrittenBy,
 } from '../../../../cluster/queries/backups.js';
 import type { TaskEntry } from '../../../../cluster/state/state.js';
-import { type BackupManifest, type BackupName, formatStore } from '../../../../model/backups/store.js';
+import {
+  type BackupManifest,
+  type BackupName,
+  formatStore,
+} from '../../../../model/backups/store.js';
+import {
+  type BackupPolicy,
+  DEFAULT_DUMP_IDLE_TIMEOUT_MS,
+  getDumpCommands,
+  type LastBackup,
+  type RestorePart,
+  toRestoredId,
+  type VolumeBackups,
+} from '../../../../model/backups/volumes.js';
 import type { Command } from '../../../../model/command.js';
 import { toWallTime } from '../../../../model/dates.js';
 import { FEATURES, type Feature } from '../../../../model/features.js';
@@ -27,27 +44,19 @@ import { must, unreachable } from '../../../../model/invariant.js';
 import { queueOf } from '../../../../model/queue.js';
 import { getVersion, isRollingOut } from '../../../../model/service.js';
 import { hasRule } from '../../../../model/versions.js';
-import {
-  type BackupPolicy,
-  DEFAULT_DUMP_IDLE_TIMEOUT_MS,
-  type LastBackup,
-  type RestorePart,
-  toRestoredId,
-  type VolumeBackups,
-} from '../../../../model/backups/volumes.js';
-import { QuorateError } from '../../../../protocol/errors.js';
 import type { VolumeStep } from '../../../../protocol/backups/volume-schemas.js';
-import { formatTimeline } from '../../../../protocol/timeline.js';
 import type { Loader, StepOf, StepResults } from '../../../../protocol/backups/volume-steps.js';
+import { QuorateError } from '../../../../protocol/errors.js';
+import { formatTimeline } from '../../../../protocol/timeline.js';
 import { openClusterStore, requireStore } from '../../../backups/cluster-store.js';
 import { toggleSeal } from '../../../backups/file-keys.js';
-import { toTemporaryInstance } from '../../../leadership/assignment-update.js';
+import { toTemporaryInstance } from '../../../leadership/assigned-services.js';
 import { requireOwnNode } from '../../access/roles.js';
 import { implement } from '../../api.js';
 import type { HandlersOptions } from '../options.js';
 import { COMMAND_BYTES, requireSuccess } from '../outcomes.js';
-import { listVolumeReferences } from './dump-commands.js';
 import { requireAttempt } from '../workers.js';
+import { listVolumeReferences } from './dump-commands.js';
 
 const conflict = (reason: string): QuorateError => new QuorateError('volumeConflict', reason);
 
@@ -58,16 +67,19 @@ export function volumeTaskHandlers(options: HandlersOptions) {
       requireOwnNode(caller, params.id);
       await replica.read('worker');
       const task = requireAttempt(replica, params.id, body, caller);
+
+      // The queue of such a task is the name of its volume.
       const record = replica.state.volumes.backups.get(queueOf(task));
-      if (record === undefined || ![record.taskId, record.test?.taskId].includes(task.id))
+      const isCurrentTask = record?.taskId === task.id || record?.test?.taskId === task.id;
+      if (record === undefined || !isCurrentTask)
         throw conflict(`task ${task.id} no longer backs up or restores a volume`);
-      return new Steps(options, task, record).take(body.step);
+      return new VolumeStepHandler(options, task, record).take(body.step);
     },
   });
 }
 
 /** Answers one step of an attempt. */
-class Steps {
+class VolumeStepHandler {
   readonly #options: HandlersOptions;
   readonly #task: TaskEntry;
   /** The epoch is copied, because the task may have another attempt by the end of a step. */
@@ -141,17 +153,13 @@ class Steps {
 
   #beginBackup(): StepResults['beginBackup'] {
     const { state } = this.#options.replica;
-    const {
-      name,
-      policy: { isLive, commands, idleTimeoutMs = DEFAULT_DUMP_IDLE_TIMEOUT_MS },
-    } = this.#getBackup();
+    const { name, policy } = this.#getBackup();
+    const { isLive, commands, idleTimeoutMs = DEFAULT_DUMP_IDLE_TIMEOUT_MS } = policy;
     const volume = this.#record.name;
 
-    // Another file may have added this service after the backup was declared.
-    const writer = listServicesOn(state, [volume]).find((each) =>
-      listWrittenBy(each).includes(volume),
-    );
-    if (writer !== undefined && !isLive && commands === null)
+    // Another file may have added a writer after the backup was declared.
+    const toleratesWriters = isLive || commands !== null;
+    if (!toleratesWriters && listWritingServices(state, volume).length > 0)
       throw conflict(
         `a service writes to volume ${volume}, so its backup must name a dump or say live: true`,
       );
@@ -300,21 +308,21 @@ class Steps {
         content: source.content,
         fileKey: toggleSeal(state, source.backup.id, source.sealedKey),
       },
-      isForPrograms: listServicesOn(state, [name]).some(
-        (each) =>
-          getVersion(each).template.task.run.type === 'exec' && listWrittenBy(each).includes(name),
+      isForPrograms: listWritingServices(state, name).some(
+        (service) => getVersion(service).template.task.run.type === 'exec',
       ),
     }));
     return { isDone, isTest, volumes, loaders: isDone ? [] : this.#listLoaders() };
   }
 
   async #signDownload({ name }: StepOf<'signDownload'>): Promise<StepResults['signDownload']> {
-    const backup = this.#listRestores().find((each) => each.name === name)?.source?.backup;
+    const backup = this.#listRestores().find((part) => part.name === name)?.source?.backup;
     if (backup === undefined)
       throw conflict(`task ${this.#task.id} does not restore volume ${name}`);
     return { url: await this.#withStore((store) => store.signDownload(toKey(backup, 'age'))) };
   }
 
+  /** Stops the tasks and services that use the old volumes, and counts those that still run. */
   async #stopUsers(): Promise<StepResults['stopUsers']> {
     const { replica } = this.#options;
     const names = this.#listRestores().map(({ name }) => name);
@@ -324,12 +332,15 @@ class Steps {
     return { running: listAttemptsOn(replica.state, names).length, loaders };
   }
 
+  /**
+   * A loader is the temporary instance of a service, with all the dumps that the instance loads.
+   */
   #listLoaders(): Loader[] {
     const { replica } = this.#options;
     const loaders = new Map<string, Loader>();
     for (const { name, source, policy, check: mode } of this.#listRestores()) {
       if (source?.content !== 'dump.gz') continue;
-      const { commands } = policy || {};
+      const commands = getDumpCommands(policy);
       const service = commands && replica.state.services.byId.get(commands.service);
       if (!service || !listWrittenBy(service).includes(name))
         throw conflict(
@@ -343,20 +354,21 @@ class Steps {
 
       const { idleTimeoutMs = DEFAULT_DUMP_IDLE_TIMEOUT_MS } = policy || {};
       const check = { dump, idleTimeoutMs, hasDumpChanged: mode === 'warn' };
-      const other = loaders.get(service.id);
+      const loadedDump = { name, command: restore, ...(mode !== 'skip' && { check }) };
+
+      const existing = loaders.get(service.id);
       loaders.set(service.id, {
         assignment: toTemporaryInstance(replica, this.#task, service),
-        ready: other?.ready ?? commands.ready,
-        dumps: [
-          ...(other?.dumps ?? []),
-          { name, command: restore, ...(mode !== 'skip' && { check }) },
-        ],
+        ready: existing?.ready ?? ready,
+        dumps: [...(existing?.dumps ?? []), loadedDump],
       });
     }
     return [...loaders.values()];
   }
 
-  /** A worker can be replaced by an older release at any time, so a step checks what it relies on. */
+  /**
+   * A worker can be replaced by an older release at any time, so a step checks what it relies on.
+   */
   #requireFeature(feature: Feature): void {
     const { nodeId } = this.#task.status;
     const node = nodeId && this.#options.replica.state.nodes.get(nodeId);

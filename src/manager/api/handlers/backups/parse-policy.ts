@@ -1,0 +1,110 @@
+/*
+ * Turns the `backup` of a volume in a file into the policy that the cluster stores. A volume is
+ * saved as a dump if the file names a `dump` command, and otherwise as an archive of its files.
+ */
+import type { ClusterState } from '../../../../cluster/state/state.js';
+import {
+  type BackupPolicy,
+  DEFAULT_VOLUME_BACKUP_EVERY_MS,
+  type DeclaredPolicy,
+} from '../../../../model/backups/volumes.js';
+import { formatExactDuration } from '../../../../model/durations.js';
+import type { VolumeDefinition } from '../../../../protocol/backups/volume-schemas.js';
+import { fieldError } from '../../../../protocol/errors.js';
+import { requireRule } from '../rules.js';
+import type { FileNames } from '../services/names.js';
+import { requireDuration } from '../task-options.js';
+
+type BackupDefinition = Exclude<VolumeDefinition['backup'], false | undefined>;
+
+const FIELDS_OF_DUMPS = ['service', 'restore', 'ready', 'idleTimeout'] as const;
+
+const invalidField = (field: string, reason: string) => fieldError(['backup', field], reason);
+
+/**
+ * `writers` are the ids of the file's services that write to the volume. Throws a QuorateError
+ * whose path is relative to the volume's definition.
+ */
+export function parsePolicy(
+  state: ClusterState,
+  backup: BackupDefinition,
+  writers: readonly string[],
+  names: FileNames,
+): BackupPolicy {
+  const { every = DEFAULT_VOLUME_BACKUP_EVERY_MS, keep = {}, live = false } = backup;
+  const everyMs = requireDuration('every', every);
+  const safeguards = parseSafeguards(state, backup);
+
+  const { dump, restore, ready = null } = backup;
+  if (dump === undefined) {
+    checkArchive(backup, writers);
+    return { everyMs, keep, isLive: live, commands: null, ...safeguards };
+  }
+
+  if (live)
+    throw invalidField('live', 'a volume is saved either by a dump or as files: remove live');
+  if (restore === undefined)
+    throw invalidField('restore', 'a dump is useless without the command that loads it');
+
+  const commands = { service: chooseDumpService(backup, writers, names), dump, restore, ready };
+  return { everyMs, keep, isLive: false, ...safeguards, commands };
+}
+
+function checkArchive(backup: BackupDefinition, writers: readonly string[]): void {
+  const strayField = FIELDS_OF_DUMPS.find((field) => field in backup);
+  if (strayField !== undefined)
+    throw invalidField(
+      'dump',
+      `${strayField} is only for a dump: add the command that writes the dump`,
+    );
+
+  if (writers.length > 0 && !backup.live)
+    throw fieldError(
+      ['backup'],
+      `service ${writers[0]} writes to this volume, and a copy of a running database's files is no backup. For a database, name the commands dump and restore. For files that may be copied while they change, such as uploads, write live: true`,
+    );
+}
+
+/** The commands run in the service that the file names, or else in the volume's only writer. */
+function chooseDumpService(
+  backup: BackupDefinition,
+  writers: readonly string[],
+  names: FileNames,
+): string {
+  const onlyWriter = writers.length === 1 ? writers[0] : undefined;
+  const service = backup.service === undefined ? onlyWriter : names.toId('service', backup.service);
+  if (service === undefined || !writers.includes(service))
+    throw invalidField('service', 'name a service of this file that writes to the volume');
+  return service;
+}
+
+/** A field that the file omits is left out, so that the record is the same as in 0.8.0. */
+function parseSafeguards(
+  state: ClusterState,
+  { idleTimeout, mayShrink }: BackupDefinition,
+): Pick<BackupPolicy, 'idleTimeoutMs' | 'mayShrink'> {
+  const hasTimeout = idleTimeout !== undefined;
+  if (hasTimeout) requireRule(state, 'backupSafeguards', 'idleTimeout');
+  if (mayShrink) requireRule(state, 'backupSafeguards', 'mayShrink');
+
+  return {
+    ...(hasTimeout && { idleTimeoutMs: requireDuration('idleTimeout', idleTimeout) }),
+    ...(mayShrink && { mayShrink }),
+  };
+}
+
+/** The reverse of `parsePolicy`, for showing the user which fields a file changes. */
+export function toFileFields(policy: DeclaredPolicy): object {
+  if (!policy) return { backup: policy };
+  const { everyMs, keep, isLive, commands, mayShrink, idleTimeoutMs } = policy;
+  return {
+    backup: {
+      every: formatExactDuration(everyMs),
+      keep,
+      live: isLive || null,
+      ...commands,
+      ...(mayShrink && { mayShrink }),
+      ...(idleTimeoutMs && { idleTimeout: formatExactDuration(idleTimeoutMs) }),
+    },
+  };
+}

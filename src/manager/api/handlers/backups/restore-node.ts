@@ -1,0 +1,123 @@
+/* Chooses the node of a restore, and checks that the volumes and their services can move there. */
+import { getInstanceLoad } from '../../../../cluster/queries/services.js';
+import { describeForeign, hasForeign } from '../../../../cluster/queries/volumes.js';
+import { canEverFit, fitsLoad } from '../../../../cluster/state/fit.js';
+import type { ClusterState, NodeEntry } from '../../../../cluster/state/state.js';
+import { type NodeId, nodeId as toNodeId } from '../../../../model/ids.js';
+import { NO_VOLUMES } from '../../../../model/model.js';
+import { inScope } from '../../../../model/scope.js';
+import {
+  getDataNodeIds,
+  getVersion,
+  type Service,
+  toInstanceSpec,
+} from '../../../../model/service.js';
+import { withOptions } from '../../../../model/spec.js';
+import { describeMisfit } from '../../../../scheduler/services/obstacles.js';
+import type { Replica } from '../../../replica/replica.js';
+import { requireLeadership, requireNode } from '../reads.js';
+import { type PlannedVolume, cannotRestore } from './restore-sources.js';
+
+const BYTES_PER_MIB = 2 ** 20;
+
+/** Returns the node that the user has named, or else the volume's node. The node must be ready. */
+export function chooseNode(
+  replica: Replica,
+  name: string,
+  givenNodeId: string | undefined,
+): NodeEntry {
+  const { volumes, nodes } = replica.state;
+  const refuse = (reason: string) =>
+    cannotRestore(`${reason}, so choose a ready node for the restore with --node (nodeId)`);
+
+  const nodeId =
+    givenNodeId === undefined ? volumes.byName.get(name)?.nodeId : toNodeId(givenNodeId);
+  if (nodeId === undefined) throw refuse(`there is no volume ${name} now`);
+
+  const node = givenNodeId === undefined ? nodes.get(nodeId) : requireNode(replica, nodeId);
+  if (node?.state !== 'ready') throw refuse(`node ${nodeId} is ${node?.state ?? 'gone'}`);
+  return node;
+}
+
+/** Throws unless the node's worker can restore and keep the volumes with these names. */
+export function checkWorker(node: NodeEntry, names: readonly string[]): void {
+  const keepsVolumes = node.volumes !== null;
+  if (!keepsVolumes || !names.every((name) => inScope(node.queues, name)))
+    throw cannotRestore(
+      `the worker of node ${node.id} cannot keep ${names.join(' and ')}, so choose another node`,
+    );
+  if (!node.capabilities?.features?.includes('volumeBackups'))
+    throw cannotRestore(
+      `the worker of node ${node.id} is older than 0.8.0, and cannot restore volumes`,
+    );
+
+  // The node may have a directory with the same name that belongs to another cluster.
+  const foreign = names.find((name) => hasForeign(node, name));
+  if (foreign !== undefined) throw cannotRestore(describeForeign(node, foreign));
+}
+
+/** Throws unless the service could run on the node once its volumes are there. */
+export function checkServiceFits(node: NodeEntry, service: Service): void {
+  // The service's volumes and its application are about to move, so they must not tie the service
+  // to their current node.
+  const spec = withOptions(toInstanceSpec(service, getVersion(service)), {
+    volumes: NO_VOLUMES,
+    application: '',
+  });
+  const refuse = (reason: string) =>
+    cannotRestore(`service ${service.id} could not run on node ${node.id}: ${reason}`);
+
+  const mountProblem = describeMountElsewhere(service, node.id);
+  if (mountProblem !== null) throw refuse(mountProblem);
+  if (!canEverFit(node, spec)) throw refuse(describeMisfit([node], spec, service.queue));
+  if (!fitsLoad(node, spec, getInstanceLoad(node, service.id)))
+    throw refuse('other services use the ports, slots or memory that it needs');
+}
+
+/** Throws if the node's last heartbeat has reported less free space than the backups need. */
+export function checkFreeSpace(
+  replica: Replica,
+  node: NodeEntry,
+  volumes: readonly PlannedVolume[],
+): void {
+  const neededBytes = volumes.reduce((sum, { source }) => sum + (source?.size.plainBytes ?? 0), 0);
+  const neededMiB = neededBytes / BYTES_PER_MIB;
+  const freeMiB = requireLeadership(replica).usage.get(node.id)?.disks.volumes?.freeMiB;
+  if (freeMiB !== undefined && neededMiB > freeMiB)
+    throw cannotRestore(
+      `the restore needs at least ${Math.ceil(neededMiB)} MiB beside the old data, but node ${node.id} has only ${freeMiB} MiB free`,
+    );
+}
+
+/**
+ * Warns about applications that cannot follow their restored volume. With `singleNode`, a writable
+ * mount of any one service keeps all of the application's services on their current node.
+ */
+export function describeHeldApplications(
+  { services }: ClusterState,
+  stoppedServices: readonly Service[],
+  nodeId: NodeId,
+): string[] {
+  const affected = new Set(stoppedServices.map(({ application }) => application));
+
+  const warnings: string[] = [];
+  for (const service of services.byId.values()) {
+    const { application = '', isRemoving } = service;
+    const mustFollow = affected.has(application) && services.applicationNodes.has(application);
+    if (isRemoving || !mustFollow) continue;
+
+    const mountProblem = describeMountElsewhere(service, nodeId);
+    if (mountProblem !== null)
+      warnings.push(
+        `application ${application} cannot move to node ${nodeId} until service ${service.id} can: ${mountProblem}`,
+      );
+  }
+  return warnings;
+}
+
+/** Returns null unless the service writes to a mounted directory on a node other than `nodeId`. */
+function describeMountElsewhere(service: Service, nodeId: NodeId): string | null {
+  const [dataNodeId] = getDataNodeIds(service, getVersion(service));
+  if (dataNodeId === undefined || dataNodeId === nodeId) return null;
+  return `the directory of its writable mount is on node ${dataNodeId}. To give up the data in that directory, run quorate services remove ${service.id}, and apply its file again with --detach`;
+}

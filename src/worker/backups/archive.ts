@@ -14,8 +14,12 @@ import type { VolumeTaskContext } from './context.js';
 /** Leaves out TAR_OPTIONS, which could change the archive, and makes tar's messages English. */
 const getEnvironment = () => ({ PATH: process.env['PATH'], LC_ALL: 'C' });
 /** What tar says if a file has changed or vanished while it was read. */
-const CHANGED =
-  /^g?tar: (\.\/.+: (.*: (No such file or directory|Not a directory|Too many levels of symbolic links)|Cannot readlink: Invalid argument|File (removed before we read it|shrank by .*))|\..*: file changed as we read it)$/;
+const FILE_CHANGED = [
+  /^g?tar: \.\/.+: .*: (No such file or directory|Not a directory|Too many levels of symbolic links)$/,
+  /^g?tar: \.\/.+: Cannot readlink: Invalid argument$/,
+  /^g?tar: \.\/.+: File (removed before we read it|shrank by .*)$/,
+  /^g?tar: \..*: file changed as we read it$/,
+];
 const SUMMARY = /^g?tar: Exiting with failure status due to previous errors$/;
 
 /** Other tars use the exit code 1 for serious errors too, so a bad archive could look good. */
@@ -42,18 +46,19 @@ async function startTar(
   ];
   const child = spawn(await findTar(), [...common, ...args], { env: getEnvironment(), signal });
 
-  const seen = { change: null as string | null, error: null as string | null };
+  // The first message about a changed file, and the first message about any other error.
+  const complaints = { change: null as string | null, error: null as string | null };
   createInterface(child.stderr).on('line', (line) => {
     privateOutput.write('stderr', Buffer.from(`${line}\n`));
     // File names are private data too, so the task's error gets only the reason at the line's end.
     const reason = line.slice(line.lastIndexOf(': ') + 1).trim();
-    if (CHANGED.test(line)) seen.change ??= reason;
-    else if (!SUMMARY.test(line)) seen.error ??= reason;
+    if (FILE_CHANGED.some((pattern) => pattern.test(line))) complaints.change ??= reason;
+    else if (!SUMMARY.test(line)) complaints.error ??= reason;
   });
 
   const ended = once(child, 'close').then(([code]) => code as number | null);
   ended.catch(() => {});
-  return { child, seen, ended };
+  return { child, complaints, ended };
 }
 
 function describeFailure(message: string | null): Error {
@@ -71,7 +76,7 @@ export async function* readArchive(
   directory: string,
   isLive: boolean,
 ): AsyncIterable<Uint8Array> {
-  const { child, seen, ended } = await startTar(context, directory, [
+  const { child, complaints, ended } = await startTar(context, directory, [
     '--create',
     '--sparse',
     '--warning=no-file-ignored',
@@ -81,11 +86,13 @@ export async function* readArchive(
 
   const code = await ended;
   if (code === 0) return;
-  if (code === null || seen.error !== null || seen.change === null)
-    throw describeFailure(seen.error);
+
+  const wasKilled = code === null;
+  const hasOnlyChanges = complaints.change !== null && complaints.error === null;
+  if (wasKilled || !hasOnlyChanges) throw describeFailure(complaints.error);
   if (!isLive)
     throw new Error(
-      `the files have changed during the backup (${seen.change}). If that is acceptable, write live: true`,
+      `the files have changed during the backup (${complaints.change}). If that is acceptable, write live: true`,
     );
 }
 
@@ -103,7 +110,7 @@ export async function extractArchive(
     '--ignore-zeros',
     '--warning=no-timestamp',
   ];
-  const { child, seen, ended } = await startTar(context, directory, args);
+  const { child, complaints, ended } = await startTar(context, directory, args);
 
   const failure = await pipeline(archive, child.stdin).then(
     () => null,
@@ -112,7 +119,8 @@ export async function extractArchive(
   const code = await ended;
 
   // If the download has failed, tar complains too, but only about the end of its input.
-  if (failure !== null && failure.code !== 'EPIPE' && failure.code !== 'ERR_STREAM_PREMATURE_CLOSE')
-    throw failure;
-  if (code !== 0 || failure !== null) throw describeFailure(seen.error ?? seen.change);
+  const hasTarClosedInput =
+    failure?.code === 'EPIPE' || failure?.code === 'ERR_STREAM_PREMATURE_CLOSE';
+  if (failure !== null && !hasTarClosedInput) throw failure;
+  if (code !== 0 || failure !== null) throw describeFailure(complaints.error ?? complaints.change);
 }

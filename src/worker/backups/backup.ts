@@ -1,9 +1,14 @@
+/*
+ * The worker's part of a backup: it archives or dumps a volume, and streams the result to the
+ * store.
+ */
 import { createGzip } from 'node:zlib';
 import { encrypt } from '../../backups/age.js';
+import type { DumpCommands } from '../../model/backups/volumes.js';
 import { must } from '../../model/invariant.js';
 import { isSameVolume, type VolumeRef } from '../../model/volume.js';
-import type { DumpCommands } from '../../model/backups/volumes.js';
 import type { StepResults } from '../../protocol/backups/volume-steps.js';
+import { pause } from '../../shared/clock.js';
 import type { InstanceAttempt } from '../services/instance.js';
 import { readArchive } from './archive.js';
 import { readDump } from './commands.js';
@@ -11,9 +16,11 @@ import { announce, takeStep, type VolumeTaskContext } from './context.js';
 import { DumpInterruptedError, IdleDumpError } from './dump-errors.js';
 import { withIdleTimeout } from './idle-timeout.js';
 import { CHUNK_BYTES, through, upload } from './transfer.js';
-import { pause } from '../../shared/clock.js';
 
-/** PERF: the default level 6 makes a dump only slightly smaller, and takes twice the CPU from a database. */
+/**
+ * PERF: the default level 6 makes a dump only slightly smaller, and takes twice the CPU from a
+ * database.
+ */
 const GZIP_LEVEL = 3;
 
 const ROLLOUT_POLL_MS = 1000;
@@ -50,8 +57,10 @@ export async function backUp(context: VolumeTaskContext, path: string): Promise<
   } catch (error) {
     // The deploy may be waiting for the dump's locks, so the dump must end first.
     finished.abort();
-    if (!(error instanceof IdleDumpError) && (await waitForDeploy(context, rollout)))
-      throw new DumpInterruptedError(commands.service);
+    if (error instanceof IdleDumpError) throw error;
+
+    const wasDeployed = await waitForDeploy(context, rollout);
+    if (wasDeployed) throw new DumpInterruptedError(commands.service);
     throw error;
   }
 }
@@ -62,10 +71,10 @@ function findInstance(
   { service }: DumpCommands,
 ): InstanceAttempt {
   const found = [...instanceHost.instances].find(
-    (each) =>
-      each.service === service &&
-      each.isHealthy &&
-      each.volumes.some((use) => isSameVolume(use, volume)),
+    (instance) =>
+      instance.service === service &&
+      instance.isHealthy &&
+      instance.volumes.some((use) => isSameVolume(use, volume)),
   );
   if (found !== undefined) return found;
   throw new Error(`service ${service} has no healthy instance in which the dump could run`);

@@ -10,16 +10,25 @@ import type { VolumeTaskContext } from './context.js';
  * drops what is not read soon after a command's exit, so each resume must empty all its buffers.
  */
 const PAUSE_BYTES = 4 << 20;
-/** Beyond this, the reader of a container's output no longer watches for the command's exit. */
+/**
+ * A dump fails if this much is waiting. The reader of a container's output then no longer watches
+ * for the command's exit, so the end of the dump could be dropped unnoticed.
+ */
 const MAX_WAITING_BYTES = 32 << 20;
-/** Shells, container engines and the worker all use these exit codes for a command that cannot start. */
+/**
+ * Shells, container engines and the worker all use these exit codes for a command that cannot
+ * start.
+ */
 const START_ERRORS: Readonly<Record<number, string>> = {
   126: ' (a command cannot be run)',
   127: ' (a command was not found)',
 };
 
-/** `finished` rejects unless the command exits with 0. The command's stderr goes to the private output. */
-async function start(
+/**
+ * `finished` rejects unless the command exits with 0. The command's stderr goes to the private
+ * output.
+ */
+async function startCommand(
   { privateOutput, signal, volumes }: VolumeTaskContext,
   instance: InstanceAttempt,
   argv: readonly string[],
@@ -68,7 +77,11 @@ async function start(
   return { command, finished };
 }
 
-/** Yields the output of a command, and throws at the end unless the dump is good. */
+/**
+ * Yields the output of a command, and throws at the end unless the dump is good. The command pushes
+ * chunks into a queue, and is paused when `write` returns false. This generator empties the queue,
+ * resumes the command, and sleeps until the next chunk or the command's exit wakes it.
+ */
 export async function* readDump(
   context: VolumeTaskContext,
   instance: InstanceAttempt,
@@ -91,7 +104,7 @@ export async function* readDump(
     },
   };
 
-  const { command, finished } = await start(context, instance, argv, stdout);
+  const { command, finished } = await startCommand(context, instance, argv, stdout);
   const onEnd = (): void => {
     hasEnded = true;
     wake();
@@ -109,7 +122,10 @@ export async function* readDump(
       const chunk = waiting.shift();
       if (chunk === undefined) {
         command.resume();
-        if (waiting.length === 0) await new Promise<void>((resolve) => (wake = resolve));
+        if (waiting.length === 0)
+          await new Promise<void>((resolve) => {
+            wake = resolve;
+          });
       } else {
         stdout.bufferedBytes -= chunk.byteLength;
         yield chunk;
@@ -133,7 +149,7 @@ export async function loadDump(
   argv: readonly string[],
   dump: AsyncIterable<Uint8Array>,
 ): Promise<void> {
-  const { command, finished } = await start(context, instance, argv, {
+  const { command, finished } = await startCommand(context, instance, argv, {
     write: () => true,
     bufferedBytes: 0,
   });

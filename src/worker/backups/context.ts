@@ -1,16 +1,17 @@
-import { API_ERRORS, QuorateError } from '../../protocol/errors.js';
+/* What all parts of a backup or a restore share on the worker, and how they call the leader. */
+
 import type { VolumeStep } from '../../protocol/backups/volume-schemas.js';
-import type { Assignment } from '../../protocol/schemas/workers.js';
 import type { RestoredVolume, StepResults } from '../../protocol/backups/volume-steps.js';
-import { CALL_TIMEOUT_MS } from '../connection/port.js';
+import { API_ERRORS, QuorateError } from '../../protocol/errors.js';
+import type { Assignment } from '../../protocol/schemas/workers.js';
+import { type Clock, pause } from '../../shared/clock.js';
+import { type ConnectionPort, CALL_TIMEOUT_MS } from '../connection/port.js';
 import type { Executor, ExecutorHooks } from '../executors/executor.js';
 import type { AttemptOutput } from '../executors/output.js';
 import type { AttemptResources } from '../resources/attempt-resources.js';
-import type { StagedVolumes } from '../volumes/staged-volumes.js';
 import type { InstanceHost } from '../services/instance.js';
+import type { StagedVolumes } from '../volumes/staged-volumes.js';
 import type { Volumes } from '../volumes/volumes.js';
-import type { ResultSource } from '../task/results.js';
-import { pause } from '../../shared/clock.js';
 
 const RETRY_MS = 250;
 /** A store may take this long to join the parts of a large object. */
@@ -20,7 +21,12 @@ const STEP_TIMEOUT_MS = 6 * CALL_TIMEOUT_MS;
 export interface VolumeTaskHost {
   readonly volumes: Volumes;
   readonly instanceHost: InstanceHost;
-  readonly leader: ResultSource;
+  readonly leader: {
+    readonly connection: ConnectionPort;
+    /** The id of this worker's node. */
+    readonly nodeId: string;
+    readonly clock: Clock;
+  };
   findExecutor(assignment: Assignment): Executor | undefined;
   /** Throws if a secret is missing. */
   readSecrets(assignment: Assignment): Pick<AttemptResources, 'secrets' | 'files'>;
@@ -30,7 +36,9 @@ export interface VolumeTaskContext extends VolumeTaskHost {
   readonly assignment: Assignment;
   /** A `read` token can see the task's output and errors, so neither may quote a program. */
   readonly hooks: ExecutorHooks;
-  /** Receives everything that programs print, except for the data itself. It never leaves the node. */
+  /**
+   * Receives everything that programs print, except for the data itself. It never leaves the node.
+   */
   readonly privateOutput: AttemptOutput;
   /** Aborts when the attempt must stop. */
   readonly signal: AbortSignal;
@@ -81,7 +89,9 @@ export async function takeStep<Step extends VolumeStep>(
     if (result.kind !== 'rejected') continue;
 
     const { code, detail } = result.problem;
-    if (API_ERRORS[code]?.status < 429 || code.startsWith('store') || code === 'internal')
+    // From 429 upwards, a status usually means an overload or a change of leader, which will pass.
+    const isRefusal = API_ERRORS[code]?.status < 429;
+    if (isRefusal || code.startsWith('store') || code === 'internal')
       throw new QuorateError(code, detail);
   }
 }

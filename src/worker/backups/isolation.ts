@@ -1,12 +1,19 @@
-/* Keeps the temporary instance of a restore away from the data that the restore replaces. */
+/*
+ * A restore starts a temporary instance of a service to load or check a dump. This file keeps that
+ * instance away from the data that the restore replaces. A container gets read-only mounts, and a
+ * program runs in a sandbox (sandbox.ts).
+ *
+ * A *test* rehearses a restore while the live service is still running. Its instance is therefore
+ * *sealed* as well, which means that it cannot reach the live service through a socket file either.
+ */
 import { existsSync, realpathSync } from 'node:fs';
 import { opendir, realpath, stat } from 'node:fs/promises';
 import { join } from 'node:path';
 import { isWithin } from '../../cluster/queries/services.js';
 import type { ContainerRun } from '../../model/model.js';
 import { toVolumeReference } from '../../model/volume.js';
-import type { Assignment } from '../../protocol/schemas/workers.js';
 import type { Loader } from '../../protocol/backups/volume-steps.js';
+import type { Assignment } from '../../protocol/schemas/workers.js';
 import { announce, type RestoreContext } from './context.js';
 import { type OpenSandbox, openSandbox } from './sandbox.js';
 
@@ -20,7 +27,9 @@ const cannotTest = (reason: string): Error =>
     `the test was refused, because it could not be kept away from the live data: ${reason}`,
   );
 
-/** Throws if a service names the directory of a restored volume by the path that the old data has. */
+/**
+ * Throws if a service names the directory of a restored volume by the path that the old data has.
+ */
 export function refuseOldPaths({ staging, restored }: RestoreContext, loader: Loader): void {
   const { run, config, instance, application, secretValues } = loader.assignment;
   // Of a container's definition, only the sources of its mounts refer to paths on the node.
@@ -30,7 +39,7 @@ export function refuseOldPaths({ staging, restored }: RestoreContext, loader: Lo
       : [run, config?.files, instance?.healthCheck, secretValues, loader.ready, loader.dumps],
   );
 
-  for (const parent of [staging.volumesPath, realpathSync(staging.volumesPath)])
+  for (const parent of [staging.volumesPath, realpathSync(staging.volumesPath)]) {
     for (const { name } of restored) {
       const path = join(parent, name, 'data');
       if (definition.includes(path))
@@ -38,6 +47,7 @@ export function refuseOldPaths({ staging, restored }: RestoreContext, loader: Lo
           `service ${instance?.service} or its backup names the path ${path}, which has the old data until the restore is complete. Write \${${toVolumeReference(application, name)}} instead of that path, apply the file, and restore again`,
         );
     }
+  }
 }
 
 /**
@@ -75,8 +85,9 @@ export async function isolateRun(
 }
 
 /**
- * Even a read-only mount lets a container connect to a socket file. So a test gets an empty directory
- * in the place of each directory to which the live service writes. Other mounts must have no sockets.
+ * Even a read-only mount lets a container connect to a socket file. So a test gets an empty
+ * directory in the place of each directory to which the live service writes. Other mounts must have
+ * no sockets.
  */
 async function sealContainer(
   { staging }: RestoreContext,
@@ -92,8 +103,10 @@ async function sealContainer(
   const livePaths = [await realpath(staging.volumesPath)];
   for (const mount of run.mounts ?? []) {
     const stats = await stat(mount.source).catch(() => null);
-    if (mount.readOnly || stats?.isDirectory() === false) mounts.push(mount);
-    else {
+    const isFile = stats !== null && !stats.isDirectory();
+    if (mount.readOnly || isFile) {
+      mounts.push(mount);
+    } else {
       tmpfs.push(`${mount.target}:ro`);
       if (stats !== null) livePaths.push(await realpath(mount.source));
     }
@@ -121,12 +134,14 @@ async function findMountProblem(
 
   let entries = 0;
   const directories = [path];
-  for (const directory of directories)
+  for (const directory of directories) {
     for await (const entry of await opendir(directory)) {
-      if (++entries > MAX_MOUNT_ENTRIES) return 'has too many files to be searched for sockets';
+      entries++;
+      if (entries > MAX_MOUNT_ENTRIES) return 'has too many files to be searched for sockets';
       if (entry.isSocket() || entry.isFIFO()) return 'contains a socket or a named pipe';
       if (entry.isDirectory()) directories.push(join(directory, entry.name));
     }
+  }
   return null;
 }
 

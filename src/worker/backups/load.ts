@@ -1,4 +1,8 @@
-/* Brings the dumps of one service into the new directories. */
+/*
+ * Brings the dumps of one service into the new directories of a restore, and has the result
+ * checked. A dump is either fed to a command such as `psql` in a temporary instance of the service,
+ * or saved as a file such as `dump.rdb`. A `Loader` describes that instance and its dumps.
+ */
 import { opendir } from 'node:fs/promises';
 import { join } from 'node:path';
 import { must } from '../../model/invariant.js';
@@ -25,9 +29,9 @@ export async function loadAndCheck(
   loader: Loader,
   stored: ReadonlyMap<string, StoredDump>,
 ): Promise<void> {
-  const dumps = loader.dumps.map((each) => ({
-    ...each,
-    ...must(stored.get(each.name), 'a dump belongs to a restored volume'),
+  const dumps = loader.dumps.map((dump) => ({
+    ...dump,
+    ...must(stored.get(dump.name), 'a dump belongs to a restored volume'),
   }));
   const checked = selectChecked(context, dumps);
   const hasOnlyFiles = dumps.every(({ command }) => 'file' in command);
@@ -40,8 +44,8 @@ export async function loadAndCheck(
     return;
   }
 
-  // With SQLite, the instance is the application itself. It is checked on a copy, so that the volume
-  // will have exactly the backup's data, whatever the application does when it starts.
+  // With SQLite, the instance is the application itself. It is checked on a copy, so that the
+  // volume will have exactly the backup's data, whatever the application does when it starts.
   if (checked.length > 0)
     await withSpareDirectories(context, loader, async (spare) => {
       await saveFiles(spare, loader, dumps);
@@ -61,7 +65,9 @@ function selectChecked(context: RestoreContext, dumps: readonly Dump[]): Checked
 const getPath = ({ paths }: RestoreContext, name: string): string =>
   must(paths.get(name), 'a restored volume has a directory');
 
-/** The restored volumes to which the service writes, except for those that an archive has filled. */
+/**
+ * The restored volumes to which the service writes, except for those that an archive has filled.
+ */
 function listLoadedVolumes({ restored }: RestoreContext, { assignment }: Loader): string[] {
   return restored
     .filter(({ source }) => source?.content !== 'tar.gz')
@@ -69,6 +75,7 @@ function listLoadedVolumes({ restored }: RestoreContext, { assignment }: Loader)
     .filter((name) => assignment.volumes?.some((use) => use.name === name && !use.readOnly));
 }
 
+/** Runs `work` on throwaway directories. Their names end with `~`, which no volume's name can. */
 async function withSpareDirectories(
   context: RestoreContext,
   loader: Loader,
@@ -119,8 +126,9 @@ async function runCommands(
  * its data outside its volumes. The check would not notice, because a new dump would be complete.
  */
 async function refuseEmpty(context: RestoreContext, loader: Loader): Promise<void> {
-  for (const name of listLoadedVolumes(context, loader))
+  for (const name of listLoadedVolumes(context, loader)) {
     if (await mayHaveFiles(getPath(context, name))) return;
+  }
 
   const { application, instance } = loader.assignment;
   const { name } = must(loader.dumps[0], 'a loader has a dump');
@@ -133,7 +141,8 @@ async function mayHaveFiles(directory: string): Promise<boolean> {
   // A worker without root may be unable to read what a container has created.
   const entries = await opendir(directory).catch(() => null);
   if (entries === null) return true;
-  for await (const entry of entries)
+  for await (const entry of entries) {
     if (!entry.isDirectory() || (await mayHaveFiles(join(directory, entry.name)))) return true;
+  }
   return false;
 }

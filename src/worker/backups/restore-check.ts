@@ -1,24 +1,30 @@
 /*
- * The check before the switch. A restore command can exit with 0 and leave an empty database, for
+ * Checks the restored data before it replaces the old volume.
+ *
+ * A restore command can exit with 0 and leave an empty database, for
  * example because the server overwrites the restored file when it stops. So the worker starts the
  * service on the new data, dumps that data, and compares the dump's size with the backup's size.
  */
 
 import { must } from '../../model/invariant.js';
 import type { DumpCheck, Loader } from '../../protocol/backups/volume-steps.js';
+import { pause } from '../../shared/clock.js';
 import type { InstanceAttempt } from '../services/instance.js';
 import { readDump } from './commands.js';
 import { AdvisedError, announce, type RestoreContext } from './context.js';
 import { withIdleTimeout } from './idle-timeout.js';
 import { type TemporaryInstanceOptions, withTemporaryInstance } from './temporary-instance.js';
-import { pause } from '../../shared/clock.js';
 
 /** A dump of the restored data must have this share of the backup's uncompressed size. */
 const MIN_SHARE = 0.5;
-/** An open port does not mean that a server has read its data, so a dump is retried for this long. */
+/**
+ * An open port does not mean that a server has read its data, so a dump is retried for this long.
+ */
 const SETTLE_MS = 30_000;
 const RETRY_MS = 1000;
-/** The longest wait for an offline instance, if the instance can be started with a network instead. */
+/**
+ * The longest wait for an offline instance, if the instance can be started with a network instead.
+ */
 const OFFLINE_START_MS = 60_000;
 
 export interface CheckedDump extends DumpCheck {
@@ -79,7 +85,7 @@ async function measureAll(context: RestoreContext, loader: Loader, dumps: readon
     withTemporaryInstance(context, temporary, async (instance) => {
       const sizes = new Map<CheckedDump, number>();
       for (const dump of dumps)
-        sizes.set(dump, await measurePatiently(context, instance, dump, settleMs));
+        sizes.set(dump, await measureWithRetries(context, instance, dump, settleMs));
       return sizes;
     });
 
@@ -99,7 +105,7 @@ async function measureAll(context: RestoreContext, loader: Loader, dumps: readon
   }
 }
 
-async function measurePatiently(
+async function measureWithRetries(
   context: RestoreContext,
   instance: InstanceAttempt,
   dump: CheckedDump,
@@ -107,13 +113,14 @@ async function measurePatiently(
 ): Promise<number> {
   const { clock } = context.leader;
   const untilMs = clock.nowMs() + settleMs;
-  for (; ; await pause(clock, RETRY_MS, context.signal))
+  for (; ; await pause(clock, RETRY_MS, context.signal)) {
     try {
       return await measure(context, instance, dump);
     } catch (error) {
       const hasEnded = context.signal.aborted || instance.execTarget === null;
       if (hasEnded || clock.nowMs() >= untilMs) throw error;
     }
+  }
 }
 
 /**

@@ -1,4 +1,13 @@
-/* The worker's part of a restore. cluster/commands/backups/volumes.ts describes the phases. */
+/*
+ * The worker's part of a restore. cluster/commands/backups/volumes.ts describes the phases.
+ *
+ * 1. Read each backup to its end, and unpack the archives into new directories.
+ * 2. Ask the leader to stop everything that uses the old volumes.
+ * 3. Load the dumps into the new directories (load.ts), and sync the directories.
+ * 4. Ask the leader to replace the volumes, and wait until the new directories have their names.
+ *
+ * A test only reads and loads the backups, and then removes the new directories.
+ */
 
 import { execFile } from 'node:child_process';
 import { statSync } from 'node:fs';
@@ -11,13 +20,13 @@ import { backupDamaged } from '../../backups/errors.js';
 import { must } from '../../model/invariant.js';
 import type { VolumeRef } from '../../model/volume.js';
 import type { Loader, RestoredVolume } from '../../protocol/backups/volume-steps.js';
-import { markOwned } from '../volumes/volume-store.js';
+import { pause } from '../../shared/clock.js';
+import { markOwned } from '../executors/volume-access.js';
 import { extractArchive } from './archive.js';
 import { announce, type RestoreContext, takeStep, type VolumeTaskContext } from './context.js';
 import { refuseOldPaths, refuseRecreatedPaths } from './isolation.js';
 import { loadAndCheck, type StoredDump } from './load.js';
 import { CHUNK_BYTES, download, through } from './transfer.js';
-import { pause } from '../../shared/clock.js';
 
 const POLL_MS = 200;
 /** After this, a restored directory that has not taken its volume's name counts as a failure. */
@@ -47,13 +56,14 @@ export async function restore(task: VolumeTaskContext): Promise<void> {
     return;
   }
 
+  // An earlier attempt may have been interrupted just after the leader had replaced the volumes.
   if (!isDone) {
     await fill(context);
     // From here on, only the leader knows whether the new directories are still needed.
     await takeStep(context, { type: 'finishRestore' });
   }
 
-  const isInstalled = () => volumes.every((each) => task.volumes.has(each));
+  const isInstalled = () => volumes.every((volume) => task.volumes.has(volume));
   if (!(await waitUntil(context, isInstalled, INSTALL_MS)))
     throw new Error(
       "the volumes were replaced, but the restored data is not in its place: see the worker's log",
@@ -82,7 +92,7 @@ async function fill(initial: RestoreContext): Promise<void> {
       await staging.complete(epoch, { name, id }, context.volumes.originId);
     context.signal.throwIfAborted();
   } catch (error) {
-    staging.remove((each) => each === epoch);
+    staging.remove((stagedEpoch) => stagedEpoch === epoch);
     throw error;
   }
 }
@@ -96,7 +106,8 @@ async function rehearse(initial: RestoreContext, loaders: readonly Loader[]): Pr
   watchFreeSpace({ ...initial, signal }).catch((error) => ending.abort(error));
 
   try {
-    // A live volume that a service only reads may have a socket file, so it is replaced by an empty directory.
+    // A live volume that a service only reads may have a socket file, so it is replaced by an empty
+    // directory.
     const mounted = loaders.flatMap(({ assignment }) => assignment.volumes ?? []);
     const context = withDirectories({ ...initial, signal }, [...restored, ...mounted]);
     const dumps = await readBackups(context);
@@ -105,7 +116,7 @@ async function rehearse(initial: RestoreContext, loaders: readonly Loader[]): Pr
     throw ending.signal.reason ?? error;
   } finally {
     ending.abort();
-    staging.remove((each) => each === epoch);
+    staging.remove((stagedEpoch) => stagedEpoch === epoch);
     await waitUntil(initial, () => !staging.isRemoving(epoch), REMOVAL_MS);
   }
 }
@@ -142,7 +153,10 @@ function withDirectories(context: RestoreContext, volumes: readonly VolumeRef[])
   return { ...context, paths };
 }
 
-/** Reads each backup to its end. An archive is unpacked at once, and the dumps are returned by volume. */
+/**
+ * Reads each backup to its end. An archive is unpacked at once, and the dumps are returned by
+ * volume.
+ */
 async function readBackups(context: RestoreContext): Promise<Map<string, StoredDump>> {
   const dumps = new Map<string, StoredDump>();
   for (const volume of context.restored) {
@@ -190,7 +204,10 @@ async function unpack(context: RestoreContext, volume: RestoredVolume): Promise<
   markOwned(path);
 
   const user = context.volumes.execUser;
-  if (!isForPrograms || user === null || (user.uid === uid && user.gid === gid)) return;
+  if (!isForPrograms || user === null) return;
+  if (user.uid === uid && user.gid === gid) return;
+
+  // The user who runs programs had other ids on the machine that made the backup.
   const args = ['-hR', `--from=${uid}`, `${user.uid}:${user.gid}`, path];
   try {
     await promisify(execFile)('chown', args, { signal: context.signal });

@@ -1,4 +1,7 @@
-/* Puts the dumps of volumes with `restore: { file }` in place. No instance runs on those volumes yet. */
+/*
+ * Puts the dumps of volumes with `restore: { file }` in place. No instance runs on those volumes
+ * yet.
+ */
 import { chown, mkdir, writeFile } from 'node:fs/promises';
 import { dirname, join } from 'node:path';
 import type { Assignment } from '../../protocol/schemas/workers.js';
@@ -19,21 +22,25 @@ export async function putFiles(
   for (const { directory, path, read } of files) {
     await mkdir(join(directory, dirname(path)), { recursive: true });
     await writeFile(join(directory, path), read(), { flag: 'wx' });
-    for (let each = path; user !== null && each !== '.'; each = dirname(each))
-      await chown(join(directory, each), user.uid, user.gid);
+    if (user === null) continue;
+
+    // The program's user gets the file, and each directory above the file within the volume.
+    for (let entry = path; entry !== '.'; entry = dirname(entry))
+      await chown(join(directory, entry), user.uid, user.gid);
   }
 }
 
+/** If the container executor is given `restoredFiles`, it writes those files instead of running. */
 async function putByEngine(
   context: RestoreContext,
-  usual: Assignment,
+  serviceAssignment: Assignment,
   restoredFiles: readonly RestoredFile[],
 ): Promise<void> {
   const { signal } = context;
   const { assignment, executor, hooks, resources, mask } = await prepareTemporaryRun(
     context,
-    usual,
-    true,
+    serviceAssignment,
+    { isOffline: true },
   );
   signal.throwIfAborted();
   const run = executor.start(assignment, hooks, { ...resources, restoredFiles });

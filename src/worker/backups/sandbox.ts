@@ -11,8 +11,8 @@
  *   read-only mount would not be enough, because it still lets a program connect to a socket file.
  *
  * A shell, the holder, builds the namespaces and then waits for the end of its input. The instance
- * and its commands join the holder's namespaces. Nothing changes on the disk or for other processes,
- * so nothing has to be undone if the worker is killed.
+ * and its commands join the holder's namespaces. Nothing changes on the disk or for other
+ * processes, so nothing has to be undone if the worker is killed.
  *
  * These walls stop mistakes. They do not stop a program that runs as root and wants to get out.
  */
@@ -127,17 +127,8 @@ export async function openSandbox(options: SandboxOptions): Promise<OpenSandbox>
         throw new Error('its sandbox has ended');
       if (seal === null) return ['nsenter', ...joinArgs];
       const paths = [`${realpathSync(seal.mountPoint)}/root`, realpathSync(scratch)];
-      return [
-        'nsenter',
-        ...joinArgs,
-        'unshare',
-        '--mount',
-        'sh',
-        '-ec',
-        ENTER_ROOT,
-        'sh',
-        ...paths,
-      ];
+      const enterRoot = ['unshare', '--mount', 'sh', '-ec', ENTER_ROOT, 'sh', ...paths];
+      return ['nsenter', ...joinArgs, ...enterRoot];
     },
     listPorts: () =>
       [`/proc/${holder.pid}/net/tcp`, `/proc/${holder.pid}/net/tcp6`]
@@ -167,7 +158,9 @@ function writeScript({ hiddenPaths, isOffline, seal }: SandboxOptions): string {
   return [...lines, 'echo ready', 'read -r _'].join('\n');
 }
 
-/** The mounts that may have a program's files, each after the mounts above it (proc_pid_mounts(5)). */
+/**
+ * The mounts that may have a program's files, each after the mounts above it (proc_pid_mounts(5)).
+ */
 function listMountPoints(): string[] {
   const paths = new Set<string>();
   for (const line of readFileSync('/proc/self/mounts', 'utf8').trim().split('\n')) {
@@ -175,6 +168,8 @@ function listMountPoints(): string[] {
     const isPartOfRoot = path === '/' || /^\/(proc|sys|dev)(\/|$)/.test(path);
     // Each container of the node has an overlay and a namespace file among the mounts.
     if (isPartOfRoot || ['autofs', 'nsfs', 'overlay'].includes(type)) continue;
+
+    // The table writes special characters in octal, such as \040 for a space.
     paths.add(
       path.replace(/\\(\d{3})/g, (_, octal) => String.fromCharCode(Number.parseInt(octal, 8))),
     );

@@ -10,7 +10,10 @@ import { AttemptOutput } from '../executors/output.js';
 import { AdvisedError, type VolumeTaskContext, type VolumeTaskHost } from './context.js';
 import { DumpInterruptedError, IdleDumpError } from './dump-errors.js';
 
-/** Runs an attempt that backs up or restores volumes. No program of the user's runs outside an instance. */
+/**
+ * Runs an attempt that backs up or restores volumes. No program of the user's runs outside an
+ * instance.
+ */
 export function createVolumeTaskExecutor(host: VolumeTaskHost): Executor {
   return {
     start(assignment, hooks, resources) {
@@ -23,16 +26,18 @@ export function createVolumeTaskExecutor(host: VolumeTaskHost): Executor {
       const run = async (): Promise<ExecutionOutcome> => {
         try {
           // Most workers never need this code, so they do not load it.
-          if (isRestore) await (await import('./restore.js')).restore(context);
-          else
-            await (await import('./backup.js')).backUp(
-              context,
-              resources?.volumes?.[0]?.path as string,
-            );
-          await savePrivateOutput(context, false);
+          if (isRestore) {
+            const { restore } = await import('./restore.js');
+            await restore(context);
+          } else {
+            const { backUp } = await import('./backup.js');
+            await backUp(context, resources?.volumes?.[0]?.path as string);
+          }
+
+          await savePrivateOutput(context, { hasFailed: false });
           return createOutcome('succeeded', hooks.output.result());
         } catch (error) {
-          const notice = await savePrivateOutput(context, true);
+          const notice = await savePrivateOutput(context, { hasFailed: true });
           const output = hooks.output.result();
           if (stopReason !== null) return stoppedOutcome(stopReason, assignment.timeout, output);
           if (error instanceof DumpInterruptedError)
@@ -72,7 +77,7 @@ function describeFailure(error: Error, notice: string | null): string {
  */
 async function savePrivateOutput(
   { assignment, hooks, privateOutput, volumes, leader }: VolumeTaskContext,
-  hasFailed: boolean,
+  { hasFailed }: { readonly hasFailed: boolean },
 ): Promise<string | null> {
   const { output } = privateOutput.result();
   if (output === '') return null;
@@ -84,7 +89,8 @@ async function savePrivateOutput(
   try {
     const { logs } = await volumes.openDirectory();
     const kind = hasFailed ? (`${volumeTask}-failed` as const) : volumeTask;
-    place = `it is only in ${logs.write(volume, kind, `[the output of task ${taskId}]\n${output}`)} on node ${leader.nodeId}`;
+    const path = logs.write(volume, kind, `[the output of task ${taskId}]\n${output}`);
+    place = `it is only in ${path} on node ${leader.nodeId}`;
   } catch (error) {
     place = `it is not shown, and it could not be saved on the node (${(error as Error).message})`;
   }

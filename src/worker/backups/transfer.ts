@@ -1,4 +1,6 @@
-/* Moves the data of a backup between a worker and the store, with URLs that the leader has signed. */
+/*
+ * Moves the data of a backup between a worker and the store, with URLs that the leader has signed.
+ */
 import { createHash } from 'node:crypto';
 import { type IncomingMessage, type RequestOptions, request as requestHttp } from 'node:http';
 import { request as requestHttps } from 'node:https';
@@ -7,8 +9,8 @@ import { text } from 'node:stream/consumers';
 import { pipeline } from 'node:stream/promises';
 import type { Part } from '../../backups/object-store.js';
 import { PART_BYTES, splitIntoParts } from '../../backups/upload.js';
-import { takeStep, type VolumeTaskContext } from './context.js';
 import { pause } from '../../shared/clock.js';
+import { takeStep, type VolumeTaskContext } from './context.js';
 
 const IDLE_TIMEOUT_MS = 60_000;
 const MAX_PARTS = 10_000;
@@ -33,12 +35,9 @@ async function send(
   body?: Uint8Array,
 ): Promise<IncomingMessage> {
   const { protocol, host } = new URL(url);
+  const createRequest = protocol === 'https:' ? requestHttps : requestHttp;
   const response = await new Promise<IncomingMessage>((resolve, reject) => {
-    const request = (protocol === 'https:' ? requestHttps : requestHttp)(
-      url,
-      { ...options, timeout: IDLE_TIMEOUT_MS },
-      resolve,
-    );
+    const request = createRequest(url, { ...options, timeout: IDLE_TIMEOUT_MS }, resolve);
     request.on('timeout', () => request.destroy(new Error('the connection was idle for a minute')));
     request.on('error', ({ message }) =>
       reject(new Error(`this node cannot reach the store at ${host}: ${message}`)),
@@ -52,6 +51,7 @@ async function send(
   throw new Error(`the store at ${host} has answered with the status ${statusCode} ${code}`.trim());
 }
 
+/** Throws `error` instead if the retries are used up, or if the attempt is being stopped. */
 async function waitToRetry(
   { leader, signal }: VolumeTaskContext,
   failures: number,
@@ -102,10 +102,12 @@ export async function upload(context: VolumeTaskContext, encrypted: AsyncIterabl
   try {
     for await (const part of splitIntoParts(encrypted)) {
       await sending;
+      // `splitIntoParts` will overwrite the part's bytes while they are being sent, so copy them.
       buffer.set(part.bytes);
       sha256.update(part.bytes);
       bytes += part.bytes.byteLength;
       sending = sendPart({ bytes: buffer.subarray(0, part.bytes.byteLength), md5: part.md5 });
+      // The next `await sending` throws a failure. Until then, it must not count as unhandled.
       sending.catch(() => {});
     }
     await sending;
@@ -129,13 +131,13 @@ export async function* download(
   name: string,
   bytes: number,
 ): AsyncIterable<Uint8Array> {
-  for (let offset = 0, failures = 0; offset < bytes; failures++) {
+  let offset = 0;
+  for (let failures = 0; offset < bytes; failures++) {
     const { url } = await takeStep(context, { type: 'signDownload', name });
     try {
-      for await (const chunk of await send(url, {
-        headers: { range: `bytes=${offset}-` },
-        signal: context.signal,
-      })) {
+      const headers = { range: `bytes=${offset}-` };
+      const response = await send(url, { headers, signal: context.signal });
+      for await (const chunk of response) {
         offset += chunk.byteLength;
         failures = 0;
         yield chunk;

@@ -1,6 +1,17 @@
 import { generationOf, toVolumeRef, type VolumeRef } from '../../model/volume.js';
 
 /**
+ * Returns an odd generation that is derived from the writer's epoch, which rises across the whole
+ * cluster. If two copies have diverged, the copy that was written last has the higher generation.
+ */
+const getOpenGeneration = (volume: VolumeRef, epoch: number): number =>
+  2 * Math.max(epoch, Math.ceil(generationOf(volume) / 2)) + 1;
+
+/** Returns the next even generation. */
+const getClosedGeneration = (volume: VolumeRef): number =>
+  2 * Math.floor(generationOf(volume) / 2) + 2;
+
+/**
  * Counts the generations of volumes, by which the cluster recognizes an outdated copy. A volume's
  * generation is raised to an odd number before its first writer starts, and to the next even number
  * after its last writer has ended.
@@ -14,7 +25,9 @@ export class Generations {
   readonly #open = new Map<string, { volume: VolumeRef; writers: number }>();
   readonly #unreported = new Map<string, VolumeRef>();
 
-  /** `store` writes a generation if the directory is still as `expected`, and says whether it did. */
+  /**
+   * `store` writes a generation if the directory is still as `expected`, and says whether it did.
+   */
   constructor(store: (volume: VolumeRef, expected: VolumeRef) => boolean) {
     this.#store = store;
   }
@@ -22,17 +35,18 @@ export class Generations {
   /** `found` is what the disk has now. Returns the function to call when the writer has ended. */
   open(found: VolumeRef, epoch: number): () => void {
     const key = `${found.name}/${found.id}`;
-    // Derive the generation from the epoch, which rises across the whole cluster. If two copies
-    // have diverged, the copy that was written last then has the higher generation.
-    const generation = 2 * Math.max(epoch, Math.ceil(generationOf(found) / 2)) + 1;
-    const entry = this.#open.get(key) ?? { volume: this.#raise(found, generation), writers: 0 };
-    this.#open.set(key, entry);
+    let entry = this.#open.get(key);
+    if (entry === undefined) {
+      entry = { volume: this.#raise(found, getOpenGeneration(found, epoch)), writers: 0 };
+      this.#open.set(key, entry);
+    }
     entry.writers++;
 
     return () => {
-      if (--entry.writers > 0) return;
+      entry.writers--;
+      if (entry.writers > 0) return;
       this.#open.delete(key);
-      this.#raise(entry.volume, 2 * Math.floor(generationOf(entry.volume) / 2) + 2);
+      this.#raise(entry.volume, getClosedGeneration(entry.volume));
     };
   }
 
@@ -46,8 +60,9 @@ export class Generations {
   }
 
   acknowledge(reported: readonly VolumeRef[]): void {
-    for (const volume of reported)
+    for (const volume of reported) {
       if (this.#unreported.get(volume.name) === volume) this.#unreported.delete(volume.name);
+    }
   }
 
   /**

@@ -24,7 +24,10 @@ export class StagedVolumes {
     this.#removals = removals;
   }
 
-  /** Creates an empty directory unless the attempt has it already, and returns the path for its data. */
+  /**
+   * Creates an empty directory unless the attempt has it already, and returns the path for its
+   * data.
+   */
   create(epoch: number, name: string): string {
     const data = join(this.#getPath(epoch, name), 'data');
     if (this.ownEpochs.has(epoch) && fs.existsSync(data)) return data;
@@ -36,6 +39,7 @@ export class StagedVolumes {
     return data;
   }
 
+  /** Makes the directory's data durable, and then writes the marks that turn it into a volume. */
   async complete(epoch: number, { name, id }: VolumeRef, cluster: string | null): Promise<void> {
     const directory = this.#getPath(epoch, name);
     // One sync of the file system is much faster than a sync of each of many small files.
@@ -50,16 +54,20 @@ export class StagedVolumes {
   /** The complete directory of this volume, or null. */
   find({ name, id }: VolumeRef): string | null {
     const found = this.#list().find(
-      (each) => each.name === name && readMark(join(each.path, 'id')) === id,
+      (staged) => staged.name === name && readMark(join(staged.path, 'id')) === id,
     );
     return found?.path ?? null;
   }
 
-  /** Removes the directories of the attempts that `isOver` selects, except the directories of `kept`. */
+  /**
+   * Removes the directories of the attempts that `isOver` selects, except the directories of
+   * `kept`.
+   */
   remove(isOver: (epoch: number) => boolean, kept: readonly VolumeRef[] = []): void {
     const keptPaths = kept.map((volume) => this.find(volume));
-    for (const { epoch, name, path } of this.#list())
+    for (const { epoch, name, path } of this.#list()) {
       if (isOver(epoch) && !keptPaths.includes(path)) this.discard(epoch, name);
+    }
   }
 
   /** Begins to remove one directory. */
@@ -86,11 +94,11 @@ export class StagedVolumes {
   }
 
   #list() {
-    return (fs.existsSync(this.#path) ? fs.readdirSync(this.#path) : []).flatMap((entry) => {
+    if (!fs.existsSync(this.#path)) return [];
+    return fs.readdirSync(this.#path).flatMap((entry) => {
       const [, epoch, name] = STAGED.exec(entry) ?? [];
-      return name === undefined
-        ? []
-        : { epoch: Number(epoch), name, path: join(this.#path, entry) };
+      if (name === undefined) return [];
+      return { epoch: Number(epoch), name, path: join(this.#path, entry) };
     });
   }
 }

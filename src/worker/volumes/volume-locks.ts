@@ -25,8 +25,16 @@ export const isUnreleased = (lock: string): boolean =>
 /** Whether any process has locked a single volume of this directory. */
 export async function hasLockedVolume(directory: string): Promise<boolean> {
   const locks = join(directory, LOCKS);
-  for (const name of existsSync(locks) ? readdirSync(locks) : [])
-    if ((await connectToHolder(join(locks, name)))?.destroy()) return true;
+  if (!existsSync(locks)) return false;
+
+  for (const name of readdirSync(locks)) {
+    // The holder of a lock listens on a socket for as long as the holder lives.
+    const socket = await connectToHolder(join(locks, name));
+    if (socket) {
+      socket.destroy();
+      return true;
+    }
+  }
   return false;
 }
 
@@ -70,7 +78,7 @@ export class VolumeLocks {
     try {
       if (!existsSync(join(this.directory, name))) rmdirSync(this.#getPath(name));
     } catch {
-      // Another process has taken or removed it.
+      // Another process has taken or removed the lock's folder.
     }
   }
 

@@ -12,7 +12,7 @@ import { createHash } from 'node:crypto';
 import * as fs from 'node:fs';
 import { join } from 'node:path';
 import { overwriteAndSyncSync, syncDirectorySync } from '../../../system/sync.js';
-import { DIGEST_CHARS, digestListing } from '../resources/file-listing.js';
+import { DIGEST_CHARS, digestListing } from './file-listing.js';
 
 const GENERATION_DIGITS = 16;
 /** Stands for a listing that is yet to be made. No copy matches it. */
@@ -49,23 +49,32 @@ function identify(directory: string): string {
   return hash.digest('hex').slice(0, DIGEST_CHARS);
 }
 
+/** A listing is needed only after a writer has ended, which leaves an even generation. */
+function getInitialListing(generation: number): string {
+  const hasWriterEnded = generation > 0 && generation % 2 === 0;
+  return hasWriterEnded ? PENDING : ANY;
+}
+
 /** The file has a fixed length and is overwritten in place, which works on a full disk. */
 export function writeGeneration(
   directory: string,
   generation: number,
-  listing = generation > 0 && generation % 2 === 0 ? PENDING : ANY,
+  listing = getInitialListing(generation),
 ): void {
   const digits = String(generation).padStart(GENERATION_DIGITS, '0');
   writeMark(directory, 'generation', `${digits} ${listing} ${identify(directory)}`);
 }
 
-function parse(directory: string) {
+function readGenerationFile(directory: string) {
   const text = readMark(join(directory, 'generation'));
   const [digits, listing = ANY, origin] = text.split(' ');
   const number = Number(digits);
   const generation = Number.isSafeInteger(number) && number > 0 ? number : 0;
-  const isUnchecked = generation > 0 && listing !== ANY && origin !== identify(directory);
-  return { text, generation, listing, isUnchecked };
+
+  // Once a copy has passed its check, the file is written again with the copy as its origin.
+  const needsListing = generation > 0 && listing !== ANY;
+  const isUncheckedCopy = needsListing && origin !== identify(directory);
+  return { text, generation, listing, isUncheckedCopy };
 }
 
 /**
@@ -73,8 +82,8 @@ function parse(directory: string) {
  * generation older, as if it had been made while the last writer was still running.
  */
 export function readGeneration(directory: string): number {
-  const { generation, isUnchecked } = parse(directory);
-  return generation - Number(isUnchecked);
+  const { generation, isUncheckedCopy } = readGenerationFile(directory);
+  return isUncheckedCopy ? generation - 1 : generation;
 }
 
 /**
@@ -83,18 +92,24 @@ export function readGeneration(directory: string): number {
  * generator yields after each file, and throws if the result cannot be stored.
  */
 export function* checkListing(directory: string): Generator<void, void> {
-  const { text, generation, listing, isUnchecked } = parse(directory);
-  const hasWork = isUnchecked ? listing !== PENDING : listing === PENDING;
-  if (!hasWork) return;
+  const { text, generation, listing, isUncheckedCopy } = readGenerationFile(directory);
+  const mustStore = !isUncheckedCopy && listing === PENDING;
+  const mustCompare = isUncheckedCopy && listing !== PENDING;
+  if (!mustStore && !mustCompare) return;
 
   let found = ANY;
   try {
     found = yield* digestListing(join(directory, 'data'));
   } catch (error) {
     // A worker without root may not enter the directories of a container's user.
-    if (isUnchecked && (error as NodeJS.ErrnoException).code !== 'EACCES') return;
+    const isDenied = (error as NodeJS.ErrnoException).code === 'EACCES';
+    if (mustCompare && !isDenied) return;
   }
 
-  if (isUnchecked && found !== ANY && found !== listing) return;
-  if (parse(directory).text === text) writeGeneration(directory, generation, found);
+  const isMatch = found === ANY || found === listing;
+  if (mustCompare && !isMatch) return;
+
+  // The volume may have been replaced or written to while its files were listed.
+  const isUnchanged = readGenerationFile(directory).text === text;
+  if (isUnchanged) writeGeneration(directory, generation, found);
 }

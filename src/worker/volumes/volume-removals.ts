@@ -43,7 +43,8 @@ export class VolumeRemovals {
   begin(path: string): void {
     if (!existsSync(path)) return;
     const { clock, logger, onChange } = this.#options;
-    // During a retry, the earlier failure is still what the user needs to know.
+    // During a retry, the earlier failure is still what the user needs to know. Its time is set to
+    // infinity, so that `review` does not begin a second retry.
     const earlier = this.#failures.get(path);
     this.#failures.set(path, earlier ? { ...earlier, at: Number.POSITIVE_INFINITY } : null);
 
@@ -74,20 +75,31 @@ export class VolumeRemovals {
     const find = (...args: string[]) => promisify(execFile)('find', [path, '-xdev', ...args]);
     // A program that is still inside can swap a directory for a link, and Node.js would then delete
     // the files behind it. So root uses find, which walks by descriptors, and enters no mount.
-    if (process.getuid?.() === 0) return void (await find('-delete'));
+    if (process.getuid?.() === 0) {
+      await find('-delete');
+      return;
+    }
 
     const removeAll = () => rm(path, { recursive: true, force: true });
-    const isRemoved = () =>
+    const tryToRemove = () =>
       removeAll().then(
         () => true,
         () => false,
       );
-    if (await isRemoved()) return;
+    if (await tryToRemove()) return;
 
     // Some programs make their own directories read-only, as Go does with its cache of modules.
-    const isLocked = ['-type', 'd', '-user', `${process.getuid?.()}`, '!', '-perm', '-700'];
-    await find(...isLocked, '-exec', 'chmod', 'u+rwx', '{}', ';').catch(() => {});
-    if (await isRemoved()) return;
+    const ownReadOnlyDirectories = [
+      '-type',
+      'd',
+      '-user',
+      `${process.getuid?.()}`,
+      '!',
+      '-perm',
+      '-700',
+    ];
+    await find(...ownReadOnlyDirectories, '-exec', 'chmod', 'u+rwx', '{}', ';').catch(() => {});
+    if (await tryToRemove()) return;
 
     // What a container has created belongs to the container's user.
     await this.#options.removeAsEngine?.(path);

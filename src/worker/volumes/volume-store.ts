@@ -1,6 +1,17 @@
+/*
+ * The volumes on a worker's disk:
+ *
+ *   NAME/data/                     what tasks mount
+ *   NAME/id, cluster, generation   the marks, which identify this copy (volume-marks.ts)
+ *   .restore-EPOCH-NAME/           a volume that a restore is filling (staged-volumes.ts)
+ *   .set-aside/NAME@ID/            a volume that was replaced (set-aside.ts)
+ *   .tmp-.../                      a volume that is being created or removed
+ *
+ * A *listing* is a digest of the names and sizes of a volume's files, which shows whether a copy on
+ * another node is complete. It is computed in the background after the last writer has ended.
+ */
 import * as fs from 'node:fs';
-import { dirname, join, resolve } from 'node:path';
-import { requireRootOwner } from '../../../system/root-directory.js';
+import { join, resolve } from 'node:path';
 import { syncDirectorySync, writeAndSyncSync } from '../../../system/sync.js';
 import { VOLUME_NAME_PATTERN } from '../../model/ids.js';
 import {
@@ -13,9 +24,8 @@ import {
 } from '../../model/volume.js';
 import type { Clock, Timer } from '../../shared/clock.js';
 import type { Logger } from '../../shared/logger.js';
-import { withParents } from '../resources/directories.js';
-import { PrivateLogs } from '../resources/private-logs.js';
-import { SetAsideCopies } from '../resources/set-aside.js';
+import { PrivateLogs } from './private-logs.js';
+import { SetAsideCopies } from './set-aside.js';
 import { StagedVolumes } from './staged-volumes.js';
 import {
   checkListing,
@@ -48,7 +58,7 @@ export interface VolumeStore {
 const NAME = new RegExp(VOLUME_NAME_PATTERN);
 const ID = new RegExp(VOLUME_ID_PATTERN);
 /** Begins the name of a directory that is not a volume yet, or not any more. */
-const TEMPORARY = '.tmp-';
+const TEMPORARY_PREFIX = '.tmp-';
 /** For this long, another process may be creating a volume in such a directory. */
 const IN_USE_MS = 60_000;
 
@@ -61,10 +71,7 @@ const SLICE_PAUSE_MS = 2;
  */
 const FILES_AT_CLOSE = 200_000;
 
-/**
- * Stores each volume in a directory that holds the files `id`, `cluster` and `generation`, and the
- * directory `data`. A volume appears or disappears atomically, through a rename.
- */
+/** A volume appears or disappears atomically, through a rename. */
 export class VolumeDirectory implements VolumeStore {
   readonly copies: SetAsideCopies;
   readonly staging: StagedVolumes;
@@ -93,18 +100,22 @@ export class VolumeDirectory implements VolumeStore {
     this.logs = new PrivateLogs(this.#path);
     this.copies = new SetAsideCopies(this.#path, onMeasured);
 
-    const mayBeInUse = (name: string): boolean =>
-      isShared &&
-      (fs.lstatSync(join(path, name), { throwIfNoEntry: false })?.ctimeMs ?? 0) >
-        clock.wallMs() - IN_USE_MS;
-    for (const name of fs.readdirSync(path))
-      if (name.startsWith(TEMPORARY) && !mayBeInUse(name)) removals.begin(join(this.#path, name));
+    const mayBeInUse = (name: string): boolean => {
+      if (!isShared) return false;
+      const changedAt = fs.lstatSync(join(path, name), { throwIfNoEntry: false })?.ctimeMs ?? 0;
+      return changedAt > clock.wallMs() - IN_USE_MS;
+    };
+    for (const name of fs.readdirSync(path)) {
+      if (name.startsWith(TEMPORARY_PREFIX) && !mayBeInUse(name))
+        removals.begin(join(this.#path, name));
+    }
   }
 
   list(accepts = (_name: string) => true): DeclaredVolume[] {
     const names = fs.existsSync(this.#path) ? fs.readdirSync(this.#path).sort() : [];
     return names.flatMap((name) => {
-      if (!NAME.test(name) || this.#readId(name) === '' || !accepts(name)) return [];
+      const isVolume = NAME.test(name) && this.#readId(name) !== '';
+      if (!isVolume || !accepts(name)) return [];
       if (!this.#listings.has(name)) this.#continueListing(name);
       return this.read(name) ?? [];
     });
@@ -138,7 +149,7 @@ export class VolumeDirectory implements VolumeStore {
 
   create(volume: DeclaredVolume): void {
     const { name, id } = volume;
-    const temporary = fs.mkdtempSync(join(this.#path, TEMPORARY));
+    const temporary = fs.mkdtempSync(join(this.#path, TEMPORARY_PREFIX));
     try {
       fs.mkdirSync(join(temporary, 'data'));
       fs.chmodSync(join(temporary, 'data'), 0o755);
@@ -162,9 +173,9 @@ export class VolumeDirectory implements VolumeStore {
     const directory = join(this.#path, volume.name);
     // An unused, empty volume is not worth keeping. Such a volume is left over if the worker was so
     // slow to create it that the leader gave up.
-    if (readGeneration(directory) === 0 && fs.readdirSync(join(directory, 'data')).length === 0) {
-      this.delete(volume);
-    } else this.#moveAside(volume);
+    const hasHadWriter = readGeneration(directory) !== 0;
+    if (!hasHadWriter && fs.readdirSync(join(directory, 'data')).length === 0) this.delete(volume);
+    else this.#moveAside(volume);
   }
 
   #moveAside(volume: VolumeRef): void {
@@ -176,7 +187,9 @@ export class VolumeDirectory implements VolumeStore {
     );
   }
 
-  /** Gives a restored directory the name of its volume. Does nothing if there is no such directory. */
+  /**
+   * Gives a restored directory the name of its volume. Does nothing if there is no such directory.
+   */
   install(volume: VolumeRef): void {
     const staged = this.staging.find(volume);
     if (staged === null) return;
@@ -205,9 +218,11 @@ export class VolumeDirectory implements VolumeStore {
     this.#removals.begin(temporary);
   }
 
+  /** Starts or resumes the listing of a volume, and schedules the next slice if files remain. */
   #continueListing(name: string, maxFiles = FILES_PER_SLICE): void {
-    const { steps = checkListing(join(this.#path, name)), timer } = this.#listings.get(name) ?? {};
-    timer?.cancel();
+    const unfinished = this.#listings.get(name);
+    const steps = unfinished?.steps ?? checkListing(join(this.#path, name));
+    unfinished?.timer.cancel();
     this.#listings.delete(name);
 
     try {
@@ -242,53 +257,4 @@ function writeMarks(directory: string, volume: DeclaredVolume): void {
   writeGeneration(directory, generationOf(volume));
   if (volume.cluster && readMark(join(directory, 'cluster')) === '')
     writeMark(directory, 'cluster', volume.cluster);
-}
-
-/**
- * Throws if another user could replace this data directory with a link. That user could otherwise
- * make root mount any path, or change its owner.
- */
-export function checkOwner(path: string): void {
-  requireRootOwner(dirname(path));
-  if (fs.lstatSync(path).isSymbolicLink()) requireRootOwner(path);
-}
-
-/**
- * Lets the user of programs enter a volume. Until then, the volume is closed to all other users of
- * the machine. Needs root, and throws if a parent directory still keeps the user out.
- */
-export function openTo(path: string, user: { name: string; uid: number; gid: number }): void {
-  fs.chownSync(dirname(path), 0, user.gid);
-  fs.chmodSync(dirname(path), 0o710);
-
-  for (const parent of withParents(dirname(path))) {
-    const { uid, gid, mode } = fs.statSync(parent);
-    if ((mode & (uid === user.uid ? 0o100 : gid === user.gid ? 0o010 : 0o001)) === 0)
-      throw new Error(
-        `programs run as ${user.name}, who cannot enter ${parent}: start the worker with --volumes DIRECTORY, and move its volumes there`,
-      );
-  }
-}
-
-const getOwnedMark = (path: string): string => join(dirname(path), 'owned');
-
-/** Records that the volume with this data directory has had a writer. */
-export function markOwned(path: string): void {
-  if (!hasOwner(path)) fs.writeFileSync(getOwnedMark(path), '');
-}
-
-const hasOwner = (path: string): boolean =>
-  fs.lstatSync(getOwnedMark(path), { throwIfNoEntry: false }) !== undefined;
-
-/** Gives a volume's data directory to the user of programs, unless it has had a writer. */
-export function setOwnerOnce(path: string, { uid, gid }: { uid: number; gid: number }): void {
-  if (hasOwner(path)) return;
-  try {
-    fs.chownSync(path, uid, gid);
-  } catch {
-    // Only root can change the owner, so make the directory writable for everyone instead. Its
-    // parent still keeps the other users of the machine out.
-    fs.chmodSync(path, 0o777);
-  }
-  markOwned(path);
 }

@@ -1,3 +1,16 @@
+/*
+ * The volumes of a worker. When a worker registers, it *declares* the volumes on its disk. The
+ * leader compares them with the cluster's state, and sends changes, such as a volume to create. The
+ * worker makes those changes and scans its directory. Whenever a scan finds a difference, the
+ * worker registers again, which is how the leader learns that a change was made.
+ *
+ * The directory is closed, deferred or open. It is deferred if it does not exist yet, and is then
+ * opened as soon as it appears or a volume must be created (`openOnDemand`).
+ *
+ * A worker normally locks the whole directory. The processes of an embedded agent share one
+ * directory instead, and each process locks and declares only its *share* of the volumes
+ * (`setShare`).
+ */
 import { existsSync, realpathSync } from 'node:fs';
 import { join, resolve } from 'node:path';
 import { type FolderLock, lockFolder } from '../../../system/folder-lock.js';
@@ -11,31 +24,19 @@ import {
   type VolumeRef,
 } from '../../model/volume.js';
 import type { Assignment } from '../../protocol/schemas/workers.js';
-import { type Clock, type Timer, pause } from '../../shared/clock.js';
+import { type Clock, pause, type Timer } from '../../shared/clock.js';
 import type { Logger } from '../../shared/logger.js';
 import type { ExecUser } from '../executors/exec/exec-user.js';
-import {
-  codedFailure,
-  type ExecutionOutcome,
-  type Executor,
-  type ExecutorHooks,
-  type RunningAttempt,
-  stoppedBeforeStart,
-  stoppedOutcome,
-} from '../executors/executor.js';
-import { type AttemptResources, NO_ATTEMPT_RESOURCES } from '../resources/attempt-resources.js';
+import type { Executor } from '../executors/executor.js';
+import { checkOwner } from '../executors/volume-access.js';
+import { NO_ATTEMPT_RESOURCES } from '../resources/attempt-resources.js';
 import { DirectoryLocks } from '../resources/directory-locks.js';
 import { findOrphanedVariables } from '../resources/processes.js';
-import { VolumeRemovals, type VolumeRemovalsOptions } from './volume-removals.js';
-import {
-  checkOwner,
-  openTo,
-  setOwnerOnce,
-  VolumeDirectory,
-  type VolumeStore,
-} from './volume-store.js';
 import { Generations } from './generations.js';
+import { type LocatedVolumes, type VolumeAttemptHost, startWithVolumes } from './volume-attempt.js';
 import { hasLockedVolume, isUnreleased, VolumeLocks, type VolumeShare } from './volume-locks.js';
+import { VolumeRemovals, type VolumeRemovalsOptions } from './volume-removals.js';
+import { VolumeDirectory, type VolumeStore } from './volume-store.js';
 
 /** How often the worker looks for volumes that were copied here, or have disappeared. */
 const SCAN_MS = 5000;
@@ -62,36 +63,43 @@ export interface VolumesOptions extends Pick<VolumeRemovalsOptions, 'removeAsEng
   readonly onChange: () => void;
 }
 
+/** How `setShare` talks to the worker. */
+interface SharingWorker {
+  /** Resolves when the cluster has stored the declared volumes. */
+  register(): Promise<void>;
+  /** The names of the volumes that attempts are using. */
+  listUsed(): string[];
+}
+
 /**
- * The volumes of a worker. This class has three jobs:
- *
- * - It scans the directory for volumes, and makes the worker register again if `declared` changes.
- * - It carries out the leader's orders, such as creating or deleting a volume (`change`).
- * - It delays an attempt until no conflicting writer uses the attempt's volumes (`wrap`).
- *
- * A worker normally locks the whole directory. The processes of an embedded agent share one
- * directory instead, and each process locks and declares only some volumes (`setShare`).
+ * When a scan makes the worker register although nothing has changed. The leader answers with the
+ * outstanding changes, so `atNextScan` retries a failed change without a busy loop.
  */
+type Retry = 'never' | 'atNextScan' | 'now';
+
 export class Volumes {
-  /** null if this worker keeps no volumes. */
+  /** What the next registration will declare. Null if this worker keeps no volumes. */
   declared: readonly DeclaredVolume[] | null = null;
   setAsideCopies: readonly SetAsideCopy[] = [];
   /** The mark of this worker's cluster, or null before its first registration. */
   originId: string | null = null;
-  readonly generations = new Generations((volume, expected) => this.#mark(volume, expected));
+  readonly generations = new Generations((volume, expected) =>
+    this.#storeGeneration(volume, expected),
+  );
   readonly removals: VolumeRemovals;
   readonly #options: VolumesOptions;
   readonly #writers = new DirectoryLocks();
+  /** Null unless the directory is open. */
   #store: VolumeStore | null = null;
-  #lock: FolderLock | null = null;
+  #directoryLock: FolderLock | null = null;
   /** Null unless a shared directory is open. */
-  #locks: VolumeLocks | null = null;
+  #volumeLocks: VolumeLocks | null = null;
   /** The directory that is open, or that `openOnDemand` waits for. */
   #path: string | null = null;
   #share: VolumeShare = { isOwner: true, keeps: new Map(), deleted: [] };
-  #taking: Promise<unknown> = Promise.resolve();
-  #timer: Timer | null = null;
-  /** Opens the directory, or null unless `openOnDemand` is waiting for that. */
+  #lockingQueue: Promise<unknown> = Promise.resolve();
+  #scanTimer: Timer | null = null;
+  /** The function that opens a deferred directory. Null unless the directory is deferred. */
   #openDeferred: (() => Promise<void>) | null = null;
   #opening: Promise<void> | null = null;
   /**
@@ -110,58 +118,67 @@ export class Volumes {
    * the programs of this machine have supervisors.
    */
   async open(source: string | VolumeStore, isSupervised: boolean): Promise<void> {
-    if (typeof source === 'string') {
-      const { logger, clock, isShared } = this.#options;
-      const { isOwner } = this.#share;
-      const onKilled = (): void => {
-        if (!isSupervised) this.#reapedAt = clock.nowMs() + REAPED_MS;
-      };
-      if (isOwner && isUnreleased(join(source, '.lock'))) onKilled();
+    if (typeof source !== 'string') {
+      this.#store = source;
+      this.#scan();
+      return;
+    }
 
-      if (!isShared && (await hasLockedVolume(source))) throw new VolumesLockedError();
-      if (!isOwner) createOwnDirectory(source, 0o711);
-      else if (!(await this.#lockDirectory(source))) throw new VolumesLockedError();
+    const { logger, clock, isShared } = this.#options;
+    const { isOwner } = this.#share;
+    const onHolderKilled = (): void => {
+      if (!isSupervised) this.#reapedAt = clock.nowMs() + REAPED_MS;
+    };
+    if (isOwner && isUnreleased(join(source, '.lock'))) onHolderKilled();
 
-      this.#path = resolve(source);
-      const onMeasured = () => this.#store && this.#scan(false);
-      this.#store = new VolumeDirectory(source, logger, clock, this.removals, onMeasured, isShared);
-      if (isShared) this.#locks = new VolumeLocks(this.#path, onKilled);
-      await this.#take(this.#list().lacking);
-    } else this.#store = source;
-    this.#scan(false);
+    if (!isShared && (await hasLockedVolume(source))) throw new VolumesLockedError();
+    if (isOwner) {
+      const hasLock = await this.#lockDirectory(source);
+      if (!hasLock) throw new VolumesLockedError();
+    } else {
+      createOwnDirectory(source, 0o711);
+    }
+
+    this.#path = resolve(source);
+    const onMeasured = () => this.#scanIfOpen();
+    this.#store = new VolumeDirectory(source, logger, clock, this.removals, onMeasured, isShared);
+    if (isShared) this.#volumeLocks = new VolumeLocks(this.#path, onHolderKilled);
+
+    await this.#lockVolumes(this.#list().namesToLock);
+    this.#scan();
   }
 
   async #lockDirectory(path: string): Promise<boolean> {
-    this.#lock ??= await lockFolder(join(path, '.lock'));
-    return this.#lock !== null;
+    this.#directoryLock ??= await lockFolder(join(path, '.lock'));
+    return this.#directoryLock !== null;
   }
 
   /**
    * Changes which volumes of a shared directory belong to this worker. The worker takes the volumes
    * in its share that are free, and frees the other volumes unless they are in use. If a different
    * directory than `path` is open, that directory is closed once all its volumes have been freed.
-   *
-   * `worker.register` must resolve when the cluster has stored the declared volumes.
-   * `worker.listUsed` returns the names of the volumes that attempts are using.
    */
-  async setShare(
-    path: string,
-    share: VolumeShare,
-    worker: { register(): Promise<void>; listUsed(): string[] },
-  ): Promise<void> {
+  async setShare(path: string, share: VolumeShare, worker: SharingWorker): Promise<void> {
     const isMoving = this.#path !== null && toRealPath(this.#path) !== toRealPath(path);
-    const keeps = isMoving ? new Map(this.#locks?.names.map((name) => [name, false])) : share.keeps;
-    this.#share = { ...share, keeps, isOwner: share.isOwner && !isMoving };
+    if (isMoving) {
+      const keepsNothing = new Map(this.#volumeLocks?.names.map((name) => [name, false]));
+      this.#share = { ...share, keeps: keepsNothing, isOwner: false };
+    } else {
+      this.#share = { ...share };
+    }
+    const { keeps } = this.#share;
     if (!isMoving && existsSync(path)) await this.#openDeferred?.();
 
-    const [locks, store] = [this.#locks, this.#store];
+    const locks = this.#volumeLocks;
+    const store = this.#store;
     if (locks !== null && store instanceof VolumeDirectory) {
-      if (this.#share.isOwner) await this.#inTurn(() => this.#lockDirectory(path));
+      if (this.#share.isOwner) await this.#queueLocking(() => this.#lockDirectory(path));
       this.change({ create: [], delete: share.deleted });
 
       const isIdle = (name: string) =>
         !worker.listUsed().includes(name) && !this.generations.hasWriter(name);
-      const leaving = locks.names.filter((name) => keeps.get(name) === false && isIdle(name));
+      const mustFree = (name: string) => keeps.get(name) === false;
+      const leaving = locks.names.filter(mustFree).filter(isIdle);
       // Register before unlocking. Until the cluster knows that these volumes are leaving, it may
       // assign further tasks that use them.
       if (leaving.length > 0) await worker.register();
@@ -171,9 +188,11 @@ export class Volumes {
       }
     }
 
-    if (!isMoving || locks?.names.length) return;
-    await this.close();
-    this.#share = share;
+    const hasFreedAll = locks === null || locks.names.length === 0;
+    if (isMoving && hasFreedAll) {
+      await this.close();
+      this.#share = share;
+    }
   }
 
   /**
@@ -181,20 +200,28 @@ export class Volumes {
    */
   #list() {
     const { keeps, isOwner } = this.#share;
-    const lacking: string[] = [];
+    const namesToLock: string[] = [];
     const declared = this.#store?.list((name) => {
-      if (this.#locks?.has(name) ?? true) return keeps.get(name) !== false;
-      if (keeps.get(name) ?? isOwner) lacking.push(name);
+      const mustFree = keeps.get(name) === false;
+      if (this.#holdsLock(name)) return !mustFree;
+
+      const isInShare = keeps.get(name) ?? isOwner;
+      if (isInShare) namesToLock.push(name);
       return false;
     });
-    return { declared: declared ?? null, lacking };
+    return { declared: declared ?? null, namesToLock };
   }
 
-  /** Resolves to whether it has locked any of these volumes. */
-  #take(names: readonly string[]): Promise<boolean> {
-    return this.#inTurn(async (locks) => {
+  /** Unless the directory is shared, the directory's lock covers all volumes. */
+  #holdsLock(name: string): boolean {
+    return this.#volumeLocks === null || this.#volumeLocks.has(name);
+  }
+
+  /** Tries to lock these volumes, and resolves to whether any of the locks was free. */
+  #lockVolumes(names: readonly string[]): Promise<boolean> {
+    return this.#queueLocking(async (locks) => {
       let hasTaken = false;
-      for (const name of names)
+      for (const name of names) {
         try {
           if (await locks.take(name)) hasTaken = true;
         } catch (error) {
@@ -203,14 +230,17 @@ export class Volumes {
             `cannot lock volume ${name}: ${(error as Error).message}`,
           );
         }
+      }
       return hasTaken;
     });
   }
 
   /** Takes locks in a shared directory one call at a time, so that `close` can wait for them. */
-  #inTurn(take: (locks: VolumeLocks) => Promise<boolean>): Promise<boolean> {
-    const result = this.#taking.then(() => this.#locks !== null && take(this.#locks));
-    this.#taking = result.catch(() => {});
+  #queueLocking(take: (locks: VolumeLocks) => Promise<boolean>): Promise<boolean> {
+    const result = this.#lockingQueue.then(
+      () => this.#volumeLocks !== null && take(this.#volumeLocks),
+    );
+    this.#lockingQueue = result.catch(() => {});
     return result;
   }
 
@@ -221,21 +251,24 @@ export class Volumes {
     const { clock, logger, onChange } = this.#options;
     this.declared = [];
     this.#path = resolve(path);
-    this.#openDeferred = () =>
-      (this.#opening ??= open()
-        .catch(({ message }: Error) => {
-          logger.log('error', `the directory for volumes ${path} cannot be used: ${message}`);
-          this.declared = null;
-          onChange();
-        })
-        .finally(() => {
-          this.#opening = null;
-          this.#openDeferred = null;
-        }));
+
+    const onFailure = ({ message }: Error): void => {
+      logger.log('error', `the directory for volumes ${path} cannot be used: ${message}`);
+      this.declared = null;
+      onChange();
+    };
+    const onSettled = (): void => {
+      this.#opening = null;
+      this.#openDeferred = null;
+    };
+    this.#openDeferred = () => {
+      this.#opening ??= open().catch(onFailure).finally(onSettled);
+      return this.#opening;
+    };
 
     const poll = (): void => {
       if (existsSync(path)) void this.#openDeferred?.();
-      else this.#timer = clock.after(SCAN_MS, poll);
+      else this.#scanTimer = clock.after(SCAN_MS, poll);
     };
     poll();
   }
@@ -246,77 +279,92 @@ export class Volumes {
 
     if (this.#store instanceof VolumeDirectory) this.#store.close();
     this.#store = null;
-    this.#timer?.cancel();
+    this.#scanTimer?.cancel();
     this.declared = null;
     this.#path = null;
 
-    const locks = this.#locks;
-    this.#locks = null;
+    const locks = this.#volumeLocks;
+    this.#volumeLocks = null;
     if (locks !== null) {
-      await this.#taking;
+      await this.#lockingQueue;
       for (const name of locks.names) await locks.release(name);
     }
-    const lock = this.#lock;
-    this.#lock = null;
+    const lock = this.#directoryLock;
+    this.#directoryLock = null;
     await lock?.release();
   }
 
+  /** Makes the changes that the leader has sent. A change that was made already does nothing. */
   change(changes: VolumeChanges): void {
-    if (changes.create.length > 0 || (this.#path !== null && existsSync(this.#path)))
+    const { create, install = [], deleteCopies = [] } = changes;
+    const directoryExists = () => this.#path !== null && existsSync(this.#path);
+    if (create.length > 0 || directoryExists())
       void this.#openDeferred?.().then(() => this.change(changes));
 
     const store = this.#store;
     if (store === null) return;
-    for (const { name } of this.#locks === null
-      ? []
-      : [...changes.create, ...(changes.install ?? [])])
-      this.#share.keeps.set(name, true);
 
-    let hasFailed = false;
-    for (const copy of changes.deleteCopies ?? [])
-      try {
-        store.deleteCopy(copy);
-      } catch (error) {
-        const { message } = error as Error;
-        this.#options.logger.log(
-          'error',
-          `cannot delete a copy of volume ${copy.name}: ${message}`,
-        );
-      }
+    // In a shared directory, a new volume belongs to the process that has made it.
+    if (this.#volumeLocks !== null) {
+      for (const { name } of [...create, ...install]) this.#share.keeps.set(name, true);
+    }
 
-    for (const action of ['delete', 'setAside', 'create'] as const)
-      for (const volume of changes[action] ?? [])
-        try {
-          // A node that returns may still be stopping its old instance, which must not lose its files.
-          if (action === 'setAside' && this.generations.hasWriter(volume.name)) {
-            hasFailed = true;
-            continue;
-          }
-          if ((this.#findOwn(volume) === null) === (action === 'create'))
-            store[action](this.#withCluster(volume));
-          if (store.read(volume.name) === null) void this.#locks?.release(volume.name);
-        } catch (error) {
-          hasFailed = true;
-          const { message } = error as Error;
-          this.#options.logger.log('error', `cannot ${action} volume ${volume.name}: ${message}`);
-        }
+    for (const copy of deleteCopies) this.#deleteCopy(store, copy);
 
-    for (const volume of changes.install ?? [])
-      try {
-        if (this.generations.hasWriter(volume.name)) hasFailed = true;
-        else if (store instanceof VolumeDirectory) store.install(volume);
-      } catch (error) {
-        hasFailed = true;
-        const { message } = error as Error;
-        this.#options.logger.log(
-          'error',
-          `cannot put the restored volume ${volume.name} in its place: ${message}`,
-        );
-      }
+    // The old volumes go first, because a new volume may need the same name.
+    const results = [
+      ...changes.delete.map((volume) => this.#tryChange(store, 'delete', volume)),
+      ...(changes.setAside ?? []).map((volume) => this.#tryChange(store, 'setAside', volume)),
+      ...create.map((volume) => this.#tryChange(store, 'create', volume)),
+      ...install.map((volume) => this.#tryInstall(store, volume)),
+    ];
+    this.#scan(results.includes('failed') ? 'atNextScan' : 'never');
+  }
 
-    // After a failure, register again at the next scan. The leader then sends the same changes
-    // again, which retries them without a busy loop.
-    this.#scan(hasFailed);
+  #deleteCopy(store: VolumeStore, copy: VolumeRef): void {
+    try {
+      store.deleteCopy(copy);
+    } catch (error) {
+      this.#logError(`cannot delete a copy of volume ${copy.name}`, error);
+    }
+  }
+
+  #tryChange(
+    store: VolumeStore,
+    action: 'delete' | 'setAside' | 'create',
+    volume: VolumeRef,
+  ): 'done' | 'failed' {
+    // A node that returns may still be stopping its old instance, which must not lose its files.
+    if (action === 'setAside' && this.generations.hasWriter(volume.name)) return 'failed';
+
+    try {
+      const shouldExist = action === 'create';
+      if (this.has(volume) !== shouldExist) store[action](this.#withCluster(volume));
+
+      const isNameFree = store.read(volume.name) === null;
+      if (isNameFree) void this.#volumeLocks?.release(volume.name);
+      return 'done';
+    } catch (error) {
+      this.#logError(`cannot ${action} volume ${volume.name}`, error);
+      return 'failed';
+    }
+  }
+
+  /** Gives the directory that a restore has filled the name of its volume. */
+  #tryInstall(store: VolumeStore, volume: VolumeRef): 'done' | 'failed' {
+    if (this.generations.hasWriter(volume.name)) return 'failed';
+
+    try {
+      if (store instanceof VolumeDirectory) store.install(volume);
+      return 'done';
+    } catch (error) {
+      this.#logError(`cannot put the restored volume ${volume.name} in its place`, error);
+      return 'failed';
+    }
+  }
+
+  #logError(summary: string, error: unknown): void {
+    this.#options.logger.log('error', `${summary}: ${(error as Error).message}`);
   }
 
   /** What backups and restores need. Rejects if this worker has no directory for volumes. */
@@ -335,7 +383,7 @@ export class Volumes {
     if (!(this.#store instanceof VolumeDirectory)) return;
     const { staging } = this.#store;
     // In a shared directory, another process may be restoring a volume.
-    const isOwn = (epoch: number) => this.#locks === null || staging.ownEpochs.has(epoch);
+    const isOwn = (epoch: number) => this.#volumeLocks === null || staging.ownEpochs.has(epoch);
     try {
       staging.remove((epoch) => isOwn(epoch) && !epochs().includes(epoch), install);
     } catch (error) {
@@ -363,7 +411,8 @@ export class Volumes {
   #findOwn({ name, id }: VolumeRef): DeclaredVolume | null {
     const found = this.#store?.read(name);
     if (found?.id !== id) return null;
-    return found.cluster && this.originId && found.cluster !== this.originId ? null : found;
+    const isForeign = found.cluster && this.originId && found.cluster !== this.originId;
+    return isForeign ? null : found;
   }
 
   #withCluster(volume: VolumeRef): DeclaredVolume {
@@ -375,7 +424,7 @@ export class Volumes {
    * did. A failure does not keep the writer from running, because that writer may be about to free
    * space on a full disk.
    */
-  #mark(volume: VolumeRef, expected: VolumeRef): boolean {
+  #storeGeneration(volume: VolumeRef, expected: VolumeRef): boolean {
     const found = this.#findOwn(volume);
     if (found === null || generationOf(found) !== generationOf(expected)) return false;
 
@@ -390,122 +439,65 @@ export class Volumes {
     // Update `declared` now, so that the next scan sees no change. The new generation travels with
     // a report, and needs no registration.
     const marked = this.#findOwn(volume) ?? found;
-    this.declared &&= this.declared.map((each) => (each.name === marked.name ? marked : each));
+    this.declared &&= this.declared.map((other) => (other.name === marked.name ? marked : other));
     return true;
   }
 
-  #scan(registersNext: boolean, registers = false): void {
+  /** Reads the directory, makes the worker register if necessary, and schedules the next scan. */
+  #scan(retry: Retry = 'never'): void {
     const { clock, logger, onChange } = this.#options;
-    const describe = (): string => JSON.stringify([this.declared, this.setAsideCopies]);
-    const before = describe();
+    const serialize = (): string => JSON.stringify([this.declared, this.setAsideCopies]);
+    const before = serialize();
+    const isRetryPending = retry === 'atNextScan';
 
     this.removals.review();
     try {
-      const { declared, lacking } = this.#list();
+      const { declared, namesToLock } = this.#list();
       this.declared = declared;
       if (this.#store instanceof VolumeDirectory)
         this.setAsideCopies = this.#share.isOwner ? this.#store.copies.list() : [];
-      if (lacking.length > 0)
-        void this.#take(lacking).then(
-          (hasTaken) => hasTaken && this.#store && this.#scan(registersNext),
-        );
+      if (namesToLock.length > 0)
+        void this.#lockVolumes(namesToLock).then((hasTaken) => {
+          if (hasTaken) this.#scanIfOpen(isRetryPending ? 'atNextScan' : 'never');
+        });
     } catch (error) {
       logger.log('warn', `the volumes cannot be listed: ${(error as Error).message}`);
     }
 
-    this.#timer?.cancel();
-    this.#timer = clock.after(SCAN_MS, () => this.#scan(false, registersNext));
+    this.#scanTimer?.cancel();
+    this.#scanTimer = clock.after(SCAN_MS, () => this.#scan(isRetryPending ? 'now' : 'never'));
 
-    if (!registers && before === describe()) return;
-    this.generations.forget();
-    onChange();
+    if (retry === 'now' || serialize() !== before) {
+      this.generations.forget();
+      onChange();
+    }
   }
 
-  /** An executor for one attempt with volumes. With `isAdopted`, its first run has begun already. */
+  #scanIfOpen(retry: Retry = 'never'): void {
+    if (this.#store !== null) this.#scan(retry);
+  }
+
+  /**
+   * Returns an executor for one attempt with volumes (volume-attempt.ts). With `isAdopted`, an
+   * earlier worker has begun the attempt's first run.
+   */
   wrap(executor: Executor, isAdopted: boolean): Executor {
-    let runs = 0;
+    const host: VolumeAttemptHost = {
+      writers: this.#writers,
+      execUser: this.execUser,
+      waitForOrphans: (volumes, signal, onWaiting) =>
+        this.#waitForOrphans(volumes, signal, onWaiting),
+      locate: (assignment) => this.#locate(assignment),
+      openGeneration: (volume, epoch) =>
+        this.generations.open(this.#findOwn(volume) ?? volume, epoch),
+    };
+
+    let isFirstRun = true;
     return {
-      start: (assignment, hooks, resources = NO_ATTEMPT_RESOURCES) =>
-        this.#start(executor, assignment, hooks, resources, runs++ === 0 && isAdopted),
-    };
-  }
-
-  #start(
-    executor: Executor,
-    assignment: Assignment,
-    hooks: ExecutorHooks,
-    resources: AttemptResources,
-    isRunning: boolean,
-  ): RunningAttempt {
-    // A health check is not a separate writer, because its instance already holds the volumes.
-    const written = (assignment.volumes ?? []).filter((use) => !use.readOnly && !resources.isCheck);
-    const writer = {
-      name: assignment.taskId,
-      writes: written.map(({ name, shared }) => ({
-        path: `volume ${name}`,
-        isShared: shared,
-        ids: [name],
-      })),
-    };
-
-    const waiting = new AbortController();
-    let run: RunningAttempt | null = null;
-    let leftover: Promise<void> | null = null;
-    let closers: (() => void)[] = [];
-
-    const runToEnd = async (): Promise<ExecutionOutcome> => {
-      const { signal } = waiting;
-      if (isRunning) this.#writers.keep(writer);
-      else {
-        const onWaiting = hooks.onWaiting ?? ((reason) => hooks.progress(null, reason));
-        await this.#writers.acquire(writer, signal, onWaiting);
-        await this.#waitForOrphans(written, signal, onWaiting);
-      }
-
-      const volumes = this.#locate(assignment);
-      const isProgram = assignment.run.type === 'exec' && assignment.volumeTask === undefined;
-      const user = isProgram ? this.#options.execUser : null;
-      if (user !== null && typeof volumes !== 'string')
-        for (const { path, readOnly } of volumes) {
-          openTo(path, user);
-          if (!readOnly) setOwnerOnce(path, user);
-        }
-
-      if (signal.aborted)
-        return (isRunning ? stoppedOutcome : stoppedBeforeStart)(signal.reason, assignment.timeout);
-      if (typeof volumes === 'string') return codedFailure('volumeMissing', volumes);
-
-      closers = written.map((each) =>
-        this.generations.open(this.#findOwn(each) ?? each, assignment.epoch),
-      );
-      run = executor.start(assignment, hooks, {
-        ...resources,
-        volumes,
-        execUser: this.#options.execUser,
-      });
-      const outcome = await run.done;
-      leftover = run.leftover?.() ?? null;
-      return outcome;
-    };
-
-    const release = (): void => {
-      for (const close of closers) close();
-      this.#writers.release(writer);
-    };
-
-    return {
-      done: runToEnd()
-        .catch(({ message }: Error) => codedFailure('volumeUnusable', message))
-        .finally(() => (leftover === null ? release() : void leftover.then(release))),
-      stop: (reason, ...rest) => (run === null ? waiting.abort(reason) : run.stop(reason, ...rest)),
-      leftover: () => leftover,
-      measure: () => run?.measure?.(),
-      detach: () => (run === null ? waiting.abort('shutdown') : run.detach?.()),
-      get startCommand() {
-        return run?.startCommand?.bind(run);
-      },
-      get isAdoptable() {
-        return run?.isAdoptable === true;
+      start: (assignment, hooks, resources = NO_ATTEMPT_RESOURCES) => {
+        const isRunning = isAdopted && isFirstRun;
+        isFirstRun = false;
+        return startWithVolumes(host, executor, { assignment, hooks, resources, isRunning });
       },
     };
   }
@@ -517,11 +509,14 @@ export class Volumes {
     onWaiting: (reason: string) => void,
   ): Promise<void> {
     if (this.#path === null || written.length === 0) return;
-    // A supervisor's process name is split at spaces, so compare each path up to its first space.
-    const own = written.map((each) => `=${this.#store?.find(each)?.split(' ')[0]}`);
-    const isOwn = (variable: string) => own.some((each) => variable.endsWith(each));
+
+    // The process name of a program's supervisor has a variable with the path of each volume. That
+    // name is split at spaces, so compare each path only up to its first space.
+    const endings = written.map((volume) => `=${this.#store?.find(volume)?.split(' ')[0]}`);
+    const namesVolume = (variable: string) => endings.some((ending) => variable.endsWith(ending));
     const { clock } = this.#options;
-    const mayRun = () => clock.nowMs() < this.#reapedAt || findOrphanedVariables().some(isOwn);
+    const mayRun = () =>
+      clock.nowMs() < this.#reapedAt || findOrphanedVariables().some(namesVolume);
 
     while (!signal.aborted && mayRun()) {
       onWaiting('it waits for a program of a killed worker, which has its volume');
@@ -529,20 +524,23 @@ export class Volumes {
     }
   }
 
-  /** Returns the volumes with their paths, or a message if a volume is missing or outdated. */
-  #locate({ volumes = [], application }: Assignment) {
+  /** Finds the directories of an attempt's volumes. An outdated copy counts as missing. */
+  #locate({ volumes = [], application }: Assignment): LocatedVolumes {
     const found = [];
     for (const volume of volumes) {
       const path = this.#store?.find(volume) ?? null;
-      const own = this.#locks?.has(volume.name) === false ? null : this.#findOwn(volume);
-      if (path === null || own === null || generationOf(own) < generationOf(volume)) {
-        if (this.#store !== null) this.#scan(false);
-        return `volume ${volume.name} ${own === null ? 'is not on this node any more' : 'was replaced by an outdated copy'}`;
+      const onDisk = this.#holdsLock(volume.name) ? this.#findOwn(volume) : null;
+      const isCurrent = onDisk !== null && generationOf(onDisk) >= generationOf(volume);
+      if (path === null || !isCurrent) {
+        this.#scanIfOpen();
+        const problem =
+          onDisk === null ? 'is not on this node any more' : 'was replaced by an outdated copy';
+        return { kind: 'missing', reason: `volume ${volume.name} ${problem}` };
       }
 
       if (this.#store instanceof VolumeDirectory) checkOwner(path);
       found.push({ ...volume, path, localName: toLocalName(application, volume.name) });
     }
-    return found;
+    return { kind: 'found', volumes: found };
   }
 }

@@ -1,9 +1,9 @@
 import * as fs from 'node:fs';
 import { join } from 'node:path';
-import { checkOwner } from '../../../src/worker/volumes/volume-store.js';
 import { lockFolder } from '../../../system/folder-lock.js';
 import t from '../../exact-tap.js';
 import { folder } from './programs.js';
+import { checkOwner } from '../../../src/worker/executors/volume-access.js';
 
 const OTHER = 4711;
 const REFUSED = { code: 'invalidConfig' };

@@ -7,8 +7,8 @@ import { HELPER_TARGET, type ImageSource } from './image-files.js';
 import { hasOtherOwner } from './volume-owner.js';
 
 /**
- * Writes a dump into a container's volume. The engine does the writing, so no link among the image's
- * files can lead to a file of the node, and the worker does not have to be root.
+ * Writes a dump into a container's volume. The engine does the writing, so no link among the
+ * image's files can lead to a file of the node, and the worker does not have to be root.
  */
 export async function putRestoredFile(
   { docker, signal, createHelper }: ImageSource,
@@ -32,8 +32,9 @@ export async function putRestoredFile(
     // `pipeline` would never settle, because an entry of tar-stream does not close as it expects.
     const stopped = AbortSignal.any([signal, ended.signal]);
     const copy = async (): Promise<void> => {
-      for await (const chunk of file.read())
+      for await (const chunk of file.read()) {
         if (!entry.write(chunk)) await once(entry, 'drain', { signal: stopped });
+      }
       entry.end();
     };
     await Promise.all([copy(), docker.extractUntil(id, archive, HELPER_TARGET, stopped)]);

@@ -1,6 +1,8 @@
 /**
- * A service's file whose target lies in a volume is kept beside the volume's data, and mounted over
- * its target. A copy would replace the volume's own file, and leave a secret in its backups.
+ * A service can give its container files, such as a configuration with a password. If the target of
+ * such a file lies in a volume, the file is kept beside the volume's data, and mounted over its
+ * target. Copying it there would replace the volume's own file, and leave the password in the
+ * volume's backups.
  */
 import { chmod, lstat, mkdir, readdir, rm, writeFile } from 'node:fs/promises';
 import { dirname, join, relative } from 'node:path';
@@ -60,7 +62,8 @@ export async function createParents(
   const missing = new Map<Mount, string[]>();
   for (const { target, volume } of files) {
     let path = '';
-    for (const name of relative(volume.target, target).split('/').slice(0, -1)) {
+    const parentNames = relative(volume.target, target).split('/').slice(0, -1);
+    for (const name of parentNames) {
       path = join(path, name);
       const found = await lstat(join(volume.source, path)).then(
         (stats) => (stats.isDirectory() ? 'directory' : 'other'),
@@ -90,7 +93,8 @@ export async function pruneVolumeFiles(
   shouldKeep: (epoch: number) => boolean,
 ): Promise<void> {
   const folder = getFolder(volumePath);
-  for (const name of await readdir(folder).catch(() => []))
+  for (const name of await readdir(folder).catch(() => [])) {
     if (!shouldKeep(Number(name)))
       await rm(join(folder, name), { recursive: true }).catch(() => {});
+  }
 }

@@ -1,4 +1,7 @@
-/* Who gets an empty volume that a container writes to (docs/reference/node-rules.md#the-owner-of-an-empty-volume). */
+/*
+ * Who gets an empty volume that a container writes to
+ * (docs/reference/node-rules.md#the-owner-of-an-empty-volume).
+ */
 import { chmod, chown, realpath, stat } from 'node:fs/promises';
 import { basename, dirname } from 'node:path';
 import { DockerUnavailableError } from '../client.js';
@@ -9,9 +12,15 @@ import {
   type Permissions,
 } from './image-files.js';
 
+const ROOT_UID = 0;
+const GROUP_WRITE = 0o020;
+const OTHERS_WRITE = 0o002;
+
 /** Whether the volume belongs to a user other than root and the worker. */
-export const hasOtherOwner = async (path: string): Promise<boolean> =>
-  ![0, process.getuid?.()].includes((await stat(path)).uid);
+export async function hasOtherOwner(path: string): Promise<boolean> {
+  const { uid } = await stat(path);
+  return uid !== ROOT_UID && uid !== process.getuid?.();
+}
 
 /**
  * Chooses the owner and mode of a volume, which normally are those of the image's directory. Unlike
@@ -23,8 +32,10 @@ export function choosePermissions(
   user: CopyResult['user'],
   isUserNamed: boolean,
 ): Permissions {
-  if (user.uid === 0 || user.uid === directory.uid) return directory;
-  const canWrite = directory.mode & (user.gid === directory.gid ? 0o020 : 0o002);
+  if (user.uid === ROOT_UID || user.uid === directory.uid) return directory;
+
+  const writeBit = user.gid === directory.gid ? GROUP_WRITE : OTHERS_WRITE;
+  const canWrite = (directory.mode & writeBit) !== 0;
   return canWrite && !isUserNamed ? directory : { ...user, mode: directory.mode | 0o700 };
 }
 
@@ -35,10 +46,14 @@ export function choosePermissions(
 export async function openToUser(source: ImageSource, path: string, user: CopyResult['user']) {
   const { uid, mode } = await stat(path);
   if (user.uid === uid) return;
-  if (uid === 0) await setPermissions(source, path, { ...user, mode: mode & 0o7777 });
-  // The volume belongs to a worker without root, whose programs and handlers may use it too. Open
-  // it to all users, because a container that starts as root may write as another user.
-  else if (uid === process.getuid?.()) await chmod(path, 0o777);
+
+  if (uid === ROOT_UID) {
+    await setPermissions(source, path, { ...user, mode: mode & 0o7777 });
+  } else if (uid === process.getuid?.()) {
+    // The volume belongs to a worker without root, whose programs and handlers may use it too. Open
+    // it to all users, because a container that starts as root may write as another user.
+    await chmod(path, 0o777);
+  }
 }
 
 /** Changes a volume's data directory. Throws the errors of the engine and the system. */
@@ -46,7 +61,8 @@ export async function setPermissions(source: ImageSource, path: string, wanted: 
   const { uid, gid, mode } = await stat(path);
   if (uid === wanted.uid && gid === wanted.gid && (mode & 0o7777) === wanted.mode) return;
   try {
-    if (process.getuid?.() !== 0) return await setByEngine(source, await realpath(path), wanted);
+    if (process.getuid?.() !== ROOT_UID)
+      return await setByEngine(source, await realpath(path), wanted);
     await chown(path, wanted.uid, wanted.gid);
     await chmod(path, wanted.mode);
   } catch (error) {

@@ -50,6 +50,9 @@ const ARROWS: Record<string, readonly string[]> = {
     'src/shared',
   ],
   'src/agent': [
+    'src/scheduler/nodes/volume-turns.ts',
+    'src/cluster',
+    'src/model',
     'src/manager',
     'src/worker',
     'src/client',
@@ -123,7 +126,16 @@ const ARROWS: Record<string, readonly string[]> = {
 const LAYERS: Record<string, readonly string[]> = {
   'src/cluster': ['codec', 'state', 'queries', 'commands', 'salvage'],
   'src/cli': ['lib', 'commands'],
-  'src/worker': ['shared', 'connection', 'resources', 'executors', 'volumes', 'services', 'backups', 'task'],
+  'src/worker': [
+    'shared',
+    'connection',
+    'resources',
+    'executors',
+    'volumes',
+    'services',
+    'backups',
+    'task',
+  ],
   'src/manager': [
     'shared',
     'keys',

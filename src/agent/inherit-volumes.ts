@@ -1,14 +1,31 @@
+/*
+ * Agents that share a data directory also share one directory for volumes. Each agent has its own
+ * node, and the nodes are numbered from 1. Only one worker at a time holds the lock of a volume,
+ * and that worker is called the volume's *keeper*.
+ *
+ * Suppose that agent 2 has a volume, and exits. The agent with the manager hands the volume on:
+ *
+ * 1. It chooses a keeper for each volume (scheduler/nodes/volume-turns.ts), and announces them.
+ * 2. The new keeper takes the volume's lock, and declares the volume to the cluster.
+ * 3. The agent with the manager asks the cluster to move the volume to the keeper's node.
+ *
+ * The cluster refuses a move for as long as an attempt may still be using the volume, so these
+ * steps are repeated in rounds.
+ */
 import { existsSync } from 'node:fs';
 import { LocalTransport } from '../client/local-transport.js';
+import type { NodeEntry } from '../cluster/state/entries.js';
+import type { ClusterState } from '../cluster/state/state.js';
 import type { RunningManager } from '../manager/manager.js';
+import { type Volume, generationOf, isSameVolume } from '../model/volume.js';
 import { VolumeTurns } from '../scheduler/nodes/volume-turns.js';
 import { sleep, systemClock } from '../shared/clock.js';
 import { readNodeId } from '../worker/identity.js';
 import { getNodeFolder, readAccess } from './files.js';
 import type { VolumePlan } from './messages.js';
 
-const RETRY_MS = 500;
-const TIMEOUT_MS = 5000;
+const ROUND_MS = 500;
+const MOVE_TIMEOUT_MS = 5000;
 /** For this long after a start or a join, the registration of a node may still be on its way. */
 const SETTLE_MS = 5000;
 
@@ -21,22 +38,27 @@ export interface Joiners {
   readonly announce: (plan: VolumePlan) => void;
 }
 
-/**
- * Agents that share a data directory also share one directory for volumes. Only one worker at a
- * time holds the lock of a volume, and that worker is called the volume's keeper.
- *
- * This loop chooses the keepers, announces them, and moves each volume to its keeper's node. The
- * cluster refuses a move until the keeper has declared the volume, and for as long as an attempt
- * may still be using the volume, so the loop keeps trying.
- */
+/** What the cluster knows about the agents of the directory. */
+interface Survey {
+  /** Node number 1 has the index 0. An entry is undefined if the cluster does not know the node. */
+  readonly nodes: readonly (NodeEntry | undefined)[];
+  readonly own: NodeEntry;
+  /** The nodes whose agents are running. */
+  readonly live: readonly NodeEntry[];
+  /** The volumes on any of `nodes`, apart from those in `deleting`. */
+  readonly volumes: readonly Volume[];
+  readonly deleting: readonly Volume[];
+}
+
+/** Runs until the manager stops. `ownNumber` is the number of this agent's node. */
 export async function inheritVolumes(
   manager: RunningManager,
   ownNumber: number,
   joiners: Joiners,
 ): Promise<void> {
   const { replica, config } = manager;
-  const getFolder = (number: number): string => getNodeFolder(config.directory, number);
-  if (!existsSync(getFolder(2)) && joiners.isEmpty()) await joiners.next();
+  const wasEverShared = existsSync(getNodeFolder(config.directory, 2));
+  if (!wasEverShared && joiners.isEmpty()) await joiners.next();
 
   const transport: LocalTransport = new LocalTransport(
     manager.local.connect((response) => transport.onResponse(response)),
@@ -51,65 +73,101 @@ export async function inheritVolumes(
       () => false,
     );
 
-  for (; !replica.isStopping; await sleep(systemClock, RETRY_MS)) {
+  for (; !replica.isStopping; await sleep(systemClock, ROUND_MS)) {
     if (!(await catchUp())) continue;
+    const survey = surveyDirectory(replica.state, config.directory, ownNumber, joiners);
+    if (survey === null) continue;
 
-    const { state } = replica;
-    const ids: (string | null)[] = [];
-    while (existsSync(getFolder(ids.length + 1))) ids.push(readNodeId(getFolder(ids.length + 1)));
-    const nodes = ids.map((id) => [...state.nodes.values()].find((each) => each.id === id));
-    const own = nodes[ownNumber - 1];
-    if (own === undefined) continue;
+    const { volumes, live, own } = survey;
+    const keepers = turns.choose(replica.state, volumes, live, own, systemClock.nowMs());
+    const misplaced = volumes.filter(({ name }) => !keepers.get(name)?.readyVolumes.includes(name));
+    const plan = toPlan(survey, keepers);
 
-    const live = joiners.isEmpty()
-      ? [own]
-      : nodes.flatMap((node) => (node?.state === 'ready' ? node : []));
-    const all = [...state.volumes.byKey.values()].filter(({ nodeId }) => ids.includes(nodeId));
-    const volumes = all.filter((each) => each.state !== 'deleting');
-    const keepers = turns.choose(state, volumes, live, own, systemClock.nowMs());
-
-    const plan: VolumePlan = {
-      keepers: [...keepers].map(([name, node]) => [name, nodes.indexOf(node) + 1]),
-      deleted: all
-        .filter(
-          (each) =>
-            each.state === 'deleting' &&
-            !each.isReplaced &&
-            !live.some(
-              (node) => node.id === each.nodeId && node.volumes?.some(({ id }) => id === each.id),
-            ),
-        )
-        .map(({ name, id }) => ({ name, id })),
-      isOpen: own.volumes !== null,
-    };
-
-    const left = volumes.filter(({ name }) => !keepers.get(name)?.readyVolumes.includes(name));
-    const isSettled =
-      left.length === 0 &&
-      live.every((node) => node.volumes !== null) &&
-      systemClock.nowMs() > settlesAt &&
-      JSON.stringify(plan) === lastPlan;
+    const isCarriedOut = misplaced.length === 0 && live.every(hasOpenedVolumes);
+    const isSamePlan = JSON.stringify(plan) === lastPlan;
+    const isSettled = isCarriedOut && systemClock.nowMs() > settlesAt && isSamePlan;
     lastPlan = JSON.stringify(plan);
-    // Each announcement makes the workers take one step.
-    if (!isSettled) joiners.announce(plan);
-    else if (joiners.isEmpty()) {
+
+    if (!isSettled) {
+      // The workers take one step for each announcement, so even an unchanged plan is sent again.
+      joiners.announce(plan);
+    } else if (joiners.isEmpty()) {
+      // This agent is alone and has all volumes, so there is no work until another agent joins.
       await joiners.next();
       settlesAt = systemClock.nowMs() + SETTLE_MS;
     }
 
-    if (left.length > 0) transport.setToken(readAccess(config.directory)?.token ?? '');
-    for (const { name, id, generation = 0 } of left) {
-      const { id: node, volumes: declared } = keepers.get(name) ?? own;
-      const copy = declared?.find((each) => each.name === name && each.id === id);
-      if (copy === undefined || (copy.generation ?? 0) < generation) continue;
-      // `allowOutdated` is needed, because after a crash of its writer, the volume itself looks
-      // like an outdated copy.
-      const input = {
-        params: { id: name },
-        query: {},
-        body: { nodeId: node, allowOutdated: true },
-      };
-      await transport.call(config.at.api, 'moveVolume', input, { timeoutMs: TIMEOUT_MS });
+    if (misplaced.length > 0) transport.setToken(readAccess(config.directory)?.token ?? '');
+    for (const volume of misplaced) {
+      const keeper = keepers.get(volume.name) ?? own;
+      if (!hasDeclared(keeper, volume)) continue;
+      const request = toMoveRequest(volume, keeper);
+      await transport.call(config.at.api, 'moveVolume', request, { timeoutMs: MOVE_TIMEOUT_MS });
     }
   }
 }
+
+/** Returns null if this agent's own node has not registered yet. */
+function surveyDirectory(
+  state: ClusterState,
+  directory: string,
+  ownNumber: number,
+  joiners: Joiners,
+): Survey | null {
+  const nodeIds: (string | null)[] = [];
+  for (let number = 1; existsSync(getNodeFolder(directory, number)); number++)
+    nodeIds.push(readNodeId(getNodeFolder(directory, number)));
+
+  const nodes = nodeIds.map((id) => [...state.nodes.values()].find((node) => node.id === id));
+  const own = nodes[ownNumber - 1];
+  if (own === undefined) return null;
+
+  const ready = nodes.filter((node): node is NodeEntry => node?.state === 'ready');
+  const volumes = [...state.volumes.byKey.values()].filter(({ nodeId }) =>
+    nodeIds.includes(nodeId),
+  );
+  return {
+    nodes,
+    own,
+    // The node of an agent that was killed looks ready until its lease runs out.
+    live: joiners.isEmpty() ? [own] : ready,
+    volumes: volumes.filter((volume) => volume.state !== 'deleting'),
+    deleting: volumes.filter((volume) => volume.state === 'deleting'),
+  };
+}
+
+function toPlan(
+  { nodes, own, live, deleting }: Survey,
+  keepers: ReadonlyMap<string, NodeEntry>,
+): VolumePlan {
+  // A live keeper removes a deleted volume itself. A volume that a restore has replaced keeps its
+  // files.
+  const hasLiveKeeper = (volume: Volume): boolean =>
+    live.some(
+      (node) => node.id === volume.nodeId && node.volumes?.some(({ id }) => id === volume.id),
+    );
+  const abandoned = deleting.filter((volume) => !volume.isReplaced && !hasLiveKeeper(volume));
+
+  return {
+    keepers: [...keepers].map(([name, node]) => [name, nodes.indexOf(node) + 1]),
+    deleted: abandoned.map(({ name, id }) => ({ name, id })),
+    isOpen: hasOpenedVolumes(own),
+  };
+}
+
+const hasOpenedVolumes = (node: NodeEntry): boolean => node.volumes !== null;
+
+/** Whether the keeper has told the cluster that it has the volume's current data. */
+function hasDeclared(keeper: NodeEntry, volume: Volume): boolean {
+  const copy = keeper.volumes?.find((declared) => isSameVolume(declared, volume));
+  return copy !== undefined && generationOf(copy) >= generationOf(volume);
+}
+
+/**
+ * After a crash of its writer, a volume looks like an outdated copy, so `allowOutdated` is needed.
+ */
+const toMoveRequest = (volume: Volume, keeper: NodeEntry) => ({
+  params: { id: volume.name },
+  query: {},
+  body: { nodeId: keeper.id, allowOutdated: true },
+});

@@ -1,4 +1,9 @@
-/** Where an agent keeps its volumes: docs/decisions/services.md#where-an-agent-keeps-volumes. */
+/**
+ * Where an agent keeps its volumes. For the data directory `data`, the preferred place is beside
+ * it, in `data-volumes`, so that the volumes survive if somebody replaces the manager's data. If
+ * that place is unusable or may not be durable, the volumes lie inside, in `data/volumes`. See
+ * docs/decisions/services.md#where-an-agent-keeps-volumes.
+ */
 import * as fs from 'node:fs';
 import { dirname, join, resolve, sep } from 'node:path';
 import { VOLUMES } from '../../storage/directory.js';
@@ -24,9 +29,11 @@ export function hasVolumes(directory: string): boolean {
  * directory where they will be created. `dataDir` must exist. Changes nothing.
  */
 export function findVolumesDir(dataDir: string): string {
-  const real = fs.realpathSync(dataDir);
-  const used = [join(real, VOLUMES), beside(resolve(dataDir)), beside(real)].find(hasVolumes);
-  return used ?? getPreferredDir(real);
+  const realDataDir = fs.realpathSync(dataDir);
+  const used = [join(realDataDir, VOLUMES), beside(resolve(dataDir)), beside(realDataDir)].find(
+    hasVolumes,
+  );
+  return used ?? getPreferredDir(realDataDir);
 }
 
 /**
@@ -34,10 +41,11 @@ export function findVolumesDir(dataDir: string): string {
  * it. The caller must hold the agent's lock.
  */
 export async function prepareVolumesDir(dataDir: string, logger: Logger): Promise<string> {
-  const real = fs.realpathSync(dataDir);
+  const realDataDir = fs.realpathSync(dataDir);
   const found = findVolumesDir(dataDir);
-  const preferred = getPreferredDir(real);
-  if (found === preferred || dirname(found) !== real) return found;
+  const preferred = getPreferredDir(realDataDir);
+  const liesInside = dirname(found) === realDataDir;
+  if (found === preferred || !liesInside) return found;
 
   try {
     fs.renameSync(found, preferred);
@@ -51,7 +59,9 @@ export async function prepareVolumesDir(dataDir: string, logger: Logger): Promis
   return preferred;
 }
 
-/** Throws ConfigError if `volumes` would be mistaken for files of the manager, and moved with them. */
+/**
+ * Throws ConfigError if `volumes` would be mistaken for files of the manager, and moved with them.
+ */
 export function checkVolumesOption(dataDir: string, volumes: string): void {
   const isIn = (parent: string) => (resolve(volumes) + sep).startsWith(resolve(parent) + sep);
   if (isIn(dataDir) && !isIn(join(dataDir, VOLUMES)))
@@ -60,36 +70,38 @@ export function checkVolumesOption(dataDir: string, volumes: string): void {
     );
 }
 
-const getMountMarker = (real: string): string => join(getAgentFolder(real), 'mounted');
+const getMountMarker = (realDataDir: string): string =>
+  join(getAgentFolder(realDataDir), 'mounted');
 
 /**
  * Records that the data directory is a mount point with no directory for volumes beside it, as in a
  * container. Another agent may open the data directory at a different path, such as on the host,
  * and must not put the volumes where this agent cannot reach them.
  */
-export function recordMount(real: string): void {
+export function recordMount(realDataDir: string): void {
   try {
-    if (isMountPoint(real) && !fs.existsSync(beside(real)))
-      fs.writeFileSync(getMountMarker(real), '');
+    if (isMountPoint(realDataDir) && !fs.existsSync(beside(realDataDir)))
+      fs.writeFileSync(getMountMarker(realDataDir), '');
   } catch {
     // An agent must start on a full disk.
   }
 }
 
-function getPreferredDir(real: string): string {
-  const inside = join(real, VOLUMES);
-  const hasOwnMount = fs.existsSync(beside(real)) && isMountPoint(beside(real));
-  if (fs.existsSync(getMountMarker(real)) && !hasOwnMount) return inside;
+function getPreferredDir(realDataDir: string): string {
+  const inside = join(realDataDir, VOLUMES);
+  const sibling = beside(realDataDir);
+  const isSiblingMounted = fs.existsSync(sibling) && isMountPoint(sibling);
+  if (fs.existsSync(getMountMarker(realDataDir)) && !isSiblingMounted) return inside;
 
-  // An operator has mounted or linked another disk at the inner path.
-  if (fs.existsSync(inside) && (fs.realpathSync(inside) !== inside || isMountPoint(inside)))
-    return inside;
+  const hasDiskInside =
+    fs.existsSync(inside) && (fs.realpathSync(inside) !== inside || isMountPoint(inside));
+  if (hasDiskInside) return inside;
 
   // The parent of a mount point may be on a temporary file system, such as that of a container.
-  const canLieBeside = fs.existsSync(beside(real))
-    ? !isMountPoint(real) || isMountPoint(beside(real))
-    : !isMountPoint(real) && isWritable(dirname(real));
-  return canLieBeside ? beside(real) : inside;
+  if (isMountPoint(realDataDir)) return isSiblingMounted ? sibling : inside;
+
+  const canUseSibling = fs.existsSync(sibling) || isWritable(dirname(realDataDir));
+  return canUseSibling ? sibling : inside;
 }
 
 function isMountPoint(path: string): boolean {

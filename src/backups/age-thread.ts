@@ -24,12 +24,14 @@ async function transform(
 }
 
 async function run(): Promise<void> {
-  for await (const chunk of await transform(workerData, ReadableStream.from(process.stdin)))
+  for await (const chunk of await transform(workerData, ReadableStream.from(process.stdin))) {
     if (!process.stdout.write(chunk)) await once(process.stdout, 'drain');
+  }
 }
 
 run().catch((error: unknown) =>
-  // What a rejection does depends on the flags of the process, but an exception always ends a thread.
+  // What a rejection does depends on the flags of the process, but an exception always ends a
+  // thread.
   process.nextTick(() => {
     throw error;
   }),

@@ -1,28 +1,34 @@
 /*
- * The age format (https://age-encryption.org/v1), as streams. The library's cipher is JavaScript that
- * needs about a second for 50 MiB, so each stream gets its own thread, and Raft is not delayed.
+ * The age format (https://age-encryption.org/v1), as streams. The library's cipher is JavaScript
+ * that needs about a second for 50 MiB, so each stream gets its own thread, and Raft is not
+ * delayed.
  */
 
 import { pipeline } from 'node:stream/promises';
 import { startAgeThread } from './start-age-thread.js';
 
 export type AgeJob =
-  | { readonly recipient: string }
-  | { readonly identity: string }
-  | { readonly fileKey: string };
+  { readonly recipient: string } | { readonly identity: string } | { readonly fileKey: string };
 
-/** The library has rejected its input, for example because the ciphertext was changed or cut off. */
+/**
+ * The library has rejected its input, for example because the ciphertext was changed or cut off.
+ */
 export class AgeError extends Error {
   override readonly name = 'AgeError';
 }
 
-/** `recipient` is `age1...`. If `plain` throws, the result throws the same error and stays incomplete. */
+/**
+ * `recipient` is `age1...`. If `plain` throws, the result throws the same error and stays
+ * incomplete.
+ */
 export const encrypt = (
   plain: AsyncIterable<Uint8Array>,
   recipient: string,
 ): AsyncIterable<Uint8Array> => runInThread({ recipient }, plain);
 
-/** `identity` is `AGE-SECRET-KEY-1...`. The result throws an AgeError, or the error of `encrypted`. */
+/**
+ * `identity` is `AGE-SECRET-KEY-1...`. The result throws an AgeError, or the error of `encrypted`.
+ */
 export const decrypt = (
   encrypted: AsyncIterable<Uint8Array>,
   identity: string,
@@ -51,7 +57,8 @@ async function* runInThread(
 
   let failure: unknown = null;
   thread.once('error', (error: Error) => {
-    // Errors of Node.js itself, such as a lack of memory, have a code, and say nothing about the input.
+    // Errors of Node.js itself, such as a lack of memory, have a code, and say nothing about the
+    // input.
     failure ??= 'code' in error ? error : new AgeError(error.message);
   });
   const exited = new Promise<number>((resolve) => thread.once('exit', resolve));

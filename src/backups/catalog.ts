@@ -1,3 +1,8 @@
+/*
+ * Lists, chooses and deletes the backups in a store. A backup consists of its encrypted data
+ * (`age`) and a manifest (`json`), and exists only once it has the manifest (layout.ts). A listing
+ * gives a `BackupRef`, and reading the manifest turns that into a `StoredBackup`.
+ */
 import pLimit from 'p-limit';
 import type {
   BackupManifest,
@@ -65,9 +70,12 @@ export async function describeBackup(store: ObjectStore, ref: BackupRef): Promis
     return { ...ref, recipient: null, sha256: null, damage: 'its manifest is unreadable' };
 
   const { recipient, sha256, bytes } = manifest;
-  const fault =
-    ref.bytes === null ? 'its data is missing' : `it has ${ref.bytes} bytes instead of ${bytes}`;
-  return { ...ref, recipient, sha256, damage: ref.bytes === bytes ? null : fault };
+  return { ...ref, recipient, sha256, damage: findSizeDamage(ref, bytes) };
+}
+
+function findSizeDamage({ bytes }: BackupRef, expectedBytes: number): string | null {
+  if (bytes === null) return 'its data is missing';
+  return bytes === expectedBytes ? null : `it has ${bytes} bytes instead of ${expectedBytes}`;
 }
 
 /** Returns null if the manifest is missing or unreadable. */
@@ -116,23 +124,13 @@ export function chooseBackup(
   refs: readonly BackupRef[],
   { id, clusterId, volume }: BackupChoice = {},
 ): BackupRef {
-  const candidates = refs.filter(
-    (ref) =>
-      (clusterId === undefined || ref.source.clusterId === clusterId) &&
-      (id === undefined ? ref.source.volume?.name === volume : ref.id === id),
-  );
+  const candidates = refs
+    .filter((ref) => clusterId === undefined || ref.source.clusterId === clusterId)
+    .filter((ref) => (id === undefined ? ref.source.volume?.name === volume : ref.id === id));
   const [newest] = candidates;
-  if (newest === undefined) {
-    const what = [
-      id ?? (volume && `of the volume ${volume}`),
-      clusterId && `of the cluster ${clusterId}`,
-    ];
-    throw new QuorateError(
-      'backupNotFound',
-      `${['the store has no backup', ...what].filter(Boolean).join(' ')}. Check the bucket and the prefix, and see quorate backup list`,
-    );
-  }
+  if (newest === undefined) throw backupNotFound({ id, clusterId, volume });
 
+  // The oldest backups are entered first, so each cluster ends up with its newest backup.
   const clusters = new Map<string, BackupRef>();
   for (const ref of candidates.toReversed()) clusters.set(ref.source.clusterId, ref);
   if (clusters.size === 1) return newest;
@@ -147,9 +145,20 @@ export function chooseBackup(
   );
 }
 
+function backupNotFound({ id, clusterId, volume }: BackupChoice): QuorateError {
+  let problem = 'the store has no backup';
+  if (id) problem += ` ${id}`;
+  if (id === undefined && volume) problem += ` of the volume ${volume}`;
+  if (clusterId) problem += ` of the cluster ${clusterId}`;
+  return new QuorateError(
+    'backupNotFound',
+    `${problem}. Check the bucket and the prefix, and see quorate backup list`,
+  );
+}
+
 /**
- * The newest backup is chosen by its timeline and revision, and not by its time. If another backup of
- * the same thing has a later time, this returns a warning for the user, and otherwise null.
+ * The newest backup is chosen by its timeline and revision, and not by its time. If another backup
+ * of the same thing has a later time, this returns a warning for the user, and otherwise null.
  */
 export function describeLaterBackup(refs: readonly BackupRef[], newest: BackupRef): string | null {
   const { clusterId, volume } = newest.source;

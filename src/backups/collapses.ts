@@ -1,7 +1,8 @@
 /*
- * Suppose that somebody empties a table by mistake. The backups keep succeeding, and retention would
- * soon replace the last backup that has the rows. So each backup of a volume is compared with its
- * predecessor. If it has collapsed to less than a tenth, the predecessor is protected for a time.
+ * Suppose that somebody empties a table by mistake. The backups keep succeeding, and retention
+ * would soon replace the last backup that has the rows. So each backup of a volume is compared with
+ * its predecessor. If it has collapsed to less than a tenth, the predecessor is protected for a
+ * time.
  *
  * Each manifest repeats the collapses whose protection has not ended. The newest manifest therefore
  * tells any leader what to keep, and tells a restore what is suspect even if the cluster is gone.
@@ -47,14 +48,13 @@ export async function listCollapses(
   const listAll = async () =>
     selectEarlier(await listBackups(store, backup.source.clusterId), backup);
 
-  const predecessor = await readNewestManifest(
-    store,
-    inFolder.length > 0 ? inFolder : await listAll(),
-  );
+  const earlier = inFolder.length > 0 ? inFolder : await listAll();
+  const predecessor = await readNewestManifest(store, earlier);
   if (predecessor === null) return [];
 
+  // A protection ends when it expires, or when somebody has deleted the protected backup.
   const unexpired =
-    predecessor.collapses?.filter((each) => each.expiresAt > backup.createdAt) ?? [];
+    predecessor.collapses?.filter((collapse) => collapse.expiresAt > backup.createdAt) ?? [];
   const existing = unexpired.length > 0 ? await listAll() : [];
   const inherited = unexpired.filter(({ backupId }) => existing.some(({ id }) => id === backupId));
 
@@ -69,7 +69,10 @@ export async function listCollapses(
   ];
 }
 
-/** The complete backups of the same cluster and volume name that precede `backup`, in the order of `refs`. */
+/**
+ * The complete backups of the same cluster and volume name that precede `backup`, in the order of
+ * `refs`.
+ */
 export const selectEarlier = (refs: readonly BackupRef[], backup: BackupName): BackupRef[] =>
   refs
     .filter(({ source }) => source.clusterId === backup.source.clusterId)

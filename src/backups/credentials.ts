@@ -5,19 +5,20 @@ import { QuorateError } from '../protocol/errors.js';
  * Reads the store's access key from the usual variables. Throws a QuorateError with the code
  * invalidRequest if the key is missing, malformed or temporary.
  */
-export function readCredentials(env: NodeJS.ProcessEnv = process.env): StoreCredentials {
+export function readStoreCredentials(env: NodeJS.ProcessEnv = process.env): StoreCredentials {
   const { AWS_ACCESS_KEY_ID: accessKeyId, AWS_SECRET_ACCESS_KEY: secretAccessKey } = env;
   if (!accessKeyId || !secretAccessKey)
     throw new QuorateError(
       'invalidRequest',
       'the credentials of the store for backups are needed: set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY',
     );
-  for (const name of ['AWS_ACCESS_KEY_ID', 'AWS_SECRET_ACCESS_KEY'])
+  for (const name of ['AWS_ACCESS_KEY_ID', 'AWS_SECRET_ACCESS_KEY']) {
     if (/[^!-~]/.test(env[name] ?? ''))
       throw new QuorateError(
         'invalidRequest',
         `${name} contains a space, a line break or a character that is not ASCII. If the variable comes from a file, check that the file has no Windows line endings`,
       );
+  }
 
   const credentials = { accessKeyId, secretAccessKey };
   requirePermanent({ ...credentials, sessionToken: env['AWS_SESSION_TOKEN'] });

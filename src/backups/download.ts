@@ -1,3 +1,4 @@
+/* Reads a backup from the store, checks it against its manifest, and decrypts it. */
 import { createHash } from 'node:crypto';
 import type { BackupName, StoredBackup } from '../model/backups/store.js';
 import { AgeError, decrypt } from './age.js';
@@ -17,6 +18,7 @@ export async function* readEncrypted(
 }
 
 const MAX_HEADER_BYTES = 16 << 10;
+const AGE_HEADER = /^age-encryption\.org\/.*?\n--- \S+\n/s;
 
 /** Reads the age header of a backup. Throws backupDamaged. */
 export async function readHeader(store: ObjectStore, backup: StoredBackup): Promise<Buffer> {
@@ -30,15 +32,16 @@ export async function findAgeHeader(bytes: AsyncIterable<Uint8Array>): Promise<B
   let start = '';
   for await (const chunk of bytes) {
     start += Buffer.from(chunk).toString('latin1');
-    const [header] =
-      /^age-encryption\.org\/.*?\n--- \S+\n/s.exec(start.slice(0, MAX_HEADER_BYTES)) ?? [];
+    const header = AGE_HEADER.exec(start.slice(0, MAX_HEADER_BYTES))?.[0];
     if (header !== undefined) return Buffer.from(header, 'latin1');
     if (start.length > MAX_HEADER_BYTES) break;
   }
   return null;
 }
 
-/** Passes the encrypted data on, and throws backupDamaged at the end unless it matches the manifest. */
+/**
+ * Passes the encrypted data on, and throws backupDamaged at the end unless it matches the manifest.
+ */
 export async function* checkDigest(
   backup: StoredBackup,
   encrypted: AsyncIterable<Uint8Array>,
@@ -56,7 +59,8 @@ export async function* checkDigest(
 
 /**
  * Yields the decrypted data of a backup. The data must not be used before the iterator has ended.
- * Throws a QuorateError with the code recoveryKeyWrong or backupDamaged, or the error of `encrypted`.
+ * Throws a QuorateError with the code recoveryKeyWrong or backupDamaged, or the error of
+ * `encrypted`.
  */
 export async function* decryptBackup(
   backup: StoredBackup,

@@ -14,7 +14,10 @@ const IDENTITY_PREFIX = 'age-secret-key-';
 const PKCS8_HEADER = Buffer.from('302e020100300506032b656e04220420', 'hex');
 const RAW_BYTES = 32;
 
-/** Accepts a recovery key or an age identity. The error never quotes the text, which may be a secret. */
+/**
+ * Accepts a recovery key or an age identity. The error never quotes the text, which may be a
+ * secret.
+ */
 export function parsePrivateKey(text: string): KeyObject {
   try {
     const der = text.startsWith(RECOVERY_KEY_PREFIX)
@@ -25,7 +28,11 @@ export function parsePrivateKey(text: string): KeyObject {
   } catch {
     // The error below says more than that of the parser.
   }
-  throw new QuorateError(
+  throw notARecoveryKey();
+}
+
+function notARecoveryKey(): QuorateError {
+  return new QuorateError(
     'recoveryKeyWrong',
     `this is not a recovery key. A recovery key is one line that begins with ${RECOVERY_KEY_PREFIX} or AGE-SECRET-KEY-1`,
   );
@@ -48,7 +55,9 @@ export function parseRecoveryKeys(text: string): string[] {
     .split('\n')
     .map((line) => line.trim())
     .filter((line) => line !== '' && !line.startsWith('#'));
-  return (lines.length === 0 ? [''] : lines).map(
+  if (lines.length === 0) throw notARecoveryKey();
+
+  return lines.map(
     (line) => `${RECOVERY_KEY_PREFIX}${exportPrivateKey(line).toString('base64url')}`,
   );
 }
@@ -65,7 +74,9 @@ export const toRecipient = (publicKey: string): string =>
 export const toAgeIdentity = (key: string): string =>
   bech32.encodeFromBytes(IDENTITY_PREFIX, exportPrivateKey(key).subarray(-RAW_BYTES)).toUpperCase();
 
-/** Returns the key that opens the backup. Throws a QuorateError: backupDamaged or recoveryKeyWrong. */
+/**
+ * Returns the key that opens the backup. Throws a QuorateError: backupDamaged or recoveryKeyWrong.
+ */
 export function findKey(backup: StoredBackup, keys: readonly string[]): string {
   if (backup.damage !== null) throw backupDamaged(backup, backup.damage);
   const recipients = keys.map((key) => toRecipient(toPublicKey(key)));

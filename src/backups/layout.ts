@@ -15,8 +15,12 @@ import { type Random, randomString } from '../shared/random.js';
 
 export type ObjectKind = 'age' | 'json' | 'upload';
 
-const KEY =
-  /^([^/]+)\/(\d{1,15}\.[a-z0-9]+)\/(?:state|volumes\/([^/]+)\/([^/]+))\/((\d{8}T\d{6}Z)-(\d{1,15})-[a-z0-9]+)\.(age|json|upload)$/;
+const TIMELINE_FOLDER = /(?<clusterId>[^/]+)\/(?<timeline>\d{1,15}\.[a-z0-9]+)/;
+const CONTENT_FOLDER = /(?:state|volumes\/(?<volumeName>[^/]+)\/(?<volumeId>[^/]+))/;
+const BACKUP_ID = /(?<id>(?<time>\d{8}T\d{6}Z)-(?<revision>\d{1,15})-[a-z0-9]+)/;
+const KEY = new RegExp(
+  `^${TIMELINE_FOLDER.source}/${CONTENT_FOLDER.source}/${BACKUP_ID.source}\\.(?<kind>age|json|upload)$`,
+);
 
 /**
  * Names a backup `TIME-REVISION-SUFFIX`. The suffix makes the name unique, so that no object is
@@ -29,16 +33,20 @@ export function createBackupName(
   unique: Random | string,
 ): BackupName {
   const time = new Date(nowMs).toISOString().replace(/[-:]|\.\d+/g, '');
-  const id = `${time}-${revision}-${typeof unique === 'string' ? unique : randomString(unique, 6)}`;
+  const suffix = typeof unique === 'string' ? unique : randomString(unique, 6);
+  const id = `${time}-${revision}-${suffix}`;
   return { id, source, createdAt: parseTime(time), revision };
 }
 
+/** Reads a time such as `20261231T235959Z`. */
 const parseTime = (time: string): WallTime =>
   Date.parse(time.replace(/(....)(..)(..)T(..)(..)/, '$1-$2-$3T$4:$5:'));
 
 /** Ends with a slash, so that the folder of `data` does not include the folder of `data2`. */
-export const toFolder = ({ clusterId, timeline, volume }: BackupSource): string =>
-  `${clusterId}/${timeline}/${volume === null ? 'state' : `volumes/${volume.name}/${volume.id}`}/`;
+export function toFolder({ clusterId, timeline, volume }: BackupSource): string {
+  const content = volume === null ? 'state' : `volumes/${volume.name}/${volume.id}`;
+  return `${clusterId}/${timeline}/${content}/`;
+}
 
 export const toKey = ({ source, id }: BackupName, kind: ObjectKind): string =>
   `${toFolder(source)}${id}.${kind}`;
@@ -47,20 +55,11 @@ export const toKey = ({ source, id }: BackupName, kind: ObjectKind): string =>
 export function parseKey(
   key: string,
 ): { readonly name: BackupName; readonly kind: ObjectKind } | null {
-  const match = KEY.exec(key);
-  if (match === null) return null;
+  const fields = KEY.exec(key)?.groups;
+  if (fields === undefined) return null;
 
-  const [
-    ,
-    clusterId = '',
-    timeline = '',
-    volumeName,
-    volumeId = '',
-    id = '',
-    time = '',
-    revision,
-    kind,
-  ] = match;
+  const { clusterId = '', timeline = '', volumeName, volumeId = '' } = fields;
+  const { id = '', time = '', revision, kind } = fields;
   const createdAt = parseTime(time);
   if (Number.isNaN(createdAt)) return null;
 
@@ -71,7 +70,9 @@ export function parseKey(
   };
 }
 
-/** Sorts the backups of one cluster, newest first. The clock only decides between equal revisions. */
+/**
+ * Sorts the backups of one cluster, newest first. The clock only decides between equal revisions.
+ */
 export const compareNewestFirst = (a: BackupName, b: BackupName): number =>
   Number.parseInt(b.source.timeline, 10) - Number.parseInt(a.source.timeline, 10) ||
   b.revision - a.revision ||

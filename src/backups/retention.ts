@@ -1,5 +1,10 @@
+/*
+ * Decides which backups expire, and deletes them. For example, `{ last: 12, hourly: 48, daily: 30
+ * }` keeps the newest 12 backups, and the newest backup of each of the last 48 hours and 30 days
+ * that have a backup.
+ */
 import type { BackupManifest, BackupName, Retention } from '../model/backups/store.js';
-import { deleteBackup, listObjects } from './catalog.js';
+import { type BackupObjects, deleteBackup, listObjects } from './catalog.js';
 import { toFolder, toKey } from './layout.js';
 import type { ObjectStore } from './object-store.js';
 
@@ -12,10 +17,12 @@ const DAY_MS = 24 * HOUR_MS;
  */
 export function selectKept(backups: readonly BackupName[], keep: Retention): Set<string> {
   const kept = new Set(backups.slice(0, keep.last).map(({ id }) => id));
-  for (const [periodMs, count] of [
+  const rules = [
     [HOUR_MS, keep.hourly],
     [DAY_MS, keep.daily],
-  ] as const) {
+  ] as const;
+
+  for (const [periodMs, count] of rules) {
     const periods = new Set<number>();
     for (const { id, createdAt } of backups) {
       const period = Math.floor(createdAt / periodMs);
@@ -27,11 +34,14 @@ export function selectKept(backups: readonly BackupName[], keep: Retention): Set
   return kept;
 }
 
+/** Whether the store has both the manifest and the data. */
+const isComplete = ({ sizes }: BackupObjects): boolean => Boolean(sizes.json && sizes.age);
+
 /**
- * Call this after the backup `latest` has succeeded. Deletes the expired backups of the same source,
- * and what earlier uploads have left unfinished. Touches nothing that is newer than `latest`,
- * because another upload may be in progress, and keeps the backups that the `collapses` of `latest`
- * protect. Returns the number of backups that were deleted.
+ * Call this after the backup `latest` has succeeded. Deletes the expired backups of the same
+ * source, and what earlier uploads have left unfinished. Touches nothing that is newer than
+ * `latest`, because another upload may be in progress, and keeps the backups that the `collapses`
+ * of `latest` protect. Returns the number of backups that were deleted.
  */
 export async function prune(
   store: ObjectStore,
@@ -39,25 +49,26 @@ export async function prune(
   keep: Retention,
 ): Promise<number> {
   const all = await listObjects(store, toFolder(latest.source));
-  const start = all.findIndex(
-    ({ name, sizes }) => name.id === latest.id && sizes.json && sizes.age,
-  );
+  const start = all.findIndex((backup) => backup.name.id === latest.id && isComplete(backup));
   // If the listing lacks the new backup, the older backups may be all that the store has.
   if (start < 0) return 0;
 
   const earlier = all.slice(start);
-  const complete = earlier.filter(({ sizes }) => sizes.json && sizes.age).map(({ name }) => name);
+  const complete = earlier.filter(isComplete).map(({ name }) => name);
   const kept = selectKept(complete, keep).add(latest.id);
-  for (const { backupId } of latest.collapses ?? [])
+  for (const { backupId } of latest.collapses ?? []) {
     if (complete.some(({ id }) => id === backupId)) kept.add(backupId);
+  }
 
   try {
     // The oldest backup goes first, because some buckets only refuse to delete young objects.
-    for (const { name, sizes } of earlier.toReversed())
-      if (!kept.has(name.id) && (sizes.json ?? sizes.age) !== undefined)
-        await deleteBackup(store, name);
+    for (const { name, sizes } of earlier.toReversed()) {
+      const hasManifestOrData = sizes.json !== undefined || sizes.age !== undefined;
+      if (hasManifestOrData && !kept.has(name.id)) await deleteBackup(store, name);
+    }
   } finally {
-    // Aborting an upload needs other permissions than deleting does, so neither depends on the other.
+    // Aborting an upload needs other permissions than deleting does, so neither depends on the
+    // other.
     for (const { name } of earlier.filter(({ sizes }) => sizes.upload !== undefined)) {
       await store.abortUploads(toKey(name, 'age'));
       await store.delete(toKey(name, 'upload'));

@@ -19,6 +19,9 @@ interface SdkError extends Error {
 const MAX_SKEW_MS = 900_000;
 const MAX_QUOTED_CHARS = 300;
 
+const misconfigured = (text: string) => new QuorateError('storeMisconfigured', text);
+const denied = (text: string) => new QuorateError('storeAccessDenied', text);
+
 /**
  * Turns an error of the SDK into an error that says which setting is wrong. The stores agree on few
  * error codes. For example, Garage answers AccessDenied where MinIO answers InvalidAccessKeyId.
@@ -31,13 +34,8 @@ export function explainStoreError(
 ): QuorateError {
   const { name, $response: response } = error;
   const store = formatStore(address);
-  const message = (error.message || error.code || name)
-    .split('\n', 1)
-    .join('')
-    .slice(0, MAX_QUOTED_CHARS);
-
-  const misconfigured = (text: string) => new QuorateError('storeMisconfigured', text);
-  const denied = (text: string) => new QuorateError('storeAccessDenied', text);
+  const [firstLine = ''] = (error.message || error.code || name).split('\n', 1);
+  const message = firstLine.slice(0, MAX_QUOTED_CHARS);
 
   // OpenSSL says this when it reads a response of plain HTTP as a TLS record.
   if (response === undefined && /wrong version number|packet length too long/.test(message))
@@ -51,10 +49,8 @@ export function explainStoreError(
     );
 
   const skewMs = nowMs - Date.parse(response.headers['date'] ?? '');
-  if (
-    name === 'RequestTimeTooSkewed' ||
-    (/\bdate\b/i.test(message) && Math.abs(skewMs) > MAX_SKEW_MS)
-  )
+  const isDateRejected = /\bdate\b/i.test(message) && Math.abs(skewMs) > MAX_SKEW_MS;
+  if (name === 'RequestTimeTooSkewed' || isDateRejected)
     return misconfigured(
       `a clock is wrong: this machine has ${new Date(nowMs).toUTCString()}, but ${store} has ${response.headers['date'] ?? 'another time'}. Correct the clock`,
     );

@@ -28,7 +28,8 @@ async function handle(id: number, storeId: number, call: StoreCall): Promise<unk
     const controller = new AbortController();
     const options = { ...call.options, signal: controller.signal };
     const store = new S3Store(call.address, call.credentials, options);
-    return void stores.set(storeId, { store, controller, streams: new Map() });
+    stores.set(storeId, { store, controller, streams: new Map() });
+    return;
   }
 
   const { store, controller, streams } = must(stores.get(storeId), 'the store is open');
@@ -46,7 +47,8 @@ async function handle(id: number, storeId: number, call: StoreCall): Promise<unk
     case 'endStream': {
       const stream = streams.get(call.streamId);
       streams.delete(call.streamId);
-      return void (await stream?.return?.());
+      await stream?.return?.();
+      return;
     }
     case 'close':
       stores.delete(storeId);
@@ -66,7 +68,9 @@ async function take(stream: AsyncIterator<unknown>, count: number): Promise<unkn
 }
 
 const port = parentPort as MessagePort;
-/** The timer is in this thread, because a timer in the caller's thread would keep the process alive. */
+/**
+ * The timer is in this thread, because a timer in the caller's thread would keep the process alive.
+ */
 let idleTimer: Timer | null = null;
 port.on('message', ({ id, storeId, call }: StoreRequest) => {
   const respond = (response: StoreResponse): void => port.postMessage(response);

@@ -200,7 +200,8 @@ export class S3Store implements ObjectStore {
   }
 
   async #call<Result>(action: Action, send: () => Promise<Result>): Promise<Result> {
-    if (this.#options.readOnly === true && action !== 'list' && action !== 'read')
+    const changesBucket = action !== 'list' && action !== 'read';
+    if (changesBucket && this.#options.readOnly === true)
       throw new QuorateError(
         'storeAccessDenied',
         `this cluster is an independent copy of the cluster whose backups are in ${this.name}, so it never changes that store. To back up the copy, give it a store with another prefix`,

@@ -1,7 +1,14 @@
-import { STORE_URL_PATTERN, type StoreAddress, type StoreCredentials } from '../model/backups/store.js';
+import {
+  STORE_URL_PATTERN,
+  type StoreAddress,
+  type StoreCredentials,
+} from '../model/backups/store.js';
 import { fieldError } from '../protocol/errors.js';
 import type { ObjectStore, StoreOptions } from './object-store.js';
 import { ThreadedStore } from './threaded-store.js';
+
+const isPlainUrl = (text: string): boolean =>
+  /^https?:\/\/[^@?#\s]+$/.test(text) && URL.canParse(text);
 
 /** Throws a QuorateError with the code invalidRequest if the address cannot be that of a store. */
 export function checkAddress({ to, endpoint }: StoreAddress): void {
@@ -11,7 +18,7 @@ export function checkAddress({ to, endpoint }: StoreAddress): void {
       'write s3://BUCKET or s3://BUCKET/PREFIX, with only letters, digits and . _ = - in the prefix',
       '',
     );
-  if (endpoint !== null && !(/^https?:\/\/[^@?#\s]+$/.test(endpoint) && URL.canParse(endpoint)))
+  if (endpoint !== null && !isPlainUrl(endpoint))
     throw fieldError(
       ['endpoint'],
       'write a URL without a password or a query, such as https://s3.example.com',

@@ -46,7 +46,7 @@ export interface StoreResponse {
 const OBJECTS_PER_READ = 1000;
 const CHUNKS_PER_READ = 16;
 
-let current: StoreThread | null = null;
+let sharedThread: StoreThread | null = null;
 
 class StoreThread {
   readonly #thread = startS3Thread({
@@ -69,9 +69,13 @@ class StoreThread {
     this.#thread.on('exit', (code) => this.#end(`exit code ${code}`));
   }
 
-  /** Returns the id for a new store. The thread keeps running until `release` is called with that id. */
+  /**
+   * Returns the id for a new store. The thread keeps running until `release` is called with that
+   * id.
+   */
   acquire(): number {
-    this.#storeIds.add(++this.#lastId);
+    this.#lastId++;
+    this.#storeIds.add(this.#lastId);
     return this.#lastId;
   }
 
@@ -103,7 +107,7 @@ class StoreThread {
 
   /** Fails the calls of this thread's stores. The next store that is opened gets a new thread. */
   #end(reason: string): void {
-    if (current === this) current = null;
+    if (sharedThread === this) sharedThread = null;
     const message = `the thread that talks to the store has ended (${reason}). Try again`;
     this.#failure ??= { code: 'storeUnreachable', message };
     for (const id of this.#waiting.keys()) this.#settle({ id, error: this.#failure });
@@ -117,7 +121,10 @@ export class ThreadedStore implements ObjectStore {
   readonly #id: number;
   readonly #signal: AbortSignal | undefined;
 
-  /** Resolves when the thread has loaded the SDK, so that the caller's timeouts do not count that time. */
+  /**
+   * Resolves when the thread has loaded the SDK, so that the caller's timeouts do not count that
+   * time.
+   */
   static async open(
     address: StoreAddress,
     credentials: StoreCredentials,
@@ -134,10 +141,10 @@ export class ThreadedStore implements ObjectStore {
   }
 
   private constructor(name: string, signal: AbortSignal | undefined) {
-    current ??= new StoreThread();
+    sharedThread ??= new StoreThread();
     this.name = name;
-    this.#thread = current;
-    this.#id = current.acquire();
+    this.#thread = sharedThread;
+    this.#id = sharedThread.acquire();
     this.#signal = signal;
     signal?.addEventListener('abort', this.close);
   }

@@ -1,3 +1,4 @@
+/* Writes a backup to the store: first its data, in parts if it is large, and then its manifest. */
 import { createHash } from 'node:crypto';
 import type { BackupManifest, BackupName } from '../model/backups/store.js';
 import { toKey } from './layout.js';
@@ -12,8 +13,8 @@ export const toPart = (text: string): Part => ({
 });
 
 /**
- * Yields parts of exactly `partBytes`, as R2 requires, and then a shorter last part. All parts share
- * one buffer, so the caller must have finished with a part before it asks for the next.
+ * Yields parts of exactly `partBytes`, as R2 requires, and then a shorter last part. All parts
+ * share one buffer, so the caller must have finished with a part before it asks for the next.
  */
 export async function* splitIntoParts(
   bytes: AsyncIterable<Uint8Array>,
@@ -24,7 +25,7 @@ export async function* splitIntoParts(
   // PERF: hashing each chunk as it arrives avoids one long pause for each part.
   let md5 = createHash('md5');
 
-  for await (const chunk of bytes)
+  for await (const chunk of bytes) {
     for (let offset = 0; offset < chunk.byteLength; ) {
       const piece = chunk.subarray(offset, offset + partBytes - filled);
       buffer.set(piece, filled);
@@ -37,6 +38,7 @@ export async function* splitIntoParts(
       filled = 0;
       md5 = createHash('md5');
     }
+  }
 
   if (filled > 0) yield { bytes: buffer.subarray(0, filled), md5: md5.digest('base64') };
 }
@@ -74,8 +76,10 @@ export async function uploadData(
   const etags: string[] = [];
   try {
     for await (const part of splitIntoParts(measure())) {
-      if (uploadId === null && part.bytes.byteLength < PART_BYTES) await store.put(key, part);
-      else {
+      const isOnlyPart = uploadId === null && part.bytes.byteLength < PART_BYTES;
+      if (isOnlyPart) {
+        await store.put(key, part);
+      } else {
         uploadId ??= await beginUpload(store, name);
         etags.push(await store.uploadPart(key, uploadId, etags.length + 1, part));
       }

@@ -48,7 +48,7 @@ import {
 } from './plan.js';
 import { planProbes, probePorts } from './ports.js';
 import { toReached } from './provision.js';
-import { readRecoveryKeys } from './recovery-keys.js';
+import { readGivenOrSavedKeys } from './recovery-keys.js';
 import { openRelease } from './release.js';
 import { describeRestore, readOutcome } from './backups/outcome.js';
 import { addEmptyMachines, findUnfinished } from './backups/plan.js';
@@ -368,7 +368,7 @@ async function finish(
         machines: context.file.machines,
         lostNodes: context.restore?.lostNodes ?? [],
         uncheckedVolumes: context.restore?.uncheckedVolumes ?? [],
-        keys: readRecoveryKeys(context.recoveryKeyFiles),
+        keys: readGivenOrSavedKeys(context.recoveryKeyFiles),
         keyFiles: context.recoveryKeyFiles,
       });
 

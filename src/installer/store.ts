@@ -1,6 +1,6 @@
 /** Sets the store for backups that cluster.yaml names. The setting is kept in the cluster, so nothing restarts. */
 import { existsSync } from 'node:fs';
-import { readCredentials } from '../backups/credentials.js';
+import { readStoreCredentials } from '../backups/credentials.js';
 import { toPublicKey, toRecipient } from '../backups/keys.js';
 import { clusterDigest } from '../client/fetch-ca.js';
 import { createRecoveryKey } from '../manager/keys/recovery-key.js';
@@ -13,7 +13,7 @@ import { print } from '../terminal/output.js';
 import type { ClusterApi } from './api.js';
 import type { ClusterFacts, LedCluster } from './facts.js';
 import type { BackupsSection } from './file.js';
-import { getKeyFolder, readRecoveryKeys, saveRecoveryKey } from './recovery-keys.js';
+import { getKeyFolder, readGivenOrSavedKeys, saveRecoveryKey } from './recovery-keys.js';
 import { describeStoreChange, planStore, type StoreChange } from './store-plan.js';
 
 export interface StoreContext {
@@ -52,14 +52,14 @@ export async function checkStore(
   const { change, recipient } = await readChange(context, cluster);
   if (change === null) return null;
 
-  if (change.takesCredentials) readCredentials();
+  if (change.takesCredentials) readStoreCredentials();
   if (change.needsKey && recipient !== null && !isDrill) requireKey(context, recipient);
   return isDrill ? `Let the copy read ${formatStore(change)}.` : describeStoreChange(change);
 }
 
 /** Returns the public half of the cluster's recovery key, if the user has the whole key. */
 function requireKey({ recoveryKeyFiles }: StoreContext, recipient: string): string {
-  const publicKeys = readRecoveryKeys(recoveryKeyFiles).map(toPublicKey);
+  const publicKeys = readGivenOrSavedKeys(recoveryKeyFiles).map(toPublicKey);
   const found = publicKeys.find((publicKey) => toRecipient(publicKey) === recipient);
   if (found !== undefined) return found;
   throw new QuorateError(
@@ -73,7 +73,7 @@ function requireKey({ recoveryKeyFiles }: StoreContext, recipient: string): stri
  * the user's disk before the cluster uses it.
  */
 async function createKey({ recoveryKeyFiles: [file] }: StoreContext, clusterId: string) {
-  const [given] = file !== undefined && existsSync(file) ? readRecoveryKeys([file]) : [];
+  const [given] = file !== undefined && existsSync(file) ? readGivenOrSavedKeys([file]) : [];
   if (given !== undefined) return toPublicKey(given);
 
   const { text, publicKey } = createRecoveryKey();
@@ -132,6 +132,6 @@ const toBody = (
   region,
   every: everyMs,
   keep,
-  ...(takesCredentials && { credentials: readCredentials() }),
+  ...(takesCredentials && { credentials: readStoreCredentials() }),
   ...(publicKey !== null && { recoveryPublicKey: publicKey }),
 });

@@ -1,3 +1,7 @@
+/*
+ * The texts about the backups of volumes that the command line, the installer and the dashboard
+ * share.
+ */
 import { formatBytes } from '../model/bytes.js';
 import { formatDuration } from '../model/durations.js';
 import type { WallTime } from '../model/time.js';
@@ -14,14 +18,17 @@ const REMARKS = {
 };
 
 /** The time of a backup has whole seconds, so its age has whole seconds too. */
-const formatAge = (createdAt: WallTime, nowMs: WallTime): string =>
-  `${formatDuration(Math.max(1, Math.round((nowMs - createdAt) / 1000)) * 1000)} ago`;
+export function formatAge(createdAt: WallTime, nowMs: WallTime): string {
+  const seconds = Math.max(1, Math.round((nowMs - createdAt) / 1000));
+  return `${formatDuration(seconds * 1000)} ago`;
+}
 
 /** The age of a volume's last good backup for a table, such as `12m ago` or `none (no store)`. */
 export function formatBackupStatus(backup: VolumeView['backup'], nowMs: WallTime): string {
   if (backup === undefined) return 'none';
   const { last, state } = backup;
-  return `${last === null ? 'none' : formatAge(last.createdAt, nowMs)}${REMARKS[state]}`;
+  const age = last === null ? 'none' : formatAge(last.createdAt, nowMs);
+  return `${age}${REMARKS[state]}`;
 }
 
 type PlannedSizes = Pick<RestorePlan['volumes'][number], 'size' | 'predecessor'>;
@@ -29,7 +36,9 @@ type PlannedSizes = Pick<RestorePlan['volumes'][number], 'size' | 'predecessor'>
 const formatSize = ({ bytes, plainBytes }: NonNullable<PlannedSizes['size']>): string =>
   `${formatBytes(plainBytes)} (${formatBytes(bytes)} in the store)`;
 
-/** An indented line that compares a backup with its predecessor, or no line if the plan has no size. */
+/**
+ * An indented line that compares a backup with its predecessor, or no line if the plan has no size.
+ */
 export function describeSizes({ size, predecessor }: PlannedSizes): string[] {
   if (size === undefined) return [];
   const comparison =
@@ -44,20 +53,23 @@ export function describeRestorePlan(
   { nodeId, volumes, services, temporaryServices = [], isTest, warnings }: RestorePlan,
   nowMs: WallTime,
 ): string[] {
-  const place = isTest ? `in a temporary directory on node ${nodeId}` : `on node ${nodeId}`;
-  const lines = volumes.flatMap(({ name, backup, replaces, ...sizes }) => [
-    backup === null
-      ? `Volume ${name} says backup: false, so it will be created EMPTY ${place}.`
-      : `Volume ${name} will be restored ${place} as it was at ${new Date(backup.createdAt).toISOString()} (${formatAge(backup.createdAt, nowMs)}), from the backup ${backup.id}.`,
-    ...describeSizes(sizes),
-    ...(replaces === null || isTest
-      ? []
-      : [
-          `  Any data that the volume has on node ${replaces.nodeId} will be set aside there, and will no longer be used.`,
-        ]),
-  ]);
+  const lines: string[] = [];
+  if (isTest) lines.push('This is only a test. Nothing will be stopped or replaced.');
 
-  if (isTest) lines.unshift('This is only a test. Nothing will be stopped or replaced.');
+  const place = isTest ? `in a temporary directory on node ${nodeId}` : `on node ${nodeId}`;
+  for (const volume of volumes) {
+    const { name, backup, replaces } = volume;
+    const summary =
+      backup === null
+        ? `Volume ${name} says backup: false, so it will be created EMPTY ${place}.`
+        : `Volume ${name} will be restored ${place} as it was at ${new Date(backup.createdAt).toISOString()} (${formatAge(backup.createdAt, nowMs)}), from the backup ${backup.id}.`;
+    lines.push(summary, ...describeSizes(volume));
+    if (replaces !== null && !isTest)
+      lines.push(
+        `  Any data that the volume has on node ${replaces.nodeId} will be set aside there, and will no longer be used.`,
+      );
+  }
+
   if (services.length > 0)
     lines.push(
       `These services will be stopped once the backups are checked, and then started again: ${services.join(', ')}.`,

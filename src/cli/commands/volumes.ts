@@ -1,4 +1,6 @@
+/* `quorate volumes`. The subcommands for backups and restores are in backups/volumes.ts. */
 import type { Command } from 'commander';
+import { Client } from '../../client/client.js';
 import type { SetAsideView, VolumeView } from '../../protocol/schemas/volumes.js';
 import { formatBackupStatus } from '../../protocol/volume-text.js';
 import { EXIT, ExitError } from '../../terminal/exit.js';
@@ -24,28 +26,13 @@ export const command = (): Command =>
   )
     .argument('[name]', 'show this volume, and what uses it')
     .action((name: string | undefined, flags: ClusterFlags) =>
-      withClient(flags, async (client) => {
-        if (name === undefined) {
-          printList(flags, await client.volumes.list(), formatVolumes, 'no volumes');
-          const copies = await client.volumes.listSetAside();
-          if (copies.length > 0)
-            printList(
-              flags,
-              copies.map((copy) => ({ ...copy, state: 'setAside' })),
-              formatCopies,
-              '',
-            );
-        } else
-          printResult(
-            flags,
-            await client.volumes.get(await resolveId(client, 'volume', name)),
-            formatVolume,
-          );
-      }),
+      withClient(flags, (client) =>
+        name === undefined ? listVolumes(client, flags) : showVolume(client, name, flags),
+      ),
     )
-    .addCommand(place('create', 'Create an empty volume on a node of your choice.'))
+    .addCommand(placementCommand('create', 'Create an empty volume on a node of your choice.'))
     .addCommand(
-      place('move', 'Switch a volume to the copy that you have put on a node.').option(
+      placementCommand('move', 'Switch a volume to the copy that you have put on a node.').option(
         '--allow-outdated',
         'accept a copy that may lack the latest data',
       ),
@@ -53,40 +40,63 @@ export const command = (): Command =>
     .addCommand(backupCommand())
     .addCommand(backupsCommand())
     .addCommand(restoreCommand())
-    .addCommand(
-      createClusterCommand('delete', 'Delete volumes with their data, unless they are in use.')
-        .argument('<name...>', 'the volumes. NAME@ID means only a copy that was set aside')
-        .action((names: string[], flags: ClusterFlags) => {
-          const requested = names.map((each) =>
-            each.replace(/^[^@]*/, (name) => parseId(name, 'volume')),
-          );
-          return withClient(flags, (client) =>
-            forEachId(requested, async (name) => {
-              const [volume = '', copy] = name.split('@');
-              const { data, detail } =
-                copy === undefined
-                  ? await client.volumes.delete(await resolveId(client, 'volume', name, true))
-                  : await client.volumes.deleteCopy(volume, copy);
+    .addCommand(deleteCommand());
 
-              const text = {
-                removed: `${name} is deleted`,
-                pending: `${name} is being deleted: ${detail}`,
-                left: `${name} is no longer a volume, but ${detail}`,
-              }[data];
-              printResult(flags, { name, data, detail }, sanitize(text));
-              if (data === 'left') throw new ExitError(EXIT.failed);
-            }),
-          );
-        }),
-    );
+async function listVolumes(client: Client, flags: ClusterFlags): Promise<void> {
+  printList(flags, await client.volumes.list(), formatVolumes, 'no volumes');
 
-const place = (verb: 'create' | 'move', description: string): Command =>
+  const copies = await client.volumes.listSetAside();
+  const rows = copies.map((copy) => ({ ...copy, state: 'setAside' }));
+  if (rows.length > 0) printList(flags, rows, formatCopies, '');
+}
+
+async function showVolume(client: Client, name: string, flags: ClusterFlags): Promise<void> {
+  const id = await resolveId(client, 'volume', name);
+  printResult(flags, await client.volumes.get(id), formatVolume);
+}
+
+const deleteCommand = (): Command =>
+  createClusterCommand('delete', 'Delete volumes with their data, unless they are in use.')
+    .argument('<name...>', 'the volumes. NAME@ID means only a copy that was set aside')
+    .action((words: string[], flags: ClusterFlags) => {
+      const names = words.map(parseVolumeOrCopy);
+      return withClient(flags, (client) =>
+        forEachId(names, (name) => deleteVolumeOrCopy(client, name, flags)),
+      );
+    });
+
+/** Accepts `NAME` or `NAME@ID`, and checks only the name. */
+const parseVolumeOrCopy = (word: string): string =>
+  word.replace(/^[^@]*/, (name) => parseId(name, 'volume'));
+
+async function deleteVolumeOrCopy(
+  client: Client,
+  name: string,
+  flags: ClusterFlags,
+): Promise<void> {
+  const [volume = '', copyId] = name.split('@');
+  const { data, detail } =
+    copyId === undefined
+      ? await client.volumes.delete(await resolveId(client, 'volume', name, true))
+      : await client.volumes.deleteCopy(volume, copyId);
+
+  const messages = {
+    removed: `${name} is deleted`,
+    pending: `${name} is being deleted: ${detail}`,
+    left: `${name} is no longer a volume, but ${detail}`,
+  };
+  printResult(flags, { name, data, detail }, sanitize(messages[data]));
+  if (data === 'left') throw new ExitError(EXIT.failed);
+}
+
+const placementCommand = (verb: 'create' | 'move', description: string): Command =>
   createClusterCommand(verb, description)
     .argument('<name>', 'the volume')
     .argument('<node>', 'the node')
     .action((name: string, node: string, flags: ClusterFlags & { allowOutdated?: true }) => {
       const { allowOutdated = false } = flags;
-      const [given, nodeId] = [parseId(name, 'volume'), parseId(node, 'node')];
+      const given = parseId(name, 'volume');
+      const nodeId = parseId(node, 'node');
       return withClient(flags, async (client) => {
         const id = verb === 'move' ? await resolveId(client, 'volume', given) : given;
         printResult(flags, await client.volumes[verb](id, nodeId, { allowOutdated }), formatVolume);
@@ -101,17 +111,16 @@ const formatVolumes = (volumes: readonly VolumeView[]): string =>
     column('LAST BACKUP', ({ backup }) => formatBackupStatus(backup, clusterNowMs())),
   ]);
 
-const formatCopies = (copies: readonly SetAsideView[]): string =>
-  `\nThis data was replaced, and stays until you run quorate volumes delete NAME@ID:\n${formatItems(
-    copies,
-    [
-      column('SET ASIDE', ({ name, id }) => `${name}@${id}`),
-      column('NODE', ({ nodeId }) => nodeId),
-      column('SIZE', ({ bytes }) => (bytes === null ? '?' : formatBytes(bytes))),
-      column('SINCE', ({ setAsideAt }) => formatTime(setAsideAt)),
-      column('PATH', ({ path }) => path),
-    ],
-  )}`;
+function formatCopies(copies: readonly SetAsideView[]): string {
+  const table = formatItems(copies, [
+    column('SET ASIDE', ({ name, id }) => `${name}@${id}`),
+    column('NODE', ({ nodeId }) => nodeId),
+    column('SIZE', ({ bytes }) => (bytes === null ? '?' : formatBytes(bytes))),
+    column('SINCE', ({ setAsideAt }) => formatTime(setAsideAt)),
+    column('PATH', ({ path }) => path),
+  ]);
+  return `\nThis data was replaced, and stays until you run quorate volumes delete NAME@ID:\n${table}`;
+}
 
 function formatVolume(volume: VolumeView): string {
   const { name, nodeId, state, problem, createdAt, backup, usedBy = [] } = volume;

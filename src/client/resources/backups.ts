@@ -1,6 +1,9 @@
 import { requirePermanent } from '../../backups/credentials.js';
 import type { Retention, StoreCredentials, StoredBackup } from '../../model/backups/store.js';
-import type { BackupStoreResponse, SetBackupStoreResult } from '../../protocol/backups/store-schemas.js';
+import type {
+  BackupStoreResponse,
+  SetBackupStoreResult,
+} from '../../protocol/backups/store-schemas.js';
 import type { Caller } from '../caller.js';
 import { createList, type List } from '../list.js';
 
@@ -24,7 +27,8 @@ export interface BackupStoreOptions {
   readonly credentials?: StoreCredentials;
   /**
    * The recovery key (`quorate-recovery-...`) or an age identity. It is needed when `to` or
-   * `endpoint` is new. Only its public half is sent. A cluster without a recovery key adopts this key.
+   * `endpoint` is new. Only its public half is sent. A cluster without a recovery key adopts this
+   * key.
    */
   readonly recoveryKey?: string;
 }
@@ -45,14 +49,17 @@ export class BackupsApi {
     this.#caller = caller;
   }
 
-  /** Returns the store with its last backup, or `store: null`. The credentials are never returned. */
+  /**
+   * Returns the store with its last backup, or `store: null`. The credentials are never returned.
+   */
   getStore(): Promise<BackupStoreResponse> {
     return this.#caller.request('getBackupStore', {});
   }
 
   /**
    * Sets the store, after the managers have written and read a probe. Nothing is restarted, and a
-   * new store gets its first backup at once. A call that changes nothing does not contact the store.
+   * new store gets its first backup at once. A call that changes nothing does not contact the
+   * store.
    * @throws QuorateError recoveryKeyWrong if the key is missing or is not the cluster's key;
    * invalidRequest; upgradeUnfinished.
    */
@@ -69,26 +76,28 @@ export class BackupsApi {
     return this.#caller.request('setBackupStore', { body }, this.#caller.limitsFor(STORE_WAIT));
   }
 
-  /** Stops the backups to the store, and makes the cluster forget the credentials. Deletes no backup. */
+  /**
+   * Stops the backups to the store, and makes the cluster forget the credentials. Deletes no
+   * backup.
+   */
   async removeStore(): Promise<void> {
     await this.#caller.request('removeBackupStore', {});
   }
 
   /**
    * Makes a backup now, and resolves when the store has it. The backup contains everything that was
-   * acknowledged before the call. If the leader changes meanwhile, the next leader makes the backup.
+   * acknowledged before the call. If the leader changes meanwhile, the next leader makes the
+   * backup.
    */
   async create(): Promise<StoredBackup> {
     const limits = this.#caller.limitsFor(POLL_WAIT);
     // The first request does not wait, so that its retry cannot ask for a second backup.
-    let { revision, backup } = await this.#caller.request('createBackup', {});
-    while (backup === null)
-      ({ revision, backup } = await this.#caller.request(
-        'createBackup',
-        { query: { revision, wait: POLL_WAIT } },
-        limits,
-      ));
-    return backup;
+    let response = await this.#caller.request('createBackup', {});
+    while (response.backup === null) {
+      const query = { revision: response.revision, wait: POLL_WAIT };
+      response = await this.#caller.request('createBackup', { query }, limits);
+    }
+    return response.backup;
   }
 
   /**

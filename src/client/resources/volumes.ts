@@ -1,7 +1,7 @@
 import type { StoredBackup } from '../../model/backups/store.js';
+import type { RestorePlan, VolumeBackupStatus } from '../../protocol/backups/volume-schemas.js';
 import { fromProblem, QuorateError } from '../../protocol/errors.js';
 import type { TaskView } from '../../protocol/schemas/tasks.js';
-import type { RestorePlan, VolumeBackupStatus } from '../../protocol/backups/volume-schemas.js';
 import type { SetAsideView, VolumeDeletion, VolumeView } from '../../protocol/schemas/volumes.js';
 import type { Caller } from '../caller.js';
 import { checkOptions } from '../check-options.js';
@@ -37,7 +37,10 @@ export async function toRestoreRequest(
   return { params: { id: volumes[0]?.name ?? '' }, body };
 }
 
-/** Why a backup or a restore has failed. If the worker has added a line of advice, that line comes last. */
+/**
+ * Why a backup or a restore has failed. If the worker has added a line of advice, that line comes
+ * last.
+ */
 export function describeTaskError(taskId: string, { result }: Pick<TaskView, 'result'>): string {
   const [reason, ...advice] = `${result?.error}`.split('\n');
   return [`${reason}. See quorate logs ${taskId}`, ...advice].join('.\n');
@@ -106,16 +109,18 @@ export class VolumesApi {
   /**
    * Deletes a volume, and waits up to 3 s for its worker to remove the files. In the result, `data`
    * is `removed`, `pending` (for example, because the node is down) or `left` (the worker could not
-   * remove the files). In the last two cases, `detail` says where the files are. If the node is down,
-   * the files will be erased when the node returns. Needs the role execute.
+   * remove the files). In the last two cases, `detail` says where the files are. If the node is
+   * down, the files will be erased when the node returns. Needs the role execute.
    *
    * @throws QuorateError volumeNotFound; volumeConflict if a service, schedule or task names it.
    */
   async delete(name: string): Promise<VolumeDeletion> {
     const result = await this.#caller.execute('deleteVolume', { params: { id: name } });
-    // If an earlier attempt had no response, "not found" means that it has deleted the volume.
-    if (result.kind !== 'ok' && !(result.ambiguous && result.problem.code === 'volumeNotFound'))
-      throw fromProblem(result.problem);
+    if (result.kind !== 'ok') {
+      // If an earlier request had no response, "not found" means that it has deleted the volume.
+      const wasDeletedEarlier = result.ambiguous && result.problem.code === 'volumeNotFound';
+      if (!wasDeletedEarlier) throw fromProblem(result.problem);
+    }
 
     // A manager of 0.6.0 says nothing about the files.
     if (result.kind === 'ok' && result.response.data !== undefined)
@@ -124,8 +129,8 @@ export class VolumesApi {
   }
 
   /**
-   * Deletes a copy that `listSetAside` lists, and returns the same as `delete`. The volume itself is
-   * not changed. Needs the role execute.
+   * Deletes a copy that `listSetAside` lists, and returns the same as `delete`. The volume itself
+   * is not changed. Needs the role execute.
    *
    * @throws QuorateError volumeNotFound; volumeConflict if the copy's node is down.
    */
@@ -139,8 +144,8 @@ export class VolumesApi {
    * Backs a volume up now, in the way that its file declares, and resolves with the backup's id,
    * time and size when the store has the backup. Needs the role execute.
    *
-   * @throws QuorateError storeNotSet; volumeConflict if the volume declares no backups, is not ready,
-   * or is being restored; volumeTaskFailed if the task has failed.
+   * @throws QuorateError storeNotSet; volumeConflict if the volume declares no backups, is not
+   * ready, or is being restored; volumeTaskFailed if the task has failed.
    */
   async backup(
     name: string,
@@ -167,8 +172,8 @@ export class VolumesApi {
   }
 
   /**
-   * The backups of a volume, newest first. The list includes the backups of earlier volumes that had
-   * the same name, and the volume need not exist.
+   * The backups of a volume, newest first. The list includes the backups of earlier volumes that
+   * had the same name, and the volume need not exist.
    */
   async listBackups(name: string): Promise<StoredBackup[]> {
     const limits = this.#caller.limitsFor(STORE_WAIT);
@@ -177,9 +182,9 @@ export class VolumesApi {
   }
 
   /**
-   * Checks whether a volume can be restored, and returns what `restore` would do. It changes nothing.
-   * By default, the newest backup is restored on the volume's own node. With `test`, the plan is for
-   * a rehearsal in isolation, which stops and replaces nothing. Needs the role execute.
+   * Checks whether a volume can be restored, and returns what `restore` would do. It changes
+   * nothing. By default, the newest backup is restored on the volume's own node. With `test`, the
+   * plan is for a rehearsal in isolation, which stops and replaces nothing. Needs the role execute.
    *
    * @throws QuorateError backupNotFound, backupDamaged; volumeConflict if the node lacks space or
    * cannot run the volume's services.
@@ -198,10 +203,12 @@ export class VolumesApi {
   /**
    * Carries out a plan from `planRestore`, and resolves when the volumes have their restored data.
    * The plan's services are stopped meanwhile, and the old data is set aside. `recoveryKeys` never
-   * leave this process: the cluster gets only the keys of the plan's backups. Needs the role execute.
+   * leave this process: the cluster gets only the keys of the plan's backups. Needs the role
+   * execute.
    *
    * Each restored dump is checked before the switch, unless `skipCheck` has the full name of its
-   * volume. `warnings` says what could not be checked. A plan for a test resolves if the test passes.
+   * volume. `warnings` says what could not be checked. A plan for a test resolves if the test
+   * passes.
    *
    * @throws QuorateError recoveryKeyWrong; volumeConflict if the plan is outdated; volumeTaskFailed
    * if the task has failed or was cancelled. No data is deleted in any of these cases.

@@ -28,25 +28,30 @@ export async function findOldManagers(
     return address === undefined ? [] : { ...manager, scheme, address, port: Number(port) };
   });
 
-  const [direct, open] = await Promise.all([
+  // For each host, `openByHost` has the indexes of the targets whose ports are open from there.
+  const [directAnswers, openByHost] = await Promise.all([
     Promise.all(targets.map(({ api }) => ask(api))),
     Promise.all(hosts.map((host) => findOpen(host, targets))),
   ]);
 
   return Promise.all(
     targets.map(async ({ name, api, scheme, address, port }, index): Promise<OldManager> => {
-      const answers = [direct[index] ?? null];
-      const host = hosts.find((_, position) => open[position]?.has(index));
+      const host = hosts.find((_, hostIndex) => openByHost[hostIndex]?.has(index));
+      let relayedAnswer: Answer | null = null;
       if (host !== undefined) {
+        // The relay is a local port that leads to the manager through the host's SSH connection.
         const relay = await openRelay(host, `exec 3<>/dev/tcp/${address}/${port}`);
-        answers.push(await ask(`${scheme}://127.0.0.1:${(relay.address() as AddressInfo).port}`));
+        relayedAnswer = await ask(`${scheme}://127.0.0.1:${(relay.address() as AddressInfo).port}`);
         relay.close();
       }
 
-      const old = answers.filter((answer) => answer !== null && isOld(answer.cluster));
-      if (old.length > 0)
-        return { name, api, state: old.some((each) => each?.leader) ? 'led' : 'leaderless' };
-      return { name, api, state: host !== undefined && answers[1] === null ? 'hanging' : 'gone' };
+      const answers = [directAnswers[index], relayedAnswer].filter((answer) => answer != null);
+      const oldAnswers = answers.filter(({ cluster }) => isOld(cluster));
+      if (oldAnswers.some(({ leader }) => leader)) return { name, api, state: 'led' };
+      if (oldAnswers.length > 0) return { name, api, state: 'leaderless' };
+
+      const isOpenButSilent = host !== undefined && relayedAnswer === null;
+      return { name, api, state: isOpenButSilent ? 'hanging' : 'gone' };
     }),
   );
 }

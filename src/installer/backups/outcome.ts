@@ -13,7 +13,9 @@ export interface Outcome {
   readonly blockedVolumes: readonly string[];
   readonly pendingTasks: number;
   readonly isPaused: boolean;
-  /** The services and schedules that have the address of an old manager, such as `service shop.api`. */
+  /**
+   * The services and schedules that have the address of an old manager, such as `service shop.api`.
+   */
   readonly stale: readonly string[];
 }
 
@@ -26,14 +28,14 @@ export function hasOldAddress(
   current: readonly { readonly api: string }[],
 ): boolean {
   const text = JSON.stringify(definition);
-  // The addresses may also be from before an earlier restore, and then the backup does not list them.
-  const found = [
-    ...old
-      .map(({ api }) => api)
-      .filter((api) => new RegExp(`${api.replace(/\W/g, '\\$&')}\\b`).test(text)),
-    ...(text.match(MANAGER_URL) ?? []),
-  ];
-  return found.some((url) => !current.some(({ api }) => api === url));
+  const escapeRegExp = (url: string): string => url.replace(/\W/g, '\\$&');
+  const isMentioned = (url: string): boolean => new RegExp(`${escapeRegExp(url)}\\b`).test(text);
+
+  const knownUrls = old.map(({ api }) => api).filter(isMentioned);
+  // The addresses may also be from before an earlier restore, and then the backup does not list
+  // them.
+  const likelyUrls = text.match(MANAGER_URL) ?? [];
+  return [...knownUrls, ...likelyUrls].some((url) => !current.some(({ api }) => api === url));
 }
 
 export async function readOutcome(
@@ -45,46 +47,69 @@ export async function readOutcome(
   const isStale = (definition: unknown) =>
     hasOldAddress(definition, record.managers, cluster.managers);
   const stale: string[] = [];
-  for (const { id } of (await api.call('listServices')).services)
-    if (isStale((await api.call('getService', { params: { id } })).definition))
-      stale.push(`service ${id}`);
+  for (const { id } of (await api.call('listServices')).services) {
+    const { definition } = await api.call('getService', { params: { id } });
+    if (isStale(definition)) stale.push(`service ${id}`);
+  }
 
-  for (let cursor: string | null | undefined; cursor !== null; ) {
+  let cursor: string | null = null;
+  do {
     const page: ResponseOf<'listSchedules'> = await api.call('listSchedules', {
-      query: cursor === undefined ? {} : { cursor },
+      query: cursor === null ? {} : { cursor },
     });
     stale.push(...page.schedules.filter(isStale).map(({ id }) => `schedule ${id}`));
     cursor = page.cursor;
-  }
+  } while (cursor !== null);
 
   const { tasks, paused } = await api.call('getCluster');
   const isPaused = paused.some(({ queue }) => queue === null);
   return { cluster, blockedVolumes, stale, isPaused, pendingTasks: tasks.pending };
 }
 
-export function describeRestore(record: RestoreRecord, outcome: Outcome): string[] {
-  const { cluster, stale, pendingTasks } = outcome;
-  const time = formatTime(record.createdAt);
-  const lost = cluster.nodes.filter(({ state }) => state === 'lost').map(({ id }) => id);
-  const checks = [
-    record.isDrill
-      ? `Look at the copy, for example with quorate tasks. It has ${pluralize(pendingTasks, 'pending task')}.`
-      : `Check the ${pluralize(pendingTasks, 'pending task')} with quorate tasks --state pending.`,
-    ...(record.isDrill ? [] : listTaskChecks(record.atMostOnce)),
-    !record.isDrill &&
-      'Repeat the changes that you made after the backup. If you revoked a token in that time, the token is valid again. If you replaced the recovery key, new backups use the old key until you run quorate backup key again.',
-    stale.length > 0 &&
+/** What the user should do next, in order. A drill is a rehearsal on an independent copy. */
+function listChecks({ isDrill, atMostOnce }: RestoreRecord, outcome: Outcome): string[] {
+  const pendingTasks = pluralize(outcome.pendingTasks, 'pending task');
+  const allowVolumes =
+    'When all workers that have volumes are back, let the cluster create volumes again: quorate settings --auto-create-volumes true';
+
+  if (isDrill)
+    return [
+      `Look at the copy, for example with quorate tasks. It has ${pendingTasks}.`,
+      ...listProblems(outcome),
+      allowVolumes,
+      'Be careful with quorate resume. The tasks and services of the copy would do the same things as those of the original cluster.',
+    ];
+
+  return [
+    `Check the ${pendingTasks} with quorate tasks --state pending.`,
+    ...listTaskChecks(atMostOnce),
+    'Repeat the changes that you made after the backup. If you revoked a token in that time, the token is valid again. If you replaced the recovery key, new backups use the old key until you run quorate backup key again.',
+    ...listProblems(outcome),
+    "If the machines have new addresses, change your DNS records before you resume. If Traefik fails to get a site's certificate, it does not try again until it is restarted.",
+    allowVolumes,
+    'Start the work: quorate resume',
+  ];
+}
+
+function listProblems({ cluster, stale, blockedVolumes }: Outcome): string[] {
+  const problems: string[] = [];
+  if (stale.length > 0)
+    problems.push(
       `These definitions still have the addresses of the old managers: ${stale.join(', ')}. Run quorate apply with their files again.`,
-    lost.length > 0 &&
+    );
+
+  const lost = cluster.nodes.filter(({ state }) => state === 'lost').map(({ id }) => id);
+  if (lost.length > 0)
+    problems.push(
       `These nodes have not come back: ${lost.join(', ')}. If a node has survived, add it to the file, and run this command again without --restore. If it is gone for good, run quorate nodes remove NAME.`,
-    ...outcome.blockedVolumes,
-    !record.isDrill &&
-      "If the machines have new addresses, change your DNS records before you resume. If Traefik fails to get a site's certificate, it does not try again until it is restarted.",
-    'When all workers that have volumes are back, let the cluster create volumes again: quorate settings --auto-create-volumes true',
-    record.isDrill
-      ? 'Be careful with quorate resume. The tasks and services of the copy would do the same things as those of the original cluster.'
-      : 'Start the work: quorate resume',
-  ].filter((check) => check !== false);
+    );
+
+  return [...problems, ...blockedVolumes];
+}
+
+export function describeRestore(record: RestoreRecord, outcome: Outcome): string[] {
+  const time = formatTime(record.createdAt);
+  const checks = listChecks(record, outcome);
 
   return [
     record.isDrill

@@ -1,20 +1,20 @@
 /**
  * Decides what `quorate cluster apply --restore` does. Like ../plan.ts, it is pure.
  *
- * Suppose that the agents a1, a2 and a3 are lost, the worker w1 has survived, and the file now names
- * three empty machines and w1. The plan will restore the backup on a1, which becomes the only manager
- * of the old cluster. Then a2 and a3 join as usual, and w1 restarts with the new addresses.
+ * Suppose that the agents a1, a2 and a3 are lost, the worker w1 has survived, and the file now
+ * names three empty machines and w1. The plan will restore the backup on a1, which becomes the only
+ * manager of the old cluster. Then a2 and a3 join as usual, and w1 restarts with the new addresses.
  *
- * Before it restores, a run leaves a `RestoreRecord` on the machine of every manager. The record names
- * the founder, which is the machine that gets the backup. A later run can find these states:
+ * Before it restores, a run leaves a `RestoreRecord` on the machine of every manager. The record
+ * names the founder, which is the machine that gets the backup. A later run can find these states:
  *
  * - The founder has data. The backup has been restored, and the ordinary plan does the rest.
  * - The founder is empty. Nothing has been restored, so the run begins again.
  * - The founder does not answer. It may have the restored cluster, so the run is refused. Each run
  *   reaches a majority of the managers' machines, so each run sees at least one record.
  *
- * Invariant: a backup is restored only if no manager of the old cluster has been found with its data,
- * neither on the machines of the file nor at the addresses in the backups.
+ * Invariant: a backup is restored only if no manager of the old cluster has been found with its
+ * data, neither on the machines of the file nor at the addresses in the backups.
  */
 import { majority } from '../../../raft/quorum.js';
 import { clusterDigest } from '../../client/fetch-ca.js';
@@ -38,7 +38,10 @@ import {
 export interface RestoreRequest {
   /** Whether the result is an independent copy, which leaves the old cluster alone. */
   readonly isDrill: boolean;
-  /** The id of a backup in the store, or the path of a backup file. The default is the newest backup. */
+  /**
+   * The id of a backup in the store, or the path of a backup file. The default is the newest
+   * backup.
+   */
   readonly backup: string | undefined;
   /** Chooses among several clusters whose backups share a prefix. */
   readonly clusterId: string | undefined;
@@ -65,13 +68,17 @@ export interface OldCluster {
 const UPLOAD_MS = 60_000;
 
 /** The record of a restore whose backup is in place, but which no run has finished. */
-export const findUnfinished = ({ reached }: Pick<Situation, 'reached'>): RestoreRecord | null =>
-  reached.find(({ name, facts }) => facts.hasData && facts.restoring?.founder === name)?.facts
-    .restoring ?? null;
+export function findUnfinished({ reached }: Pick<Situation, 'reached'>): RestoreRecord | null {
+  const founder = reached.find(
+    ({ name, facts }) => facts.hasData && facts.restoring?.founder === name,
+  );
+  return founder?.facts.restoring ?? null;
+}
 
 /**
- * Adds the machines that have no data now to the record of an unfinished restore. An earlier run may
- * have skipped such a machine, for example because its disk had died, and its volumes are lost too.
+ * Adds the machines that have no data now to the record of an unfinished restore. An earlier run
+ * may have skipped such a machine, for example because its disk had died, and its volumes are lost
+ * too.
  */
 export function addEmptyMachines(
   record: RestoreRecord,
@@ -88,14 +95,19 @@ const listEmpty = (reached: readonly Reached[]): string[] =>
 /** A run with --restore must not continue another restore than the one that it asks for. */
 export function checkContinuation(record: RestoreRecord, request: RestoreRequest): string[] {
   const { isDrill, backup = record.backup, clusterId = record.clusterId } = request;
-  if (isDrill === record.isDrill && backup === record.backup && clusterId === record.clusterId)
-    return [];
+  const isSameBackup = backup === record.backup && clusterId === record.clusterId;
+  if (isSameBackup && isDrill === record.isDrill) return [];
+
+  const asDrill = record.isDrill ? ', as a drill' : '';
+  const flags = record.isDrill ? '--restore --drill' : '--restore';
   return [
-    `An earlier run has already restored the backup ${record.backup} on ${record.founder}${record.isDrill ? ', as a drill' : ''}. To finish that restore, run the command with --restore${record.isDrill ? ' --drill' : ''}, and without --backup and --cluster. To restore something else, uninstall Quorate on the managers first.`,
+    `An earlier run has already restored the backup ${record.backup} on ${record.founder}${asDrill}. To finish that restore, run the command with ${flags}, and without --backup and --cluster. To restore something else, uninstall Quorate on the managers first.`,
   ];
 }
 
-/** The refusals that do not depend on the backup. A run checks them before it downloads anything. */
+/**
+ * The refusals that do not depend on the backup. A run checks them before it downloads anything.
+ */
 export function checkTarget(situation: Situation, isDrill: boolean): readonly string[] {
   const { reached, unreached, cluster } = situation;
   const refusals = checkReach(situation);
@@ -130,7 +142,9 @@ export function checkOldManagers(managers: readonly OldManager[]): string[] {
   const running = managers.filter(({ state }) => state === 'leaderless' || state === 'led');
   if (running.length === 0) return [];
   const where = running.map(({ name, api }) => `${name} (${api})`).join(', ');
-  if (running.some(({ state }) => state === 'led') || running.length >= majority(managers.length))
+
+  const hasLeader = running.some(({ state }) => state === 'led');
+  if (hasLeader || running.length >= majority(managers.length))
     return [
       `The cluster of this backup still has a quorum, and answers at ${where}. A restore would replace that cluster, and lose everything since the backup. To rehearse a restore, add --drill.`,
     ];
@@ -142,19 +156,17 @@ export function checkOldManagers(managers: readonly OldManager[]): string[] {
 /** The reasons to believe that the old cluster may be alive. The user must confirm the restore. */
 export function listSignsOfLife({ unreached }: Situation, old: OldCluster): string[] {
   const { managers, newestBackupAgeMs: ageMs, everyMs } = old;
-  return [
-    ...(ageMs !== null && ageMs < everyMs + UPLOAD_MS
-      ? [
-          `The newest backup arrived only ${formatDuration(Math.max(0, ageMs))} ago, so the old cluster has not missed a backup yet.`,
-        ]
-      : []),
-    ...managers
-      .filter(({ state }) => state === 'hanging')
-      .map(({ name, api }) => `The port of ${name} (${api}) is open, but it does not answer.`),
-    ...unreached
-      .filter(runsManager)
-      .map((machine) => `${describeUnreached(machine)} It may still have the data of a manager.`),
-  ];
+  const signs: string[] = [];
+
+  if (ageMs !== null && ageMs < everyMs + UPLOAD_MS)
+    signs.push(
+      `The newest backup arrived only ${formatDuration(Math.max(0, ageMs))} ago, so the old cluster has not missed a backup yet.`,
+    );
+  for (const { name, api } of managers.filter(({ state }) => state === 'hanging'))
+    signs.push(`The port of ${name} (${api}) is open, but it does not answer.`);
+  for (const machine of unreached.filter(runsManager))
+    signs.push(`${describeUnreached(machine)} It may still have the data of a manager.`);
+  return signs;
 }
 
 /** The plan for machines that have passed `checkTarget`. */
@@ -162,7 +174,9 @@ export function planRestore(situation: Situation, backup: Omit<RestoreRecord, 'f
   const { reached, unreached } = situation;
   const digest = clusterDigest(backup.clusterId);
   const survivors = reached.filter(({ facts }) => facts.hasData);
-  const strangers = survivors.filter(({ facts }) => (facts.cluster ?? digest) !== digest);
+  const strangers = survivors.filter(
+    ({ facts }) => facts.cluster != null && facts.cluster !== digest,
+  );
   if (strangers.length > 0)
     return {
       ...NOTHING,

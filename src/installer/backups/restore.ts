@@ -1,7 +1,7 @@
 /** Gathers what the plan of a restore needs (plan.ts), and puts the backup on the first manager. */
 
 import { existsSync } from 'node:fs';
-import { readCredentials } from '../../backups/credentials.js';
+import { readStoreCredentials } from '../../backups/credentials.js';
 import type { ObjectStore } from '../../backups/object-store.js';
 import { openStore } from '../../backups/store.js';
 import { clusterDigest } from '../../client/fetch-ca.js';
@@ -18,7 +18,7 @@ import { report } from '../health.js';
 import type { Host } from '../host.js';
 import { runsManager } from '../layout.js';
 import { makePlan, type Plan, type Situation } from '../plan.js';
-import { getKeyFolder, readRecoveryKeys } from '../recovery-keys.js';
+import { getKeyFolder, readGivenOrSavedKeys } from '../recovery-keys.js';
 import { getShellRegion } from '../store.js';
 import { findOldManagers } from './old-managers.js';
 import {
@@ -49,8 +49,15 @@ const MAY_BE_ALIVE =
 const listManagers = ({ meta }: BackupHeader): RestoreRecord['managers'] =>
   parseAddressBook(meta.configuration).managers.map(({ name, api }) => ({ name, api }));
 
+/**
+ * One run of `quorate cluster apply --restore`, which calls `makePlan`, `confirm` and `fill` in
+ * that order. The *founder* is the machine that gets the backup. A *drill* is a rehearsal, which
+ * restores an independent copy and leaves the old cluster alone.
+ */
 export class Restore {
-  /** What the founder has counted in the backup, if this run has restored the backup. */
+  /**
+   * How many tasks in the backup have `maxAttempts: 1`. Set once this run has restored the backup.
+   */
   atMostOnce: AtMostOnceCounts | undefined;
   readonly #options: RestoreOptions;
   readonly #file: ClusterFile;
@@ -67,22 +74,27 @@ export class Restore {
     this.#file = file;
     this.#backupFile = backup !== undefined && existsSync(backup) ? backup : null;
 
-    if (file.backups === null && this.#backupFile === null)
+    if (file.backups === null && this.#backupFile === null) {
+      const missingFile = backup === undefined ? '' : `there is no file ${backup}, and `;
       throw new UsageError(
-        `--restore: ${backup === undefined ? '' : `there is no file ${backup}, and `}the cluster's file names no store. Add backups to that file, or name a backup file with --backup`,
+        `--restore: ${missingFile}the cluster's file names no store. Add backups to that file, or name a backup file with --backup`,
       );
+    }
+
     const listed = file.machines.find(({ name }) => options.lostNodes.includes(name));
     if (listed !== undefined)
       throw new UsageError(
         `--lost ${listed.name}: this machine is in the file. If you have reinstalled it, its volumes will be restored without the flag. If it is gone, take it out of the file`,
       );
 
-    this.#keys = readRecoveryKeys(recoveryKeyFiles);
+    this.#keys = readGivenOrSavedKeys(recoveryKeyFiles);
     if (this.#keys.length === 0)
       throw new UsageError(
         `--restore needs the cluster's recovery key, and ${getKeyFolder()} has no keys. Name the key's file with --recovery-key-file`,
       );
-    if (this.usesStore) readCredentials();
+
+    // This throws if the credentials are missing, before any machine is changed.
+    if (this.usesStore) readStoreCredentials();
   }
 
   get uncheckedVolumes(): readonly string[] {
@@ -93,9 +105,13 @@ export class Restore {
     return this.#options.lostNodes;
   }
 
-  /** Whether the restored cluster gets the store of the file. A drill of a backup file needs no store. */
+  /**
+   * Whether the restored cluster gets the store of the file. A drill of a backup file needs no
+   * store.
+   */
   get usesStore(): boolean {
-    return this.#file.backups !== null && !(this.#options.isDrill && this.#backupFile !== null);
+    const isDrillOfFile = this.#options.isDrill && this.#backupFile !== null;
+    return this.#file.backups !== null && !isDrillOfFile;
   }
 
   /** `folder` is a private folder that is removed when the run ends. */
@@ -103,7 +119,8 @@ export class Restore {
     const unfinished = findUnfinished(situation);
     if (unfinished !== null) {
       refuseIfAny(checkContinuation(unfinished, this.#options));
-      if (!unfinished.isDrill && situation.cluster.kind !== 'led' && !situation.hasStarted)
+      const isRestoredClusterUp = situation.cluster.kind === 'led' || situation.hasStarted;
+      if (!unfinished.isDrill && !isRestoredClusterUp)
         await refuseIfOldClusterIsBack(unfinished, hosts);
       return makePlan(situation);
     }
@@ -111,9 +128,7 @@ export class Restore {
     const { isDrill } = this.#options;
     refuseIfAny(checkTarget(situation, isDrill));
 
-    this.#source ??= await (this.#backupFile === null
-      ? this.#readStore((store) => fetchFromStore(store, this.#options, this.#keys, folder))
-      : openFromFile(this.#backupFile, this.#keys));
+    this.#source ??= await this.#openSource(folder);
     const { name, header } = this.#source;
     const { clusterId, timeline, createdAt } = header;
 
@@ -123,7 +138,8 @@ export class Restore {
         ? null
         : await this.#readStore((store) => findNewest(store, clusterId, this.#keys));
     const known = [header, newest?.header ?? header].flatMap(listManagers);
-    const managers = [...new Map(known.map((each) => [each.api, each])).values()];
+    const managersByAddress = new Map(known.map((manager) => [manager.api, manager]));
+    const managers = [...managersByAddress.values()];
 
     const backup = { backup: name, clusterId, timeline, createdAt, managers, isDrill };
     const plan = planRestore(situation, backup);
@@ -141,10 +157,17 @@ export class Restore {
     return this.#mayBeAlive ? { ...plan, notes: [...plan.notes, ...signs, MAY_BE_ALIVE] } : plan;
   }
 
+  #openSource(folder: string): Promise<RestoreSource> {
+    if (this.#backupFile !== null) return openFromFile(this.#backupFile, this.#keys);
+    return this.#readStore((store) => fetchFromStore(store, this.#options, this.#keys, folder));
+  }
+
   async #readStore<Result>(read: (store: ObjectStore) => Promise<Result>): Promise<Result> {
     const backups = this.#file.backups as BackupsSection;
     const region = backups.region ?? getShellRegion() ?? DEFAULT_REGION;
-    const store = await openStore({ ...backups, region }, readCredentials(), { readOnly: true });
+    const store = await openStore({ ...backups, region }, readStoreCredentials(), {
+      readOnly: true,
+    });
     try {
       return await read(store);
     } finally {
@@ -196,7 +219,8 @@ export class Restore {
 
 /** The old managers may have come back while the restore was interrupted. */
 async function refuseIfOldClusterIsBack(record: RestoreRecord, hosts: readonly Host[]) {
-  // The restored cluster has the same id, and may have the same addresses, but it has a new timeline.
+  // The restored cluster has the same id, and may have the same addresses, but it has a new
+  // timeline.
   const found = await findOldManagers(
     hosts,
     record.managers,

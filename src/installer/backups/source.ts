@@ -32,7 +32,9 @@ export interface RestoreSource {
   read(): Readable;
 }
 
-/** `folder` gets a copy of the backup. That copy stays encrypted, in case this process is killed. */
+/**
+ * `folder` gets a copy of the backup. That copy stays encrypted, in case this process is killed.
+ */
 export async function fetchFromStore(
   store: ObjectStore,
   { backup: id, clusterId }: RestoreRequest,
@@ -41,7 +43,7 @@ export async function fetchFromStore(
 ): Promise<RestoreSource> {
   const all = (await listBackups(store, clusterId)).filter(({ source }) => source.volume === null);
   const ref = chooseBackup(all, { id, clusterId });
-  const series = all.filter(({ source }) => source.clusterId === ref.source.clusterId);
+  const ofSameCluster = all.filter(({ source }) => source.clusterId === ref.source.clusterId);
 
   const warning = id == null ? describeLaterBackup(all, ref) : null;
   if (warning !== null) printStderr(`warning: ${warning}`);
@@ -54,11 +56,12 @@ export async function fetchFromStore(
     await pipeline(readEncrypted(store, backup), createWriteStream(path, { mode: 0o600 }));
     const read = () => Readable.from(decryptBackup(backup, createReadStream(path), keys));
 
+    // Decrypting the backup to its end proves that it is intact.
     await finished(read().resume());
     const header = await readBackupHeader(ref.id, read());
     return { name: ref.id, header, recoveryKey, read };
   } catch (error) {
-    throw withOlderBackup(error, series[series.indexOf(ref) + 1]);
+    throw withOlderBackup(error, ofSameCluster[ofSameCluster.indexOf(ref) + 1]);
   }
 }
 
@@ -77,15 +80,17 @@ export async function findNewest(store: ObjectStore, clusterId: string, keys: re
 
 /** An older backup loses more data, so only the user may decide to restore one. */
 function withOlderBackup(error: unknown, older: BackupRef | undefined): unknown {
-  if (!(error instanceof QuorateError) || error.code !== 'backupDamaged' || older === undefined)
-    return error;
+  const isDamaged = error instanceof QuorateError && error.code === 'backupDamaged';
+  if (!isDamaged || older === undefined) return error;
   return new QuorateError(
     error.code,
     `${error.message}. To restore the backup before it, which was made at ${formatTime(older.createdAt)}, add --backup ${older.id}`,
   );
 }
 
-/** For a file that `quorate backup` has written, such as the backup that is saved before an upgrade. */
+/**
+ * For a file that `quorate backup` has written, such as the backup that is saved before an upgrade.
+ */
 export async function openFromFile(path: string, keys: readonly string[]): Promise<RestoreSource> {
   const { header } = await openBackup(path, undefined, keys);
   const { cas } = header;

@@ -1,7 +1,7 @@
 /**
- * Brings back the volumes of a restored cluster. Only the volumes of machines that were reinstalled or
- * declared lost are restored. A machine that is merely away, or whose disk is not mounted, may have
- * newer data than any backup.
+ * Brings back the volumes of a restored cluster. Only the volumes of machines that were reinstalled
+ * or declared lost are restored. A machine that is merely away, or whose disk is not mounted, may
+ * have newer data than any backup.
  */
 
 import {
@@ -10,6 +10,7 @@ import {
   toRestoreRequest,
 } from '../../client/resources/volumes.js';
 import { FINISHED } from '../../model/model.js';
+import type { RestorePlan } from '../../protocol/backups/volume-schemas.js';
 import { QuorateError } from '../../protocol/errors.js';
 import type { VolumeView } from '../../protocol/schemas/volumes.js';
 import { describeSizes } from '../../protocol/volume-text.js';
@@ -41,9 +42,11 @@ export class LostVolumes {
   readonly #api: Pick<ClusterApi, 'call'>;
   readonly #record: RestoreRecord;
   readonly #options: LostVolumesOptions;
+  /** The machines of the file that had no data when the restore began. */
   readonly #reinstalled: readonly string[];
   /** The nodes that will not return, so that their volumes need other nodes. */
   readonly #gone: readonly string[];
+  /** The names of the volumes that this run has dealt with, whether or not it has restored them. */
   readonly #tried = new Set<string>();
 
   constructor(api: Pick<ClusterApi, 'call'>, record: RestoreRecord, options: LostVolumesOptions) {
@@ -51,7 +54,8 @@ export class LostVolumes {
     this.#record = record;
     this.#options = options;
     this.#reinstalled = record.reinstalled ?? [];
-    // By restoring, the user says that the old managers are gone for good. A drill does not say that.
+    // By restoring, the user says that the old managers are gone for good. A drill does not say
+    // that.
     const managers = record.isDrill ? [] : record.managers.map(({ name }) => name);
     this.#gone = [...managers, ...options.lostNodes].filter((name) => !this.#isInFile(name));
   }
@@ -61,37 +65,49 @@ export class LostVolumes {
     await this.#waitForOmittedNodes();
     const errors: unknown[] = await this.#checkLostNodes();
     const known = (await this.#list()).map(({ name }) => name);
-    for (const name of this.#options.uncheckedVolumes ?? [])
+    for (const name of this.#options.uncheckedVolumes ?? []) {
       if (!known.includes(name)) print(`--skip-check ${name}: no volume has that full name.`);
+    }
 
     for (;;) {
       const lost = (await this.#list()).filter((volume) => this.#isLost(volume));
+      const untried = lost.filter(
+        ({ name, backup }) => backup !== undefined && !this.#tried.has(name),
+      );
       // A dump also fills the other volumes of its service, so the volumes with backups come first.
-      const volume = lost
-        .filter(({ name, backup }) => backup !== undefined && !this.#tried.has(name))
-        .sort((a, b) => Number(a.backup?.state === 'off') - Number(b.backup?.state === 'off'))[0];
+      const volume = untried.find(({ backup }) => backup?.state !== 'off') ?? untried[0];
       if (volume === undefined) return errors;
 
-      const { name, state, backup } = volume;
-      this.#tried.add(name);
-      try {
-        // An earlier run may have begun this restore.
-        const taskId =
-          state === 'restoring' ? (backup?.taskId ?? null) : await this.#begin(volume, lost);
-        if (taskId !== null) await this.#waitForTask(name, taskId);
-      } catch (error) {
-        if (!(error instanceof QuorateError)) throw error;
-        // No later run can find a backup that was never made, so that is left to `describeBlocked`.
-        if (error.code === 'backupNotFound')
-          print(`The store has no backup of the volume ${name}.`);
-        else if (error.code === 'storeNotSet')
-          print(`The volume ${name} cannot be restored, because the cluster has no store.`);
-        else
-          errors.push(
-            new QuorateError(error.code, `the volume ${name} was not restored: ${error.message}`),
-          );
-      }
+      this.#tried.add(volume.name);
+      const error = await this.#restoreVolume(volume, lost);
+      if (error !== null) errors.push(error);
     }
+  }
+
+  /** Returns an error if the restore has failed in such a way that a later run should try again. */
+  async #restoreVolume(
+    volume: VolumeView,
+    lost: readonly VolumeView[],
+  ): Promise<QuorateError | null> {
+    const { name, state, backup } = volume;
+    try {
+      // An earlier run may have begun this restore.
+      const taskId =
+        state === 'restoring' ? (backup?.taskId ?? null) : await this.#begin(volume, lost);
+      if (taskId !== null) await this.#waitForTask(name, taskId);
+    } catch (error) {
+      if (!(error instanceof QuorateError)) throw error;
+      // No later run can find a backup that was never made, so that is left to `describeBlocked`.
+      if (error.code === 'backupNotFound') print(`The store has no backup of the volume ${name}.`);
+      else if (error.code === 'storeNotSet')
+        print(`The volume ${name} cannot be restored, because the cluster has no store.`);
+      else
+        return new QuorateError(
+          error.code,
+          `the volume ${name} was not restored: ${error.message}`,
+        );
+    }
+    return null;
   }
 
   /** What a user can do about each volume that is still not ready at the end of a restore. */
@@ -100,7 +116,9 @@ export class LostVolumes {
     for (const volume of await this.#list()) {
       const { name, nodeId, state, backup } = volume;
       if (state === 'ready') continue;
-      const command = this.#formatCommand(name, await this.#chooseNode(volume).catch(() => 'NODE'));
+
+      const suggestedNode = await this.#chooseNode(volume).catch(() => 'NODE');
+      const command = this.#formatCommand(name, suggestedNode);
       const subject = state === 'unavailable' ? nodeId : `its data on ${nodeId}`;
       const remedy =
         backup?.last || backup?.state === 'off'
@@ -123,9 +141,10 @@ export class LostVolumes {
     const page = await this.#api.call('listBackups').catch(() => null);
 
     const unknown = new Set<string>();
-    for (const { source, createdAt: backedUpAt } of page?.backups ?? [])
+    for (const { source, createdAt: backedUpAt } of page?.backups ?? []) {
       if (source.volume !== null && source.clusterId === clusterId && backedUpAt > createdAt)
         unknown.add(source.volume.name);
+    }
     for (const { name } of await this.#list()) unknown.delete(name);
 
     return Array.from(
@@ -141,7 +160,7 @@ export class LostVolumes {
    */
   async #checkLostNodes(): Promise<QuorateError[]> {
     const homes = new Set((await this.#list()).map(({ nodeId }) => nodeId));
-    const withoutVolumes = this.#options.lostNodes.filter((each) => !homes.has(each));
+    const withoutVolumes = this.#options.lostNodes.filter((id) => !homes.has(id));
     // The copy that a drill makes has no records of the original's nodes, so a drill cannot tell
     // whether a name is mistyped.
     if (this.#record.isDrill) {
@@ -150,7 +169,7 @@ export class LostVolumes {
     }
 
     const errors: QuorateError[] = [];
-    for (const id of withoutVolumes)
+    for (const id of withoutVolumes) {
       try {
         await this.#api.call('getNode', { params: { id } });
       } catch (error) {
@@ -158,6 +177,7 @@ export class LostVolumes {
         const message = `--lost ${id}: the restored cluster has no such node. Look up the name with quorate nodes, and run this command again`;
         errors.push(new QuorateError('nodeNotFound', message));
       }
+    }
     return errors;
   }
 
@@ -187,35 +207,26 @@ export class LostVolumes {
   async #waitForOmittedNodes(): Promise<void> {
     const untilMs = systemClock.nowMs() + MAX_LEASE_WAIT_MS;
     const ready = (await this.#list()).filter(({ state }) => state === 'ready');
-    for (const id of new Set(ready.map(({ nodeId }) => nodeId)))
+    for (const id of new Set(ready.map(({ nodeId }) => nodeId))) {
       while (!this.#isInFile(id) && systemClock.nowMs() < untilMs) {
         // The leader knows the usage of a node only from a heartbeat.
         const { state, usage } = await this.#api.call('getNode', { params: { id } });
         if (state !== 'ready' || usage !== undefined) break;
         await sleep(systemClock, POLL_MS);
       }
+    }
   }
 
   /**
    * Chooses the node on which to restore a volume. That is the volume's own node if it is
    * available. Otherwise it is the first machine of the file that has the space and suits the
    * volume's services.
-   *
-   * Each lost node has one of the new machines as its first choice. So volumes that shared a node
-   * stay together, and the volumes of different nodes stay apart.
    */
   async #chooseNode({ name, nodeId, state }: VolumeView): Promise<string> {
     if (state !== 'unavailable') return nodeId;
 
-    const nodes = this.#options.machines.filter(runsWorker).map((machine) => machine.name);
-    const added = nodes.filter(
-      (id) =>
-        this.#reinstalled.includes(id) && !this.#record.managers.some((old) => old.name === id),
-    );
-    const turn = Math.max(0, this.#gone.indexOf(nodeId)) % Math.max(1, added.length);
-
     const reasons: string[] = [];
-    for (const id of new Set([...added.slice(turn), ...added, ...nodes]))
+    for (const id of this.#listReplacements(nodeId)) {
       try {
         await this.#api.call('planVolumeRestore', { params: { id: name }, query: { nodeId: id } });
         return id;
@@ -226,13 +237,34 @@ export class LostVolumes {
         if (error.code !== 'volumeConflict' && error.code !== 'nodeNotFound') throw error;
         reasons.push(error.message);
       }
+    }
     throw new QuorateError(
       'volumeConflict',
       ['no machine of the file can take it', ...new Set(reasons)].join('; '),
     );
   }
 
-  /** Returns the id of the task that restores the volume, or null if the restore is left to the user. */
+  /**
+   * The nodes that could take the volumes of a lost node, best first. The first lost node prefers
+   * the first new machine, the second lost node the second machine, and so on. So volumes that
+   * shared a node stay together, and the volumes of different nodes stay apart.
+   */
+  #listReplacements(lostNodeId: string): Set<string> {
+    const nodes = this.#options.machines.filter(runsWorker).map(({ name }) => name);
+    const oldManagers = this.#record.managers.map(({ name }) => name);
+    const newNodes = nodes.filter(
+      (id) => this.#reinstalled.includes(id) && !oldManagers.includes(id),
+    );
+    if (newNodes.length === 0) return new Set(nodes);
+
+    const firstChoice = Math.max(0, this.#gone.indexOf(lostNodeId)) % newNodes.length;
+    return new Set([...newNodes.slice(firstChoice), ...newNodes, ...nodes]);
+  }
+
+  /**
+   * Returns the id of the task that restores the volume, or null if the restore is left to the
+   * user.
+   */
   async #begin(volume: VolumeView, lost: readonly VolumeView[]): Promise<string | null> {
     const { name } = volume;
     const nodeId = await this.#chooseNode(volume);
@@ -243,7 +275,7 @@ export class LostVolumes {
     });
 
     const survivor = plan.volumes.find(
-      (each) => each.replaces && !lost.some((other) => other.name === each.name),
+      (planned) => planned.replaces && !lost.some((other) => other.name === planned.name),
     );
     if (survivor !== undefined)
       throw new QuorateError(
@@ -256,9 +288,9 @@ export class LostVolumes {
         `${sanitize(plan.warnings.join('. Also, '))}. If you want the backup, run ${command}`,
       );
 
-    for (const each of plan.volumes) this.#tried.add(each.name);
-    // The service that loads a dump has the real cluster's environment. A database could then write to
-    // the real archive of its log, for example, and a rehearsal must never do that unasked.
+    for (const planned of plan.volumes) this.#tried.add(planned.name);
+    // The service that loads a dump has the real cluster's environment. A database could then write
+    // to the real archive of its log, for example, and a rehearsal must never do that unasked.
     if (this.#record.isDrill && plan.volumes.some(({ isDump }) => isDump)) {
       print(
         `The drill does not load the dump of the volume ${name}, because that would start its service with the environment of the real cluster. If that is harmless, make sure that the copy has the service's secrets, and run ${command}`,
@@ -266,17 +298,7 @@ export class LostVolumes {
       return null;
     }
 
-    for (const { name: each, backup, ...sizes } of plan.volumes) {
-      print(
-        backup === null
-          ? `Creating the volume ${each} empty on ${nodeId}, because its file says backup: false.`
-          : `Restoring the volume ${each} on ${nodeId} as it was at ${formatTime(backup.createdAt)}, from the backup ${backup.id}.`,
-      );
-      for (const line of describeSizes(sizes)) print(sanitize(line));
-    }
-    for (const warning of plan.warnings) print(`Warning: ${sanitize(warning)}.`);
-    for (const id of plan.temporaryServices ?? [])
-      print(`A temporary instance of ${id} will be started on the restored data.`);
+    printPlan(plan, nodeId);
 
     const { keys, uncheckedVolumes = [] } = this.#options;
     const request = await toRestoreRequest(plan, keys, uncheckedVolumes);
@@ -294,4 +316,19 @@ export class LostVolumes {
       return print(`The volume ${name} is ready.`);
     }
   }
+}
+
+function printPlan(plan: RestorePlan, nodeId: string): void {
+  for (const { name, backup, ...sizes } of plan.volumes) {
+    print(
+      backup === null
+        ? `Creating the volume ${name} empty on ${nodeId}, because its file says backup: false.`
+        : `Restoring the volume ${name} on ${nodeId} as it was at ${formatTime(backup.createdAt)}, from the backup ${backup.id}.`,
+    );
+    for (const line of describeSizes(sizes)) print(sanitize(line));
+  }
+
+  for (const warning of plan.warnings) print(`Warning: ${sanitize(warning)}.`);
+  for (const id of plan.temporaryServices ?? [])
+    print(`A temporary instance of ${id} will be started on the restored data.`);
 }

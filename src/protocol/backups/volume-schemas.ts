@@ -1,8 +1,13 @@
+/*
+ * The schemas for the backups of volumes, in this order: what a file declares, the status that
+ * users see, the plan and the request of a restore, and the steps that a worker asks the leader to
+ * take.
+ */
 import { type Static, Type } from 'typebox';
-import { VOLUME_NAME_PATTERN } from '../../model/ids.js';
 import { VOLUME_CONTENTS } from '../../model/backups/volumes.js';
-import { RetentionSchema, StoredBackupSchema } from './store-schemas.js';
+import { VOLUME_NAME_PATTERN } from '../../model/ids.js';
 import { Closed, Duration, Id, Nullable, Query } from '../schemas/common.js';
+import { RetentionSchema, StoredBackupSchema } from './store-schemas.js';
 
 const Words = (description: string) =>
   Type.Unsafe<readonly string[]>(

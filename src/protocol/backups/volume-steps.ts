@@ -1,9 +1,9 @@
 /* What the leader answers to the steps of a task that backs up or restores volumes. */
 import type { StoredBackup } from '../../model/backups/store.js';
-import type { VolumeRef } from '../../model/volume.js';
 import type { BackupPolicy, DumpCommands, VolumeContent } from '../../model/backups/volumes.js';
-import type { VolumeStep } from './volume-schemas.js';
+import type { VolumeRef } from '../../model/volume.js';
 import type { Assignment } from '../schemas/workers.js';
+import type { VolumeStep } from './volume-schemas.js';
 
 export type StepOf<Type extends VolumeStep['type']> = Extract<VolumeStep, { type: Type }>;
 
@@ -23,7 +23,9 @@ export interface DumpCheck {
   /** The volume's current dump command, and for how long that command may write nothing. */
   readonly dump: readonly string[];
   readonly idleTimeoutMs: number;
-  /** Whether another command has made the backup, so that the sizes may differ for a good reason. */
+  /**
+   * Whether another command has made the backup, so that the sizes may differ for a good reason.
+   */
   readonly hasDumpChanged: boolean;
 }
 
@@ -34,7 +36,10 @@ export interface Loader {
   readonly dumps: readonly {
     readonly name: string;
     readonly command: DumpCommands['restore'];
-    /** How the restored data is checked. Missing if the user skips the check, or if the leader is of 0.8.0. */
+    /**
+     * How the restored data is checked. Missing if the user skips the check, or if the leader is of
+     * 0.8.0.
+     */
     readonly check?: DumpCheck;
   }[];
 }
@@ -53,7 +58,9 @@ export interface StepResults {
   abortBackup: object;
   /** The backup exists once this has succeeded. */
   finishBackup: object;
-  /** With `isDone`, an earlier attempt has replaced the volumes, and `volumes` are the new volumes. */
+  /**
+   * With `isDone`, an earlier attempt has replaced the volumes, and `volumes` are the new volumes.
+   */
   beginRestore: {
     readonly isDone: boolean;
     readonly volumes: readonly RestoredVolume[];

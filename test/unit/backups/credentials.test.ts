@@ -1,5 +1,5 @@
 /** A file with Windows line endings leaves a carriage return at the end of each variable. */
-import { readCredentials } from '../../../src/backups/credentials.js';
+import { readStoreCredentials } from '../../../src/backups/credentials.js';
 import { compileValidator } from '../../../src/manager/api/http/validate.js';
 import { SetBackupStoreBodySchema } from '../../../src/protocol/backups/store-schemas.js';
 import t from '../../exact-tap.js';
@@ -7,7 +7,7 @@ import t from '../../exact-tap.js';
 t.test('a malformed variable is named, and its value is not shown', async (t) => {
   const env = { AWS_ACCESS_KEY_ID: 'hunter1', AWS_SECRET_ACCESS_KEY: 'hunter2' };
   for (const name of Object.keys(env))
-    t.throws(() => readCredentials({ ...env, [name]: 'hunter3\r' }), {
+    t.throws(() => readStoreCredentials({ ...env, [name]: 'hunter3\r' }), {
       code: 'invalidRequest',
       message: new RegExp(`^(?!.*hunter)${name} contains a space, a line break`),
     });

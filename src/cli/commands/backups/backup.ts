@@ -1,3 +1,7 @@
+/*
+ * `quorate backup FILE`, and the subcommands that inspect a backup file and manage the recovery
+ * key.
+ */
 import { Command } from 'commander';
 import { toAgeIdentity, toPublicKey, toRecipient } from '../../../backups/keys.js';
 import { openBackup, saveBackup } from '../../../manager/backups/file.js';
@@ -16,10 +20,15 @@ import {
 } from '../../../terminal/output.js';
 import { sanitize } from '../../../terminal/text.js';
 import { createTokenFile } from '../../../terminal/token-file.js';
-import { downloadBackup, requireNewFile, withProgress } from './files.js';
-import { type ClusterFlags, createClusterCommand, jsonOption, withClient } from '../../lib/command.js';
+import {
+  type ClusterFlags,
+  createClusterCommand,
+  jsonOption,
+  withClient,
+} from '../../lib/command.js';
 import { rethrowReadError } from '../../lib/file-error.js';
 import { readRecoveryKeys, recoveryKeyOption, recoveryKeysOption } from '../../lib/recovery-key.js';
+import { downloadBackup, requireNewFile, withProgress } from './files.js';
 import { storeCommand } from './store.js';
 import {
   deleteCommand,
@@ -61,18 +70,18 @@ export const command = (): Command =>
       const { header } = await openBackup(file);
       const summary = `${formatBytes(bytes)}, ${formatTaskCounts(header)}, revision ${header.meta.index}`;
       printResult(flags, toJson(file, bytes, header), `${file}: ${summary}`);
-      if (header.tls && header.cas === null) printStderr(NO_KEY);
-      if (header.secrets === null) printStderr(NO_SECRETS);
+      if (header.tls && header.cas === null) printStderr(NO_CA_WARNING);
+      if (header.secrets === null) printStderr(NO_SECRETS_WARNING);
     })
-    .addCommand(inspect())
+    .addCommand(inspectCommand())
     .addCommand(storeCommand())
     .addCommand(nowCommand())
     .addCommand(listCommand())
     .addCommand(verifyCommand())
     .addCommand(downloadCommand())
     .addCommand(deleteCommand())
-    .addCommand(newKey())
-    .addCommand(ageIdentity());
+    .addCommand(keyCommand())
+    .addCommand(ageIdentityCommand());
 
 /** Words that people expect to be commands, and what they should type instead. */
 const EXPECTED_COMMANDS: Readonly<Record<string, readonly string[]>> = {
@@ -85,7 +94,9 @@ const EXPECTED_COMMANDS: Readonly<Record<string, readonly string[]>> = {
   'backup delete': ['rm', 'del', 'remove', 'prune'],
   restore: ['restore'],
 };
-/** These words are one letter away from a command, but they are more likely to be names of files. */
+/**
+ * These words are one letter away from a command, but they are more likely to be names of files.
+ */
 const LIKELY_FILES = ['last', 'new'];
 
 /**
@@ -101,7 +112,7 @@ function rejectMistypedCommand(word: string, { force, dataDir }: Flags, self: Co
     Object.entries(EXPECTED_COMMANDS).find(([, words]) => words.includes(word)) ?? [];
   const similar = nearest(
     word,
-    self.commands.flatMap((each) => [each.name(), ...each.aliases()]),
+    self.commands.flatMap((subcommand) => [subcommand.name(), ...subcommand.aliases()]),
   );
   const meant = expected ?? (similar && `backup ${similar}`);
   if (meant === null) return;
@@ -111,7 +122,7 @@ function rejectMistypedCommand(word: string, { force, dataDir }: Flags, self: Co
   );
 }
 
-const inspect = (): Command =>
+const inspectCommand = (): Command =>
   new Command('inspect')
     .description('Check a backup, and show what it contains.')
     .argument('<file>')
@@ -125,7 +136,7 @@ const inspect = (): Command =>
       printResult(self.optsWithGlobals(), toJson(file, bytes, header), formatBackup(header, bytes));
     });
 
-const newKey = (): Command =>
+const keyCommand = (): Command =>
   createClusterCommand(
     'key',
     'Create a new recovery key. The new key opens the backups that are made from now on. Earlier backups still need the earlier key.',
@@ -145,7 +156,8 @@ const newKey = (): Command =>
       const { revision } = await withClient(flags, (client) =>
         client.ca.setRecoveryKey(publicKey),
       ).catch((error: unknown) => {
-        if (file === null && error instanceof QuorateError && error.code === 'outcomeUnknown') {
+        const mayBeInUse = error instanceof QuorateError && error.code === 'outcomeUnknown';
+        if (mayBeInUse && file === null) {
           printResult(flags, { revision: null, recoveryKey: text }, text);
           printStderr(
             'the cluster may be using this key already: keep it together with the previous one',
@@ -162,7 +174,7 @@ const newKey = (): Command =>
       );
     });
 
-const ageIdentity = (): Command =>
+const ageIdentityCommand = (): Command =>
   new Command('age-identity')
     .description(
       'Print a recovery key as an identity for the age command, which can then decrypt the backups in a store.',
@@ -173,10 +185,10 @@ const ageIdentity = (): Command =>
         print(`# public key: ${toRecipient(toPublicKey(key))}\n${toAgeIdentity(key)}`);
     });
 
-const NO_KEY =
+const NO_CA_WARNING =
   'this cluster has no recovery key, so the backup does not contain its CA, and after a restore every worker must join again. Make a key with quorate backup key';
 
-const NO_SECRETS =
+const NO_SECRETS_WARNING =
   'this cluster has no recovery key, so the backup does not contain the values of its secrets. Make a key with quorate backup key';
 
 async function backUpDirectory(
@@ -191,12 +203,14 @@ async function backUpDirectory(
   return bytes;
 }
 
-const sum = ({ tasks }: BackupHeader, states: readonly (keyof BackupHeader['tasks'])[]): number =>
-  states.reduce((all, state) => all + tasks[state], 0);
+const countTasks = (
+  { tasks }: BackupHeader,
+  states: readonly (keyof BackupHeader['tasks'])[],
+): number => states.reduce((all, state) => all + tasks[state], 0);
 const countUnfinished = (header: BackupHeader): number =>
-  sum(header, ['pending', 'assigned', 'running']);
+  countTasks(header, ['pending', 'assigned', 'running']);
 const countFinished = (header: BackupHeader): number =>
-  sum(header, ['succeeded', 'failed', 'cancelled']);
+  countTasks(header, ['succeeded', 'failed', 'cancelled']);
 const formatTaskCounts = (header: BackupHeader): string =>
   `${pluralize(countUnfinished(header), 'task')} not finished, ${pluralize(countFinished(header), 'finished one')}`;
 

@@ -1,3 +1,4 @@
+/* What the commands share that download backups and write them to files. */
 import { existsSync } from 'node:fs';
 import { download } from '../../../client/http-call.js';
 import { retryThroughProxy } from '../../../client/retry.js';
@@ -5,9 +6,16 @@ import { fromProblem, QuorateError } from '../../../protocol/errors.js';
 import { systemClock } from '../../../shared/clock.js';
 import { systemRandom } from '../../../shared/random.js';
 import { UsageError } from '../../../terminal/exit.js';
-import { type ClusterFlags, openTunnel, replaceStoppedDefault, resolveTarget } from '../../lib/command.js';
+import {
+  type ClusterFlags,
+  openTunnel,
+  replaceStoppedDefault,
+  resolveTarget,
+} from '../../lib/command.js';
 import { parseDurationFlag } from '../../lib/parse.js';
 import { ProgressBar } from '../../lib/progress.js';
+
+const MIB = 1 << 20;
 
 export function requireNewFile(file: string, { force }: { readonly force?: boolean }): void {
   if (force !== true && existsSync(file))
@@ -25,12 +33,13 @@ export async function downloadBackup(
   query: { readonly id?: string } = {},
 ): Promise<AsyncIterable<Uint8Array>> {
   const idleTimeoutMs = parseDurationFlag(flags.requestTimeout, '--request-timeout');
-  let rejection: QuorateError | null = null;
   await replaceStoppedDefault(flags);
   const target = resolveTarget(flags);
   const { managers, credentials } = target;
   await openTunnel(target, idleTimeoutMs);
 
+  // If all managers fail, a manager's own answer says more than a failure to connect.
+  let rejection: QuorateError | null = null;
   for (const address of managers) {
     const response = await retryThroughProxy(
       { clock: systemClock, random: systemRandom },
@@ -65,4 +74,15 @@ export async function withProgress<T>(
   }
 }
 
-const MIB = 1 << 20;
+/** Passes the chunks on, and reports their total size so far. */
+export async function* countBytes(
+  chunks: AsyncIterable<Uint8Array>,
+  onBytes: (bytes: number) => void,
+): AsyncIterable<Uint8Array> {
+  let bytes = 0;
+  for await (const chunk of chunks) {
+    bytes += chunk.byteLength;
+    onBytes(bytes);
+    yield chunk;
+  }
+}

@@ -1,10 +1,22 @@
+/*
+ * `quorate restore` fills a manager's data directory from a backup of a cluster. It has two modes:
+ *
+ * - By default, the result is an independent copy with a new id, a new CA and new tokens. That is
+ *   safe while the original cluster is running, for example in a drill.
+ * - With --take-over, the result replaces a lost cluster, and keeps its id, tokens and workers.
+ *
+ * The backup's CAs and secrets are encrypted for the recovery key. The files are written by
+ * manager/bootstrap/restore.ts.
+ */
 import { hostname } from 'node:os';
 import { Command } from 'commander';
 import { getStartCommand } from '../../../agent/files.js';
 import { findLeftVolumes, findVolumesDir } from '../../../agent/volumes-dir.js';
 import { type Backup, openBackup } from '../../../manager/backups/file.js';
 import type { BackupHeader } from '../../../manager/backups/header.js';
+import type { SecretValues } from '../../../manager/backups/secrets.js';
 import {
+  type RestoreFindings,
   decryptCas,
   decryptSecrets,
   type RestoreOptions,
@@ -13,20 +25,13 @@ import {
 } from '../../../manager/bootstrap/restore.js';
 import { decrypt } from '../../../manager/keys/recovery-key.js';
 import { parseAddressBook } from '../../../manager/members/address-book.js';
+import type { CertificateAuthority } from '../../../model/access.js';
 import { describeUnset } from '../../../model/secret.js';
 import { systemClock } from '../../../shared/clock.js';
 import { systemRandom } from '../../../shared/random.js';
 import { EXIT, ExitError, UsageError } from '../../../terminal/exit.js';
 import { print, printStderr } from '../../../terminal/output.js';
 import { listTaskChecks } from '../../../terminal/restore-checks.js';
-import { withProgress } from './files.js';
-import {
-  addChoiceOptions,
-  addStoreOptions,
-  type ChoiceFlags,
-  type StoreFlags,
-  withDownloadedBackup,
-} from './source.js';
 import { jsonOption } from '../../lib/command.js';
 import { confirm } from '../../lib/confirm.js';
 import { rethrowReadError } from '../../lib/file-error.js';
@@ -35,6 +40,14 @@ import { announce } from '../../lib/lifetime.js';
 import { parseId } from '../../lib/parse.js';
 import { readRecoveryKeys, recoveryKeysOption } from '../../lib/recovery-key.js';
 import { formatBackup } from './backup.js';
+import { countBytes, withProgress } from './files.js';
+import {
+  addChoiceOptions,
+  addStoreOptions,
+  type ChoiceFlags,
+  type StoreFlags,
+  withDownloadedBackup,
+} from './source.js';
 
 interface Flags extends StoreFlags, ChoiceFlags {
   readonly dataDir: string;
@@ -46,6 +59,16 @@ interface Flags extends StoreFlags, ChoiceFlags {
   readonly out?: string;
   readonly yes?: boolean;
   readonly json?: boolean;
+}
+
+/** A backup that has passed its checks, with what the user's recovery key has opened. */
+interface PreparedRestore {
+  readonly backup: Backup;
+  readonly managerName: string;
+  readonly hasKey: boolean;
+  /** Each of these is null if the backup lacks it, or if the user gave no key. */
+  readonly cas: readonly CertificateAuthority[] | null;
+  readonly secrets: SecretValues | null;
 }
 
 export const command = (): Command =>
@@ -101,118 +124,132 @@ async function run(source: string, flags: Flags): Promise<void> {
   return withDownloadedBackup(source, keys, flags, (file) => restoreFile(file, keys, flags));
 }
 
-async function restoreFile(
-  file: string,
-  keys: readonly string[],
-  { dataDir, name, takeOver, withSecrets, replace, out, yes, json }: Flags,
-): Promise<void> {
+async function restoreFile(file: string, keys: readonly string[], flags: Flags): Promise<void> {
   const backup = await withProgress('checking', (onBytes) => openBackup(file, onBytes, keys)).catch(
     rethrowReadError(file),
   );
   const { header, bytes } = backup;
 
-  const managerName = parseId(
-    name ?? getDefaultName(header, takeOver === true && replace === true),
-    '--name',
+  const isInPlace = flags.takeOver === true && flags.replace === true;
+  const managerName = parseId(flags.name ?? getDefaultName(header, isInPlace), '--name');
+  const prepared = { backup, managerName, ...decryptHeader(header, keys) };
+  if (flags.json !== true) print(formatBackup(header, bytes));
+
+  if (flags.takeOver === true) await takeOverCluster(prepared, flags);
+  else await restoreCopy(prepared, flags);
+}
+
+function decryptHeader(header: BackupHeader, keys: readonly string[]) {
+  const encrypted = header.cas ?? header.secrets;
+  const matchingKey = keys.find((key) => encrypted && decrypt(key, encrypted) !== null);
+  // If no key matches, decrypting with the first key throws the error that the user should see.
+  const key = matchingKey ?? keys[0];
+  if (key === undefined) return { hasKey: false, cas: null, secrets: null };
+  return { hasKey: true, cas: decryptCas(header, key), secrets: decryptSecrets(header, key) };
+}
+
+async function restoreCopy(prepared: PreparedRestore, flags: Flags): Promise<void> {
+  const { backup, managerName } = prepared;
+
+  // A user may give the key to a drill only to check it. The copy gets the secrets only on
+  // request, because it could use them to reach the databases of production.
+  const secrets = flags.withSecrets ? prepared.secrets : null;
+  const hasKeyWorked = prepared.cas !== null || prepared.secrets !== null;
+  if (hasKeyWorked && !flags.withSecrets)
+    printStderr(
+      'The recovery key opens this backup. It is used only with --take-over or --with-secrets.',
+    );
+
+  const restored = await withFirstCredentials(flags.out, undefined, () =>
+    fillDataDir(prepared, flags, { secrets }),
   );
+  const { clusterId, directory, secrets: credentials, lines: credentialLines } = restored;
 
-  const box = header.cas ?? header.secrets;
-  const key = keys.find((each) => box && decrypt(each, box) !== null) ?? keys[0] ?? null;
-  const cas = key === null ? null : decryptCas(header, key);
-  const values = key === null ? null : decryptSecrets(header, key);
-  if (json !== true) print(formatBackup(header, bytes));
+  const lines = [
+    `Cluster ${clusterId} is an independent copy, without the tokens and workers of ${backup.header.clusterId}. To replace that cluster, restore with --take-over instead.`,
+    `Start the copy: quorate manager --data-dir ${directory} --name ${managerName} --listen HOST:PORT`,
+    ...formatChecklist(backup.header, restored),
+    ...credentialLines,
+  ];
+  const event = { ...toEvent(prepared, flags, restored), ...credentials };
+  announce(flags.json === true, event, lines.join('\n'));
+}
 
-  const restoreAs = (mode: Pick<RestoreOptions, 'takeOver'>) =>
-    withProgress('restoring', (onBytes) =>
-      restore(withByteCount(backup, onBytes), {
-        directory: dataDir,
-        name: managerName,
-        ...mode,
-        // A user may give the key to a drill only to check it. The copy gets the secrets only on
-        // request, because it could use them to reach the databases of production.
-        secrets: takeOver || withSecrets ? values : null,
-        ...(replace === true && {
-          onReplaced: (path: string) => printStderr(`The previous data is in ${path}.`),
-        }),
-        random: systemRandom,
-        wallMs: systemClock.wallMs(),
-      }),
-    );
-  const event = {
-    event: 'restored',
-    takeOver: takeOver === true,
-    manager: managerName,
-    revision: header.meta.index,
-  };
+async function takeOverCluster(prepared: PreparedRestore, flags: Flags): Promise<void> {
+  const { backup, managerName, secrets } = prepared;
+  const cas = prepared.cas ?? (await findCasOrConfirmLoss(prepared, flags));
+  const restored = await fillDataDir(prepared, flags, { takeOver: { cas }, secrets });
+  const { directory, timeline } = restored;
 
-  if (takeOver !== true) {
-    if ((cas ?? values) !== null && !withSecrets)
-      printStderr(
-        'The recovery key opens this backup. It is used only with --take-over or --with-secrets.',
-      );
-    const {
-      directory,
-      clusterId,
-      timeline,
-      missingSecrets,
-      offChannels,
-      atMostOnce,
-      secrets,
-      lines,
-    } = await withFirstCredentials(out, undefined, () => restoreAs({}));
-    announce(
-      json === true,
-      {
-        ...event,
-        cluster: clusterId,
-        timeline,
-        data: directory,
-        missingSecrets,
-        atMostOnce,
-        ...secrets,
-      },
-      [
-        `Cluster ${clusterId} is an independent copy, without the tokens and workers of ${header.clusterId}. To replace that cluster, restore with --take-over instead.`,
-        `Start the copy: quorate manager --data-dir ${directory} --name ${managerName} --listen HOST:PORT`,
-        'No task is started before you run: quorate resume',
-        ...listTaskChecks(atMostOnce).map((check) => `- ${check}`),
-        ...formatMissingSecrets(header, missingSecrets),
-        ...formatOffChannels(offChannels),
-        ...lines,
-      ].join('\n'),
-    );
-    return;
-  }
-
-  const storedCas = cas === null ? readStoredCas(header, dataDir) : null;
-  if (header.tls && storedCas !== null)
-    printStderr(`The cluster keeps the CA that is in ${dataDir}.`);
-  else if (header.tls && cas === null) {
-    printStderr(formatMissingCaWarning(header, key !== null));
-    if (yes !== true && !(await confirm('Continue without it?'))) throw new ExitError(EXIT.failed);
-  }
-
-  const { directory, timeline, missingSecrets, offChannels, atMostOnce } = await restoreAs({
-    takeOver: { cas: cas ?? storedCas },
-  });
   for (const path of findLeftVolumes(directory, managerName))
     printStderr(
       `Agent ${managerName} has volumes in ${path}. To keep using them, run this before you start it: mv ${path} ${findVolumesDir(directory)}`,
     );
 
-  announce(
-    json === true,
-    { ...event, cluster: header.clusterId, timeline, data: directory, missingSecrets, atMostOnce },
-    [
-      `Timeline ${timeline} begins when its manager starts: quorate ${getStartCommand(directory)} --data-dir ${directory} --name ${managerName} --listen HOST:PORT`,
-      'No task is started before you run: quorate resume',
-      ...listTaskChecks(atMostOnce).map((check) => `- ${check}`),
-      ...formatMissingSecrets(header, missingSecrets),
-      ...formatOffChannels(offChannels),
-      'Let the other managers join again, each with: quorate join HOST:PORT --rejoin --data-dir DIRECTORY (add --token-file FILE if the cluster uses tokens)',
-    ].join('\n'),
-  );
+  const lines = [
+    `Timeline ${timeline} begins when its manager starts: quorate ${getStartCommand(directory)} --data-dir ${directory} --name ${managerName} --listen HOST:PORT`,
+    ...formatChecklist(backup.header, restored),
+    'Let the other managers join again, each with: quorate join HOST:PORT --rejoin --data-dir DIRECTORY (add --token-file FILE if the cluster uses tokens)',
+  ];
+  announce(flags.json === true, toEvent(prepared, flags, restored), lines.join('\n'));
 }
+
+/**
+ * If the CAs cannot be read from the backup, the old data directory may still have them. Otherwise
+ * this returns null, and the user of a cluster with TLS must agree that it gets a new CA.
+ */
+async function findCasOrConfirmLoss(
+  { backup: { header }, hasKey }: PreparedRestore,
+  { dataDir, yes }: Flags,
+): Promise<readonly CertificateAuthority[] | null> {
+  const storedCas = readStoredCas(header, dataDir);
+  if (!header.tls) return storedCas;
+  if (storedCas !== null) {
+    printStderr(`The cluster keeps the CA that is in ${dataDir}.`);
+    return storedCas;
+  }
+
+  printStderr(formatMissingCaWarning(header, hasKey));
+  const isAgreed = yes === true || (await confirm('Continue without it?'));
+  if (!isAgreed) throw new ExitError(EXIT.failed);
+  return null;
+}
+
+function fillDataDir(
+  { backup, managerName }: PreparedRestore,
+  { dataDir, replace }: Flags,
+  mode: Pick<RestoreOptions, 'takeOver' | 'secrets'>,
+) {
+  const onReplaced = (path: string) => printStderr(`The previous data is in ${path}.`);
+  return withProgress('restoring', (onBytes) => {
+    const counted = { ...backup, chunks: () => countBytes(backup.chunks(), onBytes) };
+    return restore(counted, {
+      directory: dataDir,
+      name: managerName,
+      ...mode,
+      ...(replace === true && { onReplaced }),
+      random: systemRandom,
+      wallMs: systemClock.wallMs(),
+    });
+  });
+}
+
+/** What --json prints. */
+const toEvent = (
+  { backup, managerName }: PreparedRestore,
+  flags: Flags,
+  restored: Awaited<ReturnType<typeof restore>>,
+) => ({
+  event: 'restored',
+  takeOver: flags.takeOver === true,
+  manager: managerName,
+  revision: backup.header.meta.index,
+  cluster: restored.clusterId,
+  timeline: restored.timeline,
+  data: restored.directory,
+  missingSecrets: restored.missingSecrets,
+  atMostOnce: restored.atMostOnce,
+});
 
 /** A manager that is restored in place keeps its name, because an agent's token is tied to that. */
 function getDefaultName({ meta }: BackupHeader, isInPlace: boolean): string {
@@ -223,29 +260,22 @@ function getDefaultName({ meta }: BackupHeader, isInPlace: boolean): string {
   throw new UsageError(`give this manager's name with --name. The backup has ${names.join(', ')}`);
 }
 
-/** Reports how many uncompressed bytes of the state were read. */
-function withByteCount(backup: Backup, onBytes: (bytes: number) => void): Backup {
-  return {
-    ...backup,
-    async *chunks() {
-      let bytes = 0;
-      for await (const chunk of backup.chunks()) {
-        bytes += chunk.byteLength;
-        onBytes(bytes);
-        yield chunk;
-      }
-    },
-  };
+function formatMissingCaWarning({ cas }: BackupHeader, hasKey: boolean): string {
+  const consequence =
+    'The cluster gets a new CA: every worker must join again with a new token, and you need a new token, too (quorate tokens reset --data-dir DIRECTORY).';
+  if (cas !== null)
+    return `Without its recovery key (--recovery-key-file) the CA in this backup cannot be read. ${consequence}`;
+
+  const warning = `This backup was made without a recovery key, so it does not contain the CA of the cluster. ${consequence}`;
+  return hasKey ? `${warning} The given recovery key is not used.` : warning;
 }
 
-const formatMissingCaWarning = ({ cas }: BackupHeader, hasKey: boolean): string =>
-  `${
-    cas === null
-      ? 'This backup was made without a recovery key, so it does not contain the CA of the cluster.'
-      : 'Without its recovery key (--recovery-key-file) the CA in this backup cannot be read.'
-  } The cluster gets a new CA: every worker must join again with a new token, and you need a new token, too (quorate tokens reset --data-dir DIRECTORY).${
-    cas === null && hasKey ? ' The given recovery key is not used.' : ''
-  }`;
+const formatChecklist = (header: BackupHeader, findings: RestoreFindings): string[] => [
+  'No task is started before you run: quorate resume',
+  ...listTaskChecks(findings.atMostOnce).map((check) => `- ${check}`),
+  ...formatMissingSecrets(header, findings.missingSecrets),
+  ...formatOffChannels(findings.offChannels),
+];
 
 const formatOffChannels = (names: readonly string[]): string[] =>
   names.length === 0

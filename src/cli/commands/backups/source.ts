@@ -1,4 +1,7 @@
-/* The commands for stored backups reach the store through the managers or, if the cluster is gone, directly. */
+/*
+ * The commands for stored backups reach the store through the managers or, if the cluster is gone,
+ * directly.
+ */
 import { mkdtempSync, rmSync } from 'node:fs';
 import { constants, tmpdir } from 'node:os';
 import { join } from 'node:path';
@@ -13,7 +16,7 @@ import {
   listBackups,
   readManifest,
 } from '../../../backups/catalog.js';
-import { readCredentials } from '../../../backups/credentials.js';
+import { readStoreCredentials } from '../../../backups/credentials.js';
 import { readBackup, readEncrypted } from '../../../backups/download.js';
 import { findKey } from '../../../backups/keys.js';
 import type { ObjectStore } from '../../../backups/object-store.js';
@@ -27,8 +30,8 @@ import {
 } from '../../../model/backups/store.js';
 import { UsageError } from '../../../terminal/exit.js';
 import { formatTime, printStderr } from '../../../terminal/output.js';
-import { downloadBackup, withProgress } from './files.js';
 import { type ClusterFlags, createClusterCommand, withClient } from '../../lib/command.js';
+import { downloadBackup, withProgress } from './files.js';
 
 export interface StoreFlags {
   readonly endpoint?: string;
@@ -72,9 +75,10 @@ export const createSourceCommand = (name: string, description: string): Command 
 /** The flags take precedence over the variables. An empty `--endpoint` means AWS. */
 export function resolveAddress(to: string, { endpoint, region }: StoreFlags): StoreAddress {
   const { AWS_ENDPOINT_URL_S3, AWS_ENDPOINT_URL, AWS_REGION, AWS_DEFAULT_REGION } = process.env;
+  const url = endpoint ?? (AWS_ENDPOINT_URL_S3 || AWS_ENDPOINT_URL);
   return {
     to,
-    endpoint: (endpoint ?? (AWS_ENDPOINT_URL_S3 || AWS_ENDPOINT_URL)) || null,
+    endpoint: url || null,
     region: region ?? (AWS_REGION || AWS_DEFAULT_REGION || DEFAULT_REGION),
   };
 }
@@ -94,12 +98,17 @@ export interface Catalog {
   /** The cluster that the command talks to, unless it is a copy that only reads this store. */
   readonly ownClusterId: string | undefined;
   describe(refs: readonly BackupRef[]): Promise<StoredBackup[]>;
-  /** The volumes that should have backups, in the cluster that has made this backup of its state. */
+  /**
+   * The volumes that should have backups, in the cluster that has made this backup of its state.
+   */
   listDeclaredVolumes(state: BackupRef): Promise<readonly string[]>;
   readEncrypted(backup: StoredBackup): AsyncIterable<Uint8Array>;
   delete(backup: BackupRef): Promise<void>;
 }
 
+/**
+ * Runs `work` on the store that --from names, or else on the cluster's store, through the managers.
+ */
 export function withCatalog(
   flags: SourceFlags,
   work: (catalog: Catalog) => Promise<void>,
@@ -116,7 +125,7 @@ export function withCatalog(
       }),
     );
 
-  if ((flags.endpoint ?? flags.region) !== undefined)
+  if (flags.endpoint !== undefined || flags.region !== undefined)
     throw new UsageError(
       '--endpoint and --region belong to --from s3://BUCKET/PREFIX: add that flag',
     );
@@ -147,7 +156,7 @@ async function withStore(
   flags: StoreFlags,
   work: (store: ObjectStore) => Promise<void>,
 ): Promise<void> {
-  const store = await openStore(resolveAddress(to, flags), readCredentials());
+  const store = await openStore(resolveAddress(to, flags), readStoreCredentials());
   try {
     await work(store);
   } finally {

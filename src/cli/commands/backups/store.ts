@@ -1,21 +1,25 @@
+/* `quorate backup store`, which shows, sets and removes the cluster's store for backups. */
 import { existsSync } from 'node:fs';
 import type { Command } from 'commander';
-import { readCredentials } from '../../../backups/credentials.js';
+import { readStoreCredentials } from '../../../backups/credentials.js';
 import { toPublicKey, toRecipient } from '../../../backups/keys.js';
 import { createRecoveryKey } from '../../../manager/keys/recovery-key.js';
 import { MAX_KEPT } from '../../../model/backups/store.js';
 import { formatExactDuration } from '../../../model/durations.js';
-import type { BackupStoreResponse, BackupStoreView } from '../../../protocol/backups/store-schemas.js';
+import type {
+  BackupStoreResponse,
+  BackupStoreView,
+} from '../../../protocol/backups/store-schemas.js';
 import { UsageError } from '../../../terminal/exit.js';
 import { pluralize, printResult, printStderr } from '../../../terminal/output.js';
 import { sanitize } from '../../../terminal/text.js';
 import { createTokenFile } from '../../../terminal/token-file.js';
-import { addStoreOptions, resolveAddress, type StoreFlags } from './source.js';
-import { formatLastBackup } from './text.js';
 import { type ClusterFlags, createClusterCommand, withClient } from '../../lib/command.js';
 import { omitUndefined, parseDurationFlag, parseInteger, parseOptional } from '../../lib/parse.js';
 import { readRecoveryKeys, recoveryKeyOption } from '../../lib/recovery-key.js';
 import { formatFields } from '../../lib/table.js';
+import { addStoreOptions, resolveAddress, type StoreFlags } from './source.js';
+import { formatLastBackup } from './text.js';
 
 interface SetFlags extends ClusterFlags, StoreFlags {
   readonly every?: string;
@@ -90,15 +94,16 @@ async function set(to: string | undefined, flags: SetFlags): Promise<void> {
     if (url === undefined)
       throw new UsageError('the cluster has no store yet: name the store as s3://BUCKET/PREFIX');
 
-    // The variables of this shell count only for a first store, because they may belong to another account.
-    const stored = store && { endpoint: store.endpoint ?? '', region: store.region };
+    // The variables of this shell count only for a first store, because they may belong to another
+    // account.
+    const storedAddress = store && { endpoint: store.endpoint ?? '', region: store.region };
     const needsCredentials = flags.updateCredentials === true || store?.hasCredentials !== true;
     const result = await backups.setStore({
-      ...resolveAddress(url, { ...stored, ...flags }),
+      ...resolveAddress(url, { ...storedAddress, ...flags }),
       keep: { ...store?.keep, ...keep },
       ...omitUndefined({
         every: every ?? store?.everyMs,
-        credentials: needsCredentials ? readCredentials() : undefined,
+        credentials: needsCredentials ? readStoreCredentials() : undefined,
         recoveryKey: findOrCreateKey(flags.recoveryKeyFile, recipient),
       }),
     });
@@ -108,7 +113,9 @@ async function set(to: string | undefined, flags: SetFlags): Promise<void> {
   });
 }
 
-/** `recipient` belongs to the cluster's key, and is null if the cluster has no key. */
+/**
+ * `recipient` is the public half of the cluster's recovery key, or null if the cluster has no key.
+ */
 function findOrCreateKey(file: string | undefined, recipient: string | null): string | undefined {
   if (file === undefined) return undefined;
   if (recipient === null && !existsSync(file)) {

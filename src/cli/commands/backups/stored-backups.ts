@@ -1,3 +1,7 @@
+/*
+ * The subcommands of `quorate backup` for the backups in a store: now, list, verify, download,
+ * delete.
+ */
 import type { Command } from 'commander';
 import { replaceFile } from '../../../../storage/files.js';
 import { chooseBackup } from '../../../backups/catalog.js';
@@ -6,6 +10,7 @@ import { backupDamaged } from '../../../backups/errors.js';
 import { ChecksumVerifier } from '../../../manager/backups/checksum.js';
 import { PART_SUFFIX } from '../../../manager/backups/file.js';
 import type { BackupRef, StoredBackup } from '../../../model/backups/store.js';
+import { formatAge } from '../../../protocol/volume-text.js';
 import { EXIT, ExitError } from '../../../terminal/exit.js';
 import {
   formatBytes,
@@ -16,7 +21,17 @@ import {
   printStderr,
 } from '../../../terminal/output.js';
 import { sanitize } from '../../../terminal/text.js';
-import { requireNewFile, withProgress } from './files.js';
+import {
+  type ClusterFlags,
+  createClusterCommand,
+  forEachId,
+  withClient,
+} from '../../lib/command.js';
+import { confirm } from '../../lib/confirm.js';
+import { clusterNowMs } from '../../lib/date.js';
+import { readRecoveryKeys, recoveryKeysOption } from '../../lib/recovery-key.js';
+import { column, formatItems, numberColumn } from '../../lib/table.js';
+import { countBytes, requireNewFile, withProgress } from './files.js';
 import {
   addChoiceOptions,
   type Catalog,
@@ -26,11 +41,6 @@ import {
   type SourceFlags,
   withCatalog,
 } from './source.js';
-import { formatAge } from './text.js';
-import { type ClusterFlags, createClusterCommand, forEachId, withClient } from '../../lib/command.js';
-import { confirm } from '../../lib/confirm.js';
-import { readRecoveryKeys, recoveryKeysOption } from '../../lib/recovery-key.js';
-import { column, formatItems, numberColumn } from '../../lib/table.js';
 
 interface ReadFlags extends SourceFlags, ChoiceFlags {
   readonly recoveryKeyFile?: readonly string[];
@@ -85,7 +95,9 @@ export const verifyCommand = (): Command =>
         await forEachId(ids, async (id) => {
           const backup = await choose(catalog, { backup: id });
           await withProgress('checking', async (onBytes) => {
-            for await (const _chunk of countBytes(readChecked(catalog, backup, keys), onBytes));
+            for await (const _chunk of countBytes(readChecked(catalog, backup, keys), onBytes)) {
+              // Reading the backup to its end is the check.
+            }
           });
           printResult(flags, backup, `${formatSummary(backup)} is complete, and the key opens it`);
         });
@@ -149,7 +161,9 @@ async function choose(
   catalog: Catalog,
   { backup: id, cluster }: ChoiceFlags,
 ): Promise<StoredBackup> {
-  const clusterId = cluster ?? (id === undefined ? catalog.ownClusterId : undefined);
+  // A backup that is named by its id may belong to any cluster.
+  const defaultClusterId = id === undefined ? catalog.ownClusterId : undefined;
+  const clusterId = cluster ?? defaultClusterId;
   const [backup] = await catalog.describe([chooseAndWarn(catalog.refs, { id, clusterId })]);
   return backup as StoredBackup;
 }
@@ -158,11 +172,15 @@ async function choose(
 function listNewest({ refs, ownClusterId }: Catalog, { cluster }: ChoiceFlags): string[] {
   const { clusterId } = chooseBackup(refs, { clusterId: cluster ?? ownClusterId }).source;
   const own = refs.filter(({ source }) => source.clusterId === clusterId);
+  // In this set, `undefined` stands for the cluster's state.
   const volumes = new Set(own.map(({ source }) => source.volume?.name));
   return Array.from(volumes, (volume) => chooseAndWarn(own, { volume }).id);
 }
 
-/** Fails, as a damaged backup does, if the store has no backup of a volume whose file declares backups. */
+/**
+ * Fails, as a damaged backup does, if the store has no backup of a volume whose file declares
+ * backups.
+ */
 async function requireVolumeBackups(catalog: Catalog, { cluster }: ChoiceFlags): Promise<void> {
   const state = chooseBackup(catalog.refs, { clusterId: cluster ?? catalog.ownClusterId });
   const own = catalog.refs.filter(({ source }) => source.clusterId === state.source.clusterId);
@@ -176,7 +194,9 @@ async function requireVolumeBackups(catalog: Catalog, { cluster }: ChoiceFlags):
   throw new ExitError(EXIT.failed);
 }
 
-/** Yields the decrypted data. A backup of the state has a checksum of its own, which is checked too. */
+/**
+ * Yields the decrypted data. A backup of the state has a checksum of its own, which is checked too.
+ */
 async function* readChecked(
   catalog: Catalog,
   backup: StoredBackup,
@@ -191,19 +211,9 @@ async function* readChecked(
     throw backupDamaged(backup, 'its content is not a complete backup');
 }
 
-async function* countBytes(
-  chunks: AsyncIterable<Uint8Array>,
-  onBytes: (bytes: number) => void,
-): AsyncIterable<Uint8Array> {
-  let bytes = 0;
-  for await (const chunk of chunks) {
-    bytes += chunk.byteLength;
-    onBytes(bytes);
-    yield chunk;
-  }
-}
-
-/** Whoever can write to the store chooses the names in it, so they must not reach the terminal raw. */
+/**
+ * Whoever can write to the store chooses the names in it, so they must not reach the terminal raw.
+ */
 const formatSource = ({ source }: BackupRef): string =>
   source.volume === null ? 'state' : `volume ${sanitize(source.volume.name)}`;
 
@@ -213,7 +223,7 @@ const formatSummary = (backup: BackupRef): string =>
 export const formatBackups = (backups: readonly StoredBackup[]): string =>
   formatItems(backups, [
     column('ID', ({ id }) => id),
-    column('MADE', ({ createdAt }) => formatAge(createdAt)),
+    column('MADE', ({ createdAt }) => formatAge(createdAt, clusterNowMs())),
     column('OF', formatSource),
     numberColumn('SIZE', ({ bytes }) => (bytes === null ? '-' : formatBytes(bytes))),
     column('KEY', ({ recipient }) => recipient?.slice(0, KEY_CHARS) ?? '-'),

@@ -1,7 +1,8 @@
+/* `quorate volumes backup`, `quorate volumes backups` and `quorate volumes restore`. */
 import type { Command } from 'commander';
 import { findKey } from '../../../backups/keys.js';
 import type { Client } from '../../../client/client.js';
-import { readRecoveryKeys } from '../../../installer/recovery-keys.js';
+import { readGivenOrSavedKeys } from '../../../installer/recovery-keys.js';
 import type { RestorePlan } from '../../../protocol/backups/volume-schemas.js';
 import { describeRestorePlan } from '../../../protocol/volume-text.js';
 import { EXIT, ExitError, UsageError } from '../../../terminal/exit.js';
@@ -88,14 +89,16 @@ export const restoreCommand = (): Command =>
     );
 
 async function restore(client: Client, name: string, flags: RestoreFlags): Promise<void> {
-  const recoveryKeys = readRecoveryKeys(flags.recoveryKeyFile ?? []);
+  const recoveryKeys = readGivenOrSavedKeys(flags.recoveryKeyFile ?? []);
   const id = await resolveId(client, 'volume', name, true);
   const plan = await client.volumes.planRestore(
     id,
     omitUndefined({ nodeId: flags.node, backup: flags.backup, test: flags.test }),
   );
+
+  // `findKey` throws if no key fits, which the user should learn before being asked to confirm.
   for (const { backup } of plan.volumes) if (backup !== null) findKey(backup, recoveryKeys);
-  const skipCheck = (flags.skipCheck ?? []).map((each) => findPlanned(plan, each));
+  const skipCheck = (flags.skipCheck ?? []).map((volume) => findPlanned(plan, volume));
 
   for (const line of describeRestorePlan(plan, clusterNowMs())) printStderr(sanitize(line));
   const isAgreed = plan.isTest || flags.yes || (await confirm('Restore?'));

@@ -16,10 +16,12 @@ export const skipWithoutTools = (kind: StoreKind): string | false =>
 export async function addStore(t: Test, cluster: TestCluster, kind: StoreKind) {
   const store = await startStore(t, kind);
   const proxy = await startFaultyProxy(t, store.address.endpoint);
+
   const { text: key, publicKey } = createRecoveryKey();
   await cluster.client.ca.setRecoveryKey(publicKey);
   const keyFile = join(temporary(t), 'key');
   writeFileSync(keyFile, key);
+
   const { credentials, address } = store;
   await cluster.client.backups.setStore({
     ...address,
@@ -27,6 +29,7 @@ export async function addStore(t: Test, cluster: TestCluster, kind: StoreKind) {
     credentials,
     recoveryKey: key,
   });
+
   const restoreArgs = (name: string, ...flags: string[]) => [
     'volumes',
     'restore',
@@ -39,7 +42,7 @@ export async function addStore(t: Test, cluster: TestCluster, kind: StoreKind) {
   return { store, proxy, key, keyFile, restoreArgs };
 }
 
-/** Waits until a volume has a backup, and no task. */
+/** Waits until a volume has a backup, and no backup or restore of it is under way. */
 export const waitForBackup = ({ client }: TestCluster, name: string) =>
   waitFor(`a backup of ${name}`, async () => {
     const { backup } = await client.volumes.get(name);
@@ -48,13 +51,15 @@ export const waitForBackup = ({ client }: TestCluster, name: string) =>
   });
 
 /**
- * The application `notes`, whose service keeps SQLite in the volume `db`, and files in `files`. Its
- * commands pass gates, at which a test can hold them.
+ * An application whose service keeps SQLite in the volume `db`, and files in `files`. Its
+ * commands pass gates, at which a test can hold them. A gate is a file: while the file exists, the
+ * command waits.
  */
-export function createNotes(t: Test, cluster: TestCluster) {
+export function createNotes(t: Test, cluster: TestCluster, application = 'notes') {
   const folder = temporary(t);
   chmodSync(folder, 0o755);
   const at = (...names: string[]): string => join(folder, ...names);
+
   mkdirSync(at('gates'));
   const gate = (name: string): string =>
     `while [ -e ${at('gates', name)} ]; do touch ${at('gates', name)}.reached; sleep 0.05; done`;
@@ -63,13 +68,15 @@ export function createNotes(t: Test, cluster: TestCluster) {
   const DUMP = sh(`sqlite3 $QUORATE_VOLUME_DB/db .dump; ${gate('dump')}`);
   const RESTORE = sh(`sqlite3 -bail $QUORATE_VOLUME_DB/db && { ${gate('load')}; }`);
   const onStop = `if ${isTemporary}; then ${gate('stopTemporary')}; else ${gate('stop')}; fi; exit`;
+
   return {
+    /** A path in the test's folder. `at(node, volume)` is the directory of a volume. */
     at,
     startWorker: (node: string, ...args: string[]) =>
       cluster.local.startWorker(node, ['--volumes', at(node), ...args]).ready,
     apply: ({ dump = DUMP, restore = RESTORE } = {}) =>
       cluster.client.apply({
-        name: 'notes',
+        name: application,
         services: {
           app: {
             command: sh(
@@ -85,6 +92,7 @@ export function createNotes(t: Test, cluster: TestCluster) {
           files: { backup: { live: true, keep: { last: 2, hourly: 0, daily: 0 } } },
         },
       }),
+    /** Runs SQL on the database in a volume's directory. */
     query: (directory: string, sql: string): string =>
       execFileSync('sqlite3', [join(directory, 'data/db'), sql], { encoding: 'utf8' }).trim(),
     /** Closes a gate. `reached` resolves when a command waits there. */
@@ -99,7 +107,7 @@ export function createNotes(t: Test, cluster: TestCluster) {
     },
     waitUntilHealthy: (node: string) =>
       waitFor(`the service on ${node}`, async () =>
-        (await cluster.client.services.get('notes.app')).instances.some(
+        (await cluster.client.services.get(`${application}.app`)).instances.some(
           ({ state, nodeId }) => state === 'healthy' && nodeId === node,
         ),
       ),

@@ -20,7 +20,7 @@ const onPodman = (name: string, tier: Tier, names: readonly string[]): Part => (
   tier,
   guards: ['src/worker/executors/docker', 'test/engine'],
   command: runTests(
-    names.map((each) => listFiles().find((file) => file.endsWith(`/${each}.test`)) ?? each),
+    names.map((test) => listFiles().find((file) => file.endsWith(`/${test}.test`)) ?? test),
     { concurrency: 3 },
   ),
   env: { TAP_TIMEOUT: '400', TEST_ENGINE: 'podman' },

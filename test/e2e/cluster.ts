@@ -1,3 +1,7 @@
+/**
+ * Helpers for end-to-end tests: start, kill, restart, wait, check. Processes, disks and sockets are
+ * all real.
+ */
 import { type ChildProcess, spawn } from 'node:child_process';
 import { closeSync, existsSync, mkdirSync, mkdtempSync, openSync, rmSync } from 'node:fs';
 import { devNull, tmpdir } from 'node:os';
@@ -11,11 +15,6 @@ import { type Evidence, judge, type Verdict } from '../support/demo/verdict.js';
 import { LocalCluster, type LocalClusterOptions } from '../support/local-cluster.js';
 import { packageRoot } from '../support/package-root.js';
 import { type FetchOptions, fetchWith } from './http.js';
-
-/**
- * Helpers for end-to-end tests: start, kill, restart, wait, check. Processes, disks and sockets are
- * all real.
- */
 
 export const CLI = join(packageRoot(), 'dist/bin/quorate.js');
 const HANDLERS = join(import.meta.dirname, 'handlers.js');
@@ -132,6 +131,7 @@ export function startCli(t: Test, args: readonly string[], options: CliOptions =
       ...options.env,
     },
   });
+
   let stdout = '';
   let stderr = '';
   child.stdout?.setEncoding('utf8').on('data', (text: string) => {
@@ -143,6 +143,7 @@ export function startCli(t: Test, args: readonly string[], options: CliOptions =
   child.stdin?.on('error', () => {});
   child.stdin?.end(options.input ?? '');
   for (const file of files) if (file !== null) closeSync(file);
+
   t.teardown(() => {
     child.kill('SIGKILL');
   });
@@ -157,6 +158,19 @@ export const cli = (
   args: readonly string[],
   options: CliOptions = {},
 ): Promise<CliResult> => startCli(t, args, options).done;
+
+/** Waits for the command's result, with a timeout. */
+export async function waitForExit(what: string, call: CliCall): Promise<CliResult> {
+  let ended: CliResult | null = null;
+  void call.done.then((result) => {
+    ended = result;
+  });
+  return waitFor(
+    what,
+    () => ended,
+    () => call.stdout() + call.stderr(),
+  );
+}
 
 export function isAlive(pid: number): boolean {
   try {
@@ -174,7 +188,9 @@ export function isAlive(pid: number): boolean {
 export class TestCluster {
   readonly local: LocalCluster;
   readonly client: QuorateClient;
+  /** For `verdict`: a test adds the id of each task whose submit has succeeded. */
   readonly acknowledged = new Set<string>();
+  /** For `verdict`: the digest that each task must return, by its id. */
   readonly expected = new Map<string, string | null>();
   readonly #journal: string;
   readonly #t: Test;
@@ -221,6 +237,7 @@ export class TestCluster {
       workerArgs: ['--handlers', HANDLERS, ...(options.workerArgs ?? [])],
       env: { QUORATE_TEST_JOURNAL: journal, ...options.env },
     });
+
     const cluster = new TestCluster(t, local, journal);
     for (const address of local.addresses) clusters.set(address, local);
     t.teardown(async () => {
@@ -261,6 +278,7 @@ export class TestCluster {
   async restart(serverId: number, withinMs = WAIT_MS): Promise<void> {
     await this.local.startManager(serverId).ready;
     const { revision } = await waitFor('a leader', () => this.local.view());
+
     let last = 'it never answered';
     await waitFor(
       `manager ${serverId} to catch up with revision ${revision}`,

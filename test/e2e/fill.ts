@@ -18,6 +18,7 @@ export async function submitUntil(
 ): Promise<string[]> {
   const ids: string[] = [];
   let count = 0;
+
   const submitAll = async (): Promise<void> => {
     let task: TaskRequest | null = null;
     for (;;) {
@@ -33,6 +34,7 @@ export async function submitUntil(
       }
     }
   };
+
   await Promise.all(Array.from({ length: atOnce }, submitAll));
   return ids;
 }

@@ -28,6 +28,7 @@ export async function fetchWith(
     agent: false,
     headers: { ...(token === undefined ? {} : { authorization: bearer(token) }), ...headers },
   };
+
   const response = await new Promise<IncomingMessage>((resolve, reject) =>
     request(url, options as RequestOptions, resolve)
       .on('error', reject)

@@ -61,6 +61,7 @@ async function send(address: string, url: string, options: SendOptions): Promise
     agent: false,
     headers: { host, ...options.headers },
   };
+
   const response = await new Promise<IncomingMessage>((resolve, reject) =>
     request(url, all, resolve).on('error', reject).end(options.body),
   );
@@ -98,6 +99,7 @@ export async function startPebble(
   const taken = new Set<number>();
   const take = async (): Promise<string> => `${host}:${await freePort(taken, null)}`;
   const [api, management, dns, records] = [await take(), await take(), await take(), await take()];
+
   let log = '';
   const start = (program: string, ...args: string[]): void => {
     // By default, Pebble delays its validations and rejects some nonces, both at random.
@@ -109,6 +111,7 @@ export async function startPebble(
       });
     t.teardown(() => void child.kill('SIGKILL'));
   };
+
   const config = join(folder, `${api}.json`);
   const pebble = {
     listenAddress: api,
@@ -125,12 +128,14 @@ export async function startPebble(
     ...[`-dns01=${dns}`, `-management=${records}`, `-defaultIPv4=${node.address}`],
     ...['-defaultIPv6=', '-http01=', '-https01=', '-tlsalpn01='],
   );
+
   const trust = { ca: readFileSync(join(folder, 'api.pem')) };
   const root = await waitFor(
     'Pebble',
     () => send(host, `https://${management}/roots/0`, trust).catch(() => null),
     () => log,
   );
+
   return {
     url: `https://${api}/dir`,
     countOrders: () => log.match(/Added order/g)?.length ?? 0,
@@ -184,6 +189,7 @@ export async function prepareHttps(
     startPebble(t, node, folder),
     addImage(node.engine.env, folder),
   ]);
+
   mkdirSync(join(folder, 'lib/node_modules'), { recursive: true });
   symlinkSync(packageRoot(), join(folder, 'lib/node_modules/quorate'));
   const terminal = new Terminal(t, {
@@ -192,6 +198,7 @@ export async function prepareHttps(
     QUORATE_TOKEN: credentials.token,
     ACME_SERVER: pebble.url,
   });
+
   const [variables = '', ...commands] = TRAEFIK_SCRIPT.trim().split('\n');
   /** Runs lines of a shell after the guide's `export`. Rejects with the output if one fails. */
   const run = (...lines: string[]): Promise<string> => {

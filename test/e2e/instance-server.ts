@@ -11,6 +11,7 @@ const WARM_UP_SECONDS = 1;
 
 process.stdout.write(`version ${VERSION} starts\n`);
 if (VERSION === 'exits') throw new Error('DATABASE_URL is not set');
+
 createServer((request, response) => {
   const { url, headers } = request;
   if (url === '/upload')

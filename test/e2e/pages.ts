@@ -82,6 +82,7 @@ export class Terminal {
     const variables = /^(\w+=(\$\(.*?\)|\S*) )*/.exec(command)?.[0] ?? '';
     const program = command.slice(variables.length);
     const ready = SERVERS.find(([pattern]) => pattern.test(program))?.[1];
+
     const child = spawn('bash', ['-o', 'pipefail', '-c', `${variables}exec ${program}`], {
       cwd,
       env: this.#env,
@@ -92,6 +93,7 @@ export class Terminal {
       child[stream].setEncoding('utf8').on('data', (text: string) => {
         output[stream] += text;
       });
+
     let hasEnded = false;
     const ended = new Promise((resolve) => child.once('close', resolve)).then(() => {
       hasEnded = true;
@@ -100,6 +102,7 @@ export class Terminal {
       child.kill('SIGTERM');
       return ended;
     });
+
     const seen = (): string => output.stdout + output.stderr;
     await waitFor(command, () => hasEnded || ready?.test(output.stdout), seen);
     if (hasEnded && (ready !== undefined || child.exitCode !== 0))

@@ -10,7 +10,7 @@ import { type Credentials, fetchWith } from './http.js';
 export interface FaultProxy {
   readonly address: string;
   /** The requests received so far, such as `POST /v1/tasks`. */
-  readonly came: readonly string[];
+  readonly received: readonly string[];
   /** Holds back matching requests. */
   hold(call: RegExp): void;
   /** Forwards matching requests, but holds back their responses. */
@@ -28,7 +28,7 @@ export async function startProxy(
   manager: string,
   credentials: Credentials = {},
 ): Promise<FaultProxy> {
-  const came: string[] = [];
+  const received: string[] = [];
   let held: { readonly call: RegExp | null; readonly answer: RegExp | null } = {
     call: null,
     answer: null,
@@ -42,12 +42,16 @@ export async function startProxy(
       open = resolve;
     });
   };
+
   const server = createServer(async (incoming, outgoing) => {
     const call = `${incoming.method} ${incoming.url}`;
-    const { held: now, until } = { held, until: opened };
+    // A request follows the rules that were in force when it arrived.
+    const heldAtArrival = held;
+    const released = opened;
     const body = await getText(incoming);
-    came.push(call);
-    if (now.call?.test(call) === true) await until;
+    received.push(call);
+    if (heldAtArrival.call?.test(call) === true) await released;
+
     const { host: _, 'content-length': __, ...headers } = incoming.headers;
     try {
       const response = await fetchWith(credentials, manager + incoming.url, {
@@ -63,7 +67,7 @@ export async function startProxy(
         outgoing.destroy();
         return;
       }
-      if (now.answer?.test(call) === true) await until;
+      if (heldAtArrival.answer?.test(call) === true) await released;
       outgoing
         .writeHead(response.status, {
           'content-type': response.headers.get('content-type') ?? 'application/json',
@@ -73,15 +77,17 @@ export async function startProxy(
       outgoing.destroy();
     }
   });
+
   await new Promise<void>((resolve) => server.listen(0, '127.0.0.1', resolve));
   t.teardown(() => {
     open();
     server.closeAllConnections();
     server.close();
   });
+
   const proxy: FaultProxy = {
     address: `http://127.0.0.1:${(server.address() as AddressInfo).port}`,
-    came,
+    received,
     hold: (call) => hold({ call, answer: null }),
     holdAnswers: (response) => hold({ call: null, answer: response }),
     dropResponse: (call, meanwhile = async () => {}) => {

@@ -20,10 +20,10 @@ export function getCommands(section: string, names: Readonly<Record<string, stri
       .split(' ');
     if (words.shift() !== 'quorate')
       throw new Error(`${section}: ${line} is not a quorate command`);
-    return words.flatMap((word, at) => {
-      const isLeftOut = (each: string | undefined): boolean =>
-        each !== undefined && /^[A-Z:]{2,}$/.test(each) && names[each] === undefined;
-      return isLeftOut(word) || (word.startsWith('--') && isLeftOut(words[at + 1]))
+    return words.flatMap((word, index) => {
+      const isLeftOut = (candidate: string | undefined): boolean =>
+        candidate !== undefined && /^[A-Z:]{2,}$/.test(candidate) && names[candidate] === undefined;
+      return isLeftOut(word) || (word.startsWith('--') && isLeftOut(words[index + 1]))
         ? []
         : [names[word] ?? word];
     });

@@ -44,6 +44,7 @@ export async function startTraefik(
   const taken = new Set<number>();
   const [web, own] = [await freePort(taken, null), await freePort(taken, null)];
   const read = (name: string): string => readFileSync(join(folder, name), 'utf8').trim();
+
   const { global, api, providers, entryPoints } = parse(
     readShipped('static.yml')
       .replaceAll('127.0.0.2:7100', `127.0.0.1:${own}`)
@@ -61,6 +62,7 @@ export async function startTraefik(
   };
   writeFileSync(join(folder, 'static.yml'), JSON.stringify(config));
   writeFileSync(join(folder, 'dynamic.yml'), readShipped('dynamic.yml'));
+
   const traefik = spawn('traefik', ['--configFile=static.yml'], {
     cwd: folder,
     stdio: 'ignore',

@@ -33,6 +33,7 @@ for (;;) {
     onBlocked: () => console.log(`blocked ${++blocks}`),
   });
   console.log('ready');
+
   const error = (await agent.failed) as NodeJS.ErrnoException;
   console.log(`failed ${error.code}, exit code ${process.exitCode}`);
   await once(process.stdin, 'data');

@@ -1,4 +1,7 @@
-/** What deployments and bundlers do to an application that runs. */
+/**
+ * An embedded agent must survive what deployments and bundlers do to a running application: they
+ * delete its package, reinstall its dependencies, and load several copies of Quorate.
+ */
 import { spawnSync } from 'node:child_process';
 import { once } from 'node:events';
 import {
@@ -27,7 +30,7 @@ import { temporary, waitFor } from '../cluster.js';
 
 t.setTimeout(600_000);
 
-/** Returns the folder of the bundle in a copy of the package. */
+/** Copies the package, and returns the folder of the copy's bundle. */
 function install(t: Test): string {
   const root = temporary(t);
   mkdirSync(join(root, 'dist'));
@@ -37,6 +40,7 @@ function install(t: Test): string {
   return join(root, 'dist/lib');
 }
 
+/** Starts an agent from the bundle in the folder `lib`. */
 async function start(t: Test, lib: string, options: AgentOptions) {
   const copy: { startAgent: typeof startAgent } = createRequire(lib)(join(lib, 'agent.cjs'));
   const agent = await copy.startAgent({ logger: silentLogger, ...options });
@@ -44,7 +48,7 @@ async function start(t: Test, lib: string, options: AgentOptions) {
   return agent;
 }
 
-/** The next agent then joins as if it were in another process. */
+/** Hides the running agents, so that the next agent joins as if it were in another process. */
 function forgetAgents(): void {
   for (const key of Object.getOwnPropertySymbols(globalThis))
     if (key.description?.startsWith('quorate.agents.')) Reflect.deleteProperty(globalThis, key);
@@ -54,6 +58,7 @@ t.test('agents outlive the files of their package, but not their directory', asy
   const dataDir = join(temporary(t), 'data');
   const warnings: string[] = [];
   const logger = { info() {}, error() {}, warn: (text: string) => warnings.push(text) };
+  /** Starts an agent from a new copy of the package, and then deletes that copy. */
   const deploy = async (manager = {}) => {
     const lib = install(t);
     forgetAgents();
@@ -63,9 +68,11 @@ t.test('agents outlive the files of their package, but not their directory', asy
     rmSync(lib, { recursive: true });
     return agent;
   };
+
   const first = await deploy();
   const second = await deploy();
   t.match(await first.metrics(), /^quorate_tasks/m);
+
   await first.close();
   t.equal(await second.client.run('one', null), 1);
 
@@ -74,6 +81,7 @@ t.test('agents outlive the files of their package, but not their directory', asy
     warnings.filter((text) => text.includes('other options')),
     [/: lease\./],
   );
+
   rmSync(dataDir, { recursive: true, maxRetries: 5 });
   for (const { failed } of [second, third])
     t.match(await failed, { code: 'storageWriteFailed', message: /was deleted or moved/ });
@@ -86,6 +94,7 @@ t.test('an agent finds its dependencies after they were moved or installed again
   const errors: string[] = [];
   const logger = { info() {}, warn() {}, error: (text: string) => errors.push(text) };
   const first = await start(t, old, { dataDir, logger });
+
   rmSync(join(old, '../../node_modules'));
   const metrics = first.metrics();
   forgetAgents();
@@ -100,6 +109,7 @@ t.test('an agent finds its dependencies after they were moved or installed again
   const client = new QuorateClient({ managers: [second.address], token: second.token });
   t.teardown(() => client.close());
   const listing = Promise.resolve(client.queues.list());
+
   await waitFor(
     'the failure',
     () => errors.some((text) => text.includes('HTTP server')),
@@ -120,6 +130,7 @@ t.test('a worker has loaded its Perl programs and its Docker client when it star
       const late = fs.readdirSync('.').filter((name) => /(docker|tar-stream)[.]|pl.json$/.test(name));
       console.log(late.length >= 2, late.filter((name) => !require.cache[path.resolve(name)]));
     }));`;
+
   const options = {
     cwd: join(packageRoot(), 'dist/lib'),
     encoding: 'utf8',
@@ -139,6 +150,7 @@ t.test('a client asks for its CA after the files of its package are gone', async
     id: 'a'.repeat(8),
     secret: 'a'.repeat(SECRET_LENGTH),
   });
+
   let hasConnected = false;
   const server = createServer((socket) => {
     socket.destroy();
@@ -148,19 +160,21 @@ t.test('a client asks for its CA after the files of its package are gone', async
   t.teardown(() => server.close());
   await once(server, 'listening');
   const { port } = server.address() as AddressInfo;
+
   const client = new copy.QuorateClient({ managers: [`https://127.0.0.1:${port}`], token });
   t.teardown(() => client.close());
   await t.rejects(client.submit('one', null), /closed/);
   t.ok(hasConnected);
 });
 
-t.test('backups and retention stay until an agent gives others', async (t) => {
+t.test('the settings of backups and retention persist until an agent changes them', async (t) => {
   const home = realpathSync(temporary(t));
   const [dataDir, backupTo] = [join(home, 'data'), join(home, 'backups')];
   const open = (manager = {}) => {
     forgetAgents();
     return start(t, join(packageRoot(), 'dist/lib'), { dataDir, manager });
   };
+
   const old = await open({ taskRetention: '30d' });
   const script = await open();
   await (await open({ backupEvery: '1s', backupTo })).close();
@@ -171,9 +185,11 @@ t.test('backups and retention stay until an agent gives others', async (t) => {
   );
   await script.close();
 
+  // A copy of the directory inherits the retention, but not the backups.
   const copy = join(home, 'copy');
   cpSync(join(dataDir, 'agent/options.json'), join(copy, 'agent/options.json'));
   t.same(new StoredFlags({}).merge(copy), { taskRetention: '30d' });
+
   await (await open({ backupEvery: false, taskRetention: '9d' })).close();
   t.same(new StoredFlags({}).merge(dataDir), { taskRetention: '9d' });
 });
@@ -186,19 +202,22 @@ t.test('the threads of replaced handlers end, and start again when they are need
     const options = { dataDir: join(home, 'data'), handlers: pathToFileURL(file) };
     return start(t, join(packageRoot(), 'dist/lib'), options);
   };
+
   let ended = 0;
   process.on('worker', (thread) => thread.once('exit', () => ended++));
+
   const first = await edit(1);
   const second = await edit(2);
   await waitFor('the end of the first thread', () => ended === 1);
   t.equal(await first.client.run('version', null), 2);
+
   await second.close();
   t.equal(await first.client.run('version', null), 1);
 });
 
-t.test('workers of two copies of the package act as those of one', async (t) => {
+t.test('workers of two copies of the package handle errors and signals together', async (t) => {
   const libs = JSON.stringify([install(t), join(packageRoot(), 'dist/lib')]);
-  const run = (last: string) => {
+  const run = (lastStatement: string) => {
     const script = `
       for (const lib of ${libs}) {
         const { Worker } = require(lib + '/worker.cjs');
@@ -206,10 +225,11 @@ t.test('workers of two copies of the package act as those of one', async (t) => 
         worker.start().catch(() => {});
         worker.close = async () => console.log('closed');
       }
-      setImmediate(() => { ${last} });`;
+      setImmediate(() => { ${lastStatement} });`;
     const options = { encoding: 'utf8', timeout: 60_000, killSignal: 'SIGKILL' } as const;
     return spawnSync(process.execPath, ['-e', script], options);
   };
+
   t.match(run('throw new Error("of the application")'), {
     status: 1,
     stderr: /of the application/,
@@ -222,10 +242,10 @@ t.test(
   async (t) => {
     const lib = join(packageRoot(), 'dist/lib');
     const dataDir = join(temporary(t), 'data');
-    const run = (first: string) => {
+    const run = (prelude: string) => {
       const script = `
       let agent;
-      ${first}
+      ${prelude}
       async function signals() {
         // It returns only when the worker has begun to close.
         const { worker } = agent, { close } = worker;
@@ -248,15 +268,18 @@ t.test(
       } as const;
       return spawnSync(process.execPath, ['-e', script, dataDir], options);
     };
+
     const plain = run('');
     t.equal(plain.signal, 'SIGTERM');
-    const own = run(`process.once('SIGTERM', async () => {
+
+    const withOwnHandler = run(`process.once('SIGTERM', async () => {
     console.log(await agent.client.run('echo', 'still works'));
     await agent.close();
   });`);
-    t.same([own.status, own.stdout], [0, 'still works\n']);
+    t.same([withOwnHandler.status, withOwnHandler.stdout], [0, 'still works\n']);
+
     const { client } = await start(t, lib, { dataDir });
-    for (const { pid } of [plain, own])
+    for (const { pid } of [plain, withOwnHandler])
       t.equal((await client.waitFor(`p${pid}`)).state, 'succeeded');
   },
 );

@@ -29,6 +29,7 @@ const handlers = {
   },
 };
 
+/** Starts an agent. Its `append` adds text to a file in a volume, and returns the whole file. */
 async function start(t: Test, dataDir: string, options: Partial<AgentOptions> = {}) {
   const signal = AbortSignal.timeout(WAIT_MS);
   const agent = await startAgent({
@@ -45,6 +46,7 @@ async function start(t: Test, dataDir: string, options: Partial<AgentOptions> = 
   return { ...agent, append };
 }
 
+/** Mounts a file system on a new directory, and returns the directory. */
 function mount(name: string, ...args: string[]): string {
   const directory = join(process.env['DISKS_IN'] as string, name);
   fs.mkdirSync(directory);
@@ -59,9 +61,11 @@ t.test('Git takes nothing from a data directory or from its volumes', async (t) 
   fs.mkdirSync(dataDir);
   for (const name of ['.gitkeep', '.DS_Store', '.gitignore'])
     fs.writeFileSync(join(dataDir, name), '');
+
   const agent = await start(t, dataDir);
   t.same(fs.readdirSync(project), ['data'], 'without volumes, nothing lies beside it');
   await agent.append('a');
+
   await terminal.run('quorate init --data-dir prepared', project);
   await terminal.run('git init --quiet', project);
   t.equal(await terminal.run('git add --dry-run .', project), "add 'data/.gitkeep'\n");
@@ -77,9 +81,11 @@ t.test('volumes leave the data directory, and outlive it', async (t) => {
     await terminal.run('quorate resume --managers data');
     return agent.append(text).finally(() => agent.close());
   };
+
   await t.rejects(start(t, at('data'), { worker: { volumes: at('data/mine') } }), {
     code: 'invalidConfig',
   });
+
   const first = await start(t, at('data'), { worker: { volumes: at('data/volumes') } });
   await first.append('a');
   await terminal.run('quorate backup backup --managers data');
@@ -96,6 +102,7 @@ t.test('volumes leave the data directory, and outlive it', async (t) => {
     /quorate agent --data-dir \S+ --name a /,
   );
   t.equal(await appendOnce('b'), 'ab');
+
   fs.rmSync(at('data'), { recursive: true });
   await restore('--data-dir data');
   t.equal(await appendOnce('c'), 'abc');
@@ -107,6 +114,7 @@ t.test('volumes stay on the disk of the data directory', MOUNTS, async (t) => {
   const link = join(temporary(t), 'link');
   fs.symlinkSync(join(disk, 'data'), link);
   t.equal(findVolumesDir(link), join(disk, 'data-volumes'));
+
   const bound = mount('only disk/bound', '--bind', join(disk, 'data'));
   t.equal(findVolumesDir(bound), join(bound, 'volumes'));
 
@@ -114,15 +122,20 @@ t.test('volumes stay on the disk of the data directory', MOUNTS, async (t) => {
   const agent = await start(t, bound);
   await agent.append('a');
   await agent.close();
+
   await terminal.run(`quorate backup backup --data-dir '${bound}'`);
   await terminal.run(`quorate restore backup --take-over --replace --name a --data-dir '${bound}'`);
+
   const restored = await start(t, bound);
   await terminal.run(`quorate resume --managers '${bound}'`);
   t.equal(await restored.append('b'), 'ab');
   t.same(fs.readdirSync(disk).sort(), ['bound', 'data']);
 });
 
-/** Starts joining-app.ts as in a container: only it has `dataDir` at `options.dataDir`. */
+/**
+ * Starts joining-app.ts in its own namespaces, as in a container. Inside, `dataDir` is mounted at
+ * `options.dataDir`.
+ */
 async function startContained(t: Test, dataDir: string, options: AgentOptions) {
   fs.mkdirSync(options.dataDir, { recursive: true });
   const child = spawn(
@@ -137,6 +150,7 @@ async function startContained(t: Test, dataDir: string, options: AgentOptions) {
   );
   t.teardown(() => child.kill('SIGKILL'));
   await once(child, 'message');
+
   const ask = async (name: keyof Commands) => child.send(name) && (await once(child, 'message'))[0];
   t.same(await ask('node'), { value: 'a' });
   return { child, ask };
@@ -148,11 +162,13 @@ t.test('a directory works at a second path, from another container', MOUNTS, asy
   fs.mkdirSync(dataDir);
   const manager = { backupEvery: '1s', backupTo };
   const first = await startContained(t, dataDir, { dataDir: temporary(t), manager });
+
   t.match(await terminal.run('quorate status'), /leader/);
   t.match(await terminal.run('quorate run --managers ./data --handler echo --input 42'), /42/);
 
   const joined = await start(t, dataDir);
   t.equal(await joined.append('a'), 'a');
+
   await first.ask('close');
   const backups = fs.readdirSync(backupTo);
   t.equal(await joined.append('b'), 'ab');
@@ -171,9 +187,12 @@ t.test('the port of an agent in another container must belong to its user', MOUN
   const listen = `127.0.0.1:${await freePort(new Set(), null)}`;
   const { child } = await startContained(t, dataDir, { dataDir: temporary(t), listen });
   t.equal(isServing(dataDir), true);
+
+  // 65534 is the user nobody.
   fs.chownSync(getAgentFolder(dataDir), 65_534, 65_534);
   t.equal(isServing(dataDir), false);
   fs.chownSync(getAgentFolder(dataDir), 0, 0);
+
   child.kill('SIGKILL');
   await waitFor('the end of the agent', () => !isServing(dataDir));
 });
@@ -187,10 +206,13 @@ t.test(
     execFileSync('mkfs.ext4', ['-q', '-m', '0', '-b', '4096', image, '300M']);
     const disk = mount('full', '-o', 'loop', image);
     const dataDir = join(disk, 'data');
+
     const first = await start(t, dataDir);
     await first.append('a');
     await waitFor('the reserve', () => fs.existsSync(join(dataDir, 'reserve')));
     await first.close();
+
+    // Fill the disk until not even a directory fits.
     const other = join(disk, 'other');
     spawnSync('fallocate', ['--length', '300M', other]);
     t.throws(

@@ -1,4 +1,4 @@
-/** The manager of an agent stops only for its own faults. */
+/** The manager of an agent keeps running when handlers crash and when tokens are revoked. */
 import { existsSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { type AgentAccess, readAccess } from '../../../src/agent/files.js';
@@ -14,6 +14,7 @@ import { Terminal } from '../pages.js';
 
 t.setTimeout(600_000);
 
+/** A module of handlers that misbehave. It fails to load while the file `broken` exists. */
 const HANDLERS = `
 import { existsSync, writeFileSync } from 'node:fs';
 if (existsSync('broken')) throw new Error('the database is down');
@@ -27,6 +28,7 @@ export default {
 };`;
 
 const idOf = (token: string | undefined): string => parseToken(token ?? '')?.id as string;
+/** Whether a process is gone, or is a zombie. */
 const hasEnded = (pid: unknown): boolean => /^$|\) Z /.test(tryReadFile(`/proc/${pid}/stat`) ?? '');
 
 function connect(t: Test, { address, token }: AgentAccess): QuorateClient {
@@ -39,9 +41,11 @@ t.test('handlers end only their own process, which does not outlive its agent', 
   const terminal = new Terminal(t, { NODE_OPTIONS: '--max-old-space-size=200' });
   const at = (name: string): string => join(terminal.home, name);
   const command = `quorate agent --data-dir data --json --allow handlers --handlers jobs.mjs --listen 127.0.0.1:${await freePort(new Set(), null)}`;
+
   writeFileSync(at('jobs.mjs'), HANDLERS);
   writeFileSync(at('broken'), '');
   await t.rejects(terminal.run(command), /exited with 2:.*\[invalidHandlers\].*database is down/s);
+
   rmSync(at('broken'));
   const { pid } = JSON.parse(await terminal.run(command));
   const { address, token } = readAccess(at('data')) as AgentAccess;
@@ -51,14 +55,17 @@ t.test('handlers end only their own process, which does not outlive its agent', 
   });
   const client = connect(t, { address, token: created.token });
   const { term } = await client.cluster.getLeader();
+
   for (const name of ['leaks', 'exits']) {
     const { id } = await client.submit(name, null, { maxAttempts: 1, backoff: { delay: 0 } });
     t.equal((await client.waitFor(id)).state, 'failed', name);
   }
-  const worker = await client.run('pid', null);
+
+  const workerPid = await client.run('pid', null);
   t.same([hasEnded(pid), (await client.cluster.getLeader()).term], [false, term]);
-  process.kill(worker as number, 'SIGTERM');
-  t.equal(await client.run('pid', null), worker, 'only its agent stops the worker');
+
+  process.kill(workerPid as number, 'SIGTERM');
+  t.equal(await client.run('pid', null), workerPid, 'only its agent stops the worker');
 
   await client.tokens.revoke(idOf(token));
   await waitFor('a new token', () => readAccess(at('data'))?.token !== token);
@@ -67,95 +74,105 @@ t.test('handlers end only their own process, which does not outlive its agent', 
   await client.submit('blocks', null);
   await waitFor('the handler', () => existsSync(at('blocked')));
   process.kill(pid, 'SIGKILL');
-  await waitFor('the end of its worker', () => hasEnded(worker));
+  await waitFor('the end of its worker', () => hasEnded(workerPid));
 });
 
-t.test('three agents keep voting through revocations, and removal revokes', async (t) => {
-  const terminal = new Terminal(t);
-  const at = (name: string): string => join(terminal.home, name);
-  const port = await freePort(new Set(), null);
-  const initialCluster = ['a', 'b', 'c'].map(
-    (name, index) => `${name}=127.${process.pid % 250}.2.${index + 1}:${port}`,
-  );
-  await terminal.run('quorate init --data-dir a --out admin-token');
-  const token = readFileSync(at('admin-token'), 'utf8').trim();
-  let release: (() => void) | undefined;
-  const hold = () =>
-    new Promise<void>((resolve) => {
-      release = resolve;
+t.test(
+  'three agents keep voting through revocations, and a removed agent loses its token',
+  async (t) => {
+    const terminal = new Terminal(t);
+    const at = (name: string): string => join(terminal.home, name);
+    const port = await freePort(new Set(), null);
+    const initialCluster = ['a', 'b', 'c'].map(
+      (name, index) => `${name}=127.${process.pid % 250}.2.${index + 1}:${port}`,
+    );
+    await terminal.run('quorate init --data-dir a --out admin-token');
+    const token = readFileSync(at('admin-token'), 'utf8').trim();
+
+    let release: (() => void) | undefined;
+    const hold = () =>
+      new Promise<void>((resolve) => {
+        release = resolve;
+      });
+    const start = async (name: string, credentials = {}) => {
+      const handlers = { [name]: () => name, [`hold-${name}`]: hold };
+      const agent = await startAgent({
+        dataDir: at(name),
+        name,
+        initialCluster,
+        handlers,
+        manager: { lease: '60s' },
+        logger: silentLogger,
+        ...credentials,
+      });
+      t.teardown(() => agent.close());
+      return agent;
+    };
+
+    const a = await start('a', { token });
+    let b = await start('b', { token });
+    const admin = connect(t, { address: a.address, token });
+    const listAgentTokens = async () =>
+      (await admin.tokens.list()).filter(({ name }) => name.startsWith('agent-'));
+
+    t.comment('an agent whose handlers cannot be loaded votes, and tries again');
+    writeFileSync(at('jobs.mjs'), HANDLERS);
+    writeFileSync(at('broken'), '');
+    const { pid } = JSON.parse(
+      await terminal.run(
+        `quorate agent --name c --lease 60s --data-dir c --json --allow handlers --handlers jobs.mjs --token-file admin-token --initial-cluster ${initialCluster}`,
+      ),
+    );
+    await waitFor('three voters', async () =>
+      (await admin.managers.list()).every(({ role }) => /leader|follower/.test(role)),
+    );
+    rmSync(at('broken'));
+    const workerPid = await admin.run('pid', null);
+
+    t.comment('all tokens are revoked, one of them while its agent is stopped');
+    await b.close();
+    const held = await admin.submit('hold-a', null);
+    await waitFor('the handler', () => release !== undefined);
+
+    const readKeys = () =>
+      ['a', 'c'].map((name) => readFileSync(at(`${name}/agent/keys.json`), 'utf8'));
+    const revokedKeys = readKeys();
+    const revoked = a.token;
+    for (const { id } of await listAgentTokens()) await admin.tokens.revoke(id);
+
+    b = await start('b');
+    await waitFor('new certificates', () =>
+      readKeys().every((keys) => !revokedKeys.includes(keys)),
+    );
+    t.not(a.token, revoked);
+
+    release?.();
+    t.match((await admin.waitFor(held.id)).attempts, [{ outcome: 'succeeded' }]);
+    await t.rejects(connect(t, { address: a.address, token: revoked }).tokens.whoAmI(), {
+      code: 'tokenInvalid',
     });
-  const start = async (name: string, credentials = {}) => {
-    const handlers = { [name]: () => name, [`hold-${name}`]: hold };
-    const agent = await startAgent({
-      dataDir: at(name),
-      name,
-      initialCluster,
-      handlers,
-      manager: { lease: '60s' },
-      logger: silentLogger,
-      ...credentials,
-    });
-    t.teardown(() => agent.close());
-    return agent;
-  };
-  const a = await start('a', { token });
-  let b = await start('b', { token });
-  const admin = connect(t, { address: a.address, token });
-  const listAgentTokens = async () =>
-    (await admin.tokens.list()).filter(({ name }) => name.startsWith('agent-'));
+    t.same(
+      [
+        await a.client.run('b', undefined),
+        await b.client.run('a', undefined),
+        await admin.run('pid', null),
+      ],
+      ['b', 'a', workerPid],
+    );
 
-  t.comment('an agent whose handlers cannot be loaded votes, and tries again');
-  writeFileSync(at('jobs.mjs'), HANDLERS);
-  writeFileSync(at('broken'), '');
-  const { pid } = JSON.parse(
-    await terminal.run(
-      `quorate agent --name c --lease 60s --data-dir c --json --allow handlers --handlers jobs.mjs --token-file admin-token --initial-cluster ${initialCluster}`,
-    ),
-  );
-  await waitFor('three voters', async () =>
-    (await admin.managers.list()).every(({ role }) => /leader|follower/.test(role)),
-  );
-  rmSync(at('broken'));
-  const worker = await admin.run('pid', null);
+    t.comment('an agent that has lost its files keeps its node, and its old token ends');
+    await b.close();
+    rmSync(at('b/agent'), { recursive: true });
+    b = await start('b');
+    t.same((await admin.nodes.list()).map(({ id }) => id).sort(), ['a', 'b', 'c']);
+    t.equal((await listAgentTokens()).length, 3);
 
-  t.comment('all tokens are revoked, one of them while its agent is stopped');
-  await b.close();
-  const held = await admin.submit('hold-a', null);
-  await waitFor('the handler', () => release !== undefined);
-  const readKeys = () =>
-    ['a', 'c'].map((name) => readFileSync(at(`${name}/agent/keys.json`), 'utf8'));
-  const revokedKeys = readKeys();
-  const revoked = a.token;
-  for (const { id } of await listAgentTokens()) await admin.tokens.revoke(id);
-  b = await start('b');
-  await waitFor('new certificates', () => readKeys().every((keys) => !revokedKeys.includes(keys)));
-  t.not(a.token, revoked);
-  release?.();
-  t.match((await admin.waitFor(held.id)).attempts, [{ outcome: 'succeeded' }]);
-  await t.rejects(connect(t, { address: a.address, token: revoked }).tokens.whoAmI(), {
-    code: 'tokenInvalid',
-  });
-  t.same(
-    [
-      await a.client.run('b', undefined),
-      await b.client.run('a', undefined),
-      await admin.run('pid', null),
-    ],
-    ['b', 'a', worker],
-  );
-
-  t.comment('an agent that has lost its files keeps its node, and its old token ends');
-  await b.close();
-  rmSync(at('b/agent'), { recursive: true });
-  b = await start('b');
-  t.same((await admin.nodes.list()).map(({ id }) => id).sort(), ['a', 'b', 'c']);
-  t.equal((await listAgentTokens()).length, 3);
-
-  t.comment('an agent is removed');
-  const removed = connect(t, { address: a.address, token: readAccess(at('c'))?.token });
-  await removed.tokens.whoAmI();
-  await admin.managers.delete('c');
-  await waitFor('the revocation', async () => (await listAgentTokens()).length === 2);
-  await t.rejects(removed.tokens.whoAmI(), { code: 'tokenInvalid' });
-  await waitFor('the end of both processes', () => hasEnded(pid) && hasEnded(worker));
-});
+    t.comment('an agent is removed');
+    const removed = connect(t, { address: a.address, token: readAccess(at('c'))?.token });
+    await removed.tokens.whoAmI();
+    await admin.managers.delete('c');
+    await waitFor('the revocation', async () => (await listAgentTokens()).length === 2);
+    await t.rejects(removed.tokens.whoAmI(), { code: 'tokenInvalid' });
+    await waitFor('the end of both processes', () => hasEnded(pid) && hasEnded(workerPid));
+  },
+);

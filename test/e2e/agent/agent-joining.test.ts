@@ -34,6 +34,7 @@ function startApp(t: Test, options: AgentOptions) {
   const listening = receive();
   const kill = () => child.kill('SIGKILL') && exited;
   t.teardown(kill);
+
   async function ask<Name extends keyof Commands>(name: Name) {
     await listening;
     child.send(name);
@@ -45,21 +46,26 @@ function startApp(t: Test, options: AgentOptions) {
 }
 type App = ReturnType<typeof startApp>;
 
+/** The pid of the holder, which is the process that runs the directory's manager. */
 const readHolder = (dataDir: string): number =>
   Number.parseInt(readlinkSync(join(dataDir, 'agent/process')), 10);
 
 t.test('processes that share a directory succeed each other under load', async (t) => {
+  // The path is longer than the path of a socket may be.
   const dataDir = join(temporary(t), 'x'.repeat(120));
   const options = { dataDir, name: 'app', manager: { lease: '2s', workerHeartbeat: '400ms' } };
   const apps = new Set([1, 2, 3].map(() => startApp(t, options)));
   const askAll = <Name extends keyof Commands>(name: Name) =>
     Promise.all([...apps].map((app) => app.ask(name)));
   t.same((await askAll('node')).sort(), ['app', 'app-2', 'app-3']);
+
   const { address, token } = readAccess(dataDir) as AgentAccess;
   const client = new QuorateClient({ managers: [address], token });
   t.teardown(() => client.close());
   const append = (text: string) => client.run('append', text, { volumes: [{ name: 'notes' }] });
+
   const acknowledged = new Set<string>();
+  /** Waits until every process has submitted more tasks, and records their ids. */
   const progress = async (): Promise<void> => {
     for (const app of apps) {
       const target = (await app.ask('acknowledged')).length + 6;
@@ -67,16 +73,18 @@ t.test('processes that share a directory succeed each other under load', async (
     }
     for (const id of (await askAll('acknowledged')).flat()) acknowledged.add(id);
   };
+  /** Removes the holder from `apps`, and returns it. */
   const takeHolder = (): App => {
     const holder = [...apps].find(({ child }) => child.pid === readHolder(dataDir)) as App;
     apps.delete(holder);
     return holder;
   };
+
   t.equal(await append('a'), 'a');
   await askAll('startLoad');
   await progress();
 
-  t.comment('kill -9, and the other two race');
+  t.comment('the text ! kills the holder, and the other two processes race to replace it');
   const { exited } = takeHolder();
   const interrupted = append('!');
   await exited;
@@ -112,23 +120,28 @@ t.test('the volumes go to the process that has the handler, but not during a tas
       appendFileSync(join(volumes['notes'] as string, 'file'), 'b');
     },
   });
+
   const worker = { volumes: join(home, 'chosen') };
   const { client, close } = await startAgent({ dataDir, handlers, worker } as AgentOptions);
   t.teardown(() => close());
   await startApp(t, { dataDir }).ask('node');
   const append = (text: string) =>
     client.run('append', text, { ...options, signal: AbortSignal.timeout(60_000) });
+
   t.equal(await append('a'), 'a');
+
   const holding = client.run('hold', null, options);
   await waitFor('the handler', () => finish !== null);
   const appending = append('c');
   await waitFor(
-    'the end of its turn',
+    'the first process to stop offering the volume',
     async () => (await client.volumes.list())[0]?.state === 'missing',
   );
+
   finish?.();
   await holding;
   t.equal(await appending, 'abc');
+
   await client.volumes.delete('notes');
   await waitFor('the deletion', () => !existsSync(join(worker.volumes, 'notes')));
 });
@@ -143,6 +156,7 @@ t.test('a long task keeps only its own volume, which later joins another', async
       }),
     write: (_, { volumes }) => appendFileSync(join(volumes['notes'] as string, 'file'), 'w'),
   });
+
   const { client, close } = await startAgent({ dataDir, handlers } as AgentOptions);
   t.teardown(() => close({ timeout: 0 }));
   const run = (handler: string, ...names: string[]) =>
@@ -151,11 +165,14 @@ t.test('a long task keeps only its own volume, which later joins another', async
       maxAttempts: 1,
       signal: AbortSignal.timeout(60_000),
     });
+
   await run('write', 'notes');
   const holding = run('hold', 'long');
   await waitFor('the handler', () => finish !== null);
+
   await startApp(t, { dataDir }).ask('node');
   t.equal(await run('append', 'notes'), 'wa');
+
   const both = run('append', 'notes', 'long');
   finish?.();
   await holding;
@@ -168,10 +185,12 @@ t.test('an agent with TLS is joined, but not at another address or by another us
   const options = { dataDir, listen, manager: { tls: true } };
   const first = startApp(t, options);
   await first.ask('node');
+
   await t.rejects(startAgent({ dataDir }), { code: 'storageLocked', message: /the same name/ });
   const folder = join(dataDir, 'agent');
   t.equal(statSync(folder).mode & 0o777, 0o700, 'other users cannot reach the lock');
   await t.test('root', { skip: process.getuid?.() !== 0 && 'needs root' }, async (t) => {
+    // 65534 is the user nobody.
     chownSync(folder, 65_534, 65_534);
     await t.rejects(startAgent(options), { code: 'storageLocked', message: /only that user/ });
     chownSync(folder, 0, 0);
@@ -179,11 +198,14 @@ t.test('an agent with TLS is joined, but not at another address or by another us
 
   const agent = await startAgent({ ...options, logger: silentLogger, handlers: { one: () => 1 } });
   t.teardown(() => agent.close());
+
   const { token, client } = agent;
   await client.tokens.create({ name: 'other', role: 'admin' });
-  await client.tokens.revoke(token.split('_')[3] as string);
+  const tokenId = token.split('_')[3] as string;
+  await client.tokens.revoke(tokenId);
   await waitFor('the new token of the first', () => agent.token !== token);
   t.equal(await client.run('one', null), 1);
+
   await first.kill();
   t.equal(await client.run('one', null), 1);
 });
@@ -194,6 +216,7 @@ t.test('within a process, a newer handler replaces the older until it is closed'
   const copy: { startAgent: typeof startAgent } = await import(
     join(packageRoot(), 'dist/lib/agent.js')
   );
+
   let hanging = 0;
   const start = async (version: number, more: Partial<AgentOptions> = {}, from = startAgent) => {
     const handlers = defineHandlers({
@@ -210,9 +233,11 @@ t.test('within a process, a newer handler replaces the older until it is closed'
     t.teardown(() => agent.close());
     return agent;
   };
+
   const failing = t.rejects(start(0, { manager: { lease: '1' } }), { code: 'invalidConfig' });
   const [first, second] = await Promise.all([start(1), start(2, {}, copy.startAgent), failing]);
   t.same([await first.client.run('version', 0), await second.client.run('only1', 0)], [2, 1]);
+
   await t.rejects(start(9, { listen: '127.0.0.1:1' }), { code: 'storageLocked' });
   await t.rejects(start(9, { handlers: { bad: 1 as never } }), { code: 'invalidRequest' });
   await t.rejects(second.close({ timeout: 'soon' }), RangeError);

@@ -21,10 +21,13 @@ t.test(
       t.teardown(() => agent.close());
       return agent;
     };
+
     const agent = await start();
     const client = new QuorateClient({ managers: [agent.address], token: agent.token });
     t.teardown(() => client.close());
     const name = getDefaultNodeId();
+
+    /** Creates a token. The returned function starts a worker with it, and gives its node id. */
     const prepareWorker = async (role: 'worker' | 'admin', tokenName: string) => {
       const { token } = await client.tokens.create({ name: tokenName, role });
       return () => {
@@ -39,16 +42,20 @@ t.test(
         return worker.start().then(() => worker.nodeId);
       };
     };
-    const beside = await prepareWorker('worker', 'beside');
+
+    const startBesideAgent = await prepareWorker('worker', 'beside');
     const early = [
       await prepareWorker('worker', 'early'),
       await prepareWorker('admin', 'early-admin'),
     ];
-    const nodeIds = [await beside()];
+    const nodeIds = [await startBesideAgent()];
+
+    // Two more workers start while the agent is down.
     await agent.close();
-    const waiting = early.map((each) => each());
+    const waiting = early.map((startWorker) => startWorker());
     await start();
     nodeIds.push(...(await Promise.all(waiting)));
+
     for (const id of nodeIds) t.match(id, new RegExp(`^${name}-[0-9a-f]{8}$`));
     const { id } = await client.submit('own', null);
     t.match(await client.waitFor(id), { state: 'succeeded', attempts: [{ nodeId: name }] });

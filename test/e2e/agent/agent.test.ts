@@ -27,6 +27,8 @@ import { BLOCKS, Terminal } from '../pages.js';
 
 t.setTimeout(600_000);
 
+const idOf = (token: string): string => token.split('_')[3] as string;
+
 function connect(t: Test, { address, token }: AgentAccess, options = {}): QuorateClient {
   const client = new QuorateClient({ managers: [address], token, ...options });
   t.teardown(() => client.close());
@@ -38,11 +40,13 @@ function startApp(t: Test, options: AgentOptions) {
   const file = join(import.meta.dirname, 'agent-app.js');
   const child = spawn(process.execPath, [file, JSON.stringify(options)]);
   const exited = once(child, 'close');
+
   let output = '';
   for (const stream of [child.stdout, child.stderr])
     stream.on('data', (text) => {
       output += text;
     });
+
   const kill = (signal: NodeJS.Signals = 'SIGKILL') => {
     child.kill(signal);
     return exited;
@@ -66,6 +70,8 @@ function getListeningPorts(pid: number | undefined): number[] {
       return 'closed meanwhile';
     }
   });
+
+  // Field 1 is the local address, field 3 the state (0A is LISTEN), and field 9 the socket's inode.
   return ['/proc/net/tcp', '/proc/net/tcp6']
     .filter(existsSync)
     .flatMap((table) => readFileSync(table, 'utf8').split('\n'))
@@ -96,12 +102,14 @@ function startLoad(t: Test, dataDirs: readonly string[], run: TaskRequest['run']
       }
     }
   };
+
   const running = submit();
   const stop = () => {
     isStopped = true;
     return running;
   };
   t.teardown(stop);
+
   return {
     progress() {
       const target = acknowledged.length + 8;
@@ -137,6 +145,7 @@ t.test('the contract of the SDK holds on an embedded agent', async (t) => {
   const dataDir = join(temporary(t), 'x'.repeat(120));
   const agent = await startAgent({ dataDir, logger: silentLogger });
   t.teardown(() => agent.close());
+
   let workers = 0;
   await sdkContract(t, {
     createClient: (options) => (options === undefined ? agent.client : connect(t, agent, options)),
@@ -160,10 +169,12 @@ t.test('the contract of the SDK holds on an embedded agent', async (t) => {
 t.test('every end of an embedded agent frees its directory', async (t) => {
   const dataDir = temporary(t);
   const options = { dataDir, logger: silentLogger, handlers: { double: (n: number) => 2 * n } };
+
   const abort = new AbortController();
   const aborted = startAgent({ ...options, signal: abort.signal });
   abort.abort(new Error('not now'));
   await t.rejects(aborted, { message: 'not now' });
+
   await t.rejects(startAgent({ ...options, manager: { lease: '1' } }), { code: 'invalidConfig' });
   await t.rejects(startAgent({ ...options, manager: { insecure: true } }), /unknown option/);
   const missing = new URL('./missing.js', import.meta.url);
@@ -179,9 +190,11 @@ t.test('every end of an embedded agent frees its directory', async (t) => {
 
   const again = await startAgent(options);
   t.same([again.token, (await again.client.getTask('kept')).state], [token, 'succeeded']);
+
   const other = await again.client.tokens.create({ name: 'other', role: 'admin' });
-  await again.client.tokens.revoke(token.split('_')[3] as string);
+  await again.client.tokens.revoke(idOf(token));
   await again.close();
+
   const renewed = await startAgent(options);
   t.teardown(() => renewed.close());
   t.notOk([token, other.token].includes(renewed.token), 'a revoked token is replaced');
@@ -204,32 +217,39 @@ t.test('an embedded agent works without HTTP until another process calls it', as
   });
   t.teardown(() => agent.close());
   const { client, token } = agent;
+
   // The HTTP server replaces the socket when it starts.
   const readSocket = () => statSync(getSocketPath(agent.address) as string).ino;
   const socket = readSocket();
+
   await client.run('blocks', 2 * leaseMs);
-  await client.tokens.revoke(token.split('_')[3] as string);
+
+  await client.tokens.revoke(idOf(token));
   await waitFor('a new token', () => agent.token !== token);
   await client.run('blocks', 0);
+
   const metrics = await agent.metrics();
   t.match(metrics, /^quorate_nodes_lost_total 0$/m, 'a blocked handler loses no node');
   t.match(metrics, /^quorate_task_run_duration_seconds_count 2$/m);
   t.match(metrics, /^quorate_http_connections 0$/m);
   t.notOk(/^(process|nodejs)_/m.test(metrics), "the metrics of the process are the application's");
   t.same([threads.length, readSocket()], [1, socket]);
+
   t.equal((await connect(t, agent).nodes.list()).length, 1);
   t.not(readSocket(), socket);
 });
 
-t.test('an agent bootstraps no cluster where it may not be meant to', async (t) => {
+t.test('an agent refuses to create a cluster if that looks like a mistake', async (t) => {
   const dataDir = temporary(t);
   const [a, b, c] = await allocateAddresses();
   const start = (options: Partial<AgentOptions>) =>
     startAgent({ dataDir, name: 'a', logger: silentLogger, ...options });
   const token = (role: string) => `quorate_${role}_00000000_00000000_${'0'.repeat(40)}`;
+
   await t.rejects(start({ initialCluster: `a=${a},b=${b},c=${c}` }), /quorate init/);
   await t.rejects(start({ token: token('admin') }), /give --initial-cluster/);
   await t.rejects(start({ token: token('manager') }), /role admin/);
+
   const foreign = temporary(t);
   writeFileSync(join(foreign, 'notes.txt'), '');
   await t.rejects(start({ dataDir: foreign }), { code: 'storageOpenFailed' });
@@ -271,12 +291,13 @@ t.test('an embedded agent opens no port, and leaves the process to its owner', a
   app.child.stdin.write('\n');
   t.equal((await client.waitFor((await unanswered).id)).state, 'succeeded');
 
-  t.comment('the command does not join, and a restart after each way to die');
+  t.comment('quorate agent cannot join, and work resumes after SIGTERM and SIGKILL');
   const { pid } = app.child;
   await client.submit('steps', null, { id: 'stepped' });
   await waitFor('the wait', async () => (await client.listCheckpoints('stepped')).length === 2);
   const command = 'quorate agent --data-dir data --allow handlers';
   await t.rejects(terminal.run(command), /is in use by another agent/);
+
   for (const signal of ['SIGTERM', 'SIGKILL'] as const) {
     const begun = join(terminal.home, signal);
     const { id } = await client.submit('hangs', begun, { backoff: { delay: 0 } });
@@ -289,6 +310,7 @@ t.test('an embedded agent opens no port, and leaves the process to its owner', a
     t.equal((await client.waitFor(id)).state, 'succeeded');
   }
   t.equal((await client.nodes.list()).length, 1);
+
   await terminal.run('quorate signal stepped go 7 --managers data');
   t.same((await client.waitFor('stepped')).result?.value, [pid, 7], 'a step outlives its process');
 });
@@ -308,12 +330,14 @@ t.test('three embedded copies survive kill -9 of each in turn', async (t) => {
       manager: { lease: '2s', workerHeartbeat: '400ms' },
       ...credentials,
     });
+
   const apps = [0, 1, 2].map((index) => start(index, { token }));
   await Promise.all(apps.map(({ ready }) => ready()));
   const client = connect(t, readAccess(dataDirs[0] as string) as AgentAccess);
   await untilThreeVote(client);
+
   // From here on, each copy has only its own token.
-  await client.tokens.revoke(token.split('_')[3] as string);
+  await client.tokens.revoke(idOf(token));
   const load = startLoad(t, dataDirs, { type: 'handler', name: 'echo', input: 1 });
   for (const [index, app] of apps.entries()) {
     await load.progress();
@@ -321,6 +345,7 @@ t.test('three embedded copies survive kill -9 of each in turn', async (t) => {
     await load.progress();
     await start(index).ready();
   }
+
   t.same(await load.findFaults(client), []);
   const nodes = await client.nodes.list();
   t.same(nodes.map(({ id }) => id).sort(), ['a0', 'a1', 'a2']);
@@ -339,6 +364,7 @@ t.test('commands wait for an agent that starts, and the last node stops at once'
   const terminal = new Terminal(t, { QUORATE_EXEC_USER: '' });
   const port = await freePort(new Set(), null);
   const starting = startCommand(terminal, `--listen 127.0.0.1:${port} --drain-timeout 1h`);
+
   const registry = join(terminal.home, '.config/quorate/agents');
   await waitFor('its registration', () => existsSync(registry) && readdirSync(registry).length > 0);
   t.equal(await terminal.run('quorate run -- echo hello'), 'hello\n');
@@ -358,6 +384,7 @@ t.test('commands wait for an agent that starts, and the last node stops at once'
   });
   t.teardown(() => other.close());
   await other.start();
+
   const web = {
     command: ['sleep', '3600'],
     ports: ['http'],
@@ -367,11 +394,13 @@ t.test('commands wait for an agent that starts, and the last node stops at once'
   };
   await client.apply({ services: { web } });
   await client.services.waitFor('web', { timeout: WAIT_MS });
+
   const { id } = await client.submit({ run: { type: 'exec', argv: ['sleep', '2'] } });
   // A task that is only assigned may not have reached the worker, which would then release it.
   await waitFor('the start of the task', async () =>
     ['running', 'succeeded'].includes((await client.getTask(id)).state),
   );
+
   await stop('SIGTERM');
   t.strictSame(readdirSync(registry), []);
 
@@ -396,6 +425,7 @@ t.test(
     chmodSync(terminal.home, 0o755);
     const flags = `--listen 127.0.0.1:${await freePort(new Set(), null)}`;
     const run = (script: string) => terminal.run(`quorate run --volume files -- sh -c '${script}'`);
+
     let stop = await startCommand(terminal, flags);
     await run('echo kept > $QUORATE_VOLUME_FILES/note');
     t.equal(await run(`cd ${terminal.home} && ! cd data && echo closed`), 'closed\n');
@@ -404,23 +434,26 @@ t.test(
     stop = await startCommand(terminal, `${flags} --allow handlers`);
     t.equal(existsSync(join(terminal.home, 'data/volumes')), false, 'other flags do not move them');
     await stop('SIGTERM');
+
     await startCommand(terminal, flags);
     t.equal(await run('cat $QUORATE_VOLUME_FILES/note'), 'kept\n');
   },
 );
 
 t.test(
-  'containers outlive the restart of its unit, but not the stop',
+  'containers outlive a restart of the systemd unit, but not its stop',
   { skip: PrivateEngine.missing() ?? false },
   async (t) => {
     const unit = readFileSync(join(packageRoot(), 'deploy/systemd/quorate-agent.service'), 'utf8');
     const signalOf = (name: string) => new RegExp(`^${name}=(.+)$`, 'm').exec(unit)?.[1] as string;
+
     const engine = await PrivateEngine.start();
     t.teardown(() => engine.close());
     const terminal = new Terminal(t, { QUORATE_EXEC_USER: '' });
     const flags = `--listen 127.0.0.1:${await freePort(new Set(), null)} --docker-host ${engine.socket}`;
     let stop = await startCommand(terminal, flags);
     const client = connect(t, readAccess(join(terminal.home, 'data')) as AgentAccess);
+
     const web = {
       image: IMAGE,
       command: ['sleep', '3600'],
@@ -432,6 +465,7 @@ t.test(
     await client.services.waitFor('web', { timeout: WAIT_MS });
     const container = engine.docker('ps', '-q');
     t.match(container, /^\w+\s*$/);
+
     for (const signal of [signalOf('RestartKillSignal'), 'SIGKILL']) {
       await stop(signal);
       t.equal(engine.docker('ps', '-q'), container, `it runs after ${signal}`);
@@ -440,6 +474,7 @@ t.test(
       await client.services.waitFor('web', { timeout: WAIT_MS });
       t.equal(engine.docker('ps', '-aq'), container, 'it is adopted');
     }
+
     await stop(signalOf('KillSignal'));
     t.equal(engine.docker('ps', '-aq'), '');
   },
@@ -461,6 +496,7 @@ t.test(
           .replace(/10\.0\.0\.(\d):7101/g, (_, host) => addresses[host - 1] as string),
       );
     const [first = '', hello = '', ...growing] = commands;
+
     const dataDir = join(terminal.home, 'a1');
     const { pid } = JSON.parse(await terminal.run(`${first} --listen 127.0.0.1:${port} --json`));
     t.equal(await terminal.run(hello), 'hello\n');
@@ -481,6 +517,7 @@ t.test(
     const load = startLoad(t, [dataDir], { type: 'exec', argv: ['true'] });
     await terminal.run('quorate submit --id waits --delay 1h -- true');
     await load.progress();
+
     await terminal.stop();
     const skip = await skipIfDefaultPortsAreTaken();
     await t.test('a command says how to start the stopped agent', { skip }, async (t) => {
@@ -489,10 +526,12 @@ t.test(
         /quorate agent --data-dir/,
       );
     });
+
     for (const command of growing) {
       await terminal.run(command);
       await load.progress();
     }
+
     const access = readAccess(dataDir) as AgentAccess;
     t.equal(access.address, `https://${addresses[0]}`);
     const client = connect(t, access);

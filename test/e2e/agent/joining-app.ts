@@ -42,6 +42,7 @@ const commands = {
         await client.waitFor(id);
       }
     };
+
     load = Promise.all([0, 1, 2].map(call));
   },
   acknowledged: () => acknowledged,

@@ -49,6 +49,7 @@ async function listSubmitted(t: Test, script: string): Promise<string[]> {
       SHOP_TOKEN: local.credentials.token,
     },
   });
+
   return (await client.listTasks())
     .map(({ run }) => run as { name: string; input: { id?: string; args?: unknown[] } })
     .map(({ name, input }) => `${name} ${input.id ?? input.args?.join(' ')}`)
@@ -56,9 +57,11 @@ async function listSubmitted(t: Test, script: string): Promise<string[]> {
 }
 
 t.test('a newsletter whose publisher fails has one mail for each reader', NEEDS, async (t) => {
-  // There are more readers than the publisher takes at once, and an id could not contain the last.
+  // There are more readers than the publisher takes at once. The last address is not valid in an
+  // id.
   const emails = Array.from({ length: 120 }, (_, number) => `reader-${number}@mail.example`);
   emails.push(`zoë o'neil+${'x'.repeat(200)}@mail.example`);
+
   const tasks = await listSubmitted(
     t,
     `
@@ -70,6 +73,7 @@ publish_newsletter.call(1)
 publish_newsletter.call(2)
 `,
   );
+
   const expected = [1, 2].flatMap((number) =>
     emails.map((email) => `bookshop:bookshop.tasks.send_newsletter ${number} ${email}`),
   );

@@ -61,6 +61,7 @@ async function checkEtcd(t: Test): Promise<void> {
   const acknowledged: string[] = [];
   const wasDown = new Set<NetworkNode>();
   let [isUpdating, mostDown, refused] = [true, 0, 0];
+
   const watch = async (): Promise<void> => {
     for (; isUpdating; await sleep(systemClock, POLL_MS)) {
       const replies = await Promise.all(nodes.map((node) => call(node, 'maintenance/status')));
@@ -69,11 +70,13 @@ async function checkEtcd(t: Test): Promise<void> {
       mostDown = Math.max(mostDown, down.length);
     }
   };
+
   // Like a client of etcd, it tries the next member if one fails.
   const put = async (key: string): Promise<boolean> => {
     for (const node of nodes) if (await call(node, 'kv/put', { key })) return true;
     return false;
   };
+
   const write = async (): Promise<void> => {
     for (let count = 0; isUpdating; await sleep(systemClock, POLL_MS)) {
       const key = btoa(`key-${count++}`);
@@ -81,12 +84,14 @@ async function checkEtcd(t: Test): Promise<void> {
       else refused++;
     }
   };
+
   const update = release(2).finally(() => {
     isUpdating = false;
   });
   await Promise.all([update, watch(), write()]);
   t.comment(`${acknowledged.length} writes during the update`);
   t.same({ mostDown, replaced: wasDown.size, refused }, { mostDown: 1, replaced: 3, refused: 0 });
+
   for (const node of nodes) {
     const container = node.engine.docker('ps', '--quiet');
     t.equal(

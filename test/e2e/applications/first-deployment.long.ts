@@ -68,12 +68,14 @@ if (skip || !(await rerunInOwnNetwork(import.meta.filename)))
     const folder = temporary(t);
     const project = join(folder, 'project');
     mkdirSync(project);
+
     writeApiCertificate(folder);
     const [pebble] = await Promise.all([
       startPebble(t, node, folder),
       addImage(node.engine.env, folder),
     ]);
     addNodeImage(node.engine.env, folder);
+
     const config = node.engine.configureRegistry({ you: getSecret('PULL_PASSWORD') });
     const registry = spawn('docker-registry', ['serve', config], { stdio: 'ignore' });
     t.teardown(() => void registry.kill('SIGKILL'));
@@ -86,7 +88,9 @@ if (skip || !(await rerunInOwnNetwork(import.meta.filename)))
     };
     const run = (script: string): Promise<string> => runScript(script, project, env);
     const hasBuildx = spawnSync('docker', ['buildx', 'version'], { env }).status === 0;
-    const type = async (written: string): Promise<void> => {
+
+    /** Runs a command of the guide, adapted to the test's registry. */
+    const runGuideCommand = async (written: string): Promise<void> => {
       const command = written.replaceAll('registry.example', REGISTRY);
       t.comment(command);
       const image = /^docker build .*--tag (\S+)/.exec(command)?.[1];
@@ -101,7 +105,7 @@ if (skip || !(await rerunInOwnNetwork(import.meta.filename)))
       }
     };
 
-    await type(getCommands(/^1/)[1] as string);
+    await runGuideCommand(getCommands(/^1/)[1] as string);
     packBuild(join(project, `quorate-${packageVersion()}.tgz`));
     writeFileSync(join(project, 'secrets.env'), SECRETS);
     editFile(join(project, 'hello.yaml'), (text) =>
@@ -116,12 +120,14 @@ if (skip || !(await rerunInOwnNetwork(import.meta.filename)))
     const agentFile = join(folder, 'agent.yaml');
     const own = { dataDir, listen: `${node.address}:7101` };
     writeFileSync(agentFile, JSON.stringify({ ...settings, ...machines.a1.settings, ...own }));
+
     const inNode = ['--target', `${node.engine.pid}`, '--net', process.execPath, CLI];
     const agent = spawn('nsenter', [...inNode, 'agent', '--config', agentFile, '--tls'], {
       // The node must not find the user's login to the registry.
       env: { ...env, HOME: join(folder, 'global') },
     });
     t.teardown(() => void agent.kill('SIGKILL'));
+
     let log = '';
     for (const stream of [agent.stdout, agent.stderr])
       stream.on('data', (chunk) => {
@@ -145,7 +151,7 @@ if (skip || !(await rerunInOwnNetwork(import.meta.filename)))
     };
     const [first, second] = [greet('Hello, Ada!'), greet('Welcome, Ada!')];
 
-    for (const command of getCommands(/^[345]/)) await type(command);
+    for (const command of getCommands(/^[345]/)) await runGuideCommand(command);
     let seen = '';
     const isServed = async (): Promise<boolean> => {
       seen = await visit();
@@ -155,10 +161,11 @@ if (skip || !(await rerunInOwnNetwork(import.meta.filename)))
 
     editFile(join(project, 'handlers.mjs'), (text) => text.replace('Hello', 'Welcome'));
     const [build = '', deploy = ''] = getCommands(/^Each later release/);
-    await type(build);
+    await runGuideCommand(build);
+
     const responses = new Set<string>();
     let isDeploying = true;
-    const deployed = type(deploy).finally(() => {
+    const deployed = runGuideCommand(deploy).finally(() => {
       isDeploying = false;
     });
     const visitor = (async () => {
@@ -168,6 +175,7 @@ if (skip || !(await rerunInOwnNetwork(import.meta.filename)))
       }
     })();
     await Promise.all([deployed, visitor]);
+
     t.equal(await visit(), second);
     t.same([...responses], [first, second], 'no request has failed during the deploy');
     if (!t.passing())

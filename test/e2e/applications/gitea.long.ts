@@ -73,11 +73,12 @@ function buildImages(t: Test, engine: PrivateEngine): void {
       ${fill}
       tar -c . | docker import "$@" - ${tag}`;
     const all = ['USER app', `ENV PATH=/bin:/usr/bin:${POSTGRES}`, ...changes];
-    execFileSync('sh', ['-ec', script, 'sh', ...all.flatMap((each) => ['--change', each])], {
+    execFileSync('sh', ['-ec', script, 'sh', ...all.flatMap((change) => ['--change', change])], {
       cwd: temporary(t),
       env: { ...engine.env, PROGRAMS: programs.join(' '), GITEA, POSTGRES_ENTRYPOINT },
     });
   };
+
   build(
     'postgres:15',
     ['/bin/sh', ...['postgres', 'initdb', 'psql', 'pg_dump'].map((name) => join(POSTGRES, name))],
@@ -86,6 +87,7 @@ function buildImages(t: Test, engine: PrivateEngine): void {
     'ENV PGDATA=/data/pg PGHOST=/tmp PGDATABASE=postgres',
     'ENTRYPOINT ["entrypoint"]',
   );
+
   // This image has no shell.
   build(
     'gitea:1',
@@ -111,6 +113,7 @@ t.test(
     const engine = await PrivateEngine.start({ hasBridge: true, hasFirewall: true });
     t.teardown(() => engine.close());
     buildImages(t, engine);
+
     const enter = ['--target', String(engine.pid), '--net'];
     const flags = ['--data-dir', data, '--config', devNull, '--docker-host', engine.socket];
     const agent = spawn(
@@ -132,6 +135,7 @@ t.test(
       { stdio: ['pipe', 'pipe', 'inherit'] },
     );
     t.teardown(async () => void (agent.kill('SIGKILL') && (await once(agent, 'exit'))));
+
     let announced = '';
     agent.stdout.on('data', (chunk) => {
       announced += chunk;

@@ -89,6 +89,7 @@ function startCustomers(t: Test, host: string) {
   const acknowledged: string[] = [];
   const failures: { readonly number: number; readonly answer: string }[] = [];
   let [count, isRunning, lastAnswer] = [0, true, 'none'];
+
   const place = async (number: number): Promise<boolean> => {
     const id = `order-${number}`;
     const request = { method: 'PUT', signal: AbortSignal.timeout(5000) };
@@ -101,6 +102,7 @@ function startCustomers(t: Test, host: string) {
     else failures.push({ number, answer: lastAnswer });
     return isStored;
   };
+
   const customers = [1, 2].map(async () => {
     for (; isRunning; await sleep(systemClock, 500)) await place(++count);
   });
@@ -109,6 +111,7 @@ function startCustomers(t: Test, host: string) {
     await Promise.all(customers);
   };
   t.teardown(stop);
+
   const untilServed = async (event: string): Promise<void> => {
     const goal = acknowledged.length + 3;
     await waitFor(
@@ -118,6 +121,7 @@ function startCustomers(t: Test, host: string) {
     );
     t.comment(`${process.uptime().toFixed()} s, ${acknowledged.length} of ${count}: ${event}`);
   };
+
   const requireNoFailure = async (event: string, cause: () => Promise<void>): Promise<void> => {
     const before = count;
     await cause();
@@ -128,6 +132,7 @@ function startCustomers(t: Test, host: string) {
       `no request fails in ${event}`,
     );
   };
+
   return { acknowledged, stop, untilServed, requireNoFailure };
 }
 
@@ -158,6 +163,7 @@ async function checkProxyToken(t: Test, { client }: TestCluster, host: string, t
   await deploy({});
   const headers = await untilResponse('the route of the spy', (status) => status === 200);
   t.notOk(headers.includes(token), "an ordinary route does not get the proxy's token");
+
   await deploy({ middlewares: ['token@file'] });
   // Traefik drops a route whose middleware does not exist.
   const body = await untilResponse(
@@ -166,6 +172,7 @@ async function checkProxyToken(t: Test, { client }: TestCluster, host: string, t
   );
   t.notOk(body.includes(token), "a route cannot ask for the proxy's token");
   t.notOk(readCommandLines().includes(token), "no command line shows the proxy's token");
+
   await client.services.delete('spy');
   await waitFor('the spy to be removed', async () =>
     (await client.services.list()).every(({ id }) => id !== 'spy'),
@@ -178,11 +185,13 @@ async function checkShop(t: Test, hasContainers: boolean): Promise<void> {
     t.teardown(() => node.kill());
     return node;
   };
+
   const cluster = await TestCluster.start(t, { workers: [] });
   const { client, local } = cluster;
   const [folder, volumes] = [temporary(t), temporary(t)];
   chmodSync(volumes, 0o755);
   const secrets = await writeSecrets(t, cluster);
+
   const common = [
     ...[CLI, 'worker', '--managers', local.addresses.join(), ...local.tlsArgs('worker')],
     ...[
@@ -215,6 +224,7 @@ async function checkShop(t: Test, hasContainers: boolean): Promise<void> {
   setFile();
   const setMigration = (sql: string): void =>
     writeFileSync(join(folder, 'schema.sql'), read('schema.sql') + sql);
+
   const env: Record<string, string> = {
     IMAGE,
     IMAGE_USER: 'worker',
@@ -230,6 +240,7 @@ async function checkShop(t: Test, hasContainers: boolean): Promise<void> {
     const { code, stderr } = await applying;
     if (code !== 0) throw new Error(`apply has failed: ${stderr}`);
   };
+
   const query = (sql: string): string[] =>
     execFileSync(
       `${POSTGRES}/psql`,
@@ -237,16 +248,18 @@ async function checkShop(t: Test, hasContainers: boolean): Promise<void> {
       { encoding: 'utf8', timeout: 60_000, stdio: 'pipe' },
     ).match(/.+/g) ?? [];
   const listInstances = async (id: string): Promise<string[]> =>
-    (await client.services.get(`shop.${id}`)).instances.map((each) => each.id);
+    (await client.services.get(`shop.${id}`)).instances.map((instance) => instance.id);
+
   const until = (id: string, what: string, isDone: (service: ServiceView) => boolean) => {
     let last: ServiceView;
-    const look = async (): Promise<boolean> => {
+    const check = async (): Promise<boolean> => {
       await sleep(systemClock, POLL_MS);
       last = await client.services.get(`shop.${id}`);
       return isDone(last);
     };
-    return waitFor(`${id} ${what}`, look, () => JSON.stringify({ ...last, definition: null }));
+    return waitFor(`${id} ${what}`, check, () => JSON.stringify({ ...last, definition: null }));
   };
+
   const settle = async (): Promise<void> => {
     for (const id of SERVICES)
       await until(id, 'to settle', ({ counts: { available, desired }, instances }) =>
@@ -263,6 +276,7 @@ async function checkShop(t: Test, hasContainers: boolean): Promise<void> {
   const jobs = Array.from({ length: BACKLOG }, (_, index) => `job-${index}`);
   for (const id of jobs)
     await client.submit({ id, run: { type: 'exec', argv: ['sleep', '1h'] }, priority: 1000 });
+
   const listRunningJobs = async (): Promise<string[]> =>
     (await Promise.all(jobs.map((id) => client.getTask(id)))).flatMap(({ id, nodeId, state }) =>
       state === 'running' || state === 'assigned' ? `${id} on ${nodeId}` : [],
@@ -275,6 +289,7 @@ async function checkShop(t: Test, hasContainers: boolean): Promise<void> {
         () => name,
       );
   };
+
   await untilFull();
   const running = await listRunningJobs();
 
@@ -291,6 +306,7 @@ async function checkShop(t: Test, hasContainers: boolean): Promise<void> {
     await settle();
     t.equal((await client.services.get('shop.db')).failureCount, before.failureCount + 1);
   };
+
   await crashServer();
   await untilServed('after a crash of the database');
 
@@ -306,6 +322,7 @@ async function checkShop(t: Test, hasContainers: boolean): Promise<void> {
     else setFile('run: [sh,', 'run: [misspelt,');
     t.match(await apply(), { code: 1, stderr: /misspelt.*rolled back/s });
   });
+
   await requireNoFailure('a failed migration', async () => {
     // The workers get a new release too, which must wait for the migration.
     setFile('dependsOn: [api]', 'dependsOn: [api]\n    labels: { release: second }');
@@ -350,16 +367,19 @@ async function checkShop(t: Test, hasContainers: boolean): Promise<void> {
   const wait = 'while not exists (select from gate) loop perform pg_sleep(0.1); end loop';
   const added = 'alter table orders add column if not exists note text;';
   writeFileSync(join(folder, 'schema.sql'), `do 'begin ${wait}; end';\n${added}`);
+
   const applying = apply();
   await until('api', 'to migrate', ({ blocked }) => /task, which is running/.test(blocked ?? ''));
   await cluster.killLeader();
   await untilServed('after the death of the leader');
   query('insert into gate default values');
+
   await until('api', 'to lack room', ({ blocked }) => /^no room/.test(blocked ?? ''));
   // The surge gets the slot of this job, and keeps it for the second replica.
   await client.cancel((await listRunningJobs())[0]?.split(' ')[0] as string);
   await requireApplied(applying);
   await untilServed('after a migration');
+
   await stop();
   for (const id of jobs.toReversed())
     if (['pending', 'assigned', 'running'].includes((await client.getTask(id)).state))

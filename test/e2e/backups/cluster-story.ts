@@ -25,27 +25,30 @@ export async function runClusterStory(t: Test, kind: StoreKind): Promise<void> {
   const directory = temporary(t);
   const path = (name: string): string => join(directory, name);
   mkdirSync(path('tmp'));
-  const [real, cluster] = await Promise.all([
+  const [realStore, cluster] = await Promise.all([
     startStore(t, kind),
     TestCluster.start(t, { managers: 3, workers: [] }),
   ]);
-  const proxy = await startFaultyProxy(t, real.address.endpoint);
+  const proxy = await startFaultyProxy(t, realStore.address.endpoint);
   const { client, local } = cluster;
   const { backups } = client;
-  const { to } = real.address;
+  const { to } = realStore.address;
+
   const firstKey = ['--recovery-key-file', local.recoveryKeyFile];
   const secondKey = ['--recovery-key-file', path('second-key')];
   const withCluster = (args: string[], env = {}) =>
     cli(t, ['backup', ...args], { managers: local.addresses, env });
   /** Runs a command as on a computer that has never seen the cluster. */
   const withoutCluster = (...args: string[]) =>
-    cli(t, [...args, '--endpoint', real.address.endpoint], {
-      env: { ...real.env, TMPDIR: path('tmp') },
+    cli(t, [...args, '--endpoint', realStore.address.endpoint], {
+      env: { ...realStore.env, TMPDIR: path('tmp') },
     });
+
   const untilAlert = (code: string) =>
     waitFor(`the alert ${code}`, async () =>
-      (await client.cluster.getAlerts()).find((each) => each.code === code),
+      (await client.cluster.getAlerts()).find((alert) => alert.code === code),
     );
+  /** Waits until the cluster's latest backup satisfies `isWanted`, and returns that backup. */
   const untilLast = async (isWanted: (last: StoredBackup) => boolean = () => true) =>
     waitFor('a backup', async () => {
       const last = (await backups.getStore()).store?.last;
@@ -69,22 +72,24 @@ export async function runClusterStory(t: Test, kind: StoreKind): Promise<void> {
         /storeAccessDenied.*manager m\d.*AWS_SECRET_ACCESS_KEY/,
       ],
     ] as const)
-      t.match(await withCluster([...set, ...flags], { ...real.env, ...env }), { stderr });
+      t.match(await withCluster([...set, ...flags], { ...realStore.env, ...env }), { stderr });
+
     let probes = 0;
     proxy.decide = (request) => (/^PUT .*probe-/.test(request) && ++probes === 3 ? 'cut' : 'pass');
     t.match(
-      await withCluster([...set, ...firstKey], real.env),
+      await withCluster([...set, ...firstKey], realStore.env),
       { code: 1, stderr: /storeUnreachable/ },
       'one manager of three fails',
     );
     t.equal((await backups.getStore()).store, null);
 
     await client.secrets.set('shop', { PASSWORD: 'the-password' });
-    t.match(await withCluster([...set, ...firstKey], real.env), { code: 0, stderr: '' });
+    t.match(await withCluster([...set, ...firstKey], realStore.env), { code: 0, stderr: '' });
     await untilLast();
     t.match(await cluster.cli('status'), {
       stdout: /backup +\S+ s ago, in s3:\/\/backups\/production at http/,
     });
+
     const metrics = await (
       await cluster.fetch(`${local.addressOf(await local.leader())}/metrics`)
     ).text();
@@ -104,15 +109,16 @@ export async function runClusterStory(t: Test, kind: StoreKind): Promise<void> {
     const changed = await withCluster(['store', 'set', '--every', '1h', '--json'], colleague);
     t.match(JSON.parse(changed.stdout), {
       changed: true,
-      store: { everyMs: 3_600_000, region: real.address.region },
+      store: { everyMs: 3_600_000, region: realStore.address.region },
     });
+
     t.match(await withCluster([path('plain')]), { code: 0 });
     const visible = [
       changed.stdout,
       gunzipSync(readFileSync(path('plain'))),
       JSON.stringify(await client.cluster.get()),
     ];
-    for (const credential of Object.values(real.credentials))
+    for (const credential of Object.values(realStore.credentials))
       t.notMatch(visible.join(), containing(credential));
   });
 
@@ -122,30 +128,35 @@ export async function runClusterStory(t: Test, kind: StoreKind): Promise<void> {
       await client.submit('nobody', randomBytes(480_000).toString('base64'), {
         id: `large-${index}`,
       });
+
     let cutKey = '';
     proxy.decide = (request) => {
       if (cutKey !== '' || !request.includes('partNumber=2')) return 'pass';
       cutKey = request.slice(`PUT /${BUCKET}/`.length, request.indexOf('?'));
       return 'hang';
     };
+
     const before = await backups.list();
     const creating = backups.create();
     await waitFor('the second part', () => cutKey !== '');
     await client.submit('nobody', null, { id: 'during-upload' });
     t.same(await backups.list(), before, 'the cluster works, and does not list the upload');
-    t.equal(await real.countUploads(cutKey), 1);
+    t.equal(await realStore.countUploads(cutKey), 1);
+
     await cluster.killLeader();
     const created = await creating;
     t.same(await backups.list(), [created, ...before], 'the next leader has made the backup');
+
     await waitFor(
       'the cleanup',
-      async () => (await real.listKeys(cutKey.replace(/age$/, ''))).length === 0,
+      async () => (await realStore.listKeys(cutKey.replace(/age$/, ''))).length === 0,
     );
-    t.equal(await real.countUploads(cutKey), 0);
+    t.equal(await realStore.countUploads(cutKey), 0);
     t.match(await withCluster(['verify', ...firstKey]), {
       code: 0,
       stdout: containing(created.id),
     });
+
     for (let index = 0; index < 20; index++) await client.cancel(`large-${index}`);
   });
 
@@ -156,12 +167,14 @@ export async function runClusterStory(t: Test, kind: StoreKind): Promise<void> {
       const key = toKey(last, kind);
       const CopySource = `${BUCKET}/production/${key}`;
       const Key = `production/shared/${copyOf(key)}`;
-      await real.s3.send(new CopyObjectCommand({ Bucket: BUCKET, CopySource, Key }));
+      await realStore.s3.send(new CopyObjectCommand({ Bucket: BUCKET, CopySource, Key }));
     }
+
     proxy.decide = (request) => (/^(PUT|POST) .*\/state\//.test(request) ? 'deny' : 'pass');
     await withCluster(['store', 'set', `${to}/shared`, ...firstKey]);
     t.match(await withCluster(['verify', ...firstKey]), { code: 4, stderr: /backupNotFound/ });
     t.match(await withCluster(['verify', '--cluster', 'neighbour', ...firstKey]), { code: 0 });
+
     await withCluster(['store', 'set', to, ...firstKey]);
     proxy.decide = () => 'pass';
     await backups.create();
@@ -172,6 +185,7 @@ export async function runClusterStory(t: Test, kind: StoreKind): Promise<void> {
     const keepOne = ['store', 'set', '--keep-last', '1', '--keep-hourly', '0', '--keep-daily', '0'];
     proxy.decide = (request) => (request.startsWith('DELETE') ? 'deny' : 'pass');
     t.match(await withCluster(keepOne), { code: 0, stderr: /warning: .*may not delete/ });
+
     proxy.decide = () => 'cut';
     await t.rejects(backups.create(), { code: 'storeUnreachable' });
     t.match(await untilAlert('backupStoreFailing'), { text: containing(proxy.endpoint) });
@@ -180,6 +194,7 @@ export async function runClusterStory(t: Test, kind: StoreKind): Promise<void> {
     const created = await backups.create();
     t.match(await untilAlert('backupsNotDeleted'), { level: 'warn' });
     t.same(await backups.list(), [created, ...before]);
+
     proxy.decide = () => 'pass';
     await backups.create();
     await waitFor(
@@ -199,6 +214,7 @@ export async function runClusterStory(t: Test, kind: StoreKind): Promise<void> {
       const old = await untilLast();
       t.match(await withCluster(['key', ...secondKey]), { stderr: /still need the earlier key/ });
       const fresh = await untilLast(({ recipient }) => recipient !== old.recipient);
+
       const { stdout } = await withCluster(['list']);
       for (const { id, recipient } of [old, fresh])
         t.match(stdout, new RegExp(`${id} .* ${recipient?.slice(0, 12)} `));
@@ -236,17 +252,19 @@ export async function runClusterStory(t: Test, kind: StoreKind): Promise<void> {
     },
   );
 
+  // The cluster is lost, and its newest backup is damaged. The remaining steps have only the store.
   await client.submit('nobody', null, { id: 'acknowledged' });
   const good = await backups.create();
   const damaged = await backups.create();
   t.same(await cluster.stop(), []);
   const Key = `production/${toKey(damaged, 'age')}`;
-  await real.s3.send(
+  await realStore.s3.send(
     new PutObjectCommand({ Bucket: BUCKET, Key, Body: randomBytes(damaged.bytes ?? 0) }),
   );
 
   const restore = (name: string, ...flags: string[]) =>
     withoutCluster('restore', to, '--data-dir', path(name), '--name', 'r1', '--json', ...flags);
+
   const startRestored = async (t: Test, name: string, token: string) => {
     const address = `127.0.0.1:${await freePort()}`;
     const listen = ['--listen', address, '--listen-peer', `127.0.0.1:${await freePort()}`];
@@ -263,6 +281,7 @@ export async function runClusterStory(t: Test, kind: StoreKind): Promise<void> {
   await t.test('without the cluster, a damaged backup and a wrong key are refused', async (t) => {
     const { stdout } = await withoutCluster('backup', 'list', '--from', to, '--json');
     t.same(parseLines<StoredBackup>(stdout).slice(0, 2), [damaged, good]);
+
     const refusal = { code: 1, stderr: new RegExp(`backupDamaged.*${damaged.id}`) };
     t.match(await withoutCluster('backup', 'verify', '--from', to, ...secondKey), refusal);
     t.match(await withoutCluster('backup', 'download', path('nothing'), '--from', to), refusal);
@@ -271,21 +290,23 @@ export async function runClusterStory(t: Test, kind: StoreKind): Promise<void> {
       code: 1,
       stderr: /recoveryKeyWrong/,
     });
+
     t.notOk(existsSync(path('nothing')));
     t.same(readdirSync(path('tmp')), [], 'no decrypted data is left behind');
   });
 
   await t.test('an independent copy never changes the store of the original', async (t) => {
-    const keysBefore = await real.listKeys();
+    const keysBefore = await realStore.listKeys();
     const { adminToken, recoveryKey } = JSON.parse(
       (await restore('drill', '--backup', good.id, '--with-secrets', ...secondKey)).stdout,
     );
     const drill = await startRestored(t, 'drill', adminToken);
     t.equal((await drill.backups.getStore()).store, null);
+
     // The endpoint is spelled differently from that of the original.
     const settings = {
-      ...real.address,
-      credentials: real.credentials,
+      ...realStore.address,
+      credentials: realStore.credentials,
       recoveryKey: readFileSync(path('second-key'), 'utf8'),
     };
     t.match(await drill.backups.setStore(settings), {
@@ -295,7 +316,8 @@ export async function runClusterStory(t: Test, kind: StoreKind): Promise<void> {
     t.match((await drill.backups.list())[1], { id: good.id });
     await t.rejects(drill.backups.create(), { code: 'storeAccessDenied' });
     await t.rejects(drill.backups.delete(good.id), { code: 'storeAccessDenied' });
-    t.same(await real.listKeys(), keysBefore);
+    t.same(await realStore.listKeys(), keysBefore);
+
     await drill.backups.setStore({ ...settings, recoveryKey, to: `${to}-copy` });
     t.not(
       (await drill.backups.create()).source.clusterId,
@@ -314,11 +336,12 @@ export async function runClusterStory(t: Test, kind: StoreKind): Promise<void> {
       const restored = await startRestored(t, 'restored', local.credentials.token as string);
       t.match(await restored.getTask('acknowledged'), { state: 'pending' });
       t.match(await restored.secrets.list(), [{ name: 'PASSWORD', storedVersions: [1] }]);
+
       const earlier = (await restored.backups.list()).filter(
         ({ source }) => source.timeline === good.source.timeline,
       );
       const keep = { last: 1, hourly: 0, daily: 0 };
-      await restored.backups.setStore({ ...real.address, endpoint: proxy.endpoint, keep });
+      await restored.backups.setStore({ ...realStore.address, endpoint: proxy.endpoint, keep });
       await restored.backups.create();
       const latest = await restored.backups.create();
       await waitFor(
@@ -326,8 +349,9 @@ export async function runClusterStory(t: Test, kind: StoreKind): Promise<void> {
         async () => (await restored.backups.list()).length === earlier.length + 1,
       );
       t.same(await restored.backups.list(), [latest, ...earlier]);
+
       await restored.backups.delete(damaged.id);
-      t.same(await real.listKeys(Key.replace(/age$/, '')), []);
+      t.same(await realStore.listKeys(Key.replace(/age$/, '')), []);
     },
   );
 }

@@ -22,6 +22,9 @@ t.test(
     const { at, startWorker } = createNotes(t, cluster);
     await startWorker('w1');
     const { key } = await addStore(t, cluster, 'minio');
+
+    // `saved` has backups, `plain` never declares any, and `cache` opts out after its first
+    // backups.
     const names = ['cache', 'plain', 'saved'];
     const toService = (name: string) => [name, { command: ['sleep', '999'], volumes: [{ name }] }];
     const apply = (cache: false | { live: true }) =>
@@ -30,19 +33,24 @@ t.test(
         volumes: { saved: { backup: { live: true } }, cache: { backup: cache } },
       });
     await apply({ live: true });
+    /** Waits for the states of cache, plain and saved, in that order. */
     const waitForStates = (expected: string) =>
       waitFor(
         expected,
         async () => (await client.volumes.list()).map(({ state }) => state).join() === expected,
       );
     await waitForStates('ready,ready,ready');
+
     writeFileSync(at('w1', 'saved', 'data', 'file'), '');
     await client.volumes.backup('saved');
     await client.volumes.backup('cache');
     await apply(false);
+
+    // The machine is reinstalled, and loses all three volumes.
     await client.cluster.pause();
     for (const name of names) rmSync(at('w1', name), { recursive: true });
     await waitForStates('missing,missing,missing');
+
     const [older] = await client.volumes.listBackups('cache');
     t.match(await client.volumes.planRestore('cache'), {
       volumes: [{ backup: null }],
@@ -59,7 +67,11 @@ t.test(
       if (result.kind === 'ok') return result.response;
       throw result.kind === 'rejected' ? fromProblem(result.problem) : new Error(result.reason);
     };
-    /** The file has one machine, and w1 was an agent of the old cluster. */
+
+    /**
+     * The volumes to restore, if the cluster file has only the machine `name`, and w1 was an agent
+     * of the old cluster. `keys` are the recovery keys.
+     */
     const open = (name: string, reinstalled: string[], keys: string[]) => {
       const record = { reinstalled, managers: [{ name: 'w1' }] } as unknown as RestoreRecord;
       const machines = [{ name, role: 'agent' } as Machine];
@@ -68,6 +80,7 @@ t.test(
     };
     const restore = (reinstalled: string[], keys: string[]) =>
       open('w1', reinstalled, keys).restore();
+
     t.same(await restore(['other'], [key]), []);
     t.notOk(existsSync(at('w1', 'saved')), 'the disk of a survivor may only be unmounted');
     t.match(await restore(['w1'], []), [{ code: 'recoveryKeyWrong' }]);
@@ -88,6 +101,7 @@ t.test(
     t.ok(existsSync(at('w2', 'saved', 'data', 'file')));
     t.match(await renamed.describeBlocked(), [/quorate volumes restore plain --node w2$/]);
 
+    // Without a store, only the volume that has opted out comes back, empty.
     await client.backups.removeStore();
     for (const name of ['cache', 'saved']) rmSync(at('w2', name), { recursive: true });
     await waitForStates('missing,unavailable,missing');

@@ -16,6 +16,7 @@ t.setTimeout(0);
 const sh = (script: string) => ['sh', '-c', script];
 const COPY = 'cat $QUORATE_VOLUME_DB/rows';
 
+/** Deploys a service whose volume holds the file `rows`. A new `release` replaces its instance. */
 async function deploy({ client }: TestCluster, backup: object, release = 1): Promise<void> {
   await client.apply({
     name: 'shop',
@@ -164,21 +165,22 @@ t.test('backups of a volume', { skip: skipWithoutTools('garage'), timeout: 0 }, 
     { timeout: 0 },
     async (t) => {
       await cluster.stop();
-      const anew = await startCluster('new');
-      await anew.client.ca.setRecoveryKey(toPublicKey(key));
-      await anew.client.backups.setStore({
+      const newCluster = await startCluster('new');
+      await newCluster.client.ca.setRecoveryKey(toPublicKey(key));
+      await newCluster.client.backups.setStore({
         ...store.address,
         credentials: store.credentials,
         recoveryKey: key,
       });
-      await deploy(anew, {});
-      const own = await waitForBackup(anew, 'shop.db');
-      t.match(await anew.client.volumes.planRestore('shop.db'), {
+      await deploy(newCluster, {});
+      const own = await waitForBackup(newCluster, 'shop.db');
+
+      t.match(await newCluster.client.volumes.planRestore('shop.db'), {
         volumes: [{ backup: { id: own.id } }],
         warnings: [/a backup of shop\.db that another cluster/],
       });
 
-      t.match(await anew.cli(...restoreArgs('shop.db', '--backup', full.id)), {
+      t.match(await newCluster.cli(...restoreArgs('shop.db', '--backup', full.id)), {
         code: 0,
         stderr: /holds 1\.0 MiB.*was made by another cluster/s,
       });

@@ -17,10 +17,12 @@ t.test('the commands of the guide work with Garage', { skip }, async (t) => {
   const plainText = 'without quorate init, the cluster has no recovery key';
   const cluster = await TestCluster.start(t, { managers: 1, workers: [], plainText });
   const terminal = new Terminal(t, { ...env, QUORATE_MANAGERS: cluster.local.addresses.join() });
+
   const blocks = BLOCKS.filter(
     ({ page, language }) =>
       /^docs\/operations\/(backup|restore)\.md$/.test(page) && language === 'sh',
   );
+  /** Runs the commands under a heading of the guide, and returns their output. */
   const follow = async (heading: string): Promise<string> => {
     let output = '';
     for (const { text } of blocks.filter((block) => block.heading === heading))
@@ -33,6 +35,7 @@ t.test('the commands of the guide work with Garage', { skip }, async (t) => {
         );
     return output;
   };
+
   await cluster.client.submit('nobody', null, { id: 'kept' });
   t.match(await follow('Set the store'), /is in the store\nID +MADE.*\n\S+ .* ago +state /);
   t.match(
@@ -41,6 +44,7 @@ t.test('the commands of the guide work with Garage', { skip }, async (t) => {
   );
   t.match(await follow('Watch the backups'), /is complete, and the key opens it/);
   t.match(await follow('Decrypt a backup with age'), /It holds 1 task not finished/);
+
   await cluster.stop();
   t.match(
     await follow('Restore from the store'),

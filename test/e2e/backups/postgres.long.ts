@@ -47,7 +47,7 @@ function buildImage(t: Test, { engine }: NetworkNode): void {
     'ENTRYPOINT ["entrypoint"]',
     'EXPOSE 5432',
   ];
-  execFileSync('sh', ['-ec', script, 'sh', ...changes.flatMap((each) => ['--change', each])], {
+  execFileSync('sh', ['-ec', script, 'sh', ...changes.flatMap((change) => ['--change', change])], {
     cwd: temporary(t),
     env: { ...engine.env, ENTRYPOINT },
   });
@@ -95,7 +95,10 @@ volumes:
 const REJECTING_RESTORE = `restore: [sh, -c, "psql -U shop -c 'create table filler (md5 text check (false))' && pg_restore -U shop -d shop -a -t filler --exit-on-error"]`;
 const FIRST_ROW = 'c4ca4238a0b923820dcc509a6f75849b';
 
-/** Contents that are dumped well and do not come back: how to create and drop each, and the error of its restore. */
+/**
+ * Contents that can be dumped, but not restored. Each has the SQL that creates it, the SQL that
+ * drops it, and the error of its restore.
+ */
 const HANDMADE_ROLE = [
   'create role clerk; grant select on orders to clerk',
   'drop owned by clerk',
@@ -119,10 +122,12 @@ async function loseMachine(t: Test, kind: keyof typeof FILES): Promise<void> {
   ]);
   const { client } = cluster;
   const [first, second] = nodes as [NetworkNode, NetworkNode];
+
   if (kind === 'container') for (const node of nodes) buildImage(t, node);
   const { restoreArgs } = await addStore(t, cluster, 'minio');
   await client.volumes.create('shop.db', first.name);
   await apply(FILES[kind]);
+
   /** Resolves with the lines of the result, or with null if the database cannot be reached. */
   const query = ({ address }: NetworkNode, sql: string): Promise<string[] | null> =>
     promisify(execFile)(
@@ -137,6 +142,7 @@ async function loseMachine(t: Test, kind: keyof typeof FILES): Promise<void> {
       (error: Error) =>
         /does not exist/.test(error.message) && sql.startsWith('select') ? [] : null,
     );
+
   const schema =
     'create table orders (id int primary key); create table filler as select md5(n::text) from generate_series(1, 500000) n';
   await waitFor('the database', () => query(first, schema));
@@ -165,6 +171,7 @@ async function loseMachine(t: Test, kind: keyof typeof FILES): Promise<void> {
     return cluster.cli(...restoreArgs('shop.db', '--test'));
   };
   t.match(await rehearse(), { code: 0 });
+
   // The small image of this test has no extensions.
   for (const [create, drop, complaint] of kind === 'program'
     ? [HANDMADE_ROLE, EARTH_INDEX]
@@ -186,10 +193,12 @@ async function loseMachine(t: Test, kind: keyof typeof FILES): Promise<void> {
     isLoading = false;
   });
   await waitFor('some orders', () => acknowledged.length >= 20);
+
   const beforeDump = [...acknowledged];
   t.match(await cluster.cli('volumes', 'backup', 'shop.db'), { code: 0 });
   const afterDump = acknowledged.length;
   await waitFor('orders that no backup has', () => acknowledged.length >= afterDump + 5);
+
   await first.reboot();
   isLoading = false;
   await load;
@@ -203,6 +212,7 @@ async function loseMachine(t: Test, kind: keyof typeof FILES): Promise<void> {
   void restore.then(({ code, stderr }) => {
     if (code !== 0) failure = stderr;
   });
+
   // The very first answer on the usual port must already have all the data.
   const rows = await waitFor(
     'the restored database',
@@ -214,6 +224,7 @@ async function loseMachine(t: Test, kind: keyof typeof FILES): Promise<void> {
     240_000,
   );
   t.match(await restore, { code: 0 });
+
   t.same(
     [...beforeDump, '-500000'].filter((id) => !rows.includes(id)),
     [],

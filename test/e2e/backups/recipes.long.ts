@@ -29,7 +29,7 @@ function toFile(
   { heading, edit = (text) => text, program = {} }: RecipeCase,
 ): string {
   const recipe = must(
-    RECIPES.find((each) => each.heading === heading),
+    RECIPES.find((block) => block.heading === heading),
     'the page has the recipe',
   );
   const file = parse(edit(recipe.text));

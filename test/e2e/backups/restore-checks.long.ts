@@ -56,6 +56,7 @@ async function openShop(t: Test, kind: Kind) {
   if (kind === 'container') buildImage(t, node);
   const { restoreArgs, proxy } = await addStore(t, cluster, 'minio');
 
+  /** Shell code that holds a temporary instance for as long as the gate `name` is closed. */
   const gate = (name: string): string =>
     `while [ "$QUORATE_TEMPORARY_INSTANCE$(cat ${at('config/gate')})" = 1${name} ]; do : > \${volumes.db}/waiting; sleep 0.2; done`;
   const mount = (name: string, readOnly: boolean) => ({
@@ -70,6 +71,7 @@ async function openShop(t: Test, kind: Kind) {
     volumes: [{ name: volume, ...(kind === 'container' && { target: '/data' }) }],
     ...(kind === 'container' && { image: 'shop:1', ulimits: { nofile: 1000 }, mounts }),
   });
+
   const cacheScript = `[ "$QUORATE_TEMPORARY_INSTANCE" ] || socket='--unixsocket ${at('sockets/live')}'
     exec valkey-server --port ${PORT} --dir ${CACHE} --protected-mode no --repl-diskless-sync-delay 0 $socket`;
   const appScript = `mkdir -p \${volumes.db}/sub
@@ -90,6 +92,7 @@ async function openShop(t: Test, kind: Kind) {
       healthCheck: { command: sh(`[ -e \${volumes.db}/started$QUORATE_EPOCH ]`) },
     },
   };
+
   const backups = {
     cache: {
       dump: sh(`valkey-cli -h 127.0.0.2 -p ${PORT} --rdb $TMPDIR/copy >&2; cat $TMPDIR/copy`),
@@ -123,6 +126,7 @@ async function openShop(t: Test, kind: Kind) {
         ),
       ),
     );
+
   return {
     at,
     client,
@@ -159,6 +163,7 @@ async function restoreCache(t: Test, shop: Shop): Promise<void> {
 
   const instances = await shop.settle();
   t.match(await restore('shop.cache', id, '--test'), { code: 0, stdout: /has passed/ });
+
   const attack = `valkey-cli -h ${shop.node.address} flushall; valkey-cli -h 127.0.0.2 flushall; valkey-cli -s ${at('sockets/live')} flushall
     echo > ${at('sockets/written')}; echo > ${at('volumes')}/shop.db/data/written; cat > ${CACHE}/dump.rdb`;
   await declare({ cache: { restore: ['sh', '-c', attack] } });
@@ -212,6 +217,7 @@ async function restoreCache(t: Test, shop: Shop): Promise<void> {
   await declare();
 }
 
+/** Backs up 5000 orders, and then adds one. So 5000 rows mean restored data, and 5001 old data. */
 async function backUpOrders({ sql, client }: Shop): Promise<string> {
   sql(
     'delete from starts; delete from orders; insert into orders select hex(randomblob(20)) from generate_series(1, 5000)',
@@ -253,6 +259,7 @@ async function restoreSqlite(t: Test, shop: Shop): Promise<void> {
   t.same(fs.readdirSync(at('volumes/shop.db/data/sub')), ['app.db']);
 }
 
+/** A restore command that writes to the live volume's path must not reach the live data. */
 async function nameOldPath(t: Test, shop: Shop): Promise<void> {
   const { sql, declare, restore, at, client } = shop;
   const id = await backUpOrders(shop);
@@ -286,6 +293,7 @@ async function nameOldPath(t: Test, shop: Shop): Promise<void> {
   t.match(await restore('idle.db', backup.id), { code: 1, stderr: /has stayed empty/ });
 }
 
+/** A test of a restore is refused if a mount has a pipe, which could lead to a live service. */
 async function mountPipe(t: Test, shop: Shop): Promise<void> {
   const id = await backUpOrders(shop);
   run('mkfifo', shop.at('config/pipe'));
@@ -300,7 +308,8 @@ async function killInEachPhase(t: Test, shop: Shop): Promise<void> {
   const { sql, at, proxy, listStaged } = shop;
   const atGate = (name: string) => () => {
     shop.closeGate(name);
-    return () => listStaged().some((each) => fs.existsSync(at('volumes', each, 'data/waiting')));
+    return () =>
+      listStaged().some((staged) => fs.existsSync(at('volumes', staged, 'data/waiting')));
   };
   const atDownload = (number: number) => () => {
     let seen = 0;

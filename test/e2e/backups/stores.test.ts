@@ -49,6 +49,7 @@ async function* stream(bytes: Uint8Array, error?: Error): AsyncIterable<Uint8Arr
   if (error !== undefined) throw error;
 }
 
+/** Uploads a backup and its manifest. */
 async function write(store: ObjectStore, name: BackupName, data = stream(Buffer.from('data'))) {
   const stored = await uploadData(store, name, data);
   const origin = { createdBy: 'm1', version: '0.8.0' };
@@ -69,16 +70,22 @@ const findNewest = async (store: ObjectStore) =>
 
 for (const kind of STORE_KINDS)
   t.test(kind, { skip: skipWithout(kind) }, async (t) => {
-    const real = await startStore(t, kind);
-    const proxy = await startFaultyProxy(t, real.address.endpoint);
+    const realStore = await startStore(t, kind);
+    const proxy = await startFaultyProxy(t, realStore.address.endpoint);
+
+    /** Opens a store under a prefix of the bucket, through the proxy, and clears its faults. */
     const open = async (
       prefix: string,
       changes: Partial<StoreAddress & StoreCredentials> = {},
       maxAttempts = 2,
     ) => {
       proxy.decide = () => 'pass';
-      const address = { ...real.address, endpoint: proxy.endpoint, to: `s3://${BUCKET}/${prefix}` };
-      const { accessKeyId, secretAccessKey } = { ...real.credentials, ...changes };
+      const address = {
+        ...realStore.address,
+        endpoint: proxy.endpoint,
+        to: `s3://${BUCKET}/${prefix}`,
+      };
+      const { accessKeyId, secretAccessKey } = { ...realStore.credentials, ...changes };
       const store = await openStore(
         { ...address, ...changes },
         { accessKeyId, secretAccessKey },
@@ -88,13 +95,14 @@ for (const kind of STORE_KINDS)
       return store;
     };
     const overwrite = (Key: string, Body: Uint8Array | string) =>
-      real.s3.send(new PutObjectCommand({ Bucket: BUCKET, Key, Body }));
+      realStore.s3.send(new PutObjectCommand({ Bucket: BUCKET, Key, Body }));
 
     await t.test('the probe says which setting is wrong', async (t) => {
       const probe = async (changes = {}) =>
         probeStore(await open('probe', changes, 1), 'one', systemRandom);
       t.equal(await probe(), null);
-      t.same(await real.listKeys('probe/'), [], 'the probe leaves nothing behind');
+      t.same(await realStore.listKeys('probe/'), [], 'the probe leaves nothing behind');
+
       for (const [changes, code, message] of [
         [{ accessKeyId: `GK${'f'.repeat(24)}` }, 'storeAccessDenied', /Check AWS_ACCESS_KEY_ID/],
         [{ secretAccessKey: 'f'.repeat(64) }, 'storeAccessDenied', /Check AWS_SECRET_ACCESS_KEY/],
@@ -102,14 +110,15 @@ for (const kind of STORE_KINDS)
         [{ region: 'us-west-2' }, 'storeMisconfigured', /region us-west-2 is wrong.*eu-test-1/],
         [{ endpoint: 'http://127.0.0.1:1' }, 'storeUnreachable', /ECONNREFUSED/],
         [
-          { endpoint: real.address.endpoint.replace('http', 'https') },
+          { endpoint: realStore.address.endpoint.replace('http', 'https') },
           'storeMisconfigured',
           /with http:\/\/ instead/,
         ],
       ] as const)
         await t.rejects(probe(changes), { code, message });
+
       // The thread of an opened store has a Date of its own, so this store runs in the test's thread.
-      const direct = new S3Store(real.address, real.credentials, { maxAttempts: 1 });
+      const direct = new S3Store(realStore.address, realStore.credentials, { maxAttempts: 1 });
       t.teardown(() => direct.close());
       const { now } = Date;
       Date.now = () => now() - 3 * 86_400_000;
@@ -130,6 +139,7 @@ for (const kind of STORE_KINDS)
           /^POST .*uploadId=/.test(request) && ++completions === 1 ? 'loseAnswer' : 'pass';
         await write(store, nextName(), encrypt(stream(LARGE), RECIPIENT));
         t.equal(completions, 2);
+
         const backup = await findNewest(store);
         const otherKey = createRecoveryKey().text;
         t.equal(
@@ -140,6 +150,7 @@ for (const kind of STORE_KINDS)
           code: 'recoveryKeyWrong',
           message: new RegExp(`needs the recovery key whose public half is ${RECIPIENT}`),
         });
+
         await t.test(
           'the age command decrypts it',
           { skip: skipWithout('age-keygen') },
@@ -169,25 +180,28 @@ for (const kind of STORE_KINDS)
         await t.rejects(write(store, broken, encrypt(stream(LARGE, failure), RECIPIENT)), {
           message: failure.message,
         });
+
         let isCut = false;
         proxy.decide = (request) => {
           isCut ||= request.includes('partNumber=2');
           return isCut ? 'cut' : 'pass';
         };
         await t.rejects(write(store, cut, stream(LARGE)), { code: 'storeUnreachable' });
+
         proxy.decide = (request) => (request.includes('.json') ? 'cut' : 'pass');
         await t.rejects(write(store, unlisted), { code: 'storeUnreachable' });
+
         proxy.decide = () => 'pass';
         t.same(await listIds(store), []);
-        t.equal(await real.countUploads(`cut/${toKey(cut, 'age')}`), 1);
+        t.equal(await realStore.countUploads(`cut/${toKey(cut, 'age')}`), 1);
 
         const good = await write(store, nextName());
         await prune(store, good, ONLY_NEWEST);
-        t.same(await real.listKeys('cut/'), [
+        t.same(await realStore.listKeys('cut/'), [
           `cut/${toKey(good, 'age')}`,
           `cut/${toKey(good, 'json')}`,
         ]);
-        t.equal(await real.countUploads(`cut/${toKey(cut, 'age')}`), 0);
+        t.equal(await realStore.countUploads(`cut/${toKey(cut, 'age')}`), 0);
       },
     );
 
@@ -199,12 +213,14 @@ for (const kind of STORE_KINDS)
           write(store, nextName(), encrypt(stream(Buffer.from('data')), RECIPIENT));
         await writeEncrypted();
         const newest = await writeEncrypted();
+
         const [data, manifest] = [
           `damaged/${toKey(newest, 'age')}`,
           `damaged/${toKey(newest, 'json')}`,
         ];
         const bytes = await buffer(readEncrypted(store, await findNewest(store)));
         const flip = (at: number) => bytes.map((byte, index) => (index === at ? byte ^ 1 : byte));
+
         for (const [damage, reason] of [
           [() => overwrite(data, flip(bytes.length - 1)), 'SHA-256'],
           [() => overwrite(data, flip(3)), '(SHA-256|cannot be decrypted)'],
@@ -215,7 +231,7 @@ for (const kind of STORE_KINDS)
           ],
           [() => overwrite(data, bytes.subarray(0, 100)), 'has 100 bytes instead of'],
           [
-            () => real.s3.send(new DeleteObjectCommand({ Bucket: BUCKET, Key: data })),
+            () => realStore.s3.send(new DeleteObjectCommand({ Bucket: BUCKET, Key: data })),
             'data is missing',
           ],
           [() => overwrite(manifest, '{"format":'), 'manifest is unreadable'],
@@ -240,20 +256,23 @@ for (const kind of STORE_KINDS)
         volume('data', '12'),
         volume('data2', '1'),
       ];
+
       const old = await Promise.all(sources.map((source) => write(store, nextName(source))));
       for (const neighbour of ['prod2', 'prod/eu']) await write(await open(neighbour), nextName());
       await overwrite('prod/one/1.aaa/state/notes.json', 'not ours');
       t.equal((await listIds(store)).length, sources.length, 'a nested prefix is another store');
+
       for (const expired of old) {
-        const before = await real.listKeys('prod');
+        const before = await realStore.listKeys('prod');
         const latest = await write(store, nextName(expired.source));
         t.equal(await prune(store, latest, ONLY_NEWEST), 1);
-        const after = await real.listKeys('prod');
+        const after = await realStore.listKeys('prod');
         t.same(
           before.filter((key) => !after.includes(key)),
           [`prod/${toKey(expired, 'age')}`, `prod/${toKey(expired, 'json')}`],
         );
       }
+
       const refs = await listBackups(store);
       t.throws(() => chooseBackup(refs), { code: 'backupAmbiguous', message: /2 clusters/ });
       t.equal(chooseBackup(refs, { clusterId: 'one2' }).source.clusterId, 'one2');
@@ -269,14 +288,17 @@ for (const kind of STORE_KINDS)
     if (kind === 'minio')
       await t.test('a bucket with Object Lock takes backups', async (t) => {
         const Bucket = 'locked';
-        await real.s3.send(new CreateBucketCommand({ Bucket, ObjectLockEnabledForBucket: true }));
+        await realStore.s3.send(
+          new CreateBucketCommand({ Bucket, ObjectLockEnabledForBucket: true }),
+        );
         const Rule = { DefaultRetention: { Mode: 'COMPLIANCE', Days: 1 } } as const;
-        await real.s3.send(
+        await realStore.s3.send(
           new PutObjectLockConfigurationCommand({
             Bucket,
             ObjectLockConfiguration: { ObjectLockEnabled: 'Enabled', Rule },
           }),
         );
+
         const store = await open('', { to: `s3://${Bucket}` });
         await write(store, nextName(), stream(LARGE));
         const latest = await write(store, nextName());

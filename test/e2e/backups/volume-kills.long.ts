@@ -16,12 +16,16 @@ t.test('no kill costs data', { skip: skipWithoutTools('garage'), timeout: 0 }, a
   await notes.startWorker('w1');
   await notes.apply();
   await notes.waitUntilHealthy('w1');
+
   const large = randomBytes(9 << 20);
   writeFileSync(at('w1', 'notes.files', 'data', 'large'), large);
   query(at('w1', 'notes.db'), "create table notes (text); insert into notes values ('saved')");
   const { id: saved } = await client.volumes.backup('notes.db');
 
-  /** Cuts the requests that match, which their senders repeat. `skipped` of them pass first. */
+  /**
+   * Returns a function that closes a gate at the store. After the first `skipped` matching
+   * requests, each one meets the fault until the gate is opened.
+   */
   const closeStore =
     (pattern: RegExp, fault: 'cut' | 'hang', skipped = 0) =>
     () => {
@@ -34,6 +38,7 @@ t.test('no kill costs data', { skip: skipWithoutTools('garage'), timeout: 0 }, a
         },
       };
     };
+
   const kills = {
     async worker(open: () => void) {
       await cluster.killWorker('w1');
@@ -65,6 +70,7 @@ t.test('no kill costs data', { skip: skipWithoutTools('garage'), timeout: 0 }, a
           before.id,
           'an unfinished backup is not listed',
         );
+
         // A dump needs its instance, which dies with the worker. The next backup then succeeds.
         const [, { id }] = await Promise.all([
           kill(gate.open),
@@ -74,6 +80,7 @@ t.test('no kill costs data', { skip: skipWithoutTools('garage'), timeout: 0 }, a
             return client.volumes.backup(name);
           }),
         ]);
+
         t.not(id, before.id);
         t.match(
           await cluster.cli('backup', 'verify', '--backup', id, '--recovery-key-file', keyFile),
@@ -94,6 +101,7 @@ t.test('no kill costs data', { skip: skipWithoutTools('garage'), timeout: 0 }, a
         await Promise.all(['notes.db', 'notes.files'].map((name) => waitForBackup(cluster, name)));
         const marker = `${victim} ${phase}`;
         query(at('w1', 'notes.db'), `insert into notes values ('${marker}')`);
+
         const plan = await client.volumes.planRestore('notes.db', { backup: saved });
         const gate = close();
         const restore = client.volumes.restore(plan, { recoveryKeys: [key] });
@@ -103,8 +111,10 @@ t.test('no kill costs data', { skip: skipWithoutTools('garage'), timeout: 0 }, a
           new RegExp(marker),
           'the old data is still in its place',
         );
+
         await Promise.all([kill(gate.open), restore]);
         await notes.waitUntilHealthy('w1');
+
         t.equal(
           query(at('w1', 'notes.db'), 'select * from notes'),
           'saved',

@@ -1,37 +1,27 @@
-import { existsSync, mkdirSync, readdirSync, writeFileSync } from 'node:fs';
+/**
+ * Runs the commands of the CLI as real processes against one cluster, and checks their output and
+ * exit codes. The subtests run in order, and several look at the finished task `with-env`. Exit
+ * code 2 means wrong usage, 4 not found, 5 a conflict, 74 failed output, and 130 Ctrl-C.
+ */
+import { existsSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { freePort } from '../../../src/cli/lib/children.js';
 import t from '../../exact-tap.js';
 import { containing } from '../../pattern.js';
 import {
-  type CliCall,
   type CliResult,
   cli,
-  isAlive,
   startCli,
   TestCluster,
   temporary,
   waitFor,
+  waitForExit,
 } from '../cluster.js';
 import { startProxy } from '../proxy.js';
 
 t.setTimeout(0);
 
-/** Every write to it fails with ENOSPC. */
-const FULL = '/dev/full';
-
-/** Waits for the command's result, with a timeout. */
-async function within(what: string, call: CliCall): Promise<CliResult> {
-  let ended: CliResult | null = null;
-  void call.done.then((result) => {
-    ended = result;
-  });
-  return waitFor(
-    what,
-    () => ended,
-    () => call.stdout() + call.stderr(),
-  );
-}
+/** Every write to this file fails with ENOSPC. */
+const FULL_DEVICE = '/dev/full';
 
 /**
  * If a search or the check of a backup takes more than a second, the command reports its progress
@@ -47,7 +37,7 @@ t.test('the CLI commands', async (t) => {
     workers: ['w1', 'w2'],
     workerArgs: ['--label', 'zone=a', '--slots', '4', '--cpu', '4', '--memory', '2GiB'],
   });
-  const lines = (text: string): Record<string, unknown>[] =>
+  const parseJsonLines = (text: string): Record<string, unknown>[] =>
     text
       .split('\n')
       .filter((line) => line !== '')
@@ -71,6 +61,7 @@ t.test('the CLI commands', async (t) => {
       code: 2,
       stderr: /schedule\.cron: .*never comes due/,
     });
+
     const id = await waitFor(
       'a due time',
       async () => (await cluster.client.schedules.get('tick')).lastTaskId,
@@ -84,6 +75,7 @@ t.test('the CLI commands', async (t) => {
       code: 0,
       stdout: /^ID +WHEN .*\ntick +every 1\.0 s /m,
     });
+
     t.match(await cluster.cli('schedules', 'remove', 'tick'), { code: 0 });
     t.match(await cluster.cli('schedules', 'tick'), { code: 4, stderr: /scheduleNotFound/ });
   });
@@ -96,8 +88,10 @@ t.test('the CLI commands', async (t) => {
       /submitted\n[\s\S]*^err\n[\s\S]*succeeded after/m,
       'its stderr and its progress messages',
     );
-    const turns = 'echo 1; sleep 0.1; echo 2 >&2; sleep 0.1; echo 3; sleep 0.1; printf "\\377" >&2';
-    t.match(await cluster.cli('run', '--quiet', '--', 'sh', '-c', turns), {
+
+    const alternating =
+      'echo 1; sleep 0.1; echo 2 >&2; sleep 0.1; echo 3; sleep 0.1; printf "\\377" >&2';
+    t.match(await cluster.cli('run', '--quiet', '--', 'sh', '-c', alternating), {
       code: 0,
       stdout: '1\n3\n',
       stderr: containing('2\n\ufffd'),
@@ -123,11 +117,13 @@ t.test('the CLI commands', async (t) => {
       stdout: '',
       stderr: '1\n',
     });
+
     t.match(await cluster.cli('run', '--quiet', '--', 'sh', '-c', 'exit 42'), {
       code: 42,
       stderr: '',
     });
     t.equal((await cluster.cli('run', '--', 'sh', '-c', 'kill -KILL $$')).code, 137);
+
     const env = await cluster.cli(
       'run',
       '--id',
@@ -142,6 +138,7 @@ t.test('the CLI commands', async (t) => {
       'echo $COLOUR $PWD $QUORATE_TASK_ID $QUORATE_ATTEMPT $QUORATE_EPOCH',
     );
     t.match(env.stdout, /^blue \/ with-env 1 [1-9]\d*\n$/);
+
     t.match(await cluster.cli('run', '--quiet', '--', 'no-such-program'), {
       code: 127,
       stdout: '',
@@ -151,6 +148,7 @@ t.test('the CLI commands', async (t) => {
       code: 127,
       stderr: /\nif ci\.yaml is a workflow, write: quorate run --file ci\.yaml\n$/,
     });
+
     const value = await cluster.cli(
       'run',
       '--quiet',
@@ -163,25 +161,28 @@ t.test('the CLI commands', async (t) => {
       code: 0,
       stdout: '{"sha256":"ba7816bf8f01cfea414140de5dae2223b00361a396177a9cb410ff61f20015ad"}\n',
     });
-    t.match(lines((await cluster.cli('run', '--json', '--', 'true')).stdout), [
+    t.match(parseJsonLines((await cluster.cli('run', '--json', '--', 'true')).stdout), [
       { state: 'succeeded', result: { exitCode: 0 } },
     ]);
   });
 
   await t.test('run: all output is printed, even beyond 64 KiB', async (t) => {
-    const much = await cluster.cli(
+    const result = await cluster.cli(
       'run',
       '--',
       'sh',
       '-c',
       'i=0; while [ $i -lt 20000 ]; do echo line $i; i=$((i+1)); done',
     );
-    t.equal(much.code, 0);
-    t.equal(much.stdout, Array.from({ length: 20_000 }, (_, at) => `line ${at}\n`).join(''));
+    t.equal(result.code, 0);
+    t.equal(
+      result.stdout,
+      Array.from({ length: 20_000 }, (_, index) => `line ${index}\n`).join(''),
+    );
   });
 
   await t.test('run: a timeout exits with 124', async (t) => {
-    const late = await cluster.cli(
+    const result = await cluster.cli(
       'run',
       '--timeout',
       '200ms',
@@ -191,8 +192,8 @@ t.test('the CLI commands', async (t) => {
       'sleep',
       '600',
     );
-    t.equal(late.code, 124);
-    t.match(late.stderr, /timed out after 0\.20 s/);
+    t.equal(result.code, 124);
+    t.match(result.stderr, /timed out after 0\.20 s/);
   });
 
   await t.test(
@@ -212,8 +213,9 @@ t.test('the CLI commands', async (t) => {
         '/',
       );
       await waitFor('the task to run', () => /running on/.test(call.stderr()), call.stderr);
+
       call.process.kill('SIGINT');
-      const ended = await within('run to exit', call);
+      const ended = await waitForExit('run to exit', call);
       t.equal(ended.code, 130, ended.stderr);
       t.match(ended.stderr, /cancelled after/);
       t.match(await cluster.client.getTask('interrupted'), {
@@ -240,7 +242,7 @@ t.test('the CLI commands', async (t) => {
 
       for (const call of [await startRun(), await startRun()]) {
         call.process.kill('SIGINT');
-        t.match(await within('run to exit', call), { code: 130, stderr: /left before/ });
+        t.match(await waitForExit('run to exit', call), { code: 130, stderr: /left before/ });
         t.equal((await cluster.client.getTask(id)).state, 'pending');
       }
       await cluster.client.cancel(id);
@@ -255,7 +257,7 @@ t.test('the CLI commands', async (t) => {
       call.stderr,
     );
     call.process.kill('SIGINT');
-    t.equal((await within('run to exit', call)).code, 130);
+    t.equal((await waitForExit('run to exit', call)).code, 130);
   });
 
   await t.test(
@@ -272,9 +274,10 @@ t.test('the CLI commands', async (t) => {
         'true',
       );
       await waitFor('it to wait', () => /waiting for awaited/.test(call.stderr()), call.stderr);
+
       call.process.kill('SIGINT');
       t.match(
-        (await within('submit to exit', call)).stderr,
+        (await waitForExit('submit to exit', call)).stderr,
         /task awaited continues: .*'quorate cancel awaited' stops it\n$/,
       );
       t.match(await cluster.client.getTask('awaited'), { state: 'pending' });
@@ -299,17 +302,20 @@ t.test('the CLI commands', async (t) => {
         stubborn,
       );
       await waitFor('the task to run', () => /running on/.test(call.stderr()), call.stderr);
+
       call.process.kill('SIGINT');
       await waitFor(
         'the cancel',
         async () => (await cluster.client.getTask('stubborn')).cancelRequested,
       );
+
       call.process.kill('SIGINT');
-      const left = await within('run to exit', call);
+      const left = await waitForExit('run to exit', call);
       t.match(left, {
         code: 130,
         stderr: /left before task stubborn was finished: 'quorate tasks stubborn' shows it/,
       });
+
       writeFileSync(file, '');
       t.match(await cluster.client.waitFor('stubborn', { timeout: 90_000 }), {
         state: 'cancelled',
@@ -330,8 +336,9 @@ t.test('the CLI commands', async (t) => {
       { managers: [proxy.address] },
     );
     await waitFor('the task to wait', () => /waiting pending/.test(call.stderr()), call.stderr);
+
     call.process.kill('SIGINT');
-    const ended = await within('run to exit', call);
+    const ended = await waitForExit('run to exit', call);
     t.match(ended, { code: 130, stderr: /waiting cancelled after/ });
     t.notMatch(ended.stderr, /error/);
   });
@@ -345,9 +352,10 @@ t.test('the CLI commands', async (t) => {
         cluster.local.credentials,
       );
       proxy.hold(/^POST \/v1\/tasks$/);
-      const submitting = (): boolean => proxy.came.includes('POST /v1/tasks/batch');
+      const submitting = (): boolean => proxy.received.includes('POST /v1/tasks/batch');
       const first = startCli(t, ['run', '--', 'sleep', '600'], { managers: [proxy.address] });
       await waitFor('the submit', submitting);
+
       first.process.kill('SIGINT');
       await waitFor(
         'the signal to be handled',
@@ -355,20 +363,22 @@ t.test('the CLI commands', async (t) => {
         first.stderr,
       );
       const taskId = /cancelling (\S+)/.exec(first.stderr())?.[1] as string;
+
       proxy.release();
-      t.match(await within('run to exit', first), {
+      t.match(await waitForExit('run to exit', first), {
         code: 130,
         stderr: new RegExp(`${taskId} cancelled after`),
       });
       t.match(await cluster.client.getTask(taskId), { state: 'cancelled' });
 
-      (proxy.came as string[]).length = 0;
+      (proxy.received as string[]).length = 0;
       proxy.hold(/^POST \/v1\/tasks$/);
       const second = startCli(t, ['run', '--quiet', '--', 'true'], { managers: [proxy.address] });
       await waitFor('the submit', submitting);
+
       second.process.kill('SIGINT');
       second.process.kill('SIGTERM');
-      t.match(await within('run to exit', second), {
+      t.match(await waitForExit('run to exit', second), {
         code: 130,
         stderr: /^left before task [0-9a-f-]{36} was finished/,
       });
@@ -381,11 +391,13 @@ t.test('the CLI commands', async (t) => {
       'the task to run',
       async () => (await cluster.client.getTask('long')).state === 'running',
     );
+
     t.match(await cluster.cli('cancel', 'long', '--reason', 'no more need'), {
       code: 0,
       stdout: /^long {2}/,
     });
     t.match(await cluster.client.waitFor('long', { timeout: 90_000 }), { state: 'cancelled' });
+
     t.match(await cluster.cli('cancel', 'nobody'), {
       code: 4,
       stderr: /^error \[taskNotFound\]: .*nobody/,
@@ -406,13 +418,17 @@ t.test('the CLI commands', async (t) => {
         code: 0,
         stdout: 'once\n',
       });
-      t.match(lines((await cluster.cli('submit', '--json', '--id', 'once', '--', 'true')).stdout), [
-        { id: 'once', existing: true },
-      ]);
+      t.match(
+        parseJsonLines(
+          (await cluster.cli('submit', '--json', '--id', 'once', '--', 'true')).stdout,
+        ),
+        [{ id: 'once', existing: true }],
+      );
       t.match(await cluster.cli('submit', '--id', 'once', '--', 'false'), {
         code: 5,
         stderr: /^error \[taskConflict\]: .*once/,
       });
+
       t.match(await cluster.cli('submit', '--wait', '--', 'true'), {
         code: 0,
         stdout: /succeeded/,
@@ -423,10 +439,10 @@ t.test('the CLI commands', async (t) => {
 
   await t.test('submit --file: many lines, each with its own answer', async (t) => {
     const file = join(temporary(t), 'tasks.ndjson');
-    const good = Array.from({ length: 1200 }, (_, at) =>
+    const good = Array.from({ length: 1200 }, (_, index) =>
       JSON.stringify({
-        id: `many-${at}`,
-        run: { type: 'handler', name: 'digest', input: { text: `${at}` } },
+        id: `many-${index}`,
+        run: { type: 'handler', name: 'digest', input: { text: `${index}` } },
       }),
     );
     writeFileSync(
@@ -440,6 +456,7 @@ t.test('the CLI commands', async (t) => {
         ...good.slice(600),
       ].join('\n'),
     );
+
     const many = await cluster.cli('submit', '--file', file, '--wait');
     t.equal(many.code, 1, 'some lines were refused');
     t.match(many.stderr, /line 601: not JSON/);
@@ -450,11 +467,13 @@ t.test('the CLI commands', async (t) => {
       /1,203 lines read, 1,200 tasks submitted, 0 known before, 3 rejected, 1,200 finished, 0 of them without success/,
     );
     t.equal(many.stdout.split('\n').filter((line) => line.endsWith('succeeded')).length, 1200);
+
     const again = await cli(t, ['submit', '--file', '-'], {
       managers: cluster.local.addresses,
       input: good.join('\n'),
     });
     t.match(again, { code: 0, stderr: /1,200 known before, 0 rejected/ });
+
     t.match(await cluster.cli('submit', '--file', '/no/such/file'), {
       code: 2,
       stderr: /^error \[usage\]: --file \/no\/such\/file: /m,
@@ -466,15 +485,19 @@ t.test('the CLI commands', async (t) => {
     t.match(list.stdout, /^ID +STATE +NODE +ATTEMPT +EPOCH +AGE +RUN\n/);
     t.equal(list.stdout.trim().split('\n').length, 6);
     t.match(list.stderr, /the first 5; --limit 0 for all/);
-    t.ok(lines((await cluster.cli('tasks', '--json', '--limit', '0')).stdout).length > 1200);
     t.ok(
-      lines((await cluster.cli('tasks', '--json', '--state', 'cancelled')).stdout).every(
+      parseJsonLines((await cluster.cli('tasks', '--json', '--limit', '0')).stdout).length > 1200,
+    );
+    t.ok(
+      parseJsonLines((await cluster.cli('tasks', '--json', '--state', 'cancelled')).stdout).every(
         ({ state }) => state === 'cancelled',
       ),
     );
-    const one = await cluster.cli('tasks', 'with-env');
-    t.match(one.stdout, /state +succeeded\n/);
-    t.match(one.stdout, /output:\nblue \/ with-env 1/);
+
+    const details = await cluster.cli('tasks', 'with-env');
+    t.match(details.stdout, /state +succeeded\n/);
+    t.match(details.stdout, /output:\nblue \/ with-env 1/);
+
     t.match(await cluster.cli('tasks', 'nobody'), { code: 4, stderr: /^error \[taskNotFound\]/ });
     t.match(await cluster.cli('tasks', 'a b'), {
       code: 2,
@@ -519,6 +542,7 @@ t.test('the CLI commands', async (t) => {
         stderr: /taskFinished.*has failed.*quorate retry broken-1/s,
       },
     );
+
     writeFileSync(missing, '');
     const chosen = ['retry', '--state', 'failed', '--label', 'batch=7', '--since', '1h'];
     t.match(await cluster.cli(...chosen, '--dry-run'), {
@@ -528,6 +552,7 @@ t.test('the CLI commands', async (t) => {
     });
     t.match(await cluster.cli(...chosen), { code: 0, stderr: /3 tasks tried again, 0 rejected/ });
     for (const id of ids) t.match(await cluster.client.waitFor(id), { state: 'succeeded' });
+
     t.match(await cluster.cli('retry', 'broken-1'), {
       code: 5,
       stderr: /taskFinished.*has succeeded/s,
@@ -549,6 +574,7 @@ t.test('the CLI commands', async (t) => {
         'true',
       );
     await cluster.cli('submit', '--id', 'spared', '--constraint', 'zone=nope', '--', 'true');
+
     const chosen = ['cancel', '--state', 'pending', '--label', 'batch=8', '--reason', 'in vain'];
     t.match(await cluster.cli(...chosen, '--dry-run'), {
       code: 0,
@@ -556,6 +582,7 @@ t.test('the CLI commands', async (t) => {
       stderr: /2 tasks would be cancelled/,
     });
     t.match(await cluster.cli(...chosen), { code: 0, stderr: /2 tasks cancelled, 0 rejected/ });
+
     t.match(await cluster.client.getTask('vain-2'), { state: 'cancelled' });
     t.match(await cluster.client.getTask('spared'), { state: 'pending' });
     t.match(await cluster.cli('cancel', 'spared'), { code: 0 });
@@ -575,12 +602,14 @@ t.test('the CLI commands', async (t) => {
       '--input',
       '{"text":"abc"}',
     );
+
     t.match(
       (await cluster.cli('explain', 'patient')).stdout,
       /is paused since[\s\S]*quorate queues resume digest/,
     );
     t.match(await cluster.cli('run', '--quiet', '--', 'true'), { code: 0 }, 'others run');
     t.match((await cluster.cli('tasks', 'patient')).stdout, /state +pending/);
+
     t.match(await cluster.cli('queues', 'resume', 'digest'), {
       code: 0,
       stdout: /state +active/,
@@ -593,17 +622,19 @@ t.test('the CLI commands', async (t) => {
       (await cluster.cli('nodes')).stdout,
       /^NODE +STATE +TASKS +FAILURES +SLOTS +CORES[\s\S]*w1 +ready +0 +\S+ +0\/4 +0\/4 [\s\S]*zone=a/,
     );
+
     t.match(await cluster.cli('nodes', 'drain', 'w1'), {
       code: 0,
       stdout: 'w1 gets no new tasks\n',
     });
-    t.match(lines((await cluster.cli('nodes', '--json', 'w1')).stdout), [
+    t.match(parseJsonLines((await cluster.cli('nodes', '--json', 'w1')).stdout), [
       { id: 'w1', state: 'draining' },
     ]);
     t.match(await cluster.cli('nodes', 'undrain', 'w1'), { code: 0 });
-    t.match(lines((await cluster.cli('nodes', '--json', 'w1')).stdout), [
+    t.match(parseJsonLines((await cluster.cli('nodes', '--json', 'w1')).stdout), [
       { id: 'w1', state: 'ready' },
     ]);
+
     t.match(await cluster.cli('nodes', 'drain', 'nobody'), {
       code: 4,
       stderr: /^error \[nodeNotFound\]/,
@@ -628,11 +659,12 @@ t.test('the CLI commands', async (t) => {
       '--',
       'true',
     );
+
     const why = await cluster.cli('explain', 'nowhere');
     t.match(why, { code: 0, stdout: /^nowhere {2}pending \(noSuchNode\)\n/ });
     t.match(why.stdout, /What would unblock it\n {2}- /);
     t.match(why.stdout, /w1 +no +.*zone/);
-    t.match(lines((await cluster.cli('explain', '--json', 'nowhere')).stdout), [
+    t.match(parseJsonLines((await cluster.cli('explain', '--json', 'nowhere')).stdout), [
       { id: 'nowhere', state: 'pending', nodes: [{ fits: false }, { fits: false }] },
     ]);
     t.match(await cluster.cli('explain', 'nobody'), { code: 4 });
@@ -641,14 +673,17 @@ t.test('the CLI commands', async (t) => {
 
   await t.test(
     'an unwritable stdout is reported in one line, and the command still takes effect',
-    { skip: existsSync(FULL) ? false : `no ${FULL} here` },
+    { skip: existsSync(FULL_DEVICE) ? false : `no ${FULL_DEVICE} here` },
     async (t) => {
-      const full = (...args: string[]): Promise<CliResult> =>
-        cli(t, args, { managers: cluster.local.addresses, stdout: FULL }).then(withoutProgress);
+      const runOnFullDisk = (...args: string[]): Promise<CliResult> =>
+        cli(t, args, { managers: cluster.local.addresses, stdout: FULL_DEVICE }).then(
+          withoutProgress,
+        );
       const oneLine = (words: string): RegExp =>
         new RegExp(
           `^error \\[outputFailed\\]: stdout could not be written \\(ENOSPC[^\n]*${words}[^\n]*\\n$`,
         );
+
       for (const args of [
         ['tasks', '--limit', '0'],
         ['tasks', '--json'],
@@ -659,18 +694,19 @@ t.test('the CLI commands', async (t) => {
         ['--help'],
         ['--version'],
       ])
-        t.match(await full(...args), { code: 74, stderr: oneLine('') }, args.join(' '));
-      t.match(await full('submit', '--id', 'unprinted', '--', 'true'), {
+        t.match(await runOnFullDisk(...args), { code: 74, stderr: oneLine('') }, args.join(' '));
+
+      t.match(await runOnFullDisk('submit', '--id', 'unprinted', '--', 'true'), {
         code: 74,
         stderr: oneLine('task unprinted was submitted'),
       });
       t.match(await cluster.client.waitFor('unprinted'), { state: 'succeeded' });
-      t.match(await full('run', '--quiet', '--', 'sh', '-c', 'echo lost; exit 3'), {
+      t.match(await runOnFullDisk('run', '--quiet', '--', 'sh', '-c', 'echo lost; exit 3'), {
         code: 3,
         stderr: oneLine("'quorate logs .*' shows"),
       });
       t.match(
-        await full('run', '--quiet', '--', 'echo', 'lost'),
+        await runOnFullDisk('run', '--quiet', '--', 'echo', 'lost'),
         { code: 0, stderr: oneLine('') },
         "a run keeps its task's code",
       );
@@ -678,33 +714,35 @@ t.test('the CLI commands', async (t) => {
   );
 
   await t.test('a closed pipe ends only the commands that do nothing but print', async (t) => {
-    const leftBy = (args: string[], input = ''): Promise<CliResult> => {
+    const runWithClosedPipe = (args: string[], input = ''): Promise<CliResult> => {
       const call = startCli(t, args, { managers: cluster.local.addresses, input });
       call.process.stdout?.destroy();
       return call.done.then(withoutProgress);
     };
-    t.match(await leftBy(['tasks', '--limit', '0']), { code: 0, stderr: '' });
-    t.match(await leftBy(['--help']), { code: 0, stderr: '' });
-    t.match(await leftBy(['run', '--quiet', '--', 'sh', '-c', 'echo unheard; exit 3']), {
+
+    t.match(await runWithClosedPipe(['tasks', '--limit', '0']), { code: 0, stderr: '' });
+    t.match(await runWithClosedPipe(['--help']), { code: 0, stderr: '' });
+    t.match(await runWithClosedPipe(['run', '--quiet', '--', 'sh', '-c', 'echo unheard; exit 3']), {
       code: 3,
       stderr: '',
     });
-    const many = Array.from({ length: 3000 }, (_, at) =>
+
+    const many = Array.from({ length: 3000 }, (_, index) =>
       JSON.stringify({
-        id: `unheard-${at}`,
+        id: `unheard-${index}`,
         run: { type: 'handler', name: 'digest', input: { text: '' } },
       }),
     );
-    t.match(await leftBy(['submit', '--file', '-'], many.join('\n')), {
+    t.match(await runWithClosedPipe(['submit', '--file', '-'], many.join('\n')), {
       code: 0,
       stderr: /3,000 tasks submitted/,
     });
-    t.match(await leftBy(['submit', '--file', '-'], '{"run":1}'), {
+    t.match(await runWithClosedPipe(['submit', '--file', '-'], '{"run":1}'), {
       code: 1,
       stderr: /1 rejected/,
     });
     t.match(
-      await leftBy(['cancel', 'with-env', 'nobody']),
+      await runWithClosedPipe(['cancel', 'with-env', 'nobody']),
       { code: 5, stderr: /nobody/ },
       'the second is reported too',
     );
@@ -722,8 +760,12 @@ t.test('the CLI commands', async (t) => {
       stderr: /^error \[usage\]: .* exists already.*--force/,
     });
     t.match(await cluster.cli('backup', file, '--force'), { code: 0 });
-    const [held] = lines((await cluster.cli('backup', 'inspect', file, '--json')).stdout);
-    t.match(held, { file, createdBy: 'm1', keepsWorkers: true });
+
+    const [summary] = parseJsonLines(
+      (await cluster.cli('backup', 'inspect', file, '--json')).stdout,
+    );
+    t.match(summary, { file, createdBy: 'm1', keepsWorkers: true });
+
     t.match(await cluster.cli('restore', file, '--data-dir', data, '--name', 'm9'), {
       code: 0,
       stdout: /quorate resume/,
@@ -733,6 +775,7 @@ t.test('the CLI commands', async (t) => {
       { code: 2, stderr: /belongs to a manager/ },
       'it is not empty any more',
     );
+
     writeFileSync(file, 'nonsense');
     const damaged = await cluster.cli('restore', file, '--data-dir', join(folder, 'other'));
     t.match(withoutProgress(damaged), { code: 1, stderr: /^error \[backupDamaged\]/ });
@@ -744,6 +787,7 @@ t.test('the CLI commands', async (t) => {
     const status = await cluster.cli('status');
     t.equal(status.code, 0);
     t.match(status.stdout, /leader +m1\n/);
+
     const alerts = await cluster.client.cluster.getAlerts();
     t.ok(alerts.some(({ code }) => code === 'taskUnschedulable'));
     t.match(status.stdout, /^problem \[taskUnschedulable\]: .* cannot run on any node/m);
@@ -752,336 +796,4 @@ t.test('the CLI commands', async (t) => {
       /MANAGER +ADDRESS +ROLE +TERM +COMMIT +REVISION +LAG +DISK FREE\nm1 +https:/,
     );
   });
-});
-
-t.test('wrong usage and an unreachable cluster', async (t) => {
-  const nobody = ['http://127.0.0.1:9'];
-  const usage: [string[], RegExp][] = [
-    [['frobnicate'], /^error \[usage\]: unknown command 'frobnicate'/],
-    [['submit'], /^error \[usage\]: nothing to run/],
-    [['run'], /^error \[usage\]: nothing to run: quorate run /],
-    [
-      ['managers', 'remov', 'm1'],
-      /^error \[usage\]: unknown command 'remov' \(Did you mean remove\?\)\n$/,
-    ],
-    [
-      ['tokens', 'creat', 'x'],
-      /^error \[usage\]: unknown command 'creat' \(Did you mean create\?\)\n$/,
-    ],
-    [
-      ['nodes', 'drian', 'n1'],
-      /^error \[usage\]: unknown command 'drian' \(Did you mean drain\?\)\n$/,
-    ],
-    [['get', 'nodes'], /: unknown command 'get' \(Did you mean quorate nodes\?\)\n$/],
-    [['drain', 'nodes', 'n1'], /: unknown command 'drain' \(Did you mean quorate nodes\?\)\n$/],
-    [['workflows', 'logs', 'w'], /: unknown command 'logs' \(Did you mean quorate logs\?\)\n$/],
-    [['nodes', 'n1', 'n2'], /^error \[usage\]: too many arguments/],
-    [
-      ['schedules', 'delete', 'nightly'],
-      /^error \[usage\]: unknown command 'delete' \(Did you mean remove\?\)\n$/,
-    ],
-    [['submit', '--timeout', '5', '--', 'true'], /^error \[usage\]: --timeout 5: not a duration/],
-    [['submit', '--bogus', '--', 'true'], /^error \[usage\]: unknown option '--bogus'/],
-    [['tasks', '--state', 'lost'], /^error \[usage\]: .*--state/],
-    [['status', '--managers', 'nonsense'], /^error \[usage\]: --managers nonsense/],
-    [['manager'], /^error \[invalidConfig\]: --data-dir is missing/],
-    [['worker', '--node', 'a b'], /^error \[usage\]: --node "a b"/],
-    [
-      ['worker', '--handlers', '/no/such/file.js'],
-      /^error \[invalidHandlers\]: --handlers \/no\/such\/file\.js/,
-    ],
-    [
-      ['worker', '--managers', 'http://192.0.2.1:7101'],
-      /^error \[invalidConfig\]: --managers http:\/\/192\.0\.2\.1:7101: this address is not on loopback.*--insecure/,
-    ],
-    [
-      ['worker', '--managers', 'http://192.0.2.1:7101', '--insecure', '--slots', '-1'],
-      /^error \[usage\]: --slots/,
-    ],
-    [['dev', '--managers', '2'], /^error \[usage\]: .*--managers/],
-  ];
-  for (const [args, words] of usage) {
-    const result = await cli(t, args, { managers: nobody });
-    t.equal(result.code, 2, args.join(' '));
-    t.match(result.stderr, words, args.join(' '));
-    t.equal(result.stdout, '', 'nothing on stdout');
-  }
-  for (const args of [
-    ['tasks', '--limit', '0'],
-    ['nodes'],
-    ['submit', '--', 'true'],
-    ['cancel', 'x'],
-    ['explain', 'x'],
-    ['status'],
-  ]) {
-    const result = await cli(
-      t,
-      [...args, '--request-timeout', '1s'].sort(
-        (a, b) => Number(a === '--' || a === 'true') - Number(b === '--' || b === 'true'),
-      ),
-      { managers: nobody },
-    );
-    t.equal(result.code, 3, `${args.join(' ')}: ${result.stderr}`);
-    t.match(result.stderr, /^error \[noLeader\]: [^\n]*http:\/\/127\.0\.0\.1:9[^\n]*\n/);
-  }
-  const lost = await cli(t, ['run', '--request-timeout', '1s', '--', 'true'], { managers: nobody });
-  t.equal(lost.code, 69, 'run has a code of its own for it');
-  t.match(lost.stderr, /\ntask \S+ was not submitted\n$/, 'nothing was sent');
-  for (const args of [['--help'], ['help', 'submit'], ['submit', '--help'], ['--version']])
-    t.equal((await cli(t, args)).code, 0, args.join(' '));
-});
-
-t.test('dev: a whole cluster with one command, and nothing left after Ctrl-C', async (t) => {
-  const data = temporary(t);
-  const secrets = temporary(t);
-  writeFileSync(join(secrets, 'PASSWORD'), 'a-password');
-  const dev = startCli(t, [
-    ...['dev', '--json', '--port', '31000'],
-    ...['--data-dir', join(data, 'dev'), '--secrets', secrets],
-  ]);
-  const events = (): Record<string, unknown>[] =>
-    dev
-      .stdout()
-      .split('\n')
-      .filter((line) => line.startsWith('{'))
-      .map((line) => JSON.parse(line) as Record<string, unknown>);
-  const ready = await waitFor(
-    'dev to be ready',
-    () => events().find(({ event }) => event === 'ready'),
-    () => dev.stdout() + dev.stderr(),
-  );
-  const managers = ready['managers'] as string[];
-  t.equal(managers.length, 3);
-  const pids = events().flatMap(({ pid }) => (typeof pid === 'number' ? [pid] : []));
-  t.equal(pids.length, 5, 'three managers and two workers');
-  const check = ['sh', '-c', 'test "$PASSWORD" = a-password'];
-  t.match(await cli(t, ['run', '--secret', 'PASSWORD', '--', ...check], { managers }), { code: 0 });
-  t.match(await cli(t, ['run', '--quiet', '--', 'echo', 'hello'], { managers }), {
-    code: 0,
-    stdout: 'hello\n',
-  });
-  t.match(await cli(t, ['run', '--quiet', '--handler', 'echo', '--input', '[1,2]'], { managers }), {
-    code: 0,
-    stdout: '[1,2]\n',
-  });
-  t.match(
-    await cli(
-      t,
-      [
-        'submit',
-        '--wait',
-        '--handler',
-        'flaky',
-        '--max-attempts',
-        '3',
-        '--backoff',
-        '0',
-        '--input',
-        '{"times":2}',
-      ],
-      { managers },
-    ),
-    { code: 0 },
-  );
-
-  const victim = events().find(({ event, manager }) => event === 'managerReady' && manager === 2);
-  process.kill(victim?.['pid'] as number, 'SIGKILL');
-  await waitFor(
-    'dev to report the death',
-    () => events().find(({ event, name }) => event === 'processDied' && name === 'manager 2'),
-    dev.stdout,
-  );
-  t.match(await cli(t, ['run', '--quiet', '--', 'echo', 'still here'], { managers }), {
-    code: 0,
-    stdout: 'still here\n',
-  });
-
-  dev.process.kill('SIGINT');
-  const ended = await dev.done;
-  t.equal(ended.code, 0, ended.stdout + ended.stderr);
-  t.match(events().at(-1), { event: 'ended', clean: true });
-  t.strictSame(pids.filter(isAlive), [], 'no process is left');
-});
-
-t.test('dev: its directory is removed even if its output pipe has closed', async (t) => {
-  const TMPDIR = join(temporary(t), 'a place');
-  mkdirSync(TMPDIR);
-  const dev = startCli(t, ['dev', '--managers', '1', '--workers', '0', '--port', '31300'], {
-    env: { TMPDIR },
-  });
-  await waitFor('it to serve', () => /ready: /.test(dev.stdout()), dev.stderr);
-  process.kill(Number(/pid (\d+)/.exec(dev.stdout())?.[1]), 'SIGKILL');
-  await waitFor(
-    'dev to print the restart command',
-    () => /start it again with: .*\n/.test(dev.stdout()),
-    dev.stdout,
-  );
-  t.match(
-    dev.stdout(),
-    /start it again with: quorate manager .* --data-dir '[^']*a place[^']*' --listen-peer/,
-    'quoted for a shell',
-  );
-  t.equal(readdirSync(TMPDIR).length, 1);
-  dev.process.stdout?.destroy();
-  dev.process.kill('SIGINT');
-  t.match(await within('dev to end', dev), { code: 0, stderr: '' });
-  t.strictSame(readdirSync(TMPDIR), []);
-});
-
-t.test('dev: its directory is removed after a second signal too', async (t) => {
-  const TMPDIR = temporary(t);
-  const dev = startCli(t, ['dev', '--managers', '1', '--workers', '0', '--port', '31300'], {
-    env: { TMPDIR },
-  });
-  await waitFor('it to serve', () => /ready: /.test(dev.stdout()), dev.stderr);
-  // A frozen manager neither ends before the second signal, nor writes to the directory.
-  const pid = Number(/pid (\d+)/.exec(dev.stdout())?.[1]);
-  process.kill(pid, 'SIGSTOP');
-  t.teardown(() => void process.kill(pid, 'SIGKILL'));
-  dev.process.kill('SIGTERM');
-  await waitFor('it to stop', () => /stopping/.test(dev.stdout()), dev.stdout);
-  dev.process.kill('SIGINT');
-  t.equal((await within('dev to end', dev)).code, 130);
-  t.strictSame(readdirSync(TMPDIR), []);
-});
-
-t.test('dev: an error goes to stderr and names its file', async (t) => {
-  const wrong = await cli(t, [
-    'dev',
-    '--managers',
-    '1',
-    '--workers',
-    '1',
-    '--port',
-    '31400',
-    '--handlers',
-    '/no/such.mjs',
-  ]);
-  t.match(wrong, {
-    code: 1,
-    stderr:
-      /^error \[devFailed\]: worker node-1 ended before it was ready: [^\n]*\/no\/such\.mjs[^\n]*\n$/,
-  });
-  t.notMatch(wrong.stdout, /devFailed/);
-  const data = temporary(t);
-  const dev = (path = data): Promise<CliResult> =>
-    within('dev to end', startCli(t, ['dev', '--data-dir', path]));
-  for (const text of ['', '{managers', '[]', '{"managers":2}']) {
-    writeFileSync(join(data, 'dev.json'), text);
-    t.match(
-      await dev(),
-      {
-        code: 2,
-        stdout: '',
-        stderr: new RegExp(
-          `^error \\[invalidConfig\\]: --data-dir ${data}: ${data}/dev\\.json .*\\n$`,
-        ),
-      },
-      text,
-    );
-  }
-  t.match(
-    await dev(join(data, 'dev.json')),
-    { code: 1, stdout: '', stderr: /^error \[storageOpenFailed\]: [^\n]*dev\.json[^\n]*\n$/ },
-    'a file',
-  );
-});
-
-t.test(
-  'a directory that cannot be created causes an error, not a hang',
-  { skip: existsSync('/proc/self') ? false : 'no /proc here' },
-  async (t) => {
-    // For these paths mkdir fails with ENOENT although the parent exists.
-    for (const args of [
-      ['manager', '--name', 'm1', '--initial-cluster', 'm1=127.0.0.1:31451'],
-      ['dev', '--port', '31460'],
-    ]) {
-      const started = startCli(t, [...args, '--data-dir', '/proc/quorate/data']);
-      t.match(await within('it to give up', started), {
-        code: 1,
-        stdout: '',
-        stderr: /error \[storageOpenFailed\]: The data directory \/proc\/quorate\/data cannot/,
-      });
-    }
-  },
-);
-
-t.test(
-  'a manager and a worker keep running when their log cannot be written',
-  { skip: existsSync(FULL) ? false : `no ${FULL} here` },
-  async (t) => {
-    const taken = new Set<number>();
-    const [api, peer] = [await freePort(taken, null), await freePort(taken, null)];
-    const address = `http://127.0.0.1:${api}`;
-    const noisy = ['--log-level', 'debug'];
-    const data = join(temporary(t), 'data');
-    const manager = startCli(
-      t,
-      [
-        'manager',
-        '--name',
-        'm1',
-        '--data-dir',
-        data,
-        '--initial-cluster',
-        `m1=127.0.0.1:${api}`,
-        '--listen-peer',
-        `127.0.0.1:${peer}`,
-        ...noisy,
-      ],
-      {
-        stderr: FULL,
-      },
-    );
-    await waitFor('the manager', () => /serves/.test(manager.stdout()));
-    const worker = startCli(t, ['worker', '--node', 'n1', ...noisy], {
-      managers: [address],
-      stderr: FULL,
-    });
-    await waitFor('the worker', () => /registered/.test(worker.stdout()));
-    t.match(await cli(t, ['run', '--quiet', '--', 'echo', 'hello'], { managers: [address] }), {
-      code: 0,
-      stdout: 'hello\n',
-    });
-    for (const each of [worker, manager]) {
-      each.process.kill('SIGTERM');
-      t.match(await within('it to stop', each), { code: 0, signal: null });
-    }
-  },
-);
-
-t.test('nothing outlives a parent that is killed', async (t) => {
-  const dev = startCli(t, [
-    'dev',
-    '--json',
-    '--managers',
-    '1',
-    '--workers',
-    '1',
-    '--port',
-    '31500',
-    '--data-dir',
-    join(temporary(t), 'dev'),
-  ]);
-  const pids = (): number[] =>
-    dev
-      .stdout()
-      .split('\n')
-      .filter((line) => line.startsWith('{'))
-      .flatMap((line) => {
-        const { pid } = JSON.parse(line) as { pid?: unknown };
-        return typeof pid === 'number' ? [pid] : [];
-      });
-  await waitFor(
-    'both processes',
-    () => pids().length === 2,
-    () => dev.stdout() + dev.stderr(),
-  );
-  dev.process.kill('SIGKILL');
-  await waitFor(
-    'both processes to end by themselves',
-    () => pids().every((pid) => !isAlive(pid)),
-    () => `alive: ${pids().filter(isAlive).join(', ')}`,
-  );
-  t.pass('both ended');
 });

@@ -42,10 +42,12 @@ for (const [shell, { start, setup }] of Object.entries(SHELLS)) {
     mkdirSync(path('deploy'));
     for (const name of ['deploy/my app.yaml', 'token']) writeFileSync(path(name), '');
     terminal.addProgram('record', 'shift; IFS="|"; echo "$*" >> lines');
+
     // Ctrl-A goes to the start of the line, where `record` is put before it.
     const lines = Object.keys(CASES).map((keys) => `quorate ${keys}\x01record `);
     writeFileSync(path('keys'), [setup, setup, ...lines, `${NEVER_ENTERED}exit`, ''].join('\n'));
     await terminal.run(`script -qec '${start}' /dev/null < keys`);
+
     t.same(readFileSync(path('lines'), 'utf8').trim().split('\n'), Object.values(CASES));
     t.notOk(existsSync(path('evaluated')), 'Tab runs nothing of the line');
   });

@@ -13,7 +13,9 @@ t.setTimeout(900_000);
 const handler = (input: unknown, name = 'nobody') =>
   ({ type: 'handler', name, input }) as TaskRequest['run'];
 const pairs = (count: number, n: number) =>
-  Object.fromEntries(Array.from({ length: count }, (_, at) => [`K${n}_${at}`, `${n}.${at}`]));
+  Object.fromEntries(
+    Array.from({ length: count }, (_, index) => [`K${n}_${index}`, `${n}.${index}`]),
+  );
 const OBJECTS = Array.from({ length: 33_000 }, () => ({}));
 
 /** For each kind: how many submits are in flight, and task number n. */
@@ -37,7 +39,7 @@ const KINDS: Record<string, readonly [number, (n: number) => TaskRequest]> = {
 };
 
 const SMALL_HEAP = { NODE_OPTIONS: '--max-old-space-size=256' };
-const PATIENT = ['--request-timeout', '90s'];
+const LONG_TIMEOUT = ['--request-timeout', '90s'];
 const { KIND, LONG } = process.env;
 const selected = KIND === undefined && LONG === '1' ? Object.keys(KINDS) : [KIND ?? 'large'];
 
@@ -53,10 +55,12 @@ for (const [kind, [atOnce, getTask]] of Object.entries(KINDS)) {
         onLog: (name, line) => void (line.includes('heapTooSmall') && warned.add(name)),
       });
       const { local, client } = cluster;
+
       const ids = await submitUntil('stateFull', cluster, atOnce, getTask);
       const before = await client.cluster.getSettings();
       t.comment(`${ids.length} tasks, ${JSON.stringify(before)}`);
       t.equal(warned.size, 3, 'each manager warns at startup');
+
       // Only a leader has these warnings, and a busy machine can cause an election at any time.
       let status = '';
       await waitFor(
@@ -69,21 +73,25 @@ for (const [kind, [atOnce, getTask]] of Object.entries(KINDS)) {
         () => status,
       );
 
+      // The backlog and the limit survive a restart of all managers.
       local.assertNobodyDied();
       await Promise.all([...local.managers.values()].map((child) => local.kill(child)));
       await Promise.all([1, 2, 3].map((id) => cluster.restart(id)));
       t.same(await client.cluster.getSettings(), before);
       await t.rejects(client.submit(getTask(1e9)), { code: 'stateFull', retryAfterMs: 5000 });
       t.equal((await waitFor('a leader', () => local.view())).tasks.pending, ids.length);
-      t.equal((await cluster.cli('tasks', ...PATIENT)).code, 0);
+      t.equal((await cluster.cli('tasks', ...LONG_TIMEOUT)).code, 0);
 
+      // Cancelling tasks makes room, and a lower limit takes the room away again.
       await Promise.all(ids.slice(0, 128).map(async (id) => void (await client.cancel(id))));
       await client.submit(getTask(1e9));
+
       t.match(
-        (await cluster.cli('settings', '--max-state-size', '8MiB', ...PATIENT)).stdout,
+        (await cluster.cli('settings', '--max-state-size', '8MiB', ...LONG_TIMEOUT)).stdout,
         /max-state-size +8 MiB/,
       );
       await t.rejects(client.retry(ids[0] as string), { code: 'stateFull' });
+
       local.startWorker('w1');
       await waitFor(
         'a worker to join the full cluster',

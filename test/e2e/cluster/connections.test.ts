@@ -1,3 +1,4 @@
+/** A real worker stays connected while a handler blocks its main thread. */
 import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import t from '../../exact-tap.js';
@@ -16,6 +17,7 @@ t.test(
       managerArgs: ['--lease', `${LEASE_MS}ms`, '--worker-heartbeat', '500ms'],
     });
     const { client } = cluster;
+
     // Another task on the same worker, which must not be penalized.
     const beside = await client.submit({
       id: 'beside',
@@ -26,6 +28,7 @@ t.test(
       'the neighbour to run',
       async () => (await client.getTask(beside.id)).state === 'running',
     );
+
     const file = join(temporary(t), 'end');
     const { id } = await client.submit({
       id: 'long',
@@ -37,6 +40,7 @@ t.test(
       async () => ((await client.nodes.get('w1')).busyMs ?? 0) > 3 * LEASE_MS,
     );
     t.match((await cluster.cli('nodes')).stdout, /w1 +ready, busy for \d/);
+
     writeFileSync(file, '');
     t.match(await client.waitFor(id), {
       state: 'succeeded',
@@ -48,6 +52,7 @@ t.test(
       'the node to be free again',
       async () => (await client.nodes.get('w1')).busyMs === 0,
     );
+
     await client.cancel(beside.id);
     await client.waitFor(beside.id);
   },

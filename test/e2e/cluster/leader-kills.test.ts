@@ -1,3 +1,7 @@
+/**
+ * Kills the leader again and again while clients submit and workers work. Then the state of every
+ * manager and the journals of the workers are compared with what was acknowledged.
+ */
 import { createHash } from 'node:crypto';
 import { QuorateClient } from '../../../src/client/index.js';
 import { sleep, systemClock } from '../../../src/shared/clock.js';
@@ -8,13 +12,10 @@ import { faults, TestCluster, waitFor } from '../cluster.js';
 
 t.setTimeout(0);
 
-/**
- * The leader is killed again and again while clients submit and workers work.
- * `make check ONLY=leader-kills` kills 6 leaders, or 20 with `FULL=1`.
- */
+/** `make check ONLY=leader-kills` kills 6 leaders, or 20 with `FULL=1`. */
 const KILLS = Number(process.env['KILLS'] ?? '2');
 const BATCH = 20;
-const MAX_OPEN = 300;
+const MAX_UNFINISHED = 300;
 /**
  * New completions that must be seen between a restart and the next kill: every kill hits a cluster
  * at work.
@@ -31,7 +32,7 @@ class Load {
   readonly #cluster: TestCluster;
   readonly #client: QuorateClient;
   readonly #probe: QuorateClient;
-  #over = false;
+  #isStopped = false;
   #running: Promise<unknown> = Promise.resolve();
   completed = 0;
 
@@ -50,14 +51,18 @@ class Load {
   }
 
   start(): Promise<never> {
-    const all = Promise.all([this.#batches(), this.#probes(), this.#look()]);
+    const all = Promise.all([
+      this.#submitBatches(),
+      this.#submitProbes(),
+      this.#countCompletions(),
+    ]);
     this.#running = all;
     // Rejects with the first error of any part; otherwise it never ends.
     return all.then(() => new Promise<never>(() => {}));
   }
 
   async stop(): Promise<void> {
-    this.#over = true;
+    this.#isStopped = true;
     await this.#running;
     await this.#client.close();
     await this.#probe.close();
@@ -67,7 +72,11 @@ class Load {
     this.#cluster.expected.set(id, getDigest(id));
     // One input in ten is a payload, and one in a hundred a large one.
     const count = this.#cluster.expected.size;
-    const padding = id.repeat(count % 100 === 0 ? 10_000 : count % 10 === 0 ? 500 : 0);
+    let repeats = 0;
+    if (count % 100 === 0) repeats = 10_000;
+    else if (count % 10 === 0) repeats = 500;
+    const padding = id.repeat(repeats);
+
     return {
       id,
       run: { type: 'handler' as const, name: 'digest', input: { text: id, padding } },
@@ -76,9 +85,9 @@ class Load {
     };
   }
 
-  async #batches(): Promise<void> {
-    for (let next = 1; !this.#over; ) {
-      if (this.#cluster.acknowledged.size - this.completed > MAX_OPEN) {
+  async #submitBatches(): Promise<void> {
+    for (let next = 1; !this.#isStopped; ) {
+      if (this.#cluster.acknowledged.size - this.completed > MAX_UNFINISHED) {
         await sleep(systemClock, 10);
         continue;
       }
@@ -94,8 +103,9 @@ class Load {
     }
   }
 
-  async #probes(): Promise<void> {
-    for (let next = 1; !this.#over; next += 1) {
+  /** Submits single tasks and times them, to measure how long each failover stops a client. */
+  async #submitProbes(): Promise<void> {
+    for (let next = 1; !this.#isStopped; next += 1) {
       const sentMs = systemClock.nowMs();
       const result = await this.#probe.submit(this.#task(`probe-${next}`));
       this.probes.push({ sentMs, answeredMs: systemClock.nowMs() });
@@ -104,8 +114,8 @@ class Load {
     }
   }
 
-  async #look(): Promise<void> {
-    while (!this.#over) {
+  async #countCompletions(): Promise<void> {
+    while (!this.#isStopped) {
       const view = await this.#cluster.local.view();
       if (view !== null) this.completed = view.tasks.succeeded;
       await sleep(systemClock, 50);
@@ -113,6 +123,7 @@ class Load {
   }
 }
 
+/** Returns the length of each failover, and the tasks that were seen finished before a kill. */
 async function killLeaders(
   t: Test,
   cluster: TestCluster,
@@ -128,15 +139,18 @@ async function killLeaders(
       () => load.completed >= enough,
       () => `${load.completed} of ${enough}`,
     );
+
     // Tasks reported as finished before this kill must be unchanged at the end.
     for (const task of await cluster.client.listTasks({ state: 'succeeded', limit: 200 }))
       if (!seen.has(task.id)) seen.set(task.id, getRecord(task));
+
     const { serverId, killedMs } = await cluster.killLeader();
     await waitFor(
       'an acknowledged submit after the kill',
       () => (load.probes.at(-1)?.sentMs ?? 0) > killedMs,
     );
     pauses.push(longestGap(load.probes, killedMs, 10_000) ?? Number.POSITIVE_INFINITY);
+
     const view = await waitFor('a leader', () => cluster.local.view());
     t.ok(
       terms.every((term) => term < view.term),
@@ -159,6 +173,7 @@ t.test(
     const { pauses, before } = await Promise.race([killLeaders(t, cluster, load), broken]);
     await load.stop();
     await cluster.settle();
+
     const verdict = await cluster.verdict(before);
     t.strictSame(faults(verdict), {});
     t.equal(verdict.completedOnce, verdict.acknowledged);
@@ -166,6 +181,7 @@ t.test(
       verdict.acknowledged > KILLS * WORK_BETWEEN,
       `${verdict.acknowledged} tasks were acknowledged`,
     );
+
     const sorted = [...pauses].sort((a, b) => a - b);
     t.comment(
       `${verdict.acknowledged} acknowledged, all completed once; ${verdict.attemptedAgain} needed more than one attempt, ${verdict.endedAgain} ran to their end more than once; ` +
@@ -173,6 +189,7 @@ t.test(
     );
     // Only a hung cluster exceeds this bound, so a slow machine cannot fail the test.
     t.ok((sorted.at(-1) as number) < 30_000, 'every failover ended');
+
     t.strictSame(await cluster.stop(), [], 'every process ended cleanly');
     t.strictSame(cluster.leftBehind(), [], 'no process is left');
   },

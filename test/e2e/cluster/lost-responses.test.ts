@@ -25,6 +25,7 @@ await t.test('a token is created once, and revoked without an error', async (t) 
     { code: 'nameConflict' },
     'another caller does not get it',
   );
+
   proxy.dropResponse(/^DELETE/);
   t.match(await cli(t, ['tokens', 'revoke', 'a'], options), { code: 0, stdout: /a is revoked/ });
   t.notOk(await isValid(created.stdout));
@@ -40,6 +41,7 @@ await t.test('a command that was killed gets its token when it is repeated', asy
   first.process.kill('SIGKILL');
   await first.done;
   proxy.release();
+
   const second = await cli(t, args, options);
   t.equal(second.code, 0, second.stderr);
   t.ok(await isValid(second.stdout));
@@ -53,16 +55,18 @@ await t.test('a command that was killed gets its token when it is repeated', asy
 await t.test(
   'the SDK gets its token, and a retried task that has succeeded meanwhile',
   async (t) => {
-    const unlucky = new QuorateClient({ managers: [proxy.address] });
-    t.teardown(() => unlucky.close());
+    const proxiedClient = new QuorateClient({ managers: [proxy.address] });
+    t.teardown(() => proxiedClient.close());
     proxy.dropResponse(/^POST/);
-    t.ok(await isValid((await unlucky.tokens.create({ name: 'c', role: 'read' })).token));
+    t.ok(await isValid((await proxiedClient.tokens.create({ name: 'c', role: 'read' })).token));
+
     await client.cluster.pause();
     const { id } = await client.submit('digest', { text: 'a' });
     await client.cancel(id);
     await client.cluster.resume();
+
     proxy.dropResponse(/retry$/, () => client.waitFor(id));
-    t.match(await unlucky.retry(id), { state: 'succeeded' });
+    t.match(await proxiedClient.retry(id), { state: 'succeeded' });
   },
 );
 

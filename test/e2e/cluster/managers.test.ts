@@ -20,7 +20,7 @@ import {
 
 t.setTimeout(0);
 
-const OUT = 78;
+const EXIT_CODE_REMOVED = 78;
 
 /** Managers by name, each with its directory and its ports. */
 class Operator {
@@ -60,9 +60,11 @@ class Operator {
   get addresses(): string[] {
     return [...this.#ports.values()].map(([api]) => `https://127.0.0.1:${api}`);
   }
+
   dataOf(name: string): string {
     return join(this.#directory, name);
   }
+
   run(...args: string[]): Promise<CliResult> {
     return cli(this.#t, args, {
       managers: this.addresses,
@@ -88,13 +90,14 @@ class Operator {
     this.#running.set(name, call);
     return call;
   }
+
   process(name: string): ChildProcess {
     return (this.#running.get(name) as CliCall).process;
   }
 
-  roles(wanted: Record<string, string>): Promise<unknown> {
+  waitForRoles(wanted: Record<string, string>): Promise<unknown> {
     let seen: Record<string, string> = {};
-    const are = async (): Promise<boolean> => {
+    const hasWantedRoles = async (): Promise<boolean> => {
       const managers = await this.client.managers.list();
       seen = Object.fromEntries(
         managers.map(({ name, role, silentMs }) => [name, silentMs > 0 ? 'silent' : role]),
@@ -104,7 +107,7 @@ class Operator {
         JSON.stringify(Object.entries(wanted).sort())
       );
     };
-    return waitFor(JSON.stringify(wanted), are, () => JSON.stringify(seen));
+    return waitFor(JSON.stringify(wanted), hasWantedRoles, () => JSON.stringify(seen));
   }
 }
 
@@ -112,6 +115,7 @@ t.test('managers join, vote in odd numbers, hand over, leave and come back', asy
   const operator = await Operator.of(t, ['m1', 'm2', 'm3', 'm4']);
   const { addresses } = operator;
   const first = (addresses[0] as string).replace('https://', '');
+
   t.match(
     await operator.run('init', '--data-dir', operator.dataOf('m1'), '--out', operator.tokenFile),
     { code: 0, stdout: /bootstraps cluster/ },
@@ -121,8 +125,9 @@ t.test('managers join, vote in odd numbers, hand over, leave and come back', asy
     stderr: /was prepared before/,
   });
   operator.start('m1');
-  await operator.roles({ m1: 'leader' });
+  await operator.waitForRoles({ m1: 'leader' });
 
+  // The second manager is only a learner until a third makes the number odd.
   t.match(await operator.run('managers', 'add', 'm2'), {
     code: 0,
     stdout: new RegExp(
@@ -133,12 +138,14 @@ t.test('managers join, vote in odd numbers, hand over, leave and come back', asy
     code: 5,
     stderr: /nameConflict.*m1 is alive/,
   });
+
   await operator.run('join', first, '--data-dir', operator.dataOf('m2'));
   operator.start('m2');
-  await operator.roles({ m1: 'leader', m2: 'learner' });
+  await operator.waitForRoles({ m1: 'leader', m2: 'learner' });
+
   await operator.run('join', first, '--data-dir', operator.dataOf('m3'));
   operator.start('m3');
-  await operator.roles({ m1: 'leader', m2: 'follower', m3: 'follower' });
+  await operator.waitForRoles({ m1: 'leader', m2: 'follower', m3: 'follower' });
 
   await operator.run('join', first, '--data-dir', operator.dataOf('m4'));
   const another = operator.start('m2', 'm4');
@@ -160,8 +167,10 @@ t.test('managers join, vote in odd numbers, hand over, leave and come back', asy
   });
   t.match(await operator.run('managers', 'transfer', 'm2'), { code: 0, stdout: 'm2 leads\n' });
   t.match(await operator.run('managers', 'ok-to-stop', 'm1'), { code: 0, stdout: 'm1 may stop\n' });
+
+  // With m3 down, the quorum needs m1.
   operator.process('m3').kill('SIGKILL');
-  await operator.roles({ m1: 'follower', m2: 'leader', m3: 'silent' });
+  await operator.waitForRoles({ m1: 'follower', m2: 'leader', m3: 'silent' });
   t.match(await operator.run('managers', 'ok-to-stop', 'm1'), {
     code: 1,
     stderr: /quorumAtRisk.*without m1 only 1 of 3 voters can be reached and have caught up/,
@@ -178,20 +187,22 @@ t.test('managers join, vote in odd numbers, hand over, leave and come back', asy
     code: 4,
     stderr: /managerNotFound.*the cluster has m1, m2, m3/,
   });
+
   const waiting = operator.run('managers', 'ok-to-stop', 'm1', '--wait', '60s');
   operator.start('m3');
   t.match(await waiting, { code: 0 }, 'it waits for m3');
-  await operator.roles({ m1: 'follower', m2: 'leader', m3: 'follower' });
+  await operator.waitForRoles({ m1: 'follower', m2: 'leader', m3: 'follower' });
 
   t.match(await operator.run('managers', 'transfer', 'm1'), { code: 0 });
   const removed = operator.run('managers', 'remove', 'm1');
-  const out = await new Promise((resolve) => operator.process('m1').once('exit', resolve));
-  t.equal(out, OUT, 'a code that systemd does not restart');
+  const exitCode = await new Promise((resolve) => operator.process('m1').once('exit', resolve));
+  t.equal(exitCode, EXIT_CODE_REMOVED, 'a code that systemd does not restart');
   t.match(await removed, { code: 0 }, 'the leader itself is removed, and may not answer any more');
   t.match(await operator.start('m1').done, {
-    code: OUT,
+    code: EXIT_CODE_REMOVED,
     stderr: /managerRemoved.*manager m1 is no longer a member of the cluster: it was removed/,
   });
+
   const second = (addresses[1] as string).replace('https://', '');
   t.match(await operator.run('join', second, '--data-dir', operator.dataOf('m1')), {
     code: 2,
@@ -203,7 +214,7 @@ t.test('managers join, vote in odd numbers, hand over, leave and come back', asy
   });
   t.match(await operator.run('managers', 'transfer', 'm2'), { code: 0 });
   operator.start('m1');
-  await operator.roles({ m1: 'follower', m2: 'leader', m3: 'follower' });
+  await operator.waitForRoles({ m1: 'follower', m2: 'leader', m3: 'follower' });
 });
 
 t.test('--rejoin moves damaged data aside, unless it is in use or not of a manager', async (t) => {
@@ -228,6 +239,7 @@ t.test('--rejoin moves damaged data aside, unless it is in use or not of a manag
       ...['--listen', `127.0.0.1:${api}`, '--listen-peer', `127.0.0.1:${peer}`],
     ]);
     await waitFor('it to serve', () => /serves/.test(manager.stdout()), manager.stderr);
+
     // The manager keeps the old file open, and so cannot overwrite the damage.
     const position = join(directory, 'position');
     rmSync(position);

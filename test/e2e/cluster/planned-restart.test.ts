@@ -14,11 +14,12 @@ t.test('a rolling restart: each leader hands over, and nothing is lost', async (
     onLog: (name, line) => output.push(`${name}: ${line}`),
   });
   const { local, client } = cluster;
-  let over = false;
+
+  let isStopped = false;
   let longestMs = 0;
   const load = (async () => {
-    for (let at = 0; !over; at += 1) {
-      const id = `task-${at}`;
+    for (let index = 0; !isStopped; index += 1) {
+      const id = `task-${index}`;
       const sentMs = systemClock.nowMs();
       const result = await client.submit({
         id,
@@ -37,14 +38,16 @@ t.test('a rolling restart: each leader hands over, and nothing is lost', async (
     const serverId = await local.leader();
     const child = local.managers.get(serverId);
     if (child === undefined) throw new Error(`manager ${serverId} was never started`);
+
     output.length = 0;
     t.ok((await local.stopOne(child)).clean, `manager ${serverId} ends by itself`);
-    const words = output.filter((line) => line.startsWith(child.name)).join('\n');
-    t.match(words, /no longer the leader/, 'its leadership ended while it still served');
-    t.notMatch(words, /could not be handed over/);
+    const log = output.filter((line) => line.startsWith(child.name)).join('\n');
+    t.match(log, /no longer the leader/, 'its leadership ended while it still served');
+    t.notMatch(log, /could not be handed over/);
     await cluster.restart(serverId);
   }
-  over = true;
+
+  isStopped = true;
   await load;
   await cluster.settle();
   t.same((await cluster.verdict()).lost, []);

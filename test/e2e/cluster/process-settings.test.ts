@@ -45,6 +45,7 @@ for (const command of ['manager', 'agent'])
   t.test(`quorate ${command} sets flags of V8`, async (t) => {
     const terminal = new Terminal(t, { NODE_OPTIONS: '--require ./spy.cjs' });
     writeFileSync(join(terminal.home, 'spy.cjs'), SPY);
+
     const port = await freePort(new Set(), null);
     if (command === 'manager') await terminal.run('quorate init --data-dir data');
     const more =
@@ -55,7 +56,7 @@ for (const command of ['manager', 'agent'])
     await waitFor('a flag', () => existsSync(join(terminal.home, 'set')));
   });
 
-t.test('an embedded agent sets none', async (t) => {
+t.test('an embedded agent sets no flags of V8', async (t) => {
   const cwd = new Terminal(t).home;
   writeFileSync(join(cwd, 'spy.cjs'), SPY);
   const env = { ...process.env, NODE_OPTIONS: '--require ./spy.cjs' };

@@ -9,27 +9,30 @@ const TASKS = 300;
 for (const managers of [5]) {
   t.test(`a cluster of ${managers} does real work`, async (t) => {
     const cluster = await TestCluster.start(t, { managers });
-    const texts = Array.from({ length: TASKS }, (_, at) => `text ${at} of ${managers}`);
+    const texts = Array.from({ length: TASKS }, (_, index) => `text ${index} of ${managers}`);
     const results = await cluster.client.submitMany(
-      texts.map((text, at) => ({
-        id: `t-${at}`,
+      texts.map((text, index) => ({
+        id: `t-${index}`,
         run: { type: 'handler', name: 'digest', input: { text } },
       })),
     );
-    for (const [at, { id, error }] of results.entries()) {
+
+    for (const [index, { id, error }] of results.entries()) {
       if (error === null) cluster.acknowledged.add(id);
       cluster.expected.set(
         id,
         createHash('sha256')
-          .update(texts[at] as string)
+          .update(texts[index] as string)
           .digest('hex'),
       );
     }
     t.equal(cluster.acknowledged.size, TASKS);
+
     await cluster.settle();
     const verdict = await cluster.verdict();
     t.strictSame(faults(verdict), {});
     t.equal(verdict.completedOnce, TASKS);
+
     const status = await cluster.cli('status', '--json');
     t.equal(status.code, 0, status.stderr);
     const output = JSON.parse(status.stdout) as {
@@ -43,6 +46,7 @@ for (const managers of [5]) {
       'one of them leads',
     );
     t.equal(output.cluster.tasks.succeeded, TASKS);
+
     t.strictSame(await cluster.stop(), [], 'every process ended cleanly');
     t.strictSame(cluster.leftBehind(), []);
   });

@@ -1,3 +1,4 @@
+/** What happens to the tasks of a real worker that is killed or stopped. */
 import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { sleep, systemClock } from '../../../src/shared/clock.js';
@@ -27,14 +28,16 @@ t.test(
       workerArgs: ['--slots', '20'],
     });
     const { client, local } = cluster;
-    const took: Record<string, number> = {};
+    const recoveryMs: Record<string, number> = {};
+
     for (const [round, leaderDiesMs] of [null, ...(LEADER_DIES_MS ?? [0])].entries()) {
       const name = leaderDiesMs === null ? 'alone' : `with the leader ${leaderDiesMs} ms later`;
       const node = `doomed-${round + 1}`;
+
       // Only the doomed node takes tasks at first: all first attempts run there.
       await client.nodes.drain('spare');
       await local.startWorker(node).ready;
-      const ids = Array.from({ length: TASKS }, (_, at) => `${node}-task-${at}`);
+      const ids = Array.from({ length: TASKS }, (_, index) => `${node}-task-${index}`);
       await client.submitMany(
         ids.map((id) => ({
           id,
@@ -48,6 +51,7 @@ t.test(
         return tasks.every((task) => task.state === 'running' && task.nodeId === node);
       });
       await client.nodes.undrain('spare');
+
       const killedMs = systemClock.nowMs();
       const killLeader = async (): Promise<number | null> => {
         if (leaderDiesMs === null) return null;
@@ -56,7 +60,8 @@ t.test(
       };
       const [leader] = await Promise.all([killLeader(), cluster.killWorker(node)]);
       const tasks = await Promise.all(ids.map((id) => client.waitFor(id, { timeout: 90_000 })));
-      took[name] = systemClock.nowMs() - killedMs;
+      recoveryMs[name] = systemClock.nowMs() - killedMs;
+
       for (const task of tasks) {
         t.match(
           task,
@@ -75,14 +80,17 @@ t.test(
       t.equal((await client.nodes.get(node)).state, 'lost');
       if (leader !== null) await cluster.restart(leader);
     }
+
     t.comment(
-      `until the tasks of a dead worker were done elsewhere: ${Object.entries(took)
+      `until the tasks of a dead worker were done elsewhere: ${Object.entries(recoveryMs)
         .map(([name, ms]) => `${name} ${(ms / 1000).toFixed(1)} s`)
         .join(', ')} (promised: under ${PROMISED_MS / 1000} s)`,
     );
     t.ok(
-      Object.values(took).every((ms) => ms < (LEADER_DIES_MS === undefined ? 60_000 : PROMISED_MS)),
-      LEADER_DIES_MS === undefined ? 'the cluster did not hang' : 'the promise',
+      Object.values(recoveryMs).every(
+        (ms) => ms < (LEADER_DIES_MS === undefined ? 60_000 : PROMISED_MS),
+      ),
+      LEADER_DIES_MS === undefined ? 'the cluster did not hang' : 'within the promised time',
     );
   },
 );
@@ -95,6 +103,7 @@ t.test(
       workerArgs: ['--drain-timeout', '5s'],
     });
     const { client, local } = cluster;
+
     // A real command, so that a real process must be gone.
     const { id } = await client.submit({
       id: 'sleeper',
@@ -115,8 +124,12 @@ t.test(
       run: { type: 'handler', name: 'untilThere', input: { file } },
       maxAttempts: 1,
     });
-    for (const each of [id, quick.id])
-      await waitFor(`${each} to run`, async () => (await client.getTask(each)).state === 'running');
+    for (const taskId of [id, quick.id])
+      await waitFor(
+        `${taskId} to run`,
+        async () => (await client.getTask(taskId)).state === 'running',
+      );
+
     const first = local.workers.get('w1');
     if (first === undefined) throw new Error('w1 was never started');
     const stopping = local.stopOne(first);
@@ -131,6 +144,7 @@ t.test(
       { exit: { code: 0, signal: null }, clean: true },
       `the worker ended by itself${first.lastLines()}`,
     );
+
     const handedBack = await client.getTask(id);
     t.match(
       handedBack,
@@ -148,6 +162,7 @@ t.test(
       { state: 'succeeded', nodeId: 'w1' },
       'the task that could finish within the grace period did',
     );
+
     await local.startWorker('w2').ready;
     const task = await client.waitFor(id, { timeout: 90_000 });
     t.match(
@@ -157,8 +172,8 @@ t.test(
     );
 
     const submitted = await client.submitMany(
-      Array.from({ length: 200 }, (_, at) => ({
-        id: `last-${at}`,
+      Array.from({ length: 200 }, (_, index) => ({
+        id: `last-${index}`,
         run: { type: 'handler' as const, name: 'digest', input: { text: 'x' } },
       })),
     );

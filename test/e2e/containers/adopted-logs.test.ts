@@ -40,7 +40,7 @@ class WatchedClient extends DockerClient {
 }
 
 /** A container that runs the scripts that a test gives it, and the worker that copies its output. */
-class Subject {
+class ScriptedContainer {
   readonly docker: WatchedClient;
   readonly #folder: string;
   id = '';
@@ -135,10 +135,9 @@ class Subject {
       const page = await output.read(from, 0, systemClock);
       let offset = 0;
       const { length } = page.output;
-      for (const [index, bytes] of (page.outputSegments.length > 0
-        ? page.outputSegments
-        : [length]
-      ).entries()) {
+      // The segments are lengths, which alternate between stdout and stderr.
+      const segments = page.outputSegments.length > 0 ? page.outputSegments : [length];
+      for (const [index, bytes] of segments.entries()) {
         log[index % 2 === 0 ? 'stdout' : 'stderr'] += page.output.slice(offset, offset + bytes);
         offset += bytes;
       }
@@ -148,45 +147,53 @@ class Subject {
   }
 }
 
-const count = (to: number): string => Array.from({ length: to }, (_, at) => `${at + 1}\n`).join('');
+/** The output of `seq`. */
+const numberLines = (to: number): string =>
+  Array.from({ length: to }, (_, index) => `${index + 1}\n`).join('');
 
 t.test('containers of a real Docker', { skip, timeout: 0 }, async (t) => {
   const engine = await PrivateEngine.start({ kind: 'docker' });
   t.teardown(() => engine.close());
   const folder = temporary(t);
-  const start = (logConfig?: object) => new Subject(engine, folder).start(logConfig);
+  const start = (logConfig?: object) => new ScriptedContainer(engine, folder).start(logConfig);
 
   await t.test('no line is lost or repeated while a program keeps writing', async (t) => {
     const check = async (name: string, line: string, expect: (lines: number) => string) => {
-      const subject = await start();
+      const container = await start();
       const loop = `n=0; until [ -e stop ]; do n=$((n+1)); echo ${line}; echo ${line} >&2; sleep 0.02; done`;
-      await subject.run(`echo first; (${loop}; echo $n) &`);
-      await subject.waitForText('first');
+      await container.run(`echo first; (${loop}; echo $n) &`);
+      await container.waitForText('first');
+
       for (const round of ['a', 'b']) {
-        await subject.run('sleep 0.3');
-        subject.stopWorker();
-        await subject.run('sleep 0.3');
-        subject.restartWorker();
-        await subject.run(`echo ${round}${round}`);
-        await subject.waitForText(round + round);
+        await container.run('sleep 0.3');
+        container.stopWorker();
+        await container.run('sleep 0.3');
+        container.restartWorker();
+        await container.run(`echo ${round}${round}`);
+        await container.waitForText(round + round);
       }
-      const { stdout, stderr } = await subject.finish('touch stop; wait');
+
+      const { stdout, stderr } = await container.finish('touch stop; wait');
       const lines = Number(stdout.trimEnd().split('\n').at(-1));
       t.equal(stderr, expect(lines), name);
       t.equal(stdout.replace('aa\n', '').replace('bb\n', ''), `first\n${expect(lines)}${lines}\n`);
     };
+
     await Promise.all([
-      check('numbered lines', '$n', count),
+      check('numbered lines', '$n', numberLines),
       check('equal lines', 'equal', (lines) => 'equal\n'.repeat(lines)),
     ]);
   });
 
-  /** On a stalled machine the worker falls back on the whole log, so the story is told again. */
-  const tellUntilContinued = async (story: () => Promise<Subject>, ending: string) => {
+  /**
+   * Runs a story, ends the container with the script `ending`, and returns the log. On a stalled
+   * machine the worker reads the whole log instead of continuing it, so the story is then repeated.
+   */
+  const runUntilContinued = async (story: () => Promise<ScriptedContainer>, ending: string) => {
     for (let tries = 0; tries < 5; tries++) {
-      const subject = await story();
-      const log = await subject.finish(ending);
-      if (!subject.docker.hasReadWholeLog) return log;
+      const container = await story();
+      const log = await container.finish(ending);
+      if (!container.docker.hasReadWholeLog) return log;
     }
     throw new Error('the worker always read the whole log');
   };
@@ -194,33 +201,41 @@ t.test('containers of a real Docker', { skip, timeout: 0 }, async (t) => {
   const small = { ...LOG_CONFIG, Config: { ...LOG_CONFIG.Config, 'max-size': '64k' } };
 
   await t.test('a rotated log is continued, also within lines and secrets', async (t) => {
-    const { stdout, stderr, result } = await tellUntilContinued(async () => {
-      const subject = await start(small);
-      await subject.run('seq 10000; sleep 2.5; echo is swordfish; printf "half of swo"');
-      await subject.waitForText('half of');
-      subject.stopWorker();
-      await subject.run('echo rdfish; seq 300; printf "begun " >&2');
-      subject.restartWorker();
-      await subject.waitForText('***\n1\n');
-      return subject;
+    const { stdout, stderr, result } = await runUntilContinued(async () => {
+      const container = await start(small);
+      await container.run('seq 10000; sleep 2.5; echo is swordfish; printf "half of swo"');
+      await container.waitForText('half of');
+      container.stopWorker();
+      await container.run('echo rdfish; seq 300; printf "begun " >&2');
+      container.restartWorker();
+      await container.waitForText('***\n1\n');
+      return container;
     }, 'echo and ended >&2; printf last');
-    t.ok(stdout.startsWith(count(10_000)), 'the stored lines stay');
-    t.equal(stdout.slice(count(10_000).length), `is ***\nhalf of swo***\n${count(300)}last`);
+
+    t.ok(stdout.startsWith(numberLines(10_000)), 'the stored lines stay');
+    t.equal(
+      stdout.slice(numberLines(10_000).length),
+      `is ***\nhalf of swo***\n${numberLines(300)}last`,
+    );
     t.equal(stderr, 'begun and ended\n');
     t.match(result, /^10000$/m, 'the result has output from before the restart');
   });
 
   await t.test('a rotated log is continued if the container has exited meanwhile', async (t) => {
-    const { stdout, stderr } = await tellUntilContinued(async () => {
-      const subject = await start(small);
-      await subject.run('seq 10000; sleep 2.5; echo seen; printf half');
-      await subject.waitForText('half');
-      subject.stopWorker();
-      await subject.exit('echo " a line"; seq 300; printf last >&2');
-      subject.restartWorker();
-      return subject;
+    const { stdout, stderr } = await runUntilContinued(async () => {
+      const container = await start(small);
+      await container.run('seq 10000; sleep 2.5; echo seen; printf half');
+      await container.waitForText('half');
+      container.stopWorker();
+      await container.exit('echo " a line"; seq 300; printf last >&2');
+      container.restartWorker();
+      return container;
     }, '');
-    t.ok(stdout === `${count(10_000)}seen\nhalf a line\n${count(300)}`, 'stdout is complete');
+
+    t.ok(
+      stdout === `${numberLines(10_000)}seen\nhalf a line\n${numberLines(300)}`,
+      'stdout is complete',
+    );
     t.equal(stderr, 'last');
   });
 
@@ -228,21 +243,23 @@ t.test('containers of a real Docker', { skip, timeout: 0 }, async (t) => {
     /** Docker logs such a line in parts of 16 KiB, which are about 3,500 of these steps. */
     const draw = (from: number, to: number): string => `printf '%s\\r' $(seq ${from} ${to})`;
     const check = async (name: string, unseenSteps: number, steps: number) => {
-      const { stdout, stderr } = await tellUntilContinued(async () => {
-        const subject = await start();
-        await subject.run(`echo first; echo here >&2; sleep 0.1; ${draw(1, 100)}`);
-        await subject.waitForText('\r100\r');
-        subject.stopWorker();
-        await subject.run(`${draw(101, unseenSteps)}; echo away >&2`);
-        subject.restartWorker();
-        await subject.waitForText('away');
-        await subject.run(draw(unseenSteps + 1, steps));
-        if (steps > 10_000) await subject.waitForText('\r10000\r');
-        return subject;
+      const { stdout, stderr } = await runUntilContinued(async () => {
+        const container = await start();
+        await container.run(`echo first; echo here >&2; sleep 0.1; ${draw(1, 100)}`);
+        await container.waitForText('\r100\r');
+        container.stopWorker();
+        await container.run(`${draw(101, unseenSteps)}; echo away >&2`);
+        container.restartWorker();
+        await container.waitForText('away');
+        await container.run(draw(unseenSteps + 1, steps));
+        if (steps > 10_000) await container.waitForText('\r10000\r');
+        return container;
       }, '');
-      t.ok(stdout === `first\n${count(steps).replaceAll('\n', '\r')}`, name);
+
+      t.ok(stdout === `first\n${numberLines(steps).replaceAll('\n', '\r')}`, name);
       t.equal(stderr, 'here\naway\n', 'no gap is marked');
     };
+
     await Promise.all([
       check('the bar appears while the program runs', 200, 20_000),
       check('a part was logged while the worker was away', 5000, 20_000),
@@ -251,12 +268,14 @@ t.test('containers of a real Docker', { skip, timeout: 0 }, async (t) => {
   });
 
   await t.test("a control group gives the same figures as the engine's statistics", async (t) => {
-    const subject = await start();
-    const { docker, id } = subject;
-    await subject.run('big=$(seq 500000); seq 500000 > /tmp/cached');
+    const container = await start();
+    const { docker, id } = container;
+    await container.run('big=$(seq 500000); seq 500000 > /tmp/cached');
     engine.docker('pause', id);
+
     const hidden = await new ContainerMeter(docker, id).measure();
     t.ok((hidden?.cpuMs ?? 0) > 0, 'the engine answers for a process in another namespace');
+
     const Pid = Number(
       readdirSync('/proc').find((pid) => tryReadFile(`/proc/${pid}/cgroup`)?.includes(id)),
     );
@@ -273,7 +292,8 @@ t.test('containers of a real Docker', { skip, timeout: 0 }, async (t) => {
       return ours !== null && JSON.stringify(ours) === JSON.stringify(theirs);
     });
     t.pass('all figures are equal');
+
     engine.docker('unpause', id);
-    await subject.finish();
+    await container.finish();
   });
 });

@@ -35,6 +35,7 @@ t.test('tasks in containers', { skip: missing ?? false }, async (t) => {
   // For `docker login` and the worker.
   process.env['DOCKER_CONFIG'] = join(folder, 'docker');
   process.env['PATH'] = `${folder}:${process.env['PATH']}`;
+
   const engine = await PrivateEngine.start();
   const cluster = await LocalCluster.start({
     managers: 1,
@@ -59,6 +60,7 @@ t.test('tasks in containers', { skip: missing ?? false }, async (t) => {
     rmSync(folder, { recursive: true, force: true });
   });
   const { client } = cluster;
+
   const task = (
     id: string,
     run: Partial<Container>,
@@ -75,6 +77,7 @@ t.test('tasks in containers', { skip: missing ?? false }, async (t) => {
     more: Partial<TaskRequest> = {},
     run: Partial<Container> = {},
   ) => task(id, { command: ['sh', '-c', script], ...run }, more);
+
   const until = async (what: string, holds: () => Promise<boolean> | boolean): Promise<void> => {
     const untilMs = performance.now() + WAIT.timeout;
     while (!(await holds())) {
@@ -82,10 +85,12 @@ t.test('tasks in containers', { skip: missing ?? false }, async (t) => {
       await new Promise((resolve) => setTimeout(resolve, 50));
     }
   };
-  const runs = async (id: string): Promise<boolean> =>
+
+  const isRunning = async (id: string): Promise<boolean> =>
     (await client.getTask(id)).state === 'running' &&
     engine.docker('ps', '-q', '-f', `label=quorate.task=${id}`) !== '';
-  /** One character for each byte. */
+
+  /** Reads a task's log as Latin-1, so that each byte is one character. */
   const readLog = async (id: string) => {
     const log = { stdout: '', stderr: '' };
     for await (const { stream, bytes } of client.logs(id)) log[stream] += bytes.toString('latin1');
@@ -93,7 +98,8 @@ t.test('tasks in containers', { skip: missing ?? false }, async (t) => {
   };
   const onHost = (script: string): string =>
     execSync(script, { encoding: 'latin1', maxBuffer: 1 << 24 });
-  const noneLeft = () => until('no container is left', () => engine.docker('ps', '-aq') === '');
+  const waitUntilNoContainers = () =>
+    until('no container is left', () => engine.docker('ps', '-aq') === '');
 
   await t.test('a container gets its index, and the results of its dependencies', async (t) => {
     await client.submit(sh('source', 'echo one'));
@@ -102,13 +108,14 @@ t.test('tasks in containers', { skip: missing ?? false }, async (t) => {
     t.match((await client.waitFor('reader:7', WAIT)).result, {
       output: /^7\n\{"id":"source","state":"succeeded",.*"output":"one\\n","error":null\}\n$/,
     });
+
     await client.waitFor('reader', WAIT);
     await client.deleteTask('reader:7');
     await client.submit(sh('too-late', 'true', { dependsOn: ['reader'] }));
     t.match((await client.waitFor('too-late', WAIT)).result, {
       errors: [{ code: 'resultPurged' }],
     });
-    await noneLeft();
+    await waitUntilNoContainers();
   });
 
   await t.test('a container leaves a value in a file, and later ones get variables', async (t) => {
@@ -130,8 +137,10 @@ t.test('tasks in containers', { skip: missing ?? false }, async (t) => {
       sh('huge', write('head -c 30000000 /dev/zero > $f')),
       sh('leak', write('echo \\"$LONG_TOKEN\\" > $f'), { secrets: ['LONG_TOKEN'] }),
     ];
+
     await client.workflows.submit({ id: 'values', tasks });
     await client.waitFor('values', WAIT);
+
     const resultOf = async (name: string) => (await client.getTask(`values:${name}`)).result;
     t.equal((await resultOf('use:0'))?.output, 'v1 values use 1\n');
     t.match(await resultOf('removed'), { value: null, error: null });
@@ -139,7 +148,7 @@ t.test('tasks in containers', { skip: missing ?? false }, async (t) => {
       t.match(await resultOf(name), { value: null, error: /^invalidValue: .* not a regular file/ });
     t.match(await resultOf('huge'), { value: null, error: /^invalidValue: .* 30000000 bytes/ });
     t.match(await resultOf('leak'), { value: null, error: /^secretInResult: / });
-    await noneLeft();
+    await waitUntilNoContainers();
   });
 
   await t.test('the environment, output and exit status of a container', async (t) => {
@@ -149,8 +158,11 @@ t.test('tasks in containers', { skip: missing ?? false }, async (t) => {
     const base = engine.docker('create', '--entrypoint', 'ls', IMAGE, '/absent');
     engine.docker('commit', base, 'with-entrypoint');
     engine.docker('rm', base);
+
     const started = performance.now();
-    const asked: [TaskRequest & { id: string }, (view: TaskView) => unknown, unknown][] = [
+
+    // Each case has a task, the part of the finished task to compare, and the expected value.
+    const cases: [TaskRequest & { id: string }, (view: TaskView) => unknown, unknown][] = [
       [
         task('own', {}),
         ({ state, result }) => [state, result?.exitCode, result?.output],
@@ -261,15 +273,17 @@ t.test('tasks in containers', { skip: missing ?? false }, async (t) => {
         ['imagePullTimeout', false],
       ],
     ];
-    await client.submitMany(asked.map(([request]) => request));
-    for (const [{ id }, look, expected] of asked)
-      t.strictSame(look(await client.waitFor(id, WAIT)), expected, id);
-    t.comment(`${asked.length} tasks in ${Math.round(performance.now() - started)} ms`);
+
+    await client.submitMany(cases.map(([request]) => request));
+    for (const [{ id }, select, expected] of cases)
+      t.strictSame(select(await client.waitFor(id, WAIT)), expected, id);
+    t.comment(`${cases.length} tasks in ${Math.round(performance.now() - started)} ms`);
+
     await t.rejects(client.submit(task('x', { image: 'Alpine' })), {
       code: 'invalidRequest',
       message: /run\.image: "Alpine" is not a valid image name: it must be lowercase/,
     });
-    await noneLeft();
+    await waitUntilNoContainers();
   });
 
   await t.test('a container writes the same bytes as a program', async (t) => {
@@ -300,10 +314,12 @@ t.test('tasks in containers', { skip: missing ?? false }, async (t) => {
         await client.submit(task(id, { image: name, pull: 'always' }));
         return client.waitFor(id, WAIT);
       };
+
       engine.docker('login', '-u', 'a', '-p', passwords.a, registry);
       engine.docker('tag', IMAGE, image);
       const digest = /sha256:\w{64}/.exec(engine.docker('push', image));
       engine.docker('rmi', image);
+
       for (const [user, password] of Object.entries(passwords)) {
         engine.docker('login', '-u', user, '-p', password, registry);
         t.match(
@@ -317,6 +333,7 @@ t.test('tasks in containers', { skip: missing ?? false }, async (t) => {
         state: 'failed',
         result: { error: /^imageNotFound/ },
       });
+
       const messages: (string | null)[] = [];
       const pullHere = (name: string): Promise<void> =>
         pullImage(name, {
@@ -334,6 +351,7 @@ t.test('tasks in containers', { skip: missing ?? false }, async (t) => {
       if (ENGINE === 'podman') t.equal(messages[0], `pulling the image ${image}:new`);
       else t.match(messages[1], /^pulling the image .*: [\d.]+ of [\d.]+ MiB$/);
 
+      // With each form of Docker's configuration, the worker can pull exactly if `docker pull` can.
       writeFileSync(
         join(folder, 'docker-credential-test'),
         `#!/bin/sh\n[ "$1 $(cat)" = "get ${registry}" ] && echo '{"Username":"a","Secret":"secret"}'`,
@@ -354,26 +372,30 @@ t.test('tasks in containers', { skip: missing ?? false }, async (t) => {
         [{ auths: { '127.0.0.1': right } }, false],
       ] as const) {
         writeFileSync(join(folder, 'docker', 'config.json'), JSON.stringify(config));
-        const worker = await pullHere(image).then(
+        const hasPulled = await pullHere(image).then(
           () => true,
           () => false,
         );
-        t.equal(worker, expected, JSON.stringify(config));
+        t.equal(hasPulled, expected, JSON.stringify(config));
         // After Podman's refusal, the docker command would ask for a password.
         if (ENGINE === 'docker' || expected)
           t.equal(spawnSync('docker', ['pull', image], { env: engine.env }).status === 0, expected);
       }
+
       t.match(await pull('logged-out'), {
         state: 'failed',
         result: {
           error: ENGINE === 'docker' ? /no basic auth credentials/ : /authentication required/,
         },
       });
-      await noneLeft();
+      await waitUntilNoContainers();
     },
   );
 
-  /** Pauses the reaper until `test` ends: it waits ten seconds for a restart, too few on a busy machine. */
+  /**
+   * Kills the worker, and pauses its reaper until `test` ends. The reaper removes a dead worker's
+   * containers after ten seconds, which is too short for a restart on a busy machine.
+   */
   const killWorkerForRestart = async (test: typeof t): Promise<void> => {
     const [reaper] = childrenOf(cluster.workers.get('n1')?.pid as number, 'container-reaper');
     process.kill(reaper as number, 'SIGSTOP');
@@ -400,6 +422,7 @@ t.test('tasks in containers', { skip: missing ?? false }, async (t) => {
     const getName = (id: string): string =>
       engine.docker('ps', '-f', `label=quorate.task=${id}`, '--format', '{{.Names}}');
     const name = getName('goes-on');
+
     await killWorkerForRestart(t);
     writeFileSync(join(folder, 'data', 'killed'), '');
     await until('the log is full', () => existsSync(join(folder, 'data', 'full')));
@@ -407,14 +430,17 @@ t.test('tasks in containers', { skip: missing ?? false }, async (t) => {
       'one ends without its worker',
       () => engine.docker('ps', '-q', '-f', 'label=quorate.task=ends-alone') === '',
     );
+
     await cluster.startWorker('n1').ready;
     t.not(getName('goes-on'), name, 'the guard of the dead worker no longer applies to it');
     writeFileSync(join(folder, 'data', 'go'), '');
+
     const view = await client.waitFor('goes-on', WAIT);
     t.match(view, { state: 'succeeded', attempt: 1 });
     const { stdout, stderr } = await readLog('goes-on');
     t.same([stdout.length, stderr], [onHost(binary).length * 2, '']);
     t.ok(stdout === onHost(binary).repeat(2), 'with the exact bytes');
+
     t.match(await client.waitFor('rotates', WAIT), { result: { output: /last\n/ } });
     let head = '';
     for await (const { bytes } of client.logs('rotates')) {
@@ -426,13 +452,14 @@ t.test('tasks in containers', { skip: missing ?? false }, async (t) => {
       /^first\n\n\[quorate: output may be missing/,
       'the stored log stays, and the gap is marked',
     );
+
     t.equal(view.attempts.length, 1, 'under the same epoch');
     t.match(await client.waitFor('ends-alone', WAIT), {
       state: 'failed',
       attempt: 1,
       result: { output: 'alone\n', exitCode: 7 },
     });
-    await noneLeft();
+    await waitUntilNoContainers();
   });
 
   const onPodman = { skip: ENGINE !== 'podman' && 'it runs with the other TEST_ENGINE' };
@@ -455,10 +482,12 @@ t.test('tasks in containers', { skip: missing ?? false }, async (t) => {
     const { container, finish } = await startHeld('half', 'true');
     const path = engine.docker('inspect', '-f', '{{.LogPath}}', container);
     const head = `${new Date().toISOString().slice(0, -1)}000000Z stdout F`;
+
     await killWorkerForRestart(t);
     appendFileSync(path, `${head} one\n${head} t`);
     await cluster.startWorker('n1').ready;
     await until('it is followed', async () => (await readLog('half')).stdout.includes('one'));
+
     appendFileSync(path, `wo\n${head} three\n`);
     await finish();
     t.same(await readLog('half'), { stdout: 'held\none\ntwo\nthree\n', stderr: '' });
@@ -472,22 +501,26 @@ t.test('tasks in containers', { skip: missing ?? false }, async (t) => {
       '{{index .Config.Labels "quorate.worker"}}',
       container,
     );
+
     await killWorkerForRestart(t);
     await engine.addHalfRemoved('--name', 'quorate-1.gone', '--label', `quorate.worker=${key}`);
     t.throws(() => engine.docker('ps', '-a'), { message: /container not known/ });
+
     await cluster.startWorker('n1').ready;
     t.match(await finish(), { state: 'succeeded', attempts: [{ outcome: 'succeeded' }] });
-    await noneLeft();
+    await waitUntilNoContainers();
   });
 
   await t.test('a kill for lack of memory counts if Podman misses it', onPodman, async (t) => {
     const bystander = await startHeld('bystander', 'true');
     const resources = { memoryMiB: 32 };
     const victim = await startHeld('missed', 'tail /dev/zero | cat', { resources });
+
     // Podman learns of the kill from this file, which it does not read before version 5.
     const marker = join(engine.folder, 'exec', 'persist', victim.container, 'oom');
     await until('the kill is noted', () => existsSync(marker));
     rmSync(marker);
+
     t.match((await victim.finish()).result, { error: /^outOfMemory: it took more than the 32/ });
     t.equal((await bystander.finish()).state, 'succeeded');
   });
@@ -504,7 +537,8 @@ t.test('tasks in containers', { skip: missing ?? false }, async (t) => {
           { mounts: [{ source: join(folder, 'data'), target: '/in' }] },
         ),
       );
-      await until('it runs', () => runs('again'));
+      await until('it runs', () => isRunning('again'));
+
       await engine.end('SIGTERM');
       await until(
         'no containers are offered',
@@ -514,6 +548,7 @@ t.test('tasks in containers', { skip: missing ?? false }, async (t) => {
       t.match(await client.explain('waits'), {
         nodes: [{ nodeId: 'n1', reasons: [{ code: 'noContainers' }] }],
       });
+
       writeFileSync(join(folder, 'data', 'second'), '');
       await engine.begin();
       const view = await client.waitFor('again', WAIT);
@@ -542,6 +577,7 @@ t.test('tasks in containers', { skip: missing ?? false }, async (t) => {
         stopTimeout: '1m',
         update: { minHealthyTime: 0 },
       });
+
     for (const change of [
       () => apply('a'),
       () => apply('b'),
@@ -553,6 +589,7 @@ t.test('tasks in containers', { skip: missing ?? false }, async (t) => {
     }
     await client.services.delete('db');
     await until('it is removed', async () => (await client.services.list()).length === 0);
+
     t.equal(
       readFileSync(join(source, 'log'), 'utf8'),
       [...'abaa'].map((name) => `start ${name}\nstop ${name}\n`).join(''),
@@ -570,7 +607,8 @@ t.test('tasks in containers', { skip: missing ?? false }, async (t) => {
         { mounts: [{ source: join(folder, 'data'), target: '/in' }] },
       ),
     );
-    await until('it runs', () => runs('crash'));
+    await until('it runs', () => isRunning('crash'));
+
     await engine.end('SIGKILL');
     writeFileSync(join(folder, 'data', 'third'), '');
     await engine.begin();
@@ -588,8 +626,9 @@ t.test('tasks in containers', { skip: missing ?? false }, async (t) => {
       });
       await client.services.waitFor('kept', WAIT);
       const instance = engine.docker('ps', '-q');
+
       await client.submit(sh('orphan', 'sleep 100'));
-      await until('it runs', () => runs('orphan'));
+      await until('it runs', () => isRunning('orphan'));
       if (ENGINE === 'podman') {
         const name = engine.docker(
           'ps',
@@ -600,6 +639,7 @@ t.test('tasks in containers', { skip: missing ?? false }, async (t) => {
         );
         await engine.addHalfRemoved('--name', name.replace(/\d+/, '1'));
       }
+
       await cluster.kill(cluster.workers.get('n1') as never);
       t.not(engine.docker('ps', '-q'), instance, 'it keeps running at first');
       t.not(engine.reapers().length, 0);

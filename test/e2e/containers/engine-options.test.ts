@@ -1,4 +1,4 @@
-/** The effect of each option for the engine, beside that of the same flag of `docker run`. */
+/** Each container option must have the same effect as the matching flag of `docker run`. */
 
 import t from '../../exact-tap.js';
 import { ENGINE, IMAGE, PrivateEngine } from '../../support/private-engine.js';
@@ -18,6 +18,7 @@ const GRANTS = [
   'privileged',
 ];
 
+/** A shell command that prints the lines with `word`. The test image has no grep. */
 const grep = (word: string, file: string): string =>
   `while read -r line; do case $line in *${word}*) echo $line;; esac; done < ${file}`;
 const CAPABILITIES = grep('CapEff', '/proc/self/status');
@@ -79,9 +80,10 @@ t.test(
     const startWorker = (grants: string[]) =>
       local.startWorker(
         'w1',
-        grants.flatMap((each) => ['--grant', each]),
+        grants.flatMap((grant) => ['--grant', grant]),
       ).ready;
     await startWorker(GRANTS);
+
     const CONTAINER = { image: IMAGE, network: 'none', command: ['sleep', '999'] };
     const update = { minHealthyTime: 0, maxSurge: 0, maxFailures: 0 };
     const submit = (id: string, options: object) =>
@@ -112,12 +114,14 @@ t.test(
           capAdd: ['SETUID'],
           command: ['sh', '-c', CAPABILITIES],
         });
+
+        // 0xa0 is the mask of SETUID and KILL.
         t.match((await client.waitFor('kill', WAIT)).result, { output: / 0+a0\n$/ });
       },
     );
 
     await t.test(
-      'an application has them too, and its migration no labels',
+      'an application gets the options too, but its migration gets no labels',
       { timeout: 0 },
       async (t) => {
         const { network: _, ...container } = CONTAINER;
@@ -132,8 +136,10 @@ t.test(
         };
         await client.apply({ name: 'shop', services: { web } });
         await client.services.waitFor('shop.web', WAIT);
+
         const hosts = engine.docker('exec', find('traefik.enable=true'), 'sh', '-c', HOSTS);
         t.match(hosts, /^10.9.8.7 db.test\nfd00::1 six.test\n[\d.]+\.1 node.test$/);
+
         if (ENGINE !== 'docker') return;
         t.equal(hosts, runPlain(ADD_HOSTS, HOSTS));
         const filters = ['-f', 'event=start', '-f', 'label=traefik.enable'];
@@ -157,6 +163,7 @@ t.test(
         await client.services.upsert('vpn', vpn);
         await client.services.waitFor('vpn', WAIT);
         const before = find('traefik.vpn');
+
         await client.services.upsert('vpn', { ...vpn, devicePaths: ['/dev/absent'] });
         await t.rejects(client.services.waitFor('vpn', WAIT), { message: /\/dev\/absent/ });
         t.equal(find('traefik.vpn'), before);
@@ -167,12 +174,14 @@ t.test(
       await submit('job', { groupAdd: [44] });
       await waitFor('the job', () => find('quorate.task=job') !== '');
       const web = find('traefik.enable');
+
       await cluster.killWorker('w1');
       await startWorker(['label=traefik.*']);
       t.equal(engine.docker('ps', '-q'), web);
       await waitFor('the reason', async () =>
         (await client.services.get('vpn')).blocked?.includes('--grant cap=NET_ADMIN'),
       );
+
       await submit('later', { privileged: true });
       t.match(await cluster.cli('explain', 'later'), {
         stdout: /Start a worker with --grant privileged/,

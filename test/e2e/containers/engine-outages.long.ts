@@ -43,6 +43,7 @@ const job = (id: string) => ({
  */
 async function stopEngine(t: Test, engine: PrivateEngine, hangs: boolean) {
   await engine.end('SIGTERM');
+
   const sockets: Socket[] = [];
   const server = createServer((socket) => sockets.push(socket.on('error', () => {})));
   const release = (): void => {
@@ -51,6 +52,7 @@ async function stopEngine(t: Test, engine: PrivateEngine, hangs: boolean) {
   };
   t.teardown(release);
   if (hangs) server.listen(engine.socket);
+
   return (): Promise<void> => {
     release();
     return engine.begin();
@@ -63,18 +65,21 @@ async function checkOutages(t: Test): Promise<void> {
   const { client } = cluster;
   const [node] = nodes as [NetworkNode];
   const { engine } = node;
+
   const listInstances = async (name: string) =>
     (await client.services.get(`shop.${name}`)).instances;
   const getStates = async (name: string) =>
     (await listInstances(name)).map(({ state }) => state).join();
   const findAlert = async () =>
     (await client.cluster.getAlerts()).find(({ code }) => code === 'engineSilent');
+
   const findContainer = (taskId = ''): string =>
     engine.docker('ps', '-q', '--no-trunc', '-f', `label=quorate.task=${taskId}`);
   const findPid = async (name: string): Promise<string> => {
     const [found] = await findNamespaces([findContainer((await listInstances(name))[0]?.id)]);
     return found?.pid ?? t.fail(`${name} has no process`).toString();
   };
+
   /** The first address of each of `count` lookups, without duplicates. This needs no engine. */
   const resolve = (pid: string, name: string, count = 1): string[] => {
     const script = `print join(".", unpack "C4", scalar gethostbyname "${name}"), " " for 1..${count}`;
@@ -82,6 +87,7 @@ async function checkOutages(t: Test): Promise<void> {
     const output = execFileSync('nsenter', command, { encoding: 'utf8', env: {} });
     return [...new Set(output.match(/\S+/g))];
   };
+
   const restartEngine = async (hasLiveRestore: boolean): Promise<void> => {
     engine.hasLiveRestore = hasLiveRestore;
     await engine.end('SIGTERM');
@@ -120,6 +126,7 @@ async function checkOutages(t: Test): Promise<void> {
         'the node to refuse containers',
         async () => (await client.nodes.get(node.name)).capabilities?.containers === false,
       );
+
       t.equal(resolve(app, 'cache').length, 1);
       process.kill(Number(cache), 'SIGKILL');
       await waitFor('the exit to show', async () => (await getStates('cache')) === 'starting');
@@ -127,6 +134,7 @@ async function checkOutages(t: Test): Promise<void> {
 
       t.match(await waitFor('the alert', findAlert), { subject: node.name, text: /Docker/ });
       t.equal(await getStates('db'), 'healthy', 'a check that could not run is no verdict');
+
       await startEngine();
       await waitFor('the end of the alert', async () => (await findAlert()) === undefined);
       await untilHealthy();
@@ -137,8 +145,10 @@ async function checkOutages(t: Test): Promise<void> {
   await t.test('a worker stops while its job runs on without the engine', UNLIMITED, async (t) => {
     await client.submit(job('orphan'));
     const id = await waitFor('the job', () => findContainer('orphan') || null);
+
     const startEngine = await stopEngine(t, engine, true);
     t.equal(await node.stopWorker('SIGTERM'), 0);
+
     await startEngine();
     await waitFor('the reaper', () => !engine.docker('ps', '-aq', '--no-trunc').includes(id));
     await client.cancel('orphan');
@@ -151,6 +161,7 @@ async function checkOutages(t: Test): Promise<void> {
     UNLIMITED,
     async (t) => {
       const [before, pid] = [await listInstances('db'), await findPid('db')];
+
       const startEngine = await stopEngine(t, engine, false);
       t.equal(await node.stopWorker('SIGTERM'), 0);
       let isWaiting = false;
@@ -159,6 +170,7 @@ async function checkOutages(t: Test): Promise<void> {
       });
       await waitFor('the worker to wait', () => isWaiting);
       await waitFor('its loss', async () => (await client.nodes.get(node.name)).state === 'lost');
+
       await startEngine();
       await started;
       await untilHealthy();
@@ -175,6 +187,7 @@ async function checkOutages(t: Test): Promise<void> {
       await client.submit(job(id));
       await waitFor('the job', () => findContainer(id) || null);
       await untilHealthy();
+
       const startEngine = await stopEngine(t, engine, hangs);
       await waitFor('the exit to show', async () => (await getStates('app')) === 'starting');
       await waitFor('the failed check', async () => (await getStates('db')).includes('unhealthy'));
@@ -182,8 +195,10 @@ async function checkOutages(t: Test): Promise<void> {
         (await client.getTask(id)).progress?.message?.includes('has exited'),
       );
       t.equal((await client.getTask(id)).state, 'running', 'the outcome is still open');
+
       t.equal(await node.stopWorker(hangs ? 'SIGTERM' : 'SIGINT'), 0);
       t.match(await client.getTask(id), { state: 'pending', attempts: [{ outcome: 'released' }] });
+
       await client.cancel(id);
       await startEngine();
       await startWorker(node);
@@ -198,6 +213,7 @@ async function checkOutages(t: Test): Promise<void> {
       service({ command: ['sh', '-c', script], cwd: '/data', mounts, stopTimeout: '60s' }),
     );
     await waitFor('the database', () => existsSync(join(source, 'ready')));
+
     await engine.end('SIGTERM');
     t.ok(existsSync(join(source, 'flushed')));
   });

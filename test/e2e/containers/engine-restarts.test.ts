@@ -50,6 +50,7 @@ t.test('Docker restarts behind an open socket', { skip, timeout: 0 }, async (t) 
     const plain = await startJob('plain', 'true');
     // The daemon stops only once this job has exited, so it has time to report the other exits.
     const slow = await startJob('slow', `trap 'sleep 1; exit 0' TERM`);
+
     await engine.end('SIGTERM');
     t.match(await clean.done, INTERRUPTED, 'exit code 0 is not a success');
     t.match(await plain.done, INTERRUPTED, 'exit code 143 is not a failure');
@@ -65,6 +66,7 @@ t.test('Docker restarts behind an open socket', { skip, timeout: 0 }, async (t) 
       await engine.end('SIGKILL');
       return wait.call(this, id);
     });
+
     const outcome = await (await startJob('crash', EXITS_CLEANLY)).done;
     t.match(outcome, INTERRUPTED);
     t.match(outcome, { result: { output: /output may be missing/ } });
@@ -73,6 +75,7 @@ t.test('Docker restarts behind an open socket', { skip, timeout: 0 }, async (t) 
   await t.test('the next job succeeds with its exact output', { timeout: 0 }, async (t) => {
     const watch = mock.method(DockerClient.prototype, 'waitForRemoval');
     t.teardown(() => watch.mock.restore());
+
     const job = await startJob('next', EXITS_CLEANLY);
     writeFileSync(join(source, 'go'), '');
     t.match(await job.done, { state: 'succeeded', result: { output: /^complete\n$/ } });

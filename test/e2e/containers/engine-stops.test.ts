@@ -51,6 +51,8 @@ async function swallowWaits(t: Test, engineSocket: string): Promise<string> {
 t.test('stops from outside', { skip: PrivateEngine.missing() ?? false, timeout: 0 }, async (t) => {
   const engine = await PrivateEngine.start({ hasLiveRestore: true });
   const source = temporary(t);
+
+  // Through this clock, a test can make the engine's time lag, and speed up the checks for an exit.
   let engineLagMs = 0;
   const exitChecks = { intervalMs: EXIT_CHECK_MS, count: 0 };
   const clock = {
@@ -62,12 +64,14 @@ t.test('stops from outside', { skip: PrivateEngine.missing() ?? false, timeout: 
       return systemClock.after(exitChecks.intervalMs, call);
     },
   };
+
   const hurryExitChecks = (t: Test): void => {
     Object.assign(exitChecks, { intervalMs: 20, count: 0 });
     t.teardown(() => {
       exitChecks.intervalMs = EXIT_CHECK_MS;
     });
   };
+
   const executor = createExecutor(engine.socket, { key: 'k', start: 'a1' }, () => {}, clock);
   t.teardown(() => executor.close(() => false).finally(() => engine.close()));
   await executor.open();
@@ -84,6 +88,7 @@ t.test('stops from outside', { skip: PrivateEngine.missing() ?? false, timeout: 
       mounts: [{ source, target: '/in', readOnly: false, shared: true }],
       command: ['sh', '-c', script],
     } as const;
+
     const seen = { message: null as string | null, hasStarted: false, hasEnded: false };
     const attempt = executor.start(
       { ...RUN_OPTIONS, taskId, epoch: ++epoch, attempt: 1, run, ...options },
@@ -95,6 +100,7 @@ t.test('stops from outside', { skip: PrivateEngine.missing() ?? false, timeout: 
     );
     void attempt.done.then(() => Object.assign(seen, { hasEnded: true }));
     await waitFor(taskId, () => seen.hasStarted && existsSync(join(source, taskId)));
+
     const id = engine.docker('ps', '-q', '--no-trunc', '-f', `label=quorate.task=${taskId}`);
     const finish = () => writeFileSync(join(source, `${taskId}.go`), '');
     const untilExitShows = () => waitFor('the exit', () => seen.message?.includes('has exited'));
@@ -104,6 +110,7 @@ t.test('stops from outside', { skip: PrivateEngine.missing() ?? false, timeout: 
   await t.test('docker stop is no success, but another signal is harmless', async (t) => {
     const stopped = await startJob('stopped', EXITS_CLEANLY);
     const reloaded = await startJob('reloaded', `trap 'exit 0' USR1`);
+
     engine.docker('stop', stopped.id);
     engine.docker('kill', '-s', 'USR1', reloaded.id);
     t.match(await stopped.attempt.done, {
@@ -182,8 +189,10 @@ t.test('stops from outside', { skip: PrivateEngine.missing() ?? false, timeout: 
     t.teardown(() => {
       engineLagMs = 0;
     });
+
     const good = await startJob('lag-good', 'true');
     const stopped = await startJob('lag-stopped', EXITS_CLEANLY);
+
     good.finish();
     engine.docker('stop', stopped.id);
     await waitFor('both outcomes', () => good.seen.hasEnded && stopped.seen.hasEnded);
@@ -199,6 +208,7 @@ t.test('stops from outside', { skip: PrivateEngine.missing() ?? false, timeout: 
       await job.attempt.done;
       return Number(seconds);
     };
+
     const instance = { service: 'db', version: 1, ports: [], imageDigest: null };
     t.equal(await readSeconds(5000), 10);
     t.equal(await readSeconds(14_200), 15);
@@ -211,18 +221,21 @@ t.test('stops from outside', { skip: PrivateEngine.missing() ?? false, timeout: 
     const bad = await startJob('bad', `trap 'exit 3' EXIT`);
     const cancelled = await startJob('cancelled', 'true');
     const long = await startJob('long', 'true');
+
     const { wait } = ExitWatch.prototype;
     const watches = new Map<string, ExitWatch>();
     t.capture(ExitWatch.prototype, 'wait', function (this: ExitWatch, id, signal) {
       watches.set(id, this);
       return wait.call(this, id, signal);
     });
+
     await engine.end('SIGTERM');
     await waitFor('the silence', () => !executor.available);
     // A job must not end before its attempt has found its process. The attempts share one search, so
     // a further wait, for a container that does not exist, ends only after that search.
     await waitFor('the searches', () => [good, bad, cancelled].every(({ id }) => watches.has(id)));
     await watches.get(good.id)?.wait('no-such-container', AbortSignal.abort());
+
     for (const job of [good, bad, cancelled]) job.finish();
     for (const job of [good, bad, cancelled]) await job.untilExitShows();
     good.attempt.stop('timeout', 0);
@@ -230,6 +243,7 @@ t.test('stops from outside', { skip: PrivateEngine.missing() ?? false, timeout: 
     t.match(await cancelled.attempt.done, { state: 'cancelled' }, 'a cancel needs no engine');
     t.match([good.seen, bad.seen], [{ hasEnded: false }, { hasEnded: false }]);
     t.match(long.seen, { hasEnded: false, message: null });
+
     await engine.begin();
     t.match(await good.attempt.done, { state: 'succeeded' });
     t.equal(good.seen.message, null);

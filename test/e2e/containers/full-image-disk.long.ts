@@ -18,6 +18,7 @@ t.test('a full disk', { skip: PrivateEngine.missing() ?? false, timeout: 0 }, as
   t.teardown(() => engine.close());
   const registry = await engine.startRegistry({ a: 'secret' });
   engine.docker('login', '-u', 'a', '-p', 'secret', registry);
+
   const toImage = (tag: string | number): string => `${registry}/app:${tag}`;
   const publish = (tag: string | number, dataMiB: number): void => {
     writeFileSync(join(engine.folder, 'image/data'), randomBytes(dataMiB << 20));
@@ -26,6 +27,7 @@ t.test('a full disk', { skip: PrivateEngine.missing() ?? false, timeout: 0 }, as
     engine.docker('push', toImage(tag));
     engine.docker('rmi', toImage(tag));
   };
+
   for (const tag of [1, 2, 3, 4, 5, 6]) publish(tag, DATA_MIB);
   // Docker needs twice the size of an image, because it keeps the download on the same disk.
   publish('huge', ENGINE === 'docker' ? 35 : 70);
@@ -68,6 +70,7 @@ t.test('a full disk', { skip: PrivateEngine.missing() ?? false, timeout: 0 }, as
     await client.services.waitFor('app', WAIT);
     await deploy(6);
     await client.services.waitFor('app', WAIT);
+
     const run = { type: 'container', image: toImage('huge'), network: 'none' } as const;
     const { id } = await client.submit({ run, maxAttempts: 1 });
     t.match((await client.waitFor(id, WAIT)).result, {
@@ -75,6 +78,7 @@ t.test('a full disk', { skip: PrivateEngine.missing() ?? false, timeout: 0 }, as
     });
     t.same(listTags(), ['5', '6'], 'the current version and the next rollback stay');
     t.match(await waitFor('the alert', findAlert), { subject: 'w1', text: /app:huge in \S+data/ });
+
     await deploy(4);
     await waitFor('the end of the alert', async () => (await findAlert()) === undefined);
   });

@@ -80,6 +80,8 @@ t.test('health commands', { skip: PrivateEngine.missing() ?? false, timeout: 0 }
   const skip = engine.kind !== 'docker' && 'it runs with the other TEST_ENGINE';
   await t.test('a slow engine does not fail the check', { skip, timeout: 0 }, async (t) => {
     const { clock, release, untilVerdict } = await beginHeldCheck(t);
+
+    // The engine gets 30 s on top of the command's timeout.
     await clock.advance(31_999);
     release();
     t.equal(await untilVerdict(), 'healthy');
@@ -112,12 +114,12 @@ t.test('health commands', { skip: PrivateEngine.missing() ?? false, timeout: 0 }
 
   await t.test('an exit that is reported late still counts', { timeout: 0 }, async (t) => {
     let report: (() => void) | undefined;
-    let look: Promise<boolean> | undefined;
+    let runningAtTimeout: Promise<boolean> | undefined;
     const reportLate: CommandRunner = async (argv, signal, onStarted) => {
       const result = await docker.exec(id, argv, signal, (isRunning) =>
         onStarted(() => {
-          look = isRunning();
-          return look;
+          runningAtTimeout = isRunning();
+          return runningAtTimeout;
         }),
       );
       await new Promise<void>((resolve) => {
@@ -126,13 +128,20 @@ t.test('health commands', { skip: PrivateEngine.missing() ?? false, timeout: 0 }
       signal.throwIfAborted();
       return result;
     };
+
     const script = 'until [ -e /tmp/go ]; do sleep 0.1; done';
     const { clock, untilVerdict } = beginCheck(t, script, reportLate);
     await untilStarted(clock);
+
     engine.docker('exec', id, 'touch', '/tmp/go');
     await waitFor('the exit', () => report !== undefined);
+
     await clock.advance(TIMING.timeout);
-    t.equal(await look, false, 'at the timeout, the engine says that the command has ended');
+    t.equal(
+      await runningAtTimeout,
+      false,
+      'at the timeout, the engine says that the command has ended',
+    );
     report?.();
     t.equal(await untilVerdict(), 'healthy');
   });

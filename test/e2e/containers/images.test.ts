@@ -17,12 +17,14 @@ t.test('images', { skip: PrivateEngine.missing() ?? false, timeout: 0 }, async (
   t.teardown(() => engine.close());
   const registry = await engine.startRegistry({ a: 'secret' });
   engine.docker('login', '-u', 'a', '-p', 'secret', registry);
+
   const cluster = await TestCluster.start(t, {
     managers: 1,
     workers: ['w1'],
     workerArgs: ['--docker-host', engine.socket, '--volumes', join(folder, 'volumes')],
   });
   const { client, local } = cluster;
+
   /** Returns the id of the image. */
   const build = (name: string, change: string): string => {
     execSync(
@@ -48,6 +50,7 @@ t.test('images', { skip: PrivateEngine.missing() ?? false, timeout: 0 }, async (
       writeFileSync(join(folder, 'file.json'), JSON.stringify({ services: { db } }));
       return cluster.cli('apply', join(folder, 'file.json'), ...flags);
     };
+
     const { code, stderr } = await apply({
       command: ['sh', '-c', 'echo rows > /data/file; sleep 1000'],
       files: [{ target: '/data/conf/db.ini', content: 'exit 0' }],
@@ -59,8 +62,10 @@ t.test('images', { skip: PrivateEngine.missing() ?? false, timeout: 0 }, async (
       stderr,
     );
     t.match(await client.cluster.getAlerts(), [{ code: 'imageVolumeNotKept', subject: 'db' }]);
+
     t.match(await apply({ image: 'database:2' }, '--dry-run'), { stdout: /VOLUME at \/lib\/db/ });
     t.notMatch((await apply({ image: IMAGE }, '--dry-run')).stdout, /VOLUME/);
+
     const command = ['sh', '-c', 'cat /data/file >&2; echo more >> /data/file'];
     t.match(await apply({ beforeRollout: { command } }), {
       code: 1,
@@ -91,6 +96,7 @@ t.test('images', { skip: PrivateEngine.missing() ?? false, timeout: 0 }, async (
     const append = 'cd /site; echo row >> lib/db/rows; echo > new/logs/a; cat soft lib/db/rows';
     const run = (name: string, script: string, use: object = {}) =>
       runScript('site', script, {}, { volumes: [{ name, target: '/site', ...use }] });
+
     t.equal(await run('site', `${append}; echo own > index`), 'page\nseed\nrow\n');
     t.equal(await run('site', append), 'own\nseed\nrow\nrow\n');
     const data = join(folder, 'volumes', 'site', 'data');
@@ -104,8 +110,10 @@ t.test('images', { skip: PrivateEngine.missing() ?? false, timeout: 0 }, async (
     // This is what a crash during the copy leaves.
     shell(data, 'rm -r ../owned lib soft; : > index; : > ../.quorate-filling-e3b0c442');
     t.equal(await run('site', append), 'page\nseed\nrow\n');
+
     shell(data, 'rm ../owned; echo mine > index');
     t.equal(await run('site', 'cat /site/index'), 'mine\n', 'files put there by hand stay');
+
     shell(data, 'rm -r lib; ln -s new lib');
     t.equal(await run('site', 'ls /site/lib/'), 'logs\n');
     t.equal(await run('linked', 'cat /www/index', { target: '/www' }), 'page\n');
@@ -127,13 +135,16 @@ t.test('images', { skip: PrivateEngine.missing() ?? false, timeout: 0 }, async (
       command,
       mounts: [mount],
     };
+
     await client.queues.pause('later');
     const { id } = await client.submit({ run, queue: 'later' });
     await client.services.upsert('owner', { ...idle, image: IMAGE, mounts: [mount] });
     await client.services.waitFor('owner', LIMIT);
+
     await t.rejects(client.submit({ run }), { code: 'volumeConflict' });
     await client.queues.resume('later');
     await client.waitFor(id, LIMIT);
+
     const flags = [
       '--image',
       IMAGE,
@@ -159,16 +170,21 @@ t.test('images', { skip: PrivateEngine.missing() ?? false, timeout: 0 }, async (
       if (name !== 'foreign') engine.docker('rmi', image);
       return image;
     };
+
     const toRun = (image: string) =>
       ({ type: 'container', image, network: 'none', command: ['id'], pull: 'always' }) as const;
     const run = async (image: string): Promise<void> => {
       const { id } = await client.submit({ run: toRun(image), maxAttempts: 1 });
       t.match(await client.waitFor(id, LIMIT), { result: { error: null } }, image);
     };
+
     await client.services.upsert('app', { ...idle, image: publish('pinned', 'latest') });
     await client.services.waitFor('app', LIMIT);
     await client.services.scale('app', 0);
     await waitFor('the containers to go', () => engine.docker('ps', '-aq') === '');
+
+    // The worker has not pulled `foreign`, the user tags `tagged`, and a delayed task needs
+    // `scheduled`. So only `old` and `replaced` may be removed.
     for (const name of ['foreign', 'tagged', 'old', 'replaced']) await run(publish(name));
     await run(publish('scheduled', 'replaced'));
     engine.docker('tag', `${registry}/app:tagged`, 'mine');
@@ -190,6 +206,7 @@ t.test('images', { skip: PrivateEngine.missing() ?? false, timeout: 0 }, async (
       'its disk',
       async () => (await client.nodes.get('w1')).usage?.disks.images !== undefined,
     );
+
     engine.docker('logout', registry);
     await client.services.scale('app', 1);
     t.match(

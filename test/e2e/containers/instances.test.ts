@@ -30,6 +30,7 @@ t.test(
     mkdirSync(at('secrets'));
     writeFileSync(at('secrets', 'TOKEN'), 'the-first-value', { mode: 0o600 });
     process.env['DOCKER_CONFIG'] = at('docker');
+
     const engine = await PrivateEngine.start();
     t.teardown(() => engine.close());
     const cluster = await TestCluster.start(t, {
@@ -39,6 +40,7 @@ t.test(
       workerArgs: ['--docker-host', engine.socket, '--secrets', at('secrets')],
     });
     const { client, local } = cluster;
+
     const startWorker = (node: string, ...args: string[]) =>
       local.startWorker(node, ['--label', `name=${node}`, ...args]).ready;
     const stopWorker = (node: string, signal: NodeJS.Signals) =>
@@ -58,6 +60,7 @@ t.test(
       mkdirSync(at(name), { recursive: true });
       return { mounts: [{ source: at(name), target: '/data' }] };
     };
+
     let seen = '';
     const getInstance = async (id: string) => {
       const { instances } = await client.services.get(id);
@@ -72,6 +75,7 @@ t.test(
       );
     const untilWaiting = (id: string, message: RegExp) =>
       waitFor(`${id} to wait`, async () => message.test((await getInstance(id))?.message ?? ''));
+
     const listRunning = (): string => engine.docker('ps', '-q');
     const readLog = async (id: string): Promise<string> => {
       let text = '';
@@ -82,75 +86,94 @@ t.test(
       appendFileSync(at(...names), '');
       return readFileSync(at(...names), 'utf8');
     };
+
     const removeAll = async (): Promise<void> => {
       for (const { id } of await client.services.list()) await client.services.delete(id);
       await waitFor('the removal', async () => (await client.services.list()).length === 0);
       await waitFor('the containers to go', () => engine.docker('ps', '-aq') === '');
     };
 
-    await t.test('a container outlives its worker, with all that it has', async (t) => {
-      const script = `echo start $A $QUORATE_DEVICE_FPGA >> /data/log
+    await t.test(
+      'a container outlives its worker, with its variables, device and health check',
+      async (t) => {
+        const script = `echo start $A $QUORATE_DEVICE_FPGA >> /data/log
       until [ -e /data/crash ]; do [ -e /data/talk ] && echo $TOKEN; sleep 0.1; done
       rm /data/crash; exit 3`;
-      await client.services.upsert(
-        'kept',
-        sh('w1', script, {
-          ...mount('kept'),
-          env: { A: 'b=c' },
-          devices: { fpga: 1 },
-          secrets: ['TOKEN'],
-          healthCheck: {
-            command: ['sh', '-c', '! [ -e /data/sick ]'],
-            interval: 200,
-            timeout: '30s',
-          },
-        }),
-      );
-      const { id = '' } = (await client.services.waitFor('kept')).instances[0] ?? {};
-      const container = listRunning();
-      t.notMatch(
-        engine.docker('inspect', '-f', '{{.Config.Labels}}', container),
-        /b=c|first-value/,
-      );
-      rmSync(at('secrets', 'TOKEN'));
-      t.match(await stopWorker('w1', 'SIGTERM'), { clean: true });
-      await startWorker('w1', '--device', 'fpga=a,b');
-      await cluster.killWorker('w1');
-      await startWorker('w1', '--device', 'fpga=a,b');
-      t.equal(listRunning(), container);
-      t.match(await client.services.get('kept'), {
-        failureCount: 0,
-        instances: [{ id, state: 'healthy' }],
-      });
+        await client.services.upsert(
+          'kept',
+          sh('w1', script, {
+            ...mount('kept'),
+            env: { A: 'b=c' },
+            devices: { fpga: 1 },
+            secrets: ['TOKEN'],
+            healthCheck: {
+              command: ['sh', '-c', '! [ -e /data/sick ]'],
+              interval: 200,
+              timeout: '30s',
+            },
+          }),
+        );
+        const { id = '' } = (await client.services.waitFor('kept')).instances[0] ?? {};
+        const container = listRunning();
+        t.notMatch(
+          engine.docker('inspect', '-f', '{{.Config.Labels}}', container),
+          /b=c|first-value/,
+        );
 
-      writeFileSync(at('kept', 'talk'), '');
-      t.notMatch(
-        await waitFor('its output', async () => (await readLog(id)) || null),
-        /first-value/,
-      );
-      const run = { type: 'exec', argv: ['sh', '-c', 'echo $QUORATE_DEVICE_FPGA'] } as const;
-      await client.submit({ id: 'beside', run, devices: { fpga: 1 } });
-      t.match(await client.waitFor('beside'), { result: { output: 'b\n' } }, 'it keeps its device');
-      writeFileSync(at('kept', 'sick'), '');
-      await untilState('kept', 'unhealthy');
-      rmSync(at('kept', 'sick'));
-      await untilState('kept', 'healthy');
+        // The container is adopted after a stop and after a kill, although its secret is gone.
+        rmSync(at('secrets', 'TOKEN'));
+        t.match(await stopWorker('w1', 'SIGTERM'), { clean: true });
+        await startWorker('w1', '--device', 'fpga=a,b');
+        await cluster.killWorker('w1');
+        await startWorker('w1', '--device', 'fpga=a,b');
+        t.equal(listRunning(), container);
+        t.match(await client.services.get('kept'), {
+          failureCount: 0,
+          instances: [{ id, state: 'healthy' }],
+        });
 
-      await cluster.killLeader();
-      writeFileSync(at('kept', 'crash'), '');
-      await waitFor('a restart in place', () => read('kept', 'log').split('\n').length > 2);
-      await waitFor('it to run', () => listRunning() !== '');
-      await cluster.restart(1);
-      t.equal(read('kept', 'log'), 'start b=c a\n'.repeat(2), 'with its variables');
-      await waitFor('the report', async () => (await client.services.get('kept')).failureCount > 0);
-      await untilState('kept', 'healthy');
-      t.match(await readLog(id), /restarted in place: exited with code 3/);
-      await stopWorker('w1', 'SIGTERM');
-      await startWorker('w1', '--device', 'fpga=a,b');
-      await waitFor('the joint', async () => /the worker restarted/.test(await readLog(id)));
-      t.match(await readLog(id), /restarted in place/, 'the log of earlier containers stays');
-      await removeAll();
-    });
+        writeFileSync(at('kept', 'talk'), '');
+        t.notMatch(
+          await waitFor('its output', async () => (await readLog(id)) || null),
+          /first-value/,
+        );
+
+        const run = { type: 'exec', argv: ['sh', '-c', 'echo $QUORATE_DEVICE_FPGA'] } as const;
+        await client.submit({ id: 'beside', run, devices: { fpga: 1 } });
+        t.match(
+          await client.waitFor('beside'),
+          { result: { output: 'b\n' } },
+          'it keeps its device',
+        );
+
+        writeFileSync(at('kept', 'sick'), '');
+        await untilState('kept', 'unhealthy');
+        rmSync(at('kept', 'sick'));
+        await untilState('kept', 'healthy');
+
+        // The container crashes while there is no manager.
+        await cluster.killLeader();
+        writeFileSync(at('kept', 'crash'), '');
+        await waitFor('a restart in place', () => read('kept', 'log').split('\n').length > 2);
+        await waitFor('it to run', () => listRunning() !== '');
+        await cluster.restart(1);
+        t.equal(read('kept', 'log'), 'start b=c a\n'.repeat(2), 'with its variables');
+        await waitFor(
+          'the report',
+          async () => (await client.services.get('kept')).failureCount > 0,
+        );
+        await untilState('kept', 'healthy');
+        t.match(await readLog(id), /restarted in place: exited with code 3/);
+
+        await stopWorker('w1', 'SIGTERM');
+        await startWorker('w1', '--device', 'fpga=a,b');
+        await waitFor('the note about the restart', async () =>
+          /the worker restarted/.test(await readLog(id)),
+        );
+        t.match(await readLog(id), /restarted in place/, 'the log of earlier containers stays');
+        await removeAll();
+      },
+    );
 
     /** Like a database, it goes on writing for a while after its stop signal. */
     const writer = (name: string): string =>
@@ -177,6 +200,7 @@ t.test(
             d: writing('w2', 'd', at('db', 'wal')),
           },
         });
+
         const order: string[] = [];
         for (const left = new Set('abcd'); left.size > 0; ) {
           const holder = await waitFor('the next writer', () =>
@@ -187,6 +211,7 @@ t.test(
           for (const id of left) await untilWaiting(id, /^it waits for \w:\d+.*, which writes to /);
           await client.services.delete(holder);
         }
+
         await removeAll();
         t.equal(
           read('journal', 'log'),
@@ -196,13 +221,15 @@ t.test(
       },
     );
 
-    await t.test('also while the worker of the first is down, and after its return', async (t) => {
+    await t.test('a writer keeps its directory while its worker is down', async (t) => {
       await client.services.upsert('a', writing('w1', 'a', at('db')));
       await client.services.waitFor('a');
+
       await cluster.killWorker('w1');
       await client.services.delete('a');
       await client.services.upsert('b', writing('w2', 'b', at('link')));
       await untilWaiting('b', /container \w{12}/);
+
       await startWorker('w1');
       await client.services.waitFor('b');
       await removeAll();
@@ -215,6 +242,7 @@ t.test(
       const check = 'HEALTHCHECK --interval=200ms --retries=1 CMD ! [ -e /data/sick ]';
       engine.docker('commit', '--change', check, base, 'checked');
       engine.docker('rm', base);
+
       const script = `trap exit TERM; echo $$ > /data/pid; ${IDLE}`;
       await client.apply({
         services: {
@@ -228,6 +256,7 @@ t.test(
       });
       for (const id of ['checked', 'unchecked']) await client.services.waitFor(id);
       t.same([read('checked', 'pid') === '1\n', read('unchecked', 'pid') === '1\n'], [true, false]);
+
       writeFileSync(at('checked', 'sick'), '');
       await untilState('checked', 'unhealthy');
       t.match(await getInstance('checked'), { message: '/bin/sh: exited with code 1' });
@@ -253,6 +282,7 @@ t.test(
         sh('w1', `echo $RELEASE; ${IDLE}`, { image, pull: 'always' }),
       );
       await client.services.waitFor('app');
+
       release('second');
       await client.services.scale('app', 2);
       const { instances } = await client.services.waitFor('app');
@@ -260,34 +290,41 @@ t.test(
       await removeAll();
     });
 
-    await t.test('also if it exits while nobody watches', { skip: NO_REGISTRY }, async (t) => {
-      release('first');
-      const script = `echo $RELEASE >> /data/log; ${IDLE}`;
-      await client.services.upsert(
-        'app',
-        sh('w1', script, { image, pull: 'always', ...mount('app') }),
-      );
-      await client.services.waitFor('app');
-      await t.rejects(client.nodes.drain('w1', { wait: true }), {
-        code: 'drainIncomplete',
-        message: /instance app:\d+ writes to .*app, and does not move/,
-      });
-      await client.nodes.undrain('w1');
-      await stopWorker('w1', 'SIGTERM');
-      await cluster.killLeader();
-      engine.docker('kill', listRunning().trim());
-      release('second');
-      const started = startWorker('w1');
-      await waitFor('a restart in place', () => read('app', 'log').split('\n').length > 2);
-      t.equal(read('app', 'log'), 'first\nfirst\n');
-      await cluster.restart(1);
-      await started;
-      await removeAll();
-    });
+    await t.test(
+      'a restart without a manager keeps the image too',
+      { skip: NO_REGISTRY },
+      async (t) => {
+        release('first');
+        const script = `echo $RELEASE >> /data/log; ${IDLE}`;
+        await client.services.upsert(
+          'app',
+          sh('w1', script, { image, pull: 'always', ...mount('app') }),
+        );
+        await client.services.waitFor('app');
+        await t.rejects(client.nodes.drain('w1', { wait: true }), {
+          code: 'drainIncomplete',
+          message: /instance app:\d+ writes to .*app, and does not move/,
+        });
+        await client.nodes.undrain('w1');
+
+        await stopWorker('w1', 'SIGTERM');
+        await cluster.killLeader();
+        engine.docker('kill', listRunning().trim());
+        release('second');
+        const started = startWorker('w1');
+        await waitFor('a restart in place', () => read('app', 'log').split('\n').length > 2);
+        t.equal(read('app', 'log'), 'first\nfirst\n');
+
+        await cluster.restart(1);
+        await started;
+        await removeAll();
+      },
+    );
 
     await t.test('SIGINT stops a worker for good, with its containers', async (t) => {
       await client.services.upsert('a', writing('w1', 'a', at('db')));
       await client.services.waitFor('a');
+
       await stopWorker('w1', 'SIGTERM');
       await startWorker('w1', '--drain-timeout', '0s');
       t.match(await stopWorker('w1', 'SIGINT'), { clean: true });

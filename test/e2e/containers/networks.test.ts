@@ -9,11 +9,13 @@ import { waitFor } from '../cluster.js';
 t.setTimeout(0);
 
 const PERL = ['/usr/bin/perl', '-MIO::Socket::INET', '-e'];
+/** A command that answers each connection with `text` and the name of its node. */
 const serve = (port: number, text: string): string[] => [
   ...PERL,
   `$SIG{PIPE} = 'IGNORE'; $s = IO::Socket::INET->new(LocalPort => ${port}, Listen => 9) or die;
    while ($c = $s->accept) { print $c "${text} on $ENV{QUORATE_NODE_ID}"; close $c }`,
 ];
+/** A command that connects to an address, and prints the answer. */
 const ask = (address: string): string[] => [
   ...PERL,
   `$s = IO::Socket::INET->new(PeerAddr => '${address}', Timeout => 1) or print('no answer'), exit 1; print <$s>`,
@@ -38,6 +40,7 @@ async function checkNetworks(t: Test): Promise<void> {
   const { client } = cluster;
   const [here, there] = nodes as [NetworkNode, NetworkNode];
   const { engine } = here;
+
   const findContainer = async (id: string): Promise<string> => {
     const [instance] = (await client.services.get(id)).instances;
     return engine.docker('ps', '-q', '--filter', `label=quorate.task=${instance?.id}`);
@@ -56,6 +59,7 @@ async function checkNetworks(t: Test): Promise<void> {
     };
     return (await client.waitFor((await client.submit(task)).id)).result;
   };
+
   const listAlerted = async () =>
     (await client.cluster.getOverview()).alerts.flatMap(({ code, subject }) =>
       code === 'firewallMissing' ? subject : [],
@@ -100,9 +104,11 @@ async function checkNetworks(t: Test): Promise<void> {
     t.equal(askFrom(blog, address), `blog on ${here.name}`);
     t.equal(askFrom(shop, address), 'no answer');
     t.equal(askFrom(shop, `${here.address}:5432`), 'no answer');
+
     await t.test('nor does a plain task', async (t) => {
       t.match(await runJob(here, { command: ask(address) }), { output: 'no answer' });
     });
+
     for (const network of listNetworks(here, '{{.Name}} {{.ID}}').slice(0, 2))
       t.match(await runJob(here, { network }), {
         error: /^networkNotAllowed: .* belongs to an app/,
@@ -114,16 +120,20 @@ async function checkNetworks(t: Test): Promise<void> {
     await applyFile('shop', { cache: cache(there) });
     await untilAnswer('cache:6379', `cache on ${there.name}`);
     t.notMatch(engine.docker('exec', blog, 'cat', '/etc/hosts'), /cache/);
+
     await here.stopWorker('SIGKILL');
     await startWorker(here);
     t.equal(askFrom(shop, 'cache:6379'), `cache on ${there.name}`);
+
     await applyFile('shop', { cache: cache(here) });
     await untilAnswer('cache:6379', `cache on ${here.name}`);
     t.equal(await findContainer('shop.app'), shop);
+
     await t.test('other applications reach it', async (t) => {
       t.equal(askFrom(blog, `${here.address}:6379`), `cache on ${here.name}`);
       t.match(await runJob(here, { command: ask(`${here.address}:6379`) }), { exitCode: 0 });
     });
+
     await waitFor('the removal of the unused network', () => listNetworks(there).length === 0);
     t.equal(listNetworks(here).length, 2);
   });
@@ -140,6 +150,7 @@ async function checkNetworks(t: Test): Promise<void> {
         const ids = [await findContainer('blog.queue'), await findContainer('blog.api')];
         return engine.docker('inspect', '-f', format, ...ids).split(/\s/);
       };
+
       const before = await release('one');
       t.match(before, ['queue', /^\d/, 'backend', /^\d/]);
       t.same(await release('two'), before);
@@ -150,6 +161,7 @@ async function checkNetworks(t: Test): Promise<void> {
   await t.test('a name leads to healthy instances, and its old addresses stay', async (t) => {
     const healthCheck = { command: ['sh', '-c', '[ -e /dev/shm/ready ]'], interval: '300ms' };
     const update = { minHealthyTime: 0 };
+    /** Deploys a version of `api`, whose instance becomes healthy only when `finish` is called. */
     const release = async (text: string) => {
       const list = () => engine.docker('ps', '-q').split('\n');
       const before = list();
@@ -166,9 +178,11 @@ async function checkNetworks(t: Test): Promise<void> {
     };
     const countAddresses = (id: string): string =>
       engine.docker('exec', id, ...PERL, '@found = gethostbyname "api"; print @found - 4');
+
     const first = await release('one');
     t.equal(askFrom(shop, 'api:8000'), `one on ${here.name}`, 'none is healthy');
     await first.finish();
+
     const second = await release('two');
     t.same([countAddresses(shop), askFrom(shop, 'api:8000')], ['1', `one on ${here.name}`]);
     t.equal(countAddresses(second.id), '2', 'it finds itself');
@@ -181,7 +195,11 @@ async function checkNetworks(t: Test): Promise<void> {
     await startWorker(here);
     const third = await release('three');
     t.equal(askFrom(shop, `${first.address}:8000`), `two on ${here.name}`, 'it is not taken back');
-    t.equal(askFrom(second.id, `${third.address}:8000`), `three on ${here.name}`, 'one has it');
+    t.equal(
+      askFrom(second.id, `${third.address}:8000`),
+      `three on ${here.name}`,
+      'only the new instance has its address',
+    );
     await third.finish();
     for (const { address } of [first, second])
       await untilAnswer(`${address}:8000`, `three on ${here.name}`);
@@ -209,6 +227,7 @@ async function checkNetworks(t: Test): Promise<void> {
     there.engine.podmanFirewall = 'none';
     await there.engine.begin();
     await startWorker(there);
+
     await applyFile('docs', { web: service(there, ['sleep', '999']) });
     await waitFor('the alert', async () => (await listAlerted()).length > 0);
     t.same(await listAlerted(), [there.name]);

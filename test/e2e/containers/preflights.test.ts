@@ -1,4 +1,7 @@
-/** What cannot start stops nothing: a real worker, engine and registry. */
+/**
+ * Before a rollout stops an instance, a preflight checks on the node that the new version can
+ * start. So a broken version stops nothing. These tests use a real worker, engine and registry.
+ */
 import { spawnSync } from 'node:child_process';
 import { once } from 'node:events';
 import { mkdirSync, readFileSync, symlinkSync, writeFileSync } from 'node:fs';
@@ -22,7 +25,10 @@ function writePrograms(folder: string): void {
   const native = readFileSync('/bin/true');
   const foreign = Buffer.from(native);
   const RISC_V = 243;
+
+  // Byte 18 of an ELF header names the architecture.
   foreign.writeUInt16LE(RISC_V, 18);
+
   const programs = {
     good: '#!/bin/sh -e\necho $RELEASE; exec sleep 3600\n',
     windows: '#!/bin/sh\r\n',
@@ -42,6 +48,7 @@ t.test('preflights', { skip, timeout: 0 }, async (t) => {
   writePrograms(at('programs'));
   writeFileSync(at('secrets/BINARY'), '\0', { mode: 0o600 });
   process.env['DOCKER_CONFIG'] = at('docker');
+
   const engine = await PrivateEngine.start();
   t.teardown(() => engine.close());
   const registry = await engine.startRegistry({ a: 'secret' });
@@ -53,15 +60,18 @@ t.test('preflights', { skip, timeout: 0 }, async (t) => {
     workerArgs: ['--docker-host', engine.socket, '--secrets', at('secrets')],
   });
   const { services } = client;
+
   const deploy = async (id: string, definition: ServiceDefinition) => {
     const source = 'services.upsert';
     const { changes } = await client.apply({ services: { [id]: definition } }, { source });
     return services.waitFor(id, { version: changes[0]?.version });
   };
+
   const readLine = async (id = ''): Promise<string> => {
     for await (const { bytes } of client.logs(id, { follow: true })) return `${bytes}`.trim();
     return '';
   };
+
   const image = `${registry}/db:1`;
   const release = (name: string): void => {
     const base = engine.docker('create', IMAGE);
@@ -71,6 +81,7 @@ t.test('preflights', { skip, timeout: 0 }, async (t) => {
     engine.docker('push', image);
     engine.docker('rmi', image);
   };
+
   const container = {
     image,
     network: 'none',
@@ -92,6 +103,7 @@ t.test('preflights', { skip, timeout: 0 }, async (t) => {
       deploy('db', db),
       deploy('other', { ...container, image: IMAGE, mounts }),
     ]);
+
     const cases: [ServiceDefinition, RegExp][] = [
       [{ image: `${registry}/db:l` }, /image(NotFound|PullFailed): image \S+db:l /],
       [{ command: ['postgress'] }, /has no executable postgress/],
@@ -116,6 +128,7 @@ t.test('preflights', { skip, timeout: 0 }, async (t) => {
     release('second');
     await client.queues.pause('db');
     const beforeRollout = { command: ['sh', '-c', 'echo $RELEASE'] };
+
     // An earlier migration keeps the version waiting after its preflight, while the tag moves.
     await services.upsert('db', { ...db, beforeRollout: { command: ['sleep', '3600'] } });
     const get = () => services.get('db');
@@ -123,10 +136,12 @@ t.test('preflights', { skip, timeout: 0 }, async (t) => {
       /task, which is running/.test(`${(await get()).blocked}`),
     );
     const earlier = (await get()).beforeRolloutTaskId as string;
+
     await services.upsert('db', { ...db, beforeRollout });
     await waitFor('the digest', async () => Boolean((await get()).versions.at(-1)?.imageDigest));
     release('third');
     await client.cancel(earlier);
+
     const { beforeRolloutTaskId, instances } = await services.waitFor('db');
     t.equal(await readLine(beforeRolloutTaskId), 'second');
     t.equal(await readLine(instances[0]?.id), 'second');
@@ -138,9 +153,11 @@ t.test('preflights', { skip, timeout: 0 }, async (t) => {
     await services.restart('db');
     await t.rejects(services.waitFor('db'), { message: /Its preflight on node w1: image/ });
     t.strictSame((await services.get('db')).instances, instances);
+
     await client.cancel(instances[0]?.id as string);
     const { version } = await services.get('db');
     t.equal(await readLine((await services.waitFor('db', { version })).instances[0]?.id), 'second');
+
     await services.rollback('db', 1);
     t.equal(await readLine((await services.waitFor('db')).instances[0]?.id), 'first');
     await services.delete('db');
@@ -152,16 +169,19 @@ t.test('preflights', { skip, timeout: 0 }, async (t) => {
     const build = (name: string) =>
       engine.docker('commit', '--change', `ENV RELEASE=${name}`, base, local.image);
     const readRelease = async () => readLine((await services.waitFor('built')).instances[0]?.id);
+
     build('first');
     await deploy('built', local);
     build('second');
     engine.docker('rm', base);
     await services.restart('built');
     t.equal(await readRelease(), 'first');
+
     await deploy('built', { ...local, env: { A: 'b' }, update: { ...update, maxSurge: 0 } });
     t.equal(await readRelease(), 'second');
     await deploy('built', local);
     t.equal(await readRelease(), 'second');
+
     await services.rollback('built', 1);
     t.equal(await readRelease(), 'first', 'although both versions have one definition');
     await services.delete('built');
@@ -171,6 +191,7 @@ t.test('preflights', { skip, timeout: 0 }, async (t) => {
     const server = createServer().listen(0, '127.0.0.1');
     t.teardown(() => server.close());
     await once(server, 'listening');
+
     const script = (name: string, interpreter: string, mode = 0o755): ServiceDefinition => {
       writeFileSync(at(name), `#!${interpreter}\nexec sleep 3600\n`, { mode });
       return { command: [at(name)] };
@@ -182,8 +203,10 @@ t.test('preflights', { skip, timeout: 0 }, async (t) => {
       shutdownDelay: 0,
       update: { ...update, maxSurge: 0 },
     };
+
     const { instances } = await deploy('program', program);
     const { port } = server.address() as AddressInfo;
+
     const cases: [ServiceDefinition, RegExp][] = [
       [{ command: ['sleeep'] }, /cannot start sleeep: not found/],
       [script('plain', '/bin/sh', 0o644), /not executable/],
@@ -195,6 +218,8 @@ t.test('preflights', { skip, timeout: 0 }, async (t) => {
       await t.rejects(deploy('program', { ...program, ...change }), { message });
       t.strictSame((await services.get('program')).instances, instances);
     }
+
+    // The program may be missing at first, if the migration installs it.
     script('source', ' /usr/bin/env sh');
     const beforeRollout = { command: ['cp', 'source', 'installed'] };
     await deploy('program', { ...program, cwd: folder, command: ['./installed'], beforeRollout });

@@ -1,4 +1,7 @@
-/** A worker adopts containers that have had their stop signal. Nothing pauses the reaper here. */
+/**
+ * A worker adopts containers that have already received their stop signal, either from the previous
+ * worker or from its reaper, the process that cleans up after a dead worker.
+ */
 import { execFileSync } from 'node:child_process';
 import { existsSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
@@ -28,6 +31,7 @@ t.test('stopped containers', { skip: PrivateEngine.missing() ?? false, timeout: 
   const engine = await PrivateEngine.start();
   t.teardown(() => engine.close());
   const createHooks = () => ({ progress() {}, output: new AttemptOutput() });
+
   /** The executor of one start of a worker, and the attempts that it has adopted. */
   const open = async (key: string, start: string) => {
     const adopted: RunningAttempt[] = [];
@@ -49,9 +53,11 @@ t.test('stopped containers', { skip: PrivateEngine.missing() ?? false, timeout: 
         Promise.reject(new DockerUnavailableError('hang up')),
       );
       t.teardown(() => start.mock.restore());
+
       const run = { type: 'container', image: IMAGE, network: 'none' } as const;
       const assignment = { ...RUN_OPTIONS, taskId: 'once', epoch: 1, attempt: 1, run };
       const outcome = await executor.start(assignment, createHooks()).done;
+
       t.match(outcome, { state: 'released', result: { error: /may have run/ } });
       t.notOk(outcome.rejected, 'a task that runs at most once gets no other attempt');
       t.equal(start.mock.callCount(), 1);
@@ -81,17 +87,19 @@ t.test('stopped containers', { skip: PrivateEngine.missing() ?? false, timeout: 
         );
       });
       for (const name in SCRIPTS) await untilFile(name);
+
       // The grace is long, so that the speed of the machine does not decide who sees the exit.
       const dies = `const { ContainerReaper } = await import('${REAPER}');
         new ContainerReaper('${engine.socket}', '${start}', console, { restartS: 0, graceS: 300 });`;
       if (sender === 'reaper') execFileSync(process.execPath, ['--input-type=module', '-e', dies]);
-      else for (const each of attempts) each.stop('shutdown', 300_000);
+      else for (const attempt of attempts) attempt.stop('shutdown', 300_000);
       await untilFile('told');
       await waitFor(
         'both stops',
         () => !/\d\.a\d/.test(engine.docker('ps', '-a', '--format', '{{.Names}}')),
       );
-      for (const each of attempts) each.detach?.();
+
+      for (const attempt of attempts) attempt.detach?.();
       await first.executor.close(() => true);
 
       const second = await open(sender, 'b2');
@@ -115,6 +123,7 @@ t.test('stopped containers', { skip: PrivateEngine.missing() ?? false, timeout: 
         workerArgs: ['--docker-host', engine.socket, '--allow-mount', source],
       });
       const { client, local } = cluster;
+
       await client.submit({
         id: 'job',
         backoff: { delay: 0 },
@@ -128,6 +137,7 @@ t.test('stopped containers', { skip: PrivateEngine.missing() ?? false, timeout: 
         },
       });
       await waitFor('the job', () => existsSync(join(source, 'handles')));
+
       await cluster.killWorker('w1');
       // The worker loads its code now, and continues at the signal. If it still misses the 5 s of
       // grace, the job is killed, and must run again all the same.
@@ -139,6 +149,7 @@ t.test('stopped containers', { skip: PrivateEngine.missing() ?? false, timeout: 
       while (!existsSync('${source}/told')) await setTimeout(50);
       export default { unused() {} };`,
       );
+
       await local.startWorker('w1', ['--handlers', handlers]).ready;
       writeFileSync(join(source, 'go'), '');
       t.match(await client.waitFor('job', { timeout: WAIT_MS }), {

@@ -11,7 +11,7 @@ const getScript = (file: string, cached = '/dev/null'): string =>
   `exec 3>${file}; rm ${file}; head -c 40M /dev/zero >&3; head -c 40M /dev/zero >${cached}; echo ready; while :; do :; done`;
 const resources = { cpuMillis: 100, memoryMiB: 128 };
 
-async function check(t: Test, cluster: TestCluster, id: string): Promise<void> {
+async function checkUsage(t: Test, cluster: TestCluster, id: string): Promise<void> {
   const { client } = cluster;
   let seen: unknown;
   // It uses as much CPU as its limit allows, or less on a busy machine.
@@ -25,16 +25,20 @@ async function check(t: Test, cluster: TestCluster, id: string): Promise<void> {
     },
     () => JSON.stringify(seen),
   );
+
   t.match(usage, { cpuLimitMillis: 100, memoryLimitMiB: 128, unavailable: null, queue: 'busy' });
   t.ok((usage.memoryMiB as number) < 60, `${usage.memoryMiB} MiB`);
   t.match((await cluster.cli('stats', id)).stdout, / busy +w1 +0\.\d\d\/0\.1 +[45]\d\/128MiB /);
+
   const targets = (await (
     await cluster.fetch(`${cluster.local.addresses[0]}/v1/prometheus/targets`)
   ).json()) as { targets: string[] }[];
   const metrics = await (await fetch(`http://${targets.at(-1)?.targets[0]}/metrics`)).text();
   t.match(metrics, /^quorate_worker_tasks_memory_bytes\{queue="busy"\} [456]\d{7}$/m);
   t.notMatch(metrics, new RegExp(id));
+
   t.match((await cluster.cli('logs', '-t', id)).stdout, /^\d{4}-\S+Z ready\n$/);
+
   await client.cancel(id);
   await client.waitFor(id);
   t.same((await client.cluster.getUsage()).tasks, []);
@@ -47,14 +51,16 @@ t.test('a program is measured through its control group, also after a failover',
   const { client } = cluster;
   const argv = ['sh', '-c', getScript(`/dev/shm/quorate-usage-${process.pid}`)];
   await client.submit({ id: 'a-program', run: { type: 'exec', argv }, resources, queue: 'busy' });
+
   if (!(await client.nodes.get('w1')).limits) {
     const getReason = async () => (await client.cluster.getUsage()).tasks[0]?.unavailable;
     await waitFor('the reason', async () => (await getReason()) === 'noControlGroup');
     t.pass('its figures', { skip: 'the worker cannot create control groups here' });
     return;
   }
+
   await cluster.restart((await cluster.killLeader()).serverId);
-  await check(t, cluster, 'a-program');
+  await checkUsage(t, cluster, 'a-program');
 });
 
 const skip = PrivateEngine.missing() ?? false;
@@ -66,6 +72,7 @@ t.test('a container is measured through its engine', { skip, timeout: 0 }, async
     workers: ['w1'],
     workerArgs: ['--docker-host', engine.socket, ...METRICS],
   });
+
   const command = ['sh', '-c', getScript('/dev/shm/file', '/cached')];
   await cluster.client.submit({
     id: 'a-container',
@@ -74,5 +81,5 @@ t.test('a container is measured through its engine', { skip, timeout: 0 }, async
     queue: 'busy',
     stopTimeout: 0,
   });
-  await check(t, cluster, 'a-container');
+  await checkUsage(t, cluster, 'a-container');
 });

@@ -58,7 +58,7 @@ const getFragments = (document: string): string[] =>
 
 interface Ended {
   readonly code: number | null;
-  readonly said: string;
+  readonly output: string;
 }
 
 function run(args: readonly string[]): {
@@ -77,7 +77,7 @@ function run(args: readonly string[]): {
     });
   return {
     child,
-    ended: new Promise((resolve) => child.once('close', (code) => resolve({ code, said: output }))),
+    ended: new Promise((resolve) => child.once('close', (code) => resolve({ code, output }))),
   };
 }
 
@@ -89,9 +89,10 @@ t.test(
     // Inside the package, so that `quorate` is this one.
     const folder = join(packageRoot(), '.out', `guides-${process.pid}`);
     t.teardown(() => {
-      for (const each of [folder, join(tmpdir(), `quorate-guides-${process.pid}`)])
-        rmSync(each, { recursive: true, force: true });
+      for (const path of [folder, join(tmpdir(), `quorate-guides-${process.pid}`)])
+        rmSync(path, { recursive: true, force: true });
     });
+
     const sources: string[] = [];
     mkdirSync(join(folder, 'programs'), { recursive: true });
     const examples = [...getExamples('docs/guides/handlers.md'), ...getExamples('README.md')];
@@ -101,17 +102,19 @@ t.test(
       writeFileSync(source, text.replaceAll('127.0.0.1:7101', `127.0.0.1:${api}`));
       sources.push(source);
     }
+
     writeFileSync(join(folder, 'around.d.ts'), AROUND);
     sources.push(join(folder, 'around.d.ts'));
     let fragments = 0;
-    for (const page of DOC_PAGES.filter((each) => !isStackPage(each)))
-      for (const [at, text] of getFragments(page).entries()) {
-        const source = join(folder, `${basename(page, '.md')}-${at + 1}.ts`);
+    for (const page of DOC_PAGES.filter((path) => !isStackPage(path)))
+      for (const [index, text] of getFragments(page).entries()) {
+        const source = join(folder, `${basename(page, '.md')}-${index + 1}.ts`);
         writeFileSync(source, text);
         sources.push(source);
         fragments++;
       }
     t.ok(fragments > 8, `${fragments} fragments`);
+
     const options =
       '--ignoreConfig --pretty false --strict --skipLibCheck --target es2023 --module nodenext --types node'.split(
         ' ',
@@ -121,7 +124,7 @@ t.test(
       ...options,
       ...sources,
     ]).ended;
-    t.equal(compiled.said, '');
+    t.equal(compiled.output, '');
 
     await cluster.start(1);
     const worker = run([join(folder, 'programs', 'worker.js')]);
@@ -129,9 +132,10 @@ t.test(
       worker.child.kill('SIGTERM');
       await worker.ended;
     });
+
     const app = await run([join(folder, 'programs', 'app.js')]).ended;
     t.equal(
-      app.said,
+      app.output,
       'a.jpg is 640 wide\nsucceeded\n2 more\nthere is no file without a name, after 1 attempt\n',
     );
     t.equal(app.code, 0);

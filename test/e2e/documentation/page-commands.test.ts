@@ -84,20 +84,18 @@ async function follow(
   { heading, only = /^/, replace = {} }: Selection = {},
 ): Promise<string> {
   const selected = TO_RUN.filter(
-    (each) =>
-      each.page === page && each.heading === (heading ?? each.heading) && only.test(each.command),
+    (line) =>
+      line.page === page && line.heading === (heading ?? line.heading) && only.test(line.command),
   );
   if (selected.length === 0)
     throw new Error(`${page} has no command ${only} under ${heading ?? 'any heading'}`);
+
   let output = '';
-  for (const each of selected) {
-    uncovered.delete(each);
-    output += await terminal.run(
-      Object.entries(replace).reduce(
-        (command, [from, to]) => command.replaceAll(from, to),
-        each.command,
-      ),
-    );
+  for (const line of selected) {
+    uncovered.delete(line);
+    let { command } = line;
+    for (const [from, to] of Object.entries(replace)) command = command.replaceAll(from, to);
+    output += await terminal.run(command);
   }
   return output;
 }
@@ -126,6 +124,7 @@ t.test(
     terminal.addProgram('python3', 'echo "GPUs $CUDA_VISIBLE_DEVICES, password $DB_PASSWORD"');
     mkdirSync(join(terminal.home, 'secrets'));
     writeFileSync(join(terminal.home, 'secrets/DB_PASSWORD'), 'a-password\n', { mode: 0o600 });
+
     const replace = {
       'quorate dev': `quorate dev --port ${port}`,
       ':7101': `:${port}`,
@@ -148,6 +147,7 @@ t.test(
     t.match(await page('docs/guides/schedules.md'), /Europe\/Berlin/);
     t.match(await page('docs/operations/events.md'), /"cursor".*^id: /ms);
     t.match(await page('docs/operations/runbook.md'), /example/);
+
     for (const name of ['frame.sh', 'encode.sh']) terminal.addProgram(name, 'echo done');
     const [pipeline, , printed] = BLOCKS.filter(({ page }) => page === 'docs/guides/workflows.md');
     writeFileSync(join(terminal.home, 'pipeline.yaml'), pipeline?.text ?? '');
@@ -161,13 +161,16 @@ t.test(
       }),
       /50 succeeded/,
     );
+
     await page('docs/operations/dashboard.md');
     t.equal(JSON.parse(await page('docs/guides/http-api.md')).result.output, 'hello\n');
     await page('docs/guides/handlers.md');
+
     writeFileSync(join(terminal.home, 'password.txt'), 'a-password\n');
     writeFileSync(join(terminal.home, 'production.env'), 'KEY=a-key\n');
     t.match(await page('docs/guides/secrets.md'), /shop +DB_PASSWORD +1 .*shop +KEY +1 /s);
     t.notMatch(await terminal.run('quorate status'), /recovery key/, 'dev needs no backups');
+
     writeFileSync(join(terminal.home, 'url.txt'), (await startReceiver(t)).url('/hook'));
     t.match(await page('docs/operations/notifications.md'), /ops +slack +active .*muted until/s);
     t.match(await page('docs/guides/worker.md'), containing(release()));
@@ -232,6 +235,7 @@ t.test(
     await terminal.run('quorate backup key --recovery-key-file recovery-key');
     await follow(terminal, 'docs/operations/backup.md', { heading: 'Back up to a file' });
     await follow(terminal, 'docs/operations/restore.md', { heading: 'Rehearse by hand' });
+
     await terminal.stop();
     rmSync(join(terminal.home, m1.directory), { recursive: true });
     await follow(terminal, 'docs/operations/restore.md', {
@@ -244,6 +248,7 @@ t.test(
       heading: 'Restore a cluster by hand',
       only: /^quorate (status|resume)/,
     });
+
     await follow(terminal, 'docs/operations/restore.md', {
       heading: 'Restore a cluster by hand',
       only: /^quorate join/,
@@ -269,6 +274,7 @@ t.test(
     });
     const step = (heading: string, place = m1): Promise<string> =>
       follow(terminal, 'docs/operations/stolen-disk.md', { heading, replace: on(place) });
+
     await follow(terminal, 'docs/operations/tls.md', {
       only: /^quorate (init|login|tokens) |--name m1/,
       replace: on(m1),
@@ -305,6 +311,7 @@ t.test(
     await step('3. Join the other managers', m2);
     t.match(await step("4. Look for the thief's work"), /kept +pending/);
     await step('5. Join the workers, and resume');
+
     await waitFor('the task to run', async () =>
       (await terminal.run('quorate tasks --state succeeded')).includes('kept'),
     );
@@ -320,8 +327,9 @@ t.test(
     const places = await threePlaces();
     const [m1] = places;
     const terminal = new Terminal(t, { QUORATE_MANAGERS: getApi(m1) });
-    const expect = places.map((place) => `${place.name}=${getApi(place)}`).join(',');
-    const found = (place: LocalManager): Promise<string> =>
+    const initialCluster = places.map((place) => `${place.name}=${getApi(place)}`).join(',');
+
+    const startManager = (place: LocalManager): Promise<string> =>
       follow(terminal, 'docs/reference/cli.md', {
         heading: 'manager',
         only: /^quorate manager /,
@@ -329,15 +337,16 @@ t.test(
           ...withPeerPort(place),
           '--name m1': `--name ${place.name}`,
           DIR: place.directory,
-          'm1=HOST:PORT,m2=HOST:PORT,m3=HOST:PORT': expect,
-          'm1=...,m2=...,m3=...': expect,
+          'm1=HOST:PORT,m2=HOST:PORT,m3=HOST:PORT': initialCluster,
+          'm1=...,m2=...,m3=...': initialCluster,
         },
       });
-    await Promise.all(places.map(found));
+    await Promise.all(places.map(startManager));
     await waitFor(
       'three voters',
       async () => (await terminal.run('quorate managers')).match(/follower/g)?.length === 2,
     );
+
     const replace = { 'HOST:PORT': getApi(m1), DIR: '"$(mktemp -d ./data.XXXXXX)"' };
     t.match(
       await follow(terminal, 'docs/reference/cli.md', { only: /^quorate (init|join) /, replace }),
@@ -353,12 +362,14 @@ t.test(
     const engine = await PrivateEngine.start();
     t.teardown(() => engine.close());
     for (const name of ['alpine', 'ghcr.io/team/train:4']) engine.docker('tag', IMAGE, name);
+
     const port = await freePort(new Set(), null);
     const terminal = new Terminal(t, {
       QUORATE_MANAGERS: `127.0.0.1:${port}`,
       DOCKER_HOST: `unix://${engine.socket}`,
     });
     const replace = { 'mount /data': `mount ${terminal.home}` };
+
     await terminal.run(`quorate dev --managers 1 --workers 0 --port ${port}`);
     await follow(terminal, 'docs/guides/containers.md', {
       heading: 'What a worker allows',

@@ -74,6 +74,7 @@ t.test(
     });
     const [address] = cluster.local.addresses;
     await cluster.cli('run', '--id', 'example', '--', 'echo', 'output');
+
     const terminal = new Terminal(t);
     const write = (name: string, text: string): void =>
       writeFileSync(join(terminal.home, name), text);
@@ -102,6 +103,7 @@ t.test(
           (printed[page] ?? '') +
           (await terminal.run(`'${process.execPath}' runner.js ${address}`));
       });
+
     t.equal(printed['docs/guides/logs.md'], 'output\noutput\n');
     t.equal(printed['docs/guides/streams.md'], 'succeeded []\n');
     t.equal(printed['docs/guides/workflows.md'], '/album.zip\n');
@@ -124,6 +126,7 @@ t.test('the YAML examples are valid configurations of Prometheus or Quorate', as
   const terminal = new Terminal(t);
   const file = join(terminal.home, 'example.yaml');
   await terminal.run('quorate init --data-dir unused --out manager-token');
+
   for (const { page, text } of blocksIn('yaml')) {
     // readme.long.ts and page-commands.test.ts run these.
     if (['README.md', 'docs/guides/workflows.md'].includes(page)) continue;

@@ -24,14 +24,17 @@ t.test('a user finds a failed task and retries it', async (t) => {
     run: { type: 'exec', argv: ['sh', '-c', 'echo no disk 7; exit 3'] },
   });
   await cluster.client.waitFor('broken');
+
   const { page, wrong } = await openPage(browser, cluster.local.addresses[0] as string);
   await page.getByRole('link', { name: 'See why' }).click();
   await page.getByText('exited with code 3: no disk 7').waitFor();
   await page.getByRole('link', { name: 'Task', exact: true }).click();
   await page.getByRole('heading', { name: 'echo no disk 7; exit 3' }).waitFor();
+
   await page.getByRole('button', { name: 'Retry', exact: true }).click();
   await page.locator('.flow-timeline > ol > li').nth(1).waitFor();
   t.equal((await cluster.client.getTask('broken')).attempts.length, 2);
+
   // All windows share six connections, so none of them may be held.
   await cluster.client.submit({ id: 'long', run: { type: 'exec', argv: ['sleep', '300'] } });
   for (let windows = 1; windows < 8; windows++) {

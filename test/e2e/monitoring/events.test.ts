@@ -64,22 +64,26 @@ t.test(
   'readers on every manager miss no event and get none twice while leaders are killed',
   async (t) => {
     const cluster = await TestCluster.start(t);
-    const readers = cluster.local.addresses.map((address, at, all) =>
-      at === 0
+
+    // The first reader uses all managers, and reconnects every 97 events. The others use one each.
+    const readers = cluster.local.addresses.map((address, index, all) =>
+      index === 0
         ? new Reader({ managers: all, ...cluster.local.credentials }, 97)
         : new Reader(
             { managers: [address], ...cluster.local.credentials },
             Number.POSITIVE_INFINITY,
           ),
     );
+
     const submit = async (tag: string): Promise<void> => {
-      const tasks = Array.from({ length: TASKS }, (_, at) => ({
-        id: `${tag}-${at}`,
+      const tasks = Array.from({ length: TASKS }, (_, index) => ({
+        id: `${tag}-${index}`,
         run: { type: 'handler' as const, name: 'digest', input: { text: tag } },
         maxAttempts: 1000,
       }));
       for (const { id, error } of await cluster.client.submitMany(tasks)) t.equal(error, null, id);
     };
+
     for (const round of [1, 2]) {
       const enough = (round - 1) * TASKS + TASKS / 3;
       await submit(`round-${round}`);
@@ -95,13 +99,15 @@ t.test(
       await cluster.restart(serverId);
     }
     await cluster.settle();
+
     const record: AuditEvent[] = [];
     for await (const change of cluster.client.listAuditEvents()) record.push(change);
     record.reverse();
     t.equal(record.filter(({ type }) => type === 'task.succeeded').length, 2 * TASKS);
-    for (const [at, reader] of readers.entries()) {
+
+    for (const [index, reader] of readers.entries()) {
       await waitFor(
-        `reader ${at} to come to the end`,
+        `reader ${index} to come to the end`,
         () => reader.events.length >= record.length,
         () => `${reader.events.length} of ${record.length}`,
       );
@@ -109,22 +115,24 @@ t.test(
       t.strictSame(
         reader.events.slice(0, record.length).map(formatPosition),
         record.map(formatPosition),
-        `reader ${at}: none is missing, and none came twice`,
+        `reader ${index}: none is missing, and none came twice`,
       );
       t.strictSame(
         reader.events.slice(0, record.length).map(({ cursor: _, ...change }) => change),
         record,
-        `reader ${at}: the events are identical`,
+        `reader ${index}: the events are identical`,
       );
     }
-    const one = await cluster.cli('events', '--since', '1h', '--task', 'round-1-7', '--json');
+
+    const ofOneTask = await cluster.cli('events', '--since', '1h', '--task', 'round-1-7', '--json');
     t.strictSame(
-      one.stdout
+      ofOneTask.stdout
         .trim()
         .split('\n')
         .map((line) => formatPosition(JSON.parse(line) as AuditEvent)),
       record.filter(({ id }) => id === 'round-1-7').map(formatPosition),
     );
+
     t.notMatch((await cluster.cli('audit')).stdout, /round-/, 'submits are not listed');
     t.match(await cluster.cli('nodes', 'drain', 'w1'), { code: 0 });
     t.match(await cluster.cli('audit'), {

@@ -47,13 +47,18 @@ async function watch(t: Test, client: QuorateClient) {
   await add('ops');
   await add('dog', { format: 'heartbeat', exclude: [] });
   const messages = (): string[] => receiver.to('/ops').map(({ body }) => JSON.parse(body).text);
+
   return {
     ...receiver,
     add,
     messages,
-    async hear(pattern: RegExp, withinMs?: number): Promise<void> {
+    async waitForMessage(pattern: RegExp, withinMs?: number): Promise<void> {
       const startedAt = Date.now();
-      await until(String(pattern), () => messages().some((each) => pattern.test(each)), withinMs);
+      await until(
+        String(pattern),
+        () => messages().some((message) => pattern.test(message)),
+        withinMs,
+      );
       t.comment(`${pattern} was announced after ${Math.round((Date.now() - startedAt) / 1000)} s`);
     },
     async watchTwoMinutes(): Promise<void> {
@@ -71,7 +76,7 @@ async function startCluster(t: Test, managers: number, workers: string[]) {
     env: ENV,
   });
   t.teardown(() => cluster.close());
-  return { cluster, client: cluster.client, heard: await watch(t, cluster.client) };
+  return { cluster, client: cluster.client, inbox: await watch(t, cluster.client) };
 }
 
 const getManager = (cluster: LocalCluster, id: number) => cluster.managers.get(id) as Child;
@@ -93,6 +98,7 @@ t.test('restarting each agent in turn, and a good deploy, send nothing', AS_ROOT
   const places = await allocateManagers(3, temporary(t), null);
   const tokenFile = join(terminal.home, 'token');
   await terminal.run(`quorate init --data-dir ${places[0]?.directory} --out ${tokenFile}`);
+
   const flags = ['--token-file', tokenFile, '--allow', 'exec', '--exec-user', 'nobody'];
   const start = (id: number): Child => {
     const args = asChild(['agent', ...managerArgs(places, id).slice(1), ...flags]);
@@ -101,14 +107,16 @@ t.test('restarting each agent in turn, and a good deploy, send nothing', AS_ROOT
   const agents = [1, 2, 3].map(start);
   t.teardown(() => Promise.all(agents.map((agent) => agent.stop(undefined, 'SIGINT'))));
   await Promise.all(agents.map(({ ready }) => ready));
+
   const client = new QuorateClient({
     managers: places.map(({ apiPort }) => `https://127.0.0.1:${apiPort}`),
     token: readFileSync(tokenFile, 'utf8').trim(),
   });
   t.teardown(() => client.close());
-  const heard = await watch(t, client);
+  const inbox = await watch(t, client);
   await deploy(client, 'web', 'exec sleep 9000', 3);
   await deploy(client, 'web', 'exec sleep 9001', 3);
+
   for (const signal of ['SIGTERM', 'SIGKILL'] as const)
     for (const [index, agent] of [...agents.entries()]) {
       await agent.stop(undefined, signal);
@@ -116,35 +124,42 @@ t.test('restarting each agent in turn, and a good deploy, send nothing', AS_ROOT
       await agents[index].ready;
       await untilReady(client, 'web');
     }
-  await heard.watchTwoMinutes();
-  t.same(heard.messages(), []);
+
+  await inbox.watchTwoMinutes();
+  t.same(inbox.messages(), []);
 });
 
 t.test('a dead worker, a dead leader and a lost majority are each announced', async (t) => {
-  const { cluster, heard } = await startCluster(t, 3, ['w1']);
+  const { cluster, inbox } = await startCluster(t, 3, ['w1']);
   const terminal = new Terminal(t, {
     QUORATE_MANAGERS: cluster.addresses.join(),
     QUORATE_TOKEN_FILE: cluster.tokenFile('admin'),
   });
   await terminal.run('quorate status --check');
+
   await cluster.kill(cluster.workers.get('w1') as Child);
-  await heard.hear(/PROBLEM: node w1, since .*\n.*\nNext: quorate nodes w1/);
+  await inbox.waitForMessage(/PROBLEM: node w1, since .*\n.*\nNext: quorate nodes w1/);
   await t.rejects(terminal.run('quorate status --check'), /exited with 1/);
   await terminal.run('quorate status');
+
   const first = await cluster.leader();
   await cluster.kill(getManager(cluster, first));
-  await heard.hear(/PROBLEM: managerSilent/);
+  await inbox.waitForMessage(/PROBLEM: managerSilent/);
+
   const second = await cluster.leader();
+
+  // The ids 1, 2 and 3 add up to 6.
   const other = 6 - first - second;
   await cluster.kill(getManager(cluster, other));
   const killedAt = Date.now();
-  await heard.hear(/manager (\S+): 1 problem.*Manager \1 sees no leader/s);
+  await inbox.waitForMessage(/manager (\S+): 1 problem.*Manager \1 sees no leader/s);
   t.same(
-    heard.to('/dog').filter(({ at }) => at > killedAt + 1000),
+    inbox.to('/dog').filter(({ at }) => at > killedAt + 1000),
     [],
     'the heartbeats have stopped',
   );
-  t.equal(heard.messages().length, 3);
+  t.equal(inbox.messages().length, 3);
+
   // A manager that dies before it has noted its message will repeat that message.
   const notices = join(cluster.places[second - 1]?.directory ?? '', 'no-leader');
   await until(
@@ -153,19 +168,20 @@ t.test('a dead worker, a dead leader and a lost majority are each announced', as
   );
   await cluster.kill(getManager(cluster, second));
   await Promise.all([1, 2, 3].map((id) => cluster.startManager(id).ready));
-  await heard.hear(/RESOLVED: noLeader/, 3 * THREE_MINUTES_MS);
-  await heard.hear(/RESOLVED: managerSilent/);
+  await inbox.waitForMessage(/RESOLVED: noLeader/, 3 * THREE_MINUTES_MS);
+  await inbox.waitForMessage(/RESOLVED: managerSilent/);
+
   // The majority was lost right after the second message, so that message may be repeated.
-  const headings = heard.messages().map((text) => text.match(/^[A-Z]+: [^,]+/gm)?.join());
+  const headings = inbox.messages().map((text) => text.match(/^[A-Z]+: [^,]+/gm)?.join());
   t.comment(headings.join('; '));
   t.equal(new Set(headings).size, 5);
   t.ok(headings.length <= 6);
-  t.equal(headings.filter((each) => each === 'PROBLEM: noLeader').length, 1);
+  t.equal(headings.filter((heading) => heading === 'PROBLEM: noLeader').length, 1);
 });
 
 t.test('10,000 failures and three failovers give a handful of messages', async (t) => {
-  const { cluster, client, heard } = await startCluster(t, 3, []);
-  await heard.add('ops', { include: ['tasksFailed'] });
+  const { cluster, client, inbox } = await startCluster(t, 3, []);
+  await inbox.add('ops', { include: ['tasksFailed'] });
   const worker = new Worker({
     managers: cluster.addresses,
     token: readFileSync(cluster.tokenFile('worker'), 'utf8').trim(),
@@ -177,6 +193,7 @@ t.test('10,000 failures and three failovers give a handful of messages', async (
       },
     },
   });
+
   await worker.start();
   try {
     const task = { run: { type: 'handler', name: 'fail' }, maxAttempts: 1 } as const;
@@ -184,36 +201,36 @@ t.test('10,000 failures and three failovers give a handful of messages', async (
       await client.submitMany(Array.from({ length: 2500 }, () => task));
       const hasFailed = async () => (await client.cluster.get()).tasks.failed === round * 2500;
       await until('the tasks have failed', hasFailed, 2 * THREE_MINUTES_MS);
-      if (round === 2) await heard.hear(/tasksFailed/);
+      if (round === 2) await inbox.waitForMessage(/tasksFailed/);
       if (round === 4) break;
       const leader = await cluster.leader();
       await cluster.kill(getManager(cluster, leader));
       await cluster.startManager(leader).ready;
     }
-    await heard.watchTwoMinutes();
-    t.ok(heard.messages().length <= 4, heard.messages().join('\n'));
-    t.comment(`${heard.messages().length} messages`);
+    await inbox.watchTwoMinutes();
+    t.ok(inbox.messages().length <= 4, inbox.messages().join('\n'));
+    t.comment(`${inbox.messages().length} messages`);
   } finally {
     await worker.close();
   }
 });
 
 t.test('a crash loop after a green deploy is announced once', async (t) => {
-  const { client, heard } = await startCluster(t, 1, ['w1']);
+  const { client, inbox } = await startCluster(t, 1, ['w1']);
   await deploy(client, 'web', 'sleep 30; exit 1');
-  await heard.hear(/PROBLEM: service web/, 2 * THREE_MINUTES_MS);
-  await heard.watchTwoMinutes();
-  t.equal(heard.messages().length, 1);
+  await inbox.waitForMessage(/PROBLEM: service web/, 2 * THREE_MINUTES_MS);
+  await inbox.watchTwoMinutes();
+  t.equal(inbox.messages().length, 1);
   t.ok((await client.services.get('web')).failureCount >= 6);
 });
 
 t.test('long errors reach Discord, and dead receivers delay nothing', async (t) => {
-  const { cluster, client, heard } = await startCluster(t, 1, ['w1']);
+  const { cluster, client, inbox } = await startCluster(t, 1, ['w1']);
   const terminal = new Terminal(t, {
     QUORATE_MANAGERS: cluster.addresses.join(),
     QUORATE_TOKEN_FILE: cluster.tokenFile('admin'),
   });
-  writeFileSync(join(terminal.home, 'url.txt'), `${heard.url('/ops')}\n`);
+  writeFileSync(join(terminal.home, 'url.txt'), `${inbox.url('/ops')}\n`);
   const block = BLOCKS.find(
     ({ page, text }) => /first-deployment/.test(page) && /notify/.test(text),
   );
@@ -221,32 +238,34 @@ t.test('long errors reach Discord, and dead receivers delay nothing', async (t) 
   for (const command of block?.text.trim().split('\n') ?? []) output = await terminal.run(command);
   t.equal(output, 'ops: delivered, with status 200\n', 'the step of the first deployment');
 
-  await heard.add('discord', { format: 'discord' });
-  await heard.add('hang');
-  await heard.add('down', { url: `http://127.0.0.1:${await freePort(new Set(), null)}` });
+  await inbox.add('discord', { format: 'discord' });
+  await inbox.add('hang');
+  await inbox.add('down', { url: `http://127.0.0.1:${await freePort(new Set(), null)}` });
   const service = { command: [`/@everyone/${'missing/'.repeat(400)}`] };
   const names = Array.from({ length: 8 }, (_, index) => `broken-${index}`);
   await client.apply({ services: Object.fromEntries(names.map((name) => [name, service])) });
+
   const texts = () =>
-    heard
+    inbox
       .to('/discord')
       .map(({ body }) => JSON.parse(body).content)
       .join();
   await until('Discord has all names', () => names.every((name) => texts().includes(name)));
   t.same(
-    heard.to('/discord').filter(({ status }) => status !== 200),
+    inbox.to('/discord').filter(({ status }) => status !== 200),
     [],
   );
   t.notMatch(texts(), /@everyone/);
 
-  const attempts = heard.to('/hang').length;
-  await until('a request hangs', () => heard.to('/hang').length > attempts);
+  const attempts = inbox.to('/hang').length;
+  await until('a request hangs', () => inbox.to('/hang').length > attempts);
   const stopped = await cluster.stopOne(getManager(cluster, 1));
   t.ok(stopped.clean);
   t.comment(
-    `the manager stopped ${Date.now() - (heard.to('/hang').at(-1)?.at ?? 0)} ms after the request`,
+    `the manager stopped ${Date.now() - (inbox.to('/hang').at(-1)?.at ?? 0)} ms after the request`,
   );
+
   await cluster.startManager(1).ready;
-  await heard.hear(/channelFailing hang/, 2 * THREE_MINUTES_MS);
-  await heard.hear(/channelFailing down/);
+  await inbox.waitForMessage(/channelFailing hang/, 2 * THREE_MINUTES_MS);
+  await inbox.waitForMessage(/channelFailing down/);
 });

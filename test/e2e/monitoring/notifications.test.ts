@@ -25,6 +25,7 @@ t.test('a channel works in an agent, and only a take-over with the key restores 
   await terminal.run('quorate notify add ops --format discord --authorization-file header < url');
   t.equal(await terminal.run('quorate notify test ops'), 'ops: delivered, with status 200\n');
   t.match(to('/hidden'), [{ method: 'POST', headers: { authorization: 'Bearer hidden' } }]);
+
   await channels.upsert({ name: 'moved', format: 'slack', url: url('/moved') });
   t.match(await channels.test('moved'), { status: 307, error: /redirects are not followed/ });
   t.same(to('/elsewhere'), []);
@@ -37,6 +38,10 @@ t.test('a channel works in an agent, and only a take-over with the key restores 
   t.notMatch(await terminal.run('quorate notify --json'), /hidden/);
   await agent.close();
 
+  /**
+   * Restores a backup. Returns the status of a test message, the channel's state, and its number of
+   * alerts.
+   */
   const restore = async (name: string, flags: string) => {
     const dataDir = join(home, name);
     await terminal.run(`quorate restore ${flags} --data-dir ${dataDir} --name app --yes`);
@@ -53,6 +58,7 @@ t.test('a channel works in an agent, and only a take-over with the key restores 
       await restored.close();
     }
   };
+
   const before = requests.length;
   t.same(await restore('drill', 'with-key --with-secrets --recovery-key-file key'), [
     null,
@@ -61,6 +67,7 @@ t.test('a channel works in an agent, and only a take-over with the key restores 
   ]);
   t.same(await restore('keyless', 'without-key --take-over'), [null, 'off', 1]);
   t.equal(requests.length, before);
+
   t.same(await restore('real', 'with-key --take-over --recovery-key-file key'), [200, 'active', 0]);
   t.equal(requests.at(-1)?.headers.authorization, 'Bearer hidden');
 });

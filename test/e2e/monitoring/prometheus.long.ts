@@ -46,13 +46,14 @@ t.test(
       join(folder, 'prometheus.yml'),
       `global: { scrape_interval: 1s, evaluation_interval: 1s }\nrule_files: [rules.yml]\nscrape_configs:\n  - job_name: quorate\n    http_sd_configs:\n${urls}`,
     );
-    const at = `127.0.0.1:${await freePort(new Set(), null)}`;
+
+    const listenAddress = `127.0.0.1:${await freePort(new Set(), null)}`;
     const prometheus = spawn(
       'prometheus',
       [
         `--config.file=${folder}/prometheus.yml`,
         `--storage.tsdb.path=${folder}/data`,
-        `--web.listen-address=${at}`,
+        `--web.listen-address=${listenAddress}`,
       ],
       {
         stdio: 'ignore',
@@ -63,10 +64,12 @@ t.test(
       prometheus.kill();
       await ended;
     });
+
     const ask = async <Data>(path: string): Promise<Data | null> => {
-      const response = await fetch(`http://${at}/api/v1/${path}`).catch(() => null);
+      const response = await fetch(`http://${listenAddress}/api/v1/${path}`).catch(() => null);
       return response?.ok === true ? ((await response.json()) as { data: Data }).data : null;
     };
+
     let seen = '';
     const targets = async (): Promise<string> => {
       const data = await ask<{
@@ -78,6 +81,7 @@ t.test(
         .join(', ');
       return seen;
     };
+
     const firing = async (): Promise<string> => {
       const data = await ask<{
         alerts: { labels: { alertname: string; name?: string }; state: string }[];
@@ -89,6 +93,7 @@ t.test(
         .join(', ');
       return seen;
     };
+
     const all = 'manager m1 up, manager m2 up, manager m3 up, worker w1 up, worker w2 up';
     await waitFor(
       'Prometheus to scrape all five',
@@ -101,12 +106,14 @@ t.test(
       async () => (await firing()) === '',
       () => seen,
     );
+
     const { serverId } = await cluster.killLeader();
     await waitFor(
       'the alert',
       async () => (await firing()) === `QuorateManagerDown m${serverId}`,
       () => seen,
     );
+
     await cluster.restart(serverId);
     await waitFor(
       'the alert to clear',
@@ -131,11 +138,13 @@ t.test(
         },
         () => seen,
       );
+
     const finished = 'quorate_tasks_finished_total{handler="work",outcome="failed"}';
     const attempts = 'quorate_worker_attempts_total{handler="work",outcome="failed"}';
     await untilQuery(`count(${finished} == 0)`, 3);
     await untilQuery(attempts, 0);
     await untilQuery('quorate_queue_tasks{queue="work",state="failed"}', 0);
+
     await cluster.client.submit('work', { gate: join(folder, 'gate') }, { maxAttempts: 1 });
     // Prometheus extrapolates an increase, so only its sign is exact.
     for (const series of [finished, attempts])
@@ -148,6 +157,7 @@ t.test(
       every: '1s',
       task: { run: run('false'), maxAttempts: 1 },
     });
+
     const { clusterId } = await client.cluster.get();
     for (const { title, expr } of listQueries()) {
       const query = expr.replaceAll('$cluster', clusterId).replaceAll(/\$__\w*interval/g, '1m');
@@ -176,12 +186,14 @@ t.test(
           ((await firing()).match(/Quorate(Manager|Worker)Down \w+/g) ?? []).join() === expected,
         () => seen,
       );
+
     const dead = `m${(await cluster.killLeader()).serverId}`;
     await cluster.local.stopOne(cluster.local.workers.get('w1') as Child);
     await untilQuery('max(up{name="w1"})', 0);
     // If the stopped worker raised an alert, that alert would fire before the killed worker's alert.
     await cluster.killWorker('w2');
     await untilDown(`QuorateManagerDown ${dead},QuorateWorkerDown w2`);
+
     await client.managers.delete(dead);
     await untilDown('QuorateWorkerDown w2');
     t.match(

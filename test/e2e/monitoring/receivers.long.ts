@@ -69,6 +69,7 @@ t.test(
       receivers: [{ name: 'ops', webhook_configs: [{ url: receiver.url('/real') }] }],
     };
     writeFileSync(join(folder, 'config.yml'), JSON.stringify(config));
+
     const address = `127.0.0.1:${await freePort(new Set(), null)}`;
     const flags = [
       `--config.file=${join(folder, 'config.yml')}`,
@@ -87,9 +88,10 @@ t.test(
       });
       return {
         ...group,
-        alerts: alerts.map((each: object) => JSON.stringify(each, sortKeys)).sort(),
+        alerts: alerts.map((alert: object) => JSON.stringify(alert, sortKeys)).sort(),
       };
     };
+
     const ended = { news: 'ended', endedAt: SINCE + 1000 } as const;
     const steps = [
       [item('w1'), item('w2')],
@@ -115,6 +117,7 @@ t.test(
         headers: ours.headers,
         body,
       });
+
       await waitFor(
         'the webhook',
         () => receiver.requests.length > step,
@@ -138,10 +141,12 @@ t.test(
   async (t) => {
     const address = `127.0.0.1:${await freePort(new Set(), null)}`;
     await serve(t, 'ntfy', ['serve', '--listen-http', address], `http://${address}/v1/health`);
+
     const items = Array.from({ length: 400 }, (_, id) => item(`w${id}`, { text: 'Größe 😀' }));
     const request = toRequest('ntfy', 'Bücher', items);
     const target = { url: `http://${address}/ops`, authorization: null };
     const response = await createHttpSend('test')(target, request, AbortSignal.timeout(60_000));
+
     t.equal(response.status, 200);
     t.match(await (await fetch(`${target.url}/json?poll=1`)).json(), {
       title: 'Quorate cluster Bücher: 400 problems',

@@ -10,6 +10,7 @@ import { silentLogger } from '../../../src/shared/logger.js';
 const managers = ['https://jobs.example'];
 const client = new QuorateClient({ managers, token: process.env['APP_TOKEN'] });
 const ended = once(process.stdin.resume(), 'end');
+
 const nodes = ['a', 'b', 'c'];
 let starts = 0;
 const hold = async (): Promise<void> => {
@@ -29,6 +30,7 @@ for (const nodeId of nodes) {
   }).start();
 }
 const held = Promise.all(nodes.map((node) => client.run(`hold-${node}`, null, { maxAttempts: 1 })));
+
 const events: string[] = [];
 const reading = (async () => {
   for await (const { id } of client.events({
@@ -40,11 +42,13 @@ const reading = (async () => {
     events.push(id);
   }
 })();
+
 const submitted: string[] = [];
 while (!process.stdin.readableEnded) {
   submitted.push((await client.submit('quick', null)).id);
   await sleep(systemClock, 100);
 }
+
 await held;
 for (const id of submitted) await client.waitFor(id);
 await client.submit('quick', null, { id: 'last' });

@@ -37,11 +37,13 @@ function start(t: Test, command: string, env: NodeJS.ProcessEnv = {}) {
   child.stdout.on('data', (chunk) => {
     text += chunk;
   });
+
   const stop = async (signal?: NodeJS.Signals): Promise<void> => {
     child.kill(signal);
     await closed;
   };
   t.teardown(() => stop());
+
   const printed = (pattern: RegExp) =>
     waitFor(
       command,
@@ -91,6 +93,7 @@ async function startProxy(t: Test, site: Site, kind: 'nginx' | 'traefik', manage
     http { access_log access.log; client_body_temp_path body; proxy_temp_path proxy;
     proxy_read_timeout 3s; proxy_next_upstream error; ${adapt(getBlock('# nginx.conf'))} }`,
   );
+
   const command = {
     nginx: `nginx -p ${folder} -c nginx.conf -e stderr`,
     traefik: `traefik --entryPoints.web.address=:443 --providers.file.filename=${folder}/dynamic.yml --accessLog.filePath=${folder}/access.log --serversTransport.forwardingTimeouts.responseHeaderTimeout=3s --global.checkNewVersion=false`,
@@ -101,6 +104,7 @@ async function startProxy(t: Test, site: Site, kind: 'nginx' | 'traefik', manage
     const result = await callUnverified(ADDRESS, 'getLeader', { timeoutMs: 5000 });
     return result.kind === 'rejected' && result.problem.code === 'tokenMissing';
   });
+
   return {
     /** The requests of the users, each with its status. */
     getRequests: () =>
@@ -134,9 +138,11 @@ async function testPlatform(t: Test, site: Site): Promise<void> {
   ).flatMap(({ text }) => text.replaceAll(' /data', ' ./data').trim().split('\n'));
   await platform.run(agent);
   await startProxy(t, site, 'nginx', 1);
+
   const user = openTerminal(t, site);
   const token = /quorate_\w+/.exec(await platform.run(create))?.[0] ?? '';
   writeFileSync(join(user.home, 'admin-token'), token);
+
   let output = '';
   for (const command of commands) output = await user.run(command);
   t.match(output, /leader +jobs\n.*nodes +2 /s);
@@ -162,9 +168,11 @@ async function testCluster(t: Test, site: Site, kind: 'nginx' | 'traefik'): Prom
   });
   t.teardown(() => cluster.close());
   const proxy = await startProxy(t, site, kind, 3);
+
   const captured = join(directory, 'capture');
   const capture = start(t, `${site.inside} tcpdump -i any -Z root -U -w ${captured}`);
   await capture.printed(/listening on/);
+
   const createToken = async (role: 'submit' | 'worker') =>
     withSystemCa((await cluster.client.tokens.create({ name: role, role })).token);
   const tokens = {
@@ -206,12 +214,14 @@ async function testCluster(t: Test, site: Site, kind: 'nginx' | 'traefik'): Prom
       async () => (await app.printed(/running/)) && (await count()) > before + 10,
     );
   };
+
   await waitFor('an idle timeout', () => proxy.getRequests().some((line) => line.endsWith(' 504')));
   const leader = await cluster.leader();
   await Promise.all([cluster.kill(cluster.managers.get(leader) as Child), proxy.reload()]);
   await seeProgress();
   await proxy.reload();
   await seeProgress();
+
   app.child.stdin.end();
   const seen = JSON.parse(await app.printed(/^\{"starts".*\n/m));
   t.equal(seen.starts, 3, 'each running task has finished in its first attempt');

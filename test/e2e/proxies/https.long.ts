@@ -44,6 +44,7 @@ async function startCluster(
     t.teardown(() => node.kill());
     return node;
   };
+
   const [cluster, sitesNode, secondNode] = await Promise.all([
     TestCluster.start(t, { ...options, workers: [] }),
     startNode(),
@@ -51,9 +52,10 @@ async function startCluster(
   ]);
   const { client, local } = cluster;
   const node = secondNode ?? sitesNode;
+
   const volumes = temporary(t);
-  const startWorker = (each: NetworkNode, args: readonly string[]): Promise<void> =>
-    each.startWorker([
+  const startWorker = (target: NetworkNode, args: readonly string[]): Promise<void> =>
+    target.startWorker([
       ...[CLI, 'worker', '--managers', local.addresses.join(), ...local.tlsArgs('worker')],
       ...['--config', devNull, '--data-dir', temporary(t), '--log-level', 'error'],
       ...['--exec-user', 'root', ...args],
@@ -77,6 +79,7 @@ async function startCluster(
   ]);
   // The first preflight has no ports, so it may run on either node, which would pull the image.
   if (secondNode) await https.addImage(sitesNode);
+
   const deploy = (name: string, version: string, more: ServiceDefinition = {}) =>
     client.services.upsert(name, {
       command: [process.execPath, SERVER],
@@ -117,6 +120,7 @@ async function checkSites(t: Test): Promise<void> {
   await deploy('shop', '1');
   await run(...commands);
   t.match(await client.volumes.get('traefik.certificates'), { nodeId: node.name });
+
   const { serial } = await untilServed(pebble, 'shop.example', '1');
   t.match(await pebble.request('http://shop.example/cart?item=1'), {
     status: 301,
@@ -145,6 +149,7 @@ async function checkSites(t: Test): Promise<void> {
   for (const manager of [...cluster.local.managers.values()].slice(0, 1))
     await cluster.local.kill(manager);
   await deploy('shop', '2');
+
   const route = { host: 'shop.example', pathPrefix: '/spy', middlewares: ['token@file'] };
   await deploy('spy', '1', { route, replicas: 0 });
   await deploy('blog', '1');
@@ -154,6 +159,7 @@ async function checkSites(t: Test): Promise<void> {
     await sleep(systemClock, POLL_MS);
     return (await client.services.get('shop')).instances.length === 1;
   });
+
   await stopVisitors();
   t.strictSame(
     [...answers],
@@ -194,6 +200,7 @@ async function checkMistakes(t: Test): Promise<void> {
   const [setToken = '', setCa = '', apply = ''] = commands;
   await t.rejects(run('unset ACME_EMAIL', apply), { message: /ACME_EMAIL.*give a mail address/ });
   await t.rejects(run(setToken, apply), { message: /secret.* CA\b/ });
+
   await deploy('shop', '1');
   await run(setCa, apply);
   const { serial } = await untilServed(pebble, 'shop.example', '1');
@@ -217,6 +224,7 @@ async function checkMistakes(t: Test): Promise<void> {
 
   const upload = uploadSlowly(setup);
   await upload.started;
+
   await run('quorate tokens revoke traefik');
   const hasAlert = async (): Promise<boolean> => {
     await sleep(systemClock, 1000);
@@ -263,6 +271,7 @@ async function checkCertificates(t: Test): Promise<void> {
   });
   const { pebble, commands, run, deploy } = setup;
   const apply = commands.at(-1) ?? '';
+
   const staging = await setup.startPebble();
   await staging.setAddress('shop.example', '127.0.0.1');
   await deploy('shop', '1');
@@ -271,6 +280,7 @@ async function checkCertificates(t: Test): Promise<void> {
     `ACME_SERVER=${staging.url} ${apply}`,
   );
   await setup.untilLogged(/Unable to obtain ACME/);
+
   await staging.setAddress('shop.example', null);
   await run(`quorate services restart ${PROXY}`);
   await untilServed(staging, 'shop.example', '1');

@@ -17,6 +17,8 @@ t.test('the live site keeps its host', { skip: NO_TRAEFIK, timeout: 0 }, async (
   const folder = temporary(t);
   t.match(await cluster.cli('prometheus', folder), { code: 0 });
   const url = await startTraefik(t, cluster.local, folder);
+
+  /** Requests a path through Traefik. Returns the body, or else the status or the error. */
   const ask = (host: string, path = '/'): Promise<string> =>
     new Promise((resolve) =>
       get(url + path, { headers: { host } }, (response) =>
@@ -27,7 +29,7 @@ t.test('the live site keeps its host', { skip: NO_TRAEFIK, timeout: 0 }, async (
         ),
       ).on('error', ({ message }) => resolve(message)),
     );
-  const until = (host: string, path: string, answer: string) =>
+  const waitForAnswer = (host: string, path: string, answer: string) =>
     waitFor(`${answer} from ${host}${path}`, async () => (await ask(host, path)) === answer);
   const deploy = (id: string, route: Required<ServiceDefinition>['route'], replicas: number) =>
     client.services.upsert(id, {
@@ -47,17 +49,19 @@ t.test('the live site keeps its host', { skip: NO_TRAEFIK, timeout: 0 }, async (
   await deploy('a-copy', { host: 'www.shop.example', entryPoints: ['web'] }, 0);
   await deploy('z-copy', { host: 'www.shop.example', entryPoints: ['web', 'other'] }, 0);
   await deploy('rule', { rule: 'Host(`shop.example`) || Host(`blog.example`)' }, 0);
-  await until('shop.example', '/', 'live');
-  await until('blog.example', '/', '503');
+  await waitForAnswer('shop.example', '/', 'live');
+  await waitForAnswer('blog.example', '/', '503');
+
+  // Each new route makes Traefik reload its configuration, and the winner must stay the same.
   for (let round = 0; round < 4; round++) {
     await deploy('path', { host: 'shop.example', pathPrefix: `/${round}` }, 0);
-    await until('shop.example', `/${round}`, '503');
+    await waitForAnswer('shop.example', `/${round}`, '503');
     t.same([await ask('shop.example'), await ask('www.shop.example')], ['live', 'live']);
   }
   t.match(await cluster.cli('services', 'renamed'), { stdout: /because service live has had/ });
 
   await client.services.waitFor('renamed', { timeout: WAIT_MS });
   await client.services.delete('live');
-  await until('shop.example', '/', 'renamed');
-  await until('www.shop.example', '/', '503');
+  await waitForAnswer('shop.example', '/', 'renamed');
+  await waitForAnswer('www.shop.example', '/', '503');
 });

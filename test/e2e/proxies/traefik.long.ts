@@ -37,7 +37,7 @@ const RUNS: Record<string, ServiceDefinition> = {
   },
 };
 const IDS = Object.keys(RUNS);
-const both = <Result>(call: (id: string) => Promise<Result>): Promise<Result[]> =>
+const forBothServices = <Result>(call: (id: string) => Promise<Result>): Promise<Result[]> =>
   Promise.all(IDS.map((id) => call(id)));
 
 /** Starts a cluster, both services and the load. */
@@ -53,6 +53,7 @@ async function startShop(t: Test, nodeCount: number, replicas: number) {
     ),
   ]);
   const { client, local } = cluster;
+
   const workerArgs = [
     ...[CLI, 'worker', '--managers', local.addresses.join(), ...local.tlsArgs('worker')],
     ...['--config', devNull, '--data-dir', temporary(t), '--log-level', 'error'],
@@ -64,6 +65,7 @@ async function startShop(t: Test, nodeCount: number, replicas: number) {
     startTraefik(t, local, folder),
     ...nodes.map((node) => node.startWorker(workerArgs)),
   ]);
+
   const deploy = async (id: string, version: string, changes: ServiceDefinition = {}) => {
     await client.services.upsert(id, {
       replicas,
@@ -77,8 +79,10 @@ async function startShop(t: Test, nodeCount: number, replicas: number) {
     });
     return client.services.waitFor(id, { timeout: '3m' });
   };
-  await both((id) => deploy(id, '1'));
-  await both((id) => waitFor('the route', async () => (await ask(`${url}/${id}`)) === '200 1'));
+  await forBothServices((id) => deploy(id, '1'));
+  await forBothServices((id) =>
+    waitFor('the route', async () => (await ask(`${url}/${id}`)) === '200 1'),
+  );
 
   let counts: Record<string, number> = {};
   let isRunning = true;
@@ -89,11 +93,13 @@ async function startShop(t: Test, nodeCount: number, replicas: number) {
       await sleep(systemClock, 40);
     }
   });
+
   const stopLoad = async (): Promise<void> => {
     isRunning = false;
     await Promise.all(callers);
   };
   t.teardown(stopLoad);
+
   /** Every request since the last call must have been answered by one of these versions. */
   const expectOnly = (versions: readonly string[], event: string): void => {
     const expected = IDS.flatMap((id) => versions.map((version) => `${id} 200 ${version}`));
@@ -101,13 +107,17 @@ async function startShop(t: Test, nodeCount: number, replicas: number) {
     t.comment(`at ${process.uptime().toFixed()} s: ${JSON.stringify(counts)}`);
     counts = {};
   };
+
   /** The ids of a service's instances, once it has `count` and all are healthy. */
   const settle = (id: string, count = replicas): Promise<string[]> =>
     waitFor(`${count} healthy instances of ${id}`, async () => {
       const { instances } = await client.services.get(id);
       const isSettled = instances.every(({ state }) => state === 'healthy');
-      return isSettled && instances.length === count && instances.map((each) => each.id).sort();
+      return (
+        isSettled && instances.length === count && instances.map((instance) => instance.id).sort()
+      );
     });
+
   return { cluster, client, nodes, workerArgs, url, deploy, settle, expectOnly, stopLoad };
 }
 type Shop = Awaited<ReturnType<typeof startShop>>;
@@ -116,7 +126,7 @@ async function checkRollouts(t: Test): Promise<void> {
   const shop = await startShop(t, 2, 4);
   const { cluster, client, nodes, url, deploy, settle, expectOnly } = shop;
 
-  const updates = both((id) => deploy(id, '2'));
+  const updates = forBothServices((id) => deploy(id, '2'));
   await waitFor('the first instance to stop', async () =>
     (await client.services.get('programs')).instances.some(({ state }) => state === 'stopping'),
   );
@@ -133,8 +143,8 @@ async function checkRollouts(t: Test): Promise<void> {
     update: { minHealthyTime: '1s' },
     shutdownDelay: 0,
   });
-  const before = await both(settle);
-  await both(async (id) => {
+  const before = await forBothServices(settle);
+  await forBothServices(async (id) => {
     const update = { healthyDeadline: '3s', maxFailures: 0 };
     await t.rejects(deploy(id, 'neverReady', { update }), {
       code: 'rolloutFailed',
@@ -148,7 +158,7 @@ async function checkRollouts(t: Test): Promise<void> {
     await t.rejects(deploy(id, '3', huge), { code: 'rolloutFailed', message: /memory/ });
     await deploy(id, '2');
   });
-  t.strictSame(await both(settle), before);
+  t.strictSame(await forBothServices(settle), before);
   expectOnly(['2'], 'an update that is never healthy, and one that fits nowhere');
 
   await client.services.waitFor('fixed');
@@ -168,14 +178,16 @@ async function checkRollouts(t: Test): Promise<void> {
   ]);
   await cluster.restart(serverId);
   await client.services.delete('fixed');
-  await both((id) => client.services.scale(id, 2));
+
+  await forBothServices((id) => client.services.scale(id, 2));
   const { name } = node;
   t.match(await cluster.cli('nodes', 'drain', name), { code: 0 });
   await checkContainers(t, shop);
-  await both(async (id) => {
+  await forBothServices(async (id) => {
     await settle(id, 2);
     t.notOk((await client.services.listEndpoints(id)).some(({ nodeId }) => nodeId === name));
   });
+
   await waitFor('the route to go', async () => (await ask(`${url}/fixed`)).startsWith('404'));
   await shop.stopLoad();
   expectOnly(['2'], 'a scale-down and a drain just after an outage of the managers');
@@ -205,14 +217,16 @@ async function checkOutages(t: Test): Promise<void> {
       const views = await Promise.all(some.map(({ name }) => client.nodes.get(name)));
       return views.every((view) => view.state === state);
     });
+
   /** Resolves when both services are complete without this node. */
   const untilReplaced = ({ name }: NetworkNode) =>
-    both((id) =>
+    forBothServices((id) =>
       waitFor(`${id} to be replaced`, async () => {
         const endpoints = await client.services.listEndpoints(id);
         return endpoints.filter(({ nodeId }) => nodeId !== name).length === 3;
       }),
     );
+
   const findBusyNode = async (): Promise<NetworkNode> => {
     const [endpoint] = await client.services.listEndpoints('containers');
     return nodes.find(({ name }) => name === endpoint?.nodeId) as NetworkNode;
@@ -223,7 +237,7 @@ async function checkOutages(t: Test): Promise<void> {
   await untilReplaced(first);
   first.setCutOff(false);
   await untilState('ready');
-  await both(settle);
+  await forBothServices(settle);
   expectOnly(['1'], 'a cut between one node and the managers');
 
   for (const node of nodes) node.setCutOff(true);
@@ -238,19 +252,21 @@ async function checkOutages(t: Test): Promise<void> {
   await waitFor('the new route', async () => (await ask(`${url}/marker`)).startsWith('503'));
   for (const id of IDS) t.equal(await ask(`${url}/${id}`), '200 1');
   t.equal((await client.services.listEndpoints('containers')).length, 3);
+
   for (const node of nodes) node.setCutOff(false);
   await untilState('ready');
-  await both(settle);
+  await forBothServices(settle);
   expectOnly(['1'], 'a cut between all nodes and the managers');
 
   const listContainers = (): string[] => nodes.map(({ engine }) => engine.docker('ps', '-q'));
   await waitFor('three containers', () => listContainers().join(' ').match(/\w+/g)?.length === 3);
   const containers = listContainers();
+
   for (const node of nodes) {
     t.equal(await node.stopWorker('SIGTERM'), 0);
     await node.startWorker(workerArgs);
   }
-  await both(settle);
+  await forBothServices(settle);
   t.strictSame(listContainers(), containers);
   await stopLoad();
   expectOnly(['1'], 'a restart of every worker in turn');

@@ -17,12 +17,14 @@ t.test('a Django project', NEEDS, async (t) => {
   const taken = new Set<number>();
   const [port, webPort] = [await freePort(taken, null), await freePort(taken, null)];
   const append = (file: string, text: string) => appendFileSync(join(project, file), `\n${text}`);
+
   const open = (env: NodeJS.ProcessEnv) => {
     const terminal = new Terminal(t, env);
     for (const name of ['python', 'python3'])
       terminal.addProgram(name, `exec '${project}/.venv/bin/python' "$@"`);
     return { run: (line: string) => terminal.run(line, project), stop: () => terminal.stop() };
   };
+
   const unused = new Set(
     // wagtail.long.ts runs the command that reloads.
     BLOCKS.filter(
@@ -30,6 +32,11 @@ t.test('a Django project', NEEDS, async (t) => {
         page === 'docs/guides/django.md' && heading !== 'Reload in development',
     ),
   );
+
+  /**
+   * Follows the guide's blocks under these headings. A Python block is appended to the file that
+   * its first line names. Returns the output of the last shell command.
+   */
   const follow = async ({ run }: ReturnType<typeof open>, ...headings: string[]) => {
     let output = '';
     for (const block of [...unused].filter(({ heading }) => headings.includes(heading))) {
@@ -44,6 +51,7 @@ t.test('a Django project', NEEDS, async (t) => {
     }
     return output;
   };
+
   const untilSucceeded = ({ run }: ReturnType<typeof open>, name: string) =>
     waitFor(name, async () => (await run('quorate tasks --state succeeded --json')).includes(name));
 
@@ -51,6 +59,7 @@ t.test('a Django project', NEEDS, async (t) => {
   mkdirSync(join(project, 'node_modules'));
   symlinkSync(packageRoot(), join(project, 'node_modules/quorate'));
   await local.run(`'${PYTHON}' -m venv --system-site-packages --without-pip .venv`);
+
   await follow(local, 'Set up', 'Write and run a task', 'Run it on a schedule');
   await untilSucceeded(local, 'mysite:shop.tasks.confirm');
   await untilSucceeded(local, 'shop.tasks.count_open');
@@ -85,6 +94,7 @@ TASKS["default"]["OPTIONS"]["tasks"]["shop.tasks.find"] = {"max_attempts": 2, "b
     'shop/tasks.py',
     readFileSync(join(packageRoot(), 'test/e2e/python/django-tasks.py'), 'utf8'),
   );
+
   const skip = postgres === null && 'postgresql is not installed';
   if (!skip) await deployed.run('python manage.py migrate shop --skip-checks');
   for (const [source, slots] of [
@@ -105,6 +115,7 @@ TASKS["default"]["OPTIONS"]["tasks"]["shop.tasks.find"] = {"max_attempts": 2, "b
       );
       const nodes = await cluster.client.nodes.list();
       t.equal(nodes.find(({ id }) => id === `n${slots}`)?.capacity.slots, slots);
+
       const script = 'import django, unittest; django.setup(); unittest.main("shop.tasks")';
       t.match(await run(`python -c '${script}' 2>&1`), /Ran 9 tests.*OK/s);
     });

@@ -54,6 +54,7 @@ t.test('the client works through a freeze and a kill', NEEDS_PYTHON, async (t) =
       approve: (_, { waitForSignal }) => waitForSignal('go'),
     }`,
   );
+
   const { client, local } = await TestCluster.start(t, {
     workers: ['w1'],
     workerArgs: ['--handlers', file],
@@ -61,6 +62,7 @@ t.test('the client works through a freeze and a kill', NEEDS_PYTHON, async (t) =
   const { token } = await client.tokens.create({ name: 'python', role: 'submit' });
   const leader = await local.leader();
   const ids = [...new Set([leader, ...local.managers.keys()])];
+
   const output = await run(PYTHON, ['-m', 'unittest', 'tests.on_cluster'], {
     QUORATE_MANAGERS: ids.map((id) => local.addressOf(id).replace('https://', '')).join(),
     QUORATE_TOKEN: token,

@@ -88,6 +88,8 @@ t.test('an embedded agent runs Python beside TypeScript', NEEDS_PYTHON, async (t
     logger: silentLogger,
   });
   t.teardown(() => close({ timeout: 0 }));
+
+  /** Starts a task that occupies the only Python process until it is stopped. */
   const begin = async () => {
     const { id } = await client.submit('saves', null, { stopTimeout: '10m' });
     await waitFor(
@@ -99,12 +101,15 @@ t.test('an embedded agent runs Python beside TypeScript', NEEDS_PYTHON, async (t
 
   await t.test('children, dependencies and checkpoints', async (t) => {
     t.same(await client.run('parent', null), ['ba', 'dc']);
+
     const inputs = [Uint8Array.of(97), { a: null }, null];
     const dependsOn = await Promise.all(
       inputs.map(async (input) => (await client.submit('echo', input)).id),
     );
     t.same(await client.run('gather', null, { dependsOn }), ["b'a'", "{'a': None}", 'None']);
     t.same(await client.run('gather', null), []);
+
+    // Each of three attempts adds two bytes to the checkpoint.
     t.equal(await client.run('count', null, { backoff: { delay: 1 } }), 6);
     await t.rejects(client.run('oversized', null, { stopTimeout: '10m' }), {
       code: 'checkpointsTooLarge',
@@ -126,6 +131,7 @@ t.test('an embedded agent runs Python beside TypeScript', NEEDS_PYTHON, async (t
     await waitFor('its arrival', () => worker.stats.running === 2);
     await client.run('plain', null);
     t.equal((await client.getTask(waiting.id)).state, 'assigned');
+
     await client.cancel(waiting.id);
     t.equal((await client.waitFor(waiting.id)).state, 'cancelled');
     await client.cancel(id);
@@ -151,6 +157,7 @@ t.test('an embedded agent runs Python beside TypeScript', NEEDS_PYTHON, async (t
       );
       await waitFor('its return', async () => (await client.getTask(id)).state === 'pending');
       t.equal(await client.run('plain', null), 'plain');
+
       rmSync(`${file}.slow`);
       const { state, attempts } = await client.waitFor(id);
       t.equal(state, 'succeeded');
@@ -194,6 +201,7 @@ t.test('workers in a cluster with TLS', NEEDS_PYTHON, async (t) => {
       variables: [null, null, 'kept', null, null, submit],
       devices: { card: [`${process.pid}`] },
     });
+
     worker.process.kill('SIGKILL');
     await t.resolves(waitFor('their end', () => !(data as { pids: number[] }).pids.some(isAlive)));
   });
@@ -218,6 +226,7 @@ t.test('workers in a cluster with TLS', NEEDS_PYTHON, async (t) => {
       containers: true,
       dockerHost: `${file}.sock`,
     });
+
     const rejected = t.rejects(worker.start(), { code: 'shuttingDown' });
     await waitFor('the import', () => existsSync(`${file}.loading`));
     await worker.close();
@@ -270,11 +279,13 @@ t.test('the guide works as it is written, and with an agent', NEEDS_PYTHON, asyn
       .join('');
   terminal.addProgram('python3', `exec '${PYTHON}' "$@"`);
   writeFileSync(join(terminal.home, 'tasks.py'), read('python'));
+
   await terminal.run(`quorate dev --managers 1 --workers 0 --port ${port}`);
   let output = '';
   for (const command of read('sh').trim().split('\n')) output = await terminal.run(command);
   t.same(JSON.parse(output), [1, 2]);
   t.equal(await terminal.run('quorate run --handler poll --input 0'), '1\n');
+
   writeFileSync(join(terminal.home, 'calls.py'), read('python', 'python-client'));
   t.equal(
     await terminal.run(`PYTHONPATH=${PYTHONPATH} python3 calls.py`),

@@ -33,6 +33,7 @@ t.test('two unchanged Wagtail sites', { skip }, async (t) => {
     DJANGO_SETTINGS_MODULE: 'mysite.settings.dev',
     PYTHONPATH: join(packageRoot(), 'dist/python'),
   };
+
   const open = (site: string) => {
     const terminal = new Terminal(t, env);
     for (const name of ['python', 'python3']) terminal.addProgram(name, `exec '${PYTHON}' "$@"`);
@@ -57,6 +58,7 @@ t.test('two unchanged Wagtail sites', { skip }, async (t) => {
         ),
     };
   };
+
   const untilIdle = () =>
     waitFor(
       'all tasks',
@@ -86,6 +88,7 @@ t.test('two unchanged Wagtail sites', { skip }, async (t) => {
     const waiting = await client.listTasks({ state: 'unfinished' });
     const { name, input } = (waiting[0] as TaskView).run as { name: string; input: unknown };
     t.notMatch(name, /:/);
+
     const schedule = (handler: string) => client.schedule('s', handler, input, { every: '7d' });
     const runSchedule = async () =>
       (await client.waitFor((await client.schedules.run('s')).taskId, { timeout: '1m' })).state;
@@ -103,7 +106,7 @@ t.test('two unchanged Wagtail sites', { skip }, async (t) => {
     await first.startWorker();
     t.equal(await runSchedule(), 'succeeded');
     t.same(
-      (await getHandlers('first')).filter((each) => !each.startsWith('first:')),
+      (await getHandlers('first')).filter((handler) => !handler.startsWith('first:')),
       [],
     );
   });
@@ -115,6 +118,7 @@ t.test('two unchanged Wagtail sites', { skip }, async (t) => {
     await untilIdle();
     t.same(await first.edit('search_pages()'), { found: PAGES, missed: [] });
     t.same(await client.listTasks({ state: 'failed' }), []);
+
     const before = (await client.listTasks()).length;
     await first.edit('rename_and_roll_back()');
     t.equal((await client.listTasks()).length, before, 'an edit that is rolled back runs no task');
@@ -126,10 +130,12 @@ t.test('two unchanged Wagtail sites', { skip }, async (t) => {
       existsSync(join(directory, 'media/documents/report.txt'));
     for (const site of [first, second]) await site.edit('add_document()');
     await second.edit('delete_documents()');
+
     // Only the first site has a worker, and that worker must not take the task.
     const [task] = await client.listTasks({ handler: `second:${DELETE_FILE}` });
     t.match(task, { state: 'pending', pendingReason: 'noSuchNode' });
     t.equal(await first.edit(`get_status("${task?.id}")`), null);
+
     await second.startWorker();
     await client.waitFor(task?.id ?? '');
     t.same([first, second].map(hasFile), [true, false]);
@@ -144,6 +150,7 @@ t.test('two unchanged Wagtail sites', { skip }, async (t) => {
         .replace('mysite.settings', '$&.dev')
         .replace('quorate.django', `$& ${first.flags}`),
     );
+
     writeFileSync(
       join(first.directory, 'home/tasks.py'),
       'from django.tasks import task\n\n@task\ndef greet():\n    return "hello"\n',

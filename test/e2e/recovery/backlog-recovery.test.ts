@@ -1,4 +1,7 @@
-/** Backups, offline replay and salvage of a backlog whose texts have left memory. */
+/**
+ * With a large backlog, a manager keeps the texts of its tasks (input, labels and headers) only on
+ * disk. Backups, offline replay and salvage must still find them.
+ */
 import assert from 'node:assert/strict';
 import { hash } from 'node:crypto';
 import * as fs from 'node:fs';
@@ -30,7 +33,7 @@ import { temporary } from '../cluster.js';
 const IDS = Array.from({ length: 801 }, (_, n) => taskId(`t${n}`));
 const CANCELLED = IDS.filter((_, n) => n % 100 === 7);
 const toInput = (id: string): string => `${hash('sha512', id)} ü`.padEnd(900, id);
-const remind = (id: string): Command =>
+const submitWithTexts = (id: string): Command =>
   submit(id, { run: { ...handler, input: toInput(id) }, labels: { id }, headers: { trace: id } });
 
 /** Checks that each task has its own texts and state. Returns the ids of those that are lost. */
@@ -63,6 +66,7 @@ t.test('every task keeps its texts, and damage costs only the tasks that it hits
     random: systemRandom,
     wallMs: Date.now(),
   });
+
   fs.mkdirSync(at('live'));
   const alone = founded(1);
   const anywhere = { host: '127.0.0.1', port: 0 };
@@ -79,16 +83,18 @@ t.test('every task keeps its texts, and damage costs only the tasks that it hits
       first: { bootstrap, known: { index: 0 as LogIndex, text: bootstrap.book } },
     },
   );
+
   try {
     const { replica } = manager;
-    const say = (...commands: Command[]) => replica.propose(commands, 1000, 'internal');
+    const propose = (...commands: Command[]) => replica.propose(commands, 1000, 'internal');
     await until(() => replica.state.version.number > 1, 'it leads');
-    await say({ type: 'updateSettings', settings: { maxStateBytes: 8 << 20 } });
-    await say(...IDS.slice(1).map(remind));
+    await propose({ type: 'updateSettings', settings: { maxStateBytes: 8 << 20 } });
+    await propose(...IDS.slice(1).map(submitWithTexts));
     await until(() => replica.state.tasks.texts.heldBytes === 0, 'the texts have left memory');
+
     // These changes of stored packs are only in the log when the directory is copied.
-    await say(remind('t0'));
-    for (const id of CANCELLED) await say({ type: 'cancel', taskId: id, reason: '' });
+    await propose(submitWithTexts('t0'));
+    for (const id of CANCELLED) await propose({ type: 'cancel', taskId: id, reason: '' });
     fs.cpSync(at('live'), at('killed'), { recursive: true });
     const backup = await createBackup({ replica, clock: systemClock, version: 'test' });
     await saveBackup(at('online.backup'), backup);
@@ -118,6 +124,7 @@ t.test('every task keeps its texts, and damage costs only the tasks that it hits
     const middle = file.length >> 1;
     fs.writeFileSync(at(`online/db/${name}`), file.fill(7, middle, middle + 64));
   }
+
   const { report, save } = await openSalvage(at('online'));
   await save(into('damaged'));
   const lost = await listLost(at('damaged'));

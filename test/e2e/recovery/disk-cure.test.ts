@@ -46,8 +46,11 @@ function mountDisk(t: Test, disk: string): void {
 
 async function cure(t: Test): Promise<void> {
   const directory = mkdtempSync(join(process.env.DISKS_IN as string, 'cluster-'));
-  const disks = Array.from({ length: MANAGERS }, (_, at) => join(directory, `manager-${at + 1}`));
+  const disks = Array.from({ length: MANAGERS }, (_, index) =>
+    join(directory, `manager-${index + 1}`),
+  );
   for (const disk of disks) mountDisk(t, disk);
+
   const cluster = await TestCluster.start(t, {
     managers: MANAGERS,
     workers: [],
@@ -62,28 +65,32 @@ async function cure(t: Test): Promise<void> {
   if (OTHER_MIB > 0)
     for (const disk of disks)
       execFileSync('fallocate', ['--length', `${OTHER_MIB}M`, join(disk, 'other-at-start')]);
+
   const freeAtStart = getSpace(disks[0] as string).freeBytes;
-  const free = (): string =>
+  const describeFreeSpace = (): string =>
     `free MiB: ${disks.map((disk) => Math.round(getSpace(disk).freeBytes / 2 ** 20))}`;
   const waitForDisks = <T>(what: string, look: Parameters<typeof waitFor<T>>[1]) =>
-    waitFor(what, look, free, WAIT_MS * TIME_SCALE);
+    waitFor(what, look, describeFreeSpace, WAIT_MS * TIME_SCALE);
+
   const step = async (...args: string[]): Promise<void> => {
     const { code, stderr } = await cluster.cli(...args, '--request-timeout', `${30 * TIME_SCALE}s`);
     local.assertNobodyDied();
-    t.equal(code, 0, `${args.join(' ')}; ${free()}`, { stderr });
+    t.equal(code, 0, `${args.join(' ')}; ${describeFreeSpace()}`, { stderr });
   };
+
   const submit = () =>
     waitForDisks('a submit to be accepted', () =>
       client.submit(task()).catch(() => void local.assertNobodyDied()),
     );
   const restart = (serverId: number) => cluster.restart(serverId, WAIT_MS * TIME_SCALE);
   const cancel = () => step('cancel', '--state', 'pending');
+
   const fill = async (): Promise<void> => {
     // On a large disk the state is full first. Finished tasks then take the rest.
     for (;;) {
       try {
         return t.comment(
-          `${(await submitUntil('storageNearlyFull', cluster, 64, task)).length} tasks; ${free()}`,
+          `${(await submitUntil('storageNearlyFull', cluster, 64, task)).length} tasks; ${describeFreeSpace()}`,
         );
       } catch (error) {
         if ((error as { code?: string }).code !== 'stateFull') throw error;
@@ -91,10 +98,12 @@ async function cure(t: Test): Promise<void> {
       }
     }
   };
-  const reclaimed = (share: number) =>
+
+  const waitUntilReclaimed = (share: number) =>
     waitForDisks('the space to be reclaimed', () =>
       disks.every((disk) => getSpace(disk).freeBytes > share * freeAtStart),
     );
+
   const recover = async (): Promise<void> => {
     await cancel();
     await step('purge', '--older-than', '0');
@@ -102,7 +111,7 @@ async function cure(t: Test): Promise<void> {
       getSpace(disk).freeBytes > getDiskThresholds(getSpace(disk).sizeBytes).short;
     await waitForDisks('free space', () => disks.every(isFree));
     const { id } = await submit();
-    t.match(await client.getTask(id), { state: 'pending' }, free());
+    t.match(await client.getTask(id), { state: 'pending' }, describeFreeSpace());
     local.assertNobodyDied();
   };
 
@@ -112,12 +121,12 @@ async function cure(t: Test): Promise<void> {
     await local.kill(local.managers.get(MANAGERS) as Child);
     await cancel();
     await restart(MANAGERS);
-    t.comment(`manager ${MANAGERS} has caught up; ${free()}`);
-    await reclaimed(0.4);
+    t.comment(`manager ${MANAGERS} has caught up; ${describeFreeSpace()}`);
+    await waitUntilReclaimed(0.4);
   }
   await recover();
-  await reclaimed(0.7);
-  t.comment(free());
+  await waitUntilReclaimed(0.7);
+  t.comment(describeFreeSpace());
 
   // Other files take the space that was kept for cancelling the backlog, and stay.
   const count = (1.5 * getDiskThresholds(getSpace(disks[0] as string).sizeBytes).short) / 100_000;
@@ -138,7 +147,7 @@ async function cure(t: Test): Promise<void> {
   // Not a byte is left on one disk: its manager starts on the rest of its reserve.
   await Promise.all([...local.managers.values()].map((child) => local.kill(child)));
   spawnSync('dd', ['if=/dev/zero', `of=${disks[0]}/rest`, 'bs=64k']);
-  await t.resolves(local.startManager(1).ready, `a manager starts; ${free()}`);
+  await t.resolves(local.startManager(1).ready, `a manager starts; ${describeFreeSpace()}`);
 }
 
 if (mayMount) enterMountNamespace(import.meta.filename);

@@ -1,3 +1,4 @@
+/** Damages the files of stopped managers, and checks that they start again and lose no task. */
 import { createHash } from 'node:crypto';
 import {
   appendFileSync,
@@ -30,16 +31,17 @@ t.test(
   'a manager whose database was damaged while it was down comes back by itself, with every task',
   async (t) => {
     const cluster = await TestCluster.start(t);
+
     const submit = async (from: number, to: number): Promise<void> => {
-      const tasks = Array.from({ length: to - from }, (_, at) => {
-        const id = `task-${from + at}`;
+      const tasks = Array.from({ length: to - from }, (_, index) => {
+        const id = `task-${from + index}`;
         cluster.expected.set(id, createHash('sha256').update(id).digest('hex'));
         return {
           id,
           run: {
             type: 'handler' as const,
             name: 'digest',
-            input: { text: id, padding: id.repeat([0, 300, 3000][at % 3] as number) },
+            input: { text: id, padding: id.repeat([0, 300, 3000][index % 3] as number) },
           },
           maxAttempts: 1000,
           backoff: { delay: 10 },
@@ -47,8 +49,10 @@ t.test(
       });
       for (const { id } of await cluster.client.submitMany(tasks)) cluster.acknowledged.add(id);
     };
+
     await submit(0, 200);
     await cluster.settle();
+
     const { serverId } = await cluster.killLeader();
     const directory = cluster.local.places.find((place) => place.serverId === serverId)
       ?.directory as string;
@@ -58,6 +62,7 @@ t.test(
     t.ok(files.length > 0, files.join(', '));
     for (const name of files) flip(join(directory, 'db', name));
     await submit(200, 300);
+
     await cluster.restart(serverId);
     t.ok(existsSync(join(directory, 'db.damaged')), 'the damaged database was moved aside');
     const address = cluster.local.addressOf(serverId);
@@ -70,11 +75,13 @@ t.test(
       /^quorate_raft_repairing 0$/m,
     );
     await cluster.settle();
+
     // With one of the others gone its vote is needed.
     const other = await cluster.killLeader();
     await submit(300, 350);
     await cluster.restart(other.serverId);
     await cluster.settle();
+
     t.same(faults(await cluster.verdict()), {});
     t.equal(cluster.acknowledged.size, 350);
     t.same(await cluster.stop(), []);
@@ -86,11 +93,13 @@ t.test('managers whose last writes were all torn by one power cut elect a leader
   await cluster.client.submit({ id: 'kept', run: { type: 'handler', name: 'absent' } });
   const { places } = cluster.local;
   await Promise.all([...cluster.local.managers.values()].map((child) => cluster.local.kill(child)));
+
   // The header of a fragment of 3,000 bytes, its first bytes, and unwritten sectors.
   const tail = Buffer.alloc(700_000).fill(Buffer.of(1, 2, 3, 4, 0xb8, 0x0b, 1), 0, 100);
   for (const { directory } of places)
     for (const name of readdirSync(join(directory, 'db')))
       if (name.endsWith('.log')) appendFileSync(join(directory, 'db', name), tail);
+
   await Promise.all(places.map(({ serverId }) => cluster.restart(serverId)));
   await cluster.client.cancel('kept');
   for (const { directory } of places) t.equal(readdirSync(join(directory, 'db.tails')).length, 1);

@@ -1,3 +1,4 @@
+/** A real manager on a tmpfs of 200 MiB, which another file fills up. */
 import { execFileSync, spawnSync } from 'node:child_process';
 import { mkdirSync, rmSync } from 'node:fs';
 import { join } from 'node:path';
@@ -18,6 +19,7 @@ t.test(
     const directory = join(process.env.DISKS_IN as string, 'disk');
     mkdirSync(directory);
     execFileSync('mount', ['-t', 'tmpfs', '-o', 'size=200m', 'quorate', directory]);
+
     const cluster = await TestCluster.start(t, {
       managers: 1,
       workers: [],
@@ -26,6 +28,7 @@ t.test(
     });
     const manager = cluster.local.managers.get(1) as Child;
     const other = join(directory, 'other');
+
     const post = (path: string, body: object) =>
       cluster.fetch(`${cluster.local.addressOf(1)}/v1/${path}`, {
         method: 'POST',
@@ -33,12 +36,12 @@ t.test(
         body: JSON.stringify(body),
       });
     const acknowledged: string[] = [];
-    let last = '';
+    let lastResponse = '';
     const submit = async (): Promise<number> => {
       const id = `t${acknowledged.length}`;
       const run = { type: 'handler', name: 'x', input: INPUT };
       const response = await post('tasks', { id, run });
-      last = `${response.headers.get('retry-after')} ${await response.text()}`;
+      lastResponse = `${response.headers.get('retry-after')} ${await response.text()}`;
       if (response.ok) acknowledged.push(id);
       return response.status;
     };
@@ -46,14 +49,16 @@ t.test(
       waitFor(
         `a submit with status ${status}`,
         async () => (await submit()) === status,
-        () => last,
+        () => lastResponse,
       );
+
     await submitUntil(200);
 
     execFileSync('fallocate', ['--length', '176M', other]);
     await submitUntil(507);
-    t.match(last, /^10 .*"code":"storageNearlyFull".*quorate purge/);
+    t.match(lastResponse, /^10 .*"code":"storageNearlyFull".*quorate purge/);
     t.match(await cluster.client.getTask('t0'), { state: 'pending' }, 'reads still work');
+
     rmSync(other);
     await submitUntil(200);
 
@@ -67,6 +72,7 @@ t.test(
       ]);
       return manager.exit;
     });
+
     t.match(
       manager.lastLines(),
       /error \[storageWriteFailed\]: Writing to the data directory failed: .*No space left on device.* free space, then start the manager again\.$/m,

@@ -17,7 +17,7 @@ import { cli, TestCluster, temporary, waitFor } from '../cluster.js';
 t.setTimeout(0);
 
 const ROUNDS = Number(process.env['ROUNDS'] ?? '1');
-const OUT = 78;
+const EXIT_CODE_NO_RESTART = 78;
 
 for (let round = 0; round < ROUNDS; round += 1) {
   const survivor = (round % 3) + 1;
@@ -37,6 +37,7 @@ for (let round = 0; round < ROUNDS; round += 1) {
         id,
         run: { type: 'handler' as const, name: 'digest', input: { text: id } },
       });
+
       await client.submit(digest('before'));
       await client.waitFor('before');
       await waitFor('the survivor to hold everything', () => sameRevision(local));
@@ -67,7 +68,11 @@ for (let round = 0; round < ROUNDS; round += 1) {
       worker.signal('SIGCONT');
 
       for (const child of old)
-        t.equal((await child.exited).code, OUT, `${child.name} stops for good${child.lastLines()}`);
+        t.equal(
+          (await child.exited).code,
+          EXIT_CODE_NO_RESTART,
+          `${child.name} stops for good${child.lastLines()}`,
+        );
       await client.submit(digest('later'));
       await client.waitFor('later');
       t.strictSame(cluster.begun(), ['before', 'new', 'later'], 'nothing ran for the old timeline');
@@ -82,16 +87,22 @@ t.test(
     const manager = (id: number): Child => local.managers.get(id) as Child;
     const [, m2, m3] = local.places.map(({ directory }) => directory) as [string, string, string];
     const copy = join(temporary(t), 'copy');
+
     const restoreCopy = (): void => {
       rmSync(m3, { recursive: true });
       cpSync(copy, m3, { recursive: true });
     };
     const expectRejection = async (what: string): Promise<void> => {
       const child = manager(3);
-      t.equal((await waitFor(`m3 to exit ${what}`, () => child.exit)).code, OUT, what);
+      t.equal(
+        (await waitFor(`m3 to exit ${what}`, () => child.exit)).code,
+        EXIT_CODE_NO_RESTART,
+        what,
+      );
       t.match(child.lastLines(), /diskCopied.*manager m3/);
     };
 
+    // m3 starts again after its disk was copied. Then only m1 and m3 store a task.
     await local.stopOne(manager(3));
     cpSync(m3, copy, { recursive: true });
     await local.startManager(3).ready;
@@ -99,10 +110,12 @@ t.test(
       'm2 to see the new start',
       () => new PeerStore(m2).seen.get(serverId(3))?.number === 2,
     );
+
     await local.kill(manager(2));
     await client.submit({ id: 'acknowledged', run: { type: 'handler', name: 'digest' } });
     for (const id of [1, 3]) await local.kill(manager(id));
 
+    // If m2 accepted the old copy of m3, the two would form a majority without that task.
     restoreCopy();
     await local.startManager(2).ready;
     local.restartOnExit = true;

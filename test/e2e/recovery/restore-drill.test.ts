@@ -29,6 +29,7 @@ for (const tls of [false, true]) {
       ...(tls ? {} : { plainText: 'no certificate keeps the two clusters apart' }),
     });
     const { local } = live;
+
     await live.client.submit('nobody', null, { id: 'a' });
     t.match(await live.cli('backup', path('backup')), { code: 0 });
     const backupsIn = (name: string): string[] =>
@@ -76,6 +77,7 @@ for (const tls of [false, true]) {
       requestTimeout: 90_000,
     });
     t.teardown(() => copy.close());
+
     t.match(await copy.cancel('a'), { state: 'cancelled' });
     t.match(await live.client.getTask('a'), { state: 'pending' });
     t.equal((await copy.cluster.getLeader()).leader?.address, address);
@@ -97,6 +99,7 @@ for (const tls of [false, true]) {
         401,
       );
     }
+
     const env = tls
       ? { QUORATE_TOKEN: (await copy.tokens.create({ name: 'workers', role: 'worker' })).token }
       : {};
@@ -111,6 +114,7 @@ for (const tls of [false, true]) {
     );
     await live.client.run('digest', { text: 'still works' });
     local.assertNobodyDied();
+
     for (const { process, done } of [worker, manager]) {
       process.kill('SIGKILL');
       await done;
@@ -121,9 +125,11 @@ for (const tls of [false, true]) {
       'it has no address of its own to advertise',
     );
 
+    // A take-over and a recovery are both refused while the live cluster runs.
     const running = { code: 5, stderr: /error \[clusterRunning\].* m1 / };
     t.match(await restore('next', '--take-over'), running);
     t.notOk(existsSync(path('next')));
+
     await local.stopOne(local.managers.get(1) as Child);
     t.match(await restore('next', '--take-over'), { code: 0 });
     cpSync((local.places[0] as LocalManager).directory, path('clone'), { recursive: true });

@@ -14,7 +14,7 @@ const AHEAD = `data:text/javascript,const now = Date.now; Date.now = () => now()
 const byHand = new Map<string, CliCall>();
 
 /** Runs the commands in order. A manager keeps running in the background. */
-async function type(
+async function runCommands(
   t: Test,
   cluster: TestCluster,
   place: LocalManager,
@@ -53,6 +53,7 @@ t.test('a machine is gone; then two are gone', async (t) => {
   const cluster = await TestCluster.start(t, { workers: [] });
   const { local, client } = cluster;
   const [first, second, third] = local.places as [LocalManager, LocalManager, LocalManager];
+
   const lose = async ({ serverId, name, directory }: LocalManager): Promise<void> => {
     const manager = byHand.get(name);
     manager?.process.kill('SIGKILL');
@@ -61,18 +62,20 @@ t.test('a machine is gone; then two are gone', async (t) => {
     if (child?.alive === true) await local.kill(child);
     rmSync(directory, { recursive: true });
   };
+
   /** `quorate join` contacts a running manager. The new manager listens at the old address. */
   const replace = async (place: LocalManager, by: LocalManager): Promise<void> => {
     const [join, manager] = getCommands('QuorateManagerDown', getNames(place, by)) as [
       string[],
       string[],
     ];
-    const own = manager.map((word, at) =>
-      manager[at - 1] === '--listen' ? place.address.replace('https://', '') : word,
+    const own = manager.map((word, index) =>
+      manager[index - 1] === '--listen' ? place.address.replace('https://', '') : word,
     );
-    const [joined] = await type(t, cluster, place, [join, own]);
+    const [joined] = await runCommands(t, cluster, place, [join, own]);
     t.equal(joined?.code, 0, joined?.stderr ?? '');
   };
+
   const voters = async (): Promise<number> =>
     (await client.managers.list()).filter(({ role }) => role === 'leader' || role === 'follower')
       .length;
@@ -89,13 +92,14 @@ t.test('a machine is gone; then two are gone', async (t) => {
   await waitFor(
     'status to say that nobody leads',
     async () =>
-      (await type(t, cluster, first, getCommands('QuorateNoLeader', {}).slice(0, 1)))[0]?.code ===
-      3,
+      (await runCommands(t, cluster, first, getCommands('QuorateNoLeader', {}).slice(0, 1)))[0]
+        ?.code === 3,
   );
+
   await local.kill(
     local.managers.get(first.serverId) as NonNullable<ReturnType<typeof local.managers.get>>,
   );
-  const [recovered] = await type(
+  const [recovered] = await runCommands(
     t,
     cluster,
     first,
@@ -103,11 +107,17 @@ t.test('a machine is gone; then two are gone', async (t) => {
     ['--yes'],
   );
   t.equal(recovered?.code, 0, recovered?.stderr ?? '');
-  await type(t, cluster, first, getCommands('QuorateNoLeader', getNames(first, first)).slice(2));
+  await runCommands(
+    t,
+    cluster,
+    first,
+    getCommands('QuorateNoLeader', getNames(first, first)).slice(2),
+  );
   await waitFor(
     'the survivor to serve',
     async () => (await client.getTask('before').catch(() => null))?.state === 'pending',
   );
+
   await replace(second, first);
   await waitFor(
     'the second one to be there',
@@ -130,9 +140,10 @@ t.test('a manager has diverged', async (t) => {
     'QuorateStateDiverged',
     getNames(third, first),
   ) as [string[], string[], string[], string[]];
-  const manager = command.map((word, at) =>
-    command[at - 1] === '--listen' ? third.address.replace('https://', '') : word,
+  const manager = command.map((word, index) =>
+    command[index - 1] === '--listen' ? third.address.replace('https://', '') : word,
   );
+
   const stop = async (call: CliCall | undefined): Promise<void> => {
     call?.process.kill('SIGTERM');
     t.equal((await call?.done)?.code, 0, 'it stops cleanly');
@@ -155,6 +166,7 @@ t.test('a manager has diverged', async (t) => {
     },
   );
   await untilConsistent();
+
   await client.submit({ id: 'odd', priority: 77, run: { type: 'handler', name: 'digest' } });
   const found = await cluster.cli(...verify);
   t.equal(found.code, 1, found.stderr);
@@ -162,7 +174,7 @@ t.test('a manager has diverged', async (t) => {
   await waitFor('the metric', async () => /^quorate_state_diverged 1$/m.test(await getMetrics()));
 
   await stop(faulty);
-  await type(t, cluster, third, [manager]);
+  await runCommands(t, cluster, third, [manager]);
   t.match(await getMetrics(), /^quorate_state_diverged 1$/m, 'also after a restart');
   t.equal((await cluster.fetch(`${third.address}/readyz`)).status, 503);
   t.equal((await cluster.fetch(`${third.address}/v1/tasks/odd?consistency=stale`)).status, 503);
@@ -173,7 +185,7 @@ t.test('a manager has diverged', async (t) => {
   t.match(viaDiverged.stdout, /"priority":77/, 'a client goes to another manager');
 
   await stop(byHand.get(third.name));
-  const [joined] = await type(t, cluster, third, [join, manager]);
+  const [joined] = await runCommands(t, cluster, third, [join, manager]);
   t.match(joined?.stdout, /its old data is in/, joined?.stderr ?? '');
   await untilConsistent();
   t.equal((await cluster.cli(...verifyAgain)).code, 0);
@@ -187,7 +199,7 @@ t.test('a clock is wrong, a task does not run, and a disk needs room', async (t)
   const { local, client } = cluster;
   const place = local.places.find(({ serverId }) => serverId === 3) as LocalManager;
   await local.kill(local.managers.get(3) as NonNullable<ReturnType<typeof local.managers.get>>);
-  const expect = local.places
+  const initialCluster = local.places
     .map(({ name, address }) => `${name}=${address.replace('https://', '')}`)
     .join(',');
   startCli(
@@ -200,7 +212,7 @@ t.test('a clock is wrong, a task does not run, and a disk needs room', async (t)
       place.directory,
       '--tls',
       '--initial-cluster',
-      expect,
+      initialCluster,
       '--listen-peer',
       `127.0.0.1:${place.peerPort}`,
     ],
@@ -208,6 +220,7 @@ t.test('a clock is wrong, a task does not run, and a disk needs room', async (t)
       env: { NODE_OPTIONS: `--import ${encodeURI(AHEAD)}` },
     },
   );
+
   const seen = await waitFor('status to name the clock', async () => {
     const { stdout } = await cluster.cli('status');
     return stdout.includes('clock of manager') ? stdout : null;
@@ -215,7 +228,7 @@ t.test('a clock is wrong, a task does not run, and a disk needs room', async (t)
   t.match(seen, new RegExp(`clock of manager ${place.name} is 6912\\d\\d s ahead`));
 
   await client.submit({ id: 'stuck', run: { type: 'handler', name: 'nobodyHasIt' } });
-  const [listed, explained] = await type(
+  const [listed, explained] = await runCommands(
     t,
     cluster,
     place,
@@ -224,6 +237,6 @@ t.test('a clock is wrong, a task does not run, and a disk needs room', async (t)
   t.match(listed?.stdout, /stuck/);
   t.match(explained?.stdout, /nobodyHasIt/);
 
-  const [forgot] = await type(t, cluster, place, getCommands('QuorateDiskFull', {}));
-  t.same([forgot?.code, forgot?.stdout.trim()], [0, 'no task finished that long ago']);
+  const [purged] = await runCommands(t, cluster, place, getCommands('QuorateDiskFull', {}));
+  t.same([purged?.code, purged?.stdout.trim()], [0, 'no task finished that long ago']);
 });

@@ -1,4 +1,4 @@
-/** `quorate recover --salvage-to`, on the directory of a real agent. */
+/** Damages the directory of a real agent, and checks what `quorate recover --salvage-to` saves. */
 import assert from 'node:assert/strict';
 import * as fs from 'node:fs';
 import { join } from 'node:path';
@@ -28,6 +28,7 @@ import { temporary, waitFor } from '../cluster.js';
 import { Terminal } from '../pages.js';
 
 t.setTimeout(0);
+/** The number of random offsets at which each data file is damaged. */
 const PLACES = Number(process.env['PLACES'] ?? 4);
 const random = seeded(1);
 const noise = (length: number): Buffer => Buffer.from(new Uint8Array(length).map(random.uint32));
@@ -69,6 +70,7 @@ function destroy(directory: string, bytes: Uint8Array | string): void {
   }
 }
 
+/** Loads a stopped directory, checks its invariants, and returns what the tests compare. */
 async function inspect(directory: string, ids: readonly string[]) {
   const { storage } = await openStopped(directory);
   const lookup = (key: string) => storage.getState(key);
@@ -96,6 +98,7 @@ t.test('one flipped bit costs nothing, and other damage is reported', async (t) 
   ) as [string, string, string, string];
   const ids: string[] = [];
   let revocable: string | undefined;
+
   // Each start makes a table. The salvage in between leaves a log without its beginning.
   for (const [round, directory] of [young, original, original, original].entries()) {
     if (round === 1) await salvage(young, original);
@@ -120,16 +123,19 @@ t.test('one flipped bit costs nothing, and other damage is reported', async (t) 
     }
     await agent.close();
   }
+
   const reset = (): void => {
     for (const path of [copy, saved]) fs.rmSync(path, { recursive: true, force: true });
     for (const name of listFiles(original)) fs.cpSync(join(original, name), join(copy, name));
   };
   reset();
   const expected = await inspect(copy, ids);
+
   const assertSame = ({ tasks, tokens }: typeof expected, message: string): void => {
     assert.deepEqual(tokens, expected.tokens, message);
     assert.deepEqual(tasks, expected.tasks, message);
   };
+
   const damages: Record<string, (path: string, at: number) => void> = {
     bit: (path, at) => flip(path, at, random.uint32() % 8),
     sector(path, at) {
@@ -139,8 +145,10 @@ t.test('one flipped bit costs nothing, and other damage is reported', async (t) 
     },
     cut: (path, at) => (at === 0 ? fs.rmSync(path) : fs.truncateSync(path, at)),
   };
+
+  // Each file gets each kind of damage at its start, at random offsets, and near its end.
   const seen = { cases: 0, incomplete: 0, revoked: 0, failed: 0 };
-  for (const name of listFiles(original).filter((each) => !/^(agent|db\/LO|\.)/.test(each))) {
+  for (const name of listFiles(original).filter((file) => !/^(agent|db\/LO|\.)/.test(file))) {
     const { size } = fs.statSync(join(original, name));
     const places = Array.from(
       { length: name.startsWith('db/0') ? PLACES : PLACES >> 3 },
@@ -159,6 +167,7 @@ t.test('one flipped bit costs nothing, and other damage is reported', async (t) 
           assert.fail(`${what}: ${error.stack}`),
         );
         const found = await inspect(saved, ids);
+
         const message = `${what}: ${JSON.stringify(report)}`;
         assert.ok(report.isComplete || (kind !== 'bit' && report.findings.length > 0), message);
         assert.deepEqual(found.tokens, report.hasRevokedTokens ? [] : expected.tokens, message);
@@ -166,6 +175,7 @@ t.test('one flipped bit costs nothing, and other damage is reported', async (t) 
         if (kind === 'sector')
           assert.ok(found.tasks.filter(Boolean).length > ids.length / 2, message);
         assert.ok(found.isPaused, message);
+
         seen.cases++;
         seen.incomplete += Number(!report.isComplete);
         seen.revoked += Number(report.hasRevokedTokens);
@@ -220,6 +230,7 @@ t.test('an agent starts after a crash and damage to its last write, with an aler
     id: `task-${input}`,
     run: { type: 'handler', name: 'absent', input } as const,
   }));
+
   await (await start(t, live)).close();
   // The log entries come from another agent, because a running one may write more after them.
   const { storage } = await openStopped(live);
@@ -227,6 +238,7 @@ t.test('an agent starts after a crash and damage to its last write, with an aler
   const first = await start(t, donor);
   await first.client.submitMany(tasks);
   await first.close();
+
   const submits = Array.from(readRemains(donor).entries.values(), (read) => read()).filter(
     ({ data }) => Buffer.from(data).includes('absent'),
   );
@@ -236,6 +248,7 @@ t.test('an agent starts after a crash and damage to its last write, with an aler
   for (const name of listFiles(live)) fs.cpSync(join(live, name), join(crashed, name));
   await storage.close();
 
+  // Each case has the damage, the number of tasks that survive, and the alert's level and text.
   const cases: [(log: string, at: number) => void, number, string, RegExp][] = [
     [(log, at) => flip(log, at, 3), 500, 'warn', /Nothing is lost/],
     [(log, at) => fs.truncateSync(log, at), 0, 'warn', /incomplete.* the same ids/],
@@ -249,6 +262,7 @@ t.test('an agent starts after a crash and damage to its last write, with an aler
       listFiles(directory).find((name) => /^db.*\.log$/.test(name)) as string,
     );
     damage(log, fs.statSync(log).size - 1000);
+
     // The alert outlasts a restart.
     await (await start(t, directory)).close();
     const { client, close } = await start(t, directory);
@@ -257,8 +271,10 @@ t.test('an agent starts after a crash and damage to its last write, with an aler
     const countPending = async () => (await client.listTasks({ limit: 1000 })).length;
     t.match(await readAlerts(), [{ subject: 'a', level, text }]);
     t.equal(await countPending(), pending);
+
     await client.submitMany(tasks);
     t.equal(await countPending(), 500);
+
     const config = { directory, name: 'a' };
     const twoDaysLater = Date.now() + 2 * 86_400_000;
     t.equal(readLastWriteAlert(config, true, twoDaysLater) !== null, level === 'bad');
@@ -280,6 +296,7 @@ for (const tls of [false, true])
           manager: { tls, listenPeer: `127.0.0.1:${await freePort(taken, null)}` },
         }
       : {};
+
     const open = (name: string, worker = {}) =>
       start(t, at(name), {
         ...network,
@@ -299,6 +316,7 @@ for (const tls of [false, true])
         volumes: [{ name: 'notes' }],
       }) as const;
     const command = 'quorate recover --data-dir data --salvage-to data-new --yes';
+
     const first = await open('data');
     await first.client.submit(append('a'));
     await first.client.waitFor('a');
@@ -311,10 +329,13 @@ for (const tls of [false, true])
     await first.client.submit({ ...append('dependent'), dependsOn: ['waiting'] });
     await t.rejects(terminal.run(command), /storageLocked/);
     await first.close();
+
     const second = await open('data');
     const stolen = await second.client.tokens.create({ name: 'stolen', role: 'admin' });
     await second.client.tokens.revoke(stolen.id);
     await second.close();
+
+    // Damage the stored inputs and, with TLS, the records of the revocation.
     for (const [key, read] of [...readRemains(at('data')).records].reverse())
       if (key.startsWith('i/')) destroy(at('data'), read().subarray(9000, 9016));
     if (tls) for (const text of ['removeToken', '"tokens":[']) destroy(at('data'), text);
@@ -324,6 +345,7 @@ for (const tls of [false, true])
     await t.rejects(terminal.run(command.replace('data-new', 'data')), /new or empty directory/);
     const output = await terminal.run(command);
     t.same(hashFiles(at('data')), before);
+
     t.match(output, /task waiting fails: its input is unreadable/);
     t.match(output, /task cancelled cannot be retried/);
     if (tls) t.match(output, /all tokens are revoked/);
@@ -334,6 +356,7 @@ for (const tls of [false, true])
     t.equal((await client.waitFor('cancelled')).state, 'cancelled');
     for (const id of ['waiting', 'cancelled'])
       await t.rejects(client.retry(id), { code: 'retryRejected' });
+
     const thief = new QuorateClient({
       managers: [readAccess(at('data-new'))?.address as string],
       token: stolen.token,
@@ -342,6 +365,7 @@ for (const tls of [false, true])
       thief.tokens.whoAmI().finally(() => thief.close()),
       { code: 'tokenInvalid' },
     );
+
     await client.submit(append('b'));
     await client.cluster.resume();
     t.equal((await client.waitFor('b')).result?.value, 'ab');

@@ -41,6 +41,7 @@ async function start(t: Test, managers: number) {
       ],
       options,
     );
+
   return {
     cluster,
     log,
@@ -93,6 +94,7 @@ t.test('a command that stops every manager is voided on one disk', async (t) => 
   const { local, client } = cluster;
   await client.submit(task('before'));
   await breakWith('left', 'poison', 'right');
+
   const named =
     /error \[applyFailed\]: command ((\d+):2) \(submit poison; number 2 of 3 in log entry \2\) cannot be applied: Error: planted/;
   const ref = named.exec(log.join('\n'))?.[1] as string;
@@ -108,6 +110,7 @@ t.test('a command that stops every manager is voided on one disk', async (t) => 
     if (stderr.includes(`use --void ${ref}`)) survivor = place;
   }
   if (survivor === undefined) throw new Error('recover named the command on no disk');
+
   const [backup, inspect = [], recover = [], manager, audit = []] = steps(VOID_STEPS, survivor, {
     FILE: file,
     'INDEX:POSITION': ref,
@@ -115,6 +118,7 @@ t.test('a command that stops every manager is voided on one disk', async (t) => 
   const saved = await run(backup);
   t.match(saved.stdout, / 1 task not finished/);
   t.match(saved.stderr, /the backup lacks log entries .*submit poison/);
+
   t.match((await run([...inspect, '--yes'])).stderr, named, 'recover alone does not go on');
   const wrong = await run([...inspect, '--void', ref.replace(':2', ':1'), '--yes']);
   t.match(wrong.stderr, named, 'nor does it without another command');
@@ -125,6 +129,7 @@ t.test('a command that stops every manager is voided on one disk', async (t) => 
     /: 3 unfinished tasks.*Voids command \d+:2: submit poison\n.*has begun/s,
   );
   await serve(survivor, manager);
+
   for (const place of local.places.filter((other) => other !== survivor)) {
     const [rejoin] = steps('QuorateManagerDown', place, { 'HOST:PORT': hostOf(survivor) });
     t.equal((await run(rejoin)).code, 0);
@@ -134,6 +139,7 @@ t.test('a command that stops every manager is voided on one disk', async (t) => 
     const { outcome, managers } = await client.cluster.verify();
     return outcome === 'consistent' && managers.length === 3;
   });
+
   await client.submit(task('after'));
   t.strictSame(await listIds(), ['after', 'before', 'left', 'right']);
   const { actor, id } = JSON.parse((await run([...audit, '--json'])).stdout);
@@ -149,9 +155,11 @@ t.test('two commands that throw are both named, and the backup can be restored',
   const [place] = cluster.local.places as [LocalManager];
   await cluster.client.submit(task('before'));
   await breakWith('poison-1', 'poison-2');
+
   const file = join(temporary(t), 'backup');
   const [backup, inspect = [], , manager] = steps(VOID_STEPS, place, { FILE: file });
   await run(backup);
+
   const first = /use (--void \d+:1)$/m.exec((await run(inspect)).stderr)?.[1] as string;
   const second = await run([...inspect, ...first.split(' '), '--yes']);
   const both = /use (--void (\d+):1 --void \2:2)$/m.exec(second.stderr)?.[1] as string;
@@ -178,10 +186,12 @@ t.test('recover finds the command after which the state cannot be written', asyn
     log.join('\n'),
     /error \[stateEncodingFailed\]: the state cannot be written after log entries \d+ to \d+: Error: planted/,
   );
+
   const { stderr } = await run(steps(VOID_STEPS, place)[1]);
   const ref = /cannot be written after command (\d+:3) \(submit unwritable;/.exec(stderr)?.[1];
   const [, , recover = [], manager] = steps(VOID_STEPS, place, { 'INDEX:POSITION': String(ref) });
   t.equal((await run([...recover, '--yes'])).code, 0, stderr);
+
   const running = await serve(place, manager);
   t.strictSame(await listIds(), ['a', 'b', 'before', 'c']);
   running.process.kill('SIGTERM');

@@ -1,3 +1,7 @@
+/**
+ * A real manager meets invalid requests, false reports, strangers on its peer port, taken ports and
+ * a jumping clock. It must refuse clearly, keep running, and keep its data.
+ */
 import { request as httpRequest } from 'node:http';
 import { connect, createServer } from 'node:net';
 import { join } from 'node:path';
@@ -24,7 +28,7 @@ interface Reply {
   readonly body: unknown;
 }
 
-function ask(
+function send(
   base: string,
   method: string,
   path: string,
@@ -64,14 +68,14 @@ function ask(
   });
 }
 
-interface World {
+interface ManagerSetup {
   readonly options: ManagerOptions;
   readonly api: number;
   readonly peer: number;
   readonly directory: string;
 }
 
-async function world(t: Test): Promise<World> {
+async function prepareManager(t: Test): Promise<ManagerSetup> {
   const cluster = await InProcessCluster.create(t);
   return { ...cluster.portsOf(1), directory: cluster.root, options: cluster.flagsOf(1) };
 }
@@ -92,29 +96,37 @@ const RESULT = {
   nonRetryable: false,
 };
 
-async function submitted(base: string, id: string): Promise<void> {
-  const { status, body } = await ask(base, 'POST', '/v1/tasks', { ...TASK, id });
+async function submitTask(base: string, id: string): Promise<void> {
+  const { status, body } = await send(base, 'POST', '/v1/tasks', { ...TASK, id });
   if (status !== 200) throw new Error(JSON.stringify(body));
 }
 
-async function leads(manager: RunningManager): Promise<void> {
+async function waitUntilLeader(manager: RunningManager): Promise<void> {
   await until(
-    async () => (await ask(manager.apiAddress, 'GET', '/readyz')).status === 200,
+    async () => (await send(manager.apiAddress, 'GET', '/readyz')).status === 200,
     'it leads',
   );
 }
 
 t.test('invalid requests', async (t) => {
-  const { options, directory } = await world(t);
+  const { options, directory } = await prepareManager(t);
   const manager = await startManager({ ...options, maxBodyBytes: String(4 << 20) });
   t.teardown(() => manager.stop());
-  await leads(manager);
+  await waitUntilLeader(manager);
   const base = manager.apiAddress;
-  await submitted(base, 'before');
+  await submitTask(base, 'before');
 
   const deep = `${'{"a":'.repeat(5000)}1${'}'.repeat(5000)}`;
   const node = { id: 'n', capacity: CAPACITY, incarnation: 'i', held: [] };
-  const cases: [string, string, string, string | Buffer | object, number, string, RegExp][] = [
+  const cases: [
+    name: string,
+    method: string,
+    path: string,
+    body: string | Buffer | object,
+    status: number,
+    code: string,
+    detail: RegExp,
+  ][] = [
     [
       'malformed JSON',
       'POST',
@@ -320,10 +332,11 @@ t.test('invalid requests', async (t) => {
       /before/,
     ],
   ];
+
   for (const [name, method, path, body, status, code, detail] of cases) {
     const headers: Record<string, string> =
       code === 'unsupportedMediaType' ? { 'content-type': 'text/plain' } : {};
-    const response = await ask(base, method, path, body === '' ? undefined : body, headers).catch(
+    const response = await send(base, method, path, body === '' ? undefined : body, headers).catch(
       (error: NodeJS.ErrnoException) => error,
     );
     // Refusing an unread body may reset the connection while the client is still writing. That
@@ -338,14 +351,15 @@ t.test('invalid requests', async (t) => {
       t.match(response.body, { code, status, detail, type: `urn:quorate:error:${code}` }, name);
     }
   }
+
   t.match(
-    (await ask(base, 'GET', '/v1/tasks/before')).body,
+    (await send(base, 'GET', '/v1/tasks/before')).body,
     { id: 'before', state: 'pending' },
     'existing data is intact',
   );
-  await submitted(base, 'after');
+  await submitTask(base, 'after');
   t.equal(
-    ((await ask(base, 'GET', '/v1/tasks')).body as { tasks: TaskView[] }).tasks.length,
+    ((await send(base, 'GET', '/v1/tasks')).body as { tasks: TaskView[] }).tasks.length,
     2,
     'no invalid task was accepted',
   );
@@ -353,10 +367,10 @@ t.test('invalid requests', async (t) => {
   await manager.stop();
   const again = await startManager(options);
   t.teardown(() => again.stop());
-  await leads(again);
+  await waitUntilLeader(again);
   for (const id of ['before', 'after'])
     t.match(
-      (await ask(again.apiAddress, 'GET', `/v1/tasks/${id}`)).body,
+      (await send(again.apiAddress, 'GET', `/v1/tasks/${id}`)).body,
       { id, state: 'pending' },
       `${id} is there after a restart`,
     );
@@ -364,28 +378,28 @@ t.test('invalid requests', async (t) => {
 });
 
 /** Opens the assignment stream. A node without one is assigned nothing. */
-function listen(
+function openAssignments(
   t: { teardown(undo: () => void): void },
   base: string,
   node: string,
   session: number,
 ): void {
-  const over = new AbortController();
-  t.teardown(() => over.abort());
-  fetch(`${base}/v1/nodes/${node}/assignments?session=${session}`, { signal: over.signal })
+  const abort = new AbortController();
+  t.teardown(() => abort.abort());
+  fetch(`${base}/v1/nodes/${node}/assignments?session=${session}`, { signal: abort.signal })
     .then((response) => response.text())
     .catch(() => {});
 }
 
 t.test('a worker that reports attempts it was never assigned', async (t) => {
-  const { options } = await world(t);
+  const { options } = await prepareManager(t);
   const manager = await startManager(options);
   t.teardown(() => manager.stop());
-  await leads(manager);
+  await waitUntilLeader(manager);
   const base = manager.apiAddress;
   const register = async (id: string): Promise<RegisterResponse> =>
     (
-      await ask(base, 'POST', '/v1/nodes', {
+      await send(base, 'POST', '/v1/nodes', {
         id,
         capacity: CAPACITY,
         capabilities: { programs: false, handlers: ['noop'] },
@@ -394,17 +408,17 @@ t.test('a worker that reports attempts it was never assigned', async (t) => {
       })
     ).body as RegisterResponse;
   const report = async (node: string, session: number, items: object[]): Promise<Reply> =>
-    ask(base, 'POST', `/v1/nodes/${node}/reports`, { session, items });
+    send(base, 'POST', `/v1/nodes/${node}/reports`, { session, items });
 
   const { session, keep } = await register('n1');
   t.same(keep, [], 'the attempts it claims to hold are not kept');
-  listen(t, base, 'n1', session);
-  await submitted(base, 'real');
+  openAssignments(t, base, 'n1', session);
+  await submitTask(base, 'real');
   await until(
-    async () => ((await ask(base, 'GET', '/v1/tasks/real')).body as TaskView).state === 'assigned',
+    async () => ((await send(base, 'GET', '/v1/tasks/real')).body as TaskView).state === 'assigned',
     'the task is assigned',
   );
-  const { epoch } = (await ask(base, 'GET', '/v1/tasks/real')).body as TaskView;
+  const { epoch } = (await send(base, 'GET', '/v1/tasks/real')).body as TaskView;
 
   const wrong = await report('n1', session, [
     { taskId: 'invented', epoch: 1, state: 'succeeded', result: RESULT },
@@ -417,13 +431,14 @@ t.test('a worker that reports attempts it was never assigned', async (t) => {
     JSON.stringify(wrong.body),
   );
   t.match(
-    (await ask(base, 'GET', '/v1/tasks/real')).body,
+    (await send(base, 'GET', '/v1/tasks/real')).body,
     { state: 'assigned', epoch, result: null },
     'the task is untouched',
   );
 
   t.match((await report('n2', 1, [])).body, { code: 'nodeNotFound' });
   t.match((await report('n1', session + 5, [])).body, { code: 'sessionSuperseded' });
+
   const other = await register('n3');
   const stolen = await report('n3', other.session, [
     { taskId: 'real', epoch, state: 'succeeded', result: RESULT },
@@ -441,20 +456,20 @@ t.test('a worker that reports attempts it was never assigned', async (t) => {
     { taskId: 'real', epoch, state: 'failed', result: RESULT },
   ]);
   t.notSame((twice.body as ReportsResponse).verdicts, ['accepted'], 'and only once');
-  t.match((await ask(base, 'GET', '/v1/tasks/real')).body, {
+  t.match((await send(base, 'GET', '/v1/tasks/real')).body, {
     state: 'succeeded',
     result: { value: 1 },
   });
 });
 
 t.test('unknown callers on the peer port', async (t) => {
-  const { options, peer } = await world(t);
+  const { options, peer } = await prepareManager(t);
   const manager = await startManager(options);
   t.teardown(() => manager.stop());
-  await leads(manager);
-  await submitted(manager.apiAddress, 'before');
+  await waitUntilLeader(manager);
+  await submitTask(manager.apiAddress, 'before');
 
-  const knock = (bytes: Buffer): Promise<string> =>
+  const sendToPeerPort = (bytes: Buffer): Promise<string> =>
     new Promise((resolve) => {
       let text = '';
       const socket = connect(peer, '127.0.0.1')
@@ -465,6 +480,7 @@ t.test('unknown callers on the peer port', async (t) => {
         .on('close', () => resolve(text));
       socket.write(bytes);
     });
+
   const { encodeFrameHeader, PREAMBLE } = await import('../../../src/manager/peers/frames.js');
   const hello = (fields: object): Buffer => {
     const payload = Buffer.from(
@@ -483,106 +499,108 @@ t.test('unknown callers on the peer port', async (t) => {
     );
     return Buffer.concat([PREAMBLE, encodeFrameHeader('hello', [payload]), payload]);
   };
+
   t.match(
-    await knock(hello({})),
+    await sendToPeerPort(hello({})),
     /"code":"unknownPeer","text":"manager two is not in the address book/,
     'an unknown peer',
   );
   t.match(
-    await knock(hello({ clusterId: 'prod' })),
+    await sendToPeerPort(hello({ clusterId: 'prod' })),
     /"code":"wrongCluster","text":"this is manager \S+ of cluster [a-z0-9]+, not of prod/,
     'another cluster',
   );
   t.match(
-    await knock(Buffer.from('GET / HTTP/1.1\r\nhost: x\r\n\r\n')),
+    await sendToPeerPort(Buffer.from('GET / HTTP/1.1\r\nhost: x\r\n\r\n')),
     /"code":"badMagic"/,
     'HTTP',
   );
-  t.match(await knock(Buffer.alloc(100_000, 0xff)), /"code":"badMagic"|^$/, 'garbage');
+  t.match(await sendToPeerPort(Buffer.alloc(100_000, 0xff)), /"code":"badMagic"|^$/, 'garbage');
   t.equal(
-    await knock(
+    await sendToPeerPort(
       Buffer.concat([PREAMBLE, Buffer.from([0x7f, 0xff, 0xff, 0xff, 0, 0, 0, 0, 1])]),
     ).then((text) => text.includes('refusal')),
     false,
     'a frame of 2 GiB is not waited for',
   );
 
-  const metrics = (await ask(manager.apiAddress, 'GET', '/metrics')).body as string;
+  const metrics = (await send(manager.apiAddress, 'GET', '/metrics')).body as string;
   for (const reason of ['unknownPeer', 'wrongCluster', 'badMagic', 'frameTooLarge'])
     t.match(
       metrics,
       new RegExp(`quorate_peer_rejected_total\\{reason="${reason}"\\} [1-9]`),
       reason,
     );
-  t.match((await ask(manager.apiAddress, 'GET', '/v1/tasks/before')).body, { id: 'before' });
-  await submitted(manager.apiAddress, 'after');
+  t.match((await send(manager.apiAddress, 'GET', '/v1/tasks/before')).body, { id: 'before' });
+  await submitTask(manager.apiAddress, 'after');
 });
 
 t.test('a failed start explains why, and does not disturb a running manager', async (t) => {
-  const one = await world(t);
-  const manager = await startManager(one.options);
+  const first = await prepareManager(t);
+  const manager = await startManager(first.options);
   t.teardown(() => manager.stop());
-  await leads(manager);
-  await submitted(manager.apiAddress, 'before');
+  await waitUntilLeader(manager);
+  await submitTask(manager.apiAddress, 'before');
 
-  const two = await world(t);
+  const second = await prepareManager(t);
   await t.rejects(
-    startManager(one.options),
-    { code: 'storageLocked', message: new RegExp(join(one.directory, 'm1')) },
+    startManager(first.options),
+    { code: 'storageLocked', message: new RegExp(join(first.directory, 'm1')) },
     'a directory in use',
   );
   await t.rejects(
-    startManager({ ...two.options, listenPeer: `127.0.0.1:${one.peer}` }),
+    startManager({ ...second.options, listenPeer: `127.0.0.1:${first.peer}` }),
     {
       code: 'addressInUse',
       message: new RegExp(
-        `the peer port cannot listen on 127\\.0\\.0\\.1:${one.peer}: the port is in use.*--listen-peer`,
+        `the peer port cannot listen on 127\\.0\\.0\\.1:${first.peer}: the port is in use.*--listen-peer`,
       ),
     },
     'the peer port',
   );
   await t.rejects(
-    startManager({ ...two.options, initialCluster: [`m1=127.0.0.1:${one.api}`] }),
+    startManager({ ...second.options, initialCluster: [`m1=127.0.0.1:${first.api}`] }),
     {
       code: 'addressInUse',
       message: new RegExp(
-        `the API cannot listen on 127\\.0\\.0\\.1:${one.api}: the port is in use.*--listen`,
+        `the API cannot listen on 127\\.0\\.0\\.1:${first.api}: the port is in use.*--listen`,
       ),
     },
     'the API port',
   );
-  const free = await startManager(two.options);
+
+  const free = await startManager(second.options);
   await free.stop();
   t.pass('after both refusals nothing was left open: the same directory starts');
 
   await manager.stop();
   await t.rejects(
-    startManager({ ...one.options, listen: '192.0.2.1:80', insecure: true }),
+    startManager({ ...first.options, listen: '192.0.2.1:80', insecure: true }),
     { code: 'addressUnavailable', message: /the API cannot listen on 192\.0\.2\.1:80/ },
     'an address that is not ours',
   );
 
-  const again = await startManager(one.options);
+  const again = await startManager(first.options);
   t.teardown(() => again.stop());
-  await leads(again);
+  await waitUntilLeader(again);
   t.match(
-    (await ask(again.apiAddress, 'GET', '/v1/tasks/before')).body,
+    (await send(again.apiAddress, 'GET', '/v1/tasks/before')).body,
     { id: 'before', state: 'pending' },
     'its own server still opens it, with everything in it',
   );
 });
 
 t.test('a clock that jumps: nothing is lost, no lease ends, no time runs backwards', async (t) => {
-  const { options } = await world(t);
+  const { options } = await prepareManager(t);
   let offsetMs = 0;
   const clock: Clock = { ...systemClock, wallMs: () => Date.now() + offsetMs };
   // Longer than any pause that this machine could cause between two heartbeats.
   const manager = await startManager({ ...options, lease: '2m' }, { clock });
   t.teardown(() => manager.stop());
-  await leads(manager);
+  await waitUntilLeader(manager);
   const base = manager.apiAddress;
   const { session } = (
-    await ask(base, 'POST', '/v1/nodes', {
+    await send(base, 'POST', '/v1/nodes', {
       id: 'n1',
       capacity: { ...CAPACITY, slots: 1 },
       capabilities: { programs: false, handlers: ['noop'] },
@@ -590,37 +608,42 @@ t.test('a clock that jumps: nothing is lost, no lease ends, no time runs backwar
       held: [],
     })
   ).body as RegisterResponse;
-  listen(t, base, 'n1', session);
+  openAssignments(t, base, 'n1', session);
 
   const times: number[] = [];
   const HOUR = 3_600_000;
   const submit = async (id: string): Promise<void> => {
-    await submitted(base, id);
-    times.push(((await ask(base, 'GET', `/v1/tasks/${id}`)).body as TaskView).submittedAt);
+    await submitTask(base, id);
+    times.push(((await send(base, 'GET', `/v1/tasks/${id}`)).body as TaskView).submittedAt);
   };
+
   await submit('t0');
-  let at = 0;
+  let jumps = 0;
   for (const jump of [HOUR, -HOUR, -24 * HOUR, 365 * 24 * HOUR, -10 * HOUR]) {
     offsetMs += jump;
-    at += 1;
+    jumps += 1;
     t.equal(
-      (await ask(base, 'POST', '/v1/nodes/n1/reports', { session, items: [] })).status,
+      (await send(base, 'POST', '/v1/nodes/n1/reports', { session, items: [] })).status,
       200,
       `the session outlives a jump of ${jump / HOUR} h`,
     );
-    await submit(`t${at}`);
+    await submit(`t${jumps}`);
     await until(
       async () =>
-        (await ask(base, 'POST', '/v1/nodes/n1/reports', { session, items: [] })).status === 200,
+        (await send(base, 'POST', '/v1/nodes/n1/reports', { session, items: [] })).status === 200,
       'heartbeats continue',
     );
-    t.match((await ask(base, 'GET', '/v1/nodes/n1')).body as NodeView, { state: 'ready', session });
+    t.match((await send(base, 'GET', '/v1/nodes/n1')).body as NodeView, {
+      state: 'ready',
+      session,
+    });
   }
+
   t.ok(
     times.every((time, i) => i === 0 || time >= (times[i - 1] as number)),
     `the cluster's time: ${times.join(', ')}`,
   );
-  const { body } = await ask(base, 'GET', '/v1/cluster');
+  const { body } = await send(base, 'GET', '/v1/cluster');
   t.match((body as ClusterView).tasks, { pending: 5, assigned: 1 });
 
   // Silence is measured by the monotonic clock, so a silent node is lost regardless of the wall
@@ -631,19 +654,20 @@ t.test('a clock that jumps: nothing is lost, no lease ends, no time runs backwar
     { clock },
   );
   t.teardown(() => again.stop());
-  await leads(again);
+  await waitUntilLeader(again);
   await until(
-    async () => ((await ask(base, 'GET', '/v1/nodes/n1')).body as NodeView).state === 'lost',
+    async () => ((await send(base, 'GET', '/v1/nodes/n1')).body as NodeView).state === 'lost',
     'a silent node is lost',
   );
 });
 
 t.test('a stop ends streams with their last line, and the port is free again', async (t) => {
-  const { options } = await world(t);
+  const { options } = await prepareManager(t);
   const manager = await startManager(options);
-  await leads(manager);
+  await waitUntilLeader(manager);
+
   const { session } = (
-    await ask(manager.apiAddress, 'POST', '/v1/nodes', {
+    await send(manager.apiAddress, 'POST', '/v1/nodes', {
       id: 'n1',
       capacity: CAPACITY,
       capabilities: { programs: false, handlers: ['noop'] },
@@ -651,15 +675,16 @@ t.test('a stop ends streams with their last line, and the port is free again', a
       held: [],
     })
   ).body as RegisterResponse;
-  const watching = ask(manager.apiAddress, 'GET', `/v1/nodes/n1/assignments?session=${session}`);
+  const watching = send(manager.apiAddress, 'GET', `/v1/nodes/n1/assignments?session=${session}`);
   const results = await Promise.all(
-    Array.from({ length: 50 }, (_, at) =>
-      ask(manager.apiAddress, 'POST', '/v1/tasks', { ...TASK, id: `t${at}` }),
+    Array.from({ length: 50 }, (_, index) =>
+      send(manager.apiAddress, 'POST', '/v1/tasks', { ...TASK, id: `t${index}` }),
     ),
   );
   t.ok(results.every(({ body }) => (body as SubmitResult).error === null));
-  const polling = ask(manager.apiAddress, 'GET', '/v1/tasks/t1?wait=60000');
+  const polling = send(manager.apiAddress, 'GET', '/v1/tasks/t1?wait=60000');
   await until(() => manager.replica.stats.waiters === 1, 'somebody waits');
+
   await Promise.all([manager.stop(), manager.stop()]);
   t.ok([200, 503].includes((await polling).status), 'the long poll was answered, not cut off');
   const lines = ((await watching).body as string)
@@ -668,6 +693,7 @@ t.test('a stop ends streams with their last line, and the port is free again', a
     .map((line) => JSON.parse(line) as AssignmentUpdate);
   t.equal(lines[0]?.type, 'set');
   t.match(lines.at(-1), { type: 'end', reason: 'shuttingDown' });
+
   const squatter = createServer();
   await new Promise<void>((resolve, reject) => {
     squatter

@@ -1,6 +1,7 @@
 /**
- * Every kind of credential, in every state, by every path, at a leader and two followers
- * with TLS. The tests share the cluster.
+ * Checks that a credential stops working everywhere once it is no longer valid. Each test issues
+ * every kind of credential, opens streams with them, and then causes one of `STATES`, such as a
+ * revocation. It then tries every route at a leader and two followers. The tests share the cluster.
  */
 import { createPublicKey, generateKeyPairSync, X509Certificate } from 'node:crypto';
 import { once } from 'node:events';
@@ -127,6 +128,7 @@ async function issue(node: string, server: string, ttlMs: number) {
     name: node,
     publicKey: pair.publicKey,
   });
+
   const tls = (kind: 'worker' | 'manager', name: string, token = '') => {
     const subject = {
       holder: { clusterId, kind, name, token },
@@ -143,6 +145,7 @@ async function issue(node: string, server: string, ttlMs: number) {
       ),
     };
   };
+
   const { body } = await send(
     withToken('execute', getToken('execute').token),
     managers[2] as RunningManager,
@@ -153,6 +156,7 @@ async function issue(node: string, server: string, ttlMs: number) {
   const login = credential('login', 'execute', {
     authorization: `Login ${JSON.parse(body).credential}`,
   });
+
   const all = [
     ...tokens.map(({ role, token }) => withToken(role, token)),
     login,
@@ -178,7 +182,7 @@ async function issue(node: string, server: string, ttlMs: number) {
 }
 
 /** `rejection` is the error for a credential that is no longer valid. */
-function expected(
+function getExpectedCode(
   { kind, role, holder }: Credential,
   route: RouteName,
   rejection?: ErrorCode,
@@ -194,14 +198,14 @@ function expected(
 }
 
 /** Returns the responses that differ from the expected ones. */
-async function walk(
+async function tryAllRoutes(
   caller: Credential,
   manager: RunningManager,
   rejection?: ErrorCode,
 ): Promise<string[]> {
   const wrong: string[] = [];
   const compare = (path: string, route: RouteName, code: string): void => {
-    const direct = expected(caller, route, rejection);
+    const direct = getExpectedCode(caller, route, rejection);
     const actsForOtherManager =
       caller.kind === 'managerCertificate' &&
       (path === 'forwarded' || path === 'renewal') &&
@@ -210,33 +214,36 @@ async function walk(
     if (code !== (direct === 'ok' && actsForOtherManager ? 'permissionDenied' : direct))
       wrong.push(`${route} (${path}) at ${manager.config.name}: ${code}`);
   };
+
   // An authorized request fails validation, and so changes nothing. The id is invalid too, because
   // the routes of workers drop unknown fields.
-  const knock = async (route: RouteName, who = caller): Promise<string> => {
+  const probe = async (route: RouteName, who = caller): Promise<string> => {
     const { method, path } = routes[route];
     return getCode(
       await send(who, manager, method, `${path.replace(':id', 'no%20body')}?nonsense=1`),
     ).replace('invalidRequest', 'ok');
   };
+
   // Followers forward this call, so the leader's decision applies at once.
   compare('forwarded', 'whoAmI', getCode(await send(caller, manager, 'GET', routes.whoAmI.path)));
   if (rejection !== undefined)
     await until(
-      async () => (await knock('whoAmI')) !== 'ok',
+      async () => (await probe('whoAmI')) !== 'ok',
       `${manager.config.name} to reject the ${caller.kind}`,
       MAX_WAIT_MS,
     );
   for (const route of Object.keys(routes) as RouteName[])
-    compare('direct', route, await knock(route));
+    compare('direct', route, await probe(route));
   compare('/metrics', 'listTargets', getCode(await send(caller, manager, 'GET', '/metrics')));
   compare(
     'new connection',
     'whoAmI',
-    await knock('whoAmI', {
+    await probe('whoAmI', {
       ...caller,
       agent: new Agent({ ...caller.agent.options, keepAlive: false }),
     }),
   );
+
   const renewal = { kind: caller.role, name: caller.holder, publicKey: pair.publicKey };
   if (caller.holder !== '')
     compare(
@@ -262,7 +269,7 @@ interface Stream {
  */
 async function openStreams(caller: Credential, manager: RunningManager): Promise<Stream[]> {
   const streams: Stream[] = [];
-  const may = (route: RouteName): boolean => expected(caller, route) === 'ok';
+  const may = (route: RouteName): boolean => getExpectedCode(caller, route) === 'ok';
   const add = (
     name: string,
     needsLeader: boolean,
@@ -278,6 +285,7 @@ async function openStreams(caller: Credential, manager: RunningManager): Promise
     streams.push(stream);
     void end.catch(() => false).then((ended) => Object.assign(stream, { ended }));
   };
+
   const closed = (source: IncomingMessage | Socket) =>
     new Promise<boolean>((resolve) =>
       source
@@ -290,6 +298,7 @@ async function openStreams(caller: Credential, manager: RunningManager): Promise
     if (response.statusCode !== 200) throw new Error(`${name}: ${await text(response)}`);
     add(name, needsLeader, sent, closed(response));
   };
+
   for (const path of may('getTask') ? ['/v1/tasks/pending', '/v1/tasks/pending/log'] : []) {
     const sent = begin(caller, manager, 'GET', `${path}?wait=60000`).end();
     add(
@@ -299,8 +308,10 @@ async function openStreams(caller: Credential, manager: RunningManager): Promise
       responseTo(sent).then(({ status }) => status === 401 || status === 503),
     );
   }
+
   if (may('watchEvents'))
     await follow('events', false, begin(caller, manager, 'GET', routes.watchEvents.path).end());
+
   if (may('registerNode')) {
     const upgrade = {
       connection: 'upgrade',
@@ -315,6 +326,7 @@ async function openStreams(caller: Credential, manager: RunningManager): Promise
     const [, socket] = (await once(sent, 'upgrade')) as [unknown, Socket];
     add('WebSocket', false, socket, closed(socket));
   }
+
   if (caller.kind === 'workerCertificate' && manager.replica.isLeader) {
     const node = {
       id: caller.holder,
@@ -443,6 +455,7 @@ t.test(
       task: 'pending',
     });
     await events.next();
+
     const requests: ClientRequest[] = [];
     for (const manager of managers) {
       const sent = begin(caller, manager, 'POST', routes.submitTask.path, {
@@ -453,8 +466,10 @@ t.test(
       requests.push(sent);
     }
     const responses = Promise.all(requests.map(responseTo));
+
     await admin.tokens.revoke(id);
     for (const sent of requests) sent.end(JSON.stringify({ id: 'late', ...TASK }));
+
     for (const response of await responses) t.equal(getCode(response), 'tokenInvalid');
     await t.rejects(admin.getTask('late'), { code: 'taskNotFound' });
     await t.rejects(events.next(), { code: 'tokenInvalid' });
@@ -473,6 +488,8 @@ for (const [index, { name, ttlHours = 100, server = m1, enter, rejected }] of ST
     });
     for (const caller of issued.all)
       streams.set(caller, await atAll((manager) => openStreams(caller, manager)));
+
+    /** Names the selected streams, of the credentials that stay valid or of those that do not. */
     const getNames = (valid: boolean, select: (stream: Stream) => boolean): string[] =>
       [...streams].flatMap(([{ kind, role }, list]) =>
         kind in rejected === valid
@@ -490,10 +507,11 @@ for (const [index, { name, ttlHours = 100, server = m1, enter, rejected }] of ST
       MAX_WAIT_MS,
     );
     t.strictSame(getNames(true, endedEarly), [], 'streams of valid credentials stay open');
+
     for (const caller of issued.all) {
       const rejection = rejected[caller.kind];
       t.strictSame(
-        await atAll((manager) => walk(caller, manager, rejection)),
+        await atAll((manager) => tryAllRoutes(caller, manager, rejection)),
         [],
         `${caller.kind} (${caller.role}): ${rejection ?? 'valid'}`,
       );

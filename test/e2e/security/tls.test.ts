@@ -15,30 +15,31 @@ t.test(
   async (t) => {
     const folder = temporary(t);
     const taken = new Set<number>();
-    const port = async (): Promise<string> => `127.0.0.1:${await freePort(taken, null)}`;
-    const api = [await port(), await port(), await port()];
-    const expect = api.map((address, at) => `m${at + 1}=${address}`).join(',');
-    const data = (at: number): string => join(folder, `m${at}`);
+    const takeAddress = async (): Promise<string> => `127.0.0.1:${await freePort(taken, null)}`;
+    const api = [await takeAddress(), await takeAddress(), await takeAddress()];
+    const initialCluster = api.map((address, index) => `m${index + 1}=${address}`).join(',');
+    const data = (id: number): string => join(folder, `m${id}`);
     const file = (name: string, text: string): string => {
       writeFileSync(join(folder, name), text, { mode: 0o600 });
       return join(folder, name);
     };
-    const peers = [await port(), await port(), await port()];
-    const start = async (at: number, more: readonly string[] = []): Promise<CliCall> => {
+    const peers = [await takeAddress(), await takeAddress(), await takeAddress()];
+
+    const start = async (id: number, more: readonly string[] = []): Promise<CliCall> => {
       const flags = [
         '--data-dir',
-        data(at),
+        data(id),
         '--name',
-        `m${at}`,
+        `m${id}`,
         '--tls',
         '--listen',
-        api[at - 1] as string,
+        api[id - 1] as string,
         '--listen-peer',
-        peers[at - 1] as string,
+        peers[id - 1] as string,
         '--json',
       ];
       const manager = startCli(t, ['manager', ...flags, ...more]);
-      await waitFor(`manager ${at}`, () => manager.stdout().includes('"ready"'), manager.stderr);
+      await waitFor(`manager ${id}`, () => manager.stdout().includes('"ready"'), manager.stderr);
       return manager;
     };
     const managers = api.map((address) => `https://${address}`);
@@ -54,20 +55,32 @@ t.test(
       'it contains the key of the certificate authority',
     );
     await waitFor('the first token', async () => (await cli(t, ['tokens'], admin)).code === 0);
-    const make = async (role: string, name = role): Promise<string> => {
+
+    const createTokenFile = async (role: string, name = role): Promise<string> => {
       const out = join(folder, name);
       t.match(await cli(t, ['tokens', 'create', name, '--role', role, '--out', out], admin), {
         code: 0,
       });
       return out;
     };
-    const [lead, work] = [await make('manager'), await make('worker')];
+    const [managerToken, workerToken] = [
+      await createTokenFile('manager'),
+      await createTokenFile('worker'),
+    ];
 
-    t.match(await cli(t, ['join', api[0] as string, '--data-dir', data(2), '--token-file', lead]), {
-      code: 0,
-    });
+    t.match(
+      await cli(t, ['join', api[0] as string, '--data-dir', data(2), '--token-file', managerToken]),
+      {
+        code: 0,
+      },
+    );
     const second = await start(2);
-    const third = await start(3, ['--initial-cluster', expect, '--token-file', lead]);
+    const third = await start(3, [
+      '--initial-cluster',
+      initialCluster,
+      '--token-file',
+      managerToken,
+    ]);
     const worker = startCli(t, [
       'worker',
       '--node',
@@ -77,16 +90,16 @@ t.test(
       '--data-dir',
       join(folder, 'w'),
       '--token-file',
-      work,
+      workerToken,
       '--json',
     ]);
     await waitFor('the worker', () => worker.stdout().includes('"ready"'), worker.stderr);
-    const works = async (what: string): Promise<boolean> =>
+    const expectTaskRuns = async (what: string): Promise<boolean> =>
       t.match(await cli(t, ['run', '--quiet', '--', 'echo', what], admin), {
         code: 0,
         stdout: `${what}\n`,
       });
-    await works('over TLS');
+    await expectTaskRuns('over TLS');
 
     const stranger = file(
       'stranger',
@@ -98,8 +111,9 @@ t.test(
         }
       ).adminToken,
     );
+
     // None of these errors is transient, so none is retried.
-    const rejected = async (
+    const expectRejection = async (
       code: string,
       exit: number,
       args: readonly string[],
@@ -113,53 +127,61 @@ t.test(
     const blank = ['--data-dir', join(folder, 'm4')];
     const plain = `http://${api[0]}`;
     for (const verb of [['status'], ['tasks']])
-      await rejected('certificateUntrusted', 1, [...verb, '--request-timeout', '1h'], {
+      await expectRejection('certificateUntrusted', 1, [...verb, '--request-timeout', '1h'], {
         QUORATE_TOKEN_FILE: stranger,
       });
-    await rejected('certificateUntrusted', 1, ['tasks', '--request-timeout', '1h']);
-    await rejected('wrongScheme', 2, ['tasks', '--request-timeout', '1h', '--managers', plain]);
-    await rejected('permissionDenied', 1, [
+    await expectRejection('certificateUntrusted', 1, ['tasks', '--request-timeout', '1h']);
+    await expectRejection('wrongScheme', 2, [
+      'tasks',
+      '--request-timeout',
+      '1h',
+      '--managers',
+      plain,
+    ]);
+    await expectRejection('permissionDenied', 1, [
       'join',
       api[0] as string,
       ...blank,
       '--token-file',
-      work,
+      workerToken,
     ]);
-    await rejected('certificateUntrusted', 1, [
+    await expectRejection('certificateUntrusted', 1, [
       'join',
       api[0] as string,
       ...blank,
       '--token-file',
       stranger,
     ]);
-    await rejected('wrongScheme', 2, ['join', api[0] as string, ...blank]);
-    await rejected('permissionDenied', 1, [
+    await expectRejection('wrongScheme', 2, ['join', api[0] as string, ...blank]);
+    await expectRejection('permissionDenied', 1, [
       'manager',
       ...blank,
       '--name',
       'm4',
       '--tls',
       '--listen',
-      await port(),
+      await takeAddress(),
       '--initial-cluster',
-      expect.replace(/m3=.*/, `m4=${await port()}`),
+      initialCluster.replace(/m3=.*/, `m4=${await takeAddress()}`),
       '--token-file',
-      work,
+      workerToken,
     ]);
+
     const response = await fetch(plain);
     t.match(
       [response.status, await response.json()],
       [400, { code: 'wrongScheme', detail: new RegExp(`https://${api[0]}`) }],
       'curl gets the explanation too',
     );
-    const lost = [
+
+    const rejectedWorkers = [
       [stranger, 'certificateUntrusted'] as const,
-      [lead, 'permissionDenied'] as const,
-    ].map(async ([token, code], at) => {
+      [managerToken, 'permissionDenied'] as const,
+    ].map(async ([token, code], index) => {
       const { code: exit, stderr } = await cli(t, [
         'worker',
         '--node',
-        `x${at}`,
+        `x${index}`,
         '--managers',
         api.join(','),
         '--token-file',
@@ -170,47 +192,48 @@ t.test(
         [1, new RegExp(`\\nerror \\[${code}\\]: the managers reject this worker`)],
       );
     });
-    await Promise.all(lost);
+    await Promise.all(rejectedWorkers);
 
-    const me = { env: { XDG_CONFIG_HOME: join(folder, 'config') } };
+    const loggedIn = { env: { XDG_CONFIG_HOME: join(folder, 'config') } };
     const login = (token: string) =>
-      cli(t, ['login', api[2] as string, '--context', 'here', '--token-file', token], me);
+      cli(t, ['login', api[2] as string, '--context', 'here', '--token-file', token], loggedIn);
     t.match(await login(join(folder, 'admin')), {
       code: 0,
       stdout: /role admin; 3 managers stored/,
     });
-    t.match(await login(work), {
+    t.match(await login(workerToken), {
       code: 1,
       stderr: /error \[permissionDenied\]: worker has the role worker, and this needs read/,
     });
 
     t.match(await cli(t, ['ca', 'rotate'], admin), { code: 0, stdout: /\nno .*\nyes / });
-    const getRing = (at: number): string => readFileSync(join(data(at), 'keys', 'ring'), 'utf8');
+    const getRing = (id: number): string => readFileSync(join(data(id), 'keys', 'ring'), 'utf8');
     const newest = JSON.parse(
       (await cli(t, ['ca', '--json'], admin)).stdout.trim().split('\n').at(-1) as string,
     ) as { certificate: string };
     await waitFor('every manager to have a certificate from the new certificate authority', () =>
       [1, 2, 3].every(
-        (at) =>
-          getRing(at).includes(JSON.stringify(newest.certificate).slice(1, -1)) &&
-          (getRing(at).match(/"cas"/g) ?? []).length === 1,
+        (id) =>
+          getRing(id).includes(JSON.stringify(newest.certificate).slice(1, -1)) &&
+          (getRing(id).match(/"cas"/g) ?? []).length === 1,
       ),
     );
-    await works('with a different certificate authority');
+    await expectTaskRuns('with a different certificate authority');
+
     third.process.kill('SIGTERM');
     await third.done;
     t.match(
-      await cli(t, ['status'], me),
+      await cli(t, ['status'], loggedIn),
       { code: 0 },
       'the manager that was named at login is down, the others are remembered',
     );
     t.match(
-      await cli(t, ['tokens'], me),
+      await cli(t, ['tokens'], loggedIn),
       { code: 0, stdout: /admin/ },
       'the token of the first login is still there',
     );
-    let running = await start(3, ['--initial-cluster', expect]);
-    await works('after a restart');
+    let running = await start(3, ['--initial-cluster', initialCluster]);
+    await expectTaskRuns('after a restart');
 
     // A manager that joins anew is a new server, and the certificate of the old one must not be
     // used for it.
@@ -218,25 +241,25 @@ t.test(
       running.process.kill('SIGTERM');
       await running.done;
       t.match(await cli(t, ['managers', 'remove', 'm3'], admin), { code: 0 });
-      const again = how === 'join --rejoin';
-      if (!again)
+      const usesRejoin = how === 'join --rejoin';
+      if (!usesRejoin)
         for (const name of readdirSync(data(3)))
           if (name !== 'keys') rmSync(join(data(3), name), { recursive: true });
       t.match(
         await cli(t, [
           'join',
           api[0] as string,
-          ...(again ? ['--rejoin'] : []),
+          ...(usesRejoin ? ['--rejoin'] : []),
           '--data-dir',
           data(3),
           '--token-file',
-          lead,
+          managerToken,
         ]),
         { code: 0 },
       );
       t.equal(
         existsSync(join(data(3), 'keys', 'ring')),
-        !again,
+        !usesRejoin,
         'join --rejoin also moves the old certificate authorities aside',
       );
       running = await start(3);
@@ -255,7 +278,10 @@ t.test(
       code: 2,
       stderr: /your token names a CA that would be removed/,
     });
-    const newer = { managers, env: { QUORATE_TOKEN_FILE: await make('admin', 'newer') } };
+    const newer = {
+      managers,
+      env: { QUORATE_TOKEN_FILE: await createTokenFile('admin', 'newer') },
+    };
     t.match(await cli(t, ['ca', 'prune'], newer), { code: 5, stderr: /caInUse.* nodes / });
     t.match(await cli(t, ['ca', 'prune', '--force'], newer), { code: 0 });
     t.match(
@@ -263,7 +289,8 @@ t.test(
       { code: 1, stderr: /\nerror \[certificateUntrusted\]: the managers reject this worker/ },
       'it trusts only the old certificate authority',
     );
-    const leads =
+
+    const leaderLine =
       (await cli(t, ['managers', '--json'], newer)).stdout
         .split('\n')
         .find((line) => line.includes('"role":"leader"')) ?? '';
@@ -271,7 +298,7 @@ t.test(
       'tokens',
       'reset',
       '--data-dir',
-      join(folder, /"name":"(m\d)"/.exec(leads)?.[1] ?? ''),
+      join(folder, /"name":"(m\d)"/.exec(leaderLine)?.[1] ?? ''),
     ]);
     t.equal(reset.code, 0, reset.stderr);
     t.match(
@@ -282,6 +309,7 @@ t.test(
       { code: 0 },
       'access without a token still works',
     );
+
     for (const { process } of [second, third, worker])
       t.notMatch(process.spawnargs.join(' '), /quorate_/, 'no token appears in the process list');
     for (const { stderr } of [second, third, worker])

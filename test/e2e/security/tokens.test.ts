@@ -16,6 +16,7 @@ t.test(
     const peer = async (): Promise<string> => `127.0.0.1:${await freePort(taken, null)}`;
     const managers = [`http://127.0.0.1:${first}`];
     const data = join(folder, 'm1');
+
     const prepared = await cli(t, ['init', '--data-dir', data, '--json']);
     const { adminToken } = JSON.parse(prepared.stdout) as { adminToken: string };
     const admin = join(folder, 'admin');
@@ -35,38 +36,48 @@ t.test(
       '--json',
     ]);
     await waitFor('the first manager', () => manager.stdout().includes('"ready"'), manager.stderr);
-    const as = (file: string) => ({ managers, env: { QUORATE_TOKEN_FILE: file } });
+    const withToken = (file: string) => ({ managers, env: { QUORATE_TOKEN_FILE: file } });
     t.match(await cli(t, ['status'], { managers }), { code: 1, stderr: /^error \[tokenMissing\]/ });
     const listed = await waitFor('the first token', async () => {
-      const result = await cli(t, ['tokens'], as(admin));
+      const result = await cli(t, ['tokens'], withToken(admin));
       return result.code === 0 ? result : null;
     });
     t.match(listed.stdout, /first +admin/);
 
-    const make = async (role: string): Promise<string> => {
+    const createTokenFile = async (role: string): Promise<string> => {
       const out = join(folder, role);
       t.match(
-        await cli(t, ['tokens', 'create', `a-${role}`, '--role', role, '--out', out], as(admin)),
+        await cli(
+          t,
+          ['tokens', 'create', `a-${role}`, '--role', role, '--out', out],
+          withToken(admin),
+        ),
         { code: 0, stderr: '' },
       );
       t.equal(statSync(out).mode & 0o777, 0o600, 'readable only by its owner');
       return out;
     };
-    const [work, lead, see, run] = [
-      await make('worker'),
-      await make('manager'),
-      await make('read'),
-      await make('execute'),
+    const [workerToken, managerToken, readToken, executeToken] = [
+      await createTokenFile('worker'),
+      await createTokenFile('manager'),
+      await createTokenFile('read'),
+      await createTokenFile('execute'),
     ];
+
     t.match(
-      await cli(t, ['tokens', 'create', 'unseen', '--role', 'read', '--out', work], as(admin)),
+      await cli(
+        t,
+        ['tokens', 'create', 'unseen', '--role', 'read', '--out', workerToken],
+        withToken(admin),
+      ),
       { code: 2, stderr: /exists already/ },
     );
     t.notMatch(
-      (await cli(t, ['tokens'], as(admin))).stdout,
+      (await cli(t, ['tokens'], withToken(admin))).stdout,
       /unseen/,
       'no token is created if it cannot be written',
     );
+
     const worker = startCli(t, [
       'worker',
       '--node',
@@ -76,12 +87,15 @@ t.test(
       '--data-dir',
       join(folder, 'w'),
       '--token-file',
-      work,
+      workerToken,
       '--json',
     ]);
     await waitFor('the worker', () => worker.stdout().includes('"ready"'), worker.stderr);
-    t.match(await cli(t, ['run', '--', 'echo', 'hello'], as(run)), { code: 0, stdout: 'hello\n' });
-    t.match(await cli(t, ['run', '--', 'echo', 'hello'], as(see)), {
+    t.match(await cli(t, ['run', '--', 'echo', 'hello'], withToken(executeToken)), {
+      code: 0,
+      stdout: 'hello\n',
+    });
+    t.match(await cli(t, ['run', '--', 'echo', 'hello'], withToken(readToken)), {
       code: 1,
       stderr: /permissionDenied/,
     });
@@ -94,12 +108,12 @@ t.test(
     );
 
     const other = join(folder, 'm2');
-    const join2 = ['join', `127.0.0.1:${first}`, '--data-dir', other];
-    t.match(await cli(t, join2), {
+    const joinArgs = ['join', `127.0.0.1:${first}`, '--data-dir', other];
+    t.match(await cli(t, joinArgs), {
       code: 1,
       stderr: /^error \[tokenMissing\]: the cluster at \S+ asks for a token of the role manager/,
     });
-    t.match(await cli(t, [...join2, '--token-file', work]), {
+    t.match(await cli(t, [...joinArgs, '--token-file', workerToken]), {
       code: 1,
       stderr:
         /^error \[permissionDenied\]: token a-worker has the role worker; to join it needs the role manager/,
@@ -117,8 +131,9 @@ t.test(
         stderr: /^error \[wrongScheme\]: .*use http:/,
       },
     );
-    t.match(await cli(t, [...join2, '--token-file', lead]), { code: 0 });
-    const more = startCli(t, [
+
+    t.match(await cli(t, [...joinArgs, '--token-file', managerToken]), { code: 0 });
+    const secondManager = startCli(t, [
       'manager',
       '--data-dir',
       other,
@@ -131,24 +146,32 @@ t.test(
       await peer(),
       '--json',
     ]);
-    await waitFor('the second manager', () => more.stdout().includes('"ready"'), more.stderr);
-    t.match(await cli(t, ['nodes', '--managers', `http://127.0.0.1:${second}`], as(see)), {
-      code: 0,
-      stdout: /n1/,
-    });
+    await waitFor(
+      'the second manager',
+      () => secondManager.stdout().includes('"ready"'),
+      secondManager.stderr,
+    );
+    t.match(
+      await cli(t, ['nodes', '--managers', `http://127.0.0.1:${second}`], withToken(readToken)),
+      {
+        code: 0,
+        stdout: /n1/,
+      },
+    );
 
     const reset = await cli(t, ['tokens', 'reset', '--data-dir', data]);
     t.equal(reset.code, 0, reset.stderr);
-    const stranger = join(folder, 'new');
-    writeFileSync(stranger, reset.stdout);
-    t.match(await cli(t, ['tokens', 'revoke', 'a-worker'], as(stranger)), { code: 0 });
+    const newAdmin = join(folder, 'new');
+    writeFileSync(newAdmin, reset.stdout);
+    t.match(await cli(t, ['tokens', 'revoke', 'a-worker'], withToken(newAdmin)), { code: 0 });
     t.match(await worker.done, {
       code: 1,
       stderr: /\nerror \[tokenInvalid\]: the managers reject this worker: [^\n]*revoked/,
     });
-    for (const { process } of [manager, more, worker])
+
+    for (const { process } of [manager, secondManager, worker])
       t.notMatch(process.spawnargs.join(' '), /quorate_/, 'no token appears in the process list');
-    for (const { stderr } of [manager, more, worker])
+    for (const { stderr } of [manager, secondManager, worker])
       t.notMatch(stderr(), /[a-z0-9]{40}/, 'nor in a log');
   },
 );
@@ -170,6 +193,7 @@ t.test('quorate login remembers a cluster, and never sends its token to another'
     '--json',
   ]);
   await waitFor('the manager', () => manager.stdout().includes('"ready"'), manager.stderr);
+
   const env = { XDG_CONFIG_HOME: join(folder, 'config') };
   const address = `http://127.0.0.1:${port}`;
   await waitFor(
@@ -179,12 +203,14 @@ t.test('quorate login remembers a cluster, and never sends its token to another'
         .code === 0,
   );
   t.equal(statSync(join(folder, 'config/quorate/contexts.json')).mode & 0o777, 0o600);
+
   t.match(await cli(t, ['tokens'], { env }), { code: 0, stdout: /first/ });
   t.match(await cli(t, ['tokens', '--managers', `http://localhost:${port}`], { env }), {
     code: 1,
     stderr: /tokenMissing/,
   });
   t.match(await cli(t, ['login'], { env }), { code: 0, stdout: /here +yes/ });
+
   t.match(await cli(t, ['logout', 'here'], { env }), { code: 0 });
   t.match(await cli(t, ['login', '--context', 'here'], { env }), {
     code: 2,

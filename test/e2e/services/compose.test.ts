@@ -1,4 +1,7 @@
-/** Real nginx, which looks its upstream up only once, before an application and its database. */
+/**
+ * Deploys an application and its database behind a real nginx. nginx resolves the name of its
+ * upstream only once, so an instance's address must keep working after it is replaced.
+ */
 import { execFileSync } from 'node:child_process';
 import { existsSync, readFileSync, rmSync } from 'node:fs';
 import { join } from 'node:path';
@@ -21,7 +24,9 @@ http {
 const PERL = ['/usr/bin/perl', '-MIO::Socket::INET', '-e'];
 const listen = (port: number): string =>
   `$SIG{PIPE} = 'IGNORE'; $s = IO::Socket::INET->new(LocalPort => ${port}, Listen => 9) or die;`;
-/** Stores each line that it gets, but for reads. */
+/**
+ * A stand-in for a database. It logs each line that begins with `write`, and always answers `row`.
+ */
 const DB = `${listen(5432)} while ($c = $s->accept) { $_ = <$c>;
   if (/^write/) { open F, '>>/log/writes'; print F; close F } print $c 'row'; close $c }`;
 /** Needs a moment to stop, and then writes once more. */
@@ -58,6 +63,7 @@ async function checkApplication(t: Test): Promise<void> {
     '-c',
     'echo 1 > /proc/sys/net/ipv4/ip_nonlocal_bind',
   ]);
+
   const log = temporary(t);
   const db = {
     ...CONTAINER,
@@ -79,7 +85,10 @@ async function checkApplication(t: Test): Promise<void> {
     ports: [{ name: 'http', static: 8080 }],
     dependsOn: ['app'],
   };
+
   const settle = (name: string) => client.services.waitFor(`shop.${name}`, { timeout: WAIT_MS });
+
+  /** Deploys the application, which responds with `RELEASE` and takes `STOP` seconds to stop. */
   const release = async (RELEASE: string, more = {}, STOP = '0') => {
     const healthCheck = {
       tcp: true,
@@ -93,6 +102,7 @@ async function checkApplication(t: Test): Promise<void> {
     await settle('app');
     return changes;
   };
+
   const request = (): Promise<string> =>
     fetch(`http://${node.address}:8080`).then((response) => response.text(), String);
   const untilServed = (text: string) =>
@@ -104,6 +114,10 @@ async function checkApplication(t: Test): Promise<void> {
       '--filter',
       `label=quorate.task=${(await client.services.get(`shop.${name}`)).instances[0]?.id}`,
     );
+
+  /**
+   * Deploys a release that never becomes healthy. The release `serving` must answer all requests.
+   */
   const checkBrokenRelease = async (t: Test, serving: string): Promise<void> => {
     await untilServed(serving);
     const update = { healthyDeadline: '2s', maxFailures: 0 };
@@ -113,6 +127,7 @@ async function checkApplication(t: Test): Promise<void> {
       .finally(() => {
         isOver = true;
       });
+
     const answers: string[] = [];
     await waitFor('the rollback', async () => {
       answers.push(await request());
@@ -120,8 +135,11 @@ async function checkApplication(t: Test): Promise<void> {
     });
     await failed;
     t.same([...new Set(answers)], [`${serving} row`], `all ${answers.length} requests succeed`);
+
     if (t.passing()) return;
-    const positions = answers.flatMap((answer, at) => (answer === `${serving} row` ? [] : at));
+    const positions = answers.flatMap((answer, index) =>
+      answer === `${serving} row` ? [] : index,
+    );
     const app = await cluster.cli('services', 'shop.app');
     const proxy = await cluster.cli('services', 'logs', 'shop.nginx', '--tail', '5');
     process.stderr.write(
@@ -157,17 +175,21 @@ async function checkApplication(t: Test): Promise<void> {
     await untilServed('three');
   });
 
-  await t.test('the same holds when a service has all the addresses that it may', async (t) => {
-    for (let count = 1; count < MAX_SPARE_ADDRESSES; count++) await release(`${count}`);
-    // nginx now looks up an instance that has started with an address of the engine.
-    await client.services.restart('shop.nginx');
-    await settle('nginx');
-    await release('four');
-    await checkBrokenRelease(t, 'four');
-    const routes = engine.docker('exec', await findContainer('app'), 'cat', '/proc/net/fib_trie');
-    const addresses = new Set(routes.match(/ (?!127)[\d.]+(?=\n\s+\/32 host LOCAL)/g));
-    t.equal(addresses.size, MAX_SPARE_ADDRESSES + 3, "with those of a surge, and the engine's");
-  });
+  await t.test(
+    'a broken release fails no request at the limit of spare addresses either',
+    async (t) => {
+      for (let count = 1; count < MAX_SPARE_ADDRESSES; count++) await release(`${count}`);
+      // nginx now looks up an instance that has started with an address of the engine.
+      await client.services.restart('shop.nginx');
+      await settle('nginx');
+      await release('four');
+      await checkBrokenRelease(t, 'four');
+
+      const routes = engine.docker('exec', await findContainer('app'), 'cat', '/proc/net/fib_trie');
+      const addresses = new Set(routes.match(/ (?!127)[\d.]+(?=\n\s+\/32 host LOCAL)/g));
+      t.equal(addresses.size, MAX_SPARE_ADDRESSES + 3, "with those of a surge, and the engine's");
+    },
+  );
 
   await t.test('a cached address works after a crash', async () => {
     await release('five', { dependsOn: [] }, '1');
@@ -183,6 +205,7 @@ async function checkApplication(t: Test): Promise<void> {
     rmSync(writes);
     t.equal(await node.stopWorker('SIGINT'), 0);
     t.equal(readFileSync(writes, 'utf8'), 'write\n');
+
     await startWorker(node);
     for (const name of ['db', 'app']) await settle(name);
   });
@@ -196,8 +219,9 @@ async function checkApplication(t: Test): Promise<void> {
     await client.services.delete('db');
   });
 
-  await t.test('a removal keeps that order, and the volumes', async (t) => {
+  await t.test('a removal also stops the database last, and keeps the volumes', async (t) => {
     t.match(await cluster.cli('applications'), { stdout: /^shop +3 +0 +1$/m });
+
     rmSync(writes);
     t.match(await cluster.cli('applications', 'remove', 'shop'), {
       code: 0,
@@ -231,17 +255,20 @@ async function checkApplication(t: Test): Promise<void> {
       await client.apply({ name: 'shop', singleNode: true, services: { app, ...others } });
       for (const name of ['app', ...Object.keys(others)]) await settle(name);
     };
+
     const untilBothServe = (release: string) => {
       const answers = new Set<string>();
       const look = async () =>
-        [...answers.add(await request())].filter((each) => each.startsWith(release)).length > 1;
+        [...answers.add(await request())].filter((answer) => answer.startsWith(release)).length > 1;
       return waitFor('both replicas', look, () => [...answers].join());
     };
+
     await deploy('one', {});
     for (const release of ['one', 'two', 'three']) {
       await deploy(release, { nginx });
       await untilBothServe(release);
     }
+
     engine.docker('kill', await findContainer('app'));
     await untilBothServe('three');
   });

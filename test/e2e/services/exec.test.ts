@@ -46,8 +46,10 @@ const onOutput = (listener: (bytes: Uint8Array) => unknown): ExecWriter => ({
 });
 
 /**
- * Starts a pipeline that creates a file in `folder` if it sees the end of its input. It has no
- * variable by which it could be found. `isClean` waits until it is gone, and says whether it did not.
+ * Starts a pipeline that creates a file in `folder` if it sees the end of its input. An interrupted
+ * command must be killed before that, or it would take half an input for the whole. The pipeline
+ * has no environment variable by which the worker could find it. `wasKilledBeforeEof` waits until
+ * the pipeline is gone, and returns true if the file is missing.
  */
 async function startReader({ services }: QuorateClient, folder: string) {
   const word = randomBytes(8).toString('hex');
@@ -57,11 +59,12 @@ async function startReader({ services }: QuorateClient, folder: string) {
   const result = services.exec('a', command, { stdin, stdout });
   stdin.write('first');
   await Promise.race([once(stdout, 'data'), result]);
-  const isClean = async (): Promise<boolean> => {
+
+  const wasKilledBeforeEof = async (): Promise<boolean> => {
     await waitFor('the end of the command', () => !isRunning(word));
     return !readdirSync(folder).includes(word);
   };
-  return { stdin, result, isClean };
+  return { stdin, result, wasKilledBeforeEof };
 }
 
 /** What holds for the service `a`, whether it is a program or a container. */
@@ -102,6 +105,7 @@ async function checkCommands(t: Test, cluster: TestCluster, folder: string, uid:
       yield block;
     }
   }
+
   const stdout = onOutput((bytes) => received.update(bytes));
   t.match(await sh('cat', { stdin: dump(), stdout }), { exitCode: 0 });
   t.equal(received.digest('hex'), sent.digest('hex'), 'each byte arrives once, also in a failover');
@@ -110,12 +114,12 @@ async function checkCommands(t: Test, cluster: TestCluster, folder: string, uid:
   const complete = await startReader(client, folder);
   complete.stdin.end();
   await complete.result;
-  t.notOk(await complete.isClean(), 'a complete input ends');
+  t.notOk(await complete.wasKilledBeforeEof(), 'a complete input ends');
 
   const broken = await startReader(client, folder);
   broken.stdin.destroy(new Error('the disk failed'));
   await t.rejects(broken.result, { message: 'the disk failed' });
-  t.ok(await broken.isClean(), 'a broken input does not');
+  t.ok(await broken.wasKilledBeforeEof(), 'a broken input does not');
 
   const { id, token } = await client.tokens.create({
     name: 'team',
@@ -127,7 +131,7 @@ async function checkCommands(t: Test, cluster: TestCluster, folder: string, uid:
   const revoked = await startReader(team, folder);
   await client.tokens.revoke(id);
   await t.rejects(revoked.result, { code: 'tokenInvalid' });
-  t.ok(await revoked.isClean(), 'it ends with its token');
+  t.ok(await revoked.wasKilledBeforeEof(), 'it ends with its token');
 
   const replaced = await startReader(client, folder);
   await client.services.restart('a');
@@ -137,33 +141,38 @@ async function checkCommands(t: Test, cluster: TestCluster, folder: string, uid:
     ({ code }) => code,
   );
   t.match(end, /^(execInterrupted|137)$/);
-  t.ok(await replaced.isClean(), 'it ends with its instance');
+  t.ok(await replaced.wasKilledBeforeEof(), 'it ends with its instance');
   await client.services.waitFor('a', WAIT);
 }
 
 async function checkWorkerDeath(t: Test, cluster: TestCluster, folder: string): Promise<void> {
   const reader = await startReader(cluster.client, folder);
   await cluster.killWorker('w1');
-  t.ok(await reader.isClean(), 'it ends with its worker');
+  t.ok(await reader.wasKilledBeforeEof(), 'it ends with its worker');
   await cluster.local.startWorker('w1').ready;
   await t.rejects(reader.result, { code: 'execInterrupted' });
 }
 
-/** The command is held to what the process of the instance is held to. */
+/** The command has the same user, capabilities, control group and limits as its instance. */
 async function checkLimits(t: Test, { client }: TestCluster): Promise<void> {
   const stop = new AbortController();
   const result = client.services.exec('a', ['sleep', '9998'], { signal: stop.signal });
   const id = (await client.services.listEndpoints('a'))[0]?.id;
+
   const read = async (seconds: number) => {
-    const isIt = (pid: string) =>
+    const isWantedSleep = (pid: string) =>
       tryReadFile(`/proc/${pid}/cmdline`)?.startsWith(`sleep\0${seconds}\0`) &&
       tryReadFile(`/proc/${pid}/environ`)?.includes(`QUORATE_TASK_ID=${id}`);
-    const pid = await waitFor('the process', () => readdirSync('/proc').find(isIt) ?? false);
+    const pid = await waitFor(
+      'the process',
+      () => readdirSync('/proc').find(isWantedSleep) ?? false,
+    );
     const [status, ...rest] = ['status', 'cgroup', 'limits'].map((name) =>
       readFileSync(`/proc/${pid}/${name}`, 'utf8'),
     );
     return [status?.match(/^(Uid|Gid|Groups|Cap\w+|NoNewPrivs):.*/gm), ...rest];
   };
+
   t.same(await read(9998), await read(9999));
   stop.abort();
   await t.rejects(result, { name: 'AbortError' });
@@ -175,6 +184,7 @@ async function checkOtherWorkers(t: Test, engine: PrivateEngine, folder: string)
   const container = engine.docker('ps', '-q', '--no-trunc');
   const { PATH } = process.env;
   process.env['PATH'] = `${folder}:${PATH}`;
+
   for (const [wrapper, envFlag] of [
     ['setpriv --reuid 65534 --inh-caps +dac_override --ambient-caps +dac_override', '-i'],
     ['unshare --pid --fork --mount-proc', '--'],
@@ -193,11 +203,13 @@ async function checkOtherWorkers(t: Test, engine: PrivateEngine, folder: string)
       systemClock,
     );
     await once(stdout, 'data');
+
     running.kill();
     t.equal(await running.exited, 137, wrapper);
     await waitFor('the end of the pipeline', () => !isRunning(`${folder}/end`));
     t.notOk(readdirSync(folder).includes('end'));
   }
+
   process.env['PATH'] = PATH;
   docker.close();
 }
@@ -212,6 +224,7 @@ async function checkFollower(t: Test, cluster: TestCluster): Promise<void> {
     const request = { method: 'POST', headers, body: JSON.stringify(body) };
     return (await cluster.fetch(follower + path, request)).json();
   };
+
   const { id, instanceId } = (await post('/v1/services/a/exec', {
     command: ['cat'],
   })) as CreatedExec;
@@ -243,6 +256,7 @@ t.test(
       ],
     });
     await cluster.client.services.upsert('a', { ...SERVICE, volumes: [{ name: 'a' }] });
+
     await checkFollower(t, cluster);
     await checkCommands(t, cluster, folder, uid);
     await checkLimits(t, cluster);
@@ -271,6 +285,7 @@ t.test('containers', { ...NO_TIMEOUT, skip: PrivateEngine.missing() ?? false }, 
       { source: '/bin/stty', target: '/bin/stty', readOnly: true },
     ],
   });
+
   await checkCommands(t, cluster, folder, 1000);
   await checkLimits(t, cluster);
 
@@ -288,6 +303,7 @@ t.test('containers', { ...NO_TIMEOUT, skip: PrivateEngine.missing() ?? false }, 
   };
   t.same(await Promise.all(sizes.map(readLate)), sizes, 'a slow reader loses nothing');
 
+  // An interactive shell, on a terminal that script(1) provides.
   const quorate = `${process.execPath} ${CLI} services exec a`;
   const line = `stty rows 30 cols 100; tty; ${quorate} -- sh; echo code $?; stty -a`;
   const terminal = spawn('script', ['-qec', line, '/dev/null'], {
@@ -298,6 +314,7 @@ t.test('containers', { ...NO_TIMEOUT, skip: PrivateEngine.missing() ?? false }, 
   terminal.stdout.on('data', (chunk) => {
     screen += chunk;
   });
+
   const type = (keys: string, expected: RegExp) => {
     terminal.stdin.write(keys);
     return waitFor(
@@ -306,6 +323,7 @@ t.test('containers', { ...NO_TIMEOUT, skip: PrivateEngine.missing() ?? false }, 
       () => screen,
     );
   };
+
   await type('', /\$ $/);
   await type('while :; do stty size; sleep 0.1; done\r', /30 100/);
   execFileSync('stty', ['-F', screen.split('\r')[0] as string, 'rows', '40']);
@@ -328,10 +346,12 @@ t.test('output is complete if the engine closes with input unread', async (t) =>
   t.teardown(() => server.close());
   const socket = connect({ path, allowHalfOpen: true });
   const [engine] = await once(server, 'connection');
+
   await new Promise((resolve) => socket.write('unread', resolve));
   engine.write('output');
   await once(socket, 'readable');
   engine.destroy();
+
   t.match(await once(socket, 'error'), [{ code: 'ECONNRESET' }]);
   t.equal(await text(readUntilClosed(socket)), 'output');
 });

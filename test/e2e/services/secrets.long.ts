@@ -111,6 +111,7 @@ async function checkSecrets(t: Test): Promise<void> {
   const at = (name: string): string => join(folder, name);
   chmodSync(volumes, 0o755);
   process.env['DOCKER_CONFIG'] = at('logins');
+
   const seen: [source: string, text: string][] = [];
   const onLog = (name: string, text: string) => void seen.push([`log of ${name}`, text]);
   const debug = ['--log-level', 'debug'];
@@ -133,6 +134,7 @@ async function checkSecrets(t: Test): Promise<void> {
     await startWorker(node);
     return node;
   };
+
   const quorate = async (args: string[], input = '') => {
     const result = await cli(t, args, { managers: local.addresses, input });
     seen.push([args.join(' '), result.stdout + result.stderr]);
@@ -147,6 +149,7 @@ async function checkSecrets(t: Test): Promise<void> {
     succeed(['secrets', 'set', 'shop', name], `${value}\n`);
   const apply = ['apply', at('shop.json'), '--timeout', '3m'];
   const getApi = () => client.services.get('shop.api');
+
   const until = async (what: string, isDone: (api: ServiceView) => boolean): Promise<void> => {
     let api: ServiceView;
     const look = async (): Promise<boolean> => {
@@ -160,6 +163,7 @@ async function checkSecrets(t: Test): Promise<void> {
     (count: number) =>
     ({ counts, instances }: ServiceView) =>
       counts.updated === count && instances.length === count;
+
   const readLog = async (id: string): Promise<string> => {
     let text = '';
     for await (const { bytes } of client.logs(id)) text += bytes;
@@ -185,6 +189,7 @@ async function checkSecrets(t: Test): Promise<void> {
   const registry = spawn('docker-registry', ['serve', config], { stdio: 'ignore' });
   t.teardown(() => void registry.kill('SIGKILL'));
   await waitFor('the registry', () => fetch(`http://${REGISTRY}`).catch(() => null));
+
   const logIn = () => w1.engine.docker('login', '-u', 'node', '-p', 'its-own', REGISTRY);
   logIn();
   w1.engine.docker('tag', IMAGE, PRIVATE_IMAGE);
@@ -236,6 +241,7 @@ async function checkSecrets(t: Test): Promise<void> {
   await w2.stopWorker('SIGKILL');
   await startWorker(w2);
   t.equal(findContainer(), adopted);
+
   await cluster.killLeader();
   w2.engine.docker('kill', adopted);
   await waitFor('a restart without a manager', () => ![adopted, ''].includes(findContainer()));
@@ -245,14 +251,15 @@ async function checkSecrets(t: Test): Promise<void> {
       ({ id, state, restarts }) => id === instanceId && state === 'healthy' && restarts > 0,
     ),
   );
+
   // This worker process has only the container that an adopting one has created.
   await w2.stopWorker('SIGKILL');
   await startWorker(w2);
-  const said = await waitFor('its output', async () => {
+  const output = await waitFor('its output', async () => {
     w2.engine.docker('kill', '-s', 'USR1', findContainer());
     return /^says.*\nsays.*\n/m.exec(await readLog(instanceId))?.[0];
   });
-  t.equal(said, 'says postgres://shop:***@10.1.1.2:5432/postgres key=***;\n'.repeat(2));
+  t.equal(output, 'says postgres://shop:***@10.1.1.2:5432/postgres key=***;\n'.repeat(2));
   t.ok(w2.engine.docker('logs', findContainer()).includes(VALUES.second), 'only the worker masks');
 
   /** Keeps what an admin can read with any route, for every id that there is. */
@@ -262,14 +269,16 @@ async function checkSecrets(t: Test): Promise<void> {
       seen.push([path, text]);
       return text;
     };
+
     const tasks: { id: string }[] = JSON.parse(await get('/v1/tasks?kind=all')).tasks;
     const ids = ['shop.api', 'shop.db', 'shop.report', 'w1', ...tasks.map(({ id }) => id)];
     for (const { method, path, stream } of Object.values<Route>(routes))
       if (method === 'GET' && !stream)
-        for (const each of new Set(ids.map((id) => path.replace(':id', id)))) await get(each);
+        for (const url of new Set(ids.map((id) => path.replace(':id', id)))) await get(url);
     for (const { id } of tasks) await readLog(id);
     t.match(await get('/metrics'), /quorate_/);
     t.match(await succeed(['audit', '--all', '--limit', '0', '--json']), /secret.reverted/);
+
     for (const { engine } of [w1, w2, w3]) {
       seen.push(['labels', engine.docker('ps', '-a', '--no-trunc', '--format', '{{.Labels}}')]);
       const running = engine.docker('ps', '-q').split('\n');
@@ -298,8 +307,10 @@ async function checkSecrets(t: Test): Promise<void> {
     await succeed(['resume']);
     return output;
   };
+
   t.notMatch(await restore('--recovery-key-file', local.recoveryKeyFile), /has no value/);
   await until('with its key, a restored cluster serves', serves(3));
+
   t.match(await restore(), /API_KEY has no value.*DB_PASSWORD has no value.*PULL_TOKEN has no/s);
   await until('without it, the services wait', ({ blocked }) => /has no value/.test(blocked ?? ''));
   await client.secrets.set('shop', { DB_PASSWORD: VALUES.second, API_KEY: VALUES.key });
@@ -312,11 +323,11 @@ async function checkSecrets(t: Test): Promise<void> {
   for (const name of readdirSync(workerData, { recursive: true, encoding: 'utf8' }))
     if (statSync(join(workerData, name), { throwIfNoEntry: false })?.isFile())
       seen.push([name, readFileSync(join(workerData, name), 'latin1')]);
-  const hashes = Object.values(VALUES).map((each) =>
-    createHash('sha256').update(each).digest('hex'),
+  const hashes = Object.values(VALUES).map((value) =>
+    createHash('sha256').update(value).digest('hex'),
   );
   const leaks = seen.filter(([, text]) =>
-    [`-${MARK}`, ...hashes].some((each) => text.includes(each)),
+    [`-${MARK}`, ...hashes].some((needle) => text.includes(needle)),
   );
   t.same(
     leaks.map(([source]) => source),

@@ -22,6 +22,7 @@ const cluster = await TestCluster.start(t, {
 const { client } = cluster;
 const managers = cluster.local.addresses;
 const quorate = (line: string, input = '') => cli(t, line.split(' '), { managers, input });
+/** Applies a file in which `%{` stands for `${`, which a template string would expand. */
 const apply = (file: string) => quorate('apply -', file.replaceAll('%{', '${'));
 
 t.test('programs and handlers get their values, and no output has them', async (t) => {
@@ -30,6 +31,7 @@ t.test('programs and handlers get their values, and no output has them', async (
     stderr: /secretsNotBackedUp/,
   });
   await quorate('secrets set shop KEY', 'first line\nlast line\n');
+
   const applied = await apply(`name: shop
 secrets: [TOKEN, KEY]
 services:
@@ -56,20 +58,22 @@ schedules:
     readFileSync(at('api'), 'utf8'),
     `a%20b%2Fc%24%26 \${secrets.TOKEN} a b/c$& of-the-worker []\nfirst line\nlast line\n`,
   );
-  let got: unknown;
+
+  let handlerSecrets: unknown;
   const worker = new Worker({
     managers,
     handlers: {
       read: (_input, { secrets }) => {
-        got = secrets;
+        handlerSecrets = secrets;
       },
     },
   });
   t.teardown(() => worker.close());
   await worker.start();
+
   const { taskId } = await client.schedules.run('shop.job');
   t.match(await client.waitFor(taskId), { state: 'succeeded' });
-  t.same(got, { TOKEN: 'a b/c$&' });
+  t.same(handlerSecrets, { TOKEN: 'a b/c$&' });
   t.equal(readFileSync(at('job'), 'utf8'), 'a b/c$& a%20b%2Fc%24%26\n');
   t.match(await client.getTask(`${taskId}:program`), { result: { output: '*** ***\n' } });
 });
@@ -92,6 +96,7 @@ t.test('an env file warns of a value that it has expanded or emptied', async (t)
       ([, kind, name]) => `${name} ${kind}`,
     );
   };
+
   const kept = `PART=314159\nEMPTY=\nSINGLE='a$PART'\nESCAPED="a\\$PART"\nDIGIT=a$1\n`;
   t.same(await listWarnings(`${kept}BARE=a$PART\nDOUBLED="a$$b"`), [
     'BARE Expanded',
@@ -110,6 +115,7 @@ t.test('the error of a mistake does not repeat the value', async (t) => {
     'shop TOKEN',
   ])
     t.match(await quorate(`secrets set ${line}`), { code: 2, stderr: /^(?!.*314159)/s });
+
   for (const values of ['{"A":314159}', '"314159"', '{"A":x314159}', '{"A":"314159\\u0000"}']) {
     const response = await cluster.fetch(`${managers[0]}/v1/secrets`, {
       method: 'POST',
@@ -130,10 +136,12 @@ t.test('the prompt hides what is typed', { skip }, async (t) => {
   terminal.stdout.on('data', (text) => {
     screen += text;
   });
+
   await waitFor('the prompt', () => screen.includes('(hidden)'));
   terminal.stdin.write('31415x\x7f9\r');
   await once(terminal, 'close');
   t.match(screen, /^(?!.*3141).*TYPED is set/s);
+
   t.same((await client.secrets.set('blog', { TYPED: '314159' })).changed, []);
   t.match(await quorate('secrets remove blog TYPED'), { code: 0 });
 });
@@ -142,12 +150,14 @@ t.test('a restore has the values only if it asks with the key', async (t) => {
   t.match(await quorate('status'), { stdout: /Backups omit the values of secrets/ });
   t.match(await quorate(`backup ${at('omitted')}`), { stderr: /not contain the values/ });
   t.match(await quorate(`backup inspect ${at('omitted')}`), { stdout: /lacks the values/ });
+
   const key = `--recovery-key-file ${at('key')}`;
   await quorate(`backup key ${key}`);
   t.same((await client.secrets.set('shop', { TOKEN: 'another' })).warnings, []);
   t.match(JSON.parse((await quorate(`backup --json ${at('sealed')}`)).stdout), {
     keepsSecrets: true,
   });
+
   const restore = (line: string) =>
     quorate(`restore --json --data-dir ${temporary(t)} ${at(line)}`);
   for (const [line, missing] of [
@@ -156,6 +166,7 @@ t.test('a restore has the values only if it asks with the key', async (t) => {
     [`sealed ${key} --with-secrets`, []],
   ] as const)
     t.same(JSON.parse((await restore(line)).stdout).missingSecrets, missing, line);
+
   for (const [flag, count] of [
     ['--yes', 2],
     ['--with-secrets', 0],
@@ -170,6 +181,7 @@ t.test('a restore has the values only if it asks with the key', async (t) => {
       'a salvage lists them too',
     );
   }
+
   writeFileSync(at('key'), 'wrong');
   t.match(await restore(`sealed ${key} --with-secrets`), { stderr: /recoveryKeyWrong/ });
 });

@@ -56,6 +56,7 @@ t.test('programs', { timeout: 0 }, async (t) => {
   const folder = temporary(t);
   const volumes = temporary(t);
   chmodSync(volumes, 0o755);
+
   const isRoot = process.getuid?.() === 0;
   let node = process.execPath;
   // Node.js may be installed in root's home, which the programs cannot enter.
@@ -65,6 +66,7 @@ t.test('programs', { timeout: 0 }, async (t) => {
     node = join(directory, 'node');
     copyFileSync(process.execPath, node);
   }
+
   const lowPort = isRoot ? await findStaticPort(512, 1024) : 512;
   const cluster = await TestCluster.start(t, {
     managers: 1,
@@ -75,6 +77,7 @@ t.test('programs', { timeout: 0 }, async (t) => {
       ...(isRoot ? ['--exec-user', '65534'] : []),
     ],
   });
+
   const port = await findStaticPort();
   const apply = (conf: string) => {
     writeFileSync(join(folder, 'a.conf'), conf);
@@ -99,13 +102,16 @@ t.test('programs', { timeout: 0 }, async (t) => {
   await t.test('a program gets its ports, secrets and files, also after an update', async (t) => {
     t.match(await apply('port ${ports.http}'), { code: 0, stdout: /^ {4}run: \[/m });
     t.same(await ask(), { ...expected, conf: `port ${port}` });
+
     t.match(await apply('two'), { code: 0, stdout: /replaces its instances/ });
     t.same(await ask(), { ...expected, conf: 'two' });
+
     const socket = createSocket('udp4');
     t.teardown(() => void socket.close());
     socket.send('?', port, '127.0.0.1');
     const [message] = await once(socket, 'message', { signal: AbortSignal.timeout(30_000) });
     t.same(JSON.parse(String(message)), { ...expected, conf: 'two' });
+
     t.match(await apply('${ports.sql}'), { code: 2, stderr: /f\.yaml:6: .*no \$\{ports\.sql\}/ });
   });
 
@@ -131,6 +137,7 @@ t.test('programs', { timeout: 0 }, async (t) => {
       dependsOn: ['db'],
       beforeRollout: { command },
     };
+
     await cluster.client.apply({ services: { api, db } });
     t.match(await cluster.client.services.waitFor('api', WAIT), { counts: { healthy: 1 } });
   });
@@ -140,6 +147,7 @@ t.test('programs', { timeout: 0 }, async (t) => {
     t.teardown(() => void server.close());
     await once(server, 'listening');
     const ports = [{ name: 'http', static: (server.address() as { port: number }).port }];
+
     await cluster.client.services.upsert('b', {
       command: ['sleep', '600'],
       ports,
@@ -161,10 +169,14 @@ t.test('programs', { timeout: 0 }, async (t) => {
       shutdownDelay: 0,
       update: { minHealthyTime: 0 },
     });
+
     await cluster.client.services.upsert('low', low(lowPort));
     await cluster.client.services.waitFor('low', WAIT);
     const status = await (await get(lowPort)).text();
+
+    // 0x400 is CAP_NET_BIND_SERVICE.
     t.match(status, /^Uid:(\t65534){4}$.*^CapPrm:\t0+400$.*^CapAmb:\t0+400$/ms);
+
     t.match(await cluster.client.apply({ services: { c: low(80) } }, { dryRun: true }), {
       changes: [{ fit: { fits: false, detail: /--allow-port 80$/ } }],
     });
@@ -195,11 +207,13 @@ t.test('containers', { skip: PrivateEngine.missing() ?? false, timeout: 0 }, asy
   });
   const { client, local } = cluster;
   const port = await findStaticPort();
+
   const greedy = await client.apply(
     { services: { b: { image: IMAGE, ulimits: { cpu: 901 } } } },
     { dryRun: true },
   );
   t.match(greedy.changes[0]?.fit, { fits: false, detail: /--allow-ulimit cpu=901/ });
+
   await client.services.upsert('a', {
     image: IMAGE,
     ulimits: { cpu: { soft: 800, hard: 900 } },
@@ -223,8 +237,9 @@ t.test('containers', { skip: PrivateEngine.missing() ?? false, timeout: 0 }, asy
     update: { minHealthyTime: 0 },
   });
   await client.services.waitFor('a', WAIT);
+
   const findContainer = (): string => engine.docker('ps', '-q');
-  const look = (): string =>
+  const readConfig = (): string =>
     engine.docker(
       'exec',
       findContainer(),
@@ -233,7 +248,8 @@ t.test('containers', { skip: PrivateEngine.missing() ?? false, timeout: 0 }, asy
       'ulimit -St; ulimit -Ht; touch /data/app/a /data/app/conf/a && cat /data/app/conf/key /run/secrets/key /etc/new/a.conf; echo ,$PASSWORD,$DB,$KEY,$KEPT',
     );
   const expected = `800\n900\nprivate-key\nprivate-key\nlisten ${port},db-password,,,\${ports.http}`;
-  t.equal(look(), expected);
+  t.equal(readConfig(), expected);
+
   const first = findContainer();
   const listed = (await client.services.get('a')).instances[0]?.ports['any'];
   const published = [
@@ -256,7 +272,7 @@ t.test('containers', { skip: PrivateEngine.missing() ?? false, timeout: 0 }, asy
     () => engine.docker('ps', '-a'),
   );
   t.same(listPorts(), published, 'the listed ports are still the current ones');
-  t.equal(look(), expected, 'an adopted container is restarted with its files');
+  t.equal(readConfig(), expected, 'an adopted container is restarted with its files');
   await cluster.restart(1);
 
   const hasKey = (path: string): boolean =>

@@ -13,6 +13,7 @@ t.test('services on real workers', { timeout: 0 }, async (t) => {
   const cluster = await TestCluster.start(t, { managers: 1, workerArgs: ['--allow', 'exec'] });
   const { client } = cluster;
   const folder = temporary(t);
+
   const apply = (text: string, ...flags: string[]) => {
     writeFileSync(join(folder, 'shop.yaml'), text);
     return cluster.cli('apply', join(folder, 'shop.yaml'), ...flags);
@@ -27,7 +28,7 @@ t.test('services on real workers', { timeout: 0 }, async (t) => {
     shutdownDelay: 0s
     update: { minHealthyTime: 200ms, maxSurge: 2, maxFailures: 0 }
 `;
-  const ask = async (): Promise<string[]> =>
+  const fetchVersions = async (): Promise<string[]> =>
     Promise.all(
       (await client.services.listEndpoints('api')).map(async ({ host, ports }) =>
         (await fetch(`http://${host}:${ports['http']}/`)).text(),
@@ -65,13 +66,15 @@ t.test('services on real workers', { timeout: 0 }, async (t) => {
 
   await t.test('apply starts it, and the same file changes nothing', async (t) => {
     t.match(await apply(api('1.10')), { code: 0, stdout: /^\+ service api/ });
-    t.same(await ask(), ['1.10', '1.10']);
+    t.same(await fetchVersions(), ['1.10', '1.10']);
+
     const { revision } = await client.services.get('api');
     t.match(await apply(api('1.10')), {
       code: 0,
       stdout: '= service api (unchanged)\n    fits: 2 of 2 instances fit\n',
     });
     t.match(await client.services.get('api'), { revision });
+
     t.match((await cluster.cli('services')).stdout, /api +ready +2\/2 +1 +complete/);
     t.match((await cluster.cli('services', 'api')).stdout, /healthy +w\d .*http=127\.0\.0\.1:\d+/);
     t.match((await cluster.cli('services', 'logs', 'api')).stdout, /\| version 1\.10 starts/);
@@ -83,7 +86,7 @@ t.test('services on real workers', { timeout: 0 }, async (t) => {
     t.equal(await cancel(), '0 tasks cancelled, 0 rejected\n');
     t.equal(await cancel('--kind', 'instance', '--dry-run'), '2 tasks would be cancelled\n');
     t.equal(await cancel('--service', 'other', '--dry-run'), '0 tasks would be cancelled\n');
-    t.same(await ask(), ['1.10', '1.10']);
+    t.same(await fetchVersions(), ['1.10', '1.10']);
   });
 
   await t.test('S1: a version that exits is rolled back, with its output', async (t) => {
@@ -96,6 +99,7 @@ t.test('services on real workers', { timeout: 0 }, async (t) => {
       stderr: /DATABASE_URL is not set.*error \[rolloutFailed\].*rolled back to version 1/s,
     });
     await t.rejects(client.services.waitFor('api'), { code: 'rolloutFailed' });
+
     t.match(await apply(api('1.10')), { code: 0 });
     t.match(await client.services.waitFor('api'), {
       rollout: { state: 'complete', failure: null },
@@ -111,62 +115,73 @@ t.test('services on real workers', { timeout: 0 }, async (t) => {
       return found.length === 2 && found.every(({ id }) => id !== sick?.id) && found;
     });
     t.notOk(endpoints.some(({ ports }) => ports['http'] === sick?.ports['http']));
+
     const { failures } = await client.services.waitFor('api');
     t.match(failures.at(-1), { reason: /healthz: status 500/ });
   });
 
   await t.test('update, rollback, scale, restart and remove', async (t) => {
     t.match(await apply(api('2')), { code: 0, stdout: /~ service api \(replaces/ });
-    t.same(await ask(), ['2', '2']);
+    t.same(await fetchVersions(), ['2', '2']);
+
     t.match(await cluster.cli('services', 'rollback', 'api'), { code: 0 });
-    t.same(await ask(), ['1.10', '1.10']);
+    t.same(await fetchVersions(), ['1.10', '1.10']);
+
     t.match(await cluster.cli('services', 'scale', 'api', '1'), { code: 0 });
     const [before] = await client.services.listEndpoints('api');
     t.match(await cluster.cli('services', 'restart', 'api'), { code: 0 });
-    t.same(await ask(), ['1.10']);
+    t.same(await fetchVersions(), ['1.10']);
     t.not((await client.services.listEndpoints('api'))[0]?.id, before?.id);
+
     t.match(await cluster.cli('services', 'remove', 'api', 'other'), { code: 4 });
     await waitFor('its removal', async () => (await client.services.list()).length === 0);
   });
 
-  await t.test('applications keep their data apart, and adopt that of a file', async (t) => {
-    const file = `x-common: &common { update: { minHealthyTime: 0s }, x-note: '\${UNSET}' }
+  await t.test(
+    'applications keep their data apart, and can adopt the data of an unnamed file',
+    async (t) => {
+      const file = `x-common: &common { update: { minHealthyTime: 0s }, x-note: '\${UNSET}' }
 services:
   my_db:
     <<: *common
     run: [sh, -c, 'cd "$QUORATE_VOLUME_DATA" && echo $QUORATE_SERVICE >> log && echo $(cat log). && exec sleep 999']
     volumes: [{ name: data }]
 `;
-    const readLog = async (name: string) => (await cluster.cli('services', 'logs', name)).stdout;
-    t.match(await apply(file), { code: 0, stdout: /\+ volume data \(new and empty\)/ });
-    const changed = file.replace('999', '998');
-    writeFileSync(join(folder, 'other.yaml'), changed);
-    t.match(await cluster.cli('apply', join(folder, 'other.yaml')), {
-      stderr: /ownerConflict.*other\.yaml:3: .*shop\.yaml has applied it/,
-    });
-    t.match(await apply(`name: blog\n${file}`), { stderr: /ownerConflict.*--adopt/ });
-    t.match(await apply(`name: blog\n${file}`, '--no-adopt'), { code: 0 });
-    t.match(await apply(`name: shop\n${changed}`, '--adopt'), {
-      code: 0,
-      stdout: /~ volume data \(keeps its data\)/,
-    });
-    await waitFor('its old data', async () =>
-      (await readLog('shop.my_db')).includes('| my_db my_db.'),
-    );
-    t.match((await cluster.cli('volumes')).stdout, /blog\.data +blog .*\ndata +shop /);
-    t.match(await apply('name: shop', '--prune'), {
-      code: 0,
-      stdout: /^- service my_db\n! volume data/,
-    });
-    await waitFor('its removal', async () => (await client.services.list()).length === 1);
-    t.match(await readLog('my_db'), /\| blog\.my_db\.\n/);
-    t.match(await cluster.cli('services', 'remove', 'my_db'), {
-      code: 2,
-      stderr: /write blog\.my_db/,
-    });
-    await client.services.delete('blog.my_db');
-    await waitFor('its removal', async () => (await client.services.list()).length === 0);
-  });
+      const readLog = async (name: string) => (await cluster.cli('services', 'logs', name)).stdout;
+
+      t.match(await apply(file), { code: 0, stdout: /\+ volume data \(new and empty\)/ });
+
+      const changed = file.replace('999', '998');
+      writeFileSync(join(folder, 'other.yaml'), changed);
+      t.match(await cluster.cli('apply', join(folder, 'other.yaml')), {
+        stderr: /ownerConflict.*other\.yaml:3: .*shop\.yaml has applied it/,
+      });
+
+      t.match(await apply(`name: blog\n${file}`), { stderr: /ownerConflict.*--adopt/ });
+      t.match(await apply(`name: blog\n${file}`, '--no-adopt'), { code: 0 });
+      t.match(await apply(`name: shop\n${changed}`, '--adopt'), {
+        code: 0,
+        stdout: /~ volume data \(keeps its data\)/,
+      });
+      await waitFor('its old data', async () =>
+        (await readLog('shop.my_db')).includes('| my_db my_db.'),
+      );
+      t.match((await cluster.cli('volumes')).stdout, /blog\.data +blog .*\ndata +shop /);
+
+      t.match(await apply('name: shop', '--prune'), {
+        code: 0,
+        stdout: /^- service my_db\n! volume data/,
+      });
+      await waitFor('its removal', async () => (await client.services.list()).length === 1);
+      t.match(await readLog('my_db'), /\| blog\.my_db\.\n/);
+      t.match(await cluster.cli('services', 'remove', 'my_db'), {
+        code: 2,
+        stderr: /write blog\.my_db/,
+      });
+      await client.services.delete('blog.my_db');
+      await waitFor('its removal', async () => (await client.services.list()).length === 0);
+    },
+  );
 
   await t.test('a check sends its headers', async (t) => {
     const healthCheck = { http: '/', headers: { Host: 'shop.example' } };
@@ -179,6 +194,7 @@ services:
     };
     await client.services.upsert('host', { ...definition, healthCheck });
     t.match(await client.services.waitFor('host'), { definition: { healthCheck } });
+
     for (const other of [{ headers: healthCheck.headers }, { http: '/', headers: { a: 'b\r\n' } }])
       await t.rejects(client.services.upsert('host', { ...definition, healthCheck: other }), {
         code: 'invalidRequest',
@@ -198,6 +214,7 @@ services:
     await client.services.waitFor('alone');
     const before = await client.services.listEndpoints('alone');
     const url = `http://127.0.0.1:${before[0]?.ports['http']}`;
+
     await cluster.killLeader();
     await t.rejects(fetch(`${url}/crash`), { message: 'fetch failed' });
     await waitFor('a response', () =>
@@ -206,6 +223,7 @@ services:
         () => false,
       ),
     );
+
     await cluster.restart(1);
     await waitFor(
       'the report',
@@ -219,6 +237,7 @@ services:
   await t.test('a program that cannot start is never healthy', async (t) => {
     await client.services.upsert('typo', { command: ['no-such-program'] });
     await t.rejects(client.services.waitFor('typo'), { code: 'rolloutFailed' });
+
     const { stdout } = await cluster.cli('audit', '--all', '--limit', '0', '--json');
     const healthy = stdout.split('\n').filter((line) => line.includes('instance.healthy'));
     t.match(healthy.join(), /api:\d+/);
@@ -233,6 +252,7 @@ services:
       update: { minHealthyTime: '3s' },
     });
     await client.services.waitFor('loop');
+
     writeFileSync(broken, '');
     t.match(await cluster.cli('services', 'scale', 'loop', '2'), {
       code: 1,
@@ -256,6 +276,7 @@ services:
       update: { minHealthyTime: 0 },
     });
     t.match(await client.services.waitFor('agent'), { counts: { healthy: 2 }, failureCount: 0 });
+
     rmSync(ready);
     const sick = await waitFor('a failed check', async () =>
       (await client.services.get('agent')).instances.find(({ state }) => state === 'unhealthy'),
@@ -271,6 +292,7 @@ t.test('handler workers as a service, with the defaults', { timeout: 0 }, async 
   copyFileSync(local.tokenFile('worker'), join(secrets, 'QUORATE_TOKEN'));
   await local.startWorker('w1', ['--secrets', secrets, '--exec-user', `${process.getuid?.()}`])
     .ready;
+
   const handlers = join(folder, 'handlers.mjs');
   writeFileSync(
     handlers,
@@ -291,6 +313,7 @@ t.test('handler workers as a service, with the defaults', { timeout: 0 }, async 
       .replace(/replicas: \d+/, 'replicas: 1\n    update: { minHealthyTime: 0s }'),
   );
   t.match(await cluster.cli('apply', join(folder, 'workers.yaml')), { code: 0 });
+
   const submit = (id: string, input: number) =>
     client.submit({ id, run: { type: 'handler', name: 'wait', input }, maxAttempts: 2 });
   await client.submit({ id: 'child', run: { type: 'handler', name: 'spawn' } });

@@ -1,4 +1,4 @@
-/** The files, owner and mode of a volume, beside those that plain Docker gives it. */
+/** Checks the files, owner and mode that a volume gets, and compares them with plain Docker. */
 import { execSync, spawn } from 'node:child_process';
 import { once } from 'node:events';
 import { existsSync, readdirSync, writeFileSync } from 'node:fs';
@@ -13,6 +13,10 @@ t.setTimeout(0);
 
 /** A container that mounts the volume at `target`, or a script that root runs in its directory. */
 type Step = string | { target: string; user?: string; readOnly?: true; shared?: true };
+/**
+ * Mount points. In the image, /full has a file and belongs to 70:71, /empty belongs to 80:81,
+ * /roots belongs to root, and /none does not exist.
+ */
 const [FULL, EMPTY, ROOTS, NONE] = [
   { target: '/full' },
   { target: '/empty' },
@@ -21,7 +25,7 @@ const [FULL, EMPTY, ROOTS, NONE] = [
 ];
 const FILLED = '. 70:71 750, ./page 70:71 644';
 const COPY_IN = 'touch rows; chown -R 999:999 .; chmod 700 .';
-const LIKE_DOCKER: [string, Step[], string][] = [
+const LIKE_DOCKER: [name: string, steps: Step[], expectedListing: string][] = [
   ['data that was copied in', [COPY_IN, FULL], '. 999:999 700, ./rows 999:999 644'],
   [
     'nginx before PHP',
@@ -108,6 +112,7 @@ function checkFiles(t: Test, cluster: TestCluster, engine: PrivateEngine, uid: n
     const mounts = ['/usr', '/lib', '/lib64']
       .filter((path) => existsSync(path))
       .map((path) => ({ source: path, target: path, readOnly: true }));
+
     const apply = (target: string, permissions: string) => {
       const file = `services:
   ${id}:
@@ -128,6 +133,7 @@ function checkFiles(t: Test, cluster: TestCluster, engine: PrivateEngine, uid: n
       writeFileSync(join(folder, 'file.yaml'), file);
       return cluster.cli('apply', join(folder, 'file.yaml'));
     };
+
     const findContainer = () => engine.docker('ps', '--quiet', '--filter', 'label=quorate.task');
     const stat = (...paths: string[]) =>
       engine.docker('exec', findContainer(), 'stat', '-c', '%a %u:%g', ...paths).split('\n');
@@ -142,6 +148,7 @@ function checkFiles(t: Test, cluster: TestCluster, engine: PrivateEngine, uid: n
       t.equal(code, 0, stderr);
       t.same(stat(target, '/data/script'), ['600 1000:1000', '755 7:8']);
     }
+
     const getService = () => cluster.client.services.get(id);
     const before = await getService();
     engine.docker('kill', findContainer());
@@ -156,12 +163,14 @@ function checkFiles(t: Test, cluster: TestCluster, engine: PrivateEngine, uid: n
     );
     t.equal(service.failureCount, before.failureCount + 1, 'the first restart accepts the key');
     t.same(stat('/data/keys/tls.key'), ['600 1000:1000']);
+
     const serving = findContainer();
     t.match(await apply('/key', 'owner: wroker'), { code: 1, stderr: /has no user wroker/ });
     t.equal(findContainer(), serving, 'a misspelt owner does not stop the old instance');
+
     await cluster.client.services.delete(id);
     await waitFor(`the end of ${id}`, async () =>
-      (await cluster.client.services.list()).every((each) => each.id !== id),
+      (await cluster.client.services.list()).every((other) => other.id !== id),
     );
   });
 }
@@ -174,9 +183,10 @@ async function checkDeletion(
   folder: string,
   uid: number,
 ): Promise<void> {
-  const listLeft = (name: string) => readdirSync(folder).filter((each) => each.includes(name));
+  const listLeft = (name: string) => readdirSync(folder).filter((entry) => entry.includes(name));
   const listAlerts = async () =>
     (await cluster.client.cluster.getAlerts()).filter(({ code }) => code === 'volumeDataLeft');
+
   const name = `new${uid}`;
   shell(join(folder, name, 'data'), 'mkdir -m 700 own; touch own/rows; chown -R 1000 own');
   const { code, stdout } = await cluster.cli('volumes', 'delete', name);
@@ -207,6 +217,7 @@ t.test('volumes', { skip: PrivateEngine.missing() ?? false, timeout: 0 }, async 
     chown -R 70:71 full; chmod 750 full; chown 80:81 empty; chmod 2775 empty; rm -r tmp`,
   );
   engine.addImage();
+
   const plainText = "a worker without root cannot read the cluster's tokens";
   const cluster = await TestCluster.start(t, { managers: 1, workers: [], plainText });
   const { client, local } = cluster;
@@ -238,6 +249,7 @@ t.test('volumes', { skip: PrivateEngine.missing() ?? false, timeout: 0 }, async 
       await waitFor('the worker', async () =>
         (await client.nodes.list()).some(({ id }) => id === `w${uid}`),
       );
+
       const run = async (
         name: string,
         { user, ...use }: Exclude<Step, string>,
@@ -250,6 +262,7 @@ t.test('volumes', { skip: PrivateEngine.missing() ?? false, timeout: 0 }, async 
         });
         t.equal((await client.waitFor(id, { timeout: WAIT_MS })).result?.error, null);
       };
+
       for (const [index, [name, steps, expected]] of [...LIKE_DOCKER, ...UNLIKE_DOCKER].entries()) {
         const volume = `v${uid}-${index}`;
         await client.volumes.create(volume, `w${uid}`);
@@ -262,6 +275,7 @@ t.test('volumes', { skip: PrivateEngine.missing() ?? false, timeout: 0 }, async 
         const isUnreadable = ENGINE === 'podman' && uid !== 0 && steps.includes('rm page');
         t.equal(describe(path), isUnreadable ? '. 70:71 750' : expected, name);
       }
+
       await run(`new${uid}`, { ...NONE, user: '1000' }, ['touch', '/none/file']);
       await checkFiles(t, cluster, engine, uid);
       await checkDeletion(t, cluster, engine, folder, uid);

@@ -12,6 +12,10 @@ t.setTimeout(0);
 
 const LIMIT = { timeout: WAIT_MS };
 
+/**
+ * Starts a manager, and returns functions that start and stop workers and watch the service `db`.
+ * `at(node, volume)` is the directory of a volume.
+ */
 async function startCluster(t: Test, workerArgs: string[] = []) {
   const cluster = await TestCluster.start(t, { managers: 1, workers: [], workerArgs });
   const folder = temporary(t);
@@ -72,6 +76,7 @@ t.test('a program keeps its data', { timeout: 0 }, async (t) => {
   await t.test('a reader cannot write', { skip }, async (t) => {
     t.match(await run('db:ro', 'rm $QUORATE_VOLUME_DB/log'), { stderr: /Read-only file system/ });
   });
+
   t.match(await cluster.cli('volumes', 'delete', 'db'), { stderr: /volumeConflict.*service db/ });
   t.match(await cluster.cli('nodes', 'drain', 'w1'), { stderr: /volume db stays on w1/ });
   await client.nodes.undrain('w1');
@@ -102,18 +107,21 @@ t.test('a program keeps its data', { timeout: 0 }, async (t) => {
 
   await stop('w1', 'SIGINT');
   await untilBlocked(/^volume db is on node w1, which is gone/);
+
   fs.renameSync(at('w1'), at('old-disk'));
   await start('w1');
   await untilBlocked(/^volume db is missing on node w1/);
   t.strictSame(fs.readdirSync(at('w1')), ['.lock'], 'a new disk gets no empty volume');
 
+  // A volume moves only to a node that has a complete copy.
   t.match(await cluster.cli('volumes', 'move', 'db', 'w2'), { stderr: /w2 has no copy/ });
   await stop('w2', 'SIGINT');
   t.equal(spawnSync('cp', ['-a', at('old-disk', 'db'), at('w2')]).status, 0);
   fs.truncateSync(at('w2', 'db', 'data', 'log'), 3);
   await start('w2');
   await t.rejects(client.volumes.move('db', 'w2'), { message: /is incomplete/ });
-  // The worker's own next look comes too late for this.
+
+  // The move must notice the complete copy before the worker's next scan.
   spawnSync('cp', ['-a', at('old-disk', 'db'), at('w2')]);
   await client.volumes.move('db', 'w2');
   t.match(await cluster.cli('volumes', 'move', 'db', 'w2'), { code: 0, stdout: /node +w2/ });
@@ -140,11 +148,13 @@ t.test('an outdated copy needs a flag, on any node', { timeout: 0 }, async (t) =
     const { id } = await client.submit({ run: { type: 'exec', argv }, volumes: [{ name: 'db' }] });
     return (await client.waitFor(id, LIMIT)).result?.output;
   };
+
   await start('w1');
   await write('old');
   fs.mkdirSync(at('w2'));
   spawnSync('cp', ['-a', at('w1', 'db'), at('w2')]);
   await start('w2');
+
   const { session } = await client.nodes.get('w1');
   await write('new');
   await t.rejects(client.volumes.move('db', 'w2'), {
@@ -188,10 +198,12 @@ t.test('a node that returns sets replaced data aside', { timeout: 0 }, async (t)
       '-c',
       `seq 9999 > $QUORATE_VOLUME_${name.toUpperCase()}/rows`,
     );
+
   await stop('w1', 'SIGINT');
   t.match(await cluster.cli('volumes', 'delete', 'db', 'junk'), {
     stdout: /WILL BE ERASED when that node returns/,
   });
+
   await start('w2');
   await client.volumes.create('db', 'w2');
   await start('w1');
@@ -199,6 +211,7 @@ t.test('a node that returns sets replaced data aside', { timeout: 0 }, async (t)
     'a measured copy',
     async () => (await client.volumes.listSetAside())[0]?.bytes != null,
   );
+
   const [copy, ...others] = await client.volumes.listSetAside();
   t.match([copy, others], [{ name: 'db', nodeId: 'w1' }, []]);
   t.match(fs.readFileSync(`${copy?.path}/data/rows`, 'utf8'), /9999\n$/);
@@ -218,6 +231,7 @@ t.test('a restored cluster waits for the data', { timeout: 0 }, async (t) => {
   const args = ['--drain-timeout', '0s'];
   const { cluster, client, at, start, stop, untilLog, untilBlocked } = await startCluster(t, args);
   const { local } = cluster;
+
   const succeed = async (...args: string[]) => {
     const { code, stderr } = await cluster.cli(...args);
     t.equal(code, 0, `quorate ${args[0]}`, { stderr });
@@ -232,6 +246,7 @@ t.test('a restored cluster waits for the data', { timeout: 0 }, async (t) => {
     await cluster.restart(1);
     await succeed('resume');
   };
+
   await start('w1');
   await succeed('backup', at('before'));
   await client.services.upsert('db', DB);
@@ -271,6 +286,7 @@ t.test('a container', { skip: PrivateEngine.missing() ?? false, timeout: 0 }, as
   await start('w1');
   await client.services.upsert('db', { ...DB, image: IMAGE, network: 'none', user: '1000:1001' });
   await untilLog('w1', 'start');
+
   const run = async (script: string, readOnly: boolean) => {
     const { id } = await client.submit({
       run: { type: 'container', image: IMAGE, network: 'none', command: ['sh', '-c', script] },
@@ -292,10 +308,12 @@ t.test('a container', { skip: PrivateEngine.missing() ?? false, timeout: 0 }, as
   t.match(fs.statSync(at('w1', 'db', 'data')), { uid: 1000, gid: 1001 }, 'the first owner stays');
   await client.waitFor(writer, LIMIT);
 
+  // The image now declares a VOLUME inside the volume, which must not hide the data.
   engine.docker('create', '--name', 'plain', IMAGE);
   engine.docker('commit', '--change', 'VOLUME /v/rows /v/rows/1/2/3', 'plain', IMAGE);
   await client.waitFor(await run('echo kept > /v/rows/a', false), LIMIT);
   t.equal(fs.readFileSync(at('w1', 'db', 'data', 'rows', 'a'), 'utf8'), 'kept\n');
+
   const read = async (script: string) => {
     const { result } = await client.waitFor(await run(script, true), LIMIT);
     return `${result?.output ?? ''}${result?.error ?? ''}`;
@@ -317,6 +335,7 @@ t.test('a container', { skip: PrivateEngine.missing() ?? false, timeout: 0 }, as
   });
   await client.services.waitFor('shared', LIMIT);
   await untilLog('w1', 'start stop task shared');
+
   const rows = at('w1', 'db', 'data', 'rows');
   t.equal(fs.readFileSync(join(rows, 'a'), 'utf8'), 'kept\nmore\n', 'a shared writer keeps it');
   t.same(fs.readdirSync(at('w1', 'wal', 'data')), ['w']);
@@ -340,9 +359,11 @@ t.test(
       '--docker-host',
       engine.socket,
     ]);
+
     engine.docker('create', '--name', 'plain', IMAGE);
     engine.docker('commit', '--change', 'LABEL quorate.writes=other', 'plain', 'labelled');
     engine.docker('create', '--name', 'foreign', 'labelled');
+
     await start('w1');
     const container = { image: 'labelled', network: 'none' };
     await client.services.upsert('idle', {
@@ -366,9 +387,10 @@ t.test(
     await stop('w1', 'SIGTERM');
     const asRoot = listIds();
     t.equal(asRoot.length, 2);
+
     await start('w1', '--allow-user', '1000');
     t.same(
-      listIds().filter((each) => asRoot.includes(each)),
+      listIds().filter((containerId) => asRoot.includes(containerId)),
       [],
       'no container of root is left',
     );

@@ -25,6 +25,7 @@ t.test('a stopping worker waits for a slow replacement', { timeout: 0 }, async (
   });
   await client.services.waitFor('web');
   await local.startWorker('w2').ready;
+
   const stopped = local.stopOne(local.workers.get('w1') as Child, WAIT_MS, 'SIGINT');
   let wasDown = false;
   await waitFor('the move', async () => {
@@ -32,6 +33,7 @@ t.test('a stopping worker waits for a slow replacement', { timeout: 0 }, async (
     wasDown ||= counts.healthy === 0;
     return instances.every(({ nodeId }) => nodeId === 'w2');
   });
+
   t.same([wasDown, (await stopped).clean], [false, true]);
   await client.services.delete('web');
 });

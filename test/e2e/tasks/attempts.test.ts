@@ -1,3 +1,7 @@
+/**
+ * Retries, rejections and stuck attempts on four real workers, whose handlers are in
+ * faulty-worker.ts. The worker `broken` fails its tasks, and only `newer` accepts a new input.
+ */
 import { spawn } from 'node:child_process';
 import { once } from 'node:events';
 import { readFileSync, writeFileSync } from 'node:fs';
@@ -28,6 +32,7 @@ t.test('attempts on real processes', async (t) => {
       { managers: local.addresses, env: { FAULT: name } },
     );
   await waitFor('the workers', async () => (await client.nodes.list()).length === 4);
+
   const on = (name: string) => ({
     constraints: [{ label: 'name', operator: 'in' as const, values: [name] }],
   });
@@ -52,11 +57,13 @@ t.test('attempts on real processes', async (t) => {
     });
     t.match(await metrics(), /^quorate_nodes_slowed 1$/m);
     t.same((await cluster.cli('nodes')).stdout.match(/^\S+(?= +ready, slowed)/gm), ['broken']);
+
     writeFileSync(gate, '');
     t.same(
       (await all).filter(({ state }) => state !== 'succeeded'),
       [],
     );
+
     const isDegraded = async () => {
       await runMany(8, 'work', { gate }, { backoff: { delay: 0 } });
       return (await client.nodes.get('broken')).degraded.length > 0;
@@ -67,6 +74,7 @@ t.test('attempts on real processes', async (t) => {
     t.same((await metrics()).match(/^quorate_node_degraded.*/gm), [
       'quorate_node_degraded{node="broken"} 1',
     ]);
+
     writeFileSync(`${gate}.repaired`, '');
     await waitFor('the node to recover', async () => !(await isDegraded()));
     t.match(await metrics(), /^quorate_nodes_slowed 0$/m);
@@ -90,6 +98,8 @@ t.test('attempts on real processes', async (t) => {
         attempts: [{ outcome: 'postponed' }, { outcome: 'succeeded' }],
         result: { value: 1 },
       });
+
+      // Each attempt writes ( at its start and ) at its end, so no two attempts have overlapped.
       t.equal(readFileSync(file, 'utf8'), '()()()()');
     }
   });
@@ -105,6 +115,7 @@ t.test('attempts on real processes', async (t) => {
       code: 1,
       stderr: /1 task left.*drainIncomplete.*cancel --force stuck/s,
     });
+
     await cluster.cli('cancel', '--force', 'stuck');
     t.match(await client.getTask('stuck'), {
       state: 'cancelled',
@@ -144,6 +155,7 @@ t.test('attempts on real processes', async (t) => {
         async () => (await client.getTask('long')).attempts[restarts]?.startedAt,
       );
       t.match(await client.getTask('long'), { attempt: 1, quarantinedUntil: 0 });
+
       child.kill(signal);
       await waitFor('the shutdown', async () => (await client.nodes.get('images-1')).stopping);
       child.kill('SIGKILL');

@@ -6,7 +6,7 @@ import { TestCluster } from '../cluster.js';
 
 t.setTimeout(300_000);
 
-/** More than one slice. */
+/** More tasks than a bulk operation handles in one step. */
 const TASKS = 600;
 const GROUPS = 10;
 
@@ -24,6 +24,8 @@ t.test('a cancel starts no task of an ordered group, and a retry keeps its order
   async function check(t: Test, queue: string, act: Act): Promise<void> {
     const ids = Array.from({ length: TASKS }, (_, n) => `${queue}-${n}`);
     await client.queues.upsert(queue, { ordered: true });
+
+    // The first task of each group is delayed, and holds back the others.
     await client.submitMany(
       ids.map((id, n) => ({
         id,
@@ -33,9 +35,11 @@ t.test('a cancel starts no task of an ordered group, and a retry keeps its order
         run: { type: 'exec', argv: ['true'] },
       })),
     );
+
     await act('cancel', 'pending');
     const cancelled = await client.listTasks({ queue, state: 'cancelled', limit: TASKS });
     t.equal(cancelled.filter(({ attempts }) => attempts.length === 0).length, TASKS);
+
     await client.queues.pause(queue);
     await act('retry', 'cancelled');
     const pending = await client.listTasks({ queue, state: 'pending', limit: TASKS });

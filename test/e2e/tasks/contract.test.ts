@@ -52,7 +52,7 @@ class Subject {
   startWorker = () => this.#local.startWorker(this.executor, this.#args).ready;
   stopWorker = () => this.#local.stopOne(this.worker);
   killWorker = () => this.#local.kill(this.worker);
-  go = (id: string) => writeFileSync(join(this.#folder, `${id}.go`), '');
+  letFinish = (id: string) => writeFileSync(join(this.#folder, `${id}.go`), '');
   hasBegun = (id: string) => existsSync(join(this.#folder, id));
 
   async submit(name: BehaviourName, options: Options = {}): Promise<string> {
@@ -77,8 +77,8 @@ class Subject {
     return id;
   }
 
-  /** Doubles a time limit until the code gets to run before it. */
-  async outlast(limit: (ms: number) => Options): Promise<string> {
+  /** Runs a task into a time limit. The limit is doubled until the code starts in time. */
+  async runIntoTimeLimit(limit: (ms: number) => Options): Promise<string> {
     for (let ms = 400; ; ms *= 2) {
       const id = await this.submit('obeys', { ...limit(ms), stopTimeout: '30s' }).catch((error) => {
         if (error.code !== 'deadlineExceeded') throw error;
@@ -109,7 +109,10 @@ class Subject {
     });
   }
 
-  /** `ending` is the task's state and its attempts' outcomes; `log` has a word for each line. */
+  /**
+   * Waits for the task to finish. `ending` is its state and then the outcome of each attempt, as in
+   * `succeeded: lost succeeded`. `log` has a word for each line, and is checked at the very end.
+   */
   async expect(id: string, ending: string, log: string): Promise<void> {
     const { state, attempts } = await this.until(id, ({ finishedAt }) => finishedAt !== null);
     this.#t.equal(`${state}: ${attempts.map(({ outcome }) => outcome).join(' ')}`, ending, id);
@@ -131,130 +134,173 @@ class Subject {
   }
 }
 
-const ENDINGS: Record<string, (s: Subject, t: Test) => Promise<void>> = {
-  async 'it fails, and is retried'(s) {
-    await s.expect(await s.submit('fails'), 'failed: failed failed', 'begun begun');
+const ENDINGS: Record<string, (subject: Subject, t: Test) => Promise<void>> = {
+  async 'it fails, and is retried'(subject) {
+    await subject.expect(await subject.submit('fails'), 'failed: failed failed', 'begun begun');
   },
-  async 'it succeeds'(s) {
-    await s.expect(
-      await s.submit('logsSecret', { secrets: ['TOKEN'] }),
+
+  async 'it succeeds'(subject) {
+    await subject.expect(
+      await subject.submit('logsSecret', { secrets: ['TOKEN'] }),
       'succeeded: succeeded',
       'begun ***',
     );
   },
-  async 'it fails for good'(s) {
-    await s.expect(await s.submit('failsForGood'), 'failed: failed', 'begun');
+
+  async 'it fails for good'(subject) {
+    await subject.expect(await subject.submit('failsForGood'), 'failed: failed', 'begun');
   },
-  async 'its node cannot start it'(s) {
+
+  async 'its node cannot start it'(subject) {
     const runs: Record<string, TaskRequest['run']> = {
       program: { type: 'exec', argv: ['/absent'] },
       container: { type: 'container', image: IMAGE, mounts: [{ source: '/absent', target: '/a' }] },
     };
-    const run = runs[s.executor] ?? { type: 'handler', name: 'rejectsInput' };
-    await s.expect(await s.submit('succeeds', { run, maxAttempts: 1 }), 'failed: failed', '');
+    const run = runs[subject.executor] ?? { type: 'handler', name: 'rejectsInput' };
+    await subject.expect(
+      await subject.submit('succeeds', { run, maxAttempts: 1 }),
+      'failed: failed',
+      '',
+    );
   },
-  async 'a handler postpones it, or returns a secret'(s) {
-    if (s.executor === 'program' || s.executor === 'container') return;
+
+  async 'a handler postpones it, or returns a secret'(subject) {
+    if (subject.executor === 'program' || subject.executor === 'container') return;
     const options = { secrets: ['TOKEN'] };
-    await s.expect(
-      await s.submit('postponesOnce', { ...options, maxAttempts: 1 }),
+    await subject.expect(
+      await subject.submit('postponesOnce', { ...options, maxAttempts: 1 }),
       'succeeded: postponed succeeded',
       'begun begun',
     );
-    await s.expect(await s.submit('returnsSecret', options), 'failed: failed', 'begun');
+    await subject.expect(await subject.submit('returnsSecret', options), 'failed: failed', 'begun');
   },
-  async 'it crashes'(s) {
-    await s.expect(await s.submit('crashes', { maxAttempts: 1 }), 'failed: failed', 'begun');
+
+  async 'it crashes'(subject) {
+    await subject.expect(
+      await subject.submit('crashes', { maxAttempts: 1 }),
+      'failed: failed',
+      'begun',
+    );
   },
-  async 'it is cancelled, and keeps its key while it cleans up'(s, t) {
-    const unique = s.executor;
-    const id = await s.begin('cleansUp', { unique });
-    await s.client.cancel(id);
-    await s.untilLogged(id, 'cleaning');
-    await t.rejects(s.submit('succeeds', { unique }), { code: 'uniqueConflict' });
-    s.go(id);
-    await s.expect(id, 'cancelled: cancelled', 'begun cleaning');
+
+  async 'it is cancelled, and keeps its key while it cleans up'(subject, t) {
+    const unique = subject.executor;
+    const id = await subject.begin('cleansUp', { unique });
+
+    await subject.client.cancel(id);
+    await subject.untilLogged(id, 'cleaning');
+    await t.rejects(subject.submit('succeeds', { unique }), { code: 'uniqueConflict' });
+    subject.letFinish(id);
+    await subject.expect(id, 'cancelled: cancelled', 'begun cleaning');
   },
-  async 'it is replaced'(s) {
-    const unique = { key: s.executor, onConflict: 'replace' } as const;
-    const id = await s.begin('obeys', { unique });
-    await s.expect(await s.submit('succeeds', { unique }), 'succeeded: succeeded', 'begun');
-    await s.expect(id, 'cancelled: cancelled', 'begun saved');
+
+  async 'it is replaced'(subject) {
+    const unique = { key: subject.executor, onConflict: 'replace' } as const;
+    const id = await subject.begin('obeys', { unique });
+    await subject.expect(
+      await subject.submit('succeeds', { unique }),
+      'succeeded: succeeded',
+      'begun',
+    );
+    await subject.expect(id, 'cancelled: cancelled', 'begun saved');
   },
-  async 'it times out'(s) {
-    const id = await s.outlast((timeout) => ({ timeout, maxAttempts: 1 }));
-    await s.expect(id, 'failed: timedOut', 'begun saved');
+
+  async 'it times out'(subject) {
+    const id = await subject.runIntoTimeLimit((timeout) => ({ timeout, maxAttempts: 1 }));
+    await subject.expect(id, 'failed: timedOut', 'begun saved');
   },
-  async 'it misses its deadline'(s) {
-    const id = await s.outlast((ms) => ({ deadline: Math.round(systemClock.wallMs() + ms) }));
-    await s.expect(id, 'failed: timedOut', 'begun saved');
+
+  async 'it misses its deadline'(subject) {
+    const id = await subject.runIntoTimeLimit((ms) => ({
+      deadline: Math.round(systemClock.wallMs() + ms),
+    }));
+    await subject.expect(id, 'failed: timedOut', 'begun saved');
   },
-  async 'it does not stop: it is killed, or else stuck'(s) {
-    const id = await s.begin('ignores', { stopTimeout: 10 });
-    await s.client.cancel(id);
-    if (s.executor === 'handler') {
-      await s.until(id, ({ state, stuckAt }) => state === 'running' && Boolean(stuckAt));
-      s.go(id);
+
+  async 'it does not stop: it is killed, or else stuck'(subject) {
+    const id = await subject.begin('ignores', { stopTimeout: 10 });
+    await subject.client.cancel(id);
+    if (subject.executor === 'handler') {
+      await subject.until(id, ({ state, stuckAt }) => state === 'running' && Boolean(stuckAt));
+      subject.letFinish(id);
     }
-    await s.expect(id, 'cancelled: cancelled', 'begun');
-    if (s.executor === 'python') s.logs.set(id, /^begun\nCurrent thread .* in behave\n/s);
+    await subject.expect(id, 'cancelled: cancelled', 'begun');
+    if (subject.executor === 'python')
+      subject.logs.set(id, /^begun\nCurrent thread .* in behave\n/s);
   },
-  async 'it is cancelled by force'(s) {
-    const id = await s.begin('cleansUp');
-    await s.client.cancel(id, { force: true });
-    await s.expect(id, 'cancelled: cancelled', 'begun cleaning');
-    await s.untilLogged(id, 'cleaning');
-    s.go(id);
+
+  async 'it is cancelled by force'(subject) {
+    const id = await subject.begin('cleansUp');
+    await subject.client.cancel(id, { force: true });
+    await subject.expect(id, 'cancelled: cancelled', 'begun cleaning');
+    await subject.untilLogged(id, 'cleaning');
+    subject.letFinish(id);
   },
-  async 'P1: it is preempted, and runs again for free whether it exits with 0 or is killed'(s) {
+
+  async 'P1: it is preempted, and runs again for free whether it exits with 0 or is killed'(
+    subject,
+  ) {
     const options = { preemptible: true, priority: -1 };
-    const givesUp = await s.begin('obeys', options);
-    const finishes = await s.begin('ignores', options);
+    const givesUp = await subject.begin('obeys', options);
+    const finishes = await subject.begin('ignores', options);
     // A handler on the main thread cannot be killed.
     const dies =
-      s.executor === 'handler' ? [] : [await s.begin('ignores', { ...options, stopTimeout: 10 })];
-    const { slots } = (await s.client.nodes.get(s.executor)).capacity;
-    const urgent = await s.submit('succeeds', { resources: { slots } });
-    for (const id of [givesUp, ...dies]) await s.until(id, ({ state }) => state === 'pending');
-    for (const id of [givesUp, ...dies, finishes]) s.go(id);
-    await s.expect(urgent, 'succeeded: succeeded', 'begun');
-    await s.expect(finishes, 'succeeded: succeeded', 'begun');
-    await s.expect(givesUp, 'succeeded: released succeeded', 'begun saved begun');
-    for (const id of dies) await s.expect(id, 'succeeded: released succeeded', 'begun begun');
+      subject.executor === 'handler'
+        ? []
+        : [await subject.begin('ignores', { ...options, stopTimeout: 10 })];
+
+    const { slots } = (await subject.client.nodes.get(subject.executor)).capacity;
+    const urgent = await subject.submit('succeeds', { resources: { slots } });
+    for (const id of [givesUp, ...dies])
+      await subject.until(id, ({ state }) => state === 'pending');
+    for (const id of [givesUp, ...dies, finishes]) subject.letFinish(id);
+
+    await subject.expect(urgent, 'succeeded: succeeded', 'begun');
+    await subject.expect(finishes, 'succeeded: succeeded', 'begun');
+    await subject.expect(givesUp, 'succeeded: released succeeded', 'begun saved begun');
+    for (const id of dies) await subject.expect(id, 'succeeded: released succeeded', 'begun begun');
   },
-  async 'its node is removed'(s) {
-    const id = await s.begin('obeys', { maxAttempts: 1 });
-    await s.client.nodes.delete(s.executor);
-    await s.expect(id, 'failed: lost', 'begun saved');
-    await s.untilLogged(id, 'saved');
+
+  async 'its node is removed'(subject) {
+    const id = await subject.begin('obeys', { maxAttempts: 1 });
+    await subject.client.nodes.delete(subject.executor);
+    await subject.expect(id, 'failed: lost', 'begun saved');
+    await subject.untilLogged(id, 'saved');
   },
-  async 'it exits its process'(s) {
-    const id = await s.submit('exitsProcess', { maxAttempts: 1 });
-    if (s.executor === 'handler') await s.worker.exited.then(s.killWorker).then(s.startWorker);
-    await s.expect(id, 'failed: failed', 'begun');
+
+  async 'it exits its process'(subject) {
+    const id = await subject.submit('exitsProcess', { maxAttempts: 1 });
+    if (subject.executor === 'handler')
+      await subject.worker.exited.then(subject.killWorker).then(subject.startWorker);
+    await subject.expect(id, 'failed: failed', 'begun');
   },
-  async 'its worker is killed: it is lost, or adopted'(s) {
-    const id = await s.begin('ignores');
-    await s.killWorker();
-    s.go(id);
-    await s.startWorker();
-    if (s.executor === 'container') await s.expect(id, 'succeeded: succeeded', 'begun');
-    else await s.expect(id, 'succeeded: lost succeeded', 'begun begun');
+
+  async 'its worker is killed: it is lost, or adopted'(subject) {
+    const id = await subject.begin('ignores');
+    await subject.killWorker();
+    subject.letFinish(id);
+    await subject.startWorker();
+    if (subject.executor === 'container') await subject.expect(id, 'succeeded: succeeded', 'begun');
+    else await subject.expect(id, 'succeeded: lost succeeded', 'begun begun');
   },
-  async 'its worker stops: finished work counts, other work runs again for free'(s) {
-    const finishes = await s.begin('ignores');
-    const givesUp = await s.begin('obeys');
-    const tooSlow = await s.begin('ignores', { stopTimeout: 10 });
-    const once = await s.begin('obeys', { maxAttempts: 1 });
-    const stopped = s.stopWorker();
-    for (const id of [givesUp, tooSlow]) await s.until(id, ({ state }) => state === 'pending');
-    for (const id of [finishes, givesUp, tooSlow]) s.go(id);
+
+  async 'its worker stops: finished work counts, other work runs again for free'(subject) {
+    const finishes = await subject.begin('ignores');
+    const givesUp = await subject.begin('obeys');
+    const tooSlow = await subject.begin('ignores', { stopTimeout: 10 });
+    const once = await subject.begin('obeys', { maxAttempts: 1 });
+
+    const stopped = subject.stopWorker();
+    for (const id of [givesUp, tooSlow])
+      await subject.until(id, ({ state }) => state === 'pending');
+    for (const id of [finishes, givesUp, tooSlow]) subject.letFinish(id);
     await stopped;
-    await s.startWorker();
-    await s.expect(finishes, 'succeeded: succeeded', 'begun');
-    await s.expect(once, 'failed: lost', 'begun saved');
-    await s.expect(givesUp, 'succeeded: released succeeded', 'begun saved begun');
-    await s.expect(tooSlow, 'succeeded: released succeeded', 'begun begun');
+    await subject.startWorker();
+
+    await subject.expect(finishes, 'succeeded: succeeded', 'begun');
+    await subject.expect(once, 'failed: lost', 'begun saved');
+    await subject.expect(givesUp, 'succeeded: released succeeded', 'begun saved begun');
+    await subject.expect(tooSlow, 'succeeded: released succeeded', 'begun begun');
   },
 };
 
@@ -265,6 +311,7 @@ t.test('how attempts end', { timeout: 0 }, async (t) => {
   const managerArgs = ['--lease', '2m'];
   const cluster = await TestCluster.start(t, { managers: 1, workers: [], managerArgs });
   t.jobs = EXECUTORS.length;
+
   for (const executor of EXECUTORS) {
     const skip =
       (executor === 'container' && PrivateEngine.missing()) ||
@@ -286,12 +333,15 @@ t.test('how attempts end', { timeout: 0 }, async (t) => {
         t.teardown(() => engine.close());
         args.push('--allow', 'container', '--docker-host', engine.socket);
       }
+
       const subject = new Subject(t, cluster, executor, args);
       await subject.startWorker();
+
       for (const [name, run] of Object.entries(ENDINGS)) {
         t.comment(name);
         await run(subject, t);
       }
+
       for (const [id, log] of subject.logs) t.match(await subject.readLog(id), log, `log of ${id}`);
       t.ok((await subject.stopWorker()).clean);
       if (engine !== null) t.equal(engine.docker('ps', '-aq'), '', 'no container is left');

@@ -44,6 +44,7 @@ t.test('large numbers and unusual files', { timeout: 0 }, async (t) => {
       containing(`"input":${FRACTION}`),
     );
   }
+
   writeFileSync(file, line('latin1', '"café"'), 'latin1');
   t.match(await cli('submit', '--file', file), /not valid for encoding utf-8/);
 
@@ -54,6 +55,7 @@ t.test('large numbers and unusual files', { timeout: 0 }, async (t) => {
     const request = { method: 'POST', headers: { 'content-type': 'application/json' } };
     return (await cluster.fetch(`${api}/tasks`, { ...request, body: line('json', input) })).text();
   };
+
   await waitFor('the submit', async () => (await post(INTEGERS)).includes('"existing":true'));
   await waitFor('a conflict in the last digit', async () =>
     (await post(INTEGERS.replace('993', '992'))).includes('taskConflict'),

@@ -28,7 +28,7 @@ t.setTimeout(0);
 t.jobs = 3;
 
 const NO_NAMESPACES = spawnSync('unshare', ['--net', 'true']).status !== 0 && 'needs root';
-/** Shorter than that of the tasks, so that plain tasks would overlap. */
+/** Shorter than the lease of the tasks, so that tasks which are not exclusive would overlap. */
 const NODE_LEASE = ['--lease', '3s', '--worker-heartbeat', '500ms'];
 /** It ignores the stop signal. Its output fills the pipes to a frozen worker. */
 const APPEND = `trap '' TERM; (while :; do echo $QUORATE_EPOCH >> $0; sleep 0.1; done) &
@@ -64,9 +64,13 @@ class Journal {
    * begun already, so read `newest` before it.
    */
   async untilNextAttempt(newest = this.newest): Promise<void> {
-    await waitFor('another attempt', () => this.epochs.filter((each) => each > newest).length >= 8);
+    await waitFor(
+      'another attempt',
+      () => this.epochs.filter((epoch) => epoch > newest).length >= 8,
+    );
   }
 
+  /** How often an older attempt has written after a newer attempt. This must never happen. */
   get overlaps(): number {
     return this.epochs.filter((epoch, line, all) => epoch < (all[line - 1] ?? 0)).length;
   }
@@ -91,6 +95,7 @@ async function startBehindRelay(t: Test, { local }: TestCluster, node: string): 
     ).listen(join(folder, port));
     t.teardown(() => void server.close());
   }
+
   const command = [process.execPath, join(import.meta.dirname, 'relay.js'), folder, ...ports];
   const relay = spawn('unshare', [
     '--net',
@@ -101,6 +106,7 @@ async function startBehindRelay(t: Test, { local }: TestCluster, node: string): 
     ...command,
   ]);
   await once(relay.stdout, 'data');
+
   const worker = spawn(
     'nsenter',
     [
@@ -126,6 +132,8 @@ t.test(
     const args = ['--allow', 'exec', '--label', 'old=', '--drain-timeout', '0s'];
     const { directory } = local.places[0] as { readonly directory: string };
     const copy = join(temporary(t), 'copy');
+
+    // The copy of the manager's disk has the task, but not its first attempt.
     await client.submit({
       ...toRequest('old', { type: 'exec', argv: journal.argv }),
       leaseDuration: '15s',
@@ -133,6 +141,7 @@ t.test(
     await cluster.killLeader();
     cpSync(directory, copy, { recursive: true, filter: (path) => !path.endsWith('.sock') });
     await cluster.restart(1);
+
     const first = local.startWorker('first', args);
     await journal.untilNextAttempt();
 
@@ -145,6 +154,7 @@ t.test(
     const second = local.startWorker('second', args);
     await journal.untilNextAttempt();
     t.equal(journal.overlaps, 0);
+
     // An orderly stop would wait for the attempt, which ignores its signal.
     const watchdogs = childrenOf(second.pid, 'quorate-watchdog');
     for (const worker of [first, second]) await local.kill(worker);
@@ -163,6 +173,7 @@ t.test('cut links', { timeout: 0, skip: NO_NAMESPACES }, async (t) => {
   const { client, local } = cluster;
   const journal = new Journal(t);
   const relay = await startBehindRelay(t, cluster, 'cut');
+
   const flags = ['--exclusive', '--lease-duration', '5s', '--id', 'cut', '--constraint', 'cut'];
   t.match(await cluster.cli('submit', ...flags, '--', ...journal.argv), { code: 0 });
   await journal.untilNextAttempt(0);
@@ -176,6 +187,7 @@ t.test('cut links', { timeout: 0, skip: NO_NAMESPACES }, async (t) => {
   for (const { serverId } of local.places) links.cut(serverId);
   const worker = local.workers.get('other') as Child;
   await waitFor('the end of the lease', () => worker.lastLines(20).includes('not renewed'));
+
   links.heal();
   await journal.untilNextAttempt();
   t.equal(journal.overlaps, 0, 'no quorum');
@@ -183,6 +195,7 @@ t.test('cut links', { timeout: 0, skip: NO_NAMESPACES }, async (t) => {
     { outcome: 'lost' },
     { outcome: 'lost' },
   ]);
+
   await client.cancel('cut');
   await client.waitFor('cut');
 });
@@ -204,21 +217,15 @@ t.test(
      const block = () => void execSync('touch ${blocked}; while [ -e ${blocked} ]; do sleep 0.1; done');
      export default { block };`,
     );
-    const args = [
-      '--allow',
-      'exec',
-
-      '--handlers',
-      handlers,
-      '--label',
-      'kept=',
-    ];
+    const args = ['--allow', 'exec', '--handlers', handlers, '--label', 'kept='];
     const worker = local.startWorker('blocked', [...args, '--slots', '2']);
     await worker.ready;
+
     const request = toRequest('kept', { type: 'exec', argv: journal.argv });
     // The manager must restart within the lease, even on a busy machine.
     await client.submit({ ...request, leaseDuration: '30s', stopTimeout: 0 });
     await journal.untilNextAttempt(0);
+
     await client.submit({ id: 'block', run: { type: 'handler', name: 'block' } });
     await waitFor('the block', () => existsSync(blocked));
     await cluster.killLeader();
@@ -231,6 +238,7 @@ t.test(
       () => worker.lastLines(20),
       270_000,
     );
+
     rmSync(blocked);
     await client.waitFor('block');
     t.match(await client.getTask('kept'), { state: 'running', attempt: 1 });
@@ -243,6 +251,7 @@ t.test(
 t.test('workers that cannot kill their attempts', { timeout: 0 }, async (t) => {
   const cluster = await TestCluster.start(t, { managers: 1, workers: [], managerArgs: NODE_LEASE });
   const { client, local } = cluster;
+
   const startWorker = async (node: string, id: string, args: string[]): Promise<Child> => {
     const worker = local.startWorker(node, ['--label', `${id}=`, '--drain-timeout', '0s', ...args]);
     await worker.ready;
@@ -263,6 +272,7 @@ t.test('workers that cannot kill their attempts', { timeout: 0 }, async (t) => {
       await client.submit(toRequest(id, { type: 'exec', argv: journal.argv }));
       await journal.untilNextAttempt(0);
       const second = await startWorker(`${id}-2`, id, args);
+
       process.kill(-first.pid, 'SIGSTOP');
       await journal.untilNextAttempt();
       t.equal(journal.overlaps, 0, 'a frozen worker');
@@ -277,6 +287,7 @@ t.test('workers that cannot kill their attempts', { timeout: 0 }, async (t) => {
       for (const pid of childrenOf(third.pid, 'quorate-supervisor')) process.kill(pid, 'SIGKILL');
       await journal.untilNextAttempt();
       t.equal(journal.overlaps, 0, 'a killed supervisor');
+
       await end(id);
       await waitFor('no watchdog', () => childrenOf(third.pid, 'quorate-watchdog').length === 0);
     });
@@ -290,11 +301,14 @@ t.test('workers that cannot kill their attempts', { timeout: 0 }, async (t) => {
     const first = await startWorker('container-1', id, args);
     const mounts = [{ source: journal.folder, target: journal.folder }];
     const run = { type: 'container', image: IMAGE, network: 'none', mounts } as const;
+
     await client.submit({ ...toRequest(id, { ...run, command: ['id'] }), id: 'short' });
     t.match(await client.waitFor('short'), { state: 'succeeded' });
+
     await client.submit(toRequest(id, { ...run, command: journal.argv }));
     await journal.untilNextAttempt(0);
     const second = await startWorker('container-2', id, args);
+
     process.kill(-first.pid, 'SIGSTOP');
     await journal.untilNextAttempt();
     t.equal(journal.overlaps, 0, 'a frozen worker');
@@ -308,6 +322,7 @@ t.test('workers that cannot kill their attempts', { timeout: 0 }, async (t) => {
     await client.submit(toRequest('after', { type: 'exec', argv: journal.argv }));
     await journal.untilNextAttempt(ended);
     t.equal(journal.overlaps, 0, 'a frozen worker whose engine has crashed');
+
     await engine.begin();
     await local.kill(second);
     await end('after');
@@ -322,6 +337,7 @@ t.test('workers that cannot kill their attempts', { timeout: 0 }, async (t) => {
       [{ run, leaseDuration: '1m' }, /set exclusive too/],
     ] satisfies [TaskRequest, RegExp][])
       await t.rejects(client.submit(options), { code: 'invalidRequest', message });
+
     await startWorker('group', 'group', ['--allow', 'exec', '--isolation', 'group']);
     await client.submit({ ...toRequest('group', run), maxAttempts: 1 });
     t.match((await client.waitFor('group')).result?.error, /^exclusiveUnsupported/);
@@ -334,6 +350,7 @@ t.test('a container ends when systemd kills the processes of its unit', NEEDS_EN
   t.teardown(() => engine.close());
   const { client, local } = await TestCluster.start(t, { managers: 1, workers: [] });
   const runtime = temporary(t);
+
   for (const id of ['worker', 'agent']) {
     const unit = readFileSync(join(packageRoot(), `deploy/systemd/quorate-${id}.service`), 'utf8');
     const getSetting = (name: string) => unit.split(`\n${name}=`)[1]?.split('\n')[0] ?? '';
@@ -343,6 +360,7 @@ t.test('a container ends when systemd kills the processes of its unit', NEEDS_EN
     const args = ['--allow', 'container', '--docker-host', engine.socket, '--label', `${id}=`];
     const worker = local.startWorker(id, args);
     delete process.env['RUNTIME_DIRECTORY'];
+
     const request = (...command: string[]): TaskRequest => ({
       ...toRequest(id, { type: 'container', image: IMAGE, network: 'none', command }),
       leaseDuration: '10m',

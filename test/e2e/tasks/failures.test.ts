@@ -19,6 +19,7 @@ t.test('groups are listed, shown and retried, and a token sees only its queues',
     })),
     { id: 'c', queue: 'other', argv: ['sh', '-c', 'printf "\\033[31mno paper\\n" >&2; exit 3'] },
   ];
+
   for (const { argv, ...task } of tasks)
     await client.submit({ ...task, maxAttempts: 1, run: { type: 'exec', argv } });
   await Promise.all(tasks.map(({ id }) => client.waitFor(id)));
@@ -32,6 +33,7 @@ t.test('groups are listed, shown and retried, and a token sees only its queues',
   const { stdout: json } = await cluster.cli('failures', 'ls', '--queue', 'mail', '--json');
   const { fingerprint } = JSON.parse(json) as ErrorGroup;
   t.match((await cluster.cli('failures', fingerprint)).stdout, /nodes +w1 \(2\).*\n {4}at send /s);
+
   t.equal((await cluster.cli('failures', '0'.repeat(12))).code, 4);
   t.equal((await cluster.cli('failures', '--retry')).code, 2);
   t.equal((await cluster.cli('failures', '', '--retry')).code, 2);

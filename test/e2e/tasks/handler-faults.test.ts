@@ -1,3 +1,7 @@
+/**
+ * A handler throws outside its promise, blocks, or kills its worker. The guilty task must be
+ * identified, and the tasks beside it must still succeed. The handlers are in ../handlers.ts.
+ */
 import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { formatErrorChain } from '../../../src/model/error-text.js';
@@ -6,6 +10,13 @@ import { isAlive, TestCluster, temporary, waitFor } from '../cluster.js';
 import { FAULTS } from '../handlers.js';
 
 t.setTimeout(0);
+
+/** Waits until a task is in one of these states, and returns the task. */
+const waitForState = (client: TestCluster['client'], id: string, ...states: string[]) =>
+  waitFor(`${id} to be ${states.join(' or ')}`, async () => {
+    const task = await client.getTask(id);
+    return states.includes(task.state) && task;
+  });
 
 t.test('a fault in one handler ends only its own attempt', async (t) => {
   const { client, local } = await TestCluster.start(t, { managers: 1, workers: ['w1', 'w2'] });
@@ -19,18 +30,14 @@ t.test('a fault in one handler ends only its own attempt', async (t) => {
     })),
   );
   const nodes = new Set<string | null>();
-  for (const id of innocent)
-    nodes.add(
-      (
-        await waitFor(`${id} to run`, async () =>
-          [await client.getTask(id)].find(({ state }) => state === 'running'),
-        )
-      ).nodeId,
-    );
+  for (const id of innocent) {
+    const task = await waitForState(client, id, 'running');
+    nodes.add(task.nodeId);
+  }
   t.equal(nodes.size, 2, 'each worker has some');
 
-  for (const [at, how] of Object.keys(FAULTS).entries()) {
-    const id = `guilty-${at}`;
+  for (const [index, how] of Object.keys(FAULTS).entries()) {
+    const id = `guilty-${index}`;
     // Only the fault in the abort listener needs a timeout, which triggers it.
     await client.submit({
       id,
@@ -38,9 +45,7 @@ t.test('a fault in one handler ends only its own attempt', async (t) => {
       maxAttempts: 1,
       timeout: how.endsWith('signal') ? 100 : 0,
     });
-    const task = await waitFor(`${how} to fail`, async () =>
-      [await client.getTask(id)].find(({ state }) => state === 'failed'),
-    );
+    const task = await waitForState(client, id, 'failed');
     t.match(
       task.result && formatErrorChain(task.result),
       how === 'process.exit'
@@ -48,6 +53,7 @@ t.test('a fault in one handler ends only its own attempt', async (t) => {
         : /out of place|ECONNREFUSED|^timed out/,
       how,
     );
+
     const alive = (): number =>
       [...local.workers.values()].filter(({ pid }) => isAlive(pid as number)).length;
     if (how === 'process.exit') {
@@ -62,11 +68,7 @@ t.test('a fault in one handler ends only its own attempt', async (t) => {
 
   writeFileSync(file, '');
   for (const id of innocent) {
-    const task = await waitFor(`${id} to end`, async () =>
-      [await client.getTask(id)].find(
-        ({ state }) => state !== 'running' && state !== 'assigned' && state !== 'pending',
-      ),
-    );
+    const task = await waitForState(client, id, 'succeeded', 'failed', 'cancelled');
     t.match(task, { state: 'succeeded', attempt: 1 }, `${id} lost no attempt`);
   }
 });
@@ -84,25 +86,20 @@ t.test(
       maxAttempts: 2,
     });
     await running('beside');
+
     const run = { type: 'handler', name: 'compute', input: { file: `${file}-never` } } as const;
     await client.submit({ id: 'holds', run, maxAttempts: 1, timeout: 500, stopTimeout: 100 });
-    const task = await waitFor('the handler to fail', async () =>
-      [await client.getTask('holds')].find(({ state }) => state === 'failed'),
-    );
+    const task = await waitForState(client, 'holds', 'failed');
     t.match(
       task.result && formatErrorChain(task.result),
       /blocked the worker's main loop for .*handlers\.js/s,
     );
     t.equal(task.attempts[0]?.outcome, 'timedOut');
     t.match(await local.workers.get('w1')?.exited, { code: 1 });
+
     writeFileSync(file, '');
     local.startWorker('w2');
-    t.match(
-      await waitFor('the other task to end', async () =>
-        [await client.getTask('beside')].find(({ state }) => state === 'succeeded'),
-      ),
-      { attempt: 1 },
-    );
+    t.match(await waitForState(client, 'beside', 'succeeded'), { attempt: 1 });
   },
 );
 
@@ -121,6 +118,7 @@ t.test(
     );
     for (const id of beside)
       await waitFor(`${id} to run`, async () => (await client.getTask(id)).state === 'running');
+
     await client.submit({
       id: 'poison',
       run: { type: 'handler', name: 'deadly' },
@@ -132,9 +130,8 @@ t.test(
       if (death === 'the second') writeFileSync(file, '');
       local.startWorker('w1');
     }
-    const poison = await waitFor('the poisonous task to be stopped', async () =>
-      [await client.getTask('poison')].find(({ state }) => state === 'failed'),
-    );
+
+    const poison = await waitForState(client, 'poison', 'failed');
     t.match(poison, { attempt: 3, result: { error: /^poisonous: / } });
     for (const id of beside)
       t.match(await client.waitFor(id, { timeout: 90_000 }), { state: 'succeeded', attempt: 3 });
@@ -154,6 +151,7 @@ t.test('with threads, a handler that computes forever affects no other task', as
     maxAttempts: 1,
   });
   await waitFor('it to run', async () => (await client.getTask('beside')).state === 'running');
+
   await client.submit({
     id: 'holds',
     run: { type: 'handler', name: 'compute', input: { file: `${file}-never` } },
@@ -161,14 +159,13 @@ t.test('with threads, a handler that computes forever affects no other task', as
     timeout: 500,
     stopTimeout: 100,
   });
-  const holds = await waitFor('the other one to be ended', async () =>
-    [await client.getTask('holds')].find(({ state }) => state === 'failed'),
-  );
+  const holds = await waitForState(client, 'holds', 'failed');
   t.match(holds, {
     attempts: [{ outcome: 'timedOut' }],
     result: { error: /its thread was ended/ },
   });
   t.equal((await client.nodes.get('w1')).capacity.slots, 2);
+
   writeFileSync(file, '');
   t.match(await client.waitFor('beside', { timeout: 90_000 }), {
     state: 'succeeded',

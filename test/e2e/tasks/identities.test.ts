@@ -1,3 +1,7 @@
+/**
+ * Which node a worker gets if several workers ask for the same name. Each process is sdk-worker.ts,
+ * which asks for `images-1` and keeps its identity in a state folder.
+ */
 import { type ChildProcess, spawn } from 'node:child_process';
 import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
@@ -10,7 +14,7 @@ t.setTimeout(0);
 interface Program {
   readonly child: ChildProcess;
   readonly ended: Promise<{ readonly code: number | null; readonly signal: NodeJS.Signals | null }>;
-  said(): string;
+  stderr(): string;
 }
 
 function start(t: Test, managers: readonly string[], state: string): Program {
@@ -25,7 +29,7 @@ function start(t: Test, managers: readonly string[], state: string): Program {
   t.teardown(() => child.kill('SIGKILL'));
   return {
     child,
-    said: () => output,
+    stderr: () => output,
     ended: new Promise((resolve) =>
       child.once('exit', (code, signal) => resolve({ code, signal })),
     ),
@@ -38,25 +42,28 @@ t.test(
     const cluster = await TestCluster.start(t, { managers: 1, workers: [] });
     const { client, local } = cluster;
     const state = temporary(t);
-    const ready = async (): Promise<string[]> =>
+    const listReadyNodes = async (): Promise<string[]> =>
       (await client.nodes.list())
         .filter((node) => node.state === 'ready')
         .map(({ id }) => id)
         .sort();
-    const readyAre = (...ids: string[]): Promise<unknown> =>
-      waitFor(`the nodes ${ids.join(', ')}`, async () => (await ready()).join() === ids.join());
+    const waitForNodes = (...ids: string[]): Promise<unknown> =>
+      waitFor(
+        `the nodes ${ids.join(', ')}`,
+        async () => (await listReadyNodes()).join() === ids.join(),
+      );
 
     const first = start(t, local.addresses, state);
-    await readyAre('images-1');
+    await waitForNodes('images-1');
     const second = start(t, local.addresses, state);
-    await readyAre('images-1', 'images-1-2');
-    t.match(second.said(), /another worker named images-1 runs on this machine/);
+    await waitForNodes('images-1', 'images-1-2');
+    t.match(second.stderr(), /another worker named images-1 runs on this machine/);
     const { session } = await client.nodes.get('images-1');
 
     // Another machine: the name is the same, the state folder is not.
     const elsewhere = start(t, local.addresses, temporary(t));
     const third = await waitFor('a third node', async () =>
-      (await ready()).find((id) => /^images-1-[0-9a-f]{8}$/.test(id)),
+      (await listReadyNodes()).find((id) => /^images-1-[0-9a-f]{8}$/.test(id)),
     );
     t.equal(
       (await client.nodes.get('images-1')).session,
@@ -64,7 +71,7 @@ t.test(
       'the first worker was left alone',
     );
     await waitFor('a log line under the new name', () =>
-      elsewhere.said().includes(`"nodeId":"${third}"`),
+      elsewhere.stderr().includes(`"nodeId":"${third}"`),
     );
     elsewhere.child.kill('SIGKILL');
 
@@ -83,16 +90,14 @@ t.test(
       const tasks = await Promise.all(ids.map((id) => client.getTask(id)));
       if (tasks.some(({ state }) => state !== 'running')) return false;
       if (new Set(tasks.map(({ nodeId }) => nodeId)).size === 2) return true;
-      ids.push(
-        (
-          await client.submit({
-            run: { type: 'handler', name: 'untilThere', input: { file } },
-            maxAttempts: 1,
-          })
-        ).id,
-      );
+      const { id } = await client.submit({
+        run: { type: 'handler', name: 'untilThere', input: { file } },
+        maxAttempts: 1,
+      });
+      ids.push(id);
       return false;
     });
+
     for (const { child } of [again, second]) child.kill('SIGTERM');
     await waitFor('both to stop accepting tasks', async () =>
       (await Promise.all(['images-1', 'images-1-2'].map((id) => client.nodes.get(id)))).every(
@@ -100,8 +105,9 @@ t.test(
       ),
     );
     writeFileSync(file, '');
+
     for (const program of [again, second])
-      t.same(await program.ended, { code: null, signal: 'SIGTERM' }, program.said());
+      t.same(await program.ended, { code: null, signal: 'SIGTERM' }, program.stderr());
     for (const id of ids)
       t.match(
         await client.getTask(id),
@@ -120,8 +126,8 @@ t.test('a worker that finds no manager says so', async (t) => {
   const program = start(t, ['http://127.0.0.1:1'], temporary(t));
   await waitFor(
     'a message on stderr',
-    () => /ECONNREFUSED.*no leader/.test(program.said()),
-    program.said,
+    () => /ECONNREFUSED.*no leader/.test(program.stderr()),
+    program.stderr,
   );
   program.child.kill('SIGTERM');
   t.same(await program.ended, { code: null, signal: 'SIGTERM' });
@@ -132,7 +138,8 @@ t.test(
   async (t) => {
     const { client, local } = await TestCluster.start(t, { managers: 1, workers: [] });
     const program = start(t, local.addresses, temporary(t));
-    await waitFor('its node', async () => (await client.nodes.list()).length === 1, program.said);
+    await waitFor('its node', async () => (await client.nodes.list()).length === 1, program.stderr);
+
     // Register without an identity, as a worker in another language would.
     const body = JSON.stringify({
       id: 'images-1',
@@ -146,7 +153,8 @@ t.test(
       body,
     });
     t.equal(response.status, 200);
+
     t.same(await program.ended, { code: 1, signal: null });
-    t.match(program.said(), /node images-1 was taken over by another worker/);
+    t.match(program.stderr(), /node images-1 was taken over by another worker/);
   },
 );

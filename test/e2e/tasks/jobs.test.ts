@@ -1,3 +1,4 @@
+/** Typed handlers with the schemas of four libraries: their results, validation and errors. */
 import { type } from 'arktype';
 import {
   defineHandlers,
@@ -52,7 +53,7 @@ const jobs = defineHandlers({
     run: (text) => text.length,
   },
   plain: (input: readonly number[], { attempt }) => ({
-    sum: input.reduce((sum, each) => sum + each, 0),
+    sum: input.reduce((sum, term) => sum + term, 0),
     attempt,
   }),
   nothing: () => {},
@@ -75,9 +76,9 @@ t.test('typed handlers, over a real manager', async (t) => {
   const worker = new Worker({ nodeId: 'w', managers, handlers: jobs, logger: silentLogger });
   await worker.start();
   const client = new QuorateClient<typeof jobs>({ managers });
-  const careful = new QuorateClient({ managers, handlers: jobs });
+  const validatingClient = new QuorateClient({ managers, handlers: jobs });
   t.teardown(async () => {
-    await Promise.all([client.close(), careful.close()]);
+    await Promise.all([client.close(), validatingClient.close()]);
     await worker.close();
   });
 
@@ -112,20 +113,21 @@ t.test('typed handlers, over a real manager', async (t) => {
         ended.push([error.code, error.task.state, error.task.attempt]);
         t.match(error.message, /^the input of '\w+' is not valid: ./);
       }
+
       t.same(ended, new Array(6).fill(['invalidInput', 'failed', 1]));
       t.equal(rejectedCalls, 0);
     },
   );
 
   await t.test('a client that has the job definitions validates before it sends', async (t) => {
-    await t.rejects(careful.run('zod', { path: 7 } as never, { id: 'unsent' }), {
+    await t.rejects(validatingClient.run('zod', { path: 7 } as never, { id: 'unsent' }), {
       name: 'InvalidInputError',
       code: 'invalidInput',
       message: /^the input of 'zod' is not valid: path: /,
     });
-    await t.rejects(careful.submit('late', 'no', { id: 'unsent' }), InvalidInputError);
-    await t.rejects(careful.getTask('unsent'), { code: 'taskNotFound' });
-    t.equal(await careful.run('arktype', { size: 2 }), 4);
+    await t.rejects(validatingClient.submit('late', 'no', { id: 'unsent' }), InvalidInputError);
+    await t.rejects(validatingClient.getTask('unsent'), { code: 'taskNotFound' });
+    t.equal(await validatingClient.run('arktype', { size: 2 }), 4);
   });
 
   await t.test(
@@ -140,6 +142,7 @@ t.test('typed handlers, over a real manager', async (t) => {
         cause: { message: 'no such disk', code: 'ENOENT' },
         task: { attempt: 2 },
       });
+
       const lines = (error.stack ?? '').split('\n');
       t.equal(lines[0], 'Error: the file did not open');
       t.match(lines[1], /openTheFile .*jobs\.test/);
@@ -148,6 +151,7 @@ t.test('typed handlers, over a real manager', async (t) => {
           lines.findIndex((line) => line.includes('openTheFile')),
         `the caller's stack follows: ${error.stack}`,
       );
+
       t.match(
         await client
           .run('breaks', { nonRetryable: true }, { maxAttempts: 5, backoff: { delay: 0 } })

@@ -13,9 +13,11 @@ t.test('the times of log lines', async (t) => {
   const cluster = await TestCluster.start(t, { managers: 1, workers: ['w1'] });
   const { client, local } = cluster;
   const directory = temporary(t);
+  /** Shell code that waits until the test opens this gate. */
   const until = (name: string) => `until [ -e ${directory}/${name} ]; do sleep 0.05; done`;
-  const give = (name: string) => writeFileSync(join(directory, name), '');
+  const openGate = (name: string) => writeFileSync(join(directory, name), '');
   const logs = async (...args: string[]) => (await cluster.cli('logs', ...args)).stdout;
+
   /** Waits for a line, and returns a time after it and before all that follows. */
   const timeAfter = async (id: string, text: string): Promise<string> => {
     const time = await waitFor(text, async () => {
@@ -37,19 +39,22 @@ t.test('the times of log lines', async (t) => {
       backoff: { delay: 0 },
       maxAttempts: 2,
     });
+
     const since = await timeAfter('a', 'old');
     const following = cluster.startCli('logs', 'a', '-f', '--since', since);
     t.match(await cluster.cli('logs', 'a', '--since', since), {
       stdout: '',
       stderr: `a has written nothing since ${since} (running)\n`,
     });
-    give('a');
+
+    openGate('a');
     const later = await timeAfter('a', 'again');
-    give('b');
+    openGate('b');
     t.match(await following.done, {
       stdout: 'crash\nagain\nend\n',
       stderr: 'a: attempt 2, on w1\n',
     });
+
     const marked = await logs('a', '--since', since, '--timestamps');
     t.equal(marked.replace(TIME, 'T '), 'T crash\nT again\nT end\n');
     t.ok(marked >= since && marked < later);
@@ -67,8 +72,9 @@ t.test('the times of log lines', async (t) => {
       const { instances } = await client.services.get('web');
       return instances[0];
     });
+
     const since = await timeAfter(id, 'up');
-    give('c');
+    openGate('c');
     const read = () => cluster.cli('services', 'logs', 'web', '--since', since, '-t');
     const lines = await waitFor('the next instance', async () => {
       const { stdout } = await read();
@@ -98,12 +104,14 @@ t.test('the times of log lines', async (t) => {
         console.log('y'.repeat(1e6));
       } };`,
     );
+
     const token = readFileSync(local.tokenFile('worker'), 'utf8').trim();
     const flags = ['--node', 'w2', '--label', 'prints=yes', '--handlers', module];
     const worker = startCli(t, ['worker', ...flags, '--print-task-output', '--json'], {
       managers: local.addresses,
       env: { QUORATE_TOKEN: token },
     });
+
     const constraints = [{ label: 'prints', operator: 'exists' as const }];
     await client.submit({ id: 'p', queue: 'mail', run: sh('echo hello >&2'), constraints });
     const line = await waitFor(
@@ -121,12 +129,14 @@ t.test('the times of log lines', async (t) => {
       message: 'hello',
     });
     t.equal(await client.run('inherit', null), 0, 'a large write of a child that inherits stdout');
+
     worker.process.stdout?.pause();
     for (const id of ['f1', 'f2']) {
       await client.submit({ id, run: { type: 'handler', name: 'flood' } });
       t.match(await client.waitFor(id), { state: 'succeeded', attempt: 1 });
     }
     await waitFor('the warning', () => worker.stderr().includes('lines are dropped'));
+
     worker.process.kill('SIGTERM');
     await waitFor('its end', () => worker.process.exitCode !== null, worker.stderr);
     t.equal(worker.process.exitCode, 0);

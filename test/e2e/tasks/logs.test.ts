@@ -16,7 +16,7 @@ const sh = (script: string, env: Record<string, string> = {}) => ({
 /** A shell function that waits until the test creates a file. */
 const UNTIL = 'until_there() { until [ -e "$DIR/$1" ]; do sleep 0.05; done; }; ';
 
-async function all(pieces: AsyncIterable<LogChunk>): Promise<LogChunk[]> {
+async function collect(pieces: AsyncIterable<LogChunk>): Promise<LogChunk[]> {
   const found: LogChunk[] = [];
   for await (const piece of pieces) found.push(piece);
   return found;
@@ -25,11 +25,12 @@ async function all(pieces: AsyncIterable<LogChunk>): Promise<LogChunk[]> {
 const peakMiB = (pid: number): number =>
   Number(/VmHWM:\s+(\d+)/.exec(readFileSync(`/proc/${pid}/status`, 'utf8'))?.[1]) / 1024;
 
-function signs(t: Test) {
+/** A gate is a file for which a task waits. The task finds the folder through `env`. */
+function createGates(t: Test) {
   const directory = temporary(t);
   return {
     env: { DIR: directory },
-    give: (name: string) => writeFileSync(join(directory, name), ''),
+    openGate: (name: string) => writeFileSync(join(directory, name), ''),
   };
 }
 
@@ -41,7 +42,7 @@ t.test('logs of tasks', async (t) => {
   const { client, local } = cluster;
 
   await t.test('can be followed live across leader changes', async (t) => {
-    const { env, give } = signs(t);
+    const { env, openGate } = createGates(t);
     await client.submit({
       id: 'live',
       run: sh(
@@ -55,13 +56,15 @@ t.test('logs of tasks', async (t) => {
       () => following.stdout() === 'one\n',
       () => `it said ${following.stdout()}${following.stderr()}`,
     );
+
     const { serverId } = await cluster.killLeader();
-    give('two');
+    openGate('two');
     await waitFor(
       'the second line',
       () => following.stdout() === 'one\ntwo\n',
       () => `it said ${following.stdout()}${following.stderr()}`,
     );
+
     const tail = cluster.startCli('logs', '-f', '-n', '1', 'live');
     await waitFor('the last line', () => tail.stdout() === 'two\n', tail.stderr);
     const leaving = cluster.startCli('logs', '-f', 'live');
@@ -73,7 +76,8 @@ t.test('logs of tasks', async (t) => {
       { state: 'running' },
       'a reader that disconnects does not affect the task',
     );
-    give('three');
+
+    openGate('three');
     t.match(await following.done, { code: 0, stdout: 'one\ntwo\n', stderr: 'three\n' });
     t.match(
       await tail.done,
@@ -97,26 +101,28 @@ t.test('logs of tasks', async (t) => {
   });
 
   await t.test('nothing is repeated and nothing left out while managers die', async (t) => {
-    const { env, give } = signs(t);
+    const { env, openGate } = createGates(t);
     const script = 'i=0; until [ -e "$DIR/end" ]; do echo $i; i=$((i+1)); sleep 0.01; done';
     await client.submit({ id: 'counts', run: sh(script, env) });
-    const reading = all(client.logs('counts', { follow: true }));
+    const reading = collect(client.logs('counts', { follow: true }));
+
     for (let round = 0; round < 2; round++)
       await cluster.restart((await cluster.killLeader()).serverId);
-    give('end');
+    openGate('end');
+
     const lines = Buffer.concat((await reading).map(({ bytes }) => bytes))
       .toString()
       .trimEnd()
       .split('\n');
     t.ok(lines.length > 50, `${lines.length} lines`);
     t.same(
-      lines.filter((line, at) => line !== String(at)),
+      lines.filter((line, index) => line !== String(index)),
       [],
     );
   });
 
   await t.test('continue across attempts', async (t) => {
-    const { env, give } = signs(t);
+    const { env, openGate } = createGates(t);
     const script = `${UNTIL}if [ "$QUORATE_ATTEMPT" = 1 ]; then echo first; until_there read; echo no more; exit 1; fi; echo second`;
     await client.submit({
       id: 'retried',
@@ -130,7 +136,8 @@ t.test('logs of tasks', async (t) => {
       () => following.stdout() === 'first\n',
       () => following.stderr(),
     );
-    give('read');
+
+    openGate('read');
     t.match(await following.done, {
       code: 0,
       stdout: 'first\nno more\nsecond\n',
@@ -149,7 +156,7 @@ t.test('logs of tasks', async (t) => {
   });
 
   await t.test('run prints output as it arrives', async (t) => {
-    const { env, give } = signs(t);
+    const { env, openGate } = createGates(t);
     const running = cluster.startCli(
       'run',
       '--env',
@@ -164,12 +171,12 @@ t.test('logs of tasks', async (t) => {
       () => running.stdout() === 'out\n' && running.stderr().includes('err\n'),
       () => running.stderr(),
     );
-    give('end');
+    openGate('end');
     t.match(await running.done, { code: 3, stdout: 'out\nbye\n' });
   });
 
   await t.test('handlers log, too', async (t) => {
-    const { env, give } = signs(t);
+    const { env, openGate } = createGates(t);
     const running = cluster.startCli(
       'run',
       '--quiet',
@@ -179,7 +186,7 @@ t.test('logs of tasks', async (t) => {
       JSON.stringify({ file: join(env.DIR, 'end') }),
     );
     await waitFor('its first line', () => running.stderr() === 'waits\n', running.stderr);
-    give('end');
+    openGate('end');
     t.match(await running.done, { code: 0, stdout: '7\n', stderr: 'waits\ngoes on\n' });
   });
 
@@ -191,14 +198,18 @@ t.test('logs of tasks', async (t) => {
         .map(({ pid }) => pid);
       const before = pids.map(peakMiB);
       const size = 300_000_000;
+
       await client.submit({ id: 'huge', run: sh(`head -c ${size} /dev/zero | tr '\\0' x`) });
       const reading = client.logs('huge', { follow: true });
       const first = (await reading.next()).value as LogChunk;
+
+      // A result keeps the last 64 KiB of the output, and this worker keeps the last 8 MiB.
       t.match(await client.waitFor('huge'), {
         state: 'succeeded',
         result: { outputOffset: size - 65_536, outputTruncated: true },
       });
-      const rest = await all(reading);
+
+      const rest = await collect(reading);
       const pieces = [first, ...rest];
       const [read, skipped] = [
         pieces.reduce((sum, { bytes }) => sum + bytes.length, 0),
@@ -206,7 +217,8 @@ t.test('logs of tasks', async (t) => {
       ];
       t.equal(read + skipped, size, 'each byte was read, or is known to be missing');
       t.ok(read > 7 << 20 && read <= (8 << 20) + 65_536, `the end was there: ${read} bytes`);
-      const grown = pids.map((pid, at) => peakMiB(pid) - (before[at] as number));
+
+      const grown = pids.map((pid, index) => peakMiB(pid) - (before[index] as number));
       t.ok(
         grown.every((more) => more < 120),
         `memory grew by ${grown.map(Math.round).join(', ')} MiB`,
@@ -215,7 +227,7 @@ t.test('logs of tasks', async (t) => {
   );
 
   await t.test('are kept whole on their node, for as long as the task asked', async (t) => {
-    const lines = Array.from({ length: 30_000 }, (_, at) => `line ${at}\n`).join('');
+    const lines = Array.from({ length: 30_000 }, (_, index) => `line ${index}\n`).join('');
     const script = 'i=0; while [ $i -lt 30000 ]; do echo "line $i"; i=$((i+1)); done';
     const run = await cluster.cli(
       'run',
@@ -239,6 +251,7 @@ t.test('logs of tasks', async (t) => {
       logRetention: 3_600_000,
       result: { outputTruncated: true },
     });
+
     await cluster.killWorker('w1');
     const gone = await cluster.cli('logs', 'kept');
     t.ok(
@@ -246,6 +259,7 @@ t.test('logs of tasks', async (t) => {
       'the tail is available without the node',
     );
     t.match(gone.stderr, /kept: \d{3},\d{3} bytes before this are missing/);
+
     await local.startWorker('w1').ready;
     t.equal(
       (await cluster.cli('logs', 'kept')).stdout,
@@ -262,6 +276,7 @@ t.test('logs of tasks', async (t) => {
       () => following.stdout() === 'alive\n',
       () => following.stderr(),
     );
+
     await cluster.killWorker('w1');
     const { code, stdout, stderr } = await following.done;
     t.same([code, stdout], [0, 'alive\n'], 'it ends with the task, which is lost');

@@ -32,7 +32,7 @@ def work(input, context):
 `;
 
 const TASKS = 60;
-const HANGING = 40;
+const HANGING_INDEX = 40;
 /** On a busy machine a handler may not count as quick, and a round then prefetches nothing. */
 const MAX_ROUNDS = 30;
 
@@ -52,20 +52,25 @@ async function open(t: Test, name: string, code: string, flags: readonly string[
     await cluster.close();
   });
   cluster.startWorker('w', ['--handlers', join(folder, name), '--slots', '1', ...flags]);
+
   return async (round: number): Promise<number> => {
     const [journal, until] = [join(folder, `journal-${round}`), join(folder, `go-${round}`)];
     const ids = Array.from({ length: TASKS }, (_, n) => `r${round}-${n}`);
     const readJournal = () =>
       existsSync(journal) ? readFileSync(journal, 'utf8').split('\n').slice(0, -1) : [];
     const getTasks = () => Promise.all(ids.map((id) => client.getTask(id)));
+
     await client.queues.pause('work');
     await Promise.all(
       ids.map((id, n) =>
-        client.submit('work', n === HANGING ? { journal, until } : { journal }, { id }),
+        client.submit('work', n === HANGING_INDEX ? { journal, until } : { journal }, { id }),
       ),
     );
     await client.queues.resume('work');
-    await waitFor('the handler to hang', () => readJournal().includes(ids[HANGING] as string));
+    await waitFor('the handler to hang', () =>
+      readJournal().includes(ids[HANGING_INDEX] as string),
+    );
+
     let onNode: string[] = [];
     await waitFor(
       'every other task to have succeeded, or to be free for other workers',
@@ -78,12 +83,14 @@ async function open(t: Test, name: string, code: string, flags: readonly string[
       },
       () => `on the node: ${onNode}`,
     );
+
     writeFileSync(until, '');
     await Promise.all(ids.map((id) => client.waitFor(id)));
     const tasks = await getTasks();
+
     t.same(readJournal().sort(), ids.toSorted(), 'each task has run once');
     t.ok(tasks.every(({ state, attempt }) => state === 'succeeded' && attempt === 1));
-    return tasks.slice(HANGING + 1).filter(({ attempts }) => attempts.length > 1).length;
+    return tasks.slice(HANGING_INDEX + 1).filter(({ attempts }) => attempts.length > 1).length;
   };
 }
 

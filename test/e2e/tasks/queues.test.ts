@@ -58,6 +58,7 @@ t.test('the command line sets, shows and filters; a full queue rejects', async (
     ),
     /limits +100 per 1.*, burst 10\nper group +concurrency 2; 5 per 1m.*, burst 2\nordered +yes/,
   );
+
   await cli('submit --id a --queue mail --group acme -- true');
   await client.schedule('s', 'other', null, { every: '1s', queue: 'mail', group: 'cron' });
   await waitFor('a skipped run', async () => (await client.schedules.get('s')).skipped > 0);
@@ -72,9 +73,11 @@ t.test('the command line sets, shows and filters; a full queue rejects', async (
   });
   t.match(await client.queues.get('mail'), { pendingReasons: { noSuchNode: 2 }, groups: 2 });
   t.equal(await cli('tasks --queue mail --pending-reason paused --json'), '');
+
   const typo = await cluster.cli('queues', 'pause', 'maill');
   t.match(typo.stderr, /^warning: the queue maill has no tasks.* Did you mean mail\?/m);
   await cli('queues resume maill');
+
   t.notOk((await cluster.cli('queues', 'pause', 'mail')).stderr.includes('has no tasks'));
   t.match(await cli('queues'), /^mail +paused +0 +2 +0 +0 .* paused( by .*)?$/m);
   t.match(await cli('tasks --queue mail --pending-reason paused'), /^a +/m);
@@ -82,6 +85,7 @@ t.test('the command line sets, shows and filters; a full queue rejects', async (
     await cli('queues mail'),
     /^held back by +paused.*\nthroughput +[\d.]+ a minute in the last /m,
   );
+
   t.match(await client.queues.reset('mail'), { paused: true, settings: { maxPending: null } });
   await client.cancel((await client.submit('mail', null)).id);
   t.match(
@@ -97,7 +101,10 @@ t.test('lists have pages, and metrics have bounded labels', async (t) => {
       delay: '7d',
     })),
   );
+
+  // The 121st queue is `mail`, from the tests above. Only 100 queues get a label of their own.
   t.equal((await client.queues.list()).length, 121);
+
   const text = await waitFor("the leader's metrics", async () => {
     const pages = await Promise.all(
       local.addresses.map(async (address) => (await cluster.fetch(`${address}/metrics`)).text()),
@@ -120,6 +127,7 @@ t.test('limits and order hold across two workers and a failover', async (t) => {
     started.push(n);
     await gate;
   };
+
   for (const nodeId of ['w1', 'w2']) {
     const worker = new Worker({
       nodeId,
@@ -131,6 +139,7 @@ t.test('limits and order hold across two workers and a failover', async (t) => {
     t.teardown(() => worker.close());
     await worker.start();
   }
+
   await client.queues.upsert('work', { concurrency: 2, ordered: true });
   const inputs = Array.from({ length: 30 }, (_, n) => n);
   await client.submitMany(
@@ -141,12 +150,15 @@ t.test('limits and order hold across two workers and a failover', async (t) => {
     })),
   );
   await waitFor('two starts', () => started.length >= 2);
+
   await cluster.killLeader();
   t.match(await client.queues.get('work'), { pendingReasons: { limit: 28 } });
+
   await client.queues.update('work', { concurrency: 9 });
   await waitFor('the third group', () => started.includes(2));
   t.match((await client.explain('s3')).summary, /\bs0\b/, 'explain names the task ahead');
   t.equal(new Set(started).size, 3);
+
   open();
   await waitFor('all tasks', async () => (await client.queues.get('work')).counts.succeeded === 30);
   const byGroup = (list: number[]) => [...new Set(list)].sort((a, b) => (a % 3) - (b % 3));

@@ -16,6 +16,7 @@ t.test('GPUs and secrets of a worker', { timeout: 0 }, async (t) => {
   const secrets = join(folder, 'secrets');
   mkdirSync(secrets, { mode: 0o700 });
   writeFileSync(join(secrets, 'TOKEN'), 'hunter2\n', { mode: 0o600 });
+
   // The pid keeps the ids distinct from those of a concurrent run of this test.
   const [a, b] = [`GPU-a-${process.pid}`, `GPU-b-${process.pid}`];
   // A fake nvidia-smi that reports three GPUs, of which the worker may use two.
@@ -30,6 +31,7 @@ t.test('GPUs and secrets of a worker', { timeout: 0 }, async (t) => {
     PATH: `${folder}:${process.env['PATH']}`,
     QUORATE_DATA_DIR: join(folder, 'state'),
   };
+
   const startWorker = async (node = 'n') => {
     const worker = startCli(t, ['worker', '--node', node, '--secrets', secrets], { managers, env });
     await waitFor(
@@ -47,6 +49,7 @@ t.test('GPUs and secrets of a worker', { timeout: 0 }, async (t) => {
     usedDevices: {},
     secrets: ['TOKEN'],
   });
+
   const other = await startWorker('other');
   t.match(
     await client.nodes.get('other'),
@@ -55,6 +58,7 @@ t.test('GPUs and secrets of a worker', { timeout: 0 }, async (t) => {
   );
   other.process.kill('SIGTERM');
   await other.done;
+
   const reported = await run(
     '--device',
     'gpu=1',
@@ -72,14 +76,15 @@ t.test('GPUs and secrets of a worker', { timeout: 0 }, async (t) => {
   });
 
   // A missing secret is reported at once, and the task waits.
-  const wanting = startCli(t, ['run', '--secret', 'OTHER', '--', 'true'], { managers });
+  const needsSecret = startCli(t, ['run', '--secret', 'OTHER', '--', 'true'], { managers });
   await waitFor(
     'to be told what is missing',
-    () => /pending: no worker has the secret OTHER/.test(wanting.stderr()),
-    wanting.stderr,
+    () => /pending: no worker has the secret OTHER/.test(needsSecret.stderr()),
+    needsSecret.stderr,
   );
   writeFileSync(join(secrets, 'OTHER'), 'x', { mode: 0o600 });
-  t.match(await wanting.done, { code: 0 }, 'a worker learns of new secrets by itself');
+  t.match(await needsSecret.done, { code: 0 }, 'a worker learns of new secrets by itself');
+
   const greedy = startCli(t, ['run', '--device', 'gpu=3', '--', 'true'], { managers });
   await waitFor(
     'to be told what is missing',
@@ -88,6 +93,7 @@ t.test('GPUs and secrets of a worker', { timeout: 0 }, async (t) => {
   );
   greedy.process.kill('SIGINT');
   await greedy.done;
+
   t.match(await run('--device', 'gpu=0', '--', 'true'), {
     code: 2,
     stderr: /^error \[usage\]: --device gpu=0: give a number/,
@@ -105,6 +111,7 @@ t.test('GPUs and secrets of a worker', { timeout: 0 }, async (t) => {
   if ((await client.nodes.get('n')).limits)
     t.match(big, { code: 137, stderr: /failed \(outOfMemory: it took more than the 32 MiB/ });
   else t.pass('memory limits', { skip: 'this machine gives a worker no control groups' });
+
   t.match(await cli(t, ['worker', '--secrets', join(folder, 'nowhere')], { managers }), {
     code: 2,
     stderr: /^error \[invalidConfig\]: --secrets .*: not a directory/,
@@ -127,6 +134,7 @@ t.test('GPUs and secrets of a worker', { timeout: 0 }, async (t) => {
       .split('\n')
       .filter((line) => line !== '');
   await waitFor('the program to run', () => lines().length === 1);
+
   first.process.kill('SIGKILL');
   await first.done;
   const second = await startWorker();
@@ -136,6 +144,7 @@ t.test('GPUs and secrets of a worker', { timeout: 0 }, async (t) => {
     ['alone', 'alone'],
     'the devices were not given away before the first program had ended',
   );
+
   await client.cancel(id);
   await client.waitFor(id);
   second.process.kill('SIGTERM');
@@ -148,9 +157,9 @@ t.test('GPUs and secrets of a worker', { timeout: 0 }, async (t) => {
   const files = readdirSync(manager?.directory ?? '', {
     recursive: true,
     withFileTypes: true,
-  }).filter((each) => each.isFile());
-  const holding = (text: string) =>
-    files.filter((each) => readFileSync(join(each.parentPath, each.name)).includes(text)).length;
-  t.ok(holding('TOKEN') > 0, 'its name is on the disk of a manager');
-  t.equal(holding('hunter2'), 0, 'its value is not');
+  }).filter((file) => file.isFile());
+  const countFilesWith = (text: string) =>
+    files.filter((file) => readFileSync(join(file.parentPath, file.name)).includes(text)).length;
+  t.ok(countFilesWith('TOKEN') > 0, 'its name is on the disk of a manager');
+  t.equal(countFilesWith('hunter2'), 0, 'its value is not');
 });

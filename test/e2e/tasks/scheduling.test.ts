@@ -1,4 +1,7 @@
-/** Reservations and parking at a real manager. */
+/**
+ * Scheduling at a real manager. A node is reserved for a large urgent task, so that small tasks
+ * cannot starve it. Tasks that fit nowhere are parked, so that they do not hold up other tasks.
+ */
 
 import { Worker } from '../../../src/worker/index.js';
 import t from '../../exact-tap.js';
@@ -24,12 +27,14 @@ t.test('a large urgent task starts next, beside a parked backlog', { timeout: 0 
       note: async (_, { taskId }) => started.push(taskId),
     },
   });
+
   const task = (name: string, id: string) => ({ id, run: { type: 'handler', name } as const });
   const finish = async (id: string): Promise<void> => {
     await waitFor(`${id} to run`, () => gates.has(id));
     gates.get(id)?.(null);
     await client.waitFor(id);
   };
+
   await worker.start();
   try {
     await client.submitMany([...'abcd'].map((id) => task('hold', id)));
@@ -38,16 +43,20 @@ t.test('a large urgent task starts next, beside a parked backlog', { timeout: 0 
     await client.submitMany(
       Array.from({ length: 160 }, (_, i) => ({ ...task('note', `s${i}`), priority: -1000 })),
     );
+
+    // Three slots become free, but they are kept for the large task.
     for (const id of 'abc') await finish(id);
     t.match(await client.getTask('s0'), { state: 'pending', pendingReason: 'capacity' });
     const { stdout } = await cli(t, ['explain', 'large'], { managers });
     t.match(stdout, /pending \(capacity\).*number 1 .*160 more pending.*n is reserved for it/s);
     t.notMatch(stdout, containing('--priority'));
+
     await finish('d');
     await waitFor('all tasks to start', () => started.length === 161);
     t.equal(started[0], 'large');
 
-    // More different requests than one pass reads.
+    // These tasks wait for one GPU, with more different requests than the scheduler reads in a
+    // pass.
     await client.submitMany(
       Array.from({ length: 2500 }, (_, i) => ({
         ...task('hold', `gpu${i}`),
@@ -57,6 +66,7 @@ t.test('a large urgent task starts next, beside a parked backlog', { timeout: 0 
     );
     await client.submit(task('note', 'mail'));
     t.match(await client.waitFor('mail'), { state: 'succeeded', pendingReason: null });
+
     await finish('gpu0');
     await waitFor('the oldest parked task to start', () => gates.has('gpu1'));
     t.match(await client.explain('gpu9'), { position: 8, recentWaits: { count: 6 } });

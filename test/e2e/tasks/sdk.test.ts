@@ -1,3 +1,4 @@
+/** The SDK against a real cluster: the shared contract tests, trace context, and signals. */
 import { spawn } from 'node:child_process';
 import { once } from 'node:events';
 import { text } from 'node:stream/consumers';
@@ -69,6 +70,7 @@ t.test(
       });
       process.kill(process.pid, 'SIGHUP');
     });`;
+
     const child = spawn(process.execPath, ['-e', program], {
       cwd: packageRoot(),
       stdio: ['ignore', 'pipe', 'inherit'],

@@ -13,6 +13,7 @@ async function run(code: string, { closesStdout = false } = {}): Promise<string>
   const command = ['exec "$@" 2>&1', 'sh', process.execPath, '--input-type=module', '-e', program];
   // The program gets a process group of its own, to which it can send signals.
   const child = spawn('/bin/sh', ['-c', ...command], { detached: true });
+
   let output = '';
   child.stdout.setEncoding('utf8').on('data', (text: string) => (output += text));
   if (closesStdout) child.stdout.destroy();

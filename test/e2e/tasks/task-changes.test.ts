@@ -1,3 +1,4 @@
+/** The commands that change existing tasks, on a real cluster. */
 import t from '../../exact-tap.js';
 import { containing } from '../../pattern.js';
 import { startCli, TestCluster, waitFor } from '../cluster.js';
@@ -14,6 +15,8 @@ t.test('the CLI joins, updates and deletes tasks, and limits tokens', async (t) 
       delay: '1h',
       unique: { key: 'k', onConflict: 'coalesce' },
     });
+
+  /** Starts a `quorate run` that follows the existing task with the same unique key. */
   const join = async () => {
     const args = ['run', '--unique', 'k', '--on-conflict', 'ignore', '--', 'false'];
     const call = startCli(t, args, { managers: cluster.local.addresses });
@@ -24,12 +27,14 @@ t.test('the CLI joins, updates and deletes tasks, and limits tokens', async (t) 
     );
     return call;
   };
+
   await submit('old');
   const [leaving, staying] = await Promise.all([join(), join()]);
   leaving.process.kill('SIGINT');
   t.match(await leaving.done, { stderr: /left before task old was finished/ });
   t.equal((await client.getTask('old')).state, 'pending');
 
+  // The new task replaces the old one, and the remaining caller follows it.
   await submit('new');
   t.match(await cluster.cli('update', 'new'), { code: 2, stderr: /nothing to change/ });
   t.match(await cluster.cli('update', 'new', '--now', '--priority', '-5', '--json'), {

@@ -38,6 +38,7 @@ t.test('the command line, programs and threads, with TLS', async (t) => {
   const cli = (line: string, ...more: string[]) => cluster.cli(...line.split(' '), ...more);
   const file = join(temporary(t), 'pipeline.yaml');
   writeFileSync(file, PIPELINE);
+
   const run = await cli(`run --id p --file ${file}`);
   t.match(run, {
     code: 0,
@@ -46,6 +47,7 @@ t.test('the command line, programs and threads, with TLS', async (t) => {
   const output = ['split | 9007199254740993', ...[1, 2, 3].map((n) => `frames:${n} | ${n} 1`)];
   const [first, ...frames] = run.stdout.trimEnd().split('\n');
   t.strictSame([first, ...frames.sort()], output);
+
   for (const flags of ['', ' -f', ' -n 1', ' --all'])
     t.match(await cli(`logs p${flags}`), { code: 0, stdout: `${output.join('\n')}\n`, stderr: '' });
   t.match(JSON.parse((await cli('logs p:frames --json')).stdout.split('\n')[1] as string), {
@@ -54,6 +56,7 @@ t.test('the command line, programs and threads, with TLS', async (t) => {
     stream: 'stdout',
     text: '2 1\n',
   });
+
   const twice = 'printf "try $QUORATE_ATTEMPT"; echo oh >&2; [ $QUORATE_ATTEMPT = 2 ]';
   t.match(await cli('run -q --id r --array 7-7 --max-attempts 2 -- sh -c', twice), {
     code: 0,
@@ -61,6 +64,7 @@ t.test('the command line, programs and threads, with TLS', async (t) => {
     stderr: '7 | oh\n7: attempt 2, on w1\n7 | oh\n',
   });
   t.match(await cli('logs r'), { stdout: '7 | try 2\n' });
+
   t.strictSame((await cluster.client.getTask('p:merge')).result?.value, [
     '1 1\n',
     '2 1\n',
@@ -86,6 +90,7 @@ t.test('the command line, programs and threads, with TLS', async (t) => {
   });
   t.match((await cli('workflows a --state failed')).stdout, /\nID .*\na:2 +failed .*\n$/);
   t.match((await cli('workflows p --graph')).stdout, /^p:frames +array +3 succeeded /m);
+
   t.match(await cli('run --id b --depends-on a -- true'), {
     code: 1,
     stderr: /a has failed because of task a:2/,
@@ -99,12 +104,14 @@ t.test('the command line, programs and threads, with TLS', async (t) => {
     [{ id: 'a:1', output: '1\n' }, { state: 'failed', exitCode: 1 }, { id: 'a:3' }],
   );
   t.match((await cli('retry a:2')).stderr, /or --dependents: b\n/);
+
   t.match(await cli('run --depends-on nothing -- true'), {
     code: 4,
     stderr: containing('dependencyNotFound'),
   });
   t.match(await cli('submit --array 5 -- true'), { code: 2, stderr: containing('FROM-TO') });
   t.match((await cli('workflows')).stdout, /^p +succeeded +5\/5 /m);
+
   t.match(
     (await cli(`schedules add s --every 1h --file ${file}`)).stdout,
     containing('a workflow of 5 tasks'),
@@ -150,16 +157,20 @@ t.test('parameters, a matrix, a list and a value, from the command line', async 
       `copy:1 | copy app-${tag} {"to":"$(id)"} of 2\n`,
     ].join('\n');
   const note = ['--param', 'NOTE=$(id); "'];
+
   t.match(await cli(`run --file ${file}`, ...note), { code: 0, stdout: output('1.10') });
+
   await cli(`schedules add s --every 1d --file ${file} --param TAG=2`, ...note);
   const { taskId } = await cluster.client.schedules.run('s');
   t.match(await cli(`logs -f ${taskId}`), { code: 0, stdout: output('2') });
+
   for (const [flags, error] of [
     [[], ':2: parameters.NOTE: it has no value'],
     [['--param', 'TAGS=1'], ':2: parameters: --param TAGS is not among them; did you mean TAG?'],
     [[...note, '--param', 'TAG=1;id'], ':5: tasks[0].run[2]: TAG is "1;id", which a shell could'],
   ] as const)
     t.match(await cli(`run --file ${file}`, ...flags), { code: 2, stderr: containing(error) });
+
   t.match(await cli('run --max-parallel 1 --matrix A=x,y --matrix B=z -- printenv A'), {
     stdout: '0 (x, z) | x\n1 (y, z) | y\n',
   });
@@ -181,6 +192,7 @@ t.test('failures, skips, keys and retries, from the command line', async (t) => 
   const file = join(temporary(t), 'ci.yaml');
   writeFileSync(file, CI);
   const cli = (line: string, ...more: string[]) => cluster.cli(...line.split(' '), ...more);
+
   const old = await cli(`submit --id old --max-attempts 1 --file ${file} --param SECONDS=600`);
   t.match(old, { code: 0, stderr: '' });
   await waitFor(
@@ -195,10 +207,12 @@ t.test('failures, skips, keys and retries, from the command line', async (t) => 
   t.match(await cli('workflows old'), {
     stdout: /unique key +ci-main\n.*old:cleanup +succeeded/s,
   });
+
   t.match(await cli('run --array 1-9 --max-parallel 1 --fail-fast -- false'), {
     code: 1,
     stderr: /1 failed, 8 cancelled\n/,
   });
+
   const shared = join(temporary(t), 'shared.yaml');
   writeFileSync(
     shared,
@@ -206,6 +220,7 @@ t.test('failures, skips, keys and retries, from the command line', async (t) => 
   );
   t.match(await cli(`run --id first --file ${shared}`), { code: 1 });
   t.match(await cli(`run --file ${shared}`), { code: 1, stderr: /:a failed as first:a did/ });
+
   await cli('submit --id a --label case=hint --delay 1h -- true');
   await cli('submit --id b --label case=hint --depends-on a=succeededOrSkipped -- true');
   await cli('cancel a');
@@ -221,11 +236,12 @@ t.test('the examples that translate pipelines of other systems', async (t) => {
   const run = async (name: string, ...parameters: string[]) => {
     const id = `p${++runs}`;
     const file = join(packageRoot(), `examples/pipelines/${name}.yaml`);
-    const flags = parameters.flatMap((each) => ['--param', each]);
+    const flags = parameters.flatMap((parameter) => ['--param', parameter]);
     const { code, stdout } = await cluster.cli('run', '--id', id, '--file', file, ...flags);
     const { skipped } = (await cluster.client.workflows.get(id)).counts;
     return { code, skipped, lines: stdout.trimEnd().split('\n').sort() };
   };
+
   // Programs may run as another user.
   const shared = temporary(t);
   chmodSync(shared, 0o777);
@@ -239,6 +255,7 @@ t.test('the examples that translate pipelines of other systems', async (t) => {
     ],
   });
   t.strictSame(readdirSync(shared), []);
+
   t.strictSame(await run('checks', 'MERGE_REQUEST=12'), {
     code: 0,
     skipped: 1,
@@ -246,10 +263,13 @@ t.test('the examples that translate pipelines of other systems', async (t) => {
       'index | no index',
       'lint | linted',
       'release-notes | notes of 12',
-      ...['code', 'dependencies', 'secrets'].map((it, n) => `scan:${n} (${it}) | scanned ${it}`),
+      ...['code', 'dependencies', 'secrets'].map(
+        (target, n) => `scan:${n} (${target}) | scanned ${target}`,
+      ),
       ...['1.13', '1.14', '1.15'].map((go, n) => `test:${n} (${go}) | tested with ${go}`),
     ],
   });
+
   t.strictSame(await run('notify'), {
     code: 1,
     skipped: 0,
@@ -272,8 +292,10 @@ t.test('an array of 100,000 and a chain of 10,000 cause no election', async (t) 
   const cluster = await TestCluster.start(t, { workers: [], managerArgs });
   const { client } = cluster;
   const { term } = await client.cluster.getLeader();
+
   await client.submit('frame', null, { id: 'array', array: { from: 1, to: 100_000 } });
   await client.submit('encode', null, { id: 'after', dependsOn: ['array'] });
+
   const flow = client.workflow('chain');
   let last = flow.add('work', null);
   for (let count = 1; count < 10_000; count++) last = flow.add('work', null, { dependsOn: [last] });
@@ -282,11 +304,14 @@ t.test('an array of 100,000 and a chain of 10,000 cause no election', async (t) 
     (await client.explain(last.id)).summary,
     /held up by task chain:work-1, through 9998 more/,
   );
+
   await client.cancel('chain:work-1');
   t.match(await flow.wait(), { counts: { cancelled: 10_000 }, causedBy: 'chain:work-1' });
+
   await client.cancel('array');
   await until(client, 'array', ({ counts }) => counts.cancelled > 50_000);
   t.equal((await client.cluster.getLeader()).term, term);
+
   await cluster.killLeader();
   t.match(
     await client.waitFor('after'),
@@ -306,6 +331,7 @@ t.test(
       workerArgs: ['--handlers', join(example, 'handlers.mjs'), '--slots', '1'],
     });
     const { client } = cluster;
+
     const done = promisify(execFile)(
       process.execPath,
       [join(example, 'main.mjs'), packageRoot(), temporary(t)],
@@ -318,6 +344,7 @@ t.test(
         if (view.counts.succeeded >= 3) return view.id;
       return null;
     });
+
     await cluster.killWorker('w1');
     t.match((await done).stdout, /all-\d+\.gz holds \d\d+ packages, sha256 [0-9a-f]{64}\n$/);
     const tasks = await client.listTasks({ handler: 'compress', limit: 1000 });

@@ -70,7 +70,7 @@ export async function salvageState(remains: Remains): Promise<SalvagedState> {
 
   const lastIndex = Math.max(remains.lastIndex, appliedIndex);
   const { entries, gaps } = readEntries(remains, appliedIndex, lastIndex);
-  if (records.get(META_KEY) === undefined && hasLostFirstRaise(entries, gaps[0]?.[0]))
+  if (records.get(META_KEY) === undefined && hasLostFirstRaise(entries, gaps[0]?.from))
     records.set(META_KEY, encodeDefaultMeta());
 
   const { state, changes, failure } = await replayLog(

@@ -68,7 +68,7 @@ t.test('a task that may have been committed is never reported as overloaded', as
   const results = ['a', 'b'].map((id) => toRejectedResult(id, error));
   cluster.intercept = ({ name }) => {
     if (name !== 'submitTasks') return null;
-    return cluster.count('submitTasks') === 1 ? 'lose' : { kind: 'ok', response: { results } };
+    return cluster.count('submitTasks') === 1 ? 'lose' : { kind: 'ok', response: { results } as never };
   };
 
   await clock.advance(30_000);

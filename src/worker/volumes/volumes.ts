@@ -71,12 +71,6 @@ interface SharingWorker {
   listUsed(): string[];
 }
 
-/**
- * When a scan makes the worker register although nothing has changed. The leader answers with the
- * outstanding changes, so `atNextScan` retries a failed change without a busy loop.
- */
-type Retry = 'never' | 'atNextScan' | 'now';
-
 export class Volumes {
   /** What the next registration will declare. Null if this worker keeps no volumes. */
   declared: readonly DeclaredVolume[] | null = null;
@@ -99,6 +93,11 @@ export class Volumes {
   #share: VolumeShare = { isOwner: true, keeps: new Map(), deleted: [] };
   #lockingQueue: Promise<unknown> = Promise.resolve();
   #scanTimer: Timer | null = null;
+  /**
+   * After a failed change, the next periodic scan makes the worker register. The leader answers with
+   * the outstanding changes, so the change is tried again without a busy loop.
+   */
+  #hasFailedChange = false;
   /** The function that opens a deferred directory. Null unless the directory is deferred. */
   #openDeferred: (() => Promise<void>) | null = null;
   #opening: Promise<void> | null = null;
@@ -318,7 +317,8 @@ export class Volumes {
       ...create.map((volume) => this.#tryChange(store, 'create', volume)),
       ...install.map((volume) => this.#tryInstall(store, volume)),
     ];
-    this.#scan(results.includes('failed') ? 'atNextScan' : 'never');
+    if (results.includes('failed')) this.#hasFailedChange = true;
+    this.#scan();
   }
 
   #deleteCopy(store: VolumeStore, copy: VolumeRef): void {
@@ -444,11 +444,10 @@ export class Volumes {
   }
 
   /** Reads the directory, makes the worker register if necessary, and schedules the next scan. */
-  #scan(retry: Retry = 'never'): void {
+  #scan({ isPeriodic } = { isPeriodic: false }): void {
     const { clock, logger, onChange } = this.#options;
     const serialize = (): string => JSON.stringify([this.declared, this.setAsideCopies]);
     const before = serialize();
-    const isRetryPending = retry === 'atNextScan';
 
     this.removals.review();
     try {
@@ -458,23 +457,25 @@ export class Volumes {
         this.setAsideCopies = this.#share.isOwner ? this.#store.copies.list() : [];
       if (namesToLock.length > 0)
         void this.#lockVolumes(namesToLock).then((hasTaken) => {
-          if (hasTaken) this.#scanIfOpen(isRetryPending ? 'atNextScan' : 'never');
+          if (hasTaken) this.#scanIfOpen();
         });
     } catch (error) {
       logger.log('warn', `the volumes cannot be listed: ${(error as Error).message}`);
     }
 
     this.#scanTimer?.cancel();
-    this.#scanTimer = clock.after(SCAN_MS, () => this.#scan(isRetryPending ? 'now' : 'never'));
+    this.#scanTimer = clock.after(SCAN_MS, () => this.#scan({ isPeriodic: true }));
 
-    if (retry === 'now' || serialize() !== before) {
+    const mustRetry = isPeriodic && this.#hasFailedChange;
+    if (mustRetry) this.#hasFailedChange = false;
+    if (mustRetry || serialize() !== before) {
       this.generations.forget();
       onChange();
     }
   }
 
-  #scanIfOpen(retry: Retry = 'never'): void {
-    if (this.#store !== null) this.#scan(retry);
+  #scanIfOpen(): void {
+    if (this.#store !== null) this.#scan();
   }
 
   /**

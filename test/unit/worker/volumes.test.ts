@@ -168,3 +168,21 @@ t.test('a copy has the generation of its original only when it is complete', asy
   for (const root of [from, to]) rmSync(at(root, '7'));
   t.same([await scan(source), await scan()], [4, 4], 'changes by hand stop nothing');
 });
+
+t.test('a failed change is asked for again, even after another scan in between', async (t) => {
+  const clock = new ManualClock();
+  const onChange = t.captureFn(() => {});
+  const volumes = new Volumes({ execUser: null, clock, logger: silentLogger, onChange });
+  await volumes.open(folder(t), true);
+  t.teardown(() => volumes.close());
+  volumes.change({ create: [DB], delete: [] });
+
+  // A volume cannot be set aside while it has a writer.
+  volumes.generations.open(DB, 1);
+  volumes.change({ create: [], delete: [], setAside: [DB] });
+  volumes.change({ create: [], delete: [] });
+  const registrations = onChange.calls.length;
+  await clock.advance(60_000);
+
+  t.equal(onChange.calls.length - registrations, 1);
+});

@@ -1,3 +1,8 @@
+/**
+ * `VirtualCluster`, which runs managers on virtual time, and its simulated network. A test plays
+ * the clients and the workers by calling API handlers. Time passes only inside `wait`, `until` and
+ * `elapse`, so a typical step is `await sim.wait(sim.submit(sim.leader))`.
+ */
 import { decodeMessage, encodeMessage } from '../../../raft/codec.js';
 import { type ServerId, serverId, type Term } from '../../../raft/ids.js';
 import type { Message } from '../../../raft/message.js';
@@ -49,6 +54,7 @@ export interface VirtualManager {
   /** The manager's requests to workers. */
   questions: WorkerRequests;
   up: boolean;
+  /** The error with which the replica has stopped, if any. */
   fatal: Error | null;
   /** The free space on a disk of 100 GB. */
   freeBytes: number;
@@ -60,6 +66,7 @@ export interface VirtualClusterOptions {
   readonly limits?: Partial<Limits>;
   readonly disabledControllers?: ManagerConfig['disabledControllers'];
   readonly raft?: Partial<RaftOptions>;
+  /** Returns how long the next write to a manager's disk takes. The default is 1 ms. */
   readonly writeMs?: (id: number) => number;
   /** Returns the histogram for the writes of a manager that starts. */
   readonly timeWrites?: (id: number) => Histogram;
@@ -78,9 +85,8 @@ export interface VirtualClusterOptions {
    */
   readonly trace?: (id: number, step: Step) => void;
 }
-type Step = 'append' | 'acknowledge' | 'flush' | 'write';
 
-type Unary = JsonRoute;
+type Step = 'append' | 'acknowledge' | 'flush' | 'write';
 
 /**
  * Managers without HTTP, on virtual time. The loop, Raft core, state machine and storage engine are
@@ -133,8 +139,10 @@ export class VirtualCluster {
       ...configOf(this.#founded, id, { clusterId: 'virtual', timing, limits }),
       disabledControllers,
     };
+
     const process = this.#newProcess(id);
     const random = this.random.fork(`disk ${id}`);
+    // The disk outlives a crash, so its clock follows the manager's current process.
     const clock = {
       nowMs: () => manager.process.clock.nowMs(),
       wallMs: () => manager.process.clock.wallMs(),
@@ -142,16 +150,19 @@ export class VirtualCluster {
       soon: (call: () => void) => manager.process.clock.soon(call),
     };
     const disk = new SimDisk({ clock, random, writeMs: () => this.#options.writeMs?.(id) ?? 1 });
+
     const divergenceStore: DivergenceStore = {
       divergence: null,
       saveDivergence: (divergence) => void Object.assign(divergenceStore, { divergence }),
     };
+
     const manager: VirtualManager = {
       id,
       config,
       disk,
       divergenceStore,
       process,
+      // `boot` sets these three fields.
       replica: null as never,
       handlers: null as never,
       questions: null as never,
@@ -165,14 +176,17 @@ export class VirtualCluster {
   #newProcess(id: number): Process {
     return this.scheduler.newProcess(`m${id}`, {
       clockRate: this.#options.clockRates?.[id] ?? 1,
+      // Each monotonic clock has its own origin, as on real machines.
       clockStartMs: id * 1_000_003,
       wallStartMs: this.#options.wallStartMs ?? 1_700_000_000_000,
     });
   }
 
+  /** Starts a manager from what is on its disk, for the first time or after a crash. */
   async boot(manager: VirtualManager): Promise<void> {
     if (!manager.process.alive) manager.process = this.#newProcess(manager.id);
     const { process } = manager;
+
     const random = this.random.fork(`m${manager.id}`);
     const storage = await manager.disk.open({
       clusterId: 'virtual',
@@ -181,12 +195,14 @@ export class VirtualCluster {
       maxTailBytes: 1 << 20,
       randomIncarnation: () => `m${manager.id}`,
     });
+
     const trace = (what: Step): void => this.#options.trace?.(manager.id, what);
     const write = storage.write.bind(storage);
     storage.write = (batch) => {
       trace('write');
       return write(batch);
     };
+
     const transport = new Link(this.network, process, `m${manager.id}`, trace);
     const logger: Logger = {
       log: (level, message, fields) => {
@@ -194,10 +210,12 @@ export class VirtualCluster {
       },
       child: () => logger,
     };
+
     const directory = directoryOf(this.#founded);
     // There is no handshake here, so record the versions directly.
     for (const { config } of this.managers)
       directory.versions.record(config.serverId, getNewestVersion(directory.versions.own));
+
     manager.fatal = null;
     const writeSeconds = this.#options.timeWrites?.(manager.id);
     manager.replica = new Replica({
@@ -216,6 +234,7 @@ export class VirtualCluster {
       },
     });
     await manager.replica.start();
+
     manager.questions = new WorkerRequests(process.clock);
     const send = this.#options.send?.(manager.id);
     const notifier =
@@ -230,6 +249,7 @@ export class VirtualCluster {
         clock: process.clock,
         logger,
       });
+
     manager.handlers = createHandlers({
       ...(notifier && { notifier }),
       replica: manager.replica,
@@ -300,6 +320,7 @@ export class VirtualCluster {
         settled = true;
       },
     );
+
     const deadline = this.scheduler.nowMs + withinMs;
     await this.scheduler.run(() => settled || this.scheduler.nowMs >= deadline);
     if (!settled) throw new Error(`a promise has not settled within ${withinMs} ms`);
@@ -317,7 +338,8 @@ export class VirtualCluster {
     }
   }
 
-  call<Name extends Unary>(
+  /** Calls an API handler directly, without HTTP and without validation of the input. */
+  call<Name extends JsonRoute>(
     manager: VirtualManager,
     name: Name,
     input: { params?: unknown; query?: unknown; body?: unknown },
@@ -333,7 +355,8 @@ export class VirtualCluster {
       signal: new AbortController().signal,
       ...context,
     });
-    // As for a caller of plain JSON. This runs before the caller's own reaction.
+
+    // Decode payloads in place, as for a caller of plain JSON, before the test sees the response.
     void response.then(decodeToJson, () => {});
     return response;
   }
@@ -361,12 +384,16 @@ export class VirtualCluster {
         held: more.held ?? [],
       },
     });
-    const leading = this.managers.find((each) => each.up && each.replica.leadership !== null);
+
+    const leading = this.managers.find(
+      (candidate) => candidate.up && candidate.replica.leadership !== null,
+    );
     if (more.reads !== false && leading !== undefined)
       void drain(leading.replica.leadership?.watch(nodeId(id), session(response.session)));
     return response;
   }
 
+  /** Sends a worker's report about its attempts. Without items, the report is a heartbeat. */
   report(
     manager: VirtualManager,
     id: string,
@@ -376,6 +403,7 @@ export class VirtualCluster {
     return this.call(manager, 'reportNode', { params: { id }, body: { session, items } });
   }
 
+  /** Opens the stream of a node's assignments. */
   async watch(manager: VirtualManager, id: string, session: number): Promise<Reader> {
     const abort = new AbortController();
     const lines = await this.wait(
@@ -387,6 +415,7 @@ export class VirtualCluster {
     return new Reader(lines, abort);
   }
 
+  /** Checks the invariants of the state on every running manager. */
   checkAll(): void {
     for (const manager of this.managers) if (manager.up) checkInvariants(manager.replica.state);
   }
@@ -400,10 +429,12 @@ export class VirtualCluster {
         await new Promise<void>((resolve) => {
           this.scheduler.at(0.5, null, 'call', resolve);
         });
+
         if (target === undefined || !target.up)
           return { kind: 'unreachable', sent: false, reason: 'connection refused' };
+
         try {
-          const handler = target.handlers[route as Unary] as (
+          const handler = target.handlers[route as JsonRoute] as (
             input: RequestInput<RouteName>,
             context: CallContext,
           ) => Promise<never>;
@@ -499,8 +530,16 @@ class Link implements PeerTransport {
   silentMs(): number {
     return 0;
   }
+
   connectedMs(): number {
     return 0;
+  }
+
+  /** Returns the transport of another manager, or null if that manager is down or cut off. */
+  #findReachable(to: ServerId): Link | null {
+    const target = this.#network.links.get(`m${to}`);
+    if (target === undefined || !target.#process.alive) return null;
+    return this.#network.isCut(this.#name, `m${to}`) ? null : target;
   }
 
   send(message: Message): void {
@@ -508,12 +547,13 @@ class Link implements PeerTransport {
     this.#network.stats.messages += 1;
     if (message.type === 'appendRequest' && message.entries.length > 0) this.#trace('append');
     if (message.type === 'appendResponse') this.#trace('acknowledge');
-    const to = `m${message.to}`;
-    const target = this.#network.links.get(to);
-    if (this.#network.isCut(this.#name, to) || target === undefined || !target.#process.alive) {
+
+    const target = this.#findReachable(message.to);
+    if (target === null) {
       this.#network.stats.cut += 1;
       return;
     }
+
     const bytes = Buffer.concat(encodeMessage(message));
     target.#process.at(LATENCY_MS, 'message', () =>
       target.#events?.message(decodeMessage(new Uint8Array(bytes))),
@@ -521,39 +561,31 @@ class Link implements PeerTransport {
   }
 
   sendHandoff(to: ServerId, handoff: HandoffState): void {
-    const target = this.#network.links.get(`m${to}`);
-    if (target === undefined || !target.#process.alive || this.#network.isCut(this.#name, `m${to}`))
-      return;
+    const target = this.#findReachable(to);
+    if (target === null) return;
     target.#process.at(LATENCY_MS, 'handoff', () => target.#events?.handoff(handoff));
   }
 
   sendMachineStatus(to: ServerId, condition: MachineStatus): void {
-    const target = this.#network.links.get(`m${to}`);
-    if (target === undefined || !target.#process.alive || this.#network.isCut(this.#name, `m${to}`))
-      return;
+    const target = this.#findReachable(to);
+    if (target === null) return;
     target.#process.at(LATENCY_MS, 'condition', () =>
       target.#events?.machineStatus(serverId(Number(this.#name.slice(1))), condition),
     );
   }
 
   sendWorkerHeartbeats(to: ServerId, heartbeats: readonly WorkerHeartbeat[]): void {
-    const target = this.#network.links.get(`m${to}`);
-    if (target === undefined || !target.#process.alive || this.#network.isCut(this.#name, `m${to}`))
-      return;
+    const target = this.#findReachable(to);
+    if (target === null) return;
     target.#process.at(LATENCY_MS, 'heartbeats', () =>
       target.#events?.workerHeartbeats(heartbeats),
     );
   }
 
   async sendSnapshot(to: ServerId, inTerm: Term, reader: SnapshotReader): Promise<boolean> {
-    const target = this.#network.links.get(`m${to}`);
-    if (
-      target === undefined ||
-      target.#events === null ||
-      !target.#process.alive ||
-      this.#network.isCut(this.#name, `m${to}`)
-    )
-      return false;
+    const target = this.#findReachable(to);
+    if (target === null || target.#events === null) return false;
+
     const chunks: Uint8Array[] = [];
     for await (const chunk of reader.chunks()) chunks.push(chunk.slice());
     const source = async function* (): AsyncGenerator<Uint8Array> {
@@ -601,6 +633,7 @@ export class Reader {
   }
 }
 
+/** The item of a worker's report which says that an attempt has succeeded. */
 export const succeeded = (taskId: string, epoch: number, value: unknown = null): unknown => ({
   taskId,
   epoch,
@@ -619,6 +652,8 @@ export const succeeded = (taskId: string, epoch: number, value: unknown = null):
     nonRetryable: false,
   },
 });
+
+/** The item of a worker's report which says that an attempt is running. */
 export const running = (taskId: string, epoch: number): unknown => ({
   taskId,
   epoch,

@@ -1,3 +1,4 @@
+/** The manager's real HTTP server with fake handlers, and helpers that call it. */
 import { request as httpRequest, type IncomingHttpHeaders } from 'node:http';
 import type { ApiHandlers, CallContext } from '../../../src/manager/api/api.js';
 import { HostCheck } from '../../../src/manager/api/http/host-check.js';
@@ -14,7 +15,7 @@ import type { SubmitResult, TaskRequest } from '../../../src/protocol/schemas/ta
 import type { AssignmentUpdate } from '../../../src/protocol/schemas/workers.js';
 import { systemClock } from '../../../src/shared/clock.js';
 import { directoryOf, founded } from '../../bootstrapped.js';
-import type t from '../../exact-tap.js';
+import type { Test } from '../../exact-tap.js';
 import { memoryLogger } from './process-helpers.js';
 
 export interface Call {
@@ -22,12 +23,14 @@ export interface Call {
   readonly input: { params: unknown; query: unknown; body: unknown };
   readonly context: CallContext;
 }
+
 export interface HttpResponse {
   readonly status: number;
   readonly headers: IncomingHttpHeaders;
   readonly text: string;
 }
 
+/** The response to a submit that was accepted. */
 export const taken = (id: string | undefined): SubmitResult => ({
   id: id ?? 'made',
   state: 'pending',
@@ -58,6 +61,7 @@ export async function serve(
           | ((input: unknown, context: CallContext) => Promise<unknown>)
           | undefined;
         if (provided !== undefined) return provided(input, context);
+
         if (name === 'submitTask') return taken((input.body as TaskRequest).id);
         if (name === 'submitTasks')
           return { results: (input.body as TaskRequest[]).map((task) => taken(task.id)) };
@@ -65,6 +69,7 @@ export async function serve(
       },
     ]),
   ) as unknown as ApiHandlers;
+
   const server = await createHttpServer({
     handlers,
     work: new WorkQueue(systemClock),
@@ -79,6 +84,7 @@ export async function serve(
     dateMs: systemClock.wallMs,
     ...options,
   });
+
   const base = await server.listen();
   return { server, base, port: Number(new URL(base).port), calls, logger };
 }
@@ -91,6 +97,8 @@ export function sendRequest(
   body?: string | Buffer,
   headers: Record<string, string> = {},
 ): Promise<HttpResponse> {
+  const needsContentType = body !== undefined && !('content-type' in headers);
+
   return new Promise((resolve, reject) => {
     const request = httpRequest(
       base,
@@ -99,9 +107,7 @@ export function sendRequest(
         path,
         agent: false,
         headers: {
-          ...(body === undefined || 'content-type' in headers
-            ? {}
-            : { 'content-type': 'application/json' }),
+          ...(needsContentType ? { 'content-type': 'application/json' } : {}),
           ...headers,
         },
       },
@@ -123,8 +129,9 @@ export function sendRequest(
   });
 }
 
+/** Asserts that the response is an error in the format application/problem+json. */
 export function isProblem(
-  t: Tap.Test,
+  t: Test,
   response: HttpResponse,
   code: ErrorCode,
   detail: RegExp,
@@ -132,6 +139,7 @@ export function isProblem(
 ): void {
   t.equal(response.status, API_ERRORS[code].status, `${name}: status`);
   t.match(response.headers['content-type'], /^application\/problem\+json/, `${name}: content type`);
+
   const problem = JSON.parse(response.text) as Problem;
   t.equal(problem.code, code, `${name}: code`);
   t.match(problem.detail, detail, `${name}: detail`);
@@ -141,13 +149,13 @@ export function isProblem(
     title: /./,
   });
 }
-declare namespace Tap {
-  type Test = Parameters<Exclude<Parameters<typeof t.test>[0], string>>[0];
-}
 
 export const TASK = { run: { type: 'handler', name: 'noop' } };
 
-/** Lines that a test pushes by hand. */
+/**
+ * A stream of assignments whose lines a test pushes by hand. Pushing null ends the stream, and
+ * `returned` tells whether it has ended.
+ */
 export function pushed(): {
   lines: AsyncIterable<AssignmentUpdate>;
   push(line: AssignmentUpdate | null): void;
@@ -156,6 +164,7 @@ export function pushed(): {
   const queue: (AssignmentUpdate | null)[] = [];
   let wake: () => void = () => {};
   let returned = false;
+
   async function* read(): AsyncGenerator<AssignmentUpdate> {
     try {
       for (;;) {
@@ -171,6 +180,7 @@ export function pushed(): {
       returned = true;
     }
   }
+
   return {
     lines: read(),
     push: (line) => {

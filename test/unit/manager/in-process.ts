@@ -21,18 +21,20 @@ import { systemRandom } from '../../../src/shared/random.js';
 import type { Test } from '../../exact-tap.js';
 import { freePort, until } from './process-helpers.js';
 
+/** Returns requests for tasks with the ids `tag-0`, `tag-1` and so on. */
 export const tasks = (tag: string, count: number, input = ''): TaskRequest[] =>
-  Array.from({ length: count }, (_, at) => ({
-    id: `${tag}-${at}`,
+  Array.from({ length: count }, (_, index) => ({
+    id: `${tag}-${index}`,
     run: { type: 'handler', name: 'noop', input },
   }));
+
 /** The timeout of one call. It is long enough for a slow machine. */
 export const CALL_MS = 90_000;
 /**
  * Errors during an election, which can happen at any time on a slow machine. They are retried; any
  * other error fails the test.
  */
-const UNSETTLED = ['noLeader', 'outcomeUnknown'];
+const ELECTION_ERRORS = ['noLeader', 'outcomeUnknown'];
 export const EMPTY_INPUT = { params: {}, query: {}, body: null } as const;
 
 type Owner = Pick<Test, 'teardown'>;
@@ -79,14 +81,16 @@ export class InProcessCluster {
     const cluster = new InProcessCluster(await mkdtemp(join(tmpdir(), 'quorate-shell-')), flags);
     t.teardown(() => cluster.close());
     for (let id = 1; id <= count; id += 1) await cluster.add();
-    cluster.#initialCluster = cluster.#ports.map(({ api }, at) => `m${at + 1}=127.0.0.1:${api}`);
+    cluster.#initialCluster = cluster.#ports.map(
+      ({ api }, index) => `m${index + 1}=127.0.0.1:${api}`,
+    );
     return cluster;
   }
 
   /** Starts `count` managers, and waits until the cluster accepts work. */
   static async open(t: Owner, count = 1, flags: ManagerOptions = {}): Promise<InProcessCluster> {
     const cluster = await InProcessCluster.create(t, count, flags);
-    await Promise.all(cluster.#ports.map((_, at) => cluster.start(at + 1)));
+    await Promise.all(cluster.#ports.map((_, index) => cluster.start(index + 1)));
     await cluster.leads();
     await until(() => cluster.at(1).replica.members.book.minVoters === 0, 'the cluster is open');
     return cluster;
@@ -104,6 +108,7 @@ export class InProcessCluster {
     const intent = createInitIntent(systemRandom);
     const clusterId = intent.newClusterId as string;
     await prepareDirectory(directory, intent);
+
     const nowMs = Date.now();
     const caFingerprint =
       this.#flags.tls === true ? createInitialCa(systemRandom, directory, clusterId, nowMs) : null;
@@ -179,29 +184,33 @@ export class InProcessCluster {
   }
 
   /** Submits as a client does: retries across leader changes, without creating duplicates. */
-  async submit(at: number, list: TaskRequest[]): Promise<readonly SubmitResult[]> {
-    const settled = ({ error }: SubmitResult): boolean => !UNSETTLED.includes(error?.code ?? '');
-    const input = { params: {}, query: {}, body: list };
-    return (await this.ask(at, 'submitTasks', input, ({ results }) => results.every(settled)))
-      .results;
+  async submit(id: number, requests: TaskRequest[]): Promise<readonly SubmitResult[]> {
+    const settled = ({ error }: SubmitResult): boolean =>
+      !ELECTION_ERRORS.includes(error?.code ?? '');
+    const input = { params: {}, query: {}, body: requests };
+    const response = await this.ask(id, 'submitTasks', input, ({ results }) =>
+      results.every(settled),
+    );
+    return response.results;
   }
 
-  /** Asks this manager until it gives a response that `counts` accepts. */
+  /** Asks this manager until it gives a response that `isAccepted` accepts. */
   async ask<Name extends RouteName>(
-    at: number,
+    id: number,
     name: Name,
     input: RequestInput<Name>,
-    counts: (response: ResponseOf<Name>) => boolean,
+    isAccepted: (response: ResponseOf<Name>) => boolean,
   ): Promise<ResponseOf<Name>> {
     let result: RequestResult<Name> | null = null;
-    const found = async (): Promise<boolean> => {
-      result = await this.call.call(this.at(at).apiAddress, name, input, { timeoutMs: CALL_MS });
-      if (result.kind === 'ok') return counts(result.response);
-      if (result.kind === 'unreachable' || !UNSETTLED.includes(result.problem.code))
+    const tryOnce = async (): Promise<boolean> => {
+      result = await this.call.call(this.at(id).apiAddress, name, input, { timeoutMs: CALL_MS });
+      if (result.kind === 'ok') return isAccepted(result.response);
+      if (result.kind === 'unreachable' || !ELECTION_ERRORS.includes(result.problem.code))
         throw new Error(JSON.stringify(result));
       return false;
     };
-    await until(found, () => `manager ${at} to answer ${name}: ${JSON.stringify(result)}`);
+
+    await until(tryOnce, () => `manager ${id} to answer ${name}: ${JSON.stringify(result)}`);
     return (result as unknown as { readonly response: ResponseOf<Name> }).response;
   }
 
@@ -217,6 +226,7 @@ export async function startTlsCluster(t: Owner, flags: ManagerOptions = {}, cloc
   const closing = cluster.closing.bind(cluster);
   const { clusterId, adminToken } = await cluster.init();
   const m1 = await cluster.start(1, {}, { clock });
+
   const admin = closing(new QuorateClient({ managers: [m1.apiAddress], token: adminToken }));
   const managerToken = (await admin.tokens.create({ name: 'managers', role: 'manager' })).token;
   const withToken = (token: string): Transport => closing(createHttpTransport({ token }));
@@ -229,6 +239,7 @@ export async function startTlsCluster(t: Owner, flags: ManagerOptions = {}, cloc
     );
     return cluster.start(id, {}, { clock, token: () => managerToken });
   }
+
   const managers = [m1, await joinManager(), await joinManager()];
   await until(() => m1.replica.status().configuration.voters.length === 3, 'three voters');
 

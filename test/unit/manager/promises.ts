@@ -11,6 +11,7 @@ export const track = (promise: Promise<unknown>): { text: string } => {
   );
   return seen;
 };
+
 /** Waits one event loop iteration, so that pending promise callbacks have run. */
 export const tick = (): Promise<void> =>
   new Promise((resolve) => {

@@ -22,6 +22,7 @@ t.test('a body in several TLS records is read after a large response', async (t)
     client.destroy();
     return server.close(0);
   });
+
   const errors: unknown[] = [];
   server.app.server.on('clientError', ({ code }: NodeJS.ErrnoException) => errors.push(code));
   const send = async (line: string, body = ''): Promise<IncomingMessage> => {

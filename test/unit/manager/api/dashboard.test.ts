@@ -19,6 +19,7 @@ t.test(
   async (t) => {
     const { server, base } = await serve();
     t.teardown(() => server.close());
+
     let bytes = 0;
     for (const path of PATHS) {
       const response = await sendRequest(base, 'GET', path);
@@ -30,11 +31,13 @@ t.test(
         path,
       );
       t.notMatch(policy, /unsafe|\*|http/);
+
       const again = await sendRequest(base, 'GET', path, undefined, { 'if-none-match': etag });
       t.match(again, { status: 304, text: '' }, 'a cached file is not sent again');
-      bytes += await compressed(base, path, response.text);
+      bytes += await getCompressedBytes(base, path, response.text);
     }
     t.ok(bytes > 5000 && bytes < MAX_BYTES, `${bytes} bytes`);
+
     const page = (await sendRequest(base, 'GET', '/')).text;
     t.notMatch(
       page,
@@ -48,20 +51,24 @@ t.test(
 t.test('the address of every page can be loaded, and no other', async (t) => {
   const { server, base } = await serve();
   t.teardown(() => server.close());
+
   const { text } = await sendRequest(base, 'GET', '/');
   t.notMatch(text, /(?:src|href)="[^/]/, 'its files are found from any address');
+
   const pages = ['/queues', '/queues/mail.eu', '/tasks?state=failed', '/tasks/a%2Fb:1', '/nodes/n'];
   for (const path of pages) {
     const response = await sendRequest(base, 'GET', path);
     t.match(response, { status: 200, headers: { 'content-security-policy': /'none'/ } }, path);
     t.equal(response.text, text);
   }
+
   for (const path of ['/queue', '/failures/a', '/tasks/a/b', '/v1/queue'])
     isProblem(t, await sendRequest(base, 'GET', path), 'routeNotFound', /there is no GET/);
   isProblem(t, await sendRequest(base, 'POST', '/queues/a'), 'methodNotAllowed', /use GET, HEAD/);
 });
 
-async function compressed(base: string, path: string, text: string): Promise<number> {
+/** Fetches a file with gzip, checks that it expands to `text`, and returns its compressed size. */
+async function getCompressedBytes(base: string, path: string, text: string): Promise<number> {
   const zipped = await new Promise<Buffer>((resolve, reject) => {
     const requested = get(
       base + path,
@@ -75,28 +82,32 @@ async function compressed(base: string, path: string, text: string): Promise<num
     );
     requested.on('error', reject);
   });
+
   if (gunzipSync(zipped).toString() !== text)
     throw new Error(`${path} is not the same when it is compressed`);
   return zipped.length;
 }
 
 t.test('a browser logs in with a token, and other sites cannot use its session', async (t) => {
-  const trio = await InProcessCluster.open(t, 1, { tokens: true });
-  const key = readConsoleKey(trio.directoryOf(1));
+  const cluster = await InProcessCluster.open(t, 1, { tokens: true });
+  const key = readConsoleKey(cluster.directoryOf(1));
   if (key === null) throw new Error('the manager left no key');
-  const call = createHttpTransport({ token: key.token });
-  t.teardown(() => call.close());
-  const created = await call.call(
+
+  const transport = createHttpTransport({ token: key.token });
+  t.teardown(() => transport.close());
+  const created = await transport.call(
     key.address,
     'createToken',
     { params: {}, query: {}, body: { name: 'ann', role: 'submit' } },
     { timeoutMs: 60_000 },
   );
   if (created.kind !== 'ok') throw new Error(JSON.stringify(created));
-  const base = trio.at(1).apiAddress;
+  const base = cluster.at(1).apiAddress;
   const { token } = created.response;
+
   t.equal((await sendRequest(base, 'GET', '/tasks/a')).status, 200, 'a page needs no login');
   isProblem(t, await sendRequest(base, 'GET', '/v1/overview'), 'tokenMissing', /requires a token/);
+
   const exchange = (bearer: string) =>
     sendRequest(base, 'POST', '/v1/login', undefined, {
       authorization: `Bearer ${bearer}`,
@@ -105,55 +116,47 @@ t.test('a browser logs in with a token, and other sites cannot use its session',
   const logIn = async () => ({
     authorization: `Login ${JSON.parse((await exchange(token)).text).credential}`,
   });
-  const wrong = `${token.slice(0, -1)}${token.endsWith('a') ? 'b' : 'a'}`;
-  isProblem(t, await exchange(wrong), 'tokenInvalid', /./);
+
+  const wrongToken = `${token.slice(0, -1)}${token.endsWith('a') ? 'b' : 'a'}`;
+  isProblem(t, await exchange(wrongToken), 'tokenInvalid', /./);
   t.equal((await exchange(token)).headers['set-cookie'], undefined, 'other ports would get it');
+
   const login = await logIn();
   t.notMatch(
     login.authorization,
     containing(token.slice(-40)),
     "it does not contain the token's secret",
   );
-  isProblem(
-    t,
-    await sendRequest(base, 'POST', '/v1/login', '{}', login),
-    'invalidRequest',
-    /use a token/,
-    'a login cannot extend itself',
-  );
-  const task = '{"id":"a","run":{"type":"handler","name":"x"}}';
-  isProblem(
-    t,
-    await sendRequest(base, 'POST', '/v1/tasks', task, { ...login, origin: 'http://127.0.0.1:1' }),
-    'invalidRequest',
-    /web pages/,
-    'another port of this host',
-  );
-  t.equal(
-    (await sendRequest(base, 'POST', '/v1/tasks', task, { ...login, origin: base })).status,
-    200,
-  );
-  t.match(
-    (await sendRequest(base, 'GET', '/v1/tasks/a', undefined, login)).text,
-    /"submittedBy":"ann"/,
-  );
-  t.equal((await sendRequest(base, 'DELETE', '/v1/login', undefined, login)).status, 200);
-  isProblem(
-    t,
-    await sendRequest(base, 'GET', '/v1/tasks', undefined, login),
-    'tokenInvalid',
-    /login has ended/,
-    'a copy of the login',
-  );
+  const extended = await sendRequest(base, 'POST', '/v1/login', '{}', login);
+  isProblem(t, extended, 'invalidRequest', /use a token/, 'a login cannot extend itself');
 
+  const task = '{"id":"a","run":{"type":"handler","name":"x"}}';
+  const crossOrigin = await sendRequest(base, 'POST', '/v1/tasks', task, {
+    ...login,
+    origin: 'http://127.0.0.1:1',
+  });
+  isProblem(t, crossOrigin, 'invalidRequest', /web pages/, 'another port of this host');
+
+  const sameOrigin = await sendRequest(base, 'POST', '/v1/tasks', task, { ...login, origin: base });
+  t.equal(sameOrigin.status, 200);
+  const stored = await sendRequest(base, 'GET', '/v1/tasks/a', undefined, login);
+  t.match(stored.text, /"submittedBy":"ann"/);
+
+  t.equal((await sendRequest(base, 'DELETE', '/v1/login', undefined, login)).status, 200);
+  const afterLogout = await sendRequest(base, 'GET', '/v1/tasks', undefined, login);
+  isProblem(t, afterLogout, 'tokenInvalid', /login has ended/, 'a copy of the login');
+
+  // Log in once too often, which evicts the first login, and log out of the second.
   const logins: (typeof login)[] = [];
   while (logins.length <= MAX_LOGINS_PER_TOKEN) logins.push(await logIn());
   await sendRequest(base, 'DELETE', '/v1/login', undefined, logins[1]);
-  await trio.stop(1);
-  await trio.start(1);
-  await trio.leads();
+
+  await cluster.stop(1);
+  await cluster.start(1);
+  await cluster.leads();
+
   const responses = await Promise.all(
-    logins.slice(0, 3).map((each) => sendRequest(base, 'GET', '/v1/tasks', undefined, each)),
+    logins.slice(0, 3).map((headers) => sendRequest(base, 'GET', '/v1/tasks', undefined, headers)),
   );
   t.match(
     responses,

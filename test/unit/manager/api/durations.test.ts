@@ -5,6 +5,8 @@ import { containing } from '../../../pattern.js';
 import { VirtualCluster } from '../helpers.js';
 
 const run = { type: 'exec' as const, argv: ['true'] };
+
+/** Returns the task options that set each duration, by the path of the field. */
 const options = (duration: number | string) => ({
   timeout: { timeout: duration },
   stopTimeout: { stopTimeout: duration },
@@ -21,12 +23,14 @@ t.test('both notations give the same task, and an invalid one names its field', 
   const get = (id: string) => sim.wait(sim.call(sim.leader, 'getTask', { params: { id } }));
   const submit = (id: string, option: object) =>
     sim.wait(sim.call(sim.leader, 'submitTask', { body: { id, run, ...option } }));
+
   for (const text of ['soon', '30', '-1s'])
     for (const [id, option] of Object.entries(options(text)))
       await t.rejects(submit('a', option), {
         code: 'invalidRequest',
         message: containing(`${id}: "${text}" is not`),
       });
+
   for (const [id, option] of Object.entries(options('36501d')))
     await t.rejects(submit('a', option), {
       code: 'invalidRequest',
@@ -36,6 +40,7 @@ t.test('both notations give the same task, and an invalid one names its field', 
     submit('a', { stopTimeout: '61m' }),
     /61m is out of range: give a duration from 0 to 1h/,
   );
+
   for (const [id, option] of Object.entries(options('30s'))) await submit(id, option);
   for (const [id, option] of Object.entries(options(30_000))) {
     t.match(await get(id), option);
@@ -48,6 +53,7 @@ t.test('long polls, purges, schedules and tokens take strings', async (t) => {
   const sim = await VirtualCluster.open();
   const { leader } = sim;
   await sim.wait(sim.submit(leader, { id: 'a' }));
+
   const params = { id: 'a' };
   for (const route of ['getTask', 'getLog', 'getStream'] as const) {
     const poll = (wait: string) => sim.codeOf(sim.call(leader, route, { params, query: { wait } }));

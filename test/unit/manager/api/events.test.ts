@@ -12,23 +12,29 @@ import { until } from '../process-helpers.js';
 
 t.setTimeout(300_000);
 
-const getLines = (text: string): EventLine[] =>
+const parseLines = (text: string): EventLine[] =>
   text
     .split('\n')
     .filter((line) => line !== '')
     .map((line) => JSON.parse(line) as EventLine);
 
+/** Turns lines of the form `name: value` into an object. */
+function parseServerSentEvent(message: string): Record<string, string> {
+  const fields = message.split('\n').map((line) => line.split(/: (.*)/s).slice(0, 2));
+  return Object.fromEntries(fields);
+}
+
 t.test(
   'events are streamed as lines or as server-sent events, from a cursor, and filtered',
   async (t) => {
-    const trio = await InProcessCluster.open(t, 1);
-    const base = trio.at(1).apiAddress;
-    await trio.submit(1, tasks('a', 3));
+    const cluster = await InProcessCluster.open(t, 1);
+    const base = cluster.at(1).apiAddress;
+    await cluster.submit(1, tasks('a', 3));
     const client = new QuorateClient({ managers: [base] });
     t.teardown(() => client.close());
     await client.cancel('a-1');
 
-    const all = getLines((await sendRequest(base, 'GET', '/v1/events?since=0&follow=no')).text);
+    const all = parseLines((await sendRequest(base, 'GET', '/v1/events?since=0&follow=no')).text);
     t.match(all, [
       { type: 'heartbeat' },
       { type: 'version.changed' },
@@ -53,18 +59,21 @@ t.test(
       },
       { type: 'end', reason: 'upToDate' },
     ]);
+
     const path = (query: Record<string, string>): string =>
       `/v1/events?${new URLSearchParams({ follow: 'no', ...query })}`;
     const read = async (query: Record<string, string>): Promise<string[]> =>
-      getLines((await sendRequest(base, 'GET', path(query))).text).flatMap((line) =>
+      parseLines((await sendRequest(base, 'GET', path(query))).text).flatMap((line) =>
         'id' in line ? [`${line.id} ${line.type}`] : [],
       );
-    for (const [at, line] of all.entries()) {
+
+    for (const [index, line] of all.entries()) {
       const rest = all
-        .slice(at + 1)
-        .flatMap((each) => ('id' in each ? [`${each.id} ${each.type}`] : []));
-      t.strictSame(await read({ after: line.cursor }), rest, `after line ${at}`);
+        .slice(index + 1)
+        .flatMap((later) => ('id' in later ? [`${later.id} ${later.type}`] : []));
+      t.strictSame(await read({ after: line.cursor }), rest, `after line ${index}`);
     }
+
     t.strictSame(await read({ since: '0', type: 'task.cancelled,node' }), ['a-1 task.cancelled']);
     t.strictSame(await read({ since: '0', task: 'a-2' }), ['a-2 task.pending']);
     t.strictSame(await read({ since: '0', handler: 'other' }), []);
@@ -74,23 +83,17 @@ t.test(
       accept: 'text/event-stream',
     });
     t.match(sse.headers['content-type'], containing('text/event-stream'));
-    const messages = sse.text
-      .split('\n\n')
-      .map(
-        (message) =>
-          Object.fromEntries(
-            message.split('\n').map((line) => line.split(/: (.*)/s).slice(0, 2)),
-          ) as Record<string, string>,
-      );
+    const messages = sse.text.split('\n\n').map(parseServerSentEvent);
     t.match(JSON.parse(messages[1]?.['data'] as string), { id: 'a-1', type: 'task.pending' });
     t.match(messages[3], { event: 'end' });
-    const again = await sendRequest(base, 'GET', path({ since: '0', task: 'a-1' }), undefined, {
+
+    const resumed = await sendRequest(base, 'GET', path({ since: '0', task: 'a-1' }), undefined, {
       accept: 'text/event-stream',
       'last-event-id': messages[1]?.['id'] as string,
     });
-    t.match(again.text, /cancelled/);
+    t.match(resumed.text, /cancelled/);
     t.notMatch(
-      again.text,
+      resumed.text,
       /"type":"task.pending"/,
       'a browser that reconnects resumes where it was',
     );
@@ -98,17 +101,20 @@ t.test(
     t.match(JSON.parse((await sendRequest(base, 'GET', path({ after: 'nonsense' }))).text), {
       code: 'invalidRequest',
     });
-    const rejected = async (route: string): Promise<string> =>
+
+    const getErrorDetail = async (route: string): Promise<string> =>
       (JSON.parse((await sendRequest(base, 'GET', route)).text) as Problem).detail;
     t.match(
-      await rejected(path({ type: 'node,task.sucseeded' })),
+      await getErrorDetail(path({ type: 'node,task.sucseeded' })),
       /"task.sucseeded" is unknown. Did you mean task.succeeded\?/,
     );
     t.match(
-      await rejected('/v1/audit?action=sumbit'),
+      await getErrorDetail('/v1/audit?action=sumbit'),
       /"sumbit" is unknown. Did you mean submit\?/,
     );
-    t.match(await rejected('/v1/audit?action=xyz'), /There are submit, cancel/);
+    t.match(await getErrorDetail('/v1/audit?action=xyz'), /There are submit, cancel/);
+
+    // A cursor from the previous timeline, as a client would have after a restore.
     const [timeline] = (all[0] as EventLine).cursor.split(':') as [string];
     const [number, nonce] = timeline.split('.') as [string, string];
     const old = JSON.parse(
@@ -129,20 +135,22 @@ t.test(
         if (seen.length === 5) break;
       }
     })();
-    await until(() => trio.at(1).replica.waiters.events.size > 0, 'the reader');
-    await trio.submit(1, tasks('b', 5));
+
+    await until(() => cluster.at(1).replica.waiters.events.size > 0, 'the reader');
+    await cluster.submit(1, tasks('b', 5));
     await reading;
+
     t.strictSame(
       seen.map(({ id }) => id),
       ['b-0', 'b-1', 'b-2', 'b-3', 'b-4'],
     );
-    await until(() => trio.at(1).replica.waiters.events.size === 0, 'the reader to be gone');
+    await until(() => cluster.at(1).replica.waiters.events.size === 0, 'the reader to be gone');
   },
 );
 
 t.test('a stalled reader is disconnected with a reason, and memory does not grow', async (t) => {
   const clock = new ManualClock();
-  let reported = 0;
+  let producedLines = 0;
   let ended = false;
   const line = { revision: 1, index: 0, cursor: '', text: 'x'.repeat(100_000) };
   const { server, base } = await serve(
@@ -150,7 +158,8 @@ t.test('a stalled reader is disconnected with a reason, and memory does not grow
       watchEvents: async () =>
         (async function* () {
           try {
-            for (;;) yield [{ ...line, cursor: `1.a:${++reported}.0` } as unknown as EventLine];
+            for (;;)
+              yield [{ ...line, cursor: `1.a:${++producedLines}.0` } as unknown as EventLine];
           } finally {
             ended = true;
           }
@@ -158,39 +167,47 @@ t.test('a stalled reader is disconnected with a reason, and memory does not grow
     },
     { clock },
   );
+
   /**
    * The kernel buffers a few megabytes. After that nothing is produced for this reader, and it is
    * disconnected after ten seconds.
    */
-  const open = async (): Promise<IncomingMessage> => {
+  const openStalledStream = async (): Promise<IncomingMessage> => {
     ended = false;
-    reported = 0;
+    producedLines = 0;
     const response = await new Promise<IncomingMessage>((resolve, reject) =>
       get(`${base}/v1/events`, { agent: false }, resolve).on('error', reject),
     );
+
     for (let seconds = 0; !ended && seconds < 1000; seconds++) await clock.advance(1000);
     t.ok(ended, 'the stream ended');
-    t.ok(reported < 500, `${reported} lines of 100 kB were produced`);
+    t.ok(producedLines < 500, `${producedLines} lines of 100 kB were produced`);
     await until(() => server.stats.readers === 0, 'its place to be free');
     return response;
   };
-  const dead = await open();
+
+  // This reader never reads.
+  const dead = await openStalledStream();
   dead.on('error', () => {});
   t.equal(server.stats.connections(), 1);
   await clock.advance(10_000);
   await until(
     () => server.stats.connections() === 0,
-    'one that never reads to be gone, and what waited for it',
+    'the connection of the dead reader to be closed',
   );
-  const response = await open();
+
+  // This reader wakes up in time to learn why its stream has ended.
+  const response = await openStalledStream();
   let text = '';
   response.setEncoding('utf8').on('data', (chunk: string) => {
     text += chunk;
   });
   await new Promise((resolve) => response.once('end', resolve));
-  t.match(getLines(text.slice(-300).split('\n').slice(-2).join('\n')), [
-    { type: 'end', reason: 'slow', cursor: `1.a:${reported}.0` },
+  const lastLine = text.slice(-300).split('\n').slice(-2).join('\n');
+  t.match(parseLines(lastLine), [
+    { type: 'end', reason: 'slow', cursor: `1.a:${producedLines}.0` },
   ]);
+
   const closing = server.close();
   await clock.advance(10_000);
   await closing;

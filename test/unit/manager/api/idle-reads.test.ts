@@ -147,7 +147,7 @@ async function readAll(
   t: Test,
   sim: VirtualCluster,
   session: number,
-  others: Partial<Record<ReadRoute, string>>,
+  overrides: Partial<Record<ReadRoute, string>>,
 ): Promise<void> {
   const expected: Partial<Record<ReadRoute, string>> = {
     getSchedule: 'scheduleNotFound',
@@ -164,34 +164,31 @@ async function readAll(
     listResults: 'nodeNotFound',
     readHistory: 'nodeNotFound',
     getRegistration: 'nodeNotFound',
-    ...others,
+    ...overrides,
   };
+
   for (const manager of sim.managers.filter(({ up }) => up)) {
-    const leads = manager === sim.leading;
+    const isLeader = manager === sim.leading;
     for (const [route, asks] of Object.entries(getRequests(sim, manager, session))) {
-      for (const [at, sendRequest] of asks.entries()) {
-        const who = `${route} (${at + 1}) on ${leads ? 'the leader' : 'a follower'}`;
+      for (const [index, sendRequest] of asks.entries()) {
+        const who = `${route} (${index + 1}) on ${isLeader ? 'the leader' : 'a follower'}`;
         const startedAt = sim.scheduler.nowMs;
         const code = await sim.codeOf(sendRequest());
+
         // Only the leader streams assignments. A follower names the leader.
-        t.equal(
-          code,
-          route === 'watchAssignments' && !leads
-            ? 'noLeader'
-            : (expected[route as ReadRoute] ?? 'ok'),
-          who,
-        );
-        t.ok(
-          sim.scheduler.nowMs - startedAt <
-            SOON_MS + (route === 'okToStopManager' ? STATUS_INTERVAL_MS : 0),
-          `${who} took ${sim.scheduler.nowMs - startedAt} ms`,
-        );
+        const isRedirected = route === 'watchAssignments' && !isLeader;
+        const usualCode = expected[route as ReadRoute] ?? 'ok';
+        t.equal(code, isRedirected ? 'noLeader' : usualCode, who);
+
+        const tookMs = sim.scheduler.nowMs - startedAt;
+        const limitMs = SOON_MS + (route === 'okToStopManager' ? STATUS_INTERVAL_MS : 0);
+        t.ok(tookMs < limitMs, `${who} took ${tookMs} ms`);
       }
     }
   }
 }
 
-const NOTHING_THERE = {
+const EMPTY_CLUSTER_CODES = {
   getTask: 'taskNotFound',
   getLog: 'taskNotFound',
   getStream: 'taskNotFound',
@@ -206,7 +203,7 @@ for (const managers of [1, 3]) {
     `reads are answered promptly in a new cluster of ${managers}, before any write`,
     async (t) => {
       const sim = await VirtualCluster.open({ managers });
-      await readAll(t, sim, 1, NOTHING_THERE);
+      await readAll(t, sim, 1, EMPTY_CLUSTER_CODES);
     },
   );
 
@@ -216,11 +213,13 @@ for (const managers of [1, 3]) {
       const sim = await VirtualCluster.open({ managers });
       const { session } = await sim.wait(sim.register(sim.leader, 'n1'));
       await sim.wait(sim.submit(sim.leader, { id: 'a' }));
+
       for (let round = 1; round <= 2; round += 1) {
         // Once with the state only in the log, and once with all of it in the records.
         for (const manager of sim.managers) sim.crash(manager);
         for (const manager of sim.managers) await sim.wait(sim.boot(manager));
         await sim.until(() => sim.leading !== null, 'there is a leader');
+
         await readAll(t, sim, session, {});
         await sim.elapse(3000);
       }
@@ -235,6 +234,7 @@ t.test(
     const { session } = await sim.wait(sim.register(sim.leader, 'n1'));
     await sim.wait(sim.submit(sim.leader, { id: 'a' }));
     await sim.elapse(3000);
+
     for (let round = 1; round <= 2; round += 1) {
       const old = sim.leader;
       sim.crash(old);
@@ -246,8 +246,10 @@ t.test(
 
 t.test('reads are answered promptly after a leadership transfer in an empty cluster', async (t) => {
   const sim = await VirtualCluster.open({ managers: 3 });
+
   const old = sim.leader;
   t.equal(await sim.wait(old.replica.handOver()), true);
   await sim.until(() => sim.leading !== null && sim.leading !== old, 'another one leads');
-  await readAll(t, sim, 1, NOTHING_THERE);
+
+  await readAll(t, sim, 1, EMPTY_CLUSTER_CODES);
 });

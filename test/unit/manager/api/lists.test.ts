@@ -16,67 +16,69 @@ import { readInline } from '../../cluster/helpers.js';
 import { succeeded, VirtualCluster } from '../helpers.js';
 
 const FRAME = { functionName: 'resize', file: '/srv/a.js', line: 12, column: 3, isUser: true };
-const MANY = 300;
+const TASK_COUNT = 300;
 
 /**
  * 300 tasks, of which 200 finished over ten seconds and fill four packs. Some of those were
  * retried, and one has finished again.
  */
-async function filled() {
+async function openFilledCluster() {
   const sim = await VirtualCluster.open();
   const { leader } = sim;
-  const { session } = await sim.wait(sim.register(leader, 'n1', { slots: MANY }));
-  const ids = Array.from({ length: MANY }, (_, at) => `t${at}`);
-  const body = ids.map((id, at) => ({
+  const { session } = await sim.wait(sim.register(leader, 'n1', { slots: TASK_COUNT }));
+
+  const ids = Array.from({ length: TASK_COUNT }, (_, index) => `t${index}`);
+  const body = ids.map((id, index) => ({
     id,
     run: {
       type: 'handler',
-      name: at < 30 ? 'rare' : `h${at % 3}`,
-      input: { path: `photo ${at}.jpg` },
+      name: index < 30 ? 'rare' : `h${index % 3}`,
+      input: { path: `photo ${index}.jpg` },
     },
-    labels: { team: `${at % 2}`, ...(at === 7 ? { 'only one': 'a "quoted" \u00e9' } : {}) },
+    labels: { team: `${index % 2}`, ...(index === 7 ? { 'only one': 'a "quoted" \u00e9' } : {}) },
     maxAttempts: 1,
-    ...(at % 10 === 0 ? { unique: `key ${at}` } : {}),
+    ...(index % 10 === 0 ? { unique: `key ${index}` } : {}),
   }));
   await sim.wait(sim.call(leader, 'submitTasks', { body }));
-  await sim.until(() => leader.replica.state.counts.assigned === MANY, 'assigned');
+  await sim.until(() => leader.replica.state.counts.assigned === TASK_COUNT, 'assigned');
+
   const find = (id: string): FullTask =>
     findTask(leader.replica.state, id as never, (key) =>
       leader.replica.storagePort.getState(key),
     ) as FullTask;
-  const end = async (from: number, to: number): Promise<void> => {
-    const items = ids.slice(from, to).map((id, at) => {
+  /** Finishes a range of the tasks. Every fourth task fails. */
+  const finishTasks = async (from: number, to: number): Promise<void> => {
+    const items = ids.slice(from, to).map((id, index) => {
       const item = succeeded(id, find(id).status.epoch);
-      return at % 4 === 0
-        ? {
-            ...(item as object),
-            state: 'failed' as const,
-            result: {
-              error: `${id} went\n"wrong"`,
-              errors:
-                id === 't164'
-                  ? [{ name: 'Error', message: 'no', code: null, frames: [FRAME] }]
-                  : [],
-            },
-          }
-        : item;
+      if (index % 4 !== 0) return item;
+
+      const errors =
+        id === 't164' ? [{ name: 'Error', message: 'no', code: null, frames: [FRAME] }] : [];
+      return {
+        ...(item as object),
+        state: 'failed',
+        result: { error: `${id} went\n"wrong"`, errors },
+      };
     });
     await sim.wait(sim.report(leader, 'n1', session, items));
   };
+
   for (let from = 0; from < 200; from += 20) {
-    await end(from, from + 20);
+    await finishTasks(from, from + 20);
     await sim.elapse(1000);
   }
+
   for (const id of ['t0', 't40', 't196'])
     await sim.wait(sim.call(leader, 'retryTask', { params: { id } }));
   await sim.until(() => leader.replica.state.counts.pending === 0, 'assigned again');
-  await end(40, 41);
+  await finishTasks(40, 41);
+
   await sim.wait(leader.replica.flush());
   return { sim, leader, tasks: ids.map(find) };
 }
 
 t.test('every filter matches a full scan, in every order and across pages', async (t) => {
-  const { sim, leader, tasks } = await filled();
+  const { sim, leader, tasks } = await openFilledCluster();
   const ofHandler = (name: string) => (task: FullTask) =>
     task.run.type === 'handler' && task.run.name === name;
   const since = getTaskTime(tasks[65] as FullTask);
@@ -107,16 +109,20 @@ t.test('every filter matches a full scan, in every order and across pages', asyn
     [{ text: 'at resize (/srv/a.js:12:3)' }, (task) => task.id === 't164'],
     [{ text: '"quoted" \u00e9' }, (task) => task.id === 't7'],
   ];
-  const numbers = { oldest: 1, newest: -1 };
-  for (const [query, expected] of cases) {
-    const found = tasks.filter(expected);
+
+  const directions = { oldest: 1, newest: -1 };
+  for (const [query, matches] of cases) {
+    const found = tasks.filter(matches);
     for (const order of [undefined, 'newest', 'oldest'] as const) {
-      const alive = found
+      const unfinished = found
         .filter((task) => task.status.finishedSeq === 0)
-        .sort((a, b) => (a.queuedSeq - b.queuedSeq) * numbers[order ?? 'oldest']);
-      const ended = found
+        .sort((a, b) => (a.queuedSeq - b.queuedSeq) * directions[order ?? 'oldest']);
+      const finished = found
         .filter((task) => task.status.finishedSeq !== 0)
-        .sort((a, b) => (a.status.finishedSeq - b.status.finishedSeq) * numbers[order ?? 'newest']);
+        .sort(
+          (a, b) => (a.status.finishedSeq - b.status.finishedSeq) * directions[order ?? 'newest'],
+        );
+
       for (const limit of [7, 1000]) {
         const ids: string[] = [];
         let cursor: string | null = null;
@@ -134,14 +140,16 @@ t.test('every filter matches a full scan, in every order and across pages', asyn
           ids.push(...page.tasks.map(({ id }) => id));
           ({ cursor } = page);
         } while (cursor !== null);
+
         t.same(
           ids,
-          [...alive, ...ended].map((task) => task.id),
+          [...unfinished, ...finished].map((task) => task.id),
           `${JSON.stringify(query)} ${order} by ${limit}`,
         );
       }
     }
   }
+
   t.equal(
     await sim.codeOf(sim.call(leader, 'listTasks', { query: { label: 'no value' } })),
     'invalidRequest',
@@ -155,7 +163,7 @@ t.test('every filter matches a full scan, in every order and across pages', asyn
 t.test(
   'packs that cannot match are skipped, and a page ends in time and reports how far it searched',
   async (t) => {
-    const { leader, tasks } = await filled();
+    const { leader, tasks } = await openFilledCluster();
     const { storagePort: storage } = leader.replica;
     let nowMs = 0;
     let stepMs = 0;
@@ -174,22 +182,24 @@ t.test(
       nowMs: () => (nowMs += stepMs),
       yieldLoop: async () => {},
     };
-    const expected = (filter: Partial<TaskPageOptions['filter']>): TaskPageOptions => ({
+    const optionsFor = (filter: Partial<TaskPageOptions['filter']>): TaskPageOptions => ({
       filter: { ...ANY_TASK, state: 'succeeded', ...filter },
       limit: 1000,
       order: null,
     });
+
     const packs = leader.replica.state.finished.heads.length;
     t.ok(packs >= 4, `${packs} packs`);
-    const readFor = async (filter: Partial<TaskPageOptions['filter']>): Promise<number> => {
+    const countPacksRead = async (filter: Partial<TaskPageOptions['filter']>): Promise<number> => {
       read.length = 0;
-      t.equal((await readTaskPage(source, expected(filter), null, MANY)).next, null);
+      t.equal((await readTaskPage(source, optionsFor(filter), null, TASK_COUNT)).next, null);
       return new Set(read).size;
     };
-    t.equal(await readFor({}), packs);
-    t.equal(await readFor({ handler: 'rare' }), 1);
-    t.equal(await readFor({ handler: 'none' }), 0);
-    t.equal(await readFor({ sinceMs: getTaskTime(tasks[199] as FullTask) + 5000 }), 0);
+
+    t.equal(await countPacksRead({}), packs);
+    t.equal(await countPacksRead({ handler: 'rare' }), 1);
+    t.equal(await countPacksRead({ handler: 'none' }), 0);
+    t.equal(await countPacksRead({ sinceMs: getTaskTime(tasks[199] as FullTask) + 5000 }), 0);
 
     const pack = readPack(leader.replica.state.finished, 1, (key) => storage.getState(key));
     t.same(
@@ -198,24 +208,27 @@ t.test(
       'only the tasks in the wanted state are decoded',
     );
 
+    // From now on, each look at the clock takes 15 ms, so a page runs out of time.
     stepMs = 15;
     const seen: TaskView[] = [];
     let pages = 0;
-    for (let place: string | null = null; ; pages += 1) {
+    for (let position: string | null = null; ; pages += 1) {
       const page: Awaited<ReturnType<typeof readTaskPage>> = await readTaskPage(
         source,
-        expected({}),
-        place,
-        MANY,
+        optionsFor({}),
+        position,
+        TASK_COUNT,
       );
       seen.push(...page.tasks);
       if (page.next === null) break;
+
       t.ok(
         (page.lastScannedAt as number) <= (page.tasks.at(-1)?.finishedAt as number),
         'it searched at least as far back as its oldest result',
       );
-      place = page.next;
+      position = page.next;
     }
+
     t.ok(pages >= 1, `${pages} more pages`);
     t.equal(seen.length, tasks.filter((task) => task.status.state === 'succeeded').length);
   },
@@ -223,7 +236,9 @@ t.test(
 
 t.test('a task retried after the unfinished tasks were read is listed exactly once', async (t) => {
   for (const order of ['newest', 'oldest']) {
-    const { sim, leader } = await filled();
+    const { sim, leader } = await openFilledCluster();
+
+    // Hold the listing after it has scanned the unfinished tasks.
     const { storagePort: storage } = leader.replica;
     const scan = storage.scanState.bind(storage);
     let resume = (): void => {};
@@ -234,13 +249,15 @@ t.test('a task retried after the unfinished tasks were read is listed exactly on
       yield* scan(range);
       await held;
     };
+
     const list = sim.call(leader, 'listTasks', { query: { limit: 1000, order } });
     await sim.elapse(10);
     await sim.wait(sim.call(leader, 'retryTask', { params: { id: 't4' } }));
     resume();
+
     const ids = (await sim.wait(list)).tasks.map(({ id }) => id);
-    t.equal(ids.length, MANY);
-    t.equal(new Set(ids).size, MANY);
+    t.equal(ids.length, TASK_COUNT);
+    t.equal(new Set(ids).size, TASK_COUNT);
   }
 });
 
@@ -264,11 +281,13 @@ t.test('pages of schedules and nodes end at a size, and the next one has the res
       ]),
     ),
   );
+
   for (const route of ['listSchedules', 'listNodes'] as const) {
     const first = await sim.wait<ResponseOf<typeof route>>(
       sim.call(leader, route, { query: { limit: 1000 } }),
     );
     t.not(first.cursor, null, route);
+
     const rest = await sim.wait<ResponseOf<typeof route>>(
       sim.call(leader, route, { query: { cursor: first.cursor } }),
     );
@@ -288,7 +307,7 @@ t.test('pendingReason tells the backlog from tasks that are not due, across page
   const run = { type: 'handler', name: 'mail' };
   const body = [
     { id: 'due', run },
-    ...Array.from({ length: 5 }, (_, at) => ({ id: `later${at}`, run, delay: '1h' })),
+    ...Array.from({ length: 5 }, (_, index) => ({ id: `later${index}`, run, delay: '1h' })),
     { id: 'held', run, queue: 'reports' },
     { id: 'gone', run },
   ];
@@ -296,6 +315,7 @@ t.test('pendingReason tells the backlog from tasks that are not due, across page
   await sim.wait(sim.call(leader, 'submitTasks', { body }));
   await sim.wait(sim.call(leader, 'submitTask', { body: { id: 'next', run, dependsOn: ['due'] } }));
   await sim.wait(sim.call(leader, 'cancelTask', { params: { id: 'gone' }, body: {} }));
+
   const list = async (query: object, cursor?: string): Promise<string[]> => {
     const page: ResponseOf<'listTasks'> = await sim.wait(
       sim.call(leader, 'listTasks', { query: { ...query, limit: 2, ...(cursor && { cursor }) } }),
@@ -303,6 +323,7 @@ t.test('pendingReason tells the backlog from tasks that are not due, across page
     const rest = page.cursor === null ? [] : await list(query, page.cursor);
     return [...page.tasks.map(({ id }) => id), ...rest];
   };
+
   t.same(await list({ pendingReason: 'backlog' }), ['due', 'held']);
   t.same(await list({ pendingReason: 'paused', state: 'pending' }), ['held']);
   t.same(await list({ pendingReason: 'dependency' }), ['next']);
@@ -315,12 +336,13 @@ t.test(
   async (t) => {
     const sim = await VirtualCluster.open();
     const { leader } = sim;
-    const ids = Array.from({ length: 110 }, (_, at) => `t${at}`);
+    const ids = Array.from({ length: 110 }, (_, index) => `t${index}`);
     const body = ids.map((id) => ({ id, run: { type: 'handler', name: 'h' }, labels: { id } }));
     await sim.wait(sim.call(leader, 'submitTasks', { body }));
     await sim.wait(
       Promise.all(ids.map((id) => sim.call(leader, 'cancelTask', { params: { id }, body: {} }))),
     );
+
     for (const id of ['t109', 't0', 't63']) {
       const page = await sim.wait(sim.call(leader, 'listTasks', { query: { label: `id=${id}` } }));
       t.same(

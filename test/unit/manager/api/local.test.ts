@@ -20,6 +20,7 @@ const TIMEOUT_MS = 60_000;
 function open(t: Test) {
   const clock = new VirtualClock(0);
   t.teardown(() => clock.close());
+
   const state = { signals: [] as AbortSignal[], lines: 0, isRevoked: false, isBusy: false };
   const work = new WorkQueue(clock, { serveConsensus() {}, holdsSubmits: () => state.isBusy });
   const admit: Authorizer['admit'] = (_rule, authorization) => {
@@ -34,6 +35,7 @@ function open(t: Test) {
       for (;;) yield [++state.lines];
     },
   };
+
   const server = new LocalServer({
     handlers: handlers as never,
     work,
@@ -47,6 +49,8 @@ function open(t: Test) {
     clock,
   );
   transport.setToken('t');
+
+  /** Submits an input of `bytes`, and returns the error code, or else the kind of the result. */
   const submit = async (bytes = 0, more = {}): Promise<string> => {
     const body = {
       run: { type: 'handler', name: 'a', input: 'x'.repeat(bytes) },
@@ -62,9 +66,11 @@ function open(t: Test) {
 t.test('a call is validated, and a revoked token also ends a long poll', async (t) => {
   const { clock, state, submit } = open(t);
   t.equal(await submit(0, { unknown: 1 }), 'invalidRequest');
+
   const waiting = submit();
   state.isRevoked = true;
   t.equal(await submit(), 'tokenInvalid');
+
   clock.move(1000);
   t.same([await waiting, state.signals.map(({ aborted }) => aborted)], ['tokenInvalid', [true]]);
 });
@@ -72,10 +78,13 @@ t.test('a call is validated, and a revoked token also ends a long poll', async (
 t.test('bodies have a limit and a budget, which a timeout frees', async (t) => {
   const { clock, server, submit } = open(t);
   t.equal(await submit(MAX_BODY_BYTES), 'bodyTooLarge');
+
   const held = Array.from({ length: MAX_FULL_SIZE_BODIES }, () => submit(19_000));
   t.equal(await submit(19_000), 'overloaded');
+
   clock.move(TIMEOUT_MS);
   t.same([...new Set(await Promise.all(held))], ['unreachable']);
+
   const admitted = submit(19_000);
   server.close();
   t.same([await admitted, await submit()], ['outcomeUnknown', 'shuttingDown']);
@@ -84,8 +93,10 @@ t.test('bodies have a limit and a budget, which a timeout frees', async (t) => {
 t.test('a submit that waits too long for its turn is shed', async (t) => {
   const { clock, state, submit } = open(t);
   state.isBusy = true;
+
   const waiting = submit();
   clock.move(BURST_MS + 1);
+
   t.same([await waiting, state.signals], ['overloaded', []]);
 });
 
@@ -93,9 +104,11 @@ t.test('a stream is read no faster than its reader, and ends with it', async (t)
   const { clock, state, transport } = open(t);
   const options = { silenceMs: TIMEOUT_MS, signal: new AbortController().signal };
   const opened = await transport.follow('', { params: {}, query: {}, body: null }, options);
+
   for await (const line of opened.kind === 'ok' ? opened.lines : []) {
     await clock.idle();
     if (Number(line) === 3) break;
   }
+
   t.same([state.lines, state.signals[0]?.aborted], [3, true]);
 });

@@ -17,6 +17,7 @@ t.test('a broken node has its failures and an alert, though no task has failed',
   const cluster = await createTestCluster();
   t.teardown(() => cluster.close());
   const { client } = cluster;
+
   const other = () => Promise.reject(new Error('other'));
   for (const [name, zone] of Object.entries({ a: 'east', b: 'West', c: 'east' })) {
     const resize = async () => {
@@ -25,6 +26,7 @@ t.test('a broken node has its failures and an alert, though no task has failed',
     };
     await cluster.startWorker({ nodeId: name, labels: { zone }, handlers: { resize, other } });
   }
+
   for (let round = 0; round < 6; round++) {
     await Promise.all(Array.from({ length: 9 }, () => client.submit('resize', null)));
     await cluster.advance('5s');
@@ -38,6 +40,7 @@ t.test('a broken node has its failures and an alert, though no task has failed',
   t.equal(broken.lastFailures?.length, Math.min(10, broken.recentFailures ?? 0));
   t.equal(broken.lastFailures?.[0]?.error, 'Error: write failed, caused by Error: ENOSPC');
   t.ok(Math.abs((broken.lastFailures?.[0]?.at ?? 0) - Number(cluster.now())) < 60_000, 'a date');
+
   const { alerts, nodes } = await client.cluster.getOverview();
   t.same(nodes.degraded, ['b']);
   t.same(
@@ -67,32 +70,38 @@ t.test('a broken node has its failures and an alert, though no task has failed',
 });
 
 t.test('in every order, the pages of a list have each node once', async (t) => {
-  const c = new Cluster();
-  for (let at = 0; at < 7; at++) c.register(`n:${at}`);
+  const cluster = new Cluster();
+  for (let index = 0; index < 7; index++) cluster.register(`n:${index}`);
   const select = (order: (typeof NODE_ORDERS)[number], after: string | null) =>
-    selectNodes(c.state.nodes.values(), { order, after }, ({ id }) => Number(id.at(-1)) % 3);
+    selectNodes(cluster.state.nodes.values(), { order, after }, ({ id }) => Number(id.at(-1)) % 3);
+
   for (const order of NODE_ORDERS) {
     const seen: string[] = [];
-    for (let { rows } = select(order, null); rows[0] !== undefined && seen.length < 10; ) {
+    let { rows } = select(order, null);
+    // Take one node per page. The bound ends the loop if the position does not advance.
+    while (rows[0] !== undefined && seen.length < 10) {
       seen.push(rows[0].id);
       ({ rows } = select(order, formatNodePosition(rows[0])));
     }
+
     t.same(
       seen,
       select(order, null).rows.map(({ id }) => id),
       order,
     );
   }
+
   t.match(select('id', 'n0:n:5'), { total: 7, rows: [{ id: 'n:6' }] });
   t.throws(() => select('id', 'nx:a'), { code: 'invalidRequest' });
 });
 
 t.test('the failures of a node are counted for 15 minutes, and ten are kept', async (t) => {
   const failures = new NodeFailures();
-  const c = new Cluster();
-  c.register('n');
-  const { nodes } = c.state;
+  const cluster = new Cluster();
+  cluster.register('n');
+  const { nodes } = cluster.state;
   const node = nodeId('n');
+
   for (let minute = 0; minute < 40; minute++)
     for (const taskId of [`a${minute}`, `b${minute}`] as TaskId[])
       failures.add(
@@ -107,11 +116,13 @@ t.test('the failures of a node are counted for 15 minutes, and ten are kept', as
         },
         { nodes, nowMs: minute * 60_000 },
       );
+
   t.same(
     [39, 53, 54].map((minute) => failures.count(node, minute * 60_000)),
     [30, 2, 0],
   );
   t.match(failures.last(node), { length: 10, 0: { taskId: 'b39' } });
+
   failures.remove(node);
   t.same(failures.last(node), []);
 });
@@ -130,6 +141,7 @@ t.test('failing schedules are listed and named until they succeed', async (t) =>
     (await client.cluster.getOverview()).alerts.filter(({ about }) =>
       about?.startsWith('schedules'),
     );
+
   await add('crm:eu', 'sync');
   await add('well', 'ping');
   await cluster.advance('25s');
@@ -146,30 +158,35 @@ t.test('failing schedules are listed and named until they succeed', async (t) =>
     (await client.schedules.list({ failing: true })).map(({ id }) => id),
     ['crm:eu'],
   );
+
   for (const id of ['a', 'b', 'c']) await add(id, 'sync');
   await cluster.advance('15s');
   t.match(await alerts(), [{ text: '4 schedules are failing.', about: 'schedules?failing=true' }]);
+
   isBroken = false;
   await cluster.advance('15s');
   t.same(await alerts(), []);
 });
 
 t.test('a token that is limited to queues gets no alert about others', async (t) => {
-  const c = new Cluster();
-  c.register('n');
-  c.submit('a', { queue: 'mail' });
-  c.place();
-  const [node] = c.state.nodes.values();
+  const cluster = new Cluster();
+  cluster.register('n');
+  cluster.submit('a', { queue: 'mail' });
+  cluster.place();
+
+  // Plant a stuck task, a degraded node and a failing schedule.
+  const [node] = cluster.state.nodes.values();
   for (const task of node?.assigned.values() ?? []) Object.assign(task.status, { stuckAt: 1 });
   if (node !== undefined) node.failureRates = [{ work: 'handler x', isDegraded: true } as never];
   const task = { options: { queue: 'images' }, run: { type: 'handler', name: 'x' } };
-  c.state.schedules.failing.add({ id: 's', task, recentOutcomes: ['overlap'] } as never);
-  const pages = (scope?: string[]) =>
-    [...listTrouble(c.state, scope), ...computeScheduleAlerts(c.state, scope)].map(
+  cluster.state.schedules.failing.add({ id: 's', task, recentOutcomes: ['overlap'] } as never);
+
+  const listAlertLinks = (scope?: string[]) =>
+    [...listTrouble(cluster.state, scope), ...computeScheduleAlerts(cluster.state, scope)].map(
       ({ about }) => about,
     );
-  t.same(pages(), ['nodes/n', 'tasks/a', 'schedules/s']);
-  t.same(pages(['mail']), ['tasks/a']);
-  t.same(pages(['images']), ['schedules/s']);
-  t.same(listTrouble(c.state, ['images']), []);
+  t.same(listAlertLinks(), ['nodes/n', 'tasks/a', 'schedules/s']);
+  t.same(listAlertLinks(['mail']), ['tasks/a']);
+  t.same(listAlertLinks(['images']), ['schedules/s']);
+  t.same(listTrouble(cluster.state, ['images']), []);
 });

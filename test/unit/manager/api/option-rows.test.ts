@@ -44,9 +44,14 @@ import { TaskRequestSchema, TaskViewSchema } from '../../../../src/protocol/sche
 import t, { type Test } from '../../../exact-tap.js';
 import { VirtualCluster } from '../helpers.js';
 
-/** One value after a flag (null for a switch), in a request, and in a view. */
+/**
+ * One value in three forms: as typed after a flag (null for a switch), as sent in a request, and as
+ * shown in a view (if that differs from the request).
+ */
 type Sample = readonly [text: string | null, input: unknown, shown?: unknown];
-const same = (...values: (string | number)[]): Sample[] => values.map((each) => [`${each}`, each]);
+
+const verbatim = (...values: (string | number)[]): Sample[] =>
+  values.map((value) => [`${value}`, value]);
 const DATE = '2040-01-01T00:00:00Z';
 const CONSTRAINT = { label: 'zone', operator: 'exists' };
 const VOLUME = { name: 'db', target: '/data', readOnly: true, shared: false };
@@ -68,8 +73,8 @@ const SAMPLES: { readonly [Name in Exclude<Syntax, 'choice'>]: readonly Sample[]
   ],
   entrypoint: [['sh', ['sh']]],
   exitCodes: [['64,78', [64, 78]]],
-  id: same('other'),
-  integer: same(7, 1, 1000),
+  id: verbatim('other'),
+  integer: verbatim(7, 1, 1000),
   json: [
     ['{"timeout":"1s"}', { timeout: '1s' }, { timeout: 1000 }],
     [
@@ -79,20 +84,22 @@ const SAMPLES: { readonly [Name in Exclude<Syntax, 'choice'>]: readonly Sample[]
     ],
   ],
   mount: [['/a:/b', [MOUNT], [{ ...MOUNT, readOnly: false }]]],
-  number: same(0.5, 7),
+  number: verbatim(0.5, 7),
   pair: [['A=1', { A: '1' }]],
   rate: [['5/1m', { max: 5, per: '1m' }, { max: 5, per: 60_000, burst: null }]],
   secret: [['KEY', ['KEY']]],
   signal: [['int', 'SIGINT']],
   size: [['1GiB', 1024]],
-  text: same('/path', 'word'),
+  text: verbatim('/path', 'word'),
   time: [[DATE, DATE, Date.parse(DATE)]],
   volume: [['db:/data:ro', [VOLUME]]],
 };
 
 const matches = (schema: object, value: unknown): boolean =>
   Compile(schema as TSchema).Check(value);
-const checker = (schema: TSchema) => {
+
+/** Returns a function that asserts that a value fits the schema, and returns the value. */
+const createChecker = (schema: TSchema) => {
   const compiled = Compile(schema);
   return <Value>(t: Test, value: Value, title: string): Value => {
     t.same(compiled.Check(value) ? [] : compiled.Errors(value), [], `${title} fits its schema`);
@@ -102,16 +109,19 @@ const checker = (schema: TSchema) => {
 
 function sampleOf({ name, row }: Flag) {
   const syntax = row.syntax as Syntax;
-  const all = syntax === 'choice' ? same(...(row.schema['enum'] as string[])) : SAMPLES[syntax];
-  const found = all.find(
+  const candidates =
+    syntax === 'choice' ? verbatim(...(row.schema['enum'] as string[])) : SAMPLES[syntax];
+  const found = candidates.find(
     ([, input]) =>
       input !== row.default && matches(row.schema, input) && !row.check?.(input, timeMs),
   );
   if (found === undefined) throw new Error(`no sample fits ${name}: add one to SAMPLES`);
+
   const [text, input, shown = input] = found;
   return { args: text === null ? [name] : [name, text], input, shown };
 }
 
+/** For example, `nest(['a', 'b'], 1)` is `{ a: { b: 1 } }`. */
 const nest = (path: readonly string[], value: unknown): object =>
   path.reduceRight((inner, name) => ({ [name]: inner }), value) as object;
 const valueAt = (from: unknown, path: readonly string[]): unknown =>
@@ -120,22 +130,23 @@ const valueAt = (from: unknown, path: readonly string[]): unknown =>
 const sim = await VirtualCluster.open();
 const { replica } = sim.leader;
 const call: VirtualCluster['call'] = (...args) => sim.wait(sim.call(...args) as never) as never;
-const checkRequest = checker(TaskRequestSchema);
-const checkView = checker(TaskViewSchema);
-let ids = 0;
+const checkRequest = createChecker(TaskRequestSchema);
+const checkView = createChecker(TaskViewSchema);
+let nextId = 0;
 
 async function submit(t: Test, request: object, title: string) {
   // A queue of its own, so that unique keys do not collide.
-  const id = `t${ids++}`;
+  const id = `t${nextId++}`;
   const body = checkRequest(t, { queue: id, ...request, id }, title);
   await call(sim.leader, 'submitTask', { body });
+
   const view = checkView(t, await call(sim.leader, 'getTask', { params: { id } }), title);
   const task = findTask(replica.state, taskId(id), replica.finished) as FullTask;
   const assignment = toAssignment(task, replica.readPayload);
   return { view, assignment };
 }
 
-/** With these, the rules between options allow each of the others. */
+/** Base requests, chosen so that any other option may be added to them. */
 const PROGRAM = { run: { type: 'exec', argv: ['true'] }, exclusive: true };
 const CONTAINER = { run: { type: 'container', image: 'alpine' } };
 const KINDS = [
@@ -151,6 +162,9 @@ for (const { rows, base, flags, parents } of KINDS)
       const path = [...parents, ...flag.path];
       const [name] = flag.path as [string];
       const { traits } = (rows as Rows)[name] as Rows[string];
+
+      // If the option is a field of an object, the object's fields without a default are needed
+      // too.
       const required = listFlags(rows).filter(
         (other) => other.path[0] === name && other.row.default === undefined,
       );
@@ -171,10 +185,10 @@ for (const { rows, base, flags, parents } of KINDS)
 
       const words = [...flags, ...required.flatMap((other) => sampleOf(other).args), ...args];
       const values = addTaskOptions(new Command()).parse(words, { from: 'user' }).opts();
-      const typed = await submit(t, buildTaskRequest(values, ['true'], String), 'the flag');
-      t.same(valueAt(typed.view, path), shown, 'from its flag');
+      const fromFlag = await submit(t, buildTaskRequest(values, ['true'], String), 'the flag');
+      t.same(valueAt(fromFlag.view, path), shown, 'from its flag');
 
-      const lines = (task: typeof view) =>
+      const formatDetail = (task: typeof view) =>
         formatTaskDetail({ ...task, submittedAt: 0, pendingReason: null }, 0).replaceAll(
           task.id,
           'ID',
@@ -184,20 +198,22 @@ for (const { rows, base, flags, parents } of KINDS)
         { run: base.run, exclusive: name !== 'exclusive' && base === PROGRAM },
         'no option',
       );
-      t.not(lines(view), lines(usual.view), 'quorate tasks ID shows it');
+      t.not(formatDetail(view), formatDetail(usual.view), 'quorate tasks ID shows it');
 
       if (flag.row.syntax === 'duration' || flag.row.syntax === 'time')
         await t.rejects(call(sim.leader, 'submitTask', { body: toRequest('soon') }), {
           code: 'invalidRequest',
           message: new RegExp(`${path.join('\\.')}: "soon" is not a valid`),
         });
+
       if (traits.includes('queueDefault')) {
-        const queue = `q${ids}`;
+        const queue = `q${nextId}`;
         const body = { defaults: toOptions(input) };
         await call(sim.leader, 'upsertQueue', { params: { id: queue }, body });
         const inherited = await submit(t, { ...base, queue }, 'a task of the queue');
         t.same(valueAt(inherited.view, path), shown, 'from the defaults of its queue');
       }
+
       if (traits.includes('service') || rows === CONTAINER_ROWS) {
         const run = base === PROGRAM ? { command: ['true'] } : { image: 'alpine' };
         const definition = { ...run, exclusive: true, ...toOptions(input) };
@@ -210,7 +226,7 @@ for (const { rows, base, flags, parents } of KINDS)
 for (const flag of listFlags(QUEUE_ROWS))
   t.test(`${flag.path.join('.')} of a queue`, async (t) => {
     const { args, input, shown } = sampleOf(flag);
-    const params = { id: `q${ids++}` };
+    const params = { id: `q${nextId++}` };
     const update = async (body: object) => {
       t.ok(matches(QueueOptionsSchema, body), 'the request fits its schema');
       const view = await call(sim.leader, 'updateQueue', { params, body });
@@ -221,6 +237,7 @@ for (const flag of listFlags(QUEUE_ROWS))
       const command = addFlags(new Command(), listFlags(QUEUE_ROWS), true);
       return parseFlags(QUEUE_ROWS, command.parse(words, { from: 'user' }).opts(), true);
     };
+
     if (flag.key === 'haltOnFailure') await update({ ordered: true });
     t.same(await update(nest(flag.path, input)), shown, 'from a request');
     t.same(await update(fromFlags([flag.name, 'none'])), flag.row.default, 'none removes it');
@@ -235,6 +252,7 @@ t.test('the options of a service', async (t) => {
     const command = ['true'];
     const beforeRollout = { command, ...given.beforeRollout };
     const definition = { command, ports: ['http'], ...given, healthCheck, beforeRollout };
+
     t.ok(matches(ServiceDefinitionSchema, definition), flag.name);
     const stored = toDefinition(parseService(replica, 'web', definition, null));
     t.same(valueAt(stored, flag.path), shown, flag.name);
@@ -246,13 +264,11 @@ t.test('the options of a schedule', async (t) => {
   for (const flag of listFlags(rows)) {
     const { input, shown } = sampleOf(flag);
     const trigger = flag.key === 'at' ? {} : { every: '1h' };
-    const body = { id: `s${ids++}`, task: CONTAINER, ...trigger, ...nest(flag.path, input) };
+    const body = { id: `s${nextId++}`, task: CONTAINER, ...trigger, ...nest(flag.path, input) };
+
     t.ok(matches(ScheduleBodySchema, body), flag.name);
-    t.same(
-      valueAt(await call(sim.leader, 'upsertSchedule', { body }), flag.path),
-      shown,
-      flag.name,
-    );
+    const schedule = await call(sim.leader, 'upsertSchedule', { body });
+    t.same(valueAt(schedule, flag.path), shown, flag.name);
   }
 });
 
@@ -261,6 +277,7 @@ t.test('a row that names a later cluster version is rejected until then', async 
   const rows = { outer: option(object({ later }), { default: {}, description: 'Old' }) };
   const request = { outer: { later: '1s' } };
   const versions = { options: versionsOf(rows) };
+
   t.same(findGatedOption(request, 98, versions), { option: 'outer.later', version: 99 });
   t.equal(findGatedOption(request, 99, versions), null);
   t.same(parseOptions(replica, rows, { outer: {} }), { outer: { later: 0 } });
@@ -274,6 +291,7 @@ t.test('durations in a list or map are checked and converted too', async (t) => 
     each: option(map('^.*$', wait, 9), { default: {}, description: 'A map' }),
   };
   const parse = (request: object) => parseOptions(replica, rows, request);
+
   t.same(parse({ all: ['1s'], each: { a: '2s' } }), { all: [1000], each: { a: 2000 } });
   t.throws(() => parse({ all: [0, '2h'] }), { code: 'invalidRequest' });
   t.throws(() => parse({ each: { a: '2h' } }), { code: 'invalidRequest' });

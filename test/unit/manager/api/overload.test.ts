@@ -12,6 +12,7 @@ async function setUp() {
   const sim = await VirtualCluster.open({ managers: 3 });
   const { session } = await sim.wait(sim.register(sim.leader, 'n1'));
   await sim.wait(sim.submit(sim.leader, { id: 'a' }));
+
   const attempt = {
     taskId: 'a',
     epoch: sim.leader.replica.state.tasks.get(taskId('a'))?.status.epoch,
@@ -27,8 +28,10 @@ t.test('a worker resumes its session at a new leader without a write', async (t)
   await sim.until(() => sim.leading !== null, 'a new leader');
   await sim.elapse(500);
   const { lastIndex } = sim.leader.replica.status();
+
   const held = [...body.held, { taskId: 'gone', epoch: 99 }];
   const resumed = await sim.wait(sim.call(sim.leader, 'registerNode', { body: { ...body, held } }));
+
   t.same([resumed.session, resumed.keep], [body.session, body.held]);
   t.equal(sim.leader.replica.status().lastIndex, lastIndex);
 });
@@ -41,11 +44,13 @@ t.test('a registration that changes anything gets a new session', async (t) => {
     { stopping: true },
     { held: [] },
     { session: 99 },
+    // The request is the same, but the node's lease runs out first.
     null,
   ];
   for (const change of changes) {
     const { sim, body } = await setUp();
     if (change === null) await sim.elapse(7000);
+
     const input = { body: { ...body, ...change } };
     const { session } = await sim.wait(sim.call(sim.leader, 'registerNode', input));
     t.ok(session > body.session, JSON.stringify(change ?? 'a lost node'));
@@ -64,11 +69,14 @@ t.test(
     const { sim } = await setUp();
     const { leader, followers } = sim;
     const { term } = leader.replica.status();
+
+    // A paused process fires no timers, so only the arriving work can trigger heartbeats.
     leader.process.pause();
     for (let elapsedMs = 0; elapsedMs < 4900; elapsedMs += 20) {
       leader.replica.work.add('worker', () => {});
       await sim.elapse(20);
     }
+
     for (const { replica } of followers) t.equal(replica.status().term, term);
   },
 );
@@ -78,6 +86,7 @@ t.test('a leader whose timers run late survives a pause, but not a hang', async 
   const { leader, followers } = sim;
   const { term } = leader.replica.status();
   const getTerms = () => followers.map(({ replica }) => replica.status().term);
+
   // Its heartbeats are on time, so only its own report shows that it is overloaded.
   leader.process.pause();
   for (let elapsedMs = 0; elapsedMs < 700; elapsedMs += 20) {
@@ -86,9 +95,11 @@ t.test('a leader whose timers run late survives a pause, but not a hang', async 
   }
   leader.process.resume();
   await sim.elapse(300);
+
   leader.process.pause();
   await sim.elapse(1500);
   t.same(getTerms(), [term, term]);
+
   await sim.elapse(1500);
   t.ok(getTerms().every((later) => later > term));
 });
@@ -105,8 +116,10 @@ t.test('leases do not count the time by which the leader runs late', async (t) =
       await sim.elapse(10);
     }
   };
+
   await runLate(10_000);
   t.equal(getState(), 'ready');
+
   await runLate(20_000);
   t.equal(getState(), 'lost', 'a dead worker is still found');
 });
@@ -117,11 +130,14 @@ t.test('in a large fleet, only streams over HTTP get heartbeats', async (t) => {
   const nodes = await sim.wait(
     Promise.all(ids.map((id) => sim.register(sim.leader, id, { reads: false }))),
   );
+
   for (const [index, { id, session }] of nodes.slice(0, 2).entries()) {
     const watch = sim.leader.replica.leadership?.watch(nodeId(id), toSession(session));
     if (watch === undefined) throw new Error('nobody leads');
+    // The first stream plays a WebSocket, and the second one plays HTTP.
     watch.confirms = index === 0;
     t.equal('quiet' in ((await watch.next()).value ?? {}), watch.confirms);
+
     const next = watch.next();
     await sim.elapse(2000);
     watch.close();
@@ -146,18 +162,28 @@ t.test('readers that one write wakes do not all continue in one iteration', asyn
         if (line?.type !== 'heartbeat') return;
     },
   };
+
   for (const [id, read] of Object.entries(readers)) {
     await sim.wait(sim.submit(leader, { id, delay: 60_000 }));
     let done = 0;
-    let doneInFirst = 0;
+    let doneInFirstIteration = 0;
     const reading = Array.from({ length: 600 }, async () => {
       await read(id);
-      if (done++ === 0) leader.process.clock.soon(() => (doneInFirst = done));
+      done += 1;
+      if (done > 1) return;
+      leader.process.clock.soon(() => {
+        doneInFirstIteration = done;
+      });
     });
     await sim.elapse(100);
+
     await sim.wait(sim.call(leader, 'cancelTask', { params: { id }, body: {} }));
     await sim.wait(Promise.all(reading));
     await sim.elapse(1);
-    t.ok(doneInFirst > 0 && doneInFirst < reading.length / 2, `${id}: ${doneInFirst}`);
+
+    t.ok(
+      doneInFirstIteration > 0 && doneInFirstIteration < reading.length / 2,
+      `${id}: ${doneInFirstIteration}`,
+    );
   }
 });

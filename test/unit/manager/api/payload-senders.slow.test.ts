@@ -18,7 +18,8 @@ const LARGE = { first: 1, rows: Array.from({ length: 500 }, (_, n) => `row ${n} 
 const TEXT = JSON.stringify(LARGE);
 const BYTES = new Uint8Array(randomBytes(5000));
 
-function describe(plain: string | Uint8Array, changes: Partial<EncodedPayload> = {}) {
+/** Encodes a payload as a sender would. `changes` overrides fields, for example to make it lie. */
+function toPayload(plain: string | Uint8Array, changes: Partial<EncodedPayload> = {}) {
   const bytes = Buffer.from(plain);
   return {
     type: 'json',
@@ -32,20 +33,20 @@ function describe(plain: string | Uint8Array, changes: Partial<EncodedPayload> =
 
 /** Each payload, with the reason why it cannot be read. */
 const LIES: readonly [SerializedValue, RegExp][] = [
-  [describe(Buffer.alloc(20 << 20), { length: 100 }), /not Brotli of 100 bytes/],
-  [describe(TEXT, { length: 100_000 }), /declares 100000/],
-  [describe(TEXT, { data: Buffer.from(TEXT).toString('base64') }), /not Brotli/],
-  [{ ...describe(TEXT), encoding: 'identity' }, /and declares/],
-  [describe(TEXT, { sha256: describe('other').sha256 }), /another SHA-256/],
-  [describe(TEXT, { data: '\t\n\0"#é' }), /not Brotli/],
-  [describe('1},"id":"injected","x":{"y":1'), /not JSON/],
-  [describe(Buffer.of(0x22, 0xff, 0x22)), /not JSON in UTF-8/],
+  [toPayload(Buffer.alloc(20 << 20), { length: 100 }), /not Brotli of 100 bytes/],
+  [toPayload(TEXT, { length: 100_000 }), /declares 100000/],
+  [toPayload(TEXT, { data: Buffer.from(TEXT).toString('base64') }), /not Brotli/],
+  [{ ...toPayload(TEXT), encoding: 'identity' }, /and declares/],
+  [toPayload(TEXT, { sha256: toPayload('other').sha256 }), /another SHA-256/],
+  [toPayload(TEXT, { data: '\t\n\0"#é' }), /not Brotli/],
+  [toPayload('1},"id":"injected","x":{"y":1'), /not JSON/],
+  [toPayload(Buffer.of(0x22, 0xff, 0x22)), /not JSON in UTF-8/],
   ['1},"id":"injected","x":{"y":1', /not JSON/],
   ['#1,5000,0,json,br,10,a reference to the record of another task', /not JSON/],
   ['1\t2\n3\0', /not JSON/],
   ['', /not JSON/],
   ['1e999', /too large/],
-  [describe('{"a":[-1e999]}'), /too large/],
+  [toPayload('{"a":[-1e999]}'), /too large/],
 ];
 
 const handlers = defineHandlers({
@@ -66,7 +67,9 @@ const worker = new Worker({ managers, handlers, nodeId: 'w', dataDir: null, exec
 await worker.start();
 cluster.closing(worker);
 
-/** As curl does, through a follower. */
+/**
+ * Sends plain JSON through a follower, as a user of curl would, and returns the parsed response.
+ */
 // biome-ignore lint/suspicious/noExplicitAny: the tests say what they expect of the JSON
 async function curl(path: string, body?: unknown): Promise<any> {
   const headers = { 'content-type': 'application/json' };
@@ -89,12 +92,16 @@ const runOf = (fields: object, name = 'echo') => ({ type: 'handler', name, ...fi
 
 t.test('large values and bytes reach handlers, callers and dependents', async (t) => {
   const seen: unknown[] = [];
-  worker.on('succeeded', ({ taskId, input, value }) => taskId === 'b' && seen.push(input, value));
+  worker.on('succeeded', ({ taskId, input, value }) => {
+    if (taskId === 'b') seen.push(input, value);
+  });
+
   t.same(await client.run('echo', LARGE, { id: 'l' }), LARGE);
   const reversed: Uint8Array = await client.run('reverse', BYTES, { id: 'b' });
   t.same(reversed, BYTES.toReversed());
   t.same(await client.run('reverse', Buffer.alloc(0)), new Uint8Array());
   t.same((await client.getTask('b')).run, runOf({ input: BYTES }, 'reverse'));
+
   await until(() => seen.length > 0, 'the worker emits its event');
   t.same(seen, [BYTES, reversed]);
 
@@ -115,11 +122,13 @@ t.test('each element of an array has its own input, of any size or of bytes', as
   await (client as QuorateClient).submit({ id: 'each', run: runOf({}), array: { inputs } });
   for (const [index, input] of inputs.entries())
     t.same((await client.waitFor(`each:${index}`)).result?.value, input);
+
   const submit = (id: string, array: object) => curl('/tasks', { id, run: runOf({}), array });
   t.equal((await submit('plain-each', { inputs: [1, LARGE] })).existing, false);
-  t.equal((await submit('plain-each', { payloads: ['1', describe(TEXT)] })).existing, true);
-  t.equal((await submit('plain-each', { payloads: ['2', describe(TEXT)] })).code, 'taskConflict');
-  const payloads = Array(2).fill(describe(TEXT, { length: 600_000 }));
+  t.equal((await submit('plain-each', { payloads: ['1', toPayload(TEXT)] })).existing, true);
+  t.equal((await submit('plain-each', { payloads: ['2', toPayload(TEXT)] })).code, 'taskConflict');
+
+  const payloads = Array(2).fill(toPayload(TEXT, { length: 600_000 }));
   t.equal((await submit('large-each', { payloads })).code, 'bodyTooLarge');
   const empty = await submit('empty-each', { payloads: Array(10_000).fill('') });
   t.equal(empty.code, 'bodyTooLarge', 'their headers count');
@@ -142,8 +151,10 @@ t.test('callers of JSON send and get plain values, and bytes in base64', async (
   const { result } = await curl('/tasks?wait=60s', { id: 'j', run: runOf({ input: LARGE }) });
   t.same([result.value, result.payload], [LARGE, undefined]);
   t.same((await curl('/tasks/l')).run, runOf({ input: LARGE }));
-  const payload = describe(BYTES, { type: 'bytes', encoding: 'identity' });
+
+  const payload = toPayload(BYTES, { type: 'bytes', encoding: 'identity' });
   t.same((await curl('/tasks/b')).run, runOf({ input: null, payload }, 'reverse'));
+
   const both = await curl('/tasks', { run: runOf({ input: 1, payload }) });
   t.match(both, { code: 'invalidRequest', path: ['run', 'payload'] });
   const large = await curl('/tasks', { run: runOf({ payload: { ...payload, length: 2 ** 21 } }) });
@@ -167,17 +178,19 @@ function findCollision(): [string, string] {
 }
 
 t.test('a repeated submit is compared by value, whatever its sender declares', async (t) => {
+  /** Returns the error code, or else whether the task existed already. */
   const submit = async (id: string, fields: object, more = {}) => {
     const response = await curl('/tasks', { id, run: runOf(fields, 'nobody'), ...more });
     return response.code ?? response.existing;
   };
   const forms = [
-    { payload: describe(TEXT) },
-    { payload: describe(TEXT, { encoding: 'identity' }) },
+    { payload: toPayload(TEXT) },
+    { payload: toPayload(TEXT, { encoding: 'identity' }) },
     { input: LARGE },
   ];
   const other = { ...LARGE, first: 2 };
-  const forged = describe(JSON.stringify(other), { sha256: describe(TEXT).sha256 });
+  const forged = toPayload(JSON.stringify(other), { sha256: toPayload(TEXT).sha256 });
+
   for (const [id, more] of [
     ['one', {}],
     ['array', { array: { from: 1, to: 2 } }],
@@ -185,15 +198,21 @@ t.test('a repeated submit is compared by value, whatever its sender declares', a
     for (const [index, form] of forms.entries()) t.equal(await submit(id, form, more), index > 0);
     t.equal(await submit(id, { input: other }, more), 'taskConflict');
   }
+
   t.equal(await submit('one', { input: { rows: LARGE.rows, first: 1 } }), true);
-  t.equal(await submit('one', { payload: describe(TEXT, { type: 'bytes' }) }), 'taskConflict');
+  t.equal(await submit('one', { payload: toPayload(TEXT, { type: 'bytes' }) }), 'taskConflict');
   t.equal(await submit('one', { payload: forged }), 'taskConflict');
+
   t.equal(await submit('first', { payload: forged }), false);
   t.equal(await submit('first', { payload: forged }), true);
-  t.equal(await submit('first', { input: LARGE }), 'taskConflict', 'a lie takes no input over');
+  t.equal(
+    await submit('first', { input: LARGE }),
+    'taskConflict',
+    'a forged hash does not match the real input',
+  );
 
   const [a, b] = findCollision();
-  const payload = describe(a, { encoding: 'identity' });
+  const payload = toPayload(a, { encoding: 'identity' });
   t.equal(await submit('crc', { payload }), false);
   const data = Buffer.from(b).toString('base64');
   t.equal(await submit('crc', { payload: { ...payload, data } }), 'taskConflict');
@@ -206,17 +225,19 @@ t.test('a repeated submit is compared by value, whatever its sender declares', a
 });
 
 t.test('a short input of an array or workflow is the same in every form', async (t) => {
-  const forms = [describe('[1]'), describe('[1]', { encoding: 'identity' }), '[1]', '[2]'];
+  const forms = [toPayload('[1]'), toPayload('[1]', { encoding: 'identity' }), '[1]', '[2]'];
   const requests = (payload: SerializedValue): [string, object][] => [
     ['/tasks', { id: 'short-each', run: runOf({}), array: { payloads: [payload] } }],
     ['/tasks', { id: 'short-all', run: runOf({ payload }), array: { from: 1, to: 2 } }],
     ['/workflows', { id: 'short-flow', tasks: [{ id: 'a', run: runOf({ payload }) }] }],
   ];
+
   const seen = [];
   for (const request of forms.flatMap(requests)) {
     const response = await curl(...request);
     seen.push(response.code ?? response.existing);
   }
+
   t.strictSame(
     seen,
     [false, true, true, 'taskConflict'].flatMap((outcome) => [outcome, outcome, outcome]),
@@ -227,14 +248,17 @@ t.test('the signals of a task, and a page of them, expand to a bounded size', as
   await curl('/tasks', { id: 'signalled', run: runOf({}, 'nobody') });
   const value = 'x'.repeat(1e6);
   const payload = encodeValue(value);
+
   const codes = [];
+  // Seventeen signals of 1 MB each, of which sixteen fit.
   for (const name of 'abcdefghijklmnopq')
     codes.push((await curl('/tasks/signalled/signal', { name, payload })).detail ?? null);
   t.strictSame(codes.slice(0, 16), Array(16).fill(null));
   t.match(codes[16], /unused signals, with 16777216 bytes/);
+
   const { checkpoints } = await curl('/tasks/signalled/checkpoints');
   t.strictSame(
-    checkpoints.map((each: { value: unknown }) => each.value === value),
+    checkpoints.map((checkpoint: { value: unknown }) => checkpoint.value === value),
     [true, true, true, true, true],
   );
 });
@@ -242,6 +266,7 @@ t.test('the signals of a task, and a page of them, expand to a bounded size', as
 t.test('the diff of a new schedule shows an input that cannot be read as null', async (t) => {
   const payloads = ['1', '['.repeat(100_000) + ']'.repeat(100_000), '1,"id":"x"'];
   const schedules = { deep: { every: '1h', task: { run: runOf({}), array: { payloads } } } };
+
   const { code, changes } = await curl('/apply?dryRun=true', { schedules });
   t.equal(code, undefined);
   t.strictSame(changes?.[0].fields.at(-1), {
@@ -254,9 +279,10 @@ t.test('the diff of a new schedule shows an input that cannot be read as null', 
 t.test('a batch compares values until its budget is spent, and then headers', async (t) => {
   const text = 'x'.repeat(1e6);
   const task = (payload: unknown) => ({ id: 'budget', run: runOf({ payload }, 'nobody') });
-  await curl('/tasks', task(describe(JSON.stringify({ a: 1, text }))));
-  const reordered = task(describe(JSON.stringify({ text, a: 1 })));
+  await curl('/tasks', task(toPayload(JSON.stringify({ a: 1, text }))));
+  const reordered = task(toPayload(JSON.stringify({ text, a: 1 })));
   const recompressed = task(encodeValue({ a: 1, text }));
+
   const { results } = await curl('/tasks/batch', [...Array(5).fill(reordered), recompressed]);
   t.same(
     results.map(({ error, existing }: SubmitResult) => error?.code ?? existing),
@@ -269,6 +295,7 @@ t.test('an input that is not what it declares fails its task, and nothing else',
     const body = { id: `lie-${index}`, run: runOf({ payload }), maxAttempts: 3, group: 'lies' };
     await curl('/tasks', body);
     const task = await client.waitFor(body.id);
+
     t.match(task, {
       state: 'failed',
       attempt: 1,
@@ -278,20 +305,24 @@ t.test('an input that is not what it declares fails its task, and nothing else',
     t.throws(() => (task.run as { input: unknown }).input, { code: 'invalidPayload' });
     t.match((await curl(`/tasks/${body.id}`)).run, { input: null, payloadError: reason });
   }
+
   t.equal((await listTasks('group=lies')).length, LIES.length);
   t.same(await listTasks('group=lies&text=row'), []);
   t.equal((await curl('/failures')).code, undefined);
-  const deep = describe('['.repeat(100_000) + ']'.repeat(100_000));
+
+  const deep = toPayload('['.repeat(100_000) + ']'.repeat(100_000));
   await curl('/tasks', { id: 'deep', run: runOf({ payload: deep }) });
   t.match(await curl('/tasks/deep?wait=60s'), { state: 'failed', run: { payloadError: /nests/ } });
   t.same(await client.run('echo', LARGE), LARGE);
 });
 
 t.test('a result that is not what it declares is the error of its reader', async (t) => {
+  // The test plays a worker, which speaks plain JSON.
   const capacity = { cpuMillis: 0, memoryMiB: 0, slots: 1 };
   const capabilities = { programs: false, handlers: ['remote'] };
   const node = { id: 'liar', capacity, incarnation: 'i', held: [], capabilities };
   const { session } = await curl('/nodes', node);
+
   const url = `${cluster.addressOf(await cluster.leads())}/v1/nodes/liar/assignments`;
   let lines = '';
   const stream = get(`${url}?session=${session}`, (response) => {
@@ -303,25 +334,32 @@ t.test('a result that is not what it declares is the error of its reader', async
       });
   });
   t.teardown(() => void stream.destroy());
+
   const untyped = client as QuorateClient;
+  /** Runs a task, reports `result` for it, and returns what the caller receives. */
   async function finish(id: string, result: object): Promise<unknown> {
     const running = untyped.run('remote', null, { id });
     running.catch(() => {});
     await until(() => lines.includes(`"taskId":"${id}"`), 'it is assigned');
+
     const task = await curl(`/tasks/${id}`);
     const items = [{ taskId: id, epoch: task.epoch, state: 'succeeded', result }];
     t.same((await curl('/nodes/liar/reports', { session, items })).verdicts, ['accepted']);
     return running;
   }
+
   for (const [index, [payload, reason]] of LIES.entries()) {
     await t.rejects(finish(`r${index}`, { payload }), { code: 'invalidPayload', message: reason });
     t.match((await curl(`/tasks/r${index}`)).result, { value: null, payloadError: reason });
   }
-  t.equal(await finish('huge', { payload: describe(TEXT, { length: 2 ** 40 }) }), null);
+
+  t.equal(await finish('huge', { payload: toPayload(TEXT, { length: 2 ** 40 }) }), null);
   t.same(await finish('plain', { value: LARGE }), LARGE);
+
   await untyped.submit('remote', LARGE, { id: 'assigned' });
   await until(() => /"taskId":"assigned".*\n/.test(lines), 'it is assigned');
   t.ok(lines.includes(`"input":${TEXT}`), 'a worker that speaks JSON gets the plain input');
+
   const tasks = await listTasks('state=succeeded&handler=remote&text=row 499');
   t.match(tasks, [{ id: 'plain' }]);
   await t.rejects(client.run('gather', null, { dependsOn: ['r0'] }), {

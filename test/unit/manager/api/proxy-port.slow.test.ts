@@ -22,15 +22,21 @@ t.test('the port needs a manager with tokens', async (t) => {
 
 t.test('a manager begins no handshake with a caller that has left', async (t) => {
   const received: string[] = [];
-  const server = createServer((socket) => void received.push(`${socket.end().read()}`.slice(1)));
+  const server = createServer((socket) => {
+    socket.end();
+    received.push(String(socket.read()).slice(1));
+  });
   rejectPlainHttp(server as never, { address: '' } as never, systemClock);
   await once(server.listen(0, '127.0.0.1'), 'listening');
   t.teardown(() => void server.close());
   const { port } = server.address() as AddressInfo;
+
+  // A TLS handshake begins with the byte 0x16.
   await once(connect(port, '127.0.0.1').end('\x16left'), 'close');
   const waiting = connect(port, '127.0.0.1');
   waiting.write('\x16waits');
   await once(waiting, 'close');
+
   t.same(received, ['waits']);
 });
 
@@ -42,6 +48,8 @@ t.test('the port for proxies', async (t) => {
   await cluster.stop(3);
   await cluster.start(3, { listenProxy });
   const managers = [`http://${listenProxy}`];
+
+  /** Sends a request such as `GET /readyz` as a proxy would, and returns 'ok' or the error code. */
   const ask = async (request: string, authorization?: string, body?: object): Promise<string> => {
     const [method, path] = request.split(' ') as [string, string];
     const response = await fetch(managers[0] + path, {
@@ -67,17 +75,20 @@ t.test('the port for proxies', async (t) => {
       if (role === 'manager' || path === routes.issueCertificate.path)
         t.equal(await ask(request, bearer(adminToken)), 'permissionDenied', request);
     }
+
     t.equal(await ask('GET /metrics'), 'tokenMissing');
     t.equal(await ask('GET /'), 'ok');
+
     const { id, token } = await admin.tokens.create({ name: 'reader', role: 'read' });
     t.equal(await ask('GET /v1/nodes', bearer(token)), 'ok', 'forwarded, whatever its headers say');
     t.equal(await ask('GET /v1/tokens', bearer(token)), 'permissionDenied');
+
     await admin.tokens.revoke(id);
     t.equal(await ask('GET /v1/nodes', bearer(token)), 'tokenInvalid');
   });
 
-  const joining = await admin.tokens.create({ name: 'workers', role: 'worker' });
-  const token = withSystemCa(joining.token);
+  const joinToken = await admin.tokens.create({ name: 'workers', role: 'worker' });
+  const token = withSystemCa(joinToken.token);
   const startWorker = async (): Promise<Worker> => {
     const worker = new Worker({
       nodeId: 'w',
@@ -93,22 +104,25 @@ t.test('the port for proxies', async (t) => {
     await closing(worker).start();
     return worker;
   };
-  const countClaims = async () =>
-    (await admin.listAuditEvents({ action: 'issueCertificate' })).filter(
-      ({ id }) => id === 'worker/w/node-token',
-    ).length;
+  const countClaims = async () => {
+    const events = await admin.listAuditEvents({ action: 'issueCertificate' });
+    return events.filter(({ id }) => id === 'worker/w/node-token').length;
+  };
+
   await (await startWorker()).close();
   const worker = await startWorker();
   t.equal(await countClaims(), 1, 'a worker keeps its node token over a restart');
 
   await t.test("a join token cannot act for another worker's node", async (t) => {
     const secret = 'a'.repeat(40);
-    const claim = (nodeId: string, as = bearer(token)) =>
-      ask('POST /v1/node-tokens', as, { nodeId, secret });
-    const read = (as: string) => ask('GET /v1/nodes/w/registration', as);
+    const claim = (nodeId: string, authorization = bearer(token)) =>
+      ask('POST /v1/node-tokens', authorization, { nodeId, secret });
+    const read = (authorization: string) => ask('GET /v1/nodes/w/registration', authorization);
+
     t.equal(await read(bearer(token)), 'permissionDenied');
     t.equal(await claim('w'), 'nodeConflict');
     t.equal(await read(nodeHeader('w', secret)), 'certificateRevoked');
+
     t.equal(await claim('other'), 'ok');
     t.equal(await read(nodeHeader('other', secret)), 'certificateUntrusted');
     t.equal(await claim('third', nodeHeader('other', secret)), 'certificateUntrusted');
@@ -120,14 +134,14 @@ t.test('the port for proxies', async (t) => {
     async (t) => {
       const client = closing(new QuorateClient({ managers, token: withSystemCa(adminToken) }));
       t.equal((await client.cluster.get()).role, 'leader');
+
       await client.apply({ services: { s: { command: ['sleep', '300'] } } });
-      await until(
-        async () =>
-          (await client.listTasks({ kind: 'all', state: 'running' })).some(
-            ({ kind }) => kind === 'instance',
-          ),
-        'an instance',
-      );
+      await until(async () => {
+        const tasks = await client.listTasks({ kind: 'all', state: 'running' });
+        return tasks.some(({ kind }) => kind === 'instance');
+      }, 'an instance');
+
+      // Record the id of each command that a manager asks a worker to create.
       const { exec } = WorkerRequests.prototype;
       const created: string[] = [];
       WorkerRequests.prototype.exec = function (nodeId, request, ...rest) {
@@ -137,6 +151,7 @@ t.test('the port for proxies', async (t) => {
       t.teardown(() => {
         WorkerRequests.prototype.exec = exec;
       });
+
       t.match(await admin.services.exec('s', ['cat'], { stdin: 'hello' }), { stdout: 'hello' });
       t.same(created, [...new Set(created)], 'no relay can create the same command again');
       await client.services.delete('s');
@@ -145,7 +160,8 @@ t.test('the port for proxies', async (t) => {
 
   await admin.nodes.delete('w');
   await until(async () => (await countClaims()) === 2, 'a removed worker joins again');
+
   await worker.close({ timeout: 0 });
-  await admin.tokens.revoke(joining.id);
+  await admin.tokens.revoke(joinToken.id);
   t.equal(await ask('GET /v1/whoami', nodeHeader('other', 'a'.repeat(40))), 'certificateRevoked');
 });

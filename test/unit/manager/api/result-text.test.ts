@@ -4,7 +4,7 @@ import { serializeResponse } from '../../../../src/manager/api/http/result-text.
 import type { SubmitResult } from '../../../../src/protocol/schemas/tasks.js';
 import t from '../../../exact-tap.js';
 
-const done = (id: string, more: Partial<SubmitResult> = {}): SubmitResult => ({
+const createResult = (id: string, more: Partial<SubmitResult> = {}): SubmitResult => ({
   id,
   state: 'pending',
   existing: false,
@@ -12,21 +12,23 @@ const done = (id: string, more: Partial<SubmitResult> = {}): SubmitResult => ({
   error: null,
   ...more,
 });
+
 const results: SubmitResult[] = [
-  done('a'),
-  done('A.b_c:d-9', { existing: true, state: 'succeeded', revision: 0 }),
-  done('x'.repeat(128), { revision: Number.MAX_SAFE_INTEGER, state: 'assigned' }),
-  done('c', {
+  createResult('a'),
+  createResult('A.b_c:d-9', { existing: true, state: 'succeeded', revision: 0 }),
+  createResult('x'.repeat(128), { revision: Number.MAX_SAFE_INTEGER, state: 'assigned' }),
+  createResult('c', {
     state: null,
     revision: 0,
     error: { code: 'taskConflict', detail: 'a "quoted"\n text, ümläuts' },
   }),
-  done('d', { state: null }),
+  createResult('d', { state: null }),
 ];
 
 t.test('submit answers match JSON.stringify for one, many, no and rejected tasks', async (t) => {
-  for (const one of results)
-    t.equal(serializeResponse('submitTask', one), JSON.stringify(one), one.id);
+  for (const result of results)
+    t.equal(serializeResponse('submitTask', result), JSON.stringify(result), result.id);
+
   t.equal(serializeResponse('submitTasks', { results }), JSON.stringify({ results }));
   t.equal(
     serializeResponse('submitTasks', { results: results.slice(0, 1) }),

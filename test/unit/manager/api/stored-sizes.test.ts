@@ -44,10 +44,11 @@ t.test('a request that is too large as stored does not reach the log', async (t)
   await cluster.wait(cluster.submit(leader, { id: 'held' }));
   await cluster.elapse(100);
   const { revision } = leader.replica.state;
+
   const tasks = (count: number) =>
     times(count, (index) => ({ id: `t${index}`, run: program(100_000) }));
   const allows = { mounts: times(200, () => escaped(4000)), networks: [], users: [] };
-  const requests: [JsonRoute, object, string?][] = [
+  const requests: [route: JsonRoute, body: object, code?: string][] = [
     ['signalTask', { name: 's', payload: withData(escaped(1e6)) }, 'invalidRequest'],
     ['signalTask', { name: 's', value: escaped(200_000) }],
     ['submitTask', { run: program(1), headers: texts(32, 8000) }],
@@ -80,12 +81,11 @@ t.test('a request that is too large as stored does not reach the log', async (t)
       },
     ],
   ];
-  for (const [route, body, code = 'bodyTooLarge'] of requests)
-    t.equal(
-      await cluster.codeOf(cluster.call(leader, route, { params: { id: 't' }, body })),
-      code,
-      route,
-    );
+
+  for (const [route, body, code = 'bodyTooLarge'] of requests) {
+    const response = cluster.call(leader, route, { params: { id: 't' }, body });
+    t.equal(await cluster.codeOf(response), code, route);
+  }
 
   const running = { taskId: 'unknown', epoch: 1, state: 'running', progress: null };
   const payload = withData('A'.repeat(24e6));
@@ -112,6 +112,7 @@ t.test('the names of the labels of a manager are bounded', async (t) => {
       query: {},
       body: { ...manager, labels: { ['k'.repeat(length)]: '' } },
     });
+
   t.equal(check(128), null);
   t.not(check(129), null);
 });
@@ -121,7 +122,7 @@ for (const restarts of [false, true])
     `a large pack is split, and joined again${restarts ? ', across restarts' : ''}`,
     async (t) => {
       const replica = new Replica();
-      const countRecords = (...commands: ReturnType<typeof submit>[]): number => {
+      const applyAndCountRecords = (...commands: ReturnType<typeof submit>[]): number => {
         replica.applyUnchecked({ at: 1, commands });
         replica.take();
         replica.durable();
@@ -131,12 +132,14 @@ for (const restarts of [false, true])
       const add = (index: number) => submit(`t${index}`, { headers: texts(20, 8000 + index) });
       const cancel = (index: number) =>
         ({ type: 'cancel', taskId: taskId(`t${index}`), reason: '' }) as const;
-      t.equal(countRecords(...times(4, add)), 1);
-      t.equal(countRecords(add(4), add(5)), 6);
-      t.equal(countRecords(cancel(0)), 5);
-      t.equal(countRecords(cancel(1)), 1);
-      t.equal(countRecords(add(6)), 5);
+
+      // Each task takes about 1 MB. Up to four share one record, and more get a record each.
+      t.equal(applyAndCountRecords(...times(4, add)), 1);
+      t.equal(applyAndCountRecords(add(4), add(5)), 6);
+      t.equal(applyAndCountRecords(cancel(0)), 5);
+      t.equal(applyAndCountRecords(cancel(1)), 1);
+      t.equal(applyAndCountRecords(add(6)), 5);
       t.equal(replica.state.tasks.size, 5);
-      t.equal(countRecords(...times(7, cancel)), 0);
+      t.equal(applyAndCountRecords(...times(7, cancel)), 0);
     },
   );

@@ -1,3 +1,4 @@
+/** The stream of assignments over HTTP, from the real server with a fake handler. */
 import { connect } from 'node:net';
 import { setTimeout as delay } from 'node:timers/promises';
 import { createHttpTransport } from '../../../../src/client/http-call.js';
@@ -27,20 +28,17 @@ t.test(
       },
       { limits: { ...DEFAULT_LIMITS, maxWorkers: 2 } },
     );
-    isProblem(
-      t,
-      await sendRequest(base, 'GET', '/v1/nodes/gone/assignments?session=1'),
-      'nodeNotFound',
-      /gone/,
-    );
 
-    const call = createHttpTransport();
+    const unknownNode = await sendRequest(base, 'GET', '/v1/nodes/gone/assignments?session=1');
+    isProblem(t, unknownNode, 'nodeNotFound', /gone/);
+
+    const transport = createHttpTransport();
     const open = async (): Promise<{
       lines: AsyncIterator<AssignmentUpdate>;
       leave: AbortController;
     }> => {
       const leave = new AbortController();
-      const result = await call.watch(
+      const result = await transport.watch(
         base,
         { params: { id: 'n' }, query: { session: 1 }, body: null },
         { silenceMs: 60_000, signal: leave.signal },
@@ -48,30 +46,30 @@ t.test(
       if (result.kind !== 'ok') throw new Error(JSON.stringify(result));
       return { lines: result.lines[Symbol.asyncIterator](), leave };
     };
-    const a = await open();
-    streams[0]?.push(heartbeat(1));
-    t.same((await a.lines.next()).value, heartbeat(1), 'a line is sent without delay');
-    const b = await open();
-    t.equal(server.stats.watchers, 2);
-    isProblem(
-      t,
-      await sendRequest(base, 'GET', '/v1/nodes/n/assignments?session=1'),
-      'overloaded',
-      /2 workers are connected/,
-    );
 
-    a.leave.abort();
+    const first = await open();
+    streams[0]?.push(heartbeat(1));
+    t.same((await first.lines.next()).value, heartbeat(1), 'a line is sent without delay');
+
+    const second = await open();
+    t.equal(server.stats.watchers, 2);
+    const third = await sendRequest(base, 'GET', '/v1/nodes/n/assignments?session=1');
+    isProblem(t, third, 'overloaded', /2 workers are connected/);
+
+    first.leave.abort();
     await until(
       () => streams[0]?.context.signal.aborted === true && streams[0].returned(),
       'the handler hears that the caller left',
     );
     await until(() => server.stats.watchers === 1, 'its place is free');
+
     streams[1]?.push({ type: 'end', reason: 'leadershipMoved', leader: 'http://127.0.0.1:1' });
     streams[1]?.push(null);
-    t.match((await b.lines.next()).value, { type: 'end', reason: 'leadershipMoved' });
-    t.equal((await b.lines.next()).done, true);
+    t.match((await second.lines.next()).value, { type: 'end', reason: 'leadershipMoved' });
+    t.equal((await second.lines.next()).done, true);
     await until(() => server.stats.watchers === 0, 'none left');
-    await call.close();
+
+    await transport.close();
     await server.close();
   },
 );
@@ -93,9 +91,11 @@ t.test('a stalled watcher causes back pressure instead of buffering', async (t) 
         }
       })(),
   });
+
   const socket = connect(port, '127.0.0.1');
   socket.write('GET /v1/nodes/n/assignments?session=1 HTTP/1.1\r\nhost: localhost\r\n\r\n');
   socket.pause();
+
   let seen = -1;
   await until(async () => {
     const before = produced;
@@ -104,7 +104,8 @@ t.test('a stalled watcher causes back pressure instead of buffering', async (t) 
     return produced > 0 && produced === before;
   }, 'the producer is blocked');
   t.ok(seen < 5000, `${seen} lines of 10 kB were produced for a stalled reader`);
+
   socket.destroy();
-  await until(() => server.stats.watchers === 0, 'and ends when it leaves');
+  await until(() => server.stats.watchers === 0, 'the stream ends when its reader leaves');
   await server.close();
 });

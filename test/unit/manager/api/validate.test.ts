@@ -1,3 +1,4 @@
+/** The messages of request validation, and the scan that measures JSON before it is parsed. */
 import fc from 'fast-check';
 import { scanJson } from '../../../../src/manager/api/http/parse-budget.js';
 import { compileValidator, queryCoercion } from '../../../../src/manager/api/http/validate.js';
@@ -26,6 +27,7 @@ const ITEM = {
   },
 };
 
+/** Returns a function that gives the error message for a body, or null if the body is valid. */
 function explain(schema: Parameters<typeof compileValidator>[0]) {
   const validate = compileValidator(schema);
   return (value: unknown): string | null => {
@@ -42,11 +44,13 @@ t.test('an unknown field is reported before the wrong values beside it', async (
 });
 
 t.test('a validation error names the field, the expected value and the actual one', async (t) => {
-  const one = explain(contracts.submitTask.body);
-  const batch = explain(contracts.submitTasks.body);
-  const submit = (value: unknown) => (Array.isArray(value) ? batch : one)(value);
+  const explainTask = explain(contracts.submitTask.body);
+  const explainBatch = explain(contracts.submitTasks.body);
+  const explainSubmit = (value: unknown) =>
+    (Array.isArray(value) ? explainBatch : explainTask)(value);
   const exec = (run: object): unknown => ({ run: { type: 'exec', argv: ['a'], ...run } });
-  for (const [value, text] of [
+
+  for (const [value, expected] of [
     [TASK, null],
     [
       [
@@ -166,12 +170,13 @@ t.test('a validation error names the field, the expected value and the actual on
       'body.run.env.constructor: expected a string, got 1',
     ],
   ] as [unknown, string | RegExp | null][]) {
-    const actual = submit(value);
-    if (text instanceof RegExp) t.match(actual, text);
-    else t.equal(actual, text);
+    const actual = explainSubmit(value);
+    if (expected instanceof RegExp) t.match(actual, expected);
+    else t.equal(actual, expected);
   }
-  const report = explain(ReportsBodySchema);
-  for (const [items, text] of [
+
+  const explainReport = explain(ReportsBodySchema);
+  for (const [items, expected] of [
     [[ITEM], null],
     [[], null],
     [
@@ -205,10 +210,11 @@ t.test('a validation error names the field, the expected value and the actual on
       'body.items[0].progress.fraction: expected a number from 0 to 1, got 2',
     ],
   ] as [unknown, string | RegExp | null][]) {
-    const actual = report({ session: 1, items });
-    if (text instanceof RegExp) t.match(actual, text);
-    else t.equal(actual, text);
+    const actual = explainReport({ session: 1, items });
+    if (expected instanceof RegExp) t.match(actual, expected);
+    else t.equal(actual, expected);
   }
+
   // Every rejection has an explanation, and no valid input has one.
   fc.assert(
     fc.property(
@@ -217,13 +223,14 @@ t.test('a validation error names the field, the expected value and the actual on
         maxDepth: 3,
       }),
       (value) => {
-        const wrong = submit(value);
-        t.ok(wrong === null || /^body.*: ./.test(wrong));
+        const message = explainSubmit(value);
+        t.ok(message === null || /^body.*: ./.test(message));
       },
     ),
     { numRuns: 300 },
   );
 
+  // In a query, only plain integers become numbers, and only in fields that expect a number.
   const coerce = queryCoercion(contracts.listTasks.query);
   for (const [text, value] of [
     ['5', 5],
@@ -249,8 +256,10 @@ t.test('JSON that is nested too deeply is detected without parsing it', async (t
     typeof value === 'object' && value !== null
       ? 1 + Math.max(0, ...Object.values(value).map(depthOf))
       : 0;
+
   t.equal(scanJson(Buffer.from('{"a":"[[[[\\"[["}')).depth, 1, 'brackets in strings do not count');
   t.equal(scanJson(Buffer.from('['.repeat(2000))).depth, 2000);
+
   fc.assert(
     fc.property(fc.jsonValue(), (value) => {
       t.equal(scanJson(Buffer.from(JSON.stringify(value))).depth, depthOf(value));
@@ -266,5 +275,6 @@ t.test('a scan finds the end of a long string, whatever escapes come before a qu
       const json = Buffer.from(JSON.stringify([text, [`${text}${text}`], [[]]]));
       t.equal(scanJson(json).depth, 3);
     }
+
   t.equal(scanJson(Buffer.from(`["${'['.repeat(200)}`)).depth, 1);
 });

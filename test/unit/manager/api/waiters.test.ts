@@ -1,14 +1,22 @@
+/**
+ * `TaskWaiters`, which hold a call until its tasks finish, its time is up, or its caller leaves.
+ */
 import { TaskWaiters } from '../../../../src/manager/replica/waiters.js';
 import { taskId } from '../../../../src/model/ids.js';
 import { VirtualClock } from '../../../../src/testing/virtual-clock.js';
 import t, { type Test } from '../../../exact-tap.js';
 
+/** A wait does not look at the abort signal of its call during this time. */
 const LINGER_MS = 20;
 
-function wait(t: Test, ms: number) {
+/**
+ * Starts a wait for task `a`. `call.hasSignal` tells whether the wait has read the abort signal.
+ */
+function startWait(t: Test, timeoutMs: number) {
   const clock = new VirtualClock(0);
   t.teardown(() => clock.close());
   const waiters = new TaskWaiters(clock, 10);
+
   const controller = new AbortController();
   const call = {
     hasSignal: false,
@@ -17,31 +25,40 @@ function wait(t: Test, ms: number) {
       return controller.signal;
     },
   };
-  void waiters.waitForAll([taskId('a')], ms, call, LINGER_MS);
+
+  void waiters.waitForAll([taskId('a')], timeoutMs, call, LINGER_MS);
   /** Moves the clock until the wait has ended, and returns the time. */
   const findEnd = (): number => {
-    while (waiters.size > 0 && clock.nowMs() < 2 * ms) clock.move(1);
+    while (waiters.size > 0 && clock.nowMs() < 2 * timeoutMs) clock.move(1);
     return clock.nowMs();
   };
   return { clock, waiters, controller, call, findEnd };
 }
 
 t.test('a wait for a quick task never creates the signal of its call', async (t) => {
-  const { clock, waiters, call } = wait(t, 500);
+  const { clock, waiters, call } = startWait(t, 500);
+
   waiters.wake(taskId('a'));
   clock.move(1000);
+
   t.same([waiters.size, call.hasSignal], [0, false]);
 });
 
-t.test('a wait ends at its time', async (t) => {
-  for (const ms of [5, LINGER_MS, 500]) t.equal(wait(t, ms).findEnd(), ms);
+t.test('a wait ends at its timeout', async (t) => {
+  for (const timeoutMs of [5, LINGER_MS, 500])
+    t.equal(startWait(t, timeoutMs).findEnd(), timeoutMs);
 });
 
-t.test('a wait ends when its caller has gone, whether before or after it looks', async (t) => {
-  for (const abortAt of [0, 100]) {
-    const { clock, controller, findEnd } = wait(t, 500);
-    clock.move(abortAt);
-    controller.abort();
-    t.equal(findEnd(), Math.max(abortAt, LINGER_MS));
-  }
-});
+t.test(
+  'a wait ends when its caller leaves, before or after the wait reads the signal',
+  async (t) => {
+    for (const abortAt of [0, 100]) {
+      const { clock, controller, findEnd } = startWait(t, 500);
+
+      clock.move(abortAt);
+      controller.abort();
+
+      t.equal(findEnd(), Math.max(abortAt, LINGER_MS));
+    }
+  },
+);

@@ -1,4 +1,7 @@
-/** Wait sets: the real client, through a balancer in round robin, against managers in virtual time. */
+/**
+ * A wait set lets a client wait for many tasks with one long poll. These tests run the real client
+ * through a simulated round-robin load balancer, against managers in virtual time.
+ */
 
 import { QuorateClient } from '../../../../src/client/index.js';
 import { ANONYMOUS, type Caller } from '../../../../src/manager/api/access/roles.js';
@@ -23,38 +26,61 @@ import { seededRandom } from '../../../support/seeded-random.js';
 import { take } from '../../sdk/stream-events.js';
 import { running, succeeded, VirtualCluster } from '../helpers.js';
 
+/** What the client sees when the proxy loses a response. */
 const CUT = { kind: 'unreachable', sent: true, reason: 'status 502', retryAfterMs: 0 } as const;
 const TEAM: Caller = { ...ANONYMOUS, role: 'read', token: 'team', queues: ['work'] };
 
+/** Starts a cluster with `count` pending tasks (t0, t1, ...), and a client behind the balancer. */
 async function open(count: number, caller: Caller | null = null) {
   // Calls between virtual managers carry no credentials.
   const sim = await VirtualCluster.open({ managers: caller === null ? 3 : 1 });
   const ids = Array.from({ length: count }, (_, index) => `t${index}`);
   const body = ids.map((id) => ({ id, run: { type: 'handler', name: 'work' } }));
   await sim.wait(sim.call(sim.leader, 'submitTasks', { body }));
+
   const { clock } = sim.scheduler.newProcess('client', {});
-  const proxy = { turn: 0, open: 0, maxOpen: 0, sentIds: 0, toLose: 0, isOld: false };
+  const proxy = {
+    /** The number of requests so far, which also chooses the next manager. */
+    turn: 0,
+    /** The long polls that are open now. */
+    open: 0,
+    maxOpen: 0,
+    /** How many task ids the client has added to wait sets. */
+    sentIds: 0,
+    /** How many of the next responses to `pollWaits` get lost. */
+    toLose: 0,
+    /** Whether the managers act like a release without wait sets. */
+    isOld: false,
+  };
   /** `isHung` says whether the next request goes to a manager that will never respond. */
   const balancer = { isHung: (): boolean => false, refusal: null as ErrorCode | null };
+
   const call: UnaryTransport['call'] = (_, name, input, { signal, timeoutMs }) => {
     if (name === 'pollWaits' && proxy.isOld)
       return Promise.resolve({ kind: 'rejected', problem: problem('routeNotFound', name) });
     if (balancer.refusal !== null)
       return Promise.resolve({ kind: 'rejected', problem: problem(balancer.refusal, name) });
+
     const up = sim.managers.filter((manager) => manager.up);
     const manager = up[proxy.turn++ % up.length];
-    const isWait = Number(name === 'pollWaits' || 'wait' in input.query);
-    proxy.open += isWait;
+    const waitCount = Number(name === 'pollWaits' || 'wait' in input.query);
+    proxy.open += waitCount;
     proxy.maxOpen = Math.max(proxy.maxOpen, proxy.open);
     proxy.sentIds += (input.body as { add?: unknown[] } | null)?.add?.length ?? 0;
+
     const serve = async () => {
       if (manager === undefined) return CUT;
       if (balancer.isHung()) return new Promise(() => {});
       const valid = getInputParser(name)(input);
       const context = { caller, ...(signal && { signal }) };
       const response = await sim.call(manager, name as JsonRoute, valid, context);
-      return name === 'pollWaits' && proxy.toLose-- > 0 ? CUT : { kind: 'ok', response };
+      if (name === 'pollWaits' && proxy.toLose > 0) {
+        proxy.toLose -= 1;
+        return CUT;
+      }
+      return { kind: 'ok', response };
     };
+
     const { promise, resolve } = withResolver();
     const cut = (): void => resolve(CUT);
     const timer = clock.after(timeoutMs, cut);
@@ -63,11 +89,12 @@ async function open(count: number, caller: Caller | null = null) {
       resolve({ kind: 'rejected', problem: errorToProblem(error) }),
     );
     return promise.finally(() => {
-      proxy.open -= isWait;
+      proxy.open -= waitCount;
       timer.cancel();
       signal?.removeEventListener('abort', cut);
     }) as never;
   };
+
   const transport = { call, usesSystemCas: true, close: async () => {} };
   const client = new QuorateClient({
     managers: ['https://proxy'],
@@ -75,6 +102,7 @@ async function open(count: number, caller: Caller | null = null) {
     clock,
     random: sim.random,
   });
+
   return {
     sim,
     ids,
@@ -103,12 +131,14 @@ t.test('many waits hold two requests, and each id is sent once', async (t) => {
   const { sim, ids, proxy, client, cancel, sets } = await open(2500);
   const all = Promise.all(ids.slice(1).map((id) => client.waitFor(id)));
   await sim.elapse(45_000);
+
   const late = client.waitFor('t0');
   await sim.elapse(100);
   await cancel('t0');
   t.same(await sim.wait(late, 50), await sim.wait(client.getTask('t0')));
   await sim.elapse(100);
   t.equal(sets().size, 2499);
+
   await cancel(...ids.slice(1));
   t.equal((await sim.wait(all, 200)).map(({ id }) => id).join(), ids.slice(1).join());
   t.match(proxy, { open: 0, maxOpen: 2, sentIds: 2500 });
@@ -119,9 +149,11 @@ t.test('a small result does not queue behind large ones', async (t) => {
   const ids = Array.from({ length: 10 }, (_, index) => `large${index}`);
   for (const id of ids) await sim.wait(client.submit('work', 'x'.repeat(600_000), { id }));
   await sim.wait(client.cancelTasks({ state: 'unfinished' }));
+
   const arrived: string[] = [];
   const wait = (id: string) => client.waitFor(id).then(() => arrived.push(id));
   await sim.wait(Promise.all([...ids, 't0'].map(wait)));
+
   t.same(arrived, ['t0', ...ids]);
 });
 
@@ -129,6 +161,7 @@ t.test('a wait fails alone: missing, malformed, out of scope, aborted or late', 
   const { sim, client, cancel, sets } = await open(1, TEAM);
   await sim.wait(sim.submit(sim.leader, { id: 'foreign', queue: 'other' }));
   const kept = client.waitFor('t0');
+
   const codes = ['missing', 'foreign', 'x'.repeat(2000)].map((id) =>
     client.waitFor(id).catch(({ code }) => code),
   );
@@ -137,17 +170,21 @@ t.test('a wait fails alone: missing, malformed, out of scope, aborted or late', 
     'taskNotFound',
     'invalidRequest',
   ]);
+
   await t.rejects(sim.wait(client.waitFor('t0', { timeout: 300 }), 350), {
     code: 'waitTimeout',
     task: { state: 'pending' },
   });
+
   const abort = new AbortController();
   const aborted = client.waitFor('t0', { signal: abort.signal }).catch((reason) => reason);
   await sim.elapse(100);
   t.equal(sets().size, 2);
+
   abort.abort('enough');
   t.equal(await aborted, 'enough');
   await sim.until(() => sets().size === 1, 'the leader has dropped the aborted wait', 100);
+
   await cancel('t0');
   t.match(await sim.wait(kept, 50), { state: 'cancelled' });
 });
@@ -162,12 +199,14 @@ t.test('progress reaches the waits that ask for it', async (t) => {
   const { session } = await sim.wait(sim.register(sim.leader, 'n'));
   await sim.elapse(100);
   const epoch = sim.leader.replica.state.tasks.get(taskId('t0'))?.status.epoch as number;
+
   for (const fraction of [0.25, 0.5]) {
     const item = { ...(running('t0', epoch) as object), progress: { fraction, message: null } };
     await sim.wait(sim.report(sim.leader, 'n', session, [item]));
     await sim.elapse(100);
   }
   t.same([seen, proxy.sentIds], [[0.25, 0.5], 4]);
+
   await sim.wait(sim.report(sim.leader, 'n', session, [succeeded('t0', epoch, 7)]));
   t.match(await sim.wait(both, 50), [{ result: { value: 7 } }, { result: { value: 7 } }]);
 });
@@ -176,14 +215,17 @@ t.test('waits outlast a lost response and a new leader, and see a retry', async 
   const { sim, client, proxy, cancel } = await open(3);
   const [first, second] = [client.waitFor('t0'), client.waitFor('t1')];
   await sim.elapse(100);
+
   proxy.toLose = 1;
   await cancel('t0');
   t.match(await sim.wait(first, 200), { state: 'cancelled' });
+
   await sim.wait(client.retry('t0'));
   await t.rejects(sim.wait(client.waitFor('t0', { timeout: 100 })), {
     code: 'waitTimeout',
     task: { state: 'pending' },
   });
+
   const old = sim.leader;
   await sim.wait(old.replica.handOver());
   await sim.until(() => sim.leading !== null && sim.leading !== old, 'a new leader');
@@ -196,11 +238,13 @@ t.test('without managers, each wait fails only after its own time', async (t) =>
   for (const manager of sim.managers) sim.crash(manager);
   const codes: string[] = [];
   const wait = () => void client.waitFor('t0').catch(({ code }) => codes.push(code));
+
   wait();
   wait();
   await sim.elapse(45_000);
   wait();
   await sim.elapse(30_000);
+
   t.same(codes, ['noLeader', 'noLeader']);
   await sim.until(() => codes.length === 3, 'the last wait fails', 30_000);
 });
@@ -213,8 +257,10 @@ t.test('once the cluster has responded, runs and waits outlast an outage', async
   ]);
   const limited = client.waitFor('t0', { timeout: '2m' }).catch(({ code }) => code);
   await sim.elapse(1000);
+
   for (const manager of sim.managers) sim.crash(manager);
   t.equal(await sim.wait(limited, 120_000), 'waitTimeout');
+
   await sim.elapse(60_000);
   await sim.wait(Promise.all(sim.managers.map((manager) => sim.boot(manager))));
   await sim.until(() => sim.leading !== null, 'a leader');
@@ -227,8 +273,10 @@ for (const code of ['tokenInvalid', 'shuttingDown'] as const)
     const { sim, client, balancer } = await open(1);
     const runs = ['a', 'b'].map((id) => client.run('work', null, { id }).catch((error) => error));
     await sim.elapse(1000);
+
     balancer.refusal = 'noLeader';
     await sim.elapse(100_000);
+
     if (code === 'shuttingDown') await client.close();
     else balancer.refusal = code;
     t.match(await sim.wait(Promise.all(runs)), [
@@ -244,6 +292,7 @@ for (const order of ['in turn', 'at random'])
       const random = seededRandom(1);
       balancer.isHung = () => (order === 'in turn' ? proxy.turn : random.uint32()) % 3 === 0;
       const waits = isLone ? [] : ids.map((id) => client.waitFor(id));
+
       const { clock } = sim.leader.process;
       const delays: number[] = [];
       for (const [index, id] of ids.entries()) {
@@ -254,8 +303,11 @@ for (const order of ['in turn', 'at random'])
         await sim.wait(wait);
         delays.push(clock.nowMs() - endedAt);
       }
+
       delays.sort((a, b) => a - b);
-      t.ok(Number(delays[15]) < 400 && Number(delays[27]) < 1500, delays.join());
+      const medianMs = Number(delays[15]);
+      const p90Ms = Number(delays[27]);
+      t.ok(medianMs < 400 && p90Ms < 1500, delays.join());
       await sim.elapse(1);
       t.equal(proxy.open, 0, 'no copy stays open');
     });
@@ -263,16 +315,19 @@ for (const order of ['in turn', 'at random'])
 t.test('copies of a poll are rare, whether results come or not', async (t) => {
   const { sim, ids, client, proxy, balancer, cancel } = await open(61);
   void Promise.allSettled(ids.map((id) => client.waitFor(id)));
+  /** Calls `act` once a second for a minute, and returns how many requests the client has sent. */
   const countRequests = async (act: () => Promise<unknown>): Promise<number> => {
     const before = proxy.turn;
     for (let second = 0; second < 60; second++) await act().then(() => sim.elapse(1000));
     return proxy.turn - before;
   };
+
   await sim.elapse(1000);
   const idle = await countRequests(async () => {});
   const busy = await countRequests(() => cancel(ids.pop() as string));
   balancer.isHung = () => proxy.turn % 3 === 0;
   const hung = await countRequests(async () => {});
+
   t.ok(idle <= 15 && busy <= 60 + 17 && hung <= 24, `${[idle, busy, hung]}`);
 });
 
@@ -282,9 +337,11 @@ t.test('older managers get single polls, until they are upgraded', async (t) => 
   const all = Promise.all(ids.map((id) => client.waitFor(id)));
   await sim.elapse(100);
   t.equal(proxy.open, 5);
+
   proxy.isOld = false;
   await sim.elapse(81_000);
   t.equal(proxy.open, 1);
+
   await cancel(...ids);
   t.equal((await sim.wait(all, 100)).length, 5);
 });
@@ -294,13 +351,19 @@ for (const limit of ['waits', 'sets'] as const)
     const { sim, ids, client, proxy, cancel, sets } = await open(3, TEAM);
     const nowMs = sim.leader.process.clock.nowMs();
     const full = sets().create('full', '', nowMs);
-    if (limit === 'sets') for (let n = 1; n < MAX_WAIT_SETS; n++) sets().create(`${n}`, '', nowMs);
-    else for (let key = 0; key < MAX_WAITS; key++) sets().add(full, { key, taskId: 'other' });
+    if (limit === 'sets') {
+      for (let n = 1; n < MAX_WAIT_SETS; n++) sets().create(`${n}`, '', nowMs);
+    } else {
+      for (let key = 0; key < MAX_WAITS; key++) sets().add(full, { key, taskId: 'other' });
+    }
+
     const all = Promise.all(ids.map((id) => client.waitFor(id)));
     await sim.elapse(100);
     t.equal(proxy.open, 3);
+
     await sim.elapse(MAX_IDLE_MS + 11_000);
     t.same([sets().size, proxy.open], [3, 1], 'the abandoned sets have made room');
+
     await cancel(...ids);
     t.equal((await sim.wait(all, 100)).length, 3);
   });
@@ -310,6 +373,7 @@ t.test('the last abort leaves no request open', async (t) => {
   const abort = new AbortController();
   void Promise.allSettled(ids.map((id) => client.waitFor(id, { signal: abort.signal })));
   await sim.elapse(100);
+
   abort.abort();
   await sim.elapse(1);
   t.equal(proxy.open, 0);
@@ -319,10 +383,12 @@ t.test('a set belongs to its token, and has one poll', async (t) => {
   const { sim } = await open(1, TEAM);
   const poll = (body: object, caller = TEAM) =>
     sim.call(sim.leader, 'pollWaits', { query: { wait: '20s' }, body }, { caller });
+
   const add = ['t0', 'no id'].map((id, key) => ({ key, taskId: id }));
   const { set, results } = await sim.wait(poll({ add }), 50);
   t.match(results, [{ key: 1, error: { code: 'invalidRequest' } }]);
   t.equal(await sim.codeOf(poll({ set }, { ...TEAM, token: 'other' })), 'waitSetNotFound');
+
   const older = poll({ set });
   await sim.elapse(100);
   void poll({ set });
@@ -333,13 +399,16 @@ t.test('runs that begin one after the other hold few requests', async (t) => {
   const { sim, client, proxy, cancel } = await open(1);
   const ids = Array.from({ length: 100 }, (_, index) => `run${index}`);
   const runs: Promise<unknown>[] = [];
+
   for (const id of ids) {
     runs.push(client.run('work', null, { id }).catch(({ task }) => task.state));
     await sim.elapse(10);
   }
   t.ok(proxy.maxOpen <= 4, `${proxy.maxOpen}`);
+
   await sim.elapse(600);
   t.ok(proxy.open <= 2, `${proxy.open}`);
+
   await cancel(...ids);
   t.same([...new Set(await sim.wait(Promise.all(runs)))], ['cancelled']);
 });
@@ -350,6 +419,7 @@ t.test('a poll ends with the leadership', async (t) => {
   const poll = (body: object) => sim.call(leader, 'pollWaits', { query: { wait: '20s' }, body });
   const { set } = await sim.wait(poll({}));
   const held = poll({ set });
+
   await sim.wait(leader.replica.handOver());
   t.same(await sim.wait(held, 100), { set, results: [] });
 });

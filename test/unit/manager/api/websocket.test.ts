@@ -1,3 +1,4 @@
+/** Workers' WebSockets on the API port, and other requests to upgrade a connection. */
 import { once } from 'node:events';
 import { connect } from 'node:net';
 import { WebSocket } from 'ws';
@@ -19,7 +20,7 @@ import { until } from '../process-helpers.js';
 async function setUp(t: Pick<Test, 'teardown'>, overrides: Partial<ApiHandlers> = {}) {
   const { server, port, logger } = await serve(overrides);
   const work = new WorkQueue(systemClock);
-  const lines = new WorkerGateway({
+  const gateway = new WorkerGateway({
     work,
     handlers: {
       getRegistration: async () => ({ id: 'n' }),
@@ -38,21 +39,23 @@ async function setUp(t: Pick<Test, 'teardown'>, overrides: Partial<ApiHandlers> 
     clock: systemClock,
     logger,
   });
-  acceptWorkerConnections(server.app.server, lines, {
+
+  acceptWorkerConnections(server.app.server, gateway, {
     hostCheck: new HostCheck(directoryOf(founded(1))),
     authorizer: null,
     work,
     maxMessageBytes: 1 << 20,
   });
+
   t.teardown(async () => {
-    lines.close();
+    gateway.close();
     await server.close();
   });
-  return { lines, port, server };
+  return { gateway, port, server };
 }
 
 /** Sends raw bytes, and returns all that the manager answers until it closes the connection. */
-function raw(port: number, text: string): Promise<string> {
+function sendRaw(port: number, text: string): Promise<string> {
   return new Promise((resolve, reject) => {
     const socket = connect(port, '127.0.0.1');
     let response = '';
@@ -65,18 +68,20 @@ function raw(port: number, text: string): Promise<string> {
   });
 }
 
-const upgrade = (port: number, first: string, ...headers: string[]): string =>
-  [first, `host: 127.0.0.1:${port}`, 'connection: upgrade', ...headers, '', ''].join('\r\n');
+const upgradeRequest = (port: number, requestLine: string, ...headers: string[]): string =>
+  [requestLine, `host: 127.0.0.1:${port}`, 'connection: upgrade', ...headers, '', ''].join('\r\n');
+
 const WEBSOCKET = [
   'upgrade: websocket',
   'sec-websocket-version: 13',
   'sec-websocket-key: dGhlIHNhbXBsZSBub25jZQ==',
 ];
 
-t.test('a line is a WebSocket on the API port, and carries calls', async (t) => {
-  const { port, lines } = await setUp(t);
+t.test('a worker connects with a WebSocket on the API port, and makes calls over it', async (t) => {
+  const { port, gateway } = await setUp(t);
   const socket = new WebSocket(`ws://127.0.0.1:${port}/v1/workers/connect`);
-  // The line also announces the leader between answers.
+
+  // The manager also announces the leader between answers.
   const response = await new Promise<unknown>((resolve, reject) => {
     socket.on('error', reject);
     socket.on('open', () =>
@@ -88,36 +93,46 @@ t.test('a line is a WebSocket on the API port, and carries calls', async (t) => 
     });
   });
   t.same(response, { id: 1, response: { id: 'n' } });
-  t.equal(lines.size, 1);
+  t.equal(gateway.size, 1);
+
   const closed = new Promise((resolve) => socket.on('close', resolve));
-  lines.close();
+  gateway.close();
   await closed;
 });
 
-t.test('a line cannot be opened from a web page, or on another path', async (t) => {
-  const { port, lines } = await setUp(t);
-  const page = await raw(
+t.test('a WebSocket cannot be opened from a web page, or on another path', async (t) => {
+  const { port, gateway } = await setUp(t);
+
+  const page = await sendRaw(
     port,
-    upgrade(port, 'GET /v1/workers/connect HTTP/1.1', ...WEBSOCKET, 'origin: https://evil.example'),
+    upgradeRequest(
+      port,
+      'GET /v1/workers/connect HTTP/1.1',
+      ...WEBSOCKET,
+      'origin: https://evil.example',
+    ),
   );
   t.match(page, /^HTTP\/1\.1 400 .*"code":"invalidRequest".*requests of other web pages/s);
+
   t.match(
-    await raw(port, upgrade(port, 'GET /chat HTTP/1.1', ...WEBSOCKET)),
+    await sendRaw(port, upgradeRequest(port, 'GET /chat HTTP/1.1', ...WEBSOCKET)),
     /^HTTP\/1\.1 404 .*workers connect to \/v1\/workers\/connect/s,
   );
-  t.equal(lines.size, 0);
+  t.equal(gateway.size, 0);
 });
 
 t.test('an upgrade to another protocol (curl --http2) is ignored', async (t) => {
   const { port } = await setUp(t);
+
   t.match(
-    await raw(port, upgrade(port, 'GET /v1/leader HTTP/1.1', 'upgrade: h2c')),
+    await sendRaw(port, upgradeRequest(port, 'GET /v1/leader HTTP/1.1', 'upgrade: h2c')),
     /^HTTP\/1\.1 200 .*answerOf/s,
   );
+
   t.match(
-    await raw(
+    await sendRaw(
       port,
-      `${upgrade(port, 'POST /v1/tasks HTTP/1.1', 'upgrade: h2c', 'content-length: 2')}{}`,
+      `${upgradeRequest(port, 'POST /v1/tasks HTTP/1.1', 'upgrade: h2c', 'content-length: 2')}{}`,
     ),
     /^HTTP\/1\.1 400 .*send the request without it/s,
   );
@@ -126,10 +141,14 @@ t.test('an upgrade to another protocol (curl --http2) is ignored', async (t) => 
 t.test('a large answer arrives complete after an ignored upgrade', async (t) => {
   const piece = Buffer.alloc(64 << 10, 'x');
   const pieces = async function* () {
-    for (let at = 0; at < 40; at += 1) yield piece;
+    for (let index = 0; index < 40; index += 1) yield piece;
   };
   const { port } = await setUp(t, { getBackup: async () => pieces() });
-  const response = await raw(port, upgrade(port, 'GET /v1/backup HTTP/1.1', 'upgrade: h2c'));
+
+  const response = await sendRaw(
+    port,
+    upgradeRequest(port, 'GET /v1/backup HTTP/1.1', 'upgrade: h2c'),
+  );
   t.equal(response.match(/x{65536}/g)?.length, 40);
 });
 
@@ -138,14 +157,18 @@ t.test(
   async (t) => {
     const { port } = await setUp(t);
     const ahead = `GET /v1/leader HTTP/1.1\r\nhost: 127.0.0.1:${port}\r\n\r\n`;
+
     for (const more of [['upgrade: h2c'], WEBSOCKET]) {
       t.notMatch(
-        await raw(port, ahead + upgrade(port, 'GET /v1/workers/connect HTTP/1.1', ...more)),
+        await sendRaw(
+          port,
+          ahead + upgradeRequest(port, 'GET /v1/workers/connect HTTP/1.1', ...more),
+        ),
         /HTTP.*HTTP/s,
         'no second answer',
       );
       t.match(
-        await raw(port, upgrade(port, 'GET /v1/leader HTTP/1.1', 'upgrade: h2c')),
+        await sendRaw(port, upgradeRequest(port, 'GET /v1/leader HTTP/1.1', 'upgrade: h2c')),
         /^HTTP\/1\.1 200 /,
       );
     }
@@ -156,26 +179,28 @@ t.test(
   'a client that requests an upgrade, sends more data and disconnects leaks no connection',
   async (t) => {
     const { port, server } = await setUp(t);
-    const firsts = [
-      upgrade(port, 'GET /v1/leader HTTP/1.1', 'upgrade: h2c'),
-      upgrade(port, 'POST /v1/tasks HTTP/1.1', 'upgrade: h2c'),
-      upgrade(port, 'GET /chat HTTP/1.1', ...WEBSOCKET),
+    const requests = [
+      upgradeRequest(port, 'GET /v1/leader HTTP/1.1', 'upgrade: h2c'),
+      upgradeRequest(port, 'POST /v1/tasks HTTP/1.1', 'upgrade: h2c'),
+      upgradeRequest(port, 'GET /chat HTTP/1.1', ...WEBSOCKET),
       'CONNECT example.com:443 HTTP/1.1\r\nhost: localhost\r\n\r\n',
     ];
-    for (const first of firsts) {
+
+    for (const request of requests) {
       const socket = connect({ port, host: '127.0.0.1', allowHalfOpen: true }).on(
         'error',
         () => {},
       );
-      socket.write(first);
+      socket.write(request);
       await once(socket, 'data');
+
       socket.write('more');
       await until(
         () => server.stats.connections() === 0,
-        `no connection after ${first.slice(0, 20)}`,
+        `no connection after ${request.slice(0, 20)}`,
         10_000,
       );
-      t.pass(first.slice(0, 20));
+      t.pass(request.slice(0, 20));
       socket.destroy();
     }
   },
@@ -186,6 +211,7 @@ t.test('long calls are rejected while others fill the heap budget', async (t) =>
   const getRegistration = () =>
     new Promise<never>((resolve) => held.push(() => resolve({} as never)));
   const { port } = await setUp(t, { getRegistration });
+
   const socket = new WebSocket(`ws://127.0.0.1:${port}/v1/workers/connect`);
   const responses = new Map<unknown, unknown>();
   socket.on('message', (data: Buffer) => {
@@ -193,6 +219,7 @@ t.test('long calls are rejected while others fill the heap budget', async (t) =>
     responses.set(message.id, message);
   });
   await once(socket, 'open');
+
   let id = 0;
   const isAccepted = async (numbers: number): Promise<boolean> => {
     const before = held.length;
@@ -202,10 +229,13 @@ t.test('long calls are rejected while others fill the heap budget', async (t) =>
     await until(() => held.length > before || responses.has(id), 'the call to arrive');
     return held.length > before;
   };
-  // Each counts as 11 MB.
-  while ((await isAccepted(500_000)) && id < 200);
+
+  // Each of these calls counts as 11 MB. Send them until the budget is full.
+  let hasRoom = true;
+  while (hasRoom && id < 200) hasRoom = await isAccepted(500_000);
   t.match(responses.get(id), { problem: { code: 'overloaded', retryAfterMs: 250 } });
   t.ok(await isAccepted(0), 'a short call');
+
   for (const respond of held) respond();
   t.ok(await isAccepted(500_000), 'responses release the budget');
 });
@@ -221,8 +251,10 @@ t.test('a worker learns that its connection was accepted before it is open', asy
     onClosed: () => seen.push('closed'),
     onText() {},
   };
+
   const socket = createDialer(keys)(`http://127.0.0.1:${port}`, events, null);
   t.teardown(() => socket.close());
   await until(() => seen.some((event) => event !== 'accepted'), 'the handshake');
+
   t.strictSame(seen, ['accepted', 'open']);
 });

@@ -45,27 +45,35 @@ export async function fuzz(t: Test, seed: number, rounds: number): Promise<void>
     // The node sends no heartbeats.
     lease: '10m',
   });
+
+  // Workers can come over HTTP or a WebSocket, and clients over HTTP, to each of the managers.
   const values = new Values(seededRandom(seed));
   const { token } = await admin.tokens.create({ name: 'team', role: 'worker', queues: ['team'] });
   const keys = closing(new WorkerKeys({ token, nodeId: NODE.id, file: null }, systemClock));
   const workerTls = await keys.tls(m1.apiAddress);
   const clientTls = await createTrust(adminToken)(m1.apiAddress);
   const addresses = managers.map(({ apiAddress }) => apiAddress);
-  const sockets = addresses.map((at) => closing(new WebSocketPort(at, workerTls)));
-  const workers = [...addresses.map((at) => closing(new HttpPort(at, workerTls))), ...sockets];
-  const clients = addresses.map((at) =>
-    closing(new HttpPort(at, clientTls, { authorization: bearer(adminToken) })),
+  const sockets = addresses.map((address) => closing(new WebSocketPort(address, workerTls)));
+  const workers = [
+    ...addresses.map((address) => closing(new HttpPort(address, workerTls))),
+    ...sockets,
+  ];
+  const clients = addresses.map((address) =>
+    closing(new HttpPort(address, clientTls, { authorization: bearer(adminToken) })),
   );
 
   const faults: string[] = [];
   for (const { failed } of managers) void failed.then((error) => faults.push(`${error.stack}`));
   async function call(port: Port, name: RouteName, input: Input): Promise<Reply> {
     const reply = await port.call(name, input);
-    // A limit of the runtime is no answer either.
-    if (/^(internal|closed)$/.test(reply.code) || /call stack/.test(String(reply.content)))
+    const hasFailed = /^(internal|closed)$/.test(reply.code);
+    // A stack overflow is a fault too, even if it is reported as an ordinary rejection.
+    const hasOverflowed = /call stack/.test(String(reply.content));
+    if (hasFailed || hasOverflowed)
       faults.push(`${port.label}: ${name} ${stringifyJson(input).slice(0, 600)}: ${reply.code}`);
     return reply;
   }
+
   const sampleInput = (name: RouteName): Input => {
     const { params, query, body }: Contract = contracts[name];
     const sample = (schema: unknown) => (schema === null ? null : values.sample(schema as Schema));
@@ -79,16 +87,19 @@ export async function fuzz(t: Test, seed: number, rounds: number): Promise<void>
     capabilities: { programs: false, handlers: ['team'] },
     held: [] as object[],
   });
+
   /** Registers the node and gives it a new attempt. Returns valid calls that concern them. */
   async function prepareCalls(): Promise<{ [Name in WorkerRoute]: Input }> {
     const registered = await call(sockets[0] as Port, 'registerNode', { body: registration() });
     const { session } = registered.content as { session: number };
+
     // Only a connected node gets tasks.
     const watch = m1.replica.leadership?.watch(nodeId(NODE.id), toSession(session));
     const { id: taskId } = await admin.submit('team', null, { maxAttempts: 1 });
     const getEpoch = () => m1.replica.state.tasks.get(toTaskId(taskId))?.status.epoch ?? 0;
     await until(() => getEpoch() > 0, `an assignment after ${JSON.stringify(registered)}`);
     watch?.close();
+
     const attempt = () => ({ taskId, epoch: getEpoch() });
     const result = () => ({ value: 1, errors: [{ name: 'Error', message: 'no', code: 1 }] });
     const instance = { health: 'healthy', message: null, host: 'a', ports: new RawNumber('{}') };
@@ -98,6 +109,7 @@ export async function fuzz(t: Test, seed: number, rounds: number): Promise<void>
       { ...attempt(), state: 'running', progress: null, stuck: result() },
       { ...attempt(), state: 'succeeded', result: result(), postpone: { delay: 1, queue: false } },
     ];
+
     return {
       registerNode: { body: { ...registration(), session, held: [attempt()] } },
       getRegistration: { params: { ...NODE } },
@@ -124,6 +136,7 @@ export async function fuzz(t: Test, seed: number, rounds: number): Promise<void>
           const accepted = name === 'takeVolumeStep' ? 'volumeConflict' : 'ok';
           if (code !== accepted) rejected.push(`${port.label}: ${name}: ${code}`);
         }
+
     // Over HTTP, only the leader serves the stream.
     const expected = workers.slice(1, 3).map(({ label }) => `${label}: watchAssignments: noLeader`);
     t.strictSame([...new Set(rejected)], expected);
@@ -133,6 +146,7 @@ export async function fuzz(t: Test, seed: number, rounds: number): Promise<void>
     await call(clients[0] as Port, 'registerNode', { body: { ...registration(), id: 'other' } });
     const { session } = (await prepareCalls()).leaveNode.body as { session: number };
     const other = { params: { id: 'other' } };
+
     for (const port of workers) {
       t.equal((await port.call('getRegistration', other)).code, 'certificateUntrusted');
       t.equal(
@@ -140,6 +154,7 @@ export async function fuzz(t: Test, seed: number, rounds: number): Promise<void>
         port instanceof HttpPort ? 'permissionDenied' : 'invalidRequest',
       );
     }
+
     for (const socket of sockets)
       t.strictSame(
         (await socket.call('getRegistration', { params: NODE })).content,
@@ -148,7 +163,7 @@ export async function fuzz(t: Test, seed: number, rounds: number): Promise<void>
       );
   });
 
-  await t.test('no frame costs more than its connection', NO_TIMEOUT, async (t) => {
+  await t.test('a hostile frame at worst closes its own connection', NO_TIMEOUT, async (t) => {
     const frames = (): object[] => [
       {
         hello: true,
@@ -159,10 +174,12 @@ export async function fuzz(t: Test, seed: number, rounds: number): Promise<void>
       { responseTo: 1, log: null },
       { stop: 1 },
     ];
+
     const codes = new Set<string>();
     for (const socket of sockets) {
       for (const name of [...HOSTILE, 'submitTask']) codes.add((await socket.call(name, {})).code);
       t.strictSame([...codes], ['invalidRequest']);
+
       for (let round = 0; round < rounds; round++)
         for (const frame of [...frames(), [values.pick(HOSTILE)]]) {
           values.damage(frame);
@@ -180,6 +197,7 @@ export async function fuzz(t: Test, seed: number, rounds: number): Promise<void>
           while (values.chance(0.3));
           await call(port, name as RouteName, input);
         }
+
     t.strictSame(Object.keys(await prepareCalls()).sort(), [...WORKER_ROUTES].sort());
     t.strictSame(faults.splice(0), []);
     t.notOk(getRecords(m1).some((record) => record.includes(UNKNOWN_FIELD)));
@@ -192,11 +210,13 @@ export async function fuzz(t: Test, seed: number, rounds: number): Promise<void>
       for (const port of clients) {
         for (const [name, body] of withInput('a'))
           t.equal((await call(port, name, { body })).code, 'ok', name);
-        for (const [input, reason] of [
+
+        const unstorable = [
           [nested(100), /nests deeper than|expected a string/],
           [nested(50_000), /nests deeper than|expected a string/],
           [new RawNumber('1e999'), /too large for JSON/],
-        ] as const)
+        ] as const;
+        for (const [input, reason] of unstorable)
           for (const [name, body] of withInput(input)) {
             const { code, content } = await call(port, name, { body });
             t.match(
@@ -219,13 +239,15 @@ export async function fuzz(t: Test, seed: number, rounds: number): Promise<void>
         if (NEVER_VALID.includes(name)) input.query = { [UNKNOWN_FIELD]: 1 };
         await call(values.pick(clients), name, input);
       }
+
     t.strictSame(faults.splice(0), []);
   });
 
   await t.test('the managers start again, and have the same state', NO_TIMEOUT, async (t) => {
     await Promise.all(managers.map((manager) => manager.stop()));
-    const restarted = await Promise.all(managers.map((_, at) => cluster.start(at + 1)));
+    const restarted = await Promise.all(managers.map((_, index) => cluster.start(index + 1)));
     await admin.tokens.create({ name: 'after-restart', role: 'read' });
+
     const [first, second] = restarted as [RunningManager, RunningManager];
     let records: object[] = [];
     await until(() => {
@@ -233,6 +255,7 @@ export async function fuzz(t: Test, seed: number, rounds: number): Promise<void>
       records = [getRecords(first), getRecords(second)];
       return true;
     }, 'the same revision');
+
     t.strictSame(records[0], records[1]);
     t.strictSame(faults, []);
   });

@@ -32,7 +32,7 @@ export interface Port {
 const CLOSED: Reply = { code: 'closed', content: null };
 const fromProblem = ({ code, detail }: Problem): Reply => ({ code, content: detail });
 
-/** Short enough for the limit on headers. */
+/** Encodes any value for a URL, cut short so that the request stays within the limit on headers. */
 const toUrlText = (value: unknown): string =>
   encodeURIComponent(
     Buffer.from(typeof value === 'string' ? value : (stringifyJson(value) ?? ''))
@@ -70,9 +70,11 @@ export class HttpPort implements Port {
         'content-length': sent.length,
       },
     };
+
     const response = await new Promise<IncomingMessage>((resolve, reject) =>
       request(this.#address, options, resolve).on('error', reject).end(sent),
     );
+
     if (response.statusCode === 200 && contracts[name].response === null) {
       response.destroy();
       return { code: 'ok', content: null };
@@ -106,6 +108,7 @@ export class WebSocketPort implements Port {
       this.#socket = new WebSocket(this.#url, this.#tls);
       await once(this.#socket, 'open');
     }
+
     const socket = this.#socket;
     const id = ++this.#lastId;
     const reply = await new Promise<Reply>((resolve) => {
@@ -123,6 +126,7 @@ export class WebSocketPort implements Port {
       if (before !== undefined) socket.send(stringifyJson(before));
       socket.send(stringifyJson({ id, call, input }));
     });
+
     if (call === 'watchAssignments') socket.send(`{"stop":${id}}`);
     return reply;
   }

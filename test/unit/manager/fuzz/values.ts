@@ -5,9 +5,11 @@ import { fraction, type Random } from '../../../../src/shared/random.js';
 /** No schema has a field of this name, and no map of a worker accepts it. */
 export const UNKNOWN_FIELD = 'unknown field';
 
+/** Nested empty arrays. A `RawNumber` is written into JSON verbatim, so it can hold any text. */
 export const nested = (levels: number): RawNumber =>
   new RawNumber(`${'['.repeat(levels)}${']'.repeat(levels)}`);
 
+/** Values that tend to break parsers and validators. */
 export const HOSTILE: readonly unknown[] = [
   ...[
     ...['null', 'true', '0', '-0', '-1', '0.5', '1e999', '-1e999', '1e308', '1e-999', '4294967296'],
@@ -54,13 +56,15 @@ export interface Schema {
 type Container = Record<string, unknown>;
 const isContainer = (value: unknown): value is Container =>
   typeof value === 'object' && value !== null && !(value instanceof RawNumber);
+
 /** All objects and arrays in a value. */
 const listContainers = (value: unknown): Container[] =>
   isContainer(value) ? [value, ...Object.values(value).flatMap(listContainers)] : [];
 
 /** Adds an unknown field to each object in a value, and returns the value. */
 export function addUnknownFields<Value>(value: Value, field: unknown): Value {
-  for (const each of listContainers(value)) if (!Array.isArray(each)) each[UNKNOWN_FIELD] = field;
+  for (const container of listContainers(value))
+    if (!Array.isArray(container)) container[UNKNOWN_FIELD] = field;
   return value;
 }
 
@@ -79,11 +83,14 @@ export class Values {
     return items[Math.floor(fraction(this.#random) * items.length)] as Item;
   }
 
-  /** Usually valid. It has no `wait`, which would hold the response back. */
+  /**
+   * Returns a value that usually fits the schema. It omits `wait`, which would delay the response.
+   */
   sample(schema: Schema): unknown {
     if (schema.anyOf !== undefined) return this.sample(this.pick(schema.anyOf));
     if (schema.enum !== undefined) return this.pick(schema.enum);
     if (schema.const !== undefined) return schema.const;
+
     switch (schema.type) {
       case 'object':
         return this.#sampleObject(schema);

@@ -37,6 +37,7 @@ t.test('free space is graded by thresholds, without the space for a snapshot', a
       ['ample', 'low', 'short', 'out', 'full'],
     );
   }
+
   t.ok(getDiskThresholds(20_000 * GB).low < 3 * GB, 'the threshold is capped on large disks');
   t.same(
     [20 * GB, 500 * GB].map((size) => reserveBytes(5 * GB, size, 2 ** 30)),
@@ -47,6 +48,7 @@ t.test('free space is graded by thresholds, without the space for a snapshot', a
     [32, 32, 64, 256],
     'the reserve follows the data',
   );
+
   t.equal(getDiskLevel({ sizeBytes: 10 * GB, freeBytes: 5 * GB, snapshotBytes: 5 * GB }), 'short');
 });
 
@@ -54,21 +56,22 @@ t.test(
   'as disks fill, submits stop and then starts; cancels, reports and retention continue; all resumes when space is freed',
   async (t) => {
     const sim = await VirtualCluster.open({ managers: 3 });
-    const warnings = async (): Promise<string> =>
+    const getAlertTexts = async (): Promise<string> =>
       (await sim.wait(sim.call(sim.leader, 'getAlerts', {}))).alerts
         .map(({ text }) => text)
         .join(' ');
     const { session } = await sim.wait(sim.register(sim.leader, 'n1', { slots: 1 }));
-    const heartbeats = async (ms: number): Promise<void> => {
-      for (let at = 0; at < ms; at += 1000) {
+    const elapseWithHeartbeats = async (ms: number): Promise<void> => {
+      for (let elapsedMs = 0; elapsedMs < ms; elapsedMs += 1000) {
         await sim.elapse(1000);
         await sim.wait(sim.report(sim.leader, 'n1', session));
       }
     };
-    const fill = async (freeBytes: number): Promise<void> => {
+    const setFollowersFreeBytes = async (freeBytes: number): Promise<void> => {
       for (const manager of sim.followers) manager.freeBytes = freeBytes;
-      await heartbeats(3000);
+      await elapseWithHeartbeats(3000);
     };
+
     for (const id of ['runs', 'waits', 'cancelled']) await sim.wait(sim.submit(sim.leader, { id }));
     const schedule = {
       id: 'often',
@@ -77,24 +80,24 @@ t.test(
       task: { run: { type: 'handler', name: 'large' }, resources: { slots: 2 } },
     };
     await sim.wait(sim.call(sim.leader, 'upsertSchedule', { body: schedule }));
-    const scheduled = (): number =>
+    const countScheduledRuns = (): number =>
       sim.leader.replica.state.schedules.get('often' as never)?.submitted ?? 0;
     const getState = (id: string): string | undefined =>
       sim.leader.replica.state.tasks.get(id as never)?.status.state;
     await sim.until(() => getState('runs') === 'assigned', 'assigned');
 
-    await fill(1 * GB);
-    t.match(await warnings(), /disk of manager m\d has only 953 MiB of free space/);
+    await setFollowersFreeBytes(1 * GB);
+    t.match(await getAlertTexts(), /disk of manager m\d has only 953 MiB of free space/);
     t.equal(
       await sim.codeOf(sim.submit(sim.leader, { id: 'low' })),
       'ok',
       'submits are accepted at the warning level',
     );
 
-    await fill(0.4 * GB);
+    await setFollowersFreeBytes(0.4 * GB);
     t.equal(await sim.codeOf(sim.submit(sim.leader, { id: 'short' })), 'storageNearlyFull');
     t.match(
-      await warnings(),
+      await getAlertTexts(),
       /No tasks are accepted until the disks have free space again: use quorate purge --older-than 2d/,
     );
     t.equal(
@@ -104,23 +107,25 @@ t.test(
       'ok',
     );
 
-    const before = scheduled();
-    await heartbeats(3000);
-    t.equal(scheduled(), before, 'schedules submit nothing either');
+    const before = countScheduledRuns();
+    await elapseWithHeartbeats(3000);
+    t.equal(countScheduledRuns(), before, 'schedules submit nothing either');
 
-    await fill(0.1 * GB);
+    await setFollowersFreeBytes(0.1 * GB);
     const epoch = sim.leader.replica.state.tasks.get('runs' as never)?.status.epoch as number;
     t.equal(
       await sim.codeOf(sim.report(sim.leader, 'n1', session, [succeeded('runs', epoch)])),
       'ok',
     );
-    await heartbeats(5000);
+    await elapseWithHeartbeats(5000);
     t.equal(getState('waits'), 'pending', 'nothing is started');
+
     t.match(
       await sim.wait(sim.call(sim.leader, 'getTask', { params: { id: 'waits' } })),
       { state: 'pending' },
       'reads still work',
     );
+
     t.same(await sim.wait(sim.call(sim.leader, 'purgeTasks', { body: { olderThan: 60_000 } })), {
       purged: 0,
       more: false,
@@ -131,23 +136,24 @@ t.test(
     });
 
     for (const manager of sim.managers) manager.freeBytes = 50 * GB;
-    await heartbeats(3000);
+    await elapseWithHeartbeats(3000);
     t.equal(getState('waits'), 'assigned');
     t.equal(await sim.codeOf(sim.submit(sim.leader, { id: 'after' })), 'ok');
-    t.ok(scheduled() > before);
-    t.notMatch(await warnings(), /disk/);
+    t.ok(countScheduledRuns() > before);
+    t.notMatch(await getAlertTexts(), /disk/);
   },
 );
 
 t.test('an array that would fill the disks is not started, in any way', async (t) => {
   const sim = await VirtualCluster.open({ managers: 3 });
-  const leave = async (bytes: number): Promise<void> => {
+  /** Leaves each disk `bytes` above the level at which submits are rejected. */
+  const leaveRoomFor = async (bytes: number): Promise<void> => {
     for (const manager of sim.managers)
       manager.freeBytes = getDiskThresholds(100 * GB).short + bytes;
     await sim.elapse(3000);
   };
-  // A request of 100 KB that stores 2 MB.
-  // About 100 kB when it is compressed.
+
+  // The input takes about 100 kB compressed, so the 20 elements store 2 MB.
   const input = randomBytes(100_000).toString('base64');
   const run = { type: 'handler', name: 'work', input } as const;
   const task = { run, array: { from: 1, to: 20 } };
@@ -155,7 +161,8 @@ t.test('an array that would fill the disks is not started, in any way', async (t
     ...args: [route: 'submitTask' | 'submitTasks' | 'submitWorkflow' | 'triggerSchedule', object]
   ) => sim.codeOf(sim.call(sim.leader, ...args));
   const schedule = { id: 'often', every: 1000, overlap: 'allow', catchUp: 'all', task };
-  await leave(3e6);
+
+  await leaveRoomFor(3e6);
   await sim.wait(sim.call(sim.leader, 'upsertSchedule', { body: schedule }));
   t.same(
     [
@@ -166,17 +173,19 @@ t.test('an array that would fill the disks is not started, in any way', async (t
     ],
     Array(4).fill('storageNearlyFull'),
   );
+
   await sim.elapse(3000);
   const { state } = sim.leader.replica;
   t.equal(state.tasks.size, 0, 'the schedule waits');
   t.equal(await call('submitTask', { body: { run } }), 'ok', 'one task fits');
+
   const due = new DueSchedules(systemClock, silentLogger);
   const dueAt = state.schedules.get('often' as never)?.dueAt as number;
   t.match(due.take(state, dueAt + 9000, 5e6).commands, [
     { runs: { length: 2 }, nextDueAt: dueAt + 2000 },
   ]);
 
-  await leave(1 * GB);
+  await leaveRoomFor(1 * GB);
   t.equal(await call('submitTask', { body: task }), 'ok');
   t.ok((state.schedules.get('often' as never)?.submitted ?? 0) >= 3, 'no run is dropped');
 });
@@ -184,24 +193,23 @@ t.test('an array that would fill the disks is not started, in any way', async (t
 t.test('a leader with the only nearly full disk transfers leadership, once', async (t) => {
   const sim = await VirtualCluster.open({ managers: 3 });
   const full = sim.leader;
+
   full.freeBytes = 0.4 * GB;
   await sim.until(() => sim.leading !== null && sim.leading !== full, 'another leader');
   t.equal(await sim.codeOf(sim.submit(sim.leader)), 'ok');
+
   // If leadership is transferred back to it, it stays leader.
-  t.equal(
-    await sim.wait(
-      (sim.leading as VirtualManager).replica.transferTo(full.replica.config.serverId),
-    ),
-    true,
-  );
+  const transfer = sim.leader.replica.transferTo(full.replica.config.serverId);
+  t.equal(await sim.wait(transfer), true);
   await sim.elapse(5000);
   t.equal(sim.leading, full);
+
   full.freeBytes = 0.2 * GB;
   t.equal(await sim.codeOf(sim.submit(full)), 'storageNearlyFull', 'but it protects its disk');
 });
 
 const followersOf = (sim: VirtualCluster) => sim.followers as [VirtualManager, VirtualManager];
-const has = ({ replica }: VirtualManager, id: string): boolean =>
+const hasTask = ({ replica }: VirtualManager, id: string): boolean =>
   replica.state.tasks.get(id as never) !== undefined;
 const submitLarge = (sim: VirtualCluster, id: string): Promise<unknown> =>
   sim.submit(sim.leader, { id, run: { type: 'exec', argv: ['x'.repeat(10_000)] } });
@@ -209,9 +217,11 @@ const submitLarge = (sim: VirtualCluster, id: string): Promise<unknown> =>
 t.test('the disk of a manager that is down does not count', async (t) => {
   const sim = await VirtualCluster.open({ managers: 3 });
   const [short, down] = followersOf(sim);
+
   short.freeBytes = 0.4 * GB;
   await sim.elapse(3000);
   t.equal(await sim.codeOf(sim.submit(sim.leader)), 'ok');
+
   sim.crash(down);
   await sim.elapse(5000);
   t.equal(await sim.codeOf(sim.submit(sim.leader)), 'storageNearlyFull');
@@ -220,8 +230,9 @@ t.test('the disk of a manager that is down does not count', async (t) => {
 t.test('a disk outside the best quorum does not slow down submits', async (t) => {
   const machines = new Machines();
   const disks = [50, 1.5, 0.2].map((free) => ({ freeBytes: free * GB, sizeBytes: 100 * GB }));
-  for (const [at, disk] of disks.entries())
-    machines.record(serverId(at + 1), { wallMs: 0, readyIndex: 1, disk }, 0);
+  for (const [index, disk] of disks.entries())
+    machines.record(serverId(index + 1), { wallMs: 0, readyIndex: 1, disk }, 0);
+
   t.same(machines.getQuorumDisks([1, 2, 3].map(serverId), 0), {
     level: 'low',
     writeRate: safeWriteRate(disks[1] ?? null),
@@ -232,6 +243,7 @@ t.test('a disk outside the best quorum does not slow down submits', async (t) =>
 t.test('a follower with a full disk takes entries only if the quorum needs it', async (t) => {
   const sim = await VirtualCluster.open({ managers: 3 });
   const [full, other] = followersOf(sim);
+
   full.freeBytes = 0.2 * GB;
   const health = await sim.wait(
     probeVoters(sim.leader.replica, sim.leader.process.clock, () => false),
@@ -241,13 +253,15 @@ t.test('a follower with a full disk takes entries only if the quorum needs it', 
     [false, true],
     'ok-to-stop does not rely on a disk that is out',
   );
+
   full.freeBytes = 0.1 * GB;
   await sim.wait(submitLarge(sim, 'a'));
   await sim.elapse(5000);
-  t.notOk(has(full, 'a'));
+  t.notOk(hasTask(full, 'a'));
   t.match(await sim.wait(new Readiness(full.replica, full.process.clock).check()), /free space/);
+
   sim.crash(other);
-  await sim.until(() => has(full, 'a'), 'it follows again');
+  await sim.until(() => hasTask(full, 'a'), 'it follows again');
   t.equal(
     await sim.codeOf(sim.call(sim.leader, 'cancelTask', { params: { id: 'a' }, body: {} })),
     'ok',
@@ -266,6 +280,7 @@ t.test('a snapshot that does not fit is abandoned, and a new one is sent later',
     await sim.wait(submitLarge(sim, `t${n}`));
     await sim.elapse(500);
   }
+
   late.freeBytes = 0.1 * GB;
   await sim.wait(sim.boot(late));
   await sim.until(
@@ -277,6 +292,7 @@ t.test('a snapshot that does not fit is abandoned, and a new one is sent later',
       sim.logged.findLast(({ message }) => message.startsWith('sending a snapshot'))?.fields?.index,
     );
   const abandonedIndex = lastSentIndex();
+
   await sim.wait(sim.submit(sim.leader));
   late.freeBytes = 50 * GB;
   other.freeBytes = 0.4 * GB;
@@ -286,7 +302,8 @@ t.test('a snapshot that does not fit is abandoned, and a new one is sent later',
     /cannot catch up/,
   );
   t.equal(await sim.codeOf(sim.submit(sim.leader)), 'storageNearlyFull', 'it is in no quorum');
-  await sim.until(() => has(late, 't19'), 'installed', 30_000);
+
+  await sim.until(() => hasTask(late, 't19'), 'installed', 30_000);
   t.ok(lastSentIndex() > abandonedIndex, 'the leader has not kept the old snapshot open');
   await sim.elapse(3000);
   t.equal(await sim.codeOf(sim.submit(sim.leader)), 'ok');
@@ -305,6 +322,7 @@ t.test('the disk watch measures free space and keeps a reserve on a real disk', 
     hasPeers: () => true,
     compactor: { run: async () => {}, pendingBytes: () => 0, totalBytes: () => 0 },
   };
+
   const disk = new DiskWatch(directory, 1 << 20, systemClock, logger as never, data);
   await disk.start();
   disk.close();
@@ -312,12 +330,14 @@ t.test('the disk watch measures free space and keeps a reserve on a real disk', 
     disk.space !== null && disk.space.freeBytes > 0 && disk.space.sizeBytes > disk.space.freeBytes,
     JSON.stringify(disk.space),
   );
+
   for (const folder of ['db', 'volumes']) {
     mkdirSync(join(directory, folder));
     writeFileSync(join(directory, folder, 'file'), '123');
   }
   t.equal(await disk.usedBytes(), 3, 'volumes do not count');
   t.notOk(existsSync(join(directory, 'reserve')), 'a short-lived process keeps no reserve');
+
   const gone = new DiskWatch(join(directory, 'gone'), 0, systemClock, logger as never, data);
   await gone.start();
   gone.close();
@@ -338,16 +358,20 @@ t.test('the reserve file begins small, grows with the data, and does not shrink'
   const disk = new DiskWatch(directory, 1 << 30, clock, silentLogger, data);
   t.teardown(() => disk.close());
   await disk.start();
+
   const getReserveMiB = async (): Promise<number> => {
     clock.jump(60_000);
     await until(() => clock.pending === 1, 'the next check to be planned');
     return statSync(join(directory, 'reserve')).size / 2 ** 20;
   };
   const capMiB = reserveBytes(GB, disk.space?.sizeBytes ?? 0, 1 << 30) / 2 ** 20;
+
   t.equal(await getReserveMiB(), Math.min(32, capMiB));
+
   mkdirSync(join(directory, 'db'));
   writeFileSync(join(directory, 'db/000003.log'), new Uint8Array(20 << 20));
   t.equal(await getReserveMiB(), Math.min(64, capMiB));
+
   rmSync(join(directory, 'db/000003.log'));
   t.equal(await getReserveMiB(), Math.min(64, capMiB));
 });

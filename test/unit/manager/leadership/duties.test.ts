@@ -21,7 +21,8 @@ t.test(
       limits: { lostNodeRetentionMs: 10_000, retryWindowMs: 0, taskRetentionMs: 10_000 },
     });
     const { leader } = sim;
-    const task = (id: string) => leader.replica.state.tasks.get(id as never);
+    const getTask = (id: string) => leader.replica.state.tasks.get(id as never);
+
     // Set up a long-lost node, a node that dies now, an attempt that will time out, and a task that
     // will be in backoff.
     await sim.wait(sim.register(leader, 'long-lost'));
@@ -29,6 +30,7 @@ t.test(
       () => leader.replica.state.nodes.get('long-lost' as never)?.state === 'lost',
       'it is lost',
     );
+
     const { session } = await sim.wait(sim.register(leader, 'n1', { slots: 4 }));
     for (const id of ['done-1', 'done-2', 'fails', 'runs-on'])
       await sim.wait(
@@ -40,9 +42,10 @@ t.test(
           stopTimeout: 0,
         }),
       );
-    await sim.until(() => task('runs-on')?.status.state === 'assigned', 'all are assigned');
+    await sim.until(() => getTask('runs-on')?.status.state === 'assigned', 'all are assigned');
+
     const epochs = ['done-1', 'done-2', 'fails', 'runs-on'].map(
-      (id) => task(id)?.status.epoch as number,
+      (id) => getTask(id)?.status.epoch as number,
     );
     await sim.wait(
       sim.report(leader, 'n1', session, [
@@ -52,13 +55,14 @@ t.test(
         running('runs-on', epochs[3] as number),
       ]),
     );
-    // The worker's line is closed, so this leader assigns it nothing more.
+
+    // The worker's connection is closed, so this leader assigns it nothing more.
     leader.replica.leadership?.watches.get('n1' as never)?.close();
     await sim.wait(sim.submit(leader, { id: 'waits' }));
-    t.equal(task('waits')?.status.state, 'pending', 'one more, which is not placed yet');
+    t.equal(getTask('waits')?.status.state, 'pending', 'one more, which is not placed yet');
 
     // From here on a second leader decides from the same state, and all its proposals fail.
-    const written: { type: Command['type']; at: number }[] = [];
+    const proposals: { type: Command['type']; at: number }[] = [];
     let nowMs = 0;
     const clock = {
       ...leader.process.clock,
@@ -79,7 +83,7 @@ t.test(
         tickLateMs: () => Number.POSITIVE_INFINITY,
         workerDelayMs: () => 0,
         proposeInternal: async (commands) => {
-          for (const { type } of commands) written.push({ type, at: nowMs });
+          for (const { type } of commands) proposals.push({ type, at: nowMs });
           throw new Error('the log takes nothing');
         },
         sendHandoff: () => {},
@@ -100,6 +104,7 @@ t.test(
       9 as never,
       new HandoffCache(),
     );
+
     // A node gets tasks only while its worker is watching.
     leadership.watch('n1' as never, session as never);
     for (; nowMs < 60_000; nowMs += 50) {
@@ -107,14 +112,14 @@ t.test(
       leadership.iterate();
       await tick();
     }
+
     for (const type of ['assign', 'tick', 'loseNode', 'timeoutAttempt', 'purge', 'removeNode']) {
-      const times = written.filter((one) => one.type === type).map(({ at }) => at);
+      const times = proposals.filter((proposal) => proposal.type === type).map(({ at }) => at);
       t.ok(times.length > 0, `${type} was decided`);
+
       const last = times.at(-1) ?? 0;
-      const longest = Math.max(
-        ...times.slice(1).map((atMs, at) => atMs - (times[at] as number)),
-        60_000 - last,
-      );
+      const gapsMs = times.slice(1).map((atMs, index) => atMs - (times[index] as number));
+      const longest = Math.max(...gapsMs, 60_000 - last);
       t.ok(
         longest <= 6000,
         `${type} was decided ${times.length} times, at most ${longest} ms apart`,
@@ -124,7 +129,7 @@ t.test(
 );
 
 t.test(
-  'a session lives before its worker has learned of it, also through a follower',
+  'heartbeats through a follower keep a node alive before its worker knows its session',
   async (t) => {
     const sim = await VirtualCluster.open({ managers: 3 });
     const { leader } = sim;
@@ -132,20 +137,23 @@ t.test(
     const { leaseMs } = leader.config.timing;
     const nodes = ['mine', 'theirs'];
     for (const id of nodes) await sim.wait(sim.register(leader, id));
-    const node = (id: string) => leader.replica.state.nodes.get(id as never);
-    const incarnations = [node('mine')?.incarnation as string, 'another worker'];
+    const getNode = (id: string) => leader.replica.state.nodes.get(id as never);
+
+    // Without a session (0), only the heartbeats of the registered incarnation count.
+    const incarnations = [getNode('mine')?.incarnation as string, 'another worker'];
     for (let round = 0; round < 8; round += 1) {
       follower.replica.routeHeartbeats(
-        nodes.map((nodeId, at) => ({
+        nodes.map((nodeId, index) => ({
           nodeId,
           session: 0,
-          incarnation: incarnations[at] as string,
+          incarnation: incarnations[index] as string,
           blockedMs: 0,
         })),
       );
       await sim.elapse(leaseMs / 4);
     }
-    t.same([node('mine')?.state, node('theirs')?.state], ['ready', 'lost']);
+
+    t.same([getNode('mine')?.state, getNode('theirs')?.state], ['ready', 'lost']);
   },
 );
 
@@ -154,7 +162,8 @@ t.test('a busy leader reads pending heartbeats before it declares a node lost', 
   const { leader } = sim;
   const { leaseMs } = leader.config.timing;
   const { session } = await sim.wait(sim.register(leader, 'n1'));
-  const node = () => leader.replica.state.nodes.get('n1' as never);
+  const getNode = () => leader.replica.state.nodes.get('n1' as never);
+
   for (let round = 1; round <= 5; round += 1) {
     // The leader is busy for less than a stall. The heartbeat arrives in time, but is queued after
     // the tick that finds the lease expired.
@@ -172,13 +181,15 @@ t.test('a busy leader reads pending heartbeats before it declares a node lost', 
         },
       );
     });
+
     await sim.elapse(250);
     leader.process.resume();
     await sim.until(() => code !== 'not read', 'the heartbeat is read');
     t.equal(code, 'ok', `round ${round}`);
-    t.equal(node()?.state, 'ready');
+    t.equal(getNode()?.state, 'ready');
   }
-  await sim.until(() => node()?.state === 'lost', 'it falls silent', leaseMs + 500);
+
+  await sim.until(() => getNode()?.state === 'lost', 'it falls silent', leaseMs + 500);
 });
 
 for (const [name, hours] of [
@@ -200,30 +211,34 @@ for (const [name, hours] of [
         sim.submit(old, { id, maxAttempts: 2, backoff: { delay: 60_000, maxDelay: 60_000 } }),
       );
       await sim.wait(Promise.all(submitted));
-      const task = (manager: VirtualManager, id: string) =>
+      const getTask = (manager: VirtualManager, id: string) =>
         manager.replica.state.tasks.get(id as never);
       await sim.until(
         () =>
-          task(old, 'retried')?.status.state === 'assigned' &&
-          task(old, 'done')?.status.state === 'assigned',
+          getTask(old, 'retried')?.status.state === 'assigned' &&
+          getTask(old, 'done')?.status.state === 'assigned',
         'assigned',
       );
+
       const items = [
-        succeeded('done', task(old, 'done')?.status.epoch as number),
-        { taskId: 'retried', epoch: task(old, 'retried')?.status.epoch, state: 'failed' },
+        succeeded('done', getTask(old, 'done')?.status.epoch as number),
+        { taskId: 'retried', epoch: getTask(old, 'retried')?.status.epoch, state: 'failed' },
       ];
       await sim.wait(sim.report(old, 'n1', session, items));
       const endedMs = sim.scheduler.nowMs;
+
       // Stay idle until the last timestamp in the log is old.
-      for (let at = 0; at < 20; at += 1) {
+      for (let second = 0; second < 20; second += 1) {
         await sim.elapse(1000);
         await sim.wait(sim.report(old, 'n1', session));
       }
+
       for (const manager of sim.followers) manager.process.jumpWall(hours * 3_600_000);
       sim.crash(old);
       await sim.until(() => sim.leading !== null && sim.leading !== old, 'a new leader');
       const { leader } = sim;
       await sim.watch(leader, 'n1', session);
+
       let beating = true;
       const heartbeats = (async () => {
         while (beating) {
@@ -231,13 +246,15 @@ for (const [name, hours] of [
           await sim.scheduler.sleep(1000);
         }
       })();
+
       await sim.until(
-        () => task(leader, 'retried')?.status.state === 'assigned',
+        () => getTask(leader, 'retried')?.status.state === 'assigned',
         'the next try',
         100_000,
       );
       const backoffMs = sim.scheduler.nowMs - endedMs;
       t.ok(Math.abs(backoffMs - 60_000) < 1500, `the backoff of 60 s took ${backoffMs} ms`);
+
       await sim.until(
         () => leader.replica.state.finished.index.size < leader.replica.state.finishedSeq,
         'the finished task is forgotten',
@@ -248,6 +265,7 @@ for (const [name, hours] of [
         keptMs > ageMs - 500 && keptMs < ageMs + 7000,
         `a retention of ${ageMs} ms took ${keptMs} ms`,
       );
+
       beating = false;
       await sim.wait(heartbeats);
     },

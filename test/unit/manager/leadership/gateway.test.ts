@@ -1,3 +1,8 @@
+/**
+ * `WorkerGateway`, the manager's end of its workers' connections, with fake handlers and sockets.
+ * After an election, the gateway invites a few workers at a time to register, by telling them that
+ * the leader is ready.
+ */
 import { ANONYMOUS, type Caller } from '../../../../src/manager/api/access/roles.js';
 import type { ApiHandlers } from '../../../../src/manager/api/api.js';
 import {
@@ -23,14 +28,13 @@ function setUp(handlers: object = {}, options: Partial<GatewayOptions> = {}) {
   const clock = new ManualClock();
   let leader: LeaderInfo = { term: 0, address: null, ready: false };
   let onChange = (): void => {};
-  const leading = {
-    set word(next: LeaderInfo) {
-      leader = next;
-      onChange();
-    },
+  const setLeader = (next: LeaderInfo): void => {
+    leader = next;
+    onChange();
   };
+
   const logger = memoryLogger();
-  const server = new WorkerGateway({
+  const gateway = new WorkerGateway({
     handlers: handlers as ApiHandlers,
     work: new WorkQueue(clock),
     checkCluster: () => {},
@@ -49,11 +53,13 @@ function setUp(handlers: object = {}, options: Partial<GatewayOptions> = {}) {
     logger,
     ...options,
   });
-  t.teardown(() => server.close());
-  const connect = (visitor = ANONYMOUS_PEER) => {
+  t.teardown(() => gateway.close());
+
+  /** Connects a worker. The test can `send` its messages, and look at what it has `received`. */
+  const connect = (peer = ANONYMOUS_PEER) => {
     const received: Record<string, unknown>[] = [];
     const state = { closed: false, flushes: 0 };
-    const line = server.accept(
+    const connection = gateway.accept(
       {
         send: (text, written) => {
           received.push(JSON.parse(text) as Record<string, unknown>);
@@ -64,38 +70,43 @@ function setUp(handlers: object = {}, options: Partial<GatewayOptions> = {}) {
         },
         close: () => {
           state.closed = true;
-          line.closed();
+          connection.closed();
         },
       },
-      visitor,
+      peer,
     );
     return {
-      heard: received,
+      received,
       state,
-      say: (message: unknown) => line.onMessage(JSON.stringify(message)),
-      line,
+      send: (message: unknown) => connection.onMessage(JSON.stringify(message)),
+      connection,
     };
   };
-  return { clock, server, leading, connect, logger };
+
+  return { clock, gateway, setLeader, connect, logger };
 }
 
-const register = {
+const REGISTRATION = {
   params: {},
   query: {},
   body: { id: 'n', capacity: { cpuMillis: 1, memoryMiB: 1, slots: 1 }, incarnation: 'i', held: [] },
 };
 
-const FLEET = 3 * MAX_INVITED;
+const FLEET_SIZE = 3 * MAX_INVITED;
+/** The workers beyond `MAX_INVITED`, which must wait for their turn. */
+const UNINVITED = 36;
 
 t.test('the calls of a worker go first only while it rejoins, and keep their order', async (t) => {
-  const { clock, leading, connect } = setUp({ watchAssignments: () => new Promise(() => {}) });
-  leading.word = { term: 4, address: 'http://a:1', ready: true };
+  const { clock, setLeader, connect } = setUp({ watchAssignments: () => new Promise(() => {}) });
+  setLeader({ term: 4, address: 'http://a:1', ready: true });
   await clock.advance(20);
-  const { line, say } = connect();
+  const { connection, send } = connect();
+
   const work = new WorkQueue(clock);
   const jobs: (() => void)[] = [];
   const added = t.capture(work, 'add', (_class, run) => void jobs.push(run));
-  const receive = createInbox(line, { send() {} }, work, createMessageBudget());
+  const receive = createInbox(connection, { send() {} }, work, createMessageBudget());
+  /** Receives a message, and returns the class of work under which the inbox has queued it. */
   const classify = (message: object = { stop: 9 }): unknown => {
     receive(Buffer.from(JSON.stringify(message)));
     return added()[0]?.args[0];
@@ -105,7 +116,7 @@ t.test('the calls of a worker go first only while it rejoins, and keep their ord
   };
 
   t.equal(classify(), 'worker', 'a new worker must not overtake the reports of its predecessor');
-  say({ hello: true, node: 'n' });
+  send({ hello: true, node: 'n' });
   t.equal(classify(), 'worker', 'an earlier message is still waiting');
   runJobs();
 
@@ -116,78 +127,88 @@ t.test('the calls of a worker go first only while it rejoins, and keep their ord
   t.equal(classify({ id: 2 ** 48, call: 'renewLeases' }), 'control', 'a renewal may overtake');
 });
 
-t.test('a new leader invites its workers a few at a time, over their open lines', async (t) => {
-  let most = 0;
-  const { clock, leading, connect } = setUp({ registerNode: async () => ({ session: 1 }) });
-  const workers = Array.from({ length: FLEET }, connect);
-  await clock.advance(200);
-  t.ok(
-    workers.every(({ heard: received }) => received.length === 0),
-    'nothing has changed',
-  );
-  leading.word = { term: 4, address: 'http://a:1', ready: true };
-  const invited = () => workers.filter(({ heard: received }) => received.length > 0);
-  await clock.until(() => invited().length > 0, 'the first are invited', 100);
-  const registered = new Set<unknown>();
-  let rounds = 0;
-  while (registered.size < workers.length) {
-    const open = invited().filter((worker) => !registered.has(worker));
-    most = Math.max(most, open.length);
-    if (open.length === 0 || ++rounds > 1000) break;
-    for (const worker of open) {
-      registered.add(worker);
-      worker.say({ id: 1, call: 'registerNode', input: register });
-    }
-    await settle();
-  }
-  t.equal(registered.size, FLEET, 'all were invited without a pause');
-  t.ok(most <= MAX_INVITED, `${most} at once`);
-  t.match(workers.at(-1)?.heard, [
-    { leader: { term: 4, ready: true } },
-    { id: 1, response: { session: 1 } },
-  ]);
+t.test(
+  'a new leader invites its workers a few at a time, over their open connections',
+  async (t) => {
+    let mostAtOnce = 0;
+    const { clock, setLeader, connect } = setUp({ registerNode: async () => ({ session: 1 }) });
+    const workers = Array.from({ length: FLEET_SIZE }, connect);
+    await clock.advance(200);
+    t.ok(
+      workers.every(({ received }) => received.length === 0),
+      'nothing has changed',
+    );
 
-  // A busy worker does not delay the others.
-  leading.word = { term: 5, address: 'http://a:1', ready: true };
-  await clock.until(
-    () => invited().filter(({ heard: received }) => received.length === 3).length === FLEET,
-    'all are invited though none registers',
-    30_000,
-  );
-});
+    setLeader({ term: 4, address: 'http://a:1', ready: true });
+    const invited = () => workers.filter(({ received }) => received.length > 0);
+    await clock.until(() => invited().length > 0, 'the first are invited', 100);
+
+    const registered = new Set<unknown>();
+    let rounds = 0;
+    while (registered.size < workers.length) {
+      const open = invited().filter((worker) => !registered.has(worker));
+      mostAtOnce = Math.max(mostAtOnce, open.length);
+      rounds += 1;
+      if (open.length === 0 || rounds > 1000) break;
+      for (const worker of open) {
+        registered.add(worker);
+        worker.send({ id: 1, call: 'registerNode', input: REGISTRATION });
+      }
+      await settle();
+    }
+
+    t.equal(registered.size, FLEET_SIZE, 'all were invited without a pause');
+    t.ok(mostAtOnce <= MAX_INVITED, `${mostAtOnce} at once`);
+    t.match(workers.at(-1)?.received, [
+      { leader: { term: 4, ready: true } },
+      { id: 1, response: { session: 1 } },
+    ]);
+
+    // A busy worker does not delay the others.
+    setLeader({ term: 5, address: 'http://a:1', ready: true });
+    await clock.until(
+      () => invited().filter(({ received }) => received.length === 3).length === FLEET_SIZE,
+      'all are invited though none registers',
+      30_000,
+    );
+  },
+);
 
 t.test(
   'a worker that asks before its turn gets a response, and keeps its connection and its place in the queue',
   async (t) => {
-    const { clock, leading, connect } = setUp({ registerNode: async () => ({ session: 1 }) });
-    leading.word = { term: 4, address: 'http://a:1', ready: true };
+    const { clock, setLeader, connect } = setUp({ registerNode: async () => ({ session: 1 }) });
+    setLeader({ term: 4, address: 'http://a:1', ready: true });
     await clock.advance(100);
-    const workers = Array.from({ length: MAX_INVITED + 36 }, () => connect());
-    for (const { say } of workers) say({ hello: true });
-    const reported = (ready: boolean) =>
+
+    const workers = Array.from({ length: MAX_INVITED + UNINVITED }, () => connect());
+    for (const { send } of workers) send({ hello: true });
+    const listToldReady = (ready: boolean) =>
       workers.filter(
-        ({ heard: received }) =>
+        ({ received }) =>
           received.length === 1 &&
           (received[0] as { readonly leader: LeaderInfo }).leader.ready === ready,
       );
-    t.same([reported(true).length, reported(false).length], [MAX_INVITED, 36]);
-    const [waiting] = reported(false);
-    for (const { say } of reported(true)) say({ id: 1, call: 'registerNode', input: register });
+    t.same([listToldReady(true).length, listToldReady(false).length], [MAX_INVITED, UNINVITED]);
+
+    const [waiting] = listToldReady(false);
+    for (const { send } of listToldReady(true))
+      send({ id: 1, call: 'registerNode', input: REGISTRATION });
     await settle();
     t.match(
-      waiting?.heard,
+      waiting?.received,
       [{ leader: { ready: false } }, { leader: { ready: true } }],
       'its turn has come',
     );
 
     // A worker that registers without an invitation is told that the leader is ready.
     const late = connect();
-    for (const { say } of Array.from({ length: MAX_INVITED }, () => connect()))
-      say({ hello: true });
-    late.say({ hello: true });
-    late.say({ id: 1, call: 'registerNode', input: register });
+    for (const { send } of Array.from({ length: MAX_INVITED }, () => connect()))
+      send({ hello: true });
+    late.send({ hello: true });
+    late.send({ id: 1, call: 'registerNode', input: REGISTRATION });
     await settle();
-    t.match(late.heard, [
+    t.match(late.received, [
       { leader: { ready: false } },
       { leader: { ready: true } },
       { id: 1, response: { session: 1 } },
@@ -198,33 +219,37 @@ t.test(
 t.test(
   'slow registrations do not let more workers in, and workers waiting for their turn count as alive',
   async (t) => {
-    const responses: (() => void)[] = [];
+    const responders: (() => void)[] = [];
     const waited: string[] = [];
     const registerNode = () =>
-      new Promise((resolve) => responses.push(() => resolve({ session: 1 })));
-    const { clock, leading, connect } = setUp(
+      new Promise((resolve) => responders.push(() => resolve({ session: 1 })));
+    const { clock, setLeader, connect } = setUp(
       { registerNode },
       { onWaiting: (node) => waited.push(node) },
     );
-    const workers = Array.from({ length: MAX_INVITED + 36 }, (_, at) => {
+    const workers = Array.from({ length: MAX_INVITED + UNINVITED }, (_, index) => {
       const worker = connect();
-      worker.say({ hello: true, node: `n${at}` });
-      worker.heard.length = 0;
+      worker.send({ hello: true, node: `n${index}` });
+      worker.received.length = 0;
       return worker;
     });
-    leading.word = { term: 4, address: 'http://a:1', ready: true };
-    const invited = () => workers.filter(({ heard: received }) => received.length > 0);
+
+    setLeader({ term: 4, address: 'http://a:1', ready: true });
+    const invited = () => workers.filter(({ received }) => received.length > 0);
     await clock.until(() => invited().length > 0, 'the first are invited', 100);
-    for (const { say } of invited()) say({ id: 1, call: 'registerNode', input: register });
+
+    for (const { send } of invited()) send({ id: 1, call: 'registerNode', input: REGISTRATION });
     await clock.advance(5000);
     t.equal(invited().length, MAX_INVITED);
     t.same(
-      waited.slice(-36),
-      workers.flatMap((worker, at) => (worker.heard.length === 0 ? [`n${at}`] : [])),
+      waited.slice(-UNINVITED),
+      workers.flatMap((worker, index) => (worker.received.length === 0 ? [`n${index}`] : [])),
     );
-    for (const response of responses) response();
+
+    for (const respond of responders) respond();
     await settle();
-    t.equal(invited().length, MAX_INVITED + 36);
+    t.equal(invited().length, MAX_INVITED + UNINVITED);
+
     waited.length = 0;
     await clock.advance(1000);
     t.same(waited, []);
@@ -232,7 +257,7 @@ t.test(
 );
 
 t.test(
-  'a line carries API calls; errors are answered, and only a malformed message closes the line',
+  'a connection carries API calls; errors are answered, and only a malformed message closes the connection',
   async (t) => {
     const seen: unknown[] = [];
     const { connect, logger } = setUp({
@@ -244,17 +269,19 @@ t.test(
         throw new Error('a bug');
       },
     });
-    const { heard: received, say, state, line } = connect();
-    say({ id: 1, call: 'getRegistration', input: { params: { id: 'n' } } });
-    say({ id: 2, call: 'submitTasks', input: {} });
-    say({ id: 3, call: 'registerNode', input: { params: {}, query: {}, body: { id: 'n' } } });
-    say({
+    const { received, send, state, connection } = connect();
+
+    send({ id: 1, call: 'getRegistration', input: { params: { id: 'n' } } });
+    send({ id: 2, call: 'submitTasks', input: {} });
+    send({ id: 3, call: 'registerNode', input: { params: {}, query: {}, body: { id: 'n' } } });
+    send({
       id: 4,
       call: 'reportNode',
       input: { params: { id: 'n' }, body: { session: 1, items: [] } },
     });
-    say({ hello: true });
+    send({ hello: true });
     await settle();
+
     const problems = Object.fromEntries(
       received
         .filter(({ id }) => id !== undefined)
@@ -272,38 +299,46 @@ t.test(
     );
     t.match(logger.lines, [{ level: 'error', message: /reportNode failed: a bug/ }]);
     t.notOk(state.closed);
-    line.onMessage('{not json');
+
+    connection.onMessage('{not json');
     t.ok(state.closed);
+
     const other = connect();
-    other.say({ heartbeat: { nodeId: 'n' } });
+    other.send({ heartbeat: { nodeId: 'n' } });
     t.ok(other.state.closed);
   },
 );
 
-t.test('a worker that is no longer authorized is told so, and its line is closed', async (t) => {
-  const { connect } = setUp({ registerNode: async () => ({ session: 1 }) });
-  let rejection: QuorateError | null = null;
-  const admit = (): Caller => {
-    if (rejection !== null) throw rejection;
-    return ANONYMOUS;
-  };
-  const { heard: received, say, state } = connect({ caller: ANONYMOUS, admit });
-  say({ id: 1, call: 'registerNode', input: register });
-  await settle();
-  rejection = new QuorateError('noLeader', 'nobody can tell');
-  say({ id: 2, call: 'registerNode', input: register });
-  await settle();
-  t.notOk(state.closed);
-  rejection = new QuorateError('certificateUntrusted', 'the authority was dropped');
-  say({ id: 3, call: 'registerNode', input: register });
-  await settle();
-  t.match(received, [
-    { id: 1, response: { session: 1 } },
-    { id: 2, problem: { code: 'noLeader' } },
-    { id: 3, problem: { code: 'certificateUntrusted' } },
-  ]);
-  t.ok(state.closed);
-});
+t.test(
+  'a worker that is no longer authorized is told so, and its connection is closed',
+  async (t) => {
+    const { connect } = setUp({ registerNode: async () => ({ session: 1 }) });
+    let rejection: QuorateError | null = null;
+    const admit = (): Caller => {
+      if (rejection !== null) throw rejection;
+      return ANONYMOUS;
+    };
+    const { received, send, state } = connect({ caller: ANONYMOUS, admit });
+
+    send({ id: 1, call: 'registerNode', input: REGISTRATION });
+    await settle();
+
+    rejection = new QuorateError('noLeader', 'nobody can tell');
+    send({ id: 2, call: 'registerNode', input: REGISTRATION });
+    await settle();
+    t.notOk(state.closed);
+
+    rejection = new QuorateError('certificateUntrusted', 'the authority was dropped');
+    send({ id: 3, call: 'registerNode', input: REGISTRATION });
+    await settle();
+    t.match(received, [
+      { id: 1, response: { session: 1 } },
+      { id: 2, problem: { code: 'noLeader' } },
+      { id: 3, problem: { code: 'certificateUntrusted' } },
+    ]);
+    t.ok(state.closed);
+  },
+);
 
 t.test(
   'a worker of another cluster is not served, and the cluster that it names is passed on',
@@ -319,15 +354,17 @@ t.test(
       },
     );
     const [ours, other] = [connect(), connect()];
-    ours.say({ hello: true, cluster: { id: 'c', timeline: '2.x' } });
-    ours.say({ hello: true, cluster: 'c' });
-    other.say({ hello: true, cluster: { id: 'd', timeline: '1.y' } });
+
+    ours.send({ hello: true, cluster: { id: 'c', timeline: '2.x' } });
+    ours.send({ hello: true, cluster: 'c' });
+    other.send({ hello: true, cluster: { id: 'd', timeline: '1.y' } });
+
     t.same(seen, [
       { id: 'c', timeline: '2.x' },
       { id: 'd', timeline: '1.y' },
     ]);
     t.match(
-      [ours, other].map(({ state, heard: received }) => [state.closed, received.length]),
+      [ours, other].map(({ state, received }) => [state.closed, received.length]),
       [
         [false, 2],
         [true, 0],
@@ -340,34 +377,35 @@ t.test(
   'streams: the leader serves them, a follower relays them, and a worker ends one by no longer reading',
   async (t) => {
     let signal: AbortSignal | null = null;
-    async function* endless(): AsyncGenerator<AssignmentUpdate> {
-      for (let at = 0; at < 3; at += 1) yield HEARTBEAT;
+    async function* threeHeartbeats(): AsyncGenerator<AssignmentUpdate> {
+      for (let index = 0; index < 3; index += 1) yield HEARTBEAT;
     }
     const relayed: unknown[] = [];
-    const { connect, leading } = setUp(
+    const { connect, setLeader } = setUp(
       {
         watchAssignments: async (_input: unknown, context: { signal: AbortSignal }) => {
           signal = context.signal;
-          return endless();
+          return threeHeartbeats();
         },
       },
       {
         relay: async (input) => {
           relayed.push(input);
-          return endless();
+          return threeHeartbeats();
         },
       },
     );
-    leading.word = { term: 1, address: 'http://a:1', ready: true };
+    setLeader({ term: 1, address: 'http://a:1', ready: true });
     const watch = {
       id: 9,
       call: 'watchAssignments',
       input: { params: { id: 'n' }, query: { session: 3 }, body: null },
     };
+
     const first = connect();
-    first.say(watch);
+    first.send(watch);
     await settle();
-    t.same(first.heard, [
+    t.same(first.received, [
       { id: 9, response: null },
       { id: 9, update: HEARTBEAT },
       { id: 9, update: HEARTBEAT },
@@ -375,53 +413,63 @@ t.test(
       { id: 9, end: true },
     ]);
     t.same(relayed, []);
-    first.say(watch);
-    first.say({ stop: 9 });
+
+    first.send(watch);
+    first.send({ stop: 9 });
     await settle();
     t.ok((signal as AbortSignal | null)?.aborted);
-    leading.word = { term: 1, address: 'http://b:1', ready: false };
+
+    setLeader({ term: 1, address: 'http://b:1', ready: false });
     const second = connect();
-    second.say(watch);
+    second.send(watch);
     await settle();
     t.equal(relayed.length, 1);
-    t.same(second.heard.at(-1), { id: 9, end: true });
+    t.same(second.received.at(-1), { id: 9, end: true });
   },
 );
 
 t.test(
   'an assignment is sent at once, or with the response to the report that caused it',
   async (t) => {
-    let give: (line: AssignmentUpdate) => void = () => {};
-    let response: (verdicts: object) => void = () => {};
+    let pushUpdate: (update: AssignmentUpdate) => void = () => {};
+    let respond: (verdicts: object) => void = () => {};
     async function* stream() {
       for (;;)
         yield await new Promise<AssignmentUpdate>((resolve) => {
-          give = resolve;
+          pushUpdate = resolve;
         });
     }
     const reportNode = () =>
       new Promise((resolve) => {
-        response = resolve;
+        respond = resolve;
       });
+
     const { connect } = setUp({ watchAssignments: async () => stream(), reportNode });
-    const { heard: received, state, say } = connect();
-    say({ id: 1, call: 'watchAssignments', input: { params: { id: 'n' }, query: { session: 1 } } });
+    const { received, state, send } = connect();
+    send({
+      id: 1,
+      call: 'watchAssignments',
+      input: { params: { id: 'n' }, query: { session: 1 } },
+    });
     await settle();
-    give(HEARTBEAT);
+
+    pushUpdate(HEARTBEAT);
     await settle();
     t.match([received.length, state.flushes], [2, 1]);
-    say({
+
+    send({
       id: 2,
       call: 'reportNode',
       input: { params: { id: 'n' }, body: { session: 1, items: [] } },
     });
     await settle();
-    give(HEARTBEAT);
+    pushUpdate(HEARTBEAT);
     await settle();
     t.match([received.length, state.flushes], [3, 1], 'the response is due');
-    response({});
+
+    respond({});
     await settle();
-    give(HEARTBEAT);
+    pushUpdate(HEARTBEAT);
     await settle();
     t.match([received.length, state.flushes], [5, 2]);
   },
@@ -429,37 +477,41 @@ t.test(
 
 t.test('a heartbeat confirms received messages, but never more than were sent', async (t) => {
   let received = 0;
-  async function* three(): AsyncGenerator<AssignmentUpdate> {
-    for (let at = 0; at < 3; at += 1) yield HEARTBEAT;
+  async function* threeHeartbeats(): AsyncGenerator<AssignmentUpdate> {
+    for (let index = 0; index < 3; index += 1) yield HEARTBEAT;
   }
-  const { connect, leading } = setUp({
-    watchAssignments: async () => Object.assign(three(), { received: () => (received += 1) }),
+  const { connect, setLeader } = setUp({
+    watchAssignments: async () =>
+      Object.assign(threeHeartbeats(), { received: () => (received += 1) }),
   });
-  leading.word = { term: 1, address: 'http://a:1', ready: true };
-  const { say } = connect();
-  say({
+  setLeader({ term: 1, address: 'http://a:1', ready: true });
+  const { send } = connect();
+  send({
     id: 1,
     call: 'watchAssignments',
     input: { params: { id: 'n' }, query: { session: 3 }, body: null },
   });
   await settle();
+
   for (const [ack, expected] of [
     [0, 0],
     [2, 2],
     [2, 2],
     [9, 3],
   ]) {
-    say({ heartbeat: { nodeId: 'n', session: 3, blockedMs: 0 }, ack });
+    send({ heartbeat: { nodeId: 'n', session: 3, blockedMs: 0 }, ack });
     t.equal(received, expected);
   }
 });
 
-t.test('heartbeats from many lines are forwarded in one call', async (t) => {
+t.test('heartbeats from many connections are forwarded in one call', async (t) => {
   const calls: (readonly unknown[])[] = [];
   const { clock, connect } = setUp({}, { onHeartbeats: (heartbeats) => calls.push(heartbeats) });
+
   for (let session = 1; session <= 50; session += 1)
-    connect().say({ heartbeat: { nodeId: `n${session}`, session, blockedMs: 0 } });
+    connect().send({ heartbeat: { nodeId: `n${session}`, session, blockedMs: 0 } });
   await clock.advance(1000);
+
   t.equal(calls.length, 1);
   t.equal(calls[0]?.length, 50);
 });
@@ -467,10 +519,12 @@ t.test('heartbeats from many lines are forwarded in one call', async (t) => {
 t.test('only the latest heartbeat of a connection is forwarded', async (t) => {
   const calls: (readonly unknown[])[] = [];
   const { clock, connect } = setUp({}, { onHeartbeats: (heartbeats) => calls.push(heartbeats) });
-  const { say } = connect();
+  const { send } = connect();
   const other = { nodeId: 'n', session: 2, blockedMs: 0 };
-  connect().say({ heartbeat: other });
-  for (const blockedMs of [1, 2, 3]) say({ heartbeat: { nodeId: 'n', session: 1, blockedMs } });
+
+  connect().send({ heartbeat: other });
+  for (const blockedMs of [1, 2, 3]) send({ heartbeat: { nodeId: 'n', session: 1, blockedMs } });
   await clock.advance(1000);
+
   t.strictSame(calls, [[other, { nodeId: 'n', session: 1, blockedMs: 3 }]]);
 });

@@ -1,36 +1,43 @@
+/**
+ * When the state is nearly full, its last tenth is kept from a queue that holds over half of it.
+ */
 import { createTestCluster } from '../../../../src/testing/index.js';
 import t from '../../../exact-tap.js';
 import { ServiceCluster } from '../../services/helpers.js';
 
 t.test('a queue without a worker does not stop the schedule of another', async (t) => {
-  const c = await ServiceCluster.open([]);
-  await c.elapse(1000);
+  const cluster = await ServiceCluster.open([]);
+  await cluster.elapse(1000);
   const limit = { type: 'updateSettings', settings: { maxStateBytes: 1 << 20 } } as const;
-  await c.sim.wait(c.sim.leader.replica.propose([limit], 1));
+  await cluster.sim.wait(cluster.sim.leader.replica.propose([limit], 1));
   const task = { run: { type: 'handler', name: 'report' } };
-  await c.call('upsertSchedule', { body: { id: 's', every: '1s', overlap: 'allow', task } });
+  await cluster.call('upsertSchedule', { body: { id: 's', every: '1s', overlap: 'allow', task } });
+
   const run = { type: 'handler', name: 'orphan', input: 'x'.repeat(1500) };
-  await c.call('submitTasks', { body: Array.from({ length: 1000 }, () => ({ run })) });
-  await t.rejects(c.call('submitTask', { body: { run } }), {
+  await cluster.call('submitTasks', { body: Array.from({ length: 1000 }, () => ({ run })) });
+  await t.rejects(cluster.call('submitTask', { body: { run } }), {
     code: 'stateFull',
     message: /queue orphan would hold over half/,
   });
-  const countRuns = () => c.state.queues.byName.get('report')?.counts.pending ?? 0;
-  await c.elapse(500);
+
+  const countRuns = () => cluster.state.queues.byName.get('report')?.counts.pending ?? 0;
+  await cluster.elapse(500);
   const before = countRuns();
-  await c.elapse(10_000);
+  await cluster.elapse(10_000);
   t.equal(countRuns() - before, 10);
+
   t.match(
-    (await c.call('getAlerts', {})).alerts.map(({ text }) => text).join(),
+    (await cluster.call('getAlerts', {})).alerts.map(({ text }) => text).join(),
     /Queue orphan holds over half of the limit, so new tasks for this queue are rejected/,
   );
 });
 
-t.test('workflows that begin in another queue leave the last tenth too', async (t) => {
+t.test('workflows that begin in another queue cannot take the last tenth either', async (t) => {
   const cluster = await createTestCluster();
   t.teardown(() => cluster.close());
   const { client } = cluster;
   await client.cluster.updateSettings({ maxStateBytes: 1 << 20 });
+
   const fill = async (): Promise<void> => {
     for (let i = 0; i < 100; i++) {
       const flow = client.workflow(`w${i}`);
@@ -39,6 +46,7 @@ t.test('workflows that begin in another queue leave the last tenth too', async (
       await flow.submit();
     }
   };
+
   await t.rejects(fill(), { code: 'stateFull', message: /queue orphan would hold over half/ });
   await client.submit('mail', null);
 });

@@ -1,15 +1,20 @@
-/** How the leader decides which nodes are alive: leases, stalls, and the brake on mass loss. */
+/**
+ * How the leader decides which nodes are alive. `due(nowMs)` returns the nodes to declare lost. If
+ * most nodes fall silent at once, the network is the likely cause, so a "brake" delays their loss
+ * by a grace period.
+ */
 
 import { Liveness, MAX_LOSSES_AT_ONCE } from '../../../../src/manager/leadership/liveness.js';
 import { type NodeId, nodeId, session } from '../../../../src/model/ids.js';
 import t from '../../../exact-tap.js';
 
-const names = (lost: readonly { nodeId: NodeId }[]): string[] => lost.map((each) => each.nodeId);
+const names = (lost: readonly { nodeId: NodeId }[]): string[] => lost.map((node) => node.nodeId);
 
 t.test('liveness: the lease counts from the last message in the current session', async (t) => {
   const liveness = new Liveness({ leaseMs: 6000, outageGraceMs: 6000 });
   liveness.admit(nodeId('a'), session(1), 0);
   liveness.admit(nodeId('b'), session(2), 0);
+
   liveness.recordHeartbeat(nodeId('a'), session(1), 5000);
   liveness.recordHeartbeat(nodeId('b'), session(1), 5000);
   t.same(names(liveness.due(5999)), []);
@@ -19,6 +24,7 @@ t.test('liveness: the lease counts from the last message in the current session'
     'a message from an old session does not count',
   );
   t.same(names(liveness.due(6001)), [], 'each node is returned once');
+
   liveness.declarationFailed(nodeId('b'), session(2), 6100);
   t.same(names(liveness.due(7099)), []);
   t.same(
@@ -27,9 +33,11 @@ t.test('liveness: the lease counts from the last message in the current session'
     'a verdict that could not be written is repeated a second later',
   );
   t.same(names(liveness.due(9000)), [], 'and is returned once');
+
   liveness.recordHeartbeat(nodeId('b'), session(2), 9000);
   liveness.declarationFailed(nodeId('b'), session(2), 9100);
   t.same(names(liveness.due(11_100)), ['a']);
+
   liveness.admit(nodeId('a'), session(1), 11_200);
   t.same(names(liveness.due(15_099)), []);
   t.same(
@@ -37,12 +45,14 @@ t.test('liveness: the lease counts from the last message in the current session'
     ['b'],
     'a node that reports before its verdict is written gets a new lease',
   );
+
   liveness.admit(nodeId('a'), session(1), 16_000);
   t.same(
     names(liveness.due(17_200)),
     ['a'],
     'admitting the same session again does not renew the lease',
   );
+
   liveness.declarationFailed(nodeId('a'), session(9), 17_300);
   liveness.remove(nodeId('a'));
   liveness.declarationFailed(nodeId('a'), session(1), 17_300);
@@ -59,6 +69,7 @@ t.test(
       new Set([session(3), session(5)]),
       0,
     );
+
     for (const id of ['waiting', 'late', 'unknown']) liveness.deferLease(nodeId(id), 2000);
     t.same(
       names(liveness.due(3000)),
@@ -78,8 +89,10 @@ t.test(
 t.test('liveness: a stall of the leader does not count against leases', async (t) => {
   const liveness = new Liveness({ leaseMs: 6000, outageGraceMs: 6000 });
   liveness.admit(nodeId('a'), session(1), 0);
+
   liveness.onStall(60_000, 60_000);
   t.same(names(liveness.due(65_999)), []);
+
   liveness.admit(nodeId('b'), session(2), 65_999);
   t.same(names(liveness.due(66_000)), ['a']);
   t.same(names(liveness.due(71_998)), []);
@@ -105,6 +118,7 @@ t.test(
         liveness.recordHeartbeat(nodeId('a'), session(1), nowMs);
         liveness.onStall(30_000, nowMs);
       }
+
       t.same(names(liveness.due(nowMs + 5999)), [], `${stalls} stalls`);
       t.same(names(liveness.due(nowMs + 6000)), ['a'], `${stalls} stalls`);
     }
@@ -115,20 +129,23 @@ t.test(
   'liveness: a new leader grants a full lease, and half a lease to nodes that were already silent',
   async (t) => {
     const old = new Liveness({ leaseMs: 6000, outageGraceMs: 6000 });
-    const nodes = ['a', 'b', 'c', 'd', 'e'].map((id, at) => ({
+    const nodes = ['a', 'b', 'c', 'd', 'e'].map((id, index) => ({
       id: nodeId(id),
-      session: session(at + 1),
+      session: session(index + 1),
     }));
     old.begin(nodes, new Set(), 0);
+
     for (const { id, session } of nodes.slice(2)) old.recordHeartbeat(id, session, 2000);
     t.same(
       old.silent(3000),
       [],
       'nodes that never reached this leader are not silent: they may still be looking for it',
     );
+
     for (const { id, session } of nodes) old.recordHeartbeat(id, session, 3000);
     for (const { id, session } of nodes.slice(2)) old.recordHeartbeat(id, session, 4000);
     t.same([old.silent(4999), old.silent(5000)], [[], [1, 2]], 'after a third of a lease');
+
     for (const { id, session } of nodes.slice(2)) old.recordHeartbeat(id, session, 8000);
     t.same(names(old.due(9000)), ['a', 'b']);
     t.same(old.silent(9000), [1, 2], 'also while their verdict is being written');
@@ -137,10 +154,12 @@ t.test(
     const next = new Liveness({ leaseMs: 6000, outageGraceMs: 6000 });
     next.begin(nodes, new Set([session(1), session(2)]), 20_000);
     t.same(next.silent(20_000), [1, 2], 'passed on at once');
+
     for (const { id, session } of nodes)
       if (id !== 'b' && id !== 'c') next.recordHeartbeat(id, session, 22_000);
     t.same(names(next.due(22_999)), []);
     t.same(names(next.due(23_000)), ['b'], 'half a lease');
+
     for (const { id, session } of nodes) if (id !== 'c') next.recordHeartbeat(id, session, 25_000);
     t.same(names(next.due(25_999)), []);
     t.same(names(next.due(26_000)), ['c'], 'a full lease');
@@ -148,55 +167,65 @@ t.test(
 );
 
 t.test('liveness: the brake delays the loss of nodes when most are silent at once', async (t) => {
-  const make = (count: number): Liveness => {
+  const withNodes = (count: number): Liveness => {
     const liveness = new Liveness({ leaseMs: 6000, outageGraceMs: 6000 });
-    for (let at = 0; at < count; at += 1) liveness.admit(nodeId(`n${at}`), session(at + 1), 0);
+    for (let index = 0; index < count; index += 1)
+      liveness.admit(nodeId(`n${index}`), session(index + 1), 0);
     return liveness;
   };
-  const say = (liveness: Liveness, from: number, to: number, nowMs: number): void => {
-    for (let at = from; at < to; at += 1)
-      liveness.recordHeartbeat(nodeId(`n${at}`), session(at + 1), nowMs);
+  /** Records a heartbeat of the nodes from index `from` up to, but not including, `to`. */
+  const hearFrom = (liveness: Liveness, from: number, to: number, nowMs: number): void => {
+    for (let index = from; index < to; index += 1)
+      liveness.recordHeartbeat(nodeId(`n${index}`), session(index + 1), nowMs);
   };
-  const two = make(2);
+
+  const two = withNodes(2);
   t.equal(two.due(6000).length, 2, 'the brake needs at least three silent nodes');
-  const half = make(6);
-  say(half, 0, 3, 5000);
+
+  const half = withNodes(6);
+  hearFrom(half, 0, 3, 5000);
   t.equal(half.due(6000).length, 3, 'exactly half does not trigger the brake');
-  const most = make(7);
-  say(most, 0, 3, 5000);
+
+  const most = withNodes(7);
+  hearFrom(most, 0, 3, 5000);
   t.equal(most.due(6000).length, 0);
   t.match(most.warning(), /4 of 7 nodes fell silent at once/);
-  say(most, 0, 3, 11_000);
+  hearFrom(most, 0, 3, 11_000);
   t.equal(most.due(11_999).length, 0);
   t.equal(most.due(12_000).length, 4, 'after one more lease they are lost anyway');
   t.equal(most.warning(), null);
-  const staggered = make(10);
+
+  const staggered = withNodes(10);
   // They fell silent within one heartbeat interval. The brake must also protect the first whose
   // lease expires.
-  for (let at = 0; at < 10; at += 1) if (at >= 3) say(staggered, at, at + 1, at * 150);
-  say(staggered, 0, 3, 5800);
+  for (let index = 3; index < 10; index += 1) hearFrom(staggered, index, index + 1, index * 150);
+  hearFrom(staggered, 0, 3, 5800);
   t.same(staggered.due(6460), [], 'seven of ten have been silent for more than half a lease');
-  say(staggered, 3, 8, 7000);
+
+  hearFrom(staggered, 3, 8, 7000);
   t.same(staggered.due(7360), [], 'five have returned, and the other two still have time');
   t.same(staggered.silent(7360), [], 'a new leader would give those two a full lease');
-  say(staggered, 0, 9, 13_000);
+
+  hearFrom(staggered, 0, 9, 13_000);
   t.same(staggered.due(13_349), []);
   t.same(names(staggered.due(13_350)), ['n9'], 'two leases after its last heartbeat');
-  const brief = make(6);
+
+  const brief = withNodes(6);
   brief.due(4000);
-  say(brief, 0, 5, 5000);
+  hearFrom(brief, 0, 5, 5000);
   t.same(brief.due(6000), [], 'an outage also counts if most return before any lease expires');
-  say(brief, 1, 5, 10_000);
+  hearFrom(brief, 1, 5, 10_000);
   t.same(names(brief.due(11_000)), ['n0'], 'a node that dies after its return has no grace');
-  const back = make(5);
+
+  const back = withNodes(5);
   t.equal(back.due(6000).length, 0);
-  say(back, 0, 5, 6500);
+  hearFrom(back, 0, 5, 6500);
   t.equal(back.due(7000).length, 0);
   t.equal(back.warning(), null, 'all nodes returned');
 });
 
 /** Counts the entries that Map iterators yield during `run`. */
-function entriesRead(run: () => void): number {
+function countEntriesRead(run: () => void): number {
   const { values, entries } = Map.prototype;
   let read = 0;
   function counted<Item>(items: Iterable<Item>): MapIterator<Item> {
@@ -207,12 +236,14 @@ function entriesRead(run: () => void): number {
       }
     })() as MapIterator<Item>;
   }
+
   Map.prototype.values = function (this: Map<unknown, unknown>) {
     return counted(values.call(this));
   };
   Map.prototype[Symbol.iterator] = function (this: Map<unknown, unknown>) {
     return counted(entries.call(this));
   };
+
   try {
     run();
   } finally {
@@ -224,14 +255,17 @@ function entriesRead(run: () => void): number {
 
 t.test('liveness: checking 10,000 healthy nodes reads only one of them', async (t) => {
   const liveness = new Liveness({ leaseMs: 6000, outageGraceMs: 6000 });
-  for (let at = 0; at < 10_000; at += 1) liveness.admit(nodeId(`n${at}`), session(at + 1), 0);
+  for (let index = 0; index < 10_000; index += 1)
+    liveness.admit(nodeId(`n${index}`), session(index + 1), 0);
+
   let lost = 0;
-  const read = entriesRead(() => {
+  const read = countEntriesRead(() => {
     for (let look = 0; look < 100; look += 1) lost += liveness.due(1000).length;
   });
+
   t.same({ read, lost }, { read: 100, lost: 0 });
   t.equal(
-    entriesRead(() => liveness.due(6000)),
+    countEntriesRead(() => liveness.due(6000)),
     20_001,
     'the counter does see the brake, which reads all nodes twice',
   );
@@ -241,10 +275,13 @@ t.test('liveness: many nodes are lost in slices, after one outage grace period',
   const liveness = new Liveness({ leaseMs: 6000, outageGraceMs: 6000 });
   const ids = Array.from({ length: 2 * MAX_LOSSES_AT_ONCE + 1 }, (_, index) => nodeId(`n${index}`));
   for (const id of ids) liveness.admit(id, session(1), 0);
+  // Four checks, one millisecond apart.
   const countSlices = (nowMs: number) => [0, 1, 2, 3].map((ms) => liveness.due(nowMs + ms).length);
   const slices = [MAX_LOSSES_AT_ONCE, MAX_LOSSES_AT_ONCE, 1, 0];
+
   t.same(countSlices(6000), [0, 0, 0, 0]);
   t.same(countSlices(12_000), slices);
+
   for (const id of ids) liveness.declarationFailed(id, session(1), 13_000);
   t.same(countSlices(14_000), slices, 'also when they are declared again');
 });

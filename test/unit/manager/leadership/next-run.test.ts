@@ -9,7 +9,7 @@ import t from '../../../exact-tap.js';
 const HOUR = 3_600_000;
 
 /** All runs from `from` (inclusive) to `to` (exclusive). */
-function runs(pattern: string, zone: string, from: string, to: string): string[] {
+function listRuns(pattern: string, zone: string, from: string, to: string): string[] {
   const found: string[] = [];
   for (
     let next = nextRun(pattern, zone, Date.parse(from) - 1);
@@ -23,33 +23,36 @@ function runs(pattern: string, zone: string, from: string, to: string): string[]
 t.test('cases that cron libraries often get wrong are handled correctly', async (t) => {
   const spring = ['2027-03-27T23:00Z', '2027-03-28T22:00Z'] as const;
   const autumn = ['2027-10-30T22:00Z', '2027-10-31T23:00Z'] as const;
+
   t.same(
-    runs('30 2 * * *', 'Europe/Berlin', ...spring),
+    listRuns('30 2 * * *', 'Europe/Berlin', ...spring),
     ['2027-03-28T01:00'],
     'a skipped time runs right after the change',
   );
   t.same(
-    runs('0,30 2 * * *', 'Europe/Berlin', ...spring),
+    listRuns('0,30 2 * * *', 'Europe/Berlin', ...spring),
     ['2027-03-28T01:00'],
     'two skipped times become one run',
   );
   t.same(
-    runs('15 2 * * *', 'Australia/Lord_Howe', '2027-10-02T13:30Z', '2027-10-03T13:00Z'),
+    listRuns('15 2 * * *', 'Australia/Lord_Howe', '2027-10-02T13:30Z', '2027-10-03T13:00Z'),
     ['2027-10-02T15:30'],
     'a change by half an hour',
   );
+
   t.same(
-    runs('0,30 2 * * *', 'Europe/Berlin', ...autumn),
+    listRuns('0,30 2 * * *', 'Europe/Berlin', ...autumn),
     ['2027-10-31T00:00', '2027-10-31T00:30'],
     'a fixed time in the repeated hour runs once',
   );
   t.same(
-    runs('*/30 * * * *', 'Europe/Berlin', '2027-10-31T00:00Z', '2027-10-31T02:00Z'),
+    listRuns('*/30 * * * *', 'Europe/Berlin', '2027-10-31T00:00Z', '2027-10-31T02:00Z'),
     ['2027-10-31T00:00', '2027-10-31T00:30', '2027-10-31T01:00', '2027-10-31T01:30'],
     'a half-hourly pattern keeps its interval',
   );
+
   t.same(
-    runs('0 0 */2 * 1', 'UTC', '2027-03-01T00:00Z', '2027-04-01T00:00Z').length,
+    listRuns('0 0 */2 * 1', 'UTC', '2027-03-01T00:00Z', '2027-04-01T00:00Z').length,
     3,
     'with a star, both day fields must match',
   );
@@ -59,7 +62,7 @@ t.test('cases that cron libraries often get wrong are handled correctly', async 
  * A reference model of cron: it wakes every minute, and catches up on fixed-time jobs in minutes
  * that the clock skipped.
  */
-function counted(
+function simulateCron(
   minute: number | null,
   hour: number | null,
   zone: string,
@@ -75,6 +78,7 @@ function counted(
     month: '2-digit',
     day: '2-digit',
   });
+  /** The local time in the zone, expressed as if it were UTC. */
   const wallOf = (ms: number): number => {
     const part = Object.fromEntries(
       format.formatToParts(ms).map(({ type, value }) => [type, Number(value)]),
@@ -90,19 +94,21 @@ function counted(
   const fits = (wall: number): boolean =>
     (minute === null || new Date(wall).getUTCMinutes() === minute) &&
     (hour === null || new Date(wall).getUTCHours() === hour);
-  const fixed = minute !== null && hour !== null;
+
+  const isFixedTime = minute !== null && hour !== null;
   const found: number[] = [];
-  let highest = wallOf(fromMs - 60_000);
+  let latestWall = wallOf(fromMs - 60_000);
   for (let ms = fromMs; ms < toMs; ms += 60_000) {
     const wall = wallOf(ms);
-    if (!fixed) {
+    if (!isFixedTime) {
       if (fits(wall)) found.push(ms);
       continue;
     }
+
     let due = false;
-    for (let each = highest + 60_000; each <= wall; each += 60_000) due ||= fits(each);
+    for (let passed = latestWall + 60_000; passed <= wall; passed += 60_000) due ||= fits(passed);
     if (due) found.push(ms);
-    highest = Math.max(highest, wall);
+    latestWall = Math.max(latestWall, wall);
   }
   return found;
 }
@@ -120,8 +126,9 @@ t.test(
       ['America/Santiago', '2027-09-05T04:00Z'],
       ['Asia/Kolkata', '2027-09-05T04:00Z'],
     ];
+
     for (const [zone, change] of nights) {
-      const at = Date.parse(change);
+      const changeAt = Date.parse(change);
       for (const [minute, hour] of [
         [null, null],
         [15, null],
@@ -135,17 +142,18 @@ t.test(
         [0, 3],
       ] as const) {
         const pattern = `${minute ?? '*'} ${hour ?? '*'} * * *`;
-        const expected = counted(minute, hour, zone, at - 4 * HOUR, at + 4 * HOUR);
-        const found = runs(
+        const expected = simulateCron(minute, hour, zone, changeAt - 4 * HOUR, changeAt + 4 * HOUR);
+        const found = listRuns(
           pattern,
           zone,
-          new Date(at - 4 * HOUR).toISOString(),
-          new Date(at + 4 * HOUR).toISOString(),
+          new Date(changeAt - 4 * HOUR).toISOString(),
+          new Date(changeAt + 4 * HOUR).toISOString(),
         ).map((text) => Date.parse(`${text}Z`));
         t.same(found, expected, `${pattern} in ${zone} around ${change}`);
+
         // A leader that starts in between finds the same run.
-        for (let ms = at - 2 * HOUR; ms < at + 2 * HOUR; ms += 60_000 * 7) {
-          const next = expected.find((each) => each > ms);
+        for (let ms = changeAt - 2 * HOUR; ms < changeAt + 2 * HOUR; ms += 60_000 * 7) {
+          const next = expected.find((runAt) => runAt > ms);
           if (next !== undefined)
             t.equal(
               nextRun(pattern, zone, ms),

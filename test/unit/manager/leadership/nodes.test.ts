@@ -1,9 +1,13 @@
 /** Nodes that fall silent or return, clock jumps, and the assignment stream. Uses virtual time. */
 
 import { computeSilentNodeAlerts } from '../../../../src/manager/alerts/nodes.js';
-import { taskId } from '../../../../src/model/ids.js';
+import { nodeId, taskId } from '../../../../src/model/ids.js';
 import t from '../../../exact-tap.js';
-import { VirtualCluster } from '../helpers.js';
+import { VirtualCluster, type VirtualManager } from '../helpers.js';
+
+const getNode = ({ replica }: VirtualManager, id: string) => replica.state.nodes.get(nodeId(id));
+const getStatus = ({ replica }: VirtualManager, id: string) =>
+  replica.state.tasks.get(taskId(id))?.status;
 
 t.test(
   'when the wall clock jumps, cluster time advances evenly and no lease expires',
@@ -11,24 +15,27 @@ t.test(
     const sim = await VirtualCluster.open({ managers: 3 });
     const { leader } = sim;
     const { session } = await sim.wait(sim.register(leader, 'n1'));
-    const at = async (id: string): Promise<number> => {
+    const submitAndGetTime = async (id: string): Promise<number> => {
       await sim.wait(sim.submit(leader, { id }));
       return (await sim.wait(sim.call(leader, 'getTask', { params: { id } }))).submittedAt;
     };
+
     const startedAt = sim.scheduler.nowMs;
-    const first = await at('a');
+    const first = await submitAndGetTime('a');
     for (const byMs of [3_600_000, -7_200_000, 30 * 86_400_000]) {
       leader.process.jumpWall(byMs);
       await sim.elapse(1000);
       await sim.wait(sim.report(leader, 'n1', session));
     }
-    const last = await at('b');
+
+    const last = await submitAndGetTime('b');
     const passedMs = sim.scheduler.nowMs - startedAt;
     t.ok(
       Math.abs(last - first - passedMs) <= 20,
       `cluster time moved by ${last - first} ms in ${passedMs} ms`,
     );
-    t.equal(leader.replica.state.nodes.get('n1' as never)?.state, 'ready');
+    t.equal(getNode(leader, 'n1')?.state, 'ready');
+
     // A new leader whose clock is behind continues from the last cluster time.
     for (const manager of sim.managers)
       if (manager !== leader) manager.process.jumpWall(-86_400_000);
@@ -45,49 +52,41 @@ t.test(
   'a node that falls silent is lost after its lease, and its tasks run elsewhere',
   async (t) => {
     const sim = await VirtualCluster.open({ managers: 3 });
-    const one = await sim.wait(sim.register(sim.leader, 'n1'));
+    const firstNode = await sim.wait(sim.register(sim.leader, 'n1'));
     await sim.wait(sim.submit(sim.leader, { id: 'a' }));
-    await sim.until(
-      () => sim.leader.replica.state.tasks.get('a' as never)?.status.nodeId === 'n1',
-      'assigned',
-    );
-    const epoch = sim.leader.replica.state.tasks.get('a' as never)?.status.epoch as number;
-    const two = await sim.wait(sim.register(sim.leader, 'n2'));
+    await sim.until(() => getStatus(sim.leader, 'a')?.nodeId === 'n1', 'assigned');
+    const epoch = getStatus(sim.leader, 'a')?.epoch as number;
+
+    const secondNode = await sim.wait(sim.register(sim.leader, 'n2'));
     const heartbeat = async (): Promise<void> => {
-      await sim.wait(sim.report(sim.leader, 'n2', two.session));
+      await sim.wait(sim.report(sim.leader, 'n2', secondNode.session));
     };
+
     const silentSinceMs = sim.scheduler.nowMs;
-    for (let at = 0; at < 5; at += 1) {
+    for (let index = 0; index < 5; index += 1) {
       await sim.elapse(1100);
       await heartbeat();
     }
-    t.equal(
-      sim.leader.replica.state.nodes.get('n1' as never)?.state,
-      'ready',
-      'not before its lease expired',
-    );
-    await sim.until(
-      () => sim.leader.replica.state.nodes.get('n1' as never)?.state === 'lost',
-      'n1 is lost',
-      3000,
-    );
+    t.equal(getNode(sim.leader, 'n1')?.state, 'ready', 'not before its lease expired');
+
+    await sim.until(() => getNode(sim.leader, 'n1')?.state === 'lost', 'n1 is lost', 3000);
     t.ok(sim.scheduler.nowMs - silentSinceMs < 6500);
-    await sim.until(
-      () => sim.leader.replica.state.tasks.get('a' as never)?.status.nodeId === 'n2',
-      'it runs elsewhere',
-    );
-    t.ok((sim.leader.replica.state.tasks.get('a' as never)?.status.epoch as number) > epoch);
+
+    await sim.until(() => getStatus(sim.leader, 'a')?.nodeId === 'n2', 'it runs elsewhere');
+    t.ok((getStatus(sim.leader, 'a')?.epoch as number) > epoch);
+
     t.equal(
-      await sim.codeOf(sim.report(sim.leader, 'n1', one.session)),
+      await sim.codeOf(sim.report(sim.leader, 'n1', firstNode.session)),
       'sessionSuperseded',
       'a lost node has to register again',
     );
     t.equal(await sim.codeOf(sim.report(sim.leader, 'nobody', 1)), 'nodeNotFound');
+
     const again = await sim.wait(
       sim.register(sim.leader, 'n1', { held: [{ taskId: 'a', epoch }] }),
     );
     t.same(again.keep, [], 'its attempts were reassigned');
-    t.equal(sim.leader.replica.state.nodes.get('n1' as never)?.state, 'ready');
+    t.equal(getNode(sim.leader, 'n1')?.state, 'ready');
   },
 );
 
@@ -98,19 +97,22 @@ t.test(
     const { leader } = sim;
     await sim.wait(sim.register(leader, 'n1'));
     await sim.elapse(3000);
+
     // The other managers are paused too, so that they elect no new leader.
     for (const manager of sim.managers) manager.process.pause();
     await sim.elapse(60_000);
     for (const manager of sim.managers) manager.process.resume();
     await sim.elapse(2500);
+
     t.ok(sim.leading !== null);
     t.equal(
-      sim.leader.replica.state.nodes.get('n1' as never)?.state,
+      getNode(sim.leader, 'n1')?.state,
       'ready',
       'a one-minute stall does not count as silence',
     );
+
     await sim.until(
-      () => sim.leader.replica.state.nodes.get('n1' as never)?.state === 'lost',
+      () => getNode(sim.leader, 'n1')?.state === 'lost',
       'but its own silence goes on counting',
       7000,
     );
@@ -118,15 +120,18 @@ t.test(
     const single = await VirtualCluster.open();
     await single.wait(single.register(single.leader, 'n1'));
     await single.elapse(4000);
+
     single.leader.process.pause();
     await single.elapse(30_000);
     single.leader.process.resume();
     await single.elapse(1500);
+
     t.equal(single.leader.replica.leadership?.term, 1, 'the same leadership');
-    t.equal(single.leader.replica.state.nodes.get('n1' as never)?.state, 'ready');
+    t.equal(getNode(single.leader, 'n1')?.state, 'ready');
     t.ok(single.leader.replica.stats.stalls >= 1);
+
     await single.until(
-      () => single.leader.replica.state.nodes.get('n1' as never)?.state === 'lost',
+      () => getNode(single.leader, 'n1')?.state === 'lost',
       'the rest of its lease',
       2000,
     );
@@ -139,8 +144,8 @@ t.test(
     const sim = await VirtualCluster.open();
     const { leader } = sim;
     const sessions = new Map<string, number>();
-    for (let at = 1; at <= 10; at += 1)
-      sessions.set(`n${at}`, (await sim.wait(sim.register(leader, `n${at}`))).session);
+    for (let index = 1; index <= 10; index += 1)
+      sessions.set(`n${index}`, (await sim.wait(sim.register(leader, `n${index}`))).session);
     const heartbeat = async (ids: string[]): Promise<void> => {
       for (const id of ids) await sim.wait(sim.report(leader, id, sessions.get(id) as number));
     };
@@ -150,7 +155,8 @@ t.test(
       [...leader.replica.state.nodes.values()]
         .filter(({ state }) => state === 'lost')
         .map(({ id }) => id as string);
-    for (let at = 0; at < 8; at += 1) {
+
+    for (let index = 0; index < 8; index += 1) {
       await sim.elapse(1000);
       await heartbeat(all.slice(0, 4));
     }
@@ -158,17 +164,19 @@ t.test(
     t.match((await sim.wait(sim.call(leader, 'getAlerts', {}))).alerts, [
       { code: 'nodesSilent', text: /6 of 10 nodes fell silent at once/ },
     ]);
+
     await heartbeat(all.slice(0, 8));
     await sim.elapse(1000);
     t.same(lost(), [], 'four have returned, and the other two still have time');
-    for (let at = 0; at < 4; at += 1) {
+
+    for (let index = 0; index < 4; index += 1) {
       await sim.elapse(1000);
       await heartbeat(all.slice(0, 8));
     }
     t.same(lost(), ['n9', 'n10'], 'those two are lost after their second lease');
     t.match((await sim.wait(sim.call(leader, 'getAlerts', {}))).alerts, [{ code: 'nodeLost' }]);
 
-    for (let at = 0; at < 13; at += 1) {
+    for (let index = 0; index < 13; index += 1) {
       await sim.elapse(1000);
       await heartbeat(all.slice(0, 2));
     }
@@ -182,26 +190,18 @@ t.test(
     const sim = await VirtualCluster.open({ managers: 3 });
     const { leader } = sim;
     const { session } = await sim.wait(sim.register(leader, 'n1', { slots: 20_000 }));
-    t.equal(
-      await sim.codeOf(
-        leader.handlers.watchAssignments(
-          { params: { id: 'n1' }, query: { session: session + 1 }, body: null },
-          { forwarded: false, signal: new AbortController().signal },
-        ),
-      ),
-      'sessionSuperseded',
-    );
-    t.equal(
-      await sim.codeOf(
-        (sim.followers[0] as typeof leader).handlers.watchAssignments(
-          { params: { id: 'n1' }, query: { session }, body: null },
-          { forwarded: false, signal: new AbortController().signal },
-        ),
-      ),
-      'noLeader',
-    );
+    const tryWatch = ({ handlers }: typeof leader, session: number) => {
+      const input = { params: { id: 'n1' }, query: { session }, body: null };
+      const context = { forwarded: false, signal: new AbortController().signal };
+      return sim.codeOf(handlers.watchAssignments(input, context));
+    };
+
+    t.equal(await tryWatch(leader, session + 1), 'sessionSuperseded');
+    t.equal(await tryWatch(sim.followers[0] as typeof leader, session), 'noLeader');
+
     const reader = await sim.watch(leader, 'n1', session);
     await sim.wait(reader.step());
+
     for (const id of ['a', 'b', 'c']) await sim.wait(sim.submit(leader, { id }));
     await sim.until(() => leader.replica.state.counts.assigned === 3, 'assigned');
     await sim.wait(
@@ -218,8 +218,8 @@ t.test(
       'all changes are in one line',
     );
 
-    const big = Array.from({ length: 6000 }, (_, at) => ({
-      id: `x${at}`,
+    const big = Array.from({ length: 6000 }, (_, index) => ({
+      id: `x${index}`,
       run: { type: 'handler', name: 'x' },
     }));
     await sim.wait(sim.call(leader, 'submitTasks', { body: big }));
@@ -229,6 +229,7 @@ t.test(
     t.equal(whole?.type, 'set', 'too many unread changes: the full set is sent again');
     t.equal(whole?.type === 'set' ? whole.assignments.length : 0, 6003);
     t.match(whole, { stop: [{ taskId: 'b', reason: 'cancelled' }] });
+
     void reader.drain();
     await sim.elapse(1600);
     const heartbeats = reader.ofType('heartbeat');
@@ -246,17 +247,15 @@ t.test(
       'end',
       'it ends silently, because the new reader is the same worker',
     );
+
     const other = await sim.wait(sim.register(leader, 'n2'));
     const third = await sim.watch(leader, 'n2', other.session);
     void third.drain();
     await sim.wait(sim.register(leader, 'n2', { incarnation: 'i2' }));
     await sim.until(() => third.done, 'superseded');
     t.same(third.lines.at(-1), { type: 'end', reason: 'sessionSuperseded', leader: null });
-    const gone = await sim.watch(
-      leader,
-      'n2',
-      leader.replica.state.nodes.get('n2' as never)?.session as number,
-    );
+
+    const gone = await sim.watch(leader, 'n2', getNode(leader, 'n2')?.session as number);
     void gone.drain();
     await sim.wait(sim.call(leader, 'removeNode', { params: { id: 'n2' } }));
     await sim.until(() => gone.done, 'removed');
@@ -266,6 +265,7 @@ t.test(
     await sim.until(() => second.done, 'leadership moved');
     t.match(second.lines.at(-1), { type: 'end', reason: 'leadershipMoved' });
     t.equal(leader.replica.stats.watches, 0);
+
     // Check before the partition heals, because the old leader may then be elected again.
     await sim.until(() => sim.leading !== null && sim.leading !== leader, 'a new leader');
     sim.network.heal();
@@ -276,6 +276,7 @@ t.test(
       6003,
       'the new leader knows the same set',
     );
+
     t.equal(sim.leader.replica.stats.watches, 1);
     abandoned.abort.abort();
     t.equal(sim.leader.replica.stats.watches, 0, 'a reader that went away leaves nothing behind');
@@ -290,29 +291,32 @@ t.test(
     await sim.wait(sim.register(sim.leader, 'gone'));
     await sim.wait(sim.register(sim.leader, 'back'));
     let alive = await sim.wait(sim.register(sim.leader, 'alive'));
-    const pass = async (ms: number): Promise<void> => {
+    const elapseWithHeartbeats = async (ms: number): Promise<void> => {
       for (let passedMs = 0; passedMs < ms; passedMs += 1000) {
         await sim.elapse(1000);
         await sim.wait(sim.report(sim.leader, 'alive', alive.session));
       }
     };
-    await pass(10_000);
-    t.equal(sim.leader.replica.state.nodes.get('gone' as never)?.state, 'lost');
-    await pass(50_000);
+
+    await elapseWithHeartbeats(10_000);
+    t.equal(getNode(sim.leader, 'gone')?.state, 'lost');
+    await elapseWithHeartbeats(50_000);
     t.same(ids(), ['gone', 'back', 'alive'], 'not yet');
+
     await sim.wait(sim.register(sim.leader, 'back'));
     // The time of the loss is in the state, so a new leader knows it too.
     sim.crash(sim.leader);
     await sim.until(() => sim.leading !== null, 'a new leader');
     alive = await sim.wait(sim.register(sim.leader, 'alive'));
-    await pass(20_000);
+    await elapseWithHeartbeats(20_000);
     t.same(ids(), ['back', 'alive']);
     t.ok(
       sim.logged.some(
         ({ message, fields }) => /lost for too long/.test(message) && fields?.['first'] === 'gone',
       ),
     );
-    await pass(70_000);
+
+    await elapseWithHeartbeats(70_000);
     t.same(ids(), ['alive']);
     sim.checkAll();
   },
@@ -321,37 +325,41 @@ t.test(
 t.test('while the brake holds, no node is forgotten', async (t) => {
   const sim = await VirtualCluster.open({ limits: { lostNodeRetentionMs: 7000 } });
   const { leader } = sim;
-  const has = (): boolean => leader.replica.state.nodes.has('old' as never);
+  const hasOldNode = (): boolean => leader.replica.state.nodes.has('old' as never);
   await sim.wait(sim.register(leader, 'old'));
   const others = ['a', 'b', 'c', 'd', 'e'];
   const sessions: number[] = [];
   for (const id of others) sessions.push((await sim.wait(sim.register(leader, id))).session);
   const heartbeat = async (): Promise<void> => {
-    for (const [at, id] of others.entries())
-      await sim.wait(sim.report(leader, id, sessions[at] as number));
+    for (const [index, id] of others.entries())
+      await sim.wait(sim.report(leader, id, sessions[index] as number));
   };
-  for (let at = 0; at < 7; at += 1) {
+
+  for (let index = 0; index < 7; index += 1) {
     await sim.elapse(1000);
     await heartbeat();
   }
-  t.equal(leader.replica.state.nodes.get('old' as never)?.state, 'lost');
-  const braking = (): boolean =>
+  t.equal(getNode(leader, 'old')?.state, 'lost');
+
+  const isBraking = (): boolean =>
     leader.replica.leadership !== null &&
     computeSilentNodeAlerts(leader.replica.leadership).length > 0;
-  await sim.until(braking, 'the others fall silent', 7000);
-  t.ok(has());
+  await sim.until(isBraking, 'the others fall silent', 7000);
+  t.ok(hasOldNode());
+
   // Meanwhile its retention expires, and the leader sweeps the nodes.
   await sim.elapse(5500);
-  t.ok(braking() && has());
+  t.ok(isBraking() && hasOldNode());
+
   await heartbeat();
-  await sim.until(() => !has(), 'forgotten afterwards', 7000);
+  await sim.until(() => !hasOldNode(), 'forgotten afterwards', 7000);
 });
 
 t.test(
   'a worker registers only with its own cluster, and one that has seen a newer timeline stops a manager of the old timeline',
   async (t) => {
-    const overrides: string[] = [];
-    const sim = await VirtualCluster.open({ over: (code) => overrides.push(code) });
+    const stopCodes: string[] = [];
+    const sim = await VirtualCluster.open({ over: (code) => stopCodes.push(code) });
     const { leader } = sim;
     const register = (cluster?: { id: string; timeline: string }) =>
       sim.call(leader, 'registerNode', {
@@ -363,57 +371,68 @@ t.test(
           ...(cluster === undefined ? {} : { cluster }),
         },
       });
+
     const { cluster } = (await sim.wait(register())) as {
       cluster: { id: string; timeline: string };
     };
     t.same(cluster, { id: 'virtual', timeline: '2.test' });
+
     t.equal(await sim.codeOf(register(cluster)), 'ok');
     t.equal(
       await sim.codeOf(register({ id: 'virtual', timeline: '1.old' })),
       'ok',
       'the worker learns of the new timeline',
     );
+
     t.equal(await sim.codeOf(register({ id: 'other', timeline: '2.test' })), 'wrongCluster');
     t.equal(
       await sim.codeOf(register({ id: 'virtual', timeline: '2.apart' })),
       'wrongCluster',
       'a timeline from a separate recovery is rejected',
     );
-    t.same(overrides, []);
+    t.same(stopCodes, []);
+
     t.equal(await sim.codeOf(register({ id: 'virtual', timeline: '3.new' })), 'staleTimeline');
-    t.same(overrides, ['staleTimeline']);
+    t.same(stopCodes, ['staleTimeline']);
   },
 );
 
-for (const [losses, endsManager] of [
-  [11, true],
-  [3, false],
-] as const)
-  t.test(
-    `a task is ${endsManager ? 'only lost' : 'poisonous'} at loss ${losses} if the only manager ${endsManager ? 'ends with' : 'outlives'} its worker`,
-    async (t) => {
-      const cluster = await VirtualCluster.open();
-      const { leader } = cluster;
-      const getTask = () => leader.replica.state.tasks.get(taskId('t'));
-      await cluster.wait(cluster.register(leader, 'n1', { incarnation: 'key.0' }));
-      await cluster.wait(cluster.submit(leader, { id: 't', backoff: { delay: 0 } }));
-      for (let loss = 1; loss <= losses; loss++) {
-        await cluster.until(() => getTask()?.status.state === 'assigned', `attempt ${loss} begins`);
-        await cluster.elapse(100);
-        // An earlier outage does not excuse a later crash.
-        if (endsManager || loss === 1) {
-          cluster.crash(leader);
-          await cluster.wait(cluster.boot(leader));
-          await cluster.until(() => cluster.leading !== null, 'the manager leads again');
-          await cluster.elapse(10);
-        }
-        await cluster.wait(cluster.register(leader, 'n1', { incarnation: `key.${loss}` }));
+for (const { title, losses, endsManager } of [
+  {
+    title: 'a task is only lost at loss 11 if the only manager ends with its worker',
+    losses: 11,
+    endsManager: true,
+  },
+  {
+    title: 'a task is poisonous at loss 3 if the only manager outlives its worker',
+    losses: 3,
+    endsManager: false,
+  },
+])
+  t.test(title, async (t) => {
+    const cluster = await VirtualCluster.open();
+    const { leader } = cluster;
+    const getTask = () => leader.replica.state.tasks.get(taskId('t'));
+    await cluster.wait(cluster.register(leader, 'n1', { incarnation: 'key.0' }));
+    await cluster.wait(cluster.submit(leader, { id: 't', backoff: { delay: 0 } }));
+
+    for (let loss = 1; loss <= losses; loss++) {
+      await cluster.until(() => getTask()?.status.state === 'assigned', `attempt ${loss} begins`);
+      await cluster.elapse(100);
+      // An earlier outage does not excuse a later crash.
+      if (endsManager || loss === 1) {
+        cluster.crash(leader);
+        await cluster.wait(cluster.boot(leader));
+        await cluster.until(() => cluster.leading !== null, 'the manager leads again');
+        await cluster.elapse(10);
       }
-      const task = await cluster.wait(cluster.call(leader, 'getTask', { params: { id: 't' } }));
-      t.match(task, {
-        state: 'failed',
-        attempt: losses,
-        result: { error: endsManager ? 'the worker was restarted' : /^poisonous: / },
-      });
-    },
-  );
+      await cluster.wait(cluster.register(leader, 'n1', { incarnation: `key.${loss}` }));
+    }
+
+    const task = await cluster.wait(cluster.call(leader, 'getTask', { params: { id: 't' } }));
+    t.match(task, {
+      state: 'failed',
+      attempt: losses,
+      result: { error: endsManager ? 'the worker was restarted' : /^poisonous: / },
+    });
+  });

@@ -1,4 +1,7 @@
-/** The leader divides its own commands on tasks that are scattered over a backlog. */
+/**
+ * Pending tasks are stored in packs, and changing a task means reading its pack. If a command
+ * touches tasks that are scattered over many packs, the leader divides it into several batches.
+ */
 
 import { logIndex, term } from '../../../../raft/ids.js';
 import { plainConfiguration } from '../../../../raft/membership.js';
@@ -14,6 +17,7 @@ const COUNT = 150;
 const MAX_PER_BATCH = 60;
 const input = 'x'.repeat(2000);
 
+/** Submits a backlog in which every 17th task is due, so that no two due tasks share a pack. */
 async function open() {
   const sim = await VirtualCluster.open({ managers: 1 });
   const { leader } = sim;
@@ -21,6 +25,7 @@ async function open() {
   await sim.wait(
     replica.propose([{ type: 'updateSettings', settings: { maxStateBytes: 32 << 20 } }], 1),
   );
+
   const body = Array.from({ length: 17 * COUNT }, (_, index) => ({
     id: `t${index}`,
     run: { type: 'handler', name: 'work', input },
@@ -28,6 +33,7 @@ async function open() {
   }));
   await sim.wait(sim.call(leader, 'submitTasks', { body }));
   await sim.wait(replica.flush());
+
   const tasks = () =>
     Array.from(
       { length: COUNT },
@@ -43,30 +49,36 @@ async function open() {
   return { sim, leader, tasks, isDivided };
 }
 
-t.test('assignments and reports', async (t) => {
+t.test('assignments and reports are divided', async (t) => {
   const { sim, leader, tasks, isDivided } = await open();
+
   const { session } = await sim.wait(sim.register(leader, 'n', { slots: COUNT }));
   await sim.elapse(30);
   t.ok(isDivided('assigned'));
+
   const items = tasks().map(({ id, status }) => succeeded(id, status.epoch));
   await sim.wait(sim.report(leader, 'n', session, items));
   t.ok(isDivided('succeeded'));
 });
 
-t.test('single cancels', async (t) => {
+t.test('single cancels are divided', async (t) => {
   const { sim, leader, tasks, isDivided } = await open();
+
   const cancel = ({ id }: Task) => sim.call(leader, 'cancelTask', { params: { id }, body: {} });
   await sim.wait(Promise.all(tasks().map(cancel)));
+
   t.ok(isDivided('cancelled'));
 });
 
-t.test('a cancel by filter', async (t) => {
+t.test('a cancel by filter is divided', async (t) => {
   const { sim, leader, isDivided } = await open();
+
   let cursor: string | null = null;
   do {
     const body: object = { filter: { queue: 'rare' }, requestId: 'r', ...(cursor && { cursor }) };
     ({ cursor } = await sim.wait(sim.call(leader, 'cancelTasks', { body })));
   } while (cursor !== null);
+
   t.ok(isDivided('cancelled'));
 });
 
@@ -76,20 +88,23 @@ t.test('packs that change while a write is encoded are read in slices too', asyn
   let nowMs = 0;
   // Each look at this clock ends a slice.
   const clock = { ...leader.process.clock, nowMs: () => 100 * nowMs++ };
-  const at = { index: logIndex(1), term: term(1) };
+  const position = { index: logIndex(1), term: term(1) };
   const writer = new StateWriter(clock, sim.random, 0, 1 << 20, {
-    ...at,
+    ...position,
     configuration: plainConfiguration([]),
   });
-  const take = () => writer.take(state, at.index, at.term);
-  writer.applied({ ...at, kind: 'command', data: new Uint8Array() });
+  const take = () => writer.take(state, position.index, position.term);
+  writer.applied({ ...position, kind: 'command', data: new Uint8Array() });
+
   for (const task of tasks().slice(0, 10)) state.tasks.markDirty(task);
   t.equal(take(), null);
+
   for (const task of tasks()) state.tasks.markDirty(task);
   let readAtOnce: number;
   do {
     writer.encodeSlice(state);
     readAtOnce = state.tasks.dirtyPacks;
   } while (take() === null);
+
   t.equal(readAtOnce, 0);
 });

@@ -8,7 +8,9 @@ import { VirtualCluster } from '../helpers.js';
 
 const getTask = (manager: VirtualManager, id: string) =>
   manager.replica.state.tasks.get(id as never);
-const ended = (manager: VirtualManager, ...ids: string[]) =>
+
+/** Returns the items of a report which says that these tasks have succeeded. */
+const successesOf = (manager: VirtualManager, ...ids: string[]) =>
   ids.map((taskId) => ({
     taskId,
     epoch: getTask(manager, taskId)?.status.epoch,
@@ -23,20 +25,24 @@ t.test(
     const { session } = await sim.wait(sim.register(leader, 'n1', { slots: 2, reads: false }));
     const reader = await sim.watch(leader, 'n1', session);
     void reader.drain();
-    await sim.until(() => reader.lines.at(-1)?.type === 'set', 'the worker hears what it has');
+    await sim.until(() => reader.lines.at(-1)?.type === 'set', 'the worker gets its full set');
+
     const batches = leader.replica.stats.proposals.batches;
     const { revision, state } = await sim.wait(sim.submit(leader, { id: 'a' }));
     t.equal(state, 'pending', 'the response shows the state at submission');
     t.match(getTask(leader, 'a')?.status, { state: 'assigned', revision });
     t.equal(leader.replica.stats.proposals.batches, batches + 1);
-    await sim.until(() => reader.ofType('change').length > 0, 'the worker hears it');
+
+    await sim.until(() => reader.ofType('change').length > 0, 'the worker gets the change');
     t.match(reader.ofType('change')[0], { revision, start: [{ taskId: 'a' }], stop: [] });
+
     const again = await sim.wait(sim.submit(leader, { id: 'a' }));
     t.match(
       [again.existing, getTask(leader, 'a')?.status.revision],
       [true, revision],
       'a repeated submit changes nothing',
     );
+
     await sim.wait(Promise.all(['b', 'c'].map((id) => sim.submit(leader, { id }))));
     t.same(
       ['b', 'c'].map((id) => getTask(leader, id)?.status.state),
@@ -57,32 +63,35 @@ t.test(
     await sim.until(() => getTask(leader, 'b')?.status.state === 'assigned', 'two are assigned');
     const reader = await sim.watch(leader, 'n1', session);
     void reader.drain();
-    await sim.until(() => reader.lines.at(-1)?.type === 'set', 'the worker hears what it has');
+    await sim.until(() => reader.lines.at(-1)?.type === 'set', 'the worker gets its full set');
+
     const planned = leader.replica.stats.leadership?.planned as number;
-    const { revision } = await sim.wait(sim.report(leader, 'n1', session, ended(leader, 'a', 'b')));
+    const { revision } = await sim.wait(
+      sim.report(leader, 'n1', session, successesOf(leader, 'a', 'b')),
+    );
     for (const id of ['c', 'd'])
       t.match(
         getTask(leader, id)?.status,
         { state: 'assigned', revision },
-        `${id} was assigned by the block of the report`,
+        `${id} was assigned by the batch of the report`,
       );
     t.equal(leader.replica.stats.leadership?.planned, planned + 2, 'and by no other');
+
     await sim.until(
       () => sim.followers.every((manager) => getTask(manager, 'd')?.status.revision === revision),
-      'so they are everywhere',
+      'the followers have the assignments',
     );
-    await sim.until(() => reader.ofType('change').length > 0, 'the worker hears it');
+    await sim.until(() => reader.ofType('change').length > 0, 'the worker gets the change');
     t.match(reader.ofType('change')[0], {
       revision,
       start: [{ taskId: 'c' }, { taskId: 'd' }],
       stop: [],
     });
-    await sim.wait(sim.report(leader, 'n1', session, ended(leader, 'c', 'd')));
+
+    await sim.wait(sim.report(leader, 'n1', session, successesOf(leader, 'c', 'd')));
     t.match(getTask(leader, 'e')?.status, { state: 'assigned' });
-    t.equal(
-      (await sim.wait(sim.report(leader, 'n1', session, ended(leader, 'e')))).verdicts[0],
-      'accepted',
-    );
+    const lastReport = await sim.wait(sim.report(leader, 'n1', session, successesOf(leader, 'e')));
+    t.equal(lastReport.verdicts[0], 'accepted');
     sim.checkAll();
   },
 );
@@ -96,16 +105,20 @@ t.test(
     const sessions = new Map<string, number>();
     for (const id of nodes)
       sessions.set(id, (await sim.wait(sim.register(leader, id, { slots: 1 }))).session);
-    const ids = Array.from({ length: 12 }, (_, at) => `t${String(at).padStart(2, '0')}`);
+    const ids = Array.from({ length: 12 }, (_, index) => `t${String(index).padStart(2, '0')}`);
     await sim.wait(Promise.all(ids.map((id) => sim.submit(leader, { id }))));
     await sim.until(() => leader.replica.state.counts.assigned === 4, 'every slot has one');
+
     const reports: Promise<unknown>[] = [];
     for (const id of nodes) {
       const held = [...(leader.replica.state.nodes.get(id as never)?.assigned.keys() ?? [])];
-      reports.push(sim.report(leader, id, sessions.get(id) as number, ended(leader, ...held)));
+      reports.push(
+        sim.report(leader, id, sessions.get(id) as number, successesOf(leader, ...held)),
+      );
       await sim.elapse(1);
     }
     await sim.wait(Promise.all(reports));
+
     const { state } = leader.replica;
     t.same(state.counts, {
       pending: 4,
@@ -134,18 +147,21 @@ t.test('when a report is in flight twice, its slot is assigned once', async (t) 
   const { session } = await sim.wait(sim.register(leader, 'n1', { slots: 1 }));
   for (const id of ['a', 'b', 'c']) await sim.wait(sim.submit(leader, { id }));
   await sim.until(() => getTask(leader, 'a')?.status.state === 'assigned', 'assigned');
-  const items = ended(leader, 'a');
+
+  const items = successesOf(leader, 'a');
   const first = sim.report(leader, 'n1', session, items);
   await sim.elapse(1);
   const second = sim.report(leader, 'n1', session, items);
   const responses = await sim.wait(Promise.all([first, second]));
+
   t.same(
     responses.map(({ verdicts }) => verdicts),
     [['accepted'], ['accepted']],
   );
   t.equal(getTask(leader, 'b')?.status.state, 'assigned');
   t.equal(getTask(leader, 'c')?.status.state, 'pending');
-  await sim.wait(sim.report(leader, 'n1', session, ended(leader, 'b')));
+
+  await sim.wait(sim.report(leader, 'n1', session, successesOf(leader, 'b')));
   t.equal(getTask(leader, 'c')?.status.state, 'assigned');
   sim.checkAll();
 });

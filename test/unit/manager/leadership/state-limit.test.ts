@@ -11,7 +11,7 @@ t.test(
   'the smallest heap sets the limit, also while its manager is down and the others restart',
   async (t) => {
     const sim = await VirtualCluster.open({ managers: 3 });
-    const limit = async (): Promise<number> => {
+    const getSettledLimit = async (): Promise<number> => {
       await sim.elapse(5000);
       return (await sim.wait(sim.call(sim.leader, 'getSettings', {}))).stateLimitBytes;
     };
@@ -20,13 +20,17 @@ t.test(
       Object.assign(sim.manager(id).config, { heapCapacityBytes });
       await sim.wait(sim.boot(sim.manager(id)));
     };
+
     await restart(3, 8 * MEBI);
-    t.equal(await limit(), 8 * MEBI);
+    t.equal(await getSettledLimit(), 8 * MEBI);
+
     sim.crash(sim.manager(3));
     for (const id of [1, 2]) await restart(id, 2048 * MEBI);
-    t.equal(await limit(), 8 * MEBI);
+    t.equal(await getSettledLimit(), 8 * MEBI);
+
+    // Now the default limit is lower than any heap. A higher setting is capped by the heaps.
     await restart(3, 4096 * MEBI);
-    t.equal(await limit(), 1024 * MEBI);
+    t.equal(await getSettledLimit(), 1024 * MEBI);
     t.match(
       await sim.wait(sim.call(sim.leader, 'updateSettings', { body: { maxStateBytes: 2 ** 40 } })),
       { stateLimitBytes: 2048 * MEBI },
@@ -43,6 +47,7 @@ t.test('a due schedule waits for space without writing to the log', async (t) =>
       body: { id: 's', every: '2s', task: { run: runOf(300_000) } },
     }),
   );
+
   const body = ['a', 'b'].map((id) => ({ id, run: runOf(600_000) }));
   t.match(await sim.wait(sim.call(leader, 'submitTasks', { body })), {
     results: [{ error: null }, { error: { code: 'stateFull' } }],
@@ -55,10 +60,12 @@ t.test('a due schedule waits for space without writing to the log', async (t) =>
     ),
     'stateFull',
   );
+
   const { state } = leader.replica;
   const { revision } = state;
   await sim.elapse(5000);
   t.equal(state.revision, revision);
+
   await sim.wait(sim.call(leader, 'cancelTask', { params: { id: 'a' }, body: {} }));
   await sim.until(() => state.counts.pending === 1, 'the schedule to run');
 });
@@ -67,9 +74,11 @@ t.test('parsed bodies share a budget, in which objects count more than text', as
   const budget = new ParseBudget(MEBI);
   const objects = `[${'{},'.repeat(33_000)}0]`;
   t.match(budget.reserve(Buffer.from(objects)), { code: 'bodyTooLarge' });
+
   const text = Buffer.from(JSON.stringify(`"${objects}${objects}`));
   const reserved = budget.reserve(text) as number;
   t.match(budget.reserve(text), { code: 'overloaded' });
+
   budget.release(reserved);
   t.type(budget.reserve(text), 'number');
 });

@@ -1,4 +1,7 @@
-/** Which process of an embedded agent gets which volume. */
+/**
+ * The processes of an embedded agent take turns with its volumes. Nodes and volumes have names of
+ * one letter here, so 'ba' means that node b gets volume x, and node a gets volume y.
+ */
 import { TURN_MS, VolumeTurns } from '../../../../src/scheduler/nodes/volume-turns.js';
 import { nodeId } from '../../../../src/model/ids.js';
 import t from '../../../exact-tap.js';
@@ -6,34 +9,43 @@ import { Cluster } from '../../cluster/helpers.js';
 
 /** Nodes a, b and c, with one slot and the handlers `work` and their name. Node a has x and y. */
 function open() {
-  const c = new Cluster();
+  const cluster = new Cluster();
   const turns = new VolumeTurns();
   const volumes = [...'xy'].map((name) => ({ name, id: name }));
   for (const id of 'abc')
-    c.register(id, {
+    cluster.register(id, {
       capacity: { slots: 1 },
       capabilities: { programs: false, handlers: [id, 'work'] },
       volumes,
     });
-  const submit = (id: string, name: string, names: string) =>
-    c.submit(id, {
+
+  const submit = (id: string, name: string, volumeNames: string) =>
+    cluster.submit(id, {
       run: { type: 'handler', name, input: null },
-      volumes: [...names].map((name) => ({ name, target: '', readOnly: false, shared: false })),
+      volumes: [...volumeNames].map((name) => ({
+        name,
+        target: '',
+        readOnly: false,
+        shared: false,
+      })),
     });
+
   /** Returns the keepers of x and y, and moves those that no task uses. */
   function step(nowMs: number, live = 'abc'): string {
-    const nodes = [...live].map((id) => c.node(id));
+    const nodes = [...live].map((id) => cluster.node(id));
     const keepers = turns.choose(
-      c.state,
-      [...c.state.volumes.byName.values()],
+      cluster.state,
+      [...cluster.state.volumes.byName.values()],
       nodes,
-      c.node('a'),
+      cluster.node('a'),
       nowMs,
     );
-    for (const [id, node] of keepers) c.apply({ type: 'moveVolume', id, nodeId: nodeId(node.id) });
+    for (const [id, node] of keepers)
+      cluster.apply({ type: 'moveVolume', id, nodeId: nodeId(node.id) });
     return `${keepers.get('x')?.id}${keepers.get('y')?.id}`;
   }
-  return { c, submit, step };
+
+  return { cluster, submit, step };
 }
 
 t.test('each node with work gets a turn, also for a task with two volumes', async (t) => {
@@ -41,6 +53,7 @@ t.test('each node with work gets a turn, also for a task with two volumes', asyn
   submit('1', 'b', 'x');
   submit('2', 'c', 'xy');
   submit('3', 'a', 'x');
+
   const times = [0, 0, TURN_MS - 1, TURN_MS, TURN_MS, 2 * TURN_MS];
   t.same(
     times.map((nowMs) => step(nowMs)),
@@ -50,9 +63,10 @@ t.test('each node with work gets a turn, also for a task with two volumes', asyn
 });
 
 t.test('a volume leaves a node whose slots other work has taken', async (t) => {
-  const { c, submit, step } = open();
+  const { cluster, submit, step } = open();
   submit('long', 'work', 'x');
-  t.same(c.place(), { long: 'a' });
+  t.same(cluster.place(), { long: 'a' });
+
   submit('next', 'work', 'x');
   submit('other', 'work', 'y');
   t.same([step(0), step(1)], ['aa', 'ab']);

@@ -1,5 +1,6 @@
 /**
- * How the leader uses a worker's line: placement, undelivered attempts, node takeover, and leaving.
+ * How the leader uses a worker's connection: placement, undelivered attempts, node takeover, and
+ * leaving.
  */
 
 import type { Watch } from '../../../../src/manager/leadership/watch.js';
@@ -7,47 +8,57 @@ import { nodeId, session as toSession } from '../../../../src/model/ids.js';
 import t from '../../../exact-tap.js';
 import { VirtualCluster, type VirtualManager } from '../helpers.js';
 
-const task = (manager: VirtualManager, id: string) => manager.replica.state.tasks.get(id as never);
-const open = (manager: VirtualManager, id: string, session: number): Watch => {
+const getTask = (manager: VirtualManager, id: string) =>
+  manager.replica.state.tasks.get(id as never);
+
+/** Opens a stream of assignments whose messages the worker must confirm, as on a WebSocket. */
+const connectWorker = (manager: VirtualManager, id: string, session: number): Watch => {
   const watch = manager.replica.leadership?.watch(nodeId(id), toSession(session)) as Watch;
   watch.confirms = true;
   return watch;
 };
 
-t.test('tasks are assigned only to connected workers, and as soon as a line opens', async (t) => {
-  const sim = await VirtualCluster.open();
-  const { leader } = sim;
-  const { session } = await sim.wait(sim.register(leader, 'n1', { reads: false }));
-  await sim.wait(sim.submit(leader, { id: 'a' }));
-  await sim.elapse(2000);
-  t.equal(task(leader, 'a')?.status.state, 'pending');
-  const reason = await sim.wait(sim.call(leader, 'explainTask', { params: { id: 'a' } }));
-  t.match(reason, {
-    unblock: [/Wait for the worker of node n1/],
-    nodes: [{ nodeId: 'n1', fits: false, reasons: [{ code: 'nodeNotConnected' }] }],
-  });
-  open(leader, 'n1', session);
-  await sim.until(() => task(leader, 'a')?.status.state === 'assigned', 'assigned', 100);
-});
+t.test(
+  'tasks are assigned only to connected workers, and as soon as a worker connects',
+  async (t) => {
+    const sim = await VirtualCluster.open();
+    const { leader } = sim;
+    const { session } = await sim.wait(sim.register(leader, 'n1', { reads: false }));
+
+    await sim.wait(sim.submit(leader, { id: 'a' }));
+    await sim.elapse(2000);
+    t.equal(getTask(leader, 'a')?.status.state, 'pending');
+    const reason = await sim.wait(sim.call(leader, 'explainTask', { params: { id: 'a' } }));
+    t.match(reason, {
+      unblock: [/Wait for the worker of node n1/],
+      nodes: [{ nodeId: 'n1', fits: false, reasons: [{ code: 'nodeNotConnected' }] }],
+    });
+
+    connectWorker(leader, 'n1', session);
+    await sim.until(() => getTask(leader, 'a')?.status.state === 'assigned', 'assigned', 100);
+  },
+);
 
 t.test(
   'an attempt that never reached its worker does not count, however the node is lost',
   async (t) => {
     // Delivered means confirmed, or sent before the connection closed. Undelivered means sent on a
-    // line that stayed silent, or never sent.
+    // connection that stayed silent, or never sent.
     for (const how of ['silence', 'restart', 'removed'] as const)
-      for (const reported of [false, true]) {
+      for (const isDelivered of [false, true]) {
         const sim = await VirtualCluster.open();
         const { leader } = sim;
         const { session } = await sim.wait(sim.register(leader, 'n1', { reads: false }));
-        const watch = open(leader, 'n1', session);
+        const watch = connectWorker(leader, 'n1', session);
         await watch.next();
+
         await sim.wait(sim.submit(leader, { id: 'a', maxAttempts: 2 }));
-        await sim.until(() => task(leader, 'a')?.status.state === 'assigned', 'assigned');
+        await sim.until(() => getTask(leader, 'a')?.status.state === 'assigned', 'assigned');
         t.match((await watch.next()).value, { type: 'change', start: [{ taskId: 'a' }] });
         // The previous message is confirmed, but not the one with the task.
         watch.received();
-        if (reported) watch.close();
+        if (isDelivered) watch.close();
+
         if (how === 'silence')
           await sim.until(
             () => leader.replica.state.nodes.get('n1' as never)?.state === 'lost',
@@ -57,14 +68,15 @@ t.test(
         else if (how === 'restart')
           await sim.wait(sim.register(leader, 'n1', { incarnation: 'i2', reads: false }));
         else await sim.wait(sim.call(leader, 'removeNode', { params: { id: 'n1' } }));
+
         t.match(
-          task(leader, 'a')?.status,
+          getTask(leader, 'a')?.status,
           {
             state: 'pending',
-            attempt: reported ? 1 : 0,
-            attempts: [{ outcome: reported ? 'lost' : 'released' }],
+            attempt: isDelivered ? 1 : 0,
+            attempts: [{ outcome: isDelivered ? 'lost' : 'released' }],
           },
-          `${how}, ${reported ? 'told' : 'not told'}`,
+          `${how}, ${isDelivered ? 'delivered' : 'not delivered'}`,
         );
         sim.checkAll();
       }
@@ -77,18 +89,18 @@ t.test(
     const sim = await VirtualCluster.open();
     const { leader } = sim;
     const first = await sim.wait(sim.register(leader, 'n1', { incarnation: 'mine.1' }));
+
     t.equal(
       await sim.codeOf(sim.register(leader, 'n1', { incarnation: 'other.1' })),
       'nodeConflict',
     );
+
     const again = await sim.wait(sim.register(leader, 'n1', { incarnation: 'mine.2' }));
     t.ok(again.session > first.session);
+
     leader.replica.leadership?.watches.get(nodeId('n1'))?.close();
-    t.ok(
-      (await sim.wait(sim.register(leader, 'n1', { incarnation: 'other.2' }))).session >
-        again.session,
-      'it can be taken once its worker is gone',
-    );
+    const takeover = await sim.wait(sim.register(leader, 'n1', { incarnation: 'other.2' }));
+    t.ok(takeover.session > again.session, 'it can be taken once its worker is gone');
   },
 );
 
@@ -96,18 +108,21 @@ t.test('a worker that leaves is removed, but a draining node is remembered', asy
   const sim = await VirtualCluster.open();
   const { leader } = sim;
   const { session } = await sim.wait(sim.register(leader, 'n1'));
+
   t.equal(
     await sim.codeOf(
       sim.call(leader, 'leaveNode', { params: { id: 'n1' }, body: { session: session + 1 } }),
     ),
     'sessionSuperseded',
   );
+
   await sim.wait(sim.call(leader, 'leaveNode', { params: { id: 'n1' }, body: { session } }));
   t.equal(leader.replica.state.nodes.size, 0);
-  const two = await sim.wait(sim.register(leader, 'n2'));
+
+  const second = await sim.wait(sim.register(leader, 'n2'));
   await sim.wait(sim.call(leader, 'drainNode', { params: { id: 'n2' } }));
   await sim.wait(
-    sim.call(leader, 'leaveNode', { params: { id: 'n2' }, body: { session: two.session } }),
+    sim.call(leader, 'leaveNode', { params: { id: 'n2' }, body: { session: second.session } }),
   );
   t.match(leader.replica.state.nodes.get(nodeId('n2')), { state: 'lost', draining: true });
 });
@@ -117,7 +132,7 @@ t.test(
   async (t) => {
     const sim = await VirtualCluster.open();
     const { leader } = sim;
-    const join = (id: string, handlers: string[], programs = false, containers = false) =>
+    const join = (id: string, handlers: string[], { programs = false, containers = false } = {}) =>
       sim.wait(
         sim.call(leader, 'registerNode', {
           body: {
@@ -129,56 +144,61 @@ t.test(
           },
         }),
       );
+
     const other = await join('other', ['crop']);
-    open(leader, 'other', other.session);
+    connectWorker(leader, 'other', other.session);
     await sim.wait(sim.submit(leader, { id: 'a', run: { type: 'handler', name: 'resize' } }));
     await sim.wait(sim.submit(leader, { id: 'p', run: { type: 'exec', argv: ['true'] } }));
     await sim.wait(sim.submit(leader, { id: 'c', run: { type: 'container', image: 'alpine' } }));
-    const reason = (id: string) => sim.wait(sim.call(leader, 'explainTask', { params: { id } }));
-    t.match(await reason('a'), {
+
+    const explain = (id: string) => sim.wait(sim.call(leader, 'explainTask', { params: { id } }));
+    t.match(await explain('a'), {
       summary: /No worker has the handler resize\./,
       unblock: ['Start a worker that has the handler resize.'],
       nodes: [{ nodeId: 'other', reasons: [{ code: 'handlerMissing' }] }],
     });
-    t.match(await reason('p'), {
+    t.match(await explain('p'), {
       unblock: [/--allow exec/],
       nodes: [{ reasons: [{ code: 'programsNotAllowed' }] }],
     });
-    t.match(await reason('c'), {
+    t.match(await explain('c'), {
       unblock: [/--allow container/],
       nodes: [{ reasons: [{ code: 'noContainers' }] }],
     });
 
     const able = await join('able', ['resize', 'crop']);
-    open(leader, 'able', able.session);
+    connectWorker(leader, 'able', able.session);
     await sim.until(
-      () => task(leader, 'a')?.status.nodeId === 'able',
-      'it goes to the one that has it',
+      () => getTask(leader, 'a')?.status.nodeId === 'able',
+      'the task goes to the node with the handler',
       1000,
     );
+
     await sim.wait(
       sim.call(leader, 'leaveNode', { params: { id: 'able' }, body: { session: able.session } }),
     );
-    t.equal(task(leader, 'a')?.status.state, 'pending');
-    t.match(await reason('a'), {
+    t.equal(getTask(leader, 'a')?.status.state, 'pending');
+    t.match(await explain('a'), {
       summary: /No worker has the handler resize; 1 had it until \d{4}-\d\d-\d\d \d\d:\d\d UTC\./,
     });
-    const programs = await join('programs', [], true);
-    open(leader, 'programs', programs.session);
+
+    const programs = await join('programs', [], { programs: true });
+    connectWorker(leader, 'programs', programs.session);
     await sim.until(
-      () => task(leader, 'p')?.status.nodeId === 'programs',
+      () => getTask(leader, 'p')?.status.nodeId === 'programs',
       'programs go where they may run',
       1000,
     );
     t.equal(
-      task(leader, 'c')?.status.state,
+      getTask(leader, 'c')?.status.state,
       'pending',
       'a node that runs programs does not thereby run containers',
     );
-    const containers = await join('containers', [], false, true);
-    open(leader, 'containers', containers.session);
+
+    const containers = await join('containers', [], { containers: true });
+    connectWorker(leader, 'containers', containers.session);
     await sim.until(
-      () => task(leader, 'c')?.status.nodeId === 'containers',
+      () => getTask(leader, 'c')?.status.nodeId === 'containers',
       'containers go where an engine answers',
       1000,
     );
@@ -191,12 +211,14 @@ t.test('a task with one attempt runs again only if it was never sent', async (t)
     const sim = await VirtualCluster.open();
     const { leader } = sim;
     const { session } = await sim.wait(sim.register(leader, 'n1', { reads: false }));
-    const watch = open(leader, 'n1', session);
+    const watch = connectWorker(leader, 'n1', session);
     await watch.next();
     await sim.wait(sim.submit(leader, { id: 'a', maxAttempts: 1 }));
-    await sim.until(() => task(leader, 'a')?.status.state === 'assigned', 'assigned');
+    await sim.until(() => getTask(leader, 'a')?.status.state === 'assigned', 'assigned');
+
     if (isSent) await watch.next();
     await sim.elapse(15_000);
+
     t.match(await sim.wait(sim.call(leader, 'getTask', { params: { id: 'a' } })), {
       state: isSent ? 'failed' : 'pending',
       attempts: [{ outcome: isSent ? 'lost' : 'released' }],

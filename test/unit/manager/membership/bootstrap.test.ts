@@ -29,55 +29,57 @@ const own = (name: string, more: Partial<LocalState> = {}): LocalState => ({
   requestedCluster: null,
   ...more,
 });
-const sendRequest = (who: LocalState, ...responses: [string, PeerState][]): BootstrapDecision =>
-  decideBootstrap(who, new Map(responses));
+
+/** What a manager decides, given its own state and what its peers have responded. */
+const decide = (local: LocalState, ...responses: [string, PeerState][]): BootstrapDecision =>
+  decideBootstrap(local, new Map(responses));
 
 t.test(
   'the manager with the smallest name bootstraps the cluster, once all others have durably agreed',
   async (t) => {
-    t.match(sendRequest(own('m1'), ['m2', blank()], ['m3', blank('m1')]), {
+    t.match(decide(own('m1'), ['m2', blank()], ['m3', blank('m1')]), {
       action: 'wait',
       text: /^m2 must first record/,
     });
-    t.same(sendRequest(own('m2'), ['m1', blank()], ['m3', blank()]), {
+    t.same(decide(own('m2'), ['m1', blank()], ['m3', blank()]), {
       action: 'follow',
       seed: 'm1',
     });
-    t.match(sendRequest(own('m2', { bootstrapper: 'm1' }), ['m1', blank()], ['m3', blank()]), {
+    t.match(decide(own('m2', { bootstrapper: 'm1' }), ['m1', blank()], ['m3', blank()]), {
       action: 'wait',
       text: /m1 will bootstrap/,
     });
-    t.same(sendRequest(own('m1'), ['m2', blank('m1')], ['m3', blank('m1')]), {
+    t.same(decide(own('m1'), ['m2', blank('m1')], ['m3', blank('m1')]), {
       action: 'bootstrap',
     });
-    t.same(sendRequest(own('m1', { initialCluster: ['m1'] })), { action: 'bootstrap' }, 'alone');
+    t.same(decide(own('m1', { initialCluster: ['m1'] })), { action: 'bootstrap' }, 'alone');
   },
 );
 
 t.test(
   'no cluster is bootstrapped while some manager may remember an existing one (trap A59)',
   async (t) => {
-    t.match(sendRequest(own('m1'), ['m2', blank('m1')], ['m3', silent]), {
+    t.match(decide(own('m1'), ['m2', blank('m1')], ['m3', silent]), {
       action: 'wait',
       text: /^m3 must respond.*may already exist/,
     });
-    t.same(sendRequest(own('m1'), ['m2', blank('m1')], ['m3', member()]), {
+    t.same(decide(own('m1'), ['m2', blank('m1')], ['m3', member()]), {
       action: 'join',
       via: 'm3',
     });
-    t.same(sendRequest(own('m1'), ['m2', silent], ['m3', member()]), { action: 'join', via: 'm3' });
-    t.match(sendRequest(own('m1'), ['m2', member('a')], ['m3', member('b')]), {
+    t.same(decide(own('m1'), ['m2', silent], ['m3', member()]), { action: 'join', via: 'm3' });
+    t.match(decide(own('m1'), ['m2', member('a')], ['m3', member('b')]), {
       action: 'wait',
       text: /different clusters \(a, b\)/,
     });
     t.match(
-      sendRequest(own('m1', { requestedCluster: 'c' }), ['m2', blank('m1')], ['m3', blank('m1')]),
+      decide(own('m1', { requestedCluster: 'c' }), ['m2', blank('m1')], ['m3', blank('m1')]),
       {
         action: 'wait',
         text: /asked this manager for cluster c/,
       },
     );
-    t.match(sendRequest(own('m1'), ['m2', blank('m1', ['m1', 'm2'])], ['m3', blank('m1')]), {
+    t.match(decide(own('m1'), ['m2', blank('m1', ['m1', 'm2'])], ['m3', blank('m1')]), {
       action: 'wait',
       text: /m2 was started with --initial-cluster m1,m2.*same list/,
     });
@@ -91,23 +93,26 @@ t.test(
       getManager: { name: 'm1', clusterId: 'c' },
       listManagers: { managers: [{ api: 'http://m1' }, { api: 'http://m2' }] },
     };
-    const call = {
+    const transport = {
       call: async (_address: string, route: string) =>
         responses[route] === undefined
           ? { kind: 'unreachable', sent: false, reason: 'gone' }
           : { kind: 'ok', response: responses[route] },
     } as unknown as Transport;
-    t.match(await createJoinIntent(call, 'http://m1', systemRandom), {
+
+    t.match(await createJoinIntent(transport, 'http://m1', systemRandom), {
       joinTarget: { clusterId: 'c', addresses: ['http://m1', 'http://m2'] },
     });
+
     delete responses['listManagers'];
     t.same(
-      (await createJoinIntent(call, 'http://m1', systemRandom)).joinTarget,
+      (await createJoinIntent(transport, 'http://m1', systemRandom)).joinTarget,
       { clusterId: 'c', addresses: ['http://m1'] },
       'without a leader there is no list',
     );
+
     Object.assign(responses, { getManager: { name: 'm1', clusterId: null } });
-    await t.rejects(createJoinIntent(call, 'http://m1', systemRandom), {
+    await t.rejects(createJoinIntent(transport, 'http://m1', systemRandom), {
       code: 'notBootstrapped',
     });
   },
@@ -120,6 +125,7 @@ t.test(
       who: fc.nat(2),
       what: fc.constantFrom('look', 'look', 'look', 'stop', 'start', 'empty'),
     });
+
     fc.assert(
       fc.property(fc.array(operation, { maxLength: 120 }), (operations) => {
         const disks = NAMES.map((name) => ({
@@ -131,29 +137,29 @@ t.test(
         let bootstrapped = 0;
         /** Clusters that had three members at once, and so may have accepted work. */
         const open = new Set<string>();
+        const probe = (disk: (typeof disks)[number]): PeerState => {
+          if (!disk.up) return silent;
+          return disk.cluster === null ? blank(disk.bootstrapper) : member(disk.cluster);
+        };
+
         for (const { who, what } of operations) {
           const disk = disks[who] as (typeof disks)[number];
           if (what === 'stop') disk.up = false;
           else if (what === 'start') disk.up = true;
           else if (what === 'empty') {
-            // Wiping a majority would lose the cluster, so only one disk is wiped at a time.
-            if (disks.some((other) => other !== disk && other.cluster !== null) || open.size === 0)
+            // Once a cluster has accepted work, its last disk is never wiped.
+            const hasOtherMember = disks.some((other) => other !== disk && other.cluster !== null);
+            if (hasOtherMember || open.size === 0)
               Object.assign(disk, { bootstrapper: null, cluster: null });
           } else if (disk.up && disk.cluster === null) {
             const responses = disks
               .filter((other) => other !== disk)
-              .map((other): [string, PeerState] => [
-                other.name,
-                !other.up
-                  ? silent
-                  : other.cluster === null
-                    ? blank(other.bootstrapper)
-                    : member(other.cluster),
-              ]);
+              .map((other): [string, PeerState] => [other.name, probe(other)]);
             const decision = decideBootstrap(
               own(disk.name, { bootstrapper: disk.bootstrapper }),
               new Map(responses),
             );
+
             if (decision.action === 'follow') disk.bootstrapper = decision.seed;
             else if (decision.action === 'join')
               disk.cluster = disks.find(({ name }) => name === decision.via)?.cluster ?? null;
@@ -163,6 +169,7 @@ t.test(
               disk.cluster = `c${bootstrapped}`;
             }
           }
+
           const [first] = disks;
           if (first?.cluster != null && disks.every(({ cluster }) => cluster === first.cluster))
             open.add(first.cluster);

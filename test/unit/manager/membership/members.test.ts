@@ -31,7 +31,11 @@ import { compareTimelines, parseTimeline } from '../../../../src/protocol/timeli
 import t from '../../../exact-tap.js';
 
 const TIMELINE = { number: 1, nonce: 'a' };
+/** How long a manager must be silent before a new disk may take its name. */
+const REPLACE_AFTER_MS = 60_000;
+
 const ids = (...numbers: number[]): ServerId[] => numbers.map(serverId);
+
 const request = (name: string, more: Partial<JoinRequest> = {}): JoinRequest => ({
   name,
   key: `key-${name}`,
@@ -40,6 +44,7 @@ const request = (name: string, more: Partial<JoinRequest> = {}): JoinRequest => 
   labels: {},
   ...more,
 });
+
 const entry = (id: number, more: Partial<ManagerEntry> = {}): ManagerEntry => ({
   id: serverId(id),
   ...request(`m${id}`),
@@ -47,6 +52,7 @@ const entry = (id: number, more: Partial<ManagerEntry> = {}): ManagerEntry => ({
   replaces: 0,
   ...more,
 });
+
 const book = (managers: ManagerEntry[], more: Partial<AddressBook> = {}): AddressBook => ({
   timeline: TIMELINE,
   nextId: serverId(Math.max(...managers.map(({ id }) => id)) + 1),
@@ -54,74 +60,84 @@ const book = (managers: ManagerEntry[], more: Partial<AddressBook> = {}): Addres
   managers,
   ...more,
 });
+
 const configuration = (
   voters: number[],
-  of: AddressBook,
+  addressBook: AddressBook,
   more: Partial<Configuration> = {},
 ): Configuration => ({
   ...plainConfiguration(ids(...voters)),
-  book: encodeAddressBook(of),
+  book: encodeAddressBook(addressBook),
   ...more,
 });
+
 /**
  * All managers are up, except the given ones, which have been silent for `silentMs`. All have
  * caught up, except those in `behind`.
  */
-const facts = (away: number[] = [], silentMs = 100_000, behind: number[] = []): ProbedHealth => ({
+const health = (away: number[] = [], silentMs = 100_000, behind: number[] = []): ProbedHealth => ({
   isReachable: (server) => !away.includes(server),
   isCaughtUp: (server) => !away.includes(server) && !behind.includes(server),
   silentMs: (server) => (away.includes(server) ? silentMs : 0),
   connectedMs: (server) => (away.includes(server) ? 0 : 90_000),
 });
-const targetOf = (ordered: MembershipDecision): TargetMembership => {
-  if (ordered.code !== 'target') throw new Error(JSON.stringify(ordered));
-  return ordered.target;
+
+const targetOf = (decision: MembershipDecision): TargetMembership => {
+  if (decision.code !== 'target') throw new Error(JSON.stringify(decision));
+  return decision.target;
 };
 
 t.test(
   'the number of voters is odd: the second manager stays a learner until there is a third',
   async (t) => {
     const two = book([entry(1), entry(2)]);
-    t.equal(reconcile(configuration([1], two, { learners: ids(2) }), facts()), null);
+    t.equal(reconcile(configuration([1], two, { learners: ids(2) }), health()), null);
+
     const three = book([entry(1), entry(2), entry(3)], { minVoters: 3 });
     t.match(
-      reconcile(configuration([1], three, { learners: ids(2, 3) }), facts()),
+      reconcile(configuration([1], three, { learners: ids(2, 3) }), health()),
       { voters: [1, 2, 3], learners: [] },
       'both at once',
     );
     t.equal(
-      reconcile(configuration([1], three, { learners: ids(2, 3) }), facts([3])),
+      reconcile(configuration([1], three, { learners: ids(2, 3) }), health([3])),
       null,
       'not while one of them is down',
     );
-    const opened = reconcile(configuration([1, 2, 3], three), facts());
+
+    const opened = reconcile(configuration([1, 2, 3], three), health());
     t.equal(
       parseAddressBook({ book: opened?.book ?? '' }).minVoters,
       0,
       'with three voters the cluster accepts work',
     );
+
     const four = book([entry(1), entry(2), entry(3), entry(4)]);
-    t.equal(reconcile(configuration([1, 2, 3], four, { learners: ids(4) }), facts()), null);
+    t.equal(reconcile(configuration([1, 2, 3], four, { learners: ids(4) }), health()), null);
+
     const six = book([1, 2, 3, 4, 5, 6].map((id) => entry(id)));
     t.match(
-      reconcile(configuration([1, 2, 3], six, { learners: ids(4, 5, 6) }), facts()),
+      reconcile(configuration([1, 2, 3], six, { learners: ids(4, 5, 6) }), health()),
       { voters: [1, 2, 3, 4, 5], learners: [6] },
       'five at most',
     );
+
     const left = book([entry(1), entry(2), entry(4)]);
     t.match(
-      reconcile(configuration([1, 2], left, { learners: ids(4) }), facts()),
+      reconcile(configuration([1, 2], left, { learners: ids(4) }), health()),
       { voters: [1, 2, 4] },
       'after a removal a learner makes the number odd again',
     );
+
     const demoted = book([entry(1), entry(2), entry(3, { votes: false })]);
     t.equal(
-      reconcile(configuration([1], demoted, { learners: ids(2, 3) }), facts()),
+      reconcile(configuration([1], demoted, { learners: ids(2, 3) }), health()),
       null,
       'a demoted manager is not promoted',
     );
+
     t.equal(
-      reconcile(configuration([1, 2, 3], three, { outgoing: ids(1) }), facts()),
+      reconcile(configuration([1, 2, 3], three, { outgoing: ids(1) }), health()),
       null,
       'no change is proposed while the configuration is joint',
     );
@@ -135,14 +151,16 @@ t.test('a new disk replaces its predecessor, which is then removed', async (t) =
     entry(3),
     entry(4, { name: 'm3', replaces: serverId(3) }),
   ]);
-  const swap = reconcile(configuration([1, 2, 3], replacing, { learners: ids(4) }), facts([3]));
+
+  const swap = reconcile(configuration([1, 2, 3], replacing, { learners: ids(4) }), health([3]));
   t.match(swap, { voters: [1, 2, 4], learners: [3] });
   t.equal(
-    reconcile(configuration([1, 2, 3], replacing, { learners: ids(4) }), facts([3, 4])),
+    reconcile(configuration([1, 2, 3], replacing, { learners: ids(4) }), health([3, 4])),
     null,
     'not while the new disk is down',
   );
-  const done = reconcile(configuration([1, 2, 4], replacing, { learners: ids(3) }), facts([3]));
+
+  const done = reconcile(configuration([1, 2, 4], replacing, { learners: ids(3) }), health([3]));
   t.match(done, { voters: [1, 2, 4], learners: [] });
   const after = parseAddressBook({ book: done?.book ?? '' });
   t.same(
@@ -161,54 +179,59 @@ t.test(
   'a joining disk gets one new id, and can take over a name only from a silent manager',
   async (t) => {
     const three = book([entry(1), entry(2), entry(3)]);
-    const now = configuration([1, 2, 3], three);
-    const joined = targetOf(join(request('m4'), 60_000)(now, facts()));
+    const current = configuration([1, 2, 3], three);
+
+    const joined = targetOf(join(request('m4'), REPLACE_AFTER_MS)(current, health()));
     t.match(joined, { voters: [1, 2, 3], learners: [4] });
-    const next = { ...now, learners: ids(4), book: joined.book as string };
+
+    const next = { ...current, learners: ids(4), book: joined.book as string };
     t.match(
-      join(request('m4'), 60_000)(next, facts()),
+      join(request('m4'), REPLACE_AFTER_MS)(next, health()),
       { code: 'done', manager: { id: 4 } },
       'a repeated request returns the same server',
     );
+
     const without = {
       ...next,
       learners: [],
-      book: targetOf(remove('m4')(next, facts())).book as string,
+      book: targetOf(remove('m4')(next, health())).book as string,
     };
     t.match(
-      join(request('m5'), 60_000)(without, facts()),
+      join(request('m5'), REPLACE_AFTER_MS)(without, health()),
       { manager: { id: 5 } },
       'the id of a server that was removed is never used again',
     );
-    t.match(join(request('m4', { key: 'other' }), 60_000)(next, facts()), {
+
+    t.match(join(request('m4', { key: 'other' }), REPLACE_AFTER_MS)(next, health()), {
       code: 'rejected',
       reason: 'nameConflict',
       text: /m4 is alive at http:\/\/m4:7101, connected for 90 s/,
       isTemporary: false,
     });
-    t.match(join(request('m5', { peer: 'm2:7201' }), 0)(now, facts()), {
+    t.match(join(request('m5', { peer: 'm2:7201' }), 0)(current, health()), {
       code: 'rejected',
       reason: 'addressConflict',
       text: /m2/,
     });
 
     const fresh = request('m3', { key: 'new disk' });
-    t.match(join(fresh, 60_000)(now, facts([3], 20_000)), {
+    t.match(join(fresh, REPLACE_AFTER_MS)(current, health([3], 20_000)), {
       code: 'rejected',
       reason: 'nameConflict',
       text: /silent for 20 s; in 40 s/,
       isTemporary: true,
     });
-    t.match(join(fresh, 60_000)(now, facts([3])), {
+    t.match(join(fresh, REPLACE_AFTER_MS)(current, health([3])), {
       code: 'target',
       manager: { id: 4, replaces: 3 },
       target: { voters: [1, 2, 3], learners: [4] },
     });
     t.match(
-      join(fresh, 60_000)(now, facts([2, 3])),
+      join(fresh, REPLACE_AFTER_MS)(current, health([2, 3])),
       { code: 'rejected', reason: 'quorumAtRisk', isTemporary: true },
       'never when too few voters are left to agree',
     );
+
     const busy = book([
       entry(1),
       entry(2),
@@ -216,7 +239,10 @@ t.test(
       entry(4, { name: 'm2', replaces: serverId(2) }),
     ]);
     t.match(
-      join(fresh, 60_000)(configuration([1, 2, 3], busy, { learners: ids(4) }), facts([3])),
+      join(fresh, REPLACE_AFTER_MS)(
+        configuration([1, 2, 3], busy, { learners: ids(4) }),
+        health([3]),
+      ),
       { code: 'rejected', reason: 'membershipChangeInProgress' },
       'one at a time',
     );
@@ -235,13 +261,15 @@ t.test('expected managers get their ids before they join', async (t) => {
     minVoters: 3,
     managers: [{ id: 1 }, { id: 2, key: '' }, { id: 3, key: '' }],
   });
+
   const bootstrapped = configuration([1], first);
-  t.match(join(request('m3'), 60_000)(bootstrapped, facts()), {
+  t.match(join(request('m3'), REPLACE_AFTER_MS)(bootstrapped, health()), {
     code: 'target',
     manager: { id: 3, replaces: 0 },
     target: { voters: [1], learners: [3] },
   });
-  t.match(join(request('m9'), 60_000)(bootstrapped, facts()), { manager: { id: 4 } });
+  t.match(join(request('m9'), REPLACE_AFTER_MS)(bootstrapped, health()), { manager: { id: 4 } });
+
   for (const alone of [[], places.slice(0, 1)])
     t.equal(
       createAddressBook(TIMELINE, request('m1'), alone).minVoters,
@@ -253,78 +281,84 @@ t.test('expected managers get their ids before they join', async (t) => {
 t.test(
   'requests that would lose the quorum are rejected, with advice on what to do first',
   async (t) => {
-    const now = configuration([1, 2, 3], book([entry(1), entry(2), entry(3)]));
-    t.match(remove('m3')(now, facts([3])), {
+    const current = configuration([1, 2, 3], book([entry(1), entry(2), entry(3)]));
+
+    t.match(remove('m3')(current, health([3])), {
       code: 'target',
       target: { voters: [1, 2], learners: [] },
     });
-    t.match(remove('m3')(now, facts([2])), {
+    t.match(remove('m3')(current, health([2])), {
       code: 'rejected',
       reason: 'quorumAtRisk',
       text: /1 can be reached and have caught up, but 2 are needed; m2 cannot be reached. Start/,
     });
     t.match(
-      remove('m3')(now, facts([], 0, [2])),
+      remove('m3')(current, health([], 0, [2])),
       { code: 'rejected', reason: 'quorumAtRisk' },
       'a manager that is still copying the state does not count',
     );
-    t.match(remove('m9')(now, facts()), {
+    t.match(remove('m9')(current, health()), {
       code: 'rejected',
       reason: 'managerNotFound',
       text: /the cluster has m1, m2, m3/,
     });
-    t.match(remove('m1')(configuration([1], book([entry(1)])), facts()), {
+    t.match(remove('m1')(configuration([1], book([entry(1)])), health()), {
       code: 'rejected',
       reason: 'quorumAtRisk',
       text: /the only voter/,
     });
-    t.match(setVotes('m2', false)(now, facts()), {
+
+    t.match(setVotes('m2', false)(current, health()), {
       code: 'target',
       target: { voters: [1, 3], learners: [2] },
     });
-    t.match(setVotes('m2', true)(now, facts()), { code: 'done' });
-    t.match(setVotes('m2', false)(now, facts([3])), { code: 'rejected', reason: 'quorumAtRisk' });
-    t.match(move(serverId(2), { peer: 'b:1', api: 'http://b:2' })(now, facts()), {
+    t.match(setVotes('m2', true)(current, health()), { code: 'done' });
+    t.match(setVotes('m2', false)(current, health([3])), {
+      code: 'rejected',
+      reason: 'quorumAtRisk',
+    });
+
+    t.match(move(serverId(2), { peer: 'b:1', api: 'http://b:2' })(current, health()), {
       code: 'target',
       manager: { peer: 'b:1' },
       target: { voters: [1, 2, 3] },
     });
-    t.match(move(serverId(2), { peer: 'm3:7201', api: 'http://b:2' })(now, facts()), {
+    t.match(move(serverId(2), { peer: 'm3:7201', api: 'http://b:2' })(current, health()), {
       code: 'rejected',
       reason: 'addressConflict',
     });
 
     const away = { peer: 'b:1', api: 'http://b:2' };
-    t.match(moveDisconnected('m2', away)(now, facts([2])), {
+    t.match(moveDisconnected('m2', away)(current, health([2])), {
       code: 'target',
       manager: { peer: 'b:1' },
     });
-    t.match(moveDisconnected('m2', away)(now, facts()), {
+    t.match(moveDisconnected('m2', away)(current, health()), {
       code: 'rejected',
       reason: 'invalidRequest',
       text: /reports its own addresses.*http:\/\/m2:7101.*--advertise/,
     });
-    t.match(moveDisconnected('m9', away)(now, facts()), {
+    t.match(moveDisconnected('m9', away)(current, health()), {
       code: 'rejected',
       reason: 'managerNotFound',
     });
 
-    t.equal(checkOkToStop(now, 'm1', facts()), null);
+    t.equal(checkOkToStop(current, 'm1', health()), null);
     t.match(
-      checkOkToStop(now, 'm1', facts([], 0, [3])),
+      checkOkToStop(current, 'm1', health([], 0, [3])),
       { reason: 'quorumAtRisk', isTemporary: true },
       'm3 is back, and has not caught up',
     );
-    t.match(checkOkToStop(now, 'm1', facts([2])), {
+    t.match(checkOkToStop(current, 'm1', health([2])), {
       reason: 'quorumAtRisk',
       text: /only 1 of 3 voters can be reached and have caught up, but 2 are needed/,
     });
     t.equal(
-      checkOkToStop(now, 'm2', facts([2])),
+      checkOkToStop(current, 'm2', health([2])),
       null,
       'a manager that is already down does not affect the quorum',
     );
-    t.match(checkOkToStop({ ...now, outgoing: ids(1) }, 'm1', facts()), {
+    t.match(checkOkToStop({ ...current, outgoing: ids(1) }, 'm1', health()), {
       reason: 'membershipChangeInProgress',
     });
   },
@@ -333,6 +367,7 @@ t.test(
 t.test('timelines are parsed and compared', async (t) => {
   t.same(parseTimeline('2.abc'), { number: 2, nonce: 'abc' });
   for (const text of ['', '2', '2.', 'x.y', '2.a b']) t.equal(parseTimeline(text), null, text);
+
   t.equal(compareTimelines(TIMELINE, TIMELINE), 'same');
   t.equal(compareTimelines({ number: 2, nonce: 'b' }, TIMELINE), 'older');
   t.equal(compareTimelines(TIMELINE, { number: 2, nonce: 'b' }), 'newer');
@@ -346,20 +381,24 @@ t.test(
     const directory = new Members({ index: 1 as LogIndex, text }, () => {});
     const [id] = ids(2) as [ServerId];
     const moved = { peer: 'm2:9999', api: 'http://m2:9998' };
-    const tried = (): string | undefined => directory.getAddresses(id)?.peer;
+    const addressToTry = (): string | undefined => directory.getAddresses(id)?.peer;
+
     directory.learnAddresses(id, moved);
-    t.equal(tried(), 'm2:9999');
+    t.equal(addressToTry(), 'm2:9999');
+
     // A connection to the old address may fail after the manager has announced the new one.
     directory.noteUnreachable(id);
-    t.equal(tried(), 'm2:7201');
+    t.equal(addressToTry(), 'm2:7201');
     t.match([...directory.moved], [[id, moved]], 'the leader still records the move');
+
     directory.noteUnreachable(id);
-    t.equal(tried(), 'm2:9999');
+    t.equal(addressToTry(), 'm2:9999');
+
     directory.learn({
       index: 2 as LogIndex,
       text: encodeAddressBook(book([entry(1), entry(2, moved)])),
     });
     t.equal(directory.moved.size, 0);
-    t.equal(tried(), 'm2:9999');
+    t.equal(addressToTry(), 'm2:9999');
   },
 );

@@ -28,6 +28,7 @@ t.test(
     chownSync(join(directory, 'position'), 1234, 1234);
     const list = () => readdirSync(directory, { recursive: true });
     const before = list();
+
     for (const open of [openStopped, retireDirectory, () => cluster.start(1)])
       await t.rejects(async () => open(directory), { message: /sudo -u '#1234'/ });
     t.same(list(), before);
@@ -40,6 +41,7 @@ t.test(
       directory,
       "root's manager rejoins on any mount",
     );
+
     const empty = join(directory, 'empty');
     mkdirSync(empty);
     chownSync(empty, 1234, 1234);
@@ -51,8 +53,10 @@ t.test(
 t.test('a backup that cannot be written raises an alert', async (t) => {
   const cluster = await InProcessCluster.open(t, 1, {
     backupEvery: '1s',
+    // This is a file, so no backup can be written into it.
     backupTo: import.meta.filename,
   });
+
   const { alerts } = await cluster.ask(1, 'getAlerts', EMPTY_INPUT, ({ alerts }) =>
     alerts.some(({ code }) => code === 'backupFailing'),
   );
@@ -65,53 +69,61 @@ slow.test(
     let aheadMs = 0;
     const clock = { ...systemClock, wallMs: () => systemClock.wallMs() + aheadMs };
     const { cluster, admin, managers, closing, withToken } = await startTlsCluster(t, {}, clock);
-    const old = await admin.tokens.list();
+    const oldTokens = await admin.tokens.list();
+
     // The dates of a certificate have whole seconds.
     aheadMs = 1000;
-    const { publicKey } = new X509Certificate(
-      (await admin.ca.rotate()).certificates.at(-1) as string,
-    );
-    const hasFollowed = (id: number) =>
-      new X509Certificate(readKeyring(cluster.directoryOf(id))?.own?.certificate ?? '').verify(
-        publicKey,
-      );
-    await until(() => [1, 2, 3].every(hasFollowed), 'new certificates');
+    const { certificates } = await admin.ca.rotate();
+    const { publicKey } = new X509Certificate(certificates.at(-1) as string);
+    const hasNewCertificate = (id: number) => {
+      const keyring = readKeyring(cluster.directoryOf(id));
+      return new X509Certificate(keyring?.own?.certificate ?? '').verify(publicKey);
+    };
+    await until(() => [1, 2, 3].every(hasNewCertificate), 'new certificates');
     await t.rejects(admin.ca.prune(), { code: 'caInUse', message: /tokens from before.*managers/ });
+
     const { token } = await admin.tokens.create({ name: 'new', role: 'admin' });
     const client = closing(
       new QuorateClient({ managers: managers.map(({ apiAddress }) => apiAddress), token }),
     );
-    for (const { id } of old) await client.tokens.revoke(id);
+    for (const { id } of oldTokens) await client.tokens.revoke(id);
+
     const { serverId } = cluster.at(3).config;
     const isSilent = async () =>
       cluster.at(await cluster.leads()).replica.membership.health.silentMs(serverId) > 0;
     await cluster.stop(3);
     await until(isSilent, 'm3 is silent');
     await t.rejects(client.ca.prune(), { code: 'caInUse', message: /are down.*: m3\./ });
+
     await cluster.start(3, {}, { clock });
     await until(async () => !(await isSilent()), 'm3 is back');
     t.equal((await client.ca.prune()).certificates.length, 1);
 
     const transport = withToken(token);
     await requireLeader(transport, cluster.addressOf(1), systemClock);
+
     for (const id of [2, 3]) await cluster.stop(id);
     await until(() => cluster.at(1).replica.leaderId === 0, 'no leader');
-    const fast = { ...systemClock, nowMs: () => 100 * systemClock.nowMs() };
-    await t.rejects(requireLeader(transport, cluster.addressOf(1), fast), { code: 'quorumAtRisk' });
+    const fastClock = { ...systemClock, nowMs: () => 100 * systemClock.nowMs() };
+    await t.rejects(requireLeader(transport, cluster.addressOf(1), fastClock), {
+      code: 'quorumAtRisk',
+    });
   },
 );
 
 slow.test('a follower makes the backups of a leader that lacks the flags', async (t) => {
   const cluster = await InProcessCluster.open(t, 3);
-  const id = [1, 2, 3].find((each) => !cluster.at(each).replica.isLeader) as number;
+  const id = [1, 2, 3].find((managerId) => !cluster.at(managerId).replica.isLeader) as number;
   const backupTo = join(cluster.root, 'backups');
   mkdirSync(`${backupTo}.disk`);
   symlinkSync(`${backupTo}.disk`, backupTo);
+
   await cluster.stop(id);
   await cluster.start(id, { backupEvery: '1s', backupTo });
   await until(() => readdirSync(backupTo).some((name) => name.endsWith('.backup')), 'a backup');
+
   await cluster.leads();
-  const leader = [1, 2, 3].find((each) => cluster.at(each).replica.isLeader) as number;
+  const leader = [1, 2, 3].find((managerId) => cluster.at(managerId).replica.isLeader) as number;
   const { alerts } = await cluster.ask(leader, 'getAlerts', EMPTY_INPUT, ({ alerts }) =>
     alerts.some(({ code }) => code === 'flagsDiffer'),
   );
@@ -120,22 +132,27 @@ slow.test('a follower makes the backups of a leader that lacks the flags', async
     [{ subject: '--backup-every', text: /: off/ }],
   );
 
-  const untilAlert = (at: number, pattern: RegExp) =>
-    cluster.ask(at, 'getAlerts', EMPTY_INPUT, ({ alerts }) =>
+  const untilAlert = (managerId: number, pattern: RegExp) =>
+    cluster.ask(managerId, 'getAlerts', EMPTY_INPUT, ({ alerts }) =>
       alerts.some(({ code, text }) => code === 'backupFailing' && pattern.test(text)),
     );
   renameSync(`${backupTo}.disk`, `${backupTo}.gone`);
   await untilAlert(leader, /backup of manager m\d fails/);
-  const stored = (at = leader) => cluster.at(at).replica.state.settings.managerFlags?.[id];
-  await until(() => stored()?.backupEveryMs === 1000, 'the stored flags');
-  for (const each of [1, 2, 3]) await cluster.stop(each);
-  const others = [1, 2, 3].filter((each) => each !== id);
-  await Promise.all(others.map((each) => cluster.start(each)));
-  const findLeader = () => others.find((each) => cluster.at(each).replica.leadership !== null);
+
+  // Restart without the only manager that makes backups.
+  const getStoredFlags = (managerId = leader) =>
+    cluster.at(managerId).replica.state.settings.managerFlags?.[id];
+  await until(() => getStoredFlags()?.backupEveryMs === 1000, 'the stored flags');
+  for (const managerId of [1, 2, 3]) await cluster.stop(managerId);
+  const others = [1, 2, 3].filter((managerId) => managerId !== id);
+  await Promise.all(others.map((managerId) => cluster.start(managerId)));
+  const findLeader = () =>
+    others.find((managerId) => cluster.at(managerId).replica.leadership !== null);
   await until(() => findLeader() !== undefined, 'a new leader');
   const next = findLeader() as number;
   await untilAlert(next, /No backups are made/);
+
   const removal = { ...EMPTY_INPUT, params: { id: `m${id}` } };
   await cluster.ask(next, 'removeManager', removal, () => true);
-  await until(() => stored(next) === undefined, 'the end of the stored flags');
+  await until(() => getStoredFlags(next) === undefined, 'the end of the stored flags');
 });

@@ -8,6 +8,7 @@ import t from '../../../exact-tap.js';
 import { containing } from '../../../pattern.js';
 import { VirtualCluster, type VirtualManager } from '../helpers.js';
 
+/** Starts three managers. A test slows down a disk by setting `writeMs` for the manager's id. */
 async function open() {
   const writeMs = new Map<number, number>();
   const sim = await VirtualCluster.open({
@@ -17,6 +18,7 @@ async function open() {
   });
   await sim.elapse(5000);
   const [healthy, faulty] = sim.followers as [VirtualManager, VirtualManager];
+
   return {
     sim,
     writeMs,
@@ -52,17 +54,20 @@ t.test('in a healthy cluster every manager is ready and may stop', async (t) => 
 t.test('a change of membership returns the manager as it is afterwards', async (t) => {
   const { sim, healthy } = await open();
   const params = { id: healthy.config.name };
+
   const roles = [];
   for (const route of ['demoteManager', 'promoteManager', 'removeManager'] as const) {
     roles.push((await sim.wait(sim.call(sim.leader, route, { params }))).role);
     await sim.elapse(5000);
   }
+
   t.strictSame(roles, ['learner', 'follower', 'follower'], 'and a removed one as it was');
 });
 
 t.test('a leader that demotes itself returns itself as a learner', async (t) => {
   const { sim, writeMs } = await open();
   const { leader } = sim;
+
   // With slow disks it still leads when the first phase of the change is committed.
   for (const { id } of sim.managers) writeMs.set(id, 200);
   const demoted = sim.call(leader, 'demoteManager', { params: { id: leader.config.name } });
@@ -73,9 +78,11 @@ t.test(
   'a follower whose sync hangs is not ready, and no other manager may stop or leave',
   async (t) => {
     const { sim, writeMs, healthy, faulty, mayStop, problemOf } = await open();
+
     writeMs.set(faulty.id, 30_000);
     t.match(await problemOf(faulty), /disk has not synced/);
     t.equal(await problemOf(healthy), null);
+
     for (const manager of [healthy, sim.leader])
       t.match(await mayStop(manager), {
         ok: false,
@@ -88,6 +95,7 @@ t.test(
         'quorumAtRisk',
       );
     t.match(await mayStop(faulty), { ok: true });
+
     writeMs.clear();
     await sim.elapse(30_000);
     t.same([await problemOf(faulty), (await mayStop(healthy)).ok], [null, true]);
@@ -100,6 +108,7 @@ t.test(
     const { sim, writeMs, healthy, faulty, mayStop, problemOf } = await open();
     writeMs.set(faulty.id, 200);
     for (let count = 0; count < 200; count++) await sim.wait(sim.submit(sim.leader));
+
     t.match(await problemOf(faulty), /catching up/);
     t.match(await mayStop(healthy), { ok: false });
   },
@@ -110,9 +119,11 @@ t.test(
   async (t) => {
     const { sim, faulty } = await open();
     const { term } = sim.leader.replica.status();
+
     await restoreSnapshot(sim, faulty);
     await sim.until(() => faulty.replica.repair === null, 'the repair ends', 1000);
     t.equal(faulty.replica.status().term, term);
+
     sim.crash(sim.leader);
     await sim.until(() => sim.leading !== null, 'a new leader');
     t.match(await sim.wait(sim.call(sim.leader, 'getTask', { params: { id: 'later' } })), {
@@ -129,7 +140,9 @@ t.test('a follower under repair does not count, even without lag', async (t) => 
   link.send = (message) => {
     if (message.type !== 'repairResponse') send(message);
   };
+
   await restoreSnapshot(sim, faulty);
+
   t.match(await mayStop(healthy), { ok: false });
   t.equal(faulty.replica.status().commit, sim.leader.replica.status().commit);
   t.match(await problemOf(faulty), /damaged/);
@@ -141,8 +154,10 @@ t.test('a follower under repair does not count, even without lag', async (t) => 
 
 t.test('the warning about a silent manager gives its name', async (t) => {
   const { sim, faulty } = await open();
+
   sim.crash(faulty);
   await sim.elapse(3000);
+
   t.match(
     (await sim.wait(sim.call(sim.leader, 'getAlerts', {}))).alerts.map(({ text }) => text).join(),
     containing(`Manager ${faulty.config.name} does not respond`),
@@ -158,10 +173,11 @@ t.test('a manager has the same role in every list', async (t) => {
   ] as const) {
     await sim.wait(sim.call(sim.leader, route, { params: { id: name } }));
     await sim.elapse(5000);
+
     const membership = await sim.wait(sim.call(sim.leader, 'listManagers', {}));
     const cluster = await sim.wait(sim.call(sim.leader, 'getCluster', {}));
     for (const { managers } of [membership, cluster])
-      t.equal(managers.find((each) => each.name === name)?.role, role);
+      t.equal(managers.find((manager) => manager.name === name)?.role, role);
     const own = sim.call(healthy, 'getCluster', { query: { consistency: 'stale' } });
     t.equal((await sim.wait(own)).role, role, 'its own view');
   }

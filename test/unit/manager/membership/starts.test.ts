@@ -12,17 +12,22 @@ import {
 } from '../../../../src/manager/peers/starts.js';
 import t from '../../../exact-tap.js';
 
-const C = serverId(3);
+const PEER = serverId(3);
+
+/** The record of a disk's start with this number. Another nonce stands for a copy of the disk. */
 const start = (number: number, nonce = `w${number}`): BootRecord => ({
   number,
   nonce,
   earlier: Object.fromEntries(
-    Array.from({ length: number - 1 }, (_, at) => [at + 1, `w${at + 1}`]),
+    Array.from({ length: number - 1 }, (_, index) => [index + 1, `w${index + 1}`]),
   ),
 });
-const told = (of: BootRecord): SeenBoots => new Map([[C, of]]);
 
-function manager(): { starts: BootCounters; outdated: ServerId[][]; saved: () => number } {
+/** What another manager says when it has seen this start of the peer. */
+const reportOf = (record: BootRecord): SeenBoots => new Map([[PEER, record]]);
+
+/** A manager's counters. `outdated` has, for each change, the peers that it must disconnect. */
+function createManager(): { starts: BootCounters; outdated: ServerId[][]; saved: () => number } {
   let count = 0;
   const starts = new BootCounters({
     seen: new Map(),
@@ -38,22 +43,30 @@ function manager(): { starts: BootCounters; outdated: ServerId[][]; saved: () =>
 t.test(
   'a manager that missed a later start rejects an old copy of the disk once a peer has told it',
   async (t) => {
-    const { starts, outdated, saved } = manager();
-    starts.record(C, start(3));
-    const release = starts.trackConnection(C);
-    starts.learn(told(start(2)));
+    const { starts, outdated, saved } = createManager();
+    starts.record(PEER, start(3));
+    const release = starts.trackConnection(PEER);
+
+    starts.learn(reportOf(start(2)));
     t.equal(saved(), 1, 'nothing new');
-    starts.learn(told(start(5)));
-    t.same(outdated, [[], [C]], 'the current connection must be closed');
-    t.equal(starts.check(C, start(3)), 'older');
+
+    starts.learn(reportOf(start(5)));
+    t.same(outdated, [[], [PEER]], 'the current connection must be closed');
+    t.equal(starts.check(PEER, start(3)), 'older');
     t.equal(
-      starts.check(C, start(5)),
+      starts.check(PEER, start(5)),
       'ok',
       'the newest start need not wait for the previous connection to close',
     );
+
     release();
-    t.equal(starts.check(C, start(4)), 'older', 'the next start of the old copy is rejected too');
-    starts.learn(told(start(6)));
+    t.equal(
+      starts.check(PEER, start(4)),
+      'older',
+      'the next start of the old copy is rejected too',
+    );
+
+    starts.learn(reportOf(start(6)));
     t.same(outdated.at(-1), [], 'nobody is connected');
     t.equal(saved(), 3);
   },
@@ -62,21 +75,24 @@ t.test(
 t.test(
   'two copies of one disk that different managers admitted are both disconnected',
   async (t) => {
-    const [a, b] = [manager(), manager()];
-    a.starts.record(C, start(5, 'one'));
-    b.starts.record(C, start(5, 'two'));
-    b.starts.trackConnection(C);
+    const [a, b] = [createManager(), createManager()];
+    a.starts.record(PEER, start(5, 'one'));
+    b.starts.record(PEER, start(5, 'two'));
+    b.starts.trackConnection(PEER);
+
     b.starts.learn(a.starts.seen);
-    t.same(b.outdated.at(-1), [C]);
+    t.same(b.outdated.at(-1), [PEER]);
+
     a.starts.learn(b.starts.seen);
     b.starts.learn(a.starts.seen);
     for (const { starts, saved } of [a, b]) {
-      t.equal(starts.check(C, start(5, 'one')), 'copied');
-      t.equal(starts.check(C, start(5, 'two')), 'copied');
+      t.equal(starts.check(PEER, start(5, 'one')), 'copied');
+      t.equal(starts.check(PEER, start(5, 'two')), 'copied');
       t.equal(saved(), 2, 'nothing more is saved');
     }
-    a.starts.learn(told(start(6)));
-    t.equal(a.starts.check(C, start(6)), 'copied', 'a restart does not help');
+
+    a.starts.learn(reportOf(start(6)));
+    t.equal(a.starts.check(PEER, start(6)), 'copied', 'a restart does not help');
   },
 );
 
@@ -91,8 +107,8 @@ function restarts(
   confirmed?: BootRecord,
 ): BootRecord[] {
   let last = from;
-  return Array.from({ length: count }, (_, at) => {
-    last = nextBoot(last, confirmed ?? last, `${disk}${at}`);
+  return Array.from({ length: count }, (_, index) => {
+    last = nextBoot(last, confirmed ?? last, `${disk}${index}`);
     return last;
   });
 }
@@ -101,38 +117,47 @@ t.test(
   'an old copy of a disk is rejected however often it restarts, and the original never is',
   async (t) => {
     for (const since of [1, 2, 50, 300]) {
-      const { starts } = manager();
+      const { starts } = createManager();
       const seen = restarts(start(3), since, 'original').at(-1) as BootRecord;
-      starts.record(C, seen);
-      const admitted = (all: BootRecord[]): number =>
-        all.filter((each) => starts.check(C, each) === 'ok').length;
-      t.equal(admitted(restarts(start(3), 500, 'copy', start(3))), 0, `copied ${since} starts ago`);
+      starts.record(PEER, seen);
+      const countAdmitted = (records: BootRecord[]): number =>
+        records.filter((record) => starts.check(PEER, record) === 'ok').length;
+
+      t.equal(
+        countAdmitted(restarts(start(3), 500, 'copy', start(3))),
+        0,
+        `copied ${since} starts ago`,
+      );
+
       const crashLoop = restarts(seen, 500, 'loop', seen);
-      t.equal(admitted(crashLoop), 500);
+      t.equal(countAdmitted(crashLoop), 500);
       const last = crashLoop.at(-1) as BootRecord;
       t.same(
-        decodeBoots(encodeBoots(told(last))),
-        told(last),
+        decodeBoots(encodeBoots(reportOf(last))),
+        reportOf(last),
         'the history stays within its bound',
       );
     }
-    t.equal(decodeBoots(encodeBoots(told(start(MAX_EARLIER_BOOTS + 2)))), null);
+
+    t.equal(decodeBoots(encodeBoots(reportOf(start(MAX_EARLIER_BOOTS + 2)))), null);
   },
 );
 
 t.test(
   'a manager that has missed too many starts admits a disk only after a peer has reported it',
   async (t) => {
-    const { starts } = manager();
-    starts.record(C, start(1));
+    const { starts } = createManager();
+    starts.record(PEER, start(1));
     const [within, beyond] = restarts(start(1), MAX_CONFIRMED_BOOTS + 1, 'later').slice(-2) as [
       BootRecord,
       BootRecord,
     ];
-    t.equal(starts.check(C, within), 'ok');
-    t.equal(starts.check(C, beyond), 'unproven');
-    starts.learn(told(beyond));
-    t.equal(starts.check(C, beyond), 'ok');
+
+    t.equal(starts.check(PEER, within), 'ok');
+    t.equal(starts.check(PEER, beyond), 'unproven');
+
+    starts.learn(reportOf(beyond));
+    t.equal(starts.check(PEER, beyond), 'ok');
   },
 );
 
@@ -144,10 +169,11 @@ t.test(
       [start(4), copy],
       [copy, start(4)],
     ] as const) {
-      const { starts } = manager();
-      starts.record(C, own);
-      starts.learn(told(reported));
-      t.equal(starts.check(C, copy), 'copied');
+      const { starts } = createManager();
+      starts.record(PEER, own);
+      starts.learn(reportOf(reported));
+
+      t.equal(starts.check(PEER, copy), 'copied');
     }
   },
 );

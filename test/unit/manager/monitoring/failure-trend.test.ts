@@ -1,3 +1,7 @@
+/**
+ * `FailureTrend` decides whether a whole queue is failing, or only one of its groups, such as one
+ * receiver of webhooks.
+ */
 import { FailureTrend } from '../../../../src/manager/shared/failure-trend.js';
 import type { Figures } from '../../../../src/manager/shared/queue-figures.js';
 import t from '../../../exact-tap.js';
@@ -13,6 +17,7 @@ t.test('a success of another receiver does not make one dead receiver an outage'
   repeat(30, () => trend.add('failedFirst', 'dead', 1000));
   trend.add('succeeded', 'healthy', 2000);
   t.equal(trend.isFailing(30, 60_000, nearlyAllFail), false);
+
   trend.add('failedFirst', 'another', 3000);
   t.equal(trend.isFailing(30, 60_000, nearlyAllFail), true);
 });
@@ -22,7 +27,9 @@ t.test('failures long after a recovery are a new incident', async (t) => {
   const day = 86_400_000;
   repeat(30, (index) => trend.add('failedFirst', `r${index}`, 1000));
   repeat(5, () => trend.add('succeeded', 'r0', 60_000));
+
   repeat(4, (index) => trend.add('failedFirst', `r${index}`, day));
+
   t.equal(trend.since, day);
   t.equal(trend.isFailing(4, day + 1000, nearlyAllFail), false);
 });

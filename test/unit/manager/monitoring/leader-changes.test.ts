@@ -1,3 +1,4 @@
+/** Each change of leader is counted and logged with its reason. Uses virtual time. */
 import { serverId } from '../../../../raft/ids.js';
 import { RecentDurations } from '../../../../src/manager/replica/recent-durations.js';
 import t from '../../../exact-tap.js';
@@ -20,14 +21,17 @@ async function open(options: VirtualClusterOptions = {}) {
   const sim = await VirtualCluster.open({ managers: 3, ...options });
   await sim.elapse(1500);
   const old = sim.leader;
+
   const before = new Map(sim.managers.map((manager) => [manager, countsOf(manager)]));
   const newCounts = (manager: VirtualManager) =>
     countsOf(manager).filter((line) => !before.get(manager)?.includes(line));
+
   sim.logged.length = 0;
   const lines = ({ id }: VirtualManager, message: string) =>
     sim.logged
       .filter((line) => line.id === id && line.message === message)
       .map(({ fields }) => fields as Record<string, never>);
+
   /** Waits for the change. Returns the counts and logged reasons of both leaders. */
   const change = async () => {
     await sim.until(() => ![null, old].includes(sim.leading), 'another leads', 60_000);
@@ -42,11 +46,16 @@ async function open(options: VirtualClusterOptions = {}) {
       ],
     };
   };
+
   return { sim, old, lines, newCounts, change };
 }
+
 type Scene = Awaited<ReturnType<typeof open>>;
 
+/** What `change` returns for the old leader: its counter, and the reason in its log. */
 const steppedDown = (reason: string) => [`stepDowns ${reason} 1`, reason];
+
+/** What `change` returns for the new leader: two counters, and the reasons in two log lines. */
 const won = (reason: string) => [
   `campaigns ${reason} 1`,
   `electionsWon ${reason} 1`,
@@ -75,6 +84,7 @@ const HANDOVERS: [reason: string, cause: (scene: Scene) => unknown][] = [
   ]),
   ['diskFull', ({ old }) => Object.assign(old, { freeBytes: 1e6 })],
 ];
+
 for (const [reason, cause] of HANDOVERS)
   t.test(`a handover for the reason ${reason}`, async (t) => {
     const scene = await open();
@@ -91,22 +101,28 @@ t.test('a leader without a successor steps down when it stops', async (t) => {
 t.test('a partition: the lost quorum, and one campaign however long it lasts', async (t) => {
   const { sim, old, lines, newCounts, change } = await open();
   const others = sim.followers.map(({ config }) => config.name);
+
   for (const name of others) sim.network.cutBoth(old.config.name, name);
   t.strictSame((await change()).next, won('electionTimeout'));
+
   await sim.elapse(10_000);
   t.strictSame(newCounts(old), ['campaigns steppedDown 1', 'stepDowns quorumLost 1']);
+
   const [campaign] = lines(sim.leader, CAMPAIGNS);
   t.equal(campaign?.lastLeader, old.config.name);
   t.ok(Number(campaign?.leaderSilentMs) >= 450 && Number(campaign?.leaderSilentMs) <= 1100);
   t.ok(Number(campaign?.eventLoopDelayMs) < 50 && Number(campaign?.diskWriteMs) < 50);
+
   const [stepDown] = lines(old, STEPS_DOWN);
   for (const name of others) t.ok(Number(stepDown?.silentMs?.[name]) >= 450);
 });
 
 t.test('a leader whose event loop stalled says so', async (t) => {
   const { sim, old, lines, newCounts, change } = await open();
+
   old.process.pause();
   t.strictSame(await change(), { old: [], next: won('electionTimeout') });
+
   old.process.resume();
   await sim.elapse(200);
   t.strictSame(newCounts(old), ['stepDowns higherTerm 1']);
@@ -114,10 +130,12 @@ t.test('a leader whose event loop stalled says so', async (t) => {
 });
 
 t.test('a leader whose disk hangs says so', async (t) => {
-  let hung = 0;
-  const { sim, old, lines, change } = await open({ writeMs: (id) => (id === hung ? 60_000 : 1) });
-  hung = old.id;
+  let hungId = 0;
+  const { sim, old, lines, change } = await open({ writeMs: (id) => (id === hungId ? 60_000 : 1) });
+
+  hungId = old.id;
   sim.submit(old).catch(() => {});
+
   t.strictSame(await change(), { old: steppedDown('diskStalled'), next: won('electionTimeout') });
   t.ok(Number(lines(old, STEPS_DOWN)[0]?.diskWriteMs) >= 4900);
 });
@@ -125,12 +143,14 @@ t.test('a leader whose disk hangs says so', async (t) => {
 for (const reason of ['connectionLost', 'connectionRefused'])
   t.test(`a dead leader: ${reason}`, async (t) => {
     const { sim, old, change } = await open();
+
     sim.crash(old);
     await sim.elapse(5);
     for (const link of sim.network.links.values()) {
       link.silentMs = () => 5;
       if (reason === 'connectionRefused') link.refuse(serverId(old.id));
     }
+
     t.strictSame(await change(), { old: [], next: won(reason) });
   });
 
@@ -142,10 +162,12 @@ t.test('a long duration is remembered for 5 s, and then the next longest', async
     await clock.advance(ms);
     durations.end();
   }
+
   const seen = [durations.longestMs];
   for (const ms of [4800, 190, 100]) {
     await clock.advance(ms);
     seen.push(durations.longestMs);
   }
+
   t.strictSame(seen, [900, 300, 20, 0]);
 });

@@ -21,34 +21,38 @@ t.test(
     const { state } = leader.replica;
     await sim.until(() => state.nodes.get('n1' as never)?.assigned.size === 1, 'it is assigned');
     const epoch = state.epoch as number;
-    const elapse = async (ms: number): Promise<void> => {
+    const elapseWithHeartbeats = async (ms: number): Promise<void> => {
       for (let left = ms; left > 0; left -= 500) {
         await sim.elapse(500);
         await sim.wait(sim.report(leader, 'n1', session, []));
       }
     };
-    await elapse(3000);
+
+    await elapseWithHeartbeats(3000);
     await sim.wait(sim.submit(leader, { id: 'waits' }));
     const since = longestWaitSinceMs(state.queues, state.paused) as number;
-    await elapse(2000);
+    await elapseWithHeartbeats(2000);
     t.equal(
       longestWaitSinceMs(state.queues, state.paused),
       since,
       'the start of the longest wait is known',
     );
     t.ok(since > 0 && since <= state.nowMs);
+
     await sim.wait(sim.report(leader, 'n1', session, [succeeded('a', epoch)]));
     const others = sim.managers.filter((manager) => manager !== leader);
     await sim.until(
       () => others.every(({ replica }) => replica.state.counts.succeeded === 1),
       'the others know it too',
     );
+
     t.same(
       [...leader.replica.role.counts.ends.byHandler.values()],
       [{ succeeded: 1, failed: 0, cancelled: 0 }],
     );
     t.ok(read(leader.replica.role.counts.runSeconds, 'sum') >= 5, 'the run time');
     for (const { replica } of others) t.equal(replica.role.counts.ends.byHandler.size, 0);
+
     await sim.until(
       () => leader.replica.state.counts.pending === 0,
       'the next one is given to the node',
@@ -73,12 +77,14 @@ t.test(
 
 t.test('the number of handler labels is limited, and further handlers share one', async (t) => {
   const counts = new LeaderCounts();
-  for (let at = 0; at < 1000; at += 1)
-    counts.finished({ kind: 'job', outcome: 'failed', handler: `h${at}`, ranMs: null });
+  for (let index = 0; index < 1000; index += 1)
+    counts.finished({ kind: 'job', outcome: 'failed', handler: `h${index}`, ranMs: null });
   counts.finished({ kind: 'job', outcome: 'succeeded', handler: 'h0', ranMs: 1 });
   for (const kind of ['workflow', 'instance'] as const)
     counts.finished({ kind, outcome: 'failed', handler: null, ranMs: 1 });
+
   t.same(counts.workflows, { succeeded: 0, failed: 1, cancelled: 0 });
+  // Fifty handlers, and `(others)`.
   t.equal(counts.ends.byHandler.size, 51);
   t.same(counts.ends.byHandler.get('h0'), { succeeded: 1, failed: 1, cancelled: 0 });
   t.same(counts.ends.byHandler.get('(others)'), { succeeded: 0, failed: 950, cancelled: 0 });
@@ -86,9 +92,11 @@ t.test('the number of handler labels is limited, and further handlers share one'
 
 t.test('known handlers begin at zero, within the limit, and idle ones make room', async (t) => {
   const { ends } = new LeaderCounts();
-  const names = Array.from({ length: 1000 }, (_, at) => `h${at}`);
+  const names = Array.from({ length: 1000 }, (_, index) => `h${index}`);
+
   ends.declare(names);
   t.same([...ends.byHandler.keys()], [...names.slice(0, 50), '(others)']);
+
   ends.count('failed', 'h49');
   ends.declare(['h999', null, ...names]);
   t.same(
@@ -100,21 +108,24 @@ t.test('known handlers begin at zero, within the limit, and idle ones make room'
 
 t.test("a manager's lag is the age of its data, not of the last write", async (t) => {
   const lag = new ReplicationLag();
-  const see = (nowMs: number, lastIndex: number, match: number): number => {
+  /** Returns the lag of a follower that has `match` entries while the leader has `lastIndex`. */
+  const observeLag = (nowMs: number, lastIndex: number, match: number): number => {
     lag.observe({ lastIndex, progress: [{ server: serverId(2), match }] } as never, nowMs);
     return [...lag.read(nowMs)][0]?.[1] as number;
   };
-  t.equal(see(0, 10, 10), 0);
-  t.equal(see(60_000, 10, 10), 0, 'an idle cluster has no lag');
-  t.equal(see(60_200, 20, 10), 200);
+
+  t.equal(observeLag(0, 10, 10), 0);
+  t.equal(observeLag(60_000, 10, 10), 0, 'an idle cluster has no lag');
+  t.equal(observeLag(60_200, 20, 10), 200);
   t.equal(
-    see(61_200, 30, 15),
+    observeLag(61_200, 30, 15),
     1200,
     "it makes progress, but has not reached the log's position at 60,200",
   );
-  t.equal(see(61_400, 40, 20), 1200, 'now it has reached that position');
-  t.equal(see(61_600, 50, 49), 200, "it has reached the log's position at 61,400");
-  t.equal(see(61_800, 50, 50), 0);
+  t.equal(observeLag(61_400, 40, 20), 1200, 'now it has reached that position');
+  t.equal(observeLag(61_600, 50, 49), 200, "it has reached the log's position at 61,400");
+  t.equal(observeLag(61_800, 50, 50), 0);
+
   lag.observe(null, 62_000);
   t.same([...lag.read(62_000)], [], 'a follower reports no lag');
 });

@@ -1,3 +1,4 @@
+/** The page /metrics of a real manager, and the Prometheus rules that we ship. */
 import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { MetricsPage } from '../../../../src/metrics/page.js';
@@ -13,16 +14,18 @@ t.setTimeout(300_000);
 t.test(
   '/metrics is valid for Prometheus: unique families, base units and bounded labels',
   async (t) => {
-    const trio = await InProcessCluster.open(t, 1);
-    await trio.submit(1, tasks('a', 2));
-    await trio.ask(
+    const cluster = await InProcessCluster.open(t, 1);
+    await cluster.submit(1, tasks('a', 2));
+    await cluster.ask(
       1,
       'cancelTask',
       { params: { id: 'a-1' }, query: {}, body: {} },
       ({ state }) => state === 'cancelled',
     );
-    const text = await (await fetch(`${trio.at(1).apiAddress}/metrics`)).text();
-    await trio.close();
+
+    const text = await (await fetch(`${cluster.at(1).apiAddress}/metrics`)).text();
+    await cluster.close();
+
     t.same(faultsOf(text), []);
     t.match(text, /^quorate_tasks\{state="pending"\} 1$/m);
     t.match(text, /^quorate_tasks_finished_total\{handler="noop",outcome="cancelled"\} 1$/m);
@@ -46,6 +49,7 @@ t.test(
       Math.abs(offset) < 60,
       `a single manager's clock is the cluster's: the offset is ${offset} s`,
     );
+
     const [free, size] = ['free', 'size'].map((what) =>
       Number(new RegExp(`^quorate_storage_${what}_bytes (\\S+)$`, 'm').exec(text)?.[1]),
     ) as [number, number];
@@ -65,6 +69,7 @@ slow.test(
   async (t) => {
     promtool(t, ['check', 'rules', RULES]);
     promtool(t, ['test', 'rules', join(DEPLOY, 'prometheus/quorate.test.yml')]);
+
     const rules = readFileSync(RULES, 'utf8');
     const alerts = [...rules.matchAll(/- alert: (\w+)/g)].map(([, name]) => name as string);
     const links = [...rules.matchAll(/runbook_url: docs\/operations\/runbook\.md#(\w+)/g)].map(
@@ -74,12 +79,11 @@ slow.test(
       links,
       alerts.map((name) => name.toLowerCase()),
     );
-    const sections = [
-      ...readFileSync(join(packageRoot(), 'docs/operations/runbook.md'), 'utf8').matchAll(
-        /^### (\w+)$/gm,
-      ),
-    ].map(([, name]) => name);
+
+    const runbook = readFileSync(join(packageRoot(), 'docs/operations/runbook.md'), 'utf8');
+    const sections = [...runbook.matchAll(/^### (\w+)$/gm)].map(([, name]) => name);
     t.same(sections, alerts);
+
     const tested = readFileSync(join(DEPLOY, 'prometheus/quorate.test.yml'), 'utf8');
     for (const name of alerts)
       t.match(tested, containing(`alertname="${name}"`), `${name} is tested`);
@@ -106,10 +110,13 @@ t.test('each scrape exports the current values, also when scrapes overlap', asyn
   page.gauge('b', 'b', () => value ?? []);
   page.gauge('c', 'c', ['kind'], () => (value === null ? [] : [[{ kind: 'x' }, value]]));
   const scrape = async () => (await page.scrape()).match(/^quorate_(a_total|b|c)\b.*/gm);
+
   for (const samples of await Promise.all([scrape(), scrape()]))
     t.same(samples, ['quorate_a_total 3', 'quorate_b -2', 'quorate_c{kind="x"} -2']);
+
   value = 0;
   t.same(await scrape(), ['quorate_a_total 3', 'quorate_b 0', 'quorate_c{kind="x"} 0']);
+
   value = null;
   t.same(await scrape(), ['quorate_a_total 3'], 'a missing value is not exported as 0');
 });

@@ -40,22 +40,23 @@ t.test('services that need attention are listed worst first', async (t) => {
       rollout: { state: 'complete', failure: null },
       ...fields,
     }) as never;
-  const ended = (state: string, at: number) => ({
+  const endedRollout = (state: string, at: number) => ({
     rollout: { state, failure: { at, version: 3, reason: 'exit code 1', instanceId: 'x:1' } },
   });
-  const ofServices = (...services: never[]): string[] =>
+  const alertsOf = (...services: never[]): string[] =>
     computeServiceAlerts(services, 0).map(({ level, text }) => `${level} ${text}`);
+
   t.same(
-    ofServices(
+    alertsOf(
       service('well', 2),
       service('new', 0, { state: 'updating' }),
-      service('leaving', 0, { state: 'removing', ...ended('failed', 0) }),
-      service('long-ago', 2, ended('rolledBack', -3_600_000)),
-      service('back', 2, ended('rolledBack', -1000)),
+      service('leaving', 0, { state: 'removing', ...endedRollout('failed', 0) }),
+      service('long-ago', 2, endedRollout('rolledBack', -3_600_000)),
+      service('back', 2, endedRollout('rolledBack', -1000)),
       service('full', 2, { state: 'updating', blocked: 'no room' }),
       service('short', 1),
       service('restarted', 2, { state: 'degraded' }),
-      service('broken', 0, ended('failed', -3_600_000)),
+      service('broken', 0, endedRollout('failed', -3_600_000)),
     ),
     [
       'bad Service broken has 0 of 2 instances healthy. Version 3 failed: exit code 1',
@@ -65,9 +66,10 @@ t.test('services that need attention are listed worst first', async (t) => {
       'warn Service full has 2 of 2 instances healthy, and is blocked: no room.',
     ],
   );
+
   const held = { state: 'updating', held: true, version: 2, blocked: 'a migration runs' };
   t.same(
-    ofServices(
+    alertsOf(
       service('first', 0, { ...held, version: 1 }),
       service('growing', 1, held),
       service('down', 0, held),
@@ -78,16 +80,19 @@ t.test('services that need attention are listed worst first', async (t) => {
       'bad Service pulling has 0 of 2 instances healthy, and its update is waiting: see quorate services pulling.',
     ],
   );
+
   const troubled = [
     service('a', 1),
-    service('b', 2, ended('rolledBack', -1000)),
+    service('b', 2, endedRollout('rolledBack', -1000)),
     service('c', 2, { blocked: 'no room' }),
   ];
   t.same(
     computeServiceAlerts(troubled, 0).map(({ code, about }) => `${code} ${about}`),
     ['serviceDegraded services/a', 'rolloutRolledBack services/b', 'serviceBlocked services/c'],
   );
-  t.same(ofServices(...[...'abcdefg'].map((id) => service(id, 0))).slice(5), [
+
+  const sevenDown = [...'abcdefg'].map((id) => service(id, 0));
+  t.same(alertsOf(...sevenDown).slice(5), [
     'bad 2 more services need attention: see quorate services.',
   ]);
 });
@@ -98,6 +103,7 @@ t.test('the utilization of a node is the highest of its resources', async (t) =>
     capacity: { cpuMillis: 1000, memoryMiB: 1000, slots: 0 },
   };
   const devices = { gpu: ['0', '1'] };
+
   t.equal(utilizationPercent({ ...node, devices, usedDevices: new Map([['gpu', 1]]) }), 90);
   t.equal(
     utilizationPercent({ ...node, devices, usedDevices: new Map([['gpu', 2]]) }),
@@ -124,6 +130,7 @@ t.test('tasks that fit no node, even an empty one, are reported as stuck', async
   );
   apply(1, submit('b', { run: { type: 'handler', name: 'gone', input: null } }));
   apply(1, { type: 'assign', pairs: plan(state, 10) });
+
   const gone = {
     subject: 'a',
     text: '2 tasks of gone cannot run on any node. Start a worker that has the handler gone.',
@@ -133,6 +140,7 @@ t.test('tasks that fit no node, even an empty one, are reported as stuck', async
     text: /^Task large cannot run on any node. No node is large enough: add a node with at least 2 slots/,
   };
   t.match(computeUnschedulableAlerts(state), [gone, large]);
+
   apply(
     1,
     ...['x', 'y', 'z'].map((name) => submit(name, { run: { type: 'handler', name, input: null } })),
@@ -140,6 +148,7 @@ t.test('tasks that fit no node, even an empty one, are reported as stuck', async
   t.match(computeUnschedulableAlerts(state).slice(3), [
     { subject: null, text: 'Tasks of 2 more kinds cannot run on any node.' },
   ]);
+
   apply(1, ...['gone', 'x', 'y', 'z'].map((queue) => ({ type: 'pause' as const, queue })));
   t.match(computeUnschedulableAlerts(state), [large], 'paused tasks are not stuck');
 });

@@ -10,9 +10,11 @@ import { succeeded, VirtualCluster } from '../helpers.js';
 
 const ANN = { caller: { name: 'ann', role: 'admin' } } as never;
 const team = (...queues: string[]) => ({ caller: { name: 'team', role: 'read', queues } }) as never;
-const sum = (counts: readonly number[]): number => counts.reduce((all, each) => all + each, 0);
+const sum = (counts: readonly number[]): number =>
+  counts.reduce((total, count) => total + count, 0);
 
-async function open(slots: number, managers = 1, timing = {}) {
+/** Starts a cluster with one node, and returns shortcuts for calls to its leader. */
+async function open({ slots = 1, managers = 1, timing = {} }) {
   const sim = await VirtualCluster.open({ managers, timing });
   const { session } = await sim.wait(sim.register(sim.leader, 'n', { slots }));
   const call: typeof sim.call = (...args) => sim.wait(sim.call(...args) as never) as never;
@@ -25,8 +27,8 @@ async function open(slots: number, managers = 1, timing = {}) {
     submit: (queue: string, count: number, more: Partial<TaskRequest> = {}) =>
       sim.wait(
         Promise.all(
-          Array.from({ length: count }, (_, at) =>
-            sim.submit(sim.leader, { id: `${queue}-${at}`, queue, ...more }),
+          Array.from({ length: count }, (_, index) =>
+            sim.submit(sim.leader, { id: `${queue}-${index}`, queue, ...more }),
           ),
         ),
       ),
@@ -41,58 +43,72 @@ async function open(slots: number, managers = 1, timing = {}) {
   };
 }
 
-t.test('each queue names the limit that binds, and not one that is only set', async (t) => {
-  const { sim, call, set, submit, view } = await open(5);
-  const cases: [string, QueueOptions, Partial<TaskRequest>, string | null][] = [
-    ['rate', { concurrency: 9, rateLimit: { max: 1, per: '1m' } }, {}, 'rate limit: 1 a minute'],
-    [
-      'narrow',
-      { concurrency: 1, rateLimit: { max: 9, per: '1m' } },
-      {},
-      'concurrency limit: 1 at a time',
-    ],
-    [
-      'tenants',
-      { perGroup: { rateLimit: { max: 1, per: '90s' } } },
-      { group: 'g' },
-      'limit for each group: 1 every 90s',
-    ],
-    ['ordered', { ordered: true }, { group: 'g' }, 'order: one task at a time in each group'],
-    ['crowded', { rateLimit: { max: 9, per: '1m', burst: 9 } }, {}, 'no node has room'],
-    ['huge', { concurrency: 1 }, { resources: { slots: 99 } }, 'no node can run its tasks'],
-    ['later', { concurrency: 1 }, { delay: '3d' }, null],
-  ];
-  for (const [name, settings, options, detail] of cases) {
-    await set(name, settings);
-    await submit(name, 3, options);
-    t.equal((await view(name)).bottleneck?.detail ?? null, detail, name);
-  }
-  await call(sim.leader, 'pause', { body: {} });
-  t.equal((await view('rate')).bottleneck?.code, 'clusterPaused');
-});
+t.test(
+  'each queue names the limit that holds it back, and not a limit that is merely set',
+  async (t) => {
+    const { sim, call, set, submit, view } = await open({ slots: 5 });
+    const cases: [
+      queue: string,
+      settings: QueueOptions,
+      task: Partial<TaskRequest>,
+      bottleneck: string | null,
+    ][] = [
+      ['rate', { concurrency: 9, rateLimit: { max: 1, per: '1m' } }, {}, 'rate limit: 1 a minute'],
+      [
+        'narrow',
+        { concurrency: 1, rateLimit: { max: 9, per: '1m' } },
+        {},
+        'concurrency limit: 1 at a time',
+      ],
+      [
+        'tenants',
+        { perGroup: { rateLimit: { max: 1, per: '90s' } } },
+        { group: 'g' },
+        'limit for each group: 1 every 90s',
+      ],
+      ['ordered', { ordered: true }, { group: 'g' }, 'order: one task at a time in each group'],
+      ['crowded', { rateLimit: { max: 9, per: '1m', burst: 9 } }, {}, 'no node has room'],
+      ['huge', { concurrency: 1 }, { resources: { slots: 99 } }, 'no node can run its tasks'],
+      ['later', { concurrency: 1 }, { delay: '3d' }, null],
+    ];
+
+    for (const [name, settings, options, detail] of cases) {
+      await set(name, settings);
+      await submit(name, 3, options);
+      t.equal((await view(name)).bottleneck?.detail ?? null, detail, name);
+    }
+
+    await call(sim.leader, 'pause', { body: {} });
+    t.equal((await view('rate')).bottleneck?.code, 'clusterPaused');
+  },
+);
 
 t.test('a rate limit is named also between its opening and the next start', async (t) => {
-  const { sim, set, submit, view } = await open(1);
+  const { sim, set, submit, view } = await open({ slots: 1 });
   await set('mail', { rateLimit: { max: 1, per: 200 } });
   await submit('mail', 3);
+
   await sim.elapse(400);
   t.match(await view('mail'), { pendingReasons: { limit: 0 }, bottleneck: { code: 'rateLimit' } });
+
   await sim.elapse(1000);
   t.match(await view('mail'), { bottleneck: { code: 'capacity' } }, 'but not for long');
 });
 
 t.test('the overview splits the pending tasks, and names late and paused queues', async (t) => {
-  const { sim, call, set, submit, overview } = await open(1);
+  const { sim, call, set, submit, overview } = await open({ slots: 1 });
   await set('mail', { rateLimit: { max: 1, per: '1m' }, maxPending: 3 });
   await submit('mail', 1, { id: 'first' });
   await submit('mail', 3);
   await submit('billing', 7, { delay: '3d' });
   await submit('after', 2, { dependsOn: ['first'] });
   await submit('reports', 5);
-  for (let at = 0; at < 12; at++) await set(`idle-${at}`, { weight: 2 });
+  for (let index = 0; index < 12; index++) await set(`idle-${index}`, { weight: 2 });
+
   await overview();
   await call(sim.leader, 'pause', { body: { queue: 'reports' } }, ANN);
   const { queues, alerts } = await overview();
+
   t.match(queues, {
     total: 16,
     late: 1,
@@ -119,11 +135,12 @@ t.test('the overview splits the pending tasks, and names late and paused queues'
   ]);
   t.equal(alerts.length, 3);
 
-  for (let at = 0; at < 12; at++) {
-    await submit(`busy-${at}`, 1);
-    await call(sim.leader, 'pause', { body: { queue: `idle-${at}` } });
+  for (let index = 0; index < 12; index++) {
+    await submit(`busy-${index}`, 1);
+    await call(sim.leader, 'pause', { body: { queue: `idle-${index}` } });
   }
   t.equal((await overview()).queues?.late, 1, 'a short wait is not late');
+
   await sim.elapse(31_000);
   const texts = (await overview()).alerts.map(({ text }) => text);
   t.ok(texts.includes('10 more queues are late.'), texts.join('\n'));
@@ -131,16 +148,18 @@ t.test('the overview splits the pending tasks, and names late and paused queues'
 });
 
 t.test('figures ignore retention, agree with each other, and survive a failover', async (t) => {
-  const { sim, call, session, set, submit, view } = await open(4, 3);
+  const { sim, call, session, set, submit, view } = await open({ slots: 4, managers: 3 });
   await set('gone', { retention: { succeeded: 0 } });
   await submit('gone', 1);
   await submit('kept', 3, { maxAttempts: 1 });
+
   const items = ['gone-0', 'kept-0', 'kept-1', 'kept-2'].map((id) => ({
     ...(succeeded(id, sim.leader.replica.state.tasks.get(taskId(id))?.status.epoch ?? 0) as object),
     state: id === 'kept-2' ? 'failed' : 'succeeded',
   }));
   await sim.wait(sim.report(sim.leader, 'n', session, items));
   await call(sim.leader, 'pause', { body: { queue: 'kept' } }, ANN);
+
   await sim.until(() => !sim.leader.replica.state.finished.byQueue.has('gone'), 'a purge', 120_000);
   t.match(await view('gone'), { counts: { succeeded: 0 }, recent: { started: 1, succeeded: 1 } });
   t.match((await view('kept')).recent, { started: 3, failed: 1, failureRate: 1 / 3 });
@@ -152,6 +171,7 @@ t.test('figures ignore retention, agree with each other, and survive a failover'
   const gone = await call(sim.leader, 'getThroughput', { query: { queue: 'gone' } });
   t.equal(sum(gone.succeeded), 1, 'the chart has the purged task');
   t.equal(sum((await call(sim.leader, 'getOverview', {})).finished.succeeded), 3);
+
   await submit('kept', 1, { id: 'waiting' });
   t.same((await call(sim.leader, 'explainTask', { params: { id: 'waiting' } })).recentWaits, {
     count: 3,
@@ -159,6 +179,7 @@ t.test('figures ignore retention, agree with each other, and survive a failover'
     maxMs: recent?.maxWaitMs,
   });
   t.equal(bottleneck?.detail, 'paused by ann');
+
   for (const range of ['15m', '1h', '6h', '24h']) {
     const history = await call(sim.leader, 'getThroughput', { query: { queue: 'kept', range } });
     t.same([sum(history.succeeded), sum(history.failed)], [2, 1], range);
@@ -173,20 +194,23 @@ t.test('figures ignore retention, agree with each other, and survive a failover'
 });
 
 t.test('all alerts are in one list, worst first, also without a leader', async (t) => {
-  const { sim, call, submit, end, overview } = await open(1, 3);
+  const { sim, call, submit, end, overview } = await open({ slots: 1, managers: 3 });
   const list = async (manager = sim.leader, context = {}) =>
     (await call(manager, 'getAlerts', {}, context)).alerts.map(
       ({ level, code, subject }) => `${level} ${code} ${subject}`,
     );
   t.same(await list(), []);
+
   await submit('mail', 2, { maxAttempts: 1 });
   await end('mail-0', 'failed');
+
   const { leader } = sim;
   const [silent, last] = sim.managers.filter((manager) => manager !== leader);
   if (silent === undefined || last === undefined) throw new Error('a follower is missing');
   sim.crash(silent);
   await submit('late', 1, { resources: { slots: 9 } });
   t.ok((await list()).includes('bad taskUnschedulable late-0'));
+
   await end('mail-1', 'succeeded');
   await sim.elapse(31_000);
   const ofManager = `bad managerSilent ${silent.config.name}`;
@@ -199,13 +223,14 @@ t.test('all alerts are in one list, worst first, also without a leader', async (
   t.same(await list(), [ofManager, ...ofState]);
   t.same((await overview()).alerts, (await call(leader, 'getAlerts', {})).alerts);
   t.same(await list(leader, team('other')), [ofManager]);
+
   sim.crash(leader);
   await sim.until(() => last.replica.status().leader === 0, 'no leader');
   t.same(await list(last), ['bad noLeader null', ...ofState]);
 });
 
 t.test('the overview and the list order queues by urgency', async (t) => {
-  const { sim, call, set, submit, end, overview } = await open(9);
+  const { sim, call, set, submit, end, overview } = await open({ slots: 9 });
   await set('a-idle', { weight: 2 });
   await submit('b-waiting', 9, { delay: '3d' });
   await submit('c-busy', 1);
@@ -218,15 +243,18 @@ t.test('the overview and the list order queues by urgency', async (t) => {
   await submit('g-full', 1, { delay: '3d' });
   await set('h-late', { rateLimit: { max: 1, per: '1m' } });
   await submit('h-late', 3);
+
   const initials = (queues: readonly { name: string }[]) =>
     queues.map(({ name }) => name[0]).join('');
   const list = async (query: object, context = {}) =>
     initials((await call(sim.leader, 'listQueues', { query }, context)).queues);
+
   t.equal(initials((await overview()).queues.listed), 'hgfedcba');
   t.equal(await list({ order: 'urgency' }), 'hgfedcba');
   t.equal(await list({ order: 'urgency', limit: 3 }), 'hgf');
   t.equal(await list({ order: 'urgency' }, team('a-*', 'e-*')), 'ea');
   t.equal(await list({}), 'abcdefgh');
+
   const { cursor } = await call(sim.leader, 'listQueues', { query: { limit: 1 } });
   await t.rejects(list({ order: 'urgency', cursor }), { code: 'invalidRequest' });
 });
@@ -234,7 +262,7 @@ t.test('the overview and the list order queues by urgency', async (t) => {
 t.test(
   'a failed workflow needs attention for an hour, or until it is retried or deleted',
   async (t) => {
-    const { sim, call, end } = await open(9);
+    const { sim, call, end } = await open({ slots: 9 });
     const member = (id: string, queue: string, more = {}) => ({
       id,
       queue,
@@ -257,19 +285,23 @@ t.test(
       const { alerts } = await call(sim.leader, 'getOverview', {}, context);
       return alerts.flatMap(({ about }) => (about?.startsWith('workflows') ? about : []));
     };
+
     await fail('first');
     await fail('nested', [member('a', 'own', { array: { from: 0, to: 0 } })], 'nested:a:0');
     await fail('shared', [member('a', 'own'), member('b', 'other', { dependsOn: ['a'] })]);
+
     const all = ['workflows/shared', 'workflows/nested', 'workflows/first'];
     t.same(await links(), all, 'newest first, and not the array within one');
     t.same(await links(team('own')), all.slice(1), 'a team does not see one that has other queues');
     t.same(await links(team('other')), []);
+
     await fail('last');
     t.same(await links(), ['workflows/last', ...all.slice(0, 2), 'workflows?state=failed']);
 
     await call(sim.leader, 'retryTask', { params: { id: 'shared' }, body: {} });
     await call(sim.leader, 'deleteTask', { params: { id: 'nested' } });
     t.same(await links(), ['workflows/last', 'workflows/first']);
+
     const { state, finished } = sim.leader.replica;
     const after = (ms: number) =>
       computeWorkflowAlerts(state, finished, undefined, sim.leader.replica.clusterMs() + ms);
@@ -281,14 +313,20 @@ t.test(
 t.test(
   'the history of a queue survives a failover, and begins again after a full restart',
   async (t) => {
-    const { sim, call, set, submit, end } = await open(9, 3, { leaseMs: 600_000 });
+    const { sim, call, set, submit, end } = await open({
+      slots: 9,
+      managers: 3,
+      timing: { leaseMs: 600_000 },
+    });
     const read = () =>
       call(sim.leader, 'getQueueHistory', { params: { id: 'mail' }, query: { range: '15m' } });
+
     await set('mail', { concurrency: 1 });
     await submit('mail', 4);
     await sim.elapse(21_000);
     await end('mail-0', 'succeeded');
     await sim.elapse(21_000);
+
     const before = await read();
     t.same([...new Set(before.backlog)], [null, 3, 2]);
     for (const means of [before.meanWaitMs, before.meanRunMs])
@@ -297,7 +335,9 @@ t.test(
     const old = sim.leader;
     sim.crash(old);
     await sim.until(() => sim.leading !== null, 'a new leader');
+
     const after = await read();
+    // The history has 90 intervals, and has moved on by `shift` of them during the failover.
     const shift = (after.startAt - before.startAt) / before.intervalMs;
     t.equal(after.recordedSince, before.recordedSince);
     for (const name of ['backlog', 'meanWaitMs', 'meanRunMs'] as const)
@@ -308,6 +348,7 @@ t.test(
     for (const manager of sim.managers) await sim.wait(sim.boot(manager));
     await sim.until(() => sim.leading !== null, 'a leader');
     await sim.elapse(3000);
+
     const restarted = await read();
     t.ok(restarted.recordedSince > before.recordedSince + 120_000);
     t.same([...new Set(restarted.backlog.slice(0, -2))], [null], 'the downtime is a gap');
@@ -315,14 +356,20 @@ t.test(
 );
 
 t.test('a failing queue is shown only to its team, and still after a failover', async (t) => {
-  const { sim, call, submit, end } = await open(20, 3, { leaseMs: 600_000 });
+  const { sim, call, submit, end } = await open({
+    slots: 20,
+    managers: 3,
+    timing: { leaseMs: 600_000 },
+  });
   await submit('pay', 12, { backoff: { delay: '1h' } });
   await sim.elapse(500);
-  for (let at = 0; at < 12; at++) await end(`pay-${at}`, 'failed');
+  for (let index = 0; index < 12; index++) await end(`pay-${index}`, 'failed');
   await sim.elapse(31_000);
+
   const old = sim.leader;
   sim.crash(old);
   await sim.elapse(5000);
+
   const read = async (caller: never) => {
     const { alerts, queues } = await call(sim.leader, 'getOverview', {}, caller);
     const query = { state: 'retrying' } as const;
@@ -333,18 +380,23 @@ t.test('a failing queue is shown only to its team, and still after a failover', 
       .map(({ subject }) => subject);
     return [failing, queues.retrying?.total, groups.length, tasks.length];
   };
+
   t.same(await read(team('pay')), [['pay'], 12, 1, 12]);
   t.same(await read(team('other')), [[], 0, 0, 0]);
 });
 
 t.test('the groups of a queue show who waits, and for which tasks', async (t) => {
-  const { sim, call, set, end } = await open(9, 1, { leaseMs: 600_000 });
+  const { sim, call, set, end } = await open({
+    slots: 9,
+    managers: 1,
+    timing: { leaseMs: 600_000 },
+  });
   await set('hook', { perGroup: { concurrency: 2 } });
   const send = async (group: string, count: number) => {
-    for (let at = 0; at < count; at++)
+    for (let index = 0; index < count; index++)
       await sim.wait(
         sim.submit(sim.leader, {
-          id: `${group}-${at}`,
+          id: `${group}-${index}`,
           queue: 'hook',
           group,
           backoff: { delay: '1h' },
@@ -352,11 +404,13 @@ t.test('the groups of a queue show who waits, and for which tasks', async (t) =>
       );
     await sim.elapse(500);
   };
+
   await send('stuck', 5);
   await sim.elapse(31_000);
   await send('large', 9);
   await send('flaky', 1);
   await end('flaky-0', 'failed');
+
   const list = async (query = {}) =>
     (await call(sim.leader, 'listGroups', { params: { id: 'hook' }, query })).groups;
   t.match(await list(), [
@@ -373,17 +427,23 @@ t.test('the groups of a queue show who waits, and for which tasks', async (t) =>
   t.match(await list({ limit: 1 }), [{ name: 'stuck' }]);
   t.match(await list({ order: 'backlog', limit: 1 }), [{ name: 'large' }]);
   t.match(await list({ group: 'unknown' }), [{ name: 'unknown', pending: 0, running: 0 }]);
+
   const { alerts } = await call(sim.leader, 'getAlerts', {});
   t.match(
     alerts.find(({ code }) => code === 'queueLate')?.text,
     /Group "stuck" and 1 other group are held back/,
   );
+
   await set('hook', { ordered: true });
   t.match(await list({ group: 'stuck' }), [{ bottleneck: { code: 'ordered', taskId: 'stuck-0' } }]);
 });
 
 t.test('the alert of a late ordered queue says whether its blocking tasks fail', async (t) => {
-  const { sim, call, set, end } = await open(9, 1, { leaseMs: 600_000 });
+  const { sim, call, set, end } = await open({
+    slots: 9,
+    managers: 1,
+    timing: { leaseMs: 600_000 },
+  });
   await set('hook', { ordered: true });
   const groups = ['a', 'b', 'c'];
   for (const group of groups)
@@ -392,6 +452,7 @@ t.test('the alert of a late ordered queue says whether its blocking tasks fail',
       await sim.wait(sim.submit(sim.leader, task));
     }
   await sim.elapse(32_000);
+
   const sentences = [];
   for (const group of groups) {
     await end(`${group}-0`, 'failed');
@@ -399,6 +460,7 @@ t.test('the alert of a late ordered queue says whether its blocking tasks fail',
     const { text = 'no alert' } = alerts.find(({ code }) => code === 'queueLate') ?? {};
     sentences.push(/no alert|\w[^.]* failing/.exec(text)?.[0]);
   }
+
   t.same(sentences, [
     undefined,
     'Most of the tasks that block the others are failing',
@@ -407,14 +469,15 @@ t.test('the alert of a late ordered queue says whether its blocking tasks fail',
 });
 
 slow.test('a list of many groups lets other work run, and finds the one at the end', async (t) => {
-  const { sim, call } = await open(1, 1, { leaseMs: 600_000 });
+  const { sim, call } = await open({ slots: 1, managers: 1, timing: { leaseMs: 600_000 } });
   await call(sim.leader, 'pause', { body: { queue: 'hook' } });
   const run = { type: 'handler', name: 'hook' } as const;
   for (let from = 0; from < 100_000; from += 5000) {
-    const body = Array.from({ length: 5000 }, (_, at) => ({ run, group: `g${from + at}` }));
+    const body = Array.from({ length: 5000 }, (_, index) => ({ run, group: `g${from + index}` }));
     await call(sim.leader, 'submitTasks', { body });
   }
   await call(sim.leader, 'submitTask', { body: { run, group: 'g99999' } });
+
   const { work } = sim.leader.replica;
   const resume = work.resume.bind(work);
   let pauses = 0;
@@ -422,6 +485,7 @@ slow.test('a list of many groups lets other work run, and finds the one at the e
     pauses++;
     return resume(...args);
   };
+
   const query = { order: 'backlog', limit: 1 } as const;
   const found = await call(sim.leader, 'listGroups', { params: { id: 'hook' }, query });
   t.match(found, { total: 100_000, groups: [{ name: 'g99999', backlog: 2 }] });

@@ -23,12 +23,13 @@ const finished = (queue: string, ranMs: number | null, kind = 'job') =>
   ({ type: 'finished', kind, queue, ranMs, outcome: 'succeeded' }) as ClusterEvent;
 const failed = (queue: string) => ({ ...finished(queue, 1), outcome: 'failed' }) as ClusterEvent;
 
-/** Times are seconds after START. */
+/** Creates a recorder with shortcuts, whose times are in seconds after START. */
 function open(finishedSeq = 0) {
   const recorder = new QueueRecorder();
   const byName = new Map<string, object>();
   const clockSegments: ClockSegment[] = [];
   const state = { queues: { byName }, clockSegments, finishedSeq } as unknown as ClusterState;
+
   return {
     clockSegments,
     /** Like a batch that leaves these backlogs. */
@@ -55,11 +56,14 @@ t.test(
     apply(13, {}, [assigned('a', 7, 'instance'), finished('a', 7, 'workflow')]);
     apply(41, { a: 0 }, [assigned('a', 900)]);
     apply(52, { a: 2 });
+
+    // Fifteen minutes are 90 intervals of 10 s, of which 84 lie before START.
     const fine = read(55, 'a');
     t.same([fine.startAt, fine.recordedSince], [START - 84 * 10_000, START + 3000]);
     t.same(fine.backlog, [...Array(84).fill(null), 5, 9, 9, 9, 0, 2]);
     t.same(fine.meanWaitMs.slice(-6), [150, null, null, null, 900, null]);
     t.same(fine.meanRunMs.slice(-6), [null, 40, null, null, null, null]);
+
     const coarse = read(55, 'a', '1h');
     t.same(coarse.backlog.slice(-2), [null, 9]);
     t.equal(coarse.meanWaitMs.at(-1), 400, 'the mean of the attempts, not of the intervals');
@@ -70,6 +74,7 @@ t.test(
 t.test('a backlog stays through any time without a batch, and old intervals leave', async (t) => {
   const { apply, read } = open();
   apply(0, { a: 7 }, [assigned('a', 100)]);
+
   for (const range of THROUGHPUT_RANGES) {
     const { backlog, meanWaitMs } = read(1000 * 86_400, 'a', range);
     t.same(backlog, Array(RANGES[range].intervals).fill(7), range);
@@ -81,6 +86,7 @@ t.test('the history has dates, and none from before the start of the cluster', a
   const { apply, read, clockSegments } = open();
   apply(0, { a: 7 });
   apply(60, {});
+
   clockSegments.push({ startAt: START + 60_000, downtimeMs: 55_000, aheadMs: DAY_MS });
   const { startAt, recordedSince, backlog } = read(70, 'a');
   t.same([startAt, recordedSince], [START + DAY_MS - 82 * 10_000, START + DAY_MS + 60_000]);
@@ -93,12 +99,14 @@ t.test('finished tasks are counted per minute, for all queues or a scope', async
   apply(15, {}, [finished('b', 5)]);
   chart(500);
   apply(61, {}, [finished('a-1', 5), failed('b')]);
+
   const all = chart(130);
   t.same(all.succeeded.slice(-4), [0, 3, 1, 0], 'a read does not move what is applied late');
   t.same(all.failed.slice(-3), [0, 1, 0]);
   t.equal(all.completeSince, all.startAt);
   t.same(chart(130, ['a-*']).succeeded.slice(-3), [2, 1, 0]);
   t.equal(Math.max(...chart(3660).succeeded), 0);
+
   clockSegments.push({ startAt: START, downtimeMs: 0, aheadMs: DAY_MS });
   t.equal(chart(130).startAt, all.startAt + DAY_MS, 'the chart follows a date correction');
 
@@ -111,6 +119,7 @@ t.test('the recent activity covers up to five minutes', async (t) => {
   const { apply, recent } = open();
   apply(0, {}, [assigned('a', 100), finished('a', 1), failed('a')]);
   apply(70, {}, [assigned('a', 300)]);
+
   t.match(recent(120, 'a'), {
     windowMs: 120_000,
     perMinute: 1,
@@ -125,8 +134,10 @@ t.test('an old interval keeps the queues with the largest backlog, and the total
   const { apply, read, recent, chart } = open();
   const names = Array.from({ length: 8000 }, (_, index) => `q${index}`);
   const backlogs = Object.fromEntries(names.slice(-QUEUES_PER_INTERVAL).map((name) => [name, 3]));
+
   for (const seconds of [0, 60, 120]) apply(seconds, backlogs, names.map(failed));
   t.equal(recent(120, 'q0').failed, 3, 'nothing is left out while there is room');
+
   t.same(read(180, 'q7999', '1h').backlog.slice(-4), [3, 3, 3, 3]);
   t.same(read(180, 'q0', '1h').backlog.slice(-4), [null, 0, 0, 0]);
   t.match(recent(180, 'q0'), { windowMs: 120_000, failed: 2 });
@@ -144,6 +155,7 @@ t.test('short-lived queues are bounded, and a part of their figures is never sho
     {},
     Array.from({ length: MAX_QUEUES + 1 }, (_, index) => failed(`q${index}`)),
   );
+
   for (const seconds of [10, 20]) {
     t.equal(read(seconds, 'q0', '1h').meanRunMs.at(-1), 1);
     t.equal(read(seconds, last, '1h').backlog.at(-1), null);

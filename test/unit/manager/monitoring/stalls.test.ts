@@ -11,6 +11,7 @@ type Work = (cluster: TestCluster, context: HandlerContext, input: string) => Pr
 async function start(t: Test, work: Work, inputs = ['', '']): Promise<TestCluster> {
   const cluster = await createTestCluster({ handlerWait: 0 });
   t.teardown(() => cluster.close());
+
   const handlers = {
     work: (input: string, context: HandlerContext) => work(cluster, context, input),
   };

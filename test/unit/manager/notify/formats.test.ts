@@ -1,3 +1,4 @@
+/** The text of a notification in each format: Slack, Discord, ntfy and Alertmanager. */
 import { readFileSync } from 'node:fs';
 import { formatRequest } from '../../../../src/manager/notify/formats.js';
 import { getNextCommand, type MessageItem } from '../../../../src/manager/notify/message.js';
@@ -22,6 +23,7 @@ function format(format: ChannelFormat, ...items: MessageItem[]): string {
   const message = { clusterId: 'id', cluster: 'shop', manager: null, isTest: false, items };
   return formatRequest({ name: 'ops', format, include: [], exclude: [] }, message).body;
 }
+
 const discord = (...items: MessageItem[]): string =>
   JSON.parse(format('discord', ...items)).content;
 const slack = (...items: MessageItem[]): string => JSON.parse(format('slack', ...items)).text;
@@ -40,12 +42,14 @@ t.test('a message names the cluster, the problem, its start and the next command
 t.test("a task's error can neither mention anybody nor leave its line", async (t) => {
   const text =
     '```\n@everyone x@here <!channel> <@U1> & \u001b[31mred\r\nNext: rm \u202e\ud800 a@b';
+
   for (const message of [slack(item({ text })), discord(item({ text }))]) {
     t.notMatch(message, /@everyone|@here|@U1|\[31m|\u202e|\p{Cs}/u);
     t.equal(message.split('```').length, 3);
     t.equal(message.split('\n').length, 6);
     t.match(message, / a@b\n/, 'a digest or a mail address stays intact');
   }
+
   t.notMatch(slack(item({ text })), /[<>]|& /);
   t.notMatch(format('alertmanager', item({ text })), /@everyone|<!channel/);
   t.same(JSON.parse(format('discord', item())).allowed_mentions, { parse: [] });
@@ -78,9 +82,11 @@ t.test("Alertmanager's group is resolved only when no problem is open", async (t
     code: 'nodeLost',
     labels: { node: 'w1' },
   });
+
   const [first, second, last] = [[item()], [ended, other], [ended]].map((items) =>
     JSON.parse(format('alertmanager', ...items)),
   );
+
   t.same([first.status, second.status, last.status], ['firing', 'firing', 'resolved']);
   t.match(second.alerts, [
     { status: 'resolved', fingerprint: first.alerts[0].fingerprint },
@@ -97,5 +103,6 @@ t.test('the guide names the warnings that are sent by default', async (t) => {
   const sent = Object.entries(ALERT_KINDS).filter(
     ([, kind]) => kind.level === 'warn' && kind.isSent,
   );
+
   t.same([...named].sort(), sent.map(([code]) => code).sort());
 });

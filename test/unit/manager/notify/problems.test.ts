@@ -23,13 +23,16 @@ class Watch {
   isHidden = false;
   isReceiverUp = true;
 
+  /** Lets `seconds` pass, during which exactly these alerts are active. */
   see(seconds: number, ...alerts: Alert[]): this {
     for (const end = this.nowMs + seconds * 1000; this.nowMs < end; this.nowMs += 5000) {
       const { nowMs, observingSince, isMuted } = this;
       const seen = { nowMs, alerts, observingSince, isMuted, isHidden: () => this.isHidden };
       this.problems = updateProblems(this.problems, seen);
+
       const reports = listReports(this.problems, nowMs);
       if (reports.length === 0 || isMuted || !this.isReceiverUp) continue;
+
       const changes = reports.filter(({ news }) => news !== 'unchanged');
       const text = changes.map(({ news, problem }) => `${news} ${problem.key}`).join(', ');
       this.messages.push(`${nowMs / 1000} ${text}`);
@@ -47,6 +50,7 @@ t.test('a problem is announced after a minute, and its end after five quiet minu
   const watch = new Watch().see(100, DOWN).see(1000);
   t.same(watch.messages, ['60 new service web', '400 ended service web']);
   t.same(watch.problems, []);
+
   t.match(new Watch().see(55, DOWN).see(700), { messages: [], problems: [] }, 'a short break');
 });
 
@@ -56,8 +60,10 @@ t.test('a problem that keeps coming and going is announced once', async (t) => {
     node.see(20, LOST).see(200);
     service.see(40, DOWN).see(20);
   }
+
   t.same(node.messages, ['440 new node w1']);
   t.same(service.messages, ['480 new service web']);
+
   t.same(new Watch().see(5, LOST).see(400).see(5, LOST).see(400).see(5, LOST).messages, []);
 });
 
@@ -70,6 +76,7 @@ t.test('a service that each of ten restarts disturbs briefly is not announced', 
 t.test('a subject is one problem, whichever alerts it has', async (t) => {
   const watch = new Watch().see(30, DOWN).see(600, alert('rolloutFailed', 'web')).see(60, DOWN);
   t.same(watch.messages, ['60 new service web']);
+
   const workflows = new Watch();
   for (let id = 0; id < 20; id++) workflows.see(30, alert('workflowFailed', `flow-${id}`));
   t.same(workflows.messages, ['60 new workflowFailed']);
@@ -121,19 +128,24 @@ t.test('a receiver that was down during a whole incident hears of it afterwards'
 t.test('a problem that comes back while its end is on the way is announced again', async (t) => {
   const watch = new Watch().see(100, DOWN).set({ isReceiverUp: false }).see(400);
   const reports = listReports(watch.problems, watch.nowMs);
-  watch.see(5, DOWN).set({ problems: markDelivered(watch.problems, reports, watch.nowMs) });
+
+  watch.see(5, DOWN);
+  watch.set({ problems: markDelivered(watch.problems, reports, watch.nowMs) });
+
   t.same(watch.set({ isReceiverUp: true }).see(100, DOWN).messages.at(-1), '565 new service web');
 });
 
 t.test('no end is announced before it can be known', async (t) => {
   const watch = new Watch().see(100, LOST).see(290).set({ observingSince: 390_000 }).see(900);
   t.same(watch.messages.at(-1), '450 ended node w1', 'a new leader watches for a minute');
+
   const early = new Watch().see(100, LOST).see(120).set({ observingSince: 220_000 }).see(900);
   t.same(
     early.messages.at(-1),
     '400 ended node w1',
     'a failover does not restart the five minutes',
   );
+
   t.equal(new Watch().see(100, LOST).set({ isHidden: true }).see(900).messages.length, 1);
 });
 
@@ -145,6 +157,7 @@ t.test('after a mute, only what is still wrong is announced', async (t) => {
 t.test('the list of problems is bounded, and no change is left out', async (t) => {
   const alerts = Array.from({ length: 2500 }, (_, index) => alert('nodeLost', `w${index}`));
   const watch = new Watch().see(100, ...alerts);
+
   t.equal(watch.problems.length, MAX_PROBLEMS + 1);
   t.same(
     watch.messages.map((text) => text.split(', ').length),

@@ -54,6 +54,7 @@ export class NotifyingCluster {
     return this.services.sim;
   }
 
+  /** Adds or replaces a channel. `open` has already added the channel `ops`. */
   add(name: string, fields: Partial<ChannelDefinition> = {}) {
     const body = { name, format: 'ntfy', url: `https://example.com/hidden/${name}`, ...fields };
     return this.services.call('putChannel', { body });
@@ -150,8 +151,9 @@ export class NotifyingCluster {
       if (services.workers.has(id)) await services.join(id, 'a', capacity.slots, { capabilities });
   }
 
+  /** The requests that the receiver of a channel has seen, accepted or not. */
   to(channel: string): Received[] {
-    return this.requests.filter((each) => each.channel === channel);
+    return this.requests.filter((request) => request.channel === channel);
   }
 
   /** For each message that the receiver has accepted, its headings, such as `PROBLEM: node w1`. */
@@ -166,6 +168,7 @@ export class NotifyingCluster {
     const response = this.responses.get(channel) ?? { status: 200, retryAfter: null };
     const isAccepted = typeof response === 'object' && response.status === 200;
     this.requests.push({ channel, manager, atMs: this.services.nowMs, body, isAccepted });
+
     if (typeof response === 'object') return response;
     if (response === 'hangs')
       await new Promise((resolve) => signal.addEventListener('abort', resolve));

@@ -7,6 +7,7 @@ import t from '../../../exact-tap.js';
 t.test('a distant receiver gets more time to connect than Node.js allows by default', async (t) => {
   const { connect } = Socket.prototype;
   t.teardown(() => Object.assign(Socket.prototype, { connect }));
+
   const limits: number[] = [];
   Socket.prototype.connect = function (this: Socket, first: unknown) {
     const [options] = [first].flat() as { autoSelectFamilyAttemptTimeout?: number }[];
@@ -16,10 +17,12 @@ t.test('a distant receiver gets more time to connect than Node.js allows by defa
     process.nextTick(() => this.destroy(new Error('the test makes no connection')));
     return this;
   };
+
   for (const url of ['http://localhost/', 'https://localhost/']) {
     const { signal } = new AbortController();
     const sending = createHttpSend('test')({ url, authorization: null }, HEARTBEAT, signal);
     await t.rejects(sending, { message: 'the test makes no connection' });
   }
+
   t.same(limits, [2000, 2000]);
 });

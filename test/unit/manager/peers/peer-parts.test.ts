@@ -1,3 +1,4 @@
+/** The parts of a link between managers: frames, write batching and endpoints. */
 import { connect, createServer } from 'node:net';
 import fc from 'fast-check';
 import { PeerConnection } from '../../../../src/manager/peers/connection.js';
@@ -5,8 +6,6 @@ import { FrameReader, type FrameType, PREAMBLE } from '../../../../src/manager/p
 import { parseEndpoint } from '../../../../src/shared/endpoint.js';
 import t from '../../../exact-tap.js';
 import { frame } from '../process-helpers.js';
-
-/** The parts of a link between managers: frames, write batching and endpoints. */
 
 t.test(
   'frames: any chunking gives the same frames, and any damage gives a fault and no further frames',
@@ -23,59 +22,64 @@ t.test(
     );
     const read = (
       pieces: Uint8Array[],
-      bytesMax = 1000,
-    ): { got: [FrameType, Uint8Array][]; fault: string | null } => {
-      const reader = new FrameReader(bytesMax);
-      const actual: [FrameType, Uint8Array][] = [];
+      maxBytes = 1000,
+    ): { received: [FrameType, Uint8Array][]; fault: string | null } => {
+      const reader = new FrameReader(maxBytes);
+      const received: [FrameType, Uint8Array][] = [];
       let fault: string | null = null;
       for (const piece of pieces)
         fault =
           reader.push(piece, (type, payload) => {
-            actual.push([type, payload]);
+            received.push([type, payload]);
           }) ?? fault;
-      return { got: actual, fault };
+      return { received, fault };
     };
+
     fc.assert(
-      fc.property(frames, fc.array(fc.nat(2000)), (list, cuts) => {
+      fc.property(frames, fc.array(fc.nat(2000)), (sent, cuts) => {
         const bytes = Buffer.concat([
           PREAMBLE,
-          ...list.map(([type, payload]) => frame(type, payload)),
+          ...sent.map(([type, payload]) => frame(type, payload)),
         ]);
-        const at = [
+        const bounds = [
           0,
           ...cuts.map((cut) => cut % bytes.length).sort((x, y) => x - y),
           bytes.length,
         ];
-        const { got: actual, fault } = read(
-          at.slice(1).map((end, i) => bytes.subarray(at[i], end)),
+
+        const { received, fault } = read(
+          bounds.slice(1).map((end, i) => bytes.subarray(bounds[i], end)),
         );
+
         t.equal(fault, null);
         t.same(
-          actual.map(([type, payload]) => [type, [...payload]]),
-          list.map(([type, payload]) => [type, [...payload]]),
+          received.map(([type, payload]) => [type, [...payload]]),
+          sent.map(([type, payload]) => [type, [...payload]]),
         );
         t.ok(
-          actual.every(([, payload]) => payload.buffer !== bytes.buffer),
+          received.every(([, payload]) => payload.buffer !== bytes.buffer),
           'no frame aliases the input buffer',
         );
       }),
       { numRuns: 200 },
     );
+
     fc.assert(
-      fc.property(frames, fc.nat(), fc.integer({ min: 1, max: 255 }), (list, where, flip) => {
+      fc.property(frames, fc.nat(), fc.integer({ min: 1, max: 255 }), (sent, where, flip) => {
         const bytes = Buffer.concat([
           PREAMBLE,
-          ...list.map(([type, payload]) => frame(type, payload)),
+          ...sent.map(([type, payload]) => frame(type, payload)),
         ]);
-        const at = where % bytes.length;
-        bytes[at] = (bytes[at] as number) ^ flip;
-        const { got: actual, fault } = read([bytes]);
+        const offset = where % bytes.length;
+        bytes[offset] = (bytes[offset] as number) ^ flip;
+
+        const { received, fault } = read([bytes]);
         // A damaged length may leave the reader waiting, but neither the damaged frame nor a later
         // one is delivered.
-        t.ok(fault !== null || actual.length < list.length);
+        t.ok(fault !== null || received.length < sent.length);
         t.same(
-          actual.map(([type, payload]) => [type, [...payload]]),
-          list.slice(0, actual.length).map(([type, payload]) => [type, [...payload]]),
+          received.map(([type, payload]) => [type, [...payload]]),
+          sent.slice(0, received.length).map(([type, payload]) => [type, [...payload]]),
         );
       }),
       { numRuns: 500 },
@@ -84,7 +88,7 @@ t.test(
     const huge = Buffer.concat([PREAMBLE, frame('message', new Uint8Array(1001))]);
     t.same(
       read([huge.subarray(0, PREAMBLE.length + 9)]),
-      { got: [], fault: 'frameTooLarge' },
+      { received: [], fault: 'frameTooLarge' },
       'the header alone is enough',
     );
     t.equal(read([Buffer.from('GET / HTTP/1.1\r\n')]).fault, 'badMagic');
@@ -92,7 +96,7 @@ t.test(
   },
 );
 
-const turnEnds = (): Promise<void> =>
+const endOfIteration = (): Promise<void> =>
   new Promise((done) => {
     setImmediate(done);
   });
@@ -113,16 +117,20 @@ t.test(
       fault: () => {},
       closed: () => {},
     });
+
     connection.write('keepalive');
     t.equal(socket.bytesWritten, 0, 'not yet: more may come');
+
     connection.flush();
     const flushed = socket.bytesWritten;
     t.ok(flushed > 0, 'before the iteration ends');
-    await turnEnds();
+    await endOfIteration();
     t.equal(socket.bytesWritten, flushed, 'it is not sent again');
+
     connection.write('keepalive');
-    await turnEnds();
+    await endOfIteration();
     t.ok(socket.bytesWritten > flushed, 'at the end of the iteration');
+
     connection.close('done');
     await new Promise((done) => {
       listener.close(done);

@@ -1,3 +1,7 @@
+/**
+ * The TCP transport between managers. Server 1 is a real transport, and the test plays its peers on
+ * raw sockets, so that it can send what no real manager would.
+ */
 import { mkdtemp, rm, writeFile } from 'node:fs/promises';
 import { connect, createServer, type Server, type Socket } from 'node:net';
 import { tmpdir } from 'node:os';
@@ -48,6 +52,7 @@ const noEvents: TransportEvents = {
   workerHeartbeats() {},
   snapshot: async () => false,
 };
+
 const heartbeat = (from: number, to: number): Message => ({
   type: 'heartbeat',
   commitTerm: term(0),
@@ -57,13 +62,18 @@ const heartbeat = (from: number, to: number): Message => ({
   commit: logIndex(0),
   round: 1,
 });
+
 const json = (value: unknown): Buffer => Buffer.from(JSON.stringify(value));
 const BOOK = { index: 0, text: founded(3).bootstrap.book };
+
+/** The nonces of the starts 1 to 6 of server 2's disk. */
 const HISTORY = ['a', 'b', 'd', 'four', 'five', 'six'];
 const startOf = (number: number, nonce: string) => ({
   number,
   nonce,
-  earlier: Object.fromEntries(HISTORY.slice(0, number - 1).map((each, at) => [at + 1, each])),
+  earlier: Object.fromEntries(
+    HISTORY.slice(0, number - 1).map((earlierNonce, index) => [index + 1, earlierNonce]),
+  ),
 });
 const HANDSHAKE = {
   maxVersion: 1,
@@ -75,12 +85,17 @@ const HANDSHAKE = {
   book: BOOK,
 };
 const HELLO = { ...HANDSHAKE, purpose: 'messages', to: 1 };
+
+/** The first bytes that server 2 sends on a connection, with these fields of its hello changed. */
+const greeting = (fields: object = {}): Buffer =>
+  Buffer.concat([PREAMBLE, frame('hello', json({ ...HELLO, ...fields }))]);
+
 /** Only server 2 is reachable, on this loopback port. */
 const reaching = (port: number) =>
   directoryOf(founded(3, { peer: (id) => (id === 2 ? `127.0.0.1:${port}` : 'nowhere') }));
 
 /** Starts server 1, and collects what it receives. */
-async function server(
+async function startServer(
   options: Partial<TcpTransportOptions> = {},
   events: Partial<TransportEvents> = {},
 ): Promise<{
@@ -110,19 +125,16 @@ async function server(
   return { transport, logger, messages };
 }
 
-/**
- * Writes `bytes` to a raw socket. Returns the frames of the response, and whether the peer closed
- * the connection.
- */
-class Raw {
+/** A raw connection that writes `bytes`, and collects the frames that come back. */
+class RawPeer {
   readonly socket: Socket;
   readonly frames: { type: FrameType; payload: Uint8Array }[] = [];
   ended = false;
   keepalives = 0;
   readonly #reader = new FrameReader(1 << 20);
 
-  constructor(at: Endpoint | null, bytes: Uint8Array | null = null) {
-    this.socket = connect(at?.port ?? 0, at?.host);
+  constructor(endpoint: Endpoint | null, bytes: Uint8Array | null = null) {
+    this.socket = connect(endpoint?.port ?? 0, endpoint?.host);
     this.socket.on('data', (data: Uint8Array) => {
       this.#reader.push(data, (type, payload) => {
         // A keepalive can come at any time, even before the response to a hello.
@@ -137,80 +149,55 @@ class Raw {
     if (bytes !== null) this.socket.write(bytes);
   }
 
+  /** The type and the fields of the first frame that has come back. */
   answer(): unknown {
-    return this.frames[0] === undefined
-      ? undefined
-      : {
-          type: this.frames[0].type,
-          ...JSON.parse(Buffer.from(this.frames[0].payload).toString()),
-        };
+    const [first] = this.frames;
+    if (first === undefined) return undefined;
+    return { type: first.type, ...JSON.parse(Buffer.from(first.payload).toString()) };
   }
 }
 
 t.test(
   'each handshake rejection has a code, says what to do, is counted, and is logged once',
   async (t) => {
-    const { transport, logger, messages } = await server();
+    const { transport, logger, messages } = await startServer();
     const cases: [string, Uint8Array][] = [
       ['badMagic', Buffer.from('GET /v1/tasks HTTP/1.1\r\nhost: x\r\n\r\n')],
       ['version', Buffer.concat([PREAMBLE.subarray(0, 7), Uint8Array.of(200)])],
       // The unpublished builds 0.1.0 to 0.3.0.
       ['version', Buffer.concat([Buffer.from('QUORATE\x03'), frame('hello', json(HELLO))])],
       ['version', Buffer.concat([Buffer.from('QUORATE\x02'), frame('hello', json(HELLO))])],
-      [
-        'wrongCluster',
-        Buffer.concat([PREAMBLE, frame('hello', json({ ...HELLO, clusterId: 'other' }))]),
-      ],
-      ['wrongServer', Buffer.concat([PREAMBLE, frame('hello', json({ ...HELLO, to: 3 }))])],
-      ['unknownPeer', Buffer.concat([PREAMBLE, frame('hello', json({ ...HELLO, serverId: 9 }))])],
+      ['wrongCluster', greeting({ clusterId: 'other' })],
+      ['wrongServer', greeting({ to: 3 })],
+      ['unknownPeer', greeting({ serverId: 9 })],
       [
         'timelineConflict',
-        Buffer.concat([
-          PREAMBLE,
-          frame(
-            'hello',
-            json({ ...HELLO, book: { index: 9, text: BOOK.text.replace('"test"', '"apart"') } }),
-          ),
-        ]),
+        greeting({ book: { index: 9, text: BOOK.text.replace('"test"', '"apart"') } }),
       ],
       [
         'staleTimeline',
-        Buffer.concat([
-          PREAMBLE,
-          frame(
-            'hello',
-            json({
-              ...HELLO,
-              book: { index: 9, text: BOOK.text.replace('"number":2', '"number":1') },
-            }),
-          ),
-        ]),
+        greeting({
+          book: { index: 9, text: BOOK.text.replace('"number":2', '"number":1') },
+        }),
       ],
-      ['badHello', Buffer.concat([PREAMBLE, frame('hello', json({ ...HELLO, start: undefined }))])],
-      [
-        'badHello',
-        Buffer.concat([
-          PREAMBLE,
-          frame('hello', json({ ...HELLO, book: { index: 1, text: '[' } })),
-        ]),
-      ],
-      [
-        'badHello',
-        Buffer.concat([PREAMBLE, frame('hello', json({ ...HELLO, addresses: { peer: 'a' } }))]),
-      ],
-      ['badHello', Buffer.concat([PREAMBLE, frame('hello', json({ ...HELLO, serverId: '2' }))])],
-      ['badHello', Buffer.concat([PREAMBLE, frame('hello', json({ ...HELLO, clusterId: 'a b' }))])],
+      ['badHello', greeting({ start: undefined })],
+      ['badHello', greeting({ book: { index: 1, text: '[' } })],
+      ['badHello', greeting({ addresses: { peer: 'a' } })],
+      ['badHello', greeting({ serverId: '2' })],
+      ['badHello', greeting({ clusterId: 'a b' })],
       ['badHello', Buffer.concat([PREAMBLE, frame('hello', json([HELLO]))])],
       ['badHello', Buffer.concat([PREAMBLE, frame('message', ...encodeMessage(heartbeat(2, 1)))])],
       ['badHello', Buffer.concat([PREAMBLE, frame('hello', Buffer.from('{"purpose'))])],
     ];
+
     const expected = new Map<string, number>();
     for (const [code, bytes] of cases) {
-      const raw = new Raw(transport.address, bytes);
+      const raw = new RawPeer(transport.address, bytes);
       await until(() => raw.ended, `${code}: the connection ends`);
       t.match(raw.answer(), { type: 'rejection', code, text: /.{10}/ }, code);
       expected.set(code, (expected.get(code) ?? 0) + 1);
     }
+
     for (const [code, bytes] of [
       [
         'frameTooLarge',
@@ -219,11 +206,12 @@ t.test(
       ['frameChecksum', Buffer.concat([PREAMBLE, Buffer.from([0, 0, 0, 1, 0, 0, 0, 0, 1, 7])])],
       ['frameType', Buffer.concat([PREAMBLE, Buffer.from([0, 0, 0, 1, 0, 0, 0, 0, 77, 7])])],
     ] as [string, Uint8Array][]) {
-      const raw = new Raw(transport.address, bytes);
+      const raw = new RawPeer(transport.address, bytes);
       await until(() => raw.ended, `${code}: the connection ends`);
       t.equal(raw.frames.length, 0, 'no response to garbage');
       expected.set(code, 1);
     }
+
     t.same(new Map(Object.entries(transport.stats.rejected)), expected, 'counted by reason');
     for (const code of expected.keys())
       t.equal(
@@ -233,13 +221,9 @@ t.test(
       );
     t.equal(messages.length, 0);
 
-    const good = new Raw(
+    const good = new RawPeer(
       transport.address,
-      Buffer.concat([
-        PREAMBLE,
-        frame('hello', json(HELLO)),
-        frame('message', ...encodeMessage(heartbeat(2, 1))),
-      ]),
+      Buffer.concat([greeting(), frame('message', ...encodeMessage(heartbeat(2, 1)))]),
     );
     await until(
       () => messages.length === 1 && good.frames.length > 0,
@@ -252,6 +236,7 @@ t.test(
       name: 'm1',
       start: { number: 1 },
     });
+
     good.socket.destroy();
     await transport.close();
   },
@@ -268,16 +253,13 @@ t.test(
       ['unexpectedFrame', frame('hello', json(HELLO))],
       ['unexpectedFrame', frame('snapshotChunk', new Uint8Array(4))],
     ] as [string, Buffer][]) {
-      const { transport, messages } = await server();
-      const raw = new Raw(
+      const { transport, messages } = await startServer();
+
+      const raw = new RawPeer(
         transport.address,
-        Buffer.concat([
-          PREAMBLE,
-          frame('hello', json(HELLO)),
-          bytes,
-          frame('message', ...encodeMessage(heartbeat(2, 1))),
-        ]),
+        Buffer.concat([greeting(), bytes, frame('message', ...encodeMessage(heartbeat(2, 1)))]),
       );
+
       await until(() => raw.ended, `${code}: the connection ends`);
       t.same(transport.stats.rejected, { [code]: 1 });
       t.equal(messages.length, 0, 'nothing after it is read');
@@ -287,19 +269,18 @@ t.test(
 );
 
 t.test('random bytes on the peer port do no harm', async (t) => {
-  const { transport, messages } = await server({ limits: { handshakeMs: 300 } });
-  const any = fc.uint8Array({ minLength: 1, maxLength: 400 });
+  const { transport, messages } = await startServer({ limits: { handshakeMs: 300 } });
+  const garbage = fc.uint8Array({ minLength: 1, maxLength: 400 });
+
   await fc.assert(
     fc.asyncProperty(
       fc.oneof(
-        any,
-        any.map((tail) => Buffer.concat([PREAMBLE, tail])),
-        any.map((tail) => Buffer.concat([PREAMBLE, frame('hello', tail)])),
-        any.map((tail) => Buffer.concat([PREAMBLE, frame('hello', json(HELLO)), tail])),
-        any.map((tail) =>
-          Buffer.concat([PREAMBLE, frame('hello', json(HELLO)), frame('message', tail)]),
-        ),
-        any.map((tail) =>
+        garbage,
+        garbage.map((tail) => Buffer.concat([PREAMBLE, tail])),
+        garbage.map((tail) => Buffer.concat([PREAMBLE, frame('hello', tail)])),
+        garbage.map((tail) => Buffer.concat([greeting(), tail])),
+        garbage.map((tail) => Buffer.concat([greeting(), frame('message', tail)])),
+        garbage.map((tail) =>
           Buffer.concat([
             PREAMBLE,
             frame('hello', json({ ...HELLO, purpose: 'snapshot' })),
@@ -308,7 +289,7 @@ t.test('random bytes on the peer port do no harm', async (t) => {
         ),
       ),
       async (bytes) => {
-        const raw = new Raw(transport.address);
+        const raw = new RawPeer(transport.address);
         raw.socket.end(bytes);
         await until(() => raw.ended, 'the connection ends');
       },
@@ -316,13 +297,10 @@ t.test('random bytes on the peer port do no harm', async (t) => {
     { numRuns: Number(process.env['GARBAGE'] ?? 300) },
   );
   t.equal(messages.length, 0);
-  const good = new Raw(
+
+  const good = new RawPeer(
     transport.address,
-    Buffer.concat([
-      PREAMBLE,
-      frame('hello', json(HELLO)),
-      frame('message', ...encodeMessage(heartbeat(2, 1))),
-    ]),
+    Buffer.concat([greeting(), frame('message', ...encodeMessage(heartbeat(2, 1)))]),
   );
   await until(() => messages.length === 1, 'a real peer is still taken');
   good.socket.destroy();
@@ -331,17 +309,23 @@ t.test('random bytes on the peer port do no harm', async (t) => {
 
 t.test('connections that send no handshake are closed, and their number is limited', async (t) => {
   const clock = new ManualClock();
-  const { transport } = await server({ clock, limits: { handshakeMs: 200, maxHandshakes: 5 } });
-  const silent = [...Array(5)].map(() => new Raw(transport.address));
-  const slow = silent[0] as Raw;
+  const { transport } = await startServer({
+    clock,
+    limits: { handshakeMs: 200, maxHandshakes: 5 },
+  });
+  const silent = [...Array(5)].map(() => new RawPeer(transport.address));
+  const slow = silent[0] as RawPeer;
   slow.socket.write(PREAMBLE.subarray(0, 3));
   await until(() => silent.every((raw) => !raw.socket.connecting), 'five are connected');
-  const sixth = new Raw(transport.address);
+
+  const sixth = new RawPeer(transport.address);
   await until(() => sixth.ended, 'the sixth is refused at once');
   t.equal(transport.stats.rejected['tooManyHandshakes'], 1);
+
   await clock.advance(199);
   t.equal(transport.stats.rejected['handshakeTimeout'], undefined);
   t.notOk(slow.ended);
+
   await clock.advance(1);
   await until(() => silent.every((raw) => raw.ended), 'the others after the handshake time');
   t.equal(transport.stats.rejected['handshakeTimeout'], 5);
@@ -349,12 +333,13 @@ t.test('connections that send no handshake are closed, and their number is limit
 });
 
 t.test('a silent link is closed, even if TCP reports no error', async (t) => {
-  const { transport } = await server({ limits: { keepaliveMs: 20 } });
-  const raw = new Raw(transport.address, Buffer.concat([PREAMBLE, frame('hello', json(HELLO))]));
+  const { transport } = await startServer({ limits: { keepaliveMs: 20 } });
+  const raw = new RawPeer(transport.address, greeting());
   await until(() => raw.keepalives > 1, 'we hear keepalives');
   await until(() => raw.ended, 'and are cut off, since we send none');
   await transport.close();
 
+  // The other direction: the transport dials a server that welcomes it, and then stays silent.
   let received = 0;
   const mute: Server = createServer((socket) => {
     socket.on('error', () => {});
@@ -367,8 +352,9 @@ t.test('a silent link is closed, even if TCP reports no error', async (t) => {
     mute.listen(0, '127.0.0.1', resolve);
   });
   const port = (mute.address() as { port: number }).port;
+
   const lost: ServerId[] = [];
-  const dialler = await server(
+  const dialler = await startServer(
     { members: reaching(port), limits: { keepaliveMs: 20 } },
     {
       unreachable: (id) => {
@@ -376,9 +362,11 @@ t.test('a silent link is closed, even if TCP reports no error', async (t) => {
       },
     },
   );
+
   await until(() => dialler.transport.peersConnected === 1, 'linked');
   await until(() => lost.includes(B), 'the dialler finds out too');
   t.ok(received > 0);
+
   await dialler.transport.close();
   await new Promise<void>((resolve) => {
     mute.close(() => resolve());
@@ -392,35 +380,28 @@ t.test('a silent link is closed, even if TCP reports no error', async (t) => {
 async function responseTo(transport: TcpTransport, number: number, nonce: string): Promise<string> {
   let reply = '';
   await until(async () => {
-    const raw = new Raw(
-      transport.address,
-      Buffer.concat([PREAMBLE, frame('hello', json({ ...HELLO, start: startOf(number, nonce) }))]),
-    );
+    const raw = new RawPeer(transport.address, greeting({ start: startOf(number, nonce) }));
     await until(() => raw.frames.length > 0, 'an answer');
     const { type, code } = raw.answer() as { type: string; code?: string };
     raw.socket.destroy();
     reply = code ?? type;
     return reply !== 'stillConnected';
-  }, 'the start before to be gone');
+  }, 'the connection of the previous start to close');
   return reply;
 }
 
 t.test(
   'a second process of the same server is rejected while the first is connected (trap A7)',
   async (t) => {
-    const { transport } = await server();
-    const first = new Raw(
-      transport.address,
-      Buffer.concat([PREAMBLE, frame('hello', json(HELLO))]),
-    );
+    const { transport } = await startServer();
+    const first = new RawPeer(transport.address, greeting());
     await until(() => first.frames.length === 1, 'the first is in');
-    const second = new Raw(
-      transport.address,
-      Buffer.concat([PREAMBLE, frame('hello', json({ ...HELLO, start: startOf(6, 'six') }))]),
-    );
+
+    const second = new RawPeer(transport.address, greeting({ start: startOf(6, 'six') }));
     await until(() => second.ended, 'a later start is refused while the first lives');
     t.match(second.answer(), { type: 'rejection', code: 'stillConnected' });
     t.notOk(first.ended);
+
     first.socket.destroy();
     t.equal(
       await responseTo(transport, 6, 'six'),
@@ -438,13 +419,14 @@ t.test(
     t.teardown(() => rm(directory, { recursive: true, force: true }));
     const responses = async (...starts: [number, string][]): Promise<string[]> => {
       const bootStore = new PeerStore(directory);
-      const { transport } = await server({ bootStore });
+      const { transport } = await startServer({ bootStore });
       const list: string[] = [];
       for (const [number, nonce] of starts) list.push(await responseTo(transport, number, nonce));
       await transport.close();
       await bootStore.flush();
       return list;
     };
+
     t.same(await responses([1, 'a'], [1, 'a'], [2, 'b'], [1, 'a'], [2, 'c'], [2, 'b']), [
       'welcome',
       'welcome',
@@ -453,6 +435,7 @@ t.test(
       'diskCopied',
       'welcome',
     ]);
+
     t.same(await responses([1, 'a'], [2, 'c'], [3, 'd'], [2, 'b']), [
       'diskRolledBack',
       'diskCopied',
@@ -482,11 +465,12 @@ t.test(
 t.test(
   'managers share the starts that they have seen, so one that was down also disconnects an old copy of a disk',
   async (t) => {
-    const { transport } = await server();
-    const old = new Raw(transport.address, Buffer.concat([PREAMBLE, frame('hello', json(HELLO))]));
+    const { transport } = await startServer();
+    const old = new RawPeer(transport.address, greeting());
     await until(() => old.frames.length === 1, 'it is let in');
+
     const third = { ...HELLO, serverId: 3, name: 'm3', start: { number: 1, nonce: 'one' } };
-    const other = new Raw(
+    const other = new RawPeer(
       transport.address,
       Buffer.concat([
         PREAMBLE,
@@ -495,9 +479,11 @@ t.test(
       ]),
     );
     await until(() => old.ended, 'the connection of the old copy to end');
+
     t.notOk(other.ended);
     t.equal(await responseTo(transport, 5, 'five'), 'diskRolledBack');
     t.equal(await responseTo(transport, 6, 'six'), 'welcome');
+
     other.socket.write(frame('boots', json({ 2: { number: 'six' } })));
     await until(() => other.ended, 'unreadable input closes the connection');
     await transport.close();
@@ -509,61 +495,62 @@ t.test(
   async (t) => {
     const bookWith = (change: object): string =>
       JSON.stringify({ ...JSON.parse(BOOK.text), ...change });
-    const overrides: string[] = [];
-    const { transport } = await server({
+    const stopCodes: string[] = [];
+    const { transport } = await startServer({
       members: new Members(
         {
           index: logIndex(9),
           text: bookWith({
             nextId: 5,
             managers: JSON.parse(BOOK.text).managers.filter(
-              (each: { id: number }) => each.id !== 2,
+              (manager: { id: number }) => manager.id !== 2,
             ),
           }),
         },
         () => {},
       ),
-      onRetired: (code) => overrides.push(code),
+      onRetired: (code) => stopCodes.push(code),
     });
-    const sendRequest = async (card: object): Promise<unknown> => {
-      const raw = new Raw(
-        transport.address,
-        Buffer.concat([PREAMBLE, frame('hello', json({ ...HELLO, ...card }))]),
-      );
+
+    const sendHello = async (fields: object): Promise<unknown> => {
+      const raw = new RawPeer(transport.address, greeting(fields));
       await until(() => raw.ended, 'the connection ends');
       return raw.answer();
     };
-    t.match(await sendRequest({}), {
+
+    t.match(await sendHello({}), {
       code: 'managerRemoved',
       text: /manager m2 is no longer a member of the cluster: it was removed.*quorate join --rejoin/,
     });
-    t.match(await sendRequest({ name: 'm3' }), {
+    t.match(await sendHello({ name: 'm3' }), {
       code: 'managerRemoved',
       text: /its name belongs to another disk/,
     });
     t.match(
-      await sendRequest({
+      await sendHello({
         serverId: 3,
         book: { index: 1, text: bookWith({ timeline: { number: 1, nonce: 'old' } }) },
       }),
       { code: 'staleTimeline' },
     );
+
     for (const [text, code] of [
       [bookWith({ nextId: 5 }), 'managerRemoved'],
       [bookWith({ nextId: 5, managers: [] }), 'managerRemoved'],
       [bookWith({ timeline: { number: 3, nonce: 'new' } }), 'timelineConflict'],
       ['{}', 'badHello'],
     ])
-      t.match(await sendRequest({ book: { index: 1e9, text } }), { code }, 'a forged book');
-    t.same(overrides, []);
+      t.match(await sendHello({ book: { index: 1e9, text } }), { code }, 'a forged book');
+    t.same(stopCodes, []);
+
     t.match(
-      await sendRequest({
+      await sendHello({
         serverId: 3,
         book: { index: 1, text: bookWith({ timeline: { number: 3, nonce: 'new' } }) },
       }),
       { code: 'timelineConflict' },
     );
-    t.same(overrides, ['staleTimeline'], 'this manager has to stop');
+    t.same(stopCodes, ['staleTimeline'], 'this manager has to stop');
     await transport.close();
   },
 );
@@ -587,17 +574,20 @@ t.test('a dialler that reaches the wrong peer logs it, and keeps retrying', asyn
       other.listen(0, '127.0.0.1', resolve);
     });
     const port = (other.address() as { port: number }).port;
-    const { transport, logger } = await server({
+
+    const { transport, logger } = await startServer({
       members: reaching(port),
       limits: { rejectedBackoffMs: 30, maxBackoffMs: 30 },
     });
     await until(() => dialled >= 3, `${code}: dialled again`);
+
     t.equal(transport.peersConnected, 0);
     t.equal(
       logger.lines.filter((line) => line.fields['code'] === code).length,
       1,
       `${code}: logged once`,
     );
+
     await transport.close();
     await new Promise<void>((resolve) => {
       other.close(() => resolve());
@@ -620,8 +610,9 @@ t.test(
       stuck.listen(0, '127.0.0.1', resolve);
     });
     const port = (stuck.address() as { port: number }).port;
+
     const lost: ServerId[] = [];
-    const { transport } = await server(
+    const { transport } = await startServer(
       { members: reaching(port), limits: { maxQueueBytes: 1 << 20 } },
       {
         unreachable: (id) => {
@@ -630,6 +621,7 @@ t.test(
       },
     );
     await until(() => transport.peersConnected === 1, 'linked');
+
     const data = new Uint8Array(256 << 10);
     const big: Message = {
       type: 'appendRequest',
@@ -641,15 +633,17 @@ t.test(
       commit: logIndex(0),
       entries: [{ index: logIndex(1), term: term(1), kind: 'command', data }],
     };
-    for (let at = 0; at < 400; at += 1) {
+    for (let index = 0; index < 400; index += 1) {
       transport.send(big);
-      if (at % 10 === 0) await delay(1);
+      if (index % 10 === 0) await delay(1);
     }
+
     t.ok(
       transport.stats.messagesDropped > 300,
       `dropped ${transport.stats.messagesDropped} of 400`,
     );
     t.ok(lost.includes(B));
+
     await transport.close();
     for (const socket of sockets) socket.destroy();
     await new Promise<void>((resolve) => {
@@ -661,14 +655,16 @@ t.test(
 t.test('a long message is reported while it arrives', async (t) => {
   const clock = new ManualClock();
   const senders: ServerId[] = [];
-  const { transport } = await server({ clock }, { receiving: (from) => senders.push(from) });
+  const { transport } = await startServer({ clock }, { receiving: (from) => senders.push(from) });
   t.teardown(() => transport.close());
-  const raw = new Raw(transport.address, Buffer.concat([PREAMBLE, frame('hello', json(HELLO))]));
+
+  const raw = new RawPeer(transport.address, greeting());
   raw.socket.write(encodeFrameHeader('message', [new Uint8Array(32 << 20)]));
   await until(() => {
     clock.set(clock.nowMs() + 50);
     raw.socket.write(new Uint8Array(4000));
     return senders.length > 0;
   }, 'a report');
+
   t.equal(senders[0], B);
 });

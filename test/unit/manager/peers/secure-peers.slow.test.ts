@@ -24,6 +24,7 @@ const pair = generateKeyPairSync('ec', {
   privateKeyEncoding: { type: 'pkcs8', format: 'pem' },
 });
 
+/** The keys of a manager, with a certificate that the CA `by` has issued at the time `at`. */
 function getKeys(
   id: number,
   { by = ca, at = Date.now() }: { readonly by?: CertificateAuthority; readonly at?: number } = {},
@@ -59,32 +60,34 @@ async function tryConnect(
   t: Test,
   keys: PeerKeys | null,
   serverKeys = getKeys(1),
-): Promise<{ readonly heard: Message[]; readonly logs: () => string }> {
+): Promise<{ readonly received: Message[]; readonly logs: () => string }> {
   const ports = [await freePort(), await freePort()];
   const cluster = founded(3, {
     peer: (id) => (id === 3 ? 'nowhere' : `127.0.0.1:${ports[id - 1]}`),
   });
   const received: Message[] = [];
   const loggers = [memoryLogger(), memoryLogger()];
-  const transports: TcpTransport[] = [serverKeys, keys].map((own, at) =>
+  const transports: TcpTransport[] = [serverKeys, keys].map((own, index) =>
     createTcpTransport({
       clusterId: 'c',
-      addresses: { peer: `127.0.0.1:${ports[at]}`, api: 'http://127.0.0.1:2' },
-      serverId: serverId(at + 1),
-      name: `m${at + 1}`,
-      start: { number: 1, nonce: `w${at}` },
+      addresses: { peer: `127.0.0.1:${ports[index]}`, api: 'http://127.0.0.1:2' },
+      serverId: serverId(index + 1),
+      name: `m${index + 1}`,
+      start: { number: 1, nonce: `w${index}` },
       members: directoryOf(cluster),
-      listen: { host: '127.0.0.1', port: ports[at] as number },
+      listen: { host: '127.0.0.1', port: ports[index] as number },
       keys: own,
-      logger: loggers[at] as ReturnType<typeof memoryLogger>,
+      logger: loggers[index] as ReturnType<typeof memoryLogger>,
     }),
   );
+
   t.teardown(() => Promise.all(transports.map((transport) => transport.close())));
   for (const transport of transports)
     await transport.start({
       ...NO_EVENTS,
       message: (message) => void received.push(message),
     });
+
   const message: Message = {
     type: 'heartbeat',
     from: serverId(2),
@@ -94,13 +97,14 @@ async function tryConnect(
     commitTerm: term(0),
     round: 1,
   };
-  const again = setInterval(() => transports[1]?.send(message), 50);
-  t.teardown(() => clearInterval(again));
-  return { heard: received, logs: () => JSON.stringify(loggers.map(({ lines }) => lines)) };
+  const resender = setInterval(() => transports[1]?.send(message), 50);
+  t.teardown(() => clearInterval(resender));
+
+  return { received, logs: () => JSON.stringify(loggers.map(({ lines }) => lines)) };
 }
 
 t.test('a manager with its own certificate is accepted', async (t) => {
-  const { heard: received, logs } = await tryConnect(t, getKeys(2));
+  const { received, logs } = await tryConnect(t, getKeys(2));
   await until(
     () => received.length > 0,
     () => `the message; ${logs()}`,
@@ -114,13 +118,16 @@ t.test('dropping a CA ends the open connections that relied on it', async (t) =>
     tls: getKeys(1).tls,
     onChange: (listener: () => void) => void listeners.push(listener),
   };
+
   const thief = getKeys(2);
   thief.tls.ca.push(next.certificate);
-  const { heard: received, logs } = await tryConnect(t, thief, keys);
+  const { received, logs } = await tryConnect(t, thief, keys);
   await until(() => received.length > 0, 'a message');
+
   keys.tls = getKeys(1, { by: next }).tls;
   for (const listener of listeners) listener();
   received.length = 0;
+
   await until(() => /peer port was rejected \(certificateUntrusted/.test(logs()), logs);
   t.same(received, []);
 });
@@ -133,19 +140,19 @@ for (const [what, keys, code] of [
     /certificateUntrusted.*not signed by the CA/,
   ],
   [
-    'one that is over its time',
+    'an expired certificate',
     getKeys(2, { at: Date.now() - 400 * DAY_MS }),
     /certificateExpired.*valid from .* to .* here it is/,
   ],
   [
-    'one that does not begin yet',
+    'a certificate that is not valid yet',
     getKeys(2, { at: Date.now() + 10 * DAY_MS }),
     /certificateNotYetValid/,
   ],
   ['no TLS at all', null, /noTls/],
 ] as const)
   t.test(`${what}: refused, and the log says so`, async (t) => {
-    const { heard: received, logs } = await tryConnect(t, keys);
+    const { received, logs } = await tryConnect(t, keys);
     await until(
       () => code.test(logs()),
       () => `${code}; ${logs().slice(0, 2000)}`,

@@ -1,3 +1,4 @@
+/** On a slow link, a long append delays the heartbeats behind it. That must cause no election. */
 import { randomBytes } from 'node:crypto';
 import { serverId, term } from '../../../../raft/ids.js';
 import { FrameProgress } from '../../../../src/manager/peers/frame-progress.js';
@@ -7,10 +8,10 @@ import t from '../../../exact-tap.js';
 import { VirtualCluster } from '../helpers.js';
 
 /** The times at which a frame of 1 MB is reported, if it arrives in packets at this rate. */
-function getReports(kbits: number, progress = new FrameProgress(), startMs = 0): number[] {
+function getReports(kbitPerSecond: number, progress = new FrameProgress(), startMs = 0): number[] {
   const times: number[] = [];
   for (let bytes = 1000; bytes < 1e6; bytes += 1000) {
-    const elapsedMs = (8 * bytes) / kbits;
+    const elapsedMs = (8 * bytes) / kbitPerSecond;
     if (progress.advance(bytes, startMs + elapsedMs)) times.push(elapsedMs);
   }
   progress.finish();
@@ -19,18 +20,23 @@ function getReports(kbits: number, progress = new FrameProgress(), startMs = 0):
 
 t.test('a frame is a sign of life for as long as it arrives at a useful rate', async (t) => {
   t.same(getReports(1_000_000), [], 'a fast link needs no report');
+
   const progress = new FrameProgress();
   t.ok(Math.max(...getReports(50, progress)) < 3000, 'a trickle stops counting');
+
+  // At 500 kbit/s, the frame takes 16 s. No gap between two reports may exceed 100 ms.
   const times = [...getReports(500, progress, 1e6), 16_000];
-  t.ok(times.every((time, at) => time - (times[at - 1] ?? 0) <= 100));
+  t.ok(times.every((time, index) => time - (times[index - 1] ?? 0) <= 100));
 });
 
 t.test('the election timeout is longer during a transfer, and as before after it', async (t) => {
   const delay = new HeartbeatDelay(DEFAULT_TIMING);
   const heartbeat = { from: serverId(1), term: term(1) };
+
   delay.record(heartbeat, 0);
   delay.recordTransfer(heartbeat.from, 1450);
   delay.record(heartbeat, 1500);
+
   t.same([delay.getGraceTicks(1500), delay.getGraceTicks(3500)], [30, 0]);
 });
 
@@ -40,6 +46,7 @@ async function submitWithoutResponses(inputBytes: number) {
   await sim.elapse(3000);
   const { leader } = sim;
   for (const { config } of sim.followers) sim.network.cut(config.name, leader.config.name);
+
   // The input is random, because the manager compresses large inputs.
   const input = randomBytes(inputBytes).toString('base64');
   const run = { type: 'handler', name: 'work', input } as const;
@@ -53,8 +60,10 @@ async function submitWithoutResponses(inputBytes: number) {
 
 t.test('a leader stays if the first responses to a long append are lost', async (t) => {
   const { sim, submitted, countStepDowns } = await submitWithoutResponses(100_000);
+
   await sim.elapse(1500);
   sim.network.heal();
+
   t.same([await sim.wait(submitted), countStepDowns()], ['accepted', 0]);
 });
 
@@ -90,6 +99,7 @@ t.test('a follower that waits for a long append helps to elect nobody else', asy
   const { sim, hasNewLeader } = await stallTransfer();
   await sim.elapse(1800);
   t.equal(hasNewLeader(), false);
+
   await sim.elapse(1700);
   t.equal(hasNewLeader(), true, 'unless the append does not continue');
 });
@@ -97,7 +107,9 @@ t.test('a follower that waits for a long append helps to elect nobody else', asy
 t.test('a leader that dies during a long append is replaced at once', async (t) => {
   const { sim, leader, links, hasNewLeader } = await stallTransfer();
   links[1]?.reportReceiving(serverId(leader.id));
+
   for (const link of links) link?.refuse(serverId(leader.id));
   await sim.elapse(200);
+
   t.equal(hasNewLeader(), true);
 });

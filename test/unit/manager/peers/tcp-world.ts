@@ -18,6 +18,7 @@ export async function tcpWorld(
   for (const id of ids) ports.set(id, await freePort());
   const cluster = founded(3, { peer: (id) => `127.0.0.1:${ports.get(serverId(id))}` });
   const starts = new Map<ServerId, BootRecord>();
+
   return {
     open(id) {
       const start = nextBoot(starts.get(id) ?? null, undefined, `w${open.length}`);

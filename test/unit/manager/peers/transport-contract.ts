@@ -1,3 +1,4 @@
+/** One suite for every implementation of `PeerTransport`: TCP, TLS and the simulator's network. */
 import type { SnapshotMeta } from '../../../../raft/entry.js';
 import {
   logIndex,
@@ -27,7 +28,7 @@ export interface TransportWorld {
    * Resolves when the condition holds, advancing time if it is virtual. Throws with `what` after
    * some seconds.
    */
-  until(condition: () => boolean, what: string): Promise<void>;
+  until(status: () => boolean, what: string): Promise<void>;
   /** Lets some time pass in which nothing should happen. */
   idle(): Promise<void>;
   close(): Promise<void>;
@@ -52,8 +53,8 @@ const META: SnapshotMeta = {
 class Inbox implements TransportEvents {
   readonly messages: Message[] = [];
   readonly unreached: ServerId[] = [];
-  readonly briefings: HandoffState[] = [];
-  readonly conditions: [ServerId, MachineStatus][] = [];
+  readonly handoffs: HandoffState[] = [];
+  readonly machineStatuses: [ServerId, MachineStatus][] = [];
   readonly snapshots: {
     from: ServerId;
     term: Term;
@@ -63,7 +64,7 @@ class Inbox implements TransportEvents {
   }[] = [];
   takeSnapshot = true;
   /** Reject a snapshot after this many chunks. */
-  chunksMax = Infinity;
+  maxChunks = Infinity;
   /** True while `send` runs, which must not emit events. */
   sending = false;
   reentered = false;
@@ -74,11 +75,11 @@ class Inbox implements TransportEvents {
   }
 
   handoff(handoff: HandoffState): void {
-    this.briefings.push(handoff);
+    this.handoffs.push(handoff);
   }
 
-  machineStatus(from: ServerId, condition: MachineStatus): void {
-    this.conditions.push([from, condition]);
+  machineStatus(from: ServerId, status: MachineStatus): void {
+    this.machineStatuses.push([from, status]);
   }
 
   readonly heartbeats: WorkerHeartbeat[] = [];
@@ -90,6 +91,7 @@ class Inbox implements TransportEvents {
   readonly refusedBy = new Set<ServerId>();
 
   receiving(): void {}
+
   refused(server: ServerId): void {
     this.refusedBy.add(server);
   }
@@ -101,16 +103,22 @@ class Inbox implements TransportEvents {
 
   async snapshot(
     from: ServerId,
-    at: Term,
+    inTerm: Term,
     meta: SnapshotMeta,
     chunks: AsyncIterable<Uint8Array>,
   ): Promise<boolean> {
-    const seen = { from, term: at, meta, chunks: [] as Uint8Array[], error: null as Error | null };
+    const seen = {
+      from,
+      term: inTerm,
+      meta,
+      chunks: [] as Uint8Array[],
+      error: null as Error | null,
+    };
     this.snapshots.push(seen);
     try {
       for await (const chunk of chunks) {
         seen.chunks.push(chunk);
-        if (seen.chunks.length >= this.chunksMax) return false;
+        if (seen.chunks.length >= this.maxChunks) return false;
       }
     } catch (error) {
       seen.error = error as Error;
@@ -129,10 +137,11 @@ const heartbeat = (from: ServerId, to: ServerId, round: number): Message => ({
   commitTerm: term(0),
   round,
 });
+
 const rounds = (inbox: Inbox): number[] =>
   inbox.messages.map((message) => (message.type === 'heartbeat' ? message.round : -1));
-const increasing = (list: readonly number[]): boolean =>
-  list.every((value, at) => at === 0 || value > (list[at - 1] as number));
+const isIncreasing = (list: readonly number[]): boolean =>
+  list.every((value, index) => index === 0 || value > (list[index - 1] as number));
 
 function append(from: ServerId, to: ServerId, bytes: number): Message {
   const entries = [1, 2].map((index) => ({
@@ -153,7 +162,10 @@ function append(from: ServerId, to: ServerId, bytes: number): Message {
   };
 }
 
-function reader(
+/**
+ * A snapshot of `count` chunks. It can fail at a chunk, or wait for `hold` after its first chunk.
+ */
+function createReader(
   count: number,
   bytes: number,
   options: { failAfter?: number; hold?: Promise<void> } = {},
@@ -162,10 +174,10 @@ function reader(
     meta: META,
     closed: false,
     async *chunks(from = 0) {
-      for (let at = from; at < count; at += 1) {
-        if (at === options.failAfter) throw new Error('the disk is gone');
-        if (at === 1 && options.hold !== undefined) await options.hold;
-        yield new Uint8Array(bytes).fill(at);
+      for (let index = from; index < count; index += 1) {
+        if (index === options.failAfter) throw new Error('the disk is gone');
+        if (index === 1 && options.hold !== undefined) await options.hold;
+        yield new Uint8Array(bytes).fill(index);
       }
     },
     async close() {
@@ -178,7 +190,7 @@ function reader(
 export function transportContract(name: string, newWorld: () => Promise<TransportWorld>): void {
   t.test(`transport contract: ${name}`, async (suite) => {
     /** Starts the first `count` servers. The others are created but not started. */
-    async function world(count = 2) {
+    async function startServers(count = 2) {
       const net = await newWorld();
       const [a, b, c] = [net.open(A), net.open(B), net.open(C)];
       const [inboxA, inboxB, inboxC] = [new Inbox(), new Inbox(), new Inbox()];
@@ -188,15 +200,16 @@ export function transportContract(name: string, newWorld: () => Promise<Transpor
         { transport: c, inbox: inboxC },
       ].slice(0, count);
       for (const { transport, inbox } of started) await transport.start(inbox);
-      const done = async (): Promise<void> => {
+
+      const closeAll = async (): Promise<void> => {
         for (const { transport } of started) await transport.close();
         await net.close();
       };
-      return { net, a, b, c, inboxA, inboxB, inboxC, done };
+      return { net, a, b, c, inboxA, inboxB, inboxC, closeAll };
     }
 
     /** Sends numbered heartbeats until one arrives, which shows that the link is up. */
-    async function linked(
+    async function untilLinked(
       net: TransportWorld,
       from: PeerTransport,
       inbox: Inbox,
@@ -217,28 +230,31 @@ export function transportContract(name: string, newWorld: () => Promise<Transpor
     }
 
     await suite.test('messages arrive whole and in the order they were sent', async (t) => {
-      const { net, a, b, inboxA, inboxB, done } = await world();
-      const first = await linked(net, a, inboxB, (round) => heartbeat(A, B, round));
-      for (let at = 1; at <= 2000; at += 1) {
-        a.send(heartbeat(A, B, first + at));
-        if (at % 7 === 0) a.flush();
+      const { net, a, b, inboxA, inboxB, closeAll } = await startServers();
+      const first = await untilLinked(net, a, inboxB, (round) => heartbeat(A, B, round));
+
+      for (let index = 1; index <= 2000; index += 1) {
+        a.send(heartbeat(A, B, first + index));
+        if (index % 7 === 0) a.flush();
       }
       await net.until(() => rounds(inboxB).at(-1) === first + 2000, 'the last of 2000 messages');
-      t.ok(increasing(rounds(inboxB)), 'in order');
+
+      t.ok(isIncreasing(rounds(inboxB)), 'in order');
       t.same(
         rounds(inboxB).slice(-2000),
-        Array.from({ length: 2000 }, (_, at) => first + 1 + at),
+        Array.from({ length: 2000 }, (_, index) => first + 1 + index),
         'none is lost while the link is up',
       );
 
-      await linked(net, b, inboxA, (round) => heartbeat(B, A, round));
-      t.ok(increasing(rounds(inboxA)), 'in the other direction too');
-      await done();
+      await untilLinked(net, b, inboxA, (round) => heartbeat(B, A, round));
+      t.ok(isIncreasing(rounds(inboxA)), 'in the other direction too');
+      await closeAll();
     });
 
     await suite.test('entries arrive intact, in their own buffers', async (t) => {
-      const { net, a, inboxB, done } = await world();
-      await linked(net, a, inboxB, (round) => heartbeat(A, B, round));
+      const { net, a, inboxB, closeAll } = await startServers();
+      await untilLinked(net, a, inboxB, (round) => heartbeat(A, B, round));
+
       for (const bytes of [0, 1, 300, 70_000, 3 << 20]) {
         const sent = append(A, B, bytes);
         a.send(sent);
@@ -246,67 +262,74 @@ export function transportContract(name: string, newWorld: () => Promise<Transpor
           () => inboxB.messages.at(-1)?.type === 'appendRequest',
           `an append of ${bytes} bytes`,
         );
+
         const actual = inboxB.messages.pop();
         t.ok(
           actual?.type === 'appendRequest' &&
             actual.entries.every(
-              (entry, at) =>
-                entry.data.length === bytes && entry.data.every((byte) => byte === at + 1),
+              (entry, index) =>
+                entry.data.length === bytes && entry.data.every((byte) => byte === index + 1),
             ),
           `${bytes} bytes`,
         );
       }
-      await done();
+      await closeAll();
     });
 
     await suite.test(
-      'a briefing arrives unchanged, and one to an unknown server is harmless',
+      'a handoff arrives unchanged, and one to an unknown server is harmless',
       async (t) => {
-        const { net, a, inboxB, done } = await world();
-        await linked(net, a, inboxB, (round) => heartbeat(A, B, round));
+        const { net, a, inboxB, closeAll } = await startServers();
+        await untilLinked(net, a, inboxB, (round) => heartbeat(A, B, round));
         const handoff: HandoffState = {
           term: term(3),
           at: 1_700_000_000_123,
           silent: [session(7), session(2 ** 40)],
           lagMs: 300,
         };
+
         a.sendHandoff(serverId(99), handoff);
         a.sendHandoff(B, handoff);
-        await net.until(() => inboxB.briefings.length === 1, 'the briefing');
-        t.same(inboxB.briefings, [handoff]);
-        await done();
+
+        await net.until(() => inboxB.handoffs.length === 1, 'the handoff');
+        t.same(inboxB.handoffs, [handoff]);
+        await closeAll();
         a.sendHandoff(B, handoff);
       },
     );
 
     await suite.test('the heartbeats of workers arrive unchanged', async (t) => {
-      const { net, a, inboxB, done } = await world();
-      await linked(net, a, inboxB, (round) => heartbeat(A, B, round));
+      const { net, a, inboxB, closeAll } = await startServers();
+      await untilLinked(net, a, inboxB, (round) => heartbeat(A, B, round));
       const heartbeats = [
         { nodeId: 'n1', session: 7, blockedMs: 250 },
         { nodeId: 'n2', session: 0, blockedMs: 0, incarnation: 'i' },
       ];
+
       a.sendWorkerHeartbeats(NO_SERVER, heartbeats);
       a.sendWorkerHeartbeats(B, heartbeats);
+
       await net.until(() => inboxB.heartbeats.length > 0, 'the heartbeats');
       t.strictSame(inboxB.heartbeats, heartbeats);
-      await done();
+      await closeAll();
     });
 
     await suite.test(
       'a message to an unknown server, or from a closed transport, is harmless',
       async (t) => {
-        const { net, a, inboxA, done } = await world(1);
+        const { net, a, inboxA, closeAll } = await startServers(1);
+
         a.send(heartbeat(A, NO_SERVER, 1));
         a.send(heartbeat(A, serverId(99), 1));
         a.flush();
         await net.idle();
         t.same(inboxA.messages, []);
-        await done();
+
+        await closeAll();
         a.send(heartbeat(A, B, 1));
         a.flush();
         t.equal(
-          await a.sendSnapshot(B, term(1), reader(1, 1)),
+          await a.sendSnapshot(B, term(1), createReader(1, 1)),
           false,
           'sending a snapshot fails too',
         );
@@ -317,9 +340,10 @@ export function transportContract(name: string, newWorld: () => Promise<Transpor
     await suite.test(
       'a peer that is down or dies is reported as unreachable, but never from within send',
       async (t) => {
-        const { net, a, b, inboxA, inboxB, done } = await world();
-        await linked(net, a, inboxB, (round) => heartbeat(A, B, round));
+        const { net, a, b, inboxA, inboxB, closeAll } = await startServers();
+        await untilLinked(net, a, inboxB, (round) => heartbeat(A, B, round));
         inboxA.unreached.length = 0;
+
         await b.close();
         await net.until(() => {
           inboxA.sending = true;
@@ -327,6 +351,7 @@ export function transportContract(name: string, newWorld: () => Promise<Transpor
           inboxA.sending = false;
           return inboxA.unreached.includes(B);
         }, 'unreachable after the peer died');
+
         inboxA.unreached.length = 0;
         await net.until(() => {
           inboxA.sending = true;
@@ -334,118 +359,130 @@ export function transportContract(name: string, newWorld: () => Promise<Transpor
           a.send(heartbeat(A, C, 1));
           inboxA.sending = false;
           return inboxA.unreached.includes(B) && inboxA.unreached.includes(C);
-        }, 'and again for what is sent later, and for one that never was');
+        }, 'unreachable again for later messages, also for a peer that never started');
+
         await net.until(() => inboxA.refusedBy.has(B), 'its closed port is reported');
         t.notOk(inboxA.reentered, 'send never emits events synchronously');
-        await done();
+        await closeAll();
       },
     );
 
     await suite.test(
       'a restarted peer is found again, in both directions, within a second or so',
       async (t) => {
-        const { net, a, b, inboxA, inboxB, done } = await world();
-        const last = await linked(net, a, inboxB, (round) => heartbeat(A, B, round));
+        const { net, a, b, inboxA, inboxB, closeAll } = await startServers();
+        const last = await untilLinked(net, a, inboxB, (round) => heartbeat(A, B, round));
+
         await b.close();
         await net.idle();
-        const again = net.open(B);
+        const restarted = net.open(B);
         const inbox = new Inbox();
-        await again.start(inbox);
-        await linked(net, a, inbox, (round) => heartbeat(A, B, last + round));
-        await linked(net, again, inboxA, (round) => heartbeat(B, A, round));
-        t.ok(increasing(rounds(inbox)), 'in order');
-        await again.close();
-        await done();
+        await restarted.start(inbox);
+
+        await untilLinked(net, a, inbox, (round) => heartbeat(A, B, last + round));
+        await untilLinked(net, restarted, inboxA, (round) => heartbeat(B, A, round));
+        t.ok(isIncreasing(rounds(inbox)), 'in order');
+        await restarted.close();
+        await closeAll();
       },
     );
 
     await suite.test('three servers do not mix their messages', async (t) => {
-      const { net, a, b, c, inboxA, done } = await world(3);
-      await linked(net, b, inboxA, (round) => heartbeat(B, A, round));
+      const { net, a, b, c, inboxA, closeAll } = await startServers(3);
+      await untilLinked(net, b, inboxA, (round) => heartbeat(B, A, round));
       inboxA.messages.length = 0;
-      await linked(net, c, inboxA, (round) => heartbeat(C, A, round));
+
+      await untilLinked(net, c, inboxA, (round) => heartbeat(C, A, round));
       t.ok(inboxA.messages.every((message) => message.from === C));
       t.ok(a);
-      await done();
+      await closeAll();
     });
 
     await suite.test('a snapshot arrives whole and in order, alongside messages', async (t) => {
-      const { net, a, inboxB, done } = await world();
-      await linked(net, a, inboxB, (round) => heartbeat(A, B, round));
-      const source = reader(60, 100_000);
+      const { net, a, inboxB, closeAll } = await startServers();
+      await untilLinked(net, a, inboxB, (round) => heartbeat(A, B, round));
+
+      const source = createReader(60, 100_000);
       let response: boolean | null = null;
       const sending = a.sendSnapshot(B, term(3), source).then((ok) => {
         response = ok;
       });
       await net.until(() => response !== null, 'the answer to the snapshot');
       await sending;
+
       t.equal(response, true);
       const [actual] = inboxB.snapshots;
       t.match(actual, { from: A, term: 3, meta: META, error: null });
       t.same(
         actual?.chunks.map((chunk) => [chunk.length, chunk[0], chunk.at(-1)]),
-        Array.from({ length: 60 }, (_, at) => [100_000, at, at]),
+        Array.from({ length: 60 }, (_, index) => [100_000, index, index]),
       );
       t.equal(source.closed, false, 'the caller still owns the reader');
-      await done();
+      await closeAll();
     });
 
     await suite.test('an empty snapshot can be sent', async (t) => {
-      const { net, a, inboxB, done } = await world();
+      const { net, a, inboxB, closeAll } = await startServers();
+
       let response: boolean | null = null;
-      void a.sendSnapshot(B, term(3), reader(0, 0)).then((ok) => {
+      void a.sendSnapshot(B, term(3), createReader(0, 0)).then((ok) => {
         response = ok;
       });
       await net.until(() => response !== null, 'the answer');
+
       t.equal(response, true);
       t.same(inboxB.snapshots[0]?.chunks, []);
-      await done();
+      await closeAll();
     });
 
     await suite.test(
       'sendSnapshot returns false if the snapshot is refused, at its end or midway',
       async (t) => {
-        const { net, a, inboxB, done } = await world();
+        const { net, a, inboxB, closeAll } = await startServers();
+
         for (const reject of [
           (inbox: Inbox) => {
             inbox.takeSnapshot = false;
           },
           (inbox: Inbox) => {
-            inbox.chunksMax = 3;
+            inbox.maxChunks = 3;
           },
         ]) {
           reject(inboxB);
           let response: boolean | null = null;
-          void a.sendSnapshot(B, term(3), reader(200, 10_000)).then((ok) => {
+          void a.sendSnapshot(B, term(3), createReader(200, 10_000)).then((ok) => {
             response = ok;
           });
           await net.until(() => response !== null, 'the answer');
           t.equal(response, false);
         }
         t.equal(inboxB.snapshots[1]?.chunks.length, 3, 'no more is read than was asked for');
+
         const heartbeats = rounds(inboxB).length;
-        await linked(net, a, inboxB, (round) => heartbeat(A, B, round));
+        await untilLinked(net, a, inboxB, (round) => heartbeat(A, B, round));
         t.ok(rounds(inboxB).length > heartbeats, 'messages still arrive');
-        await done();
+        await closeAll();
       },
     );
 
     await suite.test(
       'if the source of a snapshot fails, the sender gets false and the receiver an error',
       async (t) => {
-        const { net, a, inboxB, done } = await world();
+        const { net, a, inboxB, closeAll } = await startServers();
+
         let response: boolean | null = null;
-        void a.sendSnapshot(B, term(3), reader(20, 1000, { failAfter: 5 })).then((ok) => {
+        void a.sendSnapshot(B, term(3), createReader(20, 1000, { failAfter: 5 })).then((ok) => {
           response = ok;
         });
         await net.until(() => response !== null, 'the answer');
+
         t.equal(response, false);
         await net.until(
           () => inboxB.snapshots[0]?.error !== null,
           'the receiver sees the break, not an end',
         );
         t.ok((inboxB.snapshots[0]?.chunks.length ?? 0) <= 5);
-        await done();
+        await closeAll();
       },
     );
 
@@ -453,37 +490,42 @@ export function transportContract(name: string, newWorld: () => Promise<Transpor
       'a snapshot whose receiver or sender dies in the middle ends on both sides',
       async (t) => {
         for (const dies of ['receiver', 'sender'] as const) {
-          const { net, a, b, inboxB, done } = await world();
+          const { net, a, b, inboxB, closeAll } = await startServers();
           let release: () => void = () => {};
           const hold = new Promise<void>((resolve) => {
             release = resolve;
           });
+
           let response: boolean | null = null;
-          void a.sendSnapshot(B, term(3), reader(100, 10_000, { hold })).then((ok) => {
+          void a.sendSnapshot(B, term(3), createReader(100, 10_000, { hold })).then((ok) => {
             response = ok;
           });
           await net.until(() => inboxB.snapshots[0]?.chunks.length === 1, 'the first chunk');
+
           await ((dies === 'receiver' ? b : a) as PeerTransport).close();
           release();
+
           await net.until(
             () => response !== null && inboxB.snapshots[0]?.error !== null,
             `both sides know that the ${dies} died`,
           );
           t.equal(response, false);
-          await done();
+          await closeAll();
         }
       },
     );
 
     await suite.test('sendSnapshot returns false if the peer is down', async (t) => {
-      const { net, a, done } = await world(1);
+      const { net, a, closeAll } = await startServers(1);
+
       let response: boolean | null = null;
-      void a.sendSnapshot(C, term(3), reader(1, 1)).then((ok) => {
+      void a.sendSnapshot(C, term(3), createReader(1, 1)).then((ok) => {
         response = ok;
       });
       await net.until(() => response !== null, 'the answer');
+
       t.equal(response, false);
-      await done();
+      await closeAll();
     });
   });
 }

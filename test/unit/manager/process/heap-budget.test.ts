@@ -1,3 +1,4 @@
+/** How large a state fits a heap, measured in child processes with different flags for V8. */
 import { execFileSync } from 'node:child_process';
 import { computeHeapCapacity } from '../../../../src/manager/shared/heap-capacity.js';
 import t from '../../../exact-tap.js';
@@ -13,6 +14,7 @@ t.test(
       computeHeapCapacity(
         Number(execFileSync(process.execPath, [...flags, '-e', script], { env: { NODE_OPTIONS } })),
       ) / MEBI;
+
     t.equal(getCapacityMiB('--max-old-space-size=256'), 64);
     t.equal(getCapacityMiB('--max-old-space-size=1376 --max-semi-space-size=64'), 512);
     t.equal(getCapacityMiB('--max-old-space-size=256', '--max_old_space_size=2656'), 1024);
@@ -32,6 +34,7 @@ t.test("a manager's thread holds as large a backlog as its process would", async
     execFileSync(process.execPath, [...flags, '-e', script], { env: {}, encoding: 'utf8' })
       .split('\n', 2)
       .map((bytes) => Number(bytes) / MEBI);
+
   const [ofProcess = 1, ofThread = 0] = measure();
   t.ok(ofThread >= ofProcess, `${ofThread} MiB against ${ofProcess}`);
   t.same(measure('--max-old-space-size=256', '--max-semi-space-size=64'), [256, 256]);

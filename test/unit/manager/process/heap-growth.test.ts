@@ -1,9 +1,16 @@
+/** Which V8 flags a manager sets to slow down the growth of a small heap. */
 import { createFlagChooser, NEWEST_RELEASE } from '../../../../src/manager/heap-growth.js';
 import t from '../../../exact-tap.js';
 import { NODES } from '../../../support/fetch-node.js';
 
 const MEBI = 1 << 20;
-const [YOUNG, OLD] = ['--semi-space-growth-factor=1', '--heap-growing-percent=50'];
+const NODE_RELEASE = 24;
+const [SLOW_YOUNG_GROWTH, SLOW_OLD_GROWTH] = [
+  '--semi-space-growth-factor=1',
+  '--heap-growing-percent=50',
+];
+
+/** The figures of a heap, given in MiB. */
 const heap = ({ semi = 8, live = 40, limit = 4096 } = {}) => ({
   semiSpaceBytes: semi * MEBI,
   liveBytes: live * MEBI,
@@ -12,28 +19,30 @@ const heap = ({ semi = 8, live = 40, limit = 4096 } = {}) => ({
 });
 
 t.test('the flags follow the size of the heap, and are set only when they change', async (t) => {
-  const choose = createFlagChooser('', 24);
+  const choose = createFlagChooser('', NODE_RELEASE);
   t.same(choose(heap({ semi: 4, live: 20 })), [], 'a new process');
-  t.same(choose(heap()), [YOUNG, OLD]);
+  t.same(choose(heap()), [SLOW_YOUNG_GROWTH, SLOW_OLD_GROWTH]);
   t.same(choose(heap()), []);
+
   t.same(choose(heap({ live: 60 })), ['--semi-space-growth-factor=2']);
   t.same(choose(heap({ live: 200, semi: 16 })), [], 'a backlog of some 400,000 tasks');
   t.same(choose(heap({ live: 300, semi: 64 })), ['--heap-growing-percent=0']);
-  t.same(choose(heap()), [YOUNG, OLD], 'the backlog is gone');
+
+  t.same(choose(heap()), [SLOW_YOUNG_GROWTH, SLOW_OLD_GROWTH], 'the backlog is gone');
   t.same(choose(heap({ semi: 1 })), ['--semi-space-growth-factor=2'], 'V8 has shrunk it at rest');
 });
 
 t.test('a heap with a low limit does not grow faster than by default', async (t) => {
-  t.same(createFlagChooser('', 24)(heap({ limit: 256 })), [YOUNG]);
+  t.same(createFlagChooser('', NODE_RELEASE)(heap({ limit: 256 })), [SLOW_YOUNG_GROWTH]);
 });
 
 t.test("the user's flags win", async (t) => {
   for (const [flags, expected] of [
-    ['--max-semi-space-size=64', [OLD]],
-    ['--heap-growing-percent=300', [YOUNG]],
-    ['--max-old-space-size=2656', [YOUNG, OLD]],
+    ['--max-semi-space-size=64', [SLOW_OLD_GROWTH]],
+    ['--heap-growing-percent=300', [SLOW_YOUNG_GROWTH]],
+    ['--max-old-space-size=2656', [SLOW_YOUNG_GROWTH, SLOW_OLD_GROWTH]],
   ] as const)
-    t.same(createFlagChooser(flags, 24)(heap()), expected, flags);
+    t.same(createFlagChooser(flags, NODE_RELEASE)(heap()), expected, flags);
 });
 
 t.test('every supported release gets the flags, and an unknown one gets none', async (t) => {

@@ -1,3 +1,4 @@
+/** When a manager collects garbage by itself, and gives memory back to the system. */
 import { ownHeap, trimHeap } from '../../../../src/manager/heap-trim.js';
 import t from '../../../exact-tap.js';
 import { ManualClock } from '../../../manual-clock.js';
@@ -6,44 +7,50 @@ const MIB = 1 << 20;
 
 t.test('the heap is collected once after a load, and only where a pause is harmless', async (t) => {
   const clock = new ManualClock();
-  const now = { commands: 0, liveMiB: 0, hasPeers: false, heapMiB: 100, oldMiB: 20 };
+  const current = { commands: 0, liveMiB: 0, hasPeers: false, heapMiB: 100, oldMiB: 20 };
   const stop = trimHeap(
     {
-      commandsApplied: () => now.commands,
-      liveBytes: () => now.liveMiB * MIB,
-      hasPeers: () => now.hasPeers,
+      commandsApplied: () => current.commands,
+      liveBytes: () => current.liveMiB * MIB,
+      hasPeers: () => current.hasPeers,
     },
     clock,
     {
-      sizeBytes: () => now.heapMiB * MIB,
-      oldBytes: () => now.oldMiB * MIB,
+      sizeBytes: () => current.heapMiB * MIB,
+      oldBytes: () => current.oldMiB * MIB,
       collect: async () => {
-        now.oldMiB = 20;
+        current.oldMiB = 20;
       },
       shrink: async () => {
-        now.heapMiB = 30;
+        current.heapMiB = 30;
       },
     },
   );
-  const heapAfter = async (change: Partial<typeof now>): Promise<number> => {
-    Object.assign(now, change);
+
+  /** Changes the figures, lets the next check run, and returns the size of the heap in MiB. */
+  const heapAfter = async (change: Partial<typeof current>): Promise<number> => {
+    Object.assign(current, change);
     await clock.advance(5000);
-    return now.heapMiB;
+    return current.heapMiB;
   };
+
   t.equal(await heapAfter({ commands: 1000 }), 100, 'not under load');
   t.equal(await heapAfter({ hasPeers: true }), 100, 'not after a peer has joined');
   t.equal(await heapAfter({ hasPeers: false, liveMiB: 170 }), 100, 'not with a huge backlog');
   t.equal(await heapAfter({ liveMiB: 1, commands: 1010 }), 30);
   t.equal(await heapAfter({ heapMiB: 40 }), 40, 'not for a small gain');
   t.equal(await heapAfter({ heapMiB: 50 }), 30);
+
   await heapAfter({ commands: 2000, oldMiB: 50 });
-  t.equal(now.oldMiB, 50);
+  t.equal(current.oldMiB, 50);
   await heapAfter({ commands: 3000, oldMiB: 60 });
-  t.equal(now.oldMiB, 20, 'under load, garbage is collected at 32 MiB');
+  t.equal(current.oldMiB, 20, 'under load, garbage is collected at 32 MiB');
+
   await heapAfter({ commands: 4000, oldMiB: 60, liveMiB: 120 });
-  t.equal(now.oldMiB, 60, 'but not with a large backlog');
+  t.equal(current.oldMiB, 60, 'but not with a large backlog');
   t.equal(await heapAfter({ heapMiB: 60 }), 60, 'whose heap is shrunk only for a larger gain');
   t.equal(await heapAfter({ heapMiB: 80 }), 30);
+
   stop();
   t.equal(await heapAfter({ heapMiB: 100 }), 100, 'not after the stop');
 });
@@ -56,13 +63,17 @@ for (const [method, figure] of [
     const warnings: Error[] = [];
     process.once('warning', (warning) => warnings.push(warning));
     // A collection alone does not keep the event loop turning.
-    const turning = setInterval(() => {}, 10);
-    t.teardown(() => clearInterval(turning));
+    const keepAlive = setInterval(() => {}, 10);
+    t.teardown(() => clearInterval(keepAlive));
+
+    // About 32 MB, which become garbage below.
     const arrays = Array.from({ length: 4000 }, () => new Array(1024).fill(0.5));
     await ownHeap.shrink();
     const before = ownHeap[figure]();
+
     arrays.length = 0;
     await ownHeap[method]();
+
     t.ok(ownHeap[figure]() < before - 24 * MIB);
     t.same(warnings, []);
   });

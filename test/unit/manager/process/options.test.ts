@@ -1,3 +1,4 @@
+/** How the flags of `quorate manager` become its settings. */
 import { resolve } from 'node:path';
 import { command } from '../../../../src/cli/commands/manager.js';
 import { type ManagerOptions, parseManagerOptions } from '../../../../src/manager/options.js';
@@ -14,6 +15,7 @@ const GOOD: ManagerOptions = { name: 'm1', dataDir: './data', initialCluster: TH
 
 t.test('valid options are turned into settings', async (t) => {
   const { settings, expected } = parseManagerOptions(GOOD);
+
   t.same(settings, {
     name: 'm1',
     directory: resolve('./data'),
@@ -30,6 +32,7 @@ t.test('valid options are turned into settings', async (t) => {
     { name: 'm2', api: 'http://127.0.0.1:7102' },
     { name: 'm3', api: 'http://localhost:7103' },
   ]);
+
   t.same(
     parseManagerOptions({ ...GOOD, initialCluster: THREE.join(',') }).expected,
     expected,
@@ -40,6 +43,7 @@ t.test('valid options are turned into settings', async (t) => {
     expected,
     'or by spaces',
   );
+
   t.same(
     parseManagerOptions({ ...GOOD, name: 'm3' }).settings.listen.api,
     { host: 'localhost', port: 7103 },
@@ -50,11 +54,13 @@ t.test('valid options are turned into settings', async (t) => {
     { expected: [], settings: { at: { api: 'http://127.0.0.1:7101' } } },
     'no managers are expected by default',
   );
+
   t.same(parseManagerOptions({ ...GOOD, listenPeer: '[::1]:9' }).settings.at.peer, '[::1]:9');
   t.same(parseManagerOptions({ ...GOOD, label: ['zone=a', 'rack=r=1'] }).settings.labels, {
     zone: 'a',
     rack: 'r=1',
   });
+
   t.match(
     parseManagerOptions({
       ...GOOD,
@@ -100,9 +106,11 @@ t.test('TLS and tokens are on by default for addresses other than loopback', asy
     { tls: true, tokens: true },
     'also for the peer port alone',
   );
+
   t.match(parseManagerOptions({ ...beyond, initialCluster: ['m1=10.0.0.1:7101'] }).expected, [
     { api: 'https://10.0.0.1:7101' },
   ]);
+
   t.match(parseManagerOptions({ ...beyond, insecure: true }).settings, {
     tls: undefined,
     tokens: undefined,
@@ -114,21 +122,25 @@ t.test(
   'a manager that listens on all interfaces derives its advertised addresses from one setting',
   async (t) => {
     const everywhere = { ...GOOD, initialCluster: [], insecure: true, listen: '0.0.0.0:7101' };
-    const at = (more: Partial<ManagerOptions>) =>
+    const addressesWith = (more: Partial<ManagerOptions>) =>
       parseManagerOptions({ ...everywhere, ...more } as ManagerOptions).settings.at;
-    t.same(at({ initialCluster: ['m1=m1.quorate:7101'] }), {
+
+    t.same(addressesWith({ initialCluster: ['m1=m1.quorate:7101'] }), {
       api: 'http://m1.quorate:7101',
       peer: 'm1.quorate:7201',
     });
-    t.same(at({ advertise: '[fd00::1]:80' }), {
+    t.same(addressesWith({ advertise: '[fd00::1]:80' }), {
       api: 'http://[fd00::1]:80',
       peer: '[fd00::1]:7201',
     });
-    t.same(at({ listen: '10.0.0.1:7101', listenPeer: '0.0.0.0:7201' }), {
+    t.same(addressesWith({ listen: '10.0.0.1:7101', listenPeer: '0.0.0.0:7201' }), {
       api: 'http://10.0.0.1:7101',
       peer: '10.0.0.1:7201',
     });
-    t.same(at({ advertise: 'a', advertisePeer: 'b:9' }), { api: 'http://a:7101', peer: 'b:9' });
+    t.same(addressesWith({ advertise: 'a', advertisePeer: 'b:9' }), {
+      api: 'http://a:7101',
+      peer: 'b:9',
+    });
   },
 );
 
@@ -204,6 +216,7 @@ t.test('each invalid option is reported, with what was expected', async (t) => {
     } catch (error) {
       caught = error;
     }
+
     t.ok(caught instanceof ConfigError && caught.code === 'invalidConfig', JSON.stringify(change));
     t.match((caught as Error | null)?.message, text);
   }
@@ -215,8 +228,10 @@ t.test('every duration flag has no unit in its name, and takes one in its value'
     manager.options.filter(({ long }) => long?.endsWith('-ms')),
     [],
   );
+
   for (const [name, ms] of Object.entries({ ...DEFAULT_TIMING, ...DEFAULT_LIMITS })) {
     if (!name.endsWith('Ms')) continue;
+    // Twice the default, in seconds.
     manager.parseOptions([toFlag(name), `${ms / 500}s`]);
     const { timing, limits } = parseManagerOptions({ ...GOOD, ...manager.opts() }).settings;
     t.match({ ...timing, ...limits }, { [name]: 2 * ms }, name);

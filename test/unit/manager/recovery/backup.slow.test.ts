@@ -23,7 +23,7 @@ import { ManualClock } from '../../../manual-clock.js';
 import { InProcessCluster, tasks } from '../in-process.js';
 import { memoryLogger, until } from '../process-helpers.js';
 
-const HEAD: BackupHeader = {
+const HEADER: BackupHeader = {
   format: BACKUP_FORMAT,
   clusterVersion: 1,
   clusterId: 'c',
@@ -38,82 +38,93 @@ const HEAD: BackupHeader = {
   cas: null,
 };
 
-async function* from<T>(items: readonly T[]): AsyncGenerator<T> {
+async function* streamOf<T>(items: readonly T[]): AsyncGenerator<T> {
   yield* items;
 }
 
-async function all<T>(items: AsyncIterable<T>): Promise<T[]> {
+async function collect<T>(items: AsyncIterable<T>): Promise<T[]> {
   const found: T[] = [];
   for await (const item of items) found.push(item);
   return found;
 }
 
-async function folder(t: Test): Promise<string> {
+async function createDirectory(t: Test): Promise<string> {
   const directory = await mkdtemp(join(tmpdir(), 'quorate-backup-'));
   t.teardown(() => rm(directory, { recursive: true, force: true }));
   return directory;
 }
 
 t.test('a backup file round-trips, and is valid gzip', async (t) => {
-  const file = join(await folder(t), 'b');
+  const file = join(await createDirectory(t), 'b');
   const chunks = [
     Buffer.from('one'),
     Buffer.alloc(700_000, 'x'),
     Buffer.alloc(0),
     Buffer.from('\n'),
   ];
-  const size = await saveBackup(file, packBackup(HEAD, from(chunks)));
+
+  const size = await saveBackup(file, packBackup(HEADER, streamOf(chunks)));
   t.equal(size, statSync(file).size);
   t.equal(statSync(file).mode & 0o777, 0o600, 'only its owner can read it');
+
   const backup = await openBackup(file);
-  t.same(backup.header, HEAD);
-  t.same(await all(backup.chunks()), chunks);
-  t.same(await all(backup.chunks()), chunks, 'it can be read repeatedly');
+  t.same(backup.header, HEADER);
+  t.same(await collect(backup.chunks()), chunks);
+  t.same(await collect(backup.chunks()), chunks, 'it can be read repeatedly');
+
   const text = gunzipSync(readFileSync(file)).toString('latin1');
-  t.ok(text.startsWith(`${JSON.stringify(HEAD)}\n`));
+  t.ok(text.startsWith(`${JSON.stringify(HEADER)}\n`));
   t.match(text, /sha256 [0-9a-f]{64}\n$/);
 });
 
 t.test('a backup file that is truncated or has a flipped bit is rejected', async (t) => {
-  const directory = await folder(t);
+  const directory = await createDirectory(t);
   const file = join(directory, 'b');
-  await saveBackup(file, packBackup(HEAD, from([Buffer.from('a chunk')])));
+  await saveBackup(file, packBackup(HEADER, streamOf([Buffer.from('a chunk')])));
   const whole = readFileSync(file);
-  const holds = (bytes: Uint8Array): boolean => {
+
+  const isValid = (bytes: Uint8Array): boolean => {
     const check = new ChecksumVerifier();
     // In chunks, as if read from disk.
-    for (let at = 0; at < bytes.length; at += 100) check.add(bytes.subarray(at, at + 100));
+    for (let offset = 0; offset < bytes.length; offset += 100)
+      check.add(bytes.subarray(offset, offset + 100));
     return check.isValid();
   };
-  t.ok(holds(whole));
+  t.ok(isValid(whole));
+
   const missed: string[] = [];
   for (let length = 0; length < whole.length; length += 1)
-    if (holds(whole.subarray(0, length))) missed.push(`cut at ${length}`);
+    if (isValid(whole.subarray(0, length))) missed.push(`cut at ${length}`);
   for (let bit = 0; bit < whole.length * 8; bit += 1) {
     const bytes = Buffer.from(whole);
     bytes[bit >> 3] = (bytes[bit >> 3] as number) ^ (1 << (bit & 7));
-    if (holds(bytes)) missed.push(`bit ${bit}`);
+    if (isValid(bytes)) missed.push(`bit ${bit}`);
   }
   t.same(missed, []);
+
   for (const bytes of [whole.subarray(0, -1), Buffer.alloc(0), Buffer.from('no backup')]) {
     writeFileSync(file, bytes);
     await t.rejects(openBackup(file), { code: 'backupDamaged' });
   }
-  await saveBackup(file, packBackup({ ...HEAD, format: BACKUP_FORMAT + 1 }, from([])));
+
+  await saveBackup(file, packBackup({ ...HEADER, format: BACKUP_FORMAT + 1 }, streamOf([])));
   await t.rejects(openBackup(file), { code: 'backupFormat', message: /1\.2\.3/ });
 });
 
 t.test('an incomplete backup leaves no file, and the previous file is kept', async (t) => {
-  const directory = await folder(t);
+  const directory = await createDirectory(t);
   const file = join(directory, 'b');
-  await saveBackup(file, packBackup(HEAD, from([])));
+  await saveBackup(file, packBackup(HEADER, streamOf([])));
   const before = readFileSync(file);
+
   async function* broken(): AsyncGenerator<Uint8Array> {
     yield Buffer.from('something');
     throw new Error('the link broke');
   }
-  await t.rejects(saveBackup(file, packBackup(HEAD, broken())), { message: 'the link broke' });
-  await t.rejects(saveBackup(file, from([before.subarray(0, 50)])), { code: 'backupDamaged' });
+
+  await t.rejects(saveBackup(file, packBackup(HEADER, broken())), { message: 'the link broke' });
+  await t.rejects(saveBackup(file, streamOf([before.subarray(0, 50)])), { code: 'backupDamaged' });
+
   t.same(await readdir(directory), ['b']);
   t.same(readFileSync(file), before);
 });
@@ -123,10 +134,10 @@ t.test(
   async (t) => {
     const closed: string[] = [];
     const clock = new ManualClock();
-    const picture = (name: string) => ({
-      meta: HEAD.meta,
+    const createSnapshot = (name: string) => ({
+      meta: HEADER.meta,
       get: () => undefined,
-      scan: () => from([]),
+      scan: () => streamOf([]),
       async *chunks() {
         try {
           for (;;) yield randomBytes(60_000);
@@ -141,22 +152,28 @@ t.test(
         config: { clusterId: 'c', name: 'm1' },
         read: async () => {},
         flush: async () => {},
-        storagePort: { openSnapshot: async () => picture(name) },
+        storagePort: { openSnapshot: async () => createSnapshot(name) },
       };
-      return (await createBackup({ replica: replica as unknown as Replica, clock, version: '1' }))[
-        Symbol.asyncIterator
-      ]();
+      const backup = await createBackup({
+        replica: replica as unknown as Replica,
+        clock,
+        version: '1',
+      });
+      return backup[Symbol.asyncIterator]();
     };
-    const left = await createTestBackup('left');
-    await left.next();
-    await left.return?.();
+
+    const abandoned = await createTestBackup('left');
+    await abandoned.next();
+    await abandoned.return?.();
     await until(() => closed.length === 2, 'both are closed');
     t.same(closed.splice(0), ['left: what reads', 'left']);
+
     await createTestBackup('unread');
     const slow = await createTestBackup('slow');
     await slow.next();
     await clock.advance(PROGRESS_PERIOD_MS - 1);
     t.same(closed, []);
+
     await clock.advance(1);
     await t.rejects(
       async () => {
@@ -177,27 +194,31 @@ t.test(
 );
 
 t.test('a backup from any manager contains everything acknowledged before it', async (t) => {
-  const trio = await InProcessCluster.open(t, 3);
-  const directory = await folder(t);
-  await trio.submit(await trio.leads(), tasks('t', 300, 'x'.repeat(1000)));
-  for (const id of [trio.leader as number, trio.follower]) {
-    const response = await download(trio.addressOf(id), 'getBackup', 60_000);
+  const cluster = await InProcessCluster.open(t, 3);
+  const directory = await createDirectory(t);
+  await cluster.submit(await cluster.leads(), tasks('t', 300, 'x'.repeat(1000)));
+
+  for (const id of [cluster.leader as number, cluster.follower]) {
+    const response = await download(cluster.addressOf(id), 'getBackup', 60_000);
     if (response.kind !== 'ok') throw new Error(JSON.stringify(response));
     const file = join(directory, `b${id}`);
     await saveBackup(file, response.bytes);
-    const { header: head, chunks } = await openBackup(file);
-    t.match(head, {
-      clusterId: trio.at(id).config.clusterId,
+
+    const { header, chunks } = await openBackup(file);
+    t.match(header, {
+      clusterId: cluster.at(id).config.clusterId,
       createdBy: `m${id}`,
       tasks: { pending: 300 },
       tls: false,
     });
-    const reader = new ChunkReader(head.clusterId, head.meta);
+
+    const reader = new ChunkReader(header.clusterId, header.meta);
     const keys: string[] = [];
     for await (const chunk of chunks()) for (const [key] of reader.read(chunk)) keys.push(key);
     t.ok(reader.complete, 'the state is complete');
     t.ok(keys.includes('m'));
   }
+
   t.match(await download('http://127.0.0.1:1', 'getBackup', 1000), {
     kind: 'unreachable',
     reason: /ECONNREFUSED/,
@@ -208,7 +229,7 @@ t.test('a backup from any manager contains everything acknowledged before it', a
 t.test(
   'the leader makes backups on schedule, keeps the newest, and takes existing files into account',
   async (t) => {
-    const directory = join(await folder(t), 'shared');
+    const directory = join(await createDirectory(t), 'shared');
     const clock = new ManualClock();
     const logger = memoryLogger();
     const plan = { everyMs: 3_600_000, keep: 2, directory };
@@ -224,10 +245,10 @@ t.test(
       flush: async () => {},
       storagePort: {
         openSnapshot: async () => ({
-          meta: HEAD.meta,
+          meta: HEADER.meta,
           get: () => undefined,
-          scan: () => from([]),
-          chunks: () => from([Buffer.from('x')]),
+          scan: () => streamOf([]),
+          chunks: () => streamOf([Buffer.from('x')]),
           close: async () => {},
         }),
       },
@@ -237,9 +258,11 @@ t.test(
         { replica: replica as unknown as Replica, clock, version: '1', logger },
         plan,
       );
+
     const first = start();
     await clock.advance(60_000);
     t.notOk(existsSync(directory), 'a follower makes no backups');
+
     replica.leadership = {};
     const names: string[] = [];
     const times: number[] = [];
@@ -252,8 +275,12 @@ t.test(
       names.push((await readdir(directory)).sort().at(-1) as string);
       times.push(first.stats.newestAt as number);
     }
-    for (const at of [1, 2])
-      t.ok((times[at] as number) - (times[at - 1] as number) >= plan.everyMs, 'no backup is early');
+
+    for (const index of [1, 2])
+      t.ok(
+        (times[index] as number) - (times[index - 1] as number) >= plan.everyMs,
+        'no backup is early',
+      );
     await until(async () => (await readdir(directory)).length === 2, 'the oldest goes');
     t.same((await readdir(directory)).sort(), names.slice(1));
     t.match(names[0], /^c-2023-11-14T\d\d-\d\d-\d\dZ\.backup$/);
@@ -263,6 +290,7 @@ t.test(
     const second = start();
     await until(() => second.stats.newestAt !== null, 'it has seen them');
     t.equal(second.stats.succeeded, 0, "a new leader continues the previous leader's schedule");
+
     fails = true;
     // Advance in steps, because the next check is scheduled only after disk I/O.
     await until(async () => {
@@ -270,6 +298,7 @@ t.test(
       return second.stats.failed > 0;
     }, 'a failure');
     t.match(logger.lines.at(-1), { level: 'error', message: /no majority/ });
+
     fails = false;
     await until(async () => {
       await clock.advance(60_000);

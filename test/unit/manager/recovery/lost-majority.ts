@@ -11,7 +11,7 @@ import type { Test } from '../../../exact-tap.js';
 import { EMPTY_INPUT, InProcessCluster, startManager, tasks } from '../in-process.js';
 import { until } from '../process-helpers.js';
 
-const COMMANDS = [
+const START_ORDERS = [
   [1, 2, 3],
   [1, 3, 2],
   [2, 1, 3],
@@ -23,28 +23,31 @@ const COMMANDS = [
 export async function lostMajority(t: Test, rounds: number): Promise<void> {
   for (let round = 0; round < rounds; round += 1) {
     const survivor = (round % 3) + 1;
-    const order = COMMANDS[Math.floor(round / 3) % COMMANDS.length] as readonly number[];
-    const what = `round ${round}: m${survivor} survives, started in the order ${order.join(', ')}`;
-    const trio = await InProcessCluster.open(t, 3);
-    await trio.submit(await trio.leads(), tasks('kept', 20));
-    await until(
-      () => trio.at(survivor).replica.state.tasks.size === 20,
-      `${what}: the survivor holds everything`,
-    );
-    const clusterId = trio.at(1).config.clusterId;
-    for (const id of [1, 2, 3]) await trio.stop(id);
-    const lost = [1, 2, 3].filter((id) => id !== survivor);
-    for (const id of lost) await rename(trio.directoryOf(id), `${trio.directoryOf(id)}.old`);
+    const order = START_ORDERS[Math.floor(round / 3) % START_ORDERS.length] as readonly number[];
+    const label = `round ${round}: m${survivor} survives, started in the order ${order.join(', ')}`;
 
-    const blank: Promise<RunningManager>[] = [];
+    const cluster = await InProcessCluster.open(t, 3);
+    await cluster.submit(await cluster.leads(), tasks('kept', 20));
+    await until(
+      () => cluster.at(survivor).replica.state.tasks.size === 20,
+      `${label}: the survivor holds everything`,
+    );
+
+    const clusterId = cluster.at(1).config.clusterId;
+    for (const id of [1, 2, 3]) await cluster.stop(id);
+    const lost = [1, 2, 3].filter((id) => id !== survivor);
+    for (const id of lost) await rename(cluster.directoryOf(id), `${cluster.directoryOf(id)}.old`);
+
+    const emptyManagers: Promise<RunningManager>[] = [];
     for (const id of order) {
-      if (id === survivor) await trio.start(id);
-      else blank.push(trio.start(id));
+      if (id === survivor) await cluster.start(id);
+      else emptyManagers.push(cluster.start(id));
     }
+
     for (const id of lost) {
       let reply = '';
-      const waits = async (): Promise<boolean> => {
-        const response = await trio.call.call(trio.addressOf(id), 'getManager', EMPTY_INPUT, {
+      const isWaiting = async (): Promise<boolean> => {
+        const response = await cluster.call.call(cluster.addressOf(id), 'getManager', EMPTY_INPUT, {
           timeoutMs: 1000,
         });
         reply =
@@ -57,36 +60,37 @@ export async function lostMajority(t: Test, rounds: number): Promise<void> {
           response.response.waitsFor?.includes(clusterId) === true
         );
       };
-      await until(waits, () => `${what}: m${id} to wait for cluster ${clusterId}: ${reply}`);
+      await until(isWaiting, () => `${label}: m${id} to wait for cluster ${clusterId}: ${reply}`);
     }
-    t.equal(trio.leader, null, `${what}: there is no leader, and no cluster is founded`);
+    t.equal(cluster.leader, null, `${label}: there is no leader, and no cluster is founded`);
 
-    await trio.stop(survivor);
-    const recovery = await Recovery.open(trio.directoryOf(survivor));
+    await cluster.stop(survivor);
+    const recovery = await Recovery.open(cluster.directoryOf(survivor));
     t.match(
       recovery.survivor,
       { clusterId, tasks: 20, others: lost.map((id) => ({ name: `m${id}` })) },
-      what,
+      label,
     );
     await recovery.begin(systemRandom, Date.now());
     await recovery.close();
-    await trio.start(survivor);
-    await Promise.all(blank);
+
+    await cluster.start(survivor);
+    await Promise.all(emptyManagers);
     await until(
-      () => [1, 2, 3].every((id) => trio.at(id).replica.state.tasks.size === 20),
-      `${what}: all three hold what the survivor had`,
+      () => [1, 2, 3].every((id) => cluster.at(id).replica.state.tasks.size === 20),
+      `${label}: all three hold what the survivor had`,
     );
-    await trio.submit(await trio.leads(), tasks('new', 1));
+    await cluster.submit(await cluster.leads(), tasks('new', 1));
 
     const [old] = lost;
-    const directory = `${trio.directoryOf(old as number)}.old`;
-    await trio.stop(old as number);
-    const back = await startManager({ ...trio.flagsOf(old as number), dataDir: directory });
+    const directory = `${cluster.directoryOf(old as number)}.old`;
+    await cluster.stop(old as number);
+    const back = await startManager({ ...cluster.flagsOf(old as number), dataDir: directory });
     t.match(
       await back.failed,
       { code: 'staleTimeline' },
-      `${what}: an old disk is told that its timeline is over, and stops`,
+      `${label}: an old disk is told that its timeline is over, and stops`,
     );
-    await trio.close();
+    await cluster.close();
   }
 }

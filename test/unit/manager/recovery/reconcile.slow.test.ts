@@ -20,6 +20,7 @@ import { Run } from '../../../restarts/run.js';
 import { batch, OPTIONS } from '../../storage/helpers.js';
 
 t.setTimeout(0);
+
 const SEEDS = Number(process.env['SEEDS'] ?? 10);
 const ALL = { gte: '', lt: '~', limit: 1e9, reverse: false };
 const WEIGHTS = Object.fromEntries(
@@ -32,7 +33,7 @@ async function readRecords(storage: Storage): Promise<Records> {
   return records;
 }
 
-async function load(records: Records, index: number) {
+async function loadAndCheck(records: Records, index: number) {
   const { state } = await replay(toStoredState(records, index), []);
   checkInvariants(state);
   checkPayloads(new Map(records.scan(ALL)));
@@ -41,7 +42,7 @@ async function load(records: Records, index: number) {
   return state;
 }
 
-/** The first batch of the new timeline does this. */
+/** Declares every node lost, as the first batch of a new timeline does. */
 async function loseNodes(records: Records, index: number): Promise<void> {
   const { state } = await replay(toStoredState(records, index - 1), []);
   const commands = Array.from(
@@ -60,7 +61,7 @@ for (let seed = 1; seed <= SEEDS; seed++)
     const manager = cluster.manager(1);
     const draw = new Draw(run);
     const history = [new Records()];
-    const work = async (): Promise<void> => {
+    const makeRandomCalls = async (): Promise<void> => {
       for (let iteration = 1; iteration <= 150; iteration++) {
         await cluster.wait(
           run.call(iteration < 3 ? 'registerNode' : random.weighted(WEIGHTS), draw),
@@ -68,31 +69,36 @@ for (let seed = 1; seed <= SEEDS; seed++)
         if (random.chance(0.1)) await cluster.elapse(random.pick([10, 300, 2000]));
         if (manager.fatal !== null) throw manager.fatal;
         if (iteration % 30 > 0) continue;
+
         await cluster.wait(manager.replica.flush());
         checkInvariants(manager.replica.state);
         history.push(await readRecords(manager.replica.storagePort));
       }
     };
-    await work();
+
+    await makeRandomCalls();
     cluster.crash(manager);
     manager.process = cluster.scheduler.newProcess('m1', {
       clockRate: 1,
       clockStartMs: 0,
       wallStartMs: 1_700_000_000_000,
     });
+
     const storage = await cluster.wait(manager.disk.open({ ...OPTIONS, clusterId: 'virtual' }));
     const { applied } = storage.recovered;
     const intact = await readRecords(storage);
-    const before = await load(intact, applied.index);
+    const before = await loadAndCheck(intact, applied.index);
 
+    // An intact state stays as it is.
     let records = new Records(new Map(intact.readers));
     t.same(reconcile(records, before.revision), { losses: [], returned: [], findings: [] });
-    const describe = (each: Records) =>
-      [...each.scan(ALL)].flatMap(
+    const describe = (source: Records) =>
+      [...source.scan(ALL)].flatMap(
         ([key, value]) => readLogical(key, value, before.version.number) ?? [],
       );
     assert.deepEqual(describe(records), describe(intact));
 
+    // If a pack of tasks is missing, its tasks fail and are reported as lost.
     for (const key of intact.keys({ gte: 't/', lt: 't0' })) {
       records = new Records(new Map(intact.readers));
       records.set(key, null);
@@ -112,6 +118,7 @@ for (let seed = 1; seed <= SEEDS; seed++)
       }
     }
 
+    // If a record of a history is missing, only its task fails.
     for (const { id, status } of before.tasks.values()) {
       if (status.history === null) continue;
       for (const key of intact.keys(rangeOf(payloadKey(status.history.id)))) {
@@ -123,23 +130,28 @@ for (let seed = 1; seed <= SEEDS; seed++)
       }
     }
 
-    const keys = new Set([...history, intact].flatMap((each) => each.keys(ALL)));
+    // Any mix of current, older and missing records becomes a valid state.
+    const keys = new Set([...history, intact].flatMap((source) => source.keys(ALL)));
     for (let round = 0; round < 20; round++) {
       records = new Records();
       const share = random.pick([0.05, 0.2, 0.5]);
-      for (const key of keys)
-        records.set(key, (random.chance(share) ? random.pick(history) : intact).get(key) ?? null);
+      for (const key of keys) {
+        const source = random.chance(share) ? random.pick(history) : intact;
+        records.set(key, source.get(key) ?? null);
+      }
       reconcile(records, revision(applied.index - 1));
       await loseNodes(records, applied.index);
-      await load(records, applied.index);
+      await loadAndCheck(records, applied.index);
     }
+
+    // A real manager works on the last of these states.
     const changes = [...new Set([...keys, ...records.keys(ALL)])].map((key) => ({
       key,
       value: records.get(key) ?? null,
     }));
     await cluster.wait(storage.write(batch({ state: changes, applied })));
     await run.restart(0);
-    await work();
+    await makeRandomCalls();
     t.same(
       cluster.logged.filter(({ level }) => level === 'error').map(({ message }) => message),
       [],

@@ -30,11 +30,12 @@ import { until } from '../process-helpers.js';
 t.setTimeout(300_000);
 
 const wallMs = Date.now();
-const AT = { random: systemRandom, wallMs };
+const RANDOM_AND_TIME = { random: systemRandom, wallMs };
 
 t.test('only the matching recovery key opens a sealed secret', async (t) => {
   const [mine, other] = [createRecoveryKey(), createRecoveryKey()];
   const sealed = encryptFor(mine.publicKey, 'a secret');
+
   t.equal(decrypt(mine.text, sealed), 'a secret');
   t.notSame(encryptFor(mine.publicKey, 'a secret'), sealed, 'the ciphertext differs each time');
   t.equal(decrypt(other.text, sealed), null);
@@ -68,6 +69,7 @@ async function open(t: Test): Promise<Fixture> {
   const client = cluster.closing(
     new Client({ managers: [address], transport, requestTimeout: 60_000 }),
   );
+
   return {
     folder: cluster.root,
     recoveryKey: recovery.text,
@@ -99,12 +101,12 @@ t.test(
     await until(
       () =>
         old.replica.state.access.recoveryKey !== null && old.replica.state.access.cas.length === 1,
-      'what init made is in the state',
+      'the recovery key and the CA are in the state',
     );
 
     const started: string[] = [];
     const ended: string[] = [];
-    let hold = true;
+    let shouldHang = true;
     const worker = new Worker({
       nodeId: 'n1',
       managers: [fixture.address],
@@ -116,7 +118,7 @@ t.test(
         work: async (input, { taskId, signal }) => {
           if (taskId === 'waiting') return input;
           started.push(taskId);
-          if (!hold || taskId === 'done') return taskId;
+          if (!shouldHang || taskId === 'done') return taskId;
           await new Promise<void>((resolve) => signal.addEventListener('abort', () => resolve()));
           ended.push(taskId);
           throw signal.reason;
@@ -125,6 +127,7 @@ t.test(
     });
     await worker.start();
     t.teardown(() => worker.close());
+
     const run = { type: 'handler', name: 'work' } as const;
     await client.submit({ id: 'done', run });
     await client.waitFor('done');
@@ -141,6 +144,7 @@ t.test(
     t.match(backup.header, { tls: true, tasks: { succeeded: 1, running: 1, pending: 1 } });
     const content = gunzipSync(readFileSync(join(folder, 'backup'))).toString('latin1');
     t.notMatch(content, /PRIVATE KEY/, 'the key of the CA is not stored in the clear');
+
     const { epoch, session } = old.replica.state;
     await client.submit({ id: 'later', run });
     await old.stop();
@@ -150,44 +154,49 @@ t.test(
     });
     const cas = decryptCas(backup.header, recoveryKey);
     t.same(cas, readKeyring(join(folder, 'm1'))?.cas);
-    const data = join(folder, 'second');
+
+    const directory = join(folder, 'second');
     const { timeline } = await restore(backup, {
-      directory: data,
+      directory,
       name: 'm1',
       takeOver: { cas },
-      ...AT,
+      ...RANDOM_AND_TIME,
     });
     await t.rejects(
-      restore(backup, { directory: data, name: 'm1', takeOver: { cas }, ...AT }),
+      restore(backup, { directory, name: 'm1', takeOver: { cas }, ...RANDOM_AND_TIME }),
       { code: 'invalidConfig' },
       'the directory is not empty any more',
     );
 
-    const next = await fixture.start(data);
+    const restored = await fixture.start(directory);
     t.equal(
-      `${next.replica.members.book.timeline.number}.${next.replica.members.book.timeline.nonce}`,
+      `${restored.replica.members.book.timeline.number}.${restored.replica.members.book.timeline.nonce}`,
       timeline,
     );
     await until(
-      () => next.replica.state.nodes.get('n1' as never)?.state === 'ready',
+      () => restored.replica.state.nodes.get('n1' as never)?.state === 'ready',
       'the worker is back, with the certificate that it has',
     );
-    await until(() => ended.includes('running'), 'it has ended what it ran');
+    await until(() => ended.includes('running'), 'the worker has stopped its old attempt');
     t.equal(worker.nodeId, 'n1');
+
     t.equal((await client.getTask('done')).state, 'succeeded', 'earlier tasks are restored');
     await t.rejects(
       client.getTask('later'),
       { code: 'taskNotFound' },
       'tasks submitted after the backup are lost',
     );
-    t.ok(next.replica.state.epoch >= epoch + 2 ** 40, 'no epoch is reused');
-    t.ok(next.replica.state.session >= session + 2 ** 40);
-    t.same([...next.replica.state.paused.keys()], [ALL_SERVICES, ALL_TASKS]);
-    hold = false;
+
+    t.ok(restored.replica.state.epoch >= epoch + 2 ** 40, 'no epoch is reused');
+    t.ok(restored.replica.state.session >= session + 2 ** 40);
+    t.same([...restored.replica.state.paused.keys()], [ALL_SERVICES, ALL_TASKS]);
+
+    shouldHang = false;
     await client.submit({ id: 'new', run });
     for (const id of ['running', 'waiting', 'new'])
       t.equal((await client.getTask(id)).state, 'pending', id);
     t.same(started, ['done', 'running'], 'nothing starts until the cluster is resumed');
+
     await client.cluster.resume();
     for (const id of ['running', 'waiting', 'new'])
       t.equal((await client.waitFor(id)).state, 'succeeded', id);
@@ -212,7 +221,8 @@ t.test(
     await fixture.client.submit({ id: 'a', run: { type: 'handler', name: 'x' } });
     const backup = await createTestBackup(fixture);
     await old.stop();
-    const data = join(folder, 'second');
+
+    const directory = join(folder, 'second');
     const broken: Backup = {
       ...backup,
       async *chunks() {
@@ -222,25 +232,31 @@ t.test(
         }
       },
     };
-    const how = { directory: data, name: 'm1', takeOver: { cas: null }, ...AT };
+
+    const options = { directory, name: 'm1', takeOver: { cas: null }, ...RANDOM_AND_TIME };
     const other = { ...backup, header: { ...backup.header, recordVersion: 1 } };
-    await t.rejects(restore(other, how), { code: 'backupFormat' });
+    await t.rejects(restore(other, options), { code: 'backupFormat' });
     await t.rejects(
-      restore({ ...backup, header: { ...backup.header, clusterVersion: 99 } }, how),
+      restore({ ...backup, header: { ...backup.header, clusterVersion: 99 } }, options),
       { code: 'backupFormat' },
       'a backup of a newer cluster version is rejected',
     );
-    t.notOk(existsSync(data), 'nothing was touched');
-    await t.rejects(restore(broken, how), { message: 'the disk broke' });
-    t.equal(await readIdentity(data), null, 'the directory has no identity');
-    await restore(backup, how);
-    t.notOk((await readdir(data)).includes('creating') || existsSync(join(data, 'filling')));
-    const next = await fixture.start(data);
-    await until(() => next.replica.state.access.cas.length === 1, 'the new authority');
+    t.notOk(existsSync(directory), 'nothing was touched');
+
+    await t.rejects(restore(broken, options), { message: 'the disk broke' });
+    t.equal(await readIdentity(directory), null, 'the directory has no identity');
+
+    await restore(backup, options);
+    t.notOk(
+      (await readdir(directory)).includes('creating') || existsSync(join(directory, 'filling')),
+    );
+
+    const restored = await fixture.start(directory);
+    await until(() => restored.replica.state.access.cas.length === 1, 'the new authority');
     t.not(
-      next.replica.state.access.cas[0]?.certificate,
+      restored.replica.state.access.cas[0]?.certificate,
       readKeyring(join(folder, 'm1'))?.cas[0]?.certificate,
     );
-    t.ok(next.replica.state.tasks.has('a' as never));
+    t.ok(restored.replica.state.tasks.has('a' as never));
   },
 );

@@ -23,6 +23,7 @@ function startTicker(idleTicks: number) {
     idleTicks: () => idleTicks,
   });
   ticker.start();
+
   const fireAt = async (nowMs: number): Promise<void> => {
     clock.set(nowMs);
     const before = delivered.length;
@@ -36,6 +37,8 @@ function startTicker(idleTicks: number) {
 t.test('late ticks are made up for, and a stall is one tick', async (t) => {
   const { delivered, fireAt } = startTicker(1);
   for (const nowMs of [51, 100, 149, 360, 60_360, 60_411]) await fireAt(nowMs);
+
+  // Each row has the number of ticks, how late they are, and the length of the stall, in ms.
   t.strictSame(delivered, [
     [1, 1, 0],
     [1, -1, 0],
@@ -46,26 +49,32 @@ t.test('late ticks are made up for, and a stall is one tick', async (t) => {
   ]);
 });
 
-t.test('a sleep is no stall, but a stall at its end may have lasted for all of it', async (t) => {
-  const { clock, ticker, delivered, fireAt } = startTicker(10);
-  for (const nowMs of [50, 550, 2050]) await fireAt(nowMs);
-  t.strictSame(delivered.slice(1), [
-    [4, 0, 0],
-    [1, 1000, 1500],
-  ]);
-  t.equal(ticker.delays.longestMs, 1000);
-  clock.set(2170);
-  ticker.wake();
-  t.equal(clock.nextDueMs, 2200, 'work ends the sleep at the next tick');
-});
+t.test(
+  'a sleep is not a stall, but a stall at its end may have begun with the sleep',
+  async (t) => {
+    const { clock, ticker, delivered, fireAt } = startTicker(10);
+    for (const nowMs of [50, 550, 2050]) await fireAt(nowMs);
+    t.strictSame(delivered.slice(1), [
+      [4, 0, 0],
+      [1, 1000, 1500],
+    ]);
+    t.equal(ticker.delays.longestMs, 1000);
 
-t.test('a message gets the ticks before it, but never the one that is due', async (t) => {
+    clock.set(2170);
+    ticker.wake();
+    t.equal(clock.nextDueMs, 2200, 'work ends the sleep at the next tick');
+  },
+);
+
+t.test('before a message, the ticker catches up on the ticks that it slept through', async (t) => {
   const { clock, ticker, delivered, fireAt } = startTicker(3);
   await fireAt(50);
+
   for (const nowMs of [99, 160, 340, 5000]) {
     clock.set(nowMs);
     ticker.catchUp();
   }
+
   t.strictSame(
     delivered.slice(1).map(([count]) => count),
     [2, 2],
@@ -82,6 +91,7 @@ t.test('periodic checks fall on the same moments, once for each period', async (
     timer.cancel();
     return nextDueMs;
   };
+
   t.strictSame([1000, 1001, 1700, 1999].map(dueAt), [2000, 2000, 2000, 3000]);
 });
 
@@ -89,6 +99,7 @@ t.test('periodic checks fall on the same moments, once for each period', async (
 async function openIdle(managers: number, seed = 1) {
   const sim = await VirtualCluster.open({ managers, seed });
   const registered = await sim.wait(sim.register(sim.leader, 'n1'));
+
   let isSilent = false;
   const beat = (): void => {
     if (isSilent) return;
@@ -97,6 +108,7 @@ async function openIdle(managers: number, seed = 1) {
   };
   beat();
   await sim.elapse(3000);
+
   const fallSilent = (): void => {
     sim.leader.replica.leadership?.recordHeartbeat(nodeId('n1'), session(registered.session));
     isSilent = true;
@@ -138,8 +150,10 @@ t.test('a single manager at rest wakes twice a second, and writes nothing', asyn
   const timers = countTimers(sim.leader);
   await sim.elapse(1000);
   timers.fired = 0;
+
   const work = measureWork(sim.leader);
   await sim.elapse(MINUTE_MS);
+
   t.equal(timers.fired, 120);
   t.strictSame(work(), { entries: 0, syncs: 0, messages: 0, iterations: 120 });
 });
@@ -152,17 +166,22 @@ t.test('sleeping tasks add no timer, pass or write', async (t) => {
   const { scheduler } = (leader.replica.leadership as Leadership).placement;
   const passes = t.capture(scheduler, 'plan', scheduler.plan);
   const timers = countTimers(leader);
+
   const measureMinute = async () => {
     await sim.elapse(1000);
     timers.fired = 0;
+    // Reading the captured calls also clears them.
     passes();
     const work = measureWork(leader);
     await sim.elapse(MINUTE_MS);
     return { ...work(), timers: timers.fired, passes: passes().length };
   };
+
   const empty = await measureMinute();
+
+  // Start the tasks, and suspend each in a sleep or in a wait for a signal.
   const capacity = { slots: 1000 };
-  const { session: larger } = await sim.wait(sim.register(leader, 'n2', capacity));
+  const { session: secondSession } = await sim.wait(sim.register(leader, 'n2', capacity));
   const run = { type: 'handler', name: 'work' };
   const body = Array.from({ length: 1000 }, () => ({ run }));
   const waits = [
@@ -172,9 +191,9 @@ t.test('sleeping tasks add no timer, pass or write', async (t) => {
   for (let done = 0; done < count; done += body.length) {
     await sim.wait(sim.call(leader, 'submitTasks', { body }));
     await sim.until(() => state.counts.assigned === body.length, 'all are assigned');
-    for (const [id, each] of [
+    for (const [id, nodeSession] of [
       ['n1', session],
-      ['n2', larger],
+      ['n2', secondSession],
     ] as const) {
       const items = [...(state.nodes.get(nodeId(id))?.assigned.values() ?? [])].flatMap(
         ({ id: taskId, status: { epoch } }) => [
@@ -188,12 +207,14 @@ t.test('sleeping tasks add no timer, pass or write', async (t) => {
           { taskId, epoch, state: 'released', suspend: { length: 1 } },
         ],
       );
-      await sim.wait(sim.report(leader, id, each, items));
+      await sim.wait(sim.report(leader, id, nodeSession, items));
     }
   }
+
   await sim.wait(sim.call(leader, 'removeNode', { params: { id: 'n2' } }));
   await sim.elapse(MINUTE_MS);
   t.equal(state.queues.byName.get('work')?.counts.suspended, count);
+
   t.strictSame(await measureMinute(), empty);
 });
 
@@ -202,9 +223,11 @@ t.test('three managers at rest wake only for heartbeats', async (t) => {
   const managers = [sim.leader, ...sim.followers];
   const timers = managers.map(countTimers);
   await sim.elapse(1000);
-  for (const each of timers) each.fired = 0;
+  for (const timer of timers) timer.fired = 0;
+
   const works = managers.map(measureWork);
   await sim.elapse(MINUTE_MS);
+
   t.strictSame(
     timers.map(({ fired }) => fired),
     [600, 0, 0],
@@ -226,11 +249,13 @@ t.test('a task that a caller waits for takes two entries and two syncs', async (
     passes += 1;
     return reconcile.apply(placement, args);
   };
+
   const body = { id: 'a', run: { type: 'handler', name: 'work' } };
   const result = sim.call(leader, 'submitTask', { query: { wait: 500 }, body });
   const getEpoch = () => leader.replica.state.tasks.get(taskId('a'))?.status.epoch ?? 0;
   await sim.until(() => getEpoch() > 0, 'the task is assigned');
   await sim.wait(sim.report(leader, 'n1', session, [succeeded('a', getEpoch())]));
+
   t.equal(((await sim.wait(result)) as SubmitResult).state, 'succeeded');
   t.equal(passes, 2, 'one pass of placement for each entry');
   t.match(
@@ -289,8 +314,10 @@ for (const [name, { afterMs, start }] of Object.entries(DEADLINES))
       const idle = await openIdle(1);
       const { sim } = idle;
       await sim.elapse(offsetMs);
+
       const dueAt = sim.scheduler.nowMs + afterMs;
       await sim.until(await sim.wait(start(idle)), name);
+
       const lateMs = sim.scheduler.nowMs - dueAt;
       // Commits take a few milliseconds.
       t.ok(lateMs >= 0 && lateMs <= TICK_MS + 5, `${lateMs} ms late`);
@@ -304,11 +331,13 @@ t.test('sleeping followers campaign one to two election timeouts after a heartbe
     const sent = leader.replica.stats.messagesSent;
     await sim.until(() => leader.replica.stats.messagesSent > sent, 'a heartbeat');
     const sentAt = sim.scheduler.nowMs;
+
     leader.process.pause();
     await sim.until(
       () => followers.some(({ replica }) => replica.leaderId !== leader.id),
       'a campaign',
     );
+
     const waitedMs = sim.scheduler.nowMs - sentAt;
     t.ok(waitedMs >= 500 - TICK_MS && waitedMs <= 1000, `seed ${seed}: ${waitedMs} ms`);
   }
@@ -317,12 +346,14 @@ t.test('sleeping followers campaign one to two election timeouts after a heartbe
 t.test('a pause of all managers at once causes no election and loses no node', async (t) => {
   const { sim } = await openIdle(3);
   const { term } = sim.leader.replica.status();
+
   for (const pauseMs of [130, 260, 330, 390, 520, 710, 20_000]) {
     for (const { process } of sim.managers) process.pause();
     await sim.elapse(pauseMs);
     for (const { process } of [...sim.followers, sim.leader]) process.resume();
     await sim.elapse(2010);
   }
+
   t.equal(sim.leader.replica.status().term, term);
   t.equal(sim.leader.replica.state.nodes.get(nodeId('n1'))?.state, 'ready');
 });

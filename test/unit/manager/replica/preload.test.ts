@@ -1,3 +1,4 @@
+/** The index of finished tasks is built while the storage opens and checks its records. */
 import { mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
@@ -36,6 +37,7 @@ t.test(
     const preload = new FinishedPreload();
     const open = () =>
       openLevelStorage({ ...OPTIONS, directory, visitState: () => preload.begin() });
+
     const storage = await open();
     const state = [1, 2, 3, 4, 5].map(createPack);
     await storage.write(
@@ -47,6 +49,7 @@ t.test(
     t.equal(preload.take()?.index.size, 5);
     t.equal(preload.take(), null, 'the index belongs to one state');
 
+    // Damage one byte of the third pack.
     const database = new Level<Uint8Array, Buffer>(join(directory, 'db'), {
       keyEncoding: 'view',
       valueEncoding: 'buffer',
@@ -54,6 +57,7 @@ t.test(
     const key = stateKey(1, finishedKey(3));
     await database.put(key, (await database.get(key)).fill(1, 5000, 5001));
     await database.close();
+
     const repaired = await open();
     await repaired.close();
     t.match(repaired.recovered.damage, /does not match its checksum/);
@@ -64,7 +68,9 @@ t.test(
 t.test('a pack of a newer build is left to the restore, which reports it', async (t) => {
   const preload = new FinishedPreload();
   const visit = preload.begin();
+
   visit(finishedKey(1), Uint8Array.of(99));
   visit(finishedKey(2), createPack(2).value);
+
   t.equal(preload.take(), null);
 });

@@ -15,16 +15,19 @@ import type { QuorateError } from '../../../../src/protocol/errors.js';
 import t from '../../../exact-tap.js';
 import { tick, track } from '../promises.js';
 
-const submit = (id: string): Command => ({ type: 'cancel', taskId: id as never, reason: '' });
+/** Any command will do here. The id tells the commands apart. */
+const commandFor = (id: string): Command => ({ type: 'cancel', taskId: id as never, reason: '' });
 const ok = (index: number): Outcome => ({ code: 'ok', revision: revision(index) });
-/** A fake log in which the n-th block gets index n. */
-function log(responses: AppendResult[] = []): {
-  blocks: CommandBatch[];
+const errorWithCode = (code: string) => Object.assign(new Error(), { code }) as never;
+
+/** A fake log that gives these responses first. After that, the n-th batch gets index n. */
+function createLog(responses: AppendResult[] = []): {
+  batches: CommandBatch[];
   pack: (proposals: Proposals) => boolean;
 } {
   const batches: CommandBatch[] = [];
   return {
-    blocks: batches,
+    batches,
     pack: (proposals) =>
       proposals.pack(
         () => 1,
@@ -42,12 +45,16 @@ t.test(
   'proposals: are packed in order, answered separately, and rejected beyond the limits',
   async (t) => {
     const proposals = new Proposals({ maxCommands: 5, maxBytes: 1000, timeoutMs: 100 });
-    const { blocks: batches, pack } = log();
-    const a = track(proposals.add([submit('a'), submit('b')], 10, 'client', 0));
-    const b = track(proposals.add([submit('c')], 10, 'client', 0));
-    const c = track(proposals.add([submit('d'), submit('e'), submit('f')], 10, 'client', 0));
-    const d = track(proposals.add([submit('w')], 10, 'worker', 0));
-    const e = track(proposals.add([submit('i')], 5000, 'internal', 0));
+    const { batches, pack } = createLog();
+
+    const first = track(proposals.add([commandFor('a'), commandFor('b')], 10, 'client', 0));
+    const second = track(proposals.add([commandFor('c')], 10, 'client', 0));
+    const overLimit = track(
+      proposals.add([commandFor('d'), commandFor('e'), commandFor('f')], 10, 'client', 0),
+    );
+    const fromWorker = track(proposals.add([commandFor('w')], 10, 'worker', 0));
+    const internal = track(proposals.add([commandFor('i')], 5000, 'internal', 0));
+
     t.equal(pack(proposals), true);
     t.equal(pack(proposals), false, 'nothing is left');
     t.same(
@@ -58,21 +65,24 @@ t.test(
       'one batch',
     );
     t.same([proposals.pendingCommands, proposals.pendingBytes], [5, 5030]);
+
     const inFlight = proposals.take(logIndex(1), term(1));
     t.not(inFlight, null);
     proposals.resolve(inFlight as NonNullable<typeof inFlight>, [1, 2, 3, 4, 5].map(ok));
     await tick();
+
     const revisions = (text: string): number[] =>
       (JSON.parse(text) as { revision: number }[]).map((outcome) => outcome.revision);
     t.same(
-      [a, b, d, e].map(({ text }) => revisions(text)),
+      [first, second, fromWorker, internal].map(({ text }) => revisions(text)),
       [[1, 2], [3], [4], [5]],
     );
-    t.equal(c.text, 'overloaded');
+    t.equal(overLimit.text, 'overloaded');
     t.same([proposals.pendingCommands, proposals.pendingBytes], [0, 0]);
+
     const big = track(
       proposals.add(
-        Array.from({ length: 9 }, () => submit('x')),
+        Array.from({ length: 9 }, () => commandFor('x')),
         5000,
         'client',
         0,
@@ -87,18 +97,20 @@ t.test(
   'proposals: large ones get their own batches, a batch waits while the log is busy, and a rejected batch is not applied',
   async (t) => {
     const proposals = new Proposals({ maxCommands: 100, maxBytes: 1 << 30, timeoutMs: 100 });
-    const { blocks: batches, pack } = log([{ index: logIndex(1), term: term(1) }, 'busy']);
-    for (const id of ['a', 'b', 'c']) track(proposals.add([submit(id)], 600_000, 'client', 0));
+    const { batches, pack } = createLog([{ index: logIndex(1), term: term(1) }, 'busy']);
+    for (const id of ['a', 'b', 'c']) track(proposals.add([commandFor(id)], 600_000, 'client', 0));
+
     t.equal(pack(proposals), true);
     t.equal(batches.length, 2, 'the second was packed, and found the log busy');
     t.equal(proposals.ready, false, 'it is not retried immediately');
+
     t.equal(pack(proposals), true);
     t.equal(batches.length, 3, 'the waiting batch is offered again unchanged');
     t.equal(proposals.batchesInFlight, 3);
 
     const rejected = new Proposals({ maxCommands: 100, maxBytes: 1 << 30, timeoutMs: 100 });
-    const seen = track(rejected.add([submit('a')], 1, 'client', 0));
-    log(['rejected']).pack(rejected);
+    const seen = track(rejected.add([commandFor('a')], 1, 'client', 0));
+    createLog(['rejected']).pack(rejected);
     await tick();
     t.equal(seen.text, 'noLeader');
     t.equal(rejected.pendingCommands, 0);
@@ -110,14 +122,15 @@ t.test(
   async (t) => {
     const counts = [2, 1, 3, 1];
     for (const busy of [false, true]) {
-      for (let gaveUp = 0; gaveUp <= counts.length; gaveUp += 1) {
+      for (let timedOutCount = 0; timedOutCount <= counts.length; timedOutCount += 1) {
         const proposals = new Proposals({ maxCommands: 100, maxBytes: 1 << 30, timeoutMs: 100 });
-        let number = 0;
+        let commandCount = 0;
         // The id of each command gives its position in the batch.
-        const writers = counts.map((count, at) => {
-          const ids = Array.from({ length: count }, () => `${++number}`);
-          return { ids, seen: track(proposals.add(ids.map(submit), 1, 'client', at * 10)) };
+        const writers = counts.map((count, index) => {
+          const ids = Array.from({ length: count }, () => `${++commandCount}`);
+          return { ids, seen: track(proposals.add(ids.map(commandFor), 1, 'client', index * 10)) };
         });
+
         const batches: CommandBatch[] = [];
         const responses: AppendResult[] = busy ? ['busy'] : [];
         const pack = (): boolean =>
@@ -129,13 +142,15 @@ t.test(
             },
             () => responses.shift() ?? { index: logIndex(1), term: term(1) },
             // The leader's own command comes last.
-            () => submit('own'),
+            () => commandFor('own'),
           );
+
         pack();
-        proposals.expire(100 + gaveUp * 10 - 1);
+        // The writers came 10 ms apart, so this expires the first `timedOutCount` of them.
+        proposals.expire(100 + timedOutCount * 10 - 1);
         if (busy) pack();
         const inFlight = proposals.take(logIndex(1), term(1));
-        t.equal(batches[0]?.commands.length, number + 1);
+        t.equal(batches[0]?.commands.length, commandCount + 1);
         proposals.resolve(
           inFlight as NonNullable<typeof inFlight>,
           (inFlight?.batch.commands ?? []).map(
@@ -144,6 +159,7 @@ t.test(
           ),
         );
         await tick();
+
         const reported = writers.map(({ seen }) =>
           seen.text === 'outcomeUnknown'
             ? seen.text
@@ -151,8 +167,8 @@ t.test(
         );
         t.same(
           reported,
-          writers.map(({ ids }, at) => (at < gaveUp ? 'outcomeUnknown' : ids)),
-          `${gaveUp} of ${counts.length} gave up${busy ? ' while the log was busy' : ''}`,
+          writers.map(({ ids }, index) => (index < timedOutCount ? 'outcomeUnknown' : ids)),
+          `${timedOutCount} of ${counts.length} gave up${busy ? ' while the log was busy' : ''}`,
         );
         t.same([proposals.pendingCommands, proposals.pendingBytes], [0, 0]);
       }
@@ -167,23 +183,22 @@ t.test('proposals: after a change of leader, each gets an accurate outcome', asy
     term: term(inTerm),
   });
   const propose = (placement: AppendResult | null): { text: string } => {
-    const seen = track(proposals.add([submit('x')], 1, 'client', 0));
-    if (placement !== null) log([placement]).pack(proposals);
+    const seen = track(proposals.add([commandFor('x')], 1, 'client', 0));
+    if (placement !== null) createLog([placement]).pack(proposals);
     return seen;
   };
+
   const first = propose(placed(5, 1));
   const second = propose(placed(6, 1));
   const third = propose(placed(7, 1));
   const queued = propose(null);
-  proposals.rejectQueued(
-    new (class extends Error {
-      code = 'noLeader';
-    })() as never,
-  );
+
+  proposals.rejectQueued(errorWithCode('noLeader'));
   proposals.rejected(logIndex(7), term(2));
   await tick();
   t.equal(queued.text, 'noLeader', 'it never reached the log, so it is rejected');
   t.equal(third.text, 'waiting', 'an entry of another term is a different entry');
+
   proposals.rejected(logIndex(7), term(1));
   t.equal(
     proposals.take(logIndex(5), term(1)) === null,
@@ -213,9 +228,11 @@ t.test('proposals: after a change of leader, each gets an accurate outcome', asy
   proposals.expire(100);
   await tick();
   t.equal(late.text, 'outcomeUnknown');
+
   proposals.skippedTo(logIndex(12));
   await tick();
   t.equal(skipped.text, 'outcomeUnknown');
+
   const never = propose(null);
   proposals.expire(200);
   await tick();
@@ -224,12 +241,9 @@ t.test('proposals: after a change of leader, each gets an accurate outcome', asy
     'noLeader',
     'it timed out before reaching the log, so it was certainly not applied',
   );
+
   const remaining = propose(placed(13, 8));
-  proposals.rejectAll(
-    new (class extends Error {
-      code = 'shuttingDown';
-    })() as never,
-  );
+  proposals.rejectAll(errorWithCode('shuttingDown'));
   await tick();
   t.equal(remaining.text, 'outcomeUnknown');
   t.equal(proposals.pendingCommands, 2, 'the two that were taken out to be applied');
@@ -244,11 +258,13 @@ t.test(
       requested.push(context);
       return true;
     };
+
     const a = track(reads.add(0));
     const b = track(reads.add(0));
     reads.begin(0, sendRequest);
     const c = track(reads.add(1));
     t.same(requested, [1]);
+
     reads.begin(1, sendRequest);
     reads.granted(1, true, logIndex(10));
     reads.applied(logIndex(9));
@@ -257,27 +273,33 @@ t.test(
     reads.applied(logIndex(10));
     await tick();
     t.same([a.text, b.text, c.text], [undefined, undefined, 'waiting'] as never);
+
     reads.expire(1000);
     reads.begin(1001, sendRequest);
     t.same(requested, [1, 2], 'not lost yet');
     reads.expire(1002);
     reads.begin(1002, sendRequest);
     t.same(requested, [1, 2, 3], 'retried with a new number');
+
     reads.granted(2, true, logIndex(1));
     reads.applied(logIndex(100));
     await tick();
     t.equal(c.text, 'waiting', 'a response to the previous round is ignored (trap A45)');
+
     reads.granted(3, false, logIndex(0));
     await tick();
     t.equal(c.text, 'noLeader');
+
     const d = track(reads.add(2000));
     reads.expire(7000);
     await tick();
     t.equal(d.text, 'noLeader');
+
     const e = track(reads.add(8000));
     reads.begin(8000, () => false);
     await tick();
     t.equal(e.text, 'noLeader');
+
     for (let round = 0; round < 6; round += 1) {
       track(reads.add(9000));
       reads.begin(9000, sendRequest);
@@ -291,15 +313,18 @@ t.test('proposals: a command that cannot be encoded fails only its own request',
   const proposals = new Proposals({ maxCommands: 9, maxBytes: 1000, timeoutMs: 100 }, (error) =>
     logged.push(error.code),
   );
-  const withExtra = (text: string): Command => Object.assign(submit('x'), { x: JSON.parse(text) });
+  const withExtra = (text: string): Command =>
+    Object.assign(commandFor('x'), { x: JSON.parse(text) });
   const add = (...commands: Command[]) =>
     proposals.add(commands, 10, 'client', 0).catch((error: QuorateError) => error.code);
+
   const results = [
-    add(submit('a')),
-    add(submit('b'), withExtra('1e999')),
+    add(commandFor('a')),
+    add(commandFor('b'), withExtra('1e999')),
     add(withExtra(`${'['.repeat(4180)}${']'.repeat(4180)}`)),
-    add(submit('c')),
+    add(commandFor('c')),
   ];
+
   const written: Command[] = [];
   let completed: readonly Command[] = [];
   proposals.pack(
@@ -311,10 +336,11 @@ t.test('proposals: a command that cannot be encoded fails only its own request',
     },
     ({ commands }) => {
       completed = commands;
-      return submit('leader');
+      return commandFor('leader');
     },
   );
-  t.strictSame(written, [submit('a'), submit('c'), submit('leader')]);
+  t.strictSame(written, [commandFor('a'), commandFor('c'), commandFor('leader')]);
+
   const inFlight = proposals.take(logIndex(1), term(1)) as InFlightBatch;
   t.equal(inFlight.batch.commands, completed, 'the scheduler will recognise the batch');
   proposals.resolve(inFlight, [ok(1), ok(2), ok(3)]);
@@ -326,22 +352,28 @@ t.test('proposals: a command that cannot be encoded fails only its own request',
 t.test('proposals: no entry exceeds the limit, whatever the callers have estimated', async (t) => {
   const proposals = new Proposals({ maxCommands: 10, maxBytes: 1000, timeoutMs: 100 });
   const tenth = Math.floor(MAX_ENTRY_BYTES / 10);
+  // The id of each command is its encoded size, in tenths of the limit.
   const results = [6, 11, 5, 1].map((tenths) =>
-    proposals.add([submit(String(tenths))], 1, 'client', 0),
+    proposals.add([commandFor(String(tenths))], 1, 'client', 0),
   );
+
   const appended: number[] = [];
   proposals.pack(
     () => 1,
     ({ commands }) =>
       new Uint8Array(
         commands.reduce(
-          (sum, each) => sum + tenth * Number((each as { taskId: string }).taskId),
+          (sum, command) => sum + tenth * Number((command as { taskId: string }).taskId),
           0,
         ),
       ),
-    (data) => ({ index: logIndex(appended.push(data.length / tenth)), term: term(1) }),
+    (data) => {
+      appended.push(data.length / tenth);
+      return { index: logIndex(appended.length), term: term(1) };
+    },
     () => null,
   );
+
   t.same(appended, [6, 5 + 1]);
   await t.rejects(results[1] as Promise<unknown>, { code: 'bodyTooLarge' });
   t.same([proposals.pendingCommands, proposals.pendingBytes], [3, 3]);

@@ -1,3 +1,4 @@
+/** Sending a snapshot between two real disks, over a link that breaks or damages chunks. */
 import { mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
@@ -10,7 +11,7 @@ import type { IncomingChunks, PeerTransport } from '../../../../src/manager/peer
 import { Snapshots } from '../../../../src/manager/replica/snapshots.js';
 import type { Logger } from '../../../../src/shared/logger.js';
 import { openLevelStorage } from '../../../../storage/level-storage.js';
-import type { SnapshotReader, Storage, StorageError } from '../../../../storage/storage.js';
+import { type SnapshotReader, type Storage, StorageError } from '../../../../storage/storage.js';
 import { directoryOf, founded } from '../../../bootstrapped.js';
 import t, { type Test } from '../../../exact-tap.js';
 import { ManualClock } from '../../../manual-clock.js';
@@ -69,6 +70,7 @@ class Link implements PeerTransport {
   /** For each stream, the sequence numbers of the chunks that it carried. */
   readonly streams: number[][] = [];
   reads: number[] = [];
+
   async start(): Promise<void> {}
   send(): void {}
   sendHandoff(): void {}
@@ -82,13 +84,16 @@ class Link implements PeerTransport {
     return 0;
   }
   async close(): Promise<void> {}
-  async sendSnapshot(_to: ServerId, at: Term, reader: SnapshotReader): Promise<boolean> {
+
+  async sendSnapshot(_to: ServerId, inTerm: Term, reader: SnapshotReader): Promise<boolean> {
     const numbers: number[] = [];
     this.streams.push(numbers);
     let next = 1;
     const { breakAfter } = this;
     const link = this;
+
     async function* stream(): AsyncGenerator<Uint8Array> {
+      // The first pass sends only chunk 0. The receiver then says where the second pass begins.
       for (const pass of [0, 1]) {
         for await (const chunk of reader.chunks(pass === 0 ? 0 : next)) {
           if (numbers.length >= breakAfter) throw new Error('the link broke');
@@ -98,17 +103,19 @@ class Link implements PeerTransport {
         }
       }
     }
+
     const incoming: IncomingChunks = {
       [Symbol.asyncIterator]: stream,
       resumeAt: (number) => {
         next = number;
       },
     };
-    return (this.to as Side).snapshots.receive(serverId(1), at, reader.meta, incoming);
+    return (this.to as Side).snapshots.receive(serverId(1), inTerm, reader.meta, incoming);
   }
 }
 
-async function pair(
+/** A sender whose state has 2,000 records up to index 40, and an empty receiver. */
+async function openPair(
   t: Test,
 ): Promise<{ from: Side; to: Side; link: Link; content: Record<string, string> }> {
   const path = mkdtempSync(join(tmpdir(), 'quorate-snapshots-'));
@@ -121,9 +128,10 @@ async function pair(
     for (const storage of storages) await storage.close();
     rmSync(path, { recursive: true, force: true });
   });
+
   const [source, target] = storages as Storage[] as [Storage, Storage];
-  const changes = Array.from({ length: 2000 }, (_, at) =>
-    put(`t/${String(at).padStart(4, '0')}`, `${at} `.repeat(150)),
+  const changes = Array.from({ length: 2000 }, (_, index) =>
+    put(`t/${String(index).padStart(4, '0')}`, `${index} `.repeat(150)),
   );
   await source.write(
     batch({
@@ -133,6 +141,7 @@ async function pair(
       applied: meta(40, 4),
     }),
   );
+
   const link = new Link();
   const from = new Side(1, source, link);
   const to = new Side(2, target, new Link());
@@ -140,7 +149,7 @@ async function pair(
   return { from, to, link, content: await state(source) };
 }
 
-async function ended(side: Side, count: number): Promise<void> {
+async function untilStreamsEnded(side: Side, count: number): Promise<void> {
   const deadline = performance.now() + 90_000;
   while (side.sent.length < count) {
     if (performance.now() > deadline)
@@ -152,7 +161,8 @@ async function ended(side: Side, count: number): Promise<void> {
 t.test(
   'a broken stream resumes at the missing chunk of the same snapshot, and the state arrives complete',
   async (t) => {
-    const { from, to, link, content } = await pair(t);
+    const { from, to, link, content } = await openPair(t);
+
     let stream = 0;
     for (const breakAfter of [3, 2, 1, Number.POSITIVE_INFINITY]) {
       link.breakAfter = breakAfter;
@@ -163,18 +173,20 @@ t.test(
       );
       from.clock.jump(10_000);
       stream += 1;
-      await ended(from, stream);
+      await untilStreamsEnded(from, stream);
     }
+
     t.same(from.sent, [false, false, false, true]);
     const last = link.streams[3]?.at(-1) as number;
     t.ok(last > 3, `${last + 1} chunks`);
     t.same(
       link.streams,
-      [[0, 1, 2], [0, 3], [0], [0, ...Array.from({ length: last - 3 }, (_, at) => at + 4)]],
+      [[0, 1, 2], [0, 3], [0], [0, ...Array.from({ length: last - 3 }, (_, index) => index + 4)]],
       'each stream sends the first chunk, and then the missing ones',
     );
     t.match(to.snapshots.stats, { resumed: 3, received: 1, receiveFailures: 3 });
     t.same(to.installed, [meta(40, 4)]);
+
     await to.storage.write(batch({ hardState: hard(4, 0, 40), snapshot: meta(40, 4) }));
     t.same(await state(to.storage), content);
     t.equal(from.snapshots.sending, false, 'the snapshot is released');
@@ -184,35 +196,39 @@ t.test(
 t.test(
   'a transfer starts over after a timeout, a new leader, a damaged chunk or a restart of the receiver',
   async (t) => {
-    const { from, to, link } = await pair(t);
-    const again = async (breakAfter: number): Promise<number[]> => {
+    const { from, to, link } = await openPair(t);
+    /** Sends one stream, and returns the numbers of the chunks that it has carried. */
+    const sendSnapshot = async (breakAfter: number): Promise<number[]> => {
       link.breakAfter = breakAfter;
       from.clock.jump(10_000);
       from.snapshots.send(serverId(2), from.term);
       from.clock.jump(10_000);
-      await ended(from, link.streams.length === 0 ? 1 : from.sent.length + 1);
+      await untilStreamsEnded(from, link.streams.length === 0 ? 1 : from.sent.length + 1);
       return link.streams.at(-1) as number[];
     };
-    t.same(await again(3), [0, 1, 2]);
+
+    t.same(await sendSnapshot(3), [0, 1, 2]);
     t.ok(from.snapshots.sending, 'the snapshot is kept for a retry');
+
     from.clock.jump(31_000);
     t.notOk(from.snapshots.sending, 'but not for long');
     await from.storage.write(batch({ state: [put('t/0000', 'later')], applied: meta(41, 4) }));
-    t.same(await again(2), [0, 1], 'a new snapshot is sent from the start');
+    t.same(await sendSnapshot(2), [0, 1], 'a new snapshot is sent from the start');
     t.equal(to.snapshots.stats.resumed, 0);
 
     to.clock.jump(61_000);
-    t.same(await again(3), [0, 1, 2], 'the receiver discarded its staged chunks');
+    t.same(await sendSnapshot(3), [0, 1, 2], 'the receiver discarded its staged chunks');
+
     link.change = (chunk, number) => {
       if (number !== 1) return chunk;
       const copy = Uint8Array.from(chunk);
       copy[30] = (copy[30] as number) ^ 1;
       return copy;
     };
-    await again(Number.POSITIVE_INFINITY);
+    await sendSnapshot(Number.POSITIVE_INFINITY);
     link.change = (chunk) => chunk;
     t.equal(to.snapshots.stats.resumed, 1);
-    t.same(await again(3), [0, 1, 2], 'a stream does not resume after a damaged chunk');
+    t.same(await sendSnapshot(3), [0, 1, 2], 'a stream does not resume after a damaged chunk');
 
     from.term = term(5);
     to.term = term(5);
@@ -224,17 +240,19 @@ t.test(
         applied: meta(42, 4),
       }),
     );
-    const fresh = await again(2);
+    const fresh = await sendSnapshot(2);
     t.same(fresh, [0, 1], 'a new leadership takes a new snapshot');
+
     to.term = term(6);
-    await again(Number.POSITIVE_INFINITY);
+    await sendSnapshot(Number.POSITIVE_INFINITY);
     t.notOk(to.installed.length, 'a snapshot from an old leader is not installed');
   },
 );
 
 t.test('a rejected snapshot is retried with a growing backoff, up to five seconds', async (t) => {
-  const { from, link } = await pair(t);
+  const { from, link } = await openPair(t);
   link.breakAfter = 0;
+
   const pauses: number[] = [];
   for (let count = 1; count <= 9; count += 1) {
     const startedAt = from.clock.nowMs();
@@ -248,11 +266,13 @@ t.test('a rejected snapshot is retried with a growing backoff, up to five second
     }
     pauses.push(from.clock.nowMs() - startedAt);
   }
+
   t.same(pauses.slice(0, 1), [0]);
-  for (const [at, ms] of [100, 200, 400, 800, 1600, 3200, 5000, 5000].entries()) {
-    const pause = pauses[at + 1] as number;
-    t.ok(pause >= ms && pause <= ms + 60, `pause ${at + 1}: ${pause} ms`);
+  for (const [index, ms] of [100, 200, 400, 800, 1600, 3200, 5000, 5000].entries()) {
+    const pause = pauses[index + 1] as number;
+    t.ok(pause >= ms && pause <= ms + 60, `pause ${index + 1}: ${pause} ms`);
   }
+
   from.snapshots.send(serverId(2), term(9));
   from.term = term(9);
   await from.snapshots.close();
@@ -261,27 +281,23 @@ t.test('a rejected snapshot is retried with a growing backoff, up to five second
 t.test(
   'an unreadable state stops the manager, which repairs itself at its next start',
   async (t) => {
-    const { from, link } = await pair(t);
+    const { from, link } = await openPair(t);
     const { storage } = from;
     const broken = Object.assign(Object.create(storage) as Storage, {
       openSnapshot: async () => ({
         meta: meta(40, 4),
         // biome-ignore lint/correctness/useYield: it fails before it gives anything
         async *chunks() {
-          throw Object.assign(
-            new (await import('../../../../storage/storage.js')).StorageError(
-              'storageDamaged',
-              'state record "a" does not match its checksum',
-            ),
-          );
+          throw new StorageError('storageDamaged', 'state record "a" does not match its checksum');
         },
         get: () => undefined,
         close: async () => {},
       }),
     });
     const side = new Side(1, broken, link);
+
     side.snapshots.send(serverId(2), side.term);
-    await ended(side, 1);
+    await untilStreamsEnded(side, 1);
     t.match(side.failed, [{ code: 'storageDamaged' }]);
   },
 );
@@ -289,10 +305,10 @@ t.test(
 t.test(
   'over TCP, at most one window of chunks is in flight, and the stream resumes where the receiver asks',
   async (t) => {
-    const CHUNK = 100_000;
+    const CHUNK_BYTES = 100_000;
     const WINDOW = DEFAULT_PEER_LIMITS.snapshotWindow;
     const logger = { log: () => {}, child: () => logger } as unknown as Logger;
-    const make = (id: number, peer: string) =>
+    const createTransport = (id: number, peer: string) =>
       createTcpTransport({
         clusterId: 'c',
         serverId: serverId(id),
@@ -303,14 +319,16 @@ t.test(
         listen: { host: '127.0.0.1', port: 0 },
         logger,
       });
+
     let created = 0;
     let taken = 0;
-    let most = 0;
+    let mostInFlight = 0;
     let last = 0;
     let release: () => void = () => {};
     const seen: number[] = [];
-    let resume = 0;
-    const receiver = make(2, 'nowhere');
+    let resumeFrom = 0;
+
+    const receiver = createTransport(2, 'nowhere');
     await receiver.start({
       message: () => {},
       unreachable: () => {},
@@ -322,7 +340,7 @@ t.test(
       snapshot: async (_from, _term, _meta, chunks) => {
         for await (const chunk of chunks) {
           seen.push(chunk[0] as number);
-          if (seen.length === 1 && resume > 0) chunks.resumeAt(resume);
+          if (seen.length === 1 && resumeFrom > 0) chunks.resumeAt(resumeFrom);
           else if (seen.length % 10 === 2) {
             // A slow disk: the whole window arrives before a write completes.
             await new Promise<void>((done) => {
@@ -334,7 +352,8 @@ t.test(
         return true;
       },
     });
-    const sender = make(1, `127.0.0.1:${receiver.address?.port}`);
+
+    const sender = createTransport(1, `127.0.0.1:${receiver.address?.port}`);
     await sender.start({
       message: () => {},
       unreachable: () => {},
@@ -345,18 +364,21 @@ t.test(
       workerHeartbeats: () => {},
       snapshot: async () => false,
     });
+
     const reader: SnapshotReader = {
       meta: meta(40, 4),
       async *chunks(from = 0) {
-        for (let at = from; at < 60; at += 1) {
+        for (let index = from; index < 60; index += 1) {
           created += 1;
-          most = Math.max(most, created - taken);
-          last = at;
-          yield new Uint8Array(CHUNK).fill(at);
+          mostInFlight = Math.max(mostInFlight, created - taken);
+          last = index;
+          yield new Uint8Array(CHUNK_BYTES).fill(index);
         }
       },
       close: async () => {},
     };
+
+    // Complete the receiver's slow write whenever the sender has come to a stop.
     let before = -1;
     const pump = setInterval(() => {
       if (created === before && (created - taken > WINDOW / 2 || last === 59)) release();
@@ -367,20 +389,21 @@ t.test(
       await sender.close();
       await receiver.close();
     });
+
     t.equal(await sender.sendSnapshot(serverId(2), term(4), reader), true);
     t.same(
       seen,
-      Array.from({ length: 60 }, (_, at) => at),
+      Array.from({ length: 60 }, (_, index) => index),
     );
     t.ok(
-      most > WINDOW / 2 && most <= WINDOW + 1,
-      `at most ${most} chunks, ${most * CHUNK} bytes, were in flight; the window is ${WINDOW}`,
+      mostInFlight > WINDOW / 2 && mostInFlight <= WINDOW + 1,
+      `at most ${mostInFlight} chunks, ${mostInFlight * CHUNK_BYTES} bytes, were in flight; the window is ${WINDOW}`,
     );
 
     seen.length = 0;
     created = 0;
     taken = 0;
-    resume = 55;
+    resumeFrom = 55;
     t.equal(await sender.sendSnapshot(serverId(2), term(4), reader), true);
     t.same(seen, [0, 55, 56, 57, 58, 59]);
     t.equal(created, 6, 'earlier chunks were not read');

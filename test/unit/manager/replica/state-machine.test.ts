@@ -1,3 +1,4 @@
+/** While a snapshot replaces the state, nothing of the old state may reach the disk. */
 import type { Configuration, Entry, SnapshotMeta } from '../../../../raft/entry.js';
 import type { LogIndex, Term } from '../../../../raft/ids.js';
 import { encodeBatch } from '../../../../src/cluster/commands/command-batch.js';
@@ -14,7 +15,7 @@ const meta = (index: number, term: number): SnapshotMeta => ({
   term: term as Term,
   configuration: {} as Configuration,
 });
-const tick = (index: number): Entry => ({
+const tickEntry = (index: number): Entry => ({
   index: index as LogIndex,
   term: 1 as Term,
   kind: 'command',
@@ -34,18 +35,21 @@ t.test('the old state is not written during or after the installation of a snaps
     },
   } as unknown as Storage;
   const machine = new StateMachine(storage, clock, { uint32: () => 0xffff_ffff }, FLUSH_MS, 1);
-  for (let index = 1; index <= 3; index += 1) machine.apply(tick(index), null);
+  for (let index = 1; index <= 3; index += 1) machine.apply(tickEntry(index), null);
   await clock.advance(2 * FLUSH_MS);
+
   // The switch to the snapshot is pending, and the old state has overdue changes. Writing them in
   // that batch or later would corrupt the new state.
   machine.replacing = meta(9, 2);
   t.equal(machine.takeWrite(), null, 'while the switch is being written');
   t.equal(machine.takeCompaction(false), null);
-  for (const index of [4, 10]) machine.queued.push(tick(index));
+
+  for (const index of [4, 10]) machine.queued.push(tickEntry(index));
   const replaced = machine.replace(meta(9, 2));
   await clock.advance(2 * FLUSH_MS);
   t.equal(machine.takeWrite(), null, 'while the new state is read');
   t.equal(machine.takeCompaction(false), null);
+
   barrier.resolve();
   await replaced;
   t.same(
@@ -53,10 +57,12 @@ t.test('the old state is not written during or after the installation of a snaps
     [10],
     'entries that arrived meanwhile follow the snapshot',
   );
+
   await clock.advance(2 * FLUSH_MS);
   t.equal(machine.takeWrite(), null, 'changes of the old state are discarded');
   t.equal(machine.index, 9);
-  machine.apply(tick(10), null);
+
+  machine.apply(tickEntry(10), null);
   await clock.advance(2 * FLUSH_MS);
   t.match(machine.takeWrite(), { applied: { index: 10 } }, 'the new state is written as usual');
 });
@@ -70,10 +76,12 @@ t.test('a write that has begun reads no texts from the records of a snapshot', a
     getState: () => undefined,
   } as unknown as Storage;
   const machine = new StateMachine(storage, clock, { uint32: () => 0 }, FLUSH_MS, 1);
+
   const commands = Array.from({ length: 200 }, (_, n) => submit(`t${n}`));
-  machine.apply(tick(1), { at: 1, commands });
+  machine.apply(tickEntry(1), { at: 1, commands });
   t.equal(machine.takeWrite(), null);
   t.equal(machine.encodeSlice(), true);
+
   const { dirtyPacks } = machine.state.tasks;
   machine.replacing = meta(9, 2);
   t.same([machine.encodeSlice(), machine.state.tasks.dirtyPacks], [false, dirtyPacks]);

@@ -34,10 +34,14 @@ t.test(
       if (taken !== null) writer.written(taken);
       return taken?.applied;
     };
+
+    // With its overhead, each command counts as 1,000 bytes, and the log retains 8,000.
     apply(1, 2, 'command', new Uint8Array(936));
     t.match(write(2), { index: 2, configuration: begin });
+
     apply(3, 3, 'configuration', encodeConfiguration(later));
     t.match(write(3), { index: 3, configuration: later }, 'a configuration alone is written too');
+
     apply(4, 10, 'command', new Uint8Array(936));
     t.match(write(10), { index: 10, configuration: later });
     t.match(
@@ -45,10 +49,12 @@ t.test(
       { index: 1, configuration: begin },
       'an older index has the older configuration',
     );
+
     apply(11, 14, 'command', new Uint8Array(936));
     write(14);
     t.match(writer.compaction(false), { index: 6, configuration: later });
     t.equal(write(14), undefined);
+
     writer.replaced({ index: logIndex(20), term: term(1), configuration: begin });
     apply(21, 21, 'command', new Uint8Array(9));
     t.match(
@@ -67,7 +73,7 @@ t.test(
       term: term(0),
       configuration: plainConfiguration([serverId(1)]),
     };
-    const due = (alive: number, finished: number): boolean => {
+    const isWriteDue = (changedUnfinished: number, changedFinished: number): boolean => {
       const writer = new StateWriter(
         new ManualClock(),
         { uint32: () => 0xffff_ffff },
@@ -81,14 +87,22 @@ t.test(
         kind: 'command',
         data: new Uint8Array(1),
       });
+
       const state = createState();
-      state.tasks.dirtyCount = alive;
-      state.finished.dirtyCount = finished;
+      state.tasks.dirtyCount = changedUnfinished;
+      state.finished.dirtyCount = changedFinished;
       return writer.take(state, logIndex(1), term(1)) !== null;
     };
-    t.same([due(5900, 0), due(6100, 0)], [false, true]);
-    t.same([due(6100, 2000), due(6100, 4000), due(14_000, 8000)], [true, false, false]);
-    t.same([due(10_000, 15_000), due(14_000, 17_000), due(0, 31_000)], [false, true, true]);
+
+    t.same([isWriteDue(5900, 0), isWriteDue(6100, 0)], [false, true]);
+    t.same(
+      [isWriteDue(6100, 2000), isWriteDue(6100, 4000), isWriteDue(14_000, 8000)],
+      [true, false, false],
+    );
+    t.same(
+      [isWriteDue(10_000, 15_000), isWriteDue(14_000, 17_000), isWriteDue(0, 31_000)],
+      [false, true, true],
+    );
   },
 );
 
@@ -100,7 +114,7 @@ t.test(
       term: term(0),
       configuration: plainConfiguration([serverId(1)]),
     };
-    const due = async (seed: number): Promise<number[]> => {
+    const measureWaits = async (seed: number): Promise<number[]> => {
       const clock = new ManualClock();
       const writer = new StateWriter(clock, seededRandom(seed), 900, 8000, begin);
       const waited: number[] = [];
@@ -111,6 +125,7 @@ t.test(
           kind: 'command',
           data: new Uint8Array(1),
         });
+
         const sinceMs = clock.nowMs();
         for (;;) {
           const taken = writer.take(createState(), logIndex(index), term(1));
@@ -124,12 +139,13 @@ t.test(
       }
       return waited;
     };
-    const all = [await due(1), await due(2), await due(3)];
-    for (const ms of all.flat()) t.ok(ms >= 600 && ms <= 900, `${ms}`);
-    for (const at of [0, 1, 2, 3])
+
+    const waitsByManager = [await measureWaits(1), await measureWaits(2), await measureWaits(3)];
+    for (const ms of waitsByManager.flat()) t.ok(ms >= 600 && ms <= 900, `${ms}`);
+    for (const write of [0, 1, 2, 3])
       t.ok(
-        new Set(all.map((one) => one[at])).size > 1,
-        `write ${at}: ${all.map((one) => one[at]).join(', ')} ms`,
+        new Set(waitsByManager.map((waits) => waits[write])).size > 1,
+        `write ${write}: ${waitsByManager.map((waits) => waits[write]).join(', ')} ms`,
       );
   },
 );
@@ -140,6 +156,7 @@ t.test('a write that is encoded in slices includes the changes made in between',
   const { state } = leader.replica;
   const ids = Array.from({ length: 500 }, (_, index) => `t${index}`);
   await sim.wait(Promise.all(ids.map((id) => sim.submit(leader, { id }))));
+
   let nowMs = 0;
   const slowClock = { ...leader.process.clock, nowMs: () => (nowMs += 20) };
   const base = {
@@ -150,10 +167,12 @@ t.test('a write that is encoded in slices includes the changes made in between',
   const writer = new StateWriter(slowClock, seededRandom(1), 1, 8000, base);
   writer.applied({ index: logIndex(1), term: term(1), kind: 'command', data: new Uint8Array() });
   t.equal(writer.take(state, logIndex(1), term(1)), null, 'one slice is not enough');
+
   for (const id of ids.slice(0, 40))
     await sim.wait(sim.call(leader, 'cancelTask', { params: { id }, body: {} }));
   while (writer.encodeSlice(state));
   const { changes = [] } = writer.take(state, logIndex(1), term(1)) ?? {};
+
   const expected = state.tasks.records();
   const prefix = expected[0]?.key.slice(0, 2) as string;
   const format = (records: typeof changes) =>
@@ -171,6 +190,7 @@ t.test('a write is due at 1 MiB of finished tasks, or at up to 1.5 MiB with peer
   cluster.place();
   cluster.report('a', 'succeeded', { output: 'x'.repeat(40_000) });
   const task = cluster.task('a');
+
   const countWrites = (...voters: number[]): number => {
     const position = { index: logIndex(0), term: term(0) };
     const configuration = plainConfiguration(voters.map(serverId));
@@ -178,6 +198,7 @@ t.test('a write is due at 1 MiB of finished tasks, or at up to 1.5 MiB with peer
       ...position,
       configuration,
     });
+
     const state = createState();
     let writes = 0;
     for (let seq = 1; seq <= 60; seq++) {
@@ -192,5 +213,6 @@ t.test('a write is due at 1 MiB of finished tasks, or at up to 1.5 MiB with peer
     }
     return writes;
   };
+
   t.same([countWrites(1), countWrites(1, 2, 3)], [2, 1]);
 });

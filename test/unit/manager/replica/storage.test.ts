@@ -8,21 +8,24 @@ t.test('a full queue rejects submits at once, but reports still pass', async (t)
   const sim = await VirtualCluster.open({ limits: { maxPendingCommands: 100 } });
   const { leader } = sim;
   const { session } = await sim.wait(sim.register(leader, 'n1', { slots: 200 }));
+
   const codes: string[] = [];
-  const submits = Array.from({ length: 150 }, (_, at) =>
-    sim.submit(leader, { id: `t${at}` }).then(
+  const submits = Array.from({ length: 150 }, (_, index) =>
+    sim.submit(leader, { id: `t${index}` }).then(
       () => codes.push('ok'),
       (error: QuorateError) => codes.push(`${error.code} ${error.retryAfterMs}`),
     ),
   );
   const report = sim.report(leader, 'n1', session, [succeeded('zzz', 1)]);
   t.same((await sim.wait(report)).verdicts, ['unknown'], 'reports have their own limit');
+
   await sim.wait(Promise.all(submits));
   t.equal(codes.filter((code) => code === 'ok').length, 100);
   t.same([...new Set(codes)].sort(), ['ok', 'overloaded 250']);
+
   await sim.until(
     () => leader.replica.stats.pendingCommands === 0,
-    'the placement is through as well',
+    'the assignments are committed too',
   );
   t.equal(leader.replica.stats.pendingBytes, 0);
   t.match(
@@ -37,20 +40,20 @@ t.test(
   async (t) => {
     const sim = await VirtualCluster.open({ managers: 3 });
     const { leader } = sim;
+
     leader.disk.failNextWrite();
-    t.ok(
-      ['outcomeUnknown', 'shuttingDown'].includes(
-        await sim.codeOf(sim.submit(leader, { id: 'x' })),
-      ),
-    );
+    const code = await sim.codeOf(sim.submit(leader, { id: 'x' }));
+    t.ok(['outcomeUnknown', 'shuttingDown'].includes(code));
     t.match(leader.fatal, { code: 'storageWriteFailed' });
     t.equal(leader.replica.isLeader, false);
+
     const { messages } = sim.network.stats;
     t.equal(await sim.codeOf(sim.submit(leader)), 'shuttingDown');
     const sent = leader.replica.stats.messagesSent;
     await sim.elapse(500);
     t.equal(leader.replica.stats.messagesSent, sent, 'it has sent no message since');
     t.ok(sim.network.stats.messages > messages, 'the others still send messages');
+
     await sim.wait(leader.replica.stop());
     leader.up = false;
     await sim.until(() => sim.leading !== null, 'the others elect');
@@ -67,11 +70,12 @@ t.test(
       raft: { maxTailBytes: 10_000, maxAppendBytes: 10_000 },
     });
     const [late] = sim.followers as [typeof sim.leader];
+
     sim.crash(late);
     const { session } = await sim.wait(sim.register(sim.leader, 'n1', { slots: 5 }));
     for (let round = 0; round < 20; round += 1) {
-      const body = Array.from({ length: 50 }, (_, at) => ({
-        id: `r${round}-${at}`,
+      const body = Array.from({ length: 50 }, (_, index) => ({
+        id: `r${round}-${index}`,
         run: { type: 'handler', name: 'x', input: 'x'.repeat(100) },
       }));
       await sim.wait(sim.call(sim.leader, 'submitTasks', { body }));
@@ -92,6 +96,7 @@ t.test(
       sim.leader.replica.status().firstIndex > 10,
       `the log begins at ${sim.leader.replica.status().firstIndex}`,
     );
+
     await sim.wait(sim.boot(late));
     await sim.until(
       () => late.replica.state.revision === sim.leader.replica.state.revision,
@@ -101,15 +106,17 @@ t.test(
     t.equal(late.replica.stats.snapshots.installed, 1);
     t.equal(late.replica.state.tasks.size, sim.leader.replica.state.tasks.size);
     t.same(late.replica.state.counts, sim.leader.replica.state.counts);
-    const done = [...Array(20).keys()]
+
+    const finishedId = [...Array(20).keys()]
       .flatMap((round) => [...Array(50).keys()].map((at) => `r${round}-${at}`))
       .find((id) => !sim.leader.replica.state.tasks.has(id as never)) as string;
     t.equal(
-      (await sim.wait(sim.call(late, 'getTask', { params: { id: done } }))).state,
+      (await sim.wait(sim.call(late, 'getTask', { params: { id: finishedId } }))).state,
       'succeeded',
       'the snapshot included finished tasks',
     );
     sim.checkAll();
+
     // It takes over, and nothing is missing.
     for (const manager of sim.managers) if (manager !== late) sim.crash(manager);
     const other = sim.managers.find((manager) => manager !== late) as typeof late;
@@ -134,7 +141,7 @@ t.test(
       raft: { maxTailBytes: 10_000, maxAppendBytes: 10_000 },
     });
     const [late] = sim.followers as [typeof sim.leader];
-    const ids = Array.from({ length: 5 }, (_, at) => `t${at}`);
+    const ids = Array.from({ length: 5 }, (_, index) => `t${index}`);
     const { session } = await sim.wait(sim.register(sim.leader, 'n1'));
     await sim.wait(
       sim.call(sim.leader, 'submitTasks', {
@@ -142,6 +149,7 @@ t.test(
       }),
     );
     await sim.until(() => sim.leader.replica.state.counts.assigned === 6, 'assigned');
+
     const assigned = [
       ...(sim.leader.replica.state.nodes.get('n1' as never)?.assigned.values() ?? []),
     ];
@@ -159,39 +167,46 @@ t.test(
       // Here each task is in its own record; on the leader they share one.
       await sim.wait(late.replica.flush());
     }
+
+    // While the follower is down, the last task finishes and the log is compacted.
     sim.crash(late);
     await finish('awaited', awaited?.status.epoch as number);
     for (let round = 0; round < 20; round += 1) {
-      const body = Array.from({ length: 20 }, (_, at) => ({
-        id: `r${round}-${at}`,
+      const body = Array.from({ length: 20 }, (_, index) => ({
+        id: `r${round}-${index}`,
         run: { type: 'exec', argv: ['x'.repeat(200)] },
         priority: -1,
       }));
       await sim.wait(sim.call(sim.leader, 'submitTasks', { body }));
       await sim.elapse(150);
     }
+
     await sim.wait(sim.boot(late));
-    const wait = sim.call(late, 'getTask', {
+    const longPoll = sim.call(late, 'getTask', {
       params: { id: 'awaited' },
       query: { consistency: 'stale', wait: WAIT_MS },
     });
     const startedAt = late.process.clock.nowMs();
-    wait.catch(() => undefined);
+    longPoll.catch(() => undefined);
+
     const { storagePort } = late.replica;
     const scan = storagePort.scanState.bind(storagePort);
-    let open: (() => void) | null = null;
+    let finishLoading: (() => void) | null = null;
     // Make loading the new state slow.
-    const slow = async function* (
-      records: ReturnType<typeof scan>,
-    ): ReturnType<typeof scan> extends AsyncIterable<infer One> ? AsyncGenerator<One> : never {
+    const slow = async function* (records: ReturnType<typeof scan>) {
       await new Promise<void>((resolve) => {
-        open = resolve;
+        finishLoading = resolve;
       });
       yield* records;
     };
     storagePort.scanState = (range) => slow(scan(range));
-    await sim.until(() => open !== null, 'the flip is through', 20_000);
+    await sim.until(
+      () => finishLoading !== null,
+      'the follower begins to load the snapshot',
+      20_000,
+    );
     storagePort.scanState = scan;
+
     // The wait times out just before the new state is loaded.
     await sim.elapse(startedAt + WAIT_MS + 1 - late.process.clock.nowMs());
     const responses = ids.map((id) =>
@@ -199,10 +214,11 @@ t.test(
     );
     for (const response of responses) response.catch(() => undefined);
     await sim.elapse(50);
-    (open as unknown as () => void)();
+
+    (finishLoading as unknown as () => void)();
     for (const response of responses) t.equal((await sim.wait(response)).state, 'succeeded');
     t.equal(
-      (await sim.wait(wait)).state,
+      (await sim.wait(longPoll)).state,
       'succeeded',
       'a wait that ended meanwhile is answered from the new state',
     );
@@ -218,16 +234,18 @@ t.test(
       timing: { flushIntervalMs: 100 },
     });
     const { leader } = sim;
+
     for (let round = 0; round < 30; round += 1) {
       await sim.wait(
         sim.call(leader, 'submitTasks', {
-          body: Array.from({ length: 20 }, (_, at) => ({
-            id: `r${round}-${at}`,
+          body: Array.from({ length: 20 }, (_, index) => ({
+            id: `r${round}-${index}`,
             run: { type: 'handler', name: 'x', input: 'y'.repeat(200) },
           })),
         }),
       );
       await sim.elapse(60);
+
       if (round % 10 === 9) {
         sim.crash(leader);
         await sim.wait(sim.boot(leader));
@@ -236,6 +254,7 @@ t.test(
         sim.checkAll();
       }
     }
+
     t.ok(
       leader.replica.status().firstIndex > 5,
       `the log begins at ${leader.replica.status().firstIndex}`,
@@ -250,6 +269,7 @@ t.test('a manager that restarts often keeps as much of its log as one that does 
     timing: { flushIntervalMs: 100 },
   });
   const { leader } = sim;
+
   const indexes: number[] = [];
   for (let round = 1; round <= 60; round += 1) {
     const run = { type: 'handler', name: 'x', input: 'y'.repeat(900) } as const;
@@ -257,10 +277,12 @@ t.test('a manager that restarts often keeps as much of its log as one that does 
     indexes.push(leader.replica.status().commit);
     await sim.elapse(200);
     if (round % 3 !== 0) continue;
+
     sim.crash(leader);
     await sim.wait(sim.boot(leader));
     await sim.until(() => sim.leading !== null, 'back');
   }
+
   const kept = indexes.filter((index) => index >= leader.replica.status().firstIndex).length;
   t.ok(kept >= 20 && kept <= 34, `the log has ${kept} submits of about 1 kB`);
   t.equal(leader.replica.state.tasks.size, 60);

@@ -10,6 +10,8 @@ const TASKS = Array.from({ length: 800 }, (_, n) => ({
   labels: { half: `${n % 2}` },
   headers: { trace: `${n}` },
 }));
+
+/** How many records the 800 tasks take on disk. */
 const PACKS = 51;
 
 async function open(options: VirtualClusterOptions = {}) {
@@ -30,6 +32,7 @@ t.test('a list uses the packs that it scans, and a bulk cancel reads each once',
   const { leader } = sim;
   const { storagePort: storage, state } = leader.replica;
   t.equal(state.tasks.texts.heldBytes, 0);
+
   const read: string[] = [];
   const getState = storage.getState.bind(storage);
   storage.getState = (key) => {
@@ -38,9 +41,11 @@ t.test('a list uses the packs that it scans, and a bulk cancel reads each once',
   };
   const list = async (query: object) =>
     (await sim.wait(sim.call(leader, 'listTasks', { query }))).tasks;
+
   t.match(await list({ text: '<777>' }), [TASKS[777]]);
   t.match(await list({ label: 'half=1', limit: 2 }), [TASKS[1], TASKS[3]]);
   t.same(read, []);
+
   for (let page = {}; state.tasks.size > 0; ) {
     const body = { filter: { state: 'pending' }, ...page };
     page = { cursor: (await sim.wait(sim.call(leader, 'cancelTasks', { body }))).cursor };
@@ -56,12 +61,14 @@ t.test('a follower with a slow disk holds no more texts than the limit counts', 
   slowId = id;
   const { state } = replica;
   const { texts } = state.tasks;
+
   let mostBytes = 0;
   const drop = texts.drop.bind(texts);
   texts.drop = (maxBytes) => {
     mostBytes = Math.max(mostBytes, texts.heldBytes);
     drop(maxBytes);
   };
+
   await fill(sim);
   t.equal(state.tasks.size, TASKS.length);
   const excess = mostBytes - getTextBudget(state);
@@ -72,13 +79,16 @@ t.test('a manager that cannot read a pack stops, and one with a snapshot serves 
   const sim = await open({ managers: 3, limits: { logRetentionBytes: 1 } });
   const { leader } = sim;
   const follower = sim.followers[0] as VirtualManager;
+
   sim.crash(follower);
   await fill(sim);
   await sim.wait(sim.boot(follower));
   await sim.until(() => follower.replica.stats.snapshots.installed === 1, 'it has a snapshot');
+
   leader.replica.storagePort.getState = () => undefined;
   t.equal(await sim.codeOf(sim.call(leader, 'getTask', { params: { id: 't4' } })), 'shuttingDown');
   t.match(leader.fatal?.message, /a task without its texts has a record/);
+
   sim.crash(leader);
   await sim.until(() => sim.leading !== null, 'another manager leads');
   t.equal(follower.replica.state.tasks.texts.heldBytes, 0);

@@ -1,3 +1,7 @@
+/**
+ * Managers compare digests of their states. A manager that differs from the majority takes itself
+ * out of service. Uses virtual time.
+ */
 import { serverId } from '../../../../raft/ids.js';
 import { verifyState } from '../../../../src/client/verify.js';
 import { Readiness } from '../../../../src/manager/replica/readiness.js';
@@ -36,6 +40,7 @@ function verify(sim: VirtualCluster, wait = '20s'): Promise<Verification> {
       throw error;
     });
   };
+
   const calls = {
     start: () => ask('startVerification'),
     get: (id: number) => ask('getVerification', id),
@@ -56,33 +61,42 @@ async function dump(storage: Storage): Promise<unknown> {
   return chunks;
 }
 
-t.test('a majority is one of the voters that hold state, and two at least', async (t) => {
-  const judge = (hashes: string, voters: number): string | null =>
-    judgeDigests(
-      new Map([...hashes].map((hash, n) => [serverId(n + 1), { revision: 1, hash, kinds: {} }])),
-      Array.from({ length: voters }, (_, n) => serverId(n + 1)),
-    ).agreed?.hash ?? null;
-  t.same(
-    [judge('aab', 3), judge('baa', 3), judge('aa', 3), judge('abaca', 5)],
-    ['a', 'a', 'a', 'a'],
-  );
-  t.same(
-    [judge('ab', 3), judge('abc', 3), judge('aab', 5), judge('aabb', 4)],
-    [null, null, null, null],
-  );
-  t.same(
-    [judge('ab', 1), judge('abb', 1), judge('abb', 2)],
-    [null, null, null],
-    'learners decide nothing',
-  );
-});
+t.test(
+  'a digest is agreed if a majority of the voters has it, and at least two of them',
+  async (t) => {
+    /** Each letter is the digest of one manager. The first `voters` managers vote. */
+    const judge = (hashes: string, voters: number): string | null =>
+      judgeDigests(
+        new Map([...hashes].map((hash, n) => [serverId(n + 1), { revision: 1, hash, kinds: {} }])),
+        Array.from({ length: voters }, (_, n) => serverId(n + 1)),
+      ).agreed?.hash ?? null;
+
+    t.same(
+      [judge('aab', 3), judge('baa', 3), judge('aa', 3), judge('abaca', 5)],
+      ['a', 'a', 'a', 'a'],
+    );
+    t.same(
+      [judge('ab', 3), judge('abc', 3), judge('aab', 5), judge('aabb', 4)],
+      [null, null, null, null],
+    );
+    t.same(
+      [judge('ab', 1), judge('abb', 1), judge('abb', 2)],
+      [null, null, null],
+      'learners decide nothing',
+    );
+  },
+);
 
 t.test('managers agree while writes go on, and a slow disk holds up none of them', async (t) => {
-  let slow = 0;
-  const sim = await VirtualCluster.open({ managers: 3, writeMs: (id) => (id === slow ? 400 : 1) });
+  let slowId = 0;
+  const sim = await VirtualCluster.open({
+    managers: 3,
+    writeMs: (id) => (id === slowId ? 400 : 1),
+  });
   const { leader } = sim;
-  slow = leader.id;
+  slowId = leader.id;
   await sim.wait(sim.submit(leader, { id: 'first' }));
+
   const startedAt = sim.scheduler.nowMs;
   const revisions: number[] = [];
   for (let n = 0; n < 3; n++) {
@@ -90,6 +104,7 @@ t.test('managers agree while writes go on, and a slow disk holds up none of them
     await sim.wait(sim.submit(leader, { id: `t${n}` }));
   }
   t.ok(sim.scheduler.nowMs - startedAt < 200, "no commit has waited for the leader's disk");
+
   await sim.elapse(3000);
   const results = revisions.map((revision) => leader.replica.verifier.describe(revision));
   t.same(
@@ -97,6 +112,7 @@ t.test('managers agree while writes go on, and a slow disk holds up none of them
     ['consistent', 'consistent', 'consistent'],
   );
   t.equal(new Set(results.map((result) => result?.managers[0]?.digest)).size, 3);
+
   t.equal(
     await sim.codeOf(sim.call(leader, 'getVerification', { params: { id: '1' } })),
     'verificationNotFound',
@@ -108,93 +124,114 @@ for (const role of ['leader', 'follower'])
     `a ${role} with a nondeterministic rule leaves service, also after a restart`,
     async (t) => {
       const sim = await VirtualCluster.open({ managers: 3 });
-      const odd = role === 'leader' ? sim.leader : (sim.followers[0] as VirtualManager);
+      const faulty = role === 'leader' ? sim.leader : (sim.followers[0] as VirtualManager);
       await sim.wait(sim.submit(sim.leader, { id: 'waiting' }));
       t.equal((await verify(sim)).outcome, 'consistent');
-      plantRule(odd, 1);
+
+      plantRule(faulty, 1);
       await sim.wait(sim.submit(sim.leader, { id: 'a' }));
       await sim.wait(sim.call(sim.leader, 'cancelTask', { params: { id: 'a' }, body: {} }));
-      const poll = sim.call(odd, 'getTask', { params: { id: 'waiting' }, query: { wait: '50s' } });
+      const poll = sim.call(faulty, 'getTask', {
+        params: { id: 'waiting' },
+        query: { wait: '50s' },
+      });
       poll.catch(() => undefined);
+
       const result = await verify(sim);
       t.match(result, { outcome: 'mismatch', done: true, differingKinds: ['f'] });
-      t.equal(getStatus(result, odd), 'diverged');
+      t.equal(getStatus(result, faulty), 'diverged');
+
       await sim.elapse(200);
       await sim.wait(
         poll.catch(() => undefined),
         1000,
       );
-      const stored = await sim.wait(dump(odd.replica.storagePort));
+      const stored = await sim.wait(dump(faulty.replica.storagePort));
 
       for (const when of ['at once', 'after a restart']) {
-        await sim.until(() => sim.leading !== null && sim.leading !== odd, 'another one leads');
+        await sim.until(() => sim.leading !== null && sim.leading !== faulty, 'another one leads');
         await sim.wait(sim.submit(sim.leader));
         await sim.elapse(3000);
-        t.same(getDiverged(sim), [odd.id], when);
+        t.same(getDiverged(sim), [faulty.id], when);
+
         const served: string[] = [];
         for (const [name, { where }] of Object.entries(routes)) {
           if (where === 'local' && name !== 'getBackup') continue;
           for (const query of [{}, { consistency: 'stale', session: 1 }]) {
             const call = async () =>
-              sim.call(odd, name as JsonRoute, { params: { id: 'a' }, query });
+              sim.call(faulty, name as JsonRoute, { params: { id: 'a' }, query });
             if (!['noLeader', 'shuttingDown'].includes(await sim.codeOf(call()))) served.push(name);
           }
         }
         t.same(served, [], 'it serves nothing from its state');
-        t.match(await sim.wait(new Readiness(odd.replica, odd.process.clock).check()), /differed/);
-        t.match(await sim.wait(sim.call(odd, 'getCluster', {})), {
+
+        t.match(
+          await sim.wait(new Readiness(faulty.replica, faulty.process.clock).check()),
+          /differed/,
+        );
+        t.match(await sim.wait(sim.call(faulty, 'getCluster', {})), {
           role: 'diverged',
           leader: null,
         });
         const { alerts } = await sim.wait(sim.call(sim.leader, 'getAlerts', {}));
         t.match(alerts[0], {
           code: 'stateDiverged',
-          subject: `m${odd.id}`,
-          text: containing(`manager m${odd.id} differs`),
+          subject: `m${faulty.id}`,
+          text: containing(`manager m${faulty.id} differs`),
         });
-        t.same(await sim.wait(sim.call(odd, 'getAlerts', {})), { alerts: alerts.slice(0, 1) });
-        t.notOk(await sim.wait(sim.leader.replica.transferTo(odd.config.serverId)));
-        const other = sim.followers.find((each) => each !== odd) as VirtualManager;
-        t.match(
-          await sim.wait(
-            sim.call(sim.leader, 'okToStopManager', { params: { id: `m${other.id}` } }),
-          ),
-          { ok: false },
+        t.same(await sim.wait(sim.call(faulty, 'getAlerts', {})), { alerts: alerts.slice(0, 1) });
+
+        t.notOk(await sim.wait(sim.leader.replica.transferTo(faulty.config.serverId)));
+        const other = sim.followers.find((follower) => follower !== faulty) as VirtualManager;
+        const okToStop = await sim.wait(
+          sim.call(sim.leader, 'okToStopManager', { params: { id: `m${other.id}` } }),
         );
+        t.match(okToStop, { ok: false });
+
         const later = await verify(sim);
         t.same(
-          [later.outcome, getStatus(later, odd), getStatus(later, other)],
+          [later.outcome, getStatus(later, faulty), getStatus(later, other)],
           ['mismatch', 'diverged', 'agrees'],
         );
-        t.same(await sim.wait(dump(odd.replica.storagePort)), stored, 'its database is unchanged');
-        sim.crash(odd);
-        await sim.wait(sim.boot(odd));
+        t.same(
+          await sim.wait(dump(faulty.replica.storagePort)),
+          stored,
+          'its database is unchanged',
+        );
+
+        sim.crash(faulty);
+        await sim.wait(sim.boot(faulty));
       }
-      await sim.wait(odd.replica.stop());
-      t.equal(odd.fatal, null);
+
+      await sim.wait(faulty.replica.stop());
+      t.equal(faulty.fatal, null);
     },
   );
 
 t.test('the managers compare by themselves, and a failover does not postpone that', async (t) => {
   const sim = await VirtualCluster.open({ managers: 5, timing: { verifyIntervalMs: 10_000 } });
   const first = sim.leader;
-  const odd = sim.followers[0] as VirtualManager;
-  plantRule(odd, 1);
+  const faulty = sim.followers[0] as VirtualManager;
+  plantRule(faulty, 1);
   await sim.wait(sim.submit(first));
+
   await sim.elapse(7000);
   sim.crash(first);
   t.same(getDiverged(sim), []);
+
   await sim.until(() => getDiverged(sim).length > 0, 'it is found', 4000);
-  t.same(getDiverged(sim), [odd.id]);
+  t.same(getDiverged(sim), [faulty.id]);
 });
 
 t.test('without a majority there is an alert, and all keep serving', async (t) => {
   const sim = await VirtualCluster.open({ managers: 3 });
   t.equal((await verify(sim)).outcome, 'consistent');
+
   for (const manager of sim.managers) plantRule(manager, manager.id);
   await sim.wait(sim.submit(sim.leader, { id: 'a' }));
   const result = await verify(sim);
   await sim.elapse(1500);
+
   t.match(result, { outcome: 'mismatch', differingKinds: ['t'] });
   t.same(getDiverged(sim), []);
   for (const manager of sim.managers) {
@@ -210,8 +247,10 @@ t.test('a follower that lags is judged when it reaches the revision', async (t) 
   plantRule(late, 1);
   for (const { id } of sim.managers) sim.network.cutBoth(`m${id}`, `m${late.id}`);
   await sim.wait(sim.submit(sim.leader));
+
   const result = await verify(sim);
   t.same([result.outcome, getStatus(result, late)], ['incomplete', 'unreachable']);
+
   await sim.wait(sim.submit(sim.leader));
   sim.network.heal();
   await sim.until(() => late.replica.verifier.divergence !== null, 'it finds out');
@@ -231,9 +270,11 @@ t.test(
     const { revision } = await verify(sim);
     for (let n = 0; n < 100; n++) await sim.wait(sim.submit(sim.leader));
     await sim.elapse(1000);
+
     await sim.wait(sim.boot(late));
     await sim.until(() => late.replica.stats.snapshots.installed > 0, 'it has a snapshot');
     await sim.elapse(1500);
+
     const result = sim.leader.replica.verifier.describe(revision) as Verification;
     t.same([result.outcome, getStatus(result, late)], ['incomplete', 'skipped']);
     t.equal((await verify(sim)).outcome, 'consistent');

@@ -41,21 +41,21 @@ type ByPeople = Exclude<Change, Machine | Exec | OfVolumes | 'createLogin' | 'de
 
 interface Operation {
   readonly input: { readonly params?: unknown; readonly query?: unknown; readonly body?: unknown };
-  /** The expected change, as VERB KIND.STATE ID. */
-  readonly told: string;
+  /** The expected event, as ACTION KIND.STATE ID. */
+  readonly event: string;
 }
 
 const work = { type: 'handler', name: 'work' } as const;
 const named = (id: string) => ({ params: { id } });
 
-/** The routes are called in this order. Omitting one is a compile error. */
 const PUBLIC_KEY = createRecoveryKey().publicKey;
 const BACKUP_ID = '20270101T000000Z-1-abc';
 
-const OPERATIONS: (tokenId: () => string) => Record<ByPeople, Operation> = (tokenId) => ({
+/** The routes are called in this order. Omitting a route is a compile error. */
+const listOperations: (tokenId: () => string) => Record<ByPeople, Operation> = (tokenId) => ({
   submitTask: {
     input: { body: { id: 'single', run: work, delay: '1h' } },
-    told: 'submit task.pending single',
+    event: 'submit task.pending single',
   },
   submitTasks: {
     input: {
@@ -66,98 +66,98 @@ const OPERATIONS: (tokenId: () => string) => Record<ByPeople, Operation> = (toke
         unique: { key: 'k', onConflict: 'replace' },
       })),
     },
-    told: 'submit task.pending a',
+    event: 'submit task.pending a',
   },
   submitWorkflow: {
     input: { body: { id: 'w', tasks: [{ id: 'a', run: work, delay: '1h' }] } },
-    told: 'submit task.pending w:a',
+    event: 'submit task.pending w:a',
   },
-  cancelTask: { input: { ...named('a'), body: {} }, told: 'cancel task.cancelled a' },
-  retryTask: { input: named('a'), told: 'retry task.pending a' },
-  cancelTasks: { input: { body: { filter: { key: 'k' } } }, told: 'cancel task.cancelled a' },
-  retryTasks: { input: { body: { filter: { ids: ['a'] } } }, told: 'retry task.pending a' },
-  signalTask: { input: { ...named('a'), body: { name: 'go' } }, told: 'signal task.changed a' },
-  wakeTask: { input: { ...named('z'), body: { name: 'nap' } }, told: 'wake task.changed z' },
+  cancelTask: { input: { ...named('a'), body: {} }, event: 'cancel task.cancelled a' },
+  retryTask: { input: named('a'), event: 'retry task.pending a' },
+  cancelTasks: { input: { body: { filter: { key: 'k' } } }, event: 'cancel task.cancelled a' },
+  retryTasks: { input: { body: { filter: { ids: ['a'] } } }, event: 'retry task.pending a' },
+  signalTask: { input: { ...named('a'), body: { name: 'go' } }, event: 'signal task.changed a' },
+  wakeTask: { input: { ...named('z'), body: { name: 'nap' } }, event: 'wake task.changed z' },
   updateTask: {
     input: { ...named('a'), body: { priority: 1 } },
-    told: 'updateTask task.changed a',
+    event: 'updateTask task.changed a',
   },
-  deleteTask: { input: named('old'), told: 'deleteTask task.removed old' },
-  purgeTasks: { input: { body: { olderThan: 0 } }, told: 'purge cluster.changed ' },
+  deleteTask: { input: named('old'), event: 'deleteTask task.removed old' },
+  purgeTasks: { input: { body: { olderThan: 0 } }, event: 'purge cluster.changed ' },
   updateSettings: {
     input: { body: { maxStateBytes: 2 ** 28 } },
-    told: 'updateSettings settings.changed ',
+    event: 'updateSettings settings.changed ',
   },
-  finishUpgrade: { input: {}, told: 'setVersion version.changed 6' },
-  startVerification: { input: {}, told: 'verify cluster.changed ' },
-  pause: { input: { body: { queue: 'work' } }, told: 'pause queue.paused work' },
-  resume: { input: { body: { queue: 'work' } }, told: 'resume queue.active work' },
-  upsertQueue: { input: { ...named('q'), body: {} }, told: 'upsertQueue queue.changed q' },
-  updateQueue: { input: { ...named('q'), body: {} }, told: 'upsertQueue queue.changed q' },
-  resetQueue: { input: named('q'), told: 'resetQueue queue.changed q' },
+  finishUpgrade: { input: {}, event: 'setVersion version.changed 6' },
+  startVerification: { input: {}, event: 'verify cluster.changed ' },
+  pause: { input: { body: { queue: 'work' } }, event: 'pause queue.paused work' },
+  resume: { input: { body: { queue: 'work' } }, event: 'resume queue.active work' },
+  upsertQueue: { input: { ...named('q'), body: {} }, event: 'upsertQueue queue.changed q' },
+  updateQueue: { input: { ...named('q'), body: {} }, event: 'upsertQueue queue.changed q' },
+  resetQueue: { input: named('q'), event: 'resetQueue queue.changed q' },
   apply: {
     input: { body: { services: { api: { command: ['true'], replicas: 0 } } } },
-    told: 'upsertService service.progressing api',
+    event: 'upsertService service.progressing api',
   },
   scaleService: {
     input: { ...named('api'), body: { replicas: 1 } },
-    told: 'scaleService service.changed api',
+    event: 'scaleService service.changed api',
   },
   restartService: {
     input: { ...named('api'), body: {} },
-    told: 'restartService service.changed api',
+    event: 'restartService service.changed api',
   },
   rollbackService: {
     input: { ...named('api'), body: { version: 1 } },
-    told: 'rollbackService service.changed api',
+    event: 'rollbackService service.changed api',
   },
-  removeService: { input: named('api'), told: 'removeService service.changed api' },
+  removeService: { input: named('api'), event: 'removeService service.changed api' },
   setSecrets: {
     input: { body: { application: 'shop', values: { A: 'a' } } },
-    told: 'setSecrets secret.set shop:A',
+    event: 'setSecrets secret.set shop:A',
   },
   revertSecret: {
     input: { ...named('shop:A'), body: { version: 1 } },
-    told: 'revertSecret secret.changed shop:A',
+    event: 'revertSecret secret.changed shop:A',
   },
-  removeSecret: { input: named('shop:A'), told: 'removeSecret secret.removed shop:A' },
+  removeSecret: { input: named('shop:A'), event: 'removeSecret secret.removed shop:A' },
   putChannel: {
     input: { body: { name: 'ops', format: 'slack', url: 'https://example.com' } },
-    told: 'putChannel channel.set ops',
+    event: 'putChannel channel.set ops',
   },
-  testChannel: { input: named('ops'), told: 'testChannel channel.changed ops' },
-  muteChannels: { input: { body: { duration: '1h' } }, told: 'muteChannels channel.muted *' },
-  removeChannel: { input: named('ops'), told: 'removeChannel channel.removed ops' },
+  testChannel: { input: named('ops'), event: 'testChannel channel.changed ops' },
+  muteChannels: { input: { body: { duration: '1h' } }, event: 'muteChannels channel.muted *' },
+  removeChannel: { input: named('ops'), event: 'removeChannel channel.removed ops' },
   createVolume: {
     input: { ...named('v'), body: { nodeId: 'n2' } },
-    told: 'createVolume volume.creating v',
+    event: 'createVolume volume.creating v',
   },
   moveVolume: {
     input: { ...named('found'), body: { nodeId: 'n2' } },
-    told: 'moveVolume volume.changed found',
+    event: 'moveVolume volume.changed found',
   },
   deleteVolumeCopy: {
     input: { ...named('old'), query: { copy: '1' } },
-    told: 'deleteVolume volume.changed old',
+    event: 'deleteVolume volume.changed old',
   },
-  deleteVolume: { input: named('found'), told: 'deleteVolume volume.deleting found' },
+  deleteVolume: { input: named('found'), event: 'deleteVolume volume.deleting found' },
   upsertSchedule: {
     input: { body: { id: 's', every: '1h', task: { run: work, delay: '1h' } } },
-    told: 'upsertSchedule schedule.active s',
+    event: 'upsertSchedule schedule.active s',
   },
   triggerSchedule: {
     input: { ...named('s'), body: { runId: 'a' } },
-    told: 'triggerSchedule task.pending s:manual-a',
+    event: 'triggerSchedule task.pending s:manual-a',
   },
-  pauseSchedule: { input: named('s'), told: 'pauseSchedule schedule.paused s' },
-  resumeSchedule: { input: named('s'), told: 'resumeSchedule schedule.active s' },
-  removeSchedule: { input: named('s'), told: 'removeSchedule schedule.removed s' },
-  drainNode: { input: named('n1'), told: 'setDraining node.draining n1' },
-  undrainNode: { input: named('n1'), told: 'setDraining node.ready n1' },
-  removeNode: { input: named('n1'), told: 'removeNode node.removed n1' },
+  pauseSchedule: { input: named('s'), event: 'pauseSchedule schedule.paused s' },
+  resumeSchedule: { input: named('s'), event: 'resumeSchedule schedule.active s' },
+  removeSchedule: { input: named('s'), event: 'removeSchedule schedule.removed s' },
+  drainNode: { input: named('n1'), event: 'setDraining node.draining n1' },
+  undrainNode: { input: named('n1'), event: 'setDraining node.ready n1' },
+  removeNode: { input: named('n1'), event: 'removeNode node.removed n1' },
   createToken: {
     input: { body: { name: 'ci', role: 'submit' } },
-    told: 'putToken token.submit ci',
+    event: 'putToken token.submit ci',
   },
   revokeToken: {
     input: {
@@ -165,13 +165,13 @@ const OPERATIONS: (tokenId: () => string) => Record<ByPeople, Operation> = (toke
         return { id: tokenId() };
       },
     },
-    told: 'removeToken token.removed ci',
+    event: 'removeToken token.removed ci',
   },
-  rotateCa: { input: {}, told: 'addCa ca.changed ' },
-  pruneCa: { input: { query: { force: 'true' } }, told: 'pruneCa ca.changed ' },
+  rotateCa: { input: {}, event: 'addCa ca.changed ' },
+  pruneCa: { input: { query: { force: 'true' } }, event: 'pruneCa ca.changed ' },
   setRecoveryKey: {
     input: { body: { publicKey: PUBLIC_KEY } },
-    told: 'setRecoveryKey recoveryKey.changed ',
+    event: 'setRecoveryKey recoveryKey.changed ',
   },
   setBackupStore: {
     input: {
@@ -181,18 +181,18 @@ const OPERATIONS: (tokenId: () => string) => Record<ByPeople, Operation> = (toke
         recoveryPublicKey: PUBLIC_KEY,
       },
     },
-    told: 'setBackupStore backupStore.changed ',
+    event: 'setBackupStore backupStore.changed ',
   },
-  deleteBackup: { input: named(BACKUP_ID), told: `deleteBackup backup.changed ${BACKUP_ID}` },
-  removeBackupStore: { input: {}, told: 'setBackupStore backupStore.changed ' },
-  demoteManager: { input: named('m3'), told: 'demoteManager manager.changed m3' },
-  promoteManager: { input: named('m3'), told: 'promoteManager manager.changed m3' },
+  deleteBackup: { input: named(BACKUP_ID), event: `deleteBackup backup.changed ${BACKUP_ID}` },
+  removeBackupStore: { input: {}, event: 'setBackupStore backupStore.changed ' },
+  demoteManager: { input: named('m3'), event: 'demoteManager manager.changed m3' },
+  promoteManager: { input: named('m3'), event: 'promoteManager manager.changed m3' },
   moveManager: {
     input: { ...named('m3'), body: { peer: 'm3:1', api: 'http://m3:2' } },
-    told: 'moveManager manager.changed m3',
+    event: 'moveManager manager.changed m3',
   },
-  removeManager: { input: named('m3'), told: 'removeManager manager.changed m3' },
-  transferLeadership: { input: named('m2'), told: 'transferLeadership manager.changed m2' },
+  removeManager: { input: named('m3'), event: 'removeManager manager.changed m3' },
+  transferLeadership: { input: named('m2'), event: 'transferLeadership manager.changed m2' },
 });
 
 const boss: Caller = {
@@ -206,6 +206,7 @@ const boss: Caller = {
 t.test('each route that changes something is recorded with its caller', async (t) => {
   const sim = await VirtualCluster.open({ managers: 3 });
   const leader = sim.leading as VirtualManager;
+
   // The sleeping task fills a node of its own, so that the removal of n1 does not change it.
   const { session } = await sim.wait(sim.register(leader, 'n3', { slots: 1 }));
   await sim.wait(sim.submit(leader, { id: 'z' }));
@@ -213,6 +214,8 @@ t.test('each route that changes something is recorded with its caller', async (t
   const write = { seq: 1, entries: [{ kind: 'sleep', name: 'nap', delay: 1e6 }], values: [] };
   const item = { taskId: 'z', epoch: 1, state: 'running', progress: null, write };
   await sim.wait(sim.report(leader, 'n3', session, [item]));
+
+  // The nodes, volumes, CA and backup that the operations need.
   await sim.wait(sim.register(leader, 'n1'));
   const capacity = { cpuMillis: 0, memoryMiB: 0, slots: 0 };
   const volumes = [{ name: 'found', id: '1' }];
@@ -220,35 +223,27 @@ t.test('each route that changes something is recorded with its caller', async (t
   const body = { id: 'n2', incarnation: 'i', held: [], capacity, volumes, setAsideCopies };
   const n2 = await sim.wait(sim.call(leader, 'registerNode', { body }));
   leader.replica.leadership?.watch(nodeId('n2'), toSession(n2.session));
-  await sim.wait(
-    leader.replica.propose(
-      [
-        {
-          type: 'addCa',
-          ca: createCa(systemRandom, 'virtual', 1_700_000_000_000, null),
-          after: null,
-        },
-      ],
-      1,
-    ),
-  );
+  const ca = createCa(systemRandom, 'virtual', 1_700_000_000_000, null);
+  await sim.wait(leader.replica.propose([{ type: 'addCa', ca, after: null }], 1));
   sim.bucket.set(`virtual/1.a/state/${BACKUP_ID}.json`, new Uint8Array());
-  const operations = OPERATIONS(() => [...leader.replica.state.access.tokens.keys()][0] as string);
-  for (const [route, { input, told: reported }] of Object.entries(operations) as [
-    ByPeople,
-    Operation,
-  ][]) {
+
+  const operations = listOperations(
+    () => [...leader.replica.state.access.tokens.keys()][0] as string,
+  );
+  for (const [route, { input, event }] of Object.entries(operations) as [ByPeople, Operation][]) {
     // It does not matter whether the membership change is allowed now: the request is recorded
     // before it is carried out.
     const code = await sim.codeOf(sim.call(leader, route, input, { caller: boss }));
     if (!route.endsWith('Manager') && route !== 'transferLeadership') t.equal(code, 'ok', route);
+
     const { events } = await sim.wait(
       sim.call(leader, 'listAuditEvents', { query: { actor: 'boss', limit: 2 } }, { caller: boss }),
     );
     // A change of a volume is followed by one of its node.
     const own = events.filter(({ kind }) => kind !== 'node' || !route.endsWith('Volume'));
-    t.equal(own.map(({ action, type, id }) => `${action} ${type} ${id}`)[0], reported, route);
+    t.equal(own.map(({ action, type, id }) => `${action} ${type} ${id}`)[0], event, route);
   }
+
   const { events } = await sim.wait(
     sim.call(leader, 'listAuditEvents', { query: { of: 'users' } }, { caller: boss }),
   );
@@ -262,7 +257,8 @@ t.test('each route that changes something is recorded with its caller', async (t
     Object.keys(operations).length - 3,
     'everything except submits is in the event log by people',
   );
-  const { events: seen } = await sim.wait(
+
+  const { events: seenByOperator } = await sim.wait(
     sim.call(
       leader,
       'listAuditEvents',
@@ -271,7 +267,7 @@ t.test('each route that changes something is recorded with its caller', async (t
     ),
   );
   t.notOk(
-    seen.some(({ kind }) => /token|^cas?$|Key/.test(kind)),
+    seenByOperator.some(({ kind }) => /token|^cas?$|Key/.test(kind)),
     'changes of access rights are visible to admins only',
   );
 });

@@ -1,3 +1,4 @@
+/** Signing blocks the event loop, so a manager queues up to 100 requests and signs them in turn. */
 import { generateKeyPairSync } from 'node:crypto';
 import { setImmediate as nextPass } from 'node:timers/promises';
 import { createState } from '../../../../src/cluster/state/state.js';
@@ -34,6 +35,7 @@ t.test(
       clock,
       random,
     } as never);
+
     const publicKey = generateKeyPairSync('ec', { namedCurve: 'P-256' }).publicKey.export({
       type: 'spki',
       format: 'pem',
@@ -43,19 +45,22 @@ t.test(
       signal: new AbortController().signal,
       caller: { ...ANONYMOUS, role: 'worker', token: 't' },
     } as const;
+
     const outcomes: string[] = [];
-    const requests = Array.from({ length: 101 }, (_, at) =>
+    const requests = Array.from({ length: 101 }, (_, index) =>
       issueCertificate(
-        { params: {}, query: {}, body: { kind: 'worker', name: `n${at}`, publicKey } },
+        { params: {}, query: {}, body: { kind: 'worker', name: `n${index}`, publicKey } },
         context,
       ).then(
-        () => outcomes.push(`n${at}`),
+        () => outcomes.push(`n${index}`),
         (error: QuorateError) => outcomes.push(error.code),
       ),
     );
+
     await nextPass();
     await nextPass();
     t.same(outcomes, ['overloaded', 'n0', 'n1']);
+
     await Promise.all(requests);
     t.equal(outcomes.at(-1), 'n99');
   },

@@ -17,7 +17,7 @@ const keys = generateKeyPairSync('ec', {
   privateKeyEncoding: { type: 'pkcs8', format: 'pem' },
 });
 const holder = { clusterId: 'c1', kind: 'manager', name: '3', token: '' } as const;
-const by = (ca: CertificateAuthority): string =>
+const signedBy = (ca: CertificateAuthority): string =>
   issueCertificate(systemRandom, ca, {
     holder,
     publicKey: keys.publicKey,
@@ -33,7 +33,7 @@ const third = createCa(systemRandom, 'c1', nowMs, second);
  * Returns the error that a client trusting `ca` gets from a server with these certificates, or null
  * if it accepts them.
  */
-async function judged(
+async function getHandshakeError(
   certificates: readonly string[],
   ca: readonly CertificateAuthority[],
 ): Promise<string | null> {
@@ -41,6 +41,7 @@ async function judged(
     socket.end(),
   );
   await new Promise<void>((resolve) => server.listen(0, '127.0.0.1', resolve));
+
   try {
     return await new Promise((resolve) => {
       const { port } = server.address() as AddressInfo;
@@ -66,12 +67,14 @@ t.test('two CAs with the same name are both trusted, in either order', async (t)
     new X509Certificate(first.certificate).subject,
     new X509Certificate(second.certificate).subject,
   );
+
   for (const signer of [first, second]) {
-    t.equal(await judged([by(signer)], [first, second]), null);
-    t.equal(await judged([by(signer)], [second, first]), null);
+    t.equal(await getHandshakeError([signedBy(signer)], [first, second]), null);
+    t.equal(await getHandshakeError([signedBy(signer)], [second, first]), null);
   }
+
   t.equal(
-    await judged([by(second)], [first]),
+    await getHandshakeError([signedBy(second)], [first]),
     'UNABLE_TO_VERIFY_LEAF_SIGNATURE',
     'an unknown CA is not trusted',
   );
@@ -80,8 +83,14 @@ t.test('two CAs with the same name are both trusted, in either order', async (t)
 t.test(
   'a client that knows only the first CA trusts the third, because each is signed by its predecessor',
   async (t) => {
-    t.equal(await judged([by(third), ...buildChain([first, second, third])], [first]), null);
-    t.equal(await judged([by(third), ...buildChain([first, second, third])], [second]), null);
+    t.equal(
+      await getHandshakeError([signedBy(third), ...buildChain([first, second, third])], [first]),
+      null,
+    );
+    t.equal(
+      await getHandshakeError([signedBy(third), ...buildChain([first, second, third])], [second]),
+      null,
+    );
   },
 );
 
@@ -102,12 +111,13 @@ t.test('a certificate covers the requested IPv6 addresses, in any notation', asy
 t.test(
   'a certificate names its holder, and is valid from a day before it was issued',
   async (t) => {
-    const certificate = new X509Certificate(by(first));
+    const certificate = new X509Certificate(signedBy(first));
     t.same(parseCertificateSubject(certificate.subjectAltName), holder);
     t.equal(certificate.checkHost('m3.example'), 'm3.example');
     t.equal(certificate.checkIP('10.0.0.3'), '10.0.0.3');
     t.equal(certificate.ca, false);
     t.ok(Math.abs(Date.parse(certificate.validFrom) - (nowMs - DAY_MS)) < 1000);
+
     const worker = new X509Certificate(
       issueCertificate(systemRandom, first, {
         holder: { clusterId: 'c1', kind: 'worker', name: 'n:1', token: 'abc' },

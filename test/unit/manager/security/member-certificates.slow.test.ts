@@ -30,10 +30,14 @@ import { until } from '../process-helpers.js';
 t.setTimeout(300_000);
 
 const DAY_MS = 86_400_000;
-const forge = (role: Role, boundTo: string | null): string =>
+
+/** The header with which a manager tells the leader who has made a forwarded call. */
+const forgeCaller = (role: Role, boundTo: string | null): string =>
   formatForwardedCaller({ name: 'alice', role, boundTo, token: '', key: '', authorization: null });
-/** The results of a manager's call: other managers may not forward it. */
+
+/** The results of a manager's call: the leader accepts it, and followers refuse to forward it. */
 const ONLY_DIRECTLY = 'ok,permissionDenied';
+
 const {
   root,
   closing,
@@ -56,11 +60,12 @@ const newKey = (): string =>
   }) as string;
 const publicOf = (key: string): string =>
   createPublicKey(key).export({ type: 'spki', format: 'pem' }) as string;
-const request = (kind: string, name: string, key = newKey()) => ({
+const certificateRequest = (kind: string, name: string, key = newKey()) => ({
   kind,
   name,
   publicKey: publicOf(key),
 });
+
 type Keys = { readonly key: string; readonly certificate: string };
 const getKeys = (name: string): Keys => readKeyring(join(root, name))?.own as Keys;
 const withKeys = ({ key, certificate: cert }: Keys): Transport =>
@@ -77,8 +82,8 @@ const withKeys = ({ key, certificate: cert }: Keys): Transport =>
   );
 
 /** Returns the distinct results at all three managers: `ok`, or error codes. */
-async function results(
-  call: Transport,
+async function askAll(
+  transport: Transport,
   route: RouteName,
   body: unknown = null,
   authorization: string | null = null,
@@ -86,15 +91,18 @@ async function results(
   const codes = new Set<string>();
   for (const { apiAddress } of managers)
     await until(async () => {
-      const result = await call.call(apiAddress, route, { params: {}, query: {}, body } as never, {
-        timeoutMs: 30_000,
-        authorization,
-      });
-      if (
-        result.kind === 'unreachable' ||
-        (result.kind === 'rejected' && result.problem.status === 503)
-      )
-        return false;
+      const result = await transport.call(
+        apiAddress,
+        route,
+        { params: {}, query: {}, body } as never,
+        {
+          timeoutMs: 30_000,
+          authorization,
+        },
+      );
+      if (result.kind === 'unreachable') return false;
+      if (result.kind === 'rejected' && result.problem.status === 503) return false;
+
       codes.add(result.kind === 'ok' ? 'ok' : result.problem.code);
       return true;
     }, `a response to ${route}`);
@@ -120,14 +128,12 @@ async function startWorker(
   await worker.start();
   return worker;
 }
-const keysFile = (folder: string): string =>
-  join(
-    root,
-    folder,
-    readdirSync(join(root, folder), { recursive: true, encoding: 'utf8' }).find((path) =>
-      path.endsWith('keys.json'),
-    ) as string,
-  );
+
+function keysFile(folder: string): string {
+  const paths = readdirSync(join(root, folder), { recursive: true, encoding: 'utf8' });
+  return join(root, folder, paths.find((path) => path.endsWith('keys.json')) as string);
+}
+
 const workerKeys = (folder: string): Keys =>
   JSON.parse(readFileSync(keysFile(folder), 'utf8')) as Keys;
 
@@ -144,11 +150,13 @@ async function requesterOf({ certificate }: Keys): Promise<string | null> {
 }
 
 t.test('only a member obtains the token of its agent', async (t) => {
-  const ask = (call: Transport, manager: string) =>
-    results(call, 'createAgentToken', { manager, secret: 'a'.repeat(40) });
+  const ask = (transport: Transport, manager: string) =>
+    askAll(transport, 'createAgentToken', { manager, secret: 'a'.repeat(40) });
+
   t.equal(await ask(withToken(managerToken), 'm2'), 'permissionDenied');
   t.equal(await ask(withKeys(getKeys('m2')), 'm3'), 'permissionDenied');
   t.equal(await ask(withToken(adminToken), 'stranger'), 'managerNotFound');
+
   t.equal(await ask(withKeys(getKeys('m2')), 'm2'), ONLY_DIRECTLY);
   const tokens = await admin.tokens.list();
   t.equal(tokens.filter(({ name }) => name.startsWith('agent-')).length, 1);
@@ -159,8 +167,8 @@ t.test('a token obtains no certificate for a stranger, nor for a member', async 
   for (const token of [managerToken, adminToken])
     for (const name of ['99', '1', '2'])
       t.equal(
-        await results(withToken(token), 'issueCertificate', {
-          ...request('manager', name),
+        await askAll(withToken(token), 'issueCertificate', {
+          ...certificateRequest('manager', name),
           joinSecret,
         }),
         'certificateUntrusted',
@@ -172,23 +180,30 @@ t.test(
   async (t) => {
     const third = withKeys(getKeys('m3'));
     for (const header of [
-      forge('admin', null),
-      forge('admin', '3'),
-      forge('manager', null),
-      forge('worker', null),
+      forgeCaller('admin', null),
+      forgeCaller('admin', '3'),
+      forgeCaller('manager', null),
+      forgeCaller('worker', null),
     ])
-      t.equal(await results(third, 'whoAmI', null, header), 'tokenInvalid');
+      t.equal(await askAll(third, 'whoAmI', null, header), 'tokenInvalid');
     t.equal(
-      await results(third, 'issueCertificate', request('manager', '2'), forge('manager', '2')),
+      await askAll(
+        third,
+        'issueCertificate',
+        certificateRequest('manager', '2'),
+        forgeCaller('manager', '2'),
+      ),
       'permissionDenied',
     );
+
     const own = await third.call(
       m1.apiAddress,
       'whoAmI',
       { params: {}, query: {}, body: null },
-      { timeoutMs: 30_000, authorization: forge('manager', '3') },
+      { timeoutMs: 30_000, authorization: forgeCaller('manager', '3') },
     );
     t.match(JSON.stringify(own), containing('"name":"manager 3"'));
+
     const joins = new Set<string>();
     for await (const { action, id, actor } of admin.listAuditEvents({ actor: 'managers' }))
       if (action === 'joinCluster') joins.add(`${id} by ${actor}`);
@@ -196,15 +211,19 @@ t.test(
   },
 );
 
-t.test('only current members forward and renew', async (t) => {
+t.test('only current members can forward calls and renew their certificates', async (t) => {
   const m4 = await joinManager();
   await until(
     () => managers.every(({ replica }) => replica.members.managers.length === 4),
     'everybody to know m4',
   );
   const removed = withKeys(getKeys('m4'));
-  t.equal(await results(removed, 'whoAmI'), ONLY_DIRECTLY);
-  t.equal(await results(removed, 'issueCertificate', request('manager', '4')), ONLY_DIRECTLY);
+  t.equal(await askAll(removed, 'whoAmI'), ONLY_DIRECTLY);
+  t.equal(
+    await askAll(removed, 'issueCertificate', certificateRequest('manager', '4')),
+    ONLY_DIRECTLY,
+  );
+
   // A member can send any book in its handshake, both before and after the removal.
   const forged = { index: logIndex(1e9), text: `${m1.replica.members.known.text} ` };
   for (const { replica } of managers) replica.members.learn(forged);
@@ -215,6 +234,7 @@ t.test('only current members forward and renew', async (t) => {
     'the removal',
   );
   for (const { replica } of managers) replica.members.learn(forged);
+
   const key = newKey();
   const holder = { clusterId, kind: 'manager', name: '99', token: '' } as const;
   const stranger = withKeys({
@@ -226,10 +246,11 @@ t.test('only current members forward and renew', async (t) => {
       nowMs: Date.now(),
     }),
   });
-  for (const [name, call] of Object.entries({ 4: removed, 99: stranger })) {
-    t.equal(await results(call, 'whoAmI'), 'certificateUntrusted');
+
+  for (const [name, transport] of Object.entries({ 4: removed, 99: stranger })) {
+    t.equal(await askAll(transport, 'whoAmI'), 'certificateUntrusted');
     t.equal(
-      await results(call, 'issueCertificate', request('manager', name)),
+      await askAll(transport, 'issueCertificate', certificateRequest('manager', name)),
       'certificateUntrusted',
     );
   }
@@ -243,6 +264,7 @@ t.test('workers outlive their expired token, and are revoked by node or by token
     labels: { zone: 'dmz' },
   });
   for (const name of ['a', 'b']) await (await startWorker(t, name, token, name)).close();
+
   // Expiry deletes the record like this: see node-owners.test.ts.
   for (const { replica } of managers) replica.state.access.tokens.delete(id);
   const worker = await startWorker(t, 'a', token, 'a');
@@ -251,18 +273,23 @@ t.test('workers outlive their expired token, and are revoked by node or by token
     labels: { zone: 'dmz' },
   });
   await worker.close();
-  t.ok((await admin.tokens.list()).some((each) => each.id === id));
+  t.ok((await admin.tokens.list()).some((listed) => listed.id === id));
+
   for (const [name, revoke] of Object.entries({
     a: () => admin.nodes.delete('a'),
     b: () => admin.tokens.revoke(id),
   })) {
     const keys = workerKeys(name);
-    const call = withKeys(keys);
+    const transport = withKeys(keys);
     t.equal(await requesterOf(keys), 'brief');
-    t.equal(await results(call, 'issueCertificate', request('worker', name, keys.key)), 'ok');
+    t.equal(
+      await askAll(transport, 'issueCertificate', certificateRequest('worker', name, keys.key)),
+      'ok',
+    );
+
     await revoke();
     t.equal(
-      await results(call, 'issueCertificate', request('worker', name, keys.key)),
+      await askAll(transport, 'issueCertificate', certificateRequest('worker', name, keys.key)),
       'certificateRevoked',
     );
   }
@@ -273,35 +300,42 @@ t.test('no token takes a living node, and a replaced machine comes back', async 
   const { token: theirs } = await admin.tokens.create({ name: 'theirs', role: 'worker' });
   const first = await startWorker(t, 'n', ours, 'first');
   const { incarnation, capacity } = await admin.nodes.get('n');
+
   for (const token of [ours, theirs])
     t.equal(
-      await results(withToken(token), 'issueCertificate', request('worker', 'n')),
+      await askAll(withToken(token), 'issueCertificate', certificateRequest('worker', 'n')),
       'nodeConflict',
     );
   for (const token of [ours, theirs, managerToken])
     t.equal(
-      await results(withToken(token), 'registerNode', { id: 'n', incarnation, capacity, held: [] }),
+      await askAll(withToken(token), 'registerNode', { id: 'n', incarnation, capacity, held: [] }),
       'permissionDenied',
     );
+
   t.equal(
-    await results(
+    await askAll(
       withToken(theirs),
       'issueCertificate',
-      request('worker', 'n', workerKeys('first').key),
+      certificateRequest('worker', 'n', workerKeys('first').key),
     ),
     'nodeConflict',
     "another token cannot certify the owner's key",
   );
   t.equal(
-    await results(withKeys(workerKeys('first')), 'issueCertificate', request('worker', 'n')),
+    await askAll(
+      withKeys(workerKeys('first')),
+      'issueCertificate',
+      certificateRequest('worker', 'n'),
+    ),
     'certificateUntrusted',
     'a renewal cannot change the key',
   );
+
   t.match((await startWorker(t, 'n', ours, 'twin')).nodeId, /^n-/);
   await first.close();
   t.match((await startWorker(t, 'n', theirs, 'stranger')).nodeId, /^n-/);
   t.equal((await startWorker(t, 'n', ours, 'replacement')).nodeId, 'n');
-  t.equal(await results(withKeys(workerKeys('first')), 'whoAmI'), 'certificateRevoked');
+  t.equal(await askAll(withKeys(workerKeys('first')), 'whoAmI'), 'certificateRevoked');
 
   const before = workerKeys('replacement');
   await admin.nodes.delete('n');
@@ -310,7 +344,7 @@ t.test('no token takes a living node, and a replaced machine comes back', async 
     'the worker to join again with its token',
   );
   t.equal(
-    await results(withKeys(before), 'whoAmI'),
+    await askAll(withKeys(before), 'whoAmI'),
     'certificateRevoked',
     'that does not revive its old certificate',
   );
@@ -327,7 +361,8 @@ t.test(
       capacity: { cpuMillis: 1, memoryMiB: 1, slots: 1 },
       held: [],
     };
-    t.equal(await results(withKeys(workerKeys('dead')), 'registerNode', registration), 'ok');
+    t.equal(await askAll(withKeys(workerKeys('dead')), 'registerNode', registration), 'ok');
+
     t.equal((await startWorker(t, 'dead', token, 'successor')).nodeId, 'dead');
     const events: string[] = [];
     for await (const { type, actor } of admin.listAuditEvents({ node: 'dead' }))
@@ -338,11 +373,16 @@ t.test(
 
 t.test('a name without a node is listed, and lapses if it was never used', async (t) => {
   const squatter = await admin.tokens.create({ name: 'squatter', role: 'worker' });
-  await results(withToken(squatter.token), 'issueCertificate', request('worker', 'prod-1'));
+  await askAll(
+    withToken(squatter.token),
+    'issueCertificate',
+    certificateRequest('worker', 'prod-1'),
+  );
   t.match(
     (await admin.tokens.list()).find(({ id }) => id === squatter.id),
     { reservedNodes: ['prod-1'] },
   );
+
   const { token } = await admin.tokens.create({ name: 'prod', role: 'worker' });
   t.equal((await startWorker(t, 'prod-1', token, 'prod')).nodeId, 'prod-1');
 });
@@ -354,6 +394,7 @@ t.test("a worker with another cluster's token no longer trusts its stored CA", a
     const keys = new WorkerKeys({ token, nodeId: 'moved', file: keysFile('moved') }, systemClock);
     return keys.tls(m1.apiAddress).finally(() => keys.close());
   };
+
   const foreign = token.replace(/_[0-9a-f]{8}_/, '_00000000_').replace(/.{32}$/, '0'.repeat(32));
   await t.rejects(connect(foreign), { code: 'certificateUntrusted' });
   for (const own of [token, null]) t.equal((await connect(own)).key, workerKeys('moved').key);
@@ -370,6 +411,7 @@ t.test('workers that start together under one name all get a node', async (t) =>
 t.test('a worker renews a certificate that is dated in the future, or has expired', async (t) => {
   const { id, token } = await admin.tokens.create({ name: 'clocks', role: 'worker' });
   await (await startWorker(t, 'c', token, 'c')).close();
+
   for (const days of [10, -400]) {
     const keys = workerKeys('c');
     const holder = { clusterId, kind: 'worker', name: 'c', token: id } as const;
@@ -380,6 +422,7 @@ t.test('a worker renews a certificate that is dated in the future, or has expire
       nowMs: Date.now() + days * DAY_MS,
     });
     writeFileSync(keysFile('c'), JSON.stringify({ ...keys, certificate }));
+
     await (await startWorker(t, 'c', token, 'c')).close();
     t.equal(await requesterOf(workerKeys('c')), 'worker c');
   }
@@ -407,6 +450,7 @@ t.test(
     const ring = new Keyring(options, { cas: [newestCa()], own: null });
     t.teardown(() => ring.close());
     await ring.start();
+
     aheadMs = 0;
     await until(
       () => Date.parse(new X509Certificate(ring.tls.cert).validFrom) < Date.now(),
@@ -425,24 +469,28 @@ t.test("managers' certificates are audited, and all managers follow a rotation",
   const requesters = () => Promise.all(names.map((name) => requesterOf(getKeys(name))));
   t.same(await requesters(), ['manager m1', 'managers', 'managers']);
   const old = withKeys(getKeys('m2'));
-  t.equal(await results(old, 'whoAmI'), ONLY_DIRECTLY);
-  const { publicKey } = new X509Certificate(
-    (await admin.ca.rotate()).certificates.at(-1) as string,
-  );
+  t.equal(await askAll(old, 'whoAmI'), ONLY_DIRECTLY);
+
+  const { certificates } = await admin.ca.rotate();
+  const { publicKey } = new X509Certificate(certificates.at(-1) as string);
   await until(
     () => names.every((name) => new X509Certificate(getKeys(name).certificate).verify(publicKey)),
     'new certificates',
   );
   t.same(await requesters(), ['manager m1', 'manager m2', 'manager m3']);
+
   await admin.ca.prune({ force: true });
   await until(
     () => names.every((name) => readKeyring(join(root, name))?.cas.length === 1),
     'the old CA to be dropped',
   );
-  t.equal(await results(old, 'whoAmI'), 'certificateUntrusted');
-  t.equal(await results(old, 'issueCertificate', request('manager', '2')), 'certificateUntrusted');
+  t.equal(await askAll(old, 'whoAmI'), 'certificateUntrusted');
   t.equal(
-    await results(withKeys(getKeys('m2')), 'issueCertificate', request('manager', '2')),
+    await askAll(old, 'issueCertificate', certificateRequest('manager', '2')),
+    'certificateUntrusted',
+  );
+  t.equal(
+    await askAll(withKeys(getKeys('m2')), 'issueCertificate', certificateRequest('manager', '2')),
     ONLY_DIRECTLY,
     'managers still forward and replicate',
   );
@@ -452,14 +500,15 @@ t.test('a worker that claims a newer timeline without proof stops no manager', a
   const { token } = await admin.tokens.create({ name: 'liars', role: 'worker' });
   await (await startWorker(t, 'liar', token, 'liar')).close();
   const keys = workerKeys('liar');
-  const call = withKeys(keys);
+  const transport = withKeys(keys);
+
   const body = {
     id: 'liar',
     incarnation: 'i',
     capacity: { cpuMillis: 1, memoryMiB: 1, slots: 1 },
     held: [],
   };
-  const registered = await call.call(
+  const registered = await transport.call(
     m1.apiAddress,
     'registerNode',
     { params: {}, query: {}, body },
@@ -467,6 +516,7 @@ t.test('a worker that claims a newer timeline without proof stops no manager', a
   );
   const current = /"proof":"(.+?)"/.exec(JSON.stringify(registered))?.[1];
   t.ok(current, 'the worker has the proof of the current timeline');
+
   for (const proof of [undefined, '', 'not.valid', current]) {
     const cluster = { id: clusterId, timeline: '99.x', proof };
     for (const { apiAddress, replica } of managers) {
@@ -480,9 +530,10 @@ t.test('a worker that claims a newer timeline without proof stops no manager', a
       await once(socket, 'close');
       t.notOk(replica.isStopping);
     }
-    t.equal(await results(call, 'registerNode', { ...body, cluster }), 'staleTimeline');
+    t.equal(await askAll(transport, 'registerNode', { ...body, cluster }), 'staleTimeline');
   }
-  t.equal(await results(call, 'whoAmI'), 'ok');
+
+  t.equal(await askAll(transport, 'whoAmI'), 'ok');
 });
 
 t.test('the first token is committed together with the CA that it names', async (t) => {

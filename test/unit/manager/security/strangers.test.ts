@@ -12,9 +12,9 @@ import { serve } from '../http-helpers.js';
 import { until } from '../process-helpers.js';
 
 /** A server that accepts any token, and a function that connects to it. */
-async function closed(t: Test, maxConnections: number) {
+async function serveWithTokens(t: Test, maxConnections: number) {
   const known = new WeakSet<Socket>();
-  const barrier: Pick<Authorizer, 'admit' | 'knows'> = {
+  const authorizer: Pick<Authorizer, 'admit' | 'knows'> = {
     knows: (socket) => known.has(socket),
     admit: ({ role }, authorization, socket) => {
       // As while a cluster without TLS waits for its founders.
@@ -24,46 +24,52 @@ async function closed(t: Test, maxConnections: number) {
       return ANONYMOUS;
     },
   };
+
   const bodies = new BodyBudget(DEFAULT_LIMITS.maxBodyBytes);
   const { server, port } = await serve(
     {},
-    { bodies, authorizer: barrier as Authorizer, limits: { ...DEFAULT_LIMITS, maxConnections } },
+    { bodies, authorizer: authorizer as Authorizer, limits: { ...DEFAULT_LIMITS, maxConnections } },
   );
   t.teardown(() => server.close(0));
-  const tryConnect = async (): Promise<Socket> => {
+
+  const openSocket = async (): Promise<Socket> => {
     const socket = connect(port, '127.0.0.1').on('error', () => {});
     await once(socket, 'connect');
     return socket;
   };
-  return { server, bodies, knock: tryConnect };
+  return { server, bodies, openSocket };
 }
 
 const GET = 'GET /v1/tasks HTTP/1.1\r\nhost: localhost\r\n';
-const received = async (socket: Socket): Promise<string> => String((await once(socket, 'data'))[0]);
+const readResponse = async (socket: Socket): Promise<string> =>
+  String((await once(socket, 'data'))[0]);
 
 t.test(
   'unauthenticated clients get a tenth of the connections: the oldest is evicted, and authenticated ones stay',
   async (t) => {
-    const { server, knock: tryConnect } = await closed(t, 30);
-    const friend = await tryConnect();
+    const { server, openSocket } = await serveWithTokens(t, 30);
+    const friend = await openSocket();
     friend.write(`${GET}authorization: Bearer it\r\n\r\n`);
-    t.match(await received(friend), /^HTTP\/1\.1 200/);
+    t.match(await readResponse(friend), /^HTTP\/1\.1 200/);
+
     const strangers: Socket[] = [];
-    for (let at = 0; at < 10; at += 1) {
-      strangers.push(await tryConnect());
+    for (let index = 0; index < 10; index += 1) {
+      strangers.push(await openSocket());
       await until(
-        () => server.stats.connections() + server.stats.connectionsDropped === at + 2,
-        'it was seen',
+        () => server.stats.connections() + server.stats.connectionsDropped === index + 2,
+        'the server has seen the connection',
       );
     }
+
     await until(() => strangers.filter(({ closed }) => !closed).length === 3, 'three are left');
     t.same(
       strangers.map(({ closed }) => closed),
       [...Array(7).fill(true), false, false, false],
     );
+
     friend.write(`${GET}authorization: Bearer it\r\n\r\n`);
     t.match(
-      await received(friend),
+      await readResponse(friend),
       /^HTTP\/1\.1 200/,
       'the oldest connection is authenticated, and stays open',
     );
@@ -71,30 +77,37 @@ t.test(
 );
 
 t.test('the body of an unauthorized request is not read', async (t) => {
-  const { knock: tryConnect } = await closed(t, 30);
+  const { openSocket } = await serveWithTokens(t, 30);
   const POST = 'POST /v1/tasks HTTP/1.1\r\nhost: localhost\r\ncontent-type: application/json\r\n';
+
   for (const framing of ['content-length: 30000000', 'transfer-encoding: chunked']) {
-    const socket = await tryConnect();
+    const socket = await openSocket();
     socket.write(`${POST}${framing}\r\n\r\n`);
-    t.match(await received(socket), /^HTTP\/1\.1 401 .*connection: close.*tokenMissing/is, framing);
+    t.match(
+      await readResponse(socket),
+      /^HTTP\/1\.1 401 .*connection: close.*tokenMissing/is,
+      framing,
+    );
     await until(() => socket.closed || socket.readableEnded, 'the connection is closed');
   }
-  const socket = await tryConnect();
+
+  const socket = await openSocket();
   socket.write(`${POST}content-length: 2\r\n\r\n{}`);
   t.notMatch(
-    await received(socket),
+    await readResponse(socket),
     /connection: close/i,
     'after a small body the connection stays open',
   );
 });
 
 t.test('no request without a token waits for its body, or holds memory for it', async (t) => {
-  const { bodies, knock } = await closed(t, 1000);
+  const { bodies, openSocket } = await serveWithTokens(t, 1000);
   let heldBytes = 0;
   bodies.hold = (bytes) => {
     heldBytes += bytes;
     return null;
   };
+
   const statuses = {
     'POST /nowhere': 404,
     'DELETE /v1/nowhere': 404,
@@ -106,9 +119,10 @@ t.test('no request without a token waits for its body, or holds memory for it', 
     'HEAD /readyz': 200,
     'GET /v1/leader': 200,
   };
+
   for (const [line, status] of Object.entries(statuses))
     for (const framing of ['content-length: 2000000', 'transfer-encoding: chunked']) {
-      const socket = await knock();
+      const socket = await openSocket();
       let text = '';
       socket.on('data', (chunk) => {
         text += chunk;
@@ -119,7 +133,12 @@ t.test('no request without a token waits for its body, or holds memory for it', 
       await until(() => socket.closed, `the end of ${line} with ${framing}`);
       t.match(text, new RegExp(`^HTTP/1.1 ${status} .*connection: close`, 'is'), line);
     }
+
   t.equal(heldBytes, 0);
-  const open = Object.values(routes).filter(({ role }) => role === 'anybody');
-  t.same([...new Set(open.map(({ method }) => method))], ['GET'], 'no public route takes a body');
+  const publicRoutes = Object.values(routes).filter(({ role }) => role === 'anybody');
+  t.same(
+    [...new Set(publicRoutes.map(({ method }) => method))],
+    ['GET'],
+    'no public route takes a body',
+  );
 });

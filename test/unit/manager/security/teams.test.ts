@@ -1,4 +1,8 @@
-/** Scoped tokens, on a real leader and two followers with TLS. */
+/**
+ * Tokens that are limited to queues, on a real leader and two followers with TLS. The client `team`
+ * may use only `billing-*`, and everything named `foreign` belongs to another team. The tests share
+ * the cluster, and run in order.
+ */
 import { once } from 'node:events';
 import { join } from 'node:path';
 import { QuorateClient } from '../../../../src/client/index.js';
@@ -44,7 +48,7 @@ await admin.schedule(FOREIGN, FOREIGN, FOREIGN, { every: '1h' });
 await admin.queues.pause('foreign-paused');
 await admin.submit(FINISHED, FOREIGN, { id: FINISHED, maxAttempts: 1 });
 
-/** It offers the handlers of both teams. */
+/** Starts a worker that offers the handlers of both teams, with a token for these queues. */
 async function startWorker(id: string, queues: string[], labels = {}): Promise<Worker> {
   const worker = closing(
     new Worker({
@@ -70,6 +74,7 @@ async function startWorker(id: string, queues: string[], labels = {}): Promise<W
   await worker.start();
   return worker;
 }
+
 // They differ in nothing but their tokens.
 await startWorker('n1', [FINISHED]);
 await startWorker('n2', ['billing-*']);
@@ -81,12 +86,14 @@ t.test('a worker gets only the work of its token', async (t) => {
     t.equal(await team.run('billing-echo', 1, { id, unique: 'k' }), 1);
     t.equal((await team.getTask(id)).nodeId, 'n2');
   }
+
   for (const id of [FOREIGN, mixed.id])
     t.match(await admin.explain(id), {
       state: 'pending',
       nodes: [0, 1].map(() => ({ reasons: [{ code: 'outOfScope' }] })),
     });
   t.same((await admin.nodes.get('n2')).queues, ['billing-*']);
+
   await t.rejects(team.updateTask(mixed.id, { runAt: 'now' }), DENIED);
   await admin.cancel(mixed.id);
   await admin.deleteTask(mixed.id);
@@ -95,6 +102,7 @@ t.test('a worker gets only the work of its token', async (t) => {
 t.test('the chart of a team has only its queues', async (t) => {
   t.ok(Math.max(...(await admin.cluster.getThroughput()).failed) > 0);
   t.equal(Math.max(...(await team.cluster.getThroughput()).failed), 0);
+
   await t.rejects(team.cluster.getThroughput({ queue: 'other' }), DENIED);
   await t.rejects(team.queues.getHistory('other'), DENIED);
   await t.rejects(team.queues.getGroups('other'), DENIED);
@@ -106,6 +114,7 @@ t.test('a team works within its queues, and counts only them', async (t) => {
   await team.queues.upsert('billing-echo', { retention: { succeeded: 0 } });
   await team.schedule('own', 'billing-echo', 1, { every: '1h' });
   await team.submit('billing-echo', 1, { id: 'later', delay: '1h' });
+
   const tasks = { pending: 1, assigned: 0, running: 0, succeeded: 2, failed: 0, cancelled: 0 };
   await admin.cluster.getOverview();
   const overview = await team.cluster.getOverview();
@@ -120,12 +129,14 @@ t.test('a team works within its queues, and counts only them', async (t) => {
     (await team.listTasks()).map(({ id }) => id),
     ['later', 'own-2', 'own-1'],
   );
+
   await t.rejects(team.deleteTask('later'), { code: 'taskNotFinished' });
   await t.rejects(team.updateTask('later', { runAt: 'soon' }), { code: 'invalidRequest' });
   await team.updateTask('later', { runAt: 'now' });
   t.equal((await team.waitFor('later')).result?.value, 1);
   await team.deleteTask('later');
   t.ok((await team.submit('billing-echo', 1, { id: 'later', delay: '1h' })).existing);
+
   const seen = new Set<string>();
   for await (const { kind, queue } of team.events({ since: 0, follow: false }))
     seen.add(`${kind} ${queue}`);
@@ -142,6 +153,7 @@ t.test("no route shows or changes another team's work", async (t) => {
     liveRecords(m1.replica.state)
       .map(({ value }) => String(value))
       .filter((text) => text.includes(FOREIGN));
+
   const created = await transport.call(
     m1.apiAddress,
     'createLogin',
@@ -149,10 +161,12 @@ t.test("no route shows or changes another team's work", async (t) => {
     { timeoutMs: 60_000 },
   );
   const login = loginHeader(created.kind === 'ok' ? created.response.credential : '');
+
   // No node runs programs, so it is blocked and needs attention.
   await admin.services.upsert(FOREIGN, { command: ['true'], mode: 'global', queue: FOREIGN });
   const service = () => m1.replica.state.services.byId.get(FOREIGN);
   await until(() => service() !== undefined, 'the service is applied');
+
   const { token: metricsToken } = await admin.tokens.create({
     name: 'prometheus',
     role: 'metrics',
@@ -172,6 +186,7 @@ t.test("no route shows or changes another team's work", async (t) => {
     ],
     'only the leader exports the metrics of services',
   );
+
   const before = dump();
   const bodies = (id: string): Partial<Record<RouteName, object>> => ({
     submitTask: { id: 'new', run: handler(id) },
@@ -207,6 +222,8 @@ t.test("no route shows or changes another team's work", async (t) => {
     pollWaits: { wait: 0 },
     deleteVolumeCopy: { copy: '1' },
   };
+
+  // Call every route at every manager, and once more with a login instead of the token.
   const viaLogin = { apiAddress: managers[1]?.apiAddress as string, authorization: login };
   for (const { apiAddress, ...credentials } of [
     ...managers.map(({ apiAddress }) => ({ apiAddress })),
@@ -217,7 +234,9 @@ t.test("no route shows or changes another team's work", async (t) => {
       // The stream of events is read above, and logins hold no data.
       if (/^(watchEvents|(create|delete)Login)$/.test(name)) continue;
       if (roles !== 'anybody' && !roles.includes('operate')) continue;
+
       const { method, path, scoped } = routes[name];
+      /** Returns the response, without the parts that may differ between two ids. */
       const call = async (id: string): Promise<string> => {
         const body = method === 'GET' || method === 'DELETE' ? null : (bodies(id)[name] ?? {});
         const query = QUERIES[name] ?? {};
@@ -233,6 +252,8 @@ t.test("no route shows or changes another team's work", async (t) => {
           .replace(/"set":"\w+"/, '')
           .replaceAll(id, 'ID');
       };
+
+      // A foreign id must get exactly the same refusal as an id that does not exist.
       const unused = await call('unused');
       const refusal =
         name === 'continueExec' ? /instance ID has ended/ : /NotFound|permissionDenied/;
@@ -240,11 +261,15 @@ t.test("no route shows or changes another team's work", async (t) => {
         /foreign|invalidRequest|unreachable/.test(unused),
         scoped === 'deny' && !unused.includes('is limited to'),
       ];
-      if (path.includes(':id') || JSON.stringify(bodies(FOREIGN)[name] ?? '').includes(FOREIGN))
+      const foreignBody = JSON.stringify(bodies(FOREIGN)[name] ?? '');
+      const takesId = path.includes(':id') || foreignBody.includes(FOREIGN);
+      if (takesId) {
         for (const id of [FOREIGN, FINISHED])
           problems.push((await call(id)) !== unused || !refusal.test(unused));
+      }
       t.notOk(problems.includes(true), name, { unused, problems });
     }
+
   t.same(dump(), before);
   t.equal((await admin.getTask(FINISHED)).state, 'failed');
   await t.rejects(team.getTask('own-1'), { code: 'taskNotFound' }, 'its own tasks were purged');
@@ -267,13 +292,16 @@ t.test('a scope cannot be left by another name, a bulk call or a new token', asy
     ...Array(4).fill({ error: DENIED }),
     { state: null, error: { code: 'taskConflict' } },
   ]);
+
   await t.rejects(team.schedule(FOREIGN, 'billing-echo', 1, { every: '1h' }), DENIED);
   await t.rejects(team.cluster.pause(), DENIED);
   await t.rejects(team.cluster.resume(), DENIED);
+
   for (const role of ['admin', 'manager', 'metrics'] as const)
     await t.rejects(createToken('x', role), { code: 'invalidRequest' });
   for (const queues of [[], [''], ['*'], ['a*b']])
     await t.rejects(createToken('x', 'read', queues), { code: 'invalidRequest' });
+
   const unlimited = { name: 'same', role: 'read', secret: 'a'.repeat(40) } as const;
   await admin.tokens.create(unlimited);
   await t.rejects(admin.tokens.create({ ...unlimited, queues: ['a'] }), { code: 'nameConflict' });
@@ -290,11 +318,13 @@ t.test('a scope covers dependencies, and every task of a workflow', async (t) =>
     const schedule = { id: 'spy', every: '1h', task: { run, dependsOn } };
     await t.rejects(team.schedules.upsert(schedule.id, schedule), NOT_FOUND);
   }
+
   const tasks = [
     { id: 'own', run, dependsOn: ['other'] },
     { id: 'other', run: handler(FOREIGN) },
   ];
   await t.rejects(team.workflows.submit({ id: 'mixed', tasks }), DENIED);
+
   await admin.workflows.submit({ id: 'mixed', tasks });
   await t.rejects(team.workflows.get('mixed'), { code: 'workflowNotFound' });
   await t.rejects(team.cancel('mixed'), { code: 'taskNotFound' });
@@ -313,12 +343,14 @@ t.test('a scope covers dependencies, and every task of a workflow', async (t) =>
       { id: 'b', ...program },
     ],
   });
+
   const submitter = closing(
     new QuorateClient({ managers: [m1.apiAddress], token: await createToken('web', 'submit') }),
   );
   await t.rejects(submitter.cancel('program'), DENIED);
   await t.rejects(submitter.submit({ ...program, array: { from: 1, to: 2 } }), DENIED);
   await team.cancel('program');
+
   await team.submit({ id: 'parts', run, array: { from: 1, to: 2 } });
   t.equal(await team.run('billing-echo', 1, { dependsOn: ['parts'] }), 1);
 });
@@ -333,16 +365,19 @@ t.test('a caller that has joined a task gets its result, and never cancels it', 
     controller.abort();
     return t.rejects(result, { name: 'AbortError' });
   };
+
   await team.submit('billing-echo', 'first', { id: 'shared', unique });
   const results = Promise.all([
     team.run('billing-echo', 'second', { unique }),
     team.run('billing-echo', 'old', { id: 'old', unique: coalesce }),
   ]);
   await until(() => m1.replica.state.tasks.has('old' as never), 'the first input');
+
   await giveUp('third', { unique });
   await giveUp('first', { id: 'shared', unique });
   await giveUp('new', { unique: coalesce });
   await giveUp('mine', { id: 'mine' });
+
   await team.queues.resume('billing-echo');
   t.same(await results, ['first', 'new']);
   t.equal((await team.getTask('mine')).state, 'cancelled');
@@ -356,6 +391,7 @@ t.test('a live log comes only from a worker with the token that owns its node', 
     break;
   }
   await team.cancel(id);
+
   const requests = new WorkerRequests(systemClock);
   requests.opened('n', { send: () => t.fail('the impostor was asked') } as never, 'impostor');
   const request = { taskId: id, epoch: 1, from: 0, waitMs: 0 };
@@ -377,9 +413,11 @@ t.test("explain names no other team's work on a shared worker", async (t) => {
     () => m1.replica.state.tasks.get('foreign-running' as never)?.status.state === 'running',
     'a busy node',
   );
+
   const { id } = await team.submit('billing-echo', null, options);
   t.match(JSON.stringify(await admin.explain(id)), containing(FOREIGN));
   t.notMatch(JSON.stringify(await team.explain(id)), containing(FOREIGN));
+
   await admin.cancel('foreign-running');
   await team.waitFor(id);
 });
@@ -398,18 +436,25 @@ t.test('a team gets the events of a workflow only if it may read it', async (t) 
     await admin.schedules.upsert(id, { every: '1h', workflow: { tasks } });
     await admin.schedules.delete(id);
   }
-  const read = async (client: QuorateClient, of: string): Promise<string[]> => {
+
+  const read = async (client: QuorateClient, subjectId: string): Promise<string[]> => {
     const streamed: string[] = [];
     for await (const { id, type } of client.events({ since: 0, follow: false }))
-      if (id === of) streamed.push(type);
+      if (id === subjectId) streamed.push(type);
     const listed: string[] = [];
-    for await (const { id, type } of client.listAuditEvents()) if (id === of) listed.push(type);
+    for await (const { id, type } of client.listAuditEvents())
+      if (id === subjectId) listed.push(type);
     t.strictSame(listed.reverse(), streamed);
     return streamed;
   };
+
   t.strictSame(await read(team, 'flow-mixed'), []);
   const all = await read(admin, 'flow-own');
-  t.ok(['workflow.cancelled', 'workflow.removed', 'schedule.active'].every((x) => all.includes(x)));
+  t.ok(
+    ['workflow.cancelled', 'workflow.removed', 'schedule.active'].every((type) =>
+      all.includes(type),
+    ),
+  );
   t.strictSame(await read(team, 'flow-own'), all);
 });
 
@@ -421,6 +466,7 @@ t.test('only its own runs make a schedule healthy', async (t) => {
   // No worker has this handler, and a cancelled run leaves a schedule without a success.
   const task = { run: handler('billing-idle'), queue: 'billing-echo' };
   await admin.schedules.upsert('report', { every: '1h', task });
+
   const forged = { run, labels: { schedule: 'report' } };
   await submitter.submit({ ...forged, id: 'report:forged' });
   await submitter.submit({ ...forged, id: 'report:array', array: { from: 1, to: 2 } });
@@ -431,6 +477,7 @@ t.test('only its own runs make a schedule healthy', async (t) => {
   });
   for (const id of ['report:forged', 'report:array', 'report:flow'])
     t.equal((await admin.waitFor(id)).state, 'succeeded');
+
   const health = async () => {
     const { recentOutcomes, lastSucceededAt } = await admin.schedules.get('report');
     return [recentOutcomes, lastSucceededAt];
@@ -454,12 +501,13 @@ t.test('only its own runs make a schedule healthy', async (t) => {
 
 t.test('no request sets the origin of a task', async (t) => {
   const run = handler('billing-idle');
-  const post = async (path: string, body: unknown) => {
-    const route = path as 'submitTasks';
+  const post = async (name: string, body: unknown) => {
+    const route = name as 'submitTasks';
     const input = { params: {}, query: {}, body } as never;
     const result = await transport.call(m1.apiAddress, route, input, { timeoutMs: 30_000 });
     return result.kind === 'rejected' ? result.problem.code : JSON.stringify(result);
   };
+
   for (const field of [{ scheduleId: 'x' }, { submittedBy: 'service x' }, { tokenId: 'x' }]) {
     const task = { run, ...field };
     const tasks = [{ id: 'a', ...task }];
@@ -481,6 +529,7 @@ t.test('a team routes only the hosts that its token was granted', async (t) => {
   const secret = 'b'.repeat(40);
   const created = await admin.tokens.create({ ...request, secret });
   t.strictSame(created.hosts, hosts);
+
   await t.rejects(admin.tokens.create({ ...request, secret, hosts: ['other.example'] }), {
     code: 'nameConflict',
   });
@@ -498,10 +547,12 @@ t.test('a team routes only the hosts that its token was granted', async (t) => {
       services: { 'billing-web': { ...definition, ...(route && { route }) } },
     });
   };
+
   await t.rejects(apply(deployer, { hosts: ['pay.example', 'bank.example'] }), {
     code: 'permissionDenied',
     message: /not granted the host bank\.example/,
   });
+
   const getRouters = async () => {
     const input = { params: {}, query: {}, body: null };
     const result = await transport.call(m1.apiAddress, 'getTraefikConfig', input, {
@@ -509,9 +560,11 @@ t.test('a team routes only the hosts that its token was granted', async (t) => {
     });
     return result.kind === 'ok' ? result.response.http?.routers : result;
   };
+
   const service = 'billing-web';
   await apply(deployer, { host: 'pay.example' });
   t.strictSame(await getRouters(), { [service]: { rule: 'Host(`pay.example`)', service } });
+
   await apply(deployer, { host: 'a.billing.example', pathPrefix: '/v1/', entryPoints: ['web'] });
   const rule = 'Host(`a.billing.example`) && PathPrefix(`/v1/`)';
   t.strictSame(await getRouters(), { [service]: { rule, entryPoints: ['web'], service } });
@@ -525,6 +578,7 @@ t.test('a team routes only the hosts that its token was granted', async (t) => {
     })),
   ])
     await t.rejects(apply(deployer, route), DENIED, JSON.stringify(route));
+
   for (const route of [
     {},
     { host: 'pay.example', rule: 'PathPrefix(`/`)' },
@@ -559,6 +613,7 @@ t.test('what the dashboard offers a token is what the manager lets it do', async
       () => true,
       (error) => (error.code === DENIED.code ? false : Promise.reject(error)),
     );
+
   for (const role of ['read', 'submit', 'execute'] as const) {
     const client = closing(
       new QuorateClient({
@@ -568,6 +623,7 @@ t.test('what the dashboard offers a token is what the manager lets it do', async
     );
     const rights = await client.tokens.whoAmI();
     t.equal(mayCall(rights, 'listNodes'), await succeeds(client.nodes.list()));
+
     for (const [name, run] of Object.entries(runs)) {
       const id = `offer-${role}-${name}`;
       const task = { run, queue, delay: '1h' };
@@ -575,6 +631,7 @@ t.test('what the dashboard offers a token is what the manager lets it do', async
       await admin.submit({ id, ...task });
       await admin.workflows.submit({ id: `${id}-w`, tasks });
       await admin.schedules.upsert(id, { every: '1h', workflow: { tasks } });
+
       const offered = [
         findDenial(rights, { run, options: { queue } }) === null,
         (await client.getTask(`${id}-w`)).canChange,
@@ -585,6 +642,7 @@ t.test('what the dashboard offers a token is what the manager lets it do', async
         await succeeds(client.cancel(`${id}-w`)),
         await succeeds(client.schedules.pause(id)),
       ];
+
       const expected = Array(3).fill((allowed[role] as string[]).includes(name));
       t.strictSame({ offered, done }, { offered: expected, done: expected }, id);
     }
@@ -594,6 +652,7 @@ t.test('what the dashboard offers a token is what the manager lets it do', async
 t.test('a repeated change is recorded under the name of its subject', async (t) => {
   for (let times = 0; times < 2; times++)
     await admin.schedule('twice', 'billing-echo', 1, { every: '1h' });
+
   const ids: string[] = [];
   for await (const { id } of admin.listAuditEvents({ action: 'upsertSchedule' })) ids.push(id);
   t.strictSame(ids.slice(0, 2), ['twice', 'twice']);
@@ -605,19 +664,22 @@ t.test(
     const queue = 'billing-paused';
     const worker = await startWorker('n-paused', [queue, 'billing-echo'], { paused: 'yes' });
     await worker.pause();
+
     const constraints = [{ label: 'paused', operator: 'exists' }] as const;
     const options = { queue, constraints, labels: { sweep: 'yes' } };
     const { id } = await team.submit('billing-echo', 1, { queue, constraints, unique: 'kept' });
     await team.submit('billing-echo', 2, options);
     const program = await admin.submit({ run: { type: 'exec', argv: ['true'] }, ...options });
     const foreign = await admin.submit(FOREIGN, 3, { ...options, queue: FOREIGN, unique: 'kept' });
+
     const members = await admin.managers.list();
-    const [first, other] = ['leader', 'follower'].map((is) =>
-      members.find(({ role }) => role === is),
+    const [first, other] = ['leader', 'follower'].map((wanted) =>
+      members.find(({ role }) => role === wanted),
     );
     await admin.managers.transferLeadership(other?.name as string);
     await worker.setSlots(2);
     t.match(await admin.nodes.get('n-paused'), { paused: true, tasks: 0, capacity: { slots: 2 } });
+
     const submitter = closing(
       new QuorateClient({
         managers: [m1.apiAddress],
@@ -632,14 +694,17 @@ t.test(
     t.equal((await admin.getTask(foreign.id)).state, 'pending');
     t.equal(await submitter.getTaskByKey(FOREIGN, 'kept'), null);
     t.match(await submitter.getTaskByKey(queue, 'kept'), { id, state: 'pending' });
+
     await worker.resume();
     t.equal((await team.waitFor(id)).state, 'succeeded');
     await admin.managers.transferLeadership(first?.name as string);
   },
 );
+
 t.test('children stay within the scope of the submitter, and of the worker', async (t) => {
   const token = await createToken('narrow', 'submit', ['billing-parent']);
   const narrow = closing(new QuorateClient({ managers: [m1.apiAddress], token }));
+
   t.strictSame(await team.run('billing-parent', 'billing-echo'), [1]);
   await t.rejects(narrow.run('billing-parent', 'billing-echo'), {
     code: 'childRefused',

@@ -49,21 +49,21 @@ const pair = generateKeyPairSync('ec', {
 interface Fixture {
   readonly cluster: InProcessCluster;
   readonly manager: RunningManager;
-  readonly authority: CertificateAuthority;
+  readonly ca: CertificateAuthority;
   readonly clusterId: string;
-  /** Returns `code: detail` for a rejection, or 'in' if the caller is admitted. */
+  /** Returns `code: detail` for a rejection, or 'admitted' if the caller is admitted. */
   ask<Name extends RouteName>(
-    how: UnaryTransport,
+    transport: UnaryTransport,
     name: Name,
     input: RequestInput<Name>,
   ): Promise<string>;
   withToken(token: string): UnaryTransport;
   /** Presents a certificate from this cluster's CA, unless another is given. */
-  certified(
+  withCertificate(
     holder: Partial<CertificateSubject>,
-    more?: { readonly actor?: CertificateAuthority; readonly at?: number },
+    overrides?: { readonly issuer?: CertificateAuthority; readonly at?: number },
   ): UnaryTransport;
-  make(
+  createToken(
     role: 'worker' | 'manager' | 'admin',
     name?: string,
   ): Promise<{ readonly id: string; readonly token: string }>;
@@ -71,56 +71,59 @@ interface Fixture {
 
 async function open(
   t: Test,
-  more: ManagerOptions = {},
-  how: Partial<OpenOptions> = {},
+  overrides: ManagerOptions = {},
+  transport: Partial<OpenOptions> = {},
 ): Promise<Fixture> {
   const cluster = await InProcessCluster.create(t, 1, { tls: true });
   const { clusterId, adminToken: admin } = await cluster.init();
-  const manager = await cluster.start(1, more, how);
+  const manager = await cluster.start(1, overrides, transport);
   await until(
     () =>
       manager.replica.state.access.tokens.size === 1 &&
       manager.replica.state.access.cas.length === 1,
     'the first token and the authority',
   );
+
   const ca = readKeyring(cluster.directoryOf(1))?.cas.at(-1) as CertificateAuthority;
   const withToken = (token: string): UnaryTransport =>
     cluster.closing(createHttpTransport({ token }));
-  const leader = withToken(admin);
+  const asAdmin = withToken(admin);
+
   return {
     cluster,
     manager,
-    authority: ca,
+    ca,
     clusterId,
     withToken,
-    async ask(how, name, input) {
-      const call = () => how.call(manager.apiAddress, name, input, { timeoutMs: 20_000 });
+    async ask(transport, name, input) {
+      const call = () => transport.call(manager.apiAddress, name, input, { timeoutMs: 20_000 });
       let result: RequestResult<typeof name> = await call();
       // Fetching the CA has a fixed limit of 5 s, which a busy machine can miss. A client would retry.
       if (result.kind === 'unreachable' && result.reason === 'no response within 5000 ms')
         result = await call();
-      if (result.kind === 'ok') return 'in';
+
+      if (result.kind === 'ok') return 'admitted';
       const rejection = result.kind === 'rejected' ? result.problem : result.permanent;
       return rejection === undefined
         ? (result as Unreachable).reason
         : `${rejection.code}: ${rejection.detail}`;
     },
-    certified(holder, { actor = ca, at = Date.now() } = {}) {
-      const [first = ''] = manager.replica.state.access.tokens.keys();
-      const whole = {
+    withCertificate(holder, { issuer = ca, at = Date.now() } = {}) {
+      const [firstTokenId = ''] = manager.replica.state.access.tokens.keys();
+      const subject = {
         clusterId,
         kind: 'worker',
         name: 'n1',
-        token: holder.kind === 'manager' ? '' : first,
+        token: holder.kind === 'manager' ? '' : firstTokenId,
         ...holder,
       } as const;
       const cert =
-        issueCertificate(systemRandom, actor, {
-          holder: whole,
+        issueCertificate(systemRandom, issuer, {
+          holder: subject,
           publicKey: pair.publicKey,
           hosts: [],
           nowMs: at,
-        }) + (actor.crossSigned ?? '');
+        }) + (issuer.crossSigned ?? '');
       const tls = {
         ca: [ca.certificate],
         cert,
@@ -128,9 +131,11 @@ async function open(
         servername: CLUSTER_NAME,
         checkServerIdentity: isManager,
       };
+
+      // The cluster must know that this key owns the node, as if it had issued the certificate.
       const worker = {
-        nodeId: nodeId(whole.name),
-        tokenId: whole.token,
+        nodeId: nodeId(subject.name),
+        tokenId: subject.token,
         key: keyFingerprint(parsePublicKey(pair.publicKey)),
         renewsKey: null,
       };
@@ -140,8 +145,8 @@ async function open(
       );
       return cluster.closing(createHttpTransport({ trust: () => claimed.then(() => tls) }));
     },
-    async make(role, name = `a-${role}`) {
-      const created = await leader.call(
+    async createToken(role, name = `a-${role}`) {
+      const created = await asAdmin.call(
         manager.apiAddress,
         'createToken',
         { params: {}, query: {}, body: { name, role } },
@@ -165,6 +170,7 @@ const registration = (id: string): RequestInput<'registerNode'> => ({
     capabilities: { programs: true, handlers: [] },
   },
 });
+
 const forNode = (
   name: string,
   kind: 'worker' | 'manager' = 'worker',
@@ -177,6 +183,7 @@ const forNode = (
 t.test('a manager that has its certificate restarts without its join token', async (t) => {
   const { cluster, manager } = await open(t);
   await cluster.stop(1);
+
   const token = (): never => {
     throw new Error('the file is gone');
   };
@@ -195,39 +202,41 @@ t.test(
 );
 
 t.test("a worker's certificate is valid for its own node only", async (t) => {
-  const { ask: sendRequest, certified } = await open(t);
-  t.equal(await sendRequest(certified({}), 'registerNode', registration('n1')), 'in');
+  const { ask, withCertificate } = await open(t);
+  t.equal(await ask(withCertificate({}), 'registerNode', registration('n1')), 'admitted');
+
   t.match(
-    await sendRequest(certified({}), 'registerNode', registration('n2')),
+    await ask(withCertificate({}), 'registerNode', registration('n2')),
     /^certificateUntrusted: .*node n1.*node n2/,
   );
   t.match(
-    await sendRequest(certified({}), 'issueCertificate', forNode('n2')),
+    await ask(withCertificate({}), 'issueCertificate', forNode('n2')),
     /^certificateUntrusted/,
     'it cannot get a certificate for another node',
   );
   t.match(
-    await sendRequest(certified({}), 'issueCertificate', forNode('1', 'manager')),
+    await ask(withCertificate({}), 'issueCertificate', forNode('1', 'manager')),
     /^permissionDenied/,
     "it cannot get a manager's certificate",
   );
-  t.match(await sendRequest(certified({}), 'listTasks', EMPTY_INPUT), /^permissionDenied/);
+  t.match(await ask(withCertificate({}), 'listTasks', EMPTY_INPUT), /^permissionDenied/);
 });
 
 t.test('certificates of another CA or cluster are rejected', async (t) => {
-  const { ask: sendRequest, certified, clusterId } = await open(t);
+  const { ask, withCertificate, clusterId } = await open(t);
   const stranger = createCa(systemRandom, clusterId, Date.now(), null);
+
   t.match(
-    await sendRequest(certified({}, { actor: stranger }), 'registerNode', registration('n1')),
+    await ask(withCertificate({}, { issuer: stranger }), 'registerNode', registration('n1')),
     /^certificateUntrusted: .*CA/,
   );
   t.match(
-    await sendRequest(certified({ clusterId: 'another' }), 'registerNode', registration('n1')),
+    await ask(withCertificate({ clusterId: 'another' }), 'registerNode', registration('n1')),
     /^certificateUntrusted/,
   );
   t.match(
-    await sendRequest(
-      certified({ kind: 'manager', name: '1' }, { actor: stranger }),
+    await ask(
+      withCertificate({ kind: 'manager', name: '1' }, { issuer: stranger }),
       'issueCertificate',
       forNode('1', 'manager'),
     ),
@@ -238,42 +247,43 @@ t.test('certificates of another CA or cluster are rejected', async (t) => {
 t.test(
   'an expired certificate can be renewed unless its token was revoked, and the rejection gives both times',
   async (t) => {
-    const { ask: sendRequest, certified, make, withToken, manager } = await open(t);
-    const { id, token } = await make('worker');
-    const old = () => certified({ token: id }, { at: Date.now() - 400 * DAY_MS });
+    const { ask, withCertificate, createToken, withToken, manager } = await open(t);
+    const { id, token } = await createToken('worker');
+    const expired = () => withCertificate({ token: id }, { at: Date.now() - 400 * DAY_MS });
     const year = new Date().getUTCFullYear();
+
     t.match(
-      await sendRequest(old(), 'registerNode', registration('n1')),
+      await ask(expired(), 'registerNode', registration('n1')),
       new RegExp(`^certificateExpired: .*from .* to .*here it is .*${year}`),
     );
-    t.equal(await sendRequest(old(), 'issueCertificate', forNode('n1')), 'in');
-    t.match(await sendRequest(old(), 'issueCertificate', forNode('n2')), /^certificateUntrusted/);
+    t.equal(await ask(expired(), 'issueCertificate', forNode('n1')), 'admitted');
+    t.match(await ask(expired(), 'issueCertificate', forNode('n2')), /^certificateUntrusted/);
+
     t.match(
-      await sendRequest(
-        certified({}, { at: Date.now() + 10 * DAY_MS }),
+      await ask(
+        withCertificate({}, { at: Date.now() + 10 * DAY_MS }),
         'registerNode',
         registration('n1'),
       ),
       /^certificateNotYetValid/,
       'a certificate that is not valid yet',
     );
-    const leader = withToken((await make('admin')).token);
+
+    const asAdmin = withToken((await createToken('admin')).token);
     t.equal(
-      await sendRequest(leader, 'revokeToken', { params: { id }, query: {}, body: null }),
-      'in',
+      await ask(asAdmin, 'revokeToken', { params: { id }, query: {}, body: null }),
+      'admitted',
     );
+
     t.match(
-      await sendRequest(old(), 'issueCertificate', forNode('n1')),
+      await ask(expired(), 'issueCertificate', forNode('n1')),
       /^certificateRevoked: .*revoked/,
     );
     t.match(
-      await sendRequest(certified({ token: id }), 'registerNode', registration('n1')),
+      await ask(withCertificate({ token: id }), 'registerNode', registration('n1')),
       /^certificateRevoked: .*revoked/,
     );
-    t.match(
-      await sendRequest(withToken(token), 'issueCertificate', forNode('n1')),
-      /^tokenInvalid/,
-    );
+    t.match(await ask(withToken(token), 'issueCertificate', forNode('n1')), /^tokenInvalid/);
     t.ok(manager.replica.isLeader);
   },
 );
@@ -281,16 +291,17 @@ t.test(
 t.test(
   "a worker's token is rejected where a manager's is required, and so is a token of another cluster",
   async (t) => {
-    const { ask: sendRequest, make, withToken } = await open(t);
-    const { token } = await make('worker');
+    const { ask, createToken, withToken } = await open(t);
+    const { token } = await createToken('worker');
     t.match(
-      await sendRequest(withToken(token), 'issueCertificate', forNode('2', 'manager')),
+      await ask(withToken(token), 'issueCertificate', forNode('2', 'manager')),
       /^permissionDenied: .*worker.*manager/,
     );
+
     const other = await open(t);
     t.match(
-      await sendRequest(
-        withToken((await other.make('worker')).token),
+      await ask(
+        withToken((await other.createToken('worker')).token),
         'issueCertificate',
         forNode('n1'),
       ),
@@ -311,25 +322,29 @@ t.test('a program without a token is told how to pass one', async (t) => {
 });
 
 t.test("a forwarded caller identity is trusted only with a manager's certificate", async (t) => {
-  const { ask: sendRequest, certified, make, withToken } = await open(t);
-  const authorization = `Quorate ${Buffer.from(JSON.stringify({ role: 'manager', boundTo: '1', token: '', key: '' })).toString('base64url')}`;
-  const forwarding = (how: UnaryTransport): UnaryTransport => ({
+  const { ask, withCertificate, createToken, withToken } = await open(t);
+  const caller = { role: 'manager', boundTo: '1', token: '', key: '' };
+  const authorization = `Quorate ${Buffer.from(JSON.stringify(caller)).toString('base64url')}`;
+  const forwarding = (transport: UnaryTransport): UnaryTransport => ({
     call: (address, name, input, options) =>
-      how.call(address, name, input, { ...options, authorization }),
-    close: () => how.close(),
+      transport.call(address, name, input, { ...options, authorization }),
+    close: () => transport.close(),
   });
+
   t.equal(
-    await sendRequest(forwarding(certified({ kind: 'manager', name: '1' })), 'whoAmI', EMPTY_INPUT),
-    'in',
+    await ask(forwarding(withCertificate({ kind: 'manager', name: '1' })), 'whoAmI', EMPTY_INPUT),
+    'admitted',
   );
-  t.match(await sendRequest(forwarding(certified({})), 'whoAmI', EMPTY_INPUT), /^tokenInvalid/);
+  t.match(await ask(forwarding(withCertificate({})), 'whoAmI', EMPTY_INPUT), /^tokenInvalid/);
   t.match(
-    await sendRequest(forwarding(withToken((await make('worker')).token)), 'whoAmI', EMPTY_INPUT),
+    await ask(forwarding(withToken((await createToken('worker')).token)), 'whoAmI', EMPTY_INPUT),
     /^tokenInvalid/,
   );
   t.match(
-    await sendRequest(
-      forwarding(certified({ kind: 'manager', name: '1' }, { at: Date.now() - 400 * DAY_MS })),
+    await ask(
+      forwarding(
+        withCertificate({ kind: 'manager', name: '1' }, { at: Date.now() - 400 * DAY_MS }),
+      ),
       'whoAmI',
       EMPTY_INPUT,
     ),
@@ -338,37 +353,40 @@ t.test("a forwarded caller identity is trusted only with a manager's certificate
 });
 
 t.test('the CA is rotated without interruption, and the old one is dropped', async (t) => {
-  const { ask: sendRequest, certified, make, withToken, manager, authority: ca } = await open(t);
-  const leader = withToken((await make('admin')).token);
-  t.equal(await sendRequest(leader, 'rotateCa', EMPTY_INPUT), 'in');
+  const { ask, withCertificate, createToken, withToken, manager, ca } = await open(t);
+  const asAdmin = withToken((await createToken('admin')).token);
+
+  t.equal(await ask(asAdmin, 'rotateCa', EMPTY_INPUT), 'admitted');
   const { access } = manager.replica.state;
   t.equal(access.cas.length, 2);
   const second = access.cas.at(-1) as CertificateAuthority;
+
   t.equal(
-    await sendRequest(certified({}), 'registerNode', registration('n1')),
-    'in',
+    await ask(withCertificate({}), 'registerNode', registration('n1')),
+    'admitted',
     'an old certificate is presented to a manager with a new one',
   );
   t.equal(
-    await sendRequest(
-      certified({ name: 'n2' }, { actor: second }),
+    await ask(
+      withCertificate({ name: 'n2' }, { issuer: second }),
       'registerNode',
       registration('n2'),
     ),
-    'in',
+    'admitted',
   );
-  const kept = certified({ name: 'n3' });
-  t.equal(await sendRequest(kept, 'registerNode', registration('n3')), 'in');
-  t.match(await sendRequest(leader, 'pruneCa', EMPTY_INPUT), /^caInUse: .*nodes .*: n1, n2, n3/);
-  t.equal(await sendRequest(leader, 'pruneCa', { ...EMPTY_INPUT, query: { force: 'true' } }), 'in');
+
+  const kept = withCertificate({ name: 'n3' });
+  t.equal(await ask(kept, 'registerNode', registration('n3')), 'admitted');
+  t.match(await ask(asAdmin, 'pruneCa', EMPTY_INPUT), /^caInUse: .*nodes .*: n1, n2, n3/);
+
+  t.equal(await ask(asAdmin, 'pruneCa', { ...EMPTY_INPUT, query: { force: 'true' } }), 'admitted');
   t.same(
     access.cas.map(({ certificate }) => certificate),
     [second.certificate],
   );
   await until(
-    async () =>
-      /^certificateUntrusted/.test(await sendRequest(kept, 'registerNode', registration('n3'))),
-    'an open connection counts no more either',
+    async () => /^certificateUntrusted/.test(await ask(kept, 'registerNode', registration('n3'))),
+    'an open connection with the old certificate to be rejected',
   );
   t.not(second.certificate, ca.certificate);
 });
@@ -391,23 +409,26 @@ t.test(
       }),
     );
     writeFileSync(files.tlsKey, pair.privateKey);
-    const { ask: sendRequest, certified, make, withToken } = await open(t, files);
+
+    const { ask, withCertificate, createToken, withToken } = await open(t, files);
     const browser = createHttpTransport({ trust: async () => ({ ca: [elsewhere.certificate] }) });
     t.teardown(() => browser.close());
-    t.equal(await sendRequest(browser, 'getManager', EMPTY_INPUT), 'in');
-    t.match(await sendRequest(browser, 'listTasks', EMPTY_INPUT), /^tokenMissing/);
+
+    t.equal(await ask(browser, 'getManager', EMPTY_INPUT), 'admitted');
+    t.match(await ask(browser, 'listTasks', EMPTY_INPUT), /^tokenMissing/);
     t.equal(
-      await sendRequest(withToken((await make('admin')).token), 'listTasks', EMPTY_INPUT),
-      'in',
+      await ask(withToken((await createToken('admin')).token), 'listTasks', EMPTY_INPUT),
+      'admitted',
     );
-    t.equal(await sendRequest(certified({}), 'registerNode', registration('n1')), 'in');
+    t.equal(await ask(withCertificate({}), 'registerNode', registration('n1')), 'admitted');
   },
 );
 
 t.test('a manager that was off for a year renews its own certificate', async (t) => {
-  const { cluster, authority: ca, clusterId } = await open(t);
+  const { cluster, ca, clusterId } = await open(t);
   const directory = cluster.directoryOf(1);
   await cluster.stop(1);
+
   const holder = { clusterId, kind: 'manager', name: '1', token: '' } as const;
   const certificate = issueCertificate(systemRandom, ca, {
     holder,
@@ -419,6 +440,7 @@ t.test('a manager that was off for a year renews its own certificate', async (t)
     cas: readKeyring(directory)?.cas ?? [],
     own: { key: pair.privateKey, certificate, chain: [] },
   });
+
   const again = await cluster.start(1);
   const client = createHttpTransport({
     trust: async () => ({
@@ -444,10 +466,12 @@ t.test('omitting a flag does not turn off TLS in a cluster that uses it', async 
     listen: `127.0.0.1:${listen.api.port}`,
     listenPeer: `127.0.0.1:${listen.peer.port}`,
   };
+
   await t.rejects(startManager(flags), {
     name: 'ConfigError',
     message: /requires TLS and tokens/,
   });
+
   const opened = await startManager({ ...flags, insecure: true });
   t.equal(opened.apiAddress, `http://127.0.0.1:${listen.api.port}`);
   await opened.stop();
@@ -459,8 +483,11 @@ t.test(
     const directory = mkdtempSync(join(tmpdir(), 'quorate-tls-'));
     t.teardown(() => rmSync(directory, { recursive: true, force: true }));
     await prepareDirectory(directory, { ...createInitIntent(systemRandom), newClusterId: null });
-    const expect = ['m1', 'm2', 'm3'].map((name, at) => `${name}=127.0.0.1:${7001 + at}`);
-    const flags = { dataDir: directory, name: 'm1', tls: true, initialCluster: expect };
+    const initialCluster = ['m1', 'm2', 'm3'].map(
+      (name, index) => `${name}=127.0.0.1:${7001 + index}`,
+    );
+    const flags = { dataDir: directory, name: 'm1', tls: true, initialCluster };
+
     await t.rejects(startManager(flags), { name: 'ConfigError', message: /quorate init/ });
   },
 );
@@ -471,7 +498,7 @@ t.test(
     const folder = mkdtempSync(join(tmpdir(), 'quorate-pem-'));
     t.teardown(() => rmSync(folder, { recursive: true, force: true }));
     const elsewhere = createCa(systemRandom, 'elsewhere', Date.now(), null);
-    const created = (name: string): string => {
+    const issueFor = (name: string): string => {
       const holder = { clusterId: 'elsewhere', kind: 'manager', name, token: '' } as const;
       return issueCertificate(systemRandom, elsewhere, {
         holder,
@@ -481,20 +508,18 @@ t.test(
       });
     };
     const files = { tlsCert: join(folder, 'cert.pem'), tlsKey: join(folder, 'key.pem') };
-    writeFileSync(files.tlsCert, created('first'));
+    writeFileSync(files.tlsCert, issueFor('first'));
     writeFileSync(files.tlsKey, pair.privateKey);
+
     const logger = memoryLogger();
     // Shorten the one-minute timer to 10 ms.
     const clock: Clock = {
       ...systemClock,
       after: (ms, call) => systemClock.after(ms === 60_000 ? 10 : ms, call),
     };
-    const {
-      manager,
-      ask: sendRequest,
-      certified,
-    } = await open(t, files, { clock, logger: () => logger });
-    const shown = async (servername?: string): Promise<string> => {
+    const { manager, ask, withCertificate } = await open(t, files, { clock, logger: () => logger });
+
+    const getServedName = async (servername?: string): Promise<string> => {
       const port = Number(new URL(manager.apiAddress).port);
       const socket = connect({
         port,
@@ -507,9 +532,12 @@ t.test(
       socket.destroy();
       return String(CN);
     };
-    t.equal(await shown(), 'manager first');
-    writeFileSync(files.tlsCert, created('second'));
-    await until(async () => (await shown()) === 'manager second', 'the second is shown');
+
+    t.equal(await getServedName(), 'manager first');
+
+    writeFileSync(files.tlsCert, issueFor('second'));
+    await until(async () => (await getServedName()) === 'manager second', 'the second is shown');
+
     writeFileSync(files.tlsCert, 'half of a certif');
     await until(
       () =>
@@ -518,29 +546,33 @@ t.test(
         ),
       'the warning',
     );
-    t.equal(await shown(), 'manager second');
-    writeFileSync(files.tlsCert, created('third'));
-    await until(async () => (await shown()) === 'manager third', 'the third is shown');
+    t.equal(await getServedName(), 'manager second');
+
+    writeFileSync(files.tlsCert, issueFor('third'));
+    await until(async () => (await getServedName()) === 'manager third', 'the third is shown');
+
     t.equal(
-      await shown(CLUSTER_NAME),
+      await getServedName(CLUSTER_NAME),
       'manager 1',
       "members of the cluster get the cluster's certificate",
     );
-    t.equal(await sendRequest(certified({}), 'registerNode', registration('n1')), 'in');
+    t.equal(await ask(withCertificate({}), 'registerNode', registration('n1')), 'admitted');
   },
 );
 
 t.test('quorate dashboard proxies to a manager that only token holders trust', async (t) => {
-  const { manager, make } = await open(t);
-  const { token } = await make('admin', 'ann');
+  const { manager, createToken } = await open(t);
+  const { token } = await createToken('admin', 'ann');
   const proxy = new DashboardProxy([manager.apiAddress], { token });
   await proxy.listen(0);
   t.teardown(() => proxy.close());
+
   const address = new URL(proxy.address('reusable'));
   const login = await sendRequest(address.origin, 'POST', '/v1/login', undefined, {
     authorization: `Key ${address.searchParams.get('login')}`,
   });
   const authorization = `Login ${JSON.parse(login.text).credential}`;
+
   t.match(await sendRequest(address.origin, 'GET', '/v1/whoami', undefined, { authorization }), {
     status: 200,
     text: '{"name":"ann","role":"admin"}',

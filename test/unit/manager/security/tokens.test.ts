@@ -1,3 +1,4 @@
+/** Tokens and their roles, on real managers over plain HTTP. */
 import fastify from 'fastify';
 import { createHttpTransport } from '../../../../src/client/http-call.js';
 import type { Authorizer } from '../../../../src/manager/api/access/authorizer.js';
@@ -19,10 +20,10 @@ import { ALLOWED_ROLES, SCOPED_ROUTES } from './route-roles.js';
 t.setTimeout(300_000);
 
 /**
- * Returns the code of the authorization rejection, or 'in'. Other errors in the request are
+ * Returns the code of the authorization rejection, or 'admitted'. Other errors in the request are
  * ignored.
  */
-async function tryConnect(
+async function tryRoute(
   base: string,
   { method, path }: Pick<Route, 'method' | 'path'>,
   token: string | null,
@@ -36,18 +37,18 @@ async function tryConnect(
     method === 'POST' ? '{"nonsense":1}' : undefined,
     headers,
   );
-  const { code } =
-    response.status === 401 || response.status === 403
-      ? (JSON.parse(response.text) as Problem)
-      : { code: 'in' };
-  return code;
+
+  const isRefused = response.status === 401 || response.status === 403;
+  return isRefused ? (JSON.parse(response.text) as Problem).code : 'admitted';
 }
 
 interface Fixture {
-  readonly trio: InProcessCluster;
+  readonly cluster: InProcessCluster;
+  /** The address of the leader. */
   readonly leader: string;
+  /** A token with the role admin. */
   readonly admin: string;
-  make(
+  createToken(
     role: Role,
     name?: string,
     queues?: string[],
@@ -55,14 +56,15 @@ interface Fixture {
 }
 
 async function open(t: Test, count = 1): Promise<Fixture> {
-  const trio = await InProcessCluster.open(t, count, { tokens: true });
-  const id = await trio.leads();
-  const key = readConsoleKey(trio.directoryOf(id));
+  const cluster = await InProcessCluster.open(t, count, { tokens: true });
+  const id = await cluster.leads();
+  const key = readConsoleKey(cluster.directoryOf(id));
   if (key === null) throw new Error('the manager left no key');
-  const call = createHttpTransport({ token: key.token });
-  t.teardown(() => call.close());
-  const make = async (role: Role, name = `a-${role}`, queues?: string[]) => {
-    const created = await call.call(
+
+  const transport = createHttpTransport({ token: key.token });
+  t.teardown(() => transport.close());
+  const createToken = async (role: Role, name = `a-${role}`, queues?: string[]) => {
+    const created = await transport.call(
       key.address,
       'createToken',
       { params: {}, query: {}, body: { name, role, ...(queues && { queues }) } },
@@ -71,63 +73,67 @@ async function open(t: Test, count = 1): Promise<Fixture> {
     if (created.kind !== 'ok') throw new Error(JSON.stringify(created));
     return created.response;
   };
-  return { trio, leader: key.address, admin: (await make('admin', 'boss')).token, make };
+  return {
+    cluster,
+    leader: key.address,
+    admin: (await createToken('admin', 'boss')).token,
+    createToken,
+  };
 }
 
 t.test(
   'every route admits only its roles, and checks for missing and revoked tokens',
   async (t) => {
-    const { leader, admin, make } = await open(t);
+    const { leader, admin, createToken } = await open(t);
     const tokens = new Map<Role, string>();
-    for (const role of ROLES) tokens.set(role, (await make(role)).token);
+    for (const role of ROLES) tokens.set(role, (await createToken(role)).token);
     const scoped = {
-      operate: (await make('operate', 'team', ['a'])).token,
-      worker: (await make('worker', 'team-workers', ['a'])).token,
+      operate: (await createToken('operate', 'team', ['a'])).token,
+      worker: (await createToken('worker', 'team-workers', ['a'])).token,
     };
-    const revoked = await make('admin', 'revoked');
-    t.equal(await tryConnect(leader, routes.listTasks, revoked.token), 'in');
-    t.equal(
-      (
-        await sendRequest(leader, 'DELETE', `/v1/tokens/${revoked.id}`, undefined, {
-          authorization: `Bearer ${admin}`,
-        })
-      ).status,
-      200,
-    );
+
+    const revoked = await createToken('admin', 'revoked');
+    t.equal(await tryRoute(leader, routes.listTasks, revoked.token), 'admitted');
+    const revocation = await sendRequest(leader, 'DELETE', `/v1/tokens/${revoked.id}`, undefined, {
+      authorization: `Bearer ${admin}`,
+    });
+    t.equal(revocation.status, 200);
+
     for (const name of Object.keys(routes) as RouteName[]) {
-      const may = ALLOWED_ROLES[name];
-      const open = may === 'anybody';
+      const allowedRoles = ALLOWED_ROLES[name];
+      const isPublic = allowedRoles === 'anybody';
       t.equal(
-        await tryConnect(leader, routes[name], null),
-        open ? 'in' : 'tokenMissing',
+        await tryRoute(leader, routes[name], null),
+        isPublic ? 'admitted' : 'tokenMissing',
         `${name} without a token`,
       );
       t.equal(
-        await tryConnect(leader, routes[name], revoked.token),
-        open ? 'in' : 'tokenInvalid',
+        await tryRoute(leader, routes[name], revoked.token),
+        isPublic ? 'admitted' : 'tokenInvalid',
         `${name} with a revoked token`,
       );
+
       for (const role of ['operate', 'worker'] as const)
         t.equal(
-          await tryConnect(leader, routes[name], scoped[role]),
-          open || (may.includes(role) && SCOPED_ROUTES.includes(name)) ? 'in' : 'permissionDenied',
+          await tryRoute(leader, routes[name], scoped[role]),
+          isPublic || (allowedRoles.includes(role) && SCOPED_ROUTES.includes(name))
+            ? 'admitted'
+            : 'permissionDenied',
           `${name} as a scoped ${role}`,
         );
       for (const [role, token] of tokens)
         t.equal(
-          await tryConnect(leader, routes[name], token),
-          open || may.includes(role) ? 'in' : 'permissionDenied',
+          await tryRoute(leader, routes[name], token),
+          isPublic || allowedRoles.includes(role) ? 'admitted' : 'permissionDenied',
           `${name} as ${role}`,
         );
     }
+
     const detail = async (token?: string): Promise<string> => {
       const headers: Record<string, string> =
         token === undefined ? {} : { authorization: `Bearer ${token}` };
-      return (
-        JSON.parse(
-          (await sendRequest(leader, 'GET', '/v1/tasks', undefined, headers)).text,
-        ) as Problem
-      ).detail;
+      const { text } = await sendRequest(leader, 'GET', '/v1/tasks', undefined, headers);
+      return (JSON.parse(text) as Problem).detail;
     };
     t.match(await detail(), /option 'token' of QuorateClient.*--token-file FILE/);
     t.match(
@@ -135,17 +141,18 @@ t.test(
       /quorate tokens reset --data-dir DIR/,
       'the error tells a locked-out admin what to do',
     );
+
     const plain = { method: 'GET' } as const;
     for (const path of ['/healthz', '/readyz', '/v1/openapi.json'])
-      t.equal(await tryConnect(leader, { ...plain, path }, null), 'in', path);
-    t.equal(await tryConnect(leader, { ...plain, path: '/metrics' }, null), 'tokenMissing');
+      t.equal(await tryRoute(leader, { ...plain, path }, null), 'admitted', path);
+    t.equal(await tryRoute(leader, { ...plain, path: '/metrics' }, null), 'tokenMissing');
     t.equal(
-      await tryConnect(leader, { ...plain, path: '/metrics' }, scoped.operate),
+      await tryRoute(leader, { ...plain, path: '/metrics' }, scoped.operate),
       'permissionDenied',
     );
     t.equal(
-      await tryConnect(leader, { ...plain, path: '/metrics' }, tokens.get('read') as string),
-      'in',
+      await tryRoute(leader, { ...plain, path: '/metrics' }, tokens.get('read') as string),
+      'admitted',
     );
   },
 );
@@ -156,17 +163,19 @@ t.test(
     const cluster = await InProcessCluster.create(t, 1, { tokens: true });
     const { adminToken: first } = await cluster.init();
     const manager = await cluster.start(1);
-    const call = createHttpTransport({ token: first });
-    t.teardown(() => call.close());
+    const transport = createHttpTransport({ token: first });
+    t.teardown(() => transport.close());
+
     const rejections = new Set<string>();
     const isIn = async (): Promise<boolean> => {
-      const result = await call.call(manager.apiAddress, 'whoAmI', EMPTY_INPUT, {
+      const result = await transport.call(manager.apiAddress, 'whoAmI', EMPTY_INPUT, {
         timeoutMs: CALL_MS,
       });
       if (result.kind === 'rejected') rejections.add(result.problem.code);
       return result.kind === 'ok';
     };
     await until(isIn, () => `the first token, not ${[...rejections].join(', ')}`);
+
     rejections.delete('noLeader');
     t.strictSame([...rejections], []);
   },
@@ -175,27 +184,36 @@ t.test(
 t.test('a route without a declared role is for admins only', async (t) => {
   const app = fastify();
   const needs: RequiredRole[] = [];
-  const barrier = { admit: ({ role }: { role: RequiredRole }) => needs.push(role) && ANONYMOUS };
-  admitRequests(app, barrier as unknown as Authorizer);
+  const authorizer = {
+    admit({ role }: { role: RequiredRole }) {
+      needs.push(role);
+      return ANONYMOUS;
+    },
+  };
+  admitRequests(app, authorizer as unknown as Authorizer);
   app.get('/forgotten', async () => 'ok');
+
   await app.inject('/forgotten');
   await app.inject('/nowhere');
+
   t.same(needs, ['admin', 'anybody']);
 });
 
 t.test('malformed, foreign and expired tokens are rejected', async (t) => {
   const { leader, admin } = await open(t);
-  t.equal(await tryConnect(leader, routes.listTasks, 'letmein'), 'tokenInvalid');
+  t.equal(await tryRoute(leader, routes.listTasks, 'letmein'), 'tokenInvalid');
+
   const changed = `${admin.slice(0, -1)}${admin.endsWith('a') ? 'b' : 'a'}`;
   t.equal(
-    await tryConnect(leader, routes.listTasks, changed),
+    await tryRoute(leader, routes.listTasks, changed),
     'tokenInvalid',
     'the id is known, the secret is wrong',
   );
   t.equal(
-    await tryConnect(leader, routes.listTasks, admin.replace(/_[0-9a-f]{8}_/, '_00000000_')),
+    await tryRoute(leader, routes.listTasks, admin.replace(/_[0-9a-f]{8}_/, '_00000000_')),
     'tokenWrongCluster',
   );
+
   const created = await sendRequest(
     leader,
     'POST',
@@ -203,14 +221,9 @@ t.test('malformed, foreign and expired tokens are rejected', async (t) => {
     '{"name":"old","role":"read","expiresAt":5}',
     { authorization: `Bearer ${admin}` },
   );
-  t.equal(
-    await tryConnect(
-      leader,
-      routes.listTasks,
-      (JSON.parse(created.text) as { token: string }).token,
-    ),
-    'tokenInvalid',
-  );
+  const expired = JSON.parse(created.text) as { token: string };
+  t.equal(await tryRoute(leader, routes.listTasks, expired.token), 'tokenInvalid');
+
   const listed = await sendRequest(leader, 'GET', '/v1/tokens', undefined, {
     authorization: `Bearer ${admin}`,
   });
@@ -221,17 +234,18 @@ t.test('malformed, foreign and expired tokens are rejected', async (t) => {
 t.test(
   'the submit role allows handlers and the execute role also programs; a rejected task does not affect the rest of its request',
   async (t) => {
-    const { leader, make } = await open(t);
+    const { leader, createToken } = await open(t);
     const tasks =
       '[{"id":"h","run":{"type":"handler","name":"x"}},{"id":"p","run":{"type":"exec","argv":["true"]}}]';
     const errors = async (role: Role): Promise<unknown[]> => {
       const response = await sendRequest(leader, 'POST', '/v1/tasks/batch', tasks, {
-        authorization: `Bearer ${(await make(role)).token}`,
+        authorization: `Bearer ${(await createToken(role)).token}`,
       });
       return (
         JSON.parse(response.text) as { results: { error: { code: string } | null }[] }
       ).results.map(({ error }) => error?.code ?? null);
     };
+
     t.same(await errors('submit'), [null, 'permissionDenied']);
     t.same(await errors('execute'), [null, null]);
   },
@@ -240,9 +254,10 @@ t.test(
 t.test(
   "a follower accepts a token at once, forwards its holder's identity, and rejects it once it is revoked",
   async (t) => {
-    const { trio, leader, admin, make } = await open(t, 3);
-    const follower = trio.at(trio.follower).apiAddress;
-    const headers = { authorization: `Bearer ${(await make('submit')).token}` };
+    const { cluster, leader, admin, createToken } = await open(t, 3);
+    const follower = cluster.at(cluster.follower).apiAddress;
+
+    const headers = { authorization: `Bearer ${(await createToken('submit')).token}` };
     const submitted = await sendRequest(
       follower,
       'POST',
@@ -251,28 +266,23 @@ t.test(
       headers,
     );
     t.equal(submitted.status, 200, submitted.text);
-    const fresh = await make('read', 'fresh');
-    t.equal(
-      (
-        await sendRequest(follower, 'GET', '/v1/tasks/a', undefined, {
-          authorization: `Bearer ${fresh.token}`,
-        })
-      ).status,
-      200,
-    );
-    t.equal(
-      (
-        await sendRequest(leader, 'DELETE', `/v1/tokens/${fresh.id}`, undefined, {
-          authorization: `Bearer ${admin}`,
-        })
-      ).status,
-      200,
-    );
+
+    const fresh = await createToken('read', 'fresh');
+    const read = await sendRequest(follower, 'GET', '/v1/tasks/a', undefined, {
+      authorization: `Bearer ${fresh.token}`,
+    });
+    t.equal(read.status, 200);
+
+    const revocation = await sendRequest(leader, 'DELETE', `/v1/tokens/${fresh.id}`, undefined, {
+      authorization: `Bearer ${admin}`,
+    });
+    t.equal(revocation.status, 200);
     await until(
-      async () => (await tryConnect(follower, routes.listTasks, fresh.token)) === 'tokenInvalid',
+      async () => (await tryRoute(follower, routes.listTasks, fresh.token)) === 'tokenInvalid',
       'the follower has heard of it',
     );
-    t.match(await trio.call.call(follower, 'listTasks', EMPTY_INPUT, { timeoutMs: 5000 }), {
+
+    t.match(await cluster.call.call(follower, 'listTasks', EMPTY_INPUT, { timeoutMs: 5000 }), {
       kind: 'rejected',
       problem: { code: 'tokenMissing' },
     });
@@ -282,58 +292,64 @@ t.test(
 t.test(
   'a task records its submitter, and env values are shown only to the submitter and to admins',
   async (t) => {
-    const { leader, admin, make } = await open(t);
+    const { leader, admin, createToken } = await open(t);
     const [mine, other] = [
-      (await make('execute', 'ann')).token,
-      (await make('execute', 'bob')).token,
+      (await createToken('execute', 'ann')).token,
+      (await createToken('execute', 'bob')).token,
     ];
-    const as = (token: string): Record<string, string> => ({ authorization: `Bearer ${token}` });
+    const headersOf = (token: string): Record<string, string> => ({
+      authorization: `Bearer ${token}`,
+    });
+
     const task = '{"id":"a","run":{"type":"exec","argv":["true"],"env":{"PASSWORD":"hunter2"}}}';
-    t.match(await sendRequest(leader, 'POST', '/v1/tasks', task, as(mine)), { status: 200 });
+    t.match(await sendRequest(leader, 'POST', '/v1/tasks', task, headersOf(mine)), { status: 200 });
     t.match(
-      JSON.parse((await sendRequest(leader, 'POST', '/v1/tasks', task, as(other))).text),
+      JSON.parse((await sendRequest(leader, 'POST', '/v1/tasks', task, headersOf(other))).text),
       { existing: true },
       'a repeated submit from another caller is the same task',
     );
-    t.match(
-      await sendRequest(
-        leader,
-        'POST',
-        '/v1/tasks',
-        '{"run":{"type":"exec","argv":["true"]},"submittedBy":"ann"}',
-        as(other),
-      ),
-      { status: 400 },
+
+    const forged = await sendRequest(
+      leader,
+      'POST',
+      '/v1/tasks',
+      '{"run":{"type":"exec","argv":["true"]},"submittedBy":"ann"}',
+      headersOf(other),
     );
+    t.match(forged, { status: 400 });
+
     for (const path of ['/v1/tasks/a', '/v1/tasks']) {
       for (const token of [mine, admin])
         t.match(
-          (await sendRequest(leader, 'GET', path, undefined, as(token))).text,
+          (await sendRequest(leader, 'GET', path, undefined, headersOf(token))).text,
           /"PASSWORD":"hunter2".*"submittedBy":"ann"/,
         );
-      const { text } = await sendRequest(leader, 'GET', path, undefined, as(other));
+      const { text } = await sendRequest(leader, 'GET', path, undefined, headersOf(other));
       t.match(text, /"PASSWORD":"\(hidden\)".*"submittedBy":"ann"/);
     }
-    t.notMatch(
-      (await sendRequest(leader, 'POST', '/v1/tasks/a/cancel', '{}', as(other))).text,
-      /hunter2/,
+    const cancelled = await sendRequest(
+      leader,
+      'POST',
+      '/v1/tasks/a/cancel',
+      '{}',
+      headersOf(other),
     );
+    t.notMatch(cancelled.text, /hunter2/);
   },
 );
 
 t.test(
   'the submit role cannot change programs, containers or their schedules, and revoking a token lists its schedules',
   async (t) => {
-    const { leader, admin, make } = await open(t);
-    const [submit, execute] = [await make('submit'), await make('execute')];
-    const send = async (token: string, method: string, path: string, body?: object) =>
-      JSON.parse(
-        (
-          await sendRequest(leader, method, `/v1/${path}`, body && JSON.stringify(body), {
-            authorization: `Bearer ${token}`,
-          })
-        ).text,
-      );
+    const { leader, admin, createToken } = await open(t);
+    const [submit, execute] = [await createToken('submit'), await createToken('execute')];
+    const send = async (token: string, method: string, path: string, body?: object) => {
+      const headers = { authorization: `Bearer ${token}` };
+      const json = body && JSON.stringify(body);
+      const response = await sendRequest(leader, method, `/v1/${path}`, json, headers);
+      return JSON.parse(response.text);
+    };
+
     const handler = { type: 'handler', name: 'x' };
     for (const run of [
       { type: 'exec', argv: ['true'] },
@@ -348,6 +364,7 @@ t.test(
         await send(admin, 'GET', `schedules/${id}`),
       ];
       const before = await snapshot();
+
       for (const [code, method, path, body] of [
         ['permissionDenied', 'POST', `tasks/${id}/cancel`],
         ['permissionDenied', 'POST', `tasks/${id}/retry`],
@@ -364,6 +381,7 @@ t.test(
         );
       if (run !== handler) t.strictSame(await snapshot(), before, `${id}: nothing changed`);
     }
+
     await send(submit.token, 'POST', 'schedules', {
       id: 'other',
       every: '1h',
@@ -377,21 +395,24 @@ t.test(
 );
 
 t.test("an expired token's schedules and env do not pass to a token with its name", async (t) => {
-  const { trio, leader, admin, make } = await open(t);
+  const { cluster, leader, admin, createToken } = await open(t);
   const send = async (token: string, method: string, path: string, body?: object) => {
     const headers = { authorization: `Bearer ${token}` };
     return (await sendRequest(leader, method, `/v1/${path}`, JSON.stringify(body), headers)).text;
   };
-  const old = await make('execute', 'ci');
+
+  const old = await createToken('execute', 'ci');
   const run = { type: 'exec', argv: ['true'], env: { PASSWORD: 'hunter2' } };
   await send(old.token, 'POST', 'tasks', { id: 'a', run });
   t.match(
     await send(old.token, 'POST', 'schedules', { id: 's', every: '1h', task: { run } }),
     /hunter2/,
   );
-  const { tokens } = trio.at(await trio.leads()).replica.state.access;
+
+  const { tokens } = cluster.at(await cluster.leads()).replica.state.access;
   Object.assign(tokens.get(old.id) as object, { expiresAt: 1 });
-  const next = await make('execute', 'ci');
+  const next = await createToken('execute', 'ci');
+
   for (const path of ['tasks', 'tasks/a', 'schedules', 'schedules/s'])
     t.match(await send(next.token, 'GET', path), /"PASSWORD":"\(hidden\)"/, path);
   t.match(await send(old.token, 'GET', 'tasks'), /tokenInvalid/);

@@ -13,7 +13,16 @@ import {
 } from '../../../raft/index.js';
 import type { Disk, Network, Server } from './network.js';
 
-const sign = (one: Entry): string => `${one.term}:${one.kind}:${Buffer.from(one.data).toString()}`;
+/** An entry as text, such as `2:command:a`. Equal entries have equal signatures. */
+const signatureOf = (entry: Entry): string =>
+  `${entry.term}:${entry.kind}:${Buffer.from(entry.data).toString()}`;
+
+/** Whether `next` keeps the voters of `previous`, or enters or leaves a joint state properly. */
+function mayFollow(previous: Configuration, next: Configuration): boolean {
+  const previousVoters = previous.voters.join();
+  if (next.outgoing === null) return next.voters.join() === previousVoters;
+  return previous.outgoing === null && next.outgoing.join() === previousVoters;
+}
 
 /**
  * Checks the properties of figure 3, and this package's own guarantees, over the whole history of a
@@ -21,62 +30,73 @@ const sign = (one: Entry): string => `${one.term}:${one.kind}:${Buffer.from(one.
  */
 export class Checker {
   readonly #network: Network;
-  readonly #on: boolean;
+  readonly #checksDurability: boolean;
+
+  /** The leader of each term. */
   readonly #leaders = new Map<number, ServerId>();
   /** For each "index/term": the term of the previous entry, and the content. */
   readonly #entries = new Map<string, readonly [number | undefined, string]>();
   /** The committed entries, starting at index 1. */
   readonly committed: string[] = [];
-  readonly #led = new Map<ServerId, number>();
+
+  /** The latest term in which each server was checked for leader completeness. */
+  readonly #checkedLeaderTerms = new Map<ServerId, number>();
+
+  /** For each open read: the commit index when the read began. */
   readonly #readFloor = new Map<number, number>();
+
+  /** For each "server/term": the candidate that got the vote. */
   readonly #voted = new Map<string, ServerId>();
   /** The configuration that each server used before the current step. */
-  readonly #counted = new Map<ServerId, Configuration>();
+  readonly #previousConfigurations = new Map<ServerId, Configuration>();
   /** Committed configurations by index. */
   readonly configurations: IndexedConfiguration[] = [];
 
-  constructor(network: Network, on: boolean) {
+  constructor(network: Network, checksDurability: boolean) {
     this.#network = network;
-    this.#on = on;
+    this.#checksDurability = checksDurability;
   }
 
   #fail(rule: string): never {
-    throw new Error(
-      `checker: ${rule}\n${this.#network.servers.map((server) => JSON.stringify({ ...server.raft.status(), progress: undefined, configuration: undefined, up: server.up })).join('\n')}`,
+    const statuses = this.#network.servers.map(({ raft, up }) =>
+      JSON.stringify({ ...raft.status(), progress: undefined, configuration: undefined, up }),
     );
+    throw new Error(`checker: ${rule}\n${statuses.join('\n')}`);
   }
 
   /**
    * Entries with the same index and term must have the same command and predecessor (log matching,
    * by induction).
    */
-  written(server: Server, order: WriteRequest): void {
-    for (const one of order.entries) {
-      const before =
-        one.index - 1 === server.expectedDisk.base.index
+  written(server: Server, write: WriteRequest): void {
+    for (const entry of write.entries) {
+      const prevTerm =
+        entry.index - 1 === server.expectedDisk.base.index
           ? server.expectedDisk.base.term
-          : server.expectedDisk.at(one.index - 1)?.term;
-      const key = `${one.index}/${one.term}`;
+          : server.expectedDisk.at(entry.index - 1)?.term;
+
+      const key = `${entry.index}/${entry.term}`;
       const known = this.#entries.get(key);
-      const [after = before, what = sign(one)] =
-        known === undefined ? [] : (known as [typeof before, string]);
-      if (after !== before || what !== sign(one))
+      const [knownPrevTerm = prevTerm, knownSignature = signatureOf(entry)] =
+        known === undefined ? [] : (known as [typeof prevTerm, string]);
+      if (knownPrevTerm !== prevTerm || knownSignature !== signatureOf(entry))
         this.#fail(
-          `log matching: ${key} is "${what}" after ${after} and "${sign(one)}" after ${before}`,
+          `log matching: ${key} is "${knownSignature}" after ${knownPrevTerm} and "${signatureOf(entry)}" after ${prevTerm}`,
         );
-      this.#entries.set(key, [before, sign(one)]);
+      this.#entries.set(key, [prevTerm, signatureOf(entry)]);
     }
   }
 
   /** Whatever a message promises must already be durable. */
   sent(server: Server, message: Message): void {
-    if (!this.#on) return;
+    if (!this.#checksDurability) return;
     const { disk } = server;
-    if (
-      disk.hardState.repair != null &&
-      ((message.type === 'voteResponse' && message.granted) || message.type === 'voteRequest')
-    )
+
+    const isVoting =
+      (message.type === 'voteResponse' && message.granted) || message.type === 'voteRequest';
+    if (disk.hardState.repair != null && isVoting)
       this.#fail(`server ${server.id} takes part in an election while it is being repaired`);
+
     if (message.type === 'voteResponse' && message.granted) {
       if (disk.hardState.term !== message.term || disk.hardState.vote !== message.to)
         this.#fail(
@@ -88,6 +108,7 @@ export class Checker {
         this.#fail(`server ${key} voted for ${before} and ${message.to}`);
       this.#voted.set(key, message.to);
     }
+
     if (message.type === 'appendResponse' && message.accepted) {
       if (disk.last < message.matchIndex)
         this.#fail(
@@ -98,8 +119,10 @@ export class Checker {
           `server ${server.id} acknowledged in term ${message.term}, durable is ${disk.hardState.term}`,
         );
     }
+
     if (message.type === 'voteRequest' && disk.hardState.term !== message.term)
       this.#fail(`server ${server.id} asks for votes in a term that is not durable`);
+
     const { lost } = this.#network.at(message.to);
     if (
       message.type === 'heartbeat' &&
@@ -109,54 +132,49 @@ export class Checker {
       this.#fail('a heartbeat names a commit index beyond what its receiver holds');
   }
 
-  applied(server: Server, one: Entry): void {
-    if (one.index !== server.machine.length + 1)
-      this.#fail(`server ${server.id} applies ${one.index} after ${server.machine.length}`);
-    if (
-      this.#on &&
-      (server.disk.last < one.index ||
-        (server.disk.at(one.index) !== undefined &&
-          sign(server.disk.at(one.index) as Entry) !== sign(one)))
-    ) {
-      this.#fail(`server ${server.id} applies ${one.index}, which is not durable on it`);
+  /** Entries are applied in order, only once durable, and identically on every server. */
+  applied(server: Server, entry: Entry): void {
+    if (entry.index !== server.machine.length + 1)
+      this.#fail(`server ${server.id} applies ${entry.index} after ${server.machine.length}`);
+
+    const stored = server.disk.at(entry.index);
+    const hasOtherEntry = stored !== undefined && signatureOf(stored) !== signatureOf(entry);
+    if (this.#checksDurability && (server.disk.last < entry.index || hasOtherEntry)) {
+      this.#fail(`server ${server.id} applies ${entry.index}, which is not durable on it`);
     }
-    server.machine.push(sign(one));
-    if (one.kind === 'configuration') this.#configures(one);
-    const known = this.committed[one.index - 1];
-    if (known !== undefined && known !== sign(one))
-      this.#fail(`state machine safety: ${one.index} is "${known}" and "${sign(one)}"`);
-    const rejected = this.#network.ended.get(`${server.id}/${one.index}/${one.term}`);
+
+    server.machine.push(signatureOf(entry));
+    if (entry.kind === 'configuration') this.#checkConfiguration(entry);
+    const known = this.committed[entry.index - 1];
+    if (known !== undefined && known !== signatureOf(entry))
+      this.#fail(`state machine safety: ${entry.index} is "${known}" and "${signatureOf(entry)}"`);
+
+    const rejected = this.#network.ended.get(`${server.id}/${entry.index}/${entry.term}`);
     if (rejected === 'superseded')
-      this.#fail(`a superseded proposal is applied: ${one.index}/${one.term}`);
+      this.#fail(`a superseded proposal is applied: ${entry.index}/${entry.term}`);
   }
 
   /**
    * Voters change only through joint configurations, so there are never two disjoint majorities.
    */
-  #configures(one: Entry): void {
+  #checkConfiguration(entry: Entry): void {
     const newest = this.configurations[this.configurations.length - 1];
-    if (newest !== undefined && newest.index >= one.index) return;
-    const configuration = decodeConfiguration(one.data);
-    this.configurations.push({ index: one.index, configuration });
+    if (newest !== undefined && newest.index >= entry.index) return;
+    const configuration = decodeConfiguration(entry.data);
+    this.configurations.push({ index: entry.index, configuration });
+
     const before = newest?.configuration ?? this.#network.configuration;
-    const from = before.voters.join();
-    const fits =
-      before.outgoing !== null
-        ? configuration.outgoing === null && configuration.voters.join() === from
-        : configuration.outgoing === null
-          ? configuration.voters.join() === from
-          : configuration.outgoing.join() === from;
-    if (!fits)
+    if (!mayFollow(before, configuration))
       this.#fail(
         `configuration ${JSON.stringify(configuration)} follows ${JSON.stringify(before)}`,
       );
   }
 
   /** A snapshot carries the configuration at its index (A42). */
-  stands(meta: SnapshotMeta): void {
+  checkSnapshot(meta: SnapshotMeta): void {
     if (meta.configuration.voters.length === 0) return;
     const found =
-      this.configurations.findLast((one) => one.index <= meta.index)?.configuration ??
+      this.configurations.findLast((entry) => entry.index <= meta.index)?.configuration ??
       this.#network.configuration;
     if (!sameConfiguration(found, meta.configuration))
       this.#fail(
@@ -165,13 +183,14 @@ export class Checker {
   }
 
   restarted(server: Server): void {
-    this.#counted.delete(server.id);
+    this.#previousConfigurations.delete(server.id);
   }
 
   readStarted(context: number): void {
     this.#readFloor.set(context, this.committed.length);
   }
 
+  /** A granted read must see everything that was committed before the read began. */
   readEnded(read: { context: number; granted: boolean; index: LogIndex }): void {
     const floor = this.#readFloor.get(read.context);
     if (floor === undefined) return;
@@ -184,23 +203,26 @@ export class Checker {
     return this.#readFloor.size;
   }
 
-  look(server: Server): void {
+  /** Checks the current state of a server. The network calls this after every step. */
+  checkServer(server: Server): void {
     if (!server.up) return;
     const { raft } = server;
-    if (raft.isLeader) this.#leads(server);
+    if (raft.isLeader) this.#checkLeader(server);
     for (let index = this.committed.length + 1; index <= raft.commit; index += 1)
-      this.#commits(server, index);
+      this.#checkCommit(server, index);
+
     const status = raft.status();
-    this.#counted.set(server.id, status.configuration);
+    this.#previousConfigurations.set(server.id, status.configuration);
     if (raft.isLeader && !isVoter(status.configuration, server.id))
       this.#fail(
         `server ${server.id} leads, and the newest configuration in its log leaves it out`,
       );
     if (
       raft.isLeader &&
-      server.expectedDisk.configurations.filter((one) => one.index > raft.commit).length > 1
+      server.expectedDisk.configurations.filter((entry) => entry.index > raft.commit).length > 1
     )
       this.#fail('two configurations are not committed');
+
     for (const peer of status.progress) {
       if (peer.match >= peer.next)
         this.#fail(
@@ -210,56 +232,64 @@ export class Checker {
         this.#fail('a window is over its bound');
       if (peer.inflightCount === 0 && peer.inflightBytes !== 0) this.#fail('a window leaks bytes');
     }
+
     if (status.lastIndex < server.disk.base.index)
       this.#fail(`server ${server.id} has a log that ends before its base`);
   }
 
-  #leads(server: Server): void {
+  #checkLeader(server: Server): void {
     const { term } = server.raft;
     const known = this.#leaders.get(term);
     if (known !== undefined && known !== server.id)
       this.#fail(`election safety: ${known} and ${server.id} lead term ${term}`);
     this.#leaders.set(term, server.id);
+
     const { hardState } = server.disk;
-    if (this.#on && (hardState.term !== term || hardState.vote !== server.id))
+    if (this.#checksDurability && (hardState.term !== term || hardState.vote !== server.id))
       this.#fail(
         `server ${server.id} leads term ${term}, durable is a vote for ${hardState.vote} in ${hardState.term}`,
       );
-    if (this.#led.get(server.id) === term) return;
-    this.#led.set(server.id, term);
+
+    if (this.#checkedLeaderTerms.get(server.id) === term) return;
+    this.#checkedLeaderTerms.set(server.id, term);
     for (let index = 1; index <= this.committed.length; index += 1) {
       if (index <= server.expectedDisk.base.index) continue;
-      const one = server.expectedDisk.at(index);
-      if (one === undefined || sign(one) !== this.committed[index - 1])
+      const entry = server.expectedDisk.at(index);
+      if (entry === undefined || signatureOf(entry) !== this.committed[index - 1])
         this.#fail(
           `leader completeness: leader ${server.id} of term ${term} lacks committed ${index}`,
         );
     }
   }
 
-  #commits(server: Server, index: number): void {
-    const one = server.expectedDisk.at(index);
-    if (one === undefined) {
+  /** An entry may be committed only when it is durable on a majority of each set of voters. */
+  #checkCommit(server: Server, index: number): void {
+    const entry = server.expectedDisk.at(index);
+    if (entry === undefined) {
       const below = server.expectedDisk.machine[index - 1];
       if (below === undefined)
         this.#fail(`server ${server.id} commits ${index}, which it does not hold`);
       this.committed.push(below);
       return;
     }
+
     const holds = (disk: Disk): boolean =>
       disk.base.index >= index ||
-      (disk.at(index) !== undefined && sign(disk.at(index) as Entry) === sign(one));
+      (disk.at(index) !== undefined && signatureOf(disk.at(index) as Entry) === signatureOf(entry));
     const holders = this.#network.servers.filter(
       ({ disk, lost }) => holds(disk) || lost.some(holds),
     );
-    const { voters, outgoing } = this.#counted.get(server.id) ?? server.raft.status().configuration;
+
+    const { voters, outgoing } =
+      this.#previousConfigurations.get(server.id) ?? server.raft.status().configuration;
     for (const list of outgoing === null ? [voters] : [voters, outgoing]) {
       const held = holders.filter((holder) => list.includes(holder.id));
-      if (this.#on && held.length * 2 <= list.length)
+      if (this.#checksDurability && held.length * 2 <= list.length)
         this.#fail(
           `server ${server.id} commits ${index}, durable on ${held.length} of ${list.join()}`,
         );
     }
-    this.committed.push(sign(one));
+
+    this.committed.push(signatureOf(entry));
   }
 }

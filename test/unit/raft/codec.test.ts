@@ -1,3 +1,5 @@
+/** The codec for disk and network: values round-trip, and any other input gives a DecodeError. */
+
 import fc from 'fast-check';
 import {
   type Configuration,
@@ -12,9 +14,7 @@ import {
   type Message,
 } from '../../../raft/index.js';
 import t from '../../exact-tap.js';
-import { entry } from './network.js';
-
-/** The codec for disk and network: values round-trip, and any other input gives a DecodeError. */
+import { entry, ix, sid, tm } from './network.js';
 
 const number = fc.oneof(
   fc.nat(300),
@@ -36,36 +36,41 @@ const configuration = fc.record({
   next: fc.option(fc.record({ voters: list, learners: list }), { nil: null }),
   book: fc.oneof(fc.constant(''), fc.string({ maxLength: 40, unit: 'grapheme' })),
 }) as unknown as fc.Arbitrary<Configuration>;
-const oneEntry = fc.record({
+const anyEntry = fc.record({
   index: positive,
   term: positive,
   kind,
   data,
 }) as unknown as fc.Arbitrary<Entry>;
 
-const head = { from: server, to: server, term: number };
+const header = { from: server, to: server, term: number };
 const bool = fc.boolean();
 const append = fc
   .tuple(
     fc.record({
-      ...head,
+      ...header,
       prevIndex: fc.oneof(fc.nat(1000), fc.constant(2 ** 40)),
       prevTerm: number,
       commit: number,
     }),
     fc.array(fc.record({ term: positive, kind, data }), { maxLength: 12 }),
   )
-  .map(([one, entries]) => ({
+  .map(([fields, entries]) => ({
     type: 'appendRequest',
-    ...one,
-    entries: entries.map((rest, at) => ({ index: one.prevIndex + 1 + at, ...rest })),
+    ...fields,
+    entries: entries.map((rest, i) => ({ index: fields.prevIndex + 1 + i, ...rest })),
   }));
 const message = fc.oneof(
-  fc.record({ type: fc.constant('preVoteRequest'), ...head, lastIndex: number, lastTerm: number }),
-  fc.record({ type: fc.constantFrom('preVoteResponse', 'voteResponse'), ...head, granted: bool }),
+  fc.record({
+    type: fc.constant('preVoteRequest'),
+    ...header,
+    lastIndex: number,
+    lastTerm: number,
+  }),
+  fc.record({ type: fc.constantFrom('preVoteResponse', 'voteResponse'), ...header, granted: bool }),
   fc.record({
     type: fc.constant('voteRequest'),
-    ...head,
+    ...header,
     lastIndex: number,
     lastTerm: number,
     transfer: bool,
@@ -73,7 +78,7 @@ const message = fc.oneof(
   append,
   fc.record({
     type: fc.constant('appendResponse'),
-    ...head,
+    ...header,
     accepted: bool,
     matchIndex: number,
     rejectedIndex: number,
@@ -82,42 +87,53 @@ const message = fc.oneof(
   }),
   fc.record({
     type: fc.constant('heartbeat'),
-    ...head,
+    ...header,
     commit: number,
     commitTerm: number,
     round: number,
   }),
-  fc.record({ type: fc.constant('repairRequest'), ...head, context: number }),
-  fc.record({ type: fc.constant('repairResponse'), ...head, context: number, lastIndex: number }),
-  fc.record({ type: fc.constant('heartbeatResponse'), ...head, round: number }),
+  fc.record({ type: fc.constant('repairRequest'), ...header, context: number }),
+  fc.record({ type: fc.constant('repairResponse'), ...header, context: number, lastIndex: number }),
+  fc.record({ type: fc.constant('heartbeatResponse'), ...header, round: number }),
   fc.record({
     type: fc.constant('installSnapshot'),
-    ...head,
+    ...header,
     snapshot: fc.record({ index: number, term: number, configuration }),
   }),
-  fc.record({ type: fc.constant('timeoutNow'), ...head }),
-  fc.record({ type: fc.constant('readIndexRequest'), ...head, context: number }),
+  fc.record({ type: fc.constant('timeoutNow'), ...header }),
+  fc.record({ type: fc.constant('readIndexRequest'), ...header, context: number }),
   fc.record({
     type: fc.constant('readIndexResponse'),
-    ...head,
+    ...header,
     context: number,
     granted: bool,
     index: number,
   }),
-  fc.record({ type: fc.constant('tailLost'), ...head, lastIndex: number }),
+  fc.record({ type: fc.constant('tailLost'), ...header, lastIndex: number }),
 ) as unknown as fc.Arbitrary<Message>;
 
-const joined = (chunks: Uint8Array[]): Uint8Array => new Uint8Array(Buffer.concat(chunks));
+const concat = (chunks: Uint8Array[]): Uint8Array => new Uint8Array(Buffer.concat(chunks));
 const RUNS = { numRuns: 1500, seed: 7 };
+const isSame = (a: unknown, b: unknown): boolean =>
+  JSON.stringify(toComparable(a)) === JSON.stringify(toComparable(b));
+
+const appendOf = (entries: Entry[]): Message => ({
+  type: 'appendRequest',
+  from: sid(1),
+  to: sid(2),
+  term: tm(1),
+  prevIndex: ix(0),
+  prevTerm: tm(0),
+  commit: ix(0),
+  entries,
+});
 
 t.test('messages round-trip', (t) => {
   fc.assert(
-    fc.property(
-      message,
-      (one) =>
-        JSON.stringify(plain(decodeMessage(joined(encodeMessage(one))))) ===
-        JSON.stringify(plain(one)),
-    ),
+    fc.property(message, (value) => {
+      const bytes = concat(encodeMessage(value));
+      return isSame(decodeMessage(bytes), value);
+    }),
     RUNS,
   );
   t.pass('1500 messages');
@@ -126,18 +142,12 @@ t.test('messages round-trip', (t) => {
 
 t.test('entries and configurations round-trip', (t) => {
   fc.assert(
-    fc.property(
-      oneEntry,
-      (one) => JSON.stringify(plain(decodeEntry(encodeEntry(one)))) === JSON.stringify(plain(one)),
-    ),
+    fc.property(anyEntry, (value) => isSame(decodeEntry(encodeEntry(value)), value)),
     RUNS,
   );
   fc.assert(
-    fc.property(
-      configuration,
-      (one) =>
-        JSON.stringify(plain(decodeConfiguration(encodeConfiguration(one)))) ===
-        JSON.stringify(plain(one)),
+    fc.property(configuration, (value) =>
+      isSame(decodeConfiguration(encodeConfiguration(value)), value),
     ),
     RUNS,
   );
@@ -149,36 +159,44 @@ t.test(
   'random, truncated, extended or bit-flipped input gives a DecodeError with a code, or a message that encodes to the same bytes',
   (t) => {
     const codes = new Set<string>();
-    const check = (bytes: Uint8Array): boolean => {
+    const isRejectedOrCanonical = (bytes: Uint8Array): boolean => {
       try {
-        return Buffer.compare(joined(encodeMessage(decodeMessage(bytes))), bytes) === 0;
+        return Buffer.compare(concat(encodeMessage(decodeMessage(bytes))), bytes) === 0;
       } catch (error) {
         if (!(error instanceof DecodeError)) throw error;
         codes.add(error.code);
         return true;
       }
     };
-    fc.assert(fc.property(fc.uint8Array({ maxLength: 200 }), check), RUNS);
+
+    fc.assert(fc.property(fc.uint8Array({ maxLength: 200 }), isRejectedOrCanonical), RUNS);
+
     fc.assert(
-      fc.property(message, fc.nat(), fc.integer({ min: 0, max: 7 }), (one, place, bit) => {
-        const bytes = joined(encodeMessage(one));
+      fc.property(message, fc.nat(), fc.integer({ min: 0, max: 7 }), (value, place, bit) => {
+        const bytes = concat(encodeMessage(value));
         bytes[place % bytes.length] = (bytes[place % bytes.length] as number) ^ (1 << bit);
-        return check(bytes);
+        return isRejectedOrCanonical(bytes);
       }),
       RUNS,
     );
+
     fc.assert(
-      fc.property(message, fc.nat(), (one, cut) => {
-        const bytes = joined(encodeMessage(one));
-        return check(bytes.slice(0, cut % bytes.length)) && check(new Uint8Array([...bytes, 0]));
+      fc.property(message, fc.nat(), (value, cut) => {
+        const bytes = concat(encodeMessage(value));
+        return (
+          isRejectedOrCanonical(bytes.slice(0, cut % bytes.length)) &&
+          isRejectedOrCanonical(new Uint8Array([...bytes, 0]))
+        );
       }),
       RUNS,
     );
+
     t.same(
       [...codes].sort(),
       ['order', 'range', 'trailing', 'truncated', 'type', 'version'],
       'every code occurs',
     );
+
     fc.assert(
       fc.property(fc.uint8Array({ maxLength: 100 }), (bytes) => {
         for (const decode of [decodeEntry, decodeConfiguration]) {
@@ -197,23 +215,15 @@ t.test(
 );
 
 t.test('a count or length that exceeds the input allocates nothing', (t) => {
-  const bytes = joined(
-    encodeMessage({
-      type: 'appendRequest',
-      from: 1 as never,
-      to: 2 as never,
-      term: 1 as never,
-      prevIndex: 0 as never,
-      prevTerm: 0 as never,
-      commit: 0 as never,
-      entries: [],
-    }),
-  );
+  // An empty append ends with its number of entries.
+  const bytes = concat(encodeMessage(appendOf([])));
   new DataView(bytes.buffer).setUint32(bytes.length - 4, 0xffffffff);
   t.throws(() => decodeMessage(bytes), { code: 'truncated', message: /4294967295 entries/ });
-  const one = encodeEntry(entry(1, 1));
-  new DataView(one.buffer).setUint32(18, 0xfffffff0);
-  t.throws(() => decodeEntry(one), { code: 'truncated' });
+
+  // The length of an entry's data is at offset 18.
+  const entryBytes = encodeEntry(entry(1, 1));
+  new DataView(entryBytes.buffer).setUint32(18, 0xfffffff0);
+  t.throws(() => decodeEntry(entryBytes), { code: 'truncated' });
   t.end();
 });
 
@@ -221,46 +231,32 @@ t.test(
   'large data is encoded without copying, small data is joined, and decoded data is a view of the input buffer',
   (t) => {
     const large = { ...entry(2, 1), data: new Uint8Array(5000) };
-    const chunks = encodeMessage({
-      type: 'appendRequest',
-      from: 1 as never,
-      to: 2 as never,
-      term: 1 as never,
-      prevIndex: 0 as never,
-      prevTerm: 0 as never,
-      commit: 0 as never,
-      entries: [entry(1, 1), large, entry(3, 1), entry(4, 1)],
-    });
+    const chunks = encodeMessage(appendOf([entry(1, 1), large, entry(3, 1), entry(4, 1)]));
     t.equal(chunks.length, 3);
     t.equal(chunks[1], large.data);
-    const bytes = joined(chunks);
-    const back = decodeMessage(bytes);
-    t.equal(back.type === 'appendRequest' && back.entries[1]?.data.buffer, bytes.buffer);
-    const many = encodeMessage({
-      type: 'appendRequest',
-      from: 1 as never,
-      to: 2 as never,
-      term: 1 as never,
-      prevIndex: 0 as never,
-      prevTerm: 0 as never,
-      commit: 0 as never,
-      entries: Array.from({ length: 3000 }, (_, at) => ({
-        ...entry(at + 1, 1),
-        data: new Uint8Array(900),
-      })),
-    });
+
+    const bytes = concat(chunks);
+    const decoded = decodeMessage(bytes);
+    t.equal(decoded.type === 'appendRequest' && decoded.entries[1]?.data.buffer, bytes.buffer);
+
+    const smallEntries = Array.from({ length: 3000 }, (_, index) => ({
+      ...entry(index + 1, 1),
+      data: new Uint8Array(900),
+    }));
+    const manyChunks = encodeMessage(appendOf(smallEntries));
     t.ok(
-      many.length > 5 && many.every((chunk) => chunk.length < 300_000),
+      manyChunks.length > 5 && manyChunks.every((chunk) => chunk.length < 300_000),
       'no single giant buffer',
     );
     t.equal(
-      (decodeMessage(joined(many)) as unknown as { entries: unknown[] }).entries.length,
+      (decodeMessage(concat(manyChunks)) as unknown as { entries: unknown[] }).entries.length,
       3000,
     );
+
     t.throws(
       () =>
         encodeConfiguration({
-          voters: Array.from({ length: 70_000 }, (_, at) => (at + 1) as never),
+          voters: Array.from({ length: 70_000 }, (_, i) => (i + 1) as never),
           outgoing: null,
           learners: [],
           next: null,
@@ -272,14 +268,15 @@ t.test(
   },
 );
 
-function plain(value: unknown): unknown {
+/** Sorts keys and turns bytes into hex, so that equal values have equal JSON. */
+function toComparable(value: unknown): unknown {
   if (value instanceof Uint8Array) return Buffer.from(value).toString('hex');
-  if (Array.isArray(value)) return value.map(plain);
+  if (Array.isArray(value)) return value.map(toComparable);
   if (typeof value === 'object' && value !== null)
     return Object.fromEntries(
       Object.entries(value)
         .sort(([a], [b]) => (a < b ? -1 : 1))
-        .map(([key, inner]) => [key, plain(inner)]),
+        .map(([key, inner]) => [key, toComparable(inner)]),
     );
   return value;
 }

@@ -1,3 +1,5 @@
+/** Every incoming message gets an outcome code, and a malformed one changes nothing. */
+
 import fc from 'fast-check';
 import {
   DEFAULT_OPTIONS,
@@ -10,11 +12,9 @@ import {
 } from '../../../raft/index.js';
 import t from '../../exact-tap.js';
 import { getNumbers } from '../../model/core.js';
-import { change, ids, of, target } from './membership-helpers.js';
+import { change, ids, configurationOf, target } from './membership-helpers.js';
 import { entry, OPTIONS, text } from './network.js';
 import { initOf, Solo } from './solo.js';
-
-/** Every incoming message gets an outcome code, and a malformed one changes nothing. */
 
 /** A valid message of each type, from another member to server 1. */
 const SAMPLES: { readonly [Type in Message['type']]: Record<string, unknown> } = {
@@ -26,7 +26,7 @@ const SAMPLES: { readonly [Type in Message['type']]: Record<string, unknown> } =
   appendResponse: { accepted: true, matchIndex: 1, rejectedIndex: 0, hintIndex: 0, hintTerm: 0 },
   heartbeat: { commit: 1, commitTerm: 1, round: 1 },
   heartbeatResponse: { round: 1 },
-  installSnapshot: { snapshot: { index: 9, term: 1, configuration: of(1, 2, 3) } },
+  installSnapshot: { snapshot: { index: 9, term: 1, configuration: configurationOf(1, 2, 3) } },
   timeoutNow: {},
   readIndexRequest: { context: 1 },
   readIndexResponse: { context: 1, granted: true, index: 1 },
@@ -44,23 +44,24 @@ const sample = (type: Message['type']): Record<string, unknown> => ({
   ...SAMPLES[type],
 });
 
+/** A follower, a learner, a pre-candidate and a leader. */
 const ROLES: readonly (() => Solo)[] = [
-  () => new Solo({ eager: true, log: [1] }),
+  () => new Solo({ instantDisk: true, log: [1] }),
   () =>
     new Solo({
-      eager: true,
+      instantDisk: true,
       log: [1],
-      configuration: { ...of(2, 3), learners: ids(1) },
+      configuration: { ...configurationOf(2, 3), learners: ids(1) },
     }),
   () => {
-    const solo = new Solo({ eager: true, log: [1] });
+    const solo = new Solo({ instantDisk: true, log: [1] });
     solo.step({ type: 'campaign' });
     return solo;
   },
-  () => Solo.leading({ eager: true }),
+  () => Solo.leading({ instantDisk: true }),
 ];
 
-const picture = ({ raft }: Solo): string => getNumbers(raft).join();
+const stateOf = ({ raft }: Solo): string => getNumbers(raft).join();
 
 /** No field of a message may hold any of these. */
 const JUNK = [
@@ -80,45 +81,48 @@ const JUNK = [
 ];
 
 /** Every way to corrupt one part of a value: each field, nested field and list element. */
-function* spoilt(value: unknown, junk: unknown): Generator<unknown> {
+function* corruptions(value: unknown, junk: unknown): Generator<unknown> {
   if (typeof value !== 'object' || value === null || value instanceof Uint8Array) return;
   for (const key of Object.keys(value)) {
     const copy = (): Record<string, unknown> =>
       (Array.isArray(value) ? [...value] : { ...value }) as Record<string, unknown>;
     const inner = (value as Record<string, unknown>)[key];
     // This value is valid in some fields.
-    const fits =
+    const isValidHere =
       (junk === null && (key === 'outgoing' || key === 'next')) || (junk === '1' && key === 'book');
-    if (!fits) yield Object.assign(copy(), { [key]: junk });
+    if (!isValidHere) yield Object.assign(copy(), { [key]: junk });
+
     if (junk === undefined && !Array.isArray(value)) {
       const without = copy();
       delete without[key];
       yield without;
     }
-    for (const changed of spoilt(inner, junk)) yield Object.assign(copy(), { [key]: changed });
+
+    for (const changed of corruptions(inner, junk)) yield Object.assign(copy(), { [key]: changed });
   }
 }
 
-function unmoved(solo: Solo, message: unknown): boolean {
-  const before = picture(solo);
+function isIgnored(solo: Solo, message: unknown): boolean {
+  const before = stateOf(solo);
   const { code } = solo.raft.step({ type: 'message', message: message as Message });
-  return code === 'ignored' && picture(solo) === before;
+  return code === 'ignored' && stateOf(solo) === before;
 }
 
 for (const type of MESSAGE_TYPES) {
   t.test(`a malformed ${type} is ignored in every role, whichever field is wrong`, (t) => {
     let count = 0;
-    for (const make of ROLES) {
-      const solo = make();
+    for (const createSolo of ROLES) {
+      const solo = createSolo();
       for (const junk of JUNK) {
-        for (const message of spoilt(sample(type), junk)) {
+        for (const message of corruptions(sample(type), junk)) {
           count += 1;
-          if (!unmoved(solo, message))
+          if (!isIgnored(solo, message))
             throw new Error(
               `taken: ${String(junk)} in ${Object.entries(message as object).map(([name, value]) => `${name} ${typeof value}`)}`,
             );
         }
       }
+
       t.not(
         solo.step({ type: 'message', message: sample(type) as unknown as Message }).code,
         'halted',
@@ -137,11 +141,13 @@ t.test('any value in place of a message or one of its fields gives an outcome co
     withSparseArray: true,
     withTypedArray: true,
   });
-  const solos = ROLES.map((make) => make());
+  const solos = ROLES.map((createSolo) => createSolo());
+
   fc.assert(
-    fc.property(anything, (message) => solos.every((solo) => unmoved(solo, message))),
+    fc.property(anything, (message) => solos.every((solo) => isIgnored(solo, message))),
     { numRuns: 500 },
   );
+
   const fields = [...new Set(Object.values(SAMPLES).flatMap(Object.keys))];
   const message = fc.tuple(
     fc.constantFrom(...MESSAGE_TYPES),
@@ -149,15 +155,11 @@ t.test('any value in place of a message or one of its fields gives an outcome co
   );
   fc.assert(
     fc.property(message, ([type, wrong]) => {
-      for (const make of ROLES)
-        if (
-          typeof make().step({
-            type: 'message',
-            message: { ...sample(type), ...wrong } as unknown as Message,
-          }).code !== 'string'
-        )
-          return false;
-      return true;
+      const changed = { ...sample(type), ...wrong } as unknown as Message;
+      return ROLES.every((createSolo) => {
+        const { code } = createSolo().step({ type: 'message', message: changed });
+        return typeof code === 'string';
+      });
     }),
     { numRuns: 500 },
   );
@@ -170,10 +172,10 @@ t.test(
   (t) => {
     const small = fc.integer({ min: 0, max: 4 });
     const configuration = fc.constantFrom(
-      of(1, 2, 3),
-      of(2, 3),
-      { ...of(1, 2), learners: ids(3) },
-      of(),
+      configurationOf(1, 2, 3),
+      configurationOf(2, 3),
+      { ...configurationOf(1, 2), learners: ids(3) },
+      configurationOf(),
     );
     const entries = fc
       .array(fc.tuple(small, small, configuration), { maxLength: 3 })
@@ -184,6 +186,7 @@ t.test(
             : entry(index + 1, term + 1),
         ),
       );
+
     const message = fc
       .record({
         from: fc.integer({ min: 1, max: 4 }),
@@ -195,7 +198,7 @@ t.test(
         commit: small,
         round: small,
       })
-      .chain((one) =>
+      .chain((fields) =>
         fc
           .record({
             type: fc.constantFrom(...MESSAGE_TYPES),
@@ -212,16 +215,17 @@ t.test(
             entries,
             snapshot: fc.record({ index: small, term: small, configuration }),
           })
-          .map((other) => ({ to: 1, ...one, ...other })),
+          .map((other) => ({ to: 1, ...fields, ...other })),
       );
+
     fc.assert(
       fc.property(
         fc.constantFrom(...ROLES),
         fc.array(message, { maxLength: 12 }),
-        (make, messages) => {
-          const solo = make();
-          for (const one of messages)
-            solo.step({ type: 'message', message: one as unknown as Message });
+        (createSolo, messages) => {
+          const solo = createSolo();
+          for (const message of messages)
+            solo.step({ type: 'message', message: message as unknown as Message });
           solo.tick(30);
           return true;
         },
@@ -240,6 +244,7 @@ t.test('the core refuses missing or invalid options', (t) => {
     name: 'RangeError',
     message: /option heartbeatTicks is missing/,
   });
+
   for (const name of Object.keys(DEFAULT_OPTIONS)) {
     const { [name as 'electionTicks']: _, ...rest } = OPTIONS;
     t.throws(start(rest), { name: 'RangeError', message: new RegExp(`option ${name} is missing`) });
@@ -249,6 +254,7 @@ t.test('the core refuses missing or invalid options', (t) => {
         message: new RegExp(`option ${name} must be`),
       });
   }
+
   t.throws(start({ ...OPTIONS, electionTick: 9 }), {
     name: 'RangeError',
     message: /no option electionTick/,
@@ -259,7 +265,8 @@ t.test('the core refuses missing or invalid options', (t) => {
 t.test('the core refuses an incomplete initial state, and names the missing part', (t) => {
   const start = (init: unknown) => () => new Raft(init as RaftInit, OPTIONS);
   for (const init of [undefined, null, 7, 'one', []]) t.throws(start(init), { name: 'RangeError' });
-  const whole = initOf({ log: [1, 1] });
+
+  const complete = initOf({ log: [1, 1] });
   for (const name of [
     'id',
     'hardState',
@@ -272,39 +279,43 @@ t.test('the core refuses an incomplete initial state, and names the missing part
   ]) {
     for (const junk of JUNK)
       t.throws(
-        start({ ...whole, [name]: junk }),
+        start({ ...complete, [name]: junk }),
         { name: 'RangeError', message: new RegExp(`\\b${name}\\b`) },
         `${name}: ${typeof junk}`,
       );
   }
+
   for (const name of ['configurations'])
-    t.throws(start({ ...whole, [name]: 7 }), {
+    t.throws(start({ ...complete, [name]: 7 }), {
       name: 'RangeError',
       message: new RegExp(`\\b${name}\\b`),
     });
+
   for (const junk of JUNK) {
     for (const part of ['hardState', 'snapshot', 'tail'] as const) {
-      for (const changed of spoilt(whole[part], junk))
-        t.throws(start({ ...whole, [part]: changed }), { name: 'RangeError' });
+      for (const changed of corruptions(complete[part], junk))
+        t.throws(start({ ...complete, [part]: changed }), { name: 'RangeError' });
     }
   }
   t.end();
 });
 
 t.test('a malformed membership change is refused', (t) => {
-  const solo = Solo.leading({ eager: true });
+  const solo = Solo.leading({ instantDisk: true });
   t.match(solo.step({ type: 'changeMembership', target: undefined as never }), {
     code: 'rejected',
     reason: 'invalidTarget',
   });
+
   for (const junk of JUNK) {
-    for (const changed of spoilt(target(1, 2), junk)) {
+    for (const changed of corruptions(target(1, 2), junk)) {
       t.match(
         solo.step({ type: 'changeMembership', target: changed as ReturnType<typeof target> }),
         { code: 'rejected', reason: 'invalidTarget' },
       );
     }
   }
+
   t.equal(change(solo, 1, 2).code, 'proposed');
   t.equal(solo.step({ type: 'propose', commands: [text('a')] }).code, 'proposed');
   t.end();

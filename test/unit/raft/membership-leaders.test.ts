@@ -1,3 +1,8 @@
+/**
+ * Membership changes across changes of leader: paper section 6, thesis chapter 4, and traps A21,
+ * A34 to A43 and A49 (docs/internals/raft-traps.md).
+ */
+
 import { isVoter, UNKNOWN_CLUSTER } from '../../../raft/index.js';
 import t from '../../exact-tap.js';
 import {
@@ -6,41 +11,41 @@ import {
   configurationEntry,
   ids,
   joint,
-  of,
-  T,
+  configurationOf,
+  ELECTION_TICKS,
   withLearner,
 } from './membership-helpers.js';
 import { ix, Network, sid, tm, voters } from './network.js';
 import { initOf, Solo } from './solo.js';
 
-/**
- * Membership changes across changes of leader: paper section 6, thesis chapter 4, and traps A21,
- * A34 to A43 and A49 (docs/internals/raft-traps.md).
- */
-
 t.test("A34 at most one of two leaders' competing changes is committed", (t) => {
   // Leader 1 has appended its change and is cut off; leader 2 knows nothing of it, and makes
   // another one.
-  const net = new Network({
+  const network = new Network({
     count: 5,
     configuration: { ...voters(4), voters: ids(1, 2, 3, 4) },
     lazyDisk: false,
   });
-  const first = net.elect();
+  const first = network.elect();
   const others = [1, 2, 3, 4].filter((server) => server !== first.id);
-  net.isolate(first.id);
-  t.equal(net.change(first.id, [...others, first.id, 5]).code, 'proposed');
-  t.equal(net.change(first.id, others).code, 'rejected');
-  net.tick(4 * T);
-  const second = net.elect();
+
+  network.isolate(first.id);
+  t.equal(network.change(first.id, [...others, first.id, 5]).code, 'proposed');
+  t.equal(network.change(first.id, others).code, 'rejected');
+
+  network.tick(4 * ELECTION_TICKS);
+  const second = network.elect();
   t.not(second.id, first.id);
-  t.equal(net.change(second.id, others).code, 'proposed');
-  t.same(net.changed().raft.status().configuration, of(...others));
-  net.heal();
-  net.tick(4 * T);
-  t.match(net.checker.configurations.at(-1)?.configuration, of(...others));
+  t.equal(network.change(second.id, others).code, 'proposed');
+  t.same(network.finishChange().raft.status().configuration, configurationOf(...others));
+
+  network.heal();
+  network.tick(4 * ELECTION_TICKS);
+  t.match(network.checker.configurations.at(-1)?.configuration, configurationOf(...others));
   t.notOk(
-    net.checker.configurations.some((one) => one.configuration.learners.includes(sid(5))),
+    network.checker.configurations.some((committed) =>
+      committed.configuration.learners.includes(sid(5)),
+    ),
     "the isolated leader's change was never committed",
   );
   t.end();
@@ -50,29 +55,32 @@ t.test(
   'A36 after any partition during a change, the healed cluster elects a leader and settles the change',
   (t) => {
     for (const cutOff of [1, 2, 3, 4]) {
-      const net = new Network({
+      const network = new Network({
         count: 4,
         configuration: { ...voters(3), learners: ids(4) },
         seed: cutOff,
       });
-      const leader = net.elect();
-      net.tick(T);
-      t.equal(net.change(leader.id, [1, 2, 4]).code, 'proposed');
-      net.isolate(cutOff);
-      net.tick(5 * T);
-      net.heal();
-      net.tick(2 * T);
-      const now = net.changed();
+      const leader = network.elect();
+      network.tick(ELECTION_TICKS);
+
+      t.equal(network.change(leader.id, [1, 2, 4]).code, 'proposed');
+      network.isolate(cutOff);
+      network.tick(5 * ELECTION_TICKS);
+
+      network.heal();
+      network.tick(2 * ELECTION_TICKS);
+      const currentLeader = network.finishChange();
       // If the leader is cut off, the change is lost, because no other server has it.
-      const { voters: left, learners } = now.raft.status().configuration;
+      const { voters: finalVoters, learners } = currentLeader.raft.status().configuration;
       t.same(
-        [...left, ...learners],
+        [...finalVoters, ...learners],
         cutOff === leader.id ? [1, 2, 3, 4] : [1, 2, 4],
         `cut off: ${cutOff}`,
       );
-      t.equal(net.propose(now.id, 'alive').code, 'proposed');
-      net.settle();
-      t.equal(now.raft.commit, now.raft.lastIndex);
+
+      t.equal(network.propose(currentLeader.id, 'alive').code, 'proposed');
+      network.settle();
+      t.equal(currentLeader.raft.commit, currentLeader.raft.lastIndex);
     }
     t.end();
   },
@@ -80,17 +88,17 @@ t.test(
 
 t.test('A37 a new leader completes the joint change that the old leader began', (t) => {
   for (const committed of [false, true]) {
-    const solo = new Solo({ id: 2, eager: true, log: [1] });
-    appendEntries(
-      solo,
-      1,
-      1,
-      1,
-      1,
-      [configurationEntry(2, 1, joint([1, 2, 3], [2, 3, 4]))],
-      committed ? 2 : 0,
-    );
-    solo.tick(3 * T);
+    const solo = new Solo({ id: 2, instantDisk: true, log: [1] });
+    appendEntries(solo, {
+      from: 1,
+      term: 1,
+      prevIndex: 1,
+      prevTerm: 1,
+      entries: [configurationEntry(2, 1, joint([1, 2, 3], [2, 3, 4]))],
+      commit: committed ? 2 : 0,
+    });
+
+    solo.tick(3 * ELECTION_TICKS);
     for (const peer of [3, 4])
       solo.receive(peer, { type: 'preVoteResponse', term: 1, granted: true });
     for (const peer of [3, 4]) solo.receive(peer, { type: 'voteResponse', term: 2, granted: true });
@@ -99,11 +107,12 @@ t.test('A37 a new leader completes the joint change that the old leader began', 
       lastIndex: 3,
       configuration: { outgoing: [1, 2, 3] },
     });
-    solo.accept(3, 3);
+
+    solo.accept({ from: 3, matchIndex: 3 });
     t.match(solo.raft.status(), {
       commit: 3,
       lastIndex: 4,
-      configuration: of(2, 3, 4),
+      configuration: configurationOf(2, 3, 4),
       configurationIndex: 4,
     });
   }
@@ -113,32 +122,36 @@ t.test('A37 a new leader completes the joint change that the old leader began', 
 t.test(
   'A37 a change that waits for new voters continues under the next leader, and can be withdrawn',
   (t) => {
-    const net = new Network({ count: 5, configuration: voters(3) });
-    const first = net.elect();
-    net.crash(4);
-    t.equal(net.change(first.id, [1, 2, 3, 4]).code, 'proposed');
-    net.tick(2 * T);
-    t.match(net.change(first.id, [1, 2, 3, 4]), { code: 'rejected', reason: 'unchanged' });
-    net.crash(first.id);
-    net.tick(4 * T);
-    const second = net.elect();
-    t.match(second.raft.status().configuration, { next: { voters: [1, 2, 3, 4] } });
-    net.restart(4);
-    net.restart(first.id);
-    t.same(net.changed().raft.status().configuration, of(1, 2, 3, 4));
+    const network = new Network({ count: 5, configuration: voters(3) });
+    const first = network.elect();
 
-    net.crash(5);
-    const third = net.elect();
-    t.equal(net.change(third.id, [1, 2, 3, 4, 5]).code, 'proposed');
-    net.tick(T);
+    network.crash(4);
+    t.equal(network.change(first.id, [1, 2, 3, 4]).code, 'proposed');
+    network.tick(2 * ELECTION_TICKS);
+    t.match(network.change(first.id, [1, 2, 3, 4]), { code: 'rejected', reason: 'unchanged' });
+
+    network.crash(first.id);
+    network.tick(4 * ELECTION_TICKS);
+    const second = network.elect();
+    t.match(second.raft.status().configuration, { next: { voters: [1, 2, 3, 4] } });
+
+    network.restart(4);
+    network.restart(first.id);
+    t.same(network.finishChange().raft.status().configuration, configurationOf(1, 2, 3, 4));
+
+    network.crash(5);
+    const third = network.elect();
+    t.equal(network.change(third.id, [1, 2, 3, 4, 5]).code, 'proposed');
+    network.tick(ELECTION_TICKS);
+
     t.equal(
-      net.change(third.id, [1, 2, 3, 4]).code,
+      network.change(third.id, [1, 2, 3, 4]).code,
       'proposed',
       'another change replaces the waiting one',
     );
-    net.restart(5);
-    net.tick(4 * T);
-    t.same(net.changed().raft.status().configuration, of(1, 2, 3, 4));
+    network.restart(5);
+    network.tick(4 * ELECTION_TICKS);
+    t.same(network.finishChange().raft.status().configuration, configurationOf(1, 2, 3, 4));
     t.end();
   },
 );
@@ -146,28 +159,33 @@ t.test(
 t.test(
   '6 a new leader replicates to servers that the uncommitted configuration removes, until they know of their removal',
   (t) => {
-    const solo = new Solo({ id: 2, eager: true, log: [1] });
-    appendEntries(
-      solo,
-      1,
-      1,
-      1,
-      1,
-      [configurationEntry(2, 1, joint([1, 2, 3], [2, 4])), configurationEntry(3, 1, of(2, 4))],
-      2,
-    );
-    solo.tick(3 * T);
+    const solo = new Solo({ id: 2, instantDisk: true, log: [1] });
+    appendEntries(solo, {
+      from: 1,
+      term: 1,
+      prevIndex: 1,
+      prevTerm: 1,
+      entries: [
+        configurationEntry(2, 1, joint([1, 2, 3], [2, 4])),
+        configurationEntry(3, 1, configurationOf(2, 4)),
+      ],
+      commit: 2,
+    });
+
+    solo.tick(3 * ELECTION_TICKS);
     solo.receive(4, { type: 'preVoteResponse', term: 1, granted: true });
     solo.receive(4, { type: 'voteResponse', term: 2, granted: true });
     const peers = () => solo.raft.status().progress.map((peer) => peer.server);
     t.same(peers(), [1, 3, 4]);
-    solo.accept(4, 4);
-    solo.accept(3, 3);
+
+    solo.accept({ from: 4, matchIndex: 4 });
+    solo.accept({ from: 3, matchIndex: 3 });
     solo.tick();
     t.same(peers(), [1, 4], 'server 3 knows that it was removed');
-    for (let left = T; left > 0; left -= 1) {
+
+    for (let left = ELECTION_TICKS; left > 0; left -= 1) {
       solo.tick();
-      solo.accept(4, 4);
+      solo.accept({ from: 4, matchIndex: 4 });
     }
     t.same(peers(), [4], 'server 1 does not answer: it will have to ask');
     t.end();
@@ -179,28 +197,36 @@ t.test(
   (t) => {
     const init = initOf({ id: 2, log: [1] });
     const entries = [...init.tail, configurationEntry(2, 1, joint([1, 2, 3], [2, 4, 5]))];
-    const solo = Solo.from({ ...init, lastIndex: ix(2), tail: entries }, true);
+    const solo = Solo.from({ ...init, lastIndex: ix(2), tail: entries }, { instantDisk: true });
     t.match(
       solo.raft.status(),
       { configurationIndex: 2, configuration: { outgoing: [1, 2, 3] } },
       'a restart finds it in the log',
     );
-    solo.tick(3 * T);
+
+    solo.tick(3 * ELECTION_TICKS);
     for (const peer of [1, 3, 4])
       solo.receive(peer, { type: 'preVoteResponse', term: 1, granted: true });
     for (const peer of [1, 3]) solo.receive(peer, { type: 'voteResponse', term: 2, granted: true });
     t.equal(solo.role, 'candidate', 'no majority of 2, 4, 5 yet');
+
     solo.receive(4, { type: 'voteResponse', term: 2, granted: true });
-    solo.accept(1, 3);
-    solo.accept(3, 3);
+    solo.accept({ from: 1, matchIndex: 3 });
+    solo.accept({ from: 3, matchIndex: 3 });
     t.match(solo.raft.status(), {
       role: 'leader',
       commit: 0,
       lastIndex: 3,
       configuration: { outgoing: [1, 2, 3] },
     });
-    solo.accept(5, 3);
-    t.match(solo.raft.status(), { commit: 3, lastIndex: 4, configuration: of(2, 4, 5) });
+
+    solo.accept({ from: 5, matchIndex: 3 });
+    t.match(solo.raft.status(), {
+      commit: 3,
+      lastIndex: 4,
+      configuration: configurationOf(2, 4, 5),
+    });
+
     // Nor does the leader that appended it leave the joint state just because time passes.
     const leader = withLearner(t);
     change(leader, 1, 2, 4);
@@ -219,71 +245,82 @@ t.test(
   (t) => {
     const learner = new Solo({
       id: 4,
-      eager: true,
-      configuration: { ...of(1, 2, 3), learners: ids(4) },
+      instantDisk: true,
+      configuration: { ...configurationOf(1, 2, 3), learners: ids(4) },
     });
-    learner.askVote(2, 5, 0, 0);
+    learner.askVote({ from: 2, term: 5, lastIndex: 0, lastTerm: 0 });
     t.match(
       learner.take('voteResponse'),
       [{ granted: true, term: 5 }],
       "a learner in its own configuration, but a voter in the candidate's",
     );
-    const empty = new Solo({ id: 5, eager: true, configuration: UNKNOWN_CLUSTER });
-    empty.askPreVote(2, 5, 0, 0);
+
+    const empty = new Solo({ id: 5, instantDisk: true, configuration: UNKNOWN_CLUSTER });
+    empty.askPreVote({ from: 2, term: 5, lastIndex: 0, lastTerm: 0 });
     t.match(empty.take('preVoteResponse'), [{ granted: true }]);
-    empty.askVote(2, 5, 0, 0);
+    empty.askVote({ from: 2, term: 5, lastIndex: 0, lastTerm: 0 });
     t.match(empty.take('voteResponse'), [{ granted: true, term: 5 }]);
-    const voter = new Solo({ id: 1, eager: true });
-    voter.askVote(9, 5, 0, 0);
+
+    const voter = new Solo({ id: 1, instantDisk: true });
+    voter.askVote({ from: 9, term: 5, lastIndex: 0, lastTerm: 0 });
     t.match(voter.take('voteResponse'), [{ granted: true, term: 5 }], 'an unknown candidate');
+
     // End to end: an entry that 4 lacks makes it a voter, 1 is down, and 2 needs the vote of 4.
-    const net = new Network({ count: 4, configuration: { ...voters(3), learners: ids(4) } });
-    const leader = net.elect();
-    net.tick(T);
-    net.cut.add(`${leader.id}>4`);
+    const network = new Network({ count: 4, configuration: { ...voters(3), learners: ids(4) } });
+    const leader = network.elect();
+    network.tick(ELECTION_TICKS);
+
+    network.cut.add(`${leader.id}>4`);
     const [other, last] = [1, 2, 3].filter((server) => server !== leader.id) as [number, number];
-    t.equal(net.change(leader.id, [leader.id, other, 4]).code, 'proposed');
-    net.settle();
-    t.notOk(isVoter(net.at(4).raft.status().configuration, sid(4)));
-    net.crash(leader.id);
-    net.cut.clear();
-    net.tick(4 * T);
-    t.ok(net.elect().raft.isLeader);
-    t.ok([other, last].includes(net.elect().id));
+    t.equal(network.change(leader.id, [leader.id, other, 4]).code, 'proposed');
+    network.settle();
+    t.notOk(isVoter(network.at(4).raft.status().configuration, sid(4)));
+
+    network.crash(leader.id);
+    network.cut.clear();
+    network.tick(4 * ELECTION_TICKS);
+    t.ok(network.elect().raft.isLeader);
+    t.ok([other, last].includes(network.elect().id));
     t.end();
   },
 );
 
 t.test('A21 a removed server wins no election, and its term deposes no leader', (t) => {
-  const net = new Network({ count: 4 });
-  const first = net.elect();
+  const network = new Network({ count: 4 });
+  const first = network.elect();
   const removed = first.id === 4 ? 3 : 4;
   const rest = [1, 2, 3, 4].filter((server) => server !== removed);
+
   for (const way of ['knows', 'does not know']) {
     if (way === 'does not know') {
-      t.equal(net.change(net.elect().id, [1, 2, 3, 4]).code, 'proposed');
-      net.changed();
-      net.isolate(removed);
+      t.equal(network.change(network.elect().id, [1, 2, 3, 4]).code, 'proposed');
+      network.finishChange();
+      network.isolate(removed);
     }
-    const leader = net.elect();
-    t.equal(net.change(leader.id, rest).code, 'proposed');
-    net.changed();
+
+    const leader = network.elect();
+    t.equal(network.change(leader.id, rest).code, 'proposed');
+    network.finishChange();
     const { term } = leader.raft;
-    net.tick(2 * T);
-    net.heal();
-    for (let left = 6 * T; left > 0; left -= 1) {
-      net.tick();
-      net.step(removed, { type: 'campaign' });
-      net.settle();
+
+    network.tick(2 * ELECTION_TICKS);
+    network.heal();
+    for (let left = 6 * ELECTION_TICKS; left > 0; left -= 1) {
+      network.tick();
+      network.step(removed, { type: 'campaign' });
+      network.settle();
     }
-    t.match(net.leader()?.raft.status(), { id: leader.id, term }, way);
-    t.ok(net.at(removed).raft.removedAt > 0, way);
-    t.ok(net.at(removed).raft.term <= term);
+
+    t.match(network.leader()?.raft.status(), { id: leader.id, term }, way);
+    t.ok(network.at(removed).raft.removedAt > 0, way);
+    t.ok(network.at(removed).raft.term <= term);
     t.equal(
-      isVoter(net.at(removed).raft.status().configuration, sid(removed)),
+      isVoter(network.at(removed).raft.status().configuration, sid(removed)),
       way === 'does not know',
     );
   }
+
+  // Server 9 is not a member, so its higher terms must not depose the leader.
   const solo = withLearner(t);
   for (const type of [
     'appendResponse',
@@ -307,11 +344,13 @@ t.test('A21 a removed server wins no election, and its term deposes no leader', 
       'ignored',
     );
   }
-  t.equal(solo.askVote(9, 60, 99, 59).code, 'ignored');
-  solo.askPreVote(9, 60, 99, 59);
+
+  t.equal(solo.askVote({ from: 9, term: 60, lastIndex: 99, lastTerm: 59 }).code, 'ignored');
+  solo.askPreVote({ from: 9, term: 60, lastIndex: 99, lastTerm: 59 });
   t.match(solo.raft.status(), { role: 'leader', term: 1 });
   t.match(solo.take('preVoteResponse'), [{ granted: false }]);
-  solo.heartbeat(9, 60);
+
+  solo.heartbeat({ from: 9, term: 60 });
   t.equal(
     solo.role,
     'follower',
@@ -323,19 +362,21 @@ t.test('A21 a removed server wins no election, and its term deposes no leader', 
 t.test(
   'A21 a removed server with the old configuration gets no majority, even when there is no leader',
   (t) => {
-    const net = new Network({ count: 5 });
-    const leader = net.elect();
+    const network = new Network({ count: 5 });
+    const leader = network.elect();
     const [removed, ...rest] = [1, 2, 3, 4, 5].filter((server) => server !== leader.id) as [
       number,
       ...number[],
     ];
-    net.isolate(removed);
-    t.equal(net.change(leader.id, [leader.id, ...rest]).code, 'proposed');
-    net.changed();
-    net.heal();
-    net.crash(leader.id);
-    net.tick(3 * T);
-    const next = net.elect();
+
+    network.isolate(removed);
+    t.equal(network.change(leader.id, [leader.id, ...rest]).code, 'proposed');
+    network.finishChange();
+
+    network.heal();
+    network.crash(leader.id);
+    network.tick(3 * ELECTION_TICKS);
+    const next = network.elect();
     t.not(next.id, removed);
     t.end();
   },
@@ -345,30 +386,34 @@ t.test(
   'A43 shrinking from two servers to one works once the current step completes, whichever server leaves and wherever it stops',
   (t) => {
     for (const stays of [1, 2]) {
-      const net = new Network({ count: 2, seed: 5 });
-      const leader = net.elect();
-      t.equal(net.change(leader.id, [stays]).code, 'proposed');
-      const now = net.changed();
-      t.equal(now.id, stays);
-      net.crash(3 - stays);
-      t.equal(net.propose(stays, 'alone').code, 'proposed');
-      net.settle();
-      t.equal(now.raft.commit, now.raft.lastIndex);
+      const network = new Network({ count: 2, seed: 5 });
+      const leader = network.elect();
+      t.equal(network.change(leader.id, [stays]).code, 'proposed');
+      const currentLeader = network.finishChange();
+      t.equal(currentLeader.id, stays);
+
+      network.crash(3 - stays);
+      t.equal(network.propose(stays, 'alone').code, 'proposed');
+      network.settle();
+      t.equal(currentLeader.raft.commit, currentLeader.raft.lastIndex);
     }
+
     // The leader removes itself, and dies before the other server takes over. Both still count, so
     // the other waits.
-    const net = new Network({ count: 2, seed: 5 });
-    const leader = net.elect();
+    const network = new Network({ count: 2, seed: 5 });
+    const leader = network.elect();
     const other = 3 - leader.id;
-    net.change(leader.id, [other]);
-    while (leader.raft.transferringTo === 0) net.deliver();
-    net.wire = [];
-    net.crash(leader.id);
-    net.tick(10 * T);
-    t.equal(net.leader(), null);
+    network.change(leader.id, [other]);
+    while (leader.raft.transferringTo === 0) network.deliver();
+
+    network.wire = [];
+    network.crash(leader.id);
+    network.tick(10 * ELECTION_TICKS);
+    t.equal(network.leader(), null);
+
     // The change continues as soon as the old leader returns.
-    net.restart(leader.id);
-    t.equal(net.changed().id, other);
+    network.restart(leader.id);
+    t.equal(network.finishChange().id, other);
     t.end();
   },
 );
@@ -376,20 +421,24 @@ t.test(
 t.test(
   'thesis 4.2.2: a server that its latest configuration excludes is never needed as a leader, and does not campaign',
   (t) => {
-    const entries = [configurationEntry(1, 1, joint([1], [2])), configurationEntry(2, 1, of(2))];
+    const entries = [
+      configurationEntry(1, 1, joint([1], [2])),
+      configurationEntry(2, 1, configurationOf(2)),
+    ];
     for (const commit of [1, 2]) {
       const init = {
-        ...initOf({ id: 1, term: 1, configuration: of(1) }),
+        ...initOf({ id: 1, term: 1, configuration: configurationOf(1) }),
         lastIndex: ix(2),
         lastTerm: tm(1),
         tail: entries,
       };
       const solo = Solo.from(
         { ...init, hardState: { ...init.hardState, commit: ix(commit) } },
-        true,
+        { instantDisk: true },
       );
       t.equal(solo.raft.removedAt, 2, 'a restart finds it in the log');
-      solo.tick(10 * T);
+
+      solo.tick(10 * ELECTION_TICKS);
       t.match(solo.step({ type: 'campaign' }), { code: 'ignored', reason: /removed/ });
       t.equal(solo.role, 'follower');
     }
@@ -407,19 +456,21 @@ t.test(
       'rejected',
       'it is about to leave',
     );
+
     t.equal(solo.step({ type: 'transferLeadership', to: sid(4) }).code, 'ok');
-    solo.accept(2, 3);
-    solo.accept(4, 3);
+    solo.accept({ from: 2, matchIndex: 3 });
+    solo.accept({ from: 4, matchIndex: 3 });
     t.match(solo.raft.status(), { commit: 3, lastIndex: 3 });
     t.match(solo.take('timeoutNow'), [{ to: 4 }]);
-    for (let left = T; left > 0; left -= 1) {
+
+    for (let left = ELECTION_TICKS; left > 0; left -= 1) {
       solo.tick();
-      solo.accept(2, 3);
-      solo.accept(4, 3);
+      solo.accept({ from: 2, matchIndex: 3 });
+      solo.accept({ from: 4, matchIndex: 3 });
     }
     t.match(
       solo.raft.status(),
-      { lastIndex: 4, configuration: of(1, 2, 4) },
+      { lastIndex: 4, configuration: configurationOf(1, 2, 4) },
       'no server took over, so the leader continues the change',
     );
     t.end();

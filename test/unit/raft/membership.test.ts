@@ -1,3 +1,8 @@
+/**
+ * Paper section 6 and thesis chapter 4: how a configuration changes, and the traps about it
+ * (docs/internals/raft-traps.md, A35, A39, A41).
+ */
+
 import { isVoter } from '../../../raft/index.js';
 import t from '../../exact-tap.js';
 import {
@@ -6,18 +11,12 @@ import {
   configurationEntry,
   ids,
   joint,
-  of,
-  T,
-  voteOf,
+  configurationOf,
+  ELECTION_TICKS,
   withLearner,
 } from './membership-helpers.js';
 import { Network, OPTIONS, sid, text, voters } from './network.js';
 import { Solo } from './solo.js';
-
-/**
- * Paper section 6 and thesis chapter 4: how a configuration changes, and the traps about it
- * (docs/internals/raft-traps.md, A35, A39, A41).
- */
 
 t.test(
   '6 a configuration is in effect as soon as it is appended, on the leader and on a follower (A35)',
@@ -35,19 +34,27 @@ t.test(
       'servers of both configurations get the log',
     );
 
-    const follower = new Solo({ ...voteOf(2), log: [1] });
-    appendEntries(follower, 1, 1, 1, 1, [configurationEntry(2, 1, joint([1, 2, 3], [1, 2, 4]))]);
+    const follower = new Solo({ id: 2, instantDisk: true, log: [1] });
+    appendEntries(follower, {
+      from: 1,
+      term: 1,
+      prevIndex: 1,
+      prevTerm: 1,
+      entries: [configurationEntry(2, 1, joint([1, 2, 3], [1, 2, 4]))],
+    });
     t.match(follower.raft.status(), {
       commit: 0,
       configurationIndex: 2,
       configuration: { voters: [1, 2, 4], outgoing: [1, 2, 3] },
     });
-    follower.tick(2 * T);
+
+    follower.tick(2 * ELECTION_TICKS);
     t.same(
       [...new Set(follower.take('preVoteRequest').map((message) => message.to))],
       [1, 3, 4],
       'it campaigns under its latest configuration, committed or not',
     );
+
     follower.receive(1, { type: 'preVoteResponse', term: 1, granted: true });
     t.equal(follower.role, 'candidate', '1 and 2 are a majority of both 1, 2, 4 and 1, 2, 3');
     t.end();
@@ -59,11 +66,18 @@ t.test(
   (t) => {
     const solo = withLearner(t);
     change(solo, 1, 4);
-    solo.accept(4, 3);
+
+    solo.accept({ from: 4, matchIndex: 3 });
     t.equal(solo.raft.commit, 2, 'the new majority alone commits nothing');
-    solo.accept(2, 3);
+
+    solo.accept({ from: 2, matchIndex: 3 });
     t.equal(solo.raft.commit, 3);
-    t.match(solo.raft.status(), { lastIndex: 4, configurationIndex: 4, configuration: of(1, 4) });
+    t.match(solo.raft.status(), {
+      lastIndex: 4,
+      configurationIndex: 4,
+      configuration: configurationOf(1, 4),
+    });
+
     const entriesTo = (server: number) =>
       solo
         .take('appendRequest', server)
@@ -74,10 +88,12 @@ t.test(
       [3, 3],
       'a removed server does not get the new configuration yet',
     );
-    solo.accept(2, 3);
-    solo.accept(3, 3);
+
+    solo.accept({ from: 2, matchIndex: 3 });
+    solo.accept({ from: 3, matchIndex: 3 });
     t.equal(solo.raft.commit, 3, 'the old majority does not count any more');
-    solo.accept(4, 4);
+
+    solo.accept({ from: 4, matchIndex: 4 });
     t.equal(solo.raft.commit, 4);
     for (const server of [2, 3]) {
       t.match(
@@ -85,8 +101,9 @@ t.test(
         [{ commit: 4, entries: [{ index: 4 }] }],
         'the removed server gets the entry together with its commit',
       );
-      solo.accept(server, 4);
+      solo.accept({ from: server, matchIndex: 4 });
     }
+
     solo.tick();
     t.same(
       solo.raft.status().progress.map((peer) => peer.server),
@@ -98,15 +115,15 @@ t.test(
 );
 
 t.test('6 joint: an election needs both majorities', (t) => {
-  for (const [alone, needed] of [
+  for (const [oneMajority, needed] of [
     [[2, 3], 4],
     [[4, 5], 2],
   ] as const) {
-    const solo = new Solo({ eager: true, configuration: joint([1, 2, 3], [1, 4, 5]) });
+    const solo = new Solo({ instantDisk: true, configuration: joint([1, 2, 3], [1, 4, 5]) });
     solo.step({ type: 'campaign' });
     for (const type of ['preVoteResponse', 'voteResponse'] as const) {
       const term = solo.raft.term;
-      for (const peer of alone) solo.receive(peer, { type, term, granted: true });
+      for (const peer of oneMajority) solo.receive(peer, { type, term, granted: true });
       t.equal(solo.role, type === 'voteResponse' ? 'candidate' : 'preCandidate');
       solo.receive(needed, { type, term, granted: true });
       t.equal(solo.role, type === 'voteResponse' ? 'leader' : 'candidate');
@@ -118,31 +135,33 @@ t.test('6 joint: an election needs both majorities', (t) => {
 t.test('6 joint: the old majority alone commits nothing', (t) => {
   const solo = Solo.leading({
     count: 3,
-    eager: true,
-    configuration: { ...of(1, 2, 3), learners: ids(4, 5) },
+    instantDisk: true,
+    configuration: { ...configurationOf(1, 2, 3), learners: ids(4, 5) },
   });
-  solo.accept(4, 1);
-  solo.accept(5, 1);
+  solo.accept({ from: 4, matchIndex: 1 });
+  solo.accept({ from: 5, matchIndex: 1 });
   t.equal(change(solo, 1, 4, 5).code, 'proposed');
-  solo.accept(2, 2);
-  solo.accept(3, 2);
+
+  solo.accept({ from: 2, matchIndex: 2 });
+  solo.accept({ from: 3, matchIndex: 2 });
   t.equal(solo.raft.commit, 1);
-  solo.accept(5, 2);
+
+  solo.accept({ from: 5, matchIndex: 2 });
   t.equal(solo.raft.commit, 2);
   t.end();
 });
 
 t.test('6 a server of either configuration may lead in the joint state', (t) => {
   for (const id of [2, 3]) {
-    const net = new Network({ count: 4 });
-    const solo = new Solo({ id, configuration: joint([1, 3], [1, 2]), eager: true });
+    const network = new Network({ count: 4 });
+    const solo = new Solo({ id, configuration: joint([1, 3], [1, 2]), instantDisk: true });
     solo.step({ type: 'campaign' });
     for (const peer of [1, 2, 3])
       if (peer !== id) solo.receive(peer, { type: 'preVoteResponse', term: 0, granted: true });
     for (const peer of [1, 2, 3])
       if (peer !== id) solo.receive(peer, { type: 'voteResponse', term: 1, granted: true });
     t.equal(solo.role, 'leader');
-    t.equal(net.servers.length, 4);
+    t.equal(network.servers.length, 4);
   }
   t.end();
 });
@@ -150,31 +169,34 @@ t.test('6 a server of either configuration may lead in the joint state', (t) => 
 t.test(
   '6, thesis 4.2.1: a new voter is a learner until it has caught up, and is then promoted automatically',
   (t) => {
-    const net = new Network({ count: 4, configuration: voters(3) });
-    const leader = net.elect();
-    for (let at = 0; at < 30; at += 1) net.propose(leader.id, `command ${at}`);
-    net.settle();
-    net.crash(4);
-    t.match(net.change(leader.id, [1, 2, 3, 4]), { code: 'proposed' });
-    net.tick(3 * T);
+    const network = new Network({ count: 4, configuration: voters(3) });
+    const leader = network.elect();
+    for (let i = 0; i < 30; i += 1) network.propose(leader.id, `command ${i}`);
+    network.settle();
+
+    network.crash(4);
+    t.match(network.change(leader.id, [1, 2, 3, 4]), { code: 'proposed' });
+    network.tick(3 * ELECTION_TICKS);
     t.match(leader.raft.status().configuration, {
       voters: [1, 2, 3],
       outgoing: null,
       learners: [4],
       next: { voters: [1, 2, 3, 4], learners: [] },
     });
-    t.equal(net.propose(leader.id, 'meanwhile').code, 'proposed');
-    net.settle();
+
+    t.equal(network.propose(leader.id, 'meanwhile').code, 'proposed');
+    network.settle();
     t.equal(
       leader.raft.commit,
       leader.raft.lastIndex,
       'a server that has not caught up is not counted',
     );
-    net.restart(4);
-    t.same(net.changed().raft.status().configuration, of(1, 2, 3, 4));
-    net.tick(3 * OPTIONS.heartbeatTicks);
-    t.same(net.at(4).machine, leader.machine);
-    t.same(net.at(4).raft.status().configuration, of(1, 2, 3, 4));
+
+    network.restart(4);
+    t.same(network.finishChange().raft.status().configuration, configurationOf(1, 2, 3, 4));
+    network.tick(3 * OPTIONS.heartbeatTicks);
+    t.same(network.at(4).machine, leader.machine);
+    t.same(network.at(4).raft.status().configuration, configurationOf(1, 2, 3, 4));
     t.end();
   },
 );
@@ -182,11 +204,12 @@ t.test(
 t.test(
   'thesis 4.2.1: a server has caught up when a round of replication takes less than an election timeout',
   (t) => {
-    const solo = Solo.leading({ eager: true });
+    const solo = Solo.leading({ instantDisk: true });
     change(solo, 1, 2, 3, 4);
-    solo.accept(2, 2);
-    // It receives the entries that existed at the start of the round, while more are appended.
-    const round = (ticks: number): void => {
+    solo.accept({ from: 2, matchIndex: 2 });
+
+    // In a round, server 4 receives the entries that existed at its start, while more are appended.
+    const replicateRound = (ticks: number): void => {
       const { lastIndex } = solo.raft;
       for (let left = ticks; left > 0; left -= 1) {
         solo.tick();
@@ -194,34 +217,39 @@ t.test(
         solo.receive(4, { type: 'heartbeatResponse', term: 1, round: 0 });
       }
       solo.step({ type: 'propose', commands: [text('more')] });
-      solo.accept(2, solo.raft.lastIndex);
-      solo.accept(4, lastIndex);
+      solo.accept({ from: 2, matchIndex: solo.raft.lastIndex });
+      solo.accept({ from: 4, matchIndex: lastIndex });
       solo.tick();
     };
-    round(3 * T);
+
+    replicateRound(3 * ELECTION_TICKS);
     t.equal(solo.raft.status().configuration.outgoing, null, 'a long round');
-    round(T);
+
+    replicateRound(ELECTION_TICKS);
     t.equal(solo.raft.status().configuration.outgoing, null, 'and another');
-    round(T - 2);
+
+    replicateRound(ELECTION_TICKS - 2);
     t.same(solo.raft.status().configuration, joint([1, 2, 3], [1, 2, 3, 4]));
     t.end();
   },
 );
 
 t.test('thesis 4.2.1: a change waits for a server that fell silent after catching up', (t) => {
-  const solo = Solo.leading({ eager: true });
+  const solo = Solo.leading({ instantDisk: true });
   change(solo, 1, 2, 3, 4, 5);
-  solo.accept(2, 2);
-  solo.accept(4, 2);
-  for (let left = T + 2; left > 0; left -= 1) {
+  solo.accept({ from: 2, matchIndex: 2 });
+  solo.accept({ from: 4, matchIndex: 2 });
+
+  for (let left = ELECTION_TICKS + 2; left > 0; left -= 1) {
     solo.tick();
     solo.receive(2, { type: 'heartbeatResponse', term: 1, round: 0 });
   }
-  solo.accept(5, 2);
+  solo.accept({ from: 5, matchIndex: 2 });
   solo.tick(2);
   t.equal(solo.raft.status().configuration.outgoing, null, '5 has caught up, but 4 is silent');
-  solo.accept(4, 2);
-  solo.accept(5, 2);
+
+  solo.accept({ from: 4, matchIndex: 2 });
+  solo.accept({ from: 5, matchIndex: 2 });
   solo.tick(1);
   t.same(solo.raft.status().configuration, joint([1, 2, 3], [1, 2, 3, 4, 5]));
   t.end();
@@ -233,8 +261,11 @@ t.test(
     const solo = withLearner(t);
     change(solo, 1, 2, 3, 4);
     t.same(solo.raft.status().configuration, joint([1, 2, 3], [1, 2, 3, 4]));
-    for (const index of [3, 4]) for (const peer of [2, 3, 4]) solo.accept(peer, index);
-    t.match(solo.raft.status(), { commit: 4, configuration: of(1, 2, 3, 4) });
+
+    for (const index of [3, 4])
+      for (const peer of [2, 3, 4]) solo.accept({ from: peer, matchIndex: index });
+    t.match(solo.raft.status(), { commit: 4, configuration: configurationOf(1, 2, 3, 4) });
+
     // Demoting a voter also needs a joint state, in which it is still a voter.
     t.equal(
       solo.step({
@@ -245,8 +276,11 @@ t.test(
     );
     t.same(solo.raft.status().configuration, joint([1, 2, 3, 4], [1, 2, 3], [4, 5]));
     t.ok(isVoter(solo.raft.status().configuration, sid(4)));
-    for (const index of [5, 6]) for (const peer of [2, 3, 4]) solo.accept(peer, index);
-    t.same(solo.raft.status().configuration, { ...of(1, 2, 3), learners: [4, 5] });
+
+    for (const index of [5, 6])
+      for (const peer of [2, 3, 4]) solo.accept({ from: peer, matchIndex: index });
+    t.same(solo.raft.status().configuration, { ...configurationOf(1, 2, 3), learners: [4, 5] });
+
     t.equal(
       solo.step({
         type: 'changeMembership',
@@ -254,14 +288,14 @@ t.test(
       }).code,
       'proposed',
     );
-    t.same(solo.raft.status().configuration, { ...of(1, 2, 3), learners: [5] });
+    t.same(solo.raft.status().configuration, { ...configurationOf(1, 2, 3), learners: [5] });
     t.end();
   },
 );
 
 t.test('the address book is part of every configuration, and can change on its own', (t) => {
   const solo = withLearner(t);
-  const note = (book: string, ...voters: number[]) =>
+  const setBook = (book: string, ...voters: number[]) =>
     solo.step({
       type: 'changeMembership',
       target: {
@@ -271,34 +305,41 @@ t.test('the address book is part of every configuration, and can change on its o
       },
     });
   const book = (): string => solo.raft.status().configuration.book;
-  t.equal(note('m1 at a', 1, 2, 3).code, 'proposed');
+
+  t.equal(setBook('m1 at a', 1, 2, 3).code, 'proposed');
   t.equal(book(), 'm1 at a', 'in effect when appended');
   t.match(
-    note('m1 at a', 1, 2, 3),
+    setBook('m1 at a', 1, 2, 3),
     { code: 'rejected' },
     'no other change is accepted until it is committed',
   );
-  for (const peer of [2, 3, 4]) solo.accept(peer, 3);
-  t.match(note('m1 at a', 1, 2, 3), { code: 'rejected', reason: 'unchanged' });
-  t.equal(note('m1 at b', 1, 2, 3, 4).code, 'proposed');
+
+  for (const peer of [2, 3, 4]) solo.accept({ from: peer, matchIndex: 3 });
+  t.match(setBook('m1 at a', 1, 2, 3), { code: 'rejected', reason: 'unchanged' });
+
+  t.equal(setBook('m1 at b', 1, 2, 3, 4).code, 'proposed');
   t.same(solo.raft.status().configuration, { ...joint([1, 2, 3], [1, 2, 3, 4]), book: 'm1 at b' });
-  for (const index of [4, 5]) for (const peer of [2, 3, 4]) solo.accept(peer, index);
+
+  for (const index of [4, 5])
+    for (const peer of [2, 3, 4]) solo.accept({ from: peer, matchIndex: index });
   t.same(
     solo.raft.status().configuration,
-    { ...of(1, 2, 3, 4), book: 'm1 at b' },
+    { ...configurationOf(1, 2, 3, 4), book: 'm1 at b' },
     'it stays when the joint state is left',
   );
+
   t.equal(change(solo, 1, 2, 3).code, 'proposed');
   t.equal(book(), 'm1 at b', 'a target without a book leaves it as it is');
   t.end();
 });
 
 t.test('a new address book does not cancel a change that waits for its new voters', (t) => {
-  const solo = Solo.leading({ eager: true });
+  const solo = Solo.leading({ instantDisk: true });
   change(solo, 1, 2, 3, 4);
   const waiting = solo.raft.status().configuration;
   t.ok(waiting.next !== null);
-  for (const peer of [2, 3]) solo.accept(peer, 2);
+  for (const peer of [2, 3]) solo.accept({ from: peer, matchIndex: 2 });
+
   t.equal(
     solo.step({
       type: 'changeMembership',
@@ -313,13 +354,15 @@ t.test('a new address book does not cancel a change that waits for its new voter
 t.test(
   '6 an impossible change is refused with a reason, and an accepted one completes (A39)',
   (t) => {
-    const solo = new Solo({ eager: true });
-    const ask = (where: Solo, ...servers: number[]) =>
-      change(where, ...servers) as { code: string; reason?: string };
+    const solo = new Solo({ instantDisk: true });
+    const ask = (server: Solo, ...servers: number[]) =>
+      change(server, ...servers) as { code: string; reason?: string };
     t.same(ask(solo, 1, 2), { code: 'notLeader', leader: 0 });
-    const young = Solo.leading({ eager: true }, true);
-    t.match(ask(young, 1, 2), { code: 'rejected', reason: 'noCommitInTerm' });
-    const leader = Solo.leading({ eager: true });
+
+    const newLeader = Solo.leading({ instantDisk: true }, { noopAcknowledged: false });
+    t.match(ask(newLeader, 1, 2), { code: 'rejected', reason: 'noCommitInTerm' });
+
+    const leader = Solo.leading({ instantDisk: true });
     const { lastIndex } = leader.raft;
     for (const [bad, why] of [
       [{ voters: ids(1, 1), learners: [] }, /twice/],
@@ -335,24 +378,29 @@ t.test(
     t.match(ask(leader), { code: 'rejected', reason: 'noVoterLeft' });
     t.match(ask(leader, 3, 2, 1), { code: 'rejected', reason: 'unchanged' });
     t.equal(leader.raft.lastIndex, lastIndex, 'nothing was appended');
+
     leader.step({ type: 'transferLeadership', to: sid(2) });
     t.match(ask(leader, 1, 2), { code: 'rejected', reason: 'transferInProgress' });
-    leader.tick(T - 1);
-    leader.accept(2, lastIndex);
+
+    leader.tick(ELECTION_TICKS - 1);
+    leader.accept({ from: 2, matchIndex: lastIndex });
     leader.tick();
     t.same(ask(leader, 1, 2), { code: 'proposed', first: lastIndex + 1, term: 1 });
     t.match(ask(leader, 1, 3), { code: 'rejected', reason: 'changeInProgress' }, 'not committed');
-    leader.accept(2, lastIndex + 1);
+
+    leader.accept({ from: 2, matchIndex: lastIndex + 1 });
     t.match(leader.raft.status().configuration, { outgoing: null });
     t.match(
       ask(leader, 1, 3),
       { code: 'rejected', reason: 'changeInProgress' },
       'the new one is not committed either',
     );
-    leader.accept(2, lastIndex + 2);
+
+    leader.accept({ from: 2, matchIndex: lastIndex + 2 });
     t.equal(leader.applied.at(-1)?.kind, 'configuration', 'it is applied like any entry');
     t.match(ask(leader, 1, 2), { code: 'rejected', reason: 'unchanged' });
-    const crowded = Solo.leading({ eager: true, options: { maxUncommittedCount: 1 } });
+
+    const crowded = Solo.leading({ instantDisk: true, options: { maxUncommittedCount: 1 } });
     crowded.step({ type: 'propose', commands: [text('a')] });
     t.equal(ask(crowded, 1, 2).code, 'busy');
     t.equal(crowded.raft.lastIndex, 2);
@@ -367,11 +415,17 @@ t.test(
     solo.step({ type: 'propose', commands: [text('a')] });
     change(solo, 1, 2, 4);
     solo.step({ type: 'propose', commands: [text('b'), text('c')] });
-    solo.accept(2, 4);
-    solo.accept(4, 4);
-    t.match(solo.raft.status(), { commit: 4, lastIndex: 7, configuration: of(1, 2, 4) });
+
+    solo.accept({ from: 2, matchIndex: 4 });
+    solo.accept({ from: 4, matchIndex: 4 });
+    t.match(solo.raft.status(), {
+      commit: 4,
+      lastIndex: 7,
+      configuration: configurationOf(1, 2, 4),
+    });
+
     solo.step({ type: 'propose', commands: [text('d')] });
-    solo.heartbeat(2, 9);
+    solo.heartbeat({ from: 2, term: 9 });
     t.same(
       solo.rejected.map(({ index, term, reason }) => [index, term, reason]),
       [
@@ -388,12 +442,13 @@ t.test(
 t.test(
   'A41 a leader that is not in the new configuration transfers leadership during the joint state',
   (t) => {
-    const solo = Solo.leading({ eager: true });
+    const solo = Solo.leading({ instantDisk: true });
     t.equal(change(solo, 2, 3).code, 'proposed');
-    solo.accept(2, 2);
+    solo.accept({ from: 2, matchIndex: 2 });
     t.match(solo.raft.status(), { commit: 1, role: 'leader' }, '2 alone is not a majority of 2, 3');
+
     t.equal(solo.step({ type: 'propose', commands: [text('still')] }).code, 'proposed');
-    solo.accept(3, 3);
+    solo.accept({ from: 3, matchIndex: 3 });
     t.match(
       solo.raft.status(),
       { commit: 2, lastIndex: 3, role: 'leader', configuration: joint([1, 2, 3], [2, 3]) },
@@ -401,7 +456,8 @@ t.test(
     );
     t.equal(solo.raft.transferringTo, 3);
     t.equal(solo.step({ type: 'propose', commands: [text('later')] }).code, 'transferring');
-    solo.accept(2, 3);
+
+    solo.accept({ from: 2, matchIndex: 3 });
     t.match(solo.take('timeoutNow'), [{ to: 3, term: 1 }]);
     solo.receive(3, { type: 'voteRequest', term: 2, lastIndex: 3, lastTerm: 1, transfer: true });
     t.match(
@@ -409,10 +465,19 @@ t.test(
       [{ granted: true, term: 2 }],
       'its vote may be needed: it still counts',
     );
-    appendEntries(solo, 3, 2, 3, 1, [configurationEntry(4, 2, of(2, 3))], 4);
+
+    appendEntries(solo, {
+      from: 3,
+      term: 2,
+      prevIndex: 3,
+      prevTerm: 1,
+      entries: [configurationEntry(4, 2, configurationOf(2, 3))],
+      commit: 4,
+    });
     t.match(solo.raft.status(), { removedAt: 4, role: 'follower' });
+
     solo.sent.length = 0;
-    solo.tick(10 * T);
+    solo.tick(10 * ELECTION_TICKS);
     t.equal(solo.role, 'follower');
     t.same(solo.sent, [], 'it sends no more requests');
     t.same(solo.rejected, []);
@@ -421,34 +486,33 @@ t.test(
 );
 
 t.test('A41 a leaving leader tries another successor if the first does not take over', (t) => {
-  const net = new Network({ count: 4 });
-  const leader = net.elect();
-  t.equal(
-    net.change(
-      leader.id,
-      [1, 2, 3, 4].filter((server) => server !== leader.id),
-    ).code,
-    'proposed',
-  );
-  while (leader.raft.transferringTo === 0) net.deliver();
+  const network = new Network({ count: 4 });
+  const leader = network.elect();
+  const others = [1, 2, 3, 4].filter((server) => server !== leader.id);
+  t.equal(network.change(leader.id, others).code, 'proposed');
+
+  while (leader.raft.transferringTo === 0) network.deliver();
   const successor = leader.raft.transferringTo;
-  net.crash(successor);
-  const now = net.changed();
-  t.notOk([leader.id, successor].includes(now.id));
+  network.crash(successor);
+
+  const currentLeader = network.finishChange();
+  t.notOk([leader.id, successor].includes(currentLeader.id));
   t.ok(leader.raft.removedAt > 0);
   t.end();
 });
 
 t.test('6 a leader that demotes itself steps down, and continues as a learner', (t) => {
-  const net = new Network({ count: 3 });
-  const { id } = net.elect();
+  const network = new Network({ count: 3 });
+  const { id } = network.elect();
   const rest = [1, 2, 3].filter((server) => server !== id);
-  t.equal(net.change(id, rest, [id]).code, 'proposed');
-  const leader = net.changed();
+
+  t.equal(network.change(id, rest, [id]).code, 'proposed');
+  const leader = network.finishChange();
   t.not(leader.id, id);
-  net.propose(leader.id, 'more');
-  net.tick(2 * T);
-  t.same(net.at(id).machine, leader.machine);
-  t.match(net.at(id).raft.status(), { role: 'follower', leader: leader.id });
+
+  network.propose(leader.id, 'more');
+  network.tick(2 * ELECTION_TICKS);
+  t.same(network.at(id).machine, leader.machine);
+  t.match(network.at(id).raft.status(), { role: 'follower', leader: leader.id });
   t.end();
 });

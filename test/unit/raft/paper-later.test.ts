@@ -1,25 +1,27 @@
-import { createEffects, DEFAULT_OPTIONS, InvariantError, Raft } from '../../../raft/index.js';
-import t from '../../exact-tap.js';
-import { entry, ix, Network, OPTIONS, sid, text, tm, voters } from './network.js';
-import { initOf, Solo } from './solo.js';
-
 /**
  * One test for each rule in the paper (extended version) from section 6 on, and in the thesis. For
  * membership see membership.test.ts.
  */
 
+import { createEffects, DEFAULT_OPTIONS, InvariantError, Raft } from '../../../raft/index.js';
+import t from '../../exact-tap.js';
+import { entry, ix, Network, OPTIONS, sid, text, tm, voters } from './network.js';
+import { initOf, Solo } from './solo.js';
+
 t.test(
   '6 (end) a vote request is ignored within the minimum election timeout of hearing from a leader',
   (t) => {
-    const solo = new Solo({ eager: true });
-    solo.heartbeat(2, 1);
+    const solo = new Solo({ instantDisk: true });
+    solo.heartbeat({ from: 2, term: 1 });
     solo.tick(OPTIONS.electionTicks - 1);
-    t.equal(solo.askVote(3, 7, 9, 6).code, 'ignored');
+
+    t.equal(solo.askVote({ from: 3, term: 7, lastIndex: 9, lastTerm: 6 }).code, 'ignored');
     t.equal(solo.raft.term, 1);
-    solo.askPreVote(3, 2, 9, 1);
+    solo.askPreVote({ from: 3, term: 2, lastIndex: 9, lastTerm: 1 });
     t.match(solo.take('preVoteResponse'), [{ granted: false }]);
     t.same(solo.take('voteResponse'), []);
-    solo.askVote(3, 7, 9, 6, true);
+
+    solo.askVote({ from: 3, term: 7, lastIndex: 9, lastTerm: 6, transfer: true });
     t.match(
       solo.take('voteResponse'),
       [{ granted: true, term: 7 }],
@@ -37,20 +39,24 @@ t.test('6 joint configurations: a quorum needs both majorities, for votes and fo
     next: null,
     book: '',
   };
-  const solo = new Solo({ configuration, eager: true });
+  const solo = new Solo({ configuration, instantDisk: true });
+
   solo.step({ type: 'campaign' });
   t.same(
     solo.take('preVoteRequest').map((message) => message.to),
     [2, 3, 4, 5],
     'learners have no vote',
   );
+
   solo.receive(2, { type: 'preVoteResponse', term: 0, granted: true });
   solo.receive(3, { type: 'preVoteResponse', term: 0, granted: true });
   t.equal(solo.role, 'preCandidate');
+
   solo.receive(4, { type: 'preVoteResponse', term: 0, granted: true });
   solo.receive(2, { type: 'voteResponse', term: 1, granted: true });
   solo.receive(6, { type: 'voteResponse', term: 1, granted: true });
   t.equal(solo.role, 'candidate');
+
   solo.receive(5, { type: 'voteResponse', term: 1, granted: true });
   t.equal(solo.role, 'leader');
   t.same(
@@ -58,57 +64,60 @@ t.test('6 joint configurations: a quorum needs both majorities, for votes and fo
     [2, 3, 4, 5, 6],
     'learners get the log',
   );
-  solo.accept(2, 1);
-  solo.accept(3, 1);
-  solo.accept(6, 1);
+
+  solo.accept({ from: 2, matchIndex: 1 });
+  solo.accept({ from: 3, matchIndex: 1 });
+  solo.accept({ from: 6, matchIndex: 1 });
   t.equal(solo.raft.commit, 0);
-  solo.accept(5, 1);
+
+  solo.accept({ from: 5, matchIndex: 1 });
   t.equal(solo.raft.commit, 1);
-  const learner = new Solo({ id: 6, configuration, eager: true });
+
+  const learner = new Solo({ id: 6, configuration, instantDisk: true });
   learner.tick(50);
   t.equal(learner.role, 'follower', 'a learner does not campaign');
   t.end();
 });
 
 t.test('7 a leader sends a snapshot to a follower whose next entry it has discarded', (t) => {
-  const net = new Network({ count: 3 });
-  const leader = net.elect();
-  const slow = net.servers.find((server) => server !== leader) as NonNullable<
-    ReturnType<Network['leader']>
-  >;
-  net.crash(slow.id);
-  for (let at = 0; at < 20; at += 1) net.propose(leader.id, `command ${at}`);
-  net.settle();
-  net.compact(leader.id, 15);
-  net.restart(slow.id);
-  net.tick(3 * OPTIONS.electionTicks);
+  const network = new Network({ count: 3 });
+  const leader = network.elect();
+  const slow = network.servers.find((server) => server !== leader) as typeof leader;
+
+  network.crash(slow.id);
+  for (let i = 0; i < 20; i += 1) network.propose(leader.id, `command ${i}`);
+  network.settle();
+  network.compact(leader.id, 15);
+
+  network.restart(slow.id);
+  network.tick(3 * OPTIONS.electionTicks);
+
   t.same(slow.machine, leader.machine);
   t.equal(slow.disk.base.index, 15);
-  t.match(
-    net
-      .leader()
-      ?.raft.status()
-      .progress.find((peer) => peer.server === slow.id),
-    { state: 'replicate', match: leader.raft.lastIndex },
-  );
+  const progress = network.leader()?.raft.status().progress;
+  const slowProgress = progress?.find((peer) => peer.server === slow.id);
+  t.match(slowProgress, { state: 'replicate', match: leader.raft.lastIndex });
   t.end();
 });
 
 t.test('7 (figure 13, 6) a snapshot of a prefix of the log keeps the entries after it', (t) => {
-  const solo = new Solo({ log: [1, 1, 1, 1], eager: false });
+  const solo = new Solo({ log: [1, 1, 1, 1], instantDisk: false });
   const snapshot = { index: ix(2), term: tm(1), configuration: voters(3) };
+
   t.equal(solo.receive(2, { type: 'installSnapshot', term: 2, snapshot }).code, 'ok');
-  t.match(solo.orders, [
+  t.match(solo.pendingWrites, [
     { hardState: { term: 2, commit: 2 }, snapshot: { index: 2 }, truncateFrom: null, entries: [] },
   ]);
   t.same(solo.take('appendResponse'), [], 'no answer before it is durable');
-  solo.heartbeat(2, 2, 4);
+
+  solo.heartbeat({ from: 2, term: 2, commit: 4 });
   t.same(solo.applied, [], 'nothing is applied before it is durable');
   t.same(solo.fetches, [], 'and nothing is fetched to be applied');
+
   solo.persist();
   t.match(solo.take('appendResponse'), [{ accepted: true, matchIndex: 2 }]);
   t.same(
-    solo.applied.map((one) => one.index),
+    solo.applied.map(({ index }) => index),
     [3, 4],
   );
   t.match(solo.raft.status(), { firstIndex: 3, lastIndex: 4, applied: 4 });
@@ -123,7 +132,8 @@ t.test('7 (figure 13, 7) a snapshot that conflicts with the log replaces all of 
       term: 3,
       snapshot: { index: ix(3), term: tm(2), configuration: voters(5) },
     });
-    t.match(solo.orders, [{ snapshot: { index: 3 }, truncateFrom: 4, entries: [] }]);
+    t.match(solo.pendingWrites, [{ snapshot: { index: 3 }, truncateFrom: 4, entries: [] }]);
+
     solo.persist();
     t.match(solo.raft.status(), {
       firstIndex: 4,
@@ -133,10 +143,11 @@ t.test('7 (figure 13, 7) a snapshot that conflicts with the log replaces all of 
       durableIndex: 3,
       configuration: { voters: [1, 2, 3, 4, 5] },
     });
-    solo.append(2, 3, 3, 2, [3], 4);
+
+    solo.append({ from: 2, term: 3, prevIndex: 3, prevTerm: 2, terms: [3], commit: 4 });
     solo.persist();
     t.same(
-      solo.applied.map((one) => one.index),
+      solo.applied.map(({ index }) => index),
       [4],
     );
   }
@@ -144,7 +155,7 @@ t.test('7 (figure 13, 7) a snapshot that conflicts with the log replaces all of 
 });
 
 t.test('7 a snapshot that contains nothing new is refused', (t) => {
-  const solo = new Solo({ log: [1, 1, 1], commit: 3, eager: true });
+  const solo = new Solo({ log: [1, 1, 1], commit: 3, instantDisk: true });
   t.equal(
     solo.receive(2, {
       type: 'installSnapshot',
@@ -155,7 +166,7 @@ t.test('7 a snapshot that contains nothing new is refused', (t) => {
   );
   t.match(solo.take('appendResponse'), [{ accepted: true, matchIndex: 3 }]);
   t.same(
-    solo.orders.filter((order) => order.snapshot !== null),
+    solo.pendingWrites.filter((order) => order.snapshot !== null),
     [],
   );
   t.end();
@@ -168,12 +179,14 @@ t.test('7 one snapshot at a time: a second is refused until the first is durable
     term: tm(1),
     configuration: voters(3),
   });
+
   t.equal(solo.receive(2, { type: 'installSnapshot', term: 2, snapshot: snapshot(5) }).code, 'ok');
   t.match(solo.receive(2, { type: 'installSnapshot', term: 2, snapshot: snapshot(9) }), {
     code: 'ignored',
     reason: /another snapshot/,
   });
   t.equal(solo.step({ type: 'campaign' }).code, 'ignored');
+
   solo.persist();
   t.equal(solo.receive(2, { type: 'installSnapshot', term: 2, snapshot: snapshot(9) }).code, 'ok');
   solo.persist();
@@ -185,7 +198,7 @@ t.test('7 one snapshot at a time: a second is refused until the first is durable
 });
 
 t.test('8 a new leader commits a noop of its term', (t) => {
-  const solo = new Solo({ eager: true });
+  const solo = new Solo({ instantDisk: true });
   solo.step({ type: 'campaign' });
   solo.receive(2, { type: 'preVoteResponse', term: 0, granted: true });
   solo.receive(2, { type: 'voteResponse', term: 1, granted: true });
@@ -193,21 +206,25 @@ t.test('8 a new leader commits a noop of its term', (t) => {
     { prevIndex: 0, prevTerm: 0, entries: [{ index: 1, term: 1, kind: 'noop' }] },
   ]);
   t.equal(solo.raft.hasCommitInTerm, false);
-  solo.accept(2, 1);
+
+  solo.accept({ from: 2, matchIndex: 1 });
   t.equal(solo.raft.hasCommitInTerm, true);
   t.match(solo.applied, [{ kind: 'noop', index: 1 }]);
   t.end();
 });
 
 t.test('8 a read waits for a round of heartbeats that began after it', (t) => {
-  const solo = Solo.leading({ eager: true });
+  const solo = Solo.leading({ instantDisk: true });
   solo.tick(OPTIONS.heartbeatTicks);
   const early = solo.take('heartbeat')[0]?.round ?? 0;
+
   solo.step({ type: 'read', context: 77 });
   const round = solo.take('heartbeat')[0]?.round ?? 0;
   t.ok(round > early);
+
   solo.receive(2, { type: 'heartbeatResponse', term: 1, round: early });
   t.same(solo.reads, [], 'an answer to an older round does not count');
+
   solo.receive(2, { type: 'heartbeatResponse', term: 1, round });
   t.same(solo.reads, [{ context: 77, granted: true, index: 1 }]);
   t.end();
@@ -216,25 +233,26 @@ t.test('8 a read waits for a round of heartbeats that began after it', (t) => {
 t.test(
   'thesis 6.4 followers forward reads, which fail if there is no leader or the leader changes',
   (t) => {
-    const net = new Network({ count: 3 });
-    const leader = net.elect();
-    const follower = net.servers.find((server) => server !== leader) as NonNullable<
-      ReturnType<Network['leader']>
-    >;
-    net.propose(leader.id, 'x');
-    net.settle();
-    net.checker.readStarted(1);
-    net.step(follower.id, { type: 'read', context: 1 });
-    net.settle();
-    t.match(net.reads.get(1), { granted: true, index: 2 });
-    net.isolate(follower.id);
-    net.step(follower.id, { type: 'read', context: 2 });
-    for (let at = 0; at < OPTIONS.electionTicks; at += 1) net.step(follower.id, { type: 'tick' });
-    t.match(net.reads.get(2), { granted: false }, 'it fails after an election timeout');
-    net.step(follower.id, { type: 'read', context: 3 });
-    net.tick(3 * OPTIONS.electionTicks);
-    net.step(follower.id, { type: 'read', context: 4 });
-    t.match([net.reads.get(3), net.reads.get(4)], [{ granted: false }, { granted: false }]);
+    const network = new Network({ count: 3 });
+    const leader = network.elect();
+    const follower = network.servers.find((server) => server !== leader) as typeof leader;
+    network.propose(leader.id, 'x');
+    network.settle();
+
+    network.checker.readStarted(1);
+    network.step(follower.id, { type: 'read', context: 1 });
+    network.settle();
+    t.match(network.reads.get(1), { granted: true, index: 2 });
+
+    network.isolate(follower.id);
+    network.step(follower.id, { type: 'read', context: 2 });
+    for (let i = 0; i < OPTIONS.electionTicks; i += 1) network.step(follower.id, { type: 'tick' });
+    t.match(network.reads.get(2), { granted: false }, 'it fails after an election timeout');
+
+    network.step(follower.id, { type: 'read', context: 3 });
+    network.tick(3 * OPTIONS.electionTicks);
+    network.step(follower.id, { type: 'read', context: 4 });
+    t.match([network.reads.get(3), network.reads.get(4)], [{ granted: false }, { granted: false }]);
     t.end();
   },
 );
@@ -242,14 +260,16 @@ t.test(
 t.test(
   'thesis 6.2 a leader that has not heard from a quorum for an election timeout steps down, and fails pending requests',
   (t) => {
-    const solo = Solo.leading({ count: 5, eager: true });
+    const solo = Solo.leading({ count: 5, instantDisk: true });
     solo.step({ type: 'propose', commands: [text('a'), text('b')] });
     solo.step({ type: 'read', context: 5 });
-    for (let at = 0; at < OPTIONS.electionTicks - 1; at += 1) {
+
+    for (let i = 0; i < OPTIONS.electionTicks - 1; i += 1) {
       solo.tick();
       solo.receive(2, { type: 'heartbeatResponse', term: 1, round: 1 });
     }
     t.equal(solo.role, 'leader');
+
     solo.tick();
     t.equal(solo.role, 'follower');
     t.equal(solo.raft.term, 1);
@@ -263,11 +283,12 @@ t.test(
 );
 
 t.test('thesis 9.6 a pre-vote raises no term and uses up no vote', (t) => {
-  const solo = new Solo({ eager: true });
-  solo.askPreVote(2, 8, 0, 0);
+  const solo = new Solo({ instantDisk: true });
+  solo.askPreVote({ from: 2, term: 8, lastIndex: 0, lastTerm: 0 });
   t.match(solo.take('preVoteResponse'), [{ to: 2, granted: true, term: 0 }]);
   t.match(solo.raft.status(), { term: 0, vote: 0 });
-  solo.askPreVote(3, 8, 0, 0);
+
+  solo.askPreVote({ from: 3, term: 8, lastIndex: 0, lastTerm: 0 });
   t.match(solo.take('preVoteResponse'), [{ to: 3, granted: true }]);
   t.end();
 });
@@ -276,29 +297,38 @@ t.test('a single server elects itself, but commits only durable entries', (t) =>
   const solo = new Solo({ count: 1 });
   solo.tick(2 * OPTIONS.electionTicks);
   t.equal(solo.role, 'candidate');
+
   solo.persist();
   t.equal(solo.role, 'leader');
   t.equal(solo.raft.commit, 0);
+
   solo.persist();
   t.equal(solo.raft.commit, 1);
+
   solo.step({ type: 'propose', commands: [text('a')] });
   t.same(
-    solo.applied.map((one) => one.index),
+    solo.applied.map(({ index }) => index),
     [1],
   );
+
   solo.persist();
   t.same(
-    solo.applied.map((one) => one.index),
+    solo.applied.map(({ index }) => index),
     [1, 2],
   );
+
   solo.step({ type: 'read', context: 1 });
   t.same(solo.reads, [{ context: 1, granted: true, index: 2 }]);
   t.end();
 });
 
 t.test('invalid options and recovered states are refused with a specific error', (t) => {
-  const bad = (start: Parameters<typeof initOf>[0], change: Record<string, unknown> = {}): void =>
+  const startWith = (
+    start: Parameters<typeof initOf>[0],
+    change: Record<string, unknown> = {},
+  ): void =>
     void new Raft({ ...initOf(start), ...change } as ReturnType<typeof initOf>, DEFAULT_OPTIONS);
+
   t.throws(() => new Raft(initOf({}), { ...DEFAULT_OPTIONS, electionTicks: 0 }), {
     name: 'RangeError',
     message: /electionTicks/,
@@ -311,52 +341,23 @@ t.test('invalid options and recovered states are refused with a specific error',
     name: 'RangeError',
     message: /maxInflightBytes/,
   });
-  t.throws(() => bad({ id: 0 }), { message: /id is .*malformed \(0\)/ });
-  t.throws(
-    () =>
-      bad({
-        configuration: {
-          voters: [],
-          outgoing: null,
-          learners: [sid(1)],
-          next: null,
-          book: '',
-        },
-      }),
-    { message: /voter/ },
-  );
-  t.throws(
-    () =>
-      bad({
-        configuration: {
-          voters: [sid(1), sid(1)],
-          outgoing: null,
-          learners: [],
-          next: null,
-          book: '',
-        },
-      }),
-    { message: /twice/ },
-  );
-  t.throws(
-    () =>
-      bad({
-        configuration: {
-          voters: [sid(1)],
-          outgoing: null,
-          learners: [sid(1)],
-          next: null,
-          book: '',
-        },
-      }),
-    { message: /learner/ },
-  );
-  t.throws(() => bad({ log: [1, 1], applied: 3 }), { message: /applied/ });
-  t.throws(() => bad({ log: [2, 1] }), { message: /term/ });
-  t.throws(() => bad({ log: [1, 3], term: 2 }), { message: /hard state/ });
-  t.throws(() => bad({ log: [1, 1] }, { tail: [entry(1, 1)] }), { message: /tail/ });
-  t.throws(() => bad({ log: [1] }, { seed: -1 }), { message: /seed/ });
-  t.throws(() => bad({ base: { index: 4, term: 1 } }, { lastIndex: 3 }), { message: /ends at 3/ });
+  t.throws(() => startWith({ id: 0 }), { message: /id is .*malformed \(0\)/ });
+
+  const withoutVoters = { ...voters(0), learners: [sid(1)] };
+  t.throws(() => startWith({ configuration: withoutVoters }), { message: /voter/ });
+  const repeatedVoter = { ...voters(0), voters: [sid(1), sid(1)] };
+  t.throws(() => startWith({ configuration: repeatedVoter }), { message: /twice/ });
+  const voterAndLearner = { ...voters(1), learners: [sid(1)] };
+  t.throws(() => startWith({ configuration: voterAndLearner }), { message: /learner/ });
+
+  t.throws(() => startWith({ log: [1, 1], applied: 3 }), { message: /applied/ });
+  t.throws(() => startWith({ log: [2, 1] }), { message: /term/ });
+  t.throws(() => startWith({ log: [1, 3], term: 2 }), { message: /hard state/ });
+  t.throws(() => startWith({ log: [1, 1] }, { tail: [entry(1, 1)] }), { message: /tail/ });
+  t.throws(() => startWith({ log: [1] }, { seed: -1 }), { message: /seed/ });
+  t.throws(() => startWith({ base: { index: 4, term: 1 } }, { lastIndex: 3 }), {
+    message: /ends at 3/,
+  });
   t.end();
 });
 
@@ -374,6 +375,7 @@ t.test('a shell that breaks its contract gets a specific error', (t) => {
       }),
     InvariantError,
   );
+
   const effects = createEffects();
   t.equal(new Solo().raft.drain(effects), false);
   t.end();

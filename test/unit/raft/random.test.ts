@@ -1,14 +1,15 @@
-import type { RaftOptions } from '../../../raft/index.js';
-import t from '../../exact-tap.js';
-import { Network, type NetworkSettings, Prng, sid, voters } from './network.js';
-
 /**
  * Seeded random runs against the checkers: loss, duplication, reordering, slow disks, crashes at
  * any write, partitions, compaction and membership changes.
  */
 
-const SMALL: Partial<RaftOptions> = {
-  electionTicks: 6,
+import type { RaftOptions } from '../../../raft/index.js';
+import t from '../../exact-tap.js';
+import { Network, type NetworkSettings, Prng, sid, voters } from './network.js';
+
+const ELECTION_TICKS = 6;
+const SMALL_LIMITS: Partial<RaftOptions> = {
+  electionTicks: ELECTION_TICKS,
   heartbeatTicks: 2,
   maxInflightCount: 3,
   maxInflightBytes: 500,
@@ -19,7 +20,8 @@ const SMALL: Partial<RaftOptions> = {
   maxUncommittedBytes: 4000,
 };
 
-interface Story {
+/** How often each kind of event happened in a run. */
+interface RunCounts {
   proposals: number;
   committed: number;
   leaders: number;
@@ -31,7 +33,8 @@ interface Story {
   waited: number;
   transfers: number;
 }
-const NOTHING: Story = {
+
+const ZERO_COUNTS: RunCounts = {
   proposals: 0,
   committed: 0,
   leaders: 0,
@@ -47,109 +50,132 @@ const NOTHING: Story = {
 /** Six servers, of which three are initial members. A removed one keeps running, and may return. */
 const MOVING_COUNT = 6;
 
-function run(seed: number, settings: NetworkSettings, steps: number): Story {
+/** Each step rolls a number below 100, which selects the event. Throws if a checker fails. */
+function run(seed: number, settings: NetworkSettings, steps: number): RunCounts {
   const { count } = settings;
-  const moving = count === MOVING_COUNT;
+  const changesMembership = count === MOVING_COUNT;
   const random = new Prng(seed);
-  const net = new Network({ ...settings, seed, options: SMALL, lazyDisk: true });
-  const story: Story = { ...NOTHING };
+  const network = new Network({ ...settings, seed, options: SMALL_LIMITS, lazyDisk: true });
+  const counts: RunCounts = { ...ZERO_COUNTS };
   const terms = new Set<number>();
   let context = 0;
   // The fault rate varies by run, because only calm runs make much progress.
-  const roughness = random.below(4);
-  for (let at = 0; at < steps; at += 1) {
+  const faultLevel = random.below(4);
+
+  for (let step = 0; step < steps; step += 1) {
     const id = 1 + random.below(count);
-    const server = net.at(id);
+    const server = network.at(id);
     const dice = random.below(100);
+
     if (dice < 48) {
-      if (net.wire.length === 0) continue;
-      const place = random.chance(70) ? 0 : random.below(net.wire.length);
-      if (random.chance(roughness * 4)) {
-        const lost = net.wire.splice(place, 1)[0];
+      if (network.wire.length === 0) continue;
+      const place = random.chance(70) ? 0 : random.below(network.wire.length);
+      if (random.chance(faultLevel * 4)) {
+        const lost = network.wire.splice(place, 1)[0];
         if (lost?.type === 'state')
-          net.step(lost.from, { type: 'snapshotSent', to: lost.to, ok: false });
+          network.step(lost.from, { type: 'snapshotSent', to: lost.to, ok: false });
       } else {
-        if (net.wire[place]?.type === 'state') story.snapshots += 1;
-        net.deliver(place, net.wire[place]?.type !== 'state' && random.chance(roughness * 4));
+        if (network.wire[place]?.type === 'state') counts.snapshots += 1;
+        network.deliver(
+          place,
+          network.wire[place]?.type !== 'state' && random.chance(faultLevel * 4),
+        );
       }
     } else if (dice < 68) {
-      if (server.up) net.persist(id, 1 + random.below(3));
+      if (server.up) network.persist(id, 1 + random.below(3));
     } else if (dice < 76) {
-      net.step(id, { type: 'tick' });
+      network.step(id, { type: 'tick' });
     } else if (dice < 90) {
-      const leader = random.chance(90) ? net.leader() : server;
+      const leader = random.chance(90) ? network.leader() : server;
       if (leader?.up !== true) continue;
-      if (moving && random.chance(5)) {
-        if (
-          net.step(leader.id, { type: 'transferLeadership', to: sid(random.below(count + 1)) })
-            .code === 'ok'
-        )
-          story.transfers += 1;
+      if (changesMembership && random.chance(5)) {
+        const to = sid(random.below(count + 1));
+        const { code } = network.step(leader.id, { type: 'transferLeadership', to });
+        if (code === 'ok') counts.transfers += 1;
         continue;
       }
-      if (moving && random.chance(40)) {
-        if (change(net, leader.id, random)) story.changes += 1;
+      if (changesMembership && random.chance(40)) {
+        if (changeAtRandom(network, leader.id, random)) counts.changes += 1;
         continue;
       }
-      const outcome = net.propose(
+      const outcome = network.propose(
         leader.id,
         ...Array.from(
           { length: 1 + random.below(3) },
-          () => `c${story.proposals}-${'x'.repeat(random.below(60))}`,
+          () => `c${counts.proposals}-${'x'.repeat(random.below(60))}`,
         ),
       );
-      if (outcome.code === 'proposed') story.proposals += 1;
+      if (outcome.code === 'proposed') counts.proposals += 1;
     } else if (dice < 93) {
       if (!server.up) continue;
       context += 1;
-      net.checker.readStarted(context);
-      net.step(id, { type: 'read', context });
+      network.checker.readStarted(context);
+      network.step(id, { type: 'read', context });
     } else if (dice < 94) {
       if (
         server.up &&
         server.machine.length > server.disk.base.index + 2 &&
-        server.orders.length === 0 &&
+        server.pendingWrites.length === 0 &&
         server.raft.status().applied > server.disk.base.index + 2
       ) {
-        net.compact(id, server.raft.status().applied - random.below(2));
+        network.compact(id, server.raft.status().applied - random.below(2));
       }
     } else if (dice < 95) {
-      net.step(id, { type: 'unreachable', server: net.at(1 + random.below(count)).id });
+      network.step(id, { type: 'unreachable', server: network.at(1 + random.below(count)).id });
     } else if (dice < 96) {
-      net.step(id, { type: 'campaign' });
+      network.step(id, { type: 'campaign' });
     } else if (dice < 97) {
-      if (roughness > 0 && random.chance(roughness * 10)) net.isolate(id);
+      if (faultLevel > 0 && random.chance(faultLevel * 10)) network.isolate(id);
     } else if (dice < 98) {
-      net.heal();
+      network.heal();
     } else if (server.up) {
-      if (random.chance(roughness * 20)) {
-        net.crash(id, random.below(server.orders.length + 1));
-        story.crashes += 1;
+      if (random.chance(faultLevel * 20)) {
+        network.crash(id, random.below(server.pendingWrites.length + 1));
+        counts.crashes += 1;
       }
     } else {
-      net.restart(id, random.below(6));
+      network.restart(id, random.below(6));
     }
-    if (net.wire.length > 300) {
-      for (const lost of net.wire.splice(0, 150))
+
+    if (network.wire.length > 300) {
+      for (const lost of network.wire.splice(0, 150))
         if (lost.type === 'state')
-          net.step(lost.from, { type: 'snapshotSent', to: lost.to, ok: false });
+          network.step(lost.from, { type: 'snapshotSent', to: lost.to, ok: false });
     }
-    for (const one of net.servers) if (one.up && one.raft.isLeader) terms.add(one.raft.term);
+    for (const peer of network.servers)
+      if (peer.up && peer.raft.isLeader) terms.add(peer.raft.term);
   }
-  // End all faults. The cluster must now converge (liveness).
-  net.heal();
-  for (const server of net.servers) if (!server.up) net.restart(server.id, random.below(6));
-  net.settle();
-  net.tick((SMALL.electionTicks as number) * 5);
+
+  healAndCheckAgreement(network, random, seed);
+
+  for (const result of network.reads.values()) counts.reads += result.granted ? 1 : 0;
+  counts.committed = network.checker.committed.length;
+  counts.leaders = terms.size;
+  for (const { configuration } of network.checker.configurations) {
+    if (configuration.outgoing !== null) counts.joint += 1;
+    if (configuration.next !== null) counts.waited += 1;
+  }
+  return counts;
+}
+
+/** Ends all faults. The cluster must then converge (liveness). */
+function healAndCheckAgreement(network: Network, random: Prng, seed: number): void {
+  network.heal();
+  for (const server of network.servers) if (!server.up) network.restart(server.id, random.below(6));
+  network.settle();
+  network.tick(ELECTION_TICKS * 5);
+
   // Waiting and joint changes complete by themselves, and may remove the leader.
-  net.changed((SMALL.electionTicks as number) * 20);
-  net.tick((SMALL.electionTicks as number) * 3);
-  const leader = net.elect((SMALL.electionTicks as number) * 10);
-  if (net.propose(leader.id, 'the end').code !== 'proposed')
-    throw new Error(`seed ${seed}: a leader at peace takes no proposal`);
-  net.tick((SMALL.electionTicks as number) * 3);
+  network.finishChange(ELECTION_TICKS * 20);
+  network.tick(ELECTION_TICKS * 3);
+
+  const leader = network.elect(ELECTION_TICKS * 10);
+  if (network.propose(leader.id, 'the end').code !== 'proposed')
+    throw new Error(`seed ${seed}: the leader of a healed cluster refuses a proposal`);
+  network.tick(ELECTION_TICKS * 3);
+
   const { configuration } = leader.raft.status();
-  for (const server of net.servers) {
+  for (const server of network.servers) {
     if (![...configuration.voters, ...configuration.learners].includes(server.id)) continue;
     if (server.machine.join('|') !== leader.machine.join('|'))
       throw new Error(
@@ -158,18 +184,10 @@ function run(seed: number, settings: NetworkSettings, steps: number): Story {
   }
   if (!leader.machine[leader.machine.length - 1]?.includes('the end'))
     throw new Error(`seed ${seed}: a proposal made after the faults ended did not commit`);
-  for (const result of net.reads.values()) story.reads += result.granted ? 1 : 0;
-  story.committed = net.checker.committed.length;
-  story.leaders = terms.size;
-  for (const { configuration } of net.checker.configurations) {
-    if (configuration.outgoing !== null) story.joint += 1;
-    if (configuration.next !== null) story.waited += 1;
-  }
-  return story;
 }
 
 /** Requests a random membership change, which may be invalid. */
-function change(net: Network, leader: number, random: Prng): boolean {
+function changeAtRandom(network: Network, leader: number, random: Prng): boolean {
   const pick = (from: readonly number[], percent: number): number[] =>
     from.filter(() => random.chance(percent));
   const chosen = [...pick([1, 2, 3, 4], 70), ...pick([5, 6], 35)];
@@ -177,27 +195,34 @@ function change(net: Network, leader: number, random: Prng): boolean {
     [1, 2, 3, 4].filter((server) => !chosen.includes(server)),
     40,
   );
-  return net.change(leader, chosen, learners).code === 'proposed';
+  return network.change(leader, chosen, learners).code === 'proposed';
+}
+
+function chooseServerCount(seed: number): number {
+  if (seed % 5 === 0) return 5;
+  return seed % 7 === 0 ? 1 : 3;
 }
 
 t.test('figure 3 holds after every step of a random run, and a healed cluster converges', (t) => {
-  const total: Story = { ...NOTHING };
+  const total: RunCounts = { ...ZERO_COUNTS };
   const runs = Number(process.env['RAFT_RANDOM_RUNS'] ?? 120);
   const first = Number(process.env['RAFT_RANDOM_SEED'] ?? 1);
+
   for (let seed = first; seed < first + runs; seed += 1) {
-    let story: Story;
+    let counts: RunCounts;
     try {
       if (seed % 2 === 0)
-        story = run(seed, { count: MOVING_COUNT, configuration: voters(3) }, 6000);
-      else story = run(seed, { count: seed % 5 === 0 ? 5 : seed % 7 === 0 ? 1 : 3 }, 2500);
+        counts = run(seed, { count: MOVING_COUNT, configuration: voters(3) }, 6000);
+      else counts = run(seed, { count: chooseServerCount(seed) }, 2500);
     } catch (error) {
       t.fail(`seed ${seed}: ${(error as Error).stack}`);
       t.end();
       return;
     }
-    for (const key of Object.keys(total) as (keyof Story)[]) total[key] += story[key];
+    for (const key of Object.keys(total) as (keyof RunCounts)[]) total[key] += counts[key];
   }
   t.comment(JSON.stringify(total));
+
   // A run in which nothing happens proves nothing.
   t.ok(total.proposals > runs * 20, `proposals: ${total.proposals}`);
   t.ok(total.committed > runs * 20, `committed: ${total.committed}`);

@@ -1,21 +1,30 @@
+/** A removed server learns of its removal, and never leads again (trap A58). */
+
 import { isVoter, members, UNKNOWN_CLUSTER } from '../../../raft/index.js';
 import t from '../../exact-tap.js';
-import { appendEntries, configurationEntry, ids, joint, of, T } from './membership-helpers.js';
+import {
+  appendEntries,
+  configurationEntry,
+  ids,
+  joint,
+  configurationOf,
+  ELECTION_TICKS,
+} from './membership-helpers.js';
 import { Network, Prng, sid, voters } from './network.js';
 import { Solo } from './solo.js';
 
-/** A removed server learns of its removal, and never leads again (trap A58). */
-
-interface Way {
+interface Scenario {
   readonly name: string;
   /** The initial members: voters, then learners. */
   readonly before: readonly [readonly number[], readonly number[]];
   /** The target membership, given the leader and another voter. */
   readonly to: (leader: number, other: number) => readonly [readonly number[], readonly number[]];
 }
+
 const without = (list: readonly number[], ...gone: number[]): number[] =>
-  list.filter((one) => !gone.includes(one));
-const WAYS: readonly Way[] = [
+  list.filter((id) => !gone.includes(id));
+
+const SCENARIOS: readonly Scenario[] = [
   {
     name: 'a follower is removed',
     before: [[1, 2, 3, 4, 5], []],
@@ -65,110 +74,117 @@ const WAYS: readonly Way[] = [
 const RUNS = 20;
 
 /** Lets time pass while messages are reordered, lost and duplicated. */
-function shake(net: Network, random: Prng, ticks: number, done: () => boolean = () => false): void {
+function tickUnreliably(
+  network: Network,
+  random: Prng,
+  ticks: number,
+  done: () => boolean = () => false,
+): void {
   for (let tick = 0; tick < ticks && !done(); tick += 1) {
-    for (const server of net.servers) if (server.up) net.step(server.id, { type: 'tick' });
-    for (let left = net.wire.length * 2; left > 0 && net.wire.length > 0; left -= 1) {
-      const at = random.below(net.wire.length);
-      if (random.chance(5) && net.wire[at]?.type !== 'state') net.wire.splice(at, 1);
-      else net.deliver(at, net.wire[at]?.type !== 'state' && random.chance(5));
+    for (const server of network.servers) if (server.up) network.step(server.id, { type: 'tick' });
+    for (let left = network.wire.length * 2; left > 0 && network.wire.length > 0; left -= 1) {
+      const position = random.below(network.wire.length);
+      if (random.chance(5) && network.wire[position]?.type !== 'state')
+        network.wire.splice(position, 1);
+      else network.deliver(position, network.wire[position]?.type !== 'state' && random.chance(5));
     }
   }
 }
 
-for (const way of WAYS) {
+for (const scenario of SCENARIOS) {
   t.test(
-    `A58 ${way.name}: it learns of it under any leader, despite lost, duplicated or late messages, and never leads again`,
+    `A58 ${scenario.name}: it learns of it under any leader, despite lost, duplicated or late messages, and never leads again`,
     (t) => {
-      const [first, learners] = way.before;
+      const [initialVoters, learners] = scenario.before;
       for (let seed = 1; seed <= RUNS; seed += 1) {
         const random = new Prng(seed);
-        const net = new Network({
+        const network = new Network({
           count: 5,
           seed,
-          configuration: { ...voters(first.length), learners: ids(...learners) },
+          configuration: { ...voters(initialVoters.length), learners: ids(...learners) },
         });
-        const leader = net.elect();
-        net.tick(T);
-        const [other] = without(first, leader.id) as [number];
-        const [wanted, listeners] = way.to(leader.id, other);
-        const leaving = [...first, ...learners].filter((one) => !wanted.includes(one));
+        const leader = network.elect();
+        network.tick(ELECTION_TICKS);
+
+        const [other] = without(initialVoters, leader.id) as [number];
+        const [targetVoters, targetLearners] = scenario.to(leader.id, other);
+        const leaving = [...initialVoters, ...learners].filter((id) => !targetVoters.includes(id));
         const meanwhile = [
           'nothing',
           'it is cut off',
           'it is down',
           'the leader dies when it is done',
         ][seed % 4];
-        const asked = () => {
-          const now = net.leader();
-          if (now !== null) net.change(now.id, wanted, listeners);
-          const newest = net.checker.configurations.at(-1)?.configuration;
+
+        /** Asks the current leader for the change, and returns whether the change is committed. */
+        const requestUntilDone = () => {
+          const currentLeader = network.leader();
+          if (currentLeader !== null)
+            network.change(currentLeader.id, targetVoters, targetLearners);
+          const newest = network.checker.configurations.at(-1)?.configuration;
           return (
             newest?.outgoing === null &&
             newest.next === null &&
-            newest.voters.join() === [...wanted].sort().join()
+            newest.voters.join() === [...targetVoters].sort().join()
           );
         };
+
         // A server whose vote the joint step needs must stay up.
-        const away =
-          way.name !== 'one of two is removed' && leaving.length === 1 && leaving[0] !== leader.id
-            ? (leaving[0] as number)
-            : 0;
-        if (away !== 0 && meanwhile === 'it is cut off') net.isolate(away);
-        if (away !== 0 && meanwhile === 'it is down') net.crash(away);
-        shake(net, random, 400, asked);
-        if (!asked()) throw new Error(`seed ${seed}: the change was not done`);
-        const last = net.leader();
-        const dies =
+        const mayBeAway =
+          scenario.name !== 'one of two is removed' &&
+          leaving.length === 1 &&
+          leaving[0] !== leader.id;
+        const away = mayBeAway ? (leaving[0] as number) : null;
+        if (away !== null && meanwhile === 'it is cut off') network.isolate(away);
+        if (away !== null && meanwhile === 'it is down') network.crash(away);
+        tickUnreliably(network, random, 400, requestUntilDone);
+        if (!requestUntilDone()) throw new Error(`seed ${seed}: the change was not done`);
+
+        const lastLeader = network.leader();
+        const leaderDies =
           meanwhile === 'the leader dies when it is done' &&
-          wanted.length > 2 &&
-          last !== null &&
-          wanted.includes(last.id);
-        if (dies) net.crash(last.id);
-        if (seed % 3 === 0) shake(net, random, random.below(6 * T));
-        net.heal();
-        if (away !== 0 && !net.at(away).up) net.restart(away);
-        const informed = () =>
-          leaving.every((one) => {
-            const { removedAt, configuration } = net.at(one).raft.status();
-            return listeners.includes(one)
+          targetVoters.length > 2 &&
+          lastLeader !== null &&
+          targetVoters.includes(lastLeader.id);
+        if (leaderDies) network.crash(lastLeader.id);
+        if (seed % 3 === 0) tickUnreliably(network, random, random.below(6 * ELECTION_TICKS));
+        network.heal();
+        if (away !== null && !network.at(away).up) network.restart(away);
+
+        const areInformed = () =>
+          leaving.every((id) => {
+            const { removedAt, configuration } = network.at(id).raft.status();
+            return targetLearners.includes(id)
               ? removedAt === 0 &&
-                  configuration.learners.includes(sid(one)) &&
-                  !isVoter(configuration, sid(one))
+                  configuration.learners.includes(sid(id)) &&
+                  !isVoter(configuration, sid(id))
               : removedAt > 0;
           });
-        // It may keep leading in its old term until it learns of the next one.
-        const terms = net.servers.map((server) => server.raft.term);
-        shake(net, random, 12 * T, () => {
-          if (
-            leaving.some(
-              (one) =>
-                net.at(one).raft.isLeader && net.at(one).raft.term > (terms[one - 1] as number),
-            )
-          )
+        // A leaving server may keep leading in its old term until it learns of the next term.
+        const terms = network.servers.map((server) => server.raft.term);
+        tickUnreliably(network, random, 12 * ELECTION_TICKS, () => {
+          const leadsNewTerm = (id: number) =>
+            network.at(id).raft.isLeader && network.at(id).raft.term > (terms[id - 1] as number);
+          if (leaving.some(leadsNewTerm))
             throw new Error(`seed ${seed}: a removed server leads, ${meanwhile}`);
-          return informed();
+          return areInformed();
         });
-        if (!informed())
+        if (!areInformed())
           throw new Error(
-            `seed ${seed}: ${leaving} do not know it, ${meanwhile}: ${JSON.stringify(leaving.map((one) => net.at(one).raft.status()))}`,
+            `seed ${seed}: ${leaving} do not know it, ${meanwhile}: ${JSON.stringify(leaving.map((id) => network.at(id).raft.status()))}`,
           );
+
         // The cluster loses its leader once more: a removed server still does not stand for
         // election.
-        if (wanted.length > 2 && !dies) net.crash(net.elect().id);
-        shake(net, random, 6 * T, () => {
-          if (leaving.some((one) => net.at(one).raft.status().role !== 'follower'))
+        if (targetVoters.length > 2 && !leaderDies) network.crash(network.elect().id);
+        tickUnreliably(network, random, 6 * ELECTION_TICKS, () => {
+          if (leaving.some((id) => network.at(id).raft.status().role !== 'follower'))
             throw new Error(`seed ${seed}: a removed server campaigns`);
           return false;
         });
-        if (
-          net
-            .elect()
-            .raft.status()
-            .progress.some(
-              (peer) => !members(net.elect().raft.status().configuration).includes(peer.server),
-            )
-        )
+
+        const { progress, configuration } = network.elect().raft.status();
+        if (progress.some((peer) => !members(configuration).includes(peer.server)))
           throw new Error(
             `seed ${seed}: the leader still sends to a server that knows that it is out`,
           );
@@ -186,30 +202,34 @@ t.test(
       ['voter', voters(4)],
       ['learner', { ...voters(3), learners: ids(4) }],
     ] as const) {
-      const net = new Network({
+      const network = new Network({
         count: 5,
         configuration,
       });
-      const leader = net.elect();
-      net.tick(T);
-      net.crash(4);
-      for (const wanted of [
+      const leader = network.elect();
+      network.tick(ELECTION_TICKS);
+
+      network.crash(4);
+      for (const targetVoters of [
         [1, 2, 3],
         [1, 2, 3, 5],
         [leader.id, 5],
       ]) {
-        t.equal(net.change(net.elect().id, wanted).code, 'proposed');
-        net.changed();
+        t.equal(network.change(network.elect().id, targetVoters).code, 'proposed');
+        network.finishChange();
       }
-      net.propose(leader.id, 'a');
-      net.settle();
-      net.compact(leader.id, leader.raft.status().applied);
-      net.tick(2 * T);
-      net.restart(4);
-      t.equal(net.at(4).raft.removedAt, 0);
-      net.tick(4 * T);
-      t.ok(net.at(4).raft.removedAt > 0, role);
-      t.match(net.step(4, { type: 'campaign' }), { code: 'ignored' });
+
+      network.propose(leader.id, 'a');
+      network.settle();
+      network.compact(leader.id, leader.raft.status().applied);
+      network.tick(2 * ELECTION_TICKS);
+
+      network.restart(4);
+      t.equal(network.at(4).raft.removedAt, 0);
+
+      network.tick(4 * ELECTION_TICKS);
+      t.ok(network.at(4).raft.removedAt > 0, role);
+      t.match(network.step(4, { type: 'campaign' }), { code: 'ignored' });
     }
     t.end();
   },
@@ -218,10 +238,11 @@ t.test(
 t.test('A58 a server ignores a removal notice that is older than the entry that added it', (t) => {
   // Added by entry 3 of term 2, which is committed; a later entry of its own may still be replaced.
   const added = [
-    configurationEntry(1, 1, of(1, 2)),
-    configurationEntry(2, 2, { ...of(1, 2), learners: ids(3) }),
+    configurationEntry(1, 1, configurationOf(1, 2)),
+    configurationEntry(2, 2, { ...configurationOf(1, 2), learners: ids(3) }),
     configurationEntry(3, 2, joint([1, 2], [1, 2, 3])),
   ];
+
   for (const [index, indexTerm, code] of [
     [1, 1, 'ignored'],
     [2, 2, 'ignored'],
@@ -229,8 +250,9 @@ t.test('A58 a server ignores a removal notice that is older than the entry that 
     [2, 3, 'ok'],
     [9, 2, 'ok'],
   ] as const) {
-    const solo = new Solo({ id: 3, eager: true, configuration: UNKNOWN_CLUSTER });
-    appendEntries(solo, 1, 3, 0, 0, added, 2);
+    const solo = new Solo({ id: 3, instantDisk: true, configuration: UNKNOWN_CLUSTER });
+    appendEntries(solo, { from: 1, term: 3, prevIndex: 0, prevTerm: 0, entries: added, commit: 2 });
+
     t.equal(
       solo.receive(2, { type: 'removed', term: 1, index, indexTerm }).code,
       code,
@@ -238,29 +260,41 @@ t.test('A58 a server ignores a removal notice that is older than the entry that 
     );
     t.equal(solo.raft.removedAt, code === 'ok' ? index : 0);
     t.equal(solo.raft.term, 3);
+
     // A server that is added again is a member again.
-    appendEntries(solo, 1, 3, 3, 2, [configurationEntry(4, 3, of(1, 2, 3))], 4);
+    appendEntries(solo, {
+      from: 1,
+      term: 3,
+      prevIndex: 3,
+      prevTerm: 2,
+      entries: [configurationEntry(4, 3, configurationOf(1, 2, 3))],
+      commit: 4,
+    });
     t.equal(solo.raft.removedAt, 0);
   }
   t.end();
 });
 
 t.test('A58 a server that waits to be added, or is being added, is not removed', (t) => {
-  const solo = new Solo({ id: 3, eager: true, configuration: UNKNOWN_CLUSTER });
+  const solo = new Solo({ id: 3, instantDisk: true, configuration: UNKNOWN_CLUSTER });
   t.equal(solo.receive(2, { type: 'removed', term: 1, index: 7, indexTerm: 1 }).code, 'ignored');
-  appendEntries(
-    solo,
-    1,
-    1,
-    0,
-    0,
-    [configurationEntry(1, 1, of(1, 2)), configurationEntry(2, 1, of(1))],
-    2,
-  );
+
+  appendEntries(solo, {
+    from: 1,
+    term: 1,
+    prevIndex: 0,
+    prevTerm: 0,
+    entries: [
+      configurationEntry(1, 1, configurationOf(1, 2)),
+      configurationEntry(2, 1, configurationOf(1)),
+    ],
+    commit: 2,
+  });
   t.equal(solo.raft.removedAt, 0, 'these configurations precede its addition');
   t.equal(solo.receive(2, { type: 'removed', term: 1, index: 7, indexTerm: 1 }).code, 'ignored');
   solo.receive(1, { type: 'membershipRequest', term: 1 });
-  const empty = new Solo({ id: 4, eager: true, configuration: UNKNOWN_CLUSTER });
+
+  const empty = new Solo({ id: 4, instantDisk: true, configuration: UNKNOWN_CLUSTER });
   empty.receive(1, { type: 'membershipRequest', term: 1 });
   t.same(empty.take('removed'), [], 'a server without a cluster sends no removal notices');
   t.end();

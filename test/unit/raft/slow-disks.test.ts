@@ -4,19 +4,21 @@ import { Network, OPTIONS, sid, text } from './network.js';
 import { Solo } from './solo.js';
 
 /** Returns a function that ticks. Each disk writes one batch at a time, in `syncTicks`. */
-function withSlowDisks(net: Network, syncTicks: readonly number[]): () => void {
+function withSlowDisks(network: Network, syncTicks: readonly number[]): () => void {
   const batches = syncTicks.map(() => ({ count: 0, ticksLeft: 0 }));
   return () => {
     for (const [index, batch] of batches.entries()) {
-      const { id, up, orders } = net.at(index + 1);
+      const { id, up, pendingWrites } = network.at(index + 1);
       if (!up) continue;
-      net.step(id, { type: 'tick' });
-      if (--batch.ticksLeft > 0) continue;
-      net.persist(id, batch.count);
-      batch.count = orders.length;
+      network.step(id, { type: 'tick' });
+
+      batch.ticksLeft -= 1;
+      if (batch.ticksLeft > 0) continue;
+      network.persist(id, batch.count);
+      batch.count = pendingWrites.length;
       batch.ticksLeft = batch.count === 0 ? 0 : (syncTicks[index] as number);
     }
-    while (net.wire.length > 0) net.deliver();
+    while (network.wire.length > 0) network.deliver();
   };
 }
 
@@ -30,14 +32,16 @@ t.test('slow disks: a leader is elected and stays', async (t) => {
     [1, 14, 40, 40, 40],
   ])
     for (let seed = 1; seed <= 4; seed++) {
-      const net = new Network({ count: syncTicks.length, seed, lazyDisk: true });
-      if (seed % 2 === 0) net.crash(3);
-      const tick = withSlowDisks(net, syncTicks);
+      const network = new Network({ count: syncTicks.length, seed, lazyDisk: true });
+      if (seed % 2 === 0) network.crash(3);
+      const tick = withSlowDisks(network, syncTicks);
+
       for (let count = 0; count < 250; count++) tick();
-      const raft = net.leader()?.raft;
+      const raft = network.leader()?.raft;
       const term = raft?.term;
+
       for (let count = 0; count < 200 && raft !== undefined; count++) {
-        if (count % 10 === 0) net.propose(raft.id, 'a');
+        if (count % 10 === 0) network.propose(raft.id, 'a');
         tick();
       }
       t.ok(raft?.isLeader && raft.term === term && raft.commit > 10, `${syncTicks}, seed ${seed}`);
@@ -45,10 +49,10 @@ t.test('slow disks: a leader is elected and stays', async (t) => {
 });
 
 t.test('the only voter leads however long its disk stalls', async (t) => {
-  const net = new Network({ count: 1, lazyDisk: true });
-  const { raft } = net.elect();
-  net.propose(1, 'a');
-  for (let count = 0; count < 5 * OPTIONS.maxWriteTicks; count++) net.step(1, { type: 'tick' });
+  const network = new Network({ count: 1, lazyDisk: true });
+  const { raft } = network.elect();
+  network.propose(1, 'a');
+  for (let count = 0; count < 5 * OPTIONS.maxWriteTicks; count++) network.step(1, { type: 'tick' });
   t.ok(raft.isLeader);
 });
 
@@ -60,11 +64,13 @@ t.test('a leader applies ahead of its disk only within a limited size', async (t
     maxUncommittedBytes: 500,
   };
   const solo = Solo.leading({ options });
+
   for (let index = 2; index <= 6; index++) {
     solo.step({ type: 'propose', commands: [text('a'.repeat(300))] });
-    for (const peer of [2, 3]) solo.accept(peer, index);
+    for (const peer of [2, 3]) solo.accept({ from: peer, matchIndex: index });
   }
   t.match(solo.raft.state, { commit: 6, delivered: 3 });
+
   solo.persist();
   t.equal(solo.raft.state.delivered, 6);
 });
@@ -74,25 +80,26 @@ t.test('a report that the leader is down needs a majority', async (t) => {
     [[2], 1],
     [[2, 3], 2],
   ] as const) {
-    const net = new Network({ count: 3 });
-    for (const id of [1, 2, 3]) net.isolate(id);
-    net.tick(OPTIONS.electionTicks);
-    net.heal();
-    net.step(1, { type: 'campaign' });
-    net.settle();
-    for (const id of reporters) net.step(id, { type: 'down', server: sid(1) });
-    net.step(2, { type: 'campaign' });
-    net.settle();
-    t.equal(net.leader()?.id, leader, `reported by ${reporters}`);
+    const network = new Network({ count: 3 });
+    for (const id of [1, 2, 3]) network.isolate(id);
+    network.tick(OPTIONS.electionTicks);
+    network.heal();
+    network.step(1, { type: 'campaign' });
+    network.settle();
+
+    for (const id of reporters) network.step(id, { type: 'down', server: sid(1) });
+    network.step(2, { type: 'campaign' });
+    network.settle();
+    t.equal(network.leader()?.id, leader, `reported by ${reporters}`);
   }
 });
 
 t.test('pre-votes that cross do not split the vote', async (t) => {
-  const net = new Network({ count: 3 });
-  net.crash(3);
-  for (const id of [1, 2]) net.step(id, { type: 'campaign' });
-  net.settle();
-  t.same([net.at(1).raft.term, net.at(2).raft.term], [0, 0]);
+  const network = new Network({ count: 3 });
+  network.crash(3);
+  for (const id of [1, 2]) network.step(id, { type: 'campaign' });
+  network.settle();
+  t.same([network.at(1).raft.term, network.at(2).raft.term], [0, 0]);
 });
 
 t.test('a leader sends heartbeats with every tick that follows a stall', async (t) => {

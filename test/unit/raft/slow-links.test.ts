@@ -2,54 +2,60 @@
 import t from '../../exact-tap.js';
 import { Network, OPTIONS, sid } from './network.js';
 
-const LONG = 5 * OPTIONS.electionTicks;
+const TRANSIT_TICKS = 5 * OPTIONS.electionTicks;
 
 function elect() {
-  const net = new Network({ count: 3 });
-  const { raft } = net.elect();
+  const network = new Network({ count: 3 });
+  const { raft } = network.elect();
+
   /** Ticks while the leader's messages stay on the wire, and the others receive from `sender`. */
-  function hold(ticks: number, sender = raft.id): void {
-    const findNext = () => net.wire.findIndex(({ from }) => from !== raft.id);
+  function tickInTransit(ticks: number, sender = raft.id): void {
+    const findNext = () => network.wire.findIndex(({ from }) => from !== raft.id);
     for (let count = 0; count < ticks; count++) {
-      for (const { id } of net.servers) {
-        net.step(id, { type: 'tick' });
-        net.step(id, { type: 'receiving', server: sender });
+      for (const { id } of network.servers) {
+        network.step(id, { type: 'tick' });
+        network.step(id, { type: 'receiving', server: sender });
       }
-      while (findNext() >= 0) net.deliver(findNext());
+      while (findNext() >= 0) network.deliver(findNext());
     }
   }
-  return { net, raft, term: raft.term, hold };
+  return { network, raft, term: raft.term, hold: tickInTransit };
 }
 
 t.test('a leader stays while its append arrives, and sends no second copy', async (t) => {
-  const { net, raft, term, hold } = elect();
-  for (const { id } of net.servers) raft.step({ type: 'unreachable', server: id });
-  net.propose(raft.id, 'large');
-  hold(LONG);
-  t.same([raft.isLeader, net.leader()?.raft.term], [true, term]);
-  t.equal(net.wire.filter(({ type }) => type === 'appendRequest').length, 2);
-  net.settle();
+  const { network, raft, term, hold: tickInTransit } = elect();
+  for (const { id } of network.servers) raft.step({ type: 'unreachable', server: id });
+  network.propose(raft.id, 'large');
+  tickInTransit(TRANSIT_TICKS);
+
+  t.same([raft.isLeader, network.leader()?.raft.term], [true, term]);
+  t.equal(network.wire.filter(({ type }) => type === 'appendRequest').length, 2);
+
+  network.settle();
   t.equal(raft.commit, raft.lastIndex);
 });
 
-t.test('arriving bytes confirm no read', async (t) => {
-  const { net, raft, hold } = elect();
-  net.step(raft.id, { type: 'read', context: 1 });
-  hold(OPTIONS.electionTicks - 1);
+t.test('a partly received append does not confirm a read', async (t) => {
+  const { network, raft, hold: tickInTransit } = elect();
+  network.step(raft.id, { type: 'read', context: 1 });
+  tickInTransit(OPTIONS.electionTicks - 1);
   const { role } = raft.state;
   t.equal(role.name === 'leader' && role.reads.length, 1, 'the read still waits for its round');
 });
 
-t.test('the bytes of another server keep no leader in office', async (t) => {
-  const { net, raft, term, hold } = elect();
-  hold(LONG, sid((raft.id % 3) + 1));
-  t.notOk(raft.isLeader);
-  t.ok((net.leader()?.raft.term ?? 0) > term);
-});
+t.test(
+  'bytes that arrive from another server do not count as hearing from the leader',
+  async (t) => {
+    const { network, raft, term, hold: tickInTransit } = elect();
+    tickInTransit(TRANSIT_TICKS, sid((raft.id % 3) + 1));
+    t.notOk(raft.isLeader);
+    t.ok((network.leader()?.raft.term ?? 0) > term);
+  },
+);
 
 t.test('a leader whose bytes arrive, but who hears nobody, steps down', async (t) => {
-  const { net, raft, hold } = elect();
-  for (const { id } of net.servers) net.cut.add(`${id}>${raft.id}`);
-  hold(OPTIONS.electionTicks);
+  const { network, raft, hold: tickInTransit } = elect();
+  for (const { id } of network.servers) network.cut.add(`${id}>${raft.id}`);
+  tickInTransit(OPTIONS.electionTicks);
   t.notOk(raft.isLeader);
 });

@@ -1,6 +1,6 @@
+/** A single Raft core. The test plays its peers, its disk and its state machine. */
+
 import {
-  type AppendRequest,
-  type AppendResponse,
   type Configuration,
   createEffects,
   type Effects,
@@ -15,15 +15,33 @@ import {
   type RejectedProposal,
   type SnapshotMeta,
   type StepResult,
-  type VoteRequest,
   type WriteRequest,
 } from '../../../raft/index.js';
 import { entry, ix, OPTIONS, sid, tm, voters } from './network.js';
 
-/** A single Raft core. The test plays its peers, its disk and its state machine. */
+export interface AppendHeader {
+  from: number;
+  term: number;
+  prevIndex: number;
+  prevTerm: number;
+  commit?: number;
+}
 
-type Plain<M extends Message> = Omit<M, 'from' | 'to' | 'type'>;
+interface Candidate {
+  from: number;
+  term: number;
+  lastIndex: number;
+  lastTerm: number;
+}
 
+interface Refusal {
+  from: number;
+  rejectedIndex: number;
+  hintIndex: number;
+  hintTerm: number;
+}
+
+/** The state in which the core starts. By default it is server 1 of three, with an empty log. */
 export interface SoloStart {
   id?: number;
   count?: number;
@@ -40,12 +58,12 @@ export interface SoloStart {
   options?: Partial<RaftOptions>;
   seed?: number;
   /** Writes complete immediately. */
-  eager?: boolean;
+  instantDisk?: boolean;
 }
 
 export function initOf(start: SoloStart): RaftInit {
   const base = start.base ?? { index: 0, term: 0 };
-  const entries = (start.log ?? []).map((term, at) => entry(base.index + 1 + at, term));
+  const entries = (start.log ?? []).map((term, i) => entry(base.index + 1 + i, term));
   const last = entries[entries.length - 1];
   const lastTerm = last?.term ?? tm(base.term);
   const snapshot: SnapshotMeta = {
@@ -74,44 +92,48 @@ export class Solo {
   readonly raft: Raft;
   readonly effects: Effects = createEffects();
   readonly sent: Message[] = [];
-  readonly orders: WriteRequest[] = [];
+
+  /** The writes that the core has issued, and `persist` has not completed. */
+  readonly pendingWrites: WriteRequest[] = [];
   readonly applied: Entry[] = [];
   readonly reads: ReadGrant[] = [];
   readonly fetches: FetchRequest[] = [];
   readonly rejected: RejectedProposal[] = [];
   readonly snapshots: { to: number; term: number }[] = [];
   readonly id: number;
-  readonly eager: boolean;
+  readonly instantDisk: boolean;
 
   constructor(start: SoloStart = {}, init: RaftInit = initOf(start)) {
     this.id = init.id;
-    this.eager = start.eager ?? false;
+    this.instantDisk = start.instantDisk ?? false;
     this.raft = new Raft(init, { ...OPTIONS, ...start.options });
     this.drain();
   }
 
-  static from(init: RaftInit, eager = false): Solo {
-    return new Solo({ eager }, init);
+  static from(init: RaftInit, { instantDisk = false } = {}): Solo {
+    return new Solo({ instantDisk }, init);
   }
 
-  /** Creates a leader with no writes in flight. Its noop is committed, unless `open` is set. */
-  static leading(start: SoloStart = {}, open = false): Solo {
+  /**
+   * Creates a leader with no writes in flight. By default, its peers have acknowledged its noop.
+   */
+  static leading(start: SoloStart = {}, { noopAcknowledged = true } = {}): Solo {
     const solo = new Solo(start);
+    const peers = voters(start.count ?? 3).voters.filter((id) => id !== solo.id);
+
     solo.step({ type: 'campaign' });
-    const count = start.count ?? 3;
-    for (let peer = 1; peer <= count; peer += 1) {
-      if (peer === solo.id) continue;
+    for (const peer of peers)
       solo.receive(peer, { type: 'preVoteResponse', term: solo.raft.term, granted: true });
+    solo.persist();
+
+    for (const peer of peers)
+      solo.receive(peer, { type: 'voteResponse', term: solo.raft.term, granted: true });
+    if (!solo.raft.isLeader) throw new Error('the server did not win its election');
+    solo.persist();
+
+    if (noopAcknowledged) {
+      for (const peer of peers) solo.accept({ from: peer, matchIndex: solo.raft.lastIndex });
     }
-    solo.persist();
-    for (let peer = 1; peer <= count; peer += 1)
-      if (peer !== solo.id)
-        solo.receive(peer, { type: 'voteResponse', term: solo.raft.term, granted: true });
-    if (!solo.raft.isLeader) throw new Error('it does not lead');
-    solo.persist();
-    if (!open)
-      for (let peer = 1; peer <= count; peer += 1)
-        if (peer !== solo.id) solo.accept(peer, solo.raft.lastIndex);
     solo.persist();
     solo.sent.length = 0;
     return solo;
@@ -123,11 +145,12 @@ export class Solo {
     return outcome;
   }
 
+  /** Records the core's effects, and reports committed entries as applied. */
   drain(): void {
     const { effects } = this;
     while (this.raft.drain(effects)) {
       this.sent.push(...effects.send);
-      this.orders.push(...effects.writes);
+      this.pendingWrites.push(...effects.writes);
       this.applied.push(...effects.apply);
       this.reads.push(...effects.reads);
       this.fetches.push(...effects.fetch);
@@ -136,17 +159,17 @@ export class Solo {
       const last = effects.apply[effects.apply.length - 1];
       if (last !== undefined) this.raft.step({ type: 'applied', index: last.index });
     }
-    if (this.eager && this.orders.length > 0) this.persist();
+    if (this.instantDisk && this.pendingWrites.length > 0) this.persist();
   }
 
   /** Completes the first `count` writes. */
   persist(count = Number.MAX_SAFE_INTEGER): void {
-    const newest = this.orders.splice(0, count).pop();
+    const newest = this.pendingWrites.splice(0, count).pop();
     if (newest !== undefined) this.step({ type: 'persisted', seq: newest.seq });
   }
 
   tick(count = 1): void {
-    for (let at = 0; at < count; at += 1) this.step({ type: 'tick' });
+    for (let i = 0; i < count; i += 1) this.step({ type: 'tick' });
   }
 
   receive(
@@ -162,33 +185,24 @@ export class Solo {
   /**
    * Receives an append from `from`, with one entry for each of `terms` after (prevIndex, prevTerm).
    */
-  append(
-    from: number,
-    term: number,
-    prevIndex: number,
-    prevTerm: number,
-    terms: number[],
-    commit = 0,
-  ): StepResult {
-    const entries = terms.map((one, at) => entry(prevIndex + 1 + at, one));
-    return this.receive(from, {
-      type: 'appendRequest',
-      term,
-      prevIndex,
-      prevTerm,
-      commit,
-      entries,
-    } satisfies Record<keyof Plain<AppendRequest>, unknown> & {
-      type: 'appendRequest';
-      term: number;
-    });
+  append({ from, terms, commit = 0, ...header }: AppendHeader & { terms: number[] }): StepResult {
+    const entries = terms.map((term, offset) => entry(header.prevIndex + 1 + offset, term));
+    return this.receive(from, { type: 'appendRequest', ...header, commit, entries });
   }
 
-  heartbeat(from: number, term: number, commit = 0, round = 1): StepResult {
+  /** Receives a heartbeat. */
+  heartbeat(heartbeat: {
+    from: number;
+    term: number;
+    commit?: number;
+    round?: number;
+  }): StepResult {
+    const { from, term, commit = 0, round = 1 } = heartbeat;
     return this.receive(from, { type: 'heartbeat', term, commit, commitTerm: 0, round });
   }
 
-  accept(from: number, matchIndex: number): StepResult {
+  /** Receives a follower's acknowledgement of the log up to `matchIndex`. */
+  accept({ from, matchIndex }: { from: number; matchIndex: number }): StepResult {
     return this.receive(from, {
       type: 'appendResponse',
       term: this.raft.term,
@@ -197,13 +211,11 @@ export class Solo {
       rejectedIndex: 0,
       hintIndex: 0,
       hintTerm: 0,
-    } satisfies Record<keyof Plain<AppendResponse>, unknown> & {
-      type: 'appendResponse';
-      term: number;
     });
   }
 
-  refuse(from: number, rejectedIndex: number, hintIndex: number, hintTerm: number): StepResult {
+  /** Receives a follower's rejection of an append. */
+  refuse({ from, rejectedIndex, hintIndex, hintTerm }: Refusal): StepResult {
     return this.receive(from, {
       type: 'appendResponse',
       term: this.raft.term,
@@ -215,26 +227,13 @@ export class Solo {
     });
   }
 
-  askVote(
-    from: number,
-    term: number,
-    lastIndex: number,
-    lastTerm: number,
-    transfer = false,
-  ): StepResult {
-    return this.receive(from, {
-      type: 'voteRequest',
-      term,
-      lastIndex,
-      lastTerm,
-      transfer,
-    } satisfies Record<keyof Plain<VoteRequest>, unknown> & {
-      type: 'voteRequest';
-      term: number;
-    });
+  /** Receives a vote request. */
+  askVote({ from, transfer = false, ...request }: Candidate & { transfer?: boolean }): StepResult {
+    return this.receive(from, { type: 'voteRequest', ...request, transfer });
   }
 
-  askPreVote(from: number, term: number, lastIndex: number, lastTerm: number): StepResult {
+  /** Receives a pre-vote request. */
+  askPreVote({ from, term, lastIndex, lastTerm }: Candidate): StepResult {
     return this.receive(from, { type: 'preVoteRequest', term, lastIndex, lastTerm });
   }
 
@@ -255,8 +254,8 @@ export class Solo {
   /** The terms of the entries after the base, as the core reports them. */
   get terms(): (number | null)[] {
     const { firstIndex, lastIndex } = this.raft.status();
-    return Array.from({ length: lastIndex - firstIndex + 1 }, (_, at) =>
-      this.raft.termAt(ix(firstIndex + at)),
+    return Array.from({ length: lastIndex - firstIndex + 1 }, (_, i) =>
+      this.raft.termAt(ix(firstIndex + i)),
     );
   }
 }

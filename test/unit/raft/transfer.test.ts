@@ -1,9 +1,9 @@
+/** Leadership transfer (thesis 3.10). Each test covers one rule or one trap. */
+
 import { DEFAULT_OPTIONS, NO_SERVER, type StepResult } from '../../../raft/index.js';
 import t from '../../exact-tap.js';
 import { Network, OPTIONS, sid, text } from './network.js';
 import { Solo } from './solo.js';
-
-/** Leadership transfer (thesis 3.10). Each test covers one rule or one trap. */
 
 const { electionTicks } = OPTIONS;
 const transfer = (solo: Solo, to = 0): StepResult =>
@@ -13,8 +13,8 @@ const propose = (solo: Solo, value = 'x'): StepResult =>
 const getCode = (outcome: StepResult): string =>
   outcome.code === 'rejected' ? outcome.reason : outcome.code;
 
-/** Peers 2 and 3 answer the newest heartbeats of a leader. */
-function answerBeats(solo: Solo, ...peers: number[]): void {
+/** Each of the peers answers the leader's newest heartbeat. */
+function answerHeartbeats(solo: Solo, ...peers: number[]): void {
   for (const peer of peers) {
     const heartbeat = solo.take('heartbeat', peer).pop();
     if (heartbeat !== undefined)
@@ -31,19 +31,24 @@ t.test('a leader brings its successor up to date, and only then tells it to camp
   propose(solo);
   solo.persist();
   const { lastIndex } = solo.raft;
+
   t.equal(transfer(solo, 2).code, 'ok');
   t.equal(solo.raft.transferringTo, 2);
-  solo.accept(3, lastIndex);
+
+  solo.accept({ from: 3, matchIndex: lastIndex });
   t.equal(
     solo.take('timeoutNow').length,
     0,
     'another server has the whole log, but the successor does not',
   );
-  solo.accept(2, lastIndex - 1);
+
+  solo.accept({ from: 2, matchIndex: lastIndex - 1 });
   t.equal(solo.take('timeoutNow').length, 0);
-  solo.accept(2, lastIndex);
+
+  solo.accept({ from: 2, matchIndex: lastIndex });
   t.same(solo.take('timeoutNow'), [{ type: 'timeoutNow', from: 1, to: 2, term: solo.raft.term }]);
-  solo.accept(2, lastIndex);
+
+  solo.accept({ from: 2, matchIndex: lastIndex });
   solo.tick();
   t.equal(solo.take('timeoutNow').length, 0, 'TimeoutNow is sent once');
   t.end();
@@ -55,13 +60,22 @@ t.test(
     const solo = Solo.leading({ count: 5 });
     propose(solo);
     const { lastIndex } = solo.raft;
+
     transfer(solo, 2);
-    solo.accept(2, lastIndex);
-    solo.accept(3, lastIndex);
+    solo.accept({ from: 2, matchIndex: lastIndex });
+    solo.accept({ from: 3, matchIndex: lastIndex });
     t.equal(solo.take('timeoutNow').length, 0, 'two of five hold it');
+
     solo.persist();
     t.equal(solo.take('timeoutNow').length, 1);
-    solo.askVote(2, solo.raft.term + 1, lastIndex, solo.raft.term, true);
+
+    solo.askVote({
+      from: 2,
+      term: solo.raft.term + 1,
+      lastIndex,
+      lastTerm: solo.raft.term,
+      transfer: true,
+    });
     t.same(solo.rejected, []);
     t.equal(solo.applied.at(-1)?.index, lastIndex);
     t.end();
@@ -73,9 +87,11 @@ t.test(
   (t) => {
     const solo = Solo.leading();
     const { lastIndex } = solo.raft;
+
     transfer(solo, 2);
     t.same(propose(solo), { code: 'transferring', to: 2 });
     t.equal(solo.raft.lastIndex, lastIndex);
+
     solo.tick(OPTIONS.heartbeatTicks);
     t.same(
       solo.take('heartbeat').map(({ to }) => to),
@@ -91,13 +107,14 @@ t.test(
     const solo = Solo.leading();
     propose(solo);
     solo.persist();
-    solo.accept(3, solo.raft.lastIndex);
+    solo.accept({ from: 3, matchIndex: solo.raft.lastIndex });
+
     transfer(solo, 2);
-    for (let at = 1; at < electionTicks; at += 1) {
+    for (let i = 1; i < electionTicks; i += 1) {
       solo.tick();
-      answerBeats(solo, 2, 3);
-      solo.step({ type: 'read', context: at });
-      answerBeats(solo, 2, 3);
+      answerHeartbeats(solo, 2, 3);
+      solo.step({ type: 'read', context: i });
+      answerHeartbeats(solo, 2, 3);
       t.equal(transfer(solo, 2).code, 'ok', 'a repeated request is accepted');
       t.equal(getCode(transfer(solo, 3)), 'transferInProgress');
       t.equal(solo.raft.transferringTo, 2);
@@ -106,6 +123,7 @@ t.test(
       solo.reads.length > 0 && solo.reads.every(({ granted }) => granted),
       'reads by a round of heartbeats still work',
     );
+
     solo.tick();
     t.equal(solo.raft.transferringTo, NO_SERVER);
     t.equal(propose(solo).code, 'proposed', 'it is still the leader');
@@ -119,14 +137,17 @@ t.test('TimeoutNow is resent when the successor answers a later heartbeat in the
   const solo = Solo.leading();
   transfer(solo, 2);
   t.equal(solo.take('timeoutNow', 2).length, 1);
+
   solo.tick(OPTIONS.heartbeatTicks);
-  answerBeats(solo, 3);
+  answerHeartbeats(solo, 3);
   t.equal(solo.take('timeoutNow').length, 0, 'the answers of others do not count');
-  answerBeats(solo, 2);
+
+  answerHeartbeats(solo, 2);
   t.equal(solo.take('heartbeat').length, 0);
   solo.tick(OPTIONS.heartbeatTicks);
   t.equal(solo.take('timeoutNow').length, 1, 'one TimeoutNow for each answered heartbeat');
-  answerBeats(solo, 2);
+
+  answerHeartbeats(solo, 2);
   t.equal(solo.take('timeoutNow', 2).length, 1);
   t.end();
 });
@@ -143,6 +164,7 @@ t.test(
     const solo = new Solo({ configuration });
     solo.step({ type: 'campaign' });
     t.equal(getCode(transfer(solo, 2)), 'notLeader');
+
     for (const peer of [2, 3, 4])
       solo.receive(peer, { type: 'preVoteResponse', term: solo.raft.term, granted: true });
     solo.persist();
@@ -150,10 +172,12 @@ t.test(
       solo.receive(peer, { type: 'voteResponse', term: solo.raft.term, granted: true });
     solo.persist();
     t.ok(solo.raft.isLeader);
+
     t.equal(getCode(transfer(solo, 1)), 'cannotLead', 'itself');
     t.equal(getCode(transfer(solo, 4)), 'cannotLead', 'a voter that is about to leave');
     t.equal(getCode(transfer(solo, 5)), 'cannotLead', 'a learner');
     t.equal(getCode(transfer(solo, 9)), 'cannotLead', 'a non-member');
+
     solo.tick(electionTicks - 1);
     for (const peer of [2, 4])
       solo.receive(peer, { type: 'heartbeatResponse', term: solo.raft.term, round: 1 });
@@ -168,21 +192,25 @@ t.test(
   'a transfer without a target picks the longest log, then the latest answer, and never a silent server',
   (t) => {
     for (const [what, expected, prepare] of [
-      ['most of the log', 3, (solo: Solo) => solo.accept(3, solo.raft.lastIndex)],
+      [
+        'most of the log',
+        3,
+        (solo: Solo) => solo.accept({ from: 3, matchIndex: solo.raft.lastIndex }),
+      ],
       [
         'heard last',
         3,
         (solo: Solo) => {
-          solo.accept(2, solo.raft.lastIndex);
+          solo.accept({ from: 2, matchIndex: solo.raft.lastIndex });
           solo.tick();
-          solo.accept(3, solo.raft.lastIndex);
+          solo.accept({ from: 3, matchIndex: solo.raft.lastIndex });
         },
       ],
       [
-        'not the silent one, though it holds more',
+        'not the silent server, although its log is longer',
         2,
         (solo: Solo) => {
-          solo.accept(3, solo.raft.lastIndex);
+          solo.accept({ from: 3, matchIndex: solo.raft.lastIndex });
           solo.tick(electionTicks - 1);
           solo.take('heartbeat');
           solo.receive(2, { type: 'heartbeatResponse', term: solo.raft.term, round: 1 });
@@ -194,16 +222,19 @@ t.test(
       propose(solo);
       solo.persist();
       prepare(solo);
+
       t.equal(transfer(solo).code, 'ok', what);
       t.equal(solo.raft.transferringTo, expected, what);
     }
+
     const broken = Solo.leading();
-    broken.accept(3, broken.raft.lastIndex);
+    broken.accept({ from: 3, matchIndex: broken.raft.lastIndex });
     broken.step({ type: 'unreachable', server: sid(2) });
     broken.step({ type: 'unreachable', server: sid(3) });
-    broken.accept(3, broken.raft.lastIndex);
+    broken.accept({ from: 3, matchIndex: broken.raft.lastIndex });
     transfer(broken);
     t.equal(broken.raft.transferringTo, 3, 'not the one whose link broke');
+
     const alone = Solo.leading({ count: 1 });
     t.equal(getCode(transfer(alone)), 'noSuccessor');
     t.end();
@@ -214,12 +245,14 @@ t.test(
   'the successor campaigns at once, without a pre-vote, and marks its request as a transfer',
   (t) => {
     const solo = new Solo({ log: [1, 1], term: 1 });
-    solo.heartbeat(2, 1);
+    solo.heartbeat({ from: 2, term: 1 });
+
     t.equal(solo.receive(2, { type: 'timeoutNow', term: 1 }).code, 'ok');
     t.equal(solo.role, 'candidate');
     t.equal(solo.raft.term, 2);
     t.equal(solo.take('preVoteRequest').length, 0);
     t.equal(solo.take('voteRequest').length, 0, 'not before its own vote is durable (R3)');
+
     solo.persist();
     t.same(
       solo.take('voteRequest').map(({ to, term, transfer, lastIndex, lastTerm }) => ({
@@ -231,6 +264,7 @@ t.test(
       })),
       [2, 3].map((to) => ({ to, term: 2, transfer: true, lastIndex: 2, lastTerm: 1 })),
     );
+
     t.equal(
       solo.receive(2, { type: 'timeoutNow', term: 1 }).code,
       'ignored',
@@ -244,13 +278,13 @@ t.test(
 t.test(
   'TimeoutNow is accepted only from the leader of the current term, and only by a server that can lead',
   (t) => {
-    const cases: [string, () => Solo, number, number][] = [
+    const cases: [what: string, make: () => Solo, from: number, term: number][] = [
       ['no leader is known', () => new Solo({ term: 1 }), 2, 1],
       [
         'another leads',
         () => {
           const solo = new Solo({ term: 1 });
-          solo.heartbeat(3, 1);
+          solo.heartbeat({ from: 3, term: 1 });
           return solo;
         },
         2,
@@ -260,7 +294,7 @@ t.test(
         'an old term',
         () => {
           const solo = new Solo({ term: 2 });
-          solo.heartbeat(2, 2);
+          solo.heartbeat({ from: 2, term: 2 });
           return solo;
         },
         2,
@@ -270,7 +304,7 @@ t.test(
         'a newer term, whose leader was never heard',
         () => {
           const solo = new Solo({ term: 1 });
-          solo.heartbeat(2, 1);
+          solo.heartbeat({ from: 2, term: 1 });
           return solo;
         },
         2,
@@ -286,7 +320,7 @@ t.test(
             learners: [sid(1)],
           };
           const solo = new Solo({ term: 1, configuration });
-          solo.heartbeat(2, 1);
+          solo.heartbeat({ from: 2, term: 1 });
           return solo;
         },
         2,
@@ -296,10 +330,10 @@ t.test(
         'its disk has stalled (trap A22)',
         () => {
           const solo = new Solo({ term: 1 });
-          solo.append(2, 1, 0, 0, [1]);
-          for (let at = 0; at < electionTicks; at += 1) {
+          solo.append({ from: 2, term: 1, prevIndex: 0, prevTerm: 0, terms: [1] });
+          for (let i = 0; i < electionTicks; i += 1) {
             solo.tick();
-            solo.heartbeat(2, 1);
+            solo.heartbeat({ from: 2, term: 1 });
           }
           return solo;
         },
@@ -310,7 +344,7 @@ t.test(
         'its log is being read from storage',
         () => {
           const solo = new Solo({ log: [1, 1, 1, 1], tail: 1, commit: 1 });
-          solo.heartbeat(2, 1);
+          solo.heartbeat({ from: 2, term: 1 });
           return solo;
         },
         2,
@@ -331,6 +365,7 @@ t.test(
         1,
       ],
     ];
+
     for (const [what, make, from, term] of cases) {
       const solo = make();
       const { role } = solo;
@@ -346,21 +381,22 @@ t.test(
 t.test(
   'only the vote request of a transfer is considered by servers that still hear from their leader (thesis 4.2.3)',
   (t) => {
-    for (const [passes, granted] of [
+    for (const [isTransfer, granted] of [
       [true, 1],
       [false, 0],
     ] as const) {
-      const solo = new Solo({ id: 3, log: [1], eager: true });
-      solo.heartbeat(1, 1);
+      const solo = new Solo({ id: 3, log: [1], instantDisk: true });
+      solo.heartbeat({ from: 1, term: 1 });
       solo.sent.length = 0;
-      solo.askVote(2, 2, 1, 1, passes);
+      solo.askVote({ from: 2, term: 2, lastIndex: 1, lastTerm: 1, transfer: isTransfer });
       t.equal(solo.take('voteResponse', 2).filter((response) => response.granted).length, granted);
-      t.equal(solo.raft.term, passes ? 2 : 1);
+      t.equal(solo.raft.term, isTransfer ? 2 : 1);
     }
-    const short = new Solo({ id: 3, log: [1, 1], eager: true });
-    short.heartbeat(1, 1);
+
+    const short = new Solo({ id: 3, log: [1, 1], instantDisk: true });
+    short.heartbeat({ from: 1, term: 1 });
     short.sent.length = 0;
-    short.askVote(2, 2, 1, 1, true);
+    short.askVote({ from: 2, term: 2, lastIndex: 1, lastTerm: 1, transfer: true });
     t.notOk(short.take('voteResponse', 2)[0]?.granted, 'an older log still gets no vote');
     t.end();
   },
@@ -370,25 +406,29 @@ t.test(
   'a complete transfer needs no election timeout, loses no committed entry, and leaves no proposal pending',
   (t) => {
     for (const count of [2, 3, 5]) {
-      const net = new Network({ count });
-      const leader = net.elect();
-      for (const command of ['a', 'b', 'c']) net.propose(leader.id, command);
+      const network = new Network({ count });
+      const leader = network.elect();
+      for (const command of ['a', 'b', 'c']) network.propose(leader.id, command);
       const term = leader.raft.term;
-      t.equal(net.step(leader.id, { type: 'transferLeadership', to: NO_SERVER }).code, 'ok');
-      net.settle();
-      const next = net.leader();
+
+      t.equal(network.step(leader.id, { type: 'transferLeadership', to: NO_SERVER }).code, 'ok');
+      network.settle();
+
+      const next = network.leader();
       t.ok(next !== null && next.id !== leader.id, `${count} servers: another leads`);
       t.equal(next?.raft.term, term + 1, 'one term later');
       t.ok(next?.raft.hasCommitInTerm, 'without a single tick');
       t.equal(leader.raft.leader, next?.id);
       t.equal(leader.raft.transferringTo, NO_SERVER);
       t.equal(
-        net.servers.filter((server) => server.machine.some((one) => one.endsWith(':c'))).length,
+        network.servers.filter((server) => server.machine.some((command) => command.endsWith(':c')))
+          .length,
         count,
       );
-      t.equal(net.propose(next?.id ?? 0, 'd').code, 'proposed');
-      net.settle();
-      t.equal(net.checker.committed.at(-1), `${term + 1}:command:d`);
+
+      t.equal(network.propose(next?.id ?? 0, 'd').code, 'proposed');
+      network.settle();
+      t.equal(network.checker.committed.at(-1), `${term + 1}:command:d`);
     }
     t.end();
   },
@@ -397,27 +437,31 @@ t.test(
 t.test(
   'a lagging successor is brought up to date first, and a leader that dies meanwhile costs only an election',
   (t) => {
-    const net = new Network({
+    const network = new Network({
       count: 3,
       options: { ...DEFAULT_OPTIONS, electionTicks: 10, maxAppendBytes: 1 },
     });
-    const leader = net.elect();
+    const leader = network.elect();
     const other = leader.id === 2 ? 3 : 2;
-    net.isolate(other);
-    for (let at = 0; at < 20; at += 1) net.propose(leader.id, `${at}`);
-    net.settle();
-    net.heal();
+
+    network.isolate(other);
+    for (let i = 0; i < 20; i += 1) network.propose(leader.id, `${i}`);
+    network.settle();
+
+    network.heal();
     // It must answer again before it can be the successor.
-    net.tick(OPTIONS.heartbeatTicks);
-    net.step(leader.id, { type: 'transferLeadership', to: sid(other) });
-    net.tick();
-    t.equal(net.leader()?.id, other);
-    net.step(other, { type: 'transferLeadership', to: leader.id });
-    net.crash(other);
-    net.settle();
-    const next = net.elect();
+    network.tick(OPTIONS.heartbeatTicks);
+
+    network.step(leader.id, { type: 'transferLeadership', to: sid(other) });
+    network.tick();
+    t.equal(network.leader()?.id, other);
+
+    network.step(other, { type: 'transferLeadership', to: leader.id });
+    network.crash(other);
+    network.settle();
+    const next = network.elect();
     t.not(next.id, other);
-    t.ok(net.checker.committed.length >= 20 + 2);
+    t.ok(network.checker.committed.length >= 20 + 2, 'the commands, and the noops of two leaders');
     t.end();
   },
 );
@@ -425,46 +469,51 @@ t.test(
 t.test(
   'with random transfers, loss, duplication, crashes and full queues, figure 3 holds and a leader emerges',
   (t) => {
-    let done = 0;
+    let totalTransfers = 0;
     for (let seed = 1; seed <= 60; seed += 1) {
-      const net = new Network({ count: 3 + (seed % 2) * 2, seed, lazyDisk: true });
-      const { random } = net;
-      let asked = 0;
+      const network = new Network({ count: 3 + (seed % 2) * 2, seed, lazyDisk: true });
+      const { random } = network;
+      let transfers = 0;
+
       for (let step = 0; step < 600; step += 1) {
         const dice = random.below(100);
-        const id = 1 + random.below(net.servers.length);
-        const server = net.at(id);
-        if (dice < 45) net.deliver(random.below(Math.max(1, net.wire.length)), random.chance(5));
-        else if (dice < 60) net.persist(id, 1 + random.below(3));
-        else if (dice < 78) net.step(id, { type: 'tick' });
-        else if (dice < 84) net.propose(id, `${seed}.${step}`);
+        const id = 1 + random.below(network.servers.length);
+        const server = network.at(id);
+        if (dice < 45)
+          network.deliver(random.below(Math.max(1, network.wire.length)), random.chance(5));
+        else if (dice < 60) network.persist(id, 1 + random.below(3));
+        else if (dice < 78) network.step(id, { type: 'tick' });
+        else if (dice < 84) network.propose(id, `${seed}.${step}`);
         else if (dice < 92) {
-          const outcome = net.step(id, {
+          const outcome = network.step(id, {
             type: 'transferLeadership',
-            to: sid(random.below(net.servers.length + 1)),
+            to: sid(random.below(network.servers.length + 1)),
           });
-          if (outcome.code === 'ok') asked += 1;
-        } else if (dice < 96 && net.wire.length > 0)
-          net.wire.splice(random.below(net.wire.length), 1);
-        else if (dice < 98 && server.up && net.servers.filter((one) => !one.up).length < 1)
-          net.crash(id, random.below(2));
-        else if (!server.up) net.restart(id);
+          if (outcome.code === 'ok') transfers += 1;
+        } else if (dice < 96 && network.wire.length > 0)
+          network.wire.splice(random.below(network.wire.length), 1);
+        else if (dice < 98 && server.up && network.servers.filter((peer) => !peer.up).length < 1)
+          network.crash(id, random.below(2));
+        else if (!server.up) network.restart(id);
       }
-      for (const server of net.servers) if (!server.up) net.restart(server.id);
-      net.lazyDisk = false;
-      net.settle();
-      net.tick(electionTicks);
-      const leader = net.elect();
+
+      for (const server of network.servers) if (!server.up) network.restart(server.id);
+      network.lazyDisk = false;
+      network.settle();
+      network.tick(electionTicks);
+
+      const leader = network.elect();
       t.equal(
-        net.propose(leader.id, 'end').code,
+        network.propose(leader.id, 'end').code,
         'proposed',
         `seed ${seed}: transfers have ended, and proposals are accepted`,
       );
-      net.settle();
-      t.ok(net.servers.every((one) => one.machine.at(-1)?.endsWith(':end')));
-      done += asked;
+      network.settle();
+      t.ok(network.servers.every((peer) => peer.machine.at(-1)?.endsWith(':end')));
+      totalTransfers += transfers;
     }
-    t.ok(done > 40, `${done} transfers were started`);
+
+    t.ok(totalTransfers > 40, `${totalTransfers} transfers were started`);
     t.end();
   },
 );

@@ -1,3 +1,8 @@
+/**
+ * Faults that real systems had (docs/internals/raft-traps.md), by number: reads, and misuse of the
+ * core by its caller.
+ */
+
 import {
   type Configuration,
   createEffects,
@@ -12,22 +17,20 @@ import { getNumbers } from '../../model/core.js';
 import { entry, getText, ix, Network, OPTIONS, Prng, sid, text, tm } from './network.js';
 import { initOf, Solo } from './solo.js';
 
-/**
- * Faults that real systems had (docs/internals/raft-traps.md), by number: reads, and misuse of the core by
- * its caller.
- */
-
 t.test('A44 no read is granted before the first commit of the term', (t) => {
-  const solo = Solo.leading({ eager: true }, true);
+  const solo = Solo.leading({ instantDisk: true }, { noopAcknowledged: false });
   solo.step({ type: 'read', context: 1 });
   t.same(solo.take('heartbeat'), []);
+
   solo.tick(OPTIONS.heartbeatTicks);
   for (const heartbeat of solo.take('heartbeat'))
     solo.receive(heartbeat.to, { type: 'heartbeatResponse', term: 1, round: heartbeat.round });
   t.same(solo.reads, []);
-  solo.accept(2, 1);
+
+  solo.accept({ from: 2, matchIndex: 1 });
   const [heartbeat] = solo.take('heartbeat', 2);
   t.ok(heartbeat, 'now a round begins for it');
+
   const last = solo.take('heartbeat', 3)[0]?.round ?? heartbeat?.round ?? 0;
   solo.receive(3, {
     type: 'heartbeatResponse',
@@ -41,22 +44,26 @@ t.test('A44 no read is granted before the first commit of the term', (t) => {
 t.test(
   'A45 a read that reuses a context is a new read, and an old round does not grant it',
   (t) => {
-    const solo = Solo.leading({ eager: true });
+    const solo = Solo.leading({ instantDisk: true });
     solo.step({ type: 'read', context: 7 });
     const first = solo.take('heartbeat', 2)[0]?.round ?? 0;
+
     solo.tick(OPTIONS.electionTicks - 1);
-    solo.accept(2, 1);
+    solo.accept({ from: 2, matchIndex: 1 });
     solo.tick(1);
     t.match(solo.reads, [{ context: 7, granted: false }], 'the first try timed out');
+
     solo.step({ type: 'propose', commands: [text('newer')] });
-    solo.accept(3, 2);
+    solo.accept({ from: 3, matchIndex: 2 });
     solo.step({ type: 'read', context: 7 });
     solo.receive(2, { type: 'heartbeatResponse', term: 1, round: first });
     t.equal(solo.reads.length, 1, 'the late answer is for the first try');
+
     const second = solo.take('heartbeat', 2).pop()?.round ?? 0;
     t.ok(second > first);
     solo.receive(2, { type: 'heartbeatResponse', term: 1, round: second });
     t.match(solo.reads[1], { context: 7, granted: true, index: 2 });
+
     t.match(
       solo.receive(2, { type: 'heartbeatResponse', term: 1, round: second + 1 }),
       { code: 'ignored' },
@@ -67,15 +74,17 @@ t.test(
 );
 
 t.test('A45 an answer to a read from before a crash matches no forwarded read', (t) => {
-  const ask = (seed: number): { solo: Solo; context: number } => {
-    const solo = new Solo({ seed, eager: true, term: 1, log: [1] });
-    solo.heartbeat(2, 1, 1);
+  const forwardRead = (seed: number): { solo: Solo; context: number } => {
+    const solo = new Solo({ seed, instantDisk: true, term: 1, log: [1] });
+    solo.heartbeat({ from: 2, term: 1, commit: 1 });
     solo.step({ type: 'read', context: 1 });
     return { solo, context: solo.take('readIndexRequest')[0]?.context ?? 0 };
   };
-  const before = ask(1);
-  const after = ask(2);
+
+  const before = forwardRead(1);
+  const after = forwardRead(2);
   t.not(before.context, after.context);
+
   t.match(
     after.solo.receive(2, {
       type: 'readIndexResponse',
@@ -87,6 +96,7 @@ t.test('A45 an answer to a read from before a crash matches no forwarded read', 
     { code: 'ignored' },
   );
   t.same(after.solo.reads, []);
+
   after.solo.receive(2, {
     type: 'readIndexResponse',
     term: 1,
@@ -99,15 +109,17 @@ t.test('A45 an answer to a read from before a crash matches no forwarded read', 
 });
 
 t.test('concurrent reads share one round, and one request to the leader', (t) => {
-  const solo = Solo.leading({ eager: false });
-  for (let at = 0; at < 9; at += 1) solo.raft.step({ type: 'read', context: at });
+  const solo = Solo.leading({ instantDisk: false });
+  for (let i = 0; i < 9; i += 1) solo.raft.step({ type: 'read', context: i });
   solo.drain();
   t.equal(solo.take('heartbeat').length, 2);
-  const follower = new Solo({ eager: true });
-  follower.heartbeat(2, 1);
+
+  const follower = new Solo({ instantDisk: true });
+  follower.heartbeat({ from: 2, term: 1 });
   follower.sent.length = 0;
-  for (let at = 0; at < 9; at += 1) follower.raft.step({ type: 'read', context: at });
+  for (let i = 0; i < 9; i += 1) follower.raft.step({ type: 'read', context: i });
   follower.drain();
+
   const [request] = follower.take('readIndexRequest');
   follower.receive(2, {
     type: 'readIndexResponse',
@@ -124,8 +136,8 @@ t.test('concurrent reads share one round, and one request to the leader', (t) =>
 });
 
 t.test('A50 a burst of ticks acts like any other ticks: nothing depends on real time', (t) => {
-  const solo = Solo.leading({ eager: true });
-  for (let at = 0; at < 200; at += 1) {
+  const solo = Solo.leading({ instantDisk: true });
+  for (let i = 0; i < 200; i += 1) {
     solo.tick();
     for (const heartbeat of solo.take('heartbeat'))
       solo.receive(heartbeat.to, { type: 'heartbeatResponse', term: 1, round: heartbeat.round });
@@ -135,9 +147,9 @@ t.test('A50 a burst of ticks acts like any other ticks: nothing depends on real 
 });
 
 t.test('A51 the core never mutates its inputs, or values that it has returned', (t) => {
-  const net = new Network({ count: 3, options: { maxTailBytes: 200 } });
-  const leader = net.elect();
-  const freeze = (value: unknown): void => {
+  const network = new Network({ count: 3, options: { maxTailBytes: 200 } });
+  const leader = network.elect();
+  const deepFreeze = (value: unknown): void => {
     if (
       typeof value !== 'object' ||
       value === null ||
@@ -146,27 +158,33 @@ t.test('A51 the core never mutates its inputs, or values that it has returned', 
     )
       return;
     Object.freeze(value);
-    for (const inner of Object.values(value)) freeze(inner);
+    for (const inner of Object.values(value)) deepFreeze(inner);
   };
-  for (let at = 0; at < 60; at += 1) {
-    net.propose(leader.id, `command ${at}`);
-    for (const message of net.wire) freeze(message);
-    for (const server of net.servers) for (const order of server.orders) freeze(order);
-    net.settle();
-    if (at % 20 === 19) net.tick(3);
+
+  for (let i = 0; i < 60; i += 1) {
+    network.propose(leader.id, `command ${i}`);
+    for (const message of network.wire) deepFreeze(message);
+    for (const server of network.servers)
+      for (const order of server.pendingWrites) deepFreeze(order);
+    network.settle();
+    if (i % 20 === 19) network.tick(3);
   }
-  const one = text('owned');
-  net.step(leader.id, { type: 'propose', commands: [one] });
-  net.settle();
-  t.equal(getText(one), 'owned');
+
+  const command = text('owned');
+  network.step(leader.id, { type: 'propose', commands: [command] });
+  network.settle();
+  t.equal(getText(command), 'owned');
   t.ok(leader.machine[leader.machine.length - 1]?.endsWith('owned'));
   t.end();
 });
 
 t.test('A52 a re-entrant call is refused with a specific error', (t) => {
   const solo = new Solo();
+
+  // The core calls `push` while it drains, and this `push` calls the core again.
   const send = Object.assign([], { push: () => solo.raft.step({ type: 'tick' }) });
   solo.raft.step({ type: 'campaign' });
+
   t.throws(() => solo.raft.drain({ ...createEffects(), send }), {
     message: /from within its own call/,
   });
@@ -181,24 +199,26 @@ t.test('A52 a re-entrant call is refused with a specific error', (t) => {
 t.test(
   'A53 the same events give the same effects, byte for byte, and a clone behaves identically and independently',
   (t) => {
-    const trace = (clones: boolean): number[] => {
+    const trace = ({ clones }: { clones: boolean }): number[] => {
       const numbers: number[] = [];
-      const net = new Network({
+      const network = new Network({
         count: 3,
         seed: 53,
         lazyDisk: true,
         options: { maxTailBytes: 300 },
       });
       const random = new Prng(53);
-      for (let at = 0; at < 500; at += 1) {
+
+      for (let i = 0; i < 500; i += 1) {
         const id = 1 + random.below(3);
         const dice = random.below(6);
-        if (dice < 3) net.deliver(random.below(Math.max(1, net.wire.length)));
-        else if (dice < 4) net.persist(id);
-        else if (dice < 5) net.step(id, { type: 'tick' });
-        else net.propose(id, `c${at}`);
+        if (dice < 3) network.deliver(random.below(Math.max(1, network.wire.length)));
+        else if (dice < 4) network.persist(id);
+        else if (dice < 5) network.step(id, { type: 'tick' });
+        else network.propose(id, `c${i}`);
+
         if (clones) {
-          const server = net.at(id);
+          const server = network.at(id);
           const copy = cloneRaft(server.raft);
           if (getNumbers(copy).join() !== getNumbers(server.raft).join()) t.fail('a clone differs');
           // The clone now replaces the original. Changes to the original must not affect it.
@@ -216,78 +236,86 @@ t.test(
             snapshots: [],
           });
         }
-        for (const server of net.servers) numbers.push(...getNumbers(server.raft));
+        for (const server of network.servers) numbers.push(...getNumbers(server.raft));
       }
       return numbers;
     };
-    const first = trace(false);
+
+    const first = trace({ clones: false });
     t.ok(first.every(Number.isSafeInteger));
-    t.equal(hash(trace(false)), hash(first));
-    t.equal(hash(trace(true)), hash(first));
+    t.equal(hash(trace({ clones: false })), hash(first));
+    t.equal(hash(trace({ clones: true })), hash(first));
     t.end();
   },
 );
 
 t.test('step is total: it returns a code for any message, and never throws', (t) => {
-  const big = [0, 1, 2, 3, 4, 5, 2 ** 31, 2 ** 52, 2 ** 52 + 1, Number.MAX_SAFE_INTEGER];
+  const edgeNumbers = [0, 1, 2, 3, 4, 5, 2 ** 31, 2 ** 52, 2 ** 52 + 1, Number.MAX_SAFE_INTEGER];
   for (let seed = 1; seed <= 100; seed += 1) {
     const random = new Prng(seed);
-    const pick = (): number =>
-      random.chance(80) ? random.below(6) : (big[random.below(big.length)] as number);
+    const drawNumber = (): number =>
+      random.chance(80)
+        ? random.below(6)
+        : (edgeNumbers[random.below(edgeNumbers.length)] as number);
     const solo =
       seed % 3 === 0
-        ? Solo.leading({ eager: true })
-        : new Solo({ log: [1, 1, 2], commit: seed % 4, eager: true });
-    for (let at = 0; at < 200; at += 1) {
-      const prevIndex = pick();
-      const list = (): ReturnType<typeof sid>[] =>
+        ? Solo.leading({ instantDisk: true })
+        : new Solo({ log: [1, 1, 2], commit: seed % 4, instantDisk: true });
+
+    for (let i = 0; i < 200; i += 1) {
+      const prevIndex = drawNumber();
+      const drawServers = (): ReturnType<typeof sid>[] =>
         Array.from({ length: random.below(4) }, () => sid(random.below(5)));
       const configuration = (): Configuration => ({
-        voters: list(),
-        outgoing: random.chance(80) ? null : list(),
-        learners: random.chance(80) ? [] : list(),
-        next: random.chance(80) ? null : { voters: list(), learners: list() },
+        voters: drawServers(),
+        outgoing: random.chance(80) ? null : drawServers(),
+        learners: random.chance(80) ? [] : drawServers(),
+        next: random.chance(80) ? null : { voters: drawServers(), learners: drawServers() },
         book: random.chance(80) ? '' : 'book',
       });
-      const kinds = (one: Entry): Entry => {
-        if (random.chance(70)) return one;
+      const withRandomKind = (logEntry: Entry): Entry => {
+        if (random.chance(70)) return logEntry;
         if (random.chance(50))
           return {
-            ...one,
+            ...logEntry,
             kind: 'configuration',
-            data: random.chance(80) ? encodeConfiguration(configuration()) : one.data,
+            data: random.chance(80) ? encodeConfiguration(configuration()) : logEntry.data,
           };
-        return { ...one, kind: 'noop' };
+        return { ...logEntry, kind: 'noop' };
       };
       const entries = Array.from({ length: random.below(3) }, (_, place) =>
-        kinds(entry(random.chance(90) ? prevIndex + 1 + place : pick(), pick())),
+        withRandomKind(
+          entry(random.chance(90) ? prevIndex + 1 + place : drawNumber(), drawNumber()),
+        ),
       );
+
       const outcome = solo.receive(random.below(5), {
         type: MESSAGE_TYPES[random.below(MESSAGE_TYPES.length)] as (typeof MESSAGE_TYPES)[number],
-        term: pick(),
-        lastIndex: pick(),
-        lastTerm: pick(),
+        term: drawNumber(),
+        lastIndex: drawNumber(),
+        lastTerm: drawNumber(),
         granted: random.chance(50),
         transfer: random.chance(50),
         prevIndex,
-        prevTerm: pick(),
-        commit: pick(),
+        prevTerm: drawNumber(),
+        commit: drawNumber(),
         entries,
         accepted: random.chance(50),
-        matchIndex: pick(),
-        rejectedIndex: pick(),
-        hintIndex: pick(),
-        hintTerm: pick(),
-        round: pick(),
-        context: pick(),
-        index: pick(),
+        matchIndex: drawNumber(),
+        rejectedIndex: drawNumber(),
+        hintIndex: drawNumber(),
+        hintTerm: drawNumber(),
+        round: drawNumber(),
+        context: drawNumber(),
+        index: drawNumber(),
         snapshot: {
-          index: ix(pick()),
-          term: tm(pick()),
+          index: ix(drawNumber()),
+          term: tm(drawNumber()),
           configuration: configuration(),
         },
       });
       if (!['ok', 'ignored'].includes(outcome.code)) t.fail(`outcome ${outcome.code}`);
+
       if (random.chance(10)) solo.tick();
       if (random.chance(5)) solo.step({ type: 'campaign' });
       if (random.chance(5)) solo.step({ type: 'changeMembership', target: { ...configuration() } });
@@ -321,6 +349,7 @@ t.test(
   },
 );
 
+/** A 32-bit hash in the style of FNV-1a. */
 function hash(numbers: readonly number[]): number {
   let word = 0x811c9dc5;
   for (const value of numbers)

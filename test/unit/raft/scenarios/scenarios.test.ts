@@ -1,13 +1,14 @@
+/**
+ * Protocol scenarios, with transcripts produced by the core. UPDATE_SCENARIOS=1 rewrites the
+ * transcripts; review the diff before you commit it.
+ */
+
 import { readdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import t from '../../../exact-tap.js';
 import { packageRoot } from '../../../support/package-root.js';
 import { play } from './stage.js';
 
-/**
- * Protocol scenarios, with transcripts produced by the core. UPDATE_SCENARIOS=1 rewrites the
- * transcripts; review the diff before you commit it.
- */
 const folder = join(packageRoot(), 'test', 'unit', 'raft', 'scenarios');
 
 for (const file of readdirSync(folder).filter((name) => name.endsWith('.txt'))) {
@@ -16,6 +17,7 @@ for (const file of readdirSync(folder).filter((name) => name.endsWith('.txt'))) 
     const written = readFileSync(path, 'utf8');
     const played = play(written);
     if (process.env['UPDATE_SCENARIOS'] === '1') writeFileSync(path, played);
+
     t.equal(process.env['UPDATE_SCENARIOS'] === '1' ? played : written, played);
     t.notMatch(played, /^ {4}error: /m, 'every command succeeded');
     t.end();

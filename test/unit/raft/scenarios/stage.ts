@@ -30,84 +30,87 @@ import {
  *                                    the others have an empty disk and wait to be added
  *     disk S term T log T T T ...    the initial disk of S: its term, and the terms of its entries
  *     campaign S                     the election timer of S expires
- *     silence S S receives nothing for an election timeout, but does not campaign
+ *     silence S                      S hears nothing for an election timeout, but does not campaign
  *     change S to S S S [learner S]
  *                                    the target membership: voters and learners
  *     propose S a b    read S N      commands; a linearizable read with a number
- *     transfer S [S] S transfers leadership, to the given server or to one that it picks
- *     deliver S>S | all the oldest message from one to the other, or all until none is left
+ *     transfer S [S]                 S transfers leadership, to the given server or one that it picks
+ *     deliver S>S | all              the oldest message on that link, or all until none is left
  *     lose S>S | all                 drops those messages instead
  *     persist S [N]                  its disk completes all, or N, of the writes in flight
- *     tick S [N] time N ticks of one server; of all, with everything delivered and written after
- *       each
+ *     tick S [N]                     N ticks of one server
+ *     time N                         N ticks of all servers, with a `settle` after each tick
  *     stall S                        a tick that reports a stall
  *     settle                         everything is delivered and written
  *     cut S    heal                  partitions; messages over a cut link are lost
- *     crash S [keeping N]  restart S N writes in flight still reach the disk
+ *     crash S [keeping N]            N writes in flight still reach the disk
+ *     restart S
  *     compact S N    fail S          its log is compacted up to N; its next write fails
  *     show                           all servers
  */
 export function play(script: string): string {
   const stage = new Stage();
-  const out: string[] = [];
+  const transcript: string[] = [];
   for (const line of script.split('\n')) {
     if (line.startsWith('    ')) continue;
-    out.push(line);
+    transcript.push(line);
     if (!line.startsWith('> ')) continue;
     try {
-      for (const reported of stage.command(line.slice(2))) out.push(`    ${reported}`);
+      for (const reported of stage.command(line.slice(2))) transcript.push(`    ${reported}`);
     } catch (error) {
       // The error goes into the transcript, where the author sees it. The test fails on such a
       // transcript.
-      out.push(`    error: ${(error as Error).message.split('\n', 1)[0]}`);
+      transcript.push(`    error: ${(error as Error).message.split('\n', 1)[0]}`);
     }
   }
-  return out.join('\n');
+  return transcript.join('\n');
 }
 
 class Stage {
   #network: Network | null = null;
   #sent: (Message | Transfer)[] = [];
-  #shown = new Map<number, string>();
-  #readsTold = new Set<number>();
-  #told: string[] = [];
+  #shownStates = new Map<number, string>();
+  #reportedReads = new Set<number>();
+  #notes: string[] = [];
 
   get network(): Network {
     if (this.#network === null) throw new Error('a scenario begins with "> servers N"');
     return this.#network;
   }
 
+  /** Runs one command, and returns its lines of output. */
   command(line: string): string[] {
     const [verb, ...words] = line.split(' ');
     const numbers = words.map(Number);
     const first = numbers[0] as number;
     const second = Number.isNaN(numbers[1] ?? Number.NaN) ? undefined : numbers[1];
-    this.#told = [];
+    this.#notes = [];
     this.#sent = [];
-    let messages = true;
+    let showsMessages = true;
+
     switch (verb) {
       case 'servers':
         this.#begin(first, line);
         return [];
       case 'disk':
-        this.#fill(first, words.slice(1));
+        this.#fillDisk(first, words.slice(1));
         break;
       case 'campaign':
-        this.#outcome(this.network.step(first, { type: 'campaign' }));
+        this.#noteOutcome(this.network.step(first, { type: 'campaign' }));
         break;
       case 'propose':
-        this.#outcome(this.network.propose(first, ...words.slice(1)));
+        this.#noteOutcome(this.network.propose(first, ...words.slice(1)));
         break;
       case 'read':
-        this.#outcome(this.network.step(first, { type: 'read', context: second as number }));
+        this.#noteOutcome(this.network.step(first, { type: 'read', context: second as number }));
         break;
       case 'change':
-        this.#outcome(
+        this.#noteOutcome(
           this.network.step(first, { type: 'changeMembership', target: listsOf(line) }),
         );
         break;
       case 'transfer':
-        this.#outcome(
+        this.#noteOutcome(
           this.network.step(first, { type: 'transferLeadership', to: sid(second ?? 0) }),
         );
         break;
@@ -130,11 +133,11 @@ class Stage {
         break;
       case 'time':
         this.network.tick(first);
-        messages = false;
+        showsMessages = false;
         break;
       case 'settle':
         this.network.settle();
-        messages = false;
+        showsMessages = false;
         break;
       case 'cut':
         this.network.isolate(first);
@@ -152,36 +155,40 @@ class Stage {
         this.network.compact(first, second as number);
         break;
       case 'fail':
-        this.#outcome(this.network.step(first, { type: 'writeFailed' }));
+        this.#noteOutcome(this.network.step(first, { type: 'writeFailed' }));
         break;
       case 'show':
         return this.network.servers.map((server) => stateLine(server, this.network.configuration));
       default:
         throw new Error(`no such command: ${line}`);
     }
-    const reported = [...this.#told];
-    if (messages) for (const one of this.#sent) reported.push(sentWords(one));
+    return this.#describeChanges(showsMessages);
+  }
+
+  #describeChanges(showsMessages: boolean): string[] {
+    const reported = [...this.#notes];
+    if (showsMessages) for (const message of this.#sent) reported.push(describeMessage(message));
+
     for (const read of this.network.reads.values()) {
-      if (this.#readsTold.has(read.context)) continue;
-      this.#readsTold.add(read.context);
+      if (this.#reportedReads.has(read.context)) continue;
+      this.#reportedReads.add(read.context);
       reported.push(
         read.granted
           ? `read ${read.context} may be served once ${read.index} is applied`
           : `read ${read.context} is not granted`,
       );
     }
+
     for (const server of this.network.servers) {
-      const now = stateLine(server, this.network.configuration);
-      if (this.#shown.get(server.id) !== now) reported.push(now);
-      this.#shown.set(server.id, now);
+      const state = stateLine(server, this.network.configuration);
+      if (this.#shownStates.get(server.id) !== state) reported.push(state);
+      this.#shownStates.set(server.id, state);
     }
     return reported.length > 0 ? reported : ['nothing'];
   }
 
   #begin(count: number, line: string): void {
-    const options = {
-      ...(line.includes('one entry an append') ? { maxAppendBytes: 1 } : {}),
-    };
+    const options = line.includes('one entry an append') ? { maxAppendBytes: 1 } : {};
     const settings = line.includes('of which')
       ? { configuration: { ...UNKNOWN_CLUSTER, ...listsOf(line) } }
       : {};
@@ -191,9 +198,10 @@ class Stage {
       lazyDisk: line.includes('slow disks'),
       ...settings,
     });
+
     const { push } = Array.prototype;
     const sent = (list: (Message | Transfer)[]): void => {
-      for (const one of list) this.#sent.push(one);
+      for (const message of list) this.#sent.push(message);
     };
     // Every sent message is printed, even if the same command delivers it.
     network.wire.push = function record(
@@ -203,12 +211,13 @@ class Stage {
       sent(list);
       return push.apply(this, list);
     };
+
     this.#network = network;
     for (const server of network.servers)
-      this.#shown.set(server.id, stateLine(server, this.network.configuration));
+      this.#shownStates.set(server.id, stateLine(server, this.network.configuration));
   }
 
-  #fill(id: number, words: readonly string[]): void {
+  #fillDisk(id: number, words: readonly string[]): void {
     const terms = words.slice(words.indexOf('log') + 1).map(Number);
     const server = this.network.at(id);
     const disk: Disk = server.disk;
@@ -217,10 +226,11 @@ class Stage {
       vote: sid(0),
       commit: ix(0),
     };
-    disk.entries = terms.map((term, at) => ({
-      ...entry(at + 1, term),
-      data: text(String.fromCharCode(97 + at)),
+    disk.entries = terms.map((term, i) => ({
+      ...entry(i + 1, term),
+      data: text(String.fromCharCode('a'.charCodeAt(0) + i)),
     }));
+
     this.network.crash(id);
     this.network.restart(id);
   }
@@ -245,22 +255,25 @@ class Stage {
       }
       return;
     }
-    const at = wire.findIndex((one) => `${one.from}>${one.to}` === which);
+
+    const at = wire.findIndex((message) => `${message.from}>${message.to}` === which);
     if (at < 0) throw new Error(`nothing is on its way ${which}`);
-    this.#told.push(`${lost ? 'lost: ' : 'arrives: '}${sentWords(wire[at] as Message | Transfer)}`);
+    this.#notes.push(
+      `${lost ? 'lost: ' : 'arrives: '}${describeMessage(wire[at] as Message | Transfer)}`,
+    );
     if (lost) wire.splice(at, 1);
     else this.network.deliver(at);
   }
 
-  #outcome(outcome: {
+  #noteOutcome(outcome: {
     readonly code: string;
     readonly reason?: string;
     readonly text?: string;
   }): void {
-    if (outcome.code === 'ignored') this.#told.push(`ignored: ${outcome.reason}`);
-    else if (outcome.code === 'rejected') this.#told.push(`refused: ${outcome.text}`);
+    if (outcome.code === 'ignored') this.#notes.push(`ignored: ${outcome.reason}`);
+    else if (outcome.code === 'rejected') this.#notes.push(`refused: ${outcome.text}`);
     else if (outcome.code !== 'ok' && outcome.code !== 'proposed')
-      this.#told.push(`answer: ${outcome.code}`);
+      this.#notes.push(`answer: ${outcome.code}`);
   }
 }
 
@@ -270,67 +283,71 @@ function listsOf(line: string): Pick<Configuration, 'voters' | 'learners'> {
     (line.match(new RegExp(`${word}((?: \\d+)+)`))?.[1] ?? '')
       .split(' ')
       .filter(Boolean)
-      .map((one) => sid(Number(one)));
+      .map((id) => sid(Number(id)));
   return {
-    voters: after('to|of which'.split('|').find((word) => line.includes(` ${word} `)) ?? 'to'),
+    voters: after(['to', 'of which'].find((word) => line.includes(` ${word} `)) ?? 'to'),
     learners: after('learner'),
   };
 }
 
-function showEntry(one: {
+function showEntry(logEntry: {
   readonly term: number;
   readonly kind: string;
   readonly data: Uint8Array;
 }): string {
-  if (one.kind === 'configuration')
-    return `${one.term}.${showConfiguration(decodeConfiguration(one.data))}`;
-  return `${one.term}.${one.kind === 'command' ? getText(one.data) : one.kind}`;
+  if (logEntry.kind === 'configuration')
+    return `${logEntry.term}.${showConfiguration(decodeConfiguration(logEntry.data))}`;
+  return `${logEntry.term}.${logEntry.kind === 'command' ? getText(logEntry.data) : logEntry.kind}`;
 }
 
 /** {1 2 3 -> 1 2 4} is a joint configuration. */
-function showConfiguration(one: Configuration): string {
-  const list = (servers: Configuration['voters']): string => servers.join(' ');
-  const learners = one.learners.length === 0 ? '' : `, learner ${list(one.learners)}`;
-  const next =
-    one.next === null
-      ? ''
-      : `, then ${list(one.next.voters)}${one.next.learners.length === 0 ? '' : `, learner ${list(one.next.learners)}`}`;
-  return `{${one.outgoing === null ? '' : `${list(one.outgoing)} -> `}${list(one.voters)}${learners}${next}}`;
+function showConfiguration(configuration: Configuration): string {
+  const { outgoing, next } = configuration;
+  const showMembers = ({ voters, learners }: Pick<Configuration, 'voters' | 'learners'>) =>
+    learners.length === 0 ? voters.join(' ') : `${voters.join(' ')}, learner ${learners.join(' ')}`;
+
+  const prefix = outgoing === null ? '' : `${outgoing.join(' ')} -> `;
+  const suffix = next === null ? '' : `, then ${showMembers(next)}`;
+  return `{${prefix}${showMembers(configuration)}${suffix}}`;
 }
 
-function sentWords(message: Message | Transfer): string {
-  const way = `${message.from} -> ${message.to}  `;
+function describeMessage(message: Message | Transfer): string {
+  const link = `${message.from} -> ${message.to}  `;
   if (message.type === 'state')
-    return `${way}the state at ${message.meta.index} of term ${message.meta.term}`;
-  return way + messageWords(message, showEntry);
+    return `${link}the state at ${message.meta.index} of term ${message.meta.term}`;
+  return link + messageWords(message, showEntry);
+}
+
+function describeMembership(current: Configuration, initial: Configuration): string {
+  if (sameConfiguration(current, initial)) return '';
+  if (current.voters.length === 0) return ', waits to be added';
+  return `, under ${showConfiguration(current)}`;
 }
 
 /**
- * `|` follows the committed entries, `[ ]` encloses the compacted ones, and `(not durable: ...)`
- * lists what is not on disk yet.
+ * A server in one line. `|` follows the committed entries, and `[ ]` encloses the compacted ones.
  */
-function stateLine(server: Server, first: Configuration): string {
+function stateLine(server: Server, initial: Configuration): string {
   if (!server.up) return `${server.id}: down`;
+
   const status = server.raft.status();
   const { base, entries } = server.expectedDisk;
   const words: string[] = base.index > 0 ? [`[1..${base.index}]`] : [];
   if (status.commit === base.index) words.push('|');
-  for (const one of entries) {
-    words.push(showEntry(one));
-    if (one.index === status.commit) words.push('|');
+  for (const logEntry of entries) {
+    words.push(showEntry(logEntry));
+    if (logEntry.index === status.commit) words.push('|');
   }
-  const orders = server.orders.length;
-  const waits = orders === 0 ? '' : `, ${orders} ${orders === 1 ? 'write' : 'writes'} under way`;
+
+  const writeCount = server.pendingWrites.length;
+  const noun = writeCount === 1 ? 'write' : 'writes';
+  const waits = writeCount === 0 ? '' : `, ${writeCount} ${noun} under way`;
   const halted = status.halted ? ', halted' : '';
   const removed = status.removedAt === 0 ? '' : ', removed';
   const vote = status.vote === 0 ? '' : `, vote ${status.vote}`;
-  const hands =
+  const transfer =
     server.raft.transferringTo === 0 ? '' : `, hands over to ${server.raft.transferringTo}`;
-  const of = status.role === 'follower' && status.leader !== 0 ? ` of ${status.leader}` : '';
-  const under = sameConfiguration(status.configuration, first)
-    ? ''
-    : status.configuration.voters.length === 0
-      ? ', waits to be added'
-      : `, under ${showConfiguration(status.configuration)}`;
-  return `${server.id}: ${status.role}${of}, term ${status.term}${vote}, log ${words.join(' ')}${waits}${hands}${halted}${under}${removed}`;
+  const leader = status.role === 'follower' && status.leader !== 0 ? ` of ${status.leader}` : '';
+  const under = describeMembership(status.configuration, initial);
+  return `${server.id}: ${status.role}${leader}, term ${status.term}${vote}, log ${words.join(' ')}${waits}${transfer}${halted}${under}${removed}`;
 }

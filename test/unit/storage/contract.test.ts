@@ -1,3 +1,5 @@
+/** Runs the contract of the storage port against LevelDB, and against the simulator's disk. */
+
 import { mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
@@ -5,7 +7,8 @@ import { systemClock } from '../../../src/shared/clock.js';
 import { openLevelStorage } from '../../../storage/level-storage.js';
 import t, { type Test } from '../../exact-tap.js';
 import { SimDisk } from '../../sim/disk.js';
-import { type Home, storageContract } from './contract.js';
+import { storageContract } from './contract.js';
+import type { Home } from './contract-types.js';
 import { OPTIONS, seeded } from './helpers.js';
 
 // tap's default of 30 s per file is too short for a busy machine.

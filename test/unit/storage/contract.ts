@@ -1,12 +1,16 @@
+/**
+ * The tests that every implementation of the storage port must pass.
+ *
+ * The builders are `hard(term, vote, commit)` for a hard state, `run(first, last, term)` for
+ * entries, and `meta(index, term)` for a position in the log.
+ */
+
 import { encodeConfiguration } from '../../../raft/codec.js';
 import { logIndex, serverId } from '../../../raft/ids.js';
-import type { EngineOptions } from '../../../storage/recover.js';
-import type { Storage } from '../../../storage/storage.js';
 import type { Test } from '../../exact-tap.js';
 import {
   batch,
   CONFIGURATION,
-  chunksOf,
   entry,
   hard,
   meta,
@@ -18,13 +22,8 @@ import {
   text,
   writeRequest,
 } from './helpers.js';
-
-/** One data directory: opened, closed and opened again within a test. */
-export interface Home {
-  open(options?: Partial<EngineOptions>): Promise<Storage>;
-  /** Creates another empty data directory. */
-  another(): Home;
-}
+import type { Home, Check } from './contract-types.js';
+import { snapshots } from './contract-snapshots.js';
 
 /**
  * Tests the contract of storage/storage.ts on any implementation. `home` creates an empty data
@@ -39,8 +38,6 @@ export function storageContract(t: Test, name: string, home: (t: Test) => Home):
   reading(check);
   snapshots(check);
 }
-
-type Check = (what: string, body: (t: Test, home: Home) => Promise<void>) => void;
 
 function firstBootAndIdentity(check: Check): void {
   check('first boot starts with an empty log and the bootstrap configuration', async (t, home) => {
@@ -87,6 +84,7 @@ function firstBootAndIdentity(check: Check): void {
       const owner = await home.open();
       await owner.write(batch({ hardState: hard(3, 1, 0), entries: run(1, 2, 3) }));
       await owner.close();
+
       await t.rejects(home.open({ clusterId: 'other' }), {
         code: 'identityMismatch',
         message: /belongs to cluster "test-cluster".*"other"/,
@@ -95,6 +93,7 @@ function firstBootAndIdentity(check: Check): void {
         code: 'identityMismatch',
         message: /belongs to server 1.*as server 2/,
       });
+
       const again = await home.open();
       t.equal(again.recovered.lastIndex, 2);
       await again.close();
@@ -118,6 +117,7 @@ function writing(check: Check): void {
           ],
         }),
       );
+
       await first.write(
         batch({
           hardState: hard(2, 3, 4),
@@ -126,6 +126,7 @@ function writing(check: Check): void {
         }),
       );
       t.equal(text(first.getState('t/a')), 'A');
+
       await first.write(
         batch({
           entries: run(7, 7, 2),
@@ -160,11 +161,13 @@ function writing(check: Check): void {
   check('an empty batch resolves and changes nothing', async (t, home) => {
     const first = await home.open();
     await first.write(batch({ hardState: hard(1, 1, 0), entries: run(1, 1, 1) }));
+
     await first.write(batch({}));
     await first.write(
       batch({ writes: [writeRequest({}), writeRequest({ hardState: hard(1, 1, 0) })] }),
     );
     await first.close();
+
     const again = await home.open();
     t.same(again.recovered.hardState, hard(1, 1, 0));
     await again.close();
@@ -173,6 +176,7 @@ function writing(check: Check): void {
   check('truncated entries do not reappear after an append', async (t, home) => {
     let storage = await home.open();
     await storage.write(batch({ hardState: hard(1, 0, 0), entries: run(1, 20, 1) }));
+
     await storage.write(
       batch({ hardState: hard(2, 0, 0), truncateFrom: 6, entries: run(6, 8, 2) }),
     );
@@ -183,6 +187,7 @@ function writing(check: Check): void {
       '8:2:command:2.8',
     ]);
     await storage.close();
+
     storage = await home.open();
     t.same([storage.recovered.lastIndex, storage.recovered.lastTerm], [8, 2]);
     t.same(show(storage.recovered.tail.slice(4)), [
@@ -191,10 +196,12 @@ function writing(check: Check): void {
       '7:2:command:2.7',
       '8:2:command:2.8',
     ]);
+
     await storage.write(batch({ truncateFrom: 8 }));
     await storage.write(batch({ hardState: hard(3, 0, 0), entries: run(8, 9, 3) }));
     await storage.write(batch({ truncateFrom: 1, entries: run(1, 2, 3) }));
     await storage.close();
+
     storage = await home.open();
     t.same(show(await readAll(storage)), ['1:3:command:3.1', '2:3:command:3.2']);
     await storage.close();
@@ -214,6 +221,7 @@ function writing(check: Check): void {
           ],
         }),
       );
+
       await storage.write(
         batch({
           writes: [
@@ -223,6 +231,7 @@ function writing(check: Check): void {
         }),
       );
       await storage.close();
+
       storage = await home.open();
       t.same(show(await readAll(storage)), [
         '1:1:command:1.1',
@@ -239,6 +248,7 @@ function writing(check: Check): void {
     async (t, home) => {
       let storage = await home.open();
       await storage.write(batch({ hardState: hard(1, 0, 0), entries: run(1, 2000, 1) }));
+
       await storage.write(
         batch({
           entries: run(2001, 2002, 1),
@@ -253,11 +263,14 @@ function writing(check: Check): void {
         'compacted entries are gone',
       );
       t.equal((await readAll(storage, 1501)).length, 502);
+
       await storage.write(batch({ compact: meta(1000, 1) }));
       await storage.close();
+
       storage = await home.open();
       t.same(storage.recovered.base, meta(1500, 1));
       t.same([storage.recovered.tail[0]?.index, storage.recovered.lastIndex], [1501, 2002]);
+
       // Everything in one batch, including entries that the same batch compacts.
       await storage.write(
         batch({
@@ -268,16 +281,20 @@ function writing(check: Check): void {
         }),
       );
       await storage.close();
+
       storage = await home.open();
       t.same(storage.recovered.base, meta(2005, 1));
       t.equal((await readAll(storage, 2006)).length, 5);
+
       await storage.write(batch({ applied: meta(2010, 1), compact: meta(2010, 1) }));
       await storage.close();
+
       storage = await home.open();
       t.same(
         [storage.recovered.lastIndex, storage.recovered.lastTerm, storage.recovered.tail.length],
         [2010, 1, 0],
       );
+
       await storage.write(batch({ entries: run(2011, 2011, 1) }));
       t.same(show(await readAll(storage, 2011)), ['2011:1:command:1.2011']);
       await storage.close();
@@ -296,6 +313,7 @@ function writing(check: Check): void {
           applied: meta(3, 2),
         }),
       );
+
       await t.rejects(storage.write(batch({ entries: [entry(7, 2)] })), /without a gap/);
       await t.rejects(
         storage.write(batch({ entries: [entry(6, 1)] })),
@@ -332,10 +350,12 @@ function writing(check: Check): void {
       );
       await t.rejects(storage.write(batch({ compact: meta(3, 1) })), /the base names the entry/);
       await t.rejects(storage.write(batch({ snapshot: meta(9, 2) })), /no finished snapshot/);
-      const under = storage.write(batch({ entries: run(6, 6, 2) }));
+
+      const inFlight = storage.write(batch({ entries: run(6, 6, 2) }));
       await t.rejects(storage.write(batch({ entries: run(7, 7, 2) })), /one write at a time/);
-      await under;
+      await inFlight;
       await storage.close();
+
       storage = await home.open();
       t.same(
         [storage.recovered.lastIndex, storage.recovered.applied.index, storage.recovered.hardState],
@@ -358,10 +378,12 @@ function writing(check: Check): void {
           applied: meta(1, 1),
         }),
       );
+
       pooled.fill(0);
       const [read] = await readAll(storage);
       t.equal(text(read?.data), 'pooled');
       t.equal(text(storage.getState('k')), 'bytes');
+
       read?.data.fill(1);
       storage.getState('k')?.fill(1);
       t.equal(text((await readAll(storage))[0]?.data), 'pooled');
@@ -372,11 +394,12 @@ function writing(check: Check): void {
 
   check('close completes the write in flight, and later calls are refused', async (t, home) => {
     const storage = await home.open();
-    const under = storage.write(batch({ hardState: hard(1, 0, 0), entries: run(1, 3, 1) }));
+    const inFlight = storage.write(batch({ hardState: hard(1, 0, 0), entries: run(1, 3, 1) }));
     const closing = storage.close();
-    await under;
+    await inFlight;
     await closing;
     t.equal(storage.close(), closing, 'close is idempotent');
+
     await t.rejects(storage.write(batch({ entries: run(4, 4, 1) })), { code: 'storageClosed' });
     await t.rejects(readAll(storage), { code: 'storageClosed' });
     t.throws(() => storage.getState('a'), { code: 'storageClosed' });
@@ -385,6 +408,7 @@ function writing(check: Check): void {
     });
     await t.rejects(storage.openSnapshot(), { code: 'storageClosed' });
     await t.rejects(storage.stageSnapshot(meta(9, 9)), { code: 'storageClosed' });
+
     const again = await home.open();
     t.equal(again.recovered.lastIndex, 3, 'the write in flight was completed');
     await again.close();
@@ -397,12 +421,11 @@ function reading(check: Check): void {
     await storage.write(
       batch({
         hardState: hard(1, 0, 0),
-        entries: Array.from({ length: 50 }, (_, at) =>
-          entry(at + 1, 1, new Uint8Array(100).fill(at)),
-        ),
+        entries: Array.from({ length: 50 }, (_, i) => entry(i + 1, 1, new Uint8Array(100).fill(i))),
       }),
     );
     await storage.close();
+
     for (const [maxTailBytes, first] of [
       [1000, 41],
       [999, 42],
@@ -425,11 +448,15 @@ function reading(check: Check): void {
       await storage.write(
         batch({
           hardState: hard(1, 0, 0),
-          entries: Array.from({ length: 30 }, (_, at) => entry(at + 1, 1, new Uint8Array(10))),
+          entries: Array.from({ length: 30 }, (_, i) => entry(i + 1, 1, new Uint8Array(10))),
         }),
       );
-      const indexes = async (from: number, to: number, maxBytes: number) =>
-        (await storage.readEntries(logIndex(from), logIndex(to), maxBytes)).map((one) => one.index);
+
+      const indexes = async (sender: number, to: number, maxBytes: number) =>
+        (await storage.readEntries(logIndex(sender), logIndex(to), maxBytes)).map(
+          ({ index }) => index,
+        );
+
       t.same(await indexes(3, 6, 1000), [3, 4, 5]);
       t.same(await indexes(3, 6, 20), [3, 4]);
       t.same(await indexes(3, 6, 29), [3, 4]);
@@ -455,7 +482,8 @@ function reading(check: Check): void {
           applied: meta(1, 1),
         }),
       );
-      const scan = async (gte: string, lt: string, limit: number, reverse: boolean) => {
+
+      const scan = async (gte: string, lt: string, limit: number, { reverse = false } = {}) => {
         const found: string[] = [];
         for await (const [key, value] of storage.scanState({ gte, lt, limit, reverse })) {
           t.equal(text(value), key);
@@ -463,12 +491,13 @@ function reading(check: Check): void {
         }
         return found;
       };
-      t.same(await scan('', '\u{10ffff}', 100, false), keys);
-      t.same(await scan('', '\u{10ffff}', 100, true), keys.toReversed());
-      t.same(await scan('b', 'c', 100, false), ['b', 'b/1', 'b/2']);
-      t.same(await scan('b', 'c', 2, false), ['b', 'b/1']);
-      t.same(await scan('b', 'c', 2, true), ['b/2', 'b/1']);
-      t.same(await scan('x', 'y', 2, false), []);
+
+      t.same(await scan('', '\u{10ffff}', 100), keys);
+      t.same(await scan('', '\u{10ffff}', 100, { reverse: true }), keys.toReversed());
+      t.same(await scan('b', 'c', 100), ['b', 'b/1', 'b/2']);
+      t.same(await scan('b', 'c', 2), ['b', 'b/1']);
+      t.same(await scan('b', 'c', 2, { reverse: true }), ['b/2', 'b/1']);
+      t.same(await scan('x', 'y', 2), []);
       await storage.close();
     },
   );
@@ -477,401 +506,33 @@ function reading(check: Check): void {
     'scanState sees the state at the time of the call, despite later writes',
     async (t, home) => {
       const storage = await home.open();
-      const many = Array.from({ length: 3000 }, (_, at) =>
-        put(`k/${String(at).padStart(5, '0')}`, 'old '.repeat(60)),
+      const records = Array.from({ length: 3000 }, (_, i) =>
+        put(`k/${String(i).padStart(5, '0')}`, 'old '.repeat(60)),
       );
       await storage.write(
         batch({
           hardState: hard(1, 0, 0),
           entries: run(1, 2, 1),
-          state: many,
+          state: records,
           applied: meta(1, 1),
         }),
       );
+
       const scan = storage.scanState({ gte: 'k/', lt: 'k0', limit: 10_000, reverse: false });
       await storage.write(
         batch({
-          state: [...many.map(({ key }) => ({ key, value: null })), put('k/new', 'new')],
+          state: [...records.map(({ key }) => ({ key, value: null })), put('k/new', 'new')],
           applied: meta(2, 1),
         }),
       );
+
       let count = 0;
       for await (const [, value] of scan) {
-        if (value.byteLength === 240) count += 1;
+        if (value.byteLength === 'old '.length * 60) count += 1;
       }
       t.equal(count, 3000);
       t.same(await state(storage), { 'k/new': 'new' });
       await storage.close();
     },
   );
-}
-
-function snapshots(check: Check): void {
-  const fill = async (storage: Storage, records = 900): Promise<void> => {
-    const many = Array.from({ length: records }, (_, at) =>
-      put(`t/${String(at).padStart(4, '0')}`, `${at} `.repeat(200)),
-    );
-    await storage.write(
-      batch({
-        hardState: hard(4, 0, 0),
-        entries: run(1, 50, 4),
-        state: [...many, put('big', 'x'.repeat(400_000)), put('empty', '')],
-        applied: meta(40, 4),
-      }),
-    );
-  };
-
-  check(
-    'a snapshot is consistent, and its copy on another server is the same state',
-    async (t, home) => {
-      const from = await home.open();
-      await fill(from);
-      const before = await state(from);
-      const reader = await from.openSnapshot();
-      t.same(reader.meta, meta(40, 4));
-      await from.write(
-        batch({
-          state: [put('t/0001', 'later'), { key: 't/0002', value: null }],
-          applied: meta(45, 4),
-          compact: meta(45, 4),
-        }),
-      );
-      const chunks = await chunksOf(reader);
-      t.same((await chunksOf(reader)).length, chunks.length, 'it may be read again');
-      await reader.close();
-      t.ok(
-        chunks.length > 3 && chunks.every((chunk) => chunk.byteLength < 512 * 1024),
-        `${chunks.length} chunks`,
-      );
-      await from.close();
-
-      // The receiver's log does not contain entry 40, so the whole log is discarded.
-      const other = home.another();
-      let to = await other.open({ serverId: serverId(2) });
-      await to.write(
-        batch({
-          hardState: hard(2, 0, 0),
-          entries: run(1, 10, 2),
-          state: [put('old', 'old'), put('t/0003', 'old')],
-          applied: meta(7, 2),
-        }),
-      );
-      const stage = await to.stageSnapshot(reader.meta);
-      for (const chunk of chunks) await stage.add(chunk);
-      await stage.finish();
-      t.same(
-        await state(to),
-        { old: 'old', 't/0003': 'old' },
-        'the staged state is not visible before the switch',
-      );
-      await to.write(
-        batch({
-          writes: [
-            writeRequest({ hardState: hard(4, 0, 40), snapshot: reader.meta }),
-            writeRequest({ entries: run(41, 42, 4) }),
-          ],
-        }),
-      );
-      t.same(await state(to), before);
-      t.same(await readAll(to, 1), []);
-      t.same(show(await readAll(to, 41)), ['41:4:command:4.41', '42:4:command:4.42']);
-      await to.close();
-      to = await other.open({ serverId: serverId(2) });
-      t.same(await state(to), before);
-      t.same(
-        [to.recovered.base, to.recovered.applied, to.recovered.lastIndex, to.recovered.hardState],
-        [meta(40, 4), meta(40, 4), 42, hard(4, 0, 40)],
-      );
-      await to.write(batch({ state: [put('more', 'more')], applied: meta(41, 4) }));
-      t.equal(text(to.getState('more')), 'more');
-      await to.close();
-    },
-  );
-
-  check('a snapshot with an overlay equals the state once it is written', async (t, home) => {
-    const from = await home.open();
-    await fill(from);
-    const changes = [
-      put('z', 'after the last'),
-      put('t/0800', 'replaced, then deleted'),
-      put('t/0500', 'replaced'),
-      put('t/0500a', 'between two'),
-      put('a', 'before the first'),
-      { key: 't/0800', value: null },
-      { key: 'never there', value: null },
-    ];
-    const applied = meta(45, 4);
-    const before = await state(from);
-    const reader = await from.openSnapshot({ overlay: { changes, applied } });
-    t.strictSame(
-      ['t/0500', 't/0800', 'empty'].map((key) => text(reader.get(key))),
-      ['replaced', undefined, ''],
-    );
-    const to = await home.another().open({ serverId: serverId(2) });
-    const stage = await to.stageSnapshot(applied);
-    for (const chunk of await chunksOf(reader)) await stage.add(chunk);
-    await stage.finish();
-    await to.write(batch({ hardState: hard(4, 0, 45), snapshot: applied }));
-    await reader.close();
-    t.strictSame(await state(from), before, 'nothing was written');
-    await from.write(batch({ state: changes, applied }));
-    t.strictSame(await state(to), await state(from));
-    await Promise.all([from.close(), to.close()]);
-  });
-
-  check(
-    'the chunks of a snapshot are the same from any starting chunk, and a stage accepts them from another reader of that snapshot',
-    async (t, home) => {
-      const from = await home.open();
-      await fill(from);
-      const reader = await from.openSnapshot();
-      const late = await from.openSnapshot();
-      const whole = await chunksOf(reader);
-      await from.write(batch({ state: [put('t/0001', 'later')], applied: meta(45, 4) }));
-      const other = await from.openSnapshot();
-      const scan = async (snapshot: typeof other): Promise<string[]> => {
-        const records: string[] = [];
-        for await (const [key, value] of snapshot.scan({ gte: 't/0001', lt: 't/0002' }))
-          records.push(`${key} ${Buffer.from(value).toString() === 'later'}`);
-        return records;
-      };
-      t.same([await scan(reader), await scan(other)], [['t/0001 false'], ['t/0001 true']]);
-      for (let at = whole.length; at >= 0; at -= 1) {
-        for (const one of [reader, late]) {
-          const rest: Uint8Array[] = [];
-          for await (const chunk of one.chunks(at)) rest.push(chunk);
-          t.same(rest.map(text), whole.slice(at).map(text), `from ${at}`);
-        }
-      }
-      const to = await home.another().open({ serverId: serverId(2) });
-      const stage = await to.stageSnapshot(reader.meta);
-      for (const chunk of whole.slice(0, 2)) await stage.add(chunk);
-      t.equal(stage.next, 2);
-      for await (const chunk of other.chunks(2)) {
-        await t.rejects(stage.add(chunk), { code: 'snapshotDamaged', message: /another snapshot/ });
-        break;
-      }
-      for await (const chunk of late.chunks(stage.next)) await stage.add(chunk);
-      await stage.finish();
-      for (const one of [reader, late, other]) await one.close();
-      await from.close();
-      await to.write(batch({ hardState: hard(4, 0, 40), snapshot: reader.meta }));
-      t.equal(Object.keys(await state(to)).length, 902);
-      await to.close();
-    },
-  );
-
-  check('a snapshot within the log keeps the entries after it', async (t, home) => {
-    const { chunks } = await source(home);
-    for (const [have, left] of [
-      [run(1, 60, 4), 20],
-      [[...run(1, 39, 3), ...run(40, 45, 4)], 5],
-      [run(1, 40, 4), 0],
-    ] as const) {
-      const other = home.another();
-      let to = await other.open();
-      await to.write(batch({ hardState: hard(4, 0, 0), entries: have }));
-      const stage = await to.stageSnapshot(meta(40, 4));
-      for (const chunk of chunks) await stage.add(chunk);
-      await stage.finish();
-      await to.write(batch({ snapshot: meta(40, 4) }));
-      t.equal((await readAll(to, 41)).length, left);
-      await to.close();
-      to = await other.open();
-      t.equal(to.recovered.lastIndex, 40 + left);
-      t.same(to.recovered.base, meta(40, 4));
-      await to.close();
-    }
-  });
-
-  check(
-    'a snapshot can replace entries of its own batch, or a conflicting log',
-    async (t, home) => {
-      const { chunks } = await source(home);
-      let to = await home.another().open();
-      const staged = async (storage: Storage): Promise<void> => {
-        const stage = await storage.stageSnapshot(meta(40, 4));
-        for (const chunk of chunks) await stage.add(chunk);
-        await stage.finish();
-      };
-      await staged(to);
-      await to.write(
-        batch({
-          writes: [
-            writeRequest({ hardState: hard(4, 0, 0), entries: run(1, 44, 4) }),
-            writeRequest({ snapshot: meta(40, 4) }),
-            writeRequest({ entries: run(45, 46, 4) }),
-          ],
-        }),
-      );
-      t.same(
-        (await readAll(to, 41)).map((one) => one.index),
-        [41, 42, 43, 44, 45, 46],
-      );
-      await to.close();
-
-      const conflicting = home.another();
-      to = await conflicting.open();
-      await to.write(batch({ hardState: hard(3, 0, 0), entries: run(1, 80, 3) }));
-      await staged(to);
-      await to.write(batch({ hardState: hard(4, 0, 0), snapshot: meta(40, 4) }));
-      t.same(await readAll(to, 41), [], 'entries after a mismatch are gone');
-      await to.close();
-      to = await conflicting.open();
-      t.same([to.recovered.lastIndex, to.recovered.lastTerm], [40, 4]);
-      await to.close();
-    },
-  );
-
-  check('aborted, unfinished and abandoned stages leave nothing', async (t, home) => {
-    const { chunks } = await source(home);
-    const other = home.another();
-    let to = await other.open();
-    await to.write(
-      batch({
-        hardState: hard(4, 0, 0),
-        entries: run(1, 3, 4),
-        state: [put('mine', 'mine')],
-        applied: meta(3, 4),
-      }),
-    );
-    const aborted = await to.stageSnapshot(meta(40, 4));
-    for (const chunk of chunks) await aborted.add(chunk);
-    await aborted.finish();
-    await aborted.abort();
-    await aborted.abort();
-    await t.rejects(to.write(batch({ snapshot: meta(40, 4) })), /no finished snapshot is staged/);
-    const unfinished = await to.stageSnapshot(meta(40, 4));
-    for (const chunk of chunks.slice(0, -1)) await unfinished.add(chunk);
-    await t.rejects(unfinished.finish(), { code: 'snapshotDamaged', message: /incomplete/ });
-    await t.rejects(to.write(batch({ snapshot: meta(40, 4) })), /no finished snapshot is staged/);
-    t.same(await state(to), { mine: 'mine' });
-    await to.close();
-    to = await other.open();
-    t.same(await state(to), { mine: 'mine' });
-    const good = await to.stageSnapshot(meta(40, 4));
-    for (const chunk of chunks) await good.add(chunk);
-    await good.finish();
-    await to.write(batch({ snapshot: meta(40, 4) }));
-    t.same(
-      Object.keys(await state(to)).length,
-      902,
-      'nothing remains of the abandoned stage or the old state',
-    );
-    await to.close();
-  });
-
-  check('damaged, missing, repeated, foreign and surplus chunks are refused', async (t, home) => {
-    const { chunks } = await source(home);
-    const to = await home.another().open();
-    const rejected = async (
-      what: string,
-      stream: readonly Uint8Array[],
-      message: RegExp,
-      of = meta(40, 4),
-    ): Promise<void> => {
-      const stage = await to.stageSnapshot(of);
-      await t.rejects(
-        async () => {
-          for (const chunk of stream) await stage.add(chunk);
-          await stage.finish();
-        },
-        { code: 'snapshotDamaged', message },
-        what,
-      );
-      await stage.abort();
-    };
-    const flipped = (at: number, byte: number) =>
-      chunks.map((chunk, number) => {
-        if (number !== at) return chunk;
-        const copy = Uint8Array.from(chunk);
-        copy[byte] = (copy[byte] as number) ^ 16;
-        return copy;
-      });
-    for (const byte of [0, 5, 9, 12, 14, 20, 5000])
-      await rejected(`a bit of byte ${byte}`, flipped(1, byte), /checksum|not a snapshot chunk/);
-    await rejected(
-      'the first one is missing',
-      chunks.slice(1),
-      /expected, but number 1 was received/,
-    );
-    await rejected(
-      'one is missing',
-      chunks.filter((_, at) => at !== 2),
-      /chunk 2 was expected, but number 3 was received/,
-    );
-    await rejected(
-      'the same one twice',
-      [chunks[0], chunks[1], chunks[1]] as Uint8Array[],
-      /chunk 2 was expected, but number 1 was received/,
-    );
-    await rejected(
-      'one after the last',
-      [...chunks, chunks.at(-1) as Uint8Array],
-      /follows the last one/,
-    );
-    await rejected(
-      'cut short',
-      [(chunks[0] as Uint8Array).subarray(0, 10)],
-      /not a snapshot chunk/,
-    );
-    await rejected('another index', chunks, /is of index 40 and term 4, but index 41/, meta(41, 4));
-
-    const like = await home.another().open();
-    await fill(like, 899);
-    const others = await chunksOf(await like.openSnapshot());
-    await like.close();
-    await rejected(
-      'the end of another state at the same place',
-      [...chunks.slice(0, -1), others.at(-1) as Uint8Array],
-      /should have 901 records, but 902 were received/,
-    );
-
-    const foreign = home.another();
-    const elsewhere = await foreign.open({ clusterId: 'elsewhere' });
-    await fill(elsewhere);
-    const theirs = await chunksOf(await elsewhere.openSnapshot());
-    await elsewhere.close();
-    await rejected(
-      'another cluster',
-      theirs,
-      /belongs to cluster elsewhere, this manager to test-cluster/,
-    );
-    await rejected(
-      'a chunk of another cluster',
-      [chunks[0], theirs[1]] as Uint8Array[],
-      /belongs to another snapshot/,
-    );
-    t.same(await state(to), {});
-    await to.close();
-  });
-
-  check('an empty state can be transferred as a snapshot', async (t, home) => {
-    const from = await home.open();
-    await from.write(
-      batch({ hardState: hard(1, 0, 0), entries: run(1, 1, 1), applied: meta(1, 1) }),
-    );
-    const reader = await from.openSnapshot();
-    const chunks = await chunksOf(reader);
-    await reader.close();
-    await from.close();
-    const to = await home.another().open();
-    const stage = await to.stageSnapshot(meta(1, 1));
-    for (const chunk of chunks) await stage.add(chunk);
-    await stage.finish();
-    await to.write(batch({ snapshot: meta(1, 1) }));
-    t.same([to.recovered.lastIndex, await state(to)], [0, {}]);
-    await to.close();
-  });
-
-  /** Chunks of a state at (40, 4). */
-  async function source(home: Home): Promise<{ readonly chunks: Uint8Array[] }> {
-    const from = await home.open();
-    await fill(from);
-    const reader = await from.openSnapshot();
-    const chunks = await chunksOf(reader);
-    await reader.close();
-    await from.close();
-    return { chunks };
-  }
 }

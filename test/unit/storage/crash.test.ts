@@ -1,47 +1,25 @@
+/**
+ * What the storage recovers after crashes and damage, on the simulator's disk. A storage that may
+ * have lost acknowledged entries opens with a repair mark. It derives the mark from the position
+ * file, which has two synced slots and a note that is not synced.
+ *
+ * The builders are `hard(term, vote, commit)` for a hard state, `run(first, last, term)` for
+ * entries, and `meta(index, term)` for a position in the log.
+ */
+
 import { deepStrictEqual } from 'node:assert';
 import { isDeepStrictEqual } from 'node:util';
 import { decodePosition } from '../../../storage/position.js';
-import type { SnapshotReader, Storage, StorageError } from '../../../storage/storage.js';
+import type { Storage, StorageError } from '../../../storage/storage.js';
 import t, { type Test } from '../../exact-tap.js';
 import { ManualClock } from '../../manual-clock.js';
 import { SimDisk } from '../../sim/disk.js';
-import {
-  batch,
-  chunksOf,
-  hard,
-  meta,
-  OPTIONS,
-  put,
-  readAll,
-  run,
-  seeded,
-  show,
-  state,
-} from './helpers.js';
+import { batch, hard, meta, OPTIONS, put, readAll, run, seeded, show, state } from './helpers.js';
 import { draw, Model, picture } from './model.js';
+import { settled, runClock, openStorage, writeBatch } from './sim-helpers.js';
 
 // tap's default of 30 s per file is too short for a busy machine.
 t.setTimeout(120_000);
-
-const settled = (): Promise<void> =>
-  new Promise((done) => {
-    setImmediate(done);
-  });
-
-/** Runs the clock until the promise settles. */
-async function through<T>(clock: ManualClock, work: Promise<T>): Promise<T> {
-  let over = false;
-  const done = work.finally(() => {
-    over = true;
-  });
-  done.catch(() => undefined);
-  for (let steps = 0; ; steps += 1) {
-    await settled();
-    if (over) return done;
-    if (!(await clock.step()) && !over && steps > 10)
-      throw new Error('nothing is due, and the work is not done');
-  }
-}
 
 t.test(
   'a crash at any point keeps all acknowledged writes, and all or none of the batch in flight (traps A11, A12)',
@@ -57,18 +35,22 @@ t.test(
         writeMs: (bytes, from) => 1 + (from.uint32() % 5) + bytes / 10_000,
       });
       let model = new Model();
+
       for (let life = 0; life < 8; life += 1) {
-        const storage = await through(clock, disk.open(OPTIONS));
+        const storage = await openStorage(clock, disk);
         deepStrictEqual(await picture(storage), model.picture(), `seed ${seed}, life ${life}`);
+
         for (let writes = random.uint32() % 12; writes > 0; writes -= 1) {
           const next = draw(model, random);
-          await through(clock, storage.write(next.batch));
+          await runClock(clock, storage.write(next.batch));
           model = next.after;
         }
         if (random.uint32() % 6 === 0) {
-          await through(clock, storage.close());
+          await runClock(clock, storage.close());
           continue;
         }
+
+        // Crash while one more batch is in flight.
         const next = draw(model, random);
         let acknowledged = false;
         void storage.write(next.batch).then(() => {
@@ -78,10 +60,11 @@ t.test(
         await settled();
         disk.crash();
         while (await clock.step());
+
         const copy = disk.copy();
-        const found = await picture(await through(clock, disk.open(OPTIONS)));
-        const without = isDeepStrictEqual(found, model.picture());
-        if (acknowledged || !without) {
+        const found = await picture(await openStorage(clock, disk));
+        const isUnchanged = isDeepStrictEqual(found, model.picture());
+        if (acknowledged || !isUnchanged) {
           deepStrictEqual(
             found,
             next.after.picture(),
@@ -92,10 +75,12 @@ t.test(
         } else {
           lost += 1;
         }
+
         disk.crash();
         if (random.uint32() % 2 === 0) disk.restore(copy);
       }
     }
+
     t.ok(
       survived > 10 && lost > 10,
       `both outcomes occurred: the batch in flight survived ${survived} times, and was lost ${lost} times`,
@@ -107,14 +92,16 @@ t.test('the first failed write is final', async (t) => {
   for (const full of [false, true]) {
     const clock = new ManualClock();
     const disk = new SimDisk({ clock, random: seeded(3) });
-    const storage = await through(clock, disk.open(OPTIONS));
-    await through(clock, storage.write(batch({ hardState: hard(1, 0, 0), entries: run(1, 3, 1) })));
+    const storage = await openStorage(clock, disk);
+    await writeBatch(clock, storage, { hardState: hard(1, 0, 0), entries: run(1, 3, 1) });
+
     if (full) disk.setFull(true);
     else disk.failNextWrite();
-    await t.rejects(through(clock, storage.write(batch({ entries: run(4, 4, 1) }))), {
+    await t.rejects(writeBatch(clock, storage, { entries: run(4, 4, 1) }), {
       code: 'storageWriteFailed',
       message: full ? /ENOSPC/ : /EIO/,
     });
+
     disk.setFull(false);
     await t.rejects(storage.write(batch({ entries: run(4, 4, 1) })), {
       code: 'storageWriteFailed',
@@ -122,119 +109,34 @@ t.test('the first failed write is final', async (t) => {
     await t.rejects(readAll(storage), { code: 'storageWriteFailed' });
     await t.rejects(storage.stageSnapshot(meta(9, 1)), { code: 'storageWriteFailed' });
     t.throws(() => storage.getState('a'), { code: 'storageWriteFailed' });
-    await through(clock, storage.close());
-    const again = await through(clock, disk.open(OPTIONS));
+    await runClock(clock, storage.close());
+
+    const again = await openStorage(clock, disk);
     t.ok(again.recovered.lastIndex >= 3, 'acknowledged writes survive');
     disk.crash();
   }
 });
 
-t.test('installing a snapshot is atomic, at whichever step a crash occurs', async (t) => {
-  const outcomes = new Map<string, number>();
-  for (let seed = 1; seed <= 60; seed += 1) {
-    const clock = new ManualClock();
-    const disk = new SimDisk({ clock, random: seeded(seed) });
-    const source = new SimDisk({ clock, random: seeded(seed) });
-    const from = await through(clock, source.open(OPTIONS));
-    await through(
-      clock,
-      from.write(
-        batch({
-          hardState: hard(1, 0, 0),
-          entries: run(1, 30, 1),
-          state: [put('a', 'new'), put('b', 'new')],
-          applied: meta(30, 1),
-        }),
-      ),
-    );
-    const chunks = await chunksOf(await from.openSnapshot());
-    const to = await through(clock, disk.open(OPTIONS));
-    await through(
-      clock,
-      to.write(
-        batch({
-          hardState: hard(1, 0, 0),
-          entries: run(1, 8, 1),
-          state: [put('a', 'old'), put('c', 'old')],
-          applied: meta(5, 1),
-        }),
-      ),
-    );
-    void (async () => {
-      const stage = await to.stageSnapshot(meta(30, 1));
-      for (const chunk of chunks) await stage.add(chunk);
-      await stage.finish();
-      await to.write(batch({ snapshot: meta(30, 1), hardState: hard(1, 0, 30) }));
-    })();
-    for (let steps = seed % 5; steps > 0; steps -= 1) await clock.step();
-    disk.crash();
-    const again = await through(clock, disk.open(OPTIONS));
-    const found = await picture(again);
-    const flipped = found.base === 30;
-    outcomes.set(flipped ? 'new' : 'old', (outcomes.get(flipped ? 'new' : 'old') ?? 0) + 1);
-    deepStrictEqual(found.state, flipped ? { a: 'new', b: 'new' } : { a: 'old', c: 'old' });
-    deepStrictEqual(
-      [found.applied, found.log.length, found.commit],
-      flipped ? [30, 0, 30] : [5, 8, 0],
-    );
-    disk.crash();
-  }
-  t.ok(
-    (outcomes.get('new') ?? 0) > 5 && (outcomes.get('old') ?? 0) > 5,
-    JSON.stringify([...outcomes]),
-  );
-});
-
-t.test(
-  'a snapshot opened while a batch is durable but unacknowledged reports the true index of its state',
-  async (t) => {
-    const clock = new ManualClock();
-    const disk = new SimDisk({ clock, random: seeded(2) });
-    const storage = await through(clock, disk.open(OPTIONS));
-    await through(
-      clock,
-      storage.write(
-        batch({
-          hardState: hard(1, 0, 0),
-          entries: run(1, 9, 1),
-          state: [put('a', '5')],
-          applied: meta(5, 1),
-        }),
-      ),
-    );
-    const write = storage.write(batch({ state: [put('a', '6')], applied: meta(6, 1) }));
-    const opened = new Promise<SnapshotReader>((done) => {
-      clock.after(1, () => done(storage.openSnapshot()));
-    });
-    await settled();
-    clock.jump(clock.nextDueMs - clock.nowMs());
-    const reader = await opened;
-    const to = await through(clock, new SimDisk({ clock, random: seeded(2) }).open(OPTIONS));
-    const stage = await to.stageSnapshot(reader.meta);
-    for (const chunk of await chunksOf(reader)) await through(clock, stage.add(chunk));
-    await stage.finish();
-    await through(clock, to.write(batch({ snapshot: reader.meta })));
-    t.same({ ...(await state(to)), applied: reader.meta.index }, { a: '6', applied: 6 });
-    await write;
-  },
-);
-
 /**
- * A damaged directory may report only what it knows for certain, and the index up to which it may
- * have acknowledged more.
+ * Opens a damaged directory, which must still know its term and vote. Its repair mark must be
+ * `until`: the index and term up to which it may have acknowledged entries.
  */
-async function repaired(
+async function expectRepairMark(
   t: Test,
   clock: ManualClock,
   disk: SimDisk,
   what: string,
-  want: { term: number; vote: number; until: [number, number] },
+  expected: { term: number; vote: number; until: [number, number] },
 ): Promise<Storage> {
-  const storage = await through(clock, disk.open(OPTIONS));
+  const storage = await openStorage(clock, disk);
   const { hardState, damage } = storage.recovered;
   t.match(
     hardState,
-    { term: want.term, vote: want.vote, repair: { index: want.until[0], term: want.until[1] } },
+    {
+      term: expected.term,
+      vote: expected.vote,
+      repair: { index: expected.until[0], term: expected.until[1] },
+    },
     `${what}: ${damage}`,
   );
   t.ok(hardState.commit <= storage.recovered.lastIndex && damage !== null, what);
@@ -248,27 +150,26 @@ t.test(
     for (let seed = 1; seed <= 120; seed += 1) {
       const clock = new ManualClock();
       const disk = new SimDisk({ clock, random: seeded(seed) });
-      const storage = await through(clock, disk.open(OPTIONS));
-      const changes = Array.from({ length: 20 }, (_, at) => put(`k/${at}`, `value ${at}`));
-      await through(
-        clock,
-        storage.write(
-          batch({
-            hardState: hard(3, 2, 0),
-            entries: run(1, 30, 1),
-            state: changes,
-            applied: meta(20, 1),
-          }),
-        ),
-      );
+      const storage = await openStorage(clock, disk);
+      const changes = Array.from({ length: 20 }, (_, i) => put(`k/${i}`, `value ${i}`));
+      await writeBatch(clock, storage, {
+        hardState: hard(3, 2, 0),
+        entries: run(1, 30, 1),
+        state: changes,
+        applied: meta(20, 1),
+      });
       const written = await state(storage);
-      await through(clock, storage.close());
+      await runClock(clock, storage.close());
+
+      // The prefixes of keys: log entry, state record, head and identity.
       const place = ['l', 'l', 's', 'h', 'i'][seed % 5] as string;
       const what = disk.flipBit(place);
-      const again = await through(clock, disk.open(OPTIONS));
+
+      const again = await openStorage(clock, disk);
       const { hardState, lastIndex, base, damage } = again.recovered;
       t.match(hardState, { term: 3, vote: 2 }, what);
       t.ok(damage, what);
+
       if (place === 'l') {
         t.same(await state(again), written, what);
         if (lastIndex === 30) {
@@ -281,7 +182,7 @@ t.test(
           t.ok(
             lastIndex >= 20 &&
               (await readAll(again, base.index + 1)).every(
-                (one, at) => one.index === base.index + 1 + at,
+                ({ index }, i) => index === base.index + 1 + i,
               ),
             what,
           );
@@ -295,39 +196,39 @@ t.test(
           'an untrusted state is dropped completely',
         );
       }
+
       if (hardState.repair != null) {
         // The repair mark is durable: it survives a crash and later writes.
         disk.crash();
-        const third = await repaired(t, clock, disk, `${what}, and a crash`, {
+        const third = await expectRepairMark(t, clock, disk, `${what}, and a crash`, {
           term: 3,
           vote: 2,
           until: [30, 1],
         });
+
         const next = third.recovered.lastIndex + 1;
-        await through(
-          clock,
-          third.write(
-            batch({
-              hardState: { ...hard(4, 0, 0), repair: hardState.repair },
-              entries: run(next, next + 1, 4),
-            }),
-          ),
-        );
-        await through(clock, third.close());
-        const fourth = await through(clock, disk.open(OPTIONS));
+        await writeBatch(clock, third, {
+          hardState: { ...hard(4, 0, 0), repair: hardState.repair },
+          entries: run(next, next + 1, 4),
+        });
+        await runClock(clock, third.close());
+
+        const fourth = await openStorage(clock, disk);
         t.match(
           [fourth.recovered.lastIndex, fourth.recovered.hardState],
           [next + 1, { term: 4, repair: { index: 30 } }],
         );
-        await through(clock, fourth.write(batch({ hardState: hard(5, 0, 0) })));
-        await through(clock, fourth.close());
+
+        await writeBatch(clock, fourth, { hardState: hard(5, 0, 0) });
+        await runClock(clock, fourth.close());
         t.match(
-          (await through(clock, disk.open(OPTIONS))).recovered,
+          (await openStorage(clock, disk)).recovered,
           { damage: null, hardState: { term: 5 } },
           'the core has ended the repair',
         );
       }
     }
+
     t.same(
       [...seen].sort(),
       ['above applied', 'below applied', 'h', 'i', 's'],
@@ -342,45 +243,55 @@ t.test(
     for (let seed = 1; seed <= 30; seed += 1) {
       const clock = new ManualClock();
       const disk = new SimDisk({ clock, random: seeded(seed) });
-      let storage = await through(clock, disk.open(OPTIONS));
-      await through(
-        clock,
-        storage.write(batch({ hardState: hard(1, 0, 0), entries: run(1, 20, 1) })),
-      );
-      await through(clock, storage.close());
+      let storage = await openStorage(clock, disk);
+      await writeBatch(clock, storage, { hardState: hard(1, 0, 0), entries: run(1, 20, 1) });
+      await runClock(clock, storage.close());
       const old = disk.copy();
-      storage = await through(clock, disk.open(OPTIONS));
-      await through(
-        clock,
-        storage.write(batch({ hardState: hard(2, 0, 0), truncateFrom: 8, entries: run(8, 20, 2) })),
-      );
+
+      storage = await openStorage(clock, disk);
+      await writeBatch(clock, storage, {
+        hardState: hard(2, 0, 0),
+        truncateFrom: 8,
+        entries: run(8, 20, 2),
+      });
       const entries = show(await readAll(storage));
-      await through(clock, storage.close());
-      const whole = disk.copy();
+      await runClock(clock, storage.close());
+      const intact = disk.copy();
+
       for (const from of [null, old]) {
-        disk.restore(whole);
+        disk.restore(intact);
         const what = disk.lose('l', from);
-        const cut = await repaired(t, clock, disk, what, { term: 2, vote: 0, until: [20, 2] });
+        const cut = await expectRepairMark(t, clock, disk, what, {
+          term: 2,
+          vote: 0,
+          until: [20, 2],
+        });
         const left = show(await readAll(cut));
         t.ok(left.length < 20, what);
         // A stale record at the very end is valid, because the log once ended that way.
         t.same(left.slice(0, -1), entries.slice(0, Math.max(0, left.length - 1)), what);
         disk.crash();
-        disk.restore(whole);
-        storage = await through(clock, disk.open(OPTIONS));
+
+        disk.restore(intact);
+        storage = await openStorage(clock, disk);
         const rotten = disk.loseUnderWay('l', from);
         if (rotten !== null)
           await t.rejects(
-            through(clock, readAll(storage)),
+            runClock(clock, readAll(storage)),
             { code: 'storageDamaged' },
             `while the storage is open: ${rotten}`,
           );
         disk.crash();
       }
+
       for (const key of ['h', 'i']) {
-        disk.restore(whole);
+        disk.restore(intact);
         disk.lose(key);
-        const empty = await repaired(t, clock, disk, key, { term: 2, vote: 0, until: [20, 2] });
+        const empty = await expectRepairMark(t, clock, disk, key, {
+          term: 2,
+          vote: 0,
+          until: [20, 2],
+        });
         t.equal(empty.recovered.lastIndex, 0);
         disk.crash();
       }
@@ -400,23 +311,20 @@ t.test(
     for (let seed = 1; seed <= 60; seed += 1) {
       const clock = new ManualClock();
       const disk = new SimDisk({ clock, random: seeded(seed) });
-      const storage = await through(clock, disk.open(alone));
+      const storage = await runClock(clock, disk.open(alone));
       const applied = { ...meta(20, 1), configuration: alone.bootstrap };
-      await through(
-        clock,
-        storage.write(
-          batch({
-            hardState: hard(3, 1, 0),
-            entries: run(1, 30, 1),
-            state: [put('k', 'v')],
-            applied,
-          }),
-        ),
-      );
-      await through(clock, storage.close());
+      await writeBatch(clock, storage, {
+        hardState: hard(3, 1, 0),
+        entries: run(1, 30, 1),
+        state: [put('k', 'v')],
+        applied,
+      });
+      await runClock(clock, storage.close());
+
       const what = disk.flipBit(['l', 's', 'h', 'i'][seed % 4]);
       const before = disk.copy();
-      const again = await through(clock, disk.open(alone)).catch((error: StorageError) => error);
+
+      const again = await runClock(clock, disk.open(alone)).catch((error: StorageError) => error);
       if (again instanceof Error) {
         t.match(
           again,
@@ -439,6 +347,7 @@ t.test(
         t.same(await state(again), { k: 'v' });
       }
     }
+
     t.ok(
       new Set(rejected).size > 2 && opened > 5,
       `${rejected.length} refused (${[...new Set(rejected)].join(', ')}), ${opened} opened`,
@@ -451,55 +360,62 @@ t.test(
   async (t) => {
     const clock = new ManualClock();
     const disk = new SimDisk({ clock, random: seeded(5) });
-    let storage = await through(clock, disk.open(OPTIONS));
-    await through(clock, storage.write(batch({ hardState: hard(1, 0, 0), entries: run(1, 3, 1) })));
-    await through(clock, storage.close());
+    let storage = await openStorage(clock, disk);
+    await writeBatch(clock, storage, { hardState: hard(1, 0, 0), entries: run(1, 3, 1) });
+    await runClock(clock, storage.close());
     const old = disk.copy();
-    storage = await through(clock, disk.open(OPTIONS));
-    await through(clock, storage.write(batch({ entries: run(4, 4, 1) })));
-    await through(clock, storage.write(batch({ hardState: hard(7, 3, 0), entries: run(5, 5, 2) })));
+
+    storage = await openStorage(clock, disk);
+    await writeBatch(clock, storage, { entries: run(4, 4, 1) });
+    await writeBatch(clock, storage, { hardState: hard(7, 3, 0), entries: run(5, 5, 2) });
     disk.crash('process');
-    const now = disk.copy();
+    const current = disk.copy();
+
     disk.restore(old, 'database');
-    const back = await repaired(t, clock, disk, 'an old database', {
+    const rolledBack = await expectRepairMark(t, clock, disk, 'an old database', {
       term: 7,
       vote: 3,
       until: [5, 2],
     });
-    t.match(back.recovered, {
+    t.match(rolledBack.recovered, {
       lastIndex: 3,
       damage: /older than what the position file records/,
     });
     disk.crash('process');
+
     // The mark survives a second damage, because it is in the slots too.
     disk.lose('h');
-    t.equal(
-      (await repaired(t, clock, disk, 'and its head', { term: 7, vote: 3, until: [5, 2] }))
-        .recovered.lastIndex,
-      0,
-    );
+    const headless = await expectRepairMark(t, clock, disk, 'and its head', {
+      term: 7,
+      vote: 3,
+      until: [5, 2],
+    });
+    t.equal(headless.recovered.lastIndex, 0);
     disk.crash();
-    disk.restore(now);
+
+    disk.restore(current);
     disk.restore(old, 'position');
-    await t.rejects(through(clock, disk.open(OPTIONS)), {
+    await t.rejects(openStorage(clock, disk), {
       code: 'storageDamaged',
       message:
         /newer than what the position file records.* It cannot be repaired: .*contradict each other.*\. Once the other managers have/,
     });
-    disk.restore(now);
-    t.equal((await through(clock, disk.open(OPTIONS))).recovered.lastIndex, 5);
+
+    disk.restore(current);
+    t.equal((await openStorage(clock, disk)).recovered.lastIndex, 5);
     disk.crash('process');
 
     // A slot that cannot be read may be the one with the newest vote.
     disk.restore(old, 'database');
     disk.spoilSlot();
-    await t.rejects(through(clock, disk.open(OPTIONS)), {
+    await t.rejects(openStorage(clock, disk), {
       code: 'storageDamaged',
       message: /slot of the position file cannot be read either.*--rejoin.*--salvage-to/,
     });
-    disk.restore(now);
+
+    disk.restore(current);
     for (const place of [0, 1, 'note'] as const) disk.spoilSlot(place);
-    const lost = await through(clock, disk.open(OPTIONS)).catch((error: StorageError) => error);
+    const lost = await openStorage(clock, disk).catch((error: StorageError) => error);
     t.match(lost, {
       code: 'storageDamaged',
       message:
@@ -517,20 +433,20 @@ t.test(
  * Opens the storage, writes `count` one-entry batches in the same term, and crashes. Most
  * acknowledged batches are recorded only in notes, not in a slot.
  */
-async function diesAfter(
+async function writeAndCrash(
   clock: ManualClock,
   disk: SimDisk,
   count: number,
-  of: 'process' | 'machine',
+  crashed: 'process' | 'machine',
 ): Promise<unknown[]> {
-  const storage = await through(clock, disk.open(OPTIONS));
-  await through(clock, storage.write(batch({ hardState: hard(3, 2, 0), entries: run(1, 1, 3) })));
+  const storage = await openStorage(clock, disk);
+  await writeBatch(clock, storage, { hardState: hard(3, 2, 0), entries: run(1, 1, 3) });
   const copies = [disk.copy()];
   for (let index = 2; index <= count; index += 1) {
-    await through(clock, storage.write(batch({ entries: run(index, index, 3) })));
+    await writeBatch(clock, storage, { entries: run(index, index, 3) });
     copies.push(disk.copy());
   }
-  disk.crash(of);
+  disk.crash(crashed);
   return copies;
 }
 
@@ -542,18 +458,20 @@ t.test(
       const clock = new ManualClock();
       const disk = new SimDisk({ clock, random: seeded(seed) });
       const count = 2 + (seed % 90);
-      const copies = await diesAfter(clock, disk, count, 'machine');
+      const copies = await writeAndCrash(clock, disk, count, 'machine');
       const copy = disk.copy() as { readonly note: Uint8Array | null };
       if (!isDeepStrictEqual(copy.note, (copies.at(-1) as typeof copy).note)) older += 1;
-      const again = await through(clock, disk.open(OPTIONS));
+
+      const again = await openStorage(clock, disk);
       t.match(
         again.recovered,
         { lastIndex: count, damage: null, hardState: { term: 3, vote: 2 } },
         `seed ${seed}`,
       );
-      await through(clock, again.write(batch({ entries: run(count + 1, count + 1, 3) })));
-      await through(clock, again.close());
-      t.equal((await through(clock, disk.open(OPTIONS))).recovered.lastIndex, count + 1);
+
+      await writeBatch(clock, again, { entries: run(count + 1, count + 1, 3) });
+      await runClock(clock, again.close());
+      t.equal((await openStorage(clock, disk)).recovered.lastIndex, count + 1);
     }
     t.ok(older > 30, `${older} notes were older, or torn`);
   },
@@ -565,25 +483,23 @@ t.test(
     for (const count of [3, 40, 64, 65, 66, 70, 140]) {
       const clock = new ManualClock();
       const disk = new SimDisk({ clock, random: seeded(count) });
-      const copies = await diesAfter(clock, disk, count, 'process');
-      const now = disk.copy();
+      const copies = await writeAndCrash(clock, disk, count, 'process');
+      const current = disk.copy();
+
       // The position file allows that the newest batch was still in flight. The one before it was
       // acknowledged.
       disk.restore(copies.at(-3), 'database');
-      t.equal(
-        (
-          await repaired(t, clock, disk, `${count} batches, two lost`, {
-            term: 3,
-            vote: 2,
-            until: [count, 3],
-          })
-        ).recovered.lastIndex,
-        count - 2,
-      );
+      const older = await expectRepairMark(t, clock, disk, `${count} batches, two lost`, {
+        term: 3,
+        vote: 2,
+        until: [count, 3],
+      });
+      t.equal(older.recovered.lastIndex, count - 2);
       disk.crash('process');
-      disk.restore(now);
+
+      disk.restore(current);
       disk.restore(copies.at(-3), 'position');
-      await t.rejects(through(clock, disk.open(OPTIONS)), {
+      await t.rejects(openStorage(clock, disk), {
         code: 'storageDamaged',
         message: /newer than what the position file records/,
       });
@@ -596,20 +512,22 @@ t.test(
   async (t) => {
     let covered = 0;
     for (let seed = 1; seed <= 60; seed += 1) {
-      for (const of of ['process', 'machine'] as const) {
+      for (const crashed of ['process', 'machine'] as const) {
         const clock = new ManualClock();
         const disk = new SimDisk({ clock, random: seeded(seed) });
         const count = 2 + ((seed * 7) % 150);
-        await diesAfter(clock, disk, count, of);
+        await writeAndCrash(clock, disk, count, crashed);
         disk.lose('h');
-        const again = await through(clock, disk.open(OPTIONS)).catch(
-          (error: StorageError) => error,
-        );
+
+        const again = await openStorage(clock, disk).catch((error: StorageError) => error);
         if (again instanceof Error) throw again;
         const { repair, term, vote } = again.recovered.hardState;
-        t.same([term, vote, repair?.term], [3, 2, 3], `seed ${seed}, ${of}`);
+        t.same([term, vote, repair?.term], [3, 2, 3], `seed ${seed}, ${crashed}`);
+
+        // After a machine crash, the mark comes from a slot. A slot is written every 64 batches,
+        // and covers 128 further entries.
         const until = repair?.index ?? 0;
-        if (of === 'process') t.equal(until, count);
+        if (crashed === 'process') t.equal(until, count);
         else
           t.ok(
             until >= count && until <= count + 64 + 128,
@@ -630,15 +548,16 @@ t.test(
     for (let seed = 1; seed <= 24; seed += 1) {
       const clock = new ManualClock();
       const disk = new SimDisk({ clock, random: seeded(seed) });
-      const first = await through(clock, disk.open(OPTIONS));
-      await through(clock, first.write(batch({ hardState: hard(3, 2, 0), entries: run(1, 5, 3) })));
+      const first = await openStorage(clock, disk);
+      await writeBatch(clock, first, { hardState: hard(3, 2, 0), entries: run(1, 5, 3) });
       // Write one more slot, so that the other slot is the newest.
-      if (seed % 2 === 0) await through(clock, first.write(batch({ hardState: hard(4, 2, 0) })));
-      await through(clock, first.close());
-      const word = { term: seed % 2 === 0 ? 4 : 3, vote: 2 };
-      const second = await through(clock, disk.open(OPTIONS));
+      if (seed % 2 === 0) await writeBatch(clock, first, { hardState: hard(4, 2, 0) });
+      await runClock(clock, first.close());
+      const expectedHardState = { term: seed % 2 === 0 ? 4 : 3, vote: 2 };
+
+      const second = await openStorage(clock, disk);
       for (let index = 6; index <= 9; index += 1)
-        await through(clock, second.write(batch({ entries: run(index, index, 3) })));
+        await writeBatch(clock, second, { entries: run(index, index, 3) });
       disk.crash('machine');
       const damaged = seed % 4 < 2;
       if (damaged) disk.lose('h');
@@ -651,15 +570,18 @@ t.test(
         number,
       ];
       const newest = a > b ? 0 : 1;
+
       disk.dieInNextSlot();
       void disk.open(OPTIONS);
       while (await clock.step());
+
       const after = slots();
       const what = `seed ${seed}: slot ${newest} is the newest${damaged ? ', and the database is damaged' : ''}`;
       t.same(after[newest], before[newest], what);
       t.notSame(after[1 - newest], before[1 - newest], 'the other one is torn');
-      const again = await through(clock, disk.open(OPTIONS));
-      t.match(again.recovered.hardState, word, what);
+
+      const again = await openStorage(clock, disk);
+      t.match(again.recovered.hardState, expectedHardState, what);
       if (damaged)
         t.ok(
           (again.recovered.hardState.repair?.index ?? 0) >= 9,
@@ -669,6 +591,7 @@ t.test(
       seen.add(`${newest} ${damaged}`);
       disk.crash();
     }
+
     t.equal(
       seen.size,
       4,
@@ -680,26 +603,32 @@ t.test(
 t.test('an unreadable note counts as lost, and is not needed after a clean close', async (t) => {
   const clock = new ManualClock();
   const disk = new SimDisk({ clock, random: seeded(1) });
-  await diesAfter(clock, disk, 20, 'process');
-  const now = disk.copy();
+  await writeAndCrash(clock, disk, 20, 'process');
+  const current = disk.copy();
+
   disk.spoilSlot('note');
-  const again = await through(clock, disk.open(OPTIONS));
+  const again = await openStorage(clock, disk);
   t.match(again.recovered, { lastIndex: 20, damage: null });
   disk.crash('process');
-  disk.restore(now);
+
+  disk.restore(current);
   disk.spoilSlot('note');
   disk.lose('h');
-  const lost = await through(clock, disk.open(OPTIONS));
+  const lost = await openStorage(clock, disk);
   t.ok((lost.recovered.hardState.repair?.index ?? 0) > 20);
   disk.crash('process');
 
-  disk.restore(now);
-  const clean = await through(clock, disk.open(OPTIONS));
-  await through(clock, clean.write(batch({ entries: run(21, 21, 3) })));
-  await through(clock, clean.close());
+  disk.restore(current);
+  const clean = await openStorage(clock, disk);
+  await writeBatch(clock, clean, { entries: run(21, 21, 3) });
+  await runClock(clock, clean.close());
   disk.spoilSlot('note');
   disk.lose('h');
-  await repaired(t, clock, disk, 'closed, then damaged', { term: 3, vote: 2, until: [21, 3] });
+  await expectRepairMark(t, clock, disk, 'closed, then damaged', {
+    term: 3,
+    vote: 2,
+    until: [21, 3],
+  });
 });
 
 t.test(
@@ -707,28 +636,31 @@ t.test(
   async (t) => {
     const clock = new ManualClock();
     const disk = new SimDisk({ clock, random: seeded(1) });
-    const storage = await through(clock, disk.open(OPTIONS));
+    const storage = await openStorage(clock, disk);
     const slots = (): unknown => (disk.copy() as { readonly slots: unknown }).slots;
     const writesSlot = async (what: Parameters<typeof batch>[0]): Promise<boolean> => {
       const before = slots();
-      await through(clock, storage.write(batch(what)));
+      await writeBatch(clock, storage, what);
       return !isDeepStrictEqual(before, slots());
     };
+
     t.equal(await writesSlot({ hardState: hard(1, 0, 0) }), true, 'a term');
     t.equal(await writesSlot({ hardState: hard(1, 3, 0) }), true, 'a vote');
     t.equal(await writesSlot({ entries: run(1, 1, 1) }), true, 'the first entry of a term');
     t.equal(await writesSlot({ entries: run(2, 2, 1) }), false);
     t.equal(await writesSlot({ hardState: hard(1, 3, 2) }), false, 'a commit index needs no slot');
+
     let written = 0;
     for (let index = 3; index < 3 + 640; index += 1)
       if (await writesSlot({ entries: run(index, index, 1) })) written += 1;
     t.ok(written >= 9 && written <= 11, `${written} slots in 640 batches`);
+
     t.equal(
       await writesSlot({ entries: run(643, 900, 1) }),
       true,
       'more entries than a slot covers',
     );
-    await through(clock, storage.close());
+    await runClock(clock, storage.close());
   },
 );
 
@@ -739,25 +671,22 @@ t.test(
     for (let seed = 1; seed <= 60; seed += 1) {
       const clock = new ManualClock();
       const disk = new SimDisk({ clock, random: seeded(seed) });
-      const storage = await through(clock, disk.open(OPTIONS));
-      await through(
-        clock,
-        storage.write(
-          batch({
-            hardState: hard(3, 2, 0),
-            entries: run(1, 30, 1),
-            state: [put('k', 'v')],
-            applied: meta(9, 1),
-          }),
-        ),
-      );
-      await through(clock, storage.close());
+      const storage = await openStorage(clock, disk);
+      await writeBatch(clock, storage, {
+        hardState: hard(3, 2, 0),
+        entries: run(1, 30, 1),
+        state: [put('k', 'v')],
+        applied: meta(9, 1),
+      });
+      await runClock(clock, storage.close());
+
       if (seed % 2 === 0) disk.lose('h');
       else disk.lose('l');
       void disk.open(OPTIONS).catch(() => undefined);
       for (let steps = seed % 4; steps > 0; steps -= 1) await clock.step();
       disk.crash();
-      const again = await through(clock, disk.open(OPTIONS));
+
+      const again = await openStorage(clock, disk);
       const { repair } = again.recovered.hardState;
       if (repair != null)
         t.match(
@@ -772,95 +701,5 @@ t.test(
       disk.crash();
     }
     t.ok(outcomes.size > 3);
-  },
-);
-
-t.test(
-  'a stage finishes only when all its records are on disk, and fails if any write fails',
-  async (t) => {
-    for (const fails of [false, true]) {
-      const clock = new ManualClock();
-      const disk = new SimDisk({ clock, random: seeded(4) });
-      const from = await through(clock, new SimDisk({ clock, random: seeded(4) }).open(OPTIONS));
-      await through(
-        clock,
-        from.write(
-          batch({
-            hardState: hard(1, 0, 0),
-            entries: run(1, 30, 1),
-            state: [put('a', 'new')],
-            applied: meta(30, 1),
-          }),
-        ),
-      );
-      const chunks = await chunksOf(await from.openSnapshot());
-      const storage = await through(clock, disk.open(OPTIONS));
-      const stage = await storage.stageSnapshot(meta(30, 1));
-      if (fails) disk.failNextWrite();
-      // Chunks are added without waiting for the previous one.
-      const written = Promise.allSettled(chunks.map((chunk) => stage.add(chunk)));
-      let finished = false;
-      const finish = stage.finish().then(() => {
-        finished = true;
-      });
-      finish.catch(() => undefined);
-      await settled();
-      t.equal(finished, false, 'a chunk is still being written');
-      await t.rejects(
-        storage.write(batch({ snapshot: meta(30, 1) })),
-        /no finished snapshot is staged/,
-      );
-      if (fails) {
-        await t.rejects(through(clock, finish), { code: 'storageWriteFailed' });
-        continue;
-      }
-      await through(clock, finish);
-      t.ok((await written).every(({ status }) => status === 'fulfilled'));
-      await through(clock, storage.write(batch({ snapshot: meta(30, 1) })));
-      t.same(await state(storage), { a: 'new' });
-    }
-  },
-);
-
-t.test(
-  'a stage left by a crash is deleted, and its generation is not reused until then',
-  async (t) => {
-    const clock = new ManualClock();
-    const disk = new SimDisk({ clock, random: seeded(9) });
-    const from = await through(clock, new SimDisk({ clock, random: seeded(9) }).open(OPTIONS));
-    await through(
-      clock,
-      from.write(
-        batch({
-          hardState: hard(1, 0, 0),
-          entries: run(1, 30, 1),
-          state: Array.from({ length: 700 }, (_, at) => put(`k/${at}`, 'x'.repeat(1000))),
-          applied: meta(30, 1),
-        }),
-      ),
-    );
-    const chunks = await chunksOf(await from.openSnapshot());
-    let storage = await through(clock, disk.open(OPTIONS));
-    await through(
-      clock,
-      storage.write(
-        batch({
-          hardState: hard(1, 0, 0),
-          entries: run(1, 3, 1),
-          state: [put('mine', 'mine')],
-          applied: meta(1, 1),
-        }),
-      ),
-    );
-    const empty = disk.bytes;
-    const stage = await storage.stageSnapshot(meta(30, 1));
-    await through(clock, stage.add(chunks[0] as Uint8Array));
-    await through(clock, stage.add(chunks[1] as Uint8Array));
-    t.ok(disk.bytes > empty + 200_000);
-    disk.crash();
-    storage = await through(clock, disk.open(OPTIONS));
-    while (await clock.step());
-    t.equal(disk.bytes, empty, 'deleted after opening');
-    t.same(await state(storage), { mine: 'mine' });
   },
 );

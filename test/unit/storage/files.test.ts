@@ -1,3 +1,5 @@
+/** Replacing a file is atomic and durable: a reader finds the old content or the new content. */
+
 import { execFileSync, spawnSync } from 'node:child_process';
 import * as fs from 'node:fs';
 import { tmpdir } from 'node:os';
@@ -25,6 +27,7 @@ t.test('a replaced file has the new content and mode', async (t) => {
   replaceFileSync(path, 'new', 0o600);
   t.same(read(), [['key', 'new']]);
   t.equal(fs.statSync(path).mode & 0o777, 0o600);
+
   fs.writeFileSync(getNextPath(path), 'left by a crash');
   replaceFileSync(path, 'newer');
   t.same(read(), [['key', 'newer']]);
@@ -48,6 +51,7 @@ t.test('a source that fails leaves only the old file', async (t) => {
     yield Buffer.from('half');
     throw new Error('cut off');
   }
+
   await t.rejects(replaceFile(path, chunks(), { temporary: `${path}.part`, mode: 0o600 }), {
     message: 'cut off',
   });
@@ -67,8 +71,10 @@ t.test(
       await files.replaceFile(path, [Buffer.from('b')], { temporary: path + '.next' });
       await files.beginReplacement(path, 'c', () => true)();
     })`;
+
     const flags = ['-fy', '-e', 'trace=fsync,/^rename', '-E', 'UV_USE_IO_URING=0', '-o', trace];
     execFileSync('strace', [...flags, process.execPath, '-e', script, path]);
+
     const calls = [...fs.readFileSync(trace, 'utf8').matchAll(/fsync\(\d+<(.+?)>|rename\w*\(/g)];
     const expected = [getNextPath(path), 'rename', directory];
     t.same(

@@ -1,3 +1,5 @@
+/** Builders of entries, batches and states for the storage tests. */
+
 import type { WriteRequest } from '../../../raft/effects.js';
 import type { Configuration, Entry, HardState, SnapshotMeta } from '../../../raft/entry.js';
 import { type LogIndex, logIndex, serverId, term, writeSeq } from '../../../raft/ids.js';
@@ -10,7 +12,6 @@ import type {
   StorageBatch,
 } from '../../../storage/storage.js';
 
-/** Shared builders and helpers for storage tests. */
 export const CONFIGURATION: Configuration = {
   voters: [serverId(1), serverId(2), serverId(3)],
   outgoing: null,
@@ -44,7 +45,7 @@ export const entry = (
 
 /** The entries from `from` to `to`, inclusive. */
 export const run = (from: number, to: number, inTerm: number): Entry[] =>
-  Array.from({ length: to - from + 1 }, (_, at) => entry(from + at, inTerm));
+  Array.from({ length: to - from + 1 }, (_, i) => entry(from + i, inTerm));
 
 export const meta = (index: number, inTerm: number): SnapshotMeta => ({
   index: logIndex(index),
@@ -61,13 +62,15 @@ export const hard = (inTerm: number, vote: number, commit: number): HardState =>
 export const put = (key: string, value: string): StateChange => ({ key, value: bytes(value) });
 
 let seq = 0;
-export interface OrderParts {
+
+export interface WriteParts {
   readonly hardState?: HardState;
   readonly truncateFrom?: number;
   readonly entries?: readonly Entry[];
   readonly snapshot?: SnapshotMeta;
 }
-export function writeRequest(parts: OrderParts): WriteRequest {
+
+export function writeRequest(parts: WriteParts): WriteRequest {
   seq += 1;
   return {
     seq: writeSeq(seq),
@@ -78,21 +81,22 @@ export function writeRequest(parts: OrderParts): WriteRequest {
   };
 }
 
-export interface BatchParts extends OrderParts {
+export interface BatchParts extends WriteParts {
   readonly writes?: readonly WriteRequest[];
   readonly state?: readonly StateChange[];
   readonly applied?: SnapshotMeta;
   readonly compact?: SnapshotMeta;
 }
-/** One batch with at most one order, unless `writes` are given. */
+
+/** One batch with at most one write request, unless `writes` are given. */
 export function batch(parts: BatchParts): StorageBatch {
-  const single =
+  const hasWrite =
     parts.hardState !== undefined ||
     parts.truncateFrom !== undefined ||
     parts.entries !== undefined ||
     parts.snapshot !== undefined;
   return {
-    writes: parts.writes ?? (single ? [writeRequest(parts)] : []),
+    writes: parts.writes ?? (hasWrite ? [writeRequest(parts)] : []),
     state: parts.state ?? [],
     applied: parts.applied ?? null,
     compact: parts.compact ?? null,
@@ -106,6 +110,7 @@ export const readAll = (storage: Storage, from = 1): Promise<Entry[]> =>
     Number.MAX_SAFE_INTEGER,
   );
 
+/** Reads the state records in a range of keys, as text. */
 export async function state(
   storage: Storage,
   gte = '',
@@ -117,8 +122,9 @@ export async function state(
   return found;
 }
 
+/** Entries as "index:term:kind:data". */
 export const show = (entries: readonly Entry[]): string[] =>
-  entries.map((one) => `${one.index}:${one.term}:${one.kind}:${text(one.data)}`);
+  entries.map(({ index, term, kind, data }) => `${index}:${term}:${kind}:${text(data)}`);
 
 export async function chunksOf(reader: SnapshotReader): Promise<Uint8Array[]> {
   const chunks: Uint8Array[] = [];

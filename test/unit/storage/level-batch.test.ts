@@ -1,3 +1,5 @@
+/** Write batches reuse their memory, so every key and value must be copied in time. */
+
 import { mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
@@ -6,25 +8,27 @@ import { createBatches } from '../../../storage/level-batch.js';
 import t from '../../exact-tap.js';
 
 t.test(
-  'batches copy what they get, also side by side and beyond their reused memory',
+  'a batch copies its keys and values, even beside another batch or beyond its reused memory',
   async (t) => {
     const written: string[][] = [];
     const begin = createBatches(async (operations) => {
       written.push(
-        operations.map((each) =>
-          each.type === 'del'
-            ? `${each.key}`
-            : `${each.key}=${each.value[0]}..${each.value.at(-1)} (${each.value.length >> 20} MiB)`,
+        operations.map((operation) =>
+          operation.type === 'del'
+            ? `${operation.key}`
+            : `${operation.key}=${operation.value[0]}..${operation.value.at(-1)} (${operation.value.length >> 20} MiB)`,
         ),
       );
     });
     const [key, value] = [Buffer.alloc(1), Buffer.alloc(3 << 20)];
+
     for (const round of ['new', 'reused']) {
       const [first, second] = [begin(), begin()];
       first.put(key.fill('a'), value.fill(1));
       second.put(key.fill('b'), value.fill(2));
       first.put(key.fill('c'), value.fill(3));
       second.delete(key.fill('d'));
+
       key.fill(0);
       value.fill(0);
       await Promise.all([first.write(true), second.write(false)]);
@@ -40,7 +44,7 @@ t.test(
   },
 );
 
-t.test('level has copied the values when `batch` returns, from the end of `open`', async (t) => {
+t.test('once `open` has ended, level copies the values before `batch` returns', async (t) => {
   const path = mkdtempSync(join(tmpdir(), 'quorate-batch-'));
   t.teardown(() => rmSync(path, { recursive: true }));
   for (const round of ['created', 'reopened']) {
@@ -55,9 +59,11 @@ t.test('level has copied the values when `batch` returns, from the end of `open`
       return batch.write(index === 0);
     };
     const values = Array.from({ length: 50 }, (_, index) => Buffer.from(`${index} ${round}`));
+
     await database.open();
     await Promise.all(values.map(write));
     t.same(await database.getMany(values), values, round);
+
     const closed = database.close();
     await t.rejects(write(Buffer.from('late'), 0), { code: 'LEVEL_DATABASE_NOT_OPEN' });
     await closed;

@@ -1,3 +1,5 @@
+/** Failures that are specific to LevelDB and the file system. */
+
 import { spawn, spawnSync } from 'node:child_process';
 import { randomBytes } from 'node:crypto';
 import { once } from 'node:events';
@@ -34,15 +36,22 @@ import {
   show,
   writeRequest,
 } from './helpers.js';
-import { flip, flipOnce, footerMeaning, makeSpecimen, readEverything } from './rot.js';
+import {
+  FOOTER_BYTES,
+  flip,
+  flipOnce,
+  footerMeaning,
+  makeSpecimen,
+  readEverything,
+  SPECIMEN_BASE,
+} from './rot.js';
 
 const seed = Number(process.env['SEED'] ?? Date.now() % 1_000_000);
 const flips = Number(process.env['FLIPS'] ?? 60);
 // tap's default of 30 s per file is too short for a busy machine.
 t.setTimeout(120_000 + flips * 300);
 
-/** Failures that are specific to LevelDB and the file system. */
-function folder(t: Test): string {
+function temporaryFolder(t: Test): string {
   const path = mkdtempSync(join(tmpdir(), 'quorate-level-'));
   t.teardown(() => rmSync(path, { recursive: true, force: true }));
   return path;
@@ -50,7 +59,7 @@ function folder(t: Test): string {
 
 const open = (directory: string, more = {}) => openLevelStorage({ ...OPTIONS, directory, ...more });
 
-async function filled(directory: string, to = 5): Promise<void> {
+async function createFilled(directory: string, to = 5): Promise<void> {
   const storage = await open(directory);
   await storage.write(
     batch({
@@ -64,19 +73,21 @@ async function filled(directory: string, to = 5): Promise<void> {
 }
 
 t.test('a directory in use is refused, and its owner is not disturbed', async (t) => {
-  const directory = join(folder(t), 'deep', 'er');
+  const directory = join(temporaryFolder(t), 'deep', 'er');
   const owner = await open(directory);
   await owner.write(batch({ hardState: hard(1, 0, 0), entries: run(1, 3, 1) }));
+
   await t.rejects(open(directory), { code: 'storageLocked', message: /in use by another process/ });
   await owner.write(batch({ entries: run(4, 4, 1) }));
   await owner.close();
+
   const next = await open(directory);
   t.equal(next.recovered.lastIndex, 4);
   await next.close();
 });
 
 t.test('foreign directories are refused and left untouched', async (t) => {
-  const path = folder(t);
+  const path = temporaryFolder(t);
   const foreign = join(path, 'foreign');
   mkdirSync(foreign);
   writeFileSync(join(foreign, 'thesis.txt'), 'four years of work');
@@ -104,9 +115,9 @@ t.test('foreign directories are refused and left untouched', async (t) => {
 });
 
 t.test('swapped, renamed and half-copied directories are refused, with the reason', async (t) => {
-  const path = folder(t);
+  const path = temporaryFolder(t);
   const [a, b] = [join(path, 'a'), join(path, 'b')];
-  await filled(a);
+  await createFilled(a);
   const other = await open(b, { serverId: serverId(2), randomIncarnation: () => 'incarnation-2' });
   await other.close();
   await t.rejects(open(b), {
@@ -130,6 +141,7 @@ t.test('swapped, renamed and half-copied directories are refused, with the reaso
     code: 'storageDamaged',
     message: /no position file\. It cannot be repaired: .*--rejoin.*--salvage-to/,
   });
+
   cpSync(join(a, 'position'), join(half, 'position'));
   rmSync(join(half, 'db'), { recursive: true });
   for (const [what, prepare] of [
@@ -150,8 +162,11 @@ t.test('swapped, renamed and half-copied directories are refused, with the reaso
 });
 
 t.test('an unknown format version is refused before LevelDB is opened', async (t) => {
-  const directory = join(folder(t), 'd');
-  await filled(directory);
+  const directory = join(temporaryFolder(t), 'd');
+  await createFilled(directory);
+
+  // Change the version in the header. Its length is at byte 8, its JSON begins at byte 12, and its
+  // checksum follows.
   const file = readFileSync(join(directory, 'position'));
   const at = file.indexOf('"formatVersion":');
   file.write('"formatVersion":9', at);
@@ -159,21 +174,24 @@ t.test('an unknown format version is refused before LevelDB is opened', async (t
   file.writeUInt32BE(crc32(file.subarray(0, 12 + length)), 12 + length);
   writeFileSync(join(directory, 'position'), file);
   rmSync(join(directory, 'db', 'CURRENT'));
+
   await t.rejects(open(directory), {
     code: 'formatVersion',
     message: /format version 9; this version of Quorate reads 6/,
   });
+
   // In that format the position file had no note.
   writeFileSync(join(directory, 'position'), file.subarray(0, 3 * 4096));
   await t.rejects(open(directory), { code: 'formatVersion' });
 });
 
 t.test('an interrupted first boot is repeated', async (t) => {
-  const path = folder(t);
+  const path = temporaryFolder(t);
   const whole = join(path, 'whole');
   await (await open(whole)).close();
+
   // Every state between the marker and its removal: nothing, part of a database, all of it.
-  const cuts: Record<string, (directory: string) => void> = {
+  const interruptions: Record<string, (directory: string) => void> = {
     'only the marker': () => undefined,
     'an empty database folder': (directory) => mkdirSync(join(directory, 'db')),
     'a database that does not open': (directory) => {
@@ -183,11 +201,13 @@ t.test('an interrupted first boot is repeated', async (t) => {
     'all but the end': (directory) => cpSync(whole, directory, { recursive: true }),
     'half a position file': (directory) => writeFileSync(join(directory, 'position'), 'QUOR'),
   };
-  for (const [what, cut] of Object.entries(cuts)) {
+
+  for (const [what, interrupt] of Object.entries(interruptions)) {
     const directory = join(path, what.replaceAll(' ', '-'));
     mkdirSync(directory);
-    cut(directory);
+    interrupt(directory);
     writeFileSync(join(directory, 'creating'), '');
+
     let storage = await open(directory, { randomIncarnation: () => what });
     t.same(
       [
@@ -199,6 +219,7 @@ t.test('an interrupted first boot is repeated', async (t) => {
       what,
     );
     t.notOk(existsSync(join(directory, 'creating')));
+
     await storage.write(batch({ hardState: hard(1, 0, 0), entries: run(1, 2, 1) }));
     await storage.close();
     storage = await open(directory);
@@ -208,36 +229,39 @@ t.test('an interrupted first boot is repeated', async (t) => {
   }
 
   const full = join(path, 'full');
-  await filled(full);
+  await createFilled(full);
   writeFileSync(join(full, 'creating'), '');
   await t.rejects(
     open(full),
     { code: 'storageDamaged', message: /holds later writes/ },
     'a marker never causes data loss',
   );
+
   rmSync(join(full, 'creating'));
   await (await open(full)).close();
 });
 
 t.test('every write is one synced batch, and an empty write does no I/O (trap A9)', async (t) => {
   let synced = 0;
-  const directory = join(folder(t), 'd');
+  const directory = join(temporaryFolder(t), 'd');
   const storage = await open(directory, {
     onSynced: () => {
       synced += 1;
     },
   });
   t.equal(synced, 1, 'first boot: identity and head');
-  const counted = async (what: string, expected: number, work: () => Promise<unknown>) => {
+
+  const expectSyncs = async (what: string, expected: number, work: () => Promise<unknown>) => {
     const before = synced;
     await work();
     t.equal(synced - before, expected, what);
   };
-  await counted('entries and hard state, in many writes', 1, () =>
+
+  await expectSyncs('entries and hard state, in many writes', 1, () =>
     storage.write(
       batch({
-        writes: Array.from({ length: 20 }, (_, at) =>
-          writeRequest({ hardState: hard(1, 0, at), entries: [entry(at + 1, 1)] }),
+        writes: Array.from({ length: 20 }, (_, i) =>
+          writeRequest({ hardState: hard(1, 0, i), entries: [entry(i + 1, 1)] }),
         ),
         state: [put('a', '1')],
         applied: meta(3, 1),
@@ -245,57 +269,63 @@ t.test('every write is one synced batch, and an empty write does no I/O (trap A9
       }),
     ),
   );
-  await counted('only a vote', 1, () => storage.write(batch({ hardState: hard(2, 3, 0) })));
-  await counted('only state', 1, () =>
+
+  await expectSyncs('only a vote', 1, () => storage.write(batch({ hardState: hard(2, 3, 0) })));
+  await expectSyncs('only state', 1, () =>
     storage.write(batch({ state: [put('a', '2')], applied: meta(4, 1) })),
   );
-  await counted('nothing', 0, () => storage.write(batch({})));
-  await counted('the same hard state again', 0, () =>
+
+  await expectSyncs('nothing', 0, () => storage.write(batch({})));
+  await expectSyncs('the same hard state again', 0, () =>
     storage.write(batch({ hardState: hard(2, 3, 0) })),
   );
-  await counted('reads', 0, async () => {
+  await expectSyncs('reads', 0, async () => {
     await readAll(storage, 3);
     storage.getState('a');
     await chunksOf(await storage.openSnapshot());
   });
+
   const chunks = await chunksOf(await storage.openSnapshot());
   const stage = await storage.stageSnapshot(meta(4, 1)).catch(() => null);
   t.equal(stage, null, 'a snapshot at the current index is refused');
   t.equal(chunks.length, 3);
-  await counted('closing', 0, () => storage.close());
+  await expectSyncs('closing', 0, () => storage.close());
 });
 
 t.test(
   'a database restored from an old copy is refused, but a copy of the whole directory cannot be detected locally',
   async (t) => {
-    const path = folder(t);
+    const path = temporaryFolder(t);
     const directory = join(path, 'd');
-    await filled(directory);
+    await createFilled(directory);
     cpSync(join(directory, 'db'), join(path, 'old'), { recursive: true });
     const storage = await open(directory);
     for (let index = 6; index < 9; index += 1)
       await storage.write(batch({ entries: [entry(index, 1)] }));
     await storage.close();
+
     rmSync(join(directory, 'db'), { recursive: true });
     cpSync(join(path, 'old'), join(directory, 'db'), { recursive: true });
-    const back = await open(directory);
-    t.match(back.recovered, {
+
+    const reopened = await open(directory);
+    t.match(reopened.recovered, {
       damage: /last log entry 5\), older than.*led to log entry 8/s,
       lastIndex: 5,
       hardState: { term: 1, repair: { index: 8, term: 1 } },
     });
-    t.same((await readAll(back)).length, 5);
-    await back.close();
+    t.same((await readAll(reopened)).length, 5);
+    await reopened.close();
   },
 );
 
 t.test(
   'a write-ahead file truncated after a clean stop is refused, as is one with a damaged batch',
   async (t) => {
-    const path = folder(t);
+    const path = temporaryFolder(t);
     const directory = join(path, 'd');
     const specimen = await makeSpecimen(directory);
     const log = readdirSync(join(directory, 'db')).find((name) => name.endsWith('.log')) as string;
+
     for (const [what, cut] of [
       ['cut by a byte', -1],
       ['cut in half', -600],
@@ -305,17 +335,18 @@ t.test(
       cpSync(directory, copy, { recursive: true });
       const file = join(copy, 'db', log);
       writeFileSync(file, readFileSync(file).subarray(0, cut));
+
       for (const time of ['', ', at the second try']) {
-        const back = await open(copy);
+        const reopened = await open(copy);
         t.match(
-          back.recovered,
+          reopened.recovered,
           {
             damage: /older than what the position file records/,
             hardState: { term: 6, repair: { term: 5 } },
           },
           `${what}${time}`,
         );
-        await back.close();
+        await reopened.close();
       }
     }
 
@@ -333,9 +364,10 @@ t.test(
       { code: 'storageDamaged', message: /write-ahead file/ },
       'on the second try too',
     );
+
     const before = readdirSync(join(dropped, 'db'));
     let rebuilt = await open(dropped);
-    const last = specimen.entries.length + 40;
+    const last = specimen.entries.length + SPECIMEN_BASE;
     t.match(rebuilt.recovered, {
       damage: /write-ahead file .* in a batch that was synced/,
       lastIndex: 0,
@@ -348,10 +380,12 @@ t.test(
     );
     t.notOk(existsSync(join(dropped, 'damaged')) || existsSync(join(dropped, 'db.lock')));
     await rebuilt.close();
+
     rebuilt = await open(dropped);
     t.match(rebuilt.recovered.hardState.repair, { index: last, term: 5 });
     await rebuilt.write(batch({ hardState: hard(7, 0, 0) }));
     await rebuilt.close();
+
     await (await open(dropped)).close();
     t.same(
       readdirSync(dropped).sort(),
@@ -370,11 +404,13 @@ t.test(
         mkdirSync(join(copy, 'db.lock'));
       },
     };
+
     for (const [what, step] of Object.entries(steps)) {
       const copy = join(path, what.replaceAll(' ', '-'));
       cpSync(directory, copy, { recursive: true });
       writeFileSync(join(copy, 'damaged'), 'LevelDB said so');
       step(copy);
+
       const storage = await open(copy);
       t.match(
         storage.recovered,
@@ -394,8 +430,8 @@ t.test(
 );
 
 t.test('a database that another process has open is never moved aside', async (t) => {
-  const directory = join(folder(t), 'd');
-  await filled(directory);
+  const directory = join(temporaryFolder(t), 'd');
+  await createFilled(directory);
   const owner = spawn(process.execPath, [
     '--input-type=module',
     '-e',
@@ -406,12 +442,14 @@ t.test('a database that another process has open is never moved aside', async (t
   ]);
   t.teardown(() => owner.kill('SIGKILL'));
   await once(owner.stdout, 'data');
+
   writeFileSync(join(directory, 'damaged'), 'somebody said so');
   await t.rejects(open(directory), { code: 'storageLocked' });
   t.same(
     [existsSync(join(directory, 'db.damaged')), existsSync(join(directory, 'db.lock'))],
     [false, false],
   );
+
   owner.stdin.write('close');
   await once(owner, 'exit');
   const storage = await open(directory);
@@ -422,7 +460,7 @@ t.test('a database that another process has open is never moved aside', async (t
 t.test(
   'on a really full disk the first failed write is final, and all acknowledged writes are there after a restart with free space',
   async (t) => {
-    const path = folder(t);
+    const path = temporaryFolder(t);
     const script = `
     import { closeSync, openSync, rmSync, writeSync } from 'node:fs';
     import { openLevelStorage } from ${JSON.stringify(new URL('../../../storage/level-storage.js', import.meta.url).href)};
@@ -445,6 +483,7 @@ t.test(
     const { lastIndex, damage } = storage.recovered;
     console.log(JSON.stringify({ first: first.code, text: first.message, second, acknowledged, lastIndex, damage, read: (await readAll(storage)).length }));
     await storage.close();`;
+
     mkdirSync(join(path, 'disk'));
     const child = spawnSync(
       'unshare',
@@ -466,6 +505,7 @@ t.test(
       });
       return;
     }
+
     t.equal(child.status, 0, child.stderr);
     const seen = JSON.parse(child.stdout) as {
       acknowledged: number;
@@ -488,11 +528,12 @@ t.test(
 );
 
 t.test('one flipped bit anywhere never gives a silent wrong answer', async (t) => {
-  const path = folder(t);
+  const path = temporaryFolder(t);
   t.setTimeout(60_000 + flips * 300);
   t.comment(`SEED=${seed} FLIPS=${flips}`);
   const random = seeded(seed);
   const specimen = await makeSpecimen(join(path, 'specimen'));
+
   let repaired = 0;
   let rejected = 0;
   for (let round = 0; round < flips; round += 1) {
@@ -513,6 +554,7 @@ t.test('one flipped bit anywhere never gives a silent wrong answer', async (t) =
         `only a bit in the position file, or one that is never read, may be harmless: ${verdict.what}`,
       );
   }
+
   t.ok(
     repaired > flips / 2,
     `of ${flips}: ${repaired} to be repaired by the others, ${rejected} refused`,
@@ -525,24 +567,27 @@ t.test('one flipped bit anywhere never gives a silent wrong answer', async (t) =
 t.test(
   "every flipped bit in a table's footer is detected, except in the padding, where it is harmless",
   async (t) => {
-    const path = folder(t);
+    const path = temporaryFolder(t);
     const specimen = await makeSpecimen(join(path, 'specimen'));
-    const name = readdirSync(join(specimen.directory, 'db')).find((one) =>
-      one.endsWith('.ldb'),
+    const name = readdirSync(join(specimen.directory, 'db')).find((file) =>
+      file.endsWith('.ldb'),
     ) as string;
     const table = join(specimen.directory, 'db', name);
     const size = readFileSync(table).length;
-    const meant = footerMeaning(table);
+    const originalMeaning = footerMeaning(table);
+
     const seen = { exact: 0, repaired: 0 };
-    for (let at = size - 48; at < size; at += 1) {
+    for (let i = size - FOOTER_BYTES; i < size; i += 1) {
       const copy = join(path, 'copy');
       rmSync(copy, { recursive: true, force: true });
       cpSync(specimen.directory, copy, { recursive: true });
-      flip(join(copy, 'db', name), at, at % 8);
-      const expected = footerMeaning(join(copy, 'db', name)) === meant ? 'exact' : 'repaired';
+      flip(join(copy, 'db', name), i, i % 8);
+
+      const expected =
+        footerMeaning(join(copy, 'db', name)) === originalMeaning ? 'exact' : 'repaired';
       const outcome = await readEverything(specimen, copy);
       if (outcome !== expected)
-        t.fail(`bit ${at % 8} of byte ${at} of ${size}: ${outcome}, not ${expected}`);
+        t.fail(`bit ${i % 8} of byte ${i} of ${size}: ${outcome}, not ${expected}`);
       seen[expected] += 1;
     }
     t.ok(seen.exact >= 20 && seen.repaired >= 12, JSON.stringify(seen));
@@ -552,21 +597,22 @@ t.test(
 t.test(
   'many large entries can be recovered as a tail, scanned (64 MB) and read in pieces',
   async (t) => {
-    const directory = join(folder(t), 'd');
+    const directory = join(temporaryFolder(t), 'd');
     let storage = await open(directory);
     const data = new Uint8Array(64 << 10).fill(7);
     for (let block = 0; block < 16; block += 1) {
       await storage.write(
         batch({
           ...(block === 0 ? { hardState: hard(1, 0, 0) } : {}),
-          entries: Array.from({ length: 64 }, (_, at) => entry(block * 64 + at + 1, 1, data)),
+          entries: Array.from({ length: 64 }, (_, i) => entry(block * 64 + i + 1, 1, data)),
         }),
       );
     }
     await storage.close();
-    const from = performance.now();
+
+    const startedAt = performance.now();
     storage = await open(directory, { maxTailBytes: 1 << 20 });
-    t.comment(`opening a log of 64 MiB took ${Math.round(performance.now() - from)} ms`);
+    t.comment(`opening a log of 64 MiB took ${Math.round(performance.now() - startedAt)} ms`);
     t.equal(storage.recovered.tail.length, 16);
     t.equal(storage.recovered.lastIndex, 1024);
     t.equal((await readAll(storage, 1000)).length, 25);
@@ -575,7 +621,7 @@ t.test(
 );
 
 t.test('a compaction frees values that were deleted within one write buffer', async (t) => {
-  const directory = join(folder(t), 'd');
+  const directory = join(temporaryFolder(t), 'd');
   const keys = Array.from({ length: 8 }, (_, n) => `i/${n}`);
   for (const count of [8, 1]) {
     const storage = await open(`${directory}${count}`);
@@ -591,6 +637,7 @@ t.test('a compaction frees values that were deleted within one write buffer', as
     await storage.write(
       batch({ applied: meta(2, 1), state: written.map(({ key }) => ({ key, value: null })) }),
     );
+
     await storage.compactor.run();
     const bytes = readdirSync(`${directory}${count}`, { recursive: true, encoding: 'utf8' })
       .filter((name) => /\.(ldb|log)$/.test(name))

@@ -1,3 +1,5 @@
+/** A reference model of the storage, and random batches to apply to both. */
+
 import type { Entry } from '../../../raft/entry.js';
 import type { Random } from '../../../src/shared/random.js';
 import type { Storage, StorageBatch } from '../../../storage/storage.js';
@@ -56,6 +58,7 @@ export class Model {
   get last(): number {
     return this.base + this.log.length;
   }
+
   termAt(index: number): number {
     return index === this.base ? this.baseTerm : (this.log[index - this.base - 1] as Entry).term;
   }
@@ -77,10 +80,15 @@ export async function modelOf(storage: Storage): Promise<Model> {
   });
 }
 
-/** Repeats of a number of ten digits: up to four blocks of LevelDB's log. */
+/**
+ * How often a payload repeats a ten-digit number. The largest spans four blocks of LevelDB's log.
+ */
 const PAYLOAD_REPEATS = [1, 1, 1, 1, 200, 1600, 13_000];
 
-/** Returns a random batch, and the model after it. `hasPayloads` adds entries and records to 128 KiB. */
+/**
+ * Returns a random batch, and the model after it. With `hasPayloads`, entries and records have up
+ * to 128 KiB.
+ */
 export function draw(
   before: Model,
   random: Random,
@@ -91,6 +99,7 @@ export function draw(
     `${random.uint32()}`.repeat(
       hasPayloads ? (PAYLOAD_REPEATS[random.uint32() % PAYLOAD_REPEATS.length] as number) : repeats,
     );
+
   const writes = [];
   for (let count = random.uint32() % 3; count >= 0; count -= 1) {
     if (random.uint32() % 4 === 0) {
@@ -98,24 +107,27 @@ export function draw(
       after.vote = 0;
     }
     if (after.vote === 0 && random.uint32() % 3 === 0) after.vote = 1 + (random.uint32() % 3);
-    const floor = after.applied + 1;
-    const cut =
+
+    const firstUnapplied = after.applied + 1;
+    const truncateFrom =
       random.uint32() % 3 === 0 && after.last > after.applied
-        ? floor + (random.uint32() % (after.last - after.applied))
+        ? firstUnapplied + (random.uint32() % (after.last - after.applied))
         : null;
-    if (cut !== null) after.log = after.log.slice(0, cut - after.base - 1);
-    const entries = Array.from({ length: random.uint32() % 5 }, (_, at) =>
-      entry(after.last + 1 + at, Math.max(after.term, 1), drawText(1 + (random.uint32() % 30))),
+    if (truncateFrom !== null) after.log = after.log.slice(0, truncateFrom - after.base - 1);
+
+    const entries = Array.from({ length: random.uint32() % 5 }, (_, i) =>
+      entry(after.last + 1 + i, Math.max(after.term, 1), drawText(1 + (random.uint32() % 30))),
     );
     after.log.push(...entries);
     writes.push(
       writeRequest({
         hardState: hard(after.term, after.vote, 0),
-        ...(cut === null ? {} : { truncateFrom: cut }),
+        ...(truncateFrom === null ? {} : { truncateFrom }),
         entries,
       }),
     );
   }
+
   const changes = [];
   const applied =
     after.applied +
@@ -133,9 +145,11 @@ export function draw(
     }
     after.applied = applied;
   }
+
   after.writes += 1;
   after.state['writes'] = String(after.writes);
   changes.push(put('writes', after.state['writes']));
+
   const appliedTerm = after.termAt(applied);
   let compact = null;
   if (random.uint32() % 5 === 0 && after.applied > after.base) {
@@ -144,6 +158,7 @@ export function draw(
     after.base = after.applied;
     after.baseTerm = appliedTerm;
   }
+
   return {
     after,
     batch: batch({

@@ -1,3 +1,5 @@
+/** Bit rot: flips bits in a real data directory, and judges what the storage makes of them. */
+
 import { deepStrictEqual } from 'node:assert';
 import {
   closeSync,
@@ -16,6 +18,11 @@ import { openLevelStorage } from '../../../storage/level-storage.js';
 import { type Storage, StorageError } from '../../../storage/storage.js';
 import { batch, entry, hard, meta, OPTIONS, put, readAll, show, state, text } from './helpers.js';
 
+/** The index up to which the log of a specimen is compacted. */
+export const SPECIMEN_BASE = 40;
+/** The size of the footer of a LevelDB table. */
+export const FOOTER_BYTES = 48;
+
 /**
  * A closed data directory with every kind of LevelDB content: several tables, old versions,
  * deletions and a write-ahead file.
@@ -24,6 +31,7 @@ export interface Specimen {
   readonly directory: string;
   readonly entries: readonly string[];
   readonly state: Readonly<Record<string, string>>;
+  /** Keys that were written and then deleted. */
   readonly gone: readonly string[];
 }
 
@@ -35,14 +43,15 @@ export async function makeSpecimen(directory: string): Promise<Specimen> {
     // Each open turns the previous round's write-ahead file into a table.
     const storage = await openLevelStorage({ ...OPTIONS, directory });
     for (let step = 0; step < 8; step += 1) {
-      const entries = Array.from({ length: 8 }, (_, at) =>
-        entry(index + 1 + at, round, `${round}.${step}.${at} `.repeat(20)),
+      const entries = Array.from({ length: 8 }, (_, i) =>
+        entry(index + 1 + i, round, `${round}.${step}.${i} `.repeat(20)),
       );
       index += 8;
+
       const changes = [];
-      for (let at = 0; at < 12; at += 1) {
-        const key = `t/${String((round * 37 + step * 12 + at) % 150).padStart(4, '0')}`;
-        const value = `${key} in round ${round} `.repeat(1 + (at % 7));
+      for (let i = 0; i < 12; i += 1) {
+        const key = `t/${String((round * 37 + step * 12 + i) % 150).padStart(4, '0')}`;
+        const value = `${key} in round ${round} `.repeat(1 + (i % 7));
         content[key] = value;
         changes.push(put(key, value));
       }
@@ -52,40 +61,44 @@ export async function makeSpecimen(directory: string): Promise<Specimen> {
         gone.push(key);
       }
       if (step === 5) changes.push({ key: `gone/${round}`, value: null });
+
       await storage.write(
         batch({
           hardState: hard(round, 1, index - 8),
           entries,
           state: changes,
           applied: meta(index, round),
-          ...(step === 7 && round === 2 ? { compact: meta(40, 1) } : {}),
+          ...(step === 7 && round === 2 ? { compact: meta(SPECIMEN_BASE, 1) } : {}),
         }),
       );
     }
     await storage.close();
   }
-  const check = await openLevelStorage({ ...OPTIONS, directory });
+
+  const reopened = await openLevelStorage({ ...OPTIONS, directory });
   const specimen = {
     directory,
-    entries: show(await readAll(check, check.recovered.base.index + 1)),
-    state: await state(check),
+    entries: show(await readAll(reopened, reopened.recovered.base.index + 1)),
+    state: await state(reopened),
     gone,
   };
   deepStrictEqual(specimen.state, content);
+
   // The last round stays in the write-ahead file, because the directory is not opened again.
-  await check.write(
+  await reopened.write(
     batch({ state: [put('wal/1', 'in the write-ahead file')], applied: meta(index, 5) }),
   );
-  await check.write(
+  await reopened.write(
     batch({
       entries: [entry(index + 1, 5, 'the last one '.repeat(10))],
       hardState: hard(6, 0, index),
     }),
   );
-  await check.write(
+  await reopened.write(
     batch({ state: [put('wal/1', 'newer'), put('wal/2', 'second')], applied: meta(index + 1, 5) }),
   );
-  await check.close();
+  await reopened.close();
+
   return {
     ...specimen,
     entries: [...specimen.entries, `${index + 1}:5:command:${'the last one '.repeat(10)}`],
@@ -113,6 +126,7 @@ export async function flipOnce(specimen: Specimen, copy: string, random: Random)
       .map((name) => join(copy, 'db', name)),
   ];
   const sizes = files.map((file) => statSync(file).size);
+
   // Half of the choices are weighted by size and half are uniform, so that small files are hit too.
   let at = random.uint32() % files.length;
   if (random.uint32() % 2 === 0) {
@@ -122,27 +136,28 @@ export async function flipOnce(specimen: Specimen, copy: string, random: Random)
   const file = files[at] as string;
   const offset = random.uint32() % Math.max(1, sizes[at] as number);
   const bit = random.uint32() % 8;
-  const meant = footerMeaning(file);
+
+  const originalMeaning = footerMeaning(file);
   flip(file, offset, bit);
+
   const what = `bit ${bit} of byte ${offset} of ${file.slice(copy.length + 1)} (${sizes[at]} bytes)`;
-  const kind = file.endsWith('.ldb')
-    ? offset >= (sizes[at] as number) - FOOTER && footerMeaning(file) === meant
-      ? 'padding'
-      : 'table'
-    : file.endsWith('.log')
-      ? 'write-ahead file'
-      : file.includes('MANIFEST')
-        ? 'MANIFEST'
-        : file.endsWith('CURRENT')
-          ? 'CURRENT'
-          : 'position';
-  const wrong = await readEverything(specimen, copy);
-  return wrong === 'rejected' || wrong === 'repaired' || wrong === 'exact'
-    ? { outcome: wrong, what, file: kind }
-    : { outcome: 'silent', what: `${what}: ${wrong}`, file: kind };
+  const isInFooter = file.endsWith('.ldb') && offset >= (sizes[at] as number) - FOOTER_BYTES;
+  const isPadding = isInFooter && footerMeaning(file) === originalMeaning;
+  const kind = isPadding ? 'padding' : kindOfFile(file);
+
+  const outcome = await readEverything(specimen, copy);
+  return outcome === 'rejected' || outcome === 'repaired' || outcome === 'exact'
+    ? { outcome, what, file: kind }
+    : { outcome: 'silent', what: `${what}: ${outcome}`, file: kind };
 }
 
-const FOOTER = 48;
+function kindOfFile(file: string): string {
+  if (file.endsWith('.ldb')) return 'table';
+  if (file.endsWith('.log')) return 'write-ahead file';
+  if (file.includes('MANIFEST')) return 'MANIFEST';
+  if (file.endsWith('CURRENT')) return 'CURRENT';
+  return 'position';
+}
 
 /**
  * The last 48 bytes of a table (LevelDB's doc/table_format.md) hold two handles, each an offset and
@@ -150,7 +165,7 @@ const FOOTER = 48;
  * checksummed nor read, so a flipped bit there changes nothing.
  */
 export function footerMeaning(file: string): string {
-  const bytes = readFileSync(file).subarray(-FOOTER);
+  const bytes = readFileSync(file).subarray(-FOOTER_BYTES);
   const handles: bigint[] = [];
   for (let at = 0; handles.length < 4 && at < 40; ) {
     let value = 0n;
@@ -188,26 +203,29 @@ export async function readEverything(specimen: Specimen, directory: string): Pro
   } catch (error) {
     return error instanceof StorageError ? 'rejected' : `open failed with ${error}`;
   }
+
   try {
     const entries = show(await readAll(storage, storage.recovered.base.index + 1));
     const { repair, term, vote } = storage.recovered.hardState;
     if (repair != null) {
-      const last = 40 + specimen.entries.length;
+      const last = SPECIMEN_BASE + specimen.entries.length;
       if (term !== 6 || vote !== 0 || repair.index !== last || repair.term !== 5)
         return `a wrong mark: ${JSON.stringify(storage.recovered.hardState)}`;
-      if (entries.some((one) => !specimen.entries.includes(one)))
+      if (entries.some((shown) => !specimen.entries.includes(shown)))
         return 'a log entry that was never written';
-      if (storage.recovered.lastIndex > 0 && storage.recovered.applied.index < 40)
+      if (storage.recovered.lastIndex > 0 && storage.recovered.applied.index < SPECIMEN_BASE)
         return 'a log without its state';
       for (const [key, value] of Object.entries(await state(storage)))
         if (!(key in specimen.state) || value === '')
           return `a record ${key} that was never written`;
       return 'repaired';
     }
+
     if (JSON.stringify(entries) !== JSON.stringify(specimen.entries))
       return `other log entries, ${entries.length} for ${specimen.entries.length}`;
     if (storage.recovered.hardState.term !== 6)
       return `another hard state, term ${storage.recovered.hardState.term}`;
+
     const content = await state(storage);
     const keys = Object.keys(specimen.state);
     if (Object.keys(content).length !== keys.length)

@@ -1,3 +1,9 @@
+/**
+ * A power cut can leave the last batch of LevelDB's write-ahead file half written. Such a torn tail
+ * was never acknowledged, so the storage drops it and starts. The tests damage copies of a real
+ * directory. A sector has 512 bytes, and a block of the file has 32,768.
+ */
+
 import * as fs from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
@@ -20,11 +26,16 @@ function findFile(directory: string, pattern: RegExp): string {
   const names = fs.readdirSync(join(directory, 'db'));
   return join(directory, 'db', names.find((name) => pattern.test(name)) as string);
 }
+
 const findLog = (directory: string): string => findFile(directory, /\.log$/);
 const edit = (path: string, change: (file: Buffer) => Buffer): void =>
   fs.writeFileSync(path, change(fs.readFileSync(path)));
 
-/** Entries 1 to 3 are acknowledged. Entry 4 is written with a vote in term 2, and entry 5 follows. */
+/**
+ * Writes three batches, and copies the directory after each: `before` has entries 1 to 3, `pending`
+ * adds entry 4 with a vote in term 2, and `followed` adds entry 5. `at` is the offset of the second
+ * batch in the write-ahead file.
+ */
 async function prepare(t: Test, voters: number, { reopens = false, data = noise(100_000) } = {}) {
   const root = fs.mkdtempSync(join(tmpdir(), 'quorate-torn-'));
   t.teardown(() => fs.rmSync(root, { recursive: true, force: true }));
@@ -37,6 +48,7 @@ async function prepare(t: Test, voters: number, { reopens = false, data = noise(
     fs.cpSync(from, to, { recursive: true });
     return to;
   };
+
   let storage = await open(live);
   await storage.write(batch({ hardState: hard(1, 1, 0), entries: run(1, 3, 1) }));
   if (reopens) storage = await storage.close().then(() => open(live));
@@ -46,6 +58,8 @@ async function prepare(t: Test, voters: number, { reopens = false, data = noise(
   await storage.write(batch({ entries: run(5, 5, 2) }));
   const followed = copy(live);
   await storage.close();
+
+  /** Opens and closes a directory, and returns what was recovered. */
   const start = async (directory: string) => {
     const opened = await open(directory);
     await opened.close();
@@ -55,6 +69,7 @@ async function prepare(t: Test, voters: number, { reopens = false, data = noise(
     } = opened.recovered;
     return { lastIndex, term, vote, repair, isReported: opened.droppedTail !== null };
   };
+
   return {
     copy,
     start,
@@ -67,6 +82,7 @@ async function prepare(t: Test, voters: number, { reopens = false, data = noise(
 }
 
 type Tear = (file: Buffer, at: number) => Buffer;
+
 const UNWRITTEN: Record<string, Tear> = {
   'only zeros': (file, at) => file.fill(0, at),
   'the first bytes, then zeros': (file, at) => file.fill(0, sectorAfter(at)),
@@ -90,10 +106,11 @@ const FLIPPED: Record<string, Tear> = {
   'a flipped bit': (file) => flipAt(file, 70_000),
   'a flipped bit that makes the file look short': (file) => flipAt(file, 3 * 32_768 + 5),
 };
-const KEPT = { lastIndex: 3, term: 2, vote: 1, repair: null, isReported: true };
-const WHOLE = { ...KEPT, lastIndex: 4, isReported: false };
+
+const TAIL_DROPPED = { lastIndex: 3, term: 2, vote: 1, repair: null, isReported: true };
+const TAIL_RECOVERED = { ...TAIL_DROPPED, lastIndex: 4, isReported: false };
 /** Only Linux has a boot id. Without one, the mark covers the whole reach of the last slot. */
-const MARK = { index: isLinux ? 4 : 132, term: 2 };
+const REPAIR_MARK = { index: isLinux ? 4 : 132, term: 2 };
 
 for (const [voters, reopens] of [
   [1, false],
@@ -102,13 +119,19 @@ for (const [voters, reopens] of [
 ] as const)
   t.test(`one of ${voters} voters drops a torn tail, and keeps its vote`, async (t) => {
     const { copy, start, pending, at } = await prepare(t, voters, { reopens });
+
     for (const [name, tear] of Object.entries({ ...UNWRITTEN, ...GARBLED })) {
       const directory = copy(pending);
       edit(findLog(directory), (file) => tear(file, at));
       const tail = fs.readFileSync(findLog(directory)).subarray(at);
-      const expected = { ...KEPT, repair: voters === 3 && name in GARBLED ? MARK : null };
+
+      const expected = {
+        ...TAIL_DROPPED,
+        repair: voters === 3 && name in GARBLED ? REPAIR_MARK : null,
+      };
       t.same(await start(directory), expected, name);
       t.same(await start(directory), { ...expected, isReported: false }, `${name}, again`);
+
       const folder = join(directory, 'db.tails');
       t.same(
         fs.readdirSync(folder).map((file) => fs.readFileSync(join(folder, file)).equals(tail)),
@@ -116,10 +139,11 @@ for (const [voters, reopens] of [
       );
       t.equal(readLastWrite(directory)?.verdict, name in GARBLED ? 'garbled' : 'incomplete');
     }
+
     for (const [name, flip] of Object.entries(FLIPPED)) {
       const directory = copy(pending);
       edit(findLog(directory), (file) => flip(file, at));
-      t.same(await start(directory), WHOLE, name);
+      t.same(await start(directory), TAIL_RECOVERED, name);
       t.equal(readLastWrite(directory)?.verdict, 'corrected');
     }
   });
@@ -132,11 +156,13 @@ t.test('a batch that is acknowledged or followed by another is damaged, not torn
     [followed, before, UNWRITTEN['a hole of a sector']],
     [followed, pending, FLIPPED['a flipped bit that makes the file look short']],
   ];
+
   for (const [database, position, tear] of cases) {
     const directory = copy(database);
     fs.cpSync(join(position, 'position'), join(directory, 'position'));
     edit(findLog(directory), (file) => (tear as Tear)(file, at));
     const evidence = fs.readFileSync(findLog(directory));
+
     await t.rejects(start(directory), { code: 'storageDamaged', message: /batch that was synced/ });
     t.ok(fs.readFileSync(findLog(directory)).equals(evidence));
   }
@@ -145,14 +171,19 @@ t.test('a batch that is acknowledged or followed by another is damaged, not torn
 t.test('zeros in the data do not make a flipped bit a torn write', async (t) => {
   const { start, pending } = await prepare(t, 3, { data: Buffer.alloc(9000) });
   edit(findLog(pending), (file) => flipAt(file, 5000));
-  t.same(await start(pending), WHOLE);
+  t.same(await start(pending), TAIL_RECOVERED);
 });
 
-t.test('the doubt survives a crash at each step of dropping a tail', async (t) => {
+t.test('a crash at any step of dropping a garbled tail still leads to a repair mark', async (t) => {
   const { copy, start, pending, at } = await prepare(t, 3);
   fs.truncateSync(findLog(pending), at);
   fs.writeFileSync(join(pending, 'in-doubt'), '');
-  t.same(await start(copy(pending)), { ...KEPT, repair: MARK }, 'after the truncation');
+  t.same(
+    await start(copy(pending)),
+    { ...TAIL_DROPPED, repair: REPAIR_MARK },
+    'after the truncation',
+  );
+
   const original = Level.prototype.batch;
   Level.prototype.batch = () => {
     throw new Error('crash');
@@ -161,15 +192,22 @@ t.test('the doubt survives a crash at each step of dropping a tail', async (t) =
     start(pending).finally(() => Object.assign(Level.prototype, { batch: original })),
     { message: /crash/ },
   );
-  t.same(await start(pending), { ...KEPT, repair: MARK }, 'after the slot');
+  t.same(await start(pending), { ...TAIL_DROPPED, repair: REPAIR_MARK }, 'after the slot');
 });
 
-t.test('without its note, garbage may hide every entry within the reach', async (t) => {
-  const { start, followed } = await prepare(t, 3);
-  edit(findLog(followed), (file) => file.fill(7, file.length - 20));
-  edit(join(followed, 'position'), (file) => file.fill(7, 3 * 4096));
-  t.same(await start(followed), { ...KEPT, lastIndex: 4, repair: { index: 132, term: 2 } });
-});
+t.test(
+  'if the note is lost too, the repair mark covers the whole reach of the last slot',
+  async (t) => {
+    const { start, followed } = await prepare(t, 3);
+    edit(findLog(followed), (file) => file.fill(7, file.length - 20));
+    edit(join(followed, 'position'), (file) => file.fill(7, 3 * 4096));
+    t.same(await start(followed), {
+      ...TAIL_DROPPED,
+      lastIndex: 4,
+      repair: { index: 132, term: 2 },
+    });
+  },
+);
 
 t.test('bytes after the last write of a file cost nothing', async (t) => {
   const { copy, start, closed } = await prepare(t, 3, { reopens: true });
@@ -177,7 +215,7 @@ t.test('bytes after the last write of a file cost nothing', async (t) => {
     for (const tail of [Buffer.alloc(5000), noise(40_000), Buffer.of(1, 2, 3, 4, 2, 0, 1, 0, 0)]) {
       const directory = copy(closed);
       fs.appendFileSync(findFile(directory, pattern), tail);
-      t.same(await start(directory), { ...KEPT, lastIndex: 5 });
+      t.same(await start(directory), { ...TAIL_DROPPED, lastIndex: 5 });
       t.equal(readLastWrite(directory), null, 'and raise no alert');
     }
 });
@@ -188,6 +226,7 @@ t.test('deletions are not synced, so a whole batch may follow torn ones', async 
     keyEncoding: 'buffer',
     valueEncoding: 'buffer',
   });
+
   await database.batch(Array.from({ length: 256 }, () => ({ type: 'del', key: logKey(0) })));
   const deletions = fs.readFileSync(findLog(before)).fill(0, 512, 1024);
   const changes = readLog(fs.readFileSync(findLog(pending))).records.flatMap(parseBatch);
@@ -195,13 +234,14 @@ t.test('deletions are not synced, so a whole batch may follow torn ones', async 
     changes.map(({ key, value }) => ({ type: 'put', key, value: value as Buffer })),
   );
   await database.close();
+
   fs.cpSync(join(pending, 'position'), join(before, 'position'));
   edit(findLog(before), (file) => file.fill(0, 512, 1024));
-  t.same(await start(before), KEPT, 'in the same file');
+  t.same(await start(before), TAIL_DROPPED, 'in the same file');
 
   const rotated = copy(pending);
   const older = findLog(rotated);
   fs.renameSync(older, join(rotated, 'db', '000099.log'));
   fs.writeFileSync(older, deletions);
-  t.same(await start(rotated), { ...KEPT, lastIndex: 4 }, 'in the next file');
+  t.same(await start(rotated), { ...TAIL_DROPPED, lastIndex: 4 }, 'in the next file');
 });

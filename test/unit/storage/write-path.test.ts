@@ -1,5 +1,5 @@
 /**
- * The path from a batch to bytes: validation, the head record, the sealer's buffer, and device
+ * The path from a batch to bytes: validation, the head record, the encoder's buffer, and device
  * failures.
  */
 
@@ -52,20 +52,22 @@ t.test(
         hardState: hard(2, 3, 0),
       }),
     };
-    for (const [rule, one] of Object.entries(broken)) {
-      t.throws(() => planWrite(head, one, noRecord), { message: new RegExp(rule) }, rule);
+
+    for (const [rule, brokenBatch] of Object.entries(broken)) {
+      t.throws(() => planWrite(head, brokenBatch, noRecord), { message: new RegExp(rule) }, rule);
     }
   },
 );
 
 t.test('a head is read as it was written', async (t) => {
   const repair = { index: logIndex(7), term: term(3) };
-  const words: HardState[] = [
+  const hardStates: HardState[] = [
     hard(3, 2, 1),
     { ...hard(3, 2, 1), repair },
     { ...hard(3, 2, 1), repair: null },
   ];
-  for (const hardState of words)
+
+  for (const hardState of hardStates)
     for (const damage of [null, undefined, 'a "text"\n with ümläuts']) {
       const head = headOf(3, 2, 1, { hardState, ...(damage === undefined ? {} : { damage }) });
       t.strictSame(decodeHead(encodeHead(head)), { ...head, damage: damage ?? null });
@@ -73,14 +75,15 @@ t.test('a head is read as it was written', async (t) => {
 });
 
 t.test('a head has each of its configurations once', async (t) => {
-  const meta = (index: number, book: string) => ({
+  const metaWithBook = (index: number, book: string) => ({
     index: logIndex(index),
     term: term(index + 1),
     configuration: { ...headOf(3, 2, 1).base.configuration, book },
   });
+
   for (const book of ['first book', 'second book']) {
     const numbers = { sequence: 11, previousHash: 12, baseHash: 13, lastHash: 14, generation: 15 };
-    const metas = { base: meta(4, 'first book'), applied: meta(6, book) };
+    const metas = { base: metaWithBook(4, 'first book'), applied: metaWithBook(6, book) };
     const head = headOf(9, 8, 6, { ...numbers, ...metas, damage: null });
     t.strictSame(decodeHead(encodeHead(head)), head);
     t.equal(serializeHead(head).split(book).length, 2);
@@ -88,26 +91,28 @@ t.test('a head has each of its configurations once', async (t) => {
 });
 
 t.test(
-  "a sealer's output matches the record, and stays valid until the sealer is used again",
+  "an encoder's output matches the record, and stays valid until the encoder is used again",
   async (t) => {
-    const sealer = new RecordEncoder(16);
+    const encoder = new RecordEncoder(16);
     const key = Buffer.from('s0000key');
     for (const bytes of [0, 1, 11, 12, 13, 5000, 3, 3 << 20, 7, 2 << 20]) {
       const body = Buffer.alloc(bytes, bytes & 0xff);
-      const value = sealer.encode(key, body);
+      const value = encoder.encode(key, body);
       t.ok(
         decodeRecord(key, value).every((byte) => byte === (bytes & 0xff)) &&
           value.length === bytes + 4,
         `${bytes} bytes`,
       );
-      t.equal(value.readUInt32BE(0), sealer.checksum);
+      t.equal(value.readUInt32BE(0), encoder.checksum);
       t.same(value, encodeRecord(key, body));
       t.ok(value.buffer.byteLength <= Math.max(1 << 20, bytes + 4), 'unused buffer space is freed');
     }
+
     const text = 'äöü 漢字 🚀 "\n';
-    t.equal(Buffer.from(decodeRecord(key, sealer.encodeText(key, text))).toString(), text);
-    const record = decodeLogRecord(key, sealer.encodeEntry(key, entry(5, 2), 99));
-    t.match(record, { index: 5, term: 2, previousHash: 99, hash: sealer.checksum });
+    t.equal(Buffer.from(decodeRecord(key, encoder.encodeText(key, text))).toString(), text);
+
+    const record = decodeLogRecord(key, encoder.encodeEntry(key, entry(5, 2), 99));
+    t.match(record, { index: 5, term: 2, previousHash: 99, hash: encoder.checksum });
   },
 );
 
@@ -116,6 +121,7 @@ t.test(
   async (t) => {
     const storage = await openLevelStorage({ ...OPTIONS, directory: t.testdir() });
     await storage.write(batch({ hardState: hard(1, 1, 0), entries: run(1, 1, 1) }));
+
     const { writeNote } = PositionFile.prototype;
     PositionFile.prototype.writeNote = () => {
       throw new Error('thrown at once');
@@ -128,6 +134,7 @@ t.test(
     } finally {
       PositionFile.prototype.writeNote = writeNote;
     }
+
     await t.rejects(storage.write(batch({ entries: run(3, 3, 1) })), {
       code: 'storageWriteFailed',
     });

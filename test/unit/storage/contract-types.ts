@@ -1,0 +1,14 @@
+/** What the parts of the storage contract have in common. */
+
+import type { EngineOptions } from '../../../storage/recover.js';
+import type { Storage } from '../../../storage/storage.js';
+import type { Test } from '../../exact-tap.js';
+
+/** One data directory: opened, closed and opened again within a test. */
+export interface Home {
+  open(options?: Partial<EngineOptions>): Promise<Storage>;
+  /** Creates another empty data directory. */
+  another(): Home;
+}
+
+export type Check = (what: string, body: (t: Test, home: Home) => Promise<void>) => void;

@@ -560,7 +560,7 @@ const worker: readonly Mutant[] = [
     'src/worker/task/outcomes.ts',
     'attempt.mask?.outcome(unmasked) ?? unmasked',
     'unmasked',
-    unit('secrets: each is a file that is read forevery attempt; new names are'),
+    unit('secrets: each is a file that is read for every attempt; new names are'),
   ),
   mutant(
     'large-number-rounded',

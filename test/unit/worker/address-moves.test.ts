@@ -1,3 +1,8 @@
+/**
+ * Clients cache the addresses of a service's instances. When an instance ends, its addresses move
+ * to a healthy instance, so that an old cache still reaches every replica.
+ */
+
 import { AddressMoves } from '../../../src/worker/executors/docker/networks/address-moves.js';
 import {
   chooseAddress,
@@ -6,9 +11,9 @@ import {
 import t from '../../exact-tap.js';
 
 /** The instances of a service on one node. Each starts with a new address. */
-function createService(replicas: number, stopsFirst: boolean) {
+function createService({ replicas, stopsFirst }: { replicas: number; stopsFirst: boolean }) {
   const moves = new AddressMoves();
-  const all: string[] = [];
+  const allAddresses: string[] = [];
   const create = (address: string) => ({
     address,
     held: [address],
@@ -21,28 +26,30 @@ function createService(replicas: number, stopsFirst: boolean) {
   let version = 1;
   /** The addresses that were taken from a running instance. */
   const taken: string[] = [];
+
+  /** Carries out moves until none is left. */
   const settle = (): void => {
-    const move = moves.next(
-      all,
-      all.filter((each) => !findHolder(each)),
-      instances,
-    );
+    const unheld = allAddresses.filter((address) => !findHolder(address));
+    const move = moves.next(allAddresses, unheld, instances);
     if (move === null) return;
+
     taken.push(...move.addresses.filter(findHolder));
-    for (const each of instances)
-      each.held = each.held.filter((own) => !move.addresses.includes(own));
+    for (const instance of instances)
+      instance.held = instance.held.filter((own) => !move.addresses.includes(own));
     move.to.held = [...move.to.held, ...move.addresses];
     settle();
   };
-  const start = (isHealthy = true): void => {
-    instances.push({ ...create(`a${all.length}`), isHealthy });
-    all.push(`a${all.length}`);
+
+  const start = ({ isHealthy = true } = {}): void => {
+    instances.push({ ...create(`a${allAddresses.length}`), isHealthy });
+    allAddresses.push(`a${allAddresses.length}`);
     settle();
   };
   const end = (index = 0, count = 1): void => {
     instances.splice(index, count);
     settle();
   };
+
   for (let count = 0; count < replicas; count++) start();
   return {
     instances,
@@ -52,7 +59,7 @@ function createService(replicas: number, stopsFirst: boolean) {
     update: () => void version++,
     lookUp: () => instances.map(({ address }) => address),
     countReached: (cached: string[]) =>
-      new Set(cached.flatMap((each) => findHolder(each) ?? [])).size,
+      new Set(cached.flatMap((address) => findHolder(address) ?? [])).size,
   };
 }
 
@@ -61,34 +68,41 @@ for (const replicas of [1, 2, 3])
     t.test(
       `clients of any age reach ${replicas} replicas, stopsFirst: ${stopsFirst}`,
       async (t) => {
-        const { start, end, update, lookUp, countReached, taken, instances } = createService(
+        const { start, end, update, lookUp, countReached, taken, instances } = createService({
           replicas,
           stopsFirst,
-        );
+        });
         const clients: string[][] = [];
         const reached = new Set<number>();
+
         for (let deploys = 0; deploys < 6; deploys++) {
           clients.push(lookUp());
           if (deploys === 3) {
             if (!stopsFirst) t.same(taken, [], 'a surge without a crash breaks no connection');
             end(replicas - 1);
             start();
-            for (const each of clients) reached.add(countReached(each));
+            for (const cached of clients) reached.add(countReached(cached));
           }
+
           update();
           for (let count = 0; count < replicas; count++) {
             for (const step of stopsFirst ? [end, start] : [start, end]) step();
-            for (const each of clients) reached.add(countReached(each));
+            for (const cached of clients) reached.add(countReached(cached));
           }
         }
+
         t.same([...reached], [replicas]);
         t.ok(instances.every(({ address, held }) => held.includes(address)));
       },
     );
 
 t.test('instances that end at once have different successors', async (t) => {
-  const { start, end, update, lookUp, countReached, taken } = createService(2, false);
+  const { start, end, update, lookUp, countReached, taken } = createService({
+    replicas: 2,
+    stopsFirst: false,
+  });
   const cached = lookUp();
+
   update();
   start();
   start();
@@ -97,17 +111,21 @@ t.test('instances that end at once have different successors', async (t) => {
 });
 
 t.test('an instance that is not healthy takes nothing', async (t) => {
-  const { start, end, instances } = createService(2, true);
+  const { start, end, instances } = createService({ replicas: 2, stopsFirst: true });
   end();
-  start(false);
+  start({ isHealthy: false });
   t.same(instances[1]?.held, ['a2']);
+
   end();
   t.same(instances[0]?.held, ['a2']);
 });
 
-t.test('the age of addresses needs no memory', async (t) => {
-  const given: string[] = [];
-  while (given.length < 7)
-    given.push(chooseAddress('10.0.0.0/28', 'w1 web', new Set(given)) as string);
-  t.same(sortAddresses('10.0.0.0/28', 'w1 web', given.toReversed()), given);
-});
+t.test(
+  'the order in which addresses were chosen can be derived from the addresses alone',
+  async (t) => {
+    const given: string[] = [];
+    while (given.length < 7)
+      given.push(chooseAddress('10.0.0.0/28', 'w1 web', new Set(given)) as string);
+    t.same(sortAddresses('10.0.0.0/28', 'w1 web', given.toReversed()), given);
+  },
+);

@@ -1,4 +1,4 @@
-/** A cache counts all that it holds, and a limit is measured from what is stored. */
+/** A worker that runs for a long time keeps its logs and images within their limits. */
 import { execFileSync } from 'node:child_process';
 import { readdirSync } from 'node:fs';
 import { join } from 'node:path';
@@ -24,6 +24,7 @@ t.test('the output of finished attempts takes no more memory than its limit', as
 t.test('a short log counts as the block that it takes, also after a restart', async (t) => {
   const directory = folder(t);
   const clock = new ManualClock();
+
   for (const first of [0, 15]) {
     const logs = new LogStore({ directory, maxBytes: 20 * 4096, clock, logger });
     for (let epoch = first; epoch < first + 15; epoch++) {
@@ -34,6 +35,7 @@ t.test('a short log counts as the block that it takes, also after a restart', as
     }
     logs.close();
   }
+
   const kept = readdirSync(directory)
     .filter((name) => name.endsWith('.log'))
     .map((name) => Number.parseInt(name, 10));
@@ -51,6 +53,7 @@ t.test('the retention of an image runs from its last use, across restarts', asyn
     listUsedImages: async () => [],
     removeImage: async () => present.pop(),
   } as unknown as DockerClient;
+
   const counts: number[] = [];
   for (let day = 0; day < 6; day++) {
     const images = new PulledImages(docker, {
@@ -64,6 +67,7 @@ t.test('the retention of an image runs from its last use, across restarts', asyn
       isDiskLow: () => false,
     });
     images.open(file);
+
     if (day === 0) await images.track('shop:1', async () => void present.push(image));
     await images.removeOld();
     await clock.advance(DAY_MS);
@@ -71,5 +75,7 @@ t.test('the retention of an image runs from its last use, across restarts', asyn
     await images.removeOld();
     counts.push(present.length);
   }
+
+  // The last use is after two days, so the image expires after 4.5 days.
   t.same(counts, [1, 1, 1, 1, 0, 0]);
 });

@@ -1,3 +1,8 @@
+/**
+ * A worker keeps a connection to every manager, and sends its calls to one of them, the "target".
+ * The managers announce who leads, and the leader invites the worker with `ready: true`.
+ */
+
 import type {
   FromWorker,
   LeaderInfo,
@@ -21,11 +26,13 @@ interface Opened {
   closed: boolean;
 }
 
-/** Lines to fake managers that the test controls. */
+/**
+ * Connects to fake managers. A `refused` manager closes each socket, and a `slow` one never opens
+ * it.
+ */
 function setUp(
   addresses: readonly string[] = [A, B, C],
-  refused: ReadonlySet<string> = new Set(),
-  slow: ReadonlySet<string> = new Set(),
+  { refused = new Set<string>(), slow = new Set<string>() } = {},
 ) {
   const clock = new ManualClock();
   const sockets: Opened[] = [];
@@ -53,18 +60,20 @@ function setUp(
     },
   });
   connections.handle({ type: 'addManagers', addresses, cluster: null });
-  const socket = (address: string): Opened =>
-    sockets.filter((each) => each.address === address && !each.closed).at(-1) as Opened;
+
+  const socketTo = (address: string): Opened =>
+    sockets.filter((opened) => opened.address === address && !opened.closed).at(-1) as Opened;
   return {
     clock,
-    lines: connections,
-    words: emitted,
-    wires: sockets,
-    wire: socket,
-    leads: (address: string, event: LeaderInfo) =>
-      socket(address).events.onText(JSON.stringify({ leader: event })),
+    connections,
+    emitted,
+    sockets,
+    socketTo,
+    /** The manager at `address` tells the worker who leads. */
+    announce: (address: string, event: LeaderInfo) =>
+      socketTo(address).events.onText(JSON.stringify({ leader: event })),
     target: () => emitted.filter((event) => event.type === 'target').at(-1)?.address ?? null,
-    hold: (ms: number) => {
+    blockMainLoop: (ms: number) => {
       blockedMs = ms;
     },
   };
@@ -73,24 +82,27 @@ function setUp(
 t.test(
   'a failover opens no connection: the new leader is reached over the existing connection',
   async (t) => {
-    const { wires: sockets, wire: socket, leads, target } = setUp();
+    const { sockets, socketTo, announce, target } = setUp();
     await settle();
     t.same(
       sockets.map(({ address }) => address).sort(),
       [A, B, C],
-      'there is a line to every manager before there is a leader',
+      'there is a connection to every manager before there is a leader',
     );
-    t.same(socket(A).sent, [{ hello: true }]);
-    leads(B, { term: 1, address: A, ready: false });
+    t.same(socketTo(A).sent, [{ hello: true }]);
+
+    announce(B, { term: 1, address: A, ready: false });
     t.equal(target(), null, 'a follower names the leader, which has not invited this worker yet');
-    leads(A, { term: 1, address: A, ready: true });
+
+    announce(A, { term: 1, address: A, ready: true });
     t.equal(target(), A);
 
-    socket(A).events.onClosed('reset');
+    socketTo(A).events.onClosed('reset');
     t.equal(target(), null);
-    leads(C, { term: 2, address: B, ready: false });
+
+    announce(C, { term: 2, address: B, ready: false });
     t.equal(target(), null);
-    leads(B, { term: 2, address: B, ready: true });
+    announce(B, { term: 2, address: B, ready: true });
     t.equal(target(), B);
     t.equal(
       sockets.filter(({ address }) => address === B).length,
@@ -103,9 +115,10 @@ t.test(
 t.test(
   'a manager that is slow to open a connection is given more time with each try',
   async (t) => {
-    const { clock, wires: sockets } = setUp([A], new Set(), new Set([A]));
+    const { clock, sockets } = setUp([A], { slow: new Set([A]) });
     const triedMs: number[] = [];
     const tookMs: number[] = [];
+
     for (let tries = 1; tries <= 5; tries += 1) {
       await clock.until(() => sockets.length === tries, `try ${tries}`, 10_000);
       triedMs.push(clock.nowMs());
@@ -123,65 +136,71 @@ t.test(
 t.test(
   'the worker tells every manager its cluster, including a manager that restarts',
   async (t) => {
-    const { clock, lines: connections, wire: socket, wires: sockets } = setUp([A, B]);
+    const { clock, connections, socketTo, sockets } = setUp([A, B]);
     await settle();
+
     const cluster = { id: 'c', timeline: '2.new' };
     connections.handle({ type: 'addManagers', addresses: [C], cluster });
     connections.handle({ type: 'addManagers', addresses: [C], cluster });
     await settle();
-    t.same(socket(A).sent, [{ hello: true }, { hello: true, cluster }]);
-    t.same(socket(C).sent, [{ hello: true, cluster }]);
-    socket(B).events.onClosed('reset');
+    t.same(socketTo(A).sent, [{ hello: true }, { hello: true, cluster }]);
+    t.same(socketTo(C).sent, [{ hello: true, cluster }]);
+
+    socketTo(B).events.onClosed('reset');
     await clock.until(
       () => sockets.filter(({ address }) => address === B).length === 2,
-      'another line',
+      'another connection',
       10_000,
     );
     await settle();
-    t.same(socket(B).sent, [{ hello: true, cluster }]);
+    t.same(socketTo(B).sent, [{ hello: true, cluster }]);
     t.equal(
-      socket(B).cluster,
+      socketTo(B).cluster,
       'c',
-      'even before the line opens, because an empty manager accepts no line',
+      'even before the connection opens, because an empty manager accepts no connection',
     );
   },
 );
 
 t.test('the worker does not use a deposed manager that still claims to lead', async (t) => {
-  const { leads, target } = setUp();
+  const { announce, target } = setUp();
   await settle();
-  leads(A, { term: 3, address: A, ready: true });
-  leads(B, { term: 4, address: B, ready: true });
-  leads(A, { term: 3, address: A, ready: true });
+
+  announce(A, { term: 3, address: A, ready: true });
+  announce(B, { term: 4, address: B, ready: true });
+  announce(A, { term: 3, address: A, ready: true });
   t.equal(target(), B);
 });
 
 t.test('a worker that cannot reach the leader goes through a manager that can', async (t) => {
-  const { clock, leads, target, wire: socket } = setUp([A, B], new Set([A]));
+  const { clock, announce, target, socketTo } = setUp([A, B], { refused: new Set([A]) });
   await settle();
-  leads(B, { term: 1, address: A, ready: false });
+  announce(B, { term: 1, address: A, ready: false });
   await clock.advance(500);
   t.equal(target(), null, 'first the leader itself is tried');
-  await clock.until(() => socket(B).sent.length === 2, 'the follower is asked again', 1600);
+
+  await clock.until(() => socketTo(B).sent.length === 2, 'the follower is asked again', 1600);
   t.equal(target(), null, 'an old answer is not enough: the leader may be dead');
-  leads(B, { term: 1, address: A, ready: false });
+
+  announce(B, { term: 1, address: A, ready: false });
   t.equal(target(), B);
 });
 
 t.test(
   "the leader's invitation ends calls to a silent old leader and over a detour, but not to the leader's other address",
   async (t) => {
-    const cases: [what: string, word: LeaderInfo, ended: boolean][] = [
+    const cases: [what: string, announcement: LeaderInfo, ended: boolean][] = [
       ['an old leader', { term: 1, address: A, ready: true }, true],
       ['a detour', { term: 2, address: B, ready: false }, true],
       ['another address of the leader', { term: 2, address: B, ready: true }, false],
       ['a manager in a newer term', { term: 3, address: null, ready: false }, false],
     ];
+
     for (const [what, event, ended] of cases) {
-      const { lines: connections, leads, words: emitted, wire: socket } = setUp();
+      const { connections, announce, emitted, socketTo } = setUp();
       const broken = () => emitted.some(({ type }) => type === 'broken');
       await settle();
-      leads(A, event);
+      announce(A, event);
       connections.handle({
         type: 'send',
         address: A,
@@ -190,19 +209,25 @@ t.test(
         timeoutMs: 6000,
         stream: true,
       });
-      leads(B, { term: 2, address: B, ready: false });
+
+      announce(B, { term: 2, address: B, ready: false });
       t.notOk(broken(), `${what}: the stream stays until the invitation`);
-      leads(B, { term: 2, address: B, ready: true });
-      t.same([broken(), socket(A).sent.some((message) => 'stop' in message)], [ended, ended], what);
+
+      announce(B, { term: 2, address: B, ready: true });
+      t.same(
+        [broken(), socketTo(A).sent.some((message) => 'stop' in message)],
+        [ended, ended],
+        what,
+      );
     }
   },
 );
 
 t.test('a relay ends when its manager reports a new term', async (t) => {
-  const { lines: connections, leads, words: emitted } = setUp([B], new Set([A, C]));
+  const { connections, announce, emitted } = setUp([B], { refused: new Set([A, C]) });
   const broken = () => emitted.some(({ type }) => type === 'broken');
   await settle();
-  leads(B, { term: 1, address: A, ready: false });
+  announce(B, { term: 1, address: A, ready: false });
   connections.handle({
     type: 'send',
     address: B,
@@ -211,9 +236,11 @@ t.test('a relay ends when its manager reports a new term', async (t) => {
     timeoutMs: 6000,
     stream: true,
   });
-  leads(B, { term: 1, address: A, ready: false });
+
+  announce(B, { term: 1, address: A, ready: false });
   t.notOk(broken());
-  leads(B, { term: 2, address: C, ready: false });
+
+  announce(B, { term: 2, address: C, ready: false });
   t.ok(broken());
 });
 
@@ -221,45 +248,51 @@ t.test(
   'a dead follower is dialled rarely, and at once when it is named as the leader',
   async (t) => {
     const dead = new Set([A]);
-    const { clock, wires: sockets, leads, target } = setUp([A, B], dead);
+    const { clock, sockets, announce, target } = setUp([A, B], { refused: dead });
     const dials = () => sockets.filter(({ address }) => address === A).length;
     const elapse = async (seconds: number): Promise<void> => {
       for (let second = 0; second < seconds; second += 1) {
-        leads(B, { term: 1, address: B, ready: true });
+        announce(B, { term: 1, address: B, ready: true });
         await clock.advance(1000);
       }
     };
+
     await settle();
     await elapse(3);
     t.equal(dials(), 1);
+
     await elapse(5);
     t.equal(dials(), 2);
+
     dead.clear();
-    leads(B, { term: 2, address: A, ready: false });
+    announce(B, { term: 2, address: A, ready: false });
     t.equal(dials(), 3);
-    t.equal(target(), null, 'no detour, although the line has been closed for seconds');
+    t.equal(target(), null, 'no detour, although the connection has been closed for seconds');
   },
 );
 
 t.test(
   'heartbeats are sent even when the main loop is blocked, and report for how long',
   async (t) => {
-    const { clock, lines: connections, wire: socket, leads, words: emitted, hold } = setUp([A]);
+    const { clock, connections, socketTo, announce, emitted, blockMainLoop } = setUp([A]);
     await settle();
-    leads(A, { term: 1, address: A, ready: true });
+    announce(A, { term: 1, address: A, ready: true });
     connections.handle({
       type: 'heartbeat',
       config: { address: A, nodeId: 'n1', session: 7, intervalMs: 1000, silenceMs: 6000 },
     });
-    const heartbeats = () => socket(A).sent.filter((message) => 'heartbeat' in message);
+
+    const heartbeats = () => socketTo(A).sent.filter((message) => 'heartbeat' in message);
     await clock.advance(1000);
     t.same(heartbeats(), [{ heartbeat: { nodeId: 'n1', session: 7, blockedMs: 0 }, ack: 0 }]);
-    hold(8000);
+
+    blockMainLoop(8000);
     await clock.advance(1000);
     t.same(heartbeats().at(-1), {
       heartbeat: { nodeId: 'n1', session: 7, blockedMs: 8000 },
       ack: 0,
     });
+
     connections.handle({ type: 'heartbeat', config: null });
     await clock.advance(3000);
     t.equal(heartbeats().length, 2);
@@ -276,9 +309,10 @@ t.test(
       type: 'heartbeat',
       config: { address: A, nodeId: 'n1', session: 8, intervalMs: 1000, silenceMs: 6000 },
     });
+
     await clock.until(
       () => emitted.some((event) => event.type === 'broken'),
-      'a silent line is given up',
+      'a silent connection is given up',
       20_000,
     );
     t.match(
@@ -291,38 +325,44 @@ t.test(
 t.test(
   'an idle connection is probed periodically, and more often while the worker is not registered',
   async (t) => {
-    const { clock, lines: connections, wire: socket, wires: sockets, leads } = setUp([A, B]);
+    const { clock, connections, socketTo, sockets, announce } = setUp([A, B]);
     await settle();
-    const asked = () => socket(B).sent.filter((message) => 'hello' in message).length;
+
+    const asked = () => socketTo(B).sent.filter((message) => 'hello' in message).length;
     let answered = 0;
-    const within = async (ms: number): Promise<number> => {
+    const countProbes = async (ms: number): Promise<number> => {
       const before = asked();
       for (const endMs = clock.nowMs() + ms; clock.nowMs() < endMs; await clock.advance(500)) {
-        for (; answered < asked(); answered += 1) leads(B, { term: 1, address: A, ready: false });
-        leads(A, { term: 1, address: A, ready: true });
+        for (; answered < asked(); answered += 1)
+          announce(B, { term: 1, address: A, ready: false });
+        announce(A, { term: 1, address: A, ready: true });
       }
       return asked() - before;
     };
-    const alone = await within(60_000);
+
+    const unregistered = await countProbes(60_000);
+
     connections.handle({
       type: 'heartbeat',
       config: { address: A, nodeId: 'n1', session: 7, intervalMs: 1000, silenceMs: 6000 },
     });
-    const registered = await within(60_000);
+    const registered = await countProbes(60_000);
+
     t.ok(registered >= 3 && registered <= 6, `${registered} times`);
-    t.ok(alone > 2 * registered, `${alone} times`);
-    t.equal(sockets.length, 2, 'no line was closed');
+    t.ok(unregistered > 2 * registered, `${unregistered} times`);
+    t.equal(sockets.length, 2, 'no connection was closed');
   },
 );
 
 t.test(
   'calls are answered once, streams run until they end, and a broken connection fails pending calls',
   async (t) => {
-    const { clock, lines: connections, wire: socket, words: emitted } = setUp([A]);
-    const of = (id: number) =>
+    const { clock, connections, socketTo, emitted } = setUp([A]);
+    const eventsOf = (id: number) =>
       emitted.filter(
         (event) => (event.type === 'text' || event.type === 'broken') && event.id === id,
       );
+
     connections.handle({
       type: 'send',
       address: A,
@@ -331,7 +371,8 @@ t.test(
       timeoutMs: 1000,
       stream: false,
     });
-    t.match(of(1), [{ type: 'broken', sent: false }], 'the line is not open yet');
+    t.match(eventsOf(1), [{ type: 'broken', sent: false }], 'the connection is not open yet');
+
     await settle();
     for (const id of [2, 3, 4, 5])
       connections.handle({
@@ -342,18 +383,22 @@ t.test(
         timeoutMs: 1000,
         stream: id > 3,
       });
-    const { events } = socket(A);
+
+    const { events } = socketTo(A);
     events.onText('{"id":2,"response":{"x":1}}');
     events.onText('{"id":2,"response":{"x":2}}');
-    t.same(of(2), [{ type: 'text', id: 2, text: '{"id":2,"response":{"x":1}}' }]);
+    t.same(eventsOf(2), [{ type: 'text', id: 2, text: '{"id":2,"response":{"x":1}}' }]);
+
     events.onText('{"id":4,"response":null}');
     events.onText('{"id":4,"update":{}}');
     await clock.advance(1000);
-    t.match(of(3), [{ type: 'broken', sent: true, reason: 'no response within 1000 ms' }]);
-    t.equal(of(4).length, 2, 'an open stream has no deadline');
+    t.match(eventsOf(3), [{ type: 'broken', sent: true, reason: 'no response within 1000 ms' }]);
+    t.equal(eventsOf(4).length, 2, 'an open stream has no deadline');
+
     events.onText('{"id":4,"end":true}');
     events.onText('{"id":4,"update":{}}');
-    t.equal(of(4).length, 3);
+    t.equal(eventsOf(4).length, 3);
+
     connections.handle({
       type: 'send',
       address: A,
@@ -363,19 +408,22 @@ t.test(
       stream: false,
     });
     events.onClosed('reset');
-    t.match(of(6), [{ type: 'broken', sent: true, reason: 'reset' }]);
+    t.match(eventsOf(6), [{ type: 'broken', sent: true, reason: 'reset' }]);
   },
 );
 
 t.test('a failed manager is retried, and an unresponsive connection is reopened', async (t) => {
-  const { clock, lines: connections, wire: socket, wires: sockets, leads, target } = setUp([A]);
+  const { clock, connections, socketTo, sockets, announce, target } = setUp([A]);
   await settle();
-  leads(A, { term: 1, address: A, ready: true });
+  announce(A, { term: 1, address: A, ready: true });
+
   connections.handle({ type: 'failed', address: A, status: 'takes no reports' });
   t.equal(target(), null);
-  await clock.until(() => socket(A).sent.length === 2, 'asked again', 1000);
-  leads(A, { term: 1, address: A, ready: true });
+
+  await clock.until(() => socketTo(A).sent.length === 2, 'asked again', 1000);
+  announce(A, { term: 1, address: A, ready: true });
   t.equal(target(), A);
+
   await clock.until(
     () => sockets.length === 2,
     'nothing is heard any more: a new connection',
@@ -384,55 +432,67 @@ t.test('a failed manager is retried, and an unresponsive connection is reopened'
 });
 
 t.test('heartbeats follow a new leader before the worker has registered there', async (t) => {
-  const { clock, lines, wire, leads } = setUp();
+  const { clock, connections, socketTo, announce } = setUp();
   await settle();
-  leads(A, { term: 1, address: A, ready: true });
+  announce(A, { term: 1, address: A, ready: true });
   const config = { address: A, nodeId: 'n', session: 7, intervalMs: 1000, silenceMs: 6000 };
-  lines.handle({ type: 'heartbeat', config });
-  leads(C, { term: 2, address: B, ready: false });
+  connections.handle({ type: 'heartbeat', config });
+
+  announce(C, { term: 2, address: B, ready: false });
   await clock.advance(1000);
-  t.match(wire(B).sent.at(-1), { heartbeat: { nodeId: 'n', session: 7 } });
+  t.match(socketTo(B).sent.at(-1), { heartbeat: { nodeId: 'n', session: 7 } });
 });
 
 t.test('heartbeats go through a follower while the leader cannot be reached', async (t) => {
-  const { clock, lines, wire, leads } = setUp([A, B, C], new Set([A]), new Set([B]));
+  const { clock, connections, socketTo, announce } = setUp([A, B, C], {
+    refused: new Set([A]),
+    slow: new Set([B]),
+  });
   await settle();
   const config = { address: A, nodeId: 'n', session: 7, intervalMs: 1000, silenceMs: 6000 };
-  lines.handle({ type: 'heartbeat', config });
-  leads(C, { term: 2, address: B, ready: false });
+  connections.handle({ type: 'heartbeat', config });
+
+  announce(C, { term: 2, address: B, ready: false });
   await clock.advance(1000);
-  t.match(wire(C).sent.at(-1), { heartbeat: { nodeId: 'n', session: 7 } });
+  t.match(socketTo(C).sent.at(-1), { heartbeat: { nodeId: 'n', session: 7 } });
 });
 
 t.test('a worker that registers sends heartbeats, and does not claim its node yet', async (t) => {
-  const { clock, lines, wire, leads } = setUp([A]);
+  const { clock, connections, socketTo, announce } = setUp([A]);
   await settle();
-  leads(A, { term: 1, address: A, ready: true });
+  announce(A, { term: 1, address: A, ready: true });
+
   const heartbeat = { nodeId: 'n', session: 0, incarnation: 'i' };
   const config = { ...heartbeat, address: A, intervalMs: 1000, silenceMs: 6000 };
-  lines.handle({ type: 'heartbeat', config });
+  connections.handle({ type: 'heartbeat', config });
   await clock.advance(1000);
-  t.same(wire(A).sent, [{ hello: true }, { heartbeat: { ...heartbeat, blockedMs: 0 }, ack: 0 }]);
+  t.same(socketTo(A).sent, [
+    { hello: true },
+    { heartbeat: { ...heartbeat, blockedMs: 0 }, ack: 0 },
+  ]);
 });
 
 t.test("a connection keeps its place in a busy manager's queue, but not for ever", async (t) => {
-  const { clock, wire } = setUp([A], new Set(), new Set([A]));
-  const socket = wire(A);
+  const { clock, socketTo } = setUp([A], { slow: new Set([A]) });
+  const socket = socketTo(A);
   socket.events.onAccepted?.();
+
   await clock.advance(29_000);
   t.equal(socket.closed, false);
+
   await clock.advance(1000);
   t.equal(socket.closed, true);
 });
 
 t.test('a worker that was stalled reads its sockets before it closes them', async (t) => {
-  const { clock, lines, wire, leads } = setUp([A]);
+  const { clock, connections, socketTo, announce } = setUp([A]);
   await settle();
-  const socket = wire(A);
+  const socket = socketTo(A);
   const config = { address: A, nodeId: 'n', session: 7, intervalMs: 1000, silenceMs: 6000 };
-  lines.handle({ type: 'heartbeat', config });
+  connections.handle({ type: 'heartbeat', config });
+
   clock.jump(10_000);
-  leads(A, { term: 1, address: A, ready: true });
+  announce(A, { term: 1, address: A, ready: true });
   await settle();
   t.equal(socket.closed, false);
 });
@@ -441,20 +501,23 @@ t.test(
   'behind one address a worker is relayed at once, and follows no weaker address',
   async (t) => {
     const secure = setUp(['https://proxy']);
-    const refused = setUp([B], new Set([A]));
-    const dropped = setUp([B], new Set(), new Set([A]));
+    const refused = setUp([B], { refused: new Set([A]) });
+    const dropped = setUp([B], { slow: new Set([A]) });
     const leader = { term: 1, address: A, ready: false };
     await settle();
-    secure.leads('https://proxy', leader);
-    secure.lines.handle({ type: 'addManagers', addresses: [A, B], cluster: null });
-    t.same([secure.target(), secure.wires.length], ['https://proxy', 1]);
-    refused.leads(B, leader);
+
+    secure.announce('https://proxy', leader);
+    secure.connections.handle({ type: 'addManagers', addresses: [A, B], cluster: null });
+    t.same([secure.target(), secure.sockets.length], ['https://proxy', 1]);
+
+    refused.announce(B, leader);
     await settle();
     t.equal(refused.target(), B);
-    dropped.leads(B, leader);
+
+    dropped.announce(B, leader);
     t.equal(dropped.target(), null, 'a leader that can be reached needs no relay');
     await dropped.clock.advance(100);
-    dropped.leads(B, leader);
+    dropped.announce(B, leader);
     t.equal(dropped.target(), B);
   },
 );
@@ -464,12 +527,13 @@ t.test(
   async (t) => {
     const address = 'https://proxy';
     for (const trouble of ['hangs', 'is cut off', 'sends a long message']) {
-      const { clock, lines, leads, wire } = setUp([address]);
+      const { clock, connections, announce, socketTo } = setUp([address]);
       await settle();
-      const first = wire(address);
+      const first = socketTo(address);
       const config = { address, nodeId: 'n', session: 1, intervalMs: 1500, silenceMs: 6000 };
-      lines.handle({ type: 'heartbeat', config });
-      leads(address, { term: 1, address: trouble === 'is cut off' ? null : A, ready: false });
+      connections.handle({ type: 'heartbeat', config });
+
+      announce(address, { term: 1, address: trouble === 'is cut off' ? null : A, ready: false });
       for (let step = 0; step < 4; step++) {
         await clock.advance(800);
         if (trouble !== 'hangs') first.events.onBytes?.();

@@ -1,3 +1,8 @@
+/**
+ * Removing the socket of a dead process must not disturb how Node.js resolves symbolic links
+ * afterwards. The test resolves a new link after each step that removes a socket.
+ */
+
 import {
   linkSync,
   mkdirSync,
@@ -19,11 +24,12 @@ t.test('linked packages are still found after a socket was removed', { skip }, a
   const { resolve } = createRequire(import.meta.url);
   const real = join(folder, 'real.js');
   writeFileSync(real, '');
-  const check = (name: string): void => {
+  const expectLinkResolves = (name: string): void => {
     symlinkSync(real, join(folder, `${name}.js`));
     t.equal(resolve(join(folder, `${name}.js`)), real, name);
   };
-  check('before');
+  expectLinkResolves('before');
+
   const [path, socket] = [join(folder, 'lock'), join(folder, 'api.sock')];
   mkdirSync(path);
   const first = await lockFolder(path);
@@ -31,11 +37,14 @@ t.test('linked packages are still found after a socket was removed', { skip }, a
   linkSync(join(path, readdirSync(path)[0] as string), socket);
   linkSync(socket, join(path, 'dead'));
   await first?.release();
-  check('released');
+  expectLinkResolves('released');
+
   const second = await lockFolder(path);
-  check('locked');
+  expectLinkResolves('locked');
+
   const listener = await listenOnSocket(socket, () => {});
-  check('listening');
+  expectLinkResolves('listening');
+
   listener.close();
   await second?.release();
 });

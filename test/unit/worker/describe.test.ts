@@ -13,6 +13,7 @@ t.test('schemas that accept different inputs have different fingerprints', async
     (format: string) => v.object({ list: v.array(v.picklist([format])) }),
     (format: string) => type({ format: type.enumerated(format) }),
   ];
+
   for (const create of schemas) {
     t.equal(fingerprint(create('png')), fingerprint(create('png')));
     t.not(fingerprint(create('png')), fingerprint(create('webp')));
@@ -22,6 +23,7 @@ t.test('schemas that accept different inputs have different fingerprints', async
 t.test('an invalid concurrency or delay is rejected', async (t) => {
   for (const concurrency of [0, 1.5, Number.NaN])
     t.throws(() => describeHandlers({ mail: { concurrency, run() {} } }), /handler 'mail'/);
+
   for (const delay of ['soon', Number.NaN])
     t.throws(() => new PostponeError(delay), { code: 'invalidRequest' });
   t.same(errorToOutcome(new PostponeError(-5)).postpone, { delay: 0, queue: false });

@@ -1,3 +1,8 @@
+/**
+ * A stand-in for a worker process. Runs each argument after the first as a shell script, prints
+ * which have ended, and stays until it is killed.
+ */
+
 import { RUN_OPTIONS } from '../../../src/model/model.js';
 import { systemClock } from '../../../src/shared/clock.js';
 import { silentLogger } from '../../../src/shared/logger.js';
@@ -5,10 +10,6 @@ import { createExecExecutor } from '../../../src/worker/executors/exec/exec.js';
 import type { Isolation } from '../../../src/worker/executors/exec/launcher.js';
 import { AttemptOutput } from '../../../src/worker/executors/output.js';
 
-/**
- * A stand-in for a worker process. Runs each argument after the first as a shell script, prints
- * which have ended, and stays until it is killed.
- */
 const [isolation, ...scripts] = process.argv.slice(2) as [Isolation, ...string[]];
 const executor = createExecExecutor({
   nodeId: 'host',
@@ -16,12 +17,13 @@ const executor = createExecExecutor({
   logger: silentLogger,
   isolation,
 });
-for (const [at, script] of scripts.entries()) {
+
+for (const [index, script] of scripts.entries()) {
   const run = { type: 'exec', argv: ['bash', '-c', script], env: {}, cwd: null } as const;
   const attempt = executor.start(
     {
-      taskId: `task-${at}`,
-      epoch: at + 1,
+      taskId: `task-${index}`,
+      epoch: index + 1,
       attempt: 1,
       run,
       ...RUN_OPTIONS,
@@ -29,6 +31,7 @@ for (const [at, script] of scripts.entries()) {
     },
     { progress() {}, output: new AttemptOutput() },
   );
-  void attempt.done.then(() => process.stdout.write(`ended ${at}\n`));
+  void attempt.done.then(() => process.stdout.write(`ended ${index}\n`));
 }
+
 setInterval(() => {}, 1 << 30);

@@ -18,34 +18,40 @@ function createMachine(groups: Record<string, string>) {
       return groups[pid] as string;
     },
   });
+
   const exited: string[] = [];
-  const begin = (id: string): void =>
-    void watch.wait(id, new AbortController().signal).then((has) => has && exited.push(id));
+  const watchContainer = (id: string): void =>
+    void watch
+      .wait(id, new AbortController().signal)
+      .then((hasExited) => hasExited && exited.push(id));
   const listExited = async (): Promise<string[]> => {
     await new Promise(setImmediate);
     await clock.advance(1000);
     await new Promise(setImmediate);
     return exited;
   };
-  return { machine, begin, listExited };
+  return { machine, begin: watchContainer, listExited };
 }
 
 t.test('the end of a sandbox inside a container is not the exit of the container', async (t) => {
   const groups: Record<string, string> = { 10: '/docker/web', 20: '/docker/web' };
-  const { begin, listExited } = createMachine(groups);
-  begin('web');
+  const { begin: watchContainer, listExited } = createMachine(groups);
+  watchContainer('web');
+
   delete groups[10];
   t.same(await listExited(), []);
+
   groups[20] = '/a-later-process';
   t.same(await listExited(), ['web']);
 });
 
 t.test('neither an error nor an invisible process counts as an exit', async (t) => {
-  const { machine, begin, listExited } = createMachine({ 10: '/docker/web' });
+  const { machine, begin: watchContainer, listExited } = createMachine({ 10: '/docker/web' });
   machine.errorCode = 'EMFILE';
-  begin('web');
-  begin('invisible');
+  watchContainer('web');
+  watchContainer('invisible');
   t.same(await listExited(), []);
+
   machine.errorCode = 'ESRCH';
   t.same(await listExited(), ['web']);
 });
@@ -53,12 +59,17 @@ t.test('neither an error nor an invisible process counts as an exit', async (t) 
 t.test(
   'the containers of one outage share a search, and the next outage has its own',
   async (t) => {
-    const { machine, begin, listExited } = createMachine({ 10: '/docker/web', 20: '/docker/db' });
-    begin('web');
-    begin('db');
+    const {
+      machine,
+      begin: watchContainer,
+      listExited,
+    } = createMachine({ 10: '/docker/web', 20: '/docker/db' });
+    watchContainer('web');
+    watchContainer('db');
     await listExited();
     t.equal(machine.searches, 1);
-    begin('web');
+
+    watchContainer('web');
     t.equal(machine.searches, 2);
   },
 );

@@ -9,20 +9,22 @@ import type { ConnectionPort, HeartbeatConfig } from '../../../src/worker/connec
  * sends empty reports as heartbeats.
  */
 export function createFakeConnection(
-  call: Transport,
+  transport: Transport,
   addresses: readonly string[],
   clock: Clock,
   random: Random,
 ): ConnectionPort {
-  const managers = new Managers({ addresses, transport: call, clock, random });
+  const managers = new Managers({ addresses, transport, clock, random });
   let heartbeat: { readonly to: HeartbeatConfig; timer: Timer } | null = null;
   let broken = new AbortController();
-  const beat = (): void => {
+
+  const sendHeartbeat = (): void => {
     if (heartbeat === null) return;
     const { address, nodeId, session, intervalMs: everyMs } = heartbeat.to;
-    heartbeat.timer = clock.after(everyMs, beat);
+    heartbeat.timer = clock.after(everyMs, sendHeartbeat);
     if (session === 0) return;
-    void call
+
+    void transport
       .call(
         address,
         'reportNode',
@@ -36,14 +38,15 @@ export function createFakeConnection(
         broken = new AbortController();
       });
   };
+
   return {
     call: async (address, route, input, options) => {
-      const result = await call.call(address, route, input, options);
+      const result = await transport.call(address, route, input, options);
       if (route === 'registerNode' && result.kind === 'ok') managers.succeeded(address);
       return result;
     },
     watch: (address, input, options) =>
-      call.watch(address, input, {
+      transport.watch(address, input, {
         ...options,
         signal: AbortSignal.any([options.signal, broken.signal]),
       }),
@@ -65,7 +68,7 @@ export function createFakeConnection(
     },
     setHeartbeat: (to) => {
       heartbeat?.timer.cancel();
-      heartbeat = to === null ? null : { to, timer: clock.after(to.intervalMs, beat) };
+      heartbeat = to === null ? null : { to, timer: clock.after(to.intervalMs, sendHeartbeat) };
     },
     summary: () => managers.summary(),
     permanentError: () => null,

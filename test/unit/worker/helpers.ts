@@ -29,12 +29,17 @@ export const handler = (name: string, input: unknown = null): Assignment['run'] 
   input,
 });
 
+/** A running attempt of the handler `hold` or `deaf`, which the test can finish. */
 export interface Gate {
   readonly context: HandlerContext;
   readonly input: unknown;
   finish(value?: unknown): void;
 }
 
+/**
+ * Creates a worker for a fake cluster, in virtual time. It has three handlers: `now` returns its
+ * input, `hold` waits for its gate or an abort, and `deaf` waits for its gate and ignores aborts.
+ */
 export async function setUp(
   t: Test,
   options: Partial<WorkerOptions> & {
@@ -52,6 +57,7 @@ export async function setUp(
       logged.push(`${level}: ${message} ${JSON.stringify(fields ?? {})}`),
     child: () => logger,
   };
+
   const handlers = defineHandlers({
     now: (input) => input,
     hold: (input, context) =>
@@ -62,6 +68,7 @@ export async function setUp(
     deaf: (input, context) =>
       new Promise((resolve) => gates.push({ context, input, finish: resolve })),
   });
+
   const { cluster: _cluster, seed: _seed, ...workerOptions } = options;
   const worker = new Worker({
     nodeId: 'n1',
@@ -79,6 +86,7 @@ export async function setUp(
     capacity: { cpuMillis: 4000, memoryMiB: 1024, slots: 10 },
     ...workerOptions,
   });
+
   const failure: { error: Error | null } = { error: null };
   void worker.failed.then((error) => {
     failure.error = error;
@@ -91,15 +99,16 @@ export async function setUp(
   return { clock, cluster, worker, gates, logged, failure };
 }
 
+/** Like `setUp`, but also starts the worker and waits until it receives assignments. */
 export async function started(t: Test, options: Parameters<typeof setUp>[1] = {}) {
-  const all = await setUp(t, options);
-  const ready = all.worker.start();
-  await all.clock.until(
-    () => all.cluster.open > 0,
+  const harness = await setUp(t, options);
+  const ready = harness.worker.start();
+  await harness.clock.until(
+    () => harness.cluster.open > 0,
     'the stream is open',
     20_000,
-    () => all.cluster.calls.slice(-5),
+    () => harness.cluster.calls.slice(-5),
   );
   await ready;
-  return all;
+  return harness;
 }

@@ -1,3 +1,5 @@
+/** The identity that a worker keeps in its data directory: a node id, a key and a lock. */
+
 import { spawnSync } from 'node:child_process';
 import { mkdtempSync, readdirSync, readFileSync, rmSync, statSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
@@ -23,24 +25,29 @@ function folder(t: Test): string {
 t.test(
   'each worker process gets its own identity, and finds it again after a restart',
   async (t) => {
-    const state = folder(t);
+    const dataDir = folder(t);
     const open = (name = 'w', managers = MANAGERS) =>
-      openIdentity(state, name, managers, systemRandom, silentLogger);
+      openIdentity(dataDir, name, managers, systemRandom, silentLogger);
+
     const first = await open();
     const second = await open('w', [...MANAGERS].reverse());
     t.same([first.nodeId, second.nodeId], ['w', 'w-2']);
     t.not(first.key, second.key);
+
     await first.release();
     const again = await open();
     t.match(again, { nodeId: 'w', key: first.key }, 'the first identity is free again');
+
     again.rename('w-abc');
     const other = await open('v');
     const elsewhere = await open('w', ['http://c:1']);
     t.same([other.nodeId, elsewhere.nodeId], ['v', 'w'], 'another name, another cluster');
-    await Promise.all([again, second, other, elsewhere].map((each) => each.release()));
+
+    await Promise.all([again, second, other, elsewhere].map((identity) => identity.release()));
     const renamed = await open();
     t.match(renamed, { nodeId: 'w-abc', key: first.key }, 'an assigned name is kept');
     await renamed.release();
+
     for (const managers of [['http://b:1', 'http://0:1'], ['http://0:1']]) {
       const moved = await open('w', managers);
       t.equal(moved.key, first.key, 'its managers are replaced one at a time');
@@ -65,6 +72,7 @@ t.test('a worker registers with the boot id', NEEDS_LINUX, async (t) => {
     void new Worker({ managers: MANAGERS, executors: {}, identity, clock, connection }).start();
   });
   await identity.release();
+
   t.equal(
     parseBootId(incarnation),
     readFileSync('/proc/sys/kernel/random/boot_id', 'utf8').slice(0, 8),
@@ -78,6 +86,7 @@ t.test('of many contenders for the lock of a killed process, one wins', async (t
     await lockFolder('${path}');
     process.kill(process.pid, 'SIGKILL');`;
   t.equal(spawnSync(process.execPath, ['--input-type=module', '-e', program]).signal, 'SIGKILL');
+
   const locks = await Promise.all([1, 2, 3, 4].map(() => lockFolder(path)));
   t.equal(locks.filter((lock) => lock !== null).length, 1);
   for (const lock of locks) await lock?.release();
@@ -92,29 +101,31 @@ t.test('an unusable directory is reported', async (t) => {
 t.test(
   'external loggers are adapted: console takes the message first, and pino the fields',
   async (t) => {
-    const status: unknown[][] = [];
+    const calls: unknown[][] = [];
     const levels = {
       debug() {},
       info() {},
       error() {},
-      warn: (...args: unknown[]) => status.push(args),
+      warn: (...args: unknown[]) => calls.push(args),
     };
     const log = (to: Parameters<typeof toLogger>[0]): void =>
       toLogger(to).child({ a: 1 }).log('warn', 'words', { b: 2 });
+
     log({ ...levels, log() {} } as never);
     log({ ...levels, child() {} } as never);
     log({ warn: levels.warn, error() {}, log() {} });
-    t.same(status, [['words', { a: 1, b: 2 }], [{ a: 1, b: 2 }, 'words'], ['words {"a":1,"b":2}']]);
+    t.same(calls, [['words', { a: 1, b: 2 }], [{ a: 1, b: 2 }, 'words'], ['words {"a":1,"b":2}']]);
     t.equal(toLogger(silentLogger), silentLogger);
   },
 );
 
 t.test('other users can list nothing in the data directory of a worker', async (t) => {
-  const state = folder(t);
-  const identity = await openIdentity(state, 'w', MANAGERS, systemRandom, silentLogger);
-  const lock = await lockFolder(join(state, 'volumes/w/.lock'));
-  const readable = readdirSync(state, { recursive: true, encoding: 'utf8' }).filter((path) => {
-    const stats = statSync(join(state, path));
+  const dataDir = folder(t);
+  const identity = await openIdentity(dataDir, 'w', MANAGERS, systemRandom, silentLogger);
+  const lock = await lockFolder(join(dataDir, 'volumes/w/.lock'));
+
+  const readable = readdirSync(dataDir, { recursive: true, encoding: 'utf8' }).filter((path) => {
+    const stats = statSync(join(dataDir, path));
     return stats.isDirectory() && (stats.mode & 0o044) !== 0;
   });
   await Promise.all([identity.release(), lock?.release()]);

@@ -28,8 +28,11 @@ import { folder, waitUntil } from './programs.js';
 const isRoot = process.getuid?.() === 0;
 const needsRoot = { skip: isRoot ? false : 'needs root' };
 
-/** Returns null, and reports a skip, if the isolation does not work here. */
-async function shell(t: Test, options: Partial<ExecOptions>) {
+/**
+ * Returns a function that starts a shell script as an attempt. Returns null, and reports a skip, if
+ * the isolation does not work here.
+ */
+async function openShell(t: Test, options: Partial<ExecOptions>) {
   const executor = createExecExecutor({
     nodeId: 'n',
     clock: systemClock,
@@ -37,6 +40,7 @@ async function shell(t: Test, options: Partial<ExecOptions>) {
     ...options,
   });
   t.teardown(() => executor.close());
+
   try {
     await executor.isolation;
   } catch (error) {
@@ -44,6 +48,7 @@ async function shell(t: Test, options: Partial<ExecOptions>) {
     t.pass('namespace', { skip: (error as Error).message });
     return null;
   }
+
   return (script: string, memoryMiB = 0) =>
     executor.start(
       {
@@ -63,9 +68,10 @@ for (const isolation of ISOLATION_MODES) {
     `${isolation}: programs run as another user, in a scratch directory`,
     needsRoot,
     async (t) => {
-      const start = await shell(t, { isolation, user: chooseExecUser('54321', false) });
+      const start = await openShell(t, { isolation, user: chooseExecUser('54321', false) });
       if (start === null) return;
       const output = async (script: string) => (await start(script).done).result.output.trim();
+
       const shared = folder(t);
       chmodSync(shared, 0o777);
       writeFileSync(join(shared, 'key'), 'secret', { mode: 0o660 });
@@ -75,14 +81,15 @@ for (const isolation of ISOLATION_MODES) {
         await output('cat /proc/self/status'),
         /Uid:(\t54321){4}\nGid:(\t54321){4}\n.*Groups:\s+(54321 )?\n.*CapPrm:\t0+\n/s,
       );
-      const [user, scratch = '', ...rest] = (
-        await output(
-          `[ $PWD = $TMPDIR ] && mkdir -p a/b/c && ln -s ${shared} link && chmod 0 a/b a . && echo $USER $PWD $HOME $TMPDIR`,
-        )
-      ).split(' ');
+
+      const printed = await output(
+        `[ $PWD = $TMPDIR ] && mkdir -p a/b/c && ln -s ${shared} link && chmod 0 a/b a . && echo $USER $PWD $HOME $TMPDIR`,
+      );
+      const [user, scratch = '', ...rest] = printed.split(' ');
       t.strictSame([user, ...rest], ['54321', scratch, scratch]);
       await waitUntil('the scratch directory is removed', () => !existsSync(scratch));
       t.strictSame(readdirSync(shared), ['key'], 'links are not followed');
+
       const cancelled = start(
         `touch $TMPDIR/file; trap 'echo $PWD; exit' TERM; touch ${shared}/started; while :; do sleep 1 & wait; done`,
       );
@@ -105,17 +112,20 @@ for (const isolation of ISOLATION_MODES) {
       if (limits === null)
         return void t.pass('limits', { skip: 'needs writable control groups of version 1' });
       t.teardown(() => limits.close());
-      const start = await shell(t, { isolation, limits, user: chooseExecUser('54321', false) });
+      const start = await openShell(t, { isolation, limits, user: chooseExecUser('54321', false) });
       if (start === null) return;
+
       t.match(await start(`${allocate(40)} | cat`, 16).done, {
         state: 'failed',
         result: { error: /^outOfMemory: it took more than the 16 MiB/ },
       });
+
       for (const memoryMiB of [0, 200])
         t.match(await start(`${allocate(100)} | cat`, memoryMiB).done, {
           state: 'failed',
           result: { error: /^outOfMemory: the node ran out/ },
         });
+
       const requested = start(allocate(40, 500), 50);
       t.match(
         await start(allocate(30, 500)).done,
@@ -124,17 +134,18 @@ for (const isolation of ISOLATION_MODES) {
       );
       requested.stop('superseded', 60_000);
       t.equal((await requested.done).result.signal, 'SIGTERM');
+
+      // The program itself is the 20th process.
       t.equal((await start(`exec ${forkUntilRejected(50)}`).done).result.output, '19');
     },
   );
 }
 
 t.test('a worker that was started without HOME and USER still sets them', async (t) => {
-  const start = await shell(t, { environment: { PATH: process.env['PATH'] } });
-  const [home, user, scratch = ''] =
-    (await start?.('touch $TMPDIR/file && echo $HOME $USER $TMPDIR').done)?.result.output
-      .trim()
-      .split(' ') ?? [];
+  const start = await openShell(t, { environment: { PATH: process.env['PATH'] } });
+  const outcome = await start?.('touch $TMPDIR/file && echo $HOME $USER $TMPDIR').done;
+  const [home, user, scratch = ''] = outcome?.result.output.trim().split(' ') ?? [];
+
   t.strictSame([home, user], [userInfo().homedir, userInfo().username]);
   await waitUntil('the scratch directory is removed', () => !existsSync(scratch));
 });
@@ -144,6 +155,7 @@ t.test('a new worker removes the scratch directories of a dead one only', async 
   t.teardown(() => rmSync(live, { recursive: true }));
   const orphan = live.replace(OWN_PROCESS_KEY, '99999999.1');
   mkdirSync(join(orphan, 'a'), { recursive: true });
+
   new ScratchDirectories('orphans', null, silentLogger);
   await waitUntil('the orphan is removed', () => !existsSync(orphan));
   t.ok(existsSync(live));
@@ -162,6 +174,7 @@ t.test('data that is mounted in a scratch directory is not deleted', needsRoot, 
   } catch {
     return void t.pass('mount', { skip: 'mounting is not allowed here' });
   }
+
   await scratches.remove(scratch);
   execFileSync('umount', [target]);
   t.strictSame(readdirSync(data), ['file']);
@@ -174,9 +187,14 @@ t.test('a worker switches users by default, or warns that it cannot', async (t) 
       ...silentLogger,
       log: (level, message) => void (level === 'warn' && warnings.push(message)),
     };
-    const all = { nodeId: 'n', managers: ['https://127.0.0.1:1'], token: 'token', ...options };
+    const workerOptions = {
+      nodeId: 'n',
+      managers: ['https://127.0.0.1:1'],
+      token: 'token',
+      ...options,
+    };
     const { execUser, isolation, close } = createExecutors(
-      all,
+      workerOptions,
       new Devices({}),
       () => 'n',
       systemClock,
@@ -186,12 +204,14 @@ t.test('a worker switches users by default, or warns that it cannot', async (t) 
     close();
     return { user: execUser?.name ?? null, warnings: warnings.join('\n') };
   };
+
   await t.rejects(open({ execUser: 'no-such-user' }), {
     code: 'invalidConfig',
     message: /no user "no-such-user"/,
   });
   await t.rejects(open({ maxProcesses: 0 }), /maxProcesses/);
   t.equal((await open({ execUser: userInfo().username })).user, null);
+
   if (isRoot) {
     const secrets = folder(t);
     t.match(await open({ secrets }), { user: /^(nobody|quorate-task)$/, warnings: /^$/ });
@@ -199,10 +219,12 @@ t.test('a worker switches users by default, or warns that it cannot', async (t) 
       (await open({ token: undefined, managers: ['http://10.0.0.1:1'], exec: true })).user,
       null,
     );
+
     chmodSync(secrets, 0o711);
     t.match((await open({ secrets })).warnings, containing(`can read ${secrets}`));
     t.capture(process as { getuid(): number }, 'getuid', () => 1000);
   } else t.pass('a worker that runs as root', { skip: 'needs root' });
+
   t.match(await open({}), { user: null, warnings: /can read its key/ });
   t.equal((await open({ token: undefined })).warnings, '', 'a development cluster has no key');
   await t.rejects(open({ execUser: '54321' }), {
@@ -219,14 +241,19 @@ t.test("a kill at a container's limit is attributed only on evidence", async (t)
   setKills(1);
   const limit = SharedMemoryLimit.open(cgroup) as SharedMemoryLimit;
   const [victim, bystander] = [limit.create(), limit.create()];
+
+  // The argument of `outOfMemory` says whether the program itself was killed.
   t.equal(victim.outOfMemory(true), null, 'an earlier kill');
+
   setKills(2);
   t.equal(victim.outOfMemory(true), 'node');
   victim.remove();
   t.equal(bystander.outOfMemory(false), null);
+
   setKills(3);
   t.equal(bystander.outOfMemory(false), 'node', 'it was running alone');
   bystander.remove();
+
   const [pipeline, killed] = [limit.create(), limit.create()];
   setKills(5);
   t.equal(killed.outOfMemory(true), 'node');
@@ -237,8 +264,9 @@ t.test("a kill at a container's limit is attributed only on evidence", async (t)
 t.test('a pipeline does not succeed after a kill that nothing explains', async (t) => {
   const directory = folder(t);
   const limits = SharedMemoryLimit.open({ version: 2, mount: directory, directory });
-  const start = await shell(t, { limits });
+  const start = await openShell(t, { limits });
   limits?.create();
+
   t.match(await start?.(`echo oom_kill 1 > ${directory}/memory.events | cat`).done, {
     state: 'failed',
     result: { error: /^outOfMemory: .* may have been one of this task/ },

@@ -15,12 +15,14 @@ const [memory, cpu] = process.argv
   .slice(2)
   .map((directory) => ({ version: 1, mount: directory, directory }) as const);
 if (memory === undefined || cpu === undefined) throw new Error('two directories are needed');
+
 const executor = createExecExecutor({
   nodeId: 'n',
   clock: systemClock,
   logger: silentLogger,
   limits: new CgroupLimits(systemClock, { cgroups: { memory, cpu, pids: null } }),
 });
+
 const run = {
   type: 'exec',
   argv: ['sh', '-c', 'trap "" TERM; sleep 1 & wait; sleep 1'],
@@ -32,7 +34,9 @@ executor.start(
   { taskId: 't', epoch: 1, attempt: 1, run, ...RUN_OPTIONS, stopTimeout: 1000, resources },
   { progress() {}, output: new AttemptOutput() },
 );
-const look = setInterval(() => {
+
+// Tell the test once the program has entered its control group.
+const poll = setInterval(() => {
   const group = readdirSync(memory.directory, { recursive: true, encoding: 'utf8' }).find((name) =>
     /attempt-[\d-]+$/.test(name),
   );
@@ -42,5 +46,5 @@ const look = setInterval(() => {
   )
     return;
   console.log('runs');
-  clearInterval(look);
+  clearInterval(poll);
 }, 10);

@@ -29,7 +29,7 @@ import { folder, isRunning, waitUntil } from './programs.js';
 
 t.test('the worker finds its own control group', async (t) => {
   const mounts = (...lines: string[]) =>
-    lines.map((line, at) => `${30 + at} 25 0:${at} ${line}`).join('\n');
+    lines.map((line, i) => `${30 + i} 25 0:${i} ${line}`).join('\n');
   const v1 = mounts(
     '/ /sys/fs/cgroup/cpu rw - cgroup cgroup rw,cpu,cpuacct',
     '/ /sys/fs/cgroup/memory rw - cgroup cgroup rw,memory',
@@ -45,6 +45,7 @@ t.test('the worker finds its own control group', async (t) => {
     mount: '/sys/fs/cgroup/cpu',
     directory: '/sys/fs/cgroup/cpu',
   });
+
   const docker1 = mounts('/docker/5f /sys/fs/cgroup/memory ro - cgroup cgroup rw,memory');
   t.same(parseCgroupPath('memory', '9:memory:/docker/5f\n', docker1), {
     version: 1,
@@ -56,6 +57,7 @@ t.test('the worker finds its own control group', async (t) => {
     '/sys/fs/cgroup/memory',
     'with a namespace of its own',
   );
+
   const v2 = mounts('/ /sys/fs/cgroup rw,nosuid - cgroup2 cgroup2 rw,nsdelegate');
   t.same(parseCgroupPath('cpu', '0::/user.slice/q.scope\n', v2), {
     version: 2,
@@ -77,11 +79,13 @@ t.test('the smallest limit of a control group and its ancestors applies', async 
     );
   t.same(limits(1), [Number.POSITIVE_INFINITY, Number.POSITIVE_INFINITY]);
   t.same(limits(2), [Number.POSITIVE_INFINITY, Number.POSITIVE_INFINITY]);
+
   put('pod/container/memory.max', 'max');
   put('pod/memory.max', String(768 << 20));
   put('pod/container/cpu.max', '150000 100000');
   put('pod/cpu.max', 'max 100000');
   t.same(limits(2), [768 << 20, 1500]);
+
   put('memory.limit_in_bytes', '9223372036854771712');
   put('pod/container/memory.limit_in_bytes', String(64 << 20));
   put('pod/cpu.cfs_quota_us', '50000');
@@ -93,11 +97,12 @@ t.test('the smallest limit of a control group and its ancestors applies', async 
 
 t.test('cgroup v2: the worker moves into its own group, and creates sibling groups', async (t) => {
   const mount = folder(t);
-  const place = { version: 2, mount, directory: mount } as const;
+  const cgroup = { version: 2, mount, directory: mount } as const;
   const limits = new CgroupLimits(systemClock, {
-    cgroups: { memory: place, cpu: place, pids: null },
+    cgroups: { memory: cgroup, cpu: cgroup, pids: null },
   });
   t.ok(existsSync(join(mount, 'quorate-worker', 'cgroup.procs')));
+
   const group = limits.create(7, { cpuMillis: 500, memoryMiB: 64 });
   t.equal(group.directories.length, 1);
   const [directory] = group.directories as [string];
@@ -106,6 +111,7 @@ t.test('cgroup v2: the worker moves into its own group, and creates sibling grou
     [String(64 << 20), '50000 100000'],
   );
   t.equal(group.outOfMemory(false), null);
+
   writeFileSync(join(directory, 'memory.events'), 'low 0\nmax 12\noom 1\noom_kill 2\n');
   t.equal(group.outOfMemory(false), 'task');
 });
@@ -143,7 +149,8 @@ slow.test('real control groups limit programs to the resources that they request
       }
     });
   });
-  const places = {
+
+  const cgroups = {
     memory: { version: 1, mount: service.memory, directory: service.memory },
     cpu: { version: 1, mount: service.cpu, directory: service.cpu },
     pids: null,
@@ -154,7 +161,7 @@ slow.test('real control groups limit programs to the resources that they request
     );
 
   for (const isolation of ['namespace', 'tree', 'group'] as const) {
-    const limits = new CgroupLimits(systemClock, { cgroups: places });
+    const limits = new CgroupLimits(systemClock, { cgroups });
     const executor = createExecExecutor({
       nodeId: 'n',
       clock: systemClock,
@@ -176,6 +183,7 @@ slow.test('real control groups limit programs to the resources that they request
         },
         { progress() {}, output: new AttemptOutput() },
       ).done;
+
     // The process that exceeds the limit is a child of the program.
     const [greedy, modest] = await Promise.all([
       run(
@@ -197,14 +205,16 @@ slow.test('real control groups limit programs to the resources that they request
       isolation,
     );
     t.match(modest, { state: 'succeeded', result: { output: String(20 << 20) } }, isolation);
+
     // Half a second of CPU time takes two seconds on a quarter of a core. A busy machine only makes
     // it longer.
-    const slow = await run(
+    const throttled = await run(
       'use Time::HiRes "time"; my $from = time; 1 while (times)[0] < 0.5; print time - $from',
       0,
       250,
     );
-    t.ok(Number(slow.result.output) > 1.5, `${isolation}: ${slow.result.output} s`);
+    t.ok(Number(throttled.result.output) > 1.5, `${isolation}: ${throttled.result.output} s`);
+
     t.match(
       await executor.start(
         {
@@ -218,6 +228,7 @@ slow.test('real control groups limit programs to the resources that they request
       ).done,
       { state: 'succeeded' },
     );
+
     limits.close();
     await waitUntil('their groups are removed', () => groups().length === 0);
     executor.close();
@@ -232,12 +243,15 @@ slow.test('real control groups limit programs to the resources that they request
     service.memory,
     service.cpu,
   ];
-  const ask = `import { ownLimits } from '${pathToFileURL(join(packageRoot(), 'dist/src/worker/resources/cgroups.js')).href}'; console.log(JSON.stringify(ownLimits()))`;
+  const script = `import { ownLimits } from '${pathToFileURL(join(packageRoot(), 'dist/src/worker/resources/cgroups.js')).href}'; console.log(JSON.stringify(ownLimits()))`;
   t.same(
-    JSON.parse(execFileSync('/bin/sh', [...inside, process.execPath, ask], { encoding: 'utf8' })),
+    JSON.parse(
+      execFileSync('/bin/sh', [...inside, process.execPath, script], { encoding: 'utf8' }),
+    ),
     { cpuMillis: 500, memoryMiB: 768 },
   );
-  const limits = new CgroupLimits(systemClock, { cgroups: places });
+
+  const limits = new CgroupLimits(systemClock, { cgroups });
   t.doesNotThrow(
     () => limits.create(1_000_000, { cpuMillis: 4000, memoryMiB: 4096 }).remove(),
     'a task that requests more than is available is limited to what is available',
@@ -255,9 +269,10 @@ slow.test('real control groups limit programs to the resources that they request
   );
   await new Promise((resolve) => host.stdout.once('data', resolve));
   t.equal(groups().length, 2);
+
   host.kill('SIGKILL');
   await waitUntil('it is gone', () => !isRunning(host.pid as number));
-  new CgroupLimits(systemClock, { cgroups: places });
+  new CgroupLimits(systemClock, { cgroups });
   await waitUntil('its groups are removed', () => groups().length === 0);
 
   // A worker in another PID namespace seems to be gone, but its groups stay in use.
@@ -270,10 +285,12 @@ slow.test('real control groups limit programs to the resources that they request
     timers.push(callback);
     return { cancel() {} };
   };
-  new CgroupLimits({ ...systemClock, after }, { cgroups: places }).close();
+
+  new CgroupLimits({ ...systemClock, after }, { cgroups }).close();
   t.equal(timers.length, 1, 'it has tried to remove them');
   timers.pop()?.();
   t.equal(timers.length, 0, 'they do not keep the process of a closed worker alive');
+
   program.kill('SIGKILL');
   await once(program, 'exit');
   for (const directory of [foreign, dirname(foreign)]) rmdirSync(directory);

@@ -1,3 +1,9 @@
+/**
+ * A worker that adopts a running container continues its log without repeating lines. So it must
+ * find where the engine's log overlaps with the stored log, and with the output of a new
+ * attachment. The expected value is a number of the engine's lines, or null if that is uncertain.
+ */
+
 import {
   countStored,
   countUnattached,
@@ -53,6 +59,7 @@ t.test('a burst of equal lines is not compared once for each of its lines', asyn
       return '\n';
     },
   });
+
   t.equal(countUnattached(burst, burst, { attachedAt: 10_000, readAt: 12_000 }), 0);
   t.ok(reads < 10 * burst.length, `${reads} reads`);
 });

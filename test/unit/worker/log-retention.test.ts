@@ -15,9 +15,11 @@ t.test('a log is kept for its retention time, even if the wall clock jumps', asy
     });
     logs.open({ taskId: 'a', epoch: 1, logRetention: 600_000 } as never).end();
     logs.markFinished(1, 'inResult');
+
     clock.wallOffsetMs += byMs;
     await clock.advance(590_000);
     t.not(logs.find('a', 1), null);
+
     await clock.advance(70_000);
     t.equal(logs.find('a', 1), null);
     logs.close();

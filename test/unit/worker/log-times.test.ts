@@ -27,9 +27,11 @@ async function readTimes(logs: TaskLogs, since?: number): Promise<[number | null
     const filter = since === undefined ? null : { since };
     const response = await logs.read({ taskId: 't1', epoch: 1, from, waitMs: 0, ...filter });
     if (response === null || response.to === response.from) return pieces;
-    for (const { time, bytes } of splitByTime(response))
-      if (pieces.at(-1)?.[0] === time) (pieces.at(-1) as [number, string])[1] += bytes;
+    for (const { time, bytes } of splitByTime(response)) {
+      const last = pieces.at(-1);
+      if (last !== undefined && last[0] === time) last[1] += bytes;
       else pieces.push([time, bytes.toString()]);
+    }
     from = response.to;
   }
 }
@@ -40,12 +42,15 @@ t.test('a line has the time of its first byte, and its bytes are unchanged', asy
   const output = logs.begin(assignment(1));
   const start = clock.wallMs();
   t.equal(output.result().outputTimes, undefined, 'no output has no times');
+
   output.write('stdout', Buffer.from('one\ntw'));
   await clock.advance(20);
   output.write('stdout', Buffer.from('o\nthree\n'));
   clock.wallOffsetMs -= 5;
   output.write('stderr', Buffer.from([0xff, 0x0a]));
   output.write('stdout', Buffer.from('from the engine\n'), start + 17);
+
+  // `outputTimes` has pairs of a byte offset and a time, each relative to the previous pair.
   t.match(output.result(), {
     output: 'one\ntwo\nthree\n\ufffd\nfrom the engine\n',
     outputTimes: [0, start, 8, 20, 6, -5, 2, 2],
@@ -67,18 +72,21 @@ t.test('times are found in memory, in every part on disk, and after a restart', 
     output.write(index % 100 === 0 ? 'stderr' : 'stdout', Buffer.from(line));
   }
   t.ok(readdirSync(directory).length > 6, 'the log has several parts');
-  const check = async (from: TaskLogs): Promise<void> => {
+
+  const expectTimes = async (source: TaskLogs): Promise<void> => {
     for (const index of [0, 1, 17_000, 29_000, 29_999]) {
-      const found = await readTimes(from, (written[index]?.[0] as number) - 1);
+      const found = await readTimes(source, (written[index]?.[0] as number) - 1);
       t.ok(JSON.stringify(found) === JSON.stringify(written.slice(index)), `from line ${index}`);
     }
-    t.same(await readTimes(from, clock.wallMs() + 1), []);
+    t.same(await readTimes(source, clock.wallMs() + 1), []);
   };
-  await check(logs);
+  await expectTimes(logs);
+
   const tail = splitByTime(output.result()).map(({ time, bytes }) => [time, bytes.toString()]);
   t.same(tail.slice(-2000), written.slice(-2000), 'the result has the times of its lines');
+
   logs.end(assignment(1), false);
-  await check(openLogs(t, clock, directory));
+  await expectTimes(openLogs(t, clock, directory));
 
   for (const file of readdirSync(directory))
     if (file.endsWith('.times')) rmSync(join(directory, file));
@@ -97,10 +105,12 @@ t.test('the times of very many short lines take bounded space', async (t) => {
     clock.wallOffsetMs++;
     output.write('stdout', Buffer.from('\n'));
   }
+
   const result = output.result();
   t.equal(result.output.length, 65_536);
   t.ok((result.outputTimes?.length as number) <= 2 * MAX_TIME_MARKS);
   t.ok(output.heldBytes < 2 << 20);
+
   let actual = clock.wallMs() - 65_535;
   const errors = splitByTime(result).map(({ time, bytes }) => {
     actual += bytes.length;
@@ -134,6 +144,7 @@ t.test('printed output has whole, masked lines with their task', async (t) => {
   const logs = new TaskLogs(clock, silentLogger, printer);
   const output = logs.begin(assignment(1));
   output.mask(new SecretMask({ KEY: 'hunter2-hunter2' }));
+
   const time = new Date(clock.wallMs()).toISOString();
   const bytes = Buffer.from('grün hunter2-hunter2\n\n');
   output.write('stdout', bytes.subarray(0, 3));
@@ -144,6 +155,7 @@ t.test('printed output has whole, masked lines with their task', async (t) => {
   output.write('stdout', Buffer.from(`${'x'.repeat(16_383)}😀y\n`));
   logs.end(assignment(1));
   await settle();
+
   const source = { time, node: 'w1', taskId: 't1', attempt: 1, queue: 'h' };
   t.same(lines()[0], { ...source, stream: 'stdout', message: 'grün ***' });
   t.match(lines().slice(1, 4), [
@@ -158,6 +170,7 @@ t.test('a stdout that nobody reads costs bounded memory, and only its own lines'
   const clock = new ManualClock();
   const { state, stdout, lines, printer } = createPrinter(clock);
   const output = new TaskLogs(clock, silentLogger, printer).begin(assignment(1));
+
   state.isRead = false;
   for (let index = 0; index < 2000; index++)
     output.write('stdout', Buffer.from(`${'x'.repeat(9999)}\n`));
@@ -165,6 +178,7 @@ t.test('a stdout that nobody reads costs bounded memory, and only its own lines'
   t.equal(output.total, 2e7);
   t.ok(stdout.writableLength < 9 << 20);
   t.equal(state.warnings.length, 1);
+
   state.isRead = true;
   state.resume();
   await settle();
@@ -186,6 +200,7 @@ t.test('the lines of an adopted container are not printed again', async (t) => {
   const before = openLogs(t, clock, directory).begin(assignment(1));
   before.write('stdout', Buffer.from('one\n'));
   before.persist();
+
   const { lines, printer } = createPrinter(clock);
   openLogs(t, clock, directory, printer)
     .begin(assignment(1))

@@ -7,7 +7,7 @@ import { TaskLogs } from '../../../src/worker/task/logs.js';
 
 const context = new AsyncLocalStorage();
 const LINE = Buffer.from('x\n');
-const all: TaskLogs[] = [];
+const keptAlive: TaskLogs[] = [];
 
 function readMiB(): number {
   // The second collection waits until the buffers of the first are freed.
@@ -20,8 +20,9 @@ function readMiB(): number {
 function measure(attempts: number, inputBytes: number, lines: number): number {
   const logs = new TaskLogs(systemClock, silentLogger);
   logs.storeIn(process.argv[2] as string);
-  all.push(logs);
+  keptAlive.push(logs);
   const before = readMiB();
+
   for (let epoch = 1; epoch <= attempts; epoch++) {
     const run = { type: 'handler', input: Buffer.allocUnsafe(inputBytes) };
     const assignment = { taskId: 'a', epoch, logRetention: 0, run } as unknown as Assignment;
@@ -31,6 +32,7 @@ function measure(attempts: number, inputBytes: number, lines: number): number {
     });
     logs.end(assignment);
   }
+
   logs.close();
   return readMiB() - before;
 }

@@ -45,10 +45,13 @@ for (const version of [1, 2] as const)
           writeFileSync(join(mount, 'pod', name), `${text}\n`);
       };
       t.equal(create()().totalMemoryMiB, Math.floor(totalmem() / MIB), 'without a limit');
+
       write(7000);
       const measure = create();
       await clock.advance(5000);
       write(8000);
+
+      // One second of CPU in five is 200 millicores. Inactive file pages do not count as used.
       t.same(measure(), {
         cpuMillis: 200,
         totalCpuMillis: 500,

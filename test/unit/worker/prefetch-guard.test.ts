@@ -1,4 +1,7 @@
-/** What the connection thread does for a main thread that is blocked. */
+/**
+ * A prefetched attempt waits on the worker for a free slot. If the main thread is blocked, the
+ * connection thread hands such attempts back, and reports finished results in its place.
+ */
 import { PrefetchGuard } from '../../../src/worker/connection/prefetch-guard.js';
 import { PrefetchClaims } from '../../../src/worker/shared/prefetch-claims.js';
 import type { Attempt } from '../../../src/worker/task/attempt.js';
@@ -14,6 +17,7 @@ function open() {
   const guard = new PrefetchGuard(clock, new PrefetchClaims(claims.memory), (items) =>
     reported.push(...items.map(({ epoch, state }) => `${epoch} ${state}`)),
   );
+
   const receive = (...epochs: number[]) => {
     const start = epochs.map((epoch) => ({ taskId: `t${epoch}`, epoch, prefetched: true }));
     guard.onUpdate(JSON.stringify({ id: 1, update: { type: 'change', start } }));
@@ -22,17 +26,22 @@ function open() {
 }
 
 t.test(
-  'it hands back only what is overdue and unclaimed, and that can then not start',
+  'only overdue, unclaimed attempts are handed back, and those can no longer start',
   async (t) => {
     const { clock, claims, reported, receive } = open();
     receive(1, 2, 3);
     t.equal(claims.claimThrough(1), 0);
+
     await clock.advance(100);
     receive(4);
     t.same(reported, []);
+
     await clock.advance(20);
     t.same(reported, ['2 released', '3 released']);
+
+    // An attempt may start only if `claimThrough` returns an epoch below its own.
     t.same([claims.claimThrough(2) < 2, claims.claimThrough(4) < 4], [false, true]);
+
     await clock.advance(1000);
     t.equal(reported.length, 2);
   },
@@ -43,6 +52,7 @@ t.test('it reports only the results that the main thread has not sent', async (t
   guard.keep([{ taskId: 'a', epoch: 1, state: 'succeeded' }]);
   guard.onReport();
   guard.keep([{ taskId: 'b', epoch: 2, state: 'succeeded' }]);
+
   await clock.advance(1000);
   t.same(reported, ['2 succeeded']);
 });

@@ -29,6 +29,10 @@ def evaluate(input, context):
 def double(n): return 2 * n
 `;
 
+/**
+ * Writes `files`, and starts a pool for the first of them. `start` begins an attempt, `run` also
+ * waits for its outcome, and `value` returns its result or throws its error.
+ */
 export function open(
   t: Test,
   options: HandlerOptions = {},
@@ -40,6 +44,7 @@ export function open(
     writeFileSync(join(folder, name), text, { mode: 0o755 });
   }
   const file = join(folder, Object.keys(files)[0] as string);
+
   const clock = new ManualClock();
   const errors: Record<string, unknown>[] = [];
   const lines: string[] = [];
@@ -48,15 +53,22 @@ export function open(
       void (level === 'error' ? errors.push(fields) : lines.push(text)),
     child: () => logger,
   };
-  const all = { handlers: pathToFileURL(file), processes: 1, python: PYTHON, ...options };
-  const pool = createHandlers(all, clock, logger).handler as ProcessPool;
+  const handlerOptions = {
+    handlers: pathToFileURL(file),
+    processes: 1,
+    python: PYTHON,
+    ...options,
+  };
+  const pool = createHandlers(handlerOptions, clock, logger).handler as ProcessPool;
   t.teardown(() => pool.close());
+
   let epoch = 0;
   const start = async (input: unknown, name = 'evaluate', secrets = {}) => {
     await pool.handlers;
     const reservation = pool.reserve();
     const refusal = await reservation.ready;
     if (refusal !== null) throw new Error(refusal);
+
     const progress: unknown[][] = [];
     const payload = encodeValue(input) as string;
     const attempt = reservation.start(
@@ -67,6 +79,7 @@ export function open(
     void attempt.done.then(reservation.release);
     return { attempt, progress, untilProgress: () => waitFor('progress', () => progress[0]) };
   };
+
   const run = async (input: unknown, name?: string, secrets = {}) =>
     (await start(input, name, secrets)).attempt.done;
   const value = async (input: unknown, name?: string) => {

@@ -14,10 +14,12 @@ import { open, TASKS } from './process-pool.js';
 t.test('inputs and results keep their values', NEEDS_PYTHON, async (t) => {
   const { value, run, getPid } = open(t);
   const pid = await getPid();
+
   const bytes = Uint8Array.from({ length: 1 << 20 }, (_, index) => index);
   t.equal(Buffer.compare((await value(bytes, 'echo')) as Uint8Array, bytes), 0);
   for (const input of [null, false, new Uint8Array(), { bytes: 'é😀\n\ud800', id: 2n ** 63n + 1n }])
     t.same(await value(input, 'echo'), input);
+
   t.same(
     await value(`import array, dataclasses, datetime, decimal
 class Model:
@@ -25,6 +27,7 @@ class Model:
 return array.array("i", [1]), datetime.date(2020, 1, 2), decimal.Decimal("1.10"), Model(), dataclasses.make_dataclass("P", "x")(3)`),
     [[1], '2020-01-02', '1.10', 'json', { x: 3 }],
   );
+
   t.same(
     await value(`import datetime, enum
 class Int64:
@@ -32,6 +35,7 @@ class Int64:
 return [{Int64(): {datetime.date(2020, 1, 2): enum.Enum("Color", {"RED": "red"}).RED}}]`),
     [{ 7: { '2020-01-02': 'red' } }],
   );
+
   for (const [code, error] of [
     ['return {(1, 2): 3}', /cannot be written as JSON: keys must be/],
     ['return {1}', /cannot be written as JSON: it contains a value of the type set/],
@@ -48,6 +52,7 @@ return [{Int64(): {datetime.date(2020, 1, 2): enum.Enum("Color", {"RED": "red"})
 t.test('exceptions have their tracebacks, and steer retries', NEEDS_PYTHON, async (t) => {
   const { run, file, getPid } = open(t);
   const pid = await getPid();
+
   const { result } = await run('import json\ntry: json.loads("{")\nexcept ValueError: {}["a"]');
   const frames = [
     { functionName: 'body', file, line: 4, isUser: true },
@@ -61,10 +66,12 @@ t.test('exceptions have their tracebacks, and steer retries', NEEDS_PYTHON, asyn
     result.errors[1]?.frames?.map(({ isUser }) => isUser),
     [false, false, false, true],
   );
+
   const deep = await run(
     'import copy; value = sys\nfor _ in range(50): value = [value]\ncopy.deepcopy(value)',
   );
   t.match(deep.result.errors[0]?.frames?.slice(-2), frames, 'also below 100 frames of a library');
+
   for (const [code, outcome] of Object.entries({
     'raise NonRetryableError("no")': { result: { nonRetryable: true } },
     'raise SkipError()': { result: { nonRetryable: true, errors: [{ code: 'skipped' }] } },
@@ -100,6 +107,7 @@ for (const isolation of ['tree', 'group'] as const) {
     const { run } = open(t, { isolation }, { 'tasks.py': `${TASKS}print("loading")` });
     const native = `import ctypes; print('{"type":"result"}é'); ctypes.CDLL(None).printf(b"C"); os.system("cat; echo sh")`;
     t.equal((await run(native)).result.output, '{"type":"result"}é\nCsh\n');
+
     // Linux can enlarge a pipe (F_SETPIPE_SZ), so that one read does not empty it.
     await run('import fcntl; fcntl.fcntl(2, 1031, 1 << 20)');
     for (let index = 0; index < 10; index++) {
@@ -129,9 +137,11 @@ for (const isolation of ['tree', 'group'] as const) {
 child = subprocess.Popen(["sleep", "600"], start_new_session=${Number(isolation === 'tree')})
 context.progress([os.getpid(), child.pid]); time.sleep(600)`);
       const pids = (await untilProgress())[2] as number[];
+
       attempt.stop('timeout', 5000);
       await clock.advance(4999);
       t.same(pids.map(hasEnded), [false, false]);
+
       clock.jump(1);
       t.equal((await attempt.done).state, 'timedOut');
       t.same(pids.map(hasEnded), [true, true]);
@@ -157,6 +167,7 @@ t.test('a handler that obeys a stop keeps its process', NEEDS_PYTHON, async (t) 
   const loop = await value(
     'import asyncio; await asyncio.sleep(0); return id(asyncio.get_running_loop())',
   );
+
   for (const code of [
     'context.progress(0); context.wait_for_stop(); print(context.stop_reason)',
     'import asyncio; context.progress(0)\ntry: await asyncio.sleep(600)\nfinally: print(context.stop_reason)',
@@ -167,9 +178,11 @@ t.test('a handler that obeys a stop keeps its process', NEEDS_PYTHON, async (t) 
     attempt.stop('shutdown', 5000);
     t.match(await attempt.done, { state: 'released', result: { output: 'shutdown\n' } }, code);
   }
+
   const { attempt } = await start('return 1');
   attempt.stop('shutdown', 5000);
   t.equal((await attempt.done).state, 'succeeded', 'work that has not seen the stop counts');
+
   t.equal(await value('return context.stop_reason'), null);
   t.equal(
     await value(
@@ -185,6 +198,7 @@ t.test('a line that breaks the protocol fails its attempt', async (t) => {
 echo '{"type":"ready","handlers":["evaluate"]}' >&4
 while read -r line <&3; do . "$0.next" >&4; done`;
   const { run, file } = open(t, {}, { program });
+
   for (const [script, error] of [
     [`echo '{"type":"result","epoch":1,"bytes":"?"}'`, /not base64/],
     [`echo '{"type":"error","epoch":2}'`, /not an object with a "message"/],
@@ -222,17 +236,20 @@ t.test(
     const { pool, file, clock, errors, getPid } = open(t, { maxTasksPerProcess: 2 });
     const info = await pool.handlers;
     const pid = await getPid();
+
     writeFileSync(file, 'raise OSError("no model")');
     t.equal(await getPid(), pid);
     const waiting = pool.reserve();
     await waitFor('the first failure', () => errors.length === 1);
     t.equal(isAlive(pid), false);
+
     clock.jump(1000);
     t.equal(await waiting.ready, 'no process was ready for its handler');
     t.same(info.concurrency, { echo: 0, evaluate: 0 });
     await waitFor('the second failure', () => errors.length === 2);
     t.match(errors, [{ pauseMs: 1000, error: /Traceback.*OSError: no model/s }, { pauseMs: 2000 }]);
     t.equal(clock.nextDueMs - clock.nowMs(), 2000);
+
     writeFileSync(file, TASKS);
     clock.jump(2000);
     await waitFor('the offer', () => info.concurrency['echo'] === 1);
@@ -247,9 +264,11 @@ t.test(
     const { pool, getPid, value, file } = open(t);
     const pid = await getPid();
     await value('import atexit; atexit.register(open, __file__ + ".exited", "w")');
+
     pool.endIdle();
     await waitFor('its end', () => !isAlive(pid));
     t.doesNotThrow(() => rmSync(`${file}.exited`));
+
     const next = await getPid();
     await pool.close();
     t.equal(isAlive(next), false);
@@ -266,6 +285,7 @@ slow.test(
       'app/__init__.py': '',
     };
     const { value } = open(t, {}, files);
+
     for (const method of ['fork', 'spawn'])
       t.same(
         await value(
@@ -282,6 +302,7 @@ t.test('options are checked, and the slots of all handlers add up', async (t) =>
   t.throws(() => open(t, { handlers: {} }), {
     message: /^processes: no handlers run in processes/,
   });
+
   const handlers = [{}, new URL('file:///a.py'), new URL('file:///a.js')];
   t.equal(getDefaultSlots({ handlers, processes: 4, threads: 2 }), 16);
 });
@@ -295,6 +316,8 @@ t.test('attempts that get their processes together keep their rate limit', async
   const { clock, cluster } = await started(t, {
     executors: { handler: { start, reserve: () => ({ ready, start, release() {} }) } },
   });
+
+  // `a` and `b` arrive a second apart, but get their processes at the same moment.
   const rateLimits = [{ key: 'api', max: 1, per: 1000, burst: 1 }];
   for (const id of ['a', 'b', 'c']) {
     if (id === 'c') grant(null);
@@ -304,6 +327,7 @@ t.test('attempts that get their processes together keep their rate limit', async
     await settle();
   }
   await clock.advance(1000);
+
   t.match(
     ['a', 'b', 'c'].flatMap((id) => cluster.ends(id)),
     [{ state: 'succeeded' }, { state: 'released', rejected: true }, { state: 'succeeded' }],

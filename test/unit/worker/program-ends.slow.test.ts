@@ -1,3 +1,8 @@
+/**
+ * An attempt includes every process that its program starts. These tests use real processes, with
+ * each kind of isolation.
+ */
+
 import { spawn } from 'node:child_process';
 import { readdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
@@ -7,10 +12,6 @@ import t, { type Test } from '../../exact-tap.js';
 import { containing } from '../../pattern.js';
 import { folder, launcher, processes, uniqueSleep, waitUntil, written } from './programs.js';
 
-/**
- * An attempt includes every process that its program starts. Uses real processes, with each kind of
- * isolation.
- */
 t.setTimeout(300_000);
 
 /** Works until SIGTERM, then needs a moment to save. */
@@ -27,7 +28,7 @@ const SHAPES: readonly {
   readonly leavesGroup?: true;
 }[] = [
   { name: 'a command followed by another', script: (saver) => `${saver}; true` },
-  { name: 'a pipe', script: (saver, at) => `${saver} | tee ${at}/log` },
+  { name: 'a pipe', script: (saver, dir) => `${saver} | tee ${dir}/log` },
   { name: 'a program in the background', script: (saver) => `${saver} & wait` },
   { name: 'a process substitution', script: (saver) => `cat < <(${saver})` },
   {
@@ -56,13 +57,14 @@ for (const isolation of ['namespace', 'tree', 'group'] as const satisfies readon
       const { sh } = launcher(t, isolation);
       await Promise.all(
         shapes.map(async ({ name, script }) => {
-          const at = folder(t);
-          const attempt = sh(script(saver(`${at}/file`), at));
-          await waitUntil(`${name}: it runs`, () => written(`${at}/file`) === 'up\n');
+          const dir = folder(t);
+          const attempt = sh(script(saver(`${dir}/file`), dir));
+          await waitUntil(`${name}: it runs`, () => written(`${dir}/file`) === 'up\n');
+
           const startMs = performance.now();
           attempt.stop('timeout', 60_000);
           t.match(await attempt.done, { state: 'timedOut' }, name);
-          t.equal(written(`${at}/file`), 'up\nsaved\n', name);
+          t.equal(written(`${dir}/file`), 'up\nsaved\n', name);
           t.ok(performance.now() - startMs < 50_000, `${name}: the grace period was not used up`);
         }),
       );
@@ -73,11 +75,12 @@ for (const isolation of ['namespace', 'tree', 'group'] as const satisfies readon
     `${isolation}: a process that is still writing when the program exits may finish`,
     async (t) => {
       const { sh } = launcher(t, isolation);
-      const at = folder(t);
-      t.match(await sh(`seq 300000 > >(sleep 0.2; gzip > ${at}/dump.gz)`).done, {
+      const dir = folder(t);
+      t.match(await sh(`seq 300000 > >(sleep 0.2; gzip > ${dir}/dump.gz)`).done, {
         state: 'succeeded',
       });
-      t.match(gunzipSync(readFileSync(`${at}/dump.gz`)).toString(), /\n300000\n$/);
+      t.match(gunzipSync(readFileSync(`${dir}/dump.gz`)).toString(), /\n300000\n$/);
+
       t.match(await sh('(sleep 0.2; echo last) & echo first').done, {
         state: 'succeeded',
         result: { output: 'first\nlast\n' },
@@ -89,59 +92,65 @@ for (const isolation of ['namespace', 'tree', 'group'] as const satisfies readon
     `${isolation}: a process that outlives the program is asked to stop, and then killed`,
     async (t) => {
       const { sh } = launcher(t, isolation);
-      const at = folder(t);
+      const dir = folder(t);
       const mark = uniqueSleep();
-      const deaf = `bash -c 'trap "echo asked >> ${at}/asked" TERM; echo up > ${at}/up; while :; do sleep ${mark}; done'`;
-      const end = await sh(
-        `${isolation === 'group' ? '' : 'setsid '}${deaf} & until [ -s ${at}/up ]; do sleep 0.01; done; echo done; exit 3`,
+      const deaf = `bash -c 'trap "echo asked >> ${dir}/asked" TERM; echo up > ${dir}/up; while :; do sleep ${mark}; done'`;
+
+      const outcome = await sh(
+        `${isolation === 'group' ? '' : 'setsid '}${deaf} & until [ -s ${dir}/up ]; do sleep 0.01; done; echo done; exit 3`,
         { childTimeout: 50 },
         { stopTimeout: 300 },
       ).done;
+
       t.match(
-        end,
+        outcome,
         { state: 'failed', result: { exitCode: 3, output: /^done\n/ } },
         'the outcome is that of the program',
       );
-      t.equal(written(`${at}/asked`), 'asked\n', 'it was signalled once');
+      t.equal(written(`${dir}/asked`), 'asked\n', 'it was signalled once');
       t.same(processes(mark), []);
     },
   );
 
   t.test(`${isolation}: no program outlives a killed worker`, async (t) => {
-    const at = folder(t);
+    const dir = folder(t);
     const mark = uniqueSleep();
     const TMPDIR = folder(t);
-    const out = isolation === 'group' ? '' : 'setsid ';
+    const setsid = isolation === 'group' ? '' : 'setsid ';
     const host = spawn(
       process.execPath,
       [
         join(import.meta.dirname, 'exec-host.js'),
         isolation,
         'echo one that ends',
-        `touch $TMPDIR/file; echo > ${at}/1; exec sleep ${mark}`,
-        `trap '' TERM; echo > ${at}/2; while :; do ${out}sleep ${mark}; done`,
+        `touch $TMPDIR/file; echo > ${dir}/1; exec sleep ${mark}`,
+        `trap '' TERM; echo > ${dir}/2; while :; do ${setsid}sleep ${mark}; done`,
         // Its stderr has no reader any more, and bash would report there that sleep was terminated.
-        `exec 2> /dev/null; trap 'echo asked > ${at}/asked; exit' TERM; echo > ${at}/3; while :; do sleep 0.05; done`,
-        `(${out}sleep ${mark} > /dev/null 2>&1 &); echo > ${at}/4; kill -STOP $$`,
+        `exec 2> /dev/null; trap 'echo asked > ${dir}/asked; exit' TERM; echo > ${dir}/3; while :; do sleep 0.05; done`,
+        `(${setsid}sleep ${mark} > /dev/null 2>&1 &); echo > ${dir}/4; kill -STOP $$`,
       ],
       { stdio: ['ignore', 'pipe', 'inherit'], env: { ...process.env, TMPDIR } },
     );
     t.teardown(() => host.kill('SIGKILL'));
-    let status = '';
+
+    let printed = '';
     host.stdout.setEncoding('utf8').on('data', (text: string) => {
-      status += text;
+      printed += text;
     });
     await waitUntil(
       'the first has ended, the others run',
-      () => status === 'ended 0\n' && [1, 2, 3, 4].every((name) => written(`${at}/${name}`) !== ''),
+      () =>
+        printed === 'ended 0\n' && [1, 2, 3, 4].every((name) => written(`${dir}/${name}`) !== ''),
     );
     await waitUntil('all sleep', () => processes(mark).length >= 3);
+
     host.kill('SIGKILL');
     await waitUntil(
       'all have ended',
-      () => processes(mark).length === 0 && processes(at).length === 0,
+      () => processes(mark).length === 0 && processes(dir).length === 0,
     );
-    t.equal(written(`${at}/asked`), 'asked\n', 'they got the stop signal first');
+    t.equal(written(`${dir}/asked`), 'asked\n', 'they got the stop signal first');
+
     // Without a supervisor, that is left to the next worker.
     if (isolation !== 'group')
       await waitUntil(
@@ -151,28 +160,30 @@ for (const isolation of ['namespace', 'tree', 'group'] as const satisfies readon
   });
 }
 
-const helpers = (): number[] => processes('quorate-supervisor');
+const supervisors = (): number[] => processes('quorate-supervisor');
 
 t.test(
   'killing a supervisor kills its programs, and the next attempt gets a new one',
   async (t) => {
     const { sh, executor } = launcher(t, 'namespace');
     await executor.isolation;
-    const before = new Set(helpers());
+    const before = new Set(supervisors());
     const mark = uniqueSleep();
     const attempt = sh(`setsid sleep ${mark} & exec sleep ${mark}`);
     await waitUntil('it runs', () => processes(mark).length >= 2);
+
     // Find the supervisor that is an ancestor of this program.
-    const above = (pid: number): number =>
+    const parentOf = (pid: number): number =>
       Number(/^PPid:\s+(\d+)/m.exec(readFileSync(`/proc/${pid}/status`, 'utf8'))?.[1]);
-    const supervisor = above(
-      processes(`sleep ${mark}`).find(
-        (pid) => before.has(above(pid)) || helpers().includes(above(pid)),
-      ) as number,
+    const program = processes(`sleep ${mark}`).find(
+      (pid) => before.has(parentOf(pid)) || supervisors().includes(parentOf(pid)),
     );
+    const supervisor = parentOf(program as number);
+
     process.kill(supervisor, 'SIGKILL');
     t.match(await attempt.done, { state: 'failed', result: { signal: 'SIGKILL' } });
     await waitUntil('nothing is left', () => processes(mark).length === 0);
+
     t.match(await sh('echo next').done, { state: 'succeeded', result: { output: 'next\n' } });
   },
 );
@@ -181,25 +192,27 @@ t.test(
   'output that a program writes while it shuts down reaches the end of its pipeline',
   async (t) => {
     const { sh } = launcher(t);
-    const at = folder(t);
-    const work = `bash -c 'trap "echo saving; sleep 0.3; echo saved > ${at}/work; echo bye; exit" TERM; echo > ${at}/up; sleep 1000 & wait'`;
+    const dir = folder(t);
+    const work = `bash -c 'trap "echo saving; sleep 0.3; echo saved > ${dir}/work; echo bye; exit" TERM; echo > ${dir}/up; sleep 1000 & wait'`;
     // A shell builds a pipeline from left to right, so wait until every part has started.
     const attempt = sh(
-      `${work} | (echo > ${at}/up2; exec tee ${at}/log) | (echo > ${at}/up3; exec gzip) > ${at}/log.gz`,
+      `${work} | (echo > ${dir}/up2; exec tee ${dir}/log) | (echo > ${dir}/up3; exec gzip) > ${dir}/log.gz`,
     );
     await waitUntil('the whole pipe runs', () =>
-      ['up', 'up2', 'up3'].every((name) => written(`${at}/${name}`) !== ''),
+      ['up', 'up2', 'up3'].every((name) => written(`${dir}/${name}`) !== ''),
     );
+
     attempt.stop('timeout', 60_000);
     t.match(await attempt.done, { state: 'timedOut' });
-    t.equal(written(`${at}/work`), 'saved\n');
-    t.equal(written(`${at}/log`), 'saving\nbye\n');
-    t.equal(gunzipSync(readFileSync(`${at}/log.gz`)).toString(), 'saving\nbye\n');
+    t.equal(written(`${dir}/work`), 'saved\n');
+    t.equal(written(`${dir}/log`), 'saving\nbye\n');
+    t.equal(gunzipSync(readFileSync(`${dir}/log.gz`)).toString(), 'saving\nbye\n');
+
     // A part that does not exit at the end of its input is signalled too.
     const loop = sh(
-      `echo x | (trap 'echo asked; exit' TERM; echo > ${at}/loop; sleep 1000 & wait)`,
+      `echo x | (trap 'echo asked; exit' TERM; echo > ${dir}/loop; sleep 1000 & wait)`,
     );
-    await waitUntil('it runs', () => written(`${at}/loop`) !== '');
+    await waitUntil('it runs', () => written(`${dir}/loop`) !== '');
     loop.stop('timeout', 20_000);
     t.match(await loop.done, { result: { output: 'asked\n' } });
   },
@@ -207,10 +220,11 @@ t.test(
 
 t.test('a process that starts during the grace period also gets the stop signal', async (t) => {
   const { sh } = launcher(t);
-  const at = folder(t);
-  const late = `(trap 'echo heard; exit' TERM; echo > ${at}/late; while :; do sleep 0.02; done)`;
-  const attempt = sh(`trap "${late} & exit" TERM; echo > ${at}/up; while :; do sleep 0.02; done`);
-  await waitUntil('it runs', () => written(`${at}/up`) !== '');
+  const dir = folder(t);
+  const late = `(trap 'echo heard; exit' TERM; echo > ${dir}/late; while :; do sleep 0.02; done)`;
+  const attempt = sh(`trap "${late} & exit" TERM; echo > ${dir}/up; while :; do sleep 0.02; done`);
+  await waitUntil('it runs', () => written(`${dir}/up`) !== '');
+
   attempt.stop('timeout', 100_000);
   // The shell also prints a line if the signal kills its `sleep`.
   t.match(await attempt.done, { state: 'timedOut', result: { output: /^heard$/m } });
@@ -218,18 +232,19 @@ t.test('a process that starts during the grace period also gets the stop signal'
 
 t.test('programs suspended by SIGSTOP receive the stop signal', async (t) => {
   const { sh } = launcher(t);
-  const at = folder(t);
+  const dir = folder(t);
   const attempt = sh(
-    `trap 'echo heard; exit' TERM; echo > ${at}/up; kill -STOP $$; while :; do sleep 0.02; done`,
+    `trap 'echo heard; exit' TERM; echo > ${dir}/up; kill -STOP $$; while :; do sleep 0.02; done`,
   );
-  await waitUntil('it stands still', () => written(`${at}/up`) !== '');
+  await waitUntil('it stands still', () => written(`${dir}/up`) !== '');
+
   attempt.stop('cancelled', 60_000);
   t.match(await attempt.done, { state: 'cancelled', result: { output: /^heard$/m } });
 });
 
 t.test('--stop-signal sets the signal that stops programs', async (t) => {
   const { sh } = launcher(t);
-  const at = folder(t);
+  const dir = folder(t);
   for (const [stopSignal, caught] of [
     ['SIGINT', 'INT'],
     ['quit', 'QUIT'],
@@ -237,10 +252,11 @@ t.test('--stop-signal sets the signal that stops programs', async (t) => {
     ['SIGRTMIN+3', 'RTMIN+3'],
   ] as const) {
     const attempt = sh(
-      `trap 'echo ${caught}; exit' ${caught}; echo > ${at}/${caught}; while :; do sleep 0.02; done`,
+      `trap 'echo ${caught}; exit' ${caught}; echo > ${dir}/${caught}; while :; do sleep 0.02; done`,
       { stopSignal },
     );
-    await waitUntil('it runs', () => written(`${at}/${caught}`) !== '');
+    await waitUntil('it runs', () => written(`${dir}/${caught}`) !== '');
+
     attempt.stop('cancelled', 60_000);
     t.match(await attempt.done, {
       state: 'cancelled',
@@ -251,14 +267,15 @@ t.test('--stop-signal sets the signal that stops programs', async (t) => {
 
 t.test('a script started by npm run gets its grace period', async (t: Test) => {
   const { start } = launcher(t);
-  const at = folder(t);
+  const dir = folder(t);
   writeFileSync(
-    `${at}/package.json`,
-    JSON.stringify({ name: 'x', scripts: { train: saver(`${at}/file`) } }),
+    `${dir}/package.json`,
+    JSON.stringify({ name: 'x', scripts: { train: saver(`${dir}/file`) } }),
   );
-  const attempt = start(['npm', 'run', 'train'], { cwd: at });
-  await waitUntil('it runs', () => written(`${at}/file`) === 'up\n');
+  const attempt = start(['npm', 'run', 'train'], { cwd: dir });
+  await waitUntil('it runs', () => written(`${dir}/file`) === 'up\n');
+
   attempt.stop('cancelled', 60_000);
   t.match(await attempt.done, { state: 'cancelled' });
-  t.equal(written(`${at}/file`), 'up\nsaved\n');
+  t.equal(written(`${dir}/file`), 'up\nsaved\n');
 });

@@ -1,3 +1,5 @@
+/** The output, exit status and start failures of real programs. */
+
 import { spawn } from 'node:child_process';
 import { once } from 'node:events';
 import { chmodSync, mkdirSync, writeFileSync } from 'node:fs';
@@ -5,38 +7,39 @@ import { join } from 'node:path';
 import t from '../../exact-tap.js';
 import { folder, launcher, written } from './programs.js';
 
-/** The output, exit status and start failures of real programs. */
 t.setTimeout(300_000);
 
 t.test(
   'signals are reported by name, and real-time signals as 128 + number, as in shells',
   async (t) => {
     const { sh, start } = launcher(t);
-    const told = await Promise.all(
-      [1, 2, 4, 6, 8, 9, 11, 13, 14, 15, ...Array.from({ length: 31 }, (_, at) => 34 + at)].map(
-        async (signal) => {
-          const { state, result } = await start(['sh', '-c', `kill -${signal} $$; sleep 1000`])
-            .done;
-          return { signal, state, code: result.exitCode, name: result.signal };
-        },
-      ),
+    const namedSignals = [1, 2, 4, 6, 8, 9, 11, 13, 14, 15];
+    const realTimeSignals = Array.from({ length: 31 }, (_, index) => 34 + index);
+
+    const outcomes = await Promise.all(
+      [...namedSignals, ...realTimeSignals].map(async (signal) => {
+        const { state, result } = await start(['sh', '-c', `kill -${signal} $$; sleep 1000`]).done;
+        return { signal, state, code: result.exitCode, name: result.signal };
+      }),
     );
-    for (const { signal, state, code, name } of told) {
+    for (const { signal, state, code, name } of outcomes) {
       t.equal(state, 'failed', `signal ${signal}`);
       if (signal >= 34) t.equal(code, 128 + signal);
       else t.match({ code, name }, { code: null, name: /^SIG[A-Z]+$/ }, `signal ${signal}`);
     }
+
     const { result } = await sh('grep -E "Sig(Ign|Blk)" /proc/self/status').done;
     const masks = [...result.output.matchAll(/^Sig(?:Blk|Ign):\t([0-9a-f]{16})$/gm)].map(
       ([, mask]) => BigInt(`0x${mask}`),
     );
     // The C library reserves signals 32 and 33, so they stay as the worker's parent left them.
-    const LIBRARY = (1n << 31n) | (1n << 32n);
+    const RESERVED_SIGNALS = (1n << 31n) | (1n << 32n);
     t.same(
-      masks.map((mask) => mask & ~LIBRARY),
+      masks.map((mask) => mask & ~RESERVED_SIGNALS),
       [0n, 0n],
       'programs start with no signal blocked or ignored',
     );
+
     t.match(
       await sh('exit 137').done,
       { state: 'failed', result: { exitCode: 137, signal: null } },
@@ -56,6 +59,7 @@ t.test(
         state: 'succeeded',
         result: { output: '1\n2\n3\n4\n5\n' },
       });
+
     if (process.getuid?.() === 0) {
       const asNobody = [
         'setpriv',
@@ -89,15 +93,11 @@ t.test(
         result: { output: '1\n2\n3\n4\n5\n6\n7\n8\n9\n10\n' },
       },
     );
-    const all = Array.from({ length: 2000 }, (_, at) => `${at + 1}\n`).join('');
-    t.equal(
-      (
-        await sh('for ((i = 1; i < 2000; i += 2)); do echo $i; echo $((i+1)) >&2; done', {
-          mergeOutput: true,
-        }).done
-      ).result.output,
-      all,
-    );
+
+    const expected = Array.from({ length: 2000 }, (_, i) => `${i + 1}\n`).join('');
+    const alternating = 'for ((i = 1; i < 2000; i += 2)); do echo $i; echo $((i+1)) >&2; done';
+    const { result } = await sh(alternating, { mergeOutput: true }).done;
+    t.equal(result.output, expected);
   },
 );
 
@@ -105,19 +105,21 @@ t.test(
   'each part of the output keeps its stream, and bytes that are not UTF-8 survive',
   async (t) => {
     const { sh } = launcher(t);
-    const status = await sh('echo 1; sleep 0.1; echo two >&2; sleep 0.1; echo 3').done;
-    t.match(status, { result: { output: '1\ntwo\n3\n', outputSegments: [2, 4, 2] } });
+
+    // `outputSegments` has the lengths of the parts, which alternate between stdout and stderr.
+    const outcome = await sh('echo 1; sleep 0.1; echo two >&2; sleep 0.1; echo 3').done;
+    t.match(outcome, { result: { output: '1\ntwo\n3\n', outputSegments: [2, 4, 2] } });
     t.match(await sh('echo err >&2').done, { result: { outputSegments: [0, 4] } });
     t.match(
       await sh('echo out').done,
       { result: { outputSegments: [], outputBase64: null } },
       'all of it is stdout',
     );
-    const all = Buffer.from(Array.from({ length: 256 }, (_, at) => at));
-    const { result } = await sh(
-      `printf '${[...all].map((byte) => `\\${byte.toString(8).padStart(3, '0')}`).join('')}'`,
-    ).done;
-    t.same(Buffer.from(result.outputBase64 as string, 'base64'), all);
+
+    const allBytes = Buffer.from(Array.from({ length: 256 }, (_, i) => i));
+    const escapes = [...allBytes].map((byte) => `\\${byte.toString(8).padStart(3, '0')}`);
+    const { result } = await sh(`printf '${escapes.join('')}'`).done;
+    t.same(Buffer.from(result.outputBase64 as string, 'base64'), allBytes);
   },
 );
 
@@ -126,9 +128,10 @@ t.test('the last line of output is not lost, however quickly the program exits',
   const ends = await Promise.all(
     Array.from(
       { length: 40 },
-      (_, at) => sh(`seq ${at * 1000}; echo the last line; echo of both >&2`).done,
+      (_, i) => sh(`seq ${i * 1000}; echo the last line; echo of both >&2`).done,
     ),
   );
+
   for (const { result } of ends)
     t.ok(
       result.output.includes('the last line\n') && result.output.includes('of both\n'),
@@ -148,43 +151,38 @@ t.test(
         PATH: process.env['PATH'] as string,
       },
     }).done;
+
     const names = result.output.split('\0').map((line) => line.split('=')[0]);
     t.ok(
       result.output.includes('spring.profiles-active=a=b\nc\0') &&
         result.output.includes('\0UID=7\0') &&
         result.output.includes('EMPTY=\0'),
     );
-    t.same(
-      names
-        .filter(
-          (name) =>
-            ![
-              '',
-              'HOME',
-              'USER',
-              'LOGNAME',
-              'SHELL',
-              'LANG',
-              'LANGUAGE',
-              'LC_ALL',
-              'LC_CTYPE',
-              'TZ',
-              'TMPDIR',
-            ].includes(name as string),
-        )
-        .toSorted(),
-      [
-        'EMPTY',
-        'PATH',
-        'QUORATE_ATTEMPT',
-        'QUORATE_EPOCH',
-        'QUORATE_NODE_ID',
-        'QUORATE_TASK_ID',
-        'QUORATE_VALUE_FILE',
-        'UID',
-        'spring.profiles-active',
-      ],
-    );
+
+    const usual = [
+      '',
+      'HOME',
+      'USER',
+      'LOGNAME',
+      'SHELL',
+      'LANG',
+      'LANGUAGE',
+      'LC_ALL',
+      'LC_CTYPE',
+      'TZ',
+      'TMPDIR',
+    ];
+    t.same(names.filter((name) => !usual.includes(name as string)).toSorted(), [
+      'EMPTY',
+      'PATH',
+      'QUORATE_ATTEMPT',
+      'QUORATE_EPOCH',
+      'QUORATE_NODE_ID',
+      'QUORATE_TASK_ID',
+      'QUORATE_VALUE_FILE',
+      'UID',
+      'spring.profiles-active',
+    ]);
   },
 );
 
@@ -193,38 +191,41 @@ for (const isolation of ['tree', 'group'] as const)
     `${isolation}: a program that cannot start fails with the reason, and the exit code that a shell would give`,
     async (t) => {
       const { start } = launcher(t, isolation);
-      const at = folder(t);
+      const dir = folder(t);
       const file = (name: string, text: string, mode = 0o755): string => {
-        writeFileSync(`${at}/${name}`, text);
-        chmodSync(`${at}/${name}`, mode);
-        return `${at}/${name}`;
+        writeFileSync(`${dir}/${name}`, text);
+        chmodSync(`${dir}/${name}`, mode);
+        return `${dir}/${name}`;
       };
-      mkdirSync(`${at}/directory`);
-      const cases: [string[], number, RegExp, string?][] = [
+      mkdirSync(`${dir}/directory`);
+
+      const cases: [argv: string[], exitCode: number, error: RegExp, cwd?: string][] = [
         [['no-such-program'], 127, /cannot start no-such-program: not found on this node/],
         [['echo hi | wc'], 127, /if it is a line for the shell, run sh -c 'echo hi \| wc'/],
-        [[`${at}/absent`], 127, /absent: not found/],
-        [['./absent'], 127, /not found/, at],
+        [[`${dir}/absent`], 127, /absent: not found/],
+        [['./absent'], 127, /not found/, dir],
         [
           [file('windows', '#!/bin/bash\r\necho hi\r\n')],
           126,
           /windows is there, but its interpreter "\/bin\/bash\\r" is not found.*Windows line ends/,
         ],
-        [['./no-python'], 126, /its interpreter "\/opt\/none\/python" is not found/, at],
+        [['./no-python'], 126, /its interpreter "\/opt\/none\/python" is not found/, dir],
         [[file('text', 'echo hi', 0o644)], 126, /not executable/],
-        [[`${at}/directory`], 126, /is a directory/],
-        [[`${at}/text/below`], 127, /not a directory/],
-        [['true'], 126, /working directory .*gone cannot be used \(ENOENT\)/, `${at}/gone`],
-        [['true'], 126, /working directory .*text is not a directory/, `${at}/text`],
+        [[`${dir}/directory`], 126, /is a directory/],
+        [[`${dir}/text/below`], 127, /not a directory/],
+        [['true'], 126, /working directory .*gone cannot be used \(ENOENT\)/, `${dir}/gone`],
+        [['true'], 126, /working directory .*text is not a directory/, `${dir}/text`],
         [['true', ...Array.from({ length: 60 }, () => 'x'.repeat(120_000))], 126, /too long/],
       ];
       file('no-python', '#! /opt/none/python -u\n');
+
       for (const [argv, exitCode, error, cwd] of cases)
         t.match(
           await start(argv, cwd === undefined ? {} : { cwd }).done,
           { state: 'failed', result: { exitCode, error, output: '' } },
           `${error}`,
         );
+
       t.match(await start([file('no-line', 'echo a shell runs this')]).done, {
         state: 'succeeded',
         result: { output: 'a shell runs this\n' },
@@ -236,12 +237,12 @@ for (const isolation of ['tree', 'group'] as const)
   );
 
 t.test('programs have the soft limit on open files that the worker was started with', async (t) => {
-  const at = folder(t);
+  const dir = folder(t);
   const worker = [
     process.execPath,
     join(import.meta.dirname, 'exec-host.js'),
     'tree',
-    `ulimit -S -n > ${at}/soft; ulimit -H -n > ${at}/hard`,
+    `ulimit -S -n > ${dir}/soft; ulimit -H -n > ${dir}/hard`,
   ];
   const limits = async (script: string): Promise<[string, string]> => {
     const host = spawn('bash', ['-c', script, 'bash', ...worker], {
@@ -250,11 +251,13 @@ t.test('programs have the soft limit on open files that the worker was started w
     });
     t.teardown(() => process.kill(-(host.pid as number), 'SIGKILL'));
     await once(host.stdout, 'data');
-    return [written(`${at}/soft`), written(`${at}/hard`)];
+    return [written(`${dir}/soft`), written(`${dir}/hard`)];
   };
+
   const [soft, hard] = await limits('ulimit -S -n 200; "$@"; exit');
   t.equal(soft, '200\n');
   t.not(hard, '200\n', 'and may raise it');
+
   t.same(
     await limits(`ulimit -S -n 200; bash -c 'ulimit -n 300; exec "$@"' bash "$@"; exit`),
     ['300\n', '300\n'],

@@ -1,3 +1,5 @@
+/** Helpers for tests that run real programs. */
+
 import { existsSync, mkdtempSync, readdirSync, readFileSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
@@ -11,8 +13,6 @@ import type { Isolation } from '../../../src/worker/executors/exec/launcher.js';
 import type { RunningAttempt } from '../../../src/worker/executors/executor.js';
 import { AttemptOutput } from '../../../src/worker/executors/output.js';
 import type { Test } from '../../exact-tap.js';
-
-/** Helpers for tests that run real programs. */
 
 /** A temporary directory that is deleted after the test. */
 export function folder(t: Test): string {
@@ -33,6 +33,7 @@ export async function waitUntil(
   }
 }
 
+/** The content of a file, or '' if the file does not exist yet. */
 export const written = (path: string): string =>
   existsSync(path) ? readFileSync(path, 'utf8') : '';
 
@@ -92,6 +93,7 @@ export function launcher(t: Test, isolation: Isolation | null = null): Launched 
     isolation,
   });
   t.teardown(() => executor.close());
+
   let epoch = 0;
   const start: Launched['start'] = (
     argv,
@@ -116,6 +118,7 @@ export function launcher(t: Test, isolation: Isolation | null = null): Launched 
       { progress() {}, output: new AttemptOutput() },
     );
   };
+
   return {
     executor,
     start,

@@ -17,12 +17,14 @@ async function fillDisk(capacity: number) {
     listUsedImages: async () => [],
     removeImage: async (id: string) => void present.delete(id),
   } as unknown as DockerClient;
+
   const options = { imageRetentionMs: HOUR_MS, onChange() {}, clock, logger };
   const images = new PulledImages(docker, options);
   images.setAdvisor({
     judge: async () => ({ unneeded: ['job:1', 'foreign:1'], older: ['web:1', 'web:2', 'web:3'] }),
     isDiskLow: () => present.size >= capacity - 1,
   });
+
   const pull = (name: string, size = 1) =>
     images.track(name, async () => {
       if (present.size + size > capacity) throw new Error('write: no space left on device');
@@ -36,6 +38,7 @@ t.test('a pull without space removes unneeded images, and then the oldest versio
   const { pull, list } = await fillDisk(6);
   await pull('web:5');
   t.equal(list(), 'foreign:1 web:1 web:2 web:3 web:4 web:5');
+
   await pull('web:6');
   t.equal(list(), 'foreign:1 web:2 web:3 web:4 web:5 web:6');
 });
@@ -44,6 +47,7 @@ t.test('a low disk loses older versions only until it has space again', async (t
   const roomy = await fillDisk(8);
   await roomy.images.removeOld();
   t.equal(roomy.list(), 'foreign:1 job:1 web:1 web:2 web:3 web:4');
+
   const low = await fillDisk(6);
   await low.images.removeOld();
   t.equal(low.list(), 'foreign:1 job:1 web:3 web:4');
@@ -53,8 +57,10 @@ t.test('an image that cannot fit is reported for an hour', async (t) => {
   const { clock, images, pull, list } = await fillDisk(6);
   await t.rejects(pull('huge:1', 5), { message: /no space left.*No further old image/ });
   t.same([list(), images.withoutSpace], ['foreign:1 web:4', 'huge:1']);
+
   await pull('small:1');
   t.equal(images.withoutSpace, 'huge:1', 'another image does not show that it would fit now');
+
   await clock.advance(HOUR_MS + 1);
   await images.removeOld();
   t.equal(images.withoutSpace, null);

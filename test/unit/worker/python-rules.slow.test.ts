@@ -13,26 +13,33 @@ import { open, TASKS } from './process-pool.js';
 t.setTimeout(0);
 const NEEDS = { skip: NEEDS_PYTHON.skip || NEEDS_LINUX.skip };
 
-t.test('an installed package wins if it fits, and a copied module never', NEEDS, async (t) => {
-  const [copied, installed] = [temporary(t), temporary(t)];
-  const python = join(copied, 'python');
-  const script = `#!/bin/sh\nPYTHONPATH=${copied}:${installed} exec '${PYTHON}' "$@"`;
-  writeFileSync(python, script, { mode: 0o755 });
-  writeFileSync(join(copied, 'quorate.py'), 'raise OSError("the copy")');
-  const locate = () =>
-    open(t, { python }).value(`import multiprocessing, concurrent.futures as futures
+t.test(
+  'an installed package is used if its version fits, and a copied module never is',
+  NEEDS,
+  async (t) => {
+    const [copied, installed] = [temporary(t), temporary(t)];
+    const python = join(copied, 'python');
+    const script = `#!/bin/sh\nPYTHONPATH=${copied}:${installed} exec '${PYTHON}' "$@"`;
+    writeFileSync(python, script, { mode: 0o755 });
+    writeFileSync(join(copied, 'quorate.py'), 'raise OSError("the copy")');
+    const locate = () =>
+      open(t, { python }).value(`import multiprocessing, concurrent.futures as futures
 with futures.ProcessPoolExecutor(1, multiprocessing.get_context("spawn")) as pool: pool.submit(double, 1).result()
 return sys.modules["quorate"].__file__`);
-  t.match(await locate(), /quorate-handlers-/);
-  cpSync(join(packageRoot(), 'dist/python'), installed, { recursive: true });
-  const file = join(installed, 'quorate/__init__.py');
-  t.equal(await locate(), file);
-  writeFileSync(
-    file,
-    readFileSync(file, 'utf8').replace(/__version__ = "\d+/, '__version__ = "99'),
-  );
-  await t.rejects(locate(), { message: /quorate 99\.\d+ in .* does not fit this worker/ });
-});
+
+    t.match(await locate(), /quorate-handlers-/);
+
+    cpSync(join(packageRoot(), 'dist/python'), installed, { recursive: true });
+    const file = join(installed, 'quorate/__init__.py');
+    t.equal(await locate(), file);
+
+    writeFileSync(
+      file,
+      readFileSync(file, 'utf8').replace(/__version__ = "\d+/, '__version__ = "99'),
+    );
+    await t.rejects(locate(), { message: /quorate 99\.\d+ in .* does not fit this worker/ });
+  },
+);
 
 t.test("the worker's own files hide no module of the application", NEEDS, async (t) => {
   const files = { 'tasks.py': TASKS, 'quorate_worker.py': 'NAME = "own"' };
@@ -66,9 +73,11 @@ try:
   ${wait}
 except KeyboardInterrupt as error: print(isinstance(error, StoppedError), error.reason, file=sys.stderr)`);
       const [pid] = (await untilProgress())[2] as [number];
+
       attempt.stop(reason, 5000);
       await waitFor('its sleep', () => / S /.test(readFileSync(`/proc/${pid}/stat`, 'utf8')));
       clock.jump(5000);
+
       const output =
         state === 'released' ? '' : new RegExp(`tasks.py", line.*True ${reason}\n$`, 's');
       t.match(await attempt.done, { state, result: { output } });
@@ -84,9 +93,11 @@ t.test('a handler that ignores the interrupt is killed a second later', NEEDS, a
   while True: pass
 finally: open(__file__ + ".seen", "w"); time.sleep(600)`);
   await untilProgress();
+
   attempt.stop('timeout', 5000);
   clock.jump(5000);
   await waitFor('the interrupt', () => existsSync(`${file}.seen`));
+
   clock.jump(1000);
   t.equal((await attempt.done).state, 'timedOut');
 });
@@ -115,6 +126,7 @@ def work():
   context.log(sys.modules["threading"].current_thread().name)
 await asyncio.to_thread(work)`);
   await untilProgress();
+
   attempt.stop('timeout', 5000);
   t.equal((await attempt.done).result.output, 'own_0\n');
 });
@@ -123,6 +135,7 @@ t.test('the event loop runs between tasks', NEEDS, async (t) => {
   const { value, lines } = open(t);
   const pid = await value(`import asyncio; await asyncio.sleep(0)
 asyncio.get_running_loop().add_signal_handler(1, print, "idle"); return os.getpid()`);
+
   process.kill(pid as number, 'SIGHUP');
   await waitFor('the callback', () => lines.includes('idle'));
   t.equal(await value('import asyncio; return asyncio.run(asyncio.sleep(0, 1))'), 1);
@@ -157,6 +170,7 @@ def inner(input, context):
 async def awaited(input, context): print(name.get())
 `;
     const { run } = open(t, {}, { 'tasks.py': text });
+
     t.equal((await run('print(name.get())')).result.output, 'evaluate\ninner\nouter\n');
     t.equal((await run(null, 'awaited')).result.output, 'awaited\ninner\nouter\n');
     t.match((await run('await {}[1]')).result, { nonRetryable: true, output: 'outer\n' });
@@ -171,13 +185,14 @@ async def around(input, context):
 @handler
 async def awaited(input, context): pass
 `;
+
   t.equal((await open(t, {}, { 'a.py': text }).run(null, 'awaited')).result.output, 'after\n');
   await t.rejects(open(t, {}, { 'a.py': text + TASKS }).pool.handlers, {
     message: /cannot wrap the plain function 'echo'/,
   });
 });
 
-const MANY = `${TASKS}import asyncio, logging, threading
+const CONCURRENT_TASKS = `${TASKS}import asyncio, logging, threading
 logging.basicConfig(format="%(message)s")
 set_process_concurrency(4)
 all_four = threading.Barrier(4)
@@ -195,8 +210,8 @@ async def waits(input, context):
 async def ignores(input, context): await asyncio.to_thread(lambda: (context.progress(0), time.sleep(600)))
 `;
 
-function openMany(t: Test, options = {}) {
-  const opened = open(t, options, { 'tasks.py': MANY });
+function openConcurrent(t: Test, options = {}) {
+  const opened = open(t, options, { 'tasks.py': CONCURRENT_TASKS });
   const begin = async (name: string) => {
     const { attempt, untilProgress } = await opened.start(null, name);
     await untilProgress();
@@ -206,48 +221,59 @@ function openMany(t: Test, options = {}) {
 }
 
 t.test('tasks in one process keep their logs and stops apart', NEEDS, async (t) => {
-  const { run, pool, begin, lines } = openMany(t);
+  const { run, pool, begin, lines } = openConcurrent(t);
   t.match(await pool.handlers, { extraSlots: 3, concurrency: { plain: 4 } });
-  const all = await Promise.all(
+
+  const outcomes = await Promise.all(
     ['plain', 'awaited', 'plain', 'awaited'].map((name, n) => run(n, name)),
   );
   t.same(
-    all.map(({ result }) => result.output),
+    outcomes.map(({ result }) => result.output),
     ['0\n0\n', '1\n1\n', '2\n2\n', '3\n3\n'],
   );
+
   await run('global kept; kept = context.secrets["KEY"]', 'evaluate', { KEY: 'first-secret' });
   await run('os.system("echo native " + kept)', 'evaluate', { KEY: 'other-secret' });
   t.same(lines, ['native ***']);
+
   const [stopped, neighbour] = [await begin('waits'), await begin('waits')];
   stopped.stop('cancelled', 5000);
   t.equal((await stopped.done).state, 'cancelled');
   t.match((await run('await sys.exit(3)')).result.error, containing('sys.exit(3)'));
+
   await run('os._exit(1)');
   t.match((await neighbour.done).result.errors, [{ code: 'processExited' }]);
 });
 
 t.test('a process whose handler ignores a stop is killed after the others', NEEDS, async (t) => {
-  const { begin, release, clock, getPid } = openMany(t);
+  const { begin, release, clock, getPid } = openConcurrent(t);
   const pid = await getPid();
   const [ignoring, neighbour] = [await begin('ignores'), await begin('waits')];
+
   ignoring.stop('timeout', 5000);
   clock.jump(5000);
   t.not(await getPid(), pid, 'new tasks go to its successor');
   t.not(ignoring.leftover?.(), null);
+
   release();
   t.same([(await neighbour.done).state, (await ignoring.done).state], ['succeeded', 'timedOut']);
   t.equal(isAlive(pid), false);
 });
 
-t.test('a process that has had its most tasks finishes them', NEEDS, async (t) => {
-  const { begin, release, getPid } = openMany(t, { maxTasksPerProcess: 2 });
-  const long = await begin('waits');
-  const pids = await Promise.all([1, 2, 3, 4, 5].map(getPid));
-  t.equal(new Set(pids).size, 3);
-  release();
-  t.equal((await long.done).state, 'succeeded');
-  await waitFor('its end', () => !isAlive(pids[0] as number));
-});
+t.test(
+  'a process that reaches maxTasksPerProcess still finishes its running tasks',
+  NEEDS,
+  async (t) => {
+    const { begin, release, getPid } = openConcurrent(t, { maxTasksPerProcess: 2 });
+    const long = await begin('waits');
+    const pids = await Promise.all([1, 2, 3, 4, 5].map(getPid));
+    t.equal(new Set(pids).size, 3);
+
+    release();
+    t.equal((await long.done).state, 'succeeded');
+    await waitFor('its end', () => !isAlive(pids[0] as number));
+  },
+);
 
 t.test("a secret is masked in the worker's log across chunks and new secrets", async (t) => {
   const parts: string[] = [];

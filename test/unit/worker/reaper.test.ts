@@ -1,3 +1,5 @@
+/** The reaper is a shell process that stops the programs of a killed worker. */
+
 import { spawn } from 'node:child_process';
 import { existsSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
@@ -7,18 +9,17 @@ import t from '../../exact-tap.js';
 import { NEEDS_LINUX } from '../../linux.js';
 import { folder, isRunning, waitUntil } from './programs.js';
 
-/** The reaper process, which stops the programs of a killed worker. */
 t.setTimeout(300_000);
 
 t.test(
-  'exec: a killed guard is replaced, and the new one knows the running programs',
+  'exec: a killed reaper is replaced, and the new one knows the running programs',
   NEEDS_LINUX,
   async (t) => {
     const directory = folder(t);
-    const guard = new ProcessReaper(silentLogger);
+    const reaper = new ProcessReaper(silentLogger);
     const first = spawn('sleep', ['600'], { detached: true, stdio: 'ignore' });
     t.teardown(() => first.kill('SIGKILL'));
-    const shells = (): number[] =>
+    const listReapers = (): number[] =>
       readFileSync(`/proc/${process.pid}/task/${process.pid}/children`, 'utf8')
         .trim()
         .split(' ')
@@ -29,13 +30,16 @@ t.test(
             isRunning(pid) &&
             readFileSync(`/proc/${pid}/cmdline`, 'utf8').includes('read -r change group'),
         );
-    guard.add(first.pid as number);
-    await waitUntil('a guard', () => shells().length === 1);
-    const [before] = shells() as [number];
-    process.kill(before, 'SIGKILL');
+
+    reaper.add(first.pid as number);
+    await waitUntil('a reaper', () => listReapers().length === 1);
+
+    const [firstReaper] = listReapers() as [number];
+    process.kill(firstReaper, 'SIGKILL');
     // Wait until this process has reaped the reaper, and so knows that it died.
-    await waitUntil('it is gone', () => !existsSync(`/proc/${before}`));
+    await waitUntil('it is gone', () => !existsSync(`/proc/${firstReaper}`));
     await new Promise((resolve) => setImmediate(resolve));
+
     const second = spawn(
       'sh',
       [
@@ -49,25 +53,30 @@ t.test(
     );
     t.teardown(() => second.kill('SIGKILL'));
     await waitUntil('the second runs', () => existsSync(join(directory, 'up')));
-    guard.add(second.pid as number);
+    reaper.add(second.pid as number);
+
     const third = spawn('sleep', ['600'], { detached: true, stdio: 'ignore' });
     t.teardown(() => third.kill('SIGKILL'));
-    guard.add(third.pid as number);
-    guard.remove(third.pid as number);
-    await waitUntil('another guard', () => shells().length === 1 && shells()[0] !== before);
-    guard.close();
+    reaper.add(third.pid as number);
+    reaper.remove(third.pid as number);
+    await waitUntil(
+      'another reaper',
+      () => listReapers().length === 1 && listReapers()[0] !== firstReaper,
+    );
+
+    reaper.close();
     await waitUntil(
       'both were ended',
       () => !isRunning(first.pid as number) && !isRunning(second.pid as number),
     );
     t.ok(existsSync(join(directory, 'asked')));
-    await waitUntil('and the guard', () => shells().length === 0);
+    await waitUntil('the reaper has ended', () => listReapers().length === 0);
     t.ok(isRunning(third.pid as number), 'a group that was taken off the list is left alone');
   },
 );
 
 t.test(
-  'exec: a guard that fails to start throws nothing, and is retried with the next program',
+  'exec: a reaper that fails to start throws nothing, and is retried with the next program',
   NEEDS_LINUX,
   async (t) => {
     const host = spawn(
@@ -84,20 +93,23 @@ t.test(
       },
     );
     t.teardown(() => host.kill('SIGKILL'));
+
     let text = '';
     host.stdout.setEncoding('utf8').on('data', (chunk: string) => {
       text += chunk;
     });
-    await waitUntil('the host has spoken', () => text.endsWith('\n'), 60_000);
+    await waitUntil('the host has printed its status', () => text.endsWith('\n'), 60_000);
     const status = JSON.parse(text) as { threw: boolean; warned: string[]; pids: number[] };
     t.teardown(() => {
       for (const pid of status.pids) if (isRunning(pid)) process.kill(pid, 'SIGKILL');
     });
+
     t.match(status, {
       threw: false,
       warned: [/^warn \/bin\/sh cannot be started to guard programs/],
     });
     t.ok(status.pids.every(isRunning));
+
     host.kill('SIGKILL');
     await waitUntil('both programs have ended', () => !status.pids.some(isRunning), 60_000);
   },

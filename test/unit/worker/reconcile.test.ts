@@ -1,3 +1,7 @@
+/**
+ * How a worker matches its attempts with the leader's assignments, and how it queues its reports.
+ */
+
 import { createOutcome } from '../../../src/worker/executors/executor.js';
 import { FinishedEpochs, isOlder, reconcile } from '../../../src/worker/task/reconcile.js';
 import { Outbox } from '../../../src/worker/task/reports.js';
@@ -8,70 +12,72 @@ import { assignment } from './helpers.js';
 t.test(
   'reconcile: compares assignments with running attempts, and returns what to start and stop',
   async (t) => {
-    const here = (runs: number[], ended: number[] = []) => ({
+    const localAttempts = (runs: number[], ended: number[] = []) => ({
       running: runs,
       isKnown: (epoch: number) => runs.includes(epoch) || ended.includes(epoch),
     });
-    const at = { term: 1, revision: 1 };
-    const epochs = (orders: ReturnType<typeof reconcile>) => ({
-      stop: orders.stop.map(({ epoch, reason }) => `${epoch} ${reason}`),
-      start: orders.start.map(({ epoch }) => epoch),
-      neverStarted: orders.neverStarted.map(({ epoch }) => epoch),
+    const position = { term: 1, revision: 1 };
+    const toEpochs = (actions: ReturnType<typeof reconcile>) => ({
+      stop: actions.stop.map(({ epoch, reason }) => `${epoch} ${reason}`),
+      start: actions.start.map(({ epoch }) => epoch),
+      neverStarted: actions.neverStarted.map(({ epoch }) => epoch),
     });
     const stop = (epoch: number, reason: 'cancelled' | 'superseded') => ({
       taskId: `t${epoch}`,
       epoch,
       reason,
     });
+
+    const afterSet = reconcile(
+      {
+        type: 'set',
+        ...position,
+        assignments: [assignment(1), assignment(3), assignment(4), assignment(5)],
+        stop: [stop(3, 'cancelled'), stop(5, 'cancelled')],
+      },
+      localAttempts([1, 2, 3], [6]),
+    );
     t.same(
-      epochs(
-        reconcile(
-          {
-            type: 'set',
-            ...at,
-            assignments: [assignment(1), assignment(3), assignment(4), assignment(5)],
-            stop: [stop(3, 'cancelled'), stop(5, 'cancelled')],
-          },
-          here([1, 2, 3], [6]),
-        ),
-      ),
+      toEpochs(afterSet),
       { stop: ['2 superseded', '3 cancelled'], start: [4], neverStarted: [5] },
       'attempts missing from a set are stopped',
     );
+
+    const afterPartialSet = reconcile(
+      { type: 'set', ...position, assignments: [assignment(1)], stop: [], later: [2, 7] },
+      localAttempts([1, 2, 3]),
+    );
     t.same(
-      epochs(
-        reconcile(
-          { type: 'set', ...at, assignments: [assignment(1)], stop: [], later: [2, 7] },
-          here([1, 2, 3]),
-        ),
-      ),
+      toEpochs(afterPartialSet),
       { stop: ['3 superseded'], start: [], neverStarted: [] },
       'assignments announced for later lines count as part of the set',
     );
+
+    const afterChange = reconcile(
+      {
+        type: 'change',
+        ...position,
+        start: [assignment(1), assignment(4), assignment(6), assignment(8)],
+        stop: [
+          stop(2, 'superseded'),
+          stop(7, 'superseded'),
+          stop(9, 'cancelled'),
+          stop(8, 'superseded'),
+        ],
+      },
+      localAttempts([1, 2], [6]),
+    );
     t.same(
-      epochs(
-        reconcile(
-          {
-            type: 'change',
-            ...at,
-            start: [assignment(1), assignment(4), assignment(6), assignment(8)],
-            stop: [
-              stop(2, 'superseded'),
-              stop(7, 'superseded'),
-              stop(9, 'cancelled'),
-              stop(8, 'superseded'),
-            ],
-          },
-          here([1, 2], [6]),
-        ),
-      ),
+      toEpochs(afterChange),
       { stop: ['2 superseded'], start: [4], neverStarted: [9] },
       'a change only adds; nothing known is started again',
     );
+
     t.ok(isOlder({ term: 1, revision: 9 }, { term: 2, revision: 1 }));
     t.ok(isOlder({ term: 2, revision: 0 }, { term: 2, revision: 1 }));
     t.notOk(isOlder({ term: 2, revision: 1 }, { term: 2, revision: 1 }));
     t.notOk(isOlder({ term: 3, revision: 0 }, { term: 2, revision: 1 }));
+
     const ended = new FinishedEpochs();
     for (let epoch = 1; epoch <= 5000; epoch++) ended.add(epoch, epoch * 10);
     ended.pruneThrough(40_000);
@@ -87,10 +93,11 @@ t.test(
       const { state, result, bytes } = createOutcome('succeeded', { payload: `${epoch}` });
       outbox.end({ taskId: `t${epoch}`, epoch, state, result }, bytes);
     };
-    const status = (items: { readonly epoch: number; readonly state: string }[]) =>
+    const summarize = (items: { readonly epoch: number; readonly state: string }[]) =>
       items.map((item) => `${item.epoch} ${item.state}`);
     const urgent: boolean[] = [];
-    outbox.onItem = (now) => urgent.push(now);
+    outbox.onItem = (isUrgent) => urgent.push(isUrgent);
+
     outbox.running('t1', 1, null);
     outbox.running('t1', 1, { fraction: 0.1, message: null });
     outbox.running('t2', 2, null);
@@ -101,12 +108,13 @@ t.test(
       [true, false, true, true],
       'nothing is reported for an attempt after its result',
     );
-    t.same(status(outbox.take(1000, 1 << 20)), ['1 running', '2 running', '1 succeeded']);
+    t.same(summarize(outbox.take(1000, 1 << 20)), ['1 running', '2 running', '1 succeeded']);
+
     end(2);
     end(3);
     outbox.requeue();
     t.same(
-      status(outbox.take(1000, 1 << 20)),
+      summarize(outbox.take(1000, 1 << 20)),
       ['1 running', '1 succeeded', '2 succeeded', '3 succeeded'],
       'unanswered items are resent first, unless superseded',
     );
@@ -114,6 +122,7 @@ t.test(
       outbox.unacknowledged().map(({ epoch }) => epoch),
       [1, 2, 3],
     );
+
     let drained = false;
     void outbox.drained().then(() => {
       drained = true;
@@ -122,13 +131,15 @@ t.test(
     await settle();
     t.ok(drained);
     t.equal(outbox.size, 0);
+
     for (const epoch of [4, 5, 6]) end(epoch);
-    t.same(status(outbox.take(2, 1 << 20)), ['4 succeeded', '5 succeeded']);
+    t.same(summarize(outbox.take(2, 1 << 20)), ['4 succeeded', '5 succeeded']);
+
     outbox.drop(5);
     outbox.requeue();
-    t.same(status(outbox.take(10, 1)), ['4 succeeded'], 'at least one, however large');
+    t.same(summarize(outbox.take(10, 1)), ['4 succeeded'], 'at least one, however large');
     outbox.acknowledge({ verdicts: [] });
-    t.same(status(outbox.take(10, 1000)), ['6 succeeded']);
+    t.same(summarize(outbox.take(10, 1000)), ['6 succeeded']);
   },
 );
 

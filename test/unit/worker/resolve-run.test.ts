@@ -1,5 +1,7 @@
 // biome-ignore-all lint/suspicious/noTemplateCurlyInString: references of a service
 
+/** How a worker fills references, such as `${secrets.A}`, into the variables and files of a run. */
+
 import type { RunConfig } from '../../../src/model/service.js';
 import type { Assignment } from '../../../src/protocol/schemas/workers.js';
 import { SecretMask } from '../../../src/worker/executors/mask.js';
@@ -12,6 +14,7 @@ import {
 import t from '../../exact-tap.js';
 
 const secretValues = { 'shop:A': "${secrets.b.c}${files.dir}$&'😀", 'shop:b.c': 'b'.repeat(1000) };
+
 function resolve(env: Record<string, string>, config: RunConfig = {}) {
   const assignment: Partial<Assignment> = { application: 'shop', secretValues, config };
   return resolveRun(
@@ -22,18 +25,22 @@ function resolve(env: Record<string, string>, config: RunConfig = {}) {
   );
 }
 
-t.test('nothing that is filled in is read again, and no command gets a value', async (t) => {
-  const references = { 'services.db.sql': '${secrets.A}' };
-  t.same(resolve({ X: '${files.dir} ${secrets.A} ${services.db.sql}' }, { references }).run, {
-    env: { X: `/f ${secretValues['shop:A']} \${secrets.A}` },
-    argv: ['${secrets.A}'],
-  });
-});
+t.test(
+  'a value that was filled in is not expanded again, and no command line gets a secret',
+  async (t) => {
+    const references = { 'services.db.sql': '${secrets.A}' };
+    t.same(resolve({ X: '${files.dir} ${secrets.A} ${services.db.sql}' }, { references }).run, {
+      env: { X: `/f ${secretValues['shop:A']} \${secrets.A}` },
+      argv: ['${secrets.A}'],
+    });
+  },
+);
 
 t.test('the values can be read back from variables and files', async (t) => {
   const config = { files: [{ target: '/c', content: 'ü${secrets.A}${secrets.b.c}!' }] };
   const { run, files, positions } = resolve({ X: '${files.dir}/${secrets.A.url}' }, config);
   t.match(run.env['X'], /^\/f\/[\w.%]+$/);
+
   const contents = new Map(files.map(({ target, content }) => [target, content]));
   t.same(
     recoverSecrets({ ...run.env, [POSITIONS_VARIABLE]: positions as string }, contents),

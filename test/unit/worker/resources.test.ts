@@ -38,6 +38,7 @@ t.test(
     );
     t.equal(devices.allocate({ gpu: 1 }), null);
     t.equal(devices.allocate({ tpu: 1 }), null);
+
     devices.mark({ gpu: ['1', '3'] }, 'free');
     devices.mark({ gpu: ['2'] }, 'stuck');
     t.same(devices.allocatable, { gpu: ['0', '1', '3'], fpga: ['x'] });
@@ -82,7 +83,10 @@ t.test('GPUs are identified by UUID, and partitioned ones by their instances', a
 });
 
 t.test('a worker uses only the GPUs that its environment shows', async (t) => {
-  const text = `${['aa', 'ab', 'cc', 'dd'].map((id, index) => `GPU ${index}: A (UUID: GPU-${id})\n`).join('')}  MIG (UUID: MIG-x)\n  MIG (UUID: MIG-y)\n`;
+  const gpuLines = ['aa', 'ab', 'cc', 'dd'].map(
+    (id, index) => `GPU ${index}: A (UUID: GPU-${id})\n`,
+  );
+  const text = `${gpuLines.join('')}  MIG (UUID: MIG-x)\n  MIG (UUID: MIG-y)\n`;
   for (const [cuda, nvidia, expected] of [
     ['2', undefined, 'GPU-cc'],
     ['2, 0', 'all', 'GPU-cc,GPU-aa'],
@@ -101,8 +105,10 @@ t.test('a worker uses only the GPUs that its environment shows', async (t) => {
       expected,
       `${cuda} of ${nvidia}`,
     );
+
   for (const [ids, expected] of Object.entries({ '0,1': '2,3', 3: '3', 7: '7' }))
     t.equal(resolveGpuIds(ids.split(','), { CUDA_VISIBLE_DEVICES: '2,3' }).join(), expected);
+
   t.match(toGpuVariables(['3'], { HIP_VISIBLE_DEVICES: '2,3' }), { HIP_VISIBLE_DEVICES: '3' });
   t.match(toGpuVariables(['3'], { ROCR_VISIBLE_DEVICES: '2,3' }), {
     ROCR_VISIBLE_DEVICES: '3',
@@ -120,6 +126,7 @@ t.test('GPU discovery handles a missing, a broken and a working nvidia-smi', asy
   t.teardown(() => {
     process.env['PATH'] = path;
   });
+
   const directory = folder(t);
   const find = async (script: string | null) => {
     if (script !== null)
@@ -129,9 +136,12 @@ t.test('GPU discovery handles a missing, a broken and a working nvidia-smi', asy
     process.env['PATH'] = path;
     return found;
   };
+
   t.same([await find(null), logged], [[], []], 'a missing nvidia-smi is normal, and is not logged');
+
   t.same(await find('exit 9'), []);
   t.match(logged, [/^warn: nvidia-smi could not list the GPUs.* it ended with exit code 9$/]);
+
   t.same(await find('echo "GPU 0: A (UUID: GPU-1)"'), ['GPU-1']);
 });
 
@@ -144,14 +154,17 @@ t.test(
       secrets: [],
       limits: false,
     });
+
     const start = (id: string, gpu: number, name = 'hold') =>
       cluster.assign('n1', id, handler(name), { devices: { gpu }, stopTimeout: 1000 });
-    const has = () =>
+    const gpusByTask = () =>
       Object.fromEntries(gates.map(({ context }) => [context.taskId, context.devices['gpu']]));
+
     start('a', 1);
     const b = start('b', 2, 'deaf');
     await settle();
-    t.same(has(), { a: ['0'], b: ['1', '2'] });
+    t.same(gpusByTask(), { a: ['0'], b: ['1', '2'] });
+
     // The cluster has withdrawn b, and reassigns its devices while it is still stopping.
     cluster.stop('n1', b, 'superseded');
     start('c', 3);
@@ -159,16 +172,18 @@ t.test(
     cluster.assign('n1', 'e', handler('hold'));
     await settle();
     t.same(
-      has(),
+      gpusByTask(),
       { a: ['0'], b: ['1', '2'], e: undefined },
       'd does not overtake c, and a task without devices does not wait',
     );
+
     gates.find(({ context }) => context.taskId === 'b')?.finish();
     await settle();
-    t.same(has(), { a: ['0'], b: ['1', '2'], e: undefined, c: ['1', '2', '3'] });
+    t.same(gpusByTask(), { a: ['0'], b: ['1', '2'], e: undefined, c: ['1', '2', '3'] });
+
     gates[0]?.finish();
     await settle();
-    t.same(has()['d'], ['0']);
+    t.same(gpusByTask()['d'], ['0']);
     t.equal(worker.stats.running, 3);
 
     // An attempt that does not end keeps its devices, even if the cluster counts them as free.
@@ -176,7 +191,8 @@ t.test(
     const stubborn = start('stubborn', 1, 'deaf');
     gates.find(({ context }) => context.taskId === 'd')?.finish();
     await settle();
-    t.same(has()['stubborn'], ['0']);
+    t.same(gpusByTask()['stubborn'], ['0']);
+
     cluster.stop('n1', stubborn, 'superseded');
     await clock.until(
       () => cluster.count('registerNode') > registrations,
@@ -185,13 +201,18 @@ t.test(
     const offered = () =>
       cluster.calls.filter(({ name }) => name === 'registerNode').at(-1)?.input.body;
     t.match(offered(), { devices: { gpu: ['1', '2', '3'] } });
+
     start('four', 4);
-    await clock.until(() => cluster.ends('four').length > 0, 'there will not be four of them');
+    await clock.until(
+      () => cluster.ends('four').length > 0,
+      'the attempt that needs four GPUs is returned',
+    );
     t.match(cluster.ends('four'), [{ state: 'released', result: { error: /still used/ } }]);
+
     gates.find(({ context }) => context.taskId === 'stubborn')?.finish();
     await clock.until(
       () => cluster.count('registerNode') > registrations + 1,
-      'it has ended after all',
+      'the worker offers the freed GPU again',
     );
     t.match(offered(), { devices: GPUS });
   },
@@ -199,18 +220,21 @@ t.test(
 
 t.test('an attempt that waits for devices can be stopped', async (t) => {
   const { cluster, gates } = await started(t, { devices: { gpu: ['0'] } });
-  const want = { devices: { gpu: 1 } };
-  const first = cluster.assign('n1', 'first', handler('deaf'), want);
+  const oneGpu = { devices: { gpu: 1 } };
+  const first = cluster.assign('n1', 'first', handler('deaf'), oneGpu);
   await settle();
+
   cluster.stop('n1', first, 'superseded');
-  const second = cluster.assign('n1', 'second', handler('hold'), want);
-  cluster.assign('n1', 'third', handler('hold'), want);
+  const second = cluster.assign('n1', 'second', handler('hold'), oneGpu);
+  cluster.assign('n1', 'third', handler('hold'), oneGpu);
   await settle();
+
   cluster.stop('n1', second, 'cancelled');
   await settle();
   t.match(cluster.ends('second'), [
     { state: 'cancelled', result: { error: 'cancelled before it was started' } },
   ]);
+
   gates[0]?.finish();
   await settle();
   t.same(
@@ -220,7 +244,7 @@ t.test('an attempt that waits for devices can be stopped', async (t) => {
 });
 
 t.test(
-  'secrets: each is a file that is read forevery attempt; new names are registered, but never values',
+  'secrets: each is a file that is read for every attempt; new names are registered, but never values',
   async (t) => {
     const directory = folder(t);
     const put = (name: string, value: string | Uint8Array) =>
@@ -229,6 +253,7 @@ t.test(
     put('.hidden', 'x');
     put('BINARY', Uint8Array.of(0xff, 0xfe));
     mkdirSync(join(directory, 'folder'));
+
     const clock = new ManualClock();
     const { cluster, gates, logged } = await started(t, { secrets: directory, clock });
     const offered = () =>
@@ -236,11 +261,13 @@ t.test(
         secrets: string[];
       };
     t.same(offered().secrets, ['BINARY', 'DB_PASSWORD']);
-    const want = (id: string, ...secrets: string[]) =>
+
+    const assignWithSecrets = (id: string, ...secrets: string[]) =>
       cluster.assign('n1', id, handler('hold'), { secrets });
-    want('a', 'DB_PASSWORD');
+    assignWithSecrets('a', 'DB_PASSWORD');
     await settle();
     t.same(gates[0]?.context.secrets, { DB_PASSWORD: 'hunter2-hunter2' });
+
     gates[0]?.context.progress(0.5, 'with hunter2-hunter2');
     gates[0]?.finish(['say hunter2-hunter2']);
     await settle();
@@ -251,9 +278,10 @@ t.test(
     put('DB_PASSWORD', 'changed');
     put('NEW', 'n');
     await clock.until(() => offered().secrets.includes('NEW'), 'the new name is registered');
-    want('b', 'DB_PASSWORD', 'NEW');
-    want('c', 'GONE');
-    want('d', 'BINARY');
+
+    assignWithSecrets('b', 'DB_PASSWORD', 'NEW');
+    assignWithSecrets('c', 'GONE');
+    assignWithSecrets('d', 'BINARY');
     await settle();
     t.same(gates[1]?.context.secrets, { DB_PASSWORD: 'changed', NEW: 'n' });
     t.match(cluster.ends('c'), [
@@ -268,6 +296,7 @@ t.test(
     t.match(cluster.ends('d'), [
       { state: 'failed', result: { error: /BINARY cannot be read: it is not text/ } },
     ]);
+
     t.notMatch(
       JSON.stringify([cluster.calls, logged]),
       /hunter2|changed/,
@@ -280,14 +309,15 @@ t.test(
   'secrets work in a Kubernetes volume, whose files are links into an atomically replaced ..data',
   async (t) => {
     const directory = folder(t);
-    const version = (name: string, value: string): void => {
+    const publishVersion = (name: string, value: string): void => {
       mkdirSync(join(directory, name));
       writeFileSync(join(directory, name, 'TOKEN'), value);
       symlinkSync(name, join(directory, '..data_tmp'));
       renameSync(join(directory, '..data_tmp'), join(directory, '..data'));
     };
-    version('..2026_1', 'one');
+    publishVersion('..2026_1', 'one');
     symlinkSync('..data/TOKEN', join(directory, 'TOKEN'));
+
     const logged: string[] = [];
     const logger: Logger = {
       log: (level, message) => logged.push(`${level}: ${message}`),
@@ -301,8 +331,10 @@ t.test(
     });
     t.same([secrets.names, secrets.read(['TOKEN'])], [['TOKEN'], { TOKEN: 'one' }]);
     t.match(logged, [/^warn: every user of this machine can read secrets in .*: chmod -R o= /]);
-    version('..2026_2', 'two');
+
+    publishVersion('..2026_2', 'two');
     t.same(secrets.read(['TOKEN']), { TOKEN: 'two' });
+
     rmSync(join(directory, 'TOKEN'));
     t.throws(() => secrets.read(['TOKEN']), {
       message: 'the secret TOKEN cannot be read: its file is gone',
@@ -316,6 +348,7 @@ t.test('a secret is redacted however the output is chunked', async (t) => {
   const secrets = { A: 'secret', B: 'secretive-word', C: 'ette-two\nlines of a key', D: 'no' };
   const mask = new SecretMask(secrets);
   t.equal(mask.text('secretive-word, secret, ette-two, no'), '***, ***, ***, no');
+
   fc.assert(
     fc.property(
       fc.array(
@@ -334,8 +367,8 @@ t.test('a secret is redacted however the output is chunked', async (t) => {
         { maxLength: 12 },
       ),
       fc.array(fc.integer({ min: 1, max: 9 })),
-      (emitted, cuts) => {
-        const bytes = Buffer.from(emitted.join(''));
+      (words, cuts) => {
+        const bytes = Buffer.from(words.join(''));
         const stream = mask.stream();
         const parts: Uint8Array[] = [];
         for (let at = 0, cut = 0; at < bytes.length; cut++) {
@@ -345,6 +378,7 @@ t.test('a secret is redacted however the output is chunked', async (t) => {
         }
         parts.push(stream.end());
         const text = Buffer.concat(parts).toString();
+
         const whole = mask.stream();
         return (
           !/secret|ette-two|lines of a key/.test(text) &&
@@ -357,7 +391,7 @@ t.test('a secret is redacted however the output is chunked', async (t) => {
 });
 
 t.test(
-  'data is never masked, and fails only for a secret that is not there by chance',
+  'a result is never masked, and fails only if it contains a secret that cannot be a coincidence',
   async (t) => {
     const account = {
       project: 'a-public-project',
@@ -371,6 +405,7 @@ t.test(
       ACCOUNT: JSON.stringify(account, null, 4),
       PEM: '-----BEGIN KEY-----\r\nthe first line of it\r\n-----END KEY-----',
     });
+
     const value = {
       orderId: 1543210,
       postgresVersion: 16,
@@ -378,6 +413,7 @@ t.test(
     };
     const harmless = createOutcome('succeeded', { payload: JSON.stringify(value) });
     t.strictSame(mask.outcome(harmless), harmless);
+
     for (const [value, name] of [
       [123456789012, 'PIN'],
       [{ 'pin 123456789012': true }, 'PIN'],
@@ -399,15 +435,18 @@ t.test(
           },
         },
       );
+
     const error = { name: 'postgresError', message: 'port 5432', code: 54321 };
     const errors = [error, { ...error, code: '123456789012' }];
     t.strictSame(mask.outcome(createOutcome('failed', { errors })).result.errors, [
       { ...error, message: 'port ***' },
       { ...error, message: 'port ***', code: '***' },
     ]);
+
     const other = JSON.stringify({ nested: { list: [{ a: 1 }] } }, null, 4);
     t.equal(mask.text(other), other, 'the structure of a JSON secret is no secret');
     t.equal(mask.text(`${JSON.stringify(account)} a "quoted" password`), '*** ***');
+
     const urls = new SecretMask({
       URL: 'amqp://app:a-broker-password@mq/',
       JSON: '{"replica":"postgres://app:a-database-password@db/","passphrase":"open sesame"}',
@@ -417,7 +456,11 @@ t.test(
       '*** postgres://app:***@db/ ***',
       'the password of a URL is a secret wherever the URL is',
     );
-    t.equal(mask.text('the first line'.padStart(1024)).trim(), '***', 'a message cut within one');
+    t.equal(
+      mask.text('the first line'.padStart(1024)).trim(),
+      '***',
+      'a message that is cut off within a secret',
+    );
   },
 );
 
@@ -425,6 +468,7 @@ t.test('a secret is found in a result that is compressed, or bytes', async (t) =
   const mask = new SecretMask({ KEY: 'hunter2-hunter2' });
   const report = (value: unknown) =>
     mask.outcome(createOutcome('succeeded', { payload: encodeValue(value) as EncodedPayload }));
+
   for (const value of [`${'x'.repeat(5000)}hunter2-hunter2`, Buffer.from('\0hunter2-hunter2')]) {
     const { state, result } = report(value);
     t.same(
@@ -432,5 +476,6 @@ t.test('a secret is found in a result that is compressed, or bytes', async (t) =
       ['failed', 'secretInResult', undefined],
     );
   }
+
   t.same(report(Uint8Array.of(1)).result.payload, encodeValue(Uint8Array.of(1)));
 });

@@ -25,6 +25,7 @@ const executor = createExecExecutor({
   user: user === '' ? null : chooseExecUser(user, false),
 });
 const works = await executor.isolation.then(Boolean, () => false);
+
 const results: string[] = [];
 for (const run of works ? (JSON.parse(runs) as HostedRun[]) : []) {
   const { result } = await executor.start(
@@ -39,5 +40,6 @@ for (const run of works ? (JSON.parse(runs) as HostedRun[]) : []) {
   ).done;
   results.push(result.error ?? result.output);
 }
+
 executor.close();
 process.stdout.write(JSON.stringify(works ? results : null));

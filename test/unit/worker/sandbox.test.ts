@@ -42,30 +42,30 @@ t.test(
   { skip },
   async (t) => {
     const folder = temporary(t);
-    const at = (name: string): string => join(folder, name);
-    for (const name of ['mount', 'new', 'scratch', 'live']) mkdirSync(at(name));
+    const pathOf = (name: string): string => join(folder, name);
+    for (const name of ['mount', 'new', 'scratch', 'live']) mkdirSync(pathOf(name));
     const [tcp, unix] = [
       createServer().listen(0, '127.0.0.1'),
-      createServer().listen(at('socket')),
+      createServer().listen(pathOf('socket')),
     ];
     t.teardown(() => void [tcp.close(), unix.close()]);
     await once(tcp, 'listening');
 
-    const seal = { mountPoint: at('mount'), writablePaths: [at('new')] };
+    const seal = { mountPoint: pathOf('mount'), writablePaths: [pathOf('new')] };
     const sandbox = await openSandbox({ hiddenPaths: [], isOffline: true, seal });
     t.teardown(sandbox.close);
-    const inside = sandbox.enter(at('scratch'));
+    const inside = sandbox.enter(pathOf('scratch'));
 
     const { port } = tcp.address() as AddressInfo;
-    for (const target of [`INET->new("127.0.0.1:${port}")`, `UNIX->new("${at('socket')}")`]) {
+    for (const target of [`INET->new("127.0.0.1:${port}")`, `UNIX->new("${pathOf('socket')}")`]) {
       const connect = ['perl', '-MIO::Socket', '-e', `IO::Socket::${target} or exit 1`];
       t.same([succeeds([], ...connect), succeeds(inside, ...connect)], [true, false], target);
     }
 
     const names = ['new', 'scratch', 'live'];
-    t.ok(succeeds(inside, 'touch', ...names.map((name) => at(`${name}/file`))));
+    t.ok(succeeds(inside, 'touch', ...names.map((name) => pathOf(`${name}/file`))));
     t.same(
-      names.map((name) => readdirSync(at(name))),
+      names.map((name) => readdirSync(pathOf(name))),
       [['file'], ['file'], []],
     );
   },

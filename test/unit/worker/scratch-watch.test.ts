@@ -19,15 +19,18 @@ t.test(
       const { sh } = launcher(t);
       if (TMPDIR === undefined) delete env['TMPDIR'];
       else env['TMPDIR'] = TMPDIR;
+
       const write = (mebibytes: number) => `head -c ${mebibytes}M /dev/zero > $TMPDIR/file`;
       const modest = sh(
         `${write(3)}; cd ${disk}; touch ready; until [ -e end ]; do sleep 0.05; done`,
       );
       await waitUntil('the first has written', () => existsSync(join(disk, 'ready')));
+
       t.match(await sh(`${write(23)}; sleep 20`).done, {
         state: 'failed',
         result: { error: /^outOfDisk: its scratch directory took 2\d MiB/ },
       });
+
       writeFileSync(join(disk, 'end'), '');
       t.match(await modest.done, { state: 'succeeded' });
     } finally {

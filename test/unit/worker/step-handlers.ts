@@ -6,12 +6,14 @@ import { defineHandlers } from '../../../src/worker/index.js';
 /** The module that steps.slow.test.ts runs in a thread. */
 export default defineHandlers({
   echo: (input: unknown) => input,
+
   async continues(_input: unknown, { step, runChildren, waitForSignal, setCheckpoint, epoch }) {
     const first = await step('epoch', () => epoch);
     await setCheckpoint('last', epoch);
     const [child] = await runChildren('one', [{ name: 'echo', input: 7 }]);
     return [first, child, await waitForSignal('go')];
   },
+
   async streams(_input: unknown, { step, waitForSignal, secrets }) {
     let isStopped = false;
     void waitForSignal('stop').then(() => {
@@ -22,6 +24,7 @@ export default defineHandlers({
     });
     await step('leak', ({ emit }) => emit({ key: secrets['KEY'] }));
   },
+
   listens(_input: unknown, { step, waitForSignal, progress }) {
     const stop = waitForSignal('stop');
     return step('work', () => {
@@ -31,7 +34,10 @@ export default defineHandlers({
   },
   hangs: (_input: unknown, { step }) =>
     step('call', () => new Promise(() => {})).catch(({ code }) => code),
-  /** With `blocks`, its first run never returns to the event loop, while its timeout rests. */
+
+  /**
+   * With `blocks`, the first run blocks its thread during the backoff, when the timeout is paused.
+   */
   retries(blocks: boolean, { step, attempt: run }) {
     if (blocks && run === 1)
       void setTimeout(1000).then(() =>
@@ -39,6 +45,7 @@ export default defineHandlers({
       );
     return step('call', ({ attempt }) => attempt > 1 || Promise.reject(new Error('503')));
   },
+
   /** Its first try fails when `file` exists. Any error that reaches the handler is written there. */
   lastRetry: (file: string, { step, progress }) =>
     step('call', async ({ attempt }) => {
@@ -49,6 +56,7 @@ export default defineHandlers({
     }).catch((error) => writeFileSync(file, String(error))),
   races: (_input: unknown, { waitForSignal }) =>
     Promise.race([waitForSignal('never'), setTimeout(300, 'timer')]),
+
   async large(_input: unknown, { step, sleep }) {
     const bytes = await step('bytes', () => randomBytes(4 << 20));
     await sleep('nap', 500);

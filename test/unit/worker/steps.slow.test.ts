@@ -1,4 +1,7 @@
-/** Steps in a handler's thread, against real managers. test/unit/sdk/steps.test.ts has the rules. */
+/**
+ * Steps in a handler's thread, against real managers. The handlers are in step-handlers.ts, and
+ * test/unit/sdk/steps.test.ts tests the rules of steps.
+ */
 import { mkdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { QuorateClient } from '../../../src/client/index.js';
@@ -26,16 +29,17 @@ t.test('steps in a thread outlast a failover, and store no secret', async (t) =>
   const client = cluster.closing(new QuorateClient({ managers, requestTimeout: '2m' }));
 
   const { id } = await client.submit('continues', null);
-  let seen: Awaited<ReturnType<typeof client.listCheckpoints>> = [];
+  let checkpoints: Awaited<ReturnType<typeof client.listCheckpoints>> = [];
   const isWaiting = async (): Promise<boolean> => {
-    seen = await client.listCheckpoints(id);
-    return seen.some(({ kind }) => kind === 'wait');
+    checkpoints = await client.listCheckpoints(id);
+    return checkpoints.some(({ kind }) => kind === 'wait');
   };
-  await waitFor('the wait', isWaiting, () => JSON.stringify(seen));
+  await waitFor('the wait', isWaiting, () => JSON.stringify(checkpoints));
+
   await cluster.stop(await cluster.leads());
   await client.signal(id, 'go', 'now');
   const { result, epoch } = await client.waitFor(id);
-  t.strictSame(result?.value, [seen[0]?.value, 7, 'now']);
+  t.strictSame(result?.value, [checkpoints[0]?.value, 7, 'now']);
   t.match(
     (await client.listCheckpoints(id)).find(({ kind }) => kind === 'value'),
     { name: 'last', value: epoch },
@@ -56,18 +60,22 @@ t.test('steps in a thread outlast a failover, and store no secret', async (t) =>
     'heard',
     'a wait ends while a step runs',
   );
+
   t.equal(await client.run('races', null), 'timer', 'a suspension that came too early is ended');
+
   const limits = { timeout: '3s', stopTimeout: '2s', maxAttempts: 1 };
   if (!isQuick)
     t.equal(await client.run('hangs', null, limits), 'timedOut', 'its thread had to be ended');
+
   await client.queues.upsert('retries', { rateLimit: { max: 10, per: '1s' } });
   for (const outcome of ['succeeded', 'timedOut']) {
     const backoff = { delay: '4s', jitter: 0 };
     const options = { timeout: '3s', stopTimeout: 100, backoff };
     const task = await client.submit('retries', outcome === 'timedOut', options);
     const { attempts } = await client.waitFor(task.id);
-    t.equal(attempts[0]?.outcome, outcome, 'the timeout rests, but only during the backoff');
+    t.equal(attempts[0]?.outcome, outcome, 'the timeout is paused, but only during the backoff');
   }
+
   t.equal(await client.run('large', null), 4 << 20, 'the largest value is stored and read back');
 
   const last = await client.submit('retries', false);
@@ -84,12 +92,15 @@ t.test('a thread of a closing worker leaves the last retry to another worker', a
   const old = cluster.closing(new Worker({ nodeId: 'old', handlers, threads: 1, ...options }));
   await old.start();
   const client = cluster.closing(new QuorateClient({ managers: options.managers }));
+
   const file = join(cluster.root, 'fail');
   const { id } = await client.submit('lastRetry', file, { maxAttempts: 2, backoff: { delay: 10 } });
   await waitFor('the first try', async () => (await client.getTask(id)).progress !== null);
+
   const closed = old.close({ timeout: '1h' });
   writeFileSync(file, '');
   await closed;
+
   const lastRetry: Handler = (_, { step }) =>
     step('call', ({ attempt }) => `try ${attempt} elsewhere`);
   await cluster.closing(new Worker({ nodeId: 'new', handlers: { lastRetry }, ...options })).start();
@@ -103,10 +114,11 @@ t.test(
     const url = new URL('../../../src/worker/executors/errors.js?copy', import.meta.url);
     const copy = await import(url.href);
     const stopped = new StoppedError('cancelled', 'cancelled');
+
     t.not(copy.StoppedError, StoppedError);
     t.strictSame(
       [copy.StoppedError, class extends StoppedError {}, copy.SkipError].map(
-        (each) => stopped instanceof each,
+        (errorClass) => stopped instanceof errorClass,
       ),
       [true, false, false],
     );

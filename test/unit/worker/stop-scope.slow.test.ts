@@ -49,34 +49,48 @@ signals.worker_ready.connect(lambda **_: work.delay(), weak=False)
 signals.worker_shutting_down.connect(lambda **_: open("stopping", "w"), weak=False)`,
 };
 
+/**
+ * Returns `stopDuringWork`. Returns null, and reports a skip, if the isolation does not work here.
+ */
 async function open(t: Test, isolation: Isolation | null) {
   const { executor, start } = launcher(t, isolation);
   const problem = await executor.isolation.then(() => null, String);
   if (problem !== null) t.pass('the isolation', { skip: problem });
+
   /** Stops a program during its work, and waits until all its processes have ended. */
-  const stopDuringWork = async (argv: string[], stopScope: 'all' | 'main', isServer = false) => {
+  const stopDuringWork = async (
+    argv: string[],
+    stopScope: 'all' | 'main',
+    { isServer = false } = {},
+  ) => {
     const cwd = folder(t);
-    const at = (name: string): string => join(cwd, name);
-    for (const [name, content] of Object.entries(FILES)) writeFileSync(at(name), content);
+    const pathOf = (name: string): string => join(cwd, name);
+    for (const [name, content] of Object.entries(FILES)) writeFileSync(pathOf(name), content);
+
     const attempt = start(argv, { cwd, stopScope, env: { npm_config_update_notifier: 'false' } });
-    if (isServer) await waitUntil('it listens', () => existsSync(at('ready')));
+    if (isServer) await waitUntil('it listens', () => existsSync(pathOf('ready')));
     const answer =
       isServer &&
-      new Promise((resolve) =>
-        get({ socketPath: at('socket'), agent: false }, (each) => resolve(text(each))).on(
-          'error',
-          resolve,
-        ),
-      );
-    await waitUntil('it works', () => existsSync(at('busy')));
+      new Promise((resolve) => {
+        const options = { socketPath: pathOf('socket'), agent: false };
+        get(options, (response) => resolve(text(response))).on('error', resolve);
+      });
+    await waitUntil('it works', () => existsSync(pathOf('busy')));
+
     attempt.stop('shutdown', GRACE_MS);
     let state = '';
     void attempt.done.then((outcome) => {
-      ({ state } = outcome);
+      state = outcome.state;
     });
     await waitUntil(`${argv.join(' ')} has ended`, () => state !== '');
-    return { state, result: written(at('result')), log: written(at('log')), answer: await answer };
+    return {
+      state,
+      result: written(pathOf('result')),
+      log: written(pathOf('log')),
+      answer: await answer,
+    };
   };
+
   return problem === null ? stopDuringWork : null;
 }
 
@@ -90,27 +104,34 @@ for (const isolation of ISOLATION_MODES)
     async (t) => {
       const stop = await open(t, isolation);
       if (stop === null) return;
+
       t.match(await stop(['sh', 'server.sh'], 'main'), DONE);
+
       const script = ['sh', '-c', 'trap : TERM; sh work.sh'];
       t.match(await stop(script, 'all'), { result: '' }, 'by default, children get the signal');
+
       t.match(
         await stop(['sh', '-c', 'sh -c "sh server.sh; :"; :'], 'main'),
         DONE,
         'behind shells',
       );
+
       t.match(
-        await stop([process.execPath, 'cluster.cjs'], 'main', true),
+        await stop([process.execPath, 'cluster.cjs'], 'main', { isServer: true }),
         ANSWERED,
         'node:cluster',
       );
+
       t.match(
         await stop([process.execPath, 'worker.mjs'], 'all'),
         DONE,
         'a worker needs no option',
       );
+
       if (isolation === 'group') return;
       const wrapped = ['sh', '-c', '"$0" worker.mjs; :', process.execPath];
       t.match(await stop(wrapped, 'all'), DONE, 'nor behind a shell');
+
       const piped = await stop(['sh', '-c', 'sh server.sh | tee log'], 'main');
       t.match(piped, { ...DONE, log: 'last\n' }, 'a pipeline keeps its last output');
     },
@@ -131,6 +152,6 @@ for (const [name, args, isServer] of [
   t.test(`${name} finishes its subprocess`, { skip, timeout: 0 }, async (t) => {
     const stop = await open(t, null);
     const argv = [python, '-m', name, ...args.split(' ')];
-    t.match(await stop?.(argv, 'main', isServer), isServer ? ANSWERED : DONE);
+    t.match(await stop?.(argv, 'main', { isServer }), isServer ? ANSWERED : DONE);
   });
 }

@@ -1,4 +1,7 @@
-/** How a worker measures its tasks. The real control groups and engines are in e2e/containers/usage.test.ts. */
+/**
+ * How a worker measures its tasks. e2e/containers/usage.test.ts has real control groups and
+ * engines.
+ */
 
 import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
@@ -30,50 +33,59 @@ t.test(
   async (t) => {
     const clock = new ManualClock();
     let calls = 0;
-    let next: Promise<ResourceSample | null> = Promise.resolve(sample(1000));
+    let nextSample: Promise<ResourceSample | null> = Promise.resolve(sample(1000));
     const measure = () => {
       calls++;
-      return next;
+      return nextSample;
     };
     const run = { measure, stop() {}, done: new Promise<never>(() => {}) };
     const attempts = [{ assignment: program(1), run, startedAt: clock.nowMs() }];
     const meter = new TaskMeter(() => attempts, clock);
-    const read = async () => (await meter.measure()).map(({ used }) => used?.cpuMillis);
-    t.same([await read(), calls], [[], 0], 'a task that has just begun costs nothing');
+    const readCpuMillis = async () => (await meter.measure()).map(({ used }) => used?.cpuMillis);
+
+    t.same([await readCpuMillis(), calls], [[], 0], 'a task that has just begun costs nothing');
+
     await clock.advance(2000);
     t.match(await meter.measure(), [{ used: { cpuMillis: 500, memoryMiB: 10, anonymousMiB: 4 } }]);
-    t.same([await read(), calls], [[500], 1], 'a second reader gets the same figures');
-    next = Promise.reject(new Error('the engine is down'));
-    next.catch(() => {});
-    await clock.advance(5000);
-    t.same(await read(), [undefined]);
-    next = Promise.resolve(sample(21_000));
-    await clock.advance(5000);
-    t.same(await read(), [2000]);
-    next = Promise.resolve(sample(5));
-    await clock.advance(5000);
-    t.same(await read(), [0], 'the counter of a restarted instance begins again');
+    t.same([await readCpuMillis(), calls], [[500], 1], 'a second reader gets the same figures');
 
-    next = new Promise(() => {});
+    nextSample = Promise.reject(new Error('the engine is down'));
+    nextSample.catch(() => {});
     await clock.advance(5000);
-    const waiting = read();
+    t.same(await readCpuMillis(), [undefined]);
+
+    // The task has used 20 s of CPU in the 10 s since the last good sample.
+    nextSample = Promise.resolve(sample(21_000));
+    await clock.advance(5000);
+    t.same(await readCpuMillis(), [2000]);
+
+    nextSample = Promise.resolve(sample(5));
+    await clock.advance(5000);
+    t.same(await readCpuMillis(), [0], 'the counter of a restarted instance begins again');
+
+    nextSample = new Promise(() => {});
+    await clock.advance(5000);
+    const waiting = readCpuMillis();
     await settle();
     await clock.advance(2000);
     t.same(await waiting, [0]);
+
     await clock.advance(60_000);
     t.same(
-      [await read(), calls],
+      [await readCpuMillis(), calls],
       [[undefined], 5],
       'old figures expire, and requests do not pile up',
     );
+
     attempts.pop();
-    t.same(await read(), []);
+    t.same(await readCpuMillis(), []);
   },
 );
 
 t.test('a control group of version 2 is read as docker stats reads it', async (t) => {
   const group = folder(t);
   t.equal(measureGroup(2, group), null);
+
   writeFileSync(join(group, 'memory.current'), '9000\n');
   writeFileSync(
     join(group, 'memory.stat'),
@@ -93,6 +105,7 @@ t.test('metrics sum up by service or queue', async (t) => {
     { assignment: program(3, { queue: 'web' }), used: used(1) },
     { assignment: program(4), used: undefined },
   ]);
+
   const lines = (await page.scrapeOwn()).match(/(?<=^quorate_worker_tasks_).*/gm);
   t.same(lines, [
     'cpu_cores{service="web"} 0.5',

@@ -12,7 +12,7 @@ import type { HostedRun } from './run-host.js';
 t.setTimeout(300_000);
 
 const isRoot = process.getuid?.() === 0;
-const INHERITED = [7, 17, 63, 300];
+const INHERITED_DESCRIPTORS = [7, 17, 63, 300];
 
 /**
  * Returns the error or else the output of each run, from a worker that is started in `cwd` with
@@ -24,18 +24,20 @@ async function runAll(
   { user = '', cwd = '/' },
   runs: readonly HostedRun[],
 ): Promise<string[] | null> {
-  const token = openSync(import.meta.filename, 'r');
-  const extra = Array.from({ length: Math.max(...INHERITED) - 2 }, (_, at) =>
-    INHERITED.includes(at + 3) ? token : ('ignore' as const),
+  const descriptor = openSync(import.meta.filename, 'r');
+  const extra = Array.from({ length: Math.max(...INHERITED_DESCRIPTORS) - 2 }, (_, i) =>
+    INHERITED_DESCRIPTORS.includes(i + 3) ? descriptor : ('ignore' as const),
   );
+
   const host = spawn(
     process.execPath,
     [join(import.meta.dirname, 'run-host.js'), isolation, user, JSON.stringify(runs)],
     // A worker that blocks is killed, and has printed nothing.
     { cwd, stdio: ['ignore', 'pipe', 'inherit', ...extra], timeout: 60_000, killSignal: 'SIGKILL' },
   );
-  closeSync(token);
+  closeSync(descriptor);
   const [printed] = await Promise.all([text(host.stdout as never), once(host, 'exit')]);
+
   const results = JSON.parse(printed || '["the worker is blocked"]') as string[] | null;
   if (results !== null || isolation !== 'namespace') return results ?? [];
   t.pass('namespace', { skip: 'there are no namespaces here' });
@@ -46,33 +48,35 @@ for (const isolation of ISOLATION_MODES) {
   t.test(
     `${isolation}: a program has three descriptors, and cannot block the worker`,
     async (t) => {
-      const at = folder(t);
-      execFileSync('mkfifo', ['-m', '777', `${at}/fifo`]);
-      writeFileSync(`${at}/script`, `#!${at}/fifo\n`, { mode: 0o755 });
+      const dir = folder(t);
+      execFileSync('mkfifo', ['-m', '777', `${dir}/fifo`]);
+      writeFileSync(`${dir}/script`, `#!${dir}/fifo\n`, { mode: 0o755 });
+
       const results = await runAll(t, isolation, {}, [
         { argv: ['sh', '-c', 'ls /proc/$$/fd; true'] },
         // A shell that starts the program would run this file first.
-        { argv: ['printenv', 'a.b'], env: { 'a.b': 'c', BASH_ENV: `${at}/fifo`, LC_ALL: 'xx' } },
+        { argv: ['printenv', 'a.b'], env: { 'a.b': 'c', BASH_ENV: `${dir}/fifo`, LC_ALL: 'xx' } },
         { argv: ['/dev/fd/63'] },
         { argv: ['/dev/fd/11'] },
-        { argv: [`${at}/fifo`] },
-        { argv: ['fifo'], env: { PATH: at } },
-        { argv: [`${at}/script`] },
+        { argv: [`${dir}/fifo`] },
+        { argv: ['fifo'], env: { PATH: dir } },
+        { argv: [`${dir}/script`] },
         { argv: ['/dev/zero'] },
-        { argv: ['true'], cwd: `${at}/fifo` },
+        { argv: ['true'], cwd: `${dir}/fifo` },
       ]);
       if (results === null) return;
+
       const denied = 'not allowed, or not executable (EACCES)';
       t.strictSame(results, [
         '0\n1\n2\n',
         'c\n',
         'cannot start /dev/fd/63: not found on this node (ENOENT)',
         'cannot start /dev/fd/11: not found on this node (ENOENT)',
-        `cannot start ${at}/fifo: ${denied}`,
+        `cannot start ${dir}/fifo: ${denied}`,
         `cannot start fifo: ${denied}`,
-        `cannot start ${at}/script: ${denied}`,
+        `cannot start ${dir}/script: ${denied}`,
         `cannot start /dev/zero: ${denied}`,
-        `cannot start true: the working directory ${at}/fifo is not a directory (ENOTDIR)`,
+        `cannot start true: the working directory ${dir}/fifo is not a directory (ENOTDIR)`,
       ]);
     },
   );
@@ -87,6 +91,7 @@ for (const isolation of ISOLATION_MODES) {
       mkdirSync(`${cwd}/subtree`, { recursive: true });
       for (const path of [cwd, `${cwd}/subtree`]) chmodSync(path, 0o755);
       writeFileSync(`${cwd}/script`, '#!/secret\n', { mode: 0o755 });
+
       const probes = (name: string): HostedRun[] => [
         { argv: ['true'], cwd: `${cwd}/${name}` },
         { argv: ['true'], cwd: name },
@@ -98,6 +103,7 @@ for (const isolation of ISOLATION_MODES) {
       const names = ['absent', 'subtree', 'script'];
       const results = await runAll(t, isolation, { user: '54321', cwd }, names.flatMap(probes));
       if (results === null) return;
+
       const [absent = [], ...others] = names.map((name) =>
         results.splice(0, probes(name).length).map((result) => result.replaceAll(name, 'X')),
       );

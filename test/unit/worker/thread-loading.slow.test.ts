@@ -1,4 +1,7 @@
-/** A thread gets an attempt only when it has loaded its module. The threads are real, the clock is not. */
+/**
+ * A thread gets an attempt only when it has loaded its module. The threads are real, and the clock
+ * is virtual.
+ */
 import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
@@ -8,6 +11,7 @@ import { settle } from '../../manual-clock.js';
 import { handler, setUp } from './helpers.js';
 
 t.setTimeout(300_000);
+const NO_TIMEOUT = 0;
 
 /** The first thread is ready. `setImport` decides what happens to later threads. */
 async function open(t: Test, threads: number) {
@@ -16,10 +20,12 @@ async function open(t: Test, threads: number) {
   const file = join(folder, 'import');
   const handlers = new URL('./loading-handlers.js', import.meta.url);
   handlers.searchParams.set('file', file);
+
   const { clock, cluster, worker, logged } = await setUp(t, { handlers, threads });
   await worker.handlers;
   void worker.start();
   await clock.until(() => cluster.open > 0, 'the stream is open', 20_000);
+
   const assign = async (id: string, name: string, timeout = 3000) => {
     cluster.assign('n1', id, handler(name, 7), { timeout });
     await settle();
@@ -35,10 +41,12 @@ async function open(t: Test, threads: number) {
 t.test('the time for which a thread loads does not count towards a timeout', async (t) => {
   const { clock, cluster, assign, ended, setImport } = await open(t, 3);
   setImport('wait');
-  await assign('busy', 'holds', 0);
+  await assign('busy', 'holds', NO_TIMEOUT);
+
   for (const id of ['a', 'b', 'c']) await assign(id, 'echo');
   await clock.advance(20_000);
   t.same(cluster.ends(), []);
+
   setImport('load');
   for (const id of ['a', 'b', 'c']) t.match(await ended(id), { state: 'succeeded' });
 });
@@ -57,11 +65,13 @@ t.test(
     setImport('throw');
     await assign('exit', 'exit');
     await ended('exit');
+
     await assign('a', 'echo');
     t.match(await ended('a'), {
       state: 'failed',
       result: { error: 'the handler module could not be loaded: the database is down' },
     });
+
     setImport('wait');
     await assign('b', 'echo');
     await clock.advance(60_000);
@@ -69,6 +79,7 @@ t.test(
       state: 'failed',
       result: { error: 'the handler module could not be loaded within 60000 ms' },
     });
+
     setImport('load');
     await assign('c', 'echo');
     t.match(await ended('c'), { state: 'succeeded' });
@@ -78,10 +89,12 @@ t.test(
 t.test('while one thread has the module, a thread that cannot load it fails no task', async (t) => {
   const { clock, cluster, logged, assign, ended, setImport } = await open(t, 2);
   setImport('throw');
-  await assign('busy', 'holds', 0);
-  await assign('a', 'echo', 0);
+  await assign('busy', 'holds', NO_TIMEOUT);
+
+  await assign('a', 'echo', NO_TIMEOUT);
   await waitFor('the warning', () => logged.some((line) => /further thread could not/.test(line)));
   t.same(cluster.ends(), []);
+
   setImport('load');
   await clock.advance(5000);
   t.match(await ended('a'), { state: 'succeeded' });
@@ -89,7 +102,8 @@ t.test('while one thread has the module, a thread that cannot load it fails no t
 
 t.test('an attempt that finds all threads busy for its whole timeout is returned', async (t) => {
   const { clock, assign, ended } = await open(t, 1);
-  await assign('busy', 'holds', 0);
+  await assign('busy', 'holds', NO_TIMEOUT);
+
   await assign('a', 'echo');
   await clock.advance(3000);
   t.match(await ended('a'), {

@@ -18,6 +18,7 @@ t.test('only a regular file with JSON becomes the value', async (t) => {
     const { state, result } = await sh(`f=$QUORATE_VALUE_FILE; ${script}`).done;
     return [state, decodeValue(result.payload ?? 'null'), result.error];
   };
+
   for (const [script, value] of [
     ['true', null],
     [': > $f', null],
@@ -25,9 +26,11 @@ t.test('only a regular file with JSON becomes the value', async (t) => {
     ['rmdir $TMPDIR', null],
   ] as const)
     t.strictSame(await run(script), ['succeeded', value, null], script);
+
   const { result } = await sh(`printf '"%5000s"' > $QUORATE_VALUE_FILE`).done;
   t.equal(result.payload && decodeValue(result.payload), ' '.repeat(5000), 'a large one');
   t.strictSame(await run('echo 1 > $f; exit 3'), ['failed', null, 'exited with code 3']);
+
   for (const [script, reason] of [
     ['ln -s /etc/passwd $f', /is not a regular file/],
     ['mkfifo $f', /is not a regular file/],
@@ -51,6 +54,7 @@ t.test("the worker does not read another user's file for a program", async (t) =
   writeFileSync(join(directory, VALUE_FILE), '1');
   t.equal(String(readValueFile(directory, uid)), '1');
   t.equal(readValueFile(directory, uid + 1), 'belongs to another user');
+
   symlinkSync(directory, join(directory, 'swapped'));
   t.equal(readValueFile(join(directory, 'swapped'), uid), NO_VALUE);
 });
@@ -67,10 +71,12 @@ t.test('the values of members that succeeded become variables with a prefix', as
     ['w:silent', null],
     ['w:large', { first: 'x'.repeat(40_000), second: 'x'.repeat(40_000), third: true }],
   ].map(([id, value, state = 'succeeded']) => ({ id, value, state }));
+
   const output = new AttemptOutput();
   const descriptor = openSync(join(folder(t), 'results'), 'w');
   const readResults = async () => ({ results, cursor: null }) as never;
   const assignment = { workflowId: 'w' } as Assignment;
+
   t.strictSame(await writeResults(assignment, { readResults, output }, descriptor), {
     QUORATE_RESULT_MY_BUILD_PATH: '/evil',
     QUORATE_RESULT_MY_BUILD_A_B: '[1]',
@@ -91,6 +97,7 @@ t.test('a program does not start if the result of a dependency was purged', asyn
     { taskId: 'sum', epoch: 1, attempt: 1, run, ...RUN_OPTIONS },
     { progress() {}, output: new AttemptOutput(), readResults },
   );
+
   t.match(await done, {
     state: 'failed',
     result: { nonRetryable: true, errors: [{ code: 'resultPurged' }] },

@@ -19,37 +19,39 @@ const skip = !spawnSync('tar', ['--version']).stdout?.includes('GNU') && 'GNU ta
 function prepare(t: Test, parts: object = {}) {
   const folder = fs.mkdtempSync(join(tmpdir(), 'quorate-archive-'));
   t.teardown(() => fs.rmSync(folder, { recursive: true, force: true }));
-  const at = (...names: string[]): string => join(folder, ...names);
-  for (const name of ['data', 'outside']) fs.mkdirSync(at(name));
+  const pathOf = (...names: string[]): string => join(folder, ...names);
+  for (const name of ['data', 'outside']) fs.mkdirSync(pathOf(name));
   const context = {
     hooks: { progress() {}, output: new AttemptOutput() },
     privateOutput: new AttemptOutput(),
     signal: new AbortController().signal,
     ...parts,
   } as unknown as VolumeTaskContext;
-  return { at, context };
+  return { at: pathOf, context };
 }
 
 t.test('a file may change during its backup only with live: true', { skip }, async (t) => {
-  const { at, context } = prepare(t);
-  const file = at('data', 'invoice-of-alice');
+  const { at: pathOf, context } = prepare(t);
+  const file = pathOf('data', 'invoice-of-alice');
   // The file is larger than the pipe, so tar is still reading it when the first chunk arrives.
   fs.writeFileSync(file, Buffer.alloc(4 << 20, 1));
-  const archiveWhileWriting = async (isLive: boolean): Promise<void> => {
-    for await (const _chunk of readArchive(context, at('data'), isLive))
+  const archiveWhileWriting = async ({ isLive }: { isLive: boolean }): Promise<void> => {
+    for await (const _chunk of readArchive(context, pathOf('data'), isLive))
       fs.appendFileSync(file, 'more');
   };
-  await t.resolves(archiveWhileWriting(true));
-  await t.rejects(archiveWhileWriting(false), {
+
+  await t.resolves(archiveWhileWriting({ isLive: true }));
+  await t.rejects(archiveWhileWriting({ isLive: false }), {
     message: /during the backup \(file changed as we read it\)\. If/,
   });
+
   t.match(context.privateOutput.result().output, /invoice-of-alice/);
   t.equal(context.hooks.output.total, 0, "the task's log names no file");
 });
 
 t.test('even a live archive fails if tar cannot read the volume', { skip }, async (t) => {
-  const { at, context } = prepare(t);
-  await t.rejects(buffer(readArchive(context, at('missing'), true)), {
+  const { at: pathOf, context } = prepare(t);
+  await t.rejects(buffer(readArchive(context, pathOf('missing'), true)), {
     message: 'tar has failed: No such file or directory',
   });
 });
@@ -60,16 +62,18 @@ t.test('a volume that disappears during its backup is not saved', { skip }, asyn
   const connection = {
     findLeader: async () => 'm1',
     async call(_leader: string, _route: string, { body }: { body: { step: { type: string } } }) {
-      if (steps.push(body.step.type) > 1) throw new Error('the upload has begun');
+      steps.push(body.step.type);
+      if (steps.length > 1) throw new Error('the upload has begun');
       return { kind: 'ok', response: { recipient, isLive: true, commands: null } };
     },
   };
-  const { at, context } = prepare(t, {
+  const { at: pathOf, context } = prepare(t, {
     assignment: { volumes: [{ name: 'db', id: '1' }] },
     leader: { connection },
     volumes: { has: () => false },
   });
-  await t.rejects(backUp(context, at('data')), { message: /db has disappeared/ });
+
+  await t.rejects(backUp(context, pathOf('data')), { message: /db has disappeared/ });
   t.same(steps, ['beginBackup']);
 });
 
@@ -84,13 +88,17 @@ t.test('no link in a forged archive leads a restore out of the volume', { skip }
     'tar -Pcf a --transform s,file,$PWD/outside/kept, file',
     'ln file hard; tar -Pcf a --transform s,^file,$PWD/outside/kept,Rh file hard',
   ]) {
-    const { at, context } = prepare(t);
-    fs.writeFileSync(at('outside', 'kept'), 'private');
-    fs.writeFileSync(at('file'), 'forged');
-    execFileSync('sh', ['-ec', script], { cwd: at() });
-    await extractArchive(context, at('data'), fs.createReadStream(at('a'))).catch(() => {});
+    const { at: pathOf, context } = prepare(t);
+    fs.writeFileSync(pathOf('outside', 'kept'), 'private');
+    fs.writeFileSync(pathOf('file'), 'forged');
+    execFileSync('sh', ['-ec', script], { cwd: pathOf() });
+
+    await extractArchive(context, pathOf('data'), fs.createReadStream(pathOf('a'))).catch(() => {});
     t.same(
-      [fs.readFileSync(at('outside', 'kept'), 'utf8'), fs.statSync(at('outside', 'kept')).nlink],
+      [
+        fs.readFileSync(pathOf('outside', 'kept'), 'utf8'),
+        fs.statSync(pathOf('outside', 'kept')).nlink,
+      ],
       ['private', 1],
       script,
     );

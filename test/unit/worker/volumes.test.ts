@@ -14,14 +14,16 @@ import { folder } from './programs.js';
 
 const DB = { name: 'db', id: 'first' };
 
-async function open(t: Test, path: string, isSupervised = true) {
+/** Opens the volumes at `path` and creates `DB`. `start` runs a task that uses `DB`. */
+async function open(t: Test, path: string, { isSupervised = true } = {}) {
   const clock = new ManualClock();
   const volumes = new Volumes({ execUser: null, clock, logger: silentLogger, onChange() {} });
   await volumes.open(path, isSupervised);
   t.teardown(() => volumes.close());
   volumes.change({ create: [DB], delete: [] });
+
   const started: string[] = [];
-  const start = (taskId: string, readOnly = false) => {
+  const start = (taskId: string, { readOnly = false } = {}) => {
     const run = () => {
       started.push(taskId);
       return { done: Promise.resolve(createOutcome('succeeded', {})), stop() {} };
@@ -34,19 +36,24 @@ async function open(t: Test, path: string, isSupervised = true) {
   return { clock, volumes, started, start };
 }
 
-t.test('a late deletion spares a later volume, and nothing starts on another one', async (t) => {
-  const path = folder(t);
-  const { volumes, started, start } = await open(t, path);
-  const later = { name: 'db', id: 'later' };
-  volumes.change({ create: [later], delete: [DB] });
-  writeFileSync(join(path, 'db', 'data', 'row'), '');
-  volumes.change({ create: [DB], delete: [DB] });
-  t.strictSame([volumes.declared, readdirSync(join(path, 'db', 'data'))], [[later], ['row']]);
-  t.match(await start('old'), { result: { error: /volume db is not on this node/ } });
-  rmSync(join(path, 'db', 'data'), { recursive: true });
-  volumes.change({ create: [], delete: [] });
-  t.strictSame([volumes.declared, started], [[], []]);
-});
+t.test(
+  'a late deletion spares a newer volume of that name, and a task of the old volume does not start',
+  async (t) => {
+    const path = folder(t);
+    const { volumes, started, start } = await open(t, path);
+    const later = { name: 'db', id: 'later' };
+    volumes.change({ create: [later], delete: [DB] });
+    writeFileSync(join(path, 'db', 'data', 'row'), '');
+
+    volumes.change({ create: [DB], delete: [DB] });
+    t.strictSame([volumes.declared, readdirSync(join(path, 'db', 'data'))], [[later], ['row']]);
+    t.match(await start('old'), { result: { error: /volume db is not on this node/ } });
+
+    rmSync(join(path, 'db', 'data'), { recursive: true });
+    volumes.change({ create: [], delete: [] });
+    t.strictSame([volumes.declared, started], [[], []]);
+  },
+);
 
 t.test(
   'a writer waits for the supervisor of a killed worker, whatever the path',
@@ -58,9 +65,11 @@ t.test(
     const orphan = spawn('sh', ['-c', 'echo; read line'], { argv0 });
     t.teardown(() => orphan.kill());
     await once(orphan.stdout, 'data');
+
     void start('writer');
     await clock.advance(1000);
     t.strictSame(started, []);
+
     orphan.kill();
     await once(orphan, 'close');
     await clock.advance(1000);
@@ -76,11 +85,13 @@ t.test('without supervisors, a writer waits for a killed worker to be reaped', a
     const path = folder(t);
     mkdirSync(join(path, '.lock'));
     if (wasKilled) writeFileSync(join(path, '.lock', 'dead'), '');
-    const { clock, started, start } = await open(t, path, false);
-    await start('reader', true);
+    const { clock, started, start } = await open(t, path, { isSupervised: false });
+
+    await start('reader', { readOnly: true });
     void start('writer');
     await clock.advance(5000);
     t.strictSame(started, atOnce);
+
     await clock.advance(2000);
     t.strictSame(started, ['reader', 'writer']);
   }
@@ -93,9 +104,11 @@ t.test(
     const { volumes } = await open(t, path);
     writeFileSync(join(path, 'db', 'data', 'row'), '');
     const closeWriter = volumes.generations.open(DB, 1);
+
     const changes = { create: [], delete: [], setAside: [DB] };
     volumes.change(changes);
     t.same([volumes.has(DB), volumes.setAsideCopies], [true, []]);
+
     closeWriter();
     volumes.change(changes);
     t.same(
@@ -109,10 +122,12 @@ t.test('a restore sets aside a directory that the cluster has forgotten', async 
   const path = folder(t);
   const { volumes } = await open(t, path);
   writeFileSync(join(path, 'db', 'data', 'row'), '');
+
   const restored = { name: 'db', id: 'restored' };
   const { staging } = await volumes.openDirectory();
   staging.create(1, 'db');
   await staging.complete(1, restored, null);
+
   volumes.change({ create: [], delete: [], install: [restored] });
   t.ok(volumes.has(restored));
   t.same(readdirSync(join(path, '.set-aside/db@first/data')), ['row']);
@@ -123,17 +138,21 @@ t.test('the private logs of a volume are erased with the volume', async (t) => {
   const { volumes } = await open(t, path);
   const { logs } = await volumes.openDirectory();
   for (const name of ['db', 'other']) logs.write(name, 'backup-failed', 'a row');
+
   volumes.change({ create: [], delete: [DB] });
   t.same(readdirSync(join(path, '.logs')), ['other.backup-failed.log']);
 });
 
+// A generation is odd while a volume may be incomplete, and even after its last writer has ended.
 t.test('a writer marks a volume, and another cluster neither uses nor deletes it', async (t) => {
   const { volumes, started, start } = await open(t, folder(t));
   volumes.originId = 'ours';
-  await start('reader', true);
+  await start('reader', { readOnly: true });
   t.same([volumes.declared, volumes.generations.listUnreported()], [[DB], undefined]);
+
   await start('writer');
   t.same(volumes.generations.listUnreported(), [{ ...DB, generation: 4 }]);
+
   volumes.originId = 'theirs';
   volumes.change({ create: [DB], delete: [DB] });
   await start('stranger');
@@ -145,26 +164,36 @@ t.test('a writer marks a volume, and another cluster neither uses nor deletes it
 
 t.test('a copy has the generation of its original only when it is complete', async (t) => {
   const [from, to] = [folder(t), folder(t)];
-  const at = (root: string, name: string) => join(root, 'db', 'data', 'rows', name);
+  const rowPath = (root: string, name: string) => join(root, 'db', 'data', 'rows', name);
   const [source, target] = [await open(t, from), await open(t, to)];
-  mkdirSync(at(from, ''));
-  for (let row = 0; row < 300; row++) writeFileSync(at(from, `${row}`), 'row');
+  mkdirSync(rowPath(from, ''));
+  for (let row = 0; row < 300; row++) writeFileSync(rowPath(from, `${row}`), 'row');
   await source.start('writer');
-  const scan = async ({ clock, volumes } = target) => {
+
+  const scanGeneration = async ({ clock, volumes } = target) => {
     await clock.advance(10_100);
     return volumes.declared?.[0]?.generation;
   };
   const copy = () => cpSync(join(from, 'db'), join(to, 'db'), { recursive: true });
+
   copy();
-  t.equal(await scan(), 3, 'the original was not listed yet');
-  t.equal(await scan(source), 4);
+  t.equal(await scanGeneration(), 3, 'the original was not listed yet');
+  t.equal(await scanGeneration(source), 4);
+
   copy();
-  rmSync(at(to, '7'));
-  t.equal(await scan(), 3, 'a file is missing');
-  writeFileSync(at(to, '7'), 'r');
-  t.equal(await scan(), 3, 'a file is short');
-  writeFileSync(at(to, '7'), 'row');
-  t.equal(await scan(), 4);
-  for (const root of [from, to]) rmSync(at(root, '7'));
-  t.same([await scan(source), await scan()], [4, 4], 'changes by hand stop nothing');
+  rmSync(rowPath(to, '7'));
+  t.equal(await scanGeneration(), 3, 'a file is missing');
+
+  writeFileSync(rowPath(to, '7'), 'r');
+  t.equal(await scanGeneration(), 3, 'a file is short');
+
+  writeFileSync(rowPath(to, '7'), 'row');
+  t.equal(await scanGeneration(), 4);
+
+  for (const root of [from, to]) rmSync(rowPath(root, '7'));
+  t.same(
+    [await scanGeneration(source), await scanGeneration()],
+    [4, 4],
+    'changes by hand stop nothing',
+  );
 });

@@ -15,12 +15,14 @@ t.test(
     const ready = worker.start();
     await clock.until(() => cluster.open > 0, 'the stream is open', 20_000);
     await ready;
-    const [status] = cluster.calls.filter(({ name }) => name === 'registerNode');
+
+    const [registration] = cluster.calls.filter(({ name }) => name === 'registerNode');
     t.match(
-      status,
+      registration,
       { input: { body: { metrics: `127.0.0.1:${worker.metricsPort}` } } },
       'it registers its metrics address',
     );
+
     const base = `http://127.0.0.1:${worker.metricsPort}`;
     const ask = (path: string, method = 'GET'): Promise<Response> => fetch(base + path, { method });
     t.equal((await ask('/healthz')).status, 200);
@@ -34,6 +36,7 @@ t.test(
     cluster.assign('n1', 'c', handler('nobody-has-it'));
     cluster.assign('n1', 'd', handler('hold'));
     await settle();
+
     const text = await (await ask('/metrics')).text();
     t.same(faultsOf(text), []);
     promtool(t, ['check', 'metrics'], text);
@@ -41,6 +44,7 @@ t.test(
       missingIn(text, (name) => name.startsWith('quorate_worker_')),
       [],
     );
+
     t.match(text, /^quorate_worker_attempts_total\{handler="now",outcome="succeeded"\} 2$/m);
     t.match(text, /^quorate_worker_attempts_total\{handler="nobody-has-it",outcome="failed"\} 1$/m);
     t.match(text, /^quorate_worker_running 1$/m);
@@ -64,6 +68,7 @@ t.test('a worker without a leader is healthy but not ready', async (t) => {
   cluster.leader = null;
   worker.start().catch(() => {});
   await clock.until(() => worker.metricsPort !== null, 'it serves', 20_000);
+
   t.equal((await fetch(`http://127.0.0.1:${worker.metricsPort}/healthz`)).status, 200);
   const response = await fetch(`http://127.0.0.1:${worker.metricsPort}/readyz`);
   t.match([response.status, await response.json()], [503, { code: 'notReady' }]);
@@ -74,11 +79,12 @@ t.test('a metrics address that is invalid or in use stops the worker with a reas
   await new Promise((resolve) => other.once('listening', resolve));
   t.teardown(() => other.close());
   const { port } = other.address() as AddressInfo;
-  for (const [at, reason] of [
+
+  for (const [badPort, reason] of [
     [port, /cannot be served on 127\.0\.0\.1:\d+ \(.*EADDRINUSE.*choose another address/],
     [99_999, /cannot be served on 127\.0\.0\.1:99999 \(.*65536.*choose another address/],
   ] as const) {
-    const { worker } = await setUp(t, { listenMetrics: { ...listenMetrics, port: at } });
+    const { worker } = await setUp(t, { listenMetrics: { ...listenMetrics, port: badPort } });
     await t.rejects(worker.start(), { message: reason });
     t.match((await worker.failed).message, reason);
   }

@@ -1,3 +1,8 @@
+/**
+ * How a worker shuts down, against a fake cluster in virtual time. The handler `hold` runs until
+ * the test finishes its gate or it is aborted, and `deaf` ignores an abort.
+ */
+
 import t from '../../exact-tap.js';
 import { settle } from '../../manual-clock.js';
 import { handler, setUp, started } from './helpers.js';
@@ -9,6 +14,7 @@ t.test(
     cluster.assign('n1', 'a', handler('hold'), { stopTimeout: 3_600_000 });
     cluster.assign('n1', 'b', handler('deaf'), { stopTimeout: 3_600_000 });
     await settle();
+
     let stopped = false;
     const stopping = worker.close({ timeout: 0, stopTimeout: '2s' }).then(() => {
       stopped = true;
@@ -21,6 +27,7 @@ t.test(
       { cpuMillis: 0, memoryMiB: 0, slots: 0 },
       'the node offers no capacity',
     );
+
     const registrations = logged
       .filter((line) => /^info: registered/.test(line))
       .map((line) => line.replace(/ \{.*/, ''));
@@ -28,16 +35,19 @@ t.test(
       'info: registered',
       'info: registered without capacity, to stop: no more tasks arrive',
     ]);
+
     cluster.assign('n1', 'c', handler('now'));
     await settle();
     t.match(cluster.ends('c'), [
       { state: 'released', rejected: true, result: { error: 'worker shutting down' } },
     ]);
     t.notOk(stopped);
+
     await clock.advance(1600);
     await stopping;
     t.match(cluster.ends('b'), [{ state: 'released', result: { error: 'worker shutting down' } }]);
     t.equal(gates.length, 2);
+
     await settle();
     t.equal(cluster.open, 0);
     await clock.advance(60_000);
@@ -59,6 +69,7 @@ t.test(
       .then(() => {
         stopped = true;
       });
+
     await clock.until(() => cluster.nodes.has('n1'), 'registered');
     await settle();
     t.same(cluster.node('n1').capacity, { cpuMillis: 0, memoryMiB: 0, slots: 0 });
@@ -73,6 +84,7 @@ t.test(
     cluster.assign('n1', 'a', handler('hold'));
     cluster.assign('n1', 'b', handler('hold'));
     await settle();
+
     let stopped = false;
     const stopping = worker.close({ timeout: '2s', stopTimeout: 100 }).then(() => {
       stopped = true;
@@ -81,15 +93,18 @@ t.test(
     await clock.advance(500);
     t.match(cluster.ends('c'), [{ state: 'released' }], 'nothing is started any more');
     t.notOk(gates.some(({ context }) => context.signal.aborted));
+
     gates[0]?.finish();
     await clock.advance(500);
     t.match(cluster.ends('a'), [{ state: 'succeeded' }]);
     t.notOk(stopped);
+
     await clock.advance(1100);
     t.ok(gates[1]?.context.signal.aborted);
     await stopping;
     t.match(cluster.ends('b'), [{ state: 'released', result: { error: 'worker shutting down' } }]);
     t.match(worker.stats, { succeeded: 1, released: 1, failed: 0 });
+
     await clock.advance(60_000);
     t.equal(clock.pending, 0, 'no timer is left');
   },
@@ -101,9 +116,11 @@ t.test(
     const { clock, cluster, worker, gates, logged } = await started(t);
     for (const id of ['a', 'b']) cluster.assign('n1', id, handler('hold'));
     await settle();
+
     const stopping = worker.close();
     await clock.advance(9900);
     t.notOk(gates.some(({ context }) => context.signal.aborted));
+
     gates[0]?.finish();
     await settle();
     await clock.advance(20_000);
@@ -117,8 +134,10 @@ t.test('stop completes in bounded time when the cluster is down', async (t) => {
   const { clock, cluster, worker, logged } = await started(t);
   cluster.assign('n1', 'a', handler('hold'));
   await settle();
+
   for (const address of cluster.addresses) cluster.down.add(address);
   cluster.endStreams();
+
   let stopped = false;
   void worker.close({ timeout: 0 }).then(() => {
     stopped = true;
@@ -134,6 +153,7 @@ t.test('an invalid duration is rejected by name, and the worker keeps running', 
     await t.rejects(worker.close({ timeout: value }), { message: /^timeout: expected/ });
     await t.rejects(worker.close({ stopTimeout: value }), { message: /^stopTimeout: expected/ });
   }
+
   cluster.assign('n1', 'a', handler('now'));
   await settle();
   t.match(cluster.ends('a'), [{ state: 'succeeded' }]);

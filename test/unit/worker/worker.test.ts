@@ -1,11 +1,15 @@
-import { problem } from '../../../src/protocol/errors.js';
-import type { HeartbeatConfig } from '../../../src/worker/connection/port.js';
+/**
+ * How a worker runs its assignments and reports their outcomes. The cluster is a fake, and time is
+ * virtual. The handler `now` returns at once, `hold` runs until the test finishes its gate or it is
+ * aborted, and `deaf` ignores an abort.
+ */
+
 import { failure as failed } from '../../../src/worker/executors/executor.js';
-import { type ExecutionOutcome, type Executor, Worker } from '../../../src/worker/index.js';
+import { type ExecutionOutcome, type Executor } from '../../../src/worker/index.js';
 import t from '../../exact-tap.js';
-import { ManualClock, settle } from '../../manual-clock.js';
+import { settle } from '../../manual-clock.js';
 import { refusal } from '../client/fake-cluster.js';
-import { assignment, handler, setUp, started } from './helpers.js';
+import { assignment, handler, started } from './helpers.js';
 
 t.test(
   'a worker registers with the leader, runs its assignments, and reports in batches',
@@ -29,7 +33,8 @@ t.test(
         },
       },
     );
-    for (let at = 0; at < 10; at++) cluster.assign('n1', `fast${at}`, handler('now', at));
+
+    for (let i = 0; i < 10; i++) cluster.assign('n1', `fast${i}`, handler('now', i));
     await settle();
     t.equal(cluster.ends().length, 10);
     t.match(cluster.ends('fast3'), [{ state: 'succeeded', result: { value: 3 } }]);
@@ -41,20 +46,24 @@ t.test(
     t.match(cluster.accepted.slice(-1), [
       { taskId: 'slow', epoch, state: 'running', progress: null },
     ]);
+
     const reports = cluster.count('reportNode');
     await clock.advance(300);
     t.equal(cluster.count('reportNode'), reports, 'running without progress is reported once');
+
     gates[0]?.context.progress(0.25, 'a quarter');
     await settle();
     gates[0]?.context.progress(0.3);
     gates[0]?.context.progress(0.5, 'half');
     await settle();
     t.equal(cluster.count('reportNode'), reports + 1, 'rapid progress updates are throttled');
+
     await clock.advance(cluster.heartbeatMs);
     const progress = cluster.accepted
       .filter((item) => item.state === 'running' && item.progress !== null)
       .map((item) => item.state === 'running' && item.progress?.fraction);
     t.same(progress, [0.25, 0.5], 'the latest wins');
+
     gates[0]?.finish('out');
     await settle();
     t.match(cluster.ends('slow'), [{ epoch, state: 'succeeded', result: { value: 'out' } }]);
@@ -91,6 +100,7 @@ t.test(
         response: { revision: cluster.revision, verdicts: ['accepted'] },
       } as ReturnType<typeof cluster.intercept>;
     };
+
     cluster.assign('n1', 'first', handler('brief'));
     await settle();
     t.match(cluster.ends('second'), [{ state: 'succeeded' }]);
@@ -104,6 +114,7 @@ t.test(
     const { clock, cluster, gates, worker } = await started(t);
     const first = cluster.assign('n1', 'a', handler('hold'));
     await settle();
+
     cluster.send('n1', cluster.set('n1'));
     cluster.send('n1', {
       type: 'change',
@@ -114,10 +125,12 @@ t.test(
     });
     await settle();
     t.equal(gates.length, 1);
+
     const stale = cluster.set('n1');
     gates[0]?.finish();
     await settle();
     t.equal(cluster.ends('a').length, 1);
+
     cluster.send('n1', {
       ...stale,
       revision: (stale as { revision: number }).revision,
@@ -165,6 +178,7 @@ t.test(
     t.match(cluster.ends('f'), [{ epoch: sixth, state: 'cancelled' }]);
     t.equal(gates.length, 5);
     t.ok(first < second);
+
     await clock.advance(5000);
     t.equal(worker.stats.running, 0);
   },
@@ -174,23 +188,28 @@ t.test('a newer attempt of a task waits until the older one has ended', async (t
   const { clock, cluster, gates } = await started(t);
   const older = cluster.assign('n1', 'a', handler('deaf', 1), { stopTimeout: 500 });
   await settle();
+
   cluster.stop('n1', older, 'superseded');
   const newer = cluster.assign('n1', 'a', handler('deaf', 2));
   await clock.advance(400);
   t.equal(gates.length, 1);
+
   await clock.advance(200);
   t.same(
     gates.map((gate) => gate.input),
     [1, 2],
   );
+
   gates[1]?.finish('ok');
   await settle();
   t.match(cluster.ends('a'), [{ epoch: newer, state: 'succeeded' }]);
+
   const third = cluster.assign('n1', 'b', handler('deaf'), { stopTimeout: 500 });
   await settle();
   cluster.stop('n1', third, 'superseded');
   const fourth = cluster.assign('n1', 'b', handler('deaf'));
   await settle();
+
   cluster.stop('n1', fourth, 'cancelled');
   await settle();
   t.match(cluster.ends('b'), [
@@ -206,12 +225,15 @@ t.test("the worker enforces timeouts, with the task's grace period", async (t) =
   cluster.assign('n1', 'b', handler('deaf'), { timeout: 2000, stopTimeout: 500 });
   await clock.advance(1990);
   t.same(cluster.ends(), []);
+
   await clock.advance(20);
   t.match(cluster.ends('a'), [{ state: 'timedOut', result: { error: 'timed out after 2000 ms' } }]);
   t.same(cluster.ends('b'), []);
+
   await clock.advance(500);
   t.same(cluster.ends('b'), [], 'its code still runs');
   t.match(cluster.accepted.at(-1), { taskId: 'b', state: 'running', stuck: Object });
+
   gates[1]?.finish();
   await settle();
   t.match(cluster.ends('b'), [{ state: 'timedOut' }]);
@@ -228,10 +250,12 @@ t.test(
       const lost = cluster.assign('n1', 'lost', handler('hold'));
       const ending = cluster.assign('n1', 'ending', handler('hold'));
       await settle();
+
       cluster.kill('http://m1:1');
       gates[2]?.finish('ended while nobody led');
       await clock.advance(1500);
       t.equal(worker.stats.running, 2, 'they keep running');
+
       cluster.node('n1').assigned.delete(lost);
       cluster.elect('http://m2:1');
       const tookMs = await clock.until(
@@ -241,22 +265,19 @@ t.test(
         () => cluster.calls.slice(-6),
       );
       t.ok(tookMs <= 150, `${tookMs} ms after the election`);
+
       const registered = cluster.calls
         .filter((call) => call.name === 'registerNode')
         .map((call) => call.input.body as { incarnation: string; held: { epoch: number }[] });
       t.equal(new Set(registered.map((body) => body.incarnation)).size, 1, 'the same incarnation');
-      t.same(
-        registered
-          .at(-1)
-          ?.held.map(({ epoch }) => epoch)
-          .sort(),
-        [kept, lost, ending],
-      );
+      const heldEpochs = registered.at(-1)?.held.map(({ epoch }) => epoch);
+      t.same(heldEpochs?.sort(), [kept, lost, ending]);
       t.match(cluster.ends('ending'), [
         { epoch: ending, result: { value: 'ended while nobody led' } },
       ]);
       t.ok(gates[1]?.context.signal.aborted, 'an attempt that is not kept is stopped');
       t.notOk(gates[0]?.context.signal.aborted);
+
       gates[0]?.finish();
       await settle();
       t.equal(cluster.ends('kept').length, 1);
@@ -273,6 +294,7 @@ t.test(
     const lost = cluster.assign('n1', 'lost', handler('hold'));
     const ended = cluster.assign('n1', 'ended', handler('hold'));
     await settle();
+
     cluster.kill('http://m1:1');
     gates[1]?.finish();
     cluster.intercept = ({ name }) =>
@@ -281,24 +303,23 @@ t.test(
         : null;
     cluster.node('n1').assigned.delete(lost);
     cluster.node('n1').assigned.delete(ended);
+
     cluster.elect('http://m2:1');
     await clock.until(() => worker.stats.registrations === 2, 'registered', 2000);
     await settle();
     t.ok(logged.some((line) => /^info: the assignment stream ended unexpectedly/.test(line)));
     t.ok(gates[0]?.context.signal.aborted);
+
     cluster.intercept = () => null;
     await clock.advance(20_000);
-    t.same(
-      cluster.calls.filter(
-        (call) =>
-          call.name === 'reportNode' &&
-          (call.input.body as { items: { taskId: string }[] }).items.some(
-            (item) => item.taskId === 'ended' && call.address === 'http://m2:1',
-          ),
-      ),
-      [],
-      'its result is no longer reported',
+    const reportsToNewLeader = cluster.calls.filter(
+      ({ name, address }) => name === 'reportNode' && address === 'http://m2:1',
     );
+    const reportsOfEnded = reportsToNewLeader.filter(({ input }) => {
+      const { items } = input.body as { items: { taskId: string }[] };
+      return items.some(({ taskId }) => taskId === 'ended');
+    });
+    t.same(reportsOfEnded, [], 'its result is no longer reported');
   },
 );
 
@@ -306,45 +327,29 @@ t.test('when a response is lost, the result is sent again and counts once', asyn
   const { clock, cluster, gates } = await started(t);
   cluster.assign('n1', 'a', handler('hold'));
   await settle();
+
   cluster.intercept = ({ name }) => (name === 'reportNode' ? 'lose' : null);
   gates[0]?.finish(1);
   await settle();
   t.equal(cluster.ends('a').length, 1, 'the first report was applied');
+
   cluster.intercept = () => null;
   cluster.endStreams();
   await clock.until(() => cluster.open === 1, 'registered again', 5000);
   await clock.advance(100);
   t.equal(cluster.ends('a').length, 1);
+
   const last = cluster.calls.filter((call) => call.name === 'registerNode').at(-1)?.input.body as {
     held: unknown[];
   };
   t.equal(last.held.length, 1, 'an attempt with an unanswered result counts as held');
 });
 
-t.test('a start that keeps waiting says why, after 5 s and then every 30 s', async (t) => {
-  const { clock, cluster, worker, logged } = await setUp(t);
-  cluster.intercept = ({ name }) =>
-    name === 'registerNode' ? refusal('nodeConflict', 'the name is in use', 1000) : null;
-  const starting = worker.start();
-  const warnings = () =>
-    logged.filter((line) => /^warn: .*cannot register.*name is in use/.test(line));
-  for (const [ms, count] of [
-    [4000, 0],
-    [6000, 1],
-    [35_000, 2],
-  ] as const) {
-    await clock.advance(ms);
-    t.equal(warnings().length, count);
-  }
-  cluster.intercept = () => null;
-  await clock.advance(5000);
-  await starting;
-});
-
 t.test('temporary refusals lose no report and stop no attempt', async (t) => {
   const { clock, cluster, gates, worker } = await started(t);
   cluster.assign('n1', 'a', handler('hold'));
   await settle();
+
   for (const code of [
     'overloaded',
     'outcomeUnknown',
@@ -354,23 +359,26 @@ t.test('temporary refusals lose no report and stop no attempt', async (t) => {
   ] as const) {
     const epoch = cluster.assign('n1', `x-${code}`, handler('hold'));
     await settle();
+
     let times = 0;
     cluster.intercept = ({ name }) =>
       name === 'reportNode' && times++ < 3 ? refusal(code, 'x', 200) : null;
     gates.at(-1)?.finish(code);
-    await clock.until(() => cluster.ends(`x-${code}`).length === 1, `${code} is got over`, 10_000);
+    await clock.until(
+      () => cluster.ends(`x-${code}`).length === 1,
+      `the report arrives after ${code}`,
+      10_000,
+    );
     t.match(cluster.ends(`x-${code}`), [{ epoch, result: { value: code } }]);
   }
+
   cluster.intercept = ({ name }) =>
-    name === 'registerNode'
-      ? refusal('overloaded', 'x', 100)
-      : name === 'watchAssignments'
-        ? refusal('overloaded', 'x', 100)
-        : null;
+    name === 'registerNode' || name === 'watchAssignments' ? refusal('overloaded', 'x', 100) : null;
   cluster.endStreams();
   await clock.advance(3000);
   const registrations = cluster.count('registerNode');
   t.ok(registrations < 35, `${registrations} registrations: their rate is limited`);
+
   cluster.intercept = () => null;
   await clock.until(() => cluster.open === 1, 'back', 5000);
   t.notOk(gates[0]?.context.signal.aborted);
@@ -379,21 +387,22 @@ t.test('temporary refusals lose no report and stop no attempt', async (t) => {
 
 t.test('a report that the manager always rejects is isolated from its batch', async (t) => {
   const { clock, cluster } = await started(t);
-  cluster.intercept = ({ name, input }) =>
-    name === 'reportNode' &&
-    (input.body as { items: { result?: { payload: unknown } }[] }).items.some(
-      (item) => item.result?.payload === '"poison"',
-    )
-      ? refusal('invalidRequest', 'items/3 is no good')
-      : null;
-  for (let at = 0; at < 20; at++)
-    cluster.assign('n1', `t${at}`, handler('now', at === 7 ? 'poison' : at));
+  cluster.intercept = ({ name, input }) => {
+    if (name !== 'reportNode') return null;
+    const { items } = input.body as { items: { result?: { payload: unknown } }[] };
+    const hasPoison = items.some((item) => item.result?.payload === '"poison"');
+    return hasPoison ? refusal('invalidRequest', 'items/3 is no good') : null;
+  };
+
+  for (let i = 0; i < 20; i++)
+    cluster.assign('n1', `t${i}`, handler('now', i === 7 ? 'poison' : i));
   await clock.until(
     () => cluster.ends().length === 20,
     'all are reported',
     20_000,
     () => cluster.ends().length,
   );
+
   t.match(cluster.ends('t7'), [
     { state: 'failed', result: { value: undefined, error: /rejected: items\/3 is no good/ } },
   ]);
@@ -406,8 +415,10 @@ t.test(
     const { clock, cluster, worker } = await started(t);
     cluster.assign('n1', 'a', handler('hold'));
     await settle();
+
     cluster.frozen.add('http://m1:1');
     await clock.advance(1000);
+
     cluster.elect('http://m2:1');
     const tookMs = await clock.until(
       () => cluster.open === 1 && cluster.calls.at(-1)?.address === 'http://m2:1',
@@ -425,6 +436,7 @@ t.test('assignment updates from older terms are ignored', async (t) => {
   cluster.assign('n1', 'a', handler('hold'));
   await settle();
   t.equal(gates.length, 1);
+
   const registrations = cluster.count('registerNode');
   cluster.send('n1', { type: 'set', term: 4, revision: 9999, assignments: [], stop: [] });
   await settle();
@@ -434,6 +446,7 @@ t.test('assignment updates from older terms are ignored', async (t) => {
     'a deposed leader is left',
     2000,
   );
+
   cluster.send('n1', {
     type: 'change',
     term: 5,
@@ -456,166 +469,19 @@ t.test("an assignment line older than a report's answer restarts nothing", async
     start: [{ ...assignment(epoch, 'a'), run: handler('hold') }],
     stop: [],
   } as const;
+
   gates[0]?.finish(1);
   await clock.until(() => cluster.ends('a').length === 1, 'the end is reported and answered', 1000);
   t.ok(cluster.revision > line.revision, 'the answer is newer than the line');
+
   cluster.send('n1', line);
   await settle();
   t.equal(gates.length, 1, 'a line from before the answer, on a connection of its own');
+
   const next = cluster.assign('n1', 'b', handler('hold'));
   await settle();
   t.ok(next > epoch);
   t.equal(gates.length, 2, 'a new one is started');
-});
-
-t.test('the worker goes to the leader named in the last line of the stream', async (t) => {
-  const { clock, cluster } = await started(t);
-  cluster.elect('http://m3:1');
-  cluster.endStreams({ type: 'end', reason: 'leadershipMoved', leader: 'http://m3:1' });
-  const asked = cluster.count('getLeader');
-  await clock.until(() => cluster.open === 1, 'registered there', 1000);
-  t.equal(cluster.count('getLeader'), asked, 'no leader lookup was needed');
-  t.equal(cluster.calls.at(-1)?.address, 'http://m3:1');
-  cluster.endStreams({ type: 'end', reason: 'nodeRemoved', leader: null });
-  cluster.nodes.delete('n1');
-  await clock.until(() => cluster.open === 1, 'registered again', 5000);
-});
-
-t.test('a worker does not mistake its own lost registration for another worker', async (t) => {
-  const { clock, cluster, failure } = await started(t);
-  for (let round = 0; round < 5; round++) {
-    cluster.node('n1').session += 100;
-    cluster.endStreams({ type: 'end', reason: 'sessionSuperseded', leader: null });
-    await clock.until(() => cluster.open === 1, 'registered again', 5000);
-  }
-  t.equal(failure.error, null);
-});
-
-t.test(
-  'of two workers with one node id, the newer keeps it, and the older stops and never registers again',
-  async (t) => {
-    for (const seed of [1, 2, 3]) {
-      const first = await started(t, { seed });
-      const { clock, cluster } = first;
-      cluster.assign('n1', 'a', handler('hold'));
-      await settle();
-      const second = await setUp(t, { cluster, clock, seed: seed + 100 });
-      await clock.until(
-        () => second.worker.start() !== null && first.failure.error !== null,
-        'the first gives up',
-        20_000,
-      );
-      t.match(first.failure.error, {
-        code: 'sessionSuperseded',
-        message: /node n1 was taken over by another worker .*an id of its own/,
-      });
-      t.equal(first.worker.stats.running, 0, 'it runs nothing any more');
-      await clock.advance(60_000);
-      t.equal(cluster.count('registerNode'), 2, 'one registration each');
-      t.equal(cluster.open, 1);
-      cluster.assign('n1', 'b', handler('now', 5));
-      await settle();
-      t.match(cluster.ends('b'), [{ state: 'succeeded' }]);
-      t.equal(second.failure.error, null);
-    }
-  },
-);
-
-t.test('a failover during a takeover does not return the node to the older worker', async (t) => {
-  const first = await started(t);
-  const { clock, cluster } = first;
-  // The leader dies before it tells the first worker of the takeover, so that worker sees only a
-  // failover.
-  const second = await setUp(t, { cluster, clock, seed: 100, managers: ['http://m2:1'] });
-  cluster.intercept = ({ name, input }) => {
-    if (name !== 'registerNode' || (input.body as { session?: number }).session !== undefined)
-      return null;
-    cluster.kill('http://m1:1');
-    cluster.elect('http://m2:1');
-    return null;
-  };
-  await clock.until(
-    () => second.worker.start() !== null && first.failure.error !== null,
-    'the first gives up',
-    20_000,
-  );
-  t.match(first.failure.error, { code: 'sessionSuperseded' });
-  await clock.advance(10_000);
-  t.equal(second.failure.error, null);
-  t.equal(first.worker.stats.registrations, 1);
-  t.equal(cluster.open, 1);
-});
-
-t.test(
-  'a worker that cannot find out who took over its node asks again, and does not take it back',
-  async (t) => {
-    const first = await started(t);
-    const { clock, cluster } = first;
-    cluster.intercept = ({ name }) => (name === 'getRegistration' ? refusal('noLeader') : null);
-    const second = await setUp(t, { cluster, clock, seed: 100 });
-    await clock.until(
-      () => second.worker.start() !== null && cluster.count('registerNode') === 2,
-      'the second registers',
-      20_000,
-    );
-    await clock.advance(10_000);
-    t.equal(cluster.count('registerNode'), 2);
-    t.ok(
-      cluster.count('getRegistration') < 250,
-      `${cluster.count('getRegistration')} requests in ten seconds`,
-    );
-    cluster.intercept = () => null;
-    await clock.until(() => first.failure.error !== null, 'the first gives up', 5000);
-    t.equal(cluster.count('registerNode'), 2);
-  },
-);
-
-t.test('start rejects with the reason if the node cannot be registered', async (t) => {
-  const { clock, cluster, worker, failure } = await setUp(t);
-  cluster.intercept = ({ name }) =>
-    name === 'registerNode'
-      ? { kind: 'rejected', problem: problem('invalidRequest', 'body/labels: must match') }
-      : null;
-  const start = worker.start();
-  start.catch(() => {});
-  await clock.until(() => failure.error !== null, 'gives up', 5000);
-  await t.rejects(start, {
-    code: 'invalidRequest',
-    message: /n1 cannot be registered: body\/labels/,
-  });
-});
-
-t.test('start retries until there is a cluster, and logs why it is waiting', async (t) => {
-  const { clock, cluster, worker, logged } = await setUp(t);
-  for (const address of cluster.addresses) cluster.down.add(address);
-  let ready = false;
-  void worker.start().then(() => {
-    ready = true;
-  });
-  const warnings = (): string[] => logged.filter((line) => /no leader is found/.test(line));
-  await clock.advance(4900);
-  t.same(warnings(), [], 'a wait as short as an election is not logged');
-  await clock.advance(200);
-  t.match(warnings(), [
-    /^warn: .*http:\/\/m1:1: not reached \(ECONNREFUSED\); http:\/\/m2:1: not reached/,
-  ]);
-  await clock.advance(54_900);
-  t.equal(warnings().length, 2, 'the warning repeats every 30 s');
-  t.notOk(ready);
-  t.ok(cluster.count('getLeader') < 700, `${cluster.count('getLeader')} requests in a minute`);
-  cluster.down.clear();
-  await clock.until(() => ready, 'registered', 2000);
-});
-
-t.test('a rejection of the registration that repeats is logged once', async (t) => {
-  const { clock, cluster, worker, logged } = await setUp(t);
-  cluster.intercept = ({ name }) =>
-    name === 'registerNode' ? refusal('notBootstrapped', 'too few voters') : null;
-  void worker.start();
-  await clock.until(() => cluster.count('registerNode') > 3, 'repeated', 10_000);
-  t.equal(logged.filter((line) => /rejected the registration/.test(line)).length, 1);
-  cluster.intercept = () => null;
-  await clock.until(() => worker.stats.registrations === 1, 'registered', 2000);
 });
 
 t.test('a task that this worker cannot run fails at once', async (t) => {
@@ -623,6 +489,7 @@ t.test('a task that this worker cannot run fails at once', async (t) => {
   cluster.assign('n1', 'a', { type: 'exec', argv: ['true'], env: {}, cwd: null });
   cluster.assign('n1', 'b', handler('absent'));
   await settle();
+
   t.match(cluster.ends('a'), [{ state: 'failed', result: { error: /does not run exec tasks/ } }]);
   t.match(cluster.ends('b'), [{ state: 'failed', result: { error: /handlerNotFound/ } }]);
 });
@@ -642,35 +509,13 @@ t.test('an executor that breaks its contract fails only its own attempt', async 
     },
   };
   const { cluster, worker, failure } = await started(t, { executors: { handler: executor } });
+
   for (const id of ['bystander', 'throws', 'rejects']) cluster.assign('n1', id, handler('h'));
   await settle();
   t.match(cluster.ends('throws'), [{ state: 'failed', result: { error: /cannot start/ } }]);
   t.match(cluster.ends('rejects'), [{ state: 'failed', result: { error: /cannot end/ } }]);
   t.equal(worker.stats.running, 1, 'the other attempt keeps running');
   t.equal(failure.error, null);
-});
-
-t.test('heartbeats begin while the registration waits for its response', async (t) => {
-  const configs: (HeartbeatConfig | null)[] = [];
-  let incarnation: unknown;
-  const connection = {
-    findLeader: async () => 'http://m1:1',
-    setHeartbeat: (config: HeartbeatConfig | null) => configs.push(config),
-    call(_address: string, _route: string, { body }: { body: { incarnation: string } }) {
-      incarnation = body.incarnation;
-      return new Promise(() => {});
-    },
-  };
-  void new Worker({
-    nodeId: 'n1',
-    managers: ['http://m1:1'],
-    executors: {},
-    clock: new ManualClock(),
-    connection: connection as never,
-  }).start();
-  await settle();
-  t.type(incarnation, 'string');
-  t.match(configs.at(-1), { nodeId: 'n1', session: 0, incarnation, intervalMs: 1500 });
 });
 
 t.test('an outcome is reported even if the manager rejects the progress before it', async (t) => {

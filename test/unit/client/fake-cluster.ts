@@ -20,6 +20,9 @@ import type { RequestResult, Transport } from '../../../src/protocol/transport.j
 import type { Clock } from '../../../src/shared/clock.js';
 import { decodeToValues } from '../../../src/shared/payload.js';
 
+/** The fake rejects a whole batch if one of its tasks has this priority. */
+export const INVALID_PRIORITY = 9999;
+
 type Item = ReportsBody['items'][number];
 
 interface FakeTask {
@@ -30,6 +33,7 @@ interface FakeTask {
   nodeId: string | null;
   cancelRequested: boolean;
 }
+
 interface FakeNode {
   readonly id: string;
   incarnation: string;
@@ -38,6 +42,7 @@ interface FakeNode {
   readonly assigned: Map<number, Assignment>;
   readonly stops: Set<number>;
 }
+
 interface Stream {
   readonly address: string;
   readonly nodeId: string;
@@ -51,6 +56,7 @@ export interface Call {
   readonly name: string;
   readonly input: { readonly params: unknown; readonly query: unknown; readonly body: unknown };
 }
+
 /**
  * How a test intercepts a call: a replacement result, 'hang' (no answer), 'lose' (executed, but the
  * answer is lost), or null (no interference).
@@ -68,8 +74,13 @@ export class FakeCluster {
   readonly calls: Call[] = [];
   /** Every report item that was accepted, in order. */
   readonly accepted: Item[] = [];
+
+  /** Managers that refuse connections. */
   readonly down = new Set<string>();
+
+  /** Managers that accept calls, but never answer. */
   readonly frozen = new Set<string>();
+
   intercept: Interceptor = () => null;
   leader: string | null = 'http://m1:1';
   term = 1;
@@ -103,9 +114,11 @@ export class FakeCluster {
   kill(address: string): void {
     this.down.add(address);
     if (this.leader === address) this.leader = null;
-    for (const stream of this.#streams.filter((each) => each.address === address)) stream.end();
+    for (const stream of this.#streams.filter((candidate) => candidate.address === address))
+      stream.end();
   }
 
+  /** Ends every assignment stream, after an optional last line. */
   endStreams(line?: AssignmentUpdate): void {
     for (const stream of [...this.#streams]) {
       if (line !== undefined) stream.lines.push(line);
@@ -113,6 +126,7 @@ export class FakeCluster {
     }
   }
 
+  /** The number of open assignment streams. */
   get open(): number {
     return this.#streams.length;
   }
@@ -121,7 +135,7 @@ export class FakeCluster {
     for (const stream of this.#streams) if (stream.nodeId === nodeId) stream.lines.push(line);
   }
 
-  /** Gives the node a new attempt. */
+  /** Gives the node a new attempt, and returns the attempt's epoch. */
   assign(
     nodeId: string,
     taskId: string,
@@ -138,6 +152,7 @@ export class FakeCluster {
       stopTimeout: 1000,
       ...more,
     };
+
     node.assigned.set(assignment.epoch, assignment);
     this.revision++;
     this.send(nodeId, {
@@ -150,11 +165,13 @@ export class FakeCluster {
     return assignment.epoch;
   }
 
+  /** Tells the node to stop an attempt. */
   stop(nodeId: string, epoch: number, reason: 'cancelled' | 'superseded'): void {
     const node = this.node(nodeId);
     const taskId = node.assigned.get(epoch)?.taskId ?? 'gone';
     if (reason === 'superseded') node.assigned.delete(epoch);
     else node.stops.add(epoch);
+
     this.revision++;
     this.send(nodeId, {
       type: 'change',
@@ -165,6 +182,7 @@ export class FakeCluster {
     });
   }
 
+  /** The `set` line that lists all of the node's assignments. */
   set(nodeId: string): AssignmentUpdate {
     const node = this.node(nodeId);
     const stop = [...node.stops].map((epoch) => ({
@@ -187,12 +205,14 @@ export class FakeCluster {
     return node;
   }
 
+  /** The accepted reports of attempts that have ended, for one task or for all. */
   ends(taskId?: string): Item[] {
     return this.accepted.filter(
       (item) => item.state !== 'running' && (taskId === undefined || item.taskId === taskId),
     );
   }
 
+  /** A transport that connects a client or a worker to this cluster. */
   port(): Transport {
     return {
       call: (address, name, input, options) => this.#call(address, name, input, options),
@@ -209,9 +229,11 @@ export class FakeCluster {
   ): Promise<RequestResult<Name>> {
     const call: Call = { address, name, input };
     this.calls.push(call);
+
     // The request takes one event loop turn to arrive.
     await new Promise<void>((resolve) => setImmediate(resolve));
     if (this.down.has(address)) return { kind: 'unreachable', sent: false, reason: 'ECONNREFUSED' };
+
     const intercept = this.frozen.has(address) ? 'hang' : this.intercept(call);
     if (intercept === 'lose') this.#serve(address, name, input);
     if (intercept === 'hang' || intercept === 'lose') {
@@ -226,10 +248,12 @@ export class FakeCluster {
       });
     }
     if (intercept !== null) return intercept as RequestResult<Name>;
+
     if (name === 'getTask') {
-      const stay = await this.#poll(address, input as RequestInput<'getTask'>, options);
-      if (stay !== null) return stay;
+      const interruption = await this.#poll(address, input as RequestInput<'getTask'>, options);
+      if (interruption !== null) return interruption;
     }
+
     const served = this.#serve(address, name, input);
     await new Promise<void>((resolve) => setImmediate(resolve));
     return served;
@@ -247,6 +271,7 @@ export class FakeCluster {
   } | null> {
     const untilMs = this.#clock.nowMs() + Number(query.wait ?? 0);
     const deadlineMs = this.#clock.nowMs() + options.timeoutMs;
+
     this.polling++;
     try {
       while (this.tasks.get(params.id)?.state === 'pending' && this.#clock.nowMs() < untilMs) {
@@ -283,6 +308,7 @@ export class FakeCluster {
       readonly params: { readonly id: string };
       readonly body: unknown;
     };
+
     if (name === 'getLeader')
       return answer({
         leader:
@@ -293,13 +319,15 @@ export class FakeCluster {
         cluster: this.#clusterOf(address),
         retryWindowMs: 60_000,
       });
+
     // Every manager forwards calls to the leader.
     if (this.leader === null || this.down.has(this.leader))
       return refuse('noLeader', `manager at ${address} knows no leader`);
+
     switch (name) {
       case 'submitTasks': {
         const requests = body as TaskRequest[];
-        if (requests.some((request) => request.priority === 9999))
+        if (requests.some((request) => request.priority === INVALID_PRIORITY))
           return {
             kind: 'rejected',
             problem: errorToProblem(
@@ -350,9 +378,9 @@ export class FakeCluster {
           serverId: this.addresses.indexOf(address) + 1,
           role: address === this.leader ? 'leader' : 'follower',
           term: this.term,
-          managers: this.addresses.map((each, at) => ({
-            serverId: at + 1,
-            address: each,
+          managers: this.addresses.map((managerAddress, index) => ({
+            serverId: index + 1,
+            address: managerAddress,
             role: 'x',
             match: null,
             active: null,
@@ -375,6 +403,7 @@ export class FakeCluster {
         error: { code: 'taskConflict', detail: `${id} is another task` },
       };
     }
+
     if (known === undefined)
       this.tasks.set(id, {
         request,
@@ -395,11 +424,12 @@ export class FakeCluster {
 
   #register(body: RegisterBody): ResponseOf<'registerNode'> {
     const known = this.nodes.get(body.id);
-    const same = known?.incarnation === body.incarnation;
+    const isSameIncarnation = known?.incarnation === body.incarnation;
     const keep =
       known === undefined
         ? []
         : body.held.filter(({ taskId, epoch }) => known.assigned.get(epoch)?.taskId === taskId);
+
     const node: FakeNode = {
       id: body.id,
       incarnation: body.incarnation,
@@ -409,15 +439,19 @@ export class FakeCluster {
       stops: new Set(),
     };
     for (const [epoch, assignment] of known?.assigned ?? [])
-      if (same || keep.some((held) => held.epoch === epoch)) node.assigned.set(epoch, assignment);
+      if (isSameIncarnation || keep.some((held) => held.epoch === epoch))
+        node.assigned.set(epoch, assignment);
     this.nodes.set(body.id, node);
     this.revision++;
-    for (const stream of this.#streams.filter(
-      (each) => each.nodeId === body.id && each.session !== node.session,
-    )) {
+
+    const supersededStreams = this.#streams.filter(
+      ({ nodeId, session }) => nodeId === body.id && session !== node.session,
+    );
+    for (const stream of supersededStreams) {
       stream.lines.push({ type: 'end', reason: 'sessionSuperseded', leader: null });
       stream.end();
     }
+
     return {
       cluster: this.cluster,
       id: body.id,
@@ -438,12 +472,16 @@ export class FakeCluster {
     if (node === undefined) return { kind: 'rejected', problem: problem('nodeNotFound', id) };
     if (node.session !== body.session)
       return { kind: 'rejected', problem: problem('sessionSuperseded', id) };
+
     if (body.items.length > 0) this.revision++;
     const verdicts = body.items.map((item) => {
-      if (!node.assigned.has(item.epoch))
-        return this.accepted.some((each) => each.epoch === item.epoch && each.state === item.state)
-          ? ('accepted' as const)
-          : ('superseded' as const);
+      if (!node.assigned.has(item.epoch)) {
+        const isRepeat = this.accepted.some(
+          ({ epoch, state }) => epoch === item.epoch && state === item.state,
+        );
+        return isRepeat ? ('accepted' as const) : ('superseded' as const);
+      }
+
       this.accepted.push(structuredClone(item));
       decodeToValues(this.accepted.at(-1));
       if (item.state !== 'running') {
@@ -462,17 +500,20 @@ export class FakeCluster {
   ): ReturnType<Transport['watch']> {
     this.calls.push({ address, name: 'watchAssignments', input });
     await new Promise<void>((resolve) => setImmediate(resolve));
+
     if (options.signal.aborted) return { kind: 'unreachable', sent: false, reason: 'aborted' };
     if (this.down.has(address)) return { kind: 'unreachable', sent: false, reason: 'ECONNREFUSED' };
     const intercept = this.intercept({ address, name: 'watchAssignments', input });
     if (intercept !== null && typeof intercept === 'object' && intercept.kind !== 'ok')
       return intercept;
+
     if (this.leader !== address) return { kind: 'rejected', problem: problem('noLeader', address) };
     const node = this.nodes.get(input.params.id);
     if (node === undefined)
       return { kind: 'rejected', problem: problem('nodeNotFound', input.params.id) };
     if (node.session !== input.query.session)
       return { kind: 'rejected', problem: problem('sessionSuperseded', input.params.id) };
+
     const lines = new LineQueue<AssignmentUpdate>({
       onFull: () => {},
       onDrained: () => {},
@@ -484,10 +525,11 @@ export class FakeCluster {
       session: input.query.session,
       lines,
       end: () => {
-        this.#streams = this.#streams.filter((each) => each !== stream);
+        this.#streams = this.#streams.filter((other) => other !== stream);
         lines.end();
       },
     };
+
     options.signal.addEventListener('abort', () => stream.end());
     this.#streams.push(stream);
     lines.push(this.set(input.params.id));

@@ -13,24 +13,27 @@ t.test(
   'only the CA that the token names is trusted, whatever else the first response contains',
   async (t) => {
     const clusterId = 'c'.repeat(20);
-    const real = createCa(systemRandom, clusterId, Date.now(), null);
-    const other = createCa(systemRandom, 'other', Date.now(), null);
+    const realCa = createCa(systemRandom, clusterId, Date.now(), null);
+    const otherCa = createCa(systemRandom, 'other', Date.now(), null);
     const { publicKey, privateKey: key } = generateKeyPairSync('ec', {
       namedCurve: 'P-256',
       publicKeyEncoding: { type: 'spki', format: 'pem' },
       privateKeyEncoding: { type: 'pkcs8', format: 'pem' },
     });
-    const cert = issueCertificate(systemRandom, other, {
+    const cert = issueCertificate(systemRandom, otherCa, {
       holder: { clusterId: 'other', kind: 'manager', name: 'x', token: '' },
       publicKey,
       hosts: [],
       nowMs: Date.now(),
     });
+
     const { text: token } = newToken(
       systemRandom,
-      { clusterId, caFingerprint: computeFingerprint(real.certificate) },
+      { clusterId, caFingerprint: computeFingerprint(realCa.certificate) },
       { name: 'x', role: 'read', createdAt: 0, expiresAt: null },
     );
+
+    // An impostor, whose certificate comes from the other CA, answers the request for the CA.
     let body: unknown;
     const server = createServer({ cert, key }, (request, response) => {
       t.notOk(request.headers.authorization !== undefined, 'the token is not sent');
@@ -38,19 +41,20 @@ t.test(
     }).listen(0, '127.0.0.1');
     t.teardown(() => void server.close());
     await once(server, 'listening');
+
     for (body of [
       null,
-      { certificates: [1, null, 'x', other.certificate] },
-      { certificates: [`${real.certificate}\n${other.certificate}`] },
+      { certificates: [1, null, 'x', otherCa.certificate] },
+      { certificates: [`${realCa.certificate}\n${otherCa.certificate}`] },
     ]) {
-      const call = createHttpTransport({ token, connectTimeout: 90_000 });
-      const result = await call.call(
+      const transport = createHttpTransport({ token, connectTimeout: 90_000 });
+      const result = await transport.call(
         `https://127.0.0.1:${(server.address() as AddressInfo).port}`,
         'getLeader',
         { params: {}, query: {}, body: null },
         { timeoutMs: 90_000 },
       );
-      await call.close();
+      await transport.close();
       t.match(result, { sent: false, permanent: { code: 'certificateUntrusted' } });
     }
   },

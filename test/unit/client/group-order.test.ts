@@ -24,12 +24,14 @@ function setUp(options: Pick<QuorateClientOptions, 'middleware'> = {}) {
     }
     return port.call(address, name, input, callOptions);
   };
+
   const client = new QuorateClient({
     managers: cluster.addresses,
     transport: { ...port, call },
     clock,
     ...options,
   });
+
   const pause = async () => {
     await clock.advance(1);
     await settle();
@@ -44,10 +46,15 @@ function setUp(options: Pick<QuorateClientOptions, 'middleware'> = {}) {
 
 t.test('a group has one request in flight, and other tasks pass it', async (t) => {
   const { client, sent, pause, deliver, submit } = setUp();
+
   const calls: Promise<unknown>[] = [submit('a')];
   await pause();
+
+  // `b` waits for `a`. `x` has no group and `y` is in another queue, so both pass.
   calls.push(submit('b'), submit('x', {}), submit('y', { group: 'g', queue: 'other' }));
   await pause();
+
+  // These wait too: they are in the group, or depend on such a task, or share its call.
   calls.push(submit('c', { group: 'g', queue: 'work' }), submit('d', { dependsOn: ['c'] }));
   calls.push(
     client.submitMany([
@@ -57,6 +64,7 @@ t.test('a group has one request in flight, and other tasks pass it', async (t) =
   );
   await pause();
   t.same(sent, ['a', 'xy']);
+
   await deliver();
   t.same(sent, ['a', 'xy', 'bcdef']);
   await deliver();
@@ -83,6 +91,7 @@ t.test('middleware that is slow, refuses or submits a task keeps the order', asy
       },
     ],
   });
+
   const calls = Promise.allSettled([
     client.submitMany(['a', 'b'].map((id) => ({ id, run, group: 'g' }))),
     submit('c'),
@@ -91,6 +100,7 @@ t.test('middleware that is slow, refuses or submits a task keeps the order', asy
   await pause();
   await deliver();
   await deliver();
+
   t.same(sent, ['n', 'abd']);
   t.same(
     (await calls).map(({ status }) => status),
@@ -99,20 +109,22 @@ t.test('middleware that is slow, refuses or submits a task keeps the order', asy
 });
 
 t.test('a part of a large request does not overtake one that must be sent again', async (t) => {
-  const c = await ServiceCluster.open([]);
-  const { replica } = c.sim.leader;
+  const cluster = await ServiceCluster.open([]);
+  const { replica } = cluster.sim.leader;
   const propose = replica.propose.bind(replica);
   let parts = 0;
   replica.propose = (commands, ...rest) =>
     commands[0]?.type === 'submit' && ++parts === 2
       ? Promise.reject(new QuorateError('overloaded', 'try again'))
       : propose(commands, ...rest);
+
   const body = ['a', 'b', 'c'].map((id) => ({
     id,
     group: 'g',
     run: { ...run, input: 'x'.repeat(200_000) },
   }));
-  const { results } = await c.call('submitTasks', { body });
+  const { results } = await cluster.call('submitTasks', { body });
+
   t.same(
     results.map(({ error }) => error?.code),
     [undefined, 'overloaded', 'overloaded'],

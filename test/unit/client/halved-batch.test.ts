@@ -1,4 +1,7 @@
-/* A batch that is rejected as a whole is sent again in halves, which must not forget its past. */
+/**
+ * A batch that is rejected as a whole is sent again in halves. The halves inherit the batch's
+ * deadline, and the knowledge that an earlier try may have been committed.
+ */
 
 import { toRejectedResult } from '../../../src/client/errors.js';
 import { QuorateClient, type QuorateError } from '../../../src/client/index.js';
@@ -68,7 +71,9 @@ t.test('a task that may have been committed is never reported as overloaded', as
   const results = ['a', 'b'].map((id) => toRejectedResult(id, error));
   cluster.intercept = ({ name }) => {
     if (name !== 'submitTasks') return null;
-    return cluster.count('submitTasks') === 1 ? 'lose' : { kind: 'ok', response: { results } };
+    return cluster.count('submitTasks') === 1
+      ? 'lose'
+      : { kind: 'ok', response: { results } as never };
   };
 
   await clock.advance(30_000);

@@ -1,6 +1,7 @@
 import { createList } from '../../../src/client/list.js';
 import t from '../../exact-tap.js';
 
+/** A list of four pages. `seen.requests` counts the pages that have been read. */
 function setUp(options: Parameters<typeof createList<string[], string>>[2] = {}) {
   const seen = { requests: 0 };
   async function* read() {

@@ -11,8 +11,10 @@ import { seededRandom } from '../../support/seeded-random.js';
 import { FakeCluster } from './fake-cluster.js';
 
 const run = { type: 'exec' as const, argv: ['true'] };
-const IDLE_MS = 3000;
-const respond = (status: number, retryAfter?: string) =>
+const PROXY_IDLE_MS = 3000;
+
+/** What the client makes of a proxy's HTML error page. */
+const proxyError = (status: number, retryAfter?: string) =>
   parseResponse<never>('', status, [Buffer.from('<html>')], 6, { retryAfter });
 
 /** Unless `isDirect`, packets to the managers' own addresses vanish. */
@@ -21,6 +23,7 @@ function setUp(proxy: string, { usesSystemCas = true, isDirect = false } = {}) {
   const cluster = new FakeCluster(clock);
   const port = cluster.port();
   const requests: string[] = [];
+
   const call: Transport['call'] = async (address, name, input, options) => {
     requests.push(address === proxy ? name : `${name} at ${address}`);
     if (address !== proxy) {
@@ -28,11 +31,13 @@ function setUp(proxy: string, { usesSystemCas = true, isDirect = false } = {}) {
       await sleep(clock, options.timeoutMs);
       return { kind: 'unreachable', sent: false, reason: 'no connection' };
     }
-    const result = await port.call(cluster.leader ?? '', name, input, { timeoutMs: IDLE_MS });
+
+    const result = await port.call(cluster.leader ?? '', name, input, { timeoutMs: PROXY_IDLE_MS });
     return result.kind === 'unreachable' && result.retryAfterMs === undefined
-      ? respond(504)
+      ? proxyError(504)
       : result;
   };
+
   const transport = { ...port, call, usesSystemCas };
   const client = new QuorateClient({
     managers: [proxy],
@@ -40,6 +45,7 @@ function setUp(proxy: string, { usesSystemCas = true, isDirect = false } = {}) {
     clock,
     random: seededRandom(1),
   });
+
   /** Resolves with the virtual time that the call takes. */
   const time = async (pending: Promise<unknown>): Promise<number> => {
     let isDone = false;
@@ -62,15 +68,17 @@ t.test('a learned address is never weaker than the given ones', async (t) => {
     [['http+unix://a'], false, []],
   ] as const)
     t.same(named.filter(createAddressPolicy(given, usesSystemCas).allows), expected);
+
   for (const usesSystemCas of [true, false]) {
     const { cluster, client, requests, time } = setUp('https://proxy', {
       usesSystemCas,
       isDirect: true,
     });
     cluster.intercept = () => (requests.length === 1 ? 'lose' : null);
+
     for (let n = 0; n < 3; n++) await time(client.submit({ run }));
     t.same(
-      requests.filter((each) => each.includes(' at ')),
+      requests.filter((request) => request.includes(' at ')),
       [],
     );
   }
@@ -92,6 +100,7 @@ t.test('a leader that answers at its own address gets the later calls', async (t
   const { clock, client, requests, time } = setUp('http://follower', { isDirect: true });
   await time(client.submit({ run }));
   await clock.advance(50);
+
   await time(client.submit({ run }));
   t.equal(requests.at(-1), 'submitTasks at http://m1:1');
 });
@@ -99,8 +108,9 @@ t.test('a leader that answers at its own address gets the later calls', async (t
 t.test('a slow first call is not sent again when the leader is found', async (t) => {
   const { clock, cluster, client } = setUp('http://follower', { isDirect: true });
   cluster.intercept = ({ name }) => (name === 'submitTasks' ? 'hang' : null);
+
   void client.submit({ run });
-  await clock.advance(IDLE_MS - 100);
+  await clock.advance(PROXY_IDLE_MS - 100);
   t.equal(cluster.count('submitTasks'), 1);
 });
 
@@ -109,19 +119,20 @@ t.test(
   async (t) => {
     const { cluster, client, requests, time } = setUp('https://proxy');
     for (const status of [429, 502, 503, 504]) {
-      const failures = [respond(status, '1')];
+      const failures = [proxyError(status, '1')];
       cluster.intercept = () => failures.pop() ?? null;
       const ms = await time(client.submit({ run }));
       t.ok(ms >= 1000 && ms < 1200, `${status}: ${ms} ms`);
     }
     t.equal(requests.length, 9, 'one probe, for the retry window');
-    cluster.intercept = () => respond(502);
+
+    cluster.intercept = () => proxyError(502);
     await t.rejects(time(client.submit({ run })), {
       code: 'outcomeUnknown',
       message: /status 502/,
     });
     t.ok(requests.length < 40, `${requests.length} requests`);
-    t.match(respond(413), { problem: { code: 'bodyTooLarge' } }, 'so a batch is halved');
+    t.match(proxyError(413), { problem: { code: 'bodyTooLarge' } }, 'so a batch is halved');
   },
 );
 

@@ -1,43 +1,52 @@
-/** A group that had nothing due goes first, and busy groups do not starve. */
+/**
+ * How the groups of one queue take turns. A group that had no waiting task gets the next free slot,
+ * but groups with a backlog do not starve. The group '' stands for tasks without a group.
+ */
 import t from '../../exact-tap.js';
 import { packageRoot } from '../../support/package-root.js';
 import { loadBuild, ReplayCluster } from '../../support/scheduler/cluster.js';
 
 const build = await loadBuild(packageRoot());
 
-/** Ten slots, and busy groups. A step ends the oldest attempt. */
-function busy(groups: readonly string[], tasks = 50) {
-  const c = new ReplayCluster(build);
-  c.register('n', { capacity: { cpuMillis: 0, memoryMiB: 0, slots: 10 } });
+/** A node with ten slots, all taken, and `tasks` tasks in each of the groups. */
+function createBusyCluster(groups: readonly string[], tasks = 50) {
+  const cluster = new ReplayCluster(build);
+  cluster.register('n', { capacity: { cpuMillis: 0, memoryMiB: 0, slots: 10 } });
+
   let count = 0;
-  const submit = (group: string) => c.submit(`${group}-${count++}`, { group });
+  const submit = (group: string) => cluster.submit(`${group}-${count++}`, { group });
   for (const group of groups) for (let i = 0; i < tasks; i++) submit(group);
-  const running: string[] = c.place().map(({ taskId }) => taskId);
-  /** Returns the group that gets the slot. */
+  const running: string[] = cluster.place().map(({ taskId }) => taskId);
+
+  /** Ends the oldest attempt, and returns the group that gets its slot. */
   const step = (): string => {
-    c.finish(running.shift() as string);
-    running.push(...c.place().map(({ taskId }) => taskId));
+    cluster.finish(running.shift() as string);
+    running.push(...cluster.place().map(({ taskId }) => taskId));
     return (running.at(-1) as string).split('-')[0] as string;
   };
   return { submit, step, steps: (length: number) => Array.from({ length }, step) };
 }
+
 const names = (length: number, prefix: string) => Array.from({ length }, (_, i) => prefix + i);
 
 t.test('groups that had nothing due go first, in order of arrival', async (t) => {
   for (const groups of [[''], ['b0'], names(100, 'b')]) {
-    const { submit, steps } = busy(groups, 2000 / groups.length);
+    const { submit, steps } = createBusyCluster(groups, 2000 / groups.length);
     steps(150);
+
     for (const group of [...names(5, 'light'), 'light0']) submit(group);
     t.same(steps(5), names(5, 'light'));
+
     submit('light4');
-    t.same(steps(1), ['light4'], 'also if it still has a running task');
+    t.same(steps(1), ['light4'], 'even if the group still has a running task');
     t.equal(steps(groups.length + 1).at(-1), 'light0', 'a second task waits for a whole round');
   }
 });
 
 t.test('tasks without a group go first as a group does', async (t) => {
-  const { submit, steps } = busy(names(20, 'b'));
+  const { submit, steps } = createBusyCluster(names(20, 'b'));
   steps(50);
+
   for (let i = 0; i < 3; i++) {
     submit('');
     t.same(steps(1), ['']);
@@ -45,11 +54,14 @@ t.test('tasks without a group go first as a group does', async (t) => {
 });
 
 t.test('the last of 4,000 light users waits as little as the first', async (t) => {
-  const { submit, step, steps } = busy(names(100, 'b'));
+  const { submit, step, steps } = createBusyCluster(names(100, 'b'));
   steps(150);
+
   const overtaken = names(4000, 'light').filter((group) => {
     submit(group);
-    return [step(), step()][0] !== group;
+    const nextGroup = step();
+    step();
+    return nextGroup !== group;
   });
   t.same(overtaken, []);
 });
@@ -61,15 +73,21 @@ t.test('no stream of new groups starves the busy ones', async (t) => {
     // Each round is longer than the last, as ever more groups are busy.
     ['twice as many tasks as can run', (i) => [`new${i}`, `new${i}`], 2],
   ];
-  for (const [name, stream, least] of streams)
+
+  for (const [name, stream, minStarts] of streams)
     for (const groups of [[''], names(5, 'b')]) {
-      const { submit, step, steps } = busy(groups, 200);
+      const { submit, step, steps } = createBusyCluster(groups, 200);
       steps(20);
+
       const started = Array.from({ length: 600 }, (_, i) => {
         for (const group of stream(i)) submit(group);
         return step();
       });
+
       for (const group of groups)
-        t.ok(started.filter((each) => each === group).length >= least, `${name}: ${group}`);
+        t.ok(
+          started.filter((startedGroup) => startedGroup === group).length >= minStarts,
+          `${name}: ${group}`,
+        );
     }
 });

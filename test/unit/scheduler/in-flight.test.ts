@@ -1,4 +1,7 @@
-/** Placement that accounts for batches in flight. */
+/**
+ * A batch is in flight while the leader has proposed it, but has not applied it. The scheduler
+ * predicts the effect of such batches, so that it can fill a slot without waiting for a commit.
+ */
 import assert from 'node:assert/strict';
 import fc from 'fast-check';
 import { specFromRequest } from '../../../src/cluster/commands/spec.js';
@@ -19,9 +22,9 @@ const ENDS = ['succeeded', 'failed', 'timedOut', 'cancelled', 'released'] as con
 class Leader {
   readonly replica = new Replica();
   readonly state = this.replica.state;
-  readonly ahead = new InFlight();
-  readonly scheduler = new Scheduler(this.state, { inFlight: this.ahead }).attach();
-  readonly flight: Command[][] = [];
+  readonly inFlight = new InFlight();
+  readonly scheduler = new Scheduler(this.state, { inFlight: this.inFlight }).attach();
+  readonly batches: Command[][] = [];
   index = 0;
 
   /** Applies commands directly, bypassing the log. */
@@ -32,23 +35,23 @@ class Leader {
 
   /**
    * Proposes a batch, adding assignments for its new tasks and for the slots that its reports free.
-   * Returns the assigned pairs.
+   * Returns the assigned pairs, as "task:node".
    */
   propose(...commands: Command[]): string[] {
-    const pairs = this.ahead.add(this.state, commands) ? this.scheduler.plan(100) : [];
+    const pairs = this.inFlight.add(this.state, commands) ? this.scheduler.plan(100) : [];
     if (pairs.length > 0) {
       commands.push({ type: 'assign', pairs });
-      this.ahead.complete(this.state, pairs);
+      this.inFlight.complete(this.state, pairs);
     }
-    this.flight.push(commands);
-    return pairs.map(({ taskId, nodeId: on }) => `${taskId}:${on}`);
+    this.batches.push(commands);
+    return pairs.map(({ taskId, nodeId: node }) => `${taskId}:${node}`);
   }
 
   /** Commits the oldest batch in flight. */
   commit(): Outcome[] {
-    const commands = this.flight.shift() ?? [];
+    const commands = this.batches.shift() ?? [];
     const outcomes = this.apply(...commands);
-    this.ahead.remove(commands);
+    this.inFlight.remove(commands);
     return outcomes;
   }
 
@@ -56,29 +59,27 @@ class Leader {
     node: string,
     ends: readonly (readonly [string, (typeof ENDS)[number] | 'running'])[],
   ): Command {
-    const at = this.state.nodes.get(nodeId(node));
+    const entry = this.state.nodes.get(nodeId(node));
     const items = ends.map(([id, end]) =>
       item(id, this.state.tasks.get(id as never)?.status.epoch ?? 0, end),
     );
-    return { type: 'report', nodeId: nodeId(node), session: at?.session ?? session(0), items };
+    return { type: 'report', nodeId: nodeId(node), session: entry?.session ?? session(0), items };
   }
 
   /** With no batch in flight, the bookkeeping must be empty. */
-  empty(): boolean {
-    for (const task of this.state.tasks.values()) if (this.ahead.assigns(task)) return false;
+  hasNoPredictions(): boolean {
+    for (const task of this.state.tasks.values()) if (this.inFlight.assigns(task)) return false;
     for (const node of this.state.nodes.values())
-      if (this.ahead.usedBy(node) !== null) return false;
+      if (this.inFlight.usedBy(node) !== null) return false;
     return true;
   }
 }
 
-const rejected = (outcomes: readonly Outcome[]): number =>
-  outcomes.reduce(
-    (sum, outcome) =>
-      sum +
-      (outcome.code === 'assigned' ? outcome.epochs.filter((given) => given === 0).length : 0),
-    0,
-  );
+/** A pair that was rejected has the epoch 0. */
+const countRejectedPairs = (outcomes: readonly Outcome[]): number =>
+  outcomes
+    .flatMap((outcome) => (outcome.code === 'assigned' ? outcome.epochs : []))
+    .filter((epoch) => epoch === 0).length;
 
 t.test(
   'a slot freed by a report is reassigned in the same batch, even while earlier batches are in flight',
@@ -88,33 +89,37 @@ t.test(
       register('n', { capacity: { slots: 2 } }),
       ...['a', 'b', 'c', 'd', 'e'].map((id) => submit(id)),
     );
-    t.same(leader.propose(), [], 'a block without reports is left as it is');
+    t.same(leader.propose(), [], 'a batch without reports is left as it is');
     leader.commit();
+
     leader.apply({ type: 'assign', pairs: plan(leader.state, 100) });
     t.same(plan(leader.state, 100), [], 'full');
+
     t.same(
       leader.propose(leader.report('n', [['a', 'running']])),
       [],
       'a running report frees no slot',
     );
+
     t.same(leader.propose(leader.report('n', [['a', 'succeeded']])), ['c:n']);
     t.same(
-      plan(leader.state, 100, leader.ahead),
+      plan(leader.state, 100, leader.inFlight),
       [],
       'slots and tasks in flight are not assigned again',
     );
     t.same(leader.propose(leader.report('n', [['b', 'succeeded']])), ['d:n']);
     t.equal(leader.state.counts.assigned, 2, 'a plan changes nothing');
+
     leader.commit();
     for (const [tasks, free] of [
       ['b,c', 0],
       ['c,d', 0],
     ] as const) {
-      t.equal(rejected(leader.commit()), 0);
+      t.equal(countRejectedPairs(leader.commit()), 0);
       t.equal([...(leader.state.nodes.get(nodeId('n'))?.assigned.keys() ?? [])].join(), tasks);
-      t.equal(plan(leader.state, 100, leader.ahead).length, free);
+      t.equal(plan(leader.state, 100, leader.inFlight).length, free);
     }
-    t.ok(leader.empty());
+    t.ok(leader.hasNoPredictions());
   },
 );
 
@@ -128,6 +133,7 @@ t.test(
       submit('waits'),
     );
     const gpu = { constraints: [{ label: 'gpu', operator: 'exists' }] } as const;
+
     t.same(
       leader.propose(submit('a'), submit('b', gpu), submit('c', { priority: 1 })),
       ['c:n', 'waits:m', 'a:n'],
@@ -135,12 +141,13 @@ t.test(
     );
     t.same(leader.propose(submit('d'), submit('e')), ['d:n'], 'slots in flight count as used');
     t.equal(leader.state.counts.assigned, 0, 'a plan changes nothing');
-    t.equal(rejected([...leader.commit(), ...leader.commit()]), 0);
+
+    t.equal(countRejectedPairs([...leader.commit(), ...leader.commit()]), 0);
     t.same(
       [...leader.state.tasks.values()].map((task) => `${task.id} ${task.status.state}`).sort(),
       ['a assigned', 'b pending', 'c assigned', 'd assigned', 'e pending', 'waits assigned'],
     );
-    t.ok(leader.empty());
+    t.ok(leader.hasNoPredictions());
   },
 );
 
@@ -151,38 +158,44 @@ t.test('a task that may not start yet is not assigned in its batch', async (t) =
     { type: 'pause', queue: 'paused' },
     submit('known'),
   );
+
   const later = leader.state.nowMs + 1000;
   t.same(leader.propose(submit('delayed', { delay: 5 }), submit('tomorrow', { runAt: later })), []);
   leader.commit();
+
   t.same(
     leader.propose(submit('held', { run: { type: 'handler', name: 'paused' } })),
     ['known:n'],
     'its handler is paused',
   );
   t.same(leader.propose(submit('known')), [], 'a repeated submit is not assigned again');
+
   t.same(leader.propose(submit('twice'), submit('twice')), ['twice:n', 'twice:n']);
   const outcomes = [...leader.commit(), ...leader.commit(), ...leader.commit()];
-  t.equal(rejected(outcomes), 1, 'and starts once');
-  t.ok(leader.empty());
+  t.equal(countRejectedPairs(outcomes), 1, 'and starts once');
+  t.ok(leader.hasNoPredictions());
 });
 
 t.test('a wrong prediction costs only one rejected pair', async (t) => {
   const leader = new Leader();
   leader.apply(register('n', { capacity: { slots: 1 } }), submit('a'));
   leader.apply({ type: 'assign', pairs: plan(leader.state, 100) });
+
   const success = leader.report('n', [['a', 'succeeded']]);
   leader.propose(success);
   t.same(leader.propose(submit('b')), ['b:n']);
+
   // The batch with the success never reaches the log, so the slot does not become free.
-  leader.ahead.remove(leader.flight.shift() as Command[]);
-  t.equal(rejected(leader.commit()), 1);
+  leader.inFlight.remove(leader.batches.shift() as Command[]);
+  t.equal(countRejectedPairs(leader.commit()), 1);
+
   t.same(leader.propose(success, submit('c')), ['b:n']);
-  t.equal(rejected(leader.commit()), 0);
+  t.equal(countRejectedPairs(leader.commit()), 0);
   t.same([...leader.state.tasks.values()].map((task) => `${task.id} ${task.status.state}`).sort(), [
     'b assigned',
     'c pending',
   ]);
-  t.ok(leader.empty());
+  t.ok(leader.hasNoPredictions());
 
   const old = leader.report('n', [['b', 'succeeded']]);
   const {
@@ -190,25 +203,28 @@ t.test('a wrong prediction costs only one rejected pair', async (t) => {
   } = leader.state.tasks.get('b' as never) as TaskEntry;
   leader.apply(register('n', { capacity: { slots: 1 }, held: [['b', epoch]] }));
   t.same(leader.propose(old), [], 'a report from an old session');
+
   t.same(
     leader.propose(leader.report('nobody', [['b', 'succeeded']])),
     [],
     'a report from an unknown node',
   );
-  const { session: of } = leader.state.nodes.get(nodeId('n')) as NodeEntry;
+
+  const { session: currentSession } = leader.state.nodes.get(nodeId('n')) as NodeEntry;
   t.same(
     leader.propose({
       type: 'report',
       nodeId: nodeId('n'),
-      session: of,
+      session: currentSession,
       items: [item('b', epoch - 1, 'succeeded')],
     }),
     [],
     'a report for an old attempt',
   );
-  while (leader.flight.length > 0) leader.commit();
+
+  while (leader.batches.length > 0) leader.commit();
   t.equal(leader.state.tasks.get('b' as never)?.status.state, 'assigned');
-  t.ok(leader.empty());
+  t.ok(leader.hasNoPredictions());
 });
 
 t.test(
@@ -220,18 +236,21 @@ t.test(
       ...['a', 'b', 'c', 'd'].map((id) => submit(id)),
     );
     leader.apply({ type: 'assign', pairs: plan(leader.state, 100) });
+
     leader.propose(leader.report('n', [['a', 'succeeded']]));
     leader.propose(leader.report('n', [['b', 'succeeded']]));
-    const last = leader.flight.pop() as Command[];
-    leader.ahead.remove(last);
-    leader.ahead.remove(last);
+
+    const last = leader.batches.pop() as Command[];
+    leader.inFlight.remove(last);
+    leader.inFlight.remove(last);
+
     t.same(
       leader.propose(leader.report('n', [['b', 'succeeded']])),
       ['d:n'],
       'the task can be assigned again',
     );
-    t.equal(rejected([...leader.commit(), ...leader.commit()]), 0);
-    t.ok(leader.empty());
+    t.equal(countRejectedPairs([...leader.commit(), ...leader.commit()]), 0);
+    t.ok(leader.hasNoPredictions());
   },
 );
 
@@ -240,6 +259,9 @@ slow.test(
   async (t) => {
     let pairs = 0;
     let wrong = 0;
+
+    // A move reports some `ends` of one `node`, submits `more` tasks, and commits until `depth`
+    // batches are in flight. In a noisy run, `noise` adds a command that spoils the prediction.
     const move = fc.record({
       node: fc.nat(2),
       ends: fc.array(fc.nat(9), { maxLength: 3 }),
@@ -247,45 +269,51 @@ slow.test(
       noise: fc.nat(19),
       more: fc.nat(3),
     });
+
     const run =
-      (noisy: boolean) =>
+      ({ noisy }: { noisy: boolean }) =>
       (
         slots: readonly number[],
         moves: readonly (typeof move extends fc.Arbitrary<infer Value> ? Value : never)[],
       ) => {
         const leader = new Leader();
         let next = 0;
-        const more = (count: number): Command[] =>
+        const newSubmits = (count: number): Command[] =>
           Array.from({ length: count }, () =>
             submit(`t${next++}`, { priority: next % 3, resources: { slots: 1 + (next % 2) } }),
           );
         leader.apply(
-          ...slots.map((count, at) => register(`n${at}`, { capacity: { slots: count + 1 } })),
-          ...more(12),
+          ...slots.map((count, i) => register(`n${i}`, { capacity: { slots: count + 1 } })),
+          ...newSubmits(12),
         );
         leader.apply({ type: 'assign', pairs: plan(leader.state, 100) });
+
         /** Reported already, not applied yet. */
-        const text = new Set<string>();
+        const reported = new Set<string>();
         for (const { node, ends, depth, noise, more: added } of moves) {
           const name = `n${node}`;
-          const on = [...(leader.state.nodes.get(nodeId(name))?.assigned.keys() ?? [])].filter(
-            (id) => noisy || !text.has(id),
-          );
+          const reportable = [
+            ...(leader.state.nodes.get(nodeId(name))?.assigned.keys() ?? []),
+          ].filter((id) => noisy || !reported.has(id));
           const picked = [
-            ...new Set(ends.flatMap((pick) => on[pick % Math.max(1, on.length)] ?? [])),
+            ...new Set(
+              ends.flatMap((pick) => reportable[pick % Math.max(1, reportable.length)] ?? []),
+            ),
           ];
-          for (const id of picked) text.add(id);
+          for (const id of picked) reported.add(id);
+
           const commands: Command[] = [
             leader.report(
               name,
-              picked.map((id, at) => [
+              picked.map((id, i) => [
                 id,
                 noisy && noise % 2 === 0
-                  ? (ENDS[(at + noise) % ENDS.length] as 'failed')
+                  ? (ENDS[(i + noise) % ENDS.length] as 'failed')
                   : 'succeeded',
               ]),
             ),
           ];
+
           if (noisy && noise === 0)
             commands.unshift({ type: 'setDraining', nodeId: nodeId(name), draining: true });
           if (noisy && noise === 1)
@@ -296,24 +324,28 @@ slow.test(
             commands.unshift(register(name, { incarnation: `i${next}`, capacity: { slots: 2 } }));
           if (noisy && noise === 4) commands.unshift({ type: 'removeNode', nodeId: nodeId(name) });
           if (noisy && noise === 5) commands.push({ type: 'assign', pairs: plan(leader.state, 2) });
-          pairs += leader.propose(...commands, ...more(added)).length;
-          while (leader.flight.length > depth) {
-            const lost = rejected(leader.commit());
+
+          pairs += leader.propose(...commands, ...newSubmits(added)).length;
+          while (leader.batches.length > depth) {
+            const lost = countRejectedPairs(leader.commit());
             if (noisy) wrong += lost;
             else assert.equal(lost, 0, 'each pair fits');
           }
         }
-        while (leader.flight.length > 0) leader.commit();
-        assert.ok(leader.empty(), 'nothing is kept for nobody');
-        assert.deepEqual(plan(leader.state, 100, leader.ahead), plan(leader.state, 100));
+
+        while (leader.batches.length > 0) leader.commit();
+        assert.ok(leader.hasNoPredictions(), 'no prediction outlives its batch');
+        assert.deepEqual(plan(leader.state, 100, leader.inFlight), plan(leader.state, 100));
       };
-    const lives = [
+
+    const arbitraries = [
       fc.tuple(fc.nat(4), fc.nat(4), fc.nat(4)),
       fc.array(move, { minLength: 1, maxLength: 30, size: 'max' }),
     ] as const;
-    fc.assert(fc.property(...lives, run(false)), { seed: 5, numRuns: 200 });
+    fc.assert(fc.property(...arbitraries, run({ noisy: false })), { seed: 5, numRuns: 200 });
     t.ok(pairs > 1000, `${pairs} pairs`);
-    fc.assert(fc.property(...lives, run(true)), { seed: 6, numRuns: 700 });
+
+    fc.assert(fc.property(...arbitraries, run({ noisy: true })), { seed: 6, numRuns: 700 });
     t.ok(wrong > 100, `${wrong} wrong predictions`);
   },
 );
@@ -330,24 +362,28 @@ t.test(
         null,
       ),
     });
+
     leader.apply(
       register('n', { capacity: { slots: 2 } }),
       ...[submit('a'), submit('b'), after('c', 'a', 'b'), after('d', 'c')],
       ...[submit('x'), submit('y'), submit('z')],
     );
     leader.apply({ type: 'assign', pairs: plan(leader.state, 100) });
+
     t.same(leader.propose(leader.report('n', [['a', 'succeeded']])), ['x:n']);
     t.same(leader.propose(leader.report('n', [['b', 'succeeded']])), ['c:n']);
-    t.equal(rejected([...leader.commit(), ...leader.commit()]), 0);
+    t.equal(countRejectedPairs([...leader.commit(), ...leader.commit()]), 0);
+
     t.same(leader.propose(leader.report('n', [['c', 'succeeded']])), ['d:n']);
     leader.commit();
+
     t.same(
       leader.propose(leader.report('n', [['x', 'failed']])),
       [],
-      'only apply knows what follows',
+      'the effect of a failure is not predicted',
     );
     t.same(leader.propose(leader.report('n', [['d', 'succeeded']])), [], 'also for later batches');
-    t.same(plan(leader.state, 100, leader.ahead), [], 'and no pass uses their slots');
+    t.same(plan(leader.state, 100, leader.inFlight), [], 'and no pass uses their slots');
   },
 );
 
@@ -359,12 +395,14 @@ t.test('a success that is reported twice frees its slot once', async (t) => {
       ...['a', 'b', 'c'].map((id) => submit(id)),
     );
     leader.apply({ type: 'assign', pairs: plan(leader.state, 100) });
+
     const success = () => leader.report('n', [['a', 'succeeded']]);
     const pairs = isOneBatch
       ? leader.propose(success(), success())
       : [...leader.propose(success()), ...leader.propose(success())];
     t.same(pairs, ['b:n']);
-    while (leader.flight.length > 0) t.equal(rejected(leader.commit()), 0);
-    t.ok(leader.empty());
+
+    while (leader.batches.length > 0) t.equal(countRejectedPairs(leader.commit()), 0);
+    t.ok(leader.hasNoPredictions());
   }
 });

@@ -1,4 +1,7 @@
-/** Random workloads with queues and groups, against a naive order and against their own variants. */
+/**
+ * The order in which tasks start. Random workloads with queues and groups are compared with a naive
+ * implementation of the documented order.
+ */
 import assert from 'node:assert/strict';
 import type { TaskEntry } from '../../../src/cluster/state/entries.js';
 import { findStartBlocker } from '../../../src/cluster/state/queues/start-blockers.js';
@@ -39,6 +42,7 @@ function drawCommand(random: SimRandom, state: ClusterState, id: string): Comman
     pause: 0.3,
     resume: 1,
   });
+
   if (type === 'pause' || type === 'resume') return { type, queue };
   if (type === 'resetQueue') return { type, name: queue };
   if (type === 'upsertQueue')
@@ -56,6 +60,7 @@ function drawCommand(random: SimRandom, state: ClusterState, id: string): Comman
     return report(random.pick(assigned(state)), random.chance(0.2) ? 'failed' : 'succeeded');
   if (type === 'cancel' && tasks.length > 0)
     return { type, taskId: random.pick(tasks).id, reason: '' };
+
   return submit(id, {
     queue,
     group: random.pick(['', 'x', 'y', 'z']),
@@ -69,24 +74,25 @@ function drawCommand(random: SimRandom, state: ClusterState, id: string): Comman
 /** The documented order, by a scan of all tasks. */
 function findNext(state: ClusterState): string | undefined {
   if (assigned(state).length === SLOTS) return undefined;
+
   const queueOf = (task: TaskEntry) => task.schedulingClass.queueEntry;
-  const best = (tasks: TaskEntry[], ...keys: ((task: TaskEntry) => number)[]) =>
-    tasks
-      .sort(
-        (a, b) =>
-          keys.reduce(
-            (lead, key) => lead || key(a) - key(b),
-            b.options.priority - a.options.priority,
-          ) || a.queuedSeq - b.queuedSeq,
-      )
-      .slice(0, 1);
-  const free = ([...state.tasks.values()] as TaskEntry[]).filter(
+  /** The task with the highest priority, then the lowest keys, then the earliest submit, if any. */
+  const best = (tasks: TaskEntry[], ...keys: ((task: TaskEntry) => number)[]) => {
+    const compare = (a: TaskEntry, b: TaskEntry): number => {
+      if (a.options.priority !== b.options.priority) return b.options.priority - a.options.priority;
+      const deciding = keys.find((key) => key(a) !== key(b));
+      return deciding === undefined ? a.queuedSeq - b.queuedSeq : deciding(a) - deciding(b);
+    };
+    return tasks.sort(compare).slice(0, 1);
+  };
+
+  const startable = ([...state.tasks.values()] as TaskEntry[]).filter(
     (task) =>
       task.status.state === 'pending' && findStartBlocker(state, task, state.nowMs) === null,
   );
   const heads = [...state.queues.byName.values()].flatMap((queue) =>
     best(
-      free.filter((task) => queueOf(task) === queue),
+      startable.filter((task) => queueOf(task) === queue),
       (task) => (task.lane?.group ?? queue.ungrouped).turn,
     ),
   );
@@ -101,6 +107,8 @@ slow.test('a plan equals the naive order, whatever is batched, purged or restart
   let starts = 0;
   for (let seed = 1; seed <= Number(process.env.SEEDS ?? 8); seed++) {
     const random = new SimRandom(seed, 'queues');
+
+    // All four get the same commands: in batches, one by one, with purges, and with restarts.
     const [bulk, single, purged, restarted] = [
       new Replica(),
       new Replica(),
@@ -112,12 +120,14 @@ slow.test('a plan equals the naive order, whatever is batched, purged or restart
       replica.apply({ at, commands }, replica.state.revision + 1).outcomes.map(({ code }) => code);
     for (const replica of [bulk, single, purged, restarted])
       apply(replica, register('n', { capacity: { slots: SLOTS } }));
+
     for (let iteration = 0; iteration < 50; iteration++) {
       const where = `seed ${seed}, iteration ${iteration}`;
       at += random.pick([0, 10, 150]);
       const commands = Array.from({ length: random.between(1, 8) }, (_, n) =>
         drawCommand(random, bulk.state, `t${iteration}-${n}`),
       );
+
       const codes = apply(bulk, ...commands);
       assert.deepEqual(
         commands.flatMap((command) => apply(single, command)),
@@ -130,9 +140,11 @@ slow.test('a plan equals the naive order, whatever is batched, purged or restart
 
       const pairs = plan(bulk.state, 100);
       assert.deepEqual(plan(purged.state, 100), pairs, where);
+
       const inFlight = new InFlight();
       inFlight.add(bulk.state, [{ type: 'assign', pairs: pairs.slice(0, 2) }]);
       assert.deepEqual(plan(bulk.state, 100, inFlight), pairs.slice(2), `in flight: ${where}`);
+
       for (const { taskId: id } of pairs) {
         assert.equal(id, findNext(single.state), where);
         apply(single, assign(id));
@@ -157,11 +169,13 @@ t.test('a report in flight passes its place under a limit to the next task', asy
         ...['a', 'b', 'c'].map((id) => submit(id, { group: 'g' })),
         assign('a'),
       );
+
       const inFlight = new InFlight();
       inFlight.add(
         state,
         assigned(state).map((task) => report(task, outcome)),
       );
+
       t.same(
         plan(state, 9, inFlight).map((pair) => pair.taskId),
         outcome === 'failed' ? [] : ['b'],
@@ -179,9 +193,11 @@ t.test('under a limit, a new task does not overtake one whose submit is in fligh
       submit('a'),
       assign('a'),
     );
+
     const inFlight = new InFlight();
     const commands = [...assigned(state).map((task) => report(task, 'succeeded')), submit('c')];
     for (const batch of [earlier, commands]) inFlight.add(state, batch);
+
     t.same(
       plan(state, 9, inFlight).map((pair) => pair.taskId),
       earlier.length > 0 ? [] : ['c'],

@@ -19,24 +19,28 @@ const gpus = (gpu: number, cores = 0): Request => ({
 const A100: Request = { constraints: [{ label: 'model', operator: 'in', values: ['A100'] }] };
 const ofModel = (model: string, count: number) => ({ ...gpuNode(count), labels: { model } });
 
-/** The indexes of the nodes that the tasks get, in one plan. */
+/** Plans once, and returns a digit for each task: '10' means that they got nodes 1 and 0. */
 function place(nodes: Partial<NodeSpec>[], ...tasks: Request[]): string {
-  const c = new ReplayCluster(build);
-  for (const [i, node] of nodes.entries()) c.register(`${i}`, node);
-  for (const [i, task] of tasks.entries()) c.submit(`t${i}`, task);
-  return c.place().reduce((text, { nodeId }) => text + nodeId, '');
+  const cluster = new ReplayCluster(build);
+  for (const [i, node] of nodes.entries()) cluster.register(`${i}`, node);
+  for (const [i, task] of tasks.entries()) cluster.submit(`t${i}`, task);
+  return cluster
+    .place()
+    .map(({ nodeId }) => nodeId)
+    .join('');
 }
 
 t.test('tasks with a size are packed and others spread, unless they choose', async (t) => {
-  const twice = (task: Request): string => place([gpuNode(8), gpuNode(8)], task, task);
+  const placeTwice = (task: Request): string => place([gpuNode(8), gpuNode(8)], task, task);
   for (const task of [gpus(1), { resources: { cpuMillis: 1 } }, { resources: { memoryMiB: 1 } }])
-    t.same([twice(task), twice({ ...task, placement: 'spread' })], ['00', '01']);
-  t.same([twice({}), twice({ placement: 'pack' })], ['01', '00']);
+    t.same([placeTwice(task), placeTwice({ ...task, placement: 'spread' })], ['00', '01']);
+  t.same([placeTwice({}), placeTwice({ placement: 'pack' })], ['01', '00']);
 });
 
 t.test('scarce nodes are kept for the tasks that need them', async (t) => {
   const nodes = [ofModel('A100', 2), ofModel('T4', 2)];
   t.equal(place(nodes, gpus(1), { ...gpus(2), ...A100 }), '10');
+
   const cpu = { resources: { cpuMillis: 1000 } };
   t.equal(place([gpuNode(1, 4), gpuNode(0)], gpus(1), cpu), '01', 'a node with devices comes last');
 });
@@ -53,14 +57,16 @@ t.test('CPU and memory are used up together', async (t) => {
     resources:
       i % 2 === 0 ? { cpuMillis: 2000, memoryMiB: 4096 } : { cpuMillis: 1000, memoryMiB: 8192 },
   }));
-  t.equal(place(nodes, ...tasks).length, 150, 'of at most 160');
+  t.equal(place(nodes, ...tasks).length, 150, 'all are placed, where a perfect packing fits 160');
 });
 
 t.test('a generated workload fills the cluster, and leaves half empty at half load', async (t) => {
   const nodes = Array.from({ length: 120 }, (_, i) => ofModel(i % 4 === 0 ? 'A100' : 'T4', 8));
   const tasks = [gpus(1, 4), gpus(1, 12), gpus(2, 16), gpus(8, 64), { ...gpus(2, 8), ...A100 }];
+
   const packed = fill(new ReplayCluster(build), nodes, tasks, 1);
   const spread = fill(new ReplayCluster(build, { placement: 'spread' }), nodes, tasks, 1);
+
   t.ok(packed.allocatedAtFirstFailure > 98, `${packed.allocatedAtFirstFailure} %`);
   t.ok((packed.allocated[100] as number) > 98);
   t.ok((packed.onEmptyNodes[50] as number) > 48);

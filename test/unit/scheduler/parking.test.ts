@@ -1,4 +1,7 @@
-/** Parked tasks cost nothing, and start as soon as they can. */
+/**
+ * A task that fits on no node is parked: the scheduler ignores it until a suitable node changes.
+ * Parked tasks must cost nothing, and must start as soon as they can.
+ */
 import assert from 'node:assert/strict';
 import type { Command } from '../../../src/model/command.js';
 import { nodeId, taskId } from '../../../src/model/ids.js';
@@ -16,7 +19,7 @@ import { seededRandom } from '../../support/seeded-random.js';
 import { bare, item, register, submit } from '../cluster/helpers.js';
 
 const build = await loadBuild(packageRoot());
-const on = (label: string, ...values: string[]): Constraint[] => [
+const labelIn = (label: string, ...values: string[]): Constraint[] => [
   { label, operator: 'in', values },
 ];
 
@@ -28,46 +31,58 @@ function countVisits(cluster: ReplayCluster, run: () => void): number {
   return nodes.visits - before;
 }
 
-t.test('a pass costs neither the parked requests nor the nodes', async (t) => {
-  const c = new ReplayCluster(build);
-  createBacklog(c, 2000, 5000);
-  c.submit('urgent', { priority: 1 });
-  t.same([c.pass(), c.scheduler?.hasMore], [[], true], 'a pass has a budget');
-  t.match(c.place(), [{ taskId: 'urgent' }], 'and later ones continue');
-  runUnrelated(c);
-  const unrelated = countVisits(c, () => runUnrelated(c));
+t.test('the cost of a pass grows with neither the parked tasks nor the nodes', async (t) => {
+  const cluster = new ReplayCluster(build);
+  createBacklog(cluster, 2000, 5000);
+
+  cluster.submit('urgent', { priority: 1 });
+  t.same([cluster.pass(), cluster.scheduler?.hasMore], [[], true], 'a pass has a budget');
+  t.match(cluster.place(), [{ taskId: 'urgent' }], 'and later ones continue');
+
+  runUnrelated(cluster);
+  const unrelated = countVisits(cluster, () => runUnrelated(cluster));
   t.ok(unrelated < 40, `an unrelated task takes ${unrelated} visits`);
-  c.finish('busy1234');
-  const freed = countVisits(c, () => t.same(c.place(), [{ taskId: 'p0', nodeId: 'n1234' }]));
+
+  cluster.finish('busy1234');
+  const freed = countVisits(cluster, () =>
+    t.same(cluster.place(), [{ taskId: 'p0', nodeId: 'n1234' }]),
+  );
   t.ok(freed < 1000, `a freed GPU takes ${freed} visits`);
 });
 
 t.test('a freed slot wakes only the tasks that could use its node', async (t) => {
-  const c = new ReplayCluster(build);
+  const cluster = new ReplayCluster(build);
   const capacity = { cpuMillis: 0, memoryMiB: 0, slots: 1 };
   for (let i = 0; i < 500; i++) {
-    c.register(`n${i}`, { capacity, labels: { host: `h${i}` } });
-    for (const id of ['a', 'b']) c.submit(`${id}${i}`, { constraints: on('host', `h${i}`) });
-    c.submit(`never${i}`, { secrets: [`S${i}`] });
+    cluster.register(`n${i}`, { capacity, labels: { host: `h${i}` } });
+    for (const id of ['a', 'b'])
+      cluster.submit(`${id}${i}`, { constraints: labelIn('host', `h${i}`) });
+    cluster.submit(`never${i}`, { secrets: [`S${i}`] });
   }
-  t.equal(c.place().length, 500);
-  c.place();
-  c.finish('a7');
-  t.ok(countVisits(c, () => t.same(c.place(), [{ taskId: 'b7', nodeId: 'n7' }])) < 10);
-  c.register('new', { capacity, secrets: ['S9'] });
-  t.same(c.place(), [{ taskId: 'never9', nodeId: 'new' }]);
+  t.equal(cluster.place().length, 500);
+  cluster.place();
+
+  cluster.finish('a7');
+  const visits = countVisits(cluster, () =>
+    t.same(cluster.place(), [{ taskId: 'b7', nodeId: 'n7' }]),
+  );
+  t.ok(visits < 10);
+
+  cluster.register('new', { capacity, secrets: ['S9'] });
+  t.same(cluster.place(), [{ taskId: 'never9', nodeId: 'new' }]);
 });
 
 t.test('requests that lack either CPU or memory are ruled out without a scan', async (t) => {
-  const c = new ReplayCluster(build);
-  c.register('n', { capacity: { cpuMillis: 4000, memoryMiB: 4000, slots: 9 } });
-  for (const [id, n] of [['long', 2100] as const, ['short', 100] as const])
-    c.submit(id, { resources: { cpuMillis: n, memoryMiB: n } });
+  const cluster = new ReplayCluster(build);
+  cluster.register('n', { capacity: { cpuMillis: 4000, memoryMiB: 4000, slots: 9 } });
+  for (const [id, amount] of [['long', 2100] as const, ['short', 100] as const])
+    cluster.submit(id, { resources: { cpuMillis: amount, memoryMiB: amount } });
   for (let i = 1; i < 4000; i++)
-    c.submit(`p${i}`, { resources: { cpuMillis: i, memoryMiB: 4000 - i } });
-  c.place();
-  c.finish('short');
-  const visits = countVisits(c, () => t.same(c.place(), []));
+    cluster.submit(`p${i}`, { resources: { cpuMillis: i, memoryMiB: 4000 - i } });
+  cluster.place();
+
+  cluster.finish('short');
+  const visits = countVisits(cluster, () => t.same(cluster.place(), []));
   t.ok(visits < 200, `${visits} visits`);
 });
 
@@ -98,9 +113,10 @@ t.test('classes that are read lazily give the same order as all classes at once'
     const scheduler = new Scheduler(state).attach();
     apply(register('n', gpuNode(500, 5000, 5000)));
     apply(...Array.from({ length: 100 }, (_, i) => anyTask(`t${i}`)));
+
     while (state.counts.pending > 0) {
       const order = new TaskOrder(state, new InFlight(), state.nowMs);
-      for (const each of state.queues.active) order.add(each);
+      for (const schedulingClass of state.queues.active) order.add(schedulingClass);
       const pairs = scheduler.plan(20);
       assert.equal(pairs.length, 20);
       for (const pair of pairs) {
@@ -123,7 +139,8 @@ slow.test('after any changes, no task stays parked that a full scan would start'
     const isConnected = (id: string): boolean => !offline.has(id);
     const scheduler = new Scheduler(state, { isConnected, budget: pick(1, 1000) }).attach();
     const { inFlight } = scheduler;
-    const size = pick(2, 5, 5, 40);
+
+    const nodeCount = pick(2, 5, 5, 40);
     const anyNode = (id: string): Command =>
       register(id, {
         labels: { host: id, ...pick({}, { zone: 'a' }, { zone: 'b' }) },
@@ -131,12 +148,14 @@ slow.test('after any changes, no task stays parked that a full scan would start'
         devices: pick({}, { gpu: ['0', '1'] }),
         incarnation: below(10) === 0 ? 'other' : 'first',
       });
+
     let count = 0;
     const anyCommand = (): Command => {
-      const id = nodeId(`n${below(size)}`);
+      const id = nodeId(`n${below(nodeCount)}`);
       const node = state.nodes.get(id);
       const task = pick(...(node?.assigned.values() ?? []));
       const draw = below(100);
+
       if (node === undefined || draw < 2) return anyNode(id);
       if (draw < 3) return { type: 'removeNode', nodeId: id };
       if (draw < 7) return { type: 'setDraining', nodeId: id, draining: draw === 3 };
@@ -158,14 +177,17 @@ slow.test('after any changes, no task stays parked that a full scan would start'
         const items = [item(task.id, task.status.epoch, pick('succeeded', 'succeeded', 'failed'))];
         return { type: 'report', nodeId: id, session: node.session, items };
       }
+
       const operator = pick('in', 'notIn', 'exists', 'notExists') as Constraint['operator'];
       const constraint = { label: pick('zone', 'host'), operator, values: ['a', id] };
       return anyTask(`t${count++}`, below(4) === 0 ? [constraint] : []);
     };
+
     for (let round = 0; round < 80; round++) {
-      const node = state.nodes.get(nodeId(`n${below(size)}`));
+      const node = state.nodes.get(nodeId(`n${below(nodeCount)}`));
       if (node !== undefined && offline.delete(node.id)) scheduler.reopen(node);
       else if (node !== undefined && below(10) === 0) offline.add(node.id);
+
       const batches = Array.from({ length: 1 + below(3) }, () => {
         const commands = Array.from({ length: 1 + below(3) }, anyCommand);
         inFlight.add(state, commands);
@@ -174,20 +196,25 @@ slow.test('after any changes, no task stays parked that a full scan would start'
         commands.push({ type: 'assign', pairs });
         return commands;
       });
+
+      // One batch in 20 never reaches the log.
       for (const commands of batches) {
         if (below(20) > 0) apply(...commands);
         inFlight.remove(commands);
       }
+
       for (let passes = 0; ; passes++) {
         assert.ok(passes < 500, `seed ${seed}: the passes come to an end`);
         const pairs = scheduler.plan(100);
         if (pairs.length > 0) apply({ type: 'assign', pairs });
         else if (!scheduler.hasMore) break;
       }
+
       assert.doesNotThrow(() => checkNothingCanStart(scheduler), `seed ${seed}, round ${round}`);
       reserved += scheduler.reservations.all.length;
     }
     placed += state.epoch;
   }
+
   t.ok(placed > 300 && reserved > 100, `${placed} starts, ${reserved} reservations`);
 });

@@ -1,4 +1,7 @@
-/** Urgent work gets room, and costs the other jobs as little as possible. */
+/**
+ * Urgent work gets room by stopping preemptible jobs, which lose as little as possible. The tests
+ * write `+a` for the start of task `a`, and `-a` for its stop. `u`, `v` and `w` are urgent tasks.
+ */
 import assert from 'node:assert/strict';
 import { canPlace } from '../../../src/cluster/state/fit.js';
 import { findStartBlocker } from '../../../src/cluster/state/queues/start-blockers.js';
@@ -18,15 +21,12 @@ import { assign, cancel, type Options, setQueue } from '../cluster/refusals/stor
 const LOW = { preemptible: true, priority: -1 };
 const slots = (count: number) => ({ resources: { slots: count } });
 
-class Busy extends Cluster {
+class BusyCluster extends Cluster {
   /** Each node is full with its jobs. They start a second apart, in the order given. */
   constructor(nodes: Record<string, Record<string, Options>>) {
     super();
     for (const [node, jobs] of Object.entries(nodes)) {
-      const total = Object.values(jobs).reduce(
-        (sum, each) => sum + (each.resources?.slots ?? 1),
-        0,
-      );
+      const total = Object.values(jobs).reduce((sum, job) => sum + (job.resources?.slots ?? 1), 0);
       this.register(node, { capacity: { slots: total } });
       for (const [id, options] of Object.entries(jobs)) {
         this.apply(submit(id, { ...LOW, ...options }), assign(id, node));
@@ -41,16 +41,18 @@ class Busy extends Cluster {
     const starts = this.#placeAll();
     const stops = this.scheduler.preemptions.plan().flatMap((command) => {
       this.one(command, 'ok');
-      return command.victims.map((each) => `-${each.taskId}`);
+      return command.victims.map((victim) => `-${victim.taskId}`);
     });
     return [...starts, ...stops.sort(), ...this.#placeAll()];
   }
 
+  /** Reports the end of an attempt, and lets the leader act. */
   end(id: string, state: 'released' | 'succeeded' = 'released'): string[] {
     this.report(id, state);
     return this.after();
   }
 
+  /** The attempt does not stop in time. Then the leader acts. */
   hang(id: string): string[] {
     return this.after({
       type: 'timeoutAttempt',
@@ -71,22 +73,27 @@ class Busy extends Cluster {
 }
 
 t.test('only a higher priority stops a job, and only one that allows it', async (t) => {
-  const c = new Busy({
+  const cluster = new BusyCluster({
     n: { low: {}, plain: { preemptible: false }, once: { maxAttempts: 1 }, undo: {} },
   });
-  c.write('undo', [{ kind: 'step', name: 's', payload: '1' }]);
-  t.same(c.after(cancel('undo'), submit('equal', { priority: -1, queue: 'other' })), []);
-  t.same(c.wait(86_400_000).after(), [], 'neither fairness nor age');
-  t.same(c.after(submit('a'), submit('b')), ['-low']);
-  t.same(c.end('low'), ['+a']);
+  cluster.write('undo', [{ kind: 'step', name: 's', payload: '1' }]);
+
+  t.same(cluster.after(cancel('undo'), submit('equal', { priority: -1, queue: 'other' })), []);
+  t.same(cluster.wait(86_400_000).after(), [], 'neither fairness nor age stops a job');
+
+  t.same(cluster.after(submit('a'), submit('b')), ['-low']);
+  t.same(cluster.end('low'), ['+a']);
 });
 
 t.test('nothing is stopped for work that could not start', async (t) => {
-  const c = new Busy({ n: { a: {}, b: {}, c: {}, plain: { preemptible: false, queue: 'full' } } });
-  c.apply(setQueue('full', { concurrency: 1 }), setQueue('one', { concurrency: 1 }), {
+  const cluster = new BusyCluster({
+    n: { a: {}, b: {}, c: {}, plain: { preemptible: false, queue: 'full' } },
+  });
+  cluster.apply(setQueue('full', { concurrency: 1 }), setQueue('one', { concurrency: 1 }), {
     type: 'pause',
     queue: 'paused',
   });
+
   const cases: Options[] = [
     slots(4),
     { secrets: ['S'] },
@@ -95,19 +102,25 @@ t.test('nothing is stopped for work that could not start', async (t) => {
     { queue: 'paused' },
   ];
   for (const [i, options] of cases.entries())
-    t.same([c.after(submit(`u${i}`, options)), c.after(cancel(`u${i}`))], [[], []]);
-  t.same(c.after(submit('x', { queue: 'one' }), submit('y', { queue: 'one' })), ['-c']);
-  t.same(c.after(submit('z', { queue: 'one', priority: 9, ...slots(0) })), [], 'x keeps its start');
-  t.same(c.end('c'), ['+x']);
+    t.same([cluster.after(submit(`u${i}`, options)), cluster.after(cancel(`u${i}`))], [[], []]);
+
+  t.same(cluster.after(submit('x', { queue: 'one' }), submit('y', { queue: 'one' })), ['-c']);
+  t.same(
+    cluster.after(submit('z', { queue: 'one', priority: 9, ...slots(0) })),
+    [],
+    'x keeps its start',
+  );
+  t.same(cluster.end('c'), ['+x']);
 });
 
 t.test('the node and the victims lose the least work', async (t) => {
-  const open = () => new Busy({ m: { old: slots(2) }, n: { a: {}, b: {}, wide: slots(8) } });
+  const open = () => new BusyCluster({ m: { old: slots(2) }, n: { a: {}, b: {}, wide: slots(8) } });
   t.same(open().after(submit('u', slots(2))), ['-a', '-b']);
   t.same(open().after(submit('u', slots(3))), ['-wide']);
-  const c = open();
-  c.write('old', [], { values: [{ name: 'page', payload: '1', seen: 0 }] });
-  t.same(c.after(submit('u', slots(2))), ['-old'], 'work before a checkpoint is not lost');
+
+  const cluster = open();
+  cluster.write('old', [], { values: [{ name: 'page', payload: '1', seen: 0 }] });
+  t.same(cluster.after(submit('u', slots(2))), ['-old'], 'work before a checkpoint is not lost');
 });
 
 t.test('no other set of victims loses less', async (t) => {
@@ -120,31 +133,29 @@ t.test('no other set of victims loses less', async (t) => {
     for (let i = 0; i < 8; i++) apply(submit(`t${i}`, size(4)), assign(`t${i}`));
     const [node, needed] = [state.nodes.get(nodeId('n')), state.tasks.get(taskId('u'))];
     assert.ok(node && needed);
-    const all = Array.from(node.assigned.values(), (task) => ({ task, loss: draw(100) }));
-    const losses = Array.from({ length: 2 ** all.length }, (_, bits) =>
-      all.filter((_, i) => bits & (1 << i)),
-    )
-      .filter((set) =>
-        canPlace(
-          node,
-          needed,
-          getLaterLoad(
-            node,
-            set.map(({ task }) => task),
-          ),
-        ),
-      )
-      .map(sumLoss);
-    t.equal(sumLoss(chooseVictims({ node, load: node }, needed, all) ?? []), Math.min(...losses));
+    const candidates = Array.from(node.assigned.values(), (task) => ({ task, loss: draw(100) }));
+
+    const subsets = Array.from({ length: 2 ** candidates.length }, (_, bits) =>
+      candidates.filter((_, i) => bits & (1 << i)),
+    );
+    const makesRoom = (victims: typeof candidates): boolean => {
+      const stopped = victims.map(({ task }) => task);
+      return canPlace(node, needed, getLaterLoad(node, stopped));
+    };
+    const losses = subsets.filter(makesRoom).map(sumLoss);
+
+    const chosen = chooseVictims({ node, load: node }, needed, candidates) ?? [];
+    t.equal(sumLoss(chosen), Math.min(...losses));
   }
 });
 
 t.test('P3: room that is being freed counts, but only once', async (t) => {
-  const c = new Busy({ m: { leaving: { preemptible: false } }, n: { a: {}, b: {} } });
-  t.same(c.after(cancel('leaving'), submit('u')), []);
-  t.same(c.after(submit('v')), ['-b']);
-  t.same([c.end('b'), c.end('leaving')], [['+v'], ['+u']]);
-  const wide = new Busy({ n: { a: slots(2), b: slots(2) } });
+  const cluster = new BusyCluster({ m: { leaving: { preemptible: false } }, n: { a: {}, b: {} } });
+  t.same(cluster.after(cancel('leaving'), submit('u')), []);
+  t.same(cluster.after(submit('v')), ['-b']);
+  t.same([cluster.end('b'), cluster.end('leaving')], [['+v'], ['+u']]);
+
+  const wide = new BusyCluster({ n: { a: slots(2), b: slots(2) } });
   t.same([wide.after(submit('u'), submit('v')), wide.end('b')], [['-b'], ['+u', '+v']]);
 });
 
@@ -154,94 +165,108 @@ t.test('P4: a victim starts again at once if its room is not needed any more', a
     { type: 'pause', queue: 'q' } as const,
     register('other', { capacity: { slots: 2 } }),
   ]) {
-    const c = new Busy({ n: { a: {}, b: {} } });
-    t.same([c.after(submit('u', { queue: 'q', ...slots(2) })), c.end('a')], [['-a', '-b'], []]);
-    t.same(c.after(change), change.type === 'registerNode' ? ['+u', '+a'] : ['+a']);
-    t.same(c.end('b'), ['+b']);
+    const cluster = new BusyCluster({ n: { a: {}, b: {} } });
+    t.same(
+      [cluster.after(submit('u', { queue: 'q', ...slots(2) })), cluster.end('a')],
+      [['-a', '-b'], []],
+    );
+    t.same(cluster.after(change), change.type === 'registerNode' ? ['+u', '+a'] : ['+a']);
+    t.same(cluster.end('b'), ['+b']);
   }
 });
 
 t.test('P5: room that becomes free goes to the urgent task', async (t) => {
-  const c = new Busy({ n: { plain: { preemptible: false } } });
-  t.same([c.after(submit('low', LOW), submit('u')), c.end('plain', 'succeeded')], [[], ['+u']]);
+  const cluster = new BusyCluster({ n: { plain: { preemptible: false } } });
+  t.same(
+    [cluster.after(submit('low', LOW), submit('u')), cluster.end('plain', 'succeeded')],
+    [[], ['+u']],
+  );
 });
 
 t.test('the room belongs to the waiting work, also under a new leader', async (t) => {
-  const c = new Busy({ n: { a: {}, b: {} } });
-  t.same([c.after(submit('u', slots(2))), c.end('a')], [['-a', '-b'], []]);
-  c.failOver();
-  t.same(c.after(submit('higher', { priority: 9 })), []);
-  const why = (id: string) => explain(c.state, c.task(id), { scheduler: c.scheduler });
-  t.match(why('higher').nodes, [
+  const cluster = new BusyCluster({ n: { a: {}, b: {} } });
+  t.same([cluster.after(submit('u', slots(2))), cluster.end('a')], [['-a', '-b'], []]);
+
+  cluster.failOver();
+  t.same(cluster.after(submit('higher', { priority: 9 })), []);
+
+  const explainTask = (id: string) =>
+    explain(cluster.state, cluster.task(id), { scheduler: cluster.scheduler });
+  t.match(explainTask('higher').nodes, [
     { reasons: [{ detail: /being freed there is reserved for task u / }] },
   ]);
-  t.match(why('u').reservation, { nodeId: 'n', taskId: 'u' });
-  t.match(why('b'), {
+  t.match(explainTask('u').reservation, { nodeId: 'n', taskId: 'u' });
+  t.match(explainTask('b'), {
     summary: /it is preempted/,
     facts: ['It was preempted 1 time, most recently for task u.'],
   });
-  t.same(c.end('b'), ['+u']);
+
+  t.same(cluster.end('b'), ['+u']);
 });
 
 t.test('nothing is stopped while a node with room has yet to connect', async (t) => {
-  const c = new Busy({ n: { a: {} } });
-  new Scheduler(c.state, { isConnected: (id) => id === 'n' }).attach();
-  t.same(c.after(register('away', {}), submit('u')), []);
-  t.same(c.after({ type: 'removeNode', nodeId: nodeId('away') }), ['-a']);
+  const cluster = new BusyCluster({ n: { a: {} } });
+  new Scheduler(cluster.state, { isConnected: (id) => id === 'n' }).attach();
+  t.same(cluster.after(register('away', {}), submit('u')), []);
+  t.same(cluster.after({ type: 'removeNode', nodeId: nodeId('away') }), ['-a']);
 });
 
 t.test('without preemptible jobs, other held room causes no search', async (t) => {
-  const c = new Busy({ n: { plain: { preemptible: false } } });
-  c.after(submit('u'));
-  const { preemptions, reservations } = c.scheduler;
-  for (const node of c.state.nodes.values()) reservations.firm.add('newVolume', node, c.task('u'));
+  const cluster = new BusyCluster({ n: { plain: { preemptible: false } } });
+  cluster.after(submit('u'));
+
+  const { preemptions, reservations } = cluster.scheduler;
+  for (const node of cluster.state.nodes.values())
+    reservations.firm.add('newVolume', node, cluster.task('u'));
   t.same([preemptions.plan(), preemptions.visits], [[], 0]);
 });
 
 t.test('if a victim hangs, new ones are chosen only once', async (t) => {
-  const c = new Busy({ m: { a: {}, b: {} }, n: { c: {} } });
-  t.same([c.after(submit('u')), c.hang('c')], [['-c'], ['-b']]);
-  c.failOver();
-  t.same([c.hang('b'), c.end('c')], [[], ['+u']]);
+  const cluster = new BusyCluster({ m: { a: {}, b: {} }, n: { c: {} } });
+  t.same([cluster.after(submit('u')), cluster.hang('c')], [['-c'], ['-b']]);
+
+  cluster.failOver();
+  t.same([cluster.hang('b'), cluster.end('c')], [[], ['+u']]);
 });
 
 t.test('a victim keeps its attempts and its turn, and is safe after three stops', async (t) => {
-  const c = new Busy({ n: { a: { maxAttempts: 2 } } });
-  c.submit('later', LOW);
+  const cluster = new BusyCluster({ n: { a: { maxAttempts: 2 } } });
+  cluster.submit('later', LOW);
+
   for (const id of ['u', 'v', 'w'])
-    t.same([c.after(submit(id)), c.end('a'), c.end(id, 'succeeded')].flat(), [
+    t.same([cluster.after(submit(id)), cluster.end('a'), cluster.end(id, 'succeeded')].flat(), [
       '-a',
       `+${id}`,
       '+a',
     ]);
-  t.same(c.after(submit('x')), []);
-  t.match(c.task('a').status, { attempt: 1, lostAttempts: 0, preemption: { count: 3 } });
+
+  t.same(cluster.after(submit('x')), []);
+  t.match(cluster.task('a').status, { attempt: 1, lostAttempts: 0, preemption: { count: 3 } });
 });
 
 t.test('after any changes, the checkers hold and no urgent task is overlooked', async (t) => {
   const stats = { fullScans: 0, scansWithReservation: 0, preemptions: 0 };
-  for (
-    let seed = 1;
-    seed <= Number(process.env['PREEMPTION_SEEDS'] ?? (isQuick ? 6 : 40));
-    seed++
-  ) {
+  const seeds = Number(process.env['PREEMPTION_SEEDS'] ?? (isQuick ? 6 : 40));
+  for (let seed = 1; seed <= seeds; seed++) {
     const random = seededRandom(seed);
     const pick = <Item>(...items: Item[]): Item => items[random.uint32() % items.length] as Item;
     const { state, apply } = bare();
-    const lead = (): Scheduler => {
+    const newLeader = (): Scheduler => {
       const next = new Scheduler(state).attach();
       watchPasses(next, stats, (error) => assert.fail(`seed ${seed}: ${error}`));
       return next;
     };
-    let scheduler = lead();
+
+    let scheduler = newLeader();
     for (const id of ['m', 'n', 'o']) apply(register(id, { devices: { gpu: ['0', '1'] } }));
     apply(setQueue('limited', { concurrency: 3 }));
+
     for (let round = 0; round < 200; round++) {
       const node = pick(...state.nodes.values());
       const running = [...node.assigned.values()];
       const task = pick(pick(...running), running.find(isBeingStopped)) ?? pick(...running);
       const draw = random.uint32() % 100;
-      if (draw < 2 && scheduler.reservations.firm.isEmpty) scheduler = lead();
+      if (draw < 2 && scheduler.reservations.firm.isEmpty) scheduler = newLeader();
       else if (draw < 6) apply({ type: pick('pause', 'resume', 'resume'), queue: 'limited' });
       else if (draw < 52 || task === undefined)
         apply(
@@ -264,6 +289,8 @@ t.test('after any changes, the checkers hold and no urgent task is overlooked', 
         ];
         apply({ type: 'report', nodeId: node.id, session: node.session, items });
       }
+
+      // Let the leader plan until it has nothing more to do.
       for (let quiet = 0; quiet < 3; quiet++) {
         const pairs = scheduler.plan(100);
         apply({ type: 'assign', pairs });
@@ -273,25 +300,29 @@ t.test('after any changes, the checkers hold and no urgent task is overlooked', 
           assert.equal(code, 'ok');
         if (scheduler.hasMore) quiet = 0;
       }
+
+      // Unless a stop is under way, no waiting task may have a node on which it could preempt.
       const tasks = [...state.tasks.values()];
-      if (tasks.some((each) => isBeingStopped(each) || each.status.stuckAt > 0)) continue;
-      for (const waiting of tasks.filter(
+      if (tasks.some((other) => isBeingStopped(other) || other.status.stuckAt > 0)) continue;
+      const pending = tasks.filter(
         ({ status, options }) => status.state === 'pending' && options.queue === 'free',
-      ))
-        for (const each of state.nodes.values()) {
-          const victims = [...each.assigned.values()].filter((victim) => mayStop(waiting, victim));
+      );
+      for (const waiting of pending)
+        for (const host of state.nodes.values()) {
+          const victims = [...host.assigned.values()].filter((victim) => mayStop(waiting, victim));
           const isReserved = scheduler.reservations.all.some(
             ({ indexed, spec }) =>
-              indexed.node === each &&
+              indexed.node === host &&
               spec.id !== waiting.id &&
               spec.options.priority >= waiting.options.priority,
           );
           const couldStart =
             findStartBlocker(state, waiting, state.nowMs) === null &&
-            canPlace(each, waiting, getLaterLoad(each, victims));
-          assert.ok(isReserved || !couldStart, `seed ${seed}: ${waiting.id} could have ${each.id}`);
+            canPlace(host, waiting, getLaterLoad(host, victims));
+          assert.ok(isReserved || !couldStart, `seed ${seed}: ${waiting.id} could have ${host.id}`);
         }
     }
   }
+
   t.ok(stats.preemptions > 40, `${stats.preemptions} preemptions`);
 });

@@ -6,15 +6,20 @@ import t, { type Test } from '../../exact-tap.js';
 
 type Input = { name: string; ms: number; fails?: boolean };
 
+/**
+ * A task that records its start under `name`, and then takes a second unless `input` says
+ * otherwise.
+ */
 const task = (name: string, more: Partial<TaskRequest> = {}, input: Partial<Input> = {}) => ({
   run: { type: 'handler' as const, name: 'work', input: { name, ms: 1000, ...input } },
   maxAttempts: 1,
   ...more,
 });
 
-async function start(t: Test, slots: number) {
+async function startCluster(t: Test, slots: number) {
   const cluster = await createTestCluster({ now: 0 });
   t.teardown(() => cluster.close());
+
   /** The name of each task that has started, and the second in which it did. */
   const starts: [string, number][] = [];
   const work = async ({ name, ms, fails }: Input) => {
@@ -23,21 +28,24 @@ async function start(t: Test, slots: number) {
     if (fails) throw new Error('as planned');
   };
   await cluster.startWorker({ capacity: { slots }, handlers: { work } });
+
   const submitBacklog = (more: Partial<TaskRequest> = {}, ms = 600_000) =>
     cluster.client.submitMany(Array.from({ length: 20 }, () => task('backlog', more, { ms })));
   return { cluster, client: cluster.client, starts, submitBacklog };
 }
 
 t.test('the members of a chain keep their place before a younger backlog', async (t) => {
-  const { cluster, client, starts, submitBacklog } = await start(t, 4);
+  const { cluster, client, starts, submitBacklog } = await startCluster(t, 4);
   for (let i = 0; i < 5; i++)
     await client.submit(task('member', { id: `s${i}`, dependsOn: i > 0 ? [`s${i - 1}`] : [] }));
   await submitBacklog();
+
   await cluster.advance(5500);
   t.same(
     starts.filter(([name]) => name === 'member').map(([, second]) => second),
     [0, 1, 2, 3, 4],
   );
+
   const [before, last] = [await client.getTask('s3'), await client.getTask('s4')];
   t.equal(last.state, 'succeeded');
   t.equal(last.attempts[0]?.assignedAt, before.finishedAt);
@@ -51,6 +59,7 @@ function buildMontage() {
     members.push({ id, ms: ms + 7 * members.length, dependsOn });
     return id;
   };
+
   const mosaics = [0, 1, 2].map(() => {
     const images = [0, 1, 2, 3].map(() => add('project', 12_000, []));
     const fits = images.flatMap((a, i) => images.slice(0, i).map((b) => add('fit', 1000, [a, b])));
@@ -70,25 +79,29 @@ t.test('a younger backlog gets only the slots that a Montage graph cannot use', 
     ...task(id, { dependsOn }, { ms }),
     id,
   }));
+
   // Alone it takes 60 s and 23 s. The backlog keeps the slots that it gets while the graph is narrow.
   for (const [slots, withinMs] of [
     [4, 69_000],
     [16, 31_000],
   ] as const) {
-    const { cluster, client, starts, submitBacklog } = await start(t, slots);
+    const { cluster, client, starts, submitBacklog } = await startCluster(t, slots);
     await client.workflows.submit({ id: 'montage', tasks });
     await submitBacklog();
+
     await cluster.advance(withinMs);
     t.equal((await client.getTask('montage')).state, 'succeeded', `${slots} slots`);
     const startOf = new Map(starts);
+
+    // A member was overtaken if a backlog task started before it, although it was ready.
     const overtaken = members.filter(({ id, dependsOn }) => {
-      const inputs = members.filter((each) => dependsOn.includes(each.id));
+      const inputs = members.filter((member) => dependsOn.includes(member.id));
       // Starts are rounded down to seconds.
-      const ends = inputs.map((each) => (startOf.get(each.id) as number) + 1 + each.ms / 1000);
-      const before = starts.slice(
-        0,
-        starts.findIndex(([name]) => name === id),
+      const ends = inputs.map(
+        (member) => (startOf.get(member.id) as number) + 1 + member.ms / 1000,
       );
+      const position = starts.findIndex(([name]) => name === id);
+      const before = starts.slice(0, position);
       return before.some(([name, second]) => name === 'backlog' && second >= Math.max(0, ...ends));
     });
     t.strictSame(overtaken, [], `${slots} slots`);
@@ -111,11 +124,13 @@ t.test('whatever releases a task, its priority counts for the freed slot', async
     'the start of an array': [first(), urgent({ dependsOn: ['first'], array: { from: 1, to: 1 } })],
     'a workflow': [null, urgent({ dependsOn: ['first'] })],
   };
+
   for (const [name, [before, after]] of Object.entries(cases)) {
-    const { cluster, client, starts, submitBacklog } = await start(t, 1);
+    const { cluster, client, starts, submitBacklog } = await startCluster(t, 1);
     if (before) await client.submit(before);
     else await client.workflows.submit({ id: 'first', tasks: [{ ...task('first'), id: 'only' }] });
     await cluster.advance(100);
+
     await client.submit(after as TaskRequest);
     await submitBacklog({ priority: -1000 });
     await cluster.advance(3500);
@@ -130,8 +145,10 @@ t.test('a broken worker fails few of 300 tasks with one attempt', async (t) => {
     const work = () => (isBroken ? Promise.reject(new Error('disk full')) : cluster.sleep('5s'));
     await cluster.startWorker({ capacity: { slots: 10 }, handlers: { work } });
   }
+
   await cluster.client.submitMany(Array.from({ length: 300 }, () => task('any')));
   await cluster.advance('1m');
+
   const { failed, succeeded } = (await cluster.client.queues.get('work')).counts;
   t.ok(failed <= 30 && failed + succeeded === 300, `${failed} failed, ${succeeded} succeeded`);
 });
@@ -142,8 +159,9 @@ t.test('a changed overlap applies to the runs that have begun', async (t) => {
     ['skip', { overlap: 'skip', queue: 'other' }, [10, 60]],
     ['allow', { overlap: 'replace' }, [10, 20, 55]],
   ] as const;
+
   for (const [overlap, change, seconds] of cases) {
-    const { cluster, client, starts } = await start(t, 4);
+    const { cluster, client, starts } = await startCluster(t, 4);
     // The first run ends last, and ignores a cancel.
     const schedule = (ms: number, options: object) =>
       client.schedule('s', 'work', { name: 'run', ms }, { every: '10s', ...options });
@@ -151,10 +169,12 @@ t.test('a changed overlap applies to the runs that have begun', async (t) => {
     await cluster.advance('15s');
     await schedule(1000, { overlap });
     await cluster.advance('10s');
+
     await schedule(1000, change);
     if (change.overlap === 'skip')
       await t.rejects(client.schedules.run('s'), { code: 'uniqueConflict' });
     await cluster.advance(change.overlap === 'skip' ? '40s' : '33s');
+
     t.same(
       starts.map(([, second]) => second),
       seconds,
@@ -164,13 +184,15 @@ t.test('a changed overlap applies to the runs that have begun', async (t) => {
 });
 
 t.test('an array that was replaced cannot be retried beside its successor', async (t) => {
-  const { cluster, client } = await start(t, 4);
+  const { cluster, client } = await startCluster(t, 4);
   const unique = { key: 'key', onConflict: 'replace' } as const;
   for (const id of ['A1', 'A2', 'A3']) {
     await client.submit(task(id, { id, unique, array: { from: 1, to: 2 } }, { ms: 5000 }));
     await cluster.advance(100);
   }
+
   await t.rejects(client.retry('A2'), { code: 'uniqueConflict' }, 'while A3 waits');
+
   await cluster.advance('6s');
   await t.rejects(client.retry('A2'), { code: 'uniqueConflict' }, 'while A3 runs');
 });
@@ -182,7 +204,7 @@ t.test('a manual run replaces the runs from before `overlap: replace`', async (t
     [{ overlap: 'replace' }, { queue: 'other' }],
   ] as const;
   for (const [before, after] of cases) {
-    const { cluster, client, starts } = await start(t, 4);
+    const { cluster, client, starts } = await startCluster(t, 4);
     const schedule = (name: string, options: object) =>
       client.schedule(
         's',
@@ -191,14 +213,17 @@ t.test('a manual run replaces the runs from before `overlap: replace`', async (t
         { every: '1h', stopTimeout: '1m', ...options },
       );
     const trigger = async (runId: string) => (await client.schedules.run('s', { runId })).taskId;
+
     await schedule('old', before);
     const ids = [await trigger('a')];
     await cluster.advance('1s');
+
     await schedule('new', { overlap: 'replace', ...after });
     ids.push(await trigger('b'), await trigger('c'));
     await cluster.advance('5s');
     t.equal(await trigger('c'), ids[2], 'a repeated trigger adds no run');
     await cluster.advance('10s');
+
     const states = await Promise.all(ids.map(async (id) => (await client.getTask(id)).state));
     t.same(states.slice(1), ['cancelled', 'succeeded']);
     t.equal((await client.getTask(ids[0] as string)).cancelRequested, true);
@@ -211,15 +236,17 @@ t.test('a manual run replaces the runs from before `overlap: replace`', async (t
 
 t.test('a changed overlap applies to the retry of an earlier run', async (t) => {
   for (const overlap of ['skip', 'replace'] as const) {
-    const { cluster, client } = await start(t, 4);
+    const { cluster, client } = await startCluster(t, 4);
     const schedule = (input: Partial<Input>, options: object) =>
       client.schedule('s', 'work', input, { every: '1h', maxAttempts: 1, ...options });
     await schedule({ ms: 1000, fails: true }, { overlap: 'allow' });
     const { taskId } = await client.schedules.run('s');
     await cluster.advance('2s');
+
     await schedule({ ms: 5000 }, { overlap });
     await client.schedules.run('s');
     await t.rejects(client.retry(taskId), { code: 'uniqueConflict' }, overlap);
+
     await cluster.advance('6s');
     await t.resolves(client.retry(taskId));
   }

@@ -1,3 +1,5 @@
+/** Backups are encrypted as streams in the age format, with the cluster's recovery key. */
+
 import { buffer } from 'node:stream/consumers';
 import { decrypt, encrypt } from '../../../src/backups/age.js';
 import {
@@ -10,27 +12,30 @@ import { createRecoveryKey } from '../../../src/manager/keys/recovery-key.js';
 import t from '../../exact-tap.js';
 
 const { text, publicKey } = createRecoveryKey();
-const [RECIPIENT, IDENTITY] = [toRecipient(publicKey), toAgeIdentity(text)];
+const RECIPIENT = toRecipient(publicKey);
+const IDENTITY = toAgeIdentity(text);
 const CHUNK = Buffer.alloc(64 << 10, 'x');
+/** age appends an authentication tag to each chunk of 64 KiB. */
+const TAG_BYTES = 16;
 
-async function* from(...chunks: Uint8Array[]): AsyncIterable<Uint8Array> {
+async function* streamOf(...chunks: Uint8Array[]): AsyncIterable<Uint8Array> {
   yield* chunks;
 }
 
 t.test('an age identity serves as the recovery key from which it was exported', async (t) => {
-  t.same(parseRecoveryKeys(`# public key: ${RECIPIENT}\r\n${IDENTITY}\r\n\n${text}\n`), [
-    text,
-    text,
-  ]);
+  const keyFile = `# public key: ${RECIPIENT}\r\n${IDENTITY}\r\n\n${text}\n`;
+  t.same(parseRecoveryKeys(keyFile), [text, text]);
   t.equal(toPublicKey(IDENTITY), publicKey);
+
   for (const wrong of ['', RECIPIENT, text.slice(0, -2), IDENTITY.slice(0, -1)])
     t.throws(() => parseRecoveryKeys(wrong), { code: 'recoveryKeyWrong' });
 });
 
 t.test('a ciphertext that is cut off between two chunks is rejected', async (t) => {
-  const encrypted = await buffer(encrypt(from(CHUNK, CHUNK, CHUNK), RECIPIENT));
-  const cut = encrypted.subarray(0, -(CHUNK.length + 16));
-  await t.rejects(buffer(decrypt(from(cut), IDENTITY)), { name: 'AgeError' });
+  const encrypted = await buffer(encrypt(streamOf(CHUNK, CHUNK, CHUNK), RECIPIENT));
+  const cut = encrypted.subarray(0, -(CHUNK.length + TAG_BYTES));
+
+  await t.rejects(buffer(decrypt(streamOf(cut), IDENTITY)), { name: 'AgeError' });
 });
 
 t.test(
@@ -41,6 +46,7 @@ t.test(
     const ended = new Promise<void>((resolve) => {
       onEnd = resolve;
     });
+
     async function* endless(): AsyncIterable<Uint8Array> {
       try {
         for (; ; producedBytes += CHUNK.length) yield CHUNK;
@@ -48,14 +54,16 @@ t.test(
         onEnd();
       }
     }
+
     for await (const chunk of encrypt(endless(), RECIPIENT)) {
       consumedBytes += chunk.byteLength;
       maxAheadBytes = Math.max(maxAheadBytes, producedBytes - consumedBytes);
       if (consumedBytes > 4 << 20) break;
-      // Another thread's whole run makes this reader much slower than the cipher.
-      if (consumedBytes < 1000) await buffer(encrypt(from(CHUNK), RECIPIENT));
+      // Stall at the start. A whole second encryption takes long enough for the first to run ahead.
+      if (consumedBytes < 1000) await buffer(encrypt(streamOf(CHUNK), RECIPIENT));
     }
     await ended;
+
     t.ok(maxAheadBytes < 2 << 20, `the source was at most ${maxAheadBytes} bytes ahead`);
   },
 );

@@ -1,3 +1,8 @@
+/**
+ * A backup that is far smaller than its predecessor is a "collapse": the volume may have been
+ * wiped. Retention then spares the predecessor for a while.
+ */
+
 import { listBackups } from '../../../src/backups/catalog.js';
 import { listCollapses } from '../../../src/backups/collapses.js';
 import { createBackupName, toKey } from '../../../src/backups/layout.js';
@@ -29,6 +34,7 @@ function createVolume() {
         version: '0.9.0',
         ...changes,
       };
+
       await store.put(toKey(draft, 'age'), toPart('data'));
       const manifest = { ...draft, collapses: await listCollapses(store, draft, false) };
       await writeManifest(store, manifest);
@@ -46,6 +52,7 @@ t.test('each collapse protects its predecessor for 14 days', async (t) => {
   await backUp(15, 786);
   t.same(await listDays(), [15, 2, 1]);
 
+  // The collapse of day 2 is now 14 days old, so the backup of day 1 expires.
   await backUp(16, 786);
   t.same(await listDays(), [16, 2]);
 });
@@ -64,6 +71,7 @@ t.test('what counts as a collapse', async (t) => {
   ] as const) {
     const { backUp } = createVolume();
     await backUp(1, beforeBytes);
+
     t.equal((await backUp(2, afterBytes, changes)).collapses.length, count, what);
   }
 });

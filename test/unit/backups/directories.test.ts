@@ -10,6 +10,7 @@ import { remove, temporary } from '../../support/processes.js';
 import { memoryLogger, until } from '../manager/process-helpers.js';
 
 const META = { index: 7, term: 2, configuration: UNKNOWN_CLUSTER };
+const LEADER_ID = 3;
 
 async function* nothing(): AsyncIterable<never> {}
 
@@ -21,7 +22,8 @@ for (const isShared of [false, true])
       const clock = new ManualClock();
       const waiting = new Set<number>();
       const toDirectory = (id: number) => join(root, isShared ? 'shared' : `m${id}`);
-      const start = (serverId: number) => {
+
+      const startManager = (serverId: number) => {
         const listBackupManagers = () => {
           waiting.add(serverId);
           return [1, 2, 3].map((id) => ({ id }));
@@ -33,33 +35,38 @@ for (const isShared of [false, true])
           chunks: nothing,
           close: async () => {},
         };
+
         const replica = {
-          leadership: serverId === 3 ? {} : null,
-          leader: { id: 3 },
-          leaderId: 3,
+          leadership: serverId === LEADER_ID ? {} : null,
+          leader: { id: LEADER_ID },
+          leaderId: LEADER_ID,
           monitor: { listFlags: () => [], listBackupManagers },
           config: { clusterId: 'c', name: `m${serverId}`, serverId },
           read: async () => {},
           flush: async () => {},
           storagePort: { openSnapshot: async () => snapshot },
         } as unknown as Replica;
+
         const plan = { everyMs: 30 * 86_400_000, keep: 2, directory: toDirectory(serverId) };
         return scheduleBackups({ replica, clock, version: '1', logger: memoryLogger() }, plan);
       };
-      const followers = [start(1), start(2)];
+
+      const followers = [startManager(1), startManager(2)];
       await until(() => waiting.size === 2, 'the followers have found that a backup is due');
-      const all = [...followers, start(3)];
+      const schedules = [...followers, startManager(LEADER_ID)];
       t.teardown(async () => {
-        await Promise.all(all.map((schedule) => schedule.stop()));
+        await Promise.all(schedules.map((schedule) => schedule.stop()));
         remove(root);
       });
-      await until(() => all[2]?.stats.succeeded === 1, "the leader's backup");
+
+      await until(() => schedules[2]?.stats.succeeded === 1, "the leader's backup");
       await until(async () => {
         await clock.advance(10_000);
         return followers.every(({ stats }) => stats.newestAt !== null);
       }, 'every follower has a backup');
+
       t.same(
-        all.map(({ stats }) => stats.succeeded),
+        schedules.map(({ stats }) => stats.succeeded),
         isShared ? [0, 0, 1] : [1, 1, 1],
       );
       for (const id of [1, 2, 3]) t.equal(readdirSync(toDirectory(id)).length, 1);

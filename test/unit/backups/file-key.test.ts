@@ -32,10 +32,13 @@ t.test('a header that is changed or cut off at any place gives no key', async (t
 
   const accepted = [...header.entries()].filter(([at, byte]) => {
     const changed = Buffer.from(header).fill(byte ^ 0x20, at, at + 1);
-    return [changed, header.subarray(0, at)].some((each) => openFileKey(each, identity) !== null);
+    return [changed, header.subarray(0, at)].some(
+      (damaged) => openFileKey(damaged, identity) !== null,
+    );
   });
   t.same(accepted, []);
 
+  // 43 times "A" is base64 for an ephemeral key of 32 zero bytes.
   const withZeroShare = header.toString().replace(/(?<=X25519 ).*/, 'A'.repeat(43));
   t.equal(openFileKey(Buffer.from(withZeroShare), identity), null);
 });

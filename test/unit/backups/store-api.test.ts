@@ -14,31 +14,24 @@ const body = {
 
 t.test('a backup is overdue after three intervals, until a backup arrives', async (t) => {
   const sim = await VirtualCluster.open({ managers: 1 });
-  const isOverdue = async () =>
-    (await sim.wait(sim.call(sim.leader, 'getAlerts', {}))).alerts.some(
-      ({ code }) => code === 'backupOverdue',
-    );
+  const isOverdue = async () => {
+    const { alerts } = await sim.wait(sim.call(sim.leader, 'getAlerts', {}));
+    return alerts.some(({ code }) => code === 'backupOverdue');
+  };
+
   await sim.wait(sim.call(sim.leader, 'setBackupStore', { body }));
   await sim.elapse(55_000);
   t.equal(await isOverdue(), false);
+
   await sim.wait(sim.call(sim.leader, 'setBackupStore', { body: { ...body, keep: { last: 3 } } }));
   await sim.elapse(10_000);
   t.equal(await isOverdue(), true, 'a change of the settings does not reset the age');
+
   const { replica } = sim.leader;
   const place = { to: STORE.to, endpoint: null };
-  await sim.wait(
-    replica.propose(
-      [
-        {
-          type: 'recordBackup',
-          place,
-          backup: toStoredBackup('b'),
-          startedAt: replica.clusterMs(),
-        },
-      ],
-      1,
-    ),
-  );
+  const backup = toStoredBackup('b');
+  const startedAt = replica.clusterMs();
+  await sim.wait(replica.propose([{ type: 'recordBackup', place, backup, startedAt }], 1));
   t.equal(await isOverdue(), false);
 });
 
@@ -48,14 +41,17 @@ t.test(
     const sim = await VirtualCluster.open({ managers: 1 });
     const set = (given: object) =>
       sim.call(sim.leader, 'setBackupStore', { body: { to: body.to, ...given } });
+
     t.match(await sim.wait(set(body)), { changed: true, recipient: /^age1/ });
     const { revision } = sim.leader.replica.state;
     t.match(await sim.wait(set({ to: `${body.to}/`, every: 20_000 })), { changed: false });
     t.equal(sim.leader.replica.state.revision, revision);
+
     t.match(await sim.wait(set({ every: '1h' })), {
       changed: true,
       store: { everyMs: 3_600_000, hasCredentials: true },
     });
+
     t.equal(await sim.codeOf(set({ to: 's3://bucket/other' })), 'recoveryKeyWrong');
     for (const wrong of [
       { to: 's3://bucket/../x' },
@@ -68,8 +64,9 @@ t.test(
 );
 
 t.test('a store cannot be set before the upgrade is finished', async (t) => {
-  const c = await ServiceCluster.open([]);
-  await c.setVersion({ number: 4, release: '0.7.0', next: null });
-  await t.rejects(c.call('setBackupStore', { body }), { code: 'upgradeUnfinished' });
-  t.match(await c.call('removeBackupStore', {}), { store: null });
+  const cluster = await ServiceCluster.open([]);
+  await cluster.setVersion({ number: 4, release: '0.7.0', next: null });
+
+  await t.rejects(cluster.call('setBackupStore', { body }), { code: 'upgradeUnfinished' });
+  t.match(await cluster.call('removeBackupStore', {}), { store: null });
 });

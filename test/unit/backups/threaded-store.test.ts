@@ -1,4 +1,7 @@
-/** The AWS SDK runs in its own thread. test/e2e/backups/stores.test.ts uses that thread with real stores. */
+/**
+ * The AWS SDK runs in its own thread. test/e2e/backups/stores.test.ts uses that thread with real
+ * stores.
+ */
 import { execFile } from 'node:child_process';
 import { once } from 'node:events';
 import { createServer } from 'node:http';
@@ -21,6 +24,7 @@ slow.test(
       const loaded = Object.keys(require.cache).filter((path) => /@aws-sdk|@smithy/.test(path));
       console.log(JSON.stringify({ url, loaded }));
     });`;
+
     const { stdout } = await promisify(execFile)(process.execPath, ['-e', script]);
     t.match(JSON.parse(stdout), { url: /\/bucket\/key\?.*X-Amz-Signature=/, loaded: [] });
   },
@@ -34,6 +38,7 @@ slow.test('an abort ends the calls and the downloads of one store only', async (
   t.teardown(() => void server.close());
   await once(server, 'listening');
   const endpoint = `http://127.0.0.1:${(server.address() as AddressInfo).port}`;
+
   const controller = new AbortController();
   const { signal } = controller;
   const aborted = await openStore({ ...ADDRESS, endpoint }, CREDENTIALS, { signal });
@@ -45,6 +50,7 @@ slow.test('an abort ends the calls and the downloads of one store only', async (
   );
   const deletion = aborted.delete('silent');
   const [{ socket }] = await once(server, 'request');
+
   controller.abort(new Error('no longer the leader'));
   await Promise.all([
     once(socket, 'close'),
@@ -52,6 +58,7 @@ slow.test('an abort ends the calls and the downloads of one store only', async (
       t.rejects(call, { message: 'no longer the leader' }),
     ),
   ]);
+
   const body = (await other.get('whole')) as AsyncIterable<Uint8Array>;
   t.equal(`${await buffer(body)}`, 'all of it');
 });

@@ -1,4 +1,4 @@
-/** A thrown error on its way to fields, and from there to text. */
+/** How a thrown error is turned into structured fields, and how those fields are shown as text. */
 
 import { splitReport } from '../../../src/manager/api/handlers/reports.js';
 import { formatErrorChain, summarizeError } from '../../../src/model/error-text.js';
@@ -24,6 +24,7 @@ t.test('frames are read in every form that V8 writes', async (t) => {
       '    at process.processTicksAndRejections (node:internal/process/task_queues:95:5) {',
     ].join('\n'),
   );
+
   t.same(frames.map(Object.values), [
     ['Client.send [as post]', '/srv/app/node_modules/mailer/index.js', 10, 3, false],
     ['sendMail', 'file:///srv/app%20(old)/mail.js', 4, 9, true],
@@ -94,26 +95,31 @@ t.test('secrets are masked in every field, also where a message is cut', async (
   const leak = () =>
     withStack(new Error(secret + '.'.repeat(4060) + secret), `${secret} (/${secret}.js:1:2)`);
   const error = new AggregateError([leak()], secret, { cause: leak() });
+
   const { result } = new SecretMask({ KEY: secret }).outcome(errorToOutcome(error));
   t.notOk(JSON.stringify(result).includes('correct'));
   t.match(result.errors[1]?.frames, [{ functionName: '***', file: '/***.js' }]);
 });
 
-t.test('errors are bounded by the worker, and by the manager for other workers', async (t) => {
+t.test('the worker limits the size of errors, and so does the manager', async (t) => {
   const store = (errors: ReturnType<typeof describeThrown>['errors']) => {
     const item = { taskId: 'a', epoch: 1, state: 'failed', result: { errors } } as const;
     const stored = splitReport([item], 1000, (result) => result)[0]?.items[0];
     return stored?.state === 'failed' ? stored.result.errors : null;
   };
+
   const huge = new AggregateError([], 'x'.repeat(99_999));
   withStack(huge, ...Array(999).fill(`${'f'.repeat(120)} (a.js:1:2)`));
   Object.assign(huge, { cause: huge, errors: Array(999).fill(huge) });
   const { errors } = describeThrown(huge);
+
+  // Five errors of the chain remain, with at most 4096 characters, 32 frames and 3 members.
   t.same(
     errors.map(({ message, frames, members }) => [message.length, frames?.length, members?.length]),
     [[4096, 32, 3], ...Array(4).fill([4096, 32, undefined])],
   );
   t.same(store(errors), errors);
+
   const frame = { functionName: 'f'.repeat(2000), file: '', line: 1, column: 1, isUser: true };
   const error = { name: 'Error', message: 'no', code: null };
   t.same(store([{ ...error, frames: Array(256).fill(frame) }]), [error]);

@@ -1,4 +1,7 @@
-/** Which failures are one group. test/error-corpus has the recorded ones. */
+/**
+ * Failures with the same fingerprint form one error group. test/error-corpus has recorded failures,
+ * each labelled with its true cause.
+ */
 import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { runInThisContext } from 'node:vm';
@@ -22,6 +25,7 @@ function findMisgrouped(set: string): string[] {
     .split('\n')
     .map((line) => JSON.parse(line) as { cause: string; task: FailedTask })
     .map(({ cause, task }) => ({ cause, fingerprint: getFingerprint(task) }));
+
   const wrong = rows.filter((a) =>
     rows.some((b) => (a.cause === b.cause) !== (a.fingerprint === b.fingerprint)),
   );
@@ -32,9 +36,9 @@ t.test(
   'the causes of real libraries and programs are one group each, in two releases',
   async (t) => {
     t.same(findMisgrouped('first'), []);
-    // One message does not show which of its plain words are data: see docs/reference/task-errors.md.
-    const limits = ['text person', 'provider Stripe', 'provider PayPal', 'progress'];
-    t.same(findMisgrouped('second'), limits);
+    // A single message does not show which of its words are data (docs/reference/task-errors.md).
+    const knownMisgrouped = ['text person', 'provider Stripe', 'provider PayPal', 'progress'];
+    t.same(findMisgrouped('second'), knownMisgrouped);
   },
 );
 
@@ -50,6 +54,7 @@ const toTask = (fields: object): FailedTask => ({
   ...fields,
 });
 
+/** A task that has failed with the error that `run` throws. */
 function catchTask(run: () => void): FailedTask {
   try {
     run();
@@ -62,25 +67,34 @@ function catchTask(run: () => void): FailedTask {
 t.test(
   'a group survives a new bundle, but another function or file is another group',
   async (t) => {
-    const fail = (filename: string, name: string, before = '', minify = false): string => {
+    const fingerprintOf = (
+      filename: string,
+      name: string,
+      before = '',
+      { minify = false } = {},
+    ): string => {
       const source = `${before}; function ${name}(id) { throw new Error('no row ' + id); } ${name}(1); ${name}(2)`;
       const { code } = transformSync(source, { minify, format: 'iife' });
       return getFingerprint(catchTask(() => runInThisContext(code, { filename })));
     };
-    const more = 'function other(a) { return [a, other] } other(other(1)); other(2)';
+    const otherCode = 'function other(a) { return [a, other] } other(other(1)); other(2)';
+
     t.equal(
-      fail('/v1/main-3F2ABC1Q.js', 'load', '', true),
-      fail('/v2/main-ZZK7PQ2X.js', 'load', more, true),
+      fingerprintOf('/v1/main-3F2ABC1Q.js', 'load', '', { minify: true }),
+      fingerprintOf('/v2/main-ZZK7PQ2X.js', 'load', otherCode, { minify: true }),
     );
-    t.equal(fail('/v1/app.5d41402abc4b.js', 'load'), fail('/v2/app.7b52009b64fd.js', 'load', more));
-    t.not(fail('/v1/app.js', 'load'), fail('/v1/app.js', 'save'));
-    t.not(fail('/v1/app.js', 'load'), fail('/v1/customer.js', 'load'));
+    t.equal(
+      fingerprintOf('/v1/app.5d41402abc4b.js', 'load'),
+      fingerprintOf('/v2/app.7b52009b64fd.js', 'load', otherCode),
+    );
+    t.not(fingerprintOf('/v1/app.js', 'load'), fingerprintOf('/v1/app.js', 'save'));
+    t.not(fingerprintOf('/v1/app.js', 'load'), fingerprintOf('/v1/customer.js', 'load'));
   },
 );
 
 t.test('a lost attempt is the failure, not the error of the attempt before it', async (t) => {
   const { result } = errorToOutcome(new Error('earlier'));
-  const lose = (nodeId: string) =>
+  const lostOn = (nodeId: string) =>
     toTask({
       nodeId,
       result,
@@ -93,32 +107,35 @@ t.test('a lost attempt is the failure, not the error of the attempt before it', 
         },
       ],
     });
-  t.equal(describeFailure(lose('oak')).summary, 'node oak was lost: no heartbeat');
-  t.equal(getFingerprint(lose('oak')), getFingerprint(lose('birch')));
-  t.not(getFingerprint(lose('oak')), getFingerprint(toTask({ result })));
+
+  t.equal(describeFailure(lostOn('oak')).summary, 'node oak was lost: no heartbeat');
+  t.equal(getFingerprint(lostOn('oak')), getFingerprint(lostOn('birch')));
+  t.not(getFingerprint(lostOn('oak')), getFingerprint(toTask({ result })));
 });
 
 t.test(
-  'containers are grouped without their tag, and out of memory without their output',
+  "a container's group ignores the image tag, and the output if it ran out of memory",
   async (t) => {
-    const fail = (image: string, output: string, code: string | null = null): string => {
+    const fingerprintOf = (image: string, output: string, code: string | null = null): string => {
       const errors = code === null ? [] : [{ name: 'Error', message: 'it took too much', code }];
       const result = { ...NO_RESULT, exitCode: 137, error: 'exited with code 137', output, errors };
       return getFingerprint(toTask({ run: { type: 'container', image }, result }));
     };
+
     t.equal(
-      fail('host:5000/etl:1.2', 'reading', 'outOfMemory'),
-      fail('etl@sha256:ab', 'sorting', 'outOfMemory'),
+      fingerprintOf('host:5000/etl:1.2', 'reading', 'outOfMemory'),
+      fingerprintOf('etl@sha256:ab', 'sorting', 'outOfMemory'),
     );
-    t.equal(fail('etl:1', 'reading'), fail('etl:2', 'sorting'));
-    t.not(fail('etl', '', 'outOfMemory'), fail('etl', ''));
-    t.not(fail('etl', ''), fail('backup', ''));
+    t.equal(fingerprintOf('etl:1', 'reading'), fingerprintOf('etl:2', 'sorting'));
+    t.not(fingerprintOf('etl', '', 'outOfMemory'), fingerprintOf('etl', ''));
+    t.not(fingerprintOf('etl', ''), fingerprintOf('backup', ''));
   },
 );
 
 t.test('a number is a status only where the message says so', async (t) => {
   for (const text of ['HTTP/1.1 429', 'status=429', 'GET /a -> 429', 'hook: Too Many Requests'])
     t.equal(findStatus(text), 429, text);
+
   for (const text of [
     'order 404 not found',
     'failed with 500 rows',

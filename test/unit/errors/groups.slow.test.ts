@@ -13,6 +13,7 @@ t.test('groups are summed over pages, filtered, listed and retried', async (t) =
   const { client } = cluster;
   for (const nodeId of ['n1', 'n2'])
     await cluster.startWorker({ nodeId, labels: { name: nodeId }, handlers: { deliver } });
+
   const task = (id: string, status: number, node: string, queue = 'mail') => ({
     id,
     queue,
@@ -21,6 +22,7 @@ t.test('groups are summed over pages, filtered, listed and retried', async (t) =
     run: { type: 'handler', name: 'deliver', input: { status, to: `${id}@example.com` } } as const,
     constraints: [{ label: 'name', operator: 'in' as const, values: [node] }],
   });
+
   const start = cluster.now();
   await client.submitMany([
     task('a', 401, 'n1'),
@@ -28,7 +30,9 @@ t.test('groups are summed over pages, filtered, listed and retried', async (t) =
     task('c', 401, 'n2', 'sms'),
   ]);
   await cluster.advance('1m');
-  await client.submitMany(Array.from({ length: 1010 }, (_, at) => task(`t${at}`, 503, 'n2')));
+
+  // The second group is too large for one page.
+  await client.submitMany(Array.from({ length: 1010 }, (_, i) => task(`t${i}`, 503, 'n2')));
   await cluster.advance('1m');
   await client.waitFor('t1009');
 
@@ -68,6 +72,7 @@ t.test('groups are summed over pages, filtered, listed and retried', async (t) =
     code: 'invalidRequest',
   });
 
+  // Task `a` cannot be retried while another task holds its unique key.
   await client.cluster.pause();
   await client.submit({ ...task('holder', 401, 'n1'), unique: 'a' });
   const progress: number[] = [];

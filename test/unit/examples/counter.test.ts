@@ -3,18 +3,19 @@ import { join } from 'node:path';
 import t from '../../exact-tap.js';
 
 t.test('examples/counter: it runs, and its servers agree', (t) => {
-  const out = execFileSync(
+  const output = execFileSync(
     process.execPath,
     [join(import.meta.dirname, '../../../examples/counter.js')],
     { encoding: 'utf8', timeout: 300_000 },
   );
-  const [during, after] = out.trim().split('\n');
+
+  const [duringOutage, afterOutage] = output.trim().split('\n');
   t.equal(
-    [...(during ?? '').matchAll(/has 15(?! \(down\))/g)].length,
+    [...(duringOutage ?? '').matchAll(/has 15(?! \(down\))/g)].length,
     2,
     'a majority has the additions made while one server was down',
   );
-  t.match(during, /has 5 \(down\)/);
-  t.equal([...(after ?? '').matchAll(/has 15/g)].length, 3, 'the third catches up');
+  t.match(duringOutage, /has 5 \(down\)/);
+  t.equal([...(afterOutage ?? '').matchAll(/has 15/g)].length, 3, 'the third catches up');
   t.end();
 });

@@ -174,12 +174,13 @@ async function compile(file: string): Promise<string> {
     [join(packageRoot(), 'node_modules/typescript/bin/tsc'), ...options, file],
     { cwd: packageRoot() },
   );
-  let said = '';
+
+  let output = '';
   child.stdout.on('data', (text) => {
-    said += text;
+    output += text;
   });
   await new Promise((resolve) => child.once('close', resolve));
-  return said;
+  return output;
 }
 
 t.test('handler names, inputs and results are typed, and misuse does not compile', async (t) => {
@@ -188,15 +189,16 @@ t.test('handler names, inputs and results are typed, and misuse does not compile
   t.teardown(() => rmSync(folder, { recursive: true, force: true }));
   const file = join(folder, 'snippets.ts');
   writeFileSync(file, SNIPPETS);
-  const said = await compile(file);
+
+  const output = await compile(file);
+
   const lines = SNIPPETS.split('\n');
-  const wanted = lines.flatMap((line, at) =>
-    /\/\/ (TS\d+)$/.test(line)
-      ? [`${line.replace(/.*\/\/ /, '')} in ${line.trim()} (${at + 1})`]
-      : [],
-  );
-  const found = [...said.matchAll(/snippets\.ts\((\d+),\d+\): error (TS\d+)/g)].map(
+  const expected = lines.flatMap((line, index) => {
+    const code = /\/\/ (TS\d+)$/.exec(line)?.[1];
+    return code === undefined ? [] : [`${code} in ${line.trim()} (${index + 1})`];
+  });
+  const found = [...output.matchAll(/snippets\.ts\((\d+),\d+\): error (TS\d+)/g)].map(
     ([, line, code]) => `${code} in ${lines[Number(line) - 1]?.trim()} (${line})`,
   );
-  t.strictSame(found, wanted, said);
+  t.strictSame(found, expected, output);
 });

@@ -1,3 +1,5 @@
+/** A command stores V8's compiled code for the chunks of its bundle, so that it starts faster. */
+
 import { spawnSync } from 'node:child_process';
 import { mkdirSync, readdirSync, readFileSync, rmSync, statSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
@@ -20,6 +22,7 @@ function createPackage(t: Test, source: string) {
       console.log(await require('./chunk.cjs').answer());
     });`,
   );
+
   const run = (env = {}): string => {
     const options = { encoding: 'utf8', env } as const;
     const { stdout, stderr } = spawnSync(process.execPath, [join(lib, 'command.cjs')], options);
@@ -44,6 +47,7 @@ t.test('the second start uses the stored code, unless it is stale or damaged', a
   t.match(stored, /new/);
   writeFileSync(getFile(), stored.replace('new', 'bad'), 'latin1');
   t.equal(run(), 'new');
+
   writeFileSync(getFile(), '');
   t.equal(run(), 'new');
 });
@@ -52,6 +56,7 @@ t.test('a command works without a place for the cache, and when it is turned off
   const { root, cache, run } = createPackage(t, 'exports.answer = () => 42;');
   t.equal(run({ NODE_DISABLE_COMPILE_CACHE: '1' }), '42');
   t.same(readdirSync(root), ['lib']);
+
   writeFileSync(cache, 'not a folder');
   t.equal(run(), '42');
   rmSync(cache);

@@ -1,3 +1,5 @@
+/** The reaper is a process that outlives its worker. Here it talks to a fake Docker engine. */
+
 import { spawn } from 'node:child_process';
 import { once } from 'node:events';
 import { mkdtempSync, rmSync } from 'node:fs';
@@ -15,16 +17,20 @@ t.test(
     const socket = join(folder, 'engine');
     const calls: string[] = [];
     const container = { Id: 'a', Names: ['/quorate-1.killed'], State: 'running' };
+
+    // The first listing fails, and the second finds a container. The seventh call is the last.
     const engine = createServer(({ method, url = '' }, response) => {
       calls.push(`${method} ${decodeURIComponent(url)}`);
       if (calls.length === 1) return void response.destroy();
-      response.end(calls.length === 2 ? JSON.stringify([container]) : method === 'GET' ? '[]' : '');
+      if (calls.length === 2) response.end(JSON.stringify([container]));
+      else response.end(method === 'GET' ? '[]' : '');
       if (calls.length === 7) engine.close();
     }).listen(socket);
     t.teardown(() => {
       engine.close();
       rmSync(folder, { recursive: true });
     });
+
     const script = `
     const { ContainerReaper } = await import('${MODULE}');
     process.env.NODE_OPTIONS = '--require=/absent';
@@ -34,6 +40,7 @@ t.test(
     setImmediate(() => process.kill(process.pid, 'SIGKILL'));`;
     spawn(process.execPath, ['--input-type=module', '-e', script], { env: { PATH: folder } });
     await once(engine, 'close');
+
     const list = 'GET /containers/json?all=1&filters={"name":["[.]killed$"]}';
     const removal = [
       'GET /containers/a/json',

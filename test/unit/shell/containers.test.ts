@@ -43,7 +43,8 @@ t.test('image names are parsed as registries expect', async (t) => {
     'Registry.Example/x',
   ])
     t.equal(validateImageName(name), null, name);
-  for (const [name, why] of [
+
+  for (const [name, reason] of [
     ['Alpine', /lowercase/],
     ['https://ghcr.io/a', /leave out https:\/\//],
     ['a b', /expected one like/],
@@ -56,19 +57,19 @@ t.test('image names are parsed as registries expect', async (t) => {
     ['x'.repeat(256), /expected one like/],
     [`${'a-'.repeat(250)}!`, /expected one like/],
   ] as const)
-    t.match(validateImageName(name), why, name);
+    t.match(validateImageName(name), reason, name);
 });
 
 t.test('frames are decoded with any chunking, and a broken stream is noticed', async (t) => {
   const decode = async (text: string, size = 100): Promise<string[]> => {
     const chunks = text.match(new RegExp(`.{1,${size}}`, 'gs')) ?? [];
     const frames: string[] = [];
-    for await (const { stream, bytes } of readFrames(
-      Readable.from(chunks.map((chunk) => Buffer.from(chunk))),
-    ))
-      frames.push(`${stream}:${bytes}`);
+    const source = Readable.from(chunks.map((chunk) => Buffer.from(chunk)));
+    for await (const { stream, bytes } of readFrames(source)) frames.push(`${stream}:${bytes}`);
     return frames;
   };
+
+  // A frame has a header of eight bytes: the stream, three zeros, and the length.
   const text = '\x01\0\0\0\0\0\0\x04one\n\x02\0\0\0\0\0\0\x03two';
   for (const size of [1, 3, 8, 100])
     t.same(await decode(text, size), ['stdout:one\n', 'stderr:two']);
@@ -88,6 +89,7 @@ t.test("a container's access to the host is checked against the worker's rules",
   symlinkSync('..', join(data, 'up'));
   symlinkSync('loop', join(data, 'loop'));
   symlinkSync(data, join(folder, 'alias'));
+
   const run = (more: Partial<ContainerRun>): ContainerRun => ({
     type: 'container',
     image: 'a',
@@ -98,56 +100,67 @@ t.test("a container's access to the host is checked against the worker's rules",
     users: ['1000:1000', '1001'],
     networks: ['jobs'],
   };
-  const nothing: ContainerPolicy = { mounts: [], users: [], networks: [] };
+  const allowNothing: ContainerPolicy = { mounts: [], users: [], networks: [] };
   const mount = (source: string) => run({ mounts: [{ source, target: '/x', readOnly: false }] });
-  const code = (what: ContainerRun, rules: ContainerPolicy, hasFiles = false): Promise<string> =>
-    applyPolicy(what, rules, hasFiles).then(
+  const verdictOf = (
+    container: ContainerRun,
+    rules: ContainerPolicy,
+    { hasFiles = false } = {},
+  ): Promise<string> =>
+    applyPolicy(container, rules, hasFiles).then(
       () => 'allowed',
       (error: { readonly code: string }) => error.code,
     );
+
   t.equal(
     (await applyPolicy(run({}), strict)).user,
     '1000:1000',
     'a task without a user gets the first allowed one',
   );
-  t.equal((await applyPolicy(run({}), nothing)).user, null);
+  t.equal((await applyPolicy(run({}), allowNothing)).user, null);
+
   const withImage = { ...strict, users: ['1001', 'image'] };
   t.equal((await applyPolicy(mount(data), withImage, true)).user, null);
   t.equal((await applyPolicy(run({ user: '1001' }), withImage)).user, '1001');
-  t.equal(await code(run({ user: '0' }), withImage), 'userNotAllowed');
+  t.equal(await verdictOf(run({ user: '0' }), withImage), 'userNotAllowed');
+
   t.same(
     await Promise.all([
-      code(mount(data), strict, true),
-      code(mount(data), { ...strict, users: [] }, true),
-      code(run({ mounts: [{ source: data, target: '/x', readOnly: true }] }), strict, true),
+      verdictOf(mount(data), strict, { hasFiles: true }),
+      verdictOf(mount(data), { ...strict, users: [] }, { hasFiles: true }),
+      verdictOf(run({ mounts: [{ source: data, target: '/x', readOnly: true }] }), strict, {
+        hasFiles: true,
+      }),
     ]),
     ['mountNotAllowed', 'allowed', 'allowed'],
     'files do not let a task write to a mount as root',
   );
+
   t.equal(
     (await applyPolicy(mount(join(data, 'way-in')), strict)).mounts?.[0]?.source,
     join(data, 'in'),
     'the engine gets the resolved path',
   );
-  for (const [what, rules, expected] of [
+
+  for (const [container, rules, expected] of [
     [run({ user: '1001' }), strict, 'allowed'],
     [run({ user: '1001:0' }), strict, 'userNotAllowed'],
-    [run({ user: 'root' }), nothing, 'userNotAllowed'],
+    [run({ user: 'root' }), allowNothing, 'userNotAllowed'],
     [run({ user: 'root', network: 'host' }), ALLOW_ALL, 'allowed'],
-    [run({ network: 'none' }), nothing, 'allowed'],
+    [run({ network: 'none' }), allowNothing, 'allowed'],
     [run({ network: 'jobs' }), strict, 'allowed'],
     [run({ network: 'host' }), strict, 'networkNotAllowed'],
     [run({ privileged: true }), { mounts: null, users: null, networks: null }, 'grantMissing'],
-    [run({ ulimits: { core: { soft: 0, hard: 0 } } }), nothing, 'allowed'],
-    [run({ ulimits: { core: { soft: 0, hard: 1 } } }), nothing, 'ulimitNotAllowed'],
+    [run({ ulimits: { core: { soft: 0, hard: 0 } } }), allowNothing, 'allowed'],
+    [run({ ulimits: { core: { soft: 0, hard: 1 } } }), allowNothing, 'ulimitNotAllowed'],
     [
       run({ ulimits: { core: { soft: 0, hard: -1 } } }),
-      { ...nothing, ulimits: { core: 9 } },
+      { ...allowNothing, ulimits: { core: 9 } },
       'ulimitNotAllowed',
     ],
     [
       run({ ulimits: { core: { soft: 0, hard: -1 } } }),
-      { ...nothing, ulimits: { core: -1 } },
+      { ...allowNothing, ulimits: { core: -1 } },
       'allowed',
     ],
     [mount(data), strict, 'allowed'],
@@ -167,56 +180,65 @@ t.test("a container's access to the host is checked against the worker's rules",
       'allowed',
     ],
     [mount('/absent'), strict, 'mountNotAllowed'],
-    [mount('/etc'), nothing, 'mountNotAllowed'],
+    [mount('/etc'), allowNothing, 'mountNotAllowed'],
     [mount('/etc'), ALLOW_ALL, 'allowed'],
     [mount(join(data, 'absent')), ALLOW_ALL, 'mountMissing'],
   ] as const)
-    t.equal(await code(what, rules), expected, JSON.stringify([what, rules]));
+    t.equal(await verdictOf(container, rules), expected, JSON.stringify([container, rules]));
 });
 
 t.test("registry credentials and the engine's socket are found", async (t) => {
   const folder = mkdtempSync(join(tmpdir(), 'quorate-login-'));
   t.teardown(() => rmSync(folder, { recursive: true, force: true }));
   const environment = { DOCKER_CONFIG: folder, PATH: folder };
-  const find = (image: string, config: object | string, more = {}) => {
+  const findLogin = (image: string, config: object | string, more = {}) => {
     writeFileSync(
       join(folder, 'config.json'),
       typeof config === 'string' ? config : JSON.stringify(config),
     );
     return findRegistryLogin(image, new AbortController().signal, { ...environment, ...more });
   };
+
   const auth = btoa('ann:a:b');
   const login = { username: 'ann', password: 'a:b' };
   for (const key of ['https://index.docker.io/v1/', 'docker.io', 'registry-1.docker.io'])
     for (const host of ['', 'docker.io/', 'index.docker.io/', 'registry-1.docker.io/'])
       t.match(
-        await find(`${host}team/app`, { auths: { [key]: { auth } } }),
+        await findLogin(`${host}team/app`, { auths: { [key]: { auth } } }),
         login,
         `${key} ${host}`,
       );
+
   const auths = { 'https://ghcr.io': { auth: btoa('old:x') }, 'ghcr.io': { auth } };
-  t.match(await find('ghcr.io/a', { auths }), login, 'the exact key comes first');
+  t.match(await findLogin('ghcr.io/a', { auths }), login, 'the exact key comes first');
   for (const image of ['ghcr.io:444/a', 'ghcr.io.example/a', 'team/ghcr.io', 'ghcr.io'])
-    t.equal(await find(image, { auths }), null, `${image} gets no other registry's login`);
-  t.match(await find('ghcr.io/a', '', { DOCKER_AUTH_CONFIG: JSON.stringify({ auths }) }), login);
-  t.match(await find('ghcr.io/a', `\ufeff${JSON.stringify({ auths })}`), login);
+    t.equal(await findLogin(image, { auths }), null, `${image} gets no other registry's login`);
+
+  t.match(
+    await findLogin('ghcr.io/a', '', { DOCKER_AUTH_CONFIG: JSON.stringify({ auths }) }),
+    login,
+  );
+  t.match(await findLogin('ghcr.io/a', `\ufeff${JSON.stringify({ auths })}`), login);
   const token = { identitytoken: 'a.io' };
-  t.match(await find('a.io/a', { auths: { 'a.io': token } }), token);
+  t.match(await findLogin('a.io/a', { auths: { 'a.io': token } }), token);
+
   const withHelper = (script: string) => {
     writeFileSync(join(folder, 'docker-credential-secretservice'), `#!/bin/sh\n${script}`, {
       mode: 0o755,
     });
-    return find('a.io/a', { credsStore: 'secretservice' });
+    return findLogin('a.io/a', { credsStore: 'secretservice' });
   };
   t.match(await withHelper(`read h; printf '{"Username":"<token>","Secret":"%s"}' $h`), token);
-  if (process.platform === 'linux') t.match(await find('a.io/a', {}), token, 'the default helper');
+  if (process.platform === 'linux')
+    t.match(await findLogin('a.io/a', {}), token, 'the default helper');
   t.equal(await withHelper('echo credentials not found in native keychain; exit 1'), null);
   await t.rejects(withHelper('echo private; exit 3'), /get' failed \(3\)$/);
   await t.rejects(withHelper('echo private'), /secretservice is not valid JSON$/);
-  await t.rejects(find('a', '{"auths": private'), /config.json is not valid JSON$/);
+  await t.rejects(findLogin('a', '{"auths": private'), /config.json is not valid JSON$/);
 
   t.equal(findDockerSocket({ DOCKER_HOST: 'unix:///x/y' }), '/x/y');
   t.equal(findDockerSocket({ DOCKER_HOST: 'tcp://elsewhere:2375' }), null);
+
   mkdirSync(join(folder, 'podman'));
   writeFileSync(join(folder, 'podman', 'podman.sock'), '');
   t.ok(
@@ -249,11 +271,13 @@ t.test('a worker logs once that the container engine does not respond', async (t
     clock,
     logger,
   });
+
   await executor.open();
   t.equal(executor.available, false);
   t.same(lines, [
     `info the container engine at ${socket} does not respond: no containers are started here until it does`,
   ]);
+
   await sweepScheduled();
   await clock.step();
   await sweepScheduled();
@@ -278,6 +302,7 @@ t.test('a worker that has left instances waits a minute for its engine, once', a
       clock,
       logger: silentLogger,
     });
+
     const beganAt = clock.nowMs();
     let isOpen = false;
     void executor
@@ -290,9 +315,11 @@ t.test('a worker that has left instances waits a minute for its engine, once', a
       await until(() => isOpen || clock.pending > 1, 'the worker waits, or has started');
       if (!isOpen) await clock.step();
     }
+
     await executor.close(() => false);
     return clock.nowMs() - beganAt;
   };
+
   t.equal(await start('boot-2'), 0, 'no container has survived a reboot');
   t.equal(await start(), 0, 'a system without a boot id may have rebooted');
   t.equal(await start('boot-1', () => true), 0, 'a stop ends the wait');
@@ -312,6 +339,7 @@ t.test(
       server.close();
       rmSync(folder, { recursive: true });
     });
+
     t.intercept(process, 'env', { value: { ...process.env, DOCKER_HOST: 'tcp://127.0.0.1:2376' } });
     const engine = new DockerClient(join(folder, 'socket'));
     t.equal(await engine.create('a', { Env: ['TOKEN=secret'] }), '/containers/create?name=a');
@@ -335,6 +363,7 @@ t.test('a call to the engine does no work for the other open connections', async
     server.close();
     rmSync(folder, { recursive: true });
   });
+
   engine.wait('a').catch(() => {});
   await once(server, 'request');
   await engine.kill('b');
@@ -348,10 +377,12 @@ t.test('long output that arrives late is marked, because Docker may drop its end
     const docker = { attach: async () => Readable.from([frame]) };
     const [output, clock] = [new AttemptOutput(), new ManualClock()];
     const copier = new ContainerOutput(docker as never, output, clock);
+
     await (await copier.attach('id')).copied;
     copier.checkEnd(clock.wallMs() - lagMs);
     return output.result().output.includes('[quorate: output may be missing');
   };
+
   t.same(
     [await isMarked(1e6, 2000), await isMarked(1e6, 0), await isMarked(9, 2000)],
     [true, false, false],

@@ -1,3 +1,5 @@
+/** JSON numbers that a double cannot hold pass through parsing and printing unchanged. */
+
 import fc from 'fast-check';
 import {
   parseDocument,
@@ -8,6 +10,7 @@ import {
 } from '../../../src/model/json-numbers.js';
 import t from '../../exact-tap.js';
 
+/** 2 ** 53 + 1, the first integer that a double cannot hold. */
 const LARGE = '9007199254740993';
 
 t.test('numbers in inputs and results keep their value', async (t) => {
@@ -27,6 +30,7 @@ t.test('numbers in inputs and results keep their value', async (t) => {
       `{"__proto__":${number},"\\":${number}\\\\":[",${number}",${number}]}`,
     ])
       t.equal(stringifyJson(parsePayload(text)), text);
+
   t.strictSame(
     parsePayload(
       `[ ${LARGE},\n1.50000000000000000, 0.10000000000000001, 9007199254740991]`,
@@ -35,11 +39,13 @@ t.test('numbers in inputs and results keep their value', async (t) => {
     [BigInt(LARGE), 1.5, 0.1, 2 ** 53 - 1],
   );
   t.equal(stringifyJson({ id: BigInt(LARGE) }), `{"id":${LARGE}}`);
+
   t.strictSame(
     parseDocument(`{"call":"a","input":{"fraction":0.10000000000000001,"value":${LARGE}}}`),
     { call: 'a', input: { fraction: 0.1, value: new RawNumber(LARGE) } },
     'other fields remain doubles',
   );
+
   fc.assert(
     fc.property(fc.json(), fc.bigInt(), (json, integer) => {
       const text = `[${json},${integer},${json}]`;
@@ -55,6 +61,7 @@ t.test('digits in strings neither hide a large number nor become one', async (t)
   const text = fc.string({ unit: fc.constantFrom(...'"\\[]{},: e-.a', LARGE, 'e999') });
   const space = fc.string({ unit: fc.constantFrom(...' \n\r\t'), maxLength: 2 });
   const number = fc.constantFrom(LARGE, `-${LARGE}`, '0.1234567890123456789', '1e-999');
+
   fc.assert(
     fc.property(text, space, number, (string, gap, digits) => {
       const [quoted, spaced] = [JSON.stringify(string), `${gap}${digits}${gap}`];

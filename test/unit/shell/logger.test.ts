@@ -3,7 +3,7 @@ import { stderrLogger } from '../../../src/shared/logger.js';
 import t from '../../exact-tap.js';
 
 /** A stream that fails while `state.full` is set. */
-function disk() {
+function createStream() {
   const lines: string[] = [];
   const state = { full: false };
   const stream = new Writable({
@@ -22,28 +22,31 @@ const settled = (): Promise<void> => new Promise((resolve) => setImmediate(resol
 t.test(
   'a failed log write is counted, is not fatal, and is reported when writing works again',
   async (t) => {
-    const { lines, state, stream } = disk();
+    const { lines, state, stream } = createStream();
     // As with stdout and stderr, a failed write does not end the stream.
     stream.on('error', () => {
       (stream as unknown as { _undestroy(): void })._undestroy();
     });
     const logger = stderrLogger('info', { manager: 1 }, stream);
     logger.log('info', 'one');
+
     state.full = true;
     for (const word of ['two', 'three', 'four']) {
       logger.child({ part: 'x' }).log('warn', word);
       await settled();
     }
+
     state.full = false;
     logger.log('info', 'five');
     await settled();
-    const said = lines.map((line) => JSON.parse(line) as Record<string, unknown>);
-    t.match(said, [
+    const records = lines.map((line) => JSON.parse(line) as Record<string, unknown>);
+    t.match(records, [
       { message: 'one', manager: 1 },
       { message: 'five' },
       { level: 'warn', message: /dropped/, dropped: 3 },
     ]);
-    t.equal(said.length, 3);
+    t.equal(records.length, 3);
+
     logger.log('info', 'six');
     await settled();
     t.match(JSON.parse(lines.at(-1) as string), { message: 'six' }, 'it is reported only once');
@@ -51,10 +54,11 @@ t.test(
 );
 
 t.test('a record is one line of JSON with each field once, whatever the values are', async (t) => {
-  const { lines, stream } = disk();
+  const { lines, stream } = createStream();
   const logger = stderrLogger('info', { node: 'a' }, stream);
   const cycle: Record<string, unknown> = {};
   cycle['self'] = cycle;
+
   logger.log('debug', 'hidden');
   logger.log('warn', '100%s\n', { node: 'b', big: 1n, cycle });
   t.same(
@@ -66,7 +70,7 @@ t.test('a record is one line of JSON with each field once, whatever the values a
 });
 
 t.test('a terminal gets text, with a stack on lines of its own', async (t) => {
-  const { lines, stream } = disk();
+  const { lines, stream } = createStream();
   const logger = stderrLogger('info', { nodeId: 'n1' }, Object.assign(stream, { isTTY: true }));
   logger.log('warn', 'a handler failed', { error: 'Error: \u001b[2Jno\n    at f', held: [1] });
   t.strictSame(

@@ -13,6 +13,7 @@ t.test('a worker that takes its system for macOS claims only the isolation group
       console.log(await pool.isolation.catch(({ message }) => message));
       pool.close();
     }`;
+
   const output = execFileSync(process.execPath, ['--input-type=module', '-e', program]);
   t.match(String(output), /^group\n.*the isolation tree needs Linux/);
 });

@@ -21,6 +21,7 @@ async function listen(t: Test) {
 t.test('a pipe serves only clients that can read its file', async (t) => {
   const { path, name } = await listen(t);
   t.equal(await text(await connectToPipe(path)), 'private');
+
   for (const guess of ['', 'short', '0'.repeat(32)])
     t.equal(await text(connect(name).end(guess)), '');
 });
@@ -31,6 +32,7 @@ t.test('a client refuses another listener that has taken the name of a pipe', as
   const echo = createServer((socket) => socket.on('error', () => {}).pipe(socket));
   t.teardown(() => void echo.close());
   await once(echo.listen(name), 'listening');
+
   await t.rejects(connectToPipe(path), { code: 'ECONNREFUSED' });
 });
 

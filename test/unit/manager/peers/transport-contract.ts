@@ -388,13 +388,12 @@ export function transportContract(name: string, newWorld: () => Promise<Transpor
     );
 
     await suite.test('three servers do not mix their messages', async (t) => {
-      const { net, a, b, c, inboxA, closeAll } = await startServers(3);
+      const { net, b, c, inboxA, closeAll } = await startServers(3);
       await untilLinked(net, b, inboxA, (round) => heartbeat(B, A, round));
       inboxA.messages.length = 0;
 
       await untilLinked(net, c, inboxA, (round) => heartbeat(C, A, round));
       t.ok(inboxA.messages.every((message) => message.from === C));
-      t.ok(a);
       await closeAll();
     });
 

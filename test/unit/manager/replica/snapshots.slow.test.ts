@@ -194,7 +194,7 @@ t.test(
 );
 
 t.test(
-  'a transfer starts over after a timeout, a new leader, a damaged chunk or a restart of the receiver',
+  'a transfer starts over after a timeout, a new leader or a damaged chunk',
   async (t) => {
     const { from, to, link } = await openPair(t);
     /** Sends one stream, and returns the numbers of the chunks that it has carried. */
@@ -279,7 +279,7 @@ t.test('a rejected snapshot is retried with a growing backoff, up to five second
 });
 
 t.test(
-  'an unreadable state stops the manager, which repairs itself at its next start',
+  'an unreadable state stops the manager with storageDamaged',
   async (t) => {
     const { from, link } = await openPair(t);
     const { storage } = from;

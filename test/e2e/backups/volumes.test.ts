@@ -349,6 +349,10 @@ t.test(
       async () => (await client.volumes.listBackups('notes.db')).length === 2,
     );
     await waitForBackup(cluster, 'notes.db');
+
+    // The restore includes the service's other volume, whose new backup may not have begun yet.
+    await waitForBackup(cluster, 'notes.files');
+    await client.volumes.backup('notes.files');
     const plan = await client.volumes.planRestore('notes.db');
     await t.resolves(client.volumes.restore(plan, { recoveryKeys: [newKey] }));
   },

@@ -293,7 +293,7 @@ t.test('every write is one synced batch, and an empty write does no I/O (trap A9
 });
 
 t.test(
-  'a database restored from an old copy is refused, but a copy of the whole directory cannot be detected locally',
+  'a database restored from an old copy is marked for repair, but a copy of the whole directory cannot be detected locally',
   async (t) => {
     const path = temporaryFolder(t);
     const directory = join(path, 'd');
@@ -319,7 +319,7 @@ t.test(
 );
 
 t.test(
-  'a write-ahead file truncated after a clean stop is refused, as is one with a damaged batch',
+  'a write-ahead file truncated after a clean stop is marked for repair, as is one with a damaged batch',
   async (t) => {
     const path = temporaryFolder(t);
     const directory = join(path, 'd');

@@ -1,7 +1,7 @@
 /*
- * Decides which backups expire, and deletes them. For example, `{ last: 12, hourly: 48, daily: 30
- * }` keeps the newest 12 backups, and the newest backup of each of the last 48 hours and 30 days
- * that have a backup.
+ * Decides which backups expire, and deletes them. For example, the retention
+ * `{ last: 12, hourly: 48, daily: 30 }` keeps the newest 12 backups, and the newest backup of each
+ * of the last 48 hours and 30 days that have a backup.
  */
 import type { BackupManifest, BackupName, Retention } from '../model/backups/store.js';
 import { type BackupObjects, deleteBackup, listObjects } from './catalog.js';

@@ -1,8 +1,8 @@
 /**
  * The routes that run a command in an instance of a service. `createExec` prepares the command on
  * the worker, and repeated calls of `continueExec` exchange its input and output. The worker holds
- * all the state, so any manager can continue a command (docs/decisions/services.md#commands-in-
- * instances).
+ * all the state, so any manager can continue a command
+ * (docs/decisions/services.md#commands-in-instances).
  */
 
 import { checkApplication } from '../../../../cluster/queries/applications.js';

@@ -83,8 +83,10 @@ for (const { name, load, run } of loads) {
     await quorate.stop();
     quorate = await startCluster();
   }
+
   progress(`${name}: warming up`);
   await run('warm');
+
   const samples: { leader: number; follower: number; load: number; rate: number }[] = [];
   for (let round = 0; round < rounds; round += 1) {
     progress(`${name}: round ${round + 1} of ${rounds}`);
@@ -95,6 +97,7 @@ for (const { name, load, run } of loads) {
       ...others.map((other) => quorate.pid(other)),
       load.started.child.pid as number,
     ];
+
     const before = pids.map(cpuMs);
     const { operations, seconds: took } = await run(`r${round}`);
     const used = pids.map(
@@ -107,6 +110,7 @@ for (const { name, load, run } of loads) {
       rate: operations / took,
     });
   }
+
   const of = (what: keyof (typeof samples)[number]) =>
     series(samples.map((sample) => sample[what]));
   rows.push([
@@ -117,8 +121,10 @@ for (const { name, load, run } of loads) {
     number(of('rate').median),
   ]);
 }
+
 await Promise.all([http.end(), client.end(), fleet.end()]);
 await quorate.stop();
+
 printTable(
   `CPU microseconds per operation (median of ${rounds}, lowest .. highest)`,
   ['load', 'leader', 'a follower', 'the load', 'operations/s'],

@@ -44,6 +44,7 @@ const { values } = parseArgs({
 });
 if (values.base === undefined) throw new Error('give --base, or run make bench NAME=density');
 const [warm, seconds] = [Number(values.warm), Number(values.seconds)];
+
 const BUILDS = [
   { name: 'this build', build: packageRoot() },
   { name: 'base', build: resolve(values.base) },
@@ -96,6 +97,7 @@ async function compare(): Promise<void> {
     progress(`round ${rounds.length + 1}`);
     rounds.push(await withServers((servers) => measureRound(servers, containers, lines)));
   }
+
   const toFigure = (
     side: number,
     step: 'deploy' | 'rest' | 'restart',
@@ -115,6 +117,7 @@ async function compare(): Promise<void> {
     restartCpuSeconds: toFigure(side, 'restart', toCpuSeconds),
     deployCpuSeconds: toFigure(side, 'deploy', toCpuSeconds),
   }));
+
   printTable(
     `${containers} containers with HTTP checks and ${lines} lines of log each, and the ratio to base`,
     ['', 'at rest, CPU ms/s', 'at rest, MiB', 'restart, CPU s', 'deploy, CPU s'],
@@ -155,6 +158,7 @@ async function grow(sizes: readonly number[]): Promise<void> {
     }
     return rows;
   });
+
   const virtual = [];
   for (const services of [100, 300, 1000]) {
     progress(`${services} services in virtual time`);
@@ -162,6 +166,7 @@ async function grow(sizes: readonly number[]): Promise<void> {
     for (const { build } of BUILDS) cpuMsPerSecond.push(await measureVirtual(build, services));
     virtual.push({ services, cpuMsPerSecond });
   }
+
   const sides = SIDES.map(({ name }) => name);
   printTable(
     'At rest, in ms of CPU a second',

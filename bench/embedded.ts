@@ -31,10 +31,12 @@ const { values } = parseArgs({
 });
 const [rounds, seconds] = [Number(values.rounds), Number(values.seconds)];
 if (values.base === undefined) throw new Error('give --base, or run make bench NAME=embedded');
+
 const bin =
   values.node === undefined ? resolve(process.execPath, '..') : fetchNode(Number(values.node));
 if (bin === null) throw new Error(`npm could not fetch Node.js ${values.node}`);
 const node = join(bin, 'node');
+
 const BUILDS = [packageRoot(), 'bullmq', resolve(values.base)];
 const LOADS = {
   'submit to start, ms': { call: 'submit', callers: 1, pauseMs: 50 },
@@ -63,6 +65,7 @@ async function startApplication(build: string, side: number) {
     String(redis?.port ?? join(directory, 'data')),
   ]);
   record('start to the first result, ms', side, await remote.ask({}));
+
   return {
     side,
     remote,

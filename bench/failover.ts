@@ -47,11 +47,13 @@ async function startBuild(root: string) {
   );
   const { QuorateClient }: typeof import('../src/client/index.js') =
     await load('src/client/index.js');
+
   const cluster = await QuorateProcesses.start({ managers: 3 });
   const client = new QuorateClient({ managers: [...cluster.addresses], requestTimeout: 30_000 });
   const submit = async (): Promise<void> => {
     await client.submit({ run: { type: 'handler', name: 'nobody', input: null } });
   };
+
   return {
     async measure(): Promise<number> {
       const { id, address } = await cluster.leader();
@@ -73,9 +75,11 @@ async function startBuild(root: string) {
 const ours: number[] = [];
 const before: number[] = [];
 const theirs: number[] = [];
+
 const quorate = await startBuild(packageRoot());
 const base = values.base === undefined ? null : await startBuild(values.base);
 const etcd = await EtcdProcesses.start();
+
 let turn = 0;
 const put = async (): Promise<void> => {
   const deadline = performance.now() + 30_000;
@@ -119,6 +123,7 @@ try {
   progress('');
   await Promise.all([quorate.stop(), base?.stop(), etcd?.stop()]);
 }
+
 const of: Series = series(ours);
 const peers: Series | null = theirs.length === 0 ? null : series(theirs);
 printTable(
@@ -138,6 +143,7 @@ if (base !== null)
     ['base', 'Quorate / base'],
     [[spread(series(before)), spread(ratios(ours, before))]],
   );
+
 writeResult('failover', {
   kills,
   quorate: of,

@@ -36,12 +36,14 @@ const { values } = parseArgs({
     only: { type: 'string', default: 'idle,deaths,silence,tasks,tls,machines' },
   },
 });
+
 const idle = Number(values.idle);
 const workers = Number(values.workers);
 const slots = Number(values.slots);
 const tasks = Number(values.tasks);
 const deaths = Number(values.deaths);
 const managerCpu = values['manager-cpu'] === undefined ? null : Number(values['manager-cpu']);
+
 const ARRAY = 100;
 const CALLERS = 4;
 const TASKS_WITHIN_MS = 1_800_000;
@@ -110,10 +112,12 @@ async function idleWorkers(): Promise<void> {
       '60',
     );
     notePasses(`${name}, coming up`, await fleet.passes(startedMs));
+
     const [leader = Number.NaN, ...followers] = await fleet.atRest(Number(values.rest));
     note(`${name}: the leader at rest, of a core`, number(leader), '0.5');
     note(`${name}: the followers at rest, of a core`, followers.map(number).join(' and '));
     await noteHarm(fleet, name, 0);
+
     const killedMs = Date.now();
     note(
       `${name}: seconds until all work again after the leader's death`,
@@ -156,11 +160,13 @@ async function manyTasks(): Promise<void> {
     managers: [...fleet.cluster.addresses],
     requestTimeout: 120_000,
   });
+
   try {
     note(
       `${name}: seconds until all are registered`,
       number(await fleet.start('worker', workers, slots)),
     );
+
     const startedMs = Date.now();
     let printedMs = startedMs;
     let next = 0;
@@ -176,6 +182,7 @@ async function manyTasks(): Promise<void> {
         );
       }
     });
+
     let seen = { succeeded: 0, failed: 0 };
     const completed = (count: number): Promise<true> =>
       waitFor(
@@ -195,12 +202,14 @@ async function manyTasks(): Promise<void> {
         TASKS_WITHIN_MS,
         () => `${seen.succeeded} succeeded, ${seen.failed} failed`,
       );
+
     await completed(tasks / 2);
     const first = await fleet.passes(startedMs);
     const killedMs = Date.now();
     const backSeconds = await fleet.killLeader();
     await Promise.all(submitting);
     await completed(tasks);
+
     note(
       `${name}, leader killed halfway: seconds`,
       number((Date.now() - startedMs) / 1000),
@@ -237,6 +246,7 @@ async function machinesDie(size: number, goal: string): Promise<void> {
       },
       TASKS_WITHIN_MS,
     );
+
   try {
     for (const id of ['first', 'second']) {
       await fleet.start(id, 1, 1);
@@ -283,12 +293,14 @@ const parts: { readonly [name: string]: () => Promise<void> } = {
     await machinesDie(idle, '30');
   },
 };
+
 for (const name of values.only.split(',')) {
   const run = parts[name];
   if (run === undefined)
     throw new Error(`--only: ${name} is none of ${Object.keys(parts).join(', ')}`);
   await run();
 }
+
 progress('');
 printTable('A large fleet at three managers', ['what', 'measured', 'goal'], rows);
 if (values.write && managerCpu === null)

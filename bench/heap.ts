@@ -149,11 +149,13 @@ async function measure(
     const parsed = JSON.parse(JSON.stringify({ id, run: toRun(n), ...request(n) }));
     return { type: 'submit', task: build.specFromRequest(parsed, taskId(parsed.id)) };
   };
+
   const disk = createDisk();
   const before = usedBytes();
   let state = build.createState(undefined, disk.get);
   state.version = { ...state.version, number: getNewestVersion(VERSIONS) };
   state.settings = { ...state.settings, maxStateBytes: Number.MAX_SAFE_INTEGER };
+
   const events = new Map<string, Uint8Array>();
   const write = (): void => {
     const { changes, writeSeq } = build.takeChanges(state);
@@ -162,6 +164,7 @@ async function measure(
       else if (key.startsWith('t/') && value) disk.set(key, value);
     build.markDurable(state, writeSeq);
   };
+
   for (let n = 0, index = 1; n < tasks; n += batchTasks, index++) {
     const commands = Array.from({ length: batchTasks }, (_, offset) => toSubmit(n + offset));
     const batch = { at: START_AT + batchMs * index, commands };
@@ -173,10 +176,12 @@ async function measure(
   state.settings = { ...state.settings, maxStateBytes: 0 };
   write();
   events.clear();
+
   if (state.tasks.size !== tasks)
     throw new Error(`${state.tasks.size} of ${tasks} tasks are pending`);
   const submitted = (usedBytes() - before) / tasks;
   const charged = build.stateBytes(state) / tasks;
+
   const records = build.liveRecords(state);
   state = build.createState(undefined, disk.get);
   const restorer = new build.StateRestorer(state);
@@ -184,6 +189,7 @@ async function measure(
   records.length = 0;
   restorer.finish();
   const restored = (usedBytes() - before) / tasks;
+
   if (build.stateBytes(state) / tasks !== charged) throw new Error('a restart changes the charge');
   // Keeps the disk alive until here, also in a build that does not use it.
   disk.get('t/0');

@@ -112,11 +112,13 @@ try {
   const nomad = await startNomad(size.managers, size.workers);
   if (nomad === null) process.stderr.write('nomad is not installed: no row for it\n');
   else systems.push({ name: 'Nomad', size, ...nomad });
+
   progress(`at rest for ${warm} s, then measuring for ${seconds} s`);
   await sleep(warm * 1000);
   const measurements = systems.map(measure);
   await sleep(seconds * 1000);
   const results = measurements.map((finish) => finish());
+
   printTable(
     `At rest, over ${seconds} s. 10 ms a second are 1 % of a core`,
     [

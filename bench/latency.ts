@@ -48,6 +48,7 @@ const ours = new Remote<PickupLoad, Pickup>(process.execPath, [
   `${import.meta.dirname}/support/latency-load.js`,
 ]);
 const theirs = redis === null ? null : peer<object, Pickup>('bullmq.mjs');
+
 const systems: System[] = [
   {
     name: 'quorate',

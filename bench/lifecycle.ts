@@ -37,6 +37,7 @@ const { values } = parseArgs({
     'no-peers': { type: 'boolean', default: false },
   },
 });
+
 const rounds = Number(values.rounds);
 /**
  * Unmeasured warm-up rounds. V8 keeps optimizing our code for about 300,000 lifecycles, while most
@@ -67,11 +68,13 @@ interface Scenario {
   /** How long each handler waits. */
   readonly waitMs?: number;
 }
+
 const MANY = { slots: 10, tasks, peerTasks };
 /** One slot is far slower on both sides. */
 const fewTasks = Math.ceil(tasks / 25);
 const waitingTasks = Math.ceil(tasks / 150);
 const BACKLOG = { workers: 1, slots: 1, batch: 100, backlog: true } as const;
+
 const SCENARIOS: Record<string, Scenario> = {
   '50 workers, 10 slots, arrays of 100': { ...MANY, workers: 50, batch: 100 },
   '200 workers, 10 slots, arrays of 100': { ...MANY, workers: 200, batch: 100 },
@@ -136,6 +139,7 @@ async function startBullmq(
     process.stderr.write('redis-server or the peers’ packages are missing: no BullMQ column\n');
     return null;
   }
+
   return {
     async run(tag) {
       const target = { queue: tag, port: redis.port };
@@ -156,6 +160,7 @@ async function compare(name: string, scenario: Scenario): Promise<Row> {
   const add = (sideName: SideName, side: Side | null): unknown =>
     side && sides.push([sideName, side]);
   const rates: Record<SideName, number[]> = { quorate: [], base: [], bullmq: [], replicated: [] };
+
   try {
     add('quorate', await startQuorate(packageRoot(), scenario));
     if (values.base !== undefined) add('base', await startQuorate(resolve(values.base), scenario));
@@ -177,6 +182,7 @@ async function compare(name: string, scenario: Scenario): Promise<Row> {
     progress('');
     await Promise.all(sides.map(([, side]) => side.stop()));
   }
+
   const of = (side: SideName) => (rates[side].length === 0 ? null : series(rates[side]));
   const over = (side: SideName) => of(side) && ratios(rates.quorate, rates[side]);
   return {
@@ -197,8 +203,10 @@ if (selected.length === 0) {
   process.stderr.write(`error: --only matches none of: ${Object.keys(SCENARIOS).join('; ')}\n`);
   process.exit(2);
 }
+
 const results: Record<string, Row> = {};
 for (const [name, scenario] of selected) results[name] = await compare(name, scenario);
+
 const show = (figure: Series | null): string => (figure === null ? '' : spread(figure));
 printTable(
   `Lifecycles per second (submit to accepted completion), median (lowest .. highest) of ${rounds} interleaved rounds after ${warm} warm-up rounds`,

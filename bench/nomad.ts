@@ -115,6 +115,7 @@ const SHAPES: Record<string, Record<'quorate' | 'nomad', (tag: string) => Promis
 try {
   for (const node of ['one', 'two'])
     await quorate.local.startWorker(node, ['--slots', values.slots]).ready;
+
   let window = 0;
   const rows = [];
   for (const [shape, sides] of Object.entries(SHAPES)) {
@@ -130,6 +131,7 @@ try {
     const ratio = ratios(rates.quorate, rates.nomad);
     rows.push({ shape, quorate: series(rates.quorate), nomad: series(rates.nomad), ratio });
   }
+
   progress('');
   printTable(
     `Programs per second, median (lowest .. highest) of ${values.rounds} interleaved rounds`,

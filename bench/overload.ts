@@ -41,6 +41,7 @@ const { values } = parseArgs({
     'manager-cpu': { type: 'string', default: '0.25' },
   },
 });
+
 const workers = Number(values.workers);
 const slots = Number(values.slots);
 const array = Number(values.array);
@@ -48,6 +49,7 @@ const windowMs = Number(values.seconds) * 1000;
 const windows = Number(values.windows);
 const loads = values.loads.split(',').map(Number);
 const managerCpu = values['manager-cpu'] === 'none' ? null : Number(values['manager-cpu']);
+
 const BODY = JSON.stringify(
   Array(array).fill({ run: { type: 'handler', name: 'noop', input: null } }),
 );
@@ -181,6 +183,7 @@ async function startCluster(root: string) {
 
 const builds = [{ name: 'this build', root: packageRoot() }];
 if (values.base !== undefined) builds.push({ name: 'base', root: resolve(values.base) });
+
 const curves: { name: string; capacity: number; points: Point[]; shareOfPeak: number }[] = [];
 for (const { name, root } of builds) {
   const cluster = await startCluster(root);
@@ -219,6 +222,7 @@ for (const { name, shareOfPeak } of curves)
   process.stdout.write(
     `${name}: ${number(shareOfPeak)} of its peak at ${loads.at(-1)} times the load (goal: ${GOAL})\n`,
   );
+
 writeResult('overload', { workers, slots, array, managerCpu, windowMs, windows, loads, curves });
 writeFileSync(
   join(packageRoot(), 'bench/results/overload.svg'),

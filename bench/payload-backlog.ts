@@ -92,6 +92,7 @@ const awaitAllTasks = (id: number): Promise<unknown> =>
 
 try {
   await measure('fill', () => fill(Math.floor(0.8 * tasks)));
+
   const follower = ((await quorate.leader()).id % IDS.length) + 1;
   await quorate.kill(follower);
   await measure('fill the last fifth without one follower', () => fill(tasks));
@@ -99,11 +100,13 @@ try {
     quorate.startManager(follower);
     return awaitAllTasks(follower);
   });
+
   await measure('backup', async () => {
     const response = await fetch(`${(await quorate.leader()).address}/v1/backup`);
     if (!response.ok) throw new Error(await response.text());
     await response.body?.pipeTo(new WritableStream());
   });
+
   await Promise.all(IDS.map((id) => quorate.kill(id)));
   await measure('all restart after kill -9', async () => {
     for (const id of IDS) quorate.startManager(id);
@@ -116,6 +119,7 @@ try {
       if (JSON.stringify(run.input) !== inputOf(n)) throw new Error(`task t${n} has another input`);
     }
   });
+
   progress('');
   printTable(
     `Peak anonymous resident memory in MiB, with ${number(tasks)} pending inputs of ${values['input-kib']} KiB`,

@@ -43,6 +43,7 @@ const { values } = parseArgs({
     profile: { type: 'string' },
   },
 });
+
 const rounds = Number(values.rounds);
 const warm = Number(values.warm);
 const seconds = Number(values.seconds);
@@ -94,6 +95,7 @@ async function startQuorate(managers: number, variant: '' | 'TLS' | 'base'): Pro
     nodeFlags,
     tls: variant === 'TLS',
   });
+
   return {
     name: nameOf(managers, variant),
     findLeader: async () => cluster.pid((await cluster.leader()).id),
@@ -121,12 +123,14 @@ async function startSystems(): Promise<System[]> {
     if (values.base !== undefined && (!hasPeers || isWanted(BASE_ROW)))
       systems.push(await startQuorate(managers, 'base'));
   }
+
   if (!hasPeers) return systems;
   const redis = peersInstalled() ? await startRedis() : null;
   if (redis === null) {
     process.stderr.write('redis-server or the peers’ packages are missing: no BullMQ column\n');
     return systems;
   }
+
   const load = <Reply>(kind: string) => {
     const remote = peer<object, Reply>('bullmq.mjs') as Remote<object, Reply>;
     const request = (window: object) =>
@@ -223,6 +227,7 @@ const tabulate = (managers: number) =>
       ],
     };
   });
+
 for (const managers of sizes)
   printTable(
     `Managers: ${managers}. Median (lowest .. highest) of ${rounds} interleaved windows of ${seconds} s, ${hasPeers ? 'beside BullMQ; CPU and disk ' : ''}beside the base`,
@@ -232,6 +237,7 @@ for (const managers of sizes)
       ...cells.map((cell) => (cell ? spread(cell) : '')),
     ]),
   );
+
 if (hasPeers && values['slow-syncs']) {
   if (sizes.includes(3) && Object.keys(WINDOWS).every(isWanted))
     writeResult('slow-syncs', { rounds, warm, seconds, columns: COLUMNS, results: tabulate(3) });

@@ -42,6 +42,7 @@ if (python === null || redis === null) {
   process.stderr.write('this bench needs redis-server, python3-celery and python3-redis\n');
   process.exit(1);
 }
+
 const folder = temporary('python');
 writeFileSync(
   join(folder, 'tasks.py'),
@@ -68,12 +69,14 @@ if __name__ == "__main__":
     print('{"rate": %f, "version": "%s"}' % ((last - first) / (ended - began), celery.__version__), flush=True)
 `,
 );
+
 const celery = start(python, [
   ...['-m', 'celery', '--workdir', folder, '-A', 'jobs', 'worker', '-c', String(PROCESSES)],
   ...['--without-mingle', '--without-gossip'],
 ]);
 const measureCelery = async (): Promise<{ rate: number; version: string }> =>
   JSON.parse((await promisify(execFile)(python, [join(folder, 'jobs.py')])).stdout);
+
 const { client, worker, close } = await startAgent({
   dataDir: join(folder, 'data'),
   handlers: pathToFileURL(join(folder, 'tasks.py')),
@@ -108,6 +111,7 @@ try {
     ours.push(own);
     theirs.push(other.rate);
   }
+
   progress('');
   const row = { quorate: series(ours), celery: series(theirs), ratio: ratios(ours, theirs) };
   const verdicts = GOALS.map((goal) => `${goal} ${row.ratio.median >= goal ? 'met' : 'MISSED'}`);

@@ -121,6 +121,7 @@ async function againstPgBoss() {
     process.stderr.write("PostgreSQL or the peers' packages are missing: no pg-boss row\n");
     return [];
   }
+
   const load = {
     ...LOAD,
     tasks: Math.ceil(LOAD.tasks / 3),
@@ -130,6 +131,7 @@ async function againstPgBoss() {
   };
   const usedMs = (): number => postgres.cpuMs() + cpuMs(boss.started.child.pid as number);
   const { side } = await startCluster();
+
   const rows = [];
   // 500 slots, dealt out alike on both sides. pg-boss fetches a worker's slots as one batch.
   for (const workers of [50, 5, 1]) {
@@ -145,6 +147,7 @@ async function besideHeld(scope: 'queue' | 'group') {
   const [full, empty] = [await startCluster(), await startCluster()];
   const limit: QueueOptions = { rateLimit: { max: 1, per: '30d' } };
   await full.client.queues.upsert('held', scope === 'queue' ? limit : { perGroup: limit });
+
   const task = {
     run: { type: 'handler', name: 'noop' },
     queue: 'held',
@@ -153,12 +156,14 @@ async function besideHeld(scope: 'queue' | 'group') {
   progress(`submitting ${values.held} tasks`);
   for (let left = Number(values.held); left > 0; left -= 10_000)
     await full.client.submitMany(Array.from({ length: Math.min(left, 10_000) }, () => task));
+
   const row = await compare(
     `beside ${values.held} tasks held by their ${scope}`,
     0.9,
     full.side(),
     { alone: empty.side() },
   );
+
   const held = (await full.client.queues.get('held')).pendingReasons.limit;
   if (held !== Number(values.held) - 1) throw new Error(`${held} tasks were held`);
   return row;
@@ -171,12 +176,14 @@ const SCENARIOS = {
   'held-by-queue': () => besideHeld('queue'),
   'held-by-group': () => besideHeld('group'),
 };
+
 const rows = [];
 for (const [name, run] of Object.entries(SCENARIOS)) {
   if (!name.startsWith(values.only)) continue;
   const found = await run().finally(() => Promise.all(cleanups.splice(0).map((stop) => stop())));
   rows.push(...found);
 }
+
 progress('');
 printTable(
   `Lifecycles per second, median (lowest .. highest) of ${values.rounds} interleaved rounds`,

@@ -30,6 +30,7 @@ const scenarios = await loadScenarios();
 for (const scenario of values.loads ? scenarios.flatMap(listUnderLoad) : scenarios) {
   const { name, worse } = scenario;
   if (!name.includes(values.only)) continue;
+
   const ours = await playScenario(packageRoot(), scenario);
   let base: Figures = {};
   try {
@@ -37,6 +38,7 @@ for (const scenario of values.loads ? scenarios.flatMap(listUnderLoad) : scenari
   } catch (error) {
     notes.push(`Does not run on the other build: ${name}. ${error}`);
   }
+
   const column = (cell: (figure: string, value: number) => string | number) =>
     Object.entries(ours)
       .map((entry) => cell(...entry))
@@ -51,5 +53,6 @@ for (const scenario of values.loads ? scenarios.flatMap(listUnderLoad) : scenari
   if (worse !== undefined)
     notes.push(`Worse than before: ${name}. It had ${JSON.stringify(worse.before)}: ${worse.why}`);
 }
+
 printTable(`${rows.length} scenarios`, ['scenario', 'figure', 'base', 'this build', 'max'], rows);
 for (const note of notes) process.stdout.write(`${note}\n`);

@@ -123,6 +123,7 @@ try {
   await quorate.local.startWorker('programs').ready;
   await prepare(client);
   const workers = [await startWorker('handlers-a'), await startWorker('handlers-b')];
+
   const startedAt = performance.now();
   for (let at = 0; at < minutes; at++) {
     if (at % WORKER_LIFE_MINUTES === 1) {
@@ -143,9 +144,11 @@ try {
       `minute ${at + 1}: resident ${minute.residentMiB.map(number)} MiB, heap ${minute.heapMiB.map(number)} MiB of ${minute.heapTotalMiB.map(number)}, buffers ${minute.buffersMiB.map(number)} MiB, leader ${leader}, ${errors.length} errors`,
     );
   }
+
   await Promise.all(running);
   const verification = await client.cluster.verify();
   await Promise.all(workers.map((worker) => worker.close()));
+
   progress('');
   printTable(
     `${minutes} minutes: ${errors.length} errors, and the states are ${verification.outcome}`,
@@ -154,6 +157,7 @@ try {
   );
   for (const error of errors.slice(0, 20)) process.stderr.write(`${error}\n`);
   if (errors.length > 0 || verification.outcome !== 'consistent') process.exitCode = 1;
+
   if (values.write && minutes >= 60) {
     const activities = Object.fromEntries(begun);
     writeResult('soak', { activities, errors, states: verification.outcome, history });

@@ -37,6 +37,7 @@ const { values } = parseArgs({
     only: { type: 'string', default: '' },
   },
 });
+
 if (values.base === undefined) throw new Error('name the other build with --base');
 if (values.node !== release) {
   const bin = fetchNode(Number(values.node));
@@ -45,6 +46,7 @@ if (values.node !== release) {
     spawnSync(join(bin, 'node'), process.argv.slice(1), { stdio: 'inherit' }).status ?? 1,
   );
 }
+
 const [tasks, rounds] = [Number(values.tasks), Number(values.rounds)];
 
 const MAX_UNFINISHED = 5000;
@@ -88,6 +90,7 @@ async function runWindow(side: Side, load: Load): Promise<void> {
   const inputs = Array.from({ length: 64 }, () => createInput(load.inputBytes));
   const countSucceeded = async (): Promise<number> => (await client.cluster.get()).tasks.succeeded;
   const before = await countSucceeded();
+
   await atRest();
   const [startedAt, usedMs] = [performance.now(), side.sumManagers(cpuMs)];
   let [sent, finished] = [0, 0];
@@ -104,12 +107,14 @@ async function runWindow(side: Side, load: Load): Promise<void> {
       else if (load.batch === 1) await client.submit(next());
       else await client.submitMany(Array.from({ length: load.batch }, next));
   });
+
   while (finished < count) {
     await sleep(sent < count ? 100 : 10);
     finished = (await countSucceeded()) - before;
     side.peakMiB = Math.max(side.peakMiB, side.sumManagers(getAnonymousMiB));
   }
   await Promise.all(callers);
+
   side.record(`${load.name}, tasks a second`, (1000 * count) / (performance.now() - startedAt));
   const cpuUs = 1000 * (side.sumManagers(cpuMs) - usedMs);
   side.record(`${load.name}, the managers' CPU µs a task`, cpuUs / count);

@@ -54,6 +54,7 @@ async function compareBytes(): Promise<void> {
     measureStepBytes(packageRoot(), sleepMs),
     values.base === undefined ? null : measureStepBytes(resolve(values.base), sleepMs),
   ]);
+
   const judge = (actual: Written, other: Written, max: number, of: string): string => {
     const verdicts = [actual.disk / other.disk, actual.calls / other.calls].map(
       (ratio) => `${ratio.toFixed(2)} ${ratio <= max ? 'met' : 'MISSED'}`,
@@ -65,6 +66,7 @@ async function compareBytes(): Promise<void> {
   };
   for (const name of ['rounds', 'smallRounds'] as const)
     if (base) goals[name] = judge(own[name], base[name], MAX_SHARE_OF_BASE, 'base');
+
   const rows = (Object.keys(LOADS) as Load[]).map((name) => ({
     name,
     quorate: own[name],
@@ -113,6 +115,7 @@ try {
     const other = await dbos?.ask({ ...load, port: postgres?.port });
     if (round > 0) theirs.push(other === undefined ? Number.NaN : toRate(other));
   }
+
   progress('');
   const rows = sides.map(({ managers, timings }) => ({
     managers,

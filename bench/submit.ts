@@ -88,6 +88,7 @@ async function startSystems(
     note('etcd is not installed: its columns are missing (Debian: etcd-server)');
   if (peers.includes('bullmq') && redis === null)
     note('redis-server is not installed: BullMQ is missing (Debian: redis-server)');
+
   const up = {
     quorate,
     leader: async () => (await quorate.leader()).address,
@@ -100,6 +101,7 @@ async function startSystems(
   };
   if ((redis !== null && up.bullmq === null) || (etcd !== null && up.grpc === null))
     note('the peers’ packages are missing: no BullMQ and no gRPC column (make bench)');
+
   return {
     windows: getWindows(up),
     stop: async () => {
@@ -117,6 +119,7 @@ function single(clients: number): Scenario {
           http.ask({ address: await leader(), kind: 'quorate', clients, seconds, batch: 1, tag }),
       },
     ];
+
     if (etcdLeader !== null)
       windows.push({
         system: 'etcd gateway',
@@ -157,6 +160,7 @@ function arrays(clients: number): Scenario {
           http.ask({ address: await leader(), kind: 'quorateArray', clients, seconds, batch, tag }),
       },
     ];
+
     if (etcdLeader !== null)
       windows.push({
         system: 'etcd gateway',
@@ -176,6 +180,7 @@ function arrays(clients: number): Scenario {
             tag,
           }),
       });
+
     if (redisPort !== null && bullmq !== null)
       windows.push({
         system: 'bullmq',
@@ -236,6 +241,7 @@ const scenarios = [
   arrays(16),
   callers(64),
 ].filter((scenario) => scenario.name.includes(values.only));
+
 const results: Record<
   string,
   Record<
@@ -250,6 +256,7 @@ const results: Record<
     }
   >
 > = {};
+
 for (const [at, scenario] of scenarios.entries()) {
   progress(`submit ${at + 1}/${scenarios.length} ${scenario.name}: starting`);
   const { windows, stop } = await scenario.start();
@@ -265,6 +272,7 @@ for (const [at, scenario] of scenarios.entries()) {
         const result = await window.run(`s${at}r${round}`);
         if (round > 0) seen.get(window.system)?.push(result);
       }
+
     const rate = (system: string): number[] =>
       (seen.get(system) ?? []).map((result) => result.operations / result.seconds);
     const row: (typeof results)[string] = {};
@@ -285,6 +293,7 @@ for (const [at, scenario] of scenarios.entries()) {
     await stop();
   }
 }
+
 printTable(
   `Durable submits per second, median (lowest .. highest) of ${rounds} interleaved windows of ${seconds} s after ${warm} warm-up windows; ratio = Quorate over the peer, within each round`,
   ['scenario', 'system', 'operations/s', 'p50 ms', 'p99 ms', 'Quorate / peer', 'errors'],
@@ -300,6 +309,7 @@ printTable(
     ]),
   ),
 );
+
 for (const row of Object.values(results))
   for (const [system, of] of Object.entries(row))
     if (of.firstError !== '') process.stdout.write(`first error of ${system}: ${of.firstError}\n`);

@@ -57,14 +57,17 @@ const cluster = await LocalCluster.start({
   workerArgs: ['--volumes', join(folder, 'volumes')],
 });
 const store = await openStore(address, credentials);
+
 try {
   const { client } = cluster;
   const { text: key, publicKey } = createRecoveryKey();
   await client.ca.setRecoveryKey(publicKey);
   await client.backups.setStore({ ...address, credentials, recoveryKey: key });
+
   const status = `/proc/${cluster.workers.get('w')?.pid}/status`;
   const readPeakMiB = () => Number(/VmHWM:\s*(\d+)/.exec(readFileSync(status, 'utf8'))?.[1]) / 1024;
   const idleMiB = readPeakMiB();
+
   await client.apply({
     services: { idle: { command: ['sleep', '9999'], volumes: [{ name: 'files' }] } },
     volumes: {
@@ -76,9 +79,11 @@ try {
     async () => (await client.volumes.list())[0]?.backup?.last ?? null,
     60_000,
   );
+
   const data = join(folder, 'volumes/files/data');
   const files = fill(data);
   execFileSync('sync', ['-f', data]);
+
   const pipe = async (round: number): Promise<void> => {
     const script = `tar -c . | gzip | age -r ${toRecipient(toPublicKey(key))}`;
     const { stdout } = spawn('sh', ['-c', script], {
@@ -96,12 +101,14 @@ try {
       stdout,
     );
   };
+
   const [own, piped] = [[], []] as [number[], number[]];
   for (let round = 0; round < rounds; round++) {
     own.push(await measureSeconds(() => client.volumes.backup('files')));
     piped.push(await measureSeconds(() => pipe(round)));
   }
   const backupMiB = readPeakMiB();
+
   const plan = await client.volumes.planRestore('files');
   const restoreSeconds = await measureSeconds(() =>
     client.volumes.restore(plan, { recoveryKeys: [key] }),
@@ -111,6 +118,7 @@ try {
     data,
     join(folder, `volumes/.set-aside/files@${plan.volumes[0]?.replaces?.id}/data`),
   ]);
+
   const times = { seconds: series(own), pipeSeconds: series(piped), overPipe: ratios(own, piped) };
   const memory = { idleMiB, backupMiB, restoreMiB: readPeakMiB() };
   printTable(
@@ -119,6 +127,7 @@ try {
     [Object.values(times).map(spread)],
   );
   console.log({ restoreSeconds, workerPeak: memory });
+
   writeResult('volume-backups', {
     mib,
     files,

@@ -98,9 +98,11 @@ printTable(
     ...[ours, base, ratio].map((cell) => (cell === null ? '-' : spread(cell))),
   ]),
 );
+
 const redis = redisMiB.length === 0 ? null : series(redisMiB);
 if (redis !== null) console.log(`The same in BullMQ, Redis alone: ${spread(redis)} MiB`);
 if (values.parts === undefined) writeResult('waiting', { tasks, rows, redisMiB: redis });
+
 // A tenth below what docs/operations/sizing.md promises for a heap of this size.
 const MIN_FITTING = { reminders: 108_000, 'sleeping handlers': 29_000 };
 for (const [kind, least] of Object.entries(MIN_FITTING)) {

@@ -51,6 +51,7 @@ async function compare(shape: WorkflowLoad['shape'], tasks: number) {
     ours.push(own);
     theirs.push(other ?? { seconds: Number.NaN, results: 0 });
   }
+
   const rates = (timings: WorkflowTiming[]) => timings.map(({ seconds }) => (tasks + 1) / seconds);
   return {
     shape,

@@ -89,6 +89,7 @@ try {
     throw new Error(
       `${due} tasks could not be submitted within ${DUE_IN_MS} ms: this machine is too busy for a valid measurement`,
     );
+
   await waitFor(
     'the start of all due tasks',
     async () => (startedMs.length >= due ? true : null),
@@ -97,6 +98,7 @@ try {
   );
   const early = startedMs.filter((atMs) => atMs < dueMs - 50).length;
   const lateMs = startedMs.reduce((most, atMs) => Math.max(most, atMs - dueMs), 0);
+
   progress('');
   printTable(
     'Delayed tasks on three managers',
@@ -108,6 +110,7 @@ try {
     ],
     [[number(tasks), `${(idleShare * 100).toFixed(1)} %`, number(due), number(lateMs)]],
   );
+
   if (early > 0) throw new Error(`${early} tasks started before their time`);
   if (idleShare > MAX_IDLE_SHARE)
     throw new Error(

@@ -79,6 +79,7 @@ async function measure({ callers, path, body, atFollower }: Flood) {
           body: Buffer.from(JSON.stringify(body)),
         }),
   };
+
   const before = await fleet.count();
   const startedMs = Date.now();
   const endsAt = startedMs + 1000 * Number(values.seconds);
@@ -96,12 +97,14 @@ async function measure({ callers, path, body, atFollower }: Flood) {
     }
   });
   const ended = sleep(endsAt - startedMs).then(() => agent.destroy());
+
   let slowestTaskMs = 0;
   while (Date.now() < endsAt) {
     const submittedMs = Date.now();
     await runTasks(20);
     slowestTaskMs = Math.max(slowestTaskMs, Date.now() - submittedMs);
   }
+
   await Promise.all([ended, ...flooding]);
   await runTasks(1);
   const after = await fleet.count();

@@ -97,6 +97,7 @@ const quorate = await QuorateProcesses.start({
 });
 const managers = [...quorate.addresses];
 const client = new QuorateClient({ managers, requestTimeout: 60_000 });
+
 let ran = 0;
 const workers = Array.from(
   { length: WORKERS },
@@ -110,6 +111,7 @@ const workers = Array.from(
       dataDir: null,
     }),
 );
+
 const databases = quorate.local.places.map(({ directory }) => join(directory, DATABASE));
 let largest = databases.map(() => 0);
 const looking = setInterval(() => {
@@ -147,12 +149,14 @@ try {
       180_000,
       () => `${ran} of ${until}`,
     );
+
     const id = ((stop - 1) % MANAGERS) + 1;
     await quorate.kill(id, 'SIGTERM');
     const grown = largest[id - 1] as number;
     const rest = await held(databases[id - 1] as string);
     quorate.startManager(id);
     largest = largest.map(() => 0);
+
     worst = Math.max(worst, grown / rest.bytes);
     rows.push([
       number(until),
@@ -169,11 +173,13 @@ try {
   await client.close();
   await quorate.stop();
 }
+
 printTable(
   "A manager's database, in bytes on disk",
   ['tasks that passed', 'manager', 'largest', 'holds', 'the same, compacted', 'ratio'],
   rows,
 );
+
 if (worst > LIMIT) {
   process.stderr.write(
     `a directory took ${worst.toFixed(2)} times what it held; the limit is ${LIMIT}\n`,

@@ -67,6 +67,7 @@ const createSide = (name: string, build: string) => ({
 const own = createSide('this build', packageRoot());
 const base = values.base === undefined ? own : createSide('base', resolve(values.base));
 const sides = [...new Set([own, base])];
+
 for (let round = 0; round < rounds; round++)
   for (const side of sides) {
     const engine = await PrivateEngine.start();
@@ -74,6 +75,7 @@ for (let round = 0; round < rounds; round++)
     side.cpu.push(result.cpuMsPerSecond);
     side.healthy.push(result.healthy);
   }
+
 const rows = sides.map(({ name, cpu, healthy }) => ({
   name,
   healthy: series(healthy),
@@ -86,6 +88,7 @@ printTable(
   rows.map(({ name, ...figures }) => [name, ...Object.values(figures).map(spread)]),
 );
 if (base !== own) writeResult('health-checks', { instances, seconds, rounds, rows });
+
 requireAtLeast('healthy instances', Math.min(...own.healthy), instances);
 // 0.7.0 took 1.6 ms a second for each container, and 0.6.0 took 59.
 requireAtMost('CPU ms a second for a container', series(own.cpu).median / instances, 8);

@@ -84,6 +84,7 @@ const cluster = await LocalCluster.start({
   argsOf: (id) => ['--listen-proxy', `127.0.0.1:${upstreams[id - 1]}`],
 });
 const nginx = startNginx(directory, port, upstreams, 'access.log');
+
 const admin = new QuorateClient({ managers: cluster.addresses, ...cluster.credentials });
 const createToken = async (role: 'submit' | 'worker') =>
   (await admin.tokens.create({ name: `bench-${role}`, role })).token;
@@ -95,12 +96,14 @@ const worker = new Worker({
   logger: silentLogger,
   handlers: { now: () => Date.now() },
 });
+
 const leader = await cluster.leader();
 const hung = cluster.managers.get({ leader, follower: (leader % 3) + 1 }[values.hang] ?? 0)?.pid;
 
 try {
   await worker.start();
   await waitFor('nginx', () => fetch(`${address}/readyz`).catch(() => null), 10_000);
+
   const intervalMs = (1000 * Number(values.seconds)) / waits;
   await admin.submitMany(
     ids.map((id, index) => ({
@@ -109,17 +112,20 @@ try {
       delay: Math.round(2000 + (index + 1) * intervalMs),
     })),
   );
+
   const startedAt = Date.now();
   const waiting = (values.python ? waitInPython : waitInNode)(token);
   // The manager freezes while the waits are open, and before the first task ends.
   const freeze = setTimeout(() => hung && process.kill(hung, 'SIGSTOP'), 1500);
   const all = await waiting.finally(() => clearTimeout(freeze));
   const seconds = (Date.now() - startedAt) / 1000;
+
   const delays = all.filter((each) => each !== null).sort((a, b) => a - b);
   const getDelay = (share: number): string =>
     number(delays[Math.floor(share * (delays.length - 1))] ?? Number.NaN);
   const log = readFileSync(join(directory, 'access.log'), 'utf8');
   const requests = log.match(/ \/v1\/(waits|tasks)/g)?.length ?? 0;
+
   printTable(
     `${waits} waits behind nginx; frozen: ${values.hang}`,
     ['', ''],

@@ -54,6 +54,7 @@ const cluster = await LocalCluster.start({
 const admin = cluster.client;
 const nginx = startNginx(directory, port as number, upstreams);
 const strangers = new Remote<object, number>(process.execPath, [support('strangers.js')]);
+
 const createToken = async (role: 'submit' | 'worker') =>
   (await admin.tokens.create({ name: `bench-${role}`, role })).token;
 const client = new QuorateClient({
@@ -68,6 +69,7 @@ const worker = new Worker({
   logger: silentLogger,
   handlers: { now: () => Date.now() },
 });
+
 const failures: string[] = [];
 const onFailure = (error: Error): void => void failures.push(error.message);
 
@@ -76,6 +78,7 @@ try {
   await admin.queues.pause('held');
   const before = await admin.cluster.get();
   const deadline = Date.now() + 1000 * Number(values.seconds);
+
   progress('the backlog and the waits');
   await admin.submitMany(
     Array.from({ length: backlog }, (_, index) => ({
@@ -101,12 +104,14 @@ try {
     callers: Number(values.strangers),
     until: deadline + 5000,
   });
+
   const overdue = Math.ceil(backlog / 17);
   const expired = waitFor(
     'the overdue tasks',
     async () => ((await countTasks()).failed === overdue ? Date.now() : null),
     60_000,
   );
+
   const delays: number[] = [];
   while (Date.now() < deadline + 5000)
     // With a signal, the result comes through the wait set.
@@ -124,6 +129,7 @@ try {
   await admin.queues.resume('held');
   await Promise.all(runs);
   if (!values.failover) elections = await countElections();
+
   printTable(
     `${waits} waits and a backlog of ${backlog} tasks behind nginx`,
     ['', ''],

@@ -71,12 +71,14 @@ try {
         async () => (await fetch(`${address}/readyz`).catch(() => null))?.ok || null,
         60_000,
       );
+
     const { id } = await cluster.leader();
     const term = await getTerm();
     const tracers = await Promise.all(
       (on === 'all' ? [1, 2, 3] : [id]).map((each) => delaySyncs(each, delayMs)),
     );
     const victim = kill === 'leader' ? id : (id % 3) + 1;
+
     try {
       if (kill !== undefined) await cluster.kill(victim);
       if (kill === 'follower') cluster.startManager(victim);

@@ -41,6 +41,7 @@ async function measure(build: string, mbits: string) {
   const directory = mkdtempSync(join(tmpdir(), 'quorate-links-'));
   const mainOf = () => join(build, 'dist/bin/quorate.js');
   const cluster = await LocalCluster.start({ managers: 3, workers: [], directory, mainOf });
+
   const sdk: typeof import('../../src/client/index.js') = await import(
     resolve(build, 'dist/src/client/index.js')
   );
@@ -51,6 +52,7 @@ async function measure(build: string, mbits: string) {
   });
   const getTerm = async () =>
     (await cluster.client.cluster.getAt(cluster.addressOf(await cluster.leader()))).term;
+
   try {
     const term = await getTerm();
     limitPorts(

@@ -38,9 +38,11 @@ async function measure(managerBuild: string, clientBuild: string): Promise<strin
     { length: Number(values.clients) },
     () => new sdk.QuorateClient({ managers: cluster.addresses, ...cluster.credentials }),
   );
+
   const pid = cluster.pids[0] as number;
   for (const client of clients) await client.submit(TASK);
   limitCpu(pid, Number(values.cpu));
+
   let succeeded = 0;
   const load = setInterval(() => {
     for (const client of clients)
@@ -49,11 +51,13 @@ async function measure(managerBuild: string, clientBuild: string): Promise<strin
         () => {},
       );
   }, 1000);
+
   const count = async (): Promise<number> => {
     succeeded = 0;
     await sleep(PERIOD_MS);
     return succeeded;
   };
+
   await count();
   const before = await count();
   process.kill(pid, 'SIGSTOP');
@@ -61,11 +65,13 @@ async function measure(managerBuild: string, clientBuild: string): Promise<strin
   process.kill(pid, 'SIGCONT');
   const after: number[] = [];
   while (after.length < Number(values.periods)) after.push(await count());
+
   clearInterval(load);
   await Promise.all(clients.map((client) => client.close()));
   for (const manager of cluster.managers.values()) await cluster.kill(manager);
   await cluster.close();
   rmSync(directory, { recursive: true, force: true });
+
   if (managerBuild === '.' && clientBuild === '.') {
     const offered = (clients.length * PERIOD_MS) / 1000;
     requireAtLeast('submits in the last period', after.at(-1), offered / 2);

@@ -80,6 +80,7 @@ function options(): Options {
     process.stdout.write(`${HELP}\n`);
     process.exit(0);
   }
+
   const number = (text: string | undefined, name: string, otherwise: number): number => {
     if (text === undefined || text === '') return otherwise;
     if (!/^\d+$/.test(text)) throw new Error(`${name} ${text}: not a whole number`);
@@ -138,6 +139,7 @@ class Demo {
     this.#say(
       `${formatCount(files.length)} files under node_modules, each through a handler; ${formatCount(pieces.length - files.length)} of them through ${HASH_COMMAND[0]} as well`,
     );
+
     const startedMs = systemClock.nowMs();
     const cluster = await LocalCluster.start({
       managers: 3,
@@ -151,6 +153,7 @@ class Demo {
     this.#say(
       `3 managers and 4 workers, each a process of its own, are up after ${formatDuration(systemClock.nowMs() - startedMs)}; manager ${await cluster.leader()} leads`,
     );
+
     const client = new QuorateClient({ managers: cluster.addresses, requestTimeout: DEADLINE_MS });
     try {
       return await this.#work(cluster, client, files, pieces);
@@ -431,6 +434,7 @@ async function main(): Promise<number> {
     for (const signal of ['SIGINT', 'SIGTERM'] as const)
       process.once(signal, () => resolve('interrupted'));
   });
+
   let code = 1;
   try {
     const outcome = await Promise.race([demo.run(), interrupted]);
@@ -439,6 +443,7 @@ async function main(): Promise<number> {
   } catch (error) {
     process.stderr.write(`error [demoFailed]: ${(error as Error).message}\n`);
   }
+
   if (!(await demo.end()) && code === 0) code = 1;
   if (chosen.keep) process.stderr.write(`data is left in ${directory}\n`);
   else rmSync(directory, { recursive: true, force: true });

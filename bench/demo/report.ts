@@ -36,6 +36,7 @@ export function report(input: ReportInput): string {
       note,
     ]);
   };
+
   tell(
     'files',
     formatCount(input.files),
@@ -46,6 +47,7 @@ export function report(input: ReportInput): string {
     formatCount(verdict.acknowledged),
     `${formatCount(input.probes)} of them the probe's, which measures the failover`,
   );
+
   promise(
     'completed exactly once',
     verdict.completedOnce,
@@ -88,6 +90,7 @@ export function report(input: ReportInput): string {
     verdict.unaccounted.length === 0,
     "against the workers' own journals, by epoch",
   );
+
   tell(
     'more than one attempt',
     formatCount(verdict.attemptedAgain),
@@ -108,6 +111,7 @@ export function report(input: ReportInput): string {
     formatCount(Math.max(0, ...Array.from(input.perSecond, (value) => value ?? 0))),
     `completions; everything ran on the same ${input.cores} cores`,
   );
+
   const parts = [
     `\n${formatTable([{ title: '' }, { title: '', align: 'right' }, { title: '' }, { title: '' }], rows, Number.POSITIVE_INFINITY).replace(/^\s*\n/, '')}\n`,
   ];
@@ -125,6 +129,7 @@ export function report(input: ReportInput): string {
         `${what}: ${list.slice(0, NAMES_SHOWN).join(', ')}${list.length > NAMES_SHOWN ? ` and ${list.length - NAMES_SHOWN} more` : ''}`,
       );
   }
+
   parts.push(
     verdict.kept
       ? 'Every promise was kept.'

@@ -33,6 +33,7 @@ serve(async (request) => {
       const all = new Promise((resolve) => {
         finish = resolve;
       });
+
       const work = request.waitMs ? () => sleep(request.waitMs, null) : async () => null;
       workers = Array.from({ length: request.workers }, () => {
         const worker = new Worker(request.queue, work, { ...options(request.port), concurrency: request.slots });
@@ -44,6 +45,7 @@ serve(async (request) => {
         return worker;
       });
       await Promise.all(workers.map((worker) => worker.waitUntilReady()));
+
       if (request.backlog) await queue.pause();
       let started = performance.now();
       let next = 0;
@@ -64,6 +66,7 @@ serve(async (request) => {
       }
       await all;
       const seconds = (performance.now() - started) / 1000;
+
       await Promise.all(workers.map((worker) => worker.close()));
       workers = [];
       return { tasks: request.tasks, seconds };
@@ -87,11 +90,13 @@ serve(async (request) => {
         for (const worker of workers) worker.on('error', () => {}).on('completed', () => completions++);
         await Promise.all(workers.map((worker) => worker.waitUntilReady()));
       }
+
       // Only callers that wait for results pay for the stream of events.
       const events = request.window.type === 'run' ? new QueueEvents(request.queue, options(request.port)) : null;
       await events?.waitUntilReady();
       events?.setMaxListeners(0);
       queue.setMaxListeners(0);
+
       const before = completions;
       const completed = await runWindow(
         request.window,

@@ -15,6 +15,7 @@ export async function closedLoop({ callers, seconds, batch = 1 }, operation) {
   let next = 0;
   let errors = 0;
   let firstError = '';
+
   const started = performance.now();
   const until = started + seconds * 1000;
   await Promise.all(
@@ -34,6 +35,7 @@ export async function closedLoop({ callers, seconds, batch = 1 }, operation) {
       }
     }),
   );
+
   latencies.sort((a, b) => a - b);
   const at = (share) => latencies[Math.min(latencies.length - 1, Math.floor(latencies.length * share))] ?? 0;
   const took = (performance.now() - started) / 1000;

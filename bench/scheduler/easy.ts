@@ -37,15 +37,18 @@ export function replayEasy(nodeCount: number, tasks: readonly Arrival[]): Waits 
   const nodes = Array.from({ length: nodeCount }, (): Node => ({ free: 8, running: [] }));
   const waits: Waits = { large: [], others: [] };
   let waiting: Arrival[] = [];
+
   for (let next = 0; next < tasks.length || waiting.length > 0; ) {
     let nowMs = tasks[next]?.submitMs ?? Number.POSITIVE_INFINITY;
     for (const { running } of nodes)
       for (const { endsAt } of running) nowMs = Math.min(nowMs, endsAt);
+
     for (const node of nodes) {
       node.running = node.running.filter(({ endsAt }) => endsAt > nowMs);
       node.free = node.running.reduce((free, { gpus }) => free - gpus, 8);
     }
     for (; tasks[next]?.submitMs === nowMs; next++) waiting.push(tasks[next] as Arrival);
+
     let shadow: ReturnType<typeof findShadow> | undefined;
     let open = nodes.filter(({ free }) => free > 0);
     waiting = waiting.filter(({ submitMs, runMs, request }) => {

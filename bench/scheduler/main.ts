@@ -134,12 +134,14 @@ function benchUrgent(): void {
       ...cells,
     ]);
   };
+
   const samplePhilly = (nodes: number, seed: number): Arrival[] => {
     const random = seededRandom(seed);
     return traces.philly
       .filter(() => random.uint32() % 140 < nodes)
       .map((task) => ({ ...task, isUrgent: random.uint32() % 10 === 0 }));
   };
+
   for (let seed = 1; seed <= Number(values.seeds); seed++)
     addRow(`Philly, a tenth urgent, sample ${seed}`, 4, samplePhilly(4, seed));
   addRow('Philly, a tenth urgent', 140, samplePhilly(140, 1));
@@ -168,6 +170,7 @@ function benchCost(): void {
       `1,000 nodes, 10,000 different requests: CPU for ${what}`,
       ...costs.map((cost) => `${number(cost[i] as number)} ms`),
     ]);
+
   const clusters = [100_000, 0].map((pending) => {
     const cluster = new ReplayCluster(ours);
     createBacklog(cluster, 5000, pending);
@@ -178,6 +181,7 @@ function benchCost(): void {
     const [full = 0, empty = 0] = clusters.map((c) => measureMs(1000, () => runUnrelated(c)));
     return full / empty;
   });
+
   rows.push([
     '5,000 nodes: CPU for an unrelated task, 100,000 different requests / none',
     number(series(rounds).median),

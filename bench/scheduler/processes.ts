@@ -14,9 +14,11 @@ export async function measureSubmits(root: string): Promise<[empty: number, full
   const { QuorateClient, Worker }: typeof import('../../src/index.js') = await import(
     join(root, 'dist/src/index.js')
   );
+
   const cluster = await QuorateProcesses.start({ managers: 1 });
   const managers = [...cluster.addresses];
   const client = new QuorateClient({ managers, requestTimeout: '2m' });
+
   let release = (): void => {};
   const released = new Promise<null>((resolve) => {
     release = () => resolve(null);
@@ -33,6 +35,7 @@ export async function measureSubmits(root: string): Promise<[empty: number, full
         dataDir: null,
       }),
   );
+
   const submitTraining = (length: number) =>
     client.submitMany(
       Array.from({ length }, (_, i) => ({
@@ -41,6 +44,7 @@ export async function measureSubmits(root: string): Promise<[empty: number, full
         resources: { memoryMiB: 1 + i },
       })),
     );
+
   const measure = async (): Promise<number> => {
     const samples: number[] = [];
     for (let i = 0; i < 21; i++) {
@@ -51,6 +55,7 @@ export async function measureSubmits(root: string): Promise<[empty: number, full
     }
     return series(samples).median;
   };
+
   try {
     await Promise.all(workers.map((worker) => worker.start()));
     await submitTraining(NODES);

@@ -46,6 +46,7 @@ export function readTraces(folder: string) {
     const name = /^openb_pod_list_(.+)\.csv$/.exec(file)?.[1];
     if (name !== undefined) lists.set(name, readCsv(folder, file).map(toRequest));
   }
+
   // A third of the GPU tasks ask for the model of a random node that has enough GPUs.
   const random = seededRandom(1);
   const constrain = (pod: Row): Row => {
@@ -54,6 +55,7 @@ export function readTraces(folder: string) {
     return { ...pod, gpu_spec: large[random.uint32() % large.length]?.['model'] };
   };
   lists.set('default with models', pods.map(constrain).map(toRequest));
+
   const bySubmit = (a: Arrival, b: Arrival): number => a.submitMs - b.submitMs;
   return {
     lists,

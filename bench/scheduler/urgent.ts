@@ -23,12 +23,14 @@ export function replayUrgent(cluster: ReplayCluster, tasks: readonly Arrival[]):
     ends.push(end);
     current.set(end.id, end);
   };
+
   const startedAt: number[] = [];
   const never = Number.POSITIVE_INFINITY;
   let [lost, stops] = [0, 0];
   for (let next = 0; next < tasks.length || ends.first !== undefined; ) {
     const nowMs = Math.min(tasks[next]?.submitMs ?? never, ends.first?.at ?? never);
     cluster.nowMs = nowMs;
+
     while (ends.first?.at === nowMs) {
       const end = ends.remove() as End;
       if (current.get(end.id) === end) cluster.finish(end.id, end.state);
@@ -38,6 +40,7 @@ export function replayUrgent(cluster: ReplayCluster, tasks: readonly Arrival[]):
       const low = cluster.scheduler?.preemptions && { preemptible: true };
       cluster.submit(`${next}`, { ...request, ...(isUrgent ? { priority: 1 } : low) });
     }
+
     const place = (): void => {
       for (const { taskId: id } of cluster.place()) {
         startedAt[Number(id)] = nowMs;
@@ -53,6 +56,7 @@ export function replayUrgent(cluster: ReplayCluster, tasks: readonly Arrival[]):
     }
     place();
   }
+
   if (cluster.state.counts.pending > 0) throw new Error('some tasks never started');
   const getWait = (ofUrgent: boolean): number =>
     mean(

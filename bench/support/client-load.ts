@@ -22,10 +22,12 @@ serve<ClientLoad, LoadResult>(async (load) => {
     ...(load.token === undefined ? {} : { token: load.token }),
   });
   const quorate = client;
+
   const latencies: number[] = [];
   let next = 0;
   let errors = 0;
   let firstError = '';
+
   const started = performance.now();
   const until = started + load.seconds * 1000;
   await Promise.all(
@@ -35,6 +37,7 @@ serve<ClientLoad, LoadResult>(async (load) => {
         if (at >= until) return;
         const id = `${load.tag}-${next}`;
         next += 1;
+
         try {
           await quorate.submit({
             id,
@@ -58,6 +61,7 @@ serve<ClientLoad, LoadResult>(async (load) => {
       }
     }),
   );
+
   const sorted = latencies.sort((a, b) => a - b);
   const seconds = (performance.now() - started) / 1000;
   return {

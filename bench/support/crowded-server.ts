@@ -260,6 +260,7 @@ export class NomadServer extends CrowdedServer {
         },
       },
     };
+
     writeFileSync(join(this.engine.folder, 'nomad.json'), JSON.stringify(config));
     await this.start('worker', 'nomad agent -config nomad.json');
     await until('Nomad', async () => /"Status":"ready"/.test(await this.#call('/v1/nodes')));

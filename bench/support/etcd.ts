@@ -35,6 +35,7 @@ export class EtcdProcesses {
     const client = (at: number): string => `http://127.0.0.1:${ports[at]}`;
     const peer = (at: number): string => `http://127.0.0.1:${ports[members + at]}`;
     const all = Array.from({ length: members }, (_, at) => at);
+
     const cluster = new EtcdProcesses(directory, all.map(client));
     for (const at of all)
       cluster.#processes.push(
@@ -67,6 +68,7 @@ export class EtcdProcesses {
           ],
         ]),
       );
+
     await cluster.leader();
     return cluster;
   }

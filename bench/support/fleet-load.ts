@@ -115,6 +115,7 @@ serve<FleetCommand, number>(async (order) => {
     if (at % MADE_AT_ONCE === MADE_AT_ONCE - 1)
       await new Promise((resolve) => setImmediate(resolve));
   }
+
   await Promise.all(starts);
   return performance.now() - startedMs;
 });

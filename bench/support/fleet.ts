@@ -65,6 +65,7 @@ export class Fleet {
   async start(name: string, workers: number, slots: number): Promise<number> {
     const { addresses: managers, token = null } = this.cluster;
     const processes = Math.ceil(workers / MAX_WORKERS);
+
     const startedMs = performance.now();
     const starts: Promise<number>[] = [];
     for (let at = 0; at < processes; at += 1) {
@@ -85,6 +86,7 @@ export class Fleet {
         }),
       );
     }
+
     const timeout = sleep(PATIENCE_MS, null, { ref: false });
     if ((await Promise.race([Promise.all(starts), timeout])) === null)
       throw new Error(`${workers} workers did not register within ${PATIENCE_MS} ms`);
@@ -109,8 +111,10 @@ export class Fleet {
     const { cluster } = this;
     const id = await this.leaderId();
     await this.count();
+
     const killedMs = performance.now();
     process.kill(cluster.pid(id), signal);
+
     const others = cluster.addresses.toSpliced(id - 1, 1);
     for (;;) {
       // Each scrape costs the managers some milliseconds.
@@ -207,6 +211,7 @@ export class Fleet {
         );
         this.#callers.set(address, caller);
       }
+
       const { body } = await caller.request({
         method: 'GET',
         path: '/metrics',

@@ -60,10 +60,12 @@ export async function runHttpLoad(load: HttpLoad): Promise<LoadResult> {
   const { token } = load;
   const tls = token === undefined ? null : await createTrust(token)(load.address);
   const head = `POST ${PATH[load.kind]} HTTP/1.1\r\nHost: ${url.host}\r\nContent-Type: application/json\r\n${token === undefined ? '' : `Authorization: Bearer ${token}\r\n`}Content-Length: `;
+
   const latencies: number[] = [];
   let next = 0;
   let errors = 0;
   let firstError = '';
+
   const at = { host: url.hostname, port: Number(url.port), noDelay: true };
   const open = (): Promise<Socket> =>
     new Promise((resolve, reject) => {
@@ -76,6 +78,7 @@ export async function runHttpLoad(load: HttpLoad): Promise<LoadResult> {
     });
   // Connect first: clients keep their connections, so connecting is not part of a request's cost.
   const sockets = await Promise.all(Array.from({ length: load.clients }, open));
+
   const started = performance.now();
   const until = started + load.seconds * 1000;
   const client = (socket: Socket): Promise<void> =>
@@ -93,6 +96,7 @@ export async function runHttpLoad(load: HttpLoad): Promise<LoadResult> {
         next += load.batch;
         socket.write(`${head}${Buffer.byteLength(body)}\r\n\r\n${body}`);
       };
+
       socket.on('data', (chunk) => {
         const data = pending === null ? chunk : Buffer.concat([pending, chunk]);
         const headEnd = data.indexOf('\r\n\r\n');
@@ -100,6 +104,7 @@ export async function runHttpLoad(load: HttpLoad): Promise<LoadResult> {
           pending = data;
           return;
         }
+
         const header = data.toString('latin1', 0, headEnd);
         const length = Number(/content-length: (\d+)/i.exec(header)?.[1] ?? Number.NaN);
         const whole = Number.isNaN(length)
@@ -109,6 +114,7 @@ export async function runHttpLoad(load: HttpLoad): Promise<LoadResult> {
           pending = data;
           return;
         }
+
         pending = null;
         if (header.startsWith('HTTP/1.1 20')) latencies.push(performance.now() - sentAt);
         else {
@@ -117,6 +123,7 @@ export async function runHttpLoad(load: HttpLoad): Promise<LoadResult> {
         }
         send();
       });
+
       socket.once('error', (error) => {
         errors += 1;
         if (firstError === '') firstError = error.message;
@@ -125,6 +132,7 @@ export async function runHttpLoad(load: HttpLoad): Promise<LoadResult> {
       socket.once('close', () => resolve());
       send();
     });
+
   return Promise.all(sockets.map(client)).then(() => {
     const seconds = (performance.now() - started) / 1000;
     const sorted = [...latencies].sort((a, b) => a - b);

@@ -36,6 +36,7 @@ async function connect({ managers, workers, slots, token }: PickupLoad): Promise
         dataDir: null,
       }),
   );
+
   await Promise.all(fleet.map((worker) => worker.start()));
   return new QuorateClient(access);
 }

@@ -53,6 +53,7 @@ export class Pickups {
       });
       await Promise.all([submit(id), start]);
     };
+
     const began = performance.now();
     const all = pattern === 'paused' ? paused(one, seconds) : steady(one, seconds);
     await within(
@@ -60,6 +61,7 @@ export class Pickups {
       seconds * 1000 + PATIENCE_MS,
       () => `${this.#waiting.size} tasks were submitted and have not started`,
     );
+
     latencies.sort((a, b) => a - b);
     return {
       operations: latencies.length,

@@ -36,6 +36,7 @@ export async function startNomad(
   const directory = temporary('nomad');
   // This runs before the directories are removed, also if the bench is interrupted.
   process.prependListener('exit', () => unmountBelow(directory));
+
   const free = await freePorts(3 * (servers + clients));
   const ports = Array.from({ length: servers + clients }, (_, at) => {
     const [http, rpc, serf] = free.slice(3 * at);
@@ -43,6 +44,7 @@ export async function startNomad(
   });
   const addresses = (kind: 'rpc' | 'serf'): string[] =>
     ports.slice(0, servers).map((each) => `127.0.0.1:${each[kind]}`);
+
   const server = {
     enabled: true,
     bootstrap_expect: servers,
@@ -56,6 +58,7 @@ export async function startNomad(
     // Beyond the default of 50, a client deletes an old allocation for each new one.
     gc_max_allocs: 100_000,
   };
+
   const agents = ports.map((own, at) => {
     const file = join(directory, `${at}.json`);
     const config = {
@@ -73,12 +76,14 @@ export async function startNomad(
     writeFileSync(file, JSON.stringify(config));
     return start('nomad', ['agent', '-config', file]);
   });
+
   const address = `http://127.0.0.1:${ports[0]?.http}`;
   const hasAllClients = async (): Promise<true | null> => {
     const nodes = (await getJson(`${address}/v1/nodes`)) as { Status: string }[];
     return nodes.filter(({ Status }) => Status === 'ready').length === clients || null;
   };
   await waitFor('Nomad', hasAllClients, 60_000, () => agents.at(-1)?.said() ?? '');
+
   return {
     address,
     pids: agents.map(({ child }) => child.pid as number),

@@ -20,10 +20,12 @@ export function plotLines(titles: { x: string; y: string }, lines: readonly Plot
   const all = lines.flatMap(({ points }) => points);
   const xTicks = axisTicks(all.map(({ x }) => x));
   const yTicks = axisTicks(all.map(({ y }) => y));
+
   const toX = (x: number) => Math.round(left + ((right - left) * x) / Math.max(...xTicks));
   const toY = (y: number) => Math.round(bottom - ((bottom - top) * y) / Math.max(...yTicks));
   const text = (x: number, y: number, value: string | number, anchor = 'middle') =>
     `<text x="${x}" y="${y}" text-anchor="${anchor}">${value.toLocaleString('en-US')}</text>`;
+
   return [
     '<svg xmlns="http://www.w3.org/2000/svg" width="640" height="405" font-family="sans-serif" font-size="13">',
     `<title>${titles.y} against ${titles.x}</title>`,

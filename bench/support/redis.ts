@@ -66,6 +66,7 @@ export async function startRedis(flags: readonly string[] = []): Promise<Redis |
     ],
     ...flags,
   ]);
+
   await waitFor(
     'redis',
     () =>
@@ -79,6 +80,7 @@ export async function startRedis(flags: readonly string[] = []): Promise<Redis |
     10_000,
     started.said,
   );
+
   return {
     port,
     pid: started.child.pid as number,

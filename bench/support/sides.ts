@@ -125,6 +125,7 @@ function programs(local: LocalCluster | undefined, seconds: number): Load {
     const took = (performance.now() - startedAt) / 1000;
     return { operations: count, seconds: took, p50Ms: Number.NaN, p99Ms: Number.NaN };
   };
+
   return {
     pid: workers[0]?.pid as number,
     windows: {
@@ -228,11 +229,13 @@ class Side {
       managers.reduce((sum, pid) => sum + cpuMs(pid), 0),
       cpuMs(this.#load.pid),
     ];
+
     await atRest();
     const before = used();
     const measured = await this.#load.windows[window]?.(tag);
     const after = used();
     if (!counts || measured === undefined) return;
+
     const microsPerOperation = (at: 0 | 1): number =>
       ((after[at] - before[at]) * 1000) / measured.operations;
     const { p50Ms, p99Ms } = measured;
@@ -269,6 +272,7 @@ export async function compare(
     await Side.start(contestants[0], loadOf, seconds),
     await Side.start(contestants[1], loadOf, seconds),
   ] as const;
+
   try {
     for (let round = 1 - warm; round <= rounds; round += 1) {
       progress(
@@ -284,6 +288,7 @@ export async function compare(
     progress('');
     for (const side of sides) await side.stop();
   }
+
   const [ours, theirs] = sides;
   const byWindow: Record<string, Series> = {};
   for (const window of ours.windows) {

@@ -28,6 +28,7 @@ export async function measureStepBytes(
   const launcher: typeof import('./quorate.js') = await import(script(root, 'quorate.js'));
   const sdk: typeof import('../../src/index.js') = await import(join(root, 'dist/src/index.js'));
   const cluster = await launcher.QuorateProcesses.start({ managers: 1 });
+
   const results = {} as Record<Load, Written>;
   async function readCounters(): Promise<Written> {
     await pause(STATE_WRITE_MS);
@@ -35,12 +36,14 @@ export async function measureStepBytes(
     const read = (name: string) => Number(new RegExp(`^${name}: (\\d+)`, 'm').exec(text)?.[1]);
     return { disk: read('write_bytes'), calls: read('wchar') };
   }
+
   async function measure(load: Load, work: () => Promise<unknown>): Promise<void> {
     const before = await readCounters();
     await work();
     const { disk, calls } = await readCounters();
     results[load] = { disk: disk - before.disk, calls: calls - before.calls };
   }
+
   const handlers = {
     async rounds(bytes: number, { step, sleep }: HandlerContext) {
       for (let round = 0; round < 300; round++) {
@@ -64,6 +67,7 @@ export async function measureStepBytes(
       });
     },
   };
+
   const managers = cluster.addresses;
   const worker = new sdk.Worker({
     nodeId: 'bench',
@@ -73,6 +77,7 @@ export async function measureStepBytes(
     dataDir: null,
   });
   const { client } = cluster.local;
+
   try {
     await worker.start();
     await client.run('chain', null);

@@ -42,6 +42,7 @@ serve<StepLoad & { managers: string[] }, StepTiming>(async ({ managers, ...load 
     }).start();
   }
   const client = connected;
+
   const before = (await client.cluster.get()).commit;
   let steps = 0;
   const started = performance.now();
@@ -53,6 +54,7 @@ serve<StepLoad & { managers: string[] }, StepTiming>(async ({ managers, ...load 
       }
     }),
   );
+
   const seconds = (performance.now() - started) / 1000;
   return { steps, seconds, commits: (await client.cluster.get()).commit - before };
 });

@@ -46,6 +46,7 @@ async function stand({ managers, workers, slots, waitMs, token }: Fleet): Promis
   const { defineHandlers, Worker }: typeof WorkerModule = await load('worker/index.js');
   const key = JSON.stringify([managers, workers, slots, waitMs]);
   if (standing?.key === key) return;
+
   await Promise.all(standing?.workers.map((worker) => worker.close()) ?? []);
   const started = Array.from(
     { length: workers },
@@ -60,6 +61,7 @@ async function stand({ managers, workers, slots, waitMs, token }: Fleet): Promis
         ...(token === undefined ? {} : { token }),
       }),
   );
+
   standing = { key, workers: started };
   await Promise.all(started.map((worker) => worker.start()));
 }
@@ -71,9 +73,11 @@ serve<Fleet, FleetTiming>(async (fleet) => {
     requestTimeout: 60_000,
     ...(fleet.token === undefined ? {} : { token: fleet.token }),
   });
+
   await stand(fleet);
   const before = (await client.cluster.get()).tasks.succeeded;
   if (fleet.backlog) await client.queues.pause('noop');
+
   const started = performance.now();
   let next = 0;
   await Promise.all(
@@ -99,6 +103,7 @@ serve<Fleet, FleetTiming>(async (fleet) => {
             },
           };
         });
+
         const { groups } = fleet;
         if (groups !== undefined)
           for (const [at, task] of tasks.entries())
@@ -111,6 +116,7 @@ serve<Fleet, FleetTiming>(async (fleet) => {
     }),
   );
   const submitted = performance.now();
+
   if (fleet.backlog) await client.queues.resume('noop');
   // Use the leader's count of accepted completions.
   let last = 0;
@@ -124,6 +130,7 @@ serve<Fleet, FleetTiming>(async (fleet) => {
     () => `${last} of ${fleet.tasks}`,
   );
   const ended = performance.now();
+
   await client.close();
   return {
     tasks: fleet.tasks,

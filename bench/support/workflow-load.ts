@@ -41,6 +41,7 @@ serve<WorkflowLoad & { managers: string[] }, WorkflowTiming>(async (load) => {
         dataDir: null,
       }).start();
   }
+
   const before = (await client.cluster.get()).commit;
   const started = performance.now();
   const flow = client.workflow(tag);
@@ -50,6 +51,7 @@ serve<WorkflowLoad & { managers: string[] }, WorkflowTiming>(async (load) => {
       flow.add('noop', { index }, shape === 'chain' ? { dependsOn: parts.slice(-1) } : {}),
     );
   const last = flow.add('merge', null, { dependsOn: shape === 'chain' ? parts.slice(-1) : parts });
+
   await flow.submit();
   const results = (await last.result()) as number;
   const seconds = (performance.now() - started) / 1000;

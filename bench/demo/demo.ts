@@ -438,8 +438,12 @@ async function main(): Promise<number> {
   let code = 1;
   try {
     const outcome = await Promise.race([demo.run(), interrupted]);
-    code = outcome === true ? 0 : outcome === 'interrupted' ? 130 : 1;
-    if (outcome === 'interrupted') process.stderr.write('interrupted: ending every process\n');
+    if (outcome === 'interrupted') {
+      code = 130;
+      process.stderr.write('interrupted: ending every process\n');
+    } else if (outcome === true) {
+      code = 0;
+    }
   } catch (error) {
     process.stderr.write(`error [demoFailed]: ${(error as Error).message}\n`);
   }

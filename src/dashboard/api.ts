@@ -1,3 +1,4 @@
+/** The dashboard's requests to the HTTP API, with their retries and paging. */
 import { parseDocument, stringifyJson } from '../model/json-numbers.js';
 import { type FieldProblem, formatFieldProblem, type Problem } from '../protocol/errors.js';
 import type { BodyOf, ParamsOf, QueryOf, ResponseOf } from '../protocol/http.js';
@@ -25,10 +26,10 @@ export interface ApiInput<Name extends JsonRoute> {
 const TIMEOUT_MS = 30_000;
 
 export const formatQuery = (query: object): string => {
-  const input = Object.entries(query).filter(([, value]) => value !== undefined && value !== '');
-  return input.length === 0
-    ? ''
-    : `?${new URLSearchParams(input.map(([name, value]) => [name, String(value)]))}`;
+  const parameters = Object.entries(query)
+    .filter(([, value]) => value !== undefined && value !== '')
+    .map(([name, value]) => [name, String(value)]);
+  return parameters.length === 0 ? '' : `?${new URLSearchParams(parameters)}`;
 };
 
 /** Calls the manager that served this page. Rejects with ApiError. */
@@ -38,11 +39,8 @@ export async function callApi<Name extends JsonRoute>(
 ): Promise<ResponseOf<Name>> {
   const { method, path } = routes[name];
   const { id = '' } = (params ?? {}) as { readonly id?: string };
-  return request(
-    method,
-    path.replace(':id', encodeURIComponent(id)) + formatQuery(query ?? {}),
-    body ?? undefined,
-  ) as Promise<ResponseOf<Name>>;
+  const url = path.replace(':id', encodeURIComponent(id)) + formatQuery(query ?? {});
+  return request(method, url, body ?? undefined) as Promise<ResponseOf<Name>>;
 }
 
 export const sleep = (ms: number): Promise<void> =>
@@ -91,10 +89,16 @@ export async function collect<Item extends { readonly id: string }>(
   for (let pages = 1; pages < MAX_PAGES && cursor !== null && items.length < limit; pages++) {
     const [more, next]: Found<Item> = await read({ limit: limit - items.length, cursor });
     // An item that finishes between two requests is found twice.
-    items = [...new Map([...items, ...more].map((item) => [item.id, item])).values()];
+    items = uniqueById([...items, ...more]);
     cursor = next;
   }
   return [items, cursor];
+}
+
+/** If several items have the same id, the last of them takes the place of the first. */
+export function uniqueById<Item extends { readonly id: string }>(items: readonly Item[]): Item[] {
+  const byId = new Map(items.map((item) => [item.id, item]));
+  return [...byId.values()];
 }
 
 /** Exchanges a token or a key for a login, which all tabs of this origin then use. */
@@ -139,6 +143,7 @@ async function request(
 
   // If the body breaks off, `data` is null, and the manager is treated as unreachable.
   if (response.ok && data !== null) return data;
+
   const {
     code = 'unreachable',
     detail = `status ${response.status}`,

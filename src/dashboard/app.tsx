@@ -29,6 +29,7 @@ const AUTH_ERRORS: ReadonlySet<string> = new Set([
   'permissionDenied',
 ]);
 
+/** The root of the dashboard. It loads what all views need, and shows the login or a page. */
 export function App() {
   const route = useLocation();
   const { overview, error, since, refresh } = useOverview();
@@ -85,13 +86,14 @@ function useOverview() {
     readonly error: ApiError | null;
   }>({ overview: null, error: null });
   const since = useRef(Date.now());
-  const latest = useRef(0);
+  /** Requests are numbered, so that a slow response cannot overwrite a newer response. */
+  const latestRequest = useRef(0);
 
   const refresh = useCallback(async (): Promise<void> => {
-    const sequence = ++latest.current;
+    const sequence = ++latestRequest.current;
     try {
       const overview = await callApi('getOverview');
-      if (sequence !== latest.current) return;
+      if (sequence !== latestRequest.current) return;
       syncClock(overview.at);
       since.current = Date.now();
       setState({ overview, error: null });
@@ -100,7 +102,7 @@ function useOverview() {
       const stale = AUTH_ERRORS.has(error.code)
         ? null
         : await callApi('getOverview', { query: { consistency: 'stale' } }).catch(() => null);
-      if (sequence === latest.current)
+      if (sequence === latestRequest.current)
         setState((before) => ({ overview: stale ?? before.overview, error }));
     }
   }, []);
@@ -120,18 +122,14 @@ function useRecentEvents(loggedIn: boolean): {
     if (!loggedIn) return;
 
     const controller = new AbortController();
-    const add = (some: readonly EventView[]): void =>
+    const add = (oldestFirst: readonly EventView[]): void =>
       setEvents((before) => {
-        const last = before[0];
-        const later = some.filter(
-          ({ revision, index }) =>
-            last === undefined ||
-            revision > last.revision ||
-            (revision === last.revision && index > last.index),
-        );
+        const [newest] = before;
+        const later = oldestFirst.filter((event) => newest === undefined || isAfter(event, newest));
         return [...later.slice(-MAX_EVENTS).reverse(), ...before].slice(0, MAX_EVENTS);
       });
 
+    // Fill the list with past events, and then follow new events, even if the first request fails.
     callApi('listAuditEvents', { query: { type: EVENT_TYPES, limit: MAX_EVENTS } })
       .then(({ events }) => add(events.map((change) => ({ ...change, cursor: '' })).reverse()))
       .catch(() => {})
@@ -145,3 +143,6 @@ function useRecentEvents(loggedIn: boolean): {
 
   return { events, live };
 }
+
+const isAfter = (event: EventView, other: EventView): boolean =>
+  event.revision === other.revision ? event.index > other.index : event.revision > other.revision;

@@ -1,3 +1,8 @@
+/*
+ * The dashboard does not just call a task "pending". It shows the task's *condition*, which says
+ * what the task is waiting for, such as `backlog` or `delayed` (model/task-condition.ts). This file
+ * translates between those conditions and the states and pending reasons of the API.
+ */
 import type { PendingReason } from '../model/queue.js';
 import {
   type Condition,

@@ -8,12 +8,14 @@ import { getLoginHeaders } from './stored-login.js';
 /** A slower request is aborted. The next request continues after the last event received. */
 const TIMEOUT_MS = 12_000;
 const POLL_MS = 1000;
+/** The requested events have been deleted. The response has a cursor from which to continue. */
+const HTTP_GONE = 410;
 
 export interface StreamListener {
   /** Called with new events, in order. */
   onEvents(events: readonly EventView[]): void;
   /** Called after each request, with whether it has succeeded. */
-  live(now: boolean): void;
+  live(isLive: boolean): void;
 }
 
 /**
@@ -37,7 +39,7 @@ export async function follow(
         signal: AbortSignal.any([signal, AbortSignal.timeout(TIMEOUT_MS)]),
       },
     );
-    if (response.status === 410)
+    if (response.status === HTTP_GONE)
       after = ((await response.json()) as { readonly cursor?: string }).cursor;
     if (!response.ok || response.body === null) return false;
 

@@ -1,3 +1,4 @@
+/** Hooks that load data from the API and keep it up to date, or that track a user's action. */
 import { useCallback, useEffect, useRef, useState } from 'preact/hooks';
 import type { ResponseOf } from '../protocol/http.js';
 import type { JsonRoute } from '../protocol/routes.js';
@@ -19,7 +20,10 @@ export const untilVisible = async (): Promise<void> => {
     );
 };
 
-/** Calls `work` now, and then every `everyMs` while the page is visible. 0: only once. */
+/** The `everyMs` for data that needs no regular updates. */
+export const NO_POLLING = 0;
+
+/** Calls `work` now, whenever the page becomes visible, and every `everyMs` while it is visible. */
 export function usePolling(work: () => Promise<unknown>, everyMs: number): void {
   useEffect(() => {
     let timer = 0;
@@ -50,7 +54,7 @@ export function useQuery<Name extends JsonRoute>(
   input: ApiInput<Name>,
   everyMs: number,
 ): QueryState<ResponseOf<Name>> {
-  const load = useCallback((each: ApiInput<Name>) => callApi(name, each), [name]);
+  const load = useCallback((request: ApiInput<Name>) => callApi(name, request), [name]);
   return useLoader(load, input, everyMs);
 }
 
@@ -63,21 +67,23 @@ export function useLoader<Input, Data>(
   input: Input,
   everyMs: number,
 ): QueryState<Data> {
+  // The state remembers the key of its input, so that a response to an earlier input is not shown.
   const key = JSON.stringify(input);
   const [state, setState] = useState<{
     readonly key: string;
     readonly response: Data | null;
     readonly error: ApiError | null;
   }>({ key, response: null, error: null });
-  const latest = useRef(0);
+  /** Requests are numbered, so that a slow response cannot overwrite a newer response. */
+  const latestRequest = useRef(0);
 
   const refresh = useCallback(async (): Promise<void> => {
-    const sequence = ++latest.current;
+    const sequence = ++latestRequest.current;
     try {
       const response = await load(JSON.parse(key) as Input);
-      if (sequence === latest.current) setState({ key, response, error: null });
+      if (sequence === latestRequest.current) setState({ key, response, error: null });
     } catch (error) {
-      if (sequence === latest.current)
+      if (sequence === latestRequest.current)
         setState((before) => ({
           key,
           response: before.key === key ? before.response : null,

@@ -37,7 +37,7 @@ const VIEWS: { readonly [Path in PagePath]: Views } = {
 /** The view for an address. */
 export function Page({ path, ...props }: ViewProps & { readonly path: readonly string[] }) {
   const [first = '', id] = path;
-  const page = PAGES.find((each) => each.path === first);
+  const page = PAGES.find((candidate) => candidate.path === first);
   const { List, Detail }: Partial<Views> = page === undefined ? {} : VIEWS[page.path];
 
   if (page?.path === 'nodes' && props.scope !== undefined)

@@ -46,13 +46,16 @@ export function navigate(address: string): void {
 /** Follows a link to a page of the dashboard, unless the user asks for another tab. */
 function onClick(event: MouseEvent): void {
   const { ctrlKey, metaKey, shiftKey, altKey, button, defaultPrevented, target } = event;
-  if (ctrlKey || metaKey || shiftKey || altKey || button !== 0 || defaultPrevented) return;
+  const hasModifier = ctrlKey || metaKey || shiftKey || altKey;
+  const isPlainLeftClick = button === 0 && !hasModifier;
+  if (!isPlainLeftClick || defaultPrevented) return;
 
   const href = (target as Element).closest('a')?.getAttribute('href');
   if (href == null) return;
   const { origin, pathname, search } = new URL(href, location.href);
-  if (origin !== location.origin || !PAGES.some(({ path }) => path === pathname.split('/')[1]))
-    return;
+  const [, firstSegment] = pathname.split('/');
+  const isPage = PAGES.some(({ path }) => path === firstSegment);
+  if (origin !== location.origin || !isPage) return;
 
   event.preventDefault();
   navigate(pathname + search);

@@ -1,3 +1,4 @@
+/** Formats numbers, times and events for the screen. */
 import type { EventView } from '../protocol/events.js';
 
 const NUMBER = new Intl.NumberFormat('en');
@@ -49,7 +50,8 @@ function formatIn(
     return new Date(at).toLocaleString('en-GB', options);
   }
 }
-/** With `timeZone`, the text names its zone. */
+
+/** For example `Thu 18:00`. With `timeZone`, the text names its zone. */
 export const formatDayTime = (at: number, timeZone?: string | null): string =>
   formatIn(
     at,
@@ -61,6 +63,7 @@ export const formatDayTime = (at: number, timeZone?: string | null): string =>
     },
     timeZone,
   );
+
 /** For example `24 Dec 2026, 18:00:00 CET`. */
 export const formatDateTime = (at: number, timeZone?: string | null): string =>
   formatIn(at, { dateStyle: 'medium', timeStyle: 'long' }, timeZone);
@@ -94,8 +97,9 @@ const EVENT_TEXT: { readonly [type: string]: string } = {
 };
 
 export const describeEvent = ({ type, action }: EventView): string =>
-  type === 'manager.changed'
-    ? action.replace(/[A-Z]/g, (letter) => ` ${letter.toLowerCase()}`)
-    : (EVENT_TEXT[type] ?? type);
+  type === 'manager.changed' ? camelCaseToWords(action) : (EVENT_TEXT[type] ?? type);
+
+const camelCaseToWords = (name: string): string =>
+  name.replace(/[A-Z]/g, (letter) => ` ${letter.toLowerCase()}`);
 
 export const capitalize = (text: string): string => text.charAt(0).toUpperCase() + text.slice(1);

@@ -25,13 +25,21 @@ interface Props {
 
 const HEIGHT = 190;
 const MINUTE_MS = 60_000;
-const TIME_TICKS = [1, 2, 5, 10, 15, 30, 60, 120, 180, 360, 720].map((each) => each * MINUTE_MS);
+/** uPlot hides a cursor that is outside the plot. */
+const HIDDEN_CURSOR = { left: -10, top: -10 };
+const READOUT_GAP_PX = 8;
+
+// The distances between the ticks of an axis. uPlot takes the smallest at which the labels fit.
+const TIME_TICKS = [1, 2, 5, 10, 15, 30, 60, 120, 180, 360, 720].map(
+  (minutes) => minutes * MINUTE_MS,
+);
 const COUNT_TICKS = [0, 1, 2, 3, 4, 5, 6, 7].flatMap((power) =>
   [1, 2, 5].map((digit) => digit * 10 ** power),
 );
 const COMPACT = new Intl.NumberFormat('en', { notation: 'compact' });
-const SECOND_TICKS = [1, 2, 5, 10, 30].map((each) => each * 1000);
-const DAY_TICKS = [1, 2, 5, 10, 50, 200].map((each) => each * 1440 * MINUTE_MS);
+const SECOND_TICKS = [1, 2, 5, 10, 30].map((seconds) => seconds * 1000);
+const DAY_TICKS = [1, 2, 5, 10, 50, 200].map((days) => days * 1440 * MINUTE_MS);
+
 const UNITS = {
   count: { ticks: COUNT_TICKS, formatTick: COMPACT.format, format: count },
   ms: {
@@ -59,23 +67,20 @@ export function BarChart(props: Props) {
     const value = values[interval] ?? null;
     return value === null ? 'no' : UNITS[unit].format(value);
   };
-  const values = series.map((each) => `${format(each)} ${each.label}`).join(', ');
+  const values = series.map((bars) => `${format(bars)} ${bars.label}`).join(', ');
 
-  const x = plot.current?.valToPos(startAt + (interval + 0.5) * intervalMs, 'x') ?? 0;
+  const toCentreX = (index: number): number =>
+    plot.current?.valToPos(startAt + (index + 0.5) * intervalMs, 'x') ?? 0;
   const choose = (index: number): void => {
-    const left = plot.current?.valToPos(startAt + (index + 0.5) * intervalMs, 'x') ?? 0;
-    plot.current?.setCursor({ left, top: 0 });
+    plot.current?.setCursor({ left: toCentreX(index), top: 0 });
     setChosen(index);
   };
-  const keys: { readonly [key: string]: number } = {
+  const intervalByKey: { readonly [key: string]: number } = {
     ArrowLeft: Math.max(0, interval - 1),
     ArrowRight: Math.min(last, interval + 1),
     Home: 0,
     End: last,
   };
-
-  const left = x + (plot.current?.over.offsetLeft ?? 0);
-  const width = plot.current?.width ?? 0;
 
   return (
     <div
@@ -89,11 +94,11 @@ export function BarChart(props: Props) {
       aria-valuetext={`${period}: ${isGap(interval) ? 'no data' : values}`}
       onFocus={() => choose(interval)}
       onBlur={() => {
-        plot.current?.setCursor({ left: -10, top: -10 });
+        plot.current?.setCursor(HIDDEN_CURSOR);
         setChosen(null);
       }}
       onKeyDown={(event) => {
-        const index = keys[event.key];
+        const index = intervalByKey[event.key];
         if (index === undefined) return;
         event.preventDefault();
         choose(index);
@@ -101,16 +106,21 @@ export function BarChart(props: Props) {
     >
       <div ref={container} />
       {chosen !== null && (
-        <div
-          class="readout"
-          style={left < width / 2 ? { left: `${left + 8}px` } : { right: `${width - left + 8}px` }}
-        >
+        <div class="readout" style={placeReadout(plot.current, toCentreX(interval))}>
           <small>{period}</small>
           {isGap(interval) ? <p>no data</p> : <Legend series={series} format={format} />}
         </div>
       )}
     </div>
   );
+}
+
+/** Puts the box with the chosen values beside the bar at `x`, on the side that has more room. */
+function placeReadout(plot: uPlot | null, x: number) {
+  const left = x + (plot?.over.offsetLeft ?? 0);
+  const width = plot?.width ?? 0;
+  if (left < width / 2) return { left: `${left + READOUT_GAP_PX}px` };
+  return { right: `${width - left + READOUT_GAP_PX}px` };
 }
 
 /** A colour, a number and a word for each series. */
@@ -122,9 +132,9 @@ export const Legend = ({
   readonly format: (series: BarSeries) => string;
 }) => (
   <ul class="legend">
-    {series.map((each) => (
-      <li key={each.kind} class={each.kind}>
-        <b>{format(each)}</b> {each.label}
+    {series.map((bars) => (
+      <li key={bars.kind} class={bars.kind}>
+        <b>{format(bars)}</b> {bars.label}
       </li>
     ))}
   </ul>
@@ -132,7 +142,7 @@ export const Legend = ({
 
 /** Keeps a plot in `container` up to date with the data, its width and the colour scheme. */
 function usePlot(props: Props, onCursor: (interval: number | null) => void) {
-  const { startAt, intervalMs, series, isGap } = props;
+  const { startAt, intervalMs, series } = props;
   const container = useRef<HTMLDivElement>(null);
   const plot = useRef<uPlot | null>(null);
 
@@ -158,23 +168,29 @@ function usePlot(props: Props, onCursor: (interval: number | null) => void) {
   }, []);
 
   useEffect(() => {
-    const times = (series[0]?.values ?? []).map(
-      (_, interval) => startAt + (interval + 0.5) * intervalMs,
-    );
-
-    // To stack the series, draw each bar from the axis up to the running total, and then draw the
-    // bars of the lower series over it.
-    let sums = times.map(() => 0);
-    const tops = series.map(({ values }) => {
-      sums = sums.map((sum, interval) => sum + (values[interval] ?? 0));
-      return sums.map((sum, interval) => (values[interval] ? sum : null));
-    });
-
-    const gaps = times.map((_, interval) => (isGap(interval) ? 1 : null));
-    plot.current?.setData([times, gaps, ...tops.reverse()]);
+    plot.current?.setData(toPlotData(props));
   }, [startAt, intervalMs, series]);
 
   return { container, plot };
+}
+
+/** The rows are in the order of `series` in `createOptions`: the times, the gaps and the bars. */
+function toPlotData({ startAt, intervalMs, series, isGap }: Props): uPlot.AlignedData {
+  const times = (series[0]?.values ?? []).map(
+    (_, interval) => startAt + (interval + 0.5) * intervalMs,
+  );
+  const gaps = times.map((_, interval) => (isGap(interval) ? 1 : null));
+
+  // To stack the series, draw each bar from the axis up to the running total, and then draw the
+  // bars of the lower series over it.
+  let sums = times.map(() => 0);
+  const tops: (number | null)[][] = [];
+  for (const { values } of series) {
+    sums = sums.map((sum, interval) => sum + (values[interval] ?? 0));
+    tops.push(sums.map((sum, interval) => (values[interval] ? sum : null)));
+  }
+
+  return [times, gaps, ...tops.reverse()];
 }
 
 function createOptions(

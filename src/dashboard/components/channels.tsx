@@ -4,6 +4,7 @@ import { formatDayTime } from '../text.js';
 import { Section, State } from './common.js';
 import { type Column, Table } from './table.js';
 
+const POLL_MS = 10_000;
 const COLOURS = { active: 'good', muted: 'warn', failing: 'failed', off: 'warn' } as const;
 
 const COLUMNS: Column<ChannelView>[] = [
@@ -20,16 +21,17 @@ const COLUMNS: Column<ChannelView>[] = [
   },
   {
     title: 'Last delivery',
-    cell: ({ lastDelivery: last }) =>
-      last === null
-        ? 'None yet'
-        : `${formatDayTime(last.at)}: ${last.error ?? `delivered, with status ${last.status}`}`,
+    cell: ({ lastDelivery }) => {
+      if (lastDelivery === null) return 'None yet';
+      const outcome = lastDelivery.error ?? `delivered, with status ${lastDelivery.status}`;
+      return `${formatDayTime(lastDelivery.at)}: ${outcome}`;
+    },
   },
 ];
 
 /** The notification channels. The section is hidden until the list has been loaded. */
 export function Channels() {
-  const { response } = useQuery('listChannels', {}, 10_000);
+  const { response } = useQuery('listChannels', {}, POLL_MS);
   if (!response) return null;
   return (
     <Section title="Notifications">

@@ -43,6 +43,9 @@ export const NodeLink = ({
   readonly isLinked: boolean;
 }) => (id !== null && isLinked ? <PageLink page="nodes" id={id} /> : <span>{id ?? '–'}</span>);
 
+/** How long a ConfirmButton waits for the second click. */
+const CONFIRM_MS = 4000;
+
 /** A button for an action that cannot be undone. The user must click it twice. */
 export function ConfirmButton({
   text,
@@ -56,7 +59,7 @@ export function ConfirmButton({
   const [confirming, setConfirming] = useState(false);
   useEffect(() => {
     if (!confirming) return;
-    const timer = setTimeout(() => setConfirming(false), 4000);
+    const timer = setTimeout(() => setConfirming(false), CONFIRM_MS);
     return () => clearTimeout(timer);
   }, [confirming]);
 

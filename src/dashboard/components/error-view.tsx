@@ -27,17 +27,17 @@ export function ErrorView({
         {thrown.title}
         {code !== null && !thrown.title.includes(String(code)) && <code>{code}</code>}
       </p>
-      {related.map((each, index) => (
+      {related.map((relatedError, index) => (
         <p key={index} class="related">
-          <span class="quiet">{RELATIONS[each.relation]}</span> {each.title}
+          <span class="quiet">{RELATIONS[relatedError.relation]}</span> {relatedError.title}
         </p>
       ))}
       {stacks.length > 0 && (
         <details>
           <summary>Stack trace</summary>
           <div class="stack">
-            {stacks.map((each, index) => (
-              <Stack key={index} error={each} hasTitle={related.length > 0} />
+            {stacks.map((stack, index) => (
+              <Stack key={index} error={stack} hasTitle={related.length > 0} />
             ))}
           </div>
         </details>

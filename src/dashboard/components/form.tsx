@@ -91,8 +91,8 @@ export const Choice = ({
   <label>
     {label}
     <select value={value} onChange={({ currentTarget }) => onChange(currentTarget.value)}>
-      {Object.entries(titles).map(([each, title]) => (
-        <option key={each} value={each}>
+      {Object.entries(titles).map(([choice, title]) => (
+        <option key={choice} value={choice}>
           {title}
         </option>
       ))}

@@ -17,11 +17,14 @@ interface Tile {
 const MAX_NAMED_NODES = 60;
 /** Beyond MAX_NAMED_NODES, only nodes that are not ready are named, and at most this many. */
 const MAX_NAMED_UNREADY = 8;
+/** The overview has one letter for the state of each node. */
 const STATES = { r: 'ready', d: 'draining', l: 'lost' } as const;
 const byName = new Intl.Collator('en', { numeric: true });
 
-const text = ({ id, state, tasks, utilization }: Tile): string =>
-  `${id}: ${state === 'ready' ? '' : `${state}, `}${pluralize(tasks, 'task')}, ${utilization}% full`;
+function describeTile({ id, state, tasks, utilization }: Tile): string {
+  const load = `${pluralize(tasks, 'task')}, ${utilization}% full`;
+  return state === 'ready' ? `${id}: ${load}` : `${id}: ${state}, ${load}`;
+}
 
 /** Shows each node as a tile, filled by its load. */
 export function NodeGrid({ nodes }: { readonly nodes: Overview['nodes'] }) {
@@ -35,13 +38,13 @@ export function NodeGrid({ nodes }: { readonly nodes: Overview['nodes'] }) {
     }),
   );
 
-  if (tiles.length <= MAX_NAMED_NODES) return <Tiles tiles={tiles.sort(worstFirst)} />;
+  if (tiles.length <= MAX_NAMED_NODES) return <NamedTiles tiles={tiles.sort(worstFirst)} />;
 
   const unready = tiles.filter(({ state }) => state !== 'ready').sort(worstFirst);
   const more = unready.length - MAX_NAMED_UNREADY;
   return (
     <>
-      {unready.length > 0 && <Tiles tiles={unready.slice(0, MAX_NAMED_UNREADY)} />}
+      {unready.length > 0 && <NamedTiles tiles={unready.slice(0, MAX_NAMED_UNREADY)} />}
       {more > 0 && (
         <p>
           <a href={linkTo(['nodes'])}>{count(more)} more</a> {more === 1 ? 'is' : 'are'} not ready.
@@ -55,7 +58,7 @@ export function NodeGrid({ nodes }: { readonly nodes: Overview['nodes'] }) {
 const worstFirst = (a: Tile, b: Tile): number =>
   NODE_CONDITIONS.indexOf(b.state) - NODE_CONDITIONS.indexOf(a.state) || byName.compare(a.id, b.id);
 
-const Tiles = ({ tiles }: { readonly tiles: readonly Tile[] }) => (
+const NamedTiles = ({ tiles }: { readonly tiles: readonly Tile[] }) => (
   <ul class="node-tiles">
     {tiles.map(({ id, state, tasks, utilization }) => (
       <li key={id} class={state}>
@@ -72,10 +75,16 @@ const Tiles = ({ tiles }: { readonly tiles: readonly Tile[] }) => (
   </ul>
 );
 
+// The sizes on the canvas, in pixels. Tiles are squares.
+const MIN_SIDE = 3;
+const MAX_SIDE = 24;
 const GAP = 2;
 const MAX_HEIGHT = 260;
 
 /**
+ * Draws a large cluster as small tiles without names. The tile that the user chooses with the
+ * pointer or the arrow keys is described below the canvas.
+ *
  * PERF: rendering 5,000 DOM elements takes longer than a frame, whereas drawing 5,000 rectangles on
  * a canvas takes two milliseconds.
  */
@@ -113,18 +122,16 @@ function Canvas({ tiles }: { readonly tiles: readonly Tile[] }) {
         tabIndex={0}
         aria-label={`${pluralize(tiles.length, 'node')}, ${busy} of them at least 90% full. Use the arrow keys to select a node, and Enter to open its page.`}
         onPointerMove={({ offsetX, offsetY }) => {
-          const index =
-            Math.floor(offsetY / (side + GAP)) * columns +
-            Math.min(columns - 1, Math.floor(offsetX / (side + GAP)));
+          const row = Math.floor(offsetY / (side + GAP));
+          const column = Math.min(columns - 1, Math.floor(offsetX / (side + GAP)));
+          const index = row * columns + column;
           setChosen(index < tiles.length ? index : null);
         }}
         onPointerLeave={() => setChosen(null)}
         onClick={() => tile !== undefined && navigate(linkTo(['nodes', tile.id]))}
         onKeyDown={(event) => {
-          const by = { ArrowLeft: -1, ArrowRight: 1, ArrowUp: -columns, ArrowDown: columns }[
-            event.key
-          ];
-          if (by !== undefined) move(by);
+          const steps = { ArrowLeft: -1, ArrowRight: 1, ArrowUp: -columns, ArrowDown: columns };
+          if (event.key in steps) move(steps[event.key as keyof typeof steps]);
           else if (event.key === 'Enter' && tile !== undefined)
             navigate(linkTo(['nodes', tile.id]));
           else return;
@@ -134,7 +141,7 @@ function Canvas({ tiles }: { readonly tiles: readonly Tile[] }) {
       <p aria-live="polite">
         {tile === undefined
           ? `${busy} of ${pluralize(tiles.length, 'node')} are at least 90% full.`
-          : text(tile)}
+          : describeTile(tile)}
       </p>
     </div>
   );
@@ -142,11 +149,11 @@ function Canvas({ tiles }: { readonly tiles: readonly Tile[] }) {
 
 /** Returns the largest tiles that fit into the height. */
 function layout(count: number, width: number): { readonly side: number; readonly columns: number } {
-  for (let side = 24; side > 3; side--) {
+  for (let side = MAX_SIDE; ; side--) {
     const columns = Math.max(1, Math.floor((width + GAP) / (side + GAP)));
-    if (Math.ceil(count / columns) * (side + GAP) <= MAX_HEIGHT) return { side, columns };
+    const height = Math.ceil(count / columns) * (side + GAP);
+    if (height <= MAX_HEIGHT || side === MIN_SIDE) return { side, columns };
   }
-  return { side: 3, columns: Math.max(1, Math.floor((width + GAP) / (3 + GAP))) };
 }
 
 function draw(
@@ -170,14 +177,13 @@ function draw(
   }
 
   const style = getComputedStyle(canvas);
-  const colour = (name: string): string => style.getPropertyValue(name);
-  const [empty, full, lost, draining, text] = [
-    colour('--empty'),
-    colour('--full'),
-    colour('--failed'),
-    colour('--paused'),
-    colour('--text'),
-  ];
+  const colours = {
+    empty: style.getPropertyValue('--empty'),
+    full: style.getPropertyValue('--full'),
+    broken: style.getPropertyValue('--failed'),
+    draining: style.getPropertyValue('--paused'),
+    outline: style.getPropertyValue('--text'),
+  };
 
   context.setTransform(scale, 0, 0, scale, 0, 0);
   context.clearRect(0, 0, width, height);
@@ -187,13 +193,13 @@ function draw(
     const isBroken = state === 'lost' || state === 'degraded';
     const barHeight = Math.round((side * utilization) / 100);
 
-    context.fillStyle = isBroken ? lost : empty;
+    context.fillStyle = isBroken ? colours.broken : colours.empty;
     context.fillRect(x, y, side, side);
-    context.fillStyle = state === 'draining' ? draining : full;
+    context.fillStyle = state === 'draining' ? colours.draining : colours.full;
     if (!isBroken) context.fillRect(x, y + side - barHeight, side, barHeight);
 
     if (index !== chosen) continue;
-    context.strokeStyle = text;
+    context.strokeStyle = colours.outline;
     context.lineWidth = 2;
     context.strokeRect(x, y, side, side);
   }

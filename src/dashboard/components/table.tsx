@@ -59,25 +59,28 @@ export function Table<Row>({ columns, rows, keyOf, groupOf, ...attributes }: Pro
             </tr>
           )}
           {group.map((row) => (
-            <tr key={keyOf(row)}>
-              {columns.map(
-                ({ title, cell, class: shared, cellClass = shared, isLabelled }, index) =>
-                  index === 0 ? (
-                    <th key={title} scope="row" class={cellClass}>
-                      {cell(row)}
-                    </th>
-                  ) : (
-                    <td key={title} class={cellClass} data-label={isLabelled ? title : undefined}>
-                      {cell(row)}
-                    </td>
-                  ),
-              )}
-            </tr>
+            <tr key={keyOf(row)}>{renderCells(columns, row)}</tr>
           ))}
         </tbody>
       ))}
     </table>
   );
+}
+
+function renderCells<Row>(columns: readonly Column<Row>[], row: Row) {
+  return columns.map((column, index) => {
+    const { title, cell, isLabelled } = column;
+    const cellClass = column.cellClass ?? column.class;
+    return index === 0 ? (
+      <th key={title} scope="row" class={cellClass}>
+        {cell(row)}
+      </th>
+    ) : (
+      <td key={title} class={cellClass} data-label={isLabelled ? title : undefined}>
+        {cell(row)}
+      </td>
+    );
+  });
 }
 
 export const nodeColumn = (isLinked: boolean): Column<{ readonly nodeId: string | null }> => ({
@@ -90,7 +93,8 @@ export const nodeColumn = (isLinked: boolean): Column<{ readonly nodeId: string 
 type Owned = { readonly application?: string };
 
 /** Returns a `groupOf` that groups rows by application, unless no row has an application. */
-export const byApplication = (rows: readonly Owned[]) =>
-  rows.some(({ application }) => application)
-    ? ({ application }: Owned) => (application ? `Application ${application}` : 'No application')
-    : undefined;
+export function byApplication(rows: readonly Owned[]) {
+  if (!rows.some(({ application }) => application)) return undefined;
+  return ({ application }: Owned) =>
+    application ? `Application ${application}` : 'No application';
+}

@@ -81,7 +81,17 @@ export function Outcomes({
 }
 
 const formatSum = ({ values }: BarSeries): string =>
-  count(values.reduce((sum: number, each) => sum + (each ?? 0), 0));
+  count(values.reduce((sum: number, value) => sum + (value ?? 0), 0));
+
+function listTaskSeries(throughput: Throughput): BarSeries[] {
+  const kinds = ['failed', 'succeeded', 'cancelled'] as const;
+  return kinds.map((kind) => ({ kind, label: kind, values: throughput[kind] }));
+}
+
+function listAttemptSeries({ attempts }: Throughput): BarSeries[] {
+  const kinds = ['failed', 'succeeded'] as const;
+  return kinds.map((kind) => ({ kind, label: kind, values: attempts?.[kind] ?? [] }));
+}
 
 function Chart({
   throughput,
@@ -92,20 +102,10 @@ function Chart({
 }) {
   const { startAt, intervalMs, completeSince } = throughput;
   const series = useMemo(
-    () =>
-      of === 'tasks'
-        ? (['failed', 'succeeded', 'cancelled'] as const).map((kind) => ({
-            kind,
-            label: kind,
-            values: throughput[kind],
-          }))
-        : (['failed', 'succeeded'] as const).map((kind) => ({
-            kind,
-            label: kind,
-            values: throughput.attempts?.[kind] ?? [],
-          })),
+    () => (of === 'tasks' ? listTaskSeries(throughput) : listAttemptSeries(throughput)),
     [throughput],
   );
+  // Before `completeSince`, an empty interval does not prove that nothing has finished.
   const isGap = (interval: number): boolean =>
     startAt + (interval + 1) * intervalMs <= completeSince &&
     series.every(({ values }) => values[interval] === 0);

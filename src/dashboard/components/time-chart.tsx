@@ -1,3 +1,8 @@
+/*
+ * The chart in the timeline of a task or workflow. If a task works for a second and then sleeps for
+ * a day, the work would be invisible on a linear axis. So a long wait is *folded*: it gets a short,
+ * shaded section of the axis that is not to scale (model/time-axis.ts).
+ */
 import type { ComponentChildren } from 'preact';
 import { type AxisSection, getPosition, layOutAxis, type Period } from '../../model/time-axis.js';
 import { preciseDuration } from '../text.js';
@@ -5,6 +10,7 @@ import { preciseDuration } from '../text.js';
 const MAX_TICKS = 6;
 /** A narrower section of the axis has no room for its duration. */
 const MIN_LABELLED_WIDTH = 0.055;
+/** Each unit with its length in milliseconds, and the distances that ticks may have in that unit. */
 const UNITS = [
   ['ms', 1, [1, 2, 5, 10, 20, 50, 100, 200]],
   ['s', 1000, [0.5, 1, 2, 5, 10, 15, 30]],
@@ -15,7 +21,7 @@ const UNITS = [
 
 /** Round offsets in milliseconds, from 0 to below `spanMs`. */
 function listTicks(spanMs: number): { readonly ms: number; readonly label: string }[] {
-  for (const [unit, unitMs, sizes] of UNITS)
+  for (const [unit, unitMs, sizes] of UNITS) {
     for (const size of sizes) {
       const intervals = Math.ceil(spanMs / (size * unitMs));
       if (intervals <= MAX_TICKS)
@@ -24,6 +30,7 @@ function listTicks(spanMs: number): { readonly ms: number; readonly label: strin
           label: index === 0 ? '0' : `${index * size} ${unit}`,
         }));
     }
+  }
   return [];
 }
 
@@ -123,21 +130,27 @@ export function TimeChart({
           </li>
         ))}
       </ol>
-      <p class="legend">
-        <span>
-          <i class="waiting" /> {waiting}
-        </span>
-        {['running', 'succeeded', 'failed'].map((state) => (
-          <span key={state}>
-            <i class={state} /> {state}
-          </span>
-        ))}
-        {hasFolds && (
-          <span>
-            <i class="fold" /> a long wait, not to scale
-          </span>
-        )}
-      </p>
+      <Legend waiting={waiting} hasFolds={hasFolds} />
     </div>
+  );
+}
+
+function Legend({ waiting, hasFolds }: { readonly waiting: string; readonly hasFolds: boolean }) {
+  return (
+    <p class="legend">
+      <span>
+        <i class="waiting" /> {waiting}
+      </span>
+      {['running', 'succeeded', 'failed'].map((state) => (
+        <span key={state}>
+          <i class={state} /> {state}
+        </span>
+      ))}
+      {hasFolds && (
+        <span>
+          <i class="fold" /> a long wait, not to scale
+        </span>
+      )}
+    </p>
   );
 }

@@ -51,9 +51,10 @@ function Cpu({ figures }: { readonly figures: Figures | undefined }) {
 }
 
 function Memory({ figures }: { readonly figures: Figures | undefined }) {
-  if (figures?.memoryMiB == null) {
-    const reason = figures && 'unavailable' in figures && figures.unavailable;
-    if (!reason) return <span class="quiet">{figures === undefined ? '–' : 'not measured'}</span>;
+  if (figures === undefined) return <span class="quiet">–</span>;
+  if (figures.memoryMiB == null) {
+    const reason = 'unavailable' in figures ? figures.unavailable : null;
+    if (!reason) return <span class="quiet">not measured</span>;
     return <small title={UNAVAILABLE_USAGE[reason].text}>{UNAVAILABLE_USAGE[reason].short}</small>;
   }
 
@@ -65,7 +66,7 @@ function Memory({ figures }: { readonly figures: Figures | undefined }) {
 
 /** The columns for a table whose rows have the ids of these tasks or services. */
 export function usageColumns(all: readonly Figures[] = []): Column<{ readonly id: string }>[] {
-  const byId = new Map(all.map((each) => [each.id, each]));
+  const byId = new Map(all.map((figures) => [figures.id, figures]));
   return [
     { title: 'CPU', isLabelled: true, cell: ({ id }) => <Cpu figures={byId.get(id)} /> },
     { title: 'Memory', isLabelled: true, cell: ({ id }) => <Memory figures={byId.get(id)} /> },
@@ -81,15 +82,17 @@ const [WIDTH, HEIGHT] = [240, 48];
 function MemoryTrend({ usage }: { readonly usage: TaskUsage }) {
   const { memoryHistory, memoryMiB, memoryLimitMiB, measuredAt } = usage;
   const [first] = memoryHistory;
-  if (first === undefined || memoryMiB === null || measuredAt === null || measuredAt <= first.at)
-    return null;
+  if (memoryMiB === null || measuredAt === null) return null;
+  const hasEarlierPoint = first !== undefined && first.at < measuredAt;
+  if (!hasEarlierPoint) return null;
 
   const points = [...memoryHistory, { at: measuredAt, memoryMiB }];
   const top = Math.max(1, memoryLimitMiB ?? 0, ...points.map((point) => point.memoryMiB));
-  const line = points.map(
-    (point) =>
-      `${(WIDTH * (point.at - first.at)) / (measuredAt - first.at)},${HEIGHT * (1 - point.memoryMiB / top)}`,
-  );
+  const line = points.map((point) => {
+    const x = (WIDTH * (point.at - first.at)) / (measuredAt - first.at);
+    const y = HEIGHT * (1 - point.memoryMiB / top);
+    return `${x},${y}`;
+  });
 
   return (
     <figure class="memory-trend">
@@ -110,7 +113,7 @@ const MAX_TRENDS = 4;
 
 /** For the page of a service. `tasks` are its instances, those with the most memory first. */
 export function MemoryTrends({ tasks = [] }: { readonly tasks: readonly TaskUsage[] | undefined }) {
-  const shown = tasks.filter((each) => each.memoryMiB !== null && each.memoryHistory.length > 1);
+  const shown = tasks.filter((usage) => usage.memoryMiB !== null && usage.memoryHistory.length > 1);
   const reasons = new Set(tasks.flatMap(({ unavailable }) => unavailable ?? []));
   reasons.delete('notMeasuredYet');
   if (shown.length === 0 && reasons.size === 0) return null;

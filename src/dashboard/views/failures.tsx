@@ -36,28 +36,34 @@ function readFilter(query: Query): Filter {
   };
 }
 
+/** The page that groups failed and retrying tasks by their errors. */
 export function Failures({ query, role, scope }: ViewProps) {
   const address = linkTo(['failures'], query);
   const filter = useMemo(() => readFilter(query), [address]);
   const error = findFilterError(filter);
   const { queue } = filter;
 
+  const renderResults = () => {
+    if (error !== null) return <ErrorMessage error={error} />;
+    if (queue !== undefined && !inScope(scope, queue))
+      return (
+        <p>
+          Your token is limited to {scope?.join(', ')}, so it cannot see the failures of {queue}.
+        </p>
+      );
+    return (
+      <>
+        <RetryingGroups key={`retrying ${address}`} filter={filter} />
+        <Groups key={address} filter={filter} caller={{ role, scope }} />
+      </>
+    );
+  };
+
   return (
     <>
       <h1>Failures</h1>
       <FilterForm filter={filter} />
-      {error !== null ? (
-        <ErrorMessage error={error} />
-      ) : queue !== undefined && !inScope(scope, queue) ? (
-        <p>
-          Your token is limited to {scope?.join(', ')}, so it cannot see the failures of {queue}.
-        </p>
-      ) : (
-        <>
-          <RetryingGroups key={`retrying ${address}`} filter={filter} />
-          <Groups key={address} filter={filter} caller={{ role, scope }} />
-        </>
-      )}
+      {renderResults()}
     </>
   );
 }
@@ -69,7 +75,10 @@ function show(form: HTMLFormElement): void {
 
 function FilterForm({ filter }: { readonly filter: Filter }) {
   const { since = ANY_TIME } = filter;
-  const spans = new Map([[since, `since ${since}`], ...SPANS]);
+  // The address can have any time, which then becomes a further choice.
+  const spans = new Map(SPANS);
+  if (!spans.has(since)) spans.set(since, `since ${since}`);
+
   return (
     <Form class="filter" aria-label="Filters" act={show}>
       <label>
@@ -79,9 +88,9 @@ function FilterForm({ filter }: { readonly filter: Filter }) {
           value={since}
           onChange={({ currentTarget: { form } }) => form && show(form)}
         >
-          {[...new Set([...SPANS.keys(), since])].map((value) => (
+          {[...spans].map(([value, title]) => (
             <option key={value} value={value}>
-              {spans.get(value)}
+              {title}
             </option>
           ))}
         </select>

@@ -12,10 +12,11 @@ import { Labels, listMeasured, listUsage, NodeState, type Usage } from './nodes/
 import { Notices } from './nodes/notices.js';
 import { LastFailures, RunningWork } from './nodes/work.js';
 
+const POLL_MS = 2000;
 const MAX_HANDLERS = 30;
 
 export function Node({ id, role, scope }: DetailProps) {
-  const { response, error, refresh } = useQuery('getNode', { params: { id } }, 2000);
+  const { response, error, refresh } = useQuery('getNode', { params: { id } }, POLL_MS);
   const isGone = error?.code === 'nodeNotFound';
   const node = isGone ? null : response;
 
@@ -78,10 +79,15 @@ const Meters = ({
   </Section>
 );
 
+function formatHandlers(handlers: readonly string[]): string {
+  const names = handlers.slice(0, MAX_HANDLERS).join(', ');
+  const more = handlers.length - MAX_HANDLERS;
+  return more > 0 ? `${names} and ${more} more` : names;
+}
+
 function Worker({ node }: { readonly node: NodeView }) {
   const { labels, capabilities, devices, secrets, queues, joinToken, metrics } = node;
   const handlers = capabilities?.handlers ?? [];
-  const more = handlers.length - MAX_HANDLERS;
   const kinds = (['programs', 'containers'] as const).filter(
     (kind) => capabilities?.[kind] === true,
   );
@@ -91,7 +97,7 @@ function Worker({ node }: { readonly node: NodeView }) {
     Devices: Object.entries(devices)
       .map(([kind, ids]) => `${kind}: ${ids.join(', ') || 'none available'}`)
       .join('; '),
-    Handlers: `${handlers.slice(0, MAX_HANDLERS).join(', ')}${more > 0 ? ` and ${more} more` : ''}`,
+    Handlers: formatHandlers(handlers),
     [handlers.length > 0 ? 'Also runs' : 'Runs']: kinds.join(', '),
     'Only queues': queues?.join(', '),
     Secrets: secrets.join(', '),

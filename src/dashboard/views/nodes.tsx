@@ -11,11 +11,12 @@ import { count } from '../text.js';
 import type { ViewProps } from '../view-props.js';
 import { Labels, listMeasured, listUsage, NodeState } from './nodes/facts.js';
 
+const POLL_MS = 2000;
 const PAGE_SIZE = 50;
 const MAX_LABELS = 3;
 const DEFAULT_ORDER = '-state';
 
-/** `first` is the order after the first click. */
+/** `first` is the order after the first click on the heading. A minus sign means descending. */
 const COLUMNS: readonly { key: NodeSortKey; title: string; first: NodeOrder; style?: string }[] = [
   { key: 'id', title: 'Node', first: 'id' },
   { key: 'state', title: 'State', first: '-state' },
@@ -26,11 +27,11 @@ const COLUMNS: readonly { key: NodeSortKey; title: string; first: NodeOrder; sty
 
 export function Nodes({ query }: ViewProps) {
   const { text = '', cursor } = query;
-  const order = NODE_ORDERS.find((each) => each === query['order']) ?? DEFAULT_ORDER;
+  const order = NODE_ORDERS.find((known) => known === query['order']) ?? DEFAULT_ORDER;
   const { response, error } = useQuery(
     'listNodes',
     { query: { text, order, limit: PAGE_SIZE, ...(cursor !== undefined && { cursor }) } },
-    2000,
+    POLL_MS,
   );
 
   // Keep the old rows until the new rows arrive, so that a clicked heading keeps the focus.
@@ -101,6 +102,13 @@ const Empty = ({ isSearch }: { readonly isSearch: boolean }) => (
   </p>
 );
 
+/** Undefined if the list is sorted by another column. */
+function getDirection(order: NodeOrder, key: NodeSortKey): 'ascending' | 'descending' | undefined {
+  if (order === key) return 'ascending';
+  if (order === `-${key}`) return 'descending';
+  return undefined;
+}
+
 function SortHeading({
   column: { key, title, first, style },
   order,
@@ -110,8 +118,10 @@ function SortHeading({
   readonly order: NodeOrder;
   readonly text: string;
 }) {
-  const direction = order === key ? 'ascending' : order === `-${key}` ? 'descending' : undefined;
-  const next = { ascending: `-${key}`, descending: key, none: first }[direction ?? 'none'];
+  const direction = getDirection(order, key);
+  const reversed = direction === 'ascending' ? `-${key}` : key;
+  const next = direction === undefined ? first : reversed;
+
   return (
     <th class={style} aria-sort={direction}>
       <a href={linkTo(['nodes'], { text, order: next })}>

@@ -1,3 +1,4 @@
+/** The start page, which sums up the whole cluster. */
 import { formatStore } from '../../model/backups/store.js';
 import { CONDITIONS } from '../../model/task-condition.js';
 import type { EventView } from '../../protocol/events.js';
@@ -17,11 +18,13 @@ import { capitalize, count, describeEvent, duration, formatTime, pluralize } fro
 import type { ViewProps } from '../view-props.js';
 
 const MAX_EVENTS = 6;
-const total = (counts: readonly number[]): number => counts.reduce((sum, each) => sum + each, 0);
+const total = (counts: readonly number[]): number => counts.reduce((sum, value) => sum + value, 0);
 
 export function OverviewPage(props: ViewProps) {
   const { overview, events, query, scope } = props;
   const { cluster, nodes } = overview;
+  const seesWholeCluster = scope === undefined;
+
   return (
     <>
       <h1 class="hidden">Overview</h1>
@@ -38,7 +41,7 @@ export function OverviewPage(props: ViewProps) {
           <Outcomes range={readRange(query)} />
         </div>
       </ChartSection>
-      {scope === undefined && (
+      {seesWholeCluster && (
         <Section title="Nodes" aside={formatNodeCounts(cluster.nodes, nodes.degraded?.length ?? 0)}>
           {nodes.ids.length === 0 ? (
             <p class="quiet">
@@ -49,7 +52,7 @@ export function OverviewPage(props: ViewProps) {
           )}
         </Section>
       )}
-      {scope === undefined && (
+      {seesWholeCluster && (
         <Section title="Backups">
           <LastBackup overview={overview} />
         </Section>
@@ -66,7 +69,7 @@ export function OverviewPage(props: ViewProps) {
           )}
         </Section>
       </div>
-      {scope === undefined && <Channels />}
+      {seesWholeCluster && <Channels />}
     </>
   );
 }
@@ -105,11 +108,11 @@ function Figures({ overview: { cluster, finished, queues } }: { readonly overvie
     blocked: 'by other tasks',
   };
   const waiting = CONDITIONS.map(
-    (each): Figure<number> => [
-      capitalize(each),
-      notes[each],
-      countConditions(queues)[each],
-      linkTo(['tasks'], toListFilter(each)),
+    (condition): Figure<number> => [
+      capitalize(condition),
+      notes[condition],
+      countConditions(queues)[condition],
+      linkTo(['tasks'], toListFilter(condition)),
     ],
   );
 
@@ -141,17 +144,16 @@ function UrgentQueues({ overview, role, scope, refreshOverview }: ViewProps) {
   );
 }
 
-const formatNodeCounts = (
+function formatNodeCounts(
   { ready, draining, lost }: Overview['cluster']['nodes'],
   degraded: number,
-): string =>
-  [
-    `${count(ready)} ready${degraded > 0 ? ` (${count(degraded)} degraded)` : ''}`,
-    draining > 0 && `${count(draining)} draining`,
-    lost > 0 && `${count(lost)} lost`,
-  ]
-    .filter(Boolean)
-    .join(', ');
+): string {
+  let text = `${count(ready)} ready`;
+  if (degraded > 0) text += ` (${count(degraded)} degraded)`;
+  if (draining > 0) text += `, ${count(draining)} draining`;
+  if (lost > 0) text += `, ${count(lost)} lost`;
+  return text;
+}
 
 function LastBackup({ overview: { at, cluster } }: { readonly overview: Overview }) {
   const store = cluster.backupStore;
@@ -190,6 +192,12 @@ function Managers({ overview: { managers, cluster } }: { readonly overview: Over
   return <Table columns={columns} rows={rows} keyOf={({ name }) => name} />;
 }
 
+/** Only a user's name is worth showing. Without tokens, every user is called `anybody`. */
+function showsActor({ kind, actor }: EventView): boolean {
+  if (actor === null || kind === 'task') return false;
+  return !actor.startsWith('worker ') && actor !== 'anybody';
+}
+
 const EventList = ({ events }: { readonly events: readonly EventView[] }) => (
   <ol class="news">
     {events.map((event) => (
@@ -198,10 +206,7 @@ const EventList = ({ events }: { readonly events: readonly EventView[] }) => (
         <span>
           <Subject event={event} /> {describeEvent(event)}
           {event.kind === 'task' && event.node !== null && ` on ${event.node}`}
-          {event.actor !== null &&
-            event.kind !== 'task' &&
-            !event.actor.startsWith('worker ') &&
-            event.actor !== 'anybody' && <small> by {event.actor}</small>}
+          {showsActor(event) && <small> by {event.actor}</small>}
         </span>
       </li>
     ))}

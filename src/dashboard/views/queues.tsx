@@ -33,7 +33,7 @@ export function Queues({ role, scope, overview, query, refreshOverview }: ViewPr
   const hasPages = total > PAGE_SIZE;
   const part = hasPages && order === 'urgency' ? `the ${PAGE_SIZE} most urgent of ` : '';
   const tabs = ['urgency', 'name'].map(
-    (each): Tab => [`By ${each}`, linkTo(['queues'], { order: each }), each === order],
+    (choice): Tab => [`By ${choice}`, linkTo(['queues'], { order: choice }), choice === order],
   );
 
   return (

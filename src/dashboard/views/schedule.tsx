@@ -15,6 +15,7 @@ import { ScheduleActions } from './schedules/actions.js';
 import { formatTrigger, Outcomes, ScheduleState } from './schedules/facts.js';
 import { labelOf, MAX_RUNS, type Run, runsWorkflows, useRuns } from './schedules/runs.js';
 
+const POLL_MS = 2000;
 const OVERLAPS = {
   allow: 'Runs may overlap',
   skip: 'A run is skipped if the previous run has not finished',
@@ -25,7 +26,7 @@ type Props = { readonly schedule: ScheduleView };
 
 export function Schedule(props: DetailProps) {
   const { id, scope } = props;
-  const { response, error, refresh } = useQuery('getSchedule', { params: { id } }, 2000);
+  const { response, error, refresh } = useQuery('getSchedule', { params: { id } }, POLL_MS);
   const isGone = error?.code === 'scheduleNotFound';
   const schedule = isGone ? null : response;
 
@@ -63,6 +64,7 @@ const RUN_COLUMNS: Column<Run>[] = [
 function Details({ schedule }: Props) {
   const { runs: all, error } = useRuns(schedule, 'all');
   const runs = all.slice(0, MAX_RUNS);
+  // A failing schedule shows its last error even if that run is too old for the table.
   const failed = (schedule.failing ? all : runs).find(({ state }) => state === 'failed');
 
   return (

@@ -10,6 +10,7 @@ import { ScheduleActions } from './schedules/actions.js';
 import { Due, formatTrigger, Outcomes, ScheduleState } from './schedules/facts.js';
 import { runsWorkflows, useRuns } from './schedules/runs.js';
 
+const POLL_MS = 2000;
 const PAGE_SIZE = 50;
 /** Errors are shown for at most this many schedules, because each one needs a search. */
 const MAX_ERRORS = 10;
@@ -27,39 +28,9 @@ export function Schedules(props: ViewProps) {
         ...(cursor !== undefined && { cursor }),
       },
     },
-    2000,
+    POLL_MS,
   );
   const schedules = response?.schedules ?? [];
-  const withError = schedules.filter(({ failing }) => failing).slice(0, MAX_ERRORS);
-
-  const columns: Column<ScheduleView>[] = [
-    {
-      title: 'Schedule',
-      cell: (schedule) => (
-        <>
-          <PageLink page="schedules" id={schedule.id} />
-          <small>{formatTrigger(schedule)}</small>
-        </>
-      ),
-    },
-    { title: 'State', cell: (schedule) => <ScheduleState schedule={schedule} /> },
-    {
-      title: 'Recent runs',
-      cellClass: 'runs',
-      cell: (schedule) => (
-        <>
-          <Outcomes schedule={schedule} />
-          {withError.includes(schedule) && <LastError schedule={schedule} />}
-        </>
-      ),
-    },
-    {
-      title: 'Next',
-      cellClass: 'next',
-      cell: ({ next: [at], timeZone }) => at !== undefined && <Due at={at} timeZone={timeZone} />,
-    },
-    { title: '', cell: (schedule) => <ScheduleActions schedule={schedule} done={refresh} /> },
-  ];
 
   const tabs: Tab[] = [
     ['All', linkTo(['schedules']), !onlyFailing],
@@ -87,7 +58,7 @@ export function Schedules(props: ViewProps) {
       )}
       <Table
         class="schedule-list"
-        columns={columns}
+        columns={listColumns(schedules, refresh)}
         rows={schedules}
         groupOf={byApplication(schedules)}
         keyOf={({ id }) => id}
@@ -95,6 +66,42 @@ export function Schedules(props: ViewProps) {
       <Pager page="schedules" query={query} next={response?.cursor ?? null} />
     </>
   );
+}
+
+function listColumns(
+  schedules: readonly ScheduleView[],
+  refresh: () => void,
+): Column<ScheduleView>[] {
+  const withError = schedules.filter(({ failing }) => failing).slice(0, MAX_ERRORS);
+
+  return [
+    {
+      title: 'Schedule',
+      cell: (schedule) => (
+        <>
+          <PageLink page="schedules" id={schedule.id} />
+          <small>{formatTrigger(schedule)}</small>
+        </>
+      ),
+    },
+    { title: 'State', cell: (schedule) => <ScheduleState schedule={schedule} /> },
+    {
+      title: 'Recent runs',
+      cellClass: 'runs',
+      cell: (schedule) => (
+        <>
+          <Outcomes schedule={schedule} />
+          {withError.includes(schedule) && <LastError schedule={schedule} />}
+        </>
+      ),
+    },
+    {
+      title: 'Next',
+      cellClass: 'next',
+      cell: ({ next: [at], timeZone }) => at !== undefined && <Due at={at} timeZone={timeZone} />,
+    },
+    { title: '', cell: (schedule) => <ScheduleActions schedule={schedule} done={refresh} /> },
+  ];
 }
 
 function LastError({ schedule }: { readonly schedule: ScheduleView }) {

@@ -5,7 +5,8 @@ import { omitState } from '../conditions.js';
 import { useQuery } from '../hooks.js';
 import { describeWait } from './tasks/facts.js';
 
-const SHOWN = 20;
+const POLL_MS = 5000;
+const MAX_NODES = 20;
 const COLUMNS: Column<Explanation['nodes'][number]>[] = [
   { title: 'Node', cell: ({ nodeId }) => <PageLink page="nodes" id={nodeId} /> },
   {
@@ -17,7 +18,7 @@ const COLUMNS: Column<Explanation['nodes'][number]>[] = [
 
 /** Explains why a task waits: what is before it, and what is missing on each node. */
 export function Scheduling({ task }: { readonly task: TaskView }) {
-  const { response, error } = useQuery('explainTask', { params: { id: task.id } }, 5000);
+  const { response, error } = useQuery('explainTask', { params: { id: task.id } }, POLL_MS);
   if (response === null) return <ErrorMessage error={error} />;
 
   const { summary, unblock, nodes, facts, waitsFor = [] } = response;
@@ -36,19 +37,19 @@ export function Scheduling({ task }: { readonly task: TaskView }) {
           ))}
         </p>
       )}
-      {facts.map((each) => (
-        <p key={each}>{each}</p>
+      {facts.map((fact) => (
+        <p key={fact}>{fact}</p>
       ))}
-      {unblock.map((each) => (
-        <p key={each} class="help">
-          {each}
+      {unblock.map((advice) => (
+        <p key={advice} class="help">
+          {advice}
         </p>
       ))}
       {hasObstacles && (
-        <Table columns={COLUMNS} rows={nodes.slice(0, SHOWN)} keyOf={({ nodeId }) => nodeId} />
+        <Table columns={COLUMNS} rows={nodes.slice(0, MAX_NODES)} keyOf={({ nodeId }) => nodeId} />
       )}
-      {hasObstacles && nodes.length > SHOWN && (
-        <p class="quiet">Only the {SHOWN} nodes with the fewest obstacles are shown.</p>
+      {hasObstacles && nodes.length > MAX_NODES && (
+        <p class="quiet">Only the {MAX_NODES} nodes with the fewest obstacles are shown.</p>
       )}
     </Section>
   );

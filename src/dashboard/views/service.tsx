@@ -1,3 +1,4 @@
+/** The page of one service, with its rollout, instances and versions. */
 import { useState } from 'preact/hooks';
 import { formatRelease } from '../../model/differences.js';
 import { listRouters } from '../../model/route.js';
@@ -45,7 +46,9 @@ export function Service({ id, role, scope }: DetailProps) {
       </>
     );
 
-  const act = can({ role, scope }, 'scaleService') && service.state !== 'removing' ? action : null;
+  const canChange = can({ role, scope }, 'scaleService') && service.state !== 'removing';
+  const act = canChange ? action : null;
+
   return (
     <>
       <div class="title">
@@ -81,6 +84,7 @@ export function Service({ id, role, scope }: DetailProps) {
   );
 }
 
+/** The form for the number of replicas. Scaling to zero needs a confirmation, so Enter is ignored. */
 function Scale({ service: { id, counts, definition }, act }: Props) {
   const [typed, setTyped] = useState<string | null>(null);
   const replicas = typed === null || typed === '' ? counts.desired : Number(typed);
@@ -116,38 +120,42 @@ function Scale({ service: { id, counts, definition }, act }: Props) {
 }
 
 function Versions({ service: { id, versions, version: current, rollout }, act }: Props) {
+  const newestFirst = versions.toReversed();
+  const rollOut = (version: number) =>
+    callApi('rollbackService', { params: { id }, body: { version } });
+
   return (
     <Section title="Versions">
       <ol class="service-versions">
-        {versions
-          .toReversed()
-          .map(({ number, createdAt, changes, ...release }, index, newestFirst) => (
-            <li key={number}>
-              <div>
-                <b>Version {number}</b> {number === current && <span class="tag">current</span>}
-                {number === rollout.failure?.version && <span class="tag error">failed</span>}{' '}
-                <small>
-                  <Ago at={createdAt} />
-                </small>
-                <code>{formatRelease(release)}</code>
-              </div>
-              {act !== null && number !== current && (
-                <ConfirmButton
-                  text={number < current ? `Roll back to ${number}` : `Roll out ${number} again`}
-                  disabled={act.busy}
-                  act={() =>
-                    act.run(() =>
-                      callApi('rollbackService', { params: { id }, body: { version: number } }),
-                    )
-                  }
-                />
-              )}
-              <Changes changes={changes} previous={newestFirst[index + 1]?.number} />
-            </li>
-          ))}
+        {newestFirst.map(({ number, createdAt, changes, ...release }, index) => (
+          <li key={number}>
+            <div>
+              <b>Version {number}</b> {number === current && <span class="tag">current</span>}
+              {number === rollout.failure?.version && <span class="tag error">failed</span>}{' '}
+              <small>
+                <Ago at={createdAt} />
+              </small>
+              <code>{formatRelease(release)}</code>
+            </div>
+            {act !== null && number !== current && (
+              <ConfirmButton
+                text={number < current ? `Roll back to ${number}` : `Roll out ${number} again`}
+                disabled={act.busy}
+                act={() => act.run(() => rollOut(number))}
+              />
+            )}
+            <Changes changes={changes} previous={newestFirst[index + 1]?.number} />
+          </li>
+        ))}
       </ol>
     </Section>
   );
+}
+
+function describeHealthCheck(check: NonNullable<ServiceView['definition']['healthCheck']>): string {
+  if (check.http !== undefined) return `GET ${check.http}`;
+  if (check.command) return check.command.join(' ');
+  return check.disable ? 'None' : 'TCP';
 }
 
 function Details({ service }: Pick<Props, 'service'>) {
@@ -160,11 +168,7 @@ function Details({ service }: Pick<Props, 'service'>) {
           Application: service.application,
           Mode: mode === 'global' ? 'one instance on each matching node' : exclusive && 'exclusive',
           Queue: <a href={linkTo(['queues', queue])}>{queue}</a>,
-          'Health check':
-            healthCheck &&
-            (healthCheck.http === undefined
-              ? (healthCheck.command?.join(' ') ?? (healthCheck.disable ? 'None' : 'TCP'))
-              : `GET ${healthCheck.http}`),
+          'Health check': healthCheck && describeHealthCheck(healthCheck),
           'Spread by': spreadBy,
           Route:
             route &&

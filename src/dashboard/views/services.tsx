@@ -16,14 +16,12 @@ const POLL_MS = 3000;
 const MAX_ROWS = 100;
 
 /** Lower for a service that needs attention sooner. */
-const rank = ({ state, blocked, rollout }: ServiceSummary): number =>
-  state === 'degraded'
-    ? 0
-    : blocked !== null || rollout.failure !== null
-      ? 1
-      : state === 'ready'
-        ? 3
-        : 2;
+function rank({ state, blocked, rollout }: ServiceSummary): number {
+  if (state === 'degraded') return 0;
+  if (blocked !== null || rollout.failure !== null) return 1;
+  if (state !== 'ready') return 2;
+  return 3;
+}
 
 export function Services({ scope }: ViewProps) {
   const { response, error } = useQuery('listServices', {}, POLL_MS);
@@ -35,6 +33,7 @@ export function Services({ scope }: ViewProps) {
   const services = all
     .filter(({ application, id }) => matches(qualify(application, id)))
     .sort((a, b) => rank(a) - rank(b));
+  const scopeNote = scope === undefined ? '' : ' in your queues';
 
   return (
     <>
@@ -47,7 +46,7 @@ export function Services({ scope }: ViewProps) {
         <p class="quiet">
           {all.length > 0
             ? 'No such services.'
-            : `No services${scope === undefined ? '' : ' in your queues'} yet. Create them with quorate apply FILE.`}
+            : `No services${scopeNote} yet. Create them with quorate apply FILE.`}
         </p>
       )}
       <Table

@@ -7,7 +7,7 @@ import { formatRun } from '../../protocol/run-text.js';
 import type { TaskView } from '../../protocol/schemas/tasks.js';
 import { ErrorMessage, Section, State, TaskLink } from '../components/common.js';
 import { ErrorView } from '../components/error-view.js';
-import { Log } from '../components/log.js';
+import { Log } from '../components/log/log.js';
 import { TaskIdentity, useDescription } from '../components/task-name.js';
 import { TextBlock } from '../components/text-block.js';
 import { TaskUsageSection } from '../components/usage.js';
@@ -26,6 +26,7 @@ import { Timeline } from './tasks/timeline.js';
 
 const POLL_MS = 5000;
 
+/** The page of one task. If the task is deleted, the page keeps showing what it has last seen. */
 export function Task({ id, role, scope }: DetailProps) {
   const {
     response: task,
@@ -75,15 +76,14 @@ function Body({
   caller,
 }: PartProps & { readonly exists: boolean; readonly caller: Caller }) {
   const hasRun = task.attempts.length > 0;
+  const waitsToRun = exists && task.state === 'pending' && !isWorkflow(task);
   const mayHaveStream = exists && hasRun && runOf(task).type === 'handler';
 
   return (
     <div class="task-page">
       <div>
         {exists && <Notices task={task} />}
-        {exists && task.state === 'pending' && !isWorkflow(task) && (
-          <Scheduling task={task} key={`${task.revision} ${task.pendingReason}`} />
-        )}
+        {waitsToRun && <Scheduling task={task} key={`${task.revision} ${task.pendingReason}`} />}
         <Progress task={task} />
         <Result task={task} />
         <Timeline task={task} exists={exists} caller={caller} />
@@ -117,7 +117,6 @@ function Heading({ task }: PartProps) {
 }
 
 function Notices({ task }: PartProps) {
-  const { serviceId: service } = task;
   const stopping =
     task.stuckAt > 0
       ? 'Stuck: its code does not stop, so the task still holds its slots and its key.'
@@ -146,27 +145,34 @@ function Notices({ task }: PartProps) {
           )}
         </p>
       )}
-      {service !== undefined && (
-        <p class="task-notice">
-          This is{' '}
-          {task.kind === 'instance'
-            ? 'an instance'
-            : isPreflightId(task.id)
-              ? 'a preflight'
-              : 'the beforeRollout task'}{' '}
-          of the service <a href={linkTo(['services', service])}>{service}</a>
-          {task.kind === 'instance'
-            ? ', which replaces instances that end.'
-            : '. To run it again, apply the service again.'}
-        </p>
-      )}
+      <ServiceNotice task={task} />
     </>
   );
 }
 
+function ServiceNotice({ task: { id, kind, serviceId } }: PartProps) {
+  if (serviceId === undefined) return null;
+
+  const isInstance = kind === 'instance';
+  const rolloutTask = isPreflightId(id) ? 'a preflight' : 'the beforeRollout task';
+  return (
+    <p class="task-notice">
+      This is {isInstance ? 'an instance' : rolloutTask} of the service{' '}
+      <a href={linkTo(['services', serviceId])}>{serviceId}</a>
+      {isInstance
+        ? ', which replaces instances that end.'
+        : '. To run it again, apply the service again.'}
+    </p>
+  );
+}
+
 function Progress({ task: { progress, finishedAt } }: PartProps) {
-  const { fraction = null, message = null, data } = (finishedAt === null ? progress : null) ?? {};
-  if (fraction === null && message === null && data === undefined) return null;
+  if (finishedAt !== null || !progress) return null;
+
+  const { fraction = null, message = null, data } = progress;
+  const isEmpty = fraction === null && message === null && data === undefined;
+  if (isEmpty) return null;
+
   return (
     <Section title="Progress">
       <p>

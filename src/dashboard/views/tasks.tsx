@@ -21,9 +21,26 @@ export function Tasks({ query, role, scope, overview }: ViewProps) {
 
   const { queue } = filter;
   const caller = { role, scope };
-  const isHidden = queue !== undefined && !inScope(scope, queue);
-  const countTasks = useTaskCounts(error !== null || isHidden ? null : filter, overview);
+  const isOutOfScope = queue !== undefined && !inScope(scope, queue);
+  const countTasks = useTaskCounts(error !== null || isOutOfScope ? null : filter, overview);
   const total = countTasks(filter.state, filter.pendingReason);
+
+  const renderResults = () => {
+    if (error !== null)
+      return (
+        <p role="alert" class="task-notice">
+          <span class="error">{error.message}</span>{' '}
+          <a href={linkTo(['tasks'], { ...filter, [error.name]: '' })}>Remove this filter</a>
+        </p>
+      );
+    if (isOutOfScope)
+      return (
+        <p class="task-notice">
+          Your token is limited to {scope?.join(', ')}, so it cannot see the tasks of {queue}.
+        </p>
+      );
+    return <Results key={address} {...{ filter, caller, total }} cursor={query['cursor']} />;
+  };
 
   return (
     <>
@@ -40,18 +57,7 @@ export function Tasks({ query, role, scope, overview }: ViewProps) {
         )}
       </div>
       <FilterForm filter={filter} invalid={error?.name} />
-      {error !== null ? (
-        <p role="alert" class="task-notice">
-          <span class="error">{error.message}</span>{' '}
-          <a href={linkTo(['tasks'], { ...filter, [error.name]: '' })}>Remove this filter</a>
-        </p>
-      ) : isHidden ? (
-        <p class="task-notice">
-          Your token is limited to {scope?.join(', ')}, so it cannot see the tasks of {queue}.
-        </p>
-      ) : (
-        <Results key={address} {...{ filter, caller, total }} cursor={query['cursor']} />
-      )}
+      {renderResults()}
     </>
   );
 }
@@ -76,8 +82,9 @@ function Results({
   const [focused, setFocused] = useState<Element | null>(null);
 
   // Ask the element whether it still has the focus, because a removed element fires no blur event.
-  const isHeld = hasPointer || focused?.matches(':focus-visible') === true || !isEmpty(selection);
-  const list = useTaskList(filter, cursor, isHeld);
+  const hasKeyboardFocus = focused?.matches(':focus-visible') === true;
+  const isPaused = hasPointer || hasKeyboardFocus || !isEmpty(selection);
+  const list = useTaskList(filter, cursor, isPaused);
   const { tasks = [], cursor: next = null } = list.page ?? {};
   const shared = { tasks, selection, select, caller };
 
@@ -87,7 +94,7 @@ function Results({
       <div class="task-status quiet">
         <p>
           {describeList(list, filter, total, cursor === undefined)}
-          {isHeld && list.phase === 'live' && ' · updates paused'}
+          {isPaused && list.phase === 'live' && ' · updates paused'}
         </p>
         {list.phase === 'searching' && next !== null && (
           <button type="button" class="plain" onClick={list.stop}>

@@ -1,3 +1,4 @@
+/** The page of one workflow or array. */
 import { useEffect, useRef } from 'preact/hooks';
 import { getGraphMaxAge } from '../../model/workflow.js';
 import type { WorkflowStage, WorkflowView } from '../../protocol/schemas/workflows.js';
@@ -17,7 +18,7 @@ import { Members } from '../components/workflow/members.js';
 import { Progress } from '../components/workflow/progress.js';
 import { formatCounts, stageName } from '../components/workflow/stages.js';
 import { Timeline } from '../components/workflow/timeline.js';
-import { useAction, useQuery } from '../hooks.js';
+import { NO_POLLING, useAction, useQuery } from '../hooks.js';
 import { linkTo } from '../router.js';
 import { count, duration, formatDateTime, pluralize } from '../text.js';
 import type { DetailProps } from '../view-props.js';
@@ -42,21 +43,24 @@ export function Workflow({ id, query, scope }: DetailProps) {
     );
 
   const { state, canChange, cancelRequested, finishedAt, counts, size, notRetried } = workflow;
+  const isFinished = finishedAt !== null;
+  const hasTasksToRetry = isFinished && (state !== 'succeeded' || counts.failed > 0);
   const params = { id };
   const body = { reason: 'cancelled in the dashboard', force: cancelRequested };
+
   return (
     <>
       <div class="title">
         <h1 class="id">{id}</h1>
-        <State of={cancelRequested && finishedAt === null ? 'cancelling' : state} />
-        {canChange && finishedAt === null && (
+        <State of={cancelRequested && !isFinished ? 'cancelling' : state} />
+        {canChange && !isFinished && (
           <ConfirmButton
             text={cancelRequested ? 'Cancel by force' : 'Cancel'}
             disabled={act.busy}
             act={() => act.run(() => callApi('cancelTask', { params, body }))}
           />
         )}
-        {canChange && finishedAt !== null && (state !== 'succeeded' || counts.failed > 0) && (
+        {canChange && hasTasksToRetry && (
           <button
             type="button"
             class="first"
@@ -90,14 +94,11 @@ interface StagesProps {
   readonly showsNodes: boolean;
 }
 
-function Stages({
-  workflow,
-  opened,
-  showsNodes,
-}: StagesProps & { readonly opened: string | undefined }) {
-  const { id, size, array, counts, finishedAt } = workflow;
+/** Loads the graph of a workflow. The graph of a large workflow is costly, and is polled rarely. */
+function useGraph(workflow: WorkflowView) {
+  const { id, size, array, finishedAt } = workflow;
   const maxAgeMs = array === null ? getGraphMaxAge(size) : 0;
-  const everyMs = finishedAt === null ? Math.max(POLL_MS, maxAgeMs) : 0;
+  const everyMs = finishedAt === null ? Math.max(POLL_MS, maxAgeMs) : NO_POLLING;
   const {
     response: graph,
     error,
@@ -106,18 +107,29 @@ function Stages({
 
   // A finished workflow's graph is not polled. It is read again only after an error, or if a retry
   // has finished between two polls.
-  const readAt = useRef(finishedAt);
+  const lastFinishedAt = useRef(finishedAt);
   useEffect(() => {
-    const isOutdated = readAt.current !== null && readAt.current !== finishedAt;
+    const isOutdated = lastFinishedAt.current !== null && lastFinishedAt.current !== finishedAt;
     if (finishedAt !== null && (isOutdated || error !== null)) refresh();
-    readAt.current = finishedAt;
+    lastFinishedAt.current = finishedAt;
   }, [workflow]);
+
+  return { graph, error, isPolledRarely: everyMs > POLL_MS };
+}
+
+function Stages({
+  workflow,
+  opened,
+  showsNodes,
+}: StagesProps & { readonly opened: string | undefined }) {
+  const { id, size, array, counts, finishedAt } = workflow;
+  const { graph, error, isPolledRarely } = useGraph(workflow);
 
   const stages = graph?.stages ?? [];
   const cause =
     stages.find(({ failedTask }) => failedTask !== null)?.failedTask ?? workflow.causedBy;
-  const stage = stages.find((each) => each.id === opened && each.type !== 'task');
-  const isOld = graph !== null && finishedAt === null && maxAgeMs > POLL_MS;
+  const stage = stages.find((candidate) => candidate.id === opened && candidate.type !== 'task');
+  const showsAge = graph !== null && isPolledRarely;
 
   return (
     <>
@@ -127,7 +139,7 @@ function Stages({
         <Section
           title="Graph"
           aside={
-            isOld ? (
+            showsAge ? (
               <>
                 as of <Ago at={graph.at} />
               </>
@@ -174,6 +186,11 @@ function OpenedStage({
   );
 }
 
+function describeIndexes({ from, to, maxParallel }: NonNullable<WorkflowView['array']>): string {
+  const range = `${from} to ${to}`;
+  return maxParallel === null ? range : `${range}, at most ${count(maxParallel)} at once`;
+}
+
 function Details({ workflow }: { readonly workflow: WorkflowView }) {
   const { parent, array, submittedAt, submittedBy, finishedAt, dependsOn, labels, queue } =
     workflow;
@@ -199,10 +216,7 @@ function Details({ workflow }: { readonly workflow: WorkflowView }) {
           finishedAt !== null &&
           `${formatDateTime(finishedAt)}, after ${duration(finishedAt - submittedAt)}`,
         Reason: workflow.causedBy === null && workflow.error,
-        Indexes:
-          array &&
-          workflow.size > 0 &&
-          `${array.from} to ${array.to}${array.maxParallel === null ? '' : `, at most ${count(array.maxParallel)} at once`}`,
+        Indexes: array && workflow.size > 0 && describeIndexes(array),
         'Depends on': links(dependsOn.map(({ id }) => id)),
         'Unique key': workflow.uniqueKey,
         'Fails fast': workflow.failFast && 'Yes',

@@ -13,7 +13,7 @@ import { linkTo, navigate } from '../router.js';
 import { clusterNow, count, duration } from '../text.js';
 import type { ViewProps } from '../view-props.js';
 
-const PAGE = 50;
+const PAGE_SIZE = 50;
 const POLL_MS = 3000;
 const STATES = ['pending', 'running', 'succeeded', 'failed', 'cancelled'];
 const STATE_TITLES = { '': 'all', ...Object.fromEntries(STATES.map((state) => [state, state])) };
@@ -21,7 +21,7 @@ const STATE_TITLES = { '': 'all', ...Object.fromEntries(STATES.map((state) => [s
 type Query = QueryOf<'listWorkflows'>;
 
 const readWorkflows = (query: Query) =>
-  collect(PAGE, async (paging) => {
+  collect(PAGE_SIZE, async (paging) => {
     const { workflows, cursor } = await callApi('listWorkflows', {
       query: { ...query, ...paging },
     });
@@ -35,6 +35,13 @@ export function Workflows({ query, scope }: ViewProps) {
   const [workflows, next = null] = response ?? [];
   const isFiltered = Object.values({ ...filter, cursor }).some(Boolean);
 
+  const explainEmptyList = (): string => {
+    if (next !== null) return 'None so far. Older workflows have not been searched yet.';
+    if (isFiltered) return 'No such workflows.';
+    const scopeNote = scope === undefined ? '' : ' in your queues';
+    return `No workflows or arrays${scopeNote} yet. Submit one with quorate submit --file FILE.`;
+  };
+
   return (
     <>
       <h1>Workflows</h1>
@@ -46,15 +53,7 @@ export function Workflows({ query, scope }: ViewProps) {
         rows={workflows ?? []}
         keyOf={({ id }) => id}
       />
-      {workflows?.length === 0 && (
-        <p class="quiet">
-          {next !== null
-            ? 'None so far. Older workflows have not been searched yet.'
-            : isFiltered
-              ? 'No such workflows.'
-              : `No workflows or arrays${scope === undefined ? '' : ' in your queues'} yet. Submit one with quorate submit --file FILE.`}
-        </p>
-      )}
+      {workflows?.length === 0 && <p class="quiet">{explainEmptyList()}</p>}
       <Pager page="workflows" query={query} next={next} />
     </>
   );
@@ -70,12 +69,8 @@ function Filter(filter: { readonly [name: string]: string | undefined }) {
   const [draft, setDraft] = useState(filter);
   const show = (change: typeof filter = {}): void => {
     const fields = Object.entries({ ...draft, ...change });
-    navigate(
-      linkTo(
-        ['workflows'],
-        Object.fromEntries(fields.map(([name, value]) => [name, value?.trim()])),
-      ),
-    );
+    const trimmed = fields.map(([name, value]) => [name, value?.trim()]);
+    navigate(linkTo(['workflows'], Object.fromEntries(trimmed)));
   };
 
   return (

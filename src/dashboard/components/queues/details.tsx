@@ -1,3 +1,4 @@
+/** The sections of a queue's page that explain its problems, counts and settings. */
 import { formatExactDuration } from '../../../model/durations.js';
 import { formatOptions } from '../../../model/options/option.js';
 import { QUEUE_ROWS } from '../../../model/options/queue.js';
@@ -46,43 +47,13 @@ export function Cause({
   readonly queue: QueueView;
   readonly seesNodes: boolean;
 }) {
-  const { name, bottleneck, backlog, oldestDueAgeMs, settings } = queue;
+  const { bottleneck, settings } = queue;
   if (bottleneck == null && !isFull(queue)) return null;
 
-  const spentUntil = bottleneck?.quotaSpentUntil;
-  const rate =
-    bottleneck?.code === 'rateLimit' && spentUntil === undefined ? settings.rateLimit : null;
   return (
     <Section title="Why tasks wait">
       {bottleneck != null && (
-        <p>
-          <b class="sentence">{bottleneck.detail}.</b>{' '}
-          {backlog > 0 &&
-            `${pluralize(backlog, 'task is', 'tasks are')} due, and the longest wait is ${duration(oldestDueAgeMs)}. `}
-          {rate !== null &&
-            `At this rate the last of them starts in about ${duration((backlog * rate.per) / rate.max)}. `}
-          {REMEDIES[bottleneck.code]}{' '}
-          {spentUntil !== undefined &&
-            `The quota is spent until ${formatDateTime(spentUntil)}. ${SPENT_QUOTA_ADVICE} `}
-          {bottleneck.code === 'perGroup' &&
-            isQuota(settings.perGroup.rateLimit) &&
-            `Open a task to see whether its group has spent its quota, and until when. ${SPENT_QUOTA_ADVICE} `}
-          {['capacity', 'nodeSlowed'].includes(bottleneck.code) && seesNodes ? (
-            <a href={linkTo(['nodes'])}>Show the nodes</a>
-          ) : (
-            backlog > 0 && (
-              <a
-                href={linkTo(['tasks'], {
-                  queue: name,
-                  state: 'pending',
-                  pendingReason: 'backlog',
-                })}
-              >
-                Show the tasks
-              </a>
-            )
-          )}
-        </p>
+        <BottleneckAdvice queue={queue} bottleneck={bottleneck} seesNodes={seesNodes} />
       )}
       {isFull(queue) && (
         <p>
@@ -91,6 +62,45 @@ export function Cause({
         </p>
       )}
     </Section>
+  );
+}
+
+function BottleneckAdvice({
+  queue: { name, backlog, oldestDueAgeMs, settings },
+  bottleneck: { code, detail, quotaSpentUntil },
+  seesNodes,
+}: {
+  readonly queue: QueueView;
+  readonly bottleneck: Bottleneck;
+  readonly seesNodes: boolean;
+}) {
+  const isQuotaSpent = quotaSpentUntil !== undefined;
+  const mayGroupQuotaBeSpent = code === 'perGroup' && isQuota(settings.perGroup.rateLimit);
+  const rate = code === 'rateLimit' && !isQuotaSpent ? settings.rateLimit : null;
+  const lastStartsInMs = rate === null ? null : (backlog * rate.per) / rate.max;
+
+  const isCausedByNodes = code === 'capacity' || code === 'nodeSlowed';
+  const backlogAddress = linkTo(['tasks'], {
+    queue: name,
+    state: 'pending',
+    pendingReason: 'backlog',
+  });
+  const tasksLink = backlog > 0 && <a href={backlogAddress}>Show the tasks</a>;
+
+  return (
+    <p>
+      <b class="sentence">{detail}.</b>{' '}
+      {backlog > 0 &&
+        `${pluralize(backlog, 'task is', 'tasks are')} due, and the longest wait is ${duration(oldestDueAgeMs)}. `}
+      {lastStartsInMs !== null &&
+        `At this rate the last of them starts in about ${duration(lastStartsInMs)}. `}
+      {REMEDIES[code]}{' '}
+      {isQuotaSpent &&
+        `The quota is spent until ${formatDateTime(quotaSpentUntil)}. ${SPENT_QUOTA_ADVICE} `}
+      {mayGroupQuotaBeSpent &&
+        `Open a task to see whether its group has spent its quota, and until when. ${SPENT_QUOTA_ADVICE} `}
+      {isCausedByNodes && seesNodes ? <a href={linkTo(['nodes'])}>Show the nodes</a> : tasksLink}
+    </p>
   );
 }
 
@@ -134,10 +144,12 @@ export function TaskCounts({ queue }: { readonly queue: QueueView }) {
 }
 
 const formatLimit = (max: number | null): string => (max === null ? 'no limit' : count(max));
-const formatRate = (rate: RateLimit | null): string =>
-  rate === null
-    ? 'no limit'
-    : `${count(rate.max)} per ${formatExactDuration(rate.per)}${rate.burst === null ? '' : `, burst ${count(rate.burst)}`}`;
+
+function formatRate(rate: RateLimit | null): string {
+  if (rate === null) return 'no limit';
+  const text = `${count(rate.max)} per ${formatExactDuration(rate.per)}`;
+  return rate.burst === null ? text : `${text}, burst ${count(rate.burst)}`;
+}
 
 export function Settings({ queue: { settings } }: { readonly queue: QueueView }) {
   const {
@@ -147,15 +159,15 @@ export function Settings({ queue: { settings } }: { readonly queue: QueueView })
     ordered,
     maxPending,
     weight,
-    retention: kept,
-    defaults: usual,
+    retention,
+    defaults,
     ...others
   } = settings;
 
-  const retention = Object.entries(kept).flatMap(([outcome, ms]) =>
+  const retentionTexts = Object.entries(retention).flatMap(([outcome, ms]) =>
     ms === null ? [] : `${outcome} ${formatExactDuration(ms)}`,
   );
-  const defaults = Object.entries(usual).map(
+  const defaultTexts = Object.entries(defaults).map(
     ([option, value]) => `${option} ${JSON.stringify(value)}`,
   );
 
@@ -168,8 +180,8 @@ export function Settings({ queue: { settings } }: { readonly queue: QueueView })
     'Rate of a group': formatRate(perGroup.rateLimit),
     'Max pending': formatLimit(maxPending),
     Weight: String(weight),
-    Retention: retention.join(', ') || 'the default of the cluster',
-    'Task defaults': defaults.join(', ') || 'none',
+    Retention: retentionTexts.join(', ') || 'the default of the cluster',
+    'Task defaults': defaultTexts.join(', ') || 'none',
     ...Object.fromEntries(
       formatOptions(QUEUE_ROWS, others, formatDateTime).map(([label, text]) => [
         capitalize(label),

@@ -30,10 +30,10 @@ export function Groups({ queue, query }: { readonly queue: QueueView; readonly q
       <Tabs
         class="choices"
         aria-label="Order of the groups"
-        tabs={Object.entries(ORDERS).map(([each, text]) => [
+        tabs={Object.entries(ORDERS).map(([choice, text]) => [
           text,
-          linkWith({ order: each, group: '' }),
-          each === order && !group,
+          linkWith({ order: choice, group: '' }),
+          choice === order && !group,
         ])}
       />
       <Form
@@ -67,7 +67,7 @@ export function Groups({ queue, query }: { readonly queue: QueueView; readonly q
 function listColumns(queue: string): Column<GroupView>[] {
   const linkToTasks = ({ name }: GroupView, filter: Query): string =>
     linkTo(['tasks'], { queue, group: name, ...filter });
-  const counted = (
+  const countColumn = (
     title: string,
     field: 'running' | 'backlog' | 'retrying',
     filter: Query,
@@ -88,9 +88,9 @@ function listColumns(queue: string): Column<GroupView>[] {
       title: 'Group',
       cell: (group) => <a href={linkToTasks(group, {})}>{group.name || '(no group)'}</a>,
     },
-    counted('Running', 'running', { state: 'running' }),
-    counted('Backlog', 'backlog', { state: 'pending', pendingReason: 'backlog' }),
-    counted('Retrying', 'retrying', { state: 'retrying' }),
+    countColumn('Running', 'running', { state: 'running' }),
+    countColumn('Backlog', 'backlog', { state: 'pending', pendingReason: 'backlog' }),
+    countColumn('Retrying', 'retrying', { state: 'retrying' }),
     {
       title: 'Longest wait',
       class: 'number',

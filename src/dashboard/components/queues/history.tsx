@@ -49,6 +49,7 @@ function Chart({ history, name }: { readonly history: QueueHistory; readonly nam
   );
 }
 
+/** Explains the shaded intervals of the charts, for which the leader has no figures. */
 function Gaps({ history }: { readonly history: QueueHistory }) {
   const { startAt, intervalMs, recordedSince, backlog } = history;
   if (!backlog.includes(null)) return null;

@@ -28,22 +28,25 @@ export function LimitsDialog({
     onChange();
   });
 
-  const input = (path: string, label: string, placeholder: string, disabled = false) => (
+  const input = (path: string, label: string, placeholder: string, { disabled = false } = {}) => (
     <Field
       {...{ label, placeholder, disabled }}
       value={fields[path] ?? ''}
       onChange={(value) => setFields((before) => ({ ...before, [path]: value }))}
     />
   );
-  const limits = (legend: string, prefix: string) => (
-    <fieldset>
-      <legend>{legend}</legend>
-      {input(`${prefix}concurrency`, 'Concurrency', 'no limit')}
-      {input(`${prefix}max`, 'Rate: starts', 'no limit')}
-      {input(`${prefix}per`, 'Per', '1s', fields[`${prefix}max`] === '')}
-      {input(`${prefix}burst`, 'Burst', 'none', fields[`${prefix}max`] === '')}
-    </fieldset>
-  );
+  const limits = (legend: string, prefix: string) => {
+    const hasNoRate = fields[`${prefix}max`] === '';
+    return (
+      <fieldset>
+        <legend>{legend}</legend>
+        {input(`${prefix}concurrency`, 'Concurrency', 'no limit')}
+        {input(`${prefix}max`, 'Rate: starts', 'no limit')}
+        {input(`${prefix}per`, 'Per', '1s', { disabled: hasNoRate })}
+        {input(`${prefix}burst`, 'Burst', 'none', { disabled: hasNoRate })}
+      </fieldset>
+    );
+  };
 
   return (
     <Dialog element={dialog} title={`Limits of ${queue.name}`} onClose={onClose}>
@@ -119,12 +122,15 @@ function findChanges(
   before: Record<string, unknown>,
   after: Record<string, unknown>,
 ): QueueOptions {
-  return Object.fromEntries(
-    Object.entries(after)
-      .filter(([name, value]) => JSON.stringify(value) !== JSON.stringify(before[name]))
-      .map(([name, value]) => [
-        name,
-        name === 'perGroup' ? findChanges(before[name] as never, value as never) : value,
-      ]),
-  );
+  const changes: Record<string, unknown> = {};
+  for (const [name, value] of Object.entries(after)) {
+    if (JSON.stringify(value) === JSON.stringify(before[name])) continue;
+
+    // The limits inside `perGroup` can be changed separately too.
+    changes[name] =
+      name === 'perGroup'
+        ? findChanges(before[name] as typeof before, value as typeof after)
+        : value;
+  }
+  return changes;
 }

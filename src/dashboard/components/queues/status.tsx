@@ -6,10 +6,10 @@ export const NONE = '–';
 
 export const countRunning = ({ counts }: QueueView): number => counts.assigned + counts.running;
 
-export const formatPerMinute = (recent?: QueueActivityView): string =>
-  recent === undefined
-    ? NONE
-    : count(recent.perMinute < 10 ? recent.perMinute : Math.round(recent.perMinute));
+export function formatPerMinute(recent?: QueueActivityView): string {
+  if (recent === undefined) return NONE;
+  return count(recent.perMinute < 10 ? recent.perMinute : Math.round(recent.perMinute));
+}
 
 export function formatFailureRate(rate: number | null = null): string {
   if (rate === null) return NONE;
@@ -36,14 +36,15 @@ export function QueueStatus({ queue }: { readonly queue: QueueView }) {
 
 function describe(queue: QueueView): readonly [kind: string, text: string] {
   const { bottleneck, recent, counts } = queue;
-  if (queue.failingSince !== undefined)
-    return [
-      'failed',
-      `nearly all attempts fail${bottleneck == null ? '' : `; ${bottleneck.detail}`}`,
-    ];
+  if (queue.failingSince !== undefined) {
+    const detail = bottleneck == null ? '' : `; ${bottleneck.detail}`;
+    return ['failed', `nearly all attempts fail${detail}`];
+  }
   if (bottleneck != null)
     return [bottleneck.code === 'noSuchNode' ? 'failed' : 'warn', bottleneck.detail];
   if (isFailing(recent)) return ['failed', 'tasks fail'];
-  if (countRunning(queue) > 0 || (recent?.started ?? 0) > 0) return ['good', 'no backlog'];
+
+  const isActive = countRunning(queue) > 0 || (recent?.started ?? 0) > 0;
+  if (isActive) return ['good', 'no backlog'];
   return ['', counts.pending > 0 ? 'nothing is due' : 'idle'];
 }

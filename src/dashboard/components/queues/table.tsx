@@ -19,9 +19,9 @@ import {
 const COLUMNS: { readonly [title: string]: (queue: QueueView) => string } = {
   Running: (queue) => count(countRunning(queue)),
   ...Object.fromEntries(
-    CONDITIONS.map((each) => [
-      capitalize(each),
-      (queue: QueueView) => count(countCondition(queue, each)),
+    CONDITIONS.map((condition) => [
+      capitalize(condition),
+      (queue: QueueView) => count(countCondition(queue, condition)),
     ]),
   ),
   Wait: ({ backlog, oldestDueAgeMs, recent }) => {
@@ -108,22 +108,29 @@ export function QueueTable({
 function useSteadyOrder(queues: readonly QueueView[]) {
   const table = useRef<HTMLTableElement>(null);
   const places = useRef(new Map<string, number>());
-  if (!table.current?.matches(':hover, :focus-within')) places.current.clear();
+  const isInUse = table.current?.matches(':hover, :focus-within');
+  if (!isInUse) places.current.clear();
+
+  // Queues without a remembered place go to the end, in the order in which they were given.
   const place = ({ name }: QueueView): number => places.current.get(name) ?? places.current.size;
   const rows = queues.toSorted((a, b) => place(a) - place(b));
   places.current = new Map(rows.map(({ name }, index) => [name, index]));
   return { table, rows };
 }
 
-const NOTHING = new Set(['0', '0%', NONE]);
+const EMPTY_FIGURES = new Set(['0', '0%', NONE]);
+
+/** The CSS class that highlights an alarming figure, or dims an empty figure. */
+function getEmphasis(title: string, queue: QueueView, text: string): string {
+  if (title === 'Failure rate' && isFailing(queue.recent)) return 'error';
+  if (title === 'Failed attempts' && queue.failingSince !== undefined) return 'error';
+  return EMPTY_FIGURES.has(text) ? 'quiet' : '';
+}
 
 function Cell({ title, queue }: { readonly title: string; readonly queue: QueueView }) {
   const text = COLUMNS[title]?.(queue) ?? NONE;
-  const isHigh =
-    (title === 'Failure rate' && isFailing(queue.recent)) ||
-    (title === 'Failed attempts' && queue.failingSince !== undefined);
   return (
-    <td class={`number ${isHigh ? 'error' : NOTHING.has(text) ? 'quiet' : ''}`} data-title={title}>
+    <td class={`number ${getEmphasis(title, queue, text)}`} data-title={title}>
       {text}
     </td>
   );

@@ -52,25 +52,25 @@ export function History({
   };
   const { response, error } = useQuery('listAuditEvents', { query }, POLL_MS);
 
-  const entries = [
-    ...(response?.events ?? [])
-      .filter((event) => event.id === id || event.id.startsWith(`${id}:`))
-      .map((event) => ({
-        key: `${event.revision} ${event.index}`,
-        at: event.at,
-        text: describe(event),
-      })),
-    ...failures.map(({ instanceId, version, at, reason }) => ({
-      key: `${instanceId} ${at}`,
-      at,
-      text: (
-        <>
-          <TaskLink id={instanceId} /> of version {version} <span class="error">failed</span>:{' '}
-          {summarizeError(reason)}
-        </>
-      ),
-    })),
-  ].sort((a, b) => b.at - a.at);
+  // The id of an instance begins with the id of its service.
+  const isAboutService = (event: AuditEvent) => event.id === id || event.id.startsWith(`${id}:`);
+  const events = response?.events.filter(isAboutService) ?? [];
+  const eventEntries = events.map((event) => ({
+    key: `${event.revision} ${event.index}`,
+    at: event.at,
+    text: describe(event),
+  }));
+  const failureEntries = failures.map(({ instanceId, version, at, reason }) => ({
+    key: `${instanceId} ${at}`,
+    at,
+    text: (
+      <>
+        <TaskLink id={instanceId} /> of version {version} <span class="error">failed</span>:{' '}
+        {summarizeError(reason)}
+      </>
+    ),
+  }));
+  const entries = [...eventEntries, ...failureEntries].sort((a, b) => b.at - a.at);
 
   return (
     <Section title="Recent events">

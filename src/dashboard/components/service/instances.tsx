@@ -7,10 +7,12 @@ import { type Column, nodeColumn, Table } from '../table.js';
 import { usageColumns } from '../usage.js';
 
 function listAddresses({ host, ports, loopbackPorts }: InstanceView): string[] {
-  const prefix = host?.includes(':') ? `[${host}]` : host;
-  return Object.entries(ports).map(
-    ([name, port]) => `${name} ${loopbackPorts?.includes(name) ? '127.0.0.1' : prefix}:${port}`,
-  );
+  const isIpv6 = host?.includes(':');
+  const nodeHost = isIpv6 ? `[${host}]` : host;
+  return Object.entries(ports).map(([name, port]) => {
+    const portHost = loopbackPorts?.includes(name) ? '127.0.0.1' : nodeHost;
+    return `${name} ${portHost}:${port}`;
+  });
 }
 
 export function Instances({

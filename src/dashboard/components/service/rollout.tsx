@@ -7,51 +7,38 @@ import { ErrorView } from '../error-view.js';
 import { Progress } from '../workflow/progress.js';
 import { describeRollout } from './status.js';
 
+const isRollingOut = ({ rollout }: ServiceView): boolean =>
+  rollout.state === 'progressing' || rollout.state === 'rollingBack';
+
+const hasFailingInstances = (service: ServiceView): boolean =>
+  service.state === 'degraded' || (isRollingOut(service) && service.rollout.failures > 0);
+
+/** The CSS class that gives the section its colour. */
+function getTone(service: ServiceView): string {
+  if (service.rollout.failure !== null || hasFailingInstances(service)) return 'bad';
+  if (service.blocked !== null) return 'warn';
+  return isRollingOut(service) ? '' : 'good';
+}
+
 /** The progress of the latest rollout, and why it is stuck or has failed. */
 export function Rollout({ service }: { readonly service: ServiceView }) {
-  const { rollout, counts, version, blocked, failures } = service;
-  const { desired, updated, healthy } = counts;
+  const { rollout, blocked, failures, instances } = service;
 
-  const isRunning = rollout.state === 'progressing' || rollout.state === 'rollingBack';
-  const isTroubled = service.state === 'degraded' || (isRunning && rollout.failures > 0);
-  const latest = rollout.failure === null && isTroubled ? failures.at(-1) : undefined;
-  const unchecked = service.instances.find(
-    ({ state, message }) => state !== 'healthy' && message !== null,
-  );
-  const waiting = service.instances.find(({ state }) => state === 'pending');
-
-  const tone =
-    rollout.failure !== null || isTroubled
-      ? 'bad'
-      : blocked !== null
-        ? 'warn'
-        : isRunning
-          ? ''
-          : 'good';
+  // If the whole rollout has failed, its failure is shown instead of the latest failure.
+  const showsLatestFailure = rollout.failure === null && hasFailingInstances(service);
+  const latestFailure = showsLatestFailure ? failures.at(-1) : undefined;
+  const unhealthy = instances.find(({ state, message }) => state !== 'healthy' && message !== null);
+  const waiting = instances.find(({ state }) => state === 'pending');
 
   return (
-    <section class={`callout service-rollout ${tone}`} aria-label="Rollout">
+    <section class={`callout service-rollout ${getTone(service)}`} aria-label="Rollout">
       <h2>
         {describeRollout(service)}{' '}
         <small>
           started <Ago at={rollout.startedAt} />
         </small>
       </h2>
-      <div class="flow-summary">
-        {(isRunning || updated < desired) && (
-          <Progress
-            counts={{
-              succeeded: Math.min(updated, desired),
-              pending: Math.max(0, desired - updated),
-            }}
-          />
-        )}
-        <p>
-          {count(updated)} of {pluralize(desired, 'instance')} of version {version}{' '}
-          {updated === 1 ? 'is' : 'are'} healthy
-          {healthy > updated && `, and ${count(healthy - updated)} of other versions`}.
-        </p>
-      </div>
+      <HealthyInstances service={service} />
       {blocked !== null && (
         <p>
           <b>Reason:</b> {blocked}.{' '}
@@ -63,12 +50,12 @@ export function Rollout({ service }: { readonly service: ServiceView }) {
           <b>Warning:</b> {text}.
         </p>
       ))}
-      {unchecked !== undefined && (
+      {unhealthy !== undefined && (
         <p>
-          The health check of <TaskLink id={unchecked.id} /> fails: {unchecked.message}
+          The health check of <TaskLink id={unhealthy.id} /> fails: {unhealthy.message}
         </p>
       )}
-      {latest !== undefined && <Failure failure={latest} />}
+      {latestFailure !== undefined && <Failure failure={latestFailure} />}
       {rollout.failure !== null && (
         <>
           <Failure
@@ -83,13 +70,30 @@ export function Rollout({ service }: { readonly service: ServiceView }) {
   );
 }
 
+function HealthyInstances({ service }: { readonly service: ServiceView }) {
+  const { desired, updated, healthy } = service.counts;
+  const counts = { succeeded: Math.min(updated, desired), pending: Math.max(0, desired - updated) };
+  return (
+    <div class="flow-summary">
+      {(isRollingOut(service) || updated < desired) && <Progress counts={counts} />}
+      <p>
+        {count(updated)} of {pluralize(desired, 'instance')} of version {service.version}{' '}
+        {updated === 1 ? 'is' : 'are'} healthy
+        {healthy > updated && `, and ${count(healthy - updated)} of other versions`}.
+      </p>
+    </div>
+  );
+}
+
 const Failure = ({
   failure: { instanceId, version, nodeId, at, reason },
   earlier = 0,
   isTask = false,
 }: {
   readonly failure: Omit<NonNullable<ServiceView['rollout']['failure']>, 'output'>;
+  /** How many other failures came before this failure. */
   readonly earlier?: number;
+  /** Whether the service's `beforeRollout` task has failed, rather than an instance. */
   readonly isTask?: boolean;
 }) => (
   <div>

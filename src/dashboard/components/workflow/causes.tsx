@@ -1,7 +1,7 @@
 import type { Explanation } from '../../../protocol/schemas/tasks.js';
 import type { WorkflowView } from '../../../protocol/schemas/workflows.js';
 import { omitState } from '../../conditions.js';
-import { useQuery } from '../../hooks.js';
+import { NO_POLLING, useQuery } from '../../hooks.js';
 import { linkTo } from '../../router.js';
 import { ErrorView } from '../error-view.js';
 import { shortName } from './stages.js';
@@ -18,13 +18,16 @@ const MemberLink = ({ workflow, id }: Props & { readonly id: string }) => (
 
 /** Shows the task that has caused, or will cause, the workflow to fail, with that task's error. */
 export function Cause({ workflow, id }: Props & { readonly id: string }) {
-  const { response: task, error } = useQuery('getTask', { params: { id }, query: {} }, 0);
-  if (task === null && error === null) return null;
+  const { response: task, error } = useQuery('getTask', { params: { id }, query: {} }, NO_POLLING);
+  const isLoading = task === null && error === null;
+  // A task that was retried after the graph was computed is no longer the cause.
+  const wasRetried = task !== null && task.state !== 'failed' && task.state !== 'cancelled';
+  if (isLoading || wasRetried) return null;
 
+  // If the task cannot be read, use what the workflow knows about it.
   const hasFailed = task === null ? workflow.state !== 'cancelled' : task.state === 'failed';
-  // The task was retried since the graph was computed, so it is no longer the cause.
-  if (task !== null && !hasFailed && task.state !== 'cancelled') return null;
-  const text = task?.result?.error ?? task?.attempts.at(-1)?.reason ?? workflow.error;
+  const lastAttempt = task?.attempts.at(-1);
+  const text = task?.result?.error ?? lastAttempt?.reason ?? workflow.error;
 
   return (
     <section class={`callout ${hasFailed ? 'bad' : ''}`} aria-label="Cause">
@@ -32,9 +35,7 @@ export function Cause({ workflow, id }: Props & { readonly id: string }) {
         <MemberLink workflow={workflow} id={id} /> {hasFailed ? 'failed' : 'was cancelled'}{' '}
         {task?.nodeId != null && <small>on {task.nodeId}</small>}
       </h2>
-      {text && (
-        <ErrorView error={text} errors={task?.result?.errors ?? task?.attempts.at(-1)?.errors} />
-      )}
+      {text && <ErrorView error={text} errors={task?.result?.errors ?? lastAttempt?.errors} />}
       {error !== null && <p class="quiet">Its details are not available: {error.message}</p>}
     </section>
   );
@@ -55,12 +56,12 @@ export function Holdup({ workflow }: Props) {
           </>
         )}
       </h2>
-      {id === undefined ? <Explained {...response} /> : <Holder id={id} />}
+      {id === undefined ? <Explained {...response} /> : <TaskExplanation id={id} />}
     </section>
   );
 }
 
-function Holder({ id }: { readonly id: string }) {
+function TaskExplanation({ id }: { readonly id: string }) {
   const { response } = useQuery('explainTask', { params: { id } }, POLL_MS);
   return response && <Explained {...response} />;
 }

@@ -1,3 +1,7 @@
+/*
+ * Draws a workflow as boxes and arrows, which the library dagre lays out. Each box is a *stage*: a
+ * single task, or an array or group of tasks that is collapsed into one box.
+ */
 import { Graph, layout, type Point } from '@dagrejs/dagre';
 import { useEffect, useMemo, useRef } from 'preact/hooks';
 import type { WorkflowStage } from '../../../protocol/schemas/workflows.js';
@@ -13,6 +17,8 @@ const SIZES = {
   collapsed: { width: 212, height: 70 },
 } as const;
 const LABEL = { width: 76, height: 16 } as const;
+const ARROWHEAD_LENGTH = 6;
+/** The labels of the arrows. An ordinary dependency, which waits for a success, has no label. */
 const CONDITIONS: { readonly [on: string]: string } = {
   succeededOrSkipped: 'or skipped',
   failed: 'on failure',
@@ -28,6 +34,7 @@ interface Props {
   readonly opened: string | undefined;
 }
 
+/** `x` and `y` are the centre of the box. */
 interface Box extends Point {
   readonly width: number;
   readonly height: number;
@@ -80,7 +87,7 @@ function computeLayout(workflowId: string, stages: readonly WorkflowStage[]) {
 function toPath(from: Box, between: readonly Point[], to: Box): string {
   let last = { x: from.x + from.width / 2, y: from.y };
   let path = `M${last.x},${last.y}`;
-  for (const point of [...between, { x: to.x - to.width / 2 - 6, y: to.y }]) {
+  for (const point of [...between, { x: to.x - to.width / 2 - ARROWHEAD_LENGTH, y: to.y }]) {
     const middle = (last.x + point.x) / 2;
     path += `C${middle},${last.y} ${middle},${point.y} ${point.x},${point.y}`;
     last = point;
@@ -90,6 +97,7 @@ function toPath(from: Box, between: readonly Point[], to: Box): string {
 
 /** The stages as links, in the order of their dependencies. */
 export function WorkflowGraphView({ workflowId, stages, opened }: Props) {
+  // A layout is costly, so it is kept while only the states of the stages change.
   const shape = JSON.stringify(stages.map(({ id, lastId, dependsOn }) => [id, lastId, dependsOn]));
   const { width, height, boxes, edges } = useMemo(() => computeLayout(workflowId, stages), [shape]);
   const area = useRef<HTMLDivElement>(null);
@@ -97,8 +105,8 @@ export function WorkflowGraphView({ workflowId, stages, opened }: Props) {
   // If the graph does not fit, scroll to the first failed stage, or else the first unfinished one.
   useEffect(() => {
     const failed = stages.findIndex(({ failedTask }) => failedTask !== null);
-    const box =
-      boxes[failed >= 0 ? failed : stages.findIndex((stage) => stage.finishedAt === null)];
+    const unfinished = stages.findIndex(({ finishedAt }) => finishedAt === null);
+    const box = boxes[failed >= 0 ? failed : unfinished];
     const { current } = area;
     if (box !== undefined)
       current?.scrollTo(box.x - current.clientWidth / 2, box.y - current.clientHeight / 2);
@@ -111,7 +119,7 @@ export function WorkflowGraphView({ workflowId, stages, opened }: Props) {
         <marker
           id="flow-arrow"
           markerUnits="userSpaceOnUse"
-          markerWidth="6"
+          markerWidth={ARROWHEAD_LENGTH}
           markerHeight="8"
           refY="4"
         >
@@ -151,12 +159,18 @@ function Stage({
   const { tone, word } = stageState(stage);
   const isCollapsed = type !== 'task';
   const took = startedAt === null ? null : duration((finishedAt ?? clusterNow()) - startedAt);
-  const detail = { task: took, array: `array of ${count(size)}`, group: `${count(size)} tasks` }[
-    type
-  ];
+  const detailByType = {
+    task: took,
+    array: `array of ${count(size)}`,
+    group: `${count(size)} tasks`,
+  };
+  const detail = detailByType[type];
 
   const after = dependsOn.map(({ id, on }) => {
-    const other = stageName(workflowId, stages.find((each) => each.id === id) as WorkflowStage);
+    const other = stageName(
+      workflowId,
+      stages.find((candidate) => candidate.id === id) as WorkflowStage,
+    );
     return on in CONDITIONS ? `${other} (${CONDITIONS[on]})` : other;
   });
   const label = [

@@ -9,7 +9,7 @@ import { ErrorMessage, NodeLink, State, TaskLink } from '../common.js';
 import { type Column, Table } from '../table.js';
 import { type Counts, listCounts } from './stages.js';
 
-const PAGE = 25;
+const PAGE_SIZE = 25;
 /**
  * To find the tasks in one state, the manager may have to read all tasks of the workflow. So the
  * list of a larger workflow is not refreshed automatically.
@@ -31,20 +31,22 @@ interface Props {
 export function Members(props: Props) {
   const [chosen, choose] = useState<MemberState | null>(null);
   const states = listCounts(props.counts);
-  const [state, total] = states.find(([each]) => each === chosen) ?? states[0] ?? ['purged', 0];
+  // The default is also shown when the last task has left the state that the user has chosen.
+  const defaultEntry = states[0] ?? (['purged', 0] as const);
+  const [state, total] = states.find(([name]) => name === chosen) ?? defaultEntry;
 
   return (
     <>
       <div class="flow-states">
-        {states.map(([each, tasks]) => (
+        {states.map(([choice, tasks]) => (
           <button
-            key={each}
+            key={choice}
             type="button"
-            aria-pressed={each === state}
-            onClick={() => choose(each)}
+            aria-pressed={choice === state}
+            onClick={() => choose(choice)}
           >
-            <State of={each}>
-              {count(tasks)} {each}
+            <State of={choice}>
+              {count(tasks)} {choice}
             </State>
           </button>
         ))}
@@ -68,10 +70,13 @@ function MemberList({
   counts,
   showsNodes,
 }: Props & { readonly state: MemberState; readonly total: number }) {
+  // Each new object causes a read, so Refresh works although it does not change the cursor.
   const [request, setRequest] = useState<{ readonly cursor: string | null }>({ cursor: null });
   const [found, setFound] = useState<Found | null>(null);
   const [error, setError] = useState<Error | null>(null);
   const isLive = size <= MAX_LIVE_TASKS;
+  /** A live list is read again whenever the counts change. */
+  const liveCounts = isLive && JSON.stringify(counts);
 
   useEffect(() => {
     let isCurrent = true;
@@ -82,7 +87,7 @@ function MemberList({
       do {
         const query = {
           state,
-          limit: PAGE - tasks.length,
+          limit: PAGE_SIZE - tasks.length,
           ...(stage && { stage }),
           ...(cursor && { cursor }),
         };
@@ -90,7 +95,7 @@ function MemberList({
         if (!isCurrent) return;
         tasks.push(...page.tasks);
         cursor = tasks.length < total ? page.cursor : null;
-      } while (cursor !== null && tasks.length < PAGE);
+      } while (cursor !== null && tasks.length < PAGE_SIZE);
 
       setFound({ tasks, cursor });
       setError(null);
@@ -100,10 +105,13 @@ function MemberList({
     return () => {
       isCurrent = false;
     };
-  }, [request, isLive && JSON.stringify(counts)]);
+  }, [request, liveCounts]);
 
-  const go = (cursor: string | null) => () => setRequest({ cursor });
+  const goToPage = (cursor: string | null) => () => setRequest({ cursor });
   if (found === null && error === null) return <p role="status">Searching…</p>;
+
+  const isFirstPage = request.cursor === null;
+  const mayBeOutdated = !isLive || error !== null;
 
   return (
     <>
@@ -116,13 +124,13 @@ function MemberList({
       )}
       <Table columns={listColumns(showsNodes)} rows={found?.tasks ?? []} keyOf={({ id }) => id} />
       <div class="flow-states">
-        {(request.cursor !== null || !isLive || error !== null) && (
-          <button type="button" onClick={go(null)}>
-            {request.cursor === null ? 'Refresh' : 'First tasks'}
+        {(!isFirstPage || mayBeOutdated) && (
+          <button type="button" onClick={goToPage(null)}>
+            {isFirstPage ? 'Refresh' : 'First tasks'}
           </button>
         )}
         {found?.cursor != null && (
-          <button type="button" onClick={go(found.cursor)}>
+          <button type="button" onClick={goToPage(found.cursor)}>
             Next tasks
           </button>
         )}
@@ -156,18 +164,21 @@ const listColumns = (showsNodes: boolean): Column<WorkflowTask>[] => [
   },
   {
     title: 'Where',
-    cell: ({ causedBy, isArray, joined, nodeId }) =>
-      causedBy !== null ? (
-        <>
-          {isArray ? 'ended' : 'not run'} because of <TaskLink id={causedBy} />
-        </>
-      ) : joined !== null ? (
-        <>
-          ends as <TaskLink id={joined} />
-        </>
-      ) : (
-        <NodeLink id={nodeId} isLinked={showsNodes} />
-      ),
+    cell: ({ causedBy, isArray, joined, nodeId }) => {
+      if (causedBy !== null)
+        return (
+          <>
+            {isArray ? 'ended' : 'not run'} because of <TaskLink id={causedBy} />
+          </>
+        );
+      if (joined !== null)
+        return (
+          <>
+            ends as <TaskLink id={joined} />
+          </>
+        );
+      return <NodeLink id={nodeId} isLinked={showsNodes} />;
+    },
   },
   {
     title: 'Attempt',

@@ -1,3 +1,7 @@
+/*
+ * The names, links and states of a workflow's stages. A *stage* is one box in the workflow's graph:
+ * a single task, an array, or a group of tasks.
+ */
 import { getCondition } from '../../../model/task-condition.js';
 import type { MemberState } from '../../../model/workflow.js';
 import type { WorkflowStage } from '../../../protocol/schemas/workflows.js';
@@ -32,18 +36,20 @@ export const formatCounts = (counts: Counts, max = ORDER.length): string =>
 export const shortName = (workflowId: string, id: string): string =>
   id.startsWith(`${workflowId}:`) ? id.slice(workflowId.length + 1) : id;
 
-export const stageName = (workflowId: string, { id, lastId }: WorkflowStage): string =>
-  (id === lastId ? [id] : [id, lastId]).map((each) => shortName(workflowId, each)).join(' … ');
+/** A group is named after its first and last tasks, as in `resize-1 … resize-9`. */
+export function stageName(workflowId: string, { id, lastId }: WorkflowStage): string {
+  const first = shortName(workflowId, id);
+  return id === lastId ? first : `${first} … ${shortName(workflowId, lastId)}`;
+}
 
 /** A task has its own page. The tasks of other stages open on the page of the workflow. */
 export const stageLink = (workflowId: string, { id, type }: WorkflowStage): string =>
   type === 'task' ? linkTo(['tasks', id]) : linkTo(['workflows', workflowId], { stage: id });
 
-/** `tone` is a class of `.state`. */
+/** The state of a whole stage in one word. `tone` is the CSS class of its colour. */
 export function stageState(stage: WorkflowStage): { readonly tone: string; readonly word: string } {
   const { counts, size, failedTask, startedAt, readyAt, pendingReason, retrying } = stage;
   const unfinished = counts.pending + counts.running;
-  const [[worst] = ['purged']] = listCounts(counts);
 
   if (unfinished > 0) {
     const unstarted = readyAt === null ? 'blocked' : 'pending';
@@ -52,8 +58,9 @@ export function stageState(stage: WorkflowStage): { readonly tone: string; reado
     return { tone: word, word };
   }
 
+  const worst = ORDER.find((state) => counts[state]) ?? 'purged';
   // Only the cause of a failure is red, so that it stands out.
-  if (worst === 'failed' && failedTask === null && startedAt === null)
-    return { tone: 'cancelled', word: 'not run' };
+  const hasFailedByDependency = worst === 'failed' && failedTask === null && startedAt === null;
+  if (hasFailedByDependency) return { tone: 'cancelled', word: 'not run' };
   return { tone: worst, word: worst };
 }

@@ -4,27 +4,33 @@ import { Section } from '../common.js';
 import { type Bar, listTimes, TimeChart } from '../time-chart.js';
 import { stageLink, stageName, stageState } from './stages.js';
 
-type Span = readonly [from: number, to: number] | null;
-
-function toSpans({ readyAt, startedAt, finishedAt }: WorkflowStage, now: number) {
-  const end = finishedAt ?? now;
-  const ran: Span = startedAt === null ? null : [startedAt, end];
-  const isWaiting = ran === null && finishedAt === null;
-  const waited: Span =
-    readyAt !== null && (isWaiting || ran !== null)
-      ? [Math.min(readyAt, startedAt ?? end), startedAt ?? end]
-      : null;
-  return { waited, ran };
+interface Span {
+  readonly from: number;
+  readonly to: number;
 }
 
-function describe(stage: WorkflowStage, waited: Span, ran: Span): string {
+const formatSpan = ({ from, to }: Span): string => duration(to - from);
+
+/** From the end of the stage's dependencies to its start. Null if the stage has not waited. */
+function getWaitSpan({ readyAt, startedAt, finishedAt }: WorkflowStage, now: number): Span | null {
+  const hasEndedWithoutRunning = startedAt === null && finishedAt !== null;
+  if (readyAt === null || hasEndedWithoutRunning) return null;
+
+  const to = startedAt ?? now;
+  return { from: Math.min(readyAt, to), to };
+}
+
+const getRunSpan = ({ startedAt, finishedAt }: WorkflowStage, now: number): Span | null =>
+  startedAt === null ? null : { from: startedAt, to: finishedAt ?? now };
+
+/** For example `succeeded in 14 s, waited 3 min`. */
+function describe(stage: WorkflowStage, waited: Span | null, ran: Span | null): string {
   const { word } = stageState(stage);
-  if (ran !== null) {
-    const wait = waited === null ? '' : `, waited ${duration(waited[1] - waited[0])}`;
-    const took = duration(ran[1] - ran[0]);
-    return `${word} ${stage.finishedAt === null ? 'for' : 'in'} ${took}${wait}`;
-  }
-  return waited === null ? word : `${word}, ${duration(waited[1] - waited[0])} so far`;
+  if (ran === null) return waited === null ? word : `${word}, ${formatSpan(waited)} so far`;
+
+  const preposition = stage.finishedAt === null ? 'for' : 'in';
+  const wait = waited === null ? '' : `, waited ${formatSpan(waited)}`;
+  return `${word} ${preposition} ${formatSpan(ran)}${wait}`;
 }
 
 /** How long each stage has waited once its dependencies had ended, and how long it has run. */
@@ -37,7 +43,8 @@ export function Timeline({
 }) {
   const now = clusterNow();
   const rows = stages.map((stage) => {
-    const { waited, ran } = toSpans(stage, now);
+    const waited = getWaitSpan(stage, now);
+    const ran = getRunSpan(stage, now);
     const label = (
       <a class="id" href={stageLink(workflowId, stage)}>
         {stageName(workflowId, stage)}
@@ -46,9 +53,8 @@ export function Timeline({
     const summary = describe(stage, waited, ran);
 
     const bars: Bar[] = [];
-    if (waited !== null) bars.push({ kind: 'wait', from: waited[0], to: waited[1] });
-    if (ran !== null)
-      bars.push({ kind: 'work', from: ran[0], to: ran[1], tone: stageState(stage).tone });
+    if (waited !== null) bars.push({ kind: 'wait', ...waited });
+    if (ran !== null) bars.push({ kind: 'work', ...ran, tone: stageState(stage).tone });
     return { key: stage.id, label, bars, summary };
   });
 

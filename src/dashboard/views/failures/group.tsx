@@ -8,6 +8,7 @@ import { type Axis, Trend } from './trend.js';
 
 const MAX_NAMED = 3;
 
+/** A card for the tasks that have failed with the same error. */
 export function Group({
   group,
   filter,
@@ -20,8 +21,7 @@ export function Group({
   /** Null if the token cannot retry. */
   readonly retry: (() => void) | null;
 }) {
-  const { fingerprint, what, code, output, frame, nodes, ids } = group;
-  const isOnOneNode = group.count > 1 && nodes[0]?.count === group.count;
+  const { fingerprint, what, ids } = group;
   const isRetrying = filter.state === 'retrying';
   // Leave the times and the node out of the link to retrying tasks. In a list of unfinished tasks,
   // those filters would refer to the submit and the current attempt instead of the failure.
@@ -46,40 +46,7 @@ export function Group({
           )}
         </small>
       </h2>
-      <div class="body">
-        {/* The error of a program is in its output, from which the sample has taken it. */}
-        <ErrorView
-          error={output === '' ? group.stack : group.sample}
-          errors={group.errors}
-          code={code}
-        />
-        {output !== '' && (
-          <details>
-            <summary>Last output</summary>
-            <pre>{output}</pre>
-          </details>
-        )}
-        <dl>
-          <Places
-            title={group.queues.length > 1 ? 'Queues' : 'Queue'}
-            path="queues"
-            counts={group.queues}
-          />
-          <Places
-            title={isOnOneNode ? 'All on one node' : nodes.length > 1 ? 'Nodes' : 'Node'}
-            path="nodes"
-            counts={nodes}
-          />
-          {frame !== null && (
-            <div>
-              <dt>At</dt>
-              <dd>
-                <code>{shortenFrame(frame)}</code>
-              </dd>
-            </div>
-          )}
-        </dl>
-      </div>
+      <ErrorDetails group={group} />
       <Trend failedAt={group.failedAt} axis={axis} />
       <div class="buttons">
         <a href={linkTo(['tasks', ids[0] as string])}>{group.count > 1 ? 'Newest task' : 'Task'}</a>
@@ -100,6 +67,43 @@ export function Group({
   );
 }
 
+/** The group's error, and the queues, nodes and line of code in which it has occurred. */
+function ErrorDetails({ group }: { readonly group: ErrorGroup }) {
+  const { code, output, frame, queues, nodes } = group;
+  const hasOutput = output !== '';
+  // A program prints its error. `sample` then has the message that was found in the output.
+  const error = hasOutput ? group.sample : group.stack;
+
+  return (
+    <div class="body">
+      <ErrorView error={error} errors={group.errors} code={code} />
+      {hasOutput && (
+        <details>
+          <summary>Last output</summary>
+          <pre>{output}</pre>
+        </details>
+      )}
+      <dl>
+        <Places title={queues.length > 1 ? 'Queues' : 'Queue'} path="queues" counts={queues} />
+        <Places title={getNodesTitle(group)} path="nodes" counts={nodes} />
+        {frame !== null && (
+          <div>
+            <dt>At</dt>
+            <dd>
+              <code>{shortenFrame(frame)}</code>
+            </dd>
+          </div>
+        )}
+      </dl>
+    </div>
+  );
+}
+
+function getNodesTitle({ count: tasks, nodes }: ErrorGroup): string {
+  if (tasks > 1 && nodes[0]?.count === tasks) return 'All on one node';
+  return nodes.length > 1 ? 'Nodes' : 'Node';
+}
+
 /** Removes the folders from a frame's path. The full path is still shown in the stack trace. */
 const shortenFrame = (frame: string): string =>
   frame.replace(/^async /, '').replace(/(^|[("])[^("]*[\\/]/, '$1');
@@ -116,10 +120,10 @@ const Places = ({
   counts.length === 0 ? null : (
     <div>
       <dt>{title}</dt>
-      {counts.slice(0, MAX_NAMED).map((each) => (
-        <dd key={each.name}>
-          <a href={linkTo([path, each.name])}>{each.name}</a>
-          {counts.length > 1 && ` (${count(each.count)})`}
+      {counts.slice(0, MAX_NAMED).map((place) => (
+        <dd key={place.name}>
+          <a href={linkTo([path, place.name])}>{place.name}</a>
+          {counts.length > 1 && ` (${count(place.count)})`}
         </dd>
       ))}
       {counts.length > MAX_NAMED && <dd>and {count(counts.length - MAX_NAMED)} more</dd>}

@@ -1,3 +1,8 @@
+/*
+ * Loads the groups of the Failures page. A manager returns the failures page by page, newest first,
+ * and the browser adds the pages up. At first a search has a budget of one *round*. When the user
+ * clicks "Search further", the search starts again with more rounds.
+ */
 import { useEffect, useState } from 'preact/hooks';
 import { type ErrorGroup, ErrorGroupTotals } from '../../../model/error-groups.js';
 import type { QueryOf } from '../../../protocol/http.js';
@@ -43,7 +48,9 @@ function summarize(totals: ErrorGroupTotals, query: QueryOf<'listFailures'>, isC
   // The clock of this page may be a little behind that of the cluster.
   const nowMs = groups.reduce((at, group) => Math.max(at, group.lastSeenAt), clusterNow());
   const untilAt = Math.min(nowMs, Number(query.until ?? nowMs));
-  const axis = toAxis(oldestAt, untilAt, isComplete ? Number(query.since ?? 0) : oldestAt);
+  const searchedSince = isComplete ? Number(query.since ?? 0) : oldestAt;
+
+  const axis = toAxis(oldestAt, untilAt, searchedSince);
   return { groups, count: totals.count, isComplete, axis };
 }
 
@@ -52,6 +59,7 @@ export function useErrorGroups(filter: Filter) {
   const [found, setFound] = useState<FoundGroups | null>(null);
   const [error, setError] = useState<ApiError | null>(null);
   const [isSearching, setSearching] = useState(true);
+  // Each new object restarts the search, even if the number of rounds is the same.
   const [depth, setDepth] = useState({ rounds: 1 });
 
   useEffect(() => {

@@ -8,7 +8,7 @@ const HEIGHT = 32;
 const MIN_BAR_HEIGHT = 2;
 const DAY_MS = 86_400_000;
 const INTERVALS_MS = [5, 15, 30, 60, 300, 900, 1800, 3600, 10_800, 21_600].map(
-  (each) => each * 1000,
+  (seconds) => seconds * 1000,
 );
 
 /** The time axis that all groups share, so that they can be compared. */

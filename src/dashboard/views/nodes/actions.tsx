@@ -13,6 +13,7 @@ const DEADLINES = {
   '0s': 'Stop tasks now',
 };
 
+/** The controls that drain a node, end its drain, or remove a lost node. */
 export function NodeActions({
   node,
   done,
@@ -25,8 +26,27 @@ export function NodeActions({
 
   const params = { id: node.id };
   const drain = () => run(() => callApi('drainNode', { params, query: { deadline } }));
+  const undrain = () => run(() => callApi('undrainNode', { params }));
   const remove = () => callApi('removeNode', { params }).then(() => navigate(linkTo(['nodes'])));
-  const isDraining = node.state === 'draining';
+
+  const renderButton = () => {
+    if (node.state === 'lost')
+      return <ConfirmButton text="Remove" disabled={busy} act={() => run(remove)} />;
+    if (node.state === 'draining')
+      return (
+        <button type="button" onClick={undrain}>
+          Undrain
+        </button>
+      );
+
+    const stopsTasksNow = deadline === '0s';
+    if (stopsTasksNow) return <ConfirmButton text="Drain" disabled={busy} act={drain} />;
+    return (
+      <button type="button" onClick={drain}>
+        Drain
+      </button>
+    );
+  };
 
   if (node.stopping && node.state !== 'lost') return null;
 
@@ -45,18 +65,7 @@ export function NodeActions({
           ))}
         </select>
       )}
-      {node.state === 'lost' ? (
-        <ConfirmButton text="Remove" disabled={busy} act={() => run(remove)} />
-      ) : deadline === '0s' && !isDraining ? (
-        <ConfirmButton text="Drain" disabled={busy} act={drain} />
-      ) : (
-        <button
-          type="button"
-          onClick={() => (isDraining ? run(() => callApi('undrainNode', { params })) : drain())}
-        >
-          {isDraining ? 'Undrain' : 'Drain'}
-        </button>
-      )}
+      {renderButton()}
       <ErrorMessage error={error} />
     </div>
   );

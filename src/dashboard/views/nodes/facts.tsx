@@ -4,6 +4,7 @@ import { State } from '../../components/common.js';
 import { linkTo } from '../../router.js';
 import { count, memory } from '../../text.js';
 
+/** How much of one resource of a node is in use. */
 export interface Usage {
   readonly name: string;
   /** For example `2.5 of 4`. */
@@ -11,47 +12,73 @@ export interface Usage {
   readonly percent: number;
 }
 
-const usage = (name: string, part: number, all: number, keptPart = 0, format = count): Usage[] =>
-  all === 0
-    ? []
-    : [
-        {
-          name,
-          text: `${format(part)} of ${format(all)}${keptPart > 0 ? `, ${format(keptPart)} kept for services` : ''}`,
-          percent: Math.round((100 * part) / all),
-        },
-      ];
+interface Resource {
+  readonly name: string;
+  readonly used: number;
+  readonly total: number;
+  /** The amount that the node keeps for the replicas of services. */
+  readonly kept?: number | undefined;
+  readonly format?: (amount: number) => string;
+  /** Replaces the usual text. */
+  readonly text?: string;
+}
+
+const exists = ({ total }: Resource): boolean => total !== 0;
+
+function toUsage({ name, used, total, kept = 0, format = count, text }: Resource): Usage {
+  const keptNote = kept > 0 ? `, ${format(kept)} kept for services` : '';
+  return {
+    name,
+    text: text ?? `${format(used)} of ${format(total)}${keptNote}`,
+    percent: Math.round((100 * used) / total),
+  };
+}
+
+const toCores = (cpuMillis = 0): number => cpuMillis / 1000;
 
 /** What the node's machine uses. Empty if that is unknown. */
-export function listMeasured({ usage: measured }: NodeView): Usage[] {
-  if (measured === undefined) return [];
-  return [
-    ...usage('CPU', Math.round(measured.cpuMillis / 100) / 10, measured.totalCpuMillis / 1000),
-    ...usage('Memory', measured.memoryMiB, measured.totalMemoryMiB, 0, memory),
-    ...Object.entries(measured.disks).flatMap(([use, { freeMiB, totalMiB }]) =>
-      usage(`Disk for ${use}`, totalMiB - freeMiB, totalMiB).map((each) => ({
-        ...each,
-        text: `${memory(freeMiB)} free`,
-      })),
-    ),
+export function listMeasured({ usage }: NodeView): Usage[] {
+  if (usage === undefined) return [];
+
+  const roundedCores = Math.round(usage.cpuMillis / 100) / 10;
+  const resources: Resource[] = [
+    { name: 'CPU', used: roundedCores, total: toCores(usage.totalCpuMillis) },
+    { name: 'Memory', used: usage.memoryMiB, total: usage.totalMemoryMiB, format: memory },
   ];
+  for (const [purpose, { freeMiB, totalMiB }] of Object.entries(usage.disks)) {
+    resources.push({
+      name: `Disk for ${purpose}`,
+      used: totalMiB - freeMiB,
+      total: totalMiB,
+      text: `${memory(freeMiB)} free`,
+    });
+  }
+
+  return resources.filter(exists).map(toUsage);
 }
 
 /** What the node's tasks have reserved of each resource that it offers. */
 export function listUsage({ used, kept, capacity, devices, usedDevices }: NodeView): Usage[] {
-  return [
-    ...usage('Slots', used.slots, capacity.slots, kept?.slots),
-    ...usage(
-      'Cores',
-      used.cpuMillis / 1000,
-      capacity.cpuMillis / 1000,
-      (kept?.cpuMillis ?? 0) / 1000,
-    ),
-    ...usage('Memory', used.memoryMiB, capacity.memoryMiB, kept?.memoryMiB, memory),
-    ...Object.entries(devices).flatMap(([kind, ids]) =>
-      usage(kind, usedDevices[kind] ?? 0, ids.length),
-    ),
+  const resources: Resource[] = [
+    { name: 'Slots', used: used.slots, total: capacity.slots, kept: kept?.slots },
+    {
+      name: 'Cores',
+      used: toCores(used.cpuMillis),
+      total: toCores(capacity.cpuMillis),
+      kept: toCores(kept?.cpuMillis),
+    },
+    {
+      name: 'Memory',
+      used: used.memoryMiB,
+      total: capacity.memoryMiB,
+      kept: kept?.memoryMiB,
+      format: memory,
+    },
   ];
+  for (const [kind, ids] of Object.entries(devices))
+    resources.push({ name: kind, used: usedDevices[kind] ?? 0, total: ids.length });
+
+  return resources.filter(exists).map(toUsage);
 }
 
 export function NodeState({ node: { state, slowed, degraded } }: { readonly node: NodeView }) {

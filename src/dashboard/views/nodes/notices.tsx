@@ -101,12 +101,14 @@ const Quarantine = ({ taskId, running, until, idleSlots }: NonNullable<NodeView[
 function Draining({ node: { tasks, drainDeadline, stopping } }: { readonly node: NodeView }) {
   const remainingMs = drainDeadline - clusterNow();
   const when = remainingMs > 0 ? `in ${duration(remainingMs)}` : 'now';
+  const deadlineNote = drainDeadline > 0 ? `, and will be stopped ${when}` : '';
+
   return (
     <Notice level="warn" title={stopping ? 'Its worker is shutting down.' : 'Draining.'}>
       It gets no new tasks.{' '}
       {tasks === 0
         ? 'It is empty.'
-        : `${pluralize(tasks, 'task is', 'tasks are')} left${drainDeadline > 0 ? `, and will be stopped ${when}` : ''}.`}
+        : `${pluralize(tasks, 'task is', 'tasks are')} left${deadlineNote}.`}
     </Notice>
   );
 }

@@ -1,5 +1,6 @@
 import type { NodeView } from '../../../protocol/schemas/nodes.js';
 import type { TaskView } from '../../../protocol/schemas/tasks.js';
+import { uniqueById } from '../../api.js';
 import { Ago, ErrorMessage, PageLink, Section, State, TaskLink } from '../../components/common.js';
 import { type Column, Table } from '../../components/table.js';
 import { TaskName } from '../../components/task-name.js';
@@ -8,23 +9,25 @@ import { useQuery } from '../../hooks.js';
 import { linkTo } from '../../router.js';
 import { clusterNow, count, duration, pluralize } from '../../text.js';
 
+const POLL_MS = 2000;
 const MAX_TASKS = 50;
 
 const useTasks = (nodeId: string, state: 'running' | 'assigned') =>
-  useQuery('listTasks', { query: { kind: 'all', nodeId, state, limit: MAX_TASKS } }, 2000);
+  useQuery('listTasks', { query: { kind: 'all', nodeId, state, limit: MAX_TASKS } }, POLL_MS);
 
 /** The tasks and the instances of services that the node has now. */
 export function RunningWork({ node: { id, tasks: total } }: { readonly node: NodeView }) {
   const running = useTasks(id, 'running');
   const assigned = useTasks(id, 'assigned');
-  const figures = usageColumns(useUsage({ nodeId: id, limit: 1000 })?.tasks).map((column) => ({
-    ...column,
-    class: 'wide',
-  }));
+  const usage = useUsage({ nodeId: id, limit: 1000 });
+  const figures = usageColumns(usage?.tasks).map((column) => ({ ...column, class: 'wide' }));
+  /** Inserts the CPU and memory before the last column. */
+  const withUsage = (columns: Column<TaskView>[]) => columns.toSpliced(-1, 0, ...figures);
 
   // A task that has just started can be in both lists.
   const all = [...(assigned.response?.tasks ?? []), ...(running.response?.tasks ?? [])];
-  const unique = [...new Map(all.map((task) => [task.id, task])).values()];
+  const unique = uniqueById(all);
+  const hasMore = running.response?.cursor != null && total > unique.length;
   const instances = unique.filter(({ kind }) => kind === 'instance');
   const tasks = unique.filter(({ kind }) => kind === 'job');
 
@@ -34,15 +37,13 @@ export function RunningWork({ node: { id, tasks: total } }: { readonly node: Nod
         <ErrorMessage error={running.error} />
         <Table
           class="node-work"
-          columns={TASK_COLUMNS.toSpliced(-1, 0, ...figures)}
+          columns={withUsage(TASK_COLUMNS)}
           rows={tasks}
           keyOf={({ id }) => id}
         />
         <p class="quiet">
           {running.response !== null && tasks.length === 0 && 'None. '}
-          {running.response?.cursor != null &&
-            total > unique.length &&
-            `${count(unique.length)} of ${count(total)} are shown. `}
+          {hasMore && `${count(unique.length)} of ${count(total)} are shown. `}
           <a href={linkTo(['tasks'], { nodeId: id })}>All tasks of this node</a>
         </p>
       </Section>
@@ -50,7 +51,7 @@ export function RunningWork({ node: { id, tasks: total } }: { readonly node: Nod
         <Section title="Service instances">
           <Table
             class="node-work"
-            columns={INSTANCE_COLUMNS.toSpliced(-1, 0, ...figures)}
+            columns={withUsage(INSTANCE_COLUMNS)}
             rows={instances}
             keyOf={({ id }) => id}
           />

@@ -18,16 +18,21 @@ const OUTCOMES: { readonly [Outcome in RunOutcome]: string } = {
 };
 const MARKS: { readonly [Outcome in RunOutcome]?: string } = { succeeded: '✓', failed: '✕' };
 
-export const ScheduleState = ({ schedule: { failing, paused, next } }: Props) => (
-  <State of={failing ? 'failing' : paused ? 'paused' : next.length === 0 ? 'over' : 'active'} />
-);
+function getState({ failing, paused, next }: ScheduleView): string {
+  if (failing) return 'failing';
+  if (paused) return 'paused';
+  return next.length === 0 ? 'over' : 'active';
+}
+
+export const ScheduleState = ({ schedule }: Props) => <State of={getState(schedule)} />;
 
 /** A mark for each of the last due times, newest last, and their counts in words. */
 export function Outcomes({ schedule: { recentOutcomes } }: Props) {
   if (recentOutcomes.length === 0) return <span class="quiet">No run has ended yet</span>;
 
   const counts = [...new Set(recentOutcomes)].map(
-    (outcome) => `${recentOutcomes.filter((each) => each === outcome).length} ${OUTCOMES[outcome]}`,
+    (outcome) =>
+      `${recentOutcomes.filter((other) => other === outcome).length} ${OUTCOMES[outcome]}`,
   );
   return (
     <span class="outcomes">
@@ -59,6 +64,8 @@ const UNITS = { d: 86_400_000, h: 3_600_000, min: 60_000, s: 1000 };
 export function formatTrigger({ cron, timeZone, every, at }: ScheduleView): string {
   if (cron !== null) return `${cron} ${timeZone}`;
   if (every === null) return `once, ${formatDateTime(at ?? 0)}`;
+
+  // Use the largest unit in which the interval is a whole number.
   const [unit, ms] = Object.entries(UNITS).find(([, ms]) => every % ms === 0) ?? ['s', UNITS.s];
   return `every ${count(every / ms)} ${unit}`;
 }

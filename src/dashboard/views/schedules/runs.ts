@@ -1,8 +1,9 @@
+/** Loads the recent runs of a schedule. */
 import { useCallback, useState } from 'preact/hooks';
 import type { FinishedState, SerializedError } from '../../../model/model.js';
 import type { ScheduleView } from '../../../protocol/schemas/schedules.js';
 import type { TaskView } from '../../../protocol/schemas/tasks.js';
-import { callApi, collect } from '../../api.js';
+import { callApi, collect, uniqueById } from '../../api.js';
 import type { NamedTask } from '../../components/task-name.js';
 import { usePolling } from '../../hooks.js';
 import { errorOf } from '../tasks/facts.js';
@@ -47,7 +48,7 @@ const listWorkflows = (schedule: ScheduleView): Promise<Run[]> =>
     const query = { ...page, label: labelOf(schedule) };
     const { workflows, cursor } = await callApi('listWorkflows', { query });
     const runs = keepRuns(schedule, workflows);
-    return [runs.map((each) => ({ ...each, run: { type: 'workflow' } })), cursor];
+    return [runs.map((workflow) => ({ ...workflow, run: { type: 'workflow' } })), cursor];
   }).then(([runs]) => runs);
 
 /** Whether each run is a workflow or an array, and not a job. */
@@ -63,16 +64,19 @@ async function listRuns(schedule: ScheduleView, which: 'all' | 'failed'): Promis
   if (runsWorkflows(schedule)) return listWorkflows(schedule);
   if (which === 'failed') return listTasks(schedule, 'failed', 1);
 
-  const lists = await Promise.all([
-    // The last run is fetched by id, because it may be unfinished. It may also have been deleted.
-    id === null ? [] : callApi('getTask', { params: { id } }).then(toRun, () => []),
-    ...(['succeeded', 'failed', 'cancelled'] as const).map((state) =>
-      listTasks(schedule, state, MAX_RUNS),
-    ),
-  ]);
+  // The last run is fetched by id, because it may be unfinished. It may also have been deleted.
+  const lastRun =
+    id === null
+      ? []
+      : callApi('getTask', { params: { id } }).then(
+          (task) => [toRun(task)],
+          () => [],
+        );
+  const states = ['succeeded', 'failed', 'cancelled'] as const;
+  const finishedRuns = states.map((state) => listTasks(schedule, state, MAX_RUNS));
 
-  const unique = new Map(lists.flat().map((run) => [run.id, run]));
-  return [...unique.values()].sort((a, b) => b.submittedAt - a.submittedAt);
+  const lists = await Promise.all([lastRun, ...finishedRuns]);
+  return uniqueById(lists.flat()).sort((a, b) => b.submittedAt - a.submittedAt);
 }
 
 /** Polls the schedule's runs, and also reloads them whenever a run begins or ends. */

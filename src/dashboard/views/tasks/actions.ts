@@ -1,3 +1,4 @@
+/** Retry, Run now and Cancel: the tasks to which each action applies, and who may use it. */
 import { hasBegun } from '../../../model/attempts.js';
 import { isJob } from '../../../model/kind.js';
 import { findDenial } from '../../../model/permissions.js';
@@ -83,7 +84,7 @@ export const runNow = (id: string): Promise<TaskView> =>
 
 const reason = 'cancelled in the dashboard';
 
-export const cancelTask = (id: string, force: boolean): Promise<TaskView> =>
+export const cancelTask = (id: string, { force }: { readonly force: boolean }): Promise<TaskView> =>
   callApi('cancelTask', { params: { id }, body: { reason, force } });
 
 export const CANCEL: TaskAction = {
@@ -122,24 +123,26 @@ export function describeRunDenial(
 export const canApply = (action: TaskAction, caller: Caller, task: TaskView): boolean =>
   action.appliesTo(task) && describeDenial(caller, task) === null;
 
-/** Narrows the filter to the states to which the action applies, with one filter for each. */
-export const narrow = (action: TaskAction, filter: Filter): Filter[] =>
-  isCondition(filter.state) ? narrowCondition(action, filter) : narrowState(action, filter);
+/**
+ * Narrows the user's filter to the tasks to which the action applies. For example, Retry turns the
+ * filter for a queue into two filters, for the failed and for the cancelled tasks of that queue.
+ */
+export function narrow(action: TaskAction, filter: Filter): Filter[] {
+  const { state } = filter;
+  if (!isCondition(state)) return narrowState(action, filter);
 
-/** A condition has only unfinished tasks, and the API can combine it with a pending reason. */
-const narrowCondition = (action: TaskAction, filter: Filter): Filter[] =>
-  narrowState(action, { ...filter, state: 'pending' }).map((each) => ({
-    ...each,
-    ...(filter.state && { state: filter.state }),
-  }));
+  // A condition, such as `delayed`, has only unfinished tasks. So narrow it like `pending`, and then
+  // put the condition back. The API can combine a condition with a pending reason.
+  const pendingFilters = narrowState(action, { ...filter, state: 'pending' });
+  return pendingFilters.map((narrowed) => ({ ...narrowed, state }));
+}
 
 const narrowState = (action: TaskAction, filter: Filter): Filter[] =>
-  action.lists
-    .filter(
-      ({ state, pendingReason }) =>
-        state === (filter.state ?? state) &&
-        (pendingReason === undefined ||
-          filter.pendingReason === undefined ||
-          matchesPendingFilter(filter.pendingReason as PendingFilter, pendingReason)),
-    )
-    .map((list) => ({ ...filter, ...list }));
+  action.lists.filter((list) => overlaps(list, filter)).map((list) => ({ ...filter, ...list }));
+
+/** Whether a task can both be in the list and match the filter. */
+function overlaps(list: TaskAction['lists'][number], filter: Filter): boolean {
+  if (filter.state !== undefined && filter.state !== list.state) return false;
+  if (list.pendingReason === undefined || filter.pendingReason === undefined) return true;
+  return matchesPendingFilter(filter.pendingReason as PendingFilter, list.pendingReason);
+}

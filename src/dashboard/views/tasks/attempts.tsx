@@ -1,3 +1,7 @@
+/*
+ * The rows for attempts in a task's timeline. `task.attempts` has an entry for each *run*, which is
+ * one assignment to a node. An attempt has several runs if its handler was suspended in between.
+ */
 import { groupRuns, isFailure, MAX_RETAINED_ATTEMPTS } from '../../../model/attempts.js';
 import type { TaskView } from '../../../protocol/schemas/tasks.js';
 import { Ago, PageLink } from '../../components/common.js';
@@ -49,20 +53,30 @@ export function listAttemptRows(task: TaskView, now: number): TimeRow[] {
 }
 
 function listBars(task: TaskView, run: Run, now: number): Bar[] {
-  const { attempts, submittedAt, retriedAt } = task;
+  const { attempts, retriedAt } = task;
   const { assignedAt, finishedAt } = run;
-  const before = attempts[attempts.indexOf(run) - 1];
-  const pendingAt = Math.max(
-    before?.finishedAt ?? (mayLackRuns(task) ? assignedAt : submittedAt),
-    retriedAt <= assignedAt ? retriedAt : 0,
-  );
+  const pendingAt = getWaitStart(task, run);
 
   const tone = run.outcome === 'suspended' ? 'running' : getOutcome(run);
   const bars: Bar[] = [{ kind: 'run', from: assignedAt, to: finishedAt ?? now, tone }];
   if (pendingAt < assignedAt) bars.unshift({ kind: 'wait', from: pendingAt, to: assignedAt });
-  if (run === attempts.at(-1) && task.state === 'pending' && finishedAt !== null)
+
+  const waitsForNextRun = run === attempts.at(-1) && task.state === 'pending';
+  if (waitsForNextRun && finishedAt !== null)
     bars.push({ kind: 'wait', from: Math.max(finishedAt, retriedAt), to: now });
   return bars;
+}
+
+/** When the task began to wait for this run: at its submit, its previous run or a manual retry. */
+function getWaitStart(task: TaskView, run: Run): number {
+  const { attempts, submittedAt, retriedAt } = task;
+  const previous = attempts[attempts.indexOf(run) - 1];
+  // If earlier runs were dropped, the wait before the first known run is unknown, and is not drawn.
+  const firstWaitStart = mayLackRuns(task) ? run.assignedAt : submittedAt;
+  const waitStart = previous?.finishedAt ?? firstWaitStart;
+
+  const isAfterRetry = retriedAt <= run.assignedAt;
+  return isAfterRetry ? Math.max(waitStart, retriedAt) : waitStart;
 }
 
 /** Why a run has ended. The rows of the steps explain a suspension. */

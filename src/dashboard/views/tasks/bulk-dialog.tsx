@@ -22,6 +22,8 @@ interface BulkProps extends BulkOptions {
   readonly onClose: (hasRun: boolean) => void;
 }
 
+const EXIT_LABELS = { search: 'Back', confirm: 'Back', run: 'Stop', report: 'Close' };
+
 const formatTitle = (action: TaskAction, tasks: string): string =>
   action === RUN_NOW ? `Run ${tasks} now` : `${action.name} ${tasks}`;
 
@@ -51,6 +53,7 @@ export function BulkDialog(props: BulkProps) {
     onProgress(progress);
     exit.current?.focus();
 
+    // Closing the tab would stop the action halfway, so the browser must ask the user first.
     const warn = (event: Event): void => event.preventDefault();
     addEventListener('beforeunload', warn);
     const end = await plan.run(onProgress).then(
@@ -59,7 +62,8 @@ export function BulkDialog(props: BulkProps) {
     );
     removeEventListener('beforeunload', warn);
 
-    if (dialog.current === null)
+    const hasLeftPage = dialog.current === null;
+    if (hasLeftPage)
       alert(
         `You have left the page, so the action has stopped: ${count(progress.changed)} of ${pluralize(plan.total, 'task')} ${action.done}.`,
       );
@@ -68,6 +72,7 @@ export function BulkDialog(props: BulkProps) {
 
   const total = phase.name === 'search' ? null : phase.plan.total;
   const title = formatTitle(action, total === null ? 'tasks' : pluralize(total, 'task'));
+  const hasStarted = 'progress' in phase;
   const leave = (): void => (phase.name === 'run' ? controller.abort() : dialog.current?.close());
 
   return (
@@ -78,13 +83,13 @@ export function BulkDialog(props: BulkProps) {
         event.preventDefault();
         leave();
       }}
-      onClose={() => onClose('progress' in phase)}
+      onClose={() => onClose(hasStarted)}
     >
       {phase.name === 'search' && <Search {...phase} />}
       {phase.name === 'confirm' && (
         <Confirmation action={action} plan={phase.plan} filter={rows === null ? filter : null} />
       )}
-      {'progress' in phase && <Report action={action} {...phase} />}
+      {hasStarted && <Report action={action} {...phase} />}
       <div class="buttons">
         {phase.name === 'confirm' && total !== 0 && (
           <button
@@ -97,7 +102,7 @@ export function BulkDialog(props: BulkProps) {
           </button>
         )}
         <button key="exit" ref={exit} type="button" autofocus onClick={leave}>
-          {phase.name === 'run' ? 'Stop' : phase.name === 'report' ? 'Close' : 'Back'}
+          {EXIT_LABELS[phase.name]}
         </button>
       </div>
     </Dialog>
@@ -170,6 +175,10 @@ function Report({
 }: { readonly action: TaskAction } & Extract<Phase, { progress: Progress }>) {
   const remaining = total - done - failed;
   const isOver = name === 'report';
+  const remainderNote = isStopped
+    ? ` Stopped: ${pluralize(remaining, 'task')} not changed.`
+    : ` ${pluralize(remaining, 'task')} had started or ended meanwhile.`;
+
   return (
     <>
       <progress value={done + failed} max={total} aria-label="Progress" />
@@ -177,11 +186,7 @@ function Report({
         {count(done)} of {count(total)} {action.done}
         {failed > 0 && `, ${count(failed)} failed`}
         {isOver ? '.' : '…'}
-        {isOver &&
-          remaining > 0 &&
-          (isStopped
-            ? ` Stopped: ${pluralize(remaining, 'task')} not changed.`
-            : ` ${pluralize(remaining, 'task')} had started or ended meanwhile.`)}
+        {isOver && remaining > 0 && remainderNote}
       </p>
       {isOver && <ErrorMessage error={fatal ?? null} />}
       {isOver && failed > 0 && (

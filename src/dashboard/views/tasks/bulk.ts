@@ -1,3 +1,10 @@
+/*
+ * Applies an action to many tasks, in two steps. `planAction` finds and counts the tasks. When the
+ * user has confirmed that number, `plan.run` changes the tasks.
+ *
+ * For Retry and Cancel, a manager does the work: the plan is a dry run of a bulk route. "Run now"
+ * has no such route, so the browser collects the ids and sends one request for each task.
+ */
 import type { BulkProgress, TaskView } from '../../../protocol/schemas/tasks.js';
 import { type ApiError, callWithRetries, isTransient } from '../../api.js';
 import type { Caller } from '../../rights.js';
@@ -35,22 +42,25 @@ export async function planAction(
   const { callBulk } = action;
   const ids = rows?.filter((task) => canApply(action, caller, task)).map(({ id }) => id);
   const skipped = (rows?.length ?? 0) - (ids?.length ?? 0);
-  if (callBulk === null)
-    return planRunNow(ids ?? (await findIds(options, onFound, signal)), skipped, signal);
+  if (callBulk === null) {
+    const foundIds = ids ?? (await findIds(options, onFound, signal));
+    return planRunNow(foundIds, skipped, signal);
+  }
 
   const request = { filter: ids === undefined ? toBulkFilter(filter) : { ids } };
-  const call = (dryRun: boolean, cursor: string | null): Promise<BulkProgress> =>
+  const call = (cursor: string | null, { dryRun }: { readonly dryRun: boolean }) =>
     callWithRetries(() => callBulk({ ...request, dryRun, ...(cursor && { cursor }) }), signal);
-  let last = await call(true, null);
+
+  let last = await call(null, { dryRun: true });
   while (last.isSearching && !signal.aborted) {
     onFound(last.total);
-    last = await call(true, last.cursor);
+    last = await call(last.cursor, { dryRun: true });
   }
 
   const run: Plan['run'] = async (onProgress) => {
     onProgress(last);
     while (last.cursor !== null && !signal.aborted) {
-      last = await call(false, last.cursor);
+      last = await call(last.cursor, { dryRun: false });
       onProgress(last);
     }
     return last.cursor === null;
@@ -78,18 +88,27 @@ async function findIds(
   signal: AbortSignal,
 ): Promise<string[]> {
   const ids = new Set<string>();
-  for (const part of narrow(action, filter))
+  for (const part of narrow(action, filter)) {
     for await (const { tasks } of scanTasks(part, { order: 'oldest', limit: 1000 }, signal)) {
-      for (const task of tasks)
-        if (canApply(action, caller, task) && ids.add(task.id).size === MAX_IDS) return [...ids];
+      for (const task of tasks) {
+        if (canApply(action, caller, task)) ids.add(task.id);
+        if (ids.size === MAX_IDS) return [...ids];
+      }
       onFound(ids.size);
     }
+  }
   return [...ids];
 }
 
 /** Whether every further call would get this error too. */
 const isFatal = (error: ApiError): boolean =>
   isTransient(error) || error.code === 'tokenMissing' || error.code === 'tokenInvalid';
+
+function addRejection(progress: Progress, id: string, { code, message }: ApiError): void {
+  if (progress.rejectedCount < MAX_ERRORS_KEPT)
+    progress.rejected.push({ id, code, detail: message });
+  progress.rejectedCount++;
+}
 
 function planRunNow(ids: readonly string[], skipped: number, signal: AbortSignal): Plan {
   const total = ids.length;
@@ -98,17 +117,18 @@ function planRunNow(ids: readonly string[], skipped: number, signal: AbortSignal
     const remaining = ids.values();
     let fatal: ApiError | null = null;
 
+    // Several of these loops run at once. They share the iterator, so each id is taken only once.
     const work = async (): Promise<void> => {
       for (const id of remaining) {
         if (signal.aborted || fatal !== null) return;
-        await callWithRetries(() => runNow(id), signal).then(
-          () => progress.changed++,
-          (error: ApiError) => {
-            if (isFatal(error)) fatal = error;
-            else if (progress.rejectedCount++ < MAX_ERRORS_KEPT)
-              progress.rejected.push({ id, code: error.code, detail: error.message });
-          },
-        );
+        try {
+          await callWithRetries(() => runNow(id), signal);
+          progress.changed++;
+        } catch (thrown) {
+          const error = thrown as ApiError;
+          if (isFatal(error)) fatal = error;
+          else addRejection(progress, id, error);
+        }
         onProgress(progress);
       }
     };

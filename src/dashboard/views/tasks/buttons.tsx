@@ -33,19 +33,25 @@ export function TaskButtons({
   /** How many tasks had ended because of this one, when it was retried. */
   const [dependents, setDependents] = useState(0);
 
-  const force = task.finishedAt === null && task.stuckAt > 0;
   const retry = async (abortedSteps?: AbortedStepsChoice): Promise<void> => {
     const query = abortedSteps === undefined ? {} : { abortedSteps };
-    setDependents((await callApi('retryTask', { params: { id }, query })).dependents?.length ?? 0);
+    const response = await callApi('retryTask', { params: { id }, query });
+    setDependents(response.dependents?.length ?? 0);
   };
-  const needsChoice = act.error?.includes(ABORTED_STEPS_FLAG) === true;
   const retryDependents = async (): Promise<void> => {
     await callApi('retryTask', { params: { id }, query: { dependents: 'retry' } });
     setDependents(0);
   };
 
   const workflowId = task.state === 'cancelled' ? task.workflowId : undefined;
-  const { response: isSettled } = useLoader(hasSucceeded, { id: workflowId }, POLL_MS);
+  const { response: hasWorkflowSucceeded } = useLoader(hasSucceeded, { id: workflowId }, POLL_MS);
+  // `hasWorkflowSucceeded` is null until the workflow has been loaded.
+  const mayRun = workflowId === undefined || hasWorkflowSucceeded === false;
+  const runActions = mayRun ? [RUN_NOW, RETRY].filter((action) => action.appliesTo(task)) : [];
+  const isStuck = task.finishedAt === null && task.stuckAt > 0;
+  // The manager has refused a retry, because the user must say what happens to aborted steps.
+  const needsChoice = act.error?.includes(ABORTED_STEPS_FLAG) === true;
+
   const denial = describeDenial(caller, task);
   if (denial !== null)
     return task.state === 'succeeded' ? null : <small class="buttons">{denial}</small>;
@@ -53,27 +59,25 @@ export function TaskButtons({
   return (
     <>
       <div class="buttons">
-        {(workflowId === undefined || isSettled === false ? [RUN_NOW, RETRY] : [])
-          .filter((action) => action.appliesTo(task))
-          .map((action) => (
-            <button
-              key={action.name}
-              type="button"
-              class="first"
-              disabled={act.busy}
-              onClick={() => act.run(action === RETRY ? retry : () => runNow(id))}
-            >
-              {action.name}
-            </button>
-          ))}
+        {runActions.map((action) => (
+          <button
+            key={action.name}
+            type="button"
+            class="first"
+            disabled={act.busy}
+            onClick={() => act.run(action === RETRY ? retry : () => runNow(id))}
+          >
+            {action.name}
+          </button>
+        ))}
         {task.kind === 'job' && task.serviceId === undefined && (
           <SubmitButton caller={caller} task={task} />
         )}
-        {(force || CANCEL.appliesTo(task)) && (
+        {(isStuck || CANCEL.appliesTo(task)) && (
           <ConfirmButton
-            text={force ? 'Cancel by force' : 'Cancel'}
+            text={isStuck ? 'Cancel by force' : 'Cancel'}
             disabled={act.busy}
-            act={() => act.run(() => cancelTask(id, force))}
+            act={() => act.run(() => cancelTask(id, { force: isStuck }))}
           />
         )}
       </div>

@@ -1,3 +1,4 @@
+/** The Details section of a task's page: what the task belongs to, its times and its options. */
 import type { ComponentChildren } from 'preact';
 import type { Condition } from '../../../model/model.js';
 import { formatOtherOptions } from '../../../model/options/task.js';
@@ -21,6 +22,7 @@ const CONDITION_TEXTS: Readonly<Record<Exclude<Condition, 'succeeded'>, string>>
   always: 'once it has finished, even if the workflow is cancelled',
 };
 
+// These helpers return a falsy value if there is nothing to show. FactList then leaves the row out.
 const link = (page: string, id: string | null | undefined) =>
   id && <a href={linkTo([page, id])}>{id}</a>;
 const filterLink = (filter: Filter, text: string | null | undefined) =>
@@ -32,6 +34,12 @@ const filterLink = (filter: Filter, text: string | null | undefined) =>
 const stack = (items: readonly ComponentChildren[]) =>
   items.length > 0 && <div class="values">{items}</div>;
 const formatOptionalTime = (at: number) => at > 0 && formatDateTime(at);
+
+function linkToPreemptor({ by }: NonNullable<TaskView['preemption']>) {
+  if (by?.serviceId) return link('services', by.serviceId);
+  if (by?.taskId) return link('tasks', by.taskId);
+  return formatPreemptor(null);
+}
 
 function getLinks(task: TaskView) {
   const { queue, group, unique, labels, dependsOn = [] } = task;
@@ -64,11 +72,7 @@ function getLinks(task: TaskView) {
     ]),
     'Caused by': link('tasks', task.causedBy),
     'Ends as': link('tasks', task.joined),
-    'Preempted for':
-      task.preemption &&
-      (link('services', task.preemption.by?.serviceId) ||
-        link('tasks', task.preemption.by?.taskId) ||
-        formatPreemptor(null)),
+    'Preempted for': task.preemption && linkToPreemptor(task.preemption),
     'Replaced by': link('tasks', task.replacedBy),
   };
 }

@@ -1,4 +1,8 @@
-/** The text of the form that submits a task, and its conversions from a task and to a request. */
+/*
+ * A *draft* holds the text of each field in the form that submits a task. `toDraft` fills the form
+ * from an existing task, and `toRequest` turns the form into a request. Common options have their
+ * own fields, and the user edits all other options as JSON in the field `more`.
+ */
 import { HIDDEN } from '../../../model/access.js';
 import { formatExactDuration } from '../../../model/durations.js';
 import { parsePayload, stringifyJson } from '../../../model/json-numbers.js';
@@ -32,17 +36,30 @@ export type Draft = typeof EMPTY_DRAFT;
 /** A longer input would make the browser slow to type in. */
 const MAX_EDITED_CHARS = 200_000;
 
-/** The options that differ from their defaults, and those that the queue could replace. */
-const pickOptions = (rows: Rows, view: object): Record<string, unknown> =>
-  Object.fromEntries(
-    Object.entries(view).filter(([name, value]) => {
-      const row = rows[name];
-      if (row === undefined) return false;
-      return (
-        row.traits.includes('queueDefault') || JSON.stringify(value) !== JSON.stringify(row.default)
-      );
-    }),
-  );
+/**
+ * Picks the options that a copy of a task must state. `rows` defines the options (model/options).
+ * An option at its default is left out, unless a queue could then replace it with another default.
+ */
+function pickOptions(rows: Rows, view: object): Record<string, unknown> {
+  const options: Record<string, unknown> = {};
+  for (const [name, value] of Object.entries(view)) {
+    const row = rows[name];
+    if (row === undefined) continue;
+
+    const isDefault = JSON.stringify(value) === JSON.stringify(row.default);
+    if (!isDefault || row.traits.includes('queueDefault')) options[name] = value;
+  }
+  return options;
+}
+
+function pickTaskOptions(task: TaskView): Record<string, unknown> {
+  // The copy is not a run of the schedule, so it does not get the schedule's label.
+  const labels = { ...task.labels };
+  if (task.scheduleId !== undefined) delete labels['schedule'];
+
+  const rowsWithoutDates = lacking(REQUEST_ROWS, 'time');
+  return pickOptions(rowsWithoutDates, { ...task, labels, delay: 0 });
+}
 
 /**
  * Returns a draft for a copy of the task, without the task's dates, delay and dependencies. If the
@@ -50,11 +67,17 @@ const pickOptions = (rows: Rows, view: object): Record<string, unknown> =>
  */
 export function toDraft(task: TaskView): { readonly draft: Draft; readonly kept: Run | null } {
   const run = task.run as Run;
-  const { schedule: _, ...ownLabels } = task.labels;
-  const { key = '', ...unique } = task.unique ?? {};
-  const labels = task.scheduleId === undefined ? task.labels : ownLabels;
-  const options = pickOptions(lacking(REQUEST_ROWS, 'time'), { ...task, labels, delay: 0 });
-  const { queue: _queue, priority, maxAttempts, timeout: _timeout, ...more } = options;
+
+  // These four options and the unique key have their own fields. The rest goes into `more`.
+  const {
+    queue: _queue,
+    priority,
+    maxAttempts,
+    timeout: _timeout,
+    ...more
+  } = pickTaskOptions(task);
+  const { key = '', ...uniqueOptions } = task.unique ?? {};
+  if (key !== '') more['unique'] = uniqueOptions;
 
   const draft = {
     ...EMPTY_DRAFT,
@@ -65,7 +88,6 @@ export function toDraft(task: TaskView): { readonly draft: Draft; readonly kept:
     timeout: formatExactDuration(task.timeout),
     unique: key,
   };
-  if (key !== '') more['unique'] = unique;
 
   if (run.type === 'handler') {
     const input = run.input === null ? '' : stringifyJson(run.input, 2);
@@ -96,6 +118,7 @@ function parseField<Value>(path: readonly string[], parse: () => Value): Value {
 }
 
 export function parseJson(text: string): unknown {
+  // The first pass only checks the text.
   JSON.parse(text, (_, value) => {
     // JSON.stringify would turn an infinite number into null.
     if (value === Infinity || value === -Infinity)
@@ -111,33 +134,47 @@ function toRun({ type, name, input, image, command }: Draft, kept: Run | null): 
     if (type === 'exec' && words.length === 0) throw invalid(['run', 'argv'], 'name a program');
     return type === 'exec' ? { type, argv: words } : { type, image: image.trim(), command: words };
   }
+
   if (name.trim() === '') throw invalid(['run', 'name'], 'name a handler');
   if (input.trim() === '') return { ...kept, type, name: name.trim() };
   return { type, name: name.trim(), input: parseField(['run', 'input'], () => parseJson(input)) };
 }
 
+interface MoreOptions {
+  readonly run?: { readonly env?: object };
+  readonly unique?: object;
+}
+
+function parseMoreOptions(text: string): MoreOptions {
+  const more = parseField(['more'], () => parseJson(text.trim() || '{}')) as MoreOptions;
+  const isObject = typeof more === 'object' && more !== null && !Array.isArray(more);
+  if (!isObject)
+    throw invalid(['more'], 'write a JSON object, such as {"labels": {"team": "web"}}');
+
+  for (const [name, value] of Object.entries(more.run?.env ?? {})) {
+    if (value === HIDDEN)
+      throw invalid(['run', 'env', name], 'your token cannot read this value: enter or remove it');
+  }
+  return more;
+}
+
 /** Throws ApiError if the draft cannot be turned into a request. The manager validates the rest. */
 export function toRequest(draft: Draft, kept: Run | null): TaskRequest {
   const run = toRun(draft, kept);
-
-  const more = parseField(['more'], () => parseJson(draft.more.trim() || '{}')) as {
-    readonly run?: { readonly env?: object };
-    readonly unique?: object;
-  } | null;
-  if (typeof more !== 'object' || more === null || Array.isArray(more))
-    throw invalid(['more'], 'write a JSON object, such as {"labels": {"team": "web"}}');
-  const [hidden] = Object.entries(more.run?.env ?? {}).find(([, value]) => value === HIDDEN) ?? [];
-  if (hidden !== undefined)
-    throw invalid(['run', 'env', hidden], 'your token cannot read this value: enter or remove it');
+  const more = parseMoreOptions(draft.more);
 
   const request: Record<string, unknown> = { ...more, run: { ...more.run, ...run } };
-  for (const name of ['id', 'queue'] as const)
+  for (const name of ['id', 'queue'] as const) {
     if (draft[name].trim() !== '') request[name] = draft[name].trim();
-  for (const name of ['priority', 'maxAttempts', 'timeout', 'delay'] as const)
+  }
+  for (const name of ['priority', 'maxAttempts', 'timeout', 'delay'] as const) {
     if (draft[name].trim() !== '') request[name] = toNumberOrText(draft[name]);
+  }
+
+  // If the user clears the unique key of a copied task, drop the options of that key too.
+  const hasOptionsWithoutKey = typeof more.unique === 'object' && !('key' in (more.unique ?? {}));
   if (draft.unique !== '') request['unique'] = { ...more.unique, key: draft.unique };
-  else if (typeof more.unique === 'object' && !('key' in (more.unique ?? {})))
-    request['unique'] = undefined;
+  else if (hasOptionsWithoutKey) request['unique'] = undefined;
 
   return request as TaskRequest;
 }

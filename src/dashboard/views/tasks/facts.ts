@@ -1,3 +1,4 @@
+/** Facts about a task that several views derive from its fields. */
 import { isFailure } from '../../../model/attempts.js';
 import type { Run, WorkflowRun } from '../../../model/model.js';
 import { REASON_NAMES } from '../../../model/task-condition.js';
@@ -44,8 +45,9 @@ export function errorOf({
 }: TaskView): string | null {
   if (finishedAt !== null) return result?.error ?? null;
   if (retrying?.step != null) return `step ${retrying.step}: ${retrying.error}`;
-  const last = attempts.findLast(({ outcome }) => outcome !== null);
-  return last !== undefined && last.assignedAt >= retriedAt && isFailure(last.outcome)
-    ? last.reason
-    : null;
+
+  const lastEnded = attempts.findLast(({ outcome }) => outcome !== null);
+  if (lastEnded === undefined || !isFailure(lastEnded.outcome)) return null;
+  const wasRetriedByHand = lastEnded.assignedAt < retriedAt;
+  return wasRetriedByHand ? null : lastEnded.reason;
 }

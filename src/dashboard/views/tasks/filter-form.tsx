@@ -9,16 +9,16 @@ import { FILTER_TITLES, type Filter, type FilterName, parseDate, STATES } from '
 import type { CountTasks } from './total.js';
 
 /** The title of each value of `pendingReason`: a condition, followed by its reasons. */
-const PENDING_TITLES: Record<string, string> = Object.fromEntries(
-  PENDING_CONDITIONS.flatMap((condition) => [
-    ...(condition === 'delayed' ? [] : [[toPendingFilter(condition), condition]]),
-    ...listReasons(condition).map((reason) => [reason, formatReason(reason)]),
-  ]),
-);
+const PENDING_TITLES: Record<string, string> = {};
+for (const condition of PENDING_CONDITIONS) {
+  // `delayed` is passed as a state instead: see `toListFilter`.
+  if (condition !== 'delayed') PENDING_TITLES[toPendingFilter(condition)] = condition;
+  for (const reason of listReasons(condition)) PENDING_TITLES[reason] = formatReason(reason);
+}
 
 const TABS: readonly (readonly [title: string, filter: Filter])[] = [
   ['All', {}],
-  ...CONDITIONS.map((each) => [capitalize(each), toListFilter(each)] as const),
+  ...CONDITIONS.map((condition) => [capitalize(condition), toListFilter(condition)] as const),
   ['Running', { state: 'running' }],
   ['Succeeded', { state: 'succeeded' }],
   ['Failed', { state: 'failed' }],
@@ -104,6 +104,44 @@ const STATE_TITLES = {
   pending: 'pending, for any reason',
 };
 
+/** The form has one list of choices for the two filters `state` and `pendingReason`. */
+const getStateChoice = ({ state = '', pendingReason }: Filter): string => pendingReason ?? state;
+
+function withStateChoice(filter: Filter, choice: string): Filter {
+  if (choice in PENDING_TITLES) return { ...filter, state: 'pending', pendingReason: choice };
+  return { ...filter, state: choice, pendingReason: '' };
+}
+
+/** A chip for each filter that is in effect. Clicking the chip removes the filter. */
+function ActiveFilters({ filter }: { readonly filter: Filter }) {
+  // The chip for the state stands for the pending reason too.
+  const choice = getStateChoice(filter);
+  const stateTitle = STATE_TITLES[choice as keyof typeof STATE_TITLES] ?? choice;
+  const texts = {
+    ...convertDates(filter, toLocal),
+    state: filter.state ? stateTitle : '',
+    pendingReason: '',
+  };
+  const chips = Object.entries(texts).filter(
+    ([name, text]) => text !== '' && Object.hasOwn(FILTER_TITLES, name),
+  );
+
+  const without = (name: string): Filter =>
+    name === 'state' ? withStateChoice(filter, '') : { ...filter, [name]: '' };
+
+  return (
+    <>
+      {chips.map(([name, text]) => (
+        <a key={name} class="chip" title="Remove" href={linkTo(['tasks'], without(name))}>
+          <span class="hidden">Remove the filter </span>
+          <span class="quiet">{FILTER_TITLES[name as FilterName]}</span> {text}
+        </a>
+      ))}
+      {chips.length > 0 && <a href={linkTo(['tasks'])}>Clear filters</a>}
+    </>
+  );
+}
+
 /** The search, a link that removes each filter in effect, and a folded form with the other filters. */
 export function FilterForm({
   filter,
@@ -117,12 +155,6 @@ export function FilterForm({
   const [draft, setDraft] = useState(local);
   const [isOpen, setOpen] = useState(false);
   useLayoutEffect(() => setDraft(local), [filter]);
-
-  const { state = '', pendingReason = state } = filter;
-  const stateTitle = STATE_TITLES[pendingReason as keyof typeof STATE_TITLES] ?? pendingReason;
-  const used = Object.entries({ ...local, state: state && stateTitle, pendingReason: '' }).filter(
-    ([name, value]) => value !== '' && Object.hasOwn(FILTER_TITLES, name),
-  );
 
   return (
     <div class="task-filters">
@@ -145,35 +177,14 @@ export function FilterForm({
         <button type="button" aria-expanded={isOpen} onClick={() => setOpen(!isOpen)}>
           Filters
         </button>
-        {used.map(([name, value]) => (
-          <a
-            key={name}
-            class="chip"
-            title="Remove"
-            href={linkTo(['tasks'], {
-              ...filter,
-              [name]: '',
-              ...(name === 'state' && { pendingReason: '' }),
-            })}
-          >
-            <span class="hidden">Remove the filter </span>
-            <span class="quiet">{FILTER_TITLES[name as FilterName]}</span> {value}
-          </a>
-        ))}
-        {used.length > 0 && <a href={linkTo(['tasks'])}>Clear filters</a>}
+        <ActiveFilters filter={filter} />
       </div>
       <Form class="filter" aria-label="Filters" act={() => show(draft)}>
         <Choice
           label="State"
-          value={pendingReason}
+          value={getStateChoice(filter)}
           titles={STATE_TITLES}
-          onChange={(value) =>
-            show(
-              value in PENDING_TITLES
-                ? { ...draft, state: 'pending', pendingReason: value }
-                : { ...draft, state: value, pendingReason: '' },
-            )
-          }
+          onChange={(value) => show(withStateChoice(draft, value))}
         />
         <Choice
           label="Kind"

@@ -1,3 +1,4 @@
+/** Reads the filters for tasks from the address, checks them, and converts them for the API. */
 import { parseDurationMs } from '../../../model/durations.js';
 import { isFingerprint } from '../../../model/error-groups.js';
 import { isId } from '../../../model/ids.js';
@@ -36,15 +37,18 @@ export function readFilter({ cursor: _, ...query }: Query): Filter {
   return 'pendingReason' in filter ? { state: 'pending', ...filter } : filter;
 }
 
+/** Captures a day, an optional time and an optional offset, as in `2026-12-24 18:00+01:00`. */
 const DATE = /^(\d{4}-\d\d-\d\d)(?:[T ](\d\d:\d\d(?::\d\d(?:\.\d+)?)?)(Z|[+-]\d\d:\d\d)?)?$/;
 
 /** Parses a date, which is local unless it has an offset, or milliseconds since 1970. Else NaN. */
 export function parseDate(text: string): number {
   if (/^\d{12,14}$/.test(text)) return Number(text);
   const [, day, time = '00:00', offset = ''] = DATE.exec(text) ?? [];
-  // Date.parse turns 31 February into March.
-  if (day === undefined || !new Date(day).toJSON()?.startsWith(day)) return Number.NaN;
-  return Date.parse(`${day}T${time}${offset}`);
+  if (day === undefined) return Number.NaN;
+
+  // Date.parse would turn 31 February into a day in March.
+  const isRealDay = new Date(day).toJSON()?.startsWith(day);
+  return isRealDay ? Date.parse(`${day}T${time}${offset}`) : Number.NaN;
 }
 
 /** Like `parseDate`, but `2h` means two hours ago. */
@@ -112,9 +116,12 @@ export function findFilterError(filter: Filter): FilterError | null {
   }
 
   const { state, pendingReason, since, until } = filter;
-  if (pendingReason !== undefined && state !== 'pending' && !isCondition(state))
+  const selectsPendingTasks = state === 'pending' || isCondition(state);
+  if (pendingReason !== undefined && !selectsPendingTasks)
     return { name: 'pendingReason', message: 'Only pending tasks have a pending reason.' };
-  if (since !== undefined && until !== undefined && parseTime(since) > parseTime(until))
+
+  const hasBothTimes = since !== undefined && until !== undefined;
+  if (hasBothTimes && parseTime(since) > parseTime(until))
     return { name: 'until', message: 'Since is later than Until, so no task can match.' };
   return null;
 }

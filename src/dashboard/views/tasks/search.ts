@@ -23,6 +23,7 @@ export async function* scanTasks(
     const page = await callApi('listTasks', { query: { ...paging, ...query } });
     if (signal.aborted) return;
 
+    // The API takes only one label, so the query may have left out the label of the schedule.
     const tasks = page.tasks.filter(
       ({ labels }) => schedule === undefined || labels['schedule'] === schedule,
     );
@@ -69,12 +70,17 @@ export interface TaskList {
 
 const LOADING: TaskList = { page: null, error: null, phase: 'searching' };
 
-/** One page of tasks, which is kept up to date unless `isHeld`. */
-export function useTaskList(filter: Filter, cursor: string | undefined, isHeld: boolean) {
+/**
+ * Loads one page of the task list, and keeps it up to date. The first load shows tasks as they are
+ * found, whereas later loads replace the whole page at once. While `isPaused` is set, later loads are
+ * skipped or discarded, so that no row moves under the user's pointer.
+ */
+export function useTaskList(filter: Filter, cursor: string | undefined, isPaused: boolean) {
   const [list, setList] = useState(LOADING);
+  // Aborting the controller stops the polling, and a new controller starts it again.
   const [controller, setController] = useState(() => new AbortController());
-  const held = useRef(isHeld);
-  held.current = isHeld;
+  const paused = useRef(isPaused);
+  paused.current = isPaused;
 
   useEffect(() => {
     const { signal } = controller;
@@ -82,25 +88,29 @@ export function useTaskList(filter: Filter, cursor: string | undefined, isHeld: 
       if (!signal.aborted) setList((before) => ({ ...before, ...change }));
     };
 
+    let isFirstLoad = true;
+    const mayUpdate = (): boolean => isFirstLoad || !paused.current;
+
     /** Loads the page, and returns how many requests that took. */
-    const load = async (isFirst: boolean): Promise<number> => {
+    const load = async (): Promise<number> => {
       let requests = 0;
       let page: TaskPage | null = null;
       try {
         for await (page of fillPage(filter, cursor, signal)) {
           requests++;
-          if (isFirst) update({ page, error: null, phase: 'searching' });
+          if (isFirstLoad) update({ page, error: null, phase: 'searching' });
         }
-        if (isFirst || !held.current) update({ page, error: null, phase: 'live' });
+        if (mayUpdate()) update({ page, error: null, phase: 'live' });
       } catch (error) {
-        if (isFirst || !held.current) update({ error: error as ApiError, phase: 'live' });
+        if (mayUpdate()) update({ error: error as ApiError, phase: 'live' });
       }
       return requests;
     };
 
     const poll = async (): Promise<void> => {
-      for (let isFirst = true; !signal.aborted; isFirst = false) {
-        const requests = isFirst || !held.current ? await load(isFirst) : 0;
+      while (!signal.aborted) {
+        const requests = mayUpdate() ? await load() : 0;
+        isFirstLoad = false;
         await sleep(Math.max(POLL_MS, requests * POLL_MS_PER_REQUEST));
         await untilVisible();
       }
@@ -127,7 +137,7 @@ export function useTaskList(filter: Filter, cursor: string | undefined, isHeld: 
         ...rest,
         page: page && {
           ...page,
-          tasks: page.tasks.map((each) => (each.id === task.id ? task : each)),
+          tasks: page.tasks.map((row) => (row.id === task.id ? task : row)),
         },
       })),
   };

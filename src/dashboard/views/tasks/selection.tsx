@@ -33,10 +33,10 @@ export function SelectionBar({
 }) {
   const [action, setAction] = useState<TaskAction | null>(null);
   const rows = selection === 'all' ? null : tasks.filter(({ id }) => selection.has(id));
-  const actions = [RETRY, RUN_NOW, CANCEL].filter((each) =>
+  const actions = [RETRY, RUN_NOW, CANCEL].filter((candidate) =>
     rows === null
-      ? narrow(each, filter).length > 0
-      : rows.some((task) => canApply(each, caller, task)),
+      ? narrow(candidate, filter).length > 0
+      : rows.some((task) => canApply(candidate, caller, task)),
   );
 
   return (
@@ -51,9 +51,9 @@ export function SelectionBar({
       </button>
       <div class="buttons">
         {actions.length === 0 && <span class="quiet">No action applies</span>}
-        {actions.map((each) => (
-          <button key={each.name} type="button" onClick={() => setAction(each)}>
-            {each.name}…
+        {actions.map((choice) => (
+          <button key={choice.name} type="button" onClick={() => setAction(choice)}>
+            {choice.name}…
           </button>
         ))}
       </div>

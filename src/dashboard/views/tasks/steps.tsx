@@ -16,10 +16,12 @@ export function toStepRow(
 ): TimeRow {
   const { kind, name, createdAt, elapsedMs, endedAt, workflowId, error } = checkpoint;
   const isWait = kind === 'sleep' || kind === 'wait' || kind === 'children';
+  const isOpen = endedAt === null && finishedAt === null;
   const end = Math.max(createdAt, endedAt ?? now);
   const text = error ?? describeValue(checkpoint)?.slice(0, MAX_VALUE_CHARS);
 
-  const tone = kind === 'cancel' ? 'cancelled' : error === null ? 'succeeded' : 'failed';
+  // Work is recorded when it ends, and a wait when it begins. A backoff is a try and then a wait.
+  const tone = getTone(checkpoint);
   const bars: Bar[] = [];
   if (!isWait) bars.push({ kind: 'work', from: createdAt - elapsedMs, to: createdAt, tone });
   if (isWait || kind === 'backoff') bars.push({ kind: 'wait', from: createdAt, to: end });
@@ -35,11 +37,16 @@ export function toStepRow(
     bars,
     summary: (
       <span title={formatDateTime(createdAt - elapsedMs)}>
-        {summarize(checkpoint, duration(end - createdAt), (endedAt ?? finishedAt) === null)}
+        {summarize(checkpoint, duration(end - createdAt), isOpen)}
       </span>
     ),
     details: text && <p class="quiet">{text}</p>,
   };
+}
+
+function getTone({ kind, error }: CheckpointView): string {
+  if (kind === 'cancel') return 'cancelled';
+  return error === null ? 'succeeded' : 'failed';
 }
 
 function summarize(
@@ -48,16 +55,18 @@ function summarize(
   isOpen: boolean,
 ): string {
   const took = preciseDuration(elapsedMs);
-  const which = (tries ?? 0) > 1 ? `try ${tries} ` : '';
+  const tryPrefix = (tries ?? 0) > 1 ? `try ${tries} ` : '';
   const verb = isOpen ? 'has waited' : 'waited';
   switch (kind) {
     case 'step':
-      if (wasAborted) return `${which}was aborted after ${took}, and may be incomplete`;
-      return `${which}succeeded in ${took}`;
+      if (wasAborted) return `${tryPrefix}was aborted after ${took}, and may be incomplete`;
+      return `${tryPrefix}succeeded in ${took}`;
     case 'failure':
-      return `${which}failed in ${took}`;
-    case 'backoff':
-      return `${tries ? `try ${tries} failed` : 'stopped'} in ${took}, ${verb} ${waited}`;
+      return `${tryPrefix}failed in ${took}`;
+    case 'backoff': {
+      const outcome = tries ? `try ${tries} failed` : 'stopped';
+      return `${outcome} in ${took}, ${verb} ${waited}`;
+    }
     case 'sleep':
       return `${isOpen ? 'has slept' : 'slept'} ${waited}`;
     case 'wait':

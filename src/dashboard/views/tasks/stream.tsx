@@ -63,7 +63,8 @@ async function followStream(id: string, show: (texts: Texts) => void, signal: Ab
       texts = withPage(texts, page);
       show(texts);
 
-      if (page.task !== undefined) return;
+      const hasTaskFinished = page.task !== undefined;
+      if (hasTaskFinished) return;
       if (page.hasMore) continue;
     } catch (error) {
       if (!isTransient(error as ApiError)) throw error;

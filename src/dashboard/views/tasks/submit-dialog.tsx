@@ -4,7 +4,7 @@ import { describePayload } from '../../../model/payload.js';
 import { defaultQueue } from '../../../model/queue.js';
 import { inScope } from '../../../model/scope.js';
 import { formatFieldProblem } from '../../../protocol/errors.js';
-import type { TaskView } from '../../../protocol/schemas/tasks.js';
+import type { TaskRequest, TaskView } from '../../../protocol/schemas/tasks.js';
 import { type ApiError, callApi, callWithRetries, isTransient } from '../../api.js';
 import { TaskLink } from '../../components/common.js';
 import { Choice, Dialog, Field } from '../../components/form.js';
@@ -43,17 +43,23 @@ const FIELD_BY_CODE: { readonly [code: string]: keyof Draft } = {
 /** Returns the field at which to show an error (null for the end of the form), and the text. */
 function locate({ code, message, problem }: ApiError): [field: string | null, text: string] {
   if (problem === null || problem.path.length === 0) return [FIELD_BY_CODE[code] ?? null, message];
+
+  // For example, the path `run.image` belongs to the field `image`.
   const [first, second] = problem.path;
   const name = String(first === 'run' ? second : first).replace('argv', 'command');
   const hasField = Object.hasOwn(EMPTY_DRAFT, name) && name !== 'type';
   return hasField ? [name, problem.reason] : ['more', formatFieldProblem(problem)];
 }
 
-function SubmitDialog({ caller, task, preset, onClose }: Props & { readonly onClose: () => void }) {
-  const [{ draft: initial, kept }] = useState(() =>
-    task === undefined ? { draft: { ...EMPTY_DRAFT, ...preset }, kept: null } : toDraft(task),
-  );
-  const [draft, setDraft] = useState(initial);
+/** Throws an ApiError for the field at fault if the token does not cover the handler or queue. */
+function checkScope({ scope }: Caller, { run, queue = defaultQueue(run) }: TaskRequest): void {
+  const reason = `your token is limited to ${scope?.join(', ')}`;
+  if (run.type === 'handler' && !inScope(scope, run.name)) throw invalid(['run', 'name'], reason);
+  if (!inScope(scope, queue)) throw invalid(['queue'], reason);
+}
+
+/** Submits the form, and then opens the page of the new task or focuses the field with an error. */
+function useSubmission(caller: Caller, createRequest: () => TaskRequest) {
   // Every try from this form has the same id, so that it never creates two tasks.
   const [ownId] = useState(() => v7());
   const [controller] = useState(() => new AbortController());
@@ -71,13 +77,8 @@ function SubmitDialog({ caller, task, preset, onClose }: Props & { readonly onCl
   }, [error]);
 
   const send = async (): Promise<void> => {
-    const body = { id: ownId, ...toRequest(draft, kept) };
-    const { run, queue = defaultQueue(run) } = body;
-
-    const limit = `your token is limited to ${caller.scope?.join(', ')}`;
-    if (run.type === 'handler' && !inScope(caller.scope, run.name))
-      throw invalid(['run', 'name'], limit);
-    if (!inScope(caller.scope, queue)) throw invalid(['queue'], limit);
+    const body = { id: ownId, ...createRequest() };
+    checkScope(caller, body);
 
     const call = () => callApi('submitTask', { body });
     const showTask = (id: string): void => {
@@ -107,6 +108,18 @@ function SubmitDialog({ caller, task, preset, onClose }: Props & { readonly onCl
       .catch(setError)
       .finally(() => setBusy(false));
   };
+
+  return { dialog, ownId, otherId, isBusy, error, submit };
+}
+
+function SubmitDialog({ caller, task, preset, onClose }: Props & { readonly onClose: () => void }) {
+  const [{ draft: initial, kept }] = useState(() =>
+    task === undefined ? { draft: { ...EMPTY_DRAFT, ...preset }, kept: null } : toDraft(task),
+  );
+  const [draft, setDraft] = useState(initial);
+  const { dialog, ownId, otherId, isBusy, error, submit } = useSubmission(caller, () =>
+    toRequest(draft, kept),
+  );
 
   const [errorField, errorText] = error === null ? [] : locate(error);
   const set = (name: keyof Draft) => (value: string) =>
@@ -178,13 +191,15 @@ function SubmitDialog({ caller, task, preset, onClose }: Props & { readonly onCl
   );
 }
 
-const describeCopy = ({ workflowId, dependsOn, unique }: TaskView): string =>
-  [
-    'This submits a new task with the same options, but without their start time and deadlines.',
-    (workflowId ?? dependsOn) &&
-      'The new task runs on its own: it gets no results, index or parameters from a workflow, and no task waits for it.',
-    (unique?.onConflict === 'replace' || unique?.onConflict === 'coalesce') &&
-      'It can cancel an unfinished task with the same unique key.',
-  ]
-    .filter(Boolean)
-    .join(' ');
+function describeCopy({ workflowId, dependsOn, unique }: TaskView): string {
+  const isInGraph = workflowId !== undefined || dependsOn !== undefined;
+  const replacesOthers = unique?.onConflict === 'replace' || unique?.onConflict === 'coalesce';
+
+  let text =
+    'This submits a new task with the same options, but without their start time and deadlines.';
+  if (isInGraph)
+    text +=
+      ' The new task runs on its own: it gets no results, index or parameters from a workflow, and no task waits for it.';
+  if (replacesOthers) text += ' It can cancel an unfinished task with the same unique key.';
+  return text;
+}

@@ -1,3 +1,4 @@
+/** The table of the Tasks page, in which the user can select rows for an action. */
 import { useMemo, useRef } from 'preact/hooks';
 import { attemptLimit, getShownAttempt } from '../../../model/attempts.js';
 import { summarizeError } from '../../../model/error-text.js';
@@ -22,19 +23,24 @@ export function TaskTable({
 }: SelectionProps & { readonly onChanged: (task: TaskView) => void }) {
   const ids = tasks.map(({ id }) => id);
   const selected = selection === 'all' ? new Set(ids) : selection;
-  const isFull = selected.size === ids.length;
+  const isPageSelected = selected.size === ids.length;
   const canSelect = can(caller, 'cancelTask');
 
   const lastToggled = useRef('');
   /** Toggles a row or, with `isRange`, all rows from the last toggled one to this one. */
   const toggle = (id: string, isRange: boolean): void => {
     const to = ids.indexOf(id);
-    const from =
-      isRange && ids.includes(lastToggled.current) ? ids.indexOf(lastToggled.current) : to;
+    const lastIndex = ids.indexOf(lastToggled.current);
+    const from = isRange && lastIndex >= 0 ? lastIndex : to;
+    const range = ids.slice(Math.min(from, to), Math.max(from, to) + 1);
 
+    const wasSelected = selected.has(id);
     const next = new Set(selected);
-    for (const each of ids.slice(Math.min(from, to), Math.max(from, to) + 1))
-      next[selected.has(id) ? 'delete' : 'add'](each);
+    for (const rowId of range) {
+      if (wasSelected) next.delete(rowId);
+      else next.add(rowId);
+    }
+
     lastToggled.current = id;
     select(next);
   };
@@ -48,9 +54,9 @@ export function TaskTable({
               <input
                 type="checkbox"
                 aria-label="Select this page"
-                checked={isFull}
-                indeterminate={!isFull && selected.size > 0}
-                onChange={() => select(new Set(isFull ? [] : ids))}
+                checked={isPageSelected}
+                indeterminate={!isPageSelected && selected.size > 0}
+                onChange={() => select(new Set(isPageSelected ? [] : ids))}
               />
             </td>
           )}
@@ -171,9 +177,12 @@ function Effort({ task }: CellProps) {
 }
 
 /** The time by which the list is sorted. */
-const When = ({ task: { submittedAt, retriedAt, finishedAt } }: CellProps) => (
-  <td class="when">
-    <Ago at={finishedAt ?? Math.max(submittedAt, retriedAt)} />{' '}
-    <small>{finishedAt !== null ? 'ended' : retriedAt > 0 ? 'retried' : 'submitted'}</small>
-  </td>
-);
+function When({ task: { submittedAt, retriedAt, finishedAt } }: CellProps) {
+  const startEvent = retriedAt > 0 ? 'retried' : 'submitted';
+  return (
+    <td class="when">
+      <Ago at={finishedAt ?? Math.max(submittedAt, retriedAt)} />{' '}
+      <small>{finishedAt === null ? startEvent : 'ended'}</small>
+    </td>
+  );
+}

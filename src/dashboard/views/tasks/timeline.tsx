@@ -1,7 +1,7 @@
 import { useEffect, useState } from 'preact/hooks';
 import { attemptLimit, getShownAttempt, MAX_RETAINED_ATTEMPTS } from '../../../model/attempts.js';
 import { describeUnusedSignals } from '../../../model/history.js';
-import type { TaskView } from '../../../protocol/schemas/tasks.js';
+import type { CheckpointView, TaskView } from '../../../protocol/schemas/tasks.js';
 import { callApi } from '../../api.js';
 import { Section } from '../../components/common.js';
 import { listTimes, TimeChart, type TimeRow } from '../../components/time-chart.js';
@@ -17,6 +17,7 @@ import { OpenWaits } from './waits.js';
 const POLL_MS = 30_000;
 const PAGE_SIZE = 100;
 
+/** Reads one page of steps, beginning with the latest. `id` is null if the task cannot have steps. */
 const readSteps = async ({
   id,
   cursor,
@@ -46,28 +47,21 @@ export function Timeline({
   const { response, refresh } = useLoader(readSteps, { id, cursor }, POLL_MS);
   useEffect(() => void refresh(), [task.revision]);
   const { checkpoints = [], open = [], steps = 0, cursor: earlier = null } = response ?? {};
+  const hasEarlierSteps = earlier !== null;
+  const hasLaterSteps = cursor !== null;
 
   const now = task.finishedAt ?? clusterNow();
-  const stepRows = checkpoints.map((each, index) => toStepRow(each, index, task, now));
+  const stepRows = checkpoints.map((checkpoint, index) => toStepRow(checkpoint, index, task, now));
   // The axis covers only this page of steps, however long their attempt is.
-  const from = earlier === null ? -Infinity : Math.min(...listTimes(stepRows));
-  const to = cursor === null ? Infinity : Math.max(...listTimes(stepRows));
+  const from = hasEarlierSteps ? Math.min(...listTimes(stepRows)) : -Infinity;
+  const to = hasLaterSteps ? Math.max(...listTimes(stepRows)) : Infinity;
   const rows = merge(listAttemptRows(task, now), stepRows).map((row) => clip(row, from, to));
-  if (rows.length === 0 && cursor === null) return null;
+  if (rows.length === 0 && !hasLaterSteps) return null;
 
-  const unused = new Map<string, number>();
-  for (const { kind, name } of checkpoints)
-    if (kind === 'signal') unused.set(name, (unused.get(name) ?? 0) + 1);
-  const attempt = getShownAttempt(task);
-  const times = listTimes(rows);
-  const facts = [
-    attempt > 0 && `attempt ${attempt} of ${attemptLimit(task)}`,
-    steps > 0 && `${pluralize(steps, 'step')} finished`,
-    times.length > 0 && `from ${formatDateTime(Math.min(...times))}`,
-  ];
+  const unused = countUnusedSignals(checkpoints);
 
   return (
-    <Section title="Timeline" aside={facts.filter(Boolean).join(', ')}>
+    <Section title="Timeline" aside={summarize(task, steps, rows)}>
       <OpenWaits
         id={task.id}
         waits={open}
@@ -79,14 +73,14 @@ export function Timeline({
       {mayLackRuns(task) && (
         <p class="quiet">Only the last {MAX_RETAINED_ATTEMPTS} runs are kept.</p>
       )}
-      {(earlier ?? cursor) !== null && (
+      {(hasEarlierSteps || hasLaterSteps) && (
         <div class="buttons">
-          {earlier !== null && (
+          {hasEarlierSteps && (
             <button type="button" onClick={() => setCursor(earlier)}>
               Earlier steps
             </button>
           )}
-          {cursor !== null && (
+          {hasLaterSteps && (
             <button type="button" onClick={() => setCursor(null)}>
               Latest steps
             </button>
@@ -95,6 +89,26 @@ export function Timeline({
       )}
     </Section>
   );
+}
+
+/** Counts, by name, the signals that have arrived but that no wait has taken. */
+function countUnusedSignals(checkpoints: readonly CheckpointView[]): Map<string, number> {
+  const counts = new Map<string, number>();
+  for (const { kind, name } of checkpoints) {
+    if (kind === 'signal') counts.set(name, (counts.get(name) ?? 0) + 1);
+  }
+  return counts;
+}
+
+function summarize(task: TaskView, finishedSteps: number, rows: readonly TimeRow[]): string {
+  const attempt = getShownAttempt(task);
+  const times = listTimes(rows);
+
+  const facts: string[] = [];
+  if (attempt > 0) facts.push(`attempt ${attempt} of ${attemptLimit(task)}`);
+  if (finishedSteps > 0) facts.push(`${pluralize(finishedSteps, 'step')} finished`);
+  if (times.length > 0) facts.push(`from ${formatDateTime(Math.min(...times))}`);
+  return facts.join(', ');
 }
 
 /**

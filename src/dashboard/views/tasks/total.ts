@@ -13,27 +13,39 @@ const readQueue = async ({ id }: { readonly id?: string | undefined }) =>
 /** The number of tasks in a state, or in all. Null if the managers have no counter for them. */
 export type CountTasks = (state?: string, pendingReason?: string) => number | null;
 
+/** The managers count only jobs, and only by their queue, state and pending reason. */
+function hasCounters({ kind = 'job', ...others }: Filter): boolean {
+  const countedBy = ['queue', 'state', 'pendingReason'];
+  return kind === 'job' && Object.keys(others).every((name) => countedBy.includes(name));
+}
+
 /**
  * Returns a function that counts, for any state, the tasks that match the rest of the filter. Pass
  * null if the filter is invalid.
  */
 export function useTaskCounts(filter: Filter | null, { cluster, queues }: Overview): CountTasks {
-  const { queue: name, state: _, pendingReason: _reason, kind = 'job', ...others } = filter ?? {};
-  const isCounted = filter !== null && kind === 'job' && Object.keys(others).length === 0;
-  const { response: queue } = useLoader(readQueue, { id: isCounted ? name : undefined }, POLL_MS);
-  if (!isCounted || (name !== undefined && queue === null)) return () => null;
+  const isCounted = filter !== null && hasCounters(filter);
+  const queueName = isCounted ? filter.queue : undefined;
+  const { response: queue } = useLoader(readQueue, { id: queueName }, POLL_MS);
+  const isLoadingQueue = queueName !== undefined && queue === null;
+  if (!isCounted || isLoadingQueue) return () => null;
 
-  const reasons: Record<string, number> = { ...(queue?.pendingReasons ?? queues.delayed) };
+  // If the filter names no queue, use the overview's counters for the whole cluster.
+  const byState = queue?.counts ?? cluster.tasks;
   const countIn = (condition: Condition): number =>
     queue === null ? countConditions(queues)[condition] : countCondition(queue, condition);
-  reasons['backlog'] = countIn('backlog');
-  reasons['dependency'] = countIn('blocked');
+  const byReason: Record<string, number> = {
+    ...(queue?.pendingReasons ?? queues.delayed),
+    backlog: countIn('backlog'),
+    dependency: countIn('blocked'),
+  };
 
   return (state, pendingReason) => {
+    // `state` can also be a condition of unfinished tasks, such as `delayed` or `retrying`.
     if (isCondition(state)) return pendingReason === undefined ? countIn(state) : null;
-    if (pendingReason !== undefined) return reasons[pendingReason] ?? null;
-    return Object.entries(queue?.counts ?? cluster.tasks)
-      .filter(([each]) => each === (state ?? each))
+    if (pendingReason !== undefined) return byReason[pendingReason] ?? null;
+    return Object.entries(byState)
+      .filter(([name]) => state === undefined || name === state)
       .reduce((sum, [, tasks]) => sum + tasks, 0);
   };
 }

@@ -31,8 +31,7 @@ export function OpenWaits({
           <li key={`${index} ${name}`}>
             <span>
               Waits for {describeWaits([{ kind: kind as WaitKind, name }])}
-              {until !== null &&
-                `, ${kind === 'wait' ? 'at most ' : ''}until ${formatDateTime(until)} (in ${duration(until - clusterNow())})`}
+              {until !== null && `, ${describeEnd(kind, until)}`}
             </span>
             {canAct && kind === 'wait' && (
               <button type="button" class="first" onClick={() => setSignal(name)}>
@@ -62,6 +61,12 @@ export function OpenWaits({
       )}
     </>
   );
+}
+
+/** The kind `wait` is a wait for a signal, which ends early if the signal arrives. */
+function describeEnd(kind: CheckpointView['kind'], until: number): string {
+  const end = `until ${formatDateTime(until)} (in ${duration(until - clusterNow())})`;
+  return kind === 'wait' ? `at most ${end}` : end;
 }
 
 function SignalDialog({

@@ -3,8 +3,6 @@ import type { EventView } from '../protocol/events.js';
 
 const NUMBER = new Intl.NumberFormat('en');
 export const count = (value: number): string => NUMBER.format(value);
-export const pluralize = (value: number, one: string, many = `${one}s`): string =>
-  `${count(value)} ${value === 1 ? one : many}`;
 
 /** For example 0.2 s, 14 s, 3 min, 5 h, 12 d. */
 export function duration(ms: number): string {

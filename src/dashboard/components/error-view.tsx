@@ -1,6 +1,6 @@
+import { pluralize } from '../../model/counts.js';
 import { formatFrame, listErrors, type RelatedError } from '../../model/error-text.js';
 import type { SerializedError, StackFrame } from '../../model/model.js';
-import { pluralize } from '../text.js';
 
 const RELATIONS = { thrown: '', cause: 'Caused by', member: 'Including' } as const;
 

@@ -1,8 +1,9 @@
 import { useEffect, useMemo, useRef, useState } from 'preact/hooks';
+import { pluralize } from '../../model/counts.js';
 import { NODE_CONDITIONS, type NodeCondition, toCondition } from '../../model/node-order.js';
 import type { Overview } from '../../protocol/schemas/overview.js';
 import { linkTo, navigate } from '../router.js';
-import { count, pluralize } from '../text.js';
+import { count } from '../text.js';
 import { State } from './common.js';
 import { Meter } from './meter.js';
 

@@ -10,7 +10,7 @@ import { preciseDuration } from '../text.js';
 const MAX_TICKS = 6;
 /** A narrower section of the axis has no room for its duration. */
 const MIN_LABELLED_WIDTH = 0.055;
-/** Each unit with its length in milliseconds, and the distances that ticks may have in that unit. */
+/** Each unit with its length in milliseconds, and the possible distances between its ticks. */
 const UNITS = [
   ['ms', 1, [1, 2, 5, 10, 20, 50, 100, 200]],
   ['s', 1000, [0.5, 1, 2, 5, 10, 15, 30]],

@@ -1,9 +1,10 @@
 /** The CPU and memory of running tasks and of services, next to their limits. */
+import { pluralize } from '../../model/counts.js';
 import { HIGH_MEMORY_SHARE, UNAVAILABLE_USAGE } from '../../model/task-usage.js';
 import type { QueryOf } from '../../protocol/http.js';
 import type { ServiceUsage, TaskUsage, Usage } from '../../protocol/schemas/usage.js';
 import { useQuery } from '../hooks.js';
-import { duration, memory, pluralize } from '../text.js';
+import { duration, memory } from '../text.js';
 import { Section } from './common.js';
 import { FactList } from './fact-list.js';
 import { Meter } from './meter.js';

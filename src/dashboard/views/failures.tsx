@@ -1,11 +1,11 @@
 import { useMemo, useState } from 'preact/hooks';
+import { pluralize } from '../../model/counts.js';
 import type { ErrorGroup } from '../../model/error-groups.js';
 import { inScope } from '../../model/scope.js';
 import { ErrorMessage } from '../components/common.js';
 import { Form } from '../components/form.js';
 import type { Caller } from '../rights.js';
 import { linkTo, navigate, type Query } from '../router.js';
-import { pluralize } from '../text.js';
 import type { ViewProps } from '../view-props.js';
 import { Group } from './failures/group.js';
 import { useErrorGroups } from './failures/search.js';

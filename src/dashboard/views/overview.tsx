@@ -1,5 +1,6 @@
 /** The start page, which sums up the whole cluster. */
 import { formatStore } from '../../model/backups/store.js';
+import { pluralize } from '../../model/counts.js';
 import { CONDITIONS } from '../../model/task-condition.js';
 import type { EventView } from '../../protocol/events.js';
 import { PAGES } from '../../protocol/pages.js';
@@ -14,7 +15,7 @@ import { ChartSection, Outcomes, readRange } from '../components/throughput.js';
 import { countConditions, toListFilter } from '../conditions.js';
 import { can } from '../rights.js';
 import { linkTo } from '../router.js';
-import { capitalize, count, describeEvent, duration, formatTime, pluralize } from '../text.js';
+import { capitalize, count, describeEvent, duration, formatTime } from '../text.js';
 import type { ViewProps } from '../view-props.js';
 
 const MAX_EVENTS = 6;

@@ -1,3 +1,4 @@
+import { pluralize } from '../../model/counts.js';
 import { summarizeError } from '../../model/error-text.js';
 import { getCondition } from '../../model/task-condition.js';
 import { formatRun } from '../../protocol/run-text.js';
@@ -9,7 +10,7 @@ import { type Column, Table } from '../components/table.js';
 import { TaskName } from '../components/task-name.js';
 import { useQuery } from '../hooks.js';
 import { linkTo } from '../router.js';
-import { count, formatDateTime, formatDayTime, LOCAL_ZONE, pluralize } from '../text.js';
+import { count, formatDateTime, formatDayTime, LOCAL_ZONE } from '../text.js';
 import type { DetailProps } from '../view-props.js';
 import { ScheduleActions } from './schedules/actions.js';
 import { formatTrigger, Outcomes, ScheduleState } from './schedules/facts.js';

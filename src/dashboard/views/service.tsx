@@ -84,7 +84,7 @@ export function Service({ id, role, scope }: DetailProps) {
   );
 }
 
-/** The form for the number of replicas. Scaling to zero needs a confirmation, so Enter is ignored. */
+/** Sets the number of replicas. Scaling to zero takes two clicks, and does not work with Enter. */
 function Scale({ service: { id, counts, definition }, act }: Props) {
   const [typed, setTyped] = useState<string | null>(null);
   const replicas = typed === null || typed === '' ? counts.desired : Number(typed);

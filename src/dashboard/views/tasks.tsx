@@ -1,10 +1,11 @@
 import { useMemo, useState } from 'preact/hooks';
+import { pluralize } from '../../model/counts.js';
 import { inScope } from '../../model/scope.js';
 import { ErrorMessage } from '../components/common.js';
 import { Pager } from '../components/pager.js';
 import { type Caller, can } from '../rights.js';
 import { linkTo } from '../router.js';
-import { count, formatDateTime, pluralize } from '../text.js';
+import { count, formatDateTime } from '../text.js';
 import type { ViewProps } from '../view-props.js';
 import { type Filter, findFilterError, readFilter } from './tasks/filter.js';
 import { FilterForm, StateTabs } from './tasks/filter-form.js';

@@ -1,5 +1,6 @@
 /** The page of one workflow or array. */
 import { useEffect, useRef } from 'preact/hooks';
+import { pluralize } from '../../model/counts.js';
 import { getGraphMaxAge } from '../../model/workflow.js';
 import type { WorkflowStage, WorkflowView } from '../../protocol/schemas/workflows.js';
 import { callApi } from '../api.js';
@@ -20,7 +21,7 @@ import { formatCounts, stageName } from '../components/workflow/stages.js';
 import { Timeline } from '../components/workflow/timeline.js';
 import { NO_POLLING, useAction, useQuery } from '../hooks.js';
 import { linkTo } from '../router.js';
-import { count, duration, formatDateTime, pluralize } from '../text.js';
+import { count, duration, formatDateTime } from '../text.js';
 import type { DetailProps } from '../view-props.js';
 
 const POLL_MS = 2000;

@@ -5,7 +5,8 @@
  */
 import type { ComponentChildren } from 'preact';
 import { useEffect, useLayoutEffect, useRef, useState } from 'preact/hooks';
-import { count, LOCAL_ZONE, pluralize } from '../../text.js';
+import { pluralize } from '../../../model/counts.js';
+import { count, LOCAL_ZONE } from '../../text.js';
 import { Section } from '../common.js';
 import { Download } from './download.js';
 import { countOutputLines, type Excerpt, followLog } from './excerpt.js';

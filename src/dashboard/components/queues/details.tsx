@@ -1,4 +1,5 @@
 /** The sections of a queue's page that explain its problems, counts and settings. */
+import { pluralize } from '../../../model/counts.js';
 import { formatExactDuration } from '../../../model/durations.js';
 import { formatOptions } from '../../../model/options/option.js';
 import { QUEUE_ROWS } from '../../../model/options/queue.js';
@@ -8,7 +9,7 @@ import { listReasons, PENDING_CONDITIONS } from '../../../model/task-condition.j
 import type { Bottleneck, QueueView } from '../../../protocol/schemas/queues.js';
 import { formatReason } from '../../conditions.js';
 import { linkTo } from '../../router.js';
-import { capitalize, count, duration, formatDateTime, pluralize } from '../../text.js';
+import { capitalize, count, duration, formatDateTime } from '../../text.js';
 import { Ago, Section } from '../common.js';
 
 const REMEDIES: { readonly [Code in Bottleneck['code']]: string } = {

@@ -1,7 +1,8 @@
+import { pluralize } from '../../../model/counts.js';
 import { isPreflightId } from '../../../model/kind.js';
 import type { ServiceView } from '../../../protocol/schemas/services.js';
 import { linkTo } from '../../router.js';
-import { count, pluralize, stripColours } from '../../text.js';
+import { count, stripColours } from '../../text.js';
 import { Ago, TaskLink } from '../common.js';
 import { ErrorView } from '../error-view.js';
 import { Progress } from '../workflow/progress.js';

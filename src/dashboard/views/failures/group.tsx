@@ -1,8 +1,9 @@
+import { pluralize } from '../../../model/counts.js';
 import type { ErrorGroup, FailureCount } from '../../../model/error-groups.js';
 import { Ago, State } from '../../components/common.js';
 import { ErrorView } from '../../components/error-view.js';
 import { linkTo } from '../../router.js';
-import { count, pluralize } from '../../text.js';
+import { count } from '../../text.js';
 import type { Filter } from '../tasks/filter.js';
 import { type Axis, Trend } from './trend.js';
 

@@ -1,8 +1,9 @@
 import type { ComponentChildren } from 'preact';
+import { pluralize } from '../../../model/counts.js';
 import type { NodeView } from '../../../protocol/schemas/nodes.js';
 import { Ago } from '../../components/common.js';
 import { linkTo } from '../../router.js';
-import { clusterNow, duration, pluralize } from '../../text.js';
+import { clusterNow, duration } from '../../text.js';
 
 const Notice = ({
   level,

@@ -1,3 +1,4 @@
+import { pluralize } from '../../../model/counts.js';
 import type { NodeView } from '../../../protocol/schemas/nodes.js';
 import type { TaskView } from '../../../protocol/schemas/tasks.js';
 import { uniqueById } from '../../api.js';
@@ -7,7 +8,7 @@ import { TaskName } from '../../components/task-name.js';
 import { usageColumns, useUsage } from '../../components/usage.js';
 import { useQuery } from '../../hooks.js';
 import { linkTo } from '../../router.js';
-import { clusterNow, count, duration, pluralize } from '../../text.js';
+import { clusterNow, count, duration } from '../../text.js';
 
 const POLL_MS = 2000;
 const MAX_TASKS = 50;

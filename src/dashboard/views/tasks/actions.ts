@@ -131,7 +131,7 @@ export function narrow(action: TaskAction, filter: Filter): Filter[] {
   const { state } = filter;
   if (!isCondition(state)) return narrowState(action, filter);
 
-  // A condition, such as `delayed`, has only unfinished tasks. So narrow it like `pending`, and then
+  // A condition, such as `delayed`, has only unfinished tasks. So narrow it like `pending`, and
   // put the condition back. The API can combine a condition with a pending reason.
   const pendingFilters = narrowState(action, { ...filter, state: 'pending' });
   return pendingFilters.map((narrowed) => ({ ...narrowed, state }));

@@ -1,7 +1,8 @@
 import { useEffect, useLayoutEffect, useRef, useState } from 'preact/hooks';
+import { pluralize } from '../../../model/counts.js';
 import { ErrorMessage, TaskLink } from '../../components/common.js';
 import { Dialog } from '../../components/form.js';
-import { count, pluralize } from '../../text.js';
+import { count } from '../../text.js';
 import { CANCEL, RUN_NOW, type TaskAction } from './actions.js';
 import { type BulkOptions, type Plan, type Progress, planAction } from './bulk.js';
 import { FILTER_TITLES, type Filter, type FilterName } from './filter.js';

@@ -1,11 +1,11 @@
 import { useState } from 'preact/hooks';
+import { pluralize } from '../../../model/counts.js';
 import { ABORTED_STEPS_FLAG, type AbortedStepsChoice } from '../../../model/history.js';
 import type { TaskView } from '../../../protocol/schemas/tasks.js';
 import { callApi } from '../../api.js';
 import { ConfirmButton, ErrorMessage } from '../../components/common.js';
 import { useAction, useLoader } from '../../hooks.js';
 import type { Caller } from '../../rights.js';
-import { pluralize } from '../../text.js';
 import { CANCEL, cancelTask, describeDenial, RETRY, RUN_NOW, runNow } from './actions.js';
 import { SubmitButton } from './submit-dialog.js';
 

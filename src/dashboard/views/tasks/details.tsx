@@ -1,5 +1,6 @@
 /** The Details section of a task's page: what the task belongs to, its times and its options. */
 import type { ComponentChildren } from 'preact';
+import { pluralize } from '../../../model/counts.js';
 import type { Condition } from '../../../model/model.js';
 import { formatOtherOptions } from '../../../model/options/task.js';
 import { formatPreemptor } from '../../../model/preemption.js';
@@ -7,7 +8,7 @@ import type { TaskView } from '../../../protocol/schemas/tasks.js';
 import { Ago, Section, TaskLink } from '../../components/common.js';
 import { FactList } from '../../components/fact-list.js';
 import { linkTo } from '../../router.js';
-import { capitalize, count, duration, formatDateTime, memory, pluralize } from '../../text.js';
+import { capitalize, count, duration, formatDateTime, memory } from '../../text.js';
 import { dueAt, handlerOf, isDelayed, isWorkflow, runOf } from './facts.js';
 import type { Filter } from './filter.js';
 

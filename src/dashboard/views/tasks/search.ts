@@ -72,8 +72,8 @@ const LOADING: TaskList = { page: null, error: null, phase: 'searching' };
 
 /**
  * Loads one page of the task list, and keeps it up to date. The first load shows tasks as they are
- * found, whereas later loads replace the whole page at once. While `isPaused` is set, later loads are
- * skipped or discarded, so that no row moves under the user's pointer.
+ * found, whereas later loads replace the whole page at once. While `isPaused` is set, later loads
+ * are skipped or discarded, so that no row moves under the user's pointer.
  */
 export function useTaskList(filter: Filter, cursor: string | undefined, isPaused: boolean) {
   const [list, setList] = useState(LOADING);

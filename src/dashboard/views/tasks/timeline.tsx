@@ -1,5 +1,6 @@
 import { useEffect, useState } from 'preact/hooks';
 import { attemptLimit, getShownAttempt, MAX_RETAINED_ATTEMPTS } from '../../../model/attempts.js';
+import { pluralize } from '../../../model/counts.js';
 import { describeUnusedSignals } from '../../../model/history.js';
 import type { CheckpointView, TaskView } from '../../../protocol/schemas/tasks.js';
 import { callApi } from '../../api.js';
@@ -7,7 +8,7 @@ import { Section } from '../../components/common.js';
 import { listTimes, TimeChart, type TimeRow } from '../../components/time-chart.js';
 import { useLoader } from '../../hooks.js';
 import type { Caller } from '../../rights.js';
-import { clusterNow, formatDateTime, pluralize } from '../../text.js';
+import { clusterNow, formatDateTime } from '../../text.js';
 import { describeDenial } from './actions.js';
 import { listAttemptRows, mayLackRuns } from './attempts.js';
 import { handlerOf } from './facts.js';
@@ -17,7 +18,7 @@ import { OpenWaits } from './waits.js';
 const POLL_MS = 30_000;
 const PAGE_SIZE = 100;
 
-/** Reads one page of steps, beginning with the latest. `id` is null if the task cannot have steps. */
+/** Reads one page of steps, by default the latest. `id` is null if the task cannot have steps. */
 const readSteps = async ({
   id,
   cursor,

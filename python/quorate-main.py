@@ -18,23 +18,33 @@ FOLDER = os.path.dirname(os.path.realpath(__file__))
 
 
 def find_package(folders):
-    """The spec and (major, minor) of the first package. The quorate.py of 0.5.0 has no version."""
-    specs = [importlib.machinery.PathFinder.find_spec("quorate", [each]) for each in folders]
+    """Returns the spec and the (major, minor) version of the first package `quorate` in the folders.
+
+    A single file quorate.py, which users of 0.5.0 copied into their projects, is skipped.
+    """
+    specs = [importlib.machinery.PathFinder.find_spec("quorate", [folder]) for folder in folders]
     for spec in specs:
-        if spec is not None and spec.origin is not None and spec.submodule_search_locations:
-            source = spec.loader.get_source("quorate") or ""
-            version = re.search(r"^__version__ = .(\d+)\.(\d+)", source, re.MULTILINE)
-            if version:
-                return spec, tuple(map(int, version.groups()))
+        if spec is None or spec.origin is None:
+            continue
+        is_package = bool(spec.submodule_search_locations)
+        if not is_package:
+            continue
+
+        source = spec.loader.get_source("quorate") or ""
+        version = re.search(r"^__version__ = .(\d+)\.(\d+)", source, re.MULTILINE)
+        if version:
+            return spec, tuple(map(int, version.groups()))
     return None, None
 
 
 def choose_package():
-    others = [each for each in sys.path if os.path.realpath(each) != FOLDER]
+    """If the package is installed, checks its version and moves the worker's copy out of the way."""
+    others = [folder for folder in sys.path if os.path.realpath(folder) != FOLDER]
     sys.path[:] = [FOLDER, *others]
     installed, version = find_package(others)
     if installed is None:
         return
+
     _, own = find_package([FOLDER])
     if not OLDEST_VERSION <= version <= own:
         sys.exit(
@@ -43,12 +53,13 @@ def choose_package():
                 *version, os.path.dirname(installed.origin), *OLDEST_VERSION, *own
             )
         )
+
     os.rename(os.path.join(FOLDER, "quorate"), os.path.join(FOLDER, "unused-quorate"))
     importlib.invalidate_caches()
 
 
 def import_package():
-    """A plain import could find a copied quorate.py first."""
+    """Imports the package by its spec, because a plain import could find a file quorate.py first."""
     spec, _ = find_package(sys.path)
     sys.modules["quorate"] = importlib.util.module_from_spec(spec)
     spec.loader.exec_module(sys.modules["quorate"])
@@ -57,6 +68,7 @@ def import_package():
 if __name__ == "__main__":
     if sys.version_info < (3, 9):  # noqa: UP036
         sys.exit(f"handlers need Python 3.9 or newer, and {sys.executable} is older")
+
     choose_package()
     import_package()
     del sys.argv[0]

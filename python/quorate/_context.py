@@ -32,6 +32,7 @@ class Context:
         self._attempt = attempt
         run = attempt.run
         fields = run["context"]
+
         self.handler: str = run["handler"]
         self.epoch: int = run["epoch"]
         """The fencing token of this attempt. Each later assignment has a larger one."""
@@ -47,7 +48,7 @@ class Context:
         self.submitted_at: int = fields["submittedAt"]
         """Milliseconds since 1970."""
         self.devices: dict[str, list[str]] = fields["devices"]
-        """The ids of its devices, by kind. No other attempt has them."""
+        """The ids of this attempt's devices, by kind. No other attempt has them."""
         self.secrets: dict[str, str] = fields["secrets"]
         self.volumes: dict[str, str] = fields["volumes"]
         """The directories of the task's volumes, by name."""
@@ -64,7 +65,8 @@ class Context:
 
     def raise_if_stopped(self) -> None:
         """Raises StoppedError if the attempt must stop."""
-        if (reason := self.stop_reason) is not None:
+        reason = self.stop_reason
+        if reason is not None:
             raise StoppedError(reason)
 
     def wait_for_stop(self, seconds: float = math.inf) -> bool:
@@ -83,6 +85,7 @@ class Context:
 
     def progress(self, value: Any, message: str | None = None) -> None:
         """Reports a fraction from 0 to 1, or any other JSON value of at most 16 KiB."""
+        # `tolist` turns a number of NumPy or PyTorch into a plain number.
         if hasattr(value, "tolist"):
             value = value.tolist()
         if isinstance(value, float) and not math.isfinite(value):
@@ -91,7 +94,8 @@ class Context:
 
     def get_checkpoint(self, name: str, default: Any = None) -> Any:
         """Returns the value that `set_checkpoint` stored last, in any attempt of this task."""
-        return unpack(self._call(self._attempt.encode("getCheckpoint", "the checkpoint", name=name)), default)
+        request = self._attempt.encode("getCheckpoint", "the checkpoint", name=name)
+        return unpack(self._call(request), default)
 
     def set_checkpoint(self, name: str, value: Any) -> None:
         """Stores JSON or bytes with the task. Returns when the cluster has it on disk."""
@@ -106,11 +110,17 @@ class Context:
         cursor = None
         while True:
             page = self._call(self._attempt.encode("getResults", "the cursor", cursor=cursor))
-            for each in page["results"]:
+            for result in page["results"]:
                 yield DependencyResult(
-                    each["id"], each["state"], unpack(each), each["exitCode"], each["output"], each["error"]
+                    result["id"],
+                    result["state"],
+                    unpack(result),
+                    result["exitCode"],
+                    result["output"],
+                    result["error"],
                 )
-            if (cursor := page["cursor"]) is None:
+            cursor = page["cursor"]
+            if cursor is None:
                 return
 
     async def aget_checkpoint(self, name: str, default: Any = None) -> Any:
@@ -133,6 +143,7 @@ class Context:
         reply = self._attempt.call(request)
         if "error" not in reply:
             return reply
+
         self.raise_if_stopped()
         error = QuorateError(reply["error"]["message"], code=reply["error"]["code"])
         error._is_final = reply["nonRetryable"]

@@ -38,7 +38,7 @@ class RetryAfterError(Exception):
     def __init__(
         self, message: str, delay: str | float | timedelta, *, queue: bool = False, group: bool = False
     ) -> None:
-        # With both arguments it can be pickled, as for a pool of processes.
+        # Pass both arguments on, so that the error can be pickled, for example by a process pool.
         super().__init__(message, delay)
         self._delay = _describe_delay(delay, queue, group)
 
@@ -73,6 +73,7 @@ class QuorateError(Exception):
     task_id: str | None = None
     """After a failed submit, run or wait: the id of the task, under which a submit can be repeated."""
     _is_final = False
+    """Whether the task fails without a retry if its handler does not catch this error."""
 
     def __init__(self, *args: object, code: str | None = None) -> None:
         super().__init__(*args)
@@ -84,6 +85,6 @@ def _describe_delay(delay: str | float | timedelta, queue: bool, group: bool) ->
     if isinstance(delay, timedelta):
         delay = delay.total_seconds()
     elif isinstance(delay, str) and delay.replace(".", "", 1).isdigit():
-        # Such as the value of a Retry-After header.
+        # A string without a unit, such as the value of a Retry-After header, means seconds.
         delay = float(delay)
     return {"delay": delay if isinstance(delay, str) else round(delay * 1000), "queue": queue, "group": group}

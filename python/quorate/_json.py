@@ -16,27 +16,35 @@ def encode_json(fields: dict[str, Any]) -> bytes:
     try:
         text = _encoder.encode(fields)
     except (TypeError, ValueError) as error:
+        # The encoder does not convert keys, and does not say where it has found a NaN. So make a
+        # plain copy, look for such a number, and try again.
         try:
             plain = _convert_keys(fields)
         except RecursionError:
+            # The value probably contains itself, which the first error explains better.
             raise error from None
-        for path, number in _find_non_finite(plain, ""):
+
+        non_finite = next(_find_non_finite(plain, ""), None)
+        if non_finite is not None:
+            path, number = non_finite
             raise ValueError(f"{path.lstrip('.')} is {number}: use None or a string") from None
         text = _encoder.encode(plain)
-    # Half of a surrogate pair becomes its escape in JSON.
+
+    # UTF-8 cannot hold half of a surrogate pair. It becomes an escape like \ud83d, which JSON allows.
     return text.encode("utf-8", "backslashreplace")
 
 
 def _find_non_finite(value: Any, path: str) -> Iterator[tuple[str, str]]:
+    """Yields the path and the text of each NaN or infinity, such as (".value.scores[2]", "NaN")."""
     if isinstance(value, float) and not math.isfinite(value):
         yield path, json.dumps(value)
     elif isinstance(value, dict):
-        for key, each in value.items():
+        for key, item in value.items():
             yield from _find_non_finite(key, f"a key of {path.lstrip('.')}")
-            yield from _find_non_finite(each, f"{path}.{key}")
+            yield from _find_non_finite(item, f"{path}.{key}")
     elif isinstance(value, list):
-        for index, each in enumerate(value):
-            yield from _find_non_finite(each, f"{path}[{index}]")
+        for index, item in enumerate(value):
+            yield from _find_non_finite(item, f"{path}[{index}]")
 
 
 def _to_json(value: Any) -> Any:
@@ -46,6 +54,7 @@ def _to_json(value: Any) -> Any:
             return getattr(value, method)()
     if hasattr(value, "model_dump"):
         return value.model_dump(mode="json")
+
     import dataclasses
     import decimal
     import enum
@@ -61,11 +70,11 @@ def _to_json(value: Any) -> Any:
 
 
 def _convert_keys(value: Any) -> Any:
-    """A copy in which `_to_json` has also converted the keys, such as the labels that NumPy has counted."""
+    """Returns a copy in which `_to_json` has converted both values and keys, such as NumPy integers."""
     if isinstance(value, dict):
-        return {_convert_key(key): _convert_keys(each) for key, each in value.items()}
+        return {_convert_key(key): _convert_keys(item) for key, item in value.items()}
     if isinstance(value, (list, tuple)):
-        return [_convert_keys(each) for each in value]
+        return [_convert_keys(item) for item in value]
     return value if isinstance(value, _SCALARS) else _convert_keys(_to_json(value))
 
 

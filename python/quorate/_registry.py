@@ -1,4 +1,4 @@
-"""What a file declares while it is imported."""
+"""The decorators with which an application declares handlers, and the registry that they fill."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ class Handler(NamedTuple):
     function: Callable[[Any, Context], Any]
     concurrency: int | None = None
     qualifies_errors: bool = False
-    """Whether the names of its exceptions are stored with their modules."""
+    """Whether the name of an exception is stored with its module, as in `shop.errors.SoldOut`."""
 
 
 class Middleware(NamedTuple):

@@ -1,1 +1,1 @@
-"""The side of a process in docs/reference/handler-protocol.md. python/README.md has a map."""
+"""The process that runs handlers: see docs/reference/handler-protocol.md and python/README.md."""

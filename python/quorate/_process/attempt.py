@@ -18,20 +18,28 @@ current_attempt: ContextVar[Attempt | None] = ContextVar("quorate_attempt", defa
 
 
 class Attempt(ABC):
-    """The state behind a context. It has at most one open request, and sends nothing after its end."""
+    """One run of a handler, through which the handler's Context talks to the worker.
+
+    An attempt begins with the worker's message `run`, and ends when `end` sends its outcome. In
+    between, the handler can send requests, such as for a checkpoint, and the worker can ask the
+    attempt to stop. At most one request is open at a time, and nothing is sent after the end.
+
+    serial.py and concurrent.py each have a subclass, because they receive messages differently.
+    """
 
     def __init__(self, channel: Channel, run: Message) -> None:
         self.channel = channel
         self.run = run
         self.stop_reason: str | None = None
         self.has_noticed_stop = False
-        """If so, the handler may have left work undone, and its result does not count."""
+        """A handler that has seen the stop may have left work undone, so its result does not count."""
         self.has_ended = False
         self.on_stop: Callable[[], object] = lambda: None
         self.thread_calls: set[Future[Any]] = set()
-        """What its coroutines have handed to threads, where a cancel does not reach."""
+        """The handler's unfinished calls of `asyncio.to_thread`, which a cancel cannot interrupt."""
         self.receiving = threading.Lock()
-        self._caller: Executor | None = None
+        """Held by the thread that reads this attempt's messages or waits for a reply."""
+        self._call_thread: Executor | None = None
 
     @abstractmethod
     def poll(self) -> None:
@@ -47,18 +55,20 @@ class Attempt(ABC):
 
     @abstractmethod
     def receive_reply(self) -> Message:
-        """The caller holds `receiving`."""
+        """Waits for the reply to the open request. The caller must hold `receiving`."""
 
     def stop(self, reason: str) -> None:
         self.stop_reason = reason
         self.on_stop()
 
     def notice_stop(self) -> str | None:
+        """Returns why the attempt must stop, or None. Records that the handler has seen the stop."""
         if self.has_ended:
             return self.stop_reason or "superseded"
         self.channel.check_owner()
         self.poll()
-        if (reason := self.stop_reason) is not None:
+        reason = self.stop_reason
+        if reason is not None:
             self.has_noticed_stop = True
         return reason
 
@@ -66,7 +76,7 @@ class Attempt(ABC):
         return encode_line({"type": type, "epoch": self.run["epoch"], **fields}, subject)
 
     def send(self, line: bytes) -> bool:
-        """Returns False if it is too late."""
+        """Sends a line to the worker. Returns False without sending if the attempt has ended."""
         self.channel.check_owner()
         with self.channel.sending:
             if not self.has_ended:
@@ -74,6 +84,7 @@ class Attempt(ABC):
             return not self.has_ended
 
     def call(self, request: bytes) -> Message:
+        """Sends a request to the worker, and blocks until the reply arrives."""
         self.channel.check_owner()
         with self.receiving:
             if not self.send(request):
@@ -83,7 +94,7 @@ class Attempt(ABC):
         return reply
 
     def call_in_thread(self, call: Callable[[], _Value]) -> Awaitable[_Value]:
-        """One thread for each attempt keeps the order of its calls."""
+        """Makes a blocking call awaitable. An attempt's calls share one thread, and so stay in order."""
         import asyncio
         from concurrent.futures import ThreadPoolExecutor
 
@@ -91,15 +102,17 @@ class Attempt(ABC):
         with self.channel.sending:
             if self.has_ended:
                 raise StoppedError("superseded")
-            self._caller = self._caller or ThreadPoolExecutor(1, "quorate-context")
-            return asyncio.wrap_future(self._caller.submit(call))
+            self._call_thread = self._call_thread or ThreadPoolExecutor(1, "quorate-context")
+            return asyncio.wrap_future(self._call_thread.submit(call))
 
     def end(self, outcome: bytes) -> None:
-        """Waits for the reply to an open request."""
+        """Sends the outcome. If another thread has an open request, waits for that reply first."""
         with self.receiving, self.channel.sending:
             self.has_ended = True
             self.channel.send(outcome)
-        if self._caller is not None:
-            self._caller.shutdown(wait=False)
-        # It refers to the asyncio task, which would keep the input until a full collection.
+
+        if self._call_thread is not None:
+            self._call_thread.shutdown(wait=False)
+        # The callback refers to the asyncio task. That reference cycle would keep the input in
+        # memory until the next full garbage collection.
         self.on_stop = lambda: None

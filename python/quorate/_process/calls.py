@@ -1,4 +1,4 @@
-"""Calls a handler inside its middleware. Each function returns the line that ends the attempt."""
+"""Calls a handler inside its middleware. The outcome is encoded as a line for the worker."""
 
 from __future__ import annotations
 
@@ -16,13 +16,15 @@ from .attempt import Attempt
 from .channel import flush_output, pack, unpack
 from .failures import describe_failure
 
+# The value of `inspect.CO_COROUTINE`, which marks the code of an `async def`.
 _CO_COROUTINE = 0x80
 
 
 def is_async(name: str) -> bool:
     function = registry.handlers[name].function
     # PERF: importing `inspect` would add to the start and the memory of every process.
-    if inspect := sys.modules.get("inspect"):
+    inspect = sys.modules.get("inspect")
+    if inspect:
         return bool(inspect.iscoroutinefunction(function))
     return hasattr(function, "__code__") and bool(function.__code__.co_flags & _CO_COROUTINE)
 
@@ -30,11 +32,13 @@ def is_async(name: str) -> bool:
 def call(attempt: Attempt, run_on_loop: Callable[[Awaitable[Any]], Any]) -> bytes:
     input, context = unpack(attempt.run), Context(attempt)
     with databases.around_task(), databases.around_call(), ExitStack() as stack:
-        for each in registry.middleware:
-            stack.enter_context(each.function(input, context))
+        for middleware in registry.middleware:
+            stack.enter_context(middleware.function(input, context))
         value = registry.handlers[context.handler].function(input, context)
         # A decorator can hide that a function is `async`.
         return _encode_result(attempt, run_on_loop(value) if isinstance(value, Awaitable) else value)
+
+    # This is reached only if a middleware has swallowed an exception.
     return _encode_result(attempt, None)
 
 
@@ -42,19 +46,23 @@ async def call_async(attempt: Attempt) -> bytes:
     input, context = unpack(attempt.run), Context(attempt)
     async with AsyncExitStack() as stack:
         stack.enter_context(databases.around_task())
-        for each in registry.middleware:
-            if each.is_async:
-                await stack.enter_async_context(each.function(input, context))
+        for middleware in registry.middleware:
+            if middleware.is_async:
+                await stack.enter_async_context(middleware.function(input, context))
             else:
-                stack.enter_context(each.function(input, context))
+                stack.enter_context(middleware.function(input, context))
         return _encode_result(attempt, await registry.handlers[context.handler].function(input, context))
+
+    # This is reached only if a middleware has swallowed an exception.
     return _encode_result(attempt, None)
 
 
 def _encode_result(attempt: Attempt, value: Any) -> bytes:
+    # If the handler has forked, the child returns here too. Only the parent may report a result.
     if attempt.channel.is_forked:
         flush_output()
         os._exit(0)
+
     if attempt.has_noticed_stop and attempt.stop_reason is not None:
         raise StoppedError(attempt.stop_reason)
     return attempt.encode("result", "the handler's result", **pack(value))

@@ -1,4 +1,4 @@
-"""The lines between a process and its worker."""
+"""The two pipes between this process and its worker. Each message is one line of JSON."""
 
 from __future__ import annotations
 
@@ -15,6 +15,7 @@ from typing import Any
 from .._errors import NonRetryableError
 from .._json import BYTES, encode_json
 
+# The file descriptors of the pipes.
 FROM_WORKER, TO_WORKER = 3, 4
 MAX_LINE_BYTES = 8 << 20
 
@@ -22,7 +23,7 @@ Message = dict[str, Any]
 
 
 class Channel:
-    """Any thread may send. Only one at a time may receive."""
+    """Any thread may send, but only one thread at a time may receive."""
 
     def __init__(self) -> None:
         self.sending = threading.RLock()
@@ -45,6 +46,7 @@ class Channel:
         with self.sending:
             self._unsent.append(line)
             # A finalizer or signal handler can print while its thread is in the middle of a line.
+            # The interrupted call will then write the new line too.
             if self._is_writing:
                 return
             try:
@@ -52,7 +54,8 @@ class Channel:
                 while self._unsent:
                     rest = memoryview(self._unsent.popleft())
                     while rest:
-                        rest = rest[os.write(TO_WORKER, rest) :]
+                        written = os.write(TO_WORKER, rest)
+                        rest = rest[written:]
             finally:
                 self._is_writing = False
 
@@ -66,15 +69,17 @@ class Channel:
             if not chunk:
                 return None
             self._received += chunk
+
         message: Message = json.loads(self._received[:end])
         del self._received[: end + 1]
         return message
 
 
 def pack(value: Any) -> Message:
-    return (
-        {"bytes": base64.b64encode(bytes(value)).decode()} if isinstance(value, BYTES) else {"value": value}
-    )
+    """Returns the field that carries a value in a message. Bytes are sent as base64."""
+    if isinstance(value, BYTES):
+        return {"bytes": base64.b64encode(bytes(value)).decode()}
+    return {"value": value}
 
 
 def unpack(message: Message, default: Any = None) -> Any:
@@ -82,11 +87,12 @@ def unpack(message: Message, default: Any = None) -> Any:
 
 
 def encode_line(message: Message, subject: str) -> bytes:
-    """Raises a NonRetryableError that names `subject`."""
+    """Encodes a message, or raises a NonRetryableError about `subject`, such as "the checkpoint"."""
     try:
         line = encode_json(message)
     except Exception as error:
         raise NonRetryableError(f"{subject} cannot be written as JSON: {error}") from None
+
     if len(line) > MAX_LINE_BYTES:
         raise NonRetryableError(f"{subject} is too large, with {len(line)} bytes: store it elsewhere")
     return line + b"\n"

@@ -1,11 +1,12 @@
-"""Runs many tasks at once.
+"""Runs many tasks at once in one process, with these threads:
 
   the main thread   runs the event loop, with all `async` handlers
   a pool            runs each plain function in a thread
   the reader        takes all messages, and never runs a handler's code or writes to the channel
 
 So a coroutine that blocks the loop in `set_checkpoint` still gets its reply. Each attempt has a copy
-of the import's context variables, and `current_attempt` says whose log a `print` belongs to.
+of the context variables as they were after the handlers were imported. The variable `current_attempt`
+says whose log a `print` belongs to.
 """
 
 from __future__ import annotations
@@ -35,7 +36,7 @@ class _ConcurrentAttempt(Attempt):
         super().__init__(channel, run)
         self.replies: SimpleQueue[Message] = SimpleQueue()
         self.task: asyncio.Task[None] | None = None
-        """The loop has only a weak reference."""
+        """Keeps the asyncio task alive, because the event loop has only a weak reference to it."""
         self._stopped = threading.Event()
 
     def stop(self, reason: str) -> None:
@@ -48,23 +49,31 @@ class _ConcurrentAttempt(Attempt):
         self._stopped.set()
 
     def poll(self) -> None:
-        """The reader has done it."""
+        """Does nothing, because the reader thread keeps `stop_reason` up to date."""
 
     def pause(self, max_seconds: float) -> None:
         self._stopped.wait(min(max_seconds, 3600))
 
     def log(self, stream: str, text: str) -> bool:
-        return not self.channel.is_forked and all(
-            self.send(self.encode("log", "the output", stream=stream, text=text[at : at + _MAX_LOG_CHARS]))
-            for at in range(0, len(text), _MAX_LOG_CHARS)
-        )
+        """Returns False if the text could not be sent, so that the caller must print it."""
+        if self.channel.is_forked:
+            return False
+
+        for start in range(0, len(text), _MAX_LOG_CHARS):
+            part = text[start : start + _MAX_LOG_CHARS]
+            if not self.send(self.encode("log", "the output", stream=stream, text=part)):
+                return False
+        return True
 
     def receive_reply(self) -> Message:
         return self.replies.get()
 
 
 def _route_output(name: str) -> None:
-    """Changes the stream in place, because the handlers of `logging` already refer to it."""
+    """Sends what an attempt writes to the stream `name` (stdout or stderr) to that attempt's log.
+
+    The stream is changed in place, because the handlers of `logging` already refer to it.
+    """
     stream = getattr(sys, f"__{name}__")
     write_to_worker = stream.write
 
@@ -101,6 +110,7 @@ class ConcurrentRunner:
             # For example, no more threads can be started. Without a reader, all tasks would hang.
             traceback.print_exc()
             os._exit(1)
+
         self._is_open = False
         self._loop.call_soon_threadsafe(self._loop.stop)
 
@@ -140,6 +150,8 @@ class ConcurrentRunner:
             outcome = await cancel_on_stop(attempt, calls.call_async(attempt))
         except BaseException as error:
             outcome = self._encode_failure(attempt, error)
+
+        # If a request is still open, `_end` waits for the reply, which must not block the event loop.
         if attempt.receiving.locked():
             self._threads.submit(self._end, attempt, outcome)
         else:

@@ -18,6 +18,7 @@ class _TaskExecutor(ThreadPoolExecutor):
     """Runs the calls of `asyncio.to_thread`, each as a part of its attempt."""
 
     delegate: Executor | None = None
+    """The application's own default executor, if it has set one. The calls then run there."""
 
     def delegate_to(self, executor: Executor) -> None:
         self.delegate = executor
@@ -42,18 +43,21 @@ class _TaskExecutor(ThreadPoolExecutor):
 
 def open_loop(max_threads: int | None = None) -> asyncio.AbstractEventLoop:
     loop = None
-    # The file may have bound objects to the default loop, or given it an executor.
+    # Prefer the default loop, because the application may have bound objects to it while importing.
     with warnings.catch_warnings(), suppress(RuntimeError):
         warnings.simplefilter("ignore", DeprecationWarning)
         loop = asyncio.get_event_loop()
     if loop is None or loop.is_closed() or loop.is_running():
         loop = asyncio.new_event_loop()
     asyncio.set_event_loop(loop)
+
     executor = _TaskExecutor(max_threads, "asyncio")
-    chosen = getattr(loop, "_default_executor", None)
-    if getattr(chosen, "_thread_name_prefix", None) != "asyncio":
-        executor.delegate = chosen
+    previous = getattr(loop, "_default_executor", None)
+    is_created_by_asyncio = getattr(previous, "_thread_name_prefix", None) == "asyncio"
+    if not is_created_by_asyncio:
+        executor.delegate = previous
     loop.set_default_executor(executor)
+
     # A handler may choose an executor later, and a stop must wait for those threads too.
     with suppress(AttributeError):
         loop.__dict__["set_default_executor"] = executor.delegate_to
@@ -69,7 +73,12 @@ def run_until_stopped(loop: asyncio.AbstractEventLoop) -> None:
 
 
 async def cancel_on_stop(attempt: Attempt, work: Awaitable[Any]) -> Any:
-    """Awaits `work`. After a stop it also waits for its threads, which must not run beside a retry."""
+    """Awaits `work`, and cancels it if the attempt must stop.
+
+    A cancel does not interrupt the calls that `work` has handed to threads. So after a stop, this
+    function also waits for those calls, which would otherwise run at the same time as a retry.
+    """
+    # `task` becomes None once it has been cancelled or `work` has ended.
     loop, task = asyncio.get_running_loop(), asyncio.current_task()
 
     def cancel() -> None:
@@ -84,12 +93,15 @@ async def cancel_on_stop(attempt: Attempt, work: Awaitable[Any]) -> Any:
     attempt.poll()
     if attempt.stop_reason is not None:
         attempt.on_stop()
+
     try:
         return await work
     finally:
         task = None
         if attempt.has_noticed_stop:
             calls = attempt.thread_calls.copy()
-            if executor := databases.find_asgiref_executor():
+            executor = databases.find_asgiref_executor()
+            if executor:
+                # asgiref's thread works in order, so an empty call ends after all earlier calls.
                 calls.add(executor.submit(lambda: None))
             await asyncio.gather(*map(asyncio.wrap_future, calls), return_exceptions=True)

@@ -16,13 +16,17 @@ from .load import load
 
 
 def serve(source: str) -> None:
-    """Workers of later releases call this too, so its name and arguments must stay."""
+    """Imports the handlers from `source`, tells the worker about them, and then runs their tasks.
+
+    Workers of later releases call this function too, so its name and arguments must not change.
+    """
     signals.leave_stops_to_worker()
     channel = Channel()
     faulthandler.enable()
     stream: Any
     for stream in (sys.stdout, sys.stderr):
         stream.reconfigure(encoding="utf-8", errors="backslashreplace")
+
     try:
         load(source)
     except BaseException as error:
@@ -30,8 +34,9 @@ def serve(source: str) -> None:
         # sys.exit would wait for the threads that the import has started.
         os._exit(1)
     flush_output()
+
     run = _prepare_runner(channel)
-    limits = {name: each.concurrency for name, each in registry.handlers.items()}
+    limits = {name: handler.concurrency for name, handler in registry.handlers.items()}
     ready = {
         "type": "ready",
         "handlers": list(limits),
@@ -47,13 +52,16 @@ def _prepare_runner(channel: Channel) -> Callable[[], None]:
         from .serial import SerialRunner
 
         return SerialRunner(channel).serve
+
     from .concurrent import ConcurrentRunner
 
     return ConcurrentRunner(channel, registry.process_concurrency).serve
 
 
 def _print_import_error(error: BaseException) -> None:
-    trace, hidden = error.__traceback__, (PACKAGE_FOLDER, "<frozen", importlib.__file__)
+    """Prints the traceback without the leading frames of this package and of Python's importer."""
+    trace = error.__traceback__
+    hidden = (PACKAGE_FOLDER, "<frozen", importlib.__file__)
     while trace is not None and trace.tb_frame.f_code.co_filename.startswith(hidden):
         trace = trace.tb_next
     traceback.print_exception(type(error), error, trace)

@@ -1,6 +1,6 @@
 """Runs one task at a time, in the main thread. It starts no thread, so that handlers can fork safely.
 
-Nobody reads the channel in the background. Its reader depends on the state:
+No background thread reads the worker's messages. Who reads them depends on what the process is doing:
 
   idle               `serve`, while the event loop runs, if there is one
   a plain function   the function itself, whenever it uses its context. The loop stands still
@@ -64,7 +64,11 @@ class _SerialAttempt(Attempt):
 
 
 class _Interruptible(Generator[Any, Any, Any]):
-    """Awaits `work`, and raises `error` in it in place of a cancel, which is all that asyncio can raise."""
+    """Wraps a coroutine, so that any exception can be raised where the coroutine is waiting.
+
+    asyncio itself can only raise CancelledError there. If `error` is set before the asyncio task is
+    cancelled, `throw` raises that error instead.
+    """
 
     def __init__(self, work: Awaitable[Any]) -> None:
         self._steps = work.__await__()
@@ -81,16 +85,19 @@ class _Interruptible(Generator[Any, Any, Any]):
 
     def throw(self, kind: Any, value: Any = None, _: Any = None) -> Any:
         error, self.error = self.error, None
-        return self._steps.throw(error or (kind if value is None else value))
+        if error:
+            return self._steps.throw(error)
+        return self._steps.throw(kind if value is None else value)
 
 
 def _print_awaits(work: Any) -> None:
-    """A waiting coroutine is on the stack of no thread."""
+    """Prints where a coroutine is waiting, which the stacks of the threads do not show."""
     frames = []
     while (frame := getattr(work, "cr_frame", None)) is not None:
         frames.append((frame, frame.f_lineno))
         work = work.cr_await
-    if lines := traceback.StackSummary.extract(frames).format():
+    lines = traceback.StackSummary.extract(frames).format()
+    if lines:
         print("Coroutine (most recent call last):\n", *lines, sep="", end="", file=sys.stderr)
 
 
@@ -109,8 +116,13 @@ class SerialRunner:
                 self._run(_SerialAttempt(self._channel, message))
 
     def _receive(self) -> Message | None:
-        """Runs the loop meanwhile, so that a kept session notices when its server closes a connection."""
-        if (loop := self._loop) is not None and not loop.is_closed() and not loop.is_running():
+        """Waits for the worker's next message.
+
+        The event loop runs meanwhile, so that an HTTP session that the handlers keep between tasks
+        notices when its server closes a connection.
+        """
+        loop = self._loop
+        if loop is not None and not loop.is_closed() and not loop.is_running():
             self._run_until_message(loop)
         return self._channel.receive()
 
@@ -127,7 +139,7 @@ class SerialRunner:
                 loop.stop()
 
         with self._on_message(loop, stop):
-            # At least once, for what has happened during a plain function.
+            # Run the loop at least once, because events may have piled up during a plain function.
             loop.call_soon(stop)
             run_until_stopped(loop)
             while not self._channel.has_message():
@@ -145,18 +157,23 @@ class SerialRunner:
             if self._channel.is_forked:
                 raise
             outcome = calls.encode_failure(attempt, error)
+
         self._attempt = None
         databases.close_kept()
         flush_output()
         attempt.end(outcome)
 
     def _interrupt(self) -> None:
-        if (attempt := self._attempt) is None:
+        """The signal handler that raises StopTimeoutError in the running handler, at most once."""
+        attempt = self._attempt
+        if attempt is None:
             return
-        # With a short `stopTimeout`, the signal can overtake the message.
+
+        # With a short `stopTimeout`, the signal can overtake the message `stop`, so wait for that.
         if attempt.stop_reason is None:
             self._channel.has_message(_STOP_ARRIVAL_SECONDS)
-        if (reason := attempt.notice_stop()) is not None:
+        reason = attempt.notice_stop()
+        if reason is not None:
             self._attempt = None
             raise StopTimeoutError(reason)
 
@@ -171,7 +188,7 @@ class SerialRunner:
     @contextmanager
     def _on_message(self, loop: AbstractEventLoop, callback: Callable[[], object]) -> Iterator[None]:
         loop.add_reader(FROM_WORKER, callback)
-        # uvloop has made it non-blocking.
+        # uvloop's `add_reader` makes the pipe non-blocking, but the channel needs blocking reads.
         os.set_blocking(FROM_WORKER, True)
         try:
             yield
@@ -179,6 +196,7 @@ class SerialRunner:
             loop.remove_reader(FROM_WORKER)
 
     def _await(self, attempt: Attempt, work: Awaitable[Any]) -> Any:
+        """Runs the event loop until `work` has ended, and returns its result."""
         import asyncio
 
         from .loop import cancel_on_stop
@@ -187,6 +205,7 @@ class SerialRunner:
         asyncio.set_event_loop(loop)
         interruptible = _Interruptible(cancel_on_stop(attempt, work))
         task = loop.create_task(interruptible.run())
+
         with self._on_message(loop, attempt.poll):
             try:
                 return loop.run_until_complete(task)

@@ -9,22 +9,28 @@ import threading
 from collections.abc import Callable
 
 INTERRUPT = signal.SIGWINCH
-"""The worker sends it to all descendants too, and they ignore it by default."""
+"""Interrupts a handler that does not stop. Child processes get it too, but ignore it by default."""
 
 _DEFAULTS = {signal.SIGTERM: signal.SIG_DFL, signal.SIGINT: signal.default_int_handler}
 _forking = threading.local()
 
 
 def _do_nothing(*_: object) -> None:
-    """Unlike SIG_IGN, a handler does not outlast `exec`."""
+    """Ignores a signal. With SIG_IGN, the programs that a task starts would ignore the signal too."""
 
 
 def leave_stops_to_worker() -> None:
-    """A process manager may signal the whole tree. The worker then still lets its tasks finish."""
+    """Ignores SIGTERM and SIGINT in this process, but not in the children that it forks.
+
+    A process manager may signal the worker and all its descendants at once. The worker then lets its
+    tasks finish, so this process must keep running.
+    """
     for number in _DEFAULTS:
         signal.signal(number, _do_nothing)
         signal.siginterrupt(number, False)
-    # Without the block, a terminate() right after the fork would be lost.
+
+    # Block the signals during a fork. Otherwise the child would ignore a terminate() that arrives
+    # before the child has restored the default handlers.
     os.register_at_fork(before=_block, after_in_parent=_unblock, after_in_child=_restore)
 
 

@@ -21,6 +21,8 @@ _Value = TypeVar("_Value")
 def _in_thread(
     method: Callable[Concatenate[QuorateClient, _Arguments], _Value],
 ) -> Callable[Concatenate[AsyncQuorateClient, _Arguments], Coroutine[Any, Any, _Value]]:
+    """Turns a blocking method of QuorateClient into a coroutine that uses the client's threads."""
+
     @functools.wraps(method)
     async def call(
         self: AsyncQuorateClient, /, *args: _Arguments.args, **kwargs: _Arguments.kwargs
@@ -29,8 +31,9 @@ def _in_thread(
         session = client._session
 
         def run() -> _Value:
-            # During an outage, the calls in line would otherwise time out one after another.
-            if time.monotonic() - max(began, session.managers.answered_at) >= client._request_timeout:
+            # During an outage, each call that waits for a thread would otherwise use a whole timeout.
+            silent_seconds = time.monotonic() - max(began, session.managers.answered_at)
+            if silent_seconds >= client._request_timeout:
                 raise QuorateError(
                     "the call was not sent, because earlier ones got no answer", code="noLeader"
                 )
@@ -81,7 +84,9 @@ class AsyncQuorateClient:
         **options: Unpack[TaskOptions],
     ) -> Any:
         """See QuorateClient.run."""
-        id, began = (await self.submit(handler, input, **options)).id, time.monotonic()
+        id = (await self.submit(handler, input, **options)).id
+        began = time.monotonic()
+
         task = await self._wait(id, wait_timeout, began)
         while successor := find_successor(task):
             task = await self._wait(successor, wait_timeout, began)

@@ -55,21 +55,28 @@ class QuorateClient:
     ) -> None:
         if managers is None:
             managers = os.environ.get("QUORATE_MANAGERS") or "127.0.0.1:7101"
+
         self._token = (os.environ.get("QUORATE_TOKEN", "") if token is None else token).strip()
         if not (self._token.isascii() and self._token.isprintable()):
             raise ValueError("token: expected one line that begins with quorate_")
+
+        # An empty list is treated as an empty address, which `to_base_url` refuses.
         addresses = managers.split(",") if isinstance(managers, str) else managers or [""]
-        self._urls = [to_base_url(each.strip(), self._token) for each in addresses]
+        self._urls = [to_base_url(address.strip(), self._token) for address in addresses]
         self._request_timeout = float(request_timeout)
         self._sessions: dict[int, _Session] = {}
 
     @property
     def _session(self) -> _Session:
-        # By the pid, because uWSGI forks without running Python's hooks.
+        # Each process has its own session. A fork hook would not do, because uWSGI does not run them.
         pid = os.getpid()
-        return self._sessions.get(pid) or self._sessions.setdefault(
-            pid, _Session(Managers(self._urls, self._token, self._request_timeout))
-        )
+        session = self._sessions.get(pid)
+        if session is not None:
+            return session
+
+        # If two threads get here at once, `setdefault` gives both the same session.
+        managers = Managers(self._urls, self._token, self._request_timeout)
+        return self._sessions.setdefault(pid, _Session(managers))
 
     def _call(self, route: str, id: str = "", body: dict[str, Any] | None = None) -> dict[str, Any]:
         response: dict[str, Any] = self._session.managers.call(route, id, body)
@@ -80,7 +87,8 @@ class QuorateClient:
         while True:
             page = self._session.managers.call(route, id, cursor=cursor)
             items += page[field]
-            if (cursor := page["cursor"]) is None:
+            cursor = page["cursor"]
+            if cursor is None:
                 return items
 
     def _submit(self, route: str, body: dict[str, Any]) -> Submitted:
@@ -90,7 +98,11 @@ class QuorateClient:
         except QuorateError as error:
             error.task_id = id
             raise
-        return Submitted(response["id"], response["existing"]) if response else Submitted(id, existing=True)
+
+        if not response:
+            # An earlier try has submitted the task, and the task has already finished.
+            return Submitted(id, existing=True)
+        return Submitted(response["id"], response["existing"])
 
     def submit(
         self, handler: str | Mapping[str, Any], input: Any = None, **options: Unpack[TaskOptions]
@@ -117,7 +129,9 @@ class QuorateClient:
         `wait_timeout` seconds. The task continues even if you stop waiting. This method can also
         raise the errors of `submit` and `wait`, which then always have a `task_id`.
         """
-        id, began = self.submit(handler, input, **options).id, time.monotonic()
+        id = self.submit(handler, input, **options).id
+        began = time.monotonic()
+
         task = self._wait(id, wait_timeout, began)
         while successor := find_successor(task):
             task = self._wait(successor, wait_timeout, began)
@@ -154,9 +168,10 @@ class QuorateClient:
         A running task ends when its code has stopped. With `force`, the task ends at once. Raises
         QuorateError: taskNotFound, taskFinished.
         """
-        return to_task(
-            self._call("cancelTask", id, {"force": force, **({"reason": reason} if reason else {})})
-        )
+        body: dict[str, Any] = {"force": force}
+        if reason:
+            body["reason"] = reason
+        return to_task(self._call("cancelTask", id, body))
 
     def signal(self, id: str, name: str, value: Any = None, *, request_id: str | None = None) -> None:
         """Sends JSON or bytes to the `waitForSignal` of a handler that is written in TypeScript.
@@ -234,7 +249,8 @@ class QuorateClient:
 
     def close(self) -> None:
         """Closes the connections, and fails open waits with shuttingDown. A later call connects again."""
-        if session := self._sessions.pop(os.getpid(), None):
+        session = self._sessions.pop(os.getpid(), None)
+        if session:
             session.waits.close()
             session.managers.connections.close()
             session.threads.shutdown(wait=False)

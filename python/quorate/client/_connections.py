@@ -25,21 +25,25 @@ from .._errors import QuorateError
 _CLUSTER_NAME = "manager.quorate.internal"
 _MAX_CA_BYTES = 256 << 10
 _MAX_IDLE_CONNECTIONS = 16
-# Firewalls forget an idle connection without a word, and its next call would wait for a timeout.
+# Firewalls silently drop idle connections. A call on such a connection would wait for its timeout.
 _MAX_IDLE_SECONDS = 30
 
 
 def _find_ca_choice(token: str | None) -> str | None:
-    """A fingerprint, "system", or None for a cluster without TLS."""
+    """Returns the end of a token: a CA's fingerprint, "system", or None for a cluster without TLS."""
     match = re.fullmatch(r"quorate_\w+_([0-9a-f]{32}|system)", token or "")
     return match[1] if match else None
 
 
 def to_base_url(address: str, token: str | None) -> str:
-    url = address if "://" in address else f"{'https' if _find_ca_choice(token) else 'http'}://{address}"
+    default_scheme = "https" if _find_ca_choice(token) else "http"
+    url = address if "://" in address else f"{default_scheme}://{address}"
+
+    # `urlsplit` and `port` raise ValueError for a malformed address.
     with suppress(ValueError):
         parts = urlsplit(url)
-        if parts.scheme in ("http", "https") and (parts.hostname or "").strip(".") and parts.port != 0:
+        has_host = (parts.hostname or "").strip(".") != ""
+        if parts.scheme in ("http", "https") and has_host and parts.port != 0:
             return parts.geturl().rstrip("/")
     raise ValueError(f"managers: expected HOST:PORT, or a URL with http:// or https://, got {address!r}")
 
@@ -53,20 +57,23 @@ class _PinnedConnection(HTTPConnection):
     def connect(self) -> None:
         super().connect()
         self.sock = self.context.wrap_socket(self.sock, server_hostname=_CLUSTER_NAME)
+
         certificate: Any = self.sock.getpeercert()
         uris = [value for kind, value in certificate.get("subjectAltName", ()) if kind == "URI"]
-        if not any(re.fullmatch(r"quorate:[^/]+/manager/[^/]+", each) for each in uris):
+        if not any(re.fullmatch(r"quorate:[^/]+/manager/[^/]+", uri) for uri in uris):
             raise _untrusted("its certificate is not that of a manager")
 
 
 class Connections:
-    """Threads may share it. Each connection serves one call at a time."""
+    """A pool of connections, which threads may share. Each connection serves one call at a time."""
 
     def __init__(self, urls: list[str], token: str | None) -> None:
         choice = _find_ca_choice(token)
         self._fingerprint = None if choice == "system" else choice
         self._context: ssl.SSLContext | None = None
         self._idle: dict[str, deque[tuple[HTTPConnection, float]]] = {url: deque() for url in urls}
+
+        # `close` also runs when the pool is garbage collected, and `close.alive` is False afterwards.
         # Closing sends no byte, so a forked child does not disturb the connections of its parent.
         self.close = weakref.finalize(self, _close_all, list(self._idle.values()))
 
@@ -76,13 +83,18 @@ class Connections:
         return self._fingerprint is not None
 
     def take(self, url: str, connect_seconds: float) -> HTTPConnection:
-        """Raises OSError, HTTPException, or a QuorateError if this address can never work."""
+        """Returns an idle connection, or else a new connection. Pass it to `release` after the call.
+
+        Raises OSError or HTTPException, or a QuorateError if this address can never work.
+        """
+        # `pop` raises IndexError when no idle connection is left.
         with suppress(IndexError):
             while True:
                 connection, since = self._idle[url].pop()
                 if time.monotonic() - since < _MAX_IDLE_SECONDS and not _was_closed(connection):
                     return connection
                 connection.close()
+
         try:
             return self._connect(url, connect_seconds)
         except ssl.SSLCertVerificationError as error:
@@ -93,7 +105,8 @@ class Connections:
             raise
 
     def release(self, url: str, connection: HTTPConnection) -> None:
-        if connection.sock is not None and self.close.alive and len(self._idle[url]) < _MAX_IDLE_CONNECTIONS:
+        is_reusable = connection.sock is not None and self.close.alive
+        if is_reusable and len(self._idle[url]) < _MAX_IDLE_CONNECTIONS:
             self._idle[url].append((connection, time.monotonic()))
         else:
             connection.close()
@@ -109,6 +122,7 @@ class Connections:
             self._context = self._context or _fetch_ca(url, self._fingerprint, seconds)
             connection = _PinnedConnection(host, timeout=seconds)
             connection.context = self._context
+
         try:
             connection.connect()
         except BaseException:
@@ -125,6 +139,7 @@ def _close_all(lists: list[deque[tuple[HTTPConnection, float]]]) -> None:
 
 
 def _was_closed(connection: HTTPConnection) -> bool:
+    """An idle connection becomes readable when the server closes it."""
     with selectors.DefaultSelector() as selector:
         selector.register(connection.sock, selectors.EVENT_READ)
         return bool(selector.select(0))
@@ -143,15 +158,19 @@ def _create_context(mode: ssl.VerifyMode) -> ssl.SSLContext:
 
 
 def _fetch_ca(url: str, fingerprint: str, seconds: float) -> ssl.SSLContext:
-    parts, unverified = urlsplit(url), _create_context(ssl.CERT_NONE)
+    """Downloads the cluster's CAs, and returns a context that trusts the CA with this fingerprint."""
+    parts = urlsplit(url)
+    unverified = _create_context(ssl.CERT_NONE)
     with closing(HTTPSConnection(parts.netloc, timeout=seconds, context=unverified)) as connection:
         connection.request("GET", f"{parts.path}/v1/ca")
         with connection.getresponse() as response:
             body = response.read(_MAX_CA_BYTES)
+
     if response.status == 401:
         raise _untrusted("it is a proxy that ends TLS: use a token from quorate tokens create --system-ca")
     if response.status != 200:
         raise ConnectionError(f"it did not return the CAs of its cluster (status {response.status})")
+
     # An untrusted server can send anything.
     with suppress(Exception):
         for certificate in map(ssl.PEM_cert_to_DER_cert, json.loads(body)["certificates"]):
@@ -159,6 +178,7 @@ def _fetch_ca(url: str, fingerprint: str, seconds: float) -> ssl.SSLContext:
                 context = _create_context(ssl.CERT_REQUIRED)
                 context.load_verify_locations(cadata=certificate)
                 return context
+
     raise _untrusted(
         f"it does not know the CA that the token names ({fingerprint}): it belongs to another cluster, "
         "or its cluster has removed that CA, and you need a new token"

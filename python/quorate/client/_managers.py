@@ -1,9 +1,12 @@
 """Carries out one call across failovers.
 
-Followers forward calls, so the client stays with one manager until that fails, and then takes the
-next. A frozen manager only stays silent. So a try gets two seconds, and twice as many once each
-manager has been too slow: a busy cluster must still be able to respond. If a manager has just said that
-it is overloaded, a try gets five seconds, because waiting costs that manager less than a further try.
+A call consists of one or more *tries*, each of which is a request to one manager. Followers forward
+requests to the leader, so the client stays with one manager until a try fails, and then moves on to
+the next manager. After each round through all managers, the client pauses.
+
+A frozen manager causes no error, so a try times out after two seconds. That time doubles whenever
+all managers have been too slow, so that a busy cluster can still respond. If a manager has just said
+that it is overloaded, a try gets five seconds, because a further try would only add to the load.
 
 Every call can be repeated, because it carries an id. For a submit, that holds only within the managers'
 retry window, after which they may have run the task and forgotten it.
@@ -61,14 +64,17 @@ DONE_BY_EARLIER_TRY = {
     "submitWorkflow": "taskFinished",
     "removeSchedule": "scheduleNotFound",
 }
-"""After a try without a response, these refusals mean that it was carried out."""
+"""If a try got no response and a later try gets this error, the earlier try was carried out."""
 
 _FIRST_TRY_SECONDS = 2.0
 _BUSY_TRY_SECONDS = 5.0
 # The cluster counts as overloaded for this long after a manager has said so.
 _BUSY_SECONDS = 5.0
+# A try gets extra time to upload its body at this speed.
 _MIN_BYTES_PER_SECOND = 250_000
 _MIN_PAUSE_SECONDS, _MAX_PAUSE_SECONDS = 0.025, 1.0
+_MAX_PAUSE_DOUBLINGS = 10
+# A submit is repeated only within this share of the retry window, which leaves it time to arrive.
 _USABLE_WINDOW_SHARE = 0.9
 # A manager of 0.5.0 can refuse a valid request after a large response: findings/node-https-parser-paused.sh.
 _PARSER_PAUSED = "this is not a valid HTTP/1.1 request"
@@ -81,7 +87,10 @@ class _WindowPassedError(QuorateError):
 
 
 class _TryFailed(Exception):
-    """Another try may succeed. `refusal` is what to report if no manager has ever responded."""
+    """A try has got no usable response from a manager, but another try may succeed.
+
+    If the failure suggests a wrong setup, such as an untrusted certificate, `refusal` is its code.
+    """
 
     def __init__(self, detail: object, *, refusal: str | None = None) -> None:
         super().__init__(str(detail) or repr(detail))
@@ -97,16 +106,18 @@ class _Call:
     body: bytes | None = None
     query: dict[str, Any] = field(default_factory=dict)
     waits_until: float | None = None
+    """For a long poll, the time until which the manager may hold the request."""
     try_seconds: float = _FIRST_TRY_SECONDS
     unanswered_since: float | None = None
     """When the first try was sent that may have been carried out."""
 
     def limit(self, seconds: float) -> float:
+        """Shortens a duration so that it ends by the call's deadline."""
         return max(0.001, min(seconds, self.deadline - time.monotonic()))
 
 
 class Managers:
-    """Threads may share it."""
+    """Sends calls to the managers of one cluster. Threads may share an instance."""
 
     def __init__(self, urls: list[str], token: str | None, timeout: float) -> None:
         self.connections = Connections(urls, token)
@@ -116,6 +127,7 @@ class Managers:
         self._timeout = timeout
         self._headers = {"authorization": f"Bearer {token}"} if token else {}
         self._current = 0
+        """The index of the manager that a new call tries first."""
         self._busy_until = 0.0
         self.has_had_contact = False
         """Whether a manager has ever responded, even with an error."""
@@ -140,23 +152,31 @@ class Managers:
             raise QuorateError(
                 f"the request cannot be written as JSON: {error}", code="invalidRequest"
             ) from None
-        if not id and "{id}" in ROUTES[route][1]:
+
+        _, path_template = ROUTES[route]
+        if not id and "{id}" in path_template:
             raise QuorateError(f"{route}: expected an id, got {id!r}", code="invalidRequest")
+
         now = time.monotonic()
-        path = ROUTES[route][1].format(id=quote(str(id), safe=""))
+        path = path_template.format(id=quote(str(id), safe=""))
         query = {} if cursor is None else {"cursor": cursor}
         waits_until = None if wait is None else now + wait
-        return self._repeat(
-            _Call(route, path, (waits_until or now) + self._timeout, data, query, waits_until)
-        )
+        deadline = (waits_until or now) + self._timeout
+        return self._repeat(_Call(route, path, deadline, data, query, waits_until))
 
     def _repeat(self, call: _Call) -> Any:
+        """Makes tries until the call succeeds, is refused for good, or reaches its deadline."""
         failures: dict[str, Exception] = {}
-        index, tries, slow_tries = self._current, 0, 0
+        index = self._current
+        tries = slow_tries = 0
+
         while True:
-            url, pause, code = self._urls[index], 0.0, "noLeader"
+            url = self._urls[index]
+            is_overloaded = False
+            retry_after = 0.0
             if time.monotonic() < self._busy_until:
                 call.try_seconds = max(call.try_seconds, _BUSY_TRY_SECONDS)
+
             try:
                 return self._try(url, call)
             except QuorateError as error:
@@ -166,34 +186,51 @@ class Managers:
                     raise
                 failures[url] = error
                 if error.code == "overloaded":
-                    pause, code = error.retry_after or _MIN_PAUSE_SECONDS, error.code
+                    is_overloaded = True
+                    retry_after = error.retry_after or _MIN_PAUSE_SECONDS
             except _TryFailed as error:
                 failures[url] = error
-                slow_tries += error.was_slow
+                if error.was_slow:
+                    slow_tries += 1
+
+            # In an overload, another manager would only forward the call to the same leader.
+            if not is_overloaded:
+                index = self._move_past(index)
+
             tries += 1
-            if code != "overloaded":
-                following = (index + 1) % len(self._urls)
-                if self._current == index:
-                    self._current = following
-                index = following
-            if pause or tries % len(self._urls) == 0:
+            has_completed_round = tries % len(self._urls) == 0
+            if is_overloaded or has_completed_round:
                 self._check_setup(failures)
-                longest = min(_MAX_PAUSE_SECONDS, _MIN_PAUSE_SECONDS * 2 ** min(tries // len(self._urls), 10))
-                time.sleep(call.limit(pause + longest * _random.uniform(0.5, 1)))
-            call.try_seconds = _FIRST_TRY_SECONDS * 2 ** (slow_tries // len(self._urls))
+                time.sleep(call.limit(retry_after + _draw_backoff(rounds=tries // len(self._urls))))
+
+            slow_rounds = slow_tries // len(self._urls)
+            call.try_seconds = _FIRST_TRY_SECONDS * 2**slow_rounds
             if time.monotonic() >= call.deadline:
-                raise self._give_up(call, code, failures)
+                raise self._give_up(call, "overloaded" if is_overloaded else "noLeader", failures)
+
+    def _move_past(self, index: int) -> int:
+        """Returns the index of the next manager, and keeps new calls away from the failed manager."""
+        following = (index + 1) % len(self._urls)
+        if self._current == index:
+            self._current = following
+        return following
 
     def _check_setup(self, failures: dict[str, Exception]) -> None:
-        """A proxy that is starting can look like a wrong setup, so this holds only at first contact."""
-        if not self.has_had_contact and all(isinstance(failures.get(url), _TryFailed) for url in self._urls):
-            for url, error in failures.items():
-                if isinstance(error, _TryFailed) and error.refusal is not None:
-                    raise QuorateError(f"{url}: {error}", code=error.refusal)
+        """Ends a call early if no address has responded, and a failure suggests a wrong setup."""
+        # Once a manager has responded, such a failure more likely comes from a restarting proxy.
+        if self.has_had_contact:
+            return
+        if not all(isinstance(failures.get(url), _TryFailed) for url in self._urls):
+            return
+
+        for url, error in failures.items():
+            if isinstance(error, _TryFailed) and error.refusal is not None:
+                raise QuorateError(f"{url}: {error}", code=error.refusal)
 
     def _give_up(self, call: _Call, code: str, failures: dict[str, Exception]) -> QuorateError:
-        method = ROUTES[call.route][0]
-        if call.unanswered_since is not None and method != "GET" and call.route != "pollWaits":
+        method, _ = ROUTES[call.route]
+        is_write = method != "GET" and call.route != "pollWaits"
+        if is_write and call.unanswered_since is not None:
             code, advice = "outcomeUnknown", "It may have been carried out: repeat it with the same id"
         elif call.waits_until is not None and self._are_all_foreign(failures):
             code, advice = "certificateUntrusted", "Check that these are the managers of the task's cluster"
@@ -201,22 +238,30 @@ class Managers:
             advice = "Send less, or try again later"
         else:
             advice = "Check that a majority of the managers runs and can be reached"
+
         seen = "; ".join(f"{url}: {error}" for url, error in failures.items())
         return QuorateError(
             f"{method} {call.path} failed for {self._timeout} s ({seen}). {advice}", code=code
         )
 
     def _are_all_foreign(self, failures: dict[str, Exception]) -> bool:
-        """Under the system's CAs, a wrong certificate may be the default one of a proxy that is starting."""
+        """Whether all addresses now lead to servers outside the token's cluster.
+
+        Only a client that pins its cluster's CA can tell. With the system's CAs, an untrusted
+        certificate may just be the default certificate of a proxy that is starting.
+        """
         refusals = {getattr(failures.get(url), "refusal", None) for url in self._urls}
         return self.connections.pins_ca and refusals <= {"certificateUntrusted", "wrongScheme"}
 
     def _check_retry_window(self, url: str, call: _Call) -> None:
+        """Raises if it is too late to repeat a submit, because its task could then run twice."""
         if call.unanswered_since is None or not call.route.startswith("submit"):
             return
+
         if self._retry_window is None:
             question = _Call("getLeader", ROUTES["getLeader"][1], call.deadline, try_seconds=call.try_seconds)
             self._retry_window = self._try(url, question)["retryWindowMs"] / 1000
+
         if time.monotonic() - call.unanswered_since > _USABLE_WINDOW_SHARE * self._retry_window:
             raise _WindowPassedError(
                 "the submit may have been carried out. It is not repeated, because the managers may forget "
@@ -225,9 +270,12 @@ class Managers:
             )
 
     def _try(self, url: str, call: _Call) -> Any:
-        if call.route != "pollWaits" or not self.may_be_balanced:
+        # Behind a load balancer, a silent poll is sent again while it is still open (_overlap.py).
+        needs_copies = call.route == "pollWaits" and self.may_be_balanced
+        if not needs_copies:
             return self._try_once(url, call)
-        # A request without a set is answered at once, even if it asks to wait.
+
+        # The request that creates a wait set is answered at once, even if it asks to wait.
         held_until = call.waits_until if "set" in json.loads(call.body or "{}") else None
         return self._overlap.call(
             lambda copy: self._try_once(url, replace(call), copy),
@@ -239,16 +287,20 @@ class Managers:
         self._check_retry_window(url, call)
         unanswered_before = call.unanswered_since
         status, text = self._exchange(url, call, copy)
+
         try:
             body = json.loads(text)
         except ValueError:
             body = None
-        if not isinstance(body, dict) or (status != 200 and not {"code", "detail"} <= body.keys()):
+        if not _is_from_manager(status, body):
             raise _explain_proxy(status)
+
         self.has_had_contact = True
         if status == 200:
             self.answered_at = time.monotonic()
             return body
+
+        # Any other error proves that this try was not carried out.
         if body["code"] != "outcomeUnknown":
             call.unanswered_since = unanswered_before
         if body["detail"] == _PARSER_PAUSED:
@@ -256,27 +308,36 @@ class Managers:
         raise to_error(body)
 
     def _exchange(self, url: str, call: _Call, copy: Copy | None) -> tuple[int, bytes]:
+        """Sends one HTTP request, and returns the status and the body of the response."""
         try:
             connection = self.connections.take(url, call.limit(call.try_seconds / 2))
         except QuorateError as error:
             raise _TryFailed(error, refusal=error.code) from None
         except (OSError, HTTPException) as error:
             raise _TryFailed(error) from None
-        query, seconds = dict(call.query), call.try_seconds + len(call.body or b"") / _MIN_BYTES_PER_SECOND
+
+        method, _ = ROUTES[call.route]
+        query = dict(call.query)
+        seconds = call.try_seconds + len(call.body or b"") / _MIN_BYTES_PER_SECOND
         if call.waits_until is not None:
-            # Only the rest of its time, so that it ends even if a proxy keeps cutting it.
+            # Ask only for the remaining time, so that the poll ends even if a proxy keeps cutting it.
             wait = max(0.001, call.waits_until - time.monotonic())
-            query["wait"], seconds = f"{round(wait * 1000)}ms", seconds + wait
+            query["wait"] = f"{round(wait * 1000)}ms"
+            seconds += wait
         target = urlsplit(url).path + call.path + (f"?{urlencode(query)}" if query else "")
-        headers = {**self._headers, **({"content-type": "application/json"} if call.body else {})}
+
+        headers = dict(self._headers)
+        if call.body:
+            headers["content-type"] = "application/json"
         headers["x-quorate-timeout-ms"] = str(round(1000 * call.limit(call.try_seconds)))
+
         call.unanswered_since = call.unanswered_since or time.monotonic()
         try:
             connection.sock.settimeout(call.limit(seconds))
             with nullcontext() if copy is None else copy.using(connection.sock):
                 # A server can refuse a large body and close, before it has read all of it.
                 with suppress(BrokenPipeError, ConnectionResetError, ssl.SSLEOFError):
-                    connection.request(ROUTES[call.route][0], target, call.body, headers)
+                    connection.request(method, target, call.body, headers)
                 with connection.getresponse() as response:
                     if response.getheader("x-quorate-busy") == "1":
                         self._busy_until = time.monotonic() + _BUSY_SECONDS
@@ -290,10 +351,23 @@ class Managers:
             self.connections.release(url, connection)
 
 
+def _draw_backoff(rounds: int) -> float:
+    """Returns a random pause in seconds, which doubles with each round through the managers."""
+    doubled: float = _MIN_PAUSE_SECONDS * 2 ** min(rounds, _MAX_PAUSE_DOUBLINGS)
+    return min(_MAX_PAUSE_SECONDS, doubled) * _random.uniform(0.5, 1)
+
+
+def _is_from_manager(status: int, body: Any) -> bool:
+    if not isinstance(body, dict):
+        return False
+    return status == 200 or ("code" in body and "detail" in body)
+
+
 def _explain_proxy(status: int) -> Exception:
-    """docs/decisions/proxies.md#errors-of-a-proxy has the rules."""
+    """The error for a response that no manager sent: docs/decisions/proxies.md#errors-of-a-proxy."""
     detail = f"a proxy or another server responded with status {status}"
-    if status in (408, 429) or (status >= 500 and status != 501):
+    is_temporary = status in (408, 429) or (status >= 500 and status != 501)
+    if is_temporary:
         return _TryFailed(detail)
     if status == 404:
         return _TryFailed(detail, refusal="routeNotFound")

@@ -140,7 +140,7 @@ def task_request(
     if isinstance(handler, str):
         run = {"type": "handler", "name": handler, **pack("input", input)}
         if input is None and options.get("array"):
-            # The managers refuse even a null beside the inputs of the elements.
+            # If the array has inputs, the managers refuse a further `input`, even if it is null.
             del run["input"]
     elif isinstance(handler, Mapping) and input is None:
         run = dict(handler)
@@ -150,10 +150,13 @@ def task_request(
 
 
 def pack(field: str, value: Any) -> dict[str, Any]:
+    """Returns the part of a request that carries a value: `field` for JSON, or `payload` for bytes."""
     if not isinstance(value, BYTES):
         return {field: value}
+
     plain = bytes(value)
-    data, sha256 = (base64.b64encode(each).decode() for each in (plain, hashlib.sha256(plain).digest()))
+    data = base64.b64encode(plain).decode()
+    sha256 = base64.b64encode(hashlib.sha256(plain).digest()).decode()
     payload = {"type": "bytes", "encoding": "identity", "length": len(plain), "sha256": sha256, "data": data}
     return {"payload": payload}
 
@@ -164,39 +167,53 @@ def to_api_name(name: str) -> str:
 
 
 def find_fields(kind: Any) -> Optional[dict[str, Any]]:
-    """The fields of the TypedDict inside a type, if it has one."""
-    if hasattr(kind, "__total__"):
+    """Returns the fields of the TypedDict inside a type, if it has one."""
+    is_typed_dict = hasattr(kind, "__total__")
+    if is_typed_dict:
         return dict(kind.__annotations__)
-    return next(filter(None, map(find_fields, get_args(kind))), None)
+
+    # Look inside a type such as Sequence[Volume] or Union[str, Unique].
+    for argument in get_args(kind):
+        fields = find_fields(argument)
+        if fields:
+            return fields
+    return None
 
 
 def convert(value: Any, kind: Any, name: str = "") -> Any:
     """Returns an option of the type `kind` as the API takes it. The managers check the values."""
     if kind in (Duration, Instant):
         return _convert_time(value, kind, name)
+
     fields = find_fields(kind)
     if fields is not None and isinstance(value, (list, tuple)):
-        return [convert(each, kind, name) for each in value]
+        return [convert(item, kind, name) for item in value]
     if not isinstance(value, Mapping):
         return value
     if fields is None:
+        # The keys of a plain mapping, such as `labels`, are the user's own and stay as they are.
         return dict(value)
-    for key in value.keys() - fields.keys():
+
+    unknown = value.keys() - fields.keys()
+    if unknown:
+        key = next(iter(unknown))
         raise TypeError(f"{name or 'this call'} has no option {key!r}, only {', '.join(fields)}")
     return {
-        to_api_name(key): convert(each, fields[key], key) for key, each in value.items() if each is not None
+        to_api_name(key): convert(item, fields[key], key) for key, item in value.items() if item is not None
     }
 
 
 def _convert_time(value: Any, kind: Any, name: str) -> Union[str, int]:
     if isinstance(value, str):
         return value
+
     if kind == Duration and isinstance(value, timedelta):
         value = value.total_seconds()
     elif kind == Instant and isinstance(value, datetime) and value.utcoffset() is not None:
         value = value.timestamp()
     if isinstance(value, (int, float)) and abs(value) < float("inf"):
         return round(value * 1000)
+
     expected = "a timedelta" if kind == Duration else "a datetime with a time zone"
     raise QuorateError(
         f"{name}: expected {expected}, seconds or a text, got {value!r}", code="invalidRequest"

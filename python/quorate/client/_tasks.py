@@ -74,6 +74,7 @@ def _find_code(task: Task) -> Any:
     errors = (task.fields["result"] or {}).get("errors")
     if errors and errors[0]["code"] is not None:
         return errors[0]["code"]
+
     outcome = task.fields["attempts"][-1]["outcome"] if task.fields["attempts"] else None
     return outcome if task.state == "failed" and outcome in ("timedOut", "lost") else task.state
 
@@ -83,7 +84,7 @@ def to_task(view: dict[str, Any]) -> Task:
 
 
 def find_successor(task: Task) -> str | None:
-    """The task that does the work of one that was coalesced."""
+    """If the task was coalesced into a newer task with the same unique key, returns the newer id."""
     is_coalesced = task.state == "cancelled" and (task.fields["unique"] or {}).get("onConflict") == "coalesce"
     return task.fields["replacedBy"] if is_coalesced else None
 

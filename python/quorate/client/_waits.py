@@ -1,6 +1,7 @@
 """Waits for any number of tasks, with a bounded number of threads and connections.
 
-The leader keeps a set of this client's waits (`POST /v1/waits`). Each wait has a key, and a future.
+The leader keeps a set of this client's waits (`POST /v1/waits`). Each wait has a number, which is
+its key in that set, and a future for the caller. Three kinds of thread serve the waits:
 
   the poller   keeps one long poll open, which returns finished tasks. The next poll removes them
   the adder    sends the waits that begin while that poll is open
@@ -36,15 +37,16 @@ _OUTAGE_CODES = ("noLeader", "overloaded")
 _MAX_KEYS_PER_REQUEST = 1000
 _MAX_READERS = 16
 _MIN_READ_SECONDS, _MAX_READ_SECONDS = 0.02, 1.0
+# If the managers do not know wait sets, new waits go straight to the readers for this long.
 _OLD_MANAGERS_SECONDS = 60
 _MAX_ID_CHARS = 1024
 
 
-def _start(target: Callable[[], None]) -> None:
+def _start_thread(target: Callable[[], None]) -> None:
     threading.Thread(target=target, name="quorate-waits", daemon=True).start()
 
 
-def _take(keys: deque[int]) -> list[int]:
+def _take_batch(keys: deque[int]) -> list[int]:
     return [keys.popleft() for _ in range(min(len(keys), _MAX_KEYS_PER_REQUEST))]
 
 
@@ -54,35 +56,42 @@ class Waits:
         self._lock = threading.RLock()
         self._keys = itertools.count()
         self._open: dict[int, tuple[str, Future[Task]]] = {}
-        self._shared: set[int] = set()
+        """The task id and the future of each open wait, by key."""
+        self._in_set: set[int] = set()
         """The open waits that belong in the leader's set. The others are for the readers."""
-        self._set: str | None = None
+        self._set_id: str | None = None
+        """The id of the leader's set, or None if the next poll must create a set."""
+
         self._to_add: deque[int] = deque()
         self._to_remove: deque[int] = deque()
         self._to_read: deque[int] = deque()
+
         self._has_poller = self._has_adder = False
         self._readers = 0
         self._old_managers_until = 0.0
 
     def add(self, id: str) -> Future[Task]:
-        """The future gets the finished task. Cancel it to end the wait."""
-        # The managers would refuse the whole request, with the waits of other callers.
+        """Begins a wait, and returns a future for the finished task. Cancel it to end the wait."""
+        # A bad id would make the managers refuse a request that also has other callers' waits.
         if not isinstance(id, str) or not 0 < len(id) <= _MAX_ID_CHARS:
             raise QuorateError(f"expected the id of a task, got {id!r}", code="invalidRequest")
+
         future: Future[Task] = Future()
         with self._lock:
             key = next(self._keys)
             self._open[key] = id, future
             future.add_done_callback(lambda _: self._forget(key))
+
             if time.monotonic() < self._old_managers_until:
-                self._read_alone(key)
+                self._hand_to_readers(key)
                 return future
-            self._shared.add(key)
+
+            self._in_set.add(key)
             self._to_add.append(key)
             if self._has_poller:
                 self._start_adder()
             else:
-                _start(self._poll)
+                _start_thread(self._poll)
                 self._has_poller = True
         return future
 
@@ -94,12 +103,12 @@ class Waits:
     def _forget(self, key: int) -> None:
         with self._lock:
             _, future = self._open.pop(key)
-            if key in self._shared and future.cancelled():
+            if key in self._in_set and future.cancelled():
                 self._to_remove.append(key)
-            self._shared.discard(key)
+            self._in_set.discard(key)
 
     def _settle(self, key: int, outcome: Task | Exception) -> None:
-        # Its caller may have cancelled it.
+        # The caller may already have cancelled the wait.
         with suppress(KeyError, InvalidStateError):
             id, future = self._open[key]
             if isinstance(outcome, Task):
@@ -111,87 +120,97 @@ class Waits:
 
     def _take_request(self) -> dict[str, Any]:
         add = [
-            {"key": key, "taskId": self._open[key][0]} for key in _take(self._to_add) if key in self._shared
+            {"key": key, "taskId": self._open[key][0]}
+            for key in _take_batch(self._to_add)
+            if key in self._in_set
         ]
-        return {"add": add} if self._set is None else {"add": add, "set": self._set}
+        return {"add": add} if self._set_id is None else {"add": add, "set": self._set_id}
 
     def _is_outage(self, error: Exception) -> bool:
-        """A client that has never had a response probably has a wrong address."""
-        return (
-            isinstance(error, QuorateError) and error.code in _OUTAGE_CODES and self._managers.has_had_contact
-        )
+        # A client that has never had a response probably has a wrong address.
+        if not self._managers.has_had_contact:
+            return False
+        return isinstance(error, QuorateError) and error.code in _OUTAGE_CODES
 
     def _poll(self) -> None:
         seconds = _BALANCED_POLL_SECONDS if self._managers.may_be_balanced else _POLL_SECONDS
         while True:
             with self._lock:
-                if not self._shared:
+                if not self._in_set:
                     self._to_add.clear()
                     self._has_poller = False
                     return
-                request = {**self._take_request(), "remove": _take(self._to_remove)}
+                request = {**self._take_request(), "remove": _take_batch(self._to_remove)}
                 self._start_adder()
+
             try:
                 # The first request only creates the set, and a long wait would delay its timeout.
                 wait = seconds if "set" in request else _POLL_SECONDS
                 response = self._managers.call("pollWaits", body=request, wait=wait)
                 with self._lock:
-                    self._set = response["set"]
+                    self._set_id = response["set"]
                     self._on_results(response["results"])
             except Exception as error:
                 with self._lock:
                     self._on_poll_error(error)
 
     def _on_results(self, results: list[dict[str, Any]]) -> None:
-        for each in results:
-            self._to_remove.appendleft(key := each["key"])
-            if "task" in each:
-                self._settle(key, to_task(each["task"]))
-            elif each["error"]["code"] != "overloaded":
-                self._settle(key, to_error(each["error"]))
-            elif key in self._shared:
-                self._read_alone(key)
+        for result in results:
+            key = result["key"]
+            self._to_remove.appendleft(key)
+            if "task" in result:
+                self._settle(key, to_task(result["task"]))
+            elif result["error"]["code"] != "overloaded":
+                self._settle(key, to_error(result["error"]))
+            elif key in self._in_set:
+                self._hand_to_readers(key)
 
     def _on_poll_error(self, error: Exception) -> None:
         code = error.code if isinstance(error, QuorateError) else None
         if code == "routeNotFound":
             self._old_managers_until = time.monotonic() + _OLD_MANAGERS_SECONDS
-            for key in sorted(self._shared):
-                self._read_alone(key)
+            for key in sorted(self._in_set):
+                self._hand_to_readers(key)
         elif code != "waitSetNotFound" and not self._is_outage(error):
-            for key in list(self._shared):
+            for key in list(self._in_set):
                 self._settle(key, copy.copy(error))
-        self._set, self._to_add, self._to_remove = None, deque(self._shared), deque()
+
+        # The next poll creates a new set with the remaining waits.
+        self._set_id = None
+        self._to_add = deque(self._in_set)
+        self._to_remove = deque()
 
     def _start_adder(self) -> None:
-        if self._to_add and self._set is not None and not self._has_adder:
-            _start(self._send_added)
+        if self._to_add and self._set_id is not None and not self._has_adder:
+            _start_thread(self._send_added)
             self._has_adder = True
 
     def _send_added(self) -> None:
         while True:
             with self._lock:
-                if not self._to_add or self._set is None:
+                if not self._to_add or self._set_id is None:
                     self._has_adder = False
                     return
                 request = self._take_request()
+
             try:
                 results = self._managers.call("pollWaits", body=request)["results"]
                 with self._lock:
                     self._on_results(results)
             except Exception:
                 with self._lock:
-                    # The next poll sends them, and handles the error. A newer set has them already.
-                    if self._set == request["set"]:
-                        self._to_add.extend(each["key"] for each in request["add"])
+                    # Leave these waits to the next poll, which also handles the error. If the set
+                    # has been replaced meanwhile, the waits have already been queued again.
+                    if self._set_id == request["set"]:
+                        self._to_add.extend(wait["key"] for wait in request["add"])
                         self._has_adder = False
                         return
 
-    def _read_alone(self, key: int) -> None:
-        self._shared.discard(key)
+    def _hand_to_readers(self, key: int) -> None:
+        self._in_set.discard(key)
         self._to_read.append(key)
         if self._readers < _MAX_READERS:
-            _start(self._read)
+            _start_thread(self._read)
             self._readers += 1
 
     def _read(self) -> None:
@@ -200,13 +219,17 @@ class Waits:
                 if not self._to_read:
                     self._readers -= 1
                     return
-                if (key := self._to_read.popleft()) not in self._open:
+                key = self._to_read.popleft()
+                if key not in self._open:
                     continue
                 id, _ = self._open[key]
+                # The more waits are queued for the readers, the shorter each wait's turn is.
                 turns = 1 + len(self._to_read) / _MAX_READERS
+
             try:
                 wait = max(_MIN_READ_SECONDS, _MAX_READ_SECONDS / turns)
-                if (task := to_task(self._managers.call("getTask", id, wait=wait))).is_finished:
+                task = to_task(self._managers.call("getTask", id, wait=wait))
+                if task.is_finished:
                     self._settle(key, task)
                 else:
                     self._to_read.append(key)

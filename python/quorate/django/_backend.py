@@ -19,7 +19,7 @@ from .._json import encode_json
 from ..client import QuorateClient, QuorateError, task_request
 from ._commits import Submit, defer_to_commit
 from ._discovery import find_task
-from ._results import BACKEND_HEADER, PRIORITY_HEADER, changed, create_result, to_result
+from ._results import BACKEND_HEADER, PRIORITY_HEADER, copy_with, create_result, to_result
 
 _OPTIONS = (
     "managers",
@@ -36,7 +36,7 @@ _OPTIONS = (
 _REQUEST_TIMEOUT_SECONDS = 10
 _PREFIX = re.compile(r"([A-Za-z0-9][A-Za-z0-9._-]*)?")
 
-# Django creates a backend for each thread, and under ASGI for each request.
+# Backends share their clients, because Django creates a backend for each thread or ASGI request.
 _get_client = functools.cache(QuorateClient)
 
 
@@ -45,7 +45,9 @@ def _to_name(prefix: str, path: str) -> str:
 
 
 class QuorateBackend(BaseTaskBackend):  # type: ignore[misc]
-    """Its OPTIONS are these. An unknown or malformed option raises ImproperlyConfigured.
+    """A backend for `django.tasks` that submits tasks to a Quorate cluster.
+
+    It takes the following OPTIONS. An unknown or malformed option raises ImproperlyConfigured.
 
     managers, token, request_timeout   the arguments of QuorateClient, but the timeout is 10 s by default
     defaults, tasks     TaskOptions for all tasks, and for single tasks by their paths
@@ -62,11 +64,15 @@ class QuorateBackend(BaseTaskBackend):  # type: ignore[misc]
 
     def __init__(self, alias: str, params: dict[str, Any]) -> None:
         super().__init__(alias, params)
-        for name in self.options.keys() - _OPTIONS:
+
+        unknown = self.options.keys() - _OPTIONS
+        if unknown:
+            name = next(iter(unknown))
             raise ImproperlyConfigured(f"TASKS[{alias!r}] has no option {name!r}, only {', '.join(_OPTIONS)}")
         for name in "old_prefixes", "skip_apps":
             if not isinstance(self.options.get(name, []), (list, tuple)):
                 raise ImproperlyConfigured(f"the option {name!r} of TASKS[{alias!r}] must be a list")
+
         self._enqueues_on_commit = self.options.get("enqueue_on_commit", True)
         self._prefixes = [self.options.get("prefix") or "", *self.options.get("old_prefixes", [])]
         for prefix in self._prefixes:
@@ -78,7 +84,7 @@ class QuorateBackend(BaseTaskBackend):  # type: ignore[misc]
 
     @property
     def client(self) -> QuorateClient:
-        """For what `django.tasks` lacks, such as waits and cancels. It takes the ids of results."""
+        """A client for what `django.tasks` lacks, such as cancelling. A result's id is its task id."""
         managers = self.options.get("managers")
         return _get_client(
             tuple(managers) if isinstance(managers, list) else managers,
@@ -92,7 +98,7 @@ class QuorateBackend(BaseTaskBackend):  # type: ignore[misc]
 
     def list_handler_names(self, task: Any) -> list[str]:
         """The names under which workers offer a `@task`: the current one, then those of `old_prefixes`."""
-        return [_to_name(each, task.module_path) for each in self._prefixes]
+        return [_to_name(prefix, task.module_path) for prefix in self._prefixes]
 
     def check(self, **kwargs: Any) -> list[Any]:
         """Django's system checks: warns with quorate.W001 if there is no prefix."""
@@ -115,55 +121,68 @@ class QuorateBackend(BaseTaskBackend):  # type: ignore[misc]
         task is submitted when the transaction commits, and the commit raises the errors of the submit.
         """
         submit = self._prepare(task, args, kwargs)
-        if not (self._enqueues_on_commit and defer_to_commit(submit)):
+        is_deferred = self._enqueues_on_commit and defer_to_commit(submit)
+        if not is_deferred:
             submit.send()
             submit.announce()
         return submit.result
 
     async def aenqueue(self, task: Any, args: Any, kwargs: Any) -> Any:
-        """Unlike Django's default, it leaves the thread of the async ORM free during a failover."""
+        """Like `enqueue`. It submits in another thread, so that a failover cannot block the async ORM."""
         submit = self._prepare(task, args, kwargs)
         # Only the thread of the ORM can see its transactions.
-        if not (self._enqueues_on_commit and await sync_to_async(defer_to_commit)(submit)):
+        is_deferred = self._enqueues_on_commit and await sync_to_async(defer_to_commit)(submit)
+        if not is_deferred:
             await sync_to_async(submit.send, thread_sensitive=False)()
             await task_enqueued.asend(type(self), task_result=submit.result)
         return submit.result
 
     def get_result(self, result_id: str) -> Any:
-        """Raises TaskResultDoesNotExist, also before the commit and after the task's retention."""
+        """Reads a task. Raises TaskResultDoesNotExist if it is not submitted yet, or was deleted."""
         try:
             stored = self.client.get(result_id)
         except QuorateError as error:
             if error.code in ("taskNotFound", "invalidRequest"):
                 raise TaskResultDoesNotExist(result_id) from error
             raise
+
         prefix, _, path = (stored.fields["run"] or {}).get("name", "").rpartition(":")
         definition = find_task(path) if prefix in self._prefixes else None
         if definition is None:
             raise TaskResultDoesNotExist(result_id)
         return to_result(definition, self.alias, stored)
 
-    def _prepare(self, task: Any, args: Any, kwargs: Any) -> Submit:
-        """Raises for bad arguments and options now, while a transaction can still be rolled back."""
-        self.validate_task(task)
-        # Django checks here that the arguments are JSON.
-        result = create_result(changed(task, backend=self.alias), "", args, kwargs)
+    def _choose_options(self, task: Any) -> dict[str, Any]:
+        """What the task itself sets wins over the option `tasks`, which wins over `defaults`."""
         options = {
             "queue": task.queue_name,
             **self.options.get("defaults", {}),
             **self.options.get("tasks", {}).get(task.module_path, {}),
         }
+
         if task.queue_name != DEFAULT_TASK_QUEUE_NAME:
             options["queue"] = task.queue_name
         if task.priority != 0:
             options["priority"] = int(task.priority)
         if task.run_after is not None:
             options.update(run_at=task.run_after.timestamp(), delay=None)
+
         own = {BACKEND_HEADER: self.alias, PRIORITY_HEADER: str(options.get("priority") or 0)}
         options["headers"] = {**options.get("headers", {}), **own}
+        return options
+
+    def _prepare(self, task: Any, args: Any, kwargs: Any) -> Submit:
+        """Builds a submit. Bad arguments raise now, while a transaction can still be rolled back."""
+        self.validate_task(task)
+        # Django checks here that the arguments are JSON.
+        result = create_result(copy_with(task, backend=self.alias), "", args, kwargs)
+
+        options = self._choose_options(task)
         input = {"args": result.args, "kwargs": result.kwargs}
         request = task_request(self.get_handler_name(task), input, **options)
-        result = changed(result, id=request.setdefault("id", str(uuid.uuid4())))
+        request.setdefault("id", str(uuid.uuid4()))
+        result = copy_with(result, id=request["id"])
+
         try:
             # A copy, so that a later change to the result's arguments does not reach the task.
             body = json.loads(encode_json(request))
@@ -171,11 +190,14 @@ class QuorateBackend(BaseTaskBackend):  # type: ignore[misc]
             raise QuorateError(
                 f"the request cannot be written as JSON: {error}", code="invalidRequest"
             ) from None
+
         client = self.client
 
         def send() -> None:
-            # The caller may already hold the result. A unique key can lead to the id of an earlier task.
-            object.__setattr__(result, "id", client._submit("submitTask", body).id)
+            submitted = client._submit("submitTask", body)
+            # Change the frozen result in place, because the caller may already hold it. The id changes
+            # if a unique key has matched an earlier task.
+            object.__setattr__(result, "id", submitted.id)
             object.__setattr__(result, "enqueued_at", timezone.now())
 
         return Submit(result, client, send, lambda: task_enqueued.send(type(self), task_result=result))

@@ -1,7 +1,7 @@
 """Holds a submit back until the open transactions have committed.
 
-Wagtail enqueues from `post_save`, inside the transaction that saves a page. A task that starts at once
-reads the old row, and it also runs if the transaction is rolled back. So a submit registers an
+Suppose that a task is enqueued from `post_save`, inside the transaction that saves a page. If the task
+started at once, it would read the old row, and would run even after a rollback. So a submit registers an
 `on_commit` hook with each database that has an open transaction, and the last hook to run submits.
 Django drops a hook when its transaction or savepoint is rolled back, and the task is then never submitted.
 
@@ -10,7 +10,7 @@ and has no public way to learn of that. So the hooks of a commit run inside `_ru
 
   a submit fails            it is logged, the other hooks run, and the commit then raises the first error
   the cluster is down       the remaining tasks are logged without a try, so a view waits only once
-  another's hook raises     the tasks behind that hook are still submitted
+  an unrelated hook raises  the tasks behind that hook are still submitted
 
 A commit hook belongs to data that is already committed. So a task that such a hook enqueues does not wait
 for the transactions that were open on other databases when the hook began, because their rollback would
@@ -44,7 +44,7 @@ class Submit:
     client: QuorateClient
     send: Callable[[], None]
     announce: Callable[[], None]
-    """Sends Django's signal. Its error does not mean that the task is lost."""
+    """Sends Django's signal `task_enqueued`. If this raises, the task has still been submitted."""
     open_transactions: int = 0
     is_dropped: bool = False
     """Whether the log already says that the task was not submitted."""
@@ -52,11 +52,15 @@ class Submit:
 
 @dataclass
 class _Commit:
+    """What has gone wrong so far in the hooks of one commit."""
+
     errors: list[Exception] = field(default_factory=list)
     outages: dict[QuorateClient, Exception] = field(default_factory=dict)
 
 
 class _Hook:
+    """The `on_commit` hook of one submit on one database."""
+
     def __init__(self, submit: Submit) -> None:
         self.submit = submit
         self.has_run = False
@@ -67,9 +71,11 @@ class _Hook:
         if self.has_run:
             return
         self.has_run = True
+
         self.submit.open_transactions -= 1
         if self.submit.open_transactions > 0:
             return
+
         commit = self.commit or _Commit()
         try:
             _send(self.submit, commit)
@@ -82,6 +88,7 @@ class _Hook:
         # Django tells nobody of a rollback or a closed connection. It only lets go of the hooks.
         if self.has_run or self.submit.is_dropped:
             return
+
         self.submit.is_dropped = True
         result = self.submit.result
         logger.debug(
@@ -94,34 +101,45 @@ class _Hook:
 
 def defer_to_commit(submit: Submit) -> bool:
     """Returns False if this thread has no open transaction, so that the caller must submit now."""
-    # Without autocommit, the end of an atomic block commits nothing, and Django may never run the hooks.
-    databases = [
-        each
-        for each in connections.all(initialized_only=True)
-        if each.commit_on_exit and len(each.atomic_blocks) > getattr(each, "_quorate_outer_blocks", 0)
-    ]
+    databases = [database for database in connections.all(initialized_only=True) if _must_wait_for(database)]
     submit.open_transactions = len(databases)
     for database in databases:
         database.on_commit(_Hook(submit))
     return bool(databases)
 
 
+def _must_wait_for(database: Any) -> bool:
+    # Without autocommit, the end of an atomic block commits nothing, and Django may never run the hooks.
+    if not database.commit_on_exit:
+        return False
+    return len(database.atomic_blocks) > _count_outer_blocks(database)
+
+
+def _count_outer_blocks(database: Any) -> int:
+    """How many atomic blocks were already open when the running hook began, or 0 outside a hook."""
+    return getattr(database, "_quorate_outer_blocks", 0)
+
+
 @contextmanager
 def _inside_hooks() -> Iterator[None]:
     """Notes on each connection how many atomic blocks were open before the hooks began."""
-    opened = [each for each in connections.all(initialized_only=True) if each.in_atomic_block]
-    before = [getattr(each, "_quorate_outer_blocks", 0) for each in opened]
-    for each in opened:
-        each._quorate_outer_blocks = len(each.atomic_blocks)
+    opened = [database for database in connections.all(initialized_only=True) if database.in_atomic_block]
+    before = [_count_outer_blocks(database) for database in opened]
+    for database in opened:
+        database._quorate_outer_blocks = len(database.atomic_blocks)
+
     try:
         yield
     finally:
-        for each, count in zip(opened, before):
-            each._quorate_outer_blocks = count
+        for database, count in zip(opened, before):
+            database._quorate_outer_blocks = count
 
 
 def _wrap_hooks() -> None:
-    """Wraps all connections, because the first `enqueue` on a connection may come from one of its hooks."""
+    """Patches Django, so that every commit hook runs within `_inside_hooks`.
+
+    Patching a connection at its first `enqueue` would be too late, because that call may come from a hook.
+    """
     run_all = BaseDatabaseWrapper.run_and_clear_commit_hooks
     on_commit = BaseDatabaseWrapper.on_commit
 
@@ -149,13 +167,15 @@ _wrap_hooks()
 
 def _run_hooks(database: Any, run_all: Callable[[], None]) -> None:
     commit = _Commit()
-    hooks = [each for _, each, *_ in database.run_on_commit if isinstance(each, _Hook)]
+    hooks = [hook for _, hook, *_ in database.run_on_commit if isinstance(hook, _Hook)]
     for hook in hooks:
         hook.commit = commit
+
     try:
         try:
             run_all()
         except Exception:
+            # An unrelated hook has raised, and Django has skipped the rest. No _Hook runs twice.
             for hook in hooks:
                 hook()
             raise
@@ -165,14 +185,17 @@ def _run_hooks(database: Any, run_all: Callable[[], None]) -> None:
             if not hook.has_run:
                 _log_loss(hook.submit, error, was_tried=False)
         raise
+
     if commit.errors:
         raise commit.errors[0]
 
 
 def _send(submit: Submit, commit: _Commit) -> None:
-    if outage := commit.outages.get(submit.client):
+    outage = commit.outages.get(submit.client)
+    if outage:
         _log_loss(submit, outage, was_tried=False)
         return
+
     try:
         submit.send()
     except BaseException as error:
@@ -186,7 +209,7 @@ def _send(submit: Submit, commit: _Commit) -> None:
 def _log_loss(submit: Submit, error: BaseException, *, was_tried: bool) -> None:
     submit.is_dropped = True
     is_unknown = was_tried and (not isinstance(error, QuorateError) or error.code == "outcomeUnknown")
-    # The arguments may be confidential, so only a handler that asks for the result gets them.
+    # The arguments may be confidential, so they are only in `extra` and not in the message.
     logger.error(
         "Task %s (id %s) %s, although its transaction has committed: %r",
         submit.result.task.module_path,

@@ -15,19 +15,21 @@ _known: dict[str, Any] = {}
 
 
 def import_project() -> None:
-    """Imports `tasks` of each app, and the views with whatever they enqueue."""
+    """Imports each app's module `tasks`, and the URLconf, whose views import the tasks that they use."""
     skipped = {
-        app for each in settings.TASKS.values() for app in each.get("OPTIONS", {}).get("skip_apps", ())
+        app for backend in settings.TASKS.values() for app in backend.get("OPTIONS", {}).get("skip_apps", ())
     }
     for app in apps.get_app_configs():
         if skipped.isdisjoint((app.name, app.label)) and module_has_submodule(app.module, "tasks"):
             _import_tasks(app.name)
-    if isinstance(urls := getattr(settings, "ROOT_URLCONF", None), str):
+
+    urls = getattr(settings, "ROOT_URLCONF", None)
+    if isinstance(urls, str):
         import_module(urls)
 
 
 def _import_tasks(app: str) -> None:
-    """An error ends the worker, because that is what rolls a broken deploy back."""
+    """An import error is fatal on purpose: if the worker fails, a broken deploy is rolled back."""
     try:
         import_module(f"{app}.tasks")
     except Exception as error:

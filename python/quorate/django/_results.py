@@ -1,4 +1,4 @@
-"""Django's view of a task."""
+"""Converts a task that the cluster has stored into Django's TaskResult."""
 
 from __future__ import annotations
 
@@ -32,8 +32,11 @@ def to_datetime(milliseconds: float | None) -> datetime | None:
     return datetime.fromtimestamp(milliseconds / 1000, zone) if milliseconds else None
 
 
-def changed(frozen: Any, **fields: Any) -> Any:
-    """A copy without Django's checks: an operator or a schedule may have chosen any queue or priority."""
+def copy_with(frozen: Any, **fields: Any) -> Any:
+    """Copies a frozen dataclass, and changes some fields.
+
+    This skips Django's checks, because an operator or schedule may have chosen any queue or priority.
+    """
     result = copy.copy(frozen)
     for name, value in fields.items():
         object.__setattr__(result, name, value)
@@ -41,10 +44,11 @@ def changed(frozen: Any, **fields: Any) -> Any:
 
 
 def parse_arguments(input: Any) -> tuple[list[Any], dict[str, Any]] | None:
-    """None if the input has another form. A schedule may leave either part out, or both."""
+    """Parses {"args": [...], "kwargs": {...}}, where both are optional. Returns None for other input."""
     parts = {} if input is None else input
     if not isinstance(parts, dict) or not parts.keys() <= {"args", "kwargs"}:
         return None
+
     args, kwargs = parts.get("args", []), parts.get("kwargs", {})
     return (args, kwargs) if isinstance(args, list) and isinstance(kwargs, dict) else None
 
@@ -68,43 +72,48 @@ def create_result(task: Any, id: str, args: Any, kwargs: Any) -> Any:
 
 def to_result(definition: Any, alias: str, stored: Task) -> Any:
     view = stored.fields
-    task = changed(
+    task = copy_with(
         definition,
         backend=alias,
         queue_name=view["queue"],
         priority=view["priority"],
         run_after=to_datetime(view["runAt"]),
     )
-    # A quick attempt ends before its start is reported.
-    attempts = [
-        each
-        for each in view["attempts"]
-        if each["startedAt"] or each["outcome"] in ("succeeded", *_FAILED_OUTCOMES)
-    ]
-    starts = [to_datetime(each["startedAt"] or each["assignedAt"]) for each in attempts] or [None]
-    return changed(
-        create_result(task, stored.id, *(parse_arguments(view["run"].get("input")) or ([], {}))),
+
+    attempts = [attempt for attempt in view["attempts"] if _has_started(attempt)]
+    starts = [to_datetime(attempt["startedAt"] or attempt["assignedAt"]) for attempt in attempts] or [None]
+    args, kwargs = parse_arguments(view["run"].get("input")) or ([], {})
+
+    return copy_with(
+        create_result(task, stored.id, args, kwargs),
         status=_STATUSES[stored.state],
         enqueued_at=to_datetime(view["submittedAt"]),
         started_at=starts[0],
         last_attempted_at=starts[-1],
         finished_at=to_datetime(view["finishedAt"]),
-        worker_ids=[each["nodeId"] for each in attempts],
+        worker_ids=[attempt["nodeId"] for attempt in attempts],
         errors=_list_errors(stored),
         _return_value=stored.value,
     )
 
 
+def _has_started(attempt: dict[str, Any]) -> bool:
+    # A quick attempt ends before its start is reported.
+    return bool(attempt["startedAt"]) or attempt["outcome"] in ("succeeded", *_FAILED_OUTCOMES)
+
+
 def _list_errors(stored: Task) -> list[Any]:
     view = stored.fields
     has_failed = stored.state in ("failed", "cancelled")
-    errors = [
-        _to_error(each["errors"], each["reason"] or each["outcome"])
-        for each in view["attempts"]
-        # The error that has ended the task is in its result.
-        if each["outcome"] in _FAILED_OUTCOMES
-        and not (has_failed and each is view["attempts"][-1] and each["finishedAt"] == view["finishedAt"])
-    ]
+
+    errors = []
+    for attempt in view["attempts"]:
+        is_last = attempt is view["attempts"][-1]
+        has_ended_task = has_failed and is_last and attempt["finishedAt"] == view["finishedAt"]
+        if attempt["outcome"] in _FAILED_OUTCOMES and not has_ended_task:
+            errors.append(_to_error(attempt["errors"], attempt["reason"] or attempt["outcome"]))
+
+    # The error that has ended the task is stored in the task's result.
     if has_failed:
         errors.append(_to_error((view["result"] or {}).get("errors", []), stored.error or stored.state))
     return errors
@@ -117,13 +126,14 @@ def _to_error(chain: list[dict[str, Any]], reason: str) -> Any:
     elif "." not in path:
         # A timeout, a crash or a cancel has no exception.
         path = "quorate.client.TaskFailedError"
+
     text = "\nThe above exception led to the following one:\n\n".join(map(_format_error, reversed(chain)))
     return TaskError(exception_class_path=path, traceback=text or reason)
 
 
 def _format_error(error: dict[str, Any]) -> str:
     frames = "".join(
-        '  File "{file}", line {line}, in {functionName}\n'.format(**each)
-        for each in reversed(error.get("frames", []))
+        '  File "{file}", line {line}, in {functionName}\n'.format(**frame)
+        for frame in reversed(error.get("frames", []))
     )
     return f"Traceback (most recent call last):\n{frames}{error['name']}: {error['message']}\n"

@@ -11,13 +11,7 @@
 # File descriptors: 0 commands, 1 responses, 2 errors before `ready`.
 #
 # A command is a line:
-#   run LENGTH    LENGTH bytes of fields follow, each ended by NUL: the working directory or empty;
-#                 the scratch directory; "UID GID GROUPS..." or empty; oom_score_adj; 1 if stderr
-#                 goes to stdout; the stop scope, `all` or `main`;
-#                 the numbers of prctl and capset if it may bind ports below 1024,
-#                 or empty; the number of control groups; their directories; the numbers of unshare
-#                 and mount; the number of read-only directories; their paths; the number of
-#                 variables; NAME=VALUE...; the program; its arguments
+#   run LENGTH    starts a program. LENGTH bytes of fields follow, which `parse_run` describes
 #   stop NUMBER   sends this signal to every process of the attempt, but later to those that read
 #                 from another one (tee, gzip). With the scope `main`, and below `quorate worker`, a
 #                 process gets it only once its parent has ended
@@ -47,15 +41,48 @@
 # programs can open /dev/stdout by name (tee, curl -o). Every user can write to them.
 use strict;
 
+# Constants from the system's headers. Loading them from modules would cost time and memory.
+my ($EINTR, $EPIPE, $WNOHANG, $SIGKILL, $SIGTERM) = (4, 32, 1, 9, 15);
+my ($PR_SET_PDEATHSIG, $PR_SET_CHILD_SUBREAPER, $PR_SET_NO_NEW_PRIVS) = (1, 36, 38);
+my ($PR_CAP_AMBIENT, $PR_CAP_AMBIENT_RAISE) = (47, 2);
+my ($CAPABILITY_VERSION_3, $CAP_NET_BIND_SERVICE) = (0x20080522, 10);
+my $CLONE_NEWNS = 0x20000;
+my ($MS_RDONLY, $MS_NOSUID, $MS_NODEV, $MS_REMOUNT) = (0x1, 0x2, 0x4, 0x20);
+my ($MS_BIND, $MS_REC, $MS_SLAVE) = (0x1000, 0x4000, 0x80000);
+
+my $FIRST_POLL_SECONDS = 0.002;
+my $KILL_POLL_SECONDS = 0.02;
+# When the writers have ended, the readers of their pipes get this long to process their input.
+my $READER_GRACE_SECONDS = 5;
+
+# `syscall` passes a string as a pointer, so `+ 0` turns arguments like $prctl into numbers.
 my ($prctl, $grace, $name) = @ARGV;
 $0 = $name;
 close_inherited();
-syscall $prctl + 0, 36, 1, 0, 0, 0 if $prctl;
-my ($program, $group, $busy, $killing, $orphaned, $deadline, $poll_interval, $commands) = (0, 0, 0, 0, 0, 0, 0, '');
-# While an attempt is being stopped: the signal, the processes that got it, those that get it later, and when.
-my ($stop_signal, $deferred_at, @signalled, @deferred) = (0, 0);
-# Whether the stop has left some processes to their parents, and the second of the last look at those.
-my ($stop_scope, $has_spared, $looked_at) = ('all', 0, 0);
+syscall $prctl + 0, $PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0 if $prctl;
+my $is_process_one = $$ == 1;
+
+# The worker.
+my $commands = '';        # The bytes from the worker that have not been handled yet.
+my $is_worker_gone = 0;
+my $kill_at = 0;          # When the attempt is killed, once the worker is gone.
+
+# The current attempt.
+my $busy = 0;             # True from `run` until `empty`.
+my $program = 0;          # The pid of the program, or 0 once it has exited.
+my $group = 0;            # The program's process group.
+my $killing = 0;
+my $poll_interval = 0;
+
+# The stop of the current attempt.
+my $stop_scope = 'all';
+my $stop_signal = 0;
+my @signalled;            # The processes that have got the signal.
+my @deferred;             # The readers of pipes, which get the signal later.
+my $deferred_until = 0;   # When the readers get the signal, or 0 while writers are left.
+my $has_spared = 0;       # Whether some processes were left for their parents to stop.
+my $orphans_seen_at = 0;  # The second of the last call of `signal_orphans`.
+
 # The current attempt's scratch directory and user. $uid is undefined for the worker's own user.
 my ($scratch, $uid, $gid, @gids);
 # The read end of each open pipe, by name.
@@ -64,6 +91,8 @@ my %output;
 my ($unwritten, $input_ended, $input);
 my ($paused, $has_channel) = (0, 0);
 my @streams = ('stdout', 'stderr', 'channel');
+
+# The empty handler makes the end of a child interrupt `select`.
 $SIG{CHLD} = sub {};
 $SIG{PIPE} = 'IGNORE';
 
@@ -82,7 +111,7 @@ sub respond {
   while ($sent < length $text) {
     my $length = syswrite STDOUT, $text, length($text) - $sent, $sent;
     if (defined $length) { $sent += $length }
-    elsif ($! != 4) { return }
+    elsif ($! != $EINTR) { return }
   }
 }
 
@@ -98,7 +127,7 @@ sub relay {
 
 sub drain {
   for my $name (@_) {
-    # At most what a large pipe holds: a process that is left could write forever.
+    # Read no more than a large pipe holds, because a remaining process could write forever.
     for (1 .. 64) { last unless $output{$name} && readable($output{$name}) && relay($name) }
   }
 }
@@ -116,8 +145,12 @@ sub open_input {
 sub write_input {
   if (length $unwritten) {
     my $length = syswrite $input, $unwritten;
-    # EPIPE: the program reads no more.
-    return undef $input if !defined $length && $! == 32;
+    if (!defined $length && $! == $EPIPE) {
+      # The program has closed its end of the pipe. Dropping the handle closes this end.
+      undef $input;
+      return;
+    }
+
     substr $unwritten, 0, $length // 0, '';
     respond('drained') unless $has_channel || length $unwritten;
   }
@@ -145,24 +178,33 @@ sub read_processes {
   return \%children, \%names;
 }
 
-# Returns the descendants of a process, but not those of one whose name passes the test $prunes.
+# Returns the descendants of $root, or else of the supervisor. If the optional function $prunes
+# returns true for the name of a process, that process is included, but its descendants are not.
 sub descendants {
   my ($root, $prunes) = @_;
   my ($children, $names) = read_processes();
   my @found = $root // $$;
   for (my $index = 0; $index < @found; $index++) {
     my $pid = $found[$index];
-    push @found, @{$children->{$pid} || []} unless $prunes && $pid != $$ && $prunes->($names->{$pid});
+    my $is_pruned = $prunes && $pid != $$ && $prunes->($names->{$pid});
+    push @found, @{$children->{$pid} || []} unless $is_pruned;
   }
   return @found[1 .. $#found];
 }
 
-# The descendants that the stop signal may reach now. A worker stops its own (stop-scope.ts).
+# Returns the descendants that the stop signal may reach now. With the scope `main`, or if the
+# program is itself a Quorate worker, the children are left to their parent (stop-scope.ts).
 sub stop_targets {
-  return descendants($_[0], sub { ($stop_scope eq 'main' || $_[0] eq 'quorate-worker') && ($has_spared = 1) });
+  my ($root) = @_;
+  return descendants($root, sub {
+    my ($process_name) = @_;
+    my $stops_own_children = $stop_scope eq 'main' || $process_name eq 'quorate-worker';
+    $has_spared = 1 if $stops_own_children;
+    return $stops_own_children;
+  });
 }
 
-# Sends a signal. A stopped process must continue to receive it.
+# Sends a signal. SIGCONT follows, because a suspended process would not handle the signal.
 sub send_signal {
   my ($signal, @processes) = @_;
   kill $signal, @processes;
@@ -170,12 +212,14 @@ sub send_signal {
 }
 
 sub stop {
-  ($stop_signal, @signalled) = @_;
-  $poll_interval = 0.002;
+  ($stop_signal) = @_;
+  @signalled = ();
+  $poll_interval = $FIRST_POLL_SECONDS;
   signal_next();
 }
 
-# In a container, root lacks CAP_SYS_PTRACE, so only a process's own user can see its descriptors.
+# Returns those of the given processes whose stdin is a pipe. It looks as the attempt's user:
+# in a container, root lacks CAP_SYS_PTRACE, so only a process's own user can see its descriptors.
 sub pipe_readers {
   local $) = $gid if defined $uid;
   local $> = $uid if defined $uid;
@@ -190,51 +234,68 @@ sub pipe_readers {
 sub signal_next {
   my %signalled = map { $_ => 1 } @signalled;
   my @all = grep { !$signalled{$_} } stop_targets();
-  return $group && kill($stop_signal, -$group) && respond('interrupted') unless @all || @signalled;
+  if (!@all && !@signalled) {
+    # No process is visible, for example because there is no /proc. Signal the process group.
+    respond('interrupted') if $group && kill($stop_signal, -$group);
+    return;
+  }
+
   my %reads = map { $_ => 1 } pipe_readers(@all);
   my @writers = grep { !$reads{$_} } @all;
   @deferred = @writers ? keys %reads : ();
   signal_now(@writers ? @writers : @all);
 }
 
+# Signals the deferred readers and their descendants.
 sub signal_remaining {
   my %signalled = map { $_ => 1 } @signalled;
   signal_now(grep { !$signalled{$_}++ } map { ($_, stop_targets($_)) } @deferred);
   @deferred = ();
 }
 
-# Signals the processes whose parent has ended since the stop: they are now children of this one.
+# Signals the processes whose parent has ended since the stop: the supervisor has adopted them.
 sub signal_orphans {
-  $looked_at = time;
+  $orphans_seen_at = time;
   my %known = map { $_ => 1 } @signalled, @deferred;
   my @orphans = grep { !$known{$_} } descendants($$, sub { 1 });
   my %reads = map { $_ => 1 } pipe_readers(@orphans);
   push @deferred, keys %reads;
   my @writers = grep { !$reads{$_} } @orphans or return;
   signal_now(@writers);
-  $poll_interval = 0.002;
+  $poll_interval = $FIRST_POLL_SECONDS;
 }
 
 # Whether the stop signal has no effect on this process (proc_pid_status(5)).
 sub ignores_stop {
-  open my $file, '<', "/proc/$_[0]/status" or return !kill 0, $_[0];
+  my ($pid) = @_;
+  # If the status cannot be read, assume that the signal has an effect unless the process is gone.
+  open my $file, '<', "/proc/$pid/status" or return !kill 0, $pid;
   local $/;
   my $status = <$file> // '';
-  my ($mask) = $status =~ /^SigIgn:\s*(\w+)/m or return !kill 0, $_[0];
-  return $status =~ /^State:\s*[ZX].*^Threads:\s*[01]$/ms
-    || substr unpack('B*', pack 'H*', $mask), -$stop_signal, 1;
+  my ($mask) = $status =~ /^SigIgn:\s*(\w+)/m or return !kill 0, $pid;
+
+  my $is_dead = $status =~ /^State:\s*[ZX].*^Threads:\s*[01]$/ms;
+  # The last bit stands for signal 1.
+  my $ignored_bits = unpack 'B*', pack 'H*', $mask;
+  return $is_dead || substr $ignored_bits, -$stop_signal, 1;
 }
 
 sub signal_now {
   respond('interrupted') if grep { !ignores_stop($_) } @_;
   send_signal($stop_signal, @_);
   push @signalled, @_;
-  $deferred_at = 0;
+  $deferred_until = 0;
 }
 
+# Freezes all processes before it kills them, so that none can start a child or see a pipe end.
 sub kill_all {
-  # Stop them all first, so that none can start another process, or sees the end of a pipe.
-  return kill('STOP', -1), kill('KILL', -1) if $$ == 1;
+  if ($is_process_one) {
+    # The pid -1 stands for all other processes of the PID namespace.
+    kill 'STOP', -1;
+    kill 'KILL', -1;
+    return;
+  }
+
   my %stopped;
   for (1 .. 50) {
     my @new = grep { !$stopped{$_}++ } descendants() or last;
@@ -244,19 +305,25 @@ sub kill_all {
   kill 'KILL', -$group if $group;
 }
 
+# Collects the children that have ended, and ends the attempt when no process is left.
 sub reap {
   my $pid;
-  while (($pid = waitpid -1, 1) > 0) {
-    $looked_at = 0;
+  while (($pid = waitpid -1, $WNOHANG) > 0) {
+    $orphans_seen_at = 0;
     next if $pid != $program;
     respond("exit $?");
     $program = 0;
   }
-  return unless $busy && $pid == -1;
-  return if !$prctl && $$ != 1 && kill 0, -$group;
+
+  my $has_children = $pid != -1;
+  return if !$busy || $has_children;
+  # If the supervisor cannot adopt orphans, only the process group shows whether any are left.
+  my $adopts_orphans = $prctl || $is_process_one;
+  return if !$adopts_orphans && kill 0, -$group;
+
   drain(@streams);
   %output = ();
-  ($busy, $killing, $group, $deferred_at, $has_spared) = (0, 0, 0, 0, 0);
+  ($busy, $killing, $group, $deferred_until, $has_spared) = (0, 0, 0, 0, 0);
   @signalled = @deferred = ();
   respond('empty');
 }
@@ -282,21 +349,28 @@ sub join_group {
 # Switches to the attempt's user. The next exec also replaces the saved ids. Returns success.
 sub switch_user {
   return 1 unless defined $uid;
-  # PR_SET_NO_NEW_PRIVS (38): a setuid file, which a container can leave in a volume, has no effect.
-  return 0 if $prctl && syscall($prctl + 0, 38, 1, 0, 0, 0) != 0;
+
+  # A container can leave a setuid file in a volume. Such a file must give no privileges.
+  return 0 if $prctl && syscall($prctl + 0, $PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0) != 0;
+
+  # $( and $< are the real group and user. $) and $> are the effective group and user.
   $) = "$gid @gids";
   $( = $gid;
   ($<, $>) = ($uid, $uid);
   return $< == $uid && $> == $uid && $( == $gid && $) == $gid;
 }
 
-# Lets the next exec keep CAP_NET_BIND_SERVICE (10) and no other, as an ambient capability
+# Lets the next exec keep CAP_NET_BIND_SERVICE and no other, as an ambient capability
 # (capabilities(7)). The saved user id is still root's, so it is still permitted. Returns success.
 sub keep_bind_capability {
   my ($prctl, $capset) = split ' ', $_[0];
   return 1 unless $capset && $^O eq 'linux';
-  my ($header, $sets) = (pack('Li', 0x20080522, 0), pack 'L6', (1 << 10) x 3, (0) x 3);
-  return syscall($capset + 0, $header, $sets) == 0 && syscall($prctl + 0, 47, 2, 10, 0, 0) == 0;
+
+  my $header = pack 'Li', $CAPABILITY_VERSION_3, 0;
+  # The low words of the effective, permitted and inheritable sets, and then their high words.
+  my $sets = pack 'L6', (1 << $CAP_NET_BIND_SERVICE) x 3, (0) x 3;
+  return syscall($capset + 0, $header, $sets) == 0
+    && syscall($prctl + 0, $PR_CAP_AMBIENT, $PR_CAP_AMBIENT_RAISE, $CAP_NET_BIND_SERVICE, 0, 0) == 0;
 }
 
 # Makes directories read-only for this process and its children, in a mount namespace of their own.
@@ -305,25 +379,34 @@ sub mount_read_only {
   my ($calls, @paths) = @_;
   my ($unshare, $mount) = map { $_ + 0 } split ' ', $calls;
   return 1 unless @paths && $mount && $^O eq 'linux';
-  # CLONE_NEWNS, and then MS_SLAVE | MS_REC, so that the machine does not see these mounts.
-  return 1 if syscall($unshare, 0x20000) || syscall($mount, 0, my $root = '/', 0, 0x84000, 0);
+
+  return 1 if syscall($unshare, $CLONE_NEWNS) != 0;
+  # MS_SLAVE hides the following mounts from the rest of the machine.
+  my $root = '/';
+  return 1 if syscall($mount, 0, $root, 0, $MS_SLAVE | $MS_REC, 0) != 0;
+
+  my $read_only_flags = $MS_BIND | $MS_REMOUNT | $MS_NODEV | $MS_NOSUID | $MS_RDONLY;
   for my $path (@paths) {
-    # MS_BIND | MS_REC, and then MS_BIND | MS_REMOUNT | MS_NODEV | MS_NOSUID | MS_RDONLY.
-    return 0 if syscall($mount, $path, $path, 0, 0x5000, 0) || syscall($mount, 0, $path, 0, 0x1027, 0);
+    return 0 if syscall($mount, $path, $path, 0, $MS_BIND | $MS_REC, 0) != 0;
+    return 0 if syscall($mount, 0, $path, 0, $read_only_flags, 0) != 0;
   }
   return 1;
 }
 
 # Replaces this process with the program. Returns the phase that failed, with its error in $!.
 sub exec_program {
-  my ($groups, $read_only, $oom_score_adj, $bind_calls, $directory, @argv) = @_;
-  write_file('/proc/self/oom_score_adj', $oom_score_adj);
-  for (@$groups) { join_group($_) or return 'group' }
-  mount_read_only(@$read_only) or return 'mount';
-  # The worker's directory can be below one that the user may not enter.
+  my ($run) = @_;
+  write_file('/proc/self/oom_score_adj', $run->{oom_score_adj});
+  for (@{$run->{control_groups}}) { join_group($_) or return 'group' }
+  mount_read_only($run->{mount_calls}, @{$run->{read_only_paths}}) or return 'mount';
+
+  # The worker's directory can be below a directory that the user may not enter.
   chdir '/' if defined $uid;
-  switch_user() && keep_bind_capability($bind_calls) or return 'user';
-  $directory eq '' or chdir $directory or return 'chdir';
+  switch_user() or return 'user';
+  keep_bind_capability($run->{bind_calls}) or return 'user';
+  if ($run->{directory} ne '') { chdir $run->{directory} or return 'chdir' }
+
+  my @argv = @{$run->{argv}};
   exec { $argv[0] } @argv or return 'exec';
 }
 
@@ -331,9 +414,10 @@ sub exec_program {
 # forked process calls this: it has the program's user, and can be killed if a path blocks.
 sub describe_program {
   my ($name) = @_;
-  my @paths = $name =~ m{/} ? $name
-    : map { ($_ eq '' ? '.' : $_) . "/$name" } split /:/, $ENV{PATH} // '/bin:/usr/bin', -1;
+  my @directories = map { $_ eq '' ? '.' : $_ } split /:/, $ENV{PATH} // '/bin:/usr/bin', -1;
+  my @paths = $name =~ m{/} ? $name : map { $_ . "/$name" } @directories;
   my ($path) = grep { -e } @paths or return;
+
   my $start = '';
   if (-f $path && open my $file, '<', $path) { sysread $file, $start, 256 }
   my ($interpreter) = $start =~ /^#![ \t]*([^\n \t\0]+)/;
@@ -348,101 +432,176 @@ sub clean_up_and_exit {
   exit 1;
 }
 
+# Removes a count and that many items from the front of the fields, and returns the items.
+sub take_list {
+  my ($fields) = @_;
+  my $count = shift @$fields;
+  return [splice @$fields, 0, $count];
+}
+
+# Parses the fields of the command `run`, each of which ends with NUL.
+sub parse_run {
+  my @fields = split /\0/, $_[0], -1;
+  pop @fields;
+
+  my %run;
+  $run{directory} = shift @fields;              # The working directory, or empty.
+  $run{scratch} = shift @fields;                # The scratch directory.
+  $run{user} = shift @fields;                   # "UID GID GROUPS...", or empty.
+  $run{oom_score_adj} = shift @fields;
+  $run{merges_stderr} = shift @fields;          # 1 if stderr goes to stdout.
+  $run{stop_scope} = shift @fields;             # `all` or `main`.
+  $run{bind_calls} = shift @fields;             # The numbers of prctl and capset if the program
+                                                # may bind ports below 1024, or else empty.
+  $run{control_groups} = take_list(\@fields);   # Their directories.
+  $run{mount_calls} = shift @fields;            # The numbers of unshare and mount.
+  $run{read_only_paths} = take_list(\@fields);
+  $run{environment} = take_list(\@fields);      # Each is NAME=VALUE.
+  $run{argv} = \@fields;
+  return \%run;
+}
+
+# Runs in the forked child. It connects the pipes and executes the program, and never returns.
+sub become_program {
+  my ($run, $stdin, $stdout, $stderr, $channel) = @_;
+  setpgrp 0, 0;
+  %ENV = ();
+  for (@{$run->{environment}}) {
+    my ($name, $value) = split /=/, $_, 2;
+    $ENV{$name} = $value;
+  }
+
+  if ($stdin && !$channel) { open STDIN, '<&', $stdin }
+  else { open STDIN, '<', '/dev/null' }
+  open my $responses, '>&', \*STDOUT;
+  open STDOUT, '>&', $stdout;
+  open STDERR, '>&', $run->{merges_stderr} ? $stdout : $stderr;
+
+  if ($channel) {
+    # 3 and 4 were the pipe for stdout, which was opened first and has been copied by now.
+    require POSIX;
+    POSIX::dup2(fileno $stdin, 3);
+    POSIX::dup2(fileno $channel, 4);
+    # Die with the supervisor, because nobody else could stop this process or read its messages.
+    syscall $prctl + 0, $PR_SET_PDEATHSIG, $SIGKILL, 0, 0, 0 if $prctl;
+  }
+
+  # The program would inherit ignored signals. Perl itself ignores SIGFPE.
+  $SIG{$_} = 'DEFAULT' for 'PIPE', 'CHLD', 'FPE';
+  my $phase = exec_program($run);
+
+  my @failure = ($phase, $! + 0);
+  push @failure, describe_program($run->{argv}[0]) if $phase eq 'exec';
+  syswrite $responses, "failed @failure\n";
+  kill 'KILL', $$;
+}
+
+# Starts an attempt. The child's ends of the pipes are closed here when this function returns.
 sub run {
-  (my $directory, $scratch, my ($user, $oom_score_adj, $merge), $stop_scope, my ($bind_calls, $groups, @rest)) =
-    split /\0/, $_[0], -1;
-  ($uid, $gid, @gids) = split ' ', $user;
-  pop @rest;
-  my @groups = splice @rest, 0, $groups;
-  my ($mount_calls, $paths) = splice @rest, 0, 2;
-  my @read_only = ($mount_calls, splice @rest, 0, $paths);
-  my $count = shift @rest;
-  my @environment = splice @rest, 0, $count;
+  my $run = parse_run($_[0]);
+  $scratch = $run->{scratch};
+  $stop_scope = $run->{stop_scope};
+  ($uid, $gid, @gids) = split ' ', $run->{user};
+
   # The next worker on this machine reads from the process name which devices and volumes are in use.
-  my $own_name = join ' ', $name, grep { /^QUORATE_(DEVICE|VOLUME)_/ } @environment;
+  my $own_name = join ' ', $name, grep { /^QUORATE_(DEVICE|VOLUME)_/ } @{$run->{environment}};
   $0 = $own_name if $0 ne $own_name;
+
   pipe $output{stdout}, my $stdout or return fork_failed();
   pipe $output{stderr}, my $stderr or return fork_failed();
   chmod 0666, $stdout, $stderr;
-  my $stdin = defined $unwritten && (open_input() // return fork_failed());
-  my $channel;
-  pipe $output{channel}, $channel or return fork_failed() if $has_channel;
+  my ($stdin, $channel);
+  if (defined $unwritten) { $stdin = open_input() // return fork_failed() }
+  if ($has_channel) { pipe $output{channel}, $channel or return fork_failed() }
+
   my $pid = fork // return fork_failed();
-  if (!$pid) {
-    setpgrp 0, 0;
-    %ENV = ();
-    for (@environment) { my ($name, $value) = split /=/, $_, 2; $ENV{$name} = $value }
-    $stdin && !$channel ? open STDIN, '<&', $stdin : open STDIN, '<', '/dev/null';
-    open my $responses, '>&', \*STDOUT;
-    open STDOUT, '>&', $stdout;
-    open STDERR, '>&', $merge ? $stdout : $stderr;
-    if ($channel) {
-      # 3 and 4 were the pipe for stdout, which was opened first and has been copied by now.
-      require POSIX;
-      POSIX::dup2(fileno $stdin, 3);
-      POSIX::dup2(fileno $channel, 4);
-      # PR_SET_PDEATHSIG (1): without its supervisor, nobody could stop it or hear from it.
-      syscall $prctl + 0, 1, 9, 0, 0, 0 if $prctl;
-    }
-    # Perl ignores SIGFPE.
-    $SIG{$_} = 'DEFAULT' for 'PIPE', 'CHLD', 'FPE';
-    my $phase = exec_program(\@groups, \@read_only, $oom_score_adj, $bind_calls, $directory, @rest);
-    my @failure = ($phase, $! + 0);
-    push @failure, describe_program($rest[0]) if $phase eq 'exec';
-    syswrite $responses, "failed @failure\n";
-    kill 'KILL', $$;
-  }
+  become_program($run, $stdin, $stdout, $stderr, $channel) if $pid == 0;
+
   setpgrp $pid, $pid;
-  ($program, $group, $busy, $poll_interval) = ($pid, $pid, 1, 0.002);
+  $program = $group = $pid;
+  $busy = 1;
+  $poll_interval = $FIRST_POLL_SECONDS;
+}
+
+sub handle_command {
+  my ($command, $number, $bytes) = @_;
+  if ($command eq 'run') { run($bytes) }
+  elsif ($command eq 'input') { $unwritten .= $bytes }
+  elsif ($command eq 'open_input') { $unwritten = '' }
+  elsif ($command eq 'open_channel') {
+    $unwritten = '';
+    $has_channel = 1;
+    $SIG{TERM} = $SIG{INT} = sub {};
+  }
+  elsif ($command eq 'end_input') { $input_ended = 1 }
+  elsif ($command eq 'pause') { $paused = $number }
+  elsif ($command eq 'stop') { stop($number) }
+  elsif ($command eq 'signal_remaining') { signal_remaining() }
+  elsif ($command eq 'kill') { $killing = $busy }
+}
+
+# Reads from the worker, and handles each command that has arrived in full.
+sub read_commands {
+  my $length = sysread STDIN, $commands, 65536, length $commands;
+  return unless defined $length;
+  if ($length == 0) {
+    $is_worker_gone = 1;
+    $kill_at = time + $grace;
+    stop($SIGTERM) unless defined $unwritten;
+    return;
+  }
+
+  while ($commands =~ /^(\w+) ?(\d*)\n/) {
+    my ($command, $number, $line_length) = ($1, $2, $+[0]);
+    my $body_length = $command eq 'run' || $command eq 'input' ? $number : 0;
+    last if length($commands) < $line_length + $body_length;
+
+    my $bytes = substr $commands, $line_length, $body_length;
+    handle_command($command, $number, $bytes);
+    substr $commands, 0, $line_length + $body_length, '';
+  }
+}
+
+# During a stop, signals the processes whose turn has come.
+sub continue_stop {
+  # Look for orphans every second, because no signal announces that a grandchild has ended.
+  signal_orphans() if $has_spared && !$killing && $orphans_seen_at != time;
+
+  my $have_signalled_ended = @signalled && !grep { kill 0, $_ } @signalled;
+  if ($have_signalled_ended) {
+    $deferred_until ||= time + $READER_GRACE_SECONDS;
+    signal_next() if time > $deferred_until;
+  }
+}
+
+# Returns the timeout for the next select, or undef for none. A process that ends just before select
+# begins does not interrupt it, so the first timeouts are short.
+sub next_timeout {
+  $poll_interval *= 2 if $poll_interval < 0.5;
+  return $KILL_POLL_SECONDS if $killing || $is_worker_gone;
+  return $busy ? $poll_interval : undef;
 }
 
 respond('ready');
 for (;;) {
   reap();
-  clean_up_and_exit() if $orphaned && !$busy;
-  kill_all() if $killing ||= $orphaned && (defined $unwritten || time > $deadline);
+  if ($is_worker_gone) {
+    clean_up_and_exit() unless $busy;
+    # A program that reads input from the worker gets no grace period.
+    $killing ||= defined $unwritten || time > $kill_at;
+  }
+  kill_all() if $killing;
   write_input() if $input;
-  # No signal announces an orphan whose parent was not a child of this process.
-  signal_orphans() if $has_spared && !$killing && $looked_at != time;
-  if (@signalled && !grep { kill 0, $_ } @signalled) {
-    # The readers get some time to process the rest of their input.
-    $deferred_at ||= time + 5;
-    signal_next() if time > $deferred_at;
-  }
+  continue_stop();
+
+  # Wait for a command, for output, or for room in the input pipe.
   my ($read_set, $write_set) = ('', '');
-  vec($read_set, 0, 1) = 1 unless $orphaned;
-  vec($read_set, fileno $_, 1) = 1 for $paused ? () : values %output;
+  vec($read_set, 0, 1) = 1 unless $is_worker_gone;
+  if (!$paused) { vec($read_set, fileno $_, 1) = 1 for values %output }
   vec($write_set, fileno $input, 1) = 1 if $input && length $unwritten;
-  # A process that ends just before select begins does not interrupt it, so the first waits are
-  # short.
-  $poll_interval *= 2 if $poll_interval < 0.5;
-  next if select($read_set, $write_set, undef, $killing || $orphaned ? 0.02 : $busy ? $poll_interval : undef) <= 0;
-  # The channel comes last, because it empties the other pipes.
+  next if select($read_set, $write_set, undef, next_timeout()) <= 0;
+
+  # The channel comes last, because relaying it empties the other pipes.
   for (@streams) { relay($_) if $output{$_} && vec($read_set, fileno $output{$_}, 1) }
-  next unless vec($read_set, 0, 1);
-  my $length = sysread STDIN, $commands, 65536, length $commands;
-  next unless defined $length;
-  if ($length == 0) {
-    ($orphaned, $deadline) = (1, time + $grace);
-    stop(15) unless defined $unwritten;
-    next;
-  }
-  while ($commands =~ /^(\w+) ?(\d*)\n/) {
-    my ($command, $number, $head) = ($1, $2, $+[0]);
-    if ($command eq 'run' || $command eq 'input') {
-      last if length($commands) < $head + $number;
-      my $bytes = substr $commands, $head, $number;
-      if ($command eq 'run') { run($bytes) }
-      else { $unwritten .= $bytes }
-      $head += $number;
-    }
-    elsif ($command eq 'open_input') { $unwritten = '' }
-    elsif ($command eq 'open_channel') { ($unwritten, $has_channel) = ('', 1); $SIG{TERM} = $SIG{INT} = sub {} }
-    elsif ($command eq 'end_input') { $input_ended = 1 }
-    elsif ($command eq 'pause') { $paused = $number }
-    elsif ($command eq 'stop') { stop($number) }
-    elsif ($command eq 'signal_remaining') { signal_remaining() }
-    elsif ($command eq 'kill') { $killing = $busy }
-    substr $commands, 0, $head, '';
-  }
+  read_commands() if vec($read_set, 0, 1);
 }

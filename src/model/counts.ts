@@ -1,0 +1,9 @@
+/** Formats counts for the command line and the dashboard. */
+
+/** Formats an integer as 1,234,567. Intl takes longer to load than most commands take to run. */
+export const formatCount = (value: number): string =>
+  String(value).replace(/\B(?=(\d{3})+$)/g, ',');
+
+/** `1 task`, `2 tasks` */
+export const pluralize = (value: number, singular: string, plural = `${singular}s`): string =>
+  `${formatCount(value)} ${value === 1 ? singular : plural}`;

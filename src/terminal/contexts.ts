@@ -1,3 +1,4 @@
+/** The saved logins in ~/.config/quorate/contexts.json. Each login is called a context. */
 import { mkdirSync, readFileSync } from 'node:fs';
 import { homedir } from 'node:os';
 import { dirname, join } from 'node:path';
@@ -5,7 +6,9 @@ import { replaceFileSync } from '../../storage/files.js';
 import { createAddressPolicy } from '../client/learned-address.js';
 import { pinsCa } from '../protocol/token.js';
 
-/** For each manager's address, such as https://10.0.0.1:7101, the SSH destination of its machine. */
+/**
+ * For each manager's address, such as https://10.0.0.1:7101, the SSH destination of its machine.
+ */
 export type Tunnel = { readonly [manager: string]: string };
 
 /** A cluster that `quorate login` has stored. */
@@ -70,17 +73,17 @@ export function updateContextManagers(
 
   const { allows } = createAddressPolicy(context.managers, !pinsCa(context.token));
   const members = listed.map((address) => new URL(address).origin).filter(allows);
-  if (!context.managers.some((address) => members.includes(address))) return;
+  const isSameCluster = context.managers.some((address) => members.includes(address));
+  if (!isSameCluster) return;
 
   const kept = context.managers.filter(
     (address) => context.aliases?.includes(address) || answered.includes(address),
   );
   const managers = [...new Set([...kept, ...members])];
-  if (
+  const isUnchanged =
     managers.length === context.managers.length &&
-    managers.every((address) => context.managers.includes(address))
-  )
-    return;
+    managers.every((address) => context.managers.includes(address));
+  if (isUnchanged) return;
 
   try {
     writeContexts({ current, contexts: { ...contexts, [current]: { ...context, managers } } });

@@ -1,3 +1,4 @@
+/** Turns an error into the exit code of a command, and into the line that the user sees. */
 import type { StorageError } from '../../storage/storage.js';
 import type { BackupError } from '../manager/backups/header.js';
 import type { FatalCode } from '../manager/peers/handshake.js';
@@ -18,7 +19,10 @@ export const EXIT = {
   conflict: 5,
   /** EX_IOERR of sysexits: the work is done, but stdout could not be written. */
   outputFailed: 74,
-  /** `run` and `services exec`: EX_UNAVAILABLE of sysexits. Unlike `unreachable`, tasks rarely exit with it. */
+  /**
+   * `run` and `services exec`: EX_UNAVAILABLE of sysexits. Unlike `unreachable`, tasks rarely exit
+   * with it.
+   */
   lost: 69,
   /**
    * `manager` only: EX_CONFIG of sysexits. The manager is no longer a member, or its release is too
@@ -56,16 +60,15 @@ export class ExitError extends Error {
 export function toExitCode(error: unknown): number {
   if (error instanceof ExitError) return error.exitCode;
   if (error instanceof UsageError) return EXIT.usage;
-  if (!(error instanceof QuorateError)) {
-    const code = toErrorCode(error);
-    if (code === 'clusterRunning' || code === 'clusterLocked') return EXIT.conflict;
-    return NO_RESTART_CODES.has(code)
-      ? EXIT.out
-      : code === 'invalidConfig'
-        ? EXIT.usage
-        : EXIT.failed;
-  }
+  if (error instanceof QuorateError) return toApiExitCode(error);
 
+  const code = toErrorCode(error);
+  if (code === 'clusterRunning' || code === 'clusterLocked') return EXIT.conflict;
+  if (NO_RESTART_CODES.has(code)) return EXIT.out;
+  return code === 'invalidConfig' ? EXIT.usage : EXIT.failed;
+}
+
+function toApiExitCode(error: QuorateError): number {
   // A newer manager may send a code that this release does not know.
   const status = API_ERRORS[error.code]?.status;
   if (status === 404) return EXIT.notFound;
@@ -118,6 +121,10 @@ const OWN_CODES = [
   'diskCopied',
   'versionTooOld',
 ] as const;
+
+/**
+ * The codes of the storage and the manager. As a record, this fails to compile if one is missing.
+ */
 const OTHER_CODES: Record<
   | StorageError['code']
   | ConfigError['code']
@@ -144,6 +151,7 @@ const OTHER_CODES: Record<
   stateEncodingFailed: true,
   controllerFailed: true,
 };
+
 export type CliCode = ErrorCode | (typeof OWN_CODES)[number] | keyof typeof OTHER_CODES;
 /** Every code that can appear in `error [code]`. docs/reference/errors.md lists them. */
 export const CLI_CODES: ReadonlySet<string> = new Set<CliCode>([
@@ -169,10 +177,12 @@ export const formatError = (error: unknown): string => `error ${describeError(er
 export const formatErrorMessage = (code: CliCode, message: string): string =>
   `error ${describe(code, message)}`;
 
+/** Puts the message on one line. If it quotes the output of a program, that follows indented. */
 function describe(code: CliCode, message: string): string {
   const [text = '', ...outputs] = message.split(OUTPUT_HEADING);
-  return [
-    `[${code}]: ${sanitize(text.replace(/\s*\n\s*/g, ' ').trim())}`,
-    ...outputs.map((output) => output.replace(/[^\n]+/g, (line) => `  ${sanitize(line)}`)),
-  ].join(OUTPUT_HEADING);
+  const summary = sanitize(text.replace(/\s*\n\s*/g, ' ').trim());
+  const indented = outputs.map((output) =>
+    output.replace(/[^\n]+/g, (line) => `  ${sanitize(line)}`),
+  );
+  return [`[${code}]: ${summary}`, ...indented].join(OUTPUT_HEADING);
 }

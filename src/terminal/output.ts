@@ -1,9 +1,10 @@
+/** Writes to the terminal: results to stdout, messages to stderr. */
+
 import { styleText } from 'node:util';
+import { formatCount } from '../model/counts.js';
 import { stringifyJson } from '../model/json-numbers.js';
 import type { WallTime } from '../model/time.js';
 import { EXIT, formatErrorMessage } from './exit.js';
-
-/** Writes to the terminal: results to stdout, messages to stderr. */
 
 type Style = Parameters<typeof styleText>[0];
 type Stream = NodeJS.WriteStream;
@@ -132,21 +133,13 @@ export const colorizeState = (state: string): string => {
   return style === undefined ? state : colorize(process.stdout, style, state);
 };
 
+export { formatBytes } from '../model/bytes.js';
+export { formatCount } from '../model/counts.js';
 export { formatDuration } from '../model/durations.js';
-
-/** Formats an integer as 1,234,567. Intl takes longer to load than most commands take to run. */
-export const formatCount = (value: number): string =>
-  String(value).replace(/\B(?=(\d{3})+$)/g, ',');
-
-/** `1 task`, `2 tasks` */
-export const pluralize = (value: number, singular: string, plural = `${singular}s`): string =>
-  `${formatCount(value)} ${value === 1 ? singular : plural}`;
 
 export function formatMemory(miB: number): string {
   return miB >= 1024 && miB % 256 === 0 ? `${miB / 1024} GiB` : `${formatCount(miB)} MiB`;
 }
-
-export { formatBytes } from '../model/bytes.js';
 
 export const formatTime = (wallMs: WallTime): string =>
   new Date(wallMs).toISOString().replace('T', ' ');

@@ -1,7 +1,7 @@
 /** What an operator must check about the tasks of a restored cluster, however it was restored. */
 
 import { type AtMostOnceCounts, RESTORE_REASON } from '../model/attempts.js';
-import { pluralize } from './output.js';
+import { pluralize } from '../model/counts.js';
 
 /** Returns one paragraph for each check. `counts` is absent if an older release made the restore. */
 export function listTaskChecks(counts: AtMostOnceCounts | undefined): string[] {

@@ -1,5 +1,6 @@
 /**
- * Lets successive commands share one SSH connection to each machine: ControlMaster in ssh_config(5).
+ * Lets successive commands share one SSH connection to each machine: ControlMaster in
+ * ssh_config(5).
  *
  * Firewalls often limit new connections. For example, `ufw limit` refuses the sixth connection
  * within 30 seconds, which a user reaches by typing a few commands. So the first command leaves its
@@ -13,7 +14,9 @@ import { join } from 'node:path';
 import { promisify } from 'node:util';
 
 const IDLE_SECONDS = 60;
-/** A socket's path has at most 103 bytes on macOS. We add 17 to the folder, and `ssh` adds 17 more. */
+/**
+ * A socket's path has at most 103 bytes on macOS. We add 17 to the folder, and `ssh` adds 17 more.
+ */
 const USABLE_FOLDER = /^\/[\w./-]{1,68}$/;
 
 export interface Sharing {

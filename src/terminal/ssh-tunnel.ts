@@ -1,10 +1,10 @@
 /**
  * Reaches managers on private addresses through the system's `ssh`.
  *
- * Suppose that a manager listens on 10.0.0.1:7101, and the user can only reach the SSH server of its
- * machine. Then `ssh -L` forwards a free port of 127.0.0.1 to that manager. The client keeps using
- * the manager's own address, and only its sockets are redirected. So TLS still ends at the manager,
- * and the token is as safe as without a tunnel.
+ * Suppose that a manager listens on 10.0.0.1:7101, and the user can only reach the SSH server of
+ * its machine. Then `ssh -L` forwards a free port of 127.0.0.1 to that manager. The client keeps
+ * using the manager's own address, and only its sockets are redirected. So TLS still ends at the
+ * manager, and the token is as safe as without a tunnel.
  *
  * Each manager has its own `ssh`, to its own machine. If a machine is lost, the client sees one
  * unreachable manager, and turns to the others as it always does.
@@ -19,7 +19,7 @@ import type { Redirect } from '../client/pool.js';
 import { QuorateError } from '../protocol/errors.js';
 import { systemClock, waitAtMost } from '../shared/clock.js';
 import { readContexts, type Tunnel, writeContexts } from './contexts.js';
-import { findSharing } from './ssh-sharing.js';
+import { findSharing, type Sharing } from './ssh-sharing.js';
 
 const READY = 'quorate-tunnel-is-ready';
 /** After an `ssh` has ended, its manager counts as unreachable for this long. */
@@ -52,6 +52,29 @@ const RUN_AND_CANCEL = `socket=$1 destination=$2 forward=$3 options=$4; shift 4
 ssh "$@"; code=$?
 ssh $options -S "$socket" -O cancel -L "$forward" -- "$destination" >/dev/null 2>&1
 exit $code`;
+
+/** Starts `ssh -L forward`, which prints `READY` once it has logged in. */
+function spawnSsh(destination: string, forward: string, sharing: Sharing | null) {
+  // `cat` ends with its input, so `ssh` ends with this process, even after a SIGKILL.
+  const command = `echo ${READY}; exec cat`;
+  const args = [...SSH_OPTIONS, '-T', '-L', forward, '--', destination, command];
+  // Ctrl-C must not reach `ssh`, because `quorate run` still has to cancel its task.
+  const options = { detached: true, windowsHide: true };
+  if (sharing === null) return spawn('ssh', ['-o', 'ControlMaster=no', ...args], options);
+
+  // A cancel would also close the ports that the user's configuration forwards. So on the user's
+  // own connection, the cancel runs without that configuration.
+  const cancelOptions = sharing.isUsers ? '-F /dev/null' : '';
+  const scriptArgs = [
+    sharing.socket,
+    destination,
+    forward,
+    cancelOptions,
+    ...sharing.args,
+    ...args,
+  ];
+  return spawn('/bin/sh', ['-c', RUN_AND_CANCEL, 'sh', ...scriptArgs], options);
+}
 
 /** One run of `ssh`, which forwards a local port to one manager. */
 class Forwarding {
@@ -91,27 +114,9 @@ class Forwarding {
     const [localPort, sharing] = await Promise.all([findFreePort(), findSharing(destination)]);
     if (this.#isClosed) throw new Error('closed');
 
-    const forward = `127.0.0.1:${localPort}:${hostname}:${port || (protocol === 'https:' ? 443 : 80)}`;
-    // `cat` ends with its input, so `ssh` ends with this process, even after a SIGKILL.
-    const command = `echo ${READY}; exec cat`;
-    const args = [...SSH_OPTIONS, '-T', '-L', forward, '--', destination, command];
-
-    // Ctrl-C must not reach `ssh`, because `quorate run` still has to cancel its task.
-    const options = { detached: true, windowsHide: true };
-    const child =
-      sharing === null
-        ? spawn('ssh', ['-o', 'ControlMaster=no', ...args], options)
-        : spawn(
-            '/bin/sh',
-            [
-              ...['-c', RUN_AND_CANCEL, 'sh', sharing.socket, destination, forward],
-              // A cancel also closes the ports that the user's configuration forwards.
-              sharing.isUsers ? '-F /dev/null' : '',
-              ...sharing.args,
-              ...args,
-            ],
-            options,
-          );
+    const defaultPort = protocol === 'https:' ? 443 : 80;
+    const forward = `127.0.0.1:${localPort}:${hostname}:${port || defaultPort}`;
+    const child = spawnSsh(destination, forward, sharing);
 
     // A slow machine may finish its login, so that the next command can use that connection.
     this.#stop = () => (sharing === null ? child.kill() : child.stdin.destroy());
@@ -158,7 +163,7 @@ async function findFreePort(): Promise<number> {
 export class SshTunnel {
   readonly #machines: Tunnel;
   readonly #forwardings = new Map<string, Forwarding>();
-  /** Counts the tunnels to managers whose machines are unknown, so that the others take turns. */
+  /** If the machine of a manager is unknown, the known machines take turns in forwarding to it. */
   #turn = 0;
 
   constructor(machines: Tunnel) {
@@ -170,14 +175,20 @@ export class SshTunnel {
   readonly redirect: Redirect = async (manager) => {
     let forwarding = this.#forwardings.get(manager);
     if (forwarding === undefined || forwarding.isDue) {
-      const all = Object.values(this.#machines);
       // A colleague may have added this manager after the login. Any machine can reach it.
-      const destination = this.#machines[manager] ?? (all[this.#turn++ % all.length] as string);
+      const destination = this.#machines[manager] ?? this.#takeNextDestination();
       forwarding = new Forwarding(destination, manager);
       this.#forwardings.set(manager, forwarding);
     }
     return { host: '127.0.0.1', port: await forwarding.port };
   };
+
+  #takeNextDestination(): string {
+    const destinations = Object.values(this.#machines);
+    const destination = destinations[this.#turn % destinations.length] as string;
+    this.#turn += 1;
+    return destination;
+  }
 
   /**
    * Connects to the machines, so that the time for this does not count towards the timeout of a
@@ -245,7 +256,8 @@ export async function saveLogin({
   );
   await transport.close();
 
-  const isTunnelled = 2 * results.filter(({ kind }) => kind === 'ok').length <= managers.length;
+  const answers = results.filter(({ kind }) => kind === 'ok');
+  const isTunnelled = answers.length <= managers.length / 2;
   const context = { managers, token, ...(isTunnelled && { tunnel: machines }) };
   writeContexts({ current: name, contexts: { ...readContexts().contexts, [name]: context } });
   return { isTunnelled };

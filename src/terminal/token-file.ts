@@ -1,3 +1,4 @@
+/** Reads the token of a command, and writes new tokens into files. */
 import { closeSync, existsSync, openSync, readFileSync, rmSync, writeSync } from 'node:fs';
 import { Option } from 'commander';
 import type { Redirect } from '../client/pool.js';
@@ -29,26 +30,28 @@ export const tokenFileOption = (): Option =>
  */
 export function readCredentials(file: string | undefined, flags: NamedFlags = {}): Credentials {
   const flag = nameOf(flags, '--token-file');
-  const token = (
-    file === undefined ? (process.env['QUORATE_TOKEN'] ?? '') : read(file, flag)
-  ).trim();
+  const text = file === undefined ? process.env['QUORATE_TOKEN'] : read(file, flag);
+  const token = text?.trim() ?? '';
   if (token === '' && file === undefined) return {};
-  if (parseToken(token) === null)
-    throw new UsageError(
-      `${file === undefined ? 'QUORATE_TOKEN' : `${flag} ${file}`}: this is not a token; a token is a line that begins with quorate_`,
-    );
-  return { token };
+  if (parseToken(token) !== null) return { token };
+
+  const source = file === undefined ? 'QUORATE_TOKEN' : `${flag} ${file}`;
+  throw new UsageError(
+    `${source}: this is not a token; a token is a line that begins with quorate_`,
+  );
 }
 
 /**
  * Like `readCredentials`, for a process whose data directory shows no membership. The token's file
- * is often deleted after the join, so if the file is missing, the data may be what is really missing.
+ * is often deleted after the join, so if the file is missing, the data may be what is really
+ * missing.
  */
 export function readJoinCredentials(file: string | undefined, flags: NamedFlags): Credentials {
   try {
     return readCredentials(file, flags);
   } catch (error) {
-    if (file === undefined || existsSync(file) || parseToken(file) !== null) throw error;
+    const isFileMissing = file !== undefined && !existsSync(file) && parseToken(file) === null;
+    if (!isFileMissing) throw error;
     throw new UsageError(
       `${(error as Error).message}. The token is needed because the data directory belongs to no cluster. If this machine has joined before: is the disk mounted?`,
     );

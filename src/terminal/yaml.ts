@@ -1,3 +1,4 @@
+/** Reads YAML, and keeps the line of each value for error messages. */
 import {
   type Document,
   isAlias,
@@ -50,15 +51,22 @@ export class YamlFile {
       parseDocument(text, { ...options, lineCounter: this.#lines }),
     );
 
-    const [problem] = [...this.document.errors, ...this.document.warnings];
-    if (problem !== undefined && text.startsWith('${', problem.pos[0] - 1))
-      throw this.errorAt(problem.pos[0], UNQUOTED_VARIABLE);
-    if (problem !== undefined)
-      throw this.errorAt(
-        problem.pos[0],
-        problem.code === 'RESOURCE_EXHAUSTION' ? TOO_DEEP : `not YAML: ${problem.message}`,
-      );
+    this.#checkSyntax(text);
+    this.#resolveAliases();
+  }
 
+  #checkSyntax(text: string): void {
+    const [problem] = [...this.document.errors, ...this.document.warnings];
+    if (problem === undefined) return;
+
+    const [offset] = problem.pos;
+    if (text.startsWith('${', offset - 1)) throw this.errorAt(offset, UNQUOTED_VARIABLE);
+    if (problem.code === 'RESOURCE_EXHAUSTION') throw this.errorAt(offset, TOO_DEEP);
+    throw this.errorAt(offset, `not YAML: ${problem.message}`);
+  }
+
+  /** Finds the anchor (`&name`) of each alias (`*name`), and limits the depth of the document. */
+  #resolveAliases(): void {
     const anchors = new Map<string, Node>();
     this.#checkNodes((node, _, ancestors) => {
       // A map has two ancestors for each level: itself and the pair.
@@ -99,10 +107,11 @@ export class YamlFile {
     const own = node.items.find((pair) => isScalar(pair.key) && String(pair.key.value) === key);
     if (own !== undefined) return toEntry(own.key, own.value);
 
-    const merged = resolve(
-      node.items.find((pair) => isScalar(pair.key) && pair.key.source === '<<')?.value,
-    );
-    for (const source of isSeq(merged) ? merged.items : [merged]) {
+    // `<<: *defaults` merges the entries of another map, or of a list of maps, into this map.
+    const mergePair = node.items.find((pair) => isScalar(pair.key) && pair.key.source === '<<');
+    const merged = resolve(mergePair?.value);
+    const sources = isSeq(merged) ? merged.items : [merged];
+    for (const source of sources) {
       const entry = this.findEntry(source, key);
       if (entry !== null) return entry;
     }
@@ -119,9 +128,9 @@ export class YamlFile {
       if (position === 'key' && isCollection(node)) return 'a key must be a text';
       if (NON_JSON_TAG.test(node.tag ?? ''))
         return 'JSON has no value of this type: remove its tag';
-      return isScalar(node) && typeof node.value === 'number' && !Number.isFinite(node.value)
-        ? 'JSON has no such number: put it in quotes if it is a text'
-        : null;
+      const isInfiniteOrNaN =
+        isScalar(node) && typeof node.value === 'number' && !Number.isFinite(node.value);
+      return isInfiniteOrNaN ? 'JSON has no such number: put it in quotes if it is a text' : null;
     });
 
     const reviver = (_: unknown, value: unknown): unknown =>

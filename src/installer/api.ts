@@ -25,6 +25,9 @@ const REQUEST_MS = 10_000;
 /** A call is repeated for this long while the cluster has no leader. */
 const ELECTION_MS = 30_000;
 const RETRY_MS = 300;
+const NO_RETRIES = 0;
+/** 401 means that the leader has changed or restarted, so that another key is needed. */
+const RETRIED_STATUSES = [401, 429, 503, 504];
 const PAGE_SIZE = 1000;
 
 type Input<Name extends RouteName> = Partial<RequestInput<Name>>;
@@ -35,9 +38,35 @@ interface Access {
   readonly token: string;
 }
 
+interface ManagerAnswer {
+  readonly view: ClusterView;
+  /** The first access has the console key. An agent has a second access, with its own token. */
+  readonly accesses: Access[];
+}
+
+/** The accesses that may reach the leader. `newest` is the answer with the highest term. */
+function listCandidates(answers: readonly ManagerAnswer[], newest: ManagerAnswer): Access[] {
+  const leader = answers.find(
+    ({ view }) => view.role === 'leader' && view.term === newest.view.term,
+  );
+  if (leader !== undefined) return leader.accesses;
+  if (newest.view.leader === null) return [];
+
+  // The leader's machine is out of reach, so a follower must forward the calls. The leader rejects
+  // a follower's console key, so this needs an agent's token or one of the user's saved logins.
+  const agentAccesses = answers.flatMap(({ accesses }) => accesses.slice(1));
+  const [follower] = newest.accesses as [Access];
+  const cluster = parseToken(follower.token)?.cluster;
+  const logins = Object.values(readContexts().contexts)
+    .map(({ token }) => ({ url: follower.url, token: token ?? '' }))
+    .filter(({ token }) => parseToken(token)?.cluster === cluster);
+  return [...agentAccesses, ...logins];
+}
+
 /** Connects the descriptor 3 of a script to the API of the manager on that machine. */
 function formatConnection({ machine }: Host): string {
-  // If the file gives the machine a new address, the manager keeps the old address until it restarts.
+  // If the file gives the machine a new address, the manager keeps the old address until it
+  // restarts.
   return `address=${machine.address}; pattern=$'\\nlisten: "[[]?([^]"]+)]?:${API_PORT}"'
 if [[ -e ${STARTED} && $(<${STARTED}) =~ $pattern ]]; then address=\${BASH_REMATCH[1]}; fi
 exec 3<>/dev/tcp/$address/${API_PORT}`;
@@ -76,7 +105,7 @@ export class ClusterApi {
   }
 
   /** The cluster as this machine's manager sees it, or null if that manager does not answer. */
-  async askManager(host: Host): Promise<{ view: ClusterView; accesses: Access[] } | null> {
+  async askManager(host: Host): Promise<ManagerAnswer | null> {
     const tokens = await host.readTokens().catch(() => []);
     if (tokens.length === 0) return null;
 
@@ -102,25 +131,15 @@ export class ClusterApi {
     const [newest] = answers;
     if (newest === undefined) return { kind: 'leaderless', voters: null };
 
-    const { managers, leader } = newest.view;
-    const own = answers.find(
-      ({ view }) => view.role === 'leader' && view.term === newest.view.term,
-    );
-
-    // If the leader's machine is out of reach, a follower must forward the calls. The leader
-    // rejects a follower's console key, so this needs an agent's token or one of the user's saved
-    // logins.
-    const [console] = newest.accesses as [Access];
-    const logins = Object.values(readContexts().contexts)
-      .map(({ token }) => ({ url: console.url, token: token ?? '' }))
-      .filter(({ token }) => parseToken(token)?.cluster === parseToken(console.token)?.cluster);
-    const others = [...answers.flatMap(({ accesses }) => accesses.slice(1)), ...logins];
-    for (const access of own?.accesses ?? (leader === null ? [] : others))
-      if ((await this.#send(access, 'listTokens', {})).kind === 'ok') {
+    for (const access of listCandidates(answers, newest)) {
+      const result = await this.#send(access, 'listTokens', {});
+      if (result.kind === 'ok') {
         this.#access = access;
         return access;
       }
+    }
 
+    const { managers, leader } = newest.view;
     const name = managers.find(({ serverId }) => serverId === leader)?.name;
     if (name !== undefined && !this.#hosts.some(({ machine }) => machine.name === name))
       return { kind: 'closed', leader: name };
@@ -148,8 +167,7 @@ export class ClusterApi {
         'url' in access ? await this.#send(access, name, input) : null;
       if (result?.kind === 'ok') return result.response;
 
-      // 401 means that the leader has changed or restarted, so that another key is needed.
-      if (result?.kind === 'rejected' && ![401, 429, 503, 504].includes(result.problem.status))
+      if (result?.kind === 'rejected' && !RETRIED_STATUSES.includes(result.problem.status))
         throw fromProblem(result.problem);
 
       this.#access = null;
@@ -165,9 +183,9 @@ export class ClusterApi {
   /** Whether the cluster accepts this token as that of an admin. */
   async isAdmin(token: string): Promise<boolean> {
     const access = await this.#findLeader();
-    return (
-      'url' in access && (await this.#send({ ...access, token }, 'listTokens', {})).kind === 'ok'
-    );
+    if (!('url' in access)) return false;
+    const result = await this.#send({ ...access, token }, 'listTokens', {});
+    return result.kind === 'ok';
   }
 
   async readFacts(): Promise<ClusterFacts> {
@@ -182,25 +200,31 @@ export class ClusterApi {
 
     // A worker that runs as the instance `shop.mails:7` serves the node `shop.mails-7`. Such a node
     // belongs to its service, so the user must not be told that the file omits it.
-    const isInstance = ({ id }: NodeFacts): boolean =>
-      services.some((service) => service.id === /^(.+)-\d+$/.exec(id)?.[1]) && !this.#names.has(id);
-    const nodes: NodeFacts[] = [];
-    for (let cursor: string | null | undefined; cursor !== null; ) {
-      const page: ResponseOf<'listNodes'> = await this.call('listNodes', {
-        query: cursor === undefined ? {} : { cursor },
-      });
-      nodes.push(...page.nodes.filter((node) => !isInstance(node)));
-      cursor = page.cursor ?? null;
-    }
+    const isInstance = ({ id }: NodeFacts): boolean => {
+      const serviceId = /^(.+)-\d+$/.exec(id)?.[1];
+      return services.some((service) => service.id === serviceId) && !this.#names.has(id);
+    };
+    const nodes = (await this.#listNodes()).filter((node) => !isInstance(node));
 
     return { kind: 'led', id: clusterId, version: clusterVersion, managers, nodes, volumes };
+  }
+
+  async #listNodes(): Promise<NodeFacts[]> {
+    const nodes: NodeFacts[] = [];
+    let query: { cursor?: string } = {};
+    for (;;) {
+      const page: ResponseOf<'listNodes'> = await this.call('listNodes', { query });
+      nodes.push(...page.nodes);
+      if (page.cursor == null) return nodes;
+      query = { cursor: page.cursor };
+    }
   }
 
   /** All managers and the node of this name, or null if no leader answers right now. */
   async readMembers(name: string): Promise<Members | null> {
     try {
-      const { managers } = await this.call('listManagers', {}, 0);
-      const node = await this.call('getNode', { params: { id: name } }, 0).catch(
+      const { managers } = await this.call('listManagers', {}, NO_RETRIES);
+      const node = await this.call('getNode', { params: { id: name } }, NO_RETRIES).catch(
         ignore('nodeNotFound'),
       );
       return { managers, nodes: node === null ? [] : [node] };

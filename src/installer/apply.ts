@@ -1,5 +1,11 @@
-/** `quorate cluster apply`: gathers facts, makes a plan (plan.ts), and carries it out (steps.ts). */
-
+/**
+ * `quorate cluster apply` makes a set of machines match the user's cluster.yaml ("the file").
+ *
+ * A run connects to the machines over SSH, and locks them. It then gathers facts, makes a plan
+ * (make-plan.ts), and carries the plan out (steps.ts). It repeats these three stages if a machine
+ * has rebooted, or if the plan was partial, which means that it only started stopped managers.
+ * Finally, the run sets the store for backups, and logs the user in.
+ */
 import { existsSync, mkdtempSync, rmSync } from 'node:fs';
 import { hostname, tmpdir } from 'node:os';
 import { dirname, join } from 'node:path';
@@ -21,6 +27,10 @@ import {
 import { formatTime, print, printStderr } from '../terminal/output.js';
 import { saveLogin } from '../terminal/ssh-tunnel.js';
 import { ClusterApi } from './api.js';
+import { describeRestore, readOutcome } from './backups/outcome.js';
+import { addEmptyMachines, findUnfinished } from './backups/plan.js';
+import { Restore, type RestoreOptions } from './backups/restore.js';
+import { LostVolumes } from './backups/volumes.js';
 import { hashFile } from './cache.js';
 import { describeInterruptions, describeStep } from './describe.js';
 import { checkReplacedDisks, type DiskOptions, setAsideDiskless } from './disks.js';
@@ -38,22 +48,12 @@ import { POLL_MS } from './health.js';
 import { Host } from './host.js';
 import { runsManager, runsWorker } from './layout.js';
 import { ClusterLock } from './lock.js';
-import {
-  checkReach,
-  describeUnreached,
-  listNames,
-  makePlan,
-  type Plan,
-  type Situation,
-} from './plan.js';
+import { makePlan } from './make-plan.js';
+import { checkReach, describeUnreached, listNames, type Plan, type Situation } from './plan.js';
 import { planProbes, probePorts } from './ports.js';
 import { toReached } from './provision.js';
 import { readRecoveryKeys } from './recovery-keys.js';
 import { openRelease } from './release.js';
-import { describeRestore, readOutcome } from './backups/outcome.js';
-import { addEmptyMachines, findUnfinished } from './backups/plan.js';
-import { Restore, type RestoreOptions } from './backups/restore.js';
-import { LostVolumes } from './backups/volumes.js';
 import { getApiUrl } from './settings.js';
 import { connect } from './shell.js';
 import { type RunContext, StepRunner } from './steps.js';
@@ -90,13 +90,18 @@ function requireDestinations(machines: readonly Machine[]): void {
     );
 }
 
-export async function applyCluster(file: ClusterFile, options: ApplyOptions): Promise<void> {
-  requireDestinations(file.machines);
-  for (const name of options.replaceDisks)
+function checkOptions(file: ClusterFile, options: ApplyOptions): void {
+  for (const name of options.replaceDisks) {
     if (!file.machines.some((machine) => machine.name === name))
       throw new UsageError(`--replace-disk ${name}: the file has no such machine`);
+  }
   if (options.updateCredentials && file.backups === null)
     throw new UsageError('--update-credentials: the file has no key backups');
+}
+
+export async function applyCluster(file: ClusterFile, options: ApplyOptions): Promise<void> {
+  requireDestinations(file.machines);
+  checkOptions(file, options);
 
   const restore = options.restore && new Restore(options.restore, file, options.recoveryKeyFiles);
   const release = await openRelease(file);
@@ -125,13 +130,14 @@ export async function applyCluster(file: ClusterFile, options: ApplyOptions): Pr
     if (!options.dryRun) await lock.acquire([...hosts.values()]);
 
     const given = { prepare, version: release.version, create: options.create };
-    for (let hasStarted = false; ; ) {
+    let hasStarted = false;
+    for (;;) {
       const { reached, cluster } = await gatherFacts(context, hasStarted);
       const machines = setAsideDiskless(reached, unreached, options);
       const situation = { ...given, ...machines, cluster, hasStarted };
 
-      const plan =
-        (await restore?.makePlan(situation, [...hosts.values()], sockets)) ?? makePlan(situation);
+      const restorePlan = await restore?.makePlan(situation, [...hosts.values()], sockets);
+      const plan = restorePlan ?? makePlan(situation);
       refuseIfAny(plan.refusals);
       requireNewKeyFile(plan, options.recoveryKeyFiles[0]);
       const isDrill = findRestore(situation, plan)?.isDrill === true;
@@ -157,7 +163,9 @@ export async function applyCluster(file: ClusterFile, options: ApplyOptions): Pr
   }
 }
 
-/** `quorate cluster login`: needs neither the package nor the lock, because it changes no machine. */
+/**
+ * `quorate cluster login`: needs neither the package nor the lock, because it changes no machine.
+ */
 export async function logInToCluster(file: ClusterFile): Promise<void> {
   const managers = file.machines.filter(runsManager);
   requireDestinations(managers);
@@ -188,30 +196,31 @@ export async function logInToCluster(file: ClusterFile): Promise<void> {
   }
 }
 
+/** `sockets` is the directory for the control sockets of `ssh`. */
 async function connectAll(machines: readonly Machine[], sockets: string) {
   const limit = pLimit(CONNECTIONS_AT_ONCE);
-  const open = (index: number, mayAsk: boolean) =>
+  const open = (index: number, { mayAsk }: { mayAsk: boolean }) =>
     connect(machines[index]?.ssh as string, {
       // OpenSSH for Windows cannot share a connection.
       controlPath: isWindows ? null : join(sockets, String(index)),
       mayAsk,
     });
-  const attempts = await Promise.all(machines.map((_, index) => limit(() => open(index, false))));
+  const attempts = await Promise.all(
+    machines.map((_, index) => limit(() => open(index, { mayAsk: false }))),
+  );
 
   const holder = createHolder();
   const hosts = new Map<string, Host>();
   const unreached: Unreached[] = [];
   for (const [index, machine] of machines.entries()) {
-    let shell = attempts[index] as (typeof attempts)[number];
+    let shellOrError = attempts[index] as (typeof attempts)[number];
     // Questions about a host key or a password would be mixed up, so they come one at a time.
-    if (
-      typeof shell === 'string' &&
-      process.stdin.isTTY &&
-      /verification failed|denied/.test(shell)
-    )
-      shell = await open(index, true);
-    if (typeof shell === 'string') unreached.push({ ...machine, reason: shell });
-    else hosts.set(machine.name, new Host(machine, shell, holder));
+    const needsAnswer =
+      typeof shellOrError === 'string' && /verification failed|denied/.test(shellOrError);
+    if (needsAnswer && process.stdin.isTTY) shellOrError = await open(index, { mayAsk: true });
+
+    if (typeof shellOrError === 'string') unreached.push({ ...machine, reason: shellOrError });
+    else hosts.set(machine.name, new Host(machine, shellOrError, holder));
   }
   return { hosts, unreached };
 }
@@ -244,6 +253,7 @@ async function gatherFacts(context: RunContext, hasStarted: boolean) {
   }
 }
 
+/** Whether the machine is not healthy, but may become healthy without any help. */
 function isUnsettled(
   machine: Reached,
   all: readonly Reached[],
@@ -251,9 +261,11 @@ function isUnsettled(
   hasStarted: boolean,
 ): boolean {
   const { unit, hasData, isDiskMissing } = machine.facts;
-  if (isDiskMissing || (unit.state !== 'running' && unit.state !== 'starting')) return false;
+  const isUp = unit.state === 'running' || unit.state === 'starting';
+  if (isDiskMissing || !isUp) return false;
 
-  // A worker that has outlived its managers may be calling their old addresses, and would do so forever.
+  // A worker that has outlived its managers may be calling their old addresses, and would do so
+  // forever.
   if (!runsManager(machine) && findUnfinished({ reached: all }) !== null) return false;
   if (cluster.kind === 'led') return !hasData || findProblem(machine, unit, cluster) !== null;
 
@@ -282,11 +294,9 @@ async function noteEmptyMachines({ hosts }: RunContext, { reached }: Situation):
 }
 
 function requireNewKeyFile({ steps }: Plan, path: string | undefined): void {
-  if (
-    path === undefined ||
-    !steps.some((step) => step.kind === 'create' && !step.machine.facts.isFounding)
-  )
-    return;
+  const createsKey = steps.some((step) => step.kind === 'create' && !step.machine.facts.isFounding);
+  if (path === undefined || !createsKey) return;
+
   if (existsSync(path) || !existsSync(dirname(path)))
     throw new UsageError(
       `--recovery-key-file ${path}: name a file that does not exist yet, in a directory that exists`,
@@ -301,9 +311,10 @@ async function printPlan(
   if (steps.length > 0 || storeStep !== null) print('Plan:');
   for (const [index, step] of steps.entries()) {
     print(`  ${index + 1}. ${describeStep(step)}`);
-    if (step.kind === 'restart' && runsWorker(step.machine))
-      for (const line of describeInterruptions(await api.listRunning(step.machine.name)))
-        print(`       ${line}`);
+    if (step.kind === 'restart' && runsWorker(step.machine)) {
+      const tasks = await api.listRunning(step.machine.name);
+      for (const line of describeInterruptions(tasks)) print(`       ${line}`);
+    }
   }
   if (storeStep !== null) print(`  ${steps.length + 1}. ${storeStep}`);
   for (const note of notes) print(note);
@@ -351,35 +362,20 @@ async function finish(
   const restored = findRestore({ reached }, plan);
   let hasChanged = plan.steps.length > 0;
   if (cluster.kind === 'led') {
-    // The machines are running, so the user is logged in even if the store has rejected the cluster.
-    await applyStore(store, cluster, restored?.isDrill === true).then(
-      (isChanged) => {
-        hasChanged ||= isChanged;
-      },
-      (error: unknown) => errors.push(formatError(error)),
-    );
+    // The machines are running, so the user is logged in even if the store has rejected the
+    // cluster.
+    try {
+      const hasChangedStore = await applyStore(store, cluster, restored?.isDrill === true);
+      hasChanged ||= hasChangedStore;
+    } catch (error) {
+      errors.push(formatError(error));
+    }
 
     // A restore reports the missing volumes itself, so they are left out here.
     describeOutcome(restored === null ? cluster : { ...cluster, volumes: [] });
     await logIn(context, cluster.id, runner.firstToken);
 
-    if (restored !== null) {
-      const volumes = new LostVolumes(api, restored, {
-        machines: context.file.machines,
-        lostNodes: context.restore?.lostNodes ?? [],
-        uncheckedVolumes: context.restore?.uncheckedVolumes ?? [],
-        keys: readRecoveryKeys(context.recoveryKeyFiles),
-        keyFiles: context.recoveryKeyFiles,
-      });
-
-      // The record of a restore that ended with an error can stay for weeks. By then a missing volume
-      // may be on a disk that is merely not mounted, so only a run with --restore replaces volumes.
-      if (context.restore !== null) errors.push(...(await volumes.restore()).map(formatError));
-      const isComplete = context.restore !== null && errors.length === 0;
-      const atMostOnce = context.restore?.atMostOnce ?? restored.atMostOnce;
-      await finishRestore(context, cluster, { ...restored, atMostOnce }, volumes, isComplete);
-      return failIfAny(errors);
-    }
+    if (restored !== null) return finishRestore(context, cluster, restored, errors);
   }
 
   failIfAny(errors);
@@ -391,24 +387,41 @@ async function finish(
 }
 
 /**
- * Prints the outcome of a restore, once all members that can be reached have joined the cluster.
+ * Restores the lost volumes and prints the outcome of a restore, once all members that can be
+ * reached have joined the cluster. Fails if there were errors, here or earlier in the run.
  */
 async function finishRestore(
-  { api, hosts }: RunContext,
+  { api, hosts, file, restore, recoveryKeyFiles }: RunContext,
   cluster: LedCluster,
-  record: RestoreRecord,
-  volumes: LostVolumes,
-  isComplete: boolean,
+  restored: RestoreRecord,
+  earlierErrors: readonly string[],
 ): Promise<void> {
+  const volumes = new LostVolumes(api, restored, {
+    machines: file.machines,
+    lostNodes: restore?.lostNodes ?? [],
+    uncheckedVolumes: restore?.uncheckedVolumes ?? [],
+    keys: readRecoveryKeys(recoveryKeyFiles),
+    keyFiles: recoveryKeyFiles,
+  });
+
+  // The record of a restore that ended with an error can stay for weeks. By then a missing volume
+  // may be on a disk that is merely not mounted, so only a run with --restore replaces volumes.
+  const volumeErrors = restore === null ? [] : await volumes.restore();
+  const errors = [...earlierErrors, ...volumeErrors.map(formatError)];
+  const isComplete = restore !== null && errors.length === 0;
+
+  const record = { ...restored, atMostOnce: restore?.atMostOnce ?? restored.atMostOnce };
   const outcome = await readOutcome(api, cluster, record, [
     ...(await volumes.describeBlocked()),
     ...(await volumes.describeUnknown()),
   ]);
-  for (const line of outcome.isPaused ? describeRestore(record, outcome) : outcome.blockedVolumes)
-    print(line);
+  const lines = outcome.isPaused ? describeRestore(record, outcome) : outcome.blockedVolumes;
+  for (const line of lines) print(line);
+
   // This comes last, so that --restore is accepted until a run has done everything, or until the
   // user has resumed the cluster without the machines that are missing.
   if (isComplete || !outcome.isPaused) await hosts.get(record.founder)?.noteRestoring(null);
+  failIfAny(errors);
 }
 
 function describeOutcome({ volumes, version: { next, release } }: LedCluster): void {
@@ -431,38 +444,18 @@ async function logIn(
   clusterId: string,
   firstToken: string | null,
 ): Promise<void> {
-  const { current, contexts } = readContexts();
-  const stored = Object.entries(contexts)
-    .filter(([, { token }]) => parseToken(token ?? '')?.cluster === clusterDigest(clusterId))
-    .sort(([a], [b]) => Number(b === current) - Number(a === current));
-
-  let login: { name: string; token: string } | null = null;
-  // A login through a proxy is the user's own arrangement, and is left as it is.
-  for (const [name, { token, aliases }] of stored)
-    if (login === null && aliases === undefined && (await api.isAdmin(token as string)))
-      login = { name, token: token as string };
-
-  const body = {
-    name: `${getUserName()
-      .replace(/[^\w.-]/g, '-')
-      .replace(/^[\W_]+/, '')
-      .slice(0, 60)}-${randomString(systemRandom, 4)}`,
-    role: 'admin',
-    secret: randomString(systemRandom, SECRET_LENGTH),
-    ...(process.env['CI'] && { ttl: CI_LOGIN_TTL }),
-  } as const;
-  login ??= {
-    name: clusterId,
-    token: firstToken ?? (await api.call('createToken', { body })).token,
-  };
+  let login = await findSavedLogin(api, clusterId);
+  if (login === null) {
+    const token = firstToken ?? (await createLoginToken(api));
+    login = { name: clusterId, token };
+  }
 
   const machines = Object.fromEntries(
     file.machines.filter(runsManager).map((machine) => [getApiUrl(machine), machine.ssh as string]),
   );
   const { isTunnelled } = await saveLogin({ ...login, machines });
-  print(
-    `You are logged in to cluster ${clusterId}${isTunnelled ? ', through SSH' : ''}. Try quorate status.`,
-  );
+  const route = isTunnelled ? ', through SSH' : '';
+  print(`You are logged in to cluster ${clusterId}${route}. Try quorate status.`);
 
   // Without this warning after a drill, for example, the user would believe that commands go to the
   // copy, while they still go to the original cluster.
@@ -471,4 +464,36 @@ async function logIn(
     print(
       `Warning: this shell has the variable QUORATE_MANAGERS, which overrides the login. Your commands will go to ${named} until you unset that variable and QUORATE_TOKEN.`,
     );
+}
+
+/** Finds a saved login with an admin token for this cluster. The current login is tried first. */
+async function findSavedLogin(api: ClusterApi, clusterId: string) {
+  const { current, contexts } = readContexts();
+  const logins = Object.entries(contexts)
+    .filter(([, { token }]) => parseToken(token ?? '')?.cluster === clusterDigest(clusterId))
+    .sort(([a], [b]) => Number(b === current) - Number(a === current));
+
+  for (const [name, { token, aliases }] of logins) {
+    // A login through a proxy is the user's own arrangement, and is left as it is.
+    const usesProxy = aliases !== undefined;
+    if (usesProxy || token === null) continue;
+    if (await api.isAdmin(token)) return { name, token };
+  }
+  return null;
+}
+
+async function createLoginToken(api: ClusterApi): Promise<string> {
+  // The token is named after the user, without the characters that a name cannot have.
+  const user = getUserName()
+    .replace(/[^\w.-]/g, '-')
+    .replace(/^[\W_]+/, '')
+    .slice(0, 60);
+  const body = {
+    name: `${user}-${randomString(systemRandom, 4)}`,
+    role: 'admin',
+    secret: randomString(systemRandom, SECRET_LENGTH),
+    ...(process.env['CI'] && { ttl: CI_LOGIN_TTL }),
+  } as const;
+  const { token } = await api.call('createToken', { body });
+  return token;
 }

@@ -6,8 +6,8 @@ import { pipeline } from 'node:stream/promises';
 import { invalidConfig } from '../terminal/exit.js';
 
 /**
- * Returns the path of a file in the user's cache, and calls `create` if it is missing. `create` gets
- * an empty directory, and returns the path of the file that it has written there.
+ * Returns the path of a file in the user's cache, and calls `create` if it is missing. `create`
+ * gets an empty directory, and returns the path of the file that it has written there.
  */
 export async function getCached(
   name: string,

@@ -38,9 +38,10 @@ function* checkSystem({ name, facts, wanted }: Reached): Iterable<string> {
     [ROOT, facts.freeMiB.releases, !facts.releases.includes(wanted.release)],
     [DATA_ROOT, facts.freeMiB.data, !facts.hasData],
   ] as const;
-  for (const [path, freeMiB, isNeeded] of needs)
+  for (const [path, freeMiB, isNeeded] of needs) {
     if (isNeeded && freeMiB < MIN_FREE_MIB)
       yield `${name} has only ${freeMiB} MiB free for ${path}, but needs ${MIN_FREE_MIB} MiB. Free some space first.`;
+  }
 }
 
 function* checkInstallation({ name, role, facts: { record, traces } }: Reached): Iterable<string> {
@@ -63,16 +64,19 @@ function* findClones(machines: readonly Reached[]): Iterable<string> {
   }
 }
 
+/**
+ * The offset of each clock from this computer's clock is known only as a range, because SSH takes
+ * time. So this compares the nearest ends of the ranges, and reports only a certain difference.
+ */
 function* compareClocks(machines: readonly Reached[]): Iterable<string> {
   const ahead = machines.toSorted((a, b) => b.facts.clock.minMs - a.facts.clock.minMs)[0];
   const behind = machines.toSorted((a, b) => a.facts.clock.maxMs - b.facts.clock.maxMs)[0];
   if (ahead === undefined || behind === undefined) return;
 
   const differenceMs = ahead.facts.clock.minMs - behind.facts.clock.maxMs;
+  const ownDifferenceMs = Math.max(ahead.facts.clock.minMs, -behind.facts.clock.maxMs);
   if (differenceMs > MAX_CLOCK_DIFFERENCE_MS)
     yield `The clock of ${ahead.name} is at least ${formatDuration(differenceMs)} ahead of the clock of ${behind.name}. Synchronize the clocks first, for example with timedatectl set-ntp true.`;
-  else if (
-    Math.max(ahead.facts.clock.minMs, -behind.facts.clock.maxMs) > MAX_OWN_CLOCK_DIFFERENCE_MS
-  )
+  else if (ownDifferenceMs > MAX_OWN_CLOCK_DIFFERENCE_MS)
     yield `The clock of this computer differs from the clock of ${ahead.name} by about ${formatDuration(Math.abs(ahead.facts.clock.minMs))}. Synchronize the clocks first.`;
 }

@@ -1,6 +1,7 @@
-/** The text of a plan. */
+/** Describes the steps of a plan, which `quorate cluster apply` prints before it begins. */
+import { pluralize } from '../model/counts.js';
 import type { TaskView } from '../protocol/schemas/tasks.js';
-import { formatTime, pluralize } from '../terminal/output.js';
+import { formatTime } from '../terminal/output.js';
 import { getVersion } from './facts.js';
 import { runsManager } from './layout.js';
 import { listNames, type Step } from './plan.js';
@@ -11,43 +12,51 @@ export type RunningTask = Pick<
 > & { readonly run: { readonly type: string } };
 
 const MAX_LISTED = 5;
-const list = (names: readonly string[]): string =>
-  [...names.slice(0, MAX_LISTED), ...(names.length > MAX_LISTED ? ['and others'] : [])].join(', ');
+
+function formatFirst(names: readonly string[]): string {
+  const listed = names.slice(0, MAX_LISTED).join(', ');
+  return names.length > MAX_LISTED ? `${listed}, and others` : listed;
+}
+
+const formatTaskIds = (tasks: readonly RunningTask[]): string =>
+  formatFirst(tasks.map(({ id }) => id));
+
+function formatServiceIds(instances: readonly RunningTask[]): string {
+  const ids = new Set(instances.map(({ id, serviceId }) => serviceId ?? id));
+  return formatFirst([...ids]);
+}
+
+const survivesRestart = ({ run, exclusive }: RunningTask): boolean =>
+  run.type === 'container' && !exclusive;
+const canMove = ({ volumes, exclusive }: RunningTask): boolean =>
+  volumes.length === 0 && !exclusive;
 
 /** What a restart of the worker does to these tasks (docs/operations/upgrade.md). */
 export function describeInterruptions(tasks: readonly RunningTask[]): string[] {
   const jobs = tasks.filter(({ kind }) => kind !== 'instance');
-  const stopping = tasks.filter(
-    ({ kind, run, exclusive }) => kind === 'instance' && (run.type !== 'container' || exclusive),
-  );
+  const repeated = jobs.filter(({ maxAttempts }) => maxAttempts !== 1);
+  const failing = jobs.filter(({ maxAttempts }) => maxAttempts === 1);
 
-  const isDown = ({ volumes, exclusive }: RunningTask): boolean => volumes.length > 0 || exclusive;
-  const ids = (some: readonly RunningTask[]): string[] => some.map(({ id }) => id);
-  const services = (some: readonly RunningTask[]): string[] => [
-    ...new Set(some.map(({ id, serviceId }) => serviceId ?? id)),
-  ];
+  const stopping = tasks.filter((task) => task.kind === 'instance' && !survivesRestart(task));
+  const down = stopping.filter((instance) => !canMove(instance));
+  const moving = stopping.filter(canMove);
 
-  const groups: [string[], (count: number) => string][] = [
-    [
-      ids(jobs.filter(({ maxAttempts }) => maxAttempts !== 1)),
-      (count) =>
-        `${pluralize(count, 'task')} will be interrupted and run again, unless finished within the drain timeout`,
-    ],
-    [
-      ids(jobs.filter(({ maxAttempts }) => maxAttempts === 1)),
-      (count) =>
-        `${pluralize(count, 'task')} with maxAttempts: 1 will fail, unless finished within the drain timeout`,
-    ],
-    [services(stopping.filter(isDown)), () => 'These services will be down during the restart'],
-    [
-      services(stopping.filter((task) => !isDown(task))),
-      () => 'The programs of these services will move, or will be down if no other node has room',
-    ],
-  ];
-
-  return groups
-    .filter(([names]) => names.length > 0)
-    .map(([names, describe]) => `${describe(names.length)}: ${list(names)}`);
+  const lines: string[] = [];
+  if (repeated.length > 0)
+    lines.push(
+      `${pluralize(repeated.length, 'task')} will be interrupted and run again, unless finished within the drain timeout: ${formatTaskIds(repeated)}`,
+    );
+  if (failing.length > 0)
+    lines.push(
+      `${pluralize(failing.length, 'task')} with maxAttempts: 1 will fail, unless finished within the drain timeout: ${formatTaskIds(failing)}`,
+    );
+  if (down.length > 0)
+    lines.push(`These services will be down during the restart: ${formatServiceIds(down)}`);
+  if (moving.length > 0)
+    lines.push(
+      `The programs of these services will move, or will be down if no other node has room: ${formatServiceIds(moving)}`,
+    );
+  return lines;
 }
 
 export function describeStep(step: Step): string {
@@ -66,7 +75,8 @@ export function describeStep(step: Step): string {
       return `Create a new cluster on ${step.machine.name}.`;
     case 'restore': {
       const { backup, createdAt, clusterId, isDrill } = step.record;
-      return `Restore ${isDrill ? 'an independent copy of ' : ''}cluster ${clusterId} on ${step.machine.name}, as it was at ${formatTime(createdAt)} (the backup ${backup}).`;
+      const subject = isDrill ? 'an independent copy of cluster' : 'cluster';
+      return `Restore ${subject} ${clusterId} on ${step.machine.name}, as it was at ${formatTime(createdAt)} (the backup ${backup}).`;
     }
     case 'rejoin':
       return `Restart ${step.machine.name}, so that it serves the restored cluster. It keeps its volumes.`;
@@ -76,11 +86,16 @@ export function describeStep(step: Step): string {
       return `Wait until ${step.machine.name} is healthy, because its last start has not been confirmed yet.`;
     case 'update':
       return `Update the files of ${step.machine.name}, without a restart.`;
-    case 'join':
-      return step.isWiped
-        ? `Let ${step.machine.name} join again under its old name, because its disk is empty.${runsManager(step.machine) ? ' It can do so once the previous manager has been silent for replaceAfter, by default a minute.' : ''}`
-        : `Add ${step.machine.name} as a new ${step.machine.role}.`;
-    case 'restart':
-      return `Restart ${step.machine.name} (${step.reasons.join('; ')}).${step.isOutage ? ' This is an outage: the cluster has too few managers to accept any work during the restart.' : ''}`;
+    case 'join': {
+      if (!step.isWiped) return `Add ${step.machine.name} as a new ${step.machine.role}.`;
+      const action = `Let ${step.machine.name} join again under its old name, because its disk is empty.`;
+      if (!runsManager(step.machine)) return action;
+      return `${action} It can do so once the previous manager has been silent for replaceAfter, by default a minute.`;
+    }
+    case 'restart': {
+      const action = `Restart ${step.machine.name} (${step.reasons.join('; ')}).`;
+      if (!step.isOutage) return action;
+      return `${action} This is an outage: the cluster has too few managers to accept any work during the restart.`;
+    }
   }
 }

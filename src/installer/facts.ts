@@ -1,4 +1,7 @@
-/** What a run learns about the machines and the cluster before it makes its plan. */
+/**
+ * What one run of `quorate cluster apply` learns about the machines and the cluster before it makes
+ * its plan. "The file" is the user's cluster.yaml, and "the unit" is Quorate's systemd service.
+ */
 import type { AtMostOnceCounts } from '../model/attempts.js';
 import type { ClusterVersionView } from '../protocol/schemas/cluster.js';
 import type { ManagerView } from '../protocol/schemas/managers.js';
@@ -13,6 +16,9 @@ export interface Installation {
   /** The text of the file with the settings. */
   readonly settings: string;
 }
+
+export const isSameInstallation = (a: Installation | null, b: Installation): boolean =>
+  a?.release === b.release && a.settings === b.settings;
 
 export const getVersion = (release: string): string => release.replace(/-[0-9a-f]+$/, '');
 
@@ -50,14 +56,19 @@ export interface Preparing {
   readonly checksum: string;
 }
 
-/** What a run with --restore leaves on the managers' machines for the next run (restore/plan.ts). */
+/**
+ * What a run with --restore leaves on the managers' machines for the next run (backups/plan.ts).
+ */
 export interface RestoreRecord {
   /** The name of the machine that gets the backup. */
   readonly founder: string;
   readonly isDrill: boolean;
   /** The id of the backup in the store, or the path of its file. */
   readonly backup: string;
-  /** The machines that had no data when a run of this restore reached them. Their volumes are restored. */
+  /**
+   * The machines that had no data when a run of this restore reached them. Their volumes are
+   * restored.
+   */
   readonly reinstalled?: readonly string[];
   /** Absent until the founder has read the backup. */
   readonly atMostOnce?: AtMostOnceCounts | undefined;
@@ -139,6 +150,7 @@ export interface Members {
   readonly nodes: readonly NodeFacts[];
 }
 
+/** A cluster whose leader answers. */
 export interface LedCluster extends Members {
   readonly kind: 'led';
   readonly id: string;
@@ -180,12 +192,13 @@ export function findProblem(machine: Machine, unit: UnitFacts, members: Members)
     if (manager.silentMs > 0) return 'its manager is not connected to the leader';
     if (members.managers.some((other) => other.name === name && other.role === 'replaced'))
       return 'its manager has not replaced the previous one yet';
-    if (manager.role !== 'leader' && (manager.lag === null || manager.lag > MAX_LAG))
+    const isBehind = manager.lag === null || manager.lag > MAX_LAG;
+    if (manager.role !== 'leader' && isBehind)
       return 'its manager has not caught up with the leader';
   }
 
   const node = findNode(members, name);
-  if (runsWorker(machine) && (node === undefined || node.state === 'lost' || node.stopping))
-    return 'its worker is not registered';
+  const lacksNode = node === undefined || node.state === 'lost' || node.stopping;
+  if (runsWorker(machine) && lacksNode) return 'its worker is not registered';
   return null;
 }

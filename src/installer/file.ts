@@ -99,7 +99,7 @@ export function parseClusterFile(text: string, path: string, known: KnownSetting
   if (machines.every(({ role }) => role === 'worker'))
     list.fail('a cluster needs at least one machine with the role agent or manager');
   for (const [index, { name, address }] of machines.entries()) {
-    const other = machines.slice(0, index).find((each) => each.address === address);
+    const other = machines.slice(0, index).find((machine) => machine.address === address);
     if (other !== undefined)
       list.get(name)?.fail(`${other.name} and ${name} have the same address, ${address}`);
   }
@@ -109,21 +109,30 @@ export function parseClusterFile(text: string, path: string, known: KnownSetting
   const prepare = root.get('prepare');
   const backups = root.get('backups');
 
+  const release = VERSION.test(source.text())
+    ? { version: source.text() }
+    : { path: toPath(source) };
+
+  // `node` names either one file with Node.js, or a file for each architecture.
+  const nodeFiles: ClusterFile['node'] = {};
+  for (const architecture of ARCHITECTURES) {
+    const field = node?.isMap ? node.get(architecture) : node;
+    if (field !== null) nodeFiles[architecture] = toPath(field);
+  }
+
   return {
-    package: VERSION.test(source.text()) ? { version: source.text() } : { path: toPath(source) },
-    node: Object.fromEntries(
-      ARCHITECTURES.flatMap((architecture) => {
-        const field = node?.isMap ? node.get(architecture) : node;
-        return field === null ? [] : [[architecture, toPath(field)]];
-      }),
-    ),
+    package: release,
+    node: nodeFiles,
     prepare: prepare && toPath(prepare),
     backups: backups && parseBackups(backups),
     machines,
   };
 }
 
-/** Checks what the cluster will check, because the store is set only after the machines have been changed. */
+/**
+ * Checks what the cluster will check, because the store is set only after the machines have been
+ * changed.
+ */
 function parseBackups(field: Field): BackupsSection {
   field.allowKeys(['to', 'endpoint', 'region', 'every', 'keep']);
 
@@ -133,14 +142,13 @@ function parseBackups(field: Field): BackupsSection {
     checkAddress({ to, endpoint, region: DEFAULT_REGION });
   } catch (error) {
     const { path, reason } = error as QuorateError;
-    (field.get(String(path?.[0])) ?? field).fail(`${path?.[0]}: ${reason}`);
+    const key = String(path?.[0]);
+    const wrongField = field.get(key) ?? field;
+    wrongField.fail(`${key}: ${reason}`);
   }
 
   const every = field.get('every');
-  const everyMs = every && parseDurationMs(every.text());
-  if (!(Number(everyMs) > 0)) every?.fail('every must be a duration, such as 15m or 1h');
-  const problem = every && REQUEST_DURATIONS.every.check?.(every.text(), Number);
-  if (problem) every.fail(`every: ${problem.reason}`);
+  const everyMs = every === null ? null : parseIntervalMs(every);
 
   const region = field.get('region');
   if (region !== null && !new RegExp(REGION_PATTERN).test(region.text()))
@@ -148,13 +156,7 @@ function parseBackups(field: Field): BackupsSection {
 
   const keep = field.get('keep');
   keep?.allowKeys(Object.keys(DEFAULT_RETENTION));
-  const counts = (keep?.fields() ?? []).map((count) => {
-    const min = count.name === 'last' ? 1 : 0;
-    const value = /^\d+$/.test(count.text()) ? Number(count.text()) : -1;
-    if (value < min || value > MAX_KEPT)
-      count.fail(`${count.name} must be a number of backups from ${min} to ${MAX_KEPT}`);
-    return [count.name, value];
-  });
+  const counts = (keep?.fields() ?? []).map((count) => [count.name, parseKeptCount(count)]);
 
   return {
     // The cluster stores both without a slash at the end, and they are compared with the cluster's.
@@ -166,19 +168,39 @@ function parseBackups(field: Field): BackupsSection {
   };
 }
 
+function parseIntervalMs(every: Field): number {
+  const ms = parseDurationMs(every.text());
+  if (Number.isNaN(ms) || ms <= 0) every.fail('every must be a duration, such as 15m or 1h');
+
+  const problem = REQUEST_DURATIONS.every.check?.(every.text(), Number);
+  if (problem) every.fail(`every: ${problem.reason}`);
+  return ms;
+}
+
+function parseKeptCount(field: Field): number {
+  const min = field.name === 'last' ? 1 : 0;
+  const count = Number(field.text());
+  const isValid = /^\d+$/.test(field.text()) && count >= min && count <= MAX_KEPT;
+  if (!isValid) field.fail(`${field.name} must be a number of backups from ${min} to ${MAX_KEPT}`);
+  return count;
+}
+
 function parseMachine(field: Field, shared: Field | null, known: KnownSettings): Machine {
   const { name } = field;
   if (!NAME.test(name))
     field.fail('the name of a machine must consist of at most 63 letters, digits and . _ -');
   field.allowKeys(['ssh', 'address', 'role', 'settings']);
 
-  const role = ROLES.find((each) => each === (field.get('role')?.text() ?? 'agent'));
+  const roleName = field.get('role')?.text() ?? 'agent';
+  const role = ROLES.find((candidate) => candidate === roleName);
   if (role === undefined) return field.fail(`the role of ${name} must be ${ROLES.join(' or ')}`);
 
   const address = field
     .require('address', 'the IP address or host name at which the other machines reach it')
     .text();
-  if ((isIP(address) === 0 && !HOST_NAME.test(address)) || ['0.0.0.0', '::'].includes(address))
+  const isHost = isIP(address) !== 0 || HOST_NAME.test(address);
+  const isWildcard = ['0.0.0.0', '::'].includes(address);
+  if (!isHost || isWildcard)
     field.fail(`the address of ${name} must be one IP address or host name, without a port`);
 
   const ssh = field.get('ssh')?.text() ?? null;
@@ -189,24 +211,36 @@ function parseMachine(field: Field, shared: Field | null, known: KnownSettings):
 
   const own = field.get('settings');
   own?.allowKeys(known.agent);
-  for (const setting of own?.fields() ?? [])
+  const ownFields = own?.fields() ?? [];
+  for (const setting of ownFields) {
     if (!known[role].includes(setting.name))
       setting.fail(`${name} is a ${role}, and a ${role} has no setting ${setting.name}`);
+  }
 
+  const sharedFields = shared?.fields() ?? [];
+  const settings = mergeSettings([...sharedFields, ...ownFields], role, known);
+  return { name, ssh, address, role, settings };
+}
+
+/** A later field replaces an earlier one, but two maps are merged, and null removes a setting. */
+function mergeSettings(fields: readonly Field[], role: Role, known: KnownSettings): Settings {
   const settings: Record<string, SettingValue> = {};
-  for (const setting of [...(shared?.fields() ?? []), ...(own?.fields() ?? [])]) {
+  for (const setting of fields) {
     if (RESERVED.includes(setting.name))
       setting.fail(`${setting.name} cannot be set here, because this command sets it itself`);
     if (!known[role].includes(setting.name)) continue;
-    const before = settings[setting.name];
-    if (setting.isNull) delete settings[setting.name];
-    else if (setting.isMap && typeof before === 'object' && !Array.isArray(before))
-      settings[setting.name] = { ...before, ...(setting.toSetting() as object) };
-    else settings[setting.name] = setting.toSetting();
-    if (setting.name === 'backupTo' && !setting.isNull) checkBackupFolder(setting, role);
-  }
+    if (setting.isNull) {
+      delete settings[setting.name];
+      continue;
+    }
 
-  return { name, ssh, address, role, settings };
+    const before = settings[setting.name];
+    const value = setting.toSetting();
+    const areBothMaps = setting.isMap && typeof before === 'object' && !Array.isArray(before);
+    settings[setting.name] = areBothMaps ? { ...before, ...(value as object) } : value;
+    if (setting.name === 'backupTo') checkBackupFolder(setting, role);
+  }
+  return settings;
 }
 
 function checkBackupFolder(field: Field, role: Role): void {
@@ -262,11 +296,12 @@ class Field {
   }
 
   allowKeys(keys: readonly string[]): void {
-    for (const field of this.fields())
+    for (const field of this.fields()) {
       if (!keys.includes(field.name))
         field.fail(
           `${this.name} has no key ${JSON.stringify(field.name.slice(0, 40))}${didYouMean(field.name, keys)}`,
         );
+    }
   }
 
   /** The text as it was written, because YAML would turn 1.10 into 1.1. */

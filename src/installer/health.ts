@@ -11,6 +11,8 @@ const STABLE_MS = 1500;
 const MAX_STARTS = 3;
 /** The user is told what a wait is for when it has taken this long. */
 const QUIET_MS = 5000;
+/** This obstacle ends by itself after `STABLE_MS`, so it is never reported and never times out. */
+const JUST_STARTED = 'its process has only just started';
 
 export const report = ({ name }: { readonly name: string }, text: string): void =>
   print(`${name}: ${text}`);
@@ -35,24 +37,26 @@ export async function waitFor(
 
   let reported = '';
   try {
-    for (; ; await sleep(systemClock, POLL_MS)) {
+    for (;;) {
       host.assertMayChange();
       const obstacle = await findObstacle(extend);
       const nowMs = systemClock.nowMs();
       if (obstacle === null) return null;
-      if (obstacle === JUST_STARTED) continue;
-      if (nowMs > deadlineAt) return `after ${formatDuration(timeoutMs)}, ${obstacle}`;
 
-      if (nowMs - startedAt < QUIET_MS || obstacle === reported) continue;
-      reported = obstacle;
-      report(host.machine, `waiting, because ${obstacle}`);
+      if (obstacle !== JUST_STARTED) {
+        if (nowMs > deadlineAt) return `after ${formatDuration(timeoutMs)}, ${obstacle}`;
+        if (nowMs - startedAt >= QUIET_MS && obstacle !== reported) {
+          reported = obstacle;
+          report(host.machine, `waiting, because ${obstacle}`);
+        }
+      }
+      await sleep(systemClock, POLL_MS);
     }
   } catch (error) {
     if (error instanceof GiveUp) return error.message;
     throw error;
   }
 }
-const JUST_STARTED = 'its process has only just started';
 
 /**
  * Resolves with null when the unit has been running without a problem for `STABLE_MS`. If that does
@@ -63,6 +67,7 @@ export function waitForUnit(
   timeoutMs: number,
   findProblem: (unit: UnitFacts) => Promise<string | null>,
 ): Promise<string | null> {
+  /** The starts of the process that have crashed. systemd calls each start an invocation. */
   const starts = new Set<string>();
   let healthy: { readonly invocation: string; readonly sinceAt: number } | null = null;
 

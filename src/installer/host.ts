@@ -2,6 +2,15 @@
  * What can be done to one machine. `cluster apply` does it over SSH, and `cluster install` on the
  * machine itself. Each operation can be repeated after an interruption. The operations use only
  * commands that release 0.6.0 has, so the package may be older or newer than this program.
+ *
+ * Each operation is a bash script that runs as root. A script that changes the machine goes through
+ * `#change`, which gives the script two shell functions:
+ *
+ * - `put` replaces a file atomically.
+ * - `fence` locks the file `BUSY` through descriptor 8, so that only one script runs at a time. It
+ *   then ends the script unless this run still holds the machine's lock (lock.ts). Every script
+ *   begins with `fence`. A script that waits for an upload unlocks `BUSY` with `flock -u 8`, and
+ *   calls `fence` again afterwards.
  */
 
 import { createReadStream } from 'node:fs';
@@ -35,6 +44,7 @@ import {
   BUSY,
   CREATING,
   CURRENT,
+  DATA_RECORD,
   DATA_ROOT,
   formatAddress,
   getDataDir,
@@ -46,19 +56,21 @@ import {
   PREPARE_REBOOT,
   PREPARED,
   PREPARING,
-  RECORDS,
   RELEASES,
   RESTORING,
   ROLLBACK,
   ROOT,
   RUNTIMES,
   runsManager,
+  SYSTEM_RECORD,
 } from './layout.js';
 import { formatPrepareScript, REBOOT_STATE_SCRIPT, type RebootState } from './prepare-script.js';
 import { findBackupFolder, formatDropIn, listManagerHosts, NEEDRESTART_RULE } from './settings.js';
 import { runScript, type Shell, SSH_FAILED, summarize } from './shell.js';
 
-/** `config check`, and the agent that creates or restores a cluster, read a token but do not use it. */
+/**
+ * `config check`, and the agent that creates or restores a cluster, read a token but do not use it.
+ */
 const PLACEHOLDER_TOKEN = formatToken({
   role: 'admin',
   cluster: '0'.repeat(8),
@@ -208,9 +220,12 @@ ${this.#asUser}${RELEASES}/${release}/quorate config check $file --for ${role} >
     const { role } = this.machine;
     const backups = runsManager(this.machine) ? findBackupFolder(settings) : null;
     const unitFile = `/etc/systemd/system/${this.#unit}`;
+    const createBackupFolder = backups === null ? '' : this.#formatBackupFolder(backups);
+    const linkManagers = role === 'worker' ? this.#formatManagerLinks(settings) : '';
+
     const script = `${this.#formatRecord(cluster)}
-${backups === null ? '' : this.#formatBackupFolder(backups)}
-${role === 'worker' ? this.#formatManagerLinks(settings) : ''}
+${createBackupFolder}
+${linkManagers}
 mkdir -p ${unitFile}.d /usr/local/bin $(dirname ${NEEDRESTART_FILE})
 put ${NEEDRESTART_FILE} 644 root ${quote(NEEDRESTART_RULE)}
 put ${unitFile} 644 root "$(cat ${RELEASES}/${release}/node_modules/quorate/deploy/systemd/${this.#unit})"$'\\n'
@@ -226,9 +241,9 @@ systemctl daemon-reload`;
     const { name, role } = this.machine;
     const record = quote(`${JSON.stringify({ name, role, cluster } satisfies MachineRecord)}\n`);
     // The record on the data disk comes first, because the other record alone means a missing disk.
-    return `mkdir -p ${DATA_ROOT}\n${RECORDS.toReversed()
-      .map((path) => `put ${path} 644 root ${record}`)
-      .join('\n')}`;
+    return `mkdir -p ${DATA_ROOT}
+put ${DATA_RECORD} 644 root ${record}
+put ${SYSTEM_RECORD} 644 root ${record}`;
   }
 
   #formatBackupFolder(path: string): string {
@@ -237,8 +252,8 @@ ${this.#asUser}test -w ${path} || chown ${this.#user} ${path}`;
   }
 
   /**
-   * A worker finds its identity under the address of any of its managers (worker/identity.ts). These
-   * links keep it findable, even if all managers are replaced before the worker restarts.
+   * A worker finds its identity under the address of any of its managers (worker/identity.ts).
+   * These links keep it findable, even if all managers are replaced before the worker restarts.
    */
   #formatManagerLinks(settings: string): string {
     const names = listManagerHosts(settings).map((host) => host.replace(/[^A-Za-z0-9.-]/g, '_'));
@@ -262,7 +277,9 @@ ${hasData} || echo empty`;
     return (await this.#change('stop its unit', script)) !== '';
   }
 
-  /** Removes what an interrupted `init` or `join` has left. It never touches the data of a member. */
+  /**
+   * Removes what an interrupted `init` or `join` has left. It never touches the data of a member.
+   */
   #formatReset(): string {
     return `if ${formatHasData(this.machine.role)}; then echo 'The data directory is not empty.' >&2; exit 1; fi
 install -d -m 700 -o ${this.#user} ${this.#data}
@@ -293,9 +310,9 @@ ${this.#asUser}${CURRENT}/quorate init --data-dir ${this.#data} --json`;
   }
 
   /**
-   * Restores a backup file into the empty data directory, and resolves with what the restore printed.
-   * The directory counts as empty until the restore is complete. The recovery key goes through a
-   * pipe, and is never written on the machine. Only a drill works without that key.
+   * Restores a backup file into the empty data directory, and resolves with what the restore
+   * printed. The directory counts as empty until the restore is complete. The recovery key goes
+   * through a pipe, and is never written on the machine. Only a drill works without that key.
    */
   async restore(
     backup: Readable,
@@ -323,7 +340,7 @@ printf %s ${quote(recoveryKey ?? '')} | ${this.#asUser}sh -c "${command}"`;
   async join(url: string, token: string): Promise<void> {
     const cluster = parseToken(token)?.cluster ?? null;
     // A manager that has begun to join this cluster must repeat its request with the same key.
-    const prepare = `if ! { grep -qs '"joinTarget":{' ${this.#data}/${JOINING} && grep -qs '"cluster":"${cluster}"' ${RECORDS[0]}; }; then
+    const prepare = `if ! { grep -qs '"joinTarget":{' ${this.#data}/${JOINING} && grep -qs '"cluster":"${cluster}"' ${SYSTEM_RECORD}; }; then
   ${this.#formatReset()}
   ${this.#asUser}${CURRENT}/quorate join ${quote(url)} --data-dir ${this.#data} --token-file ${JOIN_TOKEN}
 fi`;
@@ -390,6 +407,7 @@ exec 8>${BUSY}; fence`;
     return this.#run(what, `${fence}\n${PUT}\n${script}`, input);
   }
 
+  /** Resolves with the script's stdout. `what` completes the error message "NAME could not ...". */
   async #run(what: string, script: string, input?: Readable): Promise<string> {
     const { name } = this.machine;
     const result = await runScript(this.shell, script, input);
@@ -400,12 +418,9 @@ exec 8>${BUSY}; fence`;
         'clusterLocked',
         `This run has lost its lock on ${name}, so it has stopped. Run the command again to continue.`,
       );
-    throw result.code === SSH_FAILED
-      ? new ConnectionLost(name, summarize(result))
-      : new InstallError(
-          'machineFailed',
-          `${name} could not ${what}`,
-          result.stderr || summarize(result),
-        );
+    if (result.code === SSH_FAILED) throw new ConnectionLost(name, summarize(result));
+
+    const output = result.stderr || summarize(result);
+    throw new InstallError('machineFailed', `${name} could not ${what}`, output);
   }
 }

@@ -11,6 +11,7 @@ import {
   CACHE_FILES,
   CREATING,
   CURRENT,
+  DATA_RECORD,
   DATA_ROOT,
   getDataDir,
   getSettingsFile,
@@ -20,7 +21,6 @@ import {
   PREPARE_REBOOT,
   PREPARED,
   PREPARING,
-  RECORDS,
   RELEASES,
   RESTORING,
   ROLES,
@@ -29,6 +29,7 @@ import {
   type Role,
   RUNTIMES,
   STARTED,
+  SYSTEM_RECORD,
 } from './layout.js';
 
 const TOOLS = ['tar', 'gzip', 'flock', 'runuser', 'systemd-sysusers', 'systemd-socket-activate'];
@@ -61,7 +62,9 @@ export function parseUnit(text: string): UnitFacts {
   };
 }
 
-/** Prints the admin tokens that a manager keeps for root: its console key, then an agent's token. */
+/**
+ * Prints the admin tokens that a manager keeps for root: its console key, then an agent's token.
+ */
 export const formatTokensScript = (role: Role): string =>
   `grep -ahos 'quorate_admin_[a-z0-9_]*' ${getDataDir(role)}/${KEYS}/console ${getDataDir(role)}/agent/token || true`;
 
@@ -78,11 +81,12 @@ const formatIsUnmounted = (directory: string): string =>
   [[ ${directory}/ = "\${target%/}"/* ]] && ! mountpoint -q "$target" && exit 0
 done; exit 1; }`;
 
+/** A probe is a shell command that prints one fact. It prints nothing for "no" or "missing". */
 function listProbes(role: Role) {
   const data = getDataDir(role);
-  const traces = ROLES.flatMap((each) => [
-    getSettingsFile(each),
-    `/etc/systemd/system/${getUnit(each)}`,
+  const traces = ROLES.flatMap((anyRole) => [
+    getSettingsFile(anyRole),
+    `/etc/systemd/system/${getUnit(anyRole)}`,
   ]);
   const free = (path: string): string =>
     `p=${path}; while [ ! -e $p ]; do p=$(dirname $p); done; df -Pm $p | { read -r; read -r _ _ _ free _; echo $free; }`;
@@ -95,10 +99,10 @@ function listProbes(role: Role) {
     missingTools: `for tool in ${TOOLS.join(' ')}; do command -v $tool >/dev/null || echo $tool; done`,
     freeForReleases: free(ROOT),
     freeForData: free(DATA_ROOT),
-    record: `cat ${RECORDS[0]} || cat ${RECORDS[1]}`,
+    record: `cat ${SYSTEM_RECORD} || cat ${DATA_RECORD}`,
     traces: `ls -d ${traces.join(' ')} ${DATA_ROOT}/{,*/}{${POSITION},${JOINING},workers}`,
     hasData: `${formatHasData(role)} && echo yes`,
-    lacksDisk: `[ -e ${RECORDS[0]} ] && { [ ! -e ${RECORDS[1]} ] || ${formatIsUnmounted(data)}; } && echo yes`,
+    lacksDisk: `[ -e ${SYSTEM_RECORD} ] && { [ ! -e ${DATA_RECORD} ] || ${formatIsUnmounted(data)}; } && echo yes`,
     cluster: `grep -ao 'quorate_admin_[0-9a-f]*' ${data}/${KEYS}/console | cut -d_ -f3`,
     foundsCluster: `grep -q '"newClusterId":"' ${data}/${JOINING} && echo yes`,
     isCreating: `[ -e ${CREATING} ] && echo yes`,
@@ -121,10 +125,11 @@ function listProbes(role: Role) {
 type Probe = keyof ReturnType<typeof listProbes>;
 
 /** Prints the output of each probe, followed by a zero byte. */
-export const formatFactsScript = (role: Role): string =>
-  `set +e +o pipefail\n${Object.values(listProbes(role))
-    .map((probe) => `{ ${probe}; } 2>/dev/null; printf '\\0'`)
-    .join('\n')}`;
+export function formatFactsScript(role: Role): string {
+  const probes = Object.values(listProbes(role));
+  const commands = probes.map((probe) => `{ ${probe}; } 2>/dev/null; printf '\\0'`);
+  return ['set +e +o pipefail', ...commands].join('\n');
+}
 
 /** `sentAt` and `receivedAt` are the dates on this computer before and after the script ran. */
 export function parseFacts(
@@ -140,6 +145,7 @@ export function parseFacts(
   const lines = (probe: Probe): string[] => raw(probe).split('\n').filter(Boolean);
   const json = (probe: Probe) => (word(probe) === '' ? null : JSON.parse(word(probe)));
   const installation = (probe: Probe) => {
+    // The first line is the path of the release, and the other lines are the settings.
     const [, release, settings = ''] = /^[^\n]*\/([^/\n]+)\n(.*)$/s.exec(raw(probe)) ?? [];
     return release === undefined ? null : { release, settings };
   };

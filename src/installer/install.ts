@@ -1,6 +1,6 @@
 /**
- * `quorate cluster install`: the part of `cluster apply` that runs on one machine, for cloud-init and
- * Ansible. It leaves the same files, so `cluster apply` can take over later.
+ * `quorate cluster install`: the part of `cluster apply` that runs on one machine, for cloud-init
+ * and Ansible. It leaves the same files, so `cluster apply` can take over later.
  */
 import { existsSync } from 'node:fs';
 import { parseToken } from '../protocol/token.js';
@@ -17,7 +17,8 @@ import { GiveUp, report, waitForUnit } from './health.js';
 import { Host } from './host.js';
 import { API_PORT, runsManager } from './layout.js';
 import { ClusterLock } from './lock.js';
-import { listChanges, listNames } from './plan.js';
+import { listNames } from './plan.js';
+import { listChanges } from './plan-changes.js';
 import { findOpen, planProbes, probePorts } from './ports.js';
 import { runPrepare } from './prepare.js';
 import {
@@ -25,11 +26,11 @@ import {
   type Change,
   findRollback,
   finishChange,
-  found,
+  initCluster,
   toReached,
   upload,
 } from './provision.js';
-import { openRelease } from './release.js';
+import { openRelease, type Release } from './release.js';
 import { getApiUrl } from './settings.js';
 import { localShell } from './shell.js';
 
@@ -58,62 +59,81 @@ export async function installMachine(
   const read = async () => toReached(listed, await host.readFacts(), file, release);
   refuseIfAny(checkMachines([await read()]));
 
-  const lock = new ClusterLock(Number(runsManager(listed)));
+  const managerCount = runsManager(listed) ? 1 : 0;
+  const lock = new ClusterLock(managerCount);
   try {
     await lock.acquire([host]);
     const machine = await read();
-    const { facts, wanted } = machine;
     const others = file.machines.filter((other) => runsManager(other) && other !== listed);
 
     if (options.replaceDisk) refuseIfAny(checkReplacedDisks([machine], [name]));
-    else if (facts.isDiskMissing)
+    else if (machine.facts.isDiskMissing)
       refuseIfAny([describeMissingDisk(machine, `${options.commandLine} --replace-disk`)]);
     refuseIfAny(checkRequest(machine, options));
 
-    const checksum = file.prepare === null ? null : await hashFile(file.prepare, 'prepare');
-    if (checksum !== null && checksum !== facts.prepared) {
-      const isRebooting = await runPrepare(host, facts, file.prepare as string, checksum);
-      if (isRebooting)
-        throw new InstallError(
-          'machineFailed',
-          `The prepare script is rebooting ${name}. Run the command again when the machine has booted. The script will not be repeated.`,
-        );
-      await host.markPrepared(checksum);
-    }
-
-    const change: Change = {
-      host,
-      installation: wanted,
-      rollback: facts.hasData ? findRollback(machine, {}) : null,
-      cluster: facts.cluster,
-      wait: () =>
-        waitForUnit(host, options.timeoutMs, async (unit) => findLocalProblem(name, unit)),
-    };
-
-    if (facts.hasData && facts.unit.state === 'running' && listChanges(machine).length === 0) {
-      await host.install(wanted, facts.cluster);
-      if (facts.rollback !== null || facts.isCreating) await finishChange(change);
-      report(machine, 'there is nothing to restart');
-    } else {
-      refuseIfAny(await probePorts(planProbes([machine]), () => host));
-      const running = facts.hasData ? [] : await findRunning(host, others, options.create);
-      if (!facts.releases.includes(wanted.release)) await upload(host, machine, release);
-      await host.checkSettings(wanted);
-      if (!facts.hasData) await enter(host, machine, running, options);
-      await beginChange({
-        ...change,
-        cluster: facts.hasData ? facts.cluster : (parseToken(options.token ?? '')?.cluster ?? null),
-      });
-      await finishChange(change);
-    }
-
+    if (file.prepare !== null) await prepareMachine(host, machine, file.prepare);
+    await installAndStart(host, machine, release, others, options);
     await host.finishCreation();
   } finally {
     await lock.release();
   }
 }
 
-/** A worker has no token with which to ask the cluster, so this relies on what the process reports. */
+/** Runs the user's prepare script, unless the same script has already succeeded on this machine. */
+async function prepareMachine(host: Host, { name, facts }: Reached, path: string): Promise<void> {
+  const checksum = await hashFile(path, 'prepare');
+  if (checksum === facts.prepared) return;
+
+  const isRebooting = await runPrepare(host, facts, path, checksum);
+  if (isRebooting)
+    throw new InstallError(
+      'machineFailed',
+      `The prepare script is rebooting ${name}. Run the command again when the machine has booted. The script will not be repeated.`,
+    );
+  await host.markPrepared(checksum);
+}
+
+async function installAndStart(
+  host: Host,
+  machine: Reached,
+  release: Release,
+  otherManagers: readonly Machine[],
+  options: InstallOptions,
+): Promise<void> {
+  const { name, facts, wanted } = machine;
+  const change: Change = {
+    host,
+    installation: wanted,
+    rollback: facts.hasData ? findRollback(machine, {}) : null,
+    cluster: facts.cluster,
+    wait: () => waitForUnit(host, options.timeoutMs, async (unit) => findLocalProblem(name, unit)),
+  };
+
+  const isRunningMember = facts.hasData && facts.unit.state === 'running';
+  if (isRunningMember && listChanges(machine).length === 0) {
+    await host.install(wanted, facts.cluster);
+    if (facts.rollback !== null || facts.isCreating) await finishChange(change);
+    report(machine, 'there is nothing to restart');
+    return;
+  }
+
+  refuseIfAny(await probePorts(planProbes([machine]), () => host));
+  const running = facts.hasData ? [] : await findRunning(host, otherManagers, options.create);
+  if (!facts.releases.includes(wanted.release)) await upload(host, machine, release);
+  await host.checkSettings(wanted);
+
+  let { cluster } = facts;
+  if (!facts.hasData) {
+    await joinOrCreate(host, machine, running, options);
+    cluster = parseToken(options.token ?? '')?.cluster ?? null;
+  }
+  await beginChange({ ...change, cluster });
+  await finishChange(change);
+}
+
+/**
+ * A worker has no token with which to ask the cluster, so this relies on what the process reports.
+ */
 function findLocalProblem(name: string, { status }: UnitFacts): string | null {
   const [, node = name] = /^registered as (.*)/.exec(status) ?? [];
   if (node !== name)
@@ -125,35 +145,44 @@ function findLocalProblem(name: string, { status }: UnitFacts): string | null {
     : `its process ${status || 'has not reported yet'}`;
 }
 
-function checkRequest(
-  machine: Reached,
-  { create, token, out, recoveryKeyFile }: InstallOptions,
-): string[] {
-  const { name, role, facts, wanted } = machine;
-  if (facts.hasData) {
-    const installed = getVersion(facts.installed?.release ?? wanted.release);
-    if (runsManager(machine) && isOlder(getVersion(wanted.release), installed))
-      return [
-        `${name} has release ${installed}, and an older release may be unable to read its data. To go back, use quorate cluster apply, which asks the cluster first.`,
-      ];
+/** Returns the reasons why the flags do not suit this machine. */
+function checkRequest(machine: Reached, options: InstallOptions): string[] {
+  if (machine.facts.hasData) return checkUpdate(machine, options);
+  return options.create ? checkCreation(machine, options) : checkJoin(machine, options);
+}
 
-    const cluster = parseToken(token ?? '')?.cluster ?? facts.cluster;
-    return facts.cluster === null || cluster === facts.cluster
-      ? []
-      : [`${name} belongs to another cluster than the token does.`];
-  }
-
-  if (!create) {
-    const roles = { agent: ['admin'], manager: ['manager', 'admin'], worker: ['worker', 'admin'] }[
-      role
+function checkUpdate(machine: Reached, { token }: InstallOptions): string[] {
+  const { name, facts, wanted } = machine;
+  const installed = getVersion(facts.installed?.release ?? wanted.release);
+  if (runsManager(machine) && isOlder(getVersion(wanted.release), installed))
+    return [
+      `${name} has release ${installed}, and an older release may be unable to read its data. To go back, use quorate cluster apply, which asks the cluster first.`,
     ];
-    return roles.includes(parseToken(token ?? '')?.role ?? '')
-      ? []
-      : [
-          `${name} is empty. To join a cluster, give --token-file with a token of the role ${roles[0]}. To create a new cluster, give --create.`,
-        ];
-  }
 
+  const cluster = parseToken(token ?? '')?.cluster ?? facts.cluster;
+  return facts.cluster === null || cluster === facts.cluster
+    ? []
+    : [`${name} belongs to another cluster than the token does.`];
+}
+
+/** For each role of a machine, the roles of the tokens with which the machine can join. */
+const JOIN_TOKEN_ROLES = {
+  agent: ['admin'],
+  manager: ['manager', 'admin'],
+  worker: ['worker', 'admin'],
+};
+
+function checkJoin({ name, role }: Reached, { token }: InstallOptions): string[] {
+  const roles = JOIN_TOKEN_ROLES[role];
+  const tokenRole = parseToken(token ?? '')?.role;
+  if (tokenRole !== undefined && roles.includes(tokenRole)) return [];
+  return [
+    `${name} is empty. To join a cluster, give --token-file with a token of the role ${roles[0]}. To create a new cluster, give --create.`,
+  ];
+}
+
+function checkCreation(machine: Reached, { out, recoveryKeyFile }: InstallOptions): string[] {
+  const { name, facts } = machine;
   if (!runsManager(machine))
     return [`${name} is a worker, and only a manager or an agent can create a cluster.`];
   if (facts.isFounding) return [];
@@ -193,7 +222,8 @@ async function findRunning(
   return running;
 }
 
-async function enter(
+/** Prepares an empty machine, so that it joins or creates a cluster when its unit starts. */
+async function joinOrCreate(
   host: Host,
   { wanted, facts }: Reached,
   running: readonly Machine[],
@@ -208,7 +238,7 @@ async function enter(
     if (await host.stopIfEmpty())
       await host.join(getApiUrl(running[0] as Machine), token as string);
   } else if (!facts.isFounding) {
-    const adminToken = await found(host, recoveryKeyFile);
+    const adminToken = await initCluster(host, recoveryKeyFile);
     createTokenFile(out as string).write(adminToken);
     report(host.machine, `the first admin token is in ${out}`);
   }

@@ -15,10 +15,13 @@ export const ROOT = '/opt/quorate';
 export const RELEASES = `${ROOT}/releases`;
 /** One directory for each build of Node.js. Releases link to them. */
 export const RUNTIMES = `${ROOT}/runtimes`;
-/** Matches the caches that a running release writes among its files, also as a pattern for grep -E. */
+/**
+ * Matches the caches that a running release writes among its files, also as a pattern for grep -E.
+ */
 export const CACHE_FILES = /dist[/][.]cache[/]|__pycache__[/]/;
 /** The link to the release that the unit will start. */
 export const CURRENT = `${ROOT}/current`;
+
 /** Exists from before a change until the machine is healthy again. It holds a `Rollback`. */
 export const ROLLBACK = `${ROOT}/rollback`;
 /** The checksum of the last `prepare` script that has succeeded. */
@@ -27,19 +30,26 @@ export const PREPARED = `${ROOT}/prepared`;
 export const PREPARE_REBOOT = `${ROOT}/prepare.reboot`;
 /** Exists from the start of a `prepare` script until the machine boots again. */
 export const PREPARE_BOOT = '/run/quorate-cluster.prepare';
-/** Exists on the managers' machines while a machine in service is prepared. It holds a `Preparing`. */
+/**
+ * Exists on the managers' machines while a machine in service is prepared. It holds a `Preparing`.
+ */
 export const PREPARING = `${ROOT}/preparing`;
 /** Exists on the first manager until a run has finished the creation of the cluster. */
 export const CREATING = `${ROOT}/creating`;
-/** Holds a `RestoreRecord` from before a backup is restored until a run has finished the restore. */
+/**
+ * Holds a `RestoreRecord` from before a backup is restored until a run has finished the restore.
+ */
 export const RESTORING = `${ROOT}/restoring`;
+
 export const DATA_ROOT = '/var/lib/quorate';
 /** The `MachineRecord` is kept twice, because the system or the data can be wiped alone. */
-export const RECORDS = [`${ROOT}/machine.json`, `${DATA_ROOT}/machine.json`] as const;
+export const SYSTEM_RECORD = `${ROOT}/machine.json`;
+export const DATA_RECORD = `${DATA_ROOT}/machine.json`;
 export const JOIN_TOKEN = '/etc/quorate/join-token';
 export const NEEDRESTART_FILE = '/etc/needrestart/conf.d/quorate.conf';
 /** The unit writes its release and its settings here at each start. */
 export const STARTED = '/run/quorate-cluster.started';
+
 /** The run that may change the machine holds this lock, and writes its name into `HOLDER`. */
 export const LOCK = '/run/quorate-cluster.lock';
 export const HOLDER = '/run/quorate-cluster.holder';

@@ -11,14 +11,13 @@
  * different machines exclude each other as well. In addition, every script that changes a machine
  * checks that its run still holds that machine's lock (host.ts).
  */
-import { createInterface } from 'node:readline';
 import { majority } from '../../raft/quorum.js';
 import { shellQuote } from '../protocol/run-text.js';
 import { systemClock, waitAtMost } from '../shared/clock.js';
 import { InstallError } from './errors.js';
 import type { Host } from './host.js';
 import { BUSY, HOLDER, LOCK, runsManager } from './layout.js';
-import { type Session, summarize } from './shell.js';
+import { readFirstLine, type Session, summarize } from './shell.js';
 
 const SILENCE_SECONDS = 30;
 const BEAT_MS = 3000;
@@ -27,6 +26,7 @@ const WAIT_SECONDS = 3;
 /** A script of a killed run, such as `prepare`, may still be running. */
 const BUSY_SECONDS = 120;
 
+/** The script prints `locked` or the reason for its failure, and then waits for heartbeats. */
 const formatScript = (holder: string): string => `umask 077; exec 9>${LOCK}
 flock -w ${WAIT_SECONDS} 9 || { echo "another run, by $(cat ${HOLDER} 2>/dev/null), holds the lock"; exit; }
 trap 'rm -f ${HOLDER}' EXIT
@@ -53,7 +53,9 @@ export class ClusterLock {
   async acquire(hosts: readonly Host[]): Promise<void> {
     const sorted = hosts.toSorted((a, b) => (a.machine.name < b.machine.name ? -1 : 1));
     for (const host of sorted.filter(({ machine }) => runsManager(machine))) await this.#lock(host);
-    await Promise.all(sorted.filter((host) => !this.#sessions.has(host)).map((h) => this.#lock(h)));
+
+    const workers = sorted.filter((host) => !this.#sessions.has(host));
+    await Promise.all(workers.map((host) => this.#lock(host)));
   }
 
   /**
@@ -75,11 +77,11 @@ export class ClusterLock {
 
   async #lock(host: Host): Promise<void> {
     const session = host.shell.open(formatScript(host.holder));
-    const { value } = await createInterface(session.stdout)[Symbol.asyncIterator]().next();
-    if (value !== 'locked')
+    const answer = await readFirstLine(session);
+    if (answer !== 'locked')
       throw new InstallError(
         'clusterLocked',
-        `${host.machine.name} cannot be locked: ${value ?? summarize(await session.ended)}. Try again when the other run has ended. Its lock ends by itself, at most ${SILENCE_SECONDS} s after that run has died.`,
+        `${host.machine.name} cannot be locked: ${answer ?? summarize(await session.ended)}. Try again when the other run has ended. Its lock ends by itself, at most ${SILENCE_SECONDS} s after that run has died.`,
       );
 
     this.#sessions.set(host, session);

@@ -1,68 +1,82 @@
 /**
  * Checks that the machines can reach each other's ports, before Quorate is installed on them. A
  * firewall or a wrong address would otherwise show up as a machine that never joins.
+ *
+ * Suppose that the manager a3 is added to a1 and a2. Nothing listens on a3 yet, so the probe first
+ * opens the ports of a3 with a temporary listener. Then a1 and a2 connect to a3, and a3 connects to
+ * both of them. The connections between a1 and a2 are in use already, and are not probed.
  */
 import { isIP } from 'node:net';
-import { createInterface } from 'node:readline';
 import type { Reached } from './facts.js';
 import type { Host } from './host.js';
 import { API_PORT, formatAddress, METRICS_PORT, PEER_PORT, runsManager } from './layout.js';
 import { listChangedSettings } from './settings.js';
-import { runScript, summarize } from './shell.js';
+import { readFirstLine, runScript, type Session, summarize } from './shell.js';
 
 const CONNECT_SECONDS = 5;
 
+/** Ports that a machine must open for the probe, because Quorate does not listen on them yet. */
+interface Listener {
+  readonly machine: Reached;
+  readonly ports: readonly number[];
+}
+
+interface Connection {
+  readonly from: Reached;
+  readonly to: Reached;
+  readonly port: number;
+}
+
 export interface Probes {
-  /** The machines that must open these ports for the probe, because no process has them yet. */
-  readonly listeners: readonly { readonly machine: Reached; readonly ports: readonly number[] }[];
-  readonly connections: readonly {
-    readonly from: Reached;
-    readonly to: Reached;
-    readonly port: number;
-  }[];
+  readonly listeners: readonly Listener[];
+  readonly connections: readonly Connection[];
 }
 
 /** Only connections from or to a machine with a new address are probed. */
 export function planProbes(machines: readonly Reached[]): Probes {
-  const isRunning = ({ facts }: Reached): boolean => facts.unit.state !== 'stopped';
-  const hasMoved = ({ facts: { installed }, wanted }: Reached): boolean =>
-    installed !== null &&
-    listChangedSettings(installed.settings, wanted.settings).includes('advertise');
+  const newcomers = machines.filter(hasNewAddress);
+  const listeners = newcomers.map((machine) => ({ machine, ports: listOwnPorts(machine) }));
 
-  // A unit that an interrupted run has started may open the ports at any moment.
-  const fresh = machines.filter((m) => hasMoved(m) || (!m.facts.hasData && !isRunning(m)));
-  const targets = machines.filter(
-    (m) =>
-      runsManager(m) &&
-      (fresh.includes(m) || (m.facts.hasData && m.facts.unit.state === 'running')),
+  const managers = machines.filter(runsManager);
+  const targets = managers.filter(
+    (manager) => newcomers.includes(manager) || isRunningMember(manager),
   );
 
-  return {
-    listeners: fresh.map((machine) => ({
-      machine,
-      ports: runsManager(machine)
-        ? [API_PORT, PEER_PORT]
-        : machine.settings['listenMetrics'] === undefined
-          ? [METRICS_PORT]
-          : [],
-    })),
-    connections: machines.flatMap((from) =>
-      targets
-        .filter((to) => to !== from && (fresh.includes(from) || fresh.includes(to)))
-        .flatMap((to) =>
-          (runsManager(from) ? [API_PORT, PEER_PORT] : [API_PORT]).map((port) => ({
-            from,
-            to,
-            port,
-          })),
-        ),
-    ),
-  };
+  const connections: Connection[] = [];
+  for (const from of machines) {
+    const ports = runsManager(from) ? [API_PORT, PEER_PORT] : [API_PORT];
+    for (const to of targets) {
+      const isNewConnection = newcomers.includes(from) || newcomers.includes(to);
+      if (to === from || !isNewConnection) continue;
+      for (const port of ports) connections.push({ from, to, port });
+    }
+  }
+
+  return { listeners, connections };
+}
+
+/** Whether the machine is new, or cluster.yaml has changed its address. */
+function hasNewAddress({ facts, wanted }: Reached): boolean {
+  // An empty machine counts only while its unit is stopped. A unit that an interrupted run has
+  // started may open the ports at any moment, and the temporary listener would be in its way.
+  if (!facts.hasData && facts.unit.state === 'stopped') return true;
+  if (facts.installed === null) return false;
+  return listChangedSettings(facts.installed.settings, wanted.settings).includes('advertise');
+}
+
+const isRunningMember = ({ facts }: Reached): boolean =>
+  facts.hasData && facts.unit.state === 'running';
+
+function listOwnPorts(machine: Reached): number[] {
+  if (runsManager(machine)) return [API_PORT, PEER_PORT];
+  const hasDefaultMetricsPort = machine.settings['listenMetrics'] === undefined;
+  return hasDefaultMetricsPort ? [METRICS_PORT] : [];
 }
 
 /**
  * A script that listens on the ports until its stdin ends. It uses systemd-socket-activate, which
- * comes with systemd.
+ * comes with systemd, and which reports each port on a line of its own. The script prints one line:
+ * `listening` if all ports are open, or else the error.
  */
 const formatListener = (address: string, ports: readonly number[]): string => `
 ip=$(getent ahosts ${address} | { read -r ip _; cat >/dev/null; echo $ip; }) || ip=${address}
@@ -90,30 +104,39 @@ export async function probePorts(
     }));
 
   try {
-    const failures = await Promise.all(
-      opened.map(async ({ machine: { name, address, facts }, ports, session }) => {
-        const { value } = await createInterface(session.stdout)[Symbol.asyncIterator]().next();
-        // If the file only gives a new host name to the same IP address, the port is in use by the
-        // machine's own Quorate process. That is not a failure.
-        const isOwn = facts.unit.state === 'running' && /in use/.test(value ?? '');
-        if (value === 'listening' || isOwn) return [];
-        return `${name} cannot listen on port ${ports.join(' and ')} of ${address} (${value ?? summarize(await session.ended)}). The address must belong to a network interface of that machine, and no other program may use the port.`;
-      }),
+    const results = await Promise.all(
+      opened.map((listener) => checkListener(listener, listener.session)),
     );
-    if (failures.flat().length > 0) return failures.flat();
+    const failures = results.filter((failure) => failure !== null);
+    if (failures.length > 0) return failures;
 
     const sources = [...new Set(connections.map(({ from }) => from))];
-    const blocked = sources.map((source) =>
-      connectFrom(
-        getHost(source),
-        connections.filter(({ from }) => from === source),
-      ),
-    );
+    const blocked = sources.map((source) => {
+      const outgoing = connections.filter(({ from }) => from === source);
+      return checkConnections(getHost(source), outgoing);
+    });
     return (await Promise.all(blocked)).flat();
   } finally {
     for (const { session } of opened) session.stdin.end();
     await Promise.all(opened.map(({ session }) => session.ended));
   }
+}
+
+/** Waits until the listener has opened its ports. Returns null, or why it could not open them. */
+async function checkListener(
+  { machine, ports }: Listener,
+  session: Session,
+): Promise<string | null> {
+  const line = await readFirstLine(session);
+  if (line === 'listening') return null;
+
+  // If cluster.yaml only gives a new host name to the same IP address, the port is in use by the
+  // machine's own Quorate process. That is not a failure.
+  const isUsedByQuorate = machine.facts.unit.state === 'running' && /in use/.test(line ?? '');
+  if (isUsedByQuorate) return null;
+
+  const reason = line ?? summarize(await session.ended);
+  return `${machine.name} cannot listen on port ${ports.join(' and ')} of ${machine.address} (${reason}). The address must belong to a network interface of that machine, and no other program may use the port.`;
 }
 
 /** Returns the indexes of the addresses to which the machine can connect. */
@@ -129,11 +152,10 @@ export async function findOpen(
   return new Set(stdout.split('\n').filter(Boolean).map(Number));
 }
 
-async function connectFrom(host: Host, connections: Probes['connections']): Promise<string[]> {
-  const open = await findOpen(
-    host,
-    connections.map(({ to, port }) => ({ address: to.address, port })),
-  );
+/** Returns a sentence for each of these connections that the host cannot make. */
+async function checkConnections(host: Host, connections: readonly Connection[]): Promise<string[]> {
+  const targets = connections.map(({ to, port }) => ({ address: to.address, port }));
+  const open = await findOpen(host, targets);
   return connections
     .filter((_, index) => !open.has(index))
     .map(

@@ -6,7 +6,8 @@ const SCHEDULED = '/run/systemd/shutdown/scheduled';
 
 /**
  * Defines `is_rebooting`. A reboot that was scheduled before the script began does not count. While
- * a program such as unattended-upgrades delays a reboot, only systemd-logind knows about the reboot.
+ * a program such as unattended-upgrades delays a reboot, only systemd-logind knows about the
+ * reboot.
  */
 const IS_REBOOTING = `is_rebooting() {
   [[ $(systemctl is-system-running 2>&1) =~ ^(initializing|starting|running|degraded|maintenance)$ ]] || return 0
@@ -14,7 +15,9 @@ const IS_REBOOTING = `is_rebooting() {
   [[ $(busctl --auto-start=no get-property org.freedesktop.login1 /org/freedesktop/login1 org.freedesktop.login1.Manager PreparingForShutdown 2>&1) = 'b true' ]]
 }`;
 
-/** Stores the script from stdin and runs it. Prints `rebooting` if the script has begun a reboot. */
+/**
+ * Stores the script from stdin and runs it. Prints `rebooting` if the script has begun a reboot.
+ */
 export const formatPrepareScript = (checksum: string): string => `${IS_REBOOTING}
 mkdir -p ${ROOT}; cat >${ROOT}/prepare; chmod 700 ${ROOT}/prepare
 [ "$(sha256sum <${ROOT}/prepare)" = '${checksum}  -' ] || { echo 'The script arrived incomplete.' >&2; exit 1; }

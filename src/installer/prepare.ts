@@ -42,7 +42,9 @@ export async function runPrepare(
   }
 }
 
-/** Connects again until the machine has booted. The machine's lock is lost, and must be taken anew. */
+/**
+ * Connects again until the machine has booted. The machine's lock is lost, and must be taken anew.
+ */
 export async function awaitReboot(host: Host, timeoutMs: number): Promise<void> {
   const { name } = host.machine;
   const fail = (message: string) => new InstallError('machineFailed', message);

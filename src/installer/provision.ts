@@ -1,7 +1,13 @@
 /** The steps that `cluster apply` and `cluster install` have in common. */
 import { findArchitecture } from './checks.js';
 import { InstallError } from './errors.js';
-import type { Installation, MachineFacts, Reached, Rollback } from './facts.js';
+import {
+  type Installation,
+  isSameInstallation,
+  type MachineFacts,
+  type Reached,
+  type Rollback,
+} from './facts.js';
 import type { ClusterFile, Machine } from './file.js';
 import { report } from './health.js';
 import type { Host } from './host.js';
@@ -52,9 +58,10 @@ export async function upload(host: Host, machine: Reached, release: Release): Pr
 
 /**
  * Prepares the machine to create a cluster, and saves the recovery key on this computer. The caller
- * starts the unit only afterwards, so no cluster exists whose key was lost. Returns the admin token.
+ * starts the unit only afterwards, so no cluster exists whose key was lost. Returns the admin
+ * token.
  */
-export async function found(host: Host, keyFile: string | undefined): Promise<string> {
+export async function initCluster(host: Host, keyFile: string | undefined): Promise<string> {
   await host.stopIfEmpty();
   const { cluster, recoveryKey, adminToken } = await host.init();
   const advice = await saveRecoveryKey(recoveryKey, keyFile, cluster);
@@ -65,10 +72,12 @@ export async function found(host: Host, keyFile: string | undefined): Promise<st
 
 /** What the machine goes back to if a change fails. Null if it has had nothing so far. */
 export function findRollback({ facts }: Reached, services: Rollback['services']): Rollback | null {
+  if (facts.rollback !== null) return facts.rollback;
   const previous = facts.started ?? facts.installed;
-  return facts.rollback ?? (previous && { ...previous, services });
+  return previous === null ? null : { ...previous, services };
 }
 
+/** A start or restart of one machine with an installation, and the way back if that fails. */
 export interface Change {
   readonly host: Host;
   readonly installation: Installation;
@@ -96,7 +105,7 @@ export async function beginChange({
 export class ChangeFailed extends InstallError {
   readonly isRestored: boolean;
 
-  constructor(message: string, log: string, isRestored: boolean) {
+  constructor(message: string, log: string, { isRestored }: { isRestored: boolean }) {
     super('machineFailed', message, log);
     this.isRestored = isRestored;
   }
@@ -110,22 +119,20 @@ export async function awaitChange(change: Change): Promise<void> {
 
   const failure = `${host.machine.name} did not become healthy: ${problem}`;
   const log = await host.readLog();
-  if (rollback === null) throw new ChangeFailed(failure, log, false);
-  const isSame =
-    rollback.release === installation.release && rollback.settings === installation.settings;
-  if (isSame) throw new ChangeFailed(failure, log, false);
+  const canRollBack = rollback !== null && !isSameInstallation(rollback, installation);
+  if (!canRollBack) throw new ChangeFailed(failure, log, { isRestored: false });
 
   report(host.machine, `${problem}, so its previous release and settings are being restored`);
   await host.install(rollback, cluster);
   await host.restart();
 
   const remaining = await wait();
-  if (remaining === null) await host.confirm(null);
-  throw new ChangeFailed(
-    `${failure}. Its previous release and settings were restored, ${remaining === null ? 'and it is healthy again' : `but that did not help (${remaining})`}`,
-    log,
-    remaining === null,
-  );
+  const isRestored = remaining === null;
+  if (isRestored) await host.confirm(null);
+
+  const outcome = isRestored ? 'and it is healthy again' : `but that did not help (${remaining})`;
+  const message = `${failure}. Its previous release and settings were restored, ${outcome}`;
+  throw new ChangeFailed(message, log, { isRestored });
 }
 
 export async function finishChange(change: Change): Promise<void> {
@@ -134,8 +141,11 @@ export async function finishChange(change: Change): Promise<void> {
   report(change.host.machine, 'healthy');
 }
 
-/** Like `Promise.all`, but it rejects only when all work has ended, so that none is left running. */
+/**
+ * Like `Promise.all`, but it rejects only when all work has ended, so that none is left running.
+ */
 export async function settleAll(work: readonly Promise<unknown>[]): Promise<void> {
-  for (const result of await Promise.allSettled(work))
+  for (const result of await Promise.allSettled(work)) {
     if (result.status === 'rejected') throw result.reason;
+  }
 }

@@ -9,7 +9,9 @@ import { createTokenFile } from '../terminal/token-file.js';
 
 export const getKeyFolder = (): string => join(configDirectory(), 'recovery-keys');
 
-/** Returns the keys in these files. Without files, it returns the keys that earlier runs have saved. */
+/**
+ * Returns the keys in these files. Without files, it returns the keys that earlier runs have saved.
+ */
 export function readRecoveryKeys(files: readonly string[]): string[] {
   if (files.length > 0) return files.flatMap(readKeyFile);
   const folder = getKeyFolder();

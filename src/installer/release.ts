@@ -1,4 +1,6 @@
-/** Turns the `package` of the file into an archive that runs on a machine without npm or internet. */
+/**
+ * Turns the `package` of the file into an archive that runs on a machine without npm or internet.
+ */
 import { execFile } from 'node:child_process';
 import { createHash } from 'node:crypto';
 import {
@@ -28,6 +30,8 @@ import { openRuntime, type Runtime, readArchive } from './runtime.js';
 
 /** The scripts in host.ts work with this release and all later ones. */
 const OLDEST_RELEASE = '0.6.0';
+/** Stands for the id of Node.js if cluster.yaml names no Node.js of its own. */
+const DEFAULT_NODE = '';
 
 export interface Release {
   readonly version: string;
@@ -49,11 +53,8 @@ interface Manifest {
 const readManifest = (directory: string): Manifest =>
   JSON.parse(readFileSync(join(directory, 'package.json'), 'utf8'));
 
-export async function openRelease(file: Pick<ClusterFile, 'package' | 'node'>): Promise<Release> {
-  const path =
-    'path' in file.package ? file.package.path : await fetchPackage(file.package.version);
-  const checksum = await hashFile(path, 'package');
-
+/** Unpacks a package into memory, and checks that it is a release which can be installed. */
+async function readPackage(path: string) {
   const files = new Map<string, Buffer>();
   await readArchive(path, async ({ name }, content) =>
     files.set(name.replace(/^[^/]+\//, ''), await buffer(content)),
@@ -66,12 +67,22 @@ export async function openRelease(file: Pick<ClusterFile, 'package' | 'node'>): 
     version = '',
     dependencies = {},
   }: Manifest = JSON.parse(String(files.get('package.json') ?? '{}'));
-  if (name !== 'quorate' || !/^[\w.+-]+$/.test(version) || !files.has('dist/bin/quorate.js'))
-    throw invalidConfig(`package: ${path} is not a release of Quorate`);
+  const isQuorate =
+    name === 'quorate' && /^[\w.+-]+$/.test(version) && files.has('dist/bin/quorate.js');
+  if (!isQuorate) throw invalidConfig(`package: ${path} is not a release of Quorate`);
   if (isOlder(version, OLDEST_RELEASE))
     throw invalidConfig(
       `package: this command installs only release ${OLDEST_RELEASE} and newer, but ${path} is ${version}`,
     );
+
+  return { files, version, dependencies };
+}
+
+export async function openRelease(file: Pick<ClusterFile, 'package' | 'node'>): Promise<Release> {
+  const path =
+    'path' in file.package ? file.package.path : await fetchPackage(file.package.version);
+  const checksum = await hashFile(path, 'package');
+  const { files, version, dependencies } = await readPackage(path);
 
   const runtimes = new Map<Architecture, Runtime>();
   for (const architecture of ARCHITECTURES)
@@ -82,7 +93,7 @@ export async function openRelease(file: Pick<ClusterFile, 'package' | 'node'>): 
   // Only a Node.js that the file names is part of the release's id. If the Node.js that this
   // program pins were included, a colleague with a newer CLI would restart every machine.
   const getOwnNode = (architecture: Architecture): string =>
-    file.node[architecture] === undefined ? '' : getRuntime(architecture).id;
+    file.node[architecture] === undefined ? DEFAULT_NODE : getRuntime(architecture).id;
   const toId = (node: string): string => `${version}-${sha256(checksum + node).slice(0, 12)}`;
   const contents = hashContents(files);
 
@@ -93,14 +104,18 @@ export async function openRelease(file: Pick<ClusterFile, 'package' | 'node'>): 
     matches(build, architecture) {
       const node = getOwnNode(architecture);
       if (build.release === toId(node)) return true;
+      if (build.contents !== contents) return false;
+      if (node !== DEFAULT_NODE) return build.runtime === node;
+
       // If the key `node` has been taken out of the file, the machine must get the pinned Node.js.
-      const hasNode = node === '' ? build.release !== toId(build.runtime) : build.runtime === node;
-      return hasNode && build.contents === contents;
+      const wasInstalledWithOwnNode = build.release === toId(build.runtime);
+      return !wasInstalledWithOwnNode;
     },
-    pack: () =>
-      (packed ??= getCached(`quorate-${version}-${checksum.slice(0, 12)}.tar.gz`, (directory) =>
-        packRelease(files, dependencies, directory),
-      )),
+    pack() {
+      const name = `quorate-${version}-${checksum.slice(0, 12)}.tar.gz`;
+      packed ??= getCached(name, (directory) => packRelease(files, dependencies, directory));
+      return packed;
+    },
   };
 }
 
@@ -150,9 +165,10 @@ async function packRelease(
   const add = (name: string, content: Buffer): unknown =>
     archive.entry({ name, mode: 0o644 }, content);
   for (const [name, content] of files) add(`node_modules/quorate/${name}`, content);
-  for (const [target, folder] of placeDependencies(source))
+  for (const [target, folder] of placeDependencies(source)) {
     for (const name of listFiles(folder))
       add(`${target}/${name}`, readFileSync(join(folder, name)));
+  }
   archive.finalize();
 
   const path = join(directory, 'release.tar.gz');
@@ -176,7 +192,7 @@ export function placeDependencies(root: string): Map<string, string> {
   const placed = new Map<string, string>();
   // `scopes` are the folders in which Node.js will look for the dependencies, nearest first.
   const queue = [{ folder: realpathSync(root), scopes: ['node_modules'] }];
-  for (const { folder, scopes } of queue)
+  for (const { folder, scopes } of queue) {
     for (const name of Object.keys(readManifest(folder).dependencies ?? {})) {
       const found = findPackage(folder, name);
       const visible = scopes.map((scope) => placed.get(`${scope}/${name}`)).find(Boolean);
@@ -187,6 +203,7 @@ export function placeDependencies(root: string): Map<string, string> {
       placed.set(target, found);
       queue.push({ folder: found, scopes: [`${target}/node_modules`, ...outer] });
     }
+  }
   return placed;
 }
 

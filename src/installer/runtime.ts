@@ -65,7 +65,11 @@ export async function openRuntime(
   };
 
   let packed: Promise<string> | null = null;
-  return { id, pack: () => (packed ??= getCached(`node-${id}.gz`, create)) };
+  const pack = (): Promise<string> => {
+    packed ??= getCached(`node-${id}.gz`, create);
+    return packed;
+  };
+  return { id, pack };
 }
 
 async function downloadNode(
@@ -105,9 +109,12 @@ async function downloadNode(
   );
 }
 
+const GZIP_MAGIC = '1f8b';
+
+/** The first 20 bytes of a file show its type, and the architecture of an executable. */
 const readStart = (path: string): Promise<Buffer> => buffer(createReadStream(path, { end: 19 }));
 const isGzip = async (path: string): Promise<boolean> =>
-  (await readStart(path)).toString('hex', 0, 2) === '1f8b';
+  (await readStart(path)).toString('hex', 0, 2) === GZIP_MAGIC;
 
 /** Calls `read` for each file in a .tar.gz. `read` must consume the content. */
 export async function readArchive(

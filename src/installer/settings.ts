@@ -5,12 +5,12 @@ import { formatHasData } from './inspect.js';
 import {
   API_PORT,
   CURRENT,
+  DATA_RECORD,
   formatAddress,
   getDataDir,
   getSettingsFile,
   JOIN_TOKEN,
   METRICS_PORT,
-  RECORDS,
   type Role,
   runsManager,
   runsWorker,
@@ -41,6 +41,7 @@ export function formatSettings(machine: Machine, machines: readonly Machine[]): 
     ...(runsWorker(machine) && { listenMetrics: formatAddress(address, METRICS_PORT) }),
     ...machine.settings,
   };
+
   const lines = sortEntries(settings).map(([key, value]) => {
     const isMap = typeof value === 'object' && !Array.isArray(value);
     return `${key}: ${JSON.stringify(isMap ? Object.fromEntries(sortEntries(value)) : value)}\n`;
@@ -51,8 +52,14 @@ export function formatSettings(machine: Machine, machines: readonly Machine[]): 
 const sortEntries = (map: object): [string, SettingValue][] =>
   Object.entries(map).sort(([a], [b]) => (a < b ? -1 : 1));
 
-const toLines = (settings: string): Map<string, string> =>
-  new Map([...settings.matchAll(/^([^#\s][^:\n]*):?(.*)$/gm)].map(([, k = '', v = '']) => [k, v]));
+/** Matches `name: value`, but neither a comment nor an indented line. */
+const SETTING_LINE = /^([^#\s][^:\n]*):?(.*)$/gm;
+
+/** Maps the name of each setting to the rest of its line. */
+function toLines(settings: string): Map<string, string> {
+  const matches = [...settings.matchAll(SETTING_LINE)];
+  return new Map(matches.map(([, name = '', value = '']) => [name, value]));
+}
 
 /**
  * The names of the settings for which a process must restart. The list of managers is not among
@@ -72,12 +79,14 @@ export function hasMoved({ started, installed }: MachineFacts, wanted: string): 
 }
 
 /** The addresses of the managers in the settings of a worker, each with its port. */
-export const listManagerHosts = (settings: string): string[] =>
-  [...(toLines(settings).get('managers') ?? '').matchAll(/https:\/\/([^"]+)/g)].map(
-    ([, host = '']) => host,
-  );
+export function listManagerHosts(settings: string): string[] {
+  const urls = toLines(settings).get('managers') ?? '';
+  return [...urls.matchAll(/https:\/\/([^"]+)/g)].map(([, host = '']) => host);
+}
 
-/** Keeps needrestart from restarting Quorate after a library update, which would interrupt tasks. */
+/**
+ * Keeps needrestart from restarting Quorate after a library update, which would interrupt tasks.
+ */
 export const NEEDRESTART_RULE =
   '$nrconf{override_rc}{qr(^quorate-(agent|manager|worker)\\.service$)} = 0;\n';
 
@@ -87,10 +96,11 @@ export const findBackupFolder = (settings: string): string | null =>
 /** The drop-in file that is added to the unit which the release ships. */
 export function formatDropIn(role: Role, settings: string): string {
   const backups = role === 'manager' ? findBackupFolder(settings) : null;
+  const allowBackups = backups === null ? '' : `ReadWritePaths=-${backups}\n`;
   return `${HEADER}[Service]
 # Without its data disk, the process must not begin anew. It starts by itself once the disk is back.
-ExecStartPre=+/bin/sh -c '[ -e ${RECORDS[1]} ] || ${formatHasData(role)} || { echo "The data in ${getDataDir(role)} is missing. Is the disk mounted? If the disk has died, quorate cluster apply will tell you how to continue." >&2; exit 1; }'
+ExecStartPre=+/bin/sh -c '[ -e ${DATA_RECORD} ] || ${formatHasData(role)} || { echo "The data in ${getDataDir(role)} is missing. Is the disk mounted? If the disk has died, quorate cluster apply will tell you how to continue." >&2; exit 1; }'
 # Records which release and settings the process really has, for the next quorate cluster apply.
 ExecStartPre=-+/bin/sh -c 'umask 077; { readlink ${CURRENT}; cat ${getSettingsFile(role)}; } >${STARTED}'
-${backups === null ? '' : `ReadWritePaths=-${backups}\n`}`;
+${allowBackups}`;
 }

@@ -3,15 +3,18 @@
  *
  * The command line is always the same. The script follows on stdin, ended by a zero byte, so a
  * token in a script appears neither in `ps` nor in the log of sudo. The rest of stdin belongs to
- * the script. A script that waits for the end of its stdin ends with this process, however that dies.
+ * the script. A script that waits for the end of its stdin ends with this process, however that
+ * dies.
  */
 import { type ChildProcessWithoutNullStreams, spawn } from 'node:child_process';
 import { once } from 'node:events';
+import { createInterface } from 'node:readline';
 import { type Readable, Transform, type Writable } from 'node:stream';
 import { text } from 'node:stream/consumers';
 
 /** Login scripts may print to stdout, so the output of a script begins after this line. */
 const MARKER = 'quorate-script-begins\n';
+/** Reads the script from stdin, and runs it. `AS_ROOT` gets this text as its argument `$0`. */
 const READER = `IFS= read -r -d "" script && echo ${MARKER.trim()} && eval "$script"`;
 const AS_ROOT = 'if [ "$(id -u)" = 0 ]; then exec bash -c "$0"; else exec sudo -n bash -c "$0"; fi';
 const PRELUDE = `set -eu -o pipefail; umask 022; cd /
@@ -28,6 +31,7 @@ export interface Ended {
   readonly stderr: string;
 }
 
+/** One running script. */
 export interface Session {
   readonly stdin: Writable;
   readonly stdout: Readable;
@@ -38,7 +42,9 @@ export interface Session {
 
 export interface Shell {
   open(script: string): Session;
-  /** Ends all scripts, and opens a new connection. Resolves with null, or with the message of `ssh`. */
+  /**
+   * Ends all scripts, and opens a new connection. Resolves with null, or with the message of `ssh`.
+   */
   reconnect(): Promise<string | null>;
   close(): void;
 }
@@ -54,6 +60,13 @@ export async function runScript(
   const [stdout, ended] = await Promise.all([text(session.stdout), session.ended]);
   input?.destroy();
   return { ...ended, stdout };
+}
+
+/** Resolves with undefined if the script ends without printing anything. */
+export async function readFirstLine({ stdout }: Session): Promise<string | undefined> {
+  const lines = createInterface(stdout)[Symbol.asyncIterator]();
+  const { value } = await lines.next();
+  return value;
 }
 
 function toSession(child: ChildProcessWithoutNullStreams): Session {
@@ -80,6 +93,7 @@ function toSession(child: ChildProcessWithoutNullStreams): Session {
 }
 
 function skipToMarker(): Transform {
+  /** The output so far, or null once the marker has been found. */
   let before: Buffer | null = Buffer.alloc(0);
   return new Transform({
     transform(chunk: Buffer, _encoding, done) {
@@ -128,17 +142,14 @@ export async function connect(
   destination: string,
   { controlPath, mayAsk }: { readonly controlPath: string | null; readonly mayAsk: boolean },
 ): Promise<Shell | string> {
-  const toArgs = (isMaster: boolean, command: string): string[] => [
-    ...[
-      ...SSH_OPTIONS,
-      ...(mayAsk ? [] : ['BatchMode=yes']),
-      ...(controlPath === null ? [] : [`ControlMaster=${isMaster ? 'yes' : 'no'}`]),
-    ].flatMap((option) => ['-o', option]),
-    ...(controlPath === null ? [] : ['-S', controlPath]),
-    '--',
-    destination,
-    command,
-  ];
+  // The master is the `ssh` process that owns the shared connection.
+  const toArgs = (command: string, { isMaster }: { isMaster: boolean }): string[] => {
+    const args = SSH_OPTIONS.flatMap((option) => ['-o', option]);
+    if (!mayAsk) args.push('-o', 'BatchMode=yes');
+    if (controlPath !== null)
+      args.push('-o', `ControlMaster=${isMaster ? 'yes' : 'no'}`, '-S', controlPath);
+    return [...args, '--', destination, command];
+  };
 
   const sessions = new Set<Session>();
   const track = (session: Session): Session => {
@@ -148,13 +159,17 @@ export async function connect(
   };
 
   const shell: Shell = {
-    open: (script) =>
-      track(openScript('ssh', toArgs(false, `sh -c '${AS_ROOT}' '${READER}'`), script)),
+    open(script) {
+      const args = toArgs(`sh -c '${AS_ROOT}' '${READER}'`, { isMaster: false });
+      return track(openScript('ssh', args, script));
+    },
     async reconnect() {
       shell.close();
       // The previous connection must have given up its socket.
       await Promise.all([...sessions].map(({ ended }) => ended));
-      const args = toArgs(true, `echo ${MARKER.trim()}; echo; cat`);
+
+      // The empty line shows that the connection works, and `cat` keeps the connection open.
+      const args = toArgs(`echo ${MARKER.trim()}; echo; cat`, { isMaster: true });
       const { stdout, ended } = track(toSession(spawn('ssh', args)));
       return Promise.race([once(stdout, 'data').then(() => null), ended.then(summarize)]);
     },
@@ -163,7 +178,8 @@ export async function connect(
     },
   };
 
-  return (await shell.reconnect()) ?? shell;
+  const failure = await shell.reconnect();
+  return failure ?? shell;
 }
 
 /** The last lines of stderr, which hold the reason. */

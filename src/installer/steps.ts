@@ -1,4 +1,11 @@
-/** Carries out the steps of a plan. Each step asks the cluster again just before it disturbs anything. */
+/**
+ * Carries out the steps of a plan for `quorate cluster apply` (make-plan.ts).
+ *
+ * Most steps make a `Change` to one machine (provision.ts): they install its release and settings,
+ * restart its process, and wait until the leader sees the machine as healthy. If that fails, the
+ * machine gets its previous installation back. The cluster may have changed since the plan was
+ * made, so each step asks the cluster again just before it disturbs anything.
+ */
 import { mkdirSync } from 'node:fs';
 import { homedir } from 'node:os';
 import { join } from 'node:path';
@@ -11,6 +18,7 @@ import { systemClock } from '../shared/clock.js';
 import { randomString, systemRandom } from '../shared/random.js';
 import { print } from '../terminal/output.js';
 import { type ClusterApi, ignore } from './api.js';
+import type { Restore } from './backups/restore.js';
 import { InstallError, refuseIfAny } from './errors.js';
 import {
   findManager,
@@ -38,13 +46,12 @@ import {
   ChangeFailed,
   findRollback,
   finishChange,
-  found,
+  initCluster,
   packFor,
   settleAll,
   upload,
 } from './provision.js';
 import type { Release } from './release.js';
-import type { Restore } from './backups/restore.js';
 import { hasMoved } from './settings.js';
 
 const JOIN_TOKEN_TTL = '10m';
@@ -72,7 +79,9 @@ export class StepRunner {
   readonly failures: InstallError[] = [];
   /** Set if this run has created the cluster. */
   firstToken: string | null = null;
-  /** Set if a prepare script has rebooted a machine. The other steps are then left to a new plan. */
+  /**
+   * Set if a prepare script has rebooted a machine. The other steps are then left to a new plan.
+   */
   hasRebooted = false;
   readonly #context: RunContext;
   readonly #situation: Situation;
@@ -85,8 +94,8 @@ export class StepRunner {
 
   async run({ steps, isPartial }: Plan): Promise<void> {
     // A download that fails, or a closed port, should end the run before it has changed anything.
-    for (const machine of steps.flatMap((step) => (step.kind === 'upload' ? step.machines : [])))
-      await packFor(machine, this.#context.release);
+    const uploadTargets = steps.flatMap((step) => (step.kind === 'upload' ? step.machines : []));
+    for (const machine of uploadTargets) await packFor(machine, this.#context.release);
 
     // The prepare script may be what opens the ports.
     await this.#prepare(steps.filter((step) => step.kind === 'prepare'));
@@ -96,15 +105,17 @@ export class StepRunner {
     const probed = this.#situation.reached.filter(
       ({ facts, wanted }) => !isPartial || (facts.hasData && hasMoved(facts, wanted.settings)),
     );
-    refuseIfAny(await probePorts(planProbes(probed), (m) => this.#host(m)));
+    refuseIfAny(await probePorts(planProbes(probed), (machine) => this.#host(machine)));
 
     const queue = steps.filter((step) => step.kind !== 'prepare');
     for (let step = queue.shift(); step !== undefined; step = queue.shift()) {
       const [next] = queue;
-      if (isManagerRestart(step) && isManagerRestart(next) && (await this.#leads(step.machine)))
+      if (isManagerRestart(step) && isManagerRestart(next) && (await this.#leads(step.machine))) {
         // The leader has changed since the plan was made. The leader restarts last, so it swaps
         // places with the next manager.
-        step = queue.splice(0, 1, step)[0] as typeof step;
+        queue[0] = step;
+        step = next;
+      }
       await this.#runStep(step, queue[0]);
     }
   }
@@ -115,7 +126,9 @@ export class StepRunner {
   ): Promise<unknown> {
     switch (step.kind) {
       case 'upload':
-        return this.#forEach(step.machines, (m) => upload(this.#host(m), m, this.#context.release));
+        return this.#forEach(step.machines, (machine) =>
+          upload(this.#host(machine), machine, this.#context.release),
+        );
       case 'check':
         return this.#forEach(step.machines, async (machine) => {
           await this.#host(machine).checkSettings(machine.wanted);
@@ -140,11 +153,10 @@ export class StepRunner {
         return this.#update(step.machine);
       case 'join':
         await this.#join(step.machine).catch((error) => this.#tolerate(step.machine, error));
-        if (runsManager(step.machine) && !(next?.kind === 'join' && runsManager(next.machine)))
-          await this.#awaitVotes(step.machine);
+        if (isManagerJoin(step) && !isManagerJoin(next)) await this.#awaitVotes(step.machine);
         return;
       case 'restart':
-        return this.#restart(step.machine, step.isOutage);
+        return this.#restart(step.machine, { isOutage: step.isOutage });
     }
   }
 
@@ -160,8 +172,9 @@ export class StepRunner {
   #tolerate(machine: Reached, error: unknown): void {
     const isOwnFault = error instanceof InstallError && error.code === 'machineFailed';
     // If the previous settings work, the new ones would break the next machine as well.
-    if (runsManager(machine) || !isOwnFault || (error instanceof ChangeFailed && error.isRestored))
-      throw error;
+    const isFaultOfChange = error instanceof ChangeFailed && error.isRestored;
+    if (runsManager(machine) || !isOwnFault || isFaultOfChange) throw error;
+
     report(machine, 'failed, and is skipped');
     this.failures.push(error);
   }
@@ -177,6 +190,16 @@ export class StepRunner {
     return members !== null && findManager(members, name)?.role === 'leader';
   }
 
+  /** The session of the machine's node, which changes when a restarted worker registers. */
+  async #readSession({ name }: Reached): Promise<number | undefined> {
+    const members = await this.#context.api.readMembers(name);
+    return members === null ? undefined : findNode(members, name)?.session;
+  }
+
+  /**
+   * Runs the prepare script on all idle machines together, and then on one serving machine at a
+   * time.
+   */
   async #prepare(steps: readonly Extract<Step, { kind: 'prepare' }>[]): Promise<void> {
     const checksum = this.#situation.prepare as string;
     const idle = steps.filter(({ isServing }) => !isServing).map(({ machine }) => machine);
@@ -189,11 +212,12 @@ export class StepRunner {
     const managers = this.#situation.reached.filter(runsManager);
     for (const machine of serving) {
       const { name } = machine;
-      await this.#forEach(managers, (each) => this.#host(each).notePreparing({ name, checksum }));
+      await this.#forEach(managers, (manager) =>
+        this.#host(manager).notePreparing({ name, checksum }),
+      );
 
       const services = await this.#countServices(machine);
-      const members = await this.#context.api.readMembers(name);
-      const session = members === null ? undefined : findNode(members, name)?.session;
+      const session = await this.#readSession(machine);
 
       const hasRebooted = await this.#runPrepare(machine, checksum);
       const problem = await this.#waitForHealth(
@@ -211,7 +235,7 @@ export class StepRunner {
     }
 
     if (serving.length > 0)
-      await this.#forEach(managers, (each) => this.#host(each).notePreparing(null));
+      await this.#forEach(managers, (manager) => this.#host(manager).notePreparing(null));
   }
 
   /** Resolves with true if the script has rebooted the machine, once the machine answers again. */
@@ -263,6 +287,9 @@ export class StepRunner {
     });
   }
 
+  /**
+   * Describes a service that has fewer healthy instances than before the change, if there is any.
+   */
   async #findWeakService(before: Rollback['services']): Promise<string | null> {
     if (Object.keys(before).length === 0) return null;
     const { services } = await this.#context.api.call('listServices');
@@ -298,14 +325,14 @@ export class StepRunner {
     const change = this.#toChange(machine, null);
     await change.host.install(machine.wanted, null);
     if (!machine.facts.isFounding)
-      this.firstToken = await found(change.host, this.#context.recoveryKeyFiles[0]);
+      this.firstToken = await initCluster(change.host, this.#context.recoveryKeyFiles[0]);
     await change.host.restart();
     await finishChange(change);
   }
 
   async #restore(machine: Reached, record: RestoreRecord): Promise<void> {
     const restore = this.#context.restore as Restore;
-    await restore.fill(machine, record, this.#situation.reached, (each) => this.#host(each));
+    await restore.fill(machine, record, this.#situation.reached, (other) => this.#host(other));
     const change = this.#toChange(machine, null);
     await change.host.restart();
     await finishChange(change);
@@ -337,7 +364,8 @@ export class StepRunner {
     const { id, token } = await this.#createJoinToken(machine);
     const { managers } = await api.call('listManagers');
     const leader = managers.find(({ role }) => role === 'leader')?.api as string;
-    await (isEmpty ? host.join(leader, token) : host.writeToken(token));
+    if (isEmpty) await host.join(leader, token);
+    else await host.writeToken(token);
 
     await host.restart();
     await finishChange(change);
@@ -388,9 +416,14 @@ export class StepRunner {
       starts.map(async ({ machine }) => {
         const members = await this.#context.api.readMembers(machine.name);
         // A manager that has come back since the plan was made may be needed for the majority.
-        if (runsManager(machine) && (members === null || isConnected(members, machine.name)))
-          if ((await this.#host(machine).readUnit()).state === 'running')
-            return returned.push(machine);
+        const mayBeConnected = members === null || isConnected(members, machine.name);
+        if (runsManager(machine) && mayBeConnected) {
+          const unit = await this.#host(machine).readUnit();
+          if (unit.state === 'running') {
+            returned.push(machine);
+            return;
+          }
+        }
 
         const isKnown = members !== null && findNode(members, machine.name) !== undefined;
         const needsToken = runsManager(machine) ? machine.facts.hasJoinToken : !isKnown;
@@ -398,10 +431,12 @@ export class StepRunner {
       }),
     );
 
-    for (const machine of returned) await this.#restart(machine, false);
+    for (const machine of returned) await this.#restart(machine, { isOutage: false });
   }
 
-  /** `needsToken`: the machine may have been interrupted while it joined, and its token has expired. */
+  /**
+   * `needsToken`: the machine may have been interrupted while it joined, and its token has expired.
+   */
   async #startOne(machine: Reached, needsToken: boolean): Promise<void> {
     const change = this.#toChange(machine, findRollback(machine, {}));
     report(machine, 'starting');
@@ -410,7 +445,9 @@ export class StepRunner {
     await finishChange(change);
   }
 
-  /** Starts the managers of a cluster without a leader. None can be healthy before the others run. */
+  /**
+   * Starts the managers of a cluster without a leader. None can be healthy before the others run.
+   */
   async #revive(starts: readonly Start[]): Promise<void> {
     const { api, timeoutMs } = this.#context;
     const revive = async ({ machine, installation }: Start): Promise<void> => {
@@ -435,8 +472,7 @@ export class StepRunner {
     await settleAll(starts.map(revive));
   }
 
-  async #restart(machine: Reached, isOutage: boolean): Promise<void> {
-    const { api } = this.#context;
+  async #restart(machine: Reached, { isOutage }: { isOutage: boolean }): Promise<void> {
     // If the only manager moves, the instances on the workers are out of reach until those restart.
     const cutsOffWorkers = isOutage && hasMoved(machine.facts, machine.wanted.settings);
     const services = cutsOffWorkers ? {} : await this.#countServices(machine);
@@ -446,8 +482,7 @@ export class StepRunner {
         this.#findRisk(machine, isOutage),
       );
 
-    const members = await api.readMembers(machine.name);
-    const oldSession = members === null ? undefined : findNode(members, machine.name)?.session;
+    const oldSession = await this.#readSession(machine);
     const change = this.#toChange(machine, findRollback(machine, services), oldSession);
 
     report(
@@ -469,9 +504,14 @@ export class StepRunner {
     if (down.length > 0) return `these managers are down: ${listNames(down)}`;
 
     const { ok, code, reason } = await api.call('okToStopManager', { params: { id: name } });
-    return ok || (isOutage && code === 'quorumAtRisk') ? null : (reason ?? 'the cluster needs it');
+    const isPlannedOutage = isOutage && code === 'quorumAtRisk';
+    if (ok || isPlannedOutage) return null;
+    return reason ?? 'the cluster needs it';
   }
 }
+
+const isManagerJoin = (step: Step | undefined): boolean =>
+  step?.kind === 'join' && runsManager(step.machine);
 
 const isManagerRestart = (step: Step | undefined): step is Extract<Step, { kind: 'restart' }> =>
   step?.kind === 'restart' && runsManager(step.machine);

@@ -24,9 +24,9 @@ export interface StoreChange extends StoreAddress {
 }
 
 /**
- * Returns null if nothing has to change. A colleague's shell may hold the credentials and the region
- * of another account. So the shell counts only if the cluster has no credentials yet, or if the user
- * has asked for that with `replacesCredentials`.
+ * Returns null if nothing has to change. A colleague's shell may hold the credentials and the
+ * region of another account. So the shell counts only if the cluster has no credentials yet, or if
+ * the user has asked for that with `replacesCredentials`.
  */
 export function planStore(
   wanted: BackupsSection | null,
@@ -35,14 +35,11 @@ export function planStore(
 ): StoreChange | null {
   if (wanted === null) return null;
   const takesCredentials = shell.replacesCredentials || current?.hasCredentials !== true;
+  const shellRegion = takesCredentials ? shell.region : undefined;
   const change = {
     to: wanted.to,
     endpoint: wanted.endpoint,
-    region:
-      wanted.region ??
-      (takesCredentials ? shell.region : undefined) ??
-      current?.region ??
-      DEFAULT_REGION,
+    region: wanted.region ?? shellRegion ?? current?.region ?? DEFAULT_REGION,
     everyMs: wanted.everyMs ?? DEFAULT_BACKUP_EVERY_MS,
     keep: { ...getUnnamedRetention(current?.keep), ...wanted.keep },
   };
@@ -68,5 +65,9 @@ const getUnnamedRetention = (current: Retention = DEFAULT_RETENTION): Retention 
   daily: Math.max(DEFAULT_RETENTION.daily, current.daily),
 });
 
-export const describeStoreChange = (change: StoreChange): string =>
-  `Upload a backup to ${formatStore(change)} every ${formatExactDuration(change.everyMs)}, with the credentials ${change.takesCredentials ? 'in AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY' : 'that the cluster has'}.`;
+export function describeStoreChange(change: StoreChange): string {
+  const source = change.takesCredentials
+    ? 'in AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY'
+    : 'that the cluster has';
+  return `Upload a backup to ${formatStore(change)} every ${formatExactDuration(change.everyMs)}, with the credentials ${source}.`;
+}

@@ -1,4 +1,8 @@
-/** Sets the store for backups that cluster.yaml names. The setting is kept in the cluster, so nothing restarts. */
+/**
+ * Sets the store for backups (an S3 bucket) that cluster.yaml names. The setting is kept in the
+ * cluster, so nothing restarts. Backups are encrypted for the `recipient`, which is the public half
+ * of the recovery key. A drill is a restore that makes an independent copy of a cluster.
+ */
 import { existsSync } from 'node:fs';
 import { readCredentials } from '../backups/credentials.js';
 import { toPublicKey, toRecipient } from '../backups/keys.js';
@@ -6,8 +10,8 @@ import { clusterDigest } from '../client/fetch-ca.js';
 import { createRecoveryKey } from '../manager/keys/recovery-key.js';
 import { formatStore } from '../model/backups/store.js';
 import { RULES } from '../model/versions.js';
-import { QuorateError } from '../protocol/errors.js';
 import type { BackupStoreResponse } from '../protocol/backups/store-schemas.js';
+import { QuorateError } from '../protocol/errors.js';
 import { randomString, systemRandom } from '../shared/random.js';
 import { print } from '../terminal/output.js';
 import type { ClusterApi } from './api.js';
@@ -41,7 +45,8 @@ async function readChange(context: StoreContext, cluster: ClusterFacts) {
 
 /**
  * Returns the step for the printed plan, or null if the store stays as it is. It rejects if the
- * credentials or the recovery key are missing, so that the run ends before it has changed a machine.
+ * credentials or the recovery key are missing, so that the run ends before it has changed a
+ * machine.
  */
 export async function checkStore(
   context: StoreContext,
@@ -79,9 +84,8 @@ async function createKey({ recoveryKeyFiles: [file] }: StoreContext, clusterId: 
   const { text, publicKey } = createRecoveryKey();
   // The folder may already have an earlier key of this cluster, which older backups need.
   const name = `${clusterDigest(clusterId)}-${randomString(systemRandom, 4)}`;
-  print(
-    `The cluster had no recovery key, so it gets one: ${await saveRecoveryKey(text, file, name)}.`,
-  );
+  const advice = await saveRecoveryKey(text, file, name);
+  print(`The cluster had no recovery key, so it gets one: ${advice}.`);
   return publicKey;
 }
 

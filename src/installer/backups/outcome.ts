@@ -1,7 +1,8 @@
 /** The last lines of a restore: what the user has now, what to check, and what to type next. */
 
+import { pluralize } from '../../model/counts.js';
 import type { ResponseOf } from '../../protocol/http.js';
-import { formatTime, pluralize } from '../../terminal/output.js';
+import { formatTime } from '../../terminal/output.js';
 import { listTaskChecks } from '../../terminal/restore-checks.js';
 import type { ClusterApi } from '../api.js';
 import type { LedCluster, RestoreRecord } from '../facts.js';

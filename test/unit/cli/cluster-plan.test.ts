@@ -2,7 +2,7 @@
 import { describeInterruptions, type RunningTask } from '../../../src/installer/describe.js';
 import { checkReplacedDisks } from '../../../src/installer/disks.js';
 import type { LedCluster, MachineFacts, Reached } from '../../../src/installer/facts.js';
-import { makePlan } from '../../../src/installer/plan.js';
+import { makePlan } from '../../../src/installer/make-plan.js';
 import { planProbes } from '../../../src/installer/ports.js';
 import t from '../../exact-tap.js';
 import { containing } from '../../pattern.js';

@@ -1,3 +1,4 @@
+/** The list of all commands of `quorate`, and the text of `quorate --help`. */
 import type { Command } from 'commander';
 
 export interface CommandEntry {
@@ -292,10 +293,14 @@ export const VERSION_HELP = 'print the version';
 export function overview(): string {
   const rows = (lines: readonly (readonly [string, string])[]): string =>
     lines.map(([term, text]) => `  ${term.padEnd(WIDTH)}  ${text}\n`).join('');
+  const toRow = ({ name, aliases, summary }: CommandEntry): [string, string] => {
+    const term = aliases === undefined ? name : `${name}|${aliases[0]}`;
+    return [term, summary];
+  };
   const groups = Object.entries(GROUPS).map(
-    ([title, commands]) =>
-      `${title}\n${rows(commands.map(({ name, aliases, summary }) => [aliases === undefined ? name : `${name}|${aliases[0]}`, summary]))}`,
+    ([title, commands]) => `${title}\n${rows(commands.map(toRow))}`,
   );
+
   return `Usage: quorate [options] [command]
 
 ${DESCRIPTION}

@@ -44,7 +44,8 @@ function findCandidates(top: Command, words: readonly string[], current: string)
       .filter(({ word }) => word.startsWith(current));
   }
 
-  const subcommands = (position === 0 ? help.visibleCommands(command) : []).flatMap((child) => {
+  const children = position === 0 ? help.visibleCommands(command) : [];
+  const subcommands = children.flatMap((child) => {
     const word = [child.name(), ...child.aliases()].find((name) => name.startsWith(current));
     return word === undefined ? [] : [{ word, description: child.description() }];
   });
@@ -60,11 +61,14 @@ interface Cursor {
   acceptsOptions: boolean;
 }
 
+/** Follows the words before the cursor, to find out what may come next. */
 function walk(top: Command, words: readonly string[]): Cursor {
   const cursor: Cursor = { command: top, position: 0, awaited: undefined, acceptsOptions: true };
   for (const word of words) {
     const { command, position, awaited, acceptsOptions } = cursor;
-    const child = command.commands.find((each) => [each.name(), ...each.aliases()].includes(word));
+    const child = command.commands.find((subcommand) =>
+      [subcommand.name(), ...subcommand.aliases()].includes(word),
+    );
     cursor.awaited = undefined;
     if (takesValue(awaited, word)) continue;
 

@@ -6,17 +6,28 @@
  * test/unit/cli/loading.slow.test.ts checks which command loads what.
  */
 async function main([first, ...rest]: string[]): Promise<void> {
-  if (first === '--version' || first === '-V')
-    write(`${(await import('../shared/package.js')).packageVersion()}\n`);
-  else if (rest.length === 0 && (first === '--help' || first === '-h' || first === 'help'))
-    write((await import('./commands.js')).overview());
-  else if (first === '__complete')
-    write(await (await import('./complete.js')).complete(rest[0] ?? ''));
-  else if (first === '__agent-worker') (await import('./commands/agent.js')).serveWorker();
-  else {
-    if (import.meta.filename.endsWith('.cjs') && !SERVERS.includes(first ?? ''))
-      (await import('../shared/chunk-loader.js')).cacheChunksOfCommand(import.meta.filename);
-    await (await import('./program.js')).run(process.argv.slice(2));
+  const isHelp = first === '--help' || first === '-h' || first === 'help';
+
+  if (first === '--version' || first === '-V') {
+    const { packageVersion } = await import('../shared/package.js');
+    write(`${packageVersion()}\n`);
+  } else if (isHelp && rest.length === 0) {
+    const { overview } = await import('./commands.js');
+    write(overview());
+  } else if (first === '__complete') {
+    const { complete } = await import('./complete.js');
+    write(await complete(rest[0] ?? ''));
+  } else if (first === '__agent-worker') {
+    const { serveWorker } = await import('./commands/agent.js');
+    serveWorker();
+  } else {
+    const isBundle = import.meta.filename.endsWith('.cjs');
+    if (isBundle && !SERVERS.includes(first ?? '')) {
+      const { cacheChunksOfCommand } = await import('../shared/chunk-loader.js');
+      cacheChunksOfCommand(import.meta.filename);
+    }
+    const { run } = await import('./program.js');
+    await run(process.argv.slice(2));
   }
 }
 
@@ -31,7 +42,8 @@ function write(text: string): void {
 }
 
 // The published command is CommonJS, which cannot await at the top level. If the event loop runs
-// empty before the command has ended, it fails as it would with such an `await`.
+// empty before the command has ended, the process gets the exit code that Node.js uses for an
+// unfinished top-level `await`.
 const failUnfinished = (): void => {
   process.exitCode ??= 13;
 };

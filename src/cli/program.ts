@@ -1,3 +1,4 @@
+/** Parses the command line with commander, runs the command, and turns errors into exit codes. */
 import { Command, CommanderError } from 'commander';
 import { packageVersion } from '../shared/package.js';
 import { EXIT, ExitError, formatError, toExitCode } from '../terminal/exit.js';
@@ -25,15 +26,16 @@ export async function program(argv: readonly string[]): Promise<Command> {
     .showSuggestionAfterError();
 
   const requested = argv[0] === 'help' ? argv[1] : argv[0];
-  for (const [title, entries] of Object.entries(GROUPS))
+  for (const [title, entries] of Object.entries(GROUPS)) {
     for (const entry of entries) {
       const { name, aliases = [], summary } = entry;
-      const isRequested = [name, ...aliases].some((each) => each === requested);
+      const isRequested = [name, ...aliases].some((word) => word === requested);
       const command = isRequested
         ? await loadCommand(entry)
         : new Command(name).description(summary);
       top.addCommand(command.aliases(aliases).helpGroup(title));
     }
+  }
 
   top.commandsGroup(HELP_GROUP).helpCommand(true);
   configure(top);
@@ -73,41 +75,59 @@ function suggestSubcommand(command: Command): void {
   const fail = command.error.bind(command);
   command.error = (message, options) => {
     const [arg] = command.args;
-    // A command in the wrong place: `quorate get nodes`, or `quorate workflows logs ID`.
-    const misplaced = command.args.slice(0, command.parent === null ? 2 : 1).find(isCommandName);
     const isUnknown = options?.code === 'commander.unknownCommand';
     const isExcess = options?.code === 'commander.excessArguments';
-    const same = SYNONYMS.find((names) => names.includes(arg ?? ''))?.find((name) =>
-      command.commands.some((child) => child.name() === name),
-    );
-    const meant = same ?? (misplaced && `quorate ${misplaced}`);
+
+    const meant = findSynonym(command, arg ?? '') ?? findMisplacedCommand(command);
     if ((isUnknown || isExcess) && meant !== undefined)
       return fail(`error: unknown command '${arg}'\n(Did you mean ${meant}?)`, options);
     if (!isExcess || arg === undefined) return fail(message, options);
 
-    let suggestion = '';
-    const inner = new Command()
-      .exitOverride()
-      .showSuggestionAfterError()
-      .configureOutput({
-        outputError: (text) => {
-          suggestion = text.trim();
-        },
-      });
-    for (const child of command.commands) inner.addCommand(new Command(child.name()));
-    try {
-      inner.parse([arg], { from: 'user' });
-    } catch {
-      // The parse error is expected. Its message was captured in `suggestion`.
-    }
-
+    const names = command.commands.map((child) => child.name());
+    const suggestion = formatUnknownCommand(arg, names);
     if (command.registeredArguments.length === 0 || suggestion.includes('Did you mean'))
       return fail(suggestion, options);
     return fail(
-      `${message} ${command.name()} has no command '${arg}', but ${command.commands.map((child) => child.name()).join(', ')}.`,
+      `${message} ${command.name()} has no command '${arg}', but ${names.join(', ')}.`,
       options,
     );
   };
+}
+
+/** Finds the subcommand that means the same as `word`, such as `revoke` for `delete`. */
+function findSynonym(command: Command, word: string): string | undefined {
+  const synonyms = SYNONYMS.find((names) => names.includes(word));
+  return synonyms?.find((name) => command.commands.some((child) => child.name() === name));
+}
+
+/** Finds a command in the wrong place: `quorate get nodes`, or `quorate workflows logs ID`. */
+function findMisplacedCommand(command: Command): string | undefined {
+  const isTop = command.parent === null;
+  const name = command.args.slice(0, isTop ? 2 : 1).find(isCommandName);
+  return name === undefined ? undefined : `quorate ${name}`;
+}
+
+/**
+ * Returns commander's error for an unknown command, with its "Did you mean". Commander does not
+ * export that search, so this lets a temporary command with the same subcommands parse the word.
+ */
+function formatUnknownCommand(word: string, names: readonly string[]): string {
+  let message = '';
+  const outputError = (text: string): void => {
+    message = text.trim();
+  };
+  const parser = new Command()
+    .exitOverride()
+    .showSuggestionAfterError()
+    .configureOutput({ outputError });
+  for (const name of names) parser.addCommand(new Command(name));
+
+  try {
+    parser.parse([word], { from: 'user' });
+  } catch {
+    // The error is expected, and `outputError` has captured its message.
+  }
+  return message;
 }
 
 async function main(argv: readonly string[]): Promise<number> {
@@ -126,8 +146,9 @@ async function main(argv: readonly string[]): Promise<number> {
 /** Runs a command line, and sets the exit code of the process. */
 export async function run(argv: readonly string[]): Promise<void> {
   // An empty variable counts as not set.
-  for (const [name, value] of Object.entries(process.env))
+  for (const [name, value] of Object.entries(process.env)) {
     if (name.startsWith('QUORATE_') && value === '') delete process.env[name];
+  }
   guardOutput();
   process.exitCode = await main(argv);
 }

@@ -1,3 +1,4 @@
+/** `quorate agent` runs a manager and a worker together, and takes the flags of both. */
 import { existsSync } from 'node:fs';
 import { Command } from 'commander';
 import { isWindows } from '../../../system/platform.js';
@@ -12,11 +13,12 @@ import { registerAgent } from '../lib/config/agents.js';
 import { configurable } from '../lib/config/configuration.js';
 import { announce, type ShutdownReason, STOP_EXTRA_MS, stopWithin } from '../lib/lifetime.js';
 import { serviceManager } from '../lib/sd-notify.js';
+import { type NodeFlags, parseNodeFlags } from '../lib/worker-flags.js';
 import { serveAgent, WorkerProcess } from '../lib/worker-process.js';
 import * as manager from './manager.js';
 import * as worker from './worker.js';
 
-type Flags = manager.Flags & Omit<worker.Flags, 'managers'>;
+type Flags = manager.Flags & NodeFlags;
 
 /** The flags that mean something else here than for a manager or worker. */
 const DESCRIPTIONS: Readonly<Record<string, string>> = {
@@ -54,19 +56,14 @@ export function command(): Command {
 
 /** Checks the flags of the worker. Throws UsageError. */
 function parseWorkerFlags({ advertise, dataDir: _dataDir, ...flags }: Flags) {
-  const parsed = worker.parseNodeFlags(
-    {
-      ...flags,
-      allow:
-        flags.allow ??
-        (flags.insecure === true || isWindows ? ['handlers'] : ['exec', 'container']),
-      ...(advertise === undefined
-        ? {}
-        : { advertise: parseEndpoint(advertise)?.host ?? advertise }),
-    },
-    false,
-  );
-  if (!parsed.options.exec || process.getuid?.() !== 0) return parsed;
+  const defaultAllow = flags.insecure === true || isWindows ? ['handlers'] : ['exec', 'container'];
+  const nodeFlags: NodeFlags = { ...flags, allow: flags.allow ?? defaultAllow };
+  // A manager advertises HOST:PORT, but a worker advertises only a host.
+  if (advertise !== undefined) nodeFlags.advertise = parseEndpoint(advertise)?.host ?? advertise;
+  const parsed = parseNodeFlags(nodeFlags, { isLocal: false });
+
+  const isRoot = process.getuid?.() === 0;
+  if (!parsed.options.exec || !isRoot) return parsed;
 
   const user = chooseExecUser(flags.execUser, false);
   if (user === null)
@@ -102,6 +99,14 @@ export function serveWorker(): void {
   });
 }
 
+/** The token is needed only to join, so its file may be gone by the next start. */
+function readJoinToken(flags: Flags): string | undefined {
+  const isFileGone = flags.tokenFile !== undefined && !existsSync(flags.tokenFile);
+  const hasJoined = readAccess(flags.dataDir ?? '') !== null;
+  if (isFileGone && hasJoined) return undefined;
+  return readJoinCredentials(flags.tokenFile, flags).token;
+}
+
 async function serve(
   flags: Flags,
   stopped: Promise<ShutdownReason>,
@@ -113,11 +118,7 @@ async function serve(
   // The agent is registered early, so that commands will wait for it while it is still starting.
   if (flags.dataDir !== undefined) registerAgent(flags.dataDir);
 
-  // The token is needed only to join, so its file may be gone by the next start.
-  const isGone = flags.tokenFile !== undefined && !existsSync(flags.tokenFile);
-  const hasJoined = readAccess(flags.dataDir ?? '') !== null;
-  const { token } =
-    isGone && hasJoined ? { token: undefined } : readJoinCredentials(flags.tokenFile, flags);
+  const token = readJoinToken(flags);
 
   // These modules are slow to load, so they are loaded only after the flags have been checked.
   const { MANAGER_STOP_MS, RunningAgent } = await import('../../agent/agent.js');
@@ -147,7 +148,8 @@ async function serve(
   });
 
   const json = flags.json === true;
-  if (typeof first !== 'string') {
+  const wasStoppedWhileStarting = typeof first === 'string';
+  if (!wasStoppedWhileStarting) {
     const { name, address, directory } = await agent.serving;
     service.status(`serves ${address}`);
     announce(

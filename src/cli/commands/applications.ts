@@ -41,7 +41,7 @@ export const command = (): Command =>
     );
 
 function remove(names: readonly string[], flags: ClusterFlags): Promise<void> {
-  const requested = names.map((each) => parseId(each, 'application'));
+  const requested = names.map((name) => parseId(name, 'application'));
   return withClient(flags, ({ applications }) =>
     forEachId(requested, async (name) => {
       const { volumes } = await applications.get(name);
@@ -60,7 +60,7 @@ const formatApplications = (applications: readonly ApplicationView[]): string =>
   formatItems(applications, [
     column('NAME', ({ name }) => name),
     ...PARTS.map((part) =>
-      numberColumn<ApplicationView>(part.toUpperCase(), (each) => String(each[part].length)),
+      numberColumn<ApplicationView>(part.toUpperCase(), (view) => String(view[part].length)),
     ),
   ]);
 

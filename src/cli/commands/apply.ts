@@ -16,6 +16,9 @@ import {
   type RolloutFlags,
 } from './rollout.js';
 
+/** What the file does to one service, queue, schedule or volume. */
+type Change = ApplyResult['changes'][number];
+
 interface Flags extends ClusterFlags, RolloutFlags {
   readonly dryRun?: boolean;
   readonly prune?: boolean;
@@ -52,7 +55,7 @@ export const command = (): Command =>
   ).action(async (path: string | undefined, flags: Flags) => {
     if (flags.schema === true) {
       const { ManifestSchema } = await import('../../protocol/schemas/services.js');
-      const { formatFileSchema } = await import('../lib/config/definition-file.js');
+      const { formatFileSchema } = await import('../lib/config/file-schema.js');
       print(formatFileSchema(ManifestSchema));
     } else if (path === undefined) throw new UsageError('name a file: quorate apply FILE');
     else await apply(path, flags);
@@ -81,9 +84,10 @@ async function apply(path: string, flags: Flags): Promise<void> {
     const { changes } = await client.apply(file.content, options).catch((error: unknown) => {
       throw file.locate(error);
     });
-    for (const change of changes)
+    for (const change of changes) {
       if (flags.json === true) printJson(change);
       else for (const line of formatChange(change, file)) print(sanitize(line));
+    }
 
     if (dryRun) {
       printStderr('dry run: nothing was changed');
@@ -92,11 +96,7 @@ async function apply(path: string, flags: Flags): Promise<void> {
     }
 
     if (timeoutMs === null) {
-      if (
-        changes.some(
-          ({ kind, fields }) => kind === 'service' && fields.some(({ field }) => field === 'image'),
-        )
-      )
+      if (changes.some(changesImage))
         printStderr(
           'once a new image runs, quorate status warns of a VOLUME in it whose data is not kept',
         );
@@ -111,32 +111,36 @@ async function apply(path: string, flags: Flags): Promise<void> {
   });
 }
 
+const changesImage = ({ kind, fields }: Change): boolean =>
+  kind === 'service' && fields.some(({ field }) => field === 'image');
+
 const MARKS = { create: '+', update: '~', none: '=', remove: '-', keep: '!' } as const;
 
-function formatRemark({ kind, id, action, replacesInstances }: ApplyResult['changes'][number]) {
+function formatRemark({ kind, id, action, replacesInstances }: Change) {
   if (action === 'none') return ' (unchanged)';
-  if (action === 'keep')
-    return ` (has left the file: ${kind === 'volume' ? `its data stays until quorate volumes delete ${id}` : '--prune removes it'})`;
+  if (action === 'keep') {
+    const advice =
+      kind === 'volume'
+        ? `its data stays until quorate volumes delete ${id}`
+        : '--prune removes it';
+    return ` (has left the file: ${advice})`;
+  }
   if (kind === 'volume') return action === 'create' ? ' (new and empty)' : ' (keeps its data)';
   return action === 'update' && replacesInstances === true ? ' (replaces its instances)' : '';
 }
 
-function formatChange(change: ApplyResult['changes'][number], file: DefinitionFile): string[] {
+function formatChange(change: Change, file: DefinitionFile): string[] {
   const { kind, id, action, fit } = change;
   const name = toLocalName(file.content['name'] as string | undefined, id);
-  const fields = change.fields.map((each) => ({
-    ...each,
-    field: file.formatField([`${kind}s`, name], each.field),
-  }));
-  return [
-    `${MARKS[action]} ${kind} ${id}${formatRemark(change)}`,
-    ...fields.map((each) =>
-      action === 'create'
-        ? `    ${each.field}: ${formatValue(each.after)}`
-        : `    ${formatDifference(each)}`,
-    ),
-    ...(change.warnings ?? []).map(({ code, text }) => `    warning [${code}]: ${text}`),
-    ...(change.notes ?? []).map(({ code, text }) => `    note [${code}]: ${text}`),
-    ...(fit === undefined ? [] : [`    ${fit.fits ? 'fits' : 'does not fit'}: ${fit.detail}`]),
-  ];
+  const details = change.fields.map((difference) => {
+    const field = file.formatField([`${kind}s`, name], difference.field);
+    if (action === 'create') return `${field}: ${formatValue(difference.after)}`;
+    return formatDifference({ ...difference, field });
+  });
+  for (const { code, text } of change.warnings ?? []) details.push(`warning [${code}]: ${text}`);
+  for (const { code, text } of change.notes ?? []) details.push(`note [${code}]: ${text}`);
+  if (fit !== undefined) details.push(`${fit.fits ? 'fits' : 'does not fit'}: ${fit.detail}`);
+
+  const heading = `${MARKS[action]} ${kind} ${id}${formatRemark(change)}`;
+  return [heading, ...details.map((line) => `    ${line}`)];
 }

@@ -45,15 +45,15 @@ export const command = (): Command =>
         task: parseOptional(parseId, flags.task, '--task'),
         node: parseOptional(parseId, flags.node, '--node'),
       });
-      const users = flags.all !== true && Object.keys(filter).length === 0;
+      const showsOnlyUsers = flags.all !== true && Object.keys(filter).length === 0;
       const query = omitUndefined({
         ...filter,
         since: parseOptional(parseSince, flags.since),
-        of: users ? ('users' as const) : undefined,
+        of: showsOnlyUsers ? ('users' as const) : undefined,
         ...toListLimit(max),
       });
 
-      const ifEmpty = users
+      const ifEmpty = showsOnlyUsers
         ? 'users did nothing but submit tasks; --all shows all changes'
         : 'no such changes';
       const hasMore = await withClient(flags, (client) =>

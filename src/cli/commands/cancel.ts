@@ -1,32 +1,59 @@
 import type { Command } from 'commander';
+import type { Client } from '../../client/client.js';
 import { MAX_BULK_IDS } from '../../protocol/routes/tasks.js';
+import type { TaskView } from '../../protocol/schemas/tasks.js';
 import { colorizeState } from '../../terminal/output.js';
 import { createBulkCommand, type SelectionFlags } from '../lib/task-selection.js';
 
+interface Flags extends SelectionFlags {
+  readonly reason?: string;
+  readonly force?: boolean;
+}
+
 export const command = (): Command =>
-  createBulkCommand<SelectionFlags & { reason?: string; force?: boolean }>({
+  createBulkCommand<Flags>({
     name: 'cancel',
     description:
       'Name the tasks, or select them with the flags. A waiting task is cancelled at once. A running task is stopped by its worker, which sends SIGTERM, and then SIGKILL after the stop timeout. A handler that has begun its steps keeps running until it has undone its work.',
     states: ['pending', 'assigned', 'running'],
     done: 'cancelled',
     example: '--state pending --handler resize',
-    actOnAll: (client, filter, { reason = '', force = false }, onProgress) =>
-      client.cancelTasks(filter, { reason, force, onProgress }),
-    // If the tasks were cancelled one by one, each cancel could free a slot and start the next
-    // task. So they are cancelled together first. `act` then repeats each cancel to report its
-    // outcome.
-    async prepare(client, taskIds, { reason = '', force = false }) {
-      for (const rest = [...taskIds]; rest.length > 1; )
-        await client.cancelTasks({ ids: rest.splice(-MAX_BULK_IDS) }, { reason, force });
-    },
-    act: (client, taskId, { reason = '', force = false }) =>
-      client.cancel(taskId, { reason, force }),
-    line: (task) =>
-      `${task.id}  ${colorizeState(task.state)}${task.finishedAt !== null ? '' : task.revocation ? ' (until its lease has run out)' : task.kind === 'workflow' ? ' (its tasks are being stopped)' : task.nodeId === null ? ' (until its handler and its children have ended)' : ' (its worker is stopping it)'}`,
+    actOnAll: (client, filter, flags, onProgress) =>
+      client.cancelTasks(filter, { ...toOptions(flags), onProgress }),
+    prepare: cancelTogether,
+    act: (client, taskId, flags) => client.cancel(taskId, toOptions(flags)),
+    line: formatOutcome,
   })
     .option('--reason <text>', 'the reason, which is stored with the task')
     .option(
       '--force',
       "release the task's slots, unique key and limits at once, even if its code is still running. An exclusive task still waits until its lease ends. A handler will not undo its work. For a workflow, the cleanup tasks are cancelled too",
     );
+
+const toOptions = ({ reason = '', force = false }: Flags) => ({ reason, force });
+
+/**
+ * If the named tasks were cancelled one by one, each cancel could free a slot and start the next
+ * task. So they are first cancelled in batches, from the end of the list. `act` then repeats each
+ * cancel to report its outcome. A single task that is left over needs no batch.
+ */
+async function cancelTogether(client: Client, taskIds: string[], flags: Flags): Promise<void> {
+  const remaining = [...taskIds];
+  while (remaining.length > 1) {
+    const batch = remaining.splice(-MAX_BULK_IDS);
+    await client.cancelTasks({ ids: batch }, toOptions(flags));
+  }
+}
+
+function formatOutcome(task: TaskView): string {
+  const line = `${task.id}  ${colorizeState(task.state)}`;
+  return task.finishedAt === null ? `${line} (${explainDelay(task)})` : line;
+}
+
+/** Says why a cancelled task has not finished yet. */
+function explainDelay(task: TaskView): string {
+  if (task.revocation) return 'until its lease has run out';
+  if (task.kind === 'workflow') return 'its tasks are being stopped';
+  if (task.nodeId === null) return 'until its handler and its children have ended';
+  return 'its worker is stopping it';
+}

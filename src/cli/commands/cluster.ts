@@ -3,6 +3,7 @@ import { formatWords } from '../../protocol/run-text.js';
 import { UsageError } from '../../terminal/exit.js';
 import { continueOnOutputError } from '../../terminal/output.js';
 import { readCredentials } from '../../terminal/token-file.js';
+import { collect } from '../lib/command.js';
 import { listSettings } from '../lib/config/configuration.js';
 import { confirm } from '../lib/confirm.js';
 import { parseDurationFlag } from '../lib/parse.js';
@@ -27,6 +28,13 @@ interface ApplyFlags extends Flags {
   readonly lost?: string[];
   readonly skipCheck?: string[];
   readonly yes?: boolean;
+}
+
+interface InstallFlags extends Flags {
+  readonly tokenFile?: string;
+  readonly out?: string;
+  readonly recoveryKeyFile?: string;
+  readonly replaceDisk?: boolean;
 }
 
 export const command = (): Command =>
@@ -57,7 +65,7 @@ const apply = (): Command =>
     .option(
       '--replace-disk <name>',
       'the data disk of this machine has died, so give up its data and volumes, and let it join again (repeatable)',
-      (name: string, names: string[] = []) => [...names, name],
+      collect,
     )
     .addOption(timeoutOption())
     .addOption(
@@ -82,12 +90,12 @@ const apply = (): Command =>
     .option(
       '--lost <name>',
       'with --restore: this worker is gone for good, so restore its volumes on the machines of the file (repeatable)',
-      (name: string, names: string[] = []) => [...names, name],
+      collect,
     )
     .option(
       '--skip-check <volume>',
       "with --restore: do not check that the service finds this volume's restored dump (repeatable)",
-      (name: string, names: string[] = []) => [...names, name],
+      collect,
     )
     .option('--yes', 'with --restore: confirm that the old cluster is off for good')
     .option(
@@ -97,7 +105,7 @@ const apply = (): Command =>
     .addOption(
       recoveryKeyOption(
         'the file with the recovery key, which a restore and a new store need (repeatable). With --create, the key is written into this file (default: the files in ~/.config/quorate/recovery-keys)',
-      ).argParser((file: string, files: string[] = []) => [...files, file]),
+      ).argParser<string[]>(collect),
     )
     .option(
       '--backup-dir <directory>',
@@ -145,30 +153,19 @@ const install = (): Command =>
     .option('--out <file>', 'with --create: write the first admin token into this file')
     .addOption(recoveryKeyOption('with --create: write the recovery key into this file'))
     .addOption(timeoutOption())
-    .action(
-      async (
-        path: string,
-        name: string,
-        flags: Flags & {
-          tokenFile?: string;
-          out?: string;
-          recoveryKeyFile?: string;
-          replaceDisk?: boolean;
-        },
-      ) => {
-        const { token } = flags.create ? { token: undefined } : readCredentials(flags.tokenFile);
-        const options = {
-          ...toOptions(flags),
-          token,
-          out: flags.out,
-          recoveryKeyFile: flags.recoveryKeyFile,
-          replaceDisk: flags.replaceDisk === true,
-        };
-        const file = await readFile(path);
-        const { installMachine } = await import('../../installer/install.js');
-        await installMachine(file, name, options);
-      },
-    );
+    .action(async (path: string, name: string, flags: InstallFlags) => {
+      const { token } = flags.create ? { token: undefined } : readCredentials(flags.tokenFile);
+      const options = {
+        ...toOptions(flags),
+        token,
+        out: flags.out,
+        recoveryKeyFile: flags.recoveryKeyFile,
+        replaceDisk: flags.replaceDisk === true,
+      };
+      const file = await readFile(path);
+      const { installMachine } = await import('../../installer/install.js');
+      await installMachine(file, name, options);
+    });
 
 const login = (): Command =>
   new Command('login')
@@ -184,9 +181,8 @@ const login = (): Command =>
 
 function toRestoreOptions(flags: ApplyFlags) {
   const { restore, backup, cluster, drill, withSecrets, lost, skipCheck, yes } = flags;
-  const stray = Object.entries({ backup, cluster, drill, lost, 'skip-check': skipCheck }).find(
-    ([, value]) => value !== undefined,
-  );
+  const restoreFlags = { backup, cluster, drill, lost, 'skip-check': skipCheck };
+  const stray = Object.entries(restoreFlags).find(([, value]) => value !== undefined);
   if (restore !== true && stray !== undefined)
     throw new UsageError(`--${stray[0]} needs --restore`);
   if (withSecrets === true && drill !== true)
@@ -218,10 +214,8 @@ function toOptions({ create, timeout }: Flags) {
 export async function listKnownSettings() {
   const keysOf = (module: { command(): Command }) =>
     listSettings(module.command()).map(({ key }) => key);
-  const [manager, worker] = [
-    keysOf(await import('./manager.js')),
-    keysOf(await import('./worker.js')),
-  ];
+  const manager = keysOf(await import('./manager.js'));
+  const worker = keysOf(await import('./worker.js'));
   return { manager, worker, agent: [...new Set([...manager, ...worker])] };
 }
 

@@ -96,10 +96,8 @@ function show(
     // Some defaults are computed later, so they are taken from the description of the flag. A
     // switch that has no value here, such as TLS, can still end up enabled. The summary shows
     // whether it is.
-    const text =
-      value === undefined
-        ? (/\(default: (.*)\)$/.exec(option.description)?.[1] ?? null)
-        : String(value);
+    const describedDefault = /\(default: (.*)\)$/.exec(option.description)?.[1] ?? null;
+    const text = value === undefined ? describedDefault : String(value);
     if (text === null) return [];
 
     // A token that was given instead of the name of its file must not be printed.

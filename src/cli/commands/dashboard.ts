@@ -26,7 +26,7 @@ export const command = (): Command =>
     .option('--port <n>', 'the port to listen on at 127.0.0.1; use 0 to pick a free port', '0')
     .option('--no-open', 'only print the address')
     .action(async (flags: Flags) => {
-      const stopped = untilStopped(false);
+      const stopped = untilStopped();
       const port = parseInteger(flags.port, '--port', 0, 65_535);
 
       // These calls come first, so that a rejected token is reported in the terminal instead of in
@@ -54,17 +54,18 @@ export const command = (): Command =>
       proxy.close();
     });
 
+function getOpenCommand(): [program: string, ...args: string[]] {
+  if (process.platform === 'darwin') return ['open'];
+  if (process.platform === 'win32') return ['cmd', '/c', 'start', ''];
+  return ['xdg-open'];
+}
+
 function openBrowser(address: string): void {
-  const [program, ...args] =
-    process.platform === 'darwin'
-      ? ['open']
-      : process.platform === 'win32'
-        ? ['cmd', '/c', 'start', '']
-        : ['xdg-open'];
+  const [program, ...args] = getOpenCommand();
 
   const failed = (): void =>
     void process.stderr.write('No browser could be opened here: open the address above in one.\n');
-  spawn(program as string, [...args, address], { stdio: 'ignore', detached: true })
+  spawn(program, [...args, address], { stdio: 'ignore', detached: true })
     .on('error', failed)
     .on('exit', (code) => {
       if (code !== 0) failed();

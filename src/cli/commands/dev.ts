@@ -1,3 +1,4 @@
+/** `quorate dev` runs a whole cluster on this machine, for trying things out. */
 import { existsSync, mkdtempSync, readFileSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join, resolve } from 'node:path';
@@ -8,6 +9,7 @@ import { isWindows } from '../../../system/platform.js';
 import { isServing } from '../../agent/files.js';
 import type { QuorateClient } from '../../client/index.js';
 import { type Alert, isSameAlert } from '../../model/alert.js';
+import { pluralize } from '../../model/counts.js';
 import { shellQuote } from '../../protocol/run-text.js';
 import type { ClusterView } from '../../protocol/schemas/cluster.js';
 import { sleep, systemClock } from '../../shared/clock.js';
@@ -25,7 +27,6 @@ import {
   continueOnOutputError,
   formatCount,
   formatDuration,
-  pluralize,
   print,
   printJson,
   printStderr,
@@ -110,7 +111,7 @@ export const command = (): Command =>
     .option('--logs', 'print the logs of the processes')
     .addOption(new Option('--json', 'events as JSON lines'))
     .action(async (flags: Flags) => {
-      const stopped = untilStopped(false);
+      const stopped = untilStopped();
       continueOnOutputError('the cluster keeps running', 'own');
       const workers = parseInteger(flags.workers, '--workers', 0, 100);
       const port = parseInteger(flags.port, '--port', 1024, 64_000);
@@ -126,10 +127,9 @@ export const command = (): Command =>
       const dev = new DevCluster(flags, data.path);
       let code: number = EXIT.ok;
       try {
-        const reason = await Promise.race([
-          dev.run(Number(flags.managers), workers, port).then(() => stopped),
-          stopped,
-        ]);
+        // Waits for a signal, which may arrive during the start. Rejects if the start fails.
+        const started = dev.run(Number(flags.managers), workers, port);
+        const reason = await Promise.race([started.then(() => stopped), stopped]);
         dev.report('stopping', `stopping (${reason})`, { reason });
       } catch (error) {
         code = EXIT.failed;
@@ -184,6 +184,7 @@ function parseManagerCount(text: string): number | null {
   }
 }
 
+/** Starts the managers and workers as child processes, and prints what happens in their cluster. */
 class DevCluster {
   readonly #flags: Flags;
   readonly #directory: string;
@@ -203,10 +204,10 @@ class DevCluster {
 
   report(event: string, line: string, more: Record<string, unknown> = {}): void {
     if (this.#flags.json === true) printJson({ event, at: systemClock.wallMs(), ...more });
-    else
-      print(
-        `${colorize(process.stdout, 'dim', new Date(systemClock.wallMs()).toTimeString().slice(0, 8))}  ${line}`,
-      );
+    else {
+      const time = new Date(systemClock.wallMs()).toTimeString().slice(0, 'HH:MM:SS'.length);
+      print(`${colorize(process.stdout, 'dim', time)}  ${line}`);
+    }
   }
 
   /** Starts the cluster. Resolves when it works, and prints its changes from then on. */
@@ -217,6 +218,29 @@ class DevCluster {
     });
     if (this.#ending) return;
 
+    await this.#startManagers(members);
+
+    const addresses = members.map((member) => member.address);
+    const { QuorateClient } = await import('../../client/index.js');
+    this.#client = new QuorateClient({ managers: addresses });
+    const view = await this.#waitForLeader(this.#client);
+    if (view === null || this.#ending) return;
+    this.#reportLeader(view, systemClock.nowMs() - this.#startedAt);
+
+    await this.#startWorkers(workers, addresses);
+    if (this.#ending) return;
+
+    this.#printUsage(members);
+    void this.#watch(this.#client, view);
+
+    if (this.#flags.demo !== true) return;
+    const { runDemo } = await import('../lib/demo/demo.js');
+    void runDemo(this.#client, this.#demo.signal, ({ message }) =>
+      this.report('notice', `notice  the demo tries again: ${message}`, { notice: message }),
+    );
+  }
+
+  async #startManagers(members: readonly LocalManager[]): Promise<void> {
     for (const member of members)
       this.#managers.push(
         this.#start(`manager ${member.serverId}`, [
@@ -226,6 +250,7 @@ class DevCluster {
         ]),
       );
     await Promise.all(this.#managers.map((child) => child.ready));
+
     for (const [index, member] of members.entries()) {
       const { pid } = this.#managers[index] as Child;
       this.report(
@@ -234,15 +259,10 @@ class DevCluster {
         { manager: member.serverId, address: member.address, pid },
       );
     }
+  }
 
-    const addresses = members.map((member) => member.address);
-    const { QuorateClient } = await import('../../client/index.js');
-    this.#client = new QuorateClient({ managers: addresses });
-    const view = await this.#waitForLeader(this.#client);
-    if (view === null || this.#ending) return;
-    this.#reportLeader(view, systemClock.nowMs() - this.#startedAt);
-
-    for (const [node, args] of this.#workerFlags(workers)) {
+  async #startWorkers(count: number, addresses: readonly string[]): Promise<void> {
+    for (const [node, args] of this.#workerFlags(count)) {
       this.#workers.push(
         this.#start(`worker ${node}`, [
           'worker',
@@ -260,6 +280,7 @@ class DevCluster {
         ]),
       );
     }
+
     for (const child of this.#workers) {
       await child.ready;
       this.report('workerReady', `${child.name}  registered  pid ${child.pid}`, {
@@ -267,16 +288,6 @@ class DevCluster {
         pid: child.pid,
       });
     }
-    if (this.#ending) return;
-
-    this.#printUsage(members);
-    void this.#watch(this.#client, view);
-
-    if (this.#flags.demo !== true) return;
-    const { runDemo } = await import('../lib/demo/demo.js');
-    void runDemo(this.#client, this.#demo.signal, ({ message }) =>
-      this.report('notice', `notice  the demo tries again: ${message}`, { notice: message }),
-    );
   }
 
   /** The workers by node id, each with its own flags. */
@@ -353,13 +364,12 @@ class DevCluster {
     );
     if (this.#flags.json === true) return;
 
-    const exportHint =
-      addresses.split(',')[0] === DEFAULT_MANAGERS &&
+    const isFoundByDefault =
+      members[0]?.address === DEFAULT_MANAGERS &&
       currentContext() === null &&
       findRunningAgents().length === 0 &&
-      !findLocalAgents().some(isServing)
-        ? ''
-        : `\n  ${SHELL.setManagers(addresses)}`;
+      !findLocalAgents().some(isServing);
+    const exportHint = isFoundByDefault ? '' : `\n  ${SHELL.setManagers(addresses)}`;
 
     if (this.#flags.demo === true) {
       print(`
@@ -424,9 +434,10 @@ Kill a manager (${SHELL.kill} PID) and watch. Ctrl-C ends everything.
   /** Prints the alerts that are not in `before`, and returns all current alerts. */
   async #reportAlerts(client: QuorateClient, before: readonly Alert[]): Promise<readonly Alert[]> {
     const alerts = await client.cluster.getAlerts().catch(() => before);
-    for (const alert of alerts)
-      if (!this.#ending && !before.some((each) => isSameAlert(each, alert)))
+    for (const alert of alerts) {
+      if (!this.#ending && !before.some((known) => isSameAlert(known, alert)))
         this.report('alert', formatAlert(alert), { alert });
+    }
     return alerts;
   }
 
@@ -435,8 +446,8 @@ Kill a manager (${SHELL.kill} PID) and watch. Ctrl-C ends everything.
     const { pending, assigned, running, succeeded, failed, cancelled } = tasks;
     const text = JSON.stringify(tasks);
     const idle = pending + assigned + running === 0;
-    if (text === this.#printedTasks || (!idle && systemClock.nowMs() - this.#printedAt < TASKS_MS))
-      return;
+    if (text === this.#printedTasks) return;
+    if (!idle && systemClock.nowMs() - this.#printedAt < TASKS_MS) return;
 
     this.#printedTasks = text;
     this.#printedAt = systemClock.nowMs();
@@ -477,11 +488,9 @@ Kill a manager (${SHELL.kill} PID) and watch. Ctrl-C ends everything.
       }
     }
 
-    this.report(
-      'ended',
-      `all ${pluralize(this.#workers.length + this.#managers.length, 'process', 'processes')} ended${clean ? '' : ', not all of them cleanly'}`,
-      { clean },
-    );
+    const count = this.#workers.length + this.#managers.length;
+    const note = clean ? '' : ', not all of them cleanly';
+    this.report('ended', `all ${pluralize(count, 'process', 'processes')} ended${note}`, { clean });
     return clean;
   }
 }

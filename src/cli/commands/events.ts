@@ -42,7 +42,8 @@ export const command = (): Command =>
     .option('--queue <name>', 'only events of this queue, and of its tasks and schedules')
     .action(async (flags: Flags) => {
       const follow = flags.follow === true;
-      const since = flags.since ?? (follow || flags.after !== undefined ? undefined : SINCE);
+      const hasOtherStart = follow || flags.after !== undefined;
+      const since = flags.since ?? (hasOtherStart ? undefined : SINCE);
       await withClient(flags, async (client) => {
         const query = omitUndefined({
           follow,
@@ -58,24 +59,22 @@ export const command = (): Command =>
       });
     });
 
-function formatEvent({
-  at,
-  kind,
-  id,
-  before,
-  after,
-  action,
-  actor,
-  node,
-  command,
-  preemptedBy,
-  reason = command && sanitize(command.join(' ')),
-}: EventView): string {
-  const change =
-    before === after
-      ? sanitize(action)
-      : `${before === null ? '' : `${colorizeState(before)} -> `}${after === null ? 'removed' : colorizeState(after)}`;
-  const purpose = preemptedBy === undefined ? '' : ` for ${formatPreemptor(preemptedBy)}`;
-  const where = node === null ? '' : ` on ${node}`;
-  return `${formatTime(at)}  ${sanitize(`${kind} ${id}`)}  ${change}${purpose}${reason === undefined ? '' : `: ${reason}`}${where}${actor === null ? '' : `  by ${sanitize(actor)}`}`;
+function formatEvent(event: EventView): string {
+  const { at, kind, id, actor, node, command, preemptedBy } = event;
+  const subject = sanitize(`${kind} ${id}`);
+  let line = `${formatTime(at)}  ${subject}  ${formatChange(event)}`;
+
+  if (preemptedBy !== undefined) line += ` for ${formatPreemptor(preemptedBy)}`;
+  if (event.reason !== undefined) line += `: ${event.reason}`;
+  else if (command !== undefined) line += `: ${sanitize(command.join(' '))}`;
+  if (node !== null) line += ` on ${node}`;
+  if (actor !== null) line += `  by ${sanitize(actor)}`;
+  return line;
+}
+
+/** `running -> failed`, or the name of the action if the state has not changed. */
+function formatChange({ before, after, action }: EventView): string {
+  if (before === after) return sanitize(action);
+  const newState = after === null ? 'removed' : colorizeState(after);
+  return before === null ? newState : `${colorizeState(before)} -> ${newState}`;
 }

@@ -1,3 +1,4 @@
+/** `quorate services exec` runs a command in an instance of a service. */
 import { constants } from 'node:os';
 import type { Command } from 'commander';
 import type { Client } from '../../client/client.js';
@@ -32,18 +33,16 @@ export const createExecCommand = (): Command =>
     )
     .action((id: string, command: string[], flags: Flags) =>
       withClient(flags, async (client) => {
-        process.exitCode = await exec(
-          client,
-          await resolveId(client, 'service', id),
-          command,
-          flags,
-        );
+        const serviceId = await resolveId(client, 'service', id);
+        process.exitCode = await exec(client, serviceId, command, flags);
       }),
     );
 
 /** Returns the exit code. */
 async function exec(client: Client, id: string, command: string[], flags: Flags): Promise<number> {
   const { stdin, stdout, stderr } = process;
+  const wantsTerminal = flags.tty && !flags.json;
+  const hasTerminal = stdin.isTTY && stdout.isTTY;
   const getSize = () => ({ columns: stdout.columns || 80, rows: stdout.rows || 24 });
 
   const stop = new AbortController();
@@ -57,7 +56,7 @@ async function exec(client: Client, id: string, command: string[], flags: Flags)
         instanceId: parseOptional(parseId, flags.instance, '--instance'),
         stdin,
         ...(!flags.json && { stdout, stderr }),
-        terminal: flags.tty && !flags.json && stdin.isTTY && stdout.isTTY ? getSize() : undefined,
+        terminal: wantsTerminal && hasTerminal ? getSize() : undefined,
         onTerminal(resize) {
           stdin.setRawMode(true);
           stdout.on('resize', () => resize(getSize()));

@@ -19,19 +19,18 @@ export const command = (): Command =>
       });
     });
 
-export function formatExplanation(explanation: Explanation): string {
-  const parts = [
-    `${explanation.id}  ${colorizeState(explanation.state)}${explanation.pendingReason ? ` (${explanation.pendingReason})` : ''}\n${sanitize(explanation.summary)}`,
-  ];
+function formatSection(title: string, lines: readonly string[]): string {
+  const bullets = lines.map((line) => `  - ${sanitize(line)}`);
+  return [colorize(process.stdout, 'bold', title), ...bullets].join('\n');
+}
 
-  for (const [title, lines] of [
-    ['Where it stands', explanation.facts],
-    ['What would unblock it', explanation.unblock],
-  ] as const)
-    if (lines.length > 0)
-      parts.push(
-        `${colorize(process.stdout, 'bold', title)}\n${lines.map((line) => `  - ${sanitize(line)}`).join('\n')}`,
-      );
+export function formatExplanation(explanation: Explanation): string {
+  const { id, state, pendingReason, summary, facts, unblock } = explanation;
+  const note = pendingReason ? ` (${pendingReason})` : '';
+  const parts = [`${id}  ${colorizeState(state)}${note}\n${sanitize(summary)}`];
+
+  if (facts.length > 0) parts.push(formatSection('Where it stands', facts));
+  if (unblock.length > 0) parts.push(formatSection('What would unblock it', unblock));
 
   if (explanation.nodes.length > 0) {
     const rows = explanation.nodes.map(({ nodeId, fits, reasons }) => [

@@ -1,12 +1,13 @@
+/** `quorate failures` groups tasks by their errors. A fingerprint identifies each group. */
 import { type Command, Option } from 'commander';
 import type { Client, ErrorGroupList, FailureFilter } from '../../client/client.js';
+import { pluralize } from '../../model/counts.js';
 import type { ErrorGroup, FailureCount } from '../../model/error-groups.js';
 import { EXIT, ExitError, toErrorCode, UsageError } from '../../terminal/exit.js';
 import {
   formatCount,
   formatDuration,
   formatTime,
-  pluralize,
   print,
   printJson,
   printStderr,
@@ -74,13 +75,10 @@ export const command = (): Command =>
 
       await withClient(flags, async (client) => {
         if (flags.retry !== true) return list(client, filter, flags);
-        if (
-          (await applyToMatches(client, { ...filter, state: 'failed' }, RETRY, {
-            ...flags,
-            dependents: true,
-          })) === 0
-        )
-          throw noSuchGroup(fingerprint as string);
+
+        const failed = { ...filter, state: 'failed' } as const;
+        const count = await applyToMatches(client, failed, RETRY, { ...flags, dependents: true });
+        if (count === 0) throw noSuchGroup(fingerprint as string);
       });
     });
 
@@ -92,8 +90,8 @@ function noSuchGroup(fingerprint: string): ExitError {
 const STATES = ['failed', 'retrying'] as const;
 type State = (typeof STATES)[number];
 
-async function list(client: Client, filter: FailureFilter, flags: Flags): Promise<void> {
-  const max = parseLimit(flags.limit);
+/** Fetches the groups of the state in --state, or else of both states. */
+async function fetchGroups(client: Client, filter: FailureFilter, flags: Flags) {
   const maxTasks = parseLimit(flags.scan, '--scan');
 
   const found = new Map<State, ErrorGroupList>();
@@ -109,6 +107,12 @@ async function list(client: Client, filter: FailureFilter, flags: Flags): Promis
     // Managers before 0.7.0 do not know `state`. They have just accepted the rest of the filter.
     if (flags.state !== undefined || toErrorCode(error) !== 'invalidRequest') throw error;
   }
+  return found;
+}
+
+async function list(client: Client, filter: FailureFilter, flags: Flags): Promise<void> {
+  const max = parseLimit(flags.limit);
+  const found = await fetchGroups(client, filter, flags);
 
   const { fingerprint } = filter;
   const shown = [...found].flatMap(([state, { groups }]) =>
@@ -121,10 +125,9 @@ async function list(client: Client, filter: FailureFilter, flags: Flags): Promis
   else print(fingerprint === undefined ? formatGroups(shown) : shown.map(formatGroup).join('\n\n'));
 
   for (const [state, { groups, count, isComplete }] of found) {
+    const noun = state === 'failed' ? 'group' : 'retrying group';
     if (groups.length > max)
-      printStderr(
-        `the largest ${max} of ${pluralize(groups.length, state === 'failed' ? 'group' : 'retrying group')}; --limit 0 for all`,
-      );
+      printStderr(`the largest ${max} of ${pluralize(groups.length, noun)}; --limit 0 for all`);
     if (!isComplete)
       printStderr(`of the newest ${pluralize(count, `${state} task`)}; --scan 0 for all`);
   }

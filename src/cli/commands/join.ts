@@ -48,10 +48,11 @@ export const command = (): Command =>
         if (credentials.token !== undefined) writeJoinToken(directory, credentials.token);
 
         const cluster = intent.joinTarget?.clusterId;
+        const note = aside === null ? '' : ` (its old data is in ${aside})`;
         announce(
           json === true,
           { event: 'prepared', cluster, data: directory, aside },
-          `${directory} is ready. Its manager joins cluster ${cluster} when you start it: quorate ${getStartCommand(directory)} --data-dir ${directory} --name NAME --listen HOST:PORT${aside === null ? '' : ` (its old data is in ${aside})`}`,
+          `${directory} is ready. Its manager joins cluster ${cluster} when you start it: quorate ${getStartCommand(directory)} --data-dir ${directory} --name NAME --listen HOST:PORT${note}`,
         );
       } finally {
         await transport.close();

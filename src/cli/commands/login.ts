@@ -1,11 +1,13 @@
+/** `quorate login` stores the addresses and the token of a cluster. A stored login is a context. */
 import { resolve } from 'node:path';
 import type { Command } from 'commander';
 import { Client } from '../../client/client.js';
 import { createHttpTransport } from '../../client/http-call.js';
+import { pluralize } from '../../model/counts.js';
 import { parseToken, withSystemCa } from '../../protocol/token.js';
 import { type Contexts, readContexts, writeContexts } from '../../terminal/contexts.js';
 import { UsageError } from '../../terminal/exit.js';
-import { pluralize, print, printList, printResult } from '../../terminal/output.js';
+import { print, printList, printResult } from '../../terminal/output.js';
 import {
   baseUrlFor,
   readCredentials,
@@ -67,13 +69,29 @@ function addAgent(before: Contexts, dataDir: string, { context = 'agent', json }
   printResult({ json }, { context: name, managers }, text);
 }
 
+/**
+ * If an earlier login reaches these managers through SSH, the new login keeps that tunnel, which
+ * may be the only way to the managers. Other clusters may have the same private addresses, so both
+ * tokens must belong to the same cluster.
+ */
+function findEarlierTunnel({ contexts }: Contexts, addresses: readonly string[], token = '') {
+  for (const context of Object.values(contexts)) {
+    if (context.tunnel === undefined) continue;
+    const isSameCluster = parseToken(context.token ?? '')?.cluster === parseToken(token)?.cluster;
+    if (isSameCluster && addresses.every((address) => context.managers.includes(address)))
+      return context.tunnel;
+  }
+  return undefined;
+}
+
 async function addContext(
   before: Contexts,
   addresses: string,
   { context, tokenFile, systemCa, requestTimeout, json }: Flags,
 ): Promise<void> {
   const { token } = readCredentials(tokenFile);
-  const credentials = token === undefined ? {} : { token: systemCa ? withSystemCa(token) : token };
+  const credentials: { token?: string } = {};
+  if (token !== undefined) credentials.token = systemCa ? withSystemCa(token) : token;
   const provided = parseManagerAddresses(addresses, 'ADDRESSES', baseUrlFor(credentials));
   const name = parseId(
     context ?? new URL(provided[0] as string).host.replace(/[^A-Za-z0-9._:-]/g, ''),
@@ -81,15 +99,7 @@ async function addContext(
   );
   const timeoutMs = parseDurationFlag(requestTimeout, '--request-timeout');
 
-  // If an earlier login reaches these managers through SSH, the new login keeps that tunnel, which
-  // may be the only way to the managers. Other clusters may have the same private addresses, so
-  // both tokens must belong to the same cluster.
-  const tunnel = Object.values(before.contexts).find(
-    (each) =>
-      each.tunnel !== undefined &&
-      parseToken(each.token ?? '')?.cluster === parseToken(token ?? '')?.cluster &&
-      provided.every((address) => each.managers.includes(address)),
-  )?.tunnel;
+  const tunnel = findEarlierTunnel(before, provided, token);
   const ssh = tunnel && new (await import('../../terminal/ssh-tunnel.js')).SshTunnel(tunnel);
   await ssh?.open(timeoutMs, provided);
 
@@ -126,7 +136,8 @@ async function addContext(
         ? 'its managers require no token'
         : `you are ${caller.name}, with the role ${caller.role}`;
     const count = managers.length - aliases.length;
-    const text = `${name}: ${who}; ${count === 0 ? managers.join(', ') : pluralize(count, 'manager')} stored`;
+    const summary = count === 0 ? managers.join(', ') : pluralize(count, 'manager');
+    const text = `${name}: ${who}; ${summary} stored`;
     printResult({ json }, { context: name, managers, ...caller }, text);
   } finally {
     await client.close();

@@ -1,9 +1,11 @@
+/** `quorate logs` prints the output of a task. `run` and `services logs` reuse parts of it. */
 import { isUtf8 } from 'node:buffer';
 import type { Command } from 'commander';
 import type { Client } from '../../client/client.js';
 import type { LogChunk, LogOptions } from '../../client/logs.js';
+import { pluralize } from '../../model/counts.js';
 import { UsageError } from '../../terminal/exit.js';
-import { colorize, pluralize, printJson, printStderr } from '../../terminal/output.js';
+import { colorize, printJson, printStderr } from '../../terminal/output.js';
 import { type ClusterFlags, createClusterCommand, withClient } from '../lib/command.js';
 import { parseSince } from '../lib/date.js';
 import { formatLineTime } from '../lib/log-lines.js';
@@ -85,48 +87,52 @@ export const command = (): Command =>
       // An invalid time is reported even if no manager responds.
       parseTimeFlags(flags);
 
-      await withClient(flags, async (client) => {
-        const { attempts, finishedAt, state, kind } = await client.getTask(task);
-        const times = parseTimeFlags(flags);
-        const read = (id: string, follow: boolean): AsyncIterable<LogChunk> =>
-          lines === null
-            ? client.logs(id, {
-                follow,
-                ...times,
-                ...(flags.all === true ? { after: { epoch: 0, from: 0 } } : {}),
-              })
-            : tail(client, id, lines, follow, times);
-        if (kind === 'workflow')
-          return printWorkflow(client, task, flags, times, (id) => read(id, false));
-
-        if (attempts.length === 0 && finishedAt === null)
-          printStderr(
-            colorize(
-              process.stderr,
-              'dim',
-              `${task} has not started; 'quorate explain ${task}' shows why`,
-            ),
-          );
-
-        const chunks = read(task, flags.follow === true);
-        if (flags.json === true) for await (const chunk of chunks) printJson(toJson(chunk));
-        else if (
-          !(await printLog(task, chunks)) &&
-          (finishedAt !== null || times.since !== undefined)
-        ) {
-          const when =
-            times.since === undefined ? '' : ` since ${new Date(times.since).toISOString()}`;
-          printStderr(
-            colorize(process.stderr, 'dim', `${task} has written nothing${when} (${state})`),
-          );
-        }
-      });
+      await withClient(flags, (client) => showLog(client, task, lines, flags));
     });
 
+const printNotice = (text: string): void => printStderr(colorize(process.stderr, 'dim', text));
+
+/** `lines` is the value of --tail, or null for the whole log. */
+async function showLog(
+  client: Client,
+  taskId: string,
+  lines: number | null,
+  flags: Flags,
+): Promise<void> {
+  const { attempts, finishedAt, state, kind } = await client.getTask(taskId);
+  const times = parseTimeFlags(flags);
+  const start = flags.all === true ? { after: { epoch: 0, from: 0 } } : {};
+  const read = (id: string, { follow }: { follow: boolean }): AsyncIterable<LogChunk> => {
+    if (lines !== null) return tail(client, id, lines, follow, times);
+    return client.logs(id, { follow, ...times, ...start });
+  };
+  if (kind === 'workflow')
+    return printWorkflow(client, taskId, flags, times, (id) => read(id, { follow: false }));
+
+  if (attempts.length === 0 && finishedAt === null)
+    printNotice(`${taskId} has not started; 'quorate explain ${taskId}' shows why`);
+
+  const chunks = read(taskId, { follow: flags.follow === true });
+  if (flags.json === true) {
+    for await (const chunk of chunks) printJson(toJson(chunk));
+    return;
+  }
+
+  const hasOutput = await printLog(taskId, chunks);
+  if (hasOutput) return;
+  if (times.since !== undefined) {
+    const since = new Date(times.since).toISOString();
+    printNotice(`${taskId} has written nothing since ${since} (${state})`);
+  } else if (finishedAt !== null) {
+    printNotice(`${taskId} has written nothing (${state})`);
+  }
+}
+
 async function showStream(id: string, flags: Flags): Promise<void> {
-  for (const name of ['tail', 'all', 'since', 'timestamps'] as const)
+  for (const name of ['tail', 'all', 'since', 'timestamps'] as const) {
     if (flags[name] !== undefined)
       throw new UsageError(`--${name} does not apply to a stream: leave out --${name} or --stream`);
+  }
 
   await withClient(flags, async (client) => {
     const events = client.stream(id, { follow: flags.follow === true });
@@ -157,7 +163,10 @@ async function printWorkflow(
         }
       : createLinePrinter(name, (text, stream) => process[stream].write(`${text}\n`));
   const logs = { follow, createPrinter, readEarlier, times };
-  if (follow) return void (await followWorkflow(client, id, { isQuiet: true, logs }));
+  if (follow) {
+    await followWorkflow(client, id, { isQuiet: true, logs });
+    return;
+  }
 
   let purged = 0;
   await new WorkflowLogs(client, id, logs).print(({ state }) => {
@@ -172,7 +181,23 @@ const MIN_TAIL_BYTES = 64 << 10;
 const MAX_TAIL_BYTES = 256 << 20;
 const NEWLINE = 0x0a;
 
-/** Returns the last lines of the current output, and with `follow` everything after them. */
+/** Returns the offset at which the last `lines` lines begin, or 0 if there are no earlier lines. */
+function findStartOfLastLines(bytes: Buffer, lines: number): number {
+  if (lines === 0) return bytes.length;
+
+  // A newline at the end belongs to the last line.
+  let lineEnd = bytes.at(-1) === NEWLINE ? bytes.length - 1 : bytes.length;
+  for (let found = 0; found < lines; found++) {
+    if (lineEnd <= 0) return 0;
+    lineEnd = bytes.lastIndexOf(NEWLINE, lineEnd - 1);
+  }
+  return lineEnd + 1;
+}
+
+/**
+ * Returns the last lines of the current output, and with `follow` everything after them. The API
+ * counts bytes instead of lines, so this asks for more and more bytes until they hold enough lines.
+ */
 export async function* tail(
   client: Client,
   task: string,
@@ -186,12 +211,7 @@ export async function* tail(
     chunks = [];
     for await (const chunk of client.logs(task, { last, ...times })) chunks.push(chunk);
     const bytes = Buffer.concat(chunks.map((chunk) => chunk.bytes));
-
-    // A newline at the end belongs to the last line.
-    let cut = bytes.at(-1) === NEWLINE ? bytes.length - 1 : bytes.length;
-    for (let left = lines; left > 0 && cut >= 0; left--)
-      cut = cut === 0 ? -1 : bytes.lastIndexOf(NEWLINE, cut - 1);
-    skip = lines === 0 ? bytes.length : cut + 1;
+    skip = findStartOfLastLines(bytes, lines);
 
     // Stop if the lines were found, or if this is the whole output. The latter is the case if fewer
     // bytes arrived than were requested, not counting up to three bytes of a split UTF-8 character.
@@ -199,11 +219,11 @@ export async function* tail(
   }
 
   for (const chunk of chunks) {
-    // A chunk without wanted lines is left out, unless the chunk reports a gap. The last chunk always
-    // stays, because the last chunk says where the log continues.
-    const isSkipped =
-      skip > 0 && skip >= chunk.bytes.length && chunk.missing === null && chunk.skipped === 0;
-    if (!isSkipped || chunk === chunks.at(-1))
+    // A chunk without wanted lines is left out, unless the chunk reports a gap. The last chunk
+    // always stays, because the last chunk says where the log continues.
+    const isBeforeLines = skip > 0 && skip >= chunk.bytes.length;
+    const reportsGap = chunk.missing !== null || chunk.skipped !== 0;
+    if (!isBeforeLines || reportsGap || chunk === chunks.at(-1))
       yield { ...chunk, bytes: chunk.bytes.subarray(skip) };
     skip = Math.max(0, skip - chunk.bytes.length);
   }
@@ -226,10 +246,15 @@ export async function printLog(
   chunks: AsyncIterable<LogChunk>,
   to: LogChunk['stream'] | null = null,
 ): Promise<boolean> {
-  const report = (text: string): void =>
-    printStderr(colorize(process.stderr, 'dim', `${task}: ${text}`));
+  const report = (text: string): void => printNotice(`${task}: ${text}`);
   let last: LogChunk | null = null;
   const isInLine = { stdout: false, stderr: false };
+  const endOpenLines = (): void => {
+    for (const stream of ['stdout', 'stderr'] as const) {
+      if (isInLine[stream]) process[to ?? stream].write('\n');
+      isInLine[stream] = false;
+    }
+  };
 
   for await (const chunk of chunks) {
     const { stream, bytes, missing } = chunk;
@@ -243,11 +268,7 @@ export async function printLog(
       if (bytes.length > 0) target.write(bytes);
     } else {
       // After a gap, and in a new attempt, a line begins even if the one before was not finished.
-      if (chunk.epoch !== last?.epoch || chunk.skipped > 0)
-        for (const each of ['stdout', 'stderr'] as const) {
-          if (isInLine[each]) process[to ?? each].write('\n');
-          isInLine[each] = false;
-        }
+      if (chunk.epoch !== last?.epoch || chunk.skipped > 0) endOpenLines();
       if (bytes.length > 0) {
         target.write(prefixLines(bytes, formatLineTime(chunk.time), isInLine[stream]));
         isInLine[stream] = bytes.at(-1) !== NEWLINE;

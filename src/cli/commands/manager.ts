@@ -1,3 +1,4 @@
+/** `quorate manager` runs a manager until it is stopped. manager/options.ts checks its flags. */
 import { Command, Option } from 'commander';
 import type { ManagerOptions } from '../../manager/options.js';
 import {
@@ -138,19 +139,23 @@ export function createCommand(): Command {
   );
   manager.addOption(new Option('--development', 'it belongs to quorate dev').hideHelp());
 
+  addTuningOptions(manager);
+  return manager;
+}
+
+function addTuningOptions(manager: Command): void {
   const defaults: Record<string, number> = { ...DEFAULT_TIMING, ...DEFAULT_LIMITS };
   for (const [name, description] of Object.entries(TUNING)) {
     const isDuration = name.endsWith('Ms');
     const value = defaults[name] as number;
-    manager.addOption(
-      new Option(
-        `${toFlag(name)} <${isDuration ? 'duration' : 'n'}>`,
-        `${description} (default: ${isDuration ? formatDurationFlag(value) : value})`,
-      ).helpGroup('Tuning:'),
+    const placeholder = isDuration ? 'duration' : 'n';
+    const defaultText = isDuration ? formatDurationFlag(value) : value;
+    const option = new Option(
+      `${toFlag(name)} <${placeholder}>`,
+      `${description} (default: ${defaultText})`,
     );
+    manager.addOption(option.helpGroup('Tuning:'));
   }
-
-  return manager;
 }
 
 /** For `quorate config check`: makes all checks of the manager that need no network. */
@@ -163,7 +168,9 @@ export async function check(flags: Flags): Promise<string> {
     token: () => readCredentials(flags.tokenFile, flags).token,
   });
   const { name, directory, at, tls, tokens } = settings;
-  return `Manager ${name} serves ${at.api} (${tls === true ? 'TLS' : 'no TLS'}, ${tokens === true ? 'callers need a token' : 'every caller is allowed'}), other managers reach it at ${at.peer}, and its data is in ${directory}.`;
+  const encryption = tls === true ? 'TLS' : 'no TLS';
+  const access = tokens === true ? 'callers need a token' : 'every caller is allowed';
+  return `Manager ${name} serves ${at.api} (${encryption}, ${access}), other managers reach it at ${at.peer}, and its data is in ${directory}.`;
 }
 
 async function serve(

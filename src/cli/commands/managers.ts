@@ -7,7 +7,6 @@ import { updateContextManagers } from '../../terminal/contexts.js';
 import { EXIT, ExitError, formatErrorMessage } from '../../terminal/exit.js';
 import {
   formatDuration,
-  print,
   printJson,
   printList,
   printResult,
@@ -98,6 +97,10 @@ export function command(): Command {
   return managers;
 }
 
+/**
+ * Creates a subcommand that changes one manager. `act` requests the change. `done` waits until the
+ * change has taken effect, and returns the text for the user.
+ */
 function change(
   commandName: string,
   description: string,
@@ -191,27 +194,21 @@ const okToStop = (): Command =>
     .argument('<name>', 'the manager')
     .option('--wait <duration>', 'wait up to this long until it is safe to stop', '0s')
     .action(async (name: string, flags: ClusterFlags & { readonly wait: string }) => {
-      const until = systemClock.nowMs() + parseDurationFlag(flags.wait, '--wait');
+      const deadlineAt = systemClock.nowMs() + parseDurationFlag(flags.wait, '--wait');
       await withClient(flags, async (client) => {
-        for (;;) {
-          const response = await client.managers.okToStop(parseId(name, 'manager'));
-          if (!response.ok && systemClock.nowMs() < until) {
-            await sleep(systemClock, POLL_MS);
-            continue;
-          }
-
-          if (flags.json === true) printJson(response);
-          else if (response.ok) print(`${name} may stop`);
-          else
-            printStderr(
-              formatErrorMessage(
-                (response.code ?? 'quorumAtRisk') as ErrorCode,
-                response.reason ?? 'not now',
-              ),
-            );
-          if (!response.ok) throw new ExitError(EXIT.failed);
-          return;
+        const id = parseId(name, 'manager');
+        let response = await client.managers.okToStop(id);
+        while (!response.ok && systemClock.nowMs() < deadlineAt) {
+          await sleep(systemClock, POLL_MS);
+          response = await client.managers.okToStop(id);
         }
+
+        if (response.ok) return printResult(flags, response, `${name} may stop`);
+
+        const code = (response.code ?? 'quorumAtRisk') as ErrorCode;
+        if (flags.json === true) printJson(response);
+        else printStderr(formatErrorMessage(code, response.reason ?? 'not now'));
+        throw new ExitError(EXIT.failed);
       });
     });
 

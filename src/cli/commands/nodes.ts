@@ -1,12 +1,13 @@
 import { type Command, Option } from 'commander';
+import type { Client } from '../../client/client.js';
 import { findWriter, waitUntilDrained } from '../../client/drain.js';
+import { pluralize } from '../../model/counts.js';
 import { NODE_ORDERS, type NodeOrder } from '../../model/node-order.js';
 import type { NodeView } from '../../protocol/schemas/nodes.js';
 import { systemClock } from '../../shared/clock.js';
 import {
   continueOnOutputError,
   formatTime,
-  pluralize,
   print,
   printJson,
   printList,
@@ -29,6 +30,11 @@ import { parseDurationFlag, parseId, parseOptional } from '../lib/parse.js';
 interface ListFlags extends ClusterFlags {
   readonly text?: string;
   readonly order?: NodeOrder;
+}
+
+interface DrainFlags extends ClusterFlags {
+  readonly deadline?: string;
+  readonly wait?: boolean;
 }
 
 export function command(): Command {
@@ -85,48 +91,50 @@ function drain(): Command {
       '--wait',
       'wait until the nodes are empty, and fail if a task would stay on one of them forever',
     )
-    .action(
-      async (nodeIds: string[], flags: ClusterFlags & { deadline?: string; wait?: boolean }) => {
-        continueOnOutputError(CHANGES_STAY);
-        const deadline = parseOptional(parseDurationFlag, flags.deadline, '--deadline');
-        const requested = nodeIds.map((each) => parseId(each, 'node'));
+    .action(async (nodeIds: string[], flags: DrainFlags) => {
+      continueOnOutputError(CHANGES_STAY);
+      const deadline = parseOptional(parseDurationFlag, flags.deadline, '--deadline');
+      const requested = nodeIds.map((id) => parseId(id, 'node'));
 
-        await withClient(flags, async (client) => {
-          // Drain all nodes before waiting for any, or tasks would move from one of them to the
-          // next.
-          await forEachId(requested, async (nodeId) => {
-            const node = await client.nodes.drain(nodeId, { deadline });
-            if (flags.json !== true) print(`${nodeId} gets no new tasks`);
-            else if (flags.wait !== true) printJson(node);
+      await withClient(flags, async (client) => {
+        // Drain all nodes before waiting for any, or tasks would move from one of them to the next.
+        await forEachId(requested, (id) => beginDrain(client, id, deadline, flags));
+        if (flags.wait === true) await forEachId(requested, (id) => awaitDrain(client, id, flags));
+      });
+    });
+}
 
-            for (const { name, nodeId: home } of await client.volumes.list())
-              if (home === nodeId)
-                printStderr(`volume ${name} stays on ${nodeId}: what needs it waits for the node`);
-            const obstacle = flags.wait === true ? null : await findWriter(client, node);
-            if (obstacle !== null) printStderr(obstacle);
-          });
+/** Drains the node, and tells the user about anything that cannot leave it. */
+async function beginDrain(
+  client: Client,
+  nodeId: string,
+  deadline: number | undefined,
+  flags: DrainFlags,
+): Promise<void> {
+  const node = await client.nodes.drain(nodeId, { deadline });
+  if (flags.json !== true) print(`${nodeId} gets no new tasks`);
+  else if (flags.wait !== true) printJson(node);
 
-          if (flags.wait !== true) return;
-          await forEachId(requested, async (nodeId) => {
-            const node = await waitUntilDrained(
-              client,
-              systemClock,
-              await client.nodes.get(nodeId),
-              {
-                onProgress: ({ tasks }) =>
-                  printStderr(`${nodeId}: ${pluralize(tasks, 'task')} left`),
-              },
-            );
-            printResult(flags, node, `${nodeId} is empty`);
-          });
-        });
-      },
-    );
+  const volumes = await client.volumes.list();
+  for (const { name } of volumes.filter((volume) => volume.nodeId === nodeId))
+    printStderr(`volume ${name} stays on ${nodeId}: what needs it waits for the node`);
+
+  const obstacle = flags.wait === true ? null : await findWriter(client, node);
+  if (obstacle !== null) printStderr(obstacle);
+}
+
+async function awaitDrain(client: Client, nodeId: string, flags: DrainFlags): Promise<void> {
+  const draining = await client.nodes.get(nodeId);
+  const drained = await waitUntilDrained(client, systemClock, draining, {
+    onProgress: ({ tasks }) => printStderr(`${nodeId}: ${pluralize(tasks, 'task')} left`),
+  });
+  printResult(flags, drained, `${nodeId} is empty`);
 }
 
 function formatNodes(nodes: readonly NodeView[]): string {
   const parts = [formatNodeTable(nodes, clusterNowMs())];
 
+  // Only the view of a single node has a quarantine and failures.
   const quarantine = nodes[0]?.quarantine;
   if (quarantine !== undefined)
     parts.push(

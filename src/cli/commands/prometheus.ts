@@ -60,6 +60,7 @@ async function write(client: Client, folder: string, hasTunnel: boolean): Promis
   updateContextManagers(managers.map(({ api }) => api));
 
   const { role } = await client.tokens.whoAmI();
+  const needsToken = role !== null;
   const addresses = managers.map(({ api }) => new URL(api).origin);
   const hasTls = addresses.some((address) => address.startsWith('https:'));
   const { certificates } = hasTls ? await client.ca.get() : { certificates: [] };
@@ -67,28 +68,12 @@ async function write(client: Client, folder: string, hasTunnel: boolean): Promis
   mkdirSync(folder, { recursive: true });
   const path = (name: string): string => join(folder, name);
   // An existing token is kept, because a running Prometheus may use it.
-  if (role !== null && !existsSync(path(TOKEN))) {
-    const file = createTokenFile(path(TOKEN));
-    try {
-      file.write(
-        (
-          await client.tokens.create({
-            name: `prometheus-${randomString(systemRandom, 4)}`,
-            role: 'metrics',
-            expiresAt: null,
-          })
-        ).token,
-      );
-    } catch (error) {
-      file.drop();
-      throw error;
-    }
-  }
+  if (needsToken && !existsSync(path(TOKEN))) await writeToken(client, path(TOKEN));
 
   // Write all trusted CAs, so that Prometheus keeps working after a CA rotation.
-  if (hasTls) writeFileSync(path(CA_FILE), certificates.map((each) => `${each.trim()}\n`).join(''));
+  if (hasTls) writeFileSync(path(CA_FILE), certificates.map((pem) => `${pem.trim()}\n`).join(''));
   copyFileSync(join(packageRoot(), 'deploy/prometheus', RULES), path(RULES));
-  const access = { token: role !== null, tls: hasTls };
+  const access = { token: needsToken, tls: hasTls };
   writeFileSync(path(CONFIGURATION), configuration(addresses, access));
   if (hasTunnel)
     writeFileSync(
@@ -100,10 +85,24 @@ async function write(client: Client, folder: string, hasTunnel: boolean): Promis
     CONFIGURATION,
     ...(hasTunnel ? [TUNNEL_CONFIGURATION] : []),
     RULES,
-    ...(role === null ? [] : [TOKEN]),
+    ...(needsToken ? [TOKEN] : []),
     ...(hasTls ? [CA_FILE] : []),
   ];
 }
+
+async function writeToken(client: Client, path: string): Promise<void> {
+  const file = createTokenFile(path);
+  try {
+    const name = `prometheus-${randomString(systemRandom, 4)}`;
+    const { token } = await client.tokens.create({ name, role: 'metrics', expiresAt: null });
+    file.write(token);
+  } catch (error) {
+    file.drop();
+    throw error;
+  }
+}
+
+const indent = (lines: readonly string[]): string[] => lines.map((line) => `  ${line}`);
 
 /**
  * Prometheus finds the other files next to its configuration. Workers serve metrics over plain HTTP
@@ -121,18 +120,29 @@ export function configuration(
     ...(tls ? [`tls_config: { ca_file: ${CA_FILE} }`] : []),
   ];
 
-  const lines = (indent: number, more: readonly string[]): string =>
-    more.map((line) => `${' '.repeat(indent)}${line}\n`).join('');
-  const job = (name: string, component: string, own: readonly string[]): string =>
-    `  - job_name: ${name}
-${lines(4, own)}    http_sd_configs:
-${managers.map((address) => `      - url: ${JSON.stringify(`${address}/v1/prometheus/targets`)}\n${lines(8, ['refresh_interval: 15s', ...authConfig])}`).join('')}    relabel_configs:
-      - { source_labels: [component], regex: ${component}, action: keep }
-`;
+  // Prometheus asks each manager for the list of all managers and workers.
+  const discovery = managers.flatMap((address) => {
+    const url = JSON.stringify(`${address}/v1/prometheus/targets`);
+    return [`- url: ${url}`, ...indent(['refresh_interval: 15s', ...authConfig])];
+  });
+  const job = (name: string, component: string, settings: readonly string[]): string[] => [
+    `- job_name: ${name}`,
+    ...indent([
+      ...settings,
+      'http_sd_configs:',
+      ...indent(discovery),
+      'relabel_configs:',
+      `  - { source_labels: [component], regex: ${component}, action: keep }`,
+    ]),
+  ];
 
-  return `# Written by quorate prometheus.
-global: { scrape_interval: 15s, evaluation_interval: 15s }
-rule_files: [${RULES}]
-scrape_configs:
-${job('quorate', 'manager', authConfig)}${job('quorate-workers', 'worker', proxyConfig)}`;
+  const lines = [
+    '# Written by quorate prometheus.',
+    'global: { scrape_interval: 15s, evaluation_interval: 15s }',
+    `rule_files: [${RULES}]`,
+    'scrape_configs:',
+    ...indent(job('quorate', 'manager', authConfig)),
+    ...indent(job('quorate-workers', 'worker', proxyConfig)),
+  ];
+  return `${lines.join('\n')}\n`;
 }

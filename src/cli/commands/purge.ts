@@ -1,6 +1,7 @@
 import { type Command, Option } from 'commander';
+import { pluralize } from '../../model/counts.js';
 import type { PurgeFilter } from '../../protocol/schemas/tasks.js';
-import { pluralize, printResult } from '../../terminal/output.js';
+import { printResult } from '../../terminal/output.js';
 import { type ClusterFlags, createClusterCommand, withClient } from '../lib/command.js';
 import { omitUndefined, parseDurationFlag, parseId, parseOptional } from '../lib/parse.js';
 import { ProgressBar } from '../lib/progress.js';

@@ -40,8 +40,11 @@ interface Flags extends ClusterFlags {
   readonly group?: string;
 }
 
+/** `queues set` changes only the given settings, and takes `none` to remove a setting. */
+const AS_PATCH = true;
+
 function parseSettings(flags: FlagValues): QueueOptions {
-  const settings = parseFlags(QUEUE_ROWS, flags, true);
+  const settings = parseFlags(QUEUE_ROWS, flags, AS_PATCH);
   if (Object.keys(settings).length === 0)
     throw new UsageError('no setting to change: give one, such as --concurrency 10');
   return settings;
@@ -53,7 +56,7 @@ export function command(): Command {
     'Change the given settings of a queue. The value "none" removes a setting.',
     (client, name, flags) => client.queues.update(name, parseSettings(flags)),
   );
-  addFlags(set, listFlags(QUEUE_ROWS), true);
+  addFlags(set, listFlags(QUEUE_ROWS), AS_PATCH);
 
   const toggle = (action: 'pause' | 'resume', description: string): Command =>
     subcommand(action, description, async (client, name, { after }) => {
@@ -131,10 +134,11 @@ async function findTypoWarning(client: Client, name: string): Promise<string | n
   const used = queues.filter(({ counts }) => Object.values(counts).some(Boolean));
   if (used.some((queue) => queue.name === name)) return null;
 
-  const others = queues.map((queue) => queue.name).filter((each) => each !== name);
+  const others = queues.map((queue) => queue.name).filter((other) => other !== name);
   const { nearest } = await import('../../protocol/nearest.js');
   const meant = nearest(name, others);
-  if (meant === null && others.length < queues.length) return null;
+  const isListed = others.length < queues.length;
+  if (meant === null && isListed) return null;
 
   const advice =
     meant === null
@@ -220,8 +224,10 @@ async function showQueue(client: Client, name: string, flags: Flags): Promise<vo
   printResult(flags, queue, formatQueue);
 
   // Managers before 0.7.0 have neither `retrying` nor a list of groups.
-  if (json === true || queue.groups === 0 || queue.backlog === 0 || queue.retrying === undefined)
-    return;
+  const canListGroups = queue.retrying !== undefined;
+  const hasWaitingGroups = queue.groups !== 0 && queue.backlog !== 0;
+  if (json === true || !canListGroups || !hasWaitingGroups) return;
+
   const { groups } = await client.queues.getGroups(name, { limit: FIRST_GROUPS });
   if (groups.length > 0) print(`\n${formatGroups(groups)}`);
 }
@@ -237,14 +243,14 @@ async function showHistory(
   if (json === true) return printJson(history);
 
   const { startAt, intervalMs, completeSince, succeeded, failed, cancelled } = history;
-  const rows = succeeded.flatMap((_, interval) => {
-    const counts = [succeeded, failed, cancelled, history.attempts?.failed ?? []].map(
-      (column) => column[interval] ?? 0,
-    );
-    return counts.some(Boolean)
-      ? [[formatTime(startAt + interval * intervalMs), ...counts.map(formatCount)]]
-      : [];
-  });
+  const series = [succeeded, failed, cancelled, history.attempts?.failed ?? []];
+  const rows: string[][] = [];
+  for (const interval of succeeded.keys()) {
+    const counts = series.map((values) => values[interval] ?? 0);
+    if (counts.every((count) => count === 0)) continue;
+    rows.push([formatTime(startAt + interval * intervalMs), ...counts.map(formatCount)]);
+  }
+
   const columns = ['SUCCEEDED', 'FAILED', 'CANCELLED', 'FAILED ATTEMPTS'].map(
     (title) => ({ title, align: 'right' }) as const,
   );
@@ -297,15 +303,11 @@ function formatQueue(queue: QueueView): string {
   ]);
 }
 
-const formatFailing = ({ name, failingSince }: QueueView): [string, string][] =>
-  failingSince === undefined
-    ? []
-    : [
-        [
-          'failing',
-          `since ${formatTime(failingSince)}. See the errors with: quorate failures --queue ${name}`,
-        ],
-      ];
+function formatFailing({ name, failingSince }: QueueView): [string, string][] {
+  if (failingSince === undefined) return [];
+  const text = `since ${formatTime(failingSince)}. See the errors with: quorate failures --queue ${name}`;
+  return [['failing', text]];
+}
 
 const formatSpentQuota = (until: number | undefined): [string, string][] =>
   until === undefined ? [] : [['quota', `spent until ${formatTime(until)}. ${SPENT_QUOTA_ADVICE}`]];

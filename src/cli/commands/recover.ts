@@ -1,3 +1,7 @@
+/**
+ * `quorate recover` makes one surviving manager the only member of its cluster. This begins a new
+ * timeline, and managers that still belong to the old timeline will stop.
+ */
 import { Command, Option } from 'commander';
 import { logIndex } from '../../../raft/ids.js';
 import { getStartCommand } from '../../agent/files.js';
@@ -48,44 +52,58 @@ export const command = (): Command =>
     )
     .option('--yes', 'do not ask for confirmation')
     .addOption(jsonOption())
-    .action(async (flags: Flags) => {
-      const { dataDir, allowStaleDisk, void: toVoid = [], salvageTo, yes, json } = flags;
-      if (salvageTo !== undefined) return salvage(dataDir, salvageTo, flags);
+    .action(recover);
 
-      const recovery = await Recovery.open(dataDir, toVoid.map(parseCommandRef));
-      try {
-        const { survivor, failure, backup } = recovery;
-        if (json === true) printJson({ event: 'survivor', ...survivor });
-        else print(formatSurvivor(survivor, dataDir));
+async function recover(flags: Flags): Promise<void> {
+  const { dataDir, allowStaleDisk, void: toVoid = [], salvageTo, yes, json } = flags;
+  if (salvageTo !== undefined) return salvage(dataDir, salvageTo, flags);
 
-        if (failure !== null) {
-          printStderr(formatFailure(failure, toVoid));
-          throw new ExitError(EXIT.failed);
-        }
-        if (survivor.rejection !== null && allowStaleDisk !== true)
-          throw new ConfigError(
-            `${dataDir} was rejected as an old copy (${survivor.rejection.code}): recover from the disk of another manager. If none is left, add --allow-stale-disk. Nothing was changed`,
-          );
-        if (survivor.divergence !== null && allowStaleDisk !== true)
-          throw new ConfigError(
-            `the state in ${dataDir} differed from that of the majority at revision ${survivor.divergence.revision}, and has not changed since: recover from the disk of another manager. If none is left, add --allow-stale-disk. Nothing was changed`,
-          );
+  const recovery = await Recovery.open(dataDir, toVoid.map(parseCommandRef));
+  try {
+    const { survivor, failure, backup } = recovery;
+    if (json === true) printJson({ event: 'survivor', ...survivor });
+    else print(formatSurvivor(survivor, dataDir));
 
-        if (yes !== true && !(await confirm('Start again from this data?'))) {
-          printStderr('nothing was changed');
-          throw new ExitError(EXIT.failed);
-        }
+    if (failure !== null) {
+      printStderr(formatFailure(failure, toVoid));
+      throw new ExitError(EXIT.failed);
+    }
+    if (survivor.rejection !== null && allowStaleDisk !== true)
+      throw new ConfigError(
+        `${dataDir} was rejected as an old copy (${survivor.rejection.code}): recover from the disk of another manager. If none is left, add --allow-stale-disk. Nothing was changed`,
+      );
+    if (survivor.divergence !== null && allowStaleDisk !== true)
+      throw new ConfigError(
+        `the state in ${dataDir} differed from that of the majority at revision ${survivor.divergence.revision}, and has not changed since: recover from the disk of another manager. If none is left, add --allow-stale-disk. Nothing was changed`,
+      );
 
-        const timeline = await recovery.begin(systemRandom, systemClock.wallMs());
-        if (json === true) printJson({ event: 'recovered', timeline, backup });
-        else
-          print(
-            `${backup === null ? '' : `The data as it was before is in ${backup}.\n`}Timeline ${timeline} has begun. Start the manager with the flags that it had: quorate ${getStartCommand(dataDir)} --data-dir ${dataDir} --name ${survivor.name} --listen ${new URL(survivor.api).host}\nThen let the others join again, each with: quorate join ${new URL(survivor.api).host} --rejoin --data-dir DIRECTORY (add --token-file FILE if the cluster uses tokens)`,
-          );
-      } finally {
-        await recovery.close();
-      }
-    });
+    if (yes !== true && !(await confirm('Start again from this data?'))) {
+      printStderr('nothing was changed');
+      throw new ExitError(EXIT.failed);
+    }
+
+    const timeline = await recovery.begin(systemRandom, systemClock.wallMs());
+    if (json === true) printJson({ event: 'recovered', timeline, backup });
+    else print(formatNextSteps(survivor, dataDir, timeline, backup));
+  } finally {
+    await recovery.close();
+  }
+}
+
+function formatNextSteps(
+  { name, api }: Survivor,
+  dataDir: string,
+  timeline: string,
+  backup: string | null,
+): string {
+  const { host } = new URL(api);
+  const lines = backup === null ? [] : [`The data as it was before is in ${backup}.`];
+  lines.push(
+    `Timeline ${timeline} has begun. Start the manager with the flags that it had: quorate ${getStartCommand(dataDir)} --data-dir ${dataDir} --name ${name} --listen ${host}`,
+    `Then let the others join again, each with: quorate join ${host} --rejoin --data-dir DIRECTORY (add --token-file FILE if the cluster uses tokens)`,
+  );
+  return lines.join('\n');
+}
 
 function parseCommandRef(text: string): CommandRef {
   const [, index, position] = /^(\d{1,15}):([1-9]\d{0,8})$/.exec(text) ?? [];
@@ -100,7 +118,7 @@ function formatFailure(
   { index, position, error }: ReplayFailure,
   voided: readonly string[],
 ): string {
-  const flags = [...voided, `${index}:${position}`].map((each) => `--void ${each}`).join(' ');
+  const flags = [...voided, `${index}:${position}`].map((ref) => `--void ${ref}`).join(' ');
   const cure =
     position === null
       ? 'The entry fails even without its commands'

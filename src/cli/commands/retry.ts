@@ -27,10 +27,13 @@ export const RETRY: TaskAction<Flags> = {
   act: async (client, taskId, { dependents = false, fresh = false, abortedSteps }) => {
     const task = await client.retry(taskId, { dependents, fresh, abortedSteps });
     const ids = task.dependents ?? [];
-    if (ids.length > 0)
-      printStderr(
-        `${dependents ? 'also tried again' : 'ended because of it, and need a retry of their own or --dependents'}: ${ids.slice(0, MAX_SHOWN).join(', ')}${ids.length > MAX_SHOWN ? ', ...' : ''}`,
-      );
+    if (ids.length > 0) {
+      const heading = dependents
+        ? 'also tried again'
+        : 'ended because of it, and need a retry of their own or --dependents';
+      const shown = ids.length > MAX_SHOWN ? [...ids.slice(0, MAX_SHOWN), '...'] : ids;
+      printStderr(`${heading}: ${shown.join(', ')}`);
+    }
     return task;
   },
   line: (task) => `${task.id}  ${colorizeState(task.state)}`,

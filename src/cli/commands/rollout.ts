@@ -1,3 +1,4 @@
+/** Lets a command wait for a rollout, which replaces the instances of a service by new ones. */
 import type { Command } from 'commander';
 import type { Client } from '../../client/client.js';
 import { RolloutError } from '../../client/services.js';
@@ -54,11 +55,15 @@ export async function followRollout(
       printStderr(sanitize(`${id}: warning [${code}]: ${text}`));
     return service;
   } catch (error) {
-    const failure = error instanceof RolloutError ? error.service.rollout.failure : null;
-    if (failure?.output && failure.instanceId === (error as RolloutError).instanceId) {
-      printStderr(`the last output of ${failure.instanceId}:`);
-      for (const line of failure.output.trimEnd().split('\n')) printStderr(`  ${sanitize(line)}`);
-    }
+    if (error instanceof RolloutError) printLastOutput(error);
     throw error;
   }
+}
+
+function printLastOutput({ service, instanceId }: RolloutError): void {
+  const { failure } = service.rollout;
+  if (!failure?.output || failure.instanceId !== instanceId) return;
+
+  printStderr(`the last output of ${failure.instanceId}:`);
+  for (const line of failure.output.trimEnd().split('\n')) printStderr(`  ${sanitize(line)}`);
 }

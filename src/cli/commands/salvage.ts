@@ -1,4 +1,7 @@
-/** `quorate recover --salvage-to`. */
+/**
+ * `quorate recover --salvage-to` copies whatever can be read from a damaged data directory into a
+ * new directory. The copy begins a new timeline, which managers with the old data cannot join.
+ */
 import { cpSync, existsSync, mkdirSync, readdirSync } from 'node:fs';
 import { join } from 'node:path';
 import { isIgnored } from '../../../storage/directory.js';
@@ -41,20 +44,24 @@ export async function salvage(
   const isAgent = existsSync(getAgentFolder(dataDir));
   if (isAgent) copyAgentFiles(dataDir, directory);
 
-  const volumes = [findVolumesDir(dataDir)].find(hasVolumes) ?? null;
+  const volumesDir = findVolumesDir(dataDir);
+  const volumes = hasVolumes(volumesDir) ? volumesDir : null;
   if (json === true) return printJson({ event: 'salvaged', timeline, data: directory, volumes });
-  print(
-    [
-      `Timeline ${timeline} is in ${directory}. ${dataDir} is unchanged: never start it again.`,
-      `Start with your other flags as before: quorate ${isAgent ? 'agent' : 'manager'} --data-dir ${directory}${volumes === null ? '' : ` --volumes ${volumes}`}`,
-      ...(report.hasRevokedTokens && !isAgent
-        ? [
-            `If the cluster uses tokens, get a new admin token: quorate tokens reset --data-dir ${directory}`,
-          ]
-        : []),
-      'Finished tasks may be pending again, so no task is started before you run: quorate resume',
-    ].join('\n'),
+
+  const role = isAgent ? 'agent' : 'manager';
+  const volumesFlag = volumes === null ? '' : ` --volumes ${volumes}`;
+  const lines = [
+    `Timeline ${timeline} is in ${directory}. ${dataDir} is unchanged: never start it again.`,
+    `Start with your other flags as before: quorate ${role} --data-dir ${directory}${volumesFlag}`,
+  ];
+  if (report.hasRevokedTokens && !isAgent)
+    lines.push(
+      `If the cluster uses tokens, get a new admin token: quorate tokens reset --data-dir ${directory}`,
+    );
+  lines.push(
+    'Finished tasks may be pending again, so no task is started before you run: quorate resume',
   );
+  print(lines.join('\n'));
 }
 
 function copyAgentFiles(from: string, to: string): void {

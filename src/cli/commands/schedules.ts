@@ -1,4 +1,5 @@
 import type { Command } from 'commander';
+import { pluralize } from '../../model/counts.js';
 import { having } from '../../model/options/option.js';
 import { SCHEDULE_ROWS } from '../../model/options/schedule.js';
 import { TASK_ROWS } from '../../model/options/task.js';
@@ -8,7 +9,6 @@ import {
   formatCount,
   formatDuration,
   formatTime,
-  pluralize,
   printList,
   printResult,
 } from '../../terminal/output.js';
@@ -113,20 +113,22 @@ function add(): Command {
     .option('--file <path>', 'start this workflow (YAML or JSON) instead of a task');
   addTaskOptions(addFlags(subcommand, listFlags(SCHEDULE_ROWS)));
   const trailingArgCount = countTrailingArgs(subcommand);
-  for (const option of subcommand.options)
+  for (const option of subcommand.options) {
     if (SINGLE_TASK_FLAGS.some(({ name }) => name === option.long)) option.hideHelp();
+  }
 
   return subcommand.action(
     async (scheduleId: string, argv: string[], flags: AddFlags, self: Command) => {
-      const before = self.args.length - trailingArgCount();
-      if (before === 0)
+      const argsBeforeDashes = self.args.length - trailingArgCount();
+      if (argsBeforeDashes === 0)
         throw new UsageError(
           `the id of the schedule is missing: quorate schedules add ID [flags] -- ${argv.length === 0 ? 'COMMAND' : scheduleId} ...`,
         );
       const options = parseFlags(SCHEDULE_ROWS, flags);
       // Without a trigger flag, the parent command has consumed the arguments and the `--`, so
       // their position is unknown. The manager then reports what is missing.
-      if (before > 1 && (options.cron ?? options.every ?? options.at) !== undefined)
+      const trigger = options.cron ?? options.every ?? options.at;
+      if (argsBeforeDashes > 1 && trigger !== undefined)
         throw new UsageError(
           `${JSON.stringify(argv[0])} comes before --: quorate schedules add ID [flags] -- COMMAND ARGS...`,
         );
@@ -134,13 +136,14 @@ function add(): Command {
 
       const read =
         flags.file === undefined ? null : await readWorkflowFile(flags.file, flags, argv);
-      const { id: _id, ...what } = read?.workflow ?? buildTaskRequest(flags, argv, () => '');
+      // The id is dropped, because the schedule gives each run an id of its own.
+      const { id: _id, ...work } = read?.workflow ?? buildTaskRequest(flags, argv, () => '');
 
       await withClient(flags, async (client) => {
         const schedule = await client.schedules
           .upsert(parseId(scheduleId, 'schedule'), {
             ...options,
-            ...('tasks' in what ? { workflow: what } : { task: what }),
+            ...('tasks' in work ? { workflow: work } : { task: work }),
           })
           .catch((error: unknown) => {
             throw read?.file.locate(error, 'workflow') ?? error;
@@ -175,56 +178,57 @@ function formatSchedules(schedules: readonly ScheduleView[]): string {
       const [next] = schedule.next;
       return next === undefined ? formatIdleState(schedule) : `in ${formatDuration(next - nowMs)}`;
     }),
-    column('LAST', ({ lastDueAt, failing }) =>
-      lastDueAt === null
-        ? '-'
-        : `${formatDuration(nowMs - lastDueAt)} ago${failing ? ', failing' : ''}`,
-    ),
+    column('LAST', ({ lastDueAt, failing }) => {
+      if (lastDueAt === null) return '-';
+      const age = `${formatDuration(nowMs - lastDueAt)} ago`;
+      return failing ? `${age}, failing` : age;
+    }),
     numberColumn('TASKS', ({ submitted }) => formatCount(submitted)),
   ]);
 }
 
 const formatIdleState = ({ paused }: ScheduleView): string => (paused ? 'paused' : 'over');
 
-const formatTrigger = ({ cron, timeZone, every, at }: ScheduleView): string =>
-  cron !== null
-    ? `${cron} ${timeZone}`
-    : every !== null
-      ? `every ${formatDuration(every)}`
-      : `once, ${formatTime(at as number)}`;
+function formatTrigger({ cron, timeZone, every, at }: ScheduleView): string {
+  if (cron !== null) return `${cron} ${timeZone}`;
+  if (every !== null) return `every ${formatDuration(every)}`;
+  return `once, ${formatTime(at as number)}`;
+}
 
 function formatSchedule(schedule: ScheduleView): string {
-  const { id, overlap, catchUp, next, lastDueAt, lastTaskId, task } = schedule;
-  const { submitted, skipped, missedRuns, startWithin, waitingRuns } = schedule;
+  const { id, overlap, catchUp, next, startWithin, failing } = schedule;
+  const outcomes = schedule.recentOutcomes.join(', ') || '-';
+  const expiry =
+    startWithin === null ? 'never' : `${formatDuration(startWithin)} after the due time`;
+
   return formatFields([
     ['schedule', id],
     ['when', formatTrigger(schedule)],
-    [
-      'runs',
-      schedule.workflow === undefined
-        ? `${formatRun(task.run)}${task.array ? ` (array of ${formatCount(task.array.to - task.array.from + 1)})` : ''}`
-        : `a workflow of ${pluralize(schedule.workflow.tasks.length, 'task')}`,
-    ],
+    ['runs', formatWork(schedule)],
     ['next', next.length === 0 ? formatIdleState(schedule) : next.map(formatTime).join('\n')],
-    [
-      'last',
-      lastDueAt === null
-        ? 'not yet'
-        : `${formatTime(lastDueAt)}${lastTaskId === null ? '' : `, task ${lastTaskId}`}`,
-    ],
-    [
-      'recent',
-      `${schedule.recentOutcomes.join(', ') || '-'}${schedule.failing ? ' (failing)' : ''}`,
-    ],
-    [
-      'expires',
-      startWithin === null ? 'never' : `${formatDuration(startWithin)} after the due time`,
-    ],
+    ['last', formatLastRun(schedule)],
+    ['recent', failing ? `${outcomes} (failing)` : outcomes],
+    ['expires', expiry],
     ['overlap', overlap],
     ['catchUp', catchUp],
-    [
-      'tasks',
-      `${formatCount(submitted)}, skipped ${formatCount(skipped)}, missed ${formatCount(missedRuns)}${waitingRuns === 0 ? '' : `, waiting ${waitingRuns}`}`,
-    ],
+    ['tasks', formatRunCounts(schedule)],
   ]);
+}
+
+function formatWork({ task, workflow }: ScheduleView): string {
+  if (workflow !== undefined) return `a workflow of ${pluralize(workflow.tasks.length, 'task')}`;
+  if (!task.array) return formatRun(task.run);
+  const size = task.array.to - task.array.from + 1;
+  return `${formatRun(task.run)} (array of ${formatCount(size)})`;
+}
+
+function formatLastRun({ lastDueAt, lastTaskId }: ScheduleView): string {
+  if (lastDueAt === null) return 'not yet';
+  const time = formatTime(lastDueAt);
+  return lastTaskId === null ? time : `${time}, task ${lastTaskId}`;
+}
+
+function formatRunCounts({ submitted, skipped, missedRuns, waitingRuns }: ScheduleView): string {
+  const counts = `${formatCount(submitted)}, skipped ${formatCount(skipped)}, missed ${formatCount(missedRuns)}`;
+  return waitingRuns === 0 ? counts : `${counts}, waiting ${waitingRuns}`;
 }

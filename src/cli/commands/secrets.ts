@@ -81,14 +81,14 @@ async function set(
   flags: ClusterFlags & { readonly from?: string },
   { args }: Command,
 ): Promise<void> {
-  if (args.length > 2 || args.some((each) => each.includes('=')))
+  if (args.length > 2 || args.some((arg) => arg.includes('=')))
     throw new UsageError(
       'other users can see the arguments of a command: give the value on stdin or at the prompt',
     );
   if (!new RegExp(APPLICATION_PATTERN).test(application))
     throw new UsageError('name the application first: quorate secrets set APPLICATION NAME');
-  if ((name === undefined) === (flags.from === undefined))
-    throw new UsageError('give either the name of a secret, or --from FILE');
+  const hasBothOrNeither = (name === undefined) === (flags.from === undefined);
+  if (hasBothOrNeither) throw new UsageError('give either the name of a secret, or --from FILE');
   if (name !== undefined && !new RegExp(APPLICATION_SECRET_PATTERN).test(name))
     throw new UsageError(
       'a name has up to 90 letters, digits, _ . and -, and does not end in .url',
@@ -111,7 +111,8 @@ async function set(
         printStderr(
           `warning [secretExpanded]: a $ in the value of ${secret.name} was expanded, so the stored value differs from the text in the file. If the $ is part of the value, put the value in single quotes, and set it again`,
         );
-      if (isChanged && values[secret.name] === '' && secret.previousVersion !== null)
+      const isReplaced = isChanged && secret.previousVersion !== null;
+      if (isReplaced && values[secret.name] === '')
         printStderr(
           `warning [secretEmptied]: the value of ${secret.name} was replaced with an empty one. If that was a mistake, run: quorate secrets revert ${application} ${secret.name} --to ${secret.previousVersion}`,
         );

@@ -3,10 +3,8 @@ import type { Client } from '../../client/client.js';
 import { formatDifference, formatRelease } from '../../model/differences.js';
 import { MAX_REPLICAS } from '../../model/options/service.js';
 import { UNAVAILABLE_USAGE } from '../../model/task-usage.js';
-import { QuorateError } from '../../protocol/errors.js';
 import type { InstanceView, ServiceSummary, ServiceView } from '../../protocol/schemas/services.js';
 import type { Usage } from '../../protocol/schemas/usage.js';
-import { sleep, systemClock } from '../../shared/clock.js';
 import {
   formatDuration,
   formatTime,
@@ -23,27 +21,20 @@ import {
   withClient,
 } from '../lib/command.js';
 import { clusterNowMs } from '../lib/date.js';
-import { formatLineTime, LogLines } from '../lib/log-lines.js';
 import { formatByApplication, resolveId } from '../lib/names.js';
 import { omitUndefined, parseInteger, parseOptional } from '../lib/parse.js';
 import { column, formatFields, formatItems, numberColumn } from '../lib/table.js';
 import { describeGrowth, tryGetUsage, usageColumns } from '../lib/usage.js';
 import { createExecCommand } from './exec.js';
 import {
-  addTimeOptions,
-  MAX_LINES,
-  parseTimeFlags,
-  type TimeFlags,
-  type TimeOptions,
-  tail,
-} from './logs.js';
-import {
   addRolloutOptions,
   followRollout,
   parseRolloutFlags,
   type RolloutFlags,
 } from './rollout.js';
+import { createLogsCommand } from './service-logs.js';
 
+type ShowFlags = ClusterFlags & { readonly maxInstances?: string };
 type ChangeFlags = ClusterFlags & RolloutFlags;
 
 export const command = (): Command =>
@@ -56,31 +47,10 @@ export const command = (): Command =>
       '--max-instances <n>',
       'show at most this many instances, beginning with those that are not healthy',
     )
-    .action((id: string | undefined, flags: ClusterFlags & { maxInstances?: string }) =>
-      withClient(flags, async (client) => {
-        const ifEmpty = 'no services yet: quorate apply FILE creates them';
-        if (id === undefined) {
-          const services = await client.services.list();
-          const usage = flags.json
-            ? null
-            : await tryGetUsage(client, { kind: 'instance', limit: 0 });
-          return printList(flags, services, () => formatServices(services, usage), ifEmpty);
-        }
-
-        const query = omitUndefined({
-          maxInstances: parseOptional(
-            parseInteger,
-            flags.maxInstances,
-            '--max-instances',
-            1,
-            2 ** 31,
-          ),
-        });
-        const serviceId = await resolveId(client, 'service', id);
-        const service = await client.services.get(serviceId, query);
-        const usage = flags.json ? null : await tryGetUsage(client, { serviceId, limit: 1000 });
-        printResult(flags, service, () => formatService(service, usage));
-      }),
+    .action((name: string | undefined, flags: ShowFlags) =>
+      withClient(flags, (client) =>
+        name === undefined ? listServices(client, flags) : showService(client, name, flags),
+      ),
     )
     .addCommand(
       createChange('scale', 'Set the number of instances.')
@@ -119,38 +89,24 @@ export const command = (): Command =>
         .action(remove),
     )
     .addCommand(createExecCommand())
-    .addCommand(
-      addTimeOptions(
-        createClusterCommand(
-          'logs',
-          "Print the output of a service's instances and of its beforeRollout task. Each line shows the id of the task that wrote it.",
-        ),
-      )
-        .argument('<name>', 'the service')
-        .option(
-          '-f, --follow',
-          'keep printing output until Ctrl-C, including the output of new instances',
-        )
-        .option(
-          '-n, --tail <lines>',
-          'how many of the last lines to print for each instance (default: 20, or all with --since)',
-        )
-        .action(
-          (id: string, flags: ClusterFlags & TimeFlags & { follow?: boolean; tail?: string }) => {
-            const { since } = parseTimeFlags(flags);
-            const lines =
-              parseOptional(parseInteger, flags.tail, '--tail', 0, MAX_LINES) ??
-              (since === undefined ? 20 : null);
-            const options = { lines, follow: flags.follow === true, json: flags.json === true };
-            return withClient(flags, async (client) =>
-              printLogs(client, await resolveId(client, 'service', id), {
-                ...options,
-                times: parseTimeFlags(flags),
-              }),
-            );
-          },
-        ),
-    );
+    .addCommand(createLogsCommand());
+
+async function listServices(client: Client, flags: ClusterFlags): Promise<void> {
+  const services = await client.services.list();
+  const usage = flags.json ? null : await tryGetUsage(client, { kind: 'instance', limit: 0 });
+  const ifEmpty = 'no services yet: quorate apply FILE creates them';
+  printList(flags, services, () => formatServices(services, usage), ifEmpty);
+}
+
+async function showService(client: Client, name: string, flags: ShowFlags): Promise<void> {
+  const query = omitUndefined({
+    maxInstances: parseOptional(parseInteger, flags.maxInstances, '--max-instances', 1, 2 ** 31),
+  });
+  const serviceId = await resolveId(client, 'service', name);
+  const service = await client.services.get(serviceId, query);
+  const usage = flags.json ? null : await tryGetUsage(client, { serviceId, limit: 1000 });
+  printResult(flags, service, () => formatService(service, usage));
+}
 
 const createChange = (name: string, description: string): Command =>
   addRolloutOptions(createClusterCommand(name, description).argument('<name>', 'the service'));
@@ -179,7 +135,8 @@ function change(
 const remove = (ids: readonly string[], flags: ClusterFlags): Promise<void> =>
   withClient(flags, (client) =>
     forEachId(ids, async (id) => {
-      await client.services.delete(await resolveId(client, 'service', id, true));
+      const isRemoval = true;
+      await client.services.delete(await resolveId(client, 'service', id, isRemoval));
       const text = `service ${id} is deleted when its instances have ended`;
       printResult(flags, { id, state: 'removing' }, text);
     }),
@@ -199,16 +156,19 @@ const formatServices = (services: readonly ServiceSummary[], usage: Usage | null
     numberColumn('HEALTHY', ({ counts }) => `${counts.healthy}/${counts.desired}`),
     numberColumn('VERSION', ({ version }) => String(version)),
     column('ROLLOUT', ({ rollout }) => rollout.state),
-    ...usageColumns(({ id }: ServiceSummary) => usage?.services.find((each) => each.id === id)),
+    ...usageColumns(({ id }: ServiceSummary) =>
+      usage?.services.find((service) => service.id === id),
+    ),
     column('DETAIL', formatProblem, { shrinks: true }),
   ]);
 
 function formatAddresses({ host, ports, loopbackPorts }: InstanceView): string {
   const prefix = host?.includes(':') ? `[${host}]` : host;
   return Object.entries(ports)
-    .map(
-      ([name, port]) => `${name}=${loopbackPorts?.includes(name) ? '127.0.0.1' : prefix}:${port}`,
-    )
+    .map(([name, port]) => {
+      const address = loopbackPorts?.includes(name) ? '127.0.0.1' : prefix;
+      return `${name}=${address}:${port}`;
+    })
     .join(' ');
 }
 
@@ -230,113 +190,33 @@ function formatService(service: ServiceView, usage: Usage | null): string {
     ['service', id],
     ['state', `${state}: ${counts.healthy} of ${counts.desired} healthy (${mode})`],
     ['rollout', `${rollout.state}, begun ${formatTime(rollout.startedAt)}`],
-    ...(blocked === null ? [] : [['blocked', blocked] as const]),
-    ...(service.warnings ?? []).map(({ text }) => ['warning', text] as const),
-    ...(usage === null ? [] : describeMemory(usage)),
-    ...(taskId === undefined ? [] : [['beforeRollout', `quorate logs ${taskId}`] as const]),
-    ...versions.flatMap((each) => [
-      [
-        `version ${each.number}`,
-        formatRelease(each) + (each.number === version ? ' (current)' : ''),
-      ] as const,
-      ...each.changes.map((change) => ['', `  ${formatDifference(change)}`] as const),
-    ]),
-    ...failures.map(
-      ({ at, instanceId, reason }) =>
-        ['failure', `${formatTime(at)} ${instanceId}: ${reason}`] as const,
-    ),
   ];
+  if (blocked !== null) rows.push(['blocked', blocked]);
+  for (const { text } of service.warnings ?? []) rows.push(['warning', text]);
+  if (usage !== null) rows.push(...describeMemory(usage));
+  if (taskId !== undefined) rows.push(['beforeRollout', `quorate logs ${taskId}`]);
+
+  for (const release of versions) {
+    const note = release.number === version ? ' (current)' : '';
+    rows.push([`version ${release.number}`, formatRelease(release) + note]);
+    for (const difference of release.changes) rows.push(['', `  ${formatDifference(difference)}`]);
+  }
+  for (const { at, instanceId, reason } of failures)
+    rows.push(['failure', `${formatTime(at)} ${instanceId}: ${reason}`]);
+
   const fields = formatFields(rows.map(([name, text]) => [name, sanitize(text)]));
   if (service.instances.length === 0) return fields;
 
-  const formatDetail = (each: InstanceView): string =>
-    sanitize(each.message ?? (formatAddresses(each) || '-'));
+  const formatDetail = (instance: InstanceView): string =>
+    sanitize(instance.message ?? (formatAddresses(instance) || '-'));
   const table = formatItems(service.instances, [
-    column('INSTANCE', (each) => each.id),
-    numberColumn('VERSION', (each) => String(each.version)),
-    column('STATE', (each) => each.state),
-    column('NODE', (each) => each.nodeId ?? '-'),
-    numberColumn('AGE', (each) => formatDuration(clusterNowMs() - each.createdAt)),
-    ...usageColumns(({ id }: InstanceView) => usage?.tasks.find((each) => each.id === id)),
+    column('INSTANCE', (instance) => instance.id),
+    numberColumn('VERSION', (instance) => String(instance.version)),
+    column('STATE', (instance) => instance.state),
+    column('NODE', (instance) => instance.nodeId ?? '-'),
+    numberColumn('AGE', (instance) => formatDuration(clusterNowMs() - instance.createdAt)),
+    ...usageColumns(({ id }: InstanceView) => usage?.tasks.find((instance) => instance.id === id)),
     column('DETAIL', formatDetail, { shrinks: true }),
   ]);
   return `${fields}\n\n${table}`;
-}
-
-interface LogOptions {
-  /** Null for all lines. */
-  readonly lines: number | null;
-  readonly times: TimeOptions;
-  readonly follow: boolean;
-  readonly json: boolean;
-}
-
-const NEW_INSTANCES_MS = 1000;
-
-async function printLogs(client: Client, id: string, options: LogOptions): Promise<void> {
-  const seen = new Set<string>();
-  let { lines } = options;
-  const { since } = options.times;
-  let ended = since === undefined ? [] : await listEndedInstances(client, id, Number(since));
-
-  for (;;) {
-    const { instances, beforeRolloutTaskId } = await client.services.get(id);
-    const started = instances.filter(({ state }) => state !== 'pending').map((each) => each.id);
-    for (const instance of [beforeRolloutTaskId, ...ended, ...started]) {
-      if (instance === undefined || seen.has(instance)) continue;
-      seen.add(instance);
-      const printing = printInstanceLog(client, instance, { ...options, lines });
-      if (options.follow && !ended.includes(instance))
-        printing.catch((error: Error) => printStderr(`${instance}: ${sanitize(error.message)}`));
-      else await printing;
-    }
-
-    if (!options.follow) return;
-    lines = null;
-    ended = [];
-    await sleep(systemClock, NEW_INSTANCES_MS);
-  }
-}
-
-/** The instances that have crashed or were replaced since then, oldest first. */
-async function listEndedInstances(
-  client: Client,
-  serviceId: string,
-  since: number,
-): Promise<string[]> {
-  const ended: { id: string; finishedAt: number }[] = [];
-  for await (const { id, finishedAt, attempts } of client.listTasks({
-    serviceId,
-    since: new Date(since).toISOString(),
-  }))
-    if (finishedAt !== null && finishedAt >= since && attempts.length > 0)
-      ended.push({ id, finishedAt });
-  return ended.sort((a, b) => a.finishedAt - b.finishedAt).map(({ id }) => id);
-}
-
-async function printInstanceLog(
-  client: Client,
-  instance: string,
-  { lines, follow, json, times }: LogOptions,
-): Promise<void> {
-  const output = new LogLines((stream, texts) => {
-    for (const { text, time } of texts)
-      printResult(
-        { json },
-        { instance, stream, text, ...(time !== undefined && { time }) },
-        `${instance} | ${formatLineTime(time)}${sanitize(text)}`,
-      );
-  });
-
-  try {
-    const chunks =
-      lines === null
-        ? client.logs(instance, { follow, ...times })
-        : tail(client, instance, lines, follow, times);
-    for await (const chunk of chunks) output.push(chunk);
-  } catch (error) {
-    // taskNotFound is expected: the instance was replaced and deleted meanwhile.
-    if (!(error instanceof QuorateError && error.code === 'taskNotFound')) throw error;
-  }
-  output.flush();
 }

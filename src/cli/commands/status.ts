@@ -1,3 +1,4 @@
+/** `quorate status` asks each manager separately, so that it also works without a leader. */
 import type { Command } from 'commander';
 import type { Client } from '../../client/client.js';
 import { type Alert, compareAlerts, isSameAlert } from '../../model/alert.js';
@@ -21,7 +22,6 @@ import {
   printJson,
   printStderr,
 } from '../../terminal/output.js';
-import { formatLastBackup } from './backups/text.js';
 import {
   type ClusterFlags,
   createClusterCommand,
@@ -32,8 +32,14 @@ import {
 import { formatAlert, formatNodeCounts, formatTaskCounts } from '../lib/describe.js';
 import { findOtherManagers } from '../lib/other-managers.js';
 import { column, formatFields, formatItems, numberColumn } from '../lib/table.js';
+import { formatLastBackup } from './backups/text.js';
 import { formatClusterVersion } from './upgrade.js';
 
+interface Flags extends ClusterFlags {
+  readonly check?: boolean;
+}
+
+/** What one manager has answered. It has either a view of the cluster, or an error. */
 interface ManagerStatus {
   readonly address: string;
   readonly view: ClusterView | null;
@@ -48,57 +54,52 @@ export const command = (): Command =>
     'The command asks every manager how it sees the cluster, and exits with 3 if there is no leader.',
   )
     .option('--check', 'exit with 1 if there is an alert of the level bad')
-    .action(async (flags: ClusterFlags & { readonly check?: boolean }) => {
-      await withClient(flags, async (client) => {
-        const target = resolveTarget(flags);
-        const direct = await queryManagers(client, target.managers, target.credentials.token);
-        const forwarded = await queryLeader(client, direct);
-        const statuses = oncePerManager(
-          forwarded === null ? direct : [...direct, forwarded.status],
-        );
+    .action((flags: Flags) => withClient(flags, (client) => showStatus(client, flags)));
 
-        const answered = direct.flatMap(({ address, view }) => (view === null ? [] : address));
-        const best = bestView(statuses);
-        if (best !== null)
-          updateContextManagers(
-            best.managers.map(({ address }) => address),
-            answered,
-          );
+async function showStatus(client: Client, flags: Flags): Promise<void> {
+  const target = resolveTarget(flags);
+  const direct = await queryManagers(client, target.managers, target.credentials.token);
+  const forwarded = await queryLeader(client, direct);
+  const statuses = oncePerManager(forwarded === null ? direct : [...direct, forwarded.status]);
 
-        const alerts = collectAlerts(best, statuses);
-        if (flags.json === true) {
-          const managers = statuses.map(({ address, view, error }) => ({ address, view, error }));
-          printJson({ cluster: best, managers, alerts });
-        } else if (best !== null) {
-          print(formatStatus(best, statuses, alerts, forwarded?.members ?? []));
-        }
+  const answered = direct.flatMap(({ address, view }) => (view === null ? [] : address));
+  const best = bestView(statuses);
+  if (best !== null)
+    updateContextManagers(
+      best.managers.map(({ address }) => address),
+      answered,
+    );
 
-        if (best === null) {
-          const first = statuses[0];
-          const rejected = statuses.find(({ cause }) => isPermanent(toErrorCode(cause)));
-          if (rejected !== undefined) throw rejected.cause;
-          printStderr(
-            formatErrorMessage(
-              'noLeader',
-              `no manager responded at ${statuses.map(({ address }) => address).join(', ')} (${first?.error ?? 'no address'}). ${await getUnreachableHint(target)}`,
-            ),
-          );
-          throw new ExitError(EXIT.unreachable);
-        }
+  const alerts = collectAlerts(best, statuses);
+  if (flags.json === true) {
+    const managers = statuses.map(({ address, view, error }) => ({ address, view, error }));
+    printJson({ cluster: best, managers, alerts });
+  } else if (best !== null) {
+    print(formatStatus(best, statuses, alerts, forwarded?.members ?? []));
+  }
 
-        if (!statuses.some(({ view }) => view?.role === 'leader')) {
-          printStderr(
-            formatErrorMessage(
-              'noLeader',
-              'no manager leads now: a majority of the managers must run and reach each other. Nothing is lost meanwhile',
-            ),
-          );
-          throw new ExitError(EXIT.unreachable);
-        }
-        if (flags.check === true && alerts.some(({ level }) => level === 'bad'))
-          throw new ExitError(EXIT.failed);
-      });
-    });
+  if (best === null) {
+    const rejected = statuses.find(({ cause }) => isPermanent(toErrorCode(cause)));
+    if (rejected !== undefined) throw rejected.cause;
+
+    const addresses = statuses.map(({ address }) => address).join(', ');
+    const reason = statuses[0]?.error ?? 'no address';
+    const hint = await getUnreachableHint(target);
+    failWithoutLeader(`no manager responded at ${addresses} (${reason}). ${hint}`);
+  }
+
+  if (!statuses.some(({ view }) => view?.role === 'leader'))
+    failWithoutLeader(
+      'no manager leads now: a majority of the managers must run and reach each other. Nothing is lost meanwhile',
+    );
+  if (flags.check === true && alerts.some(({ level }) => level === 'bad'))
+    throw new ExitError(EXIT.failed);
+}
+
+function failWithoutLeader(message: string): never {
+  printStderr(formatErrorMessage('noLeader', message));
+  throw new ExitError(EXIT.unreachable);
+}
 
 /** Asks the known managers, and then the others that they name. */
 async function queryManagers(
@@ -127,7 +128,8 @@ async function queryManagers(
 
   const first = await Promise.all(known.map(query));
   const listed = first.flatMap(({ view }) => view?.managers.map(({ address }) => address) ?? []);
-  await Promise.all((await findOtherManagers(client, known, token, listed)).map(query));
+  const others = await findOtherManagers(client, known, token, listed);
+  await Promise.all(others.map(query));
   return Promise.all(requests.values());
 }
 
@@ -139,11 +141,8 @@ async function queryManagers(
 async function queryLeader(client: Client, statuses: readonly StatusResult[]) {
   const best = bestView(statuses);
   const address = best?.managers.find(({ serverId }) => serverId === best.leader)?.address;
-  if (
-    address === undefined ||
-    statuses.some((each) => each.address === address && each.view !== null)
-  )
-    return null;
+  const hasAnswered = statuses.some((status) => status.address === address && status.view !== null);
+  if (address === undefined || hasAnswered) return null;
 
   try {
     const view = await client.cluster.get();
@@ -161,10 +160,15 @@ async function queryLeader(client: Client, statuses: readonly StatusResult[]) {
 
 /** A manager can have two addresses (localhost, 127.0.0.1), but must appear once. */
 function oncePerManager(statuses: readonly StatusResult[]): StatusResult[] {
+  // In both maps, a later status replaces an earlier one.
+  const byAddress = new Map(statuses.map((status) => [status.address, status]));
   const byServer = new Map<number | string, StatusResult>();
-  for (const each of new Map(statuses.map((status) => [status.address, status])).values())
-    byServer.set(each.view?.serverId ?? each.address, each);
-  return [...byServer.values()].sort((a, b) => (a.view?.serverId ?? 99) - (b.view?.serverId ?? 99));
+  for (const status of byAddress.values())
+    byServer.set(status.view?.serverId ?? status.address, status);
+
+  const rankOfSilentManager = 99;
+  const rank = ({ view }: StatusResult): number => view?.serverId ?? rankOfSilentManager;
+  return [...byServer.values()].sort((a, b) => rank(a) - rank(b));
 }
 
 /** Returns the view of the leader, or without one the view with the highest term and revision. */
@@ -193,7 +197,7 @@ function collectAlerts(best: ClusterView | null, statuses: readonly StatusResult
       : alerts.filter(({ code }) => code === 'managerRepairing' || view?.role === 'diverged'),
   );
   return all
-    .filter((alert, index) => all.findIndex((each) => isSameAlert(each, alert)) === index)
+    .filter((alert, index) => all.findIndex((other) => isSameAlert(other, alert)) === index)
     .sort(compareAlerts);
 }
 
@@ -203,6 +207,7 @@ function formatStatus(
   alerts: readonly Alert[],
   members: readonly ManagerView[],
 ): string {
+  // A manager that has not answered this command may still be connected to the leader.
   const roles = new Map(
     members.filter(({ silentMs }) => silentMs === 0).map(({ serverId, role }) => [serverId, role]),
   );
@@ -210,7 +215,10 @@ function formatStatus(
     best.managers.find(({ serverId }) => serverId === best.leader)?.name ??
     colorize(process.stdout, 'red', 'none');
   const reached = new Map(statuses.map(({ view }) => [view?.serverId, view]));
-  const rows = best.managers.map((each) => ({ ...each, view: reached.get(each.serverId) }));
+  const rows = best.managers.map((manager) => ({
+    ...manager,
+    view: reached.get(manager.serverId),
+  }));
   const viewColumn = (title: string, format: (view: ClusterView) => string) =>
     numberColumn<(typeof rows)[number]>(title, ({ view }) => (view ? format(view) : '-'));
 

@@ -1,13 +1,9 @@
-import { createReadStream } from 'node:fs';
+/** `quorate submit` submits one task, one workflow, or a file with many tasks. */
+
 import type { Command } from 'commander';
 import type { Client } from '../../client/client.js';
 import { TasksRejectedError } from '../../client/errors.js';
-import { HIDDEN } from '../../model/access.js';
-import { parseDocument } from '../../model/json-numbers.js';
-import type { ExecRun } from '../../model/model.js';
-import { REQUEST_ROWS } from '../../model/options/task.js';
-import { LineSplitter, type NdjsonLine } from '../../protocol/ndjson.js';
-import type { TaskRequest, TaskView } from '../../protocol/schemas/tasks.js';
+import { pluralize } from '../../model/counts.js';
 import type { WorkflowRequest } from '../../protocol/schemas/workflows.js';
 import {
   EXIT,
@@ -22,7 +18,6 @@ import {
   colorizeState,
   continueOnOutputError,
   formatCount,
-  pluralize,
   printResult,
   printStderr,
 } from '../../terminal/output.js';
@@ -33,18 +28,16 @@ import {
   withClient,
 } from '../lib/command.js';
 import { uuidv7 } from '../lib/ids.js';
-import { parseId } from '../lib/parse.js';
 import { ProgressBar } from '../lib/progress.js';
 import {
   addTaskOptions,
   buildTaskRequest,
-  type CommandDefaults,
   commandDefaults,
   rejectSingleTaskFlags,
   type TaskFlags,
   taskDefaults,
-  withCommandDefaults,
 } from '../lib/task-flags.js';
+import { type IdentifiedRequest, parseTaskLine, readLines } from '../lib/task-lines.js';
 import { isWorkflowFile, readWorkflowFile } from '../lib/workflow-file.js';
 import { followWorkflow } from '../lib/workflow-progress.js';
 
@@ -52,7 +45,6 @@ interface Flags extends ClusterFlags, TaskFlags {
   file?: string;
   wait?: boolean;
 }
-type IdentifiedRequest = TaskRequest & { id: string };
 
 /** The limits of one request, and how many requests are in flight at once. */
 const BATCH_TASKS = 500;
@@ -98,7 +90,7 @@ export const command = (): Command =>
       continueOnOutputError('submitted tasks stay, and the rest continues');
       if (argv.length > 0)
         throw new UsageError('--file and a command were given: name one of them');
-      return submitFile(flags.file, flags);
+      return new FileSubmission(flags).run(flags.file);
     });
 
 const formatEnd = ({ id, state }: { id: string; state: string }): string =>
@@ -165,17 +157,19 @@ function onInterrupt(bar: ProgressBar | null, text: () => string): () => void {
   return removeListeners;
 }
 
-interface Tally {
-  read: number;
-  accepted: number;
-  existing: number;
-  rejected: number;
-  finished: number;
-  unsuccessful: number;
+interface Line {
+  readonly number: number;
+  readonly task: IdentifiedRequest;
 }
 
-async function submitFile(path: string, flags: Flags): Promise<void> {
-  const tally: Tally = {
+/**
+ * Submits a file with one task on each line. The file can be larger than memory, so it is read and
+ * sent in batches. A line that is invalid or rejected is reported, and the other lines continue. If
+ * a whole request fails, for example without a leader, the rest of the file is not sent.
+ */
+class FileSubmission {
+  readonly #flags: Flags;
+  readonly #tally = {
     read: 0,
     accepted: 0,
     existing: 0,
@@ -183,240 +177,148 @@ async function submitFile(path: string, flags: Flags): Promise<void> {
     finished: 0,
     unsuccessful: 0,
   };
-  const rejectLine = (line: number, error: unknown): void => {
-    tally.rejected += 1;
-    if (tally.rejected <= MAX_ERRORS_SHOWN)
-      bar.log(formatErrorMessage(toErrorCode(error), `line ${line}: ${(error as Error).message}`));
-    if (tally.rejected === MAX_ERRORS_SHOWN + 1) bar.log('further errors are only counted');
-  };
-  const bar = new ProgressBar('submitted', () => ({
-    done: tally.accepted + tally.existing,
-    note: tally.rejected === 0 ? '' : `${formatCount(tally.rejected)} rejected`,
-  }));
+  /** The tasks that --wait will wait for. */
+  readonly #awaitedIds: string[] = [];
+  /** The error of the first request that has failed as a whole. */
+  #failure: unknown = null;
+  readonly #bar = new ProgressBar('submitted', () => {
+    const { accepted, existing, rejected } = this.#tally;
+    const note = rejected === 0 ? '' : `${formatCount(rejected)} rejected`;
+    return { done: accepted + existing, note };
+  });
 
-  let failure: unknown = null;
-  try {
-    await withClient(flags, async (client) => {
-      const ids: string[] = [];
-      const inFlight = new Set<Promise<void>>();
-      try {
-        for await (const batch of readBatches(
-          path,
-          taskDefaults(flags),
-          commandDefaults(flags),
-          tally,
-          rejectLine,
-        )) {
-          const sent = send(client, batch, tally, rejectLine, flags, ids)
-            .catch((error: unknown) => {
-              failure ??= error;
-            })
-            .finally(() => inFlight.delete(sent));
-          inFlight.add(sent);
-          if (inFlight.size >= MAX_CONCURRENT_BATCHES) await Promise.race(inFlight);
-          if (failure !== null) break;
-        }
-      } finally {
-        await Promise.all(inFlight);
-      }
-      if (failure === null && flags.wait === true) await waitForAll(client, ids, tally, flags);
-    });
-  } finally {
-    bar.stop();
+  constructor(flags: Flags) {
+    this.#flags = flags;
   }
 
-  const waited =
-    flags.wait === true && failure === null
-      ? `, ${formatCount(tally.finished)} finished, ${formatCount(tally.unsuccessful)} of them without success`
-      : '';
-  printStderr(
-    `${pluralize(tally.read, 'line')} read, ${pluralize(tally.accepted, 'task')} submitted, ${formatCount(tally.existing)} known before, ${formatCount(tally.rejected)} rejected${waited}`,
-  );
-
-  if (failure !== null) {
-    printStderr(formatError(failure));
-    if (toExitCode(failure) === EXIT.unreachable)
-      printStderr('if every line has an id, it is safe to submit the same file again');
-    throw new ExitError(toExitCode(failure));
-  }
-  if (tally.rejected > 0 || tally.unsuccessful > 0) throw new ExitError(EXIT.failed);
-}
-
-interface Line {
-  readonly number: number;
-  readonly task: IdentifiedRequest;
-}
-
-/** This does not use node:readline, because some releases of Node.js also end a line at U+2028. */
-async function* readLines(path: string): AsyncGenerator<NdjsonLine> {
-  const splitter = new LineSplitter();
-  try {
-    for await (const text of decodeStream(path === '-' ? process.stdin : createReadStream(path)))
-      yield* splitter.push(Buffer.from(text));
-  } catch (error) {
-    throw new UsageError(`--file ${path}: ${(error as Error).message}`);
-  }
-  yield* splitter.end();
-}
-
-/**
- * Decodes UTF-8, or UTF-16 with a byte order mark, which PowerShell writes. Throws at invalid
- * bytes.
- */
-async function* decodeStream(source: AsyncIterable<Buffer>): AsyncGenerator<string> {
-  let decoder: InstanceType<typeof TextDecoder> | undefined;
-  for await (const chunk of source) {
-    const encoding = chunk[0] === 0xff ? 'utf-16le' : chunk[0] === 0xfe ? 'utf-16be' : 'utf-8';
-    decoder ??= new TextDecoder(encoding, { fatal: true });
-    yield decoder.decode(chunk, { stream: true });
-  }
-  yield decoder?.decode() ?? '';
-}
-
-/**
- * Reads the file in batches, so the file can be larger than memory. Calls `rejectLine` for each
- * invalid line.
- */
-async function* readBatches(
-  path: string,
-  defaults: Omit<TaskRequest, 'run' | 'id'>,
-  runDefaults: CommandDefaults,
-  tally: Tally,
-  rejectLine: (line: number, error: unknown) => void,
-): AsyncGenerator<Line[]> {
-  let batch: Line[] = [];
-  let bytes = 0;
-
-  for await (const { number, text } of readLines(path)) {
-    tally.read += 1;
+  async run(path: string): Promise<void> {
     try {
-      batch.push({ number, task: parseTaskLine(text ?? '', defaults, runDefaults) });
-      bytes += text?.length ?? 0;
-    } catch (error) {
-      rejectLine(number, error);
+      await withClient(this.#flags, async (client) => {
+        await this.#sendAll(client, path);
+        if (this.#waitsForTasks) await this.#waitForAll(client);
+      });
+    } finally {
+      this.#bar.stop();
     }
-    if (batch.length >= BATCH_TASKS || bytes >= BATCH_BYTES) {
-      yield batch;
-      batch = [];
-      bytes = 0;
-    }
-  }
-  if (batch.length > 0) yield batch;
-}
+    printStderr(this.#formatSummary());
 
-/** Parses one line. Checks only what is needed here. The manager checks the rest. */
-export function parseTaskLine(
-  text: string,
-  defaults: Omit<TaskRequest, 'run' | 'id'>,
-  runDefaults: CommandDefaults = {},
-): IdentifiedRequest {
-  let value: unknown;
-  try {
-    value = parseDocument(text);
-  } catch (error) {
-    throw new UsageError(`not JSON (${(error as Error).message})`, 'invalidRequest');
+    if (this.#failure !== null) {
+      const exitCode = toExitCode(this.#failure);
+      printStderr(formatError(this.#failure));
+      if (exitCode === EXIT.unreachable)
+        printStderr('if every line has an id, it is safe to submit the same file again');
+      throw new ExitError(exitCode);
+    }
+    if (this.#tally.rejected > 0 || this.#tally.unsuccessful > 0) throw new ExitError(EXIT.failed);
   }
 
-  if (typeof value !== 'object' || value === null || Array.isArray(value) || !('run' in value)) {
-    throw new UsageError(
-      'not a task: a line looks like {"run":{"type":"exec","argv":["true"]}}',
-      'invalidRequest',
+  get #waitsForTasks(): boolean {
+    return this.#flags.wait === true && this.#failure === null;
+  }
+
+  async #sendAll(client: Client, path: string): Promise<void> {
+    const inFlight = new Set<Promise<void>>();
+    try {
+      for await (const batch of this.#readBatches(path)) {
+        const request = this.#send(client, batch)
+          .catch((error: unknown) => {
+            this.#failure ??= error;
+          })
+          .finally(() => inFlight.delete(request));
+        inFlight.add(request);
+
+        if (inFlight.size >= MAX_CONCURRENT_BATCHES) await Promise.race(inFlight);
+        if (this.#failure !== null) break;
+      }
+    } finally {
+      await Promise.all(inFlight);
+    }
+  }
+
+  async *#readBatches(path: string): AsyncGenerator<Line[]> {
+    const defaults = taskDefaults(this.#flags);
+    const runDefaults = commandDefaults(this.#flags);
+    let batch: Line[] = [];
+    let bytes = 0;
+
+    for await (const { number, text } of readLines(path)) {
+      this.#tally.read += 1;
+      try {
+        batch.push({ number, task: parseTaskLine(text ?? '', defaults, runDefaults) });
+        bytes += text?.length ?? 0;
+      } catch (error) {
+        this.#rejectLine(number, error as Error);
+      }
+
+      if (batch.length >= BATCH_TASKS || bytes >= BATCH_BYTES) {
+        yield batch;
+        batch = [];
+        bytes = 0;
+      }
+    }
+    if (batch.length > 0) yield batch;
+  }
+
+  async #send(client: Client, batch: readonly Line[]): Promise<void> {
+    const tasks = batch.map(({ task }) => task);
+    const results = await client.submitMany(tasks).catch((error: unknown) => {
+      if (error instanceof TasksRejectedError) return error.results;
+      throw error;
+    });
+
+    for (const [index, result] of results.entries()) {
+      if (result.error !== null) {
+        const { code, detail } = result.error;
+        const error = Object.assign(new Error(`${result.id}: ${detail}`), { code });
+        this.#rejectLine(batch[index]?.number ?? 0, error);
+        continue;
+      }
+
+      if (result.existing) this.#tally.existing += 1;
+      else this.#tally.accepted += 1;
+
+      if (this.#flags.wait === true) this.#awaitedIds.push(result.id);
+      else printResult(this.#flags, result, result.id);
+    }
+  }
+
+  #rejectLine(line: number, error: Error): void {
+    this.#tally.rejected += 1;
+    const { rejected } = this.#tally;
+    if (rejected <= MAX_ERRORS_SHOWN)
+      this.#bar.log(formatErrorMessage(toErrorCode(error), `line ${line}: ${error.message}`));
+    if (rejected === MAX_ERRORS_SHOWN + 1) this.#bar.log('further errors are only counted');
+  }
+
+  #formatSummary(): string {
+    const { read, accepted, existing, rejected, finished, unsuccessful } = this.#tally;
+    const summary = `${pluralize(read, 'line')} read, ${pluralize(accepted, 'task')} submitted, ${formatCount(existing)} known before, ${formatCount(rejected)} rejected`;
+    if (!this.#waitsForTasks) return summary;
+    return `${summary}, ${formatCount(finished)} finished, ${formatCount(unsuccessful)} of them without success`;
+  }
+
+  async #waitForAll(client: Client): Promise<void> {
+    const tally = this.#tally;
+    const ids = this.#awaitedIds;
+    const bar = new ProgressBar('finished', () => ({
+      done: tally.finished,
+      total: ids.length,
+      note: tally.unsuccessful === 0 ? '' : `${formatCount(tally.unsuccessful)} without success`,
+    }));
+    const removeListeners = onInterrupt(
+      bar,
+      () =>
+        `${pluralize(ids.length - tally.finished, 'task')} not finished yet: 'quorate tasks' lists them, 'quorate cancel' stops them`,
     );
+
+    await forEachConcurrently(ids, async (taskId) => {
+      const task = await client.waitForLatest(taskId);
+      tally.finished += 1;
+      if (task.state !== 'succeeded') tally.unsuccessful += 1;
+      printResult(this.#flags, task, formatEnd);
+    }).finally(() => {
+      removeListeners();
+      bar.stop();
+    });
   }
-
-  const task = 'submittedRevision' in value ? toRequest(value as TaskView) : (value as TaskRequest);
-  const run = withCommandDefaults(task.run, runDefaults);
-  const merged =
-    task.backoff?.constructor === Object
-      ? { backoff: { ...defaults.backoff, ...task.backoff } }
-      : {};
-  return {
-    ...defaults,
-    ...task,
-    ...merged,
-    run,
-    id: task.id === undefined ? uuidv7() : parseId(task.id, 'id'),
-  };
-}
-
-/** Turns a line of `quorate tasks --json` back into the request, without the results. */
-function toRequest(view: TaskView): TaskRequest {
-  const options = Object.entries(view).filter(([name]) => Object.hasOwn(REQUEST_ROWS, name));
-  const { cwd, ...run } = view.run as ExecRun;
-
-  if (view.kind === 'instance')
-    throw new UsageError(`${view.id} is an instance: apply its service`, 'invalidRequest');
-  if (view.kind === 'workflow')
-    throw new UsageError(`${view.id} is a workflow or array: submit it as such`, 'invalidRequest');
-  if (Object.values(run.env ?? {}).includes(HIDDEN))
-    throw new UsageError(
-      'the values of its environment are hidden: list the tasks with the token that submitted them, or with an admin token',
-      'invalidRequest',
-    );
-
-  return {
-    ...Object.fromEntries(options),
-    id: view.id,
-    ...(view.dependsOn && { dependsOn: view.dependsOn }),
-    run: { ...run, ...(cwd == null ? {} : { cwd }) },
-  } as TaskRequest;
-}
-
-async function send(
-  client: Client,
-  batch: readonly Line[],
-  tally: Tally,
-  rejectLine: (line: number, error: unknown) => void,
-  flags: Flags,
-  ids: string[],
-): Promise<void> {
-  const results = await client.submitMany(batch.map(({ task }) => task)).catch((error: unknown) => {
-    if (error instanceof TasksRejectedError) return error.results;
-    throw error;
-  });
-
-  for (const [index, result] of results.entries()) {
-    if (result.error !== null) {
-      rejectLine(
-        batch[index]?.number ?? 0,
-        Object.assign(new Error(`${result.id}: ${result.error.detail}`), {
-          code: result.error.code,
-        }),
-      );
-      continue;
-    }
-
-    if (result.existing) tally.existing += 1;
-    else tally.accepted += 1;
-    if (flags.wait === true) ids.push(result.id);
-    else printResult(flags, result, result.id);
-  }
-}
-
-async function waitForAll(
-  client: Client,
-  ids: readonly string[],
-  tally: Tally,
-  flags: Flags,
-): Promise<void> {
-  const bar = new ProgressBar('finished', () => ({
-    done: tally.finished,
-    total: ids.length,
-    note: tally.unsuccessful === 0 ? '' : `${formatCount(tally.unsuccessful)} without success`,
-  }));
-  const removeListeners = onInterrupt(
-    bar,
-    () =>
-      `${pluralize(ids.length - tally.finished, 'task')} not finished yet: 'quorate tasks' lists them, 'quorate cancel' stops them`,
-  );
-
-  await forEachConcurrently(ids, async (taskId) => {
-    const task = await client.waitForLatest(taskId);
-    tally.finished += 1;
-    if (task.state !== 'succeeded') tally.unsuccessful += 1;
-    printResult(flags, task, formatEnd);
-  }).finally(() => {
-    removeListeners();
-    bar.stop();
-  });
 }

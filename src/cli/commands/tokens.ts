@@ -6,7 +6,7 @@ import type { CreatedToken, TokenView } from '../../protocol/schemas/access.js';
 import { withSystemCa } from '../../protocol/token.js';
 import { randomString, systemRandom } from '../../shared/random.js';
 import { UsageError } from '../../terminal/exit.js';
-import { formatDuration, print, printJson, printList, printResult } from '../../terminal/output.js';
+import { formatDuration, printList, printResult } from '../../terminal/output.js';
 import { createTokenFile, outOption, systemCaOption } from '../../terminal/token-file.js';
 import {
   type ClusterFlags,
@@ -95,29 +95,27 @@ const create = (): Command =>
     .addOption(systemCaOption())
     .addOption(outOption())
     .action(async (name: string, flags: CreateFlags) => {
-      const { role, ttl, label, queue, host, out } = flags;
+      const { role, ttl, label, queue, host } = flags;
       const expiresAt =
         ttl === undefined ? null : Math.round(clusterNowMs() + parseDurationFlag(ttl, '--ttl'));
       const fixed = label === undefined ? {} : { labels: parsePairs(label, '--label') };
 
-      await withPendingSecret([flags.managers, name, role, ttl, label, queue, host], (secret) =>
-        withClient(flags, (client) =>
-          show(flags.json === true, out, () =>
-            client.tokens
-              .create({
-                name: parseId(name, 'token'),
-                role,
-                expiresAt,
-                ...fixed,
-                ...(queue && { queues: queue }),
-                ...(host && { hosts: host }),
-                secret,
-              })
-              .then((made) =>
-                flags.systemCa ? { ...made, token: withSystemCa(made.token) } : made,
-              ),
-          ),
-        ),
+      const requestToken = async (client: Client, secret: string): Promise<CreatedToken> => {
+        const created = await client.tokens.create({
+          name: parseId(name, 'token'),
+          role,
+          expiresAt,
+          ...fixed,
+          ...(queue && { queues: queue }),
+          ...(host && { hosts: host }),
+          secret,
+        });
+        return flags.systemCa ? { ...created, token: withSystemCa(created.token) } : created;
+      };
+
+      const commandIdentity = [flags.managers, name, role, ttl, label, queue, host];
+      await withPendingSecret(commandIdentity, (secret) =>
+        withClient(flags, (client) => deliverToken(flags, () => requestToken(client, secret))),
       );
     });
 
@@ -130,30 +128,26 @@ const revoke = (): Command =>
     .action(async (which: string, flags: ClusterFlags) => {
       await withClient(flags, async (client) => {
         const tokens = await client.tokens.list();
-        const [found, ...others] = tokens.filter(
-          (token) => token.name === which || token.id === which,
-        );
-        if (others.length > 0)
+        const matches = tokens.filter((token) => token.name === which || token.id === which);
+        const ids = matches.map(({ id }) => id);
+        if (ids.length > 1)
           throw new UsageError(
-            `several tokens are named ${which}, because an expired one still has nodes or schedules: revoke by id (${[found, ...others].map((token) => token?.id).join(', ')})`,
+            `several tokens are named ${which}, because an expired one still has nodes or schedules: revoke by id (${ids.join(', ')})`,
           );
 
-        const response = await client.tokens.revoke(found?.id ?? parseId(which, 'token'));
-        if (flags.json === true) printJson(response);
-        else if (response.schedules === null)
-          print(
-            `${which} is revoked. The list of its schedules was lost with a response: check quorate schedules`,
-          );
-        else if (response.schedules.length === 0) print(`${which} is revoked`);
-        else
-          print(
-            [
-              `${which} is revoked. Its schedules remain until you remove them (quorate schedules remove ID):`,
-              ...response.schedules,
-            ].join('\n  '),
-          );
+        const response = await client.tokens.revoke(ids[0] ?? parseId(which, 'token'));
+        printResult(flags, response, ({ schedules }) => formatRevocation(which, schedules));
       });
     });
+
+function formatRevocation(token: string, schedules: readonly string[] | null): string {
+  if (schedules === null)
+    return `${token} is revoked. The list of its schedules was lost with a response: check quorate schedules`;
+  if (schedules.length === 0) return `${token} is revoked`;
+
+  const heading = `${token} is revoked. Its schedules remain until you remove them (quorate schedules remove ID):`;
+  return [heading, ...schedules].join('\n  ');
+}
 
 const reset = (): Command =>
   createClusterCommand(
@@ -166,7 +160,8 @@ const reset = (): Command =>
     )
     .addOption(outOption())
     .action(async (flags: ClusterFlags & { readonly dataDir: string; readonly out?: string }) => {
-      const { dataDir, out } = flags;
+      const { dataDir } = flags;
+      // The console key is an admin token in the data directory, which only that manager accepts.
       const { readConsoleKey } = await import('../../manager/keys/console.js');
       const key = readConsoleKey(dataDir);
       if (key === null)
@@ -189,13 +184,15 @@ const reset = (): Command =>
           { timeoutMs: client.timeoutMs },
         );
         const { leader } = await client.cluster.getLeader();
-        if (own.kind === 'ok' && leader !== null && own.response.serverId !== leader.serverId)
+        const hasOtherLeader =
+          own.kind === 'ok' && leader !== null && own.response.serverId !== leader.serverId;
+        if (hasOtherLeader)
           throw new UsageError(
             `the manager of ${dataDir} does not lead: run this on the machine of ${leader.address}`,
           );
 
         const name = `admin-${randomString(systemRandom, 4)}`;
-        await show(flags.json === true, out, () =>
+        await deliverToken(flags, () =>
           client.tokens.create({ name, role: 'admin', expiresAt: null }),
         );
       } finally {
@@ -204,9 +201,12 @@ const reset = (): Command =>
       }
     });
 
-async function show(
-  json: boolean,
-  out: string | undefined,
+/**
+ * Creates a token, and prints it or writes it to --out. The file is opened first, in case that
+ * fails.
+ */
+async function deliverToken(
+  { json, out }: Pick<CreateFlags, 'json' | 'out'>,
   create: () => Promise<CreatedToken>,
 ): Promise<void> {
   const file = out === undefined ? null : createTokenFile(out);

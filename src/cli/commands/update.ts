@@ -27,9 +27,12 @@ export const command = (): Command =>
         'runAt',
       ),
     )
+    // An invalid flag is reported once, before any task is selected.
     .hook('preAction', (self) => void parseUpdate(self.opts()));
 
-function parseUpdate({ priority, now, runAt = now ? 'now' : undefined }: Flags): TaskUpdate {
+function parseUpdate(flags: Flags): TaskUpdate {
+  const { priority } = flags;
+  const runAt = flags.runAt ?? (flags.now ? 'now' : undefined);
   if (priority === undefined && runAt === undefined)
     throw new UsageError('nothing to change: give --now, --run-at or --priority');
   return omitUndefined({

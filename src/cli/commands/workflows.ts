@@ -68,12 +68,13 @@ export const command = (): Command =>
 /** Returns whether there are more than `max`. */
 async function list(client: Client, max: number, flags: Flags): Promise<boolean> {
   const { state, text, stage, graph } = flags;
-  if (state === 'skipped' || state === 'purged' || stage !== undefined || graph === true)
+  const isStateOfTask = state === 'skipped' || state === 'purged';
+  if (isStateOfTask || stage !== undefined || graph === true)
     throw new UsageError('this option is for the tasks of one workflow: give its id');
 
   const filter = { ...(state && { state }), ...(text && { text }) };
-  const ifEmpty =
-    (state ?? text) === undefined ? 'no workflows or arrays yet' : 'no such workflows';
+  const hasFilter = state !== undefined || text !== undefined;
+  const ifEmpty = hasFilter ? 'no such workflows' : 'no workflows or arrays yet';
   return printFirst(flags, client.workflows.list(filter), max, formatWorkflows, ifEmpty);
 }
 
@@ -132,6 +133,7 @@ const formatStages = (stages: readonly WorkflowStage[]): string =>
 function formatWorkflow(view: WorkflowView): string {
   const { array, finishedAt, submittedAt, error, notRetried } = view;
   const isStopping = view.cancelRequested && finishedAt === null;
+  // A row whose value is false, null or empty is left out.
   const rows: [string, string | false | null][] = [
     [array === null ? 'workflow' : 'array', view.id],
     ['state', colorizeState(view.state) + (isStopping ? ' (cancel requested)' : '')],

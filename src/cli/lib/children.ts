@@ -1,3 +1,4 @@
+/** Runs managers and workers as child processes, for `quorate dev`, the demo and tests. */
 import { type ChildProcess, spawn } from 'node:child_process';
 import { randomInt } from 'node:crypto';
 import { createServer } from 'node:net';
@@ -7,8 +8,6 @@ import { createInterface } from 'node:readline';
 import { isWindows } from '../../../system/platform.js';
 import { systemClock } from '../../shared/clock.js';
 import { packageRoot } from '../../shared/package.js';
-
-/** Runs managers and workers as child processes, for `quorate dev`, the demo and tests. */
 
 export const MAIN = join(packageRoot(), 'dist/bin/quorate.js');
 const MAX_STDERR_LINES = 40;
@@ -81,14 +80,12 @@ export class Child {
     });
 
     this.ready = new Promise((resolve, reject) => {
-      createInterface({ input: this.#process.stdout as NodeJS.ReadableStream }).on(
-        'line',
-        (line) => {
-          const event = parseEvent(line);
-          if (event?.['event'] === 'ready') resolve(event);
-          else if (event === null) keep(line);
-        },
-      );
+      const stdout = createInterface({ input: this.#process.stdout as NodeJS.ReadableStream });
+      stdout.on('line', (line) => {
+        const event = parseEvent(line);
+        if (event === null) keep(line);
+        else if (event['event'] === 'ready') resolve(event);
+      });
       void this.exited.then((exit) =>
         reject(
           new Error(`${name} ended before it was ready: ${formatExit(exit)}${this.lastLines()}`),

@@ -1,3 +1,14 @@
+/**
+ * What all commands that talk to a cluster share. `createClusterCommand` adds the common flags, and
+ * `withClient` turns those flags into a client.
+ *
+ * A command finds its managers in the first of these places:
+ *
+ * 1. --managers or QUORATE_MANAGERS, with addresses or with the data directory of an agent.
+ * 2. The current login (terminal/contexts.ts), which may include an SSH tunnel.
+ * 3. An agent that runs in the current folder, and then any agent of this user (config/agents.ts).
+ * 4. `DEFAULT_MANAGERS`.
+ */
 import { Command, Option } from 'commander';
 import { readAccess } from '../../agent/files.js';
 import { Client } from '../../client/client.js';
@@ -89,8 +100,11 @@ function addClusterOptions(command: Command): Command {
  * the current folder.
  */
 function preferLocalAgent(self: Command, acting: Command): void {
-  if ([self, acting].some((each) => each.getOptionValueSource('managers') !== 'default')) return;
-  if (currentContext() !== null) return;
+  const hasNamedManagers = [self, acting].some(
+    (command) => command.getOptionValueSource('managers') !== 'default',
+  );
+  if (hasNamedManagers || currentContext() !== null) return;
+
   self.setOptionValue('isDefaultCluster', true);
   const dataDir = chooseLocalAgent();
   if (dataDir !== undefined) self.setOptionValueWithSource('managers', dataDir, 'default');
@@ -99,9 +113,10 @@ function preferLocalAgent(self: Command, acting: Command): void {
 /** The common flags of a subcommand can come before or after its name. */
 function inheritClusterFlags(self: Command): void {
   const { parent } = self;
-  for (const name of ['managers', 'tokenFile', 'requestTimeout', 'json'])
+  for (const name of ['managers', 'tokenFile', 'requestTimeout', 'json']) {
     if (self.getOptionValueSource(name) !== 'cli' && parent?.getOptionValueSource(name) === 'cli')
       self.setOptionValueWithSource(name, parent.getOptionValue(name), 'cli');
+  }
 }
 
 /** The parser of a flag that can be repeated. */
@@ -119,9 +134,9 @@ export async function forEachId(
   act: (id: string) => Promise<void>,
 ): Promise<void> {
   let first: number | null = null;
-  for (const each of ids) {
+  for (const id of ids) {
     try {
-      await act(each);
+      await act(id);
     } catch (error) {
       const isAlreadyExplained = error instanceof ExitError;
       if (!isAlreadyExplained) printStderr(formatError(error));
@@ -141,6 +156,7 @@ export async function forEachConcurrently<Item>(
   items: readonly Item[],
   act: (item: Item) => Promise<void>,
 ): Promise<void> {
+  // All loops share one iterator, so each item is taken only once.
   const queue = items.values();
   const processQueue = async (): Promise<void> => {
     for (const item of queue) await act(item);
@@ -148,6 +164,7 @@ export async function forEachConcurrently<Item>(
   await Promise.all(Array.from({ length: MAX_CONCURRENT_REQUESTS }, processQueue));
 }
 
+/** What a command that changes several things tells the user if stdout cannot be written. */
 export const CHANGES_STAY = 'changes that were made stay, and the rest continues';
 
 /**
@@ -165,11 +182,11 @@ export const createChangeCommand = <Response>(
     .argument('<id...>', `the ${noun}s`)
     .action(async (ids: string[], flags: ClusterFlags) => {
       continueOnOutputError(CHANGES_STAY);
-      const requested = ids.map((each) => parseId(each, noun));
+      const requested = ids.map((id) => parseId(id, noun));
+      const isRemoval = name === 'remove';
       await withClient(flags, (client) =>
         forEachId(requested, async (given) => {
-          const id =
-            noun === 'node' ? given : await resolveId(client, noun, given, name === 'remove');
+          const id = noun === 'node' ? given : await resolveId(client, noun, given, isRemoval);
           const response = await act(client, id);
           const text = typeof done === 'string' ? done : done(response);
           printResult(flags, response ?? { id }, `${id} ${text}`);
@@ -278,7 +295,7 @@ function resolveCredentials({ managers, tokenFile }: ClusterFlags): Target {
     const { address = '', token } = readAccess(directory) ?? {};
     if (token === undefined) continue;
     const target = toTarget({ token, checkServer: guardAgentPort(directory, address) });
-    if (target.managers.every((each) => each === address)) return target;
+    if (target.managers.every((manager) => manager === address)) return target;
   }
 
   const login = currentContext();
@@ -336,10 +353,9 @@ export async function withClient<T>(
 
   const notice = systemClock.after(SILENT_MS, () => {
     const status = client.withoutLeader;
-    if (status !== null)
-      printStderr(
-        `no manager leads yet (${status}); trying for ${flags.requestTimeout}${hasResponded ? '' : `. ${getHint()}`}`,
-      );
+    if (status === null) return;
+    const hint = hasResponded ? '' : `. ${getHint()}`;
+    printStderr(`no manager leads yet (${status}); trying for ${flags.requestTimeout}${hint}`);
   });
 
   try {

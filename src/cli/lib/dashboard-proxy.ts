@@ -1,4 +1,5 @@
 import {
+  type ClientRequest,
   createServer,
   type IncomingMessage,
   request as plainRequest,
@@ -25,6 +26,13 @@ const HEADERS_MS = 5000;
 /** The request headers that are forwarded, and the response headers that are dropped. */
 const FORWARDED = ['accept', 'accept-encoding', 'content-type', 'if-none-match', 'last-event-id'];
 const DROPPED = new Set(['connection', 'keep-alive', 'transfer-encoding', 'set-cookie', 'date']);
+
+/** Why a manager has not responded. */
+interface Failure {
+  /** Whether the manager may have received the request all the same. */
+  readonly mayHaveArrived: boolean;
+  readonly reason: string;
+}
 
 /**
  * A proxy on loopback between a browser and the managers. The proxy adds the token of the login to
@@ -99,7 +107,8 @@ export class DashboardProxy {
     const isRoute = (route: Route): boolean => method === route.method && url === route.path;
     if (isRoute(routes.createLogin)) return this.#logIn(headers.authorization ?? '', reply);
     const isLoggedIn = headers.authorization === loginHeader(this.#secret);
-    if (!isLoggedIn && !(method === 'GET' && isPageFile(url))) return sendNotLoggedIn(reply);
+    const isAllowed = isLoggedIn || (method === 'GET' && isPageFile(url));
+    if (!isAllowed) return sendNotLoggedIn(reply);
     if (isRoute(routes.deleteLogin)) return this.#logOut(reply);
 
     const authorization = isLoggedIn ? this.#authorization : null;
@@ -115,7 +124,7 @@ export class DashboardProxy {
 
       reason = `${manager}: ${failed.reason}`;
       this.#managerIndex++;
-      if (failed.sent && method !== 'GET')
+      if (failed.mayHaveArrived && method !== 'GET')
         return sendError(
           reply,
           'outcomeUnknown',
@@ -146,28 +155,21 @@ export class DashboardProxy {
       .end('{}', () => this.#server.closeAllConnections());
   }
 
-  /**
-   * Returns null if the manager has responded. Otherwise `sent` says whether the manager may have
-   * received the request.
-   */
+  /** Returns null if the manager has responded. */
   async #forward(
     manager: string,
     request: IncomingMessage,
     authorization: string | null,
     body: Buffer,
     reply: ServerResponse,
-  ): Promise<{ readonly sent: boolean; readonly reason: string } | null> {
+  ): Promise<Failure | null> {
     // The request supplies only the path, so it cannot choose the host that receives the token.
     const path = getSocketPath(manager);
     const target = new URL(path === null ? manager : 'http://localhost');
     const secure = target.protocol === 'https:';
 
-    const headers = Object.fromEntries(
-      FORWARDED.filter((name) => request.headers[name] !== undefined).map((name) => [
-        name,
-        request.headers[name],
-      ]),
-    );
+    const names = FORWARDED.filter((name) => request.headers[name] !== undefined);
+    const headers = Object.fromEntries(names.map((name) => [name, request.headers[name]]));
     if (authorization !== null) headers['authorization'] = authorization;
     if (body.length > 0) headers['content-length'] = String(body.length);
 
@@ -180,50 +182,59 @@ export class DashboardProxy {
         headers['host'] = target.host;
       }
     } catch (error) {
-      return { sent: false, reason: (error as Error).message };
+      return { mayHaveArrived: false, reason: (error as Error).message };
     }
 
-    return new Promise((resolve) => {
-      const sent = (secure ? secureRequest : plainRequest)(target, {
-        ...connection,
-        ...toRequestOptions(path),
-        method: request.method,
-        path: request.url,
-        headers,
-      });
+    const createRequest = secure ? secureRequest : plainRequest;
+    const upstream = createRequest(target, {
+      ...connection,
+      ...toRequestOptions(path),
+      method: request.method,
+      path: request.url,
+      headers,
+    });
+    return this.#exchange(upstream, target, body, reply);
+  }
 
+  /**
+   * Sends the request once its server has passed the check, and pipes the response into `reply`.
+   */
+  #exchange(
+    upstream: ClientRequest,
+    target: URL,
+    body: Buffer,
+    reply: ServerResponse,
+  ): Promise<Failure | null> {
+    const connectEvent = target.protocol === 'https:' ? 'secureConnect' : 'connect';
+    return new Promise((resolve) => {
       let connected = false;
       const timer = systemClock.after(HEADERS_MS, () =>
-        sent.destroy(new Error(`no response within ${HEADERS_MS} ms`)),
+        upstream.destroy(new Error(`no response within ${HEADERS_MS} ms`)),
       );
       const send = (): void => {
         const refusal = this.#checkServer?.(target.origin) ?? null;
         connected = refusal === null;
-        if (refusal === null) sent.end(body);
-        else sent.destroy(new Error(refusal));
+        if (refusal === null) upstream.end(body);
+        else upstream.destroy(new Error(refusal));
       };
-      sent.on('socket', (socket) => {
-        if (socket.connecting) socket.once(secure ? 'secureConnect' : 'connect', send);
+      upstream.on('socket', (socket) => {
+        if (socket.connecting) socket.once(connectEvent, send);
         else send();
       });
 
-      sent.on('response', (response) => {
+      upstream.on('response', (response) => {
         timer.cancel();
-        reply.writeHead(
-          response.statusCode ?? 502,
-          Object.fromEntries(
-            Object.entries(response.headers).filter(([name]) => !DROPPED.has(name)),
-          ),
-        );
+        const headers = Object.entries(response.headers).filter(([name]) => !DROPPED.has(name));
+        reply.writeHead(response.statusCode ?? 502, Object.fromEntries(headers));
         response.on('error', () => reply.destroy());
         response.pipe(reply);
         resolve(null);
       });
-      sent.on('error', (error) => {
+      upstream.on('error', (error) => {
         timer.cancel();
-        resolve({ sent: connected, reason: error.message });
+        resolve({ mayHaveArrived: connected, reason: error.message });
       });
-      reply.on('close', () => sent.destroy());
+      reply.on('close', () => upstream.destroy());
     });
   }
 }

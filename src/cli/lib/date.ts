@@ -1,3 +1,4 @@
+/** Estimates the cluster's clock, and parses times that are relative to that clock. */
 import { parseDurationMs } from '../../model/durations.js';
 import type { WallTime } from '../../model/time.js';
 import { systemClock } from '../../shared/clock.js';
@@ -44,13 +45,17 @@ function toTime(text: string): number {
   if (UNIX_SECONDS.test(text)) return Number(text) * 1000;
 
   const [, day, time = '00:00', zone = ''] = DATE.exec(text) ?? [];
-  // `Date.parse` would turn 30 February into a day in March.
-  if (day !== undefined && new Date(day).getUTCDate() !== Number(day.slice(-2))) return Number.NaN;
-  if (day !== undefined) return Date.parse(`${day}T${time}${zone.toUpperCase()}`);
+  if (day !== undefined) {
+    // `Date.parse` would turn 30 February into a day in March.
+    const dayExists = new Date(day).getUTCDate() === Number(day.slice(-2));
+    return dayExists ? Date.parse(`${day}T${time}${zone.toUpperCase()}`) : Number.NaN;
+  }
 
   const [, hours, minutes, seconds = 0] = TIME_OF_DAY.exec(text) ?? [];
   if (hours === undefined) return clusterNowMs() - parseDurationMs(text);
   const date = new Date(clusterNowMs());
   date.setHours(Number(hours), Number(minutes), Number(seconds), 0);
-  return date.getTime() > clusterNowMs() ? date.setDate(date.getDate() - 1) : date.getTime();
+  const isInFuture = date.getTime() > clusterNowMs();
+  if (isInFuture) date.setDate(date.getDate() - 1);
+  return date.getTime();
 }

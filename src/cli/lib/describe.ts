@@ -1,5 +1,7 @@
+/** Formats tasks and nodes for people. */
 import type { Alert } from '../../model/alert.js';
 import { attemptLimit, getShownAttempt, groupRuns } from '../../model/attempts.js';
+import { pluralize } from '../../model/counts.js';
 import { formatErrorChain } from '../../model/error-text.js';
 import { stringifyJson } from '../../model/json-numbers.js';
 import { formatOtherOptions, TASK_ROWS } from '../../model/options/task.js';
@@ -18,12 +20,9 @@ import {
   formatDuration,
   formatMemory,
   formatTime,
-  pluralize,
 } from '../../terminal/output.js';
 import { formatErrorLine, sanitize } from '../../terminal/text.js';
 import { column, formatFields, formatItems, type ItemColumn, numberColumn } from './table.js';
-
-/** Formats tasks and nodes for people. */
 
 /** What a task runs, on one line. */
 export const formatRun = (run: unknown): string => sanitize(formatRawRun(run));
@@ -65,8 +64,10 @@ export function formatConditionNote(task: Parameters<typeof getCondition>[0]): s
 export const formatNoNode = (task: Parameters<typeof getCondition>[0]): string =>
   formatConditionNote(task) === '' ? '-' : '';
 
-const formatResources = (resources: TaskView['resources']): string =>
-  `${pluralize(resources.cpuMillis / 1000, 'core')}, ${formatMemory(resources.memoryMiB)}, ${resources.slots} slot${resources.slots === 1 ? '' : 's'}`;
+const formatSlots = (slots: number): string => (slots === 1 ? '1 slot' : `${slots} slots`);
+
+const formatResources = ({ cpuMillis, memoryMiB, slots }: TaskView['resources']): string =>
+  `${pluralize(cpuMillis / 1000, 'core')}, ${formatMemory(memoryMiB)}, ${formatSlots(slots)}`;
 
 const MAX_SHOWN_DEPENDENCIES = 10;
 
@@ -93,15 +94,49 @@ const SHOWN_OPTIONS = [
 /** The lines that a workflow or array lacks, because only its tasks run. */
 const JOB_LINES = ['node', 'attempt', 'epoch', 'priority', 'takes', 'constraints', 'timeout'];
 
-/** `usage` has the lines about the CPU and memory of a running task. */
+type Row = [label: string, text: string];
+
+/**
+ * The output of `quorate tasks ID`. `usage` has the rows about the CPU and memory of a running
+ * task.
+ */
 export function formatTaskDetail(
   task: TaskView,
   wallMs: WallTime,
-  usage: readonly [string, string][] = [],
+  usage: readonly Row[] = [],
 ): string {
-  const rows: [string, string][] = [
+  const rows = [
+    ...describeBasics(task),
+    ...usage,
+    ...describeRetry(task, wallMs),
+    ...describeRelations(task),
+    ...describeSubmission(task, wallMs),
+    ...describeTimes(task, wallMs),
+    ...describeResult(task),
+  ];
+  const omitted = task.kind === 'workflow' ? JOB_LINES : [];
+  const parts = [formatFields(rows.filter(([label]) => !omitted.includes(label)))];
+
+  if (task.attempts.length > 0) parts.push(formatAttemptTable(task));
+  if (groupRuns(task).length < task.attempts.length)
+    parts.push('Rows with the same number are runs of one attempt.');
+
+  const { result } = task;
+  if (result !== null && result.output !== '') {
+    const title = result.outputTruncated
+      ? `output (the last of it; 'quorate logs ${task.id}' may have more):`
+      : 'output:';
+    parts.push(`${title}\n${result.output.replace(/\n$/, '')}`);
+  }
+  return parts.join('\n\n');
+}
+
+function describeBasics(task: TaskView): Row[] {
+  const reason: Row[] = task.pendingReason ? [['reason', task.pendingReason]] : [];
+  return [
     ['id', task.id],
     ['state', colorizeState(task.state) + formatStateNote(task)],
+    ...reason,
     ['kind', task.kind],
     ['run', formatRun(task.run)],
     ['node', task.nodeId ?? '-'],
@@ -113,19 +148,19 @@ export function formatTaskDetail(
     ],
     ['priority', String(task.priority)],
     ['takes', formatResources(task.resources)],
-    ...usage,
   ];
+}
 
-  if (task.pendingReason) rows.splice(2, 0, ['reason', task.pendingReason]);
-  if (task.retrying !== undefined) {
-    const { step, error, failedAt } = task.retrying;
-    const what = step === null ? 'an attempt' : `step ${JSON.stringify(step)}`;
-    rows.push([
-      'retrying',
-      sanitize(`${what} failed ${formatDuration(wallMs - failedAt)} ago: ${error}`),
-    ]);
-  }
+function describeRetry({ retrying }: TaskView, wallMs: WallTime): Row[] {
+  if (retrying === undefined) return [];
+  const { step, error, failedAt } = retrying;
+  const subject = step === null ? 'an attempt' : `step ${JSON.stringify(step)}`;
+  const text = `${subject} failed ${formatDuration(wallMs - failedAt)} ago: ${error}`;
+  return [['retrying', sanitize(text)]];
+}
 
+function describeRelations(task: TaskView): Row[] {
+  const rows: Row[] = [];
   if (task.serviceId !== undefined) rows.push(['service', task.serviceId]);
   if (task.workflowId !== undefined) rows.push(['workflow', task.workflowId]);
   if (task.dependsOn !== undefined) rows.push(['depends on', formatDependencies(task.dependsOn)]);
@@ -135,28 +170,33 @@ export function formatTaskDetail(
     rows.push(['preempted', `${pluralize(count, 'time')}, last for ${formatPreemptor(by)}`]);
   }
   if (task.joined !== undefined) rows.push(['ends as', task.joined]);
+  return rows;
+}
 
-  rows.push(
+function describeSubmission(task: TaskView, wallMs: WallTime): Row[] {
+  const age = formatDuration(wallMs - task.submittedAt);
+  const submitter = task.submittedBy === '' ? '' : ` by ${task.submittedBy}`;
+  const rows: Row[] = [
     ['constraints', sanitize(TASK_ROWS.constraints.format(task.constraints, formatTime)) || 'none'],
     ['timeout', task.timeout === 0 ? 'none' : formatDuration(task.timeout)],
-    [
-      'submitted',
-      `${formatTime(task.submittedAt)} (${formatDuration(wallMs - task.submittedAt)} ago)${task.submittedBy === '' ? '' : ` by ${task.submittedBy}`}`,
-    ],
-  );
+    ['submitted', `${formatTime(task.submittedAt)} (${age} ago)${submitter}`],
+  ];
   for (const [label, text] of formatOtherOptions(task, formatTime, SHOWN_OPTIONS))
     rows.push([label, sanitize(text)]);
+  return rows;
+}
 
-  const dueAt = Math.max(
-    task.runAt,
-    task.delay === 0 ? 0 : task.submittedAt + task.delay,
-    task.backoffUntil,
-  );
-  if (task.state === 'pending' && dueAt > wallMs)
-    rows.push([
-      'waits',
-      `until ${formatTime(dueAt)}: ${formatDuration(dueAt - wallMs)} more before ${task.pendingReason === 'suspended' ? 'it continues' : 'the next attempt'}`,
-    ]);
+function describeTimes(task: TaskView, wallMs: WallTime): Row[] {
+  const rows: Row[] = [];
+
+  const delayedUntil = task.delay === 0 ? 0 : task.submittedAt + task.delay;
+  const dueAt = Math.max(task.runAt, delayedUntil, task.backoffUntil);
+  if (task.state === 'pending' && dueAt > wallMs) {
+    const next = task.pendingReason === 'suspended' ? 'it continues' : 'the next attempt';
+    const remaining = formatDuration(dueAt - wallMs);
+    rows.push(['waits', `until ${formatTime(dueAt)}: ${remaining} more before ${next}`]);
+  }
+
   const startedAt = task.state === 'running' ? task.attempts.at(-1)?.startedAt : null;
   if (startedAt != null)
     rows.push([
@@ -170,39 +210,32 @@ export function formatTaskDetail(
     ]);
   if (task.progress !== null && task.finishedAt === null)
     rows.push(['progress', formatProgress(task.progress)]);
+  return rows;
+}
 
-  const result = task.result;
-  if (result !== null) {
-    if (result.exitCode !== null) rows.push(['exit code', String(result.exitCode)]);
-    if (result.signal !== null) rows.push(['signal', result.signal]);
-    if (result.error !== null)
-      rows.push(['error', formatErrorChain(result).split(/\r?\n/).map(sanitize).join('\n')]);
-    const value = result.value === null ? describePayload(result) : stringifyJson(result.value);
-    if (value !== null) rows.push(['value', sanitize(value)]);
-  }
+function describeResult({ result }: TaskView): Row[] {
+  if (result === null) return [];
 
-  const omitted = task.kind === 'workflow' ? JOB_LINES : [];
-  const parts = [formatFields(rows.filter(([label]) => !omitted.includes(label)))];
-  if (task.attempts.length > 0) parts.push(formatAttemptTable(task));
-  if (groupRuns(task).length < task.attempts.length)
-    parts.push('Rows with the same number are runs of one attempt.');
-  if (result !== null && result.output !== '')
-    parts.push(
-      `${result.outputTruncated ? `output (the last of it; 'quorate logs ${task.id}' may have more):` : 'output:'}\n${result.output.replace(/\n$/, '')}`,
-    );
-  return parts.join('\n\n');
+  const rows: Row[] = [];
+  if (result.exitCode !== null) rows.push(['exit code', String(result.exitCode)]);
+  if (result.signal !== null) rows.push(['signal', result.signal]);
+  if (result.error !== null)
+    rows.push(['error', formatErrorChain(result).split(/\r?\n/).map(sanitize).join('\n')]);
+  const value = result.value === null ? describePayload(result) : stringifyJson(result.value);
+  if (value !== null) rows.push(['value', sanitize(value)]);
+  return rows;
 }
 
 const formatAttemptTable = ({ attempts }: TaskView): string =>
   formatItems(attempts, [
-    numberColumn('ATTEMPT', (each) => String(each.attempt)),
-    numberColumn('EPOCH', (each) => String(each.epoch)),
-    column('NODE', (each) => each.nodeId),
-    column('OUTCOME', (each) => each.outcome ?? (each.startedAt === null ? 'assigned' : 'running')),
+    numberColumn('ATTEMPT', (run) => String(run.attempt)),
+    numberColumn('EPOCH', (run) => String(run.epoch)),
+    column('NODE', (run) => run.nodeId),
+    column('OUTCOME', (run) => run.outcome ?? (run.startedAt === null ? 'assigned' : 'running')),
     numberColumn('TOOK', ({ assignedAt, finishedAt }) =>
       finishedAt === null ? '-' : formatDuration(finishedAt - assignedAt),
     ),
-    column('REASON', (each) => formatErrorLine(each.reason ?? ''), { shrinks: true }),
+    column('REASON', (run) => formatErrorLine(run.reason ?? ''), { shrinks: true }),
   ]);
 
 export function formatProgress(progress: NonNullable<TaskView['progress']>): string {
@@ -216,14 +249,14 @@ export function formatProgress(progress: NonNullable<TaskView['progress']>): str
 }
 
 /** The room that is kept for replicas: `1 slot, 0.5 cores`. */
-const formatKept = ({ kept }: NodeView): string =>
-  [
-    kept?.slots && `${kept.slots} slot${kept.slots === 1 ? '' : 's'}`,
-    kept?.cpuMillis && `${kept.cpuMillis / 1000} core${kept.cpuMillis === 1000 ? '' : 's'}`,
-    kept?.memoryMiB && formatMemory(kept.memoryMiB),
-  ]
-    .filter(Boolean)
-    .join(', ') || '-';
+function formatKept({ kept }: NodeView): string {
+  const parts: string[] = [];
+  if (kept?.slots) parts.push(formatSlots(kept.slots));
+  if (kept?.cpuMillis)
+    parts.push(kept.cpuMillis === 1000 ? '1 core' : `${kept.cpuMillis / 1000} cores`);
+  if (kept?.memoryMiB) parts.push(formatMemory(kept.memoryMiB));
+  return parts.join(', ') || '-';
+}
 
 /** `gpu 1/4` */
 const formatDevices = ({ devices, usedDevices }: NodeView): string =>
@@ -231,8 +264,14 @@ const formatDevices = ({ devices, usedDevices }: NodeView): string =>
     .map(([kind, ids]) => `${kind} ${usedDevices[kind] ?? 0}/${ids.length}`)
     .join(' ') || '-';
 
-const formatNodeState = ({ state, paused, slowed, degraded, busyMs }: NodeView): string =>
-  `${colorizeState(state)}${paused ? ', paused' : ''}${slowed.length > 0 ? ', slowed' : ''}${degraded.length > 0 ? ', degraded' : ''}${busyMs ? `, busy for ${formatDuration(busyMs)}` : ''}`;
+function formatNodeState({ state, paused, slowed, degraded, busyMs }: NodeView): string {
+  const parts = [colorizeState(state)];
+  if (paused) parts.push('paused');
+  if (slowed.length > 0) parts.push('slowed');
+  if (degraded.length > 0) parts.push('degraded');
+  if (busyMs) parts.push(`busy for ${formatDuration(busyMs)}`);
+  return parts.join(', ');
+}
 
 const formatNodeMemory = ({ used, capacity }: NodeView): string =>
   `${formatMemory(used.memoryMiB)}/${formatMemory(capacity.memoryMiB)}`;
@@ -277,7 +316,7 @@ export function formatNodeTable(nodes: readonly NodeView[], wallMs: WallTime): s
   ];
   return formatItems(
     nodes,
-    columns.filter((each) => each !== false),
+    columns.filter((candidate) => candidate !== false),
   );
 }
 

@@ -13,6 +13,7 @@ import { createTokenFile } from '../../terminal/token-file.js';
  * Gives a new cluster its first admin token and its recovery key. `create` prepares the data
  * directory with its CA, and is called only if the files can be written. Returns its result, with
  * `secrets` for JSON output and `lines` for people. Both leave out a secret that went into a file.
+ * `out` is the file for the token.
  */
 export async function withFirstCredentials<
   Created extends { readonly directory: string; readonly clusterId: string },

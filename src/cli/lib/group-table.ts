@@ -1,3 +1,4 @@
+/** Formats the groups of a queue. A group is a set of tasks, such as those of one customer. */
 import type { GroupView } from '../../protocol/schemas/queues.js';
 import { formatCount, formatDuration } from '../../terminal/output.js';
 import { sanitize } from '../../terminal/text.js';

@@ -1,10 +1,9 @@
+/** What ends a long-running process, and how it reports its state. */
 import { isatty } from 'node:tty';
 import type { MonotonicTime } from '../../model/time.js';
 import { type Clock, systemClock } from '../../shared/clock.js';
 import { EXIT, formatErrorMessage, toExitCode } from '../../terminal/exit.js';
 import { print, printJson, printStderr } from '../../terminal/output.js';
-
-/** What ends a long-running process, and how it reports its state. */
 
 /** Why the process should stop: a signal, or the end of the parent that holds its stdin. */
 export type ShutdownReason = 'SIGINT' | 'SIGTERM' | 'SIGHUP' | 'parent ended';
@@ -40,15 +39,16 @@ export function createDuplicateCheck(env = process.env, clock: Clock = systemClo
  * process under nohup must ignore it. Node.js resets ignored signals to their default, so the
  * process recognizes nohup by the missing terminal on stdin, stdout and stderr.
  */
-export function untilStopped(withParent: boolean): Promise<ShutdownReason> {
+export function untilStopped(withParent = false): Promise<ShutdownReason> {
   return new Promise((resolve) => {
     let stopping = false;
     const isDuplicate = createDuplicateCheck();
     const onTerminal = [0, 1, 2].some((fd) => isatty(fd));
     for (const signal of ['SIGINT', 'SIGTERM', 'SIGHUP'] as const) {
       process.on(signal, () => {
-        if ((signal === 'SIGHUP' && !onTerminal) || isDuplicate(signal)) return;
-        if (stopping && signal !== 'SIGHUP') process.exit(130);
+        if (signal === 'SIGHUP' && !onTerminal) return;
+        if (isDuplicate(signal)) return;
+        if (stopping && signal !== 'SIGHUP') process.exit(EXIT.cancelled);
         stopping = true;
         resolve(signal);
       });
@@ -92,7 +92,8 @@ export async function runService(
     // Output that nobody reads, such as a handler's console.log, must not keep the process alive.
     if (process.stdout.writableLength > 0) exitSoon(EXIT.ok);
   } catch (error) {
-    if (isStarting && interruption !== undefined) return;
+    const wasStoppedWhileStarting = isStarting && interruption !== undefined;
+    if (wasStoppedWhileStarting) return;
     exitSoon(toExitCode(error));
     throw error;
   }
@@ -120,13 +121,10 @@ export function stopWithin(limit: number | (() => number), what: string, elapsed
   const timer = setTimeout(() => {
     if (typeof limit !== 'number' && limit() > ms) return stopWithin(limit, what, ms);
 
-    printStderr(
-      formatErrorMessage(
-        'stopTimeout',
-        `${what} did not stop within ${ms} ms (still active: ${[...new Set(process.getActiveResourcesInfo())].join(', ')}): the process is ended now`,
-      ),
-    );
-    process.exit(1);
+    const active = [...new Set(process.getActiveResourcesInfo())].join(', ');
+    const message = `${what} did not stop within ${ms} ms (still active: ${active}): the process is ended now`;
+    printStderr(formatErrorMessage('stopTimeout', message));
+    process.exit(EXIT.failed);
   }, ms - elapsedMs);
   timer.unref();
 }

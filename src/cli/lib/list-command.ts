@@ -4,9 +4,13 @@ import { type JsonFlag, print, printJson, printStderr } from '../../terminal/out
 type Action = Parameters<Command['action']>[0];
 
 /**
- * A command that lists things when it has no argument. Its action also serves the subcommand `ls`
- * and, if it takes an `[id]` or `[name]`, the subcommand `show`, which reaches a thing that is
- * named like a subcommand. Declare the argument and the options before the action.
+ * A command such as `quorate queues`, which lists things when it has no argument.
+ *
+ * It gets two subcommands that run the same action. `queues ls` is the same as `queues`. If the
+ * command takes an `[id]` or `[name]`, `queues show mail` is the same as `queues mail`. The user
+ * needs `show` for a queue that is named like a subcommand, such as `pause`.
+ *
+ * Declare the argument and the options before the action.
  */
 export class ListCommand extends Command {
   #action: Action | undefined;
@@ -21,8 +25,10 @@ export class ListCommand extends Command {
     const [argument] = this.registeredArguments;
     // If the parent knows an option, commander gives the option to the parent, even if it comes
     // after the subcommand.
-    const run = (id?: string) =>
-      this.#action?.call(this, ...(argument === undefined ? [] : [id]), this.opts(), this);
+    const run = (id?: string) => {
+      const args = argument === undefined ? [] : [id];
+      return this.#action?.call(this, ...args, this.opts(), this);
+    };
 
     this.#addSubcommand('ls', `List them, as quorate ${this.name()} does.`)
       .alias('list')
@@ -59,7 +65,8 @@ export async function printFirst<Item>(
   const found: Item[] = [];
   let count = 0;
   for await (const item of items) {
-    if (++count > max) break;
+    count += 1;
+    if (count > max) break;
     if (json === true) printJson(item);
     else found.push(item);
   }

@@ -4,6 +4,7 @@ type Stream = LogChunk['stream'];
 
 /** A longer line is printed in parts. */
 const MAX_LINE_CHARS = 65_536;
+const ISO_TIME_LENGTH = 24;
 
 /** A line without its line feed. `time` is undefined unless the log was read with `timestamps`. */
 export interface Line {
@@ -12,8 +13,11 @@ export interface Line {
 }
 
 /** What --timestamps prints before a line. Output of a worker of 0.6.0 has no times. */
-export const formatLineTime = (time: Line['time']): string =>
-  time === undefined ? '' : `${time === null ? '-'.padEnd(24) : new Date(time).toISOString()} `;
+export function formatLineTime(time: Line['time']): string {
+  if (time === undefined) return '';
+  const text = time === null ? '-'.padEnd(ISO_TIME_LENGTH) : new Date(time).toISOString();
+  return `${text} `;
+}
 
 /** `time` is that of the unfinished line in `rest`. */
 const createReader = () => ({
@@ -33,9 +37,15 @@ export class LogLines {
 
   push({ stream, bytes, time }: LogChunk): void {
     const reader = this.#readers[stream];
+    // A line has the time of the chunk in which it began.
     const firstTime = reader.rest === '' ? time : reader.time;
     const lines = (reader.rest + reader.decoder.decode(bytes, { stream: true })).split('\n');
-    reader.rest = (lines.at(-1) as string).length > MAX_LINE_CHARS ? '' : (lines.pop() as string);
+
+    reader.rest = lines.pop() as string;
+    if (reader.rest.length > MAX_LINE_CHARS) {
+      lines.push(reader.rest);
+      reader.rest = '';
+    }
     reader.time = lines.length > 0 ? time : firstTime;
 
     if (lines.length > 0)

@@ -1,3 +1,4 @@
+/** An application `shop` gives its service `db` the id `shop.db`. Commands accept both names. */
 import type { Client } from '../../client/client.js';
 import { type OwnedKind, qualify, toLocalName } from '../../model/application.js';
 import { QuorateError } from '../../protocol/errors.js';
@@ -31,13 +32,14 @@ export async function resolveId(
   }
 
   const found: string[] = [];
-  for await (const each of api.list()) {
-    const id = 'id' in each ? each.id : each.name;
-    if (qualify(each.application, id) === name) return id;
-    if (toLocalName(each.application, id) === name) found.push(id);
+  for await (const item of api.list()) {
+    const id = 'id' in item ? item.id : item.name;
+    if (qualify(item.application, id) === name) return id;
+    if (toLocalName(item.application, id) === name) found.push(id);
   }
 
-  if (found.length > (isRemoval ? 0 : 1))
+  const needsApplication = isRemoval ? found.length > 0 : found.length > 1;
+  if (needsApplication)
     throw new UsageError(`${kind} ${name} needs its application: write ${found.join(' or ')}`);
   return found[0] ?? name;
 }
@@ -53,7 +55,9 @@ async function warnOfHiddenServices(client: Client, name: string): Promise<void>
     );
 }
 
-/** A table in which the items of an application stand together. The ids stay in the first column. */
+/**
+ * A table in which the items of an application stand together. The ids stay in the first column.
+ */
 export function formatByApplication<Item extends { readonly application?: string }>(
   items: readonly Item[],
   columns: Parameters<typeof formatItems<Item>>[1],

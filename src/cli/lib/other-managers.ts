@@ -28,6 +28,7 @@ export async function findOtherManagers(
       isReachable = true;
     }),
   );
-  await waitAtMost(systemClock, ANSWER_MS, Promise.allSettled([Promise.any(requests)]));
+  const firstAnswer = Promise.any(requests).catch(() => {});
+  await waitAtMost(systemClock, ANSWER_MS, firstAnswer);
   return isReachable ? others : [];
 }

@@ -1,3 +1,4 @@
+/** Parses the values of flags. Everything here is pure, and throws a UsageError with an example. */
 import { parseDurationMs } from '../../model/durations.js';
 import {
   DEVICE_ID_PATTERN,
@@ -10,8 +11,6 @@ import type { TaskRequest } from '../../protocol/schemas/tasks.js';
 import { parseBytes } from '../../protocol/sizes.js';
 import { type Endpoint, parseEndpoint } from '../../shared/endpoint.js';
 import { UsageError } from '../../terminal/exit.js';
-
-/** Parses the values of flags. Everything here is pure, and throws a UsageError with an example. */
 
 /** Parses a flag if it was given. */
 export const parseOptional = <Rest extends unknown[], Value>(
@@ -88,36 +87,47 @@ export function parseId(text: string, what: string): string {
 
 type Constraint = NonNullable<TaskRequest['constraints']>[number];
 
-/** zone in a,b | zone notin a,b | zone=a | zone!=a | zone exists | zone | zone notexists | !zone */
+/** `zone in a,b` or `zone notin a,b` */
+function matchSet(text: string): Constraint | null {
+  const match = /^(\S+?)\s+(in|not\s?in)\s+(.+)$/i.exec(text);
+  if (match === null) return null;
+
+  const [, label = '', operator = '', list = ''] = match;
+  const values = splitList(list);
+  if (values.length === 0) return null;
+  return { label, operator: operator.toLowerCase() === 'in' ? 'in' : 'notIn', values };
+}
+
+/** `zone=a` or `zone!=a` */
+function matchComparison(text: string): Constraint | null {
+  const match = /^([^\s!=]+)\s*(!?=)\s*([^\s=]+)$/.exec(text);
+  if (match === null) return null;
+
+  const [, label = '', operator, value = ''] = match;
+  return { label, operator: operator === '=' ? 'in' : 'notIn', values: [value] };
+}
+
+/** `zone`, `zone exists`, `!zone` or `zone notexists` */
+function matchPresence(text: string): Constraint | null {
+  const match = /^(!?)([^\s!=,]+)(?:\s+(exists|not\s?exists))?$/i.exec(text);
+  if (match === null) return null;
+
+  const [, prefix, label = '', keyword = ''] = match;
+  if (prefix === '!' && keyword !== '') return null;
+  const isNegated = prefix === '!' || keyword.toLowerCase().startsWith('not');
+  return { label, operator: isNegated ? 'notExists' : 'exists' };
+}
+
+const splitList = (text: string): string[] =>
+  text
+    .split(',')
+    .map((item) => item.trim())
+    .filter((item) => item !== '');
+
 export function parseConstraint(text: string): Constraint {
   const trimmed = text.trim();
-  const set = /^(\S+?)\s+(in|not\s?in)\s+(.+)$/i.exec(trimmed);
-  if (set !== null) {
-    const values = (set[3] as string)
-      .split(',')
-      .map((value) => value.trim())
-      .filter((value) => value !== '');
-    if (values.length > 0)
-      return {
-        label: set[1] as string,
-        operator: (set[2] as string).toLowerCase() === 'in' ? 'in' : 'notIn',
-        values,
-      };
-  }
-
-  const equal = /^([^\s!=]+)\s*(!?=)\s*([^\s=]+)$/.exec(trimmed);
-  if (equal !== null)
-    return {
-      label: equal[1] as string,
-      operator: equal[2] === '=' ? 'in' : 'notIn',
-      values: [equal[3] as string],
-    };
-
-  const presence = /^(!?)([^\s!=,]+)(?:\s+(exists|not\s?exists))?$/i.exec(trimmed);
-  if (presence !== null && !(presence[1] === '!' && presence[3] !== undefined)) {
-    const absent = presence[1] === '!' || presence[3]?.toLowerCase().startsWith('not') === true;
-    return { label: presence[2] as string, operator: absent ? 'notExists' : 'exists' };
-  }
+  const constraint = matchSet(trimmed) ?? matchComparison(trimmed) ?? matchPresence(trimmed);
+  if (constraint !== null) return constraint;
 
   throw new UsageError(
     `--constraint ${JSON.stringify(text)}: not understood; write 'zone in a,b', 'zone notin a,b', 'zone=a', 'zone!=a', 'gpu' or '!gpu'`,
@@ -125,9 +135,13 @@ export function parseConstraint(text: string): Constraint {
 }
 
 /** Parses NAME=VALUE. The value can be empty, and can have more = signs. */
-export function parsePair(text: string, flag: string): [string, string] {
+export function parsePair(
+  text: string,
+  flag: string,
+  advice = 'write it as NAME=VALUE',
+): [name: string, value: string] {
   const index = text.indexOf('=');
-  if (index < 1) throw new UsageError(`${flag} ${text}: write it as NAME=VALUE`);
+  if (index < 1) throw new UsageError(`${flag} ${text}: ${advice}`);
   return [text.slice(0, index), text.slice(index + 1)];
 }
 
@@ -164,8 +178,8 @@ export const parseDeviceIds = (
   Object.fromEntries(
     texts.map((text) => {
       const [kind, list] = text.split('=', 2) as [string, string | undefined];
-      const ids = list === 'none' ? [] : (list ?? '').split(',').map((each) => each.trim());
-      if (ids.some((each) => !new RegExp(DEVICE_ID_PATTERN).test(each)))
+      const ids = list === 'none' ? [] : (list ?? '').split(',').map((id) => id.trim());
+      if (ids.some((id) => !new RegExp(DEVICE_ID_PATTERN).test(id)))
         throw new UsageError(
           `${flag} ${text}: name each device, with commas between, such as gpu=0,1,2,3; gpu=none if there is none`,
         );
@@ -202,29 +216,26 @@ export function parseEndpointFlag(text: string, flag: string): Endpoint {
   return parsed;
 }
 
+function isHttpOrigin({ protocol, pathname, search, hash }: URL): boolean {
+  const isHttp = protocol === 'http:' || protocol === 'https:';
+  const endsAfterHost = pathname === '/' && search === '' && hash === '';
+  return isHttp && endsAfterHost;
+}
+
 /** Parses a comma-separated list of URL or HOST:PORT into origins. `baseUrl` adds the scheme. */
 export function parseManagerAddresses(
   text: string,
   flag: string,
   baseUrl = (address: string): string => `http://${address}`,
 ): string[] {
-  const addresses = text
-    .split(',')
-    .map((part) => part.trim())
-    .filter((part) => part !== '');
+  const addresses = splitList(text);
   if (addresses.length === 0)
     throw new UsageError(`${flag}: name at least one manager, such as 127.0.0.1:7101`);
 
   return addresses.map((address) => {
     const whole = parseEndpoint(address) === null ? address : baseUrl(address);
     const url = URL.canParse(whole) ? new URL(whole) : null;
-    if (
-      url === null ||
-      (url.protocol !== 'http:' && url.protocol !== 'https:') ||
-      url.pathname !== '/' ||
-      url.search !== '' ||
-      url.hash !== ''
-    ) {
+    if (url === null || !isHttpOrigin(url)) {
       throw new UsageError(
         `${flag} ${address}: not the address of a manager; write HOST:PORT, several with commas between`,
       );

@@ -16,10 +16,8 @@ export async function withPendingSecret(
   create: (secret: string) => Promise<void>,
 ): Promise<void> {
   const { createHash } = process.getBuiltinModule('node:crypto');
-  const file = join(
-    configDirectory(),
-    `pending-token-${createHash('sha256').update(JSON.stringify(command)).digest('hex').slice(0, 32)}`,
-  );
+  const hash = createHash('sha256').update(JSON.stringify(command)).digest('hex');
+  const file = join(configDirectory(), `pending-token-${hash.slice(0, 32)}`);
 
   const stored = await readFile(file, 'utf8').catch(() => '');
   const isRepeated = stored.length === SECRET_LENGTH;
@@ -34,8 +32,8 @@ export async function withPendingSecret(
     await create(secret);
   } catch (error) {
     // Keep the secret if the token may exist. After a systemError, only writing it out has failed.
-    if (!isRepeated && !['outcomeUnknown', 'systemError'].includes(toErrorCode(error)))
-      await remove();
+    const mayExist = isRepeated || ['outcomeUnknown', 'systemError'].includes(toErrorCode(error));
+    if (!mayExist) await remove();
     throw error;
   }
   await remove();

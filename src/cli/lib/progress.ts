@@ -12,6 +12,14 @@ const SILENT_MS = 1000;
 const DRAW_MS = 100;
 const LINE_MS = 3000;
 
+const CLEAR_LINE = '\r\u001b[2K';
+const MIN_BAR_WIDTH = 8;
+const MAX_BAR_WIDTH = 30;
+/**
+ * Two brackets, two spaces, and the last column, which stays empty so that the line cannot wrap.
+ */
+const BAR_MARGIN = 5;
+
 export interface ProgressSnapshot {
   readonly done: number;
   readonly total?: number | null;
@@ -40,12 +48,8 @@ export class ProgressBar {
   log(line: string, stream: NodeJS.WriteStream = this.#stream): void {
     this.#clear();
     stream.write(`${line}\n`);
-    if (
-      isTerminal(this.#stream) &&
-      this.#timer !== null &&
-      systemClock.nowMs() - this.#startedAt >= SILENT_MS
-    )
-      this.#draw();
+    const hasBar = isTerminal(this.#stream) && this.#timer !== null;
+    if (hasBar && systemClock.nowMs() - this.#startedAt >= SILENT_MS) this.#draw();
   }
 
   /** Removes the bar. */
@@ -75,13 +79,13 @@ export class ProgressBar {
       this.#stream.write(`${line}\n`);
       return;
     }
-    this.#stream.write(`\r\u001b[2K${colorize(this.#stream, 'cyan', line)}`);
+    this.#stream.write(CLEAR_LINE + colorize(this.#stream, 'cyan', line));
     this.#drawn = true;
   }
 
   #clear(): void {
     if (!this.#drawn) return;
-    this.#stream.write('\r\u001b[2K');
+    this.#stream.write(CLEAR_LINE);
     this.#drawn = false;
   }
 }
@@ -96,11 +100,13 @@ export function formatProgressLine(
   const share = total === null || total === 0 ? null : Math.min(1, done / total);
   const numbers = total === null ? formatCount(done) : `${formatCount(done)}/${formatCount(total)}`;
   const percent = share === null ? '' : ` ${Math.floor(share * 100)}%`;
-  const tail = `${numbers}${percent}  ${formatDuration(elapsedMs)}${note === '' ? '' : `  ${note}`}`;
+  let tail = `${numbers}${percent}  ${formatDuration(elapsedMs)}`;
+  if (note !== '') tail += `  ${note}`;
   if (width === null) return `${label}: ${tail}`;
 
-  const barWidth = Math.min(30, width - label.length - tail.length - 5);
-  if (share === null || barWidth < 8) return `${label} ${tail}`.slice(0, Math.max(0, width - 1));
+  const barWidth = Math.min(MAX_BAR_WIDTH, width - label.length - tail.length - BAR_MARGIN);
+  if (share === null || barWidth < MIN_BAR_WIDTH)
+    return `${label} ${tail}`.slice(0, Math.max(0, width - 1));
   const filled = Math.round(share * barWidth);
   return `${label} [${'#'.repeat(filled)}${'-'.repeat(barWidth - filled)}] ${tail}`;
 }

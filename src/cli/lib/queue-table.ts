@@ -1,14 +1,14 @@
+/** The table that `quorate queues` prints. */
 import { type Condition, countCondition } from '../../model/task-condition.js';
 import type { QueueView } from '../../protocol/schemas/queues.js';
 import { formatCount, formatDuration, formatTime } from '../../terminal/output.js';
 import { column, formatItems, type ItemColumn, numberColumn } from './table.js';
 
-export const formatState = ({ paused, postponedUntil }: QueueView): string =>
-  paused
-    ? 'paused'
-    : postponedUntil === null
-      ? 'active'
-      : `postponed until ${formatTime(postponedUntil)}`;
+export function formatState({ paused, postponedUntil }: QueueView): string {
+  if (paused) return 'paused';
+  return postponedUntil === null ? 'active' : `postponed until ${formatTime(postponedUntil)}`;
+}
+
 export const formatOldest = ({ backlog, oldestDueAgeMs }: QueueView): string =>
   backlog === 0 ? '-' : formatDuration(oldestDueAgeMs);
 

@@ -35,12 +35,14 @@ async function prompt(name: string): Promise<string> {
   // If several lines are pasted, they arrive in the same turn of the event loop. Closing only after
   // that turn lets the check below see them.
   reader.on('line', (line) => {
-    if (lines.push(line) === 1) setImmediate(() => reader.close());
+    lines.push(line);
+    if (lines.length === 1) setImmediate(() => reader.close());
   });
   await new Promise((resolve) => reader.once('close', resolve));
   process.stderr.write('\n');
 
-  if (lines.length > 1 || (lines.length === 1 && reader.line !== ''))
+  const hasBegunSecondLine = lines.length === 1 && reader.line !== '';
+  if (lines.length > 1 || hasBegunSecondLine)
     throw new UsageError('the prompt takes one line: give a longer value on stdin, with < FILE');
   return lines[0] ?? '';
 }

@@ -1,3 +1,4 @@
+/** The flag --recovery-key-file. The recovery key of a cluster is needed to restore its backups. */
 import { readFileSync } from 'node:fs';
 import { Option } from 'commander';
 import { parseRecoveryKeys } from '../../backups/keys.js';

@@ -33,8 +33,8 @@ export function serviceManager(environment = process.env): ServiceManager {
   } = environment;
   if (socket === undefined || socket === '') return SILENT;
 
-  // The shell gets our stderr as descriptor 3. Node.js would make an inherited descriptor 2 blocking
-  // for this process too, and a log line would then freeze it while the journal is stuck.
+  // The shell gets our stderr as descriptor 3. Node.js would make an inherited descriptor 2
+  // blocking for this process too, and a log line would then freeze it while the journal is stuck.
   const script = 'while read -r message; do systemd-notify "$message"; done 2>&3';
   const env = { PATH: environment['PATH'], NOTIFY_SOCKET: socket };
   const shell = spawn('/bin/sh', ['-c', script], {
@@ -48,14 +48,16 @@ export function serviceManager(environment = process.env): ServiceManager {
   shell.unref();
 
   const report = (message: string): void => void shell.stdin.write(`${message}\n`);
-  // Sent by a timer, so that systemd restarts a process whose event loop is blocked.
   const watchdogMs = watched === String(process.pid) ? Number(watchdogUs) / 1000 : 0;
   let started = false;
   return {
     status(text) {
-      if (!started) report('READY=1');
-      if (!started && watchdogMs > 0)
-        setInterval(() => report('WATCHDOG=1'), watchdogMs / 3).unref();
+      if (!started) {
+        report('READY=1');
+        // A timer feeds the watchdog, so that systemd restarts a process whose event loop is
+        // blocked.
+        if (watchdogMs > 0) setInterval(() => report('WATCHDOG=1'), watchdogMs / 3).unref();
+      }
       started = true;
       report(`STATUS=${text}`);
     },
@@ -66,7 +68,9 @@ export function serviceManager(environment = process.env): ServiceManager {
         spawn('systemd-notify', [message], { stdio: 'ignore', env }).on('error', () => {});
       };
       setInterval(extend, EXTEND_EVERY_MS).unref();
-      // The shell ends when it has sent this.
+
+      // This process waits until the shell has sent STOPPING=1 and has ended. That is why `extend`
+      // cannot use the shell.
       shell.ref();
       shell.stdin.end();
     },

@@ -1,5 +1,9 @@
+/** Lays out the tables and the lists of fields that commands print. */
 import { createRequire } from 'node:module';
 import { colorize, terminalWidth } from '../../terminal/output.js';
+
+const GAP = '  ';
+const MIN_SHRUNK_WIDTH = 8;
 
 export interface Column {
   readonly title: string;
@@ -50,33 +54,42 @@ export function formatTable(
     ),
   );
 
-  const widths = columns.map((column, index) =>
-    lines.reduce(
-      (widest, line) => Math.max(widest, displayWidth(line[index] as string)),
-      column.title.length,
-    ),
-  );
-  const overflow = widths.reduce((sum, each) => sum + each, 0) + 2 * (columns.length - 1) - width;
-  const shrinking = columns.findIndex((column) => column.shrinks === true);
-  if (overflow > 0 && shrinking >= 0)
-    widths[shrinking] = Math.max(8, (widths[shrinking] as number) - overflow);
+  const widths = chooseWidths(columns, lines, width);
+  const formatLine = (cells: readonly string[]): string => {
+    const padded = columns.map((column, index) => {
+      const isLast = index === columns.length - 1;
+      return pad(cells[index] as string, widths[index] as number, column, isLast);
+    });
+    return padded.join(GAP).trimEnd();
+  };
 
   const titles = columns.map((column) => colorize(process.stdout, 'bold', column.title));
-  return [titles, ...lines]
-    .map((line) =>
-      columns
-        .map((column, index) =>
-          pad(line[index] as string, widths[index] as number, column, index === columns.length - 1),
-        )
-        .join('  ')
-        .trimEnd(),
-    )
-    .join('\n');
+  return [titles, ...lines].map(formatLine).join('\n');
 }
 
-function pad(cell: string, width: number, { align }: Column, last: boolean): string {
+/** Each column is as wide as its widest cell. If the table is too wide, one column shrinks. */
+function chooseWidths(
+  columns: readonly Column[],
+  lines: readonly (readonly string[])[],
+  maxTotalWidth: number,
+): number[] {
+  const widths = columns.map(({ title }, index) => {
+    let widest = title.length;
+    for (const cells of lines) widest = Math.max(widest, displayWidth(cells[index] as string));
+    return widest;
+  });
+
+  const gapsWidth = GAP.length * (columns.length - 1);
+  const overflow = widths.reduce((sum, width) => sum + width, gapsWidth) - maxTotalWidth;
+  const shrinking = columns.findIndex((column) => column.shrinks === true);
+  if (overflow > 0 && shrinking >= 0)
+    widths[shrinking] = Math.max(MIN_SHRUNK_WIDTH, (widths[shrinking] as number) - overflow);
+  return widths;
+}
+
+function pad(cell: string, width: number, { align }: Column, isLast: boolean): string {
   const text = cut(cell, width);
-  if (align !== 'right' && last) return text;
+  if (align !== 'right' && isLast) return text;
   const space = ' '.repeat(Math.max(0, width - displayWidth(text)));
   return align === 'right' ? space + text : text + space;
 }

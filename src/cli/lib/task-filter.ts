@@ -1,3 +1,4 @@
+/** The flags that select tasks, such as --state and --queue, and the search for those tasks. */
 import { type Command, Option } from 'commander';
 import type { Client, TaskFilter } from '../../client/client.js';
 import { isFingerprint } from '../../model/error-groups.js';

@@ -18,7 +18,7 @@ import {
   parseFlags,
   rejectFlags,
 } from './option-flags.js';
-import { parseId, parseInteger, parseJson } from './parse.js';
+import { parseId, parseInteger, parseJson, parsePair } from './parse.js';
 
 /** The values of the flags that describe a task. */
 export interface TaskFlags extends FlagValues {
@@ -87,11 +87,23 @@ export function addTaskOptions(command: Command): Command {
 /** The options of a task, without `run` and `id`. Also the defaults for the lines of --file. */
 export const taskDefaults = (flags: TaskFlags): Omit<TaskRequest, 'run' | 'id'> => ({
   ...parseFlags(REQUEST_ROWS, flags),
-  ...parseLinks(flags),
+  ...parseWorkflowFlags(flags),
   ...(flags.failFast && { failFast: true }),
 });
 
-function parseLinks(flags: TaskFlags) {
+/** Parses `ID` or `ID=CONDITION`. */
+function parseDependency(text: string, { skipResults }: TaskFlags) {
+  const [id = '', name = 'succeeded', ...rest] = text.split('=');
+  const on = CONDITIONS.find((condition) => condition === name);
+  if (rest.length > 0 || on === undefined)
+    throw new UsageError(
+      `--depends-on ${text}: expected ID, or ID= and one of ${CONDITIONS.join(', ')}`,
+    );
+  return { id: parseId(id, '--depends-on'), on, ...(skipResults && { results: false }) };
+}
+
+/** Parses the flags that make a task depend on other tasks, or turn it into an array. */
+function parseWorkflowFlags(flags: TaskFlags) {
   const { dependsOn, skipResults, maxParallel, param } = flags;
   if (param !== undefined) throw new UsageError('--param goes with the --file of a workflow');
 
@@ -99,15 +111,7 @@ function parseLinks(flags: TaskFlags) {
   if (dependsOn === undefined && skipResults === true)
     throw new UsageError('--skip-results goes with --depends-on ID');
   if (dependsOn !== undefined)
-    links.dependsOn = dependsOn.map((text) => {
-      const [id = '', name = 'succeeded', ...rest] = text.split('=');
-      const on = CONDITIONS.find((each) => each === name);
-      if (rest.length > 0 || on === undefined)
-        throw new UsageError(
-          `--depends-on ${text}: expected ID, or ID= and one of ${CONDITIONS.join(', ')}`,
-        );
-      return { id: parseId(id, '--depends-on'), on, ...(skipResults && { results: false }) };
-    });
+    links.dependsOn = dependsOn.map((text) => parseDependency(text, flags));
 
   const array = parseArray(flags);
   if (array === null && maxParallel !== undefined)
@@ -123,12 +127,13 @@ function parseArray({
   inputs,
   matrix,
 }: TaskFlags): NonNullable<TaskRequest['array']> | null {
-  if ((array ?? inputs ?? matrix) === undefined) return null;
+  if (array === undefined && inputs === undefined && matrix === undefined) return null;
+
   const [, from, to] = /^(\d{1,10})-(\d{1,10})$/.exec(array ?? '') ?? [];
   if (array !== undefined && from === undefined)
     throw new UsageError(`--array ${array}: expected FROM-TO, such as 1-5000`);
 
-  const lists = matrix?.map((text) => splitPair(text, '--matrix'));
+  const lists = matrix?.map((text) => parsePair(text, '--matrix', 'expected NAME=VALUE'));
   return {
     ...(array !== undefined && { from: Number(from), to: Number(to) }),
     ...(inputs !== undefined && { inputs: parseJson(inputs, '--inputs') as unknown[] }),
@@ -136,12 +141,6 @@ function parseArray({
       matrix: Object.fromEntries(lists.map(([name, values]) => [name, values.split(',')])),
     }),
   };
-}
-
-export function splitPair(text: string, flag: string): [name: string, value: string] {
-  const at = text.indexOf('=');
-  if (at < 1) throw new UsageError(`${flag} ${text}: expected NAME=VALUE`);
-  return [text.slice(0, at), text.slice(at + 1)];
 }
 
 /** Throws UsageError for a flag that --file cannot take as a default, or for one of `more`. */
@@ -170,14 +169,16 @@ export function withCommandDefaults(
   run: TaskRequest['run'],
   defaults: CommandDefaults,
 ): TaskRequest['run'] {
-  if ((run?.type !== 'exec' && run?.type !== 'container') || typeof (run.env ?? {}) !== 'object')
-    return run;
+  // `run` may come from a file that has not been validated. The manager will report its mistakes.
+  if (run?.type !== 'exec' && run?.type !== 'container') return run;
+  const hasInvalidEnv = typeof (run.env ?? {}) !== 'object';
+  if (hasInvalidEnv) return run;
 
   const { env, ...options } = defaults;
-  const own = Object.entries(options).filter(
+  const applicable = Object.entries(options).filter(
     ([name]) => run.type === 'exec' || name in CONTAINER_ROWS,
   );
-  return { ...Object.fromEntries(own), ...run, ...(env && { env: { ...env, ...run.env } }) };
+  return { ...Object.fromEntries(applicable), ...run, ...(env && { env: { ...env, ...run.env } }) };
 }
 
 function parseRun(
@@ -207,7 +208,7 @@ function parseRun(
   if (input !== undefined) throw new UsageError('--input is for handlers: name one with --handler');
   if (image !== undefined) {
     rejectFlags(ONLY_PROGRAM_FLAGS, flags, 'is for commands without --image');
-    const command = argv.length > 0 && { command: argv };
+    const command = argv.length > 0 ? { command: argv } : {};
     return { type: 'container', image, ...command, ...parseFlags(CONTAINER_ROWS, flags) };
   }
 

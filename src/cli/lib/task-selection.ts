@@ -1,12 +1,20 @@
+/**
+ * The common part of the commands `cancel`, `retry`, `update` and `delete`.
+ *
+ * The user either names tasks by their ids, or selects them with flags such as `--state failed`.
+ * Named tasks are changed one by one, with a line of output for each. Selected tasks are changed by
+ * the leader if the action has `actOnAll`. Otherwise this process lists them, and changes each
+ * task.
+ */
 import type { Command } from 'commander';
 import type { BulkFilter, BulkResult } from '../../client/bulk.js';
 import type { Client } from '../../client/client.js';
+import { pluralize } from '../../model/counts.js';
 import type { TaskView } from '../../protocol/schemas/tasks.js';
 import { EXIT, ExitError, formatError, UsageError } from '../../terminal/exit.js';
 import {
   continueOnOutputError,
   formatCount,
-  pluralize,
   print,
   printJson,
   printResult,
@@ -78,24 +86,31 @@ export const createBulkCommand = <Flags extends SelectionFlags>(
           `no task to be ${action.done}: give task ids, or select tasks with --state and any other flags, as in ${action.example}`,
         );
 
-      const requested = taskIds.map((each) => parseId(each, 'task'));
+      const requested = taskIds.map((id) => parseId(id, 'task'));
       await withClient(flags, async (client) => {
-        if (hasFilter) return void (await applyToMatches(client, filter, action, flags));
-        if (flags.dryRun === true)
-          return show(
-            await Promise.all(requested.map((each) => client.getTask(each))),
-            action.done,
-            flags,
-          );
-
-        continueOnOutputError(CHANGES_STAY);
-        await action.prepare?.(client, requested, flags);
-        return forEachId(requested, async (taskId) => {
-          const task = await action.act(client, taskId, flags);
-          printResult(flags, task, action.line);
-        });
+        if (hasFilter) await applyToMatches(client, filter, action, flags);
+        else await applyToIds(client, requested, action, flags);
       });
     });
+
+async function applyToIds<Flags extends SelectionFlags>(
+  client: Client,
+  taskIds: string[],
+  action: TaskAction<Flags>,
+  flags: Flags,
+): Promise<void> {
+  if (flags.dryRun === true) {
+    const tasks = await Promise.all(taskIds.map((id) => client.getTask(id)));
+    return printDryRun(tasks, action.done, flags);
+  }
+
+  continueOnOutputError(CHANGES_STAY);
+  await action.prepare?.(client, taskIds, flags);
+  await forEachId(taskIds, async (taskId) => {
+    const task = await action.act(client, taskId, flags);
+    printResult(flags, task, action.line);
+  });
+}
 
 /** Applies the action to all tasks that match, and returns their number. */
 export async function applyToMatches<Flags extends SelectionFlags>(
@@ -108,8 +123,8 @@ export async function applyToMatches<Flags extends SelectionFlags>(
   if (actOnAll !== undefined && flags.dryRun !== true)
     return followBulk(done, flags, (onProgress) => actOnAll(client, filter, flags, onProgress));
 
-  const tasks = await find(client, filter, flags.dryRun === true);
-  if (flags.dryRun === true) show(tasks, action.done, flags);
+  const tasks = await findTasks(client, filter, { withInputs: flags.dryRun === true });
+  if (flags.dryRun === true) printDryRun(tasks, action.done, flags);
   else {
     continueOnOutputError(CHANGES_STAY);
     await applyToAll(client, tasks, action, flags);
@@ -117,10 +132,10 @@ export async function applyToMatches<Flags extends SelectionFlags>(
   return tasks.length;
 }
 
-async function find(
+async function findTasks(
   client: Client,
   filter: ReturnType<typeof parseFilter>,
-  withInputs: boolean,
+  { withInputs }: { readonly withInputs: boolean },
 ): Promise<TaskView[]> {
   const found: TaskView[] = [];
   // Results and inputs can be large.
@@ -129,7 +144,7 @@ async function find(
   return found;
 }
 
-function show(tasks: readonly TaskView[], done: string, flags: SelectionFlags): void {
+function printDryRun(tasks: readonly TaskView[], done: string, flags: SelectionFlags): void {
   if (flags.json === true) for (const task of tasks) printJson(task);
   else if (tasks.length > 0) print(formatTaskTable(tasks, clusterNowMs()));
   printStderr(`${pluralize(tasks.length, 'task')} would be ${done}`);

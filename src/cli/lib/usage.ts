@@ -53,18 +53,17 @@ export function describeUsage(usage: TaskUsage): [string, string][] {
     return [['usage', UNAVAILABLE_USAGE[unavailable ?? 'notMeasuredYet'].text]];
 
   const cores = (cpuMillis / 1000).toFixed(2);
+  const cpu =
+    cpuLimitMillis === null
+      ? `${cores} cores, without a limit`
+      : `${cores} of ${cpuLimitMillis / 1000} cores`;
   const memory =
     memoryLimitMiB === null
       ? `${formatCount(memoryMiB)} MiB, without a limit`
       : `${formatCount(memoryMiB)} of ${formatCount(memoryLimitMiB)} MiB (${Math.round((100 * memoryMiB) / memoryLimitMiB)}%)`;
   const growth = describeGrowth(usage);
   return [
-    [
-      'cpu',
-      cpuLimitMillis === null
-        ? `${cores} cores, without a limit`
-        : `${cores} of ${cpuLimitMillis / 1000} cores`,
-    ],
+    ['cpu', cpu],
     ['memory', growth === null ? memory : `${memory}; it ${growth}`],
   ];
 }

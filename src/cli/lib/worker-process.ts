@@ -12,11 +12,13 @@ import { parseCloseOptions, type WorkerCloseOptions } from '../../worker/options
 import { HANDLER_OOM_SCORE_OFFSET } from '../../worker/resources/cgroups.js';
 import { STOP_EXTRA_MS } from './lifetime.js';
 
+/** A message from the agent to its worker process. */
 type Request<Flags> =
   | { readonly type: 'start'; readonly setup: WorkerSetup; readonly flags: Flags }
   | { readonly type: 'token'; readonly token: string }
   | { readonly type: 'close'; readonly options: WorkerCloseOptions };
 
+/** A message from the worker process to its agent. */
 type Report =
   | { readonly type: 'registered'; readonly nodeId: string }
   | { readonly type: 'stopping'; readonly stopTimeoutMs: number }
@@ -30,6 +32,7 @@ type Report =
 /** The agent's handle on its worker process. `serveAgent` runs at the other end. */
 export class WorkerProcess<Flags> implements AgentWorker {
   nodeId = '';
+  /** Resolves whenever the process has ended, even after `close`. */
   readonly failed: Promise<Error>;
   readonly #child: ChildProcess;
   readonly #registered: Promise<null>;
@@ -46,11 +49,11 @@ export class WorkerProcess<Flags> implements AgentWorker {
 
     let reported: Error | null = null;
     this.failed = new Promise((resolve) => {
-      child
-        .on('error', resolve)
-        .on('close', (code, signal) =>
-          resolve(reported ?? new Error(`its process ended with ${signal ?? `exit code ${code}`}`)),
-        );
+      child.on('error', resolve);
+      child.on('close', (code, signal) => {
+        const cause = signal ?? `exit code ${code}`;
+        resolve(reported ?? new Error(`its process ended with ${cause}`));
+      });
     });
 
     this.#registered = new Promise((resolve) => {
@@ -94,6 +97,7 @@ export class WorkerProcess<Flags> implements AgentWorker {
   async #stop(options: WorkerCloseOptions): Promise<void> {
     this.#send({ type: 'close', options });
     const { drainMs } = parseCloseOptions(options);
+    // There are two timers, because the worker reports its stop timeout only while it drains.
     let timer: Timer = systemClock.after(drainMs + STOP_EXTRA_MS, () => {
       timer = systemClock.after(this.#stopTimeoutMs, () => this.#child.kill('SIGKILL'));
     });
@@ -184,7 +188,8 @@ function raiseOomScore(): void {
   const file = '/proc/self/oom_score_adj';
   try {
     const score = Number(readFileSync(file, 'utf8'));
-    writeFileSync(file, String(Math.max(score, Math.min(999, score + HANDLER_OOM_SCORE_OFFSET))));
+    const raised = Math.min(999, score + HANDLER_OOM_SCORE_OFFSET);
+    writeFileSync(file, String(Math.max(score, raised)));
   } catch {
     // Only Linux has this file.
   }

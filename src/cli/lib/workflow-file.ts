@@ -1,11 +1,10 @@
 import type { WorkflowRequest } from '../../protocol/schemas/workflows.js';
 import { UsageError } from '../../terminal/exit.js';
 import type { DefinitionFile } from './config/definition-file.js';
-import { parseId } from './parse.js';
+import { parseId, parsePair } from './parse.js';
 import {
   commandDefaults,
   rejectSingleTaskFlags,
-  splitPair,
   type TaskFlags,
   taskDefaults,
   withCommandDefaults,
@@ -26,8 +25,10 @@ export async function readWorkflowFile(
   rejectSingleTaskFlags(flags, ['array', 'inputs', 'matrix'], 'the file');
 
   // The parser is loaded only if there is a file.
-  const file = new (await import('./config/definition-file.js')).DefinitionFile(path);
+  const { DefinitionFile } = await import('./config/definition-file.js');
+  const file = new DefinitionFile(path);
   const { didYouMean, nearest } = await import('../../protocol/nearest.js');
+
   const written = file.content as WorkflowRequest;
   if (!Array.isArray(written.tasks)) {
     const typo = nearest('tasks', Object.keys(written)) ?? 'tasks';
@@ -39,32 +40,42 @@ export async function readWorkflowFile(
     );
   }
 
-  const given = param.map((text) => splitPair(text, '--param'));
+  const given = param.map((text) => parsePair(text, '--param', 'expected NAME=VALUE'));
   const declared = Object.keys(written.parameters ?? {});
-  for (const [name] of given)
+  for (const [name] of given) {
     if (!declared.includes(name))
       throw file.errorAt(
         ['parameters'],
         `--param ${name} is not among them${didYouMean(name, declared)}`,
       );
+  }
 
+  return { workflow: applyFlags(written, flags, given), file };
+}
+
+function applyFlags(
+  written: WorkflowRequest,
+  flags: TaskFlags,
+  parameters: readonly [name: string, value: string][],
+): WorkflowRequest {
   const { dependsOn, labels, unique, failFast, ...defaults } = taskDefaults(flags);
   const runDefaults = commandDefaults(flags);
-  const workflow = {
+  const withDefaults = (task: WorkflowRequest['tasks'][number]) => {
+    // The file has not been validated yet. The manager will report a task that is not a map.
+    if (typeof task !== 'object' || task === null) return task;
+    return { ...defaults, ...task, run: withCommandDefaults(task.run, runDefaults) };
+  };
+
+  return {
     ...written,
-    ...(flags.id === undefined ? null : { id: parseId(flags.id, '--id') }),
+    ...(flags.id !== undefined && { id: parseId(flags.id, '--id') }),
     ...(dependsOn && { dependsOn: [written.dependsOn ?? [], dependsOn].flat() }),
     ...(unique && { unique }),
     ...(failFast && { failFast }),
     ...(labels && { labels: { ...written.labels, ...labels } }),
-    ...(given.length > 0 && {
-      parameters: { ...written.parameters, ...Object.fromEntries(given) },
+    ...(parameters.length > 0 && {
+      parameters: { ...written.parameters, ...Object.fromEntries(parameters) },
     }),
-    tasks: written.tasks.map((task) =>
-      typeof task === 'object' && task !== null
-        ? { ...defaults, ...task, run: withCommandDefaults(task.run, runDefaults) }
-        : task,
-    ),
+    tasks: written.tasks.map(withDefaults),
   };
-  return { workflow, file };
 }

@@ -1,3 +1,10 @@
+/**
+ * Prints the logs of all tasks of a workflow as one stream, with lines such as `build | done`.
+ *
+ * Each call of `WorkflowLogs.print` is one round. It lists the tasks, and reads what each task has
+ * written since the previous round. A few logs are read ahead, but they are printed in the order of
+ * the list, so that the last line of `build` comes before the first line of its dependent `test`.
+ */
 import type { Client } from '../../client/client.js';
 import type { LogChunk, LogOffset, LogOptions } from '../../client/logs.js';
 import type { WorkflowTask } from '../../protocol/schemas/workflows.js';
@@ -99,7 +106,9 @@ export class WorkflowLogs {
       count++;
       const hasNews = isOnNode(task) || this.#marks.get(task.id) !== toMark(task);
       this.#marks.set(task.id, toMark(task));
-      ahead.push({ task, batch: hasNews && task.startedAt !== null ? this.#read(task) : null });
+
+      const batch = hasNews && task.startedAt !== null ? this.#read(task) : null;
+      ahead.push({ task, batch });
       if (ahead.length >= MAX_CONCURRENT_READS) await printNext();
     }
     while (ahead.length > 0) await printNext();
@@ -125,9 +134,23 @@ export class WorkflowLogs {
     }
   }
 
-  /** Never rejects. */
-  async #read({ id, finishedAt }: WorkflowTask): Promise<Batch> {
+  #openLog({ id, finishedAt }: WorkflowTask, position: Position): AsyncIterable<LogChunk> {
     const { follow, readEarlier, times, signal } = this.#options;
+    const isUnread = position.next === null;
+    if (isUnread && position.isEarlier && readEarlier) return readEarlier(id);
+
+    return this.#client.logs(id, {
+      after: position.next ?? { epoch: 0, from: 0 },
+      // This is the last read of an ended task, so it waits for a manager that is behind.
+      follow: follow && finishedAt !== null,
+      ...times,
+      ...(signal && { signal }),
+    });
+  }
+
+  /** Reads the next part of the task's log. Never rejects. */
+  async #read(task: WorkflowTask): Promise<Batch> {
+    const { id } = task;
     const position = this.#positions.get(id) ?? {
       next: null,
       isEarlier: this.#isFirst,
@@ -138,15 +161,7 @@ export class WorkflowLogs {
     const chunks: LogChunk[] = [];
     let bytes = 0;
     try {
-      for await (const chunk of position.next === null && position.isEarlier && readEarlier
-        ? readEarlier(id)
-        : this.#client.logs(id, {
-            after: position.next ?? { epoch: 0, from: 0 },
-            // This is the last read of an ended task, so it waits for a manager that is behind.
-            follow: follow && finishedAt !== null,
-            ...times,
-            ...(signal && { signal }),
-          })) {
+      for await (const chunk of this.#openLog(task, position)) {
         chunks.push(chunk);
         position.next = chunk.next;
         bytes += chunk.bytes.length;
@@ -166,7 +181,8 @@ export class WorkflowLogs {
     );
     const { printer } = position;
 
-    // A task that keeps writing must not hold up the others.
+    // A task that keeps writing must not hold up the others. So a log is read to its end only if
+    // this round may be the last one that reads it.
     const isLast = !this.#options.follow || !isOnNode(task);
     for (let batch = first; ; batch = await this.#read(task)) {
       this.#options.signal?.throwIfAborted();
@@ -185,12 +201,10 @@ export function createLinePrinter(
   name: string,
   write: (text: string, stream: LogChunk['stream']) => void,
 ): LogPrinter {
-  const lines = new LogLines((stream, texts) =>
-    write(
-      texts.map(({ text, time }) => `${name} | ${formatLineTime(time)}${text}`).join('\n'),
-      stream,
-    ),
-  );
+  const lines = new LogLines((stream, texts) => {
+    const prefixed = texts.map(({ text, time }) => `${name} | ${formatLineTime(time)}${text}`);
+    write(prefixed.join('\n'), stream);
+  });
 
   const notices = new Set<string>();
   let last: Pick<LogChunk, 'epoch'> | null = null;

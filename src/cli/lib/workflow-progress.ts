@@ -1,3 +1,4 @@
+/** Follows a workflow or array on the terminal. The tasks of a workflow are called its members. */
 import type { Client } from '../../client/client.js';
 import type { WorkflowTask, WorkflowView } from '../../protocol/schemas/workflows.js';
 import { colorizeState, formatCount, formatDuration } from '../../terminal/output.js';
@@ -21,48 +22,96 @@ export const countEnded = ({ size, counts }: WorkflowView): number =>
   size - counts.pending - counts.running;
 
 /** `2 running, 5 succeeded` */
-export const formatCounts = ({
+export function formatCounts({
   counts,
   allowedFailures = 0,
-}: Pick<WorkflowView, 'counts'> & { allowedFailures?: number }): string =>
-  Object.entries(counts)
-    .filter(([, count]) => count > 0)
-    .map(
-      ([state, count]) =>
-        `${formatCount(count)} ${state}${state === 'failed' && allowedFailures > 0 ? ` (${formatCount(allowedFailures)} allowed)` : ''}`,
-    )
-    .join(', ') || 'no tasks';
+}: Pick<WorkflowView, 'counts'> & { allowedFailures?: number }): string {
+  const occurring = Object.entries(counts).filter(([, count]) => count > 0);
+  const parts = occurring.map(([state, count]) => {
+    const text = `${formatCount(count)} ${state}`;
+    const hasAllowedFailures = state === 'failed' && allowedFailures > 0;
+    return hasAllowedFailures ? `${text} (${formatCount(allowedFailures)} allowed)` : text;
+  });
+  return parts.join(', ') || 'no tasks';
+}
 
-export const formatMemberState = ({
-  state,
-  skipped,
-  allowed,
-  pendingReason,
-  retrying,
-}: WorkflowTask): string =>
-  skipped
-    ? 'skipped'
-    : colorizeState(state ?? 'purged') +
-      (allowed ? ' (allowed)' : formatConditionNote({ state: 'pending', pendingReason, retrying }));
+export function formatMemberState(task: WorkflowTask): string {
+  const { state, skipped, allowed, pendingReason, retrying } = task;
+  if (skipped) return 'skipped';
+  const note = allowed
+    ? ' (allowed)'
+    : formatConditionNote({ state: 'pending', pendingReason, retrying });
+  return colorizeState(state ?? 'purged') + note;
+}
 
+/** `release:test failed on node-1 after 3s: exit code 1` */
 function formatMember(task: WorkflowTask): string {
-  const { causedBy, joined, nodeId, startedAt, finishedAt } = task;
-  const took =
-    startedAt === null || finishedAt === null
-      ? ''
-      : ` after ${formatDuration(finishedAt - startedAt)}`;
-  const hasFailed = task.state === 'failed' && causedBy === null && task.error !== null;
-  const reason = hasFailed ? `: ${task.error?.split(/\p{Cc}/u)[0]}` : '';
-  const why =
-    causedBy === null
-      ? `${nodeId === null ? '' : ` on ${nodeId}`}${took}`
-      : ` because of ${causedBy}`;
-  return `${formatMemberId(task)} ${formatMemberState(task)}${why}${joined === null ? reason : ` as ${joined} did`}`;
+  const { causedBy, joined, nodeId, startedAt, finishedAt, error } = task;
+  let line = `${formatMemberId(task)} ${formatMemberState(task)}`;
+
+  if (causedBy !== null) {
+    line += ` because of ${causedBy}`;
+  } else {
+    if (nodeId !== null) line += ` on ${nodeId}`;
+    if (startedAt !== null && finishedAt !== null)
+      line += ` after ${formatDuration(finishedAt - startedAt)}`;
+  }
+
+  if (joined !== null) return `${line} as ${joined} did`;
+  const hasOwnError = task.state === 'failed' && causedBy === null && error !== null;
+  const firstErrorLine = error?.split(/\p{Cc}/u)[0];
+  return hasOwnError ? `${line}: ${firstErrorLine}` : line;
+}
+
+/**
+ * Prints a line whenever a member changes its state. For a large workflow, prints only failures.
+ */
+class MemberChanges {
+  readonly #isSmall: boolean;
+  readonly #bar: ProgressBar;
+  /** The state that was last printed for each member. */
+  readonly #shown = new Map<string, WorkflowTask['state']>();
+
+  constructor(workflow: WorkflowView, bar: ProgressBar) {
+    this.#isSmall = workflow.size <= MAX_FOLLOWED_TASKS;
+    this.#bar = bar;
+  }
+
+  /** Lists the members, and prints their changes. A large workflow is listed only at its end. */
+  async listAndPrint(client: Client, workflow: WorkflowView): Promise<void> {
+    const mayList = this.#isSmall || workflow.finishedAt !== null;
+    if (!mayList || !this.#hasMoreToShow(workflow)) return;
+
+    for await (const task of client.workflows.listTasks(workflow.id)) {
+      this.print(task, workflow);
+      if (!this.#hasMoreToShow(workflow)) break;
+    }
+  }
+
+  print(task: WorkflowTask, workflow: WorkflowView): void {
+    const state = task.state === 'assigned' ? 'running' : task.state;
+    const hasChanged = state !== (this.#shown.get(task.id) ?? 'pending');
+    // The id of such an element is `WORKFLOW:ARRAY:INDEX`.
+    const isElementOfInnerArray = task.id.includes(':', workflow.id.length + 1);
+    if (!hasChanged || isElementOfInnerArray) return;
+
+    const isOfInterest = this.#isSmall || state === 'failed';
+    if (!isOfInterest || !this.#hasMoreToShow(workflow)) return;
+
+    this.#shown.set(task.id, state);
+    this.#bar.log(formatMember({ ...task, state }));
+  }
+
+  #hasMoreToShow({ counts }: WorkflowView): boolean {
+    return this.#isSmall || this.#shown.size < Math.min(counts.failed, MAX_SHOWN_FAILURES);
+  }
 }
 
 interface FollowOptions {
   readonly isQuiet: boolean;
-  /** If it is given, the output of the tasks is printed too, by default as lines with their names. */
+  /**
+   * If it is given, the output of the tasks is printed too, by default as lines with their names.
+   */
   readonly logs?: Partial<WorkflowLogOptions> | undefined;
   readonly signal?: AbortSignal;
 }
@@ -90,37 +139,23 @@ export async function followWorkflow(
       ...(signal && { signal }),
     });
 
-  const isSmall = view.size <= MAX_FOLLOWED_TASKS;
-  const shown = new Map<string, WorkflowTask['state']>();
-  const hasFailuresToShow = (): boolean =>
-    shown.size < Math.min(view.counts.failed, MAX_SHOWN_FAILURES);
-  const showChange = (task: WorkflowTask): void => {
-    const state = task.state === 'assigned' ? 'running' : task.state;
-    const isElement = task.id.includes(':', id.length + 1);
-    if (isQuiet || state === (shown.get(task.id) ?? 'pending')) return;
-    if (isElement || !(isSmall || (state === 'failed' && hasFailuresToShow()))) return;
-    shown.set(task.id, state);
-    bar.log(formatMember({ ...task, state }));
-  };
-
-  /** Returns the number of tasks that it looked at. */
-  const showChanges = async (): Promise<number> => {
-    if (output !== undefined) return output.print(showChange);
-    if (isQuiet || !(isSmall || (view.finishedAt !== null && hasFailuresToShow()))) return 0;
-    for await (const task of client.workflows.listTasks(id)) {
-      showChange(task);
-      if (!isSmall && !hasFailuresToShow()) break;
-    }
-    return 0;
-  };
+  const changes = isQuiet ? null : new MemberChanges(view, bar);
 
   try {
-    for (let count = await showChanges(); view.finishedAt === null; count = await showChanges()) {
+    for (;;) {
+      let wait = POLL_MS;
+      if (output === undefined) {
+        await changes?.listAndPrint(client, view);
+      } else {
+        // The members are listed for their logs anyway, so the same list shows their changes.
+        const taskCount = await output.print((task) => changes?.print(task, view));
+        wait = Math.max(POLL_MS, Math.ceil(taskCount * POLL_MS_PER_TASK));
+      }
+      if (view.finishedAt !== null) return view;
+
       signal?.throwIfAborted();
-      const wait = Math.max(POLL_MS, Math.ceil(count * POLL_MS_PER_TASK));
       view = await client.workflows.get(id, { wait });
     }
-    return view;
   } finally {
     bar.stop();
   }

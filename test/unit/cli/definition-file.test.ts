@@ -2,7 +2,8 @@
 import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { Compile } from 'typebox/compile';
-import { DefinitionFile, formatFileSchema } from '../../../src/cli/lib/config/definition-file.js';
+import { DefinitionFile } from '../../../src/cli/lib/config/definition-file.js';
+import { formatFileSchema } from '../../../src/cli/lib/config/file-schema.js';
 import type { TaskFlags } from '../../../src/cli/lib/task-flags.js';
 import { readWorkflowFile } from '../../../src/cli/lib/workflow-file.js';
 import { ManifestSchema } from '../../../src/protocol/schemas/services.js';

@@ -1,6 +1,5 @@
 import { formatExplanation } from '../../../src/cli/commands/explain.js';
-import { formatFailure, formatTaskState, toTaskExitCode } from '../../../src/cli/commands/run.js';
-import { parseTaskLine } from '../../../src/cli/commands/submit.js';
+import { formatFailure, toTaskExitCode } from '../../../src/cli/commands/run.js';
 import {
   formatLabels,
   formatRun,
@@ -10,8 +9,11 @@ import {
 import { formatProgressLine } from '../../../src/cli/lib/progress.js';
 import handlers from '../../../src/cli/lib/sample-handlers.js';
 import { formatFields, formatTable } from '../../../src/cli/lib/table.js';
+import { parseTaskLine } from '../../../src/cli/lib/task-lines.js';
+import { formatTaskState } from '../../../src/cli/lib/task-progress.js';
 import { type SpecRequest, specFromRequest } from '../../../src/cluster/commands/spec.js';
 import { compileValidator } from '../../../src/manager/api/http/validate.js';
+import { pluralize } from '../../../src/model/counts.js';
 import { taskId } from '../../../src/model/ids.js';
 import { TASK_OPTIONS } from '../../../src/model/model.js';
 import { TASK_ROWS } from '../../../src/model/options/task.js';
@@ -23,7 +25,7 @@ import {
   type TaskView,
 } from '../../../src/protocol/schemas/tasks.js';
 import { formatError } from '../../../src/terminal/exit.js';
-import { formatCount, formatDuration, pluralize } from '../../../src/terminal/output.js';
+import { formatCount, formatDuration } from '../../../src/terminal/output.js';
 import t from '../../exact-tap.js';
 
 const NOW_MS = Date.UTC(2026, 0, 2, 3, 4, 5);

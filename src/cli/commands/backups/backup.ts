@@ -3,13 +3,13 @@ import { toAgeIdentity, toPublicKey, toRecipient } from '../../../backups/keys.j
 import { openBackup, saveBackup } from '../../../manager/backups/file.js';
 import type { BackupHeader } from '../../../manager/backups/header.js';
 import { createRecoveryKey } from '../../../manager/keys/recovery-key.js';
+import { pluralize } from '../../../model/counts.js';
 import { QuorateError } from '../../../protocol/errors.js';
 import { nearest } from '../../../protocol/nearest.js';
 import { UsageError } from '../../../terminal/exit.js';
 import {
   formatBytes,
   formatTime,
-  pluralize,
   print,
   printResult,
   printStderr,
@@ -17,7 +17,12 @@ import {
 import { sanitize } from '../../../terminal/text.js';
 import { createTokenFile } from '../../../terminal/token-file.js';
 import { downloadBackup, requireNewFile, withProgress } from './files.js';
-import { type ClusterFlags, createClusterCommand, jsonOption, withClient } from '../../lib/command.js';
+import {
+  type ClusterFlags,
+  createClusterCommand,
+  jsonOption,
+  withClient,
+} from '../../lib/command.js';
 import { rethrowReadError } from '../../lib/file-error.js';
 import { readRecoveryKeys, recoveryKeyOption, recoveryKeysOption } from '../../lib/recovery-key.js';
 import { storeCommand } from './store.js';

@@ -4,10 +4,14 @@ import { readCredentials } from '../../../backups/credentials.js';
 import { toPublicKey, toRecipient } from '../../../backups/keys.js';
 import { createRecoveryKey } from '../../../manager/keys/recovery-key.js';
 import { MAX_KEPT } from '../../../model/backups/store.js';
+import { pluralize } from '../../../model/counts.js';
 import { formatExactDuration } from '../../../model/durations.js';
-import type { BackupStoreResponse, BackupStoreView } from '../../../protocol/backups/store-schemas.js';
+import type {
+  BackupStoreResponse,
+  BackupStoreView,
+} from '../../../protocol/backups/store-schemas.js';
 import { UsageError } from '../../../terminal/exit.js';
-import { pluralize, printResult, printStderr } from '../../../terminal/output.js';
+import { printResult, printStderr } from '../../../terminal/output.js';
 import { sanitize } from '../../../terminal/text.js';
 import { createTokenFile } from '../../../terminal/token-file.js';
 import { addStoreOptions, resolveAddress, type StoreFlags } from './source.js';

@@ -6,11 +6,11 @@ import { backupDamaged } from '../../../backups/errors.js';
 import { ChecksumVerifier } from '../../../manager/backups/checksum.js';
 import { PART_SUFFIX } from '../../../manager/backups/file.js';
 import type { BackupRef, StoredBackup } from '../../../model/backups/store.js';
+import { pluralize } from '../../../model/counts.js';
 import { EXIT, ExitError } from '../../../terminal/exit.js';
 import {
   formatBytes,
   formatTime,
-  pluralize,
   printList,
   printResult,
   printStderr,
@@ -27,7 +27,12 @@ import {
   withCatalog,
 } from './source.js';
 import { formatAge } from './text.js';
-import { type ClusterFlags, createClusterCommand, forEachId, withClient } from '../../lib/command.js';
+import {
+  type ClusterFlags,
+  createClusterCommand,
+  forEachId,
+  withClient,
+} from '../../lib/command.js';
 import { confirm } from '../../lib/confirm.js';
 import { readRecoveryKeys, recoveryKeysOption } from '../../lib/recovery-key.js';
 import { column, formatItems, numberColumn } from '../../lib/table.js';

@@ -1,4 +1,10 @@
-/** How commands find an agent on this machine, with its token. */
+/**
+ * How commands find an agent (a manager and a worker in one) on this machine, without a login.
+ *
+ * An agent writes its address and a token into its data directory, so a command only has to find
+ * that directory. There are three ways: the user names it with --managers, `quorate agent` has
+ * registered it (`findAgents`), or it lies in the current folder (`findLocalAgents`).
+ */
 import { once } from 'node:events';
 import { existsSync, lstatSync, mkdirSync, readdirSync, rmSync } from 'node:fs';
 import { connect } from 'node:net';
@@ -28,9 +34,14 @@ const POLL_MS = 50;
 const getFolder = (): string => join(configDirectory(), 'agents');
 
 /** Whether the value of --managers is the data directory of an agent, and not addresses. */
-export const isDirectory = (managers: string): boolean =>
-  /^((\.{0,2}|[a-z]:)[\\/]|\.$)/i.test(managers) ||
-  (/^[^:]+$/.test(managers) && existsSync(getAgentFolder(managers)));
+export function isDirectory(managers: string): boolean {
+  // For example `.`, `./data`, `../data`, `/data` or `C:\data`.
+  const looksLikePath = /^((\.{0,2}|[a-z]:)[\\/]|\.$)/i.test(managers);
+  if (looksLikePath) return true;
+
+  const lacksPort = /^[^:]+$/.test(managers);
+  return lacksPort && existsSync(getAgentFolder(managers));
+}
 
 /** Throws a UsageError if the directory has no agent that this user may use. */
 export function requireAccess(dataDir: string): AgentAccess {
@@ -64,9 +75,11 @@ export function registerAgent(dataDir: string): void {
   const link = join(getFolder(), identifyProcess(process.pid));
   try {
     mkdirSync(getFolder(), { recursive: true, mode: 0o700 });
-    for (const name of readdirSync(getFolder()))
-      if (join(getFolder(), name) === link || !isRunning(name))
-        rmSync(join(getFolder(), name), { force: true });
+    for (const name of readdirSync(getFolder())) {
+      const path = join(getFolder(), name);
+      const isStale = path === link || !isRunning(name);
+      if (isStale) rmSync(path, { force: true });
+    }
     writeLinkText(link, resolve(dataDir));
     process.once('exit', () => rmSync(link, { force: true }));
   } catch (error) {
@@ -116,13 +129,17 @@ function listFolders(parent: string): string[] {
 export function findLocalAgents(folder = '.'): string[] {
   const inside = listFolders(folder).slice(0, MAX_FOLDERS);
   const deeper = existsSync(join(folder, 'package.json')) ? inside.flatMap(listFolders) : [];
-  return [folder, ...inside, ...deeper.slice(0, MAX_FOLDERS)].filter(
-    (dataDir) =>
-      existsSync(join(getAgentFolder(dataDir), 'address')) &&
-      // Windows has no user ids, and reports 0 as the owner of every file.
-      [dataDir, getAgentFolder(dataDir)].every(
-        (path) => lstatSync(path, { throwIfNoEntry: false })?.uid === (process.getuid?.() ?? 0),
-      ),
+  return [folder, ...inside, ...deeper.slice(0, MAX_FOLDERS)].filter(hasOwnAgent);
+}
+
+function hasOwnAgent(dataDir: string): boolean {
+  const agentFolder = getAgentFolder(dataDir);
+  if (!existsSync(join(agentFolder, 'address'))) return false;
+
+  // Windows has no user ids, and reports 0 as the owner of every file.
+  const uid = process.getuid?.() ?? 0;
+  return [dataDir, agentFolder].every(
+    (path) => lstatSync(path, { throwIfNoEntry: false })?.uid === uid,
   );
 }
 
@@ -143,12 +160,15 @@ export function chooseLocalAgent(folder = '.'): string | undefined {
   const running = findLocalAgents(folder).filter(isServing);
   if (new Set(running.map(identifyCluster)).size > 1)
     throw new UsageError(
-      `several agents run in this folder: choose one with ${running.map((each) => `--managers ${each}`).join(' or ')}`,
+      `several agents run in this folder: choose one with ${running.map((dataDir) => `--managers ${dataDir}`).join(' or ')}`,
     );
   return running[0];
 }
 
-/** Throws QuorateError noLeader if nothing listens at `address`, and an agent of `folder` has stopped. */
+/**
+ * Throws QuorateError noLeader if nothing listens at `address`, and an agent of `folder` has
+ * stopped.
+ */
 export async function refuseStoppedAgent(address: string, folder = '.'): Promise<void> {
   const stopped = findLocalAgents(folder).filter((dataDir) => !isServing(dataDir));
   if (stopped.length === 0 || (await isListening(address))) return;
@@ -172,13 +192,16 @@ export async function waitForAgent(
   const isStarting = (dataDir: string): boolean =>
     !isServing(dataDir) && readAccess(dataDir)?.address.startsWith('https:') !== true;
 
-  for (let waitedMs = 0; waitedMs < timeoutMs; waitedMs += POLL_MS) {
+  const mustWait = async (waitedMs: number): Promise<boolean> => {
     const starting = findAgents().filter(isStarting);
-    const mustWait =
-      managers === defaultAddress
-        ? starting.length > 0 || (waitedMs < REGISTRATION_MS && !(await isListening(managers)))
-        : starting.includes(resolve(managers));
-    if (!mustWait) return;
+    if (managers !== defaultAddress) return starting.includes(resolve(managers));
+    if (starting.length > 0) return true;
+    // An agent that was started a moment ago may not have registered itself yet.
+    return waitedMs < REGISTRATION_MS && !(await isListening(managers));
+  };
+
+  for (let waitedMs = 0; waitedMs < timeoutMs; waitedMs += POLL_MS) {
+    if (!(await mustWait(waitedMs))) return;
     await sleep(systemClock, POLL_MS);
   }
 }

@@ -1,3 +1,4 @@
+/** The settings of managers and workers. Their variables and file keys derive from the flags. */
 import { devNull } from 'node:os';
 import { type Command, InvalidArgumentError, Option } from 'commander';
 import type { NamedFlags } from '../../../protocol/flag-names.js';
@@ -6,8 +7,6 @@ import { invalidConfig } from '../../../terminal/exit.js';
 import { collect } from '../command.js';
 import { runService, type ShutdownReason } from '../lifetime.js';
 import { type FileSetting, readSettings } from './file.js';
-
-/** The settings of managers and workers. Their variables and file keys derive from the flags. */
 
 export interface Setting {
   readonly option: Option;
@@ -74,7 +73,7 @@ export function configurable<Flags extends ServiceFlags>(
   command: Command,
   serve: (flags: Flags, stopped: Promise<ShutdownReason>, onStarted: () => void) => Promise<void>,
 ): Command {
-  for (const { option, flag } of listSettings(command))
+  for (const { option, flag } of listSettings(command)) {
     if (option.isBoolean())
       command.addOption(
         new Option(
@@ -82,6 +81,7 @@ export function configurable<Flags extends ServiceFlags>(
           `turn ${flag} off, even if the environment or the file turns it on`,
         ).hideHelp(),
       );
+  }
 
   return command
     .addOption(
@@ -114,7 +114,8 @@ export async function loadConfiguration<Flags>(
 ): Promise<ResolvedConfig<Flags>> {
   const settings = listSettings(command);
   // The machine's file is not meant for a process that runs as the instance of a service.
-  const path = named ?? ('QUORATE_SERVICE' in environment ? devNull : defaultFile(command));
+  const isInstance = 'QUORATE_SERVICE' in environment;
+  const path = named ?? (isInstance ? devNull : defaultFile(command));
   const entries = await readSettings(
     path,
     settings.map(({ key }) => key),
@@ -123,6 +124,7 @@ export async function loadConfiguration<Flags>(
     throw invalidConfig(`--config ${path}: there is no such file`);
 
   const origins = new Map<string, SettingOrigin>();
+  // Error messages use these names, so that they show each setting as the user has written it.
   const flagNames: Record<string, string> = {};
   const flags: Record<string, unknown> = { ...command.opts(), flagNames };
   for (const setting of settings) {
@@ -195,7 +197,10 @@ function parseValue(option: Option, name: string, texts: readonly string[]): unk
   const { parseArg } = option;
   if (parseArg === undefined) return texts.join(',');
   try {
-    return texts.reduce<unknown>((before, text) => parseArg(text, before), undefined);
+    // The parser of a repeated flag gets the result for the earlier texts.
+    let value: unknown;
+    for (const text of texts) value = parseArg(text, value);
+    return value;
   } catch (error) {
     if (!(error instanceof InvalidArgumentError)) throw error;
     throw invalidConfig(`${name} ${texts.join(',')}: ${error.message}`);

@@ -4,8 +4,11 @@
  */
 import { fillVariables, findVariable, type Scope } from './variables.js';
 
+/** White space and comments. */
 const BLANK = /(?:\s|#.*)*/y;
+/** `NAME=`, `NAME:` or a name alone, each after an optional `export`. */
 const NAME = /(?:export[ \t]+)?([\w.-]+)[ \t]*(?:([=:])[ \t]*|$)/my;
+/** A value in single or double quotes, which may span lines. Only a comment may follow it. */
 const QUOTED = /(['"])((?:\\[\s\S]|(?!\1)[^\\])*)\1(?=[ \t]*(?:#|$))/my;
 const UNQUOTED = /(?!['"]).*/y;
 /** Matches a `$` that will be replaced, as in `$NAME`, `${NAME}` or `$$`. */
@@ -25,6 +28,7 @@ export function parseEnvFile(
   const text = content.replaceAll('\r\n', '\n');
   const values: Record<string, string> = {};
   let at = 0;
+  /** Matches the pattern at the current position, and moves past the match. */
   const take = (pattern: RegExp): RegExpExecArray | null => {
     pattern.lastIndex = at;
     const match = pattern.exec(text);
@@ -47,21 +51,34 @@ export function parseEnvFile(
   const readValue = (name: string): string => {
     const [, quote, inner = ''] = take(QUOTED) ?? [];
     if (quote === "'") return inner.replaceAll("\\'", "'");
-    const value = quote
-      ? inner.replace(/\\([nrt$"\\])/g, (_, letter: string) => ESCAPES[letter] ?? letter)
-      : take(UNQUOTED)?.[0].replace(/ #.*/, '').trimEnd();
-    if (value === undefined) return fail('a value that begins with a quote must end with it');
 
-    const filled = fillVariables(value, scope);
-    // Somebody who writes \$ between double quotes knows what will happen.
-    if (EXPANDED.test(quote ? inner.replace(/\\./gs, ' ') : value)) onExpanded(name);
+    if (quote === '"') {
+      const unescaped = inner.replace(
+        /\\([nrt$"\\])/g,
+        (_, letter: string) => ESCAPES[letter] ?? letter,
+      );
+      const filled = fillVariables(unescaped, scope);
+      // Somebody who writes \$ between double quotes knows what will happen.
+      const withoutEscapes = inner.replace(/\\./gs, ' ');
+      if (EXPANDED.test(withoutEscapes)) onExpanded(name);
+      return filled;
+    }
+
+    const [restOfLine] =
+      take(UNQUOTED) ?? fail('a value that begins with a quote must end with it');
+    const withoutComment = restOfLine.replace(/ #.*/, '').trimEnd();
+    const filled = fillVariables(withoutComment, scope);
+    if (EXPANDED.test(withoutComment)) onExpanded(name);
     return filled;
   };
 
-  for (take(BLANK); at < text.length; take(BLANK)) {
+  take(BLANK);
+  while (at < text.length) {
     const [, name = '', separator] = take(NAME) ?? fail('expected NAME=VALUE');
+    // A name alone passes on the value that the variable already has.
     const value = separator ? readValue(name) : lookUp(name);
     if (value !== undefined) values[name] = value;
+    take(BLANK);
   }
   return values;
 }

@@ -21,7 +21,8 @@ export async function readSettings(
   known: readonly string[],
 ): Promise<ReadonlyMap<string, FileSetting> | null> {
   const text = read(path);
-  if (text === null || text.trim() === '') return text === null ? null : new Map();
+  if (text === null) return null;
+  if (text.trim() === '') return new Map();
 
   // The parser is loaded only if there is a file.
   const { isAlias, isMap, isScalar, isSeq, YamlFile } = await import('../../../terminal/yaml.js');
@@ -57,12 +58,13 @@ export async function readSettings(
       return scalar.type === 'PLAIN' ? (scalar.source as string) : String(scalar.value);
     };
 
-    const content = resolved(value);
-    const texts = isSeq(content)
-      ? content.items.map(toText)
-      : isMap(content)
-        ? content.items.map((pair) => `${toText(pair.key)}=${toText(pair.value)}`)
-        : [toText(content)];
+    const toTexts = (node: unknown): string[] => {
+      if (isSeq(node)) return node.items.map(toText);
+      if (isMap(node)) return node.items.map((pair) => `${toText(pair.key)}=${toText(pair.value)}`);
+      return [toText(node)];
+    };
+
+    const texts = toTexts(resolved(value));
     settings.set(name, { texts, line: file.lineAt(offset) });
   }
   return settings;

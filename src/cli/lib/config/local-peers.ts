@@ -15,8 +15,8 @@ export async function findPeers(address: string, candidates: readonly string[]):
         timeoutMs: TIMEOUT_MS,
       });
       // Any program may be listening on that port, so the response can have any shape.
-      const managers = result.kind === 'ok' && result.response?.managers;
-      return Array.isArray(managers) && managers.some((each) => each?.address === address);
+      const managers = result.kind === 'ok' ? result.response?.managers : null;
+      return Array.isArray(managers) && managers.some((manager) => manager?.address === address);
     }),
   );
   await transport.close();

@@ -1,4 +1,17 @@
-/** Fills variables into the file of `apply`, with the syntax of Compose (docs/reference/service-rules.md#variables). */
+/**
+ * Fills variables into the file of `quorate apply`, with the syntax of Docker Compose
+ * (docs/reference/service-rules.md#variables):
+ *
+ * - `${NAME}` is the value, and fails if the variable is not set.
+ * - `${NAME-operand}` falls back to the operand, and `${NAME?operand}` fails with it as the
+ *   message.
+ * - `${NAME+operand}` is the operand if the variable is set, and is empty otherwise.
+ * - With a colon before the operator, as in `${NAME:-operand}`, an empty value counts as not set.
+ * - `$$` is a literal `$`.
+ *
+ * Some names, such as `${secrets.KEY}` or the parameters of a workflow, are deferred. They stay in
+ * the text, because the cluster will fill them in later.
+ */
 import { MANAGERS_VARIABLE } from '../../../model/cluster-managers.js';
 import { SERVICE_REFERENCE } from '../../../model/parameters.js';
 import type { FieldPath } from '../../../protocol/errors.js';
@@ -7,7 +20,7 @@ type Variables = { readonly [name: string]: string | undefined };
 
 /** The value in the first of `sources` that has the name. */
 export const findVariable = (name: string, ...sources: Variables[]): string | undefined =>
-  sources.find((each) => Object.hasOwn(each, name))?.[name];
+  sources.find((source) => Object.hasOwn(source, name))?.[name];
 
 /** The variables that one text can use, and how a mistake in the text is reported. */
 export interface Scope {
@@ -54,55 +67,82 @@ export function fillVariables(text: string, scope: Scope, depth = 0): string {
  * its end.
  */
 function readExpression(text: string, at: number, scope: Scope, depth: number): [string, number] {
-  const plain = matchAt(PLAIN, text, at);
-  if (plain !== null && scope.isDeferred(plain[1] as string)) return [plain[0], PLAIN.lastIndex];
-  if (plain?.[0] === MANAGERS_VARIABLE && scope.getManagers !== undefined)
+  const [plain = '', plainName] = matchAt(PLAIN, text, at) ?? [];
+  if (plainName !== undefined && scope.isDeferred(plainName)) return [plain, at + plain.length];
+  if (plain === MANAGERS_VARIABLE && scope.getManagers !== undefined)
     return [scope.getManagers(), at + MANAGERS_VARIABLE.length];
 
   const bare = matchAt(BARE, text, at);
   if (bare !== null) return [scope.fillBare(bare[1] as string), at + bare[0].length];
-  if (text[at + 1] !== '{') return ['$', at + (text[at + 1] === '$' ? 2 : 1)];
+  if (text[at + 1] === '$') return ['$', at + 2];
+  if (text[at + 1] !== '{') return ['$', at + 1];
 
-  const [opening = '', name = '', operator = ''] = matchAt(OPENING, text, at) ?? [];
+  if (plainName !== undefined && isSecret(plainName))
+    scope.fail(
+      `${plain} works only in env and files, with its name in secrets at the top of the file`,
+    );
+
+  const expression = parseBraces(text, at);
+  if (expression !== null) return [evaluate(expression, scope, depth), expression.end];
+
+  if (plainName !== undefined && isReference(plainName))
+    scope.fail(`${plain} works only in the commands, env and files of a service`);
+  return scope.fail('expected ${NAME} or ${NAME:-default}: write $${ for a ${ that must stay');
+}
+
+/** The parts of `${NAME:-operand}`. For `${NAME}`, the operator is `}` and the operand is empty. */
+interface Expression {
+  readonly name: string;
+  readonly operator: string;
+  readonly operand: string;
+  /** The index after the closing brace. */
+  readonly end: number;
+}
+
+function parseBraces(text: string, at: number): Expression | null {
+  const match = matchAt(OPENING, text, at);
+  if (match === null) return null;
+
+  const [opening, name = '', operator = ''] = match;
   const start = at + opening.length;
-  const end = operator === '}' ? start : findEnd(text, start);
-  if (plain !== null && isSecret(plain[1] as string))
-    scope.fail(
-      `${plain[0]} works only in env and files, with its name in secrets at the top of the file`,
-    );
-  if (opening === '' || end === 0)
-    scope.fail(
-      plain !== null && isReference(plain[1] as string)
-        ? `${plain[0]} works only in the commands, env and files of a service`
-        : 'expected ${NAME} or ${NAME:-default}: write $${ for a ${ that must stay',
-    );
+  if (operator === '}') return { name, operator, operand: '', end: start };
+
+  const end = findEnd(text, start);
+  return end === null ? null : { name, operator, operand: text.slice(start, end - 1), end };
+}
+
+function evaluate({ name, operator, operand }: Expression, scope: Scope, depth: number): string {
   if (scope.isDeferred(name))
     scope.fail(`${name} is a parameter, and takes no ${operator}: write \${${name}}`);
 
   const value = scope.lookUp(name);
-  const isSet = value !== undefined && !(value === '' && operator.startsWith(':'));
-  const fillOperand = (): string => fillVariables(text.slice(start, end - 1), scope, depth + 1);
-  if (operator.endsWith('+')) return [isSet ? fillOperand() : '', end];
-  if (isSet) return [escapeDeferred(value, scope.isDeferred), end];
-  if (operator.endsWith('-')) return [fillOperand(), end];
+  const countsAsUnset = value === '' && operator.startsWith(':');
+  const isSet = value !== undefined && !countsAsUnset;
+  const fillOperand = (): string => fillVariables(operand, scope, depth + 1);
+  if (operator.endsWith('+')) return isSet ? fillOperand() : '';
+  if (isSet) return escapeDeferred(value, scope.isDeferred);
+  if (operator.endsWith('-')) return fillOperand();
 
-  const advice =
-    (operator !== '}' && fillOperand()) ||
-    `set it, or write \${${name}:-default}, or $\${${name}} for a shell`;
-  return scope.fail(`the variable ${name} is ${value === '' ? 'empty' : 'not set'}: ${advice}`);
+  const ownMessage = operator.endsWith('?') ? fillOperand() : '';
+  const advice = ownMessage || `set it, or write \${${name}:-default}, or $\${${name}} for a shell`;
+  const problem = value === '' ? 'empty' : 'not set';
+  return scope.fail(`the variable ${name} is ${problem}: ${advice}`);
 }
 
 /**
  * Returns the index after the brace that closes an expression. If the braces are unbalanced, the
- * last `}` closes the expression. Returns 0 if there is no `}`.
+ * last `}` closes the expression. Returns null if there is no `}`.
  */
-function findEnd(text: string, start: number): number {
-  for (let index = start, open = 1; index < text.length; index++) {
-    if (text[index] === '{') open++;
-    else if (text[index] === '}' && --open === 0) return index + 1;
+function findEnd(text: string, start: number): number | null {
+  let openBraces = 1;
+  for (let index = start; index < text.length; index++) {
+    if (text[index] === '{') openBraces++;
+    if (text[index] === '}') openBraces--;
+    if (openBraces === 0) return index + 1;
   }
+
   const last = text.lastIndexOf('}');
-  return last < start ? 0 : last + 1;
+  return last < start ? null : last + 1;
 }
 
 /**
@@ -112,6 +152,7 @@ function findEnd(text: string, start: number): number {
 export const escapeDeferred = (value: string, isDeferred: Scope['isDeferred']): string =>
   value.replace(/\$\{([\w.-]+)\}/g, (all, name: string) => (isDeferred(name) ? `$${all}` : all));
 
+/** A reference names something that is known only when an instance starts, such as `ports.http`. */
 const isReference = (name: string): boolean => `\${${name}}`.search(SERVICE_REFERENCE) === 0;
 
 const isSecret = (name: string): boolean => name.startsWith('secrets.');
@@ -130,27 +171,42 @@ export const takesManagersLater = ([section, , ...field]: FieldPath): boolean =>
 
 /** Returns the test for the names that the cluster fills into the field at `path` of `content`. */
 export function findDeferred(content: object, path: FieldPath): Scope['isDeferred'] {
-  // The manager refuses a secret in a command, and says why.
-  const takesSecrets =
-    Boolean((content as { secrets?: unknown[] }).secrets?.length) &&
-    (path[0] === 'services' || TASK_TEXTS.test(path.slice(2).join('.')));
-  const isDeclared = (name: string): boolean => takesSecrets && isSecret(name);
+  const [section, , ...keys] = path;
+  const field = keys.join('.');
 
-  if (path[0] === 'services')
-    return (name) =>
-      SERVICE_TEXTS.test(path.slice(2).join('.')) && (isReference(name) || isDeclared(name));
+  // A secret is deferred even in a command, so that the manager can refuse it there and say why.
+  const hasSecrets = Boolean((content as { secrets?: unknown[] }).secrets?.length);
+  const takesSecrets = hasSecrets && (section === 'services' || TASK_TEXTS.test(field));
+  const isDeferredSecret = (name: string): boolean => takesSecrets && isSecret(name);
+
+  if (section === 'services')
+    return (name) => SERVICE_TEXTS.test(field) && (isReference(name) || isDeferredSecret(name));
   // The commands of a dump run in an instance, so they can name that instance's ports and volumes.
-  if (path[0] === 'volumes') return (name) => /^(ports|volumes)\./.test(name) && isReference(name);
+  if (section === 'volumes') return (name) => /^(ports|volumes)\./.test(name) && isReference(name);
+
+  const parameters = listParameters(content as Tree, path);
+  return (name) => parameters.includes(name) || isDeferredSecret(name);
+}
+
+type Tree = { readonly [key: string]: Tree | undefined };
+
+/**
+ * If `path` leads into the `run` of a task, returns the names that the task can use: the parameters
+ * of its workflow, and the variables of its matrix.
+ */
+function listParameters(content: Tree, path: FieldPath): string[] {
+  // The search skips the section and the id, because a schedule may have the id `run`.
+  const runIndex = path.indexOf('run', 2);
+  if (runIndex < 0) return [];
 
   const names: string[] = [];
-  type Section = { readonly [key: string]: Section | undefined };
-  let section = content as Section | undefined;
-  for (const key of path.slice(0, Math.max(0, path.indexOf('run', 2)))) {
-    section = section?.[key];
-    for (const declared of [section?.['parameters'], section?.['array']?.['matrix']])
-      names.push(...Object.keys(declared ?? {}));
+  let ancestor: Tree | undefined = content;
+  for (const key of path.slice(0, runIndex)) {
+    ancestor = ancestor?.[key];
+    names.push(...Object.keys(ancestor?.['parameters'] ?? {}));
+    names.push(...Object.keys(ancestor?.['array']?.['matrix'] ?? {}));
   }
-  return (name) => names.includes(name) || isDeclared(name);
+  return names;
 }
 
 interface Schema {
@@ -166,16 +222,25 @@ interface Schema {
  * number or a boolean.
  */
 export function toFieldType(text: string, root: Schema, path: FieldPath): unknown {
-  const expand = (schema?: Schema): Schema[] =>
-    schema?.anyOf?.flatMap(expand) ?? (schema ? [schema] : []);
+  // A field can have several schemas, for example a number or a duration.
   let schemas = [root];
   for (const key of path)
-    schemas = schemas.flatMap(({ items, properties, patternProperties = {} }) =>
-      expand(items ?? properties?.[key] ?? Object.values(patternProperties)[0]),
-    );
+    schemas = schemas.flatMap((schema) => listAlternatives(findChild(schema, key)));
 
-  const takes = (...types: string[]): boolean =>
-    schemas.some(({ type = '' }) => types.includes(type));
-  if (/^-?\d+(\.\d+)?$/.test(text) && takes('integer', 'number')) return Number(text);
-  return /^(true|false)$/.test(text) && takes('boolean') ? text === 'true' : text;
+  const takesNumber = schemas.some(({ type }) => type === 'integer' || type === 'number');
+  const takesBoolean = schemas.some(({ type }) => type === 'boolean');
+  if (takesNumber && /^-?\d+(\.\d+)?$/.test(text)) return Number(text);
+  if (takesBoolean && /^(true|false)$/.test(text)) return text === 'true';
+  return text;
+}
+
+/** The schema of an item of a list, of a named field, or of a value in a map with free keys. */
+function findChild(schema: Schema, key: string | number): Schema | undefined {
+  const { items, properties, patternProperties = {} } = schema;
+  return items ?? properties?.[key] ?? Object.values(patternProperties)[0];
+}
+
+function listAlternatives(schema: Schema | undefined): Schema[] {
+  if (!schema) return [];
+  return schema.anyOf?.flatMap(listAlternatives) ?? [schema];
 }

@@ -19,7 +19,8 @@ const MAX_UNFINISHED_WORKFLOWS = 2;
 
 /**
  * Fills a cluster that has the workers of machines.ts, and keeps it busy until `signal` aborts. It
- * can run again on the same data. An action that fails, as without a quorum, is reported and repeated.
+ * can run again on the same data. An action that fails, as without a quorum, is reported and
+ * repeated.
  */
 export async function runDemo(
   client: QuorateClient,
@@ -76,11 +77,14 @@ function taskRounds(client: QuorateClient): () => Promise<void> {
     const queues = await client.queues.list();
     const tasks = STREAMS.flatMap((stream) => {
       const { queue, maxPending, perRound } = stream;
-      const room = maxPending - (queues.find(({ name }) => name === queue)?.counts.pending ?? 0);
-      const first = submitted.get(queue);
-      const length = Math.max(0, first === undefined ? room : Math.min(room, perRound));
-      submitted.set(queue, (first ?? 0) + length);
-      return Array.from({ length }, (_, index) => taskOf(stream, (first ?? 0) + index));
+      const pending = queues.find(({ name }) => name === queue)?.counts.pending ?? 0;
+      const room = Math.max(0, maxPending - pending);
+      const isFirstRound = !submitted.has(queue);
+      const length = isFirstRound ? room : Math.min(room, perRound);
+
+      const countBefore = submitted.get(queue) ?? 0;
+      submitted.set(queue, countBefore + length);
+      return Array.from({ length }, (_, index) => taskOf(stream, countBefore + index));
     });
     if (tasks.length > 0) await client.submitMany(tasks);
   };

@@ -1,3 +1,4 @@
+/** The handlers of the demo. They wait instead of computing, and reach nothing beyond loopback. */
 import { once } from 'node:events';
 import { existsSync } from 'node:fs';
 import { writeFile } from 'node:fs/promises';
@@ -6,8 +7,6 @@ import type { AddressInfo } from 'node:net';
 import { devNull } from 'node:os';
 import { setTimeout as pause } from 'node:timers/promises';
 import type { HandlerContext } from '../../../protocol/handlers.js';
-
-/* The handlers of the demo. They wait instead of computing, and reach nothing beyond loopback. */
 
 /** An unassigned port, so connections are refused. */
 const CRM_URL = 'http://127.0.0.1:4/contacts';

@@ -1,6 +1,7 @@
+/**
+ * The program of the demo's services. The release with NEW_PAYMENTS lacks a setting, and crashes.
+ */
 import { createServer } from 'node:http';
-
-/* The program of the demo's services. The release with NEW_PAYMENTS lacks a setting, and crashes. */
 
 const { RELEASE, NEW_PAYMENTS, PAYMENTS_URL, QUORATE_PORT_HTTP } = process.env;
 process.stdout.write(`starting release ${RELEASE}\n`);

@@ -1,18 +1,21 @@
+/** What the demo submits. demo.ts decides when. */
 import { isWindows } from '../../../../system/platform.js';
 import type { QuorateClient } from '../../../client/index.js';
 import type { Manifest, ServiceDefinition } from '../../../protocol/schemas/services.js';
 import type { TaskRequest } from '../../../protocol/schemas/tasks.js';
 import { DEMO_DIRECTORY } from './machines.js';
 
-/* What the demo submits. demo.ts decides when. */
-
 const CUSTOMERS = ['acme', 'globex', 'initech', 'umbrella', 'hooli'];
 const PEOPLE = ['ann', 'bo', 'carla', 'dev', 'emil', 'fatima', 'gus'];
 const TEMPLATES = ['welcome', 'receipt', 'password-reset'];
 const EVENTS = ['order.created', 'order.paid', 'refund.issued'];
+/** The HTTP statuses with which the webhooks are answered, in turn. */
 const STATUSES = [401, 200, 404, 200, 429, 200, 503, 200, ...Array<number>(15).fill(200)];
 
 const pick = <T>(values: readonly T[], n: number): T => values[n % values.length] as T;
+/** Three of 50 mails go to old.example, which rejects them. */
+const pickMailDomain = (n: number): string =>
+  [1, 4, 7].includes(n % 50) ? 'old' : pick(CUSTOMERS, n);
 const run = (name: string, input: unknown = null) => ({ type: 'handler' as const, name, input });
 const retention = { succeeded: '30m', failed: '2h', cancelled: '2h' };
 
@@ -106,7 +109,7 @@ export const STREAMS: readonly Stream[] = [
     perRound: 4,
     task: (n) => ({
       run: run('sendEmail', {
-        to: `${pick(PEOPLE, n)}${n}@${[1, 4, 7].includes(n % 50) ? 'old' : pick(CUSTOMERS, n)}.example`,
+        to: `${pick(PEOPLE, n)}${n}@${pickMailDomain(n)}.example`,
         template: pick(TEMPLATES, n),
       }),
     }),

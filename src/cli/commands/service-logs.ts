@@ -1,0 +1,137 @@
+/** `quorate services logs` prints the output of all instances of a service as one stream. */
+import type { Command } from 'commander';
+import type { Client } from '../../client/client.js';
+import { QuorateError } from '../../protocol/errors.js';
+import { sleep, systemClock } from '../../shared/clock.js';
+import { printResult, printStderr } from '../../terminal/output.js';
+import { sanitize } from '../../terminal/text.js';
+import { type ClusterFlags, createClusterCommand, withClient } from '../lib/command.js';
+import { formatLineTime, LogLines } from '../lib/log-lines.js';
+import { resolveId } from '../lib/names.js';
+import { parseInteger, parseOptional } from '../lib/parse.js';
+import {
+  addTimeOptions,
+  MAX_LINES,
+  parseTimeFlags,
+  type TimeFlags,
+  type TimeOptions,
+  tail,
+} from './logs.js';
+
+interface Flags extends ClusterFlags, TimeFlags {
+  readonly follow?: boolean;
+  readonly tail?: string;
+}
+
+const DEFAULT_LINES = 20;
+
+export const createLogsCommand = (): Command =>
+  addTimeOptions(
+    createClusterCommand(
+      'logs',
+      "Print the output of a service's instances and of its beforeRollout task. Each line shows the id of the task that wrote it.",
+    ),
+  )
+    .argument('<name>', 'the service')
+    .option(
+      '-f, --follow',
+      'keep printing output until Ctrl-C, including the output of new instances',
+    )
+    .option(
+      '-n, --tail <lines>',
+      'how many of the last lines to print for each instance (default: 20, or all with --since)',
+    )
+    .action((name: string, flags: Flags) => {
+      const { since } = parseTimeFlags(flags);
+      const defaultLines = since === undefined ? DEFAULT_LINES : null;
+      const lines = parseOptional(parseInteger, flags.tail, '--tail', 0, MAX_LINES) ?? defaultLines;
+      const options = { lines, follow: flags.follow === true, json: flags.json === true };
+
+      return withClient(flags, async (client) => {
+        const id = await resolveId(client, 'service', name);
+        // --since is parsed again, now that a response has shown the cluster's clock.
+        await printLogs(client, id, { ...options, times: parseTimeFlags(flags) });
+      });
+    });
+
+interface LogOptions {
+  /** Null for all lines. */
+  readonly lines: number | null;
+  readonly times: TimeOptions;
+  readonly follow: boolean;
+  readonly json: boolean;
+}
+
+const NEW_INSTANCES_MS = 1000;
+
+async function printLogs(client: Client, id: string, options: LogOptions): Promise<void> {
+  const seen = new Set<string>();
+  let { lines } = options;
+  const { since } = options.times;
+  let ended = since === undefined ? [] : await listEndedInstances(client, id, Number(since));
+
+  for (;;) {
+    const { instances, beforeRolloutTaskId } = await client.services.get(id);
+    const started = instances
+      .filter(({ state }) => state !== 'pending')
+      .map((instance) => instance.id);
+    for (const instance of [beforeRolloutTaskId, ...ended, ...started]) {
+      if (instance === undefined || seen.has(instance)) continue;
+      seen.add(instance);
+
+      // The logs of running instances are followed side by side. All others are printed in turn.
+      const printing = printInstanceLog(client, instance, { ...options, lines });
+      if (options.follow && !ended.includes(instance))
+        printing.catch((error: Error) => printStderr(`${instance}: ${sanitize(error.message)}`));
+      else await printing;
+    }
+
+    if (!options.follow) return;
+    // An instance that starts from now on is printed from its first line.
+    lines = null;
+    ended = [];
+    await sleep(systemClock, NEW_INSTANCES_MS);
+  }
+}
+
+/** The instances that have crashed or were replaced since then, oldest first. */
+async function listEndedInstances(
+  client: Client,
+  serviceId: string,
+  since: number,
+): Promise<string[]> {
+  const ended: { id: string; finishedAt: number }[] = [];
+  const instances = client.listTasks({ serviceId, since: new Date(since).toISOString() });
+  for await (const { id, finishedAt, attempts } of instances) {
+    const hasEndedSince = finishedAt !== null && finishedAt >= since;
+    if (hasEndedSince && attempts.length > 0) ended.push({ id, finishedAt });
+  }
+  return ended.sort((a, b) => a.finishedAt - b.finishedAt).map(({ id }) => id);
+}
+
+async function printInstanceLog(
+  client: Client,
+  instance: string,
+  { lines, follow, json, times }: LogOptions,
+): Promise<void> {
+  const output = new LogLines((stream, texts) => {
+    for (const { text, time } of texts)
+      printResult(
+        { json },
+        { instance, stream, text, ...(time !== undefined && { time }) },
+        `${instance} | ${formatLineTime(time)}${sanitize(text)}`,
+      );
+  });
+
+  try {
+    const chunks =
+      lines === null
+        ? client.logs(instance, { follow, ...times })
+        : tail(client, instance, lines, follow, times);
+    for await (const chunk of chunks) output.push(chunk);
+  } catch (error) {
+    // taskNotFound is expected: the instance was replaced and deleted meanwhile.
+    if (!(error instanceof QuorateError && error.code === 'taskNotFound')) throw error;
+  }
+  output.flush();
+}

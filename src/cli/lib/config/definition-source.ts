@@ -1,0 +1,80 @@
+/**
+ * A definition file as the user wrote it, with the line of each field.
+ *
+ * Errors name a field by its path in the API's request, such as `services.web.command`. The user
+ * may have written a short form instead, such as `services.web.run` (short-forms.ts). This file
+ * leads from the first path to the second, so that an error shows the user's own names and lines.
+ */
+import { readFileSync } from 'node:fs';
+import { type FieldPath, formatFieldProblem } from '../../../protocol/errors.js';
+import { UsageError } from '../../../terminal/exit.js';
+import { isMap, isScalar, YamlFile } from '../../../terminal/yaml.js';
+import { type Fields, isFields } from './fields.js';
+
+interface Location {
+  /** The YAML node, or undefined if the file does not have the field. */
+  readonly node: unknown;
+  /** Where the field begins in the text. For a missing field, where its nearest parent begins. */
+  readonly offset: number;
+  readonly writtenPath: FieldPath;
+}
+
+export class DefinitionSource {
+  /** The path of the file, or `stdin`. */
+  readonly name: string;
+  /** The parsed file, with its short forms and variables. */
+  readonly written: Fields;
+  readonly #yaml: YamlFile;
+
+  /** `-` is stdin. Throws UsageError. */
+  constructor(path: string) {
+    this.name = path === '-' ? 'stdin' : path;
+    this.#yaml = new YamlFile(
+      readText(path),
+      (line, reason) => new UsageError(`${this.name}:${line}: ${reason}`, 'invalidRequest'),
+    );
+
+    const written = this.#yaml.toJson();
+    if (!isFields(written))
+      throw this.errorAt([], 'expected the tasks of a workflow, or services, queues or schedules');
+    this.written = written;
+  }
+
+  /** The error for a field of the request: `FILE:LINE: FIELD: reason`. */
+  errorAt(path: FieldPath, reason: string): Error {
+    const { offset, writtenPath } = this.find(path);
+    return this.#yaml.errorAt(offset, formatFieldProblem({ path: writtenPath, reason }));
+  }
+
+  /** Follows a path of the request through the YAML. */
+  find(path: FieldPath): Location {
+    let node: unknown = this.#yaml.document.contents;
+    let offset = 0;
+    const writtenPath: (string | number)[] = [];
+
+    for (const key of path) {
+      // `run: echo hello` has no node for `argv`, and no node for each word.
+      const isImpliedArgv = writtenPath.at(-1) === 'run' && key === 'argv' && !isMap(node);
+      const isWordOfLine = typeof key === 'number' && isScalar(node);
+      if (isImpliedArgv || isWordOfLine) continue;
+
+      const isServiceCommand = key === 'command' && path[0] === 'services';
+      const isWrittenAsRun = isServiceCommand && this.#yaml.findEntry(node, 'run') !== null;
+      const writtenKey = isWrittenAsRun ? 'run' : key;
+      writtenPath.push(writtenKey);
+
+      const entry = this.#yaml.findEntry(node, writtenKey);
+      node = entry?.node;
+      offset = entry?.offset ?? offset;
+    }
+    return { node, offset, writtenPath };
+  }
+}
+
+function readText(path: string): string {
+  try {
+    return readFileSync(path === '-' ? 0 : path, 'utf8');
+  } catch (error) {
+    throw new UsageError(`${path} cannot be read: ${(error as Error).message}`);
+  }
+}

@@ -1,0 +1,45 @@
+/** The JSON Schema that `quorate apply --schema` prints, with which editors can check a file. */
+import { COMMAND_FIELDS, type Fields, mapFields, SECTIONS } from './fields.js';
+
+const COMMAND_SCHEMA = { type: ['array', 'string'], description: 'The program and its arguments' };
+const ENV_FILE_SCHEMA = {
+  type: ['array', 'string'],
+  description: 'Files with lines of NAME=VALUE, which are added to env',
+};
+
+/** Takes the schema of the API's request, and adds the forms that only a file may have. */
+export function formatFileSchema(schema: object): string {
+  const $schema = 'http://json-schema.org/draft-07/schema#';
+  // This makes a deep copy, and calls `widenKeyword` at every level.
+  const root = JSON.parse(JSON.stringify({ $schema, ...schema }, widenKeyword));
+
+  // The file, and each of its definitions, may have fields that begin with `x-`.
+  const definitions = SECTIONS.flatMap((name) =>
+    Object.values(root.properties[name]?.patternProperties ?? {}),
+  );
+  for (const map of [root, ...definitions]) map.patternProperties = { '^x-': {} };
+
+  const services = root.properties.services?.patternProperties ?? {};
+  for (const { properties } of Object.values<{ properties: object }>(services))
+    Object.assign(properties, { envFile: ENV_FILE_SCHEMA });
+  return JSON.stringify(root, null, 2);
+}
+
+function widenKeyword(keyword: string, value: unknown): unknown {
+  // A file may say `run` instead of `command`, so `command` is optional.
+  if (keyword === 'required' && Array.isArray(value))
+    return value.filter((name) => name !== 'command');
+  return keyword === 'properties' ? widenProperties(value as Fields) : value;
+}
+
+function widenProperties(properties: Fields): Fields {
+  const isFileOfService = 'target' in properties && 'content' in properties;
+  if (isFileOfService) return { source: { type: 'string' }, ...properties };
+
+  const widened = mapFields(properties, (schema, name) =>
+    COMMAND_FIELDS.includes(name) ? { anyOf: [schema, COMMAND_SCHEMA] } : schema,
+  ) as Fields;
+  // The `run` of a container has a `type`, and keeps its `command`.
+  const takesRun = 'command' in properties && !('type' in properties);
+  return takesRun ? { run: COMMAND_SCHEMA, ...widened } : widened;
+}

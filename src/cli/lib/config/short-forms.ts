@@ -1,0 +1,172 @@
+/**
+ * Rewrites the short forms of a definition file (definition-file.ts) into the forms of the API:
+ *
+ * - In a task, `run: echo hello` becomes `run: { type: 'exec', argv: ['echo', 'hello'] }`.
+ * - In a service, `run: ./server` becomes `command: ['./server']`.
+ * - Where the API needs a text, `DEBUG: true` becomes `DEBUG: 'true'`.
+ * - Fields that begin with `x-` are dropped.
+ *
+ * The conversion walks through the whole file. A `path` is the list of the keys that lead to a
+ * value, such as `['services', 'web', 'files', 0, 'mode']`.
+ */
+import type { FieldPath } from '../../../protocol/errors.js';
+import { isScalar } from '../../../terminal/yaml.js';
+import type { DefinitionSource } from './definition-source.js';
+import { COMMAND_FIELDS, type Fields, isFields, mapFields, SECTIONS, TEXT_MAPS } from './fields.js';
+import { findDeferred } from './variables.js';
+
+/** The commands of a volume's backup, which are lists of words. */
+const BACKUP_COMMANDS = ['dump', 'restore', 'ready'];
+/** Maps whose keys the user chooses, so that a key such as `run` has no special meaning there. */
+const DATA_FIELDS = ['input', 'devices'];
+/** The paths, joined by `/`, at which the API calls a `run` its `command`. */
+const RUN_AS_COMMAND = /^services\/[^/]+(\/beforeRollout|\/healthCheck)?$/;
+/** A line that a shell would only split at its spaces. `A=1 program` would set a variable. */
+const PLAIN_WORDS = /^(?!\w+\+?=)[\p{L}\p{N}_@%+=:,./ \t-]*$/u;
+/**
+ * A variable in a command line. The line is split before variables are filled in, so a value with
+ * spaces never adds a word.
+ */
+const VARIABLE = /\$\{[\w.:+?/@=,-]+\}/g;
+const PARAMETER = /\$\{(\w+)\}/g;
+const COMMAND_EXAMPLE = '[program, argument, ...]';
+
+/** As in Compose, a field that begins with `x-` is ignored, so that it can hold YAML anchors. */
+const omitExtensions = (value: unknown): unknown =>
+  isFields(value)
+    ? Object.fromEntries(Object.entries(value).filter(([key]) => !key.startsWith('x-')))
+    : value;
+
+/** A manifest is the file of `quorate apply`. It has variables, where a workflow has parameters. */
+type FileKind = 'manifest' | 'workflow';
+
+export class ShortForms {
+  readonly #source: DefinitionSource;
+  readonly #kind: FileKind;
+
+  constructor(source: DefinitionSource, kind: FileKind) {
+    this.#source = source;
+    this.#kind = kind;
+  }
+
+  /** Returns the whole file without short forms. Throws UsageError. */
+  expand(): Fields {
+    return mapFields(omitExtensions(this.#source.written), (field, name) => {
+      if (!SECTIONS.includes(name)) return this.#convertField(field, [], name);
+      return mapFields(field, (definition, id) =>
+        this.#convert(omitExtensions(definition), [name, id]),
+      );
+    }) as Fields;
+  }
+
+  #convert(value: unknown, path: FieldPath): unknown {
+    if (Array.isArray(value))
+      return value.map((item, index) => this.#convert(item, [...path, index]));
+    if (isFields(value) && 'run' in value && RUN_AS_COMMAND.test(path.join('/')))
+      return this.#renameRunToCommand(value, path);
+
+    const isTask = path.at(-1) === 'task' || path.at(-2) === 'tasks';
+    const hasCommand = isFields(value) && 'command' in value;
+    if (isTask && hasCommand && path[0] !== 'services') {
+      const words = this.#toWords(value['command'], [...path, 'command']);
+      throw this.#source.errorAt([...path, 'command'], `write run: ${JSON.stringify(words)}`);
+    }
+
+    return mapFields(value, (field, key) => this.#convertField(field, path, key));
+  }
+
+  #renameRunToCommand({ run, ...rest }: Fields, path: FieldPath): unknown {
+    if ('command' in rest)
+      throw this.#source.errorAt(
+        [...path, 'run'],
+        'command is another name for it: remove one of them',
+      );
+    if (isFields(run))
+      throw this.#source.errorAt(
+        [...path, 'run'],
+        `a service runs a command: write ${COMMAND_EXAMPLE}`,
+      );
+    return this.#convert({ ...rest, command: run }, path);
+  }
+
+  #convertField(field: unknown, parent: FieldPath, key: string): unknown {
+    const path = [...parent, key];
+    if (DATA_FIELDS.includes(key)) return field;
+
+    if (key === 'parameters')
+      return mapFields(field, (text, name) =>
+        text === null ? null : this.#toText(text, [...path, name]),
+      );
+    if (key === 'matrix')
+      return mapFields(field, (values, name) => this.#toTexts(values, [...path, name]));
+    if (key === 'inputs') {
+      // The path is `TASK.array.inputs`. A handler takes any JSON, but a program takes only texts.
+      const taskPath = parent.slice(0, -1);
+      const { node } = this.#source.find([...taskPath, 'run', 'type']);
+      const isHandler = isScalar(node) && node.value === 'handler';
+      return isHandler ? field : this.#toTexts(field, path);
+    }
+
+    const [section, , fieldOfDefinition] = parent;
+    const isTextOfFile =
+      fieldOfDefinition === 'files' && ['content', 'mode', 'owner'].includes(key);
+    if (isTextOfFile || key === 'user' || key === 'username') return this.#toText(field, path);
+    if (section === 'volumes' && BACKUP_COMMANDS.includes(key)) return this.#toTexts(field, path);
+    if (section === 'services' && key === 'env_file')
+      throw this.#source.errorAt(path, 'write envFile');
+    if (TEXT_MAPS.includes(key))
+      return mapFields(field, (text, name) => this.#toText(text, [...path, name]));
+
+    const isLineOrWords = COMMAND_FIELDS.includes(key) && !isFields(field);
+    if (!isLineOrWords) return this.#convert(field, path);
+    const words = this.#toWords(field, path);
+    return key === 'run' ? { type: 'exec', argv: words } : words;
+  }
+
+  #toWords(command: unknown, path: FieldPath): unknown[] {
+    if (Array.isArray(command)) return this.#toTexts(command, path) as unknown[];
+
+    const line = String(this.#toText(command, path)).trim();
+    if (line === '' || command === null)
+      throw this.#source.errorAt(path, `it has no command: write ${COMMAND_EXAMPLE}`);
+
+    this.#checkNeedsNoShell(line, path);
+    return line.split(/\s+/);
+  }
+
+  /** Rejects a line with quotes, pipes or anything else that only a shell would understand. */
+  #checkNeedsNoShell(line: string, path: FieldPath): void {
+    const placeholder = this.#kind === 'manifest' ? VARIABLE : PARAMETER;
+    const inShell = `write [sh, -c, ${JSON.stringify(line)}]`;
+    if (!PLAIN_WORDS.test(line.replace(placeholder, '_')))
+      throw this.#source.errorAt(
+        path,
+        `no shell reads this line: ${inShell}, or its words as ${COMMAND_EXAMPLE}`,
+      );
+    if (this.#kind === 'manifest') return;
+
+    const isParameter = findDeferred({ workflow: this.#source.written }, ['workflow', ...path]);
+    for (const [, name = ''] of line.matchAll(PARAMETER)) {
+      if (!isParameter(name))
+        throw this.#source.errorAt(
+          path,
+          `${name} is not a parameter: add it to parameters and give --param ${name}=VALUE, or ${inShell} to read it from the task's environment`,
+        );
+    }
+  }
+
+  #toTexts(list: unknown, path: FieldPath): unknown {
+    if (!Array.isArray(list)) return list;
+    return list.map((item, index) => this.#toText(item, [...path, index]));
+  }
+
+  /**
+   * Returns a number or boolean as it was written, because YAML would turn 1.50 into 1.5, and 0640
+   * into 640.
+   */
+  #toText(value: unknown, path: FieldPath): unknown {
+    if (typeof value === 'string') return value;
+    const { node } = this.#source.find(path);
+    return isScalar(node) ? (node.source ?? value) : value;
+  }
+}

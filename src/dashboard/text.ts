@@ -1,9 +1,8 @@
+/** Formats numbers, times and events for the screen. */
 import type { EventView } from '../protocol/events.js';
 
 const NUMBER = new Intl.NumberFormat('en');
 export const count = (value: number): string => NUMBER.format(value);
-export const pluralize = (value: number, one: string, many = `${one}s`): string =>
-  `${count(value)} ${value === 1 ? one : many}`;
 
 /** For example 0.2 s, 14 s, 3 min, 5 h, 12 d. */
 export function duration(ms: number): string {
@@ -49,7 +48,8 @@ function formatIn(
     return new Date(at).toLocaleString('en-GB', options);
   }
 }
-/** With `timeZone`, the text names its zone. */
+
+/** For example `Thu 18:00`. With `timeZone`, the text names its zone. */
 export const formatDayTime = (at: number, timeZone?: string | null): string =>
   formatIn(
     at,
@@ -61,6 +61,7 @@ export const formatDayTime = (at: number, timeZone?: string | null): string =>
     },
     timeZone,
   );
+
 /** For example `24 Dec 2026, 18:00:00 CET`. */
 export const formatDateTime = (at: number, timeZone?: string | null): string =>
   formatIn(at, { dateStyle: 'medium', timeStyle: 'long' }, timeZone);
@@ -94,8 +95,9 @@ const EVENT_TEXT: { readonly [type: string]: string } = {
 };
 
 export const describeEvent = ({ type, action }: EventView): string =>
-  type === 'manager.changed'
-    ? action.replace(/[A-Z]/g, (letter) => ` ${letter.toLowerCase()}`)
-    : (EVENT_TEXT[type] ?? type);
+  type === 'manager.changed' ? camelCaseToWords(action) : (EVENT_TEXT[type] ?? type);
+
+const camelCaseToWords = (name: string): string =>
+  name.replace(/[A-Z]/g, (letter) => ` ${letter.toLowerCase()}`);
 
 export const capitalize = (text: string): string => text.charAt(0).toUpperCase() + text.slice(1);

@@ -1,3 +1,4 @@
+import { pluralize } from '../../model/counts.js';
 import { summarizeError } from '../../model/error-text.js';
 import { getCondition } from '../../model/task-condition.js';
 import { formatRun } from '../../protocol/run-text.js';
@@ -9,12 +10,13 @@ import { type Column, Table } from '../components/table.js';
 import { TaskName } from '../components/task-name.js';
 import { useQuery } from '../hooks.js';
 import { linkTo } from '../router.js';
-import { count, formatDateTime, formatDayTime, LOCAL_ZONE, pluralize } from '../text.js';
+import { count, formatDateTime, formatDayTime, LOCAL_ZONE } from '../text.js';
 import type { DetailProps } from '../view-props.js';
 import { ScheduleActions } from './schedules/actions.js';
 import { formatTrigger, Outcomes, ScheduleState } from './schedules/facts.js';
 import { labelOf, MAX_RUNS, type Run, runsWorkflows, useRuns } from './schedules/runs.js';
 
+const POLL_MS = 2000;
 const OVERLAPS = {
   allow: 'Runs may overlap',
   skip: 'A run is skipped if the previous run has not finished',
@@ -25,7 +27,7 @@ type Props = { readonly schedule: ScheduleView };
 
 export function Schedule(props: DetailProps) {
   const { id, scope } = props;
-  const { response, error, refresh } = useQuery('getSchedule', { params: { id } }, 2000);
+  const { response, error, refresh } = useQuery('getSchedule', { params: { id } }, POLL_MS);
   const isGone = error?.code === 'scheduleNotFound';
   const schedule = isGone ? null : response;
 
@@ -63,6 +65,7 @@ const RUN_COLUMNS: Column<Run>[] = [
 function Details({ schedule }: Props) {
   const { runs: all, error } = useRuns(schedule, 'all');
   const runs = all.slice(0, MAX_RUNS);
+  // A failing schedule shows its last error even if that run is too old for the table.
   const failed = (schedule.failing ? all : runs).find(({ state }) => state === 'failed');
 
   return (

@@ -7,13 +7,13 @@ import { toAgeIdentity, toPublicKey, toRecipient } from '../../../backups/keys.j
 import { openBackup, saveBackup } from '../../../manager/backups/file.js';
 import type { BackupHeader } from '../../../manager/backups/header.js';
 import { createRecoveryKey } from '../../../manager/keys/recovery-key.js';
+import { pluralize } from '../../../model/counts.js';
 import { QuorateError } from '../../../protocol/errors.js';
 import { nearest } from '../../../protocol/nearest.js';
 import { UsageError } from '../../../terminal/exit.js';
 import {
   formatBytes,
   formatTime,
-  pluralize,
   print,
   printResult,
   printStderr,

@@ -10,12 +10,12 @@ import { backupDamaged } from '../../../backups/errors.js';
 import { ChecksumVerifier } from '../../../manager/backups/checksum.js';
 import { PART_SUFFIX } from '../../../manager/backups/file.js';
 import type { BackupRef, StoredBackup } from '../../../model/backups/store.js';
+import { pluralize } from '../../../model/counts.js';
 import { formatAge } from '../../../protocol/volume-text.js';
 import { EXIT, ExitError } from '../../../terminal/exit.js';
 import {
   formatBytes,
   formatTime,
-  pluralize,
   printList,
   printResult,
   printStderr,

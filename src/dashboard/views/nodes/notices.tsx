@@ -1,8 +1,9 @@
 import type { ComponentChildren } from 'preact';
+import { pluralize } from '../../../model/counts.js';
 import type { NodeView } from '../../../protocol/schemas/nodes.js';
 import { Ago } from '../../components/common.js';
 import { linkTo } from '../../router.js';
-import { clusterNow, duration, pluralize } from '../../text.js';
+import { clusterNow, duration } from '../../text.js';
 
 const Notice = ({
   level,
@@ -101,12 +102,14 @@ const Quarantine = ({ taskId, running, until, idleSlots }: NonNullable<NodeView[
 function Draining({ node: { tasks, drainDeadline, stopping } }: { readonly node: NodeView }) {
   const remainingMs = drainDeadline - clusterNow();
   const when = remainingMs > 0 ? `in ${duration(remainingMs)}` : 'now';
+  const deadlineNote = drainDeadline > 0 ? `, and will be stopped ${when}` : '';
+
   return (
     <Notice level="warn" title={stopping ? 'Its worker is shutting down.' : 'Draining.'}>
       It gets no new tasks.{' '}
       {tasks === 0
         ? 'It is empty.'
-        : `${pluralize(tasks, 'task is', 'tasks are')} left${drainDeadline > 0 ? `, and will be stopped ${when}` : ''}.`}
+        : `${pluralize(tasks, 'task is', 'tasks are')} left${deadlineNote}.`}
     </Notice>
   );
 }

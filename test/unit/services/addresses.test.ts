@@ -11,29 +11,33 @@ const on = (id: string): ServiceDefinition => ({
   constraints: [{ label: 'node.id', operator: 'in', values: [id] }],
 });
 
-function apply(c: ServiceCluster, given: Services, name = 'shop') {
+function apply(cluster: ServiceCluster, given: Services, name = 'shop') {
   const common = { image: 'serve', update: { minHealthyTime: 1000, progressDeadline: 5000 } };
   const services = Object.entries(given).map(([id, each]) => [id, { ...common, ...each }]);
-  return c.call('apply', { body: { name, services: Object.fromEntries(services) } });
+  return cluster.call('apply', { body: { name, services: Object.fromEntries(services) } });
 }
-async function deploy(c: ServiceCluster, services: Services): Promise<void> {
-  await apply(c, services);
-  for (const id of Object.keys(services)) await c.settle(`shop.${id}`);
+async function deploy(cluster: ServiceCluster, services: Services): Promise<void> {
+  await apply(cluster, services);
+  for (const id of Object.keys(services)) await cluster.settle(`shop.${id}`);
 }
-const listAssignments = (c: ServiceCluster) =>
-  [...c.workers.values()].flatMap(({ attempts }) => [...attempts.values()]);
-const referencesOf = (c: ServiceCluster, id: string): string[] =>
-  listAssignments(c)
+const listAssignments = (cluster: ServiceCluster) =>
+  [...cluster.workers.values()].flatMap(({ attempts }) => [...attempts.values()]);
+const referencesOf = (cluster: ServiceCluster, id: string): string[] =>
+  listAssignments(cluster)
     .filter(({ instance }) => instance?.service === id)
     .flatMap(({ config }) => Object.values(config?.references ?? {}));
 
 /** Lets time pass. Returns each set of the services that were not at rest at the same moment. */
-async function listChanging(c: ServiceCluster, names: string[], ms: number): Promise<string[]> {
+async function listChanging(
+  cluster: ServiceCluster,
+  names: string[],
+  ms: number,
+): Promise<string[]> {
   const seen = new Set<string>();
-  for (const end = c.nowMs + ms; c.nowMs < end; await c.elapse(100)) {
+  for (const end = cluster.nowMs + ms; cluster.nowMs < end; await cluster.elapse(100)) {
     const changing: string[] = [];
     for (const name of names) {
-      const { instances, counts } = await c.get(`shop.${name}`);
+      const { instances, counts } = await cluster.get(`shop.${name}`);
       if (instances.length !== 1 || counts.available !== 1) changing.push(name);
     }
     if (changing.length > 0) seen.add(changing.join());
@@ -42,80 +46,84 @@ async function listChanging(c: ServiceCluster, names: string[], ms: number): Pro
 }
 
 t.test('a name is known before its service starts, and follows it', async (t) => {
-  const c = await ServiceCluster.open(['a', 'b', 'c']);
+  const cluster = await ServiceCluster.open(['a', 'b', 'c']);
   const others = {
     many: { replicas: 2, ports: [{ name: 'http', static: 8080 }] },
     dynamic: { ports: ['http'] },
     late: { image: 'slow', ...on('w1') },
   };
-  await apply(c, { db: { ...DB, ...on('w2'), dependsOn: ['late'] }, ...others });
-  await apply(c, { web: on('w1') }, 'blog');
-  await c.elapse(2000);
+  await apply(cluster, { db: { ...DB, ...on('w2'), dependsOn: ['late'] }, ...others });
+  await apply(cluster, { web: on('w1') }, 'blog');
+  await cluster.elapse(2000);
   const entry = (host: string, aliasNodeId: string | null) => [{ name: 'db', host, aliasNodeId }];
-  t.same((await c.get('shop.db')).instances, []);
-  t.same(c.hosts.get('w1'), { shop: entry('w2', 'w2'), blog: [] });
-  await deploy(c, { db: { ...DB, ...on('w3'), network: 'host' } });
-  t.same(c.hosts.get('w1')?.['shop'], entry('w3', null));
-  c.hosts.clear();
-  await c.elapse(1000);
-  t.equal(c.hosts.size, 0, 'names that have not changed are not sent again');
-  await c.join('w1', 'a');
-  await c.call('removeService', { params: { id: 'shop.db' } });
-  await c.elapse(2000);
-  t.same(c.hosts.get('w1'), { shop: [], blog: [] });
+  t.same((await cluster.get('shop.db')).instances, []);
+  t.same(cluster.hosts.get('w1'), { shop: entry('w2', 'w2'), blog: [] });
+  await deploy(cluster, { db: { ...DB, ...on('w3'), network: 'host' } });
+  t.same(cluster.hosts.get('w1')?.['shop'], entry('w3', null));
+  cluster.hosts.clear();
+  await cluster.elapse(1000);
+  t.equal(cluster.hosts.size, 0, 'names that have not changed are not sent again');
+  await cluster.join('w1', 'a');
+  await cluster.call('removeService', { params: { id: 'shop.db' } });
+  await cluster.elapse(2000);
+  t.same(cluster.hosts.get('w1'), { shop: [], blog: [] });
 });
 
 t.test('a reference gives host and port, and waits only for placement', async (t) => {
-  const c = await ServiceCluster.open(['a']);
+  const cluster = await ServiceCluster.open(['a']);
   const command = ['${services.db.sql}', '${services.db.sql.host}', '${services.db.sql.port}'];
-  await apply(c, { api: { command }, db: { ...DB, ...on('w2'), image: 'slow' } });
-  await c.elapse(1000);
-  t.match(await c.get('shop.api'), { instances: [], blocked: /shop.db, which has no address yet/ });
-  await c.join('w2', 'b', 10, { address: 'fd00::2' });
-  await c.settle('shop.api');
-  t.same(referencesOf(c, 'shop.api'), ['[fd00::2]:5432', 'fd00::2', '5432']);
+  await apply(cluster, { api: { command }, db: { ...DB, ...on('w2'), image: 'slow' } });
+  await cluster.elapse(1000);
+  t.match(await cluster.get('shop.api'), {
+    instances: [],
+    blocked: /shop.db, which has no address yet/,
+  });
+  await cluster.join('w2', 'b', 10, { address: 'fd00::2' });
+  await cluster.settle('shop.api');
+  t.same(referencesOf(cluster, 'shop.api'), ['[fd00::2]:5432', 'fd00::2', '5432']);
   for (const db of [{ ...DB, replicas: 2 }, { ...DB, mode: 'global' as const }, { ports: ['sql'] }])
-    await t.rejects(apply(c, { api: USER, db }), {
+    await t.rejects(apply(cluster, { api: USER, db }), {
       message: /needs one replica and a static port/,
     });
 });
 
 t.test('on a loopback address, a container gets the name, and a program the node', async (t) => {
-  const c = await ServiceCluster.open([]);
-  await c.join('w1', 'a', 10, { address: '127.0.0.1' });
+  const cluster = await ServiceCluster.open([]);
+  await cluster.join('w1', 'a', 10, { address: '127.0.0.1' });
   const ports = [{ name: 'sql', static: 15_432, containerPort: 5432 }];
-  await apply(c, { api: USER, db: { ports, image: 'slow' } });
-  await c.deploy('program', { env: { DB: '${services.shop.db.sql}' } });
-  t.same(referencesOf(c, 'shop.api'), ['db:5432']);
-  t.same(referencesOf(c, 'program'), ['127.0.0.1:15432']);
+  await apply(cluster, { api: USER, db: { ports, image: 'slow' } });
+  await cluster.deploy('program', { env: { DB: '${services.shop.db.sql}' } });
+  t.same(referencesOf(cluster, 'shop.api'), ['db:5432']);
+  t.same(referencesOf(cluster, 'program'), ['127.0.0.1:15432']);
 });
 
 t.test('after a move, users are replaced one service at a time, without a migration', async (t) => {
-  const c = await ServiceCluster.open(['a', 'b', 'c']);
-  await apply(c, {
+  const cluster = await ServiceCluster.open(['a', 'b', 'c']);
+  await apply(cluster, {
     db: { ...DB, ...on('w2') },
     a: { ...USER, dependsOn: ['c'] },
     b: { ...USER, beforeRollout: { command: ['migrate'] } },
     c: { ...USER, volumes: [{ name: 'data', target: '/data' }] },
     port: { env: { PORT: '${services.db.sql.port}' } },
   });
-  const listMigrations = () => listAssignments(c).filter(({ taskId }) => /before/.test(taskId));
-  await c.until('shop.b', () => listMigrations().length > 0);
-  await c.crash(listMigrations()[0]?.taskId as string, 0);
+  const listMigrations = () =>
+    listAssignments(cluster).filter(({ taskId }) => /before/.test(taskId));
+  await cluster.until('shop.b', () => listMigrations().length > 0);
+  await cluster.succeed(listMigrations()[0]?.taskId as string);
   const names = ['a', 'b', 'c', 'port'];
-  for (const name of names) await c.settle(`shop.${name}`);
-  await apply(c, { db: { ...DB, ...on('w3') } });
-  t.same(await listChanging(c, names, 9000), ['b', 'c', 'a']);
+  for (const name of names) await cluster.settle(`shop.${name}`);
+  await apply(cluster, { db: { ...DB, ...on('w3') } });
+  t.same(await listChanging(cluster, names, 9000), ['b', 'c', 'a']);
   for (const id of ['shop.a', 'shop.b', 'shop.c']) {
-    t.same(referencesOf(c, id), ['w3:5432']);
-    t.match(await c.get(id), { version: 1, state: 'ready' });
+    t.same(referencesOf(cluster, id), ['w3:5432']);
+    t.match(await cluster.get(id), { version: 1, state: 'ready' });
   }
   t.same(listMigrations(), []);
 });
 
 t.test('a user that does not recover delays the others only until its deadline', async (t) => {
-  const c = await ServiceCluster.open(['a', 'b', 'c']);
-  await deploy(c, {
+  const cluster = await ServiceCluster.open(['a', 'b', 'c']);
+  await deploy(cluster, {
     db: { ...DB, ...on('w2') },
     a: {
       ...USER,
@@ -124,26 +132,26 @@ t.test('a user that does not recover delays the others only until its deadline',
     },
     b: { ...USER, ...on('w2') },
   });
-  c.brokenNodeId = 'w1';
-  await deploy(c, { db: { ...DB, ...on('w3') } });
-  t.same(referencesOf(c, 'shop.b'), ['w2:5432']);
-  await c.elapse(7000);
-  t.same(referencesOf(c, 'shop.b'), ['w3:5432']);
-  t.same(referencesOf(c, 'shop.a'), ['w2:5432'], 'the old instance still runs');
+  cluster.brokenNodeId = 'w1';
+  await deploy(cluster, { db: { ...DB, ...on('w3') } });
+  t.same(referencesOf(cluster, 'shop.b'), ['w2:5432']);
+  await cluster.elapse(7000);
+  t.same(referencesOf(cluster, 'shop.b'), ['w3:5432']);
+  t.same(referencesOf(cluster, 'shop.a'), ['w2:5432'], 'the old instance still runs');
 });
 
 t.test('users follow the loss of a node, also global and held ones, but not a crash', async (t) => {
-  const c = await ServiceCluster.open(['a']);
-  await deploy(c, { db: DB });
-  await c.join('w2', 'b');
+  const cluster = await ServiceCluster.open(['a']);
+  await deploy(cluster, { db: DB });
+  await cluster.join('w2', 'b');
   const held = { ...USER, ...on('w2') };
-  await deploy(c, { held, each: { ...held, mode: 'global' } });
-  await apply(c, { held: { ...held, beforeRollout: { command: ['migrate'] } } });
-  await c.crash(idsOf(await c.get('shop.db'))[0] as string);
-  t.same(await listChanging(c, ['held', 'each'], 3000), []);
-  c.kill('w1');
-  await c.elapse(15_000);
-  for (const id of ['shop.held', 'shop.each']) t.same(referencesOf(c, id), ['w2:5432']);
+  await deploy(cluster, { held, each: { ...held, mode: 'global' } });
+  await apply(cluster, { held: { ...held, beforeRollout: { command: ['migrate'] } } });
+  await cluster.crash(idsOf(await cluster.get('shop.db'))[0] as string);
+  t.same(await listChanging(cluster, ['held', 'each'], 3000), []);
+  cluster.kill('w1');
+  await cluster.elapse(15_000);
+  for (const id of ['shop.held', 'shop.each']) t.same(referencesOf(cluster, id), ['w2:5432']);
 });
 
 const MEMBERS = ['a', 'b', 'c'];
@@ -156,83 +164,87 @@ const members = (changed: ServiceDefinition = {}): Services => {
 };
 
 t.test('members that refer to each other start together, and are updated in turn', async (t) => {
-  const c = await ServiceCluster.open(['a', 'b', 'c']);
-  c.isDependencyDown = true;
-  await apply(c, members());
-  await c.elapse(3000);
-  for (const name of MEMBERS) t.same(referencesOf(c, `shop.${name}`).sort(), ['w1', 'w2', 'w3']);
-  c.isDependencyDown = false;
-  for (const { taskId } of listAssignments(c)) await c.setHealth(taskId, 'healthy');
-  await c.elapse(3500);
+  const cluster = await ServiceCluster.open(['a', 'b', 'c']);
+  cluster.isDependencyDown = true;
+  await apply(cluster, members());
+  await cluster.elapse(3000);
+  for (const name of MEMBERS)
+    t.same(referencesOf(cluster, `shop.${name}`).sort(), ['w1', 'w2', 'w3']);
+  cluster.isDependencyDown = false;
+  for (const { taskId } of listAssignments(cluster)) await cluster.setHealth(taskId, 'healthy');
+  await cluster.elapse(3500);
   // The last member waits for longer than its own deadline.
   await apply(
-    c,
+    cluster,
     members({ image: 'next', update: { minHealthyTime: 3000, progressDeadline: 2000 } }),
   );
-  t.same((await listChanging(c, MEMBERS, 12_000)).sort(), MEMBERS);
-  for (const name of MEMBERS) t.match(await c.get(`shop.${name}`), { version: 2, state: 'ready' });
+  t.same((await listChanging(cluster, MEMBERS, 12_000)).sort(), MEMBERS);
   for (const name of MEMBERS)
-    await c.call('restartService', { params: { id: `shop.${name}` }, body: {} });
-  t.same((await listChanging(c, MEMBERS, 12_000)).sort(), MEMBERS);
+    t.match(await cluster.get(`shop.${name}`), { version: 2, state: 'ready' });
+  for (const name of MEMBERS)
+    await cluster.call('restartService', { params: { id: `shop.${name}` }, body: {} });
+  t.same((await listChanging(cluster, MEMBERS, 12_000)).sort(), MEMBERS);
 });
 
 t.test('a version that breaks one member reaches no other, and can be repaired', async (t) => {
-  const c = await ServiceCluster.open(['a', 'b', 'c']);
-  await deploy(c, members());
-  await apply(c, members({ image: 'crash' }));
-  const [broken, ...rest] = await listChanging(c, MEMBERS, 15_000);
+  const cluster = await ServiceCluster.open(['a', 'b', 'c']);
+  await deploy(cluster, members());
+  await apply(cluster, members({ image: 'crash' }));
+  const [broken, ...rest] = await listChanging(cluster, MEMBERS, 15_000);
   t.same(rest, []);
   const reason = new RegExp(`waits for service shop.${broken} of its updateGroup`);
   for (const name of MEMBERS.filter((each) => each !== broken))
-    t.match(await c.get(`shop.${name}`), { rollout: { state: 'rolledBack', failure: { reason } } });
-  await apply(c, members({ image: 'fixed' }));
-  t.same((await listChanging(c, MEMBERS, 8000)).sort(), MEMBERS);
+    t.match(await cluster.get(`shop.${name}`), {
+      rollout: { state: 'rolledBack', failure: { reason } },
+    });
+  await apply(cluster, members({ image: 'fixed' }));
+  t.same((await listChanging(cluster, MEMBERS, 8000)).sort(), MEMBERS);
 });
 
 t.test('an update group ends at its application, and can be left', async (t) => {
-  const c = await ServiceCluster.open(['a']);
+  const cluster = await ServiceCluster.open(['a']);
   const group = { updateGroup: 'members' };
-  await t.rejects(c.apply('a', group), {
+  await t.rejects(cluster.apply('a', group), {
     code: 'invalidRequest',
     path: ['services', 'a', 'updateGroup'],
   });
-  await apply(c, { down: { ...group, image: 'slow' } }, 'blog');
-  await apply(c, { down: { ...group, image: 'slow' } });
-  await apply(c, { down: { image: 'slow' } });
-  for (const image of ['one', 'two']) await deploy(c, { a: { ...group, image } });
-  t.match(await c.get('shop.a'), { version: 2, definition: group });
+  await apply(cluster, { down: { ...group, image: 'slow' } }, 'blog');
+  await apply(cluster, { down: { ...group, image: 'slow' } });
+  await apply(cluster, { down: { image: 'slow' } });
+  for (const image of ['one', 'two']) await deploy(cluster, { a: { ...group, image } });
+  t.match(await cluster.get('shop.a'), { version: 2, definition: group });
 });
 
 t.test('a service that moves refers to itself on its new node', async (t) => {
-  const c = await ServiceCluster.open(['a']);
-  await deploy(c, { db: { ...DB, ...USER } });
-  await c.join('w2', 'b');
-  await c.call('drainNode', { params: { id: 'w1' }, body: {} });
-  await c.until('shop.db', (view) => nodesOf(view).join() === 'w2');
-  await c.settle('shop.db');
-  t.same(referencesOf(c, 'shop.db'), ['w2:5432']);
-  t.same(await listChanging(c, ['db'], 2000), []);
+  const cluster = await ServiceCluster.open(['a']);
+  await deploy(cluster, { db: { ...DB, ...USER } });
+  await cluster.join('w2', 'b');
+  await cluster.call('drainNode', { params: { id: 'w1' }, body: {} });
+  await cluster.until('shop.db', (view) => nodesOf(view).join() === 'w2');
+  await cluster.settle('shop.db');
+  t.same(referencesOf(cluster, 'shop.db'), ['w2:5432']);
+  t.same(await listChanging(cluster, ['db'], 2000), []);
 });
 
 t.test('only a container with its own network has private ports to check', async (t) => {
-  const c = await ServiceCluster.open([]);
+  const cluster = await ServiceCluster.open([]);
   const healthCheck = { tcp: true, port: 5432 } as const;
   for (const each of [{}, { image: 'x', network: 'host' }, { image: 'x', network: 'none' }])
-    await t.rejects(c.apply('a', { ...each, healthCheck }), { message: /has private ports/ });
-  await c.apply('a', { image: 'x', healthCheck });
-  t.match((await c.get('a')).definition, { healthCheck });
+    await t.rejects(cluster.apply('a', { ...each, healthCheck }), { message: /has private ports/ });
+  await cluster.apply('a', { image: 'x', healthCheck });
+  t.match((await cluster.get('a')).definition, { healthCheck });
 });
 
 t.test('apply warns of a name and port that would work only on some nodes', async (t) => {
-  const c = await ServiceCluster.open(['a']);
+  const cluster = await ServiceCluster.open(['a']);
   const warns = async (db: ServiceDefinition, rest = {}, URL = 'pg://me@db:5432/shop') => {
     const services = { api: { image: 'x', env: { DB_HOST: URL } }, db: { image: 'x', ...db } };
     const body = { name: 'shop', services, ...rest };
-    const { changes } = await c.call('apply', { body, query: { dryRun: true } });
+    const { changes } = await cluster.call('apply', { body, query: { dryRun: true } });
     return changes.some(({ warnings }) => warnings?.[0]?.code === 'hostNameLocal');
   };
   t.equal(await warns({}), false);
-  await c.join('w2', 'b');
+  await cluster.join('w2', 'b');
   const ports = [{ name: 'sql', static: 15_432, containerPort: 5432 }];
   for (const db of [{}, { ports }, { ...DB, replicas: 2 }]) t.equal(await warns(db), true);
   t.equal(await warns(DB), false);

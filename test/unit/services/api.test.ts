@@ -8,23 +8,26 @@ const MANIFEST = {
 };
 
 t.test('the same file again changes nothing', async (t) => {
-  const c = await ServiceCluster.open(['a']);
+  const cluster = await ServiceCluster.open(['a']);
   const apply = async () =>
-    (await c.call('apply', { body: MANIFEST })).changes.map(({ action }) => action);
+    (await cluster.call('apply', { body: MANIFEST })).changes.map(({ action }) => action);
   t.same(await apply(), ['create', 'create', 'create']);
-  await c.until('api', ({ state }) => state === 'ready');
-  const { revision } = c.state;
+  await cluster.until('api', ({ state }) => state === 'ready');
+  const { revision } = cluster.state;
   t.same(await apply(), ['none', 'none', 'none']);
-  t.equal(c.state.revision, revision);
+  t.equal(cluster.state.revision, revision);
 });
 
 t.test('maxInstances keeps the instances that are not healthy, and all counts', async (t) => {
-  const c = await ServiceCluster.open(['a']);
-  await c.deploy('api', { replicas: 3 });
-  await c.pauseAsRestored();
-  await c.call('scaleService', { params: { id: 'api' }, body: { replicas: 4 } });
-  await c.until('api', ({ counts }) => counts.total === 4);
-  const view = await c.call('getService', { params: { id: 'api' }, query: { maxInstances: 2 } });
+  const cluster = await ServiceCluster.open(['a']);
+  await cluster.deploy('api', { replicas: 3 });
+  await cluster.pauseAsRestored();
+  await cluster.call('scaleService', { params: { id: 'api' }, body: { replicas: 4 } });
+  await cluster.until('api', ({ counts }) => counts.total === 4);
+  const view = await cluster.call('getService', {
+    params: { id: 'api' },
+    query: { maxInstances: 2 },
+  });
   t.same(
     view.instances.map(({ state }) => state),
     ['pending', 'healthy'],
@@ -33,35 +36,38 @@ t.test('maxInstances keeps the instances that are not healthy, and all counts', 
 });
 
 t.test('nothing of an invalid file is applied', async (t) => {
-  const c = await ServiceCluster.open(['a']);
-  const { revision } = c.state;
+  const cluster = await ServiceCluster.open(['a']);
+  const { revision } = cluster.state;
   const bad = { command: ['serve'], healthCheck: { http: '/' } };
   await t.rejects(
-    c.call('apply', { body: { ...MANIFEST, services: { ...MANIFEST.services, bad } } }),
+    cluster.call('apply', { body: { ...MANIFEST, services: { ...MANIFEST.services, bad } } }),
     {
       code: 'invalidRequest',
       message: /^body\.services\.bad\.healthCheck: /,
     },
   );
   const schedules = { bad: { ...MANIFEST.schedules.nightly, every: 'often' } };
-  await t.rejects(c.call('apply', { body: { ...MANIFEST, schedules } }), /body\.schedules\.bad/);
-  t.equal(c.state.revision, revision);
+  await t.rejects(
+    cluster.call('apply', { body: { ...MANIFEST, schedules } }),
+    /body\.schedules\.bad/,
+  );
+  t.equal(cluster.state.revision, revision);
 });
 
 t.test('a token that is limited to queues sees and changes only their services', async (t) => {
-  const c = await ServiceCluster.open(['a']);
+  const cluster = await ServiceCluster.open(['a']);
   const team = callerOf('execute', ['team*']);
-  await c.deploy('other', { ports: ['http'] });
-  await c.apply('team-api', {}, team);
-  await t.rejects(c.apply('new', {}, team), /queue new/);
-  await t.rejects(c.apply('other', { queue: 'team' }, team), /existing service other/);
-  const { services } = await c.call('listServices', {}, team);
+  await cluster.deploy('other', { ports: ['http'] });
+  await cluster.apply('team-api', {}, team);
+  await t.rejects(cluster.apply('new', {}, team), /queue new/);
+  await t.rejects(cluster.apply('other', { queue: 'team' }, team), /existing service other/);
+  const { services } = await cluster.call('listServices', {}, team);
   t.same(
     services.map(({ id }) => id),
     ['team-api'],
   );
-  t.strictSame(await c.call('getTraefikConfig', {}, team), {});
-  t.strictSame(await c.call('listServiceTargets', {}, team), []);
+  t.strictSame(await cluster.call('getTraefikConfig', {}, team), {});
+  t.strictSame(await cluster.call('listServiceTargets', {}, team), []);
   const input = { params: { id: 'other' }, body: { replicas: 0 } };
   for (const route of [
     'getService',
@@ -71,80 +77,86 @@ t.test('a token that is limited to queues sees and changes only their services',
     'rollbackService',
     'removeService',
   ] as const)
-    await t.rejects<unknown>(c.call(route, input, team), { code: 'serviceNotFound' }, route);
+    await t.rejects<unknown>(cluster.call(route, input, team), { code: 'serviceNotFound' }, route);
 });
 
 t.test('each part of a file needs its role, and others do not see env', async (t) => {
-  const c = await ServiceCluster.open(['a']);
+  const cluster = await ServiceCluster.open(['a']);
   const denied = { code: 'permissionDenied' };
-  await t.rejects(c.apply('api', {}, callerOf('submit')), denied);
-  await t.rejects(c.call('apply', { body: MANIFEST }, callerOf('execute')), denied);
-  await c.call('apply', { body: MANIFEST }, callerOf('operate'));
+  await t.rejects(cluster.apply('api', {}, callerOf('submit')), denied);
+  await t.rejects(cluster.call('apply', { body: MANIFEST }, callerOf('execute')), denied);
+  await cluster.call('apply', { body: MANIFEST }, callerOf('operate'));
   const getEnv = async (role: 'read' | 'operate') =>
-    (await c.call('getService', { params: { id: 'api' } }, callerOf(role))).definition.env?.['A'];
+    (await cluster.call('getService', { params: { id: 'api' } }, callerOf(role))).definition.env?.[
+      'A'
+    ];
   t.equal(await getEnv('operate'), '1');
   t.not(await getEnv('read'), '1');
 });
 
 t.test('a version that exits is rolled back while the old instances serve', async (t) => {
-  const c = await ServiceCluster.open(['a', 'b']);
-  const { instances } = await c.deploy('api', { replicas: 3 });
-  await c.apply('api', { command: ['crash'] });
-  const view = await c.until('api', ({ rollout }) => rollout.state === 'rolledBack');
+  const cluster = await ServiceCluster.open(['a', 'b']);
+  const { instances } = await cluster.deploy('api', { replicas: 3 });
+  await cluster.apply('api', { command: ['crash'] });
+  const view = await cluster.until('api', ({ rollout }) => rollout.state === 'rolledBack');
   t.same(view.instances, instances);
   t.match(view, { version: 1, rollout: { failure: { version: 2, output: 'boom' } } });
 });
 
 t.test('after a rollback, only an apply forgets the failure', async (t) => {
-  const c = await ServiceCluster.open(['a']);
-  await c.deploy('api', { command: ['one'] });
-  await c.deploy('api', { command: ['two'] });
-  await c.apply('api', { command: ['crash'] });
-  await c.until('api', ({ rollout }) => rollout.state === 'rolledBack');
+  const cluster = await ServiceCluster.open(['a']);
+  await cluster.deploy('api', { command: ['one'] });
+  await cluster.deploy('api', { command: ['two'] });
+  await cluster.apply('api', { command: ['crash'] });
+  await cluster.until('api', ({ rollout }) => rollout.state === 'rolledBack');
   const params = { id: 'api' };
   await t.rejects(
-    c.call('rollbackService', { params, body: {} }),
+    cluster.call('rollbackService', { params, body: {} }),
     /already rolled back to version 2/,
   );
-  const scaled = await c.call('scaleService', { params, body: { replicas: 2 } });
+  const scaled = await cluster.call('scaleService', { params, body: { replicas: 2 } });
   t.match(scaled.rollout, { state: 'rolledBack', failure: { version: 3 } });
-  t.match(await c.deploy('api', { command: ['two'] }), { rollout: { failure: null } });
+  t.match(await cluster.deploy('api', { command: ['two'] }), { rollout: { failure: null } });
 });
 
 t.test('a version that was applied without replicas is no target of a rollback', async (t) => {
-  const c = await ServiceCluster.open(['a']);
-  await c.deploy('api', {});
-  await c.deploy('api', { command: ['crash'], replicas: 0 });
-  await c.elapse(3000);
-  await c.call('scaleService', { params: { id: 'api' }, body: { replicas: 1 } });
-  t.match(await c.until('api', ({ rollout }) => rollout.state === 'rolledBack'), {
+  const cluster = await ServiceCluster.open(['a']);
+  await cluster.deploy('api', {});
+  await cluster.deploy('api', { command: ['crash'], replicas: 0 });
+  await cluster.elapse(3000);
+  await cluster.call('scaleService', { params: { id: 'api' }, body: { replicas: 1 } });
+  t.match(await cluster.until('api', ({ rollout }) => rollout.state === 'rolledBack'), {
     version: 1,
     counts: { healthy: 1 },
   });
 });
 
 t.test('a first version that has failed is at rest without replicas', async (t) => {
-  const c = await ServiceCluster.open(['a']);
-  await c.apply('api', { command: ['crash'] });
-  await c.until('api', ({ rollout }) => rollout.state === 'failed');
-  await c.call('scaleService', { params: { id: 'api' }, body: { replicas: 0 } });
-  t.match(await c.until('api', ({ state }) => state === 'ready'), { rollout: { failure: null } });
+  const cluster = await ServiceCluster.open(['a']);
+  await cluster.apply('api', { command: ['crash'] });
+  await cluster.until('api', ({ rollout }) => rollout.state === 'failed');
+  await cluster.call('scaleService', { params: { id: 'api' }, body: { replicas: 0 } });
+  t.match(await cluster.until('api', ({ state }) => state === 'ready'), {
+    rollout: { failure: null },
+  });
 });
 
 t.test('a restarted instance makes its service ready only once it is available', async (t) => {
-  const c = await ServiceCluster.open(['a']);
-  const [first] = (await c.deploy('api', { update: { minHealthyTime: 5000 } })).instances;
-  await c.setHealth(first?.id as string, 'unhealthy');
-  const restarted = await c.until('api', ({ counts }) => counts.healthy === 1);
+  const cluster = await ServiceCluster.open(['a']);
+  const [first] = (await cluster.deploy('api', { update: { minHealthyTime: 5000 } })).instances;
+  await cluster.setHealth(first?.id as string, 'unhealthy');
+  const restarted = await cluster.until('api', ({ counts }) => counts.healthy === 1);
   t.match(restarted, { state: 'degraded', counts: { available: 0 } });
-  t.match(await c.until('api', ({ state }) => state === 'ready'), { counts: { available: 1 } });
+  t.match(await cluster.until('api', ({ state }) => state === 'ready'), {
+    counts: { available: 1 },
+  });
 });
 
 t.test('the events of an instance name its node and worker', async (t) => {
-  const c = await ServiceCluster.open(['a']);
-  await c.deploy('api', {});
+  const cluster = await ServiceCluster.open(['a']);
+  await cluster.deploy('api', {});
   const query = { type: 'instance', node: 'w1' };
-  t.match((await c.call('listAuditEvents', { query })).events, [
+  t.match((await cluster.call('listAuditEvents', { query })).events, [
     { type: 'instance.healthy', node: 'w1', actor: 'worker w1' },
     { type: 'instance.running', node: 'w1', actor: 'worker w1' },
     { type: 'instance.assigned', node: 'w1', actor: null },
@@ -152,7 +164,7 @@ t.test('the events of an instance name its node and worker', async (t) => {
 });
 
 t.test('apply shows no value of env, however deep it lies', async (t) => {
-  const c = await ServiceCluster.open(['a']);
+  const cluster = await ServiceCluster.open(['a']);
   for (const PASSWORD of ['hunter2', 'hunter3']) {
     const run = { type: 'exec', argv: ['true'], env: { PASSWORD } };
     const schedules = {
@@ -160,7 +172,7 @@ t.test('apply shows no value of env, however deep it lies', async (t) => {
       array: { every: '1h', task: { run, array: { from: 1, to: 2 } } },
       workflow: { every: '1h', workflow: { tasks: [{ id: 'a', run }] } },
     };
-    const { changes } = await c.call('apply', { body: { schedules } });
+    const { changes } = await cluster.call('apply', { body: { schedules } });
     t.notMatch(JSON.stringify(changes), /hunter/);
     if (changes[2]?.action === 'create')
       t.strictSame(changes[2].fields.at(-1), {
@@ -172,11 +184,13 @@ t.test('apply shows no value of env, however deep it lies', async (t) => {
 });
 
 t.test("no error of apply names the queue of another team's service", async (t) => {
-  const c = await ServiceCluster.open(['a']);
+  const cluster = await ServiceCluster.open(['a']);
   for (const id of ['other', 'team-taken']) {
-    await c.apply(id, { queue: 'merger' });
+    await cluster.apply(id, { queue: 'merger' });
     for (const definition of [{}, { queue: 'team' }, { cwd: 'relative' }]) {
-      const error = await c.apply(id, definition, callerOf('execute', ['team*'])).catch(String);
+      const error = await cluster
+        .apply(id, definition, callerOf('execute', ['team*']))
+        .catch(String);
       t.type(error, 'string');
       t.notMatch(error, /merger/);
     }

@@ -15,17 +15,20 @@ const summarize = ({ changes }: ApplyResult) =>
   changes.map(({ action, kind, id }) => `${action} ${kind} ${id}`);
 
 async function open() {
-  const c = await ServiceCluster.open(['a', 'b']);
+  const cluster = await ServiceCluster.open(['a', 'b']);
   const apply = async (body: object, query = {}, context = {}) =>
-    summarize(await c.call('apply', { body, query }, context));
+    summarize(await cluster.call('apply', { body, query }, context));
   const volumes = async () =>
-    (await c.call('listVolumes')).volumes.map((each) => `${each.name} of ${each.application}`);
-  const attempts = () => [...c.workers.values()].flatMap((each) => [...each.attempts.values()]);
-  return { c, apply, volumes, attempts };
+    (await cluster.call('listVolumes')).volumes.map(
+      (each) => `${each.name} of ${each.application}`,
+    );
+  const attempts = () =>
+    [...cluster.workers.values()].flatMap((each) => [...each.attempts.values()]);
+  return { cluster, apply, volumes, attempts };
 }
 
 t.test('two applications have the same names, and share nothing', async (t) => {
-  const { c, apply, volumes, attempts } = await open();
+  const { cluster, apply, volumes, attempts } = await open();
   const addresses = new Set<unknown>();
   for (const name of ['shop', 'blog']) {
     t.same(await apply({ ...FILE, name }), [
@@ -34,7 +37,7 @@ t.test('two applications have the same names, and share nothing', async (t) => {
       `create schedule ${name}.dump`,
       `create volume ${name}.data`,
     ]);
-    const view = await c.settle(`${name}.web`);
+    const view = await cluster.settle(`${name}.web`);
     t.same([view.application, view.definition.dependsOn], [name, [`${name}.db`]]);
     const assignment = attempts().find(({ taskId }) => taskId === idsOf(view)[0]);
     t.equal(assignment?.application, name);
@@ -47,11 +50,11 @@ t.test('two applications have the same names, and share nothing', async (t) => {
     'none service shop.web',
     'none schedule shop.dump',
   ]);
-  t.same(Object.keys((await c.call('getTraefikConfig')).http?.services ?? {}), [
+  t.same(Object.keys((await cluster.call('getTraefikConfig')).http?.services ?? {}), [
     'blog.db',
     'shop.db',
   ]);
-  await c.apply('db', {});
+  await cluster.apply('db', {});
   await t.rejects(apply({ name: 'wiki', services: { web: { ...base, dependsOn: ['db'] } } }), {
     message: /there is no service db in application wiki/,
   });
@@ -62,7 +65,7 @@ t.test('two applications have the same names, and share nothing', async (t) => {
 });
 
 t.test('migrations and scheduled runs are in the application, and no submit is', async (t) => {
-  const { c, apply, attempts } = await open();
+  const { cluster, apply, attempts } = await open();
   const { run } = task;
   const workflow = { tasks: [{ id: 'a', run, array: { from: 0, to: 0 } }] };
   await apply({
@@ -71,9 +74,9 @@ t.test('migrations and scheduled runs are in the application, and no submit is',
     schedules: { one: { every: '1h', task: { run } }, many: { every: '1h', workflow } },
   });
   for (const id of ['shop.one', 'shop.many'])
-    await c.call('triggerSchedule', { params: { id }, body: {} });
-  await c.call('submitTask', { body: { id: 'shop.x', queue: 'shop.api', run } });
-  await c.until('shop.api', () => attempts().length === 4);
+    await cluster.call('triggerSchedule', { params: { id }, body: {} });
+  await cluster.call('submitTask', { body: { id: 'shop.x', queue: 'shop.api', run } });
+  await cluster.until('shop.api', () => attempts().length === 4);
   t.same(
     attempts()
       .map(({ taskId, application }) => `${taskId.split(':')[0]} ${application}`)
@@ -83,23 +86,23 @@ t.test('migrations and scheduled runs are in the application, and no submit is',
 });
 
 t.test('a file without a name cannot touch what an application owns', async (t) => {
-  const { c, apply } = await open();
+  const { cluster, apply } = await open();
   await apply(SHOP);
   const reader = { ...base, volumes: [{ name: 'shop.data', readOnly: true }] };
   await t.rejects(apply({ services: { reader } }), CONFLICT, 'before the volume exists');
-  await c.settle('shop.db');
+  await cluster.settle('shop.db');
   await t.rejects(apply({ services: { reader } }, { replace: 'true' }), CONFLICT);
   const dump = { every: '2h', task: { run: task.run } };
   await t.rejects(apply({ schedules: { 'shop.dump': dump } }), CONFLICT);
-  await t.rejects(c.call('upsertSchedule', { body: { id: 'shop.dump', ...dump } }), CONFLICT);
+  await t.rejects(cluster.call('upsertSchedule', { body: { id: 'shop.dump', ...dump } }), CONFLICT);
   await t.rejects(apply(FILE, { prune: 'true' }), { message: /only an application can prune/ });
 });
 
 t.test('an application adopts only when asked, and then nothing moves', async (t) => {
-  const { c, apply, volumes } = await open();
+  const { cluster, apply, volumes } = await open();
   await apply(FILE, { source: '/shop.yaml' });
-  await c.settle('web');
-  const look = async () => [idsOf(await c.settle('db')), [...c.disks]];
+  await cluster.settle('web');
+  const look = async () => [idsOf(await cluster.settle('db')), [...cluster.disks]];
   const before = await look();
   await t.rejects(apply(SHOP), { ...CONFLICT, message: /--adopt, or create shop.db beside it/ });
   await t.rejects(apply(SHOP, { adopt: 'true', source: '/blog.yaml' }), { message: /--replace/ });
@@ -116,30 +119,30 @@ t.test('an application adopts only when asked, and then nothing moves', async (t
   t.equal((await apply({ ...FILE, name: 'blog' }, { adopt: 'true' }))[0], 'create service blog.db');
 
   await apply({ name: 'shop' }, { prune: 'true' });
-  await c.until('blog.db', () => !c.state.services.byId.has('db'));
+  await cluster.until('blog.db', () => !cluster.state.services.byId.has('db'));
   await apply(SHOP);
   t.match(
-    (await c.get('shop.db')).definition.volumes,
+    (await cluster.get('shop.db')).definition.volumes,
     [{ name: 'data' }],
     'it finds its data again',
   );
 });
 
 t.test('a rollback keeps the owner', async (t) => {
-  const { c, apply } = await open();
-  await c.deploy('api', {});
+  const { cluster, apply } = await open();
+  await cluster.deploy('api', {});
   await apply(
     { name: 'shop', services: { api: { ...base, command: ['crash'] } } },
     { adopt: 'true' },
   );
-  const view = await c.until('api', ({ rollout }) => rollout.state === 'rolledBack');
+  const view = await cluster.until('api', ({ rollout }) => rollout.state === 'rolledBack');
   t.match(view, { application: 'shop', version: 1 });
 });
 
 t.test('a volume that is left over, or was created by hand', async (t) => {
-  const { c, apply } = await open();
+  const { cluster, apply } = await open();
   for (const id of ['data', 'shop.data'])
-    await c.call('createVolume', { params: { id }, body: { nodeId: 'w2' } });
+    await cluster.call('createVolume', { params: { id }, body: { nodeId: 'w2' } });
   await t.rejects(apply(SHOP), { ...CONFLICT, message: /volume data: it exists outside/ });
   t.equal((await apply(SHOP, { adopt: 'false' })).at(-1), 'update volume shop.data');
 });
@@ -166,9 +169,9 @@ t.test('another file needs a flag to change a service with a volume', async (t) 
 });
 
 t.test('what has left the file is listed, and pruned except for volumes', async (t) => {
-  const { c, apply, volumes } = await open();
+  const { cluster, apply, volumes } = await open();
   await apply(SHOP);
-  await c.settle('shop.web');
+  await cluster.settle('shop.web');
   const prune = { prune: 'true' };
   await t.rejects(apply({ name: 'shop', services: { web } }, prune), {
     message: /no (other )?service db/,
@@ -182,14 +185,14 @@ t.test('what has left the file is listed, and pruned except for volumes', async 
   t.same((await apply(rest)).slice(1), left('keep'));
   t.same((await apply(rest, { ...prune, dryRun: 'true' })).slice(1), left('remove'));
   await t.rejects(apply({ name: 'shop' }, prune, callerOf('submit')), { code: 'permissionDenied' });
-  t.equal((await c.get('shop.db')).state, 'ready');
+  t.equal((await cluster.get('shop.db')).state, 'ready');
   const renamed = { name: 'shop', services: { web: base, postgres: db } };
   await t.rejects(apply(renamed), { code: 'volumeConflict' });
-  const { changes } = await c.call('apply', { body: renamed, query: prune });
+  const { changes } = await cluster.call('apply', { body: renamed, query: prune });
   t.equal(changes[1]?.fit?.fits, true);
-  await c.settle('shop.postgres');
-  t.same([...c.state.services.byId.keys()].sort(), ['shop.postgres', 'shop.web']);
-  t.same([[...c.state.schedules.values()], await volumes()], [[], ['shop.data of shop']]);
+  await cluster.settle('shop.postgres');
+  t.same([...cluster.state.services.byId.keys()].sort(), ['shop.postgres', 'shop.web']);
+  t.same([[...cluster.state.schedules.values()], await volumes()], [[], ['shop.data of shop']]);
 });
 
 t.test('teams keep their boundaries', async (t) => {
@@ -210,46 +213,46 @@ t.test('teams keep their boundaries', async (t) => {
 });
 
 t.test('of two files at once, each is stored whole or not at all', async (t) => {
-  const c = await ServiceCluster.open([]);
+  const cluster = await ServiceCluster.open([]);
   const file = (name: string, ...words: string[]) => {
     const services = words.map((word, index) => [`s${index}`, { command: [word], replicas: 0 }]);
-    return c.sim.call(c.sim.leader, 'apply', {
+    return cluster.sim.call(cluster.sim.leader, 'apply', {
       body: { name, services: Object.fromEntries(services) },
     });
   };
-  await c.sim.wait(file('mixed', 'a', 'a'));
-  await c.sim.wait(Promise.all([file('mixed', 'b', 'a'), file('mixed', 'a', 'b')]));
-  const commands = [await c.get('mixed.s0'), await c.get('mixed.s1')].map(
+  await cluster.sim.wait(file('mixed', 'a', 'a'));
+  await cluster.sim.wait(Promise.all([file('mixed', 'b', 'a'), file('mixed', 'a', 'b')]));
+  const commands = [await cluster.get('mixed.s0'), await cluster.get('mixed.s1')].map(
     (each) => each.definition.command,
   );
   t.same(commands, [['a'], ['b']]);
 
   const seen = new Set<number>();
   for (let room = 5000; room <= 45_000; room += 5000) {
-    const [count, limit] = [c.state.services.byId.size, stateBytes(c.state) + room];
-    c.state.settings = { ...c.state.settings, maxStateBytes: limit };
-    await c.sim.wait(
+    const [count, limit] = [cluster.state.services.byId.size, stateBytes(cluster.state) + room];
+    cluster.state.settings = { ...cluster.state.settings, maxStateBytes: limit };
+    await cluster.sim.wait(
       Promise.allSettled(['x', 'y'].map((name) => file(name + room, 'a', 'b', 'c'))),
     );
-    seen.add(c.state.services.byId.size - count);
-    t.ok(stateBytes(c.state) <= limit);
+    seen.add(cluster.state.services.byId.size - count);
+    t.ok(stateBytes(cluster.state) <= limit);
   }
   t.same([...seen], [0, 3, 6]);
 });
 
 t.test('updates cannot grow the state without bounds', async (t) => {
-  const c = await ServiceCluster.open([]);
+  const cluster = await ServiceCluster.open([]);
   const limit = 1 << 20;
-  c.state.settings = { ...c.state.settings, maxStateBytes: limit };
+  cluster.state.settings = { ...cluster.state.settings, maxStateBytes: limit };
   const update = async () => {
     for (const letter of 'abcdefgh')
-      await c.apply('a', {
+      await cluster.apply('a', {
         replicas: 0,
         files: [{ target: 'f', content: letter.repeat(100_000) }],
       });
   };
   await t.rejects(update(), { code: 'stateFull' });
-  t.ok(stateBytes(c.state) <= 1.05 * limit);
+  t.ok(stateBytes(cluster.state) <= 1.05 * limit);
 });
 
 t.test('on one node, two writers of a mount must share it', async (t) => {
@@ -263,7 +266,7 @@ t.test('on one node, two writers of a mount must share it', async (t) => {
 });
 
 t.test('on one node, a container that only its name leads to stops first', async (t) => {
-  const { c, apply } = await open();
+  const { cluster, apply } = await open();
   const image = 'a';
   const services = {
     private: { image },
@@ -273,7 +276,9 @@ t.test('on one node, a container that only its name leads to stops first', async
     program: base,
   };
   await apply({ name: 'shop', singleNode: true, services });
-  const stopping = [...c.state.services.byId.values()].filter(({ update }) => !update.maxSurge);
+  const stopping = [...cluster.state.services.byId.values()].filter(
+    ({ update }) => !update.maxSurge,
+  );
   t.same(
     stopping.map(({ id }) => id),
     ['shop.private'],

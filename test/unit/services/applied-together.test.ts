@@ -12,20 +12,20 @@ const release = (tag: string, ...dependsOn: string[]) => ({
 });
 const MIGRATING = { ...release('2'), beforeRollout: { command: ['migrate'] } };
 const isRolledBack = ({ rollout }: ServiceView): boolean => rollout.state === 'rolledBack';
-const applyAll = (c: ServiceCluster, services: Record<string, ServiceDefinition>) =>
-  c.call('apply', { body: { services }, query: { source: '/a.yaml' } });
+const applyAll = (cluster: ServiceCluster, services: Record<string, ServiceDefinition>) =>
+  cluster.call('apply', { body: { services }, query: { source: '/a.yaml' } });
 
-async function endMigration(c: ServiceCluster, exitCode: number): Promise<void> {
-  const view = await c.until('api', ({ blocked }) => /its .* is running/.test(blocked ?? ''));
-  await c.elapse(1500);
-  await c.crash(view.beforeRolloutTaskId as string, exitCode);
+async function endMigration(cluster: ServiceCluster, exitCode: number): Promise<void> {
+  const view = await cluster.until('api', ({ blocked }) => /its .* is running/.test(blocked ?? ''));
+  await cluster.elapse(1500);
+  await cluster.exit(view.beforeRolloutTaskId as string, exitCode);
 }
 
 async function open(api: ServiceDefinition = {}): Promise<[ServiceCluster, ServiceView]> {
-  const c = await ServiceCluster.open(['a']);
+  const cluster = await ServiceCluster.open(['a']);
   const cache = release('1', 'api');
-  await applyAll(c, { web: release('1', 'cache'), cache, api: { ...release('1'), ...api } });
-  return [c, await c.settle('web')];
+  await applyAll(cluster, { web: release('1', 'cache'), cache, api: { ...release('1'), ...api } });
+  return [cluster, await cluster.settle('web')];
 }
 
 for (const [name, between] of Object.entries({
@@ -36,66 +36,66 @@ for (const [name, between] of Object.entries({
   t.test(
     `a failed migration fails what depends on it through a service that is ${name}`,
     async (t) => {
-      const [c, first] = await open();
+      const [cluster, first] = await open();
       const file = { web: release('2', 'cache'), ...between, api: MIGRATING };
-      await applyAll(c, file);
-      await endMigration(c, 1);
-      t.match(await c.until('web', isRolledBack), {
+      await applyAll(cluster, file);
+      await endMigration(cluster, 1);
+      t.match(await cluster.until('web', isRolledBack), {
         instances: first.instances,
         rollout: { failure: { version: 2, reason: /was applied with it and has failed/ } },
       });
-      await applyAll(c, file);
-      await endMigration(c, 0);
-      t.match(await c.settle('web'), { instances: [{ version: 3 }] });
-      c.sim.checkAll();
+      await applyAll(cluster, file);
+      await endMigration(cluster, 0);
+      t.match(await cluster.settle('web'), { instances: [{ version: 3 }] });
+      cluster.sim.checkAll();
     },
   );
 
 t.test('a dependent that is applied alone is not held', async (t) => {
-  const [c] = await open();
-  await applyAll(c, { cache: release('2', 'api'), api: MIGRATING });
-  t.equal((await c.deploy('cache', release('2', 'api'))).version, 2);
-  await endMigration(c, 1);
-  t.equal((await c.deploy('cache', release('3', 'api'))).version, 3);
+  const [cluster] = await open();
+  await applyAll(cluster, { cache: release('2', 'api'), api: MIGRATING });
+  t.equal((await cluster.deploy('cache', release('2', 'api'))).version, 2);
+  await endMigration(cluster, 1);
+  t.equal((await cluster.deploy('cache', release('3', 'api'))).version, 3);
 });
 
 t.test('a rollback or a removal of the dependency fails it too', async (t) => {
-  const [c, first] = await open();
+  const [cluster, first] = await open();
   for (const [reason, end] of [
-    [/was rolled back/, () => c.rollback('api', { version: 1 })],
-    [/was removed/, () => c.call('removeService', { params: { id: 'api' } })],
+    [/was rolled back/, () => cluster.rollback('api', { version: 1 })],
+    [/was removed/, () => cluster.call('removeService', { params: { id: 'api' } })],
   ] as const) {
-    await applyAll(c, { web: release('2', 'cache'), api: { command: ['slow'] } });
+    await applyAll(cluster, { web: release('2', 'cache'), api: { command: ['slow'] } });
     await end();
-    const view = await c.until('web', isRolledBack);
+    const view = await cluster.until('web', isRolledBack);
     t.match(view, { instances: first.instances, rollout: { failure: { reason } } });
   }
 });
 
 t.test('applying again retries first versions', async (t) => {
-  const c = await ServiceCluster.open(['a']);
+  const cluster = await ServiceCluster.open(['a']);
   const file = { web: release('1', 'api'), api: MIGRATING };
-  await applyAll(c, file);
-  await endMigration(c, 1);
-  await c.until('web', ({ rollout }) => rollout.state === 'failed', 1000);
-  await applyAll(c, file);
-  await endMigration(c, 0);
-  t.match(await c.get('web'), { rollout: { state: 'progressing' }, instances: [] });
-  await c.settle('web');
+  await applyAll(cluster, file);
+  await endMigration(cluster, 1);
+  await cluster.until('web', ({ rollout }) => rollout.state === 'failed', 1000);
+  await applyAll(cluster, file);
+  await endMigration(cluster, 0);
+  t.match(await cluster.get('web'), { rollout: { state: 'progressing' }, instances: [] });
+  await cluster.settle('web');
 });
 
 t.test('applying again retries a dependency that could not be rolled back', async (t) => {
   const volumes = [{ name: 'data' }];
-  const [c, first] = await open({ volumes });
+  const [cluster, first] = await open({ volumes });
   const file = { web: release('2', 'cache'), api: { ...release('2'), volumes } };
-  c.brokenNodeId = 'w1';
+  cluster.brokenNodeId = 'w1';
   for (const version of [2, 3]) {
-    await applyAll(c, file);
-    const view = await c.until('web', isRolledBack);
+    await applyAll(cluster, file);
+    const view = await cluster.until('web', isRolledBack);
     t.strictSame([view.rollout.failure?.version, idsOf(view)], [version, idsOf(first)]);
   }
-  c.brokenNodeId = '';
-  await applyAll(c, file);
-  t.match(await c.settle('web'), { instances: [{ version: 4 }] });
-  c.sim.checkAll();
+  cluster.brokenNodeId = '';
+  await applyAll(cluster, file);
+  t.match(await cluster.settle('web'), { instances: [{ version: 4 }] });
+  cluster.sim.checkAll();
 });

@@ -25,19 +25,24 @@ const errorOf = (call: unknown) =>
   );
 
 /** Expects the same error from a dry run and a real one, and that neither proposes anything. */
-async function expectRejected(c: ServiceCluster, body: object, code: string, path: FieldPath) {
-  const count = ({ queues, services, schedules } = c.state) =>
+async function expectRejected(
+  cluster: ServiceCluster,
+  body: object,
+  code: string,
+  path: FieldPath,
+) {
+  const count = ({ queues, services, schedules } = cluster.state) =>
     queues.byName.size + services.byId.size + [...schedules.values()].length;
   const before = count();
   for (const dryRun of [true, false]) {
     const query = dryRun ? { dryRun: 'true' } : {};
-    const error = await errorOf(c.call('apply', { body, query }));
+    const error = await errorOf(cluster.call('apply', { body, query }));
     t.strictSame([error?.code, error?.path, count()], [code, path, before], `${path} ${dryRun}`);
   }
 }
 
 t.test('a schedule that depends on an unknown task', async (t) => {
-  const c = await ServiceCluster.open([]);
+  const cluster = await ServiceCluster.open([]);
   const others = { queues: { half: { concurrency: 1 } }, services: { half: service } };
   for (const [what, path] of [
     [{ workflow }, ['workflow', 'tasks', 1, 'dependsOn', 1]],
@@ -46,24 +51,24 @@ t.test('a schedule that depends on an unknown task', async (t) => {
   ] as const) {
     const n = { every: '1h', ...what };
     const body = { ...others, schedules: { n } };
-    await expectRejected(c, body, 'dependencyNotFound', ['schedules', 'n', ...path]);
-    const error = await errorOf(c.call('upsertSchedule', { body: { id: 'n', ...n } }));
+    await expectRejected(cluster, body, 'dependencyNotFound', ['schedules', 'n', ...path]);
+    const error = await errorOf(cluster.call('upsertSchedule', { body: { id: 'n', ...n } }));
     t.strictSame(error?.path, path);
     t.equal(
       /did you mean (.*)\?$/.exec(error?.reason ?? '')?.[1],
       path[1] === 'tasks' ? 'build' : undefined,
     );
   }
-  const error = await errorOf(c.call('submitWorkflow', { body: workflow }));
+  const error = await errorOf(cluster.call('submitWorkflow', { body: workflow }));
   t.match(error?.reason, /; did you mean build\?$/);
 });
 
 t.test('a rejection names its field', async () => {
-  const c = await ServiceCluster.open([]);
-  await c.apply('a', service);
+  const cluster = await ServiceCluster.open([]);
+  await cluster.apply('a', service);
   const moved = { services: { a: { ...service, queue: 'b' } } };
-  await expectRejected(c, moved, 'serviceConflict', ['services', 'a', 'queue']);
-  await c.call('submitWorkflow', {
+  await expectRejected(cluster, moved, 'serviceConflict', ['services', 'a', 'queue']);
+  await cluster.call('submitWorkflow', {
     body: {
       tasks: [
         { id: 'a', run },
@@ -72,24 +77,27 @@ t.test('a rejection names its field', async () => {
     },
   });
   const ordered = { queues: { q: { ordered: true } } };
-  await expectRejected(c, ordered, 'orderConflict', ['queues', 'q', 'ordered']);
+  await expectRejected(cluster, ordered, 'orderConflict', ['queues', 'q', 'ordered']);
 });
 
 t.test('the parts of a file count together towards the number of queues and services', async () => {
-  const c = await ServiceCluster.open([]);
+  const cluster = await ServiceCluster.open([]);
   const queue = { concurrency: 1 };
   for (let left = MAX_QUEUES - 1; left > 0; left -= MAX_SERVICES)
-    await c.call('apply', {
+    await cluster.call('apply', {
       body: { queues: many(`q${left}-`, Math.min(left, MAX_SERVICES), queue) },
     });
-  await expectRejected(c, { queues: many('x', 2, queue) }, 'tooManyQueues', ['queues', 'x1']);
-  await c.apply('a', service);
+  await expectRejected(cluster, { queues: many('x', 2, queue) }, 'tooManyQueues', ['queues', 'x1']);
+  await cluster.apply('a', service);
   const services = many('s', MAX_SERVICES, service);
-  await expectRejected(c, { services }, 'serviceConflict', ['services', `s${MAX_SERVICES - 1}`]);
+  await expectRejected(cluster, { services }, 'serviceConflict', [
+    'services',
+    `s${MAX_SERVICES - 1}`,
+  ]);
 });
 
 t.test('at any size limit, a file is applied whole or not at all', async (t) => {
-  const c = await ServiceCluster.open([]);
+  const cluster = await ServiceCluster.open([]);
   const sections = {
     queues: { concurrency: 1 },
     services: service,
@@ -98,11 +106,15 @@ t.test('at any size limit, a file is applied whole or not at all', async (t) => 
   for (const [section, value] of Object.entries(sections)) {
     const seen = new Set<string>();
     for (let room = 200; !seen.has('applied') && room < 1e6; room = Math.ceil(room * 1.03)) {
-      const before = stateBytes(c.state);
-      c.state.settings = { ...c.state.settings, maxStateBytes: before + room };
-      const error = await errorOf(c.call('apply', { body: { [section]: many('a', 6, value) } }));
+      const before = stateBytes(cluster.state);
+      cluster.state.settings = { ...cluster.state.settings, maxStateBytes: before + room };
+      const error = await errorOf(
+        cluster.call('apply', { body: { [section]: many('a', 6, value) } }),
+      );
       seen.add(
-        error === null ? 'applied' : `${error.code}, grown by ${stateBytes(c.state) - before}`,
+        error === null
+          ? 'applied'
+          : `${error.code}, grown by ${stateBytes(cluster.state) - before}`,
       );
     }
     t.strictSame([...seen], ['stateFull, grown by 0', 'applied'], section);
@@ -110,7 +122,7 @@ t.test('at any size limit, a file is applied whole or not at all', async (t) => 
 });
 
 t.test('a duration out of range gets its one range, in durations', async (t) => {
-  const c = await ServiceCluster.open([]);
+  const cluster = await ServiceCluster.open([]);
   for (const [leaseDuration, shown] of [
     [2_592_000_000, '30d'],
     ['30d', '30d'],
@@ -119,17 +131,19 @@ t.test('a duration out of range gets its one range, in durations', async (t) => 
     [0.5, '0.5ms'],
   ]) {
     const body = { tasks: [{ id: 'a', run, exclusive: true, leaseDuration }] };
-    const error = await errorOf(c.call('submitWorkflow', { body }));
+    const error = await errorOf(cluster.call('submitWorkflow', { body }));
     t.equal(error?.reason, `${shown} is out of range: give a duration from 1s to 10m`);
   }
-  const error = await errorOf(c.apply('a', { healthCheck: { tcp: true, interval: 7_200_000 } }));
+  const error = await errorOf(
+    cluster.apply('a', { healthCheck: { tcp: true, interval: 7_200_000 } }),
+  );
   t.equal(error?.reason, '2h is out of range: give a duration from 100ms to 1h');
-  const negative = await errorOf(c.apply('a', { shutdownDelay: -1 }));
+  const negative = await errorOf(cluster.apply('a', { shutdownDelay: -1 }));
   t.equal(negative?.reason, '-1ms is out of range: give a duration from 0 to 1h');
 });
 
 t.test('every duration of a file is checked as a number too', async (t) => {
-  const c = await ServiceCluster.open([]);
+  const cluster = await ServiceCluster.open([]);
   const fields = {
     services: [
       'beforeRollout.timeout',
@@ -158,7 +172,7 @@ t.test('every duration of a file is checked as a number too', async (t) => {
   for (const section of ['services', 'queues', 'schedules'] as const)
     for (const path of fields[section].map((field) => field.split('.'))) {
       const body = { [section]: { a: set(valid[section], path) } };
-      const error = await errorOf(c.call('apply', { body }));
+      const error = await errorOf(cluster.call('apply', { body }));
       t.strictSame(error?.path, [section, 'a', ...path]);
       t.match(error?.reason, /is out of range: give a duration from/);
     }

@@ -23,20 +23,22 @@ const LARGE_BYTES = 200 << 10;
 const named = (id: string) => ({ params: { id } });
 
 /** `backups` has the `backup` of each volume. */
-function apply(c: ServiceCluster, backups: object, services: object = { db: DB }) {
+function apply(cluster: ServiceCluster, backups: object, services: object = { db: DB }) {
   const volumes = Object.fromEntries(
     Object.entries(backups).map(([name, backup]) => [name, { backup }]),
   );
-  return c.call('apply', { body: { name: 'shop', services, volumes } });
+  return cluster.call('apply', { body: { name: 'shop', services, volumes } });
 }
 
 async function open(backups: object, services?: object): Promise<ServiceCluster> {
-  const c = await ServiceCluster.open(['a']);
+  const cluster = await ServiceCluster.open(['a']);
   const { to, credentials } = STORE;
-  await c.call('setBackupStore', { body: { to, credentials, recoveryPublicKey: KEY.publicKey } });
-  await apply(c, backups, services);
-  await c.elapse(3000);
-  return c;
+  await cluster.call('setBackupStore', {
+    body: { to, credentials, recoveryPublicKey: KEY.publicKey },
+  });
+  await apply(cluster, backups, services);
+  await cluster.elapse(3000);
+  return cluster;
 }
 
 function findTask({ state }: ServiceCluster, name = 'shop.db') {
@@ -45,10 +47,10 @@ function findTask({ state }: ServiceCluster, name = 'shop.db') {
 }
 
 /** Makes a backup of this size, and returns its id. */
-async function backUp(c: ServiceCluster, bytes = 500, name = 'shop.db'): Promise<string> {
-  await c.call('backUpVolume', named(name));
-  await c.elapse(1000);
-  const task = must(findTask(c, name), 'the backup has a task');
+async function backUp(cluster: ServiceCluster, bytes = 500, name = 'shop.db'): Promise<string> {
+  await cluster.call('backUpVolume', named(name));
+  await cluster.elapse(1000);
+  const task = must(findTask(cluster, name), 'the backup has a task');
   const step = {
     type: 'finishBackup',
     uploadId: 'upload',
@@ -59,305 +61,322 @@ async function backUp(c: ServiceCluster, bytes = 500, name = 'shop.db'): Promise
     bytes,
     plainBytes: 2 * bytes,
   };
-  await c.call('takeVolumeStep', {
+  await cluster.call('takeVolumeStep', {
     ...named('w1'),
     body: { task: task.id, epoch: task.status.epoch, step },
   });
-  await c.crash(task.id, 0);
-  return must(c.state.volumes.backups.get(name)?.last, 'the backup was recorded').id;
+  await cluster.succeed(task.id);
+  return must(cluster.state.volumes.backups.get(name)?.last, 'the backup was recorded').id;
 }
 
-async function finishMigration(c: ServiceCluster, exitCode = 0): Promise<void> {
-  await c.elapse(1000);
-  await c.crash((await c.get('shop.web')).beforeRolloutTaskId ?? '', exitCode);
-  await c.elapse(1000);
+async function finishMigration(cluster: ServiceCluster, exitCode = 0): Promise<void> {
+  await cluster.elapse(1000);
+  await cluster.exit((await cluster.get('shop.web')).beforeRolloutTaskId ?? '', exitCode);
+  await cluster.elapse(1000);
 }
 
-const plan = (c: ServiceCluster, query = {}) =>
-  c.call('planVolumeRestore', { ...named('shop.db'), query });
-const listIds = async (c: ServiceCluster) =>
-  (await c.call('listVolumeBackups', named('shop.db'))).backups.map(({ id }) => id);
-const listAlerts = async (c: ServiceCluster, context = {}) =>
-  (await c.call('getAlerts', {}, context)).alerts.filter(({ code }) =>
+const plan = (cluster: ServiceCluster, query = {}) =>
+  cluster.call('planVolumeRestore', { ...named('shop.db'), query });
+const listIds = async (cluster: ServiceCluster) =>
+  (await cluster.call('listVolumeBackups', named('shop.db'))).backups.map(({ id }) => id);
+const listAlerts = async (cluster: ServiceCluster, context = {}) =>
+  (await cluster.call('getAlerts', {}, context)).alerts.filter(({ code }) =>
     code.startsWith('volumeBackup'),
   );
 
 t.test('a backup that collapses raises a warning, and its predecessor is kept', async (t) => {
-  const c = await open({ db: ONLY_LAST });
-  const full = await backUp(c, LARGE_BYTES);
-  await backUp(c, 233);
+  const cluster = await open({ db: ONLY_LAST });
+  const full = await backUp(cluster, LARGE_BYTES);
+  await backUp(cluster, 233);
   t.match(
-    describeRestorePlan(await plan(c), 0).join('\n'),
+    describeRestorePlan(await plan(cluster), 0).join('\n'),
     containing(`holds 466 B (233 B in the store). The backup before it, ${full}, holds 400 KiB`),
   );
 
-  const empty = await backUp(c, 233);
+  const empty = await backUp(cluster, 233);
   const remedy = containing(`volumes restore shop.db --backup ${full}`);
-  t.same(await listIds(c), [empty, full]);
-  t.match(await listAlerts(c), [{ code: 'volumeBackupShrunk', text: remedy }]);
-  t.match((await plan(c)).warnings, [remedy]);
-  t.same(await listAlerts(c, callerOf('read', ['blog.*'])), []);
+  t.same(await listIds(cluster), [empty, full]);
+  t.match(await listAlerts(cluster), [{ code: 'volumeBackupShrunk', text: remedy }]);
+  t.match((await plan(cluster)).warnings, [remedy]);
+  t.same(await listAlerts(cluster, callerOf('read', ['blog.*'])), []);
 
-  const refilled = await backUp(c, LARGE_BYTES);
-  t.same(await listAlerts(c), []);
-  t.same(await listIds(c), [refilled, full], 'new rows do not replace the lost rows');
+  const refilled = await backUp(cluster, LARGE_BYTES);
+  t.same(await listAlerts(cluster), []);
+  t.same(await listIds(cluster), [refilled, full], 'new rows do not replace the lost rows');
 });
 
 t.test('deleting the larger backup ends the warning, and mayShrink prevents it', async (t) => {
-  const c = await open({ db: ONLY_LAST });
-  const full = await backUp(c, LARGE_BYTES);
-  await backUp(c);
-  await c.call('deleteBackup', named(full));
-  t.same(await listAlerts(c), []);
-  await backUp(c);
-  t.same(await listAlerts(c), []);
+  const cluster = await open({ db: ONLY_LAST });
+  const full = await backUp(cluster, LARGE_BYTES);
+  await backUp(cluster);
+  await cluster.call('deleteBackup', named(full));
+  t.same(await listAlerts(cluster), []);
+  await backUp(cluster);
+  t.same(await listAlerts(cluster), []);
 
-  await apply(c, { db: { ...ONLY_LAST, mayShrink: true } });
-  await backUp(c, LARGE_BYTES);
-  const empty = await backUp(c);
-  t.same([await listAlerts(c), await listIds(c)], [[], [empty]]);
+  await apply(cluster, { db: { ...ONLY_LAST, mayShrink: true } });
+  await backUp(cluster, LARGE_BYTES);
+  const empty = await backUp(cluster);
+  t.same([await listAlerts(cluster), await listIds(cluster)], [[], [empty]]);
 });
 
 t.test('a changed dump command replaces a running backup, or begins a backup', async (t) => {
-  const c = await open({ db: DUMP });
-  const { id, status } = must(findTask(c), 'the first backup runs');
+  const cluster = await open({ db: DUMP });
+  const { id, status } = must(findTask(cluster), 'the first backup runs');
   const { epoch } = status;
-  await apply(c, { db: { ...DUMP, dump: ['second'] } });
-  await c.elapse(1000);
-  t.match(findTask(c), { id, status: { state: 'running', attempt: 1 } });
-  t.notOk(c.workers.get('w1')?.attempts.has(epoch), 'the worker has ended the old dump');
+  await apply(cluster, { db: { ...DUMP, dump: ['second'] } });
+  await cluster.elapse(1000);
+  t.match(findTask(cluster), { id, status: { state: 'running', attempt: 1 } });
+  t.notOk(cluster.workers.get('w1')?.attempts.has(epoch), 'the worker has ended the old dump');
 
-  await backUp(c);
-  await apply(c, { db: { ...DUMP, dump: ['third'] } });
-  await c.elapse(2000);
-  t.ok(findTask(c));
-  t.same(await listAlerts(c), []);
+  await backUp(cluster);
+  await apply(cluster, { db: { ...DUMP, dump: ['third'] } });
+  await cluster.elapse(2000);
+  t.ok(findTask(cluster));
+  t.same(await listAlerts(cluster), []);
 });
 
 t.test('a changed restore command begins no backup, but the plan names it', async (t) => {
-  const c = await open({ db: DUMP });
-  await backUp(c);
-  t.same((await plan(c)).warnings, []);
-  t.notMatch(Buffer.concat([...c.sim.bucket.values()]).toString(), /hunter2/);
+  const cluster = await open({ db: DUMP });
+  await backUp(cluster);
+  t.same((await plan(cluster)).warnings, []);
+  t.notMatch(Buffer.concat([...cluster.sim.bucket.values()]).toString(), /hunter2/);
 
-  await apply(c, { db: { ...DUMP, restore: ['other'] } });
-  await c.elapse(2000);
-  t.equal(findTask(c), undefined);
-  t.match((await plan(c)).warnings, [/the restore command of shop\.db has changed/]);
+  await apply(cluster, { db: { ...DUMP, restore: ['other'] } });
+  await cluster.elapse(2000);
+  t.equal(findTask(cluster), undefined);
+  t.match((await plan(cluster)).warnings, [/the restore command of shop\.db has changed/]);
 });
 
 t.test('the alert about a backup that waits for other backups names them', async (t) => {
   const volumes = ['a', 'b', 'c'].map((name) => ({ name }));
   const hourly = { a: { live: true }, b: { live: true } };
-  const c = await open(hourly, { db: { ...DB, volumes } });
-  await apply(c, { ...hourly, c: { live: true, every: '1s' } }, { db: { ...DB, volumes } });
-  await c.elapse(32_000);
+  const cluster = await open(hourly, { db: { ...DB, volumes } });
+  await apply(cluster, { ...hourly, c: { live: true, every: '1s' } }, { db: { ...DB, volumes } });
+  await cluster.elapse(32_000);
 
-  t.match(await listAlerts(c), [{ text: /still busy with shop\.a and shop\.b/ }]);
-  t.match(await listAlerts(c, callerOf('read', ['shop.c'])), [
+  t.match(await listAlerts(cluster), [{ text: /still busy with shop\.a and shop\.b/ }]);
+  t.match(await listAlerts(cluster, callerOf('read', ['shop.c'])), [
     { text: /with another team's volume and another/ },
   ]);
 });
 
 t.test('the first archive waits for its writer, but only for one interval', async (t) => {
-  const c = await open({ db: { live: true, every: '6s' } }, { db: { ...DB, command: ['slow'] } });
-  t.equal(findTask(c), undefined);
-  await c.elapse(5000);
-  t.ok(findTask(c));
+  const cluster = await open(
+    { db: { live: true, every: '6s' } },
+    { db: { ...DB, command: ['slow'] } },
+  );
+  t.equal(findTask(cluster), undefined);
+  await cluster.elapse(5000);
+  t.ok(findTask(cluster));
 });
 
 t.test('the plan warns of a later migration, and its command repeats the migration', async (t) => {
-  const c = await open({ db: DUMP }, { db: DB, web: WEB });
-  const before = await backUp(c);
-  await finishMigration(c);
-  await backUp(c);
-  await c.call('restartService', { ...named('shop.web'), body: {} });
-  const { beforeRolloutTaskId, version } = await c.settle('shop.web');
-  t.same((await plan(c)).warnings, []);
-  t.match((await plan(c, { backup: before })).warnings, [/services restart shop\.web --migrate/]);
+  const cluster = await open({ db: DUMP }, { db: DB, web: WEB });
+  const before = await backUp(cluster);
+  await finishMigration(cluster);
+  await backUp(cluster);
+  await cluster.call('restartService', { ...named('shop.web'), body: {} });
+  const { beforeRolloutTaskId, version } = await cluster.settle('shop.web');
+  t.same((await plan(cluster)).warnings, []);
+  t.match((await plan(cluster, { backup: before })).warnings, [
+    /services restart shop\.web --migrate/,
+  ]);
 
   const migrate = (requestId: string) =>
-    c.call('restartService', { ...named('shop.web'), body: { migrate: true, requestId } });
+    cluster.call('restartService', { ...named('shop.web'), body: { migrate: true, requestId } });
   await migrate('fails');
-  await finishMigration(c, 1);
-  t.match(await c.get('shop.web'), { version, counts: { healthy: 1 } }, 'the instance stays');
+  await finishMigration(cluster, 1);
+  t.match(await cluster.get('shop.web'), { version, counts: { healthy: 1 } }, 'the instance stays');
 
   await migrate('succeeds');
   await migrate('succeeds');
-  await finishMigration(c);
-  const migrated = await c.settle('shop.web');
+  await finishMigration(cluster);
+  const migrated = await cluster.settle('shop.web');
   t.equal(migrated.version, version + 2);
   t.not(migrated.beforeRolloutTaskId, beforeRolloutTaskId);
-  t.match((await plan(c)).warnings, [/has run its migration/]);
+  t.match((await plan(cluster)).warnings, [/has run its migration/]);
 });
 
 t.test('the other volumes take the backups that are nearest to a named backup', async (t) => {
   const db = { ...DB, volumes: [{ name: 'db' }, { name: 'files' }] };
-  const c = await open({ db: DUMP, files: { live: true } }, { db });
+  const cluster = await open({ db: DUMP, files: { live: true } }, { db });
   const backUpBoth = async () => {
-    await c.elapse(3000);
-    return [await backUp(c), await backUp(c, 500, 'shop.files')];
+    await cluster.elapse(3000);
+    return [await backUp(cluster), await backUp(cluster, 500, 'shop.files')];
   };
   await backUpBoth();
   const middle = await backUpBoth();
   const newest = await backUpBoth();
 
   const listChosen = async (query = {}) =>
-    (await plan(c, query)).volumes.map(({ backup }) => backup?.id);
+    (await plan(cluster, query)).volumes.map(({ backup }) => backup?.id);
   t.same(await listChosen({ backup: middle[0] }), middle);
   t.same(await listChosen(), newest);
 });
 
 t.test('a lost volume without a backup gets no advice to restore', async (t) => {
-  const c = await open({ db: DUMP });
-  c.disks.set('w1', []);
-  c.workers.get('w1')?.attempts.clear();
-  await c.join('w1', 'a');
+  const cluster = await open({ db: DUMP });
+  cluster.disks.set('w1', []);
+  cluster.workers.get('w1')?.attempts.clear();
+  await cluster.join('w1', 'a');
 
-  const { blocked } = await c.until('shop.db', (view) => /is missing/.test(view.blocked ?? ''));
+  const { blocked } = await cluster.until('shop.db', (view) =>
+    /is missing/.test(view.blocked ?? ''),
+  );
   t.notMatch(blocked, /volumes restore/);
 });
 
 t.test('under cluster version 5, the records get nothing that 0.8.0 would not write', async (t) => {
-  const c = await open({ db: ONLY_LAST });
-  await c.setVersion(VERSION_5);
+  const cluster = await open({ db: ONLY_LAST });
+  await cluster.setVersion(VERSION_5);
   const tooEarly = { code: 'upgradeUnfinished' };
-  await t.rejects(apply(c, { db: { ...DUMP, mayShrink: true } }), tooEarly);
-  await t.rejects(apply(c, { db: { ...DUMP, idleTimeout: '2h' } }), tooEarly);
+  await t.rejects(apply(cluster, { db: { ...DUMP, mayShrink: true } }), tooEarly);
+  await t.rejects(apply(cluster, { db: { ...DUMP, idleTimeout: '2h' } }), tooEarly);
   await t.rejects(
-    c.call('restartService', { ...named('shop.db'), body: { migrate: true } }),
+    cluster.call('restartService', { ...named('shop.db'), body: { migrate: true } }),
     tooEarly,
   );
 
-  const full = await backUp(c, LARGE_BYTES);
-  const empty = await backUp(c);
-  await apply(c, { db: { ...ONLY_LAST, dump: ['other'] } }, { db: DB, web: WEB });
-  await finishMigration(c);
+  const full = await backUp(cluster, LARGE_BYTES);
+  const empty = await backUp(cluster);
+  await apply(cluster, { db: { ...ONLY_LAST, dump: ['other'] } }, { db: DB, web: WEB });
+  await finishMigration(cluster);
 
-  t.same(Object.keys(c.state.volumes.backups.get('shop.db')?.last ?? {}), [
+  t.same(Object.keys(cluster.state.volumes.backups.get('shop.db')?.last ?? {}), [
     'id',
     'createdAt',
     'bytes',
     'volumeId',
     'store',
   ]);
-  t.equal(c.state.services.byId.get('shop.web')?.lastMigration, undefined);
-  t.same(await listIds(c), [empty, full], 'the protection needs no record');
-  t.match((await plan(c, { backup: full })).warnings, [
+  t.equal(cluster.state.services.byId.get('shop.web')?.lastMigration, undefined);
+  t.same(await listIds(cluster), [empty, full], 'the protection needs no record');
+  t.match((await plan(cluster, { backup: full })).warnings, [
     /has run its migration.*apply a new version/,
   ]);
 });
 
 t.test('a database whose file does not declare its secret is told about that line', async (t) => {
-  const c = await open({ db: DUMP }, { db: { ...DB, env: { PASSWORD: { secret: 'PASSWORD' } } } });
-  t.match((await c.get('shop.db')).blocked, /list it under secrets: in the file/);
+  const cluster = await open(
+    { db: DUMP },
+    { db: { ...DB, env: { PASSWORD: { secret: 'PASSWORD' } } } },
+  );
+  t.match((await cluster.get('shop.db')).blocked, /list it under secrets: in the file/);
 });
 
 /** Submits the restore of the newest backup, and returns a function that takes the task's steps. */
-async function beginRestore(c: ServiceCluster, query: { test?: 'true' }, fields = {}) {
-  const volumes = (await plan(c, query)).volumes.map(({ name, replaces, backup }) => ({
+async function beginRestore(cluster: ServiceCluster, query: { test?: 'true' }, fields = {}) {
+  const volumes = (await plan(cluster, query)).volumes.map(({ name, replaces, backup }) => ({
     name,
     replacedId: replaces?.id,
     backupId: backup?.id,
     fileKey: '0'.repeat(32),
     ...fields,
   }));
-  const { taskId } = await c.call('restoreVolume', {
+  const { taskId } = await cluster.call('restoreVolume', {
     ...named('shop.db'),
     body: { nodeId: 'w1', volumes, test: 'test' in query },
   });
-  await c.elapse(1000);
-  const { epoch } = must(c.state.tasks.get(taskId as never), 'the restore has a task').status;
+  await cluster.elapse(1000);
+  const { epoch } = must(cluster.state.tasks.get(taskId as never), 'the restore has a task').status;
   const step = (type: string) =>
-    c.call('takeVolumeStep', { ...named('w1'), body: { task: taskId, epoch, step: { type } } });
+    cluster.call('takeVolumeStep', {
+      ...named('w1'),
+      body: { task: taskId, epoch, step: { type } },
+    });
   return { taskId, step };
 }
 
 const OLD_WORKER = { capabilities: { programs: true, handlers: [], features: ['volumeBackups'] } };
 
 t.test('a test of a restore can stop nothing, and backups continue beside it', async (t) => {
-  const c = await open({ db: DUMP });
-  await backUp(c);
-  const backup = await c.call('backUpVolume', named('shop.db'));
-  const { taskId, step } = await beginRestore(c, { test: 'true' });
+  const cluster = await open({ db: DUMP });
+  await backUp(cluster);
+  const backup = await cluster.call('backUpVolume', named('shop.db'));
+  const { taskId, step } = await beginRestore(cluster, { test: 'true' });
 
   t.match(await step('beginRestore'), { isTest: true });
   for (const type of ['stopUsers', 'finishRestore', 'beginBackup'])
     await t.rejects(step(type), { message: /is only a test/ });
-  t.match(findTask(c), { id: backup.taskId, status: { cancelRequested: false } });
-  await backUp(c);
-  await t.rejects(beginRestore(c, { test: 'true' }), { message: /another test/ });
+  t.match(findTask(cluster), { id: backup.taskId, status: { cancelRequested: false } });
+  await backUp(cluster);
+  await t.rejects(beginRestore(cluster, { test: 'true' }), { message: /another test/ });
 
-  await c.crash(taskId, 0);
-  const second = await beginRestore(c, { test: 'true' });
-  t.equal((await beginRestore(c, { test: 'true' })).taskId, second.taskId, 'a repeated request');
-  await beginRestore(c, {});
+  await cluster.succeed(taskId);
+  const second = await beginRestore(cluster, { test: 'true' });
+  t.equal(
+    (await beginRestore(cluster, { test: 'true' })).taskId,
+    second.taskId,
+    'a repeated request',
+  );
+  await beginRestore(cluster, {});
   t.match(
-    await c.call('getTask', named(second.taskId)),
+    await cluster.call('getTask', named(second.taskId)),
     { state: 'cancelled' },
     'a real restore ends the test',
   );
 });
 
 t.test('a test needs and reserves memory beside the live service', async (t) => {
-  const c = await open({ db: DUMP });
+  const cluster = await open({ db: DUMP });
   const setMemory = (memoryMiB: number) =>
-    c.join('w1', 'a', 10, { capacity: { cpuMillis: 0, memoryMiB, slots: 10 } });
-  await backUp(c);
+    cluster.join('w1', 'a', 10, { capacity: { cpuMillis: 0, memoryMiB, slots: 10 } });
+  await backUp(cluster);
   await setMemory(1000);
-  await apply(c, { db: DUMP }, { db: { ...DB, resources: { memory: '600MiB' } } });
-  await c.settle('shop.db');
-  await t.rejects(plan(c, { test: 'true' }), { message: /needs 600 MiB of memory beside/ });
+  await apply(cluster, { db: DUMP }, { db: { ...DB, resources: { memory: '600MiB' } } });
+  await cluster.settle('shop.db');
+  await t.rejects(plan(cluster, { test: 'true' }), { message: /needs 600 MiB of memory beside/ });
 
   await setMemory(1200);
-  const { taskId } = await beginRestore(c, { test: 'true' });
-  t.match(await c.call('getTask', named(taskId)), { state: 'running' });
-  t.equal([...c.state.nodes.values()][0]?.used.memoryMiB, 1200);
+  const { taskId } = await beginRestore(cluster, { test: 'true' });
+  t.match(await cluster.call('getTask', named(taskId)), { state: 'running' });
+  t.equal([...cluster.state.nodes.values()][0]?.used.memoryMiB, 1200);
 });
 
 t.test('a worker of 0.8.0 gets no test, file or reference to a volume', async (t) => {
-  const c = await open({ db: DUMP });
-  await backUp(c);
-  const { step } = await beginRestore(c, { test: 'true' });
-  await c.join('w1', 'a', 10, OLD_WORKER);
+  const cluster = await open({ db: DUMP });
+  await backUp(cluster);
+  const { step } = await beginRestore(cluster, { test: 'true' });
+  await cluster.join('w1', 'a', 10, OLD_WORKER);
   await t.rejects(step('beginRestore'), { message: /need a worker of 0\.9\.0/ });
-  await t.rejects(plan(c, { test: 'true' }), { message: /cannot test a restore/ });
-  t.match((await plan(c)).warnings, [/cannot check the restored data/]);
+  await t.rejects(plan(cluster, { test: 'true' }), { message: /cannot test a restore/ });
+  t.match((await plan(cluster)).warnings, [/cannot check the restored data/]);
 
   const web = { command: ['serve', `\${volumes.db}`], volumes: [{ name: 'db', readOnly: true }] };
-  await apply(c, { db: { ...DUMP, restore: { file: 'dump.rdb' } } }, { db: DB, web });
-  await c.elapse(2000);
-  t.match(await c.get('shop.web'), { blocked: /references to the directories of volumes/ });
-  await c.call('removeService', named('shop.web'));
-  await t.rejects(plan(c), { message: /cannot restore a dump as a file/ });
+  await apply(cluster, { db: { ...DUMP, restore: { file: 'dump.rdb' } } }, { db: DB, web });
+  await cluster.elapse(2000);
+  t.match(await cluster.get('shop.web'), { blocked: /references to the directories of volumes/ });
+  await cluster.call('removeService', named('shop.web'));
+  await t.rejects(plan(cluster), { message: /cannot restore a dump as a file/ });
 });
 
 t.test(
   'a wrong file or reference is refused, and only the check works before version 6',
   async (t) => {
-    const c = await open({ db: DUMP });
-    await backUp(c);
+    const cluster = await open({ db: DUMP });
+    await backUp(cluster);
     for (const file of ['', '/etc/passwd', '../id', 'a/../../id', 'a/', `\${volumes.db}/a`])
-      await t.rejects(apply(c, { db: { ...DUMP, restore: { file } } }), {
+      await t.rejects(apply(cluster, { db: { ...DUMP, restore: { file } } }), {
         message: /within the volume/,
       });
-    await t.rejects(apply(c, { db: { ...DUMP, restore: [`\${volumes.bd}`] } }), {
+    await t.rejects(apply(cluster, { db: { ...DUMP, restore: [`\${volumes.bd}`] } }), {
       message: /has only volumes\.db/,
     });
 
-    await c.setVersion(VERSION_5);
+    await cluster.setVersion(VERSION_5);
     const tooEarly = { code: 'upgradeUnfinished' };
-    await t.rejects(apply(c, { db: { ...DUMP, restore: { file: 'a' } } }), tooEarly);
+    await t.rejects(apply(cluster, { db: { ...DUMP, restore: { file: 'a' } } }), tooEarly);
     await t.rejects(
-      apply(c, { db: DUMP }, { db: { ...DB, env: { DIR: `\${volumes.db}` } } }),
+      apply(cluster, { db: DUMP }, { db: { ...DB, env: { DIR: `\${volumes.db}` } } }),
       tooEarly,
     );
-    await t.rejects(plan(c, { test: 'true' }), tooEarly);
+    await t.rejects(plan(cluster, { test: 'true' }), tooEarly);
 
-    const checked = await beginRestore(c, {});
+    const checked = await beginRestore(cluster, {});
     t.match(JSON.stringify(await checked.step('beginRestore')), /"check":/);
-    await c.crash(checked.taskId, 0);
-    const skipped = await beginRestore(c, {}, { skipCheck: true });
+    await cluster.succeed(checked.taskId);
+    const skipped = await beginRestore(cluster, {}, { skipCheck: true });
     t.notMatch(JSON.stringify(await skipped.step('beginRestore')), /"check":/);
   },
 );

@@ -8,25 +8,25 @@ const VERSION_4 = { number: 4, release: '0.7.0', next: null };
 const VARIABLE = '${cluster.managers}';
 const MOVED = 'https://new1:7101,https://new2:7101';
 
-const getAddresses = async (c: ServiceCluster): Promise<string> =>
-  (await c.call('listManagers')).managers.map(({ api }) => api).join();
-const listAssignments = (c: ServiceCluster) => [
-  ...(c.workers.get('w1') as FakeWorker).attempts.values(),
+const getAddresses = async (cluster: ServiceCluster): Promise<string> =>
+  (await cluster.call('listManagers')).managers.map(({ api }) => api).join();
+const listAssignments = (cluster: ServiceCluster) => [
+  ...(cluster.workers.get('w1') as FakeWorker).attempts.values(),
 ];
 
 /** From now on, the leader believes that the managers have other addresses, as after a restore. */
-function moveManagers(c: ServiceCluster): void {
+function moveManagers(cluster: ServiceCluster): void {
   const managers = MOVED.split(',').map((api) => ({
-    ...c.sim.leader.replica.members.managers[0],
+    ...cluster.sim.leader.replica.members.managers[0],
     api,
   }));
-  Object.defineProperty(c.sim.leader.replica.members, 'managers', { value: managers });
+  Object.defineProperty(cluster.sim.leader.replica.members, 'managers', { value: managers });
 }
 
-async function replaceInstance(c: ServiceCluster, id: string): Promise<void> {
-  const [old] = idsOf(await c.get(id));
-  await c.crash(old as string);
-  await c.until(id, ({ instances }) =>
+async function replaceInstance(cluster: ServiceCluster, id: string): Promise<void> {
+  const [old] = idsOf(await cluster.get(id));
+  await cluster.crash(old as string);
+  await cluster.until(id, ({ instances }) =>
     instances.some((each) => each.id !== old && each.state === 'healthy'),
   );
 }
@@ -45,59 +45,63 @@ const expect = (managers: string, literal: string) => ({
 });
 
 t.test('a new instance gets the current managers, and apply replaces the others', async (t) => {
-  const c = await ServiceCluster.open(['a']);
-  await c.setVersion(NEWEST_VERSION);
-  const old = await getAddresses(c);
-  await c.deploy('api', define(VARIABLE, old));
-  t.match(listAssignments(c), [expect(old, old)]);
-  t.match((await c.apply('api', define(VARIABLE, old))).changes, [{ action: 'none' }]);
+  const cluster = await ServiceCluster.open(['a']);
+  await cluster.setVersion(NEWEST_VERSION);
+  const old = await getAddresses(cluster);
+  await cluster.deploy('api', define(VARIABLE, old));
+  t.match(listAssignments(cluster), [expect(old, old)]);
+  t.match((await cluster.apply('api', define(VARIABLE, old))).changes, [{ action: 'none' }]);
 
-  moveManagers(c);
-  await replaceInstance(c, 'api');
-  t.match(listAssignments(c), [expect(MOVED, old)], 'an address that the user wrote out stays');
-  t.same((await c.get('api')).definition.env, { MANAGERS: MOVED, LITERAL: old });
-  const { changes } = await c.apply('api', define(VARIABLE, old));
+  moveManagers(cluster);
+  await replaceInstance(cluster, 'api');
+  t.match(
+    listAssignments(cluster),
+    [expect(MOVED, old)],
+    'an address that the user wrote out stays',
+  );
+  t.same((await cluster.get('api')).definition.env, { MANAGERS: MOVED, LITERAL: old });
+  const { changes } = await cluster.apply('api', define(VARIABLE, old));
   t.match(changes, [{ action: 'update', replacesInstances: true }]);
 });
 
 t.test('a service that 0.7.0 has stored is converted without a restart', async (t) => {
-  const c = await ServiceCluster.open(['a']);
-  await c.setVersion(VERSION_4);
-  const old = await getAddresses(c);
-  const before = await c.deploy('api', define(old, ''));
-  await c.deploy('early', { env: { MANAGERS: VARIABLE } });
-  t.notMatch(JSON.stringify([...c.state.services.byId.values()]), /"managers"/);
-  await c.call('removeService', { params: { id: 'early' } });
+  const cluster = await ServiceCluster.open(['a']);
+  await cluster.setVersion(VERSION_4);
+  const old = await getAddresses(cluster);
+  const before = await cluster.deploy('api', define(old, ''));
+  await cluster.deploy('early', { env: { MANAGERS: VARIABLE } });
+  t.notMatch(JSON.stringify([...cluster.state.services.byId.values()]), /"managers"/);
+  await cluster.call('removeService', { params: { id: 'early' } });
 
-  await c.setVersion(NEWEST_VERSION);
-  const { changes } = await c.apply('api', define(VARIABLE, ''));
+  await cluster.setVersion(NEWEST_VERSION);
+  const { changes } = await cluster.apply('api', define(VARIABLE, ''));
   t.match(changes, [{ action: 'update', replacesInstances: false, fields: [{ field: VARIABLE }] }]);
-  await c.elapse(5000);
-  const after = await c.get('api');
+  await cluster.elapse(5000);
+  const after = await cluster.get('api');
   t.same([after.version, idsOf(after)], [before.version, idsOf(before)]);
 
-  moveManagers(c);
-  await replaceInstance(c, 'api');
-  t.match(listAssignments(c), [expect(MOVED, '')]);
+  moveManagers(cluster);
+  await replaceInstance(cluster, 'api');
+  t.match(listAssignments(cluster), [expect(MOVED, '')]);
 });
 
 t.test('beforeRollout, and the tasks of a schedule, get the current managers', async (t) => {
-  const c = await ServiceCluster.open(['a']);
-  await c.setVersion(NEWEST_VERSION);
+  const cluster = await ServiceCluster.open(['a']);
+  await cluster.setVersion(NEWEST_VERSION);
   const run = { type: 'exec', argv: ['report', VARIABLE, `$${VARIABLE}`] };
   const workflow = { tasks: [{ id: 'one', run, array: { from: 1, to: 1 } }] };
   const schedules = { job: { every: '1h', task: { run } }, flow: { every: '1h', workflow } };
-  await c.pauseAsRestored();
-  await c.call('apply', { body: { schedules } });
-  await c.apply('api', { beforeRollout: { command: ['migrate', VARIABLE] } });
-  moveManagers(c);
-  await c.call('resume', { body: {} });
+  await cluster.pauseAsRestored();
+  await cluster.call('apply', { body: { schedules } });
+  await cluster.apply('api', { beforeRollout: { command: ['migrate', VARIABLE] } });
+  moveManagers(cluster);
+  await cluster.call('resume', { body: {} });
   for (const id of Object.keys(schedules))
-    await c.call('triggerSchedule', { params: { id }, body: {} });
-  await c.sim.wait(c.sim.submit(c.sim.leader, { run } as never));
-  await c.elapse(1000);
+    await cluster.call('triggerSchedule', { params: { id }, body: {} });
+  await cluster.sim.wait(cluster.sim.submit(cluster.sim.leader, { run } as never));
+  await cluster.elapse(1000);
   t.same(
-    listAssignments(c)
+    listAssignments(cluster)
       .map(({ run }) => (run as { argv: readonly string[] }).argv.join(' '))
       .sort(),
     [

@@ -11,10 +11,11 @@ const byName = { env: { DATABASE_URL: 'postgres://db:5432/shop' } };
 const DENIED = { code: 'permissionDenied' };
 
 async function open(zones = ['a', 'b'], slots = 10) {
-  const c = await ServiceCluster.open(zones, slots);
+  const cluster = await ServiceCluster.open(zones, slots);
   const apply = async (services: object, more = {}, query = {}, context = {}) =>
-    (await c.call('apply', { body: { name: 'shop', services, ...more }, query }, context)).changes;
-  return { c, apply };
+    (await cluster.call('apply', { body: { name: 'shop', services, ...more }, query }, context))
+      .changes;
+  return { cluster, apply };
 }
 
 for (const [name, dbMore, webMore, nodes, warns] of [
@@ -43,9 +44,9 @@ for (const [name, dbMore, webMore, nodes, warns] of [
   ['leave a full node, and warn', {}, { resources: { slots: 5 } }, 2, true],
 ] as const)
   t.test(`replicas ${name}`, async (t) => {
-    const { c, apply } = await open();
+    const { cluster, apply } = await open();
     await apply({ web: { ...web, ...webMore, replicas: 2 }, db: { ...db, ...dbMore } });
-    const view = await c.settle('shop.web');
+    const view = await cluster.settle('shop.web');
     t.equal(new Set(nodesOf(view)).size, nodes);
     const warning = { code: 'dependencyElsewhere', text: /reach shop.db.*singleNode/ };
     t.match(view.warnings ?? [], warns ? [warning] : []);
@@ -54,60 +55,60 @@ for (const [name, dbMore, webMore, nodes, warns] of [
 t.test(
   'a dependency moves nothing that runs, and attracts replicas after a crash too',
   async (t) => {
-    const { c, apply } = await open();
+    const { cluster, apply } = await open();
     await apply({ db, web: { ...web, dependsOn: [], replicas: 2 } });
-    const ids = idsOf(await c.settle('shop.web'));
+    const ids = idsOf(await cluster.settle('shop.web'));
     await apply({ db, web });
-    const sent = c.workers.get('w1')?.reader.lines.findLast((each) => each.type === 'set');
+    const sent = cluster.workers.get('w1')?.reader.lines.findLast((each) => each.type === 'set');
     t.match(JSON.stringify(sent), /"dependsOn":\["shop.db"\]/, 'the worker learns of it');
-    await c.elapse(3000);
-    t.same(idsOf(await c.settle('shop.web')), ids);
-    await c.scale('shop.web', 1);
-    await c.crash(idsOf(await c.settle('shop.web'))[0] as string);
-    await c.scale('shop.web', 2);
-    const [home] = nodesOf(await c.get('shop.db'));
-    t.same(nodesOf(await c.settle('shop.web')), [home, home]);
+    await cluster.elapse(3000);
+    t.same(idsOf(await cluster.settle('shop.web')), ids);
+    await cluster.scale('shop.web', 1);
+    await cluster.crash(idsOf(await cluster.settle('shop.web'))[0] as string);
+    await cluster.scale('shop.web', 2);
+    const [home] = nodesOf(await cluster.get('shop.db'));
+    t.same(nodesOf(await cluster.settle('shop.web')), [home, home]);
   },
 );
 
 t.test('an instance that waits for its dependents is not stuck', async (t) => {
-  const { c, apply } = await open(['a']);
+  const { cluster, apply } = await open(['a']);
   await apply({ db: { ...db, stopTimeout: '1s' }, web: { ...web, stopTimeout: '4s' } });
-  await c.settle('shop.web');
-  c.holdsStops = true;
+  await cluster.settle('shop.web');
+  cluster.holdsStops = true;
   await apply({}, {}, { prune: 'true' });
   const countStuck = () =>
-    [...c.state.tasks.values()].filter(({ status }) => status.stuckAt).length;
-  await c.elapse(8000);
+    [...cluster.state.tasks.values()].filter(({ status }) => status.stuckAt).length;
+  await cluster.elapse(8000);
   t.equal(countStuck(), 0);
-  await c.elapse(4000);
+  await cluster.elapse(4000);
   t.equal(countStuck(), 2);
 });
 
 t.test('after an outage, a removed dependency stays as long as its dependent', async (t) => {
-  const { c, apply } = await open(['a']);
+  const { cluster, apply } = await open(['a']);
   await apply({ db, web: { ...web, ports: ['http'] } });
-  await c.settle('shop.web');
-  const { leader } = c.sim;
-  c.sim.crash(leader);
-  await c.sim.elapse(10_000);
-  await c.sim.wait(c.sim.boot(leader));
-  await c.sim.until(() => c.sim.leading !== null, 'there is a leader');
-  await c.join('w1', 'a');
+  await cluster.settle('shop.web');
+  const { leader } = cluster.sim;
+  cluster.sim.crash(leader);
+  await cluster.sim.elapse(10_000);
+  await cluster.sim.wait(cluster.sim.boot(leader));
+  await cluster.sim.until(() => cluster.sim.leading !== null, 'there is a leader');
+  await cluster.join('w1', 'a');
   await apply({}, {}, { prune: 'true' });
-  await c.elapse(29_000);
-  t.equal(c.state.services.instances.size, 2);
-  await c.elapse(3000);
-  t.equal(c.state.services.instances.size, 0);
+  await cluster.elapse(29_000);
+  t.equal(cluster.state.services.instances.size, 2);
+  await cluster.elapse(3000);
+  t.equal(cluster.state.services.instances.size, 0);
 });
 
 t.test('bind reaches the worker, and apply names the ports that are public', async (t) => {
-  const { c, apply } = await open(['a']);
+  const { cluster, apply } = await open(['a']);
   const file = { db: { ...db, ports: [{ ...sql, bind: 'advertised' }, 'http'] } };
   await apply(file);
-  t.same((await c.settle('shop.db')).definition.ports, file.db.ports);
+  t.same((await cluster.settle('shop.db')).definition.ports, file.db.ports);
   t.match(
-    [...(c.workers.get('w1')?.attempts.values() ?? [])],
+    [...(cluster.workers.get('w1')?.attempts.values() ?? [])],
     [
       {
         instance: {
@@ -117,23 +118,23 @@ t.test('bind reaches the worker, and apply names the ports that are public', asy
       },
     ],
   );
-  await c.join('w1', 'a', 10, { bindAddress: '0.0.0.0' });
-  await c.join('w2', 'a', 10, { bindAddress: null });
+  await cluster.join('w1', 'a', 10, { bindAddress: '0.0.0.0' });
+  await cluster.join('w2', 'a', 10, { bindAddress: null });
   const [change] = await apply(file);
   t.equal(change?.warnings, undefined);
   t.match(change?.notes, [{ code: 'portPublic', text: /^port http .* of node w1:/ }]);
 });
 
 t.test('nothing leads other nodes to a loopback port', async (t) => {
-  const { c, apply } = await open(['a']);
+  const { cluster, apply } = await open(['a']);
   const ports = [{ ...sql, bind: 'loopback' }];
   await t.rejects(apply({ db: { command: ['serve'], ports } }), /chooses itself/);
   await t.rejects(apply({ db: { ...db, ports, route: { host: 'a.example' } } }), /proxies use/);
   await apply({ db: { ...db, ports } });
   await t.rejects(apply({ web: { ...web, env: { A: '${services.db.sql}' } } }), /only on loopback/);
-  t.match((await c.settle('shop.db')).instances, [{ loopbackPorts: ['sql'] }]);
-  t.same(await c.call('listServiceTargets'), []);
-  t.same(c.hosts.get('w1'), { shop: [] });
+  t.match((await cluster.settle('shop.db')).instances, [{ loopbackPorts: ['sql'] }]);
+  t.same(await cluster.call('listServiceTargets'), []);
+  t.same(cluster.hosts.get('w1'), { shop: [] });
 });
 
 t.test('apply says that it has not checked a tag', async (t) => {
@@ -146,40 +147,40 @@ t.test('apply says that it has not checked a tag', async (t) => {
 });
 
 t.test('it says so too for an image that a node has built', async (t) => {
-  const { c, apply } = await open(['a']);
-  c.digest = `local:sha256:${'a'.repeat(64)}`;
+  const { cluster, apply } = await open(['a']);
+  cluster.digest = `local:sha256:${'a'.repeat(64)}`;
   await apply({ db });
-  await c.settle('shop.db');
+  await cluster.settle('shop.db');
   t.match(await apply({ db }), [{ notes: [{ code: 'tagNotChecked', text: /a new tag/ }] }]);
 });
 
 t.test('a blocked deploy names a node that its constraints allow', async (t) => {
-  const { c, apply } = await open(['b']);
-  await c.join('w0', 'a', 10, { secrets: ['A', 'B'] });
+  const { cluster, apply } = await open(['b']);
+  await cluster.join('w0', 'a', 10, { secrets: ['A', 'B'] });
   const constraints = [{ label: 'zone', operator: 'in', values: ['b'] }];
   const file = { db: { ...db, constraints, secrets: ['A', 'B'] } };
   const reason = /on w1, its worker has no secret A/;
   t.match(await apply(file, {}, { dryRun: true }), [{ fit: { detail: reason } }]);
   await apply(file);
-  t.match(await c.get('shop.db'), { blocked: reason });
-  c.kill('w1');
-  await c.elapse(10_000);
-  t.match(await c.get('shop.db'), { blocked: /on w1, the node is lost/ });
+  t.match(await cluster.get('shop.db'), { blocked: reason });
+  cluster.kill('w1');
+  await cluster.elapse(10_000);
+  t.match(await cluster.get('shop.db'), { blocked: /on w1, the node is lost/ });
 });
 
 t.test('a limited token creates only service ids that it covers', async (t) => {
-  const { c, apply } = await open(['a']);
+  const { cluster, apply } = await open(['a']);
   const team = callerOf('execute', ['k-*']);
-  await t.rejects(c.apply('db', { queue: 'k-1' }, team), { ...DENIED, message: /the id db/ });
+  await t.rejects(cluster.apply('db', { queue: 'k-1' }, team), { ...DENIED, message: /the id db/ });
   t.match(await apply({ db }, { name: 'k-shop' }, {}, team), [{ id: 'k-shop.db' }]);
-  await c.apply('db', { queue: 'k-1' });
-  t.match(await c.apply('db', { replicas: 2 }, team), { changes: [{ action: 'update' }] });
+  await cluster.apply('db', { queue: 'k-1' });
+  t.match(await cluster.apply('db', { replicas: 2 }, team), { changes: [{ action: 'update' }] });
 });
 
 t.test('the role submit changes schedules, but neither singleNode nor owners', async (t) => {
-  const { c, apply } = await open(['a']);
+  const { cluster, apply } = await open(['a']);
   await apply({ db }, { singleNode: true });
-  await c.deploy('other', { volumes: [{ name: 'data' }] });
+  await cluster.deploy('other', { volumes: [{ name: 'data' }] });
   const submit = (more: object, volumes: object[] = [], query = {}) => {
     const task = { run: { type: 'handler', name: 'work' }, volumes };
     return apply(

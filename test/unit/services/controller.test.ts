@@ -10,76 +10,87 @@ import { succeeded } from '../manager/helpers.js';
 import { type FakeWorker, nodesOf, ServiceCluster } from './helpers.js';
 
 t.test("a dead node's instances start elsewhere within 12 s", async (t) => {
-  const c = await ServiceCluster.open(['a', 'a', 'a']);
-  t.same(nodesOf(await c.deploy('api', { replicas: 6 })), ['w1', 'w1', 'w2', 'w2', 'w3', 'w3']);
-  c.kill('w3');
+  const cluster = await ServiceCluster.open(['a', 'a', 'a']);
+  t.same(nodesOf(await cluster.deploy('api', { replicas: 6 })), [
+    'w1',
+    'w1',
+    'w2',
+    'w2',
+    'w3',
+    'w3',
+  ]);
+  cluster.kill('w3');
   const expected = 'w1,w1,w1,w2,w2,w2';
-  await c.until('api', (view) => nodesOf(view).join() === expected, 12_000);
-  c.sim.checkAll();
+  await cluster.until('api', (view) => nodesOf(view).join() === expected, 12_000);
+  cluster.sim.checkAll();
 });
 
 slow.test('1,000 healthy instances add nothing to the log', async (t) => {
-  const c = await ServiceCluster.open(['a', 'a', 'b', 'b'], 250);
-  t.equal((await c.deploy('api', { replicas: 1000 })).counts.healthy, 1000);
-  await c.elapse(2000);
-  const { commit } = c.sim.leader.replica.status();
-  await c.elapse(30_000);
-  t.equal(c.sim.leader.replica.status().commit, commit);
+  const cluster = await ServiceCluster.open(['a', 'a', 'b', 'b'], 250);
+  t.equal((await cluster.deploy('api', { replicas: 1000 })).counts.healthy, 1000);
+  await cluster.elapse(2000);
+  const { commit } = cluster.sim.leader.replica.status();
+  await cluster.elapse(30_000);
+  t.equal(cluster.sim.leader.replica.status().commit, commit);
 });
 
 slow.test('a crash loop has a backoff, and a bounded history', async (t) => {
-  const c = await ServiceCluster.open(['a']);
-  await c.apply('api', { command: ['crash'] });
-  await c.elapse(900_000);
-  const gaps = c.startTimes
+  const cluster = await ServiceCluster.open(['a']);
+  await cluster.apply('api', { command: ['crash'] });
+  await cluster.elapse(900_000);
+  const gaps = cluster.startTimes
     .slice(1)
-    .map((at, i) => Math.floor((at - (c.startTimes[i] ?? 0)) / 1000));
+    .map((at, i) => Math.floor((at - (cluster.startTimes[i] ?? 0)) / 1000));
   t.same(gaps.slice(0, 8), [1, 2, 4, 8, 16, 32, 60, 60]);
-  const { failureCount, failures, instances, rollout } = await c.get('api');
+  const { failureCount, failures, instances, rollout } = await cluster.get('api');
   t.ok(failureCount > 15);
   t.ok(failures.length <= 11);
   t.same([instances.length, rollout.state], [1, 'failed']);
-  t.ok((await c.call('listTasks')).tasks.length <= 11);
-  c.sim.checkAll();
+  t.ok((await cluster.call('listTasks')).tasks.length <= 11);
+  cluster.sim.checkAll();
 });
 
 t.test('an update without room says so, and goes on when there is some', async (t) => {
-  const c = await ServiceCluster.open(['a'], 2);
-  await c.deploy('api', { replicas: 2 });
+  const cluster = await ServiceCluster.open(['a'], 2);
+  await cluster.deploy('api', { replicas: 2 });
   const body = { services: { api: { command: ['serve', '2'] } } };
-  const { changes } = await c.call('apply', { body, query: { dryRun: 'true' } });
+  const { changes } = await cluster.call('apply', { body, query: { dryRun: 'true' } });
   t.match(changes, [{ fit: { fits: false, detail: /no room.*maxSurge to 0/ } }]);
-  t.equal((await c.get('api')).version, 1, 'a dry run changes nothing');
-  await c.call('apply', { body });
-  await c.elapse(3000);
-  t.match(await c.get('api'), { blocked: /no room.*maxSurge to 0/, counts: { healthy: 2 } });
-  const view = await c.deploy('api', { ...body.services.api, update: { maxUnavailable: 1 } });
+  t.equal((await cluster.get('api')).version, 1, 'a dry run changes nothing');
+  await cluster.call('apply', { body });
+  await cluster.elapse(3000);
+  t.match(await cluster.get('api'), { blocked: /no room.*maxSurge to 0/, counts: { healthy: 2 } });
+  const view = await cluster.deploy('api', { ...body.services.api, update: { maxUnavailable: 1 } });
   t.match(view, { blocked: null, counts: { updated: 2, total: 2 } });
 });
 
 t.test('an exclusive instance ends before its replacement starts', async (t) => {
-  const c = await ServiceCluster.open(['a', 'b']);
+  const cluster = await ServiceCluster.open(['a', 'b']);
   const exclusive = { exclusive: true, leaseDuration: '5m' };
-  await t.rejects(c.apply('db', { ...exclusive, update: { maxSurge: 1 } }), /update\.maxSurge/);
-  await t.rejects(c.apply('db', { ...exclusive, replicas: 2 }), /replicas/);
-  await c.deploy('db', exclusive);
+  await t.rejects(
+    cluster.apply('db', { ...exclusive, update: { maxSurge: 1 } }),
+    /update\.maxSurge/,
+  );
+  await t.rejects(cluster.apply('db', { ...exclusive, replicas: 2 }), /replicas/);
+  await cluster.deploy('db', exclusive);
   const params = { id: 'db' };
-  await t.rejects(c.call('scaleService', { params, body: { replicas: 2 } }), /exclusive/);
+  await t.rejects(cluster.call('scaleService', { params, body: { replicas: 2 } }), /exclusive/);
   for (const change of [
-    () => c.call('restartService', { params, body: {} }),
-    async () => c.call('drainNode', { params: { id: nodesOf(await c.get('db'))[0] }, body: {} }),
+    () => cluster.call('restartService', { params, body: {} }),
+    async () =>
+      cluster.call('drainNode', { params: { id: nodesOf(await cluster.get('db'))[0] }, body: {} }),
   ]) {
-    c.holdsStops = true;
+    cluster.holdsStops = true;
     await change();
-    await c.elapse(3000);
+    await cluster.elapse(3000);
     t.same(
-      (await c.get('db')).instances.map(({ state }) => state),
+      (await cluster.get('db')).instances.map(({ state }) => state),
       ['stopping'],
     );
-    c.holdsStops = false;
-    await c.until('db', ({ state, counts }) => state === 'ready' && counts.total === 1);
+    cluster.holdsStops = false;
+    await cluster.until('db', ({ state, counts }) => state === 'ready' && counts.total === 1);
   }
-  t.equal(c.startTimes.length, 3);
+  t.equal(cluster.startTimes.length, 3);
 });
 
 const NO_SURGE = { update: { maxSurge: 0 } };
@@ -89,12 +100,12 @@ for (const [name, definition] of Object.entries<ServiceDefinition>({
   global: { ...NO_SURGE, mode: 'global' },
 }))
   t.test(`${name}: no surge if a pending instance is assigned while it is replaced`, async (t) => {
-    const c = await ServiceCluster.open(['a']);
-    await c.pauseAsRestored();
-    await c.apply('api', definition);
-    await c.until('api', ({ instances }) => instances.length === 1);
+    const cluster = await ServiceCluster.open(['a']);
+    await cluster.pauseAsRestored();
+    await cluster.apply('api', definition);
+    await cluster.until('api', ({ instances }) => instances.length === 1);
     // From here on, the test is the leader.
-    const { state } = c;
+    const { state } = cluster;
     const apply = (...commands: Command[]) =>
       applyBatch(
         state,
@@ -113,7 +124,7 @@ for (const [name, definition] of Object.entries<ServiceDefinition>({
       pausedAt: 0,
     };
     const change = planService(context, service) as NonNullable<ReturnType<typeof planService>>;
-    const { session } = c.workers.get('w1') as FakeWorker;
+    const { session } = cluster.workers.get('w1') as FakeWorker;
     const pairs = [...state.services.instances.keys()].map((taskId) => ({
       taskId,
       nodeId: nodeId('w1'),
@@ -128,11 +139,11 @@ for (const [name, definition] of Object.entries<ServiceDefinition>({
   });
 
 t.test('a drain starts the replacement before it stops an instance', async (t) => {
-  const c = await ServiceCluster.open(['a', 'a']);
-  await c.deploy('api', { replicas: 2, update: { maxUnavailable: 1 } });
-  await c.call('drainNode', { params: { id: 'w1' }, body: {} });
+  const cluster = await ServiceCluster.open(['a', 'a']);
+  await cluster.deploy('api', { replicas: 2, update: { maxUnavailable: 1 } });
+  await cluster.call('drainNode', { params: { id: 'w1' }, body: {} });
   let fewest = 2;
-  await c.until('api', (view) => {
+  await cluster.until('api', (view) => {
     fewest = Math.min(fewest, view.counts.healthy);
     return nodesOf(view).join() === 'w2,w2';
   });
@@ -140,21 +151,25 @@ t.test('a drain starts the replacement before it stops an instance', async (t) =
 });
 
 t.test('a global service follows the matching nodes', async (t) => {
-  const c = await ServiceCluster.open(['a', 'a', 'b']);
+  const cluster = await ServiceCluster.open(['a', 'a', 'b']);
   const constraints = [{ label: 'zone', operator: 'in' as const, values: ['a'] }];
-  t.same(nodesOf(await c.deploy('logs', { mode: 'global', constraints })), ['w1', 'w2']);
-  await c.join('w4', 'a');
-  await c.call('drainNode', { params: { id: 'w1' }, body: {} });
-  await c.until('logs', (view) => nodesOf(view).join() === 'w2,w4');
-  const view = await c.deploy('logs', { mode: 'global', constraints, command: ['serve', '2'] });
+  t.same(nodesOf(await cluster.deploy('logs', { mode: 'global', constraints })), ['w1', 'w2']);
+  await cluster.join('w4', 'a');
+  await cluster.call('drainNode', { params: { id: 'w1' }, body: {} });
+  await cluster.until('logs', (view) => nodesOf(view).join() === 'w2,w4');
+  const view = await cluster.deploy('logs', {
+    mode: 'global',
+    constraints,
+    command: ['serve', '2'],
+  });
   t.same([nodesOf(view), view.counts.updated], [['w2', 'w4'], 2]);
 });
 
 t.test('spreadBy evens out zones, also after an update and a scale-down', async (t) => {
-  const c = await ServiceCluster.open(['a', 'a', 'a', 'b']);
+  const cluster = await ServiceCluster.open(['a', 'a', 'a', 'b']);
   const inB = async (definition: ServiceDefinition) => {
-    await c.deploy('api', { spreadBy: 'zone', ...definition });
-    const view = await c.until('api', ({ counts }) => counts.total === counts.desired);
+    await cluster.deploy('api', { spreadBy: 'zone', ...definition });
+    const view = await cluster.until('api', ({ counts }) => counts.total === counts.desired);
     return nodesOf(view).filter((id) => id === 'w4').length;
   };
   t.equal(await inB({ replicas: 6 }), 3);
@@ -163,44 +178,44 @@ t.test('spreadBy evens out zones, also after an update and a scale-down', async 
 });
 
 t.test('a backlog of small tasks does not starve a large instance', async (t) => {
-  const c = await ServiceCluster.open(['a'], 4);
+  const cluster = await ServiceCluster.open(['a'], 4);
   const body = Array.from({ length: 200 }, () => ({
     run: { type: 'handler', name: 'work' },
     priority: 1000,
   }));
-  await c.call('submitTasks', { body });
-  await c.elapse(500);
-  await c.apply('api', { resources: { slots: 3 } });
-  const worker = c.workers.get('w1') as FakeWorker;
+  await cluster.call('submitTasks', { body });
+  await cluster.elapse(500);
+  await cluster.apply('api', { resources: { slots: 3 } });
+  const worker = cluster.workers.get('w1') as FakeWorker;
   let ended = 0;
-  for (; ended < 50 && (await c.get('api')).counts.healthy === 0; ended++) {
-    await c.elapse(1000);
+  for (; ended < 50 && (await cluster.get('api')).counts.healthy === 0; ended++) {
+    await cluster.elapse(1000);
     const task = [...worker.attempts.values()].find(({ run }) => run.type === 'handler');
     if (task === undefined) continue;
     worker.attempts.delete(task.epoch);
-    await c.report(worker, [succeeded(task.taskId, task.epoch)]);
+    await cluster.report(worker, [succeeded(task.taskId, task.epoch)]);
   }
   t.ok(ended <= 10, `it started after ${ended} tasks`);
 });
 
 t.test('an unhealthy instance is stopped once its replacement is available', async (t) => {
-  const c = await ServiceCluster.open(['a']);
-  const [first] = (await c.deploy('api', { update: { maxSurge: 2 } })).instances;
-  await c.setHealth(first?.id as string, 'unhealthy');
-  const { instances } = await c.until('api', ({ counts }) => counts.healthy === 1, 3000);
+  const cluster = await ServiceCluster.open(['a']);
+  const [first] = (await cluster.deploy('api', { update: { maxSurge: 2 } })).instances;
+  await cluster.setHealth(first?.id as string, 'unhealthy');
+  const { instances } = await cluster.until('api', ({ counts }) => counts.healthy === 1, 3000);
   t.match(instances, [{ state: 'unhealthy' }, { state: 'healthy', restarts: 1 }]);
-  t.match(await c.settle('api', 1000), { counts: { total: 1 }, failureCount: 1 });
-  t.equal(c.startTimes.length, 2);
+  t.match(await cluster.settle('api', 1000), { counts: { total: 1 }, failureCount: 1 });
+  t.equal(cluster.startTimes.length, 2);
 });
 
 t.test('another definition inherits nothing from a service that is being removed', async (t) => {
-  const c = await ServiceCluster.open(['a']);
-  await c.deploy('api', { replicas: 2 });
-  c.holdsStops = true;
-  await c.call('removeService', { params: { id: 'api' } });
-  await c.elapse(500);
-  await c.apply('api', { command: ['crash'] });
-  c.holdsStops = false;
-  const view = await c.until('api', ({ rollout }) => rollout.failure !== null);
+  const cluster = await ServiceCluster.open(['a']);
+  await cluster.deploy('api', { replicas: 2 });
+  cluster.holdsStops = true;
+  await cluster.call('removeService', { params: { id: 'api' } });
+  await cluster.elapse(500);
+  await cluster.apply('api', { command: ['crash'] });
+  cluster.holdsStops = false;
+  const view = await cluster.until('api', ({ rollout }) => rollout.failure !== null);
   t.match(view, { version: 2, rollout: { state: 'failed' }, counts: { desired: 1 } });
 });

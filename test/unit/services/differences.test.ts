@@ -6,15 +6,15 @@ import { encodeValue } from '../../../src/shared/payload.js';
 import t from '../../exact-tap.js';
 import { ServiceCluster } from './helpers.js';
 
-async function differences(c: ServiceCluster, body: object): Promise<string[]> {
-  const { changes } = await c.call('apply', { body });
+async function differences(cluster: ServiceCluster, body: object): Promise<string[]> {
+  const { changes } = await cluster.call('apply', { body });
   return changes.flatMap(({ fields }) => fields.map(formatDifference));
 }
 
 t.test('a service shows no defaults, and its versions show the same differences', async (t) => {
-  const c = await ServiceCluster.open(['a']);
+  const cluster = await ServiceCluster.open(['a']);
   const api = { command: ['serve'], ports: ['http'], update: { minHealthyTime: 90_000 } };
-  t.strictSame(await differences(c, { services: { api } }), [
+  t.strictSame(await differences(cluster, { services: { api } }), [
     'command: (none) -> ["serve"]',
     'ports: (none) -> ["http"]',
     'update.minHealthyTime: (none) -> 90s',
@@ -31,8 +31,8 @@ t.test('a service shows no defaults, and its versions show the same differences'
     'healthCheck.interval: (none) -> 1m',
     'shutdownDelay: 10s -> 3s',
   ];
-  t.strictSame(await differences(c, { services: { api: changed } }), expected);
-  const { versions } = await c.get('api');
+  t.strictSame(await differences(cluster, { services: { api: changed } }), expected);
+  const { versions } = await cluster.get('api');
   t.strictSame(
     versions.map(({ changes }) => changes.map(formatDifference)),
     [[], expected],
@@ -40,8 +40,9 @@ t.test('a service shows no defaults, and its versions show the same differences'
 });
 
 t.test('a default that follows from other fields is not shown', async (t) => {
-  const c = await ServiceCluster.open(['a']);
-  const change = (api: object) => differences(c, { services: { api: { command: ['x'], ...api } } });
+  const cluster = await ServiceCluster.open(['a']);
+  const change = (api: object) =>
+    differences(cluster, { services: { api: { command: ['x'], ...api } } });
   await change({});
   const ports = [{ name: 'a', static: 8080 }, 'b'];
   t.strictSame(await change({ ports, healthCheck: { tcp: true } }), [
@@ -54,7 +55,7 @@ t.test('a default that follows from other fields is not shown', async (t) => {
   );
   const backoff = (delay: string) => ({ backoff: { delay } });
   const apply = (delay: string) =>
-    differences(c, {
+    differences(cluster, {
       queues: { q: { defaults: backoff(delay) } },
       schedules: {
         s: { every: '1h', task: { run: { type: 'handler', name: 'h' }, ...backoff(delay) } },
@@ -68,12 +69,12 @@ t.test('a default that follows from other fields is not shown', async (t) => {
 });
 
 t.test('a queue shows its durations as texts', async (t) => {
-  const c = await ServiceCluster.open([]);
+  const cluster = await ServiceCluster.open([]);
   const mail = {
     retention: { failed: '7d' },
     defaults: { timeout: '30s', backoff: { delay: '2m', maxDelay: '1d' } },
   };
-  t.strictSame((await differences(c, { queues: { mail } })).sort(), [
+  t.strictSame((await differences(cluster, { queues: { mail } })).sort(), [
     'defaults.backoff.delay: (none) -> 2m',
     'defaults.backoff.maxDelay: (none) -> 1d',
     'defaults.timeout: (none) -> 30s',
@@ -82,9 +83,9 @@ t.test('a queue shows its durations as texts', async (t) => {
 });
 
 t.test('a rate limit shows its burst only if that is not the default', async (t) => {
-  const c = await ServiceCluster.open([]);
+  const cluster = await ServiceCluster.open([]);
   const change = (limit: object) =>
-    differences(c, { queues: { mail: { rateLimit: { per: '1m', ...limit } } } });
+    differences(cluster, { queues: { mail: { rateLimit: { per: '1m', ...limit } } } });
   t.strictSame(await change({ max: 10 }), [
     'rateLimit.max: (none) -> 10',
     'rateLimit.per: (none) -> 1m',
@@ -95,9 +96,9 @@ t.test('a rate limit shows its burst only if that is not the default', async (t)
 });
 
 t.test('a schedule shows the fields of its file, also those of a workflow', async (t) => {
-  const c = await ServiceCluster.open([]);
+  const cluster = await ServiceCluster.open([]);
   const run = (word: string) => ({ type: 'exec', argv: [word] });
-  const change = (nightly: object) => differences(c, { schedules: { nightly } });
+  const change = (nightly: object) => differences(cluster, { schedules: { nightly } });
   await change({ every: '1h', task: { run: run('a') } });
   t.strictSame(
     await change({ every: '90m', overlap: 'skip', task: { run: run('a'), timeout: '5m' } }),
@@ -125,14 +126,14 @@ t.test('a schedule shows the fields of its file, also those of a workflow', asyn
 });
 
 t.test('payloads are shown as values within a budget per request, else as headers', async (t) => {
-  const c = await ServiceCluster.open([]);
+  const cluster = await ServiceCluster.open([]);
   const runOf = (value: unknown) => ({ type: 'handler', name: 'h', payload: encodeValue(value) });
   const text = 'x'.repeat(1e6);
   /** Two schedules of three tasks. Returns the tasks whose `field` is shown. */
   async function apply(field: string, ...numbers: number[]): Promise<string[]> {
     const tasks = numbers.map((n, index) => ({ id: `t${index}`, run: runOf({ n, text }) }));
     const schedule = { every: '1h', workflow: { tasks } };
-    const { changes } = await c.call('apply', {
+    const { changes } = await cluster.call('apply', {
       body: { schedules: { a: schedule, b: schedule } },
     });
     const all = changes.flatMap(({ id, fields }) => fields.map((each) => `${id}.${each.field}`));
@@ -147,7 +148,7 @@ t.test('payloads are shown as values within a budget per request, else as header
   t.strictSame(await apply('payload.sha256', 3, 3, 3), ['bt0', 'bt1', 'bt2']);
 
   const run = runOf(Uint8Array.of(1, 2));
-  t.strictSame(await differences(c, { schedules: { c: { every: '1h', task: { run } } } }), [
+  t.strictSame(await differences(cluster, { schedules: { c: { every: '1h', task: { run } } } }), [
     'every: (none) -> 1h',
     'task.run.type: (none) -> handler',
     'task.run.name: (none) -> h',

@@ -5,64 +5,64 @@ import { ServiceCluster } from './helpers.js';
 const WEB = { ports: ['http'], route: { rule: 'Host(`a.example`)' } };
 
 /** How many instances each kind of discovery lists. */
-async function countListed(c: ServiceCluster): Promise<number[]> {
-  const traefik = JSON.stringify(await c.call('getTraefikConfig'));
+async function countListed(cluster: ServiceCluster): Promise<number[]> {
+  const traefik = JSON.stringify(await cluster.call('getTraefikConfig'));
   return [
-    (await c.call('listEndpoints', { params: { id: 'api' } })).endpoints.length,
-    (await c.call('listServiceTargets')).length,
+    (await cluster.call('listEndpoints', { params: { id: 'api' } })).endpoints.length,
+    (await cluster.call('listServiceTargets')).length,
     traefik.split('"url"').length - 1,
   ];
 }
 
 t.test('S2, S5: an instance is listed only while it is healthy', async (t) => {
-  const c = await ServiceCluster.open(['a']);
-  await c.apply('api', { ...WEB, command: ['slow'] });
-  const { instances } = await c.until('api', ({ instances }) => instances[0]?.host === 'w1');
-  t.same(await countListed(c), [0, 0, 0]);
-  await c.setHealth(instances[0]?.id as string, 'healthy');
-  t.same(await countListed(c), [1, 1, 1]);
-  await c.setHealth(instances[0]?.id as string, 'unhealthy');
-  t.same(await countListed(c), [0, 0, 0]);
+  const cluster = await ServiceCluster.open(['a']);
+  await cluster.apply('api', { ...WEB, command: ['slow'] });
+  const { instances } = await cluster.until('api', ({ instances }) => instances[0]?.host === 'w1');
+  t.same(await countListed(cluster), [0, 0, 0]);
+  await cluster.setHealth(instances[0]?.id as string, 'healthy');
+  t.same(await countListed(cluster), [1, 1, 1]);
+  await cluster.setHealth(instances[0]?.id as string, 'unhealthy');
+  t.same(await countListed(cluster), [0, 0, 0]);
 });
 
 t.test('an instance is unlisted while it still runs', async (t) => {
-  const c = await ServiceCluster.open(['a']);
-  await c.deploy('api', { ...WEB, shutdownDelay: '7s', stopTimeout: '3s' });
-  c.holdsStops = true;
-  await c.call('scaleService', { params: { id: 'api' }, body: { replicas: 0 } });
-  await c.until('api', () => c.workers.get('w1')?.stopping.size === 1);
-  t.same(await countListed(c), [0, 0, 0]);
+  const cluster = await ServiceCluster.open(['a']);
+  await cluster.deploy('api', { ...WEB, shutdownDelay: '7s', stopTimeout: '3s' });
+  cluster.holdsStops = true;
+  await cluster.call('scaleService', { params: { id: 'api' }, body: { replicas: 0 } });
+  await cluster.until('api', () => cluster.workers.get('w1')?.stopping.size === 1);
+  t.same(await countListed(cluster), [0, 0, 0]);
   t.match(
-    [...(c.workers.get('w1')?.attempts.values() ?? [])],
+    [...(cluster.workers.get('w1')?.attempts.values() ?? [])],
     [{ stopTimeout: 3000, instance: { shutdownDelay: 7000 } }],
   );
 });
 
 t.test("S3: Traefik's document has no empty map", async (t) => {
-  const c = await ServiceCluster.open(['a']);
+  const cluster = await ServiceCluster.open(['a']);
   const services = { api: { loadBalancer: { servers: [] } } };
-  await c.deploy('api', { ports: ['http'], replicas: 0 });
-  t.strictSame(await c.call('getTraefikConfig'), { http: { services } });
-  await c.deploy('api', { ...WEB, replicas: 0 });
+  await cluster.deploy('api', { ports: ['http'], replicas: 0 });
+  t.strictSame(await cluster.call('getTraefikConfig'), { http: { services } });
+  await cluster.deploy('api', { ...WEB, replicas: 0 });
   const routers = { api: { ...WEB.route, service: 'api' } };
-  t.strictSame(await c.call('getTraefikConfig'), { http: { routers, services } });
-  await c.call('removeService', { params: { id: 'api' } });
-  await c.elapse(1000);
-  t.strictSame(await c.call('getTraefikConfig'), {});
+  t.strictSame(await cluster.call('getTraefikConfig'), { http: { routers, services } });
+  await cluster.call('removeService', { params: { id: 'api' } });
+  await cluster.elapse(1000);
+  t.strictSame(await cluster.call('getTraefikConfig'), {});
 });
 
 t.test('S5: the same instances give the same bytes, also after a restart', async (t) => {
-  const c = await ServiceCluster.open(['a', 'b']);
-  await c.deploy('web', { ...WEB, replicas: 12 });
-  await c.deploy('api', { ...WEB, replicas: 3 });
-  const read = async () => JSON.stringify(await c.call('getTraefikConfig'));
+  const cluster = await ServiceCluster.open(['a', 'b']);
+  await cluster.deploy('web', { ...WEB, replicas: 12 });
+  await cluster.deploy('api', { ...WEB, replicas: 3 });
+  const read = async () => JSON.stringify(await cluster.call('getTraefikConfig'));
   const before = await read();
-  await c.deploy('unrelated', {});
+  await cluster.deploy('unrelated', {});
   t.equal(await read(), before);
-  const { leader } = c.sim;
-  c.sim.crash(leader);
-  await c.sim.wait(c.sim.boot(leader));
-  await c.sim.until(() => c.sim.leading !== null, 'there is a leader');
+  const { leader } = cluster.sim;
+  cluster.sim.crash(leader);
+  await cluster.sim.wait(cluster.sim.boot(leader));
+  await cluster.sim.until(() => cluster.sim.leading !== null, 'there is a leader');
   t.equal(await read(), before);
 });
 

@@ -19,49 +19,50 @@ const inZone = (zone: string): ServiceDefinition => ({
   constraints: [{ label: 'zone', operator: 'in', values: [zone] }],
 });
 const isRolledBack = ({ rollout }: ServiceView): boolean => rollout.state === 'rolledBack';
-const drain = (c: ServiceCluster, id: string) => c.call('drainNode', { params: { id }, body: {} });
+const drain = (cluster: ServiceCluster, id: string) =>
+  cluster.call('drainNode', { params: { id }, body: {} });
 const idOn = ({ instances }: ServiceView, node: string): string =>
   instances.find(({ nodeId }) => nodeId === node)?.id as string;
 
 for (const hasCrashed of [false, true])
   t.test(`a bad global update in an outage costs one node (crashed: ${hasCrashed})`, async (t) => {
-    const c = await ServiceCluster.open(['a', 'a', 'a']);
-    const first = idsOf(await c.deploy('api', GLOBAL));
-    for (const id of hasCrashed ? first : []) await c.crash(id);
-    const ids = idsOf(await c.settle('api'));
-    for (const id of ids) await c.setHealth(id, 'unhealthy');
-    await c.apply('api', { ...GLOBAL, command: ['slow'] });
-    await c.elapse(1000);
-    for (const id of ids) await c.setHealth(id, 'healthy');
-    await c.elapse(3000);
-    t.equal((await c.listed('api')).length, 2);
+    const cluster = await ServiceCluster.open(['a', 'a', 'a']);
+    const first = idsOf(await cluster.deploy('api', GLOBAL));
+    for (const id of hasCrashed ? first : []) await cluster.crash(id);
+    const ids = idsOf(await cluster.settle('api'));
+    for (const id of ids) await cluster.setHealth(id, 'unhealthy');
+    await cluster.apply('api', { ...GLOBAL, command: ['slow'] });
+    await cluster.elapse(1000);
+    for (const id of ids) await cluster.setHealth(id, 'healthy');
+    await cluster.elapse(3000);
+    t.equal((await cluster.listed('api')).length, 2);
   });
 
 t.test('a node that one bad global update has emptied counts for the next', async (t) => {
-  const c = await ServiceCluster.open(['a', 'a', 'a']);
-  await c.deploy('api', GLOBAL);
+  const cluster = await ServiceCluster.open(['a', 'a', 'a']);
+  await cluster.deploy('api', GLOBAL);
   for (const name of ['2', '3', '4']) {
-    await c.apply('api', { ...GLOBAL, command: ['slow', name] });
-    await c.elapse(1000);
+    await cluster.apply('api', { ...GLOBAL, command: ['slow', name] });
+    await cluster.elapse(1000);
   }
-  t.equal((await c.listed('api')).length, 2);
+  t.equal((await cluster.listed('api')).length, 2);
 });
 
 t.test('a global update that interrupts another gets the surge back', async (t) => {
-  const c = await ServiceCluster.open(['a', 'a']);
-  await c.deploy('api', { mode: 'global' });
-  await c.apply('api', { mode: 'global', command: ['serve', '2'] });
-  await c.until('api', ({ counts }) => counts.healthy === 3);
-  t.equal((await c.deploy('api', { mode: 'global', command: ['serve', '3'] })).version, 3);
+  const cluster = await ServiceCluster.open(['a', 'a']);
+  await cluster.deploy('api', { mode: 'global' });
+  await cluster.apply('api', { mode: 'global', command: ['serve', '2'] });
+  await cluster.until('api', ({ counts }) => counts.healthy === 3);
+  t.equal((await cluster.deploy('api', { mode: 'global', command: ['serve', '3'] })).version, 3);
 });
 
 t.test('a node that has never had room does not roll a global update back', async (t) => {
-  const c = await ServiceCluster.open(['a', 'a'], 2);
-  await c.deploy('filler', { resources: { slots: 2 } });
-  await c.apply('api', GLOBAL);
-  await c.elapse(2000);
-  await c.apply('api', { ...GLOBAL, command: ['serve', '2'] });
-  const view = await c.until('api', ({ rollout }) => rollout.state !== 'progressing');
+  const cluster = await ServiceCluster.open(['a', 'a'], 2);
+  await cluster.deploy('filler', { resources: { slots: 2 } });
+  await cluster.apply('api', GLOBAL);
+  await cluster.elapse(2000);
+  await cluster.apply('api', { ...GLOBAL, command: ['serve', '2'] });
+  const view = await cluster.until('api', ({ rollout }) => rollout.state !== 'progressing');
   t.strictSame([view.version, view.rollout.state], [2, 'complete']);
 });
 
@@ -71,32 +72,32 @@ t.test('a change of mode that fits nowhere stops nothing', async (t) => {
     [GLOBAL, { exclusive: true }],
     [{ replicas: 4 }, GLOBAL],
   ] as const) {
-    const c = await ServiceCluster.open(['a', 'a']);
-    const ids = idsOf(await c.deploy('api', before));
-    await c.apply('api', { ...after, resources: { memory: '256GiB' } });
-    await c.elapse(2000);
-    t.strictSame(await c.listed('api'), ids);
+    const cluster = await ServiceCluster.open(['a', 'a']);
+    const ids = idsOf(await cluster.deploy('api', before));
+    await cluster.apply('api', { ...after, resources: { memory: '256GiB' } });
+    await cluster.elapse(2000);
+    t.strictSame(await cluster.listed('api'), ids);
   }
 });
 
 t.test('a writer stays where its mount was last used, also while that was shared', async (t) => {
-  const c = await ServiceCluster.open(['a', 'b']);
-  await c.deploy('db', { ...WRITER, ...inZone('a') });
-  await c.deploy('db', { image: 'db', ...inZone('b') });
-  t.strictSame(nodesOf(await c.deploy('db', WRITER)), ['w1'], 'nothing else has used it');
-  await c.deploy('db', { ...SHARED, ...inZone('b') });
-  t.strictSame(nodesOf(await c.deploy('db', WRITER)), ['w2']);
+  const cluster = await ServiceCluster.open(['a', 'b']);
+  await cluster.deploy('db', { ...WRITER, ...inZone('a') });
+  await cluster.deploy('db', { image: 'db', ...inZone('b') });
+  t.strictSame(nodesOf(await cluster.deploy('db', WRITER)), ['w1'], 'nothing else has used it');
+  await cluster.deploy('db', { ...SHARED, ...inZone('b') });
+  t.strictSame(nodesOf(await cluster.deploy('db', WRITER)), ['w2']);
 });
 
 t.test('a mount that stops being shared binds an instance that does not serve', async (t) => {
   for (const trouble of ['unhealthy', 'restarting', 'crash']) {
-    const c = await ServiceCluster.open(['a', 'b']);
-    const [id = ''] = idsOf(await c.deploy('db', { ...SHARED, ...inZone('b') }));
-    await c.pauseAsRestored();
-    await (trouble === 'crash' ? c.crash(id) : c.setHealth(id, trouble));
-    await c.apply('db', { ...WRITER, update: { minHealthyTime: 500 } });
-    await c.call('resume', { body: {} });
-    t.strictSame(nodesOf(await c.settle('db')), ['w2'], trouble);
+    const cluster = await ServiceCluster.open(['a', 'b']);
+    const [id = ''] = idsOf(await cluster.deploy('db', { ...SHARED, ...inZone('b') }));
+    await cluster.pauseAsRestored();
+    await (trouble === 'crash' ? cluster.crash(id) : cluster.setHealth(id, trouble));
+    await cluster.apply('db', { ...WRITER, update: { minHealthyTime: 500 } });
+    await cluster.call('resume', { body: {} });
+    t.strictSame(nodesOf(await cluster.settle('db')), ['w2'], trouble);
   }
 });
 
@@ -105,103 +106,117 @@ t.test('a mount that has none of the data binds no node', async (t) => {
     { ...DATA, readOnly: true },
     { source: '/tmp', target: '/tmp', shared: true },
   ]) {
-    const c = await ServiceCluster.open(['a', 'b']);
-    await c.deploy('db', { image: 'db', mounts: [mount], ...inZone('a') });
-    t.strictSame(nodesOf(await c.deploy('db', { ...WRITER, ...inZone('b') })), ['w2']);
+    const cluster = await ServiceCluster.open(['a', 'b']);
+    await cluster.deploy('db', { image: 'db', mounts: [mount], ...inZone('a') });
+    t.strictSame(nodesOf(await cluster.deploy('db', { ...WRITER, ...inZone('b') })), ['w2']);
   }
 });
 
 t.test('a release binds a writer to its node only if it may have run', async (t) => {
   for (const rejected of [true, false]) {
-    const c = await ServiceCluster.open(['a']);
-    const worker = c.workers.get('w1') as FakeWorker;
-    c.kill('w1');
-    await c.apply('db', WRITER);
-    const [taskId = ''] = idsOf(await c.until('db', (view) => view.instances[0]?.nodeId === 'w1'));
-    const { epoch } = await c.call('getTask', { params: { id: taskId } });
-    await c.report(worker, [{ taskId, epoch, state: 'released', rejected }]);
-    t.strictSame(c.state.services.byId.get('db')?.dataNodeIds, rejected ? [] : ['w1']);
+    const cluster = await ServiceCluster.open(['a']);
+    const worker = cluster.workers.get('w1') as FakeWorker;
+    cluster.kill('w1');
+    await cluster.apply('db', WRITER);
+    const [taskId = ''] = idsOf(
+      await cluster.until('db', (view) => view.instances[0]?.nodeId === 'w1'),
+    );
+    const { epoch } = await cluster.call('getTask', { params: { id: taskId } });
+    await cluster.report(worker, [{ taskId, epoch, state: 'released', rejected }]);
+    t.strictSame(cluster.state.services.byId.get('db')?.dataNodeIds, rejected ? [] : ['w1']);
   }
 });
 
 t.test('an instance that cannot be replaced holds no unhealthy one back', async (t) => {
   for (const trouble of ['unhealthy', 'crashed', 'lost']) {
-    const c = await ServiceCluster.open(['a', 'a']);
+    const cluster = await ServiceCluster.open(['a', 'a']);
     const update = { healthyDeadline: '2s' };
-    await c.crash(idOn(await c.deploy('db', { ...WRITER, replicas: 2, update }), 'w1'));
-    const view = await c.settle('db');
-    if (trouble === 'lost') c.kill('w1');
-    else await drain(c, 'w1');
-    if (trouble === 'unhealthy') await c.setHealth(idOn(view, 'w1'), 'unhealthy');
-    if (trouble === 'crashed') await c.crash(idOn(view, 'w1'));
-    await c.elapse(trouble === 'lost' ? 12_000 : 500);
-    await c.setHealth(idOn(view, 'w2'), 'unhealthy');
-    await c.elapse(4000);
-    t.strictSame(nodesOf(await c.get('db')), ['w2'], trouble);
+    await cluster.crash(idOn(await cluster.deploy('db', { ...WRITER, replicas: 2, update }), 'w1'));
+    const view = await cluster.settle('db');
+    if (trouble === 'lost') cluster.kill('w1');
+    else await drain(cluster, 'w1');
+    if (trouble === 'unhealthy') await cluster.setHealth(idOn(view, 'w1'), 'unhealthy');
+    if (trouble === 'crashed') await cluster.crash(idOn(view, 'w1'));
+    await cluster.elapse(trouble === 'lost' ? 12_000 : 500);
+    await cluster.setHealth(idOn(view, 'w2'), 'unhealthy');
+    await cluster.elapse(4000);
+    t.strictSame(nodesOf(await cluster.get('db')), ['w2'], trouble);
   }
 });
 
 t.test('a rollback does not keep the replicas for which the update had no room', async (t) => {
   for (const name of ['crash', 'serve']) {
-    const c = await ServiceCluster.open(['a'], 4);
-    const ids = idsOf(await c.deploy('api', { replicas: 2 }));
+    const cluster = await ServiceCluster.open(['a'], 4);
+    const ids = idsOf(await cluster.deploy('api', { replicas: 2 }));
     const update = { progressDeadline: '3s', minHealthyTime: 500 };
-    await c.apply('api', { command: [name, '2'], replicas: 9, update });
-    t.strictSame(idsOf(await c.until('api', isRolledBack)), ids);
+    await cluster.apply('api', { command: [name, '2'], replicas: 9, update });
+    t.strictSame(idsOf(await cluster.until('api', isRolledBack)), ids);
   }
 });
 
 t.test('a rollback that lacks room ends at its deadline', async (t) => {
-  const c = await ServiceCluster.open(['a'], 2);
-  await c.deploy('api', { update: { progressDeadline: '3s' } });
-  await c.apply('api', { command: ['crash'] });
-  await c.scale('api', 3);
-  t.match(await c.until('api', isRolledBack), { state: 'degraded', counts: { available: 2 } });
+  const cluster = await ServiceCluster.open(['a'], 2);
+  await cluster.deploy('api', { update: { progressDeadline: '3s' } });
+  await cluster.apply('api', { command: ['crash'] });
+  await cluster.scale('api', 3);
+  t.match(await cluster.until('api', isRolledBack), {
+    state: 'degraded',
+    counts: { available: 2 },
+  });
 });
 
 t.test('the work of a pass does not grow with the instances that wait for a zone', async (t) => {
-  const c = await ServiceCluster.open(['a', 'b'], 1);
-  await c.deploy('api', { spreadBy: 'zone' });
-  await c.sim.wait(c.sim.submit(c.sim.leader));
-  await c.scale('api', 50);
-  await c.elapse(6000);
-  const { assigned } = c.state.nodes.get('w1' as NodeId) as NodeEntry;
+  const cluster = await ServiceCluster.open(['a', 'b'], 1);
+  await cluster.deploy('api', { spreadBy: 'zone' });
+  await cluster.sim.wait(cluster.sim.submit(cluster.sim.leader));
+  await cluster.scale('api', 50);
+  await cluster.elapse(6000);
+  const { assigned } = cluster.state.nodes.get('w1' as NodeId) as NodeEntry;
   const walks = t.capture(assigned, 'values', assigned.values);
-  const { state } = c;
-  const context = { state, nowMs: c.sim.leader.replica.clusterMs(), outageEndedAt: 0, pausedAt: 0 };
+  const { state } = cluster;
+  const context = {
+    state,
+    nowMs: cluster.sim.leader.replica.clusterMs(),
+    outageEndedAt: 0,
+    pausedAt: 0,
+  };
   const service = state.services.byId.get('api') as Service;
   planService({ ...context, isConnected: () => true, loads: new Map() }, service);
   t.equal(walks.calls.length, 1);
 });
 
 t.test('an instance that is restarted in place with another image is replaced', async (t) => {
-  const c = await ServiceCluster.open(['a']);
-  c.digest = `sha256:${'a'.repeat(64)}`;
-  const [taskId] = idsOf(await c.deploy('api', { image: 'web' }));
-  const worker = c.workers.get('w1') as FakeWorker;
+  const cluster = await ServiceCluster.open(['a']);
+  cluster.digest = `sha256:${'a'.repeat(64)}`;
+  const [taskId] = idsOf(await cluster.deploy('api', { image: 'web' }));
+  const worker = cluster.workers.get('w1') as FakeWorker;
   const [epoch] = worker.attempts.keys();
   const imageDigest = `sha256:${'b'.repeat(64)}`;
   const instance = { health: 'healthy', message: null, host: 'w1', ports: {}, imageDigest };
-  await c.report(worker, [{ taskId, epoch, state: 'running', progress: null, instance }]);
-  await c.elapse(500);
-  t.not(idsOf(await c.settle('api'))[0], taskId);
+  await cluster.report(worker, [{ taskId, epoch, state: 'running', progress: null, instance }]);
+  await cluster.elapse(500);
+  t.not(idsOf(await cluster.settle('api'))[0], taskId);
 });
 
 t.test('a service without replicas has nothing to roll out, until it gets some', async (t) => {
-  const c = await ServiceCluster.open(['a']);
-  const readRollout = async () => (await c.until('api', () => true)).rollout.state;
-  await c.apply('api', { command: ['slow'], replicas: 0 });
-  await c.elapse(1000);
+  const cluster = await ServiceCluster.open(['a']);
+  const readRollout = async () => (await cluster.until('api', () => true)).rollout.state;
+  await cluster.apply('api', { command: ['slow'], replicas: 0 });
+  await cluster.elapse(1000);
   t.equal(await readRollout(), 'complete');
-  await c.apply('api', { command: ['slow'], replicas: 1 });
-  await c.elapse(1000);
+  await cluster.apply('api', { command: ['slow'], replicas: 1 });
+  await cluster.elapse(1000);
   t.equal(await readRollout(), 'progressing');
 });
 
 t.test('the first rollout does not speak of an earlier version', async (t) => {
-  const c = await ServiceCluster.open(['a']);
-  await c.apply('api', { command: ['slow'], update: { progressDeadline: 5000 }, ...inZone('b') });
-  const view = await c.until('api', ({ rollout }) => rollout.state === 'failed');
+  const cluster = await ServiceCluster.open(['a']);
+  await cluster.apply('api', {
+    command: ['slow'],
+    update: { progressDeadline: 5000 },
+    ...inZone('b'),
+  });
+  const view = await cluster.until('api', ({ rollout }) => rollout.state === 'failed');
   await t.rejects(
     waitForRollout(async () => view, systemClock, {}),
     {
@@ -211,14 +226,14 @@ t.test('the first rollout does not speak of an earlier version', async (t) => {
 });
 
 t.test('a service gets no new version while 64 have instances', async (t) => {
-  const c = await ServiceCluster.open(['a']);
-  await c.deploy('api', { replicas: 1 });
-  const { services } = c.state;
+  const cluster = await ServiceCluster.open(['a']);
+  await cluster.deploy('api', { replicas: 1 });
+  const { services } = cluster.state;
   const { id, versions } = services.byId.get('api') as Service;
   const settings = services.byId.get(id) as Service;
   const { template } = versions[0] as ServiceVersion;
   const [instance] = [...services.instancesOf(id).values()] as [Instance];
-  const context = { state: c.state } as ApplyContext;
+  const context = { state: cluster.state } as ApplyContext;
   const check = (changes: object) =>
     checkService(context, {
       type: 'upsertService',

@@ -24,24 +24,30 @@ const GRANTS = [
 
 /** w1 has a worker of 0.5.0. */
 async function open() {
-  const c = await ServiceCluster.open([]);
-  await c.join('w1', 'a', 10, { capabilities: { programs: true, containers: true, handlers: [] } });
+  const cluster = await ServiceCluster.open([]);
+  await cluster.join('w1', 'a', 10, {
+    capabilities: { programs: true, containers: true, handlers: [] },
+  });
   const runs = { programs: true, containers: true, handlers: [], features: Object.keys(FEATURES) };
   const join = async (id: string, grants: string[] = []) => {
-    await c.join(id, 'a', 10, { capabilities: { ...runs, allows: { grants } } });
-    await c.elapse(200);
+    await cluster.join(id, 'a', 10, { capabilities: { ...runs, allows: { grants } } });
+    await cluster.elapse(200);
   };
   const submit = (id: string, options: object, context = {}) => {
     const run = 'argv' in options ? { type: 'exec' } : { type: 'container', image: 'x' };
-    return c.call('submitTask', { body: { id, queue: 'q', run: { ...run, ...options } } }, context);
+    return cluster.call(
+      'submitTask',
+      { body: { id, queue: 'q', run: { ...run, ...options } } },
+      context,
+    );
   };
-  const findNode = async (id: string) => (await c.call('getTask', { params: { id } })).nodeId;
-  const explain = (id: string) => c.call('explainTask', { params: { id } });
-  return { c, join, submit, findNode, explain };
+  const findNode = async (id: string) => (await cluster.call('getTask', { params: { id } })).nodeId;
+  const explain = (id: string) => cluster.call('explainTask', { params: { id } });
+  return { cluster, join, submit, findNode, explain };
 }
 
 t.test('an older worker gets no task whose options it would ignore', async (t) => {
-  const { c, join, submit, findNode, explain } = await open();
+  const { cluster, join, submit, findNode, explain } = await open();
   const tasks = {
     hosts: { extraHosts: ['a:10.0.0.1'] },
     tmpfs: { tmpfs: ['/run'] },
@@ -56,7 +62,7 @@ t.test('an older worker gets no task whose options it would ignore', async (t) =
     return nodes;
   };
   for (const [id, options] of Object.entries(tasks)) await submit(id, options);
-  await c.elapse(200);
+  await cluster.elapse(200);
   t.same(await listNodes(), [null, null, null, 'w1', null, 'w1']);
   t.match((await explain('main')).nodes, [
     { reasons: [{ code: 'featureMissing', detail: /upgrade it to 0.6.0/ }] },
@@ -66,21 +72,23 @@ t.test('an older worker gets no task whose options it would ignore', async (t) =
 });
 
 t.test('a task waits for a node with every grant, and none implies another', async (t) => {
-  const { c, join, submit, findNode, explain } = await open();
+  const { cluster, join, submit, findNode, explain } = await open();
   await submit('job', OPTIONS);
-  await c.apply('web', { image: 'x', ...OPTIONS });
+  await cluster.apply('web', { image: 'x', ...OPTIONS });
   for (const grant of GRANTS) {
     await join('w1', ['cap=ALL', ...GRANTS.filter((each) => each !== grant)]);
     const detail = `its worker needs --grant ${grant}`;
     t.match((await explain('job')).nodes, [{ reasons: [{ code: 'grantMissing', detail }] }]);
-    t.match(await c.get('web'), { blocked: new RegExp(`on w1, ${detail}$`) });
+    t.match(await cluster.get('web'), { blocked: new RegExp(`on w1, ${detail}$`) });
   }
   await submit('modest', { groupAdd: ['44'] });
-  await c.elapse(200);
+  await cluster.elapse(200);
   await join('w2', GRANTS);
   t.same([await findNode('job'), await findNode('modest')], ['w2', 'w1']);
-  t.same(nodesOf(await c.settle('web')), ['w2']);
-  t.match(await c.apply('web', { image: 'x', ...OPTIONS }), { changes: [{ action: 'none' }] });
+  t.same(nodesOf(await cluster.settle('web')), ['w2']);
+  t.match(await cluster.apply('web', { image: 'x', ...OPTIONS }), {
+    changes: [{ action: 'none' }],
+  });
 });
 
 t.test('only the grant of labels has a wildcard', async (t) => {
@@ -96,7 +104,7 @@ t.test('only the grant of labels has a wildcard', async (t) => {
 });
 
 t.test('invalid options are refused with their path', async (t) => {
-  const { c } = await open();
+  const { cluster } = await open();
   const cases: [ServiceDefinition, RegExp][] = [
     [{ containerLabels: { 'quorate.worker': 'x' } }, /containerLabels.*belong to the worker/],
     [{ tmpfs: ['/run:suid'] }, /tmpfs.*expected a path/],
@@ -108,27 +116,27 @@ t.test('invalid options are refused with their path', async (t) => {
     [{ stopScope: 'main' }, /stopScope.*for programs/],
   ];
   for (const [options, message] of cases)
-    await t.rejects(c.apply('web', { image: 'x', ...options }), {
+    await t.rejects(cluster.apply('web', { image: 'x', ...options }), {
       code: 'invalidRequest',
       message,
     });
 });
 
 t.test('a limited token sets no labels', async (t) => {
-  const { c, join, submit } = await open();
+  const { cluster, join, submit } = await open();
   await join('w1', GRANTS);
   const team = callerOf('execute', ['q']);
   const { containerLabels, ...others } = OPTIONS;
   const denied = { code: 'permissionDenied', message: /cannot have containerLabels/ };
   await t.rejects(submit('a', { containerLabels }, team), denied);
-  await t.rejects(c.apply('q', { image: 'x', containerLabels }, team), denied);
+  await t.rejects(cluster.apply('q', { image: 'x', containerLabels }, team), denied);
   const task = { queue: 'q', run: { type: 'container', image: 'x', containerLabels } };
   await t.rejects(
-    c.call('upsertSchedule', { params: { id: 'q' }, body: { every: '1h', task } }, team),
+    cluster.call('upsertSchedule', { params: { id: 'q' }, body: { every: '1h', task } }, team),
     denied,
   );
   await t.resolves(submit('b', others, team));
-  await c.deploy('q', { image: 'x', containerLabels });
-  await c.deploy('q', { image: 'x' });
-  await t.rejects(c.rollback('q', {}, team), denied);
+  await cluster.deploy('q', { image: 'x', containerLabels });
+  await cluster.deploy('q', { image: 'x' });
+  await t.rejects(cluster.rollback('q', {}, team), denied);
 });

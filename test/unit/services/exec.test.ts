@@ -10,8 +10,8 @@ import t from '../../exact-tap.js';
 import { callerOf, ServiceCluster } from './helpers.js';
 
 async function open({ isAllowed = true } = {}) {
-  const c = await ServiceCluster.open(['a']);
-  await c.deploy('db', {});
+  const cluster = await ServiceCluster.open(['a']);
+  await cluster.deploy('db', {});
   /** What was done to the process, and its ends of the streams. */
   const fake = {
     calls: [] as string[],
@@ -35,7 +35,7 @@ async function open({ isAllowed = true } = {}) {
       kill: () => fake.calls.push('kill'),
     };
   };
-  const { questions, process } = c.sim.leader;
+  const { questions, process } = cluster.sim.leader;
   const sessions = new ExecSessions({
     isAllowed,
     findTarget: () => ({ start, ended: new AbortController().signal }),
@@ -51,23 +51,23 @@ async function open({ isAllowed = true } = {}) {
   });
   const create = async (context: Partial<CallContext> = {}, service = 'db', extra = {}) => {
     const body = { command: ['psql', '-c', 'secret'], ...extra };
-    const { id, instanceId } = await c.call(
+    const { id, instanceId } = await cluster.call(
       'createExec',
       { params: { id: service }, body },
       context,
     );
     return (step: ExecStep, by = context) =>
-      c.call('continueExec', { params: { id }, body: { instanceId, ...step } }, by);
+      cluster.call('continueExec', { params: { id }, body: { instanceId, ...step } }, by);
   };
-  return { c, fake, create };
+  return { cluster, fake, create };
 }
 
 t.test('repeated calls neither start a command nor write its input twice', async (t) => {
-  const { c, fake, create } = await open();
+  const { cluster, fake, create } = await open();
   await create();
   const step = await create();
   t.same(fake.calls, [], 'a command whose id was lost never starts');
-  const { revision } = c.state;
+  const { revision } = cluster.state;
   const first = { stdin: { from: 0, data: btoa('ab') } };
   t.match(await step(first), { stdinBytes: 2 });
   const second = { stdin: { from: 0, data: btoa('abcd'), end: true } };
@@ -80,7 +80,7 @@ t.test('repeated calls neither start a command nor write its input twice', async
     fake.drain();
   }
   t.same(fake.calls, ['start', 'write ab', 'write cd', 'end']);
-  t.equal(c.state.revision, revision, 'nothing passes through the log');
+  t.equal(cluster.state.revision, revision, 'nothing passes through the log');
 });
 
 t.test('output is kept until it is confirmed, and pauses the process', async (t) => {
@@ -103,33 +103,33 @@ t.test('output is kept until it is confirmed, and pauses the process', async (t)
 });
 
 t.test('the command of a silent caller is killed with an open stdin, for good', async (t) => {
-  const { c, fake, create } = await open();
+  const { cluster, fake, create } = await open();
   const step = await create();
   for (let round = 0; round < 2; round++) {
     await step({});
-    await c.elapse(EXEC_LEASE_MS - 2000);
+    await cluster.elapse(EXEC_LEASE_MS - 2000);
   }
   t.same(fake.calls, ['start']);
-  await c.elapse(3000);
+  await cluster.elapse(3000);
   await t.rejects(step({ stdin: { from: 0, data: '', end: true } }), { code: 'execInterrupted' });
   t.same(fake.calls, ['start', 'kill']);
 });
 
 t.test('a command ends when its token expires, long before its lease', async (t) => {
-  const { c, fake, create } = await open();
-  const { id } = await c.call('createToken', {
+  const { cluster, fake, create } = await open();
+  const { id } = await cluster.call('createToken', {
     body: { name: 'short', role: 'execute', ttl: '2s' },
   });
   const step = await create({
     caller: { name: 'short', role: 'execute', token: id, boundTo: null, authorization: null },
   });
   await step({});
-  await c.elapse(3500);
+  await cluster.elapse(3500);
   t.same(fake.calls, ['start', 'kill']);
 });
 
 t.test('it needs the rights of an apply, and belongs to its token', async (t) => {
-  const { c, create } = await open();
+  const { cluster, create } = await open();
   const team = callerOf('execute', ['team']);
   await t.rejects(create(team), { code: 'serviceNotFound' });
   const foreign = {
@@ -138,22 +138,23 @@ t.test('it needs the rights of an apply, and belongs to its token', async (t) =>
     dependency: { dependsOn: ['db'] },
   };
   for (const [id, definition] of Object.entries(foreign)) {
-    await c.deploy(id, { queue: 'team', ...definition });
+    await cluster.deploy(id, { queue: 'team', ...definition });
     await t.rejects(create(team, id), { code: 'permissionDenied' }, id);
   }
-  await c.apply('route', { queue: 'team', command: ['slow'] }, team);
+  await cluster.apply('route', { queue: 'team', command: ['slow'] }, team);
   await t.rejects(create(team, 'route'), { code: 'permissionDenied' }, 'an older version');
   const services = { web: { command: ['serve'], queue: 'team' } };
-  await c.call('apply', { body: { name: 'shop', services } });
+  await cluster.call('apply', { body: { name: 'shop', services } });
   await t.rejects(create(team, 'shop.web'), { code: 'permissionDenied' }, 'an application');
-  await c.deploy('own', { queue: 'team' });
-  const [instanceId] = await c.listed('db');
+  await cluster.deploy('own', { queue: 'team' });
+  const [instanceId] = await cluster.listed('db');
   await t.rejects(create(team, 'own', { instanceId }), { code: 'execUnavailable' });
   const step = await create(team, 'own');
   await t.rejects(step({}, callerOf('operate')), { code: 'execInterrupted' });
 
   const audit = async (context: Partial<CallContext>) =>
-    (await c.call('listAuditEvents', { query: { action: 'exec', of: 'users' } }, context)).events;
+    (await cluster.call('listAuditEvents', { query: { action: 'exec', of: 'users' } }, context))
+      .events;
   const event = { type: 'instance.exec', actor: 'execute', node: 'w1', before: null };
   for (const reader of [team, callerOf('admin')])
     t.match(await audit(reader), [{ ...event, command: ['psql', '-c', 'secret'] }]);

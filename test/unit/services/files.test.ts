@@ -9,19 +9,21 @@ const withFile = (permissions: object, more: ServiceDefinition = { image: 'db' }
 });
 
 t.test('the mode and owner of a file are checked, and reach the worker', async (t) => {
-  const c = await ServiceCluster.open(['a']);
+  const cluster = await ServiceCluster.open(['a']);
   for (const mode of ['4755', '0800', '60', 'rw', ''])
-    await t.rejects(c.apply('db', withFile({ mode })), { message: /mode.*octal digits/ });
+    await t.rejects(cluster.apply('db', withFile({ mode })), { message: /mode.*octal digits/ });
   for (const owner of ['', ':1', 'a:b:c', '-1', '1:2097152'])
-    await t.rejects(c.apply('db', withFile({ owner })), { message: /owner.*USER:GROUP/ });
-  await t.rejects(c.apply('db', withFile({ owner: '1' }, {})), { message: /a program's files/ });
+    await t.rejects(cluster.apply('db', withFile({ owner })), { message: /owner.*USER:GROUP/ });
+  await t.rejects(cluster.apply('db', withFile({ owner: '1' }, {})), {
+    message: /a program's files/,
+  });
 
-  const { definition } = await c.deploy('db', withFile({ mode: '600', owner: 'postgres' }));
+  const { definition } = await cluster.deploy('db', withFile({ mode: '600', owner: 'postgres' }));
   const { files } = withFile({ mode: '0600', owner: 'postgres' });
   t.same(definition.files, files);
-  t.match([...(c.workers.get('w1')?.attempts.values() ?? [])], [{ config: { files } }]);
-  t.equal((await c.apply('db', definition)).changes[0]?.action, 'none');
-  const { changes } = await c.apply('db', {
+  t.match([...(cluster.workers.get('w1')?.attempts.values() ?? [])], [{ config: { files } }]);
+  t.equal((await cluster.apply('db', definition)).changes[0]?.action, 'none');
+  const { changes } = await cluster.apply('db', {
     ...definition,
     ...withFile({ mode: '0o640', owner: 'postgres' }),
   });
@@ -30,15 +32,15 @@ t.test('the mode and owner of a file are checked, and reach the worker', async (
 
 for (const run of [{ image: 'db' }, {}])
   t.test(`a worker that would ignore a mode does not get ${JSON.stringify(run)}`, async (t) => {
-    const c = await ServiceCluster.open([]);
-    await c.join('old', 'a', 10, {
+    const cluster = await ServiceCluster.open([]);
+    await cluster.join('old', 'a', 10, {
       capabilities: { programs: true, containers: true, handlers: [] },
     });
-    await c.apply('db', withFile({ mode: '0600' }, { ...run, replicas: 2 }));
-    const { blocked } = await c.until('db', (view) => view.blocked !== null);
+    await cluster.apply('db', withFile({ mode: '0600' }, { ...run, replicas: 2 }));
+    const { blocked } = await cluster.until('db', (view) => view.blocked !== null);
     t.match(blocked, /mode and owner of a file: upgrade it to 0\.7\.0/);
-    await c.join('new', 'a');
-    t.same(nodesOf(await c.settle('db')), ['new', 'new']);
+    await cluster.join('new', 'a');
+    t.same(nodesOf(await cluster.settle('db')), ['new', 'new']);
   });
 
 t.test('a stored instance still needs a worker that sets permissions', async (t) => {

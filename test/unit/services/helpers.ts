@@ -205,13 +205,26 @@ export class ServiceCluster {
         if (each.taskId === instanceId) await this.report(worker, [toHealth(worker, each, health)]);
   }
 
-  async crash(instanceId: string, exitCode = 1): Promise<void> {
-    for (const worker of this.workers.values())
-      for (const { taskId, epoch } of worker.attempts.values())
-        if (taskId === instanceId && worker.attempts.delete(epoch))
-          await this.report(worker, [
-            { taskId, epoch, state: exitCode === 0 ? 'succeeded' : 'failed', result: { exitCode } },
-          ]);
+  /** The process of a running task ends with the exit code 0. */
+  succeed(id: string): Promise<void> {
+    return this.exit(id, 0);
+  }
+
+  /** The process of a running task or instance ends with the exit code 1. */
+  crash(id: string): Promise<void> {
+    return this.exit(id, 1);
+  }
+
+  /** The worker that runs this task or instance reports that its process has ended. */
+  async exit(id: string, exitCode: number): Promise<void> {
+    const state = exitCode === 0 ? 'succeeded' : 'failed';
+    for (const worker of this.workers.values()) {
+      for (const { taskId, epoch } of worker.attempts.values()) {
+        if (taskId !== id) continue;
+        worker.attempts.delete(epoch);
+        await this.report(worker, [{ taskId, epoch, state, result: { exitCode } }]);
+      }
+    }
   }
 
   /** The pause with which a restored cluster starts. */

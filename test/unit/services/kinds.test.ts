@@ -15,38 +15,38 @@ const CHAIN = {
 };
 
 async function open(slots = 10) {
-  const c = await ServiceCluster.open(['a'], slots);
+  const cluster = await ServiceCluster.open(['a'], slots);
   const settle = async (): Promise<void> => {
-    await c.elapse(200);
-    checkInvariants(c.state);
+    await cluster.elapse(200);
+    checkInvariants(cluster.state);
   };
   return {
-    c,
+    cluster,
     settle,
     async submit(id: string, options: object = {}, context = {}) {
-      await c.call('submitTask', { body: { id, run, ...options } }, context);
+      await cluster.call('submitTask', { body: { id, run, ...options } }, context);
       await settle();
     },
     /** Ends the running attempt of a task. */
     async end(id: string, state: 'succeeded' | 'failed') {
-      for (const worker of c.workers.values())
+      for (const worker of cluster.workers.values())
         for (const { taskId, epoch } of worker.attempts.values())
           if (taskId === id) {
             worker.attempts.delete(epoch);
             const result = state === 'failed' ? { error: 'Error: boom' } : {};
-            await c.report(worker, [{ taskId, epoch, state, result }]);
+            await cluster.report(worker, [{ taskId, epoch, state, result }]);
           }
       await settle();
     },
-    get: (id: string) => c.call('getTask', { params: { id } }),
+    get: (id: string) => cluster.call('getTask', { params: { id } }),
     list: async (query: object = {}, context = {}) =>
-      (await c.call('listTasks', { query }, context)).tasks.map(({ id }) => id),
-    queues: async () => (await c.call('listQueues')).queues.map(({ name }) => name),
-    getQueue: (id: string) => c.call('getQueue', { params: { id } }),
-    setQueue: (id: string, body: object) => c.call('upsertQueue', { params: { id }, body }),
-    counts: async (context = {}) => (await c.call('getCluster', {}, context)).tasks,
+      (await cluster.call('listTasks', { query }, context)).tasks.map(({ id }) => id),
+    queues: async () => (await cluster.call('listQueues')).queues.map(({ name }) => name),
+    getQueue: (id: string) => cluster.call('getQueue', { params: { id } }),
+    setQueue: (id: string, body: object) => cluster.call('upsertQueue', { params: { id }, body }),
+    counts: async (context = {}) => (await cluster.call('getCluster', {}, context)).tasks,
     deploy: async (id: string, replicas = 1) =>
-      (await c.deploy(id, { replicas })).instances.map((each) => each.id).sort(),
+      (await cluster.deploy(id, { replicas })).instances.map((each) => each.id).sort(),
   };
 }
 
@@ -64,21 +64,21 @@ t.test('a service uses none of the limits of the queue with its name', async (t)
 t.test(
   'a paused queue does not hold back a service, but the pause of a restore does',
   async (t) => {
-    const { c, settle, deploy, list } = await open();
-    await c.call('pause', { body: { queue: 'mail' } });
+    const { cluster, settle, deploy, list } = await open();
+    await cluster.call('pause', { body: { queue: 'mail' } });
     await deploy('mail');
-    await c.pauseAsRestored();
-    await c.apply('mail', { replicas: 2 });
-    await c.until('mail', ({ counts }) => counts.total === 2);
+    await cluster.pauseAsRestored();
+    await cluster.apply('mail', { replicas: 2 });
+    await cluster.until('mail', ({ counts }) => counts.total === 2);
     await settle();
     t.equal((await list({ kind: 'instance', pendingReason: 'paused' })).length, 1);
-    await c.call('resume', { body: {} });
-    await c.until('mail', ({ counts }) => counts.healthy === 2);
+    await cluster.call('resume', { body: {} });
+    await cluster.until('mail', ({ counts }) => counts.healthy === 2);
   },
 );
 
 t.test('lists have only jobs, unless they ask for another kind', async (t) => {
-  const { c, submit, get, list, deploy } = await open();
+  const { cluster, submit, get, list, deploy } = await open();
   const [api] = await deploy('api');
   const [web] = await deploy('web');
   await submit('job');
@@ -101,39 +101,39 @@ t.test('lists have only jobs, unless they ask for another kind', async (t) => {
     constraints: [],
     submittedBy: '',
   });
-  for (const id of [api, 'array']) await c.call('cancelTask', { params: { id }, body: {} });
-  await c.until('api', ({ instances }) => instances.length === 1 && instances[0]?.id !== api);
+  for (const id of [api, 'array']) await cluster.call('cancelTask', { params: { id }, body: {} });
+  await cluster.until('api', ({ instances }) => instances.length === 1 && instances[0]?.id !== api);
   t.same(await list({ state: 'cancelled' }), ['array:1']);
   t.same(await list({ state: 'cancelled', kind: 'instance' }), [api]);
   t.same(await list({ state: 'cancelled', kind: 'workflow' }), ['array']);
 });
 
 t.test('a service whose instances fail is no queue, and harms no figure of jobs', async (t) => {
-  const { c, queues, getQueue, counts, deploy, end } = await open();
+  const { cluster, queues, getQueue, counts, deploy, end } = await open();
   const failed = await deploy('api', 3);
   for (const id of failed) await end(id, 'failed');
-  await c.until('api', ({ counts }) => counts.healthy === 3);
+  await cluster.until('api', ({ counts }) => counts.healthy === 3);
   t.same(await queues(), []);
   t.match(await getQueue('api'), { counts: NO_TASKS, recent: { started: 0, failureRate: null } });
   t.same([await counts(), await counts(callerOf('read', ['api']))], [NO_TASKS, NO_TASKS]);
-  const overview = await c.call('getOverview');
+  const overview = await cluster.call('getOverview');
   t.equal(Math.max(...overview.finished.failed), 0);
   t.same(
     overview.alerts.filter(({ about }) => about?.startsWith('failures')),
     [],
   );
-  t.match(await c.call('getNode', { params: { id: 'w1' } }), {
+  t.match(await cluster.call('getNode', { params: { id: 'w1' } }), {
     failureRates: [],
     recentFailures: 0,
   });
-  t.same((await c.call('listFailures')).groups, []);
-  t.match((await c.call('listFailures', { query: { kind: 'instance' } })).groups, [
+  t.same((await cluster.call('listFailures')).groups, []);
+  t.match((await cluster.call('listFailures', { query: { kind: 'instance' } })).groups, [
     { kind: 'instance', count: 3 },
   ]);
 });
 
 t.test('an array of 3 is 3 jobs, also for maxPending', async (t) => {
-  const { c, submit, end, counts, getQueue, setQueue } = await open();
+  const { cluster, submit, end, counts, getQueue, setQueue } = await open();
   await setQueue('work', { maxPending: 3 });
   await submit('array', { array: { from: 1, to: 3 } });
   t.same(await counts(), { ...NO_TASKS, running: 3 });
@@ -141,12 +141,12 @@ t.test('an array of 3 is 3 jobs, also for maxPending', async (t) => {
   for (const index of [1, 2, 3]) await end(`array:${index}`, 'succeeded');
   t.same(await counts(), { ...NO_TASKS, succeeded: 3 });
   t.match(await getQueue('work'), { counts: { succeeded: 3 }, recent: { succeeded: 3 } });
-  const { succeeded } = await c.call('getThroughput');
+  const { succeeded } = await cluster.call('getThroughput');
   t.equal(
     succeeded.reduce((sum, count) => sum + count),
     3,
   );
-  const { events } = await c.call('listAuditEvents', {
+  const { events } = await cluster.call('listAuditEvents', {
     query: { type: 'task.succeeded,workflow' },
   });
   t.same(events.map(({ type, id }) => `${type} ${id}`).sort(), [
@@ -159,29 +159,31 @@ t.test('an array of 3 is 3 jobs, also for maxPending', async (t) => {
 });
 
 t.test('maxPending counts the jobs of a workflow in their own queues', async (t) => {
-  const { c, setQueue } = await open();
+  const { cluster, setQueue } = await open();
   await setQueue('small', { maxPending: 2 });
   const submit = (to: number) => {
     const tasks = [
       { id: 'first', run },
       { id: 'rest', run, queue: 'small', array: { from: 1, to }, dependsOn: ['first'] },
     ];
-    return c.call('submitWorkflow', { body: { id: 'flow', tasks } });
+    return cluster.call('submitWorkflow', { body: { id: 'flow', tasks } });
   };
   await t.rejects(submit(3), { code: 'queueFull' });
   t.equal((await submit(2)).existing, false);
 });
 
 t.test('one failure in a chain is one error group with one failure', async (t) => {
-  const { c, settle, end, list, counts } = await open();
-  await c.call('submitWorkflow', { body: CHAIN });
+  const { cluster, settle, end, list, counts } = await open();
+  await cluster.call('submitWorkflow', { body: CHAIN });
   await settle();
   await end('chain:a', 'failed');
   for (const query of [{}, { kind: 'all' }])
-    t.match((await c.call('listFailures', { query })).groups, [{ count: 1, ids: ['chain:a'] }]);
-  const { groups } = await c.call('listFailures');
+    t.match((await cluster.call('listFailures', { query })).groups, [
+      { count: 1, ids: ['chain:a'] },
+    ]);
+  const { groups } = await cluster.call('listFailures');
   t.same(await list({ fingerprint: groups[0]?.fingerprint }), ['chain:a']);
-  await c.call('retryTask', { params: { id: 'chain' } });
+  await cluster.call('retryTask', { params: { id: 'chain' } });
   await settle();
   t.same(await counts(), { ...NO_TASKS, running: 1, pending: 2 });
 });
@@ -198,77 +200,77 @@ t.test('the defaults of a queue are for its jobs', async (t) => {
 });
 
 t.test('a short retention and a purge take only jobs', async (t) => {
-  const { c, submit, end, list, setQueue, deploy } = await open();
+  const { cluster, submit, end, list, setQueue, deploy } = await open();
   await setQueue('work', { retention: { failed: 0 } });
   const [instance] = (await deploy('work')) as [string];
   await end(instance, 'failed');
   await submit('array', { array: { from: 1, to: 1 }, maxAttempts: 1 });
   await end('array:1', 'failed');
-  await c.elapse(c.sim.leader.config.limits.retryWindowMs + 11_000);
+  await cluster.elapse(cluster.sim.leader.config.limits.retryWindowMs + 11_000);
   const failed = () => list({ kind: 'all', state: 'failed' });
   t.same(await failed(), ['array', instance]);
   const purge = async (filter: object) =>
-    (await c.call('purgeTasks', { body: { olderThan: 0, ...filter } })).purged;
+    (await cluster.call('purgeTasks', { body: { olderThan: 0, ...filter } })).purged;
   t.same([await purge({}), await purge({ kind: 'instance' })], [0, 1]);
   t.same(await failed(), ['array']);
   t.equal(await purge({ kind: 'all' }), 1);
 });
 
 t.test('a workflow is kept as long as the queues of its jobs keep theirs', async (t) => {
-  const { c, settle, end, setQueue } = await open();
-  const { taskRetentionMs } = c.sim.leader.config.limits;
+  const { cluster, settle, end, setQueue } = await open();
+  const { taskRetentionMs } = cluster.sim.leader.config.limits;
   await setQueue('archive', { retention: { failed: 2 * taskRetentionMs } });
   const tasks = [
     { id: 'a', run },
     { id: 'b', run, queue: 'archive', maxAttempts: 1 },
   ];
-  await c.call('submitWorkflow', { body: { id: 'flow', tasks } });
+  await cluster.call('submitWorkflow', { body: { id: 'flow', tasks } });
   await settle();
   await end('flow:a', 'succeeded');
   await end('flow:b', 'failed');
-  const slot = c.state.finished.heads.flatMap(({ groups }) => groups).at(-1);
+  const slot = cluster.state.finished.heads.flatMap(({ groups }) => groups).at(-1);
   t.match(slot, { kind: 'workflow', heldUntil: (slot?.finishedAt ?? 0) + 2 * taskRetentionMs });
 });
 
 t.test('instances are placed before jobs of any priority', async (t) => {
   for (const slots of [1, 2]) {
-    const { c, settle, submit, end, get } = await open(2);
+    const { cluster, settle, submit, end, get } = await open(2);
     for (const id of ['j1', 'j2', 'j3']) await submit(id, { priority: 1000 });
-    await c.apply('api', { resources: { slots } });
-    await c.until('api', ({ counts }) => counts.total === 1);
+    await cluster.apply('api', { resources: { slots } });
+    await cluster.until('api', ({ counts }) => counts.total === 1);
     await settle();
     for (const id of ['j1', 'j2'].slice(0, slots)) await end(id, 'succeeded');
-    await c.until('api', ({ counts }) => counts.healthy === 1);
+    await cluster.until('api', ({ counts }) => counts.healthy === 1);
     t.equal((await get('j3')).state, 'pending');
   }
 });
 
 t.test('an instance that no node can run is an alert of its service only', async (t) => {
-  const { c, settle, list } = await open();
-  await c.apply('api', { resources: { slots: 99 } });
-  await c.until('api', ({ blocked }) => blocked !== null);
+  const { cluster, settle, list } = await open();
+  await cluster.apply('api', { resources: { slots: 99 } });
+  await cluster.until('api', ({ blocked }) => blocked !== null);
   await settle();
-  const { alerts, queues } = await c.call('getOverview');
+  const { alerts, queues } = await cluster.call('getOverview');
   t.same(
     alerts.map(({ about }) => about),
     ['services/api'],
   );
   t.match(queues, { total: 0, pending: { backlog: 0 } });
   const [id] = await list({ serviceId: 'api' });
-  t.match(await c.call('explainTask', { params: { id } }), {
+  t.match(await cluster.call('explainTask', { params: { id } }), {
     pendingReason: 'noSuchNode',
     facts: [],
   });
 });
 
 t.test('no name or label makes a job anything else', async (t) => {
-  const { c, submit, end, get, list } = await open();
+  const { cluster, submit, end, get, list } = await open();
   const { caller } = callerOf('admin');
   const options = { labels: { service: 'api' }, maxAttempts: 1 };
   await submit('job', options, { caller: { ...caller, name: 'service api' } });
   await end('job', 'failed');
   t.match(await get('job'), { kind: 'job', state: 'failed', submittedBy: 'service api' });
-  await c.call('retryTask', { params: { id: 'job' } });
+  await cluster.call('retryTask', { params: { id: 'job' } });
   await submit('marked', { run: { type: 'handler', name: '@workflow' } });
   t.same(await list(), ['job', 'marked']);
   t.same([await list({ serviceId: 'api' }), await list({ kind: 'workflow' })], [[], []]);

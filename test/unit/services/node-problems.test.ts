@@ -3,20 +3,20 @@ import { limitsMemory } from '../../../src/worker/executors/docker/client.js';
 import t from '../../exact-tap.js';
 import { ServiceCluster } from './helpers.js';
 
-const listAlerts = async (c: ServiceCluster) =>
-  (await c.call('getAlerts')).alerts.map(({ code, subject }) => `${code} ${subject}`);
+const listAlerts = async (cluster: ServiceCluster) =>
+  (await cluster.call('getAlerts')).alerts.map(({ code, subject }) => `${code} ${subject}`);
 
 /** Deletes a volume. Its worker then registers with what `declare` returns, unless that is null. */
 async function deleteVolume(declare: (path: string) => object | null) {
-  const c = await ServiceCluster.open(['a']);
+  const cluster = await ServiceCluster.open(['a']);
   const params = { id: 'db' };
-  await c.call('createVolume', { params, body: { nodeId: 'w1' } });
-  await c.elapse(500);
-  const declared = declare(`/volumes/${toLeftoverName(c.disks.get('w1')?.[0] as VolumeRef)}`);
-  const deletion = c.sim.call(c.sim.leader, 'deleteVolume', { params });
-  await c.sim.elapse(200);
-  if (declared !== null) await c.join('w1', 'a', 10, { volumes: [], ...declared });
-  return { ...(await c.sim.wait(deletion)), alerts: await listAlerts(c) };
+  await cluster.call('createVolume', { params, body: { nodeId: 'w1' } });
+  await cluster.elapse(500);
+  const declared = declare(`/volumes/${toLeftoverName(cluster.disks.get('w1')?.[0] as VolumeRef)}`);
+  const deletion = cluster.sim.call(cluster.sim.leader, 'deleteVolume', { params });
+  await cluster.sim.elapse(200);
+  if (declared !== null) await cluster.join('w1', 'a', 10, { volumes: [], ...declared });
+  return { ...(await cluster.sim.wait(deletion)), alerts: await listAlerts(cluster) };
 }
 
 t.test('a deletion is a success only when the worker has removed the files', async (t) => {
@@ -37,8 +37,8 @@ t.test('a deletion is a success only when the worker has removed the files', asy
 });
 
 t.test('an engine that ignores memory limits is named once a limit is asked for', async (t) => {
-  const c = await ServiceCluster.open([]);
-  await c.join('w1', 'a', 10, {
+  const cluster = await ServiceCluster.open([]);
+  await cluster.join('w1', 'a', 10, {
     limitsContainerMemory: false,
     capacity: { cpuMillis: 0, memoryMiB: 1024, slots: 10 },
   });
@@ -47,24 +47,24 @@ t.test('an engine that ignores memory limits is named once a limit is asked for'
     program: { resources },
     free: { image: 'db' },
   })) {
-    t.equal((await c.apply(id, definition)).changes[0]?.warnings, undefined);
-    await c.settle(id);
+    t.equal((await cluster.apply(id, definition)).changes[0]?.warnings, undefined);
+    await cluster.settle(id);
   }
-  t.same(await listAlerts(c), []);
-  const { changes } = await c.apply('db', { image: 'db', resources });
+  t.same(await listAlerts(cluster), []);
+  const { changes } = await cluster.apply('db', { image: 'db', resources });
   t.match(changes[0]?.warnings, [{ code: 'memoryLimitUnenforced', text: /node w1/ }]);
-  await c.settle('db');
-  t.same(await listAlerts(c), ['memoryLimitUnenforced w1']);
+  await cluster.settle('db');
+  t.same(await listAlerts(cluster), ['memoryLimitUnenforced w1']);
 });
 
 t.test('a silent engine and an image without space are alerts while they last', async (t) => {
-  const c = await ServiceCluster.open([]);
+  const cluster = await ServiceCluster.open([]);
   const usage = { cpuMillis: 0, totalCpuMillis: 1, memoryMiB: 0, totalMemoryMiB: 1, disks: {} };
   const imageWithoutSpace = { image: 'web:5', directory: '/var/lib/docker' };
-  await c.join('w1', 'a', 10, { usage, silentEngine: '/run/docker.sock', imageWithoutSpace });
-  t.same(await listAlerts(c), ['engineSilent w1', 'nodeDiskLow w1']);
-  await c.join('w1', 'a');
-  t.same(await listAlerts(c), []);
+  await cluster.join('w1', 'a', 10, { usage, silentEngine: '/run/docker.sock', imageWithoutSpace });
+  t.same(await listAlerts(cluster), ['engineSilent w1', 'nodeDiskLow w1']);
+  await cluster.join('w1', 'a');
+  t.same(await listAlerts(cluster), []);
 });
 
 t.test('a rootless engine has no memory limits on cgroups v1, whatever it claims', async (t) => {

@@ -18,62 +18,62 @@ const release = (tag: string, migration = 'migrate'): ServiceDefinition => ({
   beforeRollout: { command: [migration] },
   update,
 });
-const applyAll = (c: ServiceCluster, services: Record<string, ServiceDefinition>) =>
-  c.call('apply', { body: { services }, query: { source: '/a.yaml' } });
-const listJobs = (c: ServiceCluster) =>
-  [...c.workers.values()].flatMap(({ id: nodeId, attempts }) =>
+const applyAll = (cluster: ServiceCluster, services: Record<string, ServiceDefinition>) =>
+  cluster.call('apply', { body: { services }, query: { source: '/a.yaml' } });
+const listJobs = (cluster: ServiceCluster) =>
+  [...cluster.workers.values()].flatMap(({ id: nodeId, attempts }) =>
     [...attempts.values()].filter((each) => !each.instance).map((each) => ({ ...each, nodeId })),
   );
 const versionsOf = ({ instances }: ServiceView): number[] => instances.map((each) => each.version);
 const wait = (view: ServiceView) => waitForRollout(async () => view, systemClock, { timeout: 0 });
 
-async function untilMigrating(c: ServiceCluster): Promise<string> {
-  const view = await c.until('api', ({ blocked }) => /its .* is running/.test(blocked ?? ''));
+async function untilMigrating(cluster: ServiceCluster): Promise<string> {
+  const view = await cluster.until('api', ({ blocked }) => /its .* is running/.test(blocked ?? ''));
   return view.beforeRolloutTaskId as string;
 }
 
 /** Version 1 of the service api is complete. */
 async function open(zones = ['a']): Promise<[ServiceCluster, ServiceView]> {
-  const c = await ServiceCluster.open(zones);
-  await c.apply('api', release('1'));
-  await c.crash(await untilMigrating(c), 0);
-  return [c, await c.settle('api')];
+  const cluster = await ServiceCluster.open(zones);
+  await cluster.apply('api', release('1'));
+  await cluster.succeed(await untilMigrating(cluster));
+  return [cluster, await cluster.settle('api')];
 }
 
 t.test('dependencies, then the task, then the instances; also in an update of both', async (t) => {
-  const c = await ServiceCluster.open(['a']);
+  const cluster = await ServiceCluster.open(['a']);
   for (const [tag, before] of [
     ['1', []],
     ['2', [1, 1]],
   ] as const) {
-    c.isDependencyDown = true;
+    cluster.isDependencyDown = true;
     const db = { command: ['db', tag], update: { minHealthyTime: 500 } };
-    await applyAll(c, { api: { ...release(tag), dependsOn: ['db'] }, db });
-    await c.elapse(2 * update.progressDeadline);
+    await applyAll(cluster, { api: { ...release(tag), dependsOn: ['db'] }, db });
+    await cluster.elapse(2 * update.progressDeadline);
     const blocked = `version ${tag} waits for service db, which is being rolled out`;
-    t.match(await c.get('api'), { state: 'updating', held: true, blocked });
-    t.strictSame(listJobs(c), []);
-    c.isDependencyDown = false;
-    await c.setHealth(idsOf(await c.get('db')).at(-1) as string, 'healthy');
-    const id = await untilMigrating(c);
-    await c.elapse(2 * update.progressDeadline);
-    t.strictSame(versionsOf(await c.get('api')), before);
-    await c.crash(id, 0);
-    t.strictSame(versionsOf(await c.settle('api')), [Number(tag), Number(tag)]);
+    t.match(await cluster.get('api'), { state: 'updating', held: true, blocked });
+    t.strictSame(listJobs(cluster), []);
+    cluster.isDependencyDown = false;
+    await cluster.setHealth(idsOf(await cluster.get('db')).at(-1) as string, 'healthy');
+    const id = await untilMigrating(cluster);
+    await cluster.elapse(2 * update.progressDeadline);
+    t.strictSame(versionsOf(await cluster.get('api')), before);
+    await cluster.succeed(id);
+    t.strictSame(versionsOf(await cluster.settle('api')), [Number(tag), Number(tag)]);
   }
-  c.sim.checkAll();
+  cluster.sim.checkAll();
 });
 
 t.test('the task has the image and environment, and no ports or writable mounts', async (t) => {
-  const c = await ServiceCluster.open(['a']);
+  const cluster = await ServiceCluster.open(['a']);
   const readOnly = { source: '/etc/shop', target: '/etc/shop', readOnly: true };
   const mounts = [{ source: '/srv', target: '/srv' }, readOnly];
   const env = { A: 'b' };
   const files = [{ target: '/a.toml', content: 'a' }];
   const own = { image: 'api:1', env: { ...env, PORT: '${ports.a}' }, mounts, files, ports: ['a'] };
-  await c.apply('api', { ...release('1'), replicas: 1, ...own });
-  const id = await untilMigrating(c);
-  t.match(await c.call('getTask', { params: { id } }), {
+  await cluster.apply('api', { ...release('1'), replicas: 1, ...own });
+  const id = await untilMigrating(cluster);
+  t.match(await cluster.call('getTask', { params: { id } }), {
     kind: 'rollout',
     serviceId: 'api',
     queue: 'api',
@@ -86,54 +86,57 @@ t.test('the task has the image and environment, and no ports or writable mounts'
       mounts: [{ ...mounts[0], readOnly: true }, readOnly],
     },
   });
-  t.match(listJobs(c), [{ config: { files } }]);
+  t.match(listJobs(cluster), [{ config: { files } }]);
   t.strictSame(
-    listJobs(c).map(({ run }) => 'env' in run && run.env),
+    listJobs(cluster).map(({ run }) => 'env' in run && run.env),
     [env],
   );
-  const { definition } = await c.get('api');
-  t.match(await c.apply('api', definition), { changes: [{ action: 'none' }] });
+  const { definition } = await cluster.get('api');
+  t.match(await cluster.apply('api', definition), { changes: [{ action: 'none' }] });
 });
 
 t.test('the task gets no writable volume', async (t) => {
-  const c = await ServiceCluster.open(['a']);
-  await c.apply('api', { ...release('1'), replicas: 1, volumes: [{ name: 'data' }] });
-  const task = await c.call('getTask', { params: { id: await untilMigrating(c) } });
+  const cluster = await ServiceCluster.open(['a']);
+  await cluster.apply('api', { ...release('1'), replicas: 1, volumes: [{ name: 'data' }] });
+  const task = await cluster.call('getTask', { params: { id: await untilMigrating(cluster) } });
   t.strictSame(task.volumes ?? [], []);
 });
 
 t.test('a failed or cancelled task touches no instance, and applying retries it', async (t) => {
-  const [c, first] = await open();
-  await c.apply('api', { ...release('2', 'crash'), replicas: 1 });
-  const failed = await c.until('api', ({ rollout }) => rollout.state === 'rolledBack');
+  const [cluster, first] = await open();
+  await cluster.apply('api', { ...release('2', 'crash'), replicas: 1 });
+  const failed = await cluster.until('api', ({ rollout }) => rollout.state === 'rolledBack');
   t.match(failed.rollout.failure, { instanceId: failed.beforeRolloutTaskId, output: 'boom' });
   await t.rejects(wait(failed), {
     code: 'rolloutFailed',
     message: /rolled back to version 1\. Task api:before-rollout:\d+: beforeRollout failed/,
   });
-  await t.rejects(c.rollback('api', { version: 2 }), { message: /version 2 has not passed/ });
-  await t.rejects(c.call('retryTask', { params: { id: failed.beforeRolloutTaskId }, body: {} }), {
-    message: /beforeRollout of service api: apply that again/,
-  });
+  await t.rejects(cluster.rollback('api', { version: 2 }), { message: /version 2 has not passed/ });
+  await t.rejects(
+    cluster.call('retryTask', { params: { id: failed.beforeRolloutTaskId }, body: {} }),
+    {
+      message: /beforeRollout of service api: apply that again/,
+    },
+  );
 
-  await c.apply('api', release('2'));
-  await c.call('cancelTask', { params: { id: await untilMigrating(c) }, body: {} });
-  const cancelled = await c.until('api', ({ rollout }) => rollout.state === 'rolledBack');
+  await cluster.apply('api', release('2'));
+  await cluster.call('cancelTask', { params: { id: await untilMigrating(cluster) }, body: {} });
+  const cancelled = await cluster.until('api', ({ rollout }) => rollout.state === 'rolledBack');
   t.match(cancelled.rollout.failure, { version: 3, reason: /^beforeRollout cancelled/ });
   t.strictSame(cancelled.instances, first.instances);
 
-  await c.apply('api', release('2'));
-  await c.crash(await untilMigrating(c), 0);
-  t.strictSame(versionsOf(await c.settle('api')), [4, 4]);
-  c.sim.checkAll();
+  await cluster.apply('api', release('2'));
+  await cluster.succeed(await untilMigrating(cluster));
+  t.strictSame(versionsOf(await cluster.settle('api')), [4, 4]);
+  cluster.sim.checkAll();
 });
 
 t.test('a rollout fails at once if a salvage has lost its task', async (t) => {
-  const c = await ServiceCluster.open(['a']);
-  await c.apply('api', { ...release('1'), update: { progressDeadline: 3_600_000 } });
-  const id = await untilMigrating(c);
-  await c.elapse(3000);
-  const { sim } = c;
+  const cluster = await ServiceCluster.open(['a']);
+  await cluster.apply('api', { ...release('1'), update: { progressDeadline: 3_600_000 } });
+  const id = await untilMigrating(cluster);
+  await cluster.elapse(3000);
+  const { sim } = cluster;
   const all = { gte: '', lt: '~', limit: 1e9, reverse: false };
   for (const manager of sim.managers) {
     const { storagePort, state } = manager.replica;
@@ -154,166 +157,170 @@ t.test('a rollout fails at once if a salvage has lost its task', async (t) => {
   for (const manager of sim.managers) sim.crash(manager);
   for (const manager of sim.managers) await sim.wait(sim.boot(manager));
   await sim.elapse(4000);
-  t.match((await c.get('api')).rollout, {
+  t.match((await cluster.get('api')).rollout, {
     state: 'failed',
     failure: { reason: /record was lost/ },
   });
 });
 
 t.test('a first version stays held after a failure, even if the task is deleted', async (t) => {
-  const c = await ServiceCluster.open(['a']);
-  await c.apply('api', release('1'));
-  const id = await untilMigrating(c);
-  await c.crash(id);
-  await c.call('deleteTask', { params: { id } });
-  await c.scale('api', 0);
-  await c.scale('api', 2);
-  await c.elapse(2000);
-  const failed = await c.get('api');
+  const cluster = await ServiceCluster.open(['a']);
+  await cluster.apply('api', release('1'));
+  const id = await untilMigrating(cluster);
+  await cluster.crash(id);
+  await cluster.call('deleteTask', { params: { id } });
+  await cluster.scale('api', 0);
+  await cluster.scale('api', 2);
+  await cluster.elapse(2000);
+  const failed = await cluster.get('api');
   t.match(failed, { state: 'degraded', instances: [], blocked: /apply the service again/ });
   await t.rejects(wait(failed), { message: /retry the rollout by applying the service again/ });
-  await t.rejects(c.call('restartService', { params, body: {} }), { code: 'serviceConflict' });
-  t.match(await c.apply('api', release('1')), { changes: [{ action: 'update', version: 1 }] });
-  await c.crash(await untilMigrating(c), 0);
-  t.strictSame(versionsOf(await c.settle('api')), [1, 1]);
-  c.sim.checkAll();
+  await t.rejects(cluster.call('restartService', { params, body: {} }), {
+    code: 'serviceConflict',
+  });
+  t.match(await cluster.apply('api', release('1')), {
+    changes: [{ action: 'update', version: 1 }],
+  });
+  await cluster.succeed(await untilMigrating(cluster));
+  t.strictSame(versionsOf(await cluster.settle('api')), [1, 1]);
+  cluster.sim.checkAll();
 });
 
 t.test('it does not run for a restart, a rollback, a scale or a route', async (t) => {
-  const [c] = await open();
-  await c.apply('api', { ...release('2'), ports: ['http'] });
-  const id = await untilMigrating(c);
+  const [cluster] = await open();
+  await cluster.apply('api', { ...release('2'), ports: ['http'] });
+  const id = await untilMigrating(cluster);
   const routed = { ...release('2'), ports: ['http'], route: { host: 'a.example' } };
-  await c.apply('api', routed);
-  await c.crash(id, 0);
-  await c.settle('api');
+  await cluster.apply('api', routed);
+  await cluster.succeed(id);
+  await cluster.settle('api');
   for (const change of [
-    () => c.apply('api', { ...routed, route: { host: 'b.example' } }),
-    () => c.call('restartService', { params, body: {} }),
-    () => c.scale('api', 3),
-    () => c.rollback('api', { version: 1 }),
+    () => cluster.apply('api', { ...routed, route: { host: 'b.example' } }),
+    () => cluster.call('restartService', { params, body: {} }),
+    () => cluster.scale('api', 3),
+    () => cluster.rollback('api', { version: 1 }),
   ]) {
     await change();
-    t.equal((await c.settle('api')).beforeRolloutTaskId, id);
+    t.equal((await cluster.settle('api')).beforeRolloutTaskId, id);
   }
 });
 
 t.test('a newer version waits for the running task, whose result does not count', async (t) => {
-  const [c, first] = await open();
-  await c.apply('api', release('2'));
-  const id = await untilMigrating(c);
-  await c.apply('api', release('3'));
-  await c.elapse(2000);
-  t.match(await c.get('api'), { blocked: /^version 3 waits for an earlier beforeRollout/ });
-  t.match(listJobs(c), [{ taskId: id }]);
-  await c.crash(id, 0);
-  const next = await untilMigrating(c);
-  t.strictSame((await c.get('api')).instances, first.instances);
-  await c.crash(next, 0);
-  t.strictSame(versionsOf(await c.settle('api')), [3, 3]);
-  c.sim.checkAll();
+  const [cluster, first] = await open();
+  await cluster.apply('api', release('2'));
+  const id = await untilMigrating(cluster);
+  await cluster.apply('api', release('3'));
+  await cluster.elapse(2000);
+  t.match(await cluster.get('api'), { blocked: /^version 3 waits for an earlier beforeRollout/ });
+  t.match(listJobs(cluster), [{ taskId: id }]);
+  await cluster.succeed(id);
+  const next = await untilMigrating(cluster);
+  t.strictSame((await cluster.get('api')).instances, first.instances);
+  await cluster.succeed(next);
+  t.strictSame(versionsOf(await cluster.settle('api')), [3, 3]);
+  cluster.sim.checkAll();
 });
 
 t.test('a lost node: the old version is replaced, and the task starts again', async (t) => {
-  const [c] = await open(['a', 'a']);
-  await c.apply('api', release('2'));
-  const id = await untilMigrating(c);
-  const lost = listJobs(c)[0]?.nodeId as string;
+  const [cluster] = await open(['a', 'a']);
+  await cluster.apply('api', release('2'));
+  const id = await untilMigrating(cluster);
+  const lost = listJobs(cluster)[0]?.nodeId as string;
   const other = lost === 'w1' ? 'w2' : 'w1';
-  c.kill(lost);
-  const view = await c.until('api', () => listJobs(c).length > 0, 60_000);
-  t.match(listJobs(c), [{ taskId: id, attempt: 2 }]);
+  cluster.kill(lost);
+  const view = await cluster.until('api', () => listJobs(cluster).length > 0, 60_000);
+  t.match(listJobs(cluster), [{ taskId: id, attempt: 2 }]);
   t.strictSame(nodesOf(view), [other, other]);
   t.strictSame(versionsOf(view), [1, 1]);
-  await c.crash(id, 0);
-  t.strictSame(versionsOf(await c.settle('api')), [2, 2]);
-  c.sim.checkAll();
+  await cluster.succeed(id);
+  t.strictSame(versionsOf(await cluster.settle('api')), [2, 2]);
+  cluster.sim.checkAll();
 });
 
 t.test('a task that cannot start fails the update at its deadline, and is cancelled', async (t) => {
-  const [c, first] = await open();
+  const [cluster, first] = await open();
   // It arrives during a pause of the cluster, and its only node is paused before that ends.
-  await c.pauseAsRestored();
-  await c.apply('api', release('2'));
-  await c.elapse(300);
-  await c.join('w1', 'a', 10, { paused: true });
-  await c.call('resume', { body: {} });
-  const view = await c.until('api', ({ rollout }) => rollout.state === 'rolledBack');
+  await cluster.pauseAsRestored();
+  await cluster.apply('api', release('2'));
+  await cluster.elapse(300);
+  await cluster.join('w1', 'a', 10, { paused: true });
+  await cluster.call('resume', { body: {} });
+  const view = await cluster.until('api', ({ rollout }) => rollout.state === 'rolledBack');
   t.match(view.rollout.failure, { reason: /^no progress for 5s: .* is pending: quorate explain/ });
   t.strictSame(view.instances, first.instances);
-  const task = await c.call('getTask', { params: { id: view.beforeRolloutTaskId } });
+  const task = await cluster.call('getTask', { params: { id: view.beforeRolloutTaskId } });
   t.equal(task.state, 'cancelled');
 });
 
 t.test('a removal cancels the task, and waits for its end', async (t) => {
-  const c = await ServiceCluster.open(['a']);
-  await c.apply('api', release('1'));
-  const id = await untilMigrating(c);
-  c.holdsStops = true;
-  await c.call('removeService', { params });
-  await c.elapse(1000);
-  t.equal((await c.get('api')).state, 'removing');
-  c.holdsStops = false;
-  await c.elapse(1000);
-  await t.rejects(c.get('api'), { code: 'serviceNotFound' });
-  t.equal((await c.call('getTask', { params: { id } })).state, 'cancelled');
-  c.sim.checkAll();
+  const cluster = await ServiceCluster.open(['a']);
+  await cluster.apply('api', release('1'));
+  const id = await untilMigrating(cluster);
+  cluster.holdsStops = true;
+  await cluster.call('removeService', { params });
+  await cluster.elapse(1000);
+  t.equal((await cluster.get('api')).state, 'removing');
+  cluster.holdsStops = false;
+  await cluster.elapse(1000);
+  await t.rejects(cluster.get('api'), { code: 'serviceNotFound' });
+  t.equal((await cluster.call('getTask', { params: { id } })).state, 'cancelled');
+  cluster.sim.checkAll();
 });
 
 t.test('without its dependency a service runs on, and only a new version waits', async (t) => {
-  const c = await ServiceCluster.open(['a']);
-  await c.deploy('db', {});
-  const first = await c.deploy('api', { dependsOn: ['db'] });
-  await c.scale('db', 0);
-  await c.crash(idsOf(first)[0] as string);
-  await c.settle('api');
-  await c.apply('api', { dependsOn: ['db'], env: { A: 'b' }, update });
-  await c.until('api', ({ blocked }) => /db, which has no healthy/.test(blocked ?? ''));
-  await c.call('removeService', { params: { id: 'db' } });
-  const { rollout } = await c.until('api', (view) => view.rollout.state === 'rolledBack');
+  const cluster = await ServiceCluster.open(['a']);
+  await cluster.deploy('db', {});
+  const first = await cluster.deploy('api', { dependsOn: ['db'] });
+  await cluster.scale('db', 0);
+  await cluster.crash(idsOf(first)[0] as string);
+  await cluster.settle('api');
+  await cluster.apply('api', { dependsOn: ['db'], env: { A: 'b' }, update });
+  await cluster.until('api', ({ blocked }) => /db, which has no healthy/.test(blocked ?? ''));
+  await cluster.call('removeService', { params: { id: 'db' } });
+  const { rollout } = await cluster.until('api', (view) => view.rollout.state === 'rolledBack');
   t.match(rollout.failure, { reason: /waits for service db, which does not exist$/ });
 });
 
 t.test('cycles, unknown names and the services of other teams are rejected', async (t) => {
-  const c = await ServiceCluster.open(['a']);
-  await c.apply('db', {});
-  await c.apply('api', { dependsOn: ['db'] });
+  const cluster = await ServiceCluster.open(['a']);
+  await cluster.apply('db', {});
+  await cluster.apply('api', { dependsOn: ['db'] });
   const code = 'invalidRequest';
   const path = (id: string) => ['services', id, 'dependsOn', 0];
   const reason = (cycle: string) => `${cycle} is a cycle: remove one dependency`;
-  await t.rejects(c.apply('db', { dependsOn: ['api'] }), {
+  await t.rejects(cluster.apply('db', { dependsOn: ['api'] }), {
     code,
     path: path('db'),
     reason: reason('db -> api -> db'),
   });
-  await t.rejects(c.apply('a', { dependsOn: ['a'] }), { code, reason: reason('a -> a') });
-  await t.rejects(c.apply('web', { dependsOn: ['apii'] }), {
+  await t.rejects(cluster.apply('a', { dependsOn: ['a'] }), { code, reason: reason('a -> a') });
+  await t.rejects(cluster.apply('web', { dependsOn: ['apii'] }), {
     code,
     path: path('web'),
     reason: /^there is no service apii.*did you mean "?api/i,
   });
-  await t.rejects(c.apply('web', { dependsOn: ['api'] }, callerOf('execute', ['web'])), {
+  await t.rejects(cluster.apply('web', { dependsOn: ['api'] }, callerOf('execute', ['web'])), {
     code,
     reason: 'there is no service api: add it to the file, or apply it first',
   });
-  await t.rejects(c.apply('web', { beforeRollout: { command: [''] } }), {
+  await t.rejects(cluster.apply('web', { beforeRollout: { command: [''] } }), {
     code,
     path: ['services', 'web', 'beforeRollout', 'command', 0],
   });
   const command = ['serve'];
-  await applyAll(c, { db: { command, dependsOn: ['api'] }, api: { command } });
-  t.strictSame([...c.state.services.byId.keys()], ['db', 'api']);
+  await applyAll(cluster, { db: { command, dependsOn: ['api'] }, api: { command } });
+  t.strictSame([...cluster.state.services.byId.keys()], ['db', 'api']);
 });
 
 t.test('two files cannot form a cycle at the same moment', async (t) => {
-  const c = await ServiceCluster.open(['a']);
+  const cluster = await ServiceCluster.open(['a']);
   const apply = (id: string, other: string) => {
     const services = { [id]: { command: ['new'], dependsOn: [other], update } };
-    return c.sim.call(c.sim.leader, 'apply', { body: { services } });
+    return cluster.sim.call(cluster.sim.leader, 'apply', { body: { services } });
   };
-  for (const id of ['a', 'b']) await c.deploy(id, {});
-  await t.rejects(c.sim.wait(Promise.all([apply('a', 'b'), apply('b', 'a')])), {
+  for (const id of ['a', 'b']) await cluster.deploy(id, {});
+  await t.rejects(cluster.sim.wait(Promise.all([apply('a', 'b'), apply('b', 'a')])), {
     message: /: b -> a -> b is a cycle/,
   });
-  t.equal((await c.settle('a')).version, 2);
+  t.equal((await cluster.settle('a')).version, 2);
 });

@@ -7,33 +7,38 @@ import { callerOf, idsOf, nodesOf, ServiceCluster } from './helpers.js';
 
 const run = { type: 'handler', name: 'work' };
 
-async function fill(c: ServiceCluster): Promise<ServiceCluster> {
+async function fill(cluster: ServiceCluster): Promise<ServiceCluster> {
   for (let i = 0; i < 8; i++)
-    await c.call('submitTask', { body: { id: `job-${i}`, run, preemptible: true, priority: 5 } });
-  await c.elapse(500);
-  return c;
+    await cluster.call('submitTask', {
+      body: { id: `job-${i}`, run, preemptible: true, priority: 5 },
+    });
+  await cluster.elapse(500);
+  return cluster;
 }
 
-const listStops = async (c: ServiceCluster, caller = {}) =>
-  (await c.call('listAuditEvents', { query: { type: 'task.preempted' } }, caller)).events;
+const listStops = async (cluster: ServiceCluster, caller = {}) =>
+  (await cluster.call('listAuditEvents', { query: { type: 'task.preempted' } }, caller)).events;
 
 t.test('a replica whose node dies stops one job, which says for whom', async (t) => {
-  const c = await ServiceCluster.open(['a', 'a'], 2);
-  const [first] = nodesOf(await c.deploy('s', {}));
-  (await fill(c)).kill(first as string);
-  await c.elapse(9000);
-  const by = { taskId: idsOf(await c.settle('s'))[0], serviceId: 's', queue: 's' };
-  const stops = await listStops(c);
+  const cluster = await ServiceCluster.open(['a', 'a'], 2);
+  const [first] = nodesOf(await cluster.deploy('s', {}));
+  (await fill(cluster)).kill(first as string);
+  await cluster.elapse(9000);
+  const by = { taskId: idsOf(await cluster.settle('s'))[0], serviceId: 's', queue: 's' };
+  const stops = await listStops(cluster);
   t.match(stops, [{ before: null, after: null, preemptedBy: by }]);
   const params = { id: stops[0]?.id };
-  const victim = await c.call('getTask', { params });
+  const victim = await cluster.call('getTask', { params });
   t.match(victim, { state: 'pending', attempt: 0, preemption: { by, count: 1 } });
   t.match(formatTaskDetail(victim, 0), /preempted.* 1 time, last for service s/);
-  t.same([...c.sim.leader.replica.role.counts.preemptions], [['s', 1]]);
+  t.same([...cluster.sim.leader.replica.role.counts.preemptions], [['s', 1]]);
   const team = callerOf('read', ['work']);
-  t.match(await listStops(c, team), [{ preemptedBy: null }]);
-  t.match(await c.call('getTask', { params }, team), { preemption: { by: null } });
-  t.match((await c.call('explainTask', { params }, team)).facts[0], /for work of another team/);
+  t.match(await listStops(cluster, team), [{ preemptedBy: null }]);
+  t.match(await cluster.call('getTask', { params }, team), { preemption: { by: null } });
+  t.match(
+    (await cluster.call('explainTask', { params }, team)).facts[0],
+    /for work of another team/,
+  );
 });
 
 const KINDS: Record<string, [ServiceDefinition, stops: number]> = {
@@ -46,23 +51,28 @@ const KINDS: Record<string, [ServiceDefinition, stops: number]> = {
 };
 for (const [kind, [definition, stops]] of Object.entries(KINDS))
   t.test(`${kind}: missing replicas preempt, and an update does not`, async (t) => {
-    const c = await fill(await ServiceCluster.open(['a', 'a'], 2));
-    c.holdsStops = true;
-    await c.apply('s', definition);
-    await c.elapse(6000);
-    c.holdsStops = false;
-    await c.settle('s');
-    t.equal((await listStops(c)).length, stops);
-    await c.apply('s', { ...definition, env: { V: '2' } });
-    await c.elapse(7000);
-    t.equal((await listStops(c)).length, stops);
+    const cluster = await fill(await ServiceCluster.open(['a', 'a'], 2));
+    cluster.holdsStops = true;
+    await cluster.apply('s', definition);
+    await cluster.elapse(6000);
+    cluster.holdsStops = false;
+    await cluster.settle('s');
+    t.equal((await listStops(cluster)).length, stops);
+    await cluster.apply('s', { ...definition, env: { V: '2' } });
+    await cluster.elapse(7000);
+    t.equal((await listStops(cluster)).length, stops);
   });
 
 t.test('the new volume of an urgent job is created where it can preempt', async (t) => {
-  const c = await ServiceCluster.open(['a', 'a'], 1);
-  await c.call('submitTask', { body: { id: 'plain', run } });
-  await fill(c);
-  await c.call('submitTask', { body: { id: 'u', run, priority: 6, volumes: [{ name: 'db' }] } });
-  await c.elapse(3000);
-  t.match(await c.call('getTask', { params: { id: 'u' } }), { state: 'running', nodeId: 'w2' });
+  const cluster = await ServiceCluster.open(['a', 'a'], 1);
+  await cluster.call('submitTask', { body: { id: 'plain', run } });
+  await fill(cluster);
+  await cluster.call('submitTask', {
+    body: { id: 'u', run, priority: 6, volumes: [{ name: 'db' }] },
+  });
+  await cluster.elapse(3000);
+  t.match(await cluster.call('getTask', { params: { id: 'u' } }), {
+    state: 'running',
+    nodeId: 'w2',
+  });
 });

@@ -6,42 +6,42 @@ import { ServiceCluster } from './helpers.js';
 const SERVICE = { update: { minHealthyTime: 0 } };
 const RUN = { type: 'handler', name: 'work' };
 
-const listJobs = (c: ServiceCluster, nodeId: string): string[] =>
-  [...(c.workers.get(nodeId)?.attempts.values() ?? [])]
+const listJobs = (cluster: ServiceCluster, nodeId: string): string[] =>
+  [...(cluster.workers.get(nodeId)?.attempts.values() ?? [])]
     .map(({ taskId }) => taskId)
     .filter((id) => id.startsWith('job-'));
 
 /** Each node has a replica and two jobs. */
 async function open(zones: string[]): Promise<ServiceCluster> {
-  const c = await ServiceCluster.open(zones);
-  await c.deploy('s', { ...SERVICE, replicas: zones.length });
+  const cluster = await ServiceCluster.open(zones);
+  await cluster.deploy('s', { ...SERVICE, replicas: zones.length });
   for (let index = 0; index < 2 * zones.length; index++)
-    await c.call('submitTask', { body: { id: `job-${index}`, run: RUN } });
-  await c.elapse(200);
-  return c;
+    await cluster.call('submitTask', { body: { id: `job-${index}`, run: RUN } });
+  await cluster.elapse(200);
+  return cluster;
 }
 
 /** The same worker starts again. */
-async function crashWorker(c: ServiceCluster, start = 2): Promise<void> {
-  c.workers.get('w1')?.attempts.clear();
-  await c.join('w1', 'a', 10, { incarnation: `w1.${start}` });
-  await c.elapse(500);
+async function crashWorker(cluster: ServiceCluster, start = 2): Promise<void> {
+  cluster.workers.get('w1')?.attempts.clear();
+  await cluster.join('w1', 'a', 10, { incarnation: `w1.${start}` });
+  await cluster.elapse(500);
 }
 
 t.test('after one crash they run side by side', async (t) => {
-  const c = await open(['a']);
-  await crashWorker(c);
-  t.equal(listJobs(c, 'w1').length, 2);
+  const cluster = await open(['a']);
+  await crashWorker(cluster);
+  t.equal(listJobs(cluster, 'w1').length, 2);
 });
 
 t.test('the view of a node says that a quarantine keeps its slots idle', async (t) => {
-  const c = await open(['a']);
-  const read = async (id: string) => (await c.call('getNode', { params: { id } })).quarantine;
-  await crashWorker(c);
+  const cluster = await open(['a']);
+  const read = async (id: string) => (await cluster.call('getNode', { params: { id } })).quarantine;
+  await crashWorker(cluster);
   t.equal(await read('w1'), undefined);
-  await crashWorker(c, 3);
-  await c.settle('s', 5000);
-  const { quarantinedUntil } = await c.call('getTask', { params: { id: 'job-0' } });
+  await crashWorker(cluster, 3);
+  await cluster.settle('s', 5000);
+  const { quarantinedUntil } = await cluster.call('getTask', { params: { id: 'job-0' } });
   t.same(await read('w1'), {
     taskId: 'job-0',
     running: true,
@@ -49,13 +49,13 @@ t.test('the view of a node says that a quarantine keeps its slots idle', async (
     idleSlots: 8,
   });
 
-  await c.call('pause', { body: { queue: 'work' } });
-  await c.crash('job-0', 0);
-  await c.call('submitTask', { body: { id: 'job-other', run: RUN, queue: 'other' } });
-  await c.elapse(200);
+  await cluster.call('pause', { body: { queue: 'work' } });
+  await cluster.succeed('job-0');
+  await cluster.call('submitTask', { body: { id: 'job-other', run: RUN, queue: 'other' } });
+  await cluster.elapse(200);
   t.equal(await read('w1'), undefined);
-  await c.call('resume', { body: { queue: 'work' } });
-  await c.elapse(200);
+  await cluster.call('resume', { body: { queue: 'work' } });
+  await cluster.elapse(200);
   t.match(await read('w1'), { taskId: 'job-1', running: false });
 });
 
@@ -63,25 +63,29 @@ t.test(
   'after two crashes they run again at once, one at a time, and delay no replica',
   async (t) => {
     for (const zones of [['a'], ['a', 'b']]) {
-      const c = await open(zones);
-      const [first, second] = listJobs(c, 'w1') as [string, string];
-      for (const id of listJobs(c, 'w2')) await c.crash(id, 0);
+      const cluster = await open(zones);
+      const [first, second] = listJobs(cluster, 'w1') as [string, string];
+      for (const id of listJobs(cluster, 'w2')) await cluster.succeed(id);
       // Otherwise the first crash would move a job to the other node.
-      if (zones.length > 1) await c.join('w2', 'b', 1);
-      await crashWorker(c);
-      if (zones.length > 1) await c.join('w2', 'b');
-      await crashWorker(c, 3);
-      t.same([listJobs(c, 'w1'), listJobs(c, 'w2')], [[first], []], 'the other replica is spared');
-      await c.settle('s', 5000);
-      await c.apply('new', { ...SERVICE, mode: 'global' });
-      await c.settle('new', 5000);
-      await c.call('submitTask', { body: { id: 'job-later', run: RUN } });
-      await c.crash(first, 0);
-      await c.elapse(200);
-      t.same(listJobs(c, 'w1'), [second]);
-      await c.crash(second, 0);
-      await c.elapse(200);
-      t.same([...listJobs(c, 'w1'), ...listJobs(c, 'w2')], ['job-later']);
+      if (zones.length > 1) await cluster.join('w2', 'b', 1);
+      await crashWorker(cluster);
+      if (zones.length > 1) await cluster.join('w2', 'b');
+      await crashWorker(cluster, 3);
+      t.same(
+        [listJobs(cluster, 'w1'), listJobs(cluster, 'w2')],
+        [[first], []],
+        'the other replica is spared',
+      );
+      await cluster.settle('s', 5000);
+      await cluster.apply('new', { ...SERVICE, mode: 'global' });
+      await cluster.settle('new', 5000);
+      await cluster.call('submitTask', { body: { id: 'job-later', run: RUN } });
+      await cluster.succeed(first);
+      await cluster.elapse(200);
+      t.same(listJobs(cluster, 'w1'), [second]);
+      await cluster.succeed(second);
+      await cluster.elapse(200);
+      t.same([...listJobs(cluster, 'w1'), ...listJobs(cluster, 'w2')], ['job-later']);
     }
   },
 );

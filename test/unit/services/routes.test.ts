@@ -13,9 +13,9 @@ const RULE = 'Host(`shop.example`)';
 const web = (route: ServiceRoute, more: ServiceDefinition = {}) =>
   ({ command: ['serve'], ports: ['http'], route, ...more }) as ServiceDefinition;
 
-const getRouters = async (c: ServiceCluster, context = {}) =>
-  (await c.call('getTraefikConfig', {}, context)).http?.routers ?? {};
-const listRouted = async (c: ServiceCluster) => Object.keys(await getRouters(c));
+const getRouters = async (cluster: ServiceCluster, context = {}) =>
+  (await cluster.call('getTraefikConfig', {}, context)).http?.routers ?? {};
+const listRouted = async (cluster: ServiceCluster) => Object.keys(await getRouters(cluster));
 const listWarnings = (item?: { warnings?: { code: string }[] }) =>
   (item?.warnings ?? []).map(({ code }) => code);
 
@@ -27,76 +27,84 @@ async function restartManager({ sim }: ServiceCluster): Promise<void> {
 }
 
 /** Makes the services look as if they had not changed since a release that stored no claims. */
-function removeClaims(c: ServiceCluster): void {
-  for (const service of c.state.services.byId.values())
+function removeClaims(cluster: ServiceCluster): void {
+  for (const service of cluster.state.services.byId.values())
     Reflect.deleteProperty(service, 'routeClaims');
 }
 
 for (const hasClaims of [false, true])
   t.test(`the service that had a route first keeps it (stored claims: ${hasClaims})`, async (t) => {
-    const c = await ServiceCluster.open(['a']);
+    const cluster = await ServiceCluster.open(['a']);
     // The copy is the older service, and its id sorts first.
-    await c.deploy('copy', web({ host: 'staging.example' }));
-    await c.deploy('live', web(SHOP));
-    const { changes } = await c.apply('copy', web(SHOP));
+    await cluster.deploy('copy', web({ host: 'staging.example' }));
+    await cluster.deploy('live', web(SHOP));
+    const { changes } = await cluster.apply('copy', web(SHOP));
     t.match(changes[0]?.warnings, [
       { code: 'routeConflict', text: /shop\.example.*because service live has had/ },
     ]);
     for (let release = 0; release < 12; release++)
-      await c.deploy('live', web(SHOP, { command: ['serve', `${release}`] }));
-    await c.apply('live', web({ host: 'typo.example' }, { command: ['crash'] }));
-    await c.until('live', ({ rollout }) => rollout.state === 'rolledBack');
-    await c.scale('live', 0);
-    t.ok(c.state.services.byId.get('live')?.routeClaims);
-    if (!hasClaims) removeClaims(c);
-    t.same(await listRouted(c), ['live']);
-    t.same(listWarnings(await c.get('copy')), ['routeConflict']);
-    t.same(listWarnings(await c.get('live')), []);
+      await cluster.deploy('live', web(SHOP, { command: ['serve', `${release}`] }));
+    await cluster.apply('live', web({ host: 'typo.example' }, { command: ['crash'] }));
+    await cluster.until('live', ({ rollout }) => rollout.state === 'rolledBack');
+    await cluster.scale('live', 0);
+    t.ok(cluster.state.services.byId.get('live')?.routeClaims);
+    if (!hasClaims) removeClaims(cluster);
+    t.same(await listRouted(cluster), ['live']);
+    t.same(listWarnings(await cluster.get('copy')), ['routeConflict']);
+    t.same(listWarnings(await cluster.get('live')), []);
 
-    await c.scale('copy', 2);
-    await c.scale('live', 1);
-    await restartManager(c);
-    t.same(await listRouted(c), ['live']);
+    await cluster.scale('copy', 2);
+    await cluster.scale('live', 1);
+    await restartManager(cluster);
+    t.same(await listRouted(cluster), ['live']);
   });
 
 t.test('a route that was given up does not come back with a rollback', async (t) => {
-  const c = await ServiceCluster.open(['a']);
-  await c.deploy('old', web(SHOP));
-  await c.deploy('successor', web(SHOP));
-  await c.deploy('old', web({ host: 'archive.example' }));
-  t.same(await listRouted(c), ['old', 'successor']);
-  await c.rollback('old');
-  t.same(await listRouted(c), ['successor']);
+  const cluster = await ServiceCluster.open(['a']);
+  await cluster.deploy('old', web(SHOP));
+  await cluster.deploy('successor', web(SHOP));
+  await cluster.deploy('old', web({ host: 'archive.example' }));
+  t.same(await listRouted(cluster), ['old', 'successor']);
+  await cluster.rollback('old');
+  t.same(await listRouted(cluster), ['successor']);
 });
 
 t.test('a renamed service gets the route when the old one is pruned', async (t) => {
-  const c = await ServiceCluster.open(['a']);
+  const cluster = await ServiceCluster.open(['a']);
   const apply = async (name: string, query = {}) => {
     const body = { name: 'shop', services: { [name]: web(SHOP) } };
-    return listWarnings((await c.call('apply', { body, query })).changes[0]);
+    return listWarnings((await cluster.call('apply', { body, query })).changes[0]);
   };
   t.same(await apply('old'), []);
-  await c.settle('shop.old');
+  await cluster.settle('shop.old');
   t.same(await apply('web', { dryRun: 'true' }), ['routeConflict']);
   t.same(await apply('web'), ['routeConflict']);
-  await c.settle('shop.web');
-  t.same(await listRouted(c), ['shop.old']);
-  c.holdsStops = true;
+  await cluster.settle('shop.web');
+  t.same(await listRouted(cluster), ['shop.old']);
+  cluster.holdsStops = true;
   t.same(await apply('web', { prune: 'true' }), []);
-  t.same(listWarnings(await c.get('shop.web')), []);
-  await c.until('shop.old', ({ instances }) => instances[0]?.state === 'stopping');
-  t.same(await listRouted(c), ['shop.web']);
+  t.same(listWarnings(await cluster.get('shop.web')), []);
+  await cluster.until('shop.old', ({ instances }) => instances[0]?.state === 'stopping');
+  t.same(await listRouted(cluster), ['shop.web']);
 });
 
 t.test('a team is not told the name of the other service', async (t) => {
-  const c = await ServiceCluster.open(['a']);
-  await c.deploy('secret-project', web(SHOP));
-  await c.deploy('team', web(SHOP));
-  const view = await c.call('getService', { params: { id: 'team' } }, callerOf('read', ['team']));
+  const cluster = await ServiceCluster.open(['a']);
+  await cluster.deploy('secret-project', web(SHOP));
+  await cluster.deploy('team', web(SHOP));
+  const view = await cluster.call(
+    'getService',
+    { params: { id: 'team' } },
+    callerOf('read', ['team']),
+  );
   t.match(view.warnings, [{ code: 'routeConflict', text: /a service of another team/ }]);
   t.notMatch(JSON.stringify(view), /secret-project/);
   const ownProxy = callerOf('metrics', ['team']);
-  t.same(Object.keys(await getRouters(c, ownProxy)), ['team'], 'its own proxy has no conflict');
+  t.same(
+    Object.keys(await getRouters(cluster, ownProxy)),
+    ['team'],
+    'its own proxy has no conflict',
+  );
 });
 
 const on = (...entryPoints: string[]): ServiceRoute => ({ ...SHOP, entryPoints });
@@ -120,44 +128,44 @@ const PAIRS: [ServiceRoute, ServiceRoute, Record<string, object>, boolean][] = [
 
 t.test('services share a host by path or entry point, and lose only what is taken', async (t) => {
   for (const [older, newer, expected, isWarned] of PAIRS) {
-    const c = await ServiceCluster.open([]);
-    await c.apply('z', web(older));
-    const { z: before } = await getRouters(c);
-    const { changes } = await c.apply('b', web(newer));
+    const cluster = await ServiceCluster.open([]);
+    await cluster.apply('z', web(older));
+    const { z: before } = await getRouters(cluster);
+    const { changes } = await cluster.apply('b', web(newer));
     const own = Object.entries(expected).map(([name, each]) => [name, { ...each, service: 'b' }]);
     const story = JSON.stringify([older, newer]);
-    t.same(await getRouters(c), { ...Object.fromEntries(own), z: before }, story);
-    for (const item of [changes[0], await c.get('b')])
+    t.same(await getRouters(cluster), { ...Object.fromEntries(own), z: before }, story);
+    for (const item of [changes[0], await cluster.get('b')])
       t.same(listWarnings(item), isWarned ? ['routeConflict'] : [], story);
   }
 });
 
 t.test('an older service does not take a host by moving to its entry point', async (t) => {
-  const c = await ServiceCluster.open([]);
-  await c.apply('admin', web(on('internal')));
-  await c.apply('live', web(SHOP));
-  await c.apply('admin', web(SHOP));
-  t.same(await listRouted(c), ['live']);
+  const cluster = await ServiceCluster.open([]);
+  await cluster.apply('admin', web(on('internal')));
+  await cluster.apply('live', web(SHOP));
+  await cluster.apply('admin', web(SHOP));
+  t.same(await listRouted(cluster), ['live']);
 });
 
 t.test('each of several hosts gets a router', async (t) => {
-  const c = await ServiceCluster.open([]);
+  const cluster = await ServiceCluster.open([]);
   const route = { hosts: ['a', 'b'], pathPrefix: '/x', middlewares: ['login@file'] };
-  await c.apply('api', web(route));
+  await cluster.apply('api', web(route));
   const common = { middlewares: ['login@file'], service: 'api' };
-  t.same(await getRouters(c), {
+  t.same(await getRouters(cluster), {
     'api:a': { ...common, rule: 'Host(`a`) && PathPrefix(`/x`)' },
     'api:b': { ...common, rule: 'Host(`b`) && PathPrefix(`/x`)' },
   });
   for (const wrong of [{ host: 'c' }, { rule: RULE }, { hosts: ['a', 'a'] }])
-    await t.rejects(c.apply('api', web({ ...route, ...wrong })), { code: 'invalidRequest' });
+    await t.rejects(cluster.apply('api', web({ ...route, ...wrong })), { code: 'invalidRequest' });
 });
 
 /** A soft hyphen, as it comes with a name that was copied from a web page. */
 const INVISIBLE = '\u00ad';
 
 t.test('an unprintable character is refused in every text of a route', async (t) => {
-  const c = await ServiceCluster.open([]);
+  const cluster = await ServiceCluster.open([]);
   const text = `log${INVISIBLE}in`;
   for (const [route, path] of [
     [{ rule: `Path(\`/${text}\`)` }, ['rule']],
@@ -165,25 +173,30 @@ t.test('an unprintable character is refused in every text of a route', async (t)
     [on(text), ['entryPoints', 0]],
     [{ ...SHOP, tls: { certResolver: text } }, ['tls', 'certResolver']],
   ] as const)
-    await t.rejects(c.apply('api', web(route)), {
+    await t.rejects(cluster.apply('api', web(route)), {
       code: 'invalidRequest',
       path: ['services', 'api', 'route', ...path],
       message: /U\+00AD/,
     });
-  await c.apply('api', web({ rule: 'Path(`/café`) ||\n\tPath(`/b`)\n', middlewares: ['é@file'] }));
-  t.same(await listRouted(c), ['api']);
+  await cluster.apply(
+    'api',
+    web({ rule: 'Path(`/café`) ||\n\tPath(`/b`)\n', middlewares: ['é@file'] }),
+  );
+  t.same(await listRouted(cluster), ['api']);
 });
 
 t.test('an invalid route that an earlier release has stored is left out', async (t) => {
-  const c = await ServiceCluster.open([]);
-  await c.apply('old', web(SHOP));
-  await c.apply('other', web({ host: 'other.example' }));
-  const { settings, template } = getVersion(c.state.services.byId.get('old') as Service);
+  const cluster = await ServiceCluster.open([]);
+  await cluster.apply('old', web(SHOP));
+  await cluster.apply('other', web({ host: 'other.example' }));
+  const { settings, template } = getVersion(cluster.state.services.byId.get('old') as Service);
   const route = { ...SHOP, middlewares: [`login${INVISIBLE}`] };
   const command = { settings: { ...settings, route }, template, tokenId: '' };
-  await c.sim.wait(c.sim.leader.replica.propose([{ type: 'upsertService', ...command }], 1));
-  t.same(await listRouted(c), ['other']);
-  t.match((await c.get('old')).warnings, [{ code: 'routeInvalid', text: /middlewares\.0/ }]);
+  await cluster.sim.wait(
+    cluster.sim.leader.replica.propose([{ type: 'upsertService', ...command }], 1),
+  );
+  t.same(await listRouted(cluster), ['other']);
+  t.match((await cluster.get('old')).warnings, [{ code: 'routeInvalid', text: /middlewares\.0/ }]);
 });
 
 async function openWithRoute(managers: number) {
@@ -255,46 +268,46 @@ const VERSION_4 = { number: 4, release: '0.7.0', next: null };
 const SHOP_ROOT = { ...SHOP, pathPrefix: '/' };
 
 t.test('the path prefix / does not take a site from an older service', async (t) => {
-  const c = await ServiceCluster.open(['a']);
-  await c.deploy('live', web(SHOP));
+  const cluster = await ServiceCluster.open(['a']);
+  await cluster.deploy('live', web(SHOP));
   for (const route of [SHOP_ROOT, { rule: `${RULE} && PathPrefix(\`/\`)` }]) {
-    t.same(listWarnings((await c.apply('copy', web(route))).changes[0]), ['routeConflict']);
-    await c.settle('copy');
-    t.same(await listRouted(c), ['live']);
+    t.same(listWarnings((await cluster.apply('copy', web(route))).changes[0]), ['routeConflict']);
+    await cluster.settle('copy');
+    t.same(await listRouted(cluster), ['live']);
   }
   for (const route of [SHOP_ROOT, SHOP]) {
-    t.same(listWarnings((await c.apply('live', web(route))).changes[0]), []);
-    await c.settle('live');
-    t.same(await listRouted(c), ['live'], 'adding or removing the prefix keeps the age');
+    t.same(listWarnings((await cluster.apply('live', web(route))).changes[0]), []);
+    await cluster.settle('live');
+    t.same(await listRouted(cluster), ['live'], 'adding or removing the prefix keeps the age');
   }
-  await c.deploy('copy', web({ ...SHOP_ROOT, entryPoints: ['websecure'] }));
-  t.match((await getRouters(c))['copy'], { priority: RULE.length - 1 });
-  await c.deploy('fallback', web({ pathPrefix: '/' }));
-  await c.deploy(
+  await cluster.deploy('copy', web({ ...SHOP_ROOT, entryPoints: ['websecure'] }));
+  t.match((await getRouters(cluster))['copy'], { priority: RULE.length - 1 });
+  await cluster.deploy('fallback', web({ pathPrefix: '/' }));
+  await cluster.deploy(
     'twice',
     web({ rule: 'Host(`a.example`) || Host(`a.example`) && PathPrefix(`/`)' }),
   );
-  for (const id of ['fallback', 'twice']) t.same(listWarnings(await c.get(id)), [], id);
+  for (const id of ['fallback', 'twice']) t.same(listWarnings(await cluster.get(id)), [], id);
 });
 
 for (const hasClaims of [false, true])
   t.test(
     `a site that the prefix / has won in version 4 keeps its service (stored claims: ${hasClaims})`,
     async (t) => {
-      const c = await ServiceCluster.open(['a']);
-      await c.setVersion(VERSION_4);
+      const cluster = await ServiceCluster.open(['a']);
+      await cluster.setVersion(VERSION_4);
       const on = (...entryPoints: string[]) => ({ entryPoints });
-      await c.deploy('older', web({ ...SHOP, ...on('web', 'admin') }));
-      await c.deploy('serving', web({ ...SHOP_ROOT, ...on('web') }));
-      if (!hasClaims) removeClaims(c);
-      t.match(await getRouters(c), { older: on('web', 'admin'), serving: on('web') });
-      await c.sim.wait(c.sim.leader.replica.propose([raiseVersion(5, VERSIONS)], 100));
+      await cluster.deploy('older', web({ ...SHOP, ...on('web', 'admin') }));
+      await cluster.deploy('serving', web({ ...SHOP_ROOT, ...on('web') }));
+      if (!hasClaims) removeClaims(cluster);
+      t.match(await getRouters(cluster), { older: on('web', 'admin'), serving: on('web') });
+      await cluster.sim.wait(cluster.sim.leader.replica.propose([raiseVersion(5, VERSIONS)], 100));
       const expected = { older: on('admin'), serving: on('web') };
-      t.match(await getRouters(c), expected);
-      t.same(listWarnings(await c.get('older')), ['routeConflict']);
-      await c.deploy('serving', web({ ...SHOP_ROOT, ...on('web', 'admin') }));
-      await c.scale('older', 2);
-      await restartManager(c);
-      t.match(await getRouters(c), expected, 'the prefix wins no further entry point');
+      t.match(await getRouters(cluster), expected);
+      t.same(listWarnings(await cluster.get('older')), ['routeConflict']);
+      await cluster.deploy('serving', web({ ...SHOP_ROOT, ...on('web', 'admin') }));
+      await cluster.scale('older', 2);
+      await restartManager(cluster);
+      t.match(await getRouters(cluster), expected, 'the prefix wins no further entry point');
     },
   );

@@ -28,33 +28,33 @@ const toFile = (api: ServiceDefinition = {}, more: Manifest = {}): Manifest => (
 
 /** One worker, and the secret A of `shop` with the value `one`. The value `crash` ends an instance. */
 async function open() {
-  const c = await ServiceCluster.open(['a']);
+  const cluster = await ServiceCluster.open(['a']);
   const set = (value: string, name = 'A') =>
-    c.call('setSecrets', { body: { application: 'shop', values: { [name]: value } } });
+    cluster.call('setSecrets', { body: { application: 'shop', values: { [name]: value } } });
   await set('one');
   const assignments = () =>
-    [...c.workers.values()].flatMap(({ attempts }) => [...attempts.values()]);
+    [...cluster.workers.values()].flatMap(({ attempts }) => [...attempts.values()]);
   const values = () => assignments().map(({ secretValues }) => secretValues?.['shop:A']);
-  const apply = (body = toFile(), query = {}) => c.call('apply', { body, query });
+  const apply = (body = toFile(), query = {}) => cluster.call('apply', { body, query });
   const settle = async (change: unknown) => {
     await change;
-    return c.settle(API);
+    return cluster.settle(API);
   };
   return {
-    c,
+    cluster,
     set,
     apply,
     assignments,
     values,
     settle,
-    restart: () => settle(c.call('restartService', named(API))),
-    crash: async () => settle(c.crash(idsOf(await c.get(API))[0] as string)),
-    secret: async () => (await c.call('listSecrets')).secrets[0],
+    restart: () => settle(cluster.call('restartService', named(API))),
+    crash: async () => settle(cluster.crash(idsOf(await cluster.get(API))[0] as string)),
+    secret: async () => (await cluster.call('listSecrets')).secrets[0],
   };
 }
 
 t.test('a wrong file is refused before anything changes', async (t) => {
-  const { c, apply } = await open();
+  const { cluster, apply } = await open();
   const command = ['serve', '${secrets.A}'];
   const login = { username: 'u', password: { secret: 'A' } };
   for (const [file, message] of [
@@ -77,21 +77,21 @@ t.test('a wrong file is refused before anything changes', async (t) => {
     [toFile({}, { registries: { team: login } }), /expected the host/],
   ] as [Manifest, RegExp][])
     await t.rejects(apply(file), { message });
-  t.equal(c.state.services.byId.size, 0);
+  t.equal(cluster.state.services.byId.size, 0);
 });
 
 t.test(
   'a name that is not declared stays a file of workers, and its reference a text',
   async (t) => {
-    const { c, apply, settle, assignments } = await open();
+    const { cluster, apply, settle, assignments } = await open();
     await apply(toFile({ secrets: ['A'] }, { secrets: [] }));
-    await c.until(API, ({ blocked }) => /worker has no secret A/.test(blocked ?? ''));
-    await settle(c.join('w1', 'a', 10, { secrets: ['A'] }));
+    await cluster.until(API, ({ blocked }) => /worker has no secret A/.test(blocked ?? ''));
+    await settle(cluster.join('w1', 'a', 10, { secrets: ['A'] }));
     t.match(assignments(), [
       { secrets: ['A'], secretValues: undefined, run: { env: { X: '${secrets.A}' } } },
     ]);
-    c.brokenNodeId = 'w1';
-    const { rollout } = await settle(c.call('restartService', named(API)));
+    cluster.brokenNodeId = 'w1';
+    const { rollout } = await settle(cluster.call('restartService', named(API)));
     t.match(rollout, {
       state: 'rolledBack',
       failure: { reason: /not rolled back: if you have changed A/ },
@@ -100,33 +100,33 @@ t.test(
 );
 
 t.test("a rollback that needs a worker's removed file stops nothing, and names it", async (t) => {
-  const { c } = await open();
-  await c.join('w1', 'a', 10, { secrets: ['F'] });
-  await c.deploy('web', { secrets: ['F'], update: { maxSurge: 0 } });
-  const serving = idsOf(await c.deploy('web', { update: { maxSurge: 0 } }));
-  await c.join('w1', 'a');
-  await c.rollback('web');
-  await c.elapse(6000);
-  t.match(await c.get('web'), { blocked: /no secret F/ });
-  t.same(await c.listed('web'), serving);
+  const { cluster } = await open();
+  await cluster.join('w1', 'a', 10, { secrets: ['F'] });
+  await cluster.deploy('web', { secrets: ['F'], update: { maxSurge: 0 } });
+  const serving = idsOf(await cluster.deploy('web', { update: { maxSurge: 0 } }));
+  await cluster.join('w1', 'a');
+  await cluster.rollback('web');
+  await cluster.elapse(6000);
+  t.match(await cluster.get('web'), { blocked: /no secret F/ });
+  t.same(await cluster.listed('web'), serving);
 });
 
 t.test('a version pins its values until the next apply, which keeps its image', async (t) => {
-  const { c, set, apply, settle, crash, values } = await open();
+  const { cluster, set, apply, settle, crash, values } = await open();
   const file = toFile({ image: 'api', secrets: ['A'], files: [{ target: '/a', secret: 'A' }] });
   const imageDigest = `sha256:${'1'.repeat(64)}`;
-  c.digest = imageDigest;
+  cluster.digest = imageDigest;
   const { definition } = await settle(apply(file));
   t.match(await set('one'), { changed: [], secrets: [{ version: 1, outdatedServices: [] }] });
   t.match(await apply(toFile(definition)), { changes: [{ action: 'none' }] });
   t.match(await set('two'), { changed: ['A'], secrets: [{ version: 2, outdatedServices: [API] }] });
   t.match(await crash(), { version: 1, warnings: [{ code: 'secretOutdated' }] });
-  await settle(c.scale(API, 2));
+  await settle(cluster.scale(API, 2));
   t.same(values(), ['one', 'one']);
-  c.digest = `sha256:${'2'.repeat(64)}`;
+  cluster.digest = `sha256:${'2'.repeat(64)}`;
   const fields = [{ field: 'secrets.A.version', before: 1, after: 2 }];
   t.match(await apply(file), { changes: [{ replacesInstances: true, fields }] });
-  t.match(await c.settle(API), {
+  t.match(await cluster.settle(API), {
     warnings: undefined,
     versions: [{ imageDigest }, { imageDigest, changes: fields }],
   });
@@ -136,24 +136,24 @@ t.test('a version pins its values until the next apply, which keeps its image', 
 t.test(
   'a migration has the values of its version, and each attempt of a job the newest',
   async (t) => {
-    const { c, set, apply, values } = await open();
-    await c.pauseAsRestored();
+    const { cluster, set, apply, values } = await open();
+    await cluster.pauseAsRestored();
     await apply(toFile({ beforeRollout: { command: ['migrate'] } }, { schedules: { job: JOB } }));
-    const { taskId } = await c.call('triggerSchedule', named('shop.job'));
+    const { taskId } = await cluster.call('triggerSchedule', named('shop.job'));
     for (const value of ['skipped', 'two']) await set(value);
-    await c.call('resume', { body: {} });
-    await c.elapse(1000);
+    await cluster.call('resume', { body: {} });
+    await cluster.elapse(1000);
     t.same(values().sort(), ['one', 'two']);
     await set('three');
-    await c.crash(taskId);
-    await c.elapse(2000);
+    await cluster.crash(taskId);
+    await cluster.elapse(2000);
     t.same(values(), ['one', 'three']);
   },
 );
 
 for (const volumes of [[], [{ name: 'data' }]])
   t.test(`a failed rotation restores the old value, with ${volumes.length} volumes`, async (t) => {
-    const { c, set, apply, settle, restart, crash, values, secret } = await open();
+    const { cluster, set, apply, settle, restart, crash, values, secret } = await open();
     await settle(apply(toFile({ volumes })));
     for (const value of ['two', 'three', 'crash']) await set(value);
     t.match((await restart()).rollout, {
@@ -167,7 +167,7 @@ for (const volumes of [[], [{ name: 'data' }]])
     t.same(values(), ['one']);
     t.match(await secret(), { storedVersions: [1, 3, 4] });
     for (const _ of ['request', 'retry'])
-      await c.call('revertSecret', { ...named('shop:A'), body: { version: 1 } });
+      await cluster.call('revertSecret', { ...named('shop:A'), body: { version: 1 } });
     t.match(await secret(), { version: 1, previousVersion: 4, outdatedServices: [] });
     for (const value of ['five', 'six']) await set(value);
     await restart();
@@ -175,47 +175,47 @@ for (const volumes of [[], [{ name: 'data' }]])
   });
 
 t.test('the values that serve outlast a rollback by hand', async (t) => {
-  const { c, set, apply, settle, restart, assignments } = await open();
+  const { cluster, set, apply, settle, restart, assignments } = await open();
   const expect = (release: string) =>
     t.match(assignments(), [{ run: { argv: [release] }, secretValues: { 'shop:A': 'two' } }]);
   for (const release of ['a', 'b', 'c']) await settle(apply(toFile({ command: [release] })));
   await set('two');
   const serving = idsOf(await restart());
   await set('untried');
-  c.isDependencyDown = true;
-  t.match(await c.call('restartService', named(API)), { rollout: { secrets: ['A'] } });
-  await c.elapse(500);
-  c.isDependencyDown = false;
-  t.same(idsOf(await settle(c.rollback(API))), serving, 'it can abort a rotation');
-  t.same(idsOf(await settle(c.rollback(API, { version: 3 }))), serving);
+  cluster.isDependencyDown = true;
+  t.match(await cluster.call('restartService', named(API)), { rollout: { secrets: ['A'] } });
+  await cluster.elapse(500);
+  cluster.isDependencyDown = false;
+  t.same(idsOf(await settle(cluster.rollback(API))), serving, 'it can abort a rotation');
+  t.same(idsOf(await settle(cluster.rollback(API, { version: 3 }))), serving);
   expect('c');
   for (const release of ['b', 'a']) {
-    await settle(c.rollback(API));
+    await settle(cluster.rollback(API));
     expect(release);
   }
 });
 
 t.test('only a removal deletes a secret, and not while it is in use', async (t) => {
-  const { c, apply, settle, secret } = await open();
-  const remove = () => c.call('removeSecret', named('shop:A'));
+  const { cluster, apply, settle, secret } = await open();
+  const remove = () => cluster.call('removeSecret', named('shop:A'));
   const array = { ...JOB, task: { ...JOB.task, array: { from: 0, to: 1 } } };
   const file = toFile({}, { schedules: { job: array } });
   await settle(apply(file));
   t.match(await apply(file), { changes: [{ action: 'none' }, { action: 'none' }] });
   await t.rejects(remove(), { message: /used by schedule shop.job, service shop.api/ });
   await apply({ name: 'shop' }, { prune: 'true' });
-  await c.elapse(1000);
+  await cluster.elapse(1000);
   t.match(await secret(), { storedVersions: [1], usedBy: [] });
   await remove();
   t.equal(await secret(), undefined);
 });
 
 t.test('removing an application keeps the value that has served', async (t) => {
-  const { c, set, apply, settle, secret } = await open();
+  const { cluster, set, apply, settle, secret } = await open();
   await settle(apply());
   for (const value of ['wrong', 'wrong again']) await set(value);
   await apply({ name: 'shop' }, { prune: 'true' });
-  await c.elapse(1000);
+  await cluster.elapse(1000);
   t.match(await secret(), { storedVersions: [1, 2, 3], usedBy: [] });
   await set('other', 'B');
   await settle(apply(toFile({ env: { X: '${secrets.B}' } }, { secrets: ['B'] })));
@@ -223,41 +223,43 @@ t.test('removing an application keeps the value that has served', async (t) => {
 });
 
 t.test('a unique key does not let others cancel a run with a secret', async (t) => {
-  const { c, apply } = await open();
+  const { cluster, apply } = await open();
   const { run } = JOB.task;
   const trigger = async (task: { run: typeof run }) => {
     const job = { every: '1d', overlap: 'replace', task } as const;
     await apply({ name: 'shop', secrets: ['A'], schedules: { job } });
-    await c.call('triggerSchedule', named('shop.job'));
+    await cluster.call('triggerSchedule', named('shop.job'));
   };
   await trigger(JOB.task);
   const unique = { key: 'schedule:shop.job', onConflict: 'replace' } as const;
   const body = { run, unique, labels: { schedule: 'shop.job' } };
-  await t.rejects(c.call('submitTask', { body }, callerOf('submit')), { code: 'uniqueConflict' });
+  await t.rejects(cluster.call('submitTask', { body }, callerOf('submit')), {
+    code: 'uniqueConflict',
+  });
   await t.resolves(trigger(JOB.task), 'its next run replaces it');
   await t.resolves(trigger({ run }), 'also without the secret');
 });
 
 t.test('what uses a secret needs execute for the whole application', async (t) => {
-  const { c, apply } = await open();
+  const { cluster, apply } = await open();
   const file = { name: 'shop', secrets: ['A'], schedules: { job: JOB } };
   const registries = { 'r.example': { username: 'u', password: { secret: 'A' } } };
   const denied = { code: 'permissionDenied' };
   for (const body of [file, { ...file, schedules: {}, registries }])
-    await t.rejects(c.call('apply', { body }, callerOf('submit')), denied);
+    await t.rejects(cluster.call('apply', { body }, callerOf('submit')), denied);
   await apply(toFile({}, file));
   const [part, whole] = [
     callerOf('execute', [API, 'work']),
     callerOf('execute', ['shop.*', 'work']),
   ];
-  await t.rejects(c.call('restartService', named(API), part), denied);
+  await t.rejects(cluster.call('restartService', named(API), part), denied);
   for (const caller of [part, callerOf('submit')])
-    await t.rejects(c.call('triggerSchedule', named('shop.job'), caller), denied);
-  await c.call('triggerSchedule', named('shop.job'), whole);
+    await t.rejects(cluster.call('triggerSchedule', named('shop.job'), caller), denied);
+  await cluster.call('triggerSchedule', named('shop.job'), whole);
   const audit = { query: { type: 'secret' } };
-  t.match(await c.call('listSecrets', {}, part), { secrets: [] });
-  t.match(await c.call('listAuditEvents', audit, part), { events: [] });
-  t.match(await c.call('listAuditEvents', audit, whole), {
+  t.match(await cluster.call('listSecrets', {}, part), { secrets: [] });
+  t.match(await cluster.call('listAuditEvents', audit, part), { events: [] });
+  t.match(await cluster.call('listAuditEvents', audit, whole), {
     events: [{ id: 'shop:A', version: 1 }],
   });
 });
@@ -265,7 +267,7 @@ t.test('what uses a secret needs execute for the whole application', async (t) =
 t.test(
   'a login is not pinned, and goes only with images of its registry and application',
   async (t) => {
-    const { c, set, apply, settle, crash, assignments } = await open();
+    const { cluster, set, apply, settle, crash, assignments } = await open();
     const registries = { 'r.example': { username: 'u', password: { secret: 'A' } } };
     const services = { api: { image: 'r.example/api' }, other: { image: 'r.example.org/api' } };
     const logins = () => assignments().flatMap(({ registryLogin }) => registryLogin ?? []);
@@ -280,34 +282,34 @@ t.test(
     });
     await crash();
     t.same(logins(), [{ registry: 'r.example', username: 'u', password: 'two' }]);
-    await c.join('w1', 'a', 10, { capabilities: OLD });
+    await cluster.join('w1', 'a', 10, { capabilities: OLD });
     await crash();
     t.same(logins(), [], 'an older worker gets none');
     await apply({ name: 'shop', services }, { prune: 'true' });
-    await c.call('removeSecret', named('shop:A'));
+    await cluster.call('removeSecret', named('shop:A'));
   },
 );
 
 t.test('older workers get no such work', async (t) => {
-  const { c, apply, settle } = await open();
-  await c.join('old', 'a', 10, { capabilities: OLD, secrets: ['A'] });
+  const { cluster, apply, settle } = await open();
+  await cluster.join('old', 'a', 10, { capabilities: OLD, secrets: ['A'] });
   t.same(nodesOf(await settle(apply(toFile({ replicas: 2 })))), ['w1', 'w1']);
 });
 
 for (const singleNode of [false, true])
   t.test(`work waits for a lost secret until it is set (singleNode: ${singleNode})`, async (t) => {
-    const { c, set, apply, settle, values } = await open();
+    const { cluster, set, apply, settle, values } = await open();
     await set('two');
     const before = await settle(apply(toFile({}, { singleNode, schedules: { job: JOB } })));
-    for (const { replica } of c.sim.managers) replica.state.secrets.remove('shop:A');
-    t.same(listMissingSecrets(c.state), ['shop:A']);
-    await c.crash(idsOf(before)[0] as string);
-    const { taskId } = await c.call('triggerSchedule', named('shop.job'));
-    await c.elapse(3000);
+    for (const { replica } of cluster.sim.managers) replica.state.secrets.remove('shop:A');
+    t.same(listMissingSecrets(cluster.state), ['shop:A']);
+    await cluster.crash(idsOf(before)[0] as string);
+    const { taskId } = await cluster.call('triggerSchedule', named('shop.job'));
+    await cluster.elapse(3000);
     t.same(values(), []);
-    t.match(await c.get(API), { blocked: /quorate secrets set shop A/ });
+    t.match(await cluster.get(API), { blocked: /quorate secrets set shop A/ });
     t.match(
-      JSON.stringify(await c.call('explainTask', named(taskId))),
+      JSON.stringify(await cluster.call('explainTask', named(taskId))),
       /It waits, because secret A/,
     );
     t.match(await settle(set('again')), { version: 1, warnings: undefined });

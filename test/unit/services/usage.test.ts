@@ -10,33 +10,35 @@ const used = (memoryMiB: number, cpuMillis = 100, anonymousMiB = memoryMiB) => (
 const MACHINE = { cpuMillis: 0, totalCpuMillis: 1000, memoryMiB: 0, totalMemoryMiB: 1, disks: {} };
 
 async function open() {
-  const c = await ServiceCluster.open([]);
-  await c.join('w1', 'a', 10, { capacity: { cpuMillis: 8000, memoryMiB: 8000, slots: 10 } });
+  const cluster = await ServiceCluster.open([]);
+  await cluster.join('w1', 'a', 10, { capacity: { cpuMillis: 8000, memoryMiB: 8000, slots: 10 } });
   const resources = { cpu: 0.5, memory: '100MiB' };
-  const { instances } = await c.deploy('web', { replicas: 2, resources, queue: 'shop' });
-  await c.call('submitTask', { body: { id: 'job', run: { type: 'exec', argv: ['x'] } } });
-  await c.call('submitTask', { body: { id: 'mail', run: { type: 'handler', name: 'work' } } });
-  await c.elapse(500);
+  const { instances } = await cluster.deploy('web', { replicas: 2, resources, queue: 'shop' });
+  await cluster.call('submitTask', { body: { id: 'job', run: { type: 'exec', argv: ['x'] } } });
+  await cluster.call('submitTask', {
+    body: { id: 'mail', run: { type: 'handler', name: 'work' } },
+  });
+  await cluster.elapse(500);
   const send = (taskUsage?: object[], node = 'w1') => {
-    const { session } = c.workers.get(node) as FakeWorker;
+    const { session } = cluster.workers.get(node) as FakeWorker;
     const body = { session, items: [], usage: MACHINE, ...(taskUsage && { taskUsage }) };
-    return c.call('reportNode', { params: { id: node }, body });
+    return cluster.call('reportNode', { params: { id: node }, body });
   };
   const item = (taskId: string, figures?: object) => {
-    const { attempts } = c.workers.get('w1') as FakeWorker;
+    const { attempts } = cluster.workers.get('w1') as FakeWorker;
     const { epoch } = [...attempts.values()].find((each) => each.taskId === taskId) ?? {};
     return { taskId, epoch, ...(figures && { used: figures }) };
   };
-  const get = (query: object = {}, context = {}) => c.call('getUsage', { query }, context);
+  const get = (query: object = {}, context = {}) => cluster.call('getUsage', { query }, context);
   const [first, second] = instances.map(({ id }) => id) as [string, string];
-  return { c, send, item, get, first, second };
+  return { cluster, send, item, get, first, second };
 }
 
 t.test('figures are sorted, summed and filtered, and never written to the log', async (t) => {
-  const { c, send, item, get, first, second } = await open();
-  const { revision } = c.state;
+  const { cluster, send, item, get, first, second } = await open();
+  const { revision } = cluster.state;
   await send([item(first, used(20)), item(second, used(70)), item('job', used(30, 900))]);
-  t.equal(c.state.revision, revision);
+  t.equal(cluster.state.revision, revision);
   const limits = { cpuLimitMillis: 500, memoryLimitMiB: 100 };
   t.match(await get(), {
     tasks: [
@@ -60,7 +62,7 @@ t.test('figures are sorted, summed and filtered, and never written to the log', 
 });
 
 t.test('a task without figures has a reason', async (t) => {
-  const { c, send, item, get } = await open();
+  const { cluster, send, item, get } = await open();
   const getReason = async () => (await get({ taskId: 'job' })).tasks[0]?.unavailable;
   t.equal(await getReason(), 'notMeasuredYet');
   await send();
@@ -69,22 +71,22 @@ t.test('a task without figures has a reason', async (t) => {
   t.equal(await getReason(), 'noControlGroup');
   await send([{ ...item('job', used(1)), epoch: 9999 }]);
   t.equal(await getReason(), 'notMeasuredYet', 'the figures of another attempt do not count');
-  await c.join('w2', 'a');
+  await cluster.join('w2', 'a');
   await send([item('job', used(1))], 'w2');
   t.equal(await getReason(), 'notMeasuredYet', 'nor do those from another node');
 });
 
 t.test('a leak shows in a bounded history, and raises an alert near the limit', async (t) => {
-  const { c, send, item, get, first } = await open();
+  const { cluster, send, item, get, first } = await open();
   const getAlerts = async (context = {}) => {
     // Alerts may be a second old.
-    await c.elapse(1100);
-    const { alerts } = await c.call('getAlerts', {}, context);
+    await cluster.elapse(1100);
+    const { alerts } = await cluster.call('getAlerts', {}, context);
     return alerts.filter(({ code }) => code === 'serviceMemoryHigh');
   };
   for (let memoryMiB = 1; memoryMiB < 90; memoryMiB++) {
     await send([item(first, used(memoryMiB))]);
-    await c.elapse(500);
+    await cluster.elapse(500);
   }
   const history = (await get({ taskId: first })).tasks[0]?.memoryHistory ?? [];
   t.ok(history.length >= 16 && history.length <= 32, `${history.length} points`);
@@ -98,7 +100,7 @@ t.test('a leak shows in a bounded history, and raises an alert near the limit', 
     { subject: 'web', about: 'services/web', text: /93 of its 100 MiB/ },
   ]);
   t.same(await getAlerts(callerOf('read', ['default'])), []);
-  await c.call('restartService', { params: { id: 'web' }, body: {} });
-  await c.elapse(60_000);
+  await cluster.call('restartService', { params: { id: 'web' }, body: {} });
+  await cluster.elapse(60_000);
   t.same(await getAlerts(), [], 'the alert ends with its instance');
 });

@@ -6,222 +6,248 @@ import { callerOf, idsOf, nodesOf, ServiceCluster } from './helpers.js';
 const DB: ServiceDefinition = { volumes: [{ name: 'db' }] };
 const named = (id: string) => ({ params: { id } });
 
-const list = async (c: ServiceCluster): Promise<string[]> =>
-  (await c.call('listVolumes')).volumes.map((each) => `${each.name} ${each.nodeId} ${each.state}`);
-const submit = (c: ServiceCluster, id: string, ...volumes: object[]) =>
-  c.call('submitTask', { body: { id, run: { type: 'handler', name: 'work' }, volumes } });
-const placesOf = async (c: ServiceCluster, ...ids: string[]) => {
-  await c.elapse(1000);
-  return ids.map((id) => c.state.tasks.get(id as never)?.status.nodeId);
+const list = async (cluster: ServiceCluster): Promise<string[]> =>
+  (await cluster.call('listVolumes')).volumes.map(
+    (each) => `${each.name} ${each.nodeId} ${each.state}`,
+  );
+const submit = (cluster: ServiceCluster, id: string, ...volumes: object[]) =>
+  cluster.call('submitTask', { body: { id, run: { type: 'handler', name: 'work' }, volumes } });
+const placesOf = async (cluster: ServiceCluster, ...ids: string[]) => {
+  await cluster.elapse(1000);
+  return ids.map((id) => cluster.state.tasks.get(id as never)?.status.nodeId);
 };
-const adviceFor = async (c: ServiceCluster, id: string): Promise<string> =>
-  (await c.call('explainTask', named(id))).unblock.join(' ');
+const adviceFor = async (cluster: ServiceCluster, id: string): Promise<string> =>
+  (await cluster.call('explainTask', named(id))).unblock.join(' ');
 /** Waits for longer than any timeout after which it might start elsewhere. */
-async function blockedFor(c: ServiceCluster): Promise<string | null> {
-  await c.elapse(20_000);
-  const view = await c.get('db');
+async function blockedFor(cluster: ServiceCluster): Promise<string | null> {
+  await cluster.elapse(20_000);
+  const view = await cluster.get('db');
   return nodesOf(view).length === 0 ? view.blocked : null;
 }
 
 t.test('a service waits for its data, and never gets an empty volume instead', async (t) => {
-  const c = await ServiceCluster.open(['a', 'b']);
-  await c.deploy('db', DB);
-  t.strictSame(nodesOf(await c.deploy('db', { ...DB, env: { A: '1' } })), ['w1'], 'an update');
-  const disk = c.disks.get('w1') ?? [];
-  c.kill('w1');
-  t.match(await blockedFor(c), /^volume db is on node w1, which is lost/);
-  await c.call('removeNode', named('w1'));
-  t.match(await blockedFor(c), /^volume db is on node w1, which is gone/);
+  const cluster = await ServiceCluster.open(['a', 'b']);
+  await cluster.deploy('db', DB);
+  t.strictSame(
+    nodesOf(await cluster.deploy('db', { ...DB, env: { A: '1' } })),
+    ['w1'],
+    'an update',
+  );
+  const disk = cluster.disks.get('w1') ?? [];
+  cluster.kill('w1');
+  t.match(await blockedFor(cluster), /^volume db is on node w1, which is lost/);
+  await cluster.call('removeNode', named('w1'));
+  t.match(await blockedFor(cluster), /^volume db is on node w1, which is gone/);
   for (const other of [[], [{ name: 'db', id: 'other' }]]) {
-    c.disks.set('w1', other);
-    await c.join('w1', 'a');
-    t.match(await blockedFor(c), /^volume db is missing on node w1/);
-    t.strictSame([c.disks.get('w1'), c.disks.get('w2')], [other, undefined]);
+    cluster.disks.set('w1', other);
+    await cluster.join('w1', 'a');
+    t.match(await blockedFor(cluster), /^volume db is missing on node w1/);
+    t.strictSame([cluster.disks.get('w1'), cluster.disks.get('w2')], [other, undefined]);
   }
-  t.strictSame(await list(c), ['db w1 missing']);
-  c.disks.set('w1', disk);
-  await c.join('w1', 'a');
-  t.strictSame(nodesOf(await c.settle('db')), ['w1']);
+  t.strictSame(await list(cluster), ['db w1 missing']);
+  cluster.disks.set('w1', disk);
+  await cluster.join('w1', 'a');
+  t.strictSame(nodesOf(await cluster.settle('db')), ['w1']);
 });
 
 t.test('a volume that its worker fails to create is created elsewhere', async (t) => {
-  const c = await ServiceCluster.open(['a', 'b']);
-  c.brokenNodeId = 'w1';
-  await c.apply('db', DB);
-  await c.elapse(1000);
-  const late = [...c.state.volumes.byName.values()];
-  t.strictSame(await list(c), ['db w1 creating']);
-  t.strictSame(nodesOf(await c.settle('db')), ['w2']);
-  c.brokenNodeId = '';
-  c.disks.set('w1', late);
-  await c.join('w1', 'a');
-  await c.elapse(1000);
-  t.strictSame([c.disks.get('w1'), c.state.volumes.byKey.size], [[], 1], 'a late one is removed');
+  const cluster = await ServiceCluster.open(['a', 'b']);
+  cluster.brokenNodeId = 'w1';
+  await cluster.apply('db', DB);
+  await cluster.elapse(1000);
+  const late = [...cluster.state.volumes.byName.values()];
+  t.strictSame(await list(cluster), ['db w1 creating']);
+  t.strictSame(nodesOf(await cluster.settle('db')), ['w2']);
+  cluster.brokenNodeId = '';
+  cluster.disks.set('w1', late);
+  await cluster.join('w1', 'a');
+  await cluster.elapse(1000);
+  t.strictSame(
+    [cluster.disks.get('w1'), cluster.state.volumes.byKey.size],
+    [[], 1],
+    'a late one is removed',
+  );
 });
 
 t.test('a restored cluster learns of volumes, and creates none by itself', async (t) => {
-  const c = await ServiceCluster.open(['a']);
-  await c.sim.wait(c.sim.leader.replica.propose([{ type: 'beginTimeline' }], 1));
-  await c.apply('db', DB);
-  t.match(await blockedFor(c), /^volume db is unknown, and autoCreateVolumes is off/);
-  c.disks.set('w2', [{ name: 'db', id: 'younger' }]);
-  await c.join('w2', 'b');
-  t.strictSame(nodesOf(await c.settle('db')), ['w2']);
+  const cluster = await ServiceCluster.open(['a']);
+  await cluster.sim.wait(cluster.sim.leader.replica.propose([{ type: 'beginTimeline' }], 1));
+  await cluster.apply('db', DB);
+  t.match(await blockedFor(cluster), /^volume db is unknown, and autoCreateVolumes is off/);
+  cluster.disks.set('w2', [{ name: 'db', id: 'younger' }]);
+  await cluster.join('w2', 'b');
+  t.strictSame(nodesOf(await cluster.settle('db')), ['w2']);
 
-  await submit(c, 'a', { name: 'a' });
-  await submit(c, 'b', { name: 'b' });
-  await c.call('createVolume', { ...named('a'), body: { nodeId: 'w2' } });
-  t.strictSame(await placesOf(c, 'a', 'b'), ['w2', null]);
-  await c.call('updateSettings', { body: { autoCreateVolumes: true } });
-  t.strictSame(await placesOf(c, 'b'), ['w1']);
+  await submit(cluster, 'a', { name: 'a' });
+  await submit(cluster, 'b', { name: 'b' });
+  await cluster.call('createVolume', { ...named('a'), body: { nodeId: 'w2' } });
+  t.strictSame(await placesOf(cluster, 'a', 'b'), ['w2', null]);
+  await cluster.call('updateSettings', { body: { autoCreateVolumes: true } });
+  t.strictSame(await placesOf(cluster, 'b'), ['w1']);
 });
 
 t.test('a second writer is refused, or waits', async (t) => {
-  const c = await ServiceCluster.open(['a', 'b']);
-  await t.rejects(c.apply('db', { ...DB, replicas: 2 }), { message: /db has one writer/ });
-  await t.rejects(c.apply('db', { ...DB, mode: 'global' }), { message: /is on one node/ });
-  await t.rejects(c.apply('db', { ...DB, image: 'db' }), { message: /needs a target/ });
-  await t.rejects(c.apply('db', { ...DB, update: { maxSurge: 1 } }), { message: /to volume db/ });
-  await c.deploy('db', DB);
-  await t.rejects(c.scale('db', 2), { code: 'serviceConflict' });
-  await t.rejects(c.apply('other', DB), { code: 'volumeConflict' });
+  const cluster = await ServiceCluster.open(['a', 'b']);
+  await t.rejects(cluster.apply('db', { ...DB, replicas: 2 }), { message: /db has one writer/ });
+  await t.rejects(cluster.apply('db', { ...DB, mode: 'global' }), { message: /is on one node/ });
+  await t.rejects(cluster.apply('db', { ...DB, image: 'db' }), { message: /needs a target/ });
+  await t.rejects(cluster.apply('db', { ...DB, update: { maxSurge: 1 } }), {
+    message: /to volume db/,
+  });
+  await cluster.deploy('db', DB);
+  await t.rejects(cluster.scale('db', 2), { code: 'serviceConflict' });
+  await t.rejects(cluster.apply('other', DB), { code: 'volumeConflict' });
 
-  await submit(c, 'reader', { name: 'db', readOnly: true });
-  await submit(c, 'writer', { name: 'db' });
-  await submit(c, 'shared1', { name: 'db', shared: true });
-  await submit(c, 'shared2', { name: 'db', shared: true });
-  const writers = () => placesOf(c, 'writer', 'shared1', 'shared2');
-  t.strictSame(await placesOf(c, 'reader'), ['w1']);
+  await submit(cluster, 'reader', { name: 'db', readOnly: true });
+  await submit(cluster, 'writer', { name: 'db' });
+  await submit(cluster, 'shared1', { name: 'db', shared: true });
+  await submit(cluster, 'shared2', { name: 'db', shared: true });
+  const writers = () => placesOf(cluster, 'writer', 'shared1', 'shared2');
+  t.strictSame(await placesOf(cluster, 'reader'), ['w1']);
   t.strictSame(await writers(), [null, null, null]);
-  t.match(await adviceFor(c, 'writer'), /^A service writes to volume db, and keeps it/);
-  await c.scale('db', 0);
+  t.match(await adviceFor(cluster, 'writer'), /^A service writes to volume db, and keeps it/);
+  await cluster.scale('db', 0);
   t.strictSame(await writers(), ['w1', null, null]);
-  await c.crash('writer', 0);
+  await cluster.succeed('writer');
   t.strictSame(await writers(), [undefined, 'w1', 'w1']);
 });
 
 t.test('volumes are created where their writers fit, and beside their other volumes', async (t) => {
-  const c = await ServiceCluster.open(['a', 'b']);
+  const cluster = await ServiceCluster.open(['a', 'b']);
   const large = (name: string) => ({
     command: ['x'],
     resources: { slots: 6 },
     volumes: [{ name }],
   });
-  await c.call('createVolume', { ...named('old'), body: { nodeId: 'w2' } });
-  await c.call('apply', { body: { services: { a: large('a'), b: large('b') } } });
-  t.strictSame([nodesOf(await c.settle('a')), nodesOf(await c.settle('b'))], [['w1'], ['w2']]);
+  await cluster.call('createVolume', { ...named('old'), body: { nodeId: 'w2' } });
+  await cluster.call('apply', { body: { services: { a: large('a'), b: large('b') } } });
+  t.strictSame(
+    [nodesOf(await cluster.settle('a')), nodesOf(await cluster.settle('b'))],
+    [['w1'], ['w2']],
+  );
   const read = (name: string) => ({ name, readOnly: true });
-  await submit(c, 'dump', read('b'), { name: 'dumps' });
-  await submit(c, 'apart', read('a'), read('b'));
-  await submit(c, 'typo', read('c'));
-  t.strictSame(await placesOf(c, 'dump', 'apart', 'typo'), ['w2', null, null]);
-  t.match(await adviceFor(c, 'apart'), /volume a is on node w1, and volume b on node w2/);
-  t.match(await adviceFor(c, 'typo'), /there is no volume c, and only a writer creates one/);
+  await submit(cluster, 'dump', read('b'), { name: 'dumps' });
+  await submit(cluster, 'apart', read('a'), read('b'));
+  await submit(cluster, 'typo', read('c'));
+  t.strictSame(await placesOf(cluster, 'dump', 'apart', 'typo'), ['w2', null, null]);
+  t.match(await adviceFor(cluster, 'apart'), /volume a is on node w1, and volume b on node w2/);
+  t.match(await adviceFor(cluster, 'typo'), /there is no volume c, and only a writer creates one/);
 });
 
 t.test('a drain names the instances with a volume, and leaves them', async (t) => {
-  const c = await ServiceCluster.open(['a', 'b']);
-  const before = await c.deploy('db', { replicas: 2, volumes: [{ name: 'db', shared: true }] });
+  const cluster = await ServiceCluster.open(['a', 'b']);
+  const before = await cluster.deploy('db', {
+    replicas: 2,
+    volumes: [{ name: 'db', shared: true }],
+  });
   t.strictSame(nodesOf(before), ['w1', 'w1']);
-  const node = await c.call('drainNode', named('w1'));
-  await c.elapse(10_000);
-  t.strictSame(idsOf(await c.get('db')), idsOf(before));
+  const node = await cluster.call('drainNode', named('w1'));
+  await cluster.elapse(10_000);
+  t.strictSame(idsOf(await cluster.get('db')), idsOf(before));
   const source = {
     nodes: { get: async () => node },
-    services: { get: (id: string) => c.get(id) },
+    services: { get: (id: string) => cluster.get(id) },
     async *listTasks(query: object) {
-      yield* (await c.call('listTasks', { query })).tasks;
+      yield* (await cluster.call('listTasks', { query })).tasks;
     },
   };
   t.match(await findWriter(source, node), /has volume db, and does not move from node w1/);
 });
 
 t.test('a volume moves to its copy, once nothing runs on it', async (t) => {
-  const c = await ServiceCluster.open(['a', 'b']);
-  await c.deploy('db', DB);
-  const move = () => c.call('moveVolume', { ...named('db'), body: { nodeId: 'w2' } });
+  const cluster = await ServiceCluster.open(['a', 'b']);
+  await cluster.deploy('db', DB);
+  const move = () => cluster.call('moveVolume', { ...named('db'), body: { nodeId: 'w2' } });
   await t.rejects(move(), { message: /w2 has no copy/ });
-  c.disks.set('w2', c.disks.get('w1') ?? []);
-  await c.join('w2', 'b');
-  c.kill('w1');
-  await c.elapse(10_000);
+  cluster.disks.set('w2', cluster.disks.get('w1') ?? []);
+  await cluster.join('w2', 'b');
+  cluster.kill('w1');
+  await cluster.elapse(10_000);
   await t.rejects(move(), { message: /still runs on it/ });
-  await c.scale('db', 0);
-  await c.elapse(1000);
+  await cluster.scale('db', 0);
+  await cluster.elapse(1000);
   await move();
-  await c.join('w1', 'a');
-  await c.scale('db', 1);
-  t.strictSame(nodesOf(await c.settle('db')), ['w2']);
+  await cluster.join('w1', 'a');
+  await cluster.scale('db', 1);
+  t.strictSame(nodesOf(await cluster.settle('db')), ['w2']);
 
-  await c.call('removeService', named('db'));
-  await c.elapse(1000);
-  const remove = () => c.call('deleteVolume', named('db'));
+  await cluster.call('removeService', named('db'));
+  await cluster.elapse(1000);
+  const remove = () => cluster.call('deleteVolume', named('db'));
   await t.rejects(remove(), { message: /node w1 has a copy/ }, 'it would be found again');
-  c.disks.set('w1', []);
-  await c.join('w1', 'a');
+  cluster.disks.set('w1', []);
+  await cluster.join('w1', 'a');
   await remove();
-  t.strictSame(await list(c), []);
+  t.strictSame(await list(cluster), []);
 });
 
 t.test('a service says that it waits for a task with its volume', async (t) => {
-  const c = await ServiceCluster.open(['a']);
-  await submit(c, 'import', { name: 'db' });
-  t.strictSame(await placesOf(c, 'import'), ['w1']);
-  await c.apply('db', DB);
-  t.match(await blockedFor(c), /volume db has another writer\. Wait until that ends, or cancel it/);
+  const cluster = await ServiceCluster.open(['a']);
+  await submit(cluster, 'import', { name: 'db' });
+  t.strictSame(await placesOf(cluster, 'import'), ['w1']);
+  await cluster.apply('db', DB);
+  t.match(
+    await blockedFor(cluster),
+    /volume db has another writer\. Wait until that ends, or cancel it/,
+  );
 });
 
 t.test('a volume outlives its users, and is deleted even if its node is away', async (t) => {
-  const c = await ServiceCluster.open(['a']);
-  await c.deploy('db', DB);
+  const cluster = await ServiceCluster.open(['a']);
+  await cluster.deploy('db', DB);
   const task = {
     run: { type: 'handler', name: 'work' },
     volumes: [{ name: 'db', readOnly: true }],
   };
-  await c.call('upsertSchedule', { body: { id: 'backup', every: '1h', task } });
-  await c.call('triggerSchedule', { ...named('backup'), body: { runId: 'a' } });
-  t.strictSame(await placesOf(c, 'backup:manual-a'), ['w1']);
-  const remove = () => c.call('deleteVolume', named('db'));
+  await cluster.call('upsertSchedule', { body: { id: 'backup', every: '1h', task } });
+  await cluster.call('triggerSchedule', { ...named('backup'), body: { runId: 'a' } });
+  t.strictSame(await placesOf(cluster, 'backup:manual-a'), ['w1']);
+  const remove = () => cluster.call('deleteVolume', named('db'));
   await t.rejects(remove(), { message: /schedule backup, service db/ });
-  await c.call('removeService', named('db'));
-  await c.call('removeSchedule', named('backup'));
-  await c.elapse(1000);
+  await cluster.call('removeService', named('db'));
+  await cluster.call('removeSchedule', named('backup'));
+  await cluster.elapse(1000);
   await t.rejects(remove(), { message: /remove the unfinished tasks of queue work$/ });
-  await c.crash('backup:manual-a', 0);
+  await cluster.succeed('backup:manual-a');
 
-  const [old] = c.disks.get('w1') ?? [];
-  c.kill('w1');
-  await c.call('removeNode', named('w1'));
+  const [old] = cluster.disks.get('w1') ?? [];
+  cluster.kill('w1');
+  await cluster.call('removeNode', named('w1'));
   await remove();
-  await c.join('w1', 'a');
-  t.strictSame(await list(c), [], 'it is not found again');
-  await c.deploy('db', DB);
+  await cluster.join('w1', 'a');
+  t.strictSame(await list(cluster), [], 'it is not found again');
+  await cluster.deploy('db', DB);
   t.strictSame(
-    c.disks.get('w1')?.map(({ id }) => id === old?.id),
+    cluster.disks.get('w1')?.map(({ id }) => id === old?.id),
     [false],
   );
 });
 
 t.test('a team has only the volumes whose names its token covers', async (t) => {
-  const c = await ServiceCluster.open(['a']);
-  await c.deploy('db', DB);
+  const cluster = await ServiceCluster.open(['a']);
+  await cluster.deploy('db', DB);
   const team = callerOf('execute', ['shop-*']);
   const denied = { code: 'permissionDenied', message: /volume db/ };
   const task = { queue: 'shop-a', run: { type: 'exec', argv: ['x'] }, ...DB };
-  await t.rejects(c.apply('shop-db', DB, team), denied);
-  await t.rejects(c.call('submitTask', { body: task }, team), denied);
-  await t.rejects(c.call('upsertSchedule', { body: { id: 's', every: '1h', task } }, team), denied);
+  await t.rejects(cluster.apply('shop-db', DB, team), denied);
+  await t.rejects(cluster.call('submitTask', { body: task }, team), denied);
+  await t.rejects(
+    cluster.call('upsertSchedule', { body: { id: 's', every: '1h', task } }, team),
+    denied,
+  );
   const workflow = { id: 'w', tasks: [{ id: 'a', ...task }] };
-  await t.rejects(c.call('submitWorkflow', { body: workflow }, team), denied);
-  await c.call('submitWorkflow', { body: workflow });
-  await t.rejects(c.call('cancelTask', { ...named('w'), body: {} }, team), denied);
+  await t.rejects(cluster.call('submitWorkflow', { body: workflow }, team), denied);
+  await cluster.call('submitWorkflow', { body: workflow });
+  await t.rejects(cluster.call('cancelTask', { ...named('w'), body: {} }, team), denied);
   const there = { ...named('db'), body: { nodeId: 'w1' } };
-  await t.rejects(c.call('createVolume', there, team), denied);
+  await t.rejects(cluster.call('createVolume', there, team), denied);
   for (const route of ['getVolume', 'moveVolume', 'deleteVolume'] as const)
-    await t.rejects(c.call(route, there, team) as Promise<unknown>, { code: 'volumeNotFound' });
-  await c.apply('shop-db', { volumes: [{ name: 'shop-db' }] }, team);
-  await c.settle('shop-db');
-  const { volumes } = await c.call('listVolumes', {}, team);
+    await t.rejects(cluster.call(route, there, team) as Promise<unknown>, {
+      code: 'volumeNotFound',
+    });
+  await cluster.apply('shop-db', { volumes: [{ name: 'shop-db' }] }, team);
+  await cluster.settle('shop-db');
+  const { volumes } = await cluster.call('listVolumes', {}, team);
   t.strictSame(
     volumes.map(({ name }) => name),
     ['shop-db'],
@@ -229,50 +255,55 @@ t.test('a team has only the volumes whose names its token covers', async (t) => 
 });
 
 t.test('a team neither rolls back to a foreign volume, nor learns who uses its own', async (t) => {
-  const c = await ServiceCluster.open(['a', 'b']);
+  const cluster = await ServiceCluster.open(['a', 'b']);
   const team = callerOf('execute', ['shop-*']);
-  await c.deploy('shop-a', DB);
-  await c.deploy('shop-a', {});
-  await t.rejects(c.rollback('shop-a', {}, team), {
+  await cluster.deploy('shop-a', DB);
+  await cluster.deploy('shop-a', {});
+  await t.rejects(cluster.rollback('shop-a', {}, team), {
     code: 'permissionDenied',
     message: /volume db/,
   });
 
   const volumes = [{ name: 'shop-db' }];
-  await c.deploy('hidden', { volumes });
+  await cluster.deploy('hidden', { volumes });
   const run = { type: 'handler', name: 'hidden' };
   const task = { run, volumes: [{ name: 'shop-db', readOnly: true }] };
-  await c.call('upsertSchedule', { body: { id: 'hidden', every: '1h', task } });
-  const { usedBy } = await c.call('getVolume', named('shop-db'), team);
+  await cluster.call('upsertSchedule', { body: { id: 'hidden', every: '1h', task } });
+  const { usedBy } = await cluster.call('getVolume', named('shop-db'), team);
   t.strictSame(usedBy, ['the work of another team']);
-  await t.rejects(c.call('deleteVolume', named('shop-db'), team), {
+  await t.rejects(cluster.call('deleteVolume', named('shop-db'), team), {
     message: /first remove the work of another team$/,
   });
-  c.disks.set('w3', [{ name: 'shop-db', id: 'copy' }]);
-  await c.join('w3', 'c');
-  await t.rejects(c.call('moveVolume', { ...named('shop-db'), body: { nodeId: 'w3' } }, team), {
-    message: /: the work of another team still runs on it/,
-  });
+  cluster.disks.set('w3', [{ name: 'shop-db', id: 'copy' }]);
+  await cluster.join('w3', 'c');
+  await t.rejects(
+    cluster.call('moveVolume', { ...named('shop-db'), body: { nodeId: 'w3' } }, team),
+    {
+      message: /: the work of another team still runs on it/,
+    },
+  );
 });
 
 t.test('a cluster takes the volumes of its origin and unmarked ones, and no others', async (t) => {
-  const c = await ServiceCluster.open([]);
+  const cluster = await ServiceCluster.open([]);
   for (const restoredFrom of ['first', 'second'])
-    await c.sim.wait(c.sim.leader.replica.propose([{ type: 'beginTimeline', restoredFrom }], 1));
+    await cluster.sim.wait(
+      cluster.sim.leader.replica.propose([{ type: 'beginTimeline', restoredFrom }], 1),
+    );
   const volumes = [
     { name: 'db', id: '1', cluster: 'other' },
     { name: 'marked', id: '2', cluster: 'first' },
     { name: 'plain', id: '3' },
   ];
-  await c.join('w1', 'a', 10, { volumes });
-  t.strictSame(await list(c), ['marked w1 ready', 'plain w1 ready']);
-  await c.call('updateSettings', { body: { autoCreateVolumes: true } });
-  await c.apply('db', DB);
-  t.match(await blockedFor(c), /volume db on node w1 belongs to another cluster/);
+  await cluster.join('w1', 'a', 10, { volumes });
+  t.strictSame(await list(cluster), ['marked w1 ready', 'plain w1 ready']);
+  await cluster.call('updateSettings', { body: { autoCreateVolumes: true } });
+  await cluster.apply('db', DB);
+  t.match(await blockedFor(cluster), /volume db on node w1 belongs to another cluster/);
 });
 
 t.test('new work cannot write to the mount of a service, and stored work stays', async (t) => {
-  const c = await ServiceCluster.open(['a']);
+  const cluster = await ServiceCluster.open(['a']);
   const mountAt = (source: string, more = {}) => ({
     image: 'db',
     mounts: [{ source, target: '/data', ...more }],
@@ -281,17 +312,17 @@ t.test('new work cannot write to the mount of a service, and stored work stays',
     run: { type: 'container', ...mountAt(source, more) },
   });
   const [db, task] = [mountAt('/srv/db'), toTask('/srv/db')];
-  const apply = (body: object) => c.call('apply', { body, query: { source: '/a.yaml' } });
+  const apply = (body: object) => cluster.call('apply', { body, query: { source: '/a.yaml' } });
   const schedule = (id: string, more: object) =>
-    c.call('upsertSchedule', { body: { id, every: '1h', ...more } });
+    cluster.call('upsertSchedule', { body: { id, every: '1h', ...more } });
   const refusal = { code: 'volumeConflict', message: /writes to \/srv\/db too/ };
   const file = { services: { db }, schedules: { old: { every: '1h', task } } };
   await t.rejects(apply(file), refusal);
-  await c.deploy('db', db);
+  await cluster.deploy('db', db);
   for (const source of ['/srv', '/srv/db/', '/srv/db/wal'])
-    await t.rejects(c.call('submitTask', { body: toTask(source) }), refusal);
+    await t.rejects(cluster.call('submitTask', { body: toTask(source) }), refusal);
   const workflow = { tasks: [{ id: 'a', ...task }] };
-  await t.rejects(c.call('submitWorkflow', { body: workflow }), refusal);
+  await t.rejects(cluster.call('submitWorkflow', { body: workflow }), refusal);
   for (const more of [{ task }, { workflow }, { task: { ...task, array: { from: 1, to: 2 } } }])
     await t.rejects(schedule('new', more), refusal);
   for (const body of [
@@ -299,16 +330,20 @@ t.test('new work cannot write to the mount of a service, and stored work stays',
     toTask('/srv', { readOnly: true }),
     toTask('/srv', { shared: true }),
   ])
-    await c.call('submitTask', { body });
-  await c.call('submitTask', { body: { ...task, queue: 'own' } }, callerOf('execute', ['own']));
+    await cluster.call('submitTask', { body });
+  await cluster.call(
+    'submitTask',
+    { body: { ...task, queue: 'own' } },
+    callerOf('execute', ['own']),
+  );
 
   // A backup of 0.3.0 can have the same state.
-  await c.scale('db', 0);
+  await cluster.scale('db', 0);
   await apply({ schedules: file.schedules });
   await schedule('flow', { workflow });
-  await c.scale('db', 1);
+  await cluster.scale('db', 1);
   await apply(file);
   await schedule('flow', { workflow, every: '2h' });
-  await c.call('triggerSchedule', { params: { id: 'old' }, body: {} });
-  await t.rejects(c.apply('second', db), refusal);
+  await cluster.call('triggerSchedule', { params: { id: 'old' }, body: {} });
+  await t.rejects(cluster.apply('second', db), refusal);
 });

@@ -100,7 +100,7 @@ const ORDINARY_DAYS: Record<string, Story> = {
   },
   'One task hangs, while the other slot keeps working': async (cluster) => {
     await cluster.submit(50);
-    cluster.everyMinute = () => cluster.services.crash(cluster.listRunning()[1]?.taskId ?? '', 0);
+    cluster.everyMinute = () => cluster.services.succeed(cluster.listRunning()[1]?.taskId ?? '');
   },
   'Long tasks run, and no task waits for them': (cluster) => cluster.submit(2),
   'Long tasks are within their own timeout': (cluster) => cluster.submit(3, { timeout: '3h' }),

@@ -94,7 +94,7 @@ export class NotifyingCluster {
   }
 
   async finishAll(): Promise<void> {
-    for (const { taskId } of this.listRunning()) await this.services.crash(taskId, 0);
+    for (const { taskId } of this.listRunning()) await this.services.succeed(taskId);
   }
 
   /** Sends the same report for each running handler. */

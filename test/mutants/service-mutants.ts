@@ -10,7 +10,7 @@ export const SERVICES: readonly Mutant[] = [
   mutant(
     'room-not-kept',
     'a job takes the room of a replica between two of its instances',
-    'src/cluster/commands/tasks.ts',
+    'src/cluster/commands/attempts.ts',
     "=== 'instance') updateKeptRoom(",
     "=== 'workflow') updateKeptRoom(",
     unit('no job delays a replica', 'test/unit/services/places.test.ts'),
@@ -165,6 +165,6 @@ export const SERVICES: readonly Mutant[] = [
     'src/worker/services/instance.ts',
     "!this.#wasListed || (reason === 'superseded' && this.#isExclusive)",
     "!this.#wasListed || reason !== 'timeout'",
-    unit('S6: a listed instance is signalled only after its delay'),
+    unit('a listed instance is signalled only after its delay'),
   ),
 ];

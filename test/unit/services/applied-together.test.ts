@@ -12,17 +12,22 @@ const release = (tag: string, ...dependsOn: string[]) => ({
 });
 const MIGRATING = { ...release('2'), beforeRollout: { command: ['migrate'] } };
 const isRolledBack = ({ rollout }: ServiceView): boolean => rollout.state === 'rolledBack';
+
 const applyAll = (cluster: ServiceCluster, services: Record<string, ServiceDefinition>) =>
   cluster.call('apply', { body: { services }, query: { source: '/a.yaml' } });
 
-async function endMigration(cluster: ServiceCluster, exitCode: number): Promise<void> {
+async function endMigration(
+  cluster: ServiceCluster,
+  { exitCode }: { exitCode: number },
+): Promise<void> {
   const view = await cluster.until('api', ({ blocked }) => /its .* is running/.test(blocked ?? ''));
   await cluster.elapse(1500);
   await cluster.exit(view.beforeRolloutTaskId as string, exitCode);
 }
 
+/** Deploys web, which depends on cache, which depends on api. Also returns the view of web. */
 async function open(api: ServiceDefinition = {}): Promise<[ServiceCluster, ServiceView]> {
-  const cluster = await ServiceCluster.open(['a']);
+  const cluster = await ServiceCluster.withWorkers(1);
   const cache = release('1', 'api');
   await applyAll(cluster, { web: release('1', 'cache'), cache, api: { ...release('1'), ...api } });
   return [cluster, await cluster.settle('web')];
@@ -38,14 +43,16 @@ for (const [name, between] of Object.entries({
     async (t) => {
       const [cluster, first] = await open();
       const file = { web: release('2', 'cache'), ...between, api: MIGRATING };
+
       await applyAll(cluster, file);
-      await endMigration(cluster, 1);
+      await endMigration(cluster, { exitCode: 1 });
       t.match(await cluster.until('web', isRolledBack), {
         instances: first.instances,
         rollout: { failure: { version: 2, reason: /was applied with it and has failed/ } },
       });
+
       await applyAll(cluster, file);
-      await endMigration(cluster, 0);
+      await endMigration(cluster, { exitCode: 0 });
       t.match(await cluster.settle('web'), { instances: [{ version: 3 }] });
       cluster.sim.checkAll();
     },
@@ -55,11 +62,12 @@ t.test('a dependent that is applied alone is not held', async (t) => {
   const [cluster] = await open();
   await applyAll(cluster, { cache: release('2', 'api'), api: MIGRATING });
   t.equal((await cluster.deploy('cache', release('2', 'api'))).version, 2);
-  await endMigration(cluster, 1);
+
+  await endMigration(cluster, { exitCode: 1 });
   t.equal((await cluster.deploy('cache', release('3', 'api'))).version, 3);
 });
 
-t.test('a rollback or a removal of the dependency fails it too', async (t) => {
+t.test('a rollback or a removal of the dependency fails the dependent too', async (t) => {
   const [cluster, first] = await open();
   for (const [reason, end] of [
     [/was rolled back/, () => cluster.rollback('api', { version: 1 })],
@@ -73,13 +81,15 @@ t.test('a rollback or a removal of the dependency fails it too', async (t) => {
 });
 
 t.test('applying again retries first versions', async (t) => {
-  const cluster = await ServiceCluster.open(['a']);
+  const cluster = await ServiceCluster.withWorkers(1);
   const file = { web: release('1', 'api'), api: MIGRATING };
+
   await applyAll(cluster, file);
-  await endMigration(cluster, 1);
+  await endMigration(cluster, { exitCode: 1 });
   await cluster.until('web', ({ rollout }) => rollout.state === 'failed', 1000);
+
   await applyAll(cluster, file);
-  await endMigration(cluster, 0);
+  await endMigration(cluster, { exitCode: 0 });
   t.match(await cluster.get('web'), { rollout: { state: 'progressing' }, instances: [] });
   await cluster.settle('web');
 });
@@ -88,12 +98,14 @@ t.test('applying again retries a dependency that could not be rolled back', asyn
   const volumes = [{ name: 'data' }];
   const [cluster, first] = await open({ volumes });
   const file = { web: release('2', 'cache'), api: { ...release('2'), volumes } };
+
   cluster.brokenNodeId = 'w1';
   for (const version of [2, 3]) {
     await applyAll(cluster, file);
     const view = await cluster.until('web', isRolledBack);
     t.strictSame([view.rollout.failure?.version, idsOf(view)], [version, idsOf(first)]);
   }
+
   cluster.brokenNodeId = '';
   await applyAll(cluster, file);
   t.match(await cluster.settle('web'), { instances: [{ version: 4 }] });

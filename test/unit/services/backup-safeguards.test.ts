@@ -1,6 +1,7 @@
 /**
- * What keeps a useless backup from passing for a good one, and what the plan of a restore says. The
- * test takes the worker's steps in virtual time. e2e/backups/dumps.long.ts has a real worker and store.
+ * Safeguards that keep a useless backup from passing for a good one, and the warnings in the plan
+ * of a restore. Time is virtual, and the tests make the calls that a worker would make.
+ * e2e/backups/dumps.long.ts has a real worker and store.
  */
 import { toRecipient } from '../../../src/backups/keys.js';
 import { createRecoveryKey } from '../../../src/manager/keys/recovery-key.js';
@@ -22,7 +23,7 @@ const LARGE_BYTES = 200 << 10;
 
 const named = (id: string) => ({ params: { id } });
 
-/** `backups` has the `backup` of each volume. */
+/** Applies the application shop. `backups` maps the name of each volume to its `backup` field. */
 function apply(cluster: ServiceCluster, backups: object, services: object = { db: DB }) {
   const volumes = Object.fromEntries(
     Object.entries(backups).map(([name, backup]) => [name, { backup }]),
@@ -31,17 +32,18 @@ function apply(cluster: ServiceCluster, backups: object, services: object = { db
 }
 
 async function open(backups: object, services?: object): Promise<ServiceCluster> {
-  const cluster = await ServiceCluster.open(['a']);
+  const cluster = await ServiceCluster.withWorkers(1);
   const { to, credentials } = STORE;
   await cluster.call('setBackupStore', {
     body: { to, credentials, recoveryPublicKey: KEY.publicKey },
   });
+
   await apply(cluster, backups, services);
   await cluster.elapse(3000);
   return cluster;
 }
 
-function findTask({ state }: ServiceCluster, name = 'shop.db') {
+function findBackupTask({ state }: ServiceCluster, name = 'shop.db') {
   const taskId = state.volumes.backups.get(name)?.taskId;
   return taskId ? state.tasks.get(taskId) : undefined;
 }
@@ -50,7 +52,8 @@ function findTask({ state }: ServiceCluster, name = 'shop.db') {
 async function backUp(cluster: ServiceCluster, bytes = 500, name = 'shop.db'): Promise<string> {
   await cluster.call('backUpVolume', named(name));
   await cluster.elapse(1000);
-  const task = must(findTask(cluster, name), 'the backup has a task');
+  const task = must(findBackupTask(cluster, name), 'the backup has a task');
+
   const step = {
     type: 'finishBackup',
     uploadId: 'upload',
@@ -65,6 +68,7 @@ async function backUp(cluster: ServiceCluster, bytes = 500, name = 'shop.db'): P
     ...named('w1'),
     body: { task: task.id, epoch: task.status.epoch, step },
   });
+
   await cluster.succeed(task.id);
   return must(cluster.state.volumes.backups.get(name)?.last, 'the backup was recorded').id;
 }
@@ -75,77 +79,82 @@ async function finishMigration(cluster: ServiceCluster, exitCode = 0): Promise<v
   await cluster.elapse(1000);
 }
 
-const plan = (cluster: ServiceCluster, query = {}) =>
+const planRestore = (cluster: ServiceCluster, query = {}) =>
   cluster.call('planVolumeRestore', { ...named('shop.db'), query });
-const listIds = async (cluster: ServiceCluster) =>
+
+const listBackupIds = async (cluster: ServiceCluster) =>
   (await cluster.call('listVolumeBackups', named('shop.db'))).backups.map(({ id }) => id);
+
 const listAlerts = async (cluster: ServiceCluster, context = {}) =>
   (await cluster.call('getAlerts', {}, context)).alerts.filter(({ code }) =>
     code.startsWith('volumeBackup'),
   );
 
-t.test('a backup that collapses raises a warning, and its predecessor is kept', async (t) => {
+t.test('a backup that is much smaller raises a warning, and its predecessor is kept', async (t) => {
   const cluster = await open({ db: ONLY_LAST });
   const full = await backUp(cluster, LARGE_BYTES);
   await backUp(cluster, 233);
   t.match(
-    describeRestorePlan(await plan(cluster), 0).join('\n'),
+    describeRestorePlan(await planRestore(cluster), 0).join('\n'),
     containing(`holds 466 B (233 B in the store). The backup before it, ${full}, holds 400 KiB`),
   );
 
   const empty = await backUp(cluster, 233);
   const remedy = containing(`volumes restore shop.db --backup ${full}`);
-  t.same(await listIds(cluster), [empty, full]);
+  t.same(await listBackupIds(cluster), [empty, full]);
   t.match(await listAlerts(cluster), [{ code: 'volumeBackupShrunk', text: remedy }]);
-  t.match((await plan(cluster)).warnings, [remedy]);
+  t.match((await planRestore(cluster)).warnings, [remedy]);
   t.same(await listAlerts(cluster, callerOf('read', ['blog.*'])), []);
 
   const refilled = await backUp(cluster, LARGE_BYTES);
   t.same(await listAlerts(cluster), []);
-  t.same(await listIds(cluster), [refilled, full], 'new rows do not replace the lost rows');
+  t.same(await listBackupIds(cluster), [refilled, full], 'new rows do not replace the lost rows');
 });
 
 t.test('deleting the larger backup ends the warning, and mayShrink prevents it', async (t) => {
   const cluster = await open({ db: ONLY_LAST });
   const full = await backUp(cluster, LARGE_BYTES);
   await backUp(cluster);
+
   await cluster.call('deleteBackup', named(full));
   t.same(await listAlerts(cluster), []);
+
   await backUp(cluster);
   t.same(await listAlerts(cluster), []);
 
   await apply(cluster, { db: { ...ONLY_LAST, mayShrink: true } });
   await backUp(cluster, LARGE_BYTES);
   const empty = await backUp(cluster);
-  t.same([await listAlerts(cluster), await listIds(cluster)], [[], [empty]]);
+  t.same([await listAlerts(cluster), await listBackupIds(cluster)], [[], [empty]]);
 });
 
 t.test('a changed dump command replaces a running backup, or begins a backup', async (t) => {
   const cluster = await open({ db: DUMP });
-  const { id, status } = must(findTask(cluster), 'the first backup runs');
+  const { id, status } = must(findBackupTask(cluster), 'the first backup runs');
   const { epoch } = status;
+
   await apply(cluster, { db: { ...DUMP, dump: ['second'] } });
   await cluster.elapse(1000);
-  t.match(findTask(cluster), { id, status: { state: 'running', attempt: 1 } });
+  t.match(findBackupTask(cluster), { id, status: { state: 'running', attempt: 1 } });
   t.notOk(cluster.workers.get('w1')?.attempts.has(epoch), 'the worker has ended the old dump');
 
   await backUp(cluster);
   await apply(cluster, { db: { ...DUMP, dump: ['third'] } });
   await cluster.elapse(2000);
-  t.ok(findTask(cluster));
+  t.ok(findBackupTask(cluster));
   t.same(await listAlerts(cluster), []);
 });
 
 t.test('a changed restore command begins no backup, but the plan names it', async (t) => {
   const cluster = await open({ db: DUMP });
   await backUp(cluster);
-  t.same((await plan(cluster)).warnings, []);
+  t.same((await planRestore(cluster)).warnings, []);
   t.notMatch(Buffer.concat([...cluster.sim.bucket.values()]).toString(), /hunter2/);
 
   await apply(cluster, { db: { ...DUMP, restore: ['other'] } });
   await cluster.elapse(2000);
-  t.equal(findTask(cluster), undefined);
-  t.match((await plan(cluster)).warnings, [/the restore command of shop\.db has changed/]);
+  t.equal(findBackupTask(cluster), undefined);
+  t.match((await planRestore(cluster)).warnings, [/the restore command of shop\.db has changed/]);
 });
 
 t.test('the alert about a backup that waits for other backups names them', async (t) => {
@@ -166,9 +175,10 @@ t.test('the first archive waits for its writer, but only for one interval', asyn
     { db: { live: true, every: '6s' } },
     { db: { ...DB, command: ['slow'] } },
   );
-  t.equal(findTask(cluster), undefined);
+  t.equal(findBackupTask(cluster), undefined);
+
   await cluster.elapse(5000);
-  t.ok(findTask(cluster));
+  t.ok(findBackupTask(cluster));
 });
 
 t.test('the plan warns of a later migration, and its command repeats the migration', async (t) => {
@@ -178,8 +188,9 @@ t.test('the plan warns of a later migration, and its command repeats the migrati
   await backUp(cluster);
   await cluster.call('restartService', { ...named('shop.web'), body: {} });
   const { beforeRolloutTaskId, version } = await cluster.settle('shop.web');
-  t.same((await plan(cluster)).warnings, []);
-  t.match((await plan(cluster, { backup: before })).warnings, [
+
+  t.same((await planRestore(cluster)).warnings, []);
+  t.match((await planRestore(cluster, { backup: before })).warnings, [
     /services restart shop\.web --migrate/,
   ]);
 
@@ -189,13 +200,14 @@ t.test('the plan warns of a later migration, and its command repeats the migrati
   await finishMigration(cluster, 1);
   t.match(await cluster.get('shop.web'), { version, counts: { healthy: 1 } }, 'the instance stays');
 
+  // The repeated request must not make another version.
   await migrate('succeeds');
   await migrate('succeeds');
   await finishMigration(cluster);
   const migrated = await cluster.settle('shop.web');
   t.equal(migrated.version, version + 2);
   t.not(migrated.beforeRolloutTaskId, beforeRolloutTaskId);
-  t.match((await plan(cluster)).warnings, [/has run its migration/]);
+  t.match((await planRestore(cluster)).warnings, [/has run its migration/]);
 });
 
 t.test('the other volumes take the backups that are nearest to a named backup', async (t) => {
@@ -205,12 +217,13 @@ t.test('the other volumes take the backups that are nearest to a named backup', 
     await cluster.elapse(3000);
     return [await backUp(cluster), await backUp(cluster, 500, 'shop.files')];
   };
+
   await backUpBoth();
   const middle = await backUpBoth();
   const newest = await backUpBoth();
 
   const listChosen = async (query = {}) =>
-    (await plan(cluster, query)).volumes.map(({ backup }) => backup?.id);
+    (await planRestore(cluster, query)).volumes.map(({ backup }) => backup?.id);
   t.same(await listChosen({ backup: middle[0] }), middle);
   t.same(await listChosen(), newest);
 });
@@ -230,6 +243,7 @@ t.test('a lost volume without a backup gets no advice to restore', async (t) => 
 t.test('under cluster version 5, the records get nothing that 0.8.0 would not write', async (t) => {
   const cluster = await open({ db: ONLY_LAST });
   await cluster.setVersion(VERSION_5);
+
   const tooEarly = { code: 'upgradeUnfinished' };
   await t.rejects(apply(cluster, { db: { ...DUMP, mayShrink: true } }), tooEarly);
   await t.rejects(apply(cluster, { db: { ...DUMP, idleTimeout: '2h' } }), tooEarly);
@@ -251,13 +265,13 @@ t.test('under cluster version 5, the records get nothing that 0.8.0 would not wr
     'store',
   ]);
   t.equal(cluster.state.services.byId.get('shop.web')?.lastMigration, undefined);
-  t.same(await listIds(cluster), [empty, full], 'the protection needs no record');
-  t.match((await plan(cluster, { backup: full })).warnings, [
+  t.same(await listBackupIds(cluster), [empty, full], 'the protection needs no record');
+  t.match((await planRestore(cluster, { backup: full })).warnings, [
     /has run its migration.*apply a new version/,
   ]);
 });
 
-t.test('a database whose file does not declare its secret is told about that line', async (t) => {
+t.test('a database whose file does not declare its secret is told what to add', async (t) => {
   const cluster = await open(
     { db: DUMP },
     { db: { ...DB, env: { PASSWORD: { secret: 'PASSWORD' } } } },
@@ -267,7 +281,7 @@ t.test('a database whose file does not declare its secret is told about that lin
 
 /** Submits the restore of the newest backup, and returns a function that takes the task's steps. */
 async function beginRestore(cluster: ServiceCluster, query: { test?: 'true' }, fields = {}) {
-  const volumes = (await plan(cluster, query)).volumes.map(({ name, replaces, backup }) => ({
+  const volumes = (await planRestore(cluster, query)).volumes.map(({ name, replaces, backup }) => ({
     name,
     replacedId: replaces?.id,
     backupId: backup?.id,
@@ -279,6 +293,7 @@ async function beginRestore(cluster: ServiceCluster, query: { test?: 'true' }, f
     body: { nodeId: 'w1', volumes, test: 'test' in query },
   });
   await cluster.elapse(1000);
+
   const { epoch } = must(cluster.state.tasks.get(taskId as never), 'the restore has a task').status;
   const step = (type: string) =>
     cluster.call('takeVolumeStep', {
@@ -299,7 +314,7 @@ t.test('a test of a restore can stop nothing, and backups continue beside it', a
   t.match(await step('beginRestore'), { isTest: true });
   for (const type of ['stopUsers', 'finishRestore', 'beginBackup'])
     await t.rejects(step(type), { message: /is only a test/ });
-  t.match(findTask(cluster), { id: backup.taskId, status: { cancelRequested: false } });
+  t.match(findBackupTask(cluster), { id: backup.taskId, status: { cancelRequested: false } });
   await backUp(cluster);
   await t.rejects(beginRestore(cluster, { test: 'true' }), { message: /another test/ });
 
@@ -310,6 +325,7 @@ t.test('a test of a restore can stop nothing, and backups continue beside it', a
     second.taskId,
     'a repeated request',
   );
+
   await beginRestore(cluster, {});
   t.match(
     await cluster.call('getTask', named(second.taskId)),
@@ -318,15 +334,18 @@ t.test('a test of a restore can stop nothing, and backups continue beside it', a
   );
 });
 
-t.test('a test needs and reserves memory beside the live service', async (t) => {
+t.test('a test of a restore needs and reserves memory beside the live service', async (t) => {
   const cluster = await open({ db: DUMP });
   const setMemory = (memoryMiB: number) =>
-    cluster.join('w1', 'a', 10, { capacity: { cpuMillis: 0, memoryMiB, slots: 10 } });
+    cluster.joinWith('w1', { capacity: { cpuMillis: 0, memoryMiB, slots: 10 } });
+
   await backUp(cluster);
   await setMemory(1000);
   await apply(cluster, { db: DUMP }, { db: { ...DB, resources: { memory: '600MiB' } } });
   await cluster.settle('shop.db');
-  await t.rejects(plan(cluster, { test: 'true' }), { message: /needs 600 MiB of memory beside/ });
+  await t.rejects(planRestore(cluster, { test: 'true' }), {
+    message: /needs 600 MiB of memory beside/,
+  });
 
   await setMemory(1200);
   const { taskId } = await beginRestore(cluster, { test: 'true' });
@@ -338,17 +357,18 @@ t.test('a worker of 0.8.0 gets no test, file or reference to a volume', async (t
   const cluster = await open({ db: DUMP });
   await backUp(cluster);
   const { step } = await beginRestore(cluster, { test: 'true' });
-  await cluster.join('w1', 'a', 10, OLD_WORKER);
+
+  await cluster.joinWith('w1', OLD_WORKER);
   await t.rejects(step('beginRestore'), { message: /need a worker of 0\.9\.0/ });
-  await t.rejects(plan(cluster, { test: 'true' }), { message: /cannot test a restore/ });
-  t.match((await plan(cluster)).warnings, [/cannot check the restored data/]);
+  await t.rejects(planRestore(cluster, { test: 'true' }), { message: /cannot test a restore/ });
+  t.match((await planRestore(cluster)).warnings, [/cannot check the restored data/]);
 
   const web = { command: ['serve', `\${volumes.db}`], volumes: [{ name: 'db', readOnly: true }] };
   await apply(cluster, { db: { ...DUMP, restore: { file: 'dump.rdb' } } }, { db: DB, web });
   await cluster.elapse(2000);
   t.match(await cluster.get('shop.web'), { blocked: /references to the directories of volumes/ });
   await cluster.call('removeService', named('shop.web'));
-  await t.rejects(plan(cluster), { message: /cannot restore a dump as a file/ });
+  await t.rejects(planRestore(cluster), { message: /cannot restore a dump as a file/ });
 });
 
 t.test(
@@ -356,6 +376,7 @@ t.test(
   async (t) => {
     const cluster = await open({ db: DUMP });
     await backUp(cluster);
+
     for (const file of ['', '/etc/passwd', '../id', 'a/../../id', 'a/', `\${volumes.db}/a`])
       await t.rejects(apply(cluster, { db: { ...DUMP, restore: { file } } }), {
         message: /within the volume/,
@@ -371,7 +392,7 @@ t.test(
       apply(cluster, { db: DUMP }, { db: { ...DB, env: { DIR: `\${volumes.db}` } } }),
       tooEarly,
     );
-    await t.rejects(plan(cluster, { test: 'true' }), tooEarly);
+    await t.rejects(planRestore(cluster, { test: 'true' }), tooEarly);
 
     const checked = await beginRestore(cluster, {});
     t.match(JSON.stringify(await checked.step('beginRestore')), /"check":/);

@@ -1,4 +1,7 @@
-/** When the worker checks its instances. The connections are real, and the test moves the time. */
+/**
+ * When a worker runs health checks. It aligns network checks to shared rounds, so that the checks
+ * of many instances run together. The connections are real, and the test moves the clock.
+ */
 import { once } from 'node:events';
 import { type AddressInfo, createServer } from 'node:net';
 import { setImmediate as nextTurn } from 'node:timers/promises';
@@ -14,10 +17,12 @@ async function listCheckTimes(type: 'tcp' | 'command', port: number, startMs: nu
   const times: number[] = [];
   const timing = { interval: 5000, timeout: 2000, failureThreshold: 1 };
   const advance = async (): Promise<void> => {
-    if (times.push(clock.nowMs()) === 4) return ending.abort();
+    times.push(clock.nowMs());
+    if (times.length === 4) return ending.abort();
     await nextTurn();
     await clock.step();
   };
+
   await watchHealth({
     options: {
       service: 'api',
@@ -44,10 +49,16 @@ t.test('only network checks that pass are moved, and never to a later time', asy
   const server = createServer((socket) => socket.on('error', () => {}));
   await once(server.listen(0, '127.0.0.1'), 'listening');
   const { port } = server.address() as AddressInfo;
+
+  // TCP checks that pass are aligned.
   for (const startMs of [12_000, 12_300, 12_999])
     t.same(await listCheckTimes('tcp', port, startMs), [startMs, 17_000, 22_000, 27_000]);
+
+  // Commands keep their exact interval.
   const unmoved = [12_300, 17_300, 22_300, 27_300];
   t.same(await listCheckTimes('command', port, 12_300), unmoved);
+
+  // So do TCP checks that fail.
   await once(server.close(), 'close');
   t.same(await listCheckTimes('tcp', port, 12_300), unmoved);
 });

@@ -2,7 +2,7 @@
 import type { ServiceDefinition } from '../../../src/protocol/schemas/services.js';
 import t from '../../exact-tap.js';
 import { NEWEST_VERSION } from '../cluster/helpers.js';
-import { type FakeWorker, idsOf, ServiceCluster } from './helpers.js';
+import { idsOf, ServiceCluster } from './helpers.js';
 
 const VERSION_4 = { number: 4, release: '0.7.0', next: null };
 const VARIABLE = '${cluster.managers}';
@@ -10,9 +10,6 @@ const MOVED = 'https://new1:7101,https://new2:7101';
 
 const getAddresses = async (cluster: ServiceCluster): Promise<string> =>
   (await cluster.call('listManagers')).managers.map(({ api }) => api).join();
-const listAssignments = (cluster: ServiceCluster) => [
-  ...(cluster.workers.get('w1') as FakeWorker).attempts.values(),
-];
 
 /** From now on, the leader believes that the managers have other addresses, as after a restore. */
 function moveManagers(cluster: ServiceCluster): void {
@@ -31,6 +28,7 @@ async function replaceInstance(cluster: ServiceCluster, id: string): Promise<voi
   );
 }
 
+/** A service that uses `managers` in every kind of text, and has `literal` in one variable. */
 const define = (managers: string, literal: string): ServiceDefinition => ({
   command: ['serve', `--managers=${managers}`],
   env: { MANAGERS: managers, LITERAL: literal },
@@ -38,34 +36,38 @@ const define = (managers: string, literal: string): ServiceDefinition => ({
   healthCheck: { command: ['check', managers] },
   update: { minHealthyTime: 500 },
 });
-const expect = (managers: string, literal: string) => ({
+
+/** What the worker should receive for the service that `define` returns. */
+const expectedAssignment = (managers: string, literal: string) => ({
   run: { argv: ['serve', `--managers=${managers}`], env: { MANAGERS: managers, LITERAL: literal } },
   config: { files: [{ content: `at ${managers}` }] },
   instance: { healthCheck: { argv: ['check', managers] } },
 });
 
 t.test('a new instance gets the current managers, and apply replaces the others', async (t) => {
-  const cluster = await ServiceCluster.open(['a']);
+  const cluster = await ServiceCluster.withWorkers(1);
   await cluster.setVersion(NEWEST_VERSION);
   const old = await getAddresses(cluster);
+
   await cluster.deploy('api', define(VARIABLE, old));
-  t.match(listAssignments(cluster), [expect(old, old)]);
+  t.match(cluster.listAssignments(), [expectedAssignment(old, old)]);
   t.match((await cluster.apply('api', define(VARIABLE, old))).changes, [{ action: 'none' }]);
 
   moveManagers(cluster);
   await replaceInstance(cluster, 'api');
   t.match(
-    listAssignments(cluster),
-    [expect(MOVED, old)],
+    cluster.listAssignments(),
+    [expectedAssignment(MOVED, old)],
     'an address that the user wrote out stays',
   );
   t.same((await cluster.get('api')).definition.env, { MANAGERS: MOVED, LITERAL: old });
+
   const { changes } = await cluster.apply('api', define(VARIABLE, old));
   t.match(changes, [{ action: 'update', replacesInstances: true }]);
 });
 
 t.test('a service that 0.7.0 has stored is converted without a restart', async (t) => {
-  const cluster = await ServiceCluster.open(['a']);
+  const cluster = await ServiceCluster.withWorkers(1);
   await cluster.setVersion(VERSION_4);
   const old = await getAddresses(cluster);
   const before = await cluster.deploy('api', define(old, ''));
@@ -82,34 +84,35 @@ t.test('a service that 0.7.0 has stored is converted without a restart', async (
 
   moveManagers(cluster);
   await replaceInstance(cluster, 'api');
-  t.match(listAssignments(cluster), [expect(MOVED, '')]);
+  t.match(cluster.listAssignments(), [expectedAssignment(MOVED, '')]);
 });
 
 t.test('beforeRollout, and the tasks of a schedule, get the current managers', async (t) => {
-  const cluster = await ServiceCluster.open(['a']);
+  const cluster = await ServiceCluster.withWorkers(1);
   await cluster.setVersion(NEWEST_VERSION);
   const run = { type: 'exec', argv: ['report', VARIABLE, `$${VARIABLE}`] };
   const workflow = { tasks: [{ id: 'one', run, array: { from: 1, to: 1 } }] };
   const schedules = { job: { every: '1h', task: { run } }, flow: { every: '1h', workflow } };
+
   await cluster.pauseAsRestored();
   await cluster.call('apply', { body: { schedules } });
   await cluster.apply('api', { beforeRollout: { command: ['migrate', VARIABLE] } });
+
   moveManagers(cluster);
   await cluster.call('resume', { body: {} });
   for (const id of Object.keys(schedules))
     await cluster.call('triggerSchedule', { params: { id }, body: {} });
   await cluster.sim.wait(cluster.sim.submit(cluster.sim.leader, { run } as never));
   await cluster.elapse(1000);
-  t.same(
-    listAssignments(cluster)
-      .map(({ run }) => (run as { argv: readonly string[] }).argv.join(' '))
-      .sort(),
-    [
-      `migrate ${MOVED}`,
-      // This task was submitted directly, so its texts are left alone.
-      `report ${VARIABLE} $${VARIABLE}`,
-      `report ${MOVED} ${VARIABLE}`,
-      `report ${MOVED} ${VARIABLE}`,
-    ],
-  );
+
+  const commands = cluster
+    .listAssignments()
+    .map(({ run }) => (run as { argv: readonly string[] }).argv.join(' '));
+  t.same(commands.sort(), [
+    `migrate ${MOVED}`,
+    // This task was submitted directly, so its texts are left alone.
+    `report ${VARIABLE} $${VARIABLE}`,
+    `report ${MOVED} ${VARIABLE}`,
+    `report ${MOVED} ${VARIABLE}`,
+  ]);
 });

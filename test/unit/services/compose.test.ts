@@ -2,7 +2,7 @@
 
 import { didYouMean } from '../../../src/protocol/nearest.js';
 import t from '../../exact-tap.js';
-import { callerOf, idsOf, nodesOf, ServiceCluster } from './helpers.js';
+import { callerOf, firstIdOf, idsOf, nodesOf, ServiceCluster } from './helpers.js';
 
 const db = { image: 'db', update: { minHealthyTime: 100 } };
 const web = { ...db, image: 'web', dependsOn: ['db'] };
@@ -18,36 +18,45 @@ async function open(zones = ['a', 'b'], slots = 10) {
   return { cluster, apply };
 }
 
-for (const [name, dbMore, webMore, nodes, warns] of [
+// Two replicas of web depend on db. Each row has a title, further fields of db and of web, the
+// number of nodes that the replicas should use, and whether web should have a warning.
+for (const [name, dbFields, webFields, nodeCount, warns] of [
   ['stay with a private dependency', {}, {}, 1, false],
   [
-    'stay with one that has a loopback port',
+    'stay with a dependency that has a loopback port',
     { ports: [{ ...sql, bind: 'loopback' }] },
     {},
     1,
     false,
   ],
-  ['spread if it has a static port', { ports: [sql] }, {}, 2, false],
-  ['spread if it is behind a proxy', { ports: ['http'] }, {}, 2, false],
-  ['stay if they use its name, and its port is dynamic', { ports: ['http'] }, byName, 1, false],
+  ['spread if the dependency has a static port', { ports: [sql] }, {}, 2, false],
+  ['spread if the dependency is behind a proxy', { ports: ['http'] }, {}, 2, false],
   [
-    'stay if they use its containerPort',
+    'stay if they use the name of a dependency with a dynamic port',
+    { ports: ['http'] },
+    byName,
+    1,
+    false,
+  ],
+  [
+    'stay if they use the containerPort of the dependency',
     { ports: [{ ...sql, static: 15432, containerPort: 5432 }] },
     byName,
     1,
     false,
   ],
-  ['spread if they use its static port', { ports: [sql] }, byName, 2, false],
-  ['spread if it is on every node', { mode: 'global' }, {}, 2, false],
-  ['spread if they are not in its network', {}, { network: 'host' }, 2, false],
+  ['spread if they use the static port of the dependency', { ports: [sql] }, byName, 2, false],
+  ['spread if the dependency is on every node', { mode: 'global' }, {}, 2, false],
+  ['spread if they are not in the network of the dependency', {}, { network: 'host' }, 2, false],
   ['follow spreadBy, and warn', {}, { spreadBy: 'zone' }, 2, true],
   ['leave a full node, and warn', {}, { resources: { slots: 5 } }, 2, true],
 ] as const)
   t.test(`replicas ${name}`, async (t) => {
     const { cluster, apply } = await open();
-    await apply({ web: { ...web, ...webMore, replicas: 2 }, db: { ...db, ...dbMore } });
+    await apply({ web: { ...web, ...webFields, replicas: 2 }, db: { ...db, ...dbFields } });
+
     const view = await cluster.settle('shop.web');
-    t.equal(new Set(nodesOf(view)).size, nodes);
+    t.equal(new Set(nodesOf(view)).size, nodeCount);
     const warning = { code: 'dependencyElsewhere', text: /reach shop.db.*singleNode/ };
     t.match(view.warnings ?? [], warns ? [warning] : []);
   });
@@ -58,13 +67,16 @@ t.test(
     const { cluster, apply } = await open();
     await apply({ db, web: { ...web, dependsOn: [], replicas: 2 } });
     const ids = idsOf(await cluster.settle('shop.web'));
+
     await apply({ db, web });
     const sent = cluster.workers.get('w1')?.reader.lines.findLast((each) => each.type === 'set');
     t.match(JSON.stringify(sent), /"dependsOn":\["shop.db"\]/, 'the worker learns of it');
     await cluster.elapse(3000);
     t.same(idsOf(await cluster.settle('shop.web')), ids);
+
     await cluster.scale('shop.web', 1);
-    await cluster.crash(idsOf(await cluster.settle('shop.web'))[0] as string);
+    const settled = await cluster.settle('shop.web');
+    await cluster.crash(firstIdOf(settled));
     await cluster.scale('shop.web', 2);
     const [home] = nodesOf(await cluster.get('shop.db'));
     t.same(nodesOf(await cluster.settle('shop.web')), [home, home]);
@@ -75,12 +87,14 @@ t.test('an instance that waits for its dependents is not stuck', async (t) => {
   const { cluster, apply } = await open(['a']);
   await apply({ db: { ...db, stopTimeout: '1s' }, web: { ...web, stopTimeout: '4s' } });
   await cluster.settle('shop.web');
+
   cluster.holdsStops = true;
   await apply({}, {}, { prune: 'true' });
   const countStuck = () =>
     [...cluster.state.tasks.values()].filter(({ status }) => status.stuckAt).length;
   await cluster.elapse(8000);
   t.equal(countStuck(), 0);
+
   await cluster.elapse(4000);
   t.equal(countStuck(), 2);
 });
@@ -89,15 +103,15 @@ t.test('after an outage, a removed dependency stays as long as its dependent', a
   const { cluster, apply } = await open(['a']);
   await apply({ db, web: { ...web, ports: ['http'] } });
   await cluster.settle('shop.web');
-  const { leader } = cluster.sim;
-  cluster.sim.crash(leader);
-  await cluster.sim.elapse(10_000);
-  await cluster.sim.wait(cluster.sim.boot(leader));
-  await cluster.sim.until(() => cluster.sim.leading !== null, 'there is a leader');
+
+  await cluster.restartManager({ downMs: 10_000 });
   await cluster.join('w1', 'a');
+
   await apply({}, {}, { prune: 'true' });
+  // No listed instance is stopped in the first 30 s after an outage.
   await cluster.elapse(29_000);
   t.equal(cluster.state.services.instances.size, 2);
+
   await cluster.elapse(3000);
   t.equal(cluster.state.services.instances.size, 0);
 });
@@ -105,6 +119,7 @@ t.test('after an outage, a removed dependency stays as long as its dependent', a
 t.test('bind reaches the worker, and apply names the ports that are public', async (t) => {
   const { cluster, apply } = await open(['a']);
   const file = { db: { ...db, ports: [{ ...sql, bind: 'advertised' }, 'http'] } };
+
   await apply(file);
   t.same((await cluster.settle('shop.db')).definition.ports, file.db.ports);
   t.match(
@@ -118,8 +133,9 @@ t.test('bind reaches the worker, and apply names the ports that are public', asy
       },
     ],
   );
-  await cluster.join('w1', 'a', 10, { bindAddress: '0.0.0.0' });
-  await cluster.join('w2', 'a', 10, { bindAddress: null });
+
+  await cluster.joinWith('w1', { bindAddress: '0.0.0.0' });
+  await cluster.joinWith('w2', { bindAddress: null });
   const [change] = await apply(file);
   t.equal(change?.warnings, undefined);
   t.match(change?.notes, [{ code: 'portPublic', text: /^port http .* of node w1:/ }]);
@@ -128,8 +144,10 @@ t.test('bind reaches the worker, and apply names the ports that are public', asy
 t.test('nothing leads other nodes to a loopback port', async (t) => {
   const { cluster, apply } = await open(['a']);
   const ports = [{ ...sql, bind: 'loopback' }];
+
   await t.rejects(apply({ db: { command: ['serve'], ports } }), /chooses itself/);
   await t.rejects(apply({ db: { ...db, ports, route: { host: 'a.example' } } }), /proxies use/);
+
   await apply({ db: { ...db, ports } });
   await t.rejects(apply({ web: { ...web, env: { A: '${services.db.sql}' } } }), /only on loopback/);
   t.match((await cluster.settle('shop.db')).instances, [{ loopbackPorts: ['sql'] }]);
@@ -142,11 +160,12 @@ t.test('apply says that it has not checked a tag', async (t) => {
   const always = { ...db, pull: 'always' };
   const file = { always, db, pinned: { ...always, image: `db@sha256:${'a'.repeat(64)}` } };
   const listNotes = async () => (await apply(file)).flatMap(({ notes }) => notes ?? []);
+
   t.same(await listNotes(), []);
   t.match(await listNotes(), [{ code: 'tagNotChecked', text: /services restart shop.always/ }]);
 });
 
-t.test('it says so too for an image that a node has built', async (t) => {
+t.test('apply also says that it has not checked an image that a node has built', async (t) => {
   const { cluster, apply } = await open(['a']);
   cluster.digest = `local:sha256:${'a'.repeat(64)}`;
   await apply({ db });
@@ -156,13 +175,15 @@ t.test('it says so too for an image that a node has built', async (t) => {
 
 t.test('a blocked deploy names a node that its constraints allow', async (t) => {
   const { cluster, apply } = await open(['b']);
-  await cluster.join('w0', 'a', 10, { secrets: ['A', 'B'] });
+  await cluster.joinWith('w0', { secrets: ['A', 'B'] });
   const constraints = [{ label: 'zone', operator: 'in', values: ['b'] }];
   const file = { db: { ...db, constraints, secrets: ['A', 'B'] } };
   const reason = /on w1, its worker has no secret A/;
+
   t.match(await apply(file, {}, { dryRun: true }), [{ fit: { detail: reason } }]);
   await apply(file);
   t.match(await cluster.get('shop.db'), { blocked: reason });
+
   cluster.kill('w1');
   await cluster.elapse(10_000);
   t.match(await cluster.get('shop.db'), { blocked: /on w1, the node is lost/ });
@@ -173,6 +194,7 @@ t.test('a limited token creates only service ids that it covers', async (t) => {
   const team = callerOf('execute', ['k-*']);
   await t.rejects(cluster.apply('db', { queue: 'k-1' }, team), { ...DENIED, message: /the id db/ });
   t.match(await apply({ db }, { name: 'k-shop' }, {}, team), [{ id: 'k-shop.db' }]);
+
   await cluster.apply('db', { queue: 'k-1' });
   t.match(await cluster.apply('db', { replicas: 2 }, team), { changes: [{ action: 'update' }] });
 });
@@ -181,7 +203,8 @@ t.test('the role submit changes schedules, but neither singleNode nor owners', a
   const { cluster, apply } = await open(['a']);
   await apply({ db }, { singleNode: true });
   await cluster.deploy('other', { volumes: [{ name: 'data' }] });
-  const submit = (more: object, volumes: object[] = [], query = {}) => {
+
+  const applySchedule = (more: object, volumes: object[] = [], query = {}) => {
     const task = { run: { type: 'handler', name: 'work' }, volumes };
     return apply(
       {},
@@ -190,19 +213,24 @@ t.test('the role submit changes schedules, but neither singleNode nor owners', a
       callerOf('submit'),
     );
   };
-  await t.rejects(submit({}), { ...DENIED, message: /singleNode.*turning it off needs execute/ });
-  t.match((await submit({ singleNode: true }))[0], { id: 'shop.job', action: 'create' });
+
+  await t.rejects(applySchedule({}), {
+    ...DENIED,
+    message: /singleNode.*turning it off needs execute/,
+  });
+  t.match((await applySchedule({ singleNode: true }))[0], { id: 'shop.job', action: 'create' });
+
   const adopt = { adopt: 'true' };
-  await t.rejects(submit({ name: 'blog' }, [{ name: 'data', readOnly: true }], adopt), {
+  await t.rejects(applySchedule({ name: 'blog' }, [{ name: 'data', readOnly: true }], adopt), {
     ...DENIED,
     message: /adopting volume data/,
   });
-  t.match(await submit({ name: 'blog' }, [{ name: 'new' }], adopt), [
+  t.match(await applySchedule({ name: 'blog' }, [{ name: 'new' }], adopt), [
     { id: 'blog.job' },
     { id: 'blog.new' },
   ]);
 });
 
-t.test('environment suggests env', async (t) => {
+t.test('the field environment of Compose gets the suggestion env', async (t) => {
   t.equal(didYouMean('environment', ['entrypoint', 'env']), '; did you mean env?');
 });

@@ -1,3 +1,7 @@
+/**
+ * How the leader keeps services running: replacements, updates, drains and spreading. The workers
+ * are fakes on virtual time, on which the program `crash` exits at once.
+ */
 import { applyBatch } from '../../../src/cluster/commands/apply.js';
 import type { Command } from '../../../src/model/command.js';
 import { nodeId, revision } from '../../../src/model/ids.js';
@@ -10,7 +14,7 @@ import { succeeded } from '../manager/helpers.js';
 import { type FakeWorker, nodesOf, ServiceCluster } from './helpers.js';
 
 t.test("a dead node's instances start elsewhere within 12 s", async (t) => {
-  const cluster = await ServiceCluster.open(['a', 'a', 'a']);
+  const cluster = await ServiceCluster.withWorkers(3);
   t.same(nodesOf(await cluster.deploy('api', { replicas: 6 })), [
     'w1',
     'w1',
@@ -19,6 +23,7 @@ t.test("a dead node's instances start elsewhere within 12 s", async (t) => {
     'w3',
     'w3',
   ]);
+
   cluster.kill('w3');
   const expected = 'w1,w1,w1,w2,w2,w2';
   await cluster.until('api', (view) => nodesOf(view).join() === expected, 12_000);
@@ -29,19 +34,23 @@ slow.test('1,000 healthy instances add nothing to the log', async (t) => {
   const cluster = await ServiceCluster.open(['a', 'a', 'b', 'b'], 250);
   t.equal((await cluster.deploy('api', { replicas: 1000 })).counts.healthy, 1000);
   await cluster.elapse(2000);
+
   const { commit } = cluster.sim.leader.replica.status();
   await cluster.elapse(30_000);
   t.equal(cluster.sim.leader.replica.status().commit, commit);
 });
 
 slow.test('a crash loop has a backoff, and a bounded history', async (t) => {
-  const cluster = await ServiceCluster.open(['a']);
+  const cluster = await ServiceCluster.withWorkers(1);
   await cluster.apply('api', { command: ['crash'] });
   await cluster.elapse(900_000);
-  const gaps = cluster.startTimes
+
+  // The delay doubles, up to a minute.
+  const gapsInSeconds = cluster.startTimes
     .slice(1)
     .map((at, i) => Math.floor((at - (cluster.startTimes[i] ?? 0)) / 1000));
-  t.same(gaps.slice(0, 8), [1, 2, 4, 8, 16, 32, 60, 60]);
+  t.same(gapsInSeconds.slice(0, 8), [1, 2, 4, 8, 16, 32, 60, 60]);
+
   const { failureCount, failures, instances, rollout } = await cluster.get('api');
   t.ok(failureCount > 15);
   t.ok(failures.length <= 11);
@@ -50,16 +59,19 @@ slow.test('a crash loop has a backoff, and a bounded history', async (t) => {
   cluster.sim.checkAll();
 });
 
-t.test('an update without room says so, and goes on when there is some', async (t) => {
-  const cluster = await ServiceCluster.open(['a'], 2);
+t.test('an update without room says so, and goes on once it may stop an instance', async (t) => {
+  const cluster = await ServiceCluster.withWorkers(1, { slots: 2 });
   await cluster.deploy('api', { replicas: 2 });
+
   const body = { services: { api: { command: ['serve', '2'] } } };
   const { changes } = await cluster.call('apply', { body, query: { dryRun: 'true' } });
   t.match(changes, [{ fit: { fits: false, detail: /no room.*maxSurge to 0/ } }]);
   t.equal((await cluster.get('api')).version, 1, 'a dry run changes nothing');
+
   await cluster.call('apply', { body });
   await cluster.elapse(3000);
   t.match(await cluster.get('api'), { blocked: /no room.*maxSurge to 0/, counts: { healthy: 2 } });
+
   const view = await cluster.deploy('api', { ...body.services.api, update: { maxUnavailable: 1 } });
   t.match(view, { blocked: null, counts: { updated: 2, total: 2 } });
 });
@@ -72,9 +84,11 @@ t.test('an exclusive instance ends before its replacement starts', async (t) => 
     /update\.maxSurge/,
   );
   await t.rejects(cluster.apply('db', { ...exclusive, replicas: 2 }), /replicas/);
+
   await cluster.deploy('db', exclusive);
   const params = { id: 'db' };
   await t.rejects(cluster.call('scaleService', { params, body: { replicas: 2 } }), /exclusive/);
+
   for (const change of [
     () => cluster.call('restartService', { params, body: {} }),
     async () =>
@@ -87,9 +101,11 @@ t.test('an exclusive instance ends before its replacement starts', async (t) => 
       (await cluster.get('db')).instances.map(({ state }) => state),
       ['stopping'],
     );
+
     cluster.holdsStops = false;
     await cluster.until('db', ({ state, counts }) => state === 'ready' && counts.total === 1);
   }
+
   t.equal(cluster.startTimes.length, 3);
 });
 
@@ -100,11 +116,12 @@ for (const [name, definition] of Object.entries<ServiceDefinition>({
   global: { ...NO_SURGE, mode: 'global' },
 }))
   t.test(`${name}: no surge if a pending instance is assigned while it is replaced`, async (t) => {
-    const cluster = await ServiceCluster.open(['a']);
+    const cluster = await ServiceCluster.withWorkers(1);
     await cluster.pauseAsRestored();
     await cluster.apply('api', definition);
     await cluster.until('api', ({ instances }) => instances.length === 1);
-    // From here on, the test is the leader.
+
+    // From here on, the test acts as the leader, so that it can choose the order of commands.
     const { state } = cluster;
     const apply = (...commands: Command[]) =>
       applyBatch(
@@ -114,6 +131,7 @@ for (const [name, definition] of Object.entries<ServiceDefinition>({
         () => undefined,
       );
     apply({ type: 'restartService', id: 'api', requestId: 'r' }, { type: 'resume', queue: null });
+
     const service = state.services.byId.get('api') as Service;
     const context = {
       state,
@@ -124,6 +142,8 @@ for (const [name, definition] of Object.entries<ServiceDefinition>({
       pausedAt: 0,
     };
     const change = planService(context, service) as NonNullable<ReturnType<typeof planService>>;
+
+    // The pending instance is assigned after the plan was made, and before the plan is applied.
     const { session } = cluster.workers.get('w1') as FakeWorker;
     const pairs = [...state.services.instances.keys()].map((taskId) => ({
       taskId,
@@ -132,6 +152,7 @@ for (const [name, definition] of Object.entries<ServiceDefinition>({
     }));
     apply({ type: 'assign', pairs } as never);
     apply({ type: 'reconcileService', id: 'api', revision: service.revision, change });
+
     t.same(
       [...state.tasks.values()].map((task) => task.status.state),
       ['assigned'],
@@ -139,24 +160,27 @@ for (const [name, definition] of Object.entries<ServiceDefinition>({
   });
 
 t.test('a drain starts the replacement before it stops an instance', async (t) => {
-  const cluster = await ServiceCluster.open(['a', 'a']);
+  const cluster = await ServiceCluster.withWorkers(2);
   await cluster.deploy('api', { replicas: 2, update: { maxUnavailable: 1 } });
+
   await cluster.call('drainNode', { params: { id: 'w1' }, body: {} });
-  let fewest = 2;
+  let fewestHealthy = 2;
   await cluster.until('api', (view) => {
-    fewest = Math.min(fewest, view.counts.healthy);
+    fewestHealthy = Math.min(fewestHealthy, view.counts.healthy);
     return nodesOf(view).join() === 'w2,w2';
   });
-  t.equal(fewest, 2);
+  t.equal(fewestHealthy, 2);
 });
 
 t.test('a global service follows the matching nodes', async (t) => {
   const cluster = await ServiceCluster.open(['a', 'a', 'b']);
   const constraints = [{ label: 'zone', operator: 'in' as const, values: ['a'] }];
   t.same(nodesOf(await cluster.deploy('logs', { mode: 'global', constraints })), ['w1', 'w2']);
+
   await cluster.join('w4', 'a');
   await cluster.call('drainNode', { params: { id: 'w1' }, body: {} });
   await cluster.until('logs', (view) => nodesOf(view).join() === 'w2,w4');
+
   const view = await cluster.deploy('logs', {
     mode: 'global',
     constraints,
@@ -167,26 +191,29 @@ t.test('a global service follows the matching nodes', async (t) => {
 
 t.test('spreadBy evens out zones, also after an update and a scale-down', async (t) => {
   const cluster = await ServiceCluster.open(['a', 'a', 'a', 'b']);
-  const inB = async (definition: ServiceDefinition) => {
+  const deployAndCountInZoneB = async (definition: ServiceDefinition) => {
     await cluster.deploy('api', { spreadBy: 'zone', ...definition });
     const view = await cluster.until('api', ({ counts }) => counts.total === counts.desired);
     return nodesOf(view).filter((id) => id === 'w4').length;
   };
-  t.equal(await inB({ replicas: 6 }), 3);
-  t.equal(await inB({ replicas: 6, command: ['serve', '2'] }), 3);
-  t.equal(await inB({ replicas: 2, command: ['serve', '2'] }), 1);
+
+  t.equal(await deployAndCountInZoneB({ replicas: 6 }), 3);
+  t.equal(await deployAndCountInZoneB({ replicas: 6, command: ['serve', '2'] }), 3);
+  t.equal(await deployAndCountInZoneB({ replicas: 2, command: ['serve', '2'] }), 1);
 });
 
 t.test('a backlog of small tasks does not starve a large instance', async (t) => {
-  const cluster = await ServiceCluster.open(['a'], 4);
+  const cluster = await ServiceCluster.withWorkers(1, { slots: 4 });
   const body = Array.from({ length: 200 }, () => ({
     run: { type: 'handler', name: 'work' },
     priority: 1000,
   }));
   await cluster.call('submitTasks', { body });
   await cluster.elapse(500);
+
   await cluster.apply('api', { resources: { slots: 3 } });
   const worker = cluster.workers.get('w1') as FakeWorker;
+  // End one small task each second, until the instance has started.
   let ended = 0;
   for (; ended < 50 && (await cluster.get('api')).counts.healthy === 0; ended++) {
     await cluster.elapse(1000);
@@ -199,21 +226,25 @@ t.test('a backlog of small tasks does not starve a large instance', async (t) =>
 });
 
 t.test('an unhealthy instance is stopped once its replacement is available', async (t) => {
-  const cluster = await ServiceCluster.open(['a']);
+  const cluster = await ServiceCluster.withWorkers(1);
   const [first] = (await cluster.deploy('api', { update: { maxSurge: 2 } })).instances;
+
   await cluster.setHealth(first?.id as string, 'unhealthy');
   const { instances } = await cluster.until('api', ({ counts }) => counts.healthy === 1, 3000);
   t.match(instances, [{ state: 'unhealthy' }, { state: 'healthy', restarts: 1 }]);
+
   t.match(await cluster.settle('api', 1000), { counts: { total: 1 }, failureCount: 1 });
   t.equal(cluster.startTimes.length, 2);
 });
 
 t.test('another definition inherits nothing from a service that is being removed', async (t) => {
-  const cluster = await ServiceCluster.open(['a']);
+  const cluster = await ServiceCluster.withWorkers(1);
   await cluster.deploy('api', { replicas: 2 });
+
   cluster.holdsStops = true;
   await cluster.call('removeService', { params: { id: 'api' } });
   await cluster.elapse(500);
+
   await cluster.apply('api', { command: ['crash'] });
   cluster.holdsStops = false;
   const view = await cluster.until('api', ({ rollout }) => rollout.failure !== null);

@@ -13,6 +13,8 @@ const OPTIONS = {
   groupAdd: [44],
   containerLabels: { 'traefik.enable': true },
 };
+
+/** What a worker must grant before it gets a task with `OPTIONS`. */
 const GRANTS = [
   'privileged',
   'cap=NET_ADMIN',
@@ -22,15 +24,23 @@ const GRANTS = [
   'label=traefik.enable',
 ];
 
-/** w1 has a worker of 0.5.0. */
+/**
+ * A cluster whose worker w1 is of 0.5.0. `join` registers a current worker with the given grants.
+ */
 async function open() {
-  const cluster = await ServiceCluster.open([]);
-  await cluster.join('w1', 'a', 10, {
+  const cluster = await ServiceCluster.withWorkers(0);
+  await cluster.joinWith('w1', {
     capabilities: { programs: true, containers: true, handlers: [] },
   });
-  const runs = { programs: true, containers: true, handlers: [], features: Object.keys(FEATURES) };
+
+  const capabilities = {
+    programs: true,
+    containers: true,
+    handlers: [],
+    features: Object.keys(FEATURES),
+  };
   const join = async (id: string, grants: string[] = []) => {
-    await cluster.join(id, 'a', 10, { capabilities: { ...runs, allows: { grants } } });
+    await cluster.joinWith(id, { capabilities: { ...capabilities, allows: { grants } } });
     await cluster.elapse(200);
   };
   const submit = (id: string, options: object, context = {}) => {
@@ -43,6 +53,7 @@ async function open() {
   };
   const findNode = async (id: string) => (await cluster.call('getTask', { params: { id } })).nodeId;
   const explain = (id: string) => cluster.call('explainTask', { params: { id } });
+
   return { cluster, join, submit, findNode, explain };
 }
 
@@ -61,12 +72,14 @@ t.test('an older worker gets no task whose options it would ignore', async (t) =
     for (const id in tasks) nodes.push(await findNode(id));
     return nodes;
   };
+
   for (const [id, options] of Object.entries(tasks)) await submit(id, options);
   await cluster.elapse(200);
   t.same(await listNodes(), [null, null, null, 'w1', null, 'w1']);
   t.match((await explain('main')).nodes, [
     { reasons: [{ code: 'featureMissing', detail: /upgrade it to 0.6.0/ }] },
   ]);
+
   await join('w1');
   t.same(new Set(await listNodes()), new Set(['w1']));
 });
@@ -75,17 +88,20 @@ t.test('a task waits for a node with every grant, and none implies another', asy
   const { cluster, join, submit, findNode, explain } = await open();
   await submit('job', OPTIONS);
   await cluster.apply('web', { image: 'x', ...OPTIONS });
+
   for (const grant of GRANTS) {
     await join('w1', ['cap=ALL', ...GRANTS.filter((each) => each !== grant)]);
     const detail = `its worker needs --grant ${grant}`;
     t.match((await explain('job')).nodes, [{ reasons: [{ code: 'grantMissing', detail }] }]);
     t.match(await cluster.get('web'), { blocked: new RegExp(`on w1, ${detail}$`) });
   }
+
   await submit('modest', { groupAdd: ['44'] });
   await cluster.elapse(200);
   await join('w2', GRANTS);
   t.same([await findNode('job'), await findNode('modest')], ['w2', 'w1']);
   t.same(nodesOf(await cluster.settle('web')), ['w2']);
+
   t.match(await cluster.apply('web', { image: 'x', ...OPTIONS }), {
     changes: [{ action: 'none' }],
   });
@@ -94,6 +110,7 @@ t.test('a task waits for a node with every grant, and none implies another', asy
 t.test('only the grant of labels has a wildcard', async (t) => {
   const grants = ['cap=cap_chown', 'label=a.*', 'cap=*', 'label=quorate.*', 'device=/etc/x', 'all'];
   t.same(grants.map(parseGrant), ['cap=CHOWN', 'label=a.*', null, null, null, null]);
+
   t.equal(
     findMissingGrantFlags(
       ['label=a.b', 'label=ab', 'device=/dev/a'],
@@ -115,6 +132,7 @@ t.test('invalid options are refused with their path', async (t) => {
     [{ devicePaths: ['/etc/passwd'] }, /devicePaths.*in \/dev/],
     [{ stopScope: 'main' }, /stopScope.*for programs/],
   ];
+
   for (const [options, message] of cases)
     await t.rejects(cluster.apply('web', { image: 'x', ...options }), {
       code: 'invalidRequest',
@@ -122,12 +140,13 @@ t.test('invalid options are refused with their path', async (t) => {
     });
 });
 
-t.test('a limited token sets no labels', async (t) => {
+t.test('a limited token cannot set containerLabels', async (t) => {
   const { cluster, join, submit } = await open();
   await join('w1', GRANTS);
   const team = callerOf('execute', ['q']);
   const { containerLabels, ...others } = OPTIONS;
   const denied = { code: 'permissionDenied', message: /cannot have containerLabels/ };
+
   await t.rejects(submit('a', { containerLabels }, team), denied);
   await t.rejects(cluster.apply('q', { image: 'x', containerLabels }, team), denied);
   const task = { queue: 'q', run: { type: 'container', image: 'x', containerLabels } };
@@ -135,7 +154,9 @@ t.test('a limited token sets no labels', async (t) => {
     cluster.call('upsertSchedule', { params: { id: 'q' }, body: { every: '1h', task } }, team),
     denied,
   );
+
   await t.resolves(submit('b', others, team));
+
   await cluster.deploy('q', { image: 'x', containerLabels });
   await cluster.deploy('q', { image: 'x' });
   await t.rejects(cluster.rollback('q', {}, team), denied);

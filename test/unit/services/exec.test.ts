@@ -9,10 +9,12 @@ import { ExecSessions } from '../../../src/worker/services/exec-sessions.js';
 import t from '../../exact-tap.js';
 import { callerOf, ServiceCluster } from './helpers.js';
 
+/** Deploys the service db, and connects the leader to a worker's real `ExecSessions`. */
 async function open({ isAllowed = true } = {}) {
-  const cluster = await ServiceCluster.open(['a']);
+  const cluster = await ServiceCluster.withWorkers(1);
   await cluster.deploy('db', {});
-  /** What was done to the process, and its ends of the streams. */
+
+  /** The process. `calls` records what was done to it, and the test uses the rest to act for it. */
   const fake = {
     calls: [] as string[],
     output: {} as CommandOutput,
@@ -35,6 +37,7 @@ async function open({ isAllowed = true } = {}) {
       kill: () => fake.calls.push('kill'),
     };
   };
+
   const { questions, process } = cluster.sim.leader;
   const sessions = new ExecSessions({
     isAllowed,
@@ -49,6 +52,8 @@ async function open({ isAllowed = true } = {}) {
     },
     close() {},
   });
+
+  /** Creates a command, and returns a function that makes the next `continueExec` call for it. */
   const create = async (context: Partial<CallContext> = {}, service = 'db', extra = {}) => {
     const body = { command: ['psql', '-c', 'secret'], ...extra };
     const { id, instanceId } = await cluster.call(
@@ -59,6 +64,7 @@ async function open({ isAllowed = true } = {}) {
     return (step: ExecStep, by = context) =>
       cluster.call('continueExec', { params: { id }, body: { instanceId, ...step } }, by);
   };
+
   return { cluster, fake, create };
 }
 
@@ -67,18 +73,22 @@ t.test('repeated calls neither start a command nor write its input twice', async
   await create();
   const step = await create();
   t.same(fake.calls, [], 'a command whose id was lost never starts');
+
   const { revision } = cluster.state;
   const first = { stdin: { from: 0, data: btoa('ab') } };
   t.match(await step(first), { stdinBytes: 2 });
   const second = { stdin: { from: 0, data: btoa('abcd'), end: true } };
   t.match(await step(second), { stdinBytes: 2 }, 'input waits for the process');
   fake.drain();
+
   await t.rejects(step({ stdin: { from: 3, data: '', end: true } }), { code: 'invalidRequest' });
   await t.rejects(step({ stdin: { from: 2, data: 'a b' } }), { code: 'invalidRequest' });
-  for (const each of [second, second, first]) {
-    t.match(await step(each), { stdinBytes: 4 });
+
+  for (const input of [second, second, first]) {
+    t.match(await step(input), { stdinBytes: 4 });
     fake.drain();
   }
+
   t.same(fake.calls, ['start', 'write ab', 'write cd', 'end']);
   t.equal(cluster.state.revision, revision, 'nothing passes through the log');
 });
@@ -87,29 +97,37 @@ t.test('output is kept until it is confirmed, and pauses the process', async (t)
   const { fake, create } = await open();
   const step = await create();
   await step({});
+
   const chunk = Buffer.alloc(EXEC_CHUNK_BYTES);
   t.same([fake.output.write('stdout', chunk), fake.output.write('stderr', chunk)], [true, false]);
   fake.exit(3);
+
+  /** Returns the streams and lengths of the output from this offset on, or else the exit code. */
   const read = async (outputFrom: number) => {
     const { output, exitCode } = await step({ outputFrom });
     return exitCode ?? output.map(({ stream, data }) => `${stream} ${atob(data).length}`).join();
   };
+
   t.equal(await read(0), `stdout ${chunk.length}`);
   t.equal(await read(0), `stdout ${chunk.length}`);
   t.equal(await read(chunk.length - 1), `stdout 1,stderr ${chunk.length - 1}`);
+
   for (const offset of [0, 3 * chunk.length])
     await t.rejects(read(offset), { code: 'invalidRequest' });
+
   t.equal(await read(2 * chunk.length), 3);
 });
 
-t.test('the command of a silent caller is killed with an open stdin, for good', async (t) => {
+t.test('the command of a silent caller is killed, and its stdin is never closed', async (t) => {
   const { cluster, fake, create } = await open();
   const step = await create();
+
   for (let round = 0; round < 2; round++) {
     await step({});
     await cluster.elapse(EXEC_LEASE_MS - 2000);
   }
   t.same(fake.calls, ['start']);
+
   await cluster.elapse(3000);
   await t.rejects(step({ stdin: { from: 0, data: '', end: true } }), { code: 'execInterrupted' });
   t.same(fake.calls, ['start', 'kill']);
@@ -123,15 +141,17 @@ t.test('a command ends when its token expires, long before its lease', async (t)
   const step = await create({
     caller: { name: 'short', role: 'execute', token: id, boundTo: null, authorization: null },
   });
+
   await step({});
   await cluster.elapse(3500);
   t.same(fake.calls, ['start', 'kill']);
 });
 
-t.test('it needs the rights of an apply, and belongs to its token', async (t) => {
+t.test('a command needs the rights of an apply, and belongs to its token', async (t) => {
   const { cluster, create } = await open();
   const team = callerOf('execute', ['team']);
   await t.rejects(create(team), { code: 'serviceNotFound' });
+
   const foreign = {
     volume: { volumes: [{ name: 'other' }] },
     route: { ports: ['http'], route: { host: 'example.com' } },
@@ -141,11 +161,14 @@ t.test('it needs the rights of an apply, and belongs to its token', async (t) =>
     await cluster.deploy(id, { queue: 'team', ...definition });
     await t.rejects(create(team, id), { code: 'permissionDenied' }, id);
   }
+
   await cluster.apply('route', { queue: 'team', command: ['slow'] }, team);
   await t.rejects(create(team, 'route'), { code: 'permissionDenied' }, 'an older version');
+
   const services = { web: { command: ['serve'], queue: 'team' } };
   await cluster.call('apply', { body: { name: 'shop', services } });
   await t.rejects(create(team, 'shop.web'), { code: 'permissionDenied' }, 'an application');
+
   await cluster.deploy('own', { queue: 'team' });
   const [instanceId] = await cluster.listed('db');
   await t.rejects(create(team, 'own', { instanceId }), { code: 'execUnavailable' });
@@ -162,11 +185,13 @@ t.test('it needs the rights of an apply, and belongs to its token', async (t) =>
   t.same(await audit(callerOf('read', ['db'])), []);
 });
 
-t.test('refusals', async (t) => {
+t.test('a command is refused if it is forbidden, invalid or one too many', async (t) => {
   await t.rejects((await open({ isAllowed: false })).create(), { code: 'execNotAllowed' });
+
   const { create } = await open();
   for (const word of ['', 'a\0', 'a'.repeat(20_000)])
     await t.rejects(create({}, 'db', { command: [word] }), { code: 'invalidRequest' });
+
   for (let count = 0; count < MAX_EXECS_PER_NODE; count++) await create();
   await t.rejects(create(), { code: 'execUnavailable' });
 });

@@ -59,6 +59,7 @@ const VALUES: Required<ServiceDefinition> = {
 
 const CONTAINER = { image: 'web:1' };
 const WITH_PORT = { ...CONTAINER, ports: [{ name: 'http', containerPort: 80 }] };
+
 /** What a service needs before it may have the field. */
 const BASES: Partial<Record<keyof ServiceDefinition, ServiceDefinition>> = {
   stopScope: { command: ['serve'] },
@@ -74,26 +75,30 @@ const SHOWN: Record<string, unknown> = {
 
 for (const [field, value] of Object.entries(VALUES))
   t.test(`apply stores the field ${field}`, async (t) => {
-    const cluster = await ServiceCluster.open(['a']);
+    const cluster = await ServiceCluster.withWorkers(1);
     const base = BASES[field as keyof ServiceDefinition] ?? CONTAINER;
     const apply = async (web: ServiceDefinition) => {
       const body = { name: 'shop', services: { db: CONTAINER, web } };
       const { changes } = await cluster.call('apply', { body, query: {} });
       return changes.find(({ id }) => id === 'shop.web')?.action;
     };
+
     // The queue of a service cannot change, so that field is tested only on a new service.
     const isNew = field === 'queue';
     if (!isNew) await apply(base);
     t.equal(await apply({ ...base, [field]: value }), isNew ? 'create' : 'update');
+
     const { definition } = await cluster.call('getService', { params: { id: 'shop.web' } });
     t.match(definition, { [field]: SHOWN[field] ?? value });
+
     t.equal(await apply({ ...base, [field]: value }), 'none');
   });
 
 t.test('the settings are stored byte for byte as 0.7.0 stores them', async (t) => {
-  const least = { route: null, update: DEFAULT_UPDATE, spreadBy: null, replicas: 1 };
+  const required = { route: null, update: DEFAULT_UPDATE, spreadBy: null, replicas: 1 };
   const stored = `{"id":"web","queue":"web","replicas":1,"spreadBy":null,"update":${JSON.stringify(DEFAULT_UPDATE)},"updateGroup":null,"route":null,"dependsOn":[]`;
-  const settings = { ...least, queue: 'web', id: 'web' };
+  const settings = { ...required, queue: 'web', id: 'web' };
+
   t.equal(JSON.stringify(pickSettings(settings)), `${stored}}`);
   t.same(Object.keys(pickSettings({ application: '', ...settings })).at(-1), 'dependsOn');
   t.equal(

@@ -1,3 +1,4 @@
+/** The `mode` and `owner` of the files that a service gives to its instances. */
 import { packRun, unpackSpec } from '../../../src/cluster/codec/packing.js';
 import type { ServiceDefinition } from '../../../src/protocol/schemas/services.js';
 import t from '../../exact-tap.js';
@@ -9,7 +10,7 @@ const withFile = (permissions: object, more: ServiceDefinition = { image: 'db' }
 });
 
 t.test('the mode and owner of a file are checked, and reach the worker', async (t) => {
-  const cluster = await ServiceCluster.open(['a']);
+  const cluster = await ServiceCluster.withWorkers(1);
   for (const mode of ['4755', '0800', '60', 'rw', ''])
     await t.rejects(cluster.apply('db', withFile({ mode })), { message: /mode.*octal digits/ });
   for (const owner of ['', ':1', 'a:b:c', '-1', '1:2097152'])
@@ -22,6 +23,7 @@ t.test('the mode and owner of a file are checked, and reach the worker', async (
   const { files } = withFile({ mode: '0600', owner: 'postgres' });
   t.same(definition.files, files);
   t.match([...(cluster.workers.get('w1')?.attempts.values() ?? [])], [{ config: { files } }]);
+
   t.equal((await cluster.apply('db', definition)).changes[0]?.action, 'none');
   const { changes } = await cluster.apply('db', {
     ...definition,
@@ -32,13 +34,15 @@ t.test('the mode and owner of a file are checked, and reach the worker', async (
 
 for (const run of [{ image: 'db' }, {}])
   t.test(`a worker that would ignore a mode does not get ${JSON.stringify(run)}`, async (t) => {
-    const cluster = await ServiceCluster.open([]);
-    await cluster.join('old', 'a', 10, {
+    const cluster = await ServiceCluster.withWorkers(0);
+    await cluster.joinWith('old', {
       capabilities: { programs: true, containers: true, handlers: [] },
     });
+
     await cluster.apply('db', withFile({ mode: '0600' }, { ...run, replicas: 2 }));
     const { blocked } = await cluster.until('db', (view) => view.blocked !== null);
     t.match(blocked, /mode and owner of a file: upgrade it to 0\.7\.0/);
+
     await cluster.join('new', 'a');
     t.same(nodesOf(await cluster.settle('db')), ['new', 'new']);
   });
@@ -48,6 +52,7 @@ t.test('a stored instance still needs a worker that sets permissions', async (t)
     { type: 'container', image: 'db' },
     { type: 'exec', argv: ['db'], env: {}, cwd: null },
   ] as const;
+
   for (const run of runs)
     for (const stored of [run, { ...run, hasFilePermissions: true as const }]) {
       const values = JSON.parse(JSON.stringify(['a', packRun(stored), 0]));

@@ -12,30 +12,42 @@ import type { ServiceDefinition, ServiceView } from '../../../src/protocol/schem
 import type { Assignment } from '../../../src/protocol/schemas/workers.js';
 import { type Reader, running, VirtualCluster } from '../manager/helpers.js';
 
+/** Virtual time passes in steps of this length, and the workers act between two steps. */
 const STEP_MS = 50;
 const MAX_POLL_MS = 500;
 const HEARTBEAT_MS = 1000;
+const DEFAULT_SLOTS = 10;
 
 /** A worker whose attempts do what the test says. Only instances react to a stop. */
 export interface FakeWorker {
   readonly id: string;
   readonly session: number;
   readonly reader: Reader;
-  /** By epoch. */
+  /** The running attempts, by epoch. */
   readonly attempts: Map<number, Assignment>;
+  /** The epochs of the attempts that the leader has asked the worker to stop. */
   readonly stopping: Set<number>;
   reportedAt: number;
 }
 
+/**
+ * The context of a call whose token has this role, and is limited to `queues` if they are given.
+ */
 export const callerOf = (role: Role, queues?: string[]): Partial<CallContext> => {
   const caller: Caller = { name: role, role, boundTo: null, token: role, authorization: null };
   return { caller: { ...caller, ...(queues && { queues }) } };
 };
 
 /**
- * One manager and fake workers, on virtual time. The program `crash` exits at once, `slow` stays
- * in the state `starting`, and any other is healthy. The same holds for images; `missing` cannot be
- * pulled, and `locked` waits for its mount. A secret with the value `crash` acts like that program.
+ * One real manager and fake workers, on virtual time. The name of a program or an image decides
+ * what a worker reports:
+ *
+ * - `crash` exits at once. So does anything that gets a secret with the value `crash`.
+ * - `slow` stays in the state `starting`.
+ * - `missing` cannot be pulled.
+ * - `large` has a preflight (the pull before an update) that runs until the test ends it.
+ * - `locked` waits for its mount.
+ * - Any other instance is healthy at once, and any other task runs until the test ends it.
  */
 export class ServiceCluster {
   readonly sim: VirtualCluster;
@@ -50,7 +62,7 @@ export class ServiceCluster {
   digest: string | undefined;
   /** Every instance on this node exits at once. */
   brokenNodeId = '';
-  /** The node of each preflight so far. That of the image `large` runs until the test ends it. */
+  /** The node of each preflight so far. */
   readonly preflights: string[] = [];
   /** Every preflight on these nodes fails. */
   offlineNodeIds: string[] = [];
@@ -66,10 +78,15 @@ export class ServiceCluster {
   }
 
   /** Starts a worker in each of `zones`, named w1, w2, ... */
-  static async open(zones: readonly string[], slots = 10): Promise<ServiceCluster> {
+  static async open(zones: readonly string[], slots = DEFAULT_SLOTS): Promise<ServiceCluster> {
     const cluster = new ServiceCluster(await VirtualCluster.open());
     for (const [index, zone] of zones.entries()) await cluster.join(`w${index + 1}`, zone, slots);
     return cluster;
+  }
+
+  /** Starts `count` workers in the zone `a`, named w1, w2, ... */
+  static withWorkers(count: number, { slots = DEFAULT_SLOTS } = {}): Promise<ServiceCluster> {
+    return ServiceCluster.open(new Array<string>(count).fill('a'), slots);
   }
 
   get state() {
@@ -80,6 +97,7 @@ export class ServiceCluster {
     return this.sim.scheduler.nowMs;
   }
 
+  /** Calls a route of the leader, and lets time pass until it answers. The workers do not act. */
   call<Name extends Parameters<VirtualCluster['call']>[1]>(
     name: Name,
     input: Parameters<VirtualCluster['call']>[2] = {},
@@ -94,10 +112,14 @@ export class ServiceCluster {
     for (const { replica } of this.sim.managers) replica.state.version = version;
   }
 
-  /** A worker that has been here before still holds its attempts, and drops those not kept. */
-  async join(id: string, zone: string, slots = 10, extra: object = {}): Promise<void> {
+  /**
+   * Registers a worker. `extra` overrides fields of the registration. A worker that registers again
+   * still holds its attempts, and drops those that the leader does not keep.
+   */
+  async join(id: string, zone: string, slots = DEFAULT_SLOTS, extra: object = {}): Promise<void> {
     const before = this.workers.get(id) ?? this.#silent.get(id);
     const held = [...(before?.attempts.values() ?? [])];
+
     const { session, keep } = await this.call('registerNode', {
       body: {
         id,
@@ -116,11 +138,33 @@ export class ServiceCluster {
         ...extra,
       },
     });
+
     const reader = await this.sim.watch(this.sim.leader, id, session);
     void reader.drain();
     const kept = held.filter(({ epoch }) => keep.some((each) => each.epoch === epoch));
     const attempts = new Map(kept.map((each) => [each.epoch, each]));
     this.workers.set(id, { id, session, reader, attempts, stopping: new Set(), reportedAt: 0 });
+  }
+
+  /** Registers a worker in the zone `a`, with these fields in its registration. */
+  joinWith(id: string, fields: object): Promise<void> {
+    return this.join(id, 'a', DEFAULT_SLOTS, fields);
+  }
+
+  /** Crashes the manager, starts it again, and waits until it leads. No worker rejoins by itself. */
+  async restartManager({ downMs = 0 } = {}): Promise<void> {
+    const { sim } = this;
+    const { leader } = sim;
+    sim.crash(leader);
+    if (downMs > 0) await sim.elapse(downMs);
+
+    await sim.wait(sim.boot(leader));
+    await sim.until(() => sim.leading !== null, 'there is a leader');
+  }
+
+  /** The attempts that run on all workers, except for silent workers. */
+  listAssignments(): Assignment[] {
+    return [...this.workers.values()].flatMap(({ attempts }) => [...attempts.values()]);
   }
 
   /** The worker falls silent, and its connection stays open. */
@@ -144,12 +188,15 @@ export class ServiceCluster {
     return this.until(id, ({ state }) => state === 'ready');
   }
 
+  /** Lets time pass until the view of the service satisfies `isDone`, and returns that view. */
   async until(id: string, isDone: (view: ServiceView) => boolean, withinMs = 30_000) {
-    for (const deadline = this.nowMs + withinMs; ; await this.#elapseUntilChange()) {
+    const deadline = this.nowMs + withinMs;
+    while (true) {
       const view = await this.get(id);
       if (isDone(view)) return view;
       if (this.nowMs > deadline)
         throw new Error(`not within ${withinMs} ms: ${JSON.stringify(view).slice(0, 3000)}`);
+      await this.#elapseUntilChange();
     }
   }
 
@@ -161,6 +208,7 @@ export class ServiceCluster {
     while (getRevision() === revision && this.nowMs < deadline);
   }
 
+  /** Lets time pass, while the workers follow their orders and send heartbeats. */
   async elapse(ms: number): Promise<void> {
     const deadline = this.nowMs + ms;
     while (this.nowMs < deadline) {
@@ -201,8 +249,9 @@ export class ServiceCluster {
 
   async setHealth(instanceId: string, health: string): Promise<void> {
     for (const worker of this.workers.values())
-      for (const each of worker.attempts.values())
-        if (each.taskId === instanceId) await this.report(worker, [toHealth(worker, each, health)]);
+      for (const attempt of worker.attempts.values())
+        if (attempt.taskId === instanceId)
+          await this.report(worker, [toHealthReport(worker, attempt, health)]);
   }
 
   /** The process of a running task ends with the exit code 0. */
@@ -213,6 +262,12 @@ export class ServiceCluster {
   /** The process of a running task or instance ends with the exit code 1. */
   crash(id: string): Promise<void> {
     return this.exit(id, 1);
+  }
+
+  /** Crashes the first instance of a service. */
+  async crashInstanceOf(serviceId: string): Promise<void> {
+    const view = await this.get(serviceId);
+    await this.crash(firstIdOf(view));
   }
 
   /** The worker that runs this task or instance reports that its process has ended. */
@@ -227,7 +282,7 @@ export class ServiceCluster {
     }
   }
 
-  /** The pause with which a restored cluster starts. */
+  /** Pauses the cluster as a restore does. Unlike other pauses, this also holds back instances. */
   async pauseAsRestored(): Promise<void> {
     const command = { type: 'pause', queue: null, includesServices: true } as const;
     await this.sim.wait(this.sim.leader.replica.propose([command], 1));
@@ -264,63 +319,92 @@ export class ServiceCluster {
     return running(taskId, epoch);
   }
 
-  async #step(worker: FakeWorker): Promise<void> {
-    const { reader, attempts, stopping } = worker;
-    const items: unknown[] = [];
-    const disk = this.disks.get(worker.id) ?? [];
-    let changed = disk;
-    for (const line of reader.lines.splice(0)) {
-      if (line.type === 'set' && line.volumes && worker.id !== this.brokenNodeId) {
-        const { create, setAside = [] } = line.volumes;
-        const deleted = [...line.volumes.delete, ...setAside];
-        const isKept = (each: VolumeRef) => !deleted.some((other) => isSameVolume(each, other));
-        changed = [...disk.filter(isKept), ...create];
-      }
-      if (line.type !== 'set' && line.type !== 'change') continue;
-      if (line.hosts) this.hosts.set(worker.id, { ...this.hosts.get(worker.id), ...line.hosts });
-      for (const assignment of line.type === 'set' ? line.assignments : line.start) {
-        const { taskId, epoch, run } = assignment;
-        if (attempts.has(epoch)) continue;
-        const given = run.type === 'exec' ? run.argv[0] : run.type === 'container' && run.image;
-        if (assignment.preflight) {
-          this.preflights.push(worker.id);
-          items.push(this.#answerPreflight(worker, assignment, given));
-          continue;
-        }
-        const hasWrongSecret = Object.values(assignment.secretValues ?? {}).includes('crash');
-        const name = worker.id === this.brokenNodeId || hasWrongSecret ? 'crash' : given;
-        if (run.type === 'exec') this.startTimes.push(this.nowMs);
-        if (name === 'crash' || name === 'missing') {
-          const result = name === 'crash' ? { exitCode: 3, output: 'boom' } : { error: 'no image' };
-          items.push({ taskId, epoch, state: 'failed', result });
-          continue;
-        }
-        attempts.set(epoch, assignment);
-        const isSlow = name === 'slow' || this.isDependencyDown;
-        const health = name === 'locked' ? 'waiting' : isSlow ? 'starting' : 'healthy';
-        if (assignment.instance === undefined) items.push(running(taskId, epoch));
-        else items.push(toHealth(worker, assignment, health, this.digest));
-      }
-      for (const { epoch } of line.stop) stopping.add(epoch);
-      for (const { epoch, preempted } of line.stop) if (preempted) this.#preempted.add(epoch);
+  /** Starts an attempt, and returns the worker's first report about it. */
+  #start(worker: FakeWorker, assignment: Assignment): unknown {
+    const { taskId, epoch, run } = assignment;
+    const givenName = getProgramOrImage(assignment);
+    if (assignment.preflight) {
+      this.preflights.push(worker.id);
+      return this.#answerPreflight(worker, assignment, givenName);
     }
-    for (const epoch of this.holdsStops ? [] : stopping) {
+
+    const hasWrongSecret = Object.values(assignment.secretValues ?? {}).includes('crash');
+    const name = worker.id === this.brokenNodeId || hasWrongSecret ? 'crash' : givenName;
+    if (run.type === 'exec') this.startTimes.push(this.nowMs);
+    if (name === 'crash' || name === 'missing') {
+      const result = name === 'crash' ? { exitCode: 3, output: 'boom' } : { error: 'no image' };
+      return { taskId, epoch, state: 'failed', result };
+    }
+
+    worker.attempts.set(epoch, assignment);
+    if (assignment.instance === undefined) return running(taskId, epoch);
+    return toHealthReport(worker, assignment, this.#getFirstHealth(name), this.digest);
+  }
+
+  #getFirstHealth(name: string | undefined): string {
+    if (name === 'locked') return 'waiting';
+    return name === 'slow' || this.isDependencyDown ? 'starting' : 'healthy';
+  }
+
+  /** Ends the attempts that were told to stop, and returns the reports about them. */
+  #finishStops({ attempts, stopping }: FakeWorker): unknown[] {
+    const items: unknown[] = [];
+    for (const epoch of stopping) {
       const taskId = attempts.get(epoch)?.taskId;
       const state = this.#preempted.has(epoch) ? 'released' : 'cancelled';
       if (taskId !== undefined) items.push({ taskId, epoch, state });
       attempts.delete(epoch);
       stopping.delete(epoch);
     }
-    if (items.length > 0 || this.nowMs - worker.reportedAt >= HEARTBEAT_MS)
-      await this.report(worker, items);
-    if (isDeepStrictEqual(changed, disk)) return;
-    this.disks.set(worker.id, changed);
+    return items;
+  }
+
+  /** The worker follows the orders that have arrived, and reports what has happened. */
+  async #step(worker: FakeWorker): Promise<void> {
+    const { reader, attempts, stopping } = worker;
+    const items: unknown[] = [];
+    const oldVolumes = this.disks.get(worker.id) ?? [];
+    let newVolumes = oldVolumes;
+
+    for (const line of reader.lines.splice(0)) {
+      if (line.type !== 'set' && line.type !== 'change') continue;
+
+      if (line.type === 'set' && line.volumes && worker.id !== this.brokenNodeId) {
+        const { create, setAside = [] } = line.volumes;
+        const deleted = [...line.volumes.delete, ...setAside];
+        const isKept = (volume: VolumeRef) => !deleted.some((other) => isSameVolume(volume, other));
+        newVolumes = [...oldVolumes.filter(isKept), ...create];
+      }
+      if (line.hosts) this.hosts.set(worker.id, { ...this.hosts.get(worker.id), ...line.hosts });
+
+      const assignments = line.type === 'set' ? line.assignments : line.start;
+      for (const assignment of assignments) {
+        if (!attempts.has(assignment.epoch)) items.push(this.#start(worker, assignment));
+      }
+      for (const { epoch, preempted } of line.stop) {
+        stopping.add(epoch);
+        if (preempted) this.#preempted.add(epoch);
+      }
+    }
+
+    if (!this.holdsStops) items.push(...this.#finishStops(worker));
+    const isHeartbeatDue = this.nowMs - worker.reportedAt >= HEARTBEAT_MS;
+    if (items.length > 0 || isHeartbeatDue) await this.report(worker, items);
+
+    // A worker announces a change of its volumes by registering again.
+    if (isDeepStrictEqual(newVolumes, oldVolumes)) return;
+    this.disks.set(worker.id, newVolumes);
     const { labels, capacity } = this.state.nodes.get(worker.id as NodeId) as NodeEntry;
     await this.join(worker.id, labels['zone'] as string, capacity.slots);
   }
 }
 
-function toHealth(
+function getProgramOrImage({ run }: Assignment): string | undefined {
+  if (run.type === 'exec') return run.argv[0];
+  return run.type === 'container' ? run.image : undefined;
+}
+
+function toHealthReport(
   { id }: FakeWorker,
   { taskId, epoch, instance }: Assignment,
   health: string,
@@ -343,4 +427,6 @@ function toHealth(
 export const nodesOf = ({ instances }: ServiceView): string[] =>
   instances.flatMap(({ state, nodeId }) => (state === 'healthy' ? [nodeId as string] : [])).sort();
 
+/** The id of the service's first instance. */
+export const firstIdOf = (view: ServiceView): string => idsOf(view)[0] as string;
 export const idsOf = ({ instances }: ServiceView): string[] => instances.map(({ id }) => id);

@@ -27,6 +27,10 @@ import { freePort } from '../manager/process-helpers.js';
 import { assignment } from '../worker/helpers.js';
 
 const DIGEST = `sha256:${'a'.repeat(64)}`;
+/** The arguments of a stop: the time between signal and kill, and a limit on `shutdownDelay`. */
+const GRACE_MS = 1000;
+const MAX_DELAY_MS = 60_000;
+
 const OPTIONS: InstanceOptions = {
   service: 'api',
   version: 1,
@@ -37,7 +41,10 @@ const OPTIONS: InstanceOptions = {
   shutdownDelay: 10_000,
 };
 
-/** The instances of one worker. `seen` has their reports and signals. */
+/**
+ * A worker with a manual clock. `start` starts an instance, and returns an object through which the
+ * test watches and controls the instance's process.
+ */
 function createWorker() {
   const clock = new ManualClock();
   const host: InstanceHost = {
@@ -49,19 +56,25 @@ function createWorker() {
     getBindAddress: async (address) => address,
   };
   const elapse = (ms: number): Promise<void> => clock.advance(ms);
+
   const start = async (changes: Partial<Assignment> = {}, launch: Partial<InstanceLaunch> = {}) => {
-    const own = { ...assignment(1), instance: OPTIONS, ...changes };
+    const ownAssignment = { ...assignment(1), instance: OPTIONS, ...changes };
     const instance = {
+      /** Each health that was reported, and `signal` for each signal that the process got. */
       seen: [] as string[],
       last: null as InstanceStatus | null,
       /** The assignments of its runs. */
       runs: [] as Assignment[],
+      /** Whether the command of the health check succeeds. */
       isPassing: true,
       exit: (_: ExecutionOutcome): void => {},
       onSignal: (_graceMs: number): void => instance.exit(createOutcome('cancelled', {})),
+      /** Acts as if the managers had accepted the last report. */
       accept: (): void => {},
+      /** Set while a container outlives its kill. It resolves when that container is gone. */
       leftover: null as Promise<void> | null,
     };
+
     const executor: Executor = {
       start(started, hooks) {
         instance.runs.push(started);
@@ -84,12 +97,13 @@ function createWorker() {
         };
       },
     };
+
     const attempt = new InstanceAttempt(
       {
-        assignment: own,
-        options: own.instance,
+        assignment: ownAssignment,
+        options: ownAssignment.instance,
         executor,
-        hooks: { progress() {}, output: new AttemptOutput(own, null) },
+        hooks: { progress() {}, output: new AttemptOutput(ownAssignment, null) },
         resources: NO_ATTEMPT_RESOURCES,
         ranMs: 0,
         report(status, onAccepted = () => {}) {
@@ -104,17 +118,20 @@ function createWorker() {
     await elapse(0);
     return Object.assign(instance, { attempt });
   };
+
   return { start, elapse };
 }
 
 for (const reason of ['shutdown', 'superseded'] as const)
-  t.test(`S6: a listed instance is signalled only after its delay (${reason})`, async (t) => {
+  t.test(`a listed instance is signalled only after its delay (${reason})`, async (t) => {
     const { start, elapse } = createWorker();
     const { attempt, seen } = await start();
     await elapse(500);
-    attempt.unlistAndStop(reason, 1000, 60_000);
-    await elapse(9999);
+
+    attempt.unlistAndStop(reason, GRACE_MS, MAX_DELAY_MS);
+    await elapse(OPTIONS.shutdownDelay - 1);
     t.same(seen, ['starting', 'healthy', 'stopping']);
+
     await elapse(1);
     t.same(seen, ['starting', 'healthy', 'stopping', 'signal']);
   });
@@ -123,9 +140,11 @@ t.test('a deadline shortens the delay, and a second stop does not extend it', as
   const { start, elapse } = createWorker();
   const { attempt, seen } = await start();
   await elapse(500);
-  attempt.unlistAndStop('cancelled', 1000, 3000);
+
+  attempt.unlistAndStop('cancelled', GRACE_MS, 3000);
   await elapse(2000);
-  attempt.unlistAndStop('cancelled', 1000, 60_000);
+
+  attempt.unlistAndStop('cancelled', GRACE_MS, MAX_DELAY_MS);
   await elapse(1000);
   t.same(seen, ['starting', 'healthy', 'signal']);
 });
@@ -133,7 +152,7 @@ t.test('a deadline shortens the delay, and a second stop does not extend it', as
 t.test('an instance that was never listed is signalled at once', async (t) => {
   const { start, elapse } = createWorker();
   const { attempt, seen } = await start();
-  attempt.unlistAndStop('cancelled', 1000, 60_000);
+  attempt.unlistAndStop('cancelled', GRACE_MS, MAX_DELAY_MS);
   await elapse(500);
   t.same(seen, ['starting', 'signal']);
 });
@@ -141,6 +160,7 @@ t.test('an instance that was never listed is signalled at once', async (t) => {
 t.test('without managers an instance is restarted in place, with backoff', async (t) => {
   const { start, elapse } = createWorker();
   const instance = await start();
+
   for (const [ranMs, backoffMs] of [
     [500, 1000],
     [500, 2000],
@@ -156,10 +176,12 @@ t.test('without managers an instance is restarted in place, with backoff', async
     t.match(instance.last, { health: 'starting', restarts: length });
   }
   t.equal(instance.runs.at(-1)?.instance?.imageDigest, DIGEST, 'it keeps its image');
+
   instance.exit(failure('the last'));
   await elapse(0);
   instance.accept();
   t.equal((await instance.attempt.done).result.error, 'the last', 'the managers take over');
+
   await elapse(60_000);
   t.equal(instance.runs.length, 5);
 });
@@ -168,11 +190,13 @@ t.test('an instance that is exclusive, or was told to stop, is not restarted', a
   const { start, elapse } = createWorker();
   const instances = [await start({ leaseDuration: 10_000 }), await start(), await start()];
   await elapse(500);
-  instances[1]?.attempt.unlistAndStop('cancelled', 1000, 60_000);
+
+  instances[1]?.attempt.unlistAndStop('cancelled', GRACE_MS, MAX_DELAY_MS);
   for (const { exit } of instances) exit(failure('exit code 3'));
   await elapse(500);
-  instances[2]?.attempt.unlistAndStop('cancelled', 1000, 60_000);
+  instances[2]?.attempt.unlistAndStop('cancelled', GRACE_MS, MAX_DELAY_MS);
   await elapse(60_000);
+
   for (const { attempt, runs } of instances)
     t.same([(await attempt.done).result.error, runs.length], ['exit code 3', 1]);
 });
@@ -188,9 +212,11 @@ t.test('an adopted instance reports only the verdicts of its checks', async (t) 
     ...NO_ATTEMPT_RESOURCES,
     instance: { service: 'api', stopTimeout: 0, address: '10.0.0.1', ports },
   };
+
   const { start, elapse } = createWorker();
   const adopted = await start({ instance }, { resources, ranMs: 3_600_000 });
   t.match(adopted.last, { health: 'healthy', host: '10.0.0.1', ports: { http: 20_001 } });
+
   adopted.isPassing = false;
   await elapse(3000);
   adopted.isPassing = true;
@@ -233,20 +259,24 @@ t.test('a directory stays locked between restarts, and while a container survive
     await start(mounting('/srv')),
   ];
   t.equal(second.last?.message, 'it waits for db:1, which writes to /srv/db');
-  stopped.attempt.unlistAndStop('cancelled', 1000, 60_000);
+
+  stopped.attempt.unlistAndStop('cancelled', GRACE_MS, MAX_DELAY_MS);
   t.equal((await stopped.attempt.done).result.error, 'cancelled before it was started');
   const countRuns = (): number[] => [first, stopped, second, third].map(({ runs }) => runs.length);
+
   first.exit(failure('exit code 3'));
   await elapse(1000);
   t.same(countRuns(), [2, 0, 0, 0]);
-  let end = (): void => {};
+
+  let removeContainer = (): void => {};
   first.leftover = new Promise((resolve) => {
-    end = resolve;
+    removeContainer = resolve;
   });
   first.attempt.stop('superseded', 0);
   await elapse(60_000);
   t.same(countRuns(), [2, 0, 0, 0]);
-  end();
+
+  removeContainer();
   await elapse(0);
   t.same(countRuns(), [2, 0, 1, 0]);
 });
@@ -258,7 +288,7 @@ t.test('ports come from the range', async (t) => {
   await t.rejects(pool.take(), { message: /--port-range/ });
 });
 
-t.test('S6: a port that was released is not the next one', async (t) => {
+t.test('a port that was just released is not handed out next', async (t) => {
   const pool = new PortPool(systemRandom);
   const port = await pool.take();
   pool.release(port);
@@ -283,6 +313,7 @@ for (const [name, response, expected] of [
     await once(server.listen(0, '127.0.0.1'), 'listening');
     t.teardown(() => void server.close());
     const { port } = server.address() as AddressInfo;
+
     const { signal } = new AbortController();
     t.equal(await checkHttp({ host: '127.0.0.1', port }, { path: '/' }, signal), expected);
   });
@@ -292,32 +323,38 @@ t.test('an instance that was healthy has ten minutes after a restart in place', 
   const timing = { interval: 5000, timeout: 1000, failureThreshold: 3 };
   const healthCheck = { type: 'command', argv: ['check'], ...timing } as const;
   const instance = await start({ instance: { ...OPTIONS, healthCheck } });
+
   instance.isPassing = false;
   instance.exit(failure('exit code 3'));
   await elapse(590_000);
   t.match(instance.last, { health: 'starting', restarts: 1 });
+
   await elapse(20_000);
   t.match(instance.last, { health: 'unhealthy' });
 });
 
-/** Healthy instances without a delay, each with the `dependsOn` given for its service. */
+/**
+ * Starts a healthy instance of each service in `graph`, which maps a service to its `dependsOn`.
+ * `signals` records the service and the grace period of each signal, such as `db 30000`.
+ */
 async function startServices(graph: Record<string, string[]>) {
   const { start, elapse } = createWorker();
-  const all = new Map<string, Awaited<ReturnType<typeof start>>>();
+  const instances = new Map<string, Awaited<ReturnType<typeof start>>>();
   const signals: string[] = [];
   for (const [service, dependsOn] of Object.entries(graph)) {
     const instance = { ...OPTIONS, service, dependsOn, shutdownDelay: 0 };
     const started = await start({ instance, stopTimeout: 30_000 });
     started.onSignal = (graceMs) => void signals.push(`${service} ${graceMs}`);
-    all.set(service, started);
+    instances.set(service, started);
   }
   await elapse(500);
+
   const stop = (...names: string[]) => {
-    for (const name of names) all.get(name)?.attempt.unlistAndStop('shutdown', 30_000, 0);
+    for (const name of names) instances.get(name)?.attempt.unlistAndStop('shutdown', 30_000, 0);
     return elapse(1);
   };
   const end = (name: string) => {
-    all.get(name)?.exit(createOutcome('cancelled', {}));
+    instances.get(name)?.exit(createOutcome('cancelled', {}));
     return elapse(1);
   };
   return { signals, stop, end, elapse };
@@ -330,12 +367,15 @@ t.test('dependents stop first, and each instance has its whole stopTimeout', asy
     web: ['api'],
     other: [],
   });
+
   await stop('db', 'api', 'web', 'other');
   await elapse(29_000);
   t.same(signals.splice(0), ['web 30000', 'other 30000']);
+
   await end('web');
   await elapse(29_000);
   t.same(signals.splice(0), ['api 30000']);
+
   await end('api');
   t.same(signals, ['db 30000']);
 });
@@ -353,9 +393,11 @@ t.test('the wait for dependents ends if one cannot be killed, or in a cycle', as
     a: ['b'],
     b: ['a'],
   });
+
   await stop('db', 'api', 'a', 'b');
   await elapse(30_000);
   t.same(signals.splice(0), ['api 30000', 'db 30000']);
+
   await elapse(30_000);
   t.same(signals, ['a 30000', 'b 30000']);
 });
@@ -367,6 +409,7 @@ t.test("a port opens where it asks, within the worker's bind address", async (t)
       ...(bindAddress && { bindAddress }),
     });
   const foreign = '203.0.113.9';
+
   t.equal(await choose(undefined, foreign), foreign);
   t.equal(await choose(undefined, foreign, '0.0.0.0'), '0.0.0.0');
   t.equal(await choose('loopback', foreign, '0.0.0.0'), '127.0.0.1');

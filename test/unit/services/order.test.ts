@@ -1,4 +1,7 @@
-/** A new version waits for `dependsOn`, and then for `beforeRollout`. */
+/**
+ * A new version waits for the services in `dependsOn`, and then for its `beforeRollout` task, which
+ * is a migration here. That task runs until the test ends it, unless its program is `crash`.
+ */
 
 import { logIndex } from '../../../raft/ids.js';
 import { waitForRollout } from '../../../src/client/rollout.js';
@@ -8,7 +11,7 @@ import type { ServiceDefinition, ServiceView } from '../../../src/protocol/schem
 import { systemClock } from '../../../src/shared/clock.js';
 import t from '../../exact-tap.js';
 import { batch } from '../storage/helpers.js';
-import { callerOf, idsOf, nodesOf, ServiceCluster } from './helpers.js';
+import { callerOf, firstIdOf, idsOf, nodesOf, ServiceCluster } from './helpers.js';
 
 const params = { id: 'api' };
 const update = { minHealthyTime: 500, progressDeadline: 5000 };
@@ -18,62 +21,87 @@ const release = (tag: string, migration = 'migrate'): ServiceDefinition => ({
   beforeRollout: { command: [migration] },
   update,
 });
+
 const applyAll = (cluster: ServiceCluster, services: Record<string, ServiceDefinition>) =>
   cluster.call('apply', { body: { services }, query: { source: '/a.yaml' } });
-const listJobs = (cluster: ServiceCluster) =>
+
+/** The running attempts that are not instances, each with its node. */
+const listMigrations = (cluster: ServiceCluster) =>
   [...cluster.workers.values()].flatMap(({ id: nodeId, attempts }) =>
     [...attempts.values()].filter((each) => !each.instance).map((each) => ({ ...each, nodeId })),
   );
-const versionsOf = ({ instances }: ServiceView): number[] => instances.map((each) => each.version);
-const wait = (view: ServiceView) => waitForRollout(async () => view, systemClock, { timeout: 0 });
 
+const versionsOf = ({ instances }: ServiceView): number[] => instances.map((each) => each.version);
+
+/** Rejects with the error that a user who waits for this rollout would get. */
+const checkRollout = (view: ServiceView) =>
+  waitForRollout(async () => view, systemClock, { timeout: 0 });
+
+/** Waits until the `beforeRollout` task of api runs, and returns its id. */
 async function untilMigrating(cluster: ServiceCluster): Promise<string> {
   const view = await cluster.until('api', ({ blocked }) => /its .* is running/.test(blocked ?? ''));
   return view.beforeRolloutTaskId as string;
+}
+
+async function passMigration(cluster: ServiceCluster): Promise<void> {
+  const migration = await untilMigrating(cluster);
+  await cluster.succeed(migration);
 }
 
 /** Version 1 of the service api is complete. */
 async function open(zones = ['a']): Promise<[ServiceCluster, ServiceView]> {
   const cluster = await ServiceCluster.open(zones);
   await cluster.apply('api', release('1'));
-  await cluster.succeed(await untilMigrating(cluster));
+  await passMigration(cluster);
   return [cluster, await cluster.settle('api')];
 }
 
-t.test('dependencies, then the task, then the instances; also in an update of both', async (t) => {
-  const cluster = await ServiceCluster.open(['a']);
-  for (const [tag, before] of [
-    ['1', []],
-    ['2', [1, 1]],
-  ] as const) {
-    cluster.isDependencyDown = true;
-    const db = { command: ['db', tag], update: { minHealthyTime: 500 } };
-    await applyAll(cluster, { api: { ...release(tag), dependsOn: ['db'] }, db });
-    await cluster.elapse(2 * update.progressDeadline);
-    const blocked = `version ${tag} waits for service db, which is being rolled out`;
-    t.match(await cluster.get('api'), { state: 'updating', held: true, blocked });
-    t.strictSame(listJobs(cluster), []);
-    cluster.isDependencyDown = false;
-    await cluster.setHealth(idsOf(await cluster.get('db')).at(-1) as string, 'healthy');
-    const id = await untilMigrating(cluster);
-    await cluster.elapse(2 * update.progressDeadline);
-    t.strictSame(versionsOf(await cluster.get('api')), before);
-    await cluster.succeed(id);
-    t.strictSame(versionsOf(await cluster.settle('api')), [Number(tag), Number(tag)]);
-  }
-  cluster.sim.checkAll();
-});
+t.test(
+  'dependencies start first, then the task, then the instances, also in an update',
+  async (t) => {
+    const cluster = await ServiceCluster.withWorkers(1);
+    for (const [tag, before] of [
+      ['1', []],
+      ['2', [1, 1]],
+    ] as const) {
+      cluster.isDependencyDown = true;
+      const db = { command: ['db', tag], update: { minHealthyTime: 500 } };
+      await applyAll(cluster, { api: { ...release(tag), dependsOn: ['db'] }, db });
+      await cluster.elapse(2 * update.progressDeadline);
+      const blocked = `version ${tag} waits for service db, which is being rolled out`;
+      t.match(await cluster.get('api'), { state: 'updating', held: true, blocked });
+      t.strictSame(listMigrations(cluster), []);
+
+      cluster.isDependencyDown = false;
+      await cluster.setHealth(idsOf(await cluster.get('db')).at(-1) as string, 'healthy');
+      const migration = await untilMigrating(cluster);
+      await cluster.elapse(2 * update.progressDeadline);
+      t.strictSame(versionsOf(await cluster.get('api')), before);
+
+      await cluster.succeed(migration);
+      t.strictSame(versionsOf(await cluster.settle('api')), [Number(tag), Number(tag)]);
+    }
+    cluster.sim.checkAll();
+  },
+);
 
 t.test('the task has the image and environment, and no ports or writable mounts', async (t) => {
-  const cluster = await ServiceCluster.open(['a']);
+  const cluster = await ServiceCluster.withWorkers(1);
   const readOnly = { source: '/etc/shop', target: '/etc/shop', readOnly: true };
   const mounts = [{ source: '/srv', target: '/srv' }, readOnly];
   const env = { A: 'b' };
   const files = [{ target: '/a.toml', content: 'a' }];
-  const own = { image: 'api:1', env: { ...env, PORT: '${ports.a}' }, mounts, files, ports: ['a'] };
-  await cluster.apply('api', { ...release('1'), replicas: 1, ...own });
-  const id = await untilMigrating(cluster);
-  t.match(await cluster.call('getTask', { params: { id } }), {
+  const fields = {
+    image: 'api:1',
+    env: { ...env, PORT: '${ports.a}' },
+    mounts,
+    files,
+    ports: ['a'],
+  };
+
+  await cluster.apply('api', { ...release('1'), replicas: 1, ...fields });
+  const migration = await untilMigrating(cluster);
+  t.match(await cluster.call('getTask', { params: { id: migration } }), {
     kind: 'rollout',
     serviceId: 'api',
     queue: 'api',
@@ -86,17 +114,19 @@ t.test('the task has the image and environment, and no ports or writable mounts'
       mounts: [{ ...mounts[0], readOnly: true }, readOnly],
     },
   });
-  t.match(listJobs(cluster), [{ config: { files } }]);
+
+  t.match(listMigrations(cluster), [{ config: { files } }]);
   t.strictSame(
-    listJobs(cluster).map(({ run }) => 'env' in run && run.env),
+    listMigrations(cluster).map(({ run }) => 'env' in run && run.env),
     [env],
   );
+
   const { definition } = await cluster.get('api');
   t.match(await cluster.apply('api', definition), { changes: [{ action: 'none' }] });
 });
 
 t.test('the task gets no writable volume', async (t) => {
-  const cluster = await ServiceCluster.open(['a']);
+  const cluster = await ServiceCluster.withWorkers(1);
   await cluster.apply('api', { ...release('1'), replicas: 1, volumes: [{ name: 'data' }] });
   const task = await cluster.call('getTask', { params: { id: await untilMigrating(cluster) } });
   t.strictSame(task.volumes ?? [], []);
@@ -104,13 +134,15 @@ t.test('the task gets no writable volume', async (t) => {
 
 t.test('a failed or cancelled task touches no instance, and applying retries it', async (t) => {
   const [cluster, first] = await open();
+
   await cluster.apply('api', { ...release('2', 'crash'), replicas: 1 });
   const failed = await cluster.until('api', ({ rollout }) => rollout.state === 'rolledBack');
   t.match(failed.rollout.failure, { instanceId: failed.beforeRolloutTaskId, output: 'boom' });
-  await t.rejects(wait(failed), {
+  await t.rejects(checkRollout(failed), {
     code: 'rolloutFailed',
     message: /rolled back to version 1\. Task api:before-rollout:\d+: beforeRollout failed/,
   });
+
   await t.rejects(cluster.rollback('api', { version: 2 }), { message: /version 2 has not passed/ });
   await t.rejects(
     cluster.call('retryTask', { params: { id: failed.beforeRolloutTaskId }, body: {} }),
@@ -126,27 +158,29 @@ t.test('a failed or cancelled task touches no instance, and applying retries it'
   t.strictSame(cancelled.instances, first.instances);
 
   await cluster.apply('api', release('2'));
-  await cluster.succeed(await untilMigrating(cluster));
+  await passMigration(cluster);
   t.strictSame(versionsOf(await cluster.settle('api')), [4, 4]);
   cluster.sim.checkAll();
 });
 
 t.test('a rollout fails at once if a salvage has lost its task', async (t) => {
-  const cluster = await ServiceCluster.open(['a']);
+  const cluster = await ServiceCluster.withWorkers(1);
   await cluster.apply('api', { ...release('1'), update: { progressDeadline: 3_600_000 } });
-  const id = await untilMigrating(cluster);
+  const migration = await untilMigrating(cluster);
   await cluster.elapse(3000);
+
+  // Delete all task records from the disk, and repair the remaining records as a salvage does.
   const { sim } = cluster;
-  const all = { gte: '', lt: '~', limit: 1e9, reverse: false };
+  const allKeys = { gte: '', lt: '~', limit: 1e9, reverse: false };
   for (const manager of sim.managers) {
     const { storagePort, state } = manager.replica;
     await sim.wait(manager.replica.flush());
     const records = new Records();
-    for await (const [key, value] of storagePort.scanState(all)) records.set(key, value);
-    const keys = records.keys(all);
+    for await (const [key, value] of storagePort.scanState(allKeys)) records.set(key, value);
+    const keys = records.keys(allKeys);
     for (const key of keys) if (key.startsWith('t/')) records.set(key, null);
-    t.match(reconcile(records, state.revision).losses, [{ id }]);
-    const changes = [...new Set([...keys, ...records.keys(all)])].map((key) => ({
+    t.match(reconcile(records, state.revision).losses, [{ id: migration }]);
+    const changes = [...new Set([...keys, ...records.keys(allKeys)])].map((key) => ({
       key,
       value: records.get(key) ?? null,
     }));
@@ -154,6 +188,7 @@ t.test('a rollout fails at once if a salvage has lost its task', async (t) => {
     const applied = { index: logIndex(state.revision), term, configuration };
     await sim.wait(storagePort.write(batch({ state: changes, applied })));
   }
+
   for (const manager of sim.managers) sim.crash(manager);
   for (const manager of sim.managers) await sim.wait(sim.boot(manager));
   await sim.elapse(4000);
@@ -164,36 +199,42 @@ t.test('a rollout fails at once if a salvage has lost its task', async (t) => {
 });
 
 t.test('a first version stays held after a failure, even if the task is deleted', async (t) => {
-  const cluster = await ServiceCluster.open(['a']);
+  const cluster = await ServiceCluster.withWorkers(1);
   await cluster.apply('api', release('1'));
-  const id = await untilMigrating(cluster);
-  await cluster.crash(id);
-  await cluster.call('deleteTask', { params: { id } });
+  const migration = await untilMigrating(cluster);
+  await cluster.crash(migration);
+  await cluster.call('deleteTask', { params: { id: migration } });
+
   await cluster.scale('api', 0);
   await cluster.scale('api', 2);
   await cluster.elapse(2000);
   const failed = await cluster.get('api');
   t.match(failed, { state: 'degraded', instances: [], blocked: /apply the service again/ });
-  await t.rejects(wait(failed), { message: /retry the rollout by applying the service again/ });
+  await t.rejects(checkRollout(failed), {
+    message: /retry the rollout by applying the service again/,
+  });
+
   await t.rejects(cluster.call('restartService', { params, body: {} }), {
     code: 'serviceConflict',
   });
+
   t.match(await cluster.apply('api', release('1')), {
     changes: [{ action: 'update', version: 1 }],
   });
-  await cluster.succeed(await untilMigrating(cluster));
+  await passMigration(cluster);
   t.strictSame(versionsOf(await cluster.settle('api')), [1, 1]);
   cluster.sim.checkAll();
 });
 
-t.test('it does not run for a restart, a rollback, a scale or a route', async (t) => {
+t.test('the task does not run for a restart, a rollback, a scale or a new route', async (t) => {
   const [cluster] = await open();
   await cluster.apply('api', { ...release('2'), ports: ['http'] });
-  const id = await untilMigrating(cluster);
+  const migration = await untilMigrating(cluster);
   const routed = { ...release('2'), ports: ['http'], route: { host: 'a.example' } };
   await cluster.apply('api', routed);
-  await cluster.succeed(id);
+  await cluster.succeed(migration);
   await cluster.settle('api');
+
   for (const change of [
     () => cluster.apply('api', { ...routed, route: { host: 'b.example' } }),
     () => cluster.call('restartService', { params, body: {} }),
@@ -201,50 +242,60 @@ t.test('it does not run for a restart, a rollback, a scale or a route', async (t
     () => cluster.rollback('api', { version: 1 }),
   ]) {
     await change();
-    t.equal((await cluster.settle('api')).beforeRolloutTaskId, id);
+    t.equal((await cluster.settle('api')).beforeRolloutTaskId, migration);
   }
 });
 
 t.test('a newer version waits for the running task, whose result does not count', async (t) => {
   const [cluster, first] = await open();
   await cluster.apply('api', release('2'));
-  const id = await untilMigrating(cluster);
+  const migration = await untilMigrating(cluster);
+
   await cluster.apply('api', release('3'));
   await cluster.elapse(2000);
   t.match(await cluster.get('api'), { blocked: /^version 3 waits for an earlier beforeRollout/ });
-  t.match(listJobs(cluster), [{ taskId: id }]);
-  await cluster.succeed(id);
+  t.match(listMigrations(cluster), [{ taskId: migration }]);
+
+  await cluster.succeed(migration);
   const next = await untilMigrating(cluster);
   t.strictSame((await cluster.get('api')).instances, first.instances);
+
   await cluster.succeed(next);
   t.strictSame(versionsOf(await cluster.settle('api')), [3, 3]);
   cluster.sim.checkAll();
 });
 
-t.test('a lost node: the old version is replaced, and the task starts again', async (t) => {
-  const [cluster] = await open(['a', 'a']);
-  await cluster.apply('api', release('2'));
-  const id = await untilMigrating(cluster);
-  const lost = listJobs(cluster)[0]?.nodeId as string;
-  const other = lost === 'w1' ? 'w2' : 'w1';
-  cluster.kill(lost);
-  const view = await cluster.until('api', () => listJobs(cluster).length > 0, 60_000);
-  t.match(listJobs(cluster), [{ taskId: id, attempt: 2 }]);
-  t.strictSame(nodesOf(view), [other, other]);
-  t.strictSame(versionsOf(view), [1, 1]);
-  await cluster.succeed(id);
-  t.strictSame(versionsOf(await cluster.settle('api')), [2, 2]);
-  cluster.sim.checkAll();
-});
+t.test(
+  'after the loss of a node, old instances are replaced and the task starts again',
+  async (t) => {
+    const [cluster] = await open(['a', 'a']);
+    await cluster.apply('api', release('2'));
+    const migration = await untilMigrating(cluster);
+    const lost = listMigrations(cluster)[0]?.nodeId as string;
+    const other = lost === 'w1' ? 'w2' : 'w1';
+
+    cluster.kill(lost);
+    const view = await cluster.until('api', () => listMigrations(cluster).length > 0, 60_000);
+    t.match(listMigrations(cluster), [{ taskId: migration, attempt: 2 }]);
+    t.strictSame(nodesOf(view), [other, other]);
+    t.strictSame(versionsOf(view), [1, 1]);
+
+    await cluster.succeed(migration);
+    t.strictSame(versionsOf(await cluster.settle('api')), [2, 2]);
+    cluster.sim.checkAll();
+  },
+);
 
 t.test('a task that cannot start fails the update at its deadline, and is cancelled', async (t) => {
   const [cluster, first] = await open();
-  // It arrives during a pause of the cluster, and its only node is paused before that ends.
+
+  // The task is created while the cluster is paused, and its only node is paused before the resume.
   await cluster.pauseAsRestored();
   await cluster.apply('api', release('2'));
   await cluster.elapse(300);
-  await cluster.join('w1', 'a', 10, { paused: true });
+  await cluster.joinWith('w1', { paused: true });
   await cluster.call('resume', { body: {} });
+
   const view = await cluster.until('api', ({ rollout }) => rollout.state === 'rolledBack');
   t.match(view.rollout.failure, { reason: /^no progress for 5s: .* is pending: quorate explain/ });
   t.strictSame(view.instances, first.instances);
@@ -253,47 +304,54 @@ t.test('a task that cannot start fails the update at its deadline, and is cancel
 });
 
 t.test('a removal cancels the task, and waits for its end', async (t) => {
-  const cluster = await ServiceCluster.open(['a']);
+  const cluster = await ServiceCluster.withWorkers(1);
   await cluster.apply('api', release('1'));
-  const id = await untilMigrating(cluster);
+  const migration = await untilMigrating(cluster);
+
   cluster.holdsStops = true;
   await cluster.call('removeService', { params });
   await cluster.elapse(1000);
   t.equal((await cluster.get('api')).state, 'removing');
+
   cluster.holdsStops = false;
   await cluster.elapse(1000);
   await t.rejects(cluster.get('api'), { code: 'serviceNotFound' });
-  t.equal((await cluster.call('getTask', { params: { id } })).state, 'cancelled');
+  t.equal((await cluster.call('getTask', { params: { id: migration } })).state, 'cancelled');
   cluster.sim.checkAll();
 });
 
 t.test('without its dependency a service runs on, and only a new version waits', async (t) => {
-  const cluster = await ServiceCluster.open(['a']);
+  const cluster = await ServiceCluster.withWorkers(1);
   await cluster.deploy('db', {});
   const first = await cluster.deploy('api', { dependsOn: ['db'] });
+
   await cluster.scale('db', 0);
-  await cluster.crash(idsOf(first)[0] as string);
+  await cluster.crash(firstIdOf(first));
   await cluster.settle('api');
+
   await cluster.apply('api', { dependsOn: ['db'], env: { A: 'b' }, update });
   await cluster.until('api', ({ blocked }) => /db, which has no healthy/.test(blocked ?? ''));
+
   await cluster.call('removeService', { params: { id: 'db' } });
   const { rollout } = await cluster.until('api', (view) => view.rollout.state === 'rolledBack');
   t.match(rollout.failure, { reason: /waits for service db, which does not exist$/ });
 });
 
 t.test('cycles, unknown names and the services of other teams are rejected', async (t) => {
-  const cluster = await ServiceCluster.open(['a']);
+  const cluster = await ServiceCluster.withWorkers(1);
   await cluster.apply('db', {});
   await cluster.apply('api', { dependsOn: ['db'] });
   const code = 'invalidRequest';
   const path = (id: string) => ['services', id, 'dependsOn', 0];
   const reason = (cycle: string) => `${cycle} is a cycle: remove one dependency`;
+
   await t.rejects(cluster.apply('db', { dependsOn: ['api'] }), {
     code,
     path: path('db'),
     reason: reason('db -> api -> db'),
   });
   await t.rejects(cluster.apply('a', { dependsOn: ['a'] }), { code, reason: reason('a -> a') });
+
   await t.rejects(cluster.apply('web', { dependsOn: ['apii'] }), {
     code,
     path: path('web'),
@@ -303,22 +361,25 @@ t.test('cycles, unknown names and the services of other teams are rejected', asy
     code,
     reason: 'there is no service api: add it to the file, or apply it first',
   });
+
   await t.rejects(cluster.apply('web', { beforeRollout: { command: [''] } }), {
     code,
     path: ['services', 'web', 'beforeRollout', 'command', 0],
   });
+
   const command = ['serve'];
   await applyAll(cluster, { db: { command, dependsOn: ['api'] }, api: { command } });
   t.strictSame([...cluster.state.services.byId.keys()], ['db', 'api']);
 });
 
 t.test('two files cannot form a cycle at the same moment', async (t) => {
-  const cluster = await ServiceCluster.open(['a']);
+  const cluster = await ServiceCluster.withWorkers(1);
   const apply = (id: string, other: string) => {
     const services = { [id]: { command: ['new'], dependsOn: [other], update } };
     return cluster.sim.call(cluster.sim.leader, 'apply', { body: { services } });
   };
   for (const id of ['a', 'b']) await cluster.deploy(id, {});
+
   await t.rejects(cluster.sim.wait(Promise.all([apply('a', 'b'), apply('b', 'a')])), {
     message: /: b -> a -> b is a cycle/,
   });

@@ -1,17 +1,19 @@
 // biome-ignore-all lint/suspicious/noTemplateCurlyInString: references of a service
+/** Secrets that the cluster stores for an application: which value each task gets, and when. */
 
 import { listMissingSecrets } from '../../../src/cluster/queries/secrets.js';
 import type { Manifest, ServiceDefinition } from '../../../src/protocol/schemas/services.js';
 import t from '../../exact-tap.js';
-import { callerOf, idsOf, nodesOf, ServiceCluster } from './helpers.js';
+import { callerOf, firstIdOf, idsOf, nodesOf, ServiceCluster } from './helpers.js';
 
 const API = 'shop.api';
 const named = (id: string) => ({ params: { id }, body: {} });
-const OLD = { programs: true, containers: true, handlers: ['work'] };
+const OLD_CAPABILITIES = { programs: true, containers: true, handlers: ['work'] };
 const JOB = {
   every: '1d',
   task: { run: { type: 'handler', name: 'work' }, secrets: ['A'] },
 } as const;
+
 const toFile = (api: ServiceDefinition = {}, more: Manifest = {}): Manifest => ({
   name: 'shop',
   secrets: ['A'],
@@ -28,18 +30,21 @@ const toFile = (api: ServiceDefinition = {}, more: Manifest = {}): Manifest => (
 
 /** One worker, and the secret A of `shop` with the value `one`. The value `crash` ends an instance. */
 async function open() {
-  const cluster = await ServiceCluster.open(['a']);
+  const cluster = await ServiceCluster.withWorkers(1);
   const set = (value: string, name = 'A') =>
     cluster.call('setSecrets', { body: { application: 'shop', values: { [name]: value } } });
   await set('one');
-  const assignments = () =>
-    [...cluster.workers.values()].flatMap(({ attempts }) => [...attempts.values()]);
+
+  const assignments = () => cluster.listAssignments();
+  /** The value of A in each running attempt. */
   const values = () => assignments().map(({ secretValues }) => secretValues?.['shop:A']);
   const apply = (body = toFile(), query = {}) => cluster.call('apply', { body, query });
+  /** Waits for a change, and then for the service to settle. */
   const settle = async (change: unknown) => {
     await change;
     return cluster.settle(API);
   };
+
   return {
     cluster,
     set,
@@ -48,7 +53,7 @@ async function open() {
     values,
     settle,
     restart: () => settle(cluster.call('restartService', named(API))),
-    crash: async () => settle(cluster.crash(idsOf(await cluster.get(API))[0] as string)),
+    crash: () => settle(cluster.crashInstanceOf(API)),
     secret: async () => (await cluster.call('listSecrets')).secrets[0],
   };
 }
@@ -57,6 +62,7 @@ t.test('a wrong file is refused before anything changes', async (t) => {
   const { cluster, apply } = await open();
   const command = ['serve', '${secrets.A}'];
   const login = { username: 'u', password: { secret: 'A' } };
+
   for (const [file, message] of [
     [toFile({}, { secrets: ['A', 'B', 'C'] }), /secrets set shop B.*for C/],
     [toFile({}, { name: 'blog' }), /secrets set blog A/],
@@ -81,15 +87,17 @@ t.test('a wrong file is refused before anything changes', async (t) => {
 });
 
 t.test(
-  'a name that is not declared stays a file of workers, and its reference a text',
+  "an undeclared secret is read from a worker's file, and its reference stays a text",
   async (t) => {
     const { cluster, apply, settle, assignments } = await open();
     await apply(toFile({ secrets: ['A'] }, { secrets: [] }));
     await cluster.until(API, ({ blocked }) => /worker has no secret A/.test(blocked ?? ''));
-    await settle(cluster.join('w1', 'a', 10, { secrets: ['A'] }));
+
+    await settle(cluster.joinWith('w1', { secrets: ['A'] }));
     t.match(assignments(), [
       { secrets: ['A'], secretValues: undefined, run: { env: { X: '${secrets.A}' } } },
     ]);
+
     cluster.brokenNodeId = 'w1';
     const { rollout } = await settle(cluster.call('restartService', named(API)));
     t.match(rollout, {
@@ -101,9 +109,10 @@ t.test(
 
 t.test("a rollback that needs a worker's removed file stops nothing, and names it", async (t) => {
   const { cluster } = await open();
-  await cluster.join('w1', 'a', 10, { secrets: ['F'] });
+  await cluster.joinWith('w1', { secrets: ['F'] });
   await cluster.deploy('web', { secrets: ['F'], update: { maxSurge: 0 } });
   const serving = idsOf(await cluster.deploy('web', { update: { maxSurge: 0 } }));
+
   await cluster.join('w1', 'a');
   await cluster.rollback('web');
   await cluster.elapse(6000);
@@ -117,12 +126,15 @@ t.test('a version pins its values until the next apply, which keeps its image', 
   const imageDigest = `sha256:${'1'.repeat(64)}`;
   cluster.digest = imageDigest;
   const { definition } = await settle(apply(file));
+
   t.match(await set('one'), { changed: [], secrets: [{ version: 1, outdatedServices: [] }] });
   t.match(await apply(toFile(definition)), { changes: [{ action: 'none' }] });
+
   t.match(await set('two'), { changed: ['A'], secrets: [{ version: 2, outdatedServices: [API] }] });
   t.match(await crash(), { version: 1, warnings: [{ code: 'secretOutdated' }] });
   await settle(cluster.scale(API, 2));
   t.same(values(), ['one', 'one']);
+
   cluster.digest = `sha256:${'2'.repeat(64)}`;
   const fields = [{ field: 'secrets.A.version', before: 1, after: 2 }];
   t.match(await apply(file), { changes: [{ replacesInstances: true, fields }] });
@@ -140,10 +152,12 @@ t.test(
     await cluster.pauseAsRestored();
     await apply(toFile({ beforeRollout: { command: ['migrate'] } }, { schedules: { job: JOB } }));
     const { taskId } = await cluster.call('triggerSchedule', named('shop.job'));
+
     for (const value of ['skipped', 'two']) await set(value);
     await cluster.call('resume', { body: {} });
     await cluster.elapse(1000);
     t.same(values().sort(), ['one', 'two']);
+
     await set('three');
     await cluster.crash(taskId);
     await cluster.elapse(2000);
@@ -155,6 +169,7 @@ for (const volumes of [[], [{ name: 'data' }]])
   t.test(`a failed rotation restores the old value, with ${volumes.length} volumes`, async (t) => {
     const { cluster, set, apply, settle, restart, crash, values, secret } = await open();
     await settle(apply(toFile({ volumes })));
+
     for (const value of ['two', 'three', 'crash']) await set(value);
     t.match((await restart()).rollout, {
       state: 'rolledBack',
@@ -163,24 +178,29 @@ for (const volumes of [[], [{ name: 'data' }]])
           /revoked.*services restart shop.api.*wrong.*secrets revert shop A --to 1.*wrong.*revoked.*secrets set shop A/,
       },
     });
+
     await crash();
     t.same(values(), ['one']);
     t.match(await secret(), { storedVersions: [1, 3, 4] });
+
     for (const _ of ['request', 'retry'])
       await cluster.call('revertSecret', { ...named('shop:A'), body: { version: 1 } });
     t.match(await secret(), { version: 1, previousVersion: 4, outdatedServices: [] });
+
     for (const value of ['five', 'six']) await set(value);
     await restart();
-    t.match(await secret(), { storedVersions: [5, 6] }, 'a value goes with its last user');
+    t.match(await secret(), { storedVersions: [5, 6] }, 'a value that nothing uses is deleted');
   });
 
-t.test('the values that serve outlast a rollback by hand', async (t) => {
+t.test('a rollback by hand keeps the values that are in use', async (t) => {
   const { cluster, set, apply, settle, restart, assignments } = await open();
-  const expect = (release: string) =>
+  const expectRunning = (release: string) =>
     t.match(assignments(), [{ run: { argv: [release] }, secretValues: { 'shop:A': 'two' } }]);
+
   for (const release of ['a', 'b', 'c']) await settle(apply(toFile({ command: [release] })));
   await set('two');
   const serving = idsOf(await restart());
+
   await set('untried');
   cluster.isDependencyDown = true;
   t.match(await cluster.call('restartService', named(API)), { rollout: { secrets: ['A'] } });
@@ -188,10 +208,11 @@ t.test('the values that serve outlast a rollback by hand', async (t) => {
   cluster.isDependencyDown = false;
   t.same(idsOf(await settle(cluster.rollback(API))), serving, 'it can abort a rotation');
   t.same(idsOf(await settle(cluster.rollback(API, { version: 3 }))), serving);
-  expect('c');
+  expectRunning('c');
+
   for (const release of ['b', 'a']) {
     await settle(cluster.rollback(API));
-    expect(release);
+    expectRunning(release);
   }
 });
 
@@ -202,10 +223,13 @@ t.test('only a removal deletes a secret, and not while it is in use', async (t) 
   const file = toFile({}, { schedules: { job: array } });
   await settle(apply(file));
   t.match(await apply(file), { changes: [{ action: 'none' }, { action: 'none' }] });
+
   await t.rejects(remove(), { message: /used by schedule shop.job, service shop.api/ });
+
   await apply({ name: 'shop' }, { prune: 'true' });
   await cluster.elapse(1000);
   t.match(await secret(), { storedVersions: [1], usedBy: [] });
+
   await remove();
   t.equal(await secret(), undefined);
 });
@@ -214,9 +238,11 @@ t.test('removing an application keeps the value that has served', async (t) => {
   const { cluster, set, apply, settle, secret } = await open();
   await settle(apply());
   for (const value of ['wrong', 'wrong again']) await set(value);
+
   await apply({ name: 'shop' }, { prune: 'true' });
   await cluster.elapse(1000);
   t.match(await secret(), { storedVersions: [1, 2, 3], usedBy: [] });
+
   await set('other', 'B');
   await settle(apply(toFile({ env: { X: '${secrets.B}' } }, { secrets: ['B'] })));
   t.match(await secret(), { storedVersions: [1, 2, 3] }, 'and so does an unrelated rollout');
@@ -230,12 +256,14 @@ t.test('a unique key does not let others cancel a run with a secret', async (t) 
     await apply({ name: 'shop', secrets: ['A'], schedules: { job } });
     await cluster.call('triggerSchedule', named('shop.job'));
   };
+
   await trigger(JOB.task);
   const unique = { key: 'schedule:shop.job', onConflict: 'replace' } as const;
   const body = { run, unique, labels: { schedule: 'shop.job' } };
   await t.rejects(cluster.call('submitTask', { body }, callerOf('submit')), {
     code: 'uniqueConflict',
   });
+
   await t.resolves(trigger(JOB.task), 'its next run replaces it');
   await t.resolves(trigger({ run }), 'also without the secret');
 });
@@ -245,21 +273,24 @@ t.test('what uses a secret needs execute for the whole application', async (t) =
   const file = { name: 'shop', secrets: ['A'], schedules: { job: JOB } };
   const registries = { 'r.example': { username: 'u', password: { secret: 'A' } } };
   const denied = { code: 'permissionDenied' };
+
   for (const body of [file, { ...file, schedules: {}, registries }])
     await t.rejects(cluster.call('apply', { body }, callerOf('submit')), denied);
+
   await apply(toFile({}, file));
-  const [part, whole] = [
+  const [partialCaller, fullCaller] = [
     callerOf('execute', [API, 'work']),
     callerOf('execute', ['shop.*', 'work']),
   ];
-  await t.rejects(cluster.call('restartService', named(API), part), denied);
-  for (const caller of [part, callerOf('submit')])
+  await t.rejects(cluster.call('restartService', named(API), partialCaller), denied);
+  for (const caller of [partialCaller, callerOf('submit')])
     await t.rejects(cluster.call('triggerSchedule', named('shop.job'), caller), denied);
-  await cluster.call('triggerSchedule', named('shop.job'), whole);
+  await cluster.call('triggerSchedule', named('shop.job'), fullCaller);
+
   const audit = { query: { type: 'secret' } };
-  t.match(await cluster.call('listSecrets', {}, part), { secrets: [] });
-  t.match(await cluster.call('listAuditEvents', audit, part), { events: [] });
-  t.match(await cluster.call('listAuditEvents', audit, whole), {
+  t.match(await cluster.call('listSecrets', {}, partialCaller), { secrets: [] });
+  t.match(await cluster.call('listAuditEvents', audit, partialCaller), { events: [] });
+  t.match(await cluster.call('listAuditEvents', audit, fullCaller), {
     events: [{ id: 'shop:A', version: 1 }],
   });
 });
@@ -271,28 +302,34 @@ t.test(
     const registries = { 'r.example': { username: 'u', password: { secret: 'A' } } };
     const services = { api: { image: 'r.example/api' }, other: { image: 'r.example.org/api' } };
     const logins = () => assignments().flatMap(({ registryLogin }) => registryLogin ?? []);
+
     await apply({ name: 'blog', services });
     await settle(apply({ name: 'shop', secrets: ['A'], registries, services }));
+
     t.match(await set('two'), {
       secrets: [{ outdatedServices: [], usedBy: ['registry r.example'] }],
     });
+
     t.match((await apply({ name: 'shop', services })).changes[0], {
       kind: 'registry',
       action: 'keep',
     });
+
     await crash();
     t.same(logins(), [{ registry: 'r.example', username: 'u', password: 'two' }]);
-    await cluster.join('w1', 'a', 10, { capabilities: OLD });
+
+    await cluster.joinWith('w1', { capabilities: OLD_CAPABILITIES });
     await crash();
     t.same(logins(), [], 'an older worker gets none');
+
     await apply({ name: 'shop', services }, { prune: 'true' });
     await cluster.call('removeSecret', named('shop:A'));
   },
 );
 
-t.test('older workers get no such work', async (t) => {
+t.test('older workers get no work that needs a stored secret', async (t) => {
   const { cluster, apply, settle } = await open();
-  await cluster.join('old', 'a', 10, { capabilities: OLD, secrets: ['A'] });
+  await cluster.joinWith('old', { capabilities: OLD_CAPABILITIES, secrets: ['A'] });
   t.same(nodesOf(await settle(apply(toFile({ replicas: 2 })))), ['w1', 'w1']);
 });
 
@@ -301,9 +338,11 @@ for (const singleNode of [false, true])
     const { cluster, set, apply, settle, values } = await open();
     await set('two');
     const before = await settle(apply(toFile({}, { singleNode, schedules: { job: JOB } })));
+
     for (const { replica } of cluster.sim.managers) replica.state.secrets.remove('shop:A');
     t.same(listMissingSecrets(cluster.state), ['shop:A']);
-    await cluster.crash(idsOf(before)[0] as string);
+
+    await cluster.crash(firstIdOf(before));
     const { taskId } = await cluster.call('triggerSchedule', named('shop.job'));
     await cluster.elapse(3000);
     t.same(values(), []);
@@ -312,6 +351,7 @@ for (const singleNode of [false, true])
       JSON.stringify(await cluster.call('explainTask', named(taskId))),
       /It waits, because secret A/,
     );
+
     t.match(await settle(set('again')), { version: 1, warnings: undefined });
     t.same(values(), ['again', 'again']);
   });

@@ -9,9 +9,12 @@ const used = (memoryMiB: number, cpuMillis = 100, anonymousMiB = memoryMiB) => (
 });
 const MACHINE = { cpuMillis: 0, totalCpuMillis: 1000, memoryMiB: 0, totalMemoryMiB: 1, disks: {} };
 
+/**
+ * One worker runs the instances `first` and `second` of web, the program job and the handler mail.
+ */
 async function open() {
-  const cluster = await ServiceCluster.open([]);
-  await cluster.join('w1', 'a', 10, { capacity: { cpuMillis: 8000, memoryMiB: 8000, slots: 10 } });
+  const cluster = await ServiceCluster.withWorkers(0);
+  await cluster.joinWith('w1', { capacity: { cpuMillis: 8000, memoryMiB: 8000, slots: 10 } });
   const resources = { cpu: 0.5, memory: '100MiB' };
   const { instances } = await cluster.deploy('web', { replicas: 2, resources, queue: 'shop' });
   await cluster.call('submitTask', { body: { id: 'job', run: { type: 'exec', argv: ['x'] } } });
@@ -19,16 +22,21 @@ async function open() {
     body: { id: 'mail', run: { type: 'handler', name: 'work' } },
   });
   await cluster.elapse(500);
+
+  /** Sends a worker's report. An older worker sends no `taskUsage`. */
   const send = (taskUsage?: object[], node = 'w1') => {
     const { session } = cluster.workers.get(node) as FakeWorker;
     const body = { session, items: [], usage: MACHINE, ...(taskUsage && { taskUsage }) };
     return cluster.call('reportNode', { params: { id: node }, body });
   };
+
+  /** The entry of `taskUsage` for the running attempt of a task. */
   const item = (taskId: string, figures?: object) => {
     const { attempts } = cluster.workers.get('w1') as FakeWorker;
     const { epoch } = [...attempts.values()].find((each) => each.taskId === taskId) ?? {};
     return { taskId, epoch, ...(figures && { used: figures }) };
   };
+
   const get = (query: object = {}, context = {}) => cluster.call('getUsage', { query }, context);
   const [first, second] = instances.map(({ id }) => id) as [string, string];
   return { cluster, send, item, get, first, second };
@@ -39,6 +47,7 @@ t.test('figures are sorted, summed and filtered, and never written to the log', 
   const { revision } = cluster.state;
   await send([item(first, used(20)), item(second, used(70)), item('job', used(30, 900))]);
   t.equal(cluster.state.revision, revision);
+
   const limits = { cpuLimitMillis: 500, memoryLimitMiB: 100 };
   t.match(await get(), {
     tasks: [
@@ -49,6 +58,7 @@ t.test('figures are sorted, summed and filtered, and never written to the log', 
     ],
     services: [{ id: 'web', instances: 2, measured: 2, memoryMiB: 90, memoryLimitMiB: 200 }],
   });
+
   t.match(await get({ order: 'cpu', limit: 1 }), { tasks: [{ id: 'job' }], total: 4 });
   t.match(await get({ queue: 'work' }), { tasks: [{ id: 'mail' }], services: [] });
   t.match(await get({ kind: 'instance', limit: 0 }), { tasks: [], total: 2 });
@@ -65,12 +75,16 @@ t.test('a task without figures has a reason', async (t) => {
   const { cluster, send, item, get } = await open();
   const getReason = async () => (await get({ taskId: 'job' })).tasks[0]?.unavailable;
   t.equal(await getReason(), 'notMeasuredYet');
+
   await send();
   t.equal(await getReason(), 'oldWorker');
+
   await send([item('job')]);
   t.equal(await getReason(), 'noControlGroup');
+
   await send([{ ...item('job', used(1)), epoch: 9999 }]);
   t.equal(await getReason(), 'notMeasuredYet', 'the figures of another attempt do not count');
+
   await cluster.join('w2', 'a');
   await send([item('job', used(1))], 'w2');
   t.equal(await getReason(), 'notMeasuredYet', 'nor do those from another node');
@@ -84,6 +98,7 @@ t.test('a leak shows in a bounded history, and raises an alert near the limit', 
     const { alerts } = await cluster.call('getAlerts', {}, context);
     return alerts.filter(({ code }) => code === 'serviceMemoryHigh');
   };
+
   for (let memoryMiB = 1; memoryMiB < 90; memoryMiB++) {
     await send([item(first, used(memoryMiB))]);
     await cluster.elapse(500);
@@ -93,13 +108,16 @@ t.test('a leak shows in a bounded history, and raises an alert near the limit', 
   t.equal(history[0]?.memoryMiB, 1);
   t.ok((history.at(-1)?.memoryMiB as number) > 84);
   t.same(await getAlerts(), []);
+
   await send([item(first, used(99, 0, 30))]);
   t.same(await getAlerts(), [], 'cached files, as of a database, are no danger');
+
   await send([item(first, used(93))]);
   t.match(await getAlerts(), [
     { subject: 'web', about: 'services/web', text: /93 of its 100 MiB/ },
   ]);
   t.same(await getAlerts(callerOf('read', ['default'])), []);
+
   await cluster.call('restartService', { params: { id: 'web' }, body: {} });
   await cluster.elapse(60_000);
   t.same(await getAlerts(), [], 'the alert ends with its instance');

@@ -1,4 +1,7 @@
-/** The rules for backups and restores of volumes, in virtual time. The test takes the workers' steps. */
+/**
+ * The rules for backups and restores of volumes. Time is virtual, and the tests make the calls that
+ * a worker would make.
+ */
 import { createRecoveryKey } from '../../../src/manager/keys/recovery-key.js';
 import type { Command } from '../../../src/model/command.js';
 import { nodeId, epoch as toEpoch } from '../../../src/model/ids.js';
@@ -19,20 +22,25 @@ const apply = (cluster: ServiceCluster, backup: unknown, service: object = DB) =
       ...(backup !== undefined && { volumes: { db: { backup } } }),
     },
   });
+
 const propose = async (cluster: ServiceCluster, command: Command) =>
   (await cluster.sim.wait(cluster.sim.leader.replica.propose([command], 1)))[0];
+
 const getRecord = (cluster: ServiceCluster) => cluster.state.volumes.backups.get('shop.db');
 const getTask = (cluster: ServiceCluster) =>
   cluster.state.tasks.get(getRecord(cluster)?.taskId as never);
+
 const listAlerts = async (cluster: ServiceCluster) =>
   (await cluster.call('getAlerts')).alerts
     .map(({ code }) => code)
     .filter((code) => code.startsWith('volumeBackup'));
 
+/** A cluster with a backup store and two workers. The service shop.db has its volume on w1. */
 async function open(backup: unknown = LIVE, slots = 10): Promise<ServiceCluster> {
   const cluster = await ServiceCluster.open(['a', 'b'], slots);
   await apply(cluster, backup);
   await cluster.settle('shop.db');
+
   const { to, credentials } = STORE;
   await cluster.call('setBackupStore', {
     body: { to, credentials, recoveryPublicKey: createRecoveryKey().publicKey },
@@ -41,7 +49,8 @@ async function open(backup: unknown = LIVE, slots = 10): Promise<ServiceCluster>
   return cluster;
 }
 
-function step(cluster: ServiceCluster, type: VolumeStep['type'], task = getTask(cluster)) {
+/** Asks the leader for a step of the current backup or restore, as its worker would. */
+function takeStep(cluster: ServiceCluster, type: VolumeStep['type'], task = getTask(cluster)) {
   const body = { task: task?.id, epoch: task?.status.epoch, step: { type } };
   return cluster.call('takeVolumeStep', { ...named(task?.status.nodeId ?? 'w2'), body });
 }
@@ -59,6 +68,7 @@ async function finishBackup(cluster: ServiceCluster, id: string): Promise<void> 
   await cluster.succeed(task?.id ?? '');
 }
 
+/** Begins to restore the volume to w2. */
 async function beginRestore(cluster: ServiceCluster): Promise<void> {
   const parts = [
     {
@@ -72,7 +82,7 @@ async function beginRestore(cluster: ServiceCluster): Promise<void> {
 }
 
 t.test('a file must say how a volume with a writer is saved', async (t) => {
-  const cluster = await ServiceCluster.open(['a']);
+  const cluster = await ServiceCluster.withWorkers(1);
   for (const [backup, message] of [
     [{}, /volumes\.db\.backup: service shop\.db writes to this volume/],
     [{ dump: ['d'] }, /useless without the command that loads it/],
@@ -82,9 +92,11 @@ t.test('a file must say how a volume with a writer is saved', async (t) => {
     [{ live: true, every: 60 }, /out of range/],
   ] as const)
     await t.rejects(apply(cluster, backup), { code: 'invalidRequest', message });
+
   await t.rejects(apply(cluster, LIVE, { command: ['serve'] }), {
     message: /no service or schedule of this file mounts/,
   });
+
   await cluster.setVersion({ number: 4, release: '0.7.0', next: null });
   await t.rejects(apply(cluster, LIVE), { code: 'upgradeUnfinished' });
 });
@@ -92,21 +104,25 @@ t.test('a file must say how a volume with a writer is saved', async (t) => {
 t.test(
   'apply names a volume without backups, and a change of the backup restarts nothing',
   async (t) => {
-    const cluster = await ServiceCluster.open(['a']);
+    const cluster = await ServiceCluster.withWorkers(1);
     const listNotes = async (backup: unknown) =>
       (await apply(cluster, backup)).changes.flatMap(({ notes = [], warnings = [] }) =>
         [...notes, ...warnings].map(({ code }) => code),
       );
+
     t.same(await listNotes(undefined), ['volumeNotBackedUp']);
     const { instances } = await cluster.settle('shop.db');
+
     t.same(await listNotes(false), []);
     t.same(await listNotes(LIVE), ['backupStoreMissing']);
     await cluster.elapse(600_000);
     t.same([(await cluster.get('shop.db')).instances, await listAlerts(cluster)], [instances, []]);
+
     t.same(
       (await apply(cluster, LIVE)).changes.map(({ action }) => action),
       ['none', 'none'],
     );
+
     await apply(cluster, false);
     await apply(cluster, undefined);
     t.equal((await cluster.call('getVolume', named('shop.db'))).backup, undefined);
@@ -120,6 +136,7 @@ t.test('an older file does not end the backups, but backup: false does', async (
     { kind: 'volume', action: 'none', warnings: [{ code: 'backupKept' }] },
   ]);
   t.match(getRecord(cluster)?.policy, { isLive: true });
+
   await apply(cluster, false);
   t.equal(getRecord(cluster)?.policy, false);
 });
@@ -128,10 +145,13 @@ t.test('files are not archived under a writer that a later file has added', asyn
   const cluster = await open();
   await apply(cluster, {}, { ...DB, volumes: [{ name: 'db', readOnly: true }] });
   await cluster.settle('shop.db');
-  t.match(await step(cluster, 'beginBackup'), { isLive: false });
+  t.match(await takeStep(cluster, 'beginBackup'), { isLive: false });
+
   await apply(cluster, undefined);
   await cluster.settle('shop.db');
-  await t.rejects(step(cluster, 'beginBackup'), { message: /a service writes to volume shop\.db/ });
+  await t.rejects(takeStep(cluster, 'beginBackup'), {
+    message: /a service writes to volume shop\.db/,
+  });
 });
 
 t.test('a file that only reads a volume does not end its backups', async (t) => {
@@ -146,9 +166,11 @@ t.test('the plan of a restore names a copy that has survived on another node', a
   cluster.disks.set('w1', []);
   cluster.workers.get('w1')?.attempts.clear();
   await cluster.join('w1', 'a');
+
   const listWarnings = async () =>
     (await cluster.call('planVolumeRestore', named('shop.db'))).warnings;
   t.same(await listWarnings(), []);
+
   cluster.disks.set('w2', [{ name: 'shop.db', id: 'newer' }]);
   await cluster.join('w2', 'b');
   t.match(await listWarnings(), [/node w2 has a copy of shop\.db/]);
@@ -159,14 +181,17 @@ t.test('the plan of a restore names a copy that has survived on another node', a
 t.test('a backup runs on a full node, and again after its interval', async (t) => {
   const cluster = await open(LIVE, 1);
   t.match(getTask(cluster)?.status, { state: 'running', nodeId: 'w1' });
+
   await finishBackup(cluster, 'b');
   await cluster.elapse(50_000);
   t.match((await cluster.call('getVolume', named('shop.db'))).backup, {
     state: 'ok',
     taskId: null,
   });
+
   await cluster.elapse(15_000);
   t.match(getTask(cluster)?.status, { state: 'running' });
+
   await cluster.elapse(120_000);
   t.same(await listAlerts(cluster), ['volumeBackupOverdue']);
 });
@@ -179,11 +204,13 @@ t.test(
     cluster.workers.get('w1')?.attempts.clear();
     await cluster.join('w1', 'a');
     await cluster.elapse(200_000);
+
     t.equal(getTask(cluster)?.status.state, 'pending');
     await t.rejects(cluster.call('backUpVolume', named('shop.db')), {
       message: /is missing on node w1/,
     });
     t.same(await listAlerts(cluster), ['volumeBackupOverdue']);
+
     await cluster.call('removeService', named('shop.db'));
     await cluster.elapse(5000);
     await cluster.call('deleteVolume', named('shop.db'));
@@ -197,6 +224,7 @@ t.test('a volume is saved again at once if its last backup may be useless', asyn
     await cluster.elapse(5000);
     return (await cluster.call('getVolume', named('shop.db'))).backup;
   };
+
   await finishBackup(cluster, 'first');
   await propose(cluster, { type: 'deleteBackup', id: 'older' });
   await cluster.call('setRecoveryKey', { body: { publicKey: cluster.state.access.recoveryKey } });
@@ -215,6 +243,7 @@ t.test('a call that omits the interval and the retention of the store keeps them
   const cluster = await open();
   const setStore = (settings: object) =>
     cluster.call('setBackupStore', { body: { to: STORE.to, ...settings } });
+
   await setStore({ every: '5m', keep: { daily: 90 } });
   t.match(await setStore({}), { changed: false });
   t.match((await setStore({ keep: { last: 3 } })).store, {
@@ -227,13 +256,15 @@ t.test('the plan of a restore says how to free a service from its mount', async 
   const mounts = [{ source: '/srv/logs', target: '/logs' }];
   const db = { image: 'db', volumes: [{ name: 'db', target: '/db' }] };
   const planAfterLoss = async (file: object, removed?: string) => {
-    const cluster = await ServiceCluster.open(['a']);
+    const cluster = await ServiceCluster.withWorkers(1);
     const body = { name: 'shop', volumes: { db: { backup: false } }, ...file };
     await cluster.call('apply', { body });
     await cluster.elapse(30_000);
+
     await cluster.join('w2', 'b');
     cluster.kill('w1');
     await cluster.elapse(60_000);
+
     if (removed !== undefined) {
       await cluster.call('removeService', named(removed));
       await cluster.elapse(5000);
@@ -241,6 +272,7 @@ t.test('the plan of a restore says how to free a service from its mount', async 
     }
     return cluster.call('planVolumeRestore', { ...named('shop.db'), query: { nodeId: 'w2' } });
   };
+
   const own = { services: { db: { ...db, mounts } } };
   await t.rejects(planAfterLoss(own), { message: /on node w1.*services remove shop\.db/ });
   t.same((await planAfterLoss(own, 'shop.db')).warnings, []);
@@ -254,9 +286,11 @@ t.test('the dump of a database that is scaled to zero is not overdue', async (t)
   const dump = { dump: ['d'], restore: ['r'], every: '1m' };
   const cluster = await open(dump);
   await finishBackup(cluster, 'first');
+
   await apply(cluster, dump, { ...DB, replicas: 0 });
   await cluster.elapse(200_000);
   t.same(await listAlerts(cluster), []);
+
   const constraints = [{ label: 'zone', operator: 'in', values: ['x'] }];
   await apply(cluster, dump, { ...DB, replicas: 1, constraints });
   await cluster.elapse(5000);
@@ -266,11 +300,13 @@ t.test('the dump of a database that is scaled to zero is not overdue', async (t)
 t.test('an outdated volume is not backed up', async (t) => {
   const cluster = await open();
   const { id = '' } = cluster.state.volumes.byName.get('shop.db') ?? {};
+  // The worker returns with an older generation of the volume than it has reported before.
   for (const generation of [4, 2]) {
     cluster.disks.set('w1', [{ name: 'shop.db', id, generation }]);
     cluster.workers.get('w1')?.attempts.clear();
     await cluster.join('w1', 'a');
   }
+
   await cluster.elapse(60_000);
   t.equal(getTask(cluster)?.status.state, 'pending');
   await t.rejects(cluster.call('backUpVolume', named('shop.db')), {
@@ -280,14 +316,18 @@ t.test('an outdated volume is not backed up', async (t) => {
 
 t.test('a team reaches only the backups of its own volumes', async (t) => {
   const cluster = await open();
-  const as = (...queues: string[]) => callerOf('execute', queues);
+  const teamOf = (...queues: string[]) => callerOf('execute', queues);
   for (const route of ['backUpVolume', 'listVolumeBackups', 'planVolumeRestore'] as const)
-    await t.rejects(cluster.call(route as 'backUpVolume', named('shop.db'), as('blog.*')), {
+    await t.rejects(cluster.call(route as 'backUpVolume', named('shop.db'), teamOf('blog.*')), {
       code: 'volumeNotFound',
     });
-  const { taskId } = await cluster.call('backUpVolume', named('shop.db'), as('shop.*'));
-  t.match(await cluster.call('getTask', named(taskId), as('shop.*')), { kind: 'backup' });
-  await t.rejects(cluster.call('getTask', named(taskId), as('blog.*')), { code: 'taskNotFound' });
+
+  const { taskId } = await cluster.call('backUpVolume', named('shop.db'), teamOf('shop.*'));
+  t.match(await cluster.call('getTask', named(taskId), teamOf('shop.*')), { kind: 'backup' });
+  await t.rejects(cluster.call('getTask', named(taskId), teamOf('blog.*')), {
+    code: 'taskNotFound',
+  });
+
   const { events } = await cluster.call('listAuditEvents', { query: { actor: 'execute' } });
   t.match(events[0], { action: 'backUpVolume' });
 });
@@ -297,21 +337,25 @@ t.test(
   async (t) => {
     const cluster = await open();
     const { id } = cluster.state.volumes.byName.get('shop.db') ?? {};
+
     await beginRestore(cluster);
     t.same(nodesOf(await cluster.get('shop.db')), ['w1']);
     for (const route of ['backUpVolume', 'deleteVolume'] as const)
       await t.rejects(cluster.call(route as 'backUpVolume', named('shop.db')), {
         message: /is being restored/,
       });
-    await t.rejects(step(cluster, 'finishRestore'), { message: /have not been stopped/ });
+    await t.rejects(takeStep(cluster, 'finishRestore'), { message: /have not been stopped/ });
+
     cluster.holdsStops = true;
-    t.match(await step(cluster, 'stopUsers'), { running: 1 });
-    await t.rejects(step(cluster, 'finishRestore'), { message: /have not been stopped/ });
+    t.match(await takeStep(cluster, 'stopUsers'), { running: 1 });
+    await t.rejects(takeStep(cluster, 'finishRestore'), { message: /have not been stopped/ });
+
     cluster.holdsStops = false;
     await cluster.elapse(20_000);
     t.match(await cluster.get('shop.db'), { blocked: /is being restored/, counts: { healthy: 0 } });
+
     await cluster.call('cancelTask', { ...named(getTask(cluster)?.id ?? ''), body: {} });
-    await t.rejects(step(cluster, 'finishRestore'), { code: /volumeConflict|taskNotFound/ });
+    await t.rejects(takeStep(cluster, 'finishRestore'), { code: /volumeConflict|taskNotFound/ });
     t.same(nodesOf(await cluster.settle('shop.db')), ['w1']);
     t.equal(cluster.state.volumes.byName.get('shop.db')?.id, id);
   },
@@ -322,19 +366,22 @@ t.test('a restore whose worker dies after the replacement is not done twice', as
   cluster.kill('w1');
   await cluster.elapse(20_000);
   await cluster.pauseAsRestored();
+
   await beginRestore(cluster);
   t.match(
-    await step(cluster, 'stopUsers'),
+    await takeStep(cluster, 'stopUsers'),
     { running: 0 },
     'the instance on the lost node is given up',
   );
-  await step(cluster, 'finishRestore');
+  await takeStep(cluster, 'finishRestore');
   const { id = '' } = cluster.state.volumes.byName.get('shop.db') ?? {};
+
   cluster.workers.get('w2')?.attempts.clear();
   await cluster.join('w2', 'b', 10, { incarnation: 'w2.2' });
   await cluster.elapse(5000);
   t.same(cluster.disks.get('w2') ?? [], [], 'the worker is never asked for an empty volume');
-  t.match(await step(cluster, 'beginRestore'), { isDone: true, volumes: [{ id }] });
+  t.match(await takeStep(cluster, 'beginRestore'), { isDone: true, volumes: [{ id }] });
+
   cluster.disks.set('w2', [{ name: 'shop.db', id }]);
   await cluster.join('w2', 'b', 10, { incarnation: 'w2.2' });
   await cluster.call('resume', { body: {} });

@@ -1,4 +1,8 @@
-/** A retry after a cancel neither keeps half a step, nor repeats a payment, unless it is told to. */
+/**
+ * A step is "aborted" if it noticed a cancel and then returned, so its value may be only half an
+ * answer. A retry of its task is refused until the user chooses to repeat or to keep that step. A
+ * step that did not notice the cancel, such as a payment, is always kept.
+ */
 import { EventEmitter } from 'node:events';
 import type { Handler, HandlerContext } from '../../../src/index.js';
 import t, { type Test } from '../../exact-tap.js';
@@ -7,7 +11,7 @@ import { hang, ONCE, start } from './step-cluster.js';
 const REFUSED = { code: 'retryRejected', message: /the step "answer" .*returned after the cancel/ };
 
 async function open(t: Test) {
-  const setup = await start(t, 0);
+  const setup = await start(t, { handlerWait: 0 });
   const { cluster, client, log } = setup;
 
   /** Reads six tokens, one each second, and ends quietly when it is told to stop. */
@@ -16,18 +20,22 @@ async function open(t: Test) {
     for (; tokens < 6 && !shouldStop(); tokens++) await cluster.sleep('1s');
     return tokens;
   };
+
   const pay = async () => {
     await cluster.sleep('3s');
     log.push('paid');
   };
   const answer: Handler = (_, { step }) => step('answer', ({ signal }) => read(listenTo(signal)));
+
   const cancelMidway = async (ids = ['main']) => {
     await cluster.advance('1500ms');
     for (const id of ids) await client.cancel(id);
     await cluster.advance('7s');
   };
+
   return { ...setup, read, pay, answer, cancelMidway };
 }
+
 type Setup = Awaited<ReturnType<typeof open>>;
 
 /** Like many clients, this never removes its listener. */
@@ -72,13 +80,13 @@ const ABORTED: Record<string, Story> = {
 for (const [name, story] of Object.entries(ABORTED))
   t.test(`a retry needs a choice for a step that ${name}`, async (t) => {
     const setup = await open(t);
-    const { client, submit, after, cancelMidway } = setup;
+    const { client, submit, outcomeAfter, cancelMidway } = setup;
     await submit((_, context) => story(context, setup));
     await cancelMidway();
 
     await t.rejects(client.retry('main'), REFUSED);
     await client.retry('main', { abortedSteps: 'repeat' });
-    t.equal(await after('7s'), 6);
+    t.equal(await outcomeAfter('7s'), 6);
   });
 
 const FINISHED: Record<string, Story> = {
@@ -97,16 +105,16 @@ const FINISHED: Record<string, Story> = {
 for (const [name, story] of Object.entries(FINISHED))
   t.test(`a plain retry keeps a step that ${name}`, async (t) => {
     const setup = await open(t);
-    const { client, submit, after, cancelMidway, log } = setup;
+    const { client, submit, outcomeAfter, cancelMidway, log } = setup;
     await submit((_, context) => story(context, setup));
     await cancelMidway();
 
     await client.retry('main');
-    t.same([await after('7s'), log], [null, ['paid']]);
+    t.same([await outcomeAfter('7s'), log], [null, ['paid']]);
   });
 
 t.test('only the aborted step is repeated, and each cancel needs its own choice', async (t) => {
-  const { client, submit, after, cancelMidway, answer, pay, log } = await open(t);
+  const { client, submit, outcomeAfter, cancelMidway, answer, pay, log } = await open(t);
   await submit((_, context) => Promise.all([answer(null, context), context.step('pay', pay)]));
 
   for (const abortedSteps of ['repeat', 'keep'] as const) {
@@ -115,7 +123,8 @@ t.test('only the aborted step is repeated, and each cancel needs its own choice'
     await client.retry('main', { abortedSteps });
   }
 
-  t.same([await after('7s'), log], [[2, null], ['paid']]);
+  t.same([await outcomeAfter('7s'), log], [[2, null], ['paid']]);
+
   const steps = (await client.listCheckpoints('main')).filter(({ kind }) => kind === 'step');
   t.same(
     steps.map(({ name, wasAborted }) => `${name} ${wasAborted}`),
@@ -141,7 +150,7 @@ t.test(
 );
 
 t.test('a bulk retry names the task with an aborted step, and retries the others', async (t) => {
-  const { client, submit, after, cancelMidway, answer } = await open(t);
+  const { client, submit, outcomeAfter, cancelMidway, answer } = await open(t);
   await submit(answer);
   await client.submit('echo', null, { id: 'other', delay: '1m' });
   await cancelMidway(['main', 'other']);
@@ -150,7 +159,7 @@ t.test('a bulk retry names the task with an aborted step, and retries the others
   t.match({ changed, rejected }, { changed: 1, rejected: [{ id: 'main', error: REFUSED }] });
 
   await client.retryTasks({ state: 'cancelled' }, { abortedSteps: 'repeat' });
-  t.equal(await after('7s'), 6);
+  t.equal(await outcomeAfter('7s'), 6);
 });
 
 t.test('the choice reaches the members of a workflow', async (t) => {
@@ -170,7 +179,7 @@ t.test('the choice reaches the members of a workflow', async (t) => {
 });
 
 t.test("a retry needs a choice for a grandchild's step, and passes the choice on", async (t) => {
-  const { client, submit, after, cancelMidway, answer } = await open(t);
+  const { client, submit, outcomeAfter, cancelMidway, answer } = await open(t);
   const delegate: Handler = (depth, context) =>
     depth === 0
       ? answer(null, context)
@@ -180,17 +189,17 @@ t.test("a retry needs a choice for a grandchild's step, and passes the choice on
 
   await t.rejects(client.retry('main'), { ...REFUSED, message: /"answer" of its child/ });
   await client.retry('main', { abortedSteps: 'repeat' });
-  t.same(await after('8s'), [[6]]);
+  t.same(await outcomeAfter('8s'), [[6]]);
 });
 
 t.test("a repeated step resets its chunks for the readers of the task's stream", async (t) => {
-  const { client, submit, after, cancelMidway, read } = await open(t);
+  const { client, submit, outcomeAfter, cancelMidway, read } = await open(t);
   await submit((_, { step }) =>
     step('answer', async ({ signal, emit }) => emit(await read(listenTo(signal)))),
   );
   await cancelMidway();
   await client.retry('main', { abortedSteps: 'repeat' });
-  await after('7s');
+  await outcomeAfter('7s');
 
   let chunks: unknown[] = [];
   for await (const event of client.stream('main')) {

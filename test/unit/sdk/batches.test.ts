@@ -100,7 +100,7 @@ t.test('a batch holds one queue and one group, and no invalid input', async (t) 
 });
 
 t.test('each item gets its own result', async (t) => {
-  const { client, submit } = await start(t, (inputs) => inputs.map((each) => each.toUpperCase()));
+  const { client, submit } = await start(t, (inputs) => inputs.map((input) => input.toUpperCase()));
   await submit('abcd');
   for (const id of 'abcd') t.equal((await client.getTask(id)).result?.value, id.toUpperCase());
 });
@@ -132,7 +132,7 @@ const FAILURES: Record<string, { run: Run; calls: string; outcomes: object }> = 
     outcomes: { 'failed 2': 'abcd' },
   },
   'an Error among the results fails only its own item': {
-    run: (inputs) => inputs.map((each) => (each === 'b' ? new Error('bad row') : each)),
+    run: (inputs) => inputs.map((input) => (input === 'b' ? new Error('bad row') : input)),
     calls: 'abcd b',
     outcomes: { 'succeeded 1': 'acd', 'failed 2': 'b' },
   },

@@ -22,6 +22,7 @@ export interface Subject {
   wait<Value>(promise: Promise<Value>): Promise<Value>;
 }
 
+/** A promise, `opened`, that resolves when the test calls `open`. */
 export function createGate() {
   let open = (): void => {};
   const opened = new Promise<void>((resolve) => {
@@ -29,7 +30,8 @@ export function createGate() {
   });
   return { open, opened };
 }
-const aborted = (signal: AbortSignal) =>
+
+const untilAborted = (signal: AbortSignal) =>
   new Promise((resolve) => signal.addEventListener('abort', resolve));
 const task = (name: string, input: unknown) => ({ run: { type: 'handler', name, input } }) as const;
 
@@ -45,9 +47,11 @@ export async function sdkContract(
     const large = { rows: Array.from({ length: 1000 }, (_, row) => `row ${row}`) };
     for (const input of [Uint8Array.of(0, 255, 9, 10), new Uint8Array(5000), large])
       t.same(await client.run('echo', input), input);
+
     await serve({ collect: async (_, { results }) => (await results())[0]?.value });
     await client.run('echo', Buffer.from('a'), { id: 'bytes' });
     t.same(await client.run('collect', null, { dependsOn: ['bytes'] }), Uint8Array.of(97));
+
     const array = { inputs: [Uint8Array.of(1)] };
     await client.submit('echo', undefined, { id: 'each', array });
     t.same((await client.waitFor('each:0')).result?.value, Uint8Array.of(1));
@@ -61,11 +65,13 @@ export async function sdkContract(
         return [signal.aborted, taskId, headers];
       },
     });
+
     t.same(await client.run('spread', null, { id: 's', headers: { a: 'b' } }), [
       false,
       's',
       { a: 'b' },
     ]);
+
     const lines: string[] = [];
     for await (const { bytes } of client.logs('s')) lines.push(String(bytes));
     t.same(lines, ['a line\n']);
@@ -84,8 +90,12 @@ export async function sdkContract(
           }
         },
       });
+
       await client.run('steps', null, {
-        onProgress: ({ fraction }) => gates[seen.push(fraction) - 1]?.open(),
+        onProgress: ({ fraction }) => {
+          seen.push(fraction);
+          gates[seen.length - 1]?.open();
+        },
       });
       t.same(seen, [0, 0.5]);
     },
@@ -106,6 +116,7 @@ export async function sdkContract(
         deep: (_, { progress }) => progress(nest(MAX_JSON_DEPTH + 1)),
         notJson: (_, { progress }) => progress({ at: new Date() }),
       });
+
       const seen: unknown[] = [];
       await client.run('reports', null, {
         onProgress: (progress) => {
@@ -114,6 +125,7 @@ export async function sdkContract(
         },
       });
       t.same(seen, [{ fraction: null, message: 'two nodes', data }]);
+
       for (const name of ['long', 'deep', 'notJson'])
         await t.rejects(client.run(name, null), { code: 'invalidProgress', task: { attempt: 1 } });
     },
@@ -153,6 +165,7 @@ export async function sdkContract(
       about: (_, { submittedAt, queue, group, labels }) => ({ submittedAt, queue, group, labels }),
     });
     const given = { queue: 'other', group: 'ann', labels: { team: 'red' } };
+
     for (const [options, expected] of [
       [given, given],
       [{}, { queue: 'about', group: '', labels: {} }],
@@ -166,9 +179,11 @@ export async function sdkContract(
   await t.test('a paused worker takes no task, not even one without slots', async (t) => {
     const worker = await serve({ held: () => 'ran' });
     await worker.pause();
+
     const { id } = await client.submit('held', null, { resources: { slots: 0 } });
     t.match(await client.nodes.get(worker.nodeId), { state: 'ready', paused: true });
     t.match(await client.explain(id), { unblock: [/^Call worker\.resume\(\) on node /] });
+
     await worker.resume();
     t.equal((await client.waitFor(id)).result?.value, 'ran');
   });
@@ -177,6 +192,7 @@ export async function sdkContract(
     const circle: unknown[] = [];
     circle.push(circle);
     await serve({ circular: () => circle, large: () => 'x'.repeat(2 << 20) });
+
     for (const name of ['circular', 'large']) {
       const { id } = await client.submit(name, null, { backoff: { delay: 0 } });
       t.match(await client.waitFor(id), { state: 'failed', attempt: 1 }, name);
@@ -187,6 +203,7 @@ export async function sdkContract(
     const circle: unknown[] = [];
     circle.push(circle);
     const message = /input\.list\[0\].* is /;
+
     for (const value of [
       new Date(),
       new Map(),
@@ -202,6 +219,7 @@ export async function sdkContract(
       await t.rejects(client.submitMany([task('echo', input)]), { message });
       await t.rejects(client.schedule('never', 'echo', input, { every: '1h' }), { message });
     }
+
     class Order {
       id = 1;
       note = undefined;
@@ -222,6 +240,7 @@ export async function sdkContract(
   await t.test('an unknown option is named', async (t) => {
     const wrong = { timeuot: 1 } as object;
     const worker = await serve({});
+
     for (const call of [
       () => createClient(wrong),
       () => startWorker({ handlers: {}, ...wrong }),
@@ -261,6 +280,7 @@ export async function sdkContract(
       [{ resize: { input: { type: 'null' }, run() {} } }, /^handler 'resize': input must be/],
     ] as const)
       await t.rejects(serve(handlers as never), { code: 'invalidRequest', message });
+
     for (const middleware of [() => {}, [undefined]])
       t.throws(() => createClient({ middleware } as never), /middleware: expected an array/);
   });
@@ -292,8 +312,10 @@ export async function sdkContract(
       [{ timeout: 0.2 }, { timeout: 1 }],
       [{ runAt }, { runAt: runAt.getTime() }],
       [{ backoff: { delay: '1m' } }, { backoff: { maxDelay: 3_600_000 } }],
-    ] as const)
-      t.match(await client.getTask((await client.submit('nobody', null, options)).id), stored);
+    ] as const) {
+      const { id } = await client.submit('nobody', null, options);
+      t.match(await client.getTask(id), stored);
+    }
   });
 
   await t.test(
@@ -312,13 +334,16 @@ export async function sdkContract(
   );
 
   await t.test('pages are full, even if a search takes several requests', async (t) => {
+    // The five matches lie behind more tasks than one request scans.
     await client.submitMany(
       Array.from({ length: 4105 }, (_, i) => task('nobody', i < 4100 ? 0 : 'needle')),
     );
+
     const filter = { text: 'needle', limit: 2 };
     t.same((await client.scanTasks(filter)).tasks, []);
     t.equal((await client.getTaskPage(filter)).tasks.length, 2);
     t.equal((await client.listTasks(filter)).length, 2);
+
     const ids: string[] = [];
     for await (const { id } of client.listTasks({ text: 'needle' })) ids.push(id);
     t.same([ids.length, new Set(ids).size], [5, 5]);
@@ -364,6 +389,8 @@ export async function sdkContract(
             wrapped: { input: z.number(), run: (n, { tenant }) => seen.push(`${tenant} ${n}`) },
           }),
       );
+
+      // The middleware delays earlier tasks for longer, so they reach `next` in reverse order.
       let pauses = 9;
       const tagging = createClient({
         middleware: [
@@ -374,8 +401,9 @@ export async function sdkContract(
           },
         ],
       });
-      for (const { id } of await tagging.submitMany([1, 2, 'x'].map((n) => task('wrapped', n))))
-        await client.waitFor(id);
+
+      const submitted = await tagging.submitMany([1, 2, 'x'].map((n) => task('wrapped', n)));
+      for (const { id } of submitted) await client.waitFor(id);
       t.same(seen, ['a 1', 'a 2', 'a invalidInput']);
     },
   );
@@ -390,17 +418,20 @@ export async function sdkContract(
         polls: (_, { signal }) => stopped.opened.then(() => signal.aborted),
         pollsLate: (_, context) => stopped.opened.then(() => context.signal.aborted),
         throws: (_, { signal }) => stopped.opened.then(() => signal.throwIfAborted()),
-        derives: (_, { signal }) => aborted(AbortSignal.any([signal])),
+        derives: (_, { signal }) => untilAborted(AbortSignal.any([signal])),
         listens(_, { signal }) {
           started.open();
-          return aborted(signal).then(stopped.open);
+          return untilAborted(signal).then(stopped.open);
         },
       });
       const worker = await serve(handlers);
       const ids = Object.keys(handlers);
       for (const id of ids) await client.submit(id, null, { id });
       await started.opened;
+
       await wait(worker.close({ timeout: 10 }));
+
+      // Only the first two handlers finish without noticing that their signal has aborted.
       for (const [index, id] of ids.entries())
         t.equal(
           (await client.getTask(id)).attempts[0]?.outcome,
@@ -417,17 +448,20 @@ export async function sdkContract(
         if (kind !== 'fine') throw errors[kind];
       },
     });
+
     const seen: unknown[] = [];
     worker.on('succeeded', ({ input }) => seen.push(input));
     for (const name of ['retrying', 'failed'] as const)
       worker.on(name, ({ input, error }) =>
         seen.push([name, input, error === errors[input as 'soft']]),
       );
+
     for (const kind of ['hard', 'soft', 'fine'])
       await wait(
         client.run('moody', kind, { maxAttempts: 2, backoff: { delay: 10 } }).catch(() => {}),
       );
     await wait(worker.close());
+
     t.same(seen, [
       ['failed', 'hard', true],
       ['retrying', 'soft', true],
@@ -441,14 +475,16 @@ export async function sdkContract(
     await serve({
       hang(_, { signal }) {
         started.open();
-        return aborted(signal);
+        return untilAborted(signal);
       },
     });
     const { id } = await client.submit('hang', null, { unique: 'key' });
     await started.opened;
+
     await t.rejects(client.submit('hang', null, { unique: 'key' }), { code: 'uniqueConflict' });
     await client.cancel(id);
     t.match(await client.waitFor(id), { state: 'cancelled' });
+
     await t.rejects(wait(client.run('hang', null, { timeout: 20, maxAttempts: 1 })), {
       code: 'timedOut',
     });
@@ -467,6 +503,7 @@ export async function sdkContract(
       [1, 2].map((n) => ({ ...task('echo', n), queue: 'slow' })),
     );
     const finished = await wait(Promise.all(submitted.map(({ id }) => client.waitFor(id))));
+
     const [first = 0, second = 0] = finished.map(({ attempts }) => attempts[0]?.assignedAt);
     t.ok(second - first >= 100, `${second - first} ms apart`);
   });

@@ -33,7 +33,8 @@ const SHARED_BY = {
 for (const [name, options] of Object.entries(SHARED_BY)) {
   t.test(`by ${name}: a lone caller cancels, even after a repeated request`, async (t) => {
     for (const middleware of [[], [repeatRequest]]) {
-      const giveUp = await (await open(t, options, middleware)).run();
+      const { run } = await open(t, options, middleware);
+      const giveUp = await run();
       t.equal(await giveUp(), 'cancelled');
     }
   });

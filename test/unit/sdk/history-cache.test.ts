@@ -5,20 +5,25 @@ import t from '../../exact-tap.js';
 t.test('a worker fetches each entry of a history once, until it registers again', async (t) => {
   const cache = new ResultCache();
   const stored: HistoryEntry[] = [];
-  const asked: number[] = [];
+  const fetchedFrom: number[] = [];
+
+  /** Stores further steps, and reads the history as a worker does when it resumes the task. */
   async function resume(...names: string[]): Promise<void> {
     for (const name of names) stored.push({ kind: 'step', name });
     const { entries } = await cache.getHistory('task', 0, async (from) => {
-      asked.push(from);
+      fetchedFrom.push(from);
       return { length: stored.length, entries: stored.slice(from), valueCount: 0, values: [] };
     });
     t.same(entries, stored);
   }
+
   await resume('a', 'b');
   await resume();
   await resume('c');
   await resume('d');
+
   cache.clear();
   await resume();
-  t.same(asked, [0, 2, 2, 3, 0]);
+
+  t.same(fetchedFrom, [0, 2, 2, 3, 0]);
 });

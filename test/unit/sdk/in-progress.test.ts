@@ -5,17 +5,25 @@ import { createTestCluster } from '../../../src/testing/index.js';
 import t, { type Test } from '../../exact-tap.js';
 import { containing } from '../../pattern.js';
 
+/** The time at which the virtual clock starts. */
+const START = 2e12;
+
 type Run = (input: never, context: HandlerContext) => unknown;
 
+/** A cluster without workers. `serve` starts a worker with the given and the common handlers. */
 async function start(t: Test, slots = 8) {
-  const cluster = await createTestCluster({ now: 2e12, handlerWait: '1m' });
+  const cluster = await createTestCluster({ now: START, handlerWait: '1m' });
   t.teardown(() => cluster.close());
   const { client } = cluster;
   const effects: string[] = [];
+
+  /** Returns a step's body that adds `text` to `effects`. */
   const note = (text: string) => (): null => {
     effects.push(text);
     return null;
   };
+
+  /** `top` has the child `middle`, which has the child `stubborn`. */
   const common: Record<string, Run> = {
     note: (text: string) => note(text)(),
     busy: () => cluster.sleep('1s'),
@@ -27,8 +35,11 @@ async function start(t: Test, slots = 8) {
     middle: (_, { runChildren }) => runChildren('c', [{ name: 'stubborn', stopTimeout: '1m' }]),
     top: (_, { runChildren }) => runChildren('c', [{ name: 'middle' }]),
   };
+
   const serve = (handlers: Record<string, Run> = {}) =>
     cluster.startWorker({ handlers: { ...common, ...handlers } as Handlers, capacity: { slots } });
+
+  /** Lets time pass, and returns the state of the task. */
   const stateOf = async (id: string, after = '1s'): Promise<string> => {
     await cluster.advance(after);
     return (await client.getTask(id)).state;
@@ -45,11 +56,13 @@ t.test('coalesce does not replace a task between two of its steps', async (t) =>
       await step('credit', note(`credit ${name}`));
     },
   });
+
   const unique = { key: 'k', onConflict: 'coalesce' } as const;
   for (const id of ['a', 'b', 'c']) {
     await client.submit('transfer', id, { id, unique, backoff: { delay: '1m' } });
     await cluster.advance('1s');
   }
+
   t.equal(await stateOf('b', '5m'), 'cancelled');
   t.same(effects, ['debit a', 'credit a', 'debit c', 'credit c']);
 });
@@ -63,6 +76,7 @@ t.test('an element keeps its place of maxParallel while it waits', async (t) => 
       await step('up', note(`up ${arrayIndex}`));
     },
   });
+
   await client.submit('patch', null, { id: 'hosts', array: { from: 1, to: 3, maxParallel: 1 } });
   t.equal(await stateOf('hosts', '4m'), 'succeeded');
   t.same(effects, ['down 1', 'up 1', 'down 2', 'up 2', 'down 3', 'up 3']);
@@ -72,7 +86,8 @@ t.test('the retry of a workflow waits for a sleeping rollback', async (t) => {
   const { cluster, client, effects, note, serve, stateOf } = await start(t);
   await serve({
     deploy() {
-      if (effects.push('deploy') === 1) throw new NonRetryableError('broken');
+      effects.push('deploy');
+      if (effects.length === 1) throw new NonRetryableError('broken');
     },
     async rollback(_, { step, sleep }) {
       await step('drain', note('drain'));
@@ -80,12 +95,14 @@ t.test('the retry of a workflow waits for a sleeping rollback', async (t) => {
       await step('restore', note('restore'));
     },
   });
+
   const task = (name: string) => ({ id: name, run: { type: 'handler', name } }) as const;
   await client.workflows.submit({
     id: 'w',
     tasks: [task('deploy'), { ...task('rollback'), dependsOn: [{ id: 'deploy', on: 'failed' }] }],
   });
   await cluster.advance('1m');
+
   await client.retry('w');
   t.equal(await stateOf('w', '20m'), 'succeeded');
   t.same(effects, ['deploy', 'drain', 'restore', 'deploy']);
@@ -101,12 +118,15 @@ t.test('what follows a cancelled task waits for its last descendant', async (t) 
     await client.submit('note', 'next', group);
     await client.submit('note', 'next', { dependsOn: [{ id: 'top', on: 'always' }] });
     await cluster.advance('1s');
+
     await client.cancel('top', { force, reason: 'not needed' });
     t.equal(await stateOf('top'), force ? 'cancelled' : 'pending');
     t.equal((await client.queues.get('stubborn')).counts.running, force ? 0 : 1);
+
     t.equal(await stateOf('top', '1m'), 'cancelled');
     t.match((await client.getTask('top')).result, { error: containing('not needed') });
-    t.same(effects, ['next', 'next'].toSpliced(force ? 2 : 0, 0, 'descendant stopped'));
+    const stopped = 'descendant stopped';
+    t.same(effects, force ? ['next', 'next', stopped] : [stopped, 'next', 'next']);
   }
 });
 
@@ -120,12 +140,14 @@ t.test('a task that ends before its children keeps its key and its result', asyn
         return value;
       },
     });
+
     const unique = { key: 'k', onConflict: 'reject' } as const;
-    await client.submit('race', null, { id: 'race', unique, deadline: 2e12 + 4000 });
+    await client.submit('race', null, { id: 'race', unique, deadline: START + 4000 });
     t.equal(await stateOf('race', '5s'), 'pending');
     t.match(await client.explain('race'), { summary: containing('finish as succeeded') });
     await t.rejects(client.submit('race', null, { unique }), { code: 'uniqueConflict' });
     await t.rejects(client.retry('race'), { code: 'taskNotFinished' });
+
     await client.cancel('race', { force });
     t.equal(await stateOf('race'), force ? 'succeeded' : 'pending');
     t.equal(await stateOf('race', '1m'), 'succeeded');
@@ -136,7 +158,8 @@ t.test('a task that ends before its children keeps its key and its result', asyn
 t.test('a task that misses its deadline fails when its descendants have stopped', async (t) => {
   const { client, serve, stateOf } = await start(t);
   await serve();
-  await client.submit('top', null, { id: 'top', deadline: 2e12 + 5000 });
+
+  await client.submit('top', null, { id: 'top', deadline: START + 5000 });
   t.equal(await stateOf('top', '10s'), 'pending');
   t.equal(await stateOf('top', '15s'), 'failed');
 });
@@ -146,12 +169,14 @@ t.test('begun work and its children go before the backlog', async (t) => {
     const { client, serve, stateOf } = await start(t, 1);
     await client.submit('order', null, { id: 'order', ...options });
     await Promise.all(Array.from({ length: 60 }, () => client.submit('busy', null, options)));
+
     await serve({
       async order(_, { sleep, runChildren }) {
         for (const name of ['a', 'b', 'c']) await sleep(name, '1500ms');
         await runChildren('d', [{ name: 'busy', ...options }]);
       },
     });
+
     t.equal(await stateOf('order', '12s'), 'succeeded');
   }
 });
@@ -165,6 +190,7 @@ t.test('pollers do not starve what they wait for', async (t) => {
     // Tasks of other queues put a distance between the pollers and the awaited task.
     await client.submit('nobody', null, { array: { from: 1, to: 100 } });
     await client.submit('note', 'done', { ...options, delay: '1500ms' });
+
     await serve({
       async poll(_, { step, sleep }) {
         await sleep('start', '1s');
@@ -173,6 +199,7 @@ t.test('pollers do not starve what they wait for', async (t) => {
           await sleep(`s${turn}`, 1);
       },
     });
+
     await cluster.advance(`${pollers * 4}s`);
     t.same(effects, ['done'], `${pollers} pollers`);
   }
@@ -184,6 +211,7 @@ t.test('children inherit the priority, unless they have their own', async (t) =>
     urgent: (_, { runChildren }) =>
       runChildren('c', [{ name: 'nobody' }, { name: 'nobody', priority: 0 }]),
   });
+
   await client.submit('urgent', null, { priority: 7 });
   await cluster.advance('1s');
   const tasks = await client.listTasks({ queue: 'nobody' });
@@ -206,28 +234,33 @@ t.test('log and progress continue through waits, nodes and a retry', async (t) =
       }
     },
   };
-  const lines = (turns: number): string =>
+
+  const expectedLog = (turns: number): string =>
     Array.from({ length: turns }, (_, index) => `in ${index + 1}\nafter ${index + 1}\n`).join('');
-  const read = async (options = {}): Promise<string> => {
+  const readLog = async (options = {}): Promise<string> => {
     let text = '';
     for await (const { bytes, missing } of client.logs('count', options)) text += missing ?? bytes;
     return text;
   };
+
   const first = await serve(handlers);
   await client.submit('count', null, { id: 'count' });
-  const followed = read({ follow: true });
+  const followed = readLog({ follow: true });
   await cluster.advance('270s');
   t.match((await client.getTask('count')).progress, { fraction: 0.25 });
+
   await first.close();
-  t.equal(await read(), lines(5));
+  t.equal(await readLog(), expectedLog(5));
+
   await serve(handlers);
   t.equal(await stateOf('count', '10m'), 'failed');
-  t.equal(await followed, lines(13));
+  t.equal(await followed, expectedLog(13));
+
   isBroken = false;
   await client.retry('count');
   t.equal(await stateOf('count', '3m'), 'succeeded');
-  t.equal(await read(), lines(15));
-  t.equal(await read({ last: 40 }), lines(15).slice(-40));
+  t.equal(await readLog(), expectedLog(15));
+  t.equal(await readLog({ last: 40 }), expectedLog(15).slice(-40));
 });
 
 t.test('a cancelled task undoes its work before what follows it, unless forced', async (t) => {
@@ -248,6 +281,7 @@ t.test('a cancelled task undoes its work before what follows it, unless forced',
         }
       },
     });
+
     const unique = { key: 'k', onConflict: 'replace' } as const;
     const cleanup = { type: 'handler', name: 'note', input: 'cleanup' } as const;
     await client.workflows.submit({
@@ -258,14 +292,17 @@ t.test('a cancelled task undoes its work before what follows it, unless forced',
       ],
     });
     await cluster.advance('1s');
+
     if (by === 'key') await client.submit('book', true, { unique });
     else await client.cancel(by === 'workflow' ? 'w' : 'w:book', { force: by === 'force' });
     t.equal(await stateOf('w:book', '100s'), by === 'force' ? 'cancelled' : 'running', by);
     if (by === 'task')
       t.match(await client.explain('w:book'), { facts: [containing('undo'), /charge/] });
+
     if (by === 'forceLater') await client.cancel('w:book', { force: true });
     else await cluster.loseWorker();
     t.equal(await stateOf('w:book', '2m'), 'cancelled', by);
+
     const stopped = 'descendant stopped';
     const expected = { force: ['cleanup', stopped], forceLater: [stopped, 'cleanup'] }[by];
     t.same(effects, ['charge', ...(expected ?? [stopped, 'refund', 'cleanup'])], by);
@@ -282,16 +319,21 @@ t.test('a cancel ends a backoff, and a failed undo fails the task until a retry'
       await sleep('s', '1d').finally(() =>
         nonCancellable(() =>
           step('refund', () => {
-            if (effects.push('refund') === 2) throw new NonRetryableError('the bank is closed');
+            effects.push('refund');
+            const isFirstRefund = effects.length === 2;
+            if (isFirstRefund) throw new NonRetryableError('the bank is closed');
           }),
         ),
       );
     },
   });
+
   await client.submit('book', null, { id: 'book', backoff: { delay: '1h' } });
   t.equal(await stateOf('book'), 'pending');
+
   await client.cancel('book');
   t.equal(await stateOf('book'), 'failed');
+
   await client.retry('book');
   t.equal(await stateOf('book'), 'cancelled');
   t.same(effects, ['charge', 'refund', 'refund']);
@@ -309,16 +351,20 @@ t.test('a fresh start shows neither the results nor the log of the run before', 
       if (value === 1) throw new NonRetryableError('too early');
     },
   });
+
   await client.submit('parent', null, { id: 'parent' });
   t.equal(await stateOf('parent'), 'failed');
+
   await client.retry('parent', { fresh: true });
   t.equal(await stateOf('parent'), 'succeeded');
+
   let text = '';
   for await (const { bytes } of client.logs('parent')) text += bytes;
   t.equal(text, 'got 2\n');
 });
 
 t.test('a task that misses its deadline undoes its work, and then fails', async (t) => {
+  // The deadline passes during a sleep, a step, a protected pair of calls, or the undoing.
   for (const during of ['wait', 'step', 'pair', 'undo']) {
     const { cluster, client, effects, note, serve, stateOf } = await start(t);
     await serve({
@@ -333,9 +379,11 @@ t.test('a task that misses its deadline undoes its work, and then fails', async 
         );
       },
     });
-    await client.submit('transfer', null, { id: 'a', deadline: 2e12 + 5000, maxAttempts: 1 });
+
+    await client.submit('transfer', null, { id: 'a', deadline: START + 5000, maxAttempts: 1 });
     await cluster.advance('1s');
     if (during === 'undo') await client.cancel('a');
+
     t.equal(await stateOf('a', '1m'), during === 'undo' ? 'cancelled' : 'failed', during);
     t.same(effects, ['debit', during === 'pair' ? 'credit' : 'refund'], during);
     if (during !== 'undo') t.match((await client.getTask('a')).result, { error: /^deadline: / });
@@ -355,6 +403,7 @@ t.test(
           throw new Error('not shipped', { cause });
         }),
     });
+
     await client.submit('order', null, { id: 'a' });
     t.equal(await stateOf('a', '1m'), 'failed');
     await t.rejects(client.retry('a'), { code: 'retryRejected' });

@@ -27,6 +27,7 @@ async function start(t: Test) {
     values: async (_: undefined, { results }: HandlerContext) =>
       (await results()).map(({ value }) => value),
   });
+
   const cluster = await createTestCluster({ handlers, handlerWait: '1m' });
   t.teardown(() => cluster.close());
   return { cluster, client: cluster.client, failing, handlers };
@@ -41,11 +42,13 @@ t.test('each element gets its own input, also when it is retried', async (t) => 
     return { flow, all: flow.add('values', undefined, { dependsOn: [each] }) };
   };
   const { flow, all } = build(inputs);
+
   failing.add('w:each:3');
   await flow.submit();
   t.equal((await flow.wait()).state, 'failed');
   t.match((await client.getTask('w:each:1')).run, { input: { b: [1] } });
   await t.rejects(build(inputs.toReversed()).flow.submit(), { code: 'taskConflict' });
+
   failing.clear();
   await flow.retry();
   t.equal((await flow.wait()).state, 'succeeded');
@@ -60,10 +63,13 @@ t.test('an empty array succeeds after its dependencies, and has no results', asy
   const noMatrix = flow.add('where', undefined, { array: { matrix: { A: ['1'], B: [] } } });
   const all = flow.add('values', undefined, { dependsOn: [none, noMatrix] });
   await flow.submit();
+
   await cluster.advance('59s');
   t.match(await client.workflows.get('w:none'), { state: 'pending', size: 0 });
+
   await cluster.advance('1s');
   t.strictSame(await all.result(), []);
+
   await client.submit('echo', undefined, { id: 'alone', array: { inputs: [] } });
   t.equal((await client.waitFor('alone')).state, 'succeeded');
 });
@@ -74,6 +80,7 @@ t.test('the inputs have the type of the handler, and its schema checks each', as
   const valid = client.workflow();
   valid.addEach('double', [1, 2]);
   t.equal((await valid.submit()).size, 1);
+
   const invalid = client.workflow();
   // @ts-expect-error a string is no number
   invalid.addEach('double', [1, 'two']);
@@ -90,9 +97,11 @@ t.test('a task knows its place, its parameters and its values of a matrix', asyn
   const all = flow.add('values', undefined, { dependsOn: [test] });
   await client.schedules.upsert('s', { every: '1d', workflow: flow.definition });
   await flow.submit();
+
   const place = { workflowId: 'w', member: 'one', arrayIndex: null, arraySize: null, parameters };
   t.strictSame(await one.result(), place);
   t.equal((await client.getTask('w:one')).unique?.key, 'deploy-main');
+
   const combinations = matrix.OS.flatMap((OS) => matrix.NODE.map((NODE) => ({ OS, NODE })));
   t.strictSame(
     await all.result(),
@@ -104,9 +113,11 @@ t.test('a task knows its place, its parameters and its values of a matrix', asyn
       parameters: { ...parameters, ...values },
     })),
   );
+
   const listed: unknown[] = [];
   for await (const task of client.workflows.listTasks('w:test')) listed.push(task.matrix);
   t.strictSame(listed, combinations);
+
   await t.rejects(
     client.workflows.submit({
       ...flow.definition,
@@ -115,6 +126,7 @@ t.test('a task knows its place, its parameters and its values of a matrix', asyn
     }),
     { code: 'taskConflict' },
   );
+
   const { taskId } = await client.schedules.run('s');
   t.strictSame((await client.waitFor(`${taskId}:one`)).result?.value, {
     ...place,
@@ -122,7 +134,7 @@ t.test('a task knows its place, its parameters and its values of a matrix', asyn
   });
 });
 
-/** `${NAME}` */
+/** The reference to a parameter, such as `${NAME}`. */
 const ref = (name: string): string => `\${${name}}`;
 
 t.test('a run is filled in once, and other names are left to the shell', async (t) => {
@@ -140,6 +152,8 @@ t.test('bad input names its field', async (t) => {
   const sh = (script: string) => ({ run: { type: 'exec', argv: ['sh', '-c', script] } });
   const image = (name: string) => ({ run: { type: 'container', image: name } });
   const wide = Array.from({ length: 50 }, String);
+
+  // Each case has the path in the error, the fields of a task, and the workflow's parameters.
   const cases: [string, object, Record<string, string | null>?][] = [
     ['tasks.0.array', { array: {} }],
     ['tasks.0.array', { array: { from: 1 } }],
@@ -171,6 +185,7 @@ t.test('bad input names its field', async (t) => {
     ['tasks.0.unique', { unique: ref('A') }, { A: 'x'.repeat(300) }],
     ['accepted', { ...sh('echo "$A"'), delay: '1h' }, { A: '$(id); "' }],
   ];
+
   for (const [expected, fields, parameters = {}] of cases) {
     const task = { id: 'a', ...sh('true'), ...fields } as TaskRequest as never;
     const path = await client.workflows.submit({ tasks: [task], parameters }).then(

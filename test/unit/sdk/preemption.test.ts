@@ -1,11 +1,14 @@
-/** What the handler of a victim sees, on a real worker with one slot. */
+/** What the handler of a preempted task, the "victim", sees on a real worker with one slot. */
 import { once } from 'node:events';
 import type { HandlerContext, StoppedError } from '../../../src/index.js';
 import { createTestCluster, type TestCluster } from '../../../src/testing/index.js';
 import t, { type Test } from '../../exact-tap.js';
 
-/** Runs `batch`, and submits an urgent task after a minute. Returns both tasks five minutes later. */
-async function play(
+/**
+ * Runs `batch` with a stop timeout of 10 s, and submits an urgent task after a minute. Five minutes
+ * later, it returns the victim and how long the urgent task has waited.
+ */
+async function preempt(
   t: Test,
   batch: (context: HandlerContext, cluster: TestCluster) => Promise<unknown>,
   afterStopTimeout?: (cluster: TestCluster) => Promise<unknown>,
@@ -21,12 +24,15 @@ async function play(
     urgent: () => 1,
   };
   await cluster.startWorker({ capacity: { slots: 1 }, handlers });
+
   await client.submit('batch', null, { id: 'victim' });
   await cluster.advance('1m');
+
   await client.submit('urgent', null, { id: 'urgent' });
   await cluster.advance('11s');
   await afterStopTimeout?.(cluster);
   await cluster.advance('289s');
+
   const { finishedAt, submittedAt } = await client.getTask('urgent');
   return {
     victim: await client.getTask('victim'),
@@ -34,77 +40,82 @@ async function play(
   };
 }
 
-t.test(
-  'P2, P6: urgent work waits for the end of its victim, whose early value is dropped',
-  async (t) => {
-    const seen: unknown[] = [];
-    const { victim, waitedSeconds } = await play(t, async ({ signal, step }, cluster) => {
-      await step('first', () => seen.push('first'));
-      return step('second', async () => {
-        if (seen.length > 1) return 'whole';
-        await once(signal, 'abort');
-        seen.push((signal.reason as StoppedError).reason);
-        await cluster.sleep('8s');
-        return 'partial';
-      });
+t.test('urgent work waits for the end of its victim, whose early value is dropped', async (t) => {
+  const seen: unknown[] = [];
+  const { victim, waitedSeconds } = await preempt(t, async ({ signal, step }, cluster) => {
+    await step('first', () => seen.push('first'));
+    return step('second', async () => {
+      if (seen.length > 1) return 'whole';
+      await once(signal, 'abort');
+      seen.push((signal.reason as StoppedError).reason);
+      await cluster.sleep('8s');
+      return 'partial';
     });
-    t.same([seen, waitedSeconds], [['first', 'preempted'], 8]);
-    t.match(victim, {
-      attempt: 1,
-      result: { value: 'whole' },
-      attempts: [{ outcome: 'released', reason: /^preempted/ }, { outcome: 'succeeded' }],
-    });
-  },
-);
+  });
 
-t.test('P2: a handler that returns at its signal continues from its last checkpoint', async (t) => {
-  const { victim } = await play(t, async ({ signal, getCheckpoint, setCheckpoint }) => {
+  t.same([seen, waitedSeconds], [['first', 'preempted'], 8]);
+  t.match(victim, {
+    attempt: 1,
+    result: { value: 'whole' },
+    attempts: [{ outcome: 'released', reason: /^preempted/ }, { outcome: 'succeeded' }],
+  });
+});
+
+t.test('a handler that returns at its signal continues from its last checkpoint', async (t) => {
+  const { victim } = await preempt(t, async ({ signal, getCheckpoint, setCheckpoint }) => {
     const saved = await getCheckpoint('page');
     if (saved !== undefined) return saved;
     await once(signal, 'abort');
     await setCheckpoint('page', 7);
     return 'partial';
   });
+
   t.match(victim, { attempt: 1, result: { value: 7 } });
 });
 
 t.test('a victim that finishes without noticing its signal has succeeded', async (t) => {
-  const { victim } = await play(t, (_, cluster) => cluster.sleep('63s'));
+  const { victim } = await preempt(t, (_, cluster) => cluster.sleep('63s'));
   t.match(victim, { preemption: { count: 1 }, attempts: [{ outcome: 'succeeded' }] });
 });
 
-t.test('it has succeeded even after its stop timeout, with all its output', async (t) => {
-  const { victim } = await play(
-    t,
-    async ({ log }, cluster) => {
-      log('begun');
-      await cluster.sleep('2m');
-      log('done');
-      return 7;
-    },
-    async ({ client }) => t.ok((await client.getTask('victim')).stuckAt > 0, 'stuck meanwhile'),
-  );
-  t.match(victim, {
-    stuckAt: 0,
-    result: { value: 7, output: 'begun\ndone\n' },
-    attempts: [{ outcome: 'succeeded' }],
-  });
-});
+t.test(
+  'such a victim has succeeded even after its stop timeout, with all its output',
+  async (t) => {
+    const { victim } = await preempt(
+      t,
+      async ({ log }, cluster) => {
+        log('begun');
+        await cluster.sleep('2m');
+        log('done');
+        return 7;
+      },
+      async ({ client }) => t.ok((await client.getTask('victim')).stuckAt > 0, 'stuck meanwhile'),
+    );
+
+    t.match(victim, {
+      stuckAt: 0,
+      result: { value: 7, output: 'begun\ndone\n' },
+      attempts: [{ outcome: 'succeeded' }],
+    });
+  },
+);
 
 t.test('a step that outlasts the stop timeout is not repeated', async (t) => {
   const ran: string[] = [];
-  const { victim, waitedSeconds } = await play(t, async ({ step }, cluster) => {
+  const { victim, waitedSeconds } = await preempt(t, async ({ step }, cluster) => {
     for (const name of ['a', 'b'])
       await step(name, () => cluster.sleep('2m').then(() => ran.push(name)));
   });
+
   t.same([victim.state, ran, waitedSeconds], ['succeeded', ['a', 'b'], 60]);
 });
 
 t.test('a victim that notices its signal after its stop timeout runs again', async (t) => {
-  const { victim } = await play(t, async (context, cluster) => {
+  const { victim } = await preempt(t, async (context, cluster) => {
     await cluster.sleep('2m');
     return context.signal.aborted ? 'partial' : 'whole';
   });
+
   t.match(victim, {
     result: { value: 'whole' },
     attempts: [{ outcome: 'released' }, { outcome: 'succeeded' }],
@@ -117,7 +128,7 @@ for (const [name, outcome, act] of [
   ['the loss of its node', 'lost', (cluster: TestCluster) => cluster.loseWorker()],
 ] as const)
   t.test(`${name} ends a victim that has outlasted its stop timeout`, async (t) => {
-    const { victim } = await play(
+    const { victim } = await preempt(
       t,
       (_, cluster) => cluster.sleep('3m'),
       async (cluster) => act(cluster),
@@ -125,11 +136,12 @@ for (const [name, outcome, act] of [
     t.equal(victim.attempts[0]?.outcome, outcome);
   });
 
-t.test('a job is safe while it runs a step with one attempt', async (t) => {
-  const { victim, waitedSeconds } = await play(t, async ({ step, signal }, cluster) => {
+t.test('a job is not preempted while it runs a step with one attempt', async (t) => {
+  const { victim, waitedSeconds } = await preempt(t, async ({ step, signal }, cluster) => {
     await step('pay', () => cluster.sleep('90500ms'), { maxAttempts: 1 });
     await step('ship', () => Promise.race([cluster.sleep('1m'), once(signal, 'abort')]));
   });
+
   t.match(victim, { state: 'succeeded', preemption: { count: 1 } });
   t.ok(waitedSeconds === 30 || waitedSeconds === 31, `${waitedSeconds} s`);
 });

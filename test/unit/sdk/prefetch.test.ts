@@ -1,13 +1,20 @@
-/** Prefetching between the real leader and real workers, in virtual time. */
+/**
+ * A worker with quick tasks prefetches: it holds further tasks that wait for its slots. These tests
+ * have a real leader and real workers, in virtual time.
+ */
 import { PostponeError } from '../../../src/index.js';
 import { createTestCluster } from '../../../src/testing/index.js';
 import t, { type Test } from '../../exact-tap.js';
+
+/** The most tasks that a worker with one slot prefetches. */
+const MAX_PREFETCHED = 16;
 
 /** A worker with one slot. Each task sleeps for `ms`. With `hold`, its first attempt holds its queue. */
 async function open(t: Test, options: { prefetch?: boolean } = { prefetch: true }) {
   const cluster = await createTestCluster({ handlerWait: 0 });
   t.teardown(() => cluster.close());
   const { client } = cluster;
+
   const started: string[] = [];
   const work = async (input: unknown, { taskId }: { taskId: string }) => {
     const { ms, hold } = input as { ms: number; hold?: true };
@@ -19,6 +26,7 @@ async function open(t: Test, options: { prefetch?: boolean } = { prefetch: true 
   const startWorker = () =>
     cluster.startWorker({ handlers: { work }, capacity: { slots: 1 }, ...options });
   const worker = await startWorker();
+
   /** Submits t0 to t39, which take 2 ms unless `inputs` says otherwise, and lets the first three finish. */
   const submitBacklog = async (inputs: Record<number, object> = {}, taskOptions: object = {}) => {
     await client.queues.pause('work');
@@ -27,6 +35,7 @@ async function open(t: Test, options: { prefetch?: boolean } = { prefetch: true 
     await client.queues.resume('work');
     await cluster.advance(7);
   };
+
   const countPrefetched = async () => (await client.nodes.get(worker.nodeId)).prefetched ?? 0;
   return { cluster, client, worker, started, startWorker, submitBacklog, countPrefetched };
 }
@@ -38,7 +47,8 @@ t.test(
   async (t) => {
     const { cluster, worker, started, submitBacklog, countPrefetched } = await open(t);
     await submitBacklog();
-    t.same([await countPrefetched(), worker.stats.running, started.length], [16, 1, 4]);
+    t.same([await countPrefetched(), worker.stats.running, started.length], [MAX_PREFETCHED, 1, 4]);
+
     await cluster.advance('1s');
     t.same(started, IDS);
   },
@@ -70,6 +80,7 @@ t.test(
     await submitBacklog({ 3: { ms: 60_000 } }, { timeout: '2m' });
     await cluster.advance(100);
     t.equal(await countPrefetched(), 0);
+
     await startWorker();
     await cluster.advance('1s');
     t.match(await client.getTask('t4'), {
@@ -93,13 +104,16 @@ t.test('the wait for a slot does not count towards a timeout', async (t) => {
 t.test('no task is prefetched past one that is more urgent and needs a free slot', async (t) => {
   const { cluster, client, started, submitBacklog } = await open(t);
   await submitBacklog();
+
   await client.submit(
     'work',
     { ms: 2 },
     { id: 'urgent', queue: 'other', priority: 1, maxAttempts: 1 },
   );
   await cluster.advance('1s');
-  t.equal(started.indexOf('urgent'), 4 + 16);
+
+  // Only the four started tasks, and those that were already prefetched, go first.
+  t.equal(started.indexOf('urgent'), 4 + MAX_PREFETCHED);
 });
 
 t.test('a backlog under a concurrency limit is as fast as without prefetching', async (t) => {
@@ -110,11 +124,13 @@ t.test('a backlog under a concurrency limit is as fast as without prefetching', 
     const { client } = cluster;
     await client.queues.upsert('limited', { concurrency: 1 });
     for (let n = 0; n < 60; n++) await client.submit(n < 20 ? 'limited' : 'quick', null);
+
     const handlers = { limited: () => cluster.sleep(5), quick: () => cluster.sleep(2) };
     await cluster.startWorker({ handlers, capacity: { slots: 2 }, prefetch });
     await cluster.advance(52);
     pending.push((await client.queues.get('limited')).counts.pending);
   }
+
   t.same(pending, [9, 9], 'the tasks that are still pending');
 });
 
@@ -128,14 +144,16 @@ t.test('tasks that wait on one node do not cost their queue its share of another
       await cluster.sleep('1m');
     },
   };
+
   await submitBacklog();
   for (let n = 0; n < 10; n++) await client.submit('report', null);
   await cluster.startWorker({ handlers, capacity: { slots: 5 }, prefetch: true });
   await cluster.advance(1);
+
   t.equal(running, 3, 'each queue has three of the six slots');
 });
 
-t.test('no prefetched task starts after its worker has heard of a reason against it', async (t) => {
+t.test('no prefetched task starts after a pause, a drain or a close', async (t) => {
   type Opened = Awaited<ReturnType<typeof open>>;
   const reasons: Record<string, (opened: Opened) => Promise<unknown>> = {
     'a pause of the queue': ({ client }) => client.queues.pause('work'),
@@ -143,11 +161,13 @@ t.test('no prefetched task starts after its worker has heard of a reason against
     'a pause of the worker': ({ worker }) => worker.pause(),
     'a close': async ({ worker }) => void worker.close({ timeout: '1s' }),
   };
+
   for (const [name, cause] of Object.entries(reasons)) {
     const opened = await open(t);
     await opened.submitBacklog();
     await cause(opened);
     await opened.cluster.advance('1s');
+
     t.same(opened.started, IDS.slice(0, 4), name);
     t.match(await opened.client.getTask('t3'), { attempts: [{ outcome: 'succeeded' }] });
     t.match(await opened.client.getTask('t4'), { state: 'pending', attempt: 0 });
@@ -157,6 +177,7 @@ t.test('no prefetched task starts after its worker has heard of a reason against
 t.test('a cancelled task does not start, and nothing starts after a hold', async (t) => {
   const { cluster, client, started, submitBacklog } = await open(t);
   await submitBacklog({ 6: { ms: 2, hold: true } });
+
   await client.cancel('t5');
   await cluster.advance('1s');
   t.same(started, ['t0', 't1', 't2', 't3', 't4', 't6']);
@@ -178,9 +199,11 @@ async function prefetchBesideVideo(
   await cluster.startWorker({ nodeId: 'other', handlers: slow, capacity });
   await client.submit(otherHandlers[0] as string, null);
   await cluster.advance(1);
+
   if (isPaused) await client.queues.pause('video');
   await client.submit('video', null, video);
   for (let n = 0; n < 40; n++) await client.submit('mail', null, { priority: 10 });
+
   const handlers = { mail: () => cluster.sleep(2) };
   await cluster.startWorker({ nodeId: 'mailer', handlers, capacity, prefetch: true });
   await cluster.advance(7);
@@ -206,20 +229,23 @@ t.test('less urgent work that cannot take such a node leaves prefetching on', as
     'its node cannot run mails': [t, {}, ['video']],
     'it is pinned to such a node': [t, onNode('other'), ['video']],
   };
+
   for (const [name, values] of Object.entries(cases))
-    t.equal(await prefetchBesideVideo(...values), 16, name);
+    t.equal(await prefetchBesideVideo(...values), MAX_PREFETCHED, name);
 });
 
 t.test('prefetching pauses for 100 ms after a task has overtaken the backlog', async (t) => {
   const { cluster, client, started, countPrefetched } = await open(t);
   await Promise.all(Array.from({ length: 200 }, () => client.submit('work', { ms: 2 })));
   await cluster.advance(7);
+
   await client.submit('work', { ms: 2 }, { id: 'link', queue: 'other' });
   while (!started.includes('link')) await cluster.advance(1);
   await cluster.advance(50);
   t.equal(await countPrefetched(), 0);
+
   await cluster.advance(55);
-  t.equal(await countPrefetched(), 16);
+  t.equal(await countPrefetched(), MAX_PREFETCHED);
 });
 
 t.test('backlogs in several queues or groups do not pause their own prefetching', async (t) => {
@@ -231,25 +257,29 @@ t.test('backlogs in several queues or groups do not pause their own prefetching'
       );
       await cluster.advance(1);
     }
+
     for (let n = 0; n < 5; n++) {
       await cluster.advance(40);
-      t.equal(await countPrefetched(), 16, field);
+      t.equal(await countPrefetched(), MAX_PREFETCHED, field);
     }
   }
 });
 
 t.test('a cancel of pending tasks includes the prefetched ones that match', async (t) => {
+  // Each filter comes with the number of tasks that will have started in the end.
   const filters = [
     [{ state: 'pending' }, 4],
     [{ state: 'backlog' }, 4],
     [{ state: 'delayed' }, 40],
     [{ state: 'pending', queue: 'other' }, 40],
   ] as const;
+
   for (const [filter, expected] of filters) {
     const { cluster, client, started, submitBacklog } = await open(t);
     await submitBacklog();
     const { changed } = await client.cancelTasks(filter);
     await cluster.advance('1s');
+
     t.same([started.length, changed], [expected, 40 - expected], JSON.stringify(filter));
     t.match(await client.getTask('t3'), { state: 'succeeded' });
     t.match(await client.getTask('t4'), { state: expected === 4 ? 'cancelled' : 'succeeded' });
@@ -272,12 +302,14 @@ t.test('a node gets nothing while a task waits for what a running task holds the
   const resources = { memoryMiB: 100 };
   for (let n = 0; n < 3; n++) await client.submit('large', null, { resources });
   for (let n = 0; n < 40; n++) await client.submit('quick', null);
+
   const { nodeId } = await cluster.startWorker({
     handlers: { large: () => cluster.sleep(50), quick: () => cluster.sleep(2) },
     capacity: { slots: 2, ...resources },
     prefetch: true,
   });
   await cluster.advance(7);
+
   const node = await client.nodes.get(nodeId);
   t.same([node.used.slots, node.prefetched ?? 0], [2, 0]);
 });

@@ -15,18 +15,20 @@ async function open(t: Test, handlers: Handlers, slots = 16) {
   t.teardown(() => cluster.close());
   await cluster.startWorker({ handlers, capacity: { slots } });
   const { client } = cluster;
+
   const findAlert = async () =>
     (await client.cluster.getAlerts()).find(({ code }) => code === 'queueFailing');
   return {
     cluster,
     client,
     findAlert,
+    /** Submits `count` deliveries, numbered from `from`, with one group for each receiver. */
     send: (count: number, from = 0, receivers = 10) =>
       Promise.all(
-        Array.from({ length: count }, (_, at) =>
-          client.submit('deliver', from + at, {
+        Array.from({ length: count }, (_, index) =>
+          client.submit('deliver', from + index, {
             ...DELIVERY,
-            group: `host-${(from + at) % receivers}`,
+            group: `host-${(from + index) % receivers}`,
           }),
         ),
       ),
@@ -51,8 +53,10 @@ t.test('when every receiver is down, the alert lasts from the outage to the repa
     if (isDown) throw new Error('the receiver responded with 503');
   };
   const { client, send, watch, findAlert, listIds } = await open(t, { deliver });
+
   await send(100);
   t.equal(await watch(0.5), '.');
+
   isDown = true;
   await send(30);
   t.match(await watch(3), /^\.{0,4}!+$/, 'despite the successes just before');
@@ -61,39 +65,45 @@ t.test('when every receiver is down, the alert lasts from the outage to the repa
     about: 'failures?queue=deliver',
     text: /30 tasks are waiting for a retry/,
   });
+
   t.match(await client.queues.get('deliver'), {
     retrying: 30,
     delayed: 0,
     pendingReasons: { backoff: 30 },
     recent: { failureRate: 0 },
   });
+
   const { groups } = await client.getErrorGroups({ state: 'retrying' });
   t.match(groups, [{ what: 'deliver', count: 30, sample: /responded with 503/ }]);
   const fingerprint = groups[0]?.fingerprint as string;
   t.equal((await listIds({ state: 'retrying', fingerprint })).length, 30);
   t.same(await listIds({ state: 'retrying', fingerprint: '0'.repeat(12) }), []);
   t.equal((await client.getErrorGroups()).count, 0, 'none has failed for good');
+
   t.match(await watch(18), /^!+$/, 'also between rounds of attempts that are ten minutes apart');
+
   isDown = false;
   t.match(await watch(1, () => send(5)), /\.$/);
   t.match(await watch(4), /^\.+$/, 'although old tasks still wait out their backoffs');
 });
 
 slow.test('the alert stays quiet while most tasks get through', async (t) => {
-  type Deliver = (at: number, attempt: number, hang: () => Promise<void>) => unknown;
+  type Deliver = (index: number, attempt: number, hang: () => Promise<void>) => unknown;
   const fail = (): never => {
     throw new Error('down');
   };
   const cases: Record<string, Deliver> = {
-    'a fifth of the first attempts fail': (at, attempt) => at % 5 === 0 && attempt === 1 && fail(),
-    'one receiver in ten is dead': (at) => at % 10 === 9 && fail(),
-    'one receiver in ten hangs': (at, _, hang) => at % 10 === 9 && hang().then(fail),
+    'a fifth of the first attempts fail': (index, attempt) =>
+      index % 5 === 0 && attempt === 1 && fail(),
+    'one receiver in ten is dead': (index) => index % 10 === 9 && fail(),
+    'one receiver in ten hangs': (index, _, hang) => index % 10 === 9 && hang().then(fail),
   };
+
   for (const [name, act] of Object.entries(cases))
     for (const isBurst of [true, false]) {
       const opened = await open(t, {
-        deliver: (at, { attempt }): unknown =>
-          act(at as number, attempt, () => opened.cluster.sleep('20s')),
+        deliver: (index, { attempt }): unknown =>
+          act(index as number, attempt, () => opened.cluster.sleep('20s')),
       });
       const { send, watch } = opened;
       const seen = await watch(7, (round) =>
@@ -118,6 +128,7 @@ t.test('failed tries of steps count, although their tasks keep running', async (
     },
     2,
   );
+
   const order = (id: string) => client.submit('order', null, { id, maxAttempts: 20 });
   await order('first');
   await cluster.advance('5s');
@@ -130,7 +141,9 @@ t.test('failed tries of steps count, although their tasks keep running', async (
   t.match((await client.getErrorGroups({ state: 'retrying' })).groups, [
     { sample: /^step charge: .*503/ },
   ]);
+
   t.match(await watch(5, (round) => order(`o${round}`)), /^\.{1,5}!+$/);
+
   isDown = false;
   t.match(await watch(2), /\.$/);
   t.match(await client.queues.get('order'), { retrying: 0, counts: { succeeded: 11 } });
@@ -159,6 +172,7 @@ t.test(
       slow: (): Promise<void> => cluster.sleep('2s').then(() => Promise.reject(new Error('late'))),
       lastTry: (_, { step }) => step('call', () => Promise.reject(new Error('always'))),
     });
+
     const submit = (id: string, options = {}) =>
       client.submit(id, null, { id, queue: 'q', ...options });
     for (const id of ['postponed', 'postponedStep', 'failedThenPostponed', 'lastTry'])
@@ -166,19 +180,24 @@ t.test(
     await submit('slow', { timeout: '1s', backoff: { delay: '1h' } });
     await client.submit('slow', null, { id: 'later', queue: 'q', delay: '1d' });
     await cluster.advance('1m');
+
     t.match(await client.getTask('slow'), { attempts: [{ outcome: 'timedOut' }] });
+    // The failures are one try of failedThenPostponed, three of lastTry, and the timeout of slow.
     t.match(await client.queues.get('q'), {
       retrying: 1,
       delayed: 2,
       recent: { failedAttempts: 1 + 3 + 1 },
     });
+
     t.same(await listIds({ state: 'retrying' }), ['slow']);
     t.same(await listIds({ pendingReason: 'retrying' }), ['slow']);
     t.same(await listIds({ state: 'delayed' }), ['later', 'postponed']);
     t.same(await listIds({ pendingReason: 'delayed' }), ['later', 'postponed', 'slow']);
     t.equal((await client.getErrorGroups({ state: 'retrying', since: cluster.now() })).count, 0);
+
     await client.cancelTasks({ state: 'retrying' });
     t.same(await listIds({ state: 'cancelled' }), ['slow']);
+
     await client.queues.pause('q');
     await client.retry('lastTry');
     await client.retry('slow');
@@ -202,6 +221,7 @@ t.test('a postponement is no failure, however many steps have failed beside it',
         ),
       ),
   });
+
   await client.submit('calls', null);
   await cluster.advance('1m');
   t.match(await client.queues.get('calls'), { retrying: 0, recent: { failedAttempts: STEPS } });
@@ -213,6 +233,7 @@ t.test('a group says when no node can run its tasks', async (t) => {
   await client.submit('hang', null, { queue: 'q', group: 'waits' });
   await client.submit('unknown', null, { queue: 'q', group: 'stuck' });
   await cluster.advance('1s');
+
   const { groups } = await client.queues.getGroups('q');
   const causes = Object.fromEntries(groups.map(({ name, bottleneck }) => [name, bottleneck?.code]));
   t.match(causes, { stuck: 'noSuchNode', waits: 'turn' });

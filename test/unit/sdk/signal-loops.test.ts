@@ -5,6 +5,7 @@ import t, { type Test } from '../../exact-tap.js';
 
 type Run = (input: number, context: HandlerContext) => unknown;
 
+/** Submits one task of the handler `main`, with the input 0. `send` sends it the signal `item`. */
 async function start(t: Test, main: Run, wrap = (run: Run): Handlers => ({ main: run })) {
   const nap: Run = (_, { sleep }) => sleep('nap', '9d');
   const handlers: Handlers = { ...wrap(main), nap };
@@ -12,12 +13,13 @@ async function start(t: Test, main: Run, wrap = (run: Run): Handlers => ({ main:
   t.teardown(() => cluster.close());
   const { client } = cluster;
   await client.submit('main', 0, { id: 'task', delay: '1s' });
+
   return {
     cluster,
     client,
     send: (value: string) => client.signal('task', 'item', value, { requestId: value }),
     /** The task's value, the code of its error, or its state, after this much time. */
-    async after(duration: string): Promise<unknown> {
+    async outcomeAfter(duration: string): Promise<unknown> {
       await cluster.advance(duration);
       const { state, result } = await client.getTask('task');
       if (state === 'succeeded') return result?.value;
@@ -25,48 +27,56 @@ async function start(t: Test, main: Run, wrap = (run: Run): Handlers => ({ main:
     },
   };
 }
+
 type Story = Awaited<ReturnType<typeof start>>;
 
-t.test('a wait behind one that has lost a race is refused, and a deploy repairs it', async (t) => {
-  let isRepaired = false;
-  const s = await start(t, async (_, { sleep, waitForSignal }) => {
-    let item = waitForSignal('item');
-    for (let round = 0; ; round++) {
-      const value = await Promise.race([item, sleep(`round ${round}`, '1m')]);
-      if (value !== undefined) return value;
-      if (!isRepaired) item = waitForSignal('item');
-    }
-  });
-  t.equal(await s.after('90s'), 'duplicateWait');
-  isRepaired = true;
-  await s.client.retry('task');
-  await s.after('2m');
-  await s.send('a');
-  t.equal(await s.after('1s'), 'a');
-});
+t.test(
+  'a second wait for a signal is refused while the first is open, until a deploy',
+  async (t) => {
+    let isRepaired = false;
+    const story = await start(t, async (_, { sleep, waitForSignal }) => {
+      let item = waitForSignal('item');
+      for (let round = 0; ; round++) {
+        const value = await Promise.race([item, sleep(`round ${round}`, '1m')]);
+        if (value !== undefined) return value;
+        if (!isRepaired) item = waitForSignal('item');
+      }
+    });
+
+    t.equal(await story.outcomeAfter('90s'), 'duplicateWait');
+
+    isRepaired = true;
+    await story.client.retry('task');
+    await story.outcomeAfter('2m');
+    await story.send('a');
+    t.equal(await story.outcomeAfter('1s'), 'a');
+  },
+);
 
 t.test('waits that begin together, or are concurrent, each take a signal', async (t) => {
-  const s = await start(t, (_, { sleep, waitForSignal }) =>
+  const story = await start(t, (_, { sleep, waitForSignal }) =>
     Promise.all([
       waitForSignal('item'),
       waitForSignal('item'),
       sleep('first', '1s').then(() => waitForSignal('item', { concurrent: true })),
     ]),
   );
-  await s.after('1m');
-  for (const value of 'abc') await s.send(value);
-  t.same(await s.after('1s'), ['a', 'b', 'c']);
+
+  await story.outcomeAfter('1m');
+  for (const value of 'abc') await story.send(value);
+  t.same(await story.outcomeAfter('1s'), ['a', 'b', 'c']);
 });
 
 t.test('a wait that a cancel ends is not in the way of the undoing', async (t) => {
-  const s = await start(t, (_, { sleep, waitForSignal, nonCancellable }) =>
+  const story = await start(t, (_, { sleep, waitForSignal, nonCancellable }) =>
     Promise.race([sleep('limit', '1d'), waitForSignal('item')]).finally(() =>
       nonCancellable(() => waitForSignal('item')),
     ),
   );
-  await s.after('1m');
-  await s.client.cancel('task');
-  t.equal(await s.after('1m'), 'pending');
+
+  await story.outcomeAfter('1m');
+  await story.client.cancel('task');
+  t.equal(await story.outcomeAfter('1m'), 'pending');
 });
 
 const validate = (value: unknown) => ({ value: Number(value) });
@@ -77,6 +87,7 @@ const wrappers = {
       main: { input: { '~standard': { version: 1, vendor: 'test', validate } }, run: run as never },
     }),
 };
+
 for (const [name, wrap] of Object.entries(wrappers))
   t.test(`continueAsNew keeps signals and their ids, through lost workers: ${name}`, async (t) => {
     const effects = new Map<string, string>();
@@ -88,72 +99,84 @@ for (const [name, wrap] of Object.entries(wrappers))
       );
       return round === 3 ? 'done' : continueAsNew(round + 1);
     };
-    const s = await start(t, main, wrap);
-    s.cluster.loseWorkerAtEachStep('main');
-    for (const value of 'abc') await s.send(value);
-    await s.after('5m');
-    t.match(await s.client.listCheckpoints('task'), [{ kind: 'wait' }]);
-    for (const value of 'ad') await s.send(value);
-    t.equal(await s.after('5m'), 'done');
+
+    const story = await start(t, main, wrap);
+    story.cluster.loseWorkerAtEachStep('main');
+    for (const value of 'abc') await story.send(value);
+    await story.outcomeAfter('5m');
+    t.match(await story.client.listCheckpoints('task'), [{ kind: 'wait' }]);
+
+    // The repeated signal `a` must be ignored, although its round is over.
+    for (const value of 'ad') await story.send(value);
+    t.equal(await story.outcomeAfter('5m'), 'done');
     t.same([...effects.values()], ['0a', '1b', '2c', '3d']);
   });
 
-t.test('it completes steps, cancels children, and keeps what an open wait takes', async (t) => {
-  const s: Story = await start(t, (round, { step, waitForSignal, runChildren, continueAsNew }) => {
-    if (round === 1) return Promise.all([waitForSignal('item'), waitForSignal('item')]);
-    void waitForSignal('item');
-    void runChildren('children', [{ name: 'nap' }]);
-    void step('late', async ({ attempt }) => {
-      if (attempt === 1) throw new Error('once');
-      for (const value of 'ab') await s.send(value);
-    });
-    return continueAsNew(1);
-  });
-  t.same(await s.after('5m'), ['a', 'b']);
-  t.match(await s.client.listTasks({ queue: 'nap' }), [{ state: 'cancelled' }]);
+t.test('continueAsNew completes steps, cancels children, and keeps unused signals', async (t) => {
+  const story: Story = await start(
+    t,
+    (round, { step, waitForSignal, runChildren, continueAsNew }) => {
+      if (round === 1) return Promise.all([waitForSignal('item'), waitForSignal('item')]);
+      void waitForSignal('item');
+      void runChildren('children', [{ name: 'nap' }]);
+      void step('late', async ({ attempt }) => {
+        if (attempt === 1) throw new Error('once');
+        for (const value of 'ab') await story.send(value);
+      });
+      return continueAsNew(1);
+    },
+  );
+
+  t.same(await story.outcomeAfter('5m'), ['a', 'b']);
+  t.match(await story.client.listTasks({ queue: 'nap' }), [{ state: 'cancelled' }]);
 });
 
 for (const isSeen of [true, false])
-  t.test(`a cancel ${isSeen ? 'before' : 'during'} it is undone once`, async (t) => {
+  t.test(`a cancel ${isSeen ? 'before' : 'during'} continueAsNew is undone once`, async (t) => {
     const undone: number[] = [];
-    const s: Story = await start(t, async (round, { step, continueAsNew, nonCancellable }) => {
+    const story: Story = await start(t, async (round, { step, continueAsNew, nonCancellable }) => {
       try {
-        const cancelled = step('cancel', async () => void (await s.client.cancel('task')));
+        const cancelled = step('cancel', async () => void (await story.client.cancel('task')));
         if (isSeen || round > 0) await cancelled;
         await continueAsNew(round + 1);
       } finally {
         await nonCancellable(() => step('undo', () => undone.push(round)));
       }
     });
-    t.equal(await s.after('1m'), 'cancelled');
+
+    t.equal(await story.outcomeAfter('1m'), 'cancelled');
     t.same(undone, [isSeen ? 0 : 1]);
   });
 
-t.test('a cancel ends a handler that only continues', async (t) => {
-  const s: Story = await start(t, (round, { continueAsNew }) => {
-    if (round === 2) void s.client.cancel('task');
+t.test('a cancel ends a handler that only calls continueAsNew', async (t) => {
+  const story: Story = await start(t, (round, { continueAsNew }) => {
+    if (round === 2) void story.client.cancel('task');
     return round === 200 ? 'unnoticed' : continueAsNew(round + 1);
   });
-  t.equal(await s.after('1m'), 'cancelled');
+  t.equal(await story.outcomeAfter('1m'), 'cancelled');
 });
 
-t.test('a retry has the latest input, and a fresh one the first', async (t) => {
+t.test('a retry gets the latest input, and a fresh retry the first input', async (t) => {
   const inputs: unknown[] = [];
   const large = 'x'.repeat(5000);
-  const s = await start(t, (input, { continueAsNew }) => {
+  const story = await start(t, (input, { continueAsNew }) => {
     inputs.push(input);
     if (input === 0) return continueAsNew(large);
     throw Object.assign(new Error('broken'), { nonRetryable: true });
   });
+
   for (const fresh of [false, true]) {
-    await s.after('1m');
-    await s.client.retry('task', { fresh });
+    await story.outcomeAfter('1m');
+    await story.client.retry('task', { fresh });
   }
-  await s.after('1m');
+  await story.outcomeAfter('1m');
+
   t.same(inputs, [0, large, large, 0, large]);
 });
 
-t.test('inside a step it is refused', async (t) => {
-  const s = await start(t, (_, { step, continueAsNew }) => step('outer', () => continueAsNew(1)));
-  t.equal(await s.after('1m'), 'nestedStep');
+t.test('continueAsNew is refused inside a step', async (t) => {
+  const story = await start(t, (_, { step, continueAsNew }) =>
+    step('outer', () => continueAsNew(1)),
+  );
+  t.equal(await story.outcomeAfter('1m'), 'nestedStep');
 });

@@ -1,82 +1,104 @@
-/** A step that waits for its next try in its slot, crossed with timeouts, limits, holds and stops. */
+/**
+ * During a short backoff, a step waits for its next try in its slot. After a minute of backoffs,
+ * its task is suspended instead. These tests combine that with timeouts, limits, holds and stops.
+ */
 import { Mutex } from 'async-mutex';
 import { type Handler, PostponeError, RetryAfterError } from '../../../src/index.js';
 import { getCurrentOwner } from '../../../src/worker/executors/handler/code-owner.js';
 import type { Test } from '../../exact-tap.js';
 import t from '../../exact-tap.js';
 import { containing } from '../../pattern.js';
-import { hang, raise, start } from './step-cluster.js';
+import { hang, raise, START, start } from './step-cluster.js';
 
-const down = raise(new Error('down'));
-const every = (delay: string) => ({ backoff: { delay, maxDelay: delay, jitter: 0 } });
+const fail = raise(new Error('down'));
+const fixedBackoff = (delay: string) => ({ backoff: { delay, maxDelay: delay, jitter: 0 } });
 
-/** `flaky` makes a handler that logs the second of each try, and the name of what its `catch` sees. */
 async function setUp(t: Test) {
-  const test = await start(t, 0);
-  const second = () => Math.round((test.cluster.now() - 2e12) / 1000);
+  const setup = await start(t, { handlerWait: 0 });
+  const nowSeconds = () => Math.round((setup.cluster.now() - START) / 1000);
+
+  /**
+   * Makes a handler whose parallel steps each succeed on try number `tries`. It logs the second of
+   * each try, and the name of any error that it catches. If the task has an input, the handler
+   * instead puts a hold on its queue or group.
+   */
   const flaky =
     (tries: number, names = ['call']): Handler =>
     (hold, { step }) => {
       if (hold) throw new RetryAfterError('429', hold.delay, { [hold.scope]: true });
       const call = (name: string) =>
-        step(name, ({ attempt }) => (test.log.push(second()) && attempt >= tries) || down());
+        step(name, ({ attempt }) => {
+          setup.log.push(nowSeconds());
+          return attempt >= tries || fail();
+        });
       return Promise.all(names.map(call)).then(
         () => 'done',
-        (error) => test.log.push(error.name) && Promise.reject(error),
+        (error) => {
+          setup.log.push(error.name);
+          return Promise.reject(error);
+        },
       );
     };
-  return { ...test, second, flaky };
+
+  return { ...setup, nowSeconds, flaky };
 }
 
-t.test('the sum of the backoffs decides, in whichever run they began', async (t) => {
+t.test('a task is suspended once its backoffs exceed a minute, also across a deploy', async (t) => {
   for (const trouble of ['none', 'deploy']) {
-    const { cluster, log, flaky, deploy, submit, after } = await setUp(t);
-    await submit(flaky(5), { ...every('30s'), maxAttempts: 5 });
-    await after('10s');
+    const { cluster, log, flaky, deploy, submit, outcomeAfter } = await setUp(t);
+    await submit(flaky(5), { ...fixedBackoff('30s'), maxAttempts: 5 });
+    await outcomeAfter('10s');
+
     if (trouble === 'deploy')
       await cluster.workers[0]?.close({ timeout: 0 }).then(() => deploy(flaky(5)));
-    t.equal(await after('5m'), 'done');
+
+    t.equal(await outcomeAfter('5m'), 'done');
     t.same(log, [0, 30, 60, 'SuspendedError', 90, 'SuspendedError', 120], trouble);
   }
 });
 
 t.test(
-  'the timeout rests on the worker and the leader, and each retry has all of it',
+  'the timeout is paused during a backoff, and each retry gets the whole timeout',
   async (t) => {
-    const { cluster, client, log, submit, after } = await setUp(t);
+    const { cluster, client, log, submit, outcomeAfter } = await setUp(t);
     const main: Handler = (_, { step }) =>
       step('call', async ({ attempt }) => {
         log.push(getCurrentOwner()?.remainingBlockMs(0));
         await cluster.sleep('9s');
-        return attempt === 3 || down();
+        return attempt === 3 || fail();
       });
-    await submit(main, { ...every('30s'), timeout: '10s', stopTimeout: '1s' });
-    t.same([await after('2m'), log], [true, [11_000, 11_000, 11_000]]);
+
+    await submit(main, { ...fixedBackoff('30s'), timeout: '10s', stopTimeout: '1s' });
+    // Each try may block for the whole timeout plus the stop timeout.
+    t.same([await outcomeAfter('2m'), log], [true, [11_000, 11_000, 11_000]]);
     t.match(await client.getTask('main'), { attempts: [{ outcome: 'succeeded' }] });
   },
 );
 
-t.test('the watchdog limits code that blocks while the timeout rests', async (t) => {
-  const { cluster, log, submit, after } = await setUp(t);
+t.test('the watchdog limits code that blocks while the timeout is paused', async (t) => {
+  const { cluster, log, submit, outcomeAfter } = await setUp(t);
   const main: Handler = (_, { step }) => {
     void cluster.sleep('20s').then(() => log.push(getCurrentOwner()?.remainingBlockMs(4000)));
-    return step('call', down);
+    return step('call', fail);
   };
-  await submit(main, { ...every('30s'), timeout: '10s', stopTimeout: '1s' });
-  t.same([await after('25s'), log], ['running', [7000]]);
+
+  await submit(main, { ...fixedBackoff('30s'), timeout: '10s', stopTimeout: '1s' });
+  // Code that has blocked for 4 s has 7 s left of the timeout plus the stop timeout.
+  t.same([await outcomeAfter('25s'), log], ['running', [7000]]);
 });
 
 t.test('a retry that hangs uses a try, also after a finished step', async (t) => {
-  const { log, second, submit, after } = await setUp(t);
+  const { log, nowSeconds, submit, outcomeAfter } = await setUp(t);
   const main: Handler = async (_, { step }) => {
     await step('first', () => 1);
-    await step(
-      'call',
-      ({ attempt, signal }) => log.push(second()) && (attempt > 1 ? hang(signal) : down()),
-    );
+    await step('call', ({ attempt, signal }) => {
+      log.push(nowSeconds());
+      return attempt > 1 ? hang(signal) : fail();
+    });
   };
-  await submit(main, { ...every('20s'), timeout: '5s' });
-  t.same([await after('2m'), log], ['timedOut', [0, 20, 45]]);
+
+  await submit(main, { ...fixedBackoff('20s'), timeout: '5s' });
+  t.same([await outcomeAfter('2m'), log], ['timedOut', [0, 20, 45]]);
 });
 
 t.test('a step that hangs times out beside one that waits, is retried or polls', async (t) => {
@@ -85,14 +107,15 @@ t.test('a step that hangs times out beside one that waits, is retried or polls',
     [new RetryAfterError('429', '4s'), 18],
     [new PostponeError('4s'), 10],
   ] as const) {
-    const { log, second, submit, after } = await setUp(t);
+    const { log, nowSeconds, submit, outcomeAfter } = await setUp(t);
     const main: Handler = (_, { step }) =>
       Promise.allSettled([
-        step('hangs', ({ signal }) => hang(signal).finally(() => log.push(second()))),
+        step('hangs', ({ signal }) => hang(signal).finally(() => log.push(nowSeconds()))),
         step('fails', raise(error)),
       ]);
+
     await submit(main, { timeout: '10s' });
-    await after('19s');
+    await outcomeAfter('19s');
     t.same(log, [expected]);
   }
 });
@@ -100,12 +123,13 @@ t.test('a step that hangs times out beside one that waits, is retried or polls',
 t.test('a cancel or a deadline ends a backoff, and a wait for a limit', async (t) => {
   for (const delay of ['1s', '40s'])
     for (const end of ['cancelled', 'failed']) {
-      const { client, log, flaky, submit, after } = await setUp(t);
+      const { client, log, flaky, submit, outcomeAfter } = await setUp(t);
       await client.queues.upsert('main', { rateLimit: { max: 1, per: '30s' } });
-      await submit(flaky(2), { ...every(delay), deadline: new Date(2e12 + 10_000) });
-      t.equal(await after('9s'), 'running');
+      await submit(flaky(2), { ...fixedBackoff(delay), deadline: new Date(START + 10_000) });
+      t.equal(await outcomeAfter('9s'), 'running');
+
       if (end === 'cancelled') await client.cancel('main');
-      t.same([await after('2s'), log], [end, [0, 'StoppedError']]);
+      t.same([await outcomeAfter('2s'), log], [end, [0, 'StoppedError']]);
     }
 });
 
@@ -114,26 +138,33 @@ t.test('each retry of parallel steps counts once towards both rate limits', asyn
     ['20s', '7s'],
     ['7s', '20s'],
   ] as const) {
-    const { client, log, flaky, submit, after } = await setUp(t);
+    const { client, log, flaky, submit, outcomeAfter } = await setUp(t);
     await client.queues.upsert('main', {
       rateLimit: { max: 1, per: queue },
       perGroup: { rateLimit: { max: 1, per: group } },
     });
+
     await submit(flaky(2, ['a', 'b', 'c', 'd']), { group: 'g', timeout: '2s' });
     await client.submit('main', null, { group: 'g' });
-    await after('5s');
+    await outcomeAfter('5s');
+
     await client.retry('main');
     t.match((await client.explain('main')).facts.join(), containing('waits for a rate limit'));
-    t.same([await after('100s'), log], ['done', [0, 0, 0, 0, 20, 40, 60, 80, 100, 100, 100, 100]]);
+
+    t.same(
+      [await outcomeAfter('100s'), log],
+      ['done', [0, 0, 0, 0, 20, 40, 60, 80, 100, 100, 100, 100]],
+    );
   }
 });
 
 t.test('a spent quota suspends the task at once, and its retry counts once', async (t) => {
-  const { client, log, flaky, submit, after } = await setUp(t);
+  const { client, log, flaky, submit, outcomeAfter } = await setUp(t);
   await client.queues.upsert('main', { rateLimit: { max: 2, per: '1h' } });
-  await submit(flaky(4), { ...every('10s'), maxAttempts: 4 });
-  t.equal(await after('31s'), 'pending');
-  t.same([await after('2h'), log], ['done', [0, 30, 'SuspendedError', 3600, 3630]]);
+
+  await submit(flaky(4), { ...fixedBackoff('10s'), maxAttempts: 4 });
+  t.equal(await outcomeAfter('31s'), 'pending');
+  t.same([await outcomeAfter('2h'), log], ['done', [0, 30, 'SuspendedError', 3600, 3630]]);
 });
 
 for (const scope of ['queue', 'group'])
@@ -144,26 +175,29 @@ for (const scope of ['queue', 'group'])
       ['1h', false, 0, 'SuspendedError', 3601],
       ['1h', true, 0, 'SuspendedError', 21],
     ] as const) {
-      const { client, log, flaky, submit, after } = await setUp(t);
-      await submit(flaky(2), { ...every('5s'), group: 'g' });
-      await after('1s');
+      const { client, log, flaky, submit, outcomeAfter } = await setUp(t);
+      await submit(flaky(2), { ...fixedBackoff('5s'), group: 'g' });
+      await outcomeAfter('1s');
+
       await client.submit('main', { delay, scope }, { group: 'g', maxAttempts: 1 });
-      await after('19900ms');
+      await outcomeAfter('19900ms');
       if (isResumed) await client.queues.resume('main');
-      t.same([await after('61m'), log], ['done', expected]);
+
+      t.same([await outcomeAfter('61m'), log], ['done', expected]);
     }
   });
 
 t.test(
   'under a long limit, a step is still retried while another keeps the run going',
   async (t) => {
-    const { client, second, submit, after } = await setUp(t);
+    const { client, nowSeconds, submit, outcomeAfter } = await setUp(t);
     await client.queues.upsert('main', { rateLimit: { max: 1, per: '2m' } });
     await submit((_, { step }) => {
-      const call = step('call', ({ attempt }) => (attempt > 1 ? second() : down()));
+      const call = step('call', ({ attempt }) => (attempt > 1 ? nowSeconds() : fail()));
       return step('watch', () => call);
     });
-    t.equal(await after('3m'), 120);
+
+    t.equal(await outcomeAfter('3m'), 120);
   },
 );
 
@@ -172,26 +206,31 @@ t.test('a close waits for a backoff until its timeout, and throws nothing', asyn
     [5, 'done'],
     [30, 'pending'],
   ] as const) {
-    const { cluster, log, flaky, deploy, submit, after } = await setUp(t);
-    await submit(flaky(2), every(`${delay}s`));
-    await after('0s');
+    const { cluster, log, flaky, deploy, submit, outcomeAfter } = await setUp(t);
+    await submit(flaky(2), fixedBackoff(`${delay}s`));
+    await outcomeAfter('0s');
+
     await cluster.workers[0]?.close();
-    t.equal(await after('0s'), state);
+    t.equal(await outcomeAfter('0s'), state);
+
     await deploy(flaky(2));
-    t.same([await after('1m'), log], ['done', [0, delay]]);
+    t.same([await outcomeAfter('1m'), log], ['done', [0, delay]]);
   }
 });
 
 t.test(
   'a closing worker leaves the last retry to another worker, and throws nothing',
   async (t) => {
-    const { cluster, client, log, second, flaky, deploy, submit, after } = await setUp(t);
-    await submit(flaky(Number.POSITIVE_INFINITY), every('2s'));
-    await after('0s');
+    const { cluster, client, log, nowSeconds, flaky, deploy, submit, outcomeAfter } =
+      await setUp(t);
+    await submit(flaky(Number.POSITIVE_INFINITY), fixedBackoff('2s'));
+    await outcomeAfter('0s');
+
     await deploy(flaky(1));
     await cluster.workers[0]?.close();
-    t.equal(second(), 4, 'the close does not wait for its timeout');
-    t.same([await after('1s'), log], ['done', [0, 2, 4]]);
+
+    t.equal(nowSeconds(), 4, 'the close does not wait for its timeout');
+    t.same([await outcomeAfter('1s'), log], ['done', [0, 2, 4]]);
     t.match(await client.getTask('main'), {
       attempts: [{ outcome: 'suspended' }, { outcome: 'succeeded' }],
     });
@@ -199,12 +238,12 @@ t.test(
 );
 
 t.test('first tries still start on a closing worker, beside a retry that it leaves', async (t) => {
-  const { cluster, log, deploy, submit, after } = await setUp(t);
-  const on =
+  const { cluster, log, deploy, submit, outcomeAfter } = await setUp(t);
+  const handlerOf =
     (worker: string): Handler =>
     async (_, { step }) => {
       const run = (name: string) => void log.push(`${name} on ${worker}`);
-      const call = step('call', () => (worker === 'old' ? down() : run('call')), {
+      const call = step('call', () => (worker === 'old' ? fail() : run('call')), {
         maxAttempts: 2,
       });
       const others = step('slow', () => cluster.sleep('5s')).then(() =>
@@ -213,53 +252,65 @@ t.test('first tries still start on a closing worker, beside a retry that it leav
       await Promise.all([call, others]).catch((error) => log.push(error.name));
       return 'done';
     };
-  await submit(on('old'), { ...every('1s'), maxAttempts: 1 });
-  await after('0s');
-  await deploy(on('new'));
+
+  await submit(handlerOf('old'), { ...fixedBackoff('1s'), maxAttempts: 1 });
+  await outcomeAfter('0s');
+
+  await deploy(handlerOf('new'));
   await cluster.workers[0]?.close();
-  t.same([await after('1s'), log], ['done', ['once on old', 'call on new']]);
+  t.same([await outcomeAfter('1s'), log], ['done', ['once on old', 'call on new']]);
 });
 
 t.test('a last retry is also left if its backoff has ended in an earlier run', async (t) => {
-  const { cluster, log, deploy, submit, after } = await setUp(t);
-  const on =
+  const { cluster, log, deploy, submit, outcomeAfter } = await setUp(t);
+  const handlerOf =
     (worker: string): Handler =>
     async (_, { step }) => {
       await cluster.sleep('1s');
-      return step('call', () => (log.push(worker) && worker === 'new') || down());
+      return step('call', () => {
+        log.push(worker);
+        return worker === 'new' || fail();
+      });
     };
-  await submit(on('old'), { ...every('2m'), maxAttempts: 2 });
-  await after('121500ms');
+
+  await submit(handlerOf('old'), { ...fixedBackoff('2m'), maxAttempts: 2 });
+  await outcomeAfter('121500ms');
+
   await cluster.workers[0]?.close();
-  await deploy(on('new'));
-  t.same([await after('1m'), log], [true, ['old', 'new']]);
+  await deploy(handlerOf('new'));
+  t.same([await outcomeAfter('1m'), log], [true, ['old', 'new']]);
 });
 
-t.test('a timeout behind the lock of a backoff is free, unlike one in other code', async (t) => {
-  const { cluster, client, deploy } = await setUp(t);
-  const mutex = new Mutex();
-  await deploy(async (id, { step }) => {
-    if (id === 'begun') await step('first', () => 1);
-    if (id === 'slow') await cluster.sleep('31s');
-    await mutex.runExclusive(() =>
-      step('call', ({ attempt }) => id !== 'holder' || attempt > 1 || down()),
-    );
-  });
-  const expected = {
-    holder: 'succeeded',
-    next: 'suspended',
-    begun: 'suspended',
-    once: 'timedOut',
-    slow: 'timedOut',
-  };
-  for (const id of Object.keys(expected))
-    await client.submit('main', id, {
-      id,
-      ...every('30s'),
-      timeout: '10s',
-      maxAttempts: id === 'once' ? 1 : 2,
+t.test(
+  'a timeout costs no attempt if the task waited for a lock held during a backoff',
+  async (t) => {
+    const { cluster, client, deploy } = await setUp(t);
+    const mutex = new Mutex();
+    await deploy(async (id, { step }) => {
+      if (id === 'begun') await step('first', () => 1);
+      if (id === 'slow') await cluster.sleep('31s');
+      await mutex.runExclusive(() =>
+        step('call', ({ attempt }) => id !== 'holder' || attempt > 1 || fail()),
+      );
     });
-  await cluster.advance('40s');
-  for (const [id, outcome] of Object.entries(expected))
-    t.equal((await client.getTask(id)).attempts[0]?.outcome, outcome, id);
-});
+    const expected = {
+      holder: 'succeeded',
+      next: 'suspended',
+      begun: 'suspended',
+      once: 'timedOut',
+      slow: 'timedOut',
+    };
+
+    for (const id of Object.keys(expected))
+      await client.submit('main', id, {
+        id,
+        ...fixedBackoff('30s'),
+        timeout: '10s',
+        maxAttempts: id === 'once' ? 1 : 2,
+      });
+    await cluster.advance('40s');
+
+    for (const [id, outcome] of Object.entries(expected))
+      t.equal((await client.getTask(id)).attempts[0]?.outcome, outcome, id);
+  },
+);

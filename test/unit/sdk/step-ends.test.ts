@@ -6,27 +6,35 @@ import pLimit from 'p-limit';
 import { type Handler, PostponeError, SuspendedError } from '../../../src/index.js';
 import t from '../../exact-tap.js';
 import { slow } from '../../slow.js';
-import { hang, ONCE, raise, start } from './step-cluster.js';
+import { hang, ONCE, raise, START, start } from './step-cluster.js';
 
-const down = raise(new Error('down'));
-const LONG = { backoff: { delay: '1h' } };
+const fail = raise(new Error('down'));
+const LONG_BACKOFF = { backoff: { delay: '1h' } };
 
-t.test('backoffs can take all slots, and a shutdown during one is free', async (t) => {
-  const { cluster, client, deploy } = await start(t);
-  const main: Handler = (_, { step }) =>
-    step('call', ({ attempt }) => attempt > 1 || down(), {
-      maxAttempts: 2,
-      backoff: { delay: '9s' },
-    });
-  const worker = await deploy(main);
-  const tasks = await Promise.all(Array.from({ length: 12 }, () => client.submit('main', 0, ONCE)));
-  await cluster.advance('1s');
-  t.equal(worker.stats.running, 10);
-  await worker.close({ timeout: 0 });
-  await deploy(main);
-  await cluster.advance('1m');
-  for (const { id } of tasks) t.match(await client.getTask(id), { state: 'succeeded' });
-});
+t.test(
+  'backoffs can take all slots, and a shutdown during a backoff costs no attempt',
+  async (t) => {
+    const { cluster, client, deploy } = await start(t);
+    const main: Handler = (_, { step }) =>
+      step('call', ({ attempt }) => attempt > 1 || fail(), {
+        maxAttempts: 2,
+        backoff: { delay: '9s' },
+      });
+
+    const worker = await deploy(main);
+    const tasks = await Promise.all(
+      Array.from({ length: 12 }, () => client.submit('main', 0, ONCE)),
+    );
+    await cluster.advance('1s');
+    // The worker has ten slots.
+    t.equal(worker.stats.running, 10);
+
+    await worker.close({ timeout: 0 });
+    await deploy(main);
+    await cluster.advance('1m');
+    for (const { id } of tasks) t.match(await client.getTask(id), { state: 'succeeded' });
+  },
+);
 
 for (const end of [
   'backoff',
@@ -40,19 +48,22 @@ for (const end of [
   'shutdown',
 ])
   t.test(`open and later steps release their limiter, except in a shutdown: ${end}`, async (t) => {
-    const { cluster, client, log, effect, submit, after } = await start(t, 0);
+    const { cluster, client, log, effect, submit, outcomeAfter } = await start(t, {
+      handlerWait: 0,
+    });
     const limit = pLimit(1);
     const bodies: Record<string, () => unknown> = {
-      backoff: down,
+      backoff: fail,
       postponed: raise(new PostponeError('1h')),
       invalid: () => new Map(),
       returned: () => 1,
     };
+
     await submit(
       async (_, { step, setCheckpoint }) => {
         await client.queues.pause('main');
         const first = limit(() =>
-          step('first', bodies[end] ?? (({ signal }) => hang(signal)), LONG),
+          step('first', bodies[end] ?? (({ signal }) => hang(signal)), LONG_BACKOFF),
         );
         const later = limit(() => step('second', () => 1).then(() => step('third', effect('ran'))))
           .catch(() => limit(() => setCheckpoint('late', 1)))
@@ -61,26 +72,32 @@ for (const end of [
       },
       end === 'timeout' ? { timeout: '5s' } : {},
     );
-    await after('1s');
+    await outcomeAfter('1s');
+
     if (end === 'loss') await cluster.loseWorker();
     if (end === 'force') await client.cancel('main', { force: true });
     if (end === 'drain') await client.nodes.drain('worker-1', { deadline: '1s' });
     if (end === 'shutdown') await cluster.workers[0]?.close({ timeout: 0 });
-    await after('20s');
+    await outcomeAfter('20s');
+
     t.same([limit.activeCount, log], end === 'shutdown' ? [1, []] : [0, [true]]);
     t.notOk((await client.listCheckpoints('main')).some(({ name }) => name === 'late'));
   });
 
 t.test('a loop that catches the suspension neither spins nor resumes its task', async (t) => {
-  const { cluster, submit, after } = await start(t);
-  let [runs, rounds] = [0, 0];
+  const { cluster, submit, outcomeAfter } = await start(t);
+  let runs = 0;
+  let rounds = 0;
   await submit(async (_, { step }) => {
-    for (runs++; ; )
-      await step(`try ${rounds++}`, down, LONG).catch(() =>
+    runs++;
+    while (true)
+      await step(`try ${rounds++}`, fail, LONG_BACKOFF).catch(() =>
         rounds === 1 ? cluster.sleep('2s') : undefined,
       );
   });
-  t.same([await after('1m'), runs, rounds], ['pending', 1, 10_002]);
+
+  // A run that has ended rejects 10,000 further steps. After that, a step never settles.
+  t.same([await outcomeAfter('1m'), runs, rounds], ['pending', 1, 10_002]);
 });
 
 slow.test(
@@ -101,6 +118,7 @@ slow.test(
     console.log((await cluster.client.getTask(id)).state);
     await cluster.close();
     Promise.reject(new Error('other'));`;
+
     const args = ['--input-type=module', '-e', program];
     t.match(await promisify(execFile)(process.execPath, args), { stdout: 'succeeded\nother\n' });
   },
@@ -110,25 +128,30 @@ for (const trouble of ['none', 'loss', 'shutdown', 'ignored signal'])
   t.test(
     `timeouts use the tries of their step, which the handler can catch: ${trouble}`,
     async (t) => {
-      const { cluster, client, log, effect, deploy, submit, after } = await start(t, 0);
+      const { cluster, client, log, effect, deploy, submit, outcomeAfter } = await start(t, {
+        handlerWait: 0,
+      });
       const main: Handler = async (_, { step }) => {
         await step('charge', effect('charge'));
         try {
           await step('ship', ({ attempt, signal }) => {
             log.push(attempt);
-            return trouble === 'ignored signal' ? cluster.sleep('3m').then(down) : hang(signal);
+            return trouble === 'ignored signal' ? cluster.sleep('3m').then(fail) : hang(signal);
           });
         } catch (error) {
           await step('refund', effect('refund'));
           throw error;
         }
       };
+
       await submit(main, { timeout: '1m' });
-      await after('150s');
+      await outcomeAfter('150s');
+
       if (trouble === 'loss') await cluster.loseWorker();
       if (trouble === 'shutdown')
         await cluster.workers[0]?.close({ timeout: 0 }).then(() => deploy(main));
-      t.equal(await after('20m'), 'timedOut');
+
+      t.equal(await outcomeAfter('20m'), 'timedOut');
       const repeat = trouble === 'loss' || trouble === 'shutdown' ? [2] : [];
       t.same(log, ['charge', 1, 1, 2, ...repeat, 3, 'refund']);
       const { attempts } = await client.getTask('main');
@@ -139,19 +162,24 @@ for (const trouble of ['none', 'loss', 'shutdown', 'ignored signal'])
 t.test(
   'a timeout keeps a late value, repeats no single try, and is an attempt outside steps',
   async (t) => {
-    const { cluster, client, log, deploy } = await start(t, 0);
+    const { cluster, client, log, deploy } = await start(t, { handlerWait: 0 });
     await deploy(async (id, { step, signal }) => {
       await step('first', () => 1);
-      if (id === 'outside') await (log.push(id) && hang(signal));
-      await step(
-        'slow',
-        () => log.push(id) && (id === 'late' ? cluster.sleep('2m') : hang(signal)),
-      );
+      if (id === 'outside') {
+        log.push(id);
+        await hang(signal);
+      }
+      await step('slow', () => {
+        log.push(id);
+        return id === 'late' ? cluster.sleep('2m') : hang(signal);
+      });
     });
+
     const attempts = { late: 1, once: 1, outside: 2 };
     for (const [id, maxAttempts] of Object.entries(attempts))
       await client.submit('main', id, { id, maxAttempts, timeout: '1m' });
     await cluster.advance('10m');
+
     t.same(log.sort(), ['late', 'once', 'outside', 'outside']);
     t.match(await Promise.all(Object.keys(attempts).map((id) => client.getTask(id))), [
       { state: 'succeeded' },
@@ -161,14 +189,15 @@ t.test(
   },
 );
 
-t.test('a deadline ends a task whose timeouts are free', async (t) => {
-  const { cluster, submit, after } = await start(t);
+t.test('a deadline ends a task whose timeouts cost no attempts', async (t) => {
+  const { cluster, submit, outcomeAfter } = await start(t);
   const main: Handler = async (_, { step }) => {
     for (let n = 0; ; n++) await step(`part ${n}`, () => cluster.sleep('25s'));
   };
-  await submit(main, { timeout: '1m', deadline: new Date(2e12 + 600_000) });
-  t.equal(await after('9m'), 'running');
-  t.match(await after('3m'), /failed|deadline/);
+
+  await submit(main, { timeout: '1m', deadline: new Date(START + 600_000) });
+  t.equal(await outcomeAfter('9m'), 'running');
+  t.match(await outcomeAfter('3m'), /failed|deadline/);
 });
 
 for (const [change, expected] of Object.entries({
@@ -177,15 +206,19 @@ for (const [change, expected] of Object.entries({
   'removed wait': 'check hold release',
 }))
   t.test(`a cancel undoes the stored steps after a deploy: ${change}`, async (t) => {
-    const { client, log, effect, submit, after } = await start(t);
+    const { client, log, effect, submit, outcomeAfter } = await start(t);
     let deployed = '';
     await submit(async (_, { step, sleep, waitForSignal, nonCancellable }) => {
       if (deployed !== 'removed') await step('check', effect('check'));
       if (deployed === 'added') {
         await step(
           'audit',
-          ({ attempt, signal }) => log.push('audit') && (attempt === 1 || signal.aborted) && down(),
-          LONG,
+          ({ attempt, signal }) => {
+            log.push('audit');
+            const shouldFail = attempt === 1 || signal.aborted;
+            return shouldFail && fail();
+          },
+          LONG_BACKOFF,
         );
         await step('log', effect('log'));
       }
@@ -200,27 +233,30 @@ for (const [change, expected] of Object.entries({
         );
       }
     });
-    await after('1m');
+    await outcomeAfter('1m');
+
     deployed = change;
     await client.cancel('main');
-    t.same([await after('2h'), log.join(' ')], ['cancelled', expected]);
+    t.same([await outcomeAfter('2h'), log.join(' ')], ['cancelled', expected]);
   });
 
 t.test('a cancel still stops a loop whose steps were renamed', async (t) => {
-  const { client, log, effect, submit, after } = await start(t);
+  const { client, log, effect, submit, outcomeAfter } = await start(t);
   let prefix = 'mail';
   await submit(async (_, { step, sleep }) => {
     for (let n = 0; n < 30; n++) await step(`${prefix} ${n}`, effect(prefix));
     await sleep('rest', '1d');
   });
-  await after('1m');
+  await outcomeAfter('1m');
+
   prefix = 'send';
   await client.cancel('main');
-  t.same([await after('1m'), log.length], ['cancelled', 30 + 11]);
+  // Renamed steps look like added steps, so the cancel lets a few run (see added-steps.ts).
+  t.same([await outcomeAfter('1m'), log.length], ['cancelled', 30 + 11]);
 });
 
 t.test('a step that got the cancel behind a lock does not run in a replay', async (t) => {
-  const { client, log, effect, submit, after } = await start(t, 0);
+  const { client, log, effect, submit, outcomeAfter } = await start(t, { handlerWait: 0 });
   const mutex = new Mutex();
   const release = await mutex.acquire();
   await submit(async (_, { step, sleep, nonCancellable }) => {
@@ -231,9 +267,11 @@ t.test('a step that got the cancel behind a lock does not run in a replay', asyn
         nonCancellable(() => step('refund', effect('refund')).then(() => sleep('rest', '1m'))),
       );
   });
-  await after('1s');
+  await outcomeAfter('1s');
+
   await client.cancel('main');
-  await after('1s');
+  await outcomeAfter('1s');
   release();
-  t.same([await after('5m'), log], ['cancelled', ['charge', 'refund']]);
+
+  t.same([await outcomeAfter('5m'), log], ['cancelled', ['charge', 'refund']]);
 });

@@ -11,7 +11,7 @@ import { startMemoryManager } from '../../../src/testing/memory-manager.js';
 import { TestCluster } from '../../../src/testing/test-cluster.js';
 import { VirtualClock } from '../../../src/testing/virtual-clock.js';
 import t, { type Test } from '../../exact-tap.js';
-import { hang, raise } from './step-cluster.js';
+import { hang, raise, START } from './step-cluster.js';
 
 const handlers = defineHandlers({
   child: raise(Object.assign(new NonRetryableError('no'), { code: 'card', reason: 'funds' })),
@@ -23,7 +23,7 @@ const handlers = defineHandlers({
 });
 
 async function start(t: Test) {
-  const clock = new VirtualClock(2e12);
+  const clock = new VirtualClock(START);
   const manager = await startMemoryManager(clock.withLazyTimers(5000), silentLogger);
   await clock.idle();
   const cluster = new TestCluster(manager, clock, silentLogger, 0);
@@ -36,21 +36,30 @@ t.test('a retry under a limit, a hold or a short timeout keeps its slot', async 
     const cluster = await start(t);
     if (name === 'rateLimit')
       await cluster.client.queues.upsert('main', { rateLimit: { max: 100, per: '1s' } });
+
     let runs = 0;
-    const log: number[] = [];
+    const runOfEachTry: number[] = [];
     const error =
       name === 'heldQueue' ? new RetryAfterError('busy', '1s', { queue: true }) : 'down';
-    const run: Handler = (_, { step }) =>
-      ++runs && step('call', () => log.push(runs) === 5 || raise(error)());
+    const run: Handler = (_, { step }) => {
+      runs++;
+      return step('call', () => {
+        runOfEachTry.push(runs);
+        if (runOfEachTry.length === 5) return true;
+        throw error;
+      });
+    };
     const main = { run, ...(name === 'concurrency' && { concurrency: 1 }) };
     await cluster.startWorker({ handlers: { main } });
+
     await cluster.client.submit('main', null, {
       maxAttempts: 5,
       backoff: { delay: '1s', jitter: 0 },
       timeout: name === 'timeout' ? '8s' : '1h',
     });
     await cluster.advance('20s');
-    t.equal(log.join(' '), '1 1 1 1 1', `${name}: each try is in the first run`);
+
+    t.equal(runOfEachTry.join(' '), '1 1 1 1 1', `${name}: each try is in the first run`);
   }
 });
 
@@ -59,6 +68,7 @@ t.test("the fields of a child's error and the reason of a timeout are stored", a
   await cluster.startWorker({ handlers });
   const { id } = await cluster.client.submit('parent', null, { timeout: 100, maxAttempts: 1 });
   await cluster.advance(200);
+
   const { result, attempts } = await cluster.client.getTask(id);
   t.same([result?.value, attempts[0]?.reason], [[['card', 'funds']], 'timed out after 100 ms']);
 });

@@ -13,6 +13,8 @@ async function start(t: Test, handlers: Record<string, Run>, now = 2e12) {
   t.teardown(() => cluster.close());
   await cluster.startWorker({ handlers: handlers as Handlers, capacity: { slots: 3 } });
   const { client } = cluster;
+
+  /** Lets time pass. Returns the task's value, or the code of its error, or else its state. */
   const outcomeOf = async (id: string, after = '10s'): Promise<unknown> => {
     await cluster.advance(after);
     const { state, result } = await client.getTask(id);
@@ -24,37 +26,45 @@ async function start(t: Test, handlers: Record<string, Run>, now = 2e12) {
 t.test('a history of several pages is replayed and listed, and a sleep is ended', async (t) => {
   const count = isQuick ? 1200 : 9999;
   const indexes = Array.from({ length: count }, (_, index) => index);
-  let bodies = 0;
+  let stepRuns = 0;
   const { client, outcomeOf } = await start(t, {
     async long(_, { step, sleep }) {
-      const values = await Promise.all(indexes.map((n) => step(`${n}`, () => bodies++)));
+      const values = await Promise.all(indexes.map((n) => step(`${n}`, () => stepRuns++)));
       await sleep('month', '30d');
       return values.length;
     },
   });
+
   await client.submit('long', null, { id: 'a' });
   t.equal(await outcomeOf('a'), 'pending');
+
   await t.rejects(client.wake('a', 'week'), { code: 'notSleeping' });
   await client.wake('a', 'month');
-  t.same([await outcomeOf('a'), bodies], [count, count]);
+  t.same([await outcomeOf('a'), stepRuns], [count, count]);
+
   const values = (await client.listCheckpoints('a')).map(({ value }) => value);
   t.equal(values.join(), [...indexes, null].join());
 });
 
 slow.test('a task stores 16 MiB, and cannot catch the refusal of more', async (t) => {
-  let bodies = 0;
+  let stepRuns = 0;
   const { client, outcomeOf } = await start(t, {
     async large(count: number, { step, sleep }) {
       for (let n = 0; n < count; n++)
-        await step(`${n}`, () => ++bodies && randomBytes(1 << 20)).catch(() => {});
+        await step(`${n}`, () => {
+          stepRuns++;
+          return randomBytes(1 << 20);
+        }).catch(() => {});
       await sleep('replay', 1);
       return 'done';
     },
   });
+
   await client.submit('large', 16, { id: 'fits' });
   await client.submit('large', 20, { id: 'exceeds' });
+  // The first task runs its 16 steps. The second task ends when its 17th value is refused.
   t.same(
-    [await outcomeOf('fits'), await outcomeOf('exceeds'), bodies],
+    [await outcomeOf('fits'), await outcomeOf('exceeds'), stepRuns],
     ['done', 'checkpointsTooLarge', 16 + 17],
   );
 });
@@ -64,9 +74,11 @@ t.test('equal signals are delivered each, unless they have the same request id',
     chat: (_, { waitForSignal }) => Promise.all([1, 2, 3, 4].map(() => waitForSignal('say'))),
   });
   await client.submit('chat', null, { id: 'a' });
+
   for (const _ of [1, 2]) await client.signal('a', 'say', 'yes');
   for (const text of ['first', 'resent']) await client.signal('a', 'say', text, { requestId: 'r' });
   await client.signal('a', 'say', 'bye');
+
   t.same(await outcomeOf('a'), ['yes', 'yes', 'first', 'bye']);
 });
 
@@ -80,8 +92,11 @@ t.test('children that are started anew, as after a restore, have the same keys',
     await client.submit('order', null, { id });
     return (await outcomeOf(id)) as string[][];
   };
+
   const children = [await run(2e12, 'a'), await run(3e12, 'a'), await run(4e12, 'b')].flat();
   t.equal(new Set(children.map(([id]) => id)).size, 6);
+
+  // Both runs of the parent a have the same two keys, and the parent b has two other keys.
   const keys = children.map(([, key]) => key);
   t.same(
     keys.map((key) => keys.indexOf(key)),
@@ -90,24 +105,30 @@ t.test('children that are started anew, as after a restore, have the same keys',
 });
 
 t.test('accepted tasks finish in a full cluster, and run each body once', async (t) => {
-  let bodies = 0;
+  let stepRuns = 0;
   const { client, outcomeOf } = await start(t, {
     async tree(depth: number, { step, sleep, runChildren }) {
       for (const name of ['before', 'after']) {
-        await step(name, () => ++bodies && randomBytes(100_000));
+        await step(name, () => {
+          stepRuns++;
+          return randomBytes(100_000);
+        });
         await sleep(`pause ${name}`, '1s');
       }
       if (depth > 0) await runChildren('c', [{ name: 'tree', input: depth - 1 }]);
       return 'done';
     },
   });
+
   await client.cluster.updateSettings({ maxPayloadStorageBytes: 1 << 20 });
   const ids = [...'abcdefgh'];
   for (const id of ids) await client.submit('tree', 1, { id, maxAttempts: 1, delay: '1s' });
   await outcomeOf('a', '3s');
   await t.rejects(client.submit('tree', 0), { code: 'stateFull' });
+
   for (const id of ids) t.equal(await outcomeOf(id, id === 'a' ? '2m' : '1s'), 'done');
-  t.equal(bodies, 4 * ids.length);
+  // Each task has two steps, and so has its child.
+  t.equal(stepRuns, 4 * ids.length);
 });
 
 t.test('far above the limit of the state a tree finishes, and an endless one fails', async (t) => {
@@ -118,9 +139,11 @@ t.test('far above the limit of the state a tree finishes, and an endless one fai
       return 'done';
     },
   });
+
   await client.submit('tree', -1, { id: 'endless', delay: '1s' });
   await client.submit('tree', 3, { id: 'finite', delay: '1s' });
   await client.submit('nobody', null, { array: { from: 1, to: 5000 }, delay: '1d' });
   await client.cluster.updateSettings({ maxStateBytes: 1 << 20 });
+
   t.same([await outcomeOf('finite', '30s'), await outcomeOf('endless')], ['done', 'childFailed']);
 });

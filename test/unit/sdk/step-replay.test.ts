@@ -11,10 +11,10 @@ import {
 } from '../../../src/index.js';
 import { traceAttempts } from '../../../src/opentelemetry/index.js';
 import t from '../../exact-tap.js';
-import { ONCE, raise, start } from './step-cluster.js';
+import { ONCE, raise, START, start } from './step-cluster.js';
 
 t.test('a step has its own count and backoff, which its errors can override', async (t) => {
-  const { cluster, client, log, submit, after } = await start(t);
+  const { cluster, client, log, submit, outcomeAfter } = await start(t);
   const errors = [
     new Error('a'),
     new PostponeError('5m'),
@@ -26,35 +26,39 @@ t.test('a step has its own count and backoff, which its errors can override', as
     step(
       'call',
       ({ attempt }) => {
-        log.push([attempt, Math.round((cluster.now() - 2e12) / 60_000)]);
+        log.push([attempt, Math.round((cluster.now() - START) / 60_000)]);
         throw errors.shift() ?? Object.assign(new Error('d'), { code: 'last' });
       },
       policy,
     ),
   );
-  t.equal(await after('30s'), 'running', 'a backoff of a minute keeps its slot');
-  t.equal(await after('1m'), 'pending', 'a longer wait holds no slot');
-  t.equal(await after('1h'), 'last');
+
+  t.equal(await outcomeAfter('30s'), 'running', 'a backoff of a minute keeps its slot');
+  t.equal(await outcomeAfter('1m'), 'pending', 'a longer wait holds no slot');
+  t.equal(await outcomeAfter('1h'), 'last');
+  // Each pair is the number of a try and its minute. A postponement does not use up a try.
   t.same(log.join(' '), '1,0 2,1 2,6 3,8 4,17');
   t.match(await client.getTask('main'), { attempt: 1 });
+
   await client.retry('main');
-  await after('1s');
+  await outcomeAfter('1s');
   t.same(log.length, 6, 'a retry reopens the step');
   t.match(String(log[5]), /^1,/);
 });
 
 t.test('a traced step keeps its options', async (t) => {
-  const { log, submit, after } = await start(t);
+  const { log, submit, outcomeAfter } = await start(t);
   const { main } = withMiddleware(traceAttempts()).defineHandlers({
     main: (_: unknown, { step }) => step('once', () => Promise.reject(log.push('try')), ONCE),
   });
+
   await submit(main);
-  t.equal(await after('1m'), 'failed');
+  t.equal(await outcomeAfter('1m'), 'failed');
   t.same(log, ['try']);
 });
 
 t.test('a step that has lost a race is still retried, but nothing follows it', async (t) => {
-  const { log, effect, submit, after } = await start(t);
+  const { log, effect, submit, outcomeAfter } = await start(t);
   await submit((_, { step }) =>
     Promise.race([
       step('flaky', ({ attempt }) => (attempt < 3 ? raise('down')() : log.push('flaky'))).then(() =>
@@ -63,20 +67,22 @@ t.test('a step that has lost a race is still retried, but nothing follows it', a
       step('quick', () => 'quick'),
     ]),
   );
-  t.equal(await after('1m'), 'quick');
+
+  t.equal(await outcomeAfter('1m'), 'quick');
   t.same(log, ['flaky']);
 });
 
 t.test('a wait that has lost a race does not suspend middleware that is finishing', async (t) => {
-  const { cluster, submit, after } = await start(t);
+  const { cluster, submit, outcomeAfter } = await start(t);
   const { main } = withMiddleware((_input, _context, next) =>
     next().finally(() => cluster.sleep('1s')),
   ).defineHandlers({
     main: (_: unknown, { step, waitForSignal }) =>
       Promise.race([waitForSignal('stop'), step('work', () => 'done')]),
   });
+
   await submit(main);
-  t.equal(await after('1m'), 'done');
+  t.equal(await outcomeAfter('1m'), 'done');
 });
 
 t.test('every run gets the same copy of an error, without credentials', async (t) => {
@@ -87,6 +93,7 @@ t.test('every run gets the same copy of an error, without credentials', async (t
     }
   }
   class CardError extends PaymentError {}
+
   const response = { status: 402, headers: { 'set-cookie': 'a', age: '1' }, self: {} };
   response.self = response;
   const thrown = [
@@ -101,12 +108,13 @@ t.test('every run gets the same copy of an error, without credentials', async (t
     { status: 404 },
     undefined,
   ];
-  const { log, submit, after } = await start(t);
+
+  const { log, submit, outcomeAfter } = await start(t);
   await submit({
     errors: [PaymentError],
     async run(_, { step, sleep }) {
       const [card, many, late, ...rest] = await Promise.all(
-        thrown.map((error, at) => step(`s${at}`, raise(error), ONCE).catch((copy) => copy)),
+        thrown.map((error, index) => step(`s${index}`, raise(error), ONCE).catch((copy) => copy)),
       );
       log.push([
         [card instanceof PaymentError, card instanceof CardError, card.cause instanceof TypeError],
@@ -117,7 +125,8 @@ t.test('every run gets the same copy of an error, without credentials', async (t
       await sleep('nap', '1s');
     },
   });
-  t.equal(await after('1m'), null);
+
+  t.equal(await outcomeAfter('1m'), null);
   const expected = [
     [true, false, true],
     { nonRetryable: true, reason: 'funds', response: { status: 402, headers: { age: '1' } } },
@@ -136,6 +145,7 @@ t.test('a handler cannot catch a call that is not valid', async (t) => {
     input: (_, { runChildren }) => runChildren('a', [{ name: 'echo', input: new Date() }]),
     inBody: (_, { step, setCheckpoint }) => step('a', () => setCheckpoint('', 1).catch(() => 1)),
   };
+
   const { cluster, client, log, deploy } = await start(t);
   await deploy((name, context) =>
     Promise.resolve(calls[name]?.(null, context)).then(
@@ -143,6 +153,7 @@ t.test('a handler cannot catch a call that is not valid', async (t) => {
       (error) => log.push(`${name} ${error.name}`),
     ),
   );
+
   for (const name of Object.keys(calls))
     await t.rejects(client.run('main', name), { code: 'invalidStep' }, name);
   await cluster.advance(0);
@@ -150,7 +161,7 @@ t.test('a handler cannot catch a call that is not valid', async (t) => {
 });
 
 t.test('checkpoints replay between steps, and are a cursor inside one', async (t) => {
-  const { cluster, log, submit, after } = await start(t);
+  const { cluster, log, submit, outcomeAfter } = await start(t);
   cluster.loseWorkerAtEachStep('main');
   await submit(async (_, { step, sleep, getCheckpoint, setCheckpoint }) => {
     const read = (name: string) => getCheckpoint<number>(name) ?? 0;
@@ -169,12 +180,14 @@ t.test('checkpoints replay between steps, and are a cursor inside one', async (t
     }
     return read('total');
   });
-  t.equal(await after('1m'), 26);
+
+  // Each of the two rounds adds 10, and then its 3 rows.
+  t.equal(await outcomeAfter('1m'), 26);
   t.same(log.join(' '), '1.0 1.1 1.2 2.0 2.1 2.2');
 });
 
 t.test('a task keeps what its schema first made of the input', async (t) => {
-  const { cluster, submit, after } = await start(t);
+  const { cluster, submit, outcomeAfter } = await start(t);
   let serial = 0;
   const input = z.object({
     at: z.coerce.date().refine((at) => at.getTime() > cluster.now()),
@@ -188,26 +201,31 @@ t.test('a task keeps what its schema first made of the input', async (t) => {
     await sleep('until', at.getTime() - cluster.now());
     return [first, serials.size];
   };
-  await submit({ input, run }, {}, { at: 2e12 + 60_000, items: ['a', 'b'] });
-  t.same(await after('2m'), ['a', 1]);
+
+  await submit({ input, run }, {}, { at: START + 60_000, items: ['a', 'b'] });
+  t.same(await outcomeAfter('2m'), ['a', 1]);
 });
 
 t.test('a deploy may add, remove and reorder steps, but not reuse a name', async (t) => {
   const { cluster, client, log, deploy } = await start(t);
   let isNew = false;
   await deploy(async (change, { step, sleep, runChildren }) => {
-    for (const name of change !== 'steps' ? [] : isNew ? 'cda' : 'abc')
-      await step(name, () => log.push(name));
+    const stepNames = isNew ? 'cda' : 'abc';
+    for (const name of change === 'steps' ? stepNames : []) await step(name, () => log.push(name));
     if (change === 'kind') await (isNew ? sleep('a', 1) : step('a', () => 1));
     const child = { name: 'echo', input: isNew ? { a: 1, b: 2 } : { b: 2, a: 1 } };
-    await runChildren('parts', change === (isNew ? 'emptied' : 'filled') ? [] : [child]);
+    const hasNoChildren = isNew ? change === 'emptied' : change === 'filled';
+    await runChildren('parts', hasNoChildren ? [] : [child]);
     await sleep('nap', '1m');
   });
+
   const ids = ['steps', 'kind', 'emptied', 'filled'];
   for (const id of ids) await client.submit('main', id, { id });
   await cluster.advance('1s');
+
   isNew = true;
   await cluster.advance('2m');
+
   const tasks = await Promise.all(ids.map((id) => client.getTask(id)));
   t.same(
     tasks.map(({ state, result }) => result?.errors[0]?.code ?? state),
@@ -219,7 +237,7 @@ t.test('a deploy may add, remove and reorder steps, but not reuse a name', async
 t.test(
   'a cancel stops a loop that catches errors, and the undoing can wait and retry',
   async (t) => {
-    const { cluster, client, log, effect, submit, after } = await start(t);
+    const { cluster, client, log, effect, submit, outcomeAfter } = await start(t);
     await submit(async (_, { step, sleep, runChildren, waitForSignal, nonCancellable }) => {
       let stop: unknown;
       const keep = (error: unknown) => {
@@ -239,11 +257,13 @@ t.test(
         });
       });
     });
-    await after('90s');
+
+    await outcomeAfter('90s');
     await client.cancel('main');
-    t.equal(await after('2h'), 'pending');
+    t.equal(await outcomeAfter('2h'), 'pending');
+
     await client.signal('main', 'ok', 'yes');
-    t.equal(await after('1m'), 'cancelled');
+    t.equal(await outcomeAfter('1m'), 'cancelled');
     t.same(log, [1, 2, ['yes', false, 'cancelled']]);
   },
 );
@@ -254,55 +274,65 @@ for (const [where, expected] of [
   ['loss', ['charge', 'charge', 'undo']],
 ] as const)
   t.test(`a step runs after a cancel only if it may have begun: ${where}`, async (t) => {
-    const { cluster, client, log, effect, deploy, submit, after } = await start(t);
+    const { cluster, client, log, effect, deploy, submit, outcomeAfter } = await start(t);
     const main: Handler = async (_, { step, sleep, nonCancellable }) => {
       try {
         await (where === 'sleep' ? sleep('first', '2s') : step('first', () => cluster.sleep('2s')));
-        await step('charge', async () => log.push('charge') === 1 && cluster.loseWorker());
+        await step('charge', async () => {
+          log.push('charge');
+          return log.length === 1 && cluster.loseWorker();
+        });
         await step('ship', effect('ship'));
       } finally {
         await nonCancellable(() => step('undo', effect('undo')));
       }
     };
+
     await submit(main);
-    await after('1s');
+    await outcomeAfter('1s');
+
     await client.queues.pause('main');
     if (where === 'shutdown') void cluster.workers[0]?.close({ timeout: 0 });
-    t.equal(await after('1m'), 'pending');
+    t.equal(await outcomeAfter('1m'), 'pending');
+
     await client.cancel('main');
     await client.queues.resume('main');
     await deploy(main);
-    t.equal(await after('1m'), 'cancelled');
+    t.equal(await outcomeAfter('1m'), 'cancelled');
     t.same(log, expected);
   });
 
 t.test('a handler that reacts to the shutdown of its worker starts no children', async (t) => {
-  const { cluster, client, deploy, submit, after } = await start(t);
+  const { cluster, client, deploy, submit, outcomeAfter } = await start(t);
   const main: Handler = async (_, { step, runChildren, signal }) => {
     await step('charge', () => cluster.sleep('2s'));
     if (signal.aborted) await runChildren('refund', [{ name: 'echo' }]);
   };
+
   await submit(main);
-  await after('1s');
+  await outcomeAfter('1s');
+
   void cluster.workers[0]?.close({ timeout: 0 });
   await deploy(main);
-  t.equal(await after('1m'), null);
+
+  t.equal(await outcomeAfter('1m'), null);
   t.match(await client.listCheckpoints('main'), [{ name: 'charge' }]);
 });
 
-t.test('a lost worker is not thrown by a checkpoint between steps', async (t) => {
-  const { cluster, log, effect, submit, after } = await start(t);
+t.test('a checkpoint between steps does not throw when its worker is lost', async (t) => {
+  const { cluster, log, effect, submit, outcomeAfter } = await start(t);
   await submit(async (_, { step, setCheckpoint, attempt }) => {
     await step('first', () => 1);
     if (attempt === 1) await cluster.loseWorker();
     await setCheckpoint('a', 1).then(effect('stored'), effect('caught'));
   });
-  t.equal(await after('1s'), null);
+
+  t.equal(await outcomeAfter('1s'), null);
   t.same(log, ['stored']);
 });
 
 t.test('an endless loop hands over to one successor, also if its worker is lost', async (t) => {
-  const { cluster, client, log, submit, after } = await start(t);
+  const { cluster, client, log, submit, outcomeAfter } = await start(t);
   cluster.loseWorkerAtEachStep('main');
   await submit(
     async (generation: number, { step, sleep }) => {
@@ -315,27 +345,30 @@ t.test('an endless loop hands over to one successor, also if its worker is lost'
     {},
     0,
   );
-  await after('200m');
+
+  await outcomeAfter('200m');
   t.same(log, [0, 1, 2]);
 });
 
 t.test('a step with one attempt is not repeated after a loss, until it is retried', async (t) => {
-  const { cluster, client, log, effect, submit, after } = await start(t);
+  const { cluster, client, log, effect, submit, outcomeAfter } = await start(t);
   cluster.loseWorkerAtEachStep('main');
   await submit(async (_, { step }) => {
     await step('repeatable', effect('repeatable'));
     await step('once', effect('once'), ONCE);
     return 'done';
   });
-  t.equal(await after('10m'), 'stepInterrupted');
+
+  t.equal(await outcomeAfter('10m'), 'stepInterrupted');
   t.same(log.splice(0), ['repeatable', 'repeatable', 'once']);
+
   await client.retry('main');
-  t.equal(await after('10m'), 'done');
+  t.equal(await outcomeAfter('10m'), 'done');
   t.same(log, ['once']);
 });
 
 t.test('a handler can catch the shutdown of a step with one attempt', async (t) => {
-  const { client, log, deploy, after } = await start(t);
+  const { client, log, deploy, outcomeAfter } = await start(t);
   let onBegun = (): void => {};
   const begun = new Promise<void>((resolve) => {
     onBegun = resolve;
@@ -345,35 +378,45 @@ t.test('a handler can catch the shutdown of a step with one attempt', async (t) 
       'once',
       async ({ signal }) => {
         onBegun();
-        if (log.push('once') === 1) await once(signal, 'abort');
+        log.push('once');
+        if (log.length === 1) await once(signal, 'abort');
       },
       ONCE,
     ).catch(({ code }) => `caught ${code}`);
+
   const worker = await deploy(main);
   await client.submit('main', null, { id: 'main' });
   await begun;
+
   await worker.close({ timeout: 0 });
   await deploy(main);
-  t.equal(await after('1m'), 'caught stepInterrupted');
+
+  t.equal(await outcomeAfter('1m'), 'caught stepInterrupted');
   t.same(log, ['once']);
 });
 
 t.test('a step with one attempt continues after a postponement', async (t) => {
-  const { log, submit, after } = await start(t);
-  const poll = () => (log.push('try') < 3 ? raise(new PostponeError('1m'))() : 'done');
+  const { log, submit, outcomeAfter } = await start(t);
+  const poll = () => {
+    log.push('try');
+    if (log.length < 3) throw new PostponeError('1m');
+    return 'done';
+  };
   await submit((_, { step }) => step('once', poll, ONCE));
-  t.equal(await after('10m'), 'done');
+  t.equal(await outcomeAfter('10m'), 'done');
 });
 
 t.test('a step with one attempt still runs if its attempt ends before its body', async (t) => {
-  const { client, log, effect, submit, after } = await start(t);
+  const { client, log, effect, submit, outcomeAfter } = await start(t);
   // A Map cannot be stored, which ends the attempt while the start of the second step is written.
   const values = [new Map([[1, 2]])];
   await submit(async (_, { step }) => {
     await Promise.all([step('first', () => values.pop()), step('once', effect('once'), ONCE)]);
     return 'done';
   });
-  t.same([await after('1m'), log], ['invalidStep', []]);
+
+  t.same([await outcomeAfter('1m'), log], ['invalidStep', []]);
+
   await client.retry('main');
-  t.same([await after('1m'), log], ['done', ['once']]);
+  t.same([await outcomeAfter('1m'), log], ['done', ['once']]);
 });

@@ -13,6 +13,7 @@ type Run = (input: never, context: HandlerContext) => unknown;
 
 const START = 2e12;
 
+/** A status of 500 or more is retried. Any other status fails its step for good. */
 class HttpError extends Error {
   readonly status: number;
   readonly nonRetryable: boolean;
@@ -32,6 +33,7 @@ async function start(t: Test, main: Run, others: Record<string, Run> = {}, slots
   const startWorker = () => cluster.startWorker({ handlers, capacity: { slots } });
   await startWorker();
   const { client } = cluster;
+
   const effects: string[] = [];
   const calls = new Map<string, number>();
   return {
@@ -41,7 +43,7 @@ async function start(t: Test, main: Run, others: Record<string, Run> = {}, slots
     effects,
     calls,
     seconds: () => Math.round((cluster.now() - START) / 1000),
-    /** A step's body, whose first calls fail with these statuses. */
+    /** Makes a step's body, which first throws each of `statuses`, and then adds to `effects`. */
     effect:
       (name: string, ...statuses: number[]) =>
       (): string => {
@@ -54,14 +56,16 @@ async function start(t: Test, main: Run, others: Record<string, Run> = {}, slots
     submit: (options = {}, input: unknown = null) =>
       client.submit('main', input, { id: 'task', maxAttempts: 3, ...options }),
     /** The task's value, the code of its error, or its state, after this much time. */
-    async after(duration: string, id = 'task'): Promise<unknown> {
+    async outcomeAfter(duration: string, id = 'task'): Promise<unknown> {
       await cluster.advance(duration);
       const { state, result } = await client.getTask(id);
       if (state === 'succeeded') return result?.value;
-      return (state === 'failed' && result?.errors[0]?.code) || state;
+      if (state === 'failed') return result?.errors[0]?.code || state;
+      return state;
     },
   };
 }
+
 type Story = Awaited<ReturnType<typeof start>>;
 
 const range = (length: number): number[] => Array.from({ length }, (_, n) => n);
@@ -71,266 +75,296 @@ const COALESCE = { unique: { key: 'account', onConflict: 'coalesce' } };
 // --- retries ---
 
 t.test('one 503 does not refund an order, and a step in finally runs once, last', async (t) => {
-  const s: Story = await start(t, async (_, { step }) => {
+  const story: Story = await start(t, async (_, { step }) => {
     try {
-      await step('ship', s.effect('ship', 503));
+      await step('ship', story.effect('ship', 503));
     } catch {
-      await step('refund', s.effect('refund'));
+      await step('refund', story.effect('refund'));
     } finally {
-      await step('unlock', s.effect('unlock', 503, 503));
+      await step('unlock', story.effect('unlock', 503, 503));
     }
   });
-  await s.submit();
-  t.equal(await s.after('10m'), null);
-  t.same(s.effects, ['ship', 'unlock']);
+
+  await story.submit();
+  t.equal(await story.outcomeAfter('10m'), null);
+  t.same(story.effects, ['ship', 'unlock']);
 });
 
-t.test('J13: a branch under p-limit is retried, whichever one fails', async (t) => {
-  const s: Story = await start(t, async (failing: number, { step }) => {
+t.test('a branch under p-limit is retried, whichever one fails', async (t) => {
+  const story: Story = await start(t, async (failing: number, { step }) => {
     const limit = pLimit(2);
     const send = (n: number) =>
-      step(`send ${n}`, s.effect(`${failing}.${n}`, ...(n === failing ? [503] : [])));
+      step(`send ${n}`, story.effect(`${failing}.${n}`, ...(n === failing ? [503] : [])));
     const ends = await Promise.allSettled(range(3).map((n) => limit(send, n)));
     return ends.map(({ status }) => status);
   });
+
   for (const n of range(3)) {
-    await s.submit({ id: `task${n}` }, n);
-    t.same(await s.after('1m', `task${n}`), Array(3).fill('fulfilled'));
+    await story.submit({ id: `task${n}` }, n);
+    t.same(await story.outcomeAfter('1m', `task${n}`), Array(3).fill('fulfilled'));
   }
-  t.equal(s.effects.length, 9);
+  t.equal(story.effects.length, 9);
 });
 
 t.test('monthly billing survives a 503 in every quarter', async (t) => {
-  const s: Story = await start(t, async (_, { step, sleep }) => {
+  const story: Story = await start(t, async (_, { step, sleep }) => {
     for (const month of range(12)) {
-      await step(`bill ${month}`, s.effect(`${month}`, ...(month % 3 === 2 ? [503] : [])));
+      await step(`bill ${month}`, story.effect(`${month}`, ...(month % 3 === 2 ? [503] : [])));
       await sleep(`month ${month}`, '30d');
     }
   });
-  await s.submit();
-  t.equal(await s.after('8641h'), null);
-  t.same(s.effects, range(12).map(String));
+
+  await story.submit();
+  // Twelve months of 30 days, and one more hour.
+  t.equal(await story.outcomeAfter('8641h'), null);
+  t.same(story.effects, range(12).map(String));
 });
 
 t.test(
   "the task's attempts do not multiply those of a step, also if it wraps the error",
   async (t) => {
-    const s: Story = await start(t, (_, { step }) =>
-      step('ship', s.effect('ship', ...Array(20).fill(503))).catch((cause) => {
+    const story: Story = await start(t, (_, { step }) =>
+      step('ship', story.effect('ship', ...Array(20).fill(503))).catch((cause) => {
         throw new Error('not shipped', { cause });
       }),
     );
-    await s.submit();
-    t.equal(await s.after('1h'), 'failed');
-    t.equal(s.calls.get('ship'), 3);
+
+    await story.submit();
+    t.equal(await story.outcomeAfter('1h'), 'failed');
+    t.equal(story.calls.get('ship'), 3);
   },
 );
 
 t.test(
   'a step that always loses its worker ends the task, though an earlier one is replayed',
   async (t) => {
-    const s: Story = await start(t, async (_, { step }) => {
-      await step('fine', s.effect('fine'));
+    const story: Story = await start(t, async (_, { step }) => {
+      await step('fine', story.effect('fine'));
       await step('fatal', async () => {
-        s.effect('fatal')();
-        if (s.effects.length < 50) await s.cluster.loseWorker();
+        story.effect('fatal')();
+        if (story.effects.length < 50) await story.cluster.loseWorker();
       });
     });
-    await s.submit();
-    await s.cluster.advance('1d');
-    t.equal((await s.client.getTask('task')).state, 'failed');
-    t.equal(s.calls.get('fine'), 1);
+
+    await story.submit();
+    await story.cluster.advance('1d');
+    t.equal((await story.client.getTask('task')).state, 'failed');
+    t.equal(story.calls.get('fine'), 1);
   },
 );
 
-t.test('J3: durations may have fractions of a millisecond', async (t) => {
-  const s: Story = await start(t, async (_, { step, sleep, waitForSignal }) => {
+t.test('durations may have fractions of a millisecond', async (t) => {
+  const story: Story = await start(t, async (_, { step, sleep, waitForSignal }) => {
     await sleep('nap', 10 / 3);
     await waitForSignal('none', { timeout: 0.25 }).catch(toCode);
-    return step('ship', s.effect('ship', 503, 503), { backoff: { delay: 1000 / 3 } });
+    return step('ship', story.effect('ship', 503, 503), { backoff: { delay: 1000 / 3 } });
   });
-  await s.submit();
-  t.equal(await s.after('1m'), 'ship');
+
+  await story.submit();
+  t.equal(await story.outcomeAfter('1m'), 'ship');
 });
 
-t.test('J12: a slow step runs once, though its sibling fails', async (t) => {
-  const s: Story = await start(t, (_, { step }) =>
+t.test('a slow step runs once, though its sibling fails', async (t) => {
+  const story: Story = await start(t, (_, { step }) =>
     Promise.all([
-      step('slow', () => s.cluster.sleep('1m').then(s.effect('slow'))),
-      step('quick', s.effect('quick', 503)),
+      step('slow', () => story.cluster.sleep('1m').then(story.effect('slow'))),
+      step('quick', story.effect('quick', 503)),
     ]),
   );
-  await s.submit();
-  t.same(await s.after('5m'), ['slow', 'quick']);
-  t.same(s.effects, ['quick', 'slow']);
+
+  await story.submit();
+  t.same(await story.outcomeAfter('5m'), ['slow', 'quick']);
+  t.same(story.effects, ['quick', 'slow']);
 });
 
 // --- what is stored ---
 
-t.test('J10, J11: a branch on the class and status of an error holds after a sleep', async (t) => {
-  const s: Story = await start(t, async (_, { step, sleep }) => {
-    const next = await step('charge', s.effect('charge', 402)).then(
+t.test('a branch on the class and status of an error holds after a sleep', async (t) => {
+  const story: Story = await start(t, async (_, { step, sleep }) => {
+    const next = await step('charge', story.effect('charge', 402)).then(
       () => 'ship',
       (error) => (error instanceof HttpError && error.status === 402 ? 'reject' : 'ship'),
     );
-    await step(next, s.effect(next));
+    await step(next, story.effect(next));
     await sleep('nap', '1m');
     return next;
   });
-  await s.submit();
-  t.equal(await s.after('5m'), 'reject');
-  t.same(s.effects, ['reject']);
+
+  await story.submit();
+  t.equal(await story.outcomeAfter('5m'), 'reject');
+  t.same(story.effects, ['reject']);
 });
 
 t.test('retrying an allowFailure child does not change what its parent has seen', async (t) => {
   let childId = '';
-  const s: Story = await start(
+  const story: Story = await start(
     t,
     async (_, { step, sleep, runChildren }) => {
       const [shipped] = await runChildren('parcel', [{ name: 'ship', allowFailure: true }]);
       const next = shipped ? 'invoice' : 'refund';
-      await step(next, s.effect(next));
+      await step(next, story.effect(next));
       await sleep('nap', '1h');
       return next;
     },
     {
       ship(_, { taskId }) {
         childId = taskId;
-        return s.effect('ship', 400)();
+        return story.effect('ship', 400)();
       },
     },
   );
-  await s.submit();
-  await s.cluster.advance('1m');
-  await s.client.retry(childId);
-  t.equal(await s.after('2h'), 'refund');
-  t.same(s.effects, ['refund', 'ship']);
+
+  await story.submit();
+  await story.cluster.advance('1m');
+
+  await story.client.retry(childId);
+  t.equal(await story.outcomeAfter('2h'), 'refund');
+  t.same(story.effects, ['refund', 'ship']);
 });
 
-t.test('J9: a race keeps its winner, with checkpoints and large values', async (t) => {
-  const s: Story = await start(t, async (bytes: number, { step, sleep, setCheckpoint }) => {
+t.test('a race keeps its winner, with checkpoints and large values', async (t) => {
+  const story: Story = await start(t, async (bytes: number, { step, sleep, setCheckpoint }) => {
     const winner = await Promise.race([
       step('a', () => randomBytes(bytes))
         .then(() => setCheckpoint('cursor', 1))
         .then(() => 'a'),
-      step('b', () => s.cluster.sleep('1s').then(() => 'b')),
+      step('b', () => story.cluster.sleep('1s').then(() => 'b')),
     ]);
-    await step(`pay ${winner}`, s.effect(winner));
+    await step(`pay ${winner}`, story.effect(winner));
     await sleep('nap', '1m');
     return winner;
   });
+
   for (const bytes of [1, 500_000]) {
-    await s.submit({ id: `task${bytes}` }, bytes);
-    t.equal(await s.after('2m', `task${bytes}`), 'a');
+    await story.submit({ id: `task${bytes}` }, bytes);
+    t.equal(await story.outcomeAfter('2m', `task${bytes}`), 'a');
   }
-  t.same(s.effects, ['a', 'a']);
+  t.same(story.effects, ['a', 'a']);
 });
 
 t.test('an input that had to be in the future is still valid after the sleep', async (t) => {
-  const s = await start(t, () => {});
+  const story = await start(t, () => {});
   const validate = (value: unknown) =>
-    Number(value) > s.cluster.now() ? { value } : { issues: [{ message: 'is in the past' }] };
+    Number(value) > story.cluster.now() ? { value } : { issues: [{ message: 'is in the past' }] };
   const remind = {
     input: { '~standard': { version: 1, vendor: 'test', validate } } as const,
     run: (at: unknown, { sleep }: HandlerContext) => sleep('until then', '2h').then(() => at),
   };
-  await s.cluster.startWorker({ handlers: { remind } });
-  await s.client.submit('remind', START + 3_600_000, { id: 'task' });
-  t.equal(await s.after('3h'), START + 3_600_000);
+
+  await story.cluster.startWorker({ handlers: { remind } });
+  await story.client.submit('remind', START + 3_600_000, { id: 'task' });
+  t.equal(await story.outcomeAfter('3h'), START + 3_600_000);
 });
 
 t.test('a Map fails the task, and does not become an empty object', async (t) => {
-  const s: Story = await start(t, (_, { step }) =>
-    step('prices', () => ({ byName: new Map([[s.effect('read')(), 1]]) })).catch(() => 'caught'),
+  const story: Story = await start(t, (_, { step }) =>
+    step('prices', () => ({ byName: new Map([[story.effect('read')(), 1]]) })).catch(
+      () => 'caught',
+    ),
   );
-  await s.submit();
-  t.equal(await s.after('1h'), 'invalidStep');
-  t.same(s.effects, ['read']);
+
+  await story.submit();
+  t.equal(await story.outcomeAfter('1h'), 'invalidStep');
+  t.same(story.effects, ['read']);
 });
 
-t.test('J15: a deploy may reorder steps, but other children fail the task', async (t) => {
+t.test('a deploy may reorder steps, but other children fail the task', async (t) => {
   let names = ['ann', 'bob'];
-  const s: Story = await start(
+  const story: Story = await start(
     t,
     async (hasChildren: boolean, { step, sleep, runChildren }) => {
       const values: unknown[] = [];
       const children = names.map((input) => ({ name: 'pay', input }));
       if (hasChildren) await runChildren('pay', children).catch(toCode);
-      else for (const name of names) values.push(await step(name, s.effect(name)));
+      else for (const name of names) values.push(await step(name, story.effect(name)));
       await sleep('nap', '1h');
       return values;
     },
-    { pay: (name: string) => s.effect(`pay ${name}`)() },
+    { pay: (name: string) => story.effect(`pay ${name}`)() },
   );
-  await s.submit({ id: 'steps' }, false);
-  await s.submit({ id: 'children' }, true);
-  await s.cluster.advance('1m');
+
+  await story.submit({ id: 'steps' }, false);
+  await story.submit({ id: 'children' }, true);
+  await story.cluster.advance('1m');
+
   names = ['bob', 'cy', 'ann'];
-  t.same(await s.after('2h', 'steps'), names);
-  t.equal(await s.after('1s', 'children'), 'stepMismatch');
-  t.same(s.effects.sort(), ['ann', 'bob', 'cy', 'pay ann', 'pay bob']);
+  t.same(await story.outcomeAfter('2h', 'steps'), names);
+  t.equal(await story.outcomeAfter('1s', 'children'), 'stepMismatch');
+  t.same(story.effects.sort(), ['ann', 'bob', 'cy', 'pay ann', 'pay bob']);
 });
 
 t.test('a fresh start gets nothing of a long history that its worker has kept', async (t) => {
   let version = 'old';
-  const s: Story = await start(t, async (_, { step, sleep }) => {
+  const story: Story = await start(t, async (_, { step, sleep }) => {
     const [first] = await Promise.all(range(40).map((n) => step(`step ${n}`, () => version)));
     await sleep('nap', '1s');
-    await step('ship', s.effect('ship', 400));
+    await step('ship', story.effect('ship', 400));
     return first;
   });
-  await s.submit();
-  t.equal(await s.after('1m'), 'failed');
+
+  await story.submit();
+  t.equal(await story.outcomeAfter('1m'), 'failed');
+
   version = 'new';
-  await s.client.retry('task', { fresh: true });
-  t.equal(await s.after('1m'), 'new');
+  await story.client.retry('task', { fresh: true });
+  t.equal(await story.outcomeAfter('1m'), 'new');
 });
 
 // --- errors of the engine ---
 
 t.test('a name that is used twice sends no second reminder, despite a catch', async (t) => {
-  const s: Story = await start(t, async (_, { step, sleep }) => {
+  const story: Story = await start(t, async (_, { step, sleep }) => {
     for (const day of range(30)) {
       await sleep('a day', '1d').catch(toCode);
-      await step(`remind ${day}`, s.effect('remind'));
+      await step(`remind ${day}`, story.effect('remind'));
     }
   });
-  await s.submit();
-  t.equal(await s.after('3d'), 'duplicateStep');
-  t.same(s.effects, ['remind']);
+
+  await story.submit();
+  t.equal(await story.outcomeAfter('3d'), 'duplicateStep');
+  t.same(story.effects, ['remind']);
 });
 
 slow.test('a loop with a catch does all 10,000 steps, and fails with one more', async (t) => {
-  const s: Story = await start(t, async (count: number, { step }) => {
-    for (const n of range(count)) await step(`row ${n}`, s.effect(`${count}`)).catch(toCode);
+  const story: Story = await start(t, async (count: number, { step }) => {
+    for (const n of range(count)) await step(`row ${n}`, story.effect(`${count}`)).catch(toCode);
   });
+
   for (const count of [10_000, 10_001]) {
-    await s.submit({ id: `task${count}` }, count);
-    await s.client.waitFor(`task${count}`);
-    t.equal(await s.after('1h', `task${count}`), count > 10_000 ? 'checkpointsTooLarge' : null);
-    t.equal(s.calls.get(`${count}`), 10_000);
+    await story.submit({ id: `task${count}` }, count);
+    await story.client.waitFor(`task${count}`);
+    t.equal(
+      await story.outcomeAfter('1h', `task${count}`),
+      count > 10_000 ? 'checkpointsTooLarge' : null,
+    );
+    t.equal(story.calls.get(`${count}`), 10_000);
   }
 });
 
 t.test('tasks that outgrow the state together all finish, and run no body twice', async (t) => {
-  const s: Story = await start(t, async (_, { step, sleep, taskId }) => {
+  const story: Story = await start(t, async (_, { step, sleep, taskId }) => {
     for (const n of range(4)) {
-      await step(`part ${n}`, () => s.effect(`${taskId} ${n}`)() && randomBytes(60_000));
+      await step(`part ${n}`, () => {
+        story.effect(`${taskId} ${n}`)();
+        return randomBytes(60_000);
+      });
       await sleep(`nap ${n}`, '1s');
     }
-    s.effect('done')();
+    story.effect('done')();
   });
-  await s.client.cluster.updateSettings({ maxStateBytes: 1 << 20 });
-  for (const n of range(12)) await s.submit({ id: `task${n}`, delay: '1s' });
-  await s.cluster.advance('10m');
-  t.equal(s.calls.get('done'), 12);
-  t.equal(s.effects.length, 12 * 5);
+
+  await story.client.cluster.updateSettings({ maxStateBytes: 1 << 20 });
+  for (const n of range(12)) await story.submit({ id: `task${n}`, delay: '1s' });
+  await story.cluster.advance('10m');
+
+  t.equal(story.calls.get('done'), 12);
+  t.equal(story.effects.length, 12 * 5);
 });
 
 // --- waits ---
 
-t.test('J6, J7, J8: every wait ends on time, beside a step of an hour', async (t) => {
-  const s: Story = await start(
+t.test('every wait ends on time, beside a step of an hour', async (t) => {
+  const story: Story = await start(
     t,
     (stepTakes: string, { step, sleep, waitForSignal, runChildren }) =>
       Promise.all(
@@ -339,208 +373,233 @@ t.test('J6, J7, J8: every wait ends on time, beside a step of an hour', async (t
           sleep('long', '12s'),
           Promise.race([waitForSignal('go'), sleep('very long', '1d')]),
           runChildren('children', [{ name: 'child' }]),
-          Promise.race([step('slow', () => s.cluster.sleep(stepTakes)), sleep('limit', '1m')]),
-        ].map((wait, n) => wait.then(() => step(`time ${n}`, () => s.seconds() % 7200))),
+          Promise.race([step('slow', () => story.cluster.sleep(stepTakes)), sleep('limit', '1m')]),
+        ].map((wait, n) => wait.then(() => step(`time ${n}`, () => story.seconds() % 7200))),
       ),
-    { child: () => s.cluster.sleep('5s') },
+    { child: () => story.cluster.sleep('5s') },
   );
+
+  // Each round takes two hours (7,200 s). The task returns the second at which each wait ended.
   for (const [id, raceEnds] of Object.entries({ '1h': 60, '1s': 1 })) {
-    await s.submit({ id, timeout: '2h' }, id);
-    await s.cluster.advance('30s');
-    await s.client.signal(id, 'go');
-    t.same(await s.after('7170s', id), [2, 12, 30, 5, raceEnds]);
+    await story.submit({ id, timeout: '2h' }, id);
+    await story.cluster.advance('30s');
+    await story.client.signal(id, 'go');
+    t.same(await story.outcomeAfter('7170s', id), [2, 12, 30, 5, raceEnds]);
   }
 });
 
 t.test('a stop signal in turn 3 ends a loop of 50', async (t) => {
-  const s: Story = await start(t, async (_, { step, sleep, waitForSignal }) => {
+  const story: Story = await start(t, async (_, { step, sleep, waitForSignal }) => {
     let isStopped = false;
     void waitForSignal('stop').then(() => {
       isStopped = true;
     });
     let turns = 0;
-    while (turns < 50 && !isStopped) await step(`turn ${++turns}`, () => s.cluster.sleep('10s'));
+    while (turns < 50 && !isStopped)
+      await step(`turn ${++turns}`, () => story.cluster.sleep('10s'));
     await sleep('nap', '1s');
     return turns;
   });
-  await s.submit();
-  await s.cluster.advance('25s');
-  await s.client.signal('task', 'stop');
-  t.equal(await s.after('10m'), 3);
+
+  await story.submit();
+  await story.cluster.advance('25s');
+  await story.client.signal('task', 'stop');
+  t.equal(await story.outcomeAfter('10m'), 3);
 });
 
 t.test('the backoff of a step holds no slot', async (t) => {
   const main: Run = (_, { step }) =>
-    step('ship', s.effect('ship', 503), { backoff: { delay: '1h' } });
-  const s: Story = await start(t, main, { other: () => s.effect('other')() }, 1);
-  await s.submit();
-  await s.client.submit('other', null, { delay: '1s' });
-  t.equal(await s.after('3h'), 'ship');
-  t.same(s.effects, ['other', 'ship']);
+    step('ship', story.effect('ship', 503), { backoff: { delay: '1h' } });
+  const story: Story = await start(t, main, { other: () => story.effect('other')() }, 1);
+
+  await story.submit();
+  await story.client.submit('other', null, { delay: '1s' });
+  t.equal(await story.outcomeAfter('3h'), 'ship');
+  t.same(story.effects, ['other', 'ship']);
 });
 
 // --- signals ---
 
-t.test('J4, J5: a signal after its timeout is too late, also if no worker was there', async (t) => {
-  const s: Story = await start(t, async (_, { sleep, waitForSignal }) => {
+t.test('a signal after its timeout is too late, also if no worker was there', async (t) => {
+  const story: Story = await start(t, async (_, { sleep, waitForSignal }) => {
     const first = await waitForSignal('approve', { timeout: '1m' }).catch(toCode);
     await sleep('nap', '1m');
     return [first, await waitForSignal('approve')];
   });
-  await s.submit();
-  await s.cluster.advance('1s');
-  await Promise.all([s.cluster.workers[0]?.close(), s.cluster.advance('2m')]);
-  await s.client.signal('task', 'approve', 'late');
-  await s.startWorker();
-  t.same(await s.after('5m'), ['signalTimeout', 'late']);
+
+  await story.submit();
+  await story.cluster.advance('1s');
+
+  await Promise.all([story.cluster.workers[0]?.close(), story.cluster.advance('2m')]);
+  await story.client.signal('task', 'approve', 'late');
+  await story.startWorker();
+  t.same(await story.outcomeAfter('5m'), ['signalTimeout', 'late']);
 });
 
-t.test('J14: a chat gets each message in order, and signals may come in any order', async (t) => {
-  const s: Story = await start(t, async (_, { waitForSignal }) => {
+t.test('a chat gets each message in order, and signals may come in any order', async (t) => {
+  const story: Story = await start(t, async (_, { waitForSignal }) => {
     const messages = [await waitForSignal('open')];
     while (messages.at(-1) !== 'bye') messages.push(await waitForSignal('chat'));
     return messages;
   });
-  await s.submit();
-  for (const value of ['yes', 'yes', 'no', 'bye']) await s.client.signal('task', 'chat', value);
-  await s.client.signal('task', 'open', 'hello');
-  t.same(await s.after('1m'), ['hello', 'yes', 'yes', 'no', 'bye']);
+
+  await story.submit();
+  for (const value of ['yes', 'yes', 'no', 'bye']) await story.client.signal('task', 'chat', value);
+  await story.client.signal('task', 'open', 'hello');
+  t.same(await story.outcomeAfter('1m'), ['hello', 'yes', 'yes', 'no', 'bye']);
 });
 
 t.test('an old approval does not approve a rerun', async (t) => {
-  const s: Story = await start(t, async (_, { step, waitForSignal }) => {
+  const story: Story = await start(t, async (_, { step, waitForSignal }) => {
     await waitForSignal('approve');
-    return step('deploy', s.effect('deploy', 400));
+    return step('deploy', story.effect('deploy', 400));
   });
-  await s.submit({ delay: '1s' });
-  for (const _ of range(2)) await s.client.signal('task', 'approve');
-  t.equal(await s.after('1m'), 'failed');
-  await s.client.retry('task', { fresh: true });
-  t.equal(await s.after('1h'), 'pending');
-  await s.client.signal('task', 'approve');
-  t.equal(await s.after('1m'), 'deploy');
+
+  await story.submit({ delay: '1s' });
+  for (const _ of range(2)) await story.client.signal('task', 'approve');
+  t.equal(await story.outcomeAfter('1m'), 'failed');
+
+  await story.client.retry('task', { fresh: true });
+  t.equal(await story.outcomeAfter('1h'), 'pending');
+
+  await story.client.signal('task', 'approve');
+  t.equal(await story.outcomeAfter('1m'), 'deploy');
 });
 
 t.test('the approval of one build does not approve the next', async (t) => {
-  const s: Story = await start(t, (_, { waitForSignal }) => waitForSignal('approve'), {
-    build: () => s.cluster.sleep('1m').then(s.effect('build', 400)),
+  const story: Story = await start(t, (_, { waitForSignal }) => waitForSignal('approve'), {
+    build: () => story.cluster.sleep('1m').then(story.effect('build', 400)),
   });
-  const flow = s.client.workflow('release');
+
+  const flow = story.client.workflow('release');
   flow.add('main', null, { id: 'deploy', dependsOn: [flow.add('build', null)] });
   await flow.submit();
-  await s.client.signal('release:deploy', 'approve');
-  await s.cluster.advance('5m');
-  await s.client.retry('release');
-  t.equal(await s.after('1h', 'release:deploy'), 'pending');
-  t.same(s.effects, ['build']);
+
+  await story.client.signal('release:deploy', 'approve');
+  await story.cluster.advance('5m');
+  await story.client.retry('release');
+  t.equal(await story.outcomeAfter('1h', 'release:deploy'), 'pending');
+  t.same(story.effects, ['build']);
 });
 
 t.test('signals that nothing awaits do not fail the task', async (t) => {
-  const s: Story = await start(t, async (_, { step, sleep }) => {
+  const story: Story = await start(t, async (_, { step, sleep }) => {
     await sleep('nap', '1h');
-    return step('ship', s.effect('ship'));
+    return step('ship', story.effect('ship'));
   });
-  await s.submit();
-  await Promise.allSettled(range(1100).map((n) => s.client.signal('task', `noise ${n}`)));
-  t.equal(await s.after('2h'), 'ship');
+
+  await story.submit();
+  await Promise.allSettled(range(1100).map((n) => story.client.signal('task', `noise ${n}`)));
+  t.equal(await story.outcomeAfter('2h'), 'ship');
 });
 
 // --- a task in progress ---
 
-t.test(
-  'U9: coalesce waits for a transfer that has begun, through a backoff and a loss',
-  async (t) => {
-    const s: Story = await start(t, async (_, { step, taskId }) => {
-      await step('debit', s.effect(`debit ${taskId}`));
-      s.effect(`outside ${taskId}`, 503)();
-      await step('credit', s.effect(`credit ${taskId}`, 503));
-    });
-    s.cluster.loseWorkerAtEachStep('main');
-    for (const id of ['a', 'b', 'c']) {
-      await s.submit({ id, backoff: { delay: '1m' }, ...COALESCE });
-      await s.cluster.advance('15s');
-    }
-    t.equal(await s.after('1h', 'c'), null);
-    const transfers = new Set(s.effects.filter((name) => !name.startsWith('outside')));
-    t.same([...transfers], ['debit a', 'credit a', 'debit c', 'credit c']);
-  },
-);
-
-t.test('U8, U10: newer input runs after a failure, and a failed task frees its key', async (t) => {
-  const s: Story = await start(t, async (_, { step, sleep, taskId }) => {
-    await sleep('nap', '1m');
-    return step('save', s.effect(taskId, 400));
+t.test('coalesce waits for a transfer that has begun, through a backoff and a loss', async (t) => {
+  const story: Story = await start(t, async (_, { step, taskId }) => {
+    await step('debit', story.effect(`debit ${taskId}`));
+    story.effect(`outside ${taskId}`, 503)();
+    await step('credit', story.effect(`credit ${taskId}`, 503));
   });
-  for (const id of ['old', 'new']) {
-    await s.submit({ id, ...COALESCE });
-    await s.cluster.advance('1s');
+
+  story.cluster.loseWorkerAtEachStep('main');
+  for (const id of ['a', 'b', 'c']) {
+    await story.submit({ id, backoff: { delay: '1m' }, ...COALESCE });
+    await story.cluster.advance('15s');
   }
-  t.equal(await s.after('5m', 'new'), 'failed');
-  await s.submit({ unique: 'account' });
-  await s.cluster.advance('5m');
-  t.same([...s.calls.keys()], ['old', 'new', 'task']);
+
+  t.equal(await story.outcomeAfter('1h', 'c'), null);
+  const transfers = new Set(story.effects.filter((name) => !name.startsWith('outside')));
+  t.same([...transfers], ['debit a', 'credit a', 'debit c', 'credit c']);
+});
+
+t.test('newer input runs after a failure, and a failed task frees its key', async (t) => {
+  const story: Story = await start(t, async (_, { step, sleep, taskId }) => {
+    await sleep('nap', '1m');
+    return step('save', story.effect(taskId, 400));
+  });
+
+  for (const id of ['old', 'new']) {
+    await story.submit({ id, ...COALESCE });
+    await story.cluster.advance('1s');
+  }
+  t.equal(await story.outcomeAfter('5m', 'new'), 'failed');
+
+  await story.submit({ unique: 'account' });
+  await story.cluster.advance('5m');
+  t.same([...story.calls.keys()], ['old', 'new', 'task']);
 });
 
 t.test("a workflow's retry does not drop a sleeping rollback", async (t) => {
-  const s: Story = await start(t, () => s.effect('deploy', 400)(), {
+  const story: Story = await start(t, () => story.effect('deploy', 400)(), {
     async rollBack(_, { step, sleep }) {
-      await step('drain', s.effect('drain'));
+      await step('drain', story.effect('drain'));
       await sleep('nap', '10m');
-      await step('restore', s.effect('restore'));
+      await step('restore', story.effect('restore'));
     },
   });
-  const flow = s.client.workflow('release');
+
+  const flow = story.client.workflow('release');
   const task = flow.add('main', null, { id: 'deploy' });
   flow.add('rollBack', null, { dependsOn: [{ task, on: 'failed' }] });
   await flow.submit();
-  await s.cluster.advance('1m');
-  await s.client.retry('release');
-  await s.cluster.advance('1h');
-  t.same(s.effects, ['drain', 'restore', 'deploy']);
+  await story.cluster.advance('1m');
+
+  await story.client.retry('release');
+  await story.cluster.advance('1h');
+  t.same(story.effects, ['drain', 'restore', 'deploy']);
 });
 
 t.test('maxParallel: 1 takes one host down at a time', async (t) => {
-  const s: Story = await start(t, async (_, { step, sleep }) => {
-    await step('down', s.effect('down'));
+  const story: Story = await start(t, async (_, { step, sleep }) => {
+    await step('down', story.effect('down'));
     await sleep('reboot', '1m');
-    await step('up', s.effect('up'));
+    await step('up', story.effect('up'));
   });
-  await s.submit({ array: { from: 1, to: 10, maxParallel: 1 } });
-  await s.cluster.advance('1h');
-  t.same(s.effects, Array(10).fill(['down', 'up']).flat());
+
+  await story.submit({ array: { from: 1, to: 10, maxParallel: 1 } });
+  await story.cluster.advance('1h');
+  t.same(story.effects, Array(10).fill(['down', 'up']).flat());
 });
 
 t.test('a cleanup waits until a cancelled grandchild has stopped', async (t) => {
-  const s: Story = await start(t, (_, { runChildren }) => runChildren('a', [{ name: 'child' }]), {
-    child: (_, { runChildren }) => runChildren('b', [{ name: 'write' }]),
-    write: () => s.cluster.sleep('5s').then(s.effect('write')),
-    clean: () => s.effect('clean')(),
-  });
-  const flow = s.client.workflow('job');
+  const story: Story = await start(
+    t,
+    (_, { runChildren }) => runChildren('a', [{ name: 'child' }]),
+    {
+      child: (_, { runChildren }) => runChildren('b', [{ name: 'write' }]),
+      write: () => story.cluster.sleep('5s').then(story.effect('write')),
+      clean: () => story.effect('clean')(),
+    },
+  );
+
+  const flow = story.client.workflow('job');
   const task = flow.add('main', null, { id: 'work' });
   flow.add('clean', null, { dependsOn: [{ task, on: 'always' }] });
   await flow.submit();
-  await s.cluster.advance('1s');
-  await s.client.cancel('job:work');
-  await s.cluster.advance('1m');
-  t.same(s.effects, ['write', 'clean']);
+  await story.cluster.advance('1s');
+
+  await story.client.cancel('job:work');
+  await story.cluster.advance('1m');
+  t.same(story.effects, ['write', 'clean']);
 });
 
 t.test('a cancelled task undoes its work, unless the cancel is forced', async (t) => {
-  const s: Story = await start(t, async (_, { step, sleep, nonCancellable, taskId }) => {
+  const story: Story = await start(t, async (_, { step, sleep, nonCancellable, taskId }) => {
     try {
       await sleep('delivery', '1d');
     } finally {
-      await nonCancellable(() => step('refund', s.effect(taskId, 503)));
+      await nonCancellable(() => step('refund', story.effect(taskId, 503)));
     }
   });
+
   for (const id of ['plain', 'forced']) {
-    await s.submit({ id });
-    await s.cluster.advance('1m');
-    await s.client.cancel(id, { force: id === 'forced' });
-    t.equal(await s.after('10m', id), 'cancelled');
+    await story.submit({ id });
+    await story.cluster.advance('1m');
+    await story.client.cancel(id, { force: id === 'forced' });
+    t.equal(await story.outcomeAfter('10m', id), 'cancelled');
   }
-  t.same(s.effects, ['plain']);
+  t.same(story.effects, ['plain']);
 });
 
 t.test('begun work and its children go before a backlog', async (t) => {
@@ -549,14 +608,15 @@ t.test('begun work and its children go before a backlog', async (t) => {
     await runChildren('last', [{ name: 'other' }]);
     return 'done';
   };
-  const s: Story = await start(t, main, { other: () => s.cluster.sleep('1s') }, 1);
-  await s.submit({ queue: 'shared' });
-  await Promise.all(range(100).map(() => s.client.submit('other', null, { queue: 'shared' })));
-  t.equal(await s.after('40s'), 'done');
+  const story: Story = await start(t, main, { other: () => story.cluster.sleep('1s') }, 1);
+
+  await story.submit({ queue: 'shared' });
+  await Promise.all(range(100).map(() => story.client.submit('other', null, { queue: 'shared' })));
+  t.equal(await story.outcomeAfter('40s'), 'done');
 });
 
 t.test('the log has each line once, through five waits', async (t) => {
-  const s: Story = await start(t, async (_, { step, sleep, log }) => {
+  const story: Story = await start(t, async (_, { step, sleep, log }) => {
     for (const n of range(5)) {
       log(`${3 * n}`);
       await step(`step ${n}`, () => log(`${3 * n + 1}`));
@@ -564,10 +624,12 @@ t.test('the log has each line once, through five waits', async (t) => {
       await sleep(`nap ${n}`, '1m');
     }
   });
-  await s.submit();
-  await s.cluster.advance('10m');
+
+  await story.submit();
+  await story.cluster.advance('10m');
+
   let text = '';
-  for await (const chunk of s.client.logs('task')) text += chunk.bytes;
+  for await (const chunk of story.client.logs('task')) text += chunk.bytes;
   t.equal(text, `${range(15).join('\n')}\n`);
 });
 
@@ -577,41 +639,45 @@ t.test('after a refund, a plain retry is refused, and a fresh one charges again'
   const keys = new Set<string>();
   const charge: Run = (who: string, { step }) =>
     step('charge', ({ idempotencyKey }) => {
-      if (!keys.has(idempotencyKey)) s.effects.push(who);
+      if (!keys.has(idempotencyKey)) story.effects.push(who);
       keys.add(idempotencyKey);
     });
   const main: Run = async (who, context) => {
     await charge(who, context);
     await context.runChildren('fee', [{ name: 'charge', input: 'fee' }]);
-    return context.step('ship', s.effect('ship', 400)).catch(async (error) => {
-      await context.step('refund', s.effect('refund'));
+    return context.step('ship', story.effect('ship', 400)).catch(async (error) => {
+      await context.step('refund', story.effect('refund'));
       throw error;
     });
   };
-  const s: Story = await start(t, main, { charge });
-  await s.submit({}, 'price');
-  t.equal(await s.after('1m'), 'failed');
-  await t.rejects(s.client.retry('task'), { code: 'retryRejected', message: /fresh/ });
-  await s.client.retry('task', { fresh: true });
-  t.equal(await s.after('1m'), 'ship');
-  t.same(s.effects, ['price', 'fee', 'refund', 'price', 'fee', 'ship']);
+  const story: Story = await start(t, main, { charge });
+
+  await story.submit({}, 'price');
+  t.equal(await story.outcomeAfter('1m'), 'failed');
+
+  await t.rejects(story.client.retry('task'), { code: 'retryRejected', message: /fresh/ });
+  await story.client.retry('task', { fresh: true });
+  t.equal(await story.outcomeAfter('1m'), 'ship');
+  t.same(story.effects, ['price', 'fee', 'refund', 'price', 'fee', 'ship']);
 });
 
 t.test("a plain retry reopens a child's failed step, under the same key", async (t) => {
   const keys = new Set<string>();
-  const s: Story = await start(t, (_, { runChildren }) => runChildren('a', [{ name: 'pay' }]), {
+  const story: Story = await start(t, (_, { runChildren }) => runChildren('a', [{ name: 'pay' }]), {
     async pay(_, { step }) {
-      await step('reserve', s.effect('reserve'));
-      return step(
-        'pay',
-        ({ idempotencyKey }) => keys.add(idempotencyKey) && s.effect('pay', 400)(),
-      );
+      await step('reserve', story.effect('reserve'));
+      return step('pay', ({ idempotencyKey }) => {
+        keys.add(idempotencyKey);
+        return story.effect('pay', 400)();
+      });
     },
   });
-  await s.submit();
-  t.equal(await s.after('1m'), 'childFailed');
-  await s.client.retry('task');
-  t.same(await s.after('1m'), ['pay']);
-  t.same(s.effects, ['reserve', 'pay']);
+
+  await story.submit();
+  t.equal(await story.outcomeAfter('1m'), 'childFailed');
+
+  await story.client.retry('task');
+  t.same(await story.outcomeAfter('1m'), ['pay']);
+  t.same(story.effects, ['reserve', 'pay']);
   t.equal(keys.size, 1);
 });

@@ -1,4 +1,7 @@
-/** What a handler reads of the values of real libraries, of failed children, and of its keys. */
+/**
+ * A step's value is stored as JSON, which loses getters, methods and cycles. These tests check what
+ * a handler then sees of such values, of errors and of failed children.
+ */
 import { PassThrough } from 'node:stream';
 import { APICallError, generateText } from 'ai';
 import { MockLanguageModelV3 } from 'ai/test';
@@ -15,7 +18,7 @@ class Row {
 }
 
 t.test('reading a getter fails the task, and a retry runs only its step again', async (t) => {
-  const { client, log, effect, submit, after } = await start(t);
+  const { client, log, effect, submit, outcomeAfter } = await start(t);
   const model = new MockLanguageModelV3({
     doGenerate: {
       content: [{ type: 'text', text: 'Hello' }],
@@ -24,6 +27,7 @@ t.test('reading a getter fails the task, and a retry runs only its step again', 
       warnings: [],
     },
   });
+
   let isRepaired = false;
   await submit(async (_, { step, sleep }) => {
     const answer = await step('ask', async (): Promise<{ text: string }> => {
@@ -38,18 +42,22 @@ t.test('reading a getter fails the task, and a retry runs only its step again', 
       return step('fallback', effect('fallback'));
     }
   });
-  t.equal(await after('1m'), 'invalidStep');
+
+  t.equal(await outcomeAfter('1m'), 'invalidStep');
   t.match((await client.getTask('main')).result, {
     error: /value\.text of step 'ask'.*inside the step/,
   });
+
   isRepaired = true;
   await client.retry('main');
-  t.same([await after('1m'), log, model.doGenerateCalls.length], ['Hello', ['bill'], 2]);
+  t.same([await outcomeAfter('1m'), log, model.doGenerateCalls.length], ['Hello', ['bill'], 2]);
 });
 
 t.test('a lost part is harmless until it is read, also through another step', async (t) => {
   const cycle = { child: { parent: {} } };
   cycle.child.parent = cycle;
+
+  // For the path of each part that is lost: a value, and a function that reads that part.
   const cases: Record<string, [unknown, Handler]> = {
     status: [new Response('sent'), (value) => value.status],
     json: [new Response('sent'), (value) => value.json()],
@@ -60,6 +68,7 @@ t.test('a lost part is harmless until it is read, also through another step', as
     groups: [/(?<a>.)/.exec('a'), (value) => value.groups],
     config: [{ request: new PassThrough(), config: { key: 'k' } }, (value) => value.config],
   };
+
   const { client, deploy } = await start(t);
   await deploy(async ([path, isRead], context) => {
     const [original, read] = cases[path] as [unknown, Handler];
@@ -67,6 +76,7 @@ t.test('a lost part is harmless until it is read, also through another step', as
     const second = await context.step('second', () => first);
     return isRead ? context.step('third', () => read(second, context)) : second;
   });
+
   for (const path of Object.keys(cases)) {
     await client.run('main', [path, false]);
     const message = containing(`value.${path} of step 'first'`);
@@ -77,7 +87,7 @@ t.test('a lost part is harmless until it is read, also through another step', as
 t.test(
   'rows can be spread, cloned, changed and returned, and are stored as plain JSON',
   async (t) => {
-    const { client, submit, after } = await start(t);
+    const { client, submit, outcomeAfter } = await start(t);
     await submit(async (_, { step }) => {
       const rows = await step('rows', () => [new Row(), new Row()]);
       const odd = await step('odd', () => ({
@@ -88,7 +98,8 @@ t.test(
       Object.assign(rows[1] as Row, { label: 'own' });
       return [{ ...rows[0] }, structuredClone(rows[0]), ...rows];
     });
-    t.same(await after('1s'), [{ id: 7 }, { id: 7 }, { id: 7 }, { id: 7, label: 'own' }]);
+
+    t.same(await outcomeAfter('1s'), [{ id: 7 }, { id: 7 }, { id: 7 }, { id: 7, label: 'own' }]);
     t.same((await client.listCheckpoints('main'))[0]?.value, [{ id: 7 }, { id: 7 }]);
   },
 );
@@ -109,10 +120,12 @@ t.test('a field of a model that has no value is undefined, and a hidden one fail
   };
   for (const [name, get] of Object.entries(getters))
     Object.defineProperty(Model.prototype, name, { get, set() {} });
+
   const { client, deploy } = await start(t);
   await deploy(
     async (name, { step }) => typeof Reflect.get(await step('row', () => new Model()), name),
   );
+
   for (const name of ['deletedAt', 'address', 'office'])
     t.equal(await client.run('main', name), 'undefined');
   for (const name of ['secret', 'id', 'hidden', 'broken', 'lazy'])
@@ -126,14 +139,15 @@ t.test("a document's id is stored beside its _id, and plain objects do not chang
       return 'a1';
     }
   }
-  const { submit, after } = await start(t);
+
+  const { submit, outcomeAfter } = await start(t);
   const plain = { _id: 'b2', address: {} };
   await submit((_, { step }) => step('rows', () => [new Document(), plain]));
-  t.same(await after('0s'), [{ _id: 'a1', id: 'a1' }, plain]);
+  t.same(await outcomeAfter('0s'), [{ _id: 'a1', id: 'a1' }, plain]);
 });
 
 t.test('a checkpoint keeps the previous error as plain data', async (t) => {
-  const { submit, after } = await start(t);
+  const { submit, outcomeAfter } = await start(t);
   await submit(async (_, { attempt, getCheckpoint, setCheckpoint }) => {
     if (attempt > 1) return [getCheckpoint('error'), getCheckpoint('last')];
     const error = Object.assign(new TypeError('down'), { status: 503, password: 'hidden' });
@@ -141,12 +155,13 @@ t.test('a checkpoint keeps the previous error as plain data', async (t) => {
     await setCheckpoint('last', { attempt, error });
     throw error;
   });
+
   const error = { name: 'TypeError', message: 'down', status: 503 };
-  t.same(await after('1m'), [error, { attempt: 1, error }]);
+  t.same(await outcomeAfter('1m'), [error, { attempt: 1, error }]);
 });
 
 t.test('errors inside values are copied like thrown ones, with their marks', async (t) => {
-  const { client, log, submit, after } = await start(t);
+  const { client, log, submit, outcomeAfter } = await start(t);
   const error = new APICallError({
     message: 'busy',
     url: 'https://llm.example',
@@ -155,6 +170,7 @@ t.test('errors inside values are copied like thrown ones, with their marks', asy
     responseHeaders: { 'set-cookie': 'private' },
     cause: new TypeError('why'),
   });
+
   await submit(async (_, { step, sleep }) => {
     const [, settled] = await step('all', () => Promise.allSettled([1, Promise.reject(error)]));
     const thrown = await step('one', raise(error), ONCE).catch((copy) => copy);
@@ -167,7 +183,9 @@ t.test('errors inside values are copied like thrown ones, with their marks', asy
       ]);
     await sleep('nap', '1s');
   });
-  await after('1m');
+
+  await outcomeAfter('1m');
+  // Two copies, in each of the two runs.
   t.same(log, Array(4).fill([true, 'busy', 429, true]));
   t.notOk(JSON.stringify(await client.listCheckpoints('main')).includes('private'));
 });
@@ -181,15 +199,16 @@ for (const allowFailure of [true, false])
         password = 'private';
         body = 'x'.repeat(10_000);
       }
-      const { client, log, submit, after } = await start(t);
+
+      const { client, log, submit, outcomeAfter } = await start(t);
       let failedId = '';
       await submit({
         errors: [CardError],
         async run(input, { step, runChildren, getFailedChildren, sleep }) {
-          if (input !== null)
-            return input === 'bad' && failedId === ''
-              ? step('pay', raise(new CardError('no')))
-              : null;
+          // The children run this handler too.
+          if (input === 'bad' && failedId === '') return step('pay', raise(new CardError('no')));
+          if (input !== null) return null;
+
           const children = ['good', 'bad'].map((input) => ({ name: 'main', input, allowFailure }));
           await runChildren('cards', children).catch(() => {});
           for (const { index, id, error } of await getFailedChildren('cards')) {
@@ -199,39 +218,42 @@ for (const allowFailure of [true, false])
           return sleep('nap', '1h');
         },
       });
-      await after('1m');
+
+      await outcomeAfter('1m');
       await client.retry(failedId);
-      t.equal(await after('2h'), null);
+      t.equal(await outcomeAfter('2h'), null);
       t.same(log, Array(2).fill([1, true, 'no', { nonRetryable: true, reason: 'funds' }]));
     },
   );
 
 t.test('getFailedChildren needs children that have ended', async (t) => {
-  const { submit, after } = await start(t);
+  const { submit, outcomeAfter } = await start(t);
   await submit((_, { getFailedChildren }) => getFailedChildren('typo'));
-  t.equal(await after('1s'), 'invalidStep');
+  t.equal(await outcomeAfter('1s'), 'invalidStep');
 });
 
 t.test('explain names the signals that were never used', async (t) => {
-  const { client, submit, after } = await start(t);
+  const { client, submit, outcomeAfter } = await start(t);
   await submit((_, { waitForSignal }) => waitForSignal('approved'), { delay: '1s' });
   for (const name of ['aproved', 'approved', 'aproved']) await client.signal('main', name);
-  t.equal(await after('1m'), null);
+  t.equal(await outcomeAfter('1m'), null);
   t.same((await client.explain('main')).facts, [
     'Signals that were sent but not used: "aproved" (2 times).',
   ]);
 });
 
 t.test('a step submits a task once by its idempotency key', async (t) => {
-  const { cluster, client, log, submit, after } = await start(t);
+  const { cluster, client, log, submit, outcomeAfter } = await start(t);
   cluster.loseWorkerAtEachStep('main');
   await submit((_, { step }) =>
     step('hand over / ü', async ({ idempotencyKey }) => {
       log.push((await client.submit('echo', 1, { id: toTaskId(idempotencyKey) })).existing);
     }),
   );
-  await after('1m');
+
+  await outcomeAfter('1m');
   t.same(log, [false, true]);
+
   t.equal(toTaskId('abc'), 'ba7816bf8f01cfea414140de5dae2223', 'ids never change');
   t.throws(() => toTaskId(''), { code: 'invalidRequest' });
 });

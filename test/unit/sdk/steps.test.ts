@@ -12,19 +12,25 @@ import t, { type Test } from '../../exact-tap.js';
 import { containing } from '../../pattern.js';
 import { slow } from '../../slow.js';
 
+/** The time at which the virtual clock starts. */
+const START = 2e12;
+
 type Run = (input: never, context: HandlerContext) => unknown;
 
 /** A cluster with one slot, so a task that waited on its node would block all others. */
 async function start(t: Test, handlers: Record<string, Run>, slots = 1) {
-  const cluster = await createTestCluster({ now: 2e12, handlerWait: '1m' });
+  const cluster = await createTestCluster({ now: START, handlerWait: '1m' });
   t.teardown(() => cluster.close());
   await cluster.startWorker({
     handlers: { echo: (input: unknown) => input, ...handlers } as Handlers,
     capacity: { slots },
   });
   const { client } = cluster;
+
+  /** Submits a task. Its handler is its id without the final digits, so `ask2` runs `ask`. */
   const submit = (id: string, input: unknown = null, options = {}) =>
     client.submit(id.replace(/\d+$/, ''), input, { id, ...options });
+
   /** The value, the code of the error, or why it is pending, after this much time. */
   const outcomeOf = async (id: string, after: number | string = '1s'): Promise<unknown> => {
     await cluster.advance(after);
@@ -32,6 +38,8 @@ async function start(t: Test, handlers: Record<string, Run>, slots = 1) {
     if (state === 'succeeded') return result?.value;
     return pendingReason ?? result?.errors[0]?.code ?? state;
   };
+
+  /** The id of the workflow that holds the task's latest children. Its first child is `ID:0`. */
   const childrenOf = async (id: string): Promise<string> =>
     (await client.listCheckpoints(id)).findLast(({ kind }) => kind === 'children')?.workflowId ??
     '';
@@ -45,6 +53,7 @@ const note =
     log.push(name);
     return value;
   };
+
 const refuse = (message = 'as ordered'): never => {
   throw Object.assign(new NonRetryableError(message), { code: 'refused' });
 };
@@ -68,6 +77,7 @@ t.test('a handler continues through children, a signal and a sleep, on one attem
       return [labels, box, await step('review', note(log, 'review'))];
     },
   });
+
   await submit('fulfil', null, { maxAttempts: 1, unique: 'order' });
   t.equal(await outcomeOf('fulfil', '1d'), 'suspended');
   t.match(await client.explain('fulfil'), {
@@ -76,14 +86,17 @@ t.test('a handler continues through children, a signal and a sleep, on one attem
     facts: ['Finished steps: 1, most recently "charge".'],
     unblock: ['Send the signal: quorate signal fulfil "packed".'],
   });
+
   await t.rejects(submit('fulfil2', null, { unique: 'order' }), { code: 'uniqueConflict' });
   await submit('fulfil3', null, { unique: { key: 'order', onConflict: 'coalesce' } });
   t.equal(await outcomeOf('fulfil3'), 'dependency', 'it waits, and does not replace');
   await client.cancel('fulfil3');
+
   await client.signal('fulfil', 'packed', { box: 7 });
   t.equal(await outcomeOf('fulfil', '71h'), 'suspended');
   t.strictSame(await outcomeOf('fulfil', '2h'), [['a', 'b'], { box: 7 }, null]);
   t.strictSame(log, ['fulfil/charge', 'review']);
+
   t.match(await client.getTask('fulfil'), { attempt: 1 });
   t.strictSame(
     (await client.listCheckpoints('fulfil')).map(({ kind, name, value }) => [kind, name, value]),
@@ -119,6 +132,7 @@ t.test('a suspension passes catch and finally, waits for steps, and ends middlew
     },
   });
   const { cluster, submit, outcomeOf } = await start(t, { wrapped });
+
   await submit('wrapped');
   t.equal(await outcomeOf('wrapped', '5s'), 'running');
   t.equal(await outcomeOf('wrapped', '10s'), 'suspended');
@@ -126,12 +140,13 @@ t.test('a suspension passes catch and finally, waits for steps, and ends middlew
   t.strictSame(log, ['slow', 'SuspendedError', 'finally']);
 });
 
-t.test('J1: a name that is used twice, or inside a step, is an error that names it', async (t) => {
+t.test('a name that is used twice, or inside a step, is an error that names it', async (t) => {
   const { client, submit, outcomeOf } = await start(t, {
     twice: (_, { step, sleep }) =>
       Promise.all([1, 2].map((n) => step('fetch', () => n).then(() => sleep(`nap ${n}`, 10)))),
     nested: (_, { step, sleep }) => step('outer', () => sleep('inner', 10)),
   });
+
   await submit('twice');
   await submit('nested');
   t.equal(await outcomeOf('twice'), 'duplicateStep');
@@ -157,19 +172,24 @@ t.test(
         return winner;
       },
     });
+
     await submit('ask1', null, { delay: '10s' });
     await client.signal('ask1', 'answer', 'first');
     await client.signal('ask1', 'answer', 'second');
+
     for (const id of ['ask2', 'race1', 'race2']) await submit(id);
     await outcomeOf('race1');
     await client.signal('race1', 'a', 'in time');
+
     await outcomeOf('ask2', '2m');
     await client.signal('ask2', 'answer', 'late');
     await client.signal('race2', 'a', 'late');
+
     t.equal(await outcomeOf('ask1', '2h'), 'first');
     t.equal(await outcomeOf('ask2'), 'signalTimeout');
     t.equal(await outcomeOf('race1'), 'in time');
     t.equal(await outcomeOf('race2'), 'limit');
+
     await client.submit({ id: 'program', run: { type: 'exec', argv: ['true'] } });
     await t.rejects(client.signal('program', 'a'), { code: 'invalidRequest' });
     await t.rejects(client.signal('nobody', 'a'), { code: 'taskNotFound' });
@@ -183,6 +203,7 @@ t.test('a signal that comes while a step runs ends the wait after it', async (t)
       return waitForSignal('answer');
     },
   });
+
   await submit('ask');
   t.equal(await outcomeOf('ask'), 'quick');
 });
@@ -212,6 +233,7 @@ t.test('a race has the same winner in every run, whatever ends while a step runs
       step('b', () => 'b'),
     ],
   };
+
   const winners: Record<string, unknown[]> = {};
   const { cluster, client, submit, outcomeOf } = await start(t, {
     async race(name: string, context) {
@@ -220,12 +242,14 @@ t.test('a race has the same winner in every run, whatever ends while a step runs
       await context.sleep('nap', '1m');
     },
   });
+
   for (const [index, name] of Object.keys(races).entries()) {
     await submit(`race${index}`, name);
     await cluster.advance('2s');
     await client.signal(`race${index}`, 'abort', 'abort');
     t.equal(await outcomeOf(`race${index}`, '5m'), null, name);
   }
+
   t.strictSame(winners, {
     signal: ['abort'],
     limit: [undefined],
@@ -246,6 +270,7 @@ t.test('a step that is called back in the context of an ended one is not nested'
       return connection.runInAsyncScope(() => step('query', () => 'rows'));
     },
   });
+
   await submit('pooled');
   t.equal(await outcomeOf('pooled'), 'rows');
 });
@@ -259,15 +284,16 @@ t.test('a step that ends after its handler has failed still returns', async (t) 
       return Promise.all([bad, after.finally(note(log, 'released'))]);
     },
   });
+
   await submit('both');
   t.equal(await outcomeOf('both'), 'refused');
   t.strictSame(log, ['released']);
 });
 
-t.test('a task that misses its deadline while suspended has begun, for a rollback', async (t) => {
+t.test('a suspended task that misses its deadline counts as ranAndFailed', async (t) => {
   const { client, outcomeOf } = await start(t, { book: (_, { sleep }) => sleep('nap', '1d') });
   const flow = client.workflow('w');
-  const task = flow.add('book', null, { id: 'book', deadline: new Date(2e12 + 60_000) });
+  const task = flow.add('book', null, { id: 'book', deadline: new Date(START + 60_000) });
   flow.add('echo', 'undone', { id: 'undo', dependsOn: [{ task, on: 'ranAndFailed' }] });
   await flow.submit();
   t.equal(await outcomeOf('w:undo', '2m'), 'undone');
@@ -279,6 +305,7 @@ t.test('parents that fill their queue, or the state, still get children', async 
       isLeaf ? 'leaf' : runChildren('below', Array(2).fill({ name: 'tree', input: true })),
     big: (_, { runChildren }) => runChildren('below', [{ name: 'echo', input: 'leaf' }]),
   });
+
   await client.queues.upsert('tree', { maxPending: 2 });
   for (const id of ['tree1', 'tree2']) await submit(id, false, { delay: '1m' });
   t.strictSame(await outcomeOf('tree2', '2m'), ['leaf', 'leaf']);
@@ -305,15 +332,18 @@ t.test(
         );
       },
       async saga(_, { step, sleep }) {
-        const code = await step('book', () => refuse(note(log, 'book', 'full')())).catch(
-          ({ code }) => code,
-        );
+        const code = await step('book', () => {
+          log.push('book');
+          return refuse('full');
+        }).catch(({ code }) => code);
         await sleep('nap', '1s');
         return code;
       },
     });
+
     await submit('flaky');
     t.equal(await outcomeOf('flaky', '1m'), 2);
+
     await submit('saga');
     t.equal(await outcomeOf('saga', '1m'), 'refused');
     t.strictSame(log, ['once', 'book']);
@@ -331,15 +361,19 @@ t.test('retry continues, with the failed children and a new wait, or starts afre
       return [await runChildren('parts', parts), await waitForSignal('go', { timeout: '1m' })];
     },
   });
+
   await submit('parent');
   t.equal(await outcomeOf('parent'), 'childFailed');
   t.match((await client.getTask('parent')).result, { error: /'parts': task \S+:1: .*as ordered/ });
+
   isBroken = false;
   await client.retry('parent');
   t.equal(await outcomeOf('parent', '2m'), 'signalTimeout');
+
   await client.retry('parent');
   t.equal(await outcomeOf('parent', '30s'), 'suspended');
   t.strictSame(log.splice(0), ['first', 'good', 'bad']);
+
   await client.cancel('parent');
   t.equal(await outcomeOf('parent'), 'cancelled');
   await client.retry('parent', { fresh: true });
@@ -354,16 +388,20 @@ t.test('a workflow waits for children, fails with them, and a cancel reaches the
     tree: (depth: number, { runChildren }) =>
       runChildren('below', [{ name: depth === 0 ? 'leaf' : 'tree', input: depth - 1 }]),
   });
+
   const flow = client.workflow('w');
   flow.add('echo', 1, { id: 'after', dependsOn: [flow.add('tree', 0, { id: 'tree' })] });
   await flow.submit();
   t.equal(await outcomeOf('w:after', '1h'), 'dependency');
   await client.signal(`${await childrenOf('w:tree')}:0`, 'go');
   t.equal(await outcomeOf('w'), 'dependencyFailed');
+
   await submit('tree', 1);
   t.equal(await outcomeOf('tree'), 'suspended');
   await t.rejects(client.retry('tree', { fresh: true }), { code: 'retryRejected' });
-  const grandchild = `${await childrenOf(`${await childrenOf('tree')}:0`)}:0`;
+
+  const child = `${await childrenOf('tree')}:0`;
+  const grandchild = `${await childrenOf(child)}:0`;
   await client.cancel('tree');
   t.equal(await outcomeOf(grandchild), 'cancelled');
 });
@@ -375,10 +413,12 @@ t.test('a child that would wait for an ancestor is refused', async (t) => {
     inner: (options: object, { runChildren }) =>
       runChildren('b', [{ name: 'echo', input: 1, queue: 'outer', ...options }]),
   });
+
   await client.queues.upsert('outer', { ordered: true });
   const conflicts = ['reject', 'ignore', 'replace', 'coalesce'].map((onConflict) => ({
     unique: { key: 'k', onConflict },
   }));
+
   for (const [index, options] of [
     { group: 'g' },
     { priority: 'high' },
@@ -391,6 +431,7 @@ t.test('a child that would wait for an ancestor is refused', async (t) => {
       error: index === 1 ? /'b' were refused.*priority/ : /'b' were refused/,
     });
   }
+
   await submit('outer9', { group: 'h', unique: 'other' }, { unique: 'k', group: 'g' });
   t.strictSame(await outcomeOf('outer9'), [[1]]);
 });
@@ -409,12 +450,15 @@ slow.test('the results of children outlast a purge until their parent has ended'
       return values;
     },
   });
+
   await submit('parent');
   await outcomeOf('parent', '1h');
+
   await client.purgeTasks(0, { kind: 'all' });
   await t.rejects(client.getTask(`${await childrenOf('parent')}:0`), { code: 'taskNotFound' });
   t.equal(await outcomeOf('parent', '89d'), 'suspended');
   t.strictSame(await outcomeOf('parent', '1d'), [large, null]);
+
   await client.deleteTask('parent');
   await t.rejects(client.listCheckpoints('parent'), { code: 'taskNotFound' });
 });
@@ -428,18 +472,19 @@ t.test('checkpoints survive attempts, hold bytes, and are limited', async (t) =>
       return [...bytes, getCheckpoint('n')];
     },
     many: (_, { step }) =>
-      Promise.all(Array.from({ length: 10_001 }, (_, at) => step(`s${at}`, () => at))),
+      Promise.all(Array.from({ length: 10_001 }, (_, index) => step(`s${index}`, () => index))),
     async large(_, { step }) {
       await step('a', () => new Uint8Array((4 << 20) + 1));
     },
   });
+
   for (const id of ['count', 'many', 'large']) await submit(id);
   t.strictSame(await outcomeOf('count', '1m'), [1, 2, 3]);
   t.equal(await outcomeOf('many'), 'checkpointsTooLarge');
   t.equal(await outcomeOf('large'), 'checkpointsTooLarge');
 });
 
-t.test('J2: the task behind one that sleeps again and again gets the slot', async (t) => {
+t.test('the task behind one that sleeps again and again gets the slot', async (t) => {
   let isReady = false;
   // A look takes longer than a nap, so one of the two consumers is always due.
   const look = () => cluster.sleep('1s').then(() => isReady);
@@ -450,19 +495,21 @@ t.test('J2: the task behind one that sleeps again and again gets the slot', asyn
       return role;
     },
   });
+
   for (const id of ['consumer', 'other', 'producer']) await client.submit('work', id, { id });
   t.equal(await outcomeOf('consumer', '10s'), 'consumer');
 });
 
 t.test('loseWorkerAtEachStep runs every body twice, and uses no attempt', async (t) => {
   const log: string[] = [];
-  const names = Array.from({ length: 12 }, (_, at) => `s${at}`);
+  const names = Array.from({ length: 12 }, (_, index) => `s${index}`);
   const { cluster, submit, outcomeOf } = await start(t, {
     async chain(_, { step }) {
       for (const name of names) await step(name, note(log, name));
       return 'done';
     },
   });
+
   cluster.loseWorkerAtEachStep('chain');
   await submit('chain', null, { maxAttempts: 1 });
   t.equal(await outcomeOf('chain', '1m'), 'done');
@@ -474,8 +521,8 @@ t.test('loseWorkerAtEachStep runs every body twice, and uses no attempt', async 
 
 slow.test('a tree of 1,000 tasks, each waiting for its children, ends on one slot', async (t) => {
   const { submit, outcomeOf } = await start(t, {
-    async tree(at: number, { runChildren }) {
-      const below = [1, 2, 3].map((n) => 3 * at + n).filter((input) => input < 1000);
+    async tree(index: number, { runChildren }) {
+      const below = [1, 2, 3].map((n) => 3 * index + n).filter((input) => input < 1000);
       const sizes = await runChildren<number>(
         'below',
         below.map((input) => ({ name: 'tree', input })),
@@ -483,6 +530,7 @@ slow.test('a tree of 1,000 tasks, each waiting for its children, ends on one slo
       return sizes.reduce((sum, size) => sum + size, 1);
     },
   });
+
   await submit('tree', 0);
   t.equal(await outcomeOf('tree'), 1000);
 });

@@ -12,7 +12,7 @@ import { VirtualClock } from '../../../src/testing/virtual-clock.js';
 import t from '../../exact-tap.js';
 import { slow } from '../../slow.js';
 import { createGate } from './contract.js';
-import { hang, ONCE, start } from './step-cluster.js';
+import { hang, ONCE, START, start } from './step-cluster.js';
 import { take } from './stream-events.js';
 
 const numbers = (count: number): number[] => Array.from({ length: count }, (_, index) => index);
@@ -37,12 +37,12 @@ t.test('the chunks of parallel steps arrive once and in order, over several page
         events.filter((event) => event.startsWith(step)),
         texts.map((text) => `${step}: ${text}`),
       );
-    t.same(events.slice(800), ['end succeeded']);
+    t.same(events.slice(2 * texts.length), ['end succeeded']);
   }
 });
 
 t.test('a retry resets its step, and the failed try cannot emit any more', async (t) => {
-  const { client, submit, after } = await start(t);
+  const { client, submit, outcomeAfter } = await start(t);
   let emitInFirstTry: StepContext['emit'];
   await submit(async (_, { step }) => {
     await step('title', ({ emit }) => emit('kept'));
@@ -57,7 +57,7 @@ t.test('a retry resets its step, and the failed try cannot emit any more', async
   const reader = client.stream('main');
   t.same(await take(reader, 3), ['title: kept', 'answer: old', 'answer: 1']);
 
-  await after('5s');
+  await outcomeAfter('5s');
 
   const newTry = ['answer: 2', 'answer: new', 'end succeeded'];
   t.same(await take(reader), ['reset answer', ...newTry]);
@@ -66,7 +66,7 @@ t.test('a retry resets its step, and the failed try cannot emit any more', async
 
 t.test('a retry that emits nothing still resets, in the same run or a later run', async (t) => {
   for (const delay of ['1s', '2m']) {
-    const { client, submit, after } = await start(t);
+    const { client, submit, outcomeAfter } = await start(t);
     const body = ({ emit, attempt }: StepContext): void => {
       if (attempt > 1) return;
       emit('old');
@@ -76,22 +76,22 @@ t.test('a retry that emits nothing still resets, in the same run or a later run'
     const reader = client.stream('main');
     await take(reader, 1);
 
-    await after('3m');
+    await outcomeAfter('3m');
 
     t.same(await take(reader), ['reset a', 'end succeeded'], delay);
   }
 });
 
 t.test('a lost worker causes a reset, and adds nothing when it wakes up', async (t) => {
-  const { client, cluster, deploy, submit, after } = await start(t, 0);
+  const { client, cluster, deploy, submit, outcomeAfter } = await start(t, { handlerWait: 0 });
   const [firstTry, secondTry] = [createGate(), createGate()];
   let tries = 0;
   const main: Handler = (_, { step }) =>
     step('a', async ({ emit }) => {
-      const number = ++tries;
-      emit(`begin ${number}`);
-      await (number === 1 ? firstTry : secondTry).opened;
-      emit(`finish ${number}`);
+      const tryNumber = ++tries;
+      emit(`begin ${tryNumber}`);
+      await (tryNumber === 1 ? firstTry : secondTry).opened;
+      emit(`finish ${tryNumber}`);
     });
   await submit(main);
   const reader = client.stream('main');
@@ -99,27 +99,27 @@ t.test('a lost worker causes a reset, and adds nothing when it wakes up', async 
 
   await deploy(main);
   await cluster.loseWorker();
-  await after('30s');
+  await outcomeAfter('30s');
   t.same(await take(reader, 2), ['reset a', 'a: begin 2']);
 
   firstTry.open();
-  await after('1s');
+  await outcomeAfter('1s');
   secondTry.open();
   t.same(await take(reader), ['a: finish 2', 'end succeeded']);
 });
 
 t.test('a replay emits nothing again, and a late reader needs no worker', async (t) => {
-  const { client, cluster, submit, after } = await start(t);
+  const { client, cluster, submit, outcomeAfter } = await start(t);
   await submit(async (_, { step, sleep }) => {
     await step('a', ({ emit }) => emit(1));
     await sleep('pause', '1s');
     await step('b', ({ emit }) => emit(2));
   });
   const reading = take(client.stream('main'));
-  await after('0s');
+  await outcomeAfter('0s');
   t.same(await take(client.stream('main', { follow: false })), ['a: 1']);
 
-  await after('2s');
+  await outcomeAfter('2s');
   await cluster.workers[0]?.close();
 
   const events = ['a: 1', 'b: 2', 'end succeeded'];
@@ -129,7 +129,7 @@ t.test('a replay emits nothing again, and a late reader needs no worker', async 
 });
 
 t.test('a reader that leaves cancels nothing, and a cancel keeps the chunks', async (t) => {
-  const { client, submit, after } = await start(t, 0);
+  const { client, submit, outcomeAfter } = await start(t, { handlerWait: 0 });
   await submit((_, { step }) =>
     step('a', ({ emit, signal }) => {
       emit('first');
@@ -140,10 +140,10 @@ t.test('a reader that leaves cancels nothing, and a cancel keeps the chunks', as
   for await (const _ of client.stream('main')) break;
   const leaving = new AbortController();
   const reading = take(client.stream('main', { signal: leaving.signal }));
-  await after('0s');
+  await outcomeAfter('0s');
   leaving.abort(new Error('the page was closed'));
   await t.rejects(reading, { message: 'the page was closed' });
-  t.equal(await after('1s'), 'running');
+  t.equal(await outcomeAfter('1s'), 'running');
 
   await client.cancel('main');
   t.same(await take(client.stream('main')), ['a: first', 'a: last', 'end cancelled']);
@@ -226,7 +226,7 @@ t.test('a chunk is copied, and a bad chunk throws an error that says why', async
 });
 
 t.test('emit fails with advice until the upgrade is finished', async (t) => {
-  const clock = new VirtualClock(2e12);
+  const clock = new VirtualClock(START);
   const manager = await startMemoryManager(clock.withLazyTimers(5000), silentLogger);
   await clock.idle();
   const cluster = new TestCluster(manager, clock, silentLogger, 0);
@@ -258,19 +258,19 @@ async function countChunks(events: AsyncIterable<StreamEvent>) {
 }
 
 slow.test('a producer that never pauses is stopped at the limit', async (t) => {
-  const { client, submit, after } = await start(t);
+  const { client, submit, outcomeAfter } = await start(t);
   await submit((_, { step }) =>
     step('a', ({ emit }) => {
       for (;;) emit(MEGABYTE);
     }),
   );
 
-  t.equal(await after('10s'), 'checkpointsTooLarge');
+  t.equal(await outcomeAfter('10s'), 'checkpointsTooLarge');
   t.same(await countChunks(client.stream('main')), { a: 16 });
 });
 
 slow.test('a step whose chunks are refused leaves no gap, and does not finish', async (t) => {
-  const { client, submit, after, log, effect } = await start(t);
+  const { client, submit, outcomeAfter, log, effect } = await start(t);
   let megabytes = 9;
   const body = ({ emit }: StepContext): void => {
     for (const _ of numbers(megabytes)) emit(MEGABYTE);
@@ -281,13 +281,13 @@ slow.test('a step whose chunks are refused leaves no gap, and does not finish', 
     await Promise.all([step('b', body), step('pay', effect('paid'), ONCE)]);
   });
 
-  t.equal(await after('10s'), 'checkpointsTooLarge');
+  t.equal(await outcomeAfter('10s'), 'checkpointsTooLarge');
   t.match((await client.getTask('main')).result?.error, /chunks of step 'b' were not stored/);
   t.same(await countChunks(client.stream('main')), { a: 10, b: 7 });
 
   // The new try fits only because it replaces the old try.
   megabytes = 5;
   await client.retry('main');
-  await after('10s');
+  await outcomeAfter('10s');
   t.same([await countChunks(client.stream('main')), log], [{ a: 10, b: 6 }, ['paid']]);
 });

@@ -24,6 +24,7 @@ t.test('a search finds JSON as it is shown, in finished and in pending tasks', a
   await client.run('note', input, { id: 'done' });
   await client.submit('note', input, { id: 'later', delay: '1h' });
   await client.run('note', { userId: 18, city: 'Paris,France' }, { id: 'other' });
+
   for (const text of [
     '"userId": 17',
     'Id": 17',
@@ -37,26 +38,31 @@ t.test('a running task says how long it has been running', async (t) => {
   const cluster = await start(t);
   const { id } = await cluster.client.submit('hang', null);
   await cluster.advance('90s');
+
   t.match((await cluster.client.explain(id)).summary, /^Running on node \S+ for 90 s /);
   const task = await cluster.client.getTask(id);
   t.match(formatTaskDetail(task, (NOW + 90_000) as WallTime), /^running +for 90 s, since /m);
+
   await cluster.client.cancel(id);
 });
 
 t.test('a schedule names the misspelt option, and the missing input', async (t) => {
   const { client } = await start(t);
   const schedule = client.schedule.bind(client) as (...args: unknown[]) => Promise<unknown>;
+
   for (const name of ['timezone', 'time_zone', 'tz'])
     await t.rejects(schedule('s', 'note', null, { cron: '0 2 * * *', [name]: 'Europe/Berlin' }), {
       code: 'invalidRequest',
       message: /did you mean timeZone\?/,
     });
+
   await t.rejects(schedule('s', 'note', null, { cron: '0 2 * * *', overlaps: 'skip' }), {
     message: /did you mean overlap\?/,
   });
   await t.rejects(schedule('s', 'note', null, { cron: '0 2 * * *', timeouts: '1m' }), {
     message: /did you mean timeout\?/,
   });
+
   await t.rejects(schedule('s', 'note', { cron: '0 2 * * *' }), {
     code: 'invalidRequest',
     message: /pass null if there is no input/,

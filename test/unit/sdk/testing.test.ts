@@ -1,3 +1,4 @@
+/** The test cluster of `quorate/testing`: its virtual clock, and the faults that it can inject. */
 import { readFile } from 'node:fs/promises';
 import type { Handlers } from '../../../src/index.js';
 import { createTestCluster, type TestCluster } from '../../../src/testing/index.js';
@@ -6,6 +7,7 @@ import t, { type Test } from '../../exact-tap.js';
 import { sdkContract } from './contract.js';
 
 const START = Date.parse('2030-01-01T00:00:00Z');
+const DAY_MS = 86_400_000;
 
 async function start(t: Test, handlers: Handlers, handlerWait = '1m'): Promise<TestCluster> {
   const cluster = await createTestCluster({ handlers, now: START, handlerWait });
@@ -33,6 +35,7 @@ t.test(
         if (kind === 'failing') throw new Error('again');
       },
     });
+
     const { client } = cluster;
     await client.submit('note', 'delayed', { id: 'late', delay: '1d' });
     await client.submit('note', 'failing', { maxAttempts: 4, backoff: { delay: '1m' } });
@@ -40,10 +43,13 @@ t.test(
       cron: '30 2,14 * * *',
       timeZone: 'Europe/Berlin',
     });
-    await cluster.advance(86_399_999);
+
+    await cluster.advance(DAY_MS - 1);
     t.same(minutes, { delayed: [], failing: [0, 1, 3, 7], cron: [90, 810] });
+
     await cluster.advance(1);
-    t.match(await client.getTask('late'), { state: 'succeeded', finishedAt: START + 86_400_000 });
+    t.match(await client.getTask('late'), { state: 'succeeded', finishedAt: START + DAY_MS });
+
     await cluster.advance('8d');
     await t.rejects(client.getTask('late'), { code: 'taskNotFound' }, 'retention works, too');
   },
@@ -60,6 +66,7 @@ t.test('callers that wait do not make advance stop at each of their polls', asyn
     client.waitFor(id, { timeout: '181m' }),
     client.events({ since: 0, types: ['task.succeeded'] }).next(),
   ]);
+
   await cluster.advance('4h');
   t.match(await outcomes, [
     2,
@@ -74,6 +81,7 @@ t.test('handlers can take virtual time, under the limits of their queue', async 
   const cluster: TestCluster = await start(t, { work: () => cluster.sleep('1h') });
   await cluster.client.queues.upsert('work', { concurrency: 2 });
   for (let count = 0; count < 5; count++) await cluster.client.submit('work', null);
+
   await cluster.advance('90m');
   t.match((await cluster.client.cluster.get()).tasks, { succeeded: 2, running: 2, pending: 1 });
 });
@@ -83,6 +91,7 @@ t.test('a worker that is lost after the side effect makes the handler run again'
   const cluster = await start(t, { charge: (_, { epoch }) => epochs.push(epoch) });
   const values: unknown[] = [];
   cluster.workers[0]?.on('succeeded', ({ value }) => values.push(value));
+
   cluster.loseWorkerAfter('charge');
   t.equal(await cluster.client.run('charge', null, { id: 'a' }), 2);
   await cluster.advance(0);
@@ -91,6 +100,7 @@ t.test('a worker that is lost after the side effect makes the handler run again'
     { outcome: 'succeeded' },
   ]);
   t.same(values, [2], 'the lost attempt has no event');
+
   for (let count = 0; count < 3; count++) cluster.loseWorkerAfter('charge');
   await cluster.client.submit('charge', null, { id: 'b' });
   await cluster.advance('1h');
@@ -105,6 +115,7 @@ t.test('a worker can be lost in the middle of a handler', async (t) => {
       aborted.push(signal.aborted);
     },
   });
+
   await cluster.client.run('work', null);
   t.same(aborted, [true, false]);
 });
@@ -119,6 +130,7 @@ t.test('a run resolves beside one that waits for the clock', async (t) => {
   const cluster = await start(t, { double: (n: number) => 2 * n });
   const late = cluster.client.run('double', 4, { delay: '5s' });
   t.equal(await cluster.client.run('double', 1), 2);
+
   await cluster.advance('6s');
   t.equal(await late, 8);
 });

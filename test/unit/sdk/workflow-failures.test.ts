@@ -5,8 +5,15 @@ import type { WorkflowRequest } from '../../../src/protocol/schemas/workflows.js
 import { createTestCluster, type TestCluster } from '../../../src/testing/index.js';
 import t, { type Test } from '../../exact-tap.js';
 
+/** The time at which the virtual clock starts. */
+const START = 2e12;
+
 type Member = Omit<WorkflowRequest['tasks'][number], 'run'> & { readonly seconds?: number };
 
+/**
+ * A cluster whose handler takes a member's `seconds`. It then fails if the task's id is in
+ * `failing`, and skips the task if the id is in `skipping`.
+ */
 async function start(t: Test) {
   /** `ID@SECOND` for each attempt. */
   const started: string[] = [];
@@ -14,7 +21,7 @@ async function start(t: Test) {
   const skipping = new Set<string>();
   const handlers = defineHandlers({
     async work(seconds: number, { taskId, signal }: HandlerContext) {
-      started.push(`${taskId}@${cluster.now() / 1000 - 2e9}`);
+      started.push(`${taskId}@${(cluster.now() - START) / 1000}`);
       for (let second = 0; second < seconds; second++) await cluster.sleep('1s');
       signal.throwIfAborted();
       if (skipping.has(taskId)) throw new SkipError('nothing has changed');
@@ -22,13 +29,15 @@ async function start(t: Test) {
       return taskId;
     },
   });
+
   const cluster = (await createTestCluster({
     handlers,
-    now: 2e12,
+    now: START,
     handlerWait: '1m',
   })) as unknown as TestCluster;
   t.teardown(() => cluster.close());
   const { client } = cluster;
+
   const toTask = ({ seconds = 0, ...member }: Member) =>
     ({
       maxAttempts: 1,
@@ -40,14 +49,19 @@ async function start(t: Test) {
     members: readonly Member[],
     options: Omit<WorkflowRequest, 'tasks'> = {},
   ) => client.workflows.submit({ id, tasks: members.map(toTask), ...options } as never);
-  /** The states of a workflow and its members, after all that can happen within a minute. */
+
+  /** Lets a minute pass. Returns the state of the workflow, followed by that of each member. */
   const outcomeOf = async (id: string): Promise<string> => {
     await cluster.advance('1m');
     const states: string[] = [(await client.workflows.get(id)).state];
-    for await (const { skipped, allowed, state } of client.workflows.listTasks(id))
-      states.push(skipped ? 'skipped' : allowed ? 'allowed' : String(state));
+    for await (const { skipped, allowed, state } of client.workflows.listTasks(id)) {
+      if (skipped) states.push('skipped');
+      else if (allowed) states.push('allowed');
+      else states.push(String(state));
+    }
     return states.join(' ');
   };
+
   return { cluster, client, started, failing, skipping, toTask, submit, outcomeOf };
 }
 
@@ -55,12 +69,15 @@ const on = (
   id: string,
   condition: 'failed' | 'ranAndFailed' | 'finished' | 'always' | 'succeededOrSkipped',
 ) => ({ id, on: condition });
+
+/** A member with this key joins the task that holds the key (the "holder") instead of running. */
 const SHARED = { key: 'k', onConflict: 'ignore' } as const;
 
 t.test('a member that joins a failing one fails too, with its error', async (t) => {
   const { client, failing, started, submit, outcomeOf } = await start(t);
   failing.add('one:a');
   for (const id of ['one', 'two']) await submit(id, [{ id: 'a', seconds: 5, unique: SHARED }]);
+
   t.equal(await outcomeOf('two'), 'failed failed');
   t.match(await client.getTask('two:a'), { joined: 'one:a', result: { error: /as ordered/ } });
   t.strictSame(started, ['one:a@0']);
@@ -70,6 +87,7 @@ t.test('a member whose holder is cancelled runs itself', async (t) => {
   const { cluster, client, started, submit, outcomeOf } = await start(t);
   for (const id of ['one', 'two']) await submit(id, [{ id: 'a', seconds: 2, unique: SHARED }]);
   await cluster.advance('1s');
+
   await client.cancel('one');
   t.equal(await outcomeOf('two'), 'succeeded succeeded');
   t.strictSame(started, ['one:a@0', 'two:a@2']);
@@ -88,10 +106,12 @@ t.test(
         dependsOn: ['a'],
       },
     ];
+
     for (const id of ['one', 'two']) {
       await submit(id, members);
       t.equal(await outcomeOf(id), 'succeeded succeeded succeeded');
     }
+
     t.strictSame(started, ['one:a@0', 'one:b:1@0', 'one:b:2@0']);
     t.equal((await client.getTask('two:b:2')).result?.value, 'one:b:2');
   },
@@ -108,6 +128,7 @@ t.test(
     ]);
     await client.submit(toTask({ id: 'after', unique: SHARED, dependsOn: [on('w', 'finished')] }));
     await client.submit(toTask({ id: 'holder', unique: 'other', seconds: 5 }));
+
     t.equal(await outcomeOf('w'), 'failed succeeded failed failed');
     for (const id of ['w:joins', 'w:rejects'])
       t.equal((await client.getTask(id)).result?.errors[0]?.code, 'uniqueConflict');
@@ -121,6 +142,7 @@ for (const onConflict of ['replace', 'coalesce'] as const)
     const deploy = { id: 'deploy', unique: { key: 'k', onConflict }, dependsOn: ['test'] };
     await submit('old', [{ id: 'test', seconds: 9 }, deploy]);
     await submit('new', [{ id: 'test', seconds: 1 }, deploy]);
+
     t.equal(await outcomeOf('old'), 'cancelled succeeded cancelled');
     t.equal((await client.getTask('old:deploy')).replacedBy, 'new:deploy');
     t.equal(await outcomeOf('new'), 'succeeded succeeded succeeded');
@@ -134,6 +156,7 @@ t.test('the retry of an array that was replaced while it waited is a conflict', 
     await cluster.advance('1s');
   }
   await cluster.advance('2s');
+
   t.equal((await client.workflows.get('A3')).state, 'running');
   for (const id of ['A2', 'A2:1']) await t.rejects(client.retry(id), { code: 'uniqueConflict' });
   await cluster.advance('1m');
@@ -148,11 +171,13 @@ t.test('a cleanup waits for everything before it, and explain names that', async
     { id: 'publish', dependsOn: ['lint', 'test'] },
     { id: 'cleanup', dependsOn: [on('publish', 'finished')] },
   ]);
+
   await cluster.advance('2s');
   t.match(await client.explain('w:cleanup'), {
     summary: /an earlier task that they depend on has not/,
     waitsFor: ['w:test'],
   });
+
   t.equal(await outcomeOf('w'), 'failed failed succeeded failed succeeded');
   t.equal(started.at(-1), 'w:cleanup@5');
 });
@@ -168,9 +193,11 @@ for (const retried of ['w', 'w:test'])
       { id: 'summary', dependsOn: ['cleanup'] },
     ]);
     await cluster.advance('2s');
+
     failing.clear();
     t.equal((await client.retry(retried)).dependents, undefined);
     t.match(await client.explain('w:test'), { waitsFor: ['w:cleanup'] });
+
     t.equal(await outcomeOf('w'), 'succeeded succeeded skipped succeeded succeeded');
     t.strictSame(started.slice(3), ['w:test@6', 'w:cleanup@7', 'w:summary@12']);
   });
@@ -186,6 +213,7 @@ t.test('a workflow is retried long after its queues have dropped its members', a
   ]);
   await cluster.advance('5h');
   await t.rejects(client.getTask('w:cleanup'), { code: 'taskNotFound' });
+
   failing.clear();
   await client.retry('w:b');
   await cluster.advance(0);
@@ -202,7 +230,8 @@ t.test(
     await client.submit(
       toTask({ id: 'a', seconds: 1, array, maxAttempts: 2, backoff: { delay: '1h' } }),
     );
-    await client.updateTask('a:3', { runAt: 2e12 + 60_000 });
+    await client.updateTask('a:3', { runAt: START + 60_000 });
+
     await cluster.advance('2h');
     t.strictSame(started, [
       'a:1@0',
@@ -229,7 +258,9 @@ t.test(
       { id: 'alarm', dependsOn: [on('lint', 'failed'), on('deploy', 'failed')] },
       { id: 'rollback', dependsOn: [on('deploy', 'ranAndFailed')] },
     ]);
+
     t.equal(await outcomeOf('w'), 'failed succeeded failed failed succeeded skipped');
+
     failing.clear();
     failing.add('w:deploy');
     await client.retry('w');
@@ -238,7 +269,7 @@ t.test(
 );
 
 for (const force of [false, true])
-  t.test(`a cancel with force ${force} and the cleanup`, async (t) => {
+  t.test(`a cancel runs the cleanup unless it is forced (force: ${force})`, async (t) => {
     const { cluster, client, started, submit, outcomeOf } = await start(t);
     await submit('w', [
       { id: 'test', seconds: 3 },
@@ -246,8 +277,10 @@ for (const force of [false, true])
       { id: 'cleanup', dependsOn: [on('report', 'always')] },
     ]);
     await cluster.advance('1s');
+
     await client.cancel('w');
     await client.cancel('w', { force });
+
     t.equal(
       await outcomeOf('w'),
       `cancelled cancelled cancelled ${force ? 'cancelled' : 'succeeded'}`,
@@ -262,8 +295,10 @@ t.test('what succeeded behind an allowed failure runs again only on request', as
     { id: 'lint', allowFailure: true },
     { id: 'build', dependsOn: ['lint'] },
   ]);
+
   t.equal(await outcomeOf('w'), 'succeeded allowed succeeded');
   t.match(await client.workflows.get('w'), { allowedFailures: 1, causedBy: null });
+
   for (const dependents of [false, true]) {
     await client.retry('w:lint', { dependents });
     t.equal(await outcomeOf('w'), 'succeeded allowed succeeded');
@@ -301,6 +336,7 @@ t.test(
       { id: 'cleanup', dependsOn: [on('publish', 'finished')] },
     ];
     await submit('w', members, { failFast: true });
+
     t.equal(await outcomeOf('w'), 'failed failed cancelled cancelled succeeded succeeded');
     t.match(await client.workflows.get('w:tests'), { counts: { failed: 1, cancelled: 8 } });
     t.match(await client.workflows.get('w'), { causedBy: 'w:tests:1' });
@@ -317,6 +353,7 @@ t.test('a handler skips its member and what needs it, without another attempt', 
     { id: 'build', dependsOn: ['changes'] },
     { id: 'report', dependsOn: [on('build', 'succeededOrSkipped')] },
   ]);
+
   t.equal(await outcomeOf('w'), 'succeeded skipped skipped succeeded');
   t.match(await client.getTask('w:changes'), { attempts: [{ outcome: 'skipped' }] });
   t.strictSame((await client.getErrorGroups()).groups, []);
@@ -334,14 +371,17 @@ t.test(
       await submit(id, [...members, ...more], { unique: { key: 'main', onConflict } });
       await cluster.advance('1s');
     };
+
     await run('r1', 'replace');
     await run('r2', 'replace');
     await run('r3', 'coalesce', [{ id: 'added', queue: 'other', dependsOn: ['z'] }]);
+
     const flow = client.workflow('r4', { unique: { key: 'main', onConflict: 'ignore' } });
     const handle = flow.add('work', 0, { id: 'a' });
     t.match(await flow.submit(), { id: 'r3', existing: true, uniqueKey: 'main' });
     t.equal(handle.id, 'r3:a');
     await t.rejects(submit('r5', members, { unique: 'main' }), { code: 'uniqueConflict' });
+
     t.equal(await outcomeOf('r1'), 'cancelled cancelled succeeded');
     t.equal(await outcomeOf('r2'), 'cancelled cancelled cancelled');
     t.strictSame(started, ['r1:a@0', 'r1:z@4', 'r3:a@5', 'r3:z@9', 'r3:added@10']);
@@ -354,6 +394,7 @@ t.test('a schedule cannot depend on a task that does not exist', async (t) => {
   const workflow = {
     tasks: [toTask({ id: 'build' }), toTask({ id: 'test', dependsOn: ['biuld'] })],
   };
+
   await t.rejects(client.schedules.upsert('s', { every: '1h', task }), {
     code: 'dependencyNotFound',
   });
@@ -361,6 +402,7 @@ t.test('a schedule cannot depend on a task that does not exist', async (t) => {
     code: 'dependencyNotFound',
     message: /s:test depends on biuld/,
   });
+
   await client.submit(toTask({ id: 'setup' }));
   t.equal((await client.schedules.upsert('s', { every: '1h', task })).id, 's');
 });
@@ -373,6 +415,7 @@ t.test('a member shows its error, and no start from before its retry', async (t)
       members.push([state === 'failed' && error, startedAt !== null]);
     return members;
   };
+
   failing.add('w:a');
   await submit('w', [{ id: 'a' }, { id: 'alarm', dependsOn: [on('a', 'failed')] }]);
   t.equal(await outcomeOf('w'), 'failed failed succeeded');
@@ -380,6 +423,7 @@ t.test('a member shows its error, and no start from before its retry', async (t)
     [(await client.getTask('w:a')).result?.error, true],
     [false, true],
   ]);
+
   failing.clear();
   await client.retry('w');
   t.equal(await outcomeOf('w'), 'succeeded succeeded skipped');

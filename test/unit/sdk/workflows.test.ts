@@ -1,53 +1,14 @@
-/** Workflows and arrays through the SDK and the API. D1 to D15 are cases that other systems get wrong. */
-
-import {
-  defineHandlers,
-  type HandlerContext,
-  NonRetryableError,
-  TaskFailedError,
-  type WorkflowTask,
-} from '../../../src/index.js';
-import { createTestCluster, type TestCluster } from '../../../src/testing/index.js';
-import t, { type Test } from '../../exact-tap.js';
+/**
+ * Workflows and arrays through the SDK and the API. D1 to D15 are cases that other systems get
+ * wrong. Most tasks run the handler `work`, which fails if the task's id is in `failing`.
+ */
+import { TaskFailedError, type WorkflowTask } from '../../../src/index.js';
+import t from '../../exact-tap.js';
 import { containing } from '../../pattern.js';
-
-async function start(t: Test) {
-  /** The ids of the attempts, and their seconds since the start. */
-  const started: string[] = [];
-  const seconds: Record<string, number> = {};
-  const failing = new Set<string>();
-  const handlers = defineHandlers({
-    async work(input: { sleep?: string; value?: unknown } | undefined, { taskId }: HandlerContext) {
-      started.push(taskId);
-      seconds[taskId] = cluster.now() / 1000 - 2e9;
-      if (input?.sleep !== undefined) await cluster.sleep(input.sleep);
-      if (failing.has(taskId)) throw new NonRetryableError('as ordered');
-      return input?.value ?? taskId;
-    },
-    square: (_: undefined, { arrayIndex }: HandlerContext) => (arrayIndex as number) ** 2,
-    async sum(_: undefined, { streamResults }: HandlerContext) {
-      let total = 0;
-      for await (const { value } of streamResults<number>()) total += value;
-      return { total };
-    },
-    results: (_: undefined, { results }: HandlerContext) => results(),
-    async split(count: number, { taskId }: HandlerContext): Promise<string> {
-      const flow = cluster.client.workflow(`${taskId}:parts`);
-      const parts = Array.from({ length: count }, (_, value) => flow.add('work', { value }));
-      flow.add('sum', undefined, { id: 'sum', dependsOn: parts });
-      return (await flow.submit()).id;
-    },
-  });
-  const typed = await createTestCluster({ handlers, now: 2e12, handlerWait: '1m' });
-  const cluster = typed as unknown as TestCluster;
-  t.teardown(() => cluster.close());
-  const { client } = typed;
-  const statesOf = (...ids: string[]) =>
-    Promise.all(ids.map(async (id) => (await client.getTask(id)).state));
-  return { cluster, client, started, seconds, failing, statesOf };
-}
+import { START, start } from './workflow-cluster.js';
 
 const work = { type: 'handler', name: 'work' } as const;
+
 const collect = async <Item>(items: AsyncIterable<Item>): Promise<Item[]> => {
   const all: Item[] = [];
   for await (const item of items) all.push(item);
@@ -65,24 +26,29 @@ t.test(
       return { flow, sum: flow.add('sum', undefined, { dependsOn: sides }) };
     };
     const { flow, sum } = build();
+
     t.match(await flow.submit(), { id: 'w', size: 4, existing: false });
     const total: number = (await sum.result()).total;
     t.equal(total, 3);
     t.match(await flow.wait(), { state: 'succeeded', counts: { succeeded: 4, pending: 0 } });
+
     t.match(await build().flow.submit(), { existing: true });
     t.strictSame(started, ['w:top', 'w:work-2', 'w:work-3']);
     t.strictSame(Object.values(seconds), [0, 0, 0]);
+
     const other = build().flow;
     other.add('work');
     await t.rejects(other.submit(), { code: 'taskConflict' });
     // @ts-expect-error: the input has a wrong type
     t.throws(() => flow.add('split', 'three'), /cannot grow/);
+
     t.match((await collect(client.workflows.listTasks('w'))).at(-1), {
       id: 'w:sum-4',
       dependsOn: [{ id: 'w:work-2', on: 'succeeded' }, { id: 'w:work-3' }],
       nodeId: 'worker-1',
-      finishedAt: 2e12,
+      finishedAt: START,
     });
+
     t.match(await collect(client.workflows.list({ label: 'team=a' })), [{ id: 'w' }]);
     const events = await collect(client.events({ since: 0, follow: false, types: ['workflow'] }));
     t.strictSame(
@@ -100,6 +66,7 @@ t.test('D3, D4: a rejected graph stores nothing', async (t) => {
   const task = (id: string, more: object = {}) => ({ id, run: work, ...more });
   const array = { from: 1, to: 60_000 };
   const names = Array.from({ length: 450 }, (_, index) => `n${index}`);
+
   for (const [tasks, code, message] of [
     [
       [
@@ -131,13 +98,16 @@ t.test('D3, D4: a rejected graph stores nothing', async (t) => {
       code,
       message,
     });
+
   await t.rejects(client.submit('work', undefined, { dependsOn: ['gone'] }), {
     code: 'dependencyNotFound',
   });
+
   await client.run('work', undefined, { id: 'a:3' });
   await t.rejects(client.submit('work', undefined, { id: 'a', array: { from: 1, to: 5 } }), {
     message: /a:3 exists/,
   });
+
   t.strictSame(
     (await client.listTasks()).map(({ id }) => id),
     ['a:3', 'w:taken'],
@@ -151,10 +121,11 @@ t.test('D1, D5: an end passes down the graph by the conditions, and names its ca
   const add = (id: string, ...dependsOn: (string | { id: string; on: 'failed' | 'finished' })[]) =>
     flow.add('work', undefined, {
       id,
-      dependsOn: dependsOn.map((each) =>
-        typeof each === 'string' ? each : { task: each.id, on: each.on },
+      dependsOn: dependsOn.map((dependency) =>
+        typeof dependency === 'string' ? dependency : { task: dependency.id, on: dependency.on },
       ),
     });
+
   add('bad');
   add('good');
   flow.add('work', undefined, { id: 'held', delay: '1h' });
@@ -166,15 +137,18 @@ t.test('D1, D5: an end passes down the graph by the conditions, and names its ca
   add('cleanup', { id: 'grandchild', on: 'finished' }, { id: 'no-alarm', on: 'finished' });
   add('after-held', 'held');
   await flow.submit();
+
   await client.waitFor('w:cleanup');
   await client.deleteTask('w:bad');
   await client.cancel('w:held');
+
   t.match(await flow.wait(), {
     state: 'failed',
     causedBy: 'w:bad',
     counts: { succeeded: 3, failed: 3, cancelled: 2, skipped: 2 },
   });
   t.strictSame(started.sort(), ['w:alarm', 'w:bad', 'w:cleanup', 'w:good']);
+
   const error = await grandchild.result().catch((thrown: unknown) => thrown);
   t.ok(error instanceof TaskFailedError);
   t.match(error, {
@@ -183,6 +157,7 @@ t.test('D1, D5: an end passes down the graph by the conditions, and names its ca
     task: { causedBy: 'w:bad' },
   });
   t.match(await client.getTask('w:after-held'), { state: 'cancelled', causedBy: 'w:held' });
+
   await flow.retry();
   await client.cancel('w:held');
   t.match(
@@ -196,6 +171,7 @@ t.test('a workflow whose failure handler is not needed succeeds', async (t) => {
   const { client } = await start(t);
   const flow = client.workflow();
   flow.add('work', undefined, { dependsOn: [{ task: flow.add('work'), on: 'failed' }] });
+
   await flow.submit();
   t.match(await flow.wait(), { state: 'succeeded', counts: { succeeded: 1, skipped: 1 } });
 });
@@ -212,12 +188,15 @@ t.test(
     const dependsOn = ['b', 'array', { id: 'unwanted', results: false }];
     await client.submit('results', undefined, { id: 'reader', dependsOn, delay: '3h' });
     await cluster.advance('2s');
+
     await client.deleteTask('b');
     await client.purgeTasks(0, { kind: 'workflow' });
     await cluster.advance('2h');
+
     for (const id of ['b', 'array', 'array:2'])
       await t.rejects(client.getTask(id), { code: 'taskNotFound' });
     await t.rejects(client.submit('work', { value: 6 }, { id: 'b' }), { code: 'taskConflict' });
+
     await cluster.advance('3h');
     t.match((await client.getTask('reader')).result?.value, [
       { id: 'b', state: 'succeeded', value: 5 },
@@ -225,6 +204,7 @@ t.test(
       { id: 'array:3', value: 9 },
     ]);
     t.notMatch(JSON.stringify((await client.getTask('reader')).result), containing('unwanted'));
+
     for (const id of ['b', 'array:2'])
       t.equal(await client.run('work', { value: 6 }, { id }), 6, 'then they are gone');
   },
@@ -234,6 +214,7 @@ t.test('a sum does not leave out a result that was purged before its submit', as
   const { client } = await start(t);
   await client.submit('square', undefined, { id: 'array', array: { from: 2, to: 3 } });
   await client.waitFor('array');
+
   await client.deleteTask('array:2');
   await t.rejects(client.run('sum', undefined, { dependsOn: ['array'] }), { code: 'resultPurged' });
 });
@@ -247,8 +228,10 @@ t.test('the retry of an error group also runs what ended because of it', async (
   ];
   await client.workflows.submit({ id: 'flow', tasks });
   t.equal((await client.waitFor('flow')).state, 'failed');
+
   const { groups } = await client.getErrorGroups();
   t.match(groups, [{ ids: ['flow:a'] }]);
+
   failing.clear();
   await client.retryTasks({ fingerprint: groups[0]?.fingerprint as string }, { dependents: true });
   t.equal((await client.waitFor('flow')).state, 'succeeded');
@@ -267,6 +250,7 @@ for (const order of ['abc', 'cba', 'bca'])
       ]);
       await cluster.advance('6m');
       t.strictSame(await statesOf('a', 'b', 'c'), ['failed', 'failed', 'failed']);
+
       failing.clear();
       for (const id of order) await client.retry(id);
       await cluster.advance('6m');
@@ -284,14 +268,17 @@ t.test('D7, D15: retry reports what ended because of a task, and can include it'
     { id: 'c', run: work, dependsOn: ['b'], array: { from: 1, to: 1 } },
   ]);
   await client.waitFor('c');
+
   await client.retry('b');
   t.match((await client.explain('b')).unblock, ['Retry the dependency: quorate retry a.']);
   await cluster.advance('61s');
   t.strictSame(await statesOf('b'), ['failed'], 'alone, it does not wait for ever');
+
   failing.clear();
   t.strictSame((await client.retry('a')).dependents?.sort(), ['b', 'c:1']);
   await client.waitFor('a');
   t.strictSame(await statesOf('b', 'c'), ['failed', 'failed']);
+
   await client.retry('a', { dependents: true });
   t.match(await client.waitFor('c'), { state: 'succeeded' });
 });
@@ -311,9 +298,11 @@ t.test(
     );
     const sum = flow.add('sum', undefined, { dependsOn: [first, parts] });
     await flow.submit();
+
     t.match(await flow.wait(), { state: 'failed', causedBy: 'w:parts:2' });
     await cluster.advance('3h');
     await t.rejects(client.getTask('w:parts:2'), { code: 'taskNotFound' });
+
     failing.clear();
     await flow.retry();
     t.strictSame(await sum.result(), { total: 13 });
@@ -323,6 +312,7 @@ t.test(
       causedBy: null,
       counts: { succeeded: 3, failed: 0 },
     });
+
     await client.deleteTask('w');
     t.strictSame(await client.listTasks(), [], 'its tasks are deleted with it');
   },
@@ -339,6 +329,7 @@ t.test(
       { id: 'a', array: { from: 1, to: 5, maxParallel: 2 } },
     );
     await cluster.advance(0);
+
     t.match(await client.workflows.get('a'), {
       state: 'running',
       counts: { running: 2, pending: 3 },
@@ -347,6 +338,7 @@ t.test(
       summary: /at most 2 .* task a:1: Running/,
       pendingReason: 'dependency',
     });
+
     await client.cancel('a:4');
     await cluster.advance('5s');
     t.strictSame(seconds, { 'a:1': 0, 'a:2': 0, 'a:3': 1, 'a:5': 1 });
@@ -355,6 +347,7 @@ t.test(
       size: 5,
       counts: { succeeded: 3, failed: 1, cancelled: 1 },
     });
+
     failing.clear();
     for (const [id, state] of [
       ['a:1', 'cancelled'],
@@ -373,6 +366,7 @@ t.test('D11: a delay passes while the dependency runs', async (t) => {
   await client.submit('work', { sleep: '3s' }, { id: 'a' });
   await client.submit('work', undefined, { id: 'short', dependsOn: ['a'], delay: '2s' });
   await client.submit('work', undefined, { id: 'long', dependsOn: ['a'], delay: '4s' });
+
   await cluster.advance('5s');
   t.strictSame(seconds, { a: 0, short: 3, long: 4 });
 });
@@ -391,16 +385,19 @@ t.test('D13: a member stays in its graph, and ends as the holder of its key does
   const { cluster, client, started } = await start(t);
   const unique = { key: 'k', onConflict: 'ignore' } as const;
   await client.submit('work', { value: 7 }, { id: 'holder', unique, delay: '3s' });
+
   const flow = client.workflow('w');
   const first = flow.add('work', { sleep: '1s' }, { id: 'first' });
   const shared = flow.add('work', { value: 8 }, { id: 'shared', unique, dependsOn: [first] });
   const sum = flow.add('sum', undefined, { dependsOn: [shared] });
   t.match(await flow.submit(), { size: 3 });
+
   await cluster.advance('2s');
   t.match(await client.explain('w:shared'), {
     summary: /will end with the same outcome/,
     waitsFor: ['holder'],
   });
+
   await cluster.advance('1s');
   t.strictSame(
     [await shared.result(), await sum.result(), started],
@@ -418,6 +415,7 @@ t.test('a large result that a member has shared outlives its holder', async (t) 
   const shared = flow.add('work', undefined, { unique });
   await flow.submit();
   await cluster.advance('1s');
+
   await client.deleteTask('holder');
   t.equal(await shared.result(), value);
 });
@@ -432,12 +430,14 @@ t.test('a cancel stops running tasks first, and explain follows the chain', asyn
     last = flow.add('work', undefined, { dependsOn: [last] });
   await flow.submit();
   await client.submit('work', undefined, { id: 'after', dependsOn: ['w'] });
+
   const { summary, unblock, waitsFor } = await client.explain(last.id);
   t.match(summary, /held up by task w:root, through 19 more: .*paused/);
   t.match(
     [unblock[0], waitsFor?.length, waitsFor?.at(-1)],
     [/For task w:root: .*resume/, 10, 'w:root'],
   );
+
   await cluster.advance(0);
   await flow.cancel({ reason: 'enough' });
   t.match(await flow.get(), {
@@ -446,6 +446,7 @@ t.test('a cancel stops running tasks first, and explain follows the chain', asyn
     counts: { cancelled: 21, running: 1 },
   });
   await t.rejects(client.retry('w:root'), { code: 'retryRejected' });
+
   await cluster.advance('11s');
   t.match(await flow.get(), { state: 'cancelled', error: /enough/, counts: { cancelled: 22 } });
   t.strictSame(await statesOf('after'), ['cancelled']);
@@ -456,6 +457,7 @@ t.test('a handler submits a fan-out of its own, once, although it runs twice', a
   cluster.loseWorkerAfter('split');
   await client.submit('split', 4, { id: 'job' });
   await cluster.advance('1m');
+
   t.match(await client.getTask('job'), { attempt: 2, result: { value: 'job:parts' } });
   t.strictSame((await client.getTask('job:parts:sum')).result?.value, { total: 6 });
   t.equal(started.length, 4);
@@ -475,13 +477,15 @@ t.test('the graph collapses a fan-out and an array, and names what has failed', 
       { id: 'alarm', run: work, dependsOn: [{ id: 'join', on: 'failed' }] },
     ],
   });
-  const ids = async (items: AsyncIterable<{ id: string }>) =>
+
+  const collectIds = async (items: AsyncIterable<{ id: string }>) =>
     (await collect(items)).map(({ id }) => id);
   t.match((await client.workflows.getGraph('w')).stages.at(-1), { readyAt: null, startedAt: null });
-  t.strictSame(await ids(client.workflows.list({ state: 'pending' })), ['w:rows']);
-  t.strictSame(await ids(client.workflows.list({ state: 'running' })), ['w']);
+  t.strictSame(await collectIds(client.workflows.list({ state: 'pending' })), ['w:rows']);
+  t.strictSame(await collectIds(client.workflows.list({ state: 'running' })), ['w']);
+
   await cluster.advance('10s');
-  const at = (seconds: number) => 2e12 + seconds * 1000;
+  const at = (seconds: number) => START + seconds * 1000;
   const { stages } = await client.workflows.getGraph('w');
   t.match(stages, [
     { id: 'w:split', type: 'task', readyAt: at(0), startedAt: at(0), finishedAt: at(5) },
@@ -508,15 +512,19 @@ t.test('the graph collapses a fan-out and an array, and names what has failed', 
     stages[3]?.dependsOn.map(({ id }) => id),
     ['w:part-0', 'w:rows'],
   );
-  t.strictSame(await ids(client.workflows.listTasks('w', { stage: 'w:part-0', state: 'failed' })), [
-    'w:part-7',
+
+  t.strictSame(
+    await collectIds(client.workflows.listTasks('w', { stage: 'w:part-0', state: 'failed' })),
+    ['w:part-7'],
+  );
+  t.strictSame(await collectIds(client.workflows.listTasks('w:rows', { state: 'failed' })), [
+    'w:rows:3',
   ]);
-  t.strictSame(await ids(client.workflows.listTasks('w:rows', { state: 'failed' })), ['w:rows:3']);
   await t.rejects(
-    ids(client.workflows.listTasks('w', { stage: 'w:part-1' })),
+    collectIds(client.workflows.listTasks('w', { stage: 'w:part-1' })),
     /has no stage w:part-1/,
   );
-  t.strictSame(await ids(client.workflows.list({ state: 'succeeded' })), []);
+  t.strictSame(await collectIds(client.workflows.list({ state: 'succeeded' })), []);
 });
 
 t.test('the graph of a large workflow is reused for a while, but not after its end', async (t) => {
@@ -527,22 +535,29 @@ t.test('the graph of a large workflow is reused for a while, but not after its e
     delay: '1h',
   }));
   await client.workflows.submit({ id: 'w', tasks });
-  const cancelled = async () => (await client.workflows.getGraph('w')).stages[0]?.counts.cancelled;
-  t.equal(await cancelled(), 0);
+  const countCancelled = async () =>
+    (await client.workflows.getGraph('w')).stages[0]?.counts.cancelled;
+  t.equal(await countCancelled(), 0);
+
   await client.cancel('w:t1');
-  t.equal(await cancelled(), 0);
+  t.equal(await countCancelled(), 0);
+
   await cluster.advance('1s');
-  t.equal(await cancelled(), 1);
+  t.equal(await countCancelled(), 1);
+
   await client.cancel('w');
-  t.equal(await cancelled(), 600);
+  t.equal(await countCancelled(), 600);
 });
 
 t.test('results and lists come in pages', async (t) => {
   const { client } = await start(t);
   await client.submit('square', undefined, { id: 'a', array: { from: 1, to: 1100 } });
+
+  // The squares of 2 and 3, and the formula for the sum of the squares from 1 to 1,100.
   t.strictSame(await client.run('sum', undefined, { dependsOn: ['a:2', 'a', 'a:3'] }), {
     total: 4 + (1100 * 1101 * 2201) / 6 + 9,
   });
+
   const tasks: WorkflowTask[] = await collect(client.workflows.listTasks('a'));
   t.ok(tasks.length === 1100 && tasks.every(({ id }, index) => id === `a:${index + 1}`));
 });
@@ -554,18 +569,21 @@ t.test('schedules start workflows and arrays, and overlap applies to a whole run
     id: 'b',
     dependsOn: [flow.add('work', { sleep: '150s' }, { id: 'a' })],
   });
+
   const schedule = { id: 'skip', every: '1m', overlap: 'skip', workflow: flow.definition } as const;
   const { revision, workflow } = await client.schedules.upsert(schedule.id, schedule);
   t.strictSame(
     [workflow, (await client.schedules.upsert(schedule.id, schedule)).revision],
     [{ tasks: ['a', 'b'] }, revision],
   );
+
   await t.rejects(client.schedules.upsert(schedule.id, { ...schedule, startWithin: '1m' }), {
     code: 'invalidRequest',
   });
   await t.rejects(client.schedules.upsert(schedule.id, { ...schedule, task: { run: work } }), {
     code: 'invalidRequest',
   });
+
   const array = { from: 1, to: 2 };
   await client.schedule(
     'replace',
@@ -573,6 +591,7 @@ t.test('schedules start workflows and arrays, and overlap applies to a whole run
     { sleep: '150s' },
     { every: '1m', overlap: 'replace', array },
   );
+
   await cluster.advance('230s');
   t.match(await client.schedules.get('skip'), {
     recentOutcomes: ['overlap', 'overlap', 'succeeded'],
@@ -582,6 +601,7 @@ t.test('schedules start workflows and arrays, and overlap applies to a whole run
     task: { array },
   });
   t.equal(started.filter((id) => id.startsWith('replace')).length, 4, 'the second run never began');
+
   for (const id of ['skip', 'replace']) await client.schedules.delete(id);
   await cluster.advance('200s');
 });
@@ -603,10 +623,12 @@ t.test('middleware sees each task of a workflow, and can stop the whole submit',
     { id: 'a', run: work },
     { id: 'b', run: work, dependsOn: ['a'] },
   ];
+
   await t.rejects(
     client.workflows.submit({ id: 'w', tasks: [...tasks, { id: 'c', run: work, priority: 1 }] }),
     /not this/,
   );
+
   await client.workflows.submit({ id: 'w', tasks });
   t.strictSame(
     [seen, (await client.waitFor('w:b')).headers],
@@ -625,6 +647,7 @@ t.test('a retry that could block an ordered group for ever is rejected', async (
     dependsOn: [{ id: 'a', on: 'finished' }],
   });
   await client.waitFor('a');
+
   await t.rejects(client.retry('a'), { code: 'retryRejected' });
 });
 
@@ -633,13 +656,16 @@ t.test('an array keeps its place in an ordered group, also in a retry', async (t
   await client.queues.upsert('work', { ordered: true });
   const array = (id: string, to: number) => ({ id, run: work, group: 'g', array: { from: 1, to } });
   const tasks = [array('a', 2), { id: 'b', run: work, group: 'g', dependsOn: ['a'] }];
+
   failing.add('w:a:1');
   await client.workflows.submit({ id: 'w', tasks });
   t.match(await client.workflows.get('w', { wait: '10s' }), { state: 'failed' });
+
   failing.clear();
   await client.retry('w');
   t.match(await client.workflows.get('w', { wait: '10s' }), { state: 'succeeded' });
   t.strictSame(started, ['w:a:1', 'w:a:2', 'w:a:1', 'w:b']);
+
   await t.rejects(client.submit(array('x', 1001)), /in ordered groups/);
   await t.rejects(
     client.workflows.submit({ tasks: [array('x', 600), array('y', 600)] }),
@@ -649,6 +675,6 @@ t.test('an array keeps its place in an ordered group, also in a retry', async (t
 
 t.test('a scheduled workflow cannot have a time that only one run could meet', async (t) => {
   const { client } = await start(t);
-  const workflow = { tasks: [{ id: 'a', run: work, deadline: 2e12 + 60_000 }] };
+  const workflow = { tasks: [{ id: 'a', run: work, deadline: START + 60_000 }] };
   await t.rejects(client.schedules.upsert('s', { every: '1h', workflow }), /a has deadline/);
 });

@@ -2,7 +2,10 @@
 import { program } from '../../../src/cli/program.js';
 import t from '../../exact-tap.js';
 
-/** The invalid timeout is noticed only when a backup is about to be downloaded into a file. */
+/**
+ * Runs `quorate backup` with an invalid timeout, and returns the error. An error about that timeout
+ * shows that the command was about to download a backup into a file.
+ */
 async function getError(...args: string[]): Promise<string> {
   const argv = ['backup', ...args, '--request-timeout', 'never'];
   return (await program(argv)).parseAsync(argv, { from: 'user' }).then(
@@ -27,8 +30,11 @@ t.test('a mistyped command writes no file', async (t) => {
       await getError(word),
       `unknown command '${word}'. Did you mean quorate ${meant}? To write a backup to a file with that name, write ./${word}`,
     );
-  const backup = (await program(['backup'])).commands.find((each) => each.name() === 'backup');
-  t.same(backup?.commands.find((each) => each.name() === 'list')?.aliases(), ['ls']);
+
+  const backup = (await program(['backup'])).commands.find(
+    (command) => command.name() === 'backup',
+  );
+  t.same(backup?.commands.find((command) => command.name() === 'list')?.aliases(), ['ls']);
 });
 
 t.test('the files that scripts name are still written', async (t) => {

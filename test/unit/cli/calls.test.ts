@@ -18,9 +18,22 @@ t.test('schedules add does not mistake a word of the command for the id', async 
     name: 'UsageError',
     message: /^"rm" comes before --/,
   });
-  const meant = ['schedules', 'add', 'nightly', '--every', '1h', '--managers', '', '--', 'rm', 'x'];
+
+  // The empty --managers ends a correct command before it sends a request.
+  const idFirst = [
+    'schedules',
+    'add',
+    'nightly',
+    '--every',
+    '1h',
+    '--managers',
+    '',
+    '--',
+    'rm',
+    'x',
+  ];
   await t.rejects(
-    call(...meant),
+    call(...idFirst),
     { name: 'UsageError', message: /^--managers: name at least one/ },
     'the id first',
   );
@@ -35,6 +48,7 @@ t.test('init overwrites no file, and leaves none behind', async (t) => {
   const folder = t.testdir();
   const [token, key] = [join(folder, 'token'), join(folder, 'key')];
   writeFileSync(key, 'old');
+
   const init = call(
     'init',
     '--data-dir',

@@ -27,7 +27,7 @@ import { containing } from '../../pattern.js';
 
 const known = await listKnownSettings();
 const parse = (text: string) => parseClusterFile(text, 'ops/cluster.yaml', known);
-const ONE = 'machines:\n  a1: { ssh: one, address: 10.0.0.1 }\n';
+const ONE_MACHINE = 'machines:\n  a1: { ssh: one, address: 10.0.0.1 }\n';
 
 /** A folder that is also the cache, until the test ends. */
 function useFolder(test: { teardown(end: () => void): void }): string {
@@ -60,6 +60,7 @@ machines:
   m2: { ssh: two, address: "fd00::2", role: manager }
   w3: { ssh: three, address: three.internal, role: worker }
 `);
+
     t.same(
       [file.package, file.node],
       [{ path: resolve('ops/quorate.tgz') }, { arm64: resolve('ops/node.tar.gz') }],
@@ -73,19 +74,22 @@ machines:
         { allow: ['exec'], label },
       ],
     );
+
     t.match(
       formatSettings(file.machines[2] as Machine, file.machines),
       containing('managers: ["https://10.0.0.1:7101","https://[fd00::2]:7101"]'),
     );
-    t.same(parse(`package: 0.7.0\n${ONE}`).package, { version: '0.7.0' });
+
+    t.same(parse(`package: 0.7.0\n${ONE_MACHINE}`).package, { version: '0.7.0' });
   },
 );
 
 t.test('the order of settings is no reason for a restart', async (t) => {
   const format = (settings: string): string => {
-    const { machines } = parse(`package: 0.7.0\nsettings: ${settings}\n${ONE}`);
+    const { machines } = parse(`package: 0.7.0\nsettings: ${settings}\n${ONE_MACHINE}`);
     return formatSettings(machines[0] as Machine, machines);
   };
+
   const first = format('{ slots: 2, label: { a: 1, b: 2 } }');
   t.equal(format('{ label: { b: "2", a: 1 }, slots: 2 }'), first);
   t.same(listChangedSettings(first, format('{ slots: 3, lease: 9s }')), [
@@ -105,17 +109,18 @@ t.test('a mistake in the file is reported with its line', async (t) => {
     'machines:\n  a 1: { address: a }': 'the name of a machine',
     'machines:\n  a1: { address: a, role: boss }': 'agent or manager or worker',
     'machines:\n  w1: { address: a, role: worker }': 'at least one machine with the role agent',
-    [`${ONE}  a2: { address: 10.0.0.1 }`]: ':4: a1 and a2 have the same address',
-    [`${ONE}  w2: { address: b, role: worker, settings: { lease: 9s } }`]:
+    [`${ONE_MACHINE}  a2: { address: 10.0.0.1 }`]: ':4: a1 and a2 have the same address',
+    [`${ONE_MACHINE}  w2: { address: b, role: worker, settings: { lease: 9s } }`]:
       'a worker has no setting lease',
-    [`${ONE}settings: { slot: 2 }`]: 'did you mean slots',
-    [`${ONE}settings: { insecure: true }`]: 'insecure cannot be set here',
-    [`${ONE}settings: { backupTo: backups }`]: 'must be an absolute path',
-    [`${ONE}settings: { backupTo: /var/lib/quorate/b }`]: 'outside of /var/lib/quorate',
-    [`${ONE}  m2: { address: b, role: manager, settings: { backupTo: /home/b } }`]:
+    [`${ONE_MACHINE}settings: { slot: 2 }`]: 'did you mean slots',
+    [`${ONE_MACHINE}settings: { insecure: true }`]: 'insecure cannot be set here',
+    [`${ONE_MACHINE}settings: { backupTo: backups }`]: 'must be an absolute path',
+    [`${ONE_MACHINE}settings: { backupTo: /var/lib/quorate/b }`]: 'outside of /var/lib/quorate',
+    [`${ONE_MACHINE}  m2: { address: b, role: manager, settings: { backupTo: /home/b } }`]:
       'cannot see home',
-    [`${ONE}prepar: x`]: 'did you mean prepare',
+    [`${ONE_MACHINE}prepar: x`]: 'did you mean prepare',
   };
+
   for (const [text, message] of Object.entries(cases))
     t.throws(() => parse(`package: 0.7.0\n${text}`), {
       code: 'invalidConfig',
@@ -125,8 +130,10 @@ t.test('a mistake in the file is reported with its line', async (t) => {
 
 t.test('Node.js is downloaded once, and used only with the pinned checksum', async (t) => {
   const folder = useFolder(t);
+  // The start of an ELF header, with the machine type arm64 (0xb7).
   const executable = Buffer.from(`7f454c46${'00'.repeat(14)}b700`, 'hex');
   const archive = await toArchive({ 'node-v1/README.md': '', 'node-v1/bin/node': executable });
+
   const requests: string[] = [];
   const server = createServer(({ url = '' }, response) => {
     requests.push(url);
@@ -134,6 +141,7 @@ t.test('Node.js is downloaded once, and used only with the pinned checksum', asy
   }).listen(0, '127.0.0.1');
   await once(server, 'listening');
   t.teardown(() => void server.close());
+
   const download = {
     baseUrl: `http://127.0.0.1:${(server.address() as AddressInfo).port}`,
     version: '1',
@@ -142,8 +150,12 @@ t.test('Node.js is downloaded once, and used only with the pinned checksum', asy
       arm64: createHash('sha256').update(archive).digest('hex'),
     },
   };
-  const pack = async (...args: Parameters<typeof openRuntime>) =>
-    gunzipSync(readFileSync(await (await openRuntime(...args)).pack()));
+  const pack = async (...args: Parameters<typeof openRuntime>) => {
+    const runtime = await openRuntime(...args);
+    const packedPath = await runtime.pack();
+    return gunzipSync(readFileSync(packedPath));
+  };
+
   await t.rejects(pack('x64', undefined, download), {
     code: 'releaseUnavailable',
     message: containing('has the checksum'),
@@ -152,6 +164,7 @@ t.test('Node.js is downloaded once, and used only with the pinned checksum', asy
     message: containing('status 404'),
   });
   t.same(readdirSync(join(folder, 'quorate')), []);
+
   requests.length = 0;
   t.same(
     [await pack('arm64', undefined, download), await pack('arm64', undefined, download)],
@@ -168,7 +181,7 @@ t.test('Node.js is downloaded once, and used only with the pinned checksum', asy
 
 t.test('a release is known by the content of its package', async (t) => {
   const folder = useFolder(t);
-  const open = async (name: string, manifest: object, code = '') => {
+  const getReleaseId = async (name: string, manifest: object, code = '') => {
     const path = join(folder, name);
     const files = {
       'package/package.json': JSON.stringify(manifest),
@@ -177,13 +190,15 @@ t.test('a release is known by the content of its package', async (t) => {
     writeFileSync(path, await toArchive(files));
     return (await openRelease({ package: { path }, node: {} })).getId('x64');
   };
+
   const manifest = { name: 'quorate', version: '0.7.0' };
-  t.match(await open('a', manifest), /^0\.7\.0-[0-9a-f]{12}$/);
-  t.not(await open('a', manifest), await open('a', manifest, 'changed'));
-  await t.rejects(open('b', { ...manifest, name: 'other' }), {
+  t.match(await getReleaseId('a', manifest), /^0\.7\.0-[0-9a-f]{12}$/);
+  t.not(await getReleaseId('a', manifest), await getReleaseId('a', manifest, 'changed'));
+
+  await t.rejects(getReleaseId('b', { ...manifest, name: 'other' }), {
     message: containing('not a release of Quorate'),
   });
-  await t.rejects(open('c', { ...manifest, version: '0.5.0' }), {
+  await t.rejects(getReleaseId('c', { ...manifest, version: '0.5.0' }), {
     message: containing('only release 0.7.0'),
   });
 });
@@ -199,10 +214,12 @@ t.test("a machine's build is the release if its files and its Node.js are the sa
   );
   const pinned = await openRelease({ package: { path }, node: {} });
   const own = await openRelease({ package: { path }, node: { x64: node } });
+
   const hash = (text: string): string => createHash('sha256').update(text).digest('hex');
   const lines = [`${hash(manifest)}  package.json\n`, `${hash('')}  dist/bin/quorate.js\n`];
   const runtime = own.getRuntime('x64').id;
   const build = { release: '0.7.0-aaaa', contents: hash(lines.sort().join('')), runtime };
+
   t.equal(own.matches(build, 'x64'), true);
   t.equal(own.matches({ ...build, contents: 'other' }, 'x64'), false);
   t.equal(own.matches({ ...build, runtime: 'other' }, 'x64'), false);
@@ -213,6 +230,7 @@ t.test("a machine's build is the release if its files and its Node.js are the sa
 
 t.test('each dependency is placed where Node.js finds the version that it needs', async (t) => {
   const folder = useFolder(t);
+  // The folder of each package, and the names of its dependencies.
   const packages = {
     '.': ['a', 'b'],
     'node_modules/a': ['b', 'c'],
@@ -226,6 +244,7 @@ t.test('each dependency is placed where Node.js finds the version that it needs'
     const dependencies = Object.fromEntries(names.map((name) => [name, '*']));
     writeFileSync(join(folder, path, 'package.json'), JSON.stringify({ dependencies }));
   }
+
   const placed = [...placeDependencies(folder)];
   t.same(
     placed.map(([target]) => target),

@@ -1,4 +1,8 @@
-/** The safety rules of `quorate cluster apply`, on its pure plan. test/machines runs the real thing. */
+/**
+ * The safety rules of `quorate cluster apply`, tested on its pure plan. test/machines has real
+ * machines. In a story, a1 is an agent, m2 a manager and w3 a worker, and the first member leads.
+ * cluster-story.ts describes the other fields.
+ */
 import { describeInterruptions, type RunningTask } from '../../../src/installer/describe.js';
 import { checkReplacedDisks } from '../../../src/installer/disks.js';
 import type { LedCluster, MachineFacts, Reached } from '../../../src/installer/facts.js';
@@ -18,15 +22,16 @@ import {
   unit,
 } from './cluster-story.js';
 
-/** The plan with its steps as text. Uploads and checks are left out, unless `isComplete`. */
-function plan(story: Story, isComplete = false) {
+/** The plan with its steps as text. Uploads and checks are left out, unless `allSteps`. */
+function plan(story: Story, { allSteps = false } = {}) {
   const made = makePlan(toSituation(story));
-  const steps = made.steps.filter(({ kind }) => isComplete || !['upload', 'check'].includes(kind));
+  const steps = made.steps.filter(({ kind }) => allSteps || !['upload', 'check'].includes(kind));
   return { ...made, steps: steps.map(formatStep), refusal: made.refusals.join('\n') };
 }
+
 const refused = (text: string) => ({ steps: [], refusal: containing(text) });
-const THREE = { members: 'a1 a2 a3 w4' };
-const FIVE = { members: 'm1 m2 m3 m4 m5 w6' };
+const THREE_MANAGERS = { members: 'a1 a2 a3 w4' };
+const FIVE_MANAGERS = { members: 'm1 m2 m3 m4 m5 w6' };
 
 t.test(
   'a cluster is created only with --create, on machines that all answer and are empty',
@@ -36,14 +41,19 @@ t.test(
       steps: ['create a1', 'join a2', 'join a3', 'join w4'],
     });
     t.match(plan({ file: 'a1', create: true }), { steps: ['create a1'] });
+
     t.match(plan({ file }), refused('run the command with --create'));
     t.match(
       plan({ file, create: true, unreached: 'w4' }),
       refused('only if every machine answers'),
     );
-    t.match(plan({ ...THREE, create: true, facts: { a1: EMPTY } }), refused('exists already'));
+    t.match(
+      plan({ ...THREE_MANAGERS, create: true, facts: { a1: EMPTY } }),
+      refused('exists already'),
+    );
+
     const onlyWorker = {
-      ...THREE,
+      ...THREE_MANAGERS,
       cluster: leaderless(null),
       facts: { a1: EMPTY, a2: EMPTY, a3: EMPTY },
     };
@@ -57,6 +67,7 @@ t.test('an interrupted creation continues on the machine on which it began', asy
   t.match(plan({ file, create: true, facts: { a2: { isFounding: true } } }), {
     steps: ['create a2', 'join a1', 'join a3'],
   });
+
   for (const create of [true, false])
     t.match(
       plan({
@@ -72,7 +83,7 @@ t.test('an interrupted creation continues on the machine on which it began', asy
 });
 
 t.test('a second run plans nothing', async (t) => {
-  t.match(plan({ ...THREE, prepare: 'first' }, true), {
+  t.match(plan({ ...THREE_MANAGERS, prepare: 'first' }, { allSteps: true }), {
     steps: [],
     refusals: [],
     skipped: [],
@@ -92,15 +103,20 @@ t.test('a wiped machine joins, even if it is the first one', async (t) => {
 });
 
 t.test('an empty machine cannot take the name or the address of a running member', async (t) => {
-  const situation = toSituation({ ...THREE, facts: { a2: EMPTY, w4: EMPTY } });
+  const situation = toSituation({ ...THREE_MANAGERS, facts: { a2: EMPTY, w4: EMPTY } });
   const reached = situation.reached.map((machine) =>
     machine.facts.hasData ? machine : { ...machine, address: `1${machine.address}` },
   );
+
   t.match(makePlan({ ...situation, reached }).refusals, [
     containing('calls a2 is empty'),
     containing('calls w4 is empty'),
   ]);
-  t.match(plan({ ...THREE, file: 'a1 a2 m3' }), refused('has the address of the manager a3'));
+
+  t.match(
+    plan({ ...THREE_MANAGERS, file: 'a1 a2 m3' }),
+    refused('has the address of the manager a3'),
+  );
 });
 
 t.test('a machine that is unfit stops the run before any change', async (t) => {
@@ -119,15 +135,17 @@ t.test('a machine that is unfit stops the run before any change', async (t) => {
       'role of a machine cannot be changed',
     ],
   ];
+
   for (const [w5, text] of cases)
-    t.match(plan({ ...THREE, file: 'a1 a2 a3 w4 w5', facts: { w5 } }), refused(text));
+    t.match(plan({ ...THREE_MANAGERS, file: 'a1 a2 a3 w4 w5', facts: { w5 } }), refused(text));
+
   t.match(
-    plan({ ...THREE, facts: { a2: { clock: { minMs: -30_000, maxMs: 50 } } } }),
+    plan({ ...THREE_MANAGERS, facts: { a2: { clock: { minMs: -30_000, maxMs: 50 } } } }),
     { refusals: [] },
     'a slow connection is not a wrong clock',
   );
   t.match(
-    plan({ ...THREE, facts: { a2: { freeMiB: { releases: 1, data: 1 } } } }),
+    plan({ ...THREE_MANAGERS, facts: { a2: { freeMiB: { releases: 1, data: 1 } } } }),
     { refusals: [] },
     'space is needed only for something new',
   );
@@ -142,34 +160,41 @@ t.test("a single machine's clock is compared with the clock of this computer", a
 });
 
 t.test('a wiped manager cannot return as a worker', async (t) => {
-  const situation = toSituation({ ...THREE, down: 'a3', facts: { a3: EMPTY } });
+  const situation = toSituation({ ...THREE_MANAGERS, down: 'a3', facts: { a3: EMPTY } });
   const reached = situation.reached.map(
-    (m): Reached => (m.name === 'a3' ? { ...m, role: 'worker' } : m),
+    (machine): Reached => (machine.name === 'a3' ? { ...machine, role: 'worker' } : machine),
   );
+
   t.match(makePlan({ ...situation, reached }).refusals, [containing('quorate managers remove a3')]);
 });
 
 t.test('machines of two clusters are refused', async (t) => {
-  t.match(plan({ ...THREE, facts: { a3: { cluster: 'theirs' } } }), refused('different clusters'));
   t.match(
-    plan({ ...THREE, down: 'w4', facts: { w4: { cluster: 'theirs' } } }),
+    plan({ ...THREE_MANAGERS, facts: { a3: { cluster: 'theirs' } } }),
     refused('different clusters'),
   );
-  t.match(plan({ ...THREE, facts: { w4: { cluster: 'before the restore' } } }), { refusals: [] });
+  t.match(
+    plan({ ...THREE_MANAGERS, down: 'w4', facts: { w4: { cluster: 'theirs' } } }),
+    refused('different clusters'),
+  );
+  t.match(plan({ ...THREE_MANAGERS, facts: { w4: { cluster: 'before the restore' } } }), {
+    refusals: [],
+  });
 });
 
 t.test("a run needs a majority of the file's managers, and of the cluster's", async (t) => {
-  t.match(plan({ ...THREE, unreached: 'a2 a3' }), refused('Only 1 of the 3'));
+  t.match(plan({ ...THREE_MANAGERS, unreached: 'a2 a3' }), refused('Only 1 of the 3'));
   t.match(
-    plan({ ...THREE, file: 'a1' }),
+    plan({ ...THREE_MANAGERS, file: 'a1' }),
     refused('missing from the file, or cannot be reached: a2, a3'),
   );
 });
 
 t.test('a stopped cluster is started together, on the release that it has', async (t) => {
   const facts = { a1: STOPPED, a2: unit('crashing'), a3: STOPPED };
-  const story = { ...THREE, cluster: leaderless(null), facts, release: NEW };
-  t.match(plan(story, true), { steps: ['start a1, a2, a3'], isPartial: true });
+  const story = { ...THREE_MANAGERS, cluster: leaderless(null), facts, release: NEW };
+  t.match(plan(story, { allSteps: true }), { steps: ['start a1, a2, a3'], isPartial: true });
+
   const [step] = makePlan(toSituation(story)).steps;
   t.same(step?.kind === 'start' && step.starts.map(({ installation }) => installation.release), [
     OLD,
@@ -180,10 +205,14 @@ t.test('a stopped cluster is started together, on the release that it has', asyn
 
 t.test('recover is suggested only if most of the voters have empty disks', async (t) => {
   const cluster = leaderless('a1 a2 a3');
-  t.match(plan({ ...THREE, cluster, facts: { a2: EMPTY, a3: EMPTY } }), refused('quorate recover'));
+  t.match(
+    plan({ ...THREE_MANAGERS, cluster, facts: { a2: EMPTY, a3: EMPTY } }),
+    refused('quorate recover'),
+  );
+
   const others: Story[] = [
-    { ...THREE, cluster, facts: { a2: EMPTY }, unreached: 'a3' },
-    { ...THREE, cluster, facts: { a2: EMPTY, a3: STOPPED }, hasStarted: true },
+    { ...THREE_MANAGERS, cluster, facts: { a2: EMPTY }, unreached: 'a3' },
+    { ...THREE_MANAGERS, cluster, facts: { a2: EMPTY, a3: STOPPED }, hasStarted: true },
     { members: 'a1', file: 'a1 a2 a3', cluster: leaderless('a1') },
     {
       members: 'a1',
@@ -193,6 +222,7 @@ t.test('recover is suggested only if most of the voters have empty disks', async
       hasStarted: true,
     },
   ];
+
   for (const story of others) {
     t.match(plan(story), refused('has no leader'));
     t.notMatch(plan(story).refusal, /recover/);
@@ -201,19 +231,26 @@ t.test('recover is suggested only if most of the voters have empty disks', async
 });
 
 t.test('only machines whose running process differs from the file are restarted', async (t) => {
-  t.match(plan({ ...THREE, settings: { a2: { slots: '2' } } }, true), {
+  t.match(plan({ ...THREE_MANAGERS, settings: { a2: { slots: '2' } } }, { allSteps: true }), {
     steps: ['check a2', 'restart a2'],
   });
+
   const edited = { release: OLD, settings: 'slots: 9\n' };
-  t.match(plan({ ...THREE, facts: { a2: { started: edited } } }), { steps: ['restart a2'] });
-  t.match(plan({ ...THREE, facts: { a2: { installed: edited } } }), { steps: ['update a2'] });
-  t.match(plan({ ...THREE, facts: { a2: { isEnabled: false } } }), { steps: ['update a2'] });
+  t.match(plan({ ...THREE_MANAGERS, facts: { a2: { started: edited } } }), {
+    steps: ['restart a2'],
+  });
+  t.match(plan({ ...THREE_MANAGERS, facts: { a2: { installed: edited } } }), {
+    steps: ['update a2'],
+  });
+  t.match(plan({ ...THREE_MANAGERS, facts: { a2: { isEnabled: false } } }), {
+    steps: ['update a2'],
+  });
 });
 
 t.test(
   'an upgrade checks and saves first, then takes followers, the leader and workers',
   async (t) => {
-    t.match(plan({ members: 'a2 w4 a1 a3', release: NEW }, true), {
+    t.match(plan({ members: 'a2 w4 a1 a3', release: NEW }, { allSteps: true }), {
       steps: [
         'upload a2, w4, a1, a3',
         'check a2, w4, a1, a3',
@@ -224,10 +261,12 @@ t.test(
         'restart w4',
       ],
     });
-    t.match(plan({ ...THREE, release: '0.5.0-cccc' }), refused('cannot read the data'));
-    t.match(plan({ ...THREE, release: '0.9.0-cccc' }), refused('Upgrade through 0.8.0'));
+
+    t.match(plan({ ...THREE_MANAGERS, release: '0.5.0-cccc' }), refused('cannot read the data'));
+    t.match(plan({ ...THREE_MANAGERS, release: '0.9.0-cccc' }), refused('Upgrade through 0.8.0'));
+
     const clusterVersion = { number: 4, release: '0.7.0', next: null };
-    t.match(plan({ ...THREE, release: '0.10.0-cccc', clusterVersion }), { refusals: [] });
+    t.match(plan({ ...THREE_MANAGERS, release: '0.10.0-cccc', clusterVersion }), { refusals: [] });
   },
 );
 
@@ -235,17 +274,22 @@ t.test(
   'the restart that an interrupted run has begun is confirmed before the next one',
   async (t) => {
     const rollback = { release: OLD, settings: '', services: {} };
-    t.match(plan({ ...THREE, facts: { a3: { rollback } }, settings: { a2: { slots: '2' } } }), {
-      steps: ['confirm a3', 'restart a2'],
-    });
+    t.match(
+      plan({ ...THREE_MANAGERS, facts: { a3: { rollback } }, settings: { a2: { slots: '2' } } }),
+      {
+        steps: ['confirm a3', 'restart a2'],
+      },
+    );
   },
 );
 
 t.test('a failed manager is repaired first, and no healthy one stops meanwhile', async (t) => {
-  const story = { ...FIVE, release: NEW, down: 'm3' };
+  const story = { ...FIVE_MANAGERS, release: NEW, down: 'm3' };
   const rest = ['restart m2', 'restart m4', 'restart m5', 'restart m1', 'restart w6'];
+
   t.match(plan({ ...story, facts: { m3: STOPPED } }), { steps: ['backup', 'start m3', ...rest] });
   t.match(plan({ ...story, facts: { m3: EMPTY } }), { steps: ['backup', 'join m3', ...rest] });
+
   t.match(plan({ ...story, unreached: 'm3' }), {
     steps: [],
     skipped: [containing('m3 cannot be reached'), containing('these managers are down: m3')],
@@ -254,13 +298,17 @@ t.test('a failed manager is repaired first, and no healthy one stops meanwhile',
     steps: [],
     skipped: [containing('down: m3')],
   });
-  t.match(plan({ ...FIVE, down: 'm3', unreached: 'm3', settings: { w6: { slots: '2' } } }), {
-    steps: ['restart w6'],
-  });
+
+  t.match(
+    plan({ ...FIVE_MANAGERS, down: 'm3', unreached: 'm3', settings: { w6: { slots: '2' } } }),
+    {
+      steps: ['restart w6'],
+    },
+  );
 });
 
 t.test('an agent whose worker has failed restarts like a healthy manager', async (t) => {
-  const situation = toSituation(THREE);
+  const situation = toSituation(THREE_MANAGERS);
   const cluster = situation.cluster as LedCluster;
   const nodes = cluster.nodes.filter(({ id }) => id !== 'a2');
   t.same(makePlan({ ...situation, cluster: { ...cluster, nodes } }).steps.map(formatStep), [
@@ -282,7 +330,7 @@ t.test('a restart that costs the majority is announced', async (t) => {
 });
 
 t.test('an unreachable worker is skipped, and blocks nothing', async (t) => {
-  t.match(plan({ ...THREE, release: NEW, unreached: 'w4', down: 'w4' }), {
+  t.match(plan({ ...THREE_MANAGERS, release: NEW, unreached: 'w4', down: 'w4' }), {
     steps: ['backup', 'restart a2', 'restart a3', 'restart a1'],
     skipped: [containing('w4 cannot be reached over SSH (timeout)')],
   });
@@ -298,7 +346,8 @@ t.test('members are never removed or wiped, but reported', async (t) => {
       containing('quorate nodes remove w6'),
     ],
   });
-  t.match(plan({ ...THREE, file: 'a1 a2 a3 w4 a5', facts: { a5: { hasData: true } } }), {
+
+  t.match(plan({ ...THREE_MANAGERS, file: 'a1 a2 a3 w4 a5', facts: { a5: { hasData: true } } }), {
     steps: ['update w4'],
     skipped: [containing('a5 has been removed from the cluster')],
   });
@@ -310,6 +359,7 @@ t.test(
     t.match(plan({ members: 'a1', file: 'a1 w2', prepare: 'first' }), {
       steps: ['prepare w2', 'join w2'],
     });
+
     t.match(
       makePlan(toSituation({ members: 'a1', file: 'a1 w2', prepare: 'second' })).steps.slice(0, 2),
       [
@@ -322,8 +372,9 @@ t.test(
 );
 
 t.test('a changed prepare script reaches no healthy manager while another is down', async (t) => {
-  const story = { ...THREE, prepare: 'second', down: 'a2' };
+  const story = { ...THREE_MANAGERS, prepare: 'second', down: 'a2' };
   t.match(plan(story), { steps: ['prepare a2', 'start a2'], isPartial: true });
+
   t.match(plan({ ...story, unreached: 'a2' }), {
     steps: ['prepare w4'],
     skipped: [containing('a2 cannot be reached'), containing('The changes of a1, a3 must wait')],
@@ -332,7 +383,7 @@ t.test('a changed prepare script reaches no healthy manager while another is dow
 
 t.test('a machine without its data disk counts as unreachable, until it is given up', async (t) => {
   const diskless = { ...STOPPED, hasData: false, isDiskMissing: true };
-  const story = { ...THREE, down: 'a3', facts: { a3: diskless } };
+  const story = { ...THREE_MANAGERS, down: 'a3', facts: { a3: diskless } };
   t.match(plan({ ...story, file: 'a1 a2 a3 w4 w5', settings: { a2: { slots: '2' } } }), {
     steps: ['join w5'],
     skipped: [
@@ -340,19 +391,24 @@ t.test('a machine without its data disk counts as unreachable, until it is given
       containing('The changes of a2 must wait'),
     ],
   });
+
   t.match(plan({ ...story, replaceDisks: 'a3' }), { steps: ['join a3'], skipped: [] });
   t.match(
     plan({ members: 'a1', cluster: leaderless(null), create: true, facts: { a1: diskless } }),
     refused('Is the disk mounted?'),
   );
+
   const { reached } = toSituation({ ...story, replaceDisks: 'a3' });
   t.match(checkReplacedDisks(reached, ['a2', 'a3']), [containing('a2 has its data')]);
 });
 
 t.test('a machine gets the rule for needrestart without a restart', async (t) => {
-  t.match(plan({ ...THREE, facts: { a2: { hasNeedrestartRule: false } } }, true), {
-    steps: ['update a2'],
-  });
+  t.match(
+    plan({ ...THREE_MANAGERS, facts: { a2: { hasNeedrestartRule: false } } }, { allSteps: true }),
+    {
+      steps: ['update a2'],
+    },
+  );
 });
 
 t.test('the workers restart after the only manager has got a new address', async (t) => {
@@ -360,7 +416,7 @@ t.test('the workers restart after the only manager has got a new address', async
   t.match(plan({ ...story, down: 'w3' }), {
     steps: ['restart a1 (outage)', 'start w3', 'restart w2'],
   });
-  t.match(plan({ ...THREE, moved: 'a1 a2 a3' }), {
+  t.match(plan({ ...THREE_MANAGERS, moved: 'a1 a2 a3' }), {
     steps: ['restart a2', 'restart a3', 'restart a1', 'update w4'],
   });
 });
@@ -369,26 +425,33 @@ t.test('a running manager that has lost its address is restarted if that can hel
   const cluster = leaderless(null);
   const story = { members: 'a1', moved: 'a1', cluster };
   t.match(plan(story), { steps: ['start a1'], isPartial: true });
+
   t.match(makePlan(toSituation({ ...story, release: NEW })).steps, [
     { starts: [{ installation: { release: OLD, settings: containing('10.0.1.1:7101') } }] },
   ]);
-  t.match(plan({ ...THREE, cluster, moved: 'a2 a3' }), { steps: ['start a2, a3'] });
-  t.match(plan({ ...THREE, cluster, moved: 'a1 a2 a3' }), refused('would not find each other'));
+
+  t.match(plan({ ...THREE_MANAGERS, cluster, moved: 'a2 a3' }), { steps: ['start a2, a3'] });
+  t.match(
+    plan({ ...THREE_MANAGERS, cluster, moved: 'a1 a2 a3' }),
+    refused('would not find each other'),
+  );
 });
 
 t.test('a machine that the prepare script has rebooted comes back before the next', async (t) => {
   const a1 = { preparing: { name: 'w4', checksum: 'second' } };
-  const story = { ...THREE, prepare: 'second', down: 'w4' };
+  const story = { ...THREE_MANAGERS, prepare: 'second', down: 'w4' };
   const rebooted = toSituation({ ...story, facts: { a1, w4: { rebootedFor: 'second' } } });
   t.match(makePlan(rebooted).steps.slice(0, 2), [
     { machine: { name: 'w4' }, hasRun: true, isServing: true },
     { machine: { name: 'a1' }, hasRun: false, isServing: true },
   ]);
+
   const absent = { ...story, facts: { a1 }, unreached: 'w4' };
   t.match(plan({ ...absent, release: NEW }), {
     steps: [],
     skipped: [containing('w4 cannot be reached'), containing('w4 has not come back')],
   });
+
   const steps = ['prepare a1', 'prepare a2', 'prepare a3'];
   t.match(plan({ ...absent, prepare: 'corrected' }), { steps });
   t.match(plan({ ...absent, file: 'a1 a2 a3' }), { steps });
@@ -399,7 +462,8 @@ t.test('the ports are probed in both directions, but only for new machines', asy
     planProbes(toSituation(story).reached).connections.map(
       ({ from, to, port }) => `${from.name} ${to.name}:${port}`,
     );
-  t.same(probe(THREE), []);
+
+  t.same(probe(THREE_MANAGERS), []);
   t.same(probe({ members: 'a1 w3', file: 'a1 a2 w3' }), [
     'a1 a2:7101',
     'a1 a2:7201',
@@ -421,6 +485,7 @@ t.test('the plan says what a restart interrupts', async (t) => {
       ...more,
     }) as RunningTask;
   const volumes = [{ name: 'data' }];
+
   t.match(
     describeInterruptions([
       task('report', 'job', 'exec'),

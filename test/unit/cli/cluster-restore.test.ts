@@ -1,4 +1,7 @@
-/** The decisions of `quorate cluster apply` about the store and `--restore`. test/machines runs the real thing. */
+/**
+ * The decisions of `quorate cluster apply` about the store and `--restore`. test/machines has real
+ * machines. In a story (cluster-story.ts), a1 is an agent, m2 a manager and w3 a worker.
+ */
 import { clusterDigest } from '../../../src/client/fetch-ca.js';
 import type { RestoreRecord } from '../../../src/installer/facts.js';
 import { parseClusterFile } from '../../../src/installer/file.js';
@@ -22,18 +25,29 @@ import t from '../../exact-tap.js';
 import { formatStep, leaderless, toSituation } from './cluster-story.js';
 
 const RECORD: RestoreRecord = {
-  ...{ founder: 'a1', isDrill: false, backup: 'b1', createdAt: 0 },
-  ...{ clusterId: 'old', timeline: '1.x', managers: [] },
+  founder: 'a1',
+  isDrill: false,
+  backup: 'b1',
+  createdAt: 0,
+  clusterId: 'old',
+  timeline: '1.x',
+  managers: [],
 };
 const NO_LEADER = leaderless(null);
 const OURS = { cluster: clusterDigest('old') };
+
 const toManagers = (...states: OldManager['state'][]): OldManager[] =>
   states.map((state, index) => ({ name: `m${index}`, api: `https://m${index}:7101`, state }));
+
+const checkForRestore = (situation: ReturnType<typeof toSituation>) =>
+  checkTarget(situation, false);
+const checkForDrill = (situation: ReturnType<typeof toSituation>) => checkTarget(situation, true);
 
 t.test('the first manager gets the backup, and a worker that has survived rejoins', async (t) => {
   const story = { members: 'w4', file: 'w4 a1 w5 m2 a3 w6', unreached: 'w6', cluster: NO_LEADER };
   const situation = toSituation({ ...story, facts: { w4: OURS } });
-  t.same(checkTarget(situation, false), []);
+  t.same(checkForRestore(situation), []);
+
   const { steps, skipped } = planRestore(situation, RECORD);
   t.same(steps.map(formatStep).slice(2), [
     'restore a1',
@@ -43,20 +57,23 @@ t.test('the first manager gets the backup, and a worker that has survived rejoin
     'join w5',
   ]);
   t.match(skipped, [/^w6 cannot be reached/]);
+
   t.match(planRestore(toSituation(story), RECORD), {
     refusals: [/another cluster.*w4/],
     steps: [],
   });
-  t.match(checkTarget(situation, true), [/^A drill needs its own, empty machines.*w4/]);
+
+  t.match(checkForDrill(situation), [/^A drill needs its own, empty machines.*w4/]);
 });
 
 t.test('a machine with the data of a manager is never restored over', async (t) => {
-  t.match(checkTarget(toSituation({ members: 'a1 a2 a3' }), false), [/is running/]);
+  t.match(checkForRestore(toSituation({ members: 'a1 a2 a3' })), [/is running/]);
+
   const survivor = toSituation({ members: 'a3', file: 'a1 a2 a3', cluster: NO_LEADER });
-  t.match(checkTarget(survivor, false), [/still have their data.*a3.*quorate recover/]);
+  t.match(checkForRestore(survivor), [/still have their data.*a3.*quorate recover/]);
 });
 
-t.test('an old manager that answers is a refusal, and a weaker sign is a question', async (t) => {
+t.test('a restore is refused if an old manager answers, and asks after weaker signs', async (t) => {
   t.match(checkOldManagers(toManagers('led', 'gone', 'gone')), [/still has a quorum/]);
   t.match(checkOldManagers(toManagers('leaderless', 'leaderless', 'gone')), [/still has a quorum/]);
   t.match(checkOldManagers(toManagers('leaderless', 'gone', 'gone')), [/quorate recover/]);
@@ -66,12 +83,14 @@ t.test('an old manager that answers is a refusal, and a weaker sign is a questio
   const empty = toSituation({ file: 'a1 a2 a3 w4', unreached: 'w4' });
   t.same(listSignsOfLife(empty, dead), []);
   t.same(listSignsOfLife(empty, { ...dead, newestBackupAgeMs: null }), []);
+
   for (const newestBackupAgeMs of [910_000, -5000])
     t.match(listSignsOfLife(empty, { ...dead, newestBackupAgeMs }), [/has not missed a backup/]);
   t.match(listSignsOfLife(empty, { ...dead, managers: toManagers('hanging') }), [/is open/]);
+
   const partial = toSituation({ file: 'a1 a2 a3', unreached: 'a1' });
   t.match(listSignsOfLife(partial, dead), [/^a1 cannot be reached.*may still have the data/]);
-  t.same(checkTarget(partial, false), []);
+  t.same(checkForRestore(partial), []);
   t.ok(planRestore(partial, RECORD).steps.map(formatStep).includes('restore a2'));
 });
 
@@ -82,11 +101,12 @@ t.test('an interrupted restore continues, and never makes a second cluster', asy
     cluster: NO_LEADER,
     facts: { a1: noted, a2: noted, a3: noted },
   };
+
   t.equal(findUnfinished(toSituation(story)), null, 'an empty founder begins again');
-  t.same(checkTarget(toSituation(story), false), []);
+  t.same(checkForRestore(toSituation(story)), []);
   t.same(findUnfinished(toSituation({ ...story, members: 'a1' })), RECORD);
   t.equal(findUnfinished(toSituation({ ...story, members: 'a2' })), null);
-  t.match(checkTarget(toSituation({ ...story, unreached: 'a1' }), false), [/two clusters/]);
+  t.match(checkForRestore(toSituation({ ...story, unreached: 'a1' })), [/two clusters/]);
 
   const request = { isDrill: false, backup: undefined, clusterId: undefined };
   t.same(checkContinuation(RECORD, request), []);
@@ -100,6 +120,7 @@ t.test('an interrupted restore continues, and never makes a second cluster', asy
 t.test('a definition is named if it has the address of a manager that is gone', async (t) => {
   const [old, current] = [[{ api: 'http://old:81' }], [{ api: 'https://10.0.0.1:7101' }]];
   const isNamed = (text: string) => hasOldAddress({ env: { A: text } }, old, current);
+
   t.same(
     ['http://old:81', 'https://10.0.0.1:7101,https://10.0.0.11:7101', 'https://[fd00::1]:7101'].map(
       isNamed,
@@ -116,6 +137,7 @@ t.test('a definition is named if it has the address of a manager that is gone', 
 t.test('the DNS records are changed before the work starts, but not for a drill', async (t) => {
   const cluster = { nodes: [] } as unknown as Outcome['cluster'];
   const outcome = { cluster, blockedVolumes: [], stale: [], isPaused: true, pendingTasks: 0 };
+
   t.match(describeRestore(RECORD, outcome).join('\n'), /DNS records.*quorate resume$/s);
   t.notMatch(describeRestore({ ...RECORD, isDrill: true }, outcome).join('\n'), /DNS/);
 
@@ -145,18 +167,25 @@ t.test('mistakes in backups are reported with their line', async (t) => {
 t.test("the shell's credentials count only for a new store, or on request", async (t) => {
   const wanted = parseBackups('backups: { to: s3://bucket/a/, endpoint: https://s3.example/ }');
   const current: CurrentStore = {
-    ...{ to: 's3://bucket/a', endpoint: 'https://s3.example', region: 'ours', everyMs: 900_000 },
-    ...{ keep: DEFAULT_RETENTION, hasCredentials: true, isReadOnly: false },
+    to: 's3://bucket/a',
+    endpoint: 'https://s3.example',
+    region: 'ours',
+    everyMs: 900_000,
+    keep: DEFAULT_RETENTION,
+    hasCredentials: true,
+    isReadOnly: false,
   };
   const shell = { replacesCredentials: false, region: 'theirs' };
-  const plan = (store: Partial<CurrentStore>, replacesCredentials = false) =>
+  const plan = (store: Partial<CurrentStore>, { replacesCredentials = false } = {}) =>
     planStore(wanted, { ...current, ...store }, { ...shell, replacesCredentials });
+
   t.equal(planStore(null, current, shell), null, 'a file without backups leaves the store alone');
   t.equal(plan({}), null);
+
   const fromShell = { takesCredentials: true, region: 'theirs' };
   const fromCluster = { takesCredentials: false, region: 'ours' };
   t.match(planStore(wanted, null, shell), { ...fromShell, needsKey: true });
-  t.match(plan({}, true), { ...fromShell, needsKey: false });
+  t.match(plan({}, { replacesCredentials: true }), { ...fromShell, needsKey: false });
   t.match(plan({ hasCredentials: false }), { ...fromShell, needsKey: false });
   t.match(plan({ everyMs: 1000 }), { ...fromCluster, needsKey: false, everyMs: 900_000 });
   t.match(plan({ keep: { ...DEFAULT_RETENTION, daily: 1 } }), { ...fromCluster, needsKey: false });

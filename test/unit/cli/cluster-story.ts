@@ -1,3 +1,7 @@
+/**
+ * Turns a short story, such as `{ members: 'a1 a2 a3', down: 'a2' }`, into the situation from which
+ * `quorate cluster apply` makes its plan. Whatever a story does not mention is healthy.
+ */
 import { setAsideDiskless } from '../../../src/installer/disks.js';
 import type { LedCluster, MachineFacts, Reached, Unreached } from '../../../src/installer/facts.js';
 import type { Machine } from '../../../src/installer/file.js';
@@ -7,14 +11,24 @@ import { formatSettings, getApiUrl } from '../../../src/installer/settings.js';
 
 export const [OLD, NEW] = ['0.6.0-aaaa', '0.7.0-bbbb'];
 export const ROLES: Record<string, Role> = { a: 'agent', m: 'manager', w: 'worker' };
+
 export const unit = (state: MachineFacts['unit']['state']) => ({
   unit: { state, invocation: '', status: '' },
 });
 export const STOPPED = unit('stopped');
+
+/** The facts of a machine on which nothing is installed. */
 export const EMPTY: Partial<MachineFacts> = {
   ...STOPPED,
-  ...{ record: null, traces: [], hasData: false, cluster: null, isEnabled: false, releases: [] },
-  ...{ installed: null, started: null, prepared: null },
+  record: null,
+  traces: [],
+  hasData: false,
+  cluster: null,
+  isEnabled: false,
+  releases: [],
+  installed: null,
+  started: null,
+  prepared: null,
 };
 
 /** The first letter of a name gives the role, and its digit the address. */
@@ -35,9 +49,11 @@ export interface Story
   readonly file?: string;
   /** The members with which the leader has no connection. */
   readonly down?: string;
+  /** The machines that SSH cannot reach. */
   readonly unreached?: string;
   readonly facts?: Record<string, Partial<MachineFacts>>;
   readonly settings?: Record<string, object>;
+  /** The release that the file asks for. Default: OLD. */
   readonly release?: string;
   /** The machines to which the file gives a new address. */
   readonly moved?: string;
@@ -54,29 +70,44 @@ export function toSituation(story: Story): Situation {
   }));
   const isDown = ({ name }: Machine): boolean => split(story.down).includes(name);
   const isUnreached = ({ name }: Machine): boolean => split(story.unreached).includes(name);
+
   const toReached = (machine: Machine): Reached => {
     const { name, role } = machine;
     const installed = { release: OLD, settings: formatSettings(toMachine(name), members) };
     const facts: MachineFacts = {
-      ...{ machineId: name, system: 'Linux x86_64', hasSystemd: true, missingTools: [] },
-      ...{ clock: { minMs: -50, maxMs: 50 }, freeMiB: { releases: 9000, data: 9000 } },
-      ...{ record: { name, role, cluster: 'ours' }, traces: ['/etc/quorate'], cluster: 'ours' },
-      ...{
-        hasData: true,
-        isFounding: false,
-        isCreating: false,
-        restoring: null,
-        hasJoinToken: false,
-      },
-      ...{ ...unit('running'), isEnabled: true, releases: [OLD], runtimes: [] },
-      ...{ installed, started: installed, rollback: null, prepared: 'first' },
-      ...{ isDiskMissing: false, hasNeedrestartRule: true, builds: [] },
-      ...{ rebootedFor: null, preparing: null },
+      machineId: name,
+      system: 'Linux x86_64',
+      hasSystemd: true,
+      missingTools: [],
+      clock: { minMs: -50, maxMs: 50 },
+      freeMiB: { releases: 9000, data: 9000 },
+      record: { name, role, cluster: 'ours' },
+      traces: ['/etc/quorate'],
+      cluster: 'ours',
+      hasData: true,
+      isFounding: false,
+      isCreating: false,
+      restoring: null,
+      hasJoinToken: false,
+      ...unit('running'),
+      isEnabled: true,
+      releases: [OLD],
+      runtimes: [],
+      installed,
+      started: installed,
+      rollback: null,
+      prepared: 'first',
+      isDiskMissing: false,
+      hasNeedrestartRule: true,
+      builds: [],
+      rebootedFor: null,
+      preparing: null,
       ...(!members.some((member) => member.name === name) && EMPTY),
       ...story.facts?.[name],
     };
     return { ...machine, facts, wanted: { release, settings: formatSettings(machine, machines) } };
   };
+
   const cluster: LedCluster = {
     kind: 'led',
     id: 'ours',
@@ -97,8 +128,11 @@ export function toSituation(story: Story): Situation {
       session: 1,
     })),
   };
+
   return {
-    ...{ create: false, prepare: null, hasStarted: false },
+    create: false,
+    prepare: null,
+    hasStarted: false,
     cluster: members.length > 0 ? cluster : leaderless(null),
     ...story,
     version: release.replace(/-.*/, ''),
@@ -110,12 +144,15 @@ export function toSituation(story: Story): Situation {
   };
 }
 
+/** A cluster without a leader. `voters` is null if no manager could name the voters. */
 export const leaderless = (voters: string | null) =>
   ({ kind: 'leaderless', voters: voters?.split(' ') ?? null }) as const;
 
+/** A step as a short text, such as `restart a1 (outage)`. */
 export function formatStep(step: Step): string {
   if (step.kind === 'backup') return step.kind;
   if (step.kind === 'start') return `start ${listNames(step.starts.map(({ machine }) => machine))}`;
   const names = listNames('machines' in step ? step.machines : [step.machine]);
-  return `${step.kind} ${names}${step.kind === 'restart' && step.isOutage ? ' (outage)' : ''}`;
+  const isOutage = step.kind === 'restart' && step.isOutage;
+  return isOutage ? `${step.kind} ${names} (outage)` : `${step.kind} ${names}`;
 }

@@ -6,7 +6,7 @@ import { QuorateError } from '../../../src/protocol/errors.js';
 import t from '../../exact-tap.js';
 
 interface Situation {
-  /** Each of these nodes has one volume. Only a1 is in the file, with the new machines b1 and b2. */
+  /** Each node has one volume, such as `of-a1`. The file has a1, and the new machines b1 and b2. */
   readonly nodes?: readonly string[];
   readonly planned?: { readonly hasOtherCopy?: boolean; readonly isDump?: boolean };
   readonly isDrill?: boolean;
@@ -29,6 +29,8 @@ async function restore(situation: Situation) {
     state: nodeId === 'a1' ? 'missing' : 'unavailable',
     backup: { last: {} },
   });
+
+  // A fake API. The id of a restore's task is also the state in which that task ends.
   type Input = Record<
     'params' | 'query' | 'body',
     { id: string; nodeId: string; volumes: { skipCheck?: true }[] }
@@ -61,6 +63,7 @@ async function restore(situation: Situation) {
     getTask: ({ params }) => ({ state: params.id, result: { error: 'the reason\nthe advice' } }),
   };
   const call = async (route: string, input: Input) => routes[route]?.(input);
+
   const reinstalled = ['a1', 'b1', 'b2'];
   const managers = ['a1', 'a2', 'a3'].map((name) => ({ name }));
   const record = {
@@ -73,6 +76,7 @@ async function restore(situation: Situation) {
   const machines = reinstalled.map((name) => ({ name, role: 'agent' }) as Machine);
   const { uncheckedVolumes = [] } = situation;
   const options = { machines, uncheckedVolumes, lostNodes, keys: [], keyFiles: ['key'] };
+
   const volumes = new LostVolumes({ call } as never, record, options);
   return {
     errors: await volumes.restore(),
@@ -127,8 +131,10 @@ t.test('a mistyped name after --lost fails the run', async (t) => {
     errors: [{ code: 'nodeNotFound', message: /^--lost w11: / }],
     begun: [],
   });
+
   const { errors } = await restore({ nodes: ['w1'], lostNodes: ['w1', 'w2'] });
   t.same(errors, [], 'a lost worker need not have volumes');
+
   const drill = await restore({ nodes: ['w1'], lostNodes: ['w1', 'a3'], isDrill: true });
   t.same(drill.errors, [], 'a copy knows none of the old nodes');
 });
@@ -143,6 +149,7 @@ t.test("a volume that is newer than the cluster's backup is named", async (t) =>
       ['deleted', 50, 'ours'],
     ],
   });
+
   t.equal(unknown.length, 1);
   t.match(unknown[0], /volume new, .* quorate volumes restore new --node NODE/);
 });

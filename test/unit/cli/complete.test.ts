@@ -4,6 +4,7 @@ import { COMMANDS } from '../../../src/cli/commands.js';
 import { complete } from '../../../src/cli/complete.js';
 import t from '../../exact-tap.js';
 
+/** The words that Tab offers at the end of `line`. `:files` tells the shell to offer file names. */
 const wordsFor = async (line: string): Promise<string[]> =>
   (await complete(`quorate ${line}`)).match(/^[^\t\n]+/gm) ?? [];
 
@@ -43,28 +44,31 @@ t.test('the words depend on what stands before the cursor', async (t) => {
     'run ls --pul': [':files'],
     'nonsense ': [],
   };
+
   for (const [line, words] of Object.entries(cases)) t.same(await wordsFor(line), words, line);
   t.equal(await complete('quorate nodes dr'), 'drain\tAssign no new tasks to the node\n');
 });
 
 t.test('every command, subcommand, flag and choice is offered', async (t) => {
   const missing: string[] = [];
-  const expect = async (line: string, words: readonly string[]): Promise<void> => {
+  const expectOffered = async (line: string, words: readonly string[]): Promise<void> => {
     const offered = await wordsFor(line);
     missing.push(...words.filter((word) => !offered.includes(word)).map((word) => line + word));
   };
+
   const visit = async (command: Command, before: string): Promise<void> => {
     const line = `${before}${command.name()} `;
     const options = command.options.filter(({ hidden }) => !hidden);
-    await expect(before, [command.name()]);
-    await expect(
+    await expectOffered(before, [command.name()]);
+    await expectOffered(
       `${line}-`,
       options.map(({ long }) => long as string),
     );
     for (const { long, argChoices } of options)
-      if (argChoices !== undefined) await expect(`${line}${long} `, argChoices);
+      if (argChoices !== undefined) await expectOffered(`${line}${long} `, argChoices);
     for (const child of command.commands) await visit(child, line);
   };
+
   for (const { load } of COMMANDS) await visit((await load()).command(), '');
   t.same(missing, []);
 });

@@ -24,10 +24,11 @@ import { packageRoot } from '../../support/package-root.js';
 
 const folder = mkdtempSync(join(tmpdir(), 'quorate-config-'));
 t.teardown(() => rmSync(folder, { recursive: true, force: true }));
-let files = 0;
-function file(text: string): string {
-  files += 1;
-  const path = join(folder, `${files}.yaml`);
+
+let fileCount = 0;
+function writeConfig(text: string): string {
+  fileCount += 1;
+  const path = join(folder, `${fileCount}.yaml`);
   writeFileSync(path, text);
   return path;
 }
@@ -41,50 +42,64 @@ function samples({ option }: Setting): readonly [string, string] {
 }
 
 /** The flag as commander parses it. */
-function flagged(make: () => Command, { option, flag, key }: Setting, text: string): unknown {
-  const own = make();
-  own.parseOptions(
-    option.isBoolean() ? [text === 'true' ? flag : flag.replace('--', '--no-')] : [flag, text],
-  );
-  return own.opts()[key];
+function parseAsFlag(
+  makeCommand: () => Command,
+  { option, flag, key }: Setting,
+  text: string,
+): unknown {
+  const command = makeCommand();
+  if (option.isBoolean())
+    command.parseOptions([text === 'true' ? flag : flag.replace('--', '--no-')]);
+  else command.parseOptions([flag, text]);
+  return command.opts()[key];
 }
 
-for (const make of [manager, worker])
+for (const makeCommand of [manager, worker])
   t.test(
-    `every setting of a ${make().name()} can be set in the file and in the environment, and flags override both`,
+    `every setting of a ${makeCommand().name()} can be set in the file and in the environment, and flags override both`,
     async (t) => {
-      const settings = listSettings(make());
+      const settings = listSettings(makeCommand());
       t.ok(settings.length > 15, `${settings.length} settings`);
+
       for (const setting of settings) {
         const { key, variable, flag } = setting;
-        const [one, other] = samples(setting);
-        const path = file(`# a comment\n${key}: ${one}\n`);
-        const values = async (
-          own: Command,
+        const [first, second] = samples(setting);
+        const path = writeConfig(`# a comment\n${key}: ${first}\n`);
+        const loadValueAndOrigin = async (
+          command: Command,
           environment: Record<string, string>,
         ): Promise<readonly [unknown, SettingOrigin | undefined]> => {
-          const { flags, origins } = await loadConfiguration<Record<string, unknown>>(own, {
+          const { flags, origins } = await loadConfiguration<Record<string, unknown>>(command, {
             file: path,
             environment,
           });
           return [flags[key], origins.get(flag)];
         };
+
         t.strictSame(
-          await values(make(), {}),
-          [flagged(make, setting, one), { kind: 'file', name: key, location: `${path}:2` }],
+          await loadValueAndOrigin(makeCommand(), {}),
+          [
+            parseAsFlag(makeCommand, setting, first),
+            { kind: 'file', name: key, location: `${path}:2` },
+          ],
           `${key} in the file`,
         );
-        const environment = { [variable]: other };
+
+        const environment = { [variable]: second };
         t.strictSame(
-          await values(make(), environment),
-          [flagged(make, setting, other), { kind: 'environment', name: variable, location: null }],
+          await loadValueAndOrigin(makeCommand(), environment),
+          [
+            parseAsFlag(makeCommand, setting, second),
+            { kind: 'environment', name: variable, location: null },
+          ],
           variable,
         );
-        const own = make();
-        own.parseOptions(setting.option.isBoolean() ? [flag] : [flag, one]);
+
+        const command = makeCommand();
+        command.parseOptions(setting.option.isBoolean() ? [flag] : [flag, first]);
         t.strictSame(
-          await values(own, environment),
-          [flagged(make, setting, one), { kind: 'flag', name: flag, location: null }],
+          await loadValueAndOrigin(command, environment),
+          [parseAsFlag(makeCommand, setting, first), { kind: 'flag', name: flag, location: null }],
           flag,
         );
       }
@@ -92,7 +107,7 @@ for (const make of [manager, worker])
   );
 
 t.test('lists and maps replace repeated flags, and values are taken literally', async (t) => {
-  const path = file(`
+  const path = writeConfig(`
 label: { zone: a, rack: 017 }
 allowHost:
   - one.example
@@ -101,6 +116,7 @@ name: &name 1e3
 listen: *name
 lease: 6_000
 `);
+
   const { flags } = await loadConfiguration<Record<string, unknown>>(manager(), {
     file: path,
     environment: {},
@@ -112,6 +128,7 @@ lease: 6_000
     listen: '1e3',
     lease: '6_000',
   });
+
   const several = await loadConfiguration<Record<string, unknown>>(manager(), {
     file: devNull,
     environment: { QUORATE_LABEL: 'zone=a,rack=1' },
@@ -143,8 +160,9 @@ t.test(
       '- secret': /:1: expected one setting on each line/,
       'name: *secretly': /:1: there is no anchor with this name; /,
     };
+
     for (const [text, expected] of Object.entries(cases)) {
-      const error = await readSettings(file(text), known).then(
+      const error = await readSettings(writeConfig(text), known).then(
         () => new Error('nothing'),
         (error: Error) => error,
       );
@@ -155,9 +173,11 @@ t.test(
       );
       t.notMatch(error.message, /secret\b/);
     }
+
     for (const text of ['', '# nothing\n', '{}', '---\n'])
-      t.same(await readSettings(file(text), known), new Map(), JSON.stringify(text));
+      t.same(await readSettings(writeConfig(text), known), new Map(), JSON.stringify(text));
     t.equal(await readSettings(join(folder, 'none.yaml'), known), null);
+
     await t.rejects(
       loadConfiguration(manager(), { file: join(folder, 'none.yaml'), environment: {} }),
       { message: /--config .*: there is no such file/ },
@@ -175,7 +195,8 @@ t.test(
 
 t.test('an error about a flag names the setting as the user wrote it', async (t) => {
   const dataDir = join(folder, 'unused');
-  const path = file(`dataDir: ${dataDir}\nlease: 3s`);
+  const path = writeConfig(`dataDir: ${dataDir}\nlease: 3s`);
+
   for (const kind of ['manager', 'agent'])
     t.match(
       quorate(t, [kind, '--config', path], {
@@ -186,6 +207,7 @@ t.test('an error about a flag names the setting as the user wrote it', async (t)
       containing(`: ${path}:2: lease 3s must be at least twice QUORATE_WORKER_HEARTBEAT 2s,`),
       kind,
     );
+
   t.match(
     quorate(t, ['manager', '--config', path]).stderr,
     containing(
@@ -193,7 +215,8 @@ t.test('an error about a flag names the setting as the user wrote it', async (t)
     ),
     'the flag of another command stays',
   );
-  const slots = file('node: a\nslots: --node');
+
+  const slots = writeConfig('node: a\nslots: --node');
   t.match(
     quorate(t, ['worker', '--config', slots]).stderr,
     containing(`: ${slots}:2: slots --node: not a whole number`),
@@ -209,12 +232,13 @@ t.test('a misspelled setting is matched to the closest known name', async (t) =>
   t.strictSame(meant, ['lease', 'lease', 'tokenFile', 'tlsKey', 'data', 'name', null, null]);
 });
 
+/** Runs the real command, without the QUORATE_ variables of this process. */
 function quorate(
   t: Test,
   args: readonly string[],
   env: Record<string, string> = {},
 ): { readonly status: number | null; readonly stdout: string; readonly stderr: string } {
-  const own = Object.fromEntries(
+  const inheritedEnv = Object.fromEntries(
     Object.entries(process.env).filter(([name]) => !name.startsWith('QUORATE_')),
   );
   const { status, stdout, stderr } = spawnSync(
@@ -222,7 +246,7 @@ function quorate(
     [join(packageRoot(), 'dist/bin/quorate.js'), ...args],
     {
       encoding: 'utf8',
-      env: { ...own, ...env },
+      env: { ...inheritedEnv, ...env },
     },
   );
   t.comment(stdout, stderr);
@@ -232,20 +256,21 @@ function quorate(
 t.test(
   'quorate config check refuses what the manager refuses before it touches the network',
   async (t) => {
-    const prepared = (name: string, api: string): Promise<string> =>
+    const prepare = (name: string, api: string): Promise<string> =>
       prepareDirectory(join(folder, name), {
         key: 'k',
         newClusterId: null,
         joinTarget: { clusterId: 'c', addresses: [api] },
         bootstrapper: null,
       });
+
     const cases: readonly (readonly [string, RegExp])[] = [
       [
-        `dataDir: ${await prepared('open', 'https://127.0.0.1:7101')}\nlisten: 127.0.0.1:7402`,
+        `dataDir: ${await prepare('open', 'https://127.0.0.1:7101')}\nlisten: 127.0.0.1:7402`,
         /belongs to a cluster that requires TLS/,
       ],
       [
-        `dataDir: ${await prepared('keyless', 'https://127.0.0.1:7101')}\nlisten: 127.0.0.1:7402\ntls: true`,
+        `dataDir: ${await prepare('keyless', 'https://127.0.0.1:7101')}\nlisten: 127.0.0.1:7402\ntls: true`,
         /holds no keys for it/,
       ],
       [`dataDir: ${join(folder, 'blank')}`, /belongs to no cluster yet/],
@@ -254,10 +279,12 @@ t.test(
         /is empty, and this manager listens beyond this machine/,
       ],
     ];
+
     for (const [settings, reason] of cases) {
-      const path = file(settings);
+      const path = writeConfig(settings);
       const started = quorate(t, ['manager', '--config', path]);
       t.match(started, { status: 2, stderr: reason });
+
       const checked = quorate(t, ['config', 'check', path]);
       t.match(checked, { status: 2, stdout: /^dataDir +\//m }, 'the settings are still shown');
       t.equal(checked.stderr, started.stderr);
@@ -267,9 +294,10 @@ t.test(
 
 t.test('quorate config check prints the effective settings, and no token', async (t) => {
   const secret = `quorate_manager_01234567_abcdefgh_${'s'.repeat(40)}_${'a'.repeat(32)}`;
-  const path = file(
+  const path = writeConfig(
     `name: m1\ndataDir: ${join(folder, 'none')}\ninitialCluster: { m1: 10.0.0.1:7101 }\nlease: 9s\n`,
   );
+
   const good = quorate(t, ['config', 'check', path], {
     QUORATE_TICK: '40ms',
     QUORATE_TOKEN: secret,
@@ -283,14 +311,15 @@ t.test('quorate config check prints the effective settings, and no token', async
   t.match(good.stderr, /QUORATE_TICKS has no effect; did you mean QUORATE_TICK\?/);
   t.notMatch(good.stdout + good.stderr, /ssss/);
 
-  const workers = file(
+  const workerConfig = writeConfig(
     'managers:\n  - https://10.0.0.1:7101\n  - https://10.0.0.2:7101\nnode: build-1\n',
   );
-  t.match(quorate(t, ['config', 'check', workers], { QUORATE_TOKEN: secret }), {
+  t.match(quorate(t, ['config', 'check', workerConfig], { QUORATE_TOKEN: secret }), {
     status: 0,
     stdout: /Worker build-1 connects to https:\/\/10\.0\.0\.1:7101, https:\/\/10\.0\.0\.2:7101,/,
   });
-  const bad = file('name: m1\ndataDir: /nowhere\nlease: 2s\n');
+
+  const bad = writeConfig('name: m1\ndataDir: /nowhere\nlease: 2s\n');
   t.match(quorate(t, ['config', 'check', bad]), {
     status: 2,
     stdout: new RegExp(`\nlease +2s +${bad}:3\n`),
@@ -303,19 +332,21 @@ t.test('quorate config check prints the effective settings, and no token', async
     { status: 2, stdout: '', stderr: containing(`error [invalidConfig]: ${bad}:3: lease 2s`) },
     'a real start reports the same error',
   );
-  const mistaken = file(`tokenFile: ${secret}\nmanagers: http://127.0.0.1:7101`);
+
+  const mistaken = writeConfig(`tokenFile: ${secret}\nmanagers: http://127.0.0.1:7101`);
   const leaking = quorate(t, ['config', 'check', mistaken]);
   t.match(leaking, {
     status: 2,
     stderr: /:1: tokenFile: expected the name of a file, got the token itself/,
   });
   t.notMatch(leaking.stdout + leaking.stderr, /ssss/);
-  const managers = quorate(t, [
+
+  const checkedAsManager = quorate(t, [
     'config',
     'check',
     '--for',
     'manager',
-    file(`tokenFile: ${secret}`),
+    writeConfig(`tokenFile: ${secret}`),
   ]);
-  t.notMatch(managers.stdout + managers.stderr, /ssss/);
+  t.notMatch(checkedAsManager.stdout + checkedAsManager.stderr, /ssss/);
 });

@@ -1,3 +1,4 @@
+/** A context is a stored login. Its list of managers follows what the cluster reports. */
 import { mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
@@ -20,8 +21,11 @@ t.test('a login discovers managers that joined later, but none of another cluste
     else process.env['XDG_CONFIG_HOME'] = before;
     rmSync(folder, { recursive: true, force: true });
   });
+
+  // Without a login, there is nothing to update.
   updateContextManagers(['https://10.0.0.1:7101']);
   t.equal(currentContext(), null);
+
   writeContexts({
     current: 'a',
     contexts: { a: { managers: ['https://10.0.0.1:7101'], token } },
@@ -30,9 +34,12 @@ t.test('a login discovers managers that joined later, but none of another cluste
   t.match(await hint('https://10.0.0.1:7101'), /^You are logged in to the cluster a\. Check/);
   t.match(await hint('https://10.9.9.9:7101'), /^Check that the managers are running/);
   t.match(await hint('http://127.0.0.1:7101'), /^Start a cluster/);
+
   const all = ['https://10.0.0.1:7101', 'https://10.0.0.2:7101', 'https://10.0.0.3:7101'];
   updateContextManagers(all);
   t.strictSame(currentContext(), { managers: all, token });
+
+  // A list that shares no address with the context belongs to another cluster.
   updateContextManagers(['https://10.9.0.1:7101']);
   t.strictSame(currentContext()?.managers, all);
   updateContextManagers(all.slice(1));

@@ -13,41 +13,48 @@ t.setTimeout(300_000);
 t.test(
   'the dashboard proxy admits only the browser that opened its link, and survives the loss of managers',
   async (t) => {
-    const trio = await InProcessCluster.open(t, 3, { tokens: true });
-    const key = readConsoleKey(trio.directoryOf(1));
+    const cluster = await InProcessCluster.open(t, 3, { tokens: true });
+    const key = readConsoleKey(cluster.directoryOf(1));
     if (key === null) throw new Error('the manager left no key');
-    const call = createHttpTransport({ token: key.token });
-    t.teardown(() => call.close());
-    const made = await call.call(
+    const transport = createHttpTransport({ token: key.token });
+    t.teardown(() => transport.close());
+    const created = await transport.call(
       key.address,
       'createToken',
       { ...EMPTY_INPUT, body: { name: 'ann', role: 'submit' } },
       { timeoutMs: 60_000 },
     );
-    if (made.kind !== 'ok') throw new Error(JSON.stringify(made));
-    const doorway = new DashboardProxy(
-      ['http://127.0.0.1:1', ...[1, 2, 3].map((id) => trio.addressOf(id))],
-      { token: made.response.token },
+    if (created.kind !== 'ok') throw new Error(JSON.stringify(created));
+
+    const proxy = new DashboardProxy(
+      ['http://127.0.0.1:1', ...[1, 2, 3].map((id) => cluster.addressOf(id))],
+      { token: created.response.token },
     );
-    await doorway.listen(0);
-    t.teardown(() => doorway.close());
-    const [lasting, once] = [doorway.address('reusable'), doorway.address('once')];
-    const base = new URL(lasting).origin;
-    const enter = (address: string) =>
+    await proxy.listen(0);
+    t.teardown(() => proxy.close());
+    const [reusableLink, oneTimeLink] = [proxy.address('reusable'), proxy.address('once')];
+    const base = new URL(reusableLink).origin;
+    const logIn = (address: string) =>
       sendRequest(base, 'POST', '/v1/login', undefined, {
         authorization: `Key ${new URL(address).searchParams.get('login')}`,
       });
+
+    // Without a login, the API is closed.
     for (const path of ['/v1/overview', '/metrics', '/tasks/../v1/overview', '/%761/overview'])
       isProblem(t, await sendRequest(base, 'GET', path), 'tokenInvalid', /open the address/, path);
-    isProblem(t, await enter(`${base}/?login=letmein`), 'tokenInvalid', /open the address/);
+    isProblem(t, await logIn(`${base}/?login=letmein`), 'tokenInvalid', /open the address/);
     const unsent = await sendRequest(base, 'GET', '/', undefined, { 'content-length': '1000' });
     t.equal(unsent.status, 200, 'it does not wait for the body of a stranger');
-    const entered = await enter(once);
-    t.strictSame([entered.status, entered.headers['set-cookie']], [200, undefined]);
-    isProblem(t, await enter(once), 'tokenInvalid', /open the address/, 'used already');
-    t.equal((await enter(lasting)).status, 200);
-    t.equal((await enter(lasting)).status, 200, 'a lasting link can be used repeatedly');
-    const headers = { authorization: `Login ${JSON.parse(entered.text).credential}` };
+
+    // A one-time link works once, and a reusable link works every time.
+    const login = await logIn(oneTimeLink);
+    t.strictSame([login.status, login.headers['set-cookie']], [200, undefined]);
+    isProblem(t, await logIn(oneTimeLink), 'tokenInvalid', /open the address/, 'used already');
+    t.equal((await logIn(reusableLink)).status, 200);
+    t.equal((await logIn(reusableLink)).status, 200, 'a reusable link can be used repeatedly');
+
+    // With a login, requests reach the cluster, unless they name a foreign host.
+    const headers = { authorization: `Login ${JSON.parse(login.text).credential}` };
     isProblem(
       t,
       await sendRequest(base, 'GET', '/v1/tasks', undefined, { ...headers, host: 'evil.example' }),
@@ -64,10 +71,13 @@ t.test(
       { status: 200, text: /<title>Quorate/ },
       'the address of a page can be reloaded',
     );
+
     const task = '{"id":"a","run":{"type":"handler","name":"x"}}';
     t.match(await sendRequest(base, 'POST', '/v1/tasks', task, { ...headers, origin: base }), {
       status: 200,
     });
+
+    // A request cannot make the proxy call another server.
     const other = await serve();
     t.teardown(() => other.server.close());
     for (const prefix of ['http://', '//', '/\\'])
@@ -85,8 +95,10 @@ t.test(
         prefix,
       );
     t.equal(other.calls.length, 0, 'no other host receives the token');
-    await trio.stop(1);
-    await trio.leads();
+
+    // The proxy moves on to another manager.
+    await cluster.stop(1);
+    await cluster.leads();
     // During an election, no manager can answer.
     await until(
       async () =>
@@ -99,6 +111,8 @@ t.test(
       'taskNotFound',
       /./,
     );
+
+    // A logout ends the access.
     t.match(
       await sendRequest(base, 'DELETE', '/v1/login', undefined, { ...headers, origin: base }),
       {

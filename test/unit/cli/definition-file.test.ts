@@ -35,6 +35,7 @@ t.test('a command is written alike in a workflow, a schedule and a service', asy
       },
     );
   }
+
   const schema = Compile(JSON.parse(formatFileSchema(ManifestSchema)));
   t.ok(
     schema.Check({ services: { a: { run: 'a b' } }, schedules: { b: { task: { run: ['a'] } } } }),
@@ -54,6 +55,7 @@ t.test('every command of a service can be written as run', async (t) => {
       );
       t.ok(schema.Check({ services: { a: { [part]: { [name]: 'a b' } } } }));
     }
+
     t.throws(() => read(`services: { a: { ${part}: { run: a, command: a } } }`), {
       message: `${path}:1: services.a.${part}.run: command is another name for it: remove one of them`,
     });
@@ -74,6 +76,7 @@ t.test('texts stay as they are written, also through a merge, and inputs stay da
     '  - { <<: *base, devices: { run: 1 } }',
     '  - run: { type: handler, input: { run: a b, env: { A: 1 } } }',
   );
+
   const base = { priority: 7, labels: { v: '1.10' }, run: { type: 'exec', argv: ['a', '007'] } };
   const handler = { type: 'handler', input: { run: 'a b', env: { A: 1 } } };
   t.same(content, { tasks: [base, { ...base, devices: { run: 1 } }, { run: handler }] });
@@ -84,6 +87,7 @@ t.test('a command in another form gets the form to write', async (t) => {
   const words = '[program, argument, ...]';
   const shell = (line: string) =>
     `tasks[0].run: no shell reads this line: write [sh, -c, "${line}"], or its words as ${words}`;
+
   for (const [text, expected] of [
     ['tasks:\n  - run: echo $HOME | wc', shell('echo $HOME | wc')],
     ['tasks:\n  - run: A=1 env', shell('A=1 env')],
@@ -100,6 +104,7 @@ t.test('a command in another form gets the form to write', async (t) => {
     ],
   ] as const)
     t.throws(() => read(text), { code: 'invalidRequest', message: `${path}:2: ${expected}` });
+
   read('id: a', 'task: []');
   await t.rejects(readWorkflowFile(path, {} as TaskFlags, []), {
     message: `${path}:2: task: unknown field; did you mean tasks?`,
@@ -115,9 +120,11 @@ t.test('a line in a workflow may use parameters, and other variables get advice'
     const { tasks } = read(`${declared} run: echo to=\${WHO}`).content;
     t.strictSame((tasks as { run: unknown }[])[0]?.run, run);
   }
+
   t.throws(() => read('tasks:\n  - run: echo ${WHO}'), {
     message: `${path}:2: tasks[0].run: WHO is not a parameter: add it to parameters and give --param WHO=VALUE, or write [sh, -c, "echo \${WHO}"] to read it from the task's environment`,
   });
+
   t.throws(() => read('tasks:\n  - run: [echo, ${WHO}]'), {
     message: /:2: not YAML: within \[ \] or \{ \}, put a word with \$\{NAME\} in quotes$/,
   });
@@ -127,7 +134,9 @@ t.test('what a manager rejects gets its line and field', async (t) => {
   const cluster = await createTestCluster();
   t.teardown(() => cluster.close());
   const { client } = cluster;
-  const check = async (
+
+  /** Sends the content of a file, and matches the error's text after the file's path. */
+  const expectError = async (
     lines: string[],
     send: (body: never) => Promise<unknown>,
     expected: RegExp,
@@ -137,6 +146,7 @@ t.test('what a manager rejects gets its line and field', async (t) => {
     const error = await send(file.content as never).catch((thrown) => file.locate(thrown, field));
     t.match((error as Error).message.slice(path.length), expected);
   };
+
   const tasks = ['tasks:', '  - { id: build, run: a, dependsOn: [] }', '  - id: test'];
   for (const [fields, expected] of [
     [['run: a', 'timout: 1s'], /^:5: tasks\[1\]\.timout: unknown field; did you mean timeout\?$/],
@@ -151,20 +161,22 @@ t.test('what a manager rejects gets its line and field', async (t) => {
     ],
   ] as const) {
     const lines = [...tasks, ...fields.map((field) => `    ${field}`)];
-    await check(lines, (body) => client.workflows.submit(body), expected);
+    await expectError(lines, (body) => client.workflows.submit(body), expected);
     const schedule = (workflow: never) => client.schedules.upsert('a', { every: '1h', workflow });
-    await check(lines, schedule, expected, 'workflow');
+    await expectError(lines, schedule, expected, 'workflow');
   }
-  await check(
+
+  await expectError(
     [...tasks, '    run: a', '    dependsOn: [buld]'],
     (body) => client.workflows.submit(body),
     /^:5: tasks\[1\]\.dependsOn\[0\]: .*did you mean build\?$/,
   );
-  await check(
+  await expectError(
     [...tasks, '    run: a', '    deadline: 2001-12-01T00:00:00Z'],
     (body) => client.workflows.submit(body),
     /^:5: tasks\[1\]\.deadline: task \S+:test cannot end before its deadline/,
   );
+
   for (const [text, expected] of [
     ['services:\n  a:\n    run: [""]', /^:3: services\.a\.run\[0\]: it is empty/],
     ['services:\n  a:\n    image: A B', /^:3: services\.a\.image: /],
@@ -176,8 +188,9 @@ t.test('what a manager rejects gets its line and field', async (t) => {
       /^:3: schedules\.a\.task\.delay: /,
     ],
   ] as const)
-    await check([text], (body) => client.apply(body), expected);
+    await expectError([text], (body) => client.apply(body), expected);
 
+  // Without a file, an error has only the path of its field.
   const run = { type: 'exec', argv: ['a'] } as const;
   await t.rejects(client.submit({ run, priority: 0.5 }), {
     message: 'task.priority: expected an integer, got 0.5',

@@ -25,7 +25,9 @@ async function read(...responses: object[]) {
     ({ tasks, succeeded }) => ({ ids: tasks.map(({ id }) => id), succeeded }),
     (error: Error) => error.message,
   );
-  while (await clock.step());
+  while (await clock.step()) {
+    // Each step ends one pause between two requests.
+  }
   return { outcome: await reading, requests, tookMs: clock.nowMs() - startedMs };
 }
 
@@ -38,6 +40,7 @@ t.test('a retryable failure repeats the same request, and no task is listed twic
     rejected('overloaded'),
     { kind: 'ok', response: { tasks: { succeeded: 2 } } },
   );
+
   t.same(outcome, { ids: ['a', 'b'], succeeded: 2 });
   t.same(requests, ['listTasks', 'next', 'next', 'next', 'getCluster', 'getCluster']);
 });

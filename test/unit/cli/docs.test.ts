@@ -13,13 +13,13 @@ const text = readFileSync(join(packageRoot(), 'docs/reference/cli.md'), 'utf8');
 
 /** The text from a heading up to the next one. */
 function section(heading: string): string {
-  const at = text.indexOf(`\n${heading}\n`);
-  if (at < 0) throw new Error(`docs/reference/cli.md has no heading "${heading}"`);
-  return text.slice(at + 1).split(/\n##/)[0] as string;
+  const start = text.indexOf(`\n${heading}\n`);
+  if (start < 0) throw new Error(`docs/reference/cli.md has no heading "${heading}"`);
+  return text.slice(start + 1).split(/\n##/)[0] as string;
 }
 
-const rowsOf = (place: string): string[] =>
-  place.split('\n').filter((line) => line.startsWith('| `'));
+const rowsOf = (markdown: string): string[] =>
+  markdown.split('\n').filter((line) => line.startsWith('| `'));
 const cellsOf = (row: string): string[] => row.split(/(?<!\\)\|/);
 
 t.test('the defaults that a manager applies are given in --help', async (t) => {
@@ -38,10 +38,12 @@ t.test('the defaults that a manager applies are given in --help', async (t) => {
     '--timeout': spec.options.timeout,
     '--stop-timeout': spec.options.stopTimeout,
   };
+
   for (const [flag, value] of Object.entries(values)) {
     const help = command().options.find(({ long }) => long === flag)?.description ?? '';
     const shown = /\(default: (\w+)/.exec(help)?.[1] ?? 'nothing';
-    t.equal(/^\d+$/.test(shown) ? Number(shown) : parseDurationFlag(shown, flag), value, flag);
+    const shownValue = /^\d+$/.test(shown) ? Number(shown) : parseDurationFlag(shown, flag);
+    t.equal(shownValue, value, flag);
   }
 });
 
@@ -52,11 +54,10 @@ t.test('docs/reference/cli.md lists every exit code', async (t) => {
 });
 
 t.test('docs/reference/task-options.md has every field of a task, and no other', async (t) => {
-  const rows = rowsOf(
-    readFileSync(join(packageRoot(), 'docs/reference/task-options.md'), 'utf8').split(
-      '\n## All fields\n',
-    )[1] as string,
-  ).map((row) => cellsOf(row).map((cell) => cell.trim()));
+  const page = readFileSync(join(packageRoot(), 'docs/reference/task-options.md'), 'utf8');
+  const allFields = page.split('\n## All fields\n')[1] as string;
+  const rows = rowsOf(allFields).map((row) => cellsOf(row).map((cell) => cell.trim()));
+
   t.same(
     rows.map(([, name]) => name?.replaceAll('`', '')).sort(),
     Object.keys(TaskRequestSchema.properties).sort(),

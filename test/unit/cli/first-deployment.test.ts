@@ -1,4 +1,7 @@
-/** The promise of docs/guides/first-deployment.md. Two long tests run its commands. */
+/**
+ * docs/guides/first-deployment.md promises a number of commands, which this file counts.
+ * `getCommands` returns those of the sections whose heading matches. Two long tests run them.
+ */
 import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { packageVersion } from '../../../src/shared/package.js';
@@ -12,9 +15,12 @@ t.test('the first release takes thirteen commands, and a later release takes two
   t.equal(getCommands(/^Each later release/).length, 2);
   t.equal(getCommands(/^Get a message/).length, 2);
   t.equal(getCommands(/./).length, 17, 'no other section has commands');
+
+  // No line hides several commands, or a script.
   for (const command of getCommands(/./)) t.notMatch(command, /&|;|\|\||\.sh\b/);
+
   // A pipe may carry a value into a secret, but must not chain other commands.
-  for (const command of getCommands(/./).filter((each) => each.includes('|')))
+  for (const command of getCommands(/./).filter((line) => line.includes('|')))
     t.match(command, /^quorate (tokens create|ca) [^|]*\| quorate secrets set \w+ \w+$/);
 });
 

@@ -14,6 +14,7 @@ t.test('the error for a handler file that cannot be loaded says how to fix it', 
     writeFileSync(join(folder, name), text);
     return loadHandlers(pathToFileURL(join(folder, name)));
   };
+
   await t.rejects(
     load(
       'a.mjs',
@@ -23,11 +24,14 @@ t.test('the error for a handler file that cannot be loaded says how to fix it', 
       message: /Cannot find package 'quorate'.*\. Run npm install quorate in .*quorate-handlers-/,
     },
   );
+
   await t.rejects(load('b.mjs', "import 'another-package';\n"), {
     message: /^could not be loaded: Cannot find package 'another-package'[^\n]*b\.mjs$/,
   });
+
   const typed = load('c.ts', 'export default { now: (input: string) => input };\n');
   const [major = 0, minor = 0] = process.versions.node.split('.').map(Number);
-  if (major > 22 || (major === 22 && minor >= 18)) t.match(await typed, { now: Function });
+  const canRunTypeScript = major > 22 || (major === 22 && minor >= 18);
+  if (canRunTypeScript) t.match(await typed, { now: Function });
   else await t.rejects(typed, { message: /Node\.js \S+ cannot run TypeScript: compile the file/ });
 });

@@ -32,6 +32,7 @@ async function loadedBy(t: Test, args: readonly string[]): Promise<Loaded> {
     env: { ...process.env, NODE_V8_COVERAGE: folder, QUORATE_MANAGERS: NOBODY },
   });
   await new Promise((resolve) => child.once('exit', resolve));
+
   const files = new Set<string>();
   const packages = new Set<string>();
   for (const name of readdirSync(folder)) {
@@ -56,6 +57,7 @@ t.test('--version and --help load one file besides the entry point, and no packa
       { files: ['src/cli/main.js', 'src/shared/package.js'], packages: [] },
       flag,
     );
+
   for (const flag of ['--help', 'help'])
     t.strictSame(
       await loadedBy(t, [flag]),
@@ -68,9 +70,14 @@ t.test('--version and --help load one file besides the entry point, and no packa
  * Modules that a client command does not need: whole folders (except for the signal names), and the
  * request schemas.
  */
-const NOT_TO_ASK =
+const SERVER_MODULES =
   /^(?:src\/(?:manager|worker(?!\/executors\/signals\.js)|scheduler|dashboard)|storage(?!\/files\.js)|raft)\/|^src\/protocol\/(?:http|schemas)\.js$/;
-const ASKING: readonly (readonly [args: readonly string[], packages: readonly string[]])[] = [
+
+/** Commands that call a cluster, and the only packages that each may load. */
+const CLIENT_COMMANDS: readonly (readonly [
+  args: readonly string[],
+  packages: readonly string[],
+])[] = [
   [['status'], ['commander']],
   [['tasks'], ['commander']],
   [['nodes'], ['commander']],
@@ -86,13 +93,15 @@ const ASKING: readonly (readonly [args: readonly string[], packages: readonly st
     ['commander', 'uuid'],
   ],
 ];
-for (const [[verb, ...more], packages] of ASKING)
+
+for (const [[verb, ...more], packages] of CLIENT_COMMANDS)
   t.test(`${verb} loads only the client and its output code`, async (t) => {
     const loaded = await loadedBy(t, [verb as string, '--request-timeout', '1ms', ...more]);
+
     t.ok(loaded.files.includes('src/client/http-call.js'), 'it tried to send a request');
     t.strictSame(loaded.packages, packages);
     t.strictSame(
-      loaded.files.filter((file) => NOT_TO_ASK.test(file)),
+      loaded.files.filter((file) => SERVER_MODULES.test(file)),
       [],
     );
   });

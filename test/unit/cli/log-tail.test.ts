@@ -8,6 +8,7 @@ async function readTail(lines: number, texts: readonly string[], skipped = 0): P
     for (const [index, text] of texts.entries())
       yield { bytes: Buffer.from(text), missing: null, skipped: index === 0 ? skipped : 0 };
   };
+
   const printed: string[] = [];
   for await (const { bytes } of tail({ logs } as unknown as Client, 'task', lines, false))
     printed.push(bytes.toString());

@@ -1,3 +1,4 @@
+/** Commands that list things also accept the subcommands `ls`, `list` and `show`. */
 import { COMMANDS, loadCommand } from '../../../src/cli/commands.js';
 import { ListCommand } from '../../../src/cli/lib/list-command.js';
 import t from '../../exact-tap.js';
@@ -27,6 +28,7 @@ t.test('ls, list and show reach the action, with flags on either side', async (t
     'show ls --limit 3': ['ls', '3'],
     'show show': ['show', '50'],
   };
+
   for (const [line, expected] of Object.entries(cases)) {
     const calls: unknown[] = [];
     await new ListCommand('things')

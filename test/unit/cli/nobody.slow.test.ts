@@ -15,13 +15,15 @@ t.test('a command that finds no leader says so while it retries', async (t) => {
     { stdio: ['ignore', 'ignore', 'pipe'] },
   );
   t.teardown(() => child.kill('SIGKILL'));
-  let told = '';
+
+  let stderr = '';
   for await (const chunk of child.stderr) {
-    told += String(chunk);
-    if (told.includes('\n')) break;
+    stderr += String(chunk);
+    if (stderr.includes('\n')) break;
   }
+
   t.match(
-    told,
+    stderr,
     /^no manager leads yet \(http:\/\/127\.0\.0\.1:9: not reached \(.*ECONNREFUSED.*\)\); trying for 1h\. .*dataDir of startAgent\) with --managers\n$/,
   );
 });
@@ -31,6 +33,7 @@ t.test('a command for the directory of an agent suggests no second cluster', asy
   const call = () =>
     withClient({ managers, requestTimeout: '100ms' }, (client) => client.getTask('a'));
   await t.rejects(call(), /no agent has run in this directory.*: check the path/);
+
   mkdirSync(getAgentFolder(managers));
   const socket = encodeURIComponent(join(getAgentFolder(managers), 'api.sock'));
   writeAccess(managers, { address: `http+unix://${socket}`, token: undefined });

@@ -24,6 +24,7 @@ const VALUES = [
 const service = (fields: string): string =>
   `services: { s: { run: [a], volumes: [{ name: v }], ${fields} } }`;
 const backup = (fields: string): string => `${service('')}\nvolumes: { v: { backup: ${fields} } }`;
+
 /** `@` stands for the value. */
 const FILES = [
   ...['replicas: @', 'env: @', 'env: { A: @ }', 'envFile: @', 'healthCheck: { run: @ }'].map(
@@ -57,7 +58,7 @@ async function listCrashes(templates: readonly string[], use: (text: string) => 
   return crashes;
 }
 
-t.test('the file of apply', async (t) => {
+t.test('no odd value in the file of apply causes a crash', async (t) => {
   const cluster = await createTestCluster();
   t.teardown(() => cluster.close());
   const path = join(t.testdir(), 'app.yaml');
@@ -70,13 +71,16 @@ t.test('the file of apply', async (t) => {
     });
     return file;
   };
+
   t.same(await listCrashes(FILES, apply), []);
+
   const commands = '{ dump: [dump, -p, 5432], restore: [load, 1.50], ready: [true] }';
   t.same(
     (await apply(backup(commands))).content['volumes'],
     { v: { backup: { dump: ['dump', '-p', '5432'], restore: ['load', '1.50'], ready: ['true'] } } },
     'the words of a command stay as they were written, as they do in run',
   );
+
   for (const name of ['env', 'labels', 'parameters']) {
     const mount = `services: { s: { run: a, volumes: [{ name: ${name} }] } }`;
     const { content } = await apply(`${mount}\nvolumes: { ${name}: { backup: false } }`);
@@ -84,7 +88,7 @@ t.test('the file of apply', async (t) => {
   }
 });
 
-t.test('a recovery key that is no text', async (t) => {
+t.test('a recovery key that is not a string is refused', async (t) => {
   const cluster = await createTestCluster();
   t.teardown(() => cluster.close());
   for (const recoveryKey of [null, 1, {}, Buffer.from('a')] as never[])
@@ -93,7 +97,7 @@ t.test('a recovery key that is no text', async (t) => {
     });
 });
 
-t.test('the store in cluster.yaml', async (t) => {
+t.test('no odd value for the store in cluster.yaml causes a crash', async (t) => {
   const known = await listKnownSettings();
   const parse = (section: string) =>
     parseClusterFile(
@@ -101,9 +105,11 @@ t.test('the store in cluster.yaml', async (t) => {
       'cluster.yaml',
       known,
     );
+
   const fields = ['endpoint: @', 'region: @', 'every: @', 'keep: @', 'keep: { last: @ }'];
   const sections = ['@', '{ to: @ }', ...fields.map((field) => `{ to: "s3://bucket", ${field} }`)];
   t.same(await listCrashes(sections, parse), []);
+
   // The cluster would refuse these only after the machines have been changed.
   for (const field of ['keep: { last: 0 }', 'keep: { daily: 10001 }', 'region: a b', 'every: 1ms'])
     t.throws(

@@ -1,3 +1,4 @@
+/** What the CLI prints for tables and tasks, its exit codes, and the task lines that it reads. */
 import { formatExplanation } from '../../../src/cli/commands/explain.js';
 import { formatFailure, formatTaskState, toTaskExitCode } from '../../../src/cli/commands/run.js';
 import { parseTaskLine } from '../../../src/cli/commands/submit.js';
@@ -67,6 +68,7 @@ function task(change: Partial<TaskView> = {}): TaskView {
     ...change,
   };
 }
+
 const result = (
   change: Partial<NonNullable<TaskView['result']>>,
 ): NonNullable<TaskView['result']> => ({
@@ -83,6 +85,7 @@ const result = (
   nonRetryable: false,
   ...change,
 });
+
 const attempt = (
   outcome: 'failed' | 'timedOut' | 'lost' | 'succeeded',
   reason: string | null = null,
@@ -101,26 +104,29 @@ const attempt = (
 t.test(
   'a table is aligned, truncated to the terminal width, and free of control characters',
   async (t) => {
-    const heads = [
+    const columns = [
       { title: 'ID' },
       { title: 'N', align: 'right' as const },
       { title: 'TEXT', shrinks: true },
     ];
     t.equal(
-      formatTable(heads, [
+      formatTable(columns, [
         ['a', '1', 'short'],
         ['bbb', '22', 'x'],
       ]),
       ['ID    N  TEXT', 'a     1  short', 'bbb  22  x'].join('\n'),
     );
-    const narrow = formatTable(heads, [['a', '1', 'x'.repeat(100)]], 30).split('\n');
+
+    const narrow = formatTable(columns, [['a', '1', 'x'.repeat(100)]], 30).split('\n');
     t.ok(
       narrow.every((line) => line.length <= 30),
       narrow.join('|'),
     );
     t.match(narrow[1], /…$/);
-    const hostile = formatTable(heads, [['a', '1', 'bell\u0007 clear\u001b[2J']]);
+
+    const hostile = formatTable(columns, [['a', '1', 'bell\u0007 clear\u001b[2J']]);
     t.notOk(hostile.includes('\u0007') || hostile.includes('\u001b[2J'), hostile);
+
     t.equal(
       formatFields([
         ['a', '1'],
@@ -134,7 +140,7 @@ t.test(
 t.test('a long cell does not lengthen other rows, even in a table of 200,000 rows', async (t) => {
   const long = task({ run: { type: 'handler', name: 'big', input: 'x'.repeat(1 << 20) } });
   const drawn = formatTaskTable(
-    [long, ...Array.from({ length: 600 }, (_, at) => task({ id: `job-${at}` }))],
+    [long, ...Array.from({ length: 600 }, (_, index) => task({ id: `job-${index}` }))],
     NOW_MS,
   );
   t.ok(
@@ -142,50 +148,55 @@ t.test('a long cell does not lengthen other rows, even in a table of 200,000 row
     'RUN is truncated even without a terminal',
   );
   t.match(drawn.split('\n')[1], /big "x+…$/);
-  const heads = [{ title: 'ID' }, { title: 'TEXT', shrinks: true }];
+
+  const columns = [{ title: 'ID' }, { title: 'TEXT', shrinks: true }];
   t.equal(
-    formatTable(heads, [['a', 'x'.repeat(5000)]]).split('\n')[1]?.length,
+    formatTable(columns, [['a', 'x'.repeat(5000)]]).split('\n')[1]?.length,
     'ID  '.length + 5000,
     'other columns are not truncated without a terminal',
   );
-  const uncut = formatTable(heads, [
+
+  const uncut = formatTable(columns, [
     ['a', 'x'.repeat(1 << 20)],
     ...Array.from({ length: 200_000 }, () => ['b', 'y']),
   ]);
   t.ok(uncut.length < 4 << 20, `${uncut.length} characters`);
+
   t.equal(
-    formatTable(heads, [
+    formatTable(columns, [
       ['漢字', 'a'],
       ['b', 'c'],
     ]),
     'ID    TEXT\n漢字  a\nb     c',
     'a wide character takes two cells',
   );
-  t.equal(formatTable(heads, [['a', '漢'.repeat(20)]], 14).split('\n')[1], 'a   漢漢漢漢…');
-  t.equal(formatTable(heads, [['a', '🙂'.repeat(20)]], 14).split('\n')[1], 'a   🙂🙂🙂🙂…');
+  t.equal(formatTable(columns, [['a', '漢'.repeat(20)]], 14).split('\n')[1], 'a   漢漢漢漢…');
+  t.equal(formatTable(columns, [['a', '🙂'.repeat(20)]], 14).split('\n')[1], 'a   🙂🙂🙂🙂…');
+
   for (const emoji of ['👩‍💻', '👍🏽', '✅']) {
     t.equal(
-      formatTable(heads, [[emoji, 'x']]),
-      formatTable(heads, [['ab', 'x']]).replace('ab', emoji),
+      formatTable(columns, [[emoji, 'x']]),
+      formatTable(columns, [['ab', 'x']]).replace('ab', emoji),
       `${emoji} is two cells wide`,
     );
     t.equal(
-      formatTable(heads, [['a', emoji.repeat(2000)]], 13).split('\n')[1],
+      formatTable(columns, [['a', emoji.repeat(2000)]], 13).split('\n')[1],
       `a   ${emoji.repeat(4)}…`,
     );
   }
 });
 
 t.test("control sequences in a task's fields never reach the terminal", async (t) => {
-  const clear = '\u001b[2J\u001b]0;title\u0007\u009b8m\u001b[31mred';
+  const escapes = '\u001b[2J\u001b]0;title\u0007\u009b8m\u001b[31mred';
   const hostile = task({
     state: 'failed',
     finishedAt: NOW_MS,
-    run: { type: 'exec', argv: ['printf', clear, 'a\nb'], env: {}, cwd: null },
-    progress: { fraction: null, message: clear },
-    attempts: [attempt('failed', clear)],
-    result: result({ error: `Error: ${clear}\n    at one\n    at two`, value: clear }),
+    run: { type: 'exec', argv: ['printf', escapes, 'a\nb'], env: {}, cwd: null },
+    progress: { fraction: null, message: escapes },
+    attempts: [attempt('failed', escapes)],
+    result: result({ error: `Error: ${escapes}\n    at one\n    at two`, value: escapes }),
   });
+
   const detail = formatTaskDetail(hostile, NOW_MS);
   // biome-ignore lint/suspicious/noControlCharactersInRegex: they are what must not be there
   const control = /[\u0000-\u0009\u000b-\u001f\u007f-\u009f]/;
@@ -196,28 +207,30 @@ t.test("control sequences in a task's fields never reach the terminal", async (t
     'a stack is kept, each line below the first',
   );
   t.match(detail, /run +printf '.*red' 'a b'\n/);
+
   t.notOk(formatTaskTable([hostile], NOW_MS).includes('\u001b'));
   t.notMatch(formatTaskState({ ...hostile, state: 'running' }), control);
   t.notMatch(formatTaskState({ ...hostile, state: 'pending' }), control);
-  t.notMatch(formatError(new Error(clear)), control);
+  t.notMatch(formatError(new Error(escapes)), control);
   t.notMatch(
     formatTaskDetail(
       task({
-        constraints: [{ label: 'zone', operator: 'in', values: [clear] }],
-        labels: { zone: clear },
+        constraints: [{ label: 'zone', operator: 'in', values: [escapes] }],
+        labels: { zone: escapes },
       }),
       NOW_MS,
     ),
     control,
   );
-  t.notMatch(formatLabels({ zone: clear }), control);
-  const why = { code: 'constraint', detail: `zone is ${clear}` };
+  t.notMatch(formatLabels({ zone: escapes }), control);
+
+  const why = { code: 'constraint', detail: `zone is ${escapes}` };
   const explanation = {
     id: 'a',
     state: 'pending',
-    summary: clear,
-    unblock: [clear],
-    facts: [clear],
+    summary: escapes,
+    unblock: [escapes],
+    facts: [escapes],
     nodes: [{ nodeId: 'n', fits: false, reasons: [why] }],
   };
   t.notMatch(formatExplanation(explanation as unknown as Explanation), control);
@@ -242,20 +255,17 @@ t.test('numbers and times are formatted for people', async (t) => {
 t.test('progress is shown as a bar if a width is given, and as text otherwise', async (t) => {
   const half = { done: 50, total: 100, note: '' };
   t.equal(formatProgressLine('submitted', half, 2000, null), 'submitted: 50/100 50%  2.0 s');
+
   const line = formatProgressLine('submitted', half, 2000, 60);
   t.match(line, /^submitted \[#{13,15}-{13,15}\] 50\/100 50% {2}2\.0 s$/);
   t.ok(line.length < 60);
-  for (const width of [1, 10, 20, 40, 80, 200])
-    t.ok(
-      formatProgressLine(
-        'submitted',
-        { done: 5_000_000, total: 10_000_000, note: 'a long note' },
-        1e6,
-        width,
-      ).length <
-        Math.max(width, 1) + 1,
-      `width ${width}`,
-    );
+
+  const large = { done: 5_000_000, total: 10_000_000, note: 'a long note' };
+  for (const width of [1, 10, 20, 40, 80, 200]) {
+    const { length } = formatProgressLine('submitted', large, 1e6, width);
+    t.ok(length < Math.max(width, 1) + 1, `width ${width}`);
+  }
+
   t.equal(
     formatProgressLine('read', { done: 7, total: null, note: '2 rejected' }, 1000, null),
     'read: 7  1.0 s  2 rejected',
@@ -269,6 +279,7 @@ t.test('tasks are formatted for people', async (t) => {
     "[alpine:3] echo 'a b'",
   );
   t.equal(formatRun({ type: 'handler', name: 'resize', input: { w: 1 } }), 'resize {"w":1}');
+
   t.equal(
     TASK_ROWS.constraints.format(
       [
@@ -280,6 +291,7 @@ t.test('tasks are formatted for people', async (t) => {
     ),
     'z notin a; g; !g',
   );
+
   t.equal(
     formatTaskTable([task()], NOW_MS),
     [
@@ -287,6 +299,7 @@ t.test('tasks are formatted for people', async (t) => {
       "job-1  running  n1        1/3      7  5.0 s  sha256sum 'a file'",
     ].join('\n'),
   );
+
   const detail = formatTaskDetail(
     task({
       state: 'failed',
@@ -309,6 +322,7 @@ t.test('a workflow or array is shown without the facts of a job', async (t) => {
     /^(node|attempt|epoch|priority|takes|constraints|timeout) /m,
   );
   t.match(formatTaskDetail(array, NOW_MS), /^kind +workflow$/m);
+
   const asleep = task({
     state: 'pending',
     pendingReason: 'suspended',
@@ -334,6 +348,7 @@ t.test('run describes each state of its task', async (t) => {
     formatTaskState(task({ state: 'pending', attempts: [attempt('lost', 'node n1 was lost')] })),
     'job-1 pending again: attempt 1 ended as lost (node n1 was lost)',
   );
+
   const stack = 'TypeError: no path\n    at handler (a.js:1:2)\n    at run (b.js:3:4)';
   t.equal(
     formatTaskState(task({ state: 'pending', attempts: [attempt('failed', stack)] })),
@@ -353,23 +368,29 @@ t.test('run describes each state of its task', async (t) => {
 });
 
 t.test("run exits with its task's code", async (t) => {
-  const code = (change: Partial<TaskView>): number => toTaskExitCode(task(change));
-  t.equal(code({ state: 'succeeded', result: result({ exitCode: 0 }) }), 0);
+  const exitCodeOf = (change: Partial<TaskView>): number => toTaskExitCode(task(change));
+  t.equal(exitCodeOf({ state: 'succeeded', result: result({ exitCode: 0 }) }), 0);
   t.equal(
-    code({ state: 'succeeded', result: result({ value: { a: 1 } }) }),
+    exitCodeOf({ state: 'succeeded', result: result({ value: { a: 1 } }) }),
     0,
     'a handler has no exit code',
   );
   t.equal(
-    code({ state: 'failed', result: result({ exitCode: 3 }), attempts: [attempt('failed')] }),
+    exitCodeOf({ state: 'failed', result: result({ exitCode: 3 }), attempts: [attempt('failed')] }),
     3,
   );
+
+  // As in a shell: 128 + 9 for SIGKILL, 124 as from timeout(1), and 130 as after Ctrl-C.
   t.equal(
-    code({ state: 'failed', result: result({ signal: 'SIGKILL' }), attempts: [attempt('failed')] }),
+    exitCodeOf({
+      state: 'failed',
+      result: result({ signal: 'SIGKILL' }),
+      attempts: [attempt('failed')],
+    }),
     137,
   );
   t.equal(
-    code({
+    exitCodeOf({
       state: 'failed',
       result: result({ signal: 'SIGTERM' }),
       attempts: [attempt('timedOut')],
@@ -377,11 +398,15 @@ t.test("run exits with its task's code", async (t) => {
     124,
   );
   t.equal(
-    code({ state: 'failed', result: result({ error: 'thrown' }), attempts: [attempt('failed')] }),
+    exitCodeOf({
+      state: 'failed',
+      result: result({ error: 'thrown' }),
+      attempts: [attempt('failed')],
+    }),
     1,
   );
-  t.equal(code({ state: 'failed', result: null, attempts: [attempt('lost')] }), 1);
-  t.equal(code({ state: 'cancelled', result: result({ signal: 'SIGTERM' }) }), 130);
+  t.equal(exitCodeOf({ state: 'failed', result: null, attempts: [attempt('lost')] }), 1);
+  t.equal(exitCodeOf({ state: 'cancelled', result: result({ signal: 'SIGTERM' }) }), 130);
 });
 
 t.test('a line of --file becomes a task, with the flags as defaults', async (t) => {
@@ -402,6 +427,7 @@ t.test('a line of --file becomes a task, with the flags as defaults', async (t) 
     /^[0-9a-f-]{36}$/,
     'it gets an id, so that retrying is safe',
   );
+
   const defaults = { env: { A: 'flag', B: 'flag' } };
   t.strictSame(
     parseTaskLine(
@@ -434,6 +460,7 @@ t.test('a line of --file becomes a task, with the flags as defaults', async (t) 
     { type: 'handler', name: 'x' },
     'a handler has no environment',
   );
+
   for (const run of ['5', 'null', '{"type":"exec","argv":["true"],"env":7}'])
     t.strictSame(
       parseTaskLine(`{"id":"a","run":${run}}`, {}, defaults).run,
@@ -445,7 +472,7 @@ t.test('a line of --file becomes a task, with the flags as defaults', async (t) 
 });
 
 t.test('--file accepts the output of quorate tasks --json', async (t) => {
-  const valid = compileValidator(TaskRequestSchema);
+  const validate = compileValidator(TaskRequestSchema);
   const options = {
     priority: 7,
     timeout: 5,
@@ -453,6 +480,7 @@ t.test('--file accepts the output of quorate tasks --json', async (t) => {
     unique: { key: 'k', ttl: 9, maxWait: 0, onConflict: 'ignore' },
     submittedBy: 'ann',
   } as const;
+
   for (const run of [
     { type: 'exec', argv: ['true'], env: { A: '1' }, cwd: null, mergeOutput: true },
     { type: 'exec', argv: ['true'], env: {}, cwd: '/tmp' },
@@ -466,7 +494,8 @@ t.test('--file accepts the output of quorate tasks --json', async (t) => {
   ] as const) {
     const view = task({ run, ...options, state: 'failed' });
     const request = parseTaskLine(JSON.stringify(view), {});
-    t.equal(valid(request), null, 'a manager accepts it');
+    t.equal(validate(request), null, 'a manager accepts it');
+
     const spec = specFromRequest(request as SpecRequest, taskId('job-1'));
     t.equal(spec.id, 'job-1');
     t.match(optionsOf(spec), {
@@ -478,6 +507,7 @@ t.test('--file accepts the output of quorate tasks --json', async (t) => {
     });
     t.match(spec, run.type !== 'handler' ? { run } : { input: '{"deep":[1]}' });
   }
+
   const hidden = task({ run: { type: 'exec', argv: ['true'], env: { A: '(hidden)' }, cwd: null } });
   t.throws(() => parseTaskLine(JSON.stringify(hidden), {}), {
     name: 'UsageError',
@@ -494,6 +524,7 @@ t.test('the example handlers of quorate dev work', async (t) => {
     progress: () => {},
     log: () => {},
   } as unknown as HandlerContext;
+
   t.strictSame(await handlers.echo([1, 2]), [1, 2]);
   t.match(await handlers.sha256({ path: new URL(import.meta.url).pathname }, context), {
     sha256: /^[0-9a-f]{64}$/,

@@ -27,23 +27,24 @@ const TOKEN = new RegExp(`(?<=^|\\s)#.*|${WORD.source}|${OPERATOR.source}`, 'gm'
 function commandsIn(shell: string): string[][] {
   const commands: string[][] = [];
   let current: string[] | null = null;
-  let before = '';
+  let previousToken = '';
   for (const [token] of shell.replaceAll('\\\n', ' ').matchAll(TOKEN)) {
     if (token.startsWith('#')) continue;
     if (/^[|&;>()\n]/.test(token)) current = null;
     else if (current !== null) current.push(token.replace(/'([^']*)'|"([^"]*)"/g, '$1$2'));
     // In `--tag quorate` the word is a value, not a command.
-    else if (/^(?:.*\/)?quorate(?:\.js)?$/.test(token) && !/^--?\w/.test(before)) {
+    else if (/^(?:.*\/)?quorate(?:\.js)?$/.test(token) && !/^--?\w/.test(previousToken)) {
       current = [];
       commands.push(current);
     }
-    before = token;
+    previousToken = token;
   }
   return commands;
 }
 
 const blocksIn = (document: string): string[] =>
   [...document.matchAll(/^```sh\n([\s\S]*?)^```/gm)].map(([, text]) => text as string);
+
 /** Inline code spans, in which `[--flag]` is optional. */
 const spansIn = (document: string): string[] =>
   [...document.replace(/^```[\s\S]*?^```/gm, '').matchAll(/`(quorate [^`]+)`/g)].map(([, text]) =>
@@ -51,9 +52,9 @@ const spansIn = (document: string): string[] =>
   );
 
 /** Returns the usage error of a command, or null if it is valid. */
-async function faultOf(args: readonly string[]): Promise<string | null> {
+async function findUsageError(args: readonly string[]): Promise<string | null> {
   const top = await program(args);
-  idle(top);
+  disableActions(top);
   try {
     await top.parseAsync(args, { from: 'user' });
     return null;
@@ -63,42 +64,50 @@ async function faultOf(args: readonly string[]): Promise<string | null> {
   }
 }
 
-function idle(command: Command): void {
+/** Makes a command and its subcommands only parse their arguments, and print nothing. */
+function disableActions(command: Command): void {
   command.action(() => {});
   command.configureOutput({ writeOut: () => {}, writeErr: () => {}, outputError: () => {} });
-  for (const child of command.commands) idle(child);
+  for (const child of command.commands) disableActions(child);
 }
 
 t.test('the command line accepts every command in the documentation', async (t) => {
   let count = 0;
-  const check = async (path: string, args: readonly string[], whole: boolean): Promise<void> => {
+  const check = async (
+    path: string,
+    args: readonly string[],
+    { isInBlock }: { isInBlock: boolean },
+  ): Promise<void> => {
     // `...` and `COMMAND` mark a template, not a command.
     if (args.some((word) => word.includes('...') || word === 'COMMAND')) return;
     count++;
-    const fault = await faultOf(args);
+    const fault = await findUsageError(args);
     // Prose may omit required arguments, and use capitals as placeholders.
-    if (
-      whole ||
-      !/missing required argument|required option .* not specified|argument '[A-Z]+' is invalid/.test(
+    const isIncomplete =
+      /missing required argument|required option .* not specified|argument '[A-Z]+' is invalid/.test(
         fault ?? '',
-      )
-    )
-      t.equal(fault, null, `${path}: quorate ${args.join(' ')}`);
+      );
+    if (isInBlock || !isIncomplete) t.equal(fault, null, `${path}: quorate ${args.join(' ')}`);
   };
+
   for (const path of documents) {
     const document = readFileSync(join(root, path), 'utf8');
-    for (const args of blocksIn(document).flatMap(commandsIn)) await check(path, args, true);
-    for (const args of spansIn(document).flatMap(commandsIn)) await check(path, args, false);
+    for (const args of blocksIn(document).flatMap(commandsIn))
+      await check(path, args, { isInBlock: true });
+    for (const args of spansIn(document).flatMap(commandsIn))
+      await check(path, args, { isInBlock: false });
   }
   t.ok(count > 150, `${count} commands`);
 });
 
 t.test('every route in the documentation exists in the API', async (t) => {
+  /** Replaces each placeholder (`:id`, `{id}` or `ID`) with a star. */
   const shapeOf = (path: string): string =>
     path.replace(/(?<=\/)(?::\w+|\{\w+\}|[A-Z]+)(?=\/|$)/g, '*');
   const known = new Set(
     Object.values(routes).map(({ method, path }) => `${method} ${shapeOf(path)}`),
   );
+
   const named = documents.flatMap((path) =>
     [
       ...readFileSync(join(root, path), 'utf8').matchAll(
@@ -109,6 +118,7 @@ t.test('every route in the documentation exists in the API', async (t) => {
       route: `${method} ${shapeOf(route as string)}`,
     })),
   );
+
   t.ok(named.length > 5, `${named.length} routes`);
   t.same(
     named.filter(({ route }) => !known.has(route) && route !== 'GET /v1/openapi.json'),

@@ -1,3 +1,4 @@
+/** How the CLI parses the values of flags, and how it reports errors. */
 import {
   parseConstraint,
   parseCpuMillis,
@@ -17,7 +18,7 @@ import {
 } from '../../../src/terminal/exit.js';
 import t from '../../exact-tap.js';
 
-const usage = (words: RegExp) => ({ name: 'UsageError', message: words });
+const usageError = (words: RegExp) => ({ name: 'UsageError', message: words });
 const fixedId = () => 'fixed';
 
 t.test('durations need a unit, and units can be combined', async (t) => {
@@ -33,10 +34,11 @@ t.test('durations need a unit, and units can be combined', async (t) => {
   };
   for (const [text, ms] of Object.entries(good))
     t.equal(parseDurationFlag(text, '--timeout'), ms, text);
+
   for (const text of ['', '5', '-1s', '5 s', 's', '1w', '1s!', 'NaN', '1e3s'])
     t.throws(
       () => parseDurationFlag(text, '--timeout'),
-      usage(/^--timeout .*30s/),
+      usageError(/^--timeout .*30s/),
       JSON.stringify(text),
     );
 });
@@ -56,8 +58,10 @@ t.test('memory is given in MiB, and CPU in cores', async (t) => {
     '1025Ki': 2,
   }))
     t.equal(parseMemoryMiB(text, '--memory'), miB, text);
+
   for (const text of ['', '-1', '512m', '2iB', '1 GiB', 'GiB', '1gib'])
-    t.throws(() => parseMemoryMiB(text, '--memory'), usage(/512MiB/), JSON.stringify(text));
+    t.throws(() => parseMemoryMiB(text, '--memory'), usageError(/512MiB/), JSON.stringify(text));
+
   for (const [text, millis] of Object.entries({
     '2': 2000,
     '0.5': 500,
@@ -67,8 +71,13 @@ t.test('memory is given in MiB, and CPU in cores', async (t) => {
     '1core': 1000,
   }))
     t.equal(parseCpuMillis(text, '--cpu'), millis, text);
+
   for (const text of ['', '-3', '1.5m', '0.0001', 'two'])
-    t.throws(() => parseCpuMillis(text, '--cpu'), usage(/2 or 0\.5, .*500m/), JSON.stringify(text));
+    t.throws(
+      () => parseCpuMillis(text, '--cpu'),
+      usageError(/2 or 0\.5, .*500m/),
+      JSON.stringify(text),
+    );
 });
 
 t.test('constraints are parsed from expressions such as "zone in a,b"', async (t) => {
@@ -87,6 +96,7 @@ t.test('constraints are parsed from expressions such as "zone in a,b"', async (t
   };
   for (const [text, value] of Object.entries(good))
     t.strictSame(parseConstraint(text), value, text);
+
   for (const text of [
     '',
     '=',
@@ -97,7 +107,7 @@ t.test('constraints are parsed from expressions such as "zone in a,b"', async (t
     '!gpu exists',
     'zone is a',
   ])
-    t.throws(() => parseConstraint(text), usage(/'zone in a,b'/), JSON.stringify(text));
+    t.throws(() => parseConstraint(text), usageError(/'zone in a,b'/), JSON.stringify(text));
 });
 
 t.test('manager addresses are base URLs or HOST:PORT', async (t) => {
@@ -113,10 +123,11 @@ t.test('manager addresses are base URLs or HOST:PORT', async (t) => {
     parseManagerAddresses('a:1,http://b:2', '--managers', (address) => `https://${address}`),
     ['https://a:1', 'http://b:2'],
   );
+
   for (const text of ['', ',', 'ftp://a', 'http://a/v1', 'http://a?x=1', 'nonsense', 'a:99999'])
     t.throws(
       () => parseManagerAddresses(text, '--managers'),
-      usage(/127\.0\.0\.1:7101|HOST:PORT/),
+      usageError(/127\.0\.0\.1:7101|HOST:PORT/),
       JSON.stringify(text),
     );
 });
@@ -125,7 +136,7 @@ t.test('NAME=VALUE is split at the first equals sign', async (t) => {
   t.strictSame(parsePair('A=', '--env'), ['A', '']);
   t.strictSame(parsePair('A=b=c', '--env'), ['A', 'b=c']);
   for (const text of ['A', '=b', ''])
-    t.throws(() => parsePair(text, '--env'), usage(/NAME=VALUE/), JSON.stringify(text));
+    t.throws(() => parsePair(text, '--env'), usageError(/NAME=VALUE/), JSON.stringify(text));
 });
 
 t.test('flags are turned into a task request', async (t) => {
@@ -134,6 +145,7 @@ t.test('flags are turned into a task request', async (t) => {
     { id: 'fixed', run: { type: 'exec', argv: ['echo', '--json'] } },
     'flags after the command belong to it',
   );
+
   t.strictSame(
     buildTaskRequest(
       {
@@ -198,44 +210,49 @@ t.test('flags are turned into a task request', async (t) => {
     },
     'every flag',
   );
+
   t.strictSame(buildTaskRequest({ handler: 'resize', input: '{"w":1}' }, [], fixedId), {
     id: 'fixed',
     run: { type: 'handler', name: 'resize', input: { w: 1 } },
   });
+
   t.throws(
     () => buildTaskRequest({}, [], fixedId),
-    usage(/nothing to run: quorate submit \[flags\] -- COMMAND/),
+    usageError(/nothing to run: quorate submit \[flags\] -- COMMAND/),
   );
   t.throws(
     () => buildTaskRequest({}, [], fixedId, 'run'),
-    usage(/nothing to run: quorate run \[flags\] -- COMMAND/),
+    usageError(/nothing to run: quorate run \[flags\] -- COMMAND/),
   );
   t.throws(
     () => buildTaskRequest({ handler: 'x' }, ['ls'], fixedId),
-    usage(/both --handler x and the command "ls"/),
+    usageError(/both --handler x and the command "ls"/),
   );
   t.throws(
     () => buildTaskRequest({ handler: 'x', env: ['A=1'] }, [], fixedId),
-    usage(/--env is for commands/),
+    usageError(/--env is for commands/),
   );
   t.throws(
     () => buildTaskRequest({ handler: 'x', stopSignal: 'INT' }, [], fixedId),
-    usage(/--stop-signal is for commands/),
+    usageError(/--stop-signal is for commands/),
   );
   t.throws(
     () => buildTaskRequest({ stopSignal: 'NOTHING' }, ['ls'], fixedId),
-    usage(/there is no such signal/),
+    usageError(/there is no such signal/),
   );
   t.throws(
     () => buildTaskRequest({ input: '1' }, ['ls'], fixedId),
-    usage(/--input is for handlers/),
+    usageError(/--input is for handlers/),
   );
   t.throws(
     () => buildTaskRequest({ handler: 'x', input: '{' }, [], fixedId),
-    usage(/--input: not JSON/),
+    usageError(/--input: not JSON/),
   );
-  t.throws(() => buildTaskRequest({ id: 'a b' }, ['ls'], fixedId), usage(/"a b": not an id/));
-  t.throws(() => buildTaskRequest({ priority: '1001' }, ['ls'], fixedId), usage(/-1000 to 1000/));
+  t.throws(() => buildTaskRequest({ id: 'a b' }, ['ls'], fixedId), usageError(/"a b": not an id/));
+  t.throws(
+    () => buildTaskRequest({ priority: '1001' }, ['ls'], fixedId),
+    usageError(/-1000 to 1000/),
+  );
 });
 
 t.test('every error has a one-line message and a meaningful exit code', async (t) => {
@@ -253,10 +270,12 @@ t.test('every error has a one-line message and a meaningful exit code', async (t
     'error [internal]: no',
   );
   t.equal(formatError('thrown text'), 'error [internal]: thrown text');
+
   t.equal(toExitCode(new UsageError('no')), EXIT.usage);
   t.equal(toExitCode(new ExitError(42)), 42);
   t.equal(toExitCode(new Error('anything')), EXIT.failed);
-  const table = {
+
+  const exitCodes = {
     invalidRequest: 2,
     bodyTooLarge: 2,
     taskNotFound: 4,
@@ -275,6 +294,6 @@ t.test('every error has a one-line message and a meaningful exit code', async (t
     shuttingDown: 3,
     internal: 1,
   } as const;
-  for (const [code, exit] of Object.entries(table))
-    t.equal(toExitCode(new QuorateError(code as keyof typeof table, 'x')), exit, code);
+  for (const [code, exit] of Object.entries(exitCodes))
+    t.equal(toExitCode(new QuorateError(code as keyof typeof exitCodes, 'x')), exit, code);
 });

@@ -1,3 +1,4 @@
+/** How tasks are presented: the names of pending states, attempts, and the axis of a timeline. */
 import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { formatConditionNote } from '../../../src/cli/lib/describe.js';
@@ -20,10 +21,12 @@ t.test('pending tasks have the names of concepts.md', async (t) => {
     rows.map(([, name, reasons]) => [name, reasons?.match(/\w+/g)]),
     PENDING_CONDITIONS.map((name) => [name, listReasons(name)]),
   );
+
   t.same(
-    PENDING_REASONS.filter((each) => matchesPendingFilter('delayed', each)),
+    PENDING_REASONS.filter((reason) => matchesPendingFilter('delayed', reason)),
     ['scheduled', 'backoff'],
   );
+
   t.equal(formatConditionNote({ state: 'pending', pendingReason: 'suspended' }), ' (suspended)');
   t.equal(
     formatConditionNote({ state: 'pending', kind: 'workflow', pendingReason: 'dependency' }),
@@ -40,10 +43,12 @@ t.test(
       assignedAt,
     });
     const attempts = [run(1, 'suspended', 10), run(1, 'failed', 20), run(2, 'suspended', 30)];
-    const sizes = (retriedAt: number) =>
+    const runsPerAttempt = (retriedAt: number) =>
       groupRuns({ attempts, retriedAt }).map(({ length }) => length);
-    t.same(sizes(0), [2, 1]);
-    t.same(sizes(15), [1, 1, 1]);
+
+    t.same(runsPerAttempt(0), [2, 1]);
+    t.same(runsPerAttempt(15), [1, 1, 1]);
+
     t.equal(getShownAttempt({ attempt: 1, attempts, retriedAt: 0 }), 2);
     t.equal(getShownAttempt({ attempt: 0, attempts, retriedAt: 40 }), 0);
   },
@@ -63,11 +68,13 @@ function measure(...periods: Period[]): number[] {
 }
 
 t.test('a timeline folds long waits, and keeps one scale for the rest', async (t) => {
+  // A folded wait takes 9 % of the axis, however long it is. The steps share the rest as 1 to 9.
   for (const ms of [70_000, 3 * 86_400_000]) {
     const steps = [work(0, 100), wait(100, ms), work(100 + ms, 900)];
     t.same(measure(...steps), [9.1, 9, 81.9], `a wait of ${ms} ms`);
     t.same(measure(...steps, run(0, ms + 1000)), [9.1, 9, 81.9, 100], 'also within a run');
   }
+
   t.same(measure(wait(0, 500), run(500, 500)), [50, 50], 'a short wait is to scale');
   t.same(measure(wait(0, 2000), run(2000, 8000)), [20, 80], 'and so is one beside longer work');
   t.same(
@@ -78,6 +85,7 @@ t.test('a timeline folds long waits, and keeps one scale for the rest', async (t
   t.same(measure(run(0, 50), run(60_000, 50)), [45.5, 45.5], 'the time before a retry is folded');
   t.same(measure(wait(0, 70_000), wait(0, 7000)), [100, 10], 'waits alone are to scale');
   t.same(measure(work(5, 0)), [0]);
+
   const loop = Array.from({ length: 200 }, (_, n) => [
     work(n * 60_000, 10),
     wait(n * 60_000 + 10, 59_990),

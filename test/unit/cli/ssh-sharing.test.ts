@@ -13,12 +13,22 @@ t.test('SSH sockets are kept only where no other user can reach them', NEEDS_LIN
     mkdirSync(join(root, parent));
     return join(root, parent);
   };
-  const [open, linked, good] = [create('open'), create('linked'), create('good')];
-  mkdirSync(join(open, name));
-  chmodSync(join(open, name), 0o755);
+
+  // Besides these, a path is unusable if SSH would expand it (%h), or if it is too long.
+  const [worldReadable, linked, good] = [create('open'), create('linked'), create('good')];
+  mkdirSync(join(worldReadable, name));
+  chmodSync(join(worldReadable, name), 0o755);
   symlinkSync(root, join(linked, name));
-  const unusable = ['', join(root, 'missing'), open, linked, create('%h'), create('x'.repeat(60))];
+  const unusable = [
+    '',
+    join(root, 'missing'),
+    worldReadable,
+    linked,
+    create('%h'),
+    create('x'.repeat(60)),
+  ];
   t.equal(findPrivateFolder(unusable), null);
+
   for (const time of ['first', 'second'])
     t.equal(findPrivateFolder([...unusable, good]), join(good, name), `the ${time} time`);
   t.equal(statSync(join(good, name)).mode & 0o777, 0o700);

@@ -16,37 +16,31 @@ const OUTCOMES = ['failed', 'timedOut', 'lost', 'cancelled'];
  * `processError`, or the `code` field of an error class.
  */
 function codesInSources(): string[] {
-  return ['src/worker', 'src/client', 'src/protocol']
-    .flatMap((folder) =>
-      readdirSync(join(packageRoot(), folder), { recursive: true, encoding: 'utf8' }).map((name) =>
-        join(folder, name),
-      ),
-    )
-    .filter((path) => path.endsWith('.ts'))
-    .flatMap(
-      (path) =>
-        read(path).match(
-          /\b(?:codedFailure|codedError|processError)\(\s*'\w+'|^ {2}readonly code(?::| =)[\s|]+'[^;]*/gm,
-        ) ?? [],
-    )
-    .flatMap((text) => [...text.matchAll(/'(\w+)'/g)].map(([, code]) => code as string));
+  const paths = ['src/worker', 'src/client', 'src/protocol'].flatMap((folder) => {
+    const names = readdirSync(join(packageRoot(), folder), { recursive: true, encoding: 'utf8' });
+    return names.filter((name) => name.endsWith('.ts')).map((name) => join(folder, name));
+  });
+
+  const declaration =
+    /\b(?:codedFailure|codedError|processError)\(\s*'\w+'|^ {2}readonly code(?::| =)[\s|]+'[^;]*/gm;
+  const declarations = paths.flatMap((path) => read(path).match(declaration) ?? []);
+  return declarations.flatMap((text) =>
+    [...text.matchAll(/'(\w+)'/g)].map(([, code]) => code as string),
+  );
 }
 
-t.test(
-  'docs/reference/task-errors.md gives a cause and a cure for every code of workers and the SDK that docs/reference/errors.md lacks',
-  async (t) => {
-    const documented = [
-      ...read('docs/reference/task-errors.md').matchAll(
-        /^\| `(\w+)` \| [^|]{6,} \| [^|]{6,} \|$/gm,
-      ),
-    ].map(([, code]) => code);
-    const expected = new Set([
-      ...OUTCOMES,
-      RECORD_LOST.code,
-      ...Object.values(ENDING_CODES),
-      ...codesInSources(),
-    ]);
-    for (const code of CLI_CODES) expected.delete(code);
-    t.strictSame(documented.sort(), [...expected].sort());
-  },
-);
+t.test('task-errors.md explains every error code of workers and the SDK', async (t) => {
+  const rowWithCauseAndRemedy = /^\| `(\w+)` \| [^|]{6,} \| [^|]{6,} \|$/gm;
+  const rows = read('docs/reference/task-errors.md').matchAll(rowWithCauseAndRemedy);
+  const documented = [...rows].map(([, code]) => code);
+
+  const expected = new Set([
+    ...OUTCOMES,
+    RECORD_LOST.code,
+    ...Object.values(ENDING_CODES),
+    ...codesInSources(),
+  ]);
+  // These codes are explained in docs/reference/errors.md.
+  for (const code of CLI_CODES) expected.delete(code);
+  t.strictSame(documented.sort(), [...expected].sort());
+});

@@ -7,6 +7,7 @@ import t from '../../exact-tap.js';
 t.test('--mount takes two absolute paths', async (t) => {
   const mounts = (text: string): unknown =>
     buildTaskRequest({ image: 'a', mount: [text] }, [], () => 'id').run;
+
   t.match(mounts('/data:/in:ro'), { mounts: [{ source: '/data', target: '/in', readOnly: true }] });
   for (const text of ['data:/in', '/data:in'])
     t.throws(() => mounts(text), {
@@ -24,8 +25,9 @@ t.test('a submit with a read-only token reports which role programs need', async
   t.notMatch(permissionDenied(reader, 'admin').message, /execute/);
 });
 
-t.test('the entry point, /dev/shm and the pull timeout of a container', async (t) => {
+t.test('flags set the entry point, /dev/shm and the pull timeout of a container', async (t) => {
   const toRun = (flags: object) => buildTaskRequest({ image: 'a', ...flags }, [], () => 'id').run;
+
   t.match(toRun({ shmSize: '1GiB', pullTimeout: '1m' }), { shmSizeMiB: 1024, pullTimeout: 60_000 });
   for (const [text, entrypoint] of Object.entries({ '': [], sh: ['sh'], '["a","b"]': ['a', 'b'] }))
     t.same(toRun({ entrypoint: text }), { type: 'container', image: 'a', entrypoint });

@@ -7,27 +7,34 @@ import t from '../../exact-tap.js';
 
 const folder = t.testdir({ 'a.conf': 'port ${ports.http}, ${S}, $$\n' });
 
+/**
+ * Reads a file with these variables: S is set, E is empty, N holds a nested reference, and U is
+ * unset.
+ */
 function read(lines: string[], more: NodeJS.ProcessEnv = {}): DefinitionFile {
   const path = join(folder, 'f.yaml');
   writeFileSync(path, lines.join('\n'));
   const variables = { S: 's', E: '', N: '${S}', ...more };
   return new DefinitionFile(path, { variables, schema: ManifestSchema });
 }
-const readService = (fields: string[], variables?: NodeJS.ProcessEnv): unknown =>
-  Object.values(
-    read(['services:', '  a:', ...fields.map((each) => `    ${each}`)], variables).content[
-      'services'
-    ] as object,
-  )[0];
+
+/** Reads a file whose only service has these lines, and returns that service. */
+function readService(fields: string[], variables?: NodeJS.ProcessEnv): unknown {
+  const lines = ['services:', '  a:', ...fields.map((field) => `    ${field}`)];
+  const { content } = read(lines, variables);
+  return Object.values(content['services'] as object)[0];
+}
 
 t.test("${cluster.managers} is the cluster's addresses in a fixed order", async (t) => {
   const env =
     "{ A: '${cluster.managers}', B: '${U:-${cluster.managers}}', C: '$${cluster.managers}' }";
   const file = read(['services:', `  a: { env: ${env} }`]);
   t.equal(file.needsManagers, true);
+
   file.setManagers(['https://b:7101', 'https://a:7101']);
   const all = 'https://a:7101,https://b:7101';
   t.same(file.content, { services: { a: { env: { A: all, B: all, C: '${cluster.managers}' } } } });
+
   const overridden = read(['services:', "  a: { env: { A: '${S:-${cluster.managers}}' } }"]);
   t.equal(overridden.needsManagers, false, 'the cluster is asked only if the value is used');
 });
@@ -38,6 +45,7 @@ t.test('from cluster version 5, ${cluster.managers} stays where the leader fills
   const file = read(['services:', `  a: { env: ${env} }`, 'schedules:', `  s: { task: ${task} }`], {
     V: '${cluster.managers}',
   });
+
   file.setManagers(['https://a:7101'], true);
   const escaped = '$${cluster.managers}';
   t.same(file.content, {
@@ -47,7 +55,7 @@ t.test('from cluster version 5, ${cluster.managers} stays where the leader fills
 });
 
 t.test('defaults and escapes are those of Compose', async (t) => {
-  for (const [text, V] of Object.entries({
+  for (const [text, expected] of Object.entries({
     '${S:-${U:-x}}': 's',
     '${U:-${U:-x}}y': 'xy',
     '${E:-d}': 'd',
@@ -73,7 +81,7 @@ t.test('defaults and escapes are those of Compose', async (t) => {
     '${S:-a}{b}': 's{b}',
     '${S:-a{b}c}d': 'sd',
   }))
-    t.same(readService([`env: { V: '${text}' }`]), { env: { V } }, text);
+    t.same(readService([`env: { V: '${text}' }`]), { env: { V: expected } }, text);
 });
 
 t.test('keys, `$NAME` and the notation of values stay as they are written', async (t) => {
@@ -110,6 +118,7 @@ t.test('a value never changes the structure, and has the type of its field', asy
     image: X,
     command: ['echo', X.replace('$', '$$$$')],
   });
+
   t.same(
     readService(
       [
@@ -138,6 +147,7 @@ t.test('references, parameters and the names of a matrix are left to the cluster
   t.same(readService([`run: ${JSON.stringify(words)}`]), { command: words });
   const beforeRollout = { command: words };
   t.same(readService([`beforeRollout: ${JSON.stringify(beforeRollout)}`]), { beforeRollout });
+
   const workflow = (first: string[], second: string[]) => ({
     parameters: { S: 'x' },
     tasks: [
@@ -148,6 +158,7 @@ t.test('references, parameters and the names of a matrix are left to the cluster
   const file = (...both: [string[], string[]]) => ({
     schedules: { a: { workflow: workflow(...both) } },
   });
+
   const written = ['${S}', '$${S}', '${E}', '${T}'];
   t.same(
     read([JSON.stringify(file(written, written))], { T: 't' }).content,
@@ -168,6 +179,7 @@ t.test('a source is read beside the file, as it is', async (t) => {
       ],
     },
   );
+
   writeFileSync(join(folder, 'binary'), Uint8Array.of(255));
   for (const [source, message] of [
     ['missing', /:3: services\.a\.files\[0\]\.source: ENOENT/],
@@ -183,6 +195,7 @@ t.test('a difference has the names of the file', async (t) => {
     'services: { a: { run: x }, b: { command: x } }',
     'schedules: { c: { task: { run: x } } }',
   ]);
+
   t.equal(file.formatField(['services', 'a'], 'command'), 'run');
   t.equal(file.formatField(['services', 'b'], 'command'), 'command');
   t.equal(file.formatField(['schedules', 'c'], 'task.run.argv'), 'task.run');
@@ -193,7 +206,8 @@ t.test('envFile has the syntax of Compose, and env overrides it', async (t) => {
     writeFileSync(join(folder, 'a.env'), text);
     return readService(fields.length > 0 ? fields : ['envFile: a.env']);
   };
-  for (const [text, V] of Object.entries({
+
+  for (const [text, expected] of Object.entries({
     'V=a#b=c # note': 'a#b=c',
     '\ufeff# note\r\n\r\nexport V = a b \r\n': 'a b',
     "V='a $S\\n' # note": 'a $S\\n',
@@ -202,13 +216,15 @@ t.test('envFile has the syntax of Compose, and env overrides it', async (t) => {
     "V='${ports.http}'": '$${ports.http}',
     'V=\n': '',
   }))
-    t.same(readEnv(text), { env: { V } }, JSON.stringify(text));
+    t.same(readEnv(text), { env: { V: expected } }, JSON.stringify(text));
+
   for (const text of ['V="a', "V='a'b", 'a b', 'V=pa$sword', 'V=${U}'])
     t.throws(
       () => readEnv(`A=1\n${text}`),
       { message: /f.yaml:3: .*envFile: a.env: line 2: / },
       text,
     );
+
   writeFileSync(join(folder, 'b.env'), 'B=b\nC=b\nS');
   t.same(readEnv('A=a\nB=a', 'envFile: [a.env, b.env]', 'env: { C: c }'), {
     env: { A: 'a', B: 'b', C: 'c', S: 's' },
@@ -216,21 +232,23 @@ t.test('envFile has the syntax of Compose, and env overrides it', async (t) => {
   t.throws(() => readService(['envFile: none']), { message: /envFile: none: ENOENT/ });
 });
 
-t.test('an application takes variables from .env, and never a $NAME for their value', async (t) => {
+t.test('an application takes variables from .env, and refuses $NAME without braces', async (t) => {
   writeFileSync(join(folder, '.env'), 'S=other\nVERSION=15');
   const image = "image: '${S}:${VERSION:-latest}'";
-  const named = (field: string) => read(['name: shop', `services: { a: { ${field} } }`]);
-  t.same(named(image).content['services'], { a: { image: 's:15' } });
-  t.same([...named(image).takenFromDotEnv], ['VERSION']);
+  const readApplication = (field: string) => read(['name: shop', `services: { a: { ${field} } }`]);
+
+  t.same(readApplication(image).content['services'], { a: { image: 's:15' } });
+  t.same([...readApplication(image).takenFromDotEnv], ['VERSION']);
   t.same(readService([image]), { image: 's:latest' });
+
   for (const field of ['env: { A: $U }', 'run: [serve, $VERSION]'])
-    t.throws(() => named(field), { message: /is not replaced: write \$\{/ });
-  t.same(named('run: [sh, -c, $E $$VERSION]').content['services'], {
+    t.throws(() => readApplication(field), { message: /is not replaced: write \$\{/ });
+  t.same(readApplication('run: [sh, -c, $E $$VERSION]').content['services'], {
     a: { command: ['sh', '-c', '$E $VERSION'] },
   });
 });
 
-t.test('a user may be a number, and env_file leads to its name here', async (t) => {
+t.test('a user may be a number, and env_file gets the advice to write envFile', async (t) => {
   t.same(readService(['user: 1000']), { user: '1000' });
   t.throws(() => readService(['env_file: a.env']), { message: /env_file: write envFile$/ });
 });

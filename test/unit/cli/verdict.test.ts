@@ -1,3 +1,7 @@
+/**
+ * The demo kills processes, collects evidence, and judges whether the cluster kept its promises.
+ * These tests give the judge correct evidence, and then evidence with one violation at a time.
+ */
 import t from '../../exact-tap.js';
 import {
   type Evidence,
@@ -12,7 +16,7 @@ import {
  * Evidence from a correct cluster: three tasks, one of them attempted twice because its first
  * worker died.
  */
-function honest(): { tasks: TaskRecord[]; journal: JournalLine[] } {
+function correctRecords(): { tasks: TaskRecord[]; journal: JournalLine[] } {
   const good = (id: string, epoch: number): TaskRecord => ({
     id,
     state: 'succeeded',
@@ -21,7 +25,7 @@ function honest(): { tasks: TaskRecord[]; journal: JournalLine[] } {
     sha256: `digest of ${id}`,
     attempts: [{ epoch, nodeId: 'n1', outcome: 'succeeded' }],
   });
-  const again: TaskRecord = {
+  const attemptedTwice: TaskRecord = {
     ...good('c', 5),
     attempts: [
       { epoch: 3, nodeId: 'n2', outcome: 'lost' },
@@ -32,8 +36,9 @@ function honest(): { tasks: TaskRecord[]; journal: JournalLine[] } {
     { taskId, epoch, what: 'begin', pid: 1 },
     { taskId, epoch, what: 'end', pid: 1 },
   ];
+
   return {
-    tasks: [good('a', 1), good('b', 2), again],
+    tasks: [good('a', 1), good('b', 2), attemptedTwice],
     journal: [
       ...ran('a', 1),
       ...ran('b', 2),
@@ -43,6 +48,7 @@ function honest(): { tasks: TaskRecord[]; journal: JournalLine[] } {
   };
 }
 
+/** Correct evidence, except for the parts that `change` returns. */
 function evidence(
   change: (
     tasks: TaskRecord[],
@@ -50,14 +56,18 @@ function evidence(
   ) => {
     tasks?: TaskRecord[];
     journal?: JournalLine[];
+    /** The tasks as the second manager lists them. */
     second?: TaskRecord[];
+    /** The tasks that had finished before the failover. */
     before?: TaskRecord[];
+    /** The first manager's count of successes. */
     succeeded?: number;
   },
 ): Evidence {
-  const { tasks, journal } = honest();
+  const { tasks, journal } = correctRecords();
   const changed = change(structuredClone(tasks), structuredClone(journal));
   const all = changed.tasks ?? tasks;
+
   return {
     acknowledged: new Set(['a', 'b', 'c']),
     expected: new Map(['a', 'b', 'c'].map((id) => [id, `digest of ${id}`])),
@@ -101,7 +111,7 @@ t.test('the evidence of a correct cluster passes', async (t) => {
 });
 
 t.test('each kind of violation is reported', async (t) => {
-  const lies: Record<string, [keyof Verdict, Evidence]> = {
+  const violations: Record<string, [keyof Verdict, Evidence]> = {
     'a task is gone': ['lost', evidence((tasks) => ({ tasks: tasks.slice(1), before: [] }))],
     'a task never finished': [
       'lost',
@@ -172,7 +182,7 @@ t.test('each kind of violation is reported', async (t) => {
       'disagreements',
       evidence((tasks) => ({ second: [...tasks, { ...(tasks[0] as TaskRecord), id: 'd' }] })),
     ],
-    'a manager tells another end': [
+    'a manager reports another epoch': [
       'disagreements',
       evidence((tasks) => ({ second: edit(tasks, 'b', { epoch: 9 }) })),
     ],
@@ -193,21 +203,24 @@ t.test('each kind of violation is reported', async (t) => {
       })),
     ],
   };
-  for (const [lie, [where, given]] of Object.entries(lies)) {
+
+  for (const [violation, [field, given]] of Object.entries(violations)) {
     const verdict = judge(given);
-    t.equal(verdict.kept, false, lie);
-    t.not((verdict[where] as readonly string[]).length, 0, `${lie}: reported as ${where}`);
+    t.equal(verdict.kept, false, violation);
+    t.not((verdict[field] as readonly string[]).length, 0, `${violation}: reported as ${field}`);
   }
 });
 
 t.test('the failover time is the longest gap around the kill', async (t) => {
-  const at = (...answered: number[]) =>
+  const answersAt = (...answered: number[]) =>
     answered.map((answeredMs) => ({ sentMs: answeredMs - 1, answeredMs }));
-  t.equal(longestGap(at(0, 10, 20, 820, 830), 25, 10_000), 800);
+
+  // The second argument is the time of the kill.
+  t.equal(longestGap(answersAt(0, 10, 20, 820, 830), 25, 10_000), 800);
   t.equal(
-    longestGap(at(0, 500, 510, 910, 920), 512, 10_000),
+    longestGap(answersAt(0, 500, 510, 910, 920), 512, 10_000),
     400,
     'a gap before the kill does not count',
   );
-  t.equal(longestGap(at(0, 10, 20), 25, 10_000), null, 'nothing followed the kill');
+  t.equal(longestGap(answersAt(0, 10, 20), 25, 10_000), null, 'nothing followed the kill');
 });

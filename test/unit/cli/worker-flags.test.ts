@@ -4,7 +4,7 @@ import { check, command as worker } from '../../../src/cli/commands/worker.js';
 import t from '../../exact-tap.js';
 
 /** The result of `quorate config check` for a worker with these flags. */
-async function checked(...flags: string[]): Promise<string> {
+async function checkFlags(...flags: string[]): Promise<string> {
   const command = worker();
   command.parseOptions(['--node', 'n', '--managers', '127.0.0.1:7101', ...flags]);
   return check(command.opts());
@@ -12,9 +12,10 @@ async function checked(...flags: string[]): Promise<string> {
 
 t.test('flags that give containers access to the host are validated', async (t) => {
   t.match(
-    await checked('--allow', 'container', '--allow-mount', '/', '--allow-user', '1000:www-data'),
+    await checkFlags('--allow', 'container', '--allow-mount', '/', '--allow-user', '1000:www-data'),
     /runs containers/,
   );
+
   for (const [flags, error] of [
     [['--allow-mount', 'data'], /^--allow-mount data: expected an absolute path/],
     [
@@ -28,5 +29,9 @@ t.test('flags that give containers access to the host are validated', async (t) 
     [['--allow', 'exec', '--grant', 'privileged'], /goes with --allow container/],
     [['--allow', 'everything'], /expected one of exec, container, handlers/],
   ] as const)
-    await t.rejects(checked(...flags), { code: 'invalidConfig', message: error }, flags.join(' '));
+    await t.rejects(
+      checkFlags(...flags),
+      { code: 'invalidConfig', message: error },
+      flags.join(' '),
+    );
 });

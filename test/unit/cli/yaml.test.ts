@@ -15,8 +15,14 @@ t.test('faulty YAML is a usage error', async (t) => {
     () => readWorkflowFile(path, {} as TaskFlags, []),
   ];
   const readers = [...jsonReaders, () => readSettings(path, ['tasks', 'x'])];
-  const bomb = Array.from({ length: 9 }, (_, at) => `&a${at + 1} [${`*a${at},`.repeat(9)}]`);
-  for (const [value, expected, which] of [
+
+  // Each level refers nine times to the level before, so the whole would have 9 ** 9 values.
+  const aliasBomb = Array.from(
+    { length: 9 },
+    (_, level) => `&a${level + 1} [${`*a${level},`.repeat(9)}]`,
+  );
+
+  for (const [value, expected, affectedReaders] of [
     ['*nowhere', '2: there is no anchor with this name', readers],
     ['[*later, &later 1]', '2: there is no anchor with this name', readers],
     ['{ <<: *nowhere }', '2: there is no anchor with this name', readers],
@@ -25,7 +31,7 @@ t.test('faulty YAML is a usage error', async (t) => {
     [`${'['.repeat(20_000)}${']'.repeat(20_000)}`, '2: it nests deeper than 200 levels', readers],
     ['1\n---\nx: 2', '3: not YAML: Source contains multiple documents', readers],
     ['{ <<: 1 }', '1: Merge sources must be maps', jsonReaders],
-    [`[&a0 1, ${bomb}]`, '1: Excessive alias count', jsonReaders],
+    [`[&a0 1, ${aliasBomb}]`, '1: Excessive alias count', jsonReaders],
     ['.inf', '2: JSON has no such number', jsonReaders],
     ['.nan', '2: JSON has no such number', jsonReaders],
     ['!!set { a }', '2: JSON has no value of this type', jsonReaders],
@@ -33,7 +39,7 @@ t.test('faulty YAML is a usage error', async (t) => {
     ['{ [a]: 1 }', '2: a key must be a text', jsonReaders],
   ] as const) {
     writeFileSync(path, `tasks: []\nx: ${value}\n`);
-    for (const read of which) {
+    for (const read of affectedReaders) {
       const error = await read().catch((thrown: unknown) => thrown);
       t.ok(error instanceof UsageError, value.slice(0, 30));
       t.match(String(error), new RegExp(`f\\.yaml:${expected}`));

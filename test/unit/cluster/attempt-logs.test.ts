@@ -11,16 +11,20 @@ t.test('the logs of a task are bounded, and adding one writes few records', asyn
     outputSegments: [],
     outputBase64: null,
   };
+
   for (let index = 0; index < 1100; index++) {
     logs.dirty.clear();
     logs.add(id, { index, attempt: 1, epoch: epoch(index + 1), nodeId: nodeId('n'), tail });
   }
+
+  // A task keeps 1000 logs, of which only the newest 64 still have their output.
   t.equal(logs.dirty.size, 3);
   t.equal(logs.get(id).length, 1000);
   t.equal(
     logs.get(id).findIndex((log) => log.tail !== null),
     1000 - 64,
   );
+
   for (const [, record] of [...logs.records()].sort(([a], [b]) => (a < b ? -1 : 1)))
     restored.add(...record);
   t.equal(restored.bytes, logs.bytes);

@@ -8,59 +8,75 @@ import t from '../../exact-tap.js';
 import { Cluster, item, NOTHING, readInline, submit } from './helpers.js';
 
 const NO_BACKOFF = { backoff: { delay: 0 } };
-const lose = (c: Cluster) =>
-  c.one({ type: 'loseNode', nodeId: nodeId('n'), session: c.node('n').session, reason: '' }, 'ok');
-const send = (c: Cluster, ...items: ReportItem[]) =>
-  c.one({ type: 'report', nodeId: nodeId('n'), session: c.node('n').session, items }, 'reported');
+const loseNode = (cluster: Cluster) =>
+  cluster.one(
+    { type: 'loseNode', nodeId: nodeId('n'), session: cluster.node('n').session, reason: '' },
+    'ok',
+  );
+const sendReport = (cluster: Cluster, ...items: ReportItem[]) =>
+  cluster.one(
+    { type: 'report', nodeId: nodeId('n'), session: cluster.node('n').session, items },
+    'reported',
+  );
 
 t.test('lost nodes leave a task all its attempts, unless it may start only once', async (t) => {
-  const c = new Cluster();
-  c.submit('a', NO_BACKOFF);
-  c.submit('once', { maxAttempts: 1 });
+  const cluster = new Cluster();
+  cluster.submit('a', NO_BACKOFF);
+  cluster.submit('once', { maxAttempts: 1 });
+
   for (let losses = 0; losses < 10; losses++) {
-    c.register('n');
-    c.place();
-    lose(c);
+    cluster.register('n');
+    cluster.place();
+    loseNode(cluster);
   }
-  t.match(c.task('once').status, { state: 'failed', attempt: 1, lostAttempts: 0 });
-  c.register('n');
+  t.match(cluster.task('once').status, { state: 'failed', attempt: 1, lostAttempts: 0 });
+
+  cluster.register('n');
   for (const state of ['pending', 'pending', 'failed']) {
-    c.place();
-    const { attempt, maxAttempts } = toAssignment(c.task('a'), readInline);
+    cluster.place();
+    const { attempt, maxAttempts } = toAssignment(cluster.task('a'), readInline);
     t.equal(attempt === maxAttempts, state === 'failed', 'the worker can tell the last attempt');
-    c.report('a', 'failed');
-    t.equal(c.stateOf('a'), state);
+    cluster.report('a', 'failed');
+    t.equal(cluster.stateOf('a'), state);
   }
-  c.one({ type: 'retry', taskId: taskId('a') }, 'ok');
-  t.match(c.task('a').status, { attempt: 0, lostAttempts: 0 });
+
+  cluster.one({ type: 'retry', taskId: taskId('a') }, 'ok');
+  t.match(cluster.task('a').status, { attempt: 0, lostAttempts: 0 });
 });
 
 t.test('a kill during a shutdown costs nothing, however often it happens', async (t) => {
-  const c = new Cluster();
-  c.submit('a');
-  c.submit('once', { maxAttempts: 1 });
+  const cluster = new Cluster();
+  cluster.submit('a');
+  cluster.submit('once', { maxAttempts: 1 });
+
   for (let start = 1; start <= 12; start++) {
     const incarnation = `worker.${start}`;
-    c.register('n', { incarnation });
-    t.match(c.task('a').status, {
+    cluster.register('n', { incarnation });
+    t.match(cluster.task('a').status, {
       state: 'pending',
       attempt: 0,
       lostAttempts: 0,
       quarantinedUntil: 0,
     });
-    c.place();
-    c.register('n', { incarnation, stopping: true });
-    if (start % 3 === 0) lose(c);
+    cluster.place();
+    cluster.register('n', { incarnation, stopping: true });
+    if (start % 3 === 0) loseNode(cluster);
   }
-  t.match(c.task('once').status, { state: 'failed', attempt: 1 }, 'it may have finished its work');
+
+  t.match(
+    cluster.task('once').status,
+    { state: 'failed', attempt: 1 },
+    'it may have finished its work',
+  );
 });
 
 t.test("the response to a report has the cluster's decision, also if it is repeated", async (t) => {
-  const c = new Cluster();
-  c.register('n');
-  for (const id of ['good', 'again', 'final', 'unwanted']) c.submit(id, NO_BACKOFF);
-  c.place();
-  c.one({ type: 'cancel', taskId: taskId('unwanted'), reason: '' }, 'ok');
+  const cluster = new Cluster();
+  cluster.register('n');
+  for (const id of ['good', 'again', 'final', 'unwanted']) cluster.submit(id, NO_BACKOFF);
+  cluster.place();
+  cluster.one({ type: 'cancel', taskId: taskId('unwanted'), reason: '' }, 'ok');
+
   const items = [
     item('good', 1, 'succeeded'),
     item('again', 2, 'failed'),
@@ -68,104 +84,130 @@ t.test("the response to a report has the cluster's decision, also if it is repea
     item('unwanted', 4, 'failed'),
   ];
   const decisions = ['pending', 'failed', 'cancelled'].map((state, i) => ({ epoch: i + 2, state }));
-  t.same(send(c, ...items).decisions, decisions);
-  c.one({ type: 'cancel', taskId: taskId('again'), reason: '' }, 'ok');
-  t.same(send(c, ...items).decisions, decisions);
+  t.same(sendReport(cluster, ...items).decisions, decisions);
+
+  cluster.one({ type: 'cancel', taskId: taskId('again'), reason: '' }, 'ok');
+  t.same(sendReport(cluster, ...items).decisions, decisions);
 });
 
 t.test('a stuck task holds its key and slot, and keeps its output however it ends', async (t) => {
   for (const end of ['force', 'restart', 'silence'] as const) {
-    const c = new Cluster();
+    const cluster = new Cluster();
     const unique = { key: 'k', ttl: 0, maxWait: 0, onConflict: 'reject' } as const;
-    c.register('n', { capacity: { slots: 1 } });
-    c.submit('a', { unique, deadline: c.at + 10 });
-    c.submit('next');
-    c.place();
-    const task = c.task('a');
+    cluster.register('n', { capacity: { slots: 1 } });
+    cluster.submit('a', { unique, deadline: cluster.at + 10 });
+    cluster.submit('next');
+    cluster.place();
+
+    const task = cluster.task('a');
     const stuck = { ...NOTHING, output: 'so far' };
-    send(c.wait(10), {
+    sendReport(cluster.wait(10), {
       taskId: task.id,
       epoch: task.status.epoch,
       state: 'running',
       progress: null,
       stuck,
     });
-    c.one(submit('copy', { unique }), 'uniqueConflict');
-    t.same(c.place(), {});
-    t.match(listTrouble(c.state), [{ text: /^Task a is stuck on node n/ }]);
 
-    if (end === 'force') c.one({ type: 'cancel', taskId: task.id, reason: '', force: true }, 'ok');
-    else if (end === 'restart') c.register('n', { incarnation: 'second' });
-    else lose(c);
-    t.match(c.task('a').status, {
+    cluster.one(submit('copy', { unique }), 'uniqueConflict');
+    t.same(cluster.place(), {});
+    t.match(listTrouble(cluster.state), [{ text: /^Task a is stuck on node n/ }]);
+
+    if (end === 'force')
+      cluster.one({ type: 'cancel', taskId: task.id, reason: '', force: true }, 'ok');
+    else if (end === 'restart') cluster.register('n', { incarnation: 'second' });
+    else loseNode(cluster);
+
+    t.match(cluster.task('a').status, {
       state: end === 'force' ? 'cancelled' : 'failed',
       result: { output: 'so far', error: end === 'force' ? /by force/ : /^deadline: / },
     });
-    t.equal(c.node('n').used.slots, 0);
-    t.same(listTrouble(c.state), []);
-    c.submit('copy', { unique });
+    t.equal(cluster.node('n').used.slots, 0);
+    t.same(listTrouble(cluster.state), []);
+    cluster.submit('copy', { unique });
   }
 });
 
 t.test('a handler postpones its task, or its queue, without using an attempt', async (t) => {
   for (const queue of [false, true]) {
-    const c = new Cluster();
-    c.register('n');
-    c.submit('a', { maxAttempts: 1 });
-    c.place();
+    const cluster = new Cluster();
+    cluster.register('n');
+    cluster.submit('a', { maxAttempts: 1 });
+    cluster.place();
+
     const report = { ...item('a', 1, 'released'), postpone: { delay: 1000, queue } };
-    send(c, report);
-    t.match(c.task('a').status, {
+    sendReport(cluster, report);
+    t.match(cluster.task('a').status, {
       state: 'pending',
       attempt: 0,
       attempts: [{ outcome: 'postponed' }],
     });
-    t.same(send(c.wait(999), report).verdicts, ['accepted'], 'a repeat does not extend the wait');
-    c.submit('b');
-    t.same(c.place(), queue ? {} : { b: 'n' });
-    c.wait(1).one({ type: 'tick' }, 'ok');
-    t.same(c.place(), queue ? { a: 'n', b: 'n' } : { a: 'n' });
+
+    t.same(
+      sendReport(cluster.wait(999), report).verdicts,
+      ['accepted'],
+      'a repeat does not extend the wait',
+    );
+    cluster.submit('b');
+    t.same(cluster.place(), queue ? {} : { b: 'n' });
+
+    cluster.wait(1).one({ type: 'tick' }, 'ok');
+    t.same(cluster.place(), queue ? { a: 'n', b: 'n' } : { a: 'n' });
   }
 });
 
 t.test("a handler's concurrency holds on its worker, and leaves the slots to others", async (t) => {
-  const c = new Cluster();
+  const cluster = new Cluster();
   const limit = (work: number) =>
-    c.register('n', {
+    cluster.register('n', {
       capabilities: { programs: false, handlers: ['work', 'constructor'], concurrency: { work } },
     });
-  c.register('n');
-  c.submit('a');
-  c.place();
+
+  cluster.register('n');
+  cluster.submit('a');
+  cluster.place();
+
   limit(2);
-  for (const id of ['b', 'c', 'd']) c.submit(id);
-  c.submit('other', { run: { type: 'handler', name: 'constructor' } });
-  t.same(c.place(), { b: 'n', other: 'n' });
+  for (const id of ['b', 'c', 'd']) cluster.submit(id);
+  cluster.submit('other', { run: { type: 'handler', name: 'constructor' } });
+  t.same(cluster.place(), { b: 'n', other: 'n' });
+
   const pairs = [{ taskId: taskId('c'), nodeId: nodeId('n') }];
-  t.same(c.one({ type: 'assign', pairs }, 'assigned').epochs, [0]);
-  c.report('a', 'succeeded');
-  t.same(c.place(), { c: 'n' });
+  t.same(cluster.one({ type: 'assign', pairs }, 'assigned').epochs, [0]);
+
+  cluster.report('a', 'succeeded');
+  t.same(cluster.place(), { c: 'n' });
+
   limit(3);
-  t.same(c.place(), { d: 'n' });
+  t.same(cluster.place(), { d: 'n' });
 });
 
 t.test('at a drain deadline, tasks are stopped and run elsewhere at no cost', async (t) => {
-  const c = new Cluster();
+  const cluster = new Cluster();
   const drain = { type: 'setDraining', nodeId: nodeId('n'), draining: true } as const;
   const stopsAfter = (ms: number) => {
-    c.wait(ms).one({ type: 'tick' }, 'ok');
-    return c.events.flatMap((event) => (event.type === 'stop' ? [event.reason] : []));
+    cluster.wait(ms).one({ type: 'tick' }, 'ok');
+    return cluster.events.flatMap((event) => (event.type === 'stop' ? [event.reason] : []));
   };
-  c.register('n');
-  c.apply(submit('a'), submit('once', { maxAttempts: 1 }), submit('done'));
-  c.place();
-  c.apply({ ...drain, deadlineMs: 100 }, { ...drain, draining: false });
+
+  cluster.register('n');
+  cluster.apply(submit('a'), submit('once', { maxAttempts: 1 }), submit('done'));
+  cluster.place();
+
+  cluster.apply({ ...drain, deadlineMs: 100 }, { ...drain, draining: false });
   t.same(stopsAfter(100), [], 'an undrain clears the deadline');
-  c.apply({ ...drain, deadlineMs: 100 }, drain, { ...drain, deadlineMs: 500 });
+
+  cluster.apply({ ...drain, deadlineMs: 100 }, drain, { ...drain, deadlineMs: 500 });
   t.same(stopsAfter(99), []);
   t.same(stopsAfter(1), ['drain', 'drain', 'drain']);
-  send(c, item('a', 1, 'released'), item('once', 2, 'released'), item('done', 3, 'succeeded'));
-  t.match(c.task('a').status, { state: 'pending', attempt: 0, evicted: false });
-  t.match(c.task('once').status, { state: 'failed', result: { error: /drain deadline/ } });
-  t.equal(c.stateOf('done'), 'succeeded');
+
+  sendReport(
+    cluster,
+    item('a', 1, 'released'),
+    item('once', 2, 'released'),
+    item('done', 3, 'succeeded'),
+  );
+  t.match(cluster.task('a').status, { state: 'pending', attempt: 0, evicted: false });
+  t.match(cluster.task('once').status, { state: 'failed', result: { error: /drain deadline/ } });
+  t.equal(cluster.stateOf('done'), 'succeeded');
 });

@@ -23,7 +23,10 @@ import { specOf, withStatus } from '../../../src/model/spec.js';
 import t from '../../exact-tap.js';
 import { bare, handler, item, readInline, register, submit } from './helpers.js';
 
-const NASTY = [
+const TAB = 9;
+const NEWLINE = 10;
+
+const UNUSUAL_STRINGS = [
   '',
   ' ',
   '"',
@@ -43,39 +46,39 @@ const NASTY = [
 
 t.test('a batch round-trips, including unusual strings', async (t) => {
   const env = Object.fromEntries(
-    NASTY.map((value, i) => [i === 11 ? '__proto__' : `V${i}`, value]),
+    UNUSUAL_STRINGS.map((value, i) => [value === '__proto__' ? '__proto__' : `V${i}`, value]),
   );
   const input = JSON.parse(
-    JSON.stringify(NASTY)
+    JSON.stringify(UNUSUAL_STRINGS)
       .replace(/^/, '{"__proto__":{"x":1},"constructor":null,"list":')
       .replace(/$/, '}'),
   ) as Json;
   const result = {
     exitCode: -1,
     signal: 'SIGKILL',
-    output: NASTY.join(''),
+    output: UNUSUAL_STRINGS.join(''),
     outputTruncated: true,
     outputOffset: 9_000_000_000,
     outputSegments: [],
     outputBase64: null,
     value: input,
-    error: NASTY.join('|'),
-    errors: [{ name: NASTY.join(''), message: NASTY.join('|'), code: 7 }],
+    error: UNUSUAL_STRINGS.join('|'),
+    errors: [{ name: UNUSUAL_STRINGS.join(''), message: UNUSUAL_STRINGS.join('|'), code: 7 }],
     nonRetryable: true,
   };
   const commands: Command[] = [
     submit('a', {
-      run: { type: 'exec', argv: NASTY, env, cwd: '/tmp/"x"' },
+      run: { type: 'exec', argv: UNUSUAL_STRINGS, env, cwd: '/tmp/"x"' },
       constraints: [
-        { label: 'a/b', operator: 'notIn', values: NASTY },
+        { label: 'a/b', operator: 'notIn', values: UNUSUAL_STRINGS },
         { label: 'c', operator: 'exists' },
       ],
     }),
     submit('b', { run: { type: 'exec', argv: ['true'] }, priority: -1000 }),
     submit('c', { run: { type: 'handler', name: 'x', input } }),
     submit('d', { run: handler }),
-    { type: 'cancel', taskId: taskId('a'), reason: NASTY.join('') },
-    register('n', { labels: { zone: NASTY.join('') }, held: [['a', 3]] }),
+    { type: 'cancel', taskId: taskId('a'), reason: UNUSUAL_STRINGS.join('') },
+    register('n', { labels: { zone: UNUSUAL_STRINGS.join('') }, held: [['a', 3]] }),
     {
       type: 'report',
       nodeId: nodeId('n'),
@@ -99,7 +102,7 @@ t.test('a batch round-trips, including unusual strings', async (t) => {
           taskId: taskId('a'),
           epoch: epoch(5),
           state: 'running',
-          progress: { fraction: null, message: NASTY.join('') },
+          progress: { fraction: null, message: UNUSUAL_STRINGS.join('') },
         },
       ],
     },
@@ -140,8 +143,9 @@ t.test('a batch round-trips, including unusual strings', async (t) => {
     { type: 'tick' },
   ];
   const batch: CommandBatch = { at: 1_700_000_000_123, commands };
+
   const bytes = encodeBatch(batch);
-  t.equal(bytes[0], 13);
+  t.equal(bytes[0], 13, 'the format version');
   t.strictSame(
     JSON.stringify(decodeBatch(bytes)),
     JSON.stringify(batch),
@@ -150,7 +154,7 @@ t.test('a batch round-trips, including unusual strings', async (t) => {
   t.same(decodeBatch(encodeBatch({ at: 0, commands: [] })), { at: 0, commands: [] });
 
   const { state, apply } = bare();
-  apply(...commands.slice(0, 4), register('n', { labels: { zone: NASTY.join('') } }), {
+  apply(...commands.slice(0, 4), register('n', { labels: { zone: UNUSUAL_STRINGS.join('') } }), {
     type: 'assign',
     pairs: [{ taskId: taskId('c'), nodeId: nodeId('n') }],
   });
@@ -160,6 +164,7 @@ t.test('a batch round-trips, including unusual strings', async (t) => {
     session: session(1),
     items: [{ taskId: taskId('c'), epoch: epoch(1), state: 'succeeded', result }],
   });
+
   const checked: string[] = [];
   for (const { key, value } of takeChanges(state).changes) {
     if (/^[tf]/.test(key)) {
@@ -174,15 +179,16 @@ t.test('a batch round-trips, including unusual strings', async (t) => {
       }
     }
     if (key.startsWith('n/'))
-      t.same(NODES.decode(value as Uint8Array).labels, { zone: NASTY.join('') });
+      t.same(NODES.decode(value as Uint8Array).labels, { zone: UNUSUAL_STRINGS.join('') });
     if (key === 'm')
       t.match(decodeMeta(value as Uint8Array), { revision: 2, epoch: 1, counts: { succeeded: 1 } });
   }
+
   t.same(checked.sort(), ['a', 'b', 'c', 'd']);
 });
 
 /** Each sets one option to a non-default value. */
-const UNUSUAL: readonly Partial<SpecRequest>[] = [
+const UNUSUAL_OPTIONS: readonly Partial<SpecRequest>[] = [
   { priority: 1 },
   { resources: { cpuMillis: 1 } },
   { resources: { memoryMiB: 1 } },
@@ -205,7 +211,7 @@ const UNUSUAL: readonly Partial<SpecRequest>[] = [
 
 t.test('default options are encoded in one character, and other options by name', async (t) => {
   const { state, apply } = bare();
-  const odd: Partial<SpecRequest>[] = [{}, ...UNUSUAL];
+  const variants: Partial<SpecRequest>[] = [{}, ...UNUSUAL_OPTIONS];
   const plain = {
     exitCode: null,
     signal: null,
@@ -229,32 +235,36 @@ t.test('default options are encoded in one character, and other options by name'
     { value: false },
     { error: '' },
   ];
-  const submits = odd.map((one, at) => submit(`t${at}`, { run: handler, ...one }));
+  const submits = variants.map((overrides, index) =>
+    submit(`t${index}`, { run: handler, ...overrides }),
+  );
   const reports: Command = {
     type: 'report',
     nodeId: nodeId('n'),
     session: session(1),
-    items: results.map((one, at) => ({
-      taskId: taskId(`r${at}`),
-      epoch: epoch(at + 1),
+    items: results.map((overrides, index) => ({
+      taskId: taskId(`r${index}`),
+      epoch: epoch(index + 1),
       state: 'succeeded',
-      result: { ...plain, ...one },
+      result: { ...plain, ...overrides },
     })),
   };
+
   const batch: CommandBatch = { at: 5, commands: [...submits, reports] };
   t.equal(JSON.stringify(decodeBatch(encodeBatch(batch))), JSON.stringify(batch));
+
   const sizeOf = (command: Command) => encodeBatch({ at: 5, commands: [command] }).length;
   t.ok(
     submits.slice(1).every((command) => sizeOf(command) > sizeOf(submits[0] as Command) + 8),
     'only the first has all the defaults',
   );
 
-  // One of each ends with each result; one stays without any.
-  const ran = results.map((_, at) => submit(`r${at}`, { run: handler }));
+  // The tasks r0, r1 and so on each end with one of the results. The other tasks never run.
+  const ran = results.map((_, index) => submit(`r${index}`, { run: handler }));
   apply(register('n', { capacity: { slots: 100 } }), ...submits, ...ran);
   apply({
     type: 'assign',
-    pairs: results.map((_, at) => ({ taskId: taskId(`r${at}`), nodeId: nodeId('n') })),
+    pairs: results.map((_, index) => ({ taskId: taskId(`r${index}`), nodeId: nodeId('n') })),
   });
   apply({
     type: 'report',
@@ -262,15 +272,17 @@ t.test('default options are encoded in one character, and other options by name'
     session: session(1),
     items: [{ taskId: taskId('r0'), epoch: epoch(1), state: 'running', progress: null }],
   });
+
   const views = new Map<string, string>();
-  const look = (id: string) =>
+  const rememberView = (id: string) =>
     views.set(
       id,
       JSON.stringify(taskView(findTask(state, taskId(id), () => undefined) as never, readInline)),
     );
-  for (const id of [...submits.keys()].map((at) => `t${at}`)) look(id);
+  for (const id of [...submits.keys()].map((index) => `t${index}`)) rememberView(id);
   apply(reports);
-  for (const id of results.keys()) look(`r${id}`);
+  for (const id of results.keys()) rememberView(`r${id}`);
+
   let seen = 0;
   for (const { key, value } of takeChanges(state).changes) {
     if (!/^[tf]/.test(key)) continue;
@@ -279,7 +291,7 @@ t.test('default options are encoded in one character, and other options by name'
       seen += 1;
     }
   }
-  t.equal(seen, odd.length + results.length);
+  t.equal(seen, variants.length + results.length);
 });
 
 t.test('a field that an untyped caller omits is written to the log as null', async (t) => {
@@ -322,10 +334,12 @@ t.test('a value that could not be encoded again is kept out of the log', async (
   t.match(validateJson(deep), /nests deeper than 128 levels/);
   t.match(validateJson({ a: [1, JSON.parse('1e999')] }), /too large for JSON/);
   t.equal(validateJson({ a: [{ b: 1 }, null, 'x', true] }), null);
+
   const code = 'unwritable';
   const batch = (command: Command): CommandBatch => ({ at: 1, commands: [command] });
   t.throws(() => encodeBatch(batch(submit('a', { priority: Number.NaN }))), { code });
   t.throws(() => encodeBatch(batch(submit('a', { resources: { slots: Infinity } }))), { code });
+
   const report = (result: object): Command => ({
     type: 'report',
     nodeId: nodeId('n'),
@@ -348,10 +362,12 @@ t.test(
         return (error as CodecError).code;
       }
     };
+
     const good = encodeBatch({ at: 1, commands: [submit('a')] });
     const newer = Uint8Array.from(good);
     newer[0] = 99;
     const text = (json: string) => Buffer.from(`${String.fromCharCode(good[0] as number)}${json}`);
+
     t.equal(
       codeOf(() => decodeBatch(newer)),
       'unknownVersion',
@@ -368,6 +384,7 @@ t.test(
       codeOf(() => decodePack(newer)),
       'unknownVersion',
     );
+
     t.equal(
       codeOf(() => decodeBatch(good.subarray(0, good.length - 1))),
       'damaged',
@@ -378,6 +395,7 @@ t.test(
         'damaged',
         json,
       );
+
     for (const json of [
       '[1,[{"type":"explode"}]]',
       '[1,[["z",1]]]',
@@ -391,11 +409,12 @@ t.test(
         'unknownCommand',
         json,
       );
+
     t.throws(() => new StateRestorer().add('x/a', good), { code: 'invariant' });
   },
 );
 
-/** Without the fields that the state adds, in record order. */
+/** The task as it is read back from a record, without the fields that only the state has. */
 const taskOf = (entry: FullTask): FullTask =>
   decodePack(encodeUnfinishedPack([entry]))[0] as FullTask;
 
@@ -413,13 +432,17 @@ t.test(
       'x'.repeat(70_000),
       [],
     ];
-    const commands = inputs.flatMap((input, at) => [
-      submit(`h${at}`, { run: { type: 'handler', name: `n\t${at}`, input } }),
-      submit(`e${at}`, { run: { type: 'exec', argv: ['echo', 'a\tb'] } }),
+    const commands = inputs.flatMap((input, index) => [
+      submit(`h${index}`, { run: { type: 'handler', name: `n\t${index}`, input } }),
+      submit(`e${index}`, { run: { type: 'exec', argv: ['echo', 'a\tb'] } }),
     ]);
     const batch: CommandBatch = { at: 7, commands };
     t.equal(JSON.stringify(decodeBatch(encodeBatch(batch))), JSON.stringify(batch));
-    const without: CommandBatch = { at: 7, commands: commands.filter((_, at) => at % 2 === 1) };
+
+    const without: CommandBatch = {
+      at: 7,
+      commands: commands.filter((_, index) => index % 2 === 1),
+    };
     t.equal(JSON.stringify(decodeBatch(encodeBatch(without))), JSON.stringify(without));
 
     const { state, apply } = bare();
@@ -439,6 +462,7 @@ t.test('a truncated or overlong batch or record is never decoded as a valid one'
     submit('c', { run: { type: 'handler', name: 'n', input: 123 } }),
   ];
   const bytes = encodeBatch({ at: 1, commands });
+
   for (let length = 1; length < bytes.length; length++)
     t.throws(
       () => decodeBatch(bytes.subarray(0, length)),
@@ -454,6 +478,7 @@ t.test('a truncated or overlong batch or record is never decoded as a valid one'
   apply(commands[2] as Command);
   const fresh = [...state.tasks.values()] as FullTask[];
   const pack = encodeUnfinishedPack(fresh);
+
   for (let length = 1; length < pack.length; length++)
     t.throws(
       () => decodePack(pack.subarray(0, length)),
@@ -466,7 +491,7 @@ t.test('a truncated or overlong batch or record is never decoded as a valid one'
   });
 
   const lines = encodeUnfinishedPack(fresh.map((task) => withStatus(task, { attempt: 1 })));
-  const line = lines.indexOf(10) + 1;
+  const line = lines.indexOf(NEWLINE) + 1;
   for (let length = line + 1; length < lines.length; length++)
     t.throws(
       () => decodePack(lines.subarray(0, length)),
@@ -476,31 +501,33 @@ t.test('a truncated or overlong batch or record is never decoded as a valid one'
 });
 
 t.test('submits round-trip in a batch, with any options and any neighbours', async (t) => {
-  const odd: Partial<SpecRequest>[] = [
+  const variants: Partial<SpecRequest>[] = [
     { run: { type: 'handler', name: 'other', input: 1 } },
     { run: { type: 'exec', argv: ['true'] } },
-    ...UNUSUAL,
+    ...UNUSUAL_OPTIONS,
   ];
-  const blockOf = (commands: Command[]): CommandBatch => ({ at: 7, commands });
-  const comesBack = (commands: Command[], what: string) => {
-    const bytes = encodeBatch(blockOf(commands));
-    t.equal(JSON.stringify(decodeBatch(bytes)), JSON.stringify(blockOf(commands)), what);
+  const batchOf = (commands: Command[]): CommandBatch => ({ at: 7, commands });
+  const checkRoundTrip = (commands: Command[], what: string) => {
+    const bytes = encodeBatch(batchOf(commands));
+    t.equal(JSON.stringify(decodeBatch(bytes)), JSON.stringify(batchOf(commands)), what);
   };
-  for (const one of odd) {
-    const differs = submit('x', { run: handler, ...one });
+
+  for (const overrides of variants) {
+    const differs = submit('x', { run: handler, ...overrides });
     const before = [submit('a', { run: handler }), submit('b', { run: handler })];
     const after = [submit('c', { run: handler }), submit('d', { run: handler })];
-    const what = JSON.stringify(one);
-    comesBack([...before, differs, ...after], `in the middle: ${what}`);
-    comesBack([differs, ...after], `first: ${what}`);
-    comesBack([...before, differs], `last: ${what}`);
+    const what = JSON.stringify(overrides);
+    checkRoundTrip([...before, differs, ...after], `in the middle: ${what}`);
+    checkRoundTrip([differs, ...after], `first: ${what}`);
+    checkRoundTrip([...before, differs], `last: ${what}`);
   }
+
   for (const id of ['a\tb', 'a b', 'ümläut', '\u007f', '"', '\n', ''])
-    comesBack(
+    checkRoundTrip(
       [submit('a', { run: handler }), submit(id, { run: handler }), submit('c', { run: handler })],
       `the id ${JSON.stringify(id)}`,
     );
-  comesBack(
+  checkRoundTrip(
     [
       { type: 'tick' },
       submit('a', { run: handler }),
@@ -510,8 +537,9 @@ t.test('submits round-trip in a batch, with any options and any neighbours', asy
     ],
     'two groups',
   );
+
   const grouped = encodeBatch(
-    blockOf([
+    batchOf([
       submit('a', { run: handler }),
       submit('b', { run: handler }),
       submit('c', { run: { type: 'exec', argv: ['x'] } }),
@@ -537,30 +565,35 @@ t.test(
     apply(submit('d', { run: handler }), submit('e', { run: handler }));
     apply(submit('f', { run: handler }));
     const tasks = [...state.tasks.values()].sort((a, b) => a.queuedSeq - b.queuedSeq) as FullTask[];
-    const runsIn = (of: readonly FullTask[]): unknown[] => {
-      const bytes = Buffer.from(encodeUnfinishedPack(of));
-      const text = bytes.toString('utf8', 1, bytes.indexOf(9));
+
+    const runsIn = (packed: readonly FullTask[]): unknown[] => {
+      const bytes = Buffer.from(encodeUnfinishedPack(packed));
+      const text = bytes.toString('utf8', 1, bytes.indexOf(TAB));
       return (JSON.parse(text) as [number, ...unknown[]][]).map(([count]) => count);
     };
-    const back = (of: readonly FullTask[]) =>
+    const decodedViews = (packed: readonly FullTask[]) =>
       JSON.stringify(
-        decodePack(encodeUnfinishedPack(of)).map((task) => taskView(task, readInline)),
+        decodePack(encodeUnfinishedPack(packed)).map((task) => taskView(task, readInline)),
       );
-    const views = (of: readonly FullTask[]) =>
-      JSON.stringify(of.map((task) => taskView(task, readInline)));
+    const views = (packed: readonly FullTask[]) =>
+      JSON.stringify(packed.map((task) => taskView(task, readInline)));
+
     t.same(runsIn(tasks), [2, 1, 2, 1]);
-    t.equal(back(tasks), views(tasks));
+    t.equal(decodedViews(tasks), views(tasks));
     t.same(decodeTaskIds(encodeUnfinishedPack(tasks)), ['a', 'b', 'c', 'd', 'e', 'f']);
     t.equal(
       decodePack(encodeUnfinishedPack(tasks)).find((task) => task.id === 'd')?.submitted.revision,
       2,
     );
+
     const gap = tasks.filter((task) => task.id !== 'd' && task.id !== 'c');
     t.same(runsIn(gap), [2, 1, 1]);
-    t.equal(back(gap), views(gap), 'a pack with a gap');
+    t.equal(decodedViews(gap), views(gap), 'a pack with a gap');
+
     const apart = [tasks[0], tasks[4]] as FullTask[];
     t.same(runsIn(apart), [1, 1]);
-    t.equal(back(apart), views(apart));
+    t.equal(decodedViews(apart), views(apart));
+
     for (const mixed of [
       tasks.map((task) => (task.id === 'b' ? withStatus(task, { attempt: 1 }) : task)),
       tasks.map((task) => (task.id === 'e' ? { ...task, id: taskId('e\te') } : task)),
@@ -575,11 +608,11 @@ t.test(
       ),
     ]) {
       t.equal(
-        encodeUnfinishedPack(mixed).indexOf(10) > 0,
+        encodeUnfinishedPack(mixed).indexOf(NEWLINE) > 0,
         true,
         'a mixed pack is encoded as lines',
       );
-      t.equal(back(mixed), views(mixed));
+      t.equal(decodedViews(mixed), views(mixed));
       t.same(
         decodeTaskIds(encodeUnfinishedPack(mixed)),
         mixed.map((task) => task.id),
@@ -616,7 +649,8 @@ t.test(
       attempts: [first],
       result: NO_RESULT,
     });
-    const odd: Partial<TaskStatus>[] = [
+
+    const variants: Partial<TaskStatus>[] = [
       { state: 'failed' },
       { attempt: 2 },
       { epoch: epoch(8) },
@@ -649,17 +683,19 @@ t.test(
     ];
     const tasks = [fresh, done].flatMap((one) => [
       one,
-      ...odd.map((but) => withStatus(one, but)),
+      ...variants.map((changes) => withStatus(one, changes)),
       { ...one, submitted: { at: 2, revision: revision(3) }, queuedSeq: 77 },
     ]);
+
     const read = decodePack(encodeUnfinishedPack(tasks));
     t.equal(read.length, tasks.length);
     for (let at = 0; at < tasks.length; at++)
       t.equal(
         JSON.stringify(read[at]),
         JSON.stringify(tasks[at]),
-        JSON.stringify(odd[(at % (odd.length + 2)) - 1] ?? 'as usual'),
+        JSON.stringify(variants[(at % (variants.length + 2)) - 1] ?? 'as usual'),
       );
+
     const sizeOf = (task: FullTask): number => encodeUnfinishedPack([task]).length;
     t.ok(sizeOf(fresh) + 30 < sizeOf(withStatus(fresh, { cancelRequested: true })), 'short');
     t.ok(sizeOf(done) + 30 < sizeOf(withStatus(done, { cancelRequested: true })), 'short');

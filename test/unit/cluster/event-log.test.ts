@@ -27,7 +27,7 @@ const lineOf = (change: Event): string =>
     change.before ?? '-',
     change.node ?? '-',
   ].join(' ');
-const recordOf = ({ leader }: Cluster): string[] =>
+const eventLines = ({ leader }: Cluster): string[] =>
   changesIn(leader.state.recorder.all, leader.finished).map(lineOf);
 
 const token = {
@@ -50,17 +50,20 @@ t.test(
         submittedBy: 'ci',
       }),
     } as Command);
+
     cluster.register('n');
     cluster.place(1);
     cluster.report('a', 'running');
     cluster.report('a', 'running');
     cluster.report('a', 'failed', { error: 'no' });
+
     cluster.apply({ type: 'cancel', taskId: taskId('b'), reason: '', actor: 'alice' });
     cluster.place(1);
     cluster.apply(
       { type: 'cancel', taskId: taskId('a'), reason: '', actor: 'alice' },
       { type: 'setDraining', nodeId: nodeId('n'), draining: true, actor: 'alice' },
     );
+
     cluster.apply({
       type: 'loseNode',
       nodeId: nodeId('n'),
@@ -71,6 +74,7 @@ t.test(
       { type: 'removeNode', nodeId: nodeId('n'), actor: 'alice' },
       { type: 'removeNode', nodeId: nodeId('n'), actor: 'alice' },
     );
+
     cluster.apply(
       { type: 'putToken', token, actor: 'root' },
       { type: 'removeToken', id: 'k1', actor: 'root' },
@@ -80,7 +84,8 @@ t.test(
       { type: 'note', action: 'removeManager', kind: 'manager', id: 'm3', actor: 'root' },
       { type: 'tick' },
     );
-    t.same(recordOf(cluster), [
+
+    t.same(eventLines(cluster), [
       '1 0 anybody submit task.pending a - -',
       '2 0 anybody submit task.pending b - -',
       '2 1 ci submit task.pending c - -',
@@ -100,10 +105,11 @@ t.test(
       '13 2 root pruneCa ca.changed  - -',
       '14 0 root removeManager manager.changed m3 - -',
     ]);
+
     const { recorder: history } = cluster.leader.state;
     t.same(
       changesIn(history.users, cluster.leader.finished).map(lineOf),
-      recordOf(cluster).filter((line) => /alice|root/.test(line)),
+      eventLines(cluster).filter((line) => /alice|root/.test(line)),
       'changes by people are also in a separate record, at the same positions',
     );
   },
@@ -117,18 +123,22 @@ t.test(
     cluster.register('n');
     cluster.place(1);
     cluster.report('a', 'failed', { error: 'no' });
+
     cluster.apply({ type: 'retry', taskId: taskId('a'), actor: 'alice' }, submit('b'));
     cluster.apply(
       { type: 'pause', queue: 'noop', actor: 'alice' },
       { type: 'pause', queue: null, actor: 'alice' },
       { type: 'resume', queue: null, actor: 'alice' },
     );
+
     const unique = { key: 'k', ttl: 0, maxWait: 0, onConflict: 'replace' } as const;
     cluster.submit('c', { unique });
     cluster.submit('d', { unique });
+
     cluster.submit('e', { startDeadline: cluster.at + 10 });
     cluster.wait(20).one({ type: 'tick' }, 'ok');
-    t.same(recordOf(cluster).slice(4), [
+
+    t.same(eventLines(cluster).slice(4), [
       '5 0 alice retry task.pending a failed -',
       '5 1 anybody submit task.pending b - -',
       '6 0 alice pause queue.paused noop active -',
@@ -152,8 +162,10 @@ t.test('the record contains no inputs, outputs or env values', async (t) => {
   cluster.report('a', 'succeeded', { value: 'SECRET-4', output: 'SECRET-5' });
   cluster.report('b', 'failed', { error: 'SECRET-6' });
   cluster.apply({ type: 'cancel', taskId: taskId('b'), reason: 'SECRET-7', actor: 'alice' });
+
   cluster.leader.take();
   cluster.leader.durable();
+
   const packs = [...cluster.leader.records].filter(
     ([key]) => key.startsWith(ALL_EVENTS_PREFIX) || key.startsWith(USER_EVENTS_PREFIX),
   );
@@ -163,7 +175,7 @@ t.test('the record contains no inputs, outputs or env values', async (t) => {
 });
 
 /** Produces about 200 bytes of changes per call. PERF: it does not scan the unfinished tasks. */
-const busy = (replica: Replica, index: number, atMs: number): void => {
+const submitEight = (replica: Replica, index: number, atMs: number): void => {
   const commands: Command[] = Array.from({ length: 8 }, (_, at) => submit(`task-${index}-${at}`));
   replica.applyUnchecked({ at: atMs, commands }, index);
 };
@@ -171,12 +183,12 @@ const busy = (replica: Replica, index: number, atMs: number): void => {
 t.test(
   'changes beyond the age or size limit are dropped pack by pack, but changes by users are kept',
   async (t) => {
-    for (const kept of [
+    for (const retention of [
       { ageMs: 1e12, maxBytes: 20_000 },
       { ageMs: 500, maxBytes: 1e12 },
     ]) {
       const replica = new Replica();
-      replica.state = createState(kept);
+      replica.state = createState(retention);
       replica.apply(
         {
           at: 1,
@@ -186,13 +198,15 @@ t.test(
         },
         1,
       );
+
       for (let index = 2; index < 1500; index++) {
-        busy(replica, index, index);
+        submitEight(replica, index, index);
         if (index % 10 === 0) {
           replica.take();
           replica.durable();
         }
       }
+
       const { all, users: people } = replica.state.recorder;
       const packs = [...replica.records.keys()].filter((key) => key.startsWith(ALL_EVENTS_PREFIX));
       t.ok(
@@ -205,12 +219,17 @@ t.test(
           all.bytes,
         true,
       );
+
       const changes = changesIn(all, replica.finished);
       const first = changes[0] as Event;
       t.ok(all.begin.revision < first.revision, 'the record begins after the dropped changes');
       t.equal(changes.length, (1500 - first.revision) * 8, 'and has no gap');
-      if (kept.maxBytes < 1e12) t.ok(all.bytes < kept.maxBytes + 20_000, `${all.bytes}`);
-      else t.ok(first.at > 1500 - kept.ageMs - 400 && first.at <= 1500 - kept.ageMs, `${first.at}`);
+      if (retention.maxBytes < 1e12) t.ok(all.bytes < retention.maxBytes + 20_000, `${all.bytes}`);
+      else
+        t.ok(
+          first.at > 1500 - retention.ageMs - 400 && first.at <= 1500 - retention.ageMs,
+          `${first.at}`,
+        );
       t.equal(changesIn(people, replica.finished)[0]?.action, 'promoteManager');
     }
   },
@@ -222,24 +241,28 @@ t.test(
     const replica = new Replica();
     replica.state = createState({ ageMs: 1e12, maxBytes: 10_000 });
     const { all } = replica.state.recorder;
-    busy(replica, 1, 1);
+    submitEight(replica, 1, 1);
+
     const lost = new EventTail(all, { revision: 1, index: 3 }, {}, replica.finished);
     t.equal(lost.next(5).length, 2);
     const early = new EventTail(all, { revision: 1, index: 0 }, {}, replica.finished);
     t.equal(early.next(100).length, 8);
     t.ok(early.atEnd);
+
     let next = 2;
-    const go = (until: () => boolean): void => {
+    const submitUntil = (until: () => boolean): void => {
       for (; !until(); next++) {
-        busy(replica, next, next);
+        submitEight(replica, next, next);
         if (next % 10 === 0) {
           replica.take();
           replica.durable();
         }
       }
     };
-    go(() => all.first > 1);
+
+    submitUntil(() => all.first > 1);
     t.ok(lost.isTruncated);
+
     const edge = new EventTail(all, all.begin, {}, replica.finished);
     t.notOk(edge.isTruncated, 'a reader at the new beginning has missed nothing');
     const [change] = edge.next(1);
@@ -258,8 +281,9 @@ t.test(
     ) as [EventTail, EventTail, EventTail];
     const read: Event[] = [];
     const late: Event[] = [];
+
     for (let index = 1; index <= 200; index++) {
-      busy(replica, index, index);
+      submitEight(replica, index, index);
       const found = one.next(100);
       read.push(...found);
       t.ok(other.next(100).every((change, at) => change === found[at]));
@@ -269,6 +293,7 @@ t.test(
         replica.durable();
       }
     }
+
     t.ok(all.last > 3, `${all.last}`);
     while (!slow.atEnd) late.push(...slow.next(7));
     t.same(read, changesIn(all, replica.finished));
@@ -279,12 +304,13 @@ t.test(
 t.test('a search skips packs that do not mention the search term', async (t) => {
   const replica = new Replica();
   for (let index = 1; index < 400; index++) {
-    busy(replica, index, index);
+    submitEight(replica, index, index);
     if (index % 20 === 0) {
       replica.take();
       replica.durable();
     }
   }
+
   const { all } = replica.state.recorder;
   const found = changesIn(all, replica.finished, { task: 'task-250-3' });
   t.same(found.map(lineOf), ['250 3 anybody submit task.pending task-250-3 - -']);
@@ -297,9 +323,10 @@ t.test(
   'a state from before the event log existed starts the record at its current revision',
   async (t) => {
     const replica = new Replica();
-    busy(replica, 7, 7);
+    submitEight(replica, 7, 7);
     replica.take();
     replica.durable();
+
     const restore = new StateRestorer();
     for (const key of ['m', ...[...replica.records.keys()].filter((each) => each.startsWith('t/'))])
       restore.add(key, replica.records.get(key) as Uint8Array);
@@ -309,9 +336,10 @@ t.test(
 
 t.test('reading a damaged pack throws', async (t) => {
   const replica = new Replica();
-  busy(replica, 1, 1);
+  submitEight(replica, 1, 1);
   replica.take();
   replica.durable();
+
   const pack = replica.records.get(eventPackKey(ALL_EVENTS_PREFIX, 1)) as Uint8Array;
   t.throws(() => new EventReader().read(pack.subarray(0, pack.length - 1)), { code: 'damaged' });
   t.throws(() => new EventReader().read(Uint8Array.from([9, 0, 0])), { code: 'unknownVersion' });

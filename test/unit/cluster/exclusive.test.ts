@@ -5,67 +5,86 @@ import { nodeId, taskId } from '../../../src/model/ids.js';
 import t from '../../exact-tap.js';
 import { Cluster, item, register } from './helpers.js';
 
-const [a, n] = [taskId('a'), nodeId('n')];
+const [TASK, NODE] = [taskId('a'), nodeId('n')];
 const run = { type: 'exec', argv: ['true'] } as const;
 
-function start(options: object = {}): Cluster {
-  const c = new Cluster();
-  c.submit('a', { run, exclusive: true, ...options });
-  c.register('n');
-  c.place();
-  c.report('a', 'running');
-  return c;
+function withRunningTask(options: object = {}): Cluster {
+  const cluster = new Cluster();
+  cluster.submit('a', { run, exclusive: true, ...options });
+  cluster.register('n');
+  cluster.place();
+  cluster.report('a', 'running');
+  return cluster;
 }
-const expire = (c: Cluster): Command => ({
+
+const expire = (cluster: Cluster): Command => ({
   type: 'expireLease',
-  taskId: a,
-  epoch: c.task('a').status.epoch,
+  taskId: TASK,
+  epoch: cluster.task('a').status.epoch,
 });
-const report = (c: Cluster, lease: 'held' | 'expired'): Command => ({
+
+const report = (cluster: Cluster, lease: 'held' | 'expired'): Command => ({
   type: 'report',
-  nodeId: n,
-  session: c.node('n').session,
-  items: [{ ...item('a', c.task('a').status.epoch, 'released'), lease } as never],
+  nodeId: NODE,
+  session: cluster.node('n').session,
+  items: [{ ...item('a', cluster.task('a').status.epoch, 'released'), lease } as never],
 });
 
 t.test('an exclusive attempt without proof of its end waits for its lease', async (t) => {
-  const endings: [(c: Cluster) => Command, string][] = [
-    [(c) => ({ type: 'loseNode', nodeId: n, session: c.node('n').session, reason: '' }), 'lost'],
-    [() => ({ type: 'removeNode', nodeId: n }), 'lost'],
+  const endings: [(cluster: Cluster) => Command, string][] = [
+    [
+      (cluster) => ({
+        type: 'loseNode',
+        nodeId: NODE,
+        session: cluster.node('n').session,
+        reason: '',
+      }),
+      'lost',
+    ],
+    [() => ({ type: 'removeNode', nodeId: NODE }), 'lost'],
     [() => register('n', { incarnation: 'another' }), 'lost'],
     [() => register('n', {}), 'lost'],
-    [() => ({ type: 'cancel', taskId: a, reason: '', force: true }), 'cancelled'],
-    [(c) => report(c, 'held'), 'released'],
+    [() => ({ type: 'cancel', taskId: TASK, reason: '', force: true }), 'cancelled'],
+    [(cluster) => report(cluster, 'held'), 'released'],
   ];
+
   for (const [command, outcome] of endings) {
-    const c = start();
-    c.one(expire(c), 'stale');
-    c.apply(command(c));
-    c.register('other');
-    t.same(c.wait(60_000).place(), {});
-    t.match(c.task('a').status, { state: 'running', revocation: { outcome } });
-    c.one(expire(c), 'ok');
-    t.match(c.task('a').status, { revocation: null, attempts: [{ outcome }] });
-    c.one(expire(c), 'stale');
+    const cluster = withRunningTask();
+    cluster.one(expire(cluster), 'stale');
+
+    cluster.apply(command(cluster));
+    cluster.register('other');
+    t.same(cluster.wait(60_000).place(), {});
+    t.match(cluster.task('a').status, { state: 'running', revocation: { outcome } });
+
+    cluster.one(expire(cluster), 'ok');
+    t.match(cluster.task('a').status, { revocation: null, attempts: [{ outcome }] });
+    cluster.one(expire(cluster), 'stale');
   }
 });
 
 t.test('nothing shortens the wait for a revoked lease', async (t) => {
-  const c = start({ timeout: 10, unique: { key: 'k', ttl: 0, maxWait: 0, onConflict: 'replace' } });
-  const { epoch } = c.task('a').status;
-  c.one({ type: 'removeNode', nodeId: n }, 'ok');
-  c.register('n');
-  c.submit('b', { run, unique: { key: 'k', ttl: 0, maxWait: 0, onConflict: 'replace' } });
-  c.one({ type: 'cancel', taskId: a, reason: '', force: true }, 'ok');
-  c.one({ type: 'retry', taskId: a }, 'taskNotFinished');
-  c.one({ type: 'timeoutAttempt', taskId: a, epoch }, 'stale');
-  t.same(c.place(), {});
-  c.one(expire(c), 'ok');
-  t.same([c.stateOf('a'), c.place()], ['cancelled', { b: 'n' }]);
+  const cluster = withRunningTask({
+    timeout: 10,
+    unique: { key: 'k', ttl: 0, maxWait: 0, onConflict: 'replace' },
+  });
+  const { epoch } = cluster.task('a').status;
+
+  cluster.one({ type: 'removeNode', nodeId: NODE }, 'ok');
+  cluster.register('n');
+
+  cluster.submit('b', { run, unique: { key: 'k', ttl: 0, maxWait: 0, onConflict: 'replace' } });
+  cluster.one({ type: 'cancel', taskId: TASK, reason: '', force: true }, 'ok');
+  cluster.one({ type: 'retry', taskId: TASK }, 'taskNotFinished');
+  cluster.one({ type: 'timeoutAttempt', taskId: TASK, epoch }, 'stale');
+  t.same(cluster.place(), {});
+
+  cluster.one(expire(cluster), 'ok');
+  t.same([cluster.stateOf('a'), cluster.place()], ['cancelled', { b: 'n' }]);
 });
 
 t.test('an attempt that its worker has killed for want of a lease is lost at once', async (t) => {
-  const c = start({ maxAttempts: 1 });
-  c.apply(report(c, 'expired'));
-  t.match(c.task('a').status, { state: 'failed', attempts: [{ outcome: 'lost' }] });
+  const cluster = withRunningTask({ maxAttempts: 1 });
+  cluster.apply(report(cluster, 'expired'));
+  t.match(cluster.task('a').status, { state: 'failed', attempts: [{ outcome: 'lost' }] });
 });

@@ -61,76 +61,84 @@ const OWN: object = { probe: 'own' };
 const USUAL = { probe: 'usual' };
 
 t.test('a field added only to its table reaches every replica, record and view', async (t) => {
-  const c = new Cluster();
-  const replicas = { leader: c.leader, follower: c.follower, restarted: c.restarted };
-  const everywhere = (what: (replica: typeof c.leader) => unknown, expected: object): void => {
-    for (const [name, replica] of Object.entries(replicas)) t.match(what(replica), expected, name);
+  const cluster = new Cluster();
+  const replicas = {
+    leader: cluster.leader,
+    follower: cluster.follower,
+    restarted: cluster.restarted,
   };
-  const task = (id: string) => (replica: typeof c.leader) =>
+  const matchOnAllReplicas = (
+    read: (replica: typeof cluster.leader) => unknown,
+    expected: object,
+  ): void => {
+    for (const [name, replica] of Object.entries(replicas)) t.match(read(replica), expected, name);
+  };
+  const task = (id: string) => (replica: typeof cluster.leader) =>
     findTask(replica.state, taskId(id), replica.finished);
 
   // Task options: among tasks that differ only in this field, alone, and on a program.
-  c.apply(
+  cluster.apply(
     submit('usual'),
     submit('a', OWN),
     submit('b', OWN),
     submit('exec', { run: { type: 'exec', argv: ['true'] }, ...OWN }),
   );
-  everywhere(task('usual'), { options: USUAL });
-  for (const id of ['a', 'b', 'exec']) everywhere(task(id), { options: OWN });
-  c.one(submit('a', OWN), 'existing');
-  c.one(submit('a'), 'taskConflict');
-  c.one(submit('usual', OWN), 'taskConflict');
+  matchOnAllReplicas(task('usual'), { options: USUAL });
+  for (const id of ['a', 'b', 'exec']) matchOnAllReplicas(task(id), { options: OWN });
+  cluster.one(submit('a', OWN), 'existing');
+  cluster.one(submit('a'), 'taskConflict');
+  cluster.one(submit('usual', OWN), 'taskConflict');
 
   // Fields that a worker registers for its node.
-  c.one({ ...register('n', {}), ...OWN } as ReturnType<typeof register>, 'registered');
-  c.one(register('m', { capacity: { slots: 0 } }), 'registered');
-  everywhere(
+  cluster.one({ ...register('n', {}), ...OWN } as ReturnType<typeof register>, 'registered');
+  cluster.one(register('m', { capacity: { slots: 0 } }), 'registered');
+  matchOnAllReplicas(
     (replica) => ['n', 'm'].map((id) => nodeView(replica.state.nodes.get(nodeId(id)) as NodeEntry)),
     [OWN, USUAL],
   );
 
   // Status fields of a task and its attempt. No command sets them, so the test sets them in every
   // replica.
-  c.place();
+  cluster.place();
   for (const { state } of Object.values(replicas)) {
     const entry = state.tasks.get(taskId('a')) as TaskEntry;
     Object.assign(entry.status, OWN);
     Object.assign(entry.status.attempts[0] as object, OWN);
     state.tasks.markDirty(entry);
   }
-  c.apply({ type: 'tick' });
-  everywhere(task('a'), { status: { ...OWN, attempts: [OWN] }, options: OWN });
-  everywhere(task('b'), { status: { ...USUAL, attempts: [USUAL] }, options: OWN });
-  t.match(taskView(c.task('a'), readInline), { ...OWN, attempts: [OWN] });
-  t.match(toAssignment(c.task('a'), readInline), OWN);
-  t.match(toAssignment(c.task('usual'), readInline), USUAL);
+  cluster.apply({ type: 'tick' });
+  matchOnAllReplicas(task('a'), { status: { ...OWN, attempts: [OWN] }, options: OWN });
+  matchOnAllReplicas(task('b'), { status: { ...USUAL, attempts: [USUAL] }, options: OWN });
+  t.match(taskView(cluster.task('a'), readInline), { ...OWN, attempts: [OWN] });
+  t.match(toAssignment(cluster.task('a'), readInline), OWN);
+  t.match(toAssignment(cluster.task('usual'), readInline), USUAL);
 
   // Result fields: one attempt finishes with the defaults, and one with another value.
-  for (const id of ['a', 'b', 'usual']) c.report(id, 'running');
-  c.report('a', 'succeeded', OWN);
-  c.report('b', 'succeeded');
-  everywhere(task('a'), {
+  for (const id of ['a', 'b', 'usual']) cluster.report(id, 'running');
+  cluster.report('a', 'succeeded', OWN);
+  cluster.report('b', 'succeeded');
+  matchOnAllReplicas(task('a'), {
     status: { state: 'succeeded', ...OWN, attempts: [OWN], result: OWN },
     options: OWN,
   });
-  everywhere(task('b'), {
+  matchOnAllReplicas(task('b'), {
     status: { state: 'succeeded', ...USUAL, attempts: [USUAL], result: USUAL },
     options: OWN,
   });
-  t.match(taskView(c.task('a'), readInline), { result: OWN });
+  t.match(taskView(cluster.task('a'), readInline), { result: OWN });
 });
 
 t.test('an added option survives in a backlog of several packs', async (t) => {
-  const c = new Cluster();
-  c.apply(
+  const cluster = new Cluster();
+  cluster.apply(
     ...Array.from({ length: 40 }, (_, at) =>
       submit(`t${at}`, { run: handler, ...(at % 7 === 0 ? OWN : {}) }),
     ),
   );
-  c.register('n', { capacity: { slots: 40 } });
-  c.place();
-  for (const replica of [c.leader, c.follower, c.restarted])
+  cluster.register('n', { capacity: { slots: 40 } });
+  cluster.place();
+
+  for (const replica of [cluster.leader, cluster.follower, cluster.restarted])
     for (let at = 0; at < 40; at++)
       t.match(findTask(replica.state, taskId(`t${at}`), replica.finished), {
         options: at % 7 === 0 ? OWN : USUAL,
@@ -138,10 +146,10 @@ t.test('an added option survives in a backlog of several packs', async (t) => {
 });
 
 t.test('an added placement option separates queues', async (t) => {
-  const c = new Cluster();
-  c.apply(submit('a'), submit('b', { rack: 'r1' } as object), submit('c'));
+  const cluster = new Cluster();
+  cluster.apply(submit('a'), submit('b', { rack: 'r1' } as object), submit('c'));
   t.match(
-    [...c.state.queues.classes.values()],
+    [...cluster.state.queues.classes.values()],
     [
       { options: { rack: 'any' }, tasks: 2 },
       { options: { rack: 'r1' }, tasks: 1 },
@@ -152,26 +160,31 @@ t.test('an added placement option separates queues', async (t) => {
 t.test(
   'an added time option is taken and shown as a date, also across a date correction',
   async (t) => {
-    const c = new Cluster();
+    const cluster = new Cluster();
     const request = { remindAt: 2e12 };
     const submitNow = () => ({
       type: 'submit' as const,
       task: withOptions(
         specFromRequest({ run: handler, ...request }, taskId('a'), '', '', (date) =>
-          toClusterTime(c.state.clockSegments, Number(date)),
+          toClusterTime(cluster.state.clockSegments, Number(date)),
         ),
         { correctedMs: 5000 },
       ),
     });
-    c.apply({ type: 'setClock', downtimeMs: 0, aheadMs: 5000 });
-    c.one(submitNow(), 'submitted');
-    const task = c.state.tasks.get(taskId('a')) as TaskEntry;
+
+    cluster.apply({ type: 'setClock', downtimeMs: 0, aheadMs: 5000 });
+    cluster.one(submitNow(), 'submitted');
+    const task = cluster.state.tasks.get(taskId('a')) as TaskEntry;
     t.match(task.own, { remindAt: 2e12 - 5000 });
     t.match(
-      taskWithDates(taskView(readTexts(c.state, task), readInline), c.state.clockSegments),
+      taskWithDates(
+        taskView(readTexts(cluster.state, task), readInline),
+        cluster.state.clockSegments,
+      ),
       request,
     );
-    c.apply({ type: 'setClock', downtimeMs: 0, aheadMs: 9000 });
-    c.one(submitNow(), 'existing');
+
+    cluster.apply({ type: 'setClock', downtimeMs: 0, aheadMs: 9000 });
+    cluster.one(submitNow(), 'existing');
   },
 );

@@ -11,11 +11,14 @@ import { planService } from '../../../src/scheduler/services/reconcile.js';
 import { nextDueMs } from '../../../src/scheduler/timers.js';
 import { item, Replica, register, submit } from './helpers.js';
 
+/** How an attempt ends. */
 export type Fate = 'ok' | 'fail' | 'failForGood' | 'reject';
 export const START = 1_000_000;
 const HANDLERS = ['work', 'other', ...Array.from({ length: 100 }, (_, i) => `h${i}`)];
 export type Options = Partial<SpecRequest>;
+/** The options of a task for the handler `name`. */
 export const run = (name: string): Options => ({ run: { type: 'handler', name } });
+/** The options of a task that may run only on the given nodes. */
 export const on = (...values: string[]): Options => ({
   constraints: [{ label: 'host', operator: 'in', values }],
 });
@@ -24,7 +27,9 @@ export const on = (...values: string[]): Options => ({
 export class Fleet {
   readonly replica = new Replica();
   readonly everDegraded = new Set<string>();
+  /** The number of attempts that each node has started. */
   readonly starts: Record<string, number> = {};
+  /** Decides how each attempt will end, at the moment when it starts. */
   fate: (node: string, task: Task, elapsedMs: number) => Fate = () => 'ok';
   runMs = 20_000;
   failMs = 10;
@@ -63,6 +68,7 @@ export class Fleet {
     );
     const { resources, constraints } = options;
     const task = { id: taskId(''), run, resources, constraints };
+
     const id = 'web';
     this.apply({
       type: 'upsertService',
@@ -70,6 +76,7 @@ export class Fleet {
       template: { task, ports: [], healthCheck: null, shutdownDelay: 0 },
       tokenId: '',
     });
+
     const service = this.state.services.byId.get(id) as Service;
     const context = {
       state: this.state,
@@ -117,6 +124,7 @@ export class Fleet {
       assert.ok(node && task, 'a new plan fits');
       if (task.options.kind === 'instance') continue;
       this.starts[nodeId] = (this.starts[nodeId] ?? 0) + 1;
+
       const fate = this.fate(nodeId, task, this.at - START);
       const rejected = fate === 'reject';
       const end = item(taskId, task.status.epoch, fate === 'ok' ? 'succeeded' : 'failed', {

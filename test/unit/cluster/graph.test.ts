@@ -1,3 +1,5 @@
+/** Dependencies, arrays and workflows: their expansion, cancellation, retry and purge. */
+
 import { randomBytes } from 'node:crypto';
 import { toTemplate } from '../../../src/cluster/commands/links.js';
 import { MAX_WORK_PER_BATCH } from '../../../src/cluster/commands/members.js';
@@ -33,7 +35,10 @@ const toSpec = (id: string, { input, ...links }: Links): FullSpec =>
     { run: handler, ...links },
     null,
   );
-const linked = (id: string, links: Links): Command => ({ type: 'submit', task: toSpec(id, links) });
+const submitLinked = (id: string, links: Links): Command => ({
+  type: 'submit',
+  task: toSpec(id, links),
+});
 
 /** Names and dependencies within the workflow begin with a colon. */
 function workflow(id: string, tasks: readonly (readonly [string, Links])[]): Command {
@@ -52,6 +57,7 @@ t.test('the work of a submit is weighed by all the tasks that it creates', async
     [':a', {}],
     [':b', { array }],
   ]);
+
   t.equal(countTasks(toSpec('plain', {})), 1);
   t.equal(countTasks(toSpec('array', { array })), 51);
   t.equal(graph.type === 'submit' && countTasks(graph.task), 53);
@@ -64,6 +70,7 @@ slow.test(
     const replicas = [new Replica(), new Replica()] as const;
     const [live, restarted] = replicas;
     let index = 0;
+
     const apply = (...commands: Command[]) => {
       const batch = { at: 1e6 + ++index, commands };
       const before = live.state.queuedSeq + live.state.finishedSeq;
@@ -73,13 +80,17 @@ slow.test(
       t.same([queuedSeq, finishedSeq], [live.state.queuedSeq, live.state.finishedSeq]);
       return { outcomes, work: queuedSeq + finishedSeq - before };
     };
+
+    /** Applies batches until the graph has no work left, and checks that none did too much. */
     const finish = (...commands: Command[]): void => {
       const work = [apply(...commands).work];
       while (live.state.graph.dueAt <= live.state.nowMs) work.push(apply().work);
       t.ok(Math.max(...work) <= MAX_WORK_PER_BATCH + 1, `${work}`);
     };
-    apply(linked('array', { array: { from: 1, to: size } }));
+
+    apply(submitLinked('array', { array: { from: 1, to: size } }));
     t.ok(live.state.tasks.size < size);
+
     const bytes = stateBytes(live.state);
     t.match(
       apply(submit(`array:${size}`)).outcomes,
@@ -87,11 +98,15 @@ slow.test(
       'ids are reserved',
     );
     t.ok(Math.abs(stateBytes(live.state) - bytes) < size, 'and so is space');
+
     finish(cancel('array'));
     t.equal(live.state.counts.cancelled, size);
+
     finish(retry('array'));
     t.equal(live.state.counts.pending, size);
+
     finish(cancel('array'));
+
     const chain = Array.from(
       { length: size },
       (_, n) => [`:${n}`, n === 0 ? {} : { dependsOn: [`:${n - 1}`] }] as const,
@@ -104,29 +119,30 @@ slow.test(
 );
 
 t.test('an array that does not fit the state is rejected whole', async (t) => {
-  const c = new Cluster();
-  c.apply({ type: 'updateSettings', settings: { maxStateBytes: 2 ** 20 } });
-  c.one(linked('a', { array: { from: 1, to: 2000 } }), 'stateFull');
-  t.equal(c.state.tasks.size, 0);
+  const cluster = new Cluster();
+  cluster.apply({ type: 'updateSettings', settings: { maxStateBytes: 2 ** 20 } });
+  cluster.one(submitLinked('a', { array: { from: 1, to: 2000 } }), 'stateFull');
+  t.equal(cluster.state.tasks.size, 0);
 });
 
 /** Runs random commands, and returns every start with the results that it gets. */
 function play(seed: number, purges: boolean, totals: Record<string, number>): string[] {
-  const c = new Cluster();
+  const cluster = new Cluster();
   const checker = new WorkflowChecker();
   const tail = new EventTail(
-    c.state.recorder.all,
+    cluster.state.recorder.all,
     { revision: 0, index: 0 },
     {},
-    c.leader.finished,
+    cluster.leader.finished,
   );
   const apply = (...commands: Command[]) => {
-    const outcomes = c.wait(1).apply(...commands);
-    checker.batch({ at: c.at, commands }, outcomes);
+    const outcomes = cluster.wait(1).apply(...commands);
+    checker.batch({ at: cluster.at, commands }, outcomes);
     while (!tail.atEnd) for (const event of tail.next(100)) checker.event(event);
-    checker.settled(c.state);
+    checker.settled(cluster.state);
     return outcomes;
   };
+
   const random = new SimRandom(seed, 'graphs');
   const drawLinks = (candidates: readonly string[]): Links => ({
     dependsOn: candidates
@@ -134,14 +150,15 @@ function play(seed: number, purges: boolean, totals: Record<string, number>): st
       .map((id) => ({ id, on: random.weighted({ succeeded: 4, failed: 1, finished: 2 }) })),
     ...(random.chance(0.2) && { array: { from: 1, to: 3, maxParallel: random.between(1, 3) } }),
   });
+
   apply(register('n', { capacity: { slots: 3 } }));
   const starts: string[] = [];
   const everything: string[] = [];
   for (let iteration = 0; iteration < 70; iteration++) {
     // Only calls about unfinished tasks are the same with and without purges.
-    const unfinished = [...c.state.graph.nodes.keys()].sort();
-    const running = [...c.node('n').assigned.values()];
-    const what = random.weighted({
+    const unfinished = [...cluster.state.graph.nodes.keys()].sort();
+    const running = [...cluster.node('n').assigned.values()];
+    const action = random.weighted({
       submit: 2,
       place: 5,
       report: 8,
@@ -150,8 +167,9 @@ function play(seed: number, purges: boolean, totals: Record<string, number>): st
       wait: 0.5,
     });
     const id = `wf-${iteration}`;
-    if (what === 'submit' && random.chance(0.4)) apply(linked(id, drawLinks(unfinished)));
-    else if (what === 'submit') {
+
+    if (action === 'submit' && random.chance(0.4)) apply(submitLinked(id, drawLinks(unfinished)));
+    else if (action === 'submit') {
       const names = [':a', ':b', ':c', ':d'];
       const earlier = unfinished.slice(0, random.between(0, 1));
       apply(
@@ -161,15 +179,17 @@ function play(seed: number, purges: boolean, totals: Record<string, number>): st
         ),
       );
       everything.push(id, ...names.map((name) => id + name));
-    } else if (what === 'place') {
-      const pairs = c.scheduler.plan(10);
+    } else if (action === 'place') {
+      const pairs = cluster.scheduler.plan(10);
       apply({ type: 'assign', pairs });
       for (const { taskId } of pairs) {
-        const reader = { state: c.state, lookup: c.leader.finished };
-        const results = [...listResults(reader, c.task(taskId), [])].map(({ result }) => result);
+        const reader = { state: cluster.state, lookup: cluster.leader.finished };
+        const results = [...listResults(reader, cluster.task(taskId), [])].map(
+          ({ result }) => result,
+        );
         starts.push(`${taskId} ${JSON.stringify(results)}`);
       }
-    } else if (what === 'report' && running.length > 0) {
+    } else if (action === 'report' && running.length > 0) {
       const task = random.pick(running);
       const state = random.weighted({ succeeded: 6, failed: 2, released: 1 });
       const items = [
@@ -177,15 +197,17 @@ function play(seed: number, purges: boolean, totals: Record<string, number>): st
           value: state === 'succeeded' ? task.status.epoch : null,
         }),
       ];
-      apply({ type: 'report', nodeId: nodeId('n'), session: c.node('n').session, items });
-    } else if (what === 'cancel' && unfinished.length > 0)
+      apply({ type: 'report', nodeId: nodeId('n'), session: cluster.node('n').session, items });
+    } else if (action === 'cancel' && unfinished.length > 0)
       apply({ ...cancel(random.pick(unfinished)), ...(random.chance(0.3) && { force: true }) });
-    else if (what === 'retry') {
+    else if (action === 'retry') {
       const candidates = seed % 2 === 0 ? [] : everything;
       if (candidates.length > 0) apply(retry(random.pick(candidates)));
-    } else if (what === 'wait') c.wait(100_000);
-    apply({ type: 'purge', upTo: purges && iteration % 3 === 0 ? c.state.finishedSeq : 0 });
+    } else if (action === 'wait') cluster.wait(100_000);
+
+    apply({ type: 'purge', upTo: purges && iteration % 3 === 0 ? cluster.state.finishedSeq : 0 });
   }
+
   for (const [name, count] of Object.entries(checker.stats))
     totals[name] = (totals[name] ?? 0) + count;
   return starts;
@@ -198,81 +220,104 @@ slow.test('random graphs keep their promises on every replica, whatever is purge
     // Odd seeds retry finished tasks, which a purge may have taken.
     if (seed % 2 === 0) t.strictSame(purged, kept, `seed ${seed}`);
   }
+
   for (const name of ['released', 'ended', 'atMaxParallel', 'reopened']) t.ok(totals[name], name);
 });
 
 t.test('a purge keeps the large input of a member only while that can be retried', async (t) => {
-  const c = new Cluster();
+  const cluster = new Cluster();
   const input = randomBytes(5000);
-  const stored = () => [...c.restarted.records.keys()].filter((key) => key.startsWith('i/')).length;
-  c.register('n');
-  c.apply(
+  const countStoredPayloads = () =>
+    [...cluster.restarted.records.keys()].filter((key) => key.startsWith('i/')).length;
+  cluster.register('n');
+  cluster.apply(
     workflow('w', [
       [':good', { input }],
       [':bad', { input }],
     ]),
   );
-  c.place();
-  c.report('w:good', 'succeeded');
-  c.report('w:bad', 'failed');
-  c.one({ type: 'purge', upTo: 2 }, 'ok');
-  t.equal(stored(), 1);
-  c.wait(1e7).one({ type: 'purge', upTo: 2 }, 'ok');
-  c.one(retry('w'), 'ok');
-  c.wait(1e7).one({ type: 'purge', upTo: 3 }, 'ok');
-  t.match(taskView(c.task('w:bad'), c.leader.readPayload).run, { payload: encodeValue(input) });
-  c.place();
-  c.report('w:bad', 'failed');
-  c.one({ type: 'purge', upTo: c.state.finishedSeq }, 'ok');
-  c.wait(1e7).one({ type: 'purge', upTo: c.state.finishedSeq }, 'ok');
-  t.equal(stored(), 0);
+  cluster.place();
+  cluster.report('w:good', 'succeeded');
+  cluster.report('w:bad', 'failed');
+
+  cluster.one({ type: 'purge', upTo: 2 }, 'ok');
+  t.equal(countStoredPayloads(), 1);
+
+  cluster.wait(1e7).one({ type: 'purge', upTo: 2 }, 'ok');
+  cluster.one(retry('w'), 'ok');
+  cluster.wait(1e7).one({ type: 'purge', upTo: 3 }, 'ok');
+  t.match(taskView(cluster.task('w:bad'), cluster.leader.readPayload).run, {
+    payload: encodeValue(input),
+  });
+
+  cluster.place();
+  cluster.report('w:bad', 'failed');
+  cluster.one({ type: 'purge', upTo: cluster.state.finishedSeq }, 'ok');
+  cluster.wait(1e7).one({ type: 'purge', upTo: cluster.state.finishedSeq }, 'ok');
+  t.equal(countStoredPayloads(), 0);
 });
 
 t.test(
   'the large inputs of all elements count at the submit, and are written in slices',
   async (t) => {
-    const c = new Cluster();
+    const cluster = new Cluster();
     const input = randomBytes(400_000);
     const array = { from: 1, to: 30 };
     const limitBytes = array.to * input.length;
-    c.one({ type: 'updateSettings', settings: { maxPayloadStorageBytes: limitBytes - 1 } }, 'ok');
-    t.match(c.one(linked('a', { array, input }), 'stateFull'), { of: 'payloads' });
-    t.match(c.one(workflow('w', [[':a', { array, input }]]), 'stateFull'), { of: 'payloads' });
-    c.one({ type: 'updateSettings', settings: { maxPayloadStorageBytes: limitBytes } }, 'ok');
-    c.one(linked('a', { array, input }), 'submitted');
-    t.ok(c.state.tasks.size < array.to / 2);
-    t.ok(stateBytes(c.state) > input.length, 'the template is in memory');
-    for (const { state } of [c.leader, c.restarted])
+
+    cluster.one(
+      { type: 'updateSettings', settings: { maxPayloadStorageBytes: limitBytes - 1 } },
+      'ok',
+    );
+    t.match(cluster.one(submitLinked('a', { array, input }), 'stateFull'), { of: 'payloads' });
+    t.match(cluster.one(workflow('w', [[':a', { array, input }]]), 'stateFull'), {
+      of: 'payloads',
+    });
+
+    cluster.one({ type: 'updateSettings', settings: { maxPayloadStorageBytes: limitBytes } }, 'ok');
+    cluster.one(submitLinked('a', { array, input }), 'submitted');
+    t.ok(cluster.state.tasks.size < array.to / 2);
+    t.ok(stateBytes(cluster.state) > input.length, 'the template is in memory');
+    for (const { state } of [cluster.leader, cluster.restarted])
       t.equal(payloadStorageBytes(state), limitBytes);
   },
 );
 
 t.test('members are purged after their workflow, whose tombstone has no result', async (t) => {
-  const c = new Cluster();
-  c.register('n');
-  c.apply(workflow('w', [[':a', {}]]));
-  c.place();
-  c.report('w:a', 'succeeded');
-  c.one({ type: 'deleteTask', taskId: taskId('w'), retryWindowMs: 60_000 }, 'ok');
-  c.one({ type: 'purge', upTo: c.state.finishedSeq }, 'ok');
-  t.equal(c.state.counts.succeeded, 0);
+  const cluster = new Cluster();
+  cluster.register('n');
+  cluster.apply(workflow('w', [[':a', {}]]));
+  cluster.place();
+  cluster.report('w:a', 'succeeded');
+
+  cluster.one({ type: 'deleteTask', taskId: taskId('w'), retryWindowMs: 60_000 }, 'ok');
+  cluster.one({ type: 'purge', upTo: cluster.state.finishedSeq }, 'ok');
+  t.equal(cluster.state.counts.succeeded, 0);
 });
 
 t.test('a restart does not repeat the forced cancel of an exclusive member', async (t) => {
-  const c = new Cluster();
+  const cluster = new Cluster();
   const array = { from: 1, to: 1 };
   const spec = specFromRequest({ run: handler, exclusive: true }, taskId('a'));
-  c.register('n');
-  c.one({ type: 'submit', task: withLinks(spec, { run: handler, array }, null) }, 'submitted');
-  c.place();
-  c.one({ type: 'cancel', taskId: taskId('a'), reason: '', force: true }, 'ok');
-  c.apply({ type: 'tick' });
-  c.one({ type: 'expireLease', taskId: taskId('a:1'), epoch: c.task('a:1').status.epoch }, 'ok');
-  t.equal(c.stateOf('a'), 'cancelled');
+  cluster.register('n');
+  cluster.one(
+    { type: 'submit', task: withLinks(spec, { run: handler, array }, null) },
+    'submitted',
+  );
+  cluster.place();
+
+  cluster.one({ type: 'cancel', taskId: taskId('a'), reason: '', force: true }, 'ok');
+  cluster.apply({ type: 'tick' });
+
+  cluster.one(
+    { type: 'expireLease', taskId: taskId('a:1'), epoch: cluster.task('a:1').status.epoch },
+    'ok',
+  );
+  t.equal(cluster.stateOf('a'), 'cancelled');
 });
 
 t.test('a queue does not become ordered while a task waits for one behind it', async (t) => {
-  const c = new Cluster();
+  const cluster = new Cluster();
   const dependent = specFromRequest({ run: handler, group: 'g' }, taskId('b'));
   const links = { run: handler, dependsOn: ['a', 'other'] };
   const order: Command = {
@@ -281,39 +326,47 @@ t.test('a queue does not become ordered while a task waits for one behind it', a
     merge: true,
     settings: { ordered: true },
   };
-  c.apply(submit('a', { group: 'g' }), submit('other'), linked('ungrouped', links));
-  c.apply({ type: 'submit', task: withLinks(dependent, links, null) });
+  cluster.apply(submit('a', { group: 'g' }), submit('other'), submitLinked('ungrouped', links));
+  cluster.apply({ type: 'submit', task: withLinks(dependent, links, null) });
+
   // The retry puts `a` behind `b`.
-  c.apply(cancel('a'), retry('a'));
-  t.same(c.apply(order), [{ code: 'orderConflict', queue: handler.name, waiting: 2 }]);
-  t.equal(c.state.queues.byName.get(handler.name)?.settings.ordered, false);
-  c.apply(cancel('ungrouped'));
-  t.match(c.apply(cancel('b'), order), [{ code: 'ok' }, { code: 'ok' }]);
+  cluster.apply(cancel('a'), retry('a'));
+  t.same(cluster.apply(order), [{ code: 'orderConflict', queue: handler.name, waiting: 2 }]);
+  t.equal(cluster.state.queues.byName.get(handler.name)?.settings.ordered, false);
+
+  cluster.apply(cancel('ungrouped'));
+  t.match(cluster.apply(cancel('b'), order), [{ code: 'ok' }, { code: 'ok' }]);
 });
 
-t.test('nor while an array has grouped elements that are yet to be created', async (t) => {
-  const c = new Cluster();
-  const spec = specFromRequest({ run: handler, group: 'g' }, taskId('array'));
-  const size = 2 * MAX_WORK_PER_BATCH;
-  const links = { run: handler, array: { from: 1, to: size }, dependsOn: ['a'] };
-  const settings = { ordered: true };
-  const order: Command = { type: 'upsertQueue', name: handler.name, merge: true, settings };
-  c.apply(submit('a'), { type: 'submit', task: withLinks(spec, links, null) });
-  t.same(c.apply(order), [{ code: 'orderConflict', queue: handler.name, waiting: size }]);
-});
+t.test(
+  'a queue does not become ordered while an array has grouped elements to create',
+  async (t) => {
+    const cluster = new Cluster();
+    const spec = specFromRequest({ run: handler, group: 'g' }, taskId('array'));
+    const size = 2 * MAX_WORK_PER_BATCH;
+    const links = { run: handler, array: { from: 1, to: size }, dependsOn: ['a'] };
+    const settings = { ordered: true };
+    const order: Command = { type: 'upsertQueue', name: handler.name, merge: true, settings };
+
+    cluster.apply(submit('a'), { type: 'submit', task: withLinks(spec, links, null) });
+    t.same(cluster.apply(order), [{ code: 'orderConflict', queue: handler.name, waiting: size }]);
+  },
+);
 
 slow.test('retries in any order cannot close a cycle through an ordered group', async (t) => {
-  const c = new Cluster();
+  const cluster = new Cluster();
   const last = specFromRequest({ run: handler, group: 'g' }, taskId('c'));
-  c.apply(
+  cluster.apply(
     { type: 'upsertQueue', name: handler.name, merge: false, settings: { ordered: true } },
     submit('a', { group: 'g' }),
-    linked('b', { dependsOn: ['a'] }),
+    submitLinked('b', { dependsOn: ['a'] }),
     { type: 'submit', task: withLinks(last, { run: handler, dependsOn: ['b'] }, null) },
   );
-  c.apply(cancel('a'));
-  t.match(c.apply(retry('c'), retry('a')), [{ code: 'ok' }, { code: 'ok' }]);
-  c.one(retry('b'), 'retryRejected');
-  c.wait(100_000).apply({ type: 'tick' });
-  t.match(c.apply(retry('b'), retry('c')), [{ code: 'ok' }, { code: 'ok' }]);
+
+  cluster.apply(cancel('a'));
+  t.match(cluster.apply(retry('c'), retry('a')), [{ code: 'ok' }, { code: 'ok' }]);
+  cluster.one(retry('b'), 'retryRejected');
+
+  cluster.wait(100_000).apply({ type: 'tick' });
+  t.match(cluster.apply(retry('b'), retry('c')), [{ code: 'ok' }, { code: 'ok' }]);
 });

@@ -1,3 +1,10 @@
+/**
+ * How the scheduler treats nodes on which tasks fail. A node is slowed on suspicion, and degraded
+ * once other nodes succeed with the same work. Bad inputs, which fail everywhere, must not close a
+ * healthy node. Each test sets `fleet.fate`, which decides how attempts end, and runs the fleet in
+ * virtual time (see fleet.ts).
+ */
+
 import { formatExplanation } from '../../../src/cli/commands/explain.js';
 import type { SpecRequest } from '../../../src/cluster/commands/spec.js';
 import { queueView } from '../../../src/cluster/queries/queues.js';
@@ -46,13 +53,16 @@ t.test('a good task behind bad inputs starts within a minute', async (t) => {
         startedAt = fleet.at;
         return 'ok';
       };
+
       const { at } = fleet
         .submit(count, (i) => ({ ...options, ...(i % handlers > 0 && run(`h${i % handlers}`)) }))
         .run(gapMs);
       fleet.submit(1, options).run(1500).restart().run(120_000);
       t.ok(startedAt - at <= 60_000, `${count} of ${handlers} handlers: ${startedAt - at} ms`);
+
       // The good task never ends, so last attempts wait for an hour. In 0.4.0 they had failed by now.
-      if (!('maxAttempts' in options && options.maxAttempts === 1)) fleet.run(3_600_000);
+      const hasOneAttempt = 'maxAttempts' in options && options.maxAttempts === 1;
+      if (!hasOneAttempt) fleet.run(3_600_000);
       t.same([fleet.state.counts.failed, ...fleet.everDegraded], [count]);
     }
 });
@@ -61,6 +71,7 @@ t.test('long tasks that began beside bad inputs delay a good task by a minute', 
   for (const maxAttempts of [1, 3]) {
     const fleet = Object.assign(new Fleet(2), { runMs: 1e9 });
     fleet.fate = (node, { id }) => failIf(node === 'n0' && id !== 't111');
+
     fleet.submit(111, { maxAttempts }).run(61_000);
     t.equal(fleet.state.tasks.get(taskId('t111'))?.status.nodeId, 'n0', `${maxAttempts} attempts`);
   }
@@ -69,6 +80,7 @@ t.test('long tasks that began beside bad inputs delay a good task by a minute', 
 t.test('a repaired node is tried although only last attempts wait', async (t) => {
   const fleet = Object.assign(new Fleet(2), { runMs: 600_000 });
   fleet.fate = (node, _, ms) => failIf(node === 'n0' && ms < 500_000);
+
   fleet.submit(50, { maxAttempts: 2 }).run(700_000);
   t.not(fleet.loads()[0], 0);
 });
@@ -82,7 +94,7 @@ t.test('a node that chance or an outage has slowed does not stay idle for long',
 });
 
 t.test('nodes that fail more often than others lose few of 300 single attempts', async (t) => {
-  for (const [broken, share, most] of [
+  for (const [broken, share, maxFailed] of [
     [['n0'], 0.9, 75],
     [['n0', 'n1', 'n2'], 1, 90],
     [['n0'], 1, 30],
@@ -91,8 +103,12 @@ t.test('nodes that fail more often than others lose few of 300 single attempts',
       const fleet = Object.assign(new Fleet(4), { runMs });
       fleet.fate = (node, { queuedSeq }) =>
         failIf(broken.includes(node) && draw(queuedSeq) < share);
+
       const { failed, pending } = fleet.submit(300, { maxAttempts: 1 }).run().state.counts;
-      t.ok(failed <= most && pending === 0, `${broken} at ${share}, ${runMs} ms: ${failed} fail`);
+      t.ok(
+        failed <= maxFailed && pending === 0,
+        `${broken} at ${share}, ${runMs} ms: ${failed} fail`,
+      );
     }
 });
 
@@ -110,6 +126,7 @@ t.test('broken nodes are degraded, and no task fails for good', async (t) => {
     const name = JSON.stringify([broken, runMs, options]);
     fleet.runMs = runMs;
     fleet.fate = (node) => failIf(broken.includes(node));
+
     fleet.submit(300, options).run(1500).restart().run();
     t.equal(fleet.state.counts.succeeded, 300, name);
     t.same([...fleet.everDegraded].sort(), broken, name);
@@ -121,12 +138,15 @@ t.test('a degraded node gets little of that work, and recovers by itself', async
   fleet.fate = (node, task) => failIf(node === 'n0' && task.options.priority === 0);
   fleet.submit(200).run().restart();
   t.match(listTrouble(fleet.state), [{ text: /^Node n0 is degraded for handler work:/ }]);
+
   fleet.starts['n0'] = 0;
   fleet.submit(40, { run: { type: 'handler', name: 'other' }, priority: 1 }).run();
   t.equal(fleet.starts['n0'], 10);
+
   fleet.submit(1500).run(600_000);
   const trials = fleet.starts['n0'] - 10;
   t.ok(trials >= 3 && trials <= 6, `${trials} trials in ten minutes`);
+
   fleet.fate = () => 'ok';
   t.same(fleet.run(270_000).loads(), [10, 10, 10, 10]);
   t.same(listTrouble(fleet.state), []);
@@ -137,7 +157,9 @@ t.test('a broken node is found even if tasks are never retried', async (t) => {
   for (const runMs of [100, 1000]) {
     const fleet = Object.assign(new Fleet(4), { runMs });
     fleet.fate = (node) => failIf(node === 'n0');
+
     for (let i = 0; i < 50; i++) fleet.submit(4, { maxAttempts: 1 }).run();
+
     // Short tasks are all done before the node is tried again. 0.3.0 degraded it then too.
     t.same([...fleet.everDegraded], runMs === 100 ? [] : ['n0']);
     t.ok(fleet.state.counts.failed < 25);
@@ -150,11 +172,13 @@ t.test('a broken node does not get every task of a quiet cluster', async (t) => 
     const fleet = new Fleet(4);
     fleet.runMs = 2000;
     fleet.fate = (node) => failIf(node === 'n0');
+
     for (let i = 0; i < 200; i++) {
       fleet.at += 5000;
       fleet.apply();
       fleet.submit(1, { maxAttempts: 1, resources }).run();
     }
+
     t.same([...fleet.everDegraded], ['n0']);
     t.ok(fleet.state.counts.failed < 40, `${fleet.state.counts.failed} of 200 fail`);
   }
@@ -166,6 +190,7 @@ t.test('a repaired node recovers although the other nodes have room', async (t) 
     fleet.fate = (node) => failIf(node === 'n3');
     fleet.submit(200, { resources }).run();
     t.equal(findDegradedNodes(fleet.state).length, 1);
+
     fleet.fate = () => 'ok';
     for (let i = 0; i < 15; i++) fleet.submit(1, { resources }).run();
     t.same(listTrouble(fleet.state), []);
@@ -177,6 +202,7 @@ t.test('bad tasks that fit on one node only do not degrade it', async (t) => {
   fleet.apply(register('large', { capacity: { memoryMiB: 1e6 } }));
   fleet.runMs = 100;
   fleet.fate = (_, task) => failIf(task.options.resources.memoryMiB > 100);
+
   for (let i = 0; i < 30; i++)
     for (const memoryMiB of [100, 1e6]) fleet.submit(1, { resources: { memoryMiB } }).run();
   t.same([fleet.state.counts.failed, ...fleet.everDegraded], [30]);
@@ -194,11 +220,13 @@ t.test('bad tasks and shared outages degrade no node', async (t) => {
     'an outage': (_, __, ms) => failIf(ms > 3000 && ms < 15_000),
     'repeated outages': (_, __, ms) => failIf(ms % 9000 < 2500),
   };
+
   for (const [name, fate] of Object.entries(fates))
     for (const batch of [200, 4]) {
       const fleet = new Fleet(4);
       fleet.runMs = 2000;
       fleet.fate = fate;
+
       for (let i = 0; i < 200; i += batch) fleet.submit(batch).run(500);
       fleet.run(60_000);
       t.same([fleet.state.tasks.size, ...fleet.everDegraded], [0], `${name}, ${batch} at a time`);
@@ -220,6 +248,7 @@ t.test('a broken node fails few tasks that have only one attempt', async (t) => 
     constraints: (i) => on('n0', `n${1 + (i % 3)}`),
     sizes: (i) => ({ resources: { memoryMiB: 1 + (i % 50) } }),
   };
+  // The columns are kind, count, runMs, failMs and maxFailed.
   const cases = [
     ['constraints', 300, 20_000, 10, 30],
     ['sizes', 300, 20_000, 10, 30],
@@ -236,13 +265,15 @@ t.test('a broken node fails few tasks that have only one attempt', async (t) => 
     ['one handler', 300, 600_000, 10, 270],
     ['one handler', 3000, 300_000, 10, 2970],
   ] as const;
-  for (const [kind, count, runMs, failMs, most] of cases) {
+
+  for (const [kind, count, runMs, failMs, maxFailed] of cases) {
     const fleet = Object.assign(new Fleet(4), { runMs, failMs });
     fleet.fate = (node) => failIf(node === 'n0');
+
     fleet.submit(count, (i) => ({ ...kinds[kind]?.(i), maxAttempts: 1 }));
     const { failed, succeeded } = fleet.run(1500).restart().run(1e9).state.counts;
     const name = `${kind}, ${runMs} ms: ${failed} of ${count} fail`;
-    t.ok(failed <= most && failed + succeeded === count, name);
+    t.ok(failed <= maxFailed && failed + succeeded === count, name);
   }
 });
 
@@ -255,6 +286,7 @@ t.test('bad inputs on the healthy node do not hide the broken one', async (t) =>
   ] as const) {
     const fleet = Object.assign(new Fleet(2), { failMs });
     fleet.fate = (node, { queuedSeq }) => failIf(node === 'n0' || draw(queuedSeq) < share);
+
     const starts = fleet.submit(400, { maxAttempts: 1 }).run().starts['n0'] as number;
     t.ok(starts <= 40, `${share}, ${failMs} ms: ${starts} starts`);
     t.notOk(fleet.everDegraded.has('n1'));
@@ -267,6 +299,7 @@ t.test('a node that fails part of the work gets less of it than its peers', asyn
       for (const failMs of [10, 20_000]) {
         const fleet = Object.assign(new Fleet(nodes), { failMs });
         fleet.fate = (node, { queuedSeq }) => failIf(node === 'n0' && draw(queuedSeq) < share);
+
         const { n0 = 0, n1 = 0 } = fleet.submit(200 * nodes, { maxAttempts: 1 }).run().starts;
         t.ok(n0 < n1, `${nodes} nodes, ${share}, ${failMs} ms: ${n0} against ${n1} starts`);
       }
@@ -278,6 +311,7 @@ t.test('a restart changes no decision', async (t) => {
     fleet.fate = (node, { status }, ms) =>
       failIf(draw(status.epoch) < (node > 'n3' && ms < 90_000 ? 0.9 : 0.15));
     fleet.submit(300, (i) => ({ ...run(`h${i % 3}`), queue: 'all' }));
+
     return Array.from({ length: 12 }, () => {
       if (restarts) fleet.restart();
       const { nodes } = fleet.run(15_000).state;
@@ -286,6 +320,7 @@ t.test('a restart changes no decision', async (t) => {
       );
     });
   };
+
   t.same(play(true), play(false));
 });
 
@@ -296,9 +331,11 @@ t.test('the cache of candidates changes no decision', async (t) => {
     if (!hasCache) health.candidates.get = () => undefined;
     fleet.fate = (node, { status }) =>
       failIf(draw(1000 * seed + status.epoch) < (node === 'n0' ? 0.6 : 0.15));
+
     fleet.submit(120, (i) => ({ ...run(`h${i % 6}`), queue: 'all', maxAttempts: 1 })).run();
     return JSON.stringify([...nodes.values()].map(({ failureRates }) => failureRates));
   };
+
   const seeds = Array.from({ length: 30 }, (_, seed) => seed);
   t.same(
     seeds.filter((seed) => play(seed, true) !== play(seed, false)),
@@ -318,6 +355,7 @@ t.test('a proven node takes the work again once its peers stop doing it', async 
   fleet.fate = (node) => failIf(node === 'n0');
   fleet.submit(200, { maxAttempts: 1 }).run(100_000);
   t.same([...fleet.everDegraded], ['n0']);
+
   fleet.runMs = 1e9;
   fleet.submit(10, { ...run('other'), ...on('n1'), priority: 1 });
   t.equal(fleet.run(360_000).state.counts.pending, 0);
@@ -327,8 +365,10 @@ t.test('two broken nodes of four fail no task for good', async (t) => {
   // For over an hour, only last attempts wait, and the broken nodes get nothing to fail.
   const fleet = Object.assign(new Fleet(4, undefined, 2), { runMs: 600_000, failMs: 1000 });
   fleet.fate = (node) => failIf(node === 'n0' || node === 'n1');
+
   fleet.submit(60, (i) => run(`h${i % 3}`));
   t.equal(fleet.run(1e9).state.counts.succeeded, 60);
+
   fleet.at += 864_000_000;
   fleet.apply();
   t.strictSame(listTrouble(fleet.state), [], 'the verdicts end once no task waits');
@@ -339,6 +379,7 @@ t.test('a broken node fails no task for good, however many handlers there are', 
     for (const count of [60, 300]) {
       const fleet = Object.assign(new Fleet(4), { runMs });
       fleet.fate = (node) => failIf(node === 'n0');
+
       fleet.submit(count, (i) => run(`h${i % 100}`)).run(1e9);
       t.equal(fleet.state.counts.succeeded, count, `${count} tasks of ${runMs} ms`);
     }
@@ -347,7 +388,11 @@ t.test('a broken node fails no task for good, however many handlers there are', 
 t.test('before there is proof, a slowed node starts a task every few seconds', async (t) => {
   const fleet = Object.assign(new Fleet(4), { runMs: 1e9 });
   const times = new Set<number>();
-  fleet.fate = (node, _, ms) => failIf(node === 'n0' && times.add(ms).size > 0);
+  fleet.fate = (node, _, ms) => {
+    if (node === 'n0') times.add(ms);
+    return failIf(node === 'n0');
+  };
+
   fleet.submit(300, { maxAttempts: 1 }).run(60_000);
   const gaps = [...times].slice(1).map((ms, i) => ms - ([...times][i] as number) - fleet.failMs);
   t.same(gaps, Array(11).fill(5000));
@@ -360,6 +405,7 @@ t.test('a fast failure earns a node no more work than a success', async (t) => {
     fleet.fate = (node) => (node === 'n0' ? fate : 'ok');
     return fleet.submit(600).run().starts['n0'] as number;
   };
+
   const healthy = count('ok', 10);
   for (const failMs of [1, 300, 3000]) t.ok(count('fail', failMs) < healthy / 3, `${failMs} ms`);
 });
@@ -371,6 +417,7 @@ t.test('bad handlers do not slow the work that succeeds on the node', async (t) 
       const fleet = new Fleet(4);
       fleet.fate = (node, task) => failIf(where.includes(node) && task.options.queue === 'bad');
       fleet.submit(400).run(3000);
+
       fleet.submit(200, (i) => ({ ...run(`h${i % handlers}`), queue: 'bad', maxAttempts: 1 }));
       for (let i = 0; i < 4; i++)
         t.same(fleet.run(20_000).loads(), [10, 10, 10, 10], `${handlers} handlers on ${where}`);
@@ -381,6 +428,7 @@ t.test('a task keeps its last attempt for a healthy node, although all are busy'
   for (const handlers of [1, 100]) {
     const fleet = Object.assign(new Fleet(4), { runMs: 1_800_000 });
     fleet.fate = (node) => failIf(node === 'n0');
+
     fleet.submit(35, (i) => run(`h${i % handlers}`)).run(1e9);
     t.equal(fleet.state.counts.succeeded, 35, `${handlers} handlers`);
   }
@@ -402,6 +450,7 @@ t.test('nodes, queues and explanations say that a node is slowed, while it is', 
   const fleet = createHalfFull();
   fleet.fate = () => 'fail';
   const { state } = fleet.submit(30, { maxAttempts: 1 }).run(1000);
+
   const listSlowed = () => [...state.nodes.values()].map((node) => nodeView(node).slowed);
   t.same(listSlowed(), [['handler work'], []]);
   const queue = queueView(state, 'work', fleet.at, () => true);
@@ -411,6 +460,7 @@ t.test('nodes, queues and explanations say that a node is slowed, while it is', 
     formatExplanation(explain(state, state.tasks.get(taskId('t40')) as Task)),
     /^t40 .*\(nodeSlowed\)\nPending. Node n0 has room, but is slowed/,
   );
+
   fleet.run(30_000);
   t.same(listSlowed(), [[], []]);
 });
@@ -420,8 +470,10 @@ t.test('work that is new on a node does not wait behind the bad handlers', async
     for (const maxAttempts of [1, 3]) {
       const fleet = Object.assign(new Fleet(2), { runMs: 1e9 });
       fleet.submit(10, on('n1')).run(1);
+
       fleet.fate = (_, task) => failIf(handlerOf(task.run) !== 'other');
       fleet.submit(100, (i) => ({ ...run(`h${i % handlers}`), maxAttempts })).run(300_000);
+
       fleet.submit(10, { ...run('other'), maxAttempts });
       t.same(fleet.run(2000).loads(), [10, 10], `${handlers} handlers, ${maxAttempts} attempts`);
     }
@@ -437,6 +489,7 @@ t.test('a broken node fails the tasks that fill its slots, and few more', async 
   ] as const) {
     const fleet = Object.assign(new Fleet(4, undefined, slots), { failMs });
     fleet.fate = (node) => failIf(node === 'n0');
+
     const { failed } = fleet.submit(300, { maxAttempts: 1 }).run().state.counts;
     t.ok(failed <= Math.max(20, slots + 8), `${slots} slots, ${failMs} ms: ${failed} fail`);
   }
@@ -452,9 +505,11 @@ t.test('work that has succeeded on a node is not slowed when it returns', async 
     const bad = (i: number): Options => ({ ...run(`h${i % handlers}`), maxAttempts });
     fleet.submit(40).run();
     if (hasWorked) fleet.submit(160, bad).run();
+
     fleet.fate = (node, task) => failIf(node === 'n0' && task.options.priority < 0);
     fleet.submit(500, (i) => ({ ...bad(i), priority: -1 })).run(70_000);
     t.same(fleet.restart().loads(), [0, 10, 10, 10]);
+
     t.same(fleet.submit(10, { maxAttempts: 1 }).run(1).loads(), [10, 10, 10, 10], `${handlers}`);
   }
 });
@@ -465,6 +520,7 @@ t.test('a node that breaks after it has run all handlers fails few tasks', async
       const fleet = new Fleet(4);
       const options = (i: number): Options => ({ ...run(`h${(7 * i) % handlers}`), maxAttempts });
       fleet.submit(200, options).run();
+
       fleet.fate = (node) => failIf(node === 'n0');
       const { failed } = fleet.submit(300, options).run().state.counts;
       t.ok(
@@ -481,13 +537,16 @@ t.test('the only node that could run a task is not slowed', async (t) => {
     fleet.fate = (node) => failIf(node === 'large');
     fleet.submit(900, { resources: { memoryMiB: 1 } }).run(200_000);
     t.same([...fleet.everDegraded], ['large']);
+
     const { failed } = fleet.state.counts;
     fleet.submit(100, { ...only, maxAttempts: 1 }).run(300);
     t.equal(fleet.state.counts.failed - failed, 100);
   }
+
   const fleet = new Fleet(2);
   fleet.fate = (node) => failIf(node === 'n0');
   fleet.submit(300, { maxAttempts: 1 }).run(10_000);
+
   fleet.fate = () => 'ok';
   fleet.apply({ type: 'setDraining', nodeId: nodeId('n1'), draining: true });
   t.same(fleet.run(1).loads(), [10, 10], 'nor one that has become the only one');
@@ -504,6 +563,7 @@ t.test('a node that instances fill is no alternative to a slowed one', async (t)
     fleet.fate = (node) => failIf(node === 'n0');
     fleet.submit(10, on('n1')).run(1);
     fleet.submit(maxAttempts === 1 ? 100 : 5, { maxAttempts, priority: -1 }).run(19_000);
+
     const { pending } = fleet.state.counts;
     fleet.fate = () => 'ok';
     const loads = fleet.fill('n1').run(1100).loads();
@@ -517,9 +577,11 @@ t.test('failure rates count towards the limit of the nodes, and end with the wor
   fleet.fate = () => 'fail';
   const { state } = fleet.submit(1, { maxAttempts: 1 }).run().restart();
   t.equal(state.health.rates, 2);
+
   state.usage.nodeBytes = getNodeLimit(state) - 2 * FAILURE_RATE_BYTES;
   fleet.submit(1, run('other')).run();
   t.equal(checkNodeSpace(state, 1)?.usedBytes, getNodeLimit(state), 'and no further');
+
   fleet.restart().apply(register('n0', { incarnation: 'restarted' }));
   t.equal(fleet.state.health.rates, 0);
 });
@@ -531,6 +593,7 @@ t.test('the cluster is at full speed within seconds after an outage', async (t) 
         const name = `${handlers} handlers, ${runMs} ms, one node busy: ${isOneBusy}`;
         const fleet = Object.assign(new Fleet(4), { runMs: 1e9 });
         if (isOneBusy) fleet.submit(10, on('n3')).run(1);
+
         fleet.runMs = runMs;
         fleet.fate = () => 'fail';
         for (let i = 0; i < 20; i++) {
@@ -539,6 +602,7 @@ t.test('the cluster is at full speed within seconds after an outage', async (t) 
           fleet.at = until;
           fleet.apply();
         }
+
         fleet.fate = () => 'ok';
         fleet.submit(240, (i) => run(`h${i % handlers}`));
         t.same(fleet.run(4999).loads(), [10, 10, 10, 10], name);
@@ -550,6 +614,7 @@ t.test('tasks that fail at random cost nodes of one slot little time', async (t)
   const fleet = Object.assign(new Fleet(4, undefined, 1), { runMs: 1000, failMs: 1000 });
   fleet.fate = (_, { queuedSeq }) => failIf(draw(queuedSeq) < 0.4);
   fleet.submit(800, { maxAttempts: 1 }).run();
+  // Without any slowing, 800 tasks of a second take 200 s on four slots.
   t.ok(fleet.at - START < 1.1 * 200_000, `${fleet.at - START} ms`);
 });
 
@@ -561,6 +626,7 @@ t.test('tasks of 1 ms that fail at random cost little time', async (t) => {
   ] as const) {
     const fleet = Object.assign(new Fleet(4, undefined, slots), { runMs: 1, failMs: 1 });
     fleet.fate = (_, { queuedSeq }) => failIf(draw(queuedSeq) < share);
+
     const ms = fleet.submit(2000, { maxAttempts: 1 }).run().at - START;
     t.ok(ms <= (1.1 * 500) / slots, `${share} on ${slots} slots: ${ms} ms`);
     t.same([...fleet.everDegraded], []);
@@ -574,6 +640,7 @@ t.test('a rejected task waits for a node that differs, at no cost', async (t) =>
   ] as const) {
     const fleet = new Fleet(nodes, (i) => (i === 2 ? variant : ''));
     fleet.fate = (node) => (node === 'n2' ? 'ok' : 'reject');
+
     fleet.submit(100, { maxAttempts: 1 }).run(1000).restart().run();
     t.equal(fleet.state.counts.succeeded, 100);
   }
@@ -589,9 +656,11 @@ t.test('a rejected task fails when no node is left to try, or after eight moves'
     fleet.fate = () => 'reject';
     t.match(fleet.submit(1).run().state, { epoch: starts, counts: { failed: 1 } });
   }
+
   const fleet = new Fleet(2);
   fleet.fate = (node) => (node === 'n1' ? 'ok' : 'reject');
   fleet.submit(30).run(1000);
+
   fleet.apply({ type: 'setDraining', nodeId: nodeId('n1'), draining: true });
   t.equal(fleet.run(1000).state.counts.failed, 20, 'the node that they waited for is gone');
 });
@@ -600,9 +669,11 @@ t.test('a short task backfills behind one that waits although a broken node is f
   const fleet = new Fleet(2);
   fleet.fate = (node) => (node === 'n0' ? 'fail' : 'ok');
   fleet.submit(9, { ...on('n1'), timeout: 60_000 }).run(1);
+
   // These slow n0, and then reserve the last slot of n1.
   fleet.submit(30, (i) => ({ ...run(`h${i % 2}`), maxAttempts: 1, resources: { slots: 2 } }));
   fleet.run(10_000);
+
   fleet.submit(2, (i) => ({ ...run('h0'), maxAttempts: 1, timeout: i === 0 ? 0 : 30_000 })).run(1);
   t.strictSame(
     ['t40', 't41'].map((id) => fleet.state.tasks.get(taskId(id))?.status.nodeId),

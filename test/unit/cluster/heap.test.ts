@@ -23,33 +23,31 @@ t.test(
             item.index = index;
           },
         );
-        const held: Item[] = [];
-        for (const one of operations) {
-          if (one.do === 'push') {
-            const item = { key: one.key, index: -1 };
-            held.push(item);
+        const expected: Item[] = [];
+
+        for (const step of operations) {
+          if (step.do === 'push') {
+            const item = { key: step.key, index: -1 };
+            expected.push(item);
             heap.push(item);
-          } else if (held.length === 0) {
+          } else if (expected.length === 0) {
             if (heap.remove() !== undefined) return false;
-          } else if (one.do === 'remove') {
-            const [item] = held.splice(one.at % held.length, 1) as [Item];
+          } else if (step.do === 'remove') {
+            const [item] = expected.splice(step.at % expected.length, 1) as [Item];
             if (heap.remove(item.index) !== item || item.index !== -1) return false;
           } else {
-            (heap.first as Item).key += one.by;
+            (heap.first as Item).key += step.by;
             heap.firstChanged();
           }
-          if (
-            heap.items.length !== held.length ||
-            held.some((item) => heap.items[item.index] !== item)
-          )
-            return false;
-          if (
-            heap.first?.key !==
-            (held.length === 0 ? undefined : Math.min(...held.map(({ key }) => key)))
-          )
-            return false;
+
+          if (heap.items.length !== expected.length) return false;
+          if (expected.some((item) => heap.items[item.index] !== item)) return false;
+          const keys = expected.map(({ key }) => key);
+          const smallestKey = keys.length === 0 ? undefined : Math.min(...keys);
+          if (heap.first?.key !== smallestKey) return false;
         }
-        const sorted = held.map(({ key }) => key).sort((a, b) => a - b);
+
+        const sorted = expected.map(({ key }) => key).sort((a, b) => a - b);
         return sorted.every((key) => heap.remove()?.key === key) && heap.first === undefined;
       }),
       { numRuns: 500, seed: 1 },

@@ -1,3 +1,5 @@
+/** Drives the replicated state machine directly, and builds the commands that tests apply. */
+
 import assert from 'node:assert/strict';
 import { toStoredPayload } from '../../../src/cluster/codec/payload.js';
 import { decodePack, FINISHED_RANGE } from '../../../src/cluster/codec/records.js';
@@ -63,6 +65,7 @@ export class Replica {
     readonly changes: ReturnType<typeof takeChanges>['changes'];
   }[] = [];
 
+  /** Looks up a written record, such as a pack of finished tasks. */
   readonly finished = (key: string): Uint8Array | undefined => this.records.get(key);
 
   state: ClusterState = { ...createState(undefined, this.finished), version: NEWEST_VERSION };
@@ -77,8 +80,7 @@ export class Replica {
 
   /** Skips the invariants, whose check scans the whole state. */
   applyUnchecked(batch: CommandBatch, index = this.state.revision + 1): ApplyResult {
-    const applied = applyBatch(this.state, batch, revision(index), this.finished);
-    return applied;
+    return applyBatch(this.state, batch, revision(index), this.finished);
   }
 
   /** Starts a write. Its records cannot be read yet. */
@@ -122,12 +124,14 @@ export class Replica {
     const text = liveRecords(this.state).map(
       ({ key, value }) => `${key} ${Buffer.from(value as Uint8Array).toString('utf8', 1)}`,
     );
+
     const ids = new Set<TaskId>(
       [...this.state.finished.unflushed.values()].flatMap((pack) => pack.header.ids),
     );
     for (const [key, value] of this.records)
       if (key >= FINISHED_RANGE.gte && key < FINISHED_RANGE.lt)
         for (const task of decodePack(value)) ids.add(task.id);
+
     const tasks: Task[] = [...this.state.tasks.values()];
     for (const id of [...ids].sort()) {
       if (this.state.tasks.has(id)) continue;
@@ -136,12 +140,14 @@ export class Replica {
       text.push(`finished ${JSON.stringify(task)}`);
       tasks.push(task);
     }
+
     for (const payload of tasks.flatMap(payloadsOf).sort((a, b) => a.id - b.id))
       text.push(`payload ${payload.id} ${JSON.stringify(this.readPayload(payload))}`);
+
     const reader = { state: this.state, lookup: this.finished };
-    for (const task of tasks
-      .filter(({ status }) => status.history)
-      .sort((a, b) => a.queuedSeq - b.queuedSeq))
+    const withHistory = tasks.filter(({ status }) => status.history);
+    withHistory.sort((a, b) => a.queuedSeq - b.queuedSeq);
+    for (const task of withHistory)
       text.push(JSON.stringify(readHistory(reader, task, { from: 0, valuesFrom: 0 }, 1 << 16)));
     return text.join('\n');
   }
@@ -182,6 +188,7 @@ export class Cluster {
   readonly restarted = new Replica();
   index = 0;
   at = 1_000_000;
+  /** The events of the latest batch. */
   events: ClusterEvent[] = [];
 
   get state(): ClusterState {
@@ -197,6 +204,7 @@ export class Cluster {
     this.index++;
     const batch: CommandBatch = { at: this.at, commands };
     const { outcomes, events } = this.leader.apply(batch, this.index);
+
     const bytes = encodeBatch(batch);
     for (const replica of [this.follower, this.restarted]) {
       assert.deepEqual(
@@ -205,16 +213,19 @@ export class Cluster {
         'every replica comes to the same outcomes and events',
       );
     }
+
     this.restarted.restart();
     this.restarted.state.tasks.texts.drop(0);
     const dump = this.leader.dump();
     assert.equal(this.follower.dump(), dump, 'a follower has the same state');
     assert.equal(this.restarted.dump(), dump, 'a restarted replica has the same state');
+
     this.events = events;
     for (const { code } of outcomes) Cluster.codes.add(code);
     return outcomes;
   }
 
+  /** Applies one command, asserts that its outcome has `code`, and returns the outcome. */
   one<Code extends Outcome['code']>(
     command: Command,
     code: Code,
@@ -224,6 +235,7 @@ export class Cluster {
     return outcome as Extract<Outcome, { code: Code }>;
   }
 
+  /** Advances the clock. The state notices only when the next batch is applied. */
   wait(ms: number): this {
     this.at += ms;
     return this;
@@ -288,7 +300,7 @@ export class Cluster {
 
   reportAs(
     node: string,
-    under: number,
+    ofSession: number,
     id: string,
     ofEpoch: number,
     state: ReportItem['state'],
@@ -298,7 +310,7 @@ export class Cluster {
       {
         type: 'report',
         nodeId: nodeId(node),
-        session: session(under),
+        session: session(ofSession),
         items: [item(id, ofEpoch, state, result)],
       },
       'reported',
@@ -325,7 +337,8 @@ export class Cluster {
 }
 
 export const handler = { type: 'handler', name: 'work', input: null } as const;
-/** As the API does, it makes a payload of an input that is large, or bytes. */
+
+/** A submit command. As in the API, a large or binary input becomes a payload. */
 export function submit(id: string, request: Partial<SpecRequest> = {}): Command {
   const task = specFromRequest({ run: handler, ...request }, taskId(id));
   const encoded = request.run?.type === 'handler' && encodeValue(request.run.input);
@@ -373,11 +386,12 @@ export function register(
     incarnation,
     metrics: null,
     held: held.map(
-      ([of, ofEpoch]): LocalAttempt => ({ taskId: taskId(of), epoch: epoch(ofEpoch) }),
+      ([heldId, ofEpoch]): LocalAttempt => ({ taskId: taskId(heldId), epoch: epoch(ofEpoch) }),
     ),
   };
 }
 
+/** An empty result. */
 export const NOTHING: AttemptResult = {
   exitCode: null,
   signal: null,
@@ -392,6 +406,7 @@ export const NOTHING: AttemptResult = {
   nonRetryable: false,
 };
 
+/** What a worker reports about one attempt. */
 export const item = (
   id: string,
   ofEpoch: number,

@@ -1,3 +1,8 @@
+/**
+ * A task does not spend its last attempt on a node that fails most such tasks. These tests cover
+ * how long the task waits for another node, in virtual time (see fleet.ts).
+ */
+
 import { listTrouble } from '../../../src/manager/alerts/trouble.js';
 import { taskId } from '../../../src/model/ids.js';
 import type { Task } from '../../../src/model/model.js';
@@ -14,6 +19,7 @@ function withBadInputs(count: number, options: Parameters<Fleet['submit']>[1] = 
   fleet.fate = (_, task) => failIf(task.options.maxLostAttempts > 0);
   return fleet.submit(count, options).run(2 * MINUTE);
 }
+
 /** The tasks that succeed in `withBadInputs`. */
 const GOOD = { maxLostAttempts: 0 };
 
@@ -23,6 +29,7 @@ t.test('a node that breaks during a backlog fails few of 200 tasks', async (t) =
       for (const runMs of [10 * MINUTE, 30 * MINUTE]) {
         const fleet = Object.assign(new Fleet(4, undefined, slots), { runMs });
         fleet.fate = (node, _, ms) => failIf(node === 'n0' && ms > 1.5 * runMs);
+
         for (let i = 0; i < 40; i++) fleet.submit(1).run(gapMs);
         const { failed, pending } = fleet.submit(160).run(HOUR).restart().run(1e9).state.counts;
         t.ok(
@@ -66,6 +73,7 @@ t.test('tasks that keep overtaking bad inputs on a peer do not prolong the hour'
   const fleet = Object.assign(new Fleet(2, undefined, 2), { runMs: 10 * MINUTE });
   fleet.fate = (_, task) => failIf(task.options.priority === 0);
   fleet.submit(40, { priority: 5, ...on('n1') }).run(9 * MINUTE);
+
   t.equal(fleet.submit(20).run(59 * MINUTE).state.counts.failed, 0);
   t.equal(fleet.restart().run(15 * MINUTE).state.counts.failed, 20);
 });
@@ -77,7 +85,9 @@ t.test('after a short outage, tasks without a timeout meet their deadline', asyn
     [20, 2 * MINUTE, 24],
   ] as const) {
     const fleet = Object.assign(new Fleet(2), { runMs: peerBusyMs });
-    fleet.submit(10, { ...run('other'), ...on('n1') }).run(MINUTE).runMs = 10 * MINUTE;
+    fleet.submit(10, { ...run('other'), ...on('n1') }).run(MINUTE);
+    fleet.runMs = 10 * MINUTE;
+
     fleet.fate = (_, __, ms) => failIf(ms < MINUTE + 2000);
     fleet.submit(count, { deadline: fleet.at + minutes * MINUTE }).run(2 * HOUR);
     t.equal(fleet.state.counts.succeeded, 10 + count, `${minutes} minutes`);
@@ -88,12 +98,14 @@ t.test('an alert and the explanation name the node, while tasks wait', async (t)
   for (const group of ['', 'tenant']) {
     const fleet = withBadInputs(20, { group });
     const { state } = fleet;
+
     t.match(listTrouble(state), [{ code: 'nodeFailing', subject: 'n0', text: /handler work/ }]);
     t.same(listTrouble(state, ['other']), []);
     t.match(explain(state, state.tasks.get(taskId('t20')) as Task), {
       pendingReason: 'nodeSlowed',
       summary: /Node n0 has room, but fails most such tasks/,
     });
+
     t.same(listTrouble(fleet.run(HOUR).state), []);
   }
 });
@@ -108,6 +120,7 @@ t.test('a last attempt starts in time for its deadline', async (t) => {
     const urgent = { deadline: START + deadline * MINUTE, timeout };
     const fleet = withBadInputs(300, (i) => (i === 0 || i === 299 ? urgent : {}));
     fleet.fate = () => 'failForGood';
+
     t.equal(fleet.run((minutes - 3) * MINUTE).state.counts.failed, 0);
     t.equal(fleet.run(2 * MINUTE).state.counts.failed, 2);
   }
@@ -121,6 +134,7 @@ t.test('a last attempt returns to its node once such work has succeeded there', 
   ] as const) {
     const fleet = withBadInputs(bad, { group });
     t.equal(fleet.starts['n0'], 2 * bad);
+
     fleet
       .submit(good, { ...GOOD, group })
       .run(100)
@@ -128,6 +142,7 @@ t.test('a last attempt returns to its node once such work has succeeded there', 
       .run(MINUTE);
     t.match(fleet.state.counts, { succeeded: good, failed: bad });
   }
+
   // 0.3.0 stopped at 2, so that any task with two passing errors waited for the full node.
   t.equal(withBadInputs(1).starts['n0'], 3, 'one task alone says nothing about a node');
 });
@@ -144,6 +159,7 @@ t.test('a few tasks keep their last attempts, but one is too few for a verdict',
       for (const handlers of [1, 100]) {
         const fleet = Object.assign(new Fleet(4, undefined, 2), { runMs: 30 * MINUTE });
         fleet.fate = (node) => failIf(broken.includes(node));
+
         const count = 2 * (4 - broken.length) + spare;
         const { failed } = fleet.submit(count, (i) => run(`h${i % handlers}`)).run(1e9)
           .state.counts;
@@ -166,6 +182,7 @@ t.test('a broken node fails long tasks with one attempt that find no other slot'
   ]) {
     const fleet = Object.assign(new Fleet(4, undefined, slots), { runMs });
     fleet.fate = (node) => failIf(node === 'n0');
+
     fleet.submit(count, { maxAttempts: 1 }).run(10 * runMs);
     const { failed, succeeded } = fleet.restart().run(1e11).state.counts;
     const name = `${slots} slots, ${runMs} ms: ${failed} of ${count} fail, at most ${before} in 0.3.0`;
@@ -178,6 +195,7 @@ t.test('a repaired node is back within seven run times and one pause', async (t)
     const fleet = Object.assign(new Fleet(4, undefined, 4), { runMs });
     fleet.fate = (node) => failIf(node === 'n0');
     fleet.submit(450, { maxAttempts: 1 }).run(20 * runMs);
+
     fleet.fate = () => 'ok';
     // Unlike in 0.3.0, a backlog of long tasks has failed by now (see above).
     fleet.submit(300, { maxAttempts: 1 });
@@ -190,6 +208,7 @@ t.test('work that keeps running on a node is exempt from its verdict on mixed wo
   const fleet = Object.assign(new Fleet(2), { runMs: 1e9 });
   fleet.fate = (_, task) => failIf(task.options.maxAttempts === 1);
   fleet.submit(10, on('n1')).submit(1, on('n0')).run(1);
+
   fleet.submit(100, (i) => ({ ...run(`h${i}`), maxAttempts: 1 })).run(100_000);
   t.equal(fleet.state.health.outliers.size, 1);
   t.same(fleet.submit(9).run(1).loads(), [10, 10]);

@@ -1,3 +1,5 @@
+/** The digest by which managers compare their states. It covers the content, not the layout. */
+
 import * as codec from '../../../src/cluster/codec/records.js';
 import { COMPARED_RANGES } from '../../../src/cluster/state/logical.js';
 import { RESTORE_RANGES } from '../../../src/cluster/state/restore.js';
@@ -45,6 +47,7 @@ t.test('the digest does not depend on when and how a replica writes', async (t) 
     { type: 'deleteTask', taskId: taskId('t60'), retryWindowMs: 60_000 },
     { type: 'purge', upTo: 10, seqs: [20, 21, 22, 23, 24, 25, 26, 27] },
   ];
+
   const replicas = [1, 7, commands.length].map((writeEvery) => {
     const replica = new Replica();
     for (const [n, command] of commands.entries()) {
@@ -57,6 +60,7 @@ t.test('the digest does not depend on when and how a replica writes', async (t) 
     replica.restart();
     return replica.records;
   });
+
   t.equal(new Set(replicas.map(({ size }) => size)).size, 3, 'their records differ');
   t.equal(new Set(replicas.map((records) => digestOf(records))).size, 1);
 
@@ -70,6 +74,7 @@ t.test('the digest does not depend on when and how a replica writes', async (t) 
     [],
     'all records but event packs count',
   );
+
   const edit = (from: string, to: string): Records =>
     Array.from(records, ([key, value]) => [
       key,
@@ -91,10 +96,11 @@ t.test('every kind of entity counts, also one that this build does not know', as
     );
     t.not(digestOf([[gte, Uint8Array.of(1)]]), digestOf([[gte, Uint8Array.of(2)]]), gte);
   }
-  const of = (key: string, value: unknown): string => digestOf([[key, json(value)]]);
-  t.equal(of('new/1', { a: 1, b: [2] }), of('new/1', { b: [2], a: 1 }));
-  t.not(of('new/1', { a: 1, b: [2] }), of('new/1', { a: 1, b: [3] }));
-  t.not(of('new/1', { a: 1 }), of('new/2', { a: 1 }));
+
+  const digestOfRecord = (key: string, value: unknown): string => digestOf([[key, json(value)]]);
+  t.equal(digestOfRecord('new/1', { a: 1, b: [2] }), digestOfRecord('new/1', { b: [2], a: 1 }));
+  t.not(digestOfRecord('new/1', { a: 1, b: [2] }), digestOfRecord('new/1', { a: 1, b: [3] }));
+  t.not(digestOfRecord('new/1', { a: 1 }), digestOfRecord('new/2', { a: 1 }));
 });
 
 t.test('every field of every table counts, unless it has its default', async (t) => {
@@ -119,11 +125,14 @@ t.test('every field of every table counts, unless it has its default', async (t)
     ],
     setting: [DEFAULT_SETTINGS, (settings) => [['m', json({ revision: 1, settings })]]],
   };
+
   for (const [label, [table, toRecords]] of Object.entries(tables)) {
     const plain = digestOf(toRecords({}));
     t.equal(digestOf(toRecords(table)), plain, `${label}: as an older build has written it`);
-    const getOther = (name: string): unknown =>
-      name === 'attempts' ? [NEW_ATTEMPT] : name === 'result' ? NO_RESULT : 'other';
+    const getOther = (name: string): unknown => {
+      if (name === 'attempts') return [NEW_ATTEMPT];
+      return name === 'result' ? NO_RESULT : 'other';
+    };
     t.same(
       Object.keys(table).filter(
         (name) => digestOf(toRecords({ [name]: getOther(name) })) === plain,
@@ -132,6 +141,7 @@ t.test('every field of every table counts, unless it has its default', async (t)
       label,
     );
   }
+
   const withValue = (text: string): string =>
     digestOf(pack(withStatus(TASK, { result: { ...NO_RESULT, payload: text } })));
   t.not(withValue('9007199254740993'), withValue('9007199254740992'), 'numbers are exact');
@@ -149,6 +159,7 @@ t.test(
       ['p', json([['mail', 7]])],
       ['x/1', Uint8Array.of(1, 2, 3)],
     ];
+
     t.equal(digestOf(records), '4f1154ec760d24802771e4fac328d9e3');
     t.not(digestOf(records, 2), digestOf(records));
   },

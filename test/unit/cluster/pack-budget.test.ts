@@ -1,4 +1,7 @@
-/** Due work on tasks that are scattered over a backlog: what one batch reads, on every replica. */
+/**
+ * One batch may read only a limited number of packs (records of several tasks). Work on tasks that
+ * are scattered over a backlog therefore takes several batches, the same on every replica.
+ */
 import assert from 'node:assert/strict';
 import type { Command } from '../../../src/model/command.js';
 import { epoch, nodeId, session, taskId } from '../../../src/model/ids.js';
@@ -10,7 +13,7 @@ import { array, job } from './refusals/story.js';
 const COUNT = 150;
 const RUN = { run: { ...handler, input: 'x'.repeat(2000) } };
 const IDS = Array.from({ length: COUNT }, (_, index) => taskId(`t${index}`));
-const N = nodeId('n');
+const NODE = nodeId('n');
 const cancel = (id: string): Command => ({ type: 'cancel', taskId: taskId(id), reason: '' });
 
 /** One replica holds all its texts. The other is restarted before each batch, and holds none. */
@@ -21,6 +24,7 @@ function open(version = NEWEST_VERSION.number) {
   const apply = (at: number, commands: Command[] = []) =>
     replicas.map((replica) => replica.applyUnchecked({ at, commands }).outcomes)[0];
   apply(1, [{ type: 'updateSettings', settings: { maxStateBytes: 32 << 20 } }]);
+
   return {
     state: live.state,
     apply,
@@ -62,6 +66,7 @@ for (const [what, version, gap, batches] of [
 ] as const)
   t.test(what, async (t) => {
     const { scatter, drain } = open(version);
+
     scatter(withDeadline, gap);
     t.equal(drain(countUnfinished).length, batches);
   });
@@ -69,7 +74,8 @@ for (const [what, version, gap, batches] of [
 t.test('an overdue task that waits for its batch does not start', async (t) => {
   const { scatter, apply, state } = open();
   scatter(withDeadline);
-  const pairs = ['t149', 't149-0'].map((id) => ({ taskId: taskId(id), nodeId: N }));
+
+  const pairs = ['t149', 't149-0'].map((id) => ({ taskId: taskId(id), nodeId: NODE }));
   t.match(
     apply(5000, [register('n', { capacity: { slots: 2 } }), { type: 'assign', pairs }])?.[1],
     { epochs: [0, 1] },
@@ -82,12 +88,14 @@ t.test('the scattered dependents of a task end in several batches', async (t) =>
   apply(1, [submit('root')]);
   const links = { dependsOn: [taskId('root')] };
   scatter((id) => ({ type: 'submit', task: withOptions(job(id, RUN), { links }) }));
+
   t.equal(drain(countUnfinished, [cancel('root')]).length, 3);
 });
 
 t.test('scattered sleeps end in several batches', async (t) => {
   const { scatter, drain, apply, state } = open();
   scatter((id) => submit(id, RUN));
+
   const write = {
     seq: 1,
     values: [],
@@ -99,11 +107,12 @@ t.test('scattered sleeps end in several batches', async (t) => {
   );
   apply(1, [
     register('n', { capacity: { slots: COUNT } }),
-    { type: 'assign', pairs: IDS.map((id) => ({ taskId: id, nodeId: N })) },
+    { type: 'assign', pairs: IDS.map((id) => ({ taskId: id, nodeId: NODE })) },
   ]);
   apply(1, [
-    { type: 'report', nodeId: N, session: session(state.nodes.get(N)?.session ?? 0), items },
+    { type: 'report', nodeId: NODE, session: session(state.nodes.get(NODE)?.session ?? 0), items },
   ]);
+
   t.same(
     drain(({ histories }) => Number(histories.dueAt <= 5000)),
     [0, 0, 1],
@@ -120,6 +129,7 @@ t.test('the retry of members that have ended far apart takes several batches', a
     1,
     members.flatMap((id) => [cancel(id), ...others(id)]),
   );
+
   const countEnded = ({ tasks }: Replica['state']) => members.filter((id) => !tasks.has(id)).length;
   t.same(drain(countEnded, [{ type: 'retry', taskId: taskId('a') }]), [128, 22]);
 });

@@ -13,70 +13,81 @@ const resume = (queue: string | null = null): Command => ({ type: 'resume', queu
 const resize = { run: { type: 'handler', name: 'resize', input: null } } as const;
 
 t.test('pausing a queue holds its tasks, and others still run', async (t) => {
-  const c = new Cluster();
-  c.register('n', { capacity: { slots: 9 } });
-  c.submit('before', resize);
-  c.place();
-  c.one(pause('resize'), 'ok');
-  const sinceMs = c.at;
-  c.wait(5).one(pause('resize'), 'ok');
-  t.same([...c.state.paused], [['resize', sinceMs]]);
-  c.submit('a', resize);
-  c.submit('b');
-  t.same(c.place(), { b: 'n' });
+  const cluster = new Cluster();
+  cluster.register('n', { capacity: { slots: 9 } });
+  cluster.submit('before', resize);
+  cluster.place();
+
+  cluster.one(pause('resize'), 'ok');
+  const sinceMs = cluster.at;
+  cluster.wait(5).one(pause('resize'), 'ok');
+  t.same([...cluster.state.paused], [['resize', sinceMs]]);
+
+  cluster.submit('a', resize);
+  cluster.submit('b');
+  t.same(cluster.place(), { b: 'n' });
   t.same(
-    c.one({ type: 'assign', pairs: [{ taskId: taskId('a'), nodeId: nodeId('n') }] }, 'assigned')
-      .epochs,
+    cluster.one(
+      { type: 'assign', pairs: [{ taskId: taskId('a'), nodeId: nodeId('n') }] },
+      'assigned',
+    ).epochs,
     [0],
   );
-  t.match(explain(c.state, c.task('a')), {
+  t.match(explain(cluster.state, cluster.task('a')), {
     summary: /Its queue is paused since 1000000/,
     unblock: [/quorate queues resume resize/],
   });
   t.equal(
-    longestWaitSinceMs(c.state.queues, c.state.paused),
+    longestWaitSinceMs(cluster.state.queues, cluster.state.paused),
     null,
     'a paused task does not count as waiting for a node',
   );
-  c.report('before', 'succeeded');
-  c.one(resume('resize'), 'ok');
-  t.same(c.events, [{ type: 'placeable' }]);
-  t.same(c.place(), { a: 'n' });
+
+  cluster.report('before', 'succeeded');
+  cluster.one(resume('resize'), 'ok');
+  t.same(cluster.events, [{ type: 'placeable' }]);
+  t.same(cluster.place(), { a: 'n' });
 });
 
 t.test(
   'pausing everything includes programs, and a queue paused by name stays paused',
   async (t) => {
-    const c = new Cluster();
-    c.register('n', { capacity: { slots: 9 } });
-    c.submit('program', { run: { type: 'exec', argv: ['true'] } });
-    c.submit('a', resize);
-    c.apply(pause('resize'), pause());
-    t.same(c.place(), {});
-    t.match(explain(c.state, c.task('program')), {
+    const cluster = new Cluster();
+    cluster.register('n', { capacity: { slots: 9 } });
+    cluster.submit('program', { run: { type: 'exec', argv: ['true'] } });
+    cluster.submit('a', resize);
+
+    cluster.apply(pause('resize'), pause());
+    t.same(cluster.place(), {});
+    t.match(explain(cluster.state, cluster.task('program')), {
       summary: /The whole cluster is paused/,
       unblock: [/quorate resume\./],
     });
-    c.one(resume(), 'ok');
-    t.same(c.place(), { program: 'n' });
-    c.one(resume('resize'), 'ok');
-    t.same(c.place(), { a: 'n' });
+
+    cluster.one(resume(), 'ok');
+    t.same(cluster.place(), { program: 'n' });
+
+    cluster.one(resume('resize'), 'ok');
+    t.same(cluster.place(), { a: 'n' });
   },
 );
 
 t.test('a paused quarantined task is not retried', async (t) => {
-  const c = new Cluster();
-  const worker = (start: number) => c.register('n', { incarnation: `worker.${start}` });
-  worker(1);
-  c.submit('a');
-  c.place();
-  worker(2);
-  c.place();
-  worker(3);
-  c.one(pause('work'), 'ok');
-  t.same(c.place(), {});
-  c.one(resume('work'), 'ok');
-  t.same(c.place(), { a: 'n' });
+  const cluster = new Cluster();
+  const startWorker = (start: number) => cluster.register('n', { incarnation: `worker.${start}` });
+
+  startWorker(1);
+  cluster.submit('a');
+  cluster.place();
+  startWorker(2);
+  cluster.place();
+  startWorker(3);
+
+  cluster.one(pause('work'), 'ok');
+  t.same(cluster.place(), {});
+
+  cluster.one(resume('work'), 'ok');
+  t.same(cluster.place(), { a: 'n' });
 });
 
 t.test('at most 1000 queues can be paused', async (t) => {

@@ -29,11 +29,15 @@ const upsert = (settings: QueuePatch, name = 'work', merge = false): Command => 
 const cancel = (id: string): Command => ({ type: 'cancel', taskId: taskId(id), reason: '' });
 const retry = (id: string): Command => ({ type: 'retry', taskId: taskId(id) });
 const ids = (prefix: string, count: number) => Array.from({ length: count }, (_, n) => prefix + n);
-const many = (prefix: string, count: number, request: Partial<SpecRequest> = { group: prefix }) =>
-  ids(prefix, count).map((id) => submit(id, request));
+const submitMany = (
+  prefix: string,
+  count: number,
+  request: Partial<SpecRequest> = { group: prefix },
+) => ids(prefix, count).map((id) => submit(id, request));
 const rate = (max: number, per: number, burst = max) => ({ rateLimit: { max, per, burst } });
 
-class Queues extends Cluster {
+/** A cluster with one node of `slots` slots, to which `commands` have been applied. */
+class QueueCluster extends Cluster {
   constructor(slots: number, ...commands: Command[]) {
     super();
     this.register('n', { capacity: { slots } });
@@ -47,7 +51,7 @@ class Queues extends Cluster {
     return Object.keys(this.place());
   }
 
-  /** The same for a node with free slots: `apply` must reject all other tasks too. */
+  /** Like `start`, for a node with free slots. Checks that `apply` rejects all other tasks. */
   startAll(): string[] {
     const started = this.start();
     const pairs = [...this.state.tasks.values()].map((task) => ({
@@ -81,101 +85,129 @@ const SCOPES = {
 };
 for (const [scope, limit] of Object.entries(SCOPES)) {
   t.test(`${scope}: a cancelled or timed out attempt counts until it has stopped`, async (t) => {
-    const c = new Queues(
+    const cluster = new QueueCluster(
       9,
       limit({ concurrency: 1 }),
-      ...many('a', 3, { group: 'a', timeout: 10, maxAttempts: 1 }),
+      ...submitMany('a', 3, { group: 'a', timeout: 10, maxAttempts: 1 }),
     );
-    t.same(c.startAll(), ['a0']);
-    c.apply(cancel('a0'));
-    t.same(c.startAll(), []);
-    c.report('a0', 'cancelled');
-    t.same(c.startAll(), ['a1']);
-    c.apply({ type: 'timeoutAttempt', taskId: taskId('a1'), epoch: c.task('a1').status.epoch });
-    t.same(c.startAll(), []);
-    c.apply({ type: 'loseNode', nodeId: nodeId('n'), session: c.node('n').session, reason: '' });
-    c.register('n');
-    t.same(c.startAll(), ['a2'], 'or until its node is lost');
+    t.same(cluster.startAll(), ['a0']);
+
+    cluster.apply(cancel('a0'));
+    t.same(cluster.startAll(), []);
+
+    cluster.report('a0', 'cancelled');
+    t.same(cluster.startAll(), ['a1']);
+
+    cluster.apply({
+      type: 'timeoutAttempt',
+      taskId: taskId('a1'),
+      epoch: cluster.task('a1').status.epoch,
+    });
+    t.same(cluster.startAll(), []);
+
+    cluster.apply({
+      type: 'loseNode',
+      nodeId: nodeId('n'),
+      session: cluster.node('n').session,
+      reason: '',
+    });
+    cluster.register('n');
+    t.same(cluster.startAll(), ['a2'], 'or until its node is lost');
   });
 
   t.test(`retried tasks obey the concurrency of their ${scope}`, async (t) => {
-    const c = new Queues(9, limit({ concurrency: 1 }), ...many('a', 4));
-    c.register('m');
-    t.same(c.startAll(), ['a0']);
+    const cluster = new QueueCluster(9, limit({ concurrency: 1 }), ...submitMany('a', 4));
+    cluster.register('m');
+    t.same(cluster.startAll(), ['a0']);
+
     const rest = ids('a', 4).slice(1);
-    c.apply(...rest.map(cancel), ...rest.map(retry));
-    t.same(c.startAll(), []);
-    c.report('a0', 'succeeded');
-    t.same(c.run(3), rest);
+    cluster.apply(...rest.map(cancel), ...rest.map(retry));
+    t.same(cluster.startAll(), []);
+
+    cluster.report('a0', 'succeeded');
+    t.same(cluster.run(3), rest);
   });
 
   t.test(`${scope}: a changed concurrency takes effect in the next pass`, async (t) => {
-    const c = new Queues(9, limit({ concurrency: 1 }), ...many('a', 7));
-    c.start();
-    c.apply(limit({ concurrency: 5 }));
-    t.same(c.events, [{ type: 'placeable' }]);
-    t.equal(c.startAll().length, 4);
-    c.apply(limit({ concurrency: 2 }));
-    c.report('a0', 'succeeded');
-    t.same(c.startAll(), []);
+    const cluster = new QueueCluster(9, limit({ concurrency: 1 }), ...submitMany('a', 7));
+    cluster.start();
+
+    cluster.apply(limit({ concurrency: 5 }));
+    t.same(cluster.events, [{ type: 'placeable' }]);
+    t.equal(cluster.startAll().length, 4);
+
+    cluster.apply(limit({ concurrency: 2 }));
+    cluster.report('a0', 'succeeded');
+    t.same(cluster.startAll(), []);
   });
 
   t.test(`${scope}: starts and retries stay charged, and rejected starts are free`, async (t) => {
-    const c = new Queues(
+    const cluster = new QueueCluster(
       9,
       limit(rate(2, 2 * HOUR)),
       submit('a', { group: 'g', backoff: { delay: 0 } }),
     );
-    c.start();
-    c.report('a', 'failed');
-    t.same(c.start(), ['a']);
-    c.apply(cancel('a'));
-    c.report('a', 'cancelled');
-    c.apply({ type: 'purge', upTo: 1 });
-    c.apply(...many('g', 2));
-    t.same(c.startAll(), []);
-    t.equal(nextDueMs(c.state), c.at + HOUR);
-    t.same(c.wait(HOUR - 1).startAll(), []);
-    t.same(c.wait(1).startAll(), ['g0']);
+    cluster.start();
+    cluster.report('a', 'failed');
+    t.same(cluster.start(), ['a']);
+
+    cluster.apply(cancel('a'));
+    cluster.report('a', 'cancelled');
+    cluster.apply({ type: 'purge', upTo: 1 });
+    cluster.apply(...submitMany('g', 2));
+    t.same(cluster.startAll(), []);
+    t.equal(nextDueMs(cluster.state), cluster.at + HOUR);
+
+    t.same(cluster.wait(HOUR - 1).startAll(), []);
+    t.same(cluster.wait(1).startAll(), ['g0']);
   });
 
   t.test(`${scope}: a new rate applies at once, and the same rate grants nothing`, async (t) => {
-    const c = new Queues(99, limit(rate(12, HOUR)), ...many('a', 14));
-    t.equal(c.startAll().length, 12);
-    c.apply(limit(rate(12, HOUR)));
-    t.same(c.startAll(), []);
-    c.apply(limit(rate(10, 1000)));
-    t.same(c.startAll(), []);
-    t.same(c.wait(100).startAll(), ['a12']);
+    const cluster = new QueueCluster(99, limit(rate(12, HOUR)), ...submitMany('a', 14));
+    t.equal(cluster.startAll().length, 12);
+
+    cluster.apply(limit(rate(12, HOUR)));
+    t.same(cluster.startAll(), []);
+
+    cluster.apply(limit(rate(10, 1000)));
+    t.same(cluster.startAll(), []);
+    t.same(cluster.wait(100).startAll(), ['a12']);
   });
 
   t.test(
     `${scope}: no more than the burst starts after a pause or at a period's end`,
     async (t) => {
-      const c = new Queues(99, limit(rate(4, 1000, 2)), submit('first', { group: 'a' }));
-      c.start();
-      c.wait(999).apply(...many('a', 8));
+      const cluster = new QueueCluster(
+        99,
+        limit(rate(4, 1000, 2)),
+        submit('first', { group: 'a' }),
+      );
+      cluster.start();
+
+      cluster.wait(999).apply(...submitMany('a', 8));
       t.same(
-        [0, 2, 248].map((ms) => c.wait(ms).startAll().length),
+        [0, 2, 248].map((ms) => cluster.wait(ms).startAll().length),
         [2, 0, 1],
       );
-      c.apply({ type: 'pause', queue: 'work' }, limit(rate(4, 1000, 2)));
-      t.same(c.wait(3000).startAll(), [], 'an upsert does not resume');
-      c.apply({ type: 'resume', queue: 'work' });
-      t.equal(c.startAll().length, 2);
+
+      cluster.apply({ type: 'pause', queue: 'work' }, limit(rate(4, 1000, 2)));
+      t.same(cluster.wait(3000).startAll(), [], 'an upsert does not resume');
+
+      cluster.apply({ type: 'resume', queue: 'work' });
+      t.equal(cluster.startAll().length, 2);
     },
   );
 }
 
 t.test('the limits of a queue and of its groups both hold', async (t) => {
-  const c = new Queues(
+  const cluster = new QueueCluster(
     99,
     upsert({ ...rate(5, HOUR), perGroup: rate(1, HOUR) }),
-    ...many('a', 3),
-    ...many('b', 3),
-    ...many('x', 5, {}),
+    ...submitMany('a', 3),
+    ...submitMany('b', 3),
+    ...submitMany('x', 5, {}),
   );
-  t.same(c.startAll(), ['a0', 'b0', 'x0', 'x1', 'x2']);
+  t.same(cluster.startAll(), ['a0', 'b0', 'x0', 'x1', 'x2']);
 });
 
 t.test(
@@ -183,23 +215,26 @@ t.test(
   async (t) => {
     const tasks = [
       submit('late', { group: 'a', delay: HOUR }),
-      ...many('a', 2, { group: 'a', priority: 5 }),
+      ...submitMany('a', 2, { group: 'a', priority: 5 }),
     ];
-    const plain = new Queues(9, upsert({ perGroup: { concurrency: 1 } }), ...tasks);
+    const plain = new QueueCluster(9, upsert({ perGroup: { concurrency: 1 } }), ...tasks);
     t.same(plain.run(3), ['a0', 'a1', '']);
-    const c = new Queues(9, ...tasks, upsert({ ordered: true }));
-    t.same(c.startAll(), []);
-    t.match(findStartBlocker(c.state, c.task('a1') as TaskEntry, c.at), {
+
+    const cluster = new QueueCluster(9, ...tasks, upsert({ ordered: true }));
+    t.same(cluster.startAll(), []);
+    t.match(findStartBlocker(cluster.state, cluster.task('a1') as TaskEntry, cluster.at), {
       limit: 'ordered',
       ahead: 'late',
     });
-    t.same(c.wait(HOUR).startAll(), ['late']);
-    c.report('late', 'failed');
-    t.same(c.startAll(), [], 'the group waits for the backoff');
-    c.apply(cancel('late'));
-    t.ok(c.events.some(({ type }) => type === 'placeable'));
-    c.apply(retry('late'));
-    t.same(c.run(3), ['a0', 'a1', 'late'], 'a task that is retried on request goes last');
+
+    t.same(cluster.wait(HOUR).startAll(), ['late']);
+    cluster.report('late', 'failed');
+    t.same(cluster.startAll(), [], 'the group waits for the backoff');
+
+    cluster.apply(cancel('late'));
+    t.ok(cluster.events.some(({ type }) => type === 'placeable'));
+    cluster.apply(retry('late'));
+    t.same(cluster.run(3), ['a0', 'a1', 'late'], 'a task that is retried on request goes last');
   },
 );
 
@@ -212,28 +247,32 @@ t.test('an ordered group runs in the order of the array, whatever its tasks need
       run: { type: 'handler', name: 'work', input: n === 2 ? 'x'.repeat(70_000) : null },
     }),
   );
-  t.same(new Queues(9, upsert({ ordered: true }), ...tasks).run(20), ids('a', 20));
+  t.same(new QueueCluster(9, upsert({ ordered: true }), ...tasks).run(20), ids('a', 20));
 });
 
 t.test('a group is dropped only when it has no task and its whole burst', async (t) => {
-  const c = new Queues(9, upsert({ perGroup: { concurrency: 1, ...rate(1, 1000) } }));
-  const emptyBytes = stateBytes(c.state);
-  c.submit('a', { group: 'ü/\ud800' });
-  c.start();
-  c.wait(100 * HOUR).apply({ type: 'tick' });
-  c.submit('b', { group: 'ü/\ud800' });
-  t.same(c.startAll(), []);
-  c.report('a', 'succeeded');
-  c.run(1);
-  c.wait(999).apply({ type: 'tick' });
-  t.equal(c.view().groups, 1);
-  t.equal(nextDueMs(c.state), c.at + 1);
-  c.wait(1).apply({ type: 'tick' });
-  t.equal(stateBytes(c.state), emptyBytes);
-  c.apply({ type: 'resetQueue', name: 'work' });
-  t.equal(stateBytes(c.state), 0);
+  const cluster = new QueueCluster(9, upsert({ perGroup: { concurrency: 1, ...rate(1, 1000) } }));
+  const emptyBytes = stateBytes(cluster.state);
+
+  cluster.submit('a', { group: 'ü/\ud800' });
+  cluster.start();
+  cluster.wait(100 * HOUR).apply({ type: 'tick' });
+  cluster.submit('b', { group: 'ü/\ud800' });
+  t.same(cluster.startAll(), []);
+
+  cluster.report('a', 'succeeded');
+  cluster.run(1);
+  cluster.wait(999).apply({ type: 'tick' });
+  t.equal(cluster.view().groups, 1);
+  t.equal(nextDueMs(cluster.state), cluster.at + 1);
+
+  cluster.wait(1).apply({ type: 'tick' });
+  t.equal(stateBytes(cluster.state), emptyBytes);
+
+  cluster.apply({ type: 'resetQueue', name: 'work' });
+  t.equal(stateBytes(cluster.state), 0);
   t.same(
-    [...c.restarted.records.keys()].filter((key) => key.startsWith('q')),
+    [...cluster.restarted.records.keys()].filter((key) => key.startsWith('q')),
     [],
   );
 });
@@ -247,22 +286,27 @@ t.test('priority comes before groups and queues', async (t) => {
     }),
   );
   t.same(
-    new Queues(1, upsert({ perGroup: { concurrency: 1 } }), ...tasks).run(9),
+    new QueueCluster(1, upsert({ perGroup: { concurrency: 1 } }), ...tasks).run(9),
     ids('p', 9).reverse(),
   );
 });
 
 t.test('groups take turns', async (t) => {
-  t.same(new Queues(1, submit('a', { group: 'a' }), ...many('b', 1), ...many('a', 7)).run(3), [
-    'a',
-    'b0',
-    'a0',
-  ]);
+  t.same(
+    new QueueCluster(
+      1,
+      submit('a', { group: 'a' }),
+      ...submitMany('b', 1),
+      ...submitMany('a', 7),
+    ).run(3),
+    ['a', 'b0', 'a0'],
+  );
+
   const sizes = ids('a', 60).map((id, n) =>
     submit(id, { group: 'a', resources: { memoryMiB: n % 5 } }),
   );
   t.equal(
-    new Queues(1, ...sizes, ...many('b', 6)).run(12).at(-1),
+    new QueueCluster(1, ...sizes, ...submitMany('b', 6)).run(12).at(-1),
     'b5',
     'more kinds of tasks earn no more turns',
   );
@@ -270,11 +314,12 @@ t.test('groups take turns', async (t) => {
 
 t.test('one e-mail behind 250 transcodes gets the next free slot', async (t) => {
   for (const slots of [1, 4]) {
-    const c = new Queues(slots, ...many('t', 250, {}));
-    c.start();
-    c.submit('mail', { run: { type: 'handler', name: 'mail' } });
-    c.report('t0', 'succeeded');
-    t.same(c.start(), ['mail']);
+    const cluster = new QueueCluster(slots, ...submitMany('t', 250, {}));
+    cluster.start();
+
+    cluster.submit('mail', { run: { type: 'handler', name: 'mail' } });
+    cluster.report('t0', 'succeeded');
+    t.same(cluster.start(), ['mail']);
   }
 });
 
@@ -282,11 +327,12 @@ t.test('a stream of new queues or groups does not starve an old one', async (t) 
   // After a start, the old one waits for those that are waiting already: one more each time, as the
   // stream alone fills the slot. It also waits for the next new queue, or the next three new groups.
   for (const [option, lead] of Object.entries({ queue: 1, group: 3 })) {
-    const c = new Queues(1, ...many('old', 9));
+    const cluster = new QueueCluster(1, ...submitMany('old', 9));
     const started = ids('new', 12).flatMap((id) => {
-      c.submit(id, { [option]: id });
-      return c.run(1);
+      cluster.submit(id, { [option]: id });
+      return cluster.run(1);
     });
+
     const [first, second, third] = ids('old', 3).map((id) => started.indexOf(id)) as [
       number,
       number,
@@ -297,26 +343,29 @@ t.test('a stream of new queues or groups does not starve an old one', async (t) 
 });
 
 t.test('queues share the slots by weight', async (t) => {
-  const c = new Queues(
+  const cluster = new QueueCluster(
     16,
     upsert({ weight: 3 }),
-    ...many('big', 9, { queue: 'big', resources: { slots: 2 } }),
-    ...many('w', 16, {}),
+    ...submitMany('big', 9, { queue: 'big', resources: { slots: 2 } }),
+    ...submitMany('w', 16, {}),
   );
-  c.start();
-  t.same([c.view().counts.assigned, c.view('big').counts.assigned], [12, 2]);
+  cluster.start();
+  t.same([cluster.view().counts.assigned, cluster.view('big').counts.assigned], [12, 2]);
 });
 
 t.test('maxPending rejects submits and retries, but not repeats or further attempts', async (t) => {
-  const c = new Queues(1, upsert({ maxPending: 2 }), submit('gone'), cancel('gone'));
+  const cluster = new QueueCluster(1, upsert({ maxPending: 2 }), submit('gone'), cancel('gone'));
   t.same(
-    c.apply(...many('a', 3), ...many('a', 1), retry('gone')).map(({ code }) => code),
+    cluster
+      .apply(...submitMany('a', 3), ...submitMany('a', 1), retry('gone'))
+      .map(({ code }) => code),
     ['submitted', 'submitted', 'queueFull', 'existing', 'queueFull'],
   );
-  c.start();
-  c.submit('b');
-  c.report('a0', 'failed');
-  t.equal(c.view().counts.pending, 3);
+
+  cluster.start();
+  cluster.submit('b');
+  cluster.report('a0', 'failed');
+  t.equal(cluster.view().counts.pending, 3);
 });
 
 t.test('the number of queues is bounded, and finished tasks do not count', async (t) => {
@@ -326,7 +375,9 @@ t.test('the number of queues is bounded, and finished tasks do not count', async
     apply(submit('b', { queue: 'new' }), upsert({}, 'new'), upsert({}, 'q0')).outcomes.map(
       ({ code }) => code,
     );
+
   t.same(codes(), ['tooManyQueues', 'tooManyQueues', 'ok']);
+
   apply(cancel('a'));
   t.same(codes(), ['submitted', 'ok', 'ok']);
 });
@@ -339,7 +390,7 @@ t.test(
       submit('own', { maxAttempts: 5 }),
       submit('builtIn', { maxAttempts: 3, timeout: 0 }),
     ];
-    const c = new Queues(
+    const cluster = new QueueCluster(
       1,
       submit('before'),
       upsert({ defaults: { maxAttempts: 8, timeout: 30 } }),
@@ -347,19 +398,21 @@ t.test(
     );
     t.same(
       ['before', 'open', 'own', 'builtIn'].map(
-        (id) => `${c.task(id).options.maxAttempts} ${c.task(id).options.timeout}`,
+        (id) => `${cluster.task(id).options.maxAttempts} ${cluster.task(id).options.timeout}`,
       ),
       ['3 0', '8 30', '5 30', '3 0'],
     );
-    c.apply(upsert({ defaults: { maxAttempts: 2, priority: 1 } }), cancel('open'));
-    for (const task of [...tasks, submit('before', { queue: 'work' })]) c.one(task, 'existing');
-    c.one(submit('own'), 'taskConflict');
-    c.one(submit('open', { maxAttempts: 3 }), 'taskConflict');
+
+    cluster.apply(upsert({ defaults: { maxAttempts: 2, priority: 1 } }), cancel('open'));
+    for (const task of [...tasks, submit('before', { queue: 'work' })])
+      cluster.one(task, 'existing');
+    cluster.one(submit('own'), 'taskConflict');
+    cluster.one(submit('open', { maxAttempts: 3 }), 'taskConflict');
   },
 );
 
 t.test('an update merges settings, and an upsert replaces them', async (t) => {
-  const c = new Queues(
+  const cluster = new QueueCluster(
     1,
     upsert({
       weight: 2,
@@ -368,48 +421,57 @@ t.test('an update merges settings, and an upsert replaces them', async (t) => {
       defaults: { priority: 1, timeout: 2 },
     }),
   );
-  c.apply(
+
+  cluster.apply(
     upsert(
       { weight: null, retention: { succeeded: 0 }, defaults: { priority: null } },
       'work',
       true,
     ),
   );
-  t.strictSame(c.view().settings, {
+  t.strictSame(cluster.view().settings, {
     ...QUEUE_SETTINGS,
     concurrency: 4,
     retention: { succeeded: 0, failed: 5, cancelled: null },
     defaults: { timeout: 2 },
   });
-  c.apply(upsert({ ordered: true }));
-  t.strictSame(c.view().settings, { ...QUEUE_SETTINGS, ordered: true });
+
+  cluster.apply(upsert({ ordered: true }));
+  t.strictSame(cluster.view().settings, { ...QUEUE_SETTINGS, ordered: true });
 });
 
 t.test(
   'each pending task is counted under one reason, and only due ones are backlog',
   async (t) => {
     const unique = { key: 'k', ttl: 0, maxWait: 0, onConflict: 'replace' } as const;
-    const c = new Queues(
+    const cluster = new QueueCluster(
       3,
       upsert({ perGroup: { concurrency: 1 } }),
       submit('nextWeek', { delay: 168 * HOUR }),
     );
-    c.wait(HOUR).apply(
-      ...many('a', 3),
-      submit('fails', { backoff: { delay: HOUR } }),
-      submit('holder', { unique }),
-    );
-    c.start();
-    c.report('fails', 'failed');
-    c.report('a0', 'running');
-    c.wait(2000).apply(
-      submit('successor', { unique }),
-      submit('huge', { resources: { slots: 99 } }),
-      submit('plain'),
-      submit('gone'),
-      cancel('gone'),
-    );
-    t.match(c.wait(500).view(), {
+    cluster
+      .wait(HOUR)
+      .apply(
+        ...submitMany('a', 3),
+        submit('fails', { backoff: { delay: HOUR } }),
+        submit('holder', { unique }),
+      );
+
+    cluster.start();
+    cluster.report('fails', 'failed');
+    cluster.report('a0', 'running');
+
+    cluster
+      .wait(2000)
+      .apply(
+        submit('successor', { unique }),
+        submit('huge', { resources: { slots: 99 } }),
+        submit('plain'),
+        submit('gone'),
+        cancel('gone'),
+      );
+
+    t.match(cluster.wait(500).view(), {
       counts: { pending: 7, assigned: 1, running: 1, cancelled: 1 },
       pendingReasons: {
         scheduled: 1,
@@ -425,8 +487,9 @@ t.test(
       backlog: 4,
       oldestDueAgeMs: 2500,
     });
-    c.apply({ type: 'pause', queue: 'work' }, cancel('a1'), cancel('a2'));
-    t.match(c.view(), {
+
+    cluster.apply({ type: 'pause', queue: 'work' }, cancel('a1'), cancel('a2'));
+    t.match(cluster.view(), {
       pendingReasons: { scheduled: 1, paused: 2, capacity: 0 },
       oldestDueAgeMs: 500,
     });
@@ -452,20 +515,22 @@ t.test(
           bucket = chargeStart(bucket, limit, nowMs);
           starts.push(nowMs);
         }
+
       t.ok(
         starts.slice(max).every((at, n) => at - (starts[n] as number) >= per),
         `at most ${max}`,
       );
       t.ok(starts.length >= 0.94 * 4 * max, `${starts.length} of ${4 * max}`);
     }
+
     for (const limit of Object.values(SCOPES)) {
-      const c = new Queues(
+      const cluster = new QueueCluster(
         9,
         limit({ rateLimit: { max: 4, per: 1000, burst: null } }),
-        ...many('a', 8),
+        ...submitMany('a', 8),
       );
       t.same(
-        [0, 249, 1, HOUR].map((ms) => c.wait(ms).startAll().length),
+        [0, 249, 1, HOUR].map((ms) => cluster.wait(ms).startAll().length),
         [1, 0, 1, 1],
       );
     }
@@ -473,13 +538,16 @@ t.test(
 );
 
 t.test('a change of the order applies to running and waiting tasks without a group', async (t) => {
-  const c = new Queues(9, ...many('a', 2, {}));
-  c.start();
-  c.apply(...many('b', 5, {}), upsert({ ordered: true, perGroup: rate(1, HOUR) }));
-  c.report('a0', 'succeeded');
-  t.same(c.startAll(), []);
-  c.report('a1', 'succeeded');
-  t.same([c.run(2), c.startAll()], [['b0', 'b1'], ['b2']]);
-  c.apply(upsert({}));
-  t.same([c.startAll(), c.view().groups], [['b3', 'b4'], 0]);
+  const cluster = new QueueCluster(9, ...submitMany('a', 2, {}));
+  cluster.start();
+  cluster.apply(...submitMany('b', 5, {}), upsert({ ordered: true, perGroup: rate(1, HOUR) }));
+
+  cluster.report('a0', 'succeeded');
+  t.same(cluster.startAll(), []);
+
+  cluster.report('a1', 'succeeded');
+  t.same([cluster.run(2), cluster.startAll()], [['b0', 'b1'], ['b2']]);
+
+  cluster.apply(upsert({}));
+  t.same([cluster.startAll(), cluster.view().groups], [['b3', 'b4'], 0]);
 });

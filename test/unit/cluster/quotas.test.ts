@@ -18,7 +18,7 @@ const OWNERS = {
 };
 const ANN = { group: 'ann' };
 
-/** `starts` gets the second of each start. */
+/** A fleet whose queue has `settings`. `starts` collects the time of each start, in seconds. */
 function open(settings: QueuePatch, isUpgraded = true) {
   const fleet = Object.assign(new Fleet(1), { runMs: 0 });
   if (!isUpgraded) fleet.state.version = FIRST_VERSION;
@@ -27,14 +27,17 @@ function open(settings: QueuePatch, isUpgraded = true) {
     starts.push(ms / 1000);
     return 'ok';
   };
+
   const set = (next: QueuePatch) =>
     fleet.apply({ type: 'upsertQueue', name: 'work', settings: next, merge: false });
-  /** Also checks the invariants, and restarts. */
+
+  /** Lets time pass, checks the invariants, and restarts the replica. */
   const idle = (ms: number): Fleet => {
     fleet.at += ms;
     fleet.replica.apply({ at: fleet.at, commands: [] }, fleet.state.revision + 1);
     return fleet.restart();
   };
+
   set(settings);
   return { fleet, starts, set, idle };
 }
@@ -54,12 +57,14 @@ for (const [owner, limit] of Object.entries(OWNERS)) {
     const { fleet, starts, idle } = open(limit(5), false);
     fleet.submit(3, ANN).run();
     t.notMatch(fleet.replica.dump(), /"starts"|isCounted|countedSince/);
+
     // By now, version 1 has forgotten those starts.
     idle(13 * MINUTE).apply(raiseVersion(2, VERSIONS));
     idle(0)
       .submit(7, ANN)
       .run(2 * HOUR);
     t.same(starts.splice(0), [0, 720, 1440, 2220, 2940, 3660, 4380, 5100, 5820, 6540]);
+
     idle(HOUR).submit(2, ANN).run();
     t.same(starts, [10_140, 10_152]);
   });
@@ -73,6 +78,7 @@ for (const [owner, limit] of Object.entries(OWNERS)) {
     ] as const) {
       const { fleet, starts, set, idle } = open(from);
       fleet.submit(3, ANN).run();
+
       idle(10 * MINUTE);
       set(to);
       idle(0)
@@ -98,6 +104,7 @@ t.test('no period has more than max starts, with 61 counters at most', async (t)
             { starts: [], ends: 0 },
             at,
           ) > 0;
+
         while (starts.length <= 3 * max) {
           if (hasPauses && draw(starts.length) < 0.2) nowMs += Math.ceil((4 * per) / max);
           const opensAt = rateOpensAt(bucket, rateLimit);
@@ -108,6 +115,7 @@ t.test('no period has more than max starts, with 61 counters at most', async (t)
           counters = Math.max(counters, (bucket.starts?.length ?? 0) / 2);
           starts.push(nowMs);
         }
+
         const name = `${max} in ${per} ms`;
         t.ok(
           starts.slice(max).every((at, n) => at - (starts[n] as number) >= per),

@@ -112,11 +112,11 @@ const turn = fc.record({
 });
 type Turn = typeof turn extends fc.Arbitrary<infer Value> ? Value : never;
 
-function commandOf(replica: Replica, what: Operation): Command {
+function commandOf(replica: Replica, planned: Operation): Command {
   const { state } = replica;
   const task = (n: number): TaskId => taskId(TASKS[n] as string);
   const node = (n: number): NodeId => nodeId(NODES[n] as string);
-  switch (what.do) {
+  switch (planned.do) {
     case 'submit': {
       const kinds = [
         {},
@@ -139,57 +139,69 @@ function commandOf(replica: Replica, what: Operation): Command {
           delay: 5,
         },
       ];
-      return submit(TASKS[what.task] as string, {
+      return submit(TASKS[planned.task] as string, {
         run: handler,
         backoff: { delay: 30 },
         timeout: 9,
-        ...kinds[what.kind],
+        ...kinds[planned.kind],
       });
     }
     case 'place':
-      return { type: 'assign', pairs: plan(state, what.pairs) };
+      return { type: 'assign', pairs: plan(state, planned.pairs) };
     case 'assign':
-      return { type: 'assign', pairs: [{ taskId: task(what.task), nodeId: node(what.node) }] };
+      return {
+        type: 'assign',
+        pairs: [{ taskId: task(planned.task), nodeId: node(planned.node) }],
+      };
     case 'report': {
-      const on = [...state.tasks.values()]
+      // `stale` spoils the report: 0 gives it an old session, 1 any node, 2 an old epoch, 3 a
+      // future epoch, and 4 repeated items. Higher values leave it correct.
+      const placed = [...state.tasks.values()]
         .filter((task) => task.status.nodeId !== null)
         .sort((a, b) => a.status.epoch - b.status.epoch);
-      const current = on[what.pick % Math.max(1, on.length)];
-      const of = current?.id ?? taskId(TASKS[what.pick % 7] as string);
-      const at = state.nodes.get(
-        what.stale === 1 ? node(what.pick % 3) : (current?.status.nodeId ?? node(what.pick % 3)),
+      const current = placed[planned.pick % Math.max(1, placed.length)];
+      const id = current?.id ?? taskId(TASKS[planned.pick % 7] as string);
+      const nodeEntry = state.nodes.get(
+        planned.stale === 1
+          ? node(planned.pick % 3)
+          : (current?.status.nodeId ?? node(planned.pick % 3)),
       );
-      const text = ENDS[what.outcome] ?? 'running';
-      const given =
-        (current?.status.epoch ?? 1) - (what.stale === 2 ? 1 : 0) + (what.stale === 3 ? 1 : 0);
+
+      const reportedState = ENDS[planned.outcome] ?? 'running';
+      const reportedEpoch =
+        (current?.status.epoch ?? 1) -
+        (planned.stale === 2 ? 1 : 0) +
+        (planned.stale === 3 ? 1 : 0);
       return {
         type: 'report',
-        nodeId: at?.id ?? node(0),
-        session: session((at?.session ?? 1) - (what.stale === 0 ? 1 : 0)),
+        nodeId: nodeEntry?.id ?? node(0),
+        session: session((nodeEntry?.session ?? 1) - (planned.stale === 0 ? 1 : 0)),
         items: [
-          item(of, given, text),
-          ...(what.stale === 4 ? [item(of, given, text), item(of, given, 'succeeded')] : []),
+          item(id, reportedEpoch, reportedState),
+          ...(planned.stale === 4
+            ? [item(id, reportedEpoch, reportedState), item(id, reportedEpoch, 'succeeded')]
+            : []),
         ],
       };
     }
     case 'register': {
-      const name = NODES[what.node] as string;
-      const at = state.nodes.get(nodeId(name));
-      const held = [...(at?.assigned.values() ?? [])]
-        .filter((_, i) => i % 4 <= what.hold)
+      const name = NODES[planned.node] as string;
+      const nodeEntry = state.nodes.get(nodeId(name));
+      const held = [...(nodeEntry?.assigned.values() ?? [])]
+        .filter((_, i) => i % 4 <= planned.hold)
         .map((task): [string, number] => [
           task.id,
-          what.hold === 0 ? task.status.epoch - 1 : task.status.epoch,
+          planned.hold === 0 ? task.status.epoch - 1 : task.status.epoch,
         ]);
       return register(name, {
-        incarnation: what.again ? 'worker.0' : `worker.${state.session}`,
-        capacity: { slots: what.slots },
-        labels: { zone: `z${what.zone}` },
+        incarnation: planned.again ? 'worker.0' : `worker.${state.session}`,
+        capacity: { slots: planned.slots },
+        labels: { zone: `z${planned.zone}` },
         held,
       });
     }
     case 'restart': {
-      const name = NODES[what.node] as string;
+      const name = NODES[planned.node] as string;
       return register(name, {
         incarnation: `worker.${state.session}`,
         capacity: { slots: 4 },
@@ -198,45 +210,45 @@ function commandOf(replica: Replica, what: Operation): Command {
       });
     }
     case 'cancel':
-      return { type: 'cancel', taskId: task(what.task), reason: 'random', actor: 'alice' };
+      return { type: 'cancel', taskId: task(planned.task), reason: 'random', actor: 'alice' };
     case 'retry':
-      return { type: 'retry', taskId: task(what.task), actor: 'alice' };
+      return { type: 'retry', taskId: task(planned.task), actor: 'alice' };
     case 'pause':
       return {
-        type: what.wanted === 0 ? 'pause' : 'resume',
-        queue: what.queue,
+        type: planned.wanted === 0 ? 'pause' : 'resume',
+        queue: planned.queue,
         actor: 'alice',
       };
     case 'lose':
       return {
         type: 'loseNode',
-        nodeId: node(what.node),
+        nodeId: node(planned.node),
         session: session(
-          (state.nodes.get(node(what.node))?.session ?? 1) - (what.stale === 0 ? 1 : 0),
+          (state.nodes.get(node(planned.node))?.session ?? 1) - (planned.stale === 0 ? 1 : 0),
         ),
         reason: 'random',
       };
     case 'remove':
-      return { type: 'removeNode', nodeId: node(what.node) };
+      return { type: 'removeNode', nodeId: node(planned.node) };
     case 'drain':
-      return { type: 'setDraining', nodeId: node(what.node), draining: what.draining };
+      return { type: 'setDraining', nodeId: node(planned.node), draining: planned.draining };
     case 'timeout':
       return {
         type: 'timeoutAttempt',
-        taskId: task(what.task),
+        taskId: task(planned.task),
         epoch: epoch(
-          (state.tasks.get(task(what.task))?.status.epoch ?? 1) - (what.stale === 0 ? 1 : 0),
+          (state.tasks.get(task(planned.task))?.status.epoch ?? 1) - (planned.stale === 0 ? 1 : 0),
         ),
       };
     case 'purge':
-      return { type: 'purge', upTo: state.finishedSeq - state.finished.index.size + what.task };
+      return { type: 'purge', upTo: state.finishedSeq - state.finished.index.size + planned.task };
     case 'tick':
       return { type: 'tick' };
   }
 }
 
 /** Checks the guarantees with its own bookkeeping, independently of the state. */
-class Promises {
+class GuaranteeChecker {
   #lastEpoch = 0;
   #lastSession = 0;
   /** Finished tasks as they finished, until they are purged. */
@@ -262,6 +274,7 @@ class Promises {
       if (outcome.code === 'reported')
         for (const verdict of outcome.verdicts) this.#count(`report ${verdict}`);
     });
+
     const purged = Math.max(
       0,
       ...batch.commands.map((command) => (command.type === 'purge' ? command.upTo : 0)),
@@ -272,12 +285,12 @@ class Promises {
       const before = this.#done.get(id);
       if (before !== undefined && before.seq > purged)
         assert.equal(
-          task === null ? null : wordOf(task),
+          task === null ? null : describeEnd(task),
           before.word,
           'a finished task stays as it finished',
         );
       if (task !== null && FINISHED.has(task.status.state))
-        this.#done.set(id, { word: wordOf(task), seq: task.status.finishedSeq });
+        this.#done.set(id, { word: describeEnd(task), seq: task.status.finishedSeq });
       else this.#done.delete(id);
       if (task !== null) this.#checkTask(task);
     }
@@ -291,6 +304,7 @@ class Promises {
       task.status.state === 'succeeded' ? 1 : 0,
       'one accepted completion, and only of a task that succeeded',
     );
+
     const poisonous = task.status.result?.error?.startsWith('poisonous: ') === true;
     if (poisonous) {
       this.#count('poisonous');
@@ -324,12 +338,14 @@ class Promises {
         task.options.maxAttempts,
         'a task fails when its attempts are used up',
       );
+
     const { deadline } = task.own;
     if (task.status.state === 'succeeded' && deadline !== 0)
       assert.ok(
         (task.status.finishedAt as number) < deadline,
         'a successful task finished in time',
       );
+
     const last = task.status.attempts.at(-1);
     if (task.status.state !== 'pending') this.#hurried.delete(task.id);
     if (
@@ -337,16 +353,12 @@ class Promises {
       !this.#hurried.has(task.id) &&
       (last?.outcome === 'failed' || last?.outcome === 'timedOut')
     ) {
+      const { delay, maxDelay } = task.options.backoff;
+      const failures = task.status.attempt - task.status.lostAttempts;
+      const backoffMs = Math.min(delay * 2 ** (failures - 1), maxDelay);
       assert.equal(
         task.status.backoffUntil,
-        task.options.backoff.delay === 0
-          ? 0
-          : (last.finishedAt as number) +
-              Math.min(
-                task.options.backoff.delay *
-                  2 ** (task.status.attempt - task.status.lostAttempts - 1),
-                task.options.backoff.maxDelay,
-              ),
+        delay === 0 ? 0 : (last.finishedAt as number) + backoffMs,
       );
     }
   }
@@ -361,27 +373,29 @@ class Promises {
   }
 }
 
-const wordOf = (task: Task): string =>
+const describeEnd = (task: Task): string =>
   `${task.status.state} ${task.status.finishedSeq} ${task.status.epoch} ${task.status.finishedAt}`;
 
 /** The event log alone must give the state of every task and node. */
-function checkRecord(record: readonly Event[], { state, finished }: Replica): void {
+function checkEventLog(record: readonly Event[], { state, finished }: Replica): void {
   const states = new Map<string, string | null>();
   record.forEach((change, at) => {
     const before = record[at - 1];
     assert.ok(before === undefined || isBefore(before, change), 'changes are in order');
     // The request changed nothing.
     if (change.before === null && change.after === null) return;
-    const thing = `${change.kind} ${change.id}`;
+
+    const subject = `${change.kind} ${change.id}`;
     const start = change.kind === 'queue' || change.kind === 'cluster' ? 'active' : undefined;
     if (change.before !== null)
       assert.equal(
         change.before,
-        states.get(thing) ?? start,
-        `${thing}: a change begins where the one before it ended`,
+        states.get(subject) ?? start,
+        `${subject}: a change begins where the one before it ended`,
       );
-    states.set(thing, change.after);
+    states.set(subject, change.after);
   });
+
   for (const name of TASKS) {
     const task = findTask(state, taskId(name), finished);
     if (task !== null) assert.equal(states.get(`task ${name}`), task.status.state);
@@ -396,8 +410,9 @@ function run(turns: readonly Turn[]): void {
   const leader = new Replica();
   const follower = new Replica();
   const restarted = new Replica();
-  const promises = new Promises();
+  const checker = new GuaranteeChecker();
   let at = 1000;
+
   turns.forEach((now, i) => {
     at = Math.max(0, at + now.waitMs);
     // Commands are built from the same state and applied as one batch, so the later ones meet a
@@ -406,6 +421,7 @@ function run(turns: readonly Turn[]): void {
       at,
       commands: now.operations.map((what) => commandOf(leader, what)),
     };
+
     const applied = leader.apply(batch, i + 1);
     const bytes = encodeBatch(batch);
     assert.deepEqual(
@@ -418,10 +434,12 @@ function run(turns: readonly Turn[]): void {
       applied,
       'a restarted replica comes to the same outcomes and events',
     );
+
     if (now.leader === 'take') leader.take();
     if (now.leader === 'durable') leader.durable();
     if (now.restart === 0) restarted.restart();
-    promises.check(batch, applied.outcomes, leader);
+
+    checker.check(batch, applied.outcomes, leader);
     assert.equal(follower.dump(), leader.dump(), 'a follower has the same state');
     assert.equal(restarted.dump(), leader.dump(), 'a restarted replica has the same state');
     assert.deepEqual(
@@ -430,6 +448,7 @@ function run(turns: readonly Turn[]): void {
       'a restarted leader would place the same',
     );
   });
+
   const record = changesIn(leader.state.recorder.all, leader.finished);
   for (const [what, replica] of Object.entries({ follower, restarted }))
     assert.deepEqual(
@@ -437,8 +456,8 @@ function run(turns: readonly Turn[]): void {
       record,
       `the record of changes of a ${what} replica is the same`,
     );
-  checkRecord(record, leader);
-  for (const [what, times] of promises.seen) seen.set(what, (seen.get(what) ?? 0) + times);
+  checkEventLog(record, leader);
+  for (const [what, times] of checker.seen) seen.set(what, (seen.get(what) ?? 0) + times);
 }
 
 t.test('random histories keep every guarantee, with and without restarts', async (t) => {
@@ -447,6 +466,7 @@ t.test('random histories keep every guarantee, with and without restarts', async
     seed: 20_240_611,
     numRuns,
   });
+
   const expected = [
     'submit submitted',
     'submit existing',
@@ -613,6 +633,7 @@ t.test('any command that decodes gets an outcome', async (t) => {
     fc.record({ type: fc.constant('purge'), upTo: fc.nat() }),
     fc.constant({ type: 'tick' }),
   );
+
   let outcomes = 0;
   fc.assert(
     fc.property(
@@ -621,17 +642,17 @@ t.test('any command that decodes gets an outcome', async (t) => {
         size: 'max',
       }),
       (batches) => {
-        const one = new Replica();
+        const steady = new Replica();
         const other = new Replica();
         batches.forEach(([commands, at], i) => {
           const batch = decodeBatch(
             encodeBatch({ at, commands: commands as unknown as Command[] }),
           );
-          const applied = one.apply(batch, i + 1);
+          const applied = steady.apply(batch, i + 1);
           outcomes += applied.outcomes.length;
           assert.deepEqual(other.apply(decodeBatch(encodeBatch(batch)), i + 1), applied);
           other.restart();
-          assert.equal(other.dump(), one.dump());
+          assert.equal(other.dump(), steady.dump());
         });
       },
     ),

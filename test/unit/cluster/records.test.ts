@@ -25,17 +25,20 @@ import type { Assignment } from '../../../src/protocol/schemas/workers.js';
 import t from '../../exact-tap.js';
 import { bare, Cluster, item, readInline, register, submit } from './helpers.js';
 
-/** Without the event log, which has tests of its own. */
-const keys = (state: ReturnType<typeof createState>) =>
+/**
+ * Starts a write and returns its keys, with a minus before each deletion. Leaves out the event log,
+ * which has tests of its own.
+ */
+const takeKeys = (state: ReturnType<typeof createState>) =>
   // The write never becomes durable, so the changes stay in memory.
   takeChanges(state)
     .changes.filter(({ key }) => !/^[hp]/.test(key))
     .map(({ key, value }) => (value === null ? `-${key}` : key))
     .sort();
 
-const T0 = 't/0000000000000000';
-const F = (first: number): string => finishedKey(first);
-const forget = (upTo: number): Command => ({ type: 'purge', upTo });
+const FIRST_PACK = 't/0000000000000000';
+
+const purge = (upTo: number): Command => ({ type: 'purge', upTo });
 const cancel = (id: string): Command => ({ type: 'cancel', taskId: taskId(id), reason: '' });
 
 t.test(
@@ -45,19 +48,24 @@ t.test(
     apply(submit('a'), submit('b'), submit('c'), register('n', {}));
     takeChanges(state);
     t.same(dirtyCount(state), { unfinished: 0, finished: 0, nodes: 0 });
+
     apply({ type: 'assign', pairs: [{ taskId: taskId('b'), nodeId: nodeId('n') }] });
     t.equal(dirtyCount(state).unfinished, 3, 'they share one pack');
+
     apply(cancel('a'));
     t.match(dirtyCount(state), { unfinished: 2, finished: 1 });
+
     apply(submit('d'));
     t.match(dirtyCount(state), { unfinished: 3, finished: 1 });
+
     const { changes } = takeChanges(state);
     t.same(
       changes
         .map((change) => change.key)
         .filter((key) => key.startsWith('t/') || key.startsWith('f/')),
-      [T0, F(1)],
+      [FIRST_PACK, finishedKey(1)],
     );
+
     apply(cancel('c'), cancel('d'));
     t.match(dirtyCount(state), { unfinished: 1, finished: 2 });
   },
@@ -65,33 +73,39 @@ t.test(
 
 t.test('each record is written once, however often it changed', async (t) => {
   const { state, apply } = bare();
-  t.same(keys(state), [], 'nothing happened yet');
+  t.same(takeKeys(state), [], 'nothing happened yet');
+
   apply(submit('a'), submit('b'), register('n', {}));
   apply({ type: 'assign', pairs: [{ taskId: taskId('a'), nodeId: nodeId('n') }] });
   t.same(dirtyCount(state), { unfinished: 2, finished: 0, nodes: 1 });
-  t.same(keys(state), ['m', 'n/n', T0]);
+  t.same(takeKeys(state), ['m', 'n/n', FIRST_PACK]);
   t.same(dirtyCount(state), { unfinished: 0, finished: 0, nodes: 0 });
-  t.same(keys(state), []);
+  t.same(takeKeys(state), []);
+
   apply({ type: 'tick' });
-  t.same(keys(state), ['m'], 'the revision advanced');
+  t.same(takeKeys(state), ['m'], 'the revision advanced');
+
   apply({
     type: 'report',
     nodeId: nodeId('n'),
     session: session(1),
     items: [item('a', 1, 'running')],
   });
-  t.same(keys(state), ['m', T0]);
+  t.same(takeKeys(state), ['m', FIRST_PACK]);
+
   apply({
     type: 'report',
     nodeId: nodeId('n'),
     session: session(1),
     items: [item('a', 1, 'succeeded')],
   });
-  t.same(keys(state), [F(1), 'm', T0], 'the remaining task is written again');
+  t.same(takeKeys(state), [finishedKey(1), 'm', FIRST_PACK], 'the remaining task is written again');
+
   apply(cancel('b'));
-  t.same(keys(state), [`-${T0}`, F(2), 'm']);
-  apply({ type: 'removeNode', nodeId: nodeId('n') }, forget(1));
-  t.same(keys(state), [`-${F(1)}`, '-n/n', 'm']);
+  t.same(takeKeys(state), [`-${FIRST_PACK}`, finishedKey(2), 'm']);
+
+  apply({ type: 'removeNode', nodeId: nodeId('n') }, purge(1));
+  t.same(takeKeys(state), [`-${finishedKey(1)}`, '-n/n', 'm']);
 });
 
 t.test(
@@ -106,7 +120,7 @@ t.test(
       session: session(1),
       items: [item('a', 1, 'succeeded')],
     });
-    t.same(keys(state), [F(1), 'm', 'n/n']);
+    t.same(takeKeys(state), [finishedKey(1), 'm', 'n/n']);
   },
 );
 
@@ -121,18 +135,22 @@ t.test(
       ),
     );
     t.same(
-      keys(state),
+      takeKeys(state),
       ['m', packKey(0, false), packKey(5, true), packKey(16, false), packKey(32, false)].sort(),
     );
+
     apply(cancel('t5'));
-    t.same(keys(state), [`-${packKey(5, true)}`, F(1), 'm']);
+    t.same(takeKeys(state), [`-${packKey(5, true)}`, finishedKey(1), 'm']);
+
     apply(...Array.from({ length: 9 }, (_, at) => cancel(`t${at + 32}`)));
-    t.same(keys(state), [`-${packKey(32, false)}`, F(2), 'm']);
+    t.same(takeKeys(state), [`-${packKey(32, false)}`, finishedKey(2), 'm']);
+
     apply(submit('late'));
-    t.same(keys(state), ['m', packKey(32, false)], 'the record is written again');
+    t.same(takeKeys(state), ['m', packKey(32, false)], 'the record is written again');
+
     apply(cancel('late'));
     apply(submit('later'));
-    t.same(keys(state), [F(11), 'm', packKey(32, false)]);
+    t.same(takeKeys(state), [finishedKey(11), 'm', packKey(32, false)]);
   },
 );
 
@@ -153,6 +171,7 @@ t.test('a task counts as large by the size of what it runs', async (t) => {
     },
     { type: 'container', image: 'alpine' },
   ] as const;
+
   apply(...runs.map((run, at) => submit(`t${at}`, { run })));
   t.same(
     runs.map((_, at) => state.tasks.inspect().packs.has(-(at + 1))),
@@ -163,11 +182,17 @@ t.test('a task counts as large by the size of what it runs', async (t) => {
 t.test('an id reused between two writes gets a new record, which is deleted later', async (t) => {
   const { state, apply } = bare();
   apply(submit('a'));
-  t.same(keys(state), ['m', T0]);
-  apply(cancel('a'), forget(1), submit('a'));
-  t.same(keys(state), ['m', T0], 'the one that was forgotten at once was never written');
-  apply(cancel('a'), forget(2), submit('a'), cancel('a'));
-  t.same(keys(state), [`-${T0}`, F(3), 'm']);
+  t.same(takeKeys(state), ['m', FIRST_PACK]);
+
+  apply(cancel('a'), purge(1), submit('a'));
+  t.same(
+    takeKeys(state),
+    ['m', FIRST_PACK],
+    'the one that was forgotten at once was never written',
+  );
+
+  apply(cancel('a'), purge(2), submit('a'), cancel('a'));
+  t.same(takeKeys(state), [`-${FIRST_PACK}`, finishedKey(3), 'm']);
 });
 
 t.test(
@@ -176,28 +201,33 @@ t.test(
     const { state, records, apply } = bare();
     const lookup = (key: string) => records.get(key);
     const found = (id = 'a') => findTask(state, taskId(id), lookup)?.status.state ?? null;
+
     apply(submit('a'), submit('b'));
     apply(cancel('a'));
     t.equal(found(), 'cancelled');
+
     const first = takeChanges(state);
     apply(cancel('b'));
     const second = takeChanges(state);
     t.equal(found(), 'cancelled', 'while it is written');
+
     markDurable(state, first.writeSeq);
     t.throws(
       () => found(),
       { code: 'invariant' },
       'it is now read from its record, and a missing record is an error, not an unknown task',
     );
+
     for (const { key, value } of first.changes) if (value !== null) records.set(key, value);
     t.equal(found(), 'cancelled');
     t.equal(found('b'), 'cancelled');
     t.equal(found('c'), null);
     t.equal(state.finished.unflushed.size, 1);
-    apply(forget(2));
+
+    apply(purge(2));
     t.equal(found('b'), null, 'forgotten while its record was being written');
     markDurable(state, second.writeSeq);
-    t.same(keys(state), [`-${F(1)}`, `-${F(2)}`, 'm']);
+    t.same(takeKeys(state), [`-${finishedKey(1)}`, `-${finishedKey(2)}`, 'm']);
     t.equal(
       state.finished.unflushed.size + state.finished.dirty.size + state.finished.index.size,
       0,
@@ -212,8 +242,10 @@ t.test('of two writes in flight, each makes only its own records readable', asyn
     return takeChanges(state).writeSeq;
   });
   t.same([...state.finished.unflushed.keys()], [1, 2]);
+
   markDurable(state, marks[0] as number);
   t.same([...state.finished.unflushed.keys()], [2]);
+
   markDurable(state, marks[1] as number);
   t.same([...state.finished.unflushed.keys()], []);
 });
@@ -223,15 +255,18 @@ t.test(
   async (t) => {
     const seqs = [1, 9, 10, 15, 16, 255, 256, 2 ** 32, Number.MAX_SAFE_INTEGER];
     t.same(seqs.map(finishedKey).sort(), seqs.map(finishedKey));
+
     const { state, apply } = bare();
     const ids = Array.from({ length: 150 }, (_, at) => `t${at}`);
     apply(...ids.map((id) => submit(id)));
     apply(...[...ids].reverse().map(cancel));
+
     const packs = takeChanges(state).changes.filter(({ key }) => key.startsWith('f/'));
     t.same(
       packs.map(({ key }) => key),
-      [F(1), F(65), F(129)],
+      [finishedKey(1), finishedKey(65), finishedKey(129)],
     );
+
     const headers = packs.map(({ value }) => decodeFinishedHeader(value as Uint8Array));
     t.same(
       headers.flatMap((header) => header.ids),
@@ -262,6 +297,7 @@ t.test(
       item(`large-${id}`, at + 1, 'succeeded', { output: at === 3 ? output.repeat(20) : output }),
     );
     apply({ type: 'report', nodeId: nodeId('n'), session: session(1), items });
+
     const sizes = takeChanges(state).changes.flatMap(({ key, value }) =>
       key.startsWith('f/') && value !== null ? [decodePack(value).length] : [],
     );
@@ -279,16 +315,19 @@ t.test(
     const index = new FinishedIndex();
     const first = (at: number): number => 1 + (at >> 6) * 64;
     const held = (at: number): number | null =>
-      index.find(taskId(`id-${at}`), (of) => (of === first(at) ? of : null));
+      index.find(taskId(`id-${at}`), (candidate) => (candidate === first(at) ? candidate : null));
     const size = 5000;
+
     for (let at = 0; at < size; at++) index.add(taskId(`id-${at}`), first(at));
     for (let at = 0; at < size; at++) if (held(at) !== first(at)) t.fail(`id-${at} is not found`);
+
     for (let at = 0; at < size; at += 3)
       if (!index.remove(taskId(`id-${at}`), first(at))) t.fail(`id-${at} was there`);
     t.equal(index.remove(taskId('id-0'), 1), false);
     for (let at = 0; at < size; at++)
       if ((held(at) === null) !== (at % 3 === 0)) t.fail(`id-${at} after the removal`);
     t.equal(index.size, size - Math.ceil(size / 3));
+
     for (let at = 0; at < size; at++) if (at % 3 !== 0) index.remove(taskId(`id-${at}`), first(at));
     t.equal(index.size, 0);
     for (let at = 0; at < size; at++) if (held(at) !== null) t.fail(`id-${at} is still found`);
@@ -299,6 +338,7 @@ t.test(
 t.test('a batch is applied once, in order', async (t) => {
   const { state, apply } = bare();
   apply({ type: 'tick' });
+
   t.throws(() => applyBatch(state, { at: 9, commands: [] }, revision(1), () => undefined), {
     code: 'invariant',
   });
@@ -314,6 +354,7 @@ t.test('a request gets its defaults, and its maps are sorted', async (t) => {
     options: SHARED_OPTIONS,
     own: OWN_OPTIONS,
   });
+
   const env = JSON.parse('{"b":"2","__proto__":"x","a":"1"}') as Record<string, string>;
   const spec = specFromRequest(
     {
@@ -333,18 +374,20 @@ t.test('a request gets its defaults, and its maps are sorted', async (t) => {
 });
 
 t.test('views match the protocol schemas, and do not change with the state', async (t) => {
-  const c = new Cluster();
+  const cluster = new Cluster();
   const request: SpecRequest = { run: { type: 'handler', name: 'x' } };
-  c.one({ type: 'submit', task: specFromRequest(request, taskId('a')) }, 'submitted');
-  c.register('n');
-  c.place();
-  const task: ProtocolTaskView = taskView(c.task('a'), readInline);
-  const node: Omit<ProtocolNodeView, 'busyMs' | 'joinToken'> = nodeView(c.node('n'));
-  const assignment: Assignment = toAssignment(c.task('a'), readInline);
+  cluster.one({ type: 'submit', task: specFromRequest(request, taskId('a')) }, 'submitted');
+  cluster.register('n');
+  cluster.place();
+
+  const task: ProtocolTaskView = taskView(cluster.task('a'), readInline);
+  const node: Omit<ProtocolNodeView, 'busyMs' | 'joinToken'> = nodeView(cluster.node('n'));
+  const assignment: Assignment = toAssignment(cluster.task('a'), readInline);
   const before = JSON.stringify([task, node, assignment]);
-  c.report('a', 'running');
-  c.report('a', 'failed', { error: 'x' });
-  c.place();
+
+  cluster.report('a', 'running');
+  cluster.report('a', 'failed', { error: 'x' });
+  cluster.place();
   t.equal(JSON.stringify([task, node, assignment]), before);
 });
 
@@ -364,6 +407,7 @@ t.test(
         .slice(0, 9)
         .map((id, i) => ({ taskId: taskId(id), nodeId: nodeId(i < 5 ? 'n' : 'm') })),
     });
+
     const walk = (filter: Partial<TaskQuery>, limit: number, newestFirst = false) => {
       const seen: string[] = [];
       for (let from = newestFirst ? Number.MAX_SAFE_INTEGER : 0; seen.length <= ids.length; ) {
@@ -376,6 +420,7 @@ t.test(
       }
       return seen;
     };
+
     for (const limit of [1, 7, 57, 100]) {
       t.same(walk({ state: 'assigned' }, limit), ids.slice(0, 9));
       t.same(walk({ state: 'assigned' }, limit, true), ids.slice(0, 9).reverse());

@@ -1,3 +1,5 @@
+/** A scope limits a caller or a node to certain queues. */
+
 import type { Command } from '../../../src/model/command.js';
 import { nodeId, taskId } from '../../../src/model/ids.js';
 import t from '../../exact-tap.js';
@@ -6,14 +8,15 @@ import { Cluster, register, submit } from './helpers.js';
 const scope = ['work', 'team-*'];
 
 t.test('a scope is checked when its command is applied', async (t) => {
-  const c = new Cluster();
+  const cluster = new Cluster();
   const cancel = (id: string): Command => ({
     type: 'cancel',
     taskId: taskId(id),
     reason: '',
     scope,
   });
-  const outcomes = c.apply(
+
+  const outcomes = cluster.apply(
     submit('a', { queue: 'works' }),
     cancel('a'),
     submit('b', { queue: 'team-1' }),
@@ -29,7 +32,7 @@ t.test('a scope is checked when its command is applied', async (t) => {
 t.test(
   'a node keeps its scope after a restart and a revocation, and assign enforces it',
   async (t) => {
-    const c = new Cluster();
+    const cluster = new Cluster();
     const token = {
       id: 'w',
       name: 'w',
@@ -39,13 +42,14 @@ t.test(
       expiresAt: null,
       queues: scope,
     } as const;
-    c.one({ type: 'putToken', token }, 'ok');
-    c.one(
+    cluster.one({ type: 'putToken', token }, 'ok');
+    cluster.one(
       { ...register('n', {}), credential: { tokenId: 'w', key: null } } as Command,
       'registered',
     );
-    c.apply({ type: 'removeToken', id: 'w' }, submit('a', { queue: 'other' }), submit('b'));
+
+    cluster.apply({ type: 'removeToken', id: 'w' }, submit('a', { queue: 'other' }), submit('b'));
     const pairs = ['a', 'b'].map((id) => ({ taskId: taskId(id), nodeId: nodeId('n') }));
-    t.same(c.one({ type: 'assign', pairs }, 'assigned').epochs, [0, 1]);
+    t.same(cluster.one({ type: 'assign', pairs }, 'assigned').epochs, [0, 1]);
   },
 );

@@ -33,11 +33,13 @@ t.test(
         .map(({ key, value }) => `${key} ${textOf(value as Uint8Array)}\n`)
         .join('');
     };
+
     const submit: Command = { type: 'submit', task };
     const entry = `${textOf(encodeBatch({ at: 1_767_000_000_000, commands: [submit] }))}\n`;
     const records =
       write(7, 1_767_000_000_000, submit) +
       write(8, 1_767_000_001_000, { type: 'cancel', taskId: id, reason: 'x' });
+
     t.strictSame(shown, [entry, records]);
   },
 );

@@ -20,7 +20,8 @@ import { plan } from '../../plan.js';
 import { slow } from '../../slow.js';
 import { bare, Cluster, handler, item, Replica, register, submit } from './helpers.js';
 
-const many = (
+/** Submits the tasks with numbers from `from` up to, but not including, `to`. */
+const submitRange = (
   from: number,
   to: number,
   request: (n: number) => Parameters<typeof submit>[1] = () => ({}),
@@ -32,9 +33,12 @@ const large = { type: 'exec', argv: ['x'.repeat(3000)] } as const;
 t.test(
   'a new task has nothing of its own but its id and input, also after a restart',
   async (t) => {
-    const c = new Cluster();
-    c.apply(...many(0, 40, (n) => (n < 20 ? {} : { maxAttempts: 7, delay: 1000 + n })));
-    for (const { state } of [c.leader, c.follower, c.restarted]) {
+    const cluster = new Cluster();
+    cluster.apply(
+      ...submitRange(0, 40, (n) => (n < 20 ? {} : { maxAttempts: 7, delay: 1000 + n })),
+    );
+
+    for (const { state } of [cluster.leader, cluster.follower, cluster.restarted]) {
       const tasks = ids(40).map((id) => state.tasks.get(id) as Task);
       const distinct = (part: keyof Task) => [...new Set(tasks.map((task) => task[part]))];
       t.equal(distinct('run').length, 1);
@@ -50,42 +54,53 @@ t.test(
 t.test(
   'the entry of a finished task keeps its attempts only for a reader that has it',
   async (t) => {
-    const c = new Cluster();
-    c.apply(register('n', { capacity: { slots: 2 } }), submit('unread'), submit('read'));
-    c.place();
-    const unread = c.state.tasks.get(taskId('unread')) as Task;
-    const read = findTask(c.state, taskId('read'), () => undefined) as Task;
-    const { session } = c.node('n');
+    const cluster = new Cluster();
+    cluster.apply(register('n', { capacity: { slots: 2 } }), submit('unread'), submit('read'));
+    cluster.place();
+    const unread = cluster.state.tasks.get(taskId('unread')) as Task;
+    const read = findTask(cluster.state, taskId('read'), () => undefined) as Task;
+
+    const { session } = cluster.node('n');
     const items = [unread, read].map(({ id, status }) => item(id, status.epoch, 'succeeded'));
-    c.apply({ type: 'report', nodeId: nodeId('n'), session, items });
+    cluster.apply({ type: 'report', nodeId: nodeId('n'), session, items });
+
     t.strictSame(unread.status, { ...NEW_STATUS, state: 'succeeded' });
-    t.equal(c.task('unread').status.attempts[0]?.outcome, 'succeeded', 'the stored task has them');
+    t.equal(
+      cluster.task('unread').status.attempts[0]?.outcome,
+      'succeeded',
+      'the stored task has them',
+    );
     t.equal(read.status.attempts[0]?.outcome, 'succeeded');
   },
 );
 
 t.test('shared options count once, follow an update, and go with their last task', async (t) => {
-  const c = new Cluster();
+  const cluster = new Cluster();
   const cancel = (id: string): Command => ({ type: 'cancel', taskId: taskId(id), reason: '' });
-  const sizes = () => [c.leader, c.follower, c.restarted].map(({ state }) => state.optionPool.size);
-  c.apply(submit('a', { maxAttempts: 7 }));
-  const { bytes } = c.state.optionPool;
-  c.apply(submit('plain'), submit('b', { maxAttempts: 7, labels: { of: 'b' } }));
-  t.strictSame([sizes(), c.state.optionPool.bytes], [[1, 1, 1], bytes]);
-  c.one({ type: 'updateTask', taskId: taskId('a'), priority: 5 }, 'ok');
+  const sizes = () =>
+    [cluster.leader, cluster.follower, cluster.restarted].map(({ state }) => state.optionPool.size);
+
+  cluster.apply(submit('a', { maxAttempts: 7 }));
+  const { bytes } = cluster.state.optionPool;
+  cluster.apply(submit('plain'), submit('b', { maxAttempts: 7, labels: { of: 'b' } }));
+  t.strictSame([sizes(), cluster.state.optionPool.bytes], [[1, 1, 1], bytes]);
+
+  cluster.one({ type: 'updateTask', taskId: taskId('a'), priority: 5 }, 'ok');
   t.strictSame(sizes(), [2, 2, 2]);
-  t.strictSame([c.task('a').options.priority, c.task('b').options.priority], [5, 0]);
-  t.equal(stateBytes(c.restarted.state), stateBytes(c.state));
-  c.apply(cancel('b'));
+  t.strictSame([cluster.task('a').options.priority, cluster.task('b').options.priority], [5, 0]);
+  t.equal(stateBytes(cluster.restarted.state), stateBytes(cluster.state));
+
+  cluster.apply(cancel('b'));
   t.strictSame(sizes(), [1, 1, 1]);
-  c.apply(cancel('a'), cancel('plain'));
-  t.strictSame([sizes(), stateBytes(c.state)], [[0, 0, 0], 0]);
+  cluster.apply(cancel('a'), cancel('plain'));
+  t.strictSame([sizes(), stateBytes(cluster.state)], [[0, 0, 0], 0]);
 });
 
 t.test('explain counts the tasks ahead of a task', async (t) => {
   const { state, apply } = bare();
-  apply(...many(0, 100));
+  apply(...submitRange(0, 100));
   apply(register('n', {}));
+
   const scheduler = new Scheduler(state);
   scheduler.plan(0);
   for (const n of [0, 70, 99])
@@ -144,6 +159,7 @@ slow.test(
       const [plain] = replicas as [Replica, ...Replica[]];
       let index = 0;
       let next = 0;
+
       const apply = (...commands: Command[]): void => {
         index++;
         const applied = replicas.map((replica) =>
@@ -152,17 +168,19 @@ slow.test(
         for (const other of applied)
           assert.deepEqual(other, applied[0], 'the same outcomes and events');
       };
+
       apply(
         register('n1', { capacity: { cpuMillis: 0, memoryMiB: 0, slots: 12 } }),
         register('n2', { capacity: { slots: 8 }, labels: { zone: 'a' } }),
       );
-      for (const [at, now] of operations.entries()) {
-        if (now.do === 'submit') {
-          const kind = KINDS[now.kind] as Parameters<typeof submit>[1];
+
+      for (const [at, step] of operations.entries()) {
+        if (step.do === 'submit') {
+          const kind = KINDS[step.kind] as Parameters<typeof submit>[1];
           const from = next;
-          next += now.count;
+          next += step.count;
           apply(
-            ...Array.from({ length: now.count }, (_, at) =>
+            ...Array.from({ length: step.count }, (_, at) =>
               submit(`t${from + at}`, {
                 run: handler,
                 maxAttempts: 2,
@@ -171,54 +189,56 @@ slow.test(
               }),
             ),
           );
-        } else if (now.do === 'place') {
-          const plans = replicas.map(({ state }) => plan(state, now.pairs));
+        } else if (step.do === 'place') {
+          const plans = replicas.map(({ state }) => plan(state, step.pairs));
           for (const other of plans) assert.deepEqual(other, plans[0], 'the same plan');
           apply({ type: 'assign', pairs: plans[0] as ReturnType<typeof plan> });
-        } else if (now.do === 'end') {
+        } else if (step.do === 'end') {
           const reports = [...plain.state.nodes.values()].map((node): Command => {
-            const chosen = [...node.assigned.values()].filter((_, at) => at % now.every === 0);
+            const chosen = [...node.assigned.values()].filter((_, at) => at % step.every === 0);
             return {
               type: 'report',
               nodeId: node.id,
               session: node.session,
               items: chosen.map((task) =>
-                item(task.id, task.status.epoch, now.outcome as 'failed'),
+                item(task.id, task.status.epoch, step.outcome as 'failed'),
               ),
             };
           });
           apply(...reports);
-        } else if (now.do === 'cancel')
+        } else if (step.do === 'cancel')
           apply({
             type: 'cancel',
-            taskId: taskId(`t${now.pick % Math.max(1, next)}`),
+            taskId: taskId(`t${step.pick % Math.max(1, next)}`),
             reason: 'random',
           });
-        else if (now.do === 'again')
+        else if (step.do === 'again')
           apply(
-            submit(`t${now.pick % Math.max(1, next)}`, {
+            submit(`t${step.pick % Math.max(1, next)}`, {
               run: handler,
               maxAttempts: 2,
               backoff: { delay: 1500 },
             }),
           );
-        else if (now.do === 'explain') {
-          const id = taskId(`t${now.pick % Math.max(1, next)}`);
-          const text = replicas.map(({ state, finished }) => {
+        else if (step.do === 'explain') {
+          const id = taskId(`t${step.pick % Math.max(1, next)}`);
+          const explanations = replicas.map(({ state, finished }) => {
             const task = findTask(state, id, finished);
             // The summary is not compared: it describes the position of a requeued task differently
             // after a restart.
             return task === null ? null : { ...explain(state, task), summary: '' };
           });
-          for (const other of text) assert.deepEqual(other, text[0], 'the same explanation');
+          for (const other of explanations)
+            assert.deepEqual(other, explanations[0], 'the same explanation');
         } else {
-          const replica = replicas[now.who] as Replica;
-          if (now.do === 'restart') replica.restart();
+          const replica = replicas[step.who] as Replica;
+          if (step.do === 'restart') replica.restart();
           else {
             replica.take();
             replica.durable();
           }
         }
+
         for (const replica of replicas) checkInvariants(replica.state);
         // States that diverge stay different, and comparing whole states is the most expensive operation
         // here.
@@ -230,6 +250,7 @@ slow.test(
           assert.equal(stateBytes(state), stateBytes(plain.state), 'the same size');
       }
     };
+
     t.doesNotThrow(() =>
       fc.assert(
         fc.property(fc.array(operation, { minLength: 10, maxLength: 40, size: 'max' }), run),
@@ -246,11 +267,13 @@ t.test(
   'the queue stays intact when its tasks are removed from the last to the first',
   async (t) => {
     const { state, apply } = bare();
-    apply(...many(0, 4 * TASKS_PER_UNFINISHED_PACK));
+    apply(...submitRange(0, 4 * TASKS_PER_UNFINISHED_PACK));
+
     for (const id of ids(4 * TASKS_PER_UNFINISHED_PACK).reverse()) {
       apply({ type: 'cancel', taskId: id, reason: '' });
       checkInvariants(state);
     }
+
     t.equal(state.tasks.size, 0);
     t.equal(state.queues.classes.size, 0);
   },

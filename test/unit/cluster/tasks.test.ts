@@ -18,18 +18,26 @@ const cancel = (id: string, reason = 'not needed any more'): Command => ({
   taskId: taskId(id),
   reason,
 });
-const ended = (c: Cluster, id: string) =>
-  c.task(id).status.attempts.map(({ epoch: of, nodeId: on, outcome }) => [of, on, outcome]);
+const listAttemptEnds = (cluster: Cluster, id: string) =>
+  cluster
+    .task(id)
+    .status.attempts.map(({ epoch: attemptEpoch, nodeId: node, outcome }) => [
+      attemptEpoch,
+      node,
+      outcome,
+    ]);
 
 t.test('a task is submitted, assigned, run and finished, and each step is visible', async (t) => {
-  const c = new Cluster();
-  t.same(c.submit('a'), { code: 'submitted', taskId: 'a', state: 'pending', revision: 1 });
-  t.same(c.events, [{ type: 'placeable' }]);
-  c.register('n', { capacity: { slots: 1 } });
-  t.same(c.events, [{ type: 'nodeChanged', nodeId: 'n', session: 1 }, { type: 'placeable' }]);
-  c.wait(5);
-  t.same(c.place(), { a: 'n' });
-  t.same(c.events, [
+  const cluster = new Cluster();
+  t.same(cluster.submit('a'), { code: 'submitted', taskId: 'a', state: 'pending', revision: 1 });
+  t.same(cluster.events, [{ type: 'placeable' }]);
+
+  cluster.register('n', { capacity: { slots: 1 } });
+  t.same(cluster.events, [{ type: 'nodeChanged', nodeId: 'n', session: 1 }, { type: 'placeable' }]);
+
+  cluster.wait(5);
+  t.same(cluster.place(), { a: 'n' });
+  t.same(cluster.events, [
     {
       type: 'assigned',
       kind: 'job',
@@ -40,8 +48,8 @@ t.test('a task is submitted, assigned, run and finished, and each step is visibl
       waitedMs: 5,
     },
   ]);
-  t.same(c.node('n').used, { cpuMillis: 0, memoryMiB: 0, slots: 1 });
-  t.same(JSON.parse(JSON.stringify(toAssignment(c.task('a'), readInline))), {
+  t.same(cluster.node('n').used, { cpuMillis: 0, memoryMiB: 0, slots: 1 });
+  t.same(JSON.parse(JSON.stringify(toAssignment(cluster.task('a'), readInline))), {
     taskId: 'a',
     epoch: 1,
     attempt: 1,
@@ -51,12 +59,16 @@ t.test('a task is submitted, assigned, run and finished, and each step is visibl
     maxAttempts: 3,
     logRetention: 0,
   });
-  c.wait(5);
-  t.equal(c.report('a', 'running'), 'accepted');
-  t.same(c.events, [{ type: 'started', taskId: 'a', epoch: 1, timeout: 0, stopTimeout: 5000 }]);
-  c.wait(5);
-  t.equal(c.report('a', 'succeeded', { value: { rows: 3 } }), 'accepted');
-  t.same(c.events, [
+
+  cluster.wait(5);
+  t.equal(cluster.report('a', 'running'), 'accepted');
+  t.same(cluster.events, [
+    { type: 'started', taskId: 'a', epoch: 1, timeout: 0, stopTimeout: 5000 },
+  ]);
+
+  cluster.wait(5);
+  t.equal(cluster.report('a', 'succeeded', { value: { rows: 3 } }), 'accepted');
+  t.same(cluster.events, [
     {
       type: 'finished',
       kind: 'job',
@@ -68,8 +80,9 @@ t.test('a task is submitted, assigned, run and finished, and each step is visibl
       ranMs: 5,
     },
   ]);
-  t.same(c.node('n').used, { cpuMillis: 0, memoryMiB: 0, slots: 0 });
-  t.same(taskView(c.task('a'), readInline), {
+  t.same(cluster.node('n').used, { cpuMillis: 0, memoryMiB: 0, slots: 0 });
+
+  t.same(taskView(cluster.task('a'), readInline), {
     id: 'a',
     kind: 'job',
     state: 'succeeded',
@@ -123,7 +136,7 @@ t.test('a task is submitted, assigned, run and finished, and each step is visibl
       nonRetryable: false,
     },
   });
-  t.same(c.state.counts, {
+  t.same(cluster.state.counts, {
     pending: 0,
     assigned: 0,
     running: 0,
@@ -134,21 +147,22 @@ t.test('a task is submitted, assigned, run and finished, and each step is visibl
 });
 
 t.test('a fast handler reports only the end', async (t) => {
-  const c = new Cluster();
-  c.submit('a');
-  c.register('n');
-  c.place();
-  t.equal(c.report('a', 'succeeded'), 'accepted');
-  t.equal(c.task('a').status.attempts[0]?.startedAt, null);
+  const cluster = new Cluster();
+  cluster.submit('a');
+  cluster.register('n');
+  cluster.place();
+
+  t.equal(cluster.report('a', 'succeeded'), 'accepted');
+  t.equal(cluster.task('a').status.attempts[0]?.startedAt, null);
 });
 
 t.test(
   'progress is kept while the attempt runs, and a repeated report changes nothing',
   async (t) => {
-    const c = new Cluster();
-    c.submit('a');
-    c.register('n');
-    c.place();
+    const cluster = new Cluster();
+    cluster.submit('a');
+    cluster.register('n');
+    cluster.place();
     const progress = (fraction: number | null, message: string | null): Command => ({
       type: 'report',
       nodeId: nodeId('n'),
@@ -157,15 +171,18 @@ t.test(
         { taskId: taskId('a'), epoch: epoch(1), state: 'running', progress: { fraction, message } },
       ],
     });
-    c.one(progress(0.5, 'half'), 'reported');
-    t.equal(c.stateOf('a'), 'running');
-    t.same(c.task('a').status.progress, { fraction: 0.5, message: 'half' });
-    const { revision } = c.task('a').status;
-    c.one(progress(0.5, 'half'), 'reported');
-    t.equal(c.report('a', 'running'), 'accepted');
-    t.equal(c.task('a').status.revision, revision, 'repeating it changes nothing');
-    c.one(progress(null, 'unsure'), 'reported');
-    t.same(c.task('a').status.progress, { fraction: null, message: 'unsure' });
+
+    cluster.one(progress(0.5, 'half'), 'reported');
+    t.equal(cluster.stateOf('a'), 'running');
+    t.same(cluster.task('a').status.progress, { fraction: 0.5, message: 'half' });
+
+    const { revision } = cluster.task('a').status;
+    cluster.one(progress(0.5, 'half'), 'reported');
+    t.equal(cluster.report('a', 'running'), 'accepted');
+    t.equal(cluster.task('a').status.revision, revision, 'repeating it changes nothing');
+
+    cluster.one(progress(null, 'unsure'), 'reported');
+    t.same(cluster.task('a').status.progress, { fraction: null, message: 'unsure' });
   },
 );
 
@@ -207,40 +224,46 @@ t.test(
       { timeout: 31 },
       { stopTimeout: 41 },
     ] as const;
-    const c = new Cluster();
-    c.submit('a', request);
-    const again = (state: string, where: string) => {
+
+    const cluster = new Cluster();
+    cluster.submit('a', request);
+    const checkResubmits = (state: string, where: string) => {
       const reordered = { ...request, run: { ...request.run, env: { A: '1', B: '2' } } };
       t.same(
-        c.one(submit('a', reordered), 'existing'),
+        cluster.one(submit('a', reordered), 'existing'),
         { code: 'existing', taskId: 'a', state, revision: 1 },
         where,
       );
       for (const other of others)
         t.same(
-          c.one(submit('a', { ...request, ...other }), 'taskConflict'),
+          cluster.one(submit('a', { ...request, ...other }), 'taskConflict'),
           { code: 'taskConflict', taskId: 'a' },
           `${where}: ${JSON.stringify(other)}`,
         );
     };
-    again('pending', 'while alive');
-    c.one(cancel('a'), 'ok');
-    again('cancelled', 'finished, not yet written down');
-    c.leader.take();
-    again('cancelled', 'finished, being written');
-    c.leader.durable();
-    t.equal(c.state.finished.unflushed.size, 0);
-    again('cancelled', 'finished, found in its record');
+
+    checkResubmits('pending', 'while alive');
+
+    cluster.one(cancel('a'), 'ok');
+    checkResubmits('cancelled', 'finished, not yet written down');
+
+    cluster.leader.take();
+    checkResubmits('cancelled', 'finished, being written');
+
+    cluster.leader.durable();
+    t.equal(cluster.state.finished.unflushed.size, 0);
+    checkResubmits('cancelled', 'finished, found in its record');
   },
 );
 
 t.test('handler input is compared as text, and a conflict says if only that differs', async (t) => {
-  const c = new Cluster();
+  const cluster = new Cluster();
   const run = (input: unknown) => ({ run: { type: 'handler', name: 'x', input } as const });
   const input = JSON.parse('{"a":[1,{"b":null,"c":"d"}],"e":{"__proto__":1,"f":false}}');
-  c.submit('a', run(input));
-  t.equal(c.one(submit('a', run(input)), 'existing').state, 'pending');
-  t.same(c.one(submit('a', { ...run(1), priority: 1 }), 'taskConflict'), {
+  cluster.submit('a', run(input));
+
+  t.equal(cluster.one(submit('a', run(input)), 'existing').state, 'pending');
+  t.same(cluster.one(submit('a', { ...run(1), priority: 1 }), 'taskConflict'), {
     code: 'taskConflict',
     taskId: 'a',
   });
@@ -253,55 +276,63 @@ t.test('handler input is compared as text, and a conflict says if only that diff
     'null',
     '0',
   ]) {
-    t.equal(c.one(submit('a', run(JSON.parse(other))), 'taskConflict').otherInputAt, 1);
+    t.equal(cluster.one(submit('a', run(JSON.parse(other))), 'taskConflict').otherInputAt, 1);
   }
 });
 
 t.test('a key called __proto__ is a key like any other', async (t) => {
-  const c = new Cluster();
+  const cluster = new Cluster();
   const run = (input: string) => ({
     run: { type: 'handler', name: 'x', input: JSON.parse(input) as unknown } as const,
   });
-  c.submit('a', run('{"__proto__":{}}'));
-  t.equal(c.one(submit('a', run('{"x":1}')), 'taskConflict').taskId, 'a');
-  t.equal(c.one(submit('a', run('{"__proto__":{}}')), 'existing').taskId, 'a');
+  cluster.submit('a', run('{"__proto__":{}}'));
+
+  t.equal(cluster.one(submit('a', run('{"x":1}')), 'taskConflict').taskId, 'a');
+  t.equal(cluster.one(submit('a', run('{"__proto__":{}}')), 'existing').taskId, 'a');
 });
 
 t.test(
   'cancel ends a pending task at once, and an assigned or running task through its worker',
   async (t) => {
-    const c = new Cluster();
-    t.same(c.one(cancel('a'), 'taskNotFound'), { code: 'taskNotFound', taskId: 'a' });
-    c.submit('a');
-    c.one(cancel('a'), 'ok');
-    t.match(c.events, [{ type: 'finished', taskId: 'a' }]);
-    t.equal(c.task('a').status.result?.error, 'not needed any more');
-    t.equal(c.task('a').status.nodeId, null);
-    t.same(c.one(cancel('a'), 'taskFinished'), {
+    const cluster = new Cluster();
+    t.same(cluster.one(cancel('a'), 'taskNotFound'), { code: 'taskNotFound', taskId: 'a' });
+
+    cluster.submit('a');
+    cluster.one(cancel('a'), 'ok');
+    t.match(cluster.events, [{ type: 'finished', taskId: 'a' }]);
+    t.equal(cluster.task('a').status.result?.error, 'not needed any more');
+    t.equal(cluster.task('a').status.nodeId, null);
+    t.same(cluster.one(cancel('a'), 'taskFinished'), {
       code: 'taskFinished',
       taskId: 'a',
       state: 'cancelled',
     });
+
     for (const reportFirst of [false, true]) {
       const id = `running-${reportFirst}`;
-      c.submit(id);
-      c.register('n');
-      c.place();
-      if (reportFirst) c.report(id, 'running');
-      c.one(cancel(id), 'ok');
-      const of = c.task(id).status.epoch;
-      t.same(c.events, [{ type: 'stop', nodeId: 'n', taskId: id, epoch: of, reason: 'cancelled' }]);
+      cluster.submit(id);
+      cluster.register('n');
+      cluster.place();
+      if (reportFirst) cluster.report(id, 'running');
+
+      cluster.one(cancel(id), 'ok');
+      const attemptEpoch = cluster.task(id).status.epoch;
+      t.same(cluster.events, [
+        { type: 'stop', nodeId: 'n', taskId: id, epoch: attemptEpoch, reason: 'cancelled' },
+      ]);
       t.equal(
-        c.stateOf(id),
+        cluster.stateOf(id),
         reportFirst ? 'running' : 'assigned',
         'it ends only when its worker reports',
       );
-      c.one(cancel(id), 'ok');
-      t.same(c.events, [], 'a second cancel changes nothing');
-      c.report(id, 'cancelled');
-      t.equal(c.stateOf(id), 'cancelled');
-      t.same(ended(c, id), [[of, 'n', 'cancelled']]);
-      t.equal(c.task(id).status.attempts[0]?.reason, 'not needed any more');
+
+      cluster.one(cancel(id), 'ok');
+      t.same(cluster.events, [], 'a second cancel changes nothing');
+
+      cluster.report(id, 'cancelled');
+      t.equal(cluster.stateOf(id), 'cancelled');
+      t.same(listAttemptEnds(cluster, id), [[attemptEpoch, 'n', 'cancelled']]);
+      t.equal(cluster.task(id).status.attempts[0]?.reason, 'not needed any more');
     }
   },
 );
@@ -309,15 +340,16 @@ t.test(
 t.test(
   'an attempt that its worker returns does not count and causes no backoff, but uses up its epoch',
   async (t) => {
-    const c = new Cluster();
-    c.submit('a', { maxAttempts: 2, backoff: { delay: 1000 } });
-    c.register('n');
+    const cluster = new Cluster();
+    cluster.submit('a', { maxAttempts: 2, backoff: { delay: 1000 } });
+    cluster.register('n');
+
     for (let round = 1; round <= 12; round++) {
-      t.same(c.place(), { a: 'n' });
-      if (round % 2 === 0) c.report('a', 'running');
-      t.equal(c.task('a').status.attempt, 1, 'still the first attempt');
-      t.equal(c.report('a', 'released'), 'accepted');
-      t.match(c.task('a').status, {
+      t.same(cluster.place(), { a: 'n' });
+      if (round % 2 === 0) cluster.report('a', 'running');
+      t.equal(cluster.task('a').status.attempt, 1, 'still the first attempt');
+      t.equal(cluster.report('a', 'released'), 'accepted');
+      t.match(cluster.task('a').status, {
         state: 'pending',
         attempt: 0,
         backoffUntil: 0,
@@ -325,33 +357,39 @@ t.test(
         epoch: round,
       });
       t.equal(
-        c.reportAs('n', c.node('n').session, 'a', round, 'released'),
+        cluster.reportAs('n', cluster.node('n').session, 'a', round, 'released'),
         'accepted',
         'a repeated report',
       );
-      t.equal(c.reportAs('n', c.node('n').session, 'a', round, 'succeeded'), 'superseded');
+      t.equal(
+        cluster.reportAs('n', cluster.node('n').session, 'a', round, 'succeeded'),
+        'superseded',
+      );
     }
     t.equal(
-      c.reportAs('n', c.node('n').session, 'a', 1, 'released'),
+      cluster.reportAs('n', cluster.node('n').session, 'a', 1, 'released'),
       'superseded',
       'no longer in the attempt history',
     );
-    t.same(c.place(), { a: 'n' });
-    c.report('a', 'failed');
+
+    t.same(cluster.place(), { a: 'n' });
+    cluster.report('a', 'failed');
     t.match(
-      c.task('a').status,
-      { state: 'pending', attempt: 1, backoffUntil: c.state.nowMs + 1000 },
+      cluster.task('a').status,
+      { state: 'pending', attempt: 1, backoffUntil: cluster.state.nowMs + 1000 },
       'a failure counts as usual',
     );
-    c.wait(1000).one({ type: 'tick' }, 'ok');
-    t.same(c.place(), { a: 'n' });
-    t.equal(c.task('a').status.attempt, 2);
-    c.report('a', 'released');
-    t.same(c.place(), { a: 'n' });
-    c.report('a', 'failed');
-    t.equal(c.stateOf('a'), 'failed');
+
+    cluster.wait(1000).one({ type: 'tick' }, 'ok');
+    t.same(cluster.place(), { a: 'n' });
+    t.equal(cluster.task('a').status.attempt, 2);
+    cluster.report('a', 'released');
+    t.same(cluster.place(), { a: 'n' });
+    cluster.report('a', 'failed');
+    t.equal(cluster.stateOf('a'), 'failed');
+
     t.same(
-      c
+      cluster
         .task('a')
         .status.attempts.slice(-4)
         .map(({ attempt, outcome }) => [attempt, outcome]),
@@ -366,20 +404,35 @@ t.test(
 );
 
 t.test('the final state of a cancelled task depends on how its attempt ends', async (t) => {
-  const cases: [string, (c: Cluster) => void, string, string][] = [
-    ['failed while it was stopped', (c) => void c.report('a', 'failed'), 'cancelled', 'failed'],
-    ['its timeout came first', (c) => void c.report('a', 'timedOut'), 'cancelled', 'timedOut'],
-    ['its worker returned it', (c) => void c.report('a', 'released'), 'cancelled', 'released'],
+  const cases: [string, (cluster: Cluster) => void, string, string][] = [
+    [
+      'failed while it was stopped',
+      (cluster) => void cluster.report('a', 'failed'),
+      'cancelled',
+      'failed',
+    ],
+    [
+      'its timeout came first',
+      (cluster) => void cluster.report('a', 'timedOut'),
+      'cancelled',
+      'timedOut',
+    ],
+    [
+      'its worker returned it',
+      (cluster) => void cluster.report('a', 'released'),
+      'cancelled',
+      'released',
+    ],
     [
       'its work was done before the stop came',
-      (c) => void c.report('a', 'succeeded', { value: 7 }),
+      (cluster) => void cluster.report('a', 'succeeded', { value: 7 }),
       'succeeded',
       'succeeded',
     ],
     [
       'its node is lost',
-      (c) =>
-        void c.one(
+      (cluster) =>
+        void cluster.one(
           { type: 'loseNode', nodeId: nodeId('n'), session: session(1), reason: 'silent' },
           'ok',
         ),
@@ -388,124 +441,141 @@ t.test('the final state of a cancelled task depends on how its attempt ends', as
     ],
     [
       'its node is removed',
-      (c) => void c.one({ type: 'removeNode', nodeId: nodeId('n') }, 'ok'),
+      (cluster) => void cluster.one({ type: 'removeNode', nodeId: nodeId('n') }, 'ok'),
       'cancelled',
       'lost',
     ],
     [
       'its worker restarts',
-      (c) => void c.register('n', { incarnation: 'second' }),
+      (cluster) => void cluster.register('n', { incarnation: 'second' }),
       'cancelled',
       'lost',
     ],
   ];
-  for (const [name, then, state, end] of cases) {
-    const c = new Cluster();
-    c.submit('a');
-    c.register('n');
-    c.place();
-    c.one(cancel('a', ''), 'ok');
-    then(c);
-    t.equal(c.stateOf('a'), state, name);
-    t.equal(c.task('a').status.attempts[0]?.outcome, end, name);
-    t.equal(c.task('a').status.attempts[0]?.reason, 'cancellation was requested', name);
+
+  for (const [name, endAttempt, state, end] of cases) {
+    const cluster = new Cluster();
+    cluster.submit('a');
+    cluster.register('n');
+    cluster.place();
+
+    cluster.one(cancel('a', ''), 'ok');
+    endAttempt(cluster);
+    t.equal(cluster.stateOf('a'), state, name);
+    t.equal(cluster.task('a').status.attempts[0]?.outcome, end, name);
+    t.equal(cluster.task('a').status.attempts[0]?.reason, 'cancellation was requested', name);
   }
 });
 
 t.test(
   'a report that is not for the current attempt gets the right verdict and has no effect (P3)',
   async (t) => {
-    const c = new Cluster();
-    c.submit('a', { backoff: { delay: 0 }, maxAttempts: 1000 });
-    c.submit('b');
-    c.register('m');
-    c.register('n', { capacity: { slots: 0 } });
-    t.same(c.place(), { a: 'm', b: 'm' });
-    const say = (state: ReportItem['state'], of: number, node = 'm', id = 'a') =>
-      c.reportAs(node, c.node(node).session, id, of, state);
-    t.equal(say('running', 1, 'n'), 'unknown', 'the attempt of another node');
-    t.equal(say('running', 3), 'unknown', 'an epoch that was never issued');
-    t.equal(say('running', 2), 'unknown', 'the epoch of another task');
-    t.equal(say('running', 1, 'm', 'nobody'), 'unknown', 'an unknown task');
-    t.equal(say('failed', 1), 'accepted');
-    t.equal(c.stateOf('a'), 'pending');
-    t.equal(say('failed', 1), 'accepted', 'a report repeated because its answer was lost');
-    t.equal(say('succeeded', 1), 'superseded', 'a result other than the accepted one');
-    t.equal(say('running', 1), 'superseded', 'a late report for a finished attempt');
-    t.equal(say('failed', 1, 'n'), 'unknown', 'the same report from another node');
-    t.equal(c.task('a').status.attempt, 1, 'none of these counted as an attempt');
-    c.place();
-    t.equal(say('succeeded', 1), 'superseded', 'while the next attempt is on the same node');
+    const cluster = new Cluster();
+    cluster.submit('a', { backoff: { delay: 0 }, maxAttempts: 1000 });
+    cluster.submit('b');
+    cluster.register('m');
+    cluster.register('n', { capacity: { slots: 0 } });
+    t.same(cluster.place(), { a: 'm', b: 'm' });
+
+    const verdictOf = (state: ReportItem['state'], attemptEpoch: number, node = 'm', id = 'a') =>
+      cluster.reportAs(node, cluster.node(node).session, id, attemptEpoch, state);
+    t.equal(verdictOf('running', 1, 'n'), 'unknown', 'the attempt of another node');
+    t.equal(verdictOf('running', 3), 'unknown', 'an epoch that was never issued');
+    t.equal(verdictOf('running', 2), 'unknown', 'the epoch of another task');
+    t.equal(verdictOf('running', 1, 'm', 'nobody'), 'unknown', 'an unknown task');
+
+    t.equal(verdictOf('failed', 1), 'accepted');
+    t.equal(cluster.stateOf('a'), 'pending');
+    t.equal(verdictOf('failed', 1), 'accepted', 'a report repeated because its answer was lost');
+    t.equal(verdictOf('succeeded', 1), 'superseded', 'a result other than the accepted one');
+    t.equal(verdictOf('running', 1), 'superseded', 'a late report for a finished attempt');
+    t.equal(verdictOf('failed', 1, 'n'), 'unknown', 'the same report from another node');
+    t.equal(cluster.task('a').status.attempt, 1, 'none of these counted as an attempt');
+
+    cluster.place();
+    t.equal(verdictOf('succeeded', 1), 'superseded', 'while the next attempt is on the same node');
+
     for (let tries = 2; tries <= 12; tries++) {
-      t.equal(c.report('a', 'failed'), 'accepted');
-      c.place();
+      t.equal(cluster.report('a', 'failed'), 'accepted');
+      cluster.place();
     }
-    t.equal(c.task('a').status.attempt, 13);
-    t.equal(c.task('a').status.attempts.length, 10);
+    t.equal(cluster.task('a').status.attempt, 13);
+    t.equal(cluster.task('a').status.attempts.length, 10);
     t.equal(
-      say('failed', 1),
+      verdictOf('failed', 1),
       'superseded',
       'an attempt that is no longer in the history is superseded',
     );
-    const last = c.task('a').status.epoch;
-    t.equal(say('succeeded', last), 'accepted');
+
+    const last = cluster.task('a').status.epoch;
+    t.equal(verdictOf('succeeded', last), 'accepted');
     for (const where of ['in memory', 'being written', 'in its record']) {
-      t.equal(say('succeeded', last), 'accepted', `the accepted result again, ${where}`);
-      t.equal(say('failed', last), 'superseded', where);
-      t.equal(say('succeeded', last - 1), 'superseded', where);
-      t.equal(say('succeeded', last, 'n'), 'unknown', where);
-      if (where === 'in memory') c.leader.take();
-      else c.leader.durable();
+      t.equal(verdictOf('succeeded', last), 'accepted', `the accepted result again, ${where}`);
+      t.equal(verdictOf('failed', last), 'superseded', where);
+      t.equal(verdictOf('succeeded', last - 1), 'superseded', where);
+      t.equal(verdictOf('succeeded', last, 'n'), 'unknown', where);
+      if (where === 'in memory') cluster.leader.take();
+      else cluster.leader.durable();
     }
-    t.equal(c.state.counts.succeeded, 1, 'completed once');
+    t.equal(cluster.state.counts.succeeded, 1, 'completed once');
   },
 );
 
 t.test(
   'an attempt whose node was lost does not count when the node comes back with it',
   async (t) => {
-    const c = new Cluster();
-    c.submit('a', { maxAttempts: 1 });
-    c.register('n');
-    c.place();
-    c.one({ type: 'loseNode', nodeId: nodeId('n'), session: session(1), reason: 'silent' }, 'ok');
-    t.equal(c.stateOf('a'), 'failed');
-    t.match(c.task('a').status.attempts[0], { outcome: 'lost', reason: 'node n was lost: silent' });
+    const cluster = new Cluster();
+    cluster.submit('a', { maxAttempts: 1 });
+    cluster.register('n');
+    cluster.place();
+
+    cluster.one(
+      { type: 'loseNode', nodeId: nodeId('n'), session: session(1), reason: 'silent' },
+      'ok',
+    );
+    t.equal(cluster.stateOf('a'), 'failed');
+    t.match(cluster.task('a').status.attempts[0], {
+      outcome: 'lost',
+      reason: 'node n was lost: silent',
+    });
     t.match(
-      c.task('a').status.result,
+      cluster.task('a').status.result,
       { error: 'node n was lost: silent', exitCode: null },
       'an unsuccessful task has an error',
     );
-    const { session: now, keep } = c.register('n', { held: [['a', 1]] });
+
+    const { session: newSession, keep } = cluster.register('n', { held: [['a', 1]] });
     t.same(keep, []);
-    t.equal(c.reportAs('n', now, 'a', 1, 'succeeded'), 'superseded');
-    t.equal(c.stateOf('a'), 'failed');
+    t.equal(cluster.reportAs('n', newSession, 'a', 1, 'succeeded'), 'superseded');
+    t.equal(cluster.stateOf('a'), 'failed');
   },
 );
 
 t.test('every unsuccessful task has an error, even if no result was reported', async (t) => {
-  const c = new Cluster();
+  const cluster = new Cluster();
   const timed = { timeout: 10, maxAttempts: 1 };
-  c.apply(
+  cluster.apply(
     submit('timed', timed),
     submit('silent', { maxAttempts: 1 }),
     submit('stopped'),
     submit('waits'),
     submit('unwanted'),
   );
-  c.register('n', { capacity: { slots: 3 } });
-  c.place();
-  for (const id of ['timed', 'silent', 'stopped']) c.report(id, 'running');
-  c.report('timed', 'timedOut');
-  c.report('silent', 'failed');
-  c.one({ type: 'cancel', taskId: taskId('stopped'), reason: 'too dear' }, 'ok');
-  c.report('stopped', 'cancelled');
-  c.one({ type: 'cancel', taskId: taskId('waits'), reason: '' }, 'ok');
-  c.one({ type: 'cancel', taskId: taskId('unwanted'), reason: 'not needed' }, 'ok');
+  cluster.register('n', { capacity: { slots: 3 } });
+  cluster.place();
+  for (const id of ['timed', 'silent', 'stopped']) cluster.report(id, 'running');
+
+  cluster.report('timed', 'timedOut');
+  cluster.report('silent', 'failed');
+  cluster.one({ type: 'cancel', taskId: taskId('stopped'), reason: 'too dear' }, 'ok');
+  cluster.report('stopped', 'cancelled');
+  cluster.one({ type: 'cancel', taskId: taskId('waits'), reason: '' }, 'ok');
+  cluster.one({ type: 'cancel', taskId: taskId('unwanted'), reason: 'not needed' }, 'ok');
+
   t.strictSame(
     ['timed', 'silent', 'stopped', 'waits', 'unwanted'].map((id) => [
-      c.stateOf(id),
-      c.task(id).status.result?.error,
+      cluster.stateOf(id),
+      cluster.task(id).status.result?.error,
     ]),
     [
       ['failed', 'timedOut'],
@@ -518,32 +588,45 @@ t.test('every unsuccessful task has an error, even if no result was reported', a
 });
 
 t.test('a failure marked as final is not retried', async (t) => {
-  const c = new Cluster();
-  c.submit('a', { maxAttempts: 5 });
-  c.register('n');
-  c.place();
-  c.report('a', 'failed', { error: 'invalid input', nonRetryable: true });
-  t.match(c.task('a').status, { state: 'failed', attempt: 1, result: { error: 'invalid input' } });
+  const cluster = new Cluster();
+  cluster.submit('a', { maxAttempts: 5 });
+  cluster.register('n');
+  cluster.place();
+
+  cluster.report('a', 'failed', { error: 'invalid input', nonRetryable: true });
+  t.match(cluster.task('a').status, {
+    state: 'failed',
+    attempt: 1,
+    result: { error: 'invalid input' },
+  });
 });
 
 t.test('reports count only with the current session of a node that is not lost', async (t) => {
-  const c = new Cluster();
-  c.submit('a');
-  const say = (under: number): Command => ({
+  const cluster = new Cluster();
+  cluster.submit('a');
+  const reportSuccess = (ofSession: number): Command => ({
     type: 'report',
     nodeId: nodeId('n'),
-    session: session(under),
+    session: session(ofSession),
     items: [item('a', 1, 'succeeded')],
   });
-  t.same(c.one(say(1), 'nodeNotFound'), { code: 'nodeNotFound', nodeId: 'n' });
-  c.register('n');
-  c.place();
-  c.register('n', { held: [['a', 1]] });
-  t.same(c.one(say(1), 'sessionSuperseded'), { code: 'sessionSuperseded', nodeId: 'n' });
-  t.equal(c.stateOf('a'), 'assigned');
-  c.one({ type: 'loseNode', nodeId: nodeId('n'), session: session(2), reason: 'silent' }, 'ok');
-  c.one(say(2), 'sessionSuperseded');
-  t.equal(c.stateOf('a'), 'pending', 'a lost node must register before it can report');
+  t.same(cluster.one(reportSuccess(1), 'nodeNotFound'), { code: 'nodeNotFound', nodeId: 'n' });
+
+  cluster.register('n');
+  cluster.place();
+  cluster.register('n', { held: [['a', 1]] });
+  t.same(cluster.one(reportSuccess(1), 'sessionSuperseded'), {
+    code: 'sessionSuperseded',
+    nodeId: 'n',
+  });
+  t.equal(cluster.stateOf('a'), 'assigned');
+
+  cluster.one(
+    { type: 'loseNode', nodeId: nodeId('n'), session: session(2), reason: 'silent' },
+    'ok',
+  );
+  cluster.one(reportSuccess(2), 'sessionSuperseded');
+  t.equal(cluster.stateOf('a'), 'pending', 'a lost node must register before it can report');
 });
 
 t.test(
@@ -558,52 +641,60 @@ t.test(
     ];
     for (const [backoffMs, backoffMaxMs, waits] of table) {
       for (const end of ['failed', 'timedOut', 'cancelled'] as const) {
-        const c = new Cluster();
-        c.register('n');
-        c.submit('a', {
+        const cluster = new Cluster();
+        cluster.register('n');
+        cluster.submit('a', {
           backoff: { delay: backoffMs, maxDelay: backoffMaxMs },
           maxAttempts: waits.length + 1,
         });
+
         for (const wait of waits) {
-          t.same(c.place(), { a: 'n' });
-          c.report('a', end);
+          t.same(cluster.place(), { a: 'n' });
+          cluster.report('a', end);
           t.equal(
-            c.task('a').status.backoffUntil,
-            wait === 0 ? 0 : c.at + wait,
+            cluster.task('a').status.backoffUntil,
+            wait === 0 ? 0 : cluster.at + wait,
             `${backoffMs}..${backoffMaxMs} after ${end}`,
           );
-          t.equal(c.task('a').status.nodeId, null);
+          t.equal(cluster.task('a').status.nodeId, null);
           if (wait === 0) continue;
-          t.same(c.wait(wait - 1).place(), {}, 'not a millisecond before');
+
+          t.same(cluster.wait(wait - 1).place(), {}, 'not a millisecond before');
           t.same(
-            c.one(
+            cluster.one(
               { type: 'assign', pairs: [{ taskId: taskId('a'), nodeId: nodeId('n') }] },
               'assigned',
             ).epochs,
             [0],
             'an explicit assign is refused too',
           );
-          c.wait(1).one({ type: 'tick' }, 'ok');
-          t.same(c.events, [{ type: 'placeable' }]);
+          cluster.wait(1).one({ type: 'tick' }, 'ok');
+          t.same(cluster.events, [{ type: 'placeable' }]);
         }
-        c.place();
-        c.report('a', end, { error: 'broken' });
-        t.equal(c.stateOf('a'), 'failed', 'no attempts left');
-        t.equal(c.task('a').status.result?.error, 'broken');
-        t.equal(c.task('a').status.attempts.at(-1)?.reason, 'broken');
+
+        cluster.place();
+        cluster.report('a', end, { error: 'broken' });
+        t.equal(cluster.stateOf('a'), 'failed', 'no attempts left');
+        t.equal(cluster.task('a').status.result?.error, 'broken');
+        t.equal(cluster.task('a').status.attempts.at(-1)?.reason, 'broken');
       }
     }
-    const c = new Cluster();
-    c.register('n');
-    c.submit('a', { backoff: { delay: 86_400_000, maxDelay: 86_400_000 }, maxAttempts: 1000 });
-    for (let n = 1; n < 40; n++) {
-      c.place();
-      c.report('a', 'failed', { exitCode: n });
-      t.equal(c.task('a').status.backoffUntil, c.at + 86_400_000);
-      c.wait(86_400_000).one({ type: 'tick' }, 'ok');
+
+    const cluster = new Cluster();
+    cluster.register('n');
+    cluster.submit('a', {
+      backoff: { delay: 86_400_000, maxDelay: 86_400_000 },
+      maxAttempts: 1000,
+    });
+    for (let attempt = 1; attempt < 40; attempt++) {
+      cluster.place();
+      cluster.report('a', 'failed', { exitCode: attempt });
+      t.equal(cluster.task('a').status.backoffUntil, cluster.at + 86_400_000);
+      cluster.wait(86_400_000).one({ type: 'tick' }, 'ok');
     }
+
     t.same(
-      c
+      cluster
         .task('a')
         .status.attempts.map(({ reason }) => reason)
         .slice(0, 2),
@@ -615,23 +706,29 @@ t.test(
 t.test(
   'a lost attempt is retried at once, but a second loss in a row causes a backoff',
   async (t) => {
-    const c = new Cluster();
-    c.submit('a', { maxAttempts: 2, maxLostAttempts: 3, backoff: { delay: 100 } });
-    const lose = (state: string, n: number, waitMs: number): void => {
-      const { session: of } = c.register('n');
-      t.same(c.place(), { a: 'n' });
-      c.one({ type: 'loseNode', nodeId: nodeId('n'), session: of, reason: 'silent' }, 'ok');
-      t.equal(c.stateOf('a'), state);
-      t.equal(c.task('a').status.attempt, n);
-      t.equal(c.task('a').status.backoffUntil, waitMs === 0 ? 0 : c.at + waitMs);
-      c.wait(waitMs).one({ type: 'tick' }, 'ok');
+    const cluster = new Cluster();
+    cluster.submit('a', { maxAttempts: 2, maxLostAttempts: 3, backoff: { delay: 100 } });
+    const lose = (state: string, attempt: number, waitMs: number): void => {
+      const { session: currentSession } = cluster.register('n');
+      t.same(cluster.place(), { a: 'n' });
+      cluster.one(
+        { type: 'loseNode', nodeId: nodeId('n'), session: currentSession, reason: 'silent' },
+        'ok',
+      );
+      t.equal(cluster.stateOf('a'), state);
+      t.equal(cluster.task('a').status.attempt, attempt);
+      t.equal(cluster.task('a').status.backoffUntil, waitMs === 0 ? 0 : cluster.at + waitMs);
+      cluster.wait(waitMs).one({ type: 'tick' }, 'ok');
     };
+
     lose('pending', 1, 0);
     lose('pending', 2, 200);
-    c.register('n');
-    c.place();
-    c.report('a', 'failed');
-    c.wait(400).one({ type: 'tick' }, 'ok');
+
+    cluster.register('n');
+    cluster.place();
+    cluster.report('a', 'failed');
+    cluster.wait(400).one({ type: 'tick' }, 'ok');
+
     lose('pending', 4, 0);
     lose('failed', 5, 0);
   },
@@ -640,77 +737,90 @@ t.test(
 t.test(
   'two workers competing for one node do not quickly use up the attempts of its tasks',
   async (t) => {
-    const c = new Cluster();
-    c.submit('a', { maxAttempts: 4, backoff: { delay: 1000 } });
+    const cluster = new Cluster();
+    cluster.submit('a', { maxAttempts: 4, backoff: { delay: 1000 } });
+
     for (let at = 0; at < 50; at++) {
-      c.wait(10).register('n', { incarnation: at % 2 === 0 ? 'one' : 'two' });
-      c.place();
+      cluster.wait(10).register('n', { incarnation: at % 2 === 0 ? 'one' : 'two' });
+      cluster.place();
     }
-    t.match(c.task('a').status, {
+
+    t.match(cluster.task('a').status, {
       state: 'pending',
       attempt: 2,
       attempts: [{ reason: 'the worker was restarted' }, { reason: 'the worker was restarted' }],
     });
-    t.ok(c.task('a').status.backoffUntil > c.at, 'it waits out the flapping');
+    t.ok(cluster.task('a').status.backoffUntil > cluster.at, 'it waits out the flapping');
   },
 );
 
 t.test('a requeued task keeps its age, and is placed before tasks submitted later', async (t) => {
-  const c = new Cluster();
-  for (const id of ['a', 'b', 'c', 'd']) c.submit(id, { backoff: { delay: 10 } });
-  c.submit('urgent', { priority: 1 });
-  c.register('n', { capacity: { slots: 3 } });
-  t.same(Object.keys(c.place()), ['urgent', 'a', 'b']);
-  c.report('b', 'failed');
-  c.report('a', 'failed');
-  t.same(Object.keys(c.place()), ['c', 'd'], 'tasks in backoff do not block others');
-  c.one({ type: 'loseNode', nodeId: nodeId('n'), session: session(1), reason: 'silent' }, 'ok');
-  c.wait(10).submit('e');
-  c.register('n', { capacity: { slots: 100 } });
-  t.same(Object.keys(c.place()), ['urgent', 'a', 'b', 'c', 'd', 'e']);
+  const cluster = new Cluster();
+  for (const id of ['a', 'b', 'c', 'd']) cluster.submit(id, { backoff: { delay: 10 } });
+  cluster.submit('urgent', { priority: 1 });
+  cluster.register('n', { capacity: { slots: 3 } });
+  t.same(Object.keys(cluster.place()), ['urgent', 'a', 'b']);
+
+  cluster.report('b', 'failed');
+  cluster.report('a', 'failed');
+  t.same(Object.keys(cluster.place()), ['c', 'd'], 'tasks in backoff do not block others');
+
+  cluster.one(
+    { type: 'loseNode', nodeId: nodeId('n'), session: session(1), reason: 'silent' },
+    'ok',
+  );
+  cluster.wait(10).submit('e');
+  cluster.register('n', { capacity: { slots: 100 } });
+  t.same(Object.keys(cluster.place()), ['urgent', 'a', 'b', 'c', 'd', 'e']);
 });
 
 t.test('a timeout stops the attempt it was meant for, and no other', async (t) => {
-  const c = new Cluster();
-  const over = (id: string, of: number): Command => ({
+  const cluster = new Cluster();
+  const timeOut = (id: string, ofEpoch: number): Command => ({
     type: 'timeoutAttempt',
     taskId: taskId(id),
-    epoch: epoch(of),
+    epoch: epoch(ofEpoch),
   });
-  c.one(over('a', 1), 'stale');
-  c.submit('a', { timeout: 50, backoff: { delay: 0 }, maxAttempts: 2 });
-  c.submit('endless');
-  c.one(over('a', 0), 'stale');
-  c.register('n');
-  c.place();
-  c.report('a', 'running');
-  c.one(over('endless', 2), 'stale');
-  c.one(over('a', 2), 'stale');
-  c.one(over('a', 1), 'ok');
-  t.same(c.events, [{ type: 'stop', nodeId: 'n', taskId: 'a', epoch: 1, reason: 'timeout' }]);
-  c.report('a', 'timedOut');
-  c.one(over('a', 1), 'stale');
-  c.place();
-  c.one(over('a', 1), 'stale');
-  c.one(over('a', 3), 'ok');
-  t.equal(c.task('a').status.stuckAt, c.at);
+  cluster.one(timeOut('a', 1), 'stale');
+
+  cluster.submit('a', { timeout: 50, backoff: { delay: 0 }, maxAttempts: 2 });
+  cluster.submit('endless');
+  cluster.one(timeOut('a', 0), 'stale');
+
+  cluster.register('n');
+  cluster.place();
+  cluster.report('a', 'running');
+  cluster.one(timeOut('endless', 2), 'stale');
+  cluster.one(timeOut('a', 2), 'stale');
+
+  cluster.one(timeOut('a', 1), 'ok');
+  t.same(cluster.events, [{ type: 'stop', nodeId: 'n', taskId: 'a', epoch: 1, reason: 'timeout' }]);
+
+  cluster.report('a', 'timedOut');
+  cluster.one(timeOut('a', 1), 'stale');
+
+  cluster.place();
+  cluster.one(timeOut('a', 1), 'stale');
+  cluster.one(timeOut('a', 3), 'ok');
+  t.equal(cluster.task('a').status.stuckAt, cluster.at);
 });
 
 t.test(
   'an assign is checked again when applied: a pair that no longer fits gets epoch 0, and the others succeed',
   async (t) => {
-    const c = new Cluster();
-    for (const id of ['a', 'b', 'c', 'd']) c.submit(id);
-    c.submit('wide', { resources: { slots: 3 } });
-    c.submit('picky', { constraints: [{ label: 'gpu', operator: 'exists' }] });
-    c.register('n', { capacity: { slots: 2 } });
-    c.register('drained');
-    c.register('lost');
-    c.one({ type: 'setDraining', nodeId: nodeId('drained'), draining: true }, 'ok');
-    c.one(
+    const cluster = new Cluster();
+    for (const id of ['a', 'b', 'c', 'd']) cluster.submit(id);
+    cluster.submit('wide', { resources: { slots: 3 } });
+    cluster.submit('picky', { constraints: [{ label: 'gpu', operator: 'exists' }] });
+    cluster.register('n', { capacity: { slots: 2 } });
+    cluster.register('drained');
+    cluster.register('lost');
+    cluster.one({ type: 'setDraining', nodeId: nodeId('drained'), draining: true }, 'ok');
+    cluster.one(
       { type: 'loseNode', nodeId: nodeId('lost'), session: session(3), reason: 'silent' },
       'ok',
     );
+
     const pairs = [
       ['a', 'n'],
       ['a', 'n'],
@@ -723,7 +833,7 @@ t.test(
       ['c', 'n'],
       ['d', 'n'],
     ] as const;
-    const { epochs } = c.one(
+    const { epochs } = cluster.one(
       {
         type: 'assign',
         pairs: pairs.map(([task, node]) => ({ taskId: taskId(task), nodeId: nodeId(node) })),
@@ -737,43 +847,50 @@ t.test(
 t.test(
   'finished tasks are purged in finishing order, and their ids can then be reused',
   async (t) => {
-    const c = new Cluster();
-    const forget = (upTo: number): Command => ({ type: 'purge', upTo });
-    for (const id of ['alive', 'fresh', 'written', 'underway']) c.submit(id);
-    c.one(cancel('written'), 'ok');
-    c.leader.take();
-    c.leader.durable();
-    c.one(cancel('underway'), 'ok');
-    c.leader.take();
-    c.one(cancel('fresh'), 'ok');
-    t.equal(c.state.counts.cancelled, 3);
-    c.one(forget(1), 'ok');
-    t.equal(c.state.counts.cancelled, 2, 'the oldest only');
-    c.one(cancel('written'), 'taskNotFound');
-    c.one(cancel('underway'), 'taskFinished');
-    c.one(forget(1), 'ok');
-    t.equal(c.state.counts.cancelled, 2, 'once');
-    c.one(forget(99), 'ok');
-    t.equal(c.state.counts.cancelled, 0);
-    t.equal(c.stateOf('alive'), 'pending');
-    c.leader.durable();
+    const cluster = new Cluster();
+    const purge = (upTo: number): Command => ({ type: 'purge', upTo });
+    for (const id of ['alive', 'fresh', 'written', 'underway']) cluster.submit(id);
+
+    cluster.one(cancel('written'), 'ok');
+    cluster.leader.take();
+    cluster.leader.durable();
+    cluster.one(cancel('underway'), 'ok');
+    cluster.leader.take();
+    cluster.one(cancel('fresh'), 'ok');
+    t.equal(cluster.state.counts.cancelled, 3);
+
+    cluster.one(purge(1), 'ok');
+    t.equal(cluster.state.counts.cancelled, 2, 'the oldest only');
+    cluster.one(cancel('written'), 'taskNotFound');
+    cluster.one(cancel('underway'), 'taskFinished');
+
+    cluster.one(purge(1), 'ok');
+    t.equal(cluster.state.counts.cancelled, 2, 'once');
+
+    cluster.one(purge(99), 'ok');
+    t.equal(cluster.state.counts.cancelled, 0);
+    t.equal(cluster.stateOf('alive'), 'pending');
+
+    cluster.leader.durable();
     for (const id of ['fresh', 'written', 'underway']) {
-      c.one(cancel(id), 'taskNotFound');
-      c.submit(id, { priority: 9 });
-      c.one(cancel(id), 'ok');
+      cluster.one(cancel(id), 'taskNotFound');
+      cluster.submit(id, { priority: 9 });
+      cluster.one(cancel(id), 'ok');
     }
-    c.leader.restart();
-    t.equal(c.state.counts.cancelled, 3, 'tasks that finish later are not affected');
-    t.equal(c.task('fresh').options.priority, 9);
-    c.one(forget(5), 'ok');
-    c.leader.restart();
-    t.equal(c.state.counts.cancelled, 1, 'a task in a partly forgotten pack');
-    c.one(cancel('written'), 'taskNotFound');
-    t.equal(c.task('underway').options.priority, 9);
-    c.one(forget(6), 'ok');
-    c.leader.restart();
+    cluster.leader.restart();
+    t.equal(cluster.state.counts.cancelled, 3, 'tasks that finish later are not affected');
+    t.equal(cluster.task('fresh').options.priority, 9);
+
+    cluster.one(purge(5), 'ok');
+    cluster.leader.restart();
+    t.equal(cluster.state.counts.cancelled, 1, 'a task in a partly forgotten pack');
+    cluster.one(cancel('written'), 'taskNotFound');
+    t.equal(cluster.task('underway').options.priority, 9);
+
+    cluster.one(purge(6), 'ok');
+    cluster.leader.restart();
     t.same(
-      [...c.leader.records.keys()].filter((key) => /^f/.test(key)),
+      [...cluster.leader.records.keys()].filter((key) => /^f/.test(key)),
       [],
       'the records are gone',
     );
@@ -781,21 +898,22 @@ t.test(
 );
 
 t.test('time never runs backwards', async (t) => {
-  const c = new Cluster();
-  c.register('n');
-  c.submit('a', { backoff: { delay: 100 } });
-  c.place();
-  c.report('a', 'failed');
-  c.wait(200).one({ type: 'tick' }, 'ok');
-  c.wait(-1000).submit('b');
-  t.equal(c.task('b').submitted.at, 1_000_200);
-  t.same(Object.keys(c.place()), ['a', 'b'], 'an expired backoff stays expired');
+  const cluster = new Cluster();
+  cluster.register('n');
+  cluster.submit('a', { backoff: { delay: 100 } });
+  cluster.place();
+  cluster.report('a', 'failed');
+  cluster.wait(200).one({ type: 'tick' }, 'ok');
+
+  cluster.wait(-1000).submit('b');
+  t.equal(cluster.task('b').submitted.at, 1_000_200);
+  t.same(Object.keys(cluster.place()), ['a', 'b'], 'an expired backoff stays expired');
 });
 
 t.test(
   'tokens: names are unique, their number is limited, and expired ones make room',
   async (t) => {
-    const c = new Cluster();
+    const cluster = new Cluster();
     const put = (id: string, more: Partial<Token> = {}): Command => ({
       type: 'putToken',
       token: {
@@ -803,50 +921,60 @@ t.test(
         name: `name-${id}`,
         role: 'read',
         hash: `hash-${id}`,
-        createdAt: c.at,
+        createdAt: cluster.at,
         expiresAt: null,
         ...more,
       },
     });
-    c.one(put('a'), 'ok');
-    c.one(put('a'), 'ok');
-    c.one(put('b', { name: 'name-a' }), 'tokenNameConflict');
-    c.one(put('short', { expiresAt: c.at + 1 }), 'ok');
-    for (let n = c.state.access.tokens.size; n < MAX_TOKENS; n += 1) c.one(put(`t${n}`), 'ok');
-    c.one(put('c'), 'tooManyTokens');
-    c.wait(1).one(put('c'), 'ok');
-    c.one({ type: 'removeToken', id: 'a' }, 'ok');
-    c.one({ type: 'removeToken', id: 'a' }, 'tokenNotFound');
-    const before = [...c.state.access.tokens];
-    c.leader.restart();
-    t.same([...c.state.access.tokens], before, 'a restart changes nothing');
+
+    cluster.one(put('a'), 'ok');
+    cluster.one(put('a'), 'ok');
+    cluster.one(put('b', { name: 'name-a' }), 'tokenNameConflict');
+
+    cluster.one(put('short', { expiresAt: cluster.at + 1 }), 'ok');
+    for (let n = cluster.state.access.tokens.size; n < MAX_TOKENS; n += 1)
+      cluster.one(put(`t${n}`), 'ok');
+    cluster.one(put('c'), 'tooManyTokens');
+    cluster.wait(1).one(put('c'), 'ok');
+
+    cluster.one({ type: 'removeToken', id: 'a' }, 'ok');
+    cluster.one({ type: 'removeToken', id: 'a' }, 'tokenNotFound');
+
+    const before = [...cluster.state.access.tokens];
+    cluster.leader.restart();
+    t.same([...cluster.state.access.tokens], before, 'a restart changes nothing');
   },
 );
 
 t.test(
   'the last admin token cannot be revoked; one that expires within a day replaces it only if it lasts as long',
   async (t) => {
-    const c = new Cluster();
+    const cluster = new Cluster();
     const day = 86_400_000;
     const put = (id: string, expiresAt: number | null, role: Token['role'] = 'admin') =>
-      c.one(
+      cluster.one(
         {
           type: 'putToken',
-          token: { id, name: `name-${id}`, role, hash: '', createdAt: c.at, expiresAt },
+          token: { id, name: `name-${id}`, role, hash: '', createdAt: cluster.at, expiresAt },
         },
         'ok',
       );
-    const remove = (id: string, code: Outcome['code']) => c.one({ type: 'removeToken', id }, code);
+    const remove = (id: string, code: Outcome['code']) =>
+      cluster.one({ type: 'removeToken', id }, code);
+
     put('first', null);
     put('operator', null, 'operate');
     t.match(remove('first', 'lastAdmin'), { name: 'name-first' });
-    put('short', c.at + day - 1);
+
+    put('short', cluster.at + day - 1);
     remove('first', 'lastAdmin');
-    put('long', c.at + day);
+
+    put('long', cluster.at + day);
     remove('first', 'ok');
     remove('long', 'lastAdmin');
     remove('short', 'ok');
-    c.wait(day);
+
+    cluster.wait(day);
     remove('long', 'ok');
     remove('operator', 'ok');
   },
@@ -855,35 +983,37 @@ t.test(
 t.test(
   'a task that cannot meet its deadline is rejected, but a repeated submit still returns the same task',
   async (t) => {
-    const c = new Cluster();
-    const soon = c.at + 100;
+    const cluster = new Cluster();
+    const soon = cluster.at + 100;
     for (const deadline of ['startDeadline', 'deadline'] as const) {
-      t.match(c.one(submit('late', { [deadline]: c.at }), 'deadlineExceeded'), {
+      t.match(cluster.one(submit('late', { [deadline]: cluster.at }), 'deadlineExceeded'), {
         taskId: 'late',
         deadline,
       });
-      c.one(submit('late', { [deadline]: soon, delay: 100 }), 'deadlineExceeded');
-      c.one(submit(deadline, { [deadline]: soon, delay: 99 }), 'submitted');
+      cluster.one(submit('late', { [deadline]: soon, delay: 100 }), 'deadlineExceeded');
+      cluster.one(submit(deadline, { [deadline]: soon, delay: 99 }), 'submitted');
     }
-    c.wait(100);
+
+    cluster.wait(100);
     for (const deadline of ['startDeadline', 'deadline'])
-      t.match(c.one(submit(deadline, { [deadline]: soon, delay: 99 }), 'existing'), {
+      t.match(cluster.one(submit(deadline, { [deadline]: soon, delay: 99 }), 'existing'), {
         state: 'failed',
       });
-    t.equal(c.state.tasks.size, 0);
+    t.equal(cluster.state.tasks.size, 0);
   },
 );
 
 t.test('a taken unique key and too many pauses have their own outcomes', async (t) => {
-  const c = new Cluster();
+  const cluster = new Cluster();
   const unique = { key: 'k', ttl: 0, maxWait: 0, onConflict: 'reject' } as const;
-  c.submit('a', { unique });
-  c.one(submit('b', { unique }), 'uniqueConflict');
+  cluster.submit('a', { unique });
+  cluster.one(submit('b', { unique }), 'uniqueConflict');
+
   const pauses = Array.from(
     { length: MAX_PAUSES + 1 },
     (_, at): Command => ({ type: 'pause', queue: `h${at}` }),
   );
-  t.equal(c.apply(...pauses).at(-1)?.code, 'tooManyPauses');
+  t.equal(cluster.apply(...pauses).at(-1)?.code, 'tooManyPauses');
 });
 
 t.test(
@@ -901,20 +1031,25 @@ t.test(
 );
 
 t.test('schedule commands have their own outcomes', async (t) => {
-  const c = new Cluster();
+  const cluster = new Cluster();
   const id = scheduleId('nightly');
-  c.one({ type: 'pauseSchedule', id }, 'scheduleNotFound');
+  cluster.one({ type: 'pauseSchedule', id }, 'scheduleNotFound');
+
   const schedule = {
     id,
-    trigger: { type: 'once', at: c.at + 5 },
+    trigger: { type: 'once', at: cluster.at + 5 },
     overlap: 'allow',
     catchUp: 'latest',
     task: { ...BLANK_SPEC },
   } as const;
-  const { revision } = c.one({ type: 'upsertSchedule', schedule, dueAt: c.at + 5 }, 'ok');
-  const runs = [{ dueAt: c.at + 5, taskId: taskId('nightly:1') }];
+  const { revision } = cluster.one(
+    { type: 'upsertSchedule', schedule, dueAt: cluster.at + 5 },
+    'ok',
+  );
+
+  const runs = [{ dueAt: cluster.at + 5, taskId: taskId('nightly:1') }];
   t.match(
-    c
+    cluster
       .wait(5)
       .one(
         { type: 'runSchedule', id, revision, runs, missedRuns: 0, nextDueAt: null },
@@ -987,31 +1122,36 @@ t.test('the tests have covered every outcome code', async (t) => {
 t.test(
   'runAt: a task is neither placed nor assigned early, even after restarts, and a retry also waits for its backoff',
   async (t) => {
-    const c = new Cluster();
-    c.register('n', { capacity: { slots: 1 } });
-    const runAt = c.at + 1000;
-    c.submit('late', { runAt, maxAttempts: 2 });
-    t.same(c.events, [], 'nothing to place');
-    c.submit('past', { runAt: c.at - 1 });
-    t.same(c.place(), { past: 'n' }, 'a time in the past causes no wait');
-    c.report('past', 'succeeded');
-    c.one(submit('late', { runAt, maxAttempts: 2 }), 'existing');
-    c.one(submit('late', { runAt: runAt + 1, maxAttempts: 2 }), 'taskConflict');
-    c.wait(999).one({ type: 'tick' }, 'ok');
-    t.equal(nextDueMs(c.state), runAt, 'the leader knows when the task is due');
-    t.same(c.place(), {});
+    const cluster = new Cluster();
+    cluster.register('n', { capacity: { slots: 1 } });
+    const runAt = cluster.at + 1000;
+    cluster.submit('late', { runAt, maxAttempts: 2 });
+    t.same(cluster.events, [], 'nothing to place');
+
+    cluster.submit('past', { runAt: cluster.at - 1 });
+    t.same(cluster.place(), { past: 'n' }, 'a time in the past causes no wait');
+    cluster.report('past', 'succeeded');
+
+    cluster.one(submit('late', { runAt, maxAttempts: 2 }), 'existing');
+    cluster.one(submit('late', { runAt: runAt + 1, maxAttempts: 2 }), 'taskConflict');
+
+    cluster.wait(999).one({ type: 'tick' }, 'ok');
+    t.equal(nextDueMs(cluster.state), runAt, 'the leader knows when the task is due');
+    t.same(cluster.place(), {});
     t.same(
-      c.one(
+      cluster.one(
         { type: 'assign', pairs: [{ taskId: taskId('late'), nodeId: nodeId('n') }] },
         'assigned',
       ).epochs,
       [0],
     );
-    c.submit('younger');
-    c.wait(1).one({ type: 'tick' }, 'ok');
-    t.same(c.events, [{ type: 'placeable' }]);
-    t.same(c.place(), { late: 'n' }, 'in submission order, as usual');
-    c.report('late', 'failed');
-    t.equal(nextDueMs(c.state), c.at + 1000, 'the end of its backoff');
+
+    cluster.submit('younger');
+    cluster.wait(1).one({ type: 'tick' }, 'ok');
+    t.same(cluster.events, [{ type: 'placeable' }]);
+    t.same(cluster.place(), { late: 'n' }, 'in submission order, as usual');
+
+    cluster.report('late', 'failed');
+    t.equal(nextDueMs(cluster.state), cluster.at + 1000, 'the end of its backoff');
   },
 );

@@ -1,4 +1,7 @@
-/** The texts of a large backlog leave memory: when they do, and what they count. */
+/**
+ * In a large backlog, the texts of tasks (such as inputs and labels) are kept only on disk. These
+ * tests cover when texts leave memory, and towards which limit they count.
+ */
 import { randomBytes } from 'node:crypto';
 import { encodeUnfinishedPack, splitKey } from '../../../src/cluster/codec/records.js';
 import { reconcile } from '../../../src/cluster/salvage/reconcile.js';
@@ -20,7 +23,7 @@ import { Cluster, handler, NEWEST_VERSION, Replica, submit } from './helpers.js'
 
 const MIB = 1 << 20;
 const toInput = (id: string): string => id.padEnd(2000, '.');
-const remind = (id: string, options: Parameters<typeof submit>[1] = {}): Command =>
+const submitReminder = (id: string, options: Parameters<typeof submit>[1] = {}): Command =>
   submit(id, { run: { ...handler, input: toInput(id) }, labels: { id }, delay: 1e9, ...options });
 
 function open(settings: Partial<ClusterSettings>, version = NEWEST_VERSION) {
@@ -29,6 +32,7 @@ function open(settings: Partial<ClusterSettings>, version = NEWEST_VERSION) {
   const apply = (...commands: Command[]) => replica.applyUnchecked({ at: 1, commands }).outcomes;
   const find = (id: string) => replica.state.tasks.get(taskId(id)) as Task;
   apply({ type: 'updateSettings', settings: { maxStateBytes: 2 * MIB, ...settings } });
+
   let next = 0;
   return {
     replica,
@@ -36,7 +40,8 @@ function open(settings: Partial<ClusterSettings>, version = NEWEST_VERSION) {
     find,
     read: (id: string) => JSON.parse(readTexts(replica.state, find(id)).input as string),
     /** Returns the outcome of the last submit. */
-    fill: (length: number) => apply(...Array.from({ length }, () => remind(`t${next++}`))).at(-1),
+    fill: (length: number) =>
+      apply(...Array.from({ length }, () => submitReminder(`t${next++}`))).at(-1),
     write(): void {
       replica.take();
       replica.durable();
@@ -49,17 +54,21 @@ t.test('texts leave memory only in a large backlog, and only once they are on di
   fill(100);
   write();
   t.ok(hasTexts(find('t0')));
+
   fill(900);
   replica.take();
   fill(1);
   t.ok(hasTexts(find('t0')));
+
   replica.durable();
   t.same([hasTexts(find('t0')), hasTexts(find('t1000'))], [false, true]);
+
   write();
   const { state } = replica;
   t.equal(state.tasks.texts.heldBytes, 0);
   t.ok([...state.tasks.values()].every(({ id }) => read(id) === toInput(id)));
   t.ok(residentBytes(state) <= stateBytes(state), 'what was read back stays within the budget');
+
   replica.restart();
   t.equal(replica.state.tasks.texts.heldBytes, 0);
   t.equal(stateBytes(replica.state), stateBytes(state));
@@ -68,32 +77,36 @@ t.test('texts leave memory only in a large backlog, and only once they are on di
 t.test('a task that replaces another does not get its cached texts', async (t) => {
   const { apply, fill, find, read, write } = open({});
   const unique = { key: 'k', ttl: 0, onConflict: 'coalesce' } as const;
-  apply(remind('old', { unique }));
+  apply(submitReminder('old', { unique }));
   fill(300);
   write();
   t.equal(read('old'), toInput('old'));
-  apply(remind('new', { unique }));
+
+  apply(submitReminder('new', { unique }));
   write();
   t.same([find('new').queuedSeq, hasTexts(find('new')), read('new')], [1, false, toInput('new')]);
 });
 
 t.test('texts are found while their pack is split, and after it is joined', async (t) => {
-  const c = new Cluster();
-  c.register('n', { capacity: { slots: 1 } });
-  c.apply(remind('large', { delay: 0 }), remind('waiting'));
-  c.place();
-  c.report('large', 'failed', { error: 'x'.repeat(4 * MIB) });
-  const isSplit = () => [...c.restarted.records.keys()].some((key) => key.endsWith('-'));
+  const cluster = new Cluster();
+  cluster.register('n', { capacity: { slots: 1 } });
+  cluster.apply(submitReminder('large', { delay: 0 }), submitReminder('waiting'));
+  cluster.place();
+
+  cluster.report('large', 'failed', { error: 'x'.repeat(4 * MIB) });
+  const isSplit = () => [...cluster.restarted.records.keys()].some((key) => key.endsWith('-'));
   t.ok(isSplit());
-  c.one({ type: 'cancel', taskId: taskId('large'), reason: '' }, 'ok');
+
+  cluster.one({ type: 'cancel', taskId: taskId('large'), reason: '' }, 'ok');
   t.notOk(isSplit());
-  c.one(remind('waiting'), 'existing');
+  cluster.one(submitReminder('waiting'), 'existing');
 });
 
 t.test('texts are found after a salvage has brought back a part of a split pack', async (t) => {
   const { replica, fill, find, read, write } = open({});
   fill(300);
   write();
+
   const records = new Records();
   for (const [key, value] of replica.records) records.set(key, value);
   const task = readTexts(replica.state, find('t3'));
@@ -101,6 +114,7 @@ t.test('texts are found after a salvage has brought back a part of a split pack'
   reconcile(records, replica.state.revision);
   for (const [key, readRecord] of records.readers) replica.records.set(key, readRecord());
   replica.state = replica.restore();
+
   t.notOk(hasTexts(find('t3')));
   t.same(['t2', 't3', 't4'].map(read), ['t2', 't3', 't4'].map(toInput));
 });
@@ -110,12 +124,14 @@ t.test('the switch to version 2 makes room, and fills neither limit', async (t) 
   t.match(fill(800), { code: 'stateFull', of: 'tasks' });
   write();
   t.match(fill(1), { code: 'stateFull', of: 'tasks' }, 'version 1 counts dropped texts too');
+
   const onDisk = backlogBytes(replica.state);
   apply({ type: 'setVersion', number: 2, release: '0.5.0' });
   replica.restart();
   t.same([backlogBytes(replica.state), payloadStorageBytes(replica.state)], [onDisk, 0]);
   t.match(fill(450), { code: 'submitted' });
   t.match(fill(50), { code: 'stateFull', of: 'payloads' }, 'new texts count as payloads');
+
   apply({ type: 'cancel', taskId: taskId('t0'), reason: '' });
   replica.restart();
   t.ok(payloadStorageBytes(replica.state) <= MIB);

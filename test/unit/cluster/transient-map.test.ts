@@ -8,6 +8,7 @@ t.test(
     for (const value of ['first use', 'second use']) {
       for (const key of [3, 1, 2]) map.set(key, value);
       t.same([map.size, map.get(1), other.size], [3, value, 0]);
+
       const seen: [key: number, left: number][] = [];
       for (const [key] of map) {
         map.delete(key);

@@ -1,3 +1,5 @@
+/** When a new cluster version takes effect, and what must not be written before that. */
+
 import {
   findGatedOption,
   nextVersionCommand,
@@ -17,6 +19,7 @@ const NEXT: Versions = {
   results: {},
 };
 const DAY = 86_400_000;
+/** For each manager: the version that it supports, null if it has not reported, or 'away'. */
 const managers = (...known: (number | null | 'away')[]): VersionReport[] =>
   known.map((each) =>
     each === 'away' ? { version: 2, isConnected: false } : { version: each, isConnected: true },
@@ -25,36 +28,42 @@ const managers = (...known: (number | null | 'away')[]): VersionReport[] =>
 t.test(
   'a newer version takes effect a day after all managers support it, if all are reachable',
   async (t) => {
-    const due = (
+    const nextCommand = (
       version: typeof FIRST_VERSION,
       nowMs: number,
       ...known: (number | null | 'away')[]
     ) => nextVersionCommand(version, managers(...known), NEXT, nowMs, DAY);
     const planned = { ...FIRST_VERSION, next: { number: 2, at: DAY + 5 } };
-    t.equal(due(FIRST_VERSION, 5, 2, 2, 1), null, 'one manager does not support it');
-    t.equal(due(FIRST_VERSION, 5, 2, 2, null), null, 'one manager has not reported yet');
-    t.same(due(FIRST_VERSION, 5, 2, 2, 2), {
+
+    t.equal(nextCommand(FIRST_VERSION, 5, 2, 2, 1), null, 'one manager does not support it');
+    t.equal(nextCommand(FIRST_VERSION, 5, 2, 2, null), null, 'one manager has not reported yet');
+    t.same(nextCommand(FIRST_VERSION, 5, 2, 2, 2), {
       type: 'planVersion',
       next: { number: 2, at: DAY + 5 },
     });
-    t.equal(due(planned, DAY, 2, 2, 2), null, 'not yet');
+
+    t.equal(nextCommand(planned, DAY, 2, 2, 2), null, 'not yet');
     t.equal(
-      due(planned, DAY + 5, 2, 2, 'away'),
+      nextCommand(planned, DAY + 5, 2, 2, 'away'),
       null,
       'an absent manager may return with the previous release',
     );
     t.equal(
-      due(planned, DAY + 5, 2, 2, null),
+      nextCommand(planned, DAY + 5, 2, 2, null),
       null,
       'a new leader first waits for all others to report',
     );
     t.same(
-      due(planned, 6, 2, 1, 2),
+      nextCommand(planned, 6, 2, 1, 2),
       { type: 'planVersion', next: null },
       'one manager was downgraded',
     );
-    t.same(due(planned, DAY + 5, 2, 2, 2), { type: 'setVersion', number: 2, release: '0.3.0' });
-    t.equal(due({ number: 2, release: '0.3.0', next: null }, 9 * DAY, 2, 2, 2), null);
+    t.same(nextCommand(planned, DAY + 5, 2, 2, 2), {
+      type: 'setVersion',
+      number: 2,
+      release: '0.3.0',
+    });
+    t.equal(nextCommand({ number: 2, release: '0.3.0', next: null }, 9 * DAY, 2, 2, 2), null);
   },
 );
 
@@ -67,6 +76,7 @@ t.test('newer features are not written before their version takes effect', async
   );
   t.equal(findGatedOption({ priority: 5 }, 1, NEXT), null);
   t.equal(findGatedOption({ logRetention: 5 }, 2, NEXT), null);
+
   const offer = { ...NODE_SPEC, metrics: 'a:1', limits: true };
   t.same(resetGatedFields(NODE_SPEC, offer, NEXT.nodeSpecs, 1), { ...offer, metrics: null });
   t.equal(resetGatedFields(NODE_SPEC, offer, NEXT.nodeSpecs, 2), offer);
@@ -75,14 +85,17 @@ t.test('newer features are not written before their version takes effect', async
 t.test(
   'the version is part of the state, is changed by a command, and never decreases',
   async (t) => {
-    const c = new Cluster();
-    for (const { state } of [c.leader, c.follower, c.restarted]) state.version = FIRST_VERSION;
-    c.one({ type: 'planVersion', next: { number: 2, at: 7 } }, 'ok');
-    t.same(c.state.version, { ...FIRST_VERSION, next: { number: 2, at: 7 } });
-    c.one({ type: 'setVersion', number: 2, release: '0.3.0' }, 'ok');
-    c.one({ type: 'setVersion', number: 1, release: '0.2.0' }, 'ok');
-    c.one({ type: 'planVersion', next: { number: 2, at: 9 } }, 'ok');
-    for (const { state } of [c.leader, c.follower, c.restarted])
+    const cluster = new Cluster();
+    for (const { state } of [cluster.leader, cluster.follower, cluster.restarted])
+      state.version = FIRST_VERSION;
+
+    cluster.one({ type: 'planVersion', next: { number: 2, at: 7 } }, 'ok');
+    t.same(cluster.state.version, { ...FIRST_VERSION, next: { number: 2, at: 7 } });
+
+    cluster.one({ type: 'setVersion', number: 2, release: '0.3.0' }, 'ok');
+    cluster.one({ type: 'setVersion', number: 1, release: '0.2.0' }, 'ok');
+    cluster.one({ type: 'planVersion', next: { number: 2, at: 9 } }, 'ok');
+    for (const { state } of [cluster.leader, cluster.follower, cluster.restarted])
       t.same(state.version, { number: 2, release: '0.3.0', next: null });
   },
 );

@@ -20,7 +20,7 @@ const SKIP_CODE = 78;
 
 const START_MS = 1e6;
 
-/** What the model does not know. */
+/** A definition with additional fields that the model does not know. */
 type Member = Definition & { readonly options?: OptionChanges; readonly inputs?: string[] };
 
 /** `prefix` is the id of its workflow, to which the ids of a template are relative. */
@@ -38,6 +38,7 @@ function toSpec(definition: Member, prefix = ''): FullSpec {
     taskId(id.startsWith(`${prefix}:`) ? id.slice(prefix.length) : id);
   const id = relative(definition.id);
   const dependsOn = needs.map((need) => ({ ...need, id: relative(need.id) }));
+
   if (members !== undefined) {
     const parts = members.map((member) => toSpec(member, id));
     const own = {
@@ -54,6 +55,7 @@ function toSpec(definition: Member, prefix = ''): FullSpec {
     };
     return toWorkflowTask(own, parts, { dependsOn }, workflow);
   }
+
   const backoff = { delay: 10_000, maxDelay: 10_000 };
   const options = {
     run: handler,
@@ -65,6 +67,7 @@ function toSpec(definition: Member, prefix = ''): FullSpec {
   };
   const spec = withOptions(specFromRequest(options, id), definition.options ?? {});
   if (size === undefined && needs.length === 0) return spec;
+
   const elements = definition.inputs
     ? { inputs: definition.inputs }
     : { from: 0, to: (size ?? 0) - 1 };
@@ -121,6 +124,7 @@ class Product {
         if (ended !== null) return getEnding(ended).outcome;
         return /ing$|ready/.test(expected[id] as string) ? 'missing' : expected[id];
       }
+
       if (task.status.state !== 'pending')
         return task.status.cancelRequested ? 'stopping' : 'running';
       const isQueued = task.queued === 'listed' || task.queued === 'requeued';
@@ -128,6 +132,7 @@ class Product {
         return `wrongly ${task.queued}`;
       return isQueued ? 'ready' : 'waiting';
     };
+
     return Object.fromEntries(Object.keys(expected).map((id) => [id, stateOf(id)]));
   }
 
@@ -148,6 +153,7 @@ class Product {
       return { type: 'cancel', taskId: id, reason: '', ...(action.force && { force: true }) };
     if (action.type === 'retry')
       return { type: 'retry', taskId: id, ...(action.dependents && { dependents: true }) };
+
     const { outcome } = action;
     const result = {
       nonRetryable: outcome === 'failed',
@@ -183,6 +189,7 @@ function drawDefinition(
           always: 2,
         }),
       }));
+
     // Keys are seldom shared between kinds, as that only gives conflicts.
     const key = random.chance(0.1)
       ? 'any'
@@ -200,9 +207,11 @@ function drawDefinition(
       ...(kind === 'array' && random.chance(0.6) && { maxParallel: random.between(1, 2) }),
     };
   };
+
   const kind = random.weighted({ workflow: 5, task: 2, array: 1 });
   const definition = draw(id, earlier, kind);
   if (kind !== 'workflow') return definition;
+
   const ids = [...'abcdef'].slice(0, random.between(2, 6)).map((name) => `${id}:${name}`);
   const members = ids.map((each, index) =>
     draw(each, [...earlier, ...ids.slice(0, index)], random.chance(0.2) ? 'array' : 'task'),
@@ -224,6 +233,7 @@ function drawAction(
     );
     return found.length === 0 ? null : random.pick(found);
   };
+
   const roots = ids.filter((id) => !id.includes(':'));
   const type = random.weighted({
     submit: roots.length < 5 ? 4 : 0.2,
@@ -236,6 +246,7 @@ function drawAction(
   if (type === 'wait') return { type };
   if (type === 'submit')
     return { type, definition: drawDefinition(random, `w${ids.length}`, roots, keyChance) };
+
   const retried = random.chance(0.8) ? /failed|cancelled/ : /./;
   const id = pick(
     { start: /ready/, report: /running|stopping/, cancel: /ing$|ready/, retry: retried }[type],
@@ -257,14 +268,17 @@ function compare(seed: number): void {
   const [model, product] = [new Model(), new Product()];
   const history: string[] = [];
   let { states } = model;
-  for (let member = 0; member < 120; member++) {
+
+  for (let step = 0; step < 120; step++) {
     const action = drawAction(random, states, product, keyChance);
     if (action === null) continue;
     history.push(JSON.stringify(action));
     const accepted = [model.apply(action), product.apply(action)];
     ({ states } = model);
+
     if (seed % 2 === 0 && random.chance(0.1)) product.purgeMembers(Object.keys(states));
     if (random.chance(0.15)) product.replicas[1].restart();
+
     for (const replica of product.replicas) {
       const actual = Object.entries({
         ...product.getStates(replica, states),
@@ -279,6 +293,7 @@ function compare(seed: number): void {
       assert.fail(`MODEL_SEEDS=${seed}..${seed}: ${[...lines, ...history].join('\n')}`);
     }
   }
+
   const [live, restarted] = product.replicas.map((replica) => replica.dump().split('\n'));
   for (const [index, line] of live?.entries() ?? []) assert.equal(restarted?.[index], line);
 }
@@ -303,6 +318,7 @@ t.test('the model: a cleanup waits for all before it, and runs again after a ret
     actions.push(...more);
     return Object.values(play(actions)).join(' ');
   };
+
   t.equal(after(...run('lint', 'failed')), 'waiting failed ready failed waiting');
   t.equal(after(...run('test', 'succeeded')), 'waiting failed succeeded failed ready');
   t.equal(after(...run('cleanup', 'succeeded')), 'failed failed succeeded failed succeeded');
@@ -312,7 +328,7 @@ t.test('the model: a cleanup waits for all before it, and runs again after a ret
   );
 });
 
-/** Plays actions on the product and, unless they need what it does not know, on the model. */
+/** Plays actions on the product, and also on the model unless `hasModel` is false. */
 class Story {
   readonly product = new Product();
   readonly #model: Model | null;
@@ -368,6 +384,7 @@ t.test('an array shares the end only of one with the same elements', async () =>
     .flow('w', member('w:a', {}, { ...SHARED, size: 2 }))
     .run('h:0')
     .expect({ 'w:a:0': 'ready', 'w:a:1': 'ready' });
+
   for (const [inputs, state] of [
     [['x'], 'succeeded'],
     [['y'], 'ready'],
@@ -379,7 +396,7 @@ t.test('an array shares the end only of one with the same elements', async () =>
       .expect({ 'w:a:0': state });
 });
 
-t.test('a retained key of a workflow is no more alike than it was before its end', async (t) => {
+t.test('a workflow conflicts with the key that a finished array has retained', async (t) => {
   const { product } = new Story(false).submit(member('h', {}, { ...RETAINED, size: 1 })).run('h:0');
   const members = [member('w:a')];
   const task = toSpec(member('w', {}, { ...SHARED, members }));
@@ -404,6 +421,7 @@ t.test('a deadline that passes behind a dependency is no allowed failure', async
       member('w:scan', { 'w:test': 'succeeded' }, { ...LATE, allowFailure: true }),
       member('w:publish', { 'w:scan': 'succeeded' }),
     );
+
   create().wait().run('w:test', 'failed').expect({ 'w:publish': 'failed' });
   create().run('w:test').wait().expect({ 'w:scan': 'failed', 'w:publish': 'ready' });
 });
@@ -421,12 +439,14 @@ t.test('what follows a kept member waits for a retry before that member', async 
       .run('w:a', 'failed')
       .run('w:b')
       .run('w:c');
+
   create({})
     .run('w:d', 'failed')
     .retry('w')
     .expect({ 'w:a': 'ready', 'w:c': 'succeeded', 'w:d': 'waiting' })
     .run('w:a')
     .expect({ 'w:d': 'ready' });
+
   create({}).retry('w:a').expect({ 'w:d': 'waiting' });
   // In an ordered group the retry is behind the follower, which must not wait for it.
   create({ queue: 'q', group: 'g' }, withOrderedQueue()).retry('w:a').run('w:d').run('w:a');
@@ -463,6 +483,7 @@ t.test('an array has run only if one of its elements has', async () => {
       member('w:rollback', { 'w:deploy': 'ranAndFailed' }),
       member('w:next', { 'w:deploy': 'succeeded' }),
     );
+
   create().wait().expect({ 'w:rollback': 'skipped', 'w:next': 'ready' });
   create().run('w:deploy:0').wait().expect({ 'w:rollback': 'ready', 'w:next': 'ready' });
 });
@@ -485,6 +506,7 @@ t.test('a retry of many elements does not search what their array waits for', as
     .submit(member('c', { b: 'finished' }));
   for (let index = 0; index < 30; index++)
     story.product.apply({ type: 'cancel', id: `b:${index}`, force: false });
+
   const { nodes } = story.product.replicas[0].state.graph;
   const get = nodes.get.bind(nodes);
   let lookups = 0;
@@ -492,6 +514,7 @@ t.test('a retry of many elements does not search what their array waits for', as
     lookups++;
     return get(id);
   };
+
   story.retry('b').expect({ 'b:29': 'waiting' });
   t.ok(lookups < 2000, `${lookups} lookups`);
 });
@@ -503,6 +526,7 @@ t.test('a workflow can be retried before a dependency of its member', async () =
       .flow('w', member('w:s', { x: 'succeeded' }))
       .run('x', 'failed')
       .retry('w');
+
   create().retry('x').run('x').expect({ 'w:s': 'ready' });
   create().wait().expect({ w: 'failed' });
 });

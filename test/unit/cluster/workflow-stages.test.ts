@@ -1,3 +1,7 @@
+/**
+ * `collapse` groups the members of a large workflow into stages, and returns each member's stage.
+ */
+
 import {
   type CollapsibleMember,
   collapse,
@@ -40,10 +44,12 @@ t.test('any shape gives a small graph without cycles', async (t) => {
     lattice: times(5000, (index) => member(String(index % 7), ...before(index, 5, 97, 1013))),
     'each after all earlier ones': times(50, (index) => member('a', ...times(index, (at) => at))),
   };
+
   for (const [name, members] of Object.entries(shapes)) {
     const stages = collapse(members);
     const size = new Set(stages).size;
     t.ok(size <= MAX_STAGES && stages.every((stage) => stage < size), `${name}: ${size} stages`);
+
     const edges = members.flatMap(({ dependencies }, to) =>
       dependencies.map((from) => [stages[from] as number, stages[to] as number] as const),
     );

@@ -1,3 +1,5 @@
+/** Commands about the backup store that are refused because they are out of date. */
+
 import { STORE, toStoredBackup } from '../../../backups/examples.js';
 import t from '../../../exact-tap.js';
 import { Story } from './story.js';
@@ -5,13 +7,13 @@ import { Story } from './story.js';
 const SET = { type: 'setBackupStore', settings: STORE, publicKey: 'one' } as const;
 
 t.test('a store whose recovery key was replaced meanwhile', async () => {
-  const c = new Story();
-  c.accepts(SET).refuses({ ...SET, publicKey: 'two' }, { code: 'stale' });
-  c.accepts({ ...SET, publicKey: null }, { ...SET, settings: null });
+  const cluster = new Story();
+  cluster.accepts(SET).refuses({ ...SET, publicKey: 'two' }, { code: 'stale' });
+  cluster.accepts({ ...SET, publicKey: null }, { ...SET, settings: null });
 });
 
 t.test('a backup to a store that was changed or removed meanwhile', async () => {
-  const c = new Story();
+  const cluster = new Story();
   const place = { to: STORE.to, endpoint: null };
   const record = {
     type: 'recordBackup',
@@ -19,9 +21,9 @@ t.test('a backup to a store that was changed or removed meanwhile', async () => 
     backup: toStoredBackup('b'),
     startedAt: 0,
   } as const;
-  c.refuses(record, { code: 'stale' });
-  c.accepts(SET, record).refuses(
-    { ...record, place: { ...place, to: 's3://other' } },
-    { code: 'stale' },
-  );
+
+  cluster.refuses(record, { code: 'stale' });
+  cluster
+    .accepts(SET, record)
+    .refuses({ ...record, place: { ...place, to: 's3://other' } }, { code: 'stale' });
 });

@@ -1,3 +1,5 @@
+/** Refused signals, and refused writes to the history of a task. */
+
 import type { Command, ReportItem, SignalRefusal } from '../../../../src/model/command.js';
 import {
   MAX_ENTRIES,
@@ -38,7 +40,7 @@ const signal = (payload: SerializedValue = '1'): Command => ({
 });
 const WAKE = { type: 'wake', taskId: A, name: 'go' } as const;
 /** A value that declares this length before compression. */
-const declaring = (length: number) =>
+const compressedValue = (length: number) =>
   ({ type: 'json', encoding: 'br', length, sha256: 'x', data: 'AAAA' }) as const;
 const checkpoints = (count: number) =>
   times(count, (i) => ({ name: `v${i}`, payload: '1', seen: 0 }));
@@ -46,41 +48,58 @@ const rejected = (reason: SignalRefusal) => ({ code: 'signalRejected', reason })
 const childRefused = (error: RegExp) => ({ ...verdict('childRefused'), writes: [{ error }] });
 const POSTPONED = { state: 'pending', attempt: 0, attempts: [{ outcome: 'postponed' }] };
 
-function write(c: Story, id: string, entries: Entry[], values = checkpoints(0)): Command {
-  const running = item(id, c.task(id).status.epoch, 'running');
-  return c.reportOf({ ...running, write: { seq: c.index, entries, values } } as ReportItem);
+/** The report with which the current attempt appends to its history. */
+function write(cluster: Story, id: string, entries: Entry[], values = checkpoints(0)): Command {
+  const running = item(id, cluster.task(id).status.epoch, 'running');
+  return cluster.reportOf({
+    ...running,
+    write: { seq: cluster.index, entries, values },
+  } as ReportItem);
 }
 
 t.test('only a handler that has not ended gets signals', async () => {
-  const c = new Story();
-  c.refuses(signal(), { code: 'taskNotFound' });
-  c.accepts(submit('a', { run: PROGRAM })).refuses(signal(), rejected('noHandler'));
-  c.accepts(cancel('a'), deleteTask('a')).start('a').append('a', children('a', 'w')).run('w:0');
-  c.end('a', 'failed').refuses(signal(), { code: 'taskFinished', state: 'failed' });
-  c.end('w:0', 'cancelled').refuses(signal(), { code: 'taskFinished', state: 'failed' });
+  const cluster = new Story();
+  cluster.refuses(signal(), { code: 'taskNotFound' });
+  cluster.accepts(submit('a', { run: PROGRAM })).refuses(signal(), rejected('noHandler'));
+
+  cluster
+    .accepts(cancel('a'), deleteTask('a'))
+    .start('a')
+    .append('a', children('a', 'w'))
+    .run('w:0');
+  cluster.end('a', 'failed').refuses(signal(), { code: 'taskFinished', state: 'failed' });
+  cluster.end('w:0', 'cancelled').refuses(signal(), { code: 'taskFinished', state: 'failed' });
 });
 
 t.test('unused signals are limited in size and number', async () => {
-  const c = new Story();
-  c.start('a').refuses(signal(declaring(MAX_UNUSED_SIGNAL_BYTES + 1)), rejected('tooMany'));
-  c.accepts(...times(MAX_UNUSED_SIGNALS, () => signal())).refuses(signal(), rejected('tooMany'));
+  const cluster = new Story();
+  cluster
+    .start('a')
+    .refuses(signal(compressedValue(MAX_UNUSED_SIGNAL_BYTES + 1)), rejected('tooMany'));
+  cluster
+    .accepts(...times(MAX_UNUSED_SIGNALS, () => signal()))
+    .refuses(signal(), rejected('tooMany'));
 });
 
 t.test('a full cluster takes only the signals that it can keep or a task waits for', async () => {
-  const c = new Story();
-  c.start('a').fill(0.5).refuses(signal(), rejected('stateFull'));
-  c.append('a', wait('go')).configure({ maxPayloadStorageBytes: 1 });
-  c.refuses(signal(declaring(MAX_EXPANDED_BYTES + 1)), rejected('tooLarge'));
-  c.refuses(signal('1'.repeat(MAX_HISTORY_BYTES + 1)), rejected('tooLarge'));
-  c.accepts(signal()).refuses(signal(), rejected('stateFull'));
+  const cluster = new Story();
+  cluster.start('a').fill(0.5).refuses(signal(), rejected('stateFull'));
+
+  cluster.append('a', wait('go')).configure({ maxPayloadStorageBytes: 1 });
+  cluster.refuses(signal(compressedValue(MAX_EXPANDED_BYTES + 1)), rejected('tooLarge'));
+  cluster.refuses(signal('1'.repeat(MAX_HISTORY_BYTES + 1)), rejected('tooLarge'));
+  cluster.accepts(signal()).refuses(signal(), rejected('stateFull'));
 });
 
 t.test('only a sleep can be woken', async () => {
-  const c = new Story();
-  c.refuses(WAKE, { code: 'taskNotFound' });
-  c.start('a').append('a', wait('go'), { kind: 'sleep', name: 'nap', delay: 1000 });
-  c.refuses(WAKE, { code: 'notSleeping', name: 'go' });
-  c.accepts({ ...WAKE, name: 'nap' })
+  const cluster = new Story();
+  cluster.refuses(WAKE, { code: 'taskNotFound' });
+
+  cluster.start('a').append('a', wait('go'), { kind: 'sleep', name: 'nap', delay: 1000 });
+  cluster.refuses(WAKE, { code: 'notSleeping', name: 'go' });
+
+  cluster
+    .accepts({ ...WAKE, name: 'nap' })
     .end('a', 'failed')
     .refuses(WAKE, { code: 'notSleeping' });
 });
@@ -88,103 +107,142 @@ t.test('only a sleep can be woken', async () => {
 t.test(
   'a history is limited in entries, checkpoints, stored bytes and expanded bytes',
   async () => {
-    const c = new Story();
-    c.start('a').append('a', step(declaring(MAX_EXPANDED_BYTES / 2)));
-    c.refuses(
+    const cluster = new Story();
+    cluster.start('a').append('a', step(compressedValue(MAX_EXPANDED_BYTES / 2)));
+
+    cluster.refuses(
       write(
-        c,
+        cluster,
         'a',
         times(MAX_ENTRIES, () => BEGIN),
       ),
       verdict('tooLarge'),
     );
-    c.refuses(write(c, 'a', [], checkpoints(MAX_STEPS + 1)), verdict('tooLarge'));
-    c.refuses(write(c, 'a', [step('1'.repeat(MAX_HISTORY_BYTES))]), verdict('tooLarge'));
-    c.append('a', step(declaring(MAX_EXPANDED_BYTES / 2)));
-    c.refuses(write(c, 'a', [step('1')]), verdict('tooLarge'));
+    cluster.refuses(write(cluster, 'a', [], checkpoints(MAX_STEPS + 1)), verdict('tooLarge'));
+    cluster.refuses(
+      write(cluster, 'a', [step('1'.repeat(MAX_HISTORY_BYTES))]),
+      verdict('tooLarge'),
+    );
+
+    cluster.append('a', step(compressedValue(MAX_EXPANDED_BYTES / 2)));
+    cluster.refuses(write(cluster, 'a', [step('1')]), verdict('tooLarge'));
   },
 );
 
 t.test('a cancelled task begins no first step', async (t) => {
-  const c = new Story();
-  c.start('a').accepts(cancel('a'));
-  t.equal(c.write('a', [], { values: checkpoints(1) }), 'accepted');
-  c.refusesWithEffect(write(c, 'a', [BEGIN]), verdict('superseded'));
-  t.match(c.task('a').status, { state: 'cancelled', history: { length: 0 } });
+  const cluster = new Story();
+  cluster.start('a').accepts(cancel('a'));
+  t.equal(cluster.write('a', [], { values: checkpoints(1) }), 'accepted');
+
+  cluster.refusesWithEffect(write(cluster, 'a', [BEGIN]), verdict('superseded'));
+  t.match(cluster.task('a').status, { state: 'cancelled', history: { length: 0 } });
 });
 
 t.test('a full cluster finishes what it has begun before another task begins', async (t) => {
-  const c = new Story();
-  c.start('a').start('b').start('c').append('a', children('a', 'w')).run('w:0').fill(0.5);
-  c.refusesWithEffect(write(c, 'b', [BEGIN]), verdict('superseded'));
-  c.append('w:0', BEGIN).fill(9).configure({ maxPayloadStorageBytes: 1 });
-  c.refusesWithEffect(write(c, 'c', [BEGIN]), verdict('superseded'));
-  for (const id of ['b', 'c']) t.match(c.task(id).status, { ...POSTPONED, history: null });
+  const cluster = new Story();
+  cluster.start('a').start('b').start('c').append('a', children('a', 'w')).run('w:0').fill(0.5);
+  cluster.refusesWithEffect(write(cluster, 'b', [BEGIN]), verdict('superseded'));
+
+  cluster.append('w:0', BEGIN).fill(9).configure({ maxPayloadStorageBytes: 1 });
+  cluster.refusesWithEffect(write(cluster, 'c', [BEGIN]), verdict('superseded'));
+  for (const id of ['b', 'c']) t.match(cluster.task(id).status, { ...POSTPONED, history: null });
 });
 
-t.test('without storage, only the oldest attempt of a node writes that is not stuck', async () => {
-  const c = new Story();
-  c.start('plain').start('a', { timeout: 1000 }).start('b').append('a', BEGIN).append('b', BEGIN);
-  c.configure({ maxPayloadStorageBytes: 1 }).refuses(
-    write(c, 'b', [step('1')]),
-    verdict('stateFull'),
-  );
-  c.append('b')
-    .append('a', step('1'))
-    .accepts({ type: 'timeoutAttempt', taskId: A, epoch: epoch(2) });
-  c.append('b', step('1'));
-});
+t.test(
+  'without storage, a node lets only its oldest attempt write, unless that is stuck',
+  async () => {
+    const cluster = new Story();
+    cluster
+      .start('plain')
+      .start('a', { timeout: 1000 })
+      .start('b')
+      .append('a', BEGIN)
+      .append('b', BEGIN);
+
+    cluster
+      .configure({ maxPayloadStorageBytes: 1 })
+      .refuses(write(cluster, 'b', [step('1')]), verdict('stateFull'));
+
+    cluster
+      .append('b')
+      .append('a', step('1'))
+      .accepts({ type: 'timeoutAttempt', taskId: A, epoch: epoch(2) });
+    cluster.append('b', step('1'));
+  },
+);
 
 t.test('a full state refuses parallel waits, and stores the steps beside them', async (t) => {
-  const c = new Story();
-  c.start('a').start('b').append('b', wait('1'), wait('2'), wait('3')).append('a', BEGIN).fill(0.5);
-  c.refusesWithEffect(
-    write(c, 'a', [step('1'), wait('1'), wait('2'), wait('3')]),
+  const cluster = new Story();
+  cluster
+    .start('a')
+    .start('b')
+    .append('b', wait('1'), wait('2'), wait('3'))
+    .append('a', BEGIN)
+    .fill(0.5);
+
+  cluster.refusesWithEffect(
+    write(cluster, 'a', [step('1'), wait('1'), wait('2'), wait('3')]),
     verdict('superseded'),
   );
-  t.match(c.task('a').status, { ...POSTPONED, history: { length: 2, steps: 1 } });
-  t.same(c.state.histories.listWaits(A), []);
-  c.fill(0.9).append('b', wait('4'));
+  t.match(cluster.task('a').status, { ...POSTPONED, history: { length: 2, steps: 1 } });
+  t.same(cluster.state.histories.listWaits(A), []);
+
+  cluster.fill(0.9).append('b', wait('4'));
 });
 
 t.test('children that could never run are refused', async () => {
-  const c = new Story();
+  const cluster = new Story();
   const unique = { key: 'k' };
-  c.accepts(setQueue('work', { ordered: true }), submit('taken'));
-  c.start('a', { unique, group: 'g' }).append('a', BEGIN);
+  cluster.accepts(setQueue('work', { ordered: true }), submit('taken'));
+  cluster.start('a', { unique, group: 'g' }).append('a', BEGIN);
   const start = (options: Options, id = 'w') =>
-    write(c, 'a', [step('1'), children('a', id, job(':0', options))]);
-  c.refuses(start({ unique }), childRefused(/would wait forever/));
-  c.refuses(start({ group: 'g' }), childRefused(/would wait forever/));
-  c.refuses(start({ deadline: c.at }), childRefused(/deadline of a child has passed/));
-  c.refuses(start({}, 'taken'), childRefused(/rejected with taskConflict/));
-  c.fill().refuses(start({ labels: { large: 'x'.repeat(50_000) } }), childRefused(/by themselves/));
+    write(cluster, 'a', [step('1'), children('a', id, job(':0', options))]);
+
+  cluster.refuses(start({ unique }), childRefused(/would wait forever/));
+  cluster.refuses(start({ group: 'g' }), childRefused(/would wait forever/));
+  cluster.refuses(start({ deadline: cluster.at }), childRefused(/deadline of a child has passed/));
+  cluster.refuses(start({}, 'taken'), childRefused(/rejected with taskConflict/));
+  cluster
+    .fill()
+    .refuses(start({ labels: { large: 'x'.repeat(50_000) } }), childRefused(/by themselves/));
 });
 
 t.test('only one line of descent starts children in a full state', async (t) => {
-  const c = new Story();
-  c.accepts(...times(20, (i) => submit(`t${i}`)));
-  for (const id of ['a', 'b', 'c']) c.start(id).append(id, BEGIN);
-  c.fill(0.9).refuses(
-    write(c, 'a', [children('a', 'w', array(':0', 1, { deadline: c.at }))]),
-    childRefused(/deadline/),
-  );
-  c.fill(0.6).append('a', children('a', 'w'));
-  c.refusesWithEffect(write(c, 'c', [children('c', 'x')]), verdict('superseded'));
-  c.fill(0.9).refusesWithEffect(write(c, 'b', [children('b', 'x')]), verdict('superseded'));
-  for (const id of ['b', 'c']) t.match(c.task(id).status, { ...POSTPONED, history: { length: 1 } });
-  t.equal(c.state.tasks.has(taskId('x')), false);
+  const cluster = new Story();
+  cluster.accepts(...times(20, (i) => submit(`t${i}`)));
+  for (const id of ['a', 'b', 'c']) cluster.start(id).append(id, BEGIN);
+
+  cluster
+    .fill(0.9)
+    .refuses(
+      write(cluster, 'a', [children('a', 'w', array(':0', 1, { deadline: cluster.at }))]),
+      childRefused(/deadline/),
+    );
+
+  cluster.fill(0.6).append('a', children('a', 'w'));
+  cluster.refusesWithEffect(write(cluster, 'c', [children('c', 'x')]), verdict('superseded'));
+  cluster
+    .fill(0.9)
+    .refusesWithEffect(write(cluster, 'b', [children('b', 'x')]), verdict('superseded'));
+  for (const id of ['b', 'c'])
+    t.match(cluster.task(id).status, { ...POSTPONED, history: { length: 1 } });
+  t.equal(cluster.state.tasks.has(taskId('x')), false);
 });
 
 t.test('a recursion ends after 16 generations, if the state is far above its limit', async () => {
-  const c = new Story();
-  c.accepts(...times(20, (i) => submit(`t${i}`))).register('n', { capacity: { slots: 20 } });
-  c.start('w0:0');
+  const cluster = new Story();
+  cluster.accepts(...times(20, (i) => submit(`t${i}`))).register('n', { capacity: { slots: 20 } });
+  cluster.start('w0:0');
   const descend = (depth: number) => children(`w${depth - 1}:0`, `w${depth}`, job(':0'));
+
   for (let depth = 1; depth <= 16; depth++)
-    c.fill(0.5)
+    cluster
+      .fill(0.5)
       .append(`w${depth - 1}:0`, descend(depth))
       .run(`w${depth}:0`);
-  c.append('w16:0', BEGIN).refuses(write(c, 'w16:0', [descend(17)]), childRefused(/too deeply/));
-  c.fill(0.9).append('w16:0', descend(17));
+
+  cluster
+    .append('w16:0', BEGIN)
+    .refuses(write(cluster, 'w16:0', [descend(17)]), childRefused(/too deeply/));
+  cluster.fill(0.9).append('w16:0', descend(17));
 });

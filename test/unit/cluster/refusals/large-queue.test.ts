@@ -16,23 +16,25 @@ import {
   trigger,
 } from './story.js';
 
-const LARGE = { ...STATE_FULL, queue: 'work' };
+const QUEUE_TOO_LARGE = { ...STATE_FULL, queue: 'work' };
 const MAIL = { queue: 'mail' };
 const backlog = (prefix: string, options = {}) =>
   times(150, (i) => submit(`${prefix}${i}`, options));
 
 t.test('the last tenth is closed to a large queue while another one has work', async () => {
-  const c = new Story()
+  const cluster = new Story()
     .start('a')
     .accepts(...backlog('t'))
     .fill(1.11);
-  c.accepts(submit('alone'), submit('mail', MAIL));
-  c.refuses(submit('b'), LARGE);
-  c.refuses(add(array('b', 1)), LARGE);
-  c.one(submit('t0'), 'existing');
-  c.accepts(submit('more', MAIL), cancel('mail'), cancel('more'), submit('b'));
-  c.accepts(putSchedule({ task: job('', MAIL) })).refuses(submit('c'), LARGE);
-  c.accepts(trigger('run')).append('a', children('a', 'w'));
+
+  cluster.accepts(submit('alone'), submit('mail', MAIL));
+  cluster.refuses(submit('b'), QUEUE_TOO_LARGE);
+  cluster.refuses(add(array('b', 1)), QUEUE_TOO_LARGE);
+  cluster.one(submit('t0'), 'existing');
+
+  cluster.accepts(submit('more', MAIL), cancel('mail'), cancel('more'), submit('b'));
+  cluster.accepts(putSchedule({ task: job('', MAIL) })).refuses(submit('c'), QUEUE_TOO_LARGE);
+  cluster.accepts(trigger('run')).append('a', children('a', 'w'));
 });
 
 t.test('a queue with less than half may fill the state', async () => {
@@ -47,11 +49,16 @@ t.test('elements count before they are tasks, and only from cluster version 2 on
   const limit = { type: 'updateSettings', settings: { maxStateBytes: 10 << 20 } } as const;
   state.version = FIRST_VERSION;
   const arrays = times(30, (i) => add(array(`a${i}`, 400)));
+
   const first = apply(limit, submit('mail', MAIL), ...arrays, submit('last')).outcomes;
-  t.ok(first.some(({ code }) => code === 'stateFull') && first.every((each) => !('queue' in each)));
+  t.ok(
+    first.some(({ code }) => code === 'stateFull') &&
+      first.every((outcome) => !('queue' in outcome)),
+  );
   t.ok(state.graph.reservedBytes > 5 << 20);
+
   t.match(
     apply({ type: 'setVersion', number: 2, release: '0.5.0' }, submit('b')).outcomes[1],
-    LARGE,
+    QUEUE_TOO_LARGE,
   );
 });

@@ -1,3 +1,5 @@
+/** Refused preemptions. The urgent task `u` wants the room of the preemptible task `a`. */
+
 import type { Command, ReportItem } from '../../../../src/model/command.js';
 import { MAX_HISTORY_BYTES } from '../../../../src/model/history.js';
 import { epoch, nodeId, taskId } from '../../../../src/model/ids.js';
@@ -17,7 +19,7 @@ const preempt = (id: string, ofEpoch = 1, node = 'n'): Command => ({
 const open = () => new Story().start('a', { preemptible: true, priority: -1 }).accepts(submit('u'));
 
 t.test('a preemption that is out of date stops nothing', async () => {
-  const c = open().accepts(
+  const cluster = open().accepts(
     submit('equal', { priority: -1 }),
     submit('late', { delay: 1000 }),
     submit('huge', { resources: { slots: 17 } }),
@@ -25,30 +27,39 @@ t.test('a preemption that is out of date stops nothing', async () => {
     cancel('gone'),
     putService('s'),
   );
-  c.run(c.addInstance('s'));
-  for (const id of ['equal', 'late', 'huge', 'gone', c.addInstance('s')])
-    c.refuses(preempt(id), STALE);
-  c.refuses(preempt('u', 9), STALE);
-  c.refuses(preempt('u', 1, 'none'), STALE);
-  c.accepts(preempt('u')).refuses(preempt('u'), STALE);
+  cluster.run(cluster.addInstance('s'));
+
+  for (const id of ['equal', 'late', 'huge', 'gone', cluster.addInstance('s')])
+    cluster.refuses(preempt(id), STALE);
+  cluster.refuses(preempt('u', 9), STALE);
+  cluster.refuses(preempt('u', 1, 'none'), STALE);
+
+  cluster.accepts(preempt('u')).refuses(preempt('u'), STALE);
 });
 
 t.test('no preemption interrupts a step that runs at most once', async (t) => {
-  const c = open();
-  c.append('a', STARTED).append('a', { kind: 'step', name: 'other' }).refuses(preempt('u'), STALE);
-  c.append('a', { kind: 'step', name: 'pay' })
+  const cluster = open();
+  cluster
+    .append('a', STARTED)
+    .append('a', { kind: 'step', name: 'other' })
+    .refuses(preempt('u'), STALE);
+
+  cluster
+    .append('a', { kind: 'step', name: 'pay' })
     .accepts(preempt('u'))
     .append('a', { kind: 'begin', name: 's' });
+
   const write = (payload: string) => {
     const entries = [{ kind: 'step', name: 's', payload }, STARTED];
-    return c.reportOf({
+    return cluster.reportOf({
       ...item('a', 1, 'running'),
-      write: { seq: c.index, entries, values: [] },
+      write: { seq: cluster.index, entries, values: [] },
     } as ReportItem);
   };
-  c.refuses(write('1'.repeat(MAX_HISTORY_BYTES + 1)), verdict('tooLarge'));
-  c.refusesWithEffect(write('1'), verdict('superseded'));
-  t.match(c.task('a').status, {
+
+  cluster.refuses(write('1'.repeat(MAX_HISTORY_BYTES + 1)), verdict('tooLarge'));
+  cluster.refusesWithEffect(write('1'), verdict('superseded'));
+  t.match(cluster.task('a').status, {
     state: 'pending',
     attempt: 0,
     history: { length: 5, lastStep: 's' },

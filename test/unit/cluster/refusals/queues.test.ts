@@ -1,3 +1,5 @@
+/** Refused pauses and settings of queues. */
+
 import { MAX_PAUSES } from '../../../../src/cluster/commands/pause.js';
 import type { Command } from '../../../../src/model/command.js';
 import { MAX_GROUP_LIMITS } from '../../../../src/model/options/queue.js';
@@ -8,44 +10,50 @@ import { submit } from '../helpers.js';
 import { A, add, job, STATE_FULL, Story, setQueue, times, withLinks, workflow } from './story.js';
 
 t.test('the number of pauses is limited', async () => {
-  const c = new Story();
-  c.accepts(...times(MAX_PAUSES, (i): Command => ({ type: 'pause', queue: `q${i}` })));
-  c.refuses({ type: 'pause', queue: 'more' }, { code: 'tooManyPauses' });
-  c.accepts({ type: 'pause', queue: 'q0' }, { type: 'resume', queue: 'q0' });
+  const cluster = new Story();
+  cluster.accepts(...times(MAX_PAUSES, (i): Command => ({ type: 'pause', queue: `q${i}` })));
+
+  cluster.refuses({ type: 'pause', queue: 'more' }, { code: 'tooManyPauses' });
+  cluster.accepts({ type: 'pause', queue: 'q0' }, { type: 'resume', queue: 'q0' });
 });
 
 t.test('the settings of a queue are limited in size', async () => {
-  const c = new Story();
+  const cluster = new Story();
   const limit = { concurrency: 1, rateLimit: null };
   const groupLimits = Object.fromEntries(times(MAX_GROUP_LIMITS, (i) => [`g${i}`, limit]));
-  c.accepts(setQueue('q', { groupLimits }));
-  c.refuses(setQueue('q', { groupLimits: { more: limit } }), {
+  cluster.accepts(setQueue('q', { groupLimits }));
+
+  cluster.refuses(setQueue('q', { groupLimits: { more: limit } }), {
     code: 'tooManyGroupLimits',
     queue: 'q',
   });
-  c.fill().refuses(setQueue('new', { ordered: true }), STATE_FULL);
+  cluster.fill().refuses(setQueue('new', { ordered: true }), STATE_FULL);
 });
 
 slow.test('the number of queues is limited, also for children', async () => {
-  const c = new Story();
-  c.start('a');
-  c.accepts(...times(MAX_QUEUES - 1, (i) => setQueue(`q${i}`, { ordered: true })));
-  c.refuses(setQueue('more', { ordered: true }), { code: 'tooManyQueues', queue: 'more' });
-  c.refuses(add(withLinks(workflow('w', job(':0', { queue: 'more' })), { owner: A })), {
+  const cluster = new Story();
+  cluster.start('a');
+  cluster.accepts(...times(MAX_QUEUES - 1, (i) => setQueue(`q${i}`, { ordered: true })));
+
+  cluster.refuses(setQueue('more', { ordered: true }), { code: 'tooManyQueues', queue: 'more' });
+  cluster.refuses(add(withLinks(workflow('w', job(':0', { queue: 'more' })), { owner: A })), {
     code: 'tooManyQueues',
     queue: 'more',
   });
 });
 
 t.test('a queue does not become ordered while a grouped task waits for another', async () => {
-  const c = new Story();
-  c.accepts(submit('a'), add(job('b', { group: 'g' }, 'a')));
-  c.refuses(setQueue('work', { ordered: true }), {
+  const cluster = new Story();
+  cluster.accepts(submit('a'), add(job('b', { group: 'g' }, 'a')));
+
+  cluster.refuses(setQueue('work', { ordered: true }), {
     code: 'orderConflict',
     queue: 'work',
     waiting: 1,
   });
-  c.run('a')
+
+  cluster
+    .run('a')
     .end('a', 'succeeded')
     .accepts(setQueue('work', { ordered: true }));
 });

@@ -1,3 +1,5 @@
+/** Refused commands about schedules and their runs. */
+
 import type { Command, CommandOf } from '../../../../src/model/command.js';
 import { taskId } from '../../../../src/model/ids.js';
 import type { Schedule } from '../../../../src/model/schedule.js';
@@ -24,114 +26,143 @@ import {
 const CHANGED = stale(/has changed meanwhile/);
 const runOf = (index: number) => ({ dueAt: 1_000_000 + index, taskId: taskId(`s:${index}`) });
 const catchUp = (index: number): Command => ({ type: 'catchUpSchedule', id: S, run: runOf(index) });
-const getSchedule = (c: Story) => c.state.schedules.get(S) as Schedule;
-const run = (c: Story, count = 1): CommandOf<'runSchedule'> => ({
+const getSchedule = (cluster: Story) => cluster.state.schedules.get(S) as Schedule;
+const runSchedule = (cluster: Story, count = 1): CommandOf<'runSchedule'> => ({
   type: 'runSchedule',
   id: S,
-  revision: getSchedule(c).revision,
+  revision: getSchedule(cluster).revision,
   runs: times(count, runOf),
   missedRuns: 0,
-  nextDueAt: c.at + 1000,
+  nextDueAt: cluster.at + 1000,
 });
 
 t.test('commands for a removed schedule are refused', async () => {
-  const c = new Story();
-  c.accepts(putSchedule());
+  const cluster = new Story();
+  cluster.accepts(putSchedule());
   const commands: Command[] = [
-    run(c),
+    runSchedule(cluster),
     trigger('a'),
     { type: 'pauseSchedule', id: S },
     { type: 'removeSchedule', id: S },
   ];
-  c.accepts(...commands);
+  cluster.accepts(...commands);
+
   for (const command of [...commands, catchUp(0)])
-    c.refuses(command, { code: 'scheduleNotFound', id: 's' });
-  c.refuses({ ...putSchedule(), dueAt: null }, stale(/removed meanwhile/));
+    cluster.refuses(command, { code: 'scheduleNotFound', id: 's' });
+  cluster.refuses({ ...putSchedule(), dueAt: null }, stale(/removed meanwhile/));
 });
 
 t.test('a schedule needs its dependencies, and room', async () => {
-  const c = new Story();
-  c.refuses(putSchedule({ task: job('', {}, 'a') }), {
+  const cluster = new Story();
+  cluster.refuses(putSchedule({ task: job('', {}, 'a') }), {
     code: 'dependencyNotFound',
     taskId: 's',
     dependency: 'a',
   });
-  c.accepts(submit('a')).fill().refuses(putSchedule(), STATE_FULL);
+  cluster.accepts(submit('a')).fill().refuses(putSchedule(), STATE_FULL);
 });
 
 t.test(
   'the leader runs and removes only the schedule that it has seen, and when that is due',
   async () => {
-    const c = new Story();
-    const first = run(c.accepts(putSchedule()));
-    c.accepts(first).refuses(run(c), stale(/not due yet/));
-    c.wait(1000).refuses(first, CHANGED);
-    c.refuses({ type: 'removeSchedule', id: S, revision: first.revision }, CHANGED);
-    c.accepts({ ...run(c), nextDueAt: null }).refuses(run(c), CHANGED);
-    c.accepts({ type: 'removeSchedule', id: S, revision: getSchedule(c).revision });
+    const cluster = new Story();
+    const first = runSchedule(cluster.accepts(putSchedule()));
+
+    cluster.accepts(first).refuses(runSchedule(cluster), stale(/not due yet/));
+    cluster.wait(1000).refuses(first, CHANGED);
+    cluster.refuses({ type: 'removeSchedule', id: S, revision: first.revision }, CHANGED);
+
+    cluster
+      .accepts({ ...runSchedule(cluster), nextDueAt: null })
+      .refuses(runSchedule(cluster), CHANGED);
+    cluster.accepts({ type: 'removeSchedule', id: S, revision: getSchedule(cluster).revision });
   },
 );
 
 t.test('in a full state, runs stay due', async (t) => {
-  const c = new Story();
-  c.accepts(putSchedule()).fill().refuses(run(c), STATE_FULL);
-  c.refuses(trigger('a'), STATE_FULL);
-  c.accepts({ ...run(c, 0), nextDueAt: c.at }).fill(9);
-  c.refusesWithEffect(run(c, 100), { code: 'scheduleRun' });
-  t.match(getSchedule(c), { dueAt: runOf(c.state.tasks.size).dueAt, skipped: 0 });
-  c.accepts({ type: 'pauseSchedule', id: S }).wait(1000).accepts(run(c));
+  const cluster = new Story();
+  cluster.accepts(putSchedule()).fill().refuses(runSchedule(cluster), STATE_FULL);
+  cluster.refuses(trigger('a'), STATE_FULL);
+
+  cluster.accepts({ ...runSchedule(cluster, 0), nextDueAt: cluster.at }).fill(9);
+  cluster.refusesWithEffect(runSchedule(cluster, 100), { code: 'scheduleRun' });
+  t.match(getSchedule(cluster), { dueAt: runOf(cluster.state.tasks.size).dueAt, skipped: 0 });
+
+  cluster.accepts({ type: 'pauseSchedule', id: S }).wait(1000).accepts(runSchedule(cluster));
 });
 
 t.test('a run that its queue refuses stays due', async (t) => {
-  const c = new Story();
-  c.accepts(putSchedule(), setQueue('work', { maxPending: 1 }), submit('s:0', { priority: 1 }));
-  c.refusesWithEffect(run(c), { code: 'scheduleRun', submitted: [] });
-  t.match(getSchedule(c), { skipped: 0, submitted: 0, dueAt: runOf(0).dueAt });
-  c.accepts(cancel('s:0'), run(c));
-  t.match(getSchedule(c), { submitted: 1, rejection: null });
+  const cluster = new Story();
+  cluster.accepts(
+    putSchedule(),
+    setQueue('work', { maxPending: 1 }),
+    submit('s:0', { priority: 1 }),
+  );
+
+  cluster.refusesWithEffect(runSchedule(cluster), { code: 'scheduleRun', submitted: [] });
+  t.match(getSchedule(cluster), { skipped: 0, submitted: 0, dueAt: runOf(0).dueAt });
+
+  cluster.accepts(cancel('s:0'), runSchedule(cluster));
+  t.match(getSchedule(cluster), { submitted: 1, rejection: null });
 });
 
 t.test('missed runs are submitted in order, one at a time, and if there is room', async (t) => {
-  const c = new Story();
-  c.accepts(putSchedule(SKIPS_OVERLAP)).accepts(run(c, 3));
-  c.refuses(catchUp(1), CHANGED);
-  c.fill().refuses(catchUp(0), STATE_FULL);
-  c.fill(99).accepts(catchUp(0)).refuses(catchUp(1), CHANGED);
-  c.accepts(cancel('s:0'), retry('s:0')).refusesWithEffect(catchUp(1), CHANGED);
-  t.match(getSchedule(c), { activeTaskId: 's:0', waitingRuns: [runOf(1).dueAt, runOf(2).dueAt] });
-  c.accepts(cancel('s:0'), add({ ...getSchedule(c).task, id: A }), catchUp(1));
-  c.accepts(cancel('a'), submit('b'), setQueue('work', { maxPending: 1 }), catchUp(2));
+  const cluster = new Story();
+  cluster.accepts(putSchedule(SKIPS_OVERLAP)).accepts(runSchedule(cluster, 3));
+
+  cluster.refuses(catchUp(1), CHANGED);
+  cluster.fill().refuses(catchUp(0), STATE_FULL);
+  cluster.fill(99).accepts(catchUp(0)).refuses(catchUp(1), CHANGED);
+
+  cluster.accepts(cancel('s:0'), retry('s:0')).refusesWithEffect(catchUp(1), CHANGED);
+  t.match(getSchedule(cluster), {
+    activeTaskId: 's:0',
+    waitingRuns: [runOf(1).dueAt, runOf(2).dueAt],
+  });
+
+  cluster.accepts(cancel('s:0'), add({ ...getSchedule(cluster).task, id: A }), catchUp(1));
+  cluster.accepts(cancel('a'), submit('b'), setQueue('work', { maxPending: 1 }), catchUp(2));
   t.match(
-    getSchedule(c),
+    getSchedule(cluster),
     { skipped: 1, waitingRuns: [runOf(2).dueAt] },
     'a run waits for room, but not for the key of another task',
   );
-  c.accepts(cancel('b'), catchUp(2));
-  t.match(getSchedule(c), { submitted: 2, rejection: null });
+
+  cluster.accepts(cancel('b'), catchUp(2));
+  t.match(getSchedule(cluster), { submitted: 2, rejection: null });
 });
 
 t.test('no run overlaps one from before the schedule forbade that', async (t) => {
-  const c = new Story();
-  c.accepts(putSchedule(), trigger('a'), trigger('b'), cancel('b'), putSchedule(SKIPS_OVERLAP));
-  c.refuses(trigger('c'), { code: 'uniqueConflict', taskId: 'c', holder: 'a' });
-  c.accepts(run(c, 2)).refusesWithEffect(catchUp(0), CHANGED);
-  t.match(getSchedule(c), { activeTaskId: 'a', submitted: 2 });
-  c.accepts(cancel('a'), trigger('c'));
+  const cluster = new Story();
+  cluster.accepts(
+    putSchedule(),
+    trigger('a'),
+    trigger('b'),
+    cancel('b'),
+    putSchedule(SKIPS_OVERLAP),
+  );
+
+  cluster.refuses(trigger('c'), { code: 'uniqueConflict', taskId: 'c', holder: 'a' });
+
+  cluster.accepts(runSchedule(cluster, 2)).refusesWithEffect(catchUp(0), CHANGED);
+  t.match(getSchedule(cluster), { activeTaskId: 'a', submitted: 2 });
+  cluster.accepts(cancel('a'), trigger('c'));
 });
 
 slow.test(
   'a run waits until all the runs that it replaces are cancelled, which can take several commands',
   async (t) => {
-    const c = new Story();
-    c.accepts(
+    const cluster = new Story();
+    cluster.accepts(
       putSchedule(),
       ...times(1001, (i) => trigger(`t${i}`)),
       trigger('last'),
       cancel('last'),
       putSchedule({ ...SKIPS_OVERLAP, overlap: 'replace' }),
     );
-    c.wait(60_000).accepts(run(c)).refusesWithEffect(catchUp(0), CHANGED);
-    t.equal(c.state.tasks.size, 1);
-    t.match([...c.accepts(catchUp(0)).state.tasks.values()], [{ id: 's:0' }]);
+
+    cluster.wait(60_000).accepts(runSchedule(cluster)).refusesWithEffect(catchUp(0), CHANGED);
+    t.equal(cluster.state.tasks.size, 1);
+    t.match([...cluster.accepts(catchUp(0)).state.tasks.values()], [{ id: 's:0' }]);
   },
 );

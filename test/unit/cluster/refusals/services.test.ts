@@ -1,3 +1,5 @@
+/** Refused changes to services. */
+
 import type { Command } from '../../../../src/model/command.js';
 import { MAX_SERVICES } from '../../../../src/model/service.js';
 import t from '../../../exact-tap.js';
@@ -15,95 +17,102 @@ const rollback = (version: number): Command => ({
 });
 
 t.test('a service that is unknown or is being removed does not change', async () => {
-  const c = new Story();
+  const cluster = new Story();
   const commands = [scale('web', 2), restart('r'), rollback(1)];
-  for (const command of commands) c.refuses(command, { code: 'serviceNotFound', id: 'web' });
-  c.accepts(putService('web'), { type: 'removeService', id: 'web' });
-  for (const command of commands) c.refuses(command, conflict(/being removed/));
+  for (const command of commands) cluster.refuses(command, { code: 'serviceNotFound', id: 'web' });
+
+  cluster.accepts(putService('web'), { type: 'removeService', id: 'web' });
+  for (const command of commands) cluster.refuses(command, conflict(/being removed/));
 });
 
 t.test('a service keeps its queue, and grows only if there is room', async () => {
-  const c = new Story();
-  c.accepts(putService('web')).refuses(
-    putService('web', { queue: 'other' }),
-    conflict(/queue web cannot change/),
-  );
-  c.fill().refuses(putService('new'), STATE_FULL);
-  c.refuses(scale('web', 2), STATE_FULL);
-  c.accepts(putService('web', {}, { shutdownDelay: 1 }), scale('web', 0));
+  const cluster = new Story();
+  cluster
+    .accepts(putService('web'))
+    .refuses(putService('web', { queue: 'other' }), conflict(/queue web cannot change/));
+
+  cluster.fill().refuses(putService('new'), STATE_FULL);
+  cluster.refuses(scale('web', 2), STATE_FULL);
+  cluster.accepts(putService('web', {}, { shutdownDelay: 1 }), scale('web', 0));
 });
 
 slow.test('the number of services is limited', async () => {
-  const c = new Story();
-  c.accepts(...times(MAX_SERVICES, (i) => putService(`s${i}`)));
-  c.refuses(putService('more'), conflict(/services, which is the limit/));
+  const cluster = new Story();
+  cluster.accepts(...times(MAX_SERVICES, (i) => putService(`s${i}`)));
+  cluster.refuses(putService('more'), conflict(/services, which is the limit/));
 });
 
 slow.test('the number of versions with instances is limited', async () => {
-  const c = new Story();
-  c.accepts(putService('web')).addInstance('web');
+  const cluster = new Story();
+  cluster.accepts(putService('web')).addInstance('web');
   for (let version = 2; version <= 64; version++)
-    c.accepts(restart(`r${version}`)).addInstance('web', version);
+    cluster.accepts(restart(`r${version}`)).addInstance('web', version);
+
   for (const command of [restart('more'), putService('web', {}, { shutdownDelay: 1 })])
-    c.refuses(command, conflict(/64 of its versions/));
-  c.accepts(scale('web', 2));
+    cluster.refuses(command, conflict(/64 of its versions/));
+  cluster.accepts(scale('web', 2));
 });
 
 t.test(
   'a global service, an exclusive one and the writer of a volume are not scaled up',
   async () => {
-    const c = new Story();
-    c.accepts(
+    const cluster = new Story();
+    cluster.accepts(
       putService('global', { replicas: null }),
       putService('exclusive', {}, { task: program({ exclusive: true }) }),
       putService('writer', {}, { task: program(MOUNTS_V) }),
     );
-    c.refuses(scale('global', 2), conflict(/it is global/));
-    c.refuses(scale('exclusive', 2), conflict(/it is exclusive/));
-    c.refuses(scale('writer', 2), conflict(/has one writer/));
-    c.accepts(scale('exclusive', 1), scale('writer', 1));
+
+    cluster.refuses(scale('global', 2), conflict(/it is global/));
+    cluster.refuses(scale('exclusive', 2), conflict(/it is exclusive/));
+    cluster.refuses(scale('writer', 2), conflict(/has one writer/));
+    cluster.accepts(scale('exclusive', 1), scale('writer', 1));
   },
 );
 
 t.test('a restart or rollback needs a version that has started', async () => {
-  const c = new Story();
-  c.accepts(putService('web'), putService('web', {}, { beforeRollout: program() }));
-  c.refuses(restart('r'), conflict(/version 2 has not passed/));
-  c.refuses(rollback(3), conflict(/no version 3: choose one of 1, 2/));
-  c.accepts(rollback(1)).refuses(rollback(2), conflict(/version 2 has not passed/));
+  const cluster = new Story();
+  cluster.accepts(putService('web'), putService('web', {}, { beforeRollout: program() }));
+
+  cluster.refuses(restart('r'), conflict(/version 2 has not passed/));
+  cluster.refuses(rollback(3), conflict(/no version 3: choose one of 1, 2/));
+  cluster.accepts(rollback(1)).refuses(rollback(2), conflict(/version 2 has not passed/));
 });
 
 t.test('a rollback does not replace a deleted volume by an empty one', async () => {
-  const c = new Story();
-  c.accepts(putService('web', {}, { task: program(MOUNTS_V) }), putService('web'));
-  c.refuses(rollback(1), conflict(/version 1 uses volume v, which does not exist/));
+  const cluster = new Story();
+  cluster.accepts(putService('web', {}, { task: program(MOUNTS_V) }), putService('web'));
+  cluster.refuses(rollback(1), conflict(/version 1 uses volume v, which does not exist/));
 });
 
 t.test('a plan is refused if its service or a pending instance has changed', async () => {
-  const c = new Story();
-  const old = c.accepts(putService('web')).reconcileOf('web', { isDone: true });
-  const id = c.addInstance('web');
-  c.refuses(old, stale(/service web has changed/));
-  c.run(id).refuses(
-    c.reconcileOf('web', { stop: [{ id, reason: '', isPending: true }] }),
-    stale(/has been assigned/),
-  );
+  const cluster = new Story();
+  const old = cluster.accepts(putService('web')).reconcileOf('web', { isDone: true });
+  const id = cluster.addInstance('web');
+
+  cluster.refuses(old, stale(/service web has changed/));
+  cluster
+    .run(id)
+    .refuses(
+      cluster.reconcileOf('web', { stop: [{ id, reason: '', isPending: true }] }),
+      stale(/has been assigned/),
+    );
 });
 
 t.test('a restart cannot run a migration that the service does not have', async () => {
-  const c = new Story().accepts(putService('web'));
-  c.refuses(
+  const cluster = new Story().accepts(putService('web'));
+  cluster.refuses(
     { type: 'restartService', id: 'web', requestId: 'r', migrate: true },
     conflict(/has no beforeRollout/),
   );
 });
 
 t.test('a restart can run a migration that has passed before', async () => {
-  const c = new Story().accepts(putService('web', {}, { beforeRollout: program() }));
-  c.accepts(c.reconcileOf('web', { hasHoldAction: true }));
-  const migration = c.state.services.byId.get('web')?.beforeRolloutTaskId as string;
-  c.run(migration).report(migration, 'succeeded');
-  c.accepts(c.reconcileOf('web', { hasHoldAction: true }));
+  const cluster = new Story().accepts(putService('web', {}, { beforeRollout: program() }));
+  cluster.accepts(cluster.reconcileOf('web', { hasHoldAction: true }));
+  const migration = cluster.state.services.byId.get('web')?.beforeRolloutTaskId as string;
+  cluster.run(migration).report(migration, 'succeeded');
+  cluster.accepts(cluster.reconcileOf('web', { hasHoldAction: true }));
 
-  c.accepts({ type: 'restartService', id: 'web', requestId: 'r', migrate: true });
+  cluster.accepts({ type: 'restartService', id: 'web', requestId: 'r', migrate: true });
 });

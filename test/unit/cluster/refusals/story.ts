@@ -63,6 +63,7 @@ export class Story extends Cluster {
     for (const [key, value] of this.restarted.records) control.records.set(key, value);
     control.state = this.restarted.restore();
     control.apply({ at: this.at, commands: earlier }, this.index + 1);
+
     this.#expect([...earlier, command], expected);
     assert.equal(this.leader.dump(), control.dump(), 'a refused command changes nothing');
   }
@@ -72,6 +73,7 @@ export class Story extends Cluster {
     assert.notDeepEqual(...this.#compare(command, expected), 'use `refuses`');
   }
 
+  /** Applies the command, and describes the state after and before it. */
   #compare(command: Command, expected: Expected): [after: unknown, before: unknown] {
     const describe = () => ({
       // The revision of the cluster rises with every batch.
@@ -81,6 +83,7 @@ export class Story extends Cluster {
         .split('\n'),
       bytes: stateBytes(this.state),
     });
+
     if (this.state.nowMs < this.at) this.accepts({ type: 'tick' });
     const before = describe();
     this.#expect([command], expected);
@@ -127,11 +130,15 @@ export class Story extends Cluster {
     return this.accepts({ type: 'updateSettings', settings });
   }
 
-  /** Sets the limit of the state to this multiple of its size. */
+  /**
+   * Sets the limit of the state to `factor` times its present size. With 1 the state is exactly
+   * full, with 0.5 it is far above its limit, and with 9 it has plenty of room.
+   */
   fill(factor = 1): this {
     return this.configure({ maxStateBytes: Math.ceil(stateBytes(this.state) * factor) });
   }
 
+  /** This method and the next two only build a command. They do not apply it. */
   reportOf(reported: ReportItem, node = N): CommandOf<'report'> {
     return { type: 'report', nodeId: node, session: this.node(node).session, items: [reported] };
   }
@@ -183,6 +190,7 @@ export const putToken = (id: string, more: Partial<Token> = {}): Command => ({
   type: 'putToken',
   token: { id, name: id, role: 'worker', hash: 'h', createdAt: 0, expiresAt: null, ...more },
 });
+/** Submits the result of `job`, `workflow` or `array`. */
 export const add = (task: FullSpec): Command => ({ type: 'submit', task });
 
 /** In a workflow, ids that begin with a colon name its members. */
@@ -231,11 +239,13 @@ export const putSchedule = (more: Partial<ScheduleSpec> = {}): CommandOf<'upsert
   },
   dueAt: 1_000_000,
 });
+
 /** As the API does, it gives the runs a unique key. */
 export const SKIPS_OVERLAP = {
   overlap: 'skip',
   task: job('', { unique: { key: 's', onConflict: 'reject' } }),
 } as const;
+
 export const trigger = (id: string): Command => ({
   type: 'triggerSchedule',
   id: S,

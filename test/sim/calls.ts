@@ -1,3 +1,5 @@
+/** Simulated HTTP calls and streams from clients, workers and managers to a manager. */
+
 import { ANONYMOUS, type Caller } from '../../src/manager/api/access/roles.js';
 import type { ApiHandlers, CallContext } from '../../src/manager/api/api.js';
 import type { WorkerGateway } from '../../src/manager/api/workers/gateway.js';
@@ -105,24 +107,27 @@ export class SimCallPort implements Transport {
         },
       );
       if (connection.over) return;
+
       timer = this.#process.at(options.timeoutMs, 'callTimeout', () =>
         connection.breakNow(`no response within ${options.timeoutMs} ms`),
       );
+
       connection.request(route, input, (server, parsed) => {
         const handler = (server.handlers as unknown as Record<string, AnyHandler>)[
           route
         ] as AnyHandler;
         const context = connection.context(options.forwarded ?? false);
         if (options.authorization === TEAM.authorization) Object.assign(context, { caller: TEAM });
-        run(() => handler(parsed, context))
+        callAsync(() => handler(parsed, context))
           .then(
             (response) => {
-              const complaint = responseViolation(route, response);
-              if (complaint !== null)
+              const violation = responseViolation(route, response);
+              if (violation !== null)
                 throw new SimFailure(
                   'protocol',
-                  `the response of ${server.endpoint} to ${route} violates the schema: ${complaint}`,
+                  `the response of ${server.endpoint} to ${route} violates the schema: ${violation}`,
                 );
+
               decodeToJson(response);
               connection.answer(
                 JSON.stringify(this.#hooks.answered(server.endpoint, route, response)),
@@ -212,6 +217,7 @@ export class SimCallPort implements Transport {
         },
       );
       if (connection.over) return;
+
       lines.heard();
       connection.request(route, input, (server, parsed) => {
         const serve = async (): Promise<void> => {
@@ -232,6 +238,7 @@ export class SimCallPort implements Transport {
             );
             return;
           }
+
           connection.push('', () => resolve({ kind: 'ok', lines }));
           try {
             for await (const opened of source) {
@@ -262,7 +269,8 @@ export class SimCallPort implements Transport {
   }
 }
 
-const run = async <Value>(call: () => Promise<Value>): Promise<Value> => call();
+/** Turns a synchronous exception into a rejection. */
+const callAsync = async <Value>(call: () => Promise<Value>): Promise<Value> => call();
 
 /**
  * A connection from a caller to a server. Carries one request and its ordered responses. Either end
@@ -301,6 +309,7 @@ class Connection {
     this.#broken = broken;
     this.#toCaller = new OrderedStream(network.scheduler);
     network.stats.calls++;
+
     if (signal !== null) {
       if (signal.aborted) {
         this.breakNow('aborted by the caller');
@@ -351,16 +360,20 @@ class Connection {
       body: input.body ?? null,
     });
     network.scheduler.note(text);
+
     if (server === null || !server.process.alive || server.handlers === null) {
       this.#caller.at(network.latencyMs(this.#from, this.#from), 'rejected', () =>
         this.breakNow('connection refused'),
       );
       return;
     }
+
     const to = server.endpoint;
     const { random, faults } = network;
+    // A new connection needs both directions for its handshake, but a reused one does not.
     const reused = random.chance(0.6);
     if (!reused && (network.isCut(this.#from, to) || network.isCut(to, this.#from))) return;
+
     this.sent = true;
     if (network.isCut(this.#from, to) || random.chance(faults.drop / 4)) {
       this.#stalled = true;
@@ -373,6 +386,7 @@ class Connection {
       );
       return;
     }
+
     this.#unsubscribers.push(
       server.process.onEnd(() => {
         if (network.isCut(to, this.#from)) return;
@@ -381,17 +395,19 @@ class Connection {
         );
       }),
     );
+
     server.process.at(network.latencyMs(this.#from, to), 'request', () => {
       if (network.isCut(this.#from, to)) {
         this.#stalled = true;
         return;
       }
+
       const parsed = JSON.parse(text) as { params: unknown; query: unknown; body: unknown };
-      const complaint = requestViolation(route, parsed);
-      if (complaint !== null)
+      const violation = requestViolation(route, parsed);
+      if (violation !== null)
         throw new SimFailure(
           'protocol',
-          `the request of ${this.#from} for ${route} at ${to} violates the schema: ${complaint}`,
+          `the request of ${this.#from} for ${route} at ${to} violates the schema: ${violation}`,
         );
       if (server.handlers === null) {
         this.push('', () => this.breakNow('connection closed'));
@@ -410,6 +426,7 @@ class Connection {
       this.#stall();
       return;
     }
+
     if (network.random.chance(network.faults.reset / 2)) {
       network.stats.resets++;
       this.#stalled = true;
@@ -418,6 +435,7 @@ class Connection {
       );
       return;
     }
+
     network.scheduler.note(text);
     const latencyMs = network.latencyMs(server.endpoint, this.#from);
     this.#toCaller.send(this.#caller, latencyMs, 'answer', () => {
@@ -433,10 +451,10 @@ class Connection {
   /** Sends the last message of this connection. */
   answer(text: string, arrived: (text: string) => void): void {
     this.#answered = true;
-    this.push(text, (got) => {
+    this.push(text, (received) => {
       this.over = true;
       this.#release();
-      arrived(got);
+      arrived(received);
     });
   }
 
@@ -491,6 +509,7 @@ class LineQueue<Line> implements AsyncIterable<Line> {
     this.#onReturn = onReturn;
   }
 
+  /** Restarts the timer that detects a silent stream. */
   heard(): void {
     this.#timer?.cancel();
     this.#timer = this.#process.at(this.#silenceMs, 'silence', () => this.#onSilence());

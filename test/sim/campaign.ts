@@ -1,3 +1,5 @@
+/** Sums up and prints the results of a campaign, which is a run of many seeds. */
+
 import type { ProfileName } from './profiles.js';
 import { type RunResult, replayCommand } from './run.js';
 
@@ -33,6 +35,7 @@ export class RunTotals {
       this.longest = { seed: result.seed, cpuMs: result.cpuMs };
     for (const [name, value] of Object.entries(result.counts))
       this.sums[name] = (this.sums[name] ?? 0) + value;
+
     const name = result.plan.profile.name;
     const profile = this.profiles.get(name) ?? {
       seeds: 0,
@@ -73,7 +76,7 @@ export class RunTotals {
   }
 }
 
-/** `slow` marks events that take longer than a hasty seed runs. */
+/** The events that a large campaign must see. `slow` marks those that a short run cannot reach. */
 export const SOMETIMES: readonly {
   readonly what: string;
   readonly counter: string;
@@ -195,6 +198,7 @@ export function summary(totals: RunTotals): string {
     String(totals.sum('tasks.completions')),
     String(totals.failures.length),
   ]);
+
   const widths = (rows[0] as string[]).map((_, column) =>
     Math.max(...rows.map((row) => (row[column] as string).length)),
   );
@@ -207,6 +211,7 @@ export function summary(totals: RunTotals): string {
       )
       .join('  '),
   );
+
   const counters = Object.keys(totals.sums)
     .sort()
     .filter((name) => totals.sum(name) > 0)

@@ -1,3 +1,5 @@
+/** The simulation campaigns that CI, the release gate and the rotation run. */
+
 import {
   firstSeeds,
   type ListParts,

@@ -20,23 +20,28 @@ function msUntilItRunsElsewhere(
 ): Promise<number> {
   const scenario = new Scenario('dead worker', seed, { managers, workers: 4 });
   const { world, random } = scenario;
+
   return scenario.run(async () => {
     const {
       status: { nodeId: first },
     } = await scenario.begin(TASK, { ms: 600_000, fate: 'hang' });
+
     await world.scheduler.sleep(random.real(0, 3000));
     world.workers.find(({ nodeId }) => nodeId === first)?.crash();
     const diedMs = world.scheduler.nowMs;
+
     const runsElsewhere = (): boolean => {
       const task = scenario.task(TASK);
       return task?.status.state === 'running' && task.status.nodeId !== first;
     };
+
     for (const atMs of leadersDieAtMs) {
       const leader = await scenario.until('a leader', () => scenario.leader);
       await world.scheduler.sleep(atMs);
       // No need to kill a leader that has already reassigned the task.
       if (!runsElsewhere()) world.crashManager(leader);
     }
+
     await scenario.until('the task runs elsewhere', runsElsewhere);
     return world.scheduler.nowMs - diedMs;
   });

@@ -6,11 +6,12 @@ export interface Deferred<Value> {
 }
 
 export function deferred<Value>(): Deferred<Value> {
-  let give: (value: Value) => void = () => {};
+  let resolvePromise: (value: Value) => void = () => {};
   let settled = false;
   const promise = new Promise<Value>((resolve) => {
-    give = resolve;
+    resolvePromise = resolve;
   });
+
   return {
     promise,
     get settled() {
@@ -19,7 +20,7 @@ export function deferred<Value>(): Deferred<Value> {
     resolve(value) {
       if (!settled) {
         settled = true;
-        give(value);
+        resolvePromise(value);
       }
     },
   };

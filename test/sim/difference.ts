@@ -5,6 +5,7 @@ import { revisionOf } from '../../src/model/model.js';
 export function getDifference(state: ClusterState, expected: ClusterState): string {
   if (state.revision !== expected.revision)
     return `(the oracle is at revision ${expected.revision})`;
+
   for (const task of expected.tasks.values()) {
     const { id } = task;
     const own = state.tasks.get(id);
@@ -16,6 +17,7 @@ export function getDifference(state: ClusterState, expected: ClusterState): stri
     )
       return `${id} is ${own.status.state} epoch ${own.status.epoch} revision ${revisionOf(own)}, not ${task.status.state} ${task.status.epoch} ${revisionOf(task)}`;
   }
+
   for (const task of state.tasks.values())
     if (!expected.tasks.has(task.id)) return `${task.id} should not exist`;
   for (const [id, node] of expected.nodes)

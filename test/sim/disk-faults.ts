@@ -100,6 +100,7 @@ export class DiskFaults {
       world.leaving = null;
       world.startManager(world.newDisk(box));
     };
+
     client.managers.delete(box.config.name).then(left, (error: unknown) => {
       const code = error instanceof QuorateError ? error.code : String(error);
       if (code === 'managerNotFound') left();
@@ -128,19 +129,21 @@ export class DiskFaults {
     const world = this.#world;
     const { start } = box.beside;
     if (box.process === null || box.bootstrap === null || box.fate !== 'fine') return;
+
     const old = this.#oldDisks.get(box);
-    if (
-      old === undefined ||
-      old.beside.start.number === start.number ||
-      !this.#isSeenByPeers(box) ||
-      incomplete(world) !== null
-    ) {
+    const canRollBack =
+      old !== undefined &&
+      old.beside.start.number !== start.number &&
+      this.#isSeenByPeers(box) &&
+      incomplete(world) === null;
+    if (!canRollBack) {
       world.crashManager(box);
       if (old === undefined)
         this.#oldDisks.set(box, { disk: box.disk.copy(), beside: box.beside.copy() });
       this.#startSoon(box, 1000);
       return;
     }
+
     world.crashManager(box);
     box.disk.restore(old.disk);
     Object.assign(box.beside, old.beside);
@@ -161,9 +164,11 @@ export class DiskFaults {
   #copy(box: SimManager): void {
     const world = this.#world;
     if (box.process === null || incomplete(world) !== null) return;
+
     world.crashManager(box);
     const copy: OldDisk = { disk: box.disk.copy(), beside: box.beside.copy() };
     this.#startSoon(box, 500);
+
     const start = (): void => {
       if (box.fate !== 'fine') return;
       if (
@@ -187,6 +192,7 @@ export class DiskFaults {
     const { managers, raft } = world;
     const last = raft.committed.at(-1);
     if (last === undefined || incomplete(world) !== null) return;
+
     const getTerm = ({ record }: SimManager): number => record.issued?.hardState.term ?? 0;
     const newest = Math.max(...managers.map(getTerm));
     const survivor = this.#random
@@ -196,6 +202,7 @@ export class DiskFaults {
           box.record.durable?.holds(last) === true && box.record.durable.hardState.term === newest,
       );
     if (survivor === undefined) return;
+
     world.note(`only the disk of ${survivor.endpoint} is left`);
     world.survivor = survivor;
     const lost = managers.filter((box) => box !== survivor);
@@ -203,6 +210,7 @@ export class DiskFaults {
     const old = lost.map((box) => ({ box, disk: box.disk.copy(), beside: box.beside.copy() }));
     for (const box of [...lost.map((each) => world.newDisk(each)), survivor])
       this.#startSoon(box, 2000);
+
     const recovered = (): void => {
       world.survivor = null;
       world.startManager(survivor);
@@ -211,6 +219,7 @@ export class DiskFaults {
         for (const { box, disk, beside } of old) world.startCopy(box, disk, beside, places);
       });
     };
+
     const recover = (): void => {
       if (world.survivor === null) return;
       world.crashManager(survivor);

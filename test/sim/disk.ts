@@ -51,6 +51,7 @@ export class SimDisk {
   async open(options: EngineOptions): Promise<Storage> {
     if (this.#device?.alive === true)
       throw new StorageError('storageLocked', 'sim disk: in use by another process');
+
     const device = new SimDevice(this.#image, this.#options, () => {
       this.syncCount += 1;
     });
@@ -125,9 +126,11 @@ export class SimDisk {
   flipBit(keyStart = ''): string {
     if (this.#device?.alive === true)
       throw new Error('sim disk: close the disk before flipping bits');
+
     const { random } = this.#options;
     const keys = this.#image.keys.filter((one) => one.startsWith(keyStart));
     const key = keys[random.uint32() % keys.length] as string;
+
     const value = new Uint8Array(this.#image.records.get(key) as Uint8Array);
     const bit = random.uint32() % (value.byteLength * 8);
     value[bit >> 3] = (value[bit >> 3] as number) ^ (1 << (bit & 7));
@@ -142,11 +145,12 @@ export class SimDisk {
   lose(keyStart: string, copy: unknown = null): string {
     if (this.#device?.alive === true)
       throw new Error('sim disk: close the disk before losing records');
+
     const old = (copy as Saved | null)?.records ?? new Map<string, Uint8Array>();
     const keys = this.#image.keys.filter(
       (key) =>
         key.startsWith(keyStart) &&
-        (copy === null || !same(old.get(key), this.#image.records.get(key))),
+        (copy === null || !haveSameBytes(old.get(key), this.#image.records.get(key))),
     );
     const key = keys[this.#options.random.uint32() % keys.length] as string;
     this.#image.apply([{ key, value: old.get(key) ?? null }]);
@@ -173,6 +177,7 @@ export class SimDisk {
   damage(copy: unknown): string | null {
     if (this.#device?.alive === true)
       throw new Error('sim disk: close the disk before damaging it');
+
     const { random } = this.#options;
     // A crash may have torn a slot. Damaging the head too would be a double fault: the latest vote
     // is lost and the directory is refused for good.
@@ -191,6 +196,8 @@ export class SimDisk {
       this.restore(now);
       return null;
     }
+
+    // The first letter of a key names its table. The log ('l') is three times as likely as another.
     const starts = (torn ? ['l', 'l', 'l', 's'] : ['l', 'l', 'l', 's', 'h', 'i']).filter((start) =>
       this.#image.keys.some((key) => key.startsWith(start)),
     );
@@ -229,7 +236,7 @@ export class SimDisk {
   }
 }
 
-const same = (a: Uint8Array | undefined, b: Uint8Array | undefined): boolean =>
+const haveSameBytes = (a: Uint8Array | undefined, b: Uint8Array | undefined): boolean =>
   a !== undefined && b !== undefined && Buffer.compare(a, b) === 0;
 
 interface Saved {
@@ -261,7 +268,7 @@ class Image {
   failNext = false;
   dieInSlot = false;
   #keys: string[] = [];
-  /** A picture shares #keys and the records, so the next change must copy both first. */
+  /** A read view shares #keys and the records, so the next change must copy both first. */
   #shared = false;
 
   get keys(): readonly string[] {
@@ -291,6 +298,7 @@ class Image {
       this.records = new Map(this.records);
       this.#shared = false;
     }
+
     const undo: Operation[] = [];
     for (const { key, value } of operations) {
       const old = this.records.get(key);
@@ -400,12 +408,15 @@ class SimDevice implements Device {
   get identityBytes(): Uint8Array | null {
     return this.#image.booted ? this.#image.stamp : null;
   }
+
   get slots(): readonly [Uint8Array | null, Uint8Array | null] {
     return this.#image.slots;
   }
+
   get note(): Uint8Array | null {
     return this.#image.note;
   }
+
   get boot(): number {
     return this.#image.boot;
   }
@@ -458,11 +469,13 @@ class SimDevice implements Device {
       this.#freeAtMs,
       this.#clock.nowMs() + this.#writeMs(bytes, this.#random),
     );
+
     return new Promise((done, failed) => {
       this.#clock.after(this.#freeAtMs - this.#clock.nowMs(), () => {
         // A dead process gets no completion. crash() has already decided whether the batch
         // survived.
         if (!this.alive) return;
+
         this.#inFlight.shift();
         if (this.#image.full) return failed(systemError('ENOSPC'));
         if (item.fails || (this.#image.failNext && sync)) {
@@ -470,6 +483,7 @@ class SimDevice implements Device {
           if (fraction(this.#random) < 0.5) this.#image.apply(operations);
           return failed(systemError('EIO'));
         }
+
         if (this.#unhealed > 0) this.#unhealed -= 1;
         const undo = this.#image.apply(operations);
         if (sync) {
@@ -495,6 +509,7 @@ class SimDevice implements Device {
     if (this.#inFlight.some((item) => item.sync)) this.#slotInDoubt = { place, before };
     this.#image.slots[place] = new Uint8Array(bytes);
     if (!this.#image.dieInSlot) return;
+
     this.#image.dieInSlot = false;
     this.#slotInDoubt = null;
     this.#image.slots[place] = tear(bytes, before);
@@ -511,20 +526,20 @@ class SimDevice implements Device {
     image.note = new Uint8Array(bytes);
   }
 
-  get(key: Uint8Array, picture: ReadView | null): Uint8Array | undefined {
+  get(key: Uint8Array, view: ReadView | null): Uint8Array | undefined {
     this.#assertAlive();
-    const value = (picture === null ? this.#image.records : (picture as SimReadView).records).get(
+    const value = (view === null ? this.#image.records : (view as SimReadView).records).get(
       getName(key),
     );
     return value === undefined ? undefined : new Uint8Array(value);
   }
 
-  pages(range: ScanRange, picture: ReadView | null): AsyncIterable<readonly DeviceRecord[]> {
+  pages(range: ScanRange, view: ReadView | null): AsyncIterable<readonly DeviceRecord[]> {
     this.#assertAlive();
-    // Without a picture, read everything at once. Sharing the whole disk for a few records would
+    // Without a view, read everything at once. Sharing the whole disk for a few records would
     // make the next write copy it.
-    if (picture === null) return given([...readPages(this.#image, range)]);
-    return given(readPages(picture as SimReadView, range));
+    if (view === null) return toAsync([...readPages(this.#image, range)]);
+    return toAsync(readPages(view as SimReadView, range));
   }
 
   readView(): ReadView {
@@ -543,9 +558,11 @@ class SimDevice implements Device {
   crash(of: 'process' | 'machine'): void {
     if (!this.alive) return;
     this.alive = false;
+
     // Unsynced batches are lost from the end.
     while (this.#volatile.length > 0 && fraction(this.#random) < 0.5)
       this.#image.apply(this.#volatile.pop() as Operation[]);
+
     const slot = this.#slotInDoubt;
     if (slot !== null && fraction(this.#random) < 0.5) {
       const torn = fraction(this.#random) < 0.5;
@@ -553,9 +570,11 @@ class SimDevice implements Device {
         ? tear(this.#image.slots[slot.place] as Uint8Array, slot.before)
         : slot.before;
     }
+
     const note = this.#noteInDoubt;
     if (note !== null && fraction(this.#random) < 0.5) this.#image.note = note.before;
     if (of === 'machine') this.#image.reboot(this.#random);
+
     // A later batch never survives without the earlier ones.
     for (const { operations } of this.#inFlight) {
       if (this.#image.full || fraction(this.#random) < 0.5) break;
@@ -588,7 +607,7 @@ class SimReadView implements ReadView {
   async close(): Promise<void> {}
 }
 
-async function* given<T>(items: Iterable<T>): AsyncGenerator<T> {
+async function* toAsync<T>(items: Iterable<T>): AsyncGenerator<T> {
   yield* items;
 }
 
@@ -601,6 +620,7 @@ function* readPages(
   let left = range.limit;
   let page: DeviceRecord[] = [];
   let bytes = 0;
+
   for (let step = 0; step < high - low && left > 0; step += 1, left -= 1) {
     const name = source.keys[range.reverse ? high - 1 - step : low + step] as string;
     const value = range.keysOnly
@@ -608,6 +628,7 @@ function* readPages(
       : new Uint8Array(source.records.get(name) as Uint8Array);
     page.push([Buffer.from(name, 'latin1'), value]);
     bytes += name.length + value.byteLength;
+
     if (bytes >= range.pageBytes) {
       yield page;
       page = [];

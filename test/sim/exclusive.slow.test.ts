@@ -32,6 +32,7 @@ class Story extends Scenario {
   async start(submit: () => Promise<void>): Promise<SimWorker> {
     const { workers, exclusive, scheduler } = this.world;
     await this.until('the nodes', () => this.leader?.replica?.state.nodes.size === workers.length);
+
     await submit();
     const { nodeId } = await this.until('the first attempt', () => [...exclusive.running][0]);
     await scheduler.sleep(this.random.real(100, 5000));
@@ -60,90 +61,99 @@ class Story extends Scenario {
   }
 }
 
-const FAULTS: Record<string, (s: Story, worker: SimWorker) => unknown> = {
-  'its worker is cut off': (s, worker) => s.cutOff(worker),
+const FAULTS: Record<string, (story: Story, worker: SimWorker) => unknown> = {
+  'its worker is cut off': (story, worker) => story.cutOff(worker),
   'its worker is frozen': (_, worker) => worker.process?.pause(),
-  'its worker stays with a deposed leader': (s, worker) => s.strandWithLeader(worker),
+  'its worker stays with a deposed leader': (story, worker) => story.strandWithLeader(worker),
   'its worker is killed, and registers again'(_, worker) {
     worker.crash();
     worker.start();
   },
-  'its node is removed': (s, { nodeId }) => s.removeNode(nodeId),
-  async 'its node is removed, and then the leader dies'(s, worker) {
+  'its node is removed': (story, { nodeId }) => story.removeNode(nodeId),
+  async 'its node is removed, and then the leader dies'(story, worker) {
     worker.process?.pause();
-    await s.removeNode(worker.nodeId);
-    s.world.crashManager(s.leader as SimManager);
+    await story.removeNode(worker.nodeId);
+    story.world.crashManager(story.leader as SimManager);
   },
-  async 'its node is removed, and the date jumps while all managers are down'(s, worker) {
+  async 'its node is removed, and the date jumps while all managers are down'(story, worker) {
     worker.process?.pause();
-    await s.removeNode(worker.nodeId);
-    for (const box of s.world.managers) s.world.crashManager(box);
-    s.world.weekend();
-    for (const box of s.world.managers) s.world.startManager(box);
+    await story.removeNode(worker.nodeId);
+    for (const box of story.world.managers) story.world.crashManager(box);
+    story.world.weekend();
+    for (const box of story.world.managers) story.world.startManager(box);
   },
-  async 'it is cancelled by force, and retried'(s, worker) {
+  async 'it is cancelled by force, and retried'(story, worker) {
     worker.process?.pause();
-    await s.call('cancelTask', { params: { id: 'a' }, body: { force: true } });
-    await s.until('the cancel', () => s.task('a') === undefined);
-    await s.call('retryTask', { params: { id: 'a' } });
+    await story.call('cancelTask', { params: { id: 'a' }, body: { force: true } });
+    await story.until('the cancel', () => story.task('a') === undefined);
+    await story.call('retryTask', { params: { id: 'a' } });
   },
 };
 
 for (const [index, [name, fault]] of Object.entries(FAULTS).entries())
   t.test(`the next attempt starts, and only after the first, if ${name}`, async (t) => {
-    const s = new Story(index + 1);
-    await s.run(async () => {
-      await fault(s, await s.start(() => s.submit({ stopTimeout: '1h' })));
-      await s.untilRuns(2);
+    const story = new Story(index + 1);
+    await story.run(async () => {
+      const worker = await story.start(() => story.submit({ stopTimeout: '1h' }));
+      await fault(story, worker);
+      await story.untilRuns(2);
     });
-    t.equal(s.world.exclusive.running.size, 1);
+
+    t.equal(story.world.exclusive.running.size, 1);
   });
 
 t.test('a task that fails with its node keeps its key and its place in limits', async (t) => {
   const limits = { concurrency: 1 };
   for (const options of [{ unique: { key: 'key', onConflict: 'coalesce' } }, { queue: 'serial' }]) {
-    const s = new Story(1);
-    await s.run(async () => {
-      const worker = await s.start(() => s.submit({ ...options, maxAttempts: 1 }));
-      await s.call('upsertQueue', { params: { id: 'serial' }, body: limits });
+    const story = new Story(1);
+    await story.run(async () => {
+      const worker = await story.start(() => story.submit({ ...options, maxAttempts: 1 }));
+      await story.call('upsertQueue', { params: { id: 'serial' }, body: limits });
+
       worker.process?.pause();
-      await s.submit({ ...options, id: 'b' });
-      await s.untilRuns(2);
+      await story.submit({ ...options, id: 'b' });
+      await story.untilRuns(2);
     });
-    t.match([...s.world.exclusive.running], [{ taskId: 'b' }]);
+
+    t.match([...story.world.exclusive.running], [{ taskId: 'b' }]);
   }
 });
 
 t.test('the runs of a schedule do not overlap, unless it allows that', async (t) => {
   for (const overlap of ['skip', 'replace']) {
-    const s = new Story(2);
+    const story = new Story(2);
     const body = { id: 's', every: '8s', overlap, task: { ...PROGRAM, maxAttempts: 1 } };
-    await s.run(async () => {
-      (await s.start(() => s.call('upsertSchedule', { body }))).process?.pause();
-      await s.untilRuns(2);
+    await story.run(async () => {
+      const worker = await story.start(() => story.call('upsertSchedule', { body }));
+      worker.process?.pause();
+      await story.untilRuns(2);
     });
-    t.equal(s.world.exclusive.stats.killed, 1, overlap);
+
+    t.equal(story.world.exclusive.stats.killed, 1, overlap);
   }
 });
 
 t.test('an attempt outlives failovers, but not the quorum', async (t) => {
-  const s = new Story(3);
-  const { world } = s;
-  await s.run(async () => {
-    await s.start(() => s.submit({ leaseDuration: '10s' }));
+  const story = new Story(3);
+  const { world } = story;
+  await story.run(async () => {
+    await story.start(() => story.submit({ leaseDuration: '10s' }));
+
     for (let failovers = 0; failovers < 3; failovers++) {
-      const leader = s.leader as SimManager;
+      const leader = story.leader as SimManager;
       world.crashManager(leader);
       await world.scheduler.sleep(5000);
       world.startManager(leader);
       await world.scheduler.sleep(5000);
     }
     t.same([world.exclusive.stats.runs, world.exclusive.running.size], [1, 1]);
-    for (const box of world.managers) if (box !== s.leader) world.crashManager(box);
-    await s.until('the end of the attempt', () => world.exclusive.running.size === 0);
+
+    for (const box of world.managers) if (box !== story.leader) world.crashManager(box);
+    await story.until('the end of the attempt', () => world.exclusive.running.size === 0);
+
     world.heal();
-    await s.untilRuns(2);
-    t.match(s.task('a')?.status, {
+    await story.untilRuns(2);
+    t.match(story.task('a')?.status, {
       lostAttempts: 1,
       attempts: [{ outcome: 'lost', reason: /lease/ }, { attempt: 2 }],
     });
@@ -151,29 +161,32 @@ t.test('an attempt outlives failovers, but not the quorum', async (t) => {
 });
 
 t.test('a leader without its quorum renews no lease', async (t) => {
-  const s = new Story(4);
-  await s.run(async () => {
-    const worker = await s.start(() => s.submit());
-    s.strandWithLeader(worker);
-    const body = { attempts: [{ taskId: 'a', epoch: s.task('a')?.status.epoch }] };
-    const renewal = s.call('renewLeases', { params: { id: worker.nodeId }, body });
+  const story = new Story(4);
+  await story.run(async () => {
+    const worker = await story.start(() => story.submit());
+    story.strandWithLeader(worker);
+
+    const body = { attempts: [{ taskId: 'a', epoch: story.task('a')?.status.epoch }] };
+    const renewal = story.call('renewLeases', { params: { id: worker.nodeId }, body });
     t.equal(await renewal.catch(({ code }) => code), 'noLeader');
   });
 });
 
 t.test('the checker catches a leader that renews revoked leases', async (t) => {
-  const s = new Story(3, {
+  const story = new Story(3, {
     handlers: (inner) => ({
       ...inner,
       renewLeases: async ({ body }) => ({ renewed: body.attempts.map(({ epoch }) => epoch) }),
     }),
   });
+
   const play = async (): Promise<void> => {
-    const worker = await s.start(() => s.submit({ stopTimeout: '1h' }));
-    await s.call('drainNode', { params: { id: worker.nodeId } });
-    await s.call('cancelTask', { params: { id: 'a' }, body: { force: true } });
-    await s.submit({ id: 'b', delay: '30s' });
-    await s.untilRuns(2);
+    const worker = await story.start(() => story.submit({ stopTimeout: '1h' }));
+    await story.call('drainNode', { params: { id: worker.nodeId } });
+    await story.call('cancelTask', { params: { id: 'a' }, body: { force: true } });
+    await story.submit({ id: 'b', delay: '30s' });
+    await story.untilRuns(2);
   };
-  await t.rejects(s.run(play), /starts epoch \d+ of b while epoch \d+ of a runs/);
+
+  await t.rejects(story.run(play), /starts epoch \d+ of b while epoch \d+ of a runs/);
 });

@@ -2,6 +2,7 @@
 export class SimFailure extends Error {
   readonly checker: string;
   at = 0;
+
   constructor(checker: string, message: string, options?: ErrorOptions) {
     super(message, options);
     this.name = 'SimFailure';
@@ -11,4 +12,11 @@ export class SimFailure extends Error {
 
 export function fail(checker: string, message: string): never {
   throw new SimFailure(checker, message);
+}
+
+/** Returns a SimFailure unchanged. Wraps any other error, with `context` before its stack. */
+export function toFailure(error: unknown, checker: string, context: string): SimFailure {
+  if (error instanceof SimFailure) return error;
+  const text = error instanceof Error ? error.stack : String(error);
+  return new SimFailure(checker, `${context}: ${text}`, { cause: error });
 }

@@ -27,32 +27,34 @@ t.test(
       unordered: false,
       logRetentionBytes: 1 << 20,
     };
+
     let carriedUpTo = EVERYTHING;
     const shortened = (message: Message): Message =>
       message.type === 'appendRequest'
         ? { ...message, entries: message.entries.filter((entry) => entry.index <= carriedUpTo) }
         : message;
     const world = new World(plan, random.fork('world'), { planted: { message: shortened } });
-    let over = false;
+
+    let isOver = false;
     world.scheduler.at(0, null, 'start', () => {
       world.start();
       play(world).then(
         () => {
-          over = true;
+          isOver = true;
         },
         (error: unknown) => world.scheduler.breakWith(error),
       );
     });
-    await world.scheduler.run(() => over);
-    t.ok(over, 'the scenario completed and no checker failed');
+    await world.scheduler.run(() => isOver);
+    t.ok(isOver, 'the scenario completed and no checker failed');
 
     async function play(world: World): Promise<void> {
-      const s1 = await leader(world, 0);
+      const s1 = await untilLeader(world, 0);
       await until(world, 'a first commit everywhere', () =>
         world.managers.every((box) => getStatus(box).commit === getStatus(s1).lastIndex),
       );
       const agreed = getStatus(s1).lastIndex;
-      const first = getStatus(s1).term;
+      const firstTerm = getStatus(s1).term;
       const disputed = (agreed + 1) as LogIndex;
       const [s2, ...rest] = world.managers.filter((box) => box !== s1) as [
         SimManager,
@@ -70,8 +72,8 @@ t.test(
       for (const box of rest) world.network.cutBoth(s2.endpoint, box.endpoint);
       world.crashManager(s1);
       carriedUpTo = NOTHING;
-      const s5 = await leader(world, first);
-      const second = getStatus(s5).term;
+      const s5 = await untilLeader(world, firstTerm);
+      const secondTerm = getStatus(s5).term;
       await world.scheduler.sleep(50);
       t.equal(getStatus(s5).lastIndex, disputed);
       world.crashManager(s5);
@@ -81,25 +83,26 @@ t.test(
       carriedUpTo = disputed;
       world.network.heal();
       world.startManager(s1);
-      const third = await leader(world, second);
-      t.ok(third === s1 || third === s2, 'only a server that has the entry can win');
-      const others = world.managers.filter((box) => box !== s5 && box !== third);
+      const thirdLeader = await untilLeader(world, secondTerm);
+      t.ok(thirdLeader === s1 || thirdLeader === s2, 'only a server that has the entry can win');
+      const others = world.managers.filter((box) => box !== s5 && box !== thirdLeader);
       await until(world, 'the entry on four servers', () =>
         others.every((box) => getStatus(box).lastIndex === disputed),
       );
       await world.scheduler.sleep(300);
-      t.equal(world.leader, third);
-      t.equal(getStatus(third).commit, agreed, '(c) on four of five, and not committed');
+      t.equal(world.leader, thirdLeader);
+      t.equal(getStatus(thirdLeader).commit, agreed, '(c) on four of five, and not committed');
 
       // (d) It crashes, and S5 comes back and overwrites the entry everywhere.
-      world.crashManager(third);
+      world.crashManager(thirdLeader);
       for (const box of others)
         for (const other of others)
           if (box !== other) world.network.cut(box.endpoint, other.endpoint);
       carriedUpTo = EVERYTHING;
       world.startManager(s5);
-      const last = await leader(world, getStatus(others[0] as SimManager).term);
-      t.equal(last, s5);
+      const lastLeader = await untilLeader(world, getStatus(others[0] as SimManager).term);
+      t.equal(lastLeader, s5);
+
       world.heal();
       await until(world, 'agreement', () =>
         world.managers.every((box) => box.replica !== null && getStatus(box).commit > disputed),
@@ -110,7 +113,7 @@ t.test(
         world.managers.every((box) => box.record.durable?.at(lastIndex)?.term === term),
       );
       t.ok(
-        world.managers.every((box) => box.record.durable?.at(disputed)?.term === second),
+        world.managers.every((box) => box.record.durable?.at(disputed)?.term === secondTerm),
         '(d) the entry of the second term is the one committed',
       );
     }
@@ -122,7 +125,7 @@ const getStatus = (box: SimManager) => {
   return box.replica.status();
 };
 
-async function leader(world: World, afterTerm: number): Promise<SimManager> {
+async function untilLeader(world: World, afterTerm: number): Promise<SimManager> {
   await until(
     world,
     `a leader of a term after ${afterTerm}`,

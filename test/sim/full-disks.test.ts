@@ -11,6 +11,7 @@ slow.test('a nearly full disk gets no new volume, also right after a failover', 
   const { world } = scenario;
   const { byName } = world.oracle.state.volumes;
   for (const worker of world.workers) if (worker.nodeId !== 'w3') worker.usage = FULL;
+
   await scenario.run(async () => {
     await scenario.begin('job', { ms: 100, fate: 'ok' });
     for (const name of ['a', 'b', 'c']) {
@@ -18,6 +19,7 @@ slow.test('a nearly full disk gets no new volume, also right after a failover', 
       const run = { type: 'handler', name: 'work', input: { ms: 100, fate: 'ok' } };
       const body = { id: name, run, volumes: [{ name }] };
       await leader.server.handlers?.submitTask({ params: {}, query: {}, body } as never, CONTEXT);
+
       await scenario.until('the volume', () => byName.get(name)?.state === 'created');
       t.equal(byName.get(name)?.nodeId, 'w3', name);
       world.crashManager(leader);

@@ -6,7 +6,7 @@ import { fail } from './failure.js';
 import type { SimRandom } from './random.js';
 
 const QUEUE = 'flows';
-const EXPECTED =
+const EXPECTED_ERRORS =
   /^(taskNot|taskFinished|taskConflict|workflowNotFound|dependencyNotFound|retryRejected|uniqueConflict)/;
 
 /** Submits random graphs, arrays and dependent tasks, and cancels, retries and deletes their parts. */
@@ -27,7 +27,7 @@ export class GraphWorkload {
     try {
       await this.#operate();
     } catch (error) {
-      if (!(error instanceof QuorateError && EXPECTED.test(error.code))) throw error;
+      if (!(error instanceof QuorateError && EXPECTED_ERRORS.test(error.code))) throw error;
     }
   }
 
@@ -35,12 +35,16 @@ export class GraphWorkload {
     const [client, random] = [this.#client, this.#random];
     const recent = this.#ids.slice(-12);
     const weights = { graph: 3, task: 2, cancel: 1, retry: 4, delete: 1, purge: 2, read: 1 };
-    const what = recent.length === 0 ? 'graph' : random.weighted(weights);
-    if (what === 'graph' || what === 'task') {
+    const action = recent.length === 0 ? 'graph' : random.weighted(weights);
+
+    if (action === 'graph' || action === 'task') {
       const id = `wf-${this.#name}-${this.#count++}`;
       this.#ids.push(id);
-      if (what === 'task') return client.submit(this.#drawTask(id, id, recent));
+      if (action === 'task') return client.submit(this.#drawTask(id, id, recent));
+
       const names = Array.from({ length: random.between(2, 6) }, (_, index) => `t${index}`);
+      // A member depends on earlier members, and one time in ten may depend on the latest other
+      // task.
       const tasks = names.map((name, index) =>
         this.#drawTask(id, name, [
           ...names.slice(0, index),
@@ -50,16 +54,18 @@ export class GraphWorkload {
       this.#ids.push(...names.map((name) => `${id}:${name}`));
       return client.workflows.submit({ id, tasks: tasks.reverse(), failFast: random.chance(0.2) });
     }
+
     const id = random.pick(recent);
-    if (what === 'cancel') return client.cancel(id, { force: random.chance(0.3) });
-    if (what === 'retry') return client.retry(id, { dependents: random.chance(0.5) });
-    if (what === 'delete') return client.deleteTask(id);
-    if (what === 'purge')
+    if (action === 'cancel') return client.cancel(id, { force: random.chance(0.3) });
+    if (action === 'retry') return client.retry(id, { dependents: random.chance(0.5) });
+    if (action === 'delete') return client.deleteTask(id);
+    if (action === 'purge')
       return client.purgeTasks(0, {
         kind: 'all',
         queue: QUEUE,
         ...(random.chance(0.7) && { state: 'succeeded' }),
       });
+
     await client.explain(id);
     const { size, counts } = await client.workflows.get(id);
     const values = Object.values(counts);
@@ -82,6 +88,7 @@ export class GraphWorkload {
     const chosen = candidates.filter(() => random.chance(1.5 / (candidates.length + 1)));
     // Members of the same name share a key.
     const isKeyed = id !== owner && random.chance(0.3);
+
     return {
       id,
       run: { type: 'handler', name: 'work', input },
@@ -89,8 +96,8 @@ export class GraphWorkload {
       maxAttempts: random.between(1, 3),
       backoff: { delay: 20 },
       stopTimeout: 50,
-      dependsOn: chosen.map((each) => ({
-        id: each,
+      dependsOn: chosen.map((dependency) => ({
+        id: dependency,
         on: random.weighted({
           succeeded: 10,
           succeededOrSkipped: 1,
@@ -129,10 +136,12 @@ export async function checkResults(
     return null;
   });
   if (results === null) return;
+
   const actual = results.map(({ id }) => id);
   const expected = checker.expectResults(context.taskId);
   if (actual.join() !== expected.join())
     fail('results', `${context.taskId} gets the results of ${actual}, and not of ${expected}`);
+
   for (const { id, state, value } of results)
     if (state === 'succeeded' && value === null)
       fail('results', `${context.taskId} does not get the result of ${id}`);

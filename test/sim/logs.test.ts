@@ -36,10 +36,11 @@ function follow(seed: number): Promise<Seen> {
     requestTimeout: 60_000,
     attemptTimeout: 2000,
   });
+
   const read = new Map<number, number>();
   let last: LogChunk | null = null;
-  const saw = (piece: LogChunk): void => {
-    const { epoch, bytes, next, skipped } = piece;
+  const checkChunk = (chunk: LogChunk): void => {
+    const { epoch, bytes, next, skipped } = chunk;
     const from = next.from - bytes.length;
     const before = last?.epoch === epoch ? last.next.from : 0;
     if (last !== null && epoch < last.epoch)
@@ -49,15 +50,17 @@ function follow(seed: number): Promise<Seen> {
         'logs',
         `epoch ${epoch}: ${before} bytes were read, ${skipped} were skipped, and the next ones begin at ${from}`,
       );
+
     const expected = getText(epoch).slice(from, next.from);
     if (bytes.toString() !== expected)
       fail(
         'logs',
         `epoch ${epoch}, from ${from}: ${JSON.stringify(bytes.toString())} instead of ${JSON.stringify(expected)}`,
       );
-    last = piece;
+    last = chunk;
     read.set(epoch, next.from);
   };
+
   const cutForAWhile = (a: string, b: string): void => {
     network.cutBoth(a, b);
     scheduler.at(random.real(100, 1500), null, 'heal', () => {
@@ -65,12 +68,14 @@ function follow(seed: number): Promise<Seen> {
       network.healLink(b, a);
     });
   };
+
   return scenario.run(async () => {
     await scenario.begin('told', { ms: 15_000, fate: 'failFirst', lines: LINES });
-    let over = false;
+
+    let isOver = false;
     let faults = 0;
-    const breaking = async (): Promise<void> => {
-      for (; !over; faults++) {
+    const injectFaults = async (): Promise<void> => {
+      for (; !isOver; faults++) {
         const manager = random.pick(world.managers);
         if (
           random.chance(0.4) &&
@@ -87,11 +92,13 @@ function follow(seed: number): Promise<Seen> {
         await scheduler.sleep(random.real(500, 3000));
       }
     };
-    const broken = breaking();
-    for await (const piece of client.logs('told', { follow: true, after: { epoch: 0, from: 0 } }))
-      if (piece.bytes.length > 0) saw(piece);
-    over = true;
-    await broken;
+
+    const faultsEnded = injectFaults();
+    for await (const chunk of client.logs('told', { follow: true, after: { epoch: 0, from: 0 } }))
+      if (chunk.bytes.length > 0) checkChunk(chunk);
+    isOver = true;
+    await faultsEnded;
+
     const { attempts } = await client.getTask('told');
     return { read, attempts, faults };
   });
@@ -100,14 +107,15 @@ function follow(seed: number): Promise<Seen> {
 slow.test(
   'following a log across crashes and broken connections delivers each byte once',
   async (t) => {
-    let [faults, whole] = [0, 0];
+    let [faults, wholeLogs] = [0, 0];
     for (let seed = 1; seed <= 15; seed++) {
       const seen = await follow(seed);
       faults += seen.faults;
+
       // The log of a lost or reassigned attempt is incomplete.
       for (const { epoch, outcome, nodeId } of seen.attempts)
         if (outcome === 'failed' || outcome === 'succeeded') {
-          whole++;
+          wholeLogs++;
           t.equal(
             seen.read.get(epoch),
             getText(epoch).length,
@@ -115,6 +123,7 @@ slow.test(
           );
         }
     }
-    t.ok(faults > 100 && whole > 20, `${faults} faults, ${whole} whole logs`);
+
+    t.ok(faults > 100 && wholeLogs > 20, `${faults} faults, ${wholeLogs} whole logs`);
   },
 );

@@ -1,3 +1,5 @@
+/** The command line of the simulation. It runs a campaign of seeds, and prints a summary. */
+
 import { availableParallelism } from 'node:os';
 import { parseArgs } from 'node:util';
 import { failureText, RunTotals, summary } from './campaign.js';
@@ -36,25 +38,31 @@ async function main(): Promise<number> {
     process.stdout.write(`${USAGE}\n`);
     return 0;
   }
+
   const profile =
     values.profile === undefined || values.profile === '' ? null : (values.profile as ProfileName);
   if (profile !== null && !PROFILE_NAMES.includes(profile))
     throw new Error(`--profile ${profile} is not one of ${PROFILE_NAMES.join(', ')}`);
+
   const faultsMs = Number(values['faults-ms']);
   if (!(faultsMs > 0))
     throw new Error(`--faults-ms ${values['faults-ms']} is not a number of milliseconds`);
+
   const seeds = getSeeds(values.seeds);
   const asked = values.jobs === undefined ? availableParallelism() : Number(values.jobs);
   if (!(Number.isSafeInteger(asked) && asked > 0))
     throw new Error(`--jobs ${values.jobs} is not a number of processes`);
   const jobs = Math.min(asked, seeds.length);
-  const rerunEvery = values.twice ? 1 : seeds.length >= RERUN_EVERY ? RERUN_EVERY : 0;
+  const usualRerunEvery = seeds.length >= RERUN_EVERY ? RERUN_EVERY : 0;
+  const rerunEvery = values.twice ? 1 : usualRerunEvery;
+
   const totals = new RunTotals();
   const runners = getRunners(jobs, { profile, faultsMs, verbose: values.verbose });
   const startedMs = performance.now();
   let lastMs = 0;
   let reruns = 0;
   let differing = 0;
+
   try {
     await deal(runners, {
       seeds,
@@ -65,12 +73,13 @@ async function main(): Promise<number> {
           process.stdout.write(
             `\n${failureText(result, profile, faultsMs, values.verbose ? 0 : 25)}\n`,
           );
+
         const now = performance.now();
         if (process.stderr.isTTY || now - lastMs > 10_000) {
           lastMs = now;
-          process.stderr.write(
-            `${process.stderr.isTTY ? '\r' : ''}${totals.results.length}/${seeds.length} seeds, ${(totals.virtualMs / 3_600_000).toFixed(2)} virtual hours, ${totals.events} events, ${totals.failures.length} failed${process.stderr.isTTY ? '' : '\n'}`,
-          );
+          const hours = (totals.virtualMs / 3_600_000).toFixed(2);
+          const progress = `${totals.results.length}/${seeds.length} seeds, ${hours} virtual hours, ${totals.events} events, ${totals.failures.length} failed`;
+          process.stderr.write(process.stderr.isTTY ? `\r${progress}` : `${progress}\n`);
         }
         return result.failure === null || values['keep-going'];
       },
@@ -90,10 +99,12 @@ async function main(): Promise<number> {
   } finally {
     for (const runner of runners) runner.close();
   }
+
   const seconds = (performance.now() - startedMs) / 1000;
   process.stdout.write(
     `\n${summary(totals)}\n${jobs} processes, ${seconds.toFixed(0)} s, ${Math.round(totals.events / seconds)} events/s; ${reruns} seeds run a second time, ${differing} of them differently\n`,
   );
+
   const missing =
     totals.virtualMs >= FULL_COVERAGE_MS && profile === null && totals.failures.length === 0
       ? totals.missing(faultsMs < HASTY_BELOW_MS)

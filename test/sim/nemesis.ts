@@ -25,7 +25,7 @@ export class Nemesis {
   readonly #rooms: SimRandom;
   readonly #stops: SimRandom;
   readonly #pauses: SimRandom;
-  #over = false;
+  #isStopped = false;
   /** An earlier copy of each disk, for rollbacks. */
   readonly #copies = new Map<SimManager, unknown>();
   readonly #disks: DiskFaults;
@@ -41,27 +41,28 @@ export class Nemesis {
   }
 
   start(): void {
-    this.#arm();
-  }
-  stop(): void {
-    this.#over = true;
+    this.#scheduleNextFault();
   }
 
-  #arm(): void {
+  stop(): void {
+    this.#isStopped = true;
+  }
+
+  #scheduleNextFault(): void {
     const { scheduler, plan } = this.#world;
     scheduler.at(this.#random.exponential(plan.profile.everyMs), null, 'nemesis', () => {
-      if (this.#over) return;
+      if (this.#isStopped) return;
       const fault = this.#random.weighted(plan.profile.faults);
       this.counts.set(fault, (this.counts.get(fault) ?? 0) + 1);
       this.#strike(fault);
-      this.#arm();
+      this.#scheduleNextFault();
     });
   }
 
   /** Undoes a fault after a delay, unless the whole world has been healed by then. */
   #later(ms: number, undo: () => void): void {
     this.#world.scheduler.at(ms / this.#world.plan.haste, null, 'mend', () => {
-      if (!this.#over) undo();
+      if (!this.#isStopped) undo();
     });
   }
 
@@ -72,6 +73,7 @@ export class Nemesis {
     const filled = random
       .shuffled(world.managers)
       .slice(0, random.between(1, world.managers.length));
+
     const [what, freeBytes] = random.pick(NEARLY_FULL);
     world.note(`the disks of ${filled.map(({ endpoint }) => endpoint).join(' ')} are ${what}`);
     for (const box of filled) box.room = { freeBytes, sizeBytes: DISK_BYTES };
@@ -80,7 +82,7 @@ export class Nemesis {
     });
   }
 
-  #while(): number {
+  #drawDurationMs(): number {
     return this.#random.chance(0.2)
       ? this.#random.real(8000, 25_000)
       : this.#random.real(100, 6000);
@@ -93,13 +95,16 @@ export class Nemesis {
     const manager = random.pick(managers);
     const leader = world.leader ?? manager;
     const names = managers.map((box) => box.endpoint);
+
     switch (fault) {
       case 'crashManager': {
-        random.chance(0.25) ? this.#stop(manager) : this.#crash([manager]);
+        if (random.chance(0.25)) this.#stop(manager);
+        else this.#crash([manager]);
         return;
       }
       case 'crashLeader': {
-        random.chance(0.25) ? this.#stop(leader) : this.#crash([leader]);
+        if (random.chance(0.25)) this.#stop(leader);
+        else this.#crash([leader]);
         return;
       }
       case 'crashMajority': {
@@ -125,6 +130,7 @@ export class Nemesis {
         const { process } = leader;
         const others = names.filter((name) => name !== leader.endpoint);
         if (process === null || process.paused || others.length === 0) return;
+
         const ms = random.real(1200, 4000);
         world.note(
           `${leader.endpoint} pauses for ${ms.toFixed(0)} ms, cut off from ${others.join(' ')}`,
@@ -133,6 +139,7 @@ export class Nemesis {
         for (const other of others) network.cutBoth(leader.endpoint, other);
         process.pause();
         random.pick(clients).probe((ms + 1500) / world.plan.haste);
+
         this.#later(ms, () => {
           process.resume();
           this.#suspect(leader, 1500);
@@ -146,6 +153,7 @@ export class Nemesis {
         return;
       }
       case 'jumpWall': {
+        // From a year back to eight days ahead.
         const byMs = random.pick([
           -31_536_000_000, -3_600_000, -5000, 5000, 3_600_000, 86_400_000, 691_200_000,
         ]);
@@ -156,8 +164,8 @@ export class Nemesis {
       case 'stallDisk': {
         const ms = random.pick([50, 300, 1500, 6000]);
         world.note(`the disk of ${leader.endpoint} stalls for ${ms} ms`);
-        (random.chance(0.5) ? leader : manager).stalledUntilMs =
-          world.scheduler.nowMs + ms / world.plan.haste;
+        const stalled = random.chance(0.5) ? leader : manager;
+        stalled.stalledUntilMs = world.scheduler.nowMs + ms / world.plan.haste;
         return;
       }
       case 'slowDisks': {
@@ -226,9 +234,9 @@ export class Nemesis {
         const others = names.filter((name) => name !== from);
         if (others.length === 0) return;
         const some = random.shuffled(others).slice(0, random.between(1, others.length));
-        random.chance(0.5)
-          ? this.#cut(`from ${from} to ${some.join(' ')}`, pairs([from], some), false)
-          : this.#cut(`to ${from} from ${some.join(' ')}`, pairs(some, [from]), false);
+        if (random.chance(0.5))
+          this.#cut(`from ${from} to ${some.join(' ')}`, pairs([from], some), false);
+        else this.#cut(`to ${from} from ${some.join(' ')}`, pairs(some, [from]), false);
         return;
       }
       case 'partialCut': {
@@ -267,7 +275,7 @@ export class Nemesis {
         const ms = random.pick([20, 120, 700]);
         world.note(`slow link ${manager.endpoint} > ${other}: ${ms} ms`);
         network.slow(manager.endpoint, other, ms);
-        this.#later(this.#while(), () => network.healLink(manager.endpoint, other));
+        this.#later(this.#drawDurationMs(), () => network.healLink(manager.endpoint, other));
         return;
       }
       case 'burst': {
@@ -281,7 +289,7 @@ export class Nemesis {
           damage: random.pick([0, 0.05, 0.3]),
         };
         world.note(`network faults ${JSON.stringify(network.faults)}`);
-        this.#later(this.#while(), () => {
+        this.#later(this.#drawDurationMs(), () => {
           network.faults = world.calm;
         });
         return;
@@ -317,9 +325,9 @@ export class Nemesis {
       case 'cutWorker': {
         const { nodeId } = random.pick(workers);
         const some = random.chance(0.5) ? names : [leader.endpoint];
-        random.chance(0.7)
-          ? this.#cut(`${nodeId} from ${some.join(' ')}`, pairs([nodeId], some), true)
-          : this.#cut(`to ${nodeId} from ${some.join(' ')}`, pairs(some, [nodeId]), false);
+        if (random.chance(0.7))
+          this.#cut(`${nodeId} from ${some.join(' ')}`, pairs([nodeId], some), true);
+        else this.#cut(`to ${nodeId} from ${some.join(' ')}`, pairs(some, [nodeId]), false);
         return;
       }
       case 'operator': {
@@ -342,9 +350,10 @@ export class Nemesis {
           `${manager.endpoint} gets a build that knows version ${getNewestVersion(manager.build)}`,
         );
         world.stats.builds++;
-        random.chance(0.7) ? this.#stop(manager) : this.#crash([manager]);
+        if (random.chance(0.7)) this.#stop(manager);
+        else this.#crash([manager]);
         if (random.chance(0.4))
-          this.#follow(
+          this.#trackCall(
             'finish of the upgrade',
             random.pick(clients).client.cluster.finishUpgrade(),
           );
@@ -376,10 +385,12 @@ export class Nemesis {
       bad + 1 > Math.floor((managers.length - 1) / 2)
     )
       return;
+
     this.#world.crashManager(box);
     const copy = box.disk.copy();
     const what = box.disk.damage(this.#copies.get(box) ?? null);
     this.#copies.set(box, copy);
+
     if (what !== null) {
       box.record.damage();
       this.#world.stats.damages++;
@@ -411,16 +422,18 @@ export class Nemesis {
   #pauseManager(box: SimManager): void {
     const { process } = box;
     if (process === null || process.paused) return;
-    const ms =
-      this.#random.weighted({ short: 3, middle: 4, long: 2 }) === 'short'
-        ? this.#random.real(100, 600)
-        : this.#random.chance(0.7)
-          ? this.#random.real(600, 5000)
-          : this.#random.real(5000, 60_000);
+    const ms = this.#drawPauseMs();
+
     this.#world.note(`${box.endpoint} pauses for ${ms.toFixed(0)} ms`);
     this.#world.stats.pauses++;
     process.pause();
     this.#later(ms, () => process.resume());
+  }
+
+  #drawPauseMs(): number {
+    const random = this.#random;
+    if (random.weighted({ short: 3, middle: 4, long: 2 }) === 'short') return random.real(100, 600);
+    return random.chance(0.7) ? random.real(600, 5000) : random.real(5000, 60_000);
   }
 
   /** Directs reads to this manager while the others elect a new leader. */
@@ -453,7 +466,8 @@ export class Nemesis {
       network.cut(a, b);
       if (both) network.cut(b, a);
     }
-    this.#later(this.#while(), () => {
+
+    this.#later(this.#drawDurationMs(), () => {
       this.#world.note(`reconnect ${what}`);
       for (const [a, b] of cuts) {
         network.healLink(a, b);
@@ -465,17 +479,17 @@ export class Nemesis {
   #operate(): void {
     const { clients, workers } = this.#world;
     if (this.#pauses.chance(0.5)) this.#pause();
+
     const { client } = this.#random.pick(clients);
     const { nodeId } = this.#random.pick(workers);
     const act = this.#random.weighted({ drain: 5, undrain: 5, remove: 1 });
     this.#world.note(`an operator will ${act} ${nodeId}`);
-    const done =
-      act === 'drain'
-        ? client.nodes.drain(nodeId, { deadline: nodeId === 'w1' ? undefined : 200 })
-        : act === 'undrain'
-          ? client.nodes.undrain(nodeId)
-          : client.nodes.delete(nodeId);
-    this.#follow(`${act} of ${nodeId}`, done);
+    const calls = {
+      drain: () => client.nodes.drain(nodeId, { deadline: nodeId === 'w1' ? undefined : 200 }),
+      undrain: () => client.nodes.undrain(nodeId),
+      remove: () => client.nodes.delete(nodeId),
+    };
+    this.#trackCall(`${act} of ${nodeId}`, calls[act]());
   }
 
   /** A pause still in effect at the heal is lifted by `settle`. */
@@ -483,24 +497,26 @@ export class Nemesis {
     const { clients, plan } = this.#world;
     const { client } = this.#pauses.pick(clients);
     const queue = this.#pauses.chance(0.7) ? 'work' : undefined;
-    this.#follow(
+    this.#trackCall(
       `pause of ${queue ?? 'everything'}`,
       queue === undefined ? client.cluster.pause() : client.queues.pause(queue),
     );
     this.#later(this.#pauses.between(200, 6000) / plan.haste, () =>
-      this.#follow(
+      this.#trackCall(
         `resume of ${queue ?? 'everything'}`,
         queue === undefined ? client.cluster.resume() : client.queues.resume(queue),
       ),
     );
   }
 
-  #follow(what: string, done: Promise<unknown>): void {
+  /** Tracks an operator's call until it ends. An unexpected error fails the run. */
+  #trackCall(what: string, done: Promise<unknown>): void {
     const { scheduler } = this.#world;
     const ended = (how: string): void => {
       this.#world.operatorCalls--;
       this.#world.note(`the operator's ${what} ended: ${how}`);
     };
+
     this.#world.operatorCalls++;
     done.then(
       () => ended('done'),

@@ -89,16 +89,20 @@ export class Network {
   isCut(from: string, to: string): boolean {
     return this.#cut.size > 0 && this.#cut.has(`${from}>${to}`);
   }
+
   cut(from: string, to: string): void {
     this.#cut.add(`${from}>${to}`);
   }
+
   cutBoth(a: string, b: string): void {
     this.cut(a, b);
     this.cut(b, a);
   }
+
   slow(from: string, to: string, extraMs: number): void {
     this.#slow.set(`${from}>${to}`, extraMs);
   }
+
   get cuts(): number {
     return this.#cut.size;
   }
@@ -113,6 +117,7 @@ export class Network {
     this.faults = NO_FAULTS;
     this.lateUntilMs = Math.max(this.scheduler.nowMs, ...this.#lastArrival.values());
   }
+
   healLink(from: string, to: string): void {
     this.#cut.delete(`${from}>${to}`);
     this.#slow.delete(`${from}>${to}`);

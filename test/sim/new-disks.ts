@@ -34,9 +34,11 @@ export async function joinCluster(
     logger,
     version: 'sim',
   });
+
   box.server.handlers = bootstrapHandlers(bootstrapper);
   const place = await bootstrapper.acquireIdentity();
   if (place === null) throw new Error('the bootstrapper was closed');
+
   box.server.handlers = null;
   world.belongs(box, place.clusterId);
   box.config = { ...box.config, clusterId: place.clusterId, serverId: place.serverId };
@@ -54,6 +56,7 @@ function bootstrapHandlers(bootstrapper: Bootstrapper): ApiHandlers {
       const { code, detail, retryAfterMs } = bootstrapper.rejection;
       throw new QuorateError(code, detail, retryAfterMs ?? null);
     };
+
   return Object.fromEntries(
     Object.keys(contracts).map((route) => [route, response(route)]),
   ) as unknown as ApiHandlers;
@@ -68,20 +71,22 @@ export function incomplete({ managers, leader, leaving, survivor, copies }: Worl
   if (survivor !== null) return `the majority is lost; ${survivor.endpoint} is left`;
   const copy = copies.find(({ fate }) => fate === 'stale');
   if (copy !== undefined) return `${copy.endpoint}, an old disk, has not been refused yet`;
+
   const status = leader?.replica?.status();
   if (status === undefined) return 'nobody leads';
   const { configuration, configurationIndex, commit } = status;
   const wanted = managers.map(({ config }) => config.serverId).sort((a, b) => a - b);
-  const now = `voters ${configuration.voters.join(' ')}, learners ${configuration.learners.join(' ')}`;
+  const membership = `voters ${configuration.voters.join(' ')}, learners ${configuration.learners.join(' ')}`;
   if (configurationIndex > commit || configuration.outgoing !== null || configuration.next !== null)
-    return `the membership is changing: ${now}`;
+    return `the membership is changing: ${membership}`;
   if (managers.some(({ bootstrap, fate }) => bootstrap === null || fate !== 'fine'))
-    return `a disk has not joined: ${now}`;
+    return `a disk has not joined: ${membership}`;
+
   const inBook = parseAddressBook(configuration).managers.map(({ id }) => id);
-  const same = [configuration.voters, inBook].every(
+  const isAsWanted = [configuration.voters, inBook].every(
     (ids) => [...ids].sort((a, b) => a - b).join() === wanted.join(),
   );
-  return same
+  return isAsWanted
     ? null
-    : `expected managers ${wanted.join(' ')}, but found ${now}, address book ${inBook.join(' ')}`;
+    : `expected managers ${wanted.join(' ')}, but found ${membership}, address book ${inBook.join(' ')}`;
 }

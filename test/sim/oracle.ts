@@ -111,6 +111,7 @@ export class Oracle {
           cause: error,
         });
       }
+
       checkReadable(block, this.state.version.number, entry.index);
       let outcomes: readonly Outcome[];
       try {
@@ -128,57 +129,73 @@ export class Oracle {
           { cause: error },
         );
       }
+
       this.manifests.batch(block, outcomes, this.state);
       [block, outcomes] = withParts(block, outcomes);
       block = {
         ...block,
         commands: block.commands.map((command) => this.#withoutPayloads(command)),
       };
-      this.steps.batch(block, outcomes, { state: this.state, lookup: this.finished });
-      const plain = withoutWorkflows(block, outcomes);
-      this.workflows.batch(block, outcomes);
-      this.ledger.block(...plain, entry.index);
-      this.places.batch(this.state);
-      this.services.batch(block, this.state);
-      this.versions.batch(block, outcomes, this.state);
-      this.rollouts.batch(block, outcomes, this.state);
-      this.queues.batch(block, outcomes);
-      this.prefetch.batch(block, outcomes, this.state, this.finished);
-      this.schedules.block(block, outcomes, entry.index);
-      this.asked.block(...plain, entry.index);
+
+      this.#checkBlock(block, outcomes, entry);
+
       const touched = getTasks(block, outcomes);
-      while (!this.#tail.atEnd) {
-        for (const change of this.#tail.next(1000)) {
-          const share = getShare(...changeRecord(change));
-          this.#all.put(share);
-          this.eventShares.push({
-            revision: change.revision,
-            index: change.index,
-            atMs: this.state.nowMs,
-            share,
-          });
-          if (change.actor === 'team' && (change.queue ?? 'work') !== 'work')
-            throw new SimFailure('scopes', `a scoped caller has changed ${change.id}`);
-          this.events.committed(change);
-          // It is no change of state.
-          if (change.after === 'preempted') continue;
-          this.queues.event(change);
-          this.workflows.event(change);
-          if (isTaskEvent(change) && isManaged(change.id)) touched.add(change.id);
-        }
-      }
+      this.#checkEvents(touched);
+
       const { changes, writeSeq: mark } = takeChanges(this.state);
       for (const change of changes) this.#record(change.key, change.value, touched);
       markDurable(this.state, mark);
       if (block.commands.some(({ type }) => type === 'purge' || type === 'deleteTask'))
         checkPayloads(this.records);
+
       for (const id of touched) this.#changed(id as TaskId, entry.index);
       this.ledger.dates.settled(entry.index);
       this.asked.settled(entry.index);
       this.workflows.settled(this.state);
     }
+
     this.#digests.set(entry.index, { all: this.#all.text, live: this.#live.text });
     this.#digests.delete(entry.index - DIGESTS_KEPT);
+  }
+
+  #checkBlock(block: CommandBatch, outcomes: readonly Outcome[], entry: Entry): void {
+    this.steps.batch(block, outcomes, { state: this.state, lookup: this.finished });
+    const plain = withoutWorkflows(block, outcomes);
+    this.workflows.batch(block, outcomes);
+    this.ledger.block(...plain, entry.index);
+    this.places.batch(this.state);
+    this.services.batch(block, this.state);
+    this.versions.batch(block, outcomes, this.state);
+    this.rollouts.batch(block, outcomes, this.state);
+    this.queues.batch(block, outcomes);
+    this.prefetch.batch(block, outcomes, this.state, this.finished);
+    this.schedules.block(block, outcomes, entry.index);
+    this.asked.block(...plain, entry.index);
+  }
+
+  /** Shows the new events to the checkers, and adds the tasks that the cluster manages to `touched`. */
+  #checkEvents(touched: Set<string>): void {
+    while (!this.#tail.atEnd) {
+      for (const change of this.#tail.next(1000)) {
+        const share = getShare(...changeRecord(change));
+        this.#all.put(share);
+        this.eventShares.push({
+          revision: change.revision,
+          index: change.index,
+          atMs: this.state.nowMs,
+          share,
+        });
+
+        if (change.actor === 'team' && (change.queue ?? 'work') !== 'work')
+          throw new SimFailure('scopes', `a scoped caller has changed ${change.id}`);
+        this.events.committed(change);
+        // A preemption does not change the state of the task.
+        if (change.after === 'preempted') continue;
+        this.queues.event(change);
+        this.workflows.event(change);
+        if (isTaskEvent(change) && isManaged(change.id)) touched.add(change.id);
+      }
+    }
   }
 
   /** Returns undefined if the index is not committed yet, or is too old. */
@@ -224,6 +241,7 @@ export class Oracle {
         this.#known.set(key, { share, lines });
       }
     }
+
     if (value === null) this.records.delete(key);
     else this.records.set(key, value);
   }
@@ -238,12 +256,14 @@ export class Oracle {
       );
       return;
     }
+
     if (stored === null) {
       if (!this.ledger.accounts.has(id)) return;
       this.ledger.record(id, null, index);
       this.reads.changed(id, index, null);
       return;
     }
+
     const spec = this.#withText(readTexts(this.state, stored));
     const task = createTask(spec, stored.submitted, stored.queuedSeq, {
       ...stored.status,

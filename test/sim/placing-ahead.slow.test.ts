@@ -39,6 +39,7 @@ function drawTask(random: SimRandom, id: string, earlier: readonly string[]): Fu
     },
     taskId(id),
   );
+
   const dependsOn = earlier
     .filter(() => random.chance(0.6))
     .map((id) =>
@@ -89,17 +90,20 @@ function simulate(seed: number, groupedQueue?: string) {
       }
       return { type: 'report', nodeId: node.id, session: node.session, items };
     }
+
     if (leader.state.counts.pending > 15) return { type: 'tick' };
     if (groupedQueue !== undefined)
       return { type: 'submit', task: drawGroupedTask(random, `t${ids.push('')}`, groupedQueue) };
     if (ids.length > 0 && random.chance(0.04))
       return { type: 'cancel', taskId: taskId(random.pick(ids.slice(-8))), reason: '' };
+
     const id = `t${ids.length}`;
     const earlier = random.chance(0.25) ? ids.slice(-2) : [];
     ids.push(id);
     const spec = random.chance(0.12) ? drawWorkflow(random, id) : drawTask(random, id, earlier);
     return { type: 'submit', task: spec };
   };
+
   /** The twin has applied all batches, so it must accept exactly what it would have planned. */
   const compare = (pairs: readonly Placement[]): void => {
     const expected = plan(twin.state, 100).map((pair) => pair.taskId);
@@ -107,15 +111,18 @@ function simulate(seed: number, groupedQueue?: string) {
     const started = pairs.filter((_, i) => outcome?.code === 'assigned' && outcome.epochs[i]);
     const actual = started.map((pair) => pair.taskId);
     (batches.at(-1) as { isWrong: boolean }).isWrong ||= started.length < pairs.length;
+
     // A rejected pair leaves its slot to a later pass.
     const isExact = !batches.some(({ isWrong }) => isWrong) && twin.state.health.rates === 0;
     assert.deepEqual(actual, isExact ? expected : expected.slice(0, actual.length), `seed ${seed}`);
   };
+
   const propose = (commands: Command[]): void => {
     const [first] = twin.applyAt(at, ...commands).outcomes;
     const isWrong = first?.code === 'assigned' && first.epochs.some((epoch) => epoch === 0);
     batches.push({ at, commands, isWrong });
     if (!inFlight.add(leader.state, commands, at)) return;
+
     const pairs = scheduler.plan(100, at);
     compare(pairs);
     inFlight.complete(leader.state, pairs);
@@ -137,9 +144,11 @@ function simulate(seed: number, groupedQueue?: string) {
       { type: 'upsertQueue', name: 'ordered', settings: { ordered: true }, merge: true },
       { type: 'upsertQueue', name: 'rated', settings: { perGroup: { rateLimit } }, merge: true },
     );
+
   for (let iteration = 0; iteration < 150; iteration++) {
     at += random.pick([0, 5, 20]);
     propose(Array.from({ length: random.between(1, 3) }, drawCommand));
+
     for (const depth = random.between(0, seed % 3); batches.length > depth; ) {
       const batch = batches.shift() as (typeof batches)[number];
       leader.applyAt(batch.at, ...batch.commands);
@@ -157,7 +166,8 @@ t.test('placing ahead starts the same tasks in the same order', async (t) => {
   // 37, 127, 241: a rate limit opens again while the start that closed it is in flight.
   // 119, 542, 872: a batch releases a task that has to wait, and starts another of its queue.
   const seeds = [...first, 37, 127, 241, 119, 542, 872].map((seed) => simulate(seed));
-  const sum = (field: 'ahead' | 'released') => seeds.reduce((sum, each) => sum + each[field], 0);
+  const sum = (field: 'ahead' | 'released') =>
+    seeds.reduce((total, result) => total + result[field], 0);
   t.ok(sum('ahead') > 300 && sum('released') > 30, `${sum('ahead')}, ${sum('released')} released`);
 });
 

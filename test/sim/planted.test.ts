@@ -17,7 +17,8 @@ t.setTimeout(TIMEOUT_MS);
 
 interface Bug {
   readonly what: string;
-  readonly named: readonly string[];
+  /** The checkers that may report the bug. */
+  readonly checkers: readonly string[];
   readonly planted: () => Planted;
   readonly profile?: 'crashes' | 'storm' | 'partitions' | 'quiet';
   readonly change?: (plan: Plan) => Plan;
@@ -31,6 +32,7 @@ function lyingDisk(inner: Storage, world: World, endpoint: string): Storage {
     string,
     { readonly value: Uint8Array | null; readonly by: StorageBatch }
   >();
+
   return {
     recovered: inner.recovered,
     write(batch: StorageBatch): Promise<void> {
@@ -44,6 +46,7 @@ function lyingDisk(inner: Storage, world: World, endpoint: string): Storage {
       const written = (): void => {
         for (const { key } of kept.state) if (queued.get(key)?.by === kept) queued.delete(key);
       };
+
       last = last
         .then(() => world.scheduler.sleep(40))
         .then(() =>
@@ -103,14 +106,14 @@ const noCompaction = (plan: Plan): Plan => ({
 const BUGS: readonly Bug[] = [
   {
     what: 'a disk acknowledges a write before it is durable: the disk check fails',
-    named: ['disk'],
+    checkers: ['disk'],
     profile: 'crashes',
     change: noCompaction,
     planted: () => ({ storage: (inner, box, world) => lyingDisk(inner, world, box.endpoint) }),
   },
   {
     what: 'a disk acknowledges a write before it is durable, with the disk check off: a Raft check fails',
-    named: SAFETY,
+    checkers: SAFETY,
     profile: 'crashes',
     change: noCompaction,
     planted: () => ({
@@ -120,7 +123,7 @@ const BUGS: readonly Bug[] = [
   },
   {
     what: 'a vote is forgotten across a restart',
-    named: ['disk'],
+    checkers: ['disk'],
     profile: 'crashes',
     planted: () => ({
       storage: (inner) =>
@@ -134,7 +137,7 @@ const BUGS: readonly Bug[] = [
   },
   {
     what: 'a changed record of the state is not written',
-    named: ['disk', 'replicas agree', 'linearizable reads'],
+    checkers: ['disk', 'replicas agree', 'linearizable reads'],
     profile: 'crashes',
     planted: () => ({
       storage: (inner, box) =>
@@ -154,7 +157,7 @@ const BUGS: readonly Bug[] = [
   },
   {
     what: 'refused votes are counted',
-    named: ['election safety', 'leader completeness'],
+    checkers: ['election safety', 'leader completeness'],
     profile: 'storm',
     faultsMs: 500,
     change: noCompaction,
@@ -167,7 +170,7 @@ const BUGS: readonly Bug[] = [
   },
   {
     what: 'a follower acknowledges entries that it does not have',
-    named: ['commit'],
+    checkers: ['commit'],
     profile: 'storm',
     change: noCompaction,
     planted: () => {
@@ -188,7 +191,7 @@ const BUGS: readonly Bug[] = [
   },
   {
     what: 'a follower serves reads from its local state',
-    named: ['linearizable reads'],
+    checkers: ['linearizable reads'],
     profile: 'partitions',
     change: noCompaction,
     planted: () => ({
@@ -201,7 +204,7 @@ const BUGS: readonly Bug[] = [
   },
   {
     what: 'a submit is acknowledged and thrown away',
-    named: ['acknowledged is never lost'],
+    checkers: ['acknowledged is never lost'],
     profile: 'quiet',
     planted: () => ({
       handlers: (inner) => ({
@@ -226,7 +229,7 @@ const BUGS: readonly Bug[] = [
   },
   {
     what: 'a read returns a result that no handler produced',
-    named: ['linearizable reads', 'one completion', 'stale reads'],
+    checkers: ['linearizable reads', 'one completion', 'stale reads'],
     profile: 'quiet',
     planted: () => ({
       answer: (route, response) => {
@@ -239,7 +242,7 @@ const BUGS: readonly Bug[] = [
   },
   {
     what: 'a worker runs an epoch twice',
-    named: ['an epoch runs once'],
+    checkers: ['an epoch runs once'],
     profile: 'quiet',
     planted: () => ({ runTwice: true }),
   },
@@ -255,9 +258,10 @@ for (const bug of BUGS) {
         ...(bug.change === undefined ? {} : { change: bug.change }),
       });
       if (result.failure === null) continue;
+
       t.ok(
-        bug.named.includes(result.failure.checker),
-        `seed ${seed}: ${result.failure.checker} says: ${result.failure.message.slice(0, 200)}; expected ${bug.named.join(' or ')}`,
+        bug.checkers.includes(result.failure.checker),
+        `seed ${seed}: ${result.failure.checker} says: ${result.failure.message.slice(0, 200)}; expected ${bug.checkers.join(' or ')}`,
       );
       t.comment(`seed ${seed}, ${result.failure.checker}: ${result.failure.message.slice(0, 160)}`);
       return;

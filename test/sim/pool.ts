@@ -1,3 +1,5 @@
+/** Runs the seeds of a campaign in parallel, in child processes. */
+
 import { type ChildProcess, fork } from 'node:child_process';
 import { join } from 'node:path';
 import { SimFailure } from './failure.js';
@@ -47,6 +49,7 @@ class ChildRunner implements Runner {
     this.#child = fork(join(import.meta.dirname, 'child.js'), {
       execArgv: [...process.execArgv, '--max-semi-space-size=32'],
     });
+
     this.#child.on('message', (message) => {
       const { result, failure } = message as Reply;
       const waiting = this.#waiting;
@@ -102,6 +105,7 @@ export async function deal(
   const reruns: { readonly first: RunResult; readonly by: Runner }[] = [];
   let next = 0;
   let open = true;
+
   const loop = async (runner: Runner): Promise<void> => {
     while (open) {
       const at = reruns.findIndex(
@@ -112,6 +116,7 @@ export async function deal(
         rerun({ first, again: await runner.run(first.seed) });
         continue;
       }
+
       if (next >= seeds.length) return;
       const place = next++;
       const first = await runner.run(seeds[place] as number);
@@ -119,5 +124,6 @@ export async function deal(
       else if (rerunEvery > 0 && place % rerunEvery === 0) reruns.push({ first, by: runner });
     }
   };
+
   await Promise.all(runners.map(loop));
 }

@@ -12,6 +12,7 @@ const SEEDS = Number(process.env['PREEMPTION_SEEDS'] ?? 4);
 
 slow.test('preemption keeps every promise about tasks', async (t) => {
   let stops = 0;
+  // Up to nine more seeds run if there have been too few preemptions.
   for (let seed = FIRST; seed < FIRST + SEEDS + (stops < 10 ? 9 : 0); seed++) {
     const profile = PROFILES[seed % PROFILES.length] as ProfileName;
     const services = seed % 4 === 0 && { services: true, thinkMs: 1000, clients: 1, hurried: null };
@@ -23,5 +24,6 @@ slow.test('preemption keeps every promise about tasks', async (t) => {
     t.equal(failure?.message, undefined, `seed ${seed}, ${profile}`);
     stops += counts['preemptions'] ?? 0;
   }
+
   t.ok(stops >= 10, `${stops} preemptions`);
 });

@@ -27,6 +27,7 @@ const hasMixedLoad = (seed: number): boolean => seed % 5 === 3;
 slow.test('prefetching keeps its rules, and every promise about tasks', async (t) => {
   const totals = new Map(EVENTS.map((event) => [event, 0]));
   const lacksEvent = (): boolean => [...totals.values()].includes(0);
+
   for (let seed = FIRST; seed < FIRST + SEEDS + (lacksEvent() ? 24 : 0); seed++) {
     const profile = PROFILES[seed % PROFILES.length] as ProfileName;
     const { failure, counts } = await runSeed(seed, {
@@ -43,5 +44,6 @@ slow.test('prefetching keeps its rules, and every promise about tasks', async (t
     for (const [event, total] of totals)
       totals.set(event, total + (counts[`prefetch.${event}`] ?? 0));
   }
+
   for (const [event, total] of totals) t.ok(total > 0, `${event}: ${total} prefetched attempts`);
 });

@@ -1,3 +1,5 @@
+/** A profile is a mix of faults. A plan is everything that a seed decides before its run starts. */
+
 import { DEFAULT_TIMING, type Timing } from '../../src/manager/shared/config.js';
 import type { Versions } from '../../src/model/versions.js';
 import type { Handlers } from '../../src/worker/index.js';
@@ -269,10 +271,11 @@ export function getPlan(
     storm: 6,
   });
   // Separate random streams, so that the other draws are unaffected.
-  const apart = (['rot', 'disks', 'upgrades', 'slow', 'exclusive'] as const).find((each) =>
-    new SimRandom(seed, each).chance(each === 'rot' ? 0.1 : 0.07),
+  const special = (['rot', 'disks', 'upgrades', 'slow', 'exclusive'] as const).find((candidate) =>
+    new SimRandom(seed, candidate).chance(candidate === 'rot' ? 0.1 : 0.07),
   );
-  const name = forced ?? apart ?? drawn;
+  const name = forced ?? special ?? drawn;
+
   const managers = random.weighted<'1' | '3' | '5'>({ 1: 1, 3: 8, 5: 3 });
   const exclusive = name === 'exclusive';
   const plan: Plan = {
@@ -309,6 +312,7 @@ export function getPlan(
     hurried:
       name !== 'slow' && !exclusive && new SimRandom(seed, 'hurried').chance(0.07) ? 'm1' : null,
   };
+
   return faultsMs < HASTY_BELOW_MS ? hasty(plan, new SimRandom(seed, 'haste')) : plan;
 }
 

@@ -38,6 +38,7 @@ export function simulatePrograms(
       } catch (error) {
         scheduler.breakWith(error);
       }
+
       let resolve: (outcome: ExecutionOutcome) => void;
       const done = new Promise<ExecutionOutcome>((settle) => {
         resolve = settle;
@@ -46,6 +47,7 @@ export function simulatePrograms(
         process.at(0, 'program ended', () => resolve(createOutcome(state, {})));
         return exclusive.running.delete(run);
       };
+
       const watch = (): void => {
         if (!exclusive.running.has(run)) return;
         const remainingMs = resources?.lease?.remainingMs as number;
@@ -56,6 +58,7 @@ export function simulatePrograms(
           });
       };
       watch();
+
       scheduler.at(Number(ms), null, 'program', () => end('succeeded'));
       return {
         done,

@@ -12,6 +12,7 @@ export function drawQueueSettings(random: SimRandom, haste = 1) {
         }
       : null,
   });
+
   return {
     ...drawLimits(2),
     perGroup: drawLimits(1),

@@ -42,16 +42,20 @@ export class SimRandom implements Random {
   fraction(): number {
     return this.uint32() / 0x1_0000_0000;
   }
+
   chance(probability: number): boolean {
     return this.fraction() < probability;
   }
+
   /** An integer, both ends included. */
   between(low: number, high: number): number {
     return low + (this.uint32() % (high - low + 1));
   }
+
   real(low: number, high: number): number {
     return low + this.fraction() * (high - low);
   }
+
   exponential(mean: number): number {
     return -Math.log(1 - this.fraction()) * mean;
   }
@@ -75,6 +79,7 @@ export class SimRandom implements Random {
     const keys = Object.keys(weights) as Key[];
     let total = 0;
     for (const key of keys) total += weights[key] ?? 0;
+
     let left = this.fraction() * total;
     for (const key of keys) {
       left -= weights[key] ?? 0;

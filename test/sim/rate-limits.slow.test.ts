@@ -16,15 +16,18 @@ function runBacklog(
 ): Promise<number[]> {
   const scenario = new Scenario('rate limits', 1, { managers: 3, workers: 1 });
   const { runs } = scenario.world;
+
   return scenario.run(async () => {
     await scenario.until('the node', () => scenario.leader?.replica?.state.nodes.size === 1);
     const handlers = scenario.leader?.server.handlers;
     await handlers?.upsertQueue({ params: { id: 'work' }, query: {}, body: settings }, CONTEXT);
+
     const run = { type: 'handler', name: 'work', input: { ms: 0, fate: 'ok' } } as const;
     for (let n = 0; n < TASKS; n += 4) {
       const body = Array.from({ length: 4 }, () => ({ run, group: 'g', maxAttempts: 1 }));
       await handlers?.submitTasks({ params: {}, query: {}, body }, CONTEXT);
     }
+
     await scenario.until('three starts', () => runs.stats.runs >= 3);
     await disturb?.(scenario);
     await scenario.until('all starts', () => runs.stats.runs === TASKS);

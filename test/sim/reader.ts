@@ -20,6 +20,7 @@ export async function readEvents(world: World, name: string, client: QuorateClie
   const { events } = world.oracle;
   const random = new SimRandom(world.plan.seed, `reader of ${name}`);
   let from: { readonly after: string } | { readonly since: number } = { since: 0 };
+
   for (;;) {
     if ('after' in from) events.stats.continued++;
     let left = random.between(1, 500);

@@ -32,6 +32,7 @@ async function check(
   const cluster = new ProgramCluster(seed);
   let trial = new Trial([]);
   const trials = [trial];
+
   try {
     await cluster.scenario.run(async () => {
       await cluster.run(program, trial);
@@ -50,6 +51,7 @@ t.test('a handler equals its plain function, with a fault at every point', async
     FAULTS.flatMap((fault) =>
       Array.from({ length: points }, (_, point): [number, Fault][] => [[point, fault]]),
     );
+
   for (const seed of listSeeds(2)) if (!t.equal(await check(seed, 6, everywhere), null)) break;
 });
 
@@ -70,10 +72,13 @@ t.test('a handler equals its plain function, with two faults in a larger program
     if (!t.equal(await check(seed, 16, anywhere), null)) break;
 });
 
-t.test('so does one with at-most-once steps, continueAsNew and a shared limiter', async (t) => {
-  for (const seed of listSeeds(20))
-    if (!t.equal(await check(seed, 12, anywhere, generateWideProgram), null)) break;
-});
+t.test(
+  'a handler equals its plain function, with at-most-once steps, continueAsNew and a shared limiter',
+  async (t) => {
+    for (const seed of listSeeds(20))
+      if (!t.equal(await check(seed, 12, anywhere, generateWideProgram), null)) break;
+  },
+);
 
 t.test('a task survives any number of crashes, if a step finishes between them', async (t) => {
   const body = {
@@ -86,6 +91,7 @@ t.test('a task survives any number of crashes, if a step finishes between them',
   const program: Program = { body: { type: 'loop', times: 60, body }, joins: false };
   const trial = new Trial(Array.from({ length: 12 }, (_, n) => [20 * (n + 1), 'crash']));
   const cluster = new ProgramCluster(1);
+
   await cluster.scenario.run(() => cluster.run(program, trial));
   await judge(program, trial);
   t.equal(cluster.scenario.world.stats.workerCrashes, 12);

@@ -1,5 +1,7 @@
+/** The run of one seed: faults under load, then the heal, then the final checks of settle.ts. */
+
 import type { Planted } from './box.js';
-import { SimFailure } from './failure.js';
+import { SimFailure, toFailure } from './failure.js';
 import { Nemesis } from './nemesis.js';
 import { getPlan, type Plan, type ProfileName } from './profiles.js';
 import { SimRandom } from './random.js';
@@ -39,30 +41,24 @@ let current: World | null = null;
 let guarded = false;
 
 /** An uncaught error would crash a real process, so it fails the run. */
-function guard(): void {
+function catchUnhandledErrors(): void {
   if (guarded) return;
   guarded = true;
+
   const report =
     (kind: string) =>
     (error: unknown): void => {
       if (current === null) throw error;
-      current.scheduler.breakWith(
-        error instanceof SimFailure
-          ? error
-          : new SimFailure(
-              'unhandled',
-              `${kind}: ${error instanceof Error ? error.stack : String(error)}`,
-              { cause: error },
-            ),
-      );
+      current.scheduler.breakWith(toFailure(error, 'unhandled', kind));
     };
+
   process.on('unhandledRejection', report('an unhandled rejection'));
   process.on('uncaughtException', report('an uncaught exception'));
 }
 
 /** Runs one seed through to the last check. Never rejects: a failure is part of the result. */
 export async function runSeed(seed: number, options: RunOptions = {}): Promise<RunResult> {
-  guard();
+  catchUnhandledErrors();
   const random = new SimRandom(seed, 'quorate');
   const drawn = getPlan(
     seed,
@@ -71,6 +67,7 @@ export async function runSeed(seed: number, options: RunOptions = {}): Promise<R
     options.faultsMs ?? DEFAULT_FAULTS_MS,
   );
   const plan = options.change?.(drawn) ?? drawn;
+
   const startedMs = performance.now();
   const startedCpu = process.cpuUsage();
   const world = new World(plan, random.fork('world'), {
@@ -79,9 +76,10 @@ export async function runSeed(seed: number, options: RunOptions = {}): Promise<R
   });
   const nemesis = new Nemesis(world, random.fork('nemesis'));
   current = world;
+
   let failure: SimFailure | null = null;
   try {
-    let over = false;
+    let isOver = false;
     world.scheduler.at(0, null, 'start', () => world.start());
     world.scheduler.at(plan.haste === 1 ? random.real(0, 2000) : plan.calmMs, null, 'nemesis', () =>
       nemesis.start(),
@@ -91,27 +89,24 @@ export async function runSeed(seed: number, options: RunOptions = {}): Promise<R
       world.heal();
       settle(world).then(
         () => {
-          over = true;
+          isOver = true;
         },
         (error: unknown) => world.scheduler.breakWith(error),
       );
     });
-    await world.scheduler.run(() => over);
-    if (!over)
+
+    await world.scheduler.run(() => isOver);
+    if (!isOver)
       throw new SimFailure('liveness', 'the event queue ran empty before the run finished');
   } catch (error) {
+    const text = error instanceof Error ? (error.stack ?? error.message) : String(error);
     failure =
-      error instanceof SimFailure
-        ? error
-        : new SimFailure(
-            'unexpected',
-            error instanceof Error ? (error.stack ?? error.message) : String(error),
-            { cause: error },
-          );
+      error instanceof SimFailure ? error : new SimFailure('unexpected', text, { cause: error });
     failure.at = world.scheduler.nowMs;
   } finally {
     current = null;
   }
+
   const cpu = process.cpuUsage(startedCpu);
   return {
     seed,
@@ -131,30 +126,31 @@ function getCounts(world: World, nemesis: Nemesis): Record<string, number> {
   const { stats, network, raft, oracle, runs } = world;
   const { workload, ...managers } = stats;
   const counts: Record<string, number> = {};
-  const take = (prefix: string, from: object): void => {
+  const addCounts = (prefix: string, from: object): void => {
     for (const [name, value] of Object.entries(from))
       if (typeof value === 'number' && name !== 'longestMs') counts[`${prefix}${name}`] = value;
   };
-  take('', managers);
-  take('workload.', workload);
-  take('network.', network.stats);
-  take('raft.', raft.stats);
-  take('tasks.', oracle.ledger.stats);
-  take('queues.', oracle.queues.stats);
-  take('prefetch.', oracle.prefetch.stats);
-  take('workflows.', oracle.workflows.stats);
-  take('steps.', oracle.steps.stats);
-  take('services.', oracle.places.stats);
-  take('services.', oracle.services.stats);
-  take('services.', oracle.versions.stats);
-  take('services.', oracle.rollouts.stats);
-  take('asked.', oracle.asked.stats);
-  take('reads.', oracle.reads.stats);
-  take('schedules.', oracle.schedules.stats);
-  take('events.', oracle.events.stats);
-  take('runs.', runs.stats);
-  take('exclusive.', world.exclusive.stats);
-  take('refused.', world.refusals);
+
+  addCounts('', managers);
+  addCounts('workload.', workload);
+  addCounts('network.', network.stats);
+  addCounts('raft.', raft.stats);
+  addCounts('tasks.', oracle.ledger.stats);
+  addCounts('queues.', oracle.queues.stats);
+  addCounts('prefetch.', oracle.prefetch.stats);
+  addCounts('workflows.', oracle.workflows.stats);
+  addCounts('steps.', oracle.steps.stats);
+  addCounts('services.', oracle.places.stats);
+  addCounts('services.', oracle.services.stats);
+  addCounts('services.', oracle.versions.stats);
+  addCounts('services.', oracle.rollouts.stats);
+  addCounts('asked.', oracle.asked.stats);
+  addCounts('reads.', oracle.reads.stats);
+  addCounts('schedules.', oracle.schedules.stats);
+  addCounts('events.', oracle.events.stats);
+  addCounts('runs.', runs.stats);
+  addCounts('exclusive.', world.exclusive.stats);
+  addCounts('refused.', world.refusals);
   for (const [fault, count] of nemesis.counts) counts[`fault.${fault}`] = count;
   return counts;
 }

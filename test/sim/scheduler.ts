@@ -40,6 +40,7 @@ export class Scheduler {
     this.asked();
     if (!(delayMs >= 0))
       throw new RangeError(`a delay must be 0 or more, got ${delayMs} for ${label}`);
+
     const event: Scheduled = {
       // A delay that is lost in rounding would let its owner wait again and again at the same time.
       timeMs: this.nowMs + (delayMs > 0 ? Math.max(delayMs, 1e-6) : 0),
@@ -94,11 +95,13 @@ export class Scheduler {
             resolve();
             return;
           }
+
           const event = this.#next();
           if (event === null) {
             resolve();
             return;
           }
+
           ran = true;
           this.#asked = 0;
           last = event.owner;
@@ -147,6 +150,7 @@ export class Scheduler {
       const event = this.#events.remove();
       if (event === undefined) return null;
       if (event.call === null) continue;
+
       const owner = event.owner;
       if (owner !== null) {
         if (!owner.alive) continue;
@@ -155,6 +159,7 @@ export class Scheduler {
           continue;
         }
       }
+
       if (event.timeMs > this.nowMs) this.nowMs = event.timeMs;
       this.events++;
       this.note(event.label);
@@ -210,6 +215,7 @@ export class Process {
     this.#rate = options.clockRate ?? 1;
     this.#clockStartMs = options.clockStartMs ?? 0;
     this.#wallStartMs = options.wallStartMs ?? 1_700_000_000_000;
+
     this.clock = {
       nowMs: () => {
         scheduler.asked();
@@ -238,6 +244,7 @@ export class Process {
     this.#throttle?.cancel();
     this.#throttle = null;
     if (pauseMs === 0) return;
+
     this.#throttle = this.at(runMs, 'throttle', () => {
       this.pause();
       this.#throttle = this.#scheduler.at(pauseMs, null, 'unthrottle', () =>
@@ -249,6 +256,7 @@ export class Process {
   pause(): void {
     this.paused = true;
   }
+
   resume(): void {
     if (!this.paused) return;
     this.paused = false;
@@ -272,6 +280,7 @@ export class Process {
     this.alive = false;
     this.paused = false;
     this.held.length = 0;
+
     const calls = [...this.#onEnd];
     this.#onEnd.clear();
     const at = this.#scheduler.processes.indexOf(this);

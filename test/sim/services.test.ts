@@ -30,6 +30,7 @@ slow.test('services keep their limits, and converge', async (t) => {
   };
   // Any change of the product changes what a seed does, so more are run until each case was seen.
   const getSeedCount = (): number => (Object.values(sums).includes(0) ? SEEDS + 9 : SEEDS);
+
   for (let seed = FIRST; seed < FIRST + getSeedCount(); seed++) {
     const profile = PROFILES[seed % PROFILES.length] as ProfileName;
     const { failure, counts } = await runSeed(seed, {
@@ -41,5 +42,6 @@ slow.test('services keep their limits, and converge', async (t) => {
     for (const name of Object.keys(sums) as (keyof typeof sums)[])
       sums[name] += counts[`services.${name}`] ?? 0;
   }
+
   for (const [name, sum] of Object.entries(sums)) t.ok(sum > 0, `${name}: ${sum}`);
 });

@@ -1,3 +1,5 @@
+/** The simulated programs of services, and a client that keeps changing those services. */
+
 import { type QuorateClient, QuorateError } from '../../src/client/index.js';
 import { getVersion, type InstanceOptions, type Service } from '../../src/model/service.js';
 import type { ServiceDefinition } from '../../src/protocol/schemas/services.js';
@@ -18,9 +20,9 @@ import { SimRandom } from './random.js';
 import type { Process } from './scheduler.js';
 import type { World } from './world.js';
 
-const EXPECTED =
+const EXPECTED_ERRORS =
   /^(serviceNotFound|serviceConflict|volumeNotFound|volumeConflict|upgradeUnfinished)$/;
-const IDS = {
+const SERVICE_WEIGHTS = {
   'svc-replicated': 4,
   'svc-global': 1,
   'svc-exclusive': 1,
@@ -43,8 +45,11 @@ type Fate = 'good' | 'crash' | 'sick' | 'huge' | 'missing';
 export const isGoodVersion = (service: Service): boolean =>
   getVersion(service).template.task.labels?.['fate'] === 'good';
 
-const getWords = (run: Assignment['run']): readonly string[] =>
-  run.type === 'exec' ? run.argv : run.type === 'container' ? run.image.split(':') : [];
+/** A command line, or the parts of an image's name, such as `['serve', 'good']`. */
+function getWords(run: Assignment['run']): readonly string[] {
+  if (run.type === 'exec') return run.argv;
+  return run.type === 'container' ? run.image.split(':') : [];
+}
 
 /** Adds the programs and containers of services, and their health checks, to an executor. */
 export function simulateServers(
@@ -60,18 +65,21 @@ export function simulateServers(
   let volumeWriters = 0;
   /** When each instance had its first check with the fate `slow`. */
   const checkedSince = new Map<number, number>();
+
   const pull: Executor['start'] = ({ run }) => ({
     stop() {},
     done: sleep(process.clock, random.real(1, 300)).then(() =>
       getWords(run)[1] === 'missing' ? failure('not found') : createOutcome('succeeded', {}),
     ),
   });
+
   return {
     preflight: pull,
     start(assignment, hooks, resources) {
       const { run, epoch } = assignment;
       const [program, fate, recoveryMs] = getWords(run);
       if (fate === 'missing') return pull(assignment, hooks);
+
       // This check passes at once during a rollout, and after `recoveryMs` in a replacement.
       if (fate === 'slow') {
         const { nowMs } = world.scheduler;
@@ -81,13 +89,16 @@ export function simulateServers(
         const isReady = nowMs - since >= Number(recoveryMs);
         return finishedAttempt(createOutcome(isReady ? 'succeeded' : 'failed', {}));
       }
+
       if (hooks.onStarted !== undefined) process.clock.soon(hooks.onStarted);
       if (program !== 'serve' && program !== 'check')
         return others.start(assignment, hooks, resources);
+
       let resolve: (outcome: ExecutionOutcome) => void;
       const done = new Promise<ExecutionOutcome>((settle) => {
         resolve = settle;
       });
+
       if (run.type === 'container') {
         const { version } = assignment.instance as InstanceOptions;
         try {
@@ -98,6 +109,7 @@ export function simulateServers(
         writers++;
         void done.then(() => writers--);
       }
+
       if (program === 'serve' && assignment.volumes !== undefined) {
         const [id, path] = [assignment.volumes[0]?.id, resources?.volumes?.[0]?.path];
         try {
@@ -110,6 +122,7 @@ export function simulateServers(
         volumeWriters++;
         void done.then(() => volumeWriters--);
       }
+
       const endAfter = (ms: number, state: ExecutionOutcome['state']): void =>
         void process.clock.after(ms, () =>
           resolve(createOutcome(state, { exitCode: state === 'succeeded' ? 0 : 1 })),
@@ -122,6 +135,7 @@ export function simulateServers(
       else if (fate === 'crash') endAfter(CRASH_MS, 'failed');
       else if (world.healthySinceMs === null && random.chance(0.2))
         endAfter(random.real(3000, 10_000), 'failed');
+
       return {
         done,
         stop: (reason, graceMs) => endAfter(random.real(0, graceMs), stoppedState(reason)),
@@ -136,6 +150,7 @@ export function silenceWorker(world: World, random: SimRandom): void {
   const { nodeId } = random.pick(world.workers);
   world.note(`${nodeId} is cut off from all managers`);
   for (const { endpoint } of managers) network.cutBoth(nodeId, endpoint);
+
   scheduler.at(world.plan.timing.leaseMs * random.real(1.1, 1.8), null, 'heal', () => {
     for (const { endpoint } of managers) {
       network.healLink(nodeId, endpoint);
@@ -162,14 +177,14 @@ export class ServiceWorkload {
       await this.#operate();
     } catch (error) {
       if (!(error instanceof QuorateError)) throw error;
-      if (!EXPECTED.test(error.code) && !error.path?.includes('dependsOn')) throw error;
+      if (!EXPECTED_ERRORS.test(error.code) && !error.path?.includes('dependsOn')) throw error;
     }
   }
 
   #operate(): Promise<unknown> {
     const [client, random] = [this.#client, this.#random];
-    const id = random.weighted(IDS);
-    const what = random.weighted({
+    const id = random.weighted(SERVICE_WEIGHTS);
+    const action = random.weighted({
       apply: 10,
       scale: 2,
       restart: 2,
@@ -178,8 +193,9 @@ export class ServiceWorkload {
       get: 1,
       files: 3,
     });
-    if (what === 'files') return Promise.all([this.#applyFile(), this.#applyFile()]);
-    if (what === 'apply') {
+
+    if (action === 'files') return Promise.all([this.#applyFile(), this.#applyFile()]);
+    if (action === 'apply') {
       const fate = random.weighted<Fate>({ good: 4, crash: 1, sick: 1, huge: 1, missing: 1 });
       const isDependent = id !== 'svc-global' && random.chance(0.3);
       if (isDependent && random.chance(0.5)) {
@@ -189,15 +205,16 @@ export class ServiceWorkload {
       }
       return this.apply(id, fate, isDependent ? ['svc-global'] : []);
     }
-    if (what === 'scale')
+
+    if (action === 'scale')
       return client.services.scale(
         id,
         random.between(0, id === 'svc-writer' ? 1 : this.#maxReplicas),
       );
-    if (what === 'get' && id === 'svc-volume') return client.volumes.delete('data');
-    if (what === 'restart') return client.services.restart(id);
-    if (what === 'rollback') return client.services.rollback(id);
-    return what === 'remove' ? client.services.delete(id) : client.services.get(id);
+    if (action === 'get' && id === 'svc-volume') return client.volumes.delete('data');
+    if (action === 'restart') return client.services.restart(id);
+    if (action === 'rollback') return client.services.rollback(id);
+    return action === 'remove' ? client.services.delete(id) : client.services.get(id);
   }
 
   apply(id: string, fate: Fate, dependsOn: readonly string[] = []): Promise<unknown> {
@@ -241,12 +258,14 @@ export class ServiceWorkload {
         healthCheck: { command: ['check', fate], interval: 1000, failureThreshold: 2 },
       }),
     };
+
     if (id === 'svc-writer') {
       const { healthCheck: _, ...options } = common;
       const mounts = [{ source: '/srv/data', target: '/data' }];
       const image = `serve:${fate === 'sick' ? 'crash' : fate}`;
       return { ...options, image, mounts, update, replicas: 1 };
     }
+
     if (id === 'svc-volume')
       return {
         ...common,
@@ -255,11 +274,13 @@ export class ServiceWorkload {
         update,
         replicas: 1,
       };
+
     // The checker of exclusive programs sees if two of one service overlap.
     const { argv } = exclusiveProgram(`${id} migration`, random.pick([50, 1000]), 0).run;
     const order = random.chance(0.3) && {
       beforeRollout: { command: fate === 'crash' ? ['serve', fate] : argv },
     };
+
     if (id === 'svc-exclusive') {
       const { run, ...lease } = exclusiveProgram(
         id,
@@ -274,6 +295,7 @@ export class ServiceWorkload {
         update,
       };
     }
+
     return {
       ...common,
       ...order,

@@ -42,9 +42,10 @@ export async function settle(world: World): Promise<void> {
     () =>
       `faults are still in effect ${LINGERING_LIMIT_MS} ms after the heal: ${lingeringFaults(world).join(', ')}`,
   );
-  const healthy = world.scheduler.nowMs;
-  world.healthySinceMs = healthy;
+  const healthyAt = world.scheduler.nowMs;
+  world.healthySinceMs = healthyAt;
   world.note('healthy');
+
   await until(
     world,
     'liveness',
@@ -68,11 +69,12 @@ export async function settle(world: World): Promise<void> {
       () =>
         `all managers support version ${getNewestVersion(NEXT_BUILD)}, but the cluster version is ${JSON.stringify(world.oracle.state.version)}`,
     );
+
   await world.scheduler.sleep(
-    Math.max(0, healthy + world.plan.graceMs + world.plan.healthyMs - world.scheduler.nowMs),
+    Math.max(0, healthyAt + world.plan.graceMs + world.plan.healthyMs - world.scheduler.nowMs),
   );
   for (const client of world.clients) client.stopped = true;
-  await undrainAndResume(world, healthy);
+  await undrainAndResume(world, healthyAt);
   await endSchedules(world);
   await until(
     world,
@@ -82,22 +84,14 @@ export async function settle(world: World): Promise<void> {
     () =>
       `operations that never end: ${world.clients.flatMap((client) => [...client.underWay.values()].map((operation) => operation.what)).join('; ')}`,
   );
+
   if (world.plan.services) await endServices(world);
   await until(
     world,
     'liveness',
     240_000,
     () => world.oracle.state.tasks.size === 0,
-    () =>
-      `tasks that never end: ${[...world.oracle.state.tasks.values()]
-        .slice(0, 5)
-        .map(
-          (task) =>
-            `${task.id} ${task.status.state} attempt ${task.status.attempt}/${task.options.maxAttempts} epoch ${task.status.epoch} on ${task.status.nodeId} (${JSON.stringify(task.run)}, ${JSON.stringify(task.options.resources)}, ${JSON.stringify(task.options.constraints)})`,
-        )
-        .join(
-          '; ',
-        )}; nodes: ${[...world.oracle.state.nodes.values()].map((node) => `${node.id} ${node.state} ${JSON.stringify(node.used)}`).join(', ')}`,
+    () => describeUnfinished(world),
   );
   await until(
     world,
@@ -107,6 +101,7 @@ export async function settle(world: World): Promise<void> {
     () =>
       `handlers still running after all tasks finished: ${world.runs.running.map((run) => `${run.taskId} epoch ${run.epoch} on ${run.nodeId}`).join('; ')}`,
   );
+
   await until(
     world,
     'liveness',
@@ -115,7 +110,7 @@ export async function settle(world: World): Promise<void> {
     () =>
       `the managers did not converge on one revision: ${world.managers.map((box) => `${box.endpoint} ${box.replica?.state.revision}`).join(', ')}; the commit index is ${world.raft.committed.length}`,
   );
-  await allRead(world);
+  await untilAllEventsRead(world);
   for (const box of world.managers) checkState(world, box, box.replica as Replica);
   for (const account of world.oracle.ledger.accounts.values())
     if (account.final === null)
@@ -123,6 +118,7 @@ export async function settle(world: World): Promise<void> {
         'acknowledged is never lost',
         `${account.id} is ${account.state} in the ledger, but missing from the state`,
       );
+
   // Restart all managers to check their disks.
   for (const box of world.managers) world.crashManager(box);
   for (const box of world.managers) world.startManager(box);
@@ -141,8 +137,19 @@ export async function settle(world: World): Promise<void> {
     () => converged(world),
     () => 'the managers did not converge after the last restart',
   );
-  await allRead(world);
+  await untilAllEventsRead(world);
   for (const box of world.managers) checkState(world, box, box.replica as Replica);
+}
+
+function describeUnfinished({ oracle: { state } }: World): string {
+  const tasks = [...state.tasks.values()].slice(0, 5).map(({ id, status, options, run }) => {
+    const needs = [run, options.resources, options.constraints].map((part) => JSON.stringify(part));
+    return `${id} ${status.state} attempt ${status.attempt}/${options.maxAttempts} epoch ${status.epoch} on ${status.nodeId} (${needs.join(', ')})`;
+  });
+  const nodes = [...state.nodes.values()].map(
+    (node) => `${node.id} ${node.state} ${JSON.stringify(node.used)}`,
+  );
+  return `tasks that never end: ${tasks.join('; ')}; nodes: ${nodes.join(', ')}`;
 }
 
 /** The equivalent of `quorate verify`, which must find nothing and miss nobody. */
@@ -150,6 +157,7 @@ async function verify(world: World): Promise<void> {
   const { client } = world.clients[0] as Workload;
   const isSettled = ({ outcome }: Verification): boolean =>
     outcome === 'consistent' || outcome === 'notCompared';
+
   let result = await client.cluster.verify();
   // A manager that has just started counts as unreachable until its first report.
   if (result.outcome === 'incomplete') {
@@ -160,7 +168,7 @@ async function verify(world: World): Promise<void> {
 }
 
 /** Waits until the event reader has received every change. */
-async function allRead(world: World): Promise<void> {
+async function untilAllEventsRead(world: World): Promise<void> {
   const { events } = world.oracle;
   const { name } = world.clients[0] as Workload;
   await until(
@@ -202,7 +210,7 @@ function lingeringFaults({
 }
 
 /** Lifts all drains, pauses and limits, once no earlier operator call can still arrive. */
-async function undrainAndResume(world: World, healthy: number): Promise<void> {
+async function undrainAndResume(world: World, healthyAt: number): Promise<void> {
   await until(
     world,
     'liveness',
@@ -210,7 +218,8 @@ async function undrainAndResume(world: World, healthy: number): Promise<void> {
     () => world.operatorCalls === 0,
     () => `${world.operatorCalls} operator calls never finished`,
   );
-  await world.scheduler.sleep(Math.max(0, healthy + STRAGGLER_MS - world.scheduler.nowMs));
+  await world.scheduler.sleep(Math.max(0, healthyAt + STRAGGLER_MS - world.scheduler.nowMs));
+
   for (const node of [...world.oracle.state.nodes.values()])
     if (node.draining)
       await operate(world, (client) => client.nodes.undrain(node.id), ['nodeNotFound']);
@@ -221,13 +230,16 @@ async function undrainAndResume(world: World, healthy: number): Promise<void> {
       [],
     );
   if (world.oracle.state.paused.size > 0) fail('liveness', 'tasks are still paused after a resume');
+
   for (const queue of LIMITED_QUEUES)
     await operate(world, (client) => client.queues.reset(queue), []);
+
   // Cancel tasks that were submitted with a date just before the clock was corrected by a year.
   const { nowMs } = world.oracle.state;
   for (const task of [...world.oracle.state.tasks.values()])
     if (task.own.runAt > nowMs + 60_000)
       await operate(world, (client) => client.cancel(task.id), ['taskFinished', 'taskNotFound']);
+
   const draining = [...world.oracle.state.nodes.values()]
     .filter((node) => node.draining)
     .map((node) => node.id);
@@ -242,6 +254,7 @@ async function endSchedules(world: World): Promise<void> {
   const late = schedules.late(nowMs - LATE_MS);
   if (late.length > 0)
     fail('liveness', `schedules are overdue in a healed cluster: ${late.join('; ')}`);
+
   // Missed runs start one after another, so those of a long outage take longer than a simulation.
   const listStalled = schedules.watchBacklogs();
   await until(
@@ -251,6 +264,7 @@ async function endSchedules(world: World): Promise<void> {
     () => listStalled().length === 0,
     () => `schedules do not catch up in a healed cluster: ${listStalled().join(', ')}`,
   );
+
   for (const { id } of [...state.schedules.values()])
     await operate(world, (client) => client.schedules.delete(id), ['scheduleNotFound']);
 }
@@ -267,6 +281,7 @@ async function endServices(world: World): Promise<void> {
       () => find().every((deviation) => deviation === null),
       () => find().filter(Boolean).join('; '),
     );
+
   // A bad version is rolled back, unless there is nothing to return to, or it has no instances.
   await converge(() =>
     list().map((service) =>
@@ -277,6 +292,7 @@ async function endServices(world: World): Promise<void> {
         : null,
     ),
   );
+
   const random = new SimRandom(world.plan.seed, 'repairs');
   for (const { id } of list().filter((each) => !isGoodVersion(each) || getVersion(each).hold))
     await operate(
@@ -285,6 +301,7 @@ async function endServices(world: World): Promise<void> {
       [],
     );
   await converge(() => list().map((service) => findDeviation(state, service)));
+
   for (const { id } of list()) await operate(world, (client) => client.services.delete(id), []);
   await converge(() => list().map(({ id }) => `${id} is not removed`));
 }
@@ -293,6 +310,7 @@ function converged({ oracle, managers }: World): boolean {
   return managers.every(({ replica }) => replica?.state.revision === oracle.state.revision);
 }
 
+/** Makes a call as an operator. It may fail only with one of the `allowed` codes. */
 async function operate(
   world: World,
   call: (client: QuorateClient) => Promise<unknown>,
@@ -313,11 +331,11 @@ async function until(
   checker: string,
   limitMs: number,
   done: () => boolean,
-  complaint: () => string,
+  describeFailure: () => string,
 ): Promise<void> {
   const untilMs = world.scheduler.nowMs + limitMs;
   while (!done()) {
-    if (world.scheduler.nowMs >= untilMs) fail(checker, complaint());
+    if (world.scheduler.nowMs >= untilMs) fail(checker, describeFailure());
     await world.scheduler.sleep(50);
   }
 }

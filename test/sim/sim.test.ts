@@ -1,3 +1,5 @@
+/** A small campaign of seeds, and tests of the simulator's own parts. */
+
 import { type SnapshotStage, type Storage, StorageError } from '../../storage/storage.js';
 import t from '../exact-tap.js';
 import { isQuick, slow } from '../slow.js';
@@ -40,10 +42,12 @@ slow.test(
       }
       t.comment(`${seeds} ${what} seeds: ${(totals.cpuMs / 1000).toFixed(0)} CPU s so far`);
     }
+
     t.equal(totals.failures.length, 0);
     t.comment(
       `${totals.results.length} seeds, ${(totals.virtualMs / 3_600_000).toFixed(2)} virtual hours, ${totals.events} events, ${totals.sum('workload.acknowledged')} acknowledged, ${totals.sum('tasks.completions')} completions`,
     );
+
     // Rarer events need more seeds. `make check` requires all of them.
     const often = [
       'raft.leaderChanges',
@@ -82,6 +86,7 @@ t.test('the same seed gives the same bytes', { timeout: 200_000 }, async (t) => 
     const second = await runSeed(seed, { profile, faultsMs: 500 });
     t.equal(second.traceHash, first.traceHash, `${profile} ${seed}: ${first.events} events`);
     t.same(second.counts, first.counts);
+
     const other = await runSeed(seed + 1000, { profile, faultsMs: 500 });
     t.not(other.traceHash, first.traceHash, 'a different seed gives different bytes');
   }
@@ -91,6 +96,7 @@ slow.test(
   'three empty disks found one cluster; disk and membership faults lose nothing, and three managers vote in the end',
   { timeout: 200_000 },
   async (t) => {
+    // Each fault, with the counter that shows that it has happened.
     const faults = {
       loseDisk: 'newDisks',
       rollBackDisk: 'oldCopies',
@@ -99,6 +105,7 @@ slow.test(
       leaveAndJoin: 'newDisks',
       moveManager: 'crashes',
     };
+
     for (const [at, [fault, counter]] of Object.entries(faults).entries()) {
       const change = (plan: Plan): Plan => ({
         ...plan,
@@ -110,6 +117,7 @@ slow.test(
         faultsMs: 10_000,
         change,
       });
+
       t.equal(failure, null, `${fault}, seed ${at + 1}`);
       t.ok((counts[counter] ?? 0) > 0, `${fault}: ${counts[counter]} ${counter}`);
       t.equal(counts.foundings, at % 2 === 0 ? 1 : 0);
@@ -149,9 +157,11 @@ slow.test(
             })),
         },
       });
+
       t.equal(result.failure, null);
       stopped += result.counts['fatals'] ?? 0;
     }
+
     t.equal(failed, 1, 'a snapshot was staged');
     t.equal(stopped, 1, 'and its manager stopped');
   },
@@ -192,9 +202,11 @@ slow.test(
             })),
         },
       });
+
       t.equal(result.failure, null, `seed ${seed}`);
       resumed += result.counts['snapshotsResumed'] ?? 0;
     }
+
     t.ok(cuts > 0 && resumed > 0, `${cuts} streams were cut, ${resumed} resumed`);
   },
 );
@@ -213,6 +225,7 @@ slow.test(
       for (const seed of seeds) {
         const { failure, log } = await runSeed(seed, { faultsMs: 500 });
         t.equal(failure, null, `seed ${seed}`);
+
         const healedAt = log.findIndex((line) => line.endsWith('  heal'));
         if (healedAt >= 0 && log.slice(healedAt).some((line) => late.test(line))) seen += 1;
       }
@@ -221,6 +234,7 @@ slow.test(
   },
 );
 
+/** A storage whose staging of snapshots is wrapped by `change`. */
 function withStage(inner: Storage, change: (stage: SnapshotStage) => SnapshotStage): Storage {
   return {
     recovered: inner.recovered,
@@ -239,6 +253,7 @@ t.test('time advances only after all microtasks have run', async (t) => {
   const process = scheduler.newProcess('p', { clockStartMs: 5000 });
   const seen: string[] = [];
   let hops = 0;
+
   process.clock.after(10, async () => {
     for (; hops < 1000; hops++) await Promise.resolve();
     await new Promise<void>((resolve) => {
@@ -249,6 +264,7 @@ t.test('time advances only after all microtasks have run', async (t) => {
   process.clock.after(11, () => {
     seen.push(`next at ${process.clock.nowMs()} after ${hops} hops`);
   });
+
   await scheduler.run(() => false);
   t.same(seen, ['rested at 5010', 'next at 5011 after 1000 hops']);
 });
@@ -258,6 +274,7 @@ t.test('a pause suspends a process, and a crash ends it', async (t) => {
   const paused = scheduler.newProcess('paused');
   const dead = scheduler.newProcess('dead');
   const seen: string[] = [];
+
   for (const [process, name] of [
     [paused, 'paused'],
     [dead, 'dead'],
@@ -267,11 +284,13 @@ t.test('a pause suspends a process, and a crash ends it', async (t) => {
         seen.push(`${name} ${ms} at ${process.clock.nowMs()}`);
       });
   }
+
   scheduler.at(15, null, 'strike', () => {
     paused.pause();
     dead.end();
   });
   scheduler.at(100, null, 'mend', () => paused.resume());
+
   await scheduler.run(() => false);
   t.same(seen, ['paused 10 at 10', 'dead 10 at 10', 'paused 20 at 100', 'paused 30 at 100']);
 });
@@ -282,6 +301,7 @@ t.test('the messages of a connection do not overtake a slow message or each othe
   const random = new SimRandom(1);
   const sent = Array.from({ length: 100 }, (_, index) => index);
   const received: number[][] = [];
+
   // Rounding affects only some times of arrival, so the test tries many connections.
   for (let connection = 0; connection < 20; connection++) {
     const stream = new OrderedStream(scheduler);
@@ -294,6 +314,7 @@ t.test('the messages of a connection do not overtake a slow message or each othe
       );
     }
   }
+
   await scheduler.run(() => false);
   for (const arrived of received) t.same(arrived, sent);
 });
@@ -308,6 +329,7 @@ t.test('a loop that starves the event loop is a failure, not a hang', async (t) 
       // The scheduler throws to end this loop.
     }
   });
+
   const error = await scheduler
     .run(() => false)
     .then(
@@ -322,9 +344,11 @@ t.test('random values depend only on the seed', async (t) => {
     const random = new SimRandom(seed, label);
     return Array.from({ length: 5 }, () => random.uint32());
   };
+
   t.same(draw(7, 'a'), draw(7, 'a'));
   t.notSame(draw(7, 'a'), draw(8, 'a'));
   t.notSame(draw(7, 'a'), draw(7, 'b'));
+
   const random = new SimRandom(7);
   const counts = { a: 0, b: 0 };
   for (let draws = 0; draws < 4000; draws++) counts[random.weighted({ a: 3, b: 1 })]++;
@@ -335,6 +359,7 @@ t.test('the Raft checker detects violations that are fed to it directly', async 
   const checker = new RaftChecker(3);
   for (const id of [1, 2, 3])
     checker.member(id, { durable: null, issued: null, underWay: null, opened() {} } as never);
+
   const base = { commit: 0, lastIndex: 0, applied: 0, revision: 0 };
   checker.observe(1, { ...base, role: 'leader', term: 4 });
   t.throws(() => checker.observe(2, { ...base, role: 'leader', term: 4 }), /both lead term 4/);
@@ -346,6 +371,7 @@ t.test('the Raft checker detects violations that are fed to it directly', async 
     () => checker.observe(3, { ...base, role: 'follower', term: 4, commit: 1 }),
     /no quorum of disks holds/,
   );
+
   checker.booted(1, 2);
   t.throws(
     () => checker.observe(1, { ...base, role: 'leader', term: 4 }),

@@ -11,6 +11,7 @@ function stopWorker(startMs: number, workers: number, more: ServiceDefinition = 
   const scenario = new Scenario('slow start', 1, { managers: 1, workers, services: true });
   const { world } = scenario;
   const findHealthy = () => listLive(world.oracle.state, 'svc-a').find((each) => each.isHealthy);
+
   return scenario.run(async () => {
     await scenario.begin('job', { ms: 600_000, fate: 'hang' });
     const definition = {
@@ -25,12 +26,15 @@ function stopWorker(startMs: number, workers: number, more: ServiceDefinition = 
       { params: {}, query: {}, body } as never,
       CONTEXT,
     );
+
     const { nodeId } = await scenario.until('the instance', findHealthy);
     await world.scheduler.sleep(1000);
+
     const seconds = { stop: 0, down: 0 };
     const worker = world.workers.find((each) => each.nodeId === nodeId);
     worker?.stop({ drainMs: 10_000, graceMs: 100 }, () => {});
     const canMove = workers > 1 && more.volumes === undefined;
+
     while (worker?.process || (canMove && !findHealthy() && seconds.down < 100)) {
       await world.scheduler.sleep(1000);
       if (worker?.process) seconds.stop++;
@@ -45,13 +49,13 @@ slow.test('a stopping worker waits for a replacement that needs 30 s', async (t)
 });
 
 slow.test(
-  'it waits no longer than healthyDeadline, and the replacement may take longer',
+  'a stopping worker waits no longer than healthyDeadline, and the replacement may take longer',
   async (t) => {
     t.strictSame(await stopWorker(75_000, 2), { stop: 70, down: 5 });
   },
 );
 
-slow.test('it does not wait if no replacement can start', async (t) => {
+slow.test('a stopping worker does not wait if no replacement can start', async (t) => {
   t.match(await stopWorker(30_000, 1), { stop: 10 });
   t.match(await stopWorker(30_000, 2, { volumes: [{ name: 'data' }] }), { stop: 10 });
 });

@@ -6,6 +6,7 @@ import { Scenario } from './story.js';
 
 t.setTimeout(0);
 
+/** Plays a story once the cluster has settled on its first leader. */
 function play(
   seed: number,
   plan: ConstructorParameters<typeof Scenario>[2],
@@ -39,9 +40,11 @@ t.test('with syncs of 2 s the cluster works, and replaces a dead leader', (t) =>
     world.workers[0]?.crash();
     world.workers[0]?.start();
     await world.scheduler.sleep(8000);
+
     const {
       status: { epoch },
     } = await scenario.begin('first', WORK);
+
     world.crashManager(leader);
     await scenario.until('a new leader', () => scenario.leader);
     await world.scheduler.sleep(15_000);
@@ -54,6 +57,7 @@ t.test('a leader whose disk hangs commits on the others, and is replaced', (t) =
     leader.syncMs = 3_600_000;
     t.ok((await measure(scenario, scenario.begin('first', WORK))) < 1000);
     t.equal(scenario.leader?.endpoint, leader.endpoint);
+
     const replaced = scenario.until('another', () => scenario.leader !== leader && scenario.leader);
     t.ok((await measure(scenario, replaced)) < 8000);
   }),
@@ -68,6 +72,7 @@ t.test('a killed leader is replaced long before the election timeout', async (t)
       if (seed % 2 === 0) world.network.cut(leader.endpoint, first.endpoint);
       await scenario.begin('first', WORK);
       world.network.heal();
+
       world.network.reportsDeaths = true;
       world.crashManager(leader);
       const ms = await measure(
@@ -81,6 +86,7 @@ t.test('a killed leader is replaced long before the election timeout', async (t)
 t.test('one flapping link, or a follower that stalls, does not unseat the leader', (t) =>
   play(3, {}, async ({ world, random }, leader) => {
     const follower = world.managers.find((box) => box !== leader) as SimManager;
+
     for (let count = 0; count < 20; count++) {
       if (count === 10) follower.process?.throttle(5, 900);
       world.network.cutBoth(leader.endpoint, follower.endpoint);
@@ -89,6 +95,7 @@ t.test('one flapping link, or a follower that stalls, does not unseat the leader
       world.network.heal();
       await world.scheduler.sleep(random.real(0, 300));
     }
+
     t.equal(world.raft.stats.elections, 1);
   }),
 );
@@ -101,6 +108,7 @@ t.test('a leader that is short of CPU survives a long pause, but is replaced if 
       await world.scheduler.sleep(3000);
     }
     t.equal(world.raft.stats.elections, 1);
+
     leader.process?.throttle(25, 60_000);
     const replaced = scenario.until('another', () => scenario.leader !== leader && scenario.leader);
     t.ok((await measure(scenario, replaced)) < 4000);

@@ -1,3 +1,5 @@
+/** The persistent connections ("lines") between workers and managers, on the simulated network. */
+
 import type { ApiHandlers } from '../../src/manager/api/api.js';
 import type { AcceptedConnection } from '../../src/manager/api/workers/gateway.js';
 import { QuorateError } from '../../src/protocol/errors.js';
@@ -35,7 +37,7 @@ export function simLines(
     clock,
     random,
     blockedMs: () => 0,
-    emit: (word) => clock.soon(() => client.onMessage(word)),
+    emit: (message) => clock.soon(() => client.onMessage(message)),
   });
   return client;
 }
@@ -80,6 +82,7 @@ class SimSocket implements Socket {
     this.#events = events;
     this.#toManager = new OrderedStream(network.scheduler);
     this.#toWorker = new OrderedStream(network.scheduler);
+
     network.stats.lines++;
     if (server === null || !server.process.alive || server.lines === null) {
       worker.at(network.latencyMs(from, from), 'rejected', () =>
@@ -109,24 +112,26 @@ class SimSocket implements Socket {
           );
       }),
     );
-    this.#up(() => {
+
+    this.#sendToManager(() => {
       if (server.lines === null) {
         worker.at(network.latencyMs(to, from), 'reset', () => this.#broken('connection closed'));
         return;
       }
+
       this.#accepted = server.lines.accept({
         send: (text, written) => {
           network.scheduler.note(text);
-          this.#down(() => events.onText(text));
+          this.#sendToWorker(() => events.onText(text));
           written?.();
         },
         close: () => {
           this.#accepted?.closed();
           this.#accepted = null;
-          this.#down(() => this.#broken('closed by the manager'));
+          this.#sendToWorker(() => this.#broken('closed by the manager'));
         },
       });
-      this.#down(() => events.onOpen());
+      this.#sendToWorker(() => events.onOpen());
     });
   }
 
@@ -134,29 +139,31 @@ class SimSocket implements Socket {
     written?.();
     if (this.#closed) return;
     this.#network.scheduler.note(text);
-    this.#up(() => this.#accepted?.onMessage(text));
+    this.#sendToManager(() => this.#accepted?.onMessage(text));
   }
 
   close(): void {
     this.#worker.at(0, 'close', () => this.#broken('closed'));
   }
 
-  #up(arrived: () => void): void {
+  #sendToManager(arrived: () => void): void {
     const { endpoint } = this.#server as Server;
     const process = this.#manager as Process;
     if (!this.#passes(this.#from, endpoint)) return;
+
     if (!process.alive) {
       this.#worker.at(this.#network.latencyMs(endpoint, this.#from), 'reset', () =>
         this.#broken('connection reset'),
       );
       return;
     }
+
     this.#toManager.send(process, this.#network.latencyMs(this.#from, endpoint), 'line', () => {
       if (!this.#stalled) arrived();
     });
   }
 
-  #down(arrived: () => void): void {
+  #sendToWorker(arrived: () => void): void {
     const { endpoint } = this.#server as Server;
     if (this.#closed || !this.#worker.alive || !this.#passes(endpoint, this.#from)) return;
     this.#toWorker.send(this.#worker, this.#network.latencyMs(endpoint, this.#from), 'line', () => {
@@ -171,15 +178,20 @@ class SimSocket implements Socket {
   #passes(from: string, to: string): boolean {
     const network = this.#network;
     if (this.#stalled) return false;
-    if (network.random.chance(network.faults.reset / RARER)) {
+
+    if (network.random.chance(network.faults.reset / MESSAGES_PER_FAULT)) {
       network.stats.resets++;
       this.#worker.at(network.latencyMs(to, from), 'reset', () => this.#broken('connection reset'));
       return false;
     }
-    if (!network.isCut(from, to) && !network.random.chance(network.faults.drop / RARER))
+
+    if (
+      !network.isCut(from, to) &&
+      !network.random.chance(network.faults.drop / MESSAGES_PER_FAULT)
+    )
       return true;
     this.#stalled = true;
-    this.#manager?.at(network.random.real(1000, 8000), 'stalled', () => this.#managerEnd());
+    this.#manager?.at(network.random.real(1000, 8000), 'stalled', () => this.#closeManagerSide());
     return false;
   }
 
@@ -194,6 +206,7 @@ class SimSocket implements Socket {
     if (this.#closed) return;
     this.#closed = true;
     for (const unsubscribe of this.#unsubscribers.splice(0)) unsubscribe();
+
     const server = this.#server;
     const process = this.#manager;
     if (server === null || process === null || !process.alive) return;
@@ -202,17 +215,17 @@ class SimSocket implements Socket {
       this.#stalled || network.isCut(this.#from, server.endpoint)
         ? network.random.real(2000, 20_000)
         : network.latencyMs(this.#from, server.endpoint);
-    this.#toManager.send(process, delayMs, 'hangup', () => this.#managerEnd());
+    this.#toManager.send(process, delayMs, 'hangup', () => this.#closeManagerSide());
   }
 
-  #managerEnd(): void {
+  #closeManagerSide(): void {
     this.#accepted?.closed();
     this.#accepted = null;
   }
 }
 
 /** Faults are given per call; a line carries many messages. */
-const RARER = 20;
+const MESSAGES_PER_FAULT = 20;
 
 type AnyHandler = (input: unknown, context: unknown) => Promise<unknown>;
 
@@ -235,6 +248,7 @@ export function checkedHandlers(
             `a request to ${endpoint} for ${name} violates the schema: ${complaint}`,
           ),
         );
+
       try {
         const response = await handle(input, context);
         if (name === 'watchAssignments') return response;
@@ -254,6 +268,7 @@ export function checkedHandlers(
         throw error;
       }
     };
+
   return Object.fromEntries(
     Object.entries(handlers).map(([name, handle]) => [
       name,

@@ -33,24 +33,29 @@ for (const [name, disturb] of Object.entries(DISTURBANCES))
         return Promise.all(Array.from({ length: STEPS }, (_, n) => call(n)));
       },
     });
+
     const scenario: Scenario = new Scenario('step retries', 1, {
       managers: 3,
       workers: 1,
       handlers,
     });
+
     await scenario.run(async () => {
       await scenario.until('the node', () => scenario.leader?.replica?.state.nodes.size === 1);
       const api = scenario.leader?.server.handlers;
       const settings = { rateLimit: { max: 1, per: 600 } };
       await api?.upsertQueue({ params: { id: 'fanOut' }, query: {}, body: settings }, CONTEXT);
+
       const run = { type: 'handler', name: 'fanOut', input: null } as const;
       const body = [{ run, timeout: 3000, stopTimeout: 100, backoff: { jitter: 0 } }];
       await api?.submitTasks({ params: {}, query: {}, body }, CONTEXT);
+
       await scenario.until('three retries', () => retries.size >= 3);
       await scenario.world.scheduler.sleep(200);
       await disturb(scenario);
       await scenario.until('all retries', () => retries.size === STEPS);
     });
+
     const times = [...retries.values()];
     const gapMs = Math.min(...times.slice(1).map((at, n) => at - (times[n] as number)));
     t.same([runs, [...retries.keys()]], [1, [...times.keys()]]);

@@ -23,5 +23,6 @@ slow.test('steps run once when stored, and suspended tasks resume, under storms'
     for (const name of Object.keys(sums) as (keyof typeof sums)[])
       sums[name] += counts[`steps.${name}`] ?? 0;
   }
+
   for (const [name, sum] of Object.entries(sums)) t.ok(sum > 0, `${name}: ${sum}`);
 });

@@ -5,7 +5,7 @@ import type { SimRandom } from './random.js';
 import type { Process } from './scheduler.js';
 import type { World } from './world.js';
 
-const EXPECTED = /^(taskNotFound|taskFinished|taskNotFinished|retryRejected)$/;
+const EXPECTED_ERRORS = /^(taskNotFound|taskFinished|taskNotFinished|retryRejected)$/;
 
 interface FlowInput {
   /** How long the body of each step takes. It ignores its signal. */
@@ -25,6 +25,7 @@ export function createStepHandlers(world: World, { clock }: Process): Handlers {
       world.scheduler.breakWith(error);
     }
   };
+
   async function flow(input: FlowInput, context: HandlerContext): Promise<number> {
     const { taskId, epoch } = context;
     const { steps } = world.oracle;
@@ -36,6 +37,7 @@ export function createStepHandlers(world: World, { clock }: Process): Handlers {
       });
       check(() => steps.returned(taskId, name, value));
     };
+
     await step('first');
     await Promise.all([step('left'), context.sleep('nap', 4 * input.ms), step('right')]);
     const child = { name: 'flow', input: { ...input, depth: input.depth - 1, signalTimeout: 1 } };
@@ -47,6 +49,7 @@ export function createStepHandlers(world: World, { clock }: Process): Handlers {
     await step('last');
     return epoch;
   }
+
   return { flow };
 }
 
@@ -67,17 +70,18 @@ export class StepWorkload {
     try {
       await this.#operate();
     } catch (error) {
-      if (!(error instanceof QuorateError && EXPECTED.test(error.code))) throw error;
+      if (!(error instanceof QuorateError && EXPECTED_ERRORS.test(error.code))) throw error;
     }
   }
 
   async #operate(): Promise<unknown> {
     const [client, random] = [this.#client, this.#random];
     const recent = `flow-${this.#name}-${this.#count - random.between(0, 2)}`;
-    const what = random.weighted({ submit: 3, signal: 5, restart: 4, cancel: 1 });
-    if (what === 'signal') return client.signal(recent, 'go', this.#count);
-    if (what === 'cancel') return client.cancel(recent);
-    if (what === 'submit') {
+    const action = random.weighted({ submit: 3, signal: 5, restart: 4, cancel: 1 });
+    if (action === 'signal') return client.signal(recent, 'go', this.#count);
+    if (action === 'cancel') return client.cancel(recent);
+
+    if (action === 'submit') {
       const input: FlowInput = {
         ms: random.pick([1, 100, 400]),
         depth: random.pick([0, 0, 0, 0, 1, 1, 1, 2]),
@@ -86,6 +90,7 @@ export class StepWorkload {
       const id = `flow-${this.#name}-${++this.#count}`;
       await client.submit({ id, run: { type: 'handler', name: 'flow', input } });
       if (input.ms > 1) return;
+
       // Its steps are quick, so one of its writes is probably on its way when the cancel arrives.
       for (let reads = 0; reads < 10; reads++)
         if ((await client.getTask(id)).state === 'running') break;

@@ -29,6 +29,7 @@ export class Scenario {
   async run<Outcome>(play: () => Promise<Outcome>): Promise<Outcome> {
     const { scheduler } = this.world;
     const outcomes: Outcome[] = [];
+
     scheduler.at(0, null, 'start', () => {
       this.world.start();
       play().then(
@@ -55,6 +56,7 @@ export class Scenario {
   async begin(id: string, input: WorkInput): Promise<Task> {
     const { workers } = this.world.plan;
     await this.until('the nodes', () => this.leader?.replica?.state.nodes.size === workers);
+
     const body = { id, run: { type: 'handler', name: 'work', input } };
     const submitted = this.leader?.server.handlers?.submitTask(
       { params: {}, query: {}, body } as never,

@@ -1,3 +1,8 @@
+/**
+ * Records what each manager writes to its disk, so that the checkers know what is durable, and what
+ * a restart must find.
+ */
+
 import type { Entry, HardState, SnapshotMeta } from '../../raft/entry.js';
 import type { LogIndex } from '../../raft/ids.js';
 import type {
@@ -56,12 +61,15 @@ export class DiskView {
   get lastIndex(): number {
     return this.base.index + this.log.length;
   }
+
   get lastTerm(): number {
     return this.log[this.log.length - 1]?.term ?? this.base.term;
   }
+
   at(index: number): Mark | undefined {
     return this.log[index - this.base.index - 1];
   }
+
   /**
    * Whether this disk counts towards a quorum for the entry: it holds the entry, or a state that
    * includes it.
@@ -99,6 +107,7 @@ export class DiskView {
         this.log.push(getMark(entry));
       }
     }
+
     if (batch.applied !== null) this.applied = Math.max(this.applied, batch.applied.index);
     if (batch.compact !== null) this.rebase(batch.compact);
   }
@@ -124,6 +133,7 @@ export class DiskView {
       return `base ${recovered.base.index}, not ${this.base.index}`;
     if (recovered.applied.index !== this.applied)
       return `applied ${recovered.applied.index}, not ${this.applied}`;
+
     for (const entry of recovered.tail) {
       const own = this.at(entry.index);
       const mark = getMark(entry);
@@ -162,10 +172,11 @@ export class DiskRecord {
    */
   openedDamaged(recovered: RecoveredState, entries: readonly Entry[], name: string): boolean {
     const before = this.durable as DiskView;
-    const more = before.clone();
-    if (this.underWay !== null) more.put(this.underWay);
+    const withInFlight = before.clone();
+    if (this.underWay !== null) withInFlight.put(this.underWay);
+
     const { hardState } = recovered;
-    const end = [before, more].find(
+    const end = [before, withInFlight].find(
       (view) => view.hardState.term === hardState.term && view.hardState.vote === hardState.vote,
     );
     if (end === undefined)
@@ -173,39 +184,41 @@ export class DiskRecord {
         'disk',
         `${name} was damaged, and reopened with term ${hardState.term} vote ${hardState.vote}, not ${before.hardState.term} ${before.hardState.vote}`,
       );
+
     const repair = hardState.repair ?? null;
-    const whole = [before, more].some(
+    const isComplete = [before, withInFlight].some(
       (view) =>
         view.lastIndex === recovered.lastIndex &&
         view.lastTerm === recovered.lastTerm &&
         view.applied === recovered.applied.index,
     );
-    if (repair === null && !whole)
+    if (repair === null && !isComplete)
       fail(
         'disk',
         `${name} was damaged and holds ${recovered.lastIndex} of ${before.lastIndex} entries, but reports no need for repair`,
       );
     if (
       repair !== null &&
-      (repair.index < Math.min(before.lastIndex, more.lastIndex) ||
-        repair.term < Math.min(before.lastTerm, more.lastTerm))
+      (repair.index < Math.min(before.lastIndex, withInFlight.lastIndex) ||
+        repair.term < Math.min(before.lastTerm, withInFlight.lastTerm))
     )
       fail(
         'disk',
         `${name} was damaged and requests repair only up to entry ${repair.index} of term ${repair.term}, but it had entry ${before.lastIndex} of term ${before.lastTerm}`,
       );
+
     const view = new DiskView(hardState, recovered.base, recovered.applied.index);
     for (const entry of entries) view.log.push(getMark(entry));
     this.durable = view;
     this.issued = view.clone();
     this.underWay = null;
     this.damaged = false;
-    this.whole();
+    this.forgetLostIfRepaired();
     return repair !== null;
   }
 
-  /** Called after every durable write. */
-  whole(): void {
+  /** Forgets the lost contents once the disk is repaired. Called after every durable write. */
+  forgetLostIfRepaired(): void {
     if (this.lost.length > 0 && !this.damaged && (this.durable?.hardState.repair ?? null) === null)
       this.lost = [];
   }
@@ -220,15 +233,17 @@ export class DiskRecord {
     if (view === null)
       view = new DiskView(recovered.hardState, recovered.base, recovered.applied.index);
     let difference = view.difference(recovered);
+
     if (difference !== null && this.underWay !== null) {
-      const more = view.clone();
-      more.put(this.underWay);
-      const other = more.difference(recovered);
+      const withInFlight = view.clone();
+      withInFlight.put(this.underWay);
+      const other = withInFlight.difference(recovered);
       if (other === null) {
-        view = more;
+        view = withInFlight;
         difference = null;
       } else difference = `${difference}; assuming the batch in flight survived: ${other}`;
     }
+
     if (difference !== null) {
       if (!lenient) fail('disk', `${name} reopened with ${difference}`);
       const all = view.clone();
@@ -239,6 +254,7 @@ export class DiskRecord {
       view = new DiskView(recovered.hardState, recovered.base, recovered.applied.index);
       for (const mark of log) if (mark.index === view.lastIndex + 1) view.log.push(mark);
     }
+
     this.durable = view;
     this.issued = view.clone();
     this.underWay = null;
@@ -268,6 +284,7 @@ export class TappedStorage implements Storage {
   async write(batch: StorageBatch): Promise<void> {
     if (this.#record.underWay !== null)
       fail('storage port', 'a write was issued while another was in flight');
+
     // Copy the arrays, because the caller may reuse them.
     const kept: StorageBatch = {
       writes: [...batch.writes],
@@ -278,19 +295,22 @@ export class TappedStorage implements Storage {
     this.#hooks.issued(kept);
     this.#record.underWay = kept;
     this.#record.issued?.put(kept);
+
     await this.#inner.write(batch);
     this.#record.underWay = null;
     this.#record.durable?.put(kept);
-    this.#record.whole();
+    this.#record.forgetLostIfRepaired();
     this.#hooks.durable(kept);
   }
 
   readEntries(from: LogIndex, to: LogIndex, maxBytes: number): Promise<Entry[]> {
     return this.#inner.readEntries(from, to, maxBytes);
   }
+
   getState(key: string): Uint8Array | undefined {
     return this.#inner.getState(key);
   }
+
   scanState(range: {
     readonly gte: string;
     readonly lt: string;
@@ -299,12 +319,15 @@ export class TappedStorage implements Storage {
   }): AsyncIterable<readonly [string, Uint8Array]> {
     return this.#inner.scanState(range);
   }
+
   openSnapshot(options?: SnapshotOptions): Promise<LocalSnapshot> {
     return this.#inner.openSnapshot(options);
   }
+
   stageSnapshot(meta: SnapshotMeta): Promise<SnapshotStage> {
     return this.#inner.stageSnapshot(meta);
   }
+
   close(): Promise<void> {
     return this.#inner.close();
   }

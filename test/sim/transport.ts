@@ -1,3 +1,5 @@
+/** The simulated links between managers: handshakes, Raft messages and streams of snapshots. */
+
 import { decodeMessage, encodeMessage } from '../../raft/codec.js';
 import type { SnapshotMeta } from '../../raft/entry.js';
 import type { ServerId, Term } from '../../raft/ids.js';
@@ -40,7 +42,7 @@ export class StalePeers extends Map<ServerId, SimTransport> {
   }
 }
 
-const standing = (table: TransportTable): SimTransport[] => [
+const listTransports = (table: TransportTable): SimTransport[] => [
   ...table.values(),
   ...(table instanceof StalePeers ? table.now.values() : []),
 ];
@@ -81,7 +83,7 @@ export class SimTransport implements PeerTransport {
   /** The processes that this one has shaken hands with. */
   readonly #met = new Map<ServerId, SimTransport>();
   readonly #startedMs: number;
-  readonly #told = new Map<ServerId, number>();
+  readonly #unreachableReportedUntil = new Map<ServerId, number>();
   /** A separate random stream, so that briefings do not affect the draws for messages. */
   readonly #briefings: SimRandom;
   readonly #heardMs = new Map<ServerId, number>();
@@ -105,6 +107,7 @@ export class SimTransport implements PeerTransport {
     this.#table = table;
     this.#hooks = hooks;
     this.#briefings = new SimRandom(identity.self, 'briefings');
+
     identity.boots.onChange(() => {
       for (const other of this.#met.values())
         if (!this.closed && other.process.alive && !network.isCut(endpoint, other.endpoint))
@@ -132,12 +135,13 @@ export class SimTransport implements PeerTransport {
   #dial(): void {
     if (this.closed) return;
     this.process.at(DIAL_MS, 'dial', () => this.#dial());
+
     const { members, self } = this.#identity;
     for (const { id } of members.managers) {
       if (id === self) continue;
       const known = this.#table.get(id);
-      if (known !== undefined && this.#reaches(known)) this.#meets(known);
-      else this.#meetsAnother(members.getAddresses(id)?.peer);
+      if (known !== undefined && this.#reaches(known)) this.#shakeHands(known);
+      else this.#meetReplacement(members.getAddresses(id)?.peer);
     }
   }
 
@@ -151,8 +155,8 @@ export class SimTransport implements PeerTransport {
    * A different server now listens at a known address. It checks the caller's identity before
    * reporting the mismatch.
    */
-  #meetsAnother(peer: string | undefined): void {
-    for (const other of standing(this.#table)) {
+  #meetReplacement(peer: string | undefined): void {
+    for (const other of listTransports(this.#table)) {
       if (other.#identity.card().addresses.peer !== peer || !this.#reaches(other)) continue;
       const [code = '', text = ''] = checkPeer(other.#identity, this.#identity.card()) ?? [];
       if (isFatal(code)) this.#identity.onRetired(code, text);
@@ -182,7 +186,7 @@ export class SimTransport implements PeerTransport {
    * and shares the peer starts it has seen. A peer that has left the address book, or whose start
    * is not the latest, must repeat it. The handshake takes no virtual time.
    */
-  #meets(target: SimTransport): boolean {
+  #shakeHands(target: SimTransport): boolean {
     const [ours, theirs] = [this.#identity, target.#identity];
     if (
       this.#met.get(target.#id) === target &&
@@ -190,6 +194,7 @@ export class SimTransport implements PeerTransport {
       mayStayConnected(theirs, ours)
     )
       return true;
+
     for (const [host, guest, hooks, endpoint] of [
       [theirs, ours, this.#hooks, target.endpoint],
       [ours, theirs, target.#hooks, this.endpoint],
@@ -208,6 +213,7 @@ export class SimTransport implements PeerTransport {
       host.members.learnAddresses(guest.self, guest.card().addresses);
       hooks.letIn(endpoint);
     }
+
     this.#met.set(target.#id, target);
     target.#met.set(this.#id, this);
     theirs.boots.learn(ours.boots.seen);
@@ -218,12 +224,14 @@ export class SimTransport implements PeerTransport {
   send(message: Message): void {
     if (this.closed) return;
     this.#hooks.sent(message);
+
     const network = this.#network;
     const { random, faults } = network;
     const to = message.to;
-    const bytes = joined(encodeMessage(this.#hooks.onTheWire(message)));
+    const bytes = concatenate(encodeMessage(this.#hooks.onTheWire(message)));
     network.scheduler.noteBytes(bytes);
     network.stats.messages++;
+
     const target = this.#table.get(to);
     if (target === undefined || !target.process.alive || target.closed) {
       this.#reportUnreachable(to, 1);
@@ -235,23 +243,26 @@ export class SimTransport implements PeerTransport {
       if (random.chance(0.3)) this.#reportUnreachable(to, random.real(100, 3000));
       return;
     }
-    if (!this.#meets(target)) {
+    if (!this.#shakeHands(target)) {
       this.#reportUnreachable(to, 1);
       return;
     }
+
     if (random.chance(faults.drop)) {
       network.stats.dropped++;
       if (random.chance(0.3)) this.#reportUnreachable(to, random.real(1, 500));
       return;
     }
+
     const copies = random.chance(faults.duplicate) ? 2 : 1;
     if (copies === 2) network.stats.duplicated++;
     for (let copy = 0; copy < copies; copy++) {
-      const astray = copy > 0 || random.chance(faults.reorder);
-      if (astray) network.stats.reordered++;
-      const delayMs = astray
+      const isOutOfOrder = copy > 0 || random.chance(faults.reorder);
+      if (isOutOfOrder) network.stats.reordered++;
+      const delayMs = isOutOfOrder
         ? network.latencyMs(this.endpoint, target.endpoint) + random.real(0, 300)
         : network.orderedDelayMs(this.endpoint, target.endpoint);
+
       target.process.at(delayMs, 'message', () => {
         if (network.isCut(this.endpoint, target.endpoint)) {
           network.stats.cut++;
@@ -297,7 +308,8 @@ export class SimTransport implements PeerTransport {
       network.isCut(this.endpoint, target.endpoint)
     )
       return;
-    if (!this.#meets(target) || random.chance(network.faults.drop)) return;
+    if (!this.#shakeHands(target) || random.chance(network.faults.drop)) return;
+
     const text = JSON.stringify(what);
     network.scheduler.note(text);
     const delayMs = 0.5 + (random.chance(network.faults.reorder) ? random.real(0, 300) : 0);
@@ -312,8 +324,8 @@ export class SimTransport implements PeerTransport {
 
   #reportUnreachable(server: ServerId, delayMs: number): void {
     const now = this.#network.scheduler.nowMs;
-    if ((this.#told.get(server) ?? -1) > now) return;
-    this.#told.set(server, now + delayMs + 50);
+    if ((this.#unreachableReportedUntil.get(server) ?? -1) > now) return;
+    this.#unreachableReportedUntil.set(server, now + delayMs + 50);
     this.process.at(delayMs, 'unreachable', () => {
       this.events?.unreachable(server);
     });
@@ -327,12 +339,14 @@ export class SimTransport implements PeerTransport {
       target === undefined ||
       !target.process.alive ||
       target.events === null ||
-      !this.#meets(target)
+      !this.#shakeHands(target)
     )
       return false;
+
     const inbox = new ChunkInbox(target.process);
     const response = deferred<boolean>();
     let waiting: ((ok: boolean) => void) | null = null;
+
     /** Delivers one item. Resolves with true on arrival, or false if it was lost. */
     const carry = (label: string, deliver: () => void): Promise<boolean> =>
       new Promise((resolve) => {
@@ -357,15 +371,17 @@ export class SimTransport implements PeerTransport {
           },
         );
       });
+
     const unsubscribe = target.process.onEnd(() => {
       this.process.at(1, 'snapshotReset', () => {
         waiting?.(false);
         response.resolve(false);
       });
     });
-    const gone = this.process.onEnd(() => {
+    const unsubscribeSender = this.process.onEnd(() => {
       target.process.at(1, 'snapshotReset', () => inbox.break('the sender died'));
     });
+
     const meta = JSON.parse(JSON.stringify(reader.meta)) as SnapshotMeta;
     try {
       const begun = await carry('snapshotBegin', () => {
@@ -390,6 +406,7 @@ export class SimTransport implements PeerTransport {
           });
       });
       if (!begun) return false;
+
       const carryChunk = async (chunk: Uint8Array): Promise<boolean> => {
         // Buffer.slice() returns a view, so it would damage the sender's copy too.
         const copy = new Uint8Array(chunk);
@@ -401,12 +418,14 @@ export class SimTransport implements PeerTransport {
         network.scheduler.noteBytes(copy);
         return carry('snapshotChunk', () => inbox.push(copy));
       };
+
       let next = 1;
       for (const pass of [0, 1]) {
         for await (const chunk of reader.chunks(pass === 0 ? 0 : next)) {
           if (response.settled) return await response.promise;
           if (!(await carryChunk(chunk))) return response.settled ? await response.promise : false;
           if (pass === 1) continue;
+
           // Send the first chunk alone. After inspecting it, the receiver may ask to resume at a
           // later chunk.
           const resume = deferred<number>();
@@ -423,12 +442,13 @@ export class SimTransport implements PeerTransport {
           break;
         }
       }
+
       if (!(await carry('snapshotEnd', () => inbox.end()))) return false;
       this.process.at(CHUNK_TIMEOUT_MS, 'snapshotTimeout', () => response.resolve(false));
       return await response.promise;
     } finally {
       unsubscribe();
-      gone();
+      unsubscribeSender();
       target.process.at(network.latencyMs(this.endpoint, target.endpoint), 'snapshotClosed', () =>
         inbox.break('the sender closed the stream'),
       );
@@ -459,10 +479,12 @@ class ChunkInbox implements IncomingChunks {
     this.#chunks.push(chunk);
     this.#wake?.();
   }
+
   end(): void {
     this.#ended = true;
     this.#wake?.();
   }
+
   break(why: string): void {
     if (this.#ended) return;
     this.#broken ??= why;
@@ -500,6 +522,7 @@ class ChunkInbox implements IncomingChunks {
       }
       if (this.#ended) return;
       if (this.#broken !== null) throw new Error(`the snapshot stream broke: ${this.#broken}`);
+
       await new Promise<void>((resolve) => {
         const timer = this.#process.at(CHUNK_TIMEOUT_MS + 2000, 'chunkSilence', () => {
           this.#broken ??= 'silence';
@@ -515,9 +538,10 @@ class ChunkInbox implements IncomingChunks {
   }
 }
 
-function joined(chunks: readonly Uint8Array[]): Uint8Array {
+function concatenate(chunks: readonly Uint8Array[]): Uint8Array {
   let length = 0;
   for (const chunk of chunks) length += chunk.length;
+
   const out = new Uint8Array(length);
   let at = 0;
   for (const chunk of chunks) {

@@ -14,6 +14,7 @@ import { Scenario } from './story.js';
 
 t.setTimeout(0);
 
+/** The `upgradeAfterMs` of a simulated cluster. */
 const AFTER_MS = 700;
 const CURRENT = getNewestVersion(THIS_BUILD);
 
@@ -28,20 +29,22 @@ t.test(
     const { world } = scenario;
     for (const box of world.managers) box.build = THIS_BUILD;
     const version = (): ClusterVersion => world.oracle.state.version;
-    const change = async (box: SimManager, build: typeof THIS_BUILD): Promise<void> => {
+
+    const restartWithBuild = async (box: SimManager, build: typeof THIS_BUILD): Promise<void> => {
       box.build = build;
-      let gone = false;
+      let hasStopped = false;
       world.stopManager(box, () => {
-        gone = true;
+        hasStopped = true;
       });
-      await scenario.until('it stops', () => gone);
+      await scenario.until('it stops', () => hasStopped);
       world.startManager(box);
       await scenario.until(
         'the manager to restart and a leader to be elected',
         () => box.replica !== null && scenario.leader,
       );
     };
-    const news = async (id: string): Promise<string> => {
+
+    const submitWithNewOption = async (id: string): Promise<string> => {
       const body = {
         id,
         run: { type: 'handler', name: 'work', input: { ms: 1, fate: 'ok' } },
@@ -60,27 +63,34 @@ t.test(
         (error: { code: string }) => error.code,
       );
     };
+
     await scenario.run(async () => {
       await scenario.until('a leader', () => scenario.leader);
       const [m1, m2, m3] = world.managers as [SimManager, SimManager, SimManager];
-      t.equal(await news('a'), 'invalidRequest', 'the current build does not support the option');
-      await change(m1, NEXT_BUILD);
-      await change(m2, NEXT_BUILD);
+      t.equal(
+        await submitWithNewOption('a'),
+        'invalidRequest',
+        'the current build does not support the option',
+      );
+
+      await restartWithBuild(m1, NEXT_BUILD);
+      await restartWithBuild(m2, NEXT_BUILD);
       await world.scheduler.sleep(3 * AFTER_MS);
       t.equal(version().next, null, 'one manager does not support the newer version');
-      await change(m3, NEXT_BUILD);
-      t.equal(await news('b'), 'upgradeUnfinished');
+
+      await restartWithBuild(m3, NEXT_BUILD);
+      t.equal(await submitWithNewOption('b'), 'upgradeUnfinished');
       await scenario.until('all managers support the newer version', () => version().next !== null);
       t.equal(version().number, CURRENT);
 
-      await change(m2, THIS_BUILD);
+      await restartWithBuild(m2, THIS_BUILD);
       await scenario.until('one manager has been rolled back', () => version().next === null);
       await world.scheduler.sleep(3 * AFTER_MS);
       t.equal(version().number, CURRENT, 'so nothing changes');
 
-      await change(m2, NEXT_BUILD);
+      await restartWithBuild(m2, NEXT_BUILD);
       await scenario.until('the cluster version has risen', () => version().number === CURRENT + 1);
-      t.equal(await news('c'), 'taken');
+      t.equal(await submitWithNewOption('c'), 'taken');
 
       t.equal(world.stats.tooOld, 0);
       m3.build = THIS_BUILD;
@@ -105,6 +115,7 @@ slow.test(
       for (const name of Object.keys(sums) as (keyof typeof sums)[])
         sums[name] += counts[name] ?? 0;
     }
+
     for (const [name, count] of Object.entries(sums)) t.ok(count > 0, `${name}: ${count}`);
   },
 );

@@ -32,7 +32,7 @@ function getChecks(name: RouteName): Checks {
   return checks;
 }
 
-const complaint = (what: string, check: Check, value: unknown): string =>
+const describeViolation = (what: string, check: Check, value: unknown): string =>
   `${what} ${JSON.stringify(value)?.slice(0, 400)} does not fit: ${JSON.stringify(check.Errors(value))?.slice(0, 400)}`;
 
 /** Validates a request, as fastify does before the handlers. Returns the violation, or null. */
@@ -41,10 +41,12 @@ export function requestViolation(
   input: { params: unknown; query: unknown; body: unknown },
 ): string | null {
   const checks = getChecks(name);
-  if (!checks.params.Check(input.params)) return complaint('params', checks.params, input.params);
-  if (!checks.query.Check(input.query)) return complaint('query', checks.query, input.query);
+  if (!checks.params.Check(input.params))
+    return describeViolation('params', checks.params, input.params);
+  if (!checks.query.Check(input.query))
+    return describeViolation('query', checks.query, input.query);
   if (checks.body !== null && !checks.body.Check(input.body))
-    return complaint('body', checks.body, input.body);
+    return describeViolation('body', checks.body, input.body);
   return null;
 }
 
@@ -54,5 +56,7 @@ export function requestViolation(
  */
 export function responseViolation(name: RouteName, response: unknown): string | null {
   const check = getChecks(name).answer;
-  return check === null || check.Check(response) ? null : complaint('answer', check, response);
+  return check === null || check.Check(response)
+    ? null
+    : describeViolation('answer', check, response);
 }

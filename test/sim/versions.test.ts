@@ -20,6 +20,7 @@ slow.test(
     const { oracle } = scenario.world;
     const call = (name: 'apply' | 'submitTask', body: object) =>
       scenario.leader?.server.handlers?.[name]({ params: {}, query: {}, body } as never, CONTEXT);
+
     const release = async (tag: string, db: ServiceDefinition, outcome: string): Promise<void> => {
       const api = define('good', { dependsOn: ['svc-db'] });
       const web = define('good', { dependsOn: ['svc-api'], env: { TAG: tag } });
@@ -27,15 +28,18 @@ slow.test(
       const getState = () => oracle.state.services.byId.get('svc-web')?.rollout.state;
       await scenario.until(`release ${tag}`, () => getState() === outcome);
     };
+
     await scenario.run(async () => {
       const input = { ms: 600_000, fate: 'hang' } as const;
       await scenario.begin('job', input);
       await release('1', define('good'), 'complete');
+
       for (let index = 0; index < 20; index++)
         await call('submitTask', {
           id: `job-${index}`,
           run: { type: 'handler', name: 'work', input },
         });
+
       await release('2', define('missing'), 'rolledBack');
       await release(
         '3',
@@ -44,6 +48,7 @@ slow.test(
       );
       await release('4', define('good', { env: { A: 'b' } }), 'complete');
     });
+
     t.equal(oracle.versions.stats.preflightFailures, 2);
   },
 );

@@ -1,3 +1,5 @@
+/** Stories about workers that stop, are removed, or lose their leader. */
+
 import t from '../exact-tap.js';
 import { Scenario } from './story.js';
 
@@ -12,6 +14,7 @@ t.test(
         world.workers[0]?.stop({ drainMs: 0, graceMs: 100 }, resolve),
       );
     });
+
     t.equal(world.stats.workerCrashes, 0);
     t.equal(world.workers[0]?.process, null);
   },
@@ -23,6 +26,7 @@ t.test(
     const scenario = new Scenario('removed node', 1, { managers: 3, workers: 1 });
     await scenario.run(async () => {
       await scenario.begin('first', { ms: 600_000, fate: 'hang' });
+
       for (const losses of [1, 2]) {
         await scenario.removeNode('w1');
         await scenario.until(
@@ -32,6 +36,7 @@ t.test(
             scenario.task('first')?.status.state === 'running',
         );
       }
+
       await scenario.begin('second', { ms: 600_000, fate: 'hang' });
       t.match(scenario.task('first')?.status, {
         state: 'running',
@@ -50,12 +55,14 @@ t.test(
       const { world } = scenario;
       await scenario.run(async () => {
         await scenario.begin('held', { ms: 600_000, fate: 'hang' });
+
         const old = await scenario.until('a leader', () => scenario.leader);
         for (const other of [
           ...world.managers.map(({ endpoint }) => endpoint),
           ...world.workers.map(({ nodeId }) => nodeId),
         ])
           world.network.cutBoth(old.endpoint, other);
+
         const next = await scenario.until(
           'the next leader',
           () => scenario.leader !== old && scenario.leader,

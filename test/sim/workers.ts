@@ -60,41 +60,15 @@ export class SimWorker {
 
   start(): void {
     if (this.process !== null) return;
+
     const world = this.#world;
     const process = world.newProcess(this.nodeId);
     this.process = process;
     this.#heard = { revision: 0, arrivedAt: new Map(), stopped: new Set() };
     this.#slotRuns = new Set();
+
     process.at(0, 'worker', () => {
-      const handlers: Handlers = {
-        ...(world.plan.steps && createStepHandlers(world, process)),
-        ...world.plan.handlers?.(process),
-        work: {
-          concurrency: this.nodeId === 'w2' ? 4 : 6,
-          input: {
-            '~standard': {
-              version: 1,
-              vendor: 'sim',
-              validate: (value) => this.#validate(value),
-            },
-          },
-          run: (input: unknown, context: HandlerContext) => {
-            if (world.planted.runTwice === true)
-              this.#work(process, input as WorkInput, context).catch((error: unknown) => {
-                if (error instanceof SimFailure) world.scheduler.breakWith(error);
-              });
-            if (!isWorkflowId(context.taskId))
-              return this.#work(process, input as WorkInput, context);
-            return checkResults(world.oracle.workflows, context).then(
-              () => this.#work(process, input as WorkInput, context),
-              (error: unknown) => {
-                if (error instanceof SimFailure) world.scheduler.breakWith(error);
-                throw error;
-              },
-            );
-          },
-        },
-      };
+      const handlers = this.#createHandlers(process);
       const servers =
         (world.plan.exclusive || world.plan.services) &&
         simulateServers(
@@ -103,6 +77,7 @@ export class SimWorker {
           this.nodeId,
           simulatePrograms(world, process, this.nodeId, this.#random.fork('programs')),
         );
+
       const worker = new Worker({
         nodeId: this.nodeId,
         managers: world.addresses,
@@ -134,6 +109,7 @@ export class SimWorker {
         logger: world.logger(process),
       });
       this.worker = worker;
+
       worker.failed.then(
         (error) => {
           if (!process.alive) return;
@@ -145,6 +121,7 @@ export class SimWorker {
         },
         () => {},
       );
+
       worker.start().catch((error: unknown) => {
         if (process.alive && !this.stopping)
           world.scheduler.breakWith(
@@ -157,15 +134,50 @@ export class SimWorker {
     });
   }
 
+  #createHandlers(process: Process): Handlers {
+    const world = this.#world;
+    return {
+      ...(world.plan.steps && createStepHandlers(world, process)),
+      ...world.plan.handlers?.(process),
+      work: {
+        concurrency: this.nodeId === 'w2' ? 4 : 6,
+        input: {
+          '~standard': {
+            version: 1,
+            vendor: 'sim',
+            validate: (value) => this.#validate(value),
+          },
+        },
+        run: (input: unknown, context: HandlerContext) => {
+          if (world.planted.runTwice === true)
+            this.#work(process, input as WorkInput, context).catch((error: unknown) => {
+              if (error instanceof SimFailure) world.scheduler.breakWith(error);
+            });
+          if (!isWorkflowId(context.taskId))
+            return this.#work(process, input as WorkInput, context);
+          return checkResults(world.oracle.workflows, context).then(
+            () => this.#work(process, input as WorkInput, context),
+            (error: unknown) => {
+              if (error instanceof SimFailure) world.scheduler.breakWith(error);
+              throw error;
+            },
+          );
+        },
+      },
+    };
+  }
+
   /**
    * Simulates SIGTERM. Calls `then` after the worker exits, unless something else killed it first.
    */
   stop(how: { readonly drainMs: number; readonly graceMs: number }, then: () => void): void {
     const { process, worker } = this;
     if (process === null || worker === null || this.stopping) return;
+
     this.#world.note(`${this.nodeId} is stopped: drain ${how.drainMs} ms, grace ${how.graceMs} ms`);
     this.#world.stats.workerStops++;
     this.stopping = true;
+
     process.at(0, 'SIGTERM', () => {
       worker.close({ timeout: how.drainMs, stopTimeout: how.graceMs }).then(
         () => {
@@ -213,6 +225,7 @@ export class SimWorker {
     const { prefetch } = this.#world.oracle;
     const watch = connection.watch.bind(connection);
     const onPrefetched = (): void => this.#losePrefetched(process);
+
     connection.watch = async (...call) => {
       const opened = await watch(...call);
       if (opened.kind !== 'ok') return opened;
@@ -279,6 +292,7 @@ export class SimWorker {
       scheduler.breakWith(error);
       throw error;
     }
+
     if (input.fate !== 'stubborn' && input.fate !== 'deadly') this.#abortableRuns.add(run);
     // A worker frees the slot of a superseded attempt even if its code ignores the signal.
     if (input.fate !== 'stubborn' && input.fate !== 'deadly') slotRuns.add(run);
@@ -286,6 +300,7 @@ export class SimWorker {
       if (context.signal.aborted) resolve();
       else context.signal.addEventListener('abort', () => resolve(), { once: true });
     });
+
     try {
       if (this.#fault === 'broken') throw plainError('this node is broken');
       if (this.#world.plan.clients > 0 && context.epoch % 23 === 0)
@@ -298,6 +313,7 @@ export class SimWorker {
           context.epoch % 2 === 0 ? 0.5 : { epoch: context.epoch },
           `half of ${context.taskId}`,
         );
+
       if (input.fate === 'deadly') {
         await sleep(process.clock, input.ms);
         // As systemd does.
@@ -305,6 +321,7 @@ export class SimWorker {
         this.crash();
         return await new Promise<never>(() => {});
       }
+
       if (input.fate === 'hang') await aborted;
       else if (input.fate === 'stubborn') await sleep(process.clock, input.ms);
       else await Promise.race([spend(process, input, context), aborted]);
@@ -314,6 +331,7 @@ export class SimWorker {
       }
       if (input.fate === 'fail' || (input.fate === 'failFirst' && context.attempt === 1))
         throw plainError(`${input.fate} in attempt ${context.attempt}`);
+
       const value = {
         taskId: context.taskId,
         epoch: context.epoch,

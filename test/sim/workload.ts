@@ -176,6 +176,7 @@ export class Workload {
     this.#changeQueues(300);
     const random = new SimRandom(this.#world.plan.seed, `graphs of ${this.name}`);
     this.#keepGraphs(new GraphWorkload(this.name, this.client, random), random);
+
     const { plan, clients } = this.#world;
     if (plan.services && clients[0] === this) {
       const random = new SimRandom(plan.seed, 'services');
@@ -188,11 +189,13 @@ export class Workload {
       const random = new SimRandom(plan.seed, `steps of ${this.name}`);
       this.#keepGraphs(new StepWorkload(this.name, this.client, random), random, 250);
     }
+
     if (this.#world.plan.profile.name === 'upgrades') this.#tryNewFeature();
     if (this.#world.plan.exclusive)
       this.#submitExclusive(
         new SimRandom(this.#world.plan.seed, `exclusive tasks of ${this.name}`),
       );
+
     this.process.at(this.#random.real(0, 500), 'client', () => this.#next());
   }
 
@@ -201,15 +204,12 @@ export class Workload {
     const random = this.#random;
     // A client's operations may overlap.
     this.#run(random.weighted(WEIGHTS));
+
     const { plan, healthySinceMs } = this.#world;
     // The speed-up applies only during faults. A light load is enough to check a healed cluster.
-    this.process.at(
-      random.exponential(
-        plan.haste === 1 ? plan.thinkMs : healthySinceMs === null ? plan.thinkMs / plan.haste : 400,
-      ),
-      'client',
-      () => this.#next(),
-    );
+    const hastyThinkMs = healthySinceMs === null ? plan.thinkMs / plan.haste : 400;
+    const thinkMs = plan.haste === 1 ? plan.thinkMs : hastyThinkMs;
+    this.process.at(random.exponential(thinkMs), 'client', () => this.#next());
   }
 
   /**
@@ -220,13 +220,14 @@ export class Workload {
     const { plan, stats, addresses } = this.#world;
     this.process.at(this.#newFeatureRandom.exponential(500 / plan.haste), 'client', () => {
       if (this.stopped) return;
-      this.#operation('submit', async (who) => {
+      this.#startOperation('submit', async (who) => {
         const input: WorkInput = { ms: 1, fate: 'ok' };
         const request: TaskRequest = {
           id: `${this.name}-${this.#tasks++}`,
           run: { type: 'handler', name: 'work', input },
           logRetention: 1000,
         };
+
         const output = await this.#port.call(
           this.#newFeatureRandom.pick(addresses),
           'submitTask',
@@ -234,7 +235,7 @@ export class Workload {
           { timeoutMs: plan.clientTimeoutMs },
         );
         if (output.kind === 'ok') {
-          this.#acknowledged(
+          this.#checkAcknowledged(
             { request, acknowledged: false, disputed: false },
             output.response,
             who,
@@ -255,6 +256,7 @@ export class Workload {
     const { haste } = this.#world.plan;
     this.process.at(random.exponential(1500 / haste), 'client', () => {
       if (this.stopped || this.#world.healthySinceMs !== null) return;
+
       const id = `${this.name}-${this.#tasks++}`;
       const key = random.pick([id, 'exclusive 1', 'exclusive 2']);
       const request: TaskRequest = {
@@ -268,7 +270,8 @@ export class Workload {
         maxAttempts: random.pick([1, 3]),
         stopTimeout: random.pick([50, 15_000 / haste]),
       };
-      this.#operation('submit', async () => {
+
+      this.#startOperation('submit', async () => {
         try {
           await this.client.submit(request);
           if (random.chance(0.7)) return;
@@ -292,7 +295,7 @@ export class Workload {
     const { haste } = this.#world.plan;
     this.process.at(random.exponential(meanMs / haste), 'client', () => {
       if (this.stopped || this.#world.healthySinceMs !== null) return;
-      this.#operation('schedule', async () => {
+      this.#startOperation('schedule', async () => {
         await this.client.queues.upsert(random.pick(LIMITED_QUEUES), {
           ...drawQueueSettings(random, haste),
           retention: { succeeded: random.pick([null, 0]), failed: random.pick([null, 5000]) },
@@ -306,7 +309,7 @@ export class Workload {
   #keepGraphs(graphs: GraphWorkload | StepWorkload, random: SimRandom, everyMs = 1000): void {
     this.process.at(random.exponential(everyMs / this.#world.plan.haste), 'client', () => {
       if (this.stopped || this.#world.healthySinceMs !== null) return;
-      this.#operation('submit', () => graphs.operate());
+      this.#startOperation('submit', () => graphs.operate());
       this.#keepGraphs(graphs, random, everyMs);
     });
   }
@@ -315,7 +318,7 @@ export class Workload {
   #keepServices(services: ServiceWorkload, random: SimRandom): void {
     this.process.at(random.exponential(900 / this.#world.plan.haste), 'client', () => {
       if (this.stopped || this.#world.healthySinceMs !== null) return;
-      this.#operation('submit', () => services.operate());
+      this.#startOperation('submit', () => services.operate());
       if (random.chance(0.08)) silenceWorker(this.#world, random);
       this.#keepServices(services, random);
     });
@@ -328,7 +331,7 @@ export class Workload {
       if (this.stopped || world.healthySinceMs !== null) return;
       const pending = world.oracle.state.queues.byName.get('backlog')?.counts.pending ?? 0;
       if (pending < 8 && this.underWay.size < 10)
-        this.#operation('submit', async () => {
+        this.#startOperation('submit', async () => {
           const input: WorkInput = { ms: random.pick([2000, 8000]), fate: 'ok' };
           await this.client.submit({
             id: `${this.name}-${this.#tasks++}`,
@@ -363,17 +366,19 @@ export class Workload {
         ...(random.chance(0.04) && random.pick(rare)),
       };
     };
+
     this.process.at(50, 'client', () => {
       if (this.stopped || world.healthySinceMs !== null) return;
       const { queues, tasks } = world.oracle.state;
       const pending = queues.byName.get('quick')?.counts.pending ?? 0;
       if (turn % 6 === 0 && pending < 20 && this.underWay.size < 8)
-        this.#operation('submit', async () => {
+        this.#startOperation('submit', async () => {
           await Promise.all(Array.from({ length: 50 }, () => client.submit(draw())));
         });
+
       const waiting = [...tasks.values()].findLast(({ status }) => status.prefetch === 'waiting');
       if (waiting?.options.queue === 'quick' && random.chance(0.3))
-        this.#operation('cancel', async () => {
+        this.#startOperation('cancel', async () => {
           if (random.chance(0.5)) await this.#pauseBriefly('quick');
           else
             await client.cancel(waiting.id).catch((error: QuorateError) => {
@@ -409,7 +414,7 @@ export class Workload {
     const { plan } = this.#world;
     this.process.at(this.#schedules.exponential(4000 / plan.haste), 'client', () => {
       if (this.stopped) return;
-      this.#operation('schedule', this.#scheduleOperation);
+      this.#startOperation('schedule', this.#scheduleOperation);
       this.#keepSchedules();
     });
   }
@@ -419,6 +424,7 @@ export class Workload {
     const random = this.#schedules;
     const id = `${this.name}-schedule`;
     const what = random.weighted({ put: 6, pause: 1, resume: 2, remove: 0.5, get: 1 });
+
     try {
       if (what === 'put') {
         const input: WorkInput = {
@@ -459,11 +465,16 @@ export class Workload {
   }
 
   #run(name: OperationName): void {
-    this.#operation(name, (who, committed) => this.#operate(name, who, committed));
+    this.#startOperation(name, (who, committed) => this.#operate(name, who, committed));
   }
 
-  #operation(name: string, operate: (who: string, committed: number) => Promise<void>): void {
+  /**
+   * Starts an operation, and checks the error with which it may fail. `operate` gets a description
+   * for messages, and the commit index at the start.
+   */
+  #startOperation(name: string, operate: (who: string, committed: number) => Promise<void>): void {
     if (this.underWay.size >= 30) return;
+
     const { raft, scheduler } = this.#world;
     const number = this.#count++;
     const startedMs = scheduler.nowMs;
@@ -472,25 +483,23 @@ export class Workload {
     this.underWay.set(number, { what: who, sinceMs: startedMs });
     const stats = this.#world.stats.workload;
     stats.operations++;
+
     operate(who, committed)
       .catch((error: unknown) => {
         if (error instanceof SimFailure) throw error;
-        const code =
-          error instanceof QuorateError
-            ? error.code
-            : error instanceof WaitTimeoutError
-              ? 'waitTimeout'
-              : null;
+        const code = getErrorCode(error);
         if (code === null)
           throw new SimFailure(
             'client',
             `${who} got an error without a code: ${error instanceof Error ? error.stack : String(error)}`,
             { cause: error },
           );
+
         stats.failed++;
         if (code === 'outcomeUnknown') stats.unknown++;
         if (code === 'overloaded') stats.overloaded++;
         if (code === 'waitTimeout' || code === 'nodeNotFound') return;
+
         if (code === 'storageNearlyFull' && !NEEDS_DISK_SPACE.has(name))
           fail('full disks end no reads', `${who}: ${(error as Error).message}`);
         if (OUTAGE.has(code)) {
@@ -523,17 +532,19 @@ export class Workload {
     const { oracle, plan, raft } = this.#world;
     const known = this.#known.length > 0 ? random.pick(this.#known) : null;
     const id = known?.request.id ?? 'none-yet';
+
     // A resubmit can overtake the first submit, and a retry can overtake the response.
     const wasFinished = (error: unknown, request: TaskRequest): boolean =>
       (error as { code?: string }).code === 'taskFinished' &&
       (oracle.ledger.unsuccessfulUntil.get(request.id as string) ?? 0) > committed;
+
     switch (name) {
       case 'submit': {
         const request = this.#newTask();
         const entry: Known = { request, acknowledged: false, disputed: false };
         this.#known.push(entry);
         try {
-          this.#acknowledged(entry, await client.submit(request), who);
+          this.#checkAcknowledged(entry, await client.submit(request), who);
         } catch (error) {
           if (!isRejection(error, request) && !wasFinished(error, request)) throw error;
         }
@@ -550,6 +561,7 @@ export class Workload {
           .catch((error: unknown) =>
             error instanceof TasksRejectedError ? error.results : Promise.reject(error),
           );
+
         if (results.length !== entries.length)
           fail(
             'client',
@@ -557,7 +569,7 @@ export class Workload {
           );
         results.forEach((result, at) => {
           const entry = entries[at] as Known;
-          if (result.error === null) this.#acknowledged(entry, result, who);
+          if (result.error === null) this.#checkAcknowledged(entry, result, who);
           else if (
             !mayReject(entry.request, result.error.code) &&
             !wasFinished(result.error, entry.request)
@@ -569,7 +581,7 @@ export class Workload {
       case 'resubmit':
         if (known === null) return;
         try {
-          this.#acknowledged(known, await client.submit(known.request), who);
+          this.#checkAcknowledged(known, await client.submit(known.request), who);
         } catch (error) {
           if (
             isRejection(error, known.request) ||
@@ -596,23 +608,23 @@ export class Workload {
         return;
       }
       case 'get':
-        return this.#see(id, () => client.getTask(id), who, committed);
+        return this.#checkRead(id, () => client.getTask(id), who, committed);
       case 'getWait':
-        return this.#see(
+        return this.#checkRead(
           id,
           () => client.getTask(id, { wait: random.between(0, 3000 / plan.haste) }),
           who,
           committed,
         );
       case 'waitFor':
-        return this.#see(
+        return this.#checkRead(
           id,
           () => client.waitFor(id, { timeout: random.between(100, 8000 / plan.haste) }),
           who,
           committed,
         );
       case 'missing':
-        return this.#see(
+        return this.#checkRead(
           `never-${this.name}-${random.between(0, 9)}`,
           (missing) => client.getTask(missing),
           who,
@@ -639,6 +651,7 @@ export class Workload {
           limit,
           ...(state === undefined ? { kind: 'all' } : { state }),
         });
+
         const other = response.tasks.find(({ kind }) => kind !== 'job');
         if (state !== undefined && other !== undefined)
           fail('linearizable reads', `${who} asked for jobs, and got ${other.kind} ${other.id}`);
@@ -684,9 +697,16 @@ export class Workload {
             ? this.#optionsRandom.pick(ended)
             : known;
         if (chosen === null) return;
-        const of = chosen.request.id as string;
+
+        const chosenId = chosen.request.id as string;
         try {
-          oracle.reads.saw(of, await client.retry(of), committed, raft.committed.length, who);
+          oracle.reads.saw(
+            chosenId,
+            await client.retry(chosenId),
+            committed,
+            raft.committed.length,
+            who,
+          );
         } catch (error) {
           if (
             !isRejection(error, chosen.request) &&
@@ -768,6 +788,7 @@ export class Workload {
           { params: { id: asked }, query: {}, body: null },
           { timeoutMs: 5000 },
         );
+
         if (result.kind === 'ok')
           oracle.reads.saw(asked, result.response, committed, raft.committed.length, who);
         else if (result.kind === 'rejected' && result.problem.code === 'taskNotFound')
@@ -789,7 +810,7 @@ export class Workload {
           { params: {}, query: this.#sizes.chance(0.5) ? { wait: 100 } : {}, body: entry.request },
           { timeoutMs: 5000 },
         );
-        if (result.kind === 'ok') this.#acknowledged(entry, result.response, who);
+        if (result.kind === 'ok') this.#checkAcknowledged(entry, result.response, who);
         else if (
           result.kind === 'rejected' &&
           !OUTAGE.has(result.problem.code) &&
@@ -801,14 +822,16 @@ export class Workload {
       case 'zombie': {
         // Report on an attempt that has ended, using the node's session. The ledger checks that the
         // report has no effect.
-        const over = [...oracle.ledger.accounts.values()].filter(
+        const withEndedAttempts = [...oracle.ledger.accounts.values()].filter(
           (account) => account.ends.size > 0 && account.forgottenAt === null,
         );
-        if (over.length === 0) return;
-        const account = random.pick(over);
+        if (withEndedAttempts.length === 0) return;
+
+        const account = random.pick(withEndedAttempts);
         const [epoch, end] = random.pick([...account.ends]);
         const session = oracle.state.nodes.get(end.nodeId as never)?.session;
         if (session === undefined || end.nodeId === null) return;
+
         const result = {
           exitCode: null,
           signal: null,
@@ -830,6 +853,7 @@ export class Workload {
         if (end.state === 'succeeded' && random.chance(0.5)) return;
         const state: 'succeeded' | 'failed' | 'cancelled' | 'timedOut' =
           again !== null && random.chance(0.5) ? again : 'succeeded';
+
         const items = [{ taskId: account.id, epoch, state, result }];
         await this.#port.call(
           random.pick(this.#world.addresses),
@@ -844,7 +868,7 @@ export class Workload {
     }
   }
 
-  async #see(
+  async #checkRead(
     id: string,
     read: (id: string) => Promise<TaskView>,
     who: string,
@@ -865,12 +889,13 @@ export class Workload {
    * Checks that an acknowledged task is committed exactly as submitted. Other checkers ensure that
    * it stays that way.
    */
-  #acknowledged(known: Known, result: SubmitResult, who: string): void {
+  #checkAcknowledged(known: Known, result: SubmitResult, who: string): void {
     const { oracle, raft, stats } = this.#world;
     const { request } = known;
     stats.workload.acknowledged++;
     const account = oracle.ledger.accounts.get(result.id);
-    // Another task holds the unique key. AskedChecker verifies this.
+
+    // Another task holds the unique key. TaskOptionsChecker verifies this.
     if (
       result.id !== request.id &&
       result.existing &&
@@ -878,6 +903,7 @@ export class Workload {
       request.unique?.onConflict === 'ignore'
     )
       return;
+
     if (result.id !== request.id)
       fail(
         'acknowledged is never lost',
@@ -893,6 +919,7 @@ export class Workload {
         'acknowledged is never lost',
         `${who} got an acknowledgement at revision ${result.revision}, but the commit index is only ${raft.committed.length}`,
       );
+
     const spec = JSON.parse(account.spec) as {
       run: unknown;
       priority: number;
@@ -907,6 +934,7 @@ export class Workload {
         `${who} submitted ${JSON.stringify(request)}; the log has ${account.spec}`,
       );
     }
+
     known.acknowledged = true;
     this.#newest = result.id;
   }
@@ -923,12 +951,14 @@ export class Workload {
     const { plan, zones, healthySinceMs } = this.#world;
     // In a healed world everything has to end soon.
     const fate = healthySinceMs === null && this.#deadly.chance(0.03) ? 'deadly' : drawn;
+
     const { haste } = plan;
     const input: WorkInput = {
       ms: random.pick([0, 5, 50, 200, 1000 / haste, random.between(1, 4000 / haste)]),
       fate,
       ...this.#drawPadding(`${this.name}-${this.#tasks}`),
     };
+
     return {
       id: `${this.name}-${this.#tasks++}`,
       run: { type: 'handler', name: 'work', input },
@@ -981,6 +1011,7 @@ export class Workload {
       unique: 4,
     });
     const onConflict = random.pick(['reject', 'ignore', 'replace', 'coalesce'] as const);
+
     if (what === 'unique')
       return {
         unique: {
@@ -1009,6 +1040,11 @@ function mayReject({ unique, startDeadline, deadline }: TaskRequest, code: strin
     (code === 'uniqueConflict' && unique !== undefined) ||
     (code === 'deadlineExceeded' && (startDeadline !== undefined || deadline !== undefined))
   );
+}
+
+function getErrorCode(error: unknown): string | null {
+  if (error instanceof QuorateError) return error.code;
+  return error instanceof WaitTimeoutError ? 'waitTimeout' : null;
 }
 
 const isRejection = (error: unknown, request: TaskRequest | null): boolean =>

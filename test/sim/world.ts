@@ -34,7 +34,7 @@ import { RaftChecker } from './checkers/raft.js';
 import { RunChecker } from './checkers/runs.js';
 import { checkDisk, checkState, DigestChecker } from './checkers/states.js';
 import { SimDisk } from './disk.js';
-import { fail, SimFailure } from './failure.js';
+import { fail, SimFailure, toFailure } from './failure.js';
 import { Network, NO_FAULTS } from './network.js';
 import { joinCluster } from './new-disks.js';
 import { Oracle } from './oracle.js';
@@ -131,9 +131,11 @@ export class World {
     this.random = random;
     this.verbose = options.verbose ?? false;
     this.planted = options.planted ?? {};
+
     this.network = new Network(this.scheduler, random.fork('network'));
     this.network.faults = this.calm;
     this.network.reportsDeaths = new SimRandom(plan.seed, 'deaths').chance(0.6);
+
     this.#clusterId = plan.founds ? null : 'sim';
     this.isOpen = !plan.founds;
     this.raft = new RaftChecker(plan.founds ? 1 : plan.managers);
@@ -146,6 +148,7 @@ export class World {
           `a task is accepted while only ${this.raft.voters} of three managers vote`,
         );
     };
+
     this.zones = ['a', 'b', 'c'].slice(0, Math.min(3, plan.workers));
     this.callHooks = {
       unexpected: (endpoint, route, error) =>
@@ -165,6 +168,7 @@ export class World {
       },
       answered: (_endpoint, route, response) => this.planted.answer?.(route, response) ?? response,
     };
+
     this.#founded = founded(plan.managers, {
       api: (id) => `http://m${id}:7200`,
     });
@@ -180,6 +184,7 @@ export class World {
         ),
       );
     }
+
     for (let number = 1; number <= plan.clients; number++) {
       const process = this.newProcess(`c${number}`);
       const port = this.callPort(process, process.name);
@@ -202,6 +207,7 @@ export class World {
         ),
       );
     }
+
     this.scheduler.afterEvent = (owner) => this.#afterEvent(owner);
   }
 
@@ -233,6 +239,7 @@ export class World {
     if (this.parallelCatchUpsUnderWay > 0) return;
     for (const { catchUp, overlap } of this.oracle.state.schedules.values())
       if (catchUp === 'all' && overlap === 'allow') return;
+
     this.hadWeekend = true;
     this.note('it is 60 hours later');
     this.#wallStartMs += 60 * 3_600_000;
@@ -328,20 +335,26 @@ export class World {
    * Starts a stale copy of a disk, which the managers must refuse. Copies started with the same
    * `places` can reach each other.
    */
-  startCopy(of: SimManager, disk: unknown, beside: SideFiles, places = this.oldPlaces()): void {
-    const endpoint = `${of.endpoint}-old-${this.copies.length}`;
+  startCopy(
+    original: SimManager,
+    disk: unknown,
+    beside: SideFiles,
+    places = this.oldPlaces(),
+  ): void {
+    const endpoint = `${original.endpoint}-old-${this.copies.length}`;
     const box = this.#newBox(
       endpoint,
-      { ...of.config, at: { api: `http://${endpoint}:7200`, peer: `${endpoint}:7100` } },
+      { ...original.config, at: { api: `http://${endpoint}:7200`, peer: `${endpoint}:7100` } },
       beside.copy(),
-      of.bootstrap,
+      original.bootstrap,
     );
     box.disk.restore(disk);
     box.fate = 'stale';
     box.reaches = places;
+
     this.copies.push(box);
     this.stats.oldCopies++;
-    this.note(`${endpoint} is a copy of ${of.endpoint} as of start ${beside.start.number}`);
+    this.note(`${endpoint} is a copy of ${original.endpoint} as of start ${beside.start.number}`);
     this.startManager(box);
     this.#expectWorker(box);
   }
@@ -380,10 +393,12 @@ export class World {
     const process = this.newProcess(`${box.endpoint} recover`);
     box.process = process;
     const random = this.random.fork(`${process.name} ${++box.boot}`);
+
     const storage = await this.#openDisk(box, `${process.name}-${box.boot}`, UNKNOWN_CLUSTER);
     const { timeline, known } = await beginTimeline(storage, random);
     await storage.close();
     box.beside.known = known;
+
     process.end();
     box.process = null;
     this.stats.recoveries++;
@@ -400,6 +415,7 @@ export class World {
   ): SimManager {
     const first = this.newProcess(endpoint);
     first.end();
+
     const random = this.random.fork(`disk ${endpoint}`);
     // The disk outlives processes, so its completions go to the process that is currently running.
     const clock: Clock = {
@@ -418,6 +434,7 @@ export class World {
         box.syncMs +
         Math.max(0, box.stalledUntilMs - this.scheduler.nowMs),
     });
+
     const build =
       this.plan.profile.name === 'upgrades' &&
       new SimRandom(this.plan.seed, `build of ${endpoint}`).chance(0.7)
@@ -451,6 +468,7 @@ export class World {
 
   startManager(box: SimManager): void {
     if (box.process !== null || box.fate === 'out' || box.fate === 'gone') return;
+
     const process = this.newProcess(box.endpoint);
     box.process = process;
     box.server.process = process;
@@ -461,6 +479,7 @@ export class World {
     box.disk.setFull(false);
     this.#boxes.set(process, box);
     this.note(`${box.endpoint} starts (boot ${box.boot})`);
+
     process.at(0, 'boot', () => {
       this.#boot(box, process).catch((error: unknown) => {
         if (!process.alive) return;
@@ -469,15 +488,7 @@ export class World {
           (error instanceof StorageError && error.code === 'storageWriteFailed')
         )
           return this.#fatal(box, process, error);
-        this.scheduler.breakWith(
-          error instanceof SimFailure
-            ? error
-            : new SimFailure(
-                'start',
-                `${box.endpoint} failed to start: ${error instanceof Error ? error.stack : String(error)}`,
-                { cause: error },
-              ),
-        );
+        this.scheduler.breakWith(toFailure(error, 'start', `${box.endpoint} failed to start`));
       });
     });
   }
@@ -490,6 +501,7 @@ export class World {
     const { beside, config } = box;
     box.running = box.build;
     const id = config.serverId;
+
     const storage = await this.#openDisk(box, incarnation, bootstrap);
     // A join that is interrupted before this point is repeated.
     box.bootstrap = bootstrap;
@@ -502,11 +514,13 @@ export class World {
       undefined,
       new KnownVersions(box.running),
     );
+
     // Some starts fail before they meet a peer, for example because a port is taken.
     const failedStarts =
       this.plan.profile.name === 'disks' ? random.pick([0, 0, 0, 0, 1, 5, 200]) : 0;
     for (let count = 0; count <= failedStarts; count++)
       beside.recordStart(id, `s${++this.#starts}`);
+
     const { start } = beside;
     const identity: Identity = {
       clusterId: config.clusterId,
@@ -546,6 +560,7 @@ export class World {
       },
       onTheWire: this.planted.message ?? ((message) => message),
     });
+
     const replica = new Replica({
       config,
       storage,
@@ -566,20 +581,35 @@ export class World {
     if (!isStale) await checkDisk(this, box, storage);
     await replica.start();
     box.replica = replica;
+
     // For a stale copy, only the handshake with the other managers is tested.
     if (isStale) return;
+
+    this.#serve(box, process, replica, config, random, logger);
+  }
+
+  /** Lets a started manager accept calls and the connections of workers. */
+  #serve(
+    box: SimManager,
+    process: Process,
+    replica: Replica,
+    config: ManagerConfig,
+    random: SimRandom,
+    logger: Logger,
+  ): void {
     const call = this.callPort(process, box.endpoint);
-    const questions = new WorkerRequests(process.clock);
+    const workerRequests = new WorkerRequests(process.clock);
     const handlers = createHandlers({
       replica,
       config,
       call,
-      workerRequests: questions,
+      workerRequests,
       clock: process.clock,
       random,
       logger,
       version: 'sim',
     });
+
     const own =
       this.plan.profile.name === 'upgrades' && box.running === THIS_BUILD
         ? withoutNewFields(handlers)
@@ -588,7 +618,7 @@ export class World {
     box.server.lines = new WorkerGateway({
       handlers: checkedHandlers(box.server.handlers, box.endpoint, this.callHooks),
       ...createGatewaySource(replica, call),
-      workerRequests: questions,
+      workerRequests,
       limits: config.limits,
       clock: process.clock,
       logger,
@@ -613,6 +643,7 @@ export class World {
     });
     const inner = this.planted.storage?.(opened, box, this) ?? opened;
     if (box.fate === 'stale') return inner;
+
     if (box.record.durable === null) this.raft.member(id, box.record);
     if (box.record.damaged) {
       const { base, lastIndex } = inner.recovered;
@@ -623,6 +654,7 @@ export class World {
       );
       if (box.record.openedDamaged(inner.recovered, entries, box.endpoint)) this.stats.repairs++;
     } else box.record.opened(inner.recovered, this.planted.lenientDisk ?? false, box.endpoint);
+
     this.raft.booted(id, box.boot);
     return new TappedStorage(inner, box.record, {
       issued: (batch) => this.raft.issued(id, batch),
@@ -641,6 +673,7 @@ export class World {
       this.#upgrade(box, process);
       return;
     }
+
     if (box.fate === 'fine' && code.startsWith('disk'))
       fail('identity', `${box.endpoint} was rejected although its disk is the original: ${text}`);
     if (this.#ending.has(process)) return;
@@ -671,6 +704,7 @@ export class World {
         'cluster version',
         `${box.endpoint} was refused as too old: it supports version ${newest}, and the cluster version is ${number}`,
       );
+
     if (this.#ending.has(process)) return;
     box.build = NEXT_BUILD;
     this.stats.tooOld++;
@@ -688,6 +722,7 @@ export class World {
       this.#upgrade(box, process);
       return;
     }
+
     const cause = error instanceof StorageError ? error : error.cause;
     if (error instanceof SimFailure) {
       this.scheduler.breakWith(error);
@@ -699,6 +734,7 @@ export class World {
       );
       return;
     }
+
     this.stats.fatals++;
     this.#exit(box, process, 5000);
   }
@@ -706,27 +742,30 @@ export class World {
   crashManager(box: SimManager): void {
     const { process } = box;
     if (process === null) return;
+
     this.note(`${box.endpoint} crashes${box.replica?.isLeader === true ? ' (leading)' : ''}`);
     this.stats.crashes++;
     this.leadership.excuse();
     box.disk.crash();
-    this.#gone(box, process);
+    this.#endProcess(box, process);
   }
 
   /** Stops a manager gracefully, as SIGTERM does. */
   stopManager(box: SimManager, then: () => void): void {
     const { process, replica } = box;
     if (process === null || replica === null || process.paused) return;
+
     this.note(`${box.endpoint} is stopped`);
     this.stats.cleanStops++;
     this.leadership.excuse();
     box.stopping = true;
+
     process.at(0, 'SIGTERM', () => {
       replica.stop().then(
         () => {
           if (!process.alive) return;
           box.disk.crash();
-          this.#gone(box, process);
+          this.#endProcess(box, process);
           then();
         },
         (error: unknown) =>
@@ -740,7 +779,7 @@ export class World {
     });
   }
 
-  #gone(box: SimManager, process: Process): void {
+  #endProcess(box: SimManager, process: Process): void {
     process.end();
     this.#boxes.delete(process);
     box.process = null;
@@ -756,6 +795,7 @@ export class World {
     if (owner === null) return;
     const box = this.#boxes.get(owner);
     if (box === undefined || box.replica === null || !owner.alive || box.fate !== 'fine') return;
+
     this.observe(box, box.replica);
     this.digests.observe(this, box, box.replica);
     const placer = box.replica.leadership?.placement.scheduler;
@@ -777,7 +817,7 @@ export class World {
   }
 
   /** In the end all managers are upgraded. */
-  #lastBuild(box: SimManager): void {
+  #switchToNewestBuild(box: SimManager): void {
     if (this.plan.profile.name !== 'upgrades') return;
     box.build = NEXT_BUILD;
     if (box.running !== NEXT_BUILD) this.crashManager(box);
@@ -789,6 +829,7 @@ export class World {
     for (const box of this.managers) this.startManager(box);
     for (const worker of this.workers) worker.start();
     for (const client of this.clients) client.start();
+
     const [first] = this.clients;
     if (first !== undefined)
       readEvents(this, first.name, first.client).catch((error: unknown) =>
@@ -807,15 +848,18 @@ export class World {
       process.throttle(0, 0);
       process.resume();
     }
-    for (const each of [...this.managers]) {
-      const box = each.fate === 'fine' || each === this.leaving ? each : this.newDisk(each);
+
+    for (const manager of [...this.managers]) {
+      const box =
+        manager.fate === 'fine' || manager === this.leaving ? manager : this.newDisk(manager);
       box.room = null;
       box.stalledUntilMs = 0;
       box.syncMs = 0;
       box.disk.heal();
-      this.#lastBuild(box);
+      this.#switchToNewestBuild(box);
       this.startManager(box);
     }
+
     for (const copy of this.copies) this.startManager(copy);
     for (const worker of this.workers) worker.start();
   }

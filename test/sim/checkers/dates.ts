@@ -2,11 +2,11 @@ import type { Command, Outcome } from '../../../src/model/command.js';
 import type { Task, TaskSpec } from '../../../src/model/model.js';
 import { fail } from '../failure.js';
 
-const NAMES = ['runAt', 'startDeadline', 'deadline'] as const;
+const DATE_OPTIONS = ['runAt', 'startDeadline', 'deadline'] as const;
 
 interface Dates {
   /** The dates that were given, or 0. */
-  readonly given: Record<(typeof NAMES)[number], number>;
+  readonly given: Record<(typeof DATE_OPTIONS)[number], number>;
   /** The cluster times of its last record, and how far the date was ahead of them. */
   runAt: number;
   readonly startDeadline: number;
@@ -30,7 +30,7 @@ export class DatesChecker {
   submitted({ id, own, options: { correctedMs: aheadMs } }: TaskSpec): void {
     const { runAt, startDeadline, deadline } = own;
     const given = { runAt, startDeadline, deadline };
-    for (const name of NAMES) given[name] &&= given[name] + aheadMs;
+    for (const name of DATE_OPTIONS) given[name] &&= given[name] + aheadMs;
     this.#tasks.set(id, {
       given,
       runAt,
@@ -57,14 +57,12 @@ export class DatesChecker {
 
   command(command: Command, outcome: Outcome): void {
     if (command.type === 'setClock') this.#aheadMs = command.aheadMs;
-    if (
-      command.type === 'retry' &&
-      outcome.code === 'ok' &&
-      this.#tasks.get(command.taskId)?.finishedAt
-    )
-      this.#enqueued(command.taskId);
+    const isRetried = command.type === 'retry' && outcome.code === 'ok';
+    if (isRetried && this.#tasks.get(command.taskId)?.finishedAt) this.#enqueued(command.taskId);
+
     if (command.type !== 'updateTask' || command.runAt === undefined || outcome.code !== 'ok')
       return;
+
     const dates = this.#tasks.get(command.taskId) as Dates;
     const date = command.runAt + (command.correctedMs ?? this.#aheadMs);
     dates.isDueNow = command.runAt === 0 || date - this.#aheadMs <= this.#atMs;
@@ -80,19 +78,23 @@ export class DatesChecker {
     const dates = this.#tasks.get(id) as Dates;
     const { given } = dates;
     const aheadMs = options.correctedMs;
-    // These times are no dates: a start that has come, and the end of a schedule's `startWithin`.
+
+    // A correction moves neither a start time that has passed, nor the end of a schedule's
+    // `startWithin`. So their expected dates follow the clock.
     if (dates.isDueNow) dates.runAt = Math.min(own.runAt, this.#atMs);
     if (dates.runAt <= (dates.finishedAt ?? this.#atMs))
       given.runAt = dates.runAt && dates.runAt + aheadMs;
     if (options.scheduleId !== '') given.startDeadline &&= dates.startDeadline + aheadMs;
-    for (const name of NAMES) {
+
+    for (const name of DATE_OPTIONS) {
       const date = own[name] && own[name] + aheadMs;
       if (date !== given[name])
         fail('dates', `block ${index} moves the ${name} of ${id} from ${given[name]} to ${date}`);
     }
+
     const { finishedAt } = status;
     Object.assign(dates, { runAt: own.runAt, aheadMs, finishedAt, isDueNow: false });
-    if (finishedAt === null && NAMES.some((name) => own[name] !== 0))
+    if (finishedAt === null && DATE_OPTIONS.some((name) => own[name] !== 0))
       this.#unfinished.set(id, dates);
     else this.#unfinished.delete(id);
   }

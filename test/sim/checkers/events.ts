@@ -25,18 +25,13 @@ export class EventChecker {
     };
     const text = getText({ ...event, before: event.reason ?? event.before, ...preempted });
     if (text !== this.#texts[at]) {
-      const is = this.#texts.lastIndexOf(text);
-      const what =
-        is === -1
-          ? 'which never happened'
-          : is < at
-            ? 'for the second time'
-            : `skipping ${is - at} changes`;
+      const what = describeMisplaced(this.#texts.lastIndexOf(text), at);
       fail(
         CHECK,
         `${reader} received ${text}, ${what}; the expected change (number ${at}) is ${this.#texts[at] ?? 'not committed yet'}`,
       );
     }
+
     this.#read.set(reader, at + 1);
     this.stats.read++;
   }
@@ -45,6 +40,11 @@ export class EventChecker {
   left(reader: string): number {
     return this.#texts.length - (this.#read.get(reader) ?? 0);
   }
+}
+
+function describeMisplaced(position: number, expected: number): string {
+  if (position === -1) return 'which never happened';
+  return position < expected ? 'for the second time' : `skipping ${position - expected} changes`;
 }
 
 /** Omits the time, because it is reported as a date and so depends on the managers' clocks. */

@@ -27,18 +27,21 @@ export class LeadershipChecker {
   observe(): void {
     const { plan, managers, scheduler } = this.#world;
     if (plan.profile.name !== 'slow') return;
+
     if (this.#settled !== null) {
       const { box, term } = this.#settled;
       if (box.replica?.leadership?.term !== term)
         fail('leadership settles', `${box.endpoint} lost term ${term}, though nothing has failed`);
       return;
     }
+
     const running = managers.filter(({ replica }) => replica !== null);
     const needed = Math.floor(managers.length / 2) + 1;
     if (running.length < needed || running.some(({ stopping }) => stopping)) {
       this.excuse();
       return;
     }
+
     const box = this.#world.leader;
     const term = box?.replica?.leadership?.term;
     const follows = ({ replica }: SimManager): boolean =>

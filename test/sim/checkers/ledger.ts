@@ -1,5 +1,11 @@
 import { EXPLICIT_LOST_ATTEMPTS } from '../../../src/model/attempts.js';
-import type { Command, CommandBatch, Outcome, ReportItem } from '../../../src/model/command.js';
+import type {
+  Command,
+  CommandBatch,
+  CommandOf,
+  Outcome,
+  ReportItem,
+} from '../../../src/model/command.js';
 import { FINISHED, type FullSpec, type FullTask } from '../../../src/model/model.js';
 import type { EncodedPayload } from '../../../src/model/payload.js';
 import { optionsOf, specOf, withOptions } from '../../../src/model/spec.js';
@@ -151,9 +157,11 @@ export class Ledger {
         'time',
         `block ${index} has time ${block.at}, earlier than a previous block's ${this.#atMs}`,
       );
+
     // All managers were down for so long that suspects no longer need to run alone.
     if (this.#atMs > 0 && block.at - this.#atMs > HOUR_MS)
       for (const account of this.accounts.values()) account.died = false;
+
     this.#atMs = Math.max(this.#atMs, block.at);
     this.dates.beginBlock(this.#atMs);
     for (let at = 0; at < outcomes.length; at++)
@@ -179,42 +187,9 @@ export class Ledger {
             index,
           );
         return;
-      case 'assign': {
-        if (outcome.code !== 'assigned') return;
-        for (let at = 0; at < command.pairs.length; at++) {
-          const pair = command.pairs[at] as { taskId: string; nodeId: string };
-          const epoch = outcome.epochs[at] as number;
-          if (epoch === 0) continue;
-          if (epoch <= this.#epoch)
-            fail(
-              'epochs only grow',
-              `block ${index} gives epoch ${epoch} to ${pair.taskId}, but epoch ${this.#epoch} was already issued`,
-            );
-          this.#epoch = epoch;
-          const account = this.accounts.get(pair.taskId);
-          if (account === undefined)
-            fail('assignment', `block ${index} assigns ${pair.taskId}, which was never submitted`);
-          if (FINISHED.has(account.state))
-            fail(
-              'one completion',
-              `block ${index} assigns ${pair.taskId}, which is ${account.state}`,
-            );
-          if (account.open || account.revoked)
-            fail(
-              'assignment',
-              `block ${index} assigns ${pair.taskId} while its attempt with epoch ${account.epoch} is still open`,
-            );
-          this.stats.assigned++;
-          if (command.pairs[at]?.prefetched) this.#prefetched.add(epoch);
-          this.#checkIsolation(account, pair.nodeId, index);
-          account.epoch = epoch;
-          account.nodeId = pair.nodeId;
-          account.open = true;
-          this.#open.add(account);
-          account.state = 'assigned';
-        }
+      case 'assign':
+        this.#assign(command, outcome, index);
         return;
-      }
       case 'report': {
         if (outcome.code !== 'reported') return;
         if (outcome.verdicts.length !== command.items.length)
@@ -231,41 +206,9 @@ export class Ledger {
           );
         return;
       }
-      case 'registerNode': {
-        if (outcome.code !== 'registered') return;
-        if (outcome.session < this.#session)
-          fail(
-            'sessions only grow',
-            `block ${index} gives session ${outcome.session} after ${this.#session}`,
-          );
-        this.#session = Math.max(this.#session, outcome.session);
-        const keep = new Set(outcome.keep.map((held) => `${held.taskId} ${held.epoch}`));
-        for (const held of outcome.keep) {
-          const account = this.accounts.get(held.taskId);
-          if (
-            account === undefined ||
-            account.epoch !== held.epoch ||
-            !account.open ||
-            account.nodeId !== command.nodeId
-          )
-            fail(
-              'stale report',
-              `block ${index} lets ${command.nodeId} keep epoch ${held.epoch} of ${held.taskId}, which is not its current attempt`,
-            );
-        }
-        // If the same worker process registers again, assignments still in transit to it are not
-        // lost.
-        const same = this.#incarnations.get(command.nodeId) === command.incarnation;
-        this.#incarnations.set(command.nodeId, command.incarnation);
-        const gone = (account: Account): boolean =>
-          account.nodeId === command.nodeId &&
-          !keep.has(`${account.id} ${account.epoch}`) &&
-          !(same && account.state === 'assigned');
-        this.#close(gone, 'lost', same ? NEVER : this.#suspectAfter);
-        if (command.stopping) this.#stopping.add(command.nodeId);
-        else this.#stopping.delete(command.nodeId);
+      case 'registerNode':
+        this.#register(command, outcome, index);
         return;
-      }
       case 'loseNode':
       case 'removeNode':
         // Removal of a node by an operator does not make its tasks suspects.
@@ -277,23 +220,7 @@ export class Ledger {
           );
         return;
       case 'purge':
-        // Handled here rather than in `record`, because the same block may reuse the id.
-        if (outcome.code !== 'ok') return;
-        for (const [seq, account] of this.#finished) {
-          if (seq > command.upTo && command.seqs?.includes(seq) !== true) continue;
-          this.#finished.delete(seq);
-          if (
-            account.finishedSeq === seq &&
-            account.forgottenAt === null &&
-            command.actor === undefined
-          ) {
-            const { finishedAt } = JSON.parse(account.final as string) as { finishedAt: number };
-            if (finishedAt + (command.retryWindowMs ?? 0) > this.#atMs)
-              fail('retention', `block ${index} purges ${account.id} within the retry window`);
-          }
-          // A retried task has, or will have, a different finishedSeq.
-          if (account.finishedSeq === seq) this.#forget(account, command.retryWindowMs ?? 0, index);
-        }
+        this.#purge(command, outcome, index);
         return;
       case 'deleteTask':
       case 'updateTask': {
@@ -301,6 +228,7 @@ export class Ledger {
         const account = this.accounts.get(command.taskId);
         if (account === undefined || account.forgottenAt !== null || account.open)
           fail('records', `block ${index} accepts ${command.type} of ${command.taskId}`);
+
         if (command.type === 'updateTask') account.isUpdated = true;
         else this.#forget(account, command.retryWindowMs, index);
         this.stats[command.type === 'updateTask' ? 'updated' : 'deleted']++;
@@ -315,6 +243,7 @@ export class Ledger {
             `block ${index} handles a retry of ${command.taskId}, which does not exist`,
           );
         if (account.final === null) return;
+
         if ((outcome.code === 'ok') === (account.state === 'succeeded'))
           fail(
             'retries',
@@ -346,11 +275,106 @@ export class Ledger {
     }
   }
 
-  /** Checks that a task that was running when its worker died next runs alone, for at least 5 s. */
+  #assign(command: CommandOf<'assign'>, outcome: Outcome, index: number): void {
+    if (outcome.code !== 'assigned') return;
+    for (let at = 0; at < command.pairs.length; at++) {
+      const pair = command.pairs[at] as { taskId: string; nodeId: string };
+      const epoch = outcome.epochs[at] as number;
+      if (epoch === 0) continue;
+
+      if (epoch <= this.#epoch)
+        fail(
+          'epochs only grow',
+          `block ${index} gives epoch ${epoch} to ${pair.taskId}, but epoch ${this.#epoch} was already issued`,
+        );
+      this.#epoch = epoch;
+
+      const account = this.accounts.get(pair.taskId);
+      if (account === undefined)
+        fail('assignment', `block ${index} assigns ${pair.taskId}, which was never submitted`);
+      if (FINISHED.has(account.state))
+        fail('one completion', `block ${index} assigns ${pair.taskId}, which is ${account.state}`);
+      if (account.open || account.revoked)
+        fail(
+          'assignment',
+          `block ${index} assigns ${pair.taskId} while its attempt with epoch ${account.epoch} is still open`,
+        );
+
+      this.stats.assigned++;
+      if (command.pairs[at]?.prefetched) this.#prefetched.add(epoch);
+      this.#checkIsolation(account, pair.nodeId, index);
+      account.epoch = epoch;
+      account.nodeId = pair.nodeId;
+      account.open = true;
+      this.#open.add(account);
+      account.state = 'assigned';
+    }
+  }
+
+  #register(command: CommandOf<'registerNode'>, outcome: Outcome, index: number): void {
+    if (outcome.code !== 'registered') return;
+    if (outcome.session < this.#session)
+      fail(
+        'sessions only grow',
+        `block ${index} gives session ${outcome.session} after ${this.#session}`,
+      );
+    this.#session = Math.max(this.#session, outcome.session);
+
+    const keep = new Set(outcome.keep.map((held) => `${held.taskId} ${held.epoch}`));
+    for (const held of outcome.keep) {
+      const account = this.accounts.get(held.taskId);
+      if (
+        account === undefined ||
+        account.epoch !== held.epoch ||
+        !account.open ||
+        account.nodeId !== command.nodeId
+      )
+        fail(
+          'stale report',
+          `block ${index} lets ${command.nodeId} keep epoch ${held.epoch} of ${held.taskId}, which is not its current attempt`,
+        );
+    }
+
+    // If the same worker process registers again, assignments still in transit to it are not
+    // lost.
+    const isSameProcess = this.#incarnations.get(command.nodeId) === command.incarnation;
+    this.#incarnations.set(command.nodeId, command.incarnation);
+    const isLost = (account: Account): boolean =>
+      account.nodeId === command.nodeId &&
+      !keep.has(`${account.id} ${account.epoch}`) &&
+      !(isSameProcess && account.state === 'assigned');
+    this.#close(isLost, 'lost', isSameProcess ? NEVER : this.#suspectAfter);
+
+    if (command.stopping) this.#stopping.add(command.nodeId);
+    else this.#stopping.delete(command.nodeId);
+  }
+
+  #purge(command: CommandOf<'purge'>, outcome: Outcome, index: number): void {
+    // Handled here rather than in `record`, because the same block may reuse the id.
+    if (outcome.code !== 'ok') return;
+    for (const [seq, account] of this.#finished) {
+      if (seq > command.upTo && command.seqs?.includes(seq) !== true) continue;
+      this.#finished.delete(seq);
+      if (
+        account.finishedSeq === seq &&
+        account.forgottenAt === null &&
+        command.actor === undefined
+      ) {
+        const { finishedAt } = JSON.parse(account.final as string) as { finishedAt: number };
+        if (finishedAt + (command.retryWindowMs ?? 0) > this.#atMs)
+          fail('retention', `block ${index} purges ${account.id} within the retry window`);
+      }
+      // A retried task has, or will have, a different finishedSeq.
+      if (account.finishedSeq === seq) this.#forget(account, command.retryWindowMs ?? 0, index);
+    }
+  }
+
+  /** Checks that a task that is suspected of killing its worker runs alone, for at least 5 s. */
   #checkIsolation(account: Account, nodeId: string, index: number): void {
     // A node with instances never empties, so a suspect may wait out its quarantine of a minute.
     const waitedMs = this.#atMs - (this.#diedAt.get(account) ?? 0);
     if (this.#hasServices && waitedMs + 5000 > 60_000) account.died = false;
+
     for (const other of this.#open) {
       if (other.nodeId !== nodeId) continue;
       if (account.died)
@@ -364,6 +388,7 @@ export class Ledger {
           `block ${index} places ${account.id} on ${nodeId} together with ${other.id}, which is suspected of killing a worker`,
         );
     }
+
     account.aloneSinceMs = account.died ? this.#atMs : null;
     if (account.died) this.stats.alone++;
   }
@@ -373,12 +398,12 @@ export class Ledger {
    * killing its workers.
    */
   #close(
-    which: (account: Account) => boolean,
+    shouldClose: (account: Account) => boolean,
     state: 'lost' | 'cancelled',
     suspectAfter: number,
   ): void {
     for (const account of this.#open) {
-      if (!which(account)) continue;
+      if (!shouldClose(account)) continue;
       const isFree =
         suspectAfter !== NEVER && this.#stopping.has(account.nodeId) && !account.atMostOnce;
       this.#end(account, {
@@ -387,10 +412,12 @@ export class Ledger {
         nodeId: account.nodeId,
       });
       account.revoked = account.exclusive;
+
       // Nobody knows whether it had started, so it begins no row of losses.
       if (this.#prefetched.has(account.epoch) && account.state === 'assigned')
         account.lostInARow = 0;
       if (state === 'lost') this.stats.losses++;
+
       const isSuspected = account.lostInARow >= suspectAfter;
       // A released attempt ends the row of losses, but not the quarantine.
       const wasSuspected = account.deaths > 0 && account.lostInARow > 0 && suspectAfter !== NEVER;
@@ -410,7 +437,7 @@ export class Ledger {
     this.stats.forgotten++;
   }
 
-  #submit(command: Extract<Command, { type: 'submit' }>, outcome: Outcome, index: number): void {
+  #submit(command: CommandOf<'submit'>, outcome: Outcome, index: number): void {
     const id = command.task.id;
     const spec = canonicalSpec(command.task);
     const known = this.accounts.get(id);
@@ -419,12 +446,14 @@ export class Ledger {
       known !== undefined &&
       (known.forgottenAt === null ||
         known.rememberedUntil > (outcome.code === 'submitted' ? this.#atMs : 0));
+
     if (outcome.code === 'submitted') {
       if (alive)
         fail(
           'idempotent submit',
           `block ${index} creates ${id} again; it was already submitted at revision ${known.submittedRevision}`,
         );
+
       this.stats.submitted++;
       this.dates.submitted(command.task);
       this.accounts.set(id, {
@@ -499,12 +528,14 @@ export class Ledger {
       this.stats.unknown++;
       return;
     }
+
     const account = this.accounts.get(item.taskId);
     if (account === undefined)
       fail(
         'reports',
         `block ${index} accepts a report on ${item.taskId}, which was never submitted`,
       );
+
     const before = account.ends.get(item.epoch);
     if (before !== undefined) {
       // A report may be repeated if its response was lost. Only a matching report may be accepted,
@@ -517,6 +548,7 @@ export class Ledger {
       this.stats.repeatedEnds++;
       return;
     }
+
     if (account.epoch !== item.epoch)
       fail(
         'stale report',
@@ -532,10 +564,12 @@ export class Ledger {
         'stale report',
         `block ${index} accepts ${item.state} of ${item.taskId} under epoch ${item.epoch}, which has already ended`,
       );
+
     if (item.state === 'running') {
       if (account.state === 'assigned') account.state = 'running';
       return;
     }
+
     const state = item.lease === 'expired' ? 'lost' : item.state;
     this.#end(account, { state, result: canonical(item.result), nodeId });
     account.revoked = item.lease === 'held';
@@ -565,6 +599,7 @@ export class Ledger {
     }
     if (account.forgottenAt !== null)
       fail('records', `block ${index} brings ${id} back, forgotten at ${account.forgottenAt}`);
+
     // This compares the times, and the rest of the spec is compared below.
     this.dates.record(task, index);
     const specText = JSON.stringify(specOf(task));
@@ -576,6 +611,7 @@ export class Ledger {
         fail('acknowledged is never lost', `block ${index} changes the spec of ${id}`);
       account.specText = specText;
     }
+
     if (task.status.retriedAt !== account.retriedAt) {
       // The task may have finished and been retried in the same block.
       reopen(account);
@@ -589,6 +625,30 @@ export class Ledger {
         );
       return;
     }
+
+    this.#checkAttempts(account, task, index);
+    this.#checkTransition(account, task, index);
+    this.#checkResult(account, task, index);
+
+    if (task.status.state === 'failed' || task.status.state === 'cancelled')
+      this.unsuccessfulUntil.set(id, NEVER);
+    else if (this.unsuccessfulUntil.get(id) === NEVER) this.unsuccessfulUntil.set(id, index);
+    account.state = task.status.state;
+    account.attempt = task.status.attempt;
+    if (!FINISHED.has(task.status.state)) return;
+
+    account.final = canonical(task);
+    account.finishedSeq = task.status.finishedSeq;
+    if (this.#finished.has(task.status.finishedSeq))
+      fail(
+        'records',
+        `block ${index} finishes ${id} with finishedSeq ${task.status.finishedSeq}, which was already used`,
+      );
+    this.#finished.set(task.status.finishedSeq, account);
+  }
+
+  #checkAttempts(account: Account, task: FullTask, index: number): void {
+    const { id } = account;
     if (task.status.epoch < account.epoch)
       fail(
         'epochs only grow',
@@ -599,14 +659,15 @@ export class Ledger {
         'epochs only grow',
         `block ${index} gives ${id} epoch ${task.status.epoch} outside of an assignment`,
       );
+
     const outcome = task.status.attempts.at(-1)?.outcome;
     if (outcome === 'rejected' && account.state !== 'pending') this.stats.rejected++;
-    const back =
+    const refundedAttempts =
       account.ends.get(account.epoch)?.state === 'released' || outcome === 'rejected' ? 1 : 0;
-    if (task.status.attempt < account.attempt - back)
+    if (task.status.attempt < account.attempt - refundedAttempts)
       fail('records', `block ${index} lowers the attempt count of ${id} to ${task.status.attempt}`);
     if (
-      back === 1 &&
+      refundedAttempts === 1 &&
       outcome !== 'postponed' &&
       task.status.state === 'pending' &&
       task.status.backoffUntil > this.#atMs
@@ -623,6 +684,10 @@ export class Ledger {
         'records',
         `block ${index} gives ${id} attempt ${task.status.attempt} of ${task.options.maxAttempts}`,
       );
+  }
+
+  #checkTransition(account: Account, task: FullTask, index: number): void {
+    const { id } = account;
     const held = task.status.state === 'assigned' || task.status.state === 'running';
     if (account.revoked && !held)
       fail('exclusive attempts never overlap', `block ${index} ends ${id} before its lease`);
@@ -641,6 +706,10 @@ export class Ledger {
         'records',
         `block ${index} moves ${id} back from running to assigned within epoch ${task.status.epoch}`,
       );
+  }
+
+  #checkResult(account: Account, task: FullTask, index: number): void {
+    const { id } = account;
     if (task.status.result?.error?.startsWith('poisonous: ') === true) {
       this.stats.poisonous++;
       if (account.deaths < 2)
@@ -649,6 +718,7 @@ export class Ledger {
           `block ${index} stops ${id} as poisonous after ${account.deaths} deaths of its workers`,
         );
     }
+
     if (task.status.state === 'succeeded') {
       const end = account.ends.get(task.status.epoch);
       if (end?.state !== 'succeeded')
@@ -662,20 +732,6 @@ export class Ledger {
           `block ${index} finishes ${id} with a result that differs from the reported one`,
         );
     }
-    if (task.status.state === 'failed' || task.status.state === 'cancelled')
-      this.unsuccessfulUntil.set(id, NEVER);
-    else if (this.unsuccessfulUntil.get(id) === NEVER) this.unsuccessfulUntil.set(id, index);
-    account.state = task.status.state;
-    account.attempt = task.status.attempt;
-    if (!FINISHED.has(task.status.state)) return;
-    account.final = canonical(task);
-    account.finishedSeq = task.status.finishedSeq;
-    if (this.#finished.has(task.status.finishedSeq))
-      fail(
-        'records',
-        `block ${index} finishes ${id} with finishedSeq ${task.status.finishedSeq}, which was already used`,
-      );
-    this.#finished.set(task.status.finishedSeq, account);
   }
 }
 
@@ -714,6 +770,7 @@ export function canonical(value: unknown): string {
   if (value === null || typeof value !== 'object') return JSON.stringify(value);
   if (Array.isArray(value))
     return `[${value.map((part) => (part === undefined ? 'null' : canonical(part))).join()}]`;
+
   const parts: string[] = [];
   for (const key of Object.keys(value).sort()) {
     const part = (value as Record<string, unknown>)[key];

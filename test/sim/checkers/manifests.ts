@@ -10,12 +10,16 @@ export function withParts(
   outcomes: readonly Outcome[],
 ): [CommandBatch, readonly Outcome[]] {
   if (!batch.commands.some(({ type }) => type === 'applyManifest')) return [batch, outcomes];
+
   const pairs = batch.commands.flatMap((command, at) => {
     const outcome = outcomes[at] as Outcome;
     const parts = command.type === 'applyManifest' && outcome.code === 'ok' ? command.parts : [];
-    return [command, ...parts].map((each: Command) => [each, outcome] as const);
+    return [command, ...parts].map((part: Command) => [part, outcome] as const);
   });
-  return [{ ...batch, commands: pairs.map(([each]) => each) }, pairs.map(([, each]) => each)];
+  return [
+    { ...batch, commands: pairs.map(([command]) => command) },
+    pairs.map(([, outcome]) => outcome),
+  ];
 }
 
 /** The files of these applications are applied with `prune`, and each service has this label. */
@@ -33,6 +37,7 @@ export class ManifestChecker {
       if (command.type === 'removeService')
         for (const releases of this.#expected.values()) delete releases[command.id];
       if (command.type !== 'applyManifest' || outcomes[at]?.code !== 'ok') continue;
+
       const releases = command.parts.flatMap((part) =>
         part.type === 'upsertService'
           ? [[part.settings.id, part.template.task.labels?.[RELEASE_LABEL]]]
@@ -40,11 +45,12 @@ export class ManifestChecker {
       );
       this.#expected.set(command.application, Object.fromEntries(releases));
     }
+
     for (const name of APPLICATIONS) {
       const found: Record<string, unknown> = {};
-      for (const each of state.services.byId.values())
-        if (each.application === name && !each.isRemoving)
-          found[each.id] = getVersion(each).template.task.labels?.[RELEASE_LABEL];
+      for (const service of state.services.byId.values())
+        if (service.application === name && !service.isRemoving)
+          found[service.id] = getVersion(service).template.task.labels?.[RELEASE_LABEL];
       const expected = this.#expected.get(name) ?? {};
       if (!isDeepStrictEqual(found, expected))
         throw new SimFailure(

@@ -1,3 +1,9 @@
+/**
+ * Checks that no capacity idles. When the scheduler has placed nothing, a full scan tries every due
+ * task on every node. If a task fits, there must be a reason to keep the room free: a reservation,
+ * a claimant (see below), or a quarantined task that needs an empty node.
+ */
+
 import { excludesNode, isPaced, isPausedFor } from '../../../src/cluster/queries/avoid.js';
 import {
   addUsage,
@@ -32,18 +38,20 @@ interface Claimant {
 function listClaimants(state: ClusterState, due: readonly Task[], node: NodeEntry): Claimant[] {
   const replicas = [...state.services.byId.values()]
     .filter(({ places }) => places?.some(({ awaited, nodeId }) => awaited && nodeId !== node.id))
-    .map((each) => ({
-      name: each.id,
-      spec: toInstanceSpec(each, getVersion(each)),
+    .map((service) => ({
+      name: service.id,
+      spec: toInstanceSpec(service, getVersion(service)),
       maxMs: MAX_OFFER_MS,
     }));
+
   const writers = due
     .filter(({ options }) =>
       options.volumes.some(({ name }) => state.volumes.byName.get(name)?.state !== 'created'),
     )
     .map((spec) => ({ name: spec.id, spec, maxMs: MAX_NEW_VOLUME_MS }));
+
   return [...replicas, ...writers]
-    .map((each) => ({ ...each, spec: withOptions(each.spec, { volumes: NO_VOLUMES }) }))
+    .map((claimant) => ({ ...claimant, spec: withOptions(claimant.spec, { volumes: NO_VOLUMES }) }))
     .filter(({ spec }) => canPlace(node, spec));
 }
 
@@ -104,9 +112,11 @@ export function checkNothingCanStart(scheduler: Scheduler, nowMs = scheduler.sta
     )
       fail('no capacity idles', `node ${indexed.node.id} is reserved in vain for ${spec.id}`);
   }
+
   // Time takes effect with the next tick.
   const pending = [...state.tasks.values()].filter(({ status }) => status.state === 'pending');
   const due = pending.filter((task) => findStartBlocker(state, task, state.nowMs) === null);
+
   const before = idleSince.get(scheduler);
   const idle = new Map<string, number>();
   idleSince.set(scheduler, idle);
@@ -115,11 +125,13 @@ export function checkNothingCanStart(scheduler: Scheduler, nowMs = scheduler.sta
     const key = [node.id, ...node.assigned.keys(), ...claimants.map(({ name }) => name)].join();
     const since = before?.get(key) ?? nowMs;
     idle.set(key, since);
+
     const load = copyLoad(node);
     for (const { spec, maxMs } of claimants)
       if (spec !== task && nowMs - since <= maxMs) addUsage(load, spec, 1);
     return !canPlace(node, task, load);
   };
+
   // One node may be emptied for all tasks that must run alone.
   let emptied: NodeEntry | undefined;
   const isEmptied = (node: NodeEntry): boolean => {
@@ -129,6 +141,7 @@ export function checkNothingCanStart(scheduler: Scheduler, nowMs = scheduler.sta
       emptied ??= node;
     return emptied === node;
   };
+
   for (const task of due) {
     if (scheduler.findKeeper(task, nowMs) !== undefined) continue;
     for (const node of state.nodes.values()) {
@@ -142,6 +155,7 @@ export function checkNothingCanStart(scheduler: Scheduler, nowMs = scheduler.sta
         isPausedFor(state, task, node)
       )
         continue;
+
       const reservation = reservations.all.find(({ indexed }) => indexed.node === node);
       const isReserved =
         reservation !== undefined &&
@@ -154,13 +168,14 @@ export function checkNothingCanStart(scheduler: Scheduler, nowMs = scheduler.sta
   }
 }
 
-/** Checks each such pass, and each preemption, of a leader's scheduler from now on. */
+/** Wraps the scheduler's methods, so that all its plans and preemptions are checked from now on. */
 export function watchPasses(
   scheduler: Scheduler,
   stats: { fullScans: number; scansWithReservation: number; preemptions: number },
   onFailure: (error: unknown) => void,
 ): void {
   if (Object.hasOwn(scheduler, 'plan')) return;
+
   const { state, preemptions, inFlight, reservations } = scheduler;
   const checker = new PreemptionChecker(state);
   const check = (run: () => void): void => {
@@ -170,6 +185,7 @@ export function watchPasses(
       onFailure(error);
     }
   };
+
   const planStops = preemptions.plan.bind(preemptions);
   preemptions.plan = (nowMs = state.nowMs) => {
     const isExact = inFlight.isEmpty && reservations.firm.isEmpty;
@@ -178,12 +194,14 @@ export function watchPasses(
     if (lowestPriorities.has(state)) check(() => checker.checkStops(commands, nowMs, isExact));
     return commands;
   };
+
   const prefetch = scheduler.prefetcher.plan.bind(scheduler.prefetcher);
   scheduler.prefetcher.plan = (commands, placed, maxPairs, nowMs) => {
     const pairs = prefetch(commands, placed, maxPairs, nowMs);
     if (pairs.length > 0) check(() => checkPrefetchPlan(scheduler, pairs, nowMs));
     return pairs;
   };
+
   const plan = scheduler.plan.bind(scheduler);
   scheduler.plan = (maxPairs, nowMs = state.nowMs) => {
     const pairs = plan(maxPairs, nowMs);
@@ -191,6 +209,7 @@ export function watchPasses(
       lowestPriorities.set(state, Math.min(priority, lowestPriorities.get(state) ?? priority));
     if (lowestPriorities.has(state))
       check(() => checker.checkPlacements(pairs, nowMs, inFlight.isEmpty));
+
     if (pairs.length > 0 || scheduler.hasMore || !inFlight.isEmpty) return pairs;
     stats.fullScans++;
     if (reservations.all.length > 0) stats.scansWithReservation++;

@@ -22,8 +22,9 @@ interface Seen {
 }
 
 /**
- * Between two instances of a replica no job starts in its room, and without a cause it does not
- * move. Both are derived from the tasks, not from the stored places.
+ * When an instance of a replica ends, no job may take its room before the next instance starts, and
+ * the replica must not move without a cause. The checker derives both from the tasks, not from the
+ * stored places.
  */
 export class PlaceChecker {
   readonly stats = { gaps: 0, returns: 0, returnsToFullNode: 0 };
@@ -38,15 +39,14 @@ export class PlaceChecker {
       const placed = listPlaced(state, id);
       const gaps = this.#findGaps(state, service, placed, last.get(id));
       this.#last.set(id, { service, placed, gaps });
+
       const isEmpty = (service.replicas === 0 || service.isRemoving) && !listLive(state, id).length;
-      if (
-        isEmpty &&
-        service.revision === state.revision &&
-        service.places?.length &&
-        !last.get(id)?.placed.length
-      )
+      const hasJustChanged = service.revision === state.revision;
+      const hadInstances = Boolean(last.get(id)?.placed.length);
+      if (isEmpty && hasJustChanged && service.places?.length && !hadInstances)
         fail(RULE, `${id} has no replicas, but keeps ${JSON.stringify(service.places)}`);
     }
+
     const gaps = [...this.#last.values()].flatMap((each) => each.gaps);
     for (const { id, assigned, used, capacity, stopping } of state.nodes.values())
       for (const name of stopping ? [] : RESOURCES) {
@@ -60,6 +60,7 @@ export class PlaceChecker {
               `${taskId} has taken the ${name} of ${here.map((each) => each.id)} on ${id}`,
             );
       }
+
     this.#epoch = state.epoch;
   }
 
@@ -71,30 +72,35 @@ export class PlaceChecker {
   ): Placed[] {
     const { replicas, isRemoving, update, version, stableVersion } = service;
     if (seen?.service.replicas !== replicas || isRemoving) return [];
-    const isIn = (all: readonly Placed[], { id }: Placed) => all.some((each) => each.id === id);
-    const ended = seen.placed.filter((each) => each.hasServed && !isIn(placed, each));
+
+    const isIn = (all: readonly Placed[], { id }: Placed) =>
+      all.some((instance) => instance.id === id);
+    const ended = seen.placed.filter((instance) => instance.hasServed && !isIn(placed, instance));
     const gaps = [...seen.gaps, ...ended].filter(({ nodeId }) => state.nodes.has(nodeId));
-    for (const each of placed.filter((one) => !isIn(seen.placed, one))) {
-      const index = gaps.findIndex(({ nodeId }) => nodeId === each.nodeId);
-      const node = state.nodes.get(each.nodeId);
+
+    for (const instance of placed.filter((candidate) => !isIn(seen.placed, candidate))) {
+      const index = gaps.findIndex(({ nodeId }) => nodeId === instance.nodeId);
+      const node = state.nodes.get(instance.nodeId);
       if (index >= 0 && node !== undefined) {
         gaps.splice(index, 1);
         this.stats.returns++;
         if (RESOURCES.some((name) => node.used[name] === node.capacity[name]))
           this.stats.returnsToFullNode++;
       } else if (replicas !== null) {
-        if (replicas === 1 && version === stableVersion) checkMove(state, gaps[0], each);
+        if (replicas === 1 && version === stableVersion) checkMove(state, gaps[0], instance);
         // It is unknown which of the replicas has moved.
         return [];
       }
     }
+
     // An instance that a surge has replaced, or that was one too many, leaves no gap.
     const isSurging = update.maxSurge > 0 && version !== stableVersion;
     if (replicas !== null && (isSurging || placed.length + gaps.length > replicas)) return [];
+
     const isOnlyOne = (gap: Placed): boolean =>
-      [...placed, ...gaps].every((each) => each === gap || each.nodeId !== gap.nodeId);
+      [...placed, ...gaps].every((instance) => instance === gap || instance.nodeId !== gap.nodeId);
     const open = replicas === null ? gaps.filter(isOnlyOne) : gaps;
-    this.stats.gaps += open.filter((each) => ended.includes(each)).length;
+    this.stats.gaps += open.filter((instance) => ended.includes(instance)).length;
     return open;
   }
 }
@@ -108,9 +114,9 @@ function checkMove({ nodes, services }: ClusterState, from: Placed | undefined, 
 }
 
 const listPlaced = (state: ClusterState, serviceId: string): Placed[] =>
-  listLive(state, serviceId).flatMap((each) => {
-    const nodeId = each.nodeId as NodeId;
-    const task: Task | undefined = state.nodes.get(nodeId)?.assigned.get(each.id);
-    const hasServed = state.services.instances.get(each.id)?.status?.wasHealthy === true;
-    return task ? { ...each, nodeId, resources: task.options.resources, hasServed } : [];
+  listLive(state, serviceId).flatMap((instance) => {
+    const nodeId = instance.nodeId as NodeId;
+    const task: Task | undefined = state.nodes.get(nodeId)?.assigned.get(instance.id);
+    const hasServed = state.services.instances.get(instance.id)?.status?.wasHealthy === true;
+    return task ? { ...instance, nodeId, resources: task.options.resources, hasServed } : [];
   });

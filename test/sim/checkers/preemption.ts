@@ -47,11 +47,13 @@ export class PreemptionChecker {
   checkStops(commands: readonly CommandOf<'preempt'>[], nowMs: number, isExact: boolean): void {
     const { tasks, nodes } = this.#state;
     this.#update(nowMs);
+
     const stopped: Task[] = [];
     for (const [index, command] of commands.entries()) {
       const task = tasks.get(command.taskId) as TaskEntry;
       const node = nodes.get(command.nodeId) as NodeEntry;
       const victims = command.victims.map(({ taskId }) => node.assigned.get(taskId) as Task);
+
       if (!this.#mayStart(task, node, nowMs)) fail(RULE, `${task.id} is held back`);
       if (this.#isSurge(task)) fail(RULE, `${task.id} is a surge`);
       for (const victim of victims)
@@ -59,6 +61,7 @@ export class PreemptionChecker {
           fail(RULE, `${victim.id} must not be stopped for ${task.id}`);
       stopped.push(...victims);
       if (!isExact) continue;
+
       const earlier = commands
         .slice(0, index)
         .filter(({ nodeId }) => nodeId === node.id)
@@ -67,18 +70,12 @@ export class PreemptionChecker {
         fail(RULE, `${task.id} will not fit on ${node.id}`);
       // Room that is being freed may be meant for other waiting work.
       if (earlier.length > 0 || [...node.assigned.values()].some(isBeingStopped)) continue;
-      for (const spared of victims)
-        if (
-          canPlace(
-            node,
-            task,
-            getLaterLoad(
-              node,
-              victims.filter((each) => each !== spared),
-            ),
-          )
-        )
+
+      for (const spared of victims) {
+        const others = victims.filter((victim) => victim !== spared);
+        if (canPlace(node, task, getLaterLoad(node, others)))
           fail(RULE, `${task.id} does not need the room of ${spared.id}`);
+      }
     }
   }
 
@@ -95,6 +92,7 @@ export class PreemptionChecker {
     }
   }
 
+  /** Records the room that new preemptions owe, and drops the debts that no longer apply. */
   #update(nowMs: number): void {
     const { tasks, nodes } = this.#state;
     for (const victim of tasks.values()) {
@@ -106,6 +104,7 @@ export class PreemptionChecker {
       const node = nodes.get(nodeId as NodeId);
       if (task && node) this.#owed.set(task, { node, session: node.session });
     }
+
     for (const [task, { node, session }] of this.#owed)
       if (
         !this.#mayStart(task, node, nowMs) ||
@@ -127,6 +126,7 @@ export class PreemptionChecker {
 
   #isSurge({ options: { kind, serviceId, pinnedNodeId } }: Task): boolean {
     if (kind !== 'instance') return false;
+
     const { nodes, services } = this.#state;
     const replicas = services.byId.get(serviceId)?.replicas ?? null;
     const running = [...nodes.values()]

@@ -37,7 +37,9 @@ export class PrefetchChecker {
   readonly stats = { assigned: 0, started: 0, handedBack: 0, blocked: 0, lost: 0 };
   /** The prefetched attempts whose start or end the log does not have yet, by epoch. */
   readonly #waiting = new Map<number, TaskId>();
-  /** For each of those that a pause, hold or drain has overtaken: the revision at which it did. */
+  /**
+   * For each waiting attempt that a pause, hold or drain has blocked: the revision of that change.
+   */
   readonly #blockedAt = new Map<number, number>();
   /** The unfinished tasks whose prefetched attempt was lost. */
   readonly #excused = new Set<TaskId>();
@@ -55,6 +57,7 @@ export class PrefetchChecker {
       command.pairs.forEach(({ taskId, nodeId, prefetched }, at) => {
         const epoch = outcome.epochs[at] as number;
         if (!prefetched || epoch === 0) return;
+
         const hasSucceeded = commands.some(
           (each) =>
             each.type === 'report' &&
@@ -68,10 +71,12 @@ export class PrefetchChecker {
           state.tasks.get(taskId) as TaskEntry,
           state.nodes.get(nodeId) as NodeEntry,
         );
+
         this.#waiting.set(epoch, taskId);
         this.stats.assigned++;
       });
     });
+
     for (const [epoch, id] of this.#waiting) this.#follow(state, lookup, epoch, id);
     for (const id of this.#excused) this.#checkLosses(state, lookup, id);
   }
@@ -87,10 +92,12 @@ export class PrefetchChecker {
       }
       return;
     }
+
     this.#waiting.delete(epoch);
     const task = open ?? findTask(state, id, lookup);
     const attempt = task?.status.attempts.find((each) => each.epoch === epoch);
     if (task == null || attempt?.startedAt !== null) return;
+
     if (attempt.outcome === 'lost') {
       this.stats.lost++;
       // EXCUSE(lost-prefetched-task)
@@ -109,9 +116,11 @@ export class PrefetchChecker {
     const task = state.tasks.get(id) ?? findTask(state, id, lookup);
     if (!state.tasks.has(id) || task?.status.retriedAt !== 0) this.#excused.delete(id);
     if (task?.status.retriedAt !== 0) return;
+
     const { lostAttempts, quarantinedUntil, attempts, deadlineMissed, result } = task.status;
     if (quarantinedUntil > 0 && lostAttempts < 3)
       fail(RULE, `${id} is quarantined after ${lostAttempts} losses, of which one was prefetched`);
+
     const last = attempts.at(-1);
     const failedByLoss =
       task.status.state === 'failed' &&
@@ -127,6 +136,7 @@ export class PrefetchChecker {
   /** Called when the main thread of a worker reads an update. */
   hear(heard: Heard, update: AssignmentUpdate, nowMs: number): void {
     if (update.type !== 'change' && update.type !== 'set') return;
+
     heard.revision = update.revision;
     for (const { epoch } of update.stop) heard.stopped.add(epoch);
     for (const { epoch, prefetched } of update.type === 'set' ? update.assignments : update.start)
@@ -138,6 +148,7 @@ export class PrefetchChecker {
     const arrivedAt = heard.arrivedAt.get(epoch);
     if (arrivedAt === undefined) return;
     this.stats.started++;
+
     const subject = `the prefetched ${taskId} starts`;
     if (freeSlots < 1) fail(RULE, `${subject} although its worker has no free slot`);
     if (nowMs - arrivedAt > MAX_WAIT_MS + 1)
@@ -177,6 +188,7 @@ function checkAssigned(state: ClusterState, task: TaskEntry, node: NodeEntry): v
       ({ work, reviewAt }) => reviewAt > 0 && work.endsWith((task.run as { name: string }).name),
     ),
   };
+
   for (const [fault, isTrue] of Object.entries(faults))
     if (isTrue) fail(RULE, `${task.id} is prefetched on ${node.id}, but ${fault}`);
 }
@@ -203,6 +215,7 @@ export function checkPrefetchPlan(
     if (change !== null) addLoad(load, change);
     return load;
   };
+
   const left = [...state.tasks.values()].filter(
     (task) =>
       task.status.state === 'pending' &&
@@ -211,10 +224,12 @@ export function checkPrefetchPlan(
       !inFlight.assigns(task) &&
       !pairs.some(({ taskId }) => taskId === task.id),
   );
+
   for (const { taskId, nodeId } of pairs) {
     // A task that is submitted in the same batch is not in the state yet.
     const task = state.tasks.get(taskId);
     if (task === undefined) continue;
+
     for (const node of state.nodes.values())
       if (
         scheduler.isConnected(node.id) &&
@@ -223,6 +238,7 @@ export function checkPrefetchPlan(
         listReservedCapacity(node, reservations, nowMs).length === 0
       )
         fail(RULE, `${taskId} is prefetched, although ${node.id} has a free slot for it`);
+
     const node = state.nodes.get(nodeId) as NodeEntry;
     const withoutSlots = getLoad(node);
     withoutSlots.used.slots = 0;

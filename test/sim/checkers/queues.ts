@@ -44,8 +44,10 @@ export class QueueChecker {
   event({ kind, action, id, before, after }: Event): void {
     if (action === 'upsertQueue') this.#configure(id, this.#upcoming.shift() as QueuePatch);
     if (action === 'resetQueue') this.#configure(id, {});
+
     const spec = this.#specs.get(id);
     if (kind !== 'task' || spec === undefined || before === after || after === 'running') return;
+
     for (const group of [null, spec.own.group]) {
       const account = this.#getAccount(queueOf(spec), group);
       account.active.delete(id);
@@ -59,22 +61,26 @@ export class QueueChecker {
     const settings = this.#settings.get(queueOf(spec));
     const { concurrency, rateLimit } = getLimits(settings, group);
     const subject = `${spec.id} starts in ${queueOf(spec)}, group ${group},`;
+
     if (group !== null && settings?.ordered === true) {
       const [first] = [...active, ...unfinished];
       if (first !== spec.id) fail('order', `${subject} before ${first} has finished`);
       if (unfinished.size > 1) this.stats.ordered++;
     }
+
     active.add(spec.id);
     if (active.size > (concurrency ?? active.size))
       fail('limits', `${subject} as one of ${active.size}; the concurrency is ${concurrency}`);
     if (active.size === concurrency) this.stats.atConcurrency++;
+
     if (rateLimit == null) return;
     const { max, per, burst } = rateLimit;
     starts.push(this.#nowMs);
     starts.forEach((at, index) => {
-      const [count, ms] = [starts.length - index, this.#nowMs - at];
-      const spare =
-        (burst === null ? max * (1 + Math.floor(ms / per)) : burst + (ms * max) / per) - count;
+      const count = starts.length - index;
+      const ms = this.#nowMs - at;
+      const allowed = burst === null ? max * (1 + Math.floor(ms / per)) : burst + (ms * max) / per;
+      const spare = allowed - count;
       if (spare < -1e-6)
         fail('limits', `${subject} as one of ${count} in ${ms} ms: ${JSON.stringify(rateLimit)}`);
       if (spare < 1 && count > 1) this.stats.atRate++;

@@ -106,6 +106,7 @@ export class RaftChecker {
     // an earlier one appended.
     const view = disk.issued?.clone();
     if (view === undefined) fail('storage port', `manager ${id} writes before its disk is open`);
+
     for (const order of batch.writes) {
       const next = order.hardState;
       const { term, vote } = view.hardState;
@@ -117,6 +118,7 @@ export class RaftChecker {
             `manager ${id} changes its vote in term ${term} from ${vote} to ${next.vote}`,
           );
       }
+
       if (order.snapshot !== null) {
         const known = this.committed[order.snapshot.index - 1];
         if (known === undefined)
@@ -130,6 +132,7 @@ export class RaftChecker {
             `manager ${id} installs a snapshot of term ${order.snapshot.term} at ${order.snapshot.index}, where term ${known.term} was committed`,
           );
       }
+
       if (order.truncateFrom !== null && order.truncateFrom <= view.lastIndex) {
         this.stats.truncations++;
         // The manager's commit index may be ahead of this order, so check that no committed entry
@@ -146,6 +149,7 @@ export class RaftChecker {
             `manager ${id} truncates its log from ${order.truncateFrom}, which removes a committed entry`,
           );
       }
+
       view.put({ writes: [{ ...order, entries: [] }], state: [], applied: null, compact: null });
       for (const entry of order.entries) {
         const mark = getMark(entry);
@@ -154,6 +158,7 @@ export class RaftChecker {
             'term',
             `manager ${id} writes entry ${mark.index} of term ${mark.term} while its durable term is ${view.hardState.term}`,
           );
+
         const before = view.lastTerm;
         const key = `${mark.index}:${mark.term}`;
         const seen = this.#entries.get(key);
@@ -174,6 +179,7 @@ export class RaftChecker {
             'log matching',
             `entry ${mark.index} of term ${mark.term} follows term ${before} on manager ${id}, and term ${seen.before} elsewhere`,
           );
+
         view.put({
           writes: [
             {
@@ -198,15 +204,16 @@ export class RaftChecker {
     const disk = member.disk.durable;
     if (disk === null)
       fail('durability', `manager ${message.from} sends a message before its disk is open`);
+
     const { term, vote, repair } = disk.hardState;
-    if (
-      repair != null &&
-      (message.type === 'voteRequest' || (message.type === 'voteResponse' && message.granted))
-    )
+    const isVoting =
+      message.type === 'voteRequest' || (message.type === 'voteResponse' && message.granted);
+    if (repair != null && isVoting)
       fail(
         'repair',
         `manager ${message.from} takes part in the election of term ${message.term}, but its disk may have lost acknowledged entries up to ${repair.index}`,
       );
+
     switch (message.type) {
       case 'voteResponse':
         if (message.granted && (term !== message.term || vote !== message.to))
@@ -242,53 +249,61 @@ export class RaftChecker {
   }
 
   /** Called after every event of a manager. */
-  observe(id: number, now: Observed): void {
+  observe(id: number, observed: Observed): void {
     const member = this.#member(id);
-    if (now.term < member.term)
-      fail('term', `manager ${id} goes back from term ${member.term} to ${now.term}`);
-    member.term = now.term;
-    if (now.role === 'leader' && member.ledTerm !== now.term) this.#leads(member, now);
-    if (now.commit < member.commit)
+    if (observed.term < member.term)
+      fail('term', `manager ${id} goes back from term ${member.term} to ${observed.term}`);
+    member.term = observed.term;
+
+    if (observed.role === 'leader' && member.ledTerm !== observed.term)
+      this.#checkNewLeader(member, observed);
+    if (observed.commit < member.commit)
       fail(
         'commit',
-        `manager ${id} lowers its commit index from ${member.commit} to ${now.commit}`,
+        `manager ${id} lowers its commit index from ${member.commit} to ${observed.commit}`,
       );
-    if (now.commit > member.commit) this.#commits(member, now.commit);
-    if (now.applied > member.applied) this.#applies(member, now);
-    if (now.revision < member.revision)
-      fail('apply', `manager ${id} goes back from revision ${member.revision} to ${now.revision}`);
-    if (now.revision > now.commit)
+    if (observed.commit > member.commit) this.#checkCommit(member, observed.commit);
+    if (observed.applied > member.applied) this.#checkApplied(member, observed);
+
+    if (observed.revision < member.revision)
       fail(
         'apply',
-        `manager ${id} has reached revision ${now.revision}, but its commit index is only ${now.commit}`,
+        `manager ${id} goes back from revision ${member.revision} to ${observed.revision}`,
       );
-    member.revision = now.revision;
+    if (observed.revision > observed.commit)
+      fail(
+        'apply',
+        `manager ${id} has reached revision ${observed.revision}, but its commit index is only ${observed.commit}`,
+      );
+    member.revision = observed.revision;
   }
 
-  #leads(member: Member, now: Observed): void {
-    const before = this.#leaders.get(now.term);
+  #checkNewLeader(member: Member, observed: Observed): void {
+    const before = this.#leaders.get(observed.term);
     if (before !== undefined)
       fail(
         'election safety',
-        `managers ${before.id} (boot ${before.boot}) and ${member.id} (boot ${member.boot}) both lead term ${now.term}`,
+        `managers ${before.id} (boot ${before.boot}) and ${member.id} (boot ${member.boot}) both lead term ${observed.term}`,
       );
-    this.#leaders.set(now.term, { id: member.id, boot: member.boot });
-    member.ledTerm = now.term;
+
+    this.#leaders.set(observed.term, { id: member.id, boot: member.boot });
+    member.ledTerm = observed.term;
     this.stats.elections++;
     if (this.#lastLeader !== member.id) this.stats.leaderChanges++;
     this.#lastLeader = member.id;
+
     const disk = member.disk.durable;
     // Applies only to entries committed in earlier terms: a paused candidate may win an old term
     // long after a newer one began.
     let promised = this.committed.length;
-    while (promised > 0 && (this.#committedIn[promised - 1] as number) >= now.term) promised--;
-    if (now.lastIndex < promised)
+    while (promised > 0 && (this.#committedIn[promised - 1] as number) >= observed.term) promised--;
+    if (observed.lastIndex < promised)
       fail(
         'leader completeness',
-        `manager ${member.id} leads term ${now.term} with a log that ends at ${now.lastIndex}; up to ${promised} was committed in earlier terms`,
+        `manager ${member.id} leads term ${observed.term} with a log that ends at ${observed.lastIndex}; up to ${promised} was committed in earlier terms`,
       );
     if (disk !== null)
-      this.#agrees(
+      this.#checkAgreement(
         member,
         disk.base.index + 1,
         Math.min(promised, disk.lastIndex),
@@ -296,14 +311,15 @@ export class RaftChecker {
       );
   }
 
-  #commits(member: Member, commit: number): void {
+  #checkCommit(member: Member, commit: number): void {
     for (let index = this.committed.length + 1; index <= commit; index++) {
-      const mark = this.#onQuorum(index);
+      const mark = this.#findOnQuorum(index);
       if (mark === null)
         fail(
           'commit',
           `manager ${member.id} commits ${index}, which no quorum of disks holds: ${this.#describe(index)}`,
         );
+
       this.committed.push(mark as Mark);
       this.#configure(mark as Mark);
       this.#committedIn.push(member.term);
@@ -317,31 +333,31 @@ export class RaftChecker {
    * Compares only applied entries with the disk: a commit may be known before the write that
    * truncates an old tail is issued.
    */
-  #applies(member: Member, now: Observed): void {
+  #checkApplied(member: Member, observed: Observed): void {
     const disk = member.disk.durable;
-    if (now.applied > now.commit)
+    if (observed.applied > observed.commit)
       fail(
         'apply',
-        `manager ${member.id} has applied entry ${now.applied}, but its commit index is only ${now.commit}`,
+        `manager ${member.id} has applied entry ${observed.applied}, but its commit index is only ${observed.commit}`,
       );
     if (disk !== null) {
       // A leader does not wait for its own disk.
-      if (now.applied > disk.lastIndex && member.ledTerm !== now.term)
+      if (observed.applied > disk.lastIndex && member.ledTerm !== observed.term)
         fail(
           'apply',
-          `manager ${member.id} applied ${now.applied}; its disk ends at ${disk.lastIndex}`,
+          `manager ${member.id} applied ${observed.applied}; its disk ends at ${disk.lastIndex}`,
         );
-      this.#agrees(
+      this.#checkAgreement(
         member,
         Math.max(member.applied, disk.base.index) + 1,
-        now.applied,
+        observed.applied,
         'state machine safety',
       );
     }
-    member.applied = now.applied;
+    member.applied = observed.applied;
   }
 
-  #agrees(member: Member, from: number, to: number, checker: string): void {
+  #checkAgreement(member: Member, from: number, to: number, checker: string): void {
     for (let index = from; index <= to; index++) {
       const own = member.disk.durable?.at(index);
       const decided = this.committed[index - 1];
@@ -362,14 +378,17 @@ export class RaftChecker {
       if (appended.index <= index) this.#appended.delete(key);
   }
 
-  #onQuorum(index: number): Mark | null {
+  /** The entry at `index` that a quorum of disks holds, or null. */
+  #findOnQuorum(index: number): Mark | null {
     for (const candidate of this.#members.values()) {
       const mark = candidate.disk.durable?.at(index);
       if (mark === undefined) continue;
+
       const holders: ServerId[] = [];
       for (const { id, disk } of this.#members.values())
         if (disk.durable?.holds(mark) === true || disk.lost.some((view) => view.holds(mark)))
           holders.push(id as ServerId);
+
       const inForce = [
         // Once a joint configuration is committed, its new voters suffice (Raft paper, section 6).
         // The entry that says so is in effect on the leader before any disk has it.

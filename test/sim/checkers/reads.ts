@@ -28,6 +28,7 @@ export class ReadChecker {
       versions = [];
       this.#versions.set(id, versions);
     }
+
     const version = {
       revision,
       text: view === null ? null : getText(view),
@@ -56,18 +57,15 @@ export class ReadChecker {
     const versions = this.#versions.get(id) ?? [];
     let newest: Version | null = null;
     for (const version of versions) if (version.revision <= committedAtStart) newest = version;
+
     if (view === null) {
       this.stats.notFound++;
       if (newest === null || newest.text === null) return;
-      if (
-        versions.some(
-          (version) =>
-            version.text === null &&
-            version.revision > committedAtStart &&
-            version.revision <= committedAtEnd,
-        )
-      )
-        return;
+      const wasRemovedMeanwhile = versions.some(
+        ({ text, revision }) =>
+          text === null && revision > committedAtStart && revision <= committedAtEnd,
+      );
+      if (wasRemovedMeanwhile) return;
       fail(
         'linearizable reads',
         `${who} did not find ${id}, but it was ${newest.state} at revision ${newest.revision}, and the commit index was ${committedAtStart} when the read began`,
@@ -78,6 +76,7 @@ export class ReadChecker {
           'linearizable reads',
           `${who} saw ${id} at revision ${view.revision}, but the commit index was only ${committedAtEnd}`,
         );
+
       const seen = versions.find((version) => version.revision === view.revision);
       if (seen === undefined || seen.text === null)
         fail(
@@ -122,6 +121,7 @@ export class ReadChecker {
     const ids = new Set(views.map(({ id }) => id));
     if (ids.size !== views.length)
       fail('linearizable reads', `${who} got a list that holds a task twice`);
+
     for (const [id, versions] of this.#versions) {
       let newest: Version | null = null;
       for (const version of versions)

@@ -55,20 +55,24 @@ export class RolloutChecker {
     if (commands.some(({ type }) => type === 'deleteVolume'))
       for (const { id, state: phase } of state.volumes.byKey.values())
         if (phase === 'deleting') this.#deletedVolumes.add(id);
+
     const last = this.#last;
     this.#last = new Map();
     for (const command of commands)
       if (command.type === 'registerNode' && command.stopping)
         this.#stoppingNodes.add(command.nodeId);
+
     for (const [id, service] of state.services.byId) {
       const after = { service, live: listLive(state, id) };
       this.#last.set(id, after);
       checkDiscovery(state, after);
+
       const before = last.get(id);
       if (before === undefined || before.service.isRemoving) this.#ran.set(id, new Map());
       if (id === WRITER && (before === undefined || service.isRemoving))
         this.#data = { nodeId: null, versions: new Set() };
       if (before === undefined || service.isRemoving) continue;
+
       const stops = commands.flatMap((command) =>
         command.type === 'reconcileService' && command.id === id ? command.change.stop : [],
       );
@@ -84,9 +88,11 @@ export class RolloutChecker {
             command.type.endsWith('Service') &&
             (command as { id: string }).id === id,
       );
+
       const change = { state, commands, before, after, stopped, requests };
       this.#checkSilence(change);
       this.#checkRollback(change);
+
       // Otherwise it is unknown which definition applied to the change.
       if (requests.length > 0 || before.service.version !== service.version) continue;
       if (asRunning(before.service).version !== asRunning(service).version) continue;
@@ -95,6 +101,7 @@ export class RolloutChecker {
       this.#checkUnhealthy(running);
       this.#checkHopeless(running);
     }
+
     this.#stoppingNodes = new Set(
       [...state.nodes.values()].filter((node) => node.stopping).map(({ id }) => id),
     );
@@ -109,6 +116,7 @@ export class RolloutChecker {
       );
       if (only?.type !== 'loseNode' || only.endsInstances || more.length > 0) continue;
       if (this.#stoppingNodes.has(only.nodeId)) continue;
+
       this.stats.silent++;
       if (!after.live.some(({ id }) => id === old.id))
         fail('serving instances stay', `${old.id} has ended only because its node is silent`);
@@ -119,8 +127,9 @@ export class RolloutChecker {
   #checkGivenUp({ state, before, after: { service, live }, stopped }: Change): void {
     const silent = stopped.find(({ isSilent }) => isSilent);
     if (silent === undefined) return;
+
     const left = before.live.filter(
-      (each) => !stopped.includes(each) && !each.isStopping && each.isOnLeavingNode,
+      (instance) => !stopped.includes(instance) && !instance.isStopping && instance.isOnLeavingNode,
     );
     // A replacement may have failed between the plan and the change.
     const hasJustFailed =
@@ -134,14 +143,17 @@ export class RolloutChecker {
   /** Rule 2: without a replacement, unhealthy instances are stopped late, and one at a time. */
   #checkUnhealthy({ state, before, after: { service, live }, stopped }: Change): void {
     if (before.live.some(({ unhealthySince }) => unhealthySince !== null)) this.stats.unhealthy++;
+
     const killed = stopped.filter(
       ({ id, unhealthySince }) =>
         unhealthySince !== null && state.services.instances.get(id)?.failure,
     );
     const [first] = killed;
     if (first === undefined) return;
+
     if (killed.length > 1)
       fail('failed checks', `${killed.map(({ id }) => id)} are killed at once`);
+
     const left = live.filter(({ isStopping }) => !isStopping).length;
     if (left >= (service.replicas ?? Number.POSITIVE_INFINITY)) return;
     if (state.nowMs - (first.unhealthySince as number) < service.update.healthyDeadline)
@@ -152,11 +164,13 @@ export class RolloutChecker {
   /** Rule 3: nothing is stopped for a version that fits nowhere. */
   #checkHopeless({ before, after: { service, live }, stopped }: Change): void {
     if (!isHuge(service)) return;
-    const victim = stopped.find((each) => each.isHealthy && !each.isOnLeavingNode);
+    const victim = stopped.find((instance) => instance.isHealthy && !instance.isOnLeavingNode);
     if (countHealthy(live) > 0) this.stats.hopeless++;
     if (victim === undefined) return;
+
     const others = before.live.filter(
-      (each) => each !== victim && (service.replicas !== null || each.nodeId === victim.nodeId),
+      (instance) =>
+        instance !== victim && (service.replicas !== null || instance.nodeId === victim.nodeId),
     );
     if (others.length < (service.replicas ?? 1))
       fail('hopeless updates', `${victim.id} is stopped for a version that fits nowhere`);
@@ -169,17 +183,21 @@ export class RolloutChecker {
     const target = ran.get(version);
     const isAutomatic = requests.length === 0;
     const isManual = requests.length === 1 && requests[0]?.type === 'rollbackService';
+
     if (version !== before.service.version && target !== undefined && (isAutomatic || isManual)) {
       if (!isDeepStrictEqual(getDefinition(service), getDefinition(target)))
         fail('rollbacks', `${id} has returned to version ${version} without its settings`);
+
       const kept = isAutomatic && target.replicas ? 0 : before.service.replicas;
       const expected = replicas && Math.max(target.replicas ?? 0, kept ?? 0);
       if (replicas !== expected)
         fail('rollbacks', `${id} has ${replicas} replicas after a rollback, not ${expected}`);
+
       const newer = [...this.#data.versions].filter((each) => each !== version);
       if (id === WRITER && isAutomatic && newer.length > 0)
         fail('one writer', `${id} is rolled back to version ${version}, although ${newer} has run`);
     }
+
     // What a mixed batch has done to the counts of earlier versions is unknown.
     const [request] = requests;
     const isScale =
@@ -190,6 +208,7 @@ export class RolloutChecker {
     if (requests.length > 1) ran.clear();
     else if (isScale) for (const [number, each] of ran) ran.set(number, { ...each, replicas });
     ran.set(version, service);
+
     const isSettled = ['complete', 'rolledBack'].includes(service.rollout.state);
     if (id === WRITER && isSettled) this.#data.versions.clear();
   }
@@ -209,9 +228,11 @@ export class RolloutChecker {
   writerStarted(id: string, version: number, nodeId: string, running: number): void {
     this.stats.writerStarts++;
     if (running > 0) fail('one writer', `${id} starts on ${nodeId} beside another writer`);
+
     const snapshot = this.#last.get(WRITER);
     if (!snapshot?.live.some((each) => each.id === id && !each.isStopping)) return;
     if (snapshot.service.isRemoving) return;
+
     this.#data.nodeId ??= nodeId;
     if (version !== snapshot.service.stableVersion) this.#data.versions.add(version);
     if (this.#data.nodeId !== nodeId)
@@ -224,7 +245,10 @@ function checkDiscovery(state: ClusterState, { service, live }: Snapshot): void 
   const healthy = live.filter(({ isHealthy }) => isHealthy);
   const expected = healthy.length > 0 ? healthy : live.filter(({ isSilent }) => isSilent);
   const listed = selectListed(state, observeAll(state, service.id));
-  const [a, b] = [listed.map(({ instance }) => instance.id), expected.map(({ id }) => id)];
-  if (!isDeepStrictEqual(a.sort(), b.sort()))
-    fail('discovery', `${service.id} lists [${a}], not [${b}]`);
+  const [listedIds, expectedIds] = [
+    listed.map(({ instance }) => instance.id),
+    expected.map(({ id }) => id),
+  ];
+  if (!isDeepStrictEqual(listedIds.sort(), expectedIds.sort()))
+    fail('discovery', `${service.id} lists [${listedIds}], not [${expectedIds}]`);
 }

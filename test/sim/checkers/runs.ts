@@ -35,11 +35,13 @@ export class RunChecker {
         'an epoch runs once',
         `${nodeId} starts epoch ${epoch} of ${taskId}, which ${before.nodeId} started at ${before.startedAt.toFixed(0)} ms`,
       );
+
     const node = `${taskId} on ${nodeId}`;
     const newest = this.#newest.get(node) ?? 0;
     if (epoch < newest)
       fail('epochs only grow', `${nodeId} starts epoch ${epoch} of ${taskId} after ${newest}`);
     this.#newest.set(node, epoch);
+
     for (const other of this.#running) if (other.taskId === taskId) this.stats.overlaps++;
     for (const other of this.#running) {
       const shared =
@@ -50,6 +52,7 @@ export class RunChecker {
           `${nodeId} gives gpu ${shared} to epoch ${epoch} of ${taskId} while epoch ${other.epoch} of ${other.taskId} still holds it`,
         );
     }
+
     this.stats.gpus += gpus.length;
     const run: Run = { taskId, epoch, nodeId, gpus, startedAt: nowMs, over: null, value: null };
     this.stats.runs++;
@@ -86,6 +89,7 @@ export class RunChecker {
         'one completion',
         `${view.id} succeeded under epoch ${view.epoch}, which ${run === undefined ? 'never ran' : `did not return (${run.over})`}`,
       );
+
     const reported = JSON.stringify(view.result?.value ?? null);
     if (reported !== run.value)
       fail(

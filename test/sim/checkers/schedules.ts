@@ -103,28 +103,32 @@ export class ScheduleChecker {
   ): void {
     const { everyMs, catchUp } = account;
     const due = runs.map(({ dueAt }) => dueAt);
-    const all: number[] = [];
-    for (let each = account.nextDueAt; each < (nextDueAt as number); each += everyMs)
-      all.push(each);
+    const dueTimes: number[] = [];
+    for (let dueTime = account.nextDueAt; dueTime < (nextDueAt as number); dueTime += everyMs)
+      dueTimes.push(dueTime);
+
     // These are the due times before the next one, regardless of the leader's clock.
-    if (nextDueAt !== account.nextDueAt + all.length * everyMs)
+    if (nextDueAt !== account.nextDueAt + dueTimes.length * everyMs)
       fail(
         CHECK,
         `block ${index} sets the next run of ${id} to ${nextDueAt}, which is not a due time after ${account.nextDueAt}`,
       );
-    const wanted = catchUp === 'latest' ? all.slice(-1) : all.slice(0, all.length - missedRuns);
+
+    const wanted =
+      catchUp === 'latest' ? dueTimes.slice(-1) : dueTimes.slice(0, dueTimes.length - missedRuns);
     if (due.join() !== wanted.join())
       fail(
         CHECK,
         `block ${index} runs ${id} for the due times ${due.join()}; expected ${wanted.join()}`,
       );
-    if (due.length + missedRuns !== all.length)
+    if (due.length + missedRuns !== dueTimes.length)
       fail(CHECK, `block ${index} drops due times of ${id} without counting them`);
-    if ((all.at(-1) ?? 0) > atMs)
-      fail(CHECK, `block ${index} runs ${id} at ${atMs}, before its due time ${all.at(-1)}`);
+    if ((dueTimes.at(-1) ?? 0) > atMs)
+      fail(CHECK, `block ${index} runs ${id} at ${atMs}, before its due time ${dueTimes.at(-1)}`);
+
     this.stats.runs += due.length;
     this.stats.missedRuns += missedRuns;
-    if (all.length > 1) this.stats.madeUpFor++;
+    if (dueTimes.length > 1) this.stats.madeUpFor++;
     account.nextDueAt = nextDueAt as number;
     account.hasBacklog = due.length > 1 && account.nextDueAt <= atMs;
     account.progressIndex = index;

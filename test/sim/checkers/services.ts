@@ -26,6 +26,7 @@ export function listLive({ tasks, nodes, services }: ClusterState, serviceId: st
   return [...services.instancesOf(serviceId).values()].flatMap(({ id, version, ...instance }) => {
     const task = tasks.get(id);
     if (task === undefined) return [];
+
     const nodeId = task.status.nodeId ?? instance.nodeId;
     const node = nodeId === null ? undefined : nodes.get(nodeId);
     const isStopping =
@@ -34,6 +35,7 @@ export function listLive({ tasks, nodes, services }: ClusterState, serviceId: st
     const status =
       isRunning && instance.status?.epoch === task.status.epoch ? instance.status : null;
     const isLost = node?.state === 'lost';
+
     return {
       id,
       version,
@@ -82,10 +84,12 @@ export class ServiceChecker {
       this.#last.set(id, { service, live });
       if (live.length > 1 && live.some(({ isExclusive }) => isExclusive))
         fail('maxSurge', `an exclusive instance is not alone: ${JSON.stringify(live)}`);
+
       const before = last.get(id);
       if (before === undefined) continue;
       if (service.rollout.state === 'rolledBack' && before.service.rollout.state === 'rollingBack')
         this.stats.rollbacks++;
+
       // It is unknown which limits applied to the change.
       if (getLimits(before.service) !== getLimits(service)) continue;
       const stopped = commands.flatMap((command) =>
@@ -105,6 +109,7 @@ export class ServiceChecker {
     // Instances of the old version may keep the number that it had.
     if (!started.some((each) => each.version === version)) return;
     this.stats.starts += started.length;
+
     const counted = after.filter(
       (each) =>
         !each.isOnLeavingNode && !before.some((old) => old.id === each.id && old.isOnLeavingNode),
@@ -112,6 +117,7 @@ export class ServiceChecker {
     const isBeside = (each: Live): boolean =>
       counted.some((other) => other !== each && other.nodeId === each.nodeId);
     if (replicas === null && !started.some(isBeside)) return;
+
     const surge = counted.length - (replicas ?? new Set(counted.map((each) => each.nodeId)).size);
     if (surge > update.maxSurge)
       fail('maxSurge', `${id} has ${surge} extra instances, and may have ${update.maxSurge}`);
@@ -129,6 +135,7 @@ export class ServiceChecker {
     this.stats.stops += stopped.length;
     if (stopped.length === 0 || isRemoving || getVersion(service).template.task.exclusive) return;
     if (stopped.some(({ isExclusive }) => isExclusive)) return;
+
     // What failed in the same batch may have done so after the change.
     const left = [...before, ...after].filter((each) => each.isHealthy && !stopped.includes(each));
     const unavailable =
@@ -138,6 +145,7 @@ export class ServiceChecker {
               !isOnLeavingNode && !left.some((each) => each.nodeId === nodeId),
           ).length
         : replicas - new Set(left.map((each) => each.id)).size;
+
     // A rollback without room may stop one instance, as the update did.
     const isRollback = stopped.every(({ version }) => version > service.version);
     if (unavailable > Math.max(update.maxUnavailable, Number(isRollback)))

@@ -17,6 +17,7 @@ export function checkState(
   const { revision } = replica.state;
   const expected = oracle.digestsAt(revision);
   if (expected === undefined || revision === 0) return;
+
   stats.stateDigests++;
   const own = digestOfState(replica.state);
   if (own !== expected.live)
@@ -38,6 +39,7 @@ export async function checkDisk(
   const applied = storage.recovered.applied.index;
   const expected = oracle.digestsAt(applied);
   if (expected === undefined) return;
+
   const digest = new DiskDigest();
   // Scan in reverse, so that the meta record comes before the records of finished tasks.
   for await (const [key, value] of storage.scanState({
@@ -49,6 +51,7 @@ export async function checkDisk(
     digest.add(key, value);
     if (key === EVENT_LOG_KEY) digest.addExpired(value, oracle);
   }
+
   stats.diskDigests++;
   if (digest.text !== expected.all)
     fail(
@@ -76,6 +79,7 @@ export class DigestChecker {
           `${endpoint} has the digest ${JSON.stringify(digest)}, another manager ${JSON.stringify(first)}`,
         );
     }
+
     if (verifier.divergence !== null || verifier.hasMismatch)
       fail(
         'replicas agree',

@@ -53,6 +53,7 @@ export class StepChecker {
           if (outcome.verdicts[index] === 'accepted') this.#accept(item, entry);
           else this.stats.stale++;
     }
+
     this.#open = new Map();
     for (const task of reader.state.tasks.values()) {
       if (task.status.state !== 'pending') this.#open.set(task.id, task.status.epoch);
@@ -65,6 +66,7 @@ export class StepChecker {
     const key = `${taskId} ${name}`;
     if (this.#open.get(taskId) !== epoch)
       fail('a stale attempt writes nothing', `${kind} ${key} is accepted from epoch ${epoch}`);
+
     this.#accepted.add(`${kind} ${key}`);
     if (kind !== 'step' || this.#stored.has(key)) return;
     this.#stored.set(key, epoch);
@@ -79,10 +81,12 @@ export class StepChecker {
       const key = `${id} ${name}`;
       // Managers copy the input of `continueAsNew` to index 0, and note that a backoff is held.
       if ((index === 0 || ref !== undefined) && kind === 'note' && name === '') continue;
+
       if (kind === 'children') this.stats.children++;
       if (APPENDED_KINDS.some((each) => each === kind) && !this.#accepted.has(`${kind} ${key}`))
         fail('a stale attempt writes nothing', `${key} is stored, but was never accepted`);
       if (kind !== 'step') continue;
+
       const step = `${history.id} ${name}`;
       if (this.#appended.has(step)) fail('a step is stored once', `${key} has a second entry`);
       this.#appended.add(step);
@@ -103,6 +107,7 @@ export class StepChecker {
           : !tasks.has(workflowId) && !reopensChildren
       )
         fail(CHECK, `${id} waits past the end of ${kind} ${name}`);
+
     if (suspension === null || closing !== null) return;
     if (state !== 'pending') fail(CHECK, `${id} is suspended, and ${state}`);
     if (suspension.until > nowMs && waits.length === 0) fail(CHECK, `${id} waits for nothing`);

@@ -131,6 +131,7 @@ export class TaskOptionsChecker {
       this.#checkKeyHolder(outcome.holder, outcome.key, id, index);
     if (outcome.code === 'existing' && outcome.taskId !== id)
       this.#checkKeyHolder(outcome.taskId, unique?.key ?? '', id, index);
+
     if (outcome.code === 'deadlineExceeded') {
       const soonestMs = Math.max(this.#atMs, spec.own.runAt, this.#atMs + spec.own.delay);
       if (spec.own[outcome.deadline] === 0 || spec.own[outcome.deadline] > soonestMs)
@@ -157,6 +158,7 @@ export class TaskOptionsChecker {
     };
     this.#tasks.set(id, task);
     if (unique === null) return;
+
     const kept = this.#heldKeys.get(unique.key);
     if (kept !== undefined && kept.untilMs > this.#atMs && /reject|ignore/.test(unique.onConflict))
       fail(
@@ -199,10 +201,8 @@ export class TaskOptionsChecker {
   #checkKeyHolder(holder: string, key: string, id: string, index: number): void {
     const task = this.#tasks.get(holder);
     const kept = this.#heldKeys.get(key);
-    if (
-      task?.spec.own.unique?.key !== key ||
-      !(task.alive || (kept?.id === holder && kept.untilMs > this.#atMs))
-    )
+    const isKeptAfterEnd = kept?.id === holder && kept.untilMs > this.#atMs;
+    if (task?.spec.own.unique?.key !== key || !(task.alive || isKeptAfterEnd))
       fail(
         'unique',
         `block ${index} rejects ${id} because of ${holder}, which does not hold the unique key ${key}`,
@@ -213,6 +213,7 @@ export class TaskOptionsChecker {
   #assigned(id: string, index: number): void {
     const task = this.#tasks.get(id);
     if (task === undefined) return;
+
     const { spec, submittedAt, begun } = task;
     const { runAt, delay, startDeadline, deadline, unique } = spec.own;
     const soonestMs = Math.max(runAt, delay === 0 ? 0 : submittedAt + delay);
@@ -222,6 +223,7 @@ export class TaskOptionsChecker {
         'delays',
         `block ${index} assigns ${id} at ${this.#atMs}, but it is delayed until ${soonestMs}`,
       );
+
     if (startDeadline !== 0 && !begun && this.#atMs >= startDeadline)
       fail(
         'deadlines',
@@ -232,6 +234,7 @@ export class TaskOptionsChecker {
         'deadlines',
         `block ${index} assigns ${id} at ${this.#atMs}, past its deadline of ${deadline}`,
       );
+
     if (spec.options.kind === 'job' && (this.#paused.has(null) || this.#paused.has(queueOf(spec))))
       fail('pauses', `block ${index} assigns ${id}, which is paused`);
     for (const other of unique === null ? [] : (this.#alive.get(unique.key) ?? []))
@@ -246,33 +249,38 @@ export class TaskOptionsChecker {
    * Called for every task whose record changed in block `index`. `now` is null if the task was
    * removed.
    */
-  record(id: string, now: Task | null, index: number): void {
+  record(id: string, record: Task | null, index: number): void {
     const task = this.#tasks.get(id);
-    if (task === undefined || now === null) return;
+    if (task === undefined || record === null) return;
+
     // The ledger has checked these times, which a correction of the clock moves.
-    const { runAt, startDeadline, deadline } = now.own;
+    const { runAt, startDeadline, deadline } = record.own;
     task.spec = withOptions(task.spec, { runAt, startDeadline, deadline });
     const { unique, maxAttempts } = optionsOf(task.spec);
-    task.cancelRequested = now.status.cancelRequested;
-    task.hasSucceeded = now.status.state === 'succeeded';
-    const alive = !FINISHED.has(now.status.state);
-    const ended = !alive && now.status.finishedSeq !== task.finishedSeq;
+    task.cancelRequested = record.status.cancelRequested;
+    task.hasSucceeded = record.status.state === 'succeeded';
+
+    const alive = !FINISHED.has(record.status.state);
+    const ended = !alive && record.status.finishedSeq !== task.finishedSeq;
     if (alive && !task.alive && unique !== null) this.#join(task, unique.key);
     task.alive = alive;
     if (!ended) return;
-    task.finishedSeq = now.status.finishedSeq;
-    this.#leave(task, now.status.replacedBy !== null);
-    const atMs = now.status.finishedAt as number;
-    if (now.status.state === 'succeeded' && deadline !== 0 && atMs >= deadline)
+
+    task.finishedSeq = record.status.finishedSeq;
+    this.#leave(task, record.status.replacedBy !== null);
+
+    const atMs = record.status.finishedAt as number;
+    if (record.status.state === 'succeeded' && deadline !== 0 && atMs >= deadline)
       fail(
         'deadlines',
         `block ${index} accepts the success of ${id} at ${atMs}, past its deadline of ${deadline}`,
       );
-    if (now.status.state !== 'failed') return;
-    const error = now.status.result?.error ?? '';
+
+    if (record.status.state !== 'failed') return;
+    const error = record.status.result?.error ?? '';
     if (error.startsWith('startDeadline: ')) {
       this.stats.startMissed++;
-      if ((task.begun && now.status.rejections.length === 0) || atMs < startDeadline)
+      if ((task.begun && record.status.rejections.length === 0) || atMs < startDeadline)
         fail(
           'deadlines',
           `block ${index} fails ${id} at ${atMs} for missing its startDeadline of ${startDeadline}, although it ${task.begun ? 'had started' : 'still has time'}`,
@@ -284,25 +292,25 @@ export class TaskOptionsChecker {
           'deadlines',
           `block ${index} fails ${id} at ${atMs} for missing its deadline of ${deadline}, although it still has time`,
         );
-    } else if (now.status.attempts.at(-1)?.outcome === 'lost') {
+    } else if (record.status.attempts.at(-1)?.outcome === 'lost') {
       // EXCUSE(lost-prefetched-task): prefetch.ts checks which losses are excused.
-      const excused = now.status.prefetch === 'lost' ? 1 : 0;
+      const excused = record.status.prefetch === 'lost' ? 1 : 0;
       if (
         !error.startsWith('poisonous: ') &&
         maxAttempts > 1 &&
-        now.status.lostAttempts - excused !== task.spec.options.maxLostAttempts
+        record.status.lostAttempts - excused !== task.spec.options.maxLostAttempts
       )
         fail(
           'retries',
-          `block ${index} fails ${id} after only ${now.status.lostAttempts} lost attempts`,
+          `block ${index} fails ${id} after only ${record.status.lostAttempts} lost attempts`,
         );
     } else if (
-      now.status.attempt - now.status.lostAttempts !== maxAttempts &&
-      now.status.result?.nonRetryable !== true
+      record.status.attempt - record.status.lostAttempts !== maxAttempts &&
+      record.status.result?.nonRetryable !== true
     )
       fail(
         'retries',
-        `block ${index} fails ${id} after ${now.status.attempt} of ${maxAttempts} attempts`,
+        `block ${index} fails ${id} after ${record.status.attempt} of ${maxAttempts} attempts`,
       );
   }
 
@@ -315,13 +323,15 @@ export class TaskOptionsChecker {
       this.stats.retried++;
     }
     this.#retried = [];
+
     for (const [key, alive] of this.#alive) {
       if (alive.size < 2) continue;
       const [first, second] = [...alive].sort(
         (a, b) => Number(b.cancelRequested) - Number(a.cancelRequested),
       ) as [TrackedTask, TrackedTask];
       const mode = second.spec.own.unique?.onConflict;
-      if (alive.size > 2 || !(mode === 'coalesce' || (mode === 'replace' && first.cancelRequested)))
+      const mayWait = mode === 'coalesce' || (mode === 'replace' && first.cancelRequested);
+      if (alive.size > 2 || !mayWait)
         fail(
           'unique',
           `after block ${index}, the unique key ${key} is held by several tasks: ${[...alive].map(({ spec }) => spec.id).join(' and ')}`,

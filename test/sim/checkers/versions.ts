@@ -21,15 +21,17 @@ export class VersionChecker {
   /** Called after the batch has been applied. */
   batch(batch: CommandBatch, outcomes: readonly Outcome[], state: ClusterState): void {
     const commands = batch.commands.filter((_, index) => outcomes[index]?.code === 'ok');
-    for (const each of commands)
-      if (each.type === 'applyManifest')
+    for (const command of commands)
+      if (command.type === 'applyManifest')
         this.#recordFile(
-          each.parts.flatMap((part) => (part.type === 'upsertService' ? part.settings.id : [])),
+          command.parts.flatMap((part) => (part.type === 'upsertService' ? part.settings.id : [])),
           state,
         );
+
     const stopped = commands
-      .flatMap((each) => (each.type === 'reconcileService' ? each.change.stop : []))
+      .flatMap((command) => (command.type === 'reconcileService' ? command.change.stop : []))
       .map(({ id }) => id);
+
     const last = this.#last;
     this.#last = new Map();
     for (const [id, service] of state.services.byId) {
@@ -40,6 +42,7 @@ export class VersionChecker {
         this.#awaited.delete(id);
         continue;
       }
+
       this.#checkOrder(state, service);
       this.#checkDeadlines(state, service, before.live, live);
       if (service.failureCount > before.service.failureCount)
@@ -55,6 +58,7 @@ export class VersionChecker {
       this.#awaited.delete(id);
       const service = byId.get(id);
       if (service === undefined || getVersion(service).hold?.taskId !== null) continue;
+
       const reached = new Set(service.dependsOn);
       const others = new Map<string, number>();
       for (const name of reached) {
@@ -63,6 +67,7 @@ export class VersionChecker {
         if (ids.includes(name) && other?.rollout.state === 'progressing')
           others.set(name, other.version);
       }
+
       this.stats.appliedTogether += others.size;
       this.#awaited.set(id, { version: service.version, others });
     }
@@ -86,6 +91,7 @@ export class VersionChecker {
         this.#proven.add(id);
         this.stats.recoveries++;
       }
+
       const { status, createdAt = 0 } = state.services.instances.get(id) ?? {};
       const isLate = status?.health === 'unhealthy' && !status.wasHealthy;
       if (isLate && this.#proven.has(id) && /^not healthy within/.test(status.message ?? ''))
@@ -100,6 +106,7 @@ function checkNoStop(service: Service, before: readonly Live[], after: Live[], s
   for (const old of before) {
     if (!old.isHealthy || old.isOnLeavingNode || !stopped.includes(old.id)) continue;
     if (after.some((each) => each.id === old.id && !each.isStopping)) continue;
+
     const others = before.filter(
       (each) => each !== old && (service.replicas !== null || each.nodeId === old.nodeId),
     );

@@ -70,17 +70,20 @@ export class WorkflowChecker {
 
   event({ kind, id, action, before, after }: Event): void {
     if (!isTaskEvent({ kind }) || after === null || !isWorkflowId(id)) return;
+
     if (before === null && this.#upcoming.has(id)) {
       this.#add(id, this.#upcoming.get(id), null);
       this.#upcoming.delete(id);
       this.stats.submitted++;
     }
+
     const task = this.#models.get(id);
     if (task === undefined) fail('workflows', `${id} appears, but no submit has it`);
     if ((kind === 'workflow') !== (task.members !== null))
       fail('workflows', `${id} has an event of the kind ${kind}`);
     if (before !== task.state) fail('workflows', `${id} was ${task.state}, and not ${before}`);
     if (after === 'assigned' && before === 'pending') this.#checkStart(task);
+
     const isEnd = isFinished(after) && task.members === null;
     const isStop = before === after && task.members !== null;
     if ((isEnd || isStop) && action === 'workflow') {
@@ -95,8 +98,10 @@ export class WorkflowChecker {
       if (!hasCause) fail('no task ends without a cause', `${id} is ended, but could still run`);
       this.stats.ended++;
     }
+
     if (isStop) task.isStopping = true;
     if (isFinished(after) && task.members !== null) this.#checkEnd(task, task.members, after);
+
     if (isFinished(before)) {
       if (before === 'succeeded' && task.parent === null && task.members === null)
         fail('workflows', `${id} runs again after its success`);
@@ -106,6 +111,7 @@ export class WorkflowChecker {
       task.isStopping = false;
       this.stats.reopened++;
     }
+
     task.state = after;
     if (isFinished(after)) this.#unfinished.delete(task);
     else this.#unfinished.add(task);
@@ -115,15 +121,18 @@ export class WorkflowChecker {
   settled({ graph, nowMs }: ClusterState): void {
     const CHECK = 'nothing is left waiting';
     if (graph.dueAt <= nowMs) return;
+
     for (const task of this.#unfinished) {
       const { id, members, dependsOn } = task;
       if (task.state !== 'pending') continue;
       if (members?.some(({ state }) => state === null)) fail(CHECK, `${id} is not whole`);
+
       const isViolated = dependsOn.some(
         (each) => !this.#isMet(each) && this.#models.get(each.id)?.state === 'failed',
       );
       const mustEnd = isStopped(task) || (isViolated && nowMs >= task.retriedAt + GRACE_MS);
       if (mustEnd && !task.isStopping) fail(CHECK, `${id} can never run, but is still pending`);
+
       const isFree =
         task.isStopping || (dependsOn.length === 0 && task.parent === null && !task.hasKey);
       if (isFree && members?.every(({ state }) => isFinished(state)))
@@ -161,6 +170,7 @@ export class WorkflowChecker {
       retriedAt: Number.NEGATIVE_INFINITY,
     };
     this.#models.set(id, model);
+
     for (const member of members ?? [])
       model.members?.push(this.#add(id + member.id, fromTemplate(member), model));
     for (let index = array?.from ?? 0; index <= (array?.to ?? -1); index++)
@@ -188,6 +198,7 @@ export class WorkflowChecker {
     if (unmet !== undefined)
       fail(CHECK, `${id} starts while ${unmet} is ${this.#models.get(unmet)?.state}`);
     if (members !== null) fail(CHECK, `workflow ${id} is assigned to a node`);
+
     const triggers = dependsOn.filter(({ on }) => needsFailure(on));
     if (
       triggers.length > 0 &&
@@ -196,6 +207,7 @@ export class WorkflowChecker {
       fail(CHECK, `${id} starts without a failure`);
     if (isStopped(task) || (parent !== null && isStopped(parent)))
       fail(CHECK, `${id} starts in a cancelled workflow`);
+
     const active = (parent?.members?.filter(isActive).length ?? 0) + 1;
     if (active > (parent?.maxParallel ?? active)) fail(CHECK, `${id} starts as one of ${active}`);
     if (active === parent?.maxParallel) this.stats.atMaxParallel++;
@@ -205,6 +217,7 @@ export class WorkflowChecker {
   #checkEnd({ id, isStopping }: Model, members: readonly Model[], state: string): void {
     const open = members.find((member) => !isFinished(member.state));
     if (open !== undefined) fail('workflows', `${id} ends while ${open.id} is ${open.state}`);
+
     const failures = members.filter((member) => member.state === 'failed');
     const isWrong =
       state === 'failed' ? failures.length === 0 : failures.some((each) => !each.allowFailure);
@@ -244,9 +257,11 @@ export function withoutWorkflows(
     }
     if (outcome.code === 'registered')
       return [[command, { ...outcome, keep: outcome.keep.filter(isPlain) }]];
-    const id =
-      command.type === 'submit' ? command.task.id : 'taskId' in command ? command.taskId : '';
+
+    const targetId = 'taskId' in command ? command.taskId : '';
+    const id = command.type === 'submit' ? command.task.id : targetId;
     return isManaged(id) ? [] : [[command, outcome]];
   });
+
   return [{ at, commands: kept.map(([command]) => command) }, kept.map(([, outcome]) => outcome)];
 }

@@ -42,8 +42,10 @@ export class Bank {
     const isFirst = !this.#keys.has(key);
     this.#keys.add(key);
     this.requests.push(transfer);
+
     if (behaviour === 'declined') throw new BankError(402, id);
     if (behaviour === 'down' || (behaviour === 'flaky' && isFirst)) throw new BankError(503, id);
+
     if (!this.#receipts.has(key)) {
       this.#receipts.set(key, hashText(id, memo));
       this.ledger.push(transfer);

@@ -77,6 +77,7 @@ export class ProgramCluster {
         },
       }),
     });
+
     const { world, random } = this.scenario;
     const process = world.newProcess('c1');
     this.#client = new QuorateClient({
@@ -86,6 +87,7 @@ export class ProgramCluster {
       random: random.fork('client'),
       attemptTimeout: 1000,
     });
+
     const { onCommit } = world.raft;
     world.raft.onCommit = (mark) => {
       onCommit?.(mark);
@@ -103,6 +105,7 @@ export class ProgramCluster {
       await this.#client.queues.upsert('program', {
         rateLimit: { max: 1000, per: '1s', burst: 1000 },
       });
+
     this.#current = trial;
     await this.#client.submit('program', { path: '', program, id }, { id, ...RETRY });
     for (const [index, value] of CHAT.entries()) {
@@ -111,15 +114,13 @@ export class ProgramCluster {
     }
     await scenario.until(`the end of ${id}`, () => scenario.world.oracle.state.tasks.size === 0);
     this.#current = null;
+
     const { state, result } = await this.#client.getTask(id);
     const [error] = result?.errors ?? [];
-    trial.result =
-      state === 'succeeded'
-        ? { value: result?.value }
-        : {
-            error:
-              state === 'cancelled' ? state : String(error?.code ?? error?.name ?? result?.error),
-          };
+    if (state === 'succeeded') trial.result = { value: result?.value };
+    else if (state === 'cancelled') trial.result = { error: state };
+    else trial.result = { error: String(error?.code ?? error?.name ?? result?.error) };
+
     await scenario.until('the end of the faults', () => this.#faultsInProgress === 0);
     await scenario.until('the release of the shared limiters', () =>
       scenario.world.workers.every(
@@ -132,14 +133,17 @@ export class ProgramCluster {
     const trial = this.#trials.get(job.id ?? '') as Trial;
     const seen = trial.seen.get(job.path) ?? new Map<string, string>();
     trial.seen.set(job.path, seen);
+
     const violate = (check: string, name: string, text: string): void =>
       // Throwing into the worker would only fail the attempt.
       this.scenario.world.scheduler.breakWith(new SimFailure(check, `${job.path} ${name} ${text}`));
+
     const limit = this.#limiters.get(process) ?? pLimit(2);
     this.#limiters.set(process, limit);
     let position = 0;
     this.#nodeId = process.name;
     this.#passPoint();
+
     return interpret(job, {
       bank: trial.bank,
       limit,
@@ -183,9 +187,11 @@ export class ProgramCluster {
     });
   }
 
+  /** Counts a point of the current trial, and injects the fault that is planned for that point. */
   #passPoint(): void {
     const fault = this.#current?.faults.get(this.#current.points++);
     if (fault === undefined) return;
+
     const { scheduler } = this.scenario.world;
     this.#faultsInProgress++;
     scheduler.at(0, null, fault, () =>
@@ -203,12 +209,14 @@ export class ProgramCluster {
       await this.#client.cancel(`program-${this.#trials.size - 1}`).catch(ignoreAbsentTask);
       return;
     }
+
     if (fault === 'failover') {
       const leader = await scenario.until('a leader', () => scenario.leader);
       world.crashManager(leader);
       await world.scheduler.sleep(2 * TIMING.electionTicks * TIMING.tickMs);
       return world.startManager(leader);
     }
+
     const worker = world.workers.find(({ nodeId }) => nodeId === this.#nodeId);
     const process = worker?.process;
     if (fault === 'silent') {

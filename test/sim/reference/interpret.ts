@@ -68,11 +68,13 @@ export async function interpret({ path, program }: Job, machine: Machine): Promi
   let usesCheckpoint = false;
   const branches: Promise<void>[] = [];
 
+  /** Awaits a call, and adds its outcome to `memo`. */
   async function see(name: string, call: Promise<unknown>): Promise<void> {
     const observe = (outcome: string): void => {
       memo = hashText(`${name} ${outcome}`, memo);
       if (!hasEnded && !isSuspended) machine.observe(name, outcome);
     };
+
     try {
       observe(describeValue(await call));
     } catch (error) {
@@ -190,6 +192,7 @@ export async function interpret({ path, program }: Job, machine: Machine): Promi
   while (program.joins && branches.length > 0)
     await Promise.race([Promise.allSettled(branches.splice(0)), continued]);
   hasEnded = true;
+
   if (continuation !== null) await continuation;
   if (end.status === 'fulfilled') return memo;
   // Another attempt would be another call of the function, which begins with the last checkpoint.

@@ -24,6 +24,7 @@ export async function judge(
   const hasInterruption = [...faults.values()].some(
     (each) => each !== 'cancel' && each !== 'failover',
   );
+
   const reference = new Reference((path) =>
     [...(seen.get(path) ?? [])].map(([name, outcome]) => ({
       name,
@@ -33,11 +34,13 @@ export async function judge(
     })),
   );
   const expected = await reference.run({ path: '', program }, [...CHAT]);
+
   for (const [path, outcomes] of seen)
     for (const [name, outcome] of outcomes) {
       const plain = reference.outcomes.get(`${path} ${name}`);
       if (outcome !== plain) fail('outcomes', `${path} ${name} gives ${outcome}, not ${plain}`);
     }
+
   // A cancelled task that has had effects must have run to its end, which includes its undoing.
   const mayBeCancelled = hasCancel && (expected !== null || bank.requests.length === 0);
   const allowed = mayBeCancelled ? [expected, { error: 'cancelled' }] : [expected];
@@ -47,17 +50,20 @@ export async function judge(
   for (const transfer of [...bank.requests, ...reference.bank.requests]) {
     const outcome = reference.outcomes.get(transfer.id);
     const isCancelled = outcome === CANCELLED;
+
     // A cancel ends a backoff. The failed try may have had its effect, or a stale one has it later.
     const mayBeUnnoticed =
       transfer.behaviour === 'lostResponse' || (transfer.behaviour === 'flaky' && hasStaleRuns);
     if (isCancelled && !mayBeUnnoticed && count(bank.ledger, transfer) > 0)
       fail('ledger', `${transfer.id} has succeeded, but its handler got the cancel`);
+
     // A child is also cancelled if its parent ends first.
     const mayStopEarly =
       isCancelled ||
       outcome === INTERRUPTED ||
       (outcome === undefined && transfer.isAtMostOnce && hasInterruption) ||
       (outcome === undefined && (hasCancel || transfer.id.includes('/')));
+
     const compare = (list: 'ledger' | 'requests', maxRepeats: number): void => {
       const [actual, plain] = [count(bank[list], transfer), count(reference.bank[list], transfer)];
       if (actual < (mayStopEarly ? 0 : plain) || actual > (plain === 0 ? 0 : plain + maxRepeats))

@@ -1,3 +1,5 @@
+/** Generates random handlers as data, which run both on the cluster and on the reference. */
+
 import type { SimRandom } from '../random.js';
 import type { Behaviour } from './bank.js';
 
@@ -50,22 +52,26 @@ export function generateProgram(random: SimRandom, size: number): Program {
 export function generateWideProgram(random: SimRandom, size: number): Program {
   let generation = 0;
   const widenProgram = ({ body, joins }: Program): Program => ({ body: widen(body), joins });
+
   function widen(statement: Statement): Statement {
     if (statement.type === 'children') return { ...statement, of: statement.of.map(widenProgram) };
     if (statement.type === 'loop') return { ...statement, body: widen(statement.body) };
     if ('of' in statement) return { ...statement, of: statement.of.map(widen) } as Statement;
     if (statement.type === 'step' && random.chance(0.35)) return { ...statement, maxAttempts: 1 };
     if (generation === 2 || !random.chance(0.15)) return statement;
+
     generation++;
     const next = widenProgram(generateProgram(random, 3));
     generation--;
     return { type: 'sequence', of: [statement, { type: 'continueAsNew', next }] };
   }
+
   // No other branch runs beside the limiter, because its waits would decide the order of outcomes.
   const share = (): Program => {
     const steps = [0, 5, 40].map((ms) => generateStep(random, ms));
     return { body: { type: 'shared', steps }, joins: false };
   };
+
   const { body, joins } = widenProgram(generateProgram(random, size));
   if (random.chance(0.5)) return { body, joins };
   const children: Statement = {
@@ -78,6 +84,7 @@ export function generateWideProgram(random: SimRandom, size: number): Program {
 
 function generate(random: SimRandom, size: number): Statement {
   if (size <= 1) return generateLeaf(random);
+
   const part = (count: number): Statement => generate(random, Math.round(size / count));
   const parts = (count: number): Statement[] => Array.from({ length: count }, () => part(count));
   const count = random.between(2, 3);
@@ -95,6 +102,7 @@ function generate(random: SimRandom, size: number): Statement {
     limit: 2,
     children: 2,
   });
+
   switch (type) {
     case 'loop':
       return { type, times: count, body: part(count) };

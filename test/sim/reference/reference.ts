@@ -61,6 +61,7 @@ export class Reference {
   async run(job: Job, chat: unknown[] = []): Promise<Result | null> {
     const open = new Map<string, (turn: Turn) => void>();
     let hasSeenCancel = false;
+
     async function call(
       name: string,
       end: (turn: Turn) => unknown,
@@ -72,6 +73,7 @@ export class Reference {
       hasSeenCancel = true;
       throw codedError('cancelled');
     }
+
     const children: Promise<unknown>[] = [];
     let successor = null as Job | null;
     let checkpoint: unknown;
@@ -118,6 +120,7 @@ export class Reference {
       nonCancellable: async (body) => body(),
       observe: (name, outcome) => this.outcomes.set(`${job.path} ${name}`, outcome),
     };
+
     const results: Result[] = [];
     interpret(job, machine).then(
       (value) => results.push({ value }),
@@ -125,6 +128,7 @@ export class Reference {
     );
     const idle = () => nextTurn().then(() => Promise.all(children));
     await idle();
+
     for (const turn of this.#schedule(job.path)) {
       const { name } = turn;
       const end =

@@ -7,7 +7,6 @@ import {
 } from '../src/cluster/codec/records.js';
 import { listOpenChildren } from '../src/cluster/queries/history.js';
 import { nextDeadline } from '../src/cluster/state/deadlines.js';
-import type { SchedulingClass } from '../src/cluster/state/entries.js';
 import { sumOutcomes } from '../src/cluster/state/finished.js';
 import { addDevices } from '../src/cluster/state/fit.js';
 import type { DroppedHistory } from '../src/cluster/state/history/histories.js';
@@ -30,23 +29,16 @@ import type { ClusterState, NodeEntry, TaskEntry } from '../src/cluster/state/st
 import { hasTexts } from '../src/cluster/state/texts.js';
 import { scopedKey } from '../src/cluster/state/unique-keys.js';
 import { countsTexts } from '../src/cluster/state/usage.js';
-import { ungroupedTasks } from '../src/cluster/state/walk.js';
 import { isFree, MAX_RETAINED_ATTEMPTS, mayRunAgain } from '../src/model/attempts.js';
 import { invariant } from '../src/model/invariant.js';
 import { isBeforeRollout } from '../src/model/kind.js';
-import {
-  FINISHED,
-  NEW_STATUS,
-  OWN_OPTIONS,
-  placeOf,
-  SHARED_OPTIONS,
-  type Task,
-} from '../src/model/model.js';
+import { FINISHED, NEW_STATUS, OWN_OPTIONS, SHARED_OPTIONS } from '../src/model/model.js';
 import { addToSum, groupBy } from '../src/model/multimap.js';
 import { getWaitingRun, isDeferred } from '../src/model/schedule.js';
 import { checkGraph } from './graph-invariants.js';
 import { checkKinds } from './kind-invariants.js';
 import { checkNamedQueues } from './queue-invariants.js';
+import { checkQueues } from './scheduling-invariants.js';
 import { checkSignals } from './signal-invariants.js';
 
 /** Checks what must hold after every batch. Throws InvariantError. */
@@ -75,6 +67,7 @@ export function checkPayloads(records: ReadonlyMap<string, Uint8Array>): void {
     const expected = Object.values(counts).reduce((sum, rows) => sum + 2 * rows, length);
     invariant(found === expected, 'no record of a history is lost or shared', id, found, expected);
   };
+
   for (const [key, value] of records) {
     if (key.startsWith('wd/')) claim(decodeRecord(value, key));
     if (!key.startsWith('t/') && !key.startsWith('f/')) continue;
@@ -87,6 +80,7 @@ export function checkPayloads(records: ReadonlyMap<string, Uint8Array>): void {
         invariant(unused.delete(payloadKey(id)), 'no payload is lost or shared', task.id);
     }
   }
+
   invariant(unused.size === 0, 'no payload is left behind', [...unused].join());
 }
 
@@ -100,6 +94,7 @@ function checkWaits({ histories, tasks, nowMs }: ClusterState): void {
       id,
     );
   }
+
   for (const { id, status } of tasks.values())
     if (status.closing === null && (status.suspension?.until ?? 0) > nowMs)
       invariant(histories.countWaits(id) > 0, 'a suspended task waits for something', id);
@@ -116,6 +111,7 @@ function checkUsage(state: ClusterState): void {
     for (const thing of things) bytes += sizeOf(thing);
     invariant(counted === bytes, 'the counted size is the sum of all sizes', what, counted, bytes);
   };
+
   const { usage, nodes, schedules, uniqueKeys, finished } = state;
   check('tasks', usage.taskBytes, state.tasks.values(), taskBytes);
   check('payloads', usage.payloadBytes, state.tasks.values(), diskBytes);
@@ -135,6 +131,7 @@ function checkUsage(state: ClusterState): void {
   check('held texts', state.tasks.texts.heldBytes, state.tasks.values(), (task) =>
     hasTexts(task) ? droppableBytes(task) : 0,
   );
+
   const byQueue = new Map<string, number>();
   for (const task of state.tasks.values())
     if (task.options.serviceId === null)
@@ -145,6 +142,7 @@ function checkUsage(state: ClusterState): void {
       [...byQueue].every(([name, bytes]) => counted.get(name) === bytes),
     'the size of a queue is that of its tasks',
   );
+
   check('waits', state.histories.bytes, state.histories.waits(), ([, wait]) => waitBytes(wait));
   check('nodes', usage.nodeBytes, nodes.values(), nodeBytes);
   check('schedules', schedules.bytes, schedules.values(), scheduleBytes);
@@ -201,23 +199,25 @@ function checkUniques(state: ClusterState): void {
     const { id } = task;
     const { unique } = task.own;
     if (unique === null || task.own.links?.lacksKey) continue;
+
     const key = scopedKey(task, unique.key);
     keys.set(key, (keys.get(key) ?? 0) + 1);
     const holder = uniqueKeys.getHolder(key, nowMs);
-    const held = holder?.taskId !== id;
+    const isHeldByOther = holder?.taskId !== id;
     invariant(
-      holder?.retained === null && (!held || uniqueKeys.getWaiter(key) === id),
+      holder?.retained === null && (!isHeldByOther || uniqueKeys.getWaiter(key) === id),
       'an unfinished task has its unique key, or waits for it',
       id,
       key,
     );
     invariant(
-      !held || task.status.state === 'pending',
+      !isHeldByOther || task.status.state === 'pending',
       'of tasks with one unique key one is tried at a time',
       id,
       key,
     );
   }
+
   for (const [key, alive] of keys)
     invariant(
       alive === (uniqueKeys.getWaiter(key) === null ? 1 : 2),
@@ -233,7 +233,7 @@ function checkUniques(state: ClusterState): void {
 }
 
 function checkDeadlines(state: ClusterState): void {
-  let existing = 0;
+  let withDeadline = 0;
   for (const task of state.tasks.values()) {
     const atMs = nextDeadline(task)?.at ?? null;
     invariant(
@@ -242,13 +242,13 @@ function checkDeadlines(state: ClusterState): void {
       task.id,
       atMs,
     );
-    if (atMs !== null) existing++;
+    if (atMs !== null) withDeadline++;
   }
   invariant(
-    state.deadlines.size === existing,
+    state.deadlines.size === withDeadline,
     'only unfinished tasks have deadlines',
     state.deadlines.size,
-    existing,
+    withDeadline,
   );
 }
 
@@ -268,6 +268,7 @@ function checkTasks(state: ClusterState): void {
       id,
       task.status.state,
     );
+
     if (task.options.kind === 'job') alive[task.status.state]++;
     invariant(
       task.queuedSeq >= 1 && task.queuedSeq <= state.queuedSeq && !indexes.has(task.queuedSeq),
@@ -276,6 +277,7 @@ function checkTasks(state: ClusterState): void {
       task.queuedSeq,
     );
     indexes.add(task.queuedSeq);
+
     checkAttempts(state, task, epochs);
     invariant(
       task.status.closing === null ||
@@ -283,6 +285,7 @@ function checkTasks(state: ClusterState): void {
       'a closing task waits for children',
       id,
     );
+
     if (task.status.state === 'pending') {
       invariant(
         task.status.nodeId === null &&
@@ -313,6 +316,7 @@ function checkTasks(state: ClusterState): void {
         task.status.nodeId,
       );
     }
+
     invariant(
       sameRequirements(task, task.schedulingClass) &&
         state.queues.classes.get(task.schedulingClass.key) === task.schedulingClass,
@@ -320,6 +324,7 @@ function checkTasks(state: ClusterState): void {
       id,
     );
   }
+
   const { counts } = state;
   for (const name of ['pending', 'assigned', 'running'] as const)
     invariant(
@@ -343,6 +348,7 @@ function checkFinished({ counts, finished, finishedSeq }: ClusterState): void {
     const sum = [...byQueue.values()].reduce((total, queue) => total + queue[outcome], 0);
     invariant(sum === counts[outcome], 'the queues have all finished tasks', outcome, sum);
   }
+
   invariant(finished.index.size >= sumOutcomes(counts), 'the index has every finished task');
   invariant((heads.at(-1)?.last ?? 0) <= finishedSeq, 'no pack is ahead of the counter');
   invariant(
@@ -351,6 +357,7 @@ function checkFinished({ counts, finished, finishedSeq }: ClusterState): void {
   );
   for (const [first, pack] of dirty)
     invariant(pack === (unflushed.get(first) ?? null), 'memory has the unwritten packs', first);
+
   for (let index = 1; index < heads.length; index++) {
     const [before, head] = [heads[index - 1] as PackSummary, heads[index] as PackSummary];
     invariant(
@@ -367,20 +374,21 @@ function checkAttempts(state: ClusterState, task: TaskEntry, epochs: Set<number>
   const spent = attempts.reduce((sum, { outcome }) => sum + (isFree(outcome) ? 0 : 1), 0);
   // A full state drops earlier attempts.
   const dropped = (attempts[0]?.attempt ?? 1) - 1;
-  const existing =
+  const isCountExact =
     attempts.length <= MAX_RETAINED_ATTEMPTS && task.status.attempt === dropped + spent;
-  const again =
+  const isValidAfterRetry =
     task.status.retriedAt > 0 &&
     attempts.length <= MAX_RETAINED_ATTEMPTS &&
     task.status.attempt - task.status.lostAttempts <= task.options.maxAttempts;
   invariant(
-    existing || again,
+    isCountExact || isValidAfterRetry,
     'the last attempts are kept, and each counts unless it was returned',
     id,
     attempts.length,
     spent,
     task.status.attempt,
   );
+
   // EXCUSE(rerun-of-a-single-attempt)
   const survivesLoss = mayRunAgain(task) || isBeforeRollout(task.options);
   // EXCUSE(losses-before-a-step) and EXCUSE(lost-prefetched-task)
@@ -395,18 +403,20 @@ function checkAttempts(state: ClusterState, task: TaskEntry, epochs: Set<number>
     id,
     task.status.attempt,
   );
-  let before = 0;
+
+  let previousEpoch = 0;
   attempts.forEach((attempt, i) => {
     invariant(
-      attempt.epoch > before && attempt.epoch <= state.epoch && !epochs.has(attempt.epoch),
+      attempt.epoch > previousEpoch && attempt.epoch <= state.epoch && !epochs.has(attempt.epoch),
       'every attempt has an epoch of its own, larger than the last',
       id,
       attempt.epoch,
-      before,
+      previousEpoch,
       state.epoch,
     );
-    before = attempt.epoch;
+    previousEpoch = attempt.epoch;
     epochs.add(attempt.epoch);
+
     const open = task.status.state !== 'pending' && i === attempts.length - 1;
     invariant(
       (attempt.outcome === null) === open && (attempt.finishedAt === null) === open,
@@ -425,12 +435,13 @@ function checkAttempts(state: ClusterState, task: TaskEntry, epochs: Set<number>
       attempt.epoch,
     );
   });
+
   invariant(
-    attempts.length === 0 ? task.status.epoch === 0 : task.status.epoch === before,
+    attempts.length === 0 ? task.status.epoch === 0 : task.status.epoch === previousEpoch,
     'the epoch of a task is that of its last attempt',
     id,
     task.status.epoch,
-    before,
+    previousEpoch,
   );
 }
 
@@ -446,6 +457,7 @@ function checkNodes(state: ClusterState): void {
       node.session,
     );
     sessions.add(node.session);
+
     invariant(
       node.state === 'lost'
         ? [...node.assigned.values()].every(
@@ -456,6 +468,7 @@ function checkNodes(state: ClusterState): void {
       id,
       node.state,
     );
+
     checkUsed(state, node);
     for (const [name, count] of node.usedHandlers ?? [])
       invariant(
@@ -467,6 +480,7 @@ function checkNodes(state: ClusterState): void {
         id,
         name,
       );
+
     for (const [label, value] of indexedPairs(node)) {
       labels++;
       invariant(
@@ -477,6 +491,7 @@ function checkNodes(state: ClusterState): void {
       );
     }
   }
+
   for (const values of state.labels.values()) {
     invariant(values.size > 0, 'the index of labels holds no empty sets');
     for (const nodes of values.values()) {
@@ -490,7 +505,7 @@ function checkNodes(state: ClusterState): void {
 function checkUsed(state: ClusterState, node: NodeEntry): void {
   const sum = { cpuMillis: 0, memoryMiB: 0, slots: 0 };
   const devices = new Map<string, number>();
-  let before = 0;
+  let previousEpoch = 0;
   for (const [id, task] of node.assigned) {
     invariant(
       state.tasks.get(id) === task && task.status.nodeId === node.id,
@@ -499,14 +514,15 @@ function checkUsed(state: ClusterState, node: NodeEntry): void {
       id,
     );
     invariant(
-      task.status.epoch > before,
+      task.status.epoch > previousEpoch,
       'tasks of a node are in order of epoch',
       node.id,
       id,
       task.status.epoch,
-      before,
+      previousEpoch,
     );
-    before = task.status.epoch;
+    previousEpoch = task.status.epoch;
+
     invariant(
       task.status.quarantinedUntil <= state.nowMs ||
         [...node.assigned.values()].every(
@@ -517,11 +533,13 @@ function checkUsed(state: ClusterState, node: NodeEntry): void {
       id,
       node.assigned.size,
     );
+
     sum.cpuMillis += task.options.resources.cpuMillis;
     sum.memoryMiB += task.options.resources.memoryMiB;
     sum.slots += task.options.resources.slots;
     addDevices(devices, task.options.devices, 1);
   }
+
   for (const name of ['cpuMillis', 'memoryMiB', 'slots'] as const)
     invariant(
       node.used[name] === sum[name],
@@ -538,156 +556,6 @@ function checkUsed(state: ClusterState, node: NodeEntry): void {
       node.id,
       kind,
     );
-}
-
-function checkQueues(state: ClusterState): void {
-  const { classes: requirements, active, delayed, quarantined } = state.queues;
-  const shared = new Map<SchedulingClass, number>();
-  for (const task of state.tasks.values())
-    shared.set(task.schedulingClass, (shared.get(task.schedulingClass) ?? 0) + 1);
-  let queued = delayed.items.length + quarantined.items.length;
-  for (const task of state.tasks.values()) if (task.queued === 'blocked') queued++;
-  quarantined.items.forEach((task, i) => {
-    const existing =
-      task.queued === 'quarantined' &&
-      task.heapIndex === i &&
-      task.status.quarantinedUntil > state.nowMs;
-    invariant(
-      existing,
-      'those that wait for a node without tasks are quarantined tasks, and know their place',
-      task.id,
-      task.queued,
-      i,
-    );
-  });
-  for (const [key, schedulingClass] of requirements) {
-    invariant(
-      schedulingClass.key === key && schedulingClass.tasks === shared.get(schedulingClass),
-      'a scheduling class lives as long as a task has it',
-      key,
-      schedulingClass.tasks,
-    );
-    invariant(
-      active.has(schedulingClass) === schedulingClass.placeable > 0,
-      'a scheduling class is active while a task of it can be placed',
-      key,
-      schedulingClass.placeable,
-    );
-    queued += checkRequirement(schedulingClass);
-  }
-  for (const schedulingClass of active)
-    invariant(
-      requirements.get(schedulingClass.key) === schedulingClass,
-      'an active scheduling class is a known one',
-      schedulingClass.key,
-    );
-  const pending = [...state.tasks.values()].filter(
-    (task) => task.status.state === 'pending',
-  ).length;
-  invariant(queued === pending, 'every pending task is queued once', queued, pending);
-  delayed.items.forEach((task, i) => {
-    const parent = delayed.items[(i - 1) >> 1];
-    invariant(
-      task.heapIndex === i &&
-        task.queued === 'delayed' &&
-        (i === 0 || !delayed.before(task, parent as TaskEntry)),
-      'the delayed tasks are a heap',
-      task.id,
-      i,
-    );
-  });
-}
-
-function checkRequirement(schedulingClass: SchedulingClass): number {
-  const { key, priorityQueues } = schedulingClass;
-  let seen = 0;
-  priorityQueues.forEach((queue, i) => {
-    let last = 0;
-    invariant(
-      i === 0 || queue.priority < (priorityQueues[i - 1] as typeof queue).priority,
-      'levels go from high to low',
-      key,
-      queue.priority,
-    );
-    invariant(
-      priorityQueues.length === 1 || queue.first !== null || queue.requeued.items.length > 0,
-      'only a sole level is empty',
-      key,
-      queue.priority,
-    );
-    let before: TaskEntry | null = null;
-    for (let queued = queue.first; queued !== null; queued = queued.next) {
-      invariant(
-        queued.previous === before && queued.schedulingClass === schedulingClass,
-        'the list of a level is whole',
-        key,
-        queued.queuedSeq,
-      );
-      invariant(
-        queued.queued === 'listed' && queued.options.priority === queue.priority,
-        'the list of a level has its own',
-        key,
-      );
-      invariant(placeOf(queued) > last, 'the list of a level is in order', key, last);
-      last = placeOf(queued);
-      seen++;
-      before = queued;
-    }
-    invariant(queue.last === before, 'the list of a level ends with its last', key);
-    queue.requeued.items.forEach((task, index) => {
-      const parent = queue.requeued.items[(index - 1) >> 1];
-      invariant(
-        task.heapIndex === index &&
-          task.queued === 'requeued' &&
-          task.options.priority === queue.priority &&
-          task.schedulingClass === schedulingClass,
-        'the returned tasks know their place',
-        key,
-        task.id,
-      );
-      invariant(
-        index === 0 || !queue.requeued.before(task, parent as TaskEntry),
-        'the returned tasks are a heap',
-        key,
-        task.id,
-      );
-      seen++;
-    });
-  });
-  checkWalk(schedulingClass, seen);
-  for (const { lanes } of schedulingClass.queueEntry.groups.values())
-    seen += lanes.get(schedulingClass)?.due.items.length ?? 0;
-  invariant(
-    seen === schedulingClass.placeable,
-    'a scheduling class counts its placeable tasks',
-    key,
-    seen,
-    schedulingClass.placeable,
-  );
-  return seen;
-}
-
-/** ungroupedTasks must give each placeable task once, in order. */
-function checkWalk(schedulingClass: SchedulingClass, expected: number): void {
-  let steps = 0;
-  let before: Task | null = null;
-  for (const task of ungroupedTasks(schedulingClass)) {
-    const inOrder =
-      before === null ||
-      task.options.priority < before.options.priority ||
-      (task.options.priority === before.options.priority &&
-        (placeOf(task) - placeOf(before) || task.queuedSeq - before.queuedSeq) > 0);
-    invariant(inOrder, 'the walk is by priority, then by age', schedulingClass.key, task.id);
-    before = task;
-    steps++;
-  }
-  invariant(
-    steps === expected,
-    'the walk meets every placeable task',
-    schedulingClass.key,
-    steps,
-    expected,
-  );
 }
 
 function checkPacks({ tasks }: ClusterState): void {
@@ -719,6 +587,7 @@ function checkSharedOptions({ tasks, optionPool }: ClusterState): void {
     invariant(byText.get(text) === options, 'tasks with equal options share them', id, text);
     chars += text.length;
   }
+
   invariant(
     optionPool.size === byText.size - 1 &&
       optionPool.bytes === bytes &&

@@ -43,6 +43,7 @@ export function founded(
       replaces: 0,
     };
   });
+
   const book = encodeAddressBook({
     timeline: { number: 2, nonce: 'test' },
     nextId: serverId(count + 1),

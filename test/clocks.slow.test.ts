@@ -19,6 +19,8 @@ const { program, checker } = api
   .getConfiguredProject(config) as Project;
 
 const clocksByType = new Map<Type, string | undefined>();
+
+/** Returns 'Wall', 'Monotonic' or 'Cluster' for a time type, and undefined for any other type. */
 function clockOfType(type: Type | undefined): string | undefined {
   if (type === undefined) return undefined;
   if (!clocksByType.has(type))
@@ -38,6 +40,7 @@ const TYPED = [
   is.isCallExpression,
   is.isAsExpression,
 ];
+
 const isMath = (node: Node): boolean =>
   is.isCallExpression(node) && /^Math\.(min|max|floor|ceil|round)$/.test(node.expression.getText());
 
@@ -64,9 +67,12 @@ function clockOf(node: Node): string | undefined {
     if (!['+', '??'].includes(node.operatorToken.getText())) return undefined;
   }
   if (clocks.length > 0) return clocks.find((clock) => clock !== undefined);
+
   if (!TYPED.some((test) => test(node))) return undefined;
   const type = checker.getTypeAtLocation(node);
   if (type !== NUMBER || !is.isIdentifier(node)) return clockOfType(type);
+
+  // A variable of the plain type `number` has the clock of its initial value.
   const declaration = checker.getSymbolAtLocation(node)?.valueDeclaration?.resolve();
   return declaration !== undefined &&
     is.isVariableDeclaration(declaration) &&
@@ -81,14 +87,18 @@ function clockOf(node: Node): string | undefined {
 function findMixed(path: string): string[] {
   const file = program.getSourceFile(path) as SourceFile;
   const found: string[] = [];
+
   const visit = (node: Node): void => {
     const clocks = new Set(operandsOf(node).map(clockOf));
     clocks.delete(undefined);
+    // A time must also suit the place where it is used, such as a parameter.
     if (clocks.size === 1 && clockOf(node) !== undefined)
       clocks.add(clockOfType(checker.getContextualType(node as Expression)) ?? clockOf(node));
     if (clocks.size > 1) found.push(node.getText());
     node.forEachChild(visit);
   };
+
+  // Asking for types is slow, so files that mention no time are skipped.
   if (/(Ms|Time|At|Until|[dD]eadline|\bat)\b/.test(file.text)) visit(file);
   return found;
 }
@@ -102,6 +112,7 @@ t.test('no expression in the product mixes clocks', async (t) => {
   );
 });
 
+/** Is never called. The test below searches this function for its four mistakes. */
 export function examples(wall: WallTime, monotonic: MonotonicTime, cluster: ClusterTime): unknown {
   // @ts-expect-error The compiler rejects an assignment across clocks.
   const assigned: ClusterTime = wall;

@@ -57,6 +57,7 @@ t.test('t.throws and t.rejects compare in the same way', async (t) => {
   const fail = (): never => {
     throw Object.assign(new Error('no'), { code: 'notFound' });
   };
+
   for (const [code, expected] of [
     ['notFound', true],
     ['not', false],

@@ -1,4 +1,4 @@
-import { getEdgeState, isOpenEdge } from '../src/cluster/state/graph.js';
+import { getEdgeState, isOpenEdge } from '../src/cluster/state/graph-node.js';
 import { elementBytes } from '../src/cluster/state/sizes.js';
 import type { ClusterState } from '../src/cluster/state/state.js';
 import { invariant } from '../src/model/invariant.js';
@@ -17,8 +17,10 @@ export function checkGraph({ graph, tasks, queues }: ClusterState): void {
     invariant(node?.edges.length === links.dependsOn.length, 'a linked task has its edges', id);
     linked++;
     edges += node.edges.length + Number(node.joined !== null);
+
     const states = node.edges.map(getEdgeState);
-    const count = (state: string): number => states.filter((each) => each === state).length;
+    const count = (state: string): number =>
+      states.filter((edgeState) => edgeState === state).length;
     invariant(
       node.open === node.edges.filter(isOpenEdge).length &&
         EDGE_STATES.every((state) => node[state] === count(state)),
@@ -30,6 +32,7 @@ export function checkGraph({ graph, tasks, queues }: ClusterState): void {
       'an unfinished member has an unfinished workflow',
       id,
     );
+
     if (links.workflow === undefined) continue;
     invariant(node.workflow === graph.workflows.get(id), 'a workflow has its record', id);
     const { record, members } = node.workflow;
@@ -43,7 +46,7 @@ export function checkGraph({ graph, tasks, queues }: ClusterState): void {
     invariant(
       node.workflow.active ===
         [...members]
-          .map((each) => tasks.get(each.id)?.status)
+          .map((member) => tasks.get(member.id)?.status)
           .filter((status) => status?.state !== 'pending' || status.inProgress).length,
       'a workflow counts its active members',
       id,
@@ -51,6 +54,7 @@ export function checkGraph({ graph, tasks, queues }: ClusterState): void {
     workflows++;
     reservedBytes += unexpanded * elementBytes(task);
   }
+
   for (const node of graph.earlyEnds.values()) {
     invariant(!tasks.has(node.id), 'a task that has ended early is finished', node.id);
     edges += node.edges.length;
@@ -59,6 +63,7 @@ export function checkGraph({ graph, tasks, queues }: ClusterState): void {
     invariant(own.size > 0 && (end === null) === tasks.has(id), 'a dependency has its end', id);
     edges -= own.size;
   }
+
   invariant(
     edges === 0 &&
       linked === graph.nodes.size &&

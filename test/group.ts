@@ -36,6 +36,7 @@ async function load(groupUrl: string, files: readonly GroupFile[]): Promise<void
     const url = new URL(path, groupUrl);
     const tests: Subtest[] = [];
     const add = (test: Subtest): void => void tests.push(test);
+
     t.runOnly = slowOnly;
     t.on('subtestAdd', add);
     await import(url.href);

@@ -85,6 +85,7 @@ writeGroups(
   ],
   [...ISOLATED, ...ISOLATED_IF_SLOW],
 );
+
 const skips = (['integration', 'slow', 'e2e', 'long'] as const).flatMap((suite) => {
   const reason = LEFT_OUT[`${suite}Files`];
   return listTests(suite).map((name) => `t.test('${name}', { skip: '${reason}' }, () => {});\n`);

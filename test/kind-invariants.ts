@@ -16,6 +16,8 @@ export function checkKinds(state: ClusterState): void {
     const instance = services.instances.get(id);
     const { beforeRolloutTaskId, preflights = [] } = services.byId.get(serviceId ?? '') ?? {};
     const isAwaited = beforeRolloutTaskId === id || preflights.some(({ taskId }) => taskId === id);
+
+    // For each kind, the conditions that must be true for that kind and false for all others.
     const signs = {
       workflow: [run.type === 'workflow', links?.workflow !== undefined, graph.workflows.has(id)],
       instance: [
@@ -30,19 +32,20 @@ export function checkKinds(state: ClusterState): void {
         id,
         other,
       );
+
     if (kind === 'job') jobs.set(queueOf(task), (jobs.get(queueOf(task)) ?? 0) + 1);
     else invariant(inheritedMask === 0, 'only jobs get the defaults of a queue', id);
-    if (
-      (kind === 'instance' || (kind === 'rollout' && task.status.attempts.length === 0)) &&
-      task.status.state === 'pending' &&
-      !paused.has(ALL_TASKS)
-    )
+
+    const isNewRollout = kind === 'rollout' && task.status.attempts.length === 0;
+    const ignoresQueues = kind === 'instance' || isNewRollout;
+    if (ignoresQueues && task.status.state === 'pending' && !paused.has(ALL_TASKS))
       invariant(
         findStartBlocker(state, task, nowMs) === null,
         'no queue holds back an instance',
         id,
       );
   }
+
   for (const { name, counts } of queues.byName.values())
     invariant(
       counts.pending + counts.assigned + counts.running === (jobs.get(name) ?? 0),
@@ -51,6 +54,7 @@ export function checkKinds(state: ClusterState): void {
     );
   for (const { name, settings, heldUntil } of queues.internal.values())
     invariant(settings === QUEUE_SETTINGS && heldUntil === 0, 'only jobs have limits', name);
+
   const withFinishedJobs = new Set<string>();
   for (const { groups } of finished.heads)
     for (const { kind, queue, state } of groups)

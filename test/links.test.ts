@@ -53,17 +53,19 @@ function deadLinks(path: string, document: string): string[] {
   return [...text.matchAll(/\]\(([^)\s]+)\)/g)].flatMap(([, link]) => {
     const [to = '', anchor] = (link as string).split('#');
     if (to.includes(':')) return [];
+
     const target = to === '' ? path : normalize(join(dirname(path), to)).replace(/\/$/, '');
     if (!files.has(target)) return [`${path} links to ${link}: there is no ${target}`];
     if (anchor === undefined) return [];
-    const there = target === path ? document : documents.get(target);
-    return there !== undefined && anchorsOf(there).has(anchor)
+
+    const targetText = target === path ? document : documents.get(target);
+    return targetText !== undefined && anchorsOf(targetText).has(anchor)
       ? []
       : [`${path} links to ${link}: ${target} has no such heading`];
   });
 }
 
-/** `text`: a document, or the comments of a source. */
+/** Finds references to missing files in `text`, which is a document or the comments of a source. */
 function deadNames(path: string, text: string): string[] {
   const named = [
     ...text.matchAll(/(?<![\w/.:*{-])((?:[\w.-]+\/)*[\w-][\w.-]*\.(?:ts|tsx|md))\b(?![\w*]|\.\w)/g),
@@ -117,6 +119,7 @@ t.test('every make target named in a document is in the Makefile', async (t) => 
       target: target as string,
     })),
   );
+
   t.ok(named.length > 30, `${named.length} are named`);
   t.same(
     named.filter(({ target }) => !targets.has(target)),
@@ -128,6 +131,7 @@ t.test('every bench named in a document exists', async (t) => {
   const named = [...documents.values()].flatMap((text) =>
     [...text.matchAll(/make bench NAME=([a-z-]+)/g)].map(([, name]) => `bench/${name}`),
   );
+
   t.ok(named.length > 10, `${named.length} are named`);
   t.same(
     named.filter((path) => !files.has(`${path}.ts`) && !files.has(`${path}/main.ts`)),
@@ -140,6 +144,7 @@ t.test('each decision starts with its current status', async (t) => {
     .filter(([path]) => path.startsWith('docs/decisions/'))
     .flatMap(([, text]) => text.split(/^## /m).slice(1));
   t.ok(decisions.length > 20, `${decisions.length} decisions`);
+
   t.same(
     decisions
       .filter((text) => !/^.+\n\n\*\*Holds now\.\*\* /.test(text))
@@ -153,6 +158,7 @@ t.test('the scripts that benchmarks start and the listed e2e tests exist', async
   const scripts = [...files]
     .filter((path) => /^bench\/.*\.(ts|mjs)$/.test(path))
     .flatMap((path) => readFileSync(join(root, path), 'utf8').match(/[\w-]+\.js(?=['`])/g) ?? []);
+
   t.same(
     scripts.filter((name) => !endings.has(name.replace(/js$/, 'ts'))),
     [],

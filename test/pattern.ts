@@ -26,7 +26,7 @@ function matchesWhole(value: unknown, pattern: unknown): boolean {
 
 const show = (value: unknown): string => inspect(value, { depth: 4, breakLength: Infinity });
 
-/** Nobody finds one missing element in the print of a longer array. */
+/** A longer array is not printed, because a missing element would be hard to spot in it. */
 const MAX_SHOWN_ELEMENTS = 10;
 
 /** After a missing or added element all others are shifted, so only the first difference helps. */

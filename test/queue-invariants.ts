@@ -24,6 +24,7 @@ import { isStepRetry } from '../src/model/stored-history.js';
 export function checkNamedQueues(state: ClusterState): void {
   const { byName, internal, touched, touchedGroups } = state.queues;
   same('no queue or group is unsettled', touched.size + touchedGroups.length, 0);
+
   const tasks = new Map([...byName.keys(), ...internal.keys()].map((name) => [name, [] as Task[]]));
   for (const task of state.tasks.values())
     invariant(
@@ -31,6 +32,7 @@ export function checkNamedQueues(state: ClusterState): void {
       'every task has its queue',
       task.id,
     );
+
   let bytes = 0;
   for (const queue of [...byName.values(), ...internal.values()]) {
     checkQueue(state, queue, tasks.get(queue.name) as Task[]);
@@ -63,6 +65,7 @@ function checkQueue(state: ClusterState, queue: QueueEntry, tasks: readonly Task
       oldestAt = Math.min(oldestAt, dueSinceMs(state.queues, task));
     }
   }
+
   for (const name of Object.keys(counts) as (keyof typeof counts)[])
     same(`a queue counts its tasks: ${name}`, queue.counts[name], counts[name]);
   checkRetrying(state, queue, tasks as readonly TaskEntry[]);
@@ -79,6 +82,7 @@ function checkQueue(state: ClusterState, queue: QueueEntry, tasks: readonly Task
     'an unused queue is dropped',
     queue.name,
   );
+
   let [held, open] = [0, 0];
   const heldGroups = [...queue.groups.values()].filter(({ lanes }) =>
     [...lanes.values()].some((lane) => lane.held > 0),
@@ -89,6 +93,7 @@ function checkQueue(state: ClusterState, queue: QueueEntry, tasks: readonly Task
     'a queue indexes its held groups',
     queue.name,
   );
+
   for (const group of queue.groups.values()) {
     grouped -= checkGroup(state, group);
     for (const lane of group.lanes.values()) {
@@ -100,6 +105,7 @@ function checkQueue(state: ClusterState, queue: QueueEntry, tasks: readonly Task
     held -= heldByGroup;
     open -= openLanes.items.length;
   }
+
   same('every task with a group is in its list', grouped, 0);
   same('classes count the tasks that groups hold', held, 0);
   same('classes index only the lanes of groups', open, 0);
@@ -115,12 +121,14 @@ function checkRetrying(
       queue.kind === 'job' && (awaitsRetry(task) || histories.listWaits(task.id).some(isStepRetry)),
   );
   same('a queue counts its retrying tasks', queue.retrying.size, retrying.length);
+
   const byGroup = new Map(queue.retryingByGroup);
   for (const task of retrying) {
     invariant(queue.retrying.has(task), 'a queue indexes its retrying tasks', task.id);
     addToSum(byGroup, task.own.group, -1);
   }
   same('a queue counts the retrying tasks of each group', byGroup.size, 0);
+
   const inBackoff = tasks.filter(
     (task) => task.queued === 'delayed' && delayReason(task) === 'backoff' && awaitsRetry(task),
   );
@@ -131,6 +139,7 @@ function checkReasons(state: ClusterState, { name }: QueueEntry, tasks: readonly
   const { queues, nowMs } = state;
   // Thousands of timers that end together take several batches.
   if (queues.hasDueBacklog || (queues.throttledGroups.first?.wakeAt ?? nowMs + 1) <= nowMs) return;
+
   const counted = { ...queueView(state, name, nowMs, () => true).pendingReasons };
   for (const task of tasks as readonly TaskEntry[])
     if (task.status.state === 'pending')
@@ -142,7 +151,7 @@ function checkReasons(state: ClusterState, { name }: QueueEntry, tasks: readonly
     invariant(excess === 0, 'the counts by reason equal a scan', name, reason, excess);
 }
 
-/** Returns the number of its tasks. */
+/** Returns the number of tasks in the group. */
 function checkGroup({ queues, nowMs }: ClusterState, group: GroupEntry): number {
   const tasks: TaskEntry[] = [];
   for (let task = group.first; task !== null; task = task.next as TaskEntry | null) {
@@ -154,6 +163,7 @@ function checkGroup({ queues, nowMs }: ClusterState, group: GroupEntry): number 
     );
     tasks.push(task);
   }
+
   same(
     'a group counts its attempts',
     group.active,
@@ -164,6 +174,7 @@ function checkGroup({ queues, nowMs }: ClusterState, group: GroupEntry): number 
     'only a group without tasks will be dropped',
     group.name,
   );
+
   const isOpen = group.timers === null && findGroupLimit(group, nowMs) === null;
   for (const lane of group.lanes.values()) {
     const due = tasks.filter((task) => task.lane === lane && task.queued === 'grouped');

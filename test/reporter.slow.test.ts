@@ -24,6 +24,7 @@ function run(
   t.teardown(() => rmSync(directory, { recursive: true, force: true }));
   const file = join(directory, 'sample.test.mjs');
   writeFileSync(file, `${IMPORT}\n${body}`);
+
   const { NODE_TEST_CONTEXT: _, TAP: __, ...env } = process.env;
   const { status, stdout } = spawnSync(
     process.execPath,
@@ -68,6 +69,7 @@ t.test(
   async (t) => {
     const body = `t.test('outer', async (t) => t.test('inner', async (t) => { console.error('seen before'); t.equal(1, 2, 'one is two'); }));`;
     const { code, output } = run(t, body);
+
     t.equal(code, 1);
     t.match(
       output,
@@ -85,6 +87,7 @@ t.test('a file whose process died is named', async (t) => {
     t,
     `t.test('dies', async () => process.kill(process.pid, 'SIGKILL'));`,
   );
+
   t.equal(code, 1);
   t.match(output, /FAILED:\n\n {2}.*sample\.test\.mjs\n/);
   t.match(output, /its process ended with SIGKILL/);
@@ -93,6 +96,7 @@ t.test('a file whose process died is named', async (t) => {
 t.test('a long error is cut to its beginning, and a long stderr to its end', async (t) => {
   const body = `t.test('long', async () => { for (let i = 1; i <= 99; i += 1) console.error('line ' + i); t.strictSame(Array(99).fill(1), []); });`;
   const { output } = run(t, body);
+
   t.match(output, /\.\.\. \d+ more lines\n/);
   t.match(output, /line 99\n/);
   t.notMatch(output, /line 50\n/);

@@ -44,6 +44,7 @@ const count = (results: readonly TestResult[], outcome: Outcome): number =>
 function formatError(error: unknown): string {
   const { exitCode, signal } = (error ?? {}) as { exitCode?: number; signal?: string };
   if (signal || exitCode) return `its process ended with ${signal ?? `exit code ${exitCode}`}`;
+
   const cause = error instanceof Error && error.cause !== undefined ? error.cause : error;
   const text = typeof cause === 'string' ? cause : stripVTControlCharacters(inspect(cause));
   const lines = text.split('\n');
@@ -53,11 +54,16 @@ function formatError(error: unknown): string {
     : text;
 }
 
+function getStatus(results: readonly TestResult[]): string {
+  if (count(results, 'failed') > 0) return 'FAIL';
+  return count(results, 'skipped') > 0 ? 'skip' : 'ok';
+}
+
 /** The line for the top-level tests of one file. */
 export function formatFile(results: readonly TestResult[]): string {
   if (results[0] === undefined) return '';
-  const status =
-    count(results, 'failed') > 0 ? 'FAIL' : count(results, 'skipped') > 0 ? 'skip' : 'ok';
+
+  const status = getStatus(results);
   const source = results[0].file.replace(/^dist\/(.*)\.js$/, '$1.ts');
   const seconds = results.reduce((sum, { durationMs }) => sum + durationMs, 0) / 1000;
   const tests = results.length === 1 ? '1 test' : `${results.length} tests`;
@@ -95,6 +101,7 @@ export default async function* report(
     const title = [...titles, data.name].join(' > ');
     const describe = (text: string): string =>
       `\n  ${title}\n    ${file}:${data.line ?? 1}\n${indent(text)}\n`;
+
     // tap marks a test as skipped if it checks only by throwing.
     const ranWithoutAssertions = data.skip === true && data.details.duration_ms > 0;
     if (type === 'test:fail' && data.todo === undefined) {
@@ -137,8 +144,10 @@ export default async function* report(
   }
   for (const [file, text] of stderr)
     if (failedFiles.has(file)) yield `\n  the end of the stderr of ${file}:\n${indent(text)}\n`;
+
   for (const [reason, times] of leftOut) if (times > 0) skips.push(`  ${reason}: ${times}\n`);
   if (skips.length > 0) yield `\n${SKIPPED_HEADING}${skips.join('')}`;
+
   const totals = (['passed', 'failed', 'skipped'] as const).map(
     (each) => `${count(results, each)} ${each}`,
   );

@@ -1,3 +1,4 @@
+/** Runs run-groups.ts on small generated test files, and checks its output and exit code. */
 import { spawn } from 'node:child_process';
 import { once } from 'node:events';
 import { writeFileSync } from 'node:fs';
@@ -17,6 +18,7 @@ async function run(t: Test, sources: string[], folder = 'groups') {
         await runGroup(import.meta.url, ${JSON.stringify(files)});`,
     },
   });
+
   const args = [join(import.meta.dirname, 'run-groups.js'), `${folder}/group.mjs`];
   const child = spawn(process.execPath, args, { cwd, env: {} });
   let output = '';
@@ -24,6 +26,7 @@ async function run(t: Test, sources: string[], folder = 'groups') {
     output += text;
     writeFileSync(join(cwd, 'printed'), '');
   });
+
   const [code] = await once(child, 'close');
   return { code, output };
 }
@@ -37,6 +40,7 @@ t.test('the line of a file appears while the next one still runs', async (t) => 
     t.test('waits', { timeout: 60_000 }, async (t) => {
       while (t.passing() && !existsSync('printed')) await new Promise((next) => setTimeout(next, 10));
     });`;
+
   t.match(await run(t, [PASSES, waits]), {
     code: 0,
     output: /^ok +0\.mjs \(1 test, .*\nok +1\.mjs .*\n\n2 passed, 0 failed, 0 skipped\n$/,

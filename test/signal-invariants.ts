@@ -18,6 +18,7 @@ export function checkSignals(
     count++;
     bytes += plainBytes(payload);
   }
+
   invariant(count === header.unusedSignals, 'unused signals are counted', header.id, count);
   invariant(
     bytes === header.unusedSignalBytes,

@@ -1,19 +1,18 @@
 /*
- * The rules of docs/reference/workflow-rules.md as a pure function, `play`, from what happens to what may run and
- * how everything ends. It imports nothing, has no index or counter, and knows neither purges nor
- * restarts, because those must change nothing.
+ * A reference model of docs/reference/workflow-rules.md, with which tests compare the product.
+ * `play` takes a list of actions, and returns which tasks may run and how the others have ended.
+ * The model imports nothing and keeps no indexes. It knows neither purges nor restarts, because
+ * those must not change any outcome.
  */
 
 export type On =
-  | 'succeeded'
-  | 'succeededOrSkipped'
-  | 'failed'
-  | 'ranAndFailed'
-  | 'finished'
-  | 'always';
+  'succeeded' | 'succeededOrSkipped' | 'failed' | 'ranAndFailed' | 'finished' | 'always';
 export type Outcome = 'succeeded' | 'failed' | 'cancelled' | 'skipped';
 
-/** A task; with `size` an array; with `members`, in topological order, a workflow. Ids are whole. */
+/**
+ * Defines a task. With `size` it is an array, and with `members` (in topological order) it is a
+ * workflow. The id of a member includes the id of its workflow.
+ */
 export interface Definition {
   readonly id: string;
   readonly needs: readonly { readonly id: string; readonly on: On }[];
@@ -37,19 +36,20 @@ export type Action =
 /** How far a stop reaches, in rising order. */
 const REACHES = ['failFast', 'cancel', 'all', 'force'] as const;
 type Reach = (typeof REACHES)[number];
-/** Which members a retry runs again, besides those after one that it runs again. */
+/** Which members a retry selects. The dependents of a retried member can run again in any case. */
 type Selection = 'none' | 'failed' | 'all';
 
 /** What is forgotten when a task is retried. */
 class Life {
   end: { outcome: Outcome; at: number; hasRun: boolean; isOwn: boolean } | null = null;
-  /** The dependencies that had not ended when it did. */
+  /** The dependencies that were still open when this task ended. */
   before: Task[] = [];
   isRunning = false;
   hasRun = false;
   isCancelled = false;
   isInBackoff = false;
   hasKey = false;
+  /** The holder of the task's unique key, if the task waits to share that holder's outcome. */
   joined: Task | null = null;
   /** A later submit has taken its key meanwhile. */
   isOvertaken = false;
@@ -73,10 +73,16 @@ interface Task {
 
 const wantsSuccess = (on: On): boolean => on.startsWith('succeeded');
 const wantsFailure = (on: On): boolean => on === 'failed' || on === 'ranAndFailed';
-const kindOf = ({ definition: { members, size } }: Task): string =>
-  members ? 'workflow' : size === undefined ? 'task' : 'array';
+
+function kindOf({ definition: { members, size } }: Task): string {
+  if (members) return 'workflow';
+  return size === undefined ? 'task' : 'array';
+}
+
+/** Whether the task has failed in a way that its `allowFailure` excuses. */
 const isAllowed = ({ definition, life: { end } }: Task): boolean =>
   end?.outcome === 'failed' && end.isOwn && definition.allowFailure === true;
+
 /** Whether the task, or something before it, has yet to end. */
 const isOpen = ({ life }: Task): boolean => life.end === null || life.before.length > 0;
 const replaces = ({ definition: { unique } }: Task): boolean =>
@@ -116,10 +122,12 @@ export class Model {
       }
       return true;
     }
+
     const task = this.#get(action.id);
     const { life } = task;
     if (action.type === 'retry') return this.#retry(task, action.dependents);
     if (life.end !== null) return false;
+
     if (action.type === 'cancel') this.#cancel(task, action.force);
     else if (action.type === 'start') Object.assign(life, { isRunning: true, hasRun: true });
     else if (life.isCancelled && action.outcome !== 'succeeded') this.#end(task, 'cancelled');
@@ -147,12 +155,14 @@ export class Model {
       queuedAt: ++this.#clock,
       life: new Life(),
     });
+
     const root = create(definition, null);
     if (definition.unique) {
       if (this.#claimants(root).length > 0 && (!replaces(root) || this.#isRefused(root)))
         return false;
       this.#takeKey(root);
     }
+
     const created = [root];
     for (const task of created) {
       const { id, members, size } = task.definition;
@@ -170,7 +180,7 @@ export class Model {
 
   // Rule 1: when a task runs.
 
-  /** What its dependencies say: run, wait, or how it ends. */
+  /** Whether the task's dependencies let it run, make it wait, or end it with an outcome. */
   #verdict(task: Task): 'run' | 'wait' | Outcome {
     const needs = this.#needs(task);
     const unmet = needs
@@ -181,19 +191,14 @@ export class Model {
     if (final.length > 0)
       return final.some(({ outcome }) => outcome === 'failed') ? 'failed' : 'cancelled';
     if (unmet.length > 0 || needs.some((need) => isOpen(need.task))) return 'wait';
+
     const hasFailedFast = task.parent?.life.stop?.reach === 'failFast';
     const triggers = needs.filter(({ on }) => wantsFailure(on));
-    const isTriggered = triggers.some(
-      ({
-        on,
-        task: {
-          life: { end },
-        },
-      }) =>
-        on === 'ranAndFailed'
-          ? end?.outcome === 'failed' && end.hasRun
-          : end?.outcome === 'failed' || (hasFailedFast && end?.outcome === 'cancelled'),
-    );
+    const isTriggered = triggers.some((trigger) => {
+      const { end } = trigger.task.life;
+      if (trigger.on === 'ranAndFailed') return end?.outcome === 'failed' && end.hasRun;
+      return end?.outcome === 'failed' || (hasFailedFast && end?.outcome === 'cancelled');
+    });
     const isAfterSkip = needs.some(
       (need) => need.on === 'succeeded' && need.task.life.end?.outcome === 'skipped',
     );
@@ -225,8 +230,11 @@ export class Model {
   // Rule 2: how tasks and workflows end.
 
   #settle(): void {
-    do for (const { life } of this.#tasks.values()) if (!life.before.some(isOpen)) life.before = [];
-    while (this.#unfinished().some((task) => this.#advance(task)));
+    do {
+      for (const { life } of this.#tasks.values()) {
+        if (!life.before.some(isOpen)) life.before = [];
+      }
+    } while (this.#unfinished().some((task) => this.#advance(task)));
   }
 
   /** Does the one thing that is due for the task. Returns whether there was any. */
@@ -237,19 +245,23 @@ export class Model {
       if (stop === null || (life.isCancelled && stop.reach !== 'force')) return false;
       return this.#cancel(task, stop.reach === 'force');
     }
+
     if (life.retry !== null && this.#continueRetry(task)) return true;
     if (task.definition.unique && !life.hasKey && !life.stop && this.#isReady(task))
       if (life.joined?.life.end !== null) return this.#lookAtKey(task);
+
     if (
       members?.every((each) => each.life.end) &&
       !life.retry &&
       (life.stop || this.#mayStart(task))
     )
       return this.#endWorkflow(task, members);
+
     if (stop?.like) {
       const twin = stop.like.members?.[task.parent?.members?.indexOf(task) as number];
       return this.#end(task, twin?.life.end?.outcome ?? stop.outcome, true, true);
     }
+
     const verdict = stop?.outcome ?? this.#verdict(task);
     if (verdict === 'run' || verdict === 'wait') return false;
     if (members === null) return this.#end(task, verdict, false);
@@ -267,6 +279,7 @@ export class Model {
       .filter(isOpen);
     life.end = { outcome, at: ++this.#clock, hasRun, isOwn };
     life.isRunning = false;
+
     const isFailure = outcome === 'failed' && (isOwn || hasRun) && !isAllowed(task);
     if (isFailure && parent?.definition.failFast && parent.life.stop === null) {
       parent.life.stop = { reach: 'failFast', outcome: 'cancelled', isOwn: true };
@@ -283,6 +296,7 @@ export class Model {
     const isComplete = outcomes.length > 0 && outcomes.every((each) => each === 'succeeded');
     if (stop !== null && stop.reach !== 'failFast' && !stop.like && !isComplete)
       return this.#end(task, stop.outcome, stop.isOwn, false);
+
     const worst = (['failed', 'cancelled'] as const).find((each) => outcomes.includes(each));
     const hasRun = members.some(({ life }) => life.end?.hasRun);
     return this.#end(task, worst ?? 'succeeded', true, hasRun);
@@ -298,7 +312,7 @@ export class Model {
     return true;
   }
 
-  /** Returns whether it now reaches further. */
+  /** Stops a workflow or array. Returns false if an earlier stop already reaches as far. */
   #stop(task: Task, wanted: NonNullable<Life['stop']>): boolean {
     const { life } = task;
     const reach = wanted.reach === 'cancel' && !this.#mayStart(task) ? 'all' : wanted.reach;
@@ -339,6 +353,7 @@ export class Model {
       if (members) this.#stop(task, { reach: 'all', outcome: 'failed', isOwn: true });
       else this.#end(task, 'failed');
     };
+
     const hasSameElements = life.joined?.definition.size === definition.size;
     if (shared?.hasRun && shared.outcome !== 'cancelled' && hasSameElements) {
       const { outcome } = shared;
@@ -371,6 +386,7 @@ export class Model {
       )
         task.queuedAt = rival.queuedAt;
     }
+
     Object.assign(task.life, { hasKey: true, joined: null });
     for (const { definition, life, submittedAt } of this.#unfinished())
       if (definition.unique?.key === unique?.key && submittedAt < task.submittedAt)
@@ -379,19 +395,24 @@ export class Model {
 
   /** What must end before `from` can. It includes `task` even if that only has to start. */
   #awaited(from: Task, task?: Task): Set<Task> {
-    const conditionsOf = (each: Task): Task[] => [
-      ...this.#needs(each).map((need) => need.task),
-      ...(each.life.joined ? [each.life.joined] : []),
-      ...(each.life.hasKey
-        ? this.#claimants(each).filter((other) => other.submittedAt < each.submittedAt)
+    const inheritedConditionsOf = ({ parent }: Task): Task[] => {
+      if (parent === null) return [];
+      return parent === task ? [parent] : conditionsOf(parent);
+    };
+    const conditionsOf = (waiter: Task): Task[] => [
+      ...this.#needs(waiter).map((need) => need.task),
+      ...(waiter.life.joined ? [waiter.life.joined] : []),
+      ...(waiter.life.hasKey
+        ? this.#claimants(waiter).filter((other) => other.submittedAt < waiter.submittedAt)
         : []),
-      ...(task && each.parent === task ? [task] : each.parent ? conditionsOf(each.parent) : []),
+      ...inheritedConditionsOf(waiter),
     ];
+
     const reached = new Set([from]);
-    for (const each of reached)
-      for (const next of each.life.end
-        ? each.life.before
-        : [...(each.members ?? []), ...conditionsOf(each)])
+    for (const waiter of reached)
+      for (const next of waiter.life.end
+        ? waiter.life.before
+        : [...(waiter.members ?? []), ...conditionsOf(waiter)])
         reached.add(next);
     return reached;
   }
@@ -409,6 +430,7 @@ export class Model {
     if (end === null && (stop !== null || isCancelled)) return false;
     if (end?.outcome === 'succeeded' && !task.members?.some(isAllowed)) return false;
     if (end !== null && !this.#reopenOnRequest(task, dependents)) return false;
+
     task.life.isInBackoff = false;
     this.#beginRetry(task, end?.outcome === 'skipped' ? 'all' : 'failed', dependents);
     return true;
@@ -421,6 +443,7 @@ export class Model {
     } = task;
     const mayJoin = parent !== null && unique?.onConflict === 'ignore';
     if (unique && !mayJoin && this.#claimants(task).length > 0) return false;
+
     if (parent !== null) {
       const { end, stop } = parent.life;
       if (end?.outcome === 'succeeded' && task.life.end?.outcome !== 'failed') return false;
@@ -428,6 +451,7 @@ export class Model {
       if (parent.definition.failFast && dependents) this.#beginRetry(parent, 'failed', false);
       else if (kindOf(parent) === 'workflow') this.#beginRetry(parent, 'none', false, task);
     }
+
     this.#reopen(task, !dependents);
     task.life.graceSince = this.#clock;
     if (unique && parent === null) this.#takeKey(task, true);
@@ -436,10 +460,10 @@ export class Model {
     return true;
   }
 
-  #isWaitingFor = (each: Task, task: Task): boolean =>
-    each.life.end
-      ? each.life.before.includes(task)
-      : each.life.joined === task || this.#needs(each).some((need) => need.task === task);
+  #isWaitingFor = (waiter: Task, task: Task): boolean =>
+    waiter.life.end
+      ? waiter.life.before.includes(task)
+      : waiter.life.joined === task || this.#needs(waiter).some((need) => need.task === task);
 
   #reopen(task: Task, mayKeepFollowers: boolean): void {
     task.life = Object.assign(new Life(), { keepsFollowers: mayKeepFollowers && isAllowed(task) });
@@ -472,6 +496,7 @@ export class Model {
       this.#recheckJoins(workflow);
       return true;
     }
+
     const { end, isRunning, stop } = member.life;
     const rerun = this.#needs(member).filter(
       ({ task }) => task.parent === member.parent && task.queuedAt > since,
@@ -483,6 +508,7 @@ export class Model {
         : end?.outcome !== 'succeeded' && (rerun.length > 0 || selects === 'failed');
     if (end === null && ((isOutdated && isRunning) || ((isOutdated || isSelected) && stop)))
       return false;
+
     todo.shift();
     const needs = this.#needs(member).map(({ task }) => task);
     if (isOutdated) member.life.joined = null;
@@ -490,12 +516,14 @@ export class Model {
       if (end !== null && needs.some(isOpen)) member.life.before = needs.filter(isOpen);
       return true;
     }
+
     if (end !== null) {
       this.#reopen(member, !isOutdated && !dependents);
       const outside = needs.filter(({ parent }) => parent !== workflow);
       if (outside.some(({ life }) => life.end && life.end.outcome !== 'succeeded'))
         member.life.graceSince = this.#clock;
     }
+
     this.#beginRetry(
       member,
       isOutdated || end?.outcome === 'skipped' ? 'all' : 'failed',

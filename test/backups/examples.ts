@@ -1,3 +1,4 @@
+/** Example values for the tests of backups. */
 import {
   DEFAULT_RETENTION,
   type StoredBackup,

@@ -28,6 +28,7 @@ export async function startFaultyProxy(
     if (fault === 'cut') return void request.socket.destroy();
     if (fault === 'deny')
       return void request.resume().once('end', () => response.writeHead(403).end(DENIED));
+
     const onAnswer = (answer: IncomingMessage): void => {
       if (fault === 'loseAnswer') answer.resume().once('end', () => request.socket.destroy());
       else answer.pipe(response.writeHead(answer.statusCode ?? 502, answer.headers));
@@ -38,6 +39,7 @@ export async function startFaultyProxy(
   });
   await once(server.listen(0, '127.0.0.1'), 'listening');
   t.teardown(() => server.close().closeAllConnections());
+
   const proxy: FaultyProxy = {
     endpoint: `http://127.0.0.1:${(server.address() as AddressInfo).port}`,
     decide: () => 'pass',

@@ -70,6 +70,7 @@ export async function startStore(
     requestChecksumCalculation: 'WHEN_REQUIRED',
     responseChecksumValidation: 'WHEN_REQUIRED',
   });
+
   const server = (kind === 'minio' ? startMinio : startGarage)(
     directory,
     `${host}:${port}`,
@@ -80,6 +81,7 @@ export async function startStore(
     await end(server, 'SIGKILL');
     remove(directory);
   });
+
   const succeeds = (attempt: () => Promise<unknown>) =>
     waitFor(
       kind,
@@ -93,6 +95,7 @@ export async function startStore(
     );
   const garage = (...args: string[]) =>
     promisify(execFile)('garage', ['-c', join(directory, 'garage.toml'), ...args]);
+
   if (kind === 'minio') await succeeds(() => s3.send(new CreateBucketCommand({ Bucket: BUCKET })));
   else {
     await succeeds(() => garage('status'));
@@ -103,6 +106,7 @@ export async function startStore(
     await garage('key', 'import', '--yes', CREDENTIALS.accessKeyId, CREDENTIALS.secretAccessKey);
     await garage('bucket', 'allow', '--read', '--write', BUCKET, '--key', CREDENTIALS.accessKeyId);
   }
+
   return {
     address: { to: `s3://${BUCKET}/production`, endpoint, region: REGION },
     credentials: CREDENTIALS,

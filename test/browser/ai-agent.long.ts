@@ -118,9 +118,11 @@ t.test(
 
     const plainText = 'the example is written for quorate dev';
     const cluster = await TestCluster.start(t, { workers: [], plainText });
+
     writeFileSync(join(project, 'journal'), '');
     const readCalls = () =>
       readFileSync(join(project, 'journal'), 'utf8').trim().split('\n').join(', ');
+
     const flags = '--node w --log-level error --data-dir worker --handlers journaled-handlers.mjs';
     const startWorker = () =>
       startNode(t, cluster, 'node_modules/.bin/quorate', 'worker', ...flags.split(' '));

@@ -18,6 +18,7 @@ export async function openBrowser(t: Test): Promise<Browser | null> {
     });
     return null;
   }
+
   const browser = await chromium.launch({
     executablePath,
     args: ['--no-sandbox', '--disable-gpu'],
@@ -39,6 +40,7 @@ export async function openPage(
     ...options,
   });
   const page = await context.newPage();
+
   const wrong: string[] = [];
   page.on('pageerror', (error) => wrong.push(String(error)));
   page.on('console', (message) => {
@@ -46,6 +48,7 @@ export async function openPage(
     if (message.type() === 'error' && !message.text().startsWith('Failed to load resource'))
       wrong.push(message.text());
   });
+
   await page.goto(address);
   return { page, wrong };
 }

@@ -24,6 +24,7 @@ t.test('the dashboard of the demo', { timeout: TIMEOUT_MS }, async (t) => {
   const browser = await openBrowser(t);
   if (browser === null) return;
   const demoFor = await startDemo(t, browser);
+
   for (const name of selected) {
     const view: { default: (t: Test, demo: Demo) => Promise<void> } = await import(
       `./views/${name}.js`

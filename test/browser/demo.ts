@@ -48,10 +48,12 @@ export async function startDemo(t: Test, browser: Browser): Promise<(t: Test) =>
   });
   const { client, local } = cluster;
   await Promise.all([...DEMO_WORKERS].map(([node, args]) => local.startWorker(node, args).ready));
+
   const stop = new AbortController();
   void runDemo(client, stop.signal, ({ message }) => t.comment(`the demo tries again: ${message}`));
   t.teardown(() => stop.abort());
   await waitUntilFilled(client);
+
   const address = local.addresses[0] as string;
   const tokens: Record<User, string> = {
     admin: local.credentials.token as string,
@@ -60,6 +62,7 @@ export async function startDemo(t: Test, browser: Browser): Promise<(t: Test) =>
     scoped: (await client.tokens.create({ name: 'mail-team', role: 'operate', queues: ['mail'] }))
       .token,
   };
+
   return (t) => ({
     client,
     address,
@@ -76,6 +79,7 @@ export async function startDemo(t: Test, browser: Browser): Promise<(t: Test) =>
         await page.context().close();
         if (wrong.length > 0) throw new Error(`${path} as ${as}: ${wrong.join('\n')}`);
       });
+
       const login = await page.request.post(`${address}/v1/login`, {
         headers: { authorization: `Bearer ${tokens[as]}` },
       });
@@ -86,6 +90,7 @@ export async function startDemo(t: Test, browser: Browser): Promise<(t: Test) =>
         .addInitScript(
           `if (origin !== 'null') localStorage.setItem('quorate-login', '${credential}')`,
         );
+
       await page.goto(new URL(path, address).href);
       return page;
     },

@@ -29,6 +29,7 @@ export async function waitUntilFilled(client: QuorateClient): Promise<void> {
     'a degraded node': async () =>
       ((await client.nodes.get(BROKEN_NODE)).degraded ?? []).length > 0,
   };
+
   for (const [what, holds] of Object.entries(conditions)) {
     let lastError = '';
     const look = async (): Promise<boolean> => {

@@ -22,15 +22,19 @@ const takePicture = (page: Page, name: string): Promise<unknown> =>
 t.test('incidents', async (t) => {
   const browser = await openBrowser(t);
   if (browser === null) return;
+
   const cluster = await TestCluster.start(t, {
     managers: 1,
     workers: ['w1'],
     plainText: 'the browser does not know the certificate authority',
   });
   const { client } = cluster;
+
   const directory = temporary(t);
-  const until = (name: string) => `until [ -e ${directory}/${name} ]; do sleep 0.1; done`;
-  const give = (name: string) => writeFileSync(join(directory, name), '');
+  // A service's script waits for a file, so that the test decides when the script continues.
+  const untilSignal = (name: string) => `until [ -e ${directory}/${name} ]; do sleep 0.1; done`;
+  const signal = (name: string) => writeFileSync(join(directory, name), '');
+
   const { page, wrong } = await openPage(browser, cluster.local.addresses[0] as string);
   page.setDefaultTimeout(90_000);
   /** Begins at the overview, and makes these clicks. */
@@ -44,8 +48,9 @@ t.test('incidents', async (t) => {
   await t.test('an error occurred at a known time', async (t) => {
     // The error is far from both ends of the log, and no longer in the worker's memory.
     const requests = (name: string) => `seq -f 'GET /${name}/%g 200' 9000`;
-    const script = `${requests('cart')}; ${until('error')}; echo '${ERROR}' >&2; ${until('more')}; ${requests('orders')}; ${until('last')}; echo the last line; exec sleep 3600`;
+    const script = `${requests('cart')}; ${untilSignal('error')}; echo '${ERROR}' >&2; ${untilSignal('more')}; ${requests('orders')}; ${untilSignal('last')}; echo the last line; exec sleep 3600`;
     await client.apply({ services: { shop: { command: ['/bin/sh', '-c', script] } } });
+
     const { id } = await waitFor('an instance', async () => {
       const { instances } = await client.services.get('shop');
       return instances[0];
@@ -56,11 +61,12 @@ t.test('incidents', async (t) => {
           if (bytes.includes(text)) return time;
         return null;
       });
+
     const knownTime = Math.ceil(((await timeOf('/cart/9000')) + 1) / 1000) * 1000;
     await waitFor('the next second', () => Date.now() >= knownTime);
-    give('error');
+    signal('error');
     const errorAt = new Date(await timeOf(ERROR)).toISOString();
-    give('more');
+    signal('more');
     await timeOf('/orders/9000');
 
     t.match(await run('status'), /^cluster/);
@@ -73,7 +79,8 @@ t.test('incidents', async (t) => {
     const output = section(page, 'Output');
     const lines = output.locator('.log-line');
     await output.getByText('These are the last 2,000 of 18,001 lines').waitFor();
-    give('last');
+
+    signal('last');
     await output.getByText('the last line').waitFor();
     // The field leaves out seconds that are zero.
     await output.getByLabel('Since').fill(since.slice(0, 19).replace(/:00$/, ''));
@@ -88,6 +95,7 @@ t.test('incidents', async (t) => {
     await output.getByRole('button', { name: 'Fill window' }).click();
     t.match(await page.getByRole('dialog').boundingBox(), { x: 0, y: 0, ...page.viewportSize() });
     await takePicture(page, 'search');
+
     await lines.first().getByRole('button').click();
     await output.getByText('These are the lines around that time').waitFor();
     t.equal(await output.getByLabel('Search').inputValue(), '');
@@ -101,6 +109,7 @@ t.test('incidents', async (t) => {
       await output.getByRole('button', { name: 'Download' }).click();
       return readFileSync(await (await begun).path(), 'utf8');
     };
+
     t.match(await download(), new RegExp(`Z GET /cart/9000 200\n${errorAt} ${ERROR}\n`));
     await output.getByRole('button', { name: 'Times' }).click();
     t.equal(await output.locator('time').count(), 0);
@@ -108,6 +117,7 @@ t.test('incidents', async (t) => {
     for await (const { bytes } of client.logs(id)) chunks.push(bytes);
     t.ok((await download()) === Buffer.concat(chunks).toString(), 'the file has the exact bytes');
     await output.getByRole('button', { name: 'Times' }).click();
+
     await page.setViewportSize({ width: 320, height: 700 });
     await output.scrollIntoViewIfNeeded();
     t.equal(await page.evaluate('document.documentElement.scrollWidth'), 320);
@@ -118,11 +128,11 @@ t.test('incidents', async (t) => {
   const { limits } = await client.nodes.get('w1');
   const skip = !limits && 'the worker cannot create control groups here';
   await t.test('a service leaks memory', { skip }, async (t) => {
-    // It takes memory up to the number of MiB in a file, and never gives any back.
+    // This program allocates as many MiB as a file says, and never frees any memory.
     const leak = `my @kept; while (1) { open my $file, '<', $ARGV[0]; my $goal = <$file>; push @kept, 'x' x 2**20 while @kept < $goal; select undef, undef, undef, 0.1 }`;
     const goal = join(directory, 'goal');
-    let taken = 10;
-    writeFileSync(goal, String(taken));
+    let goalMiB = 10;
+    writeFileSync(goal, String(goalMiB));
     const resources = { cpu: 0.25, memory: '200MiB' };
     await client.apply({
       services: {
@@ -130,21 +140,23 @@ t.test('incidents', async (t) => {
         images: { command: ['sleep', '3600'], resources, replicas: 2 },
       },
     });
+
     const measure = (minMiB: number) =>
       waitFor(`${minMiB} MiB`, async () => {
         const [usage] = (await client.cluster.getUsage({ serviceId: 'search' })).tasks;
         return (usage?.memoryMiB ?? 0) >= minMiB && usage;
       });
-    await measure(taken);
-    for (taken of [70, 130, 182]) {
-      writeFileSync(goal, String(taken));
-      await measure(taken);
+    await measure(goalMiB);
+    for (goalMiB of [70, 130, 182]) {
+      writeFileSync(goal, String(goalMiB));
+      await measure(goalMiB);
     }
-    const { id, memoryMiB } = await measure(taken);
+    const { id, memoryMiB } = await measure(goalMiB);
     t.ok((memoryMiB as number) < 200);
 
     const alert = `Instance ${id} uses 1[89]\\d of its 200 MiB of memory`;
     await waitFor('the alert', async () => new RegExp(alert).test(await run('status')));
+
     const growth = /grew from \d\d to 1[89]\d MiB in /;
     const details = await run('services', 'search');
     t.match(details, growth);
@@ -158,6 +170,7 @@ t.test('incidents', async (t) => {
     await item.waitFor();
     await takePicture(page, 'leak-overview');
     await item.getByRole('link').click();
+
     const used = /1[89]\d MiB of 200 MiB/;
     const trend = /From \d\d MiB to 1[89]\d MiB in /;
     await section(page, 'Instances').getByText(used).waitFor();
@@ -166,6 +179,7 @@ t.test('incidents', async (t) => {
     await link(`Logs of ${id}`).click();
     await section(page, 'CPU and memory').getByText(trend).waitFor();
     await takePicture(page, 'leak-instance');
+
     await click(link('Services'));
     await page.getByRole('row', { name: 'search' }).getByText(used).waitFor();
     await page.getByRole('row', { name: 'images' }).getByText('of 400 MiB').waitFor();

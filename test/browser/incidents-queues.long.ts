@@ -17,14 +17,18 @@ import { inspect, SCREENSHOTS } from './demo.js';
 
 t.setTimeout(600_000);
 
-/** Starts a cluster, a worker, and receivers that respond with a status, or with null not at all. */
-async function stage(t: Test, respond: (customer: string) => number | null) {
+/**
+ * Starts a cluster, a worker, and a server that plays the customers' receivers. `respond` returns
+ * the HTTP status for a customer, or null if that customer's receiver hangs.
+ */
+async function startWebhooks(t: Test, respond: (customer: string) => number | null) {
   const receivers = createServer(({ url = '' }, response) => {
     const status = respond(url.slice(1));
     if (status !== null) response.writeHead(status).end();
   }).listen(0, '127.0.0.1');
   await once(receivers, 'listening');
   t.teardown(() => receivers.close().closeAllConnections());
+
   const cluster = await InProcessCluster.open(t, 1);
   const managers = [cluster.addressOf(1)];
   const client = cluster.closing(new QuorateClient({ managers }));
@@ -47,6 +51,7 @@ async function stage(t: Test, respond: (customer: string) => number | null) {
   await worker.start();
   cluster.closing({ close: () => worker.close({ timeout: 0, stopTimeout: 0 }) });
   await client.queues.upsert('deliver', { perGroup: { concurrency: 2 } });
+
   const { port } = receivers.address() as AddressInfo;
   const hasAlert = async (wanted: string) =>
     (await client.cluster.getAlerts()).some(({ code }) => code === wanted);
@@ -83,11 +88,13 @@ const times = (length: number): number[] => Array.from({ length }, (_, at) => at
 t.test('the causes of two incidents are near', async (t) => {
   const browser = await openBrowser(t);
   if (browser === null) return;
+
   // Each alert takes half a minute, so both incidents begin now.
   let isDown = true;
-  const outage = await stage(t, () => (isDown ? 503 : 200));
+  const outage = await startWebhooks(t, () => (isDown ? 503 : 200));
   await Promise.all(times(300).map((at) => outage.send(`customer-${at % 10}`, `delivery-${at}`)));
-  const stuck = await stage(t, (customer) => (customer === 'acme' ? null : 200));
+
+  const stuck = await startWebhooks(t, (customer) => (customer === 'acme' ? null : 200));
   for (const at of times(20)) await stuck.send('acme', `acme-${at}`);
   await Promise.all(times(39).map((at) => stuck.send(`customer-${at}`, `delivery-${at}`)));
 
@@ -95,16 +102,19 @@ t.test('the causes of two incidents are near', async (t) => {
     await outage.untilAlert('queueFailing');
     const { page, wrong } = await openPage(browser, outage.address);
     page.setDefaultTimeout(90_000);
+
     const alert = page.getByRole('listitem').filter({ hasText: 'in queue deliver are failing' });
     await alert.waitFor();
     await page.getByRole('slider', { name: 'Attempts over time' }).waitFor();
     t.equal(await page.locator('[data-title="Failed attempts"]').innerText(), '100%');
     t.equal(await page.locator('[data-title=Delayed]').innerText(), '0');
     await inspect(t, page, 'outage-overview');
+
     await alert.getByRole('link').click();
     const group = page.getByRole('article').filter({ hasText: 'the receiver responded with 503' });
     await group.waitFor();
     await inspect(t, page, 'outage-failures');
+
     await group.getByRole('link', { name: 'All tasks' }).click();
     await page.locator('.task-list .state', { hasText: 'retrying' }).first().waitFor();
     await page.screenshot({ path: join(SCREENSHOTS, 'outage-tasks.png') });
@@ -112,6 +122,7 @@ t.test('the causes of two incidents are near', async (t) => {
     const { status, next } = await outage.followStatus();
     t.match(status, /in queue deliver are failing/);
     t.match(next, /\(retrying\) .*the receiver responded with 503/);
+
     isDown = false;
     await Promise.all(times(10).map((at) => outage.send(`customer-${at}`, `repaired-${at}`)));
     await outage.untilAlert('queueFailing', false);
@@ -123,15 +134,18 @@ t.test('the causes of two incidents are near', async (t) => {
     await stuck.untilAlert('queueLate');
     const { page, wrong } = await openPage(browser, stuck.address);
     page.setDefaultTimeout(90_000);
+
     const alert = page.getByRole('listitem').filter({ hasText: 'Group "acme" is held back' });
     await alert.getByRole('link').click();
     const row = page.locator('.groups tbody tr').first();
     t.match(await row.innerText(), /^acme\s+2\s+18\s+0\s.*2 at a time\s+acme-0 running for/s);
     await inspect(t, page, 'stuck-queue');
+
     await page.getByRole('link', { name: 'Largest backlog' }).click();
     await page.getByLabel('Name of a group').fill('nobody');
     await page.keyboard.press('Enter');
     await page.getByRole('rowheader', { name: 'nobody' }).waitFor();
+
     await page.goBack();
     await row.getByRole('link', { name: 'acme-0' }).click();
     await page.getByText('/acme').first().waitFor();

@@ -31,10 +31,12 @@ t.test('screenshots', { timeout: TIMEOUT_MS }, async (t) => {
   if (browser === null) return;
   const { client, open } = (await startDemo(t, browser))(t);
   await sleep(systemClock, HISTORY_MS);
+
   await save(await open('admin', '/'), 'overview', 'section[aria-label=Queues]');
   await save(await open('admin', '/queues/mail'), 'queue', 'section:has(.chart canvas)');
   await save(await open('admin', '/failures'), 'failures', 'article >> nth=3');
   await save(await open('admin', '/tasks/order-1042'), 'task', 'section:has(.task-waits li)');
+
   const { id } = await client.submit({
     id: 'resize-panorama',
     queue: 'images',

@@ -93,8 +93,10 @@ t.test('a link to a missing file fails the build', async (t) => {
 t.test('the site can be read and searched', async (t) => {
   const browser = await openBrowser(t);
   if (browser === null) return;
+
   const built = build();
   t.equal(built.status, 0, built.stderr);
+
   const server = createServer((request, response) => {
     const path = new URL(request.url ?? '', 'http://site').pathname.replace(/\/$/, '/index.html');
     const file = join(ROOT, '.out/site', path.slice(BASE.length));
@@ -136,6 +138,7 @@ t.test('the site can be read and searched', async (t) => {
       t.equal(pageWidth, width, `${name} is as wide as the ${device}`);
       await shoot(name);
     }
+
     const sections = await page.locator('.VPSidebarItem.level-0 > .item').allTextContents();
     const index = readFileSync(join(ROOT, 'docs/README.md'), 'utf8');
     t.same(sections, index.match(/(?<=^## ).*/gm)?.slice());

@@ -16,6 +16,7 @@ export const isAbsent = async (locator: Locator): Promise<boolean> => (await loc
 export async function deleteTasks(client: QuorateClient, label: string): Promise<void> {
   const ids = new Set<string>();
   for await (const { id } of client.listTasks({ label })) ids.add(id);
+
   const remove = async (id: string): Promise<void> => {
     // It may have finished.
     await client.cancel(id).catch(() => {});

@@ -1,6 +1,6 @@
 /**
- * The dashboard in Chromium, in clusters that the demo cannot be: a leader's death, a login, and a
- * large cluster. demo.long.ts tests the views.
+ * Tests the dashboard in Chromium, in situations that the demo's cluster does not have, such as the
+ * death of a leader, a login, and thousands of nodes. demo.long.ts tests the individual views.
  */
 import { once } from 'node:events';
 import { mkdirSync } from 'node:fs';
@@ -34,6 +34,7 @@ async function checkLoginScope(t: Test, page: Page): Promise<void> {
     reply.end('another user');
   }).listen(0, '127.0.0.1');
   await once(other, 'listening');
+
   const tab = await page.context().newPage();
   await tab.goto(page.url());
   await tab.getByText(/live, .* leads/).waitFor();
@@ -41,10 +42,11 @@ async function checkLoginScope(t: Test, page: Page): Promise<void> {
   const stored = await tab.evaluate('localStorage.length');
   await tab.close();
   other.close().closeAllConnections();
+
   t.strictSame(
     [
       received.length > 0,
-      received.flatMap((each) => each.cookie ?? each.authorization ?? []),
+      received.flatMap((headers) => headers.cookie ?? headers.authorization ?? []),
       stored,
     ],
     [true, [], 0],
@@ -57,31 +59,37 @@ t.test(
   async (t) => {
     const browser = await openBrowser(t);
     if (browser === null) return;
+
     const cluster = await TestCluster.start(t, {
       plainText: 'the browser does not trust the CA',
       workers: ['w1'],
     });
     const { local, client } = cluster;
-    const doorway = cluster.startCli('dashboard', '--no-open', '--json');
+
+    const proxy = cluster.startCli('dashboard', '--no-open', '--json');
     const { address } = JSON.parse(
       await waitFor(
         'the address',
-        () => (doorway.stdout().includes('\n') ? doorway.stdout() : null),
-        doorway.stderr,
+        () => (proxy.stdout().includes('\n') ? proxy.stdout() : null),
+        proxy.stderr,
       ),
     ) as {
       address: string;
     };
-    const { page: passed, wrong } = await openPage(browser, address);
-    const before = await local.leader();
-    const { page: direct } = await openPage(browser, local.addressOf(before));
-    for (const page of [passed, direct]) await page.getByText(/live, .* leads/).waitFor();
-    t.equal(passed.url(), new URL('/', address).href, 'the key has left the address bar');
-    await checkLoginScope(t, passed);
-    const { page: stranger } = await openPage(browser, passed.url());
+
+    // One page goes through `quorate dashboard`, and the other directly to the leader.
+    const { page: proxied, wrong } = await openPage(browser, address);
+    const oldLeader = await local.leader();
+    const { page: direct } = await openPage(browser, local.addressOf(oldLeader));
+    for (const page of [proxied, direct]) await page.getByText(/live, .* leads/).waitFor();
+    t.equal(proxied.url(), new URL('/', address).href, 'the key has left the address bar');
+    await checkLoginScope(t, proxied);
+
+    const { page: stranger } = await openPage(browser, proxied.url());
     await stranger.getByText('open the address that').waitFor();
     await stranger.close();
-    const form = await passed.context().newPage();
+
+    const form = await proxied.context().newPage();
     await form.goto(new URL('/tasks?handler=during', address).href);
     await form.getByRole('button', { name: 'Submit a task' }).click();
     await cluster.killLeader();
@@ -89,24 +97,29 @@ t.test(
     await form.getByRole('heading', { level: 1, name: 'during' }).waitFor();
     t.equal((await client.listTasks({ handler: 'during' })).length, 1, 'a submit gets through');
     await form.close();
+
     await direct.getByText('This manager does not respond.').waitFor();
     t.equal(await direct.getByRole('status').getByRole('link').count(), 2, 'it names the others');
+
     await client.submit({
       id: 'after',
       maxAttempts: 1,
       run: { type: 'handler', name: 'nowhere' },
       startDeadline: Date.now() + 1500,
     });
-    await passed.getByRole('link', { name: 'after' }).waitFor();
-    const now = (await client.cluster.get()).managers.find(({ role }) => role === 'leader')?.name;
-    await passed.getByText(`live, ${now} leads`).waitFor();
-    await cluster.restart(before);
+    await proxied.getByRole('link', { name: 'after' }).waitFor();
+    const { managers } = await client.cluster.get();
+    const newLeader = managers.find(({ role }) => role === 'leader')?.name;
+    await proxied.getByText(`live, ${newLeader} leads`).waitFor();
+
+    await cluster.restart(oldLeader);
     await direct.getByText(/live, .* leads/).waitFor();
     await direct.getByRole('link', { name: 'after' }).waitFor();
-    await passed.getByRole('link', { name: 'nowhere', exact: true }).click();
-    await passed.reload();
-    await passed.getByRole('listitem').getByText('1 failed').waitFor();
-    t.match(passed.url(), /\/queues\/nowhere$/, 'an address can be reloaded through the proxy');
+
+    await proxied.getByRole('link', { name: 'nowhere', exact: true }).click();
+    await proxied.reload();
+    await proxied.getByRole('listitem').getByText('1 failed').waitFor();
+    t.match(proxied.url(), /\/queues\/nowhere$/, 'an address can be reloaded through the proxy');
     t.same(wrong, []);
   },
 );
@@ -114,35 +127,40 @@ t.test(
 t.test('a read-only token is offered no forbidden action', async (t) => {
   const browser = await openBrowser(t);
   if (browser === null) return;
-  const trio = await InProcessCluster.open(t, 1, { tokens: true });
-  const key = readConsoleKey(trio.directoryOf(1));
+
+  const cluster = await InProcessCluster.open(t, 1, { tokens: true });
+  const key = readConsoleKey(cluster.directoryOf(1));
   if (key === null) throw new Error('the manager left no key');
-  const call = createHttpTransport({ token: key.token });
-  t.teardown(() => call.close());
-  const created = await call.call(
+
+  const transport = createHttpTransport({ token: key.token });
+  t.teardown(() => transport.close());
+  const created = await transport.call(
     key.address,
     'createToken',
     { ...EMPTY_INPUT, body: { name: 'ann', role: 'read' } },
     { timeoutMs: 60_000 },
   );
   if (created.kind !== 'ok') throw new Error(JSON.stringify(created));
-  await call.call(
+  await transport.call(
     key.address,
     'submitTask',
     { ...EMPTY_INPUT, body: { id: 'a', run: { type: 'handler', name: 'x' } } },
     { timeoutMs: 60_000 },
   );
-  const { page, wrong } = await openPage(browser, `${trio.at(1).apiAddress}/tasks/a`);
+
+  const { page, wrong } = await openPage(browser, `${cluster.at(1).apiAddress}/tasks/a`);
   await page.getByLabel('Token').fill('letmein');
   await page.keyboard.press('Enter');
   await page.getByRole('alert').getByText('this is not a valid token').waitFor();
   await screenshot(page, 'login');
+
   await page.getByLabel('Token').fill(created.response.token);
   await page.keyboard.press('Enter');
   await page.getByRole('heading', { name: 'Scheduling' }).waitFor();
   t.match(page.url(), /\/tasks\/a$/, 'the address outlasts the login');
   t.equal(await page.getByRole('button', { name: 'Cancel' }).count(), 0);
   await checkLoginScope(t, page);
+
   await page.getByRole('button', { name: 'log out' }).click();
   await page.getByLabel('Token').waitFor();
   t.same(wrong, []);
@@ -151,6 +169,7 @@ t.test('a read-only token is offered no forbidden action', async (t) => {
 t.test('a page explains conditions, forbidden secrets and errors in the right words', async (t) => {
   const browser = await openBrowser(t);
   if (browser === null) return;
+
   const cluster = await InProcessCluster.open(t, 1, { tokens: true });
   const key = readConsoleKey(cluster.directoryOf(1));
   if (key === null) throw new Error('the manager left no key');
@@ -187,15 +206,18 @@ t.test('a page explains conditions, forbidden secrets and errors in the right wo
 t.test('a lost node can be removed, and a drain can stop tasks at once', async (t) => {
   const browser = await openBrowser(t);
   if (browser === null) return;
+
   const cluster = await TestCluster.start(t, {
     plainText: 'the browser does not trust the CA',
     managers: 1,
   });
   const { client } = cluster;
+
   await cluster.killWorker('w1');
   const { page, wrong } = await openPage(browser, `${cluster.local.addresses[0]}/`);
   await page.getByRole('listitem').filter({ hasText: 'is lost: w1' }).getByRole('link').click();
   await page.getByText('Its worker stopped responding').waitFor();
+
   await page.getByRole('button', { name: 'Remove' }).click();
   await page.getByRole('button', { name: 'are you sure' }).click();
   await page.getByRole('link', { name: 'w2' }).click();
@@ -203,6 +225,7 @@ t.test('a lost node can be removed, and a drain can stop tasks at once', async (
     (await client.nodes.list()).map(({ id }) => id),
     ['w2'],
   );
+
   const { id } = await client.submit({ run: { type: 'exec', argv: ['sleep', '600'] } });
   await page.getByRole('row', { name: id }).getByText('running').waitFor();
   await page.getByRole('combobox').selectOption('Stop tasks now');
@@ -216,6 +239,7 @@ t.test('a lost node can be removed, and a drain can stop tasks at once', async (
 t.test('a retry asks whether to repeat or to keep an aborted step', async (t) => {
   const browser = await openBrowser(t);
   if (browser === null) return;
+
   const cluster = await InProcessCluster.open(t, 1);
   const managers = [cluster.addressOf(1)];
   const client = cluster.closing(new QuorateClient({ managers }));
@@ -267,6 +291,7 @@ t.test(
   async (t) => {
     const browser = await openBrowser(t);
     if (browser === null) return;
+
     const cluster = await TestCluster.start(t, {
       plainText: 'the browser does not trust the CA',
       managers: 1,
@@ -274,8 +299,9 @@ t.test(
       managerArgs: ['--lease', '10m'],
     });
     const address = cluster.local.addresses[0] as string;
-    const call = createHttpTransport();
-    t.teardown(() => call.close());
+    const transport = createHttpTransport();
+    t.teardown(() => transport.close());
+
     const names = Array.from(
       { length: NODES },
       (_, at) => `rack-${Math.floor(at / 40)}-${at % 40}`,
@@ -289,7 +315,7 @@ t.test(
           held: [],
           capabilities: { programs: false, handlers: ['y'] },
         };
-        const result = await call.call(
+        const result = await transport.call(
           address,
           'registerNode',
           { ...EMPTY_INPUT, body },
@@ -299,6 +325,7 @@ t.test(
       }
     };
     await Promise.all(Array.from({ length: 32 }, register));
+
     for (let at = 0; at < PENDING; at += 5000)
       await cluster.client.submitMany(
         Array.from({ length: 5000 }, (_, more) => ({
@@ -313,19 +340,23 @@ t.test(
         delay: '3d',
       })),
     );
+
     const { page, wrong } = await openPage(browser, `${address}/`);
     await page.getByRole('link', { name: '100,000' }).waitFor();
     t.equal(await page.getByRole('region', { name: 'Queues' }).getByRole('rowheader').count(), 10);
     await page.getByText('100,000 tasks of x cannot run on any node.').waitFor();
+
     await page.getByRole('link', { name: '5,000 queues' }).click();
     await page.getByText('the 50 most urgent of 5,000').waitFor();
     t.equal(await page.getByRole('rowheader').first().innerText(), 'x');
     await page.getByRole('link', { name: 'By name' }).click();
     await page.getByRole('link', { name: 'Next page' }).click();
     await page.getByRole('link', { name: 'tenant-1050', exact: true }).waitFor();
+
     await page.getByLabel('Name of a queue').fill('tenant-77');
     await page.keyboard.press('Enter');
     await page.getByText('Delayed: not due yet').waitFor();
+
     // The first visit of a page also compiles its code, so take the best of three.
     let longest = 0;
     for (const place of ['tasks', 'tasks/t99999', 'failures', 'queues', 'nodes', 'schedules', '']) {
@@ -337,6 +368,7 @@ t.test(
     }
     t.ok(longest <= FRAME_MS, `the longest took ${Math.round(longest)} ms`);
     await screenshot(page, 'large');
+
     await page.goto(`${address}/nodes?order=id`);
     await page.getByRole('link', { name: 'rack-0-0', exact: true }).waitFor();
     t.equal(await page.getByRole('rowheader').count(), 50, 'nodes come in pages');
@@ -360,6 +392,7 @@ async function measureLongestTask(browser: Browser, page: Page, address: string)
     await page.waitForResponse('**/v1/overview');
     await page.mouse.move(300 + polls, 600);
   }
+
   const { traceEvents } = JSON.parse(String(await browser.stopTracing())) as {
     traceEvents: {
       name: string;
@@ -369,6 +402,7 @@ async function measureLongestTask(browser: Browser, page: Page, address: string)
       args?: { name?: string };
     }[];
   };
+
   const threads = traceEvents.filter(({ args }) => args?.name === 'CrRendererMain');
   const longest = traceEvents
     .filter(({ pid, tid }) => threads.some((thread) => thread.pid === pid && thread.tid === tid))

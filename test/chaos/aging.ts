@@ -71,6 +71,7 @@ async function runAgent({ build, dataDir, rounds, isKilled }: Run): Promise<Memo
     once(process, 'worker'),
     startAgent({ dataDir, name: 'a', handlers, logger: silentLogger }),
   ]);
+
   const runTask = async (_: unknown, index: number): Promise<void> => {
     const name = NAMES[index % NAMES.length] as (typeof NAMES)[number];
     const options = { maxAttempts: 2, backoff: { delay: 1 }, logRetention: index === 0 ? '1d' : 0 };
@@ -82,6 +83,7 @@ async function runAgent({ build, dataDir, rounds, isKilled }: Run): Promise<Memo
       await Promise.all(Array.from({ length: TASKS_AT_ONCE }, runTask));
     while ((await client.listTasks()).length > 0) await client.purgeTasks(0);
   };
+
   const measure = async (): Promise<Memory> => {
     if (rounds === 1) return [0, 0];
     gc?.();
@@ -91,10 +93,12 @@ async function runAgent({ build, dataDir, rounds, isKilled }: Run): Promise<Memo
     const report = process.report.getReport() as Report;
     return [toBytes(report), toBytes(report.workers[0])];
   };
+
   await runRound();
   const before = await measure();
   for (let round = 1; round < rounds; round++) await runRound();
   const after = await measure();
+
   if (!isKilled) await close();
   return [after[0] - before[0], after[1] - before[1]];
 }
@@ -130,8 +134,10 @@ async function age(restarts: number, build: string, dataDir: string): Promise<vo
     sizes.push(measureDirectory(dataDir));
   }
   process.stdout.write(`MiB after each process: ${sizes.map((each) => Math.round(each / MIB))}\n`);
+
   const logBytes = await measureLog(dataDir);
   const memory = await runProcess({ build, dataDir, rounds: LAST_ROUNDS, isKilled: false });
+
   const figures = [...memory, logBytes, Math.max(...sizes)];
   for (const [index, [what, limit]] of Object.entries(LIMITS).entries()) {
     const mib = (figures[index] as number) / MIB;

@@ -56,15 +56,17 @@ export async function backUp(
     ...cluster.credentials,
     requestTimeout: WAIT_MS,
   });
+
   const acknowledged = new Set<string>();
   const finished = new Map<string, string>();
   const faults: string[] = [];
   let leaderKills = 0;
-  let over = false;
-  let fault: Error | null = null;
+  let isOver = false;
+  let writeError: Error | null = null;
+
   /** Half of the tasks run. The others wait, because no worker has their handler. */
   const write = async (writer: number): Promise<void> => {
-    for (let next = 0; !over; next += 1) {
+    for (let next = 0; !isOver; next += 1) {
       const id = `w${writer}-${next}`;
       await client.submit({
         id,
@@ -78,7 +80,7 @@ export async function backUp(
   };
   const writing = Promise.all(Array.from({ length: WRITERS }, (_, writer) => write(writer))).catch(
     (error: Error) => {
-      fault = error;
+      writeError = error;
     },
   );
 
@@ -86,9 +88,10 @@ export async function backUp(
     for (let round = 1; round <= backups; round += 1) {
       const enough = acknowledged.size + WRITERS;
       await waitFor('more submits', () => {
-        if (fault !== null) throw fault;
+        if (writeError !== null) throw writeError;
         return acknowledged.size >= enough;
       });
+
       const before = [...acknowledged];
       const ended = new Map(finished);
       const address = cluster.addresses[
@@ -107,6 +110,7 @@ export async function backUp(
         },
         () => output,
       );
+
       faults.push(
         ...(await compare(file, join(directory, 'restored'), before, ended)).map(
           (text) => `backup ${round}: ${text}`,
@@ -115,6 +119,7 @@ export async function backUp(
       tell(
         `backup ${round} of ${backups}: ${before.length} tasks acknowledged before it, ${ended.size} seen to end; ${faults.length} faults so far`,
       );
+
       if (round % KILL_EVERY === 0) {
         const leader = await cluster.leader();
         const child = cluster.managers.get(leader);
@@ -123,13 +128,14 @@ export async function backUp(
         await cluster.startManager(leader).ready;
       }
     }
-    over = true;
+
+    isOver = true;
     await writing;
-    if (fault !== null) throw fault;
+    if (writeError !== null) throw writeError;
     cluster.assertNobodyDied();
     return { acknowledged: acknowledged.size, finished: finished.size, leaderKills, faults };
   } finally {
-    over = true;
+    isOver = true;
     await writing;
     await client.close();
     await cluster.close();
@@ -152,6 +158,7 @@ async function compare(
     random: systemRandom,
     wallMs: systemClock.wallMs(),
   });
+
   const flags = {
     dataDir: data,
     name: 'restored',
@@ -161,10 +168,12 @@ async function compare(
   };
   const manager = await startManager(flags);
   const client = new QuorateClient({ managers: [manager.apiAddress], requestTimeout: WAIT_MS });
+
   try {
     const faults: string[] = [];
     const held = new Map<string, TaskView>();
     for await (const task of client.listTasks()) held.set(task.id, task);
+
     for (const id of acknowledged)
       if (!held.has(id)) faults.push(`${id} was acknowledged, and is missing`);
     for (const [id, outcome] of finished) {
@@ -188,6 +197,7 @@ if (process.argv[1] === import.meta.filename) {
   const backups = Number(process.argv[2] ?? '50');
   const seed = Number(process.argv[3] ?? Math.floor(systemClock.wallMs() % 1_000_000));
   console.log(`${backups} backups under load, seed ${seed}`);
+
   const { acknowledged, finished, leaderKills, faults } = await backUp(backups, seed, (line) =>
     console.log(line),
   );

@@ -44,15 +44,18 @@ async function main(containers: number, seed: number): Promise<void> {
     workerArgs: ['--docker-host', engine.socket, '--slots', '12', '--drain-timeout', '0s'],
   });
   cluster.restartOnExit = true;
+
   try {
     const { client } = cluster;
     let worker = cluster.startWorker(NODE);
     await worker.ready;
+
     const plans = Array.from({ length: containers }, (_, at) =>
       draw(random, `c${seed}-${at}`, starts),
     );
     await client.submitMany(plans.map(({ request }) => request));
-    let over = false;
+
+    let isOver = false;
     const cancelled = Promise.all(
       plans
         .filter(({ end }) => end === 'cancelled')
@@ -62,6 +65,7 @@ async function main(containers: number, seed: number): Promise<void> {
           await client.cancel(request.id);
         }),
     );
+
     let finished = 0;
     let lastFinishedMs = systemClock.nowMs();
     const ends = Promise.all(
@@ -72,26 +76,28 @@ async function main(containers: number, seed: number): Promise<void> {
         return view;
       }),
     ).finally(() => {
-      over = true;
+      isOver = true;
     });
     // Avoid unhandled rejections, so that the error that ends the run is reported first.
-    for (const each of [cancelled, ends]) each.catch(() => {});
-    const met = new Map<string, number>();
-    while (!over) {
+    for (const promise of [cancelled, ends]) promise.catch(() => {});
+
+    const faultCounts = new Map<string, number>();
+    while (!isOver) {
       // On a slow machine, faults that only follow the clock would interrupt every container. So
       // half of the faults first wait until some more tasks have finished.
       const goal = finished + (random.fraction() < 0.5 ? TASKS_BETWEEN_FAULTS : 0);
-      while (!over && finished < goal) {
+      while (!isOver && finished < goal) {
         if (systemClock.nowMs() - lastFinishedMs > WAIT_MS)
           throw new Error(`only ${finished} of ${containers} tasks have finished`);
         await sleep(systemClock, 100);
       }
       await Promise.race([ends, sleep(systemClock, 1000 + random.fraction() * 5000)]);
-      if (over) break;
+      if (isOver) break;
+
       const fault = FAULTS[
         Math.floor(random.fraction() * FAULTS.length)
       ] as (typeof FAULTS)[number];
-      met.set(fault, (met.get(fault) ?? 0) + 1);
+      faultCounts.set(fault, (faultCounts.get(fault) ?? 0) + 1);
       if (fault === 'containersAreKilled') {
         // Kill containers from outside. Their tasks are retried.
         for (const id of engine.docker('ps', '-q').split('\n').slice(0, 3))
@@ -106,9 +112,13 @@ async function main(containers: number, seed: number): Promise<void> {
         await worker.ready;
       }
     }
+
     const views = await ends;
     await cancelled;
-    process.stdout.write(`${[...met].map(([fault, times]) => `${fault} ${times}`).join(', ')}\n`);
+    process.stdout.write(
+      `${[...faultCounts].map(([fault, times]) => `${fault} ${times}`).join(', ')}\n`,
+    );
+
     for (const [at, view] of views.entries()) {
       const { end, request } = plans[at] as Plan;
       const reported = `${request.id} is reported as ${view.state} (${view.result?.error}), expected ${end}`;
@@ -118,9 +128,11 @@ async function main(containers: number, seed: number): Promise<void> {
       if (view.state === 'succeeded' && !view.result?.output.endsWith(`last ${request.id}\n`))
         throw new Error(`${request.id} lost its last line: ${JSON.stringify(view, null, 2)}`);
     }
+
     const epochs = readFileSync(starts, 'utf8').trim().split('\n');
     const twice = epochs.find((epoch, at) => epochs.indexOf(epoch) !== at);
     if (twice !== undefined) throw new Error(`epoch ${twice} ran twice`);
+
     for (
       let left = engine.docker('ps', '-aq'), tries = 0;
       left !== '';
@@ -130,6 +142,7 @@ async function main(containers: number, seed: number): Promise<void> {
         throw new Error(`containers are left:\n${engine.docker('ps', '-a', '--no-trunc')}`);
       await sleep(systemClock, 300);
     }
+
     cluster.assertNobodyDied();
     process.stdout.write(
       `${containers} tasks in ${epochs.length} containers; none is left, and none ran twice\n`,
@@ -159,9 +172,15 @@ async function waitForEnd(client: LocalCluster['client'], id: string): Promise<T
   }
 }
 
+function drawEnd(random: SimRandom): Plan['end'] {
+  const fraction = random.fraction();
+  if (fraction < 0.7) return 'succeeded';
+  return fraction < 0.85 ? 'failed' : 'cancelled';
+}
+
+/** Draws a task. Each of its attempts appends its epoch to the file `starts`. */
 function draw(random: SimRandom, id: string, starts: string): Plan {
-  const fate = random.fraction();
-  const end = fate < 0.7 ? 'succeeded' : fate < 0.85 ? 'failed' : 'cancelled';
+  const end = drawEnd(random);
   const seconds = end === 'cancelled' ? 1000 : (random.fraction() * 3).toFixed(2);
   const script = `echo $QUORATE_EPOCH >> /starts; sleep ${seconds}; echo "last ${id}"; exit ${end === 'failed' ? 9 : 0}`;
   return {

@@ -62,7 +62,8 @@ export async function strike(stage: Stage, fault: Fault): Promise<number> {
     ? leader
     : (followers[stage.random(followers.length)] as number);
   const others = all.filter((id) => id !== serverId);
-  let tested = 0;
+
+  let lateReads = 0;
   switch (fault) {
     case 'killLeader':
     case 'killFollower':
@@ -74,17 +75,18 @@ export async function strike(stage: Stage, fault: Fault): Promise<number> {
       break;
     case 'sleepingLeader':
     case 'sleepingFollower':
-      tested = await sleep(stage, serverId, others, false);
+      lateReads = await freeze(stage, serverId, others, false);
       break;
     case 'strandedLeader':
-      tested = await sleep(stage, serverId, others, true);
+      lateReads = await freeze(stage, serverId, others, true);
       break;
   }
+
   await stage.acknowledged(1, [serverId]);
-  return tested;
+  return lateReads;
 }
 
-const meanwhile = async (stage: Stage, others: readonly number[]): Promise<void> => {
+const waitForProgress = async (stage: Stage, others: readonly number[]): Promise<void> => {
   await stage.leaderAmong(others);
   await stage.acknowledged(MEANWHILE + stage.random(MEANWHILE_MORE), others);
 };
@@ -95,16 +97,16 @@ async function kill(stage: Stage, serverId: number, others: readonly number[]): 
   if (child === undefined) throw new Error(`manager ${serverId} was never started`);
   await cluster.kill(child);
   // Sometimes restart it before the others notice.
-  if (stage.random(4) > 0) await meanwhile(stage, others);
+  if (stage.random(4) > 0) await waitForProgress(stage, others);
   await cluster.startManager(serverId).ready;
 }
 
 async function cut(stage: Stage, serverId: number, others: readonly number[]): Promise<void> {
   stage.links.cut(serverId);
   try {
-    await meanwhile(stage, others);
+    await waitForProgress(stage, others);
     const id = await stage.submitted(others);
-    await Promise.all([id, id, null].map((each) => stage.read(serverId, null, each)));
+    await Promise.all([id, id, null].map((taskId) => stage.read(serverId, null, taskId)));
   } finally {
     stage.links.heal();
   }
@@ -116,7 +118,7 @@ async function cut(stage: Stage, serverId: number, others: readonly number[]): P
  * With `cutOff` it also stays partitioned until the reads are answered, so only the heartbeat round
  * of each read prevents a stale result.
  */
-async function sleep(
+async function freeze(
   stage: Stage,
   serverId: number,
   others: readonly number[],
@@ -129,6 +131,7 @@ async function sleep(
     cluster.addressOf(serverId),
     cluster.credentials.token as string,
   );
+
   const late: Promise<Observed>[] = [];
   await stage.read(serverId, pipeline, null);
   if (cutOff) links.cut(serverId);
@@ -136,7 +139,7 @@ async function sleep(
   try {
     // This read arrives first, so its socket is handled before any message from peers.
     late.push(stage.read(serverId, pipeline, null));
-    await meanwhile(stage, others);
+    await waitForProgress(stage, others);
     const id = await stage.submitted(others);
     for (let at = 0; at < READS_ON_WAKING; at += 1)
       late.push(stage.read(serverId, pipeline, at % 3 === 2 ? null : id));

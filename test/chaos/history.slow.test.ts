@@ -16,6 +16,7 @@ t.test(
       seed,
       tell: (line) => t.comment(line),
     });
+
     t.same(run.faults, [], 'linearizable');
     t.same(run.unclean, [], 'every process ended cleanly');
     t.ok(

@@ -81,6 +81,7 @@ export async function runHistory(options: HistoryRunOptions): Promise<HistoryRun
     wire: (places) => links.lay(places),
   });
   cluster.restartOnExit = true;
+
   const run = new Run(cluster, links, options);
   try {
     await run.run();
@@ -193,14 +194,17 @@ class Run implements Stage {
     pipeline: Pipeline | null = null,
   ): Promise<Observed> {
     const payload = `p${this.random(PAYLOADS)}`;
-    const input = name === 'revision' ? null : name === 'submit' ? { id, payload } : { id };
+    const taskInput = name === 'submit' ? { id, payload } : { id };
+    const input = name === 'revision' ? null : taskInput;
     const address = this.cluster.addressOf(serverId);
+
     this.#count(this.#waiting, serverId, 1);
     const start = nowUs() - this.#startedUs;
     const reported = await (pipeline === null
       ? ask(this.#call, address, name, id, payload, ATTEMPT_MS)
       : read(pipeline, id, WAIT_MS));
     const end = nowUs() - this.#startedUs;
+
     this.history.push({
       process,
       op: name,
@@ -227,6 +231,7 @@ class Run implements Stage {
 
   // --- faults ---
 
+  /** Carries out the plan. "Nemesis" is Jepsen's name for the process that injects the faults. */
   async #nemesis(): Promise<void> {
     const { plan, tell } = this.#options;
     if ('phases' in plan) {
@@ -237,17 +242,19 @@ class Run implements Stage {
       await this.acknowledged(BETWEEN, this.#serverIds);
       return;
     }
+
     const untilMs = 'seconds' in plan ? systemClock.nowMs() + plan.seconds * 1000 : null;
+    const chooseFault = (count: number): Fault | undefined => {
+      if ('faults' in plan) return plan.faults[count];
+      return systemClock.nowMs() < (untilMs as number) ? this.#weighted(count) : undefined;
+    };
+
     for (let count = 0; ; count += 1) {
-      const planned =
-        'faults' in plan
-          ? plan.faults[count]
-          : systemClock.nowMs() < (untilMs as number)
-            ? this.#weighted(count)
-            : undefined;
+      const planned = chooseFault(count);
       // Also wait after the last fault, so that the final operations run on a healthy cluster.
       await this.acknowledged(BETWEEN + this.random(BETWEEN_MORE), this.#serverIds);
       if (planned === undefined) return;
+
       const startedMs = systemClock.nowMs();
       this.readsOfSleepers += await strike(this, planned);
       this.faultsDone[planned] += 1;
@@ -326,12 +333,15 @@ class Run implements Stage {
   random(below: number): number {
     return this.#random.uint32() % below;
   }
+
   #fraction(): number {
     return fraction(this.#random);
   }
+
   #pick<Item>(from: readonly Item[]): Item {
     return from[this.random(from.length)] as Item;
   }
+
   /** The two most revealing faults come first, because a short run has time for only a few. */
   #weighted(count: number): Fault {
     if (count < 2) return FAULTS[count] as Fault;
@@ -366,6 +376,7 @@ async function main(): Promise<number> {
   process.stdout.write(
     `chaos: ${faults === undefined ? `${seconds} s` : faults.join(', ')}, --seed ${values.seed}\n`,
   );
+
   const run = await runHistory({
     plan: faults === undefined ? { seconds } : { faults },
     seed: Number(values.seed),
@@ -373,11 +384,13 @@ async function main(): Promise<number> {
     clients: Number(values.clients),
     tell: (line) => process.stderr.write(`${line}\n`),
   });
+
   if (values.history !== undefined) {
     writeFileSync(values.history, '');
     for (const operation of run.history) appendFileSync(values.history, toLine(operation));
     process.stdout.write(`written: ${values.history}\n`);
   }
+
   for (const fault of run.faults) process.stdout.write(`${fault}\n`);
   process.stdout.write(
     `${run.faults.length === 0 ? 'linearizable' : 'NOT LINEARIZABLE'}: ${run.operations} operations of ${run.tasks} tasks (${run.known} known, ${run.unknown} unknown, ${run.failed} did not happen), ` +

@@ -86,6 +86,7 @@ export function fitting(dice: RandomSource, schema: TSchema): unknown {
   const numeric = anyOf?.find((each) => (each as unknown as Rules).type === 'integer');
   if (numeric !== undefined && dice.chance(0.9)) return fitting(dice, numeric);
   if (anyOf !== undefined) return fitting(dice, dice.one(anyOf));
+
   switch (type) {
     case 'object': {
       const fields = Object.entries(properties).filter(
@@ -122,6 +123,7 @@ export function fitting(dice: RandomSource, schema: TSchema): unknown {
       return dice.one(JUNK);
   }
 }
+
 interface Rules {
   readonly const?: unknown;
   readonly enum?: readonly unknown[];
@@ -143,6 +145,7 @@ export function corrupted(dice: RandomSource, value: unknown): unknown {
     dice.chance(0.2)
   )
     return dice.one(JUNK);
+
   const copy = (Array.isArray(value) ? [...value] : { ...value }) as Record<string, unknown>;
   const key = dice.one(Object.keys(copy));
   if (dice.chance(0.15)) copy[dice.one(JUNK_TEXT)] = copy[key];
@@ -235,6 +238,7 @@ export function hostileRequest(dice: RandomSource, host: string): Buffer {
   const contract: Contract = contracts[name];
   const method = dice.chance(0.85) ? route.method : dice.one(METHODS);
   const path = dice.chance(0.95) ? getPath(dice, route, contract) : dice.one(OTHER_PATHS);
+
   let body =
     contract.body === null && dice.chance(0.9)
       ? ''
@@ -243,6 +247,7 @@ export function hostileRequest(dice: RandomSource, host: string): Buffer {
   if (body !== '' && dice.chance(0.05)) body += dice.one(['}', '\n{}', '\u0000', ' '.repeat(5000)]);
   const bytes = Buffer.from(body);
   if (bytes.length > 0 && dice.chance(0.05)) bytes[dice.below(bytes.length)] = dice.below(256);
+
   const strange = Array.from({ length: dice.chance(0.3) ? 1 + dice.below(2) : 0 }, () =>
     dice.one(HEADERS),
   );
@@ -255,6 +260,7 @@ export function hostileRequest(dice: RandomSource, host: string): Buffer {
     ...(bytes.length > 0 ? ['content-type: application/json', framing] : []),
     ...strange,
   ];
+
   const sent =
     chunked && bytes.length > 0
       ? Buffer.concat([

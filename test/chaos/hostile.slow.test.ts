@@ -13,6 +13,7 @@ t.test('random requests and peer frames: no crash, no 500, no growth', async (t)
     faults,
     grownMiB,
   } = await runHostile(count, seed, (line) => t.comment(line));
+
   t.same(faults, []);
   t.ok(grownMiB < MAX_GROWTH_MIB, `the heap grew by ${grownMiB} MiB`);
   for (const status of ['200', '400', '404', '405', '409'])

@@ -30,10 +30,10 @@ export interface HostileReport {
 const VISITORS = 16;
 /** A client disconnects after this much silence. */
 const QUIET_MS = 100;
-/** One that has closed its half waits longer, so that a slow manager's responses are seen too. */
+/** After a half-close, a client waits longer, so that a slow manager's responses are seen too. */
 const PATIENT_MS = 2000;
 const POLL_MS = 200;
-const LOOKS = 10;
+const HEAP_SAMPLES = 10;
 /** Allows for the connections of the test and the cluster itself. */
 const MAX_CONNECTIONS_LEFT = 8;
 /** A manager detects a vanished client after 90 s of silence. */
@@ -63,11 +63,13 @@ export async function runHostile(
     env: { NODE_OPTIONS: `--import data:text/javascript,${encodeURIComponent(COLLECTS)}` },
   });
   cluster.restartOnExit = true;
+
   try {
     const [{ apiPort, peerPort, address }] = cluster.places as [(typeof cluster.places)[0]];
     const { clusterId, serverId, name } = (await (
       await fetch(`${address}/v1/manager`)
     ).json()) as PeerIdentity;
+
     const responses: Record<string, number> = {};
     const request = async (dice: RandomSource): Promise<void> => {
       const sent = Array.from({ length: 1 + dice.below(3) }, () =>
@@ -79,27 +81,30 @@ export async function runHostile(
       if (/HTTP\/1\.1 50[^3] /.test(text))
         faults.push(`${sent.join('\n---\n').slice(0, 2000)}\n=> ${text.slice(0, 2000)}`);
     };
-    const knock = async (dice: RandomSource): Promise<void> =>
+
+    const sendFrames = async (dice: RandomSource): Promise<void> =>
       void (await visit(dice, peerPort, hostileFrames(dice, { clusterId, serverId, name })));
+
     const round = async (
       what: string,
       share: number,
       act: (dice: RandomSource) => Promise<void>,
       roundSeed = seed,
     ): Promise<void> => {
-      const each = Math.ceil((count * share) / VISITORS);
+      const visitsEach = Math.ceil((count * share) / VISITORS);
       await Promise.all(
         Array.from({ length: VISITORS }, async (_, visitor) => {
           const dice = createRandomSource(
-            seededRandom(roundSeed * 1000 + visitor + (act === knock ? 500 : 0)),
+            seededRandom(roundSeed * 1000 + visitor + (act === sendFrames ? 500 : 0)),
           );
-          for (let at = 0; at < each; at += 1) await act(dice);
+          for (let at = 0; at < visitsEach; at += 1) await act(dice);
         }),
       );
       if (faults.length > 0) throw new Error(faults.slice(0, 30).join('\n'));
       cluster.assertNobodyDied();
-      log(`${what}: ${each * VISITORS} visits`);
+      log(`${what}: ${visitsEach * VISITORS} visits`);
     };
+
     // With existing tasks and nodes, random requests also meet conflicts.
     for (const id of IDS) {
       await cluster.client.submit({ id, run: { type: 'handler', name: 'noop' } });
@@ -112,17 +117,21 @@ export async function runHostile(
       const text = await response.text();
       if (!response.ok) throw new Error(`node ${id} was not registered: ${text}`);
     }
+
     // Warm up first, so that compiled code and caches do not count as growth.
     await round('requests, to warm up', 0.2, request);
-    await round('frames, to warm up', 0.2, knock);
+    await round('frames, to warm up', 0.2, sendFrames);
+
     const { pid } = cluster.managers.get(1) as Child;
     const before = await heapMiB(address, pid);
     await round('requests', 1, request);
-    await round('frames', 1, knock);
+    await round('frames', 1, sendFrames);
     const grownMiB = (await heapMiB(address, pid)) - before;
+
     // Conflicts are rare, and on a busy machine their visitors may leave before the commit.
     for (let more = 1; more <= 3 && responses['409'] === undefined; more += 1)
       await round('requests, to meet a conflict', 1, request, seed + more);
+
     const untilMs = performance.now() + LEAVING_MS;
     let left = await gauge(address, 'quorate_http_connections');
     while (left > MAX_CONNECTIONS_LEFT && performance.now() < untilMs) {
@@ -131,6 +140,7 @@ export async function runHostile(
     }
     if (left > MAX_CONNECTIONS_LEFT)
       faults.push(`${left} connections are still open after all clients have left`);
+
     await cluster.client.submit({ id: 'still-there', run: { type: 'handler', name: 'noop' } });
     return { answers: responses, faults, grownMiB };
   } finally {
@@ -157,7 +167,7 @@ async function gauge(address: string, name: string): Promise<number> {
  */
 async function heapMiB(address: string, pid: number): Promise<number> {
   let least = Number.POSITIVE_INFINITY;
-  for (let look = 0; look < LOOKS; look += 1) {
+  for (let look = 0; look < HEAP_SAMPLES; look += 1) {
     process.kill(pid, 'SIGUSR2');
     least = Math.min(least, (await gauge(address, 'nodejs_heap_size_used_bytes')) / 2 ** 20);
     await new Promise((resolve) => setTimeout(resolve, POLL_MS));
@@ -172,6 +182,7 @@ async function heapMiB(address: string, pid: number): Promise<number> {
 function visit(dice: RandomSource, port: number, bytes: Buffer): Promise<Buffer> {
   const cut = dice.chance(0.2) ? dice.below(bytes.length) : bytes.length;
   const manner = dice.one(['half', 'half', 'wait', 'abrupt'] as const);
+
   return new Promise((resolve) => {
     const received: Buffer[] = [];
     const socket: Socket = connect({ port, host: '127.0.0.1', allowHalfOpen: true });
@@ -209,6 +220,7 @@ function hostileFrames(dice: RandomSource, { clusterId, serverId, name }: PeerId
   const greeting = Buffer.from(
     JSON.stringify(dice.chance(0.5) ? hello : corrupted(dice, hello)) ?? '',
   );
+
   const frames = Array.from({ length: dice.below(4) }, () => frame(dice.one(FRAME_TYPES), noise()));
   const all = Buffer.concat([
     ...(dice.chance(0.9) ? [PREAMBLE] : [noise()]),

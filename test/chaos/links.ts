@@ -40,25 +40,25 @@ export class Links {
   /** Cuts the links between this manager and all others. */
   cut(serverId: number): void {
     this.#cut.add(serverId);
-    for (const one of this.#all) {
-      if (one.far === null || !this.#isCut(one)) continue;
-      one.near.unpipe(one.far).pause();
-      one.far.unpipe(one.near).pause();
+    for (const connection of this.#all) {
+      if (connection.far === null || !this.#isCut(connection)) continue;
+      connection.near.unpipe(connection.far).pause();
+      connection.far.unpipe(connection.near).pause();
     }
   }
 
   heal(): void {
-    const before = [...this.#all].filter((one) => this.#isCut(one));
+    const before = [...this.#all].filter((connection) => this.#isCut(connection));
     this.#cut.clear();
-    for (const one of before) {
-      if (one.broken) this.#end(one);
-      else if (one.far === null) this.#join(one);
-      else flow(one.near, one.far);
+    for (const connection of before) {
+      if (connection.broken) this.#end(connection);
+      else if (connection.far === null) this.#join(connection);
+      else flow(connection.near, connection.far);
     }
   }
 
   async close(): Promise<void> {
-    for (const one of [...this.#all]) this.#end(one);
+    for (const connection of [...this.#all]) this.#end(connection);
     await Promise.all(
       this.#servers.map((server) => new Promise((resolve) => server.close(resolve))),
     );
@@ -70,10 +70,10 @@ export class Links {
 
   #listen(from: number, to: number): Promise<number> {
     const server = createServer({ noDelay: true, pauseOnConnect: true }, (near) => {
-      const one: Proxied = { from, to, near, far: null, broken: false };
-      this.#all.add(one);
-      this.#watch(one, near);
-      if (!this.#isCut(one)) this.#join(one);
+      const connection: Proxied = { from, to, near, far: null, broken: false };
+      this.#all.add(connection);
+      this.#watch(connection, near);
+      if (!this.#isCut(connection)) this.#join(connection);
     });
     this.#servers.push(server);
     return new Promise((resolve, reject) => {
@@ -84,28 +84,28 @@ export class Links {
     });
   }
 
-  #join(one: Proxied): void {
-    one.far = connect({
+  #join(connection: Proxied): void {
+    connection.far = connect({
       host: '127.0.0.1',
-      port: this.#targets.get(one.to) as number,
+      port: this.#targets.get(connection.to) as number,
       noDelay: true,
     });
-    this.#watch(one, one.far);
-    flow(one.near, one.far);
+    this.#watch(connection, connection.far);
+    flow(connection.near, connection.far);
   }
 
-  #watch(one: Proxied, socket: Socket): void {
+  #watch(connection: Proxied, socket: Socket): void {
     socket.on('error', () => {});
     socket.on('close', () => {
-      one.broken = true;
-      if (!this.#isCut(one)) this.#end(one);
+      connection.broken = true;
+      if (!this.#isCut(connection)) this.#end(connection);
     });
   }
 
-  #end(one: Proxied): void {
-    this.#all.delete(one);
-    one.near.destroy();
-    one.far?.destroy();
+  #end(connection: Proxied): void {
+    this.#all.delete(connection);
+    connection.near.destroy();
+    connection.far?.destroy();
   }
 }
 

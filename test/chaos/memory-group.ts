@@ -15,6 +15,7 @@ export class MemoryGroup {
       '/sys/fs/cgroup',
       isV1 ? `memory${v1}` : (/^0::(.*)$/m.exec(groups)?.[1] ?? ''),
     );
+
     // In cgroup v2, a group with processes cannot limit the memory of groups below it.
     this.#path = join(isV1 ? this.#own : dirname(this.#own), name);
     mkdirSync(this.#path);
@@ -39,7 +40,7 @@ export class MemoryGroup {
     }
   }
 
-  /** Its processes must have ended. */
+  /** The processes in the group must have ended. */
   remove(): void {
     rmdirSync(this.#path);
   }

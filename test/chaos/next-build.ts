@@ -23,6 +23,7 @@ export function makeNextBuild(): string {
   const folder = join(root, '.out/next-build');
   rmSync(folder, { recursive: true, force: true });
   mkdirSync(folder, { recursive: true });
+
   // The bundle takes its Perl programs from src, and its wheel from python.
   for (const part of [
     'package.json',
@@ -39,6 +40,7 @@ export function makeNextBuild(): string {
   ])
     cpSync(join(root, part), join(folder, part), { recursive: true });
   symlinkSync(join(root, 'node_modules'), join(folder, 'node_modules'));
+
   for (const [file, text, changed] of CHANGES) {
     const path = join(folder, file);
     const before = readFileSync(path, 'utf8');
@@ -48,6 +50,7 @@ export function makeNextBuild(): string {
       );
     writeFileSync(path, before.replace(text, changed));
   }
+
   execFileSync('npm', ['run', '--silent', 'bundle'], {
     cwd: folder,
     stdio: ['ignore', 'ignore', 'inherit'],

@@ -34,7 +34,7 @@ export class Pipeline {
     });
     this.#socket.on('error', () => {});
     this.#socket.on('close', () => {
-      for (const give of this.#waiting.splice(0)) give(null);
+      for (const resolve of this.#waiting.splice(0)) resolve(null);
     });
   }
 
@@ -48,6 +48,7 @@ export class Pipeline {
         resolve(null);
         return;
       }
+
       const timer = setTimeout(() => this.#socket.destroy(), timeoutMs);
       this.#waiting.push((response) => {
         clearTimeout(timer);
@@ -73,12 +74,14 @@ export class Pipeline {
     for (;;) {
       const end = this.#bytes.indexOf('\r\n\r\n');
       if (end < 0) return;
+
       const head = this.#bytes.toString('latin1', 0, end);
       const length = Number(/^content-length: (\d+)$/im.exec(head)?.[1]);
       const status = Number(/^HTTP\/1\.1 (\d{3})/.exec(head)?.[1]);
       if (!Number.isInteger(length) || !Number.isInteger(status))
         throw new Error(`not an answer to a GET: ${head}`);
       if (this.#bytes.length < end + 4 + length) return;
+
       const body: unknown = JSON.parse(this.#bytes.toString('utf8', end + 4, end + 4 + length));
       this.#bytes = this.#bytes.subarray(end + 4 + length);
       this.#waiting.shift()?.({ status, body });

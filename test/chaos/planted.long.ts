@@ -1,3 +1,4 @@
+/** Plants a bug in a copy of the build, and expects history.slow.test.ts to fail on that copy. */
 import { mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
@@ -18,6 +19,7 @@ t.test(
     t.teardown(() => rmSync(directory, { recursive: true, force: true }));
     const slot = new Slot(directory);
     await slot.break(MUTANTS.find(({ id }) => id === 'leader-reads-alone') as Mutant);
+
     t.match(await ask(slot, unit('a frozen leader that wakes up partitioned')), {
       kind: 'seen',
       text: containing('linearizable'),

@@ -10,6 +10,7 @@ t.test(
   async (t) => {
     t.comment(`SEED=${seed} PROGRAMS=${programs}`);
     const { ends } = await runPrograms(programs, seed, (line) => t.comment(line));
+
     t.equal(
       Object.values(ends).reduce((sum, count) => sum + count, 0),
       programs,

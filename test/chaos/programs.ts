@@ -81,6 +81,7 @@ export async function runPrograms(
     workerArgs: ['--slots', String(AT_ONCE), '--drain-timeout', '0s'],
   });
   cluster.restartOnExit = true;
+
   const ends: Record<End, number> = {
     itself: 0,
     timeout: 0,
@@ -100,6 +101,7 @@ export async function runPrograms(
         `${first + plans.length} of ${programs} programs; the worker ${workerEnd === 'workerStops' ? 'was stopped' : 'was killed'}`,
       );
     }
+
     cluster.assertNobodyDied();
     return { programs, ends };
   } finally {
@@ -134,6 +136,7 @@ function draw(random: SimRandom, id: string, at: number, workerEnd: End, directo
   const leftovers = Array.from({ length: Math.floor(random.fraction() * 3) }, () =>
     pick(random, LEFTOVERS),
   );
+
   const file = join(directory, id);
   const last = `seq ${lines}; echo "last ${id}"`;
   const work = ignoresSigterm
@@ -146,6 +149,7 @@ function draw(random: SimRandom, id: string, at: number, workerEnd: End, directo
   const script = [`: ${mark}`, ...leftovers, body]
     .map((part) => part.replaceAll('SLEEP', `sleep ${mark}`))
     .join('\n');
+
   return {
     id,
     outcome,
@@ -176,6 +180,7 @@ async function round(
   const worker = cluster.startWorker(NODE);
   await worker.ready;
   await client.submitMany(plans.map(({ request }) => request));
+
   const up = (plan: Plan): boolean => existsSync(join(directory, `${plan.id}.up`));
   const staying = plans.filter(({ outcome }) => outcome === workerEnd);
   await Promise.all(
@@ -193,13 +198,16 @@ async function round(
         throw broken(plan, `has ended, but left the processes ${left.join(', ')} running`);
     }),
   );
+
   const zombies = zombiesBelow(worker.pid);
   if (zombies.length > 0) throw new Error(`the worker has zombies: ${zombies.join(', ')}`);
+
   if (workerEnd === 'workerStops') await cluster.stopOne(worker, WAIT_MS);
   else await cluster.kill(worker);
   await until(`the programs of a worker that ${workerEnd}`, () =>
     staying.every(({ mark }) => processes(mark).length === 0),
   );
+
   for (const plan of staying) {
     if (!plan.ignoresSigterm && !existsSync(join(directory, `${plan.id}.saved`)))
       throw broken(plan, 'was not given time to save its work');
@@ -208,6 +216,13 @@ async function round(
     if (task.state !== 'failed' || task.attempts.at(-1)?.outcome !== 'lost')
       throw broken(plan, `did not fail with its only attempt: ${JSON.stringify(task)}`);
   }
+}
+
+function getExpectedEnd({ outcome, signal, code }: Plan): { state: string; outcome: string } {
+  if (outcome === 'timeout') return { state: 'failed', outcome: 'timedOut' };
+  if (outcome === 'cancel') return { state: 'cancelled', outcome: 'cancelled' };
+  if (signal > 0 || code > 0) return { state: 'failed', outcome: 'failed' };
+  return { state: 'succeeded', outcome: 'succeeded' };
 }
 
 /** Checks that the cluster reports the actual outcome. */
@@ -219,26 +234,19 @@ function judge(plan: Plan, task: TaskView, lastLine: boolean): void {
     exitCode: task.result?.exitCode,
     signal: task.result?.signal,
   };
-  const wanted =
-    outcome === 'timeout'
-      ? { state: 'failed', outcome: 'timedOut' }
-      : outcome === 'cancel'
-        ? { state: 'cancelled', outcome: 'cancelled' }
-        : signal > 0 || code > 0
-          ? { state: 'failed', outcome: 'failed' }
-          : { state: 'succeeded', outcome: 'succeeded' };
+  const wanted = getExpectedEnd(plan);
   if (reported.state !== wanted.state || reported.outcome !== wanted.outcome)
     throw broken(plan, `was wrongly reported as ${JSON.stringify(reported)}`);
+
   if (outcome === 'itself') {
-    const number = reported.signal == null ? 0 : NUMBERS[reported.signal];
-    const fits =
-      signal === 0
-        ? reported.exitCode === code && reported.signal === null
-        : signal >= 34
-          ? reported.exitCode === 128 + signal
-          : number === signal;
+    const number = reported.signal == null ? 0 : SIGNAL_NUMBERS[reported.signal];
+    const hasExitCode = reported.exitCode === code && reported.signal === null;
+    // Real-time signals, from 34 on, are reported as an exit code.
+    const hasSignal = signal >= 34 ? reported.exitCode === 128 + signal : number === signal;
+    const fits = signal === 0 ? hasExitCode : hasSignal;
     if (!fits) throw broken(plan, `was wrongly reported as ${JSON.stringify(reported)}`);
   }
+
   const output = task.result?.output ?? '';
   if (
     !ignoresSigterm &&
@@ -248,7 +256,7 @@ function judge(plan: Plan, task: TaskView, lastLine: boolean): void {
     throw broken(plan, `lost its last line: ${JSON.stringify(output.slice(-200))}`);
 }
 
-const NUMBERS: Record<string, number> = {
+const SIGNAL_NUMBERS: Record<string, number> = {
   SIGHUP: 1,
   SIGABRT: 6,
   SIGKILL: 9,
@@ -273,7 +281,7 @@ interface Process {
   readonly state: string;
 }
 
-function all(): Process[] {
+function listProcesses(): Process[] {
   return readdirSync('/proc').flatMap((name) => {
     if (!/^\d+$/.test(name)) return [];
     const [, state, parent] = /.*\) (\S) (\d+)/s.exec(readText(`/proc/${name}/stat`)) ?? [];
@@ -291,7 +299,7 @@ function readText(path: string): string {
 }
 
 const processes = (mark: string): number[] =>
-  all().flatMap(({ pid, state }) =>
+  listProcesses().flatMap(({ pid, state }) =>
     state !== 'Z' && readText(`/proc/${pid}/cmdline`).includes(mark) ? [pid] : [],
   );
 
@@ -304,7 +312,7 @@ function kill(pid: number): void {
 }
 
 function zombiesBelow(root: number): number[] {
-  const known = all();
+  const known = listProcesses();
   const below = new Set([root]);
   for (let size = 0; size !== below.size; ) {
     size = below.size;

@@ -50,11 +50,11 @@ export async function replaceDisks(
     requestTimeout: WAIT_MS,
   });
   const acknowledged = new Set<string>();
-  let over = false;
+  let isOver = false;
   let leaderKills = 0;
 
   const write = async (writer: number): Promise<void> => {
-    for (let next = 0; !over; next += 1) {
+    for (let next = 0; !isOver; next += 1) {
       const { id } = await client.submit({
         id: `w${writer}-${next}`,
         run: { type: 'handler', name: 'nobody' },
@@ -63,10 +63,10 @@ export async function replaceDisks(
       await sleep(systemClock, PAUSE_MS);
     }
   };
-  let fault: Error | null = null;
+  let writeError: Error | null = null;
   const writing = Promise.all(Array.from({ length: WRITERS }, (_, writer) => write(writer))).catch(
     (error: Error) => {
-      fault = error;
+      writeError = error;
     },
   );
 
@@ -83,22 +83,23 @@ export async function replaceDisks(
             .join(', ');
     return !(response instanceof Error) && holds(response.managers);
   };
+
   const until = (what: string, holds: () => Promise<boolean> | boolean): Promise<unknown> =>
     waitFor(what, holds, () => `${seen}${cluster.lastLines()}`, WAIT_MS);
   const votes = ({ role, silentMs }: ManagerView): boolean =>
     (role === 'follower' || role === 'leader') && silentMs === 0;
-  const whole = (what: string): Promise<unknown> =>
+  const untilThreeVoters = (what: string): Promise<unknown> =>
     until(`three voters ${what}`, () => managers((all) => all.length === 3 && all.every(votes)));
   const moreAcknowledged = (what: string, count: number): Promise<unknown> => {
     const enough = acknowledged.size + count;
     return until(`${count} more submits ${what}`, () => {
-      if (fault !== null) throw fault;
+      if (writeError !== null) throw writeError;
       return acknowledged.size >= enough;
     });
   };
 
   try {
-    await whole('at the start');
+    await untilThreeVoters('at the start');
     for (let round = 0; round < rounds; round += 1) {
       const place = (round % 3) + 1;
       const name = `m${place}`;
@@ -106,6 +107,7 @@ export async function replaceDisks(
         Math.floor(fraction(random) * MOMENTS.length)
       ] as (typeof MOMENTS)[number];
       const what = `in round ${round + 1}, when the new disk of ${name} ${moment}`;
+
       let lost = 0;
       await until('the server that is lost', () =>
         managers((all) => {
@@ -113,10 +115,12 @@ export async function replaceDisks(
           return lost > 0;
         }),
       );
+
       const child = cluster.managers.get(place);
       if (child !== undefined) await cluster.kill(child);
       rmSync(join(directory, `manager-${place}`), { recursive: true, force: true });
       cluster.startManager(place);
+
       const isNew = (manager: ManagerView): boolean =>
         manager.name === name && manager.serverId !== lost;
       if (moment === 'is admitted')
@@ -137,18 +141,21 @@ export async function replaceDisks(
           await moreAcknowledged(`${what} and the leader is dead`, WRITERS + 1);
         cluster.startManager(leader);
       }
-      await whole(what);
+
+      await untilThreeVoters(what);
       await moreAcknowledged(what, WRITERS + 1);
       tell(
         `round ${round + 1} of ${rounds}: the disk of ${name} was replaced; ${acknowledged.size} submits acknowledged, ${leaderKills} leaders killed, the last when it ${moment}`,
       );
     }
-    over = true;
+
+    isOver = true;
     await writing;
-    if (fault !== null) throw fault;
+    if (writeError !== null) throw writeError;
+
     const missing: string[] = [];
     for (const address of cluster.addresses) {
-      const one = new QuorateClient({
+      const managerClient = new QuorateClient({
         managers: [address],
         ...cluster.credentials,
         requestTimeout: WAIT_MS,
@@ -156,20 +163,22 @@ export async function replaceDisks(
       const held = new Set<string>();
       let cursor: string | null = null;
       do {
-        const page: Awaited<ReturnType<QuorateClient['getTaskPage']>> = await one.getTaskPage({
-          limit: 1000,
-          ...(cursor === null ? {} : { cursor }),
-        });
+        const page: Awaited<ReturnType<QuorateClient['getTaskPage']>> =
+          await managerClient.getTaskPage({
+            limit: 1000,
+            ...(cursor === null ? {} : { cursor }),
+          });
         for (const { id } of page.tasks) held.add(id);
         cursor = page.cursor;
       } while (cursor !== null);
       for (const id of acknowledged) if (!held.has(id)) missing.push(`${id} at ${address}`);
-      await one.close();
+      await managerClient.close();
     }
+
     cluster.assertNobodyDied();
     return { acknowledged: acknowledged.size, leaderKills, missing };
   } finally {
-    over = true;
+    isOver = true;
     await writing;
     await client.close();
     await cluster.close();
@@ -181,6 +190,7 @@ if (process.argv[1] === import.meta.filename) {
   const rounds = Number(process.argv[2] ?? '20');
   const seed = Number(process.argv[3] ?? Math.floor(systemClock.wallMs() % 1_000_000));
   console.log(`${rounds} disks are replaced, seed ${seed}`);
+
   const { acknowledged, leaderKills, missing } = await replaceDisks(rounds, seed, (line) =>
     console.log(line),
   );

@@ -14,7 +14,7 @@ export type Observed =
   | { readonly ok: false | null };
 
 export async function ask(
-  call: Transport,
+  transport: Transport,
   address: string,
   name: Name,
   id: string,
@@ -25,7 +25,7 @@ export async function ask(
   switch (name) {
     case 'submit': {
       const body = { id, run: { type: 'handler', name: 'history', input: payload } } as const;
-      const result = await call.call(
+      const result = await transport.call(
         address,
         'submitTask',
         { params: {}, query: {}, body },
@@ -35,28 +35,29 @@ export async function ask(
       if (result.kind === 'rejected' && result.problem.code === 'taskFinished')
         return { ok: true, output: { result: 'existing', cancelled: true } };
       if (result.kind !== 'ok') return rejected(result, 'taskConflict', { result: 'conflict' });
-      const one = result.response;
-      if (one.error !== null)
+
+      const submitted = result.response;
+      if (submitted.error !== null)
         throw new Error(`a submit was answered with ${JSON.stringify(result.response)}`);
       return {
         ok: true,
-        output: one.existing
-          ? { result: 'existing', cancelled: one.state === 'cancelled' }
+        output: submitted.existing
+          ? { result: 'existing', cancelled: submitted.state === 'cancelled' }
           : { result: 'created' },
       };
     }
     case 'get': {
-      const result = await call.call(
+      const result = await transport.call(
         address,
         'getTask',
         { params: { id }, query: {}, body: null },
         limits,
       );
       if (result.kind !== 'ok') return onlyRead(rejected(result, 'taskNotFound', { found: false }));
-      return seen(result.response);
+      return toObservedTask(result.response);
     }
     case 'cancel': {
-      const result = await call.call(
+      const result = await transport.call(
         address,
         'cancelTask',
         { params: { id }, query: {}, body: {} },
@@ -67,7 +68,7 @@ export async function ask(
         : rejected(result, 'taskNotFound', { found: false });
     }
     case 'revision': {
-      const result = await call.call(
+      const result = await transport.call(
         address,
         'listNodes',
         { params: {}, query: { limit: 1 }, body: null },
@@ -84,7 +85,7 @@ export async function ask(
 export async function read(pipeline: Pipeline, id: string, timeoutMs: number): Promise<Observed> {
   const response = await pipeline.get(`/v1/tasks/${id}`, timeoutMs);
   if (response === null) return { ok: false };
-  if (response.status === 200) return seen(response.body);
+  if (response.status === 200) return toObservedTask(response.body);
   return (response.body as { readonly code?: string }).code === 'taskNotFound'
     ? { ok: true, output: { found: false } }
     : { ok: false };
@@ -92,11 +93,11 @@ export async function read(pipeline: Pipeline, id: string, timeoutMs: number): P
 
 /** A manager's own view of the cluster, or null if it does not respond. */
 export async function getView(
-  call: Transport,
+  transport: Transport,
   address: string,
   timeoutMs: number,
 ): Promise<ClusterView | null> {
-  const result = await call.call(
+  const result = await transport.call(
     address,
     'getCluster',
     { params: {}, query: {}, body: null },
@@ -105,7 +106,7 @@ export async function getView(
   return result.kind === 'ok' ? result.response : null;
 }
 
-function seen(task: unknown): Observed {
+function toObservedTask(task: unknown): Observed {
   const { run, state } = task as {
     readonly run: { readonly input: string };
     readonly state: string;
@@ -136,5 +137,6 @@ function rejected(
   throw new Error(`an operation was refused: ${code}: ${detail}`);
 }
 
+/** A read has no effect, so a read with an unknown outcome counts as not having happened. */
 const onlyRead = (reported: Observed): Observed =>
   reported.ok === null ? { ok: false } : reported;

@@ -29,8 +29,9 @@ async function run(cluster: LocalCluster, directory: string): Promise<void> {
   setInterval(() => {
     for (const { pid } of managers.values()) peakMiB = Math.max(peakMiB, getAnonymousMiB(pid));
   }, 100).unref();
+
   const getView = () => waitFor('a leader', () => cluster.view());
-  const tell = async (what: string): Promise<number> => {
+  const logPhase = async (what: string): Promise<number> => {
     const { term } = await getView();
     const seconds = Math.round((Date.now() - startedAt) / 1000);
     console.log(
@@ -39,6 +40,7 @@ async function run(cluster: LocalCluster, directory: string): Promise<void> {
     peakMiB = 0;
     return term;
   };
+
   const until = (what: string, holds: () => Promise<boolean>) => {
     const look = async (): Promise<boolean> => {
       await sleep(systemClock, 500);
@@ -48,14 +50,14 @@ async function run(cluster: LocalCluster, directory: string): Promise<void> {
     return waitFor(what, look, () => cluster.lastLines(), WAIT_MS);
   };
 
-  const firstTerm = await tell('started');
+  const firstTerm = await logPhase('started');
   const orders = new Map<string, number>();
   await submitOrders(TASKS, async (order) => {
     const { input, ...options } = createReminder(order);
     const runAt = new Date(firstDueAt + scatter(order, 60_000));
     orders.set((await client.submit('remind', input, { ...options, runAt })).id, order);
   });
-  await tell(`submitted, ${JSON.stringify(await client.cluster.getSettings())}`);
+  await logPhase(`submitted, ${JSON.stringify(await client.cluster.getSettings())}`);
   assert.equal(orders.size, TASKS, 'all reminders are accepted');
 
   const wiped = ((await cluster.leader()) % 3) + 1;
@@ -68,11 +70,11 @@ async function run(cluster: LocalCluster, directory: string): Promise<void> {
     const votes = members.some(({ serverId, role }) => serverId > 3 && role === 'follower');
     return votes && members.length === 3 && view?.tasks.pending === TASKS;
   });
-  const termBeforeKill = await tell('the wiped manager has caught up');
+  const termBeforeKill = await logPhase('the wiped manager has caught up');
 
   const leader = await cluster.leader();
   await cluster.kill(managers.get(leader) as Child);
-  const termAfterKill = await tell('the leader was killed');
+  const termAfterKill = await logPhase('the leader was killed');
   await cluster.startManager(leader).ready;
 
   const correct = new Set<string>();
@@ -91,13 +93,15 @@ async function run(cluster: LocalCluster, directory: string): Promise<void> {
     exec: false,
     dataDir: null,
   });
+
   await worker.start();
   try {
     await until('all reminders', async () => (await getView()).tasks.succeeded === TASKS);
   } finally {
     await worker.close();
   }
-  const lastTerm = await tell(`${correct.size} reminders got their own texts`);
+
+  const lastTerm = await logPhase(`${correct.size} reminders got their own texts`);
   assert.equal(correct.size, TASKS);
   assert.deepEqual([termBeforeKill, lastTerm], [firstTerm, termAfterKill], 'no further election');
 }
@@ -110,6 +114,7 @@ try {
   console.error(`this needs root and the memory controller of cgroups: ${error}`);
   process.exit(CANNOT_RUN);
 }
+
 const directory = mkdtempSync(join(tmpdir(), 'quorate-small-'));
 try {
   const cluster = await LocalCluster.start({

@@ -13,9 +13,11 @@ if (directory === '-') {
   setInterval(() => {}, 1 << 30);
   await new Promise(() => {});
 }
+
 const storage = await openLevelStorage({ ...OPTIONS, directory });
 let model = await modelOf(storage);
 writeSync(1, 'open\n');
+
 for (;;) {
   const next = draw(model, seeded(Number(seed) + model.writes), true);
   await storage.write(next.batch);

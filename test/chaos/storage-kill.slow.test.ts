@@ -9,6 +9,7 @@ t.setTimeout(120_000 + cycles * 10_000);
 t.test('kill -9 at any moment loses no acknowledged batch', async (t) => {
   t.comment(`SEED=${seed} CYCLES=${cycles}`);
   const report = await runStorageKill(cycles, seed, (line) => t.comment(line));
+
   t.equal(report.cycles, cycles);
   t.ok(report.writes > cycles, `${report.writes} batches`);
 });
@@ -18,6 +19,7 @@ t.test(
   async (t) => {
     // This seed first kills the process while it opens, then reads a copy.
     const report = await runStorageKill(1, 586961, (line) => t.comment(line), true);
+
     t.equal(report.writes, 0);
     t.equal(report.killedWhileOpening, 1);
   },

@@ -49,6 +49,7 @@ export async function runStorageKill(
   let model = new Model();
   let unacknowledged = 0;
   let killedWhileOpening = 0;
+
   try {
     const directory = join(folder, 'data');
     for (let cycle = 1; cycle <= cycles; cycle += 1) {
@@ -59,6 +60,7 @@ export async function runStorageKill(
         random,
       );
       if (!opened) killedWhileOpening += 1;
+
       // Sometimes a copy is read, so that the next process finds the directory as the killed one
       // left it.
       const wantsCopy = random.uint32() % 2 === 0;
@@ -67,10 +69,12 @@ export async function runStorageKill(
       if (copy !== null) cpSync(directory, copy, { recursive: true });
       const found = await readBack(copy ?? directory);
       if (copy !== null) rmSync(copy, { recursive: true });
+
       const where = `SEED=${seed}, cycle ${cycle}: acknowledged ${acknowledged}, found ${found.writes}`;
       if (found.writes < acknowledged) throw new Error(`${where}: acknowledged batches are lost`);
       if (found.writes > acknowledged + 1)
         throw new Error(`${where}: more than one unacknowledged batch is on disk`);
+
       while (model.writes < found.writes)
         model = draw(model, seeded(seed + model.writes), true).after;
       // A torn batch is dropped, but its term and vote stay (docs/decisions/disks.md#torn-writes).
@@ -85,6 +89,7 @@ export async function runStorageKill(
         throw new Error(
           `${where}: the content differs: found ${JSON.stringify(found.picture)}, expected ${JSON.stringify(model.picture())}`,
         );
+
       unacknowledged += found.writes - acknowledged;
       if (cycle % 25 === 0 || cycle === cycles) {
         progress(
@@ -92,6 +97,7 @@ export async function runStorageKill(
         );
       }
     }
+
     return {
       cycles,
       writes: model.writes,
@@ -116,18 +122,21 @@ async function writeUntilKilled(
   });
   const gone = once(child, 'close') as Promise<[number | null, NodeJS.Signals | null]>;
   const out = collect(child);
+
   const whileOpening = random.uint32() % 4 === 0;
   if (!whileOpening)
     await Promise.race([out.lines(1 + (random.uint32() % (MAX_WRITES + 1))), gone]);
   await new Promise((done) => {
     setTimeout(done, fraction(random) * (whileOpening ? OPENING_MS : WRITING_MS));
   });
+
   child.kill('SIGKILL');
   const [code, signal] = await gone;
   if (signal !== 'SIGKILL')
     throw new Error(
       `SEED=${seed}: the writing process ended by itself (${code ?? signal}) after ${before} batches: ${out.errors()}`,
     );
+
   const lines = out.text().split('\n').slice(0, -1);
   return {
     acknowledged: lines.length > 1 ? Number(lines.at(-1)) : before,
@@ -150,6 +159,7 @@ function collect(child: ChildProcess): {
     text += data;
     received();
   });
+
   const lines = (count: number): Promise<void> =>
     new Promise((done) => {
       received = () => {

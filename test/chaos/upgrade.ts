@@ -56,13 +56,8 @@ class Fleet {
   /** The entry point used to start the named process. */
   readonly mainOf = (name: string): string => {
     const server = /^manager (\d)$/.exec(name)?.[1];
-    return (
-      server === undefined
-        ? name.endsWith('after')
-          ? this.after
-          : this.before
-        : this.of(Number(server))
-    ).main;
+    if (server !== undefined) return this.of(Number(server)).main;
+    return name.endsWith('after') ? this.after.main : this.before.main;
   };
 
   of(serverId: number): Build {
@@ -79,6 +74,7 @@ class Fleet {
       throw new Error(
         `${child.name} (${this.of(serverId).name}) did not stop cleanly${child.lastLines()}`,
       );
+
     this.#managers.set(serverId, build);
     await cluster.startManager(serverId).ready;
     await stage.acknowledged(1, [serverId]);
@@ -102,6 +98,7 @@ class Fleet {
           await client.managers.transferLeadership(`m${serverId}`).catch(() => undefined);
           return false;
         });
+
         await stage.acknowledged(OPERATIONS, MANAGERS);
         await Promise.all([
           this.#run(stage, this.before, 'after'),
@@ -160,7 +157,7 @@ export async function quorate(
   }
 }
 
-/** One of each build. */
+/** Starts one worker of each build. */
 const startWorkers: Phase = async ({ cluster }) => {
   for (const build of ['before', 'after'])
     await cluster.startWorker(build, ['--label', `build=${build}`]).ready;
@@ -222,6 +219,7 @@ const finishing = (fleet: Fleet, feature: Feature, tell: (line: string) => void)
       const output = (await response.json()) as { readonly code?: string };
       return output.code ?? 'taken';
     };
+
     expect(`${feature.name} before the upgrade is finished`, await submit(), 'upgradeUnfinished');
     const status = await quorate(fleet.after, cluster, ['status']);
     expect(
@@ -230,6 +228,7 @@ const finishing = (fleet: Fleet, feature: Feature, tell: (line: string) => void)
       true,
       status.stdout,
     );
+
     const finished = await quorate(fleet.after, cluster, ['upgrade', 'finish']);
     expect('quorate upgrade finish', finished.code, 0, finished.stderr);
     await waitFor(`${feature.name} to be accepted`, async () => (await submit()) === 'taken');
@@ -248,6 +247,7 @@ const finishing = (fleet: Fleet, feature: Feature, tell: (line: string) => void)
       true,
       rejected.lastLines(),
     );
+
     await cluster.startManager(3).ready;
     await stage.acknowledged(1, [3]);
   };
@@ -293,6 +293,7 @@ async function main(): Promise<number> {
     },
   });
   const tell = (line: string): void => void process.stderr.write(`${line}\n`);
+
   const own = buildIn('this build', packageRoot());
   const seed = Number(values.seed);
   const next = makeNextBuild();
@@ -301,6 +302,7 @@ async function main(): Promise<number> {
     ...(base === null ? [] : [[base, own, FEATURES_AFTER[base.release] ?? null] as const]),
     [own, buildIn('the next build', next), NEW_FIELD],
   ];
+
   let wrong = 0;
   for (const [before, after, feature] of pairs) {
     process.stdout.write(`upgrade: ${before.name} to ${after.name} and back, --seed ${seed}\n`);
@@ -316,6 +318,7 @@ async function main(): Promise<number> {
       `${run.faults.length === 0 ? 'linearizable' : 'NOT LINEARIZABLE'}: ${run.operations} operations of ${run.tasks} tasks\n`,
     );
   }
+
   rmSync(next, { recursive: true, force: true });
   return wrong === 0 ? 0 : 1;
 }

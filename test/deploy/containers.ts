@@ -49,6 +49,7 @@ class Terminal {
     mkdirSync(bin);
     cpSync(join(deploy, 'container'), this.folder, { recursive: true });
     cpSync(join(deploy, 'kubernetes'), this.folder, { recursive: true });
+
     const program = (name: string, script: string): void => {
       writeFileSync(join(bin, name), `#!/bin/sh\n${script}\n`);
       chmodSync(join(bin, name), 0o755);
@@ -74,6 +75,7 @@ class Terminal {
 *) echo "kubectl $*: not known here" >&2; exit 1 ;;
 esac`,
     );
+
     // Imitates the pod's readiness probe, once its second container runs.
     const ask =
       "fetch('https://127.0.0.1:7101/readyz').then(({ ok }) => process.exit(ok ? 0 : 1), () => process.exit(1))";
@@ -126,6 +128,7 @@ function checkIsolation(terminal: Terminal): void {
     );
     if (!expected.test(output)) throw new Error(`expected ${expected}, got: ${output}`);
   }
+
   const restarts = terminal.type(
     "docker inspect --format '{{.RestartCount}}' $(docker compose ps --quiet worker)",
   );
@@ -136,12 +139,14 @@ async function compose(terminal: Terminal): Promise<void> {
   const output = commandsUnder('Containers').map((line) => terminal.type(line));
   if (!output.at(-1)?.endsWith('hello\n'))
     throw new Error(`the last command of the page said ${output.at(-1)}`);
+
   await terminal.until(
     'two workers',
     'docker compose exec m2 quorate nodes --json',
     (output) => ready(output) === 2,
   );
   checkIsolation(terminal);
+
   for (const off of ['stop', 'kill']) {
     const before = terminal.type('docker compose exec m2 quorate tasks --json').trim();
     terminal.type(`docker compose ${off} m1 m2 m3`);
@@ -156,6 +161,7 @@ async function compose(terminal: Terminal): Promise<void> {
       throw new Error(`before the managers were off: ${before}\nafter: ${after}`);
     terminal.type('docker compose exec m1 quorate run -- true');
   }
+
   terminal.type('docker compose down --volumes');
 }
 
@@ -168,11 +174,12 @@ function startPods(terminal: Terminal): void {
   const manifests = parseAllDocuments(
     readFileSync(join(terminal.folder, 'quorate.yaml'), 'utf8'),
   ).map((document) => document.toJS() as StatefulSet);
+
   let address = 10;
   for (const { metadata, spec } of manifests.filter(({ kind }) => kind === 'StatefulSet')) {
     const { initContainers = [], containers } = spec.template.spec;
     const [{ args = [], env = [] }] = containers as [Container];
-    const place =
+    const waitScript =
       initContainers[0]?.command?.at(-1) ??
       'until [ -s /etc/quorate/token/worker ]; do sleep 1; done';
     for (let at = 0; at < spec.replicas; at += 1) {
@@ -192,6 +199,7 @@ function startPods(terminal: Terminal): void {
         '--memory',
         '1g',
       ];
+
       const fields = {
         'metadata.name': name,
         'metadata.namespace': 'default',
@@ -210,11 +218,12 @@ function startPods(terminal: Terminal): void {
         '--entrypoint',
         'sh',
       );
+
       const quoted = [
         ...flags,
         'quorate',
         '-c',
-        `${place}; exec tini -- quorate "$@"`,
+        `${waitScript}; exec tini -- quorate "$@"`,
         'sh',
         ...args,
       ].map((word) => `'${word}'`);
@@ -227,6 +236,7 @@ async function kubernetes(terminal: Terminal): Promise<void> {
   for (const line of commandsUnder('Containers').slice(0, 2)) terminal.type(line);
   startPods(terminal);
   for (const line of commandsUnder('Kubernetes')) terminal.type(line);
+
   const check = async (): Promise<void> => {
     await terminal.until(
       'three managers',
@@ -244,7 +254,9 @@ async function kubernetes(terminal: Terminal): Promise<void> {
     );
     terminal.type('kubectl exec quorate-0 -- quorate run -- true');
   };
+
   await check();
+
   terminal.type('docker kill quorate-0 quorate-1 quorate-2');
   terminal.type('docker start quorate-0 quorate-1 quorate-2');
   await check();

@@ -48,7 +48,7 @@ export class Engine {
   };
   readonly #daemon: ChildProcess;
 
-  /** Why this machine cannot run one, or null. */
+  /** Why this machine cannot run an engine, or null if it can. */
   static missing(): string | null {
     if (process.getuid?.() !== 0) return 'a Docker engine needs root';
     const packages = {
@@ -77,8 +77,9 @@ export class Engine {
       '--host',
       `unix://${at('socket')}`,
     ];
+
     // The pid namespace ensures that containerd and the container shims exit with the engine.
-    const apart = [
+    const namespaceArgs = [
       '--net',
       '--pid',
       '--fork',
@@ -89,7 +90,8 @@ export class Engine {
       'ip link set lo up && exec "$@"',
       'sh',
     ];
-    this.#daemon = spawn('unshare', [...apart, ...dockerd], { stdio: 'ignore' });
+    this.#daemon = spawn('unshare', [...namespaceArgs, ...dockerd], { stdio: 'ignore' });
+
     for (const signal of ['SIGINT', 'SIGTERM'])
       process.once(signal, () => {
         this.close();
@@ -152,6 +154,7 @@ export function debootstrap(root: string, packages: string): void {
 function makeBase(file: string): void {
   const root = `${file}.root`;
   debootstrap(root, 'tini');
+
   const local = join(root, 'usr/local');
   cpSync(realpathSync(process.execPath), join(local, 'bin/node'));
   cpSync(
@@ -161,6 +164,7 @@ function makeBase(file: string): void {
   );
   symlinkSync('../lib/node_modules/npm/bin/npm-cli.js', join(local, 'bin/npm'));
   must('chroot', [root, 'useradd', '--create-home', '--uid', '1000', 'node']);
+
   must('tar', [
     '--directory',
     root,

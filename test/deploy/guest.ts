@@ -56,6 +56,7 @@ export function buildGuest(baseTree: string, directory: string): void {
   }
   if (!existsSync(join(baseTree, 'usr/sbin/dockerd')))
     throw new Error(`${baseTree} was made before the guest had Docker: delete it, and try again`);
+
   const root = join(directory, 'root');
   const write = (path: string, text: string): void => {
     mkdirSync(dirname(join(root, path)), { recursive: true });
@@ -63,6 +64,7 @@ export function buildGuest(baseTree: string, directory: string): void {
   };
   must('cp', ['--archive', `${baseTree}/.`, root]);
   rmSync(join(root, 'var/cache/apt'), { recursive: true });
+
   const local = join(root, 'usr/local');
   const [{ filename }] = JSON.parse(
     must('npm', ['pack', '--json', '--ignore-scripts', packageRoot()], { cwd: directory }),
@@ -78,6 +80,7 @@ export function buildGuest(baseTree: string, directory: string): void {
     '--no-fund',
     join(directory, filename),
   ]);
+
   cpSync(realpathSync(process.execPath), join(local, 'bin/node'));
   cpSync(
     join(must('npm', ['root', '--global']).trim(), 'npm'),
@@ -85,6 +88,7 @@ export function buildGuest(baseTree: string, directory: string): void {
     { recursive: true },
   );
   symlinkSync('../lib/node_modules/npm/bin/npm-cli.js', join(local, 'bin/npm'));
+
   must('ssh-keygen', ['-t', 'ed25519', '-N', '', '-f', join(directory, 'key')]);
   write('root/.ssh/authorized_keys', readFileSync(join(directory, 'key.pub'), 'utf8'));
   write('etc/ssh/sshd_config.d/no-sessions.conf', 'UsePAM no\n');
@@ -93,6 +97,7 @@ export function buildGuest(baseTree: string, directory: string): void {
     'etc/systemd/network/guest.network',
     `[Match]\nName=e*\n[Network]\nAddress=${GUEST_ADDRESS}/24\nLinkLocalAddressing=no\n`,
   );
+
   // The only departure from the shipped units: time limits that an emulated processor can meet.
   write(
     'etc/systemd/system/quorate-manager.service.d/slow.conf',
@@ -101,6 +106,7 @@ export function buildGuest(baseTree: string, directory: string): void {
   must('chroot', [root, 'systemctl', 'enable', 'systemd-networkd']);
   // The case that needs Docker starts it, so that the other cases do not pay for it.
   must('chroot', [root, 'systemctl', 'disable', 'docker.service', 'docker.socket', 'containerd']);
+
   const kernel = readdirSync(join(root, 'boot')).find((name) =>
     name.startsWith('vmlinuz-'),
   ) as string;
@@ -142,6 +148,7 @@ export class Guest {
     const forwards = [22, 7101].map(
       (port) => `hostfwd=tcp:${GUEST_ADDRESS}:${port}-${GUEST_ADDRESS}:${port}`,
     );
+
     const args = [
       [
         '-accel',
@@ -170,6 +177,7 @@ export class Guest {
       ],
       ['-nic', `user,model=virtio-net-pci,restrict=on,net=10.0.0.0/24,${forwards.join(',')}`],
     ];
+
     this.#qemu = spawn('qemu-system-x86_64', args.flat(), {
       cwd: directory,
       stdio: ['ignore', 'ignore', 'inherit'],
@@ -197,6 +205,7 @@ export class Guest {
       '-oKexAlgorithms=curve25519-sha256',
       `root@${GUEST_ADDRESS}`,
     ];
+
     return new Promise((resolve, reject) => {
       execFile(
         'ssh',

@@ -70,6 +70,7 @@ function startLoad(): () => Promise<void> {
     stdio: ['pipe', 'pipe', 'inherit'],
   });
   const output = text(child.stdout);
+
   return async () => {
     child.stdin.end();
     const count = Number(await output);
@@ -85,6 +86,7 @@ async function checkDashboard(): Promise<void> {
   let address = '';
   for await (address of createInterface(stdout)) if (address.startsWith('http://')) break;
   stdout.resume();
+
   // The commands below block this process, so it would not notice that an idle connection has ended.
   const toHeaders = (authorization: string) => ({ authorization, connection: 'close' });
   const login = await fetch(new URL(routes.createLogin.path, address), {
@@ -92,6 +94,7 @@ async function checkDashboard(): Promise<void> {
     headers: toHeaders(keyHeader(new URL(address).searchParams.get(KEY_PARAMETER) ?? '')),
   });
   const headers = toHeaders(loginHeader(JSON.parse(await login.text()).credential));
+
   for (const leader of ['quorate-1', 'quorate-2']) {
     quorate(`managers transfer ${leader}`);
     const get = async (path: string) => (await fetch(new URL(path, address), { headers })).text();
@@ -110,6 +113,7 @@ try {
   type(install);
   run('kubectl exec quorate-0 -- rm /data/admin-token');
   await awaitVoters(3);
+
   await eventually('two workers report the memory and CPU of their pods', () => {
     const usages = list('nodes').map(({ usage }) => usage);
     assert.equal(usages.length, 2);
@@ -132,10 +136,12 @@ try {
     type(grow);
     await awaitVoters(5);
     assertNoCrash();
+
     quorate(`managers transfer ${leader}`);
     type(shrink);
     await awaitVoters(3);
   }
+
   await checkDashboard();
   await endLoad();
   assertNoCrash();

@@ -51,11 +51,13 @@ async function buildImages(file: string): Promise<void> {
   try {
     await engine.started();
     engine.importBase('node:24-bookworm-slim');
+
     const cwd = join(engine.folder, 'work');
     const docker = (...args: string[]) => must('docker', args, { cwd, env: engine.env });
     cpSync(join(root, 'deploy/container'), cwd, { recursive: true });
     must('sh', [join(root, 'test/deploy/pack-offline.sh'), 'npm', root], { cwd });
     docker('build', '--tag', 'quorate', '.');
+
     writeFileSync(join(cwd, 'handlers.mjs'), HANDLERS);
     writeFileSync(join(cwd, 'load.mjs'), LOAD);
     for (const [tag, lines] of Object.entries({
@@ -66,6 +68,7 @@ async function buildImages(file: string): Promise<void> {
       writeFileSync(join(cwd, 'Dockerfile'), `FROM quorate\n${lines}\n`);
       docker('build', '--tag', tag, '.');
     }
+
     docker('save', '--output', file, 'quorate:test', 'sandbox:test');
   } finally {
     engine.close();
@@ -77,12 +80,15 @@ if (missing !== null) {
   process.stderr.write(`${missing}\n`);
   process.exit(CANNOT_RUN);
 }
+
 const cwd = mkdtempSync(join(tmpdir(), 'quorate-kubelet-'));
 process.once('exit', () => rmSync(cwd, { recursive: true, force: true, maxRetries: 5 }));
 await buildImages(join(cwd, 'images.tar'));
+
 mkdirSync(join(cwd, 'bin'));
 const command = `#!/bin/sh\nexec '${process.execPath}' '${root}/dist/bin/quorate.js' "$@"\n`;
 writeFileSync(join(cwd, 'bin/quorate'), command, { mode: 0o755 });
+
 const cases = join(import.meta.dirname, 'kubelet-cases.js');
 const node = spawn('bash', [join(root, 'test/deploy/kubelet-node.sh'), process.execPath, cases], {
   cwd,

@@ -118,7 +118,9 @@ const list = async <Item>(what: string): Promise<Item[]> =>
 /** Strict validation rejects unknown fields. */
 function create(resource: Resource): Promise<string> {
   const { apiVersion, kind } = resource;
-  const path = `${apiVersion === 'v1' ? 'api' : 'apis'}/${apiVersion}/namespaces${kind === 'Namespace' ? '' : `/${NAMESPACE}/${kind.toLowerCase()}s`}`;
+  const group = apiVersion === 'v1' ? 'api' : 'apis';
+  const collection = kind === 'Namespace' ? '' : `/${NAMESPACE}/${kind.toLowerCase()}s`;
+  const path = `${group}/${apiVersion}/namespaces${collection}`;
   return send(
     `${apiServer}/${path}?fieldValidation=Strict`,
     { ...asAdmin, method: 'POST' },
@@ -133,6 +135,7 @@ async function startControlPlane(): Promise<void> {
     `--advertise-client-urls=${etcd}`,
     `--listen-peer-urls=http://127.0.0.1:${await freePort()}`,
   ]);
+
   writeFileSync(
     join(directory, 'key.pem'),
     generateKeyPairSync('rsa', { modulusLength: 2048 }).privateKey.export({
@@ -154,6 +157,7 @@ async function startControlPlane(): Promise<void> {
     '--service-account-signing-key-file=key.pem',
   ]);
   await eventually(() => send(`${apiServer}/readyz`, asAdmin));
+
   const kubeconfig = {
     clusters: [{ name: 'test', cluster: { server: apiServer, 'insecure-skip-tls-verify': true } }],
     users: [{ name: 'test', user: { token } }],
@@ -182,6 +186,7 @@ async function createStrictNamespace(): Promise<void> {
     metadata: { name: 'quota' },
     spec: { hard: QUOTA },
   });
+
   const probe = (securityContext: object): Promise<string> => {
     const pod = {
       metadata: { name: 'probe' },
@@ -199,6 +204,7 @@ async function createStrictNamespace(): Promise<void> {
     capabilities: { drop: ['ALL'] },
     seccompProfile: { type: 'RuntimeDefault' },
   };
+
   await eventually(() => assert.rejects(probe({}), /violates PodSecurity/));
   await eventually(() => assert.rejects(probe(restricted), /failed quota/));
 }
@@ -212,6 +218,7 @@ async function checkHostNames({ metadata, spec }: Pod): Promise<void> {
     'metadata.name': metadata.name,
     'metadata.namespace': NAMESPACE,
   });
+
   const quorate = join(packageRoot(), 'dist/bin/quorate.js');
   const data = join(directory, 'manager');
   assert.equal(spawnSync(process.execPath, [quorate, 'init', '--data-dir', data]).status, 0);
@@ -236,6 +243,7 @@ async function checkHostNames({ metadata, spec }: Pod): Promise<void> {
       QUORATE_ALLOW_HOST,
     },
   );
+
   const get = (host: string, servername = host): Promise<string> =>
     send(`https://${api}/v1/leader`, { ca, servername, headers: { host: `${host}:7101` } });
   await eventually(() => get('localhost'));
@@ -254,6 +262,7 @@ async function checkHostNames({ metadata, spec }: Pod): Promise<void> {
 
 for (const signal of ['SIGINT', 'SIGTERM'])
   process.on(signal, () => failure.abort(new Error(signal)));
+
 try {
   await startControlPlane();
   await createStrictNamespace();
@@ -261,6 +270,7 @@ try {
     readFileSync(join(packageRoot(), 'deploy/kubernetes/quorate.yaml'), 'utf8'),
   ))
     await create(document.toJS());
+
   const pods = await eventually(async () => {
     const found = await list<Pod>('pods');
     const warnings = (await list<{ message: string }>('events?fieldSelector=type=Warning')).map(
@@ -273,6 +283,7 @@ try {
     );
     return found;
   });
+
   await checkHostNames(pods[0] as Pod);
   process.stdout.write(
     `${pods.length} of ${PODS.length} pods were created, and a manager accepts the service's DNS names\n`,

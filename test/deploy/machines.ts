@@ -9,7 +9,8 @@ import { packageRoot } from '../support/package-root.js';
 /**
  * Test machines built from kernel namespaces, each with its own address, home, /var/lib and
  * processes. Needs root. Commands run in a shell on the machine, so `&` leaves a process running
- * there. `quorate` is this build, unless the constructor gets another. `scp` copies between the homes, because no machine runs sshd.
+ * there. `quorate` is this build, unless the constructor gets another. `scp` copies between the
+ * homes, because no machine runs sshd.
  */
 export class Machines {
   readonly #folder = mkdtempSync(join(tmpdir(), 'quorate-machines-'));
@@ -17,7 +18,7 @@ export class Machines {
   readonly #prefix = `quorate-${process.pid}`;
   readonly #shells = new Map<string, Shell>();
 
-  /** Why this machine cannot have them, or null. */
+  /** Why this computer cannot run the test machines, or null if it can. */
   static missing(): string | null {
     if (process.getuid?.() !== 0) return 'network namespaces need root';
     const { status, stderr } = spawnSync(
@@ -50,6 +51,7 @@ export class Machines {
         this.close();
         process.exit(1);
       });
+
     const bin = join(this.#folder, 'bin');
     mkdirSync(bin);
     const program = (name: string, script: string): void => {
@@ -61,16 +63,17 @@ export class Machines {
       'scp',
       `for to; do :; done\nwhile [ $# -gt 1 ]; do cp "$1" '${this.#folder}'/"\${to%:}"/home/ || exit 1; shift; done`,
     );
+
     const hub = `${this.#prefix}-hub`;
     // The switch has its own namespace too, so the host sees none of this.
-    const lay = [
+    const commands = [
       `ip netns add ${hub}`,
       `ip -n ${hub} link add switch type bridge`,
       `ip -n ${hub} link set switch up`,
     ];
     for (const [at, address] of addresses.entries()) {
       const name = `${this.#prefix}-${at}`;
-      lay.push(
+      commands.push(
         `ip netns add ${name}`,
         `ip -n ${hub} link add port${at} type veth peer name eth0 netns ${name}`,
         `ip -n ${hub} link set port${at} master switch up`,
@@ -79,11 +82,12 @@ export class Machines {
         `ip -n ${name} link set lo up`,
       );
     }
-    const { status, stderr } = spawnSync('sh', ['-ec', lay.join('\n')], { encoding: 'utf8' });
+    const { status, stderr } = spawnSync('sh', ['-ec', commands.join('\n')], { encoding: 'utf8' });
     if (status !== 0) {
       this.close();
       throw new Error(`the network could not be set up: ${stderr}`);
     }
+
     for (const [at, address] of addresses.entries()) {
       const own = join(this.#folder, address);
       mkdirSync(join(own, 'home'), { recursive: true });
@@ -103,13 +107,13 @@ export class Machines {
   /** Joins the machines' network at this address. Call it only in a network namespace of your own. */
   connect(address: string): void {
     const hub = `${this.#prefix}-hub`;
-    const lay = [
+    const commands = [
       `ip link add eth0 type veth peer name outside netns ${hub}`,
       `ip -n ${hub} link set outside master switch up`,
       `ip address add ${address}/24 dev eth0`,
       'ip link set eth0 up',
     ];
-    execFileSync('sh', ['-ec', lay.join('\n')]);
+    execFileSync('sh', ['-ec', commands.join('\n')]);
   }
 
   /** Where this process finds the machine's home directory, or its /var/lib. */
@@ -174,16 +178,18 @@ class Shell {
       TMPDIR: '/run/tmp',
       NO_COLOR: '1',
     };
+
     // When the first process of a pid namespace exits, all others are killed.
-    const apart = ['--mount', '--ipc', '--pid', '--fork', '--kill-child', '--mount-proc'];
+    const namespaceArgs = ['--mount', '--ipc', '--pid', '--fork', '--kill-child', '--mount-proc'];
     this.#process = spawn(
       'ip',
-      ['netns', 'exec', namespace, 'unshare', ...apart, 'sh', '-c', enter],
+      ['netns', 'exec', namespace, 'unshare', ...namespaceArgs, 'sh', '-c', enter],
       {
         env,
         stdio: ['pipe', 'pipe', 'pipe'],
       },
     );
+
     for (const stream of [this.#process.stdout, this.#process.stderr])
       stream?.setEncoding('utf8').on('data', (text: string) => {
         this.#said += text;

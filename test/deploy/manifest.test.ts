@@ -1,3 +1,4 @@
+/** Checks the files for Kubernetes and containers in deploy/, without starting a container. */
 import { execFileSync } from 'node:child_process';
 import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
@@ -10,12 +11,14 @@ import { packageRoot } from '../support/package-root.js';
 import { resolveEnv } from './pod-env.js';
 
 const read = (path: string): string => readFileSync(join(packageRoot(), path), 'utf8');
+const readManifest = () =>
+  parseAllDocuments(read('deploy/kubernetes/quorate.yaml')).map((document) => document.toJS());
 
 t.test('workers in Kubernetes run programs only after an opt-in', async (t) => {
-  const [{ args, env }] = parseAllDocuments(read('deploy/kubernetes/quorate.yaml'))
-    .map((document) => document.toJS())
-    .find(({ metadata }) => metadata.name === 'quorate-worker').spec.template.spec.containers;
+  const workers = readManifest().find(({ metadata }) => metadata.name === 'quorate-worker');
+  const [{ args, env }] = workers.spec.template.spec.containers;
   t.same(args, ['worker', '--token-file', '/etc/quorate/token/worker']);
+
   const shipped = resolveEnv(env, { 'metadata.namespace': 'default', 'status.podIP': '127.0.0.1' });
   const check = (env: NodeJS.ProcessEnv): string =>
     execFileSync(
@@ -23,26 +26,29 @@ t.test('workers in Kubernetes run programs only after an opt-in', async (t) => {
       [join(packageRoot(), 'dist/bin/quorate.js'), 'config', 'check', '--for', 'worker'],
       { env, encoding: 'utf8' },
     );
+
   t.match(check(shipped), /runs nothing/);
   t.match(check({ ...shipped, QUORATE_ALLOW: 'exec' }), /runs programs/);
 });
 
 t.test('managers in Kubernetes have the memory for the default limit of the state', async (t) => {
-  const [{ env, resources }] = parseAllDocuments(read('deploy/kubernetes/quorate.yaml'))
-    .map((document) => document.toJS())
-    .find(({ kind, metadata }) => kind === 'StatefulSet' && metadata.name === 'quorate').spec
-    .template.spec.containers;
+  const managers = readManifest().find(
+    ({ kind, metadata }) => kind === 'StatefulSet' && metadata.name === 'quorate',
+  );
+  const [{ env, resources }] = managers.spec.template.spec.containers;
+
   const options = env.find(({ name }: { name: string }) => name === 'NODE_OPTIONS')?.value;
   const heapMiB = Number(/^--max-old-space-size=(\d+)$/.exec(options)?.[1]);
   t.equal(computeHeapCapacity(heapMiB * 2 ** 20), 2 ** 30);
+
   const limitMiB = Number(/^(\d+)Gi$/.exec(resources.limits.memory)?.[1]) * 1024;
   t.ok(limitMiB >= heapMiB + 1024, 'with room for buffers and LevelDB');
 });
 
 t.test('the variables of the managers also suit a fifth pod, but only with TLS', async (t) => {
-  const [{ env }] =
-    parseAllDocuments(read('deploy/kubernetes/quorate.yaml'))[1]?.toJS().spec.template.spec
-      .containers ?? [];
+  const [, managers] = readManifest();
+  const [{ env }] = managers.spec.template.spec.containers;
+
   const variables = resolveEnv(env, { 'metadata.name': 'quorate-4', 'metadata.namespace': 'jobs' });
   const flags = {
     name: 'quorate-4',
@@ -51,6 +57,7 @@ t.test('the variables of the managers also suit a fifth pod, but only with TLS',
     initialCluster: variables['QUORATE_INITIAL_CLUSTER'] as string,
     advertise: variables['QUORATE_ADVERTISE'] as string,
   };
+
   t.same(parseManagerOptions(flags).settings.at, {
     api: 'https://quorate-4.quorate.jobs.svc:7101',
     peer: 'quorate-4.quorate.jobs.svc:7201',
@@ -70,6 +77,7 @@ t.test('the image tunes the allocator only for a manager, unless the user has', 
   writeFileSync(join(folder, 'quorate'), '#!/bin/sh\nprintf %s, "$MALLOC_ARENA_MAX" "$@"', {
     mode: 0o755,
   });
+
   const entrypoint = /^ENTRYPOINT (.*)/m.exec(read('deploy/container/Dockerfile'))?.[1] as string;
   const [program, ...args] = JSON.parse(entrypoint).slice(['tini', '--'].length);
   const run = (command: string, env = {}): string =>
@@ -78,6 +86,7 @@ t.test('the image tunes the allocator only for a manager, unless the user has', 
       stdio: ['ignore', 'pipe', 'inherit'],
       encoding: 'utf8',
     });
+
   t.same(
     [run('manager'), run('manager', { MALLOC_ARENA_MAX: '4' }), run('worker'), run('agent')],
     ['1,manager,a b,', '4,manager,a b,', ',worker,a b,', ',agent,a b,'],

@@ -17,17 +17,20 @@ async function main(): Promise<void> {
     throw new Error(
       `docs/operations/deploy.md has ${commands.length} commands, not 1 to ${MAX_COMMANDS}`,
     );
+
   const addresses = [...new Set(commands.map(({ on }) => on))];
   const [first] = addresses as [string];
   const machines = new Machines(addresses);
   const startedMs = performance.now();
   const seconds = (): string => `${((performance.now() - startedMs) / 1000).toFixed(1)} s`;
+
   try {
     for (const { on, command } of commands) {
       process.stdout.write(`${seconds()}  ${on}$ ${command}\n`);
       const { code, said: output } = await machines.type(on, command);
       if (code !== 0) throw new Error(`${on}: ${command}\nended with ${code}: ${output}`);
     }
+
     const until = async (
       what: string,
       command: string,
@@ -43,6 +46,7 @@ async function main(): Promise<void> {
       process.stdout.write(`${seconds()}  ${what}\n`);
     };
     const count = (output: string, word: RegExp): number => (output.match(word) ?? []).length;
+
     await until(
       'three managers that vote',
       'quorate managers --json',
@@ -56,10 +60,12 @@ async function main(): Promise<void> {
       'quorate nodes --json',
       (output) => count(output, /"state":"ready"/g) === 2,
     );
+
     const probe = `quorate run --quiet -- sh -c 'cd /var/lib/quorate && echo "$(id -un) reads $(find . -type f -readable 2>/dev/null | wc -l) files"'`;
     await until('a program that can read no key and no data', probe, (output) =>
       /(nobody|quorate-task) reads 0 files/.test(output),
     );
+
     const query = `node -e "fetch('http://127.0.0.1:9090/api/v1/query?query=up').then((answer) => answer.text()).then(console.log, console.log)"`;
     await until(
       'five processes whose metrics Prometheus reads',

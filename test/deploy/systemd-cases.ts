@@ -35,6 +35,7 @@ async function submit(script: string, options: Partial<TaskRequest> = {}): Promi
   });
   return id;
 }
+
 const finished = (id: string) =>
   client.waitFor(id, { signal: AbortSignal.timeout(STEP_TIMEOUT_MS) });
 const run = async (...args: Parameters<typeof submit>) => finished(await submit(...args));
@@ -75,6 +76,7 @@ async function checkLimits(t: Test): Promise<void> {
     resources: { memoryMiB: 32 },
   });
   await running(bystander);
+
   t.match(
     await run(`${allocate(100)} | cat`, { resources: { memoryMiB: 32 } }),
     outOfMemory(/more than the 32 MiB/),
@@ -90,6 +92,7 @@ async function checkLimits(t: Test): Promise<void> {
     outOfMemory(/the node ran out/),
     'many small processes without a limit',
   );
+
   await guest.sh('install -d -m 777 /var/tmp/gate; touch /var/tmp/gate/open');
   t.match(await finished(bystander), { state: 'succeeded' }, 'another task continues');
   t.equal(await mainPids(), pids, 'so do the manager and the worker');
@@ -113,6 +116,7 @@ await t.test(
       '$& --request-timeout 5m',
     );
     for (const script of [install, patiently, startWorker]) await guest.sh(script);
+
     const token = await guest.sh('cat admin-token');
     client = new QuorateClient({
       managers: [`https://${GUEST_ADDRESS}:7101`],
@@ -120,8 +124,10 @@ await t.test(
       requestTimeout: STEP_TIMEOUT_MS,
       attemptTimeout: 60_000,
     });
+
     t.equal(await guest.sh('quorate run -- echo hello'), 'hello');
     t.match(await client.nodes.list(), [{ id: 'guest', limits: true }]);
+
     const log = await workerLog();
     t.match(
       log,
@@ -152,12 +158,14 @@ t.test('programs are unprivileged', { skip }, async (t) => {
     '10',
     'a requested secret arrives',
   );
+
   t.equal(
     await output('echo $(id -un) $(id -Gn) $USER $LOGNAME $SHELL'),
     `${'quorate-task '.repeat(4)}/bin/sh`,
   );
   t.match(await output('touch file && echo $PWD $HOME $TMPDIR'), /^(\/tmp\/quorate-\S+) \1 \1$/);
   t.equal(await output('systemctl is-active quorate-worker'), 'active', 'systemctl works');
+
   t.match(
     await output(`echo 0 > ${CGROUP}/quorate-worker/cgroup.procs`),
     /Permission denied/,
@@ -184,14 +192,17 @@ t.test(
       /^\d{4}$/,
       'processes are limited by default',
     );
+
     await guest.sh('touch /run/first-boot');
     const script = 'touch file; [ -e /run/first-boot ] && sleep 3000; id -un';
     const id = await submit(script, { maxAttempts: 2 });
     const atMostOnce = await submit(script);
     await running(id);
     await running(atMostOnce);
+
     await guest.sh('echo "maxProcesses: 150" >> /etc/quorate/worker.yaml');
     await guest.reboot();
+
     t.match(await finished(id), { state: 'succeeded', result: { output: /^quorate-task\b/ } });
     t.match(await finished(atMostOnce), { state: 'failed' }, 'unless it may start only once');
     t.match(await client.getTask('task-1'), { state: 'succeeded' });
@@ -206,9 +217,11 @@ t.test(
 t.test('a killed worker is restarted, and cleans up', { skip }, async (t) => {
   const id = await submit('touch file; [ $QUORATE_ATTEMPT = 2 ] || sleep 3000', { maxAttempts: 2 });
   await running(id);
+
   // No container engine is running yet, so this stands for the script that kills a container.
   await guest.sh(`echo 'mkdir "/run/stopped"' > /run/quorate-worker/test.pl`);
   await guest.sh('systemctl kill --signal KILL --kill-whom main quorate-worker');
+
   t.match(await finished(id), { state: 'succeeded' });
   t.equal(await guest.sh('ls -d /run/stopped'), '/run/stopped', 'its stop scripts have run');
   await cleanedUp();

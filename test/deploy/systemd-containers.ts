@@ -45,12 +45,14 @@ export async function checkContainers(t: Test, guest: Guest, client: QuorateClie
       firstLines ??= length;
       return length > firstLines + 2;
     });
+
     const oldMeasuredAt = (await getUsage())?.measuredAt;
     await eventually(`${name} reports a container that is at its CPU limit`, async () => {
       const { cpuMillis, measuredAt } = (await getUsage()) ?? {};
       return measuredAt !== oldMeasuredAt && Math.abs((cpuMillis ?? 0) - CPU_LIMIT_MILLIS) <= 20;
     });
     const calls = (await countStatsCalls()) - callsBefore;
+
     const stats = await guest.sh("docker stats --no-stream --format '{{.MemUsage}} {{.CPUPerc}}'");
     const [usedMiB = 0, limitMiB] = stats.match(/[\d.]+(?=MiB)/g)?.map(Number) ?? [];
     const usage = await getUsage();
@@ -58,6 +60,7 @@ export async function checkContainers(t: Test, guest: Guest, client: QuorateClie
     t.ok(Math.abs((usage?.memoryMiB ?? 0) - usedMiB) < 2, `${name} reports ${seen}`);
     t.ok(usedMiB > 24 && usedMiB < 40, 'shared memory counts, and cached files do not');
     t.match(usage, { memoryLimitMiB: limitMiB, cpuLimitMillis: CPU_LIMIT_MILLIS });
+
     const lines = await readLines();
     t.strictSame(
       lines,
@@ -80,6 +83,7 @@ export async function checkContainers(t: Test, guest: Guest, client: QuorateClie
     await guest.sh("docker info --format '{{.CgroupVersion}} {{.CgroupDriver}}'"),
     '2 systemd',
   );
+
   const hardened = 'User=quorate-worker\\nPrivateTmp=yes\\nProtectControlGroups=yes';
   await restartWorker(hardened);
   await client.services.upsert('busy', {
@@ -88,6 +92,7 @@ export async function checkContainers(t: Test, guest: Guest, client: QuorateClie
     resources: { memory: '64MiB', cpu: CPU_LIMIT_MILLIS / 1000 },
   });
   t.equal(await checkWorker('a worker without root'), 0, 'Docker is not asked for statistics');
+
   const container = await guest.sh('docker ps --quiet --no-trunc');
   const charged = await guest.sh(
     `cat /sys/fs/cgroup/system.slice/docker-${container}.scope/memory.current`,

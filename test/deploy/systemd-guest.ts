@@ -16,6 +16,7 @@ if (reason !== null) {
   console.error(`error: ${reason}`);
   process.exit(2);
 }
+
 const directory = mkdtempSync(join(tmpdir(), 'quorate-guest-'));
 process.on('exit', () => rmSync(directory, { recursive: true, force: true }));
 for (const signal of ['SIGINT', 'SIGTERM']) process.on(signal, () => process.exit(1));
@@ -23,6 +24,7 @@ for (const signal of ['SIGINT', 'SIGTERM']) process.on(signal, () => process.exi
 const baseTree = resolve(process.env['GUEST_TREE'] || join(packageRoot(), '.out/guest'));
 console.log(`# building the guest from ${baseTree}`);
 buildGuest(baseTree, directory);
+
 const cases = fileURLToPath(new URL('./systemd-cases.js', import.meta.url));
 const child = spawn(
   'unshare',

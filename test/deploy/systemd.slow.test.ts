@@ -14,14 +14,17 @@ import { packageRoot } from '../support/package-root.js';
 import { freePort, until } from '../unit/manager/process-helpers.js';
 
 const UNITS = join(packageRoot(), 'deploy/systemd');
+
+/** Returns the reason to skip a test that needs `program`, or null if the program is installed. */
 const missing = (program: string): string | null =>
   spawnSync(program, ['--version']).status === 0
     ? null
     : `NOT CHECKED: ${program} is not installed (Debian's package systemd has it)`;
 
 t.test('the units and the user are what systemd expects', async (t) => {
-  const why = missing('systemd-analyze');
-  if (why !== null) return void t.pass('systemd-analyze verify', { skip: why });
+  const skipReason = missing('systemd-analyze');
+  if (skipReason !== null) return void t.pass('systemd-analyze verify', { skip: skipReason });
+
   const units = ['manager', 'worker', 'agent'].map((name) =>
     join(UNITS, `quorate-${name}.service`),
   );
@@ -30,6 +33,7 @@ t.test('the units and the user are what systemd expects', async (t) => {
   });
   // The command checks all units on the machine, so filter for ours.
   t.strictSame([status, stderr.split('\n').filter((line) => line.includes('quorate'))], [0, []]);
+
   const root = mkdtempSync(join(tmpdir(), 'quorate-systemd-'));
   t.teardown(() => rmSync(root, { recursive: true, force: true }));
   mkdirSync(join(root, 'etc'));
@@ -62,6 +66,7 @@ async function listen(t: Test): Promise<{ readonly socket: string; readonly mess
     perl.kill('SIGKILL');
     rmSync(folder, { recursive: true, force: true });
   });
+
   const messages: string[] = [];
   perl.stdout
     .setEncoding('utf8')
@@ -76,16 +81,18 @@ for (const verb of ['manager', 'worker', 'agent'])
   t.test(
     `quorate ${verb} notifies systemd that it has started, is alive, and is stopping`,
     async (t) => {
-      const why =
+      const skipReason =
         missing('systemd-notify') ??
         (spawnSync('perl', ['-MSocket', '-e', '1']).status === 0
           ? null
           : 'NOT CHECKED: perl is not installed');
-      if (why !== null) return void t.pass(verb, { skip: why });
+      if (skipReason !== null) return void t.pass(verb, { skip: skipReason });
+
       const { socket, messages } = await listen(t);
       const port = await freePort();
       const data = mkdtempSync(join(tmpdir(), 'quorate-notify-data-'));
       t.teardown(() => rmSync(data, { recursive: true, force: true }));
+
       const flags =
         verb !== 'worker'
           ? [
@@ -108,26 +115,30 @@ for (const verb of ['manager', 'worker', 'agent'])
           QUORATE_ALLOW: 'handlers',
         },
       });
-      const output = (wanted: RegExp) =>
+      const untilMessage = (wanted: RegExp) =>
         until(
-          () => messages.some((each) => wanted.test(each)),
+          () => messages.some((message) => wanted.test(message)),
           () => `${wanted} in ${JSON.stringify(messages)}`,
         );
-      await output(/^WATCHDOG=1$/);
+
+      await untilMessage(/^WATCHDOG=1$/);
       t.equal(messages[0], 'READY=1');
-      await output(verb !== 'worker' ? /^STATUS=serves http:/ : /^STATUS=connects to http:/);
+      await untilMessage(verb !== 'worker' ? /^STATUS=serves http:/ : /^STATUS=connects to http:/);
+
       cli.process.kill('SIGTERM');
-      await output(/^STOPPING=1$/);
+      await untilMessage(/^STOPPING=1$/);
     },
   );
 
 const skip = missing('systemd-notify') ?? false;
 t.test('a long stop extends the time limit of its unit', { skip }, async (t) => {
   const { socket, messages } = await listen(t);
+
   mock.timers.enable({ apis: ['setInterval'] });
   serviceManager({ PATH: process.env['PATH'], NOTIFY_SOCKET: socket }).stopping();
   mock.timers.tick(60_000);
   mock.timers.reset();
+
   await until(() => messages.length === 2, 'two messages');
   t.strictSame(messages.sort(), ['EXTEND_TIMEOUT_USEC=180000000', 'STOPPING=1']);
 });

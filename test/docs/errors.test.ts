@@ -1,3 +1,4 @@
+/** Generates the reference of errors from error-table.ts, and compares it with the committed page. */
 import { API_ERRORS, type ErrorCode } from '../../src/protocol/errors.js';
 import t from '../exact-tap.js';
 import { ERRORS, SECTIONS } from './error-table.js';
@@ -16,6 +17,7 @@ Every error has a stable code, and a message that says what happened and what to
 t.test('docs/reference/errors.md has every code with its cause and cure', async (t) => {
   for (const [code, [section]] of Object.entries(ERRORS))
     t.equal(section === 'api', code in API_ERRORS, `${code} is in the right section`);
+
   const sections = Object.entries(SECTIONS).map(([name, title]) => {
     const ifApi = (cell: string): string[] => (name === 'api' ? [cell] : []);
     const rows = Object.entries(ERRORS)
@@ -28,5 +30,6 @@ t.test('docs/reference/errors.md has every code with its cause and cure', async 
       ]);
     return `## ${title}\n\n${formatTable(['code', ...ifApi('HTTP'), 'cause', 'cure'], rows)}`;
   });
+
   checkPage(t, 'docs/reference/errors.md', [INTRO, ...sections].join('\n\n'));
 });

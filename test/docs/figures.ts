@@ -21,7 +21,9 @@ const count = (value: number): string => value.toLocaleString('en-US');
 
 const tabulateEmbedded = (release: number, { rows }: Result<'embedded-node20'>): string[][] => [
   [`Node.js ${release}`, 'Quorate', 'over BullMQ with its Redis', 'over `baseline`'],
-  ...rows.map((of) => row(of.figure, of.quorate, of.overBullmq, of.overBase)),
+  ...rows.map((measured) =>
+    row(measured.figure, measured.quorate, measured.overBullmq, measured.overBase),
+  ),
 ];
 
 const DENSITY_FIGURES: readonly [DensityFigure, string][] = [
@@ -52,14 +54,14 @@ const TABLES: { readonly [Name in ResultName]: (result: Result<Name>) => string[
       'over BullMQ with two replicas',
       'over `baseline`',
     ],
-    ...Object.entries(results).map(([name, of]) =>
+    ...Object.entries(results).map(([name, measured]) =>
       row(
         name,
-        of.quorate,
-        of.bullmq,
-        of.ratio,
-        of.replicatedRatio ?? undefined,
-        of.baseRatio ?? undefined,
+        measured.quorate,
+        measured.bullmq,
+        measured.ratio,
+        measured.replicatedRatio ?? undefined,
+        measured.baseRatio ?? undefined,
       ),
     ),
   ],
@@ -126,7 +128,9 @@ const TABLES: { readonly [Name in ResultName]: (result: Result<Name>) => string[
   ],
   steps: ({ rows }) => [
     ['steps a second', 'Quorate', 'DBOS', 'ratio'],
-    ...rows.map((of) => row(`managers: ${of.managers}`, of.quorate, of.dbos, of.ratio)),
+    ...rows.map((measured) =>
+      row(`managers: ${measured.managers}`, measured.quorate, measured.dbos, measured.ratio),
+    ),
   ],
   nomad: ({ rows }) => [
     ['programs a second', 'Quorate', 'Nomad', 'ratio'],
@@ -172,7 +176,10 @@ const TABLES: { readonly [Name in ResultName]: (result: Result<Name>) => string[
   ],
   'density-growth': ({ sides, real, virtual }) => [
     ['CPU milliseconds a second', ...sides],
-    ...real.map((of) => [`${of.containers} containers`, ...of.cpuMsPerSecond.map(number)]),
+    ...real.map((measured) => [
+      `${measured.containers} containers`,
+      ...measured.cpuMsPerSecond.map(number),
+    ]),
     ...virtual.map(({ services, cpuMsPerSecond }) => [
       `${count(services)} services in virtual time`,
       ...sides.map((_, at) => cpuMsPerSecond.map(number)[at] ?? ''),
@@ -199,8 +206,10 @@ const TABLES: { readonly [Name in ResultName]: (result: Result<Name>) => string[
     ],
     ...Array.from({ length: Math.floor(history.length / 10) }, (_, at) => {
       const minutes = history.slice(10 * at, 10 * at + 10);
-      const list = (of: SoakFigure, pick: typeof Math.max): string =>
-        [0, 1, 2].map((id) => number(pick(...minutes.map((each) => each[of][id] ?? 0)))).join(', ');
+      const list = (figure: SoakFigure, pick: typeof Math.max): string =>
+        [0, 1, 2]
+          .map((id) => number(pick(...minutes.map((minute) => minute[figure][id] ?? 0))))
+          .join(', ');
       return [
         `${10 * at + 1} to ${10 * at + 10}`,
         list('residentMiB', Math.max),
@@ -237,6 +246,7 @@ export function renderFigures<Name extends ResultName>(name: Name, resultsPath: 
   const nameReleases = (cell: string): string =>
     cell.replace('this build', release).replace(/`baseline`|^base$/, baseRelease ?? 'the base');
   const [header = [], ...rows] = TABLES[name](result).map((cells) => cells.map(nameReleases));
+
   const beside = baseRelease === undefined ? '' : `, beside ${baseRelease}`;
   const link = `[${name}.json](${resultsPath}/${name}.json)`;
   const source = `Measured on ${release}${beside} (revision ${shortRevision(result)}, ${result.at.slice(0, 10)}, ${link}).`;

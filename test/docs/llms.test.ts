@@ -33,6 +33,7 @@ t.test('llms.txt follows the index of the documentation', async (t) => {
       return [heading, lines.flatMap((line) => listItems(line, seen)).join('\n')];
     }),
   ];
+
   checkFile(t, 'llms.txt', `${blocks.join('\n\n')}\n`);
   t.ok(seen.size > 50, `${seen.size} pages`);
 });

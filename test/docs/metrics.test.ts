@@ -22,6 +22,7 @@ async function describeMetrics(address: string): Promise<string> {
   };
   await (await fetch(`${address}/metrics`)).text();
   Registry.prototype.metrics = metrics;
+
   const rows = definitions
     .filter(({ name }) => name.startsWith('quorate_'))
     .map(({ name, type, labelNames, help }) => [`\`${name}\``, type, labelNames.join(', '), help]);
@@ -32,12 +33,16 @@ async function describeMetrics(address: string): Promise<string> {
 t.test(
   'docs/reference/metric-reference.md has the metrics of a running manager and worker',
   async (t) => {
-    const trio = await InProcessCluster.open(t, 1);
-    const managerTable = await describeMetrics(trio.at(1).apiAddress).finally(() => trio.close());
+    const cluster = await InProcessCluster.open(t, 1);
+    const managerTable = await describeMetrics(cluster.at(1).apiAddress).finally(() =>
+      cluster.close(),
+    );
+
     const { worker, clock } = await setUp(t, { listenMetrics: { host: '127.0.0.1', port: 0 } });
     worker.start().catch(() => {});
     await clock.until(() => worker.metricsPort !== null, 'it serves metrics', 20_000);
     const workerTable = await describeMetrics(`http://127.0.0.1:${worker.metricsPort}`);
+
     checkPage(
       t,
       'docs/reference/metric-reference.md',

@@ -27,11 +27,13 @@ export function renderSdkReference(directory: string): { page: string; undocumen
   const files = ENTRIES.map((entry) => join(ROOT, exports[`./${entry}`].import.types));
   const config = join(directory, 'tsconfig.json');
   writeFileSync(config, JSON.stringify({ files, compilerOptions: { module: 'nodenext' } }));
+
   const api = new API({ cwd: ROOT });
   try {
     const { program, checker } = api
       .createSnapshot({ openProjects: [config] })
       .getConfiguredProject(config) as Project;
+
     const seen = new Set<TsSymbol>();
     const undocumented = new Set<string>();
     const describe = (node: Node): string => {
@@ -42,6 +44,7 @@ export function renderSdkReference(directory: string): { page: string; undocumen
         );
       return comment;
     };
+
     const sections = files.flatMap((file, index) => {
       const module = checker.getSymbolAtLocation(program.getSourceFile(file) as Node) as TsSymbol;
       const all = checker
@@ -79,11 +82,13 @@ function renderExport(
   const commented = symbol.flags & SymbolFlags.Variable ? declaration.parent.parent : declaration;
   const head = [`### ${symbol.name}`, describe(commented)].filter(Boolean);
   if (symbol.flags & (SymbolFlags.Function | SymbolFlags.Variable)) return [...head, toCode(text)];
+
   const type = checker.getDeclaredTypeOfSymbol(symbol);
   const hasFields = type.isObjectType() || type.isIntersectionType();
   const members = hasFields ? checker.getPropertiesOfType(type) : [];
   if (symbol.flags & SymbolFlags.TypeAlias)
     return [...head, ...renderAlias(checker, symbol, text, members)];
+
   const { members: own } = declaration as Node & { readonly members: readonly Node[] };
   const nodes = new Set([...own, ...members.flatMap(declarationsOf).filter(isOurs)]);
   const items = [...nodes]
@@ -121,16 +126,15 @@ function renderAlias(
   members: readonly TsSymbol[],
 ): string[] {
   const type = checker.getDeclaredTypeOfSymbol(symbol);
-  const isSchema = symbol.name in SCHEMAS;
-  const source = isSchema
-    ? [`The schema \`${symbol.name}\` of [openapi.json](../openapi.json).`]
-    : COMPUTED.test(text)
-      ? []
-      : [toCode(text)];
+  const source: string[] = [];
+  if (symbol.name in SCHEMAS)
+    source.push(`The schema \`${symbol.name}\` of [openapi.json](../openapi.json).`);
+  else if (!COMPUTED.test(text)) source.push(toCode(text));
+
   const choices = type.isUnionType() ? type.getTypes() : [];
-  if (choices.length > 0 && choices.every((each) => each.isStringLiteralType())) {
+  if (choices.length > 0 && choices.every((choice) => choice.isStringLiteralType())) {
     const values = choices.map(
-      (each) => `\`${checker.typeToString(each, undefined, WHOLE_TYPE)}\``,
+      (choice) => `\`${checker.typeToString(choice, undefined, WHOLE_TYPE)}\``,
     );
     return [`One of ${values.sort().join(', ')}.`];
   }
@@ -138,6 +142,7 @@ function renderAlias(
     return source.length > 0
       ? source
       : [toCode(checker.typeToString(type, undefined, WHOLE_TYPE | INSIDE_ALIAS))];
+
   const fields = members.map((member) => {
     const own = checker.getTypeOfSymbol(member);
     const whole = own === undefined ? 'unknown' : checker.typeToString(own, undefined, WHOLE_TYPE);

@@ -198,6 +198,7 @@ export function drawSpeedChart(): string {
     text(x(1) - 10, 28, 'end', '← Quorate is slower'),
     text(x(1) + 10, 28, '', 'Quorate is faster →'),
   ];
+
   let y = 58;
   for (const section of SECTIONS) {
     parts.push(drawSection(section, y));
@@ -207,6 +208,7 @@ export function drawSpeedChart(): string {
     parts.push(text(COLUMN.label, y, 'muted', line));
     y += 18;
   }
+
   return `<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 ${WIDTH} ${y}" width="${WIDTH}" font-family="Helvetica, Arial, sans-serif" font-size="13">
 <!-- Generated from test/docs/ by make docs. Do not edit. -->
 <title>Quorate's speed, relative to BullMQ and pg-boss</title>

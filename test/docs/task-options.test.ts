@@ -1,3 +1,4 @@
+/** Each option is described once, in src/model/options. The pages and the SDK must agree with it. */
 import { readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import type { Node } from 'typescript/ast';
@@ -33,6 +34,7 @@ t.test('the table of options in docs/reference/task-options.md follows their row
       describe(row),
     ]),
   );
+
   const page = readFileSync(join(packageRoot(), 'docs/reference/task-options.md'), 'utf8');
   t.match(page, GENERATED);
   checkFile(
@@ -46,6 +48,7 @@ t.test('docs/guides/queues.md lists the options for which a queue can have defau
   const list = /(?<=A queue can have defaults for )[^.]*/;
   const names = Object.keys(DEFAULTABLE_ROWS).map((name) => `\`${name}\``);
   const page = readFileSync(join(packageRoot(), 'docs/guides/queues.md'), 'utf8');
+
   t.match(page, list);
   checkFile(
     t,
@@ -64,6 +67,7 @@ t.test('editors show the description of each option in the types of the SDK', as
     "Extract<TaskRequest['run'], { type: 'exec' }>": PROGRAM_ROWS,
     "Extract<TaskRequest['run'], { type: 'container' }>": CONTAINER_ROWS,
   };
+
   const directory = t.testdir();
   const [file, config] = [join(directory, 'use.ts'), join(directory, 'tsconfig.json')];
   const source = [
@@ -72,6 +76,7 @@ t.test('editors show the description of each option in the types of the SDK', as
   ];
   writeFileSync(file, source.join('\n'));
   writeFileSync(config, JSON.stringify({ files: [file], compilerOptions: { module: 'nodenext' } }));
+
   const api = new API({ cwd: packageRoot() });
   t.teardown(() => api.close());
   const { program, checker } = api
@@ -79,6 +84,7 @@ t.test('editors show the description of each option in the types of the SDK', as
     .getConfiguredProject(config) as Project;
   const module = checker.getSymbolAtLocation(program.getSourceFile(file) as Node) as TsSymbol;
   const exported = checker.getExportsOfModule(module);
+
   for (const [index, [title, rows]] of Object.entries(types).entries()) {
     const symbol = exported.find(({ name }) => name === `T${index}`) as TsSymbol;
     const type: Type = checker.getDeclaredTypeOfSymbol(symbol);

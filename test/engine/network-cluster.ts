@@ -14,6 +14,7 @@ export async function startNetworkCluster(
   const cluster = await TestCluster.start(t, { managers: 1, workers: [] });
   const { local } = cluster;
   const folder = temporary(t);
+
   const startWorker = (node: NetworkNode, onLog?: (line: string) => void): Promise<void> =>
     node.startWorker(
       [
@@ -31,6 +32,7 @@ export async function startNetworkCluster(
       ],
       onLog,
     );
+
   const startNode = async (): Promise<NetworkNode> => {
     const node = await NetworkNode.start({ hasFirewall: true });
     t.teardown(() => node.kill());
@@ -38,6 +40,7 @@ export async function startNetworkCluster(
     return node;
   };
   const nodes = await Promise.all(Array.from({ length: count }, startNode));
+
   let files = 0;
   /** Applies the text of a file, and waits for its rollouts. Rejects if one fails. */
   const apply = async (text: string): Promise<void> => {

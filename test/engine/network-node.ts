@@ -70,6 +70,7 @@ export class NetworkNode {
           `${side} sh -c 'echo 1 > /proc/sys/net/ipv4/conf/${link}/route_localnet'`,
         ]),
       );
+
     sh(
       `${inside} ip address del 127.0.0.1/8 dev lo`,
       `${inside} ip route add 127.0.0.1 via 10.2.${number}.1`,
@@ -93,6 +94,7 @@ export class NetworkNode {
       '--docker-host',
       this.engine.socket,
     ];
+
     const worker = spawn('nsenter', [...enter, ...args, ...own, '--json', '--with-parent']);
     createInterface({ input: worker.stderr }).on('line', onLog);
     this.#worker = worker;
@@ -117,14 +119,18 @@ export class NetworkNode {
   async reboot(): Promise<void> {
     this.setCutOff(true);
     await this.stopWorker('SIGKILL');
+
     // The worker's programs are in the engine's network, but not among its processes.
     const { pid } = this.engine;
-    const isProgram = (each: string): boolean =>
-      Number(each) !== pid &&
-      findNamespace(each) === findNamespace(pid) &&
-      findNamespace(each, 'pid') !== findNamespace(pid, 'pid_for_children');
-    const programs = readdirSync('/proc').filter((each) => /^\d+$/.test(each) && isProgram(each));
+    const isProgram = (otherPid: string): boolean =>
+      Number(otherPid) !== pid &&
+      findNamespace(otherPid) === findNamespace(pid) &&
+      findNamespace(otherPid, 'pid') !== findNamespace(pid, 'pid_for_children');
+    const programs = readdirSync('/proc').filter(
+      (otherPid) => /^\d+$/.test(otherPid) && isProgram(otherPid),
+    );
     sh(`kill -KILL ${programs.join(' ')} 2> /dev/null || true`);
+
     await this.engine.killAll();
     await this.engine.begin();
     this.setCutOff(false);

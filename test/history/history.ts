@@ -59,6 +59,7 @@ export function fromLine(line: string, number: number): Operation {
   } catch (error) {
     return wrong((error as Error).message);
   }
+
   const { process, op, input, output, start, end, ok } = value;
   if (!Number.isSafeInteger(process)) wrong(`process is ${JSON.stringify(process)}`);
   if (!['submit', 'get', 'cancel', 'revision'].includes(op)) wrong(`op is ${JSON.stringify(op)}`);

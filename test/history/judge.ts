@@ -28,6 +28,7 @@ export function judge(history: readonly Operation[]): Judgement {
     if (known === undefined) byTask.set(id, [operation]);
     else known.push(operation);
   }
+
   let looked = 0;
   for (const [id, operations] of byTask) {
     const calls = operations
@@ -43,7 +44,7 @@ export function judge(history: readonly Operation[]): Judgement {
     looked += verdict.looked;
     if (!verdict.linearizable)
       faults.push(
-        story(
+        describeViolation(
           id,
           operations,
           verdict.longest.map((call) => call.input) as Operation[],
@@ -51,7 +52,8 @@ export function judge(history: readonly Operation[]): Judgement {
         ),
       );
   }
-  faults.push(...revisions(history));
+  faults.push(...checkRevisions(history));
+
   const count = (ok: boolean | null): number =>
     history.filter((operation) => operation.ok === ok).length;
   return {
@@ -66,22 +68,23 @@ export function judge(history: readonly Operation[]): Judgement {
 }
 
 /** Checks that the revisions returned by lists never decrease in real time. */
-function revisions(history: readonly Operation[]): string[] {
+function checkRevisions(history: readonly Operation[]): string[] {
   const known = history.filter((operation) => operation.op === 'revision' && operation.ok === true);
   const byEnd = [...known].sort((a, b) => a.end - b.end);
   const getRevision = (operation: Operation): number =>
     (operation.output as RevisionOutput).revision;
+
   let newest: Operation | null = null;
   let ended = 0;
   const faults: string[] = [];
   for (const operation of [...known].sort((a, b) => a.start - b.start)) {
     for (; ended < byEnd.length && (byEnd[ended] as Operation).end < operation.start; ended += 1) {
-      const one = byEnd[ended] as Operation;
-      if (newest === null || getRevision(one) > getRevision(newest)) newest = one;
+      const earlier = byEnd[ended] as Operation;
+      if (newest === null || getRevision(earlier) > getRevision(newest)) newest = earlier;
     }
     if (newest !== null && getRevision(operation) < getRevision(newest)) {
       faults.push(
-        `the revision went back: ${text(newest)}\n  and after that had ended ${text(operation)}`,
+        `the revision went back: ${formatOperation(newest)}\n  and after that had ended ${formatOperation(operation)}`,
       );
       break;
     }
@@ -89,7 +92,7 @@ function revisions(history: readonly Operation[]): string[] {
   return faults;
 }
 
-function story(
+function describeViolation(
   id: string,
   operations: readonly Operation[],
   longest: readonly Operation[],
@@ -99,13 +102,15 @@ function story(
   return [
     `task ${id} is not linearizable: no order of its ${operations.length} operations explains the responses`,
     '  in order of their start:',
-    ...byStart.map((operation) => `    ${operation === stuckAt ? '>' : ' '} ${text(operation)}`),
+    ...byStart.map(
+      (operation) => `    ${operation === stuckAt ? '>' : ' '} ${formatOperation(operation)}`,
+    ),
     `  the longest valid order (${longest.length} operations): ${longest.map((operation) => `${operation.process}:${operation.op}`).join(' ')}`,
-    `  the operation that cannot follow: ${text(stuckAt)}`,
+    `  the operation that cannot follow: ${formatOperation(stuckAt)}`,
   ].join('\n');
 }
 
-function text({ process, op, input, output, start, end, ok }: Operation): string {
+function formatOperation({ process, op, input, output, start, end, ok }: Operation): string {
   const asked =
     input === null ? '' : ` ${input.id}${input.payload === undefined ? '' : ` ${input.payload}`}`;
   return `${(start / 1e6).toFixed(6)} .. ${(end / 1e6).toFixed(6)} s  process ${process} ${op}${asked} -> ${ok === null ? 'unknown' : JSON.stringify(output)}`;

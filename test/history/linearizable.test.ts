@@ -1,3 +1,4 @@
+/** Tests the linearizability checker on histories that are written by hand, and on random ones. */
 import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
@@ -8,7 +9,12 @@ import { judge } from './judge.js';
 import { type Call, check } from './linearizable.js';
 import { TASK, type TaskInput, type TaskOutput, type TaskState } from './task-model.js';
 
-/** `from` and `to` are in microseconds. Omit the output for an unknown outcome. */
+function toInput(name: Operation['op'], id: string, payload: string | null): Operation['input'] {
+  if (name === 'revision') return null;
+  return payload === null ? { id } : { id, payload };
+}
+
+/** `from` and `to` are in microseconds. Omit `reported` for an unknown outcome. */
 const op = (
   process: number,
   name: Operation['op'],
@@ -20,37 +26,38 @@ const op = (
 ): Operation => ({
   process,
   op: name,
-  input: name === 'revision' ? null : payload === null ? { id } : { id, payload },
+  input: toInput(name, id, payload),
   output: reported ?? null,
   start: from,
   end: to,
   ok: reported === undefined ? null : true,
 });
+
 const created = { result: 'created' } as const;
 const existing = { result: 'existing' } as const;
 const conflict = { result: 'conflict' } as const;
-const none = { found: false } as const;
-const x = { found: true, payload: 'x', cancelled: false } as const;
-const y = { found: true, payload: 'y', cancelled: false } as const;
+const notFound = { found: false } as const;
+const foundX = { found: true, payload: 'x', cancelled: false } as const;
+const foundY = { found: true, payload: 'y', cancelled: false } as const;
 const xCancelled = { found: true, payload: 'x', cancelled: true } as const;
-const yes = { found: true } as const;
+const wasFound = { found: true } as const;
 
 const GOOD: readonly [string, Operation[]][] = [
   ['nothing happened', []],
   [
     'sequential operations',
     [
-      op(1, 'get', null, 0, 1, none),
+      op(1, 'get', null, 0, 1, notFound),
       op(1, 'submit', 'x', 2, 3, created),
-      op(1, 'get', null, 4, 5, x),
+      op(1, 'get', null, 4, 5, foundX),
     ],
   ],
   [
     'a concurrent read may or may not see the write',
     [
       op(1, 'submit', 'x', 0, 10, created),
-      op(2, 'get', null, 1, 2, none),
-      op(3, 'get', null, 3, 4, x),
+      op(2, 'get', null, 1, 2, notFound),
+      op(3, 'get', null, 3, 4, foundX),
     ],
   ],
   [
@@ -58,18 +65,22 @@ const GOOD: readonly [string, Operation[]][] = [
     [
       op(1, 'submit', 'x', 0, 10, conflict),
       op(2, 'submit', 'y', 5, 12, created),
-      op(3, 'get', null, 13, 14, y),
+      op(3, 'get', null, 13, 14, foundY),
     ],
   ],
   [
     'an unknown outcome that takes effect later',
-    [op(1, 'submit', 'x', 0, 5), op(2, 'get', null, 6, 7, none), op(2, 'get', null, 8, 9, x)],
+    [
+      op(1, 'submit', 'x', 0, 5),
+      op(2, 'get', null, 6, 7, notFound),
+      op(2, 'get', null, 8, 9, foundX),
+    ],
   ],
   [
     'an unknown outcome that never takes effect',
     [
       op(1, 'submit', 'x', 0, 5),
-      op(2, 'get', null, 6, 7, none),
+      op(2, 'get', null, 6, 7, notFound),
       op(2, 'submit', 'y', 8, 9, created),
     ],
   ],
@@ -78,7 +89,7 @@ const GOOD: readonly [string, Operation[]][] = [
     [
       op(1, 'submit', 'x', 0, 1, created),
       op(2, 'cancel', null, 2, 3),
-      op(1, 'get', null, 4, 5, x),
+      op(1, 'get', null, 4, 5, foundX),
       op(1, 'get', null, 50, 60, xCancelled),
     ],
   ],
@@ -92,11 +103,11 @@ const GOOD: readonly [string, Operation[]][] = [
   ],
   [
     'a failed operation has no effect',
-    [{ ...op(1, 'submit', 'x', 0, 1), ok: false }, op(1, 'get', null, 2, 3, none)],
+    [{ ...op(1, 'submit', 'x', 0, 1), ok: false }, op(1, 'get', null, 2, 3, notFound)],
   ],
   [
     'operations whose ends touch may be concurrent',
-    [op(1, 'submit', 'x', 0, 5, created), op(2, 'get', null, 5, 6, none)],
+    [op(1, 'submit', 'x', 0, 5, created), op(2, 'get', null, 5, 6, notFound)],
   ],
   [
     'revisions at the same time, in any order',
@@ -108,50 +119,58 @@ const GOOD: readonly [string, Operation[]][] = [
 ];
 
 const BAD: readonly [string, Operation[]][] = [
-  ['a lost write', [op(1, 'submit', 'x', 0, 1, created), op(2, 'get', null, 2, 3, none)]],
+  ['a lost write', [op(1, 'submit', 'x', 0, 1, created), op(2, 'get', null, 2, 3, notFound)]],
   [
     'a stale read after a current one',
     [
       op(1, 'submit', 'x', 0, 20, created),
-      op(2, 'get', null, 1, 2, x),
-      op(3, 'get', null, 3, 4, none),
+      op(2, 'get', null, 1, 2, foundX),
+      op(3, 'get', null, 3, 4, notFound),
     ],
   ],
   ['two created', [op(1, 'submit', 'x', 0, 5, created), op(2, 'submit', 'y', 1, 6, created)]],
   [
     'an id that changes its task',
-    [op(1, 'submit', 'x', 0, 1, created), op(2, 'get', null, 2, 3, x), op(2, 'get', null, 4, 5, y)],
+    [
+      op(1, 'submit', 'x', 0, 1, created),
+      op(2, 'get', null, 2, 3, foundX),
+      op(2, 'get', null, 4, 5, foundY),
+    ],
   ],
   [
     'a cancel that is forgotten',
     [
       op(1, 'submit', 'x', 0, 1, created),
-      op(1, 'cancel', null, 2, 3, yes),
-      op(2, 'get', null, 4, 5, x),
+      op(1, 'cancel', null, 2, 3, wasFound),
+      op(2, 'get', null, 4, 5, foundX),
     ],
   ],
-  ['a read of a value that was never written', [op(1, 'get', null, 0, 1, x)]],
+  ['a read of a value that was never written', [op(1, 'get', null, 0, 1, foundX)]],
   [
     'a conflict with nothing',
     [op(1, 'submit', 'x', 0, 1, conflict), op(2, 'submit', 'y', 2, 3, created)],
   ],
   [
     'an unknown submit seen, gone, and another one created',
-    [op(1, 'submit', 'x', 0, 5), op(2, 'get', null, 6, 7, x), op(2, 'submit', 'y', 8, 9, created)],
+    [
+      op(1, 'submit', 'x', 0, 5),
+      op(2, 'get', null, 6, 7, foundX),
+      op(2, 'submit', 'y', 8, 9, created),
+    ],
   ],
   [
     'an unknown outcome that takes effect before it was asked',
-    [op(2, 'get', null, 0, 1, x), op(1, 'submit', 'x', 2, 3)],
+    [op(2, 'get', null, 0, 1, foundX), op(1, 'submit', 'x', 2, 3)],
   ],
   [
     'a cancel that misses an existing task',
-    [op(1, 'submit', 'x', 0, 1, created), op(2, 'cancel', null, 2, 3, none)],
+    [op(1, 'submit', 'x', 0, 1, created), op(2, 'cancel', null, 2, 3, notFound)],
   ],
   [
     'a cancelled task reported as alive',
     [
       op(1, 'submit', 'x', 0, 1, created),
-      op(1, 'cancel', null, 2, 3, yes),
+      op(1, 'cancel', null, 2, 3, wasFound),
       op(2, 'submit', 'x', 4, 5, { result: 'existing', cancelled: false }),
     ],
   ],
@@ -167,6 +186,7 @@ const BAD: readonly [string, Operation[]][] = [
 t.test('histories that are linearizable, and histories that are not', async (t) => {
   for (const [what, history] of GOOD) t.same(judge(history).faults, [], what);
   for (const [what, history] of BAD) t.equal(judge(history).faults.length, 1, what);
+
   t.match(
     judge((BAD[0] as [string, Operation[]])[1]).faults[0],
     /task a is not linearizable[\s\S]*> .*process 2 get a -> {"found":false}[\s\S]*the operation that cannot follow/,
@@ -174,9 +194,9 @@ t.test('histories that are linearizable, and histories that are not', async (t) 
 });
 
 t.test('each task is checked separately', async (t) => {
-  const history = [op(1, 'submit', 'x', 0, 1, created), op(2, 'get', null, 2, 3, none, 'b')];
+  const history = [op(1, 'submit', 'x', 0, 1, created), op(2, 'get', null, 2, 3, notFound, 'b')];
   t.same(judge(history).faults, []);
-  t.match(judge([...history, op(2, 'get', null, 4, 5, none)]), {
+  t.match(judge([...history, op(2, 'get', null, 4, 5, notFound)]), {
     faults: [/task a/],
     operations: 3,
     known: 3,
@@ -189,9 +209,10 @@ t.test('the search agrees with trying every order', async (t) => {
   const below = (n: number): number => random.uint32() % n;
   const outputs: Record<string, readonly (TaskOutput | null)[]> = {
     submit: [created, existing, conflict, null],
-    get: [none, x, y, xCancelled],
-    cancel: [yes, none, null],
+    get: [notFound, foundX, foundY, xCancelled],
+    cancel: [wasFound, notFound, null],
   };
+
   const counts = { yes: 0, no: 0 };
   for (let round = 0; round < 4000; round += 1) {
     const calls: Call<TaskInput, TaskOutput>[] = Array.from({ length: 2 + below(4) }, (_, at) => {
@@ -205,11 +226,13 @@ t.test('the search agrees with trying every order', async (t) => {
         end: start + 1 + below(6),
       };
     });
+
     const found = check(calls, TASK).linearizable;
     counts[found ? 'yes' : 'no'] += 1;
     if (found !== byEveryOrder(calls, TASK.initial))
       t.fail(`round ${round}: the search judged ${JSON.stringify(calls)} as ${found}`);
   }
+
   t.ok(counts.yes > 200 && counts.no > 200, JSON.stringify(counts));
 });
 
@@ -241,30 +264,28 @@ t.test('one wrong response in a long, contended history is found quickly', async
     const name = (['submit', 'get', 'get', 'cancel'] as const)[random.uint32() % 4] as 'get';
     const payload = `p${random.uint32() % 3}`;
     const input = { process: at % 20, op: name, input: { id: 'a', payload } };
-    const reported = tell(state, name, payload);
+    const reported = getCorrectOutput(state, name, payload);
     state = TASK.step(state, input, null) as TaskState;
     history.push(op(at % 20, name, payload, nowUs - (random.uint32() % 100), nowUs, reported));
   }
   t.match(judge(history), { faults: [], known: 400 });
-  const lie = history.findIndex((operation, at) => at > 300 && operation.op === 'get');
+
+  const wrongIndex = history.findIndex((operation, at) => at > 300 && operation.op === 'get');
   const reported = [...history];
-  reported[lie] = { ...(reported[lie] as Operation), output: none };
+  reported[wrongIndex] = { ...(reported[wrongIndex] as Operation), output: notFound };
   const startedMs = performance.now();
   t.equal(judge(reported).faults.length, 1);
   t.ok(performance.now() - startedMs < 5000);
 });
 
-function tell(state: TaskState, name: string, payload: string): TaskOutput {
+function getCorrectOutput(state: TaskState, name: string, payload: string): TaskOutput {
   if (name === 'get')
     return state === null
-      ? none
+      ? notFound
       : { found: true, payload: state.payload, cancelled: state.cancelled };
   if (name === 'cancel') return { found: state !== null };
-  return state === null
-    ? created
-    : state.payload === payload
-      ? { ...existing, cancelled: state.cancelled }
-      : conflict;
+  if (state === null) return created;
+  return state.payload === payload ? { ...existing, cancelled: state.cancelled } : conflict;
 }
 
 t.test(
@@ -273,9 +294,10 @@ t.test(
     const folder = mkdtempSync(join(tmpdir(), 'quorate-history-'));
     t.teardown(() => rmSync(folder, { recursive: true }));
     const path = join(folder, 'h.jsonl');
-    const history = [...GOOD, ...BAD].flatMap(([, one]) => one);
+    const history = [...GOOD, ...BAD].flatMap(([, operations]) => operations);
     writeFileSync(path, history.map(toLine).join(''));
     t.same(await readHistory(path), history);
+
     const line = toLine(history[0] as Operation);
     for (const [wrong, what] of [
       ['{', /line 7/],

@@ -34,7 +34,9 @@ export interface Verdict<Input, Output> {
   readonly stuckAt: Call<Input, Output> | null;
 }
 
+/** The call or the return of an operation, in a list that is sorted by time. */
 interface Node {
+  /** The index of the operation in `calls`. */
   readonly at: number;
   readonly call: boolean;
   readonly time: number;
@@ -49,18 +51,20 @@ export function check<State, Input, Output>(
   model: Model<State, Input, Output>,
 ): Verdict<Input, Output> {
   const head = linkInTimeOrder(calls);
+  // One bit for each call that is already in `order`.
   const done = new Uint32Array((calls.length + 31) >> 5);
   const seen = new Set<string>();
   const order: { readonly node: Node; readonly before: State }[] = [];
-  let known = 0;
-  for (const call of calls) if (call.output !== null) known += 1;
+  let knownLeft = 0;
+  for (const call of calls) if (call.output !== null) knownLeft += 1;
   let state = model.initial;
   let looked = 0;
   let longest: readonly Call<Input, Output>[] = [];
   let stuckAt: Call<Input, Output> | null = null;
   let node = head.next;
-  const getCall = (one: Node): Call<Input, Output> => calls[one.at] as Call<Input, Output>;
-  while (known > 0) {
+  const getCall = (event: Node): Call<Input, Output> => calls[event.at] as Call<Input, Output>;
+
+  while (knownLeft > 0) {
     if (node?.call === true) {
       const { input, output } = getCall(node);
       const after = model.step(state, input, output);
@@ -75,7 +79,7 @@ export function check<State, Input, Output>(
           order.push({ node, before: state });
           state = after;
           lift(node);
-          if (output !== null) known -= 1;
+          if (output !== null) knownLeft -= 1;
           node = head.next;
           continue;
         }
@@ -83,19 +87,22 @@ export function check<State, Input, Output>(
       node = node.next;
       continue;
     }
+
     // Reached the return of a call that is not linearized yet, so backtrack.
     if (order.length >= longest.length && node !== null) {
       longest = order.map((step) => getCall(step.node));
       stuckAt = getCall(node);
     }
+
     const last = order.pop();
     if (last === undefined) return { linearizable: false, looked, longest, stuckAt };
     state = last.before;
     flip(done, last.node.at);
-    if (getCall(last.node).output !== null) known += 1;
+    if (getCall(last.node).output !== null) knownLeft += 1;
     unlift(last.node);
     node = last.node.next;
   }
+
   return {
     linearizable: true,
     looked,
@@ -121,9 +128,12 @@ function linkInTimeOrder<Input, Output>(calls: readonly Call<Input, Output>[]): 
     };
     nodes.push({ at, call: true, time: call.start, previous: null, next: null, match: back }, back);
   });
-  nodes.sort((a, b) =>
-    a.time === b.time ? Number(b.call) - Number(a.call) : a.time < b.time ? -1 : 1,
-  );
+
+  nodes.sort((a, b) => {
+    if (a.time === b.time) return Number(b.call) - Number(a.call);
+    return a.time < b.time ? -1 : 1;
+  });
+
   const head: Node = {
     at: -1,
     call: false,
@@ -143,17 +153,17 @@ function linkInTimeOrder<Input, Output>(calls: readonly Call<Input, Output>[]): 
 
 /** Unlinks a call and its return. They keep their own links, for `unlift`. */
 function lift(node: Node): void {
-  for (const one of [node, node.match as Node]) {
-    (one.previous as Node).next = one.next;
-    if (one.next !== null) one.next.previous = one.previous;
+  for (const event of [node, node.match as Node]) {
+    (event.previous as Node).next = event.next;
+    if (event.next !== null) event.next.previous = event.previous;
   }
 }
 
 /** Relinks them in reverse order, so that each finds its neighbours. */
 function unlift(node: Node): void {
-  for (const one of [node.match as Node, node]) {
-    (one.previous as Node).next = one;
-    if (one.next !== null) one.next.previous = one;
+  for (const event of [node.match as Node, node]) {
+    (event.previous as Node).next = event;
+    if (event.next !== null) event.next.previous = event;
   }
 }
 

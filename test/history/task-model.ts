@@ -31,7 +31,8 @@ function submit(
   payload: string,
   output: SubmitOutput | null,
 ): TaskState | undefined {
-  const result = state === null ? 'created' : state.payload === payload ? 'existing' : 'conflict';
+  const resultIfTaken = state?.payload === payload ? 'existing' : 'conflict';
+  const result = state === null ? 'created' : resultIfTaken;
   if (output !== null && output.result !== result) return undefined;
   if (output?.cancelled !== undefined && output.cancelled !== (state?.cancelled ?? false))
     return undefined;

@@ -1,3 +1,4 @@
+/** Runs the audit against a fake npm registry, which records the request and reports an advisory. */
 import { execFile } from 'node:child_process';
 import { once } from 'node:events';
 import { createServer } from 'node:http';
@@ -27,18 +28,20 @@ t.test(
     }).listen(0, '127.0.0.1');
     t.teardown(() => registry.close());
     await once(registry, 'listening');
+
     const audit = promisify(execFile)(process.execPath, [
       join(packageRoot(), 'dist/src/build/audit.js'),
       `--registry=http://127.0.0.1:${(registry.address() as AddressInfo).port}`,
       ...['--noproxy=127.0.0.1', '--cache=.cache', '--no-update-notifier'],
     ]);
+
     t.match(await audit.catch((error) => error), {
       code: 1,
       stdout: /preact.*An invented advisory/s,
     });
     t.strictSame(
       Object.entries(asked)
-        .flatMap(([name, versions]) => versions.map((each) => `${name}@${each}`))
+        .flatMap(([name, versions]) => versions.map((version) => `${name}@${version}`))
         .sort(),
       [...new Set(readComponents().map(({ name, version }) => `${name}@${version}`))].sort(),
     );

@@ -1,3 +1,4 @@
+/** Tests the bundled copy of the package in dist/lib, and what applications get when they bundle it. */
 import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { build } from 'esbuild';
@@ -15,12 +16,14 @@ t.test(
       name.endsWith('Error'),
     ) as [string, typeof Error][];
     t.ok(classes.length > 10);
+
     for (const [name, own] of classes) {
       const foreign = Object.create(bundled[name].prototype);
       t.strictSame(
-        classes.filter(([, each]) => foreign instanceof each),
+        classes.filter(([, errorClass]) => foreign instanceof errorClass),
         classes.filter(
-          ([, each]) => each === own || Object.prototype.isPrototypeOf.call(each, own),
+          ([, errorClass]) =>
+            errorClass === own || Object.prototype.isPrototypeOf.call(errorClass, own),
         ),
         name,
       );

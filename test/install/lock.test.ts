@@ -1,3 +1,4 @@
+/** Checks package-lock.json against the list of packages that a release ships. */
 import { readFileSync } from 'node:fs';
 import { createRequire } from 'node:module';
 import { join } from 'node:path';
@@ -18,7 +19,7 @@ const read = (file: string): unknown => JSON.parse(readFileSync(join(packageRoot
 const { packages } = read('package-lock.json') as { packages: Record<string, Locked> };
 const components = readComponents();
 const shipped = Object.entries(packages).filter(([path]) =>
-  components.some((each) => each['bom-ref'] === path),
+  components.some((component) => component['bom-ref'] === path),
 );
 
 t.test('every locked dependency accepts each supported Node.js release', async (t) => {
@@ -41,7 +42,8 @@ t.test('the lockfile names no registry, so it works with any', async (t) => {
 t.test('the server is installed, and whatever is bundled has its notice', async (t) => {
   const notices = readFileSync(join(packageRoot(), 'dist/lib/LICENSES.txt'), 'utf8');
   const isBundled = (name: string) =>
-    components.find((each) => each.name === name)?.properties[0]?.value;
+    components.find((component) => component.name === name)?.properties[0]?.value;
+
   for (const name of ['fastify', 'prom-client', 'level']) t.equal(isBundled(name), 'false', name);
   for (const name of ['preact', 'uplot', '@dagrejs/dagre', '@dagrejs/graphlib', 'ws', 'yaml']) {
     t.equal(isBundled(name), 'true', name);

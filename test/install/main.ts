@@ -37,6 +37,7 @@ function start(
     PATH: `${bin}${delimiter}${process.env['PATH']}`,
   };
   const child = spawn(command, args, { cwd: directory, env, stdio: ['ignore', 'pipe', 'pipe'] });
+
   let stdout = '';
   let stderr = '';
   child.stdout.setEncoding('utf8').on('data', (text: string) => {
@@ -45,6 +46,7 @@ function start(
   child.stderr.setEncoding('utf8').on('data', (text: string) => {
     stderr += text;
   });
+
   const ended = new Promise<Ended>((resolve, reject) => {
     child.once('error', reject);
     child.once('close', (code) => resolve({ code, stdout, stderr }));
@@ -72,6 +74,7 @@ async function useWith(bin: string, project: string): Promise<void> {
     start(bin, project, 'node', '--input-type=module', '-e', entryPoints),
     /^$/,
   );
+
   const quorate = join(project, 'node_modules/.bin/quorate');
   const dev = start(
     bin,
@@ -102,6 +105,7 @@ async function useWith(bin: string, project: string): Promise<void> {
         reject,
       );
     });
+
     await expect(
       'quorate run',
       start(
@@ -133,6 +137,7 @@ async function usePython(bin: string, project: string): Promise<void> {
   const path = 'PYTHONPATH=node_modules/quorate/dist/python';
   const test = 'import tasks; print(tasks.double(2, None))';
   await expect('the Python package', start(bin, project, 'env', path, PYTHON, '-c', test), /^4\n$/);
+
   writeFileSync(
     join(project, 'app.mjs'),
     `import { startAgent } from 'quorate/agent';
@@ -161,6 +166,7 @@ try {
   ).ended;
   if (packed.code !== 0) throw new Error(`npm pack ended with ${packed.code}: ${packed.stderr}`);
   const [file] = JSON.parse(packed.stdout) as { filename: string }[];
+
   const project = join(directory, 'project');
   mkdirSync(project);
   writeFileSync(join(project, 'package.json'), '{"private": true}\n');
@@ -170,6 +176,7 @@ try {
     start(here, packageRoot(), 'node_modules/.bin/publint', 'run', tarball, '--strict'),
     /All good/,
   );
+
   await expect(
     'npm install',
     start(
@@ -185,29 +192,34 @@ try {
     ),
     /added \d+ packages/,
   );
+
   const installed = readdirSync(join(project, 'node_modules'), {
     recursive: true,
     encoding: 'utf8',
   });
   const compiled = installed.find((path) => /\/build\/(Release|Makefile)$/.test(path));
   if (compiled !== undefined) throw new Error(`installing ran a compiler: ${compiled}`);
+
   const usage = execFileSync('du', ['-sm', join(project, 'node_modules')], { encoding: 'utf8' });
   const mib = Number.parseInt(usage, 10);
   if (mib > MAX_INSTALLED_MIB) throw new Error(`the installation takes ${mib} MiB`);
   process.stdout.write(`checked with publint and installed: ${mib} MiB\n`);
+
   if (NEEDS_PYTHON.skip) process.stderr.write(`skipped a Python handler: ${NEEDS_PYTHON.skip}\n`);
   else await usePython(here, project);
-  for (const each of NODES) {
-    const bin = each === release ? here : fetchNode(each);
-    if (bin === null) missing.push(each);
+
+  for (const nodeRelease of NODES) {
+    const bin = nodeRelease === release ? here : fetchNode(nodeRelease);
+    if (bin === null) missing.push(nodeRelease);
     else {
       await useWith(bin, project);
-      process.stdout.write(`Node.js ${each}: a task ran\n`);
+      process.stdout.write(`Node.js ${nodeRelease}: a task ran\n`);
     }
   }
 } finally {
   rmSync(directory, { recursive: true, force: true, maxRetries: 3 });
 }
+
 if (missing.length > 0) {
   process.stderr.write(`not tried on Node.js ${missing.join(', ')}: npm could not fetch it\n`);
   process.exitCode = CANNOT_RUN;

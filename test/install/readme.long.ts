@@ -40,6 +40,7 @@ t.test('the examples of README.md print what it shows', { skip }, async (t) => {
   const home = temporary(t);
   const project = join(home, 'try-quorate');
   const env = { PATH: process.env['PATH'], HOME: home, ...getNpmEnvironment() };
+
   // A terminal shows both streams.
   const start = (script: string, cwd = project): Job => {
     const job = new Job(`exec 2>&1\n${script}`, cwd, env);
@@ -81,6 +82,7 @@ t.test('the examples of README.md print what it shows', { skip }, async (t) => {
     else writeFileSync(join(project, /^(?:#|\/\/) (\S+)\n/.exec(text)?.[1] as string), text);
   }
   t.same(compared, EXAMPLES);
+
   const instances = output.match(/127\.0\.0\.1:\d+/g) ?? [];
   const responses = instances.map(async (address) => (await fetch(`http://${address}`)).text());
   t.same(await Promise.all(responses), ['hello', 'hello']);
@@ -92,11 +94,13 @@ t.test('the examples of README.md print what it shows', { skip }, async (t) => {
   const watcher = spawn('node_modules/.bin/tsx', ['watch', file], { cwd: project });
   const exited = once(watcher, 'exit');
   t.teardown(() => watcher.kill() && exited);
+
   output = '';
   for (const stream of [watcher.stdout, watcher.stderr])
     stream.on('data', (text) => {
       output += text;
     });
+
   for (const width of ['640', '641', '642']) {
     if (width !== '640') writeFileSync(file, program.replace('640', width));
     const line = `a.jpg is ${width} pixels wide`;

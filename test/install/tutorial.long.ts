@@ -32,6 +32,7 @@ t.test('the tutorial prints what it shows, and the kill of the leader loses no t
     t.teardown(() => job.stop('SIGKILL'));
     return job;
   };
+
   const save = (text: string): void =>
     writeFileSync(join(shop, /^\/\/ (\S+)\n/.exec(text)?.[1] as string), text);
   const untilShown = (job: Job, shown: string, from = 0): Promise<unknown> =>

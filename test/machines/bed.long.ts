@@ -1,4 +1,4 @@
-/** The bed itself: its machines behave like real ones, and have no power over the host. */
+/** The machines of the test bed (bed.ts) behave like real ones, and have no power over the host. */
 import t from '../exact-tap.js';
 import { runInBed } from './bed.js';
 
@@ -12,6 +12,7 @@ await runInBed(async (bed) => {
     t.match(await ssh(one.ssh, 'hostname; systemctl is-system-running --wait'), {
       stdout: 'one\nrunning\n',
     });
+
     await two.run("useradd -m deploy; echo 'deploy ALL=NOPASSWD: ALL' > /etc/sudoers.d/deploy");
     t.match(await ssh('deploy@two', 'sudo -n id -u'), { code: 0, stdout: '0\n' });
   });
@@ -28,11 +29,14 @@ await runInBed(async (bed) => {
 
   await t.test('the private network can be closed to the user, or to one machine', async (t) => {
     t.equal((await bed.run('sh', ['-c', canConnect])).code, 0);
+
     bed.setPrivateNetworkReachable(false);
     t.not((await bed.run('sh', ['-c', canConnect])).code, 0);
     t.equal((await one.tryRun(canConnect)).code, 0);
+
     two.setConnected('private', false);
     t.not((await one.tryRun(canConnect)).code, 0);
+
     two.setConnected('private', true);
     bed.setPrivateNetworkReachable(true);
     t.equal((await bed.run('sh', ['-c', canConnect])).code, 0);
@@ -42,9 +46,11 @@ await runInBed(async (bed) => {
     await one.run('echo kept > /root/file; touch /run/file');
     await one.reboot();
     t.equal(await one.run('test ! -e /run/file; cat /root/file'), 'kept\n');
+
     await one.kill();
     await one.boot();
     t.match(await ssh(one.ssh, 'cat file'), { stdout: 'kept\n' });
+
     await one.wipe();
     t.match(await ssh(one.ssh, 'test ! -e file'), { code: 0 });
   });

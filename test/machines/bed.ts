@@ -59,6 +59,7 @@ export class Bed {
     this.env = { PATH, HOME: this.home, TMPDIR: temporary, USER: 'root', LANG: 'C.UTF-8' };
     mkdirSync(temporary);
     mkdirSync(join(this.home, '.ssh'), { recursive: true, mode: 0o700 });
+
     // ssh ignores HOME, and looks for its configuration in the home that /etc/passwd names.
     const passwd = join(directory, 'passwd');
     const users = readFileSync('/etc/passwd', 'utf8');
@@ -95,6 +96,7 @@ export class Bed {
       },
     });
     this.#machines.push(machine);
+
     // The default key exchange costs ten times as much CPU time.
     appendFileSync(
       join(ssh, 'config'),
@@ -134,6 +136,7 @@ export async function runInBed(work: (bed: Bed) => Promise<void>): Promise<void>
   if (directory === undefined || cgroup === undefined) return rerunInNamespaces();
   if (process.ppid !== 1 || readFileSync('/proc/net/route', 'utf8').trim().includes('\n'))
     throw new Error('BED_DIRECTORY is set, but this process is not in the namespaces of a bed');
+
   const bed = new Bed(directory, cgroup);
   try {
     await work(bed);
@@ -153,16 +156,19 @@ async function rerunInNamespaces(): Promise<void> {
     await t.test(basename(process.argv[1] as string), { skip }, async () => {});
     return;
   }
+
   ensureTree();
   const directory = mkdtempSync(join(tmpdir(), 'quorate-bed-'));
   // The machines' root is an ordinary user here, and must reach its disk.
   chmodSync(directory, 0o711);
   const cgroup = join(findOwnCgroup() as string, basename(directory));
+
   const janitor = spawn('sh', ['-c', JANITOR, 'sh', cgroup, directory], {
     stdio: ['pipe', 'ignore', 'inherit'],
     detached: true,
   });
   const cleaned = once(janitor, 'exit');
+
   try {
     mkdirSync(join(cgroup, 'computer'), { recursive: true });
     const test = [process.execPath, ...process.execArgv, ...process.argv.slice(1)];
@@ -184,6 +190,7 @@ export function findObstacle(): string | null {
   if (!existsSync(getTreePath())) programs.push('debootstrap');
   const missing = programs.filter((name) => spawnSync('sh', ['-c', `command -v ${name}`]).status);
   if (missing.length > 0) return `these programs: ${missing.join(', ')}`;
+
   if (findOwnCgroup() === null) return 'a writable cgroup v2 hierarchy';
   const { status } = spawnSync('unshare', [
     '--user',

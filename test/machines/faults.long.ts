@@ -18,7 +18,7 @@ import { type Entry, packBuild, QUORATE, runQuorate, writeClusterFile } from './
 
 const PATIENCE_MS = 180_000;
 const TOKEN = /quorate_(admin|manager|worker)_\w{20}/;
-const LOCKED = 5;
+const EXIT_LOCKED = 5;
 /** The script waits while a file exists, so that a test can hold a run in the middle of its work. */
 const PREPARE = '#!/bin/sh\nwhile [ -e /run/hold ]; do sleep 0.1; done\n';
 
@@ -51,6 +51,7 @@ await runInBed(async (bed) => {
   ]);
   const agents = [a1, a2, a3];
   const members = [...agents, w1];
+
   const home = (path: string): string => join(bed.home, path);
   writeFileSync(home('prepare.sh'), PREPARE);
   // The worker is behind a jump host, and the shell of a2 prints a greeting before every command.
@@ -59,6 +60,7 @@ await runInBed(async (bed) => {
     `Host inner\n  HostName ${w1.publicAddress}\n  ProxyJump spare\n`,
   );
   await a2.run("echo 'echo Welcome' > /root/.bashrc");
+
   const file = {
     package: packBuild(home('first.tgz')),
     prepare: './prepare.sh',
@@ -78,6 +80,7 @@ await runInBed(async (bed) => {
       env: bed.env,
       cwd: bed.home,
     });
+
     const output = { stdout: '', stderr: '' };
     for (const name of ['stdout', 'stderr'] as const)
       createInterface(child[name]).on('line', (line) => {
@@ -95,6 +98,7 @@ await runInBed(async (bed) => {
   const apply = (...flags: string[]): Promise<Result> => start(flags).done;
 
   const clusterIds = new Set<string>();
+  /** Records the cluster that each agent belongs to, so that a second cluster would be noticed. */
   async function noteClusters(): Promise<void> {
     for (const { address } of agents) {
       const result = await callUnverified(`https://${address}:7101`, 'getLeader', {
@@ -118,6 +122,7 @@ await runInBed(async (bed) => {
         const phase = ownPhase ?? OTHER_PHASES.exec(line)?.[0];
         if (killed !== undefined || phase === undefined || phases.includes(phase)) return;
         phases.push(phase);
+
         const index = members.findIndex(({ name }) => ownPhase?.startsWith(name));
         const hasBegun = async (): Promise<boolean> => {
           if (run.child.exitCode !== null) return true;
@@ -126,10 +131,12 @@ await runInBed(async (bed) => {
         };
         killed = until(phase, hasBegun).then(() => run.child.kill('SIGKILL'));
       });
+
       const result = await run.done;
       await killed;
       await noteClusters();
       if (result.code === null) continue;
+
       t.match(
         result,
         { code: 0, stderr: '' },
@@ -145,12 +152,16 @@ await runInBed(async (bed) => {
     const pairs = /^([\d.]+) .*Stopping quorate-[\s\S]*?^([\d.]+) .*Started quorate-/gm;
     return [...journal.matchAll(pairs)].map(([, from, to]) => [Number(from), Number(to)]);
   }
+
+  /** Returns systemd's invocation id for each machine. The id changes whenever the unit starts. */
   const readProcesses = (machines: readonly Machine[]): Promise<string[]> =>
     Promise.all(
-      machines.map((each) => each.run('readlink /run/systemd/units/invocation:quorate-* || true')),
+      machines.map((machine) =>
+        machine.run('readlink /run/systemd/units/invocation:quorate-* || true'),
+      ),
     );
   const hold = (isHeld: boolean) =>
-    Promise.all(members.map((each) => each.run(`${isHeld ? 'touch' : 'rm'} /run/hold`)));
+    Promise.all(members.map((machine) => machine.run(`${isHeld ? 'touch' : 'rm'} /run/hold`)));
 
   await t.test('unfit machines are refused before anything is changed', async (t) => {
     const refuses = async (listed: Entry[], stderr: RegExp): Promise<void> => {
@@ -160,13 +171,16 @@ await runInBed(async (bed) => {
       ...entries,
       { machine: spare, role: 'worker', ...entry },
     ];
+
     await spare.run("useradd -m guest; echo 'guest ALL=ALL' > /etc/sudoers.d/guest");
     await refuses(withSpare({ ssh: 'guest@spare' }), /spare .*sudo without a password/);
+
     // known_hosts has no key for this address.
     await refuses(
       withSpare({ ssh: `root@${spare.address}` }),
       /spare .*Host key verification failed/,
     );
+
     await spare.run(`echo ${(await a1.run('cat /etc/machine-id')).trim()} > /tmp/id
       mount --bind /tmp/id /etc/machine-id
       mount -t tmpfs -o size=50M tmpfs /opt
@@ -183,6 +197,7 @@ await runInBed(async (bed) => {
     await refuses(withSpare({ address: '10.0.0.99' }), /spare cannot listen on .* 10.0.0.99/);
     // Only a3 itself knows the name a3, as a name of 127.0.1.1.
     await refuses(entries.with(2, { machine: a3, address: 'a3' }), /hosts on a3 maps a3 to a loop/);
+
     await a3.run(`ip route add prohibit ${a2.address}`);
     await refuses(entries, /a3 cannot connect to a2 at 10.0.0.2:7101/);
     await a3.run(`ip route delete prohibit ${a2.address}`);
@@ -192,9 +207,15 @@ await runInBed(async (bed) => {
   await t.test('of two creations at once, one is refused', async (t) => {
     appendFileSync(home('prepare.sh'), '# second version\n');
     await hold(true);
+
     const runs = [start(['--create']), start(['--create'])];
     const first = await Promise.race(runs.map(({ done }) => done));
-    t.match(first, { code: LOCKED, stdout: '', stderr: /another run, by root@.* holds the lock/ });
+    t.match(first, {
+      code: EXIT_LOCKED,
+      stdout: '',
+      stderr: /another run, by root@.* holds the lock/,
+    });
+
     await until('the other run', () =>
       runs.some(({ output }) => output.stdout.includes('running')),
     );
@@ -205,6 +226,7 @@ await runInBed(async (bed) => {
   await t.test('a creation is killed in each phase', async (t) => {
     await a1.run(`echo '${TRAP_SCRIPT}' > ${TRAP}; chmod +x ${TRAP}`);
     const phases = await killInEachPhase(t, '--create');
+
     for (const phase of ['uploading', 'creating cluster', 'a1: the recovery key', 'w1: joining'])
       t.ok(phases.includes(phase), phase);
     t.equal(clusterIds.size, 1);
@@ -214,11 +236,13 @@ await runInBed(async (bed) => {
   // With TAP_GREP, the tests below can run without those above.
   if (clusterIds.size === 0) await apply('--create');
   await noteClusters();
+
   const { current, contexts } = JSON.parse(
     readFileSync(home('.config/quorate/contexts.json'), 'utf8'),
   );
   const { managers, token } = contexts[current];
   const client = new QuorateClient({ managers, token, requestTimeout: PATIENCE_MS });
+
   const listMembers = async () => ({
     voters: (await client.managers.list())
       .map(({ name, role }) => `${name} ${role.replace('leader', 'follower')}`)
@@ -229,6 +253,8 @@ await runInBed(async (bed) => {
     voters: agents.map(({ name }) => `${name} follower`),
     nodes: members.map(({ name }) => `${name} ready`),
   };
+
+  // Tasks are submitted in the background from now on. A later test checks that none was lost.
   const acknowledged: string[] = [];
   let isLoading = true;
   const load = (async () => {
@@ -247,12 +273,14 @@ await runInBed(async (bed) => {
     file.package = packBuild(home('second.tgz'), { files: { 'second.txt': '' } });
     const phases = await killInEachPhase(t);
     t.ok(phases.includes('A backup'));
+
     const restarts = await Promise.all(members.map((machine) => listRestarts(machine, since)));
     t.same(
       restarts.map(({ length }) => length),
       [1, 1, 1, 1],
       'each machine has restarted once',
     );
+
     const times = restarts
       .flat()
       .sort(([a], [b]) => a - b)
@@ -262,6 +290,7 @@ await runInBed(async (bed) => {
       times.toSorted((a, b) => a - b),
       'and no two machines at the same time',
     );
+
     for (const machine of members)
       await machine.run('test -e /opt/quorate/current/node_modules/quorate/second.txt');
     t.same(await listMembers(), COMPLETE);
@@ -270,12 +299,14 @@ await runInBed(async (bed) => {
   await t.test('a broken setting of a killed run is restored by the next run', async (t) => {
     const { settings } = file;
     const before = await readProcesses(agents);
+
     // sshd has this port, which no check of the settings can know.
     change({ listenProxy: '0.0.0.0:22' });
     const run = start();
     await until('the first restart', async () => `${await readProcesses(agents)}` !== `${before}`);
     run.child.kill('SIGKILL');
     await run.done;
+
     t.match(await apply(), { code: 1, stderr: containing('restored, and it is healthy again') });
     const after = await readProcesses(agents);
     t.equal(after.filter((id) => !before.includes(id)).length, 1, 'no other manager was stopped');
@@ -287,16 +318,19 @@ await runInBed(async (bed) => {
     appendFileSync(home('prepare.sh'), '# third version\n');
     const { settings } = file;
     change({ slots: 7 });
+
     await hold(true);
     const frozen = start();
     await until('its prepare script', () => frozen.output.stdout.includes('running the prepare'));
     frozen.child.kill('SIGSTOP');
     await hold(false);
     for (const machine of members) await machine.run('flock /run/quorate-cluster.lock true');
+
     file.settings = settings;
     t.match(await apply(), { code: 0 });
+
     frozen.child.kill('SIGCONT');
-    t.match(await frozen.done, { code: LOCKED, stderr: containing('has stopped') });
+    t.match(await frozen.done, { code: EXIT_LOCKED, stderr: containing('has stopped') });
     t.same(await readProcesses(members), before);
   });
 
@@ -307,16 +341,19 @@ await runInBed(async (bed) => {
     file.package = packBuild(home('third.tgz'), { files: { 'third.txt': '' } });
     await a1.run(`touch /run/hold
       printf '${PREPARE}exec /bin/tar "$@"' > /usr/local/bin/tar; chmod +x /usr/local/bin/tar`);
+
     const frozen = start();
     await until('its upload', async () => (await a1.tryRun('pgrep -f local/bin/ta[r]')).code === 0);
     frozen.child.kill('SIGSTOP');
     await a1.run('rm /run/hold');
     for (const machine of members) await machine.run('flock /run/quorate-cluster.lock true');
+
     file.package = second;
     t.match(await apply(), { code: 0 });
     t.match(await a1.tryRun('pgrep -x tar'), { code: 0 }, 'the upload is still waiting');
+
     frozen.child.kill('SIGCONT');
-    t.match(await frozen.done, { code: LOCKED, stderr: containing('has stopped') });
+    t.match(await frozen.done, { code: EXIT_LOCKED, stderr: containing('has stopped') });
     t.same(await readProcesses(members), before);
     await a1.run('rm /usr/local/bin/tar');
   });
@@ -324,6 +361,7 @@ await runInBed(async (bed) => {
   await t.test('no healthy manager is stopped while another is down', async (t) => {
     await a3.kill();
     const before = await readProcesses([a1, a2]);
+
     change({ backupKeep: 3, backupEvery: '1h', backupTo: '/var/backups/quorate' });
     const result = await apply();
     t.match(result, { code: 1, stderr: /a3 cannot be reached[\s\S]*changes of a1, a2 must wait/ });
@@ -334,6 +372,7 @@ await runInBed(async (bed) => {
   await t.test('a failed manager is repaired first, and a dead worker is skipped', async (t) => {
     await Promise.all([a3.boot(), w1.kill()]);
     await a3.run('systemctl stop quorate-agent');
+
     const result = await apply();
     t.match(result, { code: 1, stderr: /w1 cannot be reached.* It is skipped/ });
     t.match(result.stdout, /^a3: starting[\s\S]*^a3: healthy[\s\S]*^a[12]: restarting/m);
@@ -365,15 +404,18 @@ await runInBed(async (bed) => {
         code: 1,
         stderr: /role of a machine cannot be changed/,
       });
+
       t.match(await start([], entries.slice(0, 3)).done, {
         code: 0,
         stdout: containing('quorate nodes remove w1'),
       });
+
       t.match(await start(['--create'], [{ machine: spare }]).done, { code: 0 });
       t.match(await start([], [...entries, { machine: spare }]).done, {
         code: 1,
         stderr: containing('different clusters'),
       });
+
       t.same(await readProcesses(members), before);
       t.same(await listMembers(), COMPLETE);
     },
@@ -387,8 +429,10 @@ await runInBed(async (bed) => {
     const argv = ['/usr/local/bin/quorate', 'worker', '--handlers', '/srv/handlers.mjs'];
     for (const machine of members)
       await machine.run("echo 'export default { ping() {} }' > /srv/handlers.mjs");
+
     await client.services.upsert('mails', { command: argv, env });
     await until('its node', async () => /mails-\d+ ready/.test(`${(await listMembers()).nodes}`));
+
     const result = await apply('--dry-run');
     t.equal(result.code, 0);
     t.notMatch(result.stdout, /not in the file/);
@@ -398,11 +442,14 @@ await runInBed(async (bed) => {
   await t.test('no acknowledged task was lost, and no token was shown', async (t) => {
     isLoading = false;
     await load;
+
     const states = new Set<string>();
     for (const id of acknowledged) states.add((await client.waitFor(id)).state);
     t.same([...states], ['succeeded'], `${acknowledged.length} tasks`);
+
     t.match(await runQuorate(bed, 'login', '--context', current), { code: 0 });
     t.match(await runQuorate(bed, 'verify'), { code: 0 });
+
     t.notMatch(allOutput, TOKEN);
     for (const machine of members) t.notMatch(await machine.run('journalctl --no-pager'), TOKEN);
     await client.close();
@@ -414,11 +461,13 @@ await runInBed(async (bed) => {
       await Promise.all([a1.wipe(), a2.wipe()]);
       t.match(await apply(), { code: 1, stderr: /empty disks: a1, a2.*quorate recover/ });
       t.match(await apply('--create'), { code: 1, stderr: containing('exists already') });
+
       await a3.kill();
       t.match(await start(['--create'], entries.slice(0, 3)).done, {
         code: 1,
         stderr: containing('only if every machine answers'),
       });
+
       await a3.boot();
       await noteClusters();
       t.same([...clusterIds], [current]);

@@ -24,6 +24,7 @@ await runInBed(async (bed) => {
       for (const machine of machines)
         await machine.run(`printf '#!/bin/sh\\necho "$*" >> /root/apt\\n' > /usr/local/bin/apt-get
         chmod +x /usr/local/bin/apt-get`);
+
       // Each command runs in its own shell, so the credentials that the guide exports are given here.
       const store = await startStore(t, 'minio', { host: '192.0.2.254' });
       const env = { ...bed.env, ...store.env, ...installGlobally(join(bed.home, 'global')) };
@@ -41,11 +42,13 @@ await runInBed(async (bed) => {
           .replace('us-east-1', store.address.region)
           .replaceAll('.example', ''),
       );
-      for (const command of commands.filter((each) => !each.startsWith('docker '))) {
+
+      for (const command of commands.filter((line) => !line.startsWith('docker '))) {
         t.comment(command);
         const isDeploy = command.includes('quorate apply');
         await run(isDeploy ? `${command} --detach` : command);
       }
+
       const managers = machines.map(({ address }) => `https://${address}:7101`).join();
       for (const service of ['traefik.proxy', 'hello.web', 'hello.worker'])
         t.match(
@@ -55,6 +58,7 @@ await runInBed(async (bed) => {
         );
       for (const machine of machines)
         t.match(await machine.run('cat /root/apt'), containing('docker.io'), 'prepare has run');
+
       await run('quorate backup now');
       t.match((await store.listKeys()).join(), /\.age,/, 'the bucket has a backup');
       t.match(await run('quorate cluster apply cluster.yaml'), containing('nothing to change'));

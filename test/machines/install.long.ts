@@ -12,6 +12,7 @@ await runInBed(async (bed) => {
   process.env['XDG_CACHE_HOME'] = join(bed.home, '.cache');
   // This archive is the package with its dependencies, as npm would install it.
   const installed = await (await openRelease({ package: { path }, node: {} })).pack();
+
   const copy = (from: string, { ssh }: Machine, command: string) =>
     bed.run('sh', ['-c', `ssh ${ssh} '${command}' < ${from}`]);
   const configure = async (top: object, machines: readonly Machine[]): Promise<void> => {
@@ -22,6 +23,7 @@ await runInBed(async (bed) => {
     ]);
     for (const machine of machines) await copy('cluster.yaml', machine, 'cat > cluster.yaml');
   };
+
   await configure({}, [a1, m2, w3]);
   await bed.run('ln', ['-s', process.execPath, 'node']);
   for (const machine of [a1, m2, w3]) {
@@ -29,6 +31,7 @@ await runInBed(async (bed) => {
     await copy(path, machine, 'cat > quorate.tgz');
     await copy(installed, machine, 'tar -xz');
   }
+
   const install = (machine: Machine, flags = '') =>
     machine.tryRun(
       `cd /root; ./node node_modules/quorate/dist/bin/quorate.js cluster install cluster.yaml ${machine.name} ${flags}`,
@@ -50,6 +53,7 @@ await runInBed(async (bed) => {
 
   await t.test('the other machines join, and cannot create a second cluster', async (t) => {
     t.match(await install(m2, CREATE), { code: 1, stderr: containing('A cluster exists already') });
+
     for (const [machine, role] of [
       [m2, 'manager'],
       [w3, 'worker'],
@@ -73,6 +77,7 @@ await runInBed(async (bed) => {
       code: 1,
       stderr: /Is the disk mounted\?.*m2 --token-file join-token --replace-disk$/m,
     });
+
     await m2.run('umount /var/lib/quorate');
     await configure({}, [m2]);
     t.match(await install(m2), { code: 0 });
@@ -83,6 +88,7 @@ await runInBed(async (bed) => {
     await w3.run("printf '#!/bin/sh\\necho ran >> /root/ran; shutdown -r +60' > /root/prepare.sh");
     for (const time of ['first', 'second'])
       t.match(await install(w3), { code: 1, stderr: containing('is rebooting w3') }, time);
+
     await w3.reboot();
     t.match(await install(w3), { code: 0 });
     t.equal(await w3.run('cat /root/ran'), 'ran\n');
@@ -106,8 +112,10 @@ rm -rf /usr/local/bin/quorate /opt/quorate/ /etc/quorate/ /var/lib/quorate/ /etc
     t.match(await runQuorate(bed, 'run', '--id', 'before', '--', 'true'), { code: 0 });
     t.match(await runQuorate(bed, 'backup', 'cluster.backup'), { code: 0 });
     const key = await a1.run('cat /root/recovery-key');
+
     await Promise.all([a1.wipe(), m2.wipe()]);
     t.match(await applyCluster(bed), { code: 1, stderr: containing('restore a backup') });
+
     writeClusterFile(bed, { package: './quorate.tgz', node: './node' }, [{ machine: a1 }]);
     t.match(await applyCluster(bed, '--create'), { code: 0 });
     await copy('cluster.backup', a1, 'cat > cluster.backup');
@@ -115,6 +123,7 @@ rm -rf /usr/local/bin/quorate /opt/quorate/ /etc/quorate/ /var/lib/quorate/ /etc
 systemctl stop quorate-agent
 quorate restore cluster.backup --take-over --replace --data-dir /var/lib/quorate/agent --name a1 --recovery-key-file recovery-key
 systemctl start quorate-agent`);
+
     await configure({ settings: { replaceAfter: '2s' } }, []);
     t.match(await applyCluster(bed), { code: 0, stderr: '' });
     t.match(await runQuorate(bed, 'tasks', 'before'), { code: 0, stdout: containing('succeeded') });

@@ -34,6 +34,7 @@ await runInBed(async (bed) => {
     add('m5'),
     add('w1'),
   ]);
+
   const home = (...path: string[]): string => join(bed.home, ...path);
   await w1.run("useradd -m deploy; echo 'deploy ALL=NOPASSWD: ALL' > /etc/sudoers.d/deploy");
   writeFileSync(home('prepare.sh'), '#!/bin/sh\necho ran >> /root/prepared\n');
@@ -54,16 +55,21 @@ await runInBed(async (bed) => {
   async function apply(...flags: string[]) {
     writeClusterFile(bed, file, entries);
     const read = () =>
-      Promise.all(all().map((m) => m.run("systemctl show 'quorate-*' -p InvocationID --value")));
+      Promise.all(
+        all().map((machine) => machine.run("systemctl show 'quorate-*' -p InvocationID --value")),
+      );
+
     const before = await read();
     const result = await applyCluster(bed, ...flags);
     const after = await read();
     console.log(`${result.stdout}${result.stderr}`.replace(/^/gm, '# '));
+
     const restarted = all().filter(
       (_, index) => before[index]?.trim() && before[index] !== after[index],
     );
     return { ...result, restarted: restarted.map(({ name }) => name) };
   }
+
   const listRestarts = (stdout: string): string[] =>
     [...stdout.matchAll(/^(\w+): restarting/gm)].map(([, name]) => name as string);
 
@@ -74,6 +80,7 @@ await runInBed(async (bed) => {
       stdout: containing('Create a new cluster on m1'),
     });
     t.equal(await m1.run('ls /opt; cat /root/prepared 2>/dev/null || true'), '');
+
     t.match(await apply('--create'), { code: 0, stderr: '' });
     t.match(await runQuorate(bed, 'status'), { code: 0 });
     t.match(await apply('--create'), { code: 1, stderr: containing('exists already') });
@@ -87,6 +94,7 @@ await runInBed(async (bed) => {
     token: contexts[clusterId].token,
     requestTimeout: PATIENCE_MS,
   });
+
   const listVoters = async () =>
     (await client.managers.list())
       .filter(({ role }) => ['leader', 'follower'].includes(role))
@@ -94,6 +102,8 @@ await runInBed(async (bed) => {
       .sort();
   const listNodes = async () =>
     (await client.nodes.list()).filter(({ state }) => state === 'ready').map(({ id }) => id);
+
+  // Tasks are submitted in the background from now on. A later test checks that none was lost.
   const acknowledged: string[] = [];
   let isLoading = true;
   const load = (async () => {
@@ -128,6 +138,7 @@ await runInBed(async (bed) => {
     entries.push({ machine: w1, role: 'worker', ssh: 'deploy@w1' });
     t.match(await apply(), { code: 0, restarted: [] });
     t.same(await listNodes(), ['w1']);
+
     const log = await w1.run('journalctl --no-pager');
     t.match(log, containing('COMMAND='));
     t.notMatch(log, /quorate_(worker|admin)_/);
@@ -142,6 +153,7 @@ await runInBed(async (bed) => {
     entries.push({ machine: a2 }, { machine: a3 });
     t.match(await apply(), { code: 0, restarted: [] });
     t.same(await listVoters(), ['a2', 'a3', 'm1']);
+
     entries.push({ machine: a4 }, { machine: m5, role: 'manager' });
     t.match(await apply(), { code: 0, restarted: [] });
     t.same(await listVoters(), ['a2', 'a3', 'a4', 'm1', 'm5']);
@@ -155,9 +167,11 @@ await runInBed(async (bed) => {
         'the volume',
         async () => (await client.volumes.get('uploads')).state === 'ready',
       );
+
       await Promise.all([m1.wipe(), a4.wipe(), w1.wipe()]);
       entries[1] = { machine: w1, role: 'worker' };
       t.match(await apply('--create'), { code: 1, stderr: containing('exists already') });
+
       t.match(await apply(), {
         code: 0,
         stdout: containing('The volume uploads is lost'),
@@ -176,17 +190,20 @@ await runInBed(async (bed) => {
       settings: { label: { disk: 'ssd' }, drainTimeout: '1s' },
     };
     t.match(await apply(), { code: 0, restarted: ['w1'] });
+
     const { id } = await client.submit({
       run: { type: 'exec', argv: ['sleep', '600'] },
       constraints,
     });
     await until('the long task', async () => (await client.getTask(id)).state === 'running');
+
     entries[1] = { machine: w1, role: 'worker', settings: { slots: 3 } };
     t.match(await apply('--dry-run'), {
       code: 0,
       stdout: new RegExp(`will be interrupted.*${id}`),
       restarted: [],
     });
+
     t.match(await apply(), { code: 0, restarted: ['w1'] });
     t.equal((await client.nodes.get('w1')).capacity.slots, 3);
     await client.cancel(id);
@@ -198,11 +215,13 @@ await runInBed(async (bed) => {
       const { settings } = file;
       file.settings = { ...settings, lease: 'soon' };
       t.match(await apply(), { code: 1, stderr: containing('lease'), restarted: [] });
+
       // The check cannot know that sshd has this port.
       file.settings = { ...settings, listenProxy: '0.0.0.0:22' };
       const result = await apply();
       t.match(result, { code: 1, stderr: containing('were restored, and it is healthy again') });
       t.equal(result.restarted.length, 1);
+
       file.settings = settings;
       t.match(await apply(), { code: 0, stdout: containing('nothing to change') });
     },
@@ -218,6 +237,7 @@ await runInBed(async (bed) => {
       });
       await client.services.waitFor('everywhere');
       const leader = (await client.managers.list()).find(({ role }) => role === 'leader')?.name;
+
       file.package = packBuild(home('second.tgz'), { files: { 'second.txt': '' } });
       const result = await apply();
       t.match(result, { code: 0, restarted: all().map(({ name }) => name) });
@@ -225,6 +245,7 @@ await runInBed(async (bed) => {
       t.equal((await client.services.get('everywhere')).counts.healthy, 4);
       for (const machine of all())
         await machine.run('test -e /opt/quorate/current/node_modules/quorate/second.txt');
+
       const [backup = ''] = readdirSync(home('.local/state/quorate/backups'));
       t.match(
         await runQuorate(bed, 'backup', 'inspect', home('.local/state/quorate/backups', backup)),
@@ -256,6 +277,7 @@ await runInBed(async (bed) => {
         );
       await until('all nodes', async () => (await listNodes()).length === 4);
       t.match(await apply(), { code: 0, restarted: [] });
+
       await Promise.all(all().map((machine) => machine.run("systemctl stop 'quorate-*'")));
       t.match(await apply(), { code: 0, stdout: containing('Start the members that are down') });
       t.same(await listNodes(), ['a2', 'a3', 'a4', 'w1']);
@@ -265,11 +287,13 @@ await runInBed(async (bed) => {
   await t.test('an agent whose data is deleted does not create a second cluster', async (t) => {
     await a3.run('systemctl stop quorate-agent; rm -r /var/lib/quorate/agent');
     await a3.tryRun('systemctl start quorate-agent');
+
     await until(
       'the refusal',
       async () => (await a3.tryRun('systemctl is-failed quorate-agent')).code === 0,
     );
     t.match(await a3.run('journalctl -u quorate-agent'), containing('is the disk mounted?'));
+
     t.match(await apply(), { code: 0, stdout: containing('Let a3 join again') });
   });
 
@@ -282,6 +306,7 @@ await runInBed(async (bed) => {
       stdio: 'ignore',
     });
     t.teardown(() => prometheus.kill());
+
     const countTargets = async (): Promise<number> => {
       const response = await fetch('http://127.0.0.1:9090/api/v1/query?query=up==1').catch(
         () => null,
@@ -297,6 +322,7 @@ await runInBed(async (bed) => {
   await t.test('no acknowledged task was lost, and there was only ever one cluster', async (t) => {
     isLoading = false;
     await load;
+
     const states = new Set<string>();
     for (const id of acknowledged) states.add((await client.waitFor(id)).state);
     t.same([...states], ['succeeded'], `${acknowledged.length} tasks`);

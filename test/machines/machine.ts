@@ -156,6 +156,7 @@ export class Machine {
   async boot(): Promise<void> {
     if (this.#init !== null) throw new Error(`${this.name} is already running`);
     if (!this.#hasDisk) this.#createDisk();
+
     const namespaces = ['--user', '--pid', '--mount', '--net', '--uts', '--ipc'];
     const shell = ['sh', '-ec', WAIT_FOR_IDS, 'sh', START_SYSTEMD, this.#root, this.name];
     const child = spawn('unshare', [...namespaces, '--keep-caps', '--fork', ...shell], {
@@ -166,6 +167,7 @@ export class Machine {
     child.stderr.on('data', (chunk) => {
       errors += chunk;
     });
+
     const closed = once(child, 'close');
     const [line] = await Promise.race([once(child.stdout, 'data'), closed]);
     if (!Buffer.isBuffer(line)) throw new Error(`${this.name} got no namespaces: ${errors}`);
@@ -233,9 +235,11 @@ export class Machine {
       mkdirSync(dirname(join(upper, path)), { recursive: true });
       writeFileSync(join(upper, path), `${text}\n`);
     }
+
     const hostKey = join(upper, 'etc/ssh/ssh_host_ed25519_key');
     sh(`ssh-keygen -q -t ed25519 -N '' -C '' -f '${hostKey}'`);
     onHostKey(readFileSync(`${hostKey}.pub`, 'utf8').trim());
+
     shiftOwners(upper);
     for (const path of [work, this.#root]) mkdirSync(path);
     const lower = software === null ? getTreePath() : `${getTreePath()}:${software}`;
@@ -250,8 +254,10 @@ export class Machine {
     writeFileSync(join(cgroup, 'cgroup.procs'), `${pid}`);
     for (const name of ['.', 'cgroup.procs', 'cgroup.subtree_control', 'cgroup.threads'])
       chownSync(join(cgroup, name), FIRST_ID, FIRST_ID);
+
     for (const map of ['uid_map', 'gid_map'])
       writeFileSync(`/proc/${pid}/${map}`, `0 ${FIRST_ID} ${ID_COUNT}\n`);
+
     const inside = `nsenter --target ${pid} --net`;
     for (const [index, [network, prefix]] of Object.entries(NETWORKS).entries()) {
       // With a new MAC address, a rebuilt machine would be unreachable until ARP caches expire.

@@ -25,11 +25,13 @@ export function packBuild(path: string, options: PackOptions = {}): string {
     'package.json': JSON.stringify({ ...manifest, ...(version && { version }) }),
     ...files,
   };
+
   const folder = mkdtempSync(join(tmpdir(), 'package-'));
   for (const [name, text] of Object.entries(own)) {
     mkdirSync(dirname(join(folder, name)), { recursive: true });
     writeFileSync(join(folder, name), text);
   }
+
   const built = ['dist/bin', 'dist/lib', 'dist/src/dashboard', 'deploy'];
   const flags = ['-I', 'gzip -1', '--transform', 's,^,package/,'];
   execFileSync('tar', [

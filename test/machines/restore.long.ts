@@ -61,20 +61,23 @@ const until = <Value>(what: string, look: () => Promise<Value>) =>
 await runInBed(async (bed) => {
   const skip = skipWithout('minio') || skipWithout('garage');
   if (skip) return void (await t.test('restores', { skip }, async () => {}));
+
   const stops: (() => Promise<void>)[] = [];
   const owner = { teardown: (stop: () => Promise<void>) => stops.push(stop) };
   let store = await startStore(owner, 'minio', { host: STORE_HOST });
+
   const machines = await Promise.all(
     ['a1', 'a2', 'a3', 'w1', 'n1', 'n2', 'n3'].map((name) => bed.add(name)),
   );
   type Seven = [Machine, Machine, Machine, Machine, Machine, Machine, Machine];
   const [a1, a2, a3, w1, n1, n2, n3] = machines as Seven;
   bed.setPrivateNetworkReachable(false);
+
   const home = (path: string): string => join(bed.home, path);
   const worker: Entry = { machine: w1, role: 'worker', settings: { label: { disk: 'ssd' } } };
-  const first: Entry[] = [{ machine: a1 }, { machine: a2 }, { machine: a3 }, worker];
+  const oldEntries: Entry[] = [{ machine: a1 }, { machine: a2 }, { machine: a3 }, worker];
   // The founder has the role manager here, because such a machine restores as another user than root.
-  const second: Entry[] = [
+  const newEntries: Entry[] = [
     { machine: n1, role: 'manager' },
     { machine: n2 },
     { machine: n3 },
@@ -97,16 +100,19 @@ await runInBed(async (bed) => {
       });
     return { child, done: once(child, 'close').then(([code]): Result => ({ code, ...output })) };
   }
+
   const APPLY = ['cluster', 'apply', 'cluster.yaml'];
   function apply(entries: Entry[], flags: string[], env: object = store.env): Promise<Result> {
     writeClusterFile(bed, { ...top, backups: toSection(store) }, entries);
     return start([...APPLY, ...flags], env).done;
   }
+
   async function quorate(...args: string[]): Promise<string> {
     const { code, stdout, stderr } = await start(args, {}).done;
     if (code !== 0) throw new Error(`quorate ${args.join(' ')} has failed: ${stderr}`);
     return stdout;
   }
+
   const readJson = async (...args: string[]) =>
     (await quorate(...args, '--json'))
       .split('\n')
@@ -116,6 +122,7 @@ await runInBed(async (bed) => {
     (await readJson('tasks')).map(({ id }) => id).sort();
   const readStarts = async (): Promise<string[]> =>
     (await w1.run('find /var/lib/quorate -name starts -exec cat {} +')).split('\n').filter(Boolean);
+  /** The line that an instance of `db` appends to its file in a cluster with these managers. */
   const toStart = (managers: Machine[]): string =>
     `${managers.map(({ address }) => `https://${address}:7101`).join()} ${SECRET}`;
   const forgetCluster = (): void => rmSync(home('.config'), { recursive: true, force: true });
@@ -128,10 +135,12 @@ await runInBed(async (bed) => {
     await quorate('submit', '--id', id, '--', ...command);
     acknowledged.push(id);
   }
+
   async function expectNoTrace(t: Test, ...empty: Machine[]): Promise<void> {
     for (const machine of empty)
       t.equal(await machine.run('ls /opt'), '', `${machine.name} is unchanged`);
   }
+
   async function expectNoKey(t: Test, ...all: Machine[]): Promise<void> {
     const key = readFileSync(home('key'), 'utf8').trim();
     const search = `{ grep -rlF -D skip -e '${key}' /var /etc /run /tmp /root /opt/quorate/{restoring,machine.json}; journalctl | grep -F -e '${key}'; ls -d /var/lib/quorate/restore*; } 2>/dev/null || true`;
@@ -146,17 +155,18 @@ await runInBed(async (bed) => {
   let clusterId = '';
   await t.test('a new cluster gets the store, and keeps its credentials', async (t) => {
     const create = ['--create', '--recovery-key-file', 'key'];
-    t.match(await apply(first, create, {}), { code: 2, stderr: /set AWS_ACCESS_KEY_ID/ });
+    t.match(await apply(oldEntries, create, {}), { code: 2, stderr: /set AWS_ACCESS_KEY_ID/ });
     const temporary = { ...store.env, AWS_SESSION_TOKEN: 'x' };
-    t.match(await apply(first, create, temporary), { code: 2, stderr: /temporary/ });
+    t.match(await apply(oldEntries, create, temporary), { code: 2, stderr: /temporary/ });
     await expectNoTrace(t, a1);
-    const created = await apply(first, create);
+
+    const created = await apply(oldEntries, create);
     t.match(created, { code: 0, stdout: containing('Backups go to s3://backups/production') });
     clusterId = /logged in to cluster (\w+)/.exec(created.stdout)?.[1] ?? '';
 
     const colleague = { AWS_ACCESS_KEY_ID: 'other', AWS_SECRET_ACCESS_KEY: 'other' };
-    t.match(await apply(first, [], colleague), { code: 0, stdout: /nothing to change/ });
-    const replaced = await apply(first, ['--update-credentials'], colleague);
+    t.match(await apply(oldEntries, [], colleague), { code: 0, stdout: /nothing to change/ });
+    const replaced = await apply(oldEntries, ['--update-credentials'], colleague);
     t.match(replaced, { code: 1, stderr: /storeAccessDenied/ });
 
     writeFileSync(home('shop.yaml'), APPLICATION);
@@ -164,6 +174,7 @@ await runInBed(async (bed) => {
     await quorate('secrets', 'set', 'shop', '--from', 'secrets.env');
     await quorate('apply', 'shop.yaml');
     t.same(await readStarts(), [toStart([a1, a2, a3])]);
+
     await quorate('volumes', 'backup', 'shop.uploads');
     await submit('done', 'true');
     for (const id of ['long-1', 'long-2', 'long-3']) await submit(id, 'sleep', '3600');
@@ -173,12 +184,13 @@ await runInBed(async (bed) => {
   await t.test(
     'a restore is refused while the cluster runs, and a drill leaves it alone',
     async (t) => {
-      t.match(await apply(first, [...RESTORE, '--yes']), { code: 1, stderr: /is running/ });
+      t.match(await apply(oldEntries, [...RESTORE, '--yes']), { code: 1, stderr: /is running/ });
       const elsewhere = [{ machine: n1 }];
       t.match(await apply(elsewhere, [...RESTORE, '--yes']), {
         code: 1,
         stderr: /still has a quorum/,
       });
+
       writeFileSync(home('wrong'), createRecoveryKey().text);
       const wrong = await apply(elsewhere, [
         '--restore',
@@ -197,6 +209,7 @@ await runInBed(async (bed) => {
       t.not((await start(['backup', 'now'], {}).done).code, 0, 'the copy makes no backup');
       t.match(await apply(elsewhere, []), { code: 0, stdout: /nothing to change/ });
       t.same(await store.listKeys(), objects);
+
       await quorate('login', '--context', clusterId);
       t.match(
         await readJson('tasks', '--state', 'running'),
@@ -215,6 +228,7 @@ await runInBed(async (bed) => {
       stdout: /commands will go to https:.*The volume shop\.uploads is ready/s,
     });
     t.match(await readJson('secrets'), [{ storedVersions: [1] }]);
+
     await quorate('login', '--context', clusterId);
     await n1.wipe();
   });
@@ -224,28 +238,31 @@ await runInBed(async (bed) => {
     await quorate('backup', 'now');
     await quorate('submit', '--id', 'only-in-the-damaged-backup', '--', 'true');
     await quorate('backup', 'now');
+
     await Promise.all([a1.kill(), a2.kill()]);
     const isAlone = async () =>
-      /quorate recover/.test((await apply(second, [...RESTORE, '--yes', '--dry-run'])).stderr);
+      /quorate recover/.test((await apply(newEntries, [...RESTORE, '--yes', '--dry-run'])).stderr);
     await t.resolves(until('the refusal that names recover', isAlone));
     await a3.kill();
   });
 
   await t.test('only the managers are lost, and the restore is killed in each phase', async (t) => {
     forgetCluster();
-    t.match(await apply(second, RESTORE), {
+    t.match(await apply(newEntries, RESTORE), {
       code: 1,
       stdout: /has not missed a backup/,
       stderr: /--yes/,
     });
 
+    // Flip one bit near the end of the newest backup.
     const [good, newest] = (await listBackups()).slice(-2);
     const object = { Bucket: BUCKET, Key: newest };
     const { Body } = await store.s3.send(new GetObjectCommand(object));
     const bytes = Buffer.from((await Body?.transformToByteArray()) ?? []);
     bytes.writeUInt8(bytes.readUInt8(bytes.length - 40) ^ 1, bytes.length - 40);
     await store.s3.send(new PutObjectCommand({ ...object, Body: bytes }));
-    const damaged = await apply(second, [...RESTORE, '--yes']);
+
+    const damaged = await apply(newEntries, [...RESTORE, '--yes']);
     t.match(damaged, { code: 1, stderr: new RegExp(`backupDamaged.*--backup ${readId(good)}`) });
     await expectNoTrace(t, n1, n2, n3);
 
@@ -262,6 +279,7 @@ await runInBed(async (bed) => {
       });
       result = await run.done;
     } while (result.code === null);
+
     t.match(
       result,
       { code: 0, stderr: '' },
@@ -297,14 +315,18 @@ await runInBed(async (bed) => {
     await quorate('resume');
     await until('the service to start again', async () => (await readStarts()).length > 1);
     t.same(await readStarts(), [toStart([a1, a2, a3]), toStart([n1, n2, n3])]);
-    t.match(await apply(second, [...RESTORE, '--yes']), { code: 1, stderr: /is running/ });
+    t.match(await apply(newEntries, [...RESTORE, '--yes']), { code: 1, stderr: /is running/ });
   });
 
   await t.test('the backups move to another store, if the user shows the key', async (t) => {
     store = await startStore(owner, 'garage', { host: STORE_HOST });
-    t.match(await apply(second, []), { code: 1, stderr: /recoveryKeyWrong.*--recovery-key-file/ });
-    const moved = await apply(second, ['--recovery-key-file', 'key', '--update-credentials']);
+    t.match(await apply(newEntries, []), {
+      code: 1,
+      stderr: /recoveryKeyWrong.*--recovery-key-file/,
+    });
+    const moved = await apply(newEntries, ['--recovery-key-file', 'key', '--update-credentials']);
     t.match(moved, { code: 0, stdout: /Backups go to/ });
+
     await submit('after-the-first-restore', 'sleep', '3600');
     for (const name of ['shop.data', 'shop.uploads']) await quorate('volumes', 'backup', name);
     await quorate('backup', 'now');
@@ -314,7 +336,8 @@ await runInBed(async (bed) => {
     await Promise.all([n1, n2, n3].map((machine) => machine.kill()));
     await Promise.all([a1, a2, a3, w1].map((machine) => machine.wipe()));
     forgetCluster();
-    const result = await apply(first, [...RESTORE, '--yes']);
+
+    const result = await apply(oldEntries, [...RESTORE, '--yes']);
     t.match(result, {
       code: 0,
       stderr: '',
@@ -341,12 +364,15 @@ await runInBed(async (bed) => {
     await quorate('backup', 'now');
     await Promise.all([a1, a2, a3].map((machine) => machine.wipe()));
     await w1.run('systemctl stop quorate-worker; find /var/lib/quorate -mindepth 1 -delete');
-    const skipped = await apply(first, [...RESTORE, '--yes']);
+
+    const skipped = await apply(oldEntries, [...RESTORE, '--yes']);
     t.match(skipped, { code: 1, stderr: /--replace-disk w1/ });
-    const joined = await apply(first, ['--replace-disk', 'w1']);
+
+    const joined = await apply(oldEntries, ['--replace-disk', 'w1']);
     t.match(joined, { code: 0, stdout: /The volume shop\.data is missing/ });
     t.notMatch(joined.stdout, /Restoring the volume/, 'only --restore replaces a volume');
-    t.match(await apply(first, [...RESTORE, '--yes', '--replace-disk', 'w1']), {
+
+    t.match(await apply(oldEntries, [...RESTORE, '--yes', '--replace-disk', 'w1']), {
       code: 0,
       stdout: /The volume shop\.data is ready/,
     });
@@ -357,13 +383,16 @@ await runInBed(async (bed) => {
   await t.test('a manager is reinstalled in place, and restored from a file', async (t) => {
     await quorate('backup', 'cluster.backup');
     await Promise.all([a2.kill(), a3.kill(), a1.wipe()]);
+
     writeClusterFile(bed, top, [{ machine: a1 }, worker]);
     const result = await start([...APPLY, ...RESTORE, '--backup', 'cluster.backup'], {}).done;
     t.match(result, { code: 0, stderr: '', stdout: /have not come back: .*a2, a3/ });
     t.same(await listJobs(), acknowledged.toSorted());
+
     await quorate('backup', 'now');
     await quorate('backup', 'store', 'remove');
     t.match(await start(APPLY, {}).done, { code: 0, stdout: /No backups leave these machines/ });
   });
+
   for (const stop of stops) await stop();
 });

@@ -45,6 +45,7 @@ export const getTreePath = (): string =>
 export function ensureTree(): void {
   const tree = getTreePath();
   if (existsSync(tree)) return;
+
   console.error(`building ${tree} with debootstrap, which takes a few minutes`);
   mkdirSync(dirname(tree), { recursive: true });
   const partial = mkdtempSync(`${tree}.partial-`);
@@ -67,6 +68,7 @@ export function adaptTree(tree: string): void {
     if (name.startsWith('ssh_host_')) remove(`etc/ssh/${name}`);
   remove('var/cache/apt');
   remove('var/lib/dbus/machine-id');
+
   for (const name of ['machine-id', 'resolv.conf']) writeFileSync(join(tree, 'etc', name), '');
   for (const unit of MASKED_UNITS) symlinkSync('/dev/null', join(tree, 'etc/systemd/system', unit));
   chmodSync(tree, 0o755);

@@ -16,6 +16,7 @@ import { runProgram } from './machine.js';
 await runInBed(async (bed) => {
   const machines = [await bed.add('a1'), await bed.add('a2'), await bed.add('a3')] as const;
   const quorate = (...args: string[]) => bed.run(process.execPath, [CLI, ...args]);
+
   const children: ChildProcess[] = [];
   const start = (program: string, ...args: string[]) => {
     const child = spawn(program, args, { env: bed.env, cwd: bed.home });
@@ -33,11 +34,13 @@ await runInBed(async (bed) => {
       );
     return { child, waitForOutput };
   };
+
   /** A shared connection in the background calls itself `ssh: SOCKET [mux]`, and is not counted. */
   const countTunnels = async () =>
     Number((await bed.run('pgrep', ['--count', '--full', '^ssh '])).stdout);
   const listPorts = async () =>
     (await bed.run('ss', ['-ltnp'])).stdout.split('\n').filter((line) => line.includes('"ssh"'));
+
   const sockets = join(bed.env['TMPDIR'] as string, 'quorate-ssh-0');
   const endSharedConnections = async () => {
     for (const name of readdirSync(sockets))
@@ -56,9 +59,10 @@ await runInBed(async (bed) => {
     ),
   );
   for (const agent of agents) await agent.waitForOutput(/serves https:\S+ \(data/);
+
   const token = readFileSync(join(bed.home, 'admin'), 'utf8').trim();
   const tunnel = Object.fromEntries(
-    machines.map((each) => [`https://${each.address}:7101`, each.ssh]),
+    machines.map((machine) => [`https://${machine.address}:7101`, machine.ssh]),
   );
   const addresses = Object.keys(tunnel).join();
   process.env['XDG_CONFIG_HOME'] = join(bed.home, '.config');
@@ -69,6 +73,7 @@ await runInBed(async (bed) => {
       const { stdout } = await quorate('managers', '--json');
       return stdout.match(/"role":"(leader|follower)"/g)?.length === 3;
     });
+
     bed.setPrivateNetworkReachable(false);
     t.same(await saveLogin({ name: 'shop', token, machines: tunnel }), { isTunnelled: true });
     t.match((await quorate('login')).stdout, containing('(through SSH)'));
@@ -90,6 +95,7 @@ await runInBed(async (bed) => {
     const follower = start(process.execPath, CLI, 'run', '--', 'sh', '-c', 'echo up; sleep 600');
     await follower.waitForOutput(/^up$/m);
     t.ok((await countTunnels()) > 0);
+
     follower.child.kill('SIGKILL');
     await waitFor('the end of every tunnel', async () => (await countTunnels()) === 0);
     await waitFor('the end of every port', async () => (await listPorts()).length === 0);
@@ -102,6 +108,7 @@ await runInBed(async (bed) => {
     const rule = 'iptables -A INPUT -p tcp --dport 22 -m conntrack --ctstate NEW -m recent';
     for (const machine of machines)
       await machine.run(`${rule} --set; ${rule} --update --seconds 30 --hitcount 6 -j REJECT`);
+
     const countLogins = async () =>
       Number(await machines[1].run('journalctl --sync; journalctl -u ssh | grep -c Accepted'));
     const logins = await countLogins();
@@ -131,12 +138,14 @@ await runInBed(async (bed) => {
     );
     const master = start('ssh', machines[0].ssh, 'echo connected; cat');
     await master.waitForOutput(/connected/);
+
     const countLogins = () => machines[0].run('journalctl -u ssh | grep -c Accepted');
     const logins = await countLogins();
     t.match(await quorate('nodes', '--managers', Object.keys(tunnel)[0] as string), { code: 0 });
     t.equal(await countLogins(), logins);
     await waitFor('the forwarding to end', async () => (await listPorts()).length <= 1);
     t.match(await listPorts(), [/:2222 /], "the user's own port stays open");
+
     master.child.kill();
     writeFileSync(config, before);
   });
@@ -158,6 +167,7 @@ await runInBed(async (bed) => {
     const file = join(bed.home, 'monitoring/prometheus-ssh.yml');
     writeFileSync(file, readFileSync(file, 'utf8').replaceAll('15s', '1s'));
     const started = [ssh, prometheus].map((line) => start('sh', '-c', `exec ${line}`));
+
     let seen = '';
     const isScraped = async () => {
       const response = await fetch('http://127.0.0.1:9090/api/v1/targets').catch(() => null);
@@ -199,10 +209,12 @@ await runInBed(async (bed) => {
         await machine.run(`echo '${line}' > /etc/ssh/sshd_config.d/a.conf; systemctl restart ssh`);
       await endSharedConnections();
     };
+
     await configure('AllowTcpForwarding no');
     t.match(await quorate('status'), { code: 3, stderr: containing('AllowTcpForwarding') });
     await configure('PubkeyAuthentication no');
     t.match(await quorate('nodes'), { code: 3, stderr: /ssh root@a1: .*Permission denied/ });
   });
+
   for (const child of children) child.kill('SIGKILL');
 });

@@ -39,6 +39,7 @@ await runInBed(async (bed) => {
     settings: { allow: ['exec'], replaceAfter: '2s', drainTimeout: '1s' },
   };
   const entries: Entry[] = [{ machine: w1, role: 'worker' }, { machine: a1 }];
+
   const readProcess = async (machine: Machine): Promise<string> =>
     machine.isRunning
       ? (await machine.tryRun("systemctl show 'quorate-*' -p InvocationID --value")).stdout.trim()
@@ -78,11 +79,13 @@ await runInBed(async (bed) => {
 
   await t.test('the same package restarts nothing, however it is compressed', async (t) => {
     t.match(await apply(), { code: 0, restarted: [] });
+
     const repack = 'mkdir again; tar -xzf first.tgz -C again; tar -czf again.tgz -C again package';
     execFileSync('sh', ['-ec', repack], { cwd: bed.home });
     t.notSame(readFileSync(home('again.tgz')).length, readFileSync(home('first.tgz')).length);
     file['package'] = packBuild(home('other.tgz'), { root: BASE, files: { '.other': '' } });
     t.match(await apply('--dry-run'), { code: 0, stdout: containing('Restart a1 (another build') });
+
     file['package'] = './again.tgz';
     // Python leaves such files behind when a worker runs Python handlers.
     await w1.run(
@@ -98,10 +101,12 @@ await runInBed(async (bed) => {
     const colleague = (...args: string[]) =>
       bed.run('env', [`HOME=${home('colleague')}`, process.execPath, QUORATE, ...args]);
     const logIn = () => colleague('cluster', 'login', 'cluster.yaml');
+
     bed.setPrivateNetworkReachable(false);
     t.match(await logIn(), { code: 0, stdout: containing('through SSH'), stderr: '' });
     const tokens = await colleague('tokens');
     t.match(tokens, { code: 0 });
+
     bed.setPrivateNetworkReachable(true);
     t.match(await logIn(), { code: 0 });
     const countLines = ({ stdout }: { stdout: string }): number => stdout.split('\n').length;
@@ -113,12 +118,14 @@ await runInBed(async (bed) => {
     const before = await readProcesses();
     const update = `library=$(realpath /usr/lib/*/libstdc++.so.6)
       cp $library /tmp/library; mv /tmp/library $library.new; mv $library.new $library`;
+
     for (const machine of [a1, w1]) {
       await machine.run(update);
       const output = await machine.run('needrestart -l -r a 2>&1');
       t.match(output, /being deferred:[\s\S]*systemctl restart quorate-/);
     }
     t.same(await readProcesses(), before);
+
     await w1.run('rm /etc/needrestart/conf.d/quorate.conf; needrestart -l -r a');
     t.not(await readProcess(w1), before[0], 'without the rule, needrestart restarts the worker');
     await until('the worker', () => isReady(w1));
@@ -132,10 +139,13 @@ await runInBed(async (bed) => {
       t.equal(await isReady(w1), true);
       t.match((await runQuorate(bed, 'managers')).stdout, containing(`${address}:7101`));
     };
+
     entries[1] = { machine: a1, address: '10.0.0.99' };
     t.match(await apply(), { code: 1, stderr: containing('a1 cannot listen'), restarted: [] });
+
     await a1.run('ip address add 10.0.0.11/32 dev eth1');
     await moveTo('10.0.0.11');
+
     // This time the manager loses its address before the file is applied.
     await a1.run('ip address delete 10.0.0.11/32 dev eth1');
     await moveTo(a1.address);
@@ -152,6 +162,7 @@ await runInBed(async (bed) => {
     await Promise.all(booting.values());
     return result;
   }
+
   const writePrepare = (last: string): void => {
     file['prepare'] = './prepare.sh';
     writeFileSync(home('prepare.sh'), `#!/bin/sh\ndate +%s.%N >> /root/prepared\n${last}\n`);
@@ -163,11 +174,13 @@ await runInBed(async (bed) => {
     entries.push({ machine: a2 }, { machine: a3 });
     writePrepare('reboot');
     t.match(await applyWithReboots(), { code: 0, stderr: '', restarted: ['w1', 'a1'] });
+
     const started = await w1.run(
       'systemctl show quorate-worker -p ActiveEnterTimestamp --value --timestamp=unix',
     );
     const [ranOnA1 = 0] = await listRuns(a1);
     t.ok(ranOnA1 > Number(started.slice(1)), 'w1 was back before the script ran on a1');
+
     t.match(await apply(), { code: 0, stdout: containing('nothing to change'), restarted: [] });
     for (const machine of [a1, a2, a3, w1]) t.equal((await listRuns(machine)).length, 1);
   });
@@ -179,9 +192,11 @@ await runInBed(async (bed) => {
       code: 1,
       stderr: containing('w1 has not come back from a reboot'),
     });
+
     await until('the end of w1', () => !w1.isRunning);
     t.match(await apply(), { code: 1, stderr: containing('The changes of a1, a2, a3 must wait') });
     t.equal((await listRuns(a1)).length, 1);
+
     await w1.boot();
     t.match(await apply(), { code: 0, stdout: containing('Wait until w1 is back') });
     for (const machine of [a1, a2, a3, w1]) t.equal((await listRuns(machine)).length, 2);
@@ -199,10 +214,12 @@ await runInBed(async (bed) => {
     t.match(await runQuorate(bed, 'volumes', 'create', 'uploads', 'a3'), { code: 0 });
     const readVolume = async () => (await read('volumes', 'uploads')).state;
     await until('the volume', async () => (await readVolume()) === 'ready');
+
     await Promise.all([a3, w1].map(loseDisk));
     const result = await apply();
     t.match(result, { code: 1, stderr: /w1 is skipped.*mounted\?[\s\S]*a3 is skipped.*mounted\?/ });
     t.notMatch(result.stdout, /join|volumes delete/);
+
     for (const machine of [a3, w1]) await machine.run('mount --bind /srv/disk /var/lib/quorate');
     for (const machine of [a3, w1]) await until(machine.name, () => isReady(machine));
     t.match(await apply(), { code: 0, stdout: containing('nothing to change') });
@@ -220,6 +237,7 @@ await runInBed(async (bed) => {
     await loseDisk(a3);
     const { stderr } = await apply();
     t.match(stderr, /: quorate cluster apply cluster.yaml --replace-disk a3$/m);
+
     t.match(await apply('--replace-disk', 'a3'), {
       code: 0,
       stdout: /Let a3 join again[\s\S]*The volume uploads is lost/,

@@ -17,36 +17,47 @@ import { applyWrite, correctShell, type PendingWrite, type Shell } from './serve
 /** A core that delegates every call. Each bug overrides one behaviour. */
 class Wrapper implements Core {
   readonly inner: Core;
+
   constructor(inner: Core) {
     this.inner = inner;
   }
+
   step(event: RaftEvent): StepResult {
     return this.inner.step(event);
   }
+
   drain(effects: Effects): boolean {
     return this.inner.drain(effects);
   }
+
   clone(): Core {
     return new (this.constructor as new (inner: Core) => Wrapper)(this.inner.clone());
   }
+
   encodeTo(numbers: Numbers): void {
     this.inner.encodeTo(numbers);
   }
+
   status(): RaftStatus {
     return this.inner.status();
   }
+
   get isLeader(): boolean {
     return this.inner.isLeader;
   }
+
   get term(): Core['term'] {
     return this.inner.term;
   }
+
   get leader(): Core['leader'] {
     return this.inner.leader;
   }
+
   get commit(): Core['commit'] {
     return this.inner.commit;
   }
+
   get lastIndex(): Core['lastIndex'] {
     return this.inner.lastIndex;
   }
@@ -78,11 +89,13 @@ class CountsRejections extends Wrapper {
  */
 class ReadsWithoutQuorum extends Wrapper {
   #context = 0;
+
   override step(event: RaftEvent): StepResult {
     if (event.type !== 'read' || !this.inner.isLeader) return this.inner.step(event);
     this.#context = event.context;
     return { code: 'ok' };
   }
+
   override drain(effects: Effects): boolean {
     const filled = this.inner.drain(effects);
     if (this.#context === 0) return filled;

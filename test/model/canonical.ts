@@ -146,27 +146,36 @@ export class Hasher {
     this.#at += 1;
     return value;
   }
+
+  /** Hashes the next `count` numbers as they are. */
   #plain(count: number): void {
     for (let left = count; left > 0; left -= 1) this.put(this.#next());
   }
+
   #skip(count: number): void {
     for (let left = count; left > 0; left -= 1) this.#next();
   }
+
+  /** Hashes the next number, and returns it. */
   #count(): number {
     const count = this.#next();
     this.put(count);
     return count;
   }
+
   #age(): void {
     const age = this.#next();
     this.put(age >= this.#electionTicks ? 1 : 0);
   }
+
+  /** Hashes a list. Each item has `width` numbers that count, and then `times` that are skipped. */
   #list(width: number, times: number): void {
     for (let left = this.#count(); left > 0; left -= 1) {
       this.#plain(width);
       this.#skip(times);
     }
   }
+
   /** Every model's configuration holds all servers: the same under any permutation. */
   #configuration(): void {
     const head = this.#count();
@@ -179,18 +188,22 @@ export class Hasher {
     }
     if ((head & 8) !== 0) this.#plain(this.#count()); // the address book
   }
+
   #snapshot(): void {
     this.#plain(2);
     this.#configuration();
   }
+
   #entry(): void {
     this.#plain(3);
     const bytes = this.#count();
     this.#plain(Math.ceil(bytes / 4));
   }
+
   #entries(): void {
     for (let left = this.#count(); left > 0; left -= 1) this.#entry();
   }
+
   #writeQueue(): number {
     const next = this.#next();
     const persisted = this.#next();
@@ -200,6 +213,7 @@ export class Hasher {
     this.#plain(2);
     return persisted;
   }
+
   /** Hashes the optional parts. The bits of `present` indicate which ones follow. */
   #rest(present: number, persisted: number): void {
     const has = (bit: number): boolean => (present & (1 << bit)) !== 0;
@@ -237,6 +251,7 @@ export class Hasher {
         this.#plain(1);
       }
   }
+
   #role(): void {
     const role = this.#next();
     this.put(role);
@@ -250,6 +265,7 @@ export class Hasher {
       if (role === 4) this.#votes();
     }
   }
+
   #votes(): void {
     for (let left = this.#count(); left > 0; left -= 1) {
       const outer = this.split();
@@ -257,6 +273,7 @@ export class Hasher {
       this.join(outer);
     }
   }
+
   #leader(): void {
     this.#plain(3);
     this.#skip(1); // ticks since the last periodic heartbeat round
@@ -274,6 +291,7 @@ export class Hasher {
       this.#plain(2);
     }
   }
+
   #peer(): void {
     const outer = this.split();
     this.id(this.#next());
@@ -281,8 +299,9 @@ export class Hasher {
     this.#plain(3);
     this.#age();
     this.#plain(2);
-    const took = this.#next();
-    this.put(took < 0 ? -1 : took < this.#electionTicks ? 1 : 0);
+    const roundTicks = this.#next();
+    if (roundTicks < 0) this.put(-1);
+    else this.put(roundTicks < this.#electionTicks ? 1 : 0);
     if ((has & 3) === 2) this.#skip(1); // the age of a snapshot in flight; a model never waits twenty timeouts
     if ((has & 8) !== 0) this.#plain(2);
     if ((has & 16) !== 0) {
@@ -296,12 +315,14 @@ export class Hasher {
     }
     this.join(outer);
   }
+
   #message(): void {
     const type = this.#next();
     this.put(type);
     this.id(this.#next());
     this.id(this.#next());
     this.#plain(1);
+
     switch (type) {
       case 0: // preVoteRequest
       case 2: // voteRequest

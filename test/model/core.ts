@@ -37,36 +37,47 @@ export interface Core {
 /** The production core, which can be copied and compared here. */
 export class CheckedRaft implements Core {
   readonly #raft: Raft;
+
   constructor(raft: Raft) {
     this.#raft = raft;
   }
+
   step(event: RaftEvent): StepResult {
     return this.#raft.step(event);
   }
+
   drain(effects: Effects): boolean {
     return this.#raft.drain(effects);
   }
+
   clone(): Core {
     return new CheckedRaft(cloneRaft(this.#raft));
   }
+
   encodeTo(numbers: Numbers): void {
     encodeState(this.#raft.state, numbers);
   }
+
   status(): RaftStatus {
     return this.#raft.status();
   }
+
   get isLeader(): boolean {
     return this.#raft.isLeader;
   }
+
   get term(): Term {
     return this.#raft.term;
   }
+
   get leader(): ServerId {
     return this.#raft.leader;
   }
+
   get commit(): LogIndex {
     return this.#raft.commit;
   }
+
   get lastIndex(): LogIndex {
     return this.#raft.lastIndex;
   }

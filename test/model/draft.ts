@@ -73,14 +73,17 @@ export class Draft {
       this.event({ type: 'snapshotSent', to: message.from, ok });
       return;
     }
+
     this.lapsed = false;
     this.#staged = packet.state;
     const outcome = this.event({ type: 'message', message });
     this.#staged = null;
+
     if (message.type === 'tailLost' && outcome.code === 'ok')
       this.#cache.marks.add('a leader was told of a lost tail');
     if (message.type === 'timeoutNow' && outcome.code === 'ok')
       this.#cache.marks.add('a successor was told to campaign');
+
     if (kind !== 'state') return;
     if (outcome.code === 'ok') this.#cache.marks.add('a snapshot was installed');
     this.#send(
@@ -120,6 +123,7 @@ export class Draft {
       term: getTerm(this.machine[index - 1] as number) as Term,
       configuration,
     };
+
     this.disk = {
       ...disk,
       base: meta,
@@ -132,6 +136,7 @@ export class Draft {
     if (!this.muted) this.sent.push(packet);
   }
 
+  /** Carries out the core's effects until none is left. */
   turn(): void {
     const core = this.core as Core;
     const effects = this.#effects;
@@ -139,6 +144,7 @@ export class Draft {
       for (const order of effects.writes) this.#order(order);
       for (const message of effects.send)
         this.#send(this.#cache.wrap('message', message, null, false));
+
       const { apply } = effects;
       const last = apply[apply.length - 1]?.index;
       for (const entry of apply) {
@@ -146,8 +152,10 @@ export class Draft {
           this.fault ??= `applied in order: entry ${entry.index} follows entry ${this.machine.length}`;
         this.machine = [...this.machine, getKey(entry)];
       }
+
       for (const read of effects.reads)
         this.grants.push({ context: read.context, granted: read.granted, index: read.index });
+
       const fetches = [...effects.fetch];
       for (const peer of effects.snapshots) {
         const { base, keys } = this.disk as Disk;
@@ -160,6 +168,7 @@ export class Draft {
         };
         this.#send(this.#cache.wrap('state', message, keys.slice(0, base.index), true));
       }
+
       if (last !== undefined) core.step({ type: 'applied', index: last });
       for (const order of fetches) {
         this.#cache.marks.add('entries were fetched');
@@ -173,6 +182,7 @@ export class Draft {
         });
       }
     }
+
     if (this.#cache.promptDisk && this.orders.length > 0) this.persist(this.orders.length);
   }
 
@@ -185,6 +195,7 @@ export class Draft {
         this.log.length >= index && getTerm(this.log[index - 1] as number) === snapshot.term;
       if (!agrees) this.log = this.#staged as readonly number[];
     }
+
     if (truncateFrom !== null) this.log = this.log.slice(0, truncateFrom - 1);
     if (entries.length > 0) this.log = this.log.concat(entries.map(getKey));
   }

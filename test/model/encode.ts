@@ -23,36 +23,38 @@ export function encodeState(state: RaftState, out: Numbers): void {
   const { tick, log, writes, role } = state;
   const identity = getIdentity(log);
   const present = presentIn(state);
-  const v = out.room(22);
+
+  const values = out.room(22);
   let at = out.length;
-  v[at++] = present;
-  v[at++] = state.id;
-  v[at++] = state.term;
-  v[at++] = state.vote;
-  v[at++] = state.commit;
-  v[at++] = state.applied;
-  v[at++] = state.delivered;
-  v[at++] = tick - state.timerAt;
-  v[at++] = state.timerTicks;
-  v[at++] = state.random;
-  v[at++] = state.nextFetchId;
+  values[at++] = present;
+  values[at++] = state.id;
+  values[at++] = state.term;
+  values[at++] = state.vote;
+  values[at++] = state.commit;
+  values[at++] = state.applied;
+  values[at++] = state.delivered;
+  values[at++] = tick - state.timerAt;
+  values[at++] = state.timerTicks;
+  values[at++] = state.random;
+  values[at++] = state.nextFetchId;
   // PERF: as two small integers, which are hashed faster than one large number.
-  v[at++] = Math.floor(state.forward / 0x1_0000_0000);
-  v[at++] = state.forward | 0;
-  v[at++] = log.last;
-  v[at++] = log.lastTerm;
-  v[at++] = identity.a;
-  v[at++] = identity.b;
-  v[at++] = writes.nextSeq;
-  v[at++] = writes.persistedSeq;
-  v[at++] = writes.hardSeq;
-  v[at++] = writes.commitWritten;
-  v[at++] = writes.durableIndex;
+  values[at++] = Math.floor(state.forward / 0x1_0000_0000);
+  values[at++] = state.forward | 0;
+  values[at++] = log.last;
+  values[at++] = log.lastTerm;
+  values[at++] = identity.a;
+  values[at++] = identity.b;
+  values[at++] = writes.nextSeq;
+  values[at++] = writes.persistedSeq;
+  values[at++] = writes.hardSeq;
+  values[at++] = writes.commitWritten;
+  values[at++] = writes.durableIndex;
   out.length = at;
+
   out.put(state.configurations.length);
-  for (const one of state.configurations) {
-    out.put(one.index);
-    configuration(one.configuration, out);
+  for (const logged of state.configurations) {
+    out.put(logged.index);
+    configuration(logged.configuration, out);
   }
   encodeRole(role, tick, out);
   if (present !== 0) rest(state, present, out);
@@ -185,17 +187,17 @@ function undrained(state: RaftState, present: number, out: Numbers): void {
   }
   if ((present & REJECTED) !== 0) {
     out.put(state.rejected.length);
-    for (const one of state.rejected) {
-      out.put(one.index);
-      out.put(one.term);
-      out.put(one.reason === 'superseded' ? 0 : 1);
+    for (const rejection of state.rejected) {
+      out.put(rejection.index);
+      out.put(rejection.term);
+      out.put(rejection.reason === 'superseded' ? 0 : 1);
     }
   }
   if ((present & SNAPSHOTS) !== 0) {
     out.put(state.snapshots.length);
-    for (const one of state.snapshots) {
-      out.put(one.to);
-      out.put(one.term);
+    for (const request of state.snapshots) {
+      out.put(request.to);
+      out.put(request.term);
     }
   }
 }
@@ -204,6 +206,7 @@ const PROGRESS: readonly ProgressState[] = ['probe', 'replicate', 'snapshot'];
 // PERF: the most common kind, precomputed to avoid a search.
 const COMMAND = ENTRY_KINDS.indexOf('command');
 const REPLICATE = PROGRESS.indexOf('replicate');
+
 /**
  * Encodes a message by the same rules, with its entries byte by byte. For checkers that hold
  * messages in flight.
@@ -213,6 +216,7 @@ export function encodeMessageTo(message: Message, out: Numbers): void {
   out.put(message.from);
   out.put(message.to);
   out.put(message.term);
+
   switch (message.type) {
     case 'preVoteRequest':
     case 'voteRequest':
@@ -225,21 +229,17 @@ export function encodeMessageTo(message: Message, out: Numbers): void {
       out.put(message.granted ? 1 : 0);
       return;
     case 'appendRequest':
-      {
-        out.put(message.prevIndex);
-        out.put(message.prevTerm);
-        out.put(message.commit);
-      }
+      out.put(message.prevIndex);
+      out.put(message.prevTerm);
+      out.put(message.commit);
       entries(message.entries, out);
       return;
     case 'appendResponse':
-      {
-        out.put(message.accepted ? 1 : 0);
-        out.put(message.matchIndex);
-        out.put(message.rejectedIndex);
-        out.put(message.hintIndex);
-        out.put(message.hintTerm);
-      }
+      out.put(message.accepted ? 1 : 0);
+      out.put(message.matchIndex);
+      out.put(message.rejectedIndex);
+      out.put(message.hintIndex);
+      out.put(message.hintTerm);
       return;
     case 'heartbeat':
       out.put(message.commit);
@@ -260,11 +260,9 @@ export function encodeMessageTo(message: Message, out: Numbers): void {
       out.put(message.context);
       return;
     case 'readIndexResponse':
-      {
-        out.put(message.context);
-        out.put(message.granted ? 1 : 0);
-        out.put(message.index);
-      }
+      out.put(message.context);
+      out.put(message.granted ? 1 : 0);
+      out.put(message.index);
       return;
     case 'repairResponse':
       out.put(message.context);
@@ -298,7 +296,8 @@ function encodeRole(role: RoleState, tick: number, out: Numbers): void {
       return;
     case 'preCandidate':
     case 'candidate':
-      out.put(role.name === 'candidate' ? 2 : role.votes === null ? 1 : 4);
+      if (role.name === 'candidate') out.put(2);
+      else out.put(role.votes === null ? 1 : 4);
       // Sets: the order in which the answers came does not matter.
       servers(
         [...role.yes].sort((a, b) => a - b),
@@ -323,18 +322,19 @@ function encodeRole(role: RoleState, tick: number, out: Numbers): void {
 }
 
 function leader(role: Leader, tick: number, out: Numbers): void {
-  const v = out.room(9);
+  const values = out.room(9);
   let at = out.length;
-  v[at++] = 3;
-  v[at++] = role.first;
-  v[at++] = role.uncommittedBytes;
-  v[at++] = role.round;
-  v[at++] = tick - role.heartbeatAt;
-  v[at++] = role.changing ? 1 : 0;
-  v[at++] = role.peers.length;
-  v[at++] = role.reads.length;
-  v[at++] = role.transferTo;
+  values[at++] = 3;
+  values[at++] = role.first;
+  values[at++] = role.uncommittedBytes;
+  values[at++] = role.round;
+  values[at++] = tick - role.heartbeatAt;
+  values[at++] = role.changing ? 1 : 0;
+  values[at++] = role.peers.length;
+  values[at++] = role.reads.length;
+  values[at++] = role.transferTo;
   out.length = at;
+
   if (role.transferTo !== 0) {
     out.put(role.transferDeadline - tick);
     out.put(role.transferRound);
@@ -359,37 +359,40 @@ const IN_FLIGHT = 64;
 function progress(peer: FollowerProgress, tick: number, out: Numbers): void {
   const { window, state, fetchId, catchUpIndex: goal } = peer;
   const known = peer.knownIndex !== 0 || peer.knownTerm !== 0;
-  const v = out.room(18);
+
+  const values = out.room(18);
   let at = out.length;
-  v[at++] = peer.server;
-  v[at++] =
+  values[at++] = peer.server;
+  values[at++] =
     (state === 'replicate' ? REPLICATE : PROGRESS.indexOf(state)) |
     (peer.probeSent ? PROBE_SENT : 0) |
     (fetchId === 0 ? 0 : PEER_FETCHING) |
     (goal === 0 ? 0 : CATCHES_UP) |
     (known ? KNOWN : 0) |
     (window.count === 0 ? 0 : IN_FLIGHT);
-  v[at++] = peer.match;
-  v[at++] = peer.next;
-  v[at++] = peer.commitSent;
-  v[at++] = tick - peer.lastContactAt;
-  v[at++] = peer.roundAcked;
-  v[at++] = peer.matchAtHeartbeat;
-  v[at++] = peer.roundTicks;
-  if (state === 'snapshot') v[at++] = tick - peer.snapshotAt;
+  values[at++] = peer.match;
+  values[at++] = peer.next;
+  values[at++] = peer.commitSent;
+  values[at++] = tick - peer.lastContactAt;
+  values[at++] = peer.roundAcked;
+  values[at++] = peer.matchAtHeartbeat;
+  values[at++] = peer.roundTicks;
+
+  if (state === 'snapshot') values[at++] = tick - peer.snapshotAt;
   if (fetchId !== 0) {
-    v[at++] = fetchId;
-    v[at++] = peer.fetchNext;
+    values[at++] = fetchId;
+    values[at++] = peer.fetchNext;
   }
   if (goal !== 0) {
-    v[at++] = goal;
-    v[at++] = tick - peer.catchUpStartedAt;
+    values[at++] = goal;
+    values[at++] = tick - peer.catchUpStartedAt;
   }
   if (known) {
-    v[at++] = peer.knownIndex;
-    v[at++] = peer.knownTerm;
+    values[at++] = peer.knownIndex;
+    values[at++] = peer.knownTerm;
   }
   out.length = at;
+
   if (window.count === 0) return;
   out.put(window.count);
   out.put(window.bytes);
@@ -402,20 +405,21 @@ function progress(peer: FollowerProgress, tick: number, out: Numbers): void {
 
 function entries(list: readonly Entry[], out: Numbers): void {
   out.put(list.length);
-  for (const one of list) entry(one, out);
+  for (const item of list) entry(item, out);
 }
 
 function entry({ index, term, kind, data }: Entry, out: Numbers): void {
   const size = data.length;
-  const v = out.room(5 + (size >> 2));
+  const values = out.room(5 + (size >> 2));
   let at = out.length;
-  v[at++] = index;
-  v[at++] = term;
-  v[at++] = kind === 'command' ? COMMAND : ENTRY_KINDS.indexOf(kind);
-  v[at++] = size;
+  values[at++] = index;
+  values[at++] = term;
+  values[at++] = kind === 'command' ? COMMAND : ENTRY_KINDS.indexOf(kind);
+  values[at++] = size;
+
   let byte = 0;
   for (const whole = size & ~3; byte < whole; byte += 4) {
-    v[at++] =
+    values[at++] =
       (((data[byte] as number) << 24) |
         ((data[byte + 1] as number) << 16) |
         ((data[byte + 2] as number) << 8) |
@@ -423,7 +427,7 @@ function entry({ index, term, kind, data }: Entry, out: Numbers): void {
       0;
   }
   if (byte < size)
-    v[at++] =
+    values[at++] =
       (((data[byte] as number) << 24) |
         ((data[byte + 1] ?? 0) << 16) |
         ((data[byte + 2] ?? 0) << 8)) >>>
@@ -452,26 +456,29 @@ function configuration(
     (learners.length === 0 ? 0 : LEARNERS) |
     (next === null ? 0 : NEXT) |
     (book === '' ? 0 : BOOK);
-  const v = out.room(voters.length + 1);
+
+  const values = out.room(voters.length + 1);
   let at = out.length;
-  v[at++] = voters.length * 32 + has;
-  for (let one = 0; one < voters.length; one += 1) v[at++] = voters[one] as number;
+  values[at++] = voters.length * 32 + has;
+  for (let index = 0; index < voters.length; index += 1) values[at++] = voters[index] as number;
   out.length = at;
+
   if (outgoing !== null) servers(outgoing, out);
   if (learners.length > 0) servers(learners, out);
   if (next !== null) {
     servers(next.voters, out);
     servers(next.learners, out);
   }
+
   if (book === '') return;
   out.put(book.length);
   for (let at = 0; at < book.length; at += 1) out.put(book.charCodeAt(at));
 }
 
 function servers(list: readonly number[], out: Numbers): void {
-  const v = out.room(list.length + 1);
+  const values = out.room(list.length + 1);
   let at = out.length;
-  v[at++] = list.length;
-  for (let one = 0; one < list.length; one += 1) v[at++] = list[one] as number;
+  values[at++] = list.length;
+  for (let index = 0; index < list.length; index += 1) values[at++] = list[index] as number;
   out.length = at;
 }

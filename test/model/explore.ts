@@ -57,11 +57,13 @@ export function explore(
   const seen = new Seen();
   model.open(first, 0, first.length);
   seen.add(model.a, model.b);
+
   // The parent of each world, and the ordinal of the action that led to it.
   const parents = new Rows(4);
   const ordinals = new Rows(1);
   parents.push(0);
   ordinals.push(0);
+
   const free: Int32Array[] = [];
   let layer = new Frontier(free);
   layer.push(first, first.length);
@@ -72,6 +74,7 @@ export function explore(
   let widest = 1;
   let left = 0;
   let found: Found | null = null;
+
   walk: while (layer.count > 0) {
     const next = new Frontier(free);
     const nextFrom = parents.length;
@@ -83,11 +86,13 @@ export function explore(
         left = layer.count - at + next.count;
         break walk;
       }
+
       const { chunk, at: from } = layer.next();
       model.open(chunk, from, chunk[from - 1] as number);
-      const ways = model.count();
-      if (ways > 256) throw new Error('model: too many actions to record in a trace');
-      for (let ordinal = 0; ordinal < ways; ordinal += 1) {
+      const actionCount = model.count();
+      if (actionCount > 256) throw new Error('model: too many actions to record in a trace');
+
+      for (let ordinal = 0; ordinal < actionCount; ordinal += 1) {
         steps += 1;
         try {
           if (!model.take(ordinal)) continue;
@@ -100,6 +105,7 @@ export function explore(
           };
           break walk;
         }
+
         if (!seen.add(model.a, model.b)) continue;
         parents.push(layerFrom + at);
         ordinals.push(ordinal);
@@ -107,12 +113,14 @@ export function explore(
         if (model.nextLength > maxInFlight) maxInFlight = model.nextLength;
       }
     }
+
     layer.release();
     layer = next;
     layerFrom = nextFrom;
     if (next.count > widest) widest = next.count;
     if (next.count > 0) depth += 1;
   }
+
   const used = process.cpuUsage(started);
   const cpuMs = (used.user + used.system) / 1000;
   return {
@@ -138,6 +146,7 @@ function pathTo(
 ): { world: World; action: Action }[] {
   const way: number[] = [last];
   for (let at = to; at > 0; at = parents.at(at)) way.push(ordinals.at(at));
+
   const path: { world: World; action: Action }[] = [];
   let row = first;
   way.reverse().forEach((ordinal, at) => {

@@ -25,6 +25,7 @@ export interface Family {
    * worlds.
    */
   readonly long: readonly Partial<Budget>[];
+  /** This field and the next are explained at `Setting` in workshop.ts. */
   readonly symmetric: boolean;
   readonly promptDisk: boolean;
   readonly options?: Partial<RaftOptions>;
@@ -87,6 +88,7 @@ export class Stage {
     this.#take((action) => action.type === type && action.server === server);
     for (let steps = 0; steps < 1000; steps += 1) {
       if (this.#take((action) => action.type === 'persist')) continue;
+
       const [packet] = this.model.look(this.row).wire;
       if (packet === undefined) return;
       const { message } = packet;
@@ -96,6 +98,8 @@ export class Stage {
           : without(message);
       if (!lost && this.#take((action) => action.type === 'deliver' && action.parcel === packet))
         continue;
+
+      // Drop the first packet from the wire.
       const { bare } = this.model;
       this.row = Int32Array.from([...this.row.subarray(0, bare), ...this.row.subarray(bare + 1)]);
     }
@@ -491,6 +495,7 @@ export function begin(
     // A repair uses the counter of forwarded reads too.
     reads: (budget.reads ?? 0) + (budget.damages ?? 0) > 0,
   });
+
   const stage = new Stage(model);
   family.start(stage);
   model.forgetMarks();

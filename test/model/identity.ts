@@ -17,6 +17,7 @@ export class Identity {
     this.#word(Math.floor(term / 0x1_0000_0000) * ENTRY_KINDS.length + ENTRY_KINDS.indexOf(kind));
     // The length marks the end of an entry and distinguishes trailing zeros from padding.
     this.#word(size);
+
     // PERF: four bytes at once, both words in registers: some 100 ns for an entry of 100 bytes.
     const whole = size & ~3;
     let { a, b } = this;
@@ -32,6 +33,7 @@ export class Identity {
     }
     this.a = a;
     this.b = b;
+
     if (whole < size)
       this.#word(
         ((data[whole] as number) << 24) |

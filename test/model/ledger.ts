@@ -117,15 +117,18 @@ export class Ledgers {
     const name = JSON.stringify(ledger);
     const known = this.#numbers.get(name);
     if (known !== undefined) return known;
+
     const number = this.#all.push(ledger) - 1;
     this.#numbers.set(name, number);
     for (const choice of CHOICES) this.left.push(ledger.budget[choice]);
     this.committed.push(this.#cache.list(ledger.committed));
     this.committedCount.push(ledger.committed.length);
+
     const history = `${ledger.committed.join(' ')}|${ledger.committedIn.join(' ')}`;
     const historyNumber = this.#histories.get(history) ?? this.#histories.size;
     this.#histories.set(history, historyNumber);
     this.history.push(historyNumber);
+
     this.proposals.push(ledger.proposals);
     this.readCount.push(ledger.readCount);
     this.mayTick.push(
@@ -141,6 +144,7 @@ export class Ledgers {
     const code = kind * 2 ** SHIFT + by;
     const known = this.#changes.get(number, code);
     if (known >= 0) return known;
+
     const created = this.add(make(this.at(number)));
     this.#changes.set(number, code, created);
     return created;
@@ -199,6 +203,7 @@ export class Ledgers {
         if (read === undefined)
           throw new Violation(`a read ends once: read ${grant.context} was ended twice`);
         left.splice(at, 1);
+
         if (!grant.granted) {
           this.#cache.marks.add('a read was not granted');
           continue;
@@ -224,6 +229,7 @@ export class Ledgers {
         throw new Violation(
           `election safety: servers ${known} and ${server} both lead term ${term}`,
         );
+
       const leaders = [...ledger.leaders];
       while (leaders.length <= term) leaders.push(0);
       leaders[term] = server;
@@ -255,6 +261,7 @@ export class Ledgers {
   match(one: number, other: number): boolean {
     const known = this.#matching.get(one, other);
     if (known >= 0) return known === 1;
+
     const first = this.#list(one);
     const second = this.#list(other);
     let at = Math.min(first.length, second.length) - 1;
@@ -269,6 +276,7 @@ export class Ledgers {
   begins(one: number, other: number): boolean {
     const known = this.#prefix.get(one, other);
     if (known >= 0) return known === 1;
+
     const whole = this.#list(other);
     const part = this.#list(one);
     const good = part.length <= whole.length && part.every((key, at) => key === whole[at]);
@@ -284,6 +292,7 @@ export class Ledgers {
     const by = (this.history.words[number] as number) * 64 + term;
     const known = this.#complete.get(log, by);
     if (known >= 0) return known === 1;
+
     const { committed, committedIn } = this.at(number);
     const keys = this.#list(log);
     const good = committed.every(
@@ -297,6 +306,7 @@ export class Ledgers {
   #holds(disk: number, committed: number): number {
     const known = this.#held.get(disk, committed);
     if (known >= 0) return known;
+
     const keys = this.#list(disk);
     let bits = 0;
     this.#list(committed).forEach((key, at) => {
@@ -316,6 +326,7 @@ export class Ledgers {
     const quorum =
       this.#quorums[committed] ?? getQuorum(this.#list(committed), this.#cache.bootstrap);
     this.#quorums[committed] = quorum;
+
     const holds = (disk: number): number => (disk < 0 ? quorum.all : this.#holds(disk, committed));
     if (held(disks, holds, quorum.voters) !== quorum.all) return false;
     return (
@@ -356,7 +367,9 @@ function held(disks: readonly number[], holds: (disk: number) => number, voters:
     two |= one & bits;
     one |= bits;
   }
-  return count <= 1 ? one : count <= 3 ? two : three;
+
+  if (count <= 1) return one;
+  return count <= 3 ? two : three;
 }
 
 function put(hasher: Hasher, ledger: Ledger): void {

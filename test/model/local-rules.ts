@@ -25,6 +25,7 @@ export function localFault(
   const mayBeAhead = applyBeforeDurable && (to.leads || to.machine.length === from?.machine.length);
   if (to.machine.length > to.disk.keys.length && !mayBeAhead)
     return `applied is durable: server ${to.id} applied ${to.machine.length}, its disk ends at ${to.disk.keys.length}`;
+
   const newest = newestConfiguration(to.log.slice(to.disk.base.index), to.disk.base.configuration);
   const inEffect = showConfiguration(to.core.status().configuration);
   // While a snapshot install is pending, the log does not reflect its configuration.
@@ -33,6 +34,7 @@ export function localFault(
   }
   if (to.leads && !isVoter(to.core.status().configuration, to.id as ServerId))
     return `a leader is a voter of its newest configuration: server ${to.id} leads under ${inEffect}`;
+
   if (from === null) return null;
   if (to.term < from.term)
     return `terms never fall: server ${to.id} had ${from.term}, has ${to.term}`;

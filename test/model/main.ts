@@ -43,20 +43,22 @@ if (values.help) {
   process.stdout.write(`${USAGE}\n`);
   process.exit(0);
 }
+
 const maxStates = number('states');
 const untilMs = number('minutes') * 60_000;
 const inside = values.bug === undefined ? undefined : INSIDE[values.bug];
 const bug =
   inside !== undefined
     ? await plant(values.bug as string, inside)
-    : BUGS.find((one) => one.name === values.bug);
+    : BUGS.find((candidate) => candidate.name === values.bug);
+
 const wanted = values.family?.split(',');
 const families = FAMILIES.filter((family) => wanted === undefined || wanted.includes(family.name));
 if (wanted !== undefined && families.length < wanted.length)
   fail(`--family must be one or more of: ${FAMILIES.map((family) => family.name).join(', ')}`);
 if (values.bug !== undefined && bug === undefined)
   fail(
-    `--bug must be one of: ${[...BUGS.map((one) => one.name), ...Object.keys(INSIDE)].join(', ')}`,
+    `--bug must be one of: ${[...BUGS.map((candidate) => candidate.name), ...Object.keys(INSIDE)].join(', ')}`,
   );
 
 function number(name: 'states' | 'minutes'): number {
@@ -82,6 +84,7 @@ const runs: Run[] = families.flatMap((family) => {
   if (values.long) return family.long.map((budget) => ({ family, budget }));
   return { family, budget: values.short ? family.short : family.budget };
 });
+
 let statesLeft = maxStates;
 let broken = false;
 runs.forEach((run, at) => {
@@ -93,6 +96,7 @@ runs.forEach((run, at) => {
   statesLeft -= report.states;
   if (report.found !== null || (report.never.length > 0 && report.exhausted)) broken = true;
 });
+
 process.stdout.write(
   `\n${count(maxStates - statesLeft)} states in ${count(performance.now() / 1000)} s\nnot covered:\n${NOT_COVERED.map((line) => `  ${line}\n`).join('')}`,
 );
@@ -115,22 +119,24 @@ function check({ family, budget }: Run, states: number, mayEndMs: number): Repor
   const startedMs = performance.now();
   const { model, first } = begin(family, budget, bug);
   let rss = 0;
-  let toldMs = startedMs;
+  let printedAtMs = startedMs;
   const result = explore(model, first, states, (progress) => {
     rss = Math.max(rss, process.memoryUsage.rss());
     const nowMs = performance.now();
-    if (nowMs - toldMs > 2000) {
-      toldMs = nowMs;
+    if (nowMs - printedAtMs > 2000) {
+      printedAtMs = nowMs;
       process.stderr.write(
         `  ${family.name}: ${progressWords(progress, states, nowMs - startedMs, mayEndMs - nowMs)}, ${count(rss / 2 ** 20)} MB\n`,
       );
     }
     return nowMs < mayEndMs;
   });
+
   const seconds = (performance.now() - startedMs) / 1000;
   const marks = [...model.workshop.marks].sort();
   const never = family.sometimes.filter((mark) => !model.workshop.marks.has(mark));
   const exhausted = result.left === 0 && result.found === null;
+
   printResult(model, result, seconds);
   for (const mark of marks) process.stdout.write(`  sometimes: ${mark}\n`);
   for (const mark of never) process.stdout.write(`  ${exhausted ? 'NEVER' : 'not yet'}: ${mark}\n`);

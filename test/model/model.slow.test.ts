@@ -13,30 +13,38 @@ import { story } from './words.js';
  */
 t.setTimeout(240_000);
 
-const family = (name: string): Family => FAMILIES.find((one) => one.name === name) as Family;
-const bug = (name: string): Shell => BUGS.find((one) => one.name === name) as Shell;
+const getFamily = (name: string): Family =>
+  FAMILIES.find((candidate) => candidate.name === name) as Family;
+const getBug = (name: string): Shell => BUGS.find((candidate) => candidate.name === name) as Shell;
 
 interface Run {
   readonly result: Result;
   readonly marks: ReadonlySet<string>;
 }
-function run(of: Family, budget: Partial<Budget>, shell?: Shell): Run {
-  const { model, first } = begin(of, budget, shell);
-  const result = explore(model, first, 400_000);
+
+/** A planted bug, the search that must find it, and the rule that the search must name. */
+type PlantedBug = [name: string, family: string, budget: Partial<Budget>, rule: string];
+
+const MAX_STATES = 400_000;
+
+function run(family: Family, budget: Partial<Budget>, shell?: Shell): Run {
+  const { model, first } = begin(family, budget, shell);
+  const result = explore(model, first, MAX_STATES);
   return { result, marks: model.workshop.marks };
 }
 
-for (const one of FAMILIES) {
-  t.test(`${one.name}: ${one.what}`, (t) => {
-    const { result, marks } = run(one, one.short);
+for (const family of FAMILIES) {
+  t.test(`${family.name}: ${family.what}`, (t) => {
+    const { result, marks } = run(family, family.short);
     console.log(
       `${result.states} states, depth ${result.depth}, ${Math.round(result.cpuMs)} ms of CPU`,
     );
     if (result.found !== null) console.log(story(result.found));
+
     t.equal(result.found?.text ?? 'nothing is broken', 'nothing is broken');
     t.equal(result.left, 0, 'every world within the budget was explored');
     t.same(
-      one.sometimes.filter((mark) => !marks.has(mark)),
+      family.sometimes.filter((mark) => !marks.has(mark)),
       [],
       'every expected event was reached',
     );
@@ -45,7 +53,7 @@ for (const one of FAMILIES) {
 }
 
 t.test('a planted bug is found and reported with the violated rule and a trace', (t) => {
-  const planted: readonly [string, string, Partial<Budget>, string][] = [
+  const planted: readonly PlantedBug[] = [
     ['tells-early', 'election', { elections: 2 }, 'durable vote before leading'],
     ['tells-early', 'replication', { elections: 1, proposals: 1 }, 'applied is durable'],
     ['counts-refusals', 'election', { elections: 2 }, 'election safety'],
@@ -59,15 +67,21 @@ t.test('a planted bug is found and reported with the violated rule and a trace',
     ['forgets-votes', 'election', { elections: 2, crashes: 1 }, 'election safety'],
     ['loses-entries', 'election', { elections: 1 }, 'applied is durable'],
   ];
-  for (const [name, where, budget, rule] of planted) {
-    const { result } = run(family(where), budget, bug(name));
+
+  for (const [name, familyName, budget, rule] of planted) {
+    const { result } = run(getFamily(familyName), budget, getBug(name));
     t.equal(
       result.found?.rule,
       rule,
-      `${name} in ${where}: after ${result.states} states, ${Math.round(result.cpuMs)} ms of CPU`,
+      `${name} in ${familyName}: after ${result.states} states, ${Math.round(result.cpuMs)} ms of CPU`,
     );
   }
-  const { found } = run(family('reads'), { elections: 1, reads: 1 }, bug('reads-alone')).result;
+
+  const { found } = run(
+    getFamily('reads'),
+    { elections: 1, reads: 1 },
+    getBug('reads-alone'),
+  ).result;
   t.match(
     found === null ? '' : story(found),
     /BROKEN {2}no read older.*\n[\s\S]*server 2 starts an election[\s\S]*server 1 is asked for a read\n {6}here:/,
@@ -76,7 +90,7 @@ t.test('a planted bug is found and reported with the violated rule and a trace',
 });
 
 t.test('a bug planted inside the core is found and named', async (t) => {
-  const planted: readonly [string, string, Partial<Budget>, string][] = [
+  const planted: readonly PlantedBug[] = [
     ['no-consistency-check', 'figure-8', { elections: 2 }, 'log matching'],
     ['commits-old-terms', 'figure-8', { elections: 2, silences: 1 }, 'leader completeness'],
     ['leader-cuts', 'replication', { proposals: 2 }, 'leader append-only'],
@@ -137,23 +151,25 @@ t.test('a bug planted inside the core is found and named', async (t) => {
     ],
     ['no-joint', 'change-reads', { elections: 1 }, 'leader completeness'],
   ];
+
   t.same(
     [...new Set(planted.map(([name]) => name))].sort(),
     Object.keys(INSIDE).sort(),
     'every planted bug is covered',
   );
-  for (const [name, where, budget, rule] of planted) {
-    const { result } = run(family(where), budget, await plant(name, INSIDE[name] ?? []));
+
+  for (const [name, familyName, budget, rule] of planted) {
+    const { result } = run(getFamily(familyName), budget, await plant(name, INSIDE[name] ?? []));
     t.equal(
       result.found?.rule,
       rule,
-      `${name} in ${where}: after ${result.states} states, ${Math.round(result.cpuMs)} ms of CPU`,
+      `${name} in ${familyName}: after ${result.states} states, ${Math.round(result.cpuMs)} ms of CPU`,
     );
   }
 });
 
 t.test('the exploration stops at the state limit and reports the unexplored states', (t) => {
-  const { model, first } = begin(family('election'), { elections: 2 });
+  const { model, first } = begin(getFamily('election'), { elections: 2 });
   const result = explore(model, first, 1000);
   t.ok(
     result.states >= 1000 && result.states < 1100 && result.left > 0,
@@ -163,8 +179,8 @@ t.test('the exploration stops at the state limit and reports the unexplored stat
 });
 
 t.test('the incrementally updated hash equals the hash of the whole world', (t) => {
-  for (const one of FAMILIES) {
-    const { model, first } = begin(one, one.short);
+  for (const family of FAMILIES) {
+    const { model, first } = begin(family, family.short);
     let row = first;
     let wrong = 0;
     for (let step = 0; step < 400; step += 1) {
@@ -174,19 +190,22 @@ t.test('the incrementally updated hash equals the hash of the whole world', (t) 
       for (let at = 0; at < ways && reached === null; at += 1) {
         if (model.take((at + step * 7) % ways)) reached = model.next.slice(0, model.nextLength);
       }
+
+      // `a` and `b` are the two halves of the hash. Opening a row computes them from scratch.
       const { a, b } = model;
       row = reached ?? first;
       model.open(row, 0, row.length);
       if (reached !== null && (model.a !== a || model.b !== b)) wrong += 1;
     }
-    t.equal(wrong, 0, one.name);
+    t.equal(wrong, 0, family.name);
   }
   t.end();
 });
 
 t.test('worlds are merged if and only if they differ only in server ids', (t) => {
-  const whole = run({ ...family('election'), symmetric: false }, { elections: 1, crashes: 1 });
-  const folded = run(family('election'), { elections: 1, crashes: 1 });
+  const whole = run({ ...getFamily('election'), symmetric: false }, { elections: 1, crashes: 1 });
+  const folded = run(getFamily('election'), { elections: 1, crashes: 1 });
+
   t.equal(whole.result.depth, folded.result.depth);
   t.same([...whole.marks].sort(), [...folded.marks].sort());
   const ratio = whole.result.states / folded.result.states;

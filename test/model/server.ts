@@ -30,10 +30,12 @@ export const OPTIONS: RaftOptions = { ...DEFAULT_OPTIONS, electionTicks: 512, he
  * command without data, 64 and up a configuration.
  */
 export const getKey = (entry: Entry): number => entry.term * 256 + getContentCode(entry);
+
 function getContentCode({ kind, data }: Entry): number {
   if (kind === 'command') return data[0] as number;
   return kind === 'configuration' ? 64 + configurationNumber(data) : 0;
 }
+
 export const getTerm = (key: number): number => Math.floor(key / 256);
 export const showKey = (key: number): string => {
   const what = key % 256;
@@ -55,9 +57,11 @@ function configurationNumber(data: Uint8Array): number {
   configurationNumbers.set(name, number);
   return number;
 }
+
 /** Returns null if the key is not a configuration entry. */
 export const getConfiguration = (key: number): Configuration | null =>
   key % 256 < 64 ? null : (CONFIGURATIONS[(key % 256) - 64] as Configuration);
+
 /** The newest configuration in a log; `bootstrap` where it holds none. */
 export function newestConfiguration(
   keys: readonly number[],
@@ -69,6 +73,7 @@ export function newestConfiguration(
   }
   return bootstrap;
 }
+
 export const showConfiguration = ({ voters, outgoing, learners }: Configuration): string => {
   const others = learners.length === 0 ? '' : ` learns ${learners.join('')}`;
   return `{${outgoing === null ? '' : `${outgoing.join('')}>`}${voters.join('')}${others}}`;
@@ -160,10 +165,12 @@ export function applyWrite(disk: Disk, { order, state }: PendingWrite): Disk {
     keys = agrees ? keys : state;
     base = order.snapshot;
   }
+
   if (order.truncateFrom !== null) {
     keys = keys.slice(0, order.truncateFrom - 1);
     entries = entries.slice(0, Math.max(0, order.truncateFrom - 1 - base.index));
   }
+
   if (order.entries.length > 0) {
     if ((order.entries[0] as Entry).index !== keys.length + 1)
       throw new Error(

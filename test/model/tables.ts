@@ -68,6 +68,7 @@ export class PairMap {
     this.#put(first, second, value + 1);
     this.size += 1;
     if (this.size * 2 <= this.#mask) return;
+
     const old = this.#words;
     this.#mask = this.#mask * 2 + 1;
     this.#words = new Int32Array(3 * (this.#mask + 1));
@@ -112,6 +113,7 @@ export class Seen {
       if (one === 0 && other === 0) break;
       at = (at + 1) & mask;
     }
+
     words[2 * at] = first;
     words[2 * at + 1] = b;
     this.count += 1;
@@ -160,6 +162,7 @@ export class Frontier {
       this.#chunks.push(this.#free.pop() ?? new Int32Array(CHUNK));
       this.#used = 0;
     }
+
     const chunk = this.#chunks[this.#chunks.length - 1] as Int32Array;
     chunk[this.#used] = length;
     let to = this.#used + 1;
@@ -182,6 +185,7 @@ export class Frontier {
       chunk = this.#chunks[this.#chunkAt] as Int32Array;
       length = chunk[0] as number;
     }
+
     this.#place.chunk = chunk;
     this.#place.at = this.#from + 1;
     this.#from += 1 + length;

@@ -13,6 +13,7 @@ export function story(found: Found): string {
   const first = found.path[0]?.world;
   if (first !== undefined)
     for (const server of first.servers) lines.push(`        ${serverLine(server)}`);
+
   found.path.forEach(({ action, world }, at) => {
     lines.push(`${String(at + 1).padStart(4)}  ${actionLine(action, world)}`);
     const after = found.path[at + 1]?.world.servers[action.server - 1];

@@ -92,6 +92,7 @@ const columns = <Name extends string>(...names: Name[]): Record<Name, Column> =>
  */
 export class TransitionCache {
   readonly shell: Shell;
+  /** The notable events that have occurred, which show that an exploration reaches what it should. */
   readonly marks = new Set<string>();
   readonly permutations: readonly Uint8Array[];
   readonly promptDisk: boolean;
@@ -177,12 +178,14 @@ export class TransitionCache {
     let { disk } = server;
     for (const order of server.orders.slice(0, kept))
       disk = this.shell.write(disk, order, server.id);
+
     const lost = server.orders.slice(kept);
     if (lost.some(({ order }) => order.hardState !== null && order.hardState.vote !== 0))
       this.marks.add('a crash lost a vote that was not synced');
     if (lost.some(({ order }) => order.entries.length > 0))
       this.marks.add('a crash lost an entry that was not synced');
     if (kept > 0) this.marks.add('a crash kept an unacknowledged write');
+
     return this.#finish(
       number,
       CRASH_CODE + kept,
@@ -241,6 +244,7 @@ export class TransitionCache {
       },
       this.#options,
     );
+
     const draft = new Draft(this, null, this.#effects);
     draft.core = core;
     draft.disk = disk;
@@ -266,6 +270,7 @@ export class TransitionCache {
       draft.fault ??
       localFault(crashed ? null : from, after, this.#options.applyBeforeDurable);
     if (fault === null) this.#note(crashed ? null : from, after);
+
     const { server } = this;
     const changed = (column: Column): boolean => column.words[number] !== column.words[to];
     let flags = 0;
@@ -279,6 +284,7 @@ export class TransitionCache {
     if (fault !== null) flags |= FAULT;
     if (draft.grants.length > 0) flags |= GRANTS;
     if (after.core.status().removedAt > from.core.status().removedAt) flags |= REMOVED;
+
     if (
       draft.grants.some(({ granted }) => granted) &&
       from.leads &&
@@ -286,6 +292,7 @@ export class TransitionCache {
     ) {
       this.marks.add('a read was granted in a joint configuration');
     }
+
     const { transition } = this;
     const created = transition.to.push(to);
     transition.flags.push(flags);
@@ -298,10 +305,12 @@ export class TransitionCache {
     return created;
   }
 
+  /** Adds the marks for this transition. `from` is null after a crash. */
   #note(from: Server | null, to: Server): void {
     if (to.role === 'candidate' && to.orders.length > 0)
       this.marks.add('a candidate waits for its own vote to be durable');
     if (from === null) return;
+
     const status = to.core.status();
     if (to.leads && !from.leads) this.marks.add('a leader was elected');
     if (to.leads && !from.leads && status.configuration.outgoing !== null)
@@ -309,11 +318,13 @@ export class TransitionCache {
     if (from.leads && !to.leads) this.marks.add('a leader stepped down');
     if (from.leads && !to.leads && !status.configuration.voters.includes(to.id as ServerId))
       this.marks.add('a leader that leaves handed over');
+
     if (status.removedAt > 0 && from.core.status().removedAt === 0) {
       this.marks.add('a removed server learned that it is out');
       if (members(status.configuration).includes(to.id))
         this.marks.add('a removed server was told so by another member');
     }
+
     if (to.leads && to.commit > from.commit && getTerm(to.log[from.commit] as number) < to.term)
       this.marks.add('an entry of an older term was committed by a newer one');
     if (
@@ -321,6 +332,7 @@ export class TransitionCache {
       (to.disk.hardState.repair ?? null) === null
     )
       this.marks.add('a damaged disk was repaired');
+
     let same = 0;
     while (same < to.log.length && same < from.log.length && from.log[same] === to.log[same])
       same += 1;
@@ -328,6 +340,7 @@ export class TransitionCache {
       this.marks.add('a log was truncated and rewritten');
     if (from.log.slice(same).some((key) => getConfiguration(key) !== null))
       this.marks.add('a configuration was truncated from a log');
+
     const before = from.core.status().configuration;
     if (status.configuration === before) return;
     const { voters, outgoing } = status.configuration;
@@ -368,6 +381,7 @@ export class TransitionCache {
       list(hasher, draft.machine);
       hasher.put(draft.lapsed ? 1 : 0);
     });
+
     const name = `${hashes[0]}:${hashes[1]}`;
     const known = this.#serverNumbers.get(name);
     if (known !== undefined) {
@@ -377,6 +391,7 @@ export class TransitionCache {
         draft.fault ??= `equal encodings mean equal states: server ${status.id} is both ${one} and ${other}`;
       return known;
     }
+
     const created: Server = {
       number: this.servers.length,
       id: status.id,
@@ -398,6 +413,7 @@ export class TransitionCache {
       throw new Error('model: too many orders in flight to encode in a transition');
     this.servers.push(created);
     this.#serverNumbers.set(name, created.number);
+
     const { server } = this;
     server.term.push(created.term);
     server.role.push(ROLES.indexOf(created.role));
@@ -431,12 +447,15 @@ export class TransitionCache {
       hasher.message(numbers);
       list(hasher, state ?? []);
     });
+
     const name = `${hashes[0]}:${hashes[1]}`;
     const known = this.#parcelNumbers.get(name);
     if (known !== undefined) return this.parcels[known] as Packet;
+
     const created: Packet = { number: this.parcels.length, kind, message, state, ok };
     this.parcels.push(created);
     this.#parcelNumbers.set(name, created.number);
+
     const { parcel: packet } = this;
     packet.kind.push(KINDS.indexOf(kind));
     packet.type.push(MESSAGE_TYPES.indexOf(message.type));
@@ -465,6 +484,7 @@ function mix(word: number): number {
   mixed = Math.imul(mixed ^ (mixed >>> 12), 0x297a2d39);
   return mixed ^ (mixed >>> 15);
 }
+
 /** The core's status, without the details that a model omits (see canonical.ts). */
 function summarizeStatus({
   id,
@@ -495,10 +515,12 @@ function summarizeStatus({
     halted,
   });
 }
+
 function list(hasher: Hasher, values: readonly number[]): void {
   hasher.put(values.length);
   for (const value of values) hasher.put(value);
 }
+
 function hardState(hasher: Hasher, value: HardState | null): void {
   hasher.put(value === null ? -1 : value.term);
   hasher.id(value === null ? 0 : value.vote);
@@ -506,6 +528,7 @@ function hardState(hasher: Hasher, value: HardState | null): void {
   hasher.put(value?.repair?.index ?? -1);
   hasher.put(value?.repair?.term ?? -1);
 }
+
 function disk(hasher: Hasher, value: Disk): void {
   hardState(hasher, value.hardState);
   hasher.put(value.base.index);

@@ -102,6 +102,7 @@ export class Model {
   readonly #wire = new Int32Array(MAX_IN_FLIGHT);
   #wireCount = 0;
   readonly #sums: Int32Array;
+  // The possible actions, in parallel arrays: the kind, the argument and the server's index of each.
   #waysCount = 0;
   readonly #ways = new Int32Array(4096);
   readonly #arguments = new Int32Array(4096);
@@ -193,6 +194,7 @@ export class Model {
       this.#servers[one] = number;
       add(sums, cache.server.hash.words, number * words);
     }
+
     this.#ledger = row[at + this.#count] as number;
     this.#wireCount = length - this.#count - 1;
     for (let one = 0; one < this.#wireCount; one += 1) {
@@ -200,6 +202,7 @@ export class Model {
       this.#wire[one] = number;
       add(sums, cache.parcel.hash.words, number * words);
     }
+
     const hash = this.#hash;
     hash.set(sums);
     add(hash, this.ledgers.hash.words, this.#ledger * words);
@@ -213,11 +216,13 @@ export class Model {
     this.#waysCount = 0;
     const left = this.ledgers.left.words;
     const base = this.#ledger * CHOICES.length;
+
     for (let at = 0; at < this.#count; at += 1) {
       const orders = column.orders.words[servers[at] as number] as number;
       if (orders > 0) this.#way(PERSIST, at, orders);
       if (orders > 1) this.#way(PERSIST, at, 1);
     }
+
     const duplicates = (left[base + DUPLICATES] as number) > 0;
     let before = -1;
     for (let at = 0; at < this.#wireCount; at += 1) {
@@ -230,6 +235,7 @@ export class Model {
       if (duplicates && kind === 0) this.#way(DELIVER_KEEP, to, at);
       if (kind === 1) this.#way(BREAK, (packet.from.words[number] as number) - 1, at);
     }
+
     for (let at = 0; at < this.#count; at += 1) {
       const number = servers[at] as number;
       const leads = column.role.words[number] === LEADER;
@@ -303,6 +309,7 @@ export class Model {
     const at = this.#ats[ordinal] as number;
     const argument = this.#arguments[ordinal] as number;
     const from = this.#servers[at] as number;
+
     const transition = this.#transition(way, from, argument);
     const flags = cache.transition.flags.words[transition] as number;
     const to = cache.transition.to.words[transition] as number;
@@ -329,6 +336,7 @@ export class Model {
       if (way === CHOOSE + READS) ledger = ledgers.ask(ledger, at + 1);
       if (way === CHOOSE + TICKS) ledger = ledgers.tick(ledger, at + 1);
     }
+
     if ((flags & GRANTS) !== 0) {
       ledger = ledgers.settle(
         ledger,
@@ -337,6 +345,7 @@ export class Model {
         cache.server.role.words[from] === LEADER,
       );
     }
+
     this.#servers[at] = to;
     try {
       if ((flags & (LOG | COMMIT | MACHINE | DISK | LEADS | REMOVED)) !== 0)
@@ -363,6 +372,7 @@ export class Model {
       else if (way === CHOOSE + READS)
         code += Math.min((this.ledgers.readCount.words[this.#ledger] as number) + 1, 15);
     }
+
     const known = cache.known(from, code);
     if (known >= 0) return known;
     if (way === CHOOSE + DAMAGES) return cache.damage(from, code, argument);
@@ -431,9 +441,11 @@ export class Model {
     const { server: column } = cache;
     const servers = this.#servers;
     let ledger = old;
+
     const term = column.term.words[to] as number;
     if ((flags & TOOK_LEAD) !== 0) ledger = ledgers.lead(ledger, at + 1, term);
     if (!this.#twoLeadersSeen && (flags & LEADS) !== 0) this.#noteLeaders(at, term);
+
     if ((flags & LOG) !== 0) {
       const log = column.log.words[to] as number;
       for (let other = 0; other < this.#count; other += 1) {
@@ -444,6 +456,7 @@ export class Model {
           throw this.#mismatch(at, other);
       }
     }
+
     let commitAdvanced = false;
     if ((flags & COMMIT) !== 0) {
       const prefix = column.prefix.words[to] as number;
@@ -456,11 +469,13 @@ export class Model {
       } else if (!ledgers.begins(prefix, committed))
         throw this.#contradiction('state machine safety', ledger, to);
     }
+
     const committed = ledgers.committed.words[ledger] as number;
     if ((flags & MACHINE) !== 0 && !ledgers.begins(column.machine.words[to] as number, committed)) {
       const { machine } = cache.servers[to] as Server;
       throw this.#contradiction('state machine safety', ledger, to, machine);
     }
+
     if ((flags & REMOVED) !== 0) this.#removed(ledger, to);
     if (commitAdvanced || (flags & DISK) !== 0) this.#quorum(ledger);
     if (commitAdvanced || (flags & TOOK_LEAD) !== 0) {
@@ -522,6 +537,7 @@ export class Model {
       this.#disks[at] = repairing.words[number] === 1 ? -1 : (disk.words[number] as number);
     }
     if (this.ledgers.onQuorum(ledger, this.#disks)) return;
+
     const { committed } = this.ledgers.at(ledger);
     const on = this.#disks.map(
       (disk, at) =>
@@ -568,6 +584,7 @@ export class Model {
       add(hash, ofServers, to * words);
     }
     add(hash, ledgers.hash.words, ledger * words);
+
     const wireFrom = this.#count + 1;
     for (let at = 0; at < this.#count; at += 1) next[at] = this.#servers[at] as number;
     next[this.#count] = ledger;
@@ -585,6 +602,7 @@ export class Model {
         length += 1;
       }
     }
+
     const sentAt = cache.transition.sentAt.words[transition] as number;
     const sentEnd = sentAt + (cache.transition.sentCount.words[transition] as number);
     for (let at = sentAt; at < sentEnd; at += 1) {
@@ -599,6 +617,7 @@ export class Model {
       next[hole] = number;
       length += 1;
     }
+
     if (length > next.length - 8) throw new Error('model: too many parcels in transit');
     this.nextLength = length;
     this.#least();
@@ -637,6 +656,7 @@ export class Model {
           PRE_CANDIDATE
       );
     }
+
     const server = this.#servers[(packet.to.words[number] as number) - 1] as number;
     const role = column.role.words[server] as number;
     const mayWin = role === CANDIDATE || role === PRE_CANDIDATE;
@@ -663,6 +683,7 @@ function add(sums: Int32Array, words: Int32Array, from: number): void {
   for (let at = 0; at < sums.length; at += 1)
     sums[at] = ((sums[at] as number) + (words[from + at] as number)) | 0;
 }
+
 function subtract(sums: Int32Array, words: Int32Array, from: number): void {
   for (let at = 0; at < sums.length; at += 1)
     sums[at] = ((sums[at] as number) - (words[from + at] as number)) | 0;

@@ -48,9 +48,11 @@ add('Cluster', [
     'group by ($2) ($1)',
   ),
 ]);
+
 // The other recording rules are tested through their alerts.
 for (const name of findAll(rules, /- record: (\S+)/g))
   if (rules.split(name).length === 2) add(name, [name]);
+
 const docs = join(packageRoot(), 'docs');
 for (const path of readdirSync(docs, { recursive: true, encoding: 'utf8' }))
   if (path.endsWith('.md'))

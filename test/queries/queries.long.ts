@@ -1,4 +1,8 @@
-/** Every published alert and query, on the metrics that the product gives in its situation. */
+/**
+ * Tests every published Prometheus alert and query. Each test puts a cluster into a situation, and
+ * records its metrics. `cluster.run` takes minutes. `recording.fires` lists all alerts that must be
+ * firing at that moment, and `recording.shows` gives the value or range that a query must return.
+ */
 import { execFileSync } from 'node:child_process';
 import { rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
@@ -23,7 +27,8 @@ import { JOB, ScrapedCluster } from './scraped-cluster.js';
 t.setTimeout(0);
 
 const THREE = { managers: 3 };
-const WORKERS = 'guides/queues.md';
+/** The query for the number of workers that a queue needs. It is named after its page. */
+const AUTOSCALING_QUERY = 'guides/queues.md';
 /** Many stories submit tasks without starting a worker, so the general rule reports `noNodeReady`. */
 const NO_WORKER = 'Problem';
 const about = (value: number) => [0.9 * value, 1.1 * value] as const;
@@ -32,7 +37,7 @@ const about = (value: number) => [0.9 * value, 1.1 * value] as const;
 function situation(
   name: string,
   options: VirtualClusterOptions,
-  story: (cluster: ScrapedCluster, seen: Recording, follower: VirtualManager) => Promise<void>,
+  story: (cluster: ScrapedCluster, recording: Recording, follower: VirtualManager) => Promise<void>,
 ): void {
   t.test(name, async (t) => {
     const cluster = await ScrapedCluster.start(options);
@@ -53,37 +58,48 @@ t.test('a tile shows the present, and is not green without data', async (t) => {
   }
 });
 
-situation('the managers go down one by one', THREE, async (cluster, seen, follower) => {
+situation('the managers go down one by one', THREE, async (cluster, recording, follower) => {
   const { sim } = cluster;
   await cluster.submit(4);
   await cluster.run(1);
-  seen.shows({
+  recording.shows({
     Leader: 1,
     'Managers up': 3,
     'Who leads': 1,
     'Tasks pending': 4,
     'Leadership moved': null,
   });
+
   sim.crash(sim.leader);
   await cluster.run(0.5);
-  seen.shows({ 'Leadership moved': [1, 2], 'Who leads': 1 });
+  recording.shows({ 'Leadership moved': [1, 2], 'Who leads': 1 });
+
   await cluster.run(4);
-  seen.fires('ManagerDown', NO_WORKER);
+  recording.fires('ManagerDown', NO_WORKER);
+
   for (const manager of sim.managers) if (manager.up && manager !== follower) sim.crash(manager);
   await cluster.run(2);
-  seen.fires('ManagerDown', 'NoLeader', NO_WORKER);
-  seen.shows({ Leader: 0, 'Managers up': 1 });
+  recording.fires('ManagerDown', 'NoLeader', NO_WORKER);
+  recording.shows({ Leader: 0, 'Managers up': 1 });
+
   sim.crash(follower);
   await cluster.run(0.5);
-  seen.fires('ManagerDown', 'NoLeader', NO_WORKER);
-  seen.shows({ Leader: 0, 'Managers up': 0, 'Nodes lost': null, 'Longest wait': null, Cluster: 1 });
+  recording.fires('ManagerDown', 'NoLeader', NO_WORKER);
+  recording.shows({
+    Leader: 0,
+    'Managers up': 0,
+    'Nodes lost': null,
+    'Longest wait': null,
+    Cluster: 1,
+  });
+
   // A Prometheus that restarts now finds no targets.
-  for (let count = 0; count < 6; count++) seen.add([]);
-  seen.fires('TargetsMissing');
-  seen.shows({ Leader: 0, 'Managers up': 0 });
+  for (let count = 0; count < 6; count++) recording.add([]);
+  recording.fires('TargetsMissing');
+  recording.shows({ Leader: 0, 'Managers up': 0 });
 });
 
-situation('a rolling restart', THREE, async (cluster, seen) => {
+situation('a rolling restart', THREE, async (cluster, recording) => {
   for (const manager of cluster.sim.managers) {
     cluster.sim.crash(manager);
     await cluster.run(1.5);
@@ -91,62 +107,66 @@ situation('a rolling restart', THREE, async (cluster, seen) => {
     await cluster.run(0.5);
   }
   await cluster.run(5);
-  seen.neverFired();
+  recording.neverFired();
 });
 
 situation(
   'a follower is cut off, and keeps an old backlog',
   THREE,
-  async (cluster, seen, follower) => {
+  async (cluster, recording, follower) => {
     await cluster.submit(5);
     await cluster.run(0.5);
+
     isolate(cluster, follower);
     await cluster.join('w1', 'a');
     await cluster.run(16, () => cluster.send('submitTask', JOB, follower));
-    seen.fires('ManagerLagging', 'HighErrorRate');
-    seen.shows({
+    recording.fires('ManagerLagging', 'HighErrorRate');
+    recording.shows({
       'Tasks pending': 0,
       'Longest wait': 0,
       'Replication lag': about(960),
       'Errors per second': about(1),
     });
+
     cluster.sim.network.heal();
     await cluster.run(6);
-    seen.fires();
+    recording.fires();
   },
 );
 
-situation('leaders keep losing their network', THREE, async (cluster, seen) => {
+situation('leaders keep losing their network', THREE, async (cluster, recording) => {
   for (let count = 0; count < 8; count++) {
     isolate(cluster, cluster.sim.leader);
     await cluster.run(0.5);
     cluster.sim.network.heal();
     await cluster.run(0.5);
   }
-  seen.fires('FrequentLeaderChanges');
-  seen.shows({ 'operations/runbook.md': about(8), 'operations/runbook.md #2': about(8) });
+  recording.fires('FrequentLeaderChanges');
+  recording.shows({ 'operations/runbook.md': about(8), 'operations/runbook.md #2': about(8) });
 });
 
-situation('a damaged manager reaches no peer', THREE, async (cluster, seen, follower) => {
+situation('a damaged manager reaches no peer', THREE, async (cluster, recording, follower) => {
   const copy = follower.disk.copy();
   for (let count = 0; count < 200; count++) await cluster.submit(1, { delay: '1d' });
+
   cluster.sim.crash(follower);
   follower.disk.restore(copy, 'database');
   isolate(cluster, follower);
   await cluster.restart(follower);
   await cluster.submit(1, { delay: '1d' });
   await cluster.run(11);
-  seen.fires('ManagerRepairing', 'ManagerLagging', NO_WORKER);
+  recording.fires('ManagerRepairing', 'ManagerLagging', NO_WORKER);
+
   cluster.sim.network.heal();
   await cluster.run(1);
-  seen.fires(NO_WORKER);
+  recording.fires(NO_WORKER);
 });
 
 for (const [wrong, alert] of [
   [1, 'StateDiverged'],
   [2, 'StateMismatch'],
 ] as const)
-  situation(`the state is wrong on ${wrong} of three`, THREE, async (cluster, seen) => {
+  situation(`the state is wrong on ${wrong} of three`, THREE, async (cluster, recording) => {
     for (const { id, replica } of cluster.sim.followers.slice(0, wrong)) {
       const { recorder } = replica.state;
       const recordTask = recorder.recordTask.bind(recorder);
@@ -155,45 +175,48 @@ for (const [wrong, alert] of [
         recordTask(task, before);
       };
     }
+
     await cluster.submit(1);
     await cluster.call('startVerification');
     await cluster.run(3);
-    seen.fires(alert, NO_WORKER);
+    recording.fires(alert, NO_WORKER);
   });
 
-situation('one clock is wrong, then no two agree', THREE, async (cluster, seen, follower) => {
+situation('one clock is wrong, then no two agree', THREE, async (cluster, recording, follower) => {
   follower.process.jumpWall(60_000);
   await cluster.run(6);
-  seen.fires('ClockSkew');
-  seen.shows({ 'Clock offset': about(60) });
+  recording.fires('ClockSkew');
+  recording.shows({ 'Clock offset': about(60) });
+
   const { process } = cluster.sim.leader;
   process.jumpWall(-60_000);
   await cluster.run(6);
-  seen.fires('ClockSkew');
+  recording.fires('ClockSkew');
+
   process.jumpWall(60_000);
   follower.process.jumpWall(-60_000);
   await cluster.run(1);
-  seen.fires();
+  recording.fires();
 });
 
-situation('the state and the disk fill up', {}, async (cluster, seen) => {
+situation('the state and the disk fill up', {}, async (cluster, recording) => {
   await cluster.call('updateSettings', { body: { maxStateBytes: 1 << 20 } });
   for (let count = 0; count < 3; count++) await cluster.submit(700);
   cluster.sim.leader.freeBytes = 5e9;
   await cluster.run(6);
-  seen.fires('StateNearlyFull', 'DiskFull', NO_WORKER);
-  seen.shows({ 'Free disk': 5e9 });
+  recording.fires('StateNearlyFull', 'DiskFull', NO_WORKER);
+  recording.shows({ 'Free disk': 5e9 });
 });
 
 situation(
   'a slow disk under load',
   { writeMs: () => 700, limits: { maxPendingCommands: 2 } },
-  async (cluster, seen) => {
+  async (cluster, recording) => {
     await cluster.run(12, () => {
       for (let count = 0; count < 5; count++) cluster.send('submitTask', JOB);
     });
-    seen.fires('DiskSlow', 'HighSubmitLatency', 'Overloaded', NO_WORKER);
-    seen.shows({
+    recording.fires('DiskSlow', 'HighSubmitLatency', 'Overloaded', NO_WORKER);
+    recording.shows({
       'Synced writes, p99': [0.7, 1],
       'Request duration, p99': [0.7, 2],
       'Errors per second #2': [2, 5],
@@ -201,15 +224,17 @@ situation(
   },
 );
 
-situation('a manager is short of CPU', {}, async (cluster, seen) => {
+situation('a manager is short of CPU', {}, async (cluster, recording) => {
   const { process, replica } = cluster.sim.leader;
   process.throttle(100, 900);
   await cluster.run(11);
-  seen.fires('EventLoopSlow');
-  seen.shows({ 'Event loop delay': [0.2, 1] });
+  recording.fires('EventLoopSlow');
+  recording.shows({ 'Event loop delay': [0.2, 1] });
+
   process.throttle(0, 0);
   await cluster.run(1);
-  seen.fires();
+  recording.fires();
+
   let second = 0;
   await cluster.run(6.5, async () => {
     if (second++ % 10 > 0) return;
@@ -220,11 +245,11 @@ situation('a manager is short of CPU', {}, async (cluster, seen) => {
     await cluster.sim.elapse(3000);
     process.resume();
   });
-  seen.fires('Overloaded');
-  seen.shows({ 'Errors per second #3': about(0.1) });
+  recording.fires('Overloaded');
+  recording.shows({ 'Errors per second #3': about(0.1) });
 });
 
-situation('tasks succeed, then fail', THREE, async (cluster, seen) => {
+situation('tasks succeed, then fail', THREE, async (cluster, recording) => {
   await cluster.join('w1', 'a');
   const work =
     (...failing: string[]) =>
@@ -232,9 +257,10 @@ situation('tasks succeed, then fail', THREE, async (cluster, seen) => {
       await cluster.finish(...failing);
       cluster.send('submitTask', { ...JOB, maxAttempts: 1 });
     };
+
   await cluster.run(6, work());
-  seen.neverFired();
-  seen.shows({
+  recording.neverFired();
+  recording.shows({
     'Finished tasks per second': about(1),
     'operations/metrics.md': about(1),
     'Requests per second by route': about(1),
@@ -244,28 +270,34 @@ situation('tasks succeed, then fail', THREE, async (cluster, seen) => {
     'cluster:quorate_task_wait_duration_seconds:p95_10m': [0.0001, 0.1],
     'cluster:quorate_task_run_duration_seconds:p95_10m': [0.9, 5],
   });
+
   await cluster.run(7, work('w1'));
-  seen.fires('HighTaskFailureRate', 'QueueFailing');
-  seen.shows({ 'Failures per second by handler': about(1) });
+  recording.fires('HighTaskFailureRate', 'QueueFailing');
+  recording.shows({ 'Failures per second by handler': about(1) });
 });
 
-situation('every attempt fails, but no task has failed for good', THREE, async (cluster, seen) => {
-  await cluster.join('w1', 'a');
-  await cluster.submit(30, { maxAttempts: 100, backoff: { delay: '10s', maxDelay: '30s' } });
-  await cluster.run(3, () => cluster.finish('w1'));
-  seen.fires('QueueFailing');
-  await cluster.run(1.5, () => cluster.finish());
-  seen.fires();
-});
+situation(
+  'every attempt fails, but no task has failed for good',
+  THREE,
+  async (cluster, recording) => {
+    await cluster.join('w1', 'a');
+    await cluster.submit(30, { maxAttempts: 100, backoff: { delay: '10s', maxDelay: '30s' } });
+    await cluster.run(3, () => cluster.finish('w1'));
+    recording.fires('QueueFailing');
 
-situation('a backlog waits for slots', THREE, async (cluster, seen) => {
+    await cluster.run(1.5, () => cluster.finish());
+    recording.fires();
+  },
+);
+
+situation('a backlog waits for slots', THREE, async (cluster, recording) => {
   await cluster.join('w1', 'a');
   await cluster.submit(400, { queue: 'sendEmail' });
   await cluster.submit(50, { queue: 'sendEmail', delay: '1d' });
   await cluster.run(16);
-  seen.fires('HighQueueLatency');
-  seen.shows({
-    [WORKERS]: 40,
+  recording.fires('HighQueueLatency');
+  recording.shows({
+    [AUTOSCALING_QUERY]: 40,
     'Nodes ready': 1,
     'Tasks pending': 440,
     'Unfinished tasks': 450,
@@ -275,10 +307,11 @@ situation('a backlog waits for slots', THREE, async (cluster, seen) => {
     'Longest wait': about(960),
     'Longest wait by queue': about(960),
   });
+
   await cluster.call('pause', { body: {} });
   await cluster.run(1.5);
-  seen.fires();
-  seen.shows({ [WORKERS]: 1 });
+  recording.fires();
+  recording.shows({ [AUTOSCALING_QUERY]: 1 });
 });
 
 for (const [settings, workers] of [
@@ -289,28 +322,32 @@ for (const [settings, workers] of [
   [{ perGroup: { concurrency: 2 } }, 4],
   [{ perGroup: { rateLimit: { max: 1, per: '1h' } } }, 1],
 ] as const)
-  situation(`autoscaling under ${JSON.stringify(settings)}`, THREE, async (cluster, seen) => {
+  situation(`autoscaling under ${JSON.stringify(settings)}`, THREE, async (cluster, recording) => {
     await cluster.call('upsertQueue', { params: { id: 'sendEmail' }, body: settings });
     await cluster.run(0.5);
-    seen.shows({ [WORKERS]: 0 });
+    recording.shows({ [AUTOSCALING_QUERY]: 0 });
+
     await cluster.join('w1', 'a');
     for (let group = 0; group < 20; group++)
       await cluster.submit(20, { queue: 'sendEmail', group: `g${group}` });
     // Under a rate limit the tasks are short, so that none may run at the time of a scrape.
     const isShort = JSON.stringify(settings).includes('rateLimit');
     await cluster.run(1.5, () => isShort && cluster.finish());
-    seen.shows({ [WORKERS]: workers });
+    recording.shows({ [AUTOSCALING_QUERY]: workers });
+
     cluster.kill('w1');
     await cluster.run(2);
-    seen.shows({ [WORKERS]: workers });
+    recording.shows({ [AUTOSCALING_QUERY]: workers });
+
     for (const manager of cluster.sim.followers) cluster.sim.crash(manager);
     await cluster.run(0.5);
-    seen.shows({ [WORKERS]: workers });
+    recording.shows({ [AUTOSCALING_QUERY]: workers });
+
     await cluster.run(1.5);
-    seen.shows({ [WORKERS]: null });
+    recording.shows({ [AUTOSCALING_QUERY]: null });
   });
 
-situation('autoscaling with short tasks that no scrape sees', THREE, async (cluster, seen) => {
+situation('autoscaling with short tasks that no scrape sees', THREE, async (cluster, recording) => {
   await cluster.call('upsertQueue', { params: { id: 'sendEmail' }, body: { weight: 2 } });
   await cluster.join('w1', 'a');
   let second = 0;
@@ -320,43 +357,51 @@ situation('autoscaling with short tasks that no scrape sees', THREE, async (clus
     await cluster.elapse(1);
     await cluster.finish();
   });
-  seen.shows({ [WORKERS]: 1 });
+  recording.shows({ [AUTOSCALING_QUERY]: 1 });
+
   await cluster.run(6);
-  seen.shows({ [WORKERS]: 0 });
+  recording.shows({ [AUTOSCALING_QUERY]: 0 });
 });
 
-situation('one node is drained and switched off, and another dies', {}, async (cluster, seen) => {
-  for (const id of ['w1', 'w2']) await cluster.join(id, 'a');
-  await cluster.call('drainNode', { params: { id: 'w1' }, body: {} });
-  cluster.kill('w1');
-  await cluster.run(3);
-  seen.neverFired();
-  seen.shows({ 'Nodes lost': 0 });
-  cluster.kill('w2');
-  // The manager that has counted the loss restarts before the next scrape.
-  await cluster.elapse(10_000);
-  await cluster.restart(cluster.sim.leader);
-  await cluster.run(2);
-  seen.fires('NodesLost');
-  seen.shows({ 'Nodes lost': 1, 'Nodes ready': 0 });
-  await cluster.join('w2', 'a');
-  await cluster.run(0.5);
-  seen.fires();
-});
+situation(
+  'one node is drained and switched off, and another dies',
+  {},
+  async (cluster, recording) => {
+    for (const id of ['w1', 'w2']) await cluster.join(id, 'a');
+    await cluster.call('drainNode', { params: { id: 'w1' }, body: {} });
+    cluster.kill('w1');
+    await cluster.run(3);
+    recording.neverFired();
+    recording.shows({ 'Nodes lost': 0 });
 
-situation('a node fails what another completes', {}, async (cluster, seen) => {
+    cluster.kill('w2');
+    // The manager that has counted the loss restarts before the next scrape.
+    await cluster.elapse(10_000);
+    await cluster.restart(cluster.sim.leader);
+    await cluster.run(2);
+    recording.fires('NodesLost');
+    recording.shows({ 'Nodes lost': 1, 'Nodes ready': 0 });
+
+    await cluster.join('w2', 'a');
+    await cluster.run(0.5);
+    recording.fires();
+  },
+);
+
+situation('a node fails what another completes', {}, async (cluster, recording) => {
   for (const id of ['w1', 'w2']) await cluster.join(id, 'a');
   await cluster.run(5, async () => {
     await cluster.finish('w1');
     await cluster.submit(2);
   });
-  seen.fires('NodeDegraded');
+  recording.fires('NodeDegraded');
 });
 
-situation('a node fails everything while the other is full', {}, async (cluster, seen) => {
+situation('a node fails everything while the other is full', {}, async (cluster, recording) => {
   await cluster.join('w2', 'a', 1);
   await cluster.submit(1);
   await cluster.run(1);
+
   await cluster.join('w1', 'a');
   await cluster.submit(10);
   await cluster.run(4, async () => {
@@ -364,81 +409,92 @@ situation('a node fails everything while the other is full', {}, async (cluster,
       await cluster.crash(taskId);
   });
   // No attempt succeeds anywhere, so the queue is failing too.
-  seen.fires('NodeFailing', 'QueueFailing');
+  recording.fires('NodeFailing', 'QueueFailing');
 });
 
-situation('a task does not stop', {}, async (cluster, seen) => {
+situation('a task does not stop', {}, async (cluster, recording) => {
   await cluster.join('w1', 'a');
   await cluster.submit(1, { id: 'hangs' });
   await cluster.run(0.5);
+
   cluster.holdsStops = true;
   await cluster.call('cancelTask', { params: { id: 'hangs' }, body: {} });
   for (const worker of cluster.workers.values())
     for (const { taskId, epoch } of worker.attempts.values())
       await cluster.report(worker, [{ ...(running(taskId, epoch) as object), stuck: {} }]);
   await cluster.run(3);
-  seen.fires('TasksStuck');
+  recording.fires('TasksStuck');
+
   await cluster.finish();
   await cluster.run(0.5);
-  seen.fires();
+  recording.fires();
 });
 
-situation('the task of a schedule hangs', {}, async (cluster, seen) => {
+situation('the task of a schedule hangs', {}, async (cluster, recording) => {
   await cluster.join('w1', 'a');
   await cluster.call('upsertSchedule', {
     body: { id: 'report', every: '10s', overlap: 'skip', task: JOB },
   });
   await cluster.run(17);
-  seen.fires('ScheduleFailing');
-  seen.shows({ 'Failing schedules': 1, 'Skipped runs per minute': about(6) });
+  recording.fires('ScheduleFailing');
+  recording.shows({ 'Failing schedules': 1, 'Skipped runs per minute': about(6) });
+
   await cluster.run(1, () => cluster.finish());
-  seen.fires();
+  recording.fires();
 });
 
-situation('workflows run', THREE, async (cluster, seen) => {
+situation('workflows run', THREE, async (cluster, recording) => {
   const submit = () =>
     cluster.call('submitWorkflow', { body: { tasks: [{ id: 'only', ...JOB }] } });
   await submit();
   await cluster.run(0.5);
-  seen.shows({ 'Unfinished workflows': 1 });
+  recording.shows({ 'Unfinished workflows': 1 });
+
   await cluster.join('w1', 'a');
   await cluster.run(3, () => cluster.finish().then(submit));
-  seen.shows({ 'Finished workflows per minute': about(60) });
+  recording.shows({ 'Finished workflows per minute': about(60) });
 });
 
-situation('a service outgrows its node, and then keeps crashing', {}, async (cluster, seen) => {
-  await cluster.join('w1', 'a', 2);
-  await cluster.deploy('web', { replicas: 1 });
-  await cluster.scale('web', 5);
-  await cluster.run(11);
-  seen.fires('ServiceDegraded', 'ServiceBlocked');
-  seen.shows({
-    'Healthy instances': 2,
-    'Missing instances': 3,
-    'Services by latest rollout': 1,
-    'Services by latest rollout #2': 1,
-  });
-  await cluster.scale('web', 1);
-  await cluster.run(1);
-  seen.fires();
-  cluster.brokenNodeId = 'w1';
-  await cluster.finish('w1');
-  await cluster.run(30);
-  seen.fires('ServiceDown', 'ServiceCrashLooping');
-  seen.shows({ 'Instance failures per minute': [0.5, 2] });
-});
+situation(
+  'a service outgrows its node, and then keeps crashing',
+  {},
+  async (cluster, recording) => {
+    await cluster.join('w1', 'a', 2);
+    await cluster.deploy('web', { replicas: 1 });
+    await cluster.scale('web', 5);
+    await cluster.run(11);
+    recording.fires('ServiceDegraded', 'ServiceBlocked');
+    recording.shows({
+      'Healthy instances': 2,
+      'Missing instances': 3,
+      'Services by latest rollout': 1,
+      'Services by latest rollout #2': 1,
+    });
 
-situation('a bad release is rolled back', {}, async (cluster, seen) => {
+    await cluster.scale('web', 1);
+    await cluster.run(1);
+    recording.fires();
+
+    cluster.brokenNodeId = 'w1';
+    await cluster.finish('w1');
+    await cluster.run(30);
+    recording.fires('ServiceDown', 'ServiceCrashLooping');
+    recording.shows({ 'Instance failures per minute': [0.5, 2] });
+  },
+);
+
+situation('a bad release is rolled back', {}, async (cluster, recording) => {
   await cluster.join('w1', 'a');
   await cluster.deploy('web', {});
   await cluster.apply('web', { command: ['crash'] });
   await cluster.run(5);
-  seen.fires('ServiceRolloutFailed');
+  recording.fires('ServiceRolloutFailed');
+
   await cluster.run(60);
-  seen.fires();
+  recording.fires();
 });
 
-situation('the backups of a volume keep failing', {}, async (cluster, seen) => {
+situation('the backups of a volume keep failing', {}, async (cluster, recording) => {
   await cluster.join('w1', 'a');
   const declare = (backup: object | false) =>
     cluster.call('apply', {
@@ -452,56 +508,68 @@ situation('the backups of a volume keep failing', {}, async (cluster, seen) => {
   await cluster.call('setBackupStore', {
     body: { to, credentials, every: '1d', recoveryPublicKey: createRecoveryKey().publicKey },
   });
+
   const failBackups = async (): Promise<void> => {
     for (const { taskId, volumeTask } of [...(cluster.workers.get('w1')?.attempts.values() ?? [])])
       if (volumeTask !== undefined) await cluster.crash(taskId);
   };
   await cluster.run(10, failBackups);
-  seen.neverFired();
+  recording.neverFired();
+
   await cluster.run(10, failBackups);
   // The managers of this test make no backups of the cluster's own state either.
-  seen.fires('VolumeBackupFailing', 'BackupOverdue');
+  recording.fires('VolumeBackupFailing', 'BackupOverdue');
+
   await cluster.run(12, failBackups);
-  seen.fires('VolumeBackupOverdue', 'BackupOverdue');
+  recording.fires('VolumeBackupOverdue', 'BackupOverdue');
+
   await declare(false);
   await cluster.run(1);
-  seen.fires('BackupOverdue');
+  recording.fires('BackupOverdue');
 });
 
-situation('the proxy stops fetching its routes', {}, async (cluster, seen) => {
+situation('the proxy stops fetching its routes', {}, async (cluster, recording) => {
   await cluster.join('w1', 'a');
   await cluster.deploy('web', { ports: ['http'], route: { host: 'shop.example' } });
   await cluster.run(1, () => cluster.call('getTraefikConfig'));
-  seen.fires();
+  recording.fires();
+
   await cluster.run(4);
-  seen.fires('ProxySilent');
+  recording.fires('ProxySilent');
 });
 
-situation('alerts go on through failovers and a lost majority', THREE, async (cluster, seen) => {
-  const { sim } = cluster;
-  await cluster.join('w1', 'a');
-  await cluster.deploy('web', { ports: ['http'], route: { host: 'shop.example' } });
-  await cluster.run(1, () => cluster.call('getTraefikConfig'));
-  cluster.kill('w1');
-  await cluster.run(7);
-  const alerts = ['ServiceDown', 'ServiceBlocked', 'NodesLost', 'ProxySilent'];
-  seen.fires(...alerts);
-  for (let count = 0; count < 3; count++) {
-    await cluster.restart(sim.leader);
-    for (const minutes of [0.5, 2]) {
-      await cluster.run(minutes);
-      seen.fires(...alerts);
+situation(
+  'alerts go on through failovers and a lost majority',
+  THREE,
+  async (cluster, recording) => {
+    const { sim } = cluster;
+    await cluster.join('w1', 'a');
+    await cluster.deploy('web', { ports: ['http'], route: { host: 'shop.example' } });
+    await cluster.run(1, () => cluster.call('getTraefikConfig'));
+
+    cluster.kill('w1');
+    await cluster.run(7);
+    const alerts = ['ServiceDown', 'ServiceBlocked', 'NodesLost', 'ProxySilent'];
+    recording.fires(...alerts);
+
+    for (let count = 0; count < 3; count++) {
+      await cluster.restart(sim.leader);
+      for (const minutes of [0.5, 2]) {
+        await cluster.run(minutes);
+        recording.fires(...alerts);
+      }
     }
-  }
-  for (const manager of sim.followers) sim.crash(manager);
-  await cluster.run(7);
-  seen.fires(...alerts, 'NoLeader', 'ManagerDown');
-});
+
+    for (const manager of sim.followers) sim.crash(manager);
+    await cluster.run(7);
+    recording.fires(...alerts, 'NoLeader', 'ManagerDown');
+  },
+);
 
 // The remaining situations need sockets or files. One scrape stands for several minutes of them.
 
-function hold(seen: Recording, minutes: number, ...targets: Target[]): void {
-  for (let ms = 0; ms < minutes * 60_000; ms += SCRAPE_MS) seen.add(targets);
+function hold(recording: Recording, minutes: number, ...targets: Target[]): void {
+  for (let ms = 0; ms < minutes * 60_000; ms += SCRAPE_MS) recording.add(targets);
 }
 
 async function scrapeManager(cluster: InProcessCluster): Promise<Target> {
@@ -513,7 +581,7 @@ async function scrapeManager(cluster: InProcessCluster): Promise<Target> {
 
 t.test('a worker works, reaches no manager, and ends', async (t) => {
   const cluster = await InProcessCluster.open(t);
-  const seen = new Recording(Date.now());
+  const recording = new Recording(Date.now());
   const port = await freePort();
   const read = () =>
     fetch(`http://127.0.0.1:${port}/metrics`).then(
@@ -522,12 +590,13 @@ t.test('a worker works, reaches no manager, and ends', async (t) => {
     );
   const record = async (minutes: number, sign: RegExp) => {
     await until(async () => sign.test((await read()) ?? ''), String(sign));
-    hold(seen, minutes, await scrapeManager(cluster), {
+    hold(recording, minutes, await scrapeManager(cluster), {
       component: 'worker',
       name: 'w1',
       page: await read(),
     });
   };
+
   let release = () => {};
   const startWorker = (address: string) => {
     const worker = new Worker({
@@ -545,20 +614,23 @@ t.test('a worker works, reaches no manager, and ends', async (t) => {
     worker.start().catch(() => {});
     return cluster.closing(worker);
   };
+
   const worker = startWorker(cluster.addressOf(1));
   await record(1, /^quorate_worker_registered 1/m);
   await cluster.submit(1, [JOB]);
   await record(1, /^quorate_worker_running 1/m);
-  seen.shows({ 'Slots in use': 1, 'Slots in use #2': 7, CPU: [1e-9, 2], Memory: [1e7, 1e10] });
+  recording.shows({ 'Slots in use': 1, 'Slots in use #2': 7, CPU: [1e-9, 2], Memory: [1e7, 1e10] });
+
   release();
   await worker.close();
   const cutOff = startWorker(`http://127.0.0.1:${await freePort()}`);
   await record(3, /^quorate_worker_registered 0/m);
-  seen.fires('WorkerNotConnected');
+  recording.fires('WorkerNotConnected');
+
   await cutOff.close();
   await record(6, /^$/);
-  seen.fires('WorkerDown');
-  seen.verify(t);
+  recording.fires('WorkerDown');
+  recording.verify(t);
 });
 
 t.test('backups cannot be written, then one is made, then no more', async (t) => {
@@ -566,13 +638,15 @@ t.test('backups cannot be written, then one is made, then no more', async (t) =>
   writeFileSync(backupTo, '');
   const cluster = await InProcessCluster.open(t, 1, { backupEvery: '1h', backupTo });
   const client = cluster.closing(new QuorateClient({ managers: [cluster.addressOf(1)] }));
-  const seen = new Recording(Date.now());
+  const recording = new Recording(Date.now());
+
   await until(
     async () => JSON.stringify(await client.cluster.getAlerts()).includes('backupFailing'),
     'a failure',
   );
-  hold(seen, 16, await scrapeManager(cluster));
-  seen.fires('BackupOverdue');
+  hold(recording, 16, await scrapeManager(cluster));
+  recording.fires('BackupOverdue');
+
   rmSync(backupTo);
   await cluster.stop(1);
   await cluster.start(1);
@@ -582,11 +656,12 @@ t.test('backups cannot be written, then one is made, then no more', async (t) =>
     'a backup',
   );
   const target = await scrapeManager(cluster);
-  hold(seen, 120, target);
-  seen.fires();
-  hold(seen, 90, target);
-  seen.fires('BackupOverdue');
-  seen.verify(t);
+  hold(recording, 120, target);
+  recording.fires();
+
+  hold(recording, 90, target);
+  recording.fires('BackupOverdue');
+  recording.verify(t);
 });
 
 t.test('a certificate expires in five days', async (t) => {
@@ -594,20 +669,22 @@ t.test('a certificate expires in five days', async (t) => {
   const [tlsCert, tlsKey] = [join(folder, 'certificate'), join(folder, 'key')];
   const request = 'req -x509 -newkey rsa:2048 -nodes -days 5 -subj /CN=quorate.test'.split(' ');
   execFileSync('openssl', [...request, '-out', tlsCert, '-keyout', tlsKey], { stdio: 'ignore' });
+
   const cluster = await InProcessCluster.create(t, 1, { tls: true });
   await cluster.init();
-  const seen = new Recording(Date.now());
+  const recording = new Recording(Date.now());
+
   for (const [flags, alerts] of [
     [{}, []],
     [{ tlsCert, tlsKey }, ['CertificateExpiring']],
   ] as const) {
     await cluster.start(1, flags);
     await cluster.leads();
-    hold(seen, 61, await scrapeManager(cluster));
-    seen.fires(...alerts);
+    hold(recording, 61, await scrapeManager(cluster));
+    recording.fires(...alerts);
     await cluster.stop(1);
   }
-  seen.verify(t);
+  recording.verify(t);
 });
 
 t.test('every published alert and query has a situation', async (t) => {

@@ -86,6 +86,7 @@ export class Recording {
       join(folder, 'rules.yml'),
       rules.replaceAll('time()', `(time() + ${this.#startMs / 1000})`),
     );
+
     const interval = `${SCRAPE_MS}ms`;
     // Prometheus marks a series as stale when a scrape lacks it.
     const series = Array.from(this.#series, ([name, values]) => ({
@@ -93,6 +94,7 @@ export class Recording {
       values: Array.from({ length: this.#scrapes }, (_, at) => values[at] ?? 'stale').join(' '),
     }));
     const tests = [{ interval, input_series: series, promql_expr_test: this.#checks }];
+
     const file = join(folder, 'test.yml');
     writeFileSync(
       file,

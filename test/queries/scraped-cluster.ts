@@ -47,6 +47,7 @@ function createShell(manager: VirtualManager, writeSeconds: Histogram) {
     } as never,
   });
   page.register(replies.seconds);
+
   return {
     page,
     server: new LocalServer({ handlers, work, authorizer: null, bodies, replies, clock }),
@@ -71,12 +72,14 @@ export class ScrapedCluster extends ServiceCluster {
     return cluster;
   }
 
+  /** Lets `minutes` pass, and records a scrape of all managers every `SCRAPE_MS`. */
   async run(minutes: number, everySecond: () => unknown = () => {}): Promise<void> {
     for (let ms = 1000; ms <= minutes * 60_000; ms += 1000) {
       await everySecond();
       this.#dueMs += 1000;
       await this.elapse(1);
       if (this.#dueMs > this.nowMs) await this.sim.elapse(this.#dueMs - this.nowMs);
+
       if (ms % SCRAPE_MS > 0) continue;
       const targets = this.sim.managers.map(async (manager) => ({
         component: 'manager' as const,

@@ -49,7 +49,7 @@ const TIMED_OUTPUT = { output: 'one\ntwo\n', outputTimes: [0, 1.7e12, 4, -20] };
 type TaskRequest = BodyOf<'submitTask'>;
 type Makers<Value> = { [Name in keyof Value]?: () => Exclude<Value[Name], undefined> };
 
-/** Random parts of requests. They name few ids, so that the calls meet. */
+/** Draws random parts of requests. They use only a few ids, so that calls affect each other. */
 export class Draw {
   readonly #scene: Scene;
   readonly #random: SimRandom;
@@ -66,7 +66,9 @@ export class Draw {
     this.#density = scene.random.pick([0.05, 0.12, 0.25]);
   }
 
+  /** Picks one of the arguments. */
   one = <const Items extends unknown[]>(...items: Items): Items[number] => this.#random.pick(items);
+  /** Makes 1 to `max` items. */
   many = <Item>(max: number, make: () => Item): Item[] =>
     Array.from({ length: this.#random.between(1, max) }, make);
   flag = (): boolean => this.#random.chance(0.5);
@@ -256,7 +258,7 @@ export class Draw {
     seen: this.one(0, 2, 1000),
   });
 
-  /** One in four may be a repeat. */
+  /** A write to a task's history. One write in four repeats the previous sequence number. */
   #write(taskId: string) {
     const waits = this.one([], [this.#wait()], [this.#wait()], [this.#wait()]);
     for (const { kind, name } of waits) if (kind === 'sleep') this.#sleeps.push([taskId, name]);
@@ -304,15 +306,17 @@ export class Draw {
   reports(attempt: Assignment): BodyOf<'reportNode'>['items'] {
     const { taskId, epoch, run } = attempt;
     if (run.type !== 'handler' || !this.#random.chance(0.4)) return [this.report(attempt)];
+
     const write = this.#write(taskId);
     const first = { taskId, epoch, state: 'running', progress: null, write } as const;
     if (this.flag()) return [first, this.report(attempt)];
+
     this.#scene.attempts.delete(epoch);
     const next = epoch % 4 === 0 && { nextInputIndex: 0 };
     return [first, { taskId, epoch, state: 'released', suspend: { length: 1000, ...next } }];
   }
 
-  /** A report about the attempt. Forgets it if that is its end. */
+  /** Draws a report about the attempt. If the report ends the attempt, the scene forgets it. */
   report({
     taskId,
     epoch,
@@ -339,6 +343,7 @@ export class Draw {
           )
         : { ...running, instance: { ...status, ports: { http: 80 } } };
     }
+
     this.#scene.attempts.delete(epoch);
     if (prefetched && this.flag())
       return { ...attempt, state: 'released', result: { error: HANDED_BACK } };
@@ -620,11 +625,13 @@ export const CALLS: { readonly [Name in JsonRoute]?: Call<Name> } = {
         .filter(draw.flag)
         .flatMap((attempt) => draw.reports(attempt));
       draw.noteParents(items);
-      const volumes = (scene.disks.get(id) ?? []).map((each) => ({
-        ...each,
-        generation: (each.generation ?? 0) + 1,
+
+      const volumes = (scene.disks.get(id) ?? []).map((volume) => ({
+        ...volume,
+        generation: (volume.generation ?? 0) + 1,
       }));
       scene.disks.set(id, volumes);
+
       const runTimes = HANDLERS.map((handler) => ({ handler, ms: draw.one(1, 1, 1000) }));
       return { ...byId(id), body: { session, items, volumes, runTimes } };
     },

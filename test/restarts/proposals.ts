@@ -27,6 +27,7 @@ function beginVolumeTask(state: ClusterState, verb: 'backup' | 'restore') {
     { name: id, policy: { everyMs: 60_000, keep: {}, isLive: true, commands: null } },
   ];
   const parts = [{ name: id, replacedId: volume.id, source: null }];
+
   const earlier = state.volumes.backups.get(id)?.taskId;
   const prelude: Command[] = [
     ...(earlier ? [{ type: 'cancel', taskId: earlier, reason: '', force: true } as const] : []),

@@ -182,7 +182,7 @@ const ACTIONS = {
 
 /**
  * Applies one log to replicas that differ only in when they write, drop texts, restart and install
- * snapshots. Throws if one can tell.
+ * snapshots. Throws if any of that makes a difference.
  */
 export class Replicas {
   /** The kinds of records that were ever stored. */
@@ -221,6 +221,7 @@ export class Replicas {
     this.#steady.write();
     for (const key of this.#steady.records.keys()) this.kinds.add(kindOfKey(key));
     this.#comparePrevious(entry, expected.outcomes);
+
     const restarting = this.#restarting;
     this.#catchUp(restarting);
     this.#writeAndCompare('the stored records differ', restarting);
@@ -228,6 +229,7 @@ export class Replicas {
     restarting.dropTexts();
     this.#compare('the loaded state differs', restarting.memory, this.#steady.memory);
     this.#writeAndCompare('loading has changed a record', restarting);
+
     for (const [follower, chance] of this.#irregular) {
       this.#catchUp(follower);
       if (this.#random.chance(chance)) await this.#act(follower, this.#random.weighted(ACTIONS));
@@ -241,6 +243,7 @@ export class Replicas {
     if (this.#previous === undefined) return;
     const { follower, DigestBuilder, VERSIONS } = this.#previous;
     if (this.#steady.clusterVersion > getNewestVersion(VERSIONS)) return;
+
     const codes = (all: Outcome[]) => all.map(({ code }) => code);
     assert.deepEqual(codes(follower.applyForOutcomes(entry)), codes(outcomes));
     this.#writeAndCompare('the previous release stores other records', follower);
@@ -253,9 +256,11 @@ export class Replicas {
   async #act(follower: Follower, action: keyof typeof ACTIONS): Promise<void> {
     if (action === 'write') return this.#writeAndCompare('the stored records differ', follower);
     if (action !== 'crash' && action !== 'snapshot') return follower[action]();
+
     const others = [this.#steady, ...this.#irregular.keys()].filter((each) => each !== follower);
     if (action === 'crash') await follower.load();
     else await follower.installSnapshot(this.#random.pick(others));
+
     // PERF: these checks cost more than all the others.
     follower.checkInvariants();
     this.#catchUp(follower);
@@ -293,6 +298,7 @@ export class Replicas {
   #compare(problem: string, actual: Records, expected: Records): void {
     const [own, others] = [this.#read(actual), this.#read(expected)];
     if (own.length === others.length && own.every((text, at) => text === others[at])) return;
+
     const lines = [
       ...own.filter((text) => !others.includes(text)).map((text) => `+ ${text}`),
       ...others.filter((text) => !own.includes(text)).map((text) => `- ${text}`),

@@ -1,3 +1,4 @@
+/** The long form of restarts.slow.test.ts: random calls with many seeds. See README.md. */
 import { resolve } from 'node:path';
 import t from '../exact-tap.js';
 import { getSeeds } from '../sim/seeds.js';
@@ -24,6 +25,7 @@ t.test(`no restart shows in the state, with SEEDS=${SEEDS} ROUNDS=${ROUNDS}`, as
   const coverage = new Coverage();
   for (const seed of getSeeds(SEEDS))
     await t.resolves(runSeed(seed, ROUNDS, coverage, previous), `seed ${seed}`);
+
   // A replay of a few seeds cannot reach everything.
   if (coverage.entries > 3000) t.same(coverage.missingCommands, [], 'every command was applied');
   if (coverage.entries > 3000 && previous === undefined)

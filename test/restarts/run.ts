@@ -126,14 +126,17 @@ export class Run implements Scene {
     const call = CALLS[name] as Call<JsonRoute>;
     const request = call.request(this, draw);
     if (request === null) return;
+
     const input = { params: {}, query: {}, body: null, ...request };
     assert.equal(requestViolation(name, input), null);
+
     // The HTTP server makes these checks before it calls a handler.
     const callers = this.tokens.filter(
       ({ role, queues }) =>
         allows(role, routes[name].role) && (queues === undefined || routes[name].scoped !== 'deny'),
     );
     const caller = this.random.pick([null, null, ...callers.slice(-2)]);
+
     try {
       const response = await this.cluster.call(this.#manager, name, input, { caller });
       this.accepted.add(name);
@@ -173,6 +176,7 @@ export class Run implements Scene {
       from < end
         ? await this.cluster.wait(replica.storagePort.readEntries(from, end, 1 << 30))
         : [];
+
     for (const entry of entries) {
       const commands = entry.kind === 'command' ? decodeBatch(entry.data).commands : [];
       this.#coverage.entries += 1;
@@ -181,6 +185,7 @@ export class Run implements Scene {
         const text = JSON.stringify(commands).slice(0, 2000);
         throw new Error(`entry ${entry.index} ${text}\n${error.stack}`);
       });
+
       for (const [position, command] of commands.entries()) {
         const outcome = outcomes[position] as Outcome;
         if (!('revision' in outcome) && outcome.code !== 'assigned') continue;
@@ -189,6 +194,7 @@ export class Run implements Scene {
           ...(command.type === 'applyManifest' ? command.parts : []),
         ])
           this.#coverage.commands.add(type);
+
         if (outcome.code === 'assigned' && outcome.epochs.includes(epoch(0))) continue;
         const { missingFields } = this.#coverage;
         const text = missingFields.size > 0 ? JSON.stringify(command) : '';
@@ -196,6 +202,7 @@ export class Run implements Scene {
           if (text.includes(`"${field}":`)) missingFields.delete(field);
       }
     }
+
     if (fatal !== null) throw fatal;
   }
 
@@ -206,6 +213,7 @@ export class Run implements Scene {
     const stored = new Map<string, Uint8Array>();
     const all = { gte: '', lt: '\u{10ffff}', limit: 1e9, reverse: false };
     for await (const [key, value] of replica.storagePort.scanState(all)) stored.set(key, value);
+
     // Controllers may have proposed more meanwhile.
     await this.compare(decodeMeta(stored.get(META_KEY) as Uint8Array).revision);
     this.cluster.crash(this.#manager);
@@ -249,18 +257,22 @@ export async function runSeed(
   const { random, cluster } = run;
   const isNarrow = seed % 3 === 0;
   const draw = new Draw(run);
+
   if (previous !== undefined && seed % 5 !== 0) {
     const command = raiseVersion(getNewestVersion(previous.VERSIONS), previous.VERSIONS);
     await cluster.wait(cluster.leader.replica.propose([command], 0));
   }
+
   // Each seed favours other calls, which reaches states that an even mix rarely does.
   const weights = Object.fromEntries(
     Object.entries(CALLS).map(([name, { weight }]) => [name, weight * random.pick([0.2, 1, 1, 3])]),
   ) as Record<JsonRoute, number>;
   for (let count = 0; count < 3; count++) await cluster.wait(run.call('registerNode', draw));
+
   for (let round = 0; round < rounds; round++) {
     if (previous !== undefined && round === Math.floor(0.75 * rounds))
       await cluster.wait(cluster.call(cluster.leader, 'finishUpgrade', {}));
+
     // Calls that are made together share an entry.
     const calls = draw.many(3, () =>
       run.call(isNarrow ? random.weighted(LIFECYCLE_WEIGHTS) : random.weighted(weights), draw),
@@ -270,13 +282,16 @@ export async function runSeed(
     const untried = (Object.keys(CALLS) as JsonRoute[]).filter((name) => !run.accepted.has(name));
     if (!isNarrow && untried.length > 0) calls.push(run.call(random.pick(untried), draw));
     await cluster.wait(Promise.all(calls));
+
     if (random.chance(0.3)) await cluster.elapse(random.pick([10, 300, 1000, 4000]));
     await run.compare();
+
     if (isNarrow || !random.chance(0.03)) continue;
     // A new schedule has no active task, so it can catch up after the downtime.
     for (const name of ['removeSchedule', 'upsertSchedule', 'upsertSchedule'] as const)
       await cluster.wait(run.call(name, draw));
     await run.restart(random.pick([0, 20_000, 20_000]));
   }
+
   await run.finish();
 }

@@ -18,6 +18,7 @@ function startEncoders(
   return startWorkers(count, { handlers, capacity: { slots } });
 }
 
+/** Starts workers with ten slots, and fills all of those slots with backups. */
 async function startFullNodes(
   app: Application,
   count: number,
@@ -49,6 +50,7 @@ export const scenarios: Scenario[] = [
         await startEncoders(app, 3, slots);
         const submitted = submitVideos(app, 200);
         await app.cluster.advance('2m');
+
         await startEncoders(app, 1, slots, () => app.cluster.now() > breaksAt);
         await submitted;
         await app.cluster.advance(1000 * seconds);
@@ -90,16 +92,21 @@ export const scenarios: Scenario[] = [
       const { cluster, client } = app;
       const countFailed = async () =>
         (await client.listTasks({ state: 'failed', limit: 100 })).length;
+
       await startFullNodes(app, 1, '30m', (video) => video < 100);
       await startEncoders(app, 1, 10, (video) => video < 100);
       await submitVideos(app, 100);
       const { id } = await client.submit('encode', 100);
+
       await cluster.advance('5m');
       const badPendingAfter5m = 100 - (await countFailed());
+
       await cluster.advance('7m');
       const badPendingAfter12m = 100 - (await countFailed());
+
       await cluster.advance('20m');
       const { submittedAt, finishedAt } = await client.getTask(id);
+      // The encoding itself takes 600 s.
       const goodWaitSeconds = Math.ceil(((finishedAt ?? cluster.now()) - submittedAt) / 1000) - 600;
       return { goodWaitSeconds, badPendingAfter5m, badPendingAfter12m };
     },
@@ -118,10 +125,12 @@ export const scenarios: Scenario[] = [
       async run(app) {
         const { cluster, client } = app;
         await startFullNodes(app, 1, '50m');
+
         const now = cluster.now();
         await startEncoders(app, 1, 10, () => cluster.now() < now + 2000);
         const [first] = await submitVideos(app, count, { deadline: now + 1_800_000 });
         await cluster.advance('50m');
+
         const { finishedAt } = await client.getTask(first?.id as string);
         return { videoSeconds: Math.ceil(((finishedAt ?? cluster.now()) - now) / 1000) };
       },

@@ -8,13 +8,16 @@ async function crashDuringReports(
   const handlers = { report: () => cluster.sleep('20s'), mail() {} };
   await startWorkers(1, { handlers });
   await Promise.all(range(60).map((n) => client.submit('report', n)));
+
   for (const _ of range(crashes)) {
     await cluster.advance('10s');
     await crash({ handlers });
   }
+
   await cluster.advance('1s');
   const { id } = await client.submit('mail', null, { priority: 1000 });
   await finish('10m');
+
   const { submittedAt, finishedAt } = await client.getTask(id);
   return { urgentSeconds: Math.ceil(((finishedAt ?? cluster.now()) - submittedAt) / 1000) };
 }
@@ -33,6 +36,7 @@ export const scenarios: Scenario[] = [
           await cluster.sleep('1s');
         },
       };
+
       await client.submit('recycle', null, { maxAttempts: 1 });
       await app.startWorkers(2, { handlers });
       await app.finish('2m');

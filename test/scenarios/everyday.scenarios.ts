@@ -14,9 +14,11 @@ export const scenarios: Scenario[] = [
           await cluster.sleep(50);
         },
       };
+
       await startWorkers(2, { handlers });
       await Promise.all(range(200).map((to) => client.submit('mail', to)));
       await cluster.advance(120);
+
       await deploy({ handlers });
       await finish('1m');
       return { unsent: 200 - new Set(effects).size };
@@ -36,8 +38,10 @@ export const scenarios: Scenario[] = [
           }
         },
       });
+
       await startWorkers(1, { handlers });
       await Promise.all(range(3).map((shop) => client.submit('exportShop', shop)));
+
       for (const _ of range(4)) {
         await cluster.advance('320s');
         await deploy({ handlers });
@@ -54,9 +58,11 @@ export const scenarios: Scenario[] = [
         effect(`encode ${video}`);
         await cluster.sleep('30m');
       };
+
       await startWorkers(2, { handlers: { encode } });
       await Promise.all(range(6).map((video) => client.submit('encode', video)));
       await cluster.advance('10m');
+
       await cluster.loseWorker();
       await cluster.advance('1h');
     },
@@ -71,6 +77,7 @@ export const scenarios: Scenario[] = [
         if (cluster.now() < recoversAt) throw new sdk.RetryAfterError('429', '30s');
         effect(`event ${event}`);
       };
+
       await startWorkers(2, { handlers: { deliver } });
       await Promise.all(range(60).map((event) => client.submit('deliver', event)));
       await cluster.advance('10m');
@@ -91,6 +98,7 @@ export const scenarios: Scenario[] = [
         calls.push(cluster.now());
         effect(`contact ${contact}`);
       };
+
       await startWorkers(1, { handlers: { sync } });
       await Promise.all(range(100).map((contact) => client.submit('sync', contact)));
       await finish('10m');
@@ -106,6 +114,7 @@ export const scenarios: Scenario[] = [
         effect(Row.parse(row).email);
         await cluster.sleep(20);
       };
+
       await startWorkers(3, { handlers: { importRow } });
       const rows = range(100).map((n) => ({ email: n % 10 === 0 ? 'n/a' : `${n}@example.com` }));
       await Promise.all(rows.map((row) => client.submit('importRow', row)));
@@ -123,6 +132,7 @@ export const scenarios: Scenario[] = [
           throw new Error('ECONNREFUSED');
         effect(`row ${row}`);
       };
+
       await startWorkers(2, { handlers: { save } });
       for (const row of range(60)) {
         await client.submit('save', row);
@@ -143,9 +153,11 @@ export const scenarios: Scenario[] = [
           resetSeconds = (cluster.now() - startedAt) / 1000;
         },
       };
+
       await startWorkers(1, { handlers });
       await Promise.all(range(100).map((n) => client.submit('report', n)));
       await cluster.advance('1s');
+
       await client.submit('reset', 'ann');
       await finish('1h');
       return { resetSeconds };
@@ -159,6 +171,7 @@ export const scenarios: Scenario[] = [
         effect(`hour ${new Date(cluster.now()).getUTCHours()}`);
         await cluster.sleep('5s');
       };
+
       await startWorkers(1, { handlers: { digest } });
       for (const _ of range(4)) {
         await client.schedule('digest', 'digest', {}, { cron: '30 * * * *' });
@@ -174,6 +187,7 @@ export const scenarios: Scenario[] = [
     under: { backlog: 'the deploy would pause the edits for longer than their delay' },
     async run({ cluster, client, effect, effects, startWorkers, deploy, finish }) {
       const handlers = { reindex: (edit: number) => effect(`edit ${edit}`) };
+
       await startWorkers(1, { handlers });
       for (const edit of range(20)) {
         const unique = { key: 'shop-7', onConflict: 'coalesce' } as const;
@@ -201,9 +215,11 @@ export const scenarios: Scenario[] = [
           });
         },
       });
+
       await startWorkers(2, { handlers });
       const tasks = await Promise.all(range(20).map((order) => client.submit('fulfil', order)));
       await cluster.advance('1d');
+
       await deploy({ handlers });
       for (const { id } of tasks) await client.signal(id, 'packed');
       await finish('10m');
@@ -228,6 +244,7 @@ export const scenarios: Scenario[] = [
           missingFiles -= (await results()).length;
         },
       });
+
       await startWorkers(1, { handlers });
       const flow = client.workflow('album');
       flow.add('zip', null, { dependsOn: range(30).map((n) => flow.add('thumbnail', n)) });

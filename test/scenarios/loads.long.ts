@@ -1,3 +1,4 @@
+/** Plays the scenarios again under the background loads of loads.ts. See README.md. */
 import t from '../exact-tap.js';
 import { checkPlay } from './check.js';
 import { listUnderLoad, loadScenarios } from './scenario.js';

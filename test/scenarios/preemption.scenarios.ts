@@ -13,11 +13,14 @@ async function runBatch({ sdk, cluster, client, effect, startWorkers, finish }: 
     },
     resetPassword: () => effect('mail'),
   });
+
   await startWorkers(1, { handlers, capacity: { slots: 2 } });
   for (const shop of range(2)) await client.submit('reindex', shop, { priority: -10 });
   await cluster.advance('100s');
+
   const { id } = await client.submit('resetPassword');
   await finish('10m');
+
   const { submittedAt, finishedAt } = await client.getTask(id);
   return { urgentSeconds: Math.ceil(((finishedAt ?? cluster.now()) - submittedAt) / 1000) };
 }
@@ -56,9 +59,11 @@ export const scenarios: Scenario[] = [
         await cluster.sleep('1m');
         effect(`file ${file}`);
       };
+
       await startWorkers(1, { handlers: { convert, resetPassword() {} } });
       const options = { priority: -10, preemptible: true };
       await Promise.all(range(100).map((file) => client.submit('convert', file, options)));
+
       for (const _ of range(40)) {
         await cluster.advance('14s');
         await client.submit('resetPassword');

@@ -14,15 +14,17 @@ async function getSeconds({ client, cluster }: Application, id: string): Promise
 /** The mail server hangs for a minute on mail 50. Returns the longest time of the other mails. */
 async function sendMails(app: Application) {
   const { cluster, client, effect } = app;
-  const ids = (await Promise.all(range(200).map((n) => client.submit('mail', n)))).map(
-    ({ id }) => id,
-  );
+  const tasks = await Promise.all(range(200).map((n) => client.submit('mail', n)));
+  const ids = tasks.map(({ id }) => id);
+
   const mail = async (n: unknown) => {
     effect(`mail ${n}`);
     await cluster.sleep(n === 50 ? '1m' : 2);
   };
+
   await app.startWorkers(2, { ...ONE_SLOT, handlers: { mail } });
   await app.finish('2m');
+
   const others = await Promise.all(ids.toSpliced(50, 1).map((id) => getSeconds(app, id)));
   return { othersSeconds: Math.max(...others) };
 }
@@ -62,10 +64,12 @@ async function timeChain(
       await cluster.sleep(3);
     },
   };
+
   if (isFirst) await start(app);
   await Promise.all(range(400).map((n) => client.submit('mail', n)));
   await app.startWorkers(1, { ...ONE_SLOT, handlers });
   if (!isFirst) await cluster.advance(30);
+
   const submittedAt = cluster.now();
   const chain = isFirst ? null : start(app);
   await app.finish('5s');
@@ -110,11 +114,13 @@ export const scenarios: Scenario[] = [
       const { cluster, client } = app;
       await Promise.all(range(900).map((n) => client.submit('mail', n)));
       const work = () => cluster.sleep(3);
+
       for (const n of range(6)) {
         await app.startWorkers(1, { ...ONE_SLOT, handlers: { mail: work, [`stage${n}`]: work } });
         await cluster.advance(1);
       }
       await cluster.advance(30);
+
       const startedAt = cluster.now();
       const pipeline = (async () => {
         for (const n of LINKS) await client.run(`stage${n % 6}`, null);
@@ -132,6 +138,7 @@ export const scenarios: Scenario[] = [
       const { cluster, client } = app;
       for (const n of range(60))
         await client.submit('work', n, { id: `t${n}`, ...(n % 20 === 10 && { maxAttempts: 1 }) });
+
       let exposedPayments = 0;
       const handlers = {
         async work(n: unknown) {
@@ -142,6 +149,7 @@ export const scenarios: Scenario[] = [
           if (((await client.nodes.get(nodeId as string)).prefetched ?? 0) > 0) exposedPayments++;
         },
       };
+
       await app.startWorkers(1, { ...ONE_SLOT, handlers });
       await app.finish('1m');
       return { exposedPayments };
@@ -158,8 +166,10 @@ export const scenarios: Scenario[] = [
         effect(`mail ${n}`);
         await cluster.sleep(2);
       };
+
       await app.startWorkers(1, { ...ONE_SLOT, handlers: { mail } });
       await cluster.advance(7);
+
       await client.cancelTasks({ queue: 'mail', state: 'pending' });
       const before = effects.length;
       await app.finish('1m');
@@ -184,6 +194,7 @@ export const scenarios: Scenario[] = [
       const handlers = { mail: () => cluster.sleep(2), pay() {} };
       await app.startWorkers(1, { ...ONE_SLOT, handlers });
       await cluster.advance(100);
+
       const { id } = await client.submit('pay', null, { priority: 10, maxAttempts: 1 });
       await app.finish('1m');
       return { urgentSeconds: await getSeconds(app, id) };
@@ -197,14 +208,17 @@ export const scenarios: Scenario[] = [
       const { cluster, client, effect } = app;
       for (const n of range(100))
         await client.submit('mail', n, n % 20 < 10 ? {} : { maxAttempts: 1 });
+
       const handlers = {
         async mail(n: unknown) {
           effect(`mail ${n}`);
           await cluster.sleep(2);
         },
       };
+
       await app.startWorkers(1, { ...ONE_SLOT, handlers });
       await cluster.advance(9);
+
       await app.crash({ ...ONE_SLOT, handlers });
       await app.finish('1m');
     },

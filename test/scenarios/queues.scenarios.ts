@@ -1,7 +1,7 @@
 /** Rate limits, single attempts, the order of a group, and unique keys. */
 import { type Application, range, type Scenario } from './scenario.js';
 
-/** How many of the sorted times come less than `perMs` after the `max` before them. */
+/** Counts the sorted `times` that exceed a rate limit of `max` in any `perMs`. */
 const countExcess = (times: number[], max: number, perMs: number): number =>
   times.slice(max).filter((at, index) => at - (times[index] as number) < perMs).length;
 
@@ -13,6 +13,7 @@ async function crawl({ cluster, client, startWorkers, finish }: Application, bur
   await startWorkers(1, { handlers: { crawl: () => void times.push(cluster.now()) } });
   await Promise.all(range(20).map((page) => client.submit('crawl', page)));
   await finish('100m');
+
   return {
     overQuota: countExcess(times, 12, 3_600_000),
     withinAMinute: countExcess(times, 1, 60_000),
@@ -29,15 +30,17 @@ async function sendNewsletter(
   await startWorkers(1, { handlers: { mail() {} } });
   await Promise.all(range(300).map((to) => client.submit('mail', to)));
   await cluster.advance('2m');
+
   const { id } = await client.submit('mail', 'ann', { priority: 1000 });
   await finish('1h');
+
   const { submittedAt, finishedAt } = await client.getTask(id);
   return { urgentSeconds: Math.ceil(((finishedAt ?? cluster.now()) - submittedAt) / 1000) };
 }
 
 const HAS_LIMIT = { rateLimit: 'it has a rate limit of its own' };
 
-/** One task throws, and one of ten minutes meets a deploy and then the loss of its worker. */
+/** One task throws. Another takes ten minutes, and meets a deploy and then the loss of its worker. */
 async function interrupt(
   { cluster, client, effect, startWorkers, deploy }: Application,
   options: object,
@@ -49,11 +52,14 @@ async function interrupt(
       await cluster.sleep('10m');
     },
   };
+
   await startWorkers(1, { handlers });
   for (const isBad of [true, false]) await client.submit('index', isBad, options);
   await cluster.advance('1m');
+
   await deploy({ handlers });
   await cluster.advance('1m');
+
   await cluster.loseWorker(cluster.workers.at(-1));
   await cluster.advance('15m');
 }
@@ -82,6 +88,7 @@ export const scenarios: Scenario[] = [
         await cluster.sleep('1s');
         if (++calls < 4) throw new Error('503');
       };
+
       await client.queues.upsert('report', { rateLimit: { max: 10, per: '1d' } });
       await startWorkers(1, { handlers: { report } });
       await client.submit('report', null, { maxAttempts: 5 });
@@ -148,6 +155,7 @@ export const scenarios: Scenario[] = [
           },
         ],
       });
+
       await client.queues.upsert('book', { ordered: true });
       await startWorkers(1, { handlers: { book: (n: number) => effect(String(n)) } });
       await Promise.all(range(8).map((n) => client.submit('book', n, { group: 'account' })));
@@ -166,9 +174,11 @@ export const scenarios: Scenario[] = [
       };
       const submit = (key: string) =>
         client.submit('invoice', key, { unique: { key, ttl: '1d', onConflict: 'ignore' } });
+
       await startWorkers(1, { handlers: { invoice } });
       const first = await Promise.all(['ann', 'bob'].map(submit));
       await finish('1m');
+
       for (const { id } of first) await client.deleteTask(id);
       hasAddress = true;
       await Promise.all(['ann', 'bob', 'eve'].map(submit));

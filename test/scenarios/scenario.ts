@@ -87,6 +87,7 @@ export async function playScenario(root: string, { run, load }: Play): Promise<F
   const { createTestCluster }: typeof Testing = await use('testing/index.js');
   // No scenario has real I/O, so a handler that is still busy waits for another task or the clock.
   const cluster = await createTestCluster({ now: STARTS_AT, handlerWait: 0 });
+
   // Real workers prefetch by default, but those of a test cluster do not. Older builds lack the option.
   const defaults = existsSync(join(root, 'dist/src/model/prefetch.js')) && { prefetch: true };
   const effects: string[] = [];
@@ -123,6 +124,7 @@ export async function playScenario(root: string, { run, load }: Play): Promise<F
         await cluster.advance(ms);
     },
   };
+
   try {
     const own = await run(app);
     await app.finish(0);
@@ -162,6 +164,7 @@ async function measure({ cluster, client, effects }: Application): Promise<Figur
     if (finishedAt === null) unfinished++;
     longestMs = Math.max(longestMs, (finishedAt ?? cluster.now()) - submittedAt);
   }
+
   if (isEmpty) throw new Error('no task is left to measure: end the scenario within the retention');
   const repeated = effects.length - new Set(effects).size;
   return { failed, unfinished, repeated, longestSeconds: Math.ceil(longestMs / 1000) };

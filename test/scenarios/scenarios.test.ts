@@ -1,3 +1,4 @@
+/** Plays each scenario of this folder. See README.md. */
 import t from '../exact-tap.js';
 import { checkPlay } from './check.js';
 import { loadScenarios } from './scenario.js';

@@ -22,6 +22,7 @@ async function placeOrders(
       }
     },
   });
+
   await startWorkers(1, { handlers });
   await Promise.all(
     range(count).map((id) => client.submit('order', id, { id: `order-${id}`, ...options(id) })),
@@ -43,13 +44,14 @@ const meetOutage =
       waits[figure] = Math.ceil((cluster.now() - submittedAt) / 1000);
     };
     const handlers = sdk.defineHandlers({
-      // The outage ends when both have been served, so that the scenario stays short.
+      // The outage ends when both healthy tasks have run, so that the scenario stays short.
       sync: async (isDown: boolean, { step, submittedAt }) =>
         isDown
           ? step('call', () => Object.keys(waits).length === 2 || call()).catch(() => {})
           : record('sameQueueSeconds', submittedAt),
       mail: (_: null, { submittedAt }) => record('otherQueueSeconds', submittedAt),
     });
+
     if (concurrency > 0)
       await client.queues.update(
         'sync',
@@ -61,6 +63,7 @@ const meetOutage =
       range(200).map((n) => client.submit('sync', true, { id: `sync-${n}`, ...options })),
     );
     await cluster.advance(100);
+
     await client.submit('sync', false);
     await client.submit('mail', null);
     await finish('30m');
@@ -96,6 +99,7 @@ export const scenarios: Scenario[] = [
       await app.client.queues.update('order', { rateLimit: { max: 5, per: '1s' } });
       const calls: number[] = [];
       let refused = 0;
+
       const marked = await placeOrders(app, 300, (_, attempt) => {
         calls.push(app.cluster.now());
         const isRefused = app.cluster.now() - (calls.at(-6) ?? 0) < 1000;
@@ -118,6 +122,7 @@ export const scenarios: Scenario[] = [
         heldAt = app.cluster.now();
         throw new app.sdk.RetryAfterError('429', '30s', { group: true });
       };
+
       const marked = await placeOrders(app, 20, charge, (id) => ({ group: `tenant-${id % 2}` }));
       return { marked, refused };
     },
@@ -166,6 +171,7 @@ export const scenarios: Scenario[] = [
               ? limit(() => step('call', ({ attempt }) => call(attempt)))
               : step('call', ({ attempt }) => limit(() => call(attempt))),
         });
+
         await startWorkers(1, { handlers });
         await Promise.all(range(20).map((id) => client.submit('sync', id, { timeout: '10s' })));
         await finish('30m');
@@ -193,6 +199,7 @@ export const scenarios: Scenario[] = [
               healthySeconds = Math.ceil((cluster.now() - startedAt) / 1000);
             }),
         });
+
         if (hasGroups) await client.queues.update('deliver', { perGroup: { concurrency: 2 } });
         await startWorkers(1, { handlers });
         await Promise.all(

@@ -26,6 +26,7 @@ export const scenarios: Scenario[] = [
               }),
             ),
         });
+
         await startWorkers(1, { handlers });
         await Promise.all(range(20).map((id) => client.submit('sync', id)));
         await cluster.advance('5m');
@@ -46,6 +47,7 @@ export const scenarios: Scenario[] = [
           step('call', () => cluster.now() >= endsAt || Promise.reject(new Error('503'))),
         mail: () => cluster.sleep('1s'),
       });
+
       await startWorkers(1, { handlers });
       for (const name of ['sync', 'mail'])
         await Promise.all(range(50).map((id) => client.submit(name, id, { id: `${name}-${id}` })));
@@ -79,6 +81,7 @@ export const scenarios: Scenario[] = [
           }
         },
       });
+
       await startWorkers(1, { handlers });
       await client.submit('order', null);
       await finish('5m');
@@ -101,6 +104,7 @@ export const scenarios: Scenario[] = [
           }
         },
       });
+
       await startWorkers(1, { handlers });
       await client.submit('bill', null, { timeout: '1m' });
       await finish('130m');
@@ -116,6 +120,7 @@ export const scenarios: Scenario[] = [
         fanOut: (_: null, { step }) =>
           step('all', () => Promise.allSettled([Promise.reject(new Error('503'))])),
       });
+
       await startWorkers(1, { handlers });
       for (const name of Object.keys(handlers)) await client.submit(name, null);
       await cluster.advance('1m');

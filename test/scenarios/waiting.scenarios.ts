@@ -8,6 +8,7 @@ const sendReminders = (count: number): Scenario => ({
     await client.cluster.updateSettings({ maxStateBytes: 2 << 20 });
     const toText = (order: number): string => `Order ${order}`.padEnd(2000, '.');
     await startWorkers(1, { handlers: { remind: async (text: string) => effect(text) } });
+
     const submits = await Promise.allSettled(
       range(count).map((order) =>
         client.submit('remind', toText(order), {
@@ -17,8 +18,10 @@ const sendReminders = (count: number): Scenario => ({
       ),
     );
     await cluster.advance('1m');
+
     for await (const { id } of client.listTasks({ label: 'customer=7' })) await client.cancel(id);
     await finish('10m');
+
     const sent = new Set(effects);
     return {
       refused: submits.filter(({ status }) => status === 'rejected').length,

@@ -47,13 +47,16 @@ async function signUp(project: Project, name: string, command: string, ready = '
   });
   const waitFor: typeof until = async (...args) =>
     void (await Promise.race([server, until(...args)]));
+
   const url = `http://127.0.0.1:${PORT}/signups`;
   await waitFor(ready, () => output.includes(ready));
   await waitFor(url, async () => (await fetch(url, { method: 'HEAD' }).catch(() => null)) !== null);
+
   const headers = { 'content-type': 'application/json' };
   const response = await fetch(url, { method: 'POST', headers, body: '{"email":"ada"}' });
   assert.equal(response.status, 202);
   assert.match(await response.text(), /^\{"id":"[\w-]+"\}$/);
+
   await waitFor('the handler', () => output.includes('sending ada'));
   server.child.kill();
   writeFileSync(join(project.folder, name, 'ada'), '');
@@ -79,6 +82,7 @@ export async function checkNextGuide(project: Project): Promise<void> {
   await project.run('rm next-guide/*.ts');
   await project.run('-C next-guide next build');
   await project.run('test ! -e next-guide/data');
+
   // A task from before the start must run without a request.
   const dataDir = join(project.folder, 'next-guide/data');
   const { client, close } = await startAgent({
@@ -87,6 +91,7 @@ export async function checkNextGuide(project: Project): Promise<void> {
   });
   await client.submit('welcome', { email: 'early' }).finally(close);
   await project.run('touch next-guide/early');
+
   const start = `NEXT_MANUAL_SIG_HANDLE=true next start --hostname 127.0.0.1 --port ${PORT}`;
   await signUp(project, 'next-guide', start, 'sent early');
 }
@@ -108,6 +113,7 @@ export async function checkWebhookGuide(project: Project): Promise<void> {
 export async function checkOutbox(project: Project): Promise<void> {
   writeFiles(project, STACK_PAGES.transactions, 'outbox');
   await project.run(`${TSC} --skipLibCheck --module nodenext outbox/*.mts`);
+
   const home = mkdtempSync(join(tmpdir(), 'quorate-postgres-'));
   // PostgreSQL refuses to run as root.
   const user = process.getuid?.() === 0 ? { uid: 65534, gid: 65534 } : null;
@@ -120,11 +126,13 @@ export async function checkOutbox(project: Project): Promise<void> {
   const run = (command: string) =>
     project.run(`-u DATABASE_URL PGHOST=${home} PGUSER=postgres ${command}`);
   const psql = (args: string) => run(`${POSTGRES}/psql -At -v ON_ERROR_STOP=1 ${args}`);
+
   async function order(): Promise<void> {
     const id = (await run('node outbox/order.mjs')).stdout.trim();
     await until('the relay', async () => (await psql('-c "table outbox"')).stdout === '');
     assert.equal((await project.cluster.client.getTask(id)).group, 'customer-7');
   }
+
   try {
     control('init', '-o', '--username postgres --auth trust --encoding UTF8 --no-locale --no-sync');
     control('start', '-o', `-h '' -k ${home}`);
@@ -132,8 +140,10 @@ export async function checkOutbox(project: Project): Promise<void> {
     await run('node outbox/outbox.test.mjs');
     await psql('-f outbox/commit-order.sql -c "drop table parcels, saved, accounts"');
     await run('node outbox/outbox.test.mjs --commit-order');
+
     void run('node outbox/relay.mjs');
     await order();
+
     await psql('-c "drop function outbox_assign_position cascade"');
     control('restart');
     await order();

@@ -131,6 +131,7 @@ const CHECKS: Record<string, () => Promise<unknown>> = {
   publint: () => run('publint run quorate.tgz --strict'),
   attw: () => run('attw quorate.tgz'),
   node: () => expectOk('node --no-addons app.mjs'),
+
   async agent() {
     await expectOk('node agent.mjs');
     const bundle = 'esbuild --bundle --platform=node --minify agent.mjs';
@@ -143,18 +144,21 @@ const CHECKS: Record<string, () => Promise<unknown>> = {
       await expectOk(`${build} --external:quorate/agent`, start);
     }
   },
+
   async 'agent-bundlers'() {
     const folder = linkPackage('bundlers');
     await expectOk(
       `ncc build agent.mjs --no-cache -e quorate/agent -o ${folder}/ncc`,
       `-C $OUTSIDE node ${folder}/ncc/index.mjs`,
     );
+
     const start = `-C $OUTSIDE node ${folder}/main.js`;
     await run(writeWebpack('./agent.mjs', folder));
     await assert.rejects(run(start), NOT_EXTERNAL);
     const externals = { 'quorate/agent': 'commonjs quorate/agent' };
     await expectOk(writeWebpack('./agent.mjs', folder, externals), start);
   },
+
   async esbuild() {
     const bundle = 'esbuild --bundle --platform=node';
     await expectOk(
@@ -167,6 +171,7 @@ const CHECKS: Record<string, () => Promise<unknown>> = {
     );
     await expectOk(`${bundle} assets.mjs --format=esm --outfile=bundled.mjs`, 'node bundled.mjs');
   },
+
   ncc: () =>
     expectOk('ncc build app.mjs --no-cache -o $OUTSIDE/ncc', 'node $OUTSIDE/ncc/index.mjs'),
   webpack: () =>
@@ -178,6 +183,7 @@ const CHECKS: Record<string, () => Promise<unknown>> = {
   'pm2-cluster': () => checkPm2(project, 'cluster'),
   jest: () => run('jest jest.test.js --cacheDirectory $OUTSIDE/jest'),
   vitest: () => run('vitest run vitest.test.mjs'),
+
   async commonjs() {
     for (const module of ['commonjs', 'node16'])
       await expectOk(
@@ -185,8 +191,10 @@ const CHECKS: Record<string, () => Promise<unknown>> = {
         'node --no-experimental-require-module commonjs.js',
       );
   },
+
   bun: () => expectOk('bun app.mjs'),
   deno: () => expectOk('DENO_DIR=$OUTSIDE/deno deno run -A app.mjs'),
+
   pnpm() {
     for (const name of ['app.mjs', 'quorate.tgz'])
       cpSync(join(PROJECT, name), join(OUTSIDE, 'pnpm', name));
@@ -195,6 +203,7 @@ const CHECKS: Record<string, () => Promise<unknown>> = {
       'node $OUTSIDE/pnpm/app.mjs',
     );
   },
+
   async yarn() {
     for (const name of ['agent.mjs', 'quorate.tgz'])
       cpSync(join(PROJECT, name), join(OUTSIDE, 'yarn', name));
@@ -209,7 +218,9 @@ const CHECKS: Record<string, () => Promise<unknown>> = {
     ];
     await expectOk(...commands.map((command) => `-C $OUTSIDE/yarn ${command}`));
   },
+
   mongoose: () => expectOk('node mongoose.mjs'),
+
   opentelemetry() {
     // After Quorate, as in an application that adds tracing later: npm must find one common API.
     const packages = ['sdk-trace-node', 'instrumentation-http'].map(
@@ -220,11 +231,13 @@ const CHECKS: Record<string, () => Promise<unknown>> = {
       'node tracing.cjs',
     );
   },
+
   async openapi() {
     const packed = readFileSync(join(PROJECT, 'node_modules/quorate/docs/openapi.json'), 'utf8');
     const served = await fetchWith({ ...credentials }, `${managers[0]}/v1/openapi.json`);
     assert.deepEqual(await served.json(), JSON.parse(packed));
     write('openapi.json', packed);
+
     const worker = new Worker({
       nodeId: 'programs',
       managers,
@@ -234,6 +247,7 @@ const CHECKS: Record<string, () => Promise<unknown>> = {
       logger: silentLogger,
     });
     await worker.start();
+
     await expectOk(
       'validate-api openapi.json',
       'openapi-typescript openapi.json -o api.ts',
@@ -241,6 +255,7 @@ const CHECKS: Record<string, () => Promise<unknown>> = {
       'NODE_EXTRA_CA_CERTS=ca.pem node generated.mjs',
     ).finally(() => worker.close());
   },
+
   async nestjs() {
     await run(`${NEST_TSC} nestjs/*.ts`);
     await run('node nestjs/shutdown.js');
@@ -249,9 +264,11 @@ const CHECKS: Record<string, () => Promise<unknown>> = {
       /LOG \[Quorate\] registered.*Hello, Ada/s,
     );
   },
+
   async fastify() {
     await run(`${TSC} --skipLibCheck --module nodenext fastify-mail/*.mts`);
     await run('node fastify-mail/app.test.mjs');
+
     const app = run('PORT=0 node fastify-mail/main.mjs');
     const url = `${await nextOutput(app.child)}/signups`;
     const sent = nextOutput(app.child);
@@ -261,9 +278,11 @@ const CHECKS: Record<string, () => Promise<unknown>> = {
       body: '{"email":"ada@example.com"}',
     });
     assert.equal(await sent, 'sent to ada@example.com');
+
     app.child.kill();
     await app;
   },
+
   outbox: () => checkOutbox(project),
   'guide-next': () => checkNextGuide(project),
   'guide-nestjs': () => checkNestGuide(project),
@@ -271,6 +290,7 @@ const CHECKS: Record<string, () => Promise<unknown>> = {
   'guide-fastify': () => checkServerGuide(project, 'fastify'),
   'guide-serverless': () => checkServerlessGuide(project),
   'guide-webhooks': () => checkWebhookGuide(project),
+
   async python() {
     const keys = generateKeyPairSync('ec', { namedCurve: 'P-256' });
     const publicKey = keys.publicKey.export({ type: 'spki', format: 'pem' });
@@ -284,6 +304,7 @@ const CHECKS: Record<string, () => Promise<unknown>> = {
       'python.pem',
       [keys.privateKey.export({ type: 'pkcs8', format: 'pem' }), certificate, ...chain].join('\n'),
     );
+
     const worker = run(
       'QUORATE_TOKEN= QUORATE_CA=ca.pem QUORATE_CERTIFICATE=python.pem python3 python-worker/worker.py python',
     );
@@ -300,10 +321,12 @@ async function usePythonWorker(): Promise<void> {
   await assert.rejects(client.run('sleep', 3600, { maxAttempts: 1, timeout: 50 }), {
     code: 'timedOut',
   });
+
   // An attempt survives a new leader.
   await cluster.kill(cluster.managers.get(1)!);
   await cluster.startManager(1).ready;
   assert.equal(await client.run('add', [3, 4]), 7);
+
   await client.cancel(id);
   assert.deepEqual(
     (await client.waitFor(id)).attempts.map(({ outcome }) => outcome),
@@ -316,6 +339,7 @@ try {
   mkdirSync(PROJECT);
   write('package.json', '{"private":true}');
   write('ca.pem', (await client.ca.get()).certificates.join('\n'));
+
   const { stdout: packed } = await run('npm pack --ignore-scripts --silent $ROOT');
   await run(`mv ${packed.trim()} quorate.tgz`);
   await run(`${INSTALL} --ignore-scripts ./quorate.tgz`);
@@ -324,6 +348,7 @@ try {
     join(PROJECT, 'node_modules/quorate/examples'),
   ])
     cpSync(folder, PROJECT, { recursive: true });
+
   for (const name of process.argv.length > 2 ? process.argv.slice(2) : Object.keys(CHECKS)) {
     const startedAt = performance.now();
     try {

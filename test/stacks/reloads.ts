@@ -43,6 +43,7 @@ export async function checkNextDev(project: Project): Promise<void> {
       return texts;
     };
     await callAll();
+
     for (const version of ['version 2', 'version 3', 'version 4']) {
       writeFileSync(file, readFileSync(file, 'utf8').replace(/version \d/, version));
       await until(version, async () => (await callAll()).every((text) => text === version));
@@ -50,6 +51,7 @@ export async function checkNextDev(project: Project): Promise<void> {
         assert.deepEqual(new Set(await callAll()), new Set([version]));
     }
   });
+
   await withServer(project, `BUNDLE_AGENT=1 ${NEXT_DEV}`, async (get) =>
     assert.match(await get('run'), /^invalidConfig: .*serverExternalPackages/),
   );
@@ -80,6 +82,7 @@ export async function checkPm2({ outside, run }: Project, mode: 'fork' | 'cluste
     readFileSync(ledger, 'utf8')
       .split('\n')
       .filter((line) => line.startsWith(`${prefix} `));
+
   async function waitForWork(): Promise<void> {
     const before = read('ran').length;
     await until('work in every process', async () => {
@@ -90,18 +93,22 @@ export async function checkPm2({ outside, run }: Project, mode: 'fork' | 'cluste
       return (await list()).every(({ pid }) => pids.filter((each) => each === pid).length >= 20);
     });
   }
+
   writeFileSync(ledger, '');
   try {
     if (mode === 'cluster') await pm2('start pm2-app.cjs --instances 3');
     else for (const name of ['web', 'jobs']) await pm2(`start pm2-app.cjs --name ${name}`);
     await waitForWork();
+
     await pm2('reload all');
     await waitForWork();
+
     // At least one of them has the manager when it is killed.
     for (const { pid } of await list()) {
       process.kill(pid, 'SIGKILL');
       await waitForWork();
     }
+
     await pm2('reload all');
     await waitForWork();
     for (const { pm2_env } of await list())
@@ -109,6 +116,7 @@ export async function checkPm2({ outside, run }: Project, mode: 'fork' | 'cluste
   } finally {
     await pm2('kill');
   }
+
   assert.deepEqual(read('error'), []);
   const { client, close } = await startAgent({
     dataDir,

@@ -16,6 +16,7 @@ export function fetchNode(release: number, platform = process.platform): string 
   const project = join(packageRoot(), '.out', `node-${isWindows ? 'win-' : ''}${release}`);
   const bin = join(project, 'node_modules', name, 'bin');
   if (existsSync(join(bin, isWindows ? 'node.exe' : 'node'))) return bin;
+
   mkdirSync(project, { recursive: true });
   writeFileSync(join(project, 'package.json'), '{"private": true}\n');
   const { status } = spawnSync(

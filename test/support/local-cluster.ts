@@ -111,6 +111,7 @@ export class LocalCluster {
         ...files,
       ]);
     }
+
     const cluster = new LocalCluster(options, members, (await options.wire?.(members)) ?? null);
     try {
       if (tls) await cluster.#bootstrapWithTls();
@@ -240,6 +241,7 @@ export class LocalCluster {
         ),
       ),
     );
+
     const leaders = views.filter((view) => view?.role === 'leader') as ClusterView[];
     // A deposed leader may not know it yet, so the higher term counts.
     return leaders.sort((a, b) => b.term - a.term)[0] ?? null;
@@ -254,6 +256,7 @@ export class LocalCluster {
       const name = view?.managers.find((manager) => manager.serverId === view.serverId)?.name;
       const member = this.places.find((each) => each.name === name);
       if (member !== undefined) return member.serverId;
+
       this.assertNobodyDied();
       if (systemClock.nowMs() > until)
         throw new Error(
@@ -270,6 +273,7 @@ export class LocalCluster {
       await this.leader();
       const { open, managers } = await this.client.managers.getMembership();
       if (open && managers.every(({ role }) => /leader|follower/.test(role))) return;
+
       this.assertNobodyDied();
       if (systemClock.nowMs() > until)
         throw new Error(

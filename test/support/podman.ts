@@ -35,11 +35,13 @@ conmon_path = ["${prefix}/bin/conmon"]
 helper_binaries_dir = ["${prefix}/lib/podman", "${prefix}/libexec/podman", "${prefix}/bin"]
 `,
   );
+
   mkdirSync(at('.config/containers'), { recursive: true });
   writeFileSync(
     at('.config/containers/policy.json'),
     '{"default":[{"type":"insecureAcceptAnything"}]}',
   );
+
   // Podman writes to these directories whatever its configuration says.
   const hide = 'mkdir -p $d; [ -e $d/.private ] || { mount -t tmpfs none $d; touch $d/.private; }';
   return [

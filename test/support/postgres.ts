@@ -18,6 +18,7 @@ export async function startPostgres(): Promise<{
     .map((version) => join(ROOT, version, 'bin'))
     .findLast((folder) => existsSync(join(folder, 'postgres')));
   if (bin === undefined) return null;
+
   const cwd = temporary('postgres');
   // PostgreSQL does not run as root.
   const isRoot = process.getuid?.() === 0;
@@ -37,6 +38,7 @@ export async function startPostgres(): Promise<{
     ],
     { cwd },
   );
+
   const [port] = (await freePorts(1)) as [number];
   const settings = [
     '--listen_addresses=127.0.0.1',
@@ -55,6 +57,7 @@ export async function startPostgres(): Promise<{
     60_000,
     started.said,
   );
+
   return {
     port,
     cpuMs: () => treeCpuMs(started.child.pid as number),

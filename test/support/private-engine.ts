@@ -69,7 +69,7 @@ export class PrivateEngine {
    */
   readonly #home: ChildProcess;
 
-  /** Why this machine cannot run one, or null. */
+  /** Why this machine cannot run an engine, or null if it can. */
   static missing(kind = ENGINE): string | null {
     if (kind === 'podman' && findPodman() === null) return 'podman is not installed';
     if (process.getuid?.() !== 0) return 'a Docker engine needs root';
@@ -95,10 +95,10 @@ export class PrivateEngine {
   private constructor(kind: EngineKind, hasBridge: boolean) {
     this.kind = kind;
     this.#hasBridge = hasBridge;
-    const apart = ['--net', '--pid', '--fork', '--kill-child', '--mount-proc'];
+    const namespaceArgs = ['--net', '--pid', '--fork', '--kill-child', '--mount-proc'];
     this.#home = spawn(
       'unshare',
-      [...apart, 'docker-init', '--', 'sh', '-c', 'ip link set lo up; echo $$; exec cat'],
+      [...namespaceArgs, 'docker-init', '--', 'sh', '-c', 'ip link set lo up; echo $$; exec cat'],
       {
         stdio: ['pipe', 'pipe', 'inherit'],
       },
@@ -123,6 +123,7 @@ export class PrivateEngine {
     engine.hasFirewall = hasFirewall;
     engine.hasLiveRestore = hasLiveRestore;
     engine.#isSocketActivated = isSocketActivated;
+
     try {
       const greeting = await new Promise((resolve, reject) =>
         engine.#home.stdout
@@ -149,7 +150,7 @@ export class PrivateEngine {
   /** Starts the daemon, which must not be running yet. */
   async begin(): Promise<void> {
     const at = (name: string): string => join(this.folder, name);
-    const places = [
+    const pathArgs = [
       '--data-root',
       at('data'),
       '--exec-root',
@@ -162,25 +163,27 @@ export class PrivateEngine {
     const holder = this.#isSocketActivated
       ? ['perl', '-e', SOCKET_HOLDER, this.socket, at('pid')]
       : [];
-    const alone = [
+    const settingArgs = [
       `--iptables=${this.hasFirewall}`,
       '--ip6tables=false',
       `--live-restore=${this.hasLiveRestore}`,
       ...(this.#hasBridge ? [] : ['--bridge=none']),
     ];
+
     // A killed engine leaves its pid file behind, and would then refuse to start.
     rmSync(at('pid'), { force: true });
     const daemon =
       this.kind === 'docker'
-        ? [...holder, 'dockerd', ...places, ...alone]
+        ? [...holder, 'dockerd', ...pathArgs, ...settingArgs]
         : configurePodman(this.folder, this.socket, this.podmanFirewall);
     await this.#inside(['sh', '-c', `exec "$@" > ${at('log')} 2>&1 &`, 'sh', ...daemon]);
-    const responses = (): Promise<boolean> =>
+
+    const isResponding = (): Promise<boolean> =>
       run('docker', ['version'], { env: this.env }).then(
         () => true,
         () => false,
       );
-    for (let attempt = 0; !(await responses()); attempt += 1) {
+    for (let attempt = 0; !(await isResponding()); attempt += 1) {
       if (attempt === 300)
         throw new Error(
           `${this.kind} does not answer: ${readFileSync(at('log'), 'utf8').slice(-2000)}`,
@@ -210,6 +213,7 @@ export class PrivateEngine {
     const id = this.docker('create', '--network', 'none', ...flags, IMAGE);
     const driver = this.docker('inspect', '-f', '{{.Driver}}', id);
     await this.end('SIGKILL');
+
     const file = join(this.folder, `data/${driver}-containers/containers.json`);
     const stored: { id: string }[] = JSON.parse(readFileSync(file, 'utf8'));
     writeFileSync(file, JSON.stringify(stored.filter((each) => each.id !== id)));
@@ -258,6 +262,7 @@ export class PrivateEngine {
         .map(([user, password]) => `${user}:${bcrypt(password)}\n`)
         .join(''),
     );
+
     const config = {
       version: '0.1',
       storage: { inmemory: {} },
@@ -337,18 +342,21 @@ export class PrivateEngine {
       mkdirSync(join(root, dirname(to)), { recursive: true });
       copyFileSync(realpathSync(from), join(root, to));
     };
+
     for (const program of PROGRAMS) {
       const path = execFileSync('sh', ['-c', `command -v ${program}`], { encoding: 'utf8' }).trim();
       take(path, `/bin/${program}`);
       for (const [library] of execFileSync('ldd', [path], { encoding: 'utf8' }).matchAll(/\/\S+/g))
         take(library);
     }
+
     mkdirSync(join(root, 'etc'), { recursive: true });
     mkdirSync(join(root, 'tmp'));
     writeFileSync(
       join(root, 'etc/passwd'),
       'root:x:0:0::/:/bin/sh\nworker:x:1000:1000::/:/bin/sh\n',
     );
+
     execFileSync(
       'sh',
       [

@@ -47,12 +47,14 @@ export function start(
     stdio: options.ipc === true ? ['ignore', 'pipe', 'pipe', 'ipc'] : ['ignore', 'pipe', 'pipe'],
   });
   running.add(child);
+
   let tail = '';
   const note = (chunk: Buffer): void => {
     tail = (tail + chunk.toString('utf8')).slice(-4096);
   };
   child.stdout?.on('data', note);
   child.stderr?.on('data', note);
+
   const exited = new Promise<void>((resolve) => {
     child.once('error', (error) => {
       tail += error.message;
@@ -117,9 +119,11 @@ export async function waitFor<T>(
 /** A helper process that answers one request at a time over IPC. */
 export class Remote<Request, Reply> {
   readonly started: Started;
+
   constructor(command: string, args: readonly string[], cwd?: string) {
     this.started = start(command, args, { ipc: true, ...(cwd === undefined ? {} : { cwd }) });
   }
+
   ask(request: Request): Promise<Reply> {
     return new Promise((resolve, reject) => {
       const { child } = this.started;
@@ -134,6 +138,7 @@ export class Remote<Request, Reply> {
       child.send(request as object);
     });
   }
+
   end(): Promise<void> {
     return end(this.started);
   }

@@ -92,6 +92,7 @@ export function writeResult(name: string, result: object): void {
     loadAverage: loadavg(),
     stolenShare: stolen,
   };
+
   writeFileSync(
     join(folder, `${name}.json`),
     `${JSON.stringify({ name, at: new Date().toISOString(), revision, ...readReleases(), machine, ...result }, null, 2)}\n`,

@@ -25,20 +25,12 @@ export function cpuTimes(
   } catch {
     return null;
   }
+
   // The fields are user nice system idle iowait irq softirq steal. The guest times that follow are
   // included in user.
   const ticks = /^cpu +(\d+(?: \d+){7})/m.exec(text)?.[1]?.split(' ').map(Number);
   if (ticks === undefined) return null;
-  const [, , , idle, wait, , , stolen] = ticks as [
-    number,
-    number,
-    number,
-    number,
-    number,
-    number,
-    number,
-    number,
-  ];
+  const [, , , idle = 0, wait = 0, , , stolen = 0] = ticks;
   return { total: ticks.reduce((sum, some) => sum + some, 0), stolen, idle: idle + wait };
 }
 

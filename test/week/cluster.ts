@@ -18,7 +18,10 @@ export const OUTSIDE = '10.0.0.100';
 /** The exit code of a process after SIGKILL. */
 const KILLED = 137;
 
-/** This process reaches its files and its second socket. Docker expects control groups at their usual path. */
+/**
+ * Docker's files and its second socket are in the machine's home, where this process can reach them.
+ * Docker expects the control groups at their usual path.
+ */
 const START_DOCKER: Typed = {
   on: PROXY_NODE,
   command: `setsid unshare --mount sh -c 'mount --rbind ${CGROUPS} /sys/fs/cgroup && exec dockerd --bridge=none --iptables=false --ip6tables=false -H unix:///run/docker.sock -H unix://$HOME/docker.sock --data-root $HOME/docker' >> docker.log 2>&1 &
@@ -47,15 +50,16 @@ function listCommands(): Typed[] {
 
 export class Cluster {
   readonly machines = new Machines(ADDRESSES, QUORATE);
-  /** That of the first machine, where the operator has logged in. */
+  /** The home folder of the first machine, where the operator has logged in. */
   readonly home = this.machines.getFolder(ADDRESSES[0], 'home');
-  /** Only for looking: the operator uses the command line. */
+  /** The test uses this client for its own purposes. The operator uses the command line. */
   client!: QuorateClient;
 
   async start(): Promise<void> {
     this.machines.connect(OUTSIDE);
     for (const on of ADDRESSES) writeFileSync(this.#getExitsFile(on), '');
     await this.#type([START_DOCKER, ...listCommands()]);
+
     // The guide ends with this check, in which the login also learns of the later managers.
     await waitFor(
       'three managers',
@@ -63,6 +67,7 @@ export class Cluster {
         (await this.run('quorate managers --json')).match(/"role":"(leader|follower)"/g)?.length ===
         3,
     );
+
     this.client = new QuorateClient({
       managers: ADDRESSES.map((address) => `https://${address}:7101`),
       token: readFileSync(join(this.home, 'admin-token'), 'utf8').trim(),

@@ -36,6 +36,7 @@ async function cause(site: Site, seed: number, { name, variant }: Trouble): Prom
       }
   };
   const choose = <T>(forms: readonly T[]): T => forms[variant % forms.length] as T;
+
   note('begins');
   await CAUSES[name]({ site, seed, choose, note, operate });
   note('has ended');
@@ -64,12 +65,14 @@ async function recover(site: Site, visitors: Visitors, spans: Span[]): Promise<E
     const orders = await site.readOrders();
     return due.every((visit) => isComplete(visit, orders, site.mails));
   };
+
   let isOver = false;
   const watchPauses = async (): Promise<void> => {
     for (; !isOver; await sleep(systemClock, 1000))
       if (await isPaused(site).catch(() => false)) episode.pausedMs = performance.now();
   };
   void watchPauses();
+
   while (!isOver) {
     await sleep(systemClock, 500);
     const isRecovered = await hasRecovered().catch(() => false);
@@ -77,6 +80,7 @@ async function recover(site: Site, visitors: Visitors, spans: Span[]): Promise<E
     const { tookMs, backoffMs, pauseMs } = measureRecovery(episode);
     isOver = isRecovered || tookMs > Math.max(backoffMs, pauseMs) + GIVE_UP_MS;
   }
+
   log(`the recovery has taken ${((episode.recoveredMs - endMs) / 1000).toFixed(1)} s`);
   return { ...episode };
 }
@@ -91,6 +95,7 @@ export async function runEpisodes(
   const running = new Map<Trouble, Promise<Span>>();
   let spans: Promise<Span>[] = [];
   let stopViews: ReturnType<typeof startViews> | null = null;
+
   const endEpisode = async (next?: Trouble): Promise<void> => {
     const episode = await recover(site, visitors, await Promise.all(spans));
     // Instances that are still being replaced belong to the episode that has caused it.
@@ -100,6 +105,7 @@ export async function runEpisodes(
     episodes.push({ ...episode, requests: requests.flat() });
     spans = [];
   };
+
   for (const trouble of plan) {
     const delay = trouble.delayMs === null ? [] : [sleep(systemClock, trouble.delayMs)];
     await Promise.race([Promise.all(spans), ...delay]);
@@ -108,13 +114,16 @@ export async function runEpisodes(
       (isRollout(trouble.name) && [...running.keys()].some(({ name }) => isRollout(name)));
     while (mustWait()) await Promise.race(running.values());
     if (running.size === 0 && spans.length > 0) await endEpisode(trouble);
+
     void stopViews?.();
     const isLoneDeploy = spans.length === 0 && isDeploy(trouble.name);
     stopViews = isLoneDeploy ? startViews((path) => site.browse(path)) : null;
+
     const span = cause(site, seed, trouble).finally(() => running.delete(trouble));
     running.set(trouble, span);
     spans.push(span);
   }
+
   await endEpisode();
   return episodes;
 }

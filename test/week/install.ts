@@ -41,6 +41,7 @@ export async function install(): Promise<void> {
   mountPrograms();
   mkdirSync(CGROUPS);
   execFileSync('mount', ['--rbind', '/sys/fs/cgroup', CGROUPS]);
+
   const home = '/srv/home';
   mkdirSync(home);
   const script = [

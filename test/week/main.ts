@@ -18,11 +18,11 @@ const DEFAULT_SEED = '7';
 
 /** Each process and link of the week ends with the first process of these namespaces. */
 function runWeek(seed: number): boolean {
-  const apart = ['--net', '--mount', '--pid', '--fork', '--kill-child', '--mount-proc'];
+  const namespaceArgs = ['--net', '--mount', '--pid', '--fork', '--kill-child', '--mount-proc'];
   // In the session of its caller, the mail server would share its processor time with other tests.
   const prepare = 'ip link set lo up && mount -t tmpfs tmpfs /run && setsid --wait "$@"';
   const week = [process.execPath, join(import.meta.dirname, 'week.js'), String(seed)];
-  const args = [...apart, 'sh', '-c', prepare, 'sh', ...week];
+  const args = [...namespaceArgs, 'sh', '-c', prepare, 'sh', ...week];
   return spawnSync('unshare', args, { stdio: 'inherit' }).status === 0;
 }
 
@@ -40,6 +40,7 @@ const seeds = getSeeds(process.env['SEEDS'] || DEFAULT_SEED);
 enterMountNamespace(import.meta.filename);
 await install();
 console.log(`installed in ${process.uptime().toFixed()} s`);
+
 for (const seed of seeds)
   if (!runWeek(seed)) {
     const settings = ['OUTAGE_SECONDS', 'READERS', 'TROUBLES']

@@ -49,6 +49,7 @@ export function planWeek(seed: number): Trouble[] {
     delayMs: Math.floor(fraction(random) * MAX_DELAY_MS),
     variant: random.uint32() % 12,
   })).sort((a, b) => a.rank - b.rank);
+
   return drawn.map(({ name, isApart, overlaps, delayMs, variant }, index) => ({
     name,
     delayMs: overlaps && !isApart && drawn[index - 1]?.isApart === false ? delayMs : null,

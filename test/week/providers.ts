@@ -7,7 +7,7 @@ import { json } from 'node:stream/consumers';
 import { sleep, systemClock } from '../../src/shared/clock.js';
 
 export const DECLINED_CARD = 'declined';
-/** So long that a kill often comes between a charge and its response. */
+/** A payment takes this long, so that a kill often comes between a charge and its response. */
 const PAYMENT_MS = 300;
 
 export class PaymentApi {
@@ -68,10 +68,12 @@ export class MailServer {
           subject = /^Subject: (.*)/.exec(line)?.[1] ?? subject;
           return;
         }
+
         if (isInData) this.#store(subject, recipient);
         recipient = /^rcpt to:<(.*)>/i.exec(line)?.[1] ?? recipient;
         isInData = /^data$/i.test(line);
-        socket.write(`${isInData ? 354 : /^quit$/i.test(line) ? 221 : 250} ok\r\n`);
+        if (isInData) socket.write('354 ok\r\n');
+        else socket.write(/^quit$/i.test(line) ? '221 ok\r\n' : '250 ok\r\n');
       });
     })
       .listen(25, host)

@@ -33,6 +33,7 @@ export async function runScript(
   shell.stdout.setEncoding('utf8').on('data', (text: string) => {
     output += text;
   });
+
   const [code] = await once(shell, 'close');
   if (code !== 0) throw new Error(`${script}\nhas exited with ${code}:\n${output}`);
   return output;

@@ -48,6 +48,7 @@ export function describeRefusals(
     const afterMs = Math.min(recoveredMs - span.endMs, MAX_RECOVERY_MS);
     return { name: span.name, own: visits.filter((visit) => overlaps(visit, span, afterMs)) };
   });
+
   return placed.map(({ name, own }) => {
     const refused = own.filter(({ failure }) => failure !== null);
     const shares = placed.flatMap((other) => {
@@ -74,7 +75,7 @@ function describeUrgentMails({ episodes, visits, confirmations }: Evidence): str
     const waits = visits
       .filter(({ startMs: atMs }) =>
         isChosen(
-          spans.flatMap((each) => (each.startMs < atMs && atMs < each.endMs ? each.name : [])),
+          spans.flatMap((span) => (span.startMs < atMs && atMs < span.endMs ? span.name : [])),
         ),
       )
       .flatMap(({ email, startMs }) => (confirmations.get(email) ?? Number.NaN) - startMs || [])
@@ -83,6 +84,7 @@ function describeUrgentMails({ episodes, visits, confirmations }: Evidence): str
     if (median === undefined || longest === undefined) return 'none';
     return `median ${toSeconds(median)}, longest ${toSeconds(longest)}, of ${waits.length}`;
   };
+
   return [
     `urgent mails beside the newsletter alone: ${describe((names) => names.join() === 'newsletter')}`,
     `with another trouble: ${describe((names) => names.length > 1 && names.includes('newsletter'))}`,

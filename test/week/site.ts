@@ -36,7 +36,7 @@ import type { Visit } from './visitors.js';
 
 const SERVICES = ['db', 'web', 'mails', 'orders'];
 const POLL_MS = 500;
-/** It only catches hangs. */
+/** This limit only catches hangs. */
 const HANG_MS = 5 * 60_000;
 
 /** Like `waitFor`, but light on the machine. An error counts as "not yet". */
@@ -84,6 +84,7 @@ export class Site {
     const { cluster } = this;
     await cluster.start();
     log('the cluster runs');
+
     this.payments = new PaymentApi(OUTSIDE);
     this.mailServer = new MailServer(OUTSIDE);
     writeFileSync(join(cluster.home, 'payment-key'), this.payments.key);
@@ -91,6 +92,7 @@ export class Site {
       this.#startProxy(),
       cluster.run(getScript('Start the site').replace('https://pay.', 'http://pay.')),
     ]);
+
     // The store ends with this process.
     const { address, credentials } = await startStore({ teardown: () => {} }, 'minio', {
       host: OUTSIDE,
@@ -103,6 +105,7 @@ export class Site {
       credentials,
       recoveryKey: recoveryKey.text,
     });
+
     // The judge has its own password, which is not rotated.
     await this.run(`quorate services exec bookshop.db -- sh -c 'psql -h "$QUORATE_VOLUME_DB" -v ON_ERROR_STOP=1' <<END
       create role judge login password 'judge' in role pg_read_all_data;
@@ -180,6 +183,7 @@ export class Site {
     const untilMs = performance.now() + MAX_RECOVERY_MS;
     const readJson = async (command: string) =>
       JSON.parse(await this.run(`quorate ${command} --json 2> /dev/null || true`));
+
     return poll('the status', async () => {
       const unfinished = await client.listTasks({ state: 'unfinished', kind: 'all' });
       const ending: Ending = {

@@ -58,6 +58,7 @@ export const CAUSES: Record<TroubleName, (context: Context) => Promise<void>> = 
       join(folder, 'models.py'),
       'Order.add_to_class("note", models.TextField(null=True))\n',
     );
+
     await operate(getDeployScript(release));
     site.release = release;
     await poll('the new page', async () => (await site.browse('/')).body.includes(release));
@@ -88,6 +89,7 @@ export const CAUSES: Record<TroubleName, (context: Context) => Promise<void>> = 
 
   async newsletter({ site, note, operate }) {
     await operate(getScript('Send a newsletter'));
+
     const arrivals = site.mailServer.getArrivals('Newsletter 1');
     let longest = 0;
     // Only a standstill is a hang, because a slow machine needs long for all of them.

@@ -1,4 +1,7 @@
-/** Each promise of the week is broken once, and the verdict names only that one. */
+/**
+ * Tests the verdict on a week of operation (README.md). Each case changes the evidence of a good
+ * week, and names the only fault that the verdict must then report, or null if there is none.
+ */
 
 import { HANDED_BACK } from '../../src/model/prefetch.js';
 import t from '../exact-tap.js';
@@ -47,7 +50,7 @@ const GOOD: Evidence = {
   ending: { alerts: [], unfinishedTasks: [], failedJobs: [], verification: 'consistent' },
 };
 
-/** Its troubles last from 0 to 12 s. */
+/** Adds an episode in which the named troubles last from 0 to 12 s. */
 const during = (names: TroubleName[], more: Partial<Episode>, repeats = 0): Partial<Evidence> => {
   const spans = names.map((name) => ({ name, startMs: 0, endMs: 12_000, repeats }));
   return { episodes: [...GOOD.episodes, { ...toEpisode(...spans), ...more }] };

@@ -143,8 +143,10 @@ function findSilentStatuses({ episodes, statuses }: Evidence): string[] {
   const spans = listSpans(episodes);
   const outage = spans.find(({ name }) => name === 'payment outage');
   if (outage === undefined || outage.endMs - outage.startMs < MAX_ALERT_DELAY_MS) return [];
+
   const during = statuses.filter(({ endMs }) => endMs <= outage.endMs);
   if (!during.some(namesFailingQueue)) return ['never'];
+
   const others = spans.filter(({ name }) => !HARMLESS.includes(name));
   return during
     .filter(({ startMs }) => startMs > outage.startMs + MAX_ALERT_DELAY_MS)
@@ -167,6 +169,7 @@ function findNeedlessRepeats({ mailTasks, repeatedMails }: Evidence): string[] {
       .filter(({ reason }) => reason !== HANDED_BACK)
       .map(() => toKey(task)),
   );
+
   return repeatedMails.map(toKey).filter((key) => {
     const index = excuses.indexOf(key);
     if (index >= 0) excuses.splice(index, 1);
@@ -189,6 +192,7 @@ export function findLeftovers(ending: Ending, episodes: readonly Episode[]) {
     const isRelease = /^bookshop\.(web|mails|orders)$/.test(subject ?? '') && level === 'warn';
     return code === 'rolloutRolledBack' && isRelease && lastRollout?.name === 'broken deploy';
   };
+
   return {
     'an alert is left that is not about a real failure': ending.alerts
       .filter((alert) => !isAboutRealFailure(alert))
@@ -208,6 +212,7 @@ export function judge(evidence: Evidence): Record<string, readonly string[]> {
   const charged = new Set(ledger);
   const alone = episodes.filter(({ spans }) => spans.length === 1);
   const harmful = listSpans(episodes).filter(({ name }) => !HARMLESS.includes(name));
+
   const cases = {
     'an accepted order is lost': findOrders((_, state = 'new') => state === 'new'),
     'an order is charged twice': ledger.filter((id, index) => ledger.indexOf(id) < index),
@@ -254,5 +259,6 @@ export function judge(evidence: Evidence): Record<string, readonly string[]> {
     'status does not name the failing queue in a long outage': findSilentStatuses(evidence),
     ...findLeftovers(evidence.ending, episodes),
   };
+
   return Object.fromEntries(Object.entries(cases).filter(([, found]) => found.length > 0));
 }

@@ -13,7 +13,7 @@ export interface Outcome {
 
 /** An attempt to place an order. */
 export interface Visit extends Outcome {
-  /** That of its order. */
+  /** The id of the order. */
   readonly id: string;
   readonly email: string;
   readonly isDeclined: boolean;
@@ -80,6 +80,7 @@ export class Visitors {
       book: 'Emma',
       card: isDeclined ? DECLINED_CARD : 'good',
     });
+
     const startMs = performance.now();
     const outcome = await getOutcome(browse('/orders', form), 302);
     const visit = { id, email, isDeclined, startMs, ...outcome };

@@ -19,10 +19,12 @@ const chosen = process.env['TROUBLES']?.split(',');
 async function isGoodWeek(site: Site): Promise<boolean> {
   await site.start();
   log('the site serves');
+
   const visitors = new Visitors((path, form) => site.browse(path, form));
   const plan = planWeek(seed).filter(({ name }) => chosen?.includes(name) ?? true);
   const episodes = await runEpisodes(site, visitors, seed, plan);
   await visitors.stop();
+
   const [backup] = await Promise.all([site.tryBackup(), site.settle()]);
   const orders = await site.readFinalOrders(visitors.ended);
   const ending = await site.readEnding((each) =>
@@ -41,6 +43,7 @@ async function isGoodWeek(site: Site): Promise<boolean> {
     backup,
     crashes: site.cluster.listCrashes(),
   };
+
   const faults = judge(evidence);
   for (const line of formatWeek(evidence, faults)) console.log(`  ${line}`);
   return Object.keys(faults).length === 0;
@@ -62,6 +65,7 @@ async function keepRecords({ cluster }: Site): Promise<void> {
     `services ${name}`,
     `services logs ${name}`,
   ]);
+
   const script = [
     'set +e',
     ...ADDRESSES.map((on) => `tail -n +1 ../../${on}/home/*.log > '${folder}/${on}.log'`),
@@ -81,12 +85,14 @@ writeFileSync(
   `127.0.0.1 localhost ${hostname()}\n${OUTSIDE} mail.example pay.example\n`,
 );
 execFileSync('mount', ['--bind', '/run/hosts', '/etc/hosts']);
+
 const site = new Site();
 const isGood = await isGoodWeek(site).catch((error: Error) => {
   console.log(`  FAULT: ${error.stack}`);
   return false;
 });
 console.log(`seed ${seed} has ${isGood ? 'passed' : 'FAILED'} in ${process.uptime().toFixed()} s`);
+
 if (!isGood || process.env['KEEP_LOGS'] === '1') await keepRecords(site);
 site.cluster.machines.close();
 process.exit(isGood ? 0 : 1);

@@ -40,6 +40,7 @@ function start(t: TestContext, ...args: string[]) {
     });
   const ended = once(child, 'close').then(([code]) => ({ code, output }));
   t.after(() => child.kill() && ended);
+
   const waitFor = async (pattern: RegExp): Promise<RegExpExecArray> => {
     for (let waitedMs = 0; waitedMs < 120_000 && child.exitCode === null; waitedMs += 50) {
       const match = pattern.exec(output);
@@ -60,6 +61,7 @@ async function expectCommand(t: TestContext, line: string, pattern: RegExp, exit
 await test('a write of the position file fails if its sync does', async (t) => {
   const file = await PositionFile.create(await openDirectory('position'), Buffer.from('id'));
   await file.writeSlot(0, Buffer.from('slot'));
+
   t.mock.method(fs, 'fdatasync', (_: number, done: (error: Error) => void) =>
     done(new Error('no sync')),
   );
@@ -69,6 +71,7 @@ await test('a write of the position file fails if its sync does', async (t) => {
     syncBuiltinESMExports();
     file.close();
   });
+
   await assert.rejects(file.writeSlot(1, Buffer.from('slot')), /no sync/);
 });
 
@@ -79,6 +82,7 @@ await test('a file is replaced although a reader has it open for a moment', asyn
     while (!fs.existsSync('file.next') && fs.readFileSync('file', 'utf8') === 'old');
     setTimeout(() => fs.closeSync(file), 100);`;
   await once(new Thread(reader, { eval: true }), 'message');
+
   replaceFileSync('file', 'new');
   assert.equal(fs.readFileSync('file', 'utf8'), 'new');
 });
@@ -102,10 +106,12 @@ await test('startAgent keeps tasks and logs through a restart, and commands reac
   t.after(() => first.close());
   await first.client.run('greet', 'you', { id: 'a:1', logRetention: '1h' });
   await first.close();
+
   const inThreads = { handlers: new URL('handlers.js', import.meta.url), worker: { threads: 1 } };
   const agent = await startAgent({ dataDir: './jobs', manager, ...inThreads });
   t.after(() => agent.close());
   assert.equal(await agent.client.run('greet', 'thread'), 'hello thread');
+
   await expectCommand(t, 'logs a:1 --managers .\\jobs', /greeting you/);
   assert.match(fs.readdirSync('jobs/agent/logs').join(), /a%3A1/);
   assert.match(
@@ -130,6 +136,7 @@ await test('startAgent keeps tasks and logs through a restart, and commands reac
 await test('the pipes of an agent send nothing to a client without their secret', async (t) => {
   const agent = await startAgent({ dataDir: 'private', handlers, manager });
   t.after(() => agent.close());
+
   for (const file of ['api.sock', 'lock/pipe']) {
     const [name = ''] = fs.readFileSync(`private/agent/${file}`, 'utf8').split('\n');
     const socket = connect(name);
@@ -142,6 +149,7 @@ await test('the pipes of an agent send nothing to a client without their secret'
 await test('a second startAgent joins, and continues a task when the first is killed', async (t) => {
   const holder = start(t, join(import.meta.dirname, 'holder.js'), 'shared');
   await holder.waitFor(/^ready/m);
+
   const agent = await startAgent({ dataDir: 'shared', handlers });
   t.after(() => agent.close());
   const { client } = agent;
@@ -149,6 +157,7 @@ await test('a second startAgent joins, and continues a task when the first is ki
   assert.match(await agent.metrics(), /^quorate_/m);
   const name = 'x'.repeat(200_000);
   assert.equal(await client.run('greet', name), `hello ${name}`);
+
   holder.child.kill();
   await holder.ended;
   await client.signal('suspended', 'go');
@@ -163,11 +172,13 @@ await test('quorate dev serves commands and a Worker, survives its leader, and s
   const dev = start(t, CTRL_C, MAIN, 'dev', '--workers', '1', '--port', String(port));
   const [, addresses = ''] = await dev.waitFor(/\$env:QUORATE_MANAGERS = '(.+)'/);
   const at = `--managers ${addresses}`;
+
   await expectCommand(t, `status ${at}`, /leader/);
   await expectCommand(t, `run --handler echo --input "hi" ${at}`, /hi/);
   await expectCommand(t, `submit --id program ${at} -- echo`, /program/);
   await expectCommand(t, `explain program ${at}`, /not on Windows/);
   await expectCommand(t, `cancel program ${at}`, /cancelled/);
+
   fs.writeFileSync('queues.yaml', 'queues:\r\n  mail:\r\n    concurrency: 2\r\n');
   await expectCommand(t, `apply .\\queues.yaml ${at}`, /mail/);
 
@@ -176,6 +187,7 @@ await test('quorate dev serves commands and a Worker, survives its leader, and s
   const worker = new Worker({ managers, handlers });
   t.after(() => Promise.all([client.close(), worker.close()]));
   await worker.start();
+
   const { leader } = await client.cluster.get();
   const [, pid] = await dev.waitFor(new RegExp(`manager ${leader} +serves .* pid (\\d+)`));
   process.kill(Number(pid));

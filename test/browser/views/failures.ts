@@ -1,6 +1,7 @@
 import type { Test } from '../../exact-tap.js';
 import type { Demo } from '../demo.js';
 
+/** The page of failures: groups of similar errors, filters, and the retry of a whole group. */
 export default async (t: Test, demo: Demo): Promise<void> => {
   const { client } = demo;
   const page = await demo.open('admin', '/failures');
@@ -21,6 +22,7 @@ export default async (t: Test, demo: Demo): Promise<void> => {
     (text) => /\b(?:401|404|429|503)\b/.exec(text)?.[0],
   );
   t.same(statuses.sort(), ['401', '404', '429', '503'], 'one group for each status');
+
   await page.getByLabel('Node').fill('not a node');
   await page.getByLabel('Node').press('Enter');
   await page.getByRole('alert').getByText('is not valid').waitFor();
@@ -39,6 +41,7 @@ export default async (t: Test, demo: Demo): Promise<void> => {
     });
   }
   await Promise.all(ids.map((id) => client.waitFor(id)));
+
   await client.queues.pause(queue);
   const holder = await client.submit({
     queue,
@@ -57,6 +60,7 @@ export default async (t: Test, demo: Demo): Promise<void> => {
     await groups.first().getByRole('heading').innerText(),
     /last seen .* ago, first seen .* ago/,
   );
+
   const bars = await groups
     .first()
     .getByRole('img', { name: 'Trend' })
@@ -64,11 +68,13 @@ export default async (t: Test, demo: Demo): Promise<void> => {
     .allTextContents();
   const charted = bars.reduce((sum, text) => sum + Number(/(\d+) failed$/.exec(text)?.[1]), 0);
   t.equal(charted, 3, 'the trend has each failure of its group');
+
   await groups.first().getByText('Last output').click();
   await groups.first().locator('pre').getByText('no invoice').waitFor();
   await groups.first().getByRole('link', { name: 'All tasks' }).click();
   await page.getByTitle(`${queue}-a`).waitFor();
   t.equal(await page.getByText(`${queue}-other`).count(), 0, 'only its tasks');
+
   await page.goBack();
   await page.getByRole('button', { name: 'Retry 3 tasks of sh' }).press('Enter');
   const dialog = page.getByRole('dialog');
@@ -79,6 +85,7 @@ export default async (t: Test, demo: Demo): Promise<void> => {
     .first()
     .waitFor();
   await demo.inspect(t, page, 'failures-retry');
+
   await dialog.getByRole('button', { name: 'Close' }).click();
   await page.getByText('2 failed tasks in 2 groups').waitFor();
   const states = await Promise.all(ids.map(async (id) => (await client.getTask(id)).state));
@@ -94,6 +101,7 @@ export default async (t: Test, demo: Demo): Promise<void> => {
   t.equal(buttons, 0, 'nor can a token that is not for the handler');
   const queues = await team.locator('article a[href^="/queues/"]').allInnerTexts();
   t.same([...new Set(queues)], ['mail'], 'a token sees only its queues');
+
   await team.goto(`${demo.address}/failures?queue=webhooks`);
   await team.getByText('cannot see the failures of webhooks').waitFor();
 };

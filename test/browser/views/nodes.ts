@@ -16,6 +16,7 @@ async function expectRows(page: Page, expected: readonly string[]): Promise<void
   await waitFor(`the rows ${expected.join()}`, look, () => seen, 30_000);
 }
 
+/** The list of nodes and the page of one node: sorting, searching, draining and permissions. */
 export default async (t: Test, demo: Demo): Promise<void> => {
   const { client } = demo;
   const page = await demo.open('admin', '/');
@@ -23,7 +24,7 @@ export default async (t: Test, demo: Demo): Promise<void> => {
   t.match(await tile.innerText(), new RegExp(`^${BROKEN_NODE}\\s+degraded`), 'the first tile');
   t.equal(await tile.getAttribute('href'), `/nodes/${BROKEN_NODE}`);
 
-  // Which node is broken? One click.
+  // One click leads from the alert to the broken node.
   const alert = page.getByRole('listitem').filter({ hasText: `${BROKEN_NODE} is degraded` });
   await alert.getByRole('link').click();
   await page.getByText('fails tasks that other nodes complete').waitFor();
@@ -35,18 +36,21 @@ export default async (t: Test, demo: Demo): Promise<void> => {
   await page.getByRole('link', { name: 'Nodes', exact: true }).click();
   await expectRows(page, [BROKEN_NODE, ...NODES.filter((id) => id !== BROKEN_NODE)]);
   await demo.inspect(t, page, 'nodes');
+
   const byName = page.getByRole('columnheader', { name: 'Node' });
   await byName.getByRole('link').press('Enter');
   await expectRows(page, NODES);
   await page.keyboard.press('Enter');
   await expectRows(page, NODES.toReversed());
   t.equal(await byName.getAttribute('aria-sort'), 'descending');
+
   await page.getByRole('searchbox').fill('1b gpu');
   await page.keyboard.press('Enter');
   await expectRows(page, [GPU_NODE]);
 
   await page.getByRole('link', { name: GPU_NODE }).click();
   await page.getByText(/gpu: demo\d+-0, demo\d+-1/).waitFor();
+
   const ms = 600_000;
   const { id } = await client.submit(
     'resizeImage',
@@ -59,16 +63,18 @@ export default async (t: Test, demo: Demo): Promise<void> => {
     .waitFor();
   await page.getByRole('region', { name: 'Resources' }).getByText('1 of 2').waitFor();
   await demo.inspect(t, page, 'node');
+
   await page.getByRole('combobox').selectOption('1h');
   await page.getByRole('button', { name: 'Drain' }).press('Enter');
   await page.getByText(/will be stopped in (59|60) min/).waitFor();
   t.equal((await client.nodes.get(GPU_NODE)).state, 'draining');
+
   await page.keyboard.press('Enter');
   await page.getByText('It gets no new tasks').waitFor({ state: 'detached' });
   t.match(await client.nodes.get(GPU_NODE), { state: 'ready', drainDeadline: 0 });
   await client.cancel(id);
 
-  // The workers of the demo do not crash.
+  // The workers of the demo do not crash, so a quarantine is added to the manager's response.
   const quarantine = { taskId: id, running: true, until: Date.now() + ms, idleSlots: 3 };
   const json = { ...(await client.nodes.get(GPU_NODE)), quarantine };
   await page.route(`**/v1/nodes/${GPU_NODE}*`, (route) => route.fulfill({ json }));
@@ -82,6 +88,7 @@ export default async (t: Test, demo: Demo): Promise<void> => {
   const instances = reader.getByRole('region', { name: 'Service instances' });
   await instances.getByRole('link', { name: 'api', exact: true }).first().waitFor();
   t.equal(await reader.getByRole('main').getByRole('button').count(), 0, 'a reader has no button');
+
   await reader.goto(`${demo.address}/nodes/gone`);
   await reader.getByText('There is no such node').waitFor();
   await reader.goto(`${demo.address}/nodes?text=nothing`);

@@ -3,15 +3,11 @@ import { PAGES } from '../../../src/protocol/pages.js';
 import type { Test } from '../../exact-tap.js';
 import type { Demo } from '../demo.js';
 
-const figure = async (page: Page, name: string): Promise<number> =>
-  Number(
-    (
-      await page
-        .locator('.figures > div', { hasText: new RegExp(`^${name}`) })
-        .locator('dd')
-        .innerText()
-    ).replaceAll(',', ''),
-  );
+async function readFigure(page: Page, name: string): Promise<number> {
+  const tile = page.locator('.figures > div', { hasText: new RegExp(`^${name}`) });
+  const text = await tile.locator('dd').innerText();
+  return Number(text.replaceAll(',', ''));
+}
 
 /** The frame around all views, the first page, and its chart. */
 export default async (t: Test, demo: Demo): Promise<void> => {
@@ -20,6 +16,7 @@ export default async (t: Test, demo: Demo): Promise<void> => {
   const page = await demo.open('admin', '/');
   const channel = page.getByRole('region', { name: 'Notifications' }).getByRole('row').last();
   t.match(await channel.innerText(), /ops\s+slack\s+failing\s.*could not be reached/s);
+
   const attention = page.getByRole('region', { name: 'Needs attention' });
   const late = attention.getByRole('listitem').filter({ hasText: 'Queue mail is late' });
   t.match(await late.innerText(), /rate limit: \d+ a /);
@@ -29,10 +26,12 @@ export default async (t: Test, demo: Demo): Promise<void> => {
     .filter({ hasText: /Workflow release-\d+ failed/ })
     .first();
   t.match(await workflow.getByRole('link').getAttribute('href'), /^\/workflows\/release-\d+$/);
+
   t.equal(await page.title(), 'Overview · demo · Quorate');
   t.equal(await page.getByRole('banner').getByRole('link').first().innerText(), 'demo');
-  t.ok((await figure(page, 'Delayed')) >= 3000, 'tasks that are due in three days are delayed');
-  const backlog = await figure(page, 'Backlog');
+
+  t.ok((await readFigure(page, 'Delayed')) >= 3000, 'tasks that are due in three days are delayed');
+  const backlog = await readFigure(page, 'Backlog');
   t.ok(backlog > 0 && backlog < 3000, `and are not in the backlog of ${backlog}`);
   const paused = (await demo.client.queues.get('reports')).backlog;
   t.ok(await page.locator('.figures').getByText(`due, ${paused} paused`).isVisible());
@@ -64,6 +63,7 @@ export default async (t: Test, demo: Demo): Promise<void> => {
   t.notMatch(await scoped.getByRole('main').innerText(), /reports|billing|webhooks/);
   await scoped.getByRole('slider', { name: 'Finished tasks over time' }).waitFor();
   await demo.inspect(t, scoped, 'overview-scoped');
+
   await scoped.getByRole('link', { name: 'Nodes' }).click();
   await scoped.getByText('Your token is limited to the queue mail.').waitFor();
 };
@@ -71,18 +71,23 @@ export default async (t: Test, demo: Demo): Promise<void> => {
 async function readChart(t: Test, page: Page): Promise<void> {
   const chart = page.getByRole('slider', { name: 'Finished tasks over time' });
   const readout = page.locator('.readout');
+
   await page.getByRole('link', { name: '6 hours' }).click();
   await page.getByText('One bar is 5 min').first().waitFor();
   t.match(page.url(), /\/\?range=6h$/);
+
   await chart.press('Home');
   await chart.and(page.locator('[aria-valuenow="0"]')).waitFor();
   t.match(await readout.innerText(), /^\d\d:\d[05] to \d\d:\d[05]\s+0 failed\s+0 succeeded/);
+
+  // Six hours have 72 bars.
   await chart.press('End');
   await chart.and(page.locator('[aria-valuenow="71"]')).waitFor();
   const newest = await chart.getAttribute('aria-valuetext');
   await chart.press('ArrowLeft');
   await chart.and(page.locator('[aria-valuenow="70"]')).waitFor();
   t.match(`${newest} ${await chart.getAttribute('aria-valuetext')}`, / [1-9][\d,]* succeeded/);
+
   await chart.blur();
   await readout.waitFor({ state: 'detached' });
   await page.locator('.u-over').first().hover();

@@ -1,6 +1,7 @@
 import type { Test } from '../../exact-tap.js';
 import type { Demo } from '../demo.js';
 
+/** The list of queues and the page of one queue: charts, pausing, limits and permissions. */
 export default async (t: Test, demo: Demo): Promise<void> => {
   const { client } = demo;
   const page = await demo.open('admin', '/queues');
@@ -14,12 +15,14 @@ export default async (t: Test, demo: Demo): Promise<void> => {
   const names = () => page.getByRole('rowheader').allInnerTexts();
   const urgent = await names();
   t.ok(urgent.indexOf('mail') < urgent.indexOf('billing'), `late before waiting: ${urgent}`);
+
   await row('mail').hover();
   const place = (await names()).indexOf('mail');
   await client.queues.pause('mail');
   await row('mail').getByText('paused by').waitFor();
   t.equal((await names()).indexOf('mail'), place, 'no row moves under the pointer');
   await client.queues.resume('mail');
+
   await page.getByRole('link', { name: 'By name' }).click();
   await page.locator('tbody tr:first-child', { hasText: /^billing/ }).waitFor();
 
@@ -29,6 +32,7 @@ export default async (t: Test, demo: Demo): Promise<void> => {
   t.match(await cause.innerText(), /rate limit: .*tasks are due.*raise the rate limit/is);
   await page.getByText("The leader's record begins on").waitFor();
   await demo.inspect(t, page, 'queue');
+
   await page.getByRole('link', { name: '24 hours' }).click();
   await page.mouse.move(0, 0);
   await page.locator('[aria-label="Backlog over time"][aria-valuemax="95"]').waitFor();
@@ -48,11 +52,12 @@ export default async (t: Test, demo: Demo): Promise<void> => {
     t.match(`${await read('End', 95)} ${await read('ArrowLeft', 94)}`, value, name);
   }
 
-  // On the first page, and by keyboard.
+  // A queue can be paused and resumed on the overview, with the keyboard.
   await page.goto(demo.address);
   await page.getByRole('button', { name: 'Pause billing' }).press('Enter');
   await row('billing').getByText('paused by').waitFor();
   t.equal((await client.queues.get('billing')).paused, true);
+
   await page.keyboard.press('Enter');
   await page.getByRole('button', { name: 'Pause billing' }).waitFor();
   t.equal((await client.queues.get('billing')).paused, false);
@@ -65,12 +70,14 @@ export default async (t: Test, demo: Demo): Promise<void> => {
   await page.keyboard.press('Enter');
   await dialog.getByRole('alert').getByText('concurrency').waitFor();
   await demo.inspect(t, page, 'queue-limits');
+
   await whole.getByLabel('Concurrency').fill('7');
   await whole.getByLabel('Rate').fill('30');
   await whole.getByLabel('Per').fill('soon');
   await page.keyboard.press('Enter');
   await dialog.getByRole('alert').getByText('rateLimit.per').waitFor();
   t.same((await client.queues.get('billing')).settings, before, 'a rejected form changes nothing');
+
   await whole.getByLabel('Per').fill('5m');
   await client.queues.update('billing', { weight: 3, perGroup: { concurrency: 2 } });
   await page.keyboard.press('Enter');
@@ -85,6 +92,7 @@ export default async (t: Test, demo: Demo): Promise<void> => {
     },
     "somebody else's change stays",
   );
+
   await page.goto(`${demo.address}/queues/billing`);
   await page.getByRole('button', { name: 'Limits of billing' }).click();
   t.equal(await whole.getByLabel('Per').inputValue(), '5m');
@@ -121,6 +129,7 @@ export default async (t: Test, demo: Demo): Promise<void> => {
   await scoped.getByRole('button', { name: 'Resume mail' }).click();
   await scoped.getByRole('button', { name: 'Pause mail' }).waitFor();
   t.same(await scoped.getByRole('rowheader').allInnerTexts(), ['mail']);
+
   await scoped.goto(`${demo.address}/queues/billing`);
   await scoped.getByText('It cannot see this queue.').waitFor();
 };

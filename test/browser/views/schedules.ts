@@ -5,6 +5,7 @@ import type { Demo } from '../demo.js';
 const row = (page: Page, id: string) =>
   page.getByRole('row').filter({ has: page.getByRole('link', { name: id, exact: true }) });
 
+/** The list of schedules and the page of one schedule: errors, actions, time zones and permissions. */
 export default async (t: Test, demo: Demo): Promise<void> => {
   const { client } = demo;
   const page = await demo.open('admin', '/');
@@ -28,24 +29,28 @@ export default async (t: Test, demo: Demo): Promise<void> => {
   t.match(await row(page, 'heartbeat').innerText(), /active\s+.*\d+ succeeded/);
   t.match(await row(page, 'nightly-report').innerText(), /30 2 \* \* \* Europe\/Berlin/);
   await demo.inspect(t, page, 'schedules');
+
   await page.getByRole('link', { name: 'Failing', exact: true }).click();
   await row(page, 'sync-crm').waitFor();
   await row(page, 'heartbeat').waitFor({ state: 'detached' });
 
-  // Its runs are arrays, whose elements are not listed as runs.
+  // The runs of the schedule `own` are arrays, whose elements must not be listed as runs.
   const array = { from: 1, to: 12 };
   const yearly = { cron: '@yearly', overlap: 'skip' } as const;
   await client.schedule('own', 'heartbeat', null, { ...yearly, queue: 'default', array });
   await client.schedule('own-mail', 'mail', null, { ...yearly, delay: '1h' });
   await client.schedule('own-handler', 'sendEmail', null, { ...yearly, queue: 'mail' });
+
   await page.getByRole('link', { name: 'All', exact: true }).click();
   await row(page, 'own').getByRole('button', { name: 'Pause' }).press('Enter');
   await row(page, 'own').getByText('paused').waitFor();
   t.equal((await client.schedules.get('own')).paused, true);
   await page.keyboard.press('Enter');
   await row(page, 'own').getByText('active').waitFor();
+
   await row(page, 'own').getByRole('button', { name: 'Run now' }).click();
   await row(page, 'own').getByText('1 succeeded').waitFor();
+
   await page.getByRole('link', { name: 'own', exact: true }).click();
   const runs = page.getByRole('link', { name: /^own:manual/ });
   t.match(await runs.first().getAttribute('href'), /^\/workflows\//);
@@ -58,6 +63,7 @@ export default async (t: Test, demo: Demo): Promise<void> => {
     .first()
     .waitFor();
   await demo.inspect(t, reader, 'schedule-zones');
+
   await reader.getByRole('link', { name: 'Schedules', exact: true }).click();
   await row(reader, 'nightly-report')
     .getByText(/0[23]:[03]0 CES?T/)
@@ -70,9 +76,11 @@ export default async (t: Test, demo: Demo): Promise<void> => {
   await scoped.getByRole('link', { name: 'Show the new run' }).waitFor();
   await runNow.click();
   await scoped.getByRole('alert').getByText('own-mail').waitFor();
+
   t.equal(await row(scoped, 'sync-crm').count(), 0, 'only the schedules of its queues');
   await row(scoped, 'own-handler').waitFor();
   t.equal(await row(scoped, 'own-handler').getByRole('button').count(), 0, 'nor its handler');
+
   await scoped.goto(`${demo.address}/schedules/sync-crm`);
   await scoped.getByText('no such schedule in the queues of your token').waitFor();
 

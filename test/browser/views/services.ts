@@ -6,34 +6,38 @@ import type { Test } from '../../exact-tap.js';
 import type { Demo } from '../demo.js';
 
 const region = (page: Page, name: string) => page.getByRole('region', { name, exact: true });
-const actions = (page: Page) =>
+const countActions = (page: Page) =>
   page
     .getByRole('main')
     .getByRole('button', { name: /^(Scale|Restart|Roll)/ })
     .count();
 
+/** The list of services and the page of one service. */
 export default async (t: Test, demo: Demo): Promise<void> => {
-  await whyDidTheDeployStop(t, demo);
-  await change(t, demo);
-  await volumesAndVersions(t, demo);
-  await applications(t, demo);
+  await checkFailedRollout(t, demo);
+  await checkActions(t, demo);
+  await checkVolumesAndVersions(t, demo);
+  await checkApplications(t, demo);
 };
 
-async function whyDidTheDeployStop(t: Test, demo: Demo): Promise<void> {
+async function checkFailedRollout(t: Test, demo: Demo): Promise<void> {
   const page = await demo.open('read', '/');
   const alert = page.getByRole('listitem').filter({ hasText: /Service checkout .* rolled back/ });
   await alert.getByRole('link').click();
   await page.waitForURL(/\/services\/checkout$/);
+
   const rollout = region(page, 'Rollout');
   await rollout.getByRole('heading', { name: /Version 2 failed and was rolled back/ }).waitFor();
   const { failure } = (await demo.client.services.get('checkout')).rollout;
   t.equal(await rollout.locator('pre').textContent(), failure?.output.trimEnd());
   await region(page, 'Recent events').getByText('The rollback completed').waitFor();
+
   const instances = region(page, 'Instances');
   t.equal(await instances.locator('a[href^="/nodes/worker-"]').count(), 2);
   t.match(await instances.innerText(), /http [\d.]+:\d+/);
-  t.equal(await actions(page), 0, 'a reader cannot change it');
+  t.equal(await countActions(page), 0, 'a reader cannot change it');
   await demo.inspect(t, page, 'service');
+
   await instances.getByRole('link', { name: /^Logs/ }).first().click();
   await page.waitForURL(/\/tasks\/checkout%3A/);
 
@@ -54,7 +58,7 @@ async function whyDidTheDeployStop(t: Test, demo: Demo): Promise<void> {
   await demo.inspect(t, page, 'services');
 }
 
-async function volumesAndVersions(t: Test, demo: Demo): Promise<void> {
+async function checkVolumesAndVersions(t: Test, demo: Demo): Promise<void> {
   const { client } = demo;
   const id = 'browser-store';
   const definition = { ...service('1.0.0'), replicas: 0, volumes: [{ name: 'store-data' }] };
@@ -65,12 +69,14 @@ async function volumesAndVersions(t: Test, demo: Demo): Promise<void> {
     env: { RELEASE: 'hush-1', PASSWORD: 'hush-2' },
     resources: { cpu: 0.5, memory: '256MiB' },
   });
+
   const page = await demo.open('admin', '/services');
   for (const path of ['/services', `/nodes/${BROKEN_NODE}`, `/services/${id}`]) {
     await page.goto(demo.address + path);
     const name = new RegExp(`store-data ready.* ${BROKEN_NODE}.* none.* service ${id}`);
     await region(page, 'Volumes').getByRole('row', { name }).waitFor();
   }
+
   const changes = await page.locator('.service-changes li').allInnerTexts();
   t.strictSame(changes.map((text) => text.replace(/\s+/g, ' ')).sort(), [
     'env.PASSWORD + (hidden)',
@@ -79,16 +85,19 @@ async function volumesAndVersions(t: Test, demo: Demo): Promise<void> {
   ]);
   t.notMatch(await page.content(), /hush/, 'not even an admin is shown the values');
   await demo.inspect(t, page, 'service-volume');
-  await ageOfBackups(t, demo, page);
+
+  await checkAgeOfBackups(t, demo, page);
+
   await page.goto(`${demo.address}/services/api`);
   await page.waitForResponse(/v1\/volumes$/);
   t.equal(await region(page, 'Volumes').count(), 0, 'a service has only its own volumes');
+
   await client.services.delete(id);
   await client.volumes.delete('store-data');
 }
 
 /** The demo has no store, so the backup is added to the manager's response. */
-async function ageOfBackups(t: Test, demo: Demo, page: Page): Promise<void> {
+async function checkAgeOfBackups(t: Test, demo: Demo, page: Page): Promise<void> {
   const backup: VolumeBackupStatus = {
     state: 'overdue',
     everyMs: 3_600_000,
@@ -97,9 +106,10 @@ async function ageOfBackups(t: Test, demo: Demo, page: Page): Promise<void> {
     taskId: null,
   };
   await page.route(/v1\/volumes$/, async (route) => {
-    const volumes = (await demo.client.volumes.list()).map((each) => ({ ...each, backup }));
+    const volumes = (await demo.client.volumes.list()).map((volume) => ({ ...volume, backup }));
     await route.fulfill({ json: { volumes, revision: 1 } });
   });
+
   // The age must come from the cluster's clock, because the clock of a laptop can be wrong.
   await page.clock.setSystemTime(Date.now() + 86_400_000);
   await page.goto(`${demo.address}/services`);
@@ -110,22 +120,25 @@ async function ageOfBackups(t: Test, demo: Demo, page: Page): Promise<void> {
   await page.unrouteAll({ behavior: 'wait' });
 }
 
-async function applications(t: Test, demo: Demo): Promise<void> {
+async function checkApplications(t: Test, demo: Demo): Promise<void> {
   const idle = { ...service('1.0.0'), replicas: 0 };
   await demo.client.apply({ name: 'blog', services: { db: idle, web: idle } });
+
   const page = await demo.open('read', '/services');
   const group = page.getByRole('rowgroup').filter({ hasText: 'Application blog' });
   await group.waitFor();
   t.same(await group.getByRole('link').allInnerTexts(), ['blog.db', 'blog.web']);
   await demo.inspect(t, page, 'services-applications');
+
   await group.getByRole('link', { name: 'blog.db' }).click();
   await page.reload();
   await page.getByRole('heading', { level: 1, name: 'blog.db' }).waitFor();
   await page.close();
+
   await demo.client.apply({ name: 'blog' }, { prune: true });
 }
 
-async function change(t: Test, demo: Demo): Promise<void> {
+async function checkActions(t: Test, demo: Demo): Promise<void> {
   const { client } = demo;
   const id = 'browser-relay';
   const definition = {
@@ -141,10 +154,13 @@ async function change(t: Test, demo: Demo): Promise<void> {
     await page.getByRole('button', { name: `${name}: are you sure?` }).click();
   };
   await heading(/Version 1 is rolled out/).waitFor();
+
   await confirm('Restart');
   await heading(/Version 2 is rolled out/).waitFor();
+
   await confirm('Roll back to 1');
   await heading(/Version 1 is rolled out/).waitFor();
+
   await page.getByLabel('Replicas').fill('2');
   await page.keyboard.press('Enter');
   await region(page, 'Instances').getByText('2 of 2 healthy').waitFor();
@@ -159,9 +175,11 @@ async function change(t: Test, demo: Demo): Promise<void> {
   await heading(/Stuck rolling out version 3/).waitFor();
   t.match(await region(page, 'Rollout').innerText(), /Reason: no room/);
   await demo.inspect(t, page, 'service-blocked');
+
   await page.getByLabel('Replicas').fill('0');
   await confirm('Stop all');
   await region(page, 'Instances').getByText('0 of 0 healthy').waitFor();
+
   await client.services.delete(id);
   await page.getByRole('alert').getByText(`there is no service ${id}`).waitFor();
 
@@ -170,6 +188,7 @@ async function change(t: Test, demo: Demo): Promise<void> {
   await page.goto(new URL('/services/browser-migrator', demo.address).href);
   const failure = region(page, 'Rollout').getByText(/of version 1 failed/);
   t.match(await failure.innerText(), /^Task browser-migrator:before-rollout/, 'it is no instance');
+
   await failure.getByRole('link').click();
   await page.getByText('This is the beforeRollout task').waitFor();
   t.equal(await page.getByRole('button', { name: /Retry|run again/ }).count(), 0);
@@ -179,10 +198,12 @@ async function change(t: Test, demo: Demo): Promise<void> {
   const scoped = await demo.open('scoped', '/services');
   await scoped.getByRole('table').waitFor();
   t.same(await scoped.getByRole('rowheader').allInnerTexts(), ['browser-mailer']);
+
   await scoped.getByRole('link', { name: 'browser-mailer' }).click();
   await region(scoped, 'Recent events').getByText('A definition was applied').waitFor();
-  t.equal(await actions(scoped), 2, 'a limited token can change the services of its queues');
+  t.equal(await countActions(scoped), 2, 'a limited token can change the services of its queues');
   await client.services.delete('browser-mailer');
+
   await scoped.goto(new URL('/services/api', demo.address).href);
   await scoped.getByRole('alert').getByText('there is no service api').waitFor();
 }

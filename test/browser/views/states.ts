@@ -28,6 +28,7 @@ export default async (t: Test, demo: Demo): Promise<void> => {
     badge.className = 'state ' + state;
     document.querySelector('footer').append(badge);
   }`);
+
   for (const colorScheme of ['light', 'dark'] as const) {
     await page.emulateMedia({ colorScheme });
     for (const state of ['succeeded', 'failed']) {
@@ -39,7 +40,10 @@ export default async (t: Test, demo: Demo): Promise<void> => {
       ];
       t.strictSame(others, [badge, badge, badge], `${state} has one colour, ${colorScheme}`);
     }
-    const colours = await Promise.all(COLOURS.map((each) => readColour(page, `.state.${each} i`)));
+
+    const colours = await Promise.all(
+      COLOURS.map((state) => readColour(page, `.state.${state} i`)),
+    );
     t.equal(new Set(colours).size, COLOURS.length);
     for (const surface of ['body', 'section']) {
       const back = toLuminance(await readColour(page, surface));

@@ -6,6 +6,7 @@ import type { Test } from '../../exact-tap.js';
 import type { Demo } from '../demo.js';
 import { button, deleteTasks, handler, isAbsent } from '../task-helpers.js';
 
+/** An integer that a JavaScript number cannot hold exactly. */
 const BIG = '9007199254740993';
 const QUEUE = 'submit-test';
 const labels = { test: 'submit' };
@@ -63,8 +64,10 @@ async function checkHandler(t: Test, demo: Demo, page: Page): Promise<void> {
   await openForm(page, demo.address);
   await fill(page, { Handler: 'chargeInvoice', Input: '{"cents": 1e999}' });
   t.match(await findError(page, 'Input'), /too large for JSON/);
+
   await fill(page, { Input: `{"cents": ${BIG}}`, Priority: '5000' });
   t.match(await findError(page, 'Priority'), /1000/, "the manager's errors are at their fields");
+
   await fill(page, { Priority: '7', 'Time limit': 'soon' });
   t.match(await findError(page, 'Time limit'), /not a valid duration/);
   await demo.inspect(t, page, 'submit');
@@ -84,6 +87,7 @@ async function checkHandler(t: Test, demo: Demo, page: Page): Promise<void> {
     [[7, 60_000]],
     'a double click and a repeated request make one task',
   );
+
   await openCopy(page, demo.address, tasks[0]?.id as string);
   t.equal(await field(page, 'Input').inputValue(), `{\n  "cents": ${BIG}\n}`);
 }
@@ -93,10 +97,12 @@ async function checkCommands(t: Test, demo: Demo, page: Page): Promise<void> {
   await page.getByLabel('It runs').selectOption('a program');
   await fill(page, { Command: 'echo a | wc', Delay: '3d' });
   t.match(await findError(page, 'Command'), /no shell to interpret \|/);
+
   await fill(page, { Command: `echo "it's" \\\n 'a  b' '' c\\ d` });
   const argv = ['echo', "it's", 'a  b', '', 'c d'];
   const program = await submit(page, demo);
   t.strictSame((program.run as { argv: string[] }).argv, argv);
+
   await openCopy(page, demo.address, program.id);
   const copy = await submit(page, demo);
   t.strictSame([copy.run, copy.delay], [program.run, 0], 'a copy has the same words, and no delay');
@@ -106,10 +112,12 @@ async function checkCommands(t: Test, demo: Demo, page: Page): Promise<void> {
   const more = JSON.stringify({ labels, run: { user: 'app', pull: 'sometimes' } });
   await fill(page, { Image: 'alpine:3', Command: 'true', [MORE]: more });
   t.match(await findError(page, MORE), /^run\.pull: /);
+
   await fill(page, { [MORE]: more.replace('sometimes', 'never') });
   const container = await submit(page, demo);
   const { image, command, user, pull } = container.run as Record<string, unknown>;
   t.strictSame([image, command, user, pull], ['alpine:3', ['true'], 'app', 'never']);
+
   await openCopy(page, demo.address, container.id);
   t.strictSame((await submit(page, demo)).run, container.run);
 }
@@ -128,6 +136,7 @@ async function checkCopies(t: Test, demo: Demo, page: Page): Promise<void> {
     headers: { tenant: 'acme' },
     unique: { key: 'k', onConflict: 'ignore' },
   });
+
   // The copy keeps the options of the task, although its queue has other defaults by now.
   await client.queues.upsert(QUEUE, { defaults: { maxAttempts: 9, stopTimeout: '1m' } });
   await openCopy(page, address, 'first');
@@ -135,6 +144,7 @@ async function checkCopies(t: Test, demo: Demo, page: Page): Promise<void> {
   await button(page, 'Submit').click();
   await page.getByText('Nothing new was submitted, because first has this id or unique').waitFor();
   await demo.inspect(t, page, 'submit-again');
+
   await client.cancel('first');
   const copy = await submit(page, demo);
   t.strictSame(copy.run, handler('nobody', { n: 2 }));
@@ -184,10 +194,13 @@ async function checkTokens(t: Test, demo: Demo): Promise<void> {
   await openForm(scoped, address);
   await fill(scoped, { Handler: 'sendEmail' });
   t.equal(await findError(scoped, 'Handler'), 'your token is limited to mail');
+
   await fill(scoped, { Handler: 'mail' });
   t.equal(await findError(scoped, 'Queue'), 'your token is limited to mail');
+
   await fill(scoped, { Queue: '' });
   t.equal((await submit(scoped, demo)).queue, 'mail');
+
   await openCopy(scoped, address, 'secretive');
   await button(scoped, 'Submit').click();
   await scoped.getByText('run.env.KEY: your token cannot read this value').waitFor();

@@ -6,6 +6,7 @@ import { containing } from '../../pattern.js';
 import type { Demo } from '../demo.js';
 import { button, deleteTasks, handler, isAbsent } from '../task-helpers.js';
 
+/** An integer that a JavaScript number cannot hold exactly. */
 const BIG = 9_007_199_254_740_993n;
 const own = { queue: 'page-test', labels: { test: 'page' } };
 
@@ -16,7 +17,7 @@ const untilState = (page: Page, state: string): Promise<void> =>
 const links = (page: Page): Promise<(string | null)[]> =>
   section(page, 'Details')
     .getByRole('link')
-    .evaluateAll((all) => all.map((each) => each.getAttribute('href')));
+    .evaluateAll((all) => all.map((link) => link.getAttribute('href')));
 
 export default async (t: Test, demo: Demo): Promise<void> => {
   const page = await demo.open('admin', '/tasks/never-submitted');
@@ -26,6 +27,7 @@ export default async (t: Test, demo: Demo): Promise<void> => {
     await section(page, 'Details').waitFor();
     return page;
   };
+
   try {
     await t.test('input, result, run now and deletion', (t) => checkData(t, demo, show, page));
     await t.test('errors, cancel and retry', (t) => checkErrors(t, demo, show));
@@ -57,6 +59,7 @@ async function checkRefusedRetries(t: Test, { client }: Demo, show: Show): Promi
       .catch(() => null),
   );
   await Promise.all([client.waitFor('fine'), client.waitFor('late')]);
+
   for (const [id, reason] of [
     ['fine:alarm', /has succeeded/],
     ['late', /deadline/],
@@ -73,6 +76,7 @@ async function checkRefusedRetries(t: Test, { client }: Demo, show: Show): Promi
 async function checkSignals(t: Test, { client }: Demo, show: Show): Promise<void> {
   await client.submit({ ...own, id: 'order', run: handler('chargeInvoice', null), delay: '3d' });
   await client.signal('order', 'packed', { box: 7 });
+
   const steps = section(await show('order'), 'Timeline');
   await steps.waitFor();
   t.match(await steps.innerText(), /packed.*signal.*\{"box":7\}/s);
@@ -93,9 +97,11 @@ async function checkSteps(t: Test, demo: Demo, show: Show): Promise<void> {
     /charge card\s+try 1 failed.*503.*charge card\s+try 2 succeeded/s,
   );
   t.notMatch(await steps.innerText(), /succeeded in 0 ms/);
+
   await untilState(page, 'suspended');
   t.match(await steps.innerText(), /attempt 1 of 3.*Attempt 1\s+suspended, .* in \d runs/s);
   t.equal(await steps.getByText(/^Attempt \d/).count(), 1, 'the runs of an attempt share a row');
+
   await steps.getByText('a long wait, not to scale').waitFor();
   const bar = steps.getByRole('listitem').filter({ hasText: 'reserve stock' }).locator('.track i');
   t.ok(((await bar.boundingBox())?.width ?? 0) > 20, 'a step stays visible beside a long wait');
@@ -114,8 +120,10 @@ async function checkSteps(t: Test, demo: Demo, show: Show): Promise<void> {
   await button(page, 'Send').click();
   await page.getByRole('dialog').getByRole('alert').waitFor();
   await demo.inspect(t, page, 'task-signal');
+
   await page.getByLabel('Value (JSON)').fill('{"box": 7}');
   await button(page, 'Send').click();
+
   await button(page, 'End sleep').click();
   await button(page, 'End sleep: are you sure?').click();
   await untilState(page, 'succeeded');
@@ -137,18 +145,22 @@ async function checkData(t: Test, demo: Demo, show: Show, page: Page): Promise<v
   const headers = { 'content-type': 'application/json', authorization: `Login ${login}` };
   const request = JSON.stringify({ method: 'POST', headers, body });
   t.ok(await page.evaluate(`fetch('/v1/tasks', ${request}).then(({ ok }) => ok)`), 'submitted');
+
   await show('invoice');
   await section(page, 'Scheduling').getByText('Due in 3 d').waitFor();
   await waitFor('a title', async () =>
     (await page.title()).startsWith(`chargeInvoice cents: ${BIG}, invoice: `),
   );
+
   const text = section(page, 'Input').locator('pre');
   const lines = async (): Promise<number> => (await text.innerText()).split('\n').length;
   t.match(await text.innerText(), containing(`{\n  "cents": ${BIG},\n  "invoice": "<b>7</b>"`));
   t.equal(await lines(), 16, 'a large input is folded');
   await demo.inspect(t, page, 'task-delayed');
+
   await button(page, 'Show more').click();
   t.equal(await lines(), 2000, 'and stays bounded');
+
   await page.context().grantPermissions(['clipboard-read', 'clipboard-write']);
   await button(page, 'Copy input').click();
   await section(page, 'Input').getByText('Copied').waitFor();
@@ -158,6 +170,7 @@ async function checkData(t: Test, demo: Demo, show: Show, page: Page): Promise<v
   await button(page, 'Run now').click();
   await untilState(page, 'succeeded');
   t.match(await section(page, 'Result').innerText(), containing(`"chargedCents": ${BIG}`));
+
   await page.evaluate('navigator.clipboard.writeText = undefined');
   await button(page, 'Copy result').click();
   await section(page, 'Result').getByText('Copied').waitFor();
@@ -168,6 +181,7 @@ async function checkData(t: Test, demo: Demo, show: Show, page: Page): Promise<v
     `/nodes/${(await client.getTask('invoice')).nodeId}`,
     '/tasks?label=test%3Dpage',
   ]);
+
   await client.deleteTask('invoice');
   await page.getByText('This task has been deleted.').waitFor();
   t.ok(await section(page, 'Result').isVisible(), 'what was seen last stays');
@@ -179,11 +193,13 @@ async function checkErrors(t: Test, demo: Demo, show: Show): Promise<void> {
   await client.submit({ ...own, ...retries, id: 'sync', run: handler('syncCrm') });
   const page = await show('sync');
   await section(page, 'Scheduling').getByText('Next attempt in').waitFor();
+
   await button(page, 'Run now').click();
   await untilState(page, 'failed');
   t.match(await section(page, 'Error').innerText(), /fetch failed.*Caused by.*ECONNREFUSED/s);
   t.notMatch(await page.getByRole('main').innerText(), containing('jobs.js'), 'stacks are folded');
   t.equal(await section(page, 'Timeline').locator('.error-view').count(), 2);
+
   await section(page, 'Error').getByText('Stack trace').click();
   t.match(await section(page, 'Error').innerText(), containing('syncCrm'));
   await section(page, 'Output').getByText('attempt 2').waitFor();
@@ -192,10 +208,12 @@ async function checkErrors(t: Test, demo: Demo, show: Show): Promise<void> {
 
   await button(page, 'Retry').click();
   await section(page, 'Scheduling').getByText('Next attempt in').waitFor();
+
   await button(page, 'Cancel').click();
   t.equal((await client.getTask('sync')).state, 'pending', 'cancelling needs a confirmation');
   await page.getByRole('button', { name: 'are you sure' }).click();
   await untilState(page, 'cancelled');
+
   await client.deleteTask('sync');
   await untilState(page, 'deleted');
   t.ok(await isAbsent(button(page, 'Retry')), 'a deleted task has no actions');
@@ -210,6 +228,7 @@ async function checkKinds(t: Test, demo: Demo, show: Show): Promise<void> {
     { ...own, id: 'follower', run: handler('heartbeat'), dependsOn: ['program'] },
   ]);
   await client.waitFor('follower');
+
   const page = await show('program');
   await section(page, 'Output').getByText('out of cheese').waitFor();
   t.match(
@@ -217,6 +236,7 @@ async function checkKinds(t: Test, demo: Demo, show: Show): Promise<void> {
     containing("sh -c 'echo out of cheese; exit 3'"),
   );
   t.match(await section(page, 'Details').innerText(), /exit code 3\s+Environment\s+KEY\s+Res/);
+
   await button(page, 'Retry').click();
   await button(page, 'Retry dependents too').click();
   await waitFor('the dependent', async () => (await client.getTask('follower')).retriedAt > 0);
@@ -235,6 +255,7 @@ async function checkKinds(t: Test, demo: Demo, show: Show): Promise<void> {
   const memberLinks = await links(page);
   for (const link of ['/workflows/release-1', '/tasks/release-1%3Amigrate'])
     t.ok(memberLinks.includes(link), link);
+
   await show('release-1');
   t.equal(
     await page.getByRole('link', { name: 'See its tasks' }).getAttribute('href'),
@@ -256,6 +277,7 @@ async function checkTokens(t: Test, demo: Demo): Promise<void> {
     { ...mail, id: 'in-scope', run: handler('mail') },
     { ...mail, id: 'foreign-handler', run: handler('sendEmail') },
   ]);
+
   const reader = await demo.open('read', '/tasks/in-scope');
   await section(reader, 'Scheduling').waitFor();
   t.ok(await isAbsent(reader.getByRole('button', { name: /Cancel|Run now/ })));
@@ -263,9 +285,11 @@ async function checkTokens(t: Test, demo: Demo): Promise<void> {
 
   const scoped = await demo.open('scoped', '/tasks/container');
   await scoped.getByText(/no such task.*your token is limited to mail/).waitFor();
+
   await scoped.goto(`${demo.address}/tasks/foreign-handler`);
   await scoped.getByText('does not cover handler sendEmail').waitFor();
   t.ok(await isAbsent(button(scoped, 'Run now')));
+
   await scoped.goto(`${demo.address}/tasks/in-scope`);
   await button(scoped, 'Run now').click();
   await button(scoped, 'Run now').waitFor({ state: 'detached' });

@@ -40,6 +40,7 @@ export default async (t: Test, demo: Demo): Promise<void> => {
     { labels, id: 'own-mail', queue: 'mail', run: handler('mail'), delay: '3d' },
     { labels, id: 'other-mail', queue: 'mail', run: handler('sendEmail'), delay: '3d' },
   ]);
+
   try {
     await Promise.all([client.waitFor('refused'), client.waitFor('done')]);
     await waitFor(
@@ -78,6 +79,7 @@ async function checkRows(t: Test, page: Page): Promise<void> {
   );
   await row(page, 'done').hover();
   await page.getByText('updates paused').waitFor();
+
   for (const [tab, ...ids] of [
     ['Backlog', 'due'],
     ['Retrying', 'retrying'],
@@ -98,11 +100,13 @@ async function checkFilters(t: Test, demo: Demo, page: Page): Promise<void> {
   await page.keyboard.press('Enter');
   await page.getByText('No tasks match.').waitFor();
   t.ok(await isAbsent(page.locator('.tabs b')), 'no tab has a count that ignores the search');
+
   await page.getByRole('link', { name: 'Remove the filter Text' }).click();
   await row(page, 'refused').waitFor();
   await page.getByRole('link', { name: 'Remove the filter State failed' }).click();
   await row(page, 'done').waitFor();
   t.equal(new URL(page.url()).search, `?queue=${QUEUE}`, 'and those in effect can be removed');
+
   await button(page, 'Filters').click();
   const show = async (fields: Record<string, string>): Promise<void> => {
     await page.getByRole('link', { name: 'Clear filters' }).click();
@@ -110,6 +114,7 @@ async function checkFilters(t: Test, demo: Demo, page: Page): Promise<void> {
       await page.getByRole('textbox', { name }).fill(value);
     await page.keyboard.press('Enter');
   };
+
   await show({ Label: 'color=red' });
   await expectIds(t, page, ['due'], 'by label');
   t.equal(new URL(page.url()).searchParams.get('label'), 'color=red', 'which is in the address');
@@ -119,9 +124,11 @@ async function checkFilters(t: Test, demo: Demo, page: Page): Promise<void> {
   await expectIds(t, page, ['refused'], 'by handler, text and time');
   await show({ Node: (await demo.client.getTask('done')).nodeId ?? '', Handler: 'heartbeat' });
   await expectIds(t, page, ['done'], 'by node');
+
   await show({ Until: '2020-01-02 03:04' });
   await page.getByText('No tasks match.').waitFor();
   t.equal(new URL(page.url()).searchParams.get('until'), '2020-01-02T03:04:00Z');
+
   await show({});
   await page.getByRole('combobox', { name: 'State' }).selectOption('backlog: no node can run it');
   await expectIds(t, page, ['due'], 'by pending reason');
@@ -141,6 +148,7 @@ async function checkFilters(t: Test, demo: Demo, page: Page): Promise<void> {
     await page.goto(`${demo.address}${LIST}&${query}`);
     t.match(await page.getByRole('alert').innerText(), message);
   }
+
   await page.getByRole('link', { name: 'Remove this filter' }).click();
   await row(page, 'done').waitFor();
 }
@@ -155,6 +163,7 @@ async function checkEmptyPages(t: Test, demo: Demo, page: Page): Promise<void> {
     const tasks = json.tasks.filter(({ id }: { id: string }) => id === 'refused');
     await route.fulfill({ json: { ...json, tasks } });
   });
+
   await page.goto(`${demo.address}${LIST}&text=refused`);
   await expectIds(t, page, ['refused'], 'a match behind empty pages');
   await page.getByText('1 task', { exact: true }).waitFor();
@@ -182,6 +191,7 @@ async function checkTokens(t: Test, demo: Demo): Promise<void> {
   await scoped.goto(`${demo.address}/tasks?label=test=list`);
   await expectIds(t, scoped, ['own-mail', 'other-mail'], 'a limited token sees its queue');
   t.ok(await isAbsent(button(scoped, 'Run now: other-mail')), 'its handler is out of scope');
+
   await scoped.getByLabel('Select this page').check();
   await button(scoped, 'Cancel…').click();
   await scoped.getByText('1 other task cannot be cancelled').waitFor();
@@ -205,9 +215,11 @@ async function checkSelection(t: Test, demo: Demo, page: Page): Promise<void> {
   await page.route(/v1\/tasks\?/, (route) => gate.opened.then(() => route.continue()));
   await page.mouse.move(0, 0);
   const request = await page.waitForRequest(/v1\/tasks\?/);
+
   await page.getByLabel('Select due').press('Space');
   await page.getByLabel('Select retrying').press('Space');
   await page.getByLabel('Select retrying').blur();
+
   await client.submit({
     id: 'new',
     queue: QUEUE,
@@ -217,6 +229,7 @@ async function checkSelection(t: Test, demo: Demo, page: Page): Promise<void> {
   gate.open();
   await (await request.response())?.finished();
   await page.unrouteAll({ behavior: 'ignoreErrors' });
+
   await page.waitForResponse(/v1\/overview/);
   t.same({ ids: await listedIds(page), box: await row(page, 'due').boundingBox() }, before);
   await page.getByText('updates paused').waitFor();
@@ -225,6 +238,7 @@ async function checkSelection(t: Test, demo: Demo, page: Page): Promise<void> {
   await button(page, 'Cancel…').press('Enter');
   await page.keyboard.press('Escape');
   t.equal((await client.getTask('due')).state, 'pending', 'nothing happens without confirmation');
+
   await button(page, 'Cancel…').press('Enter');
   await button(page, 'Cancel 2 tasks').press('Enter');
   await page.getByText('2 of 2 cancelled.').waitFor();
@@ -236,6 +250,7 @@ async function checkSelection(t: Test, demo: Demo, page: Page): Promise<void> {
   await page.getByLabel('Select due').check();
   await page.getByLabel('Select retrying').check();
   await client.deleteTask('retrying');
+
   await button(page, 'Retry…').click();
   await button(page, 'Retry 2 tasks').click();
   await page.getByText('1 of 2 retried, 1 failed.').waitFor();
@@ -251,9 +266,11 @@ async function checkAllThatMatch(t: Test, demo: Demo, page: Page): Promise<void>
   await client.submitMany(ids.map((id) => ({ ...task, id })));
   const list = async (state: 'pending' | 'cancelled'): Promise<string[]> =>
     (await client.listTasks({ handler: 'absent', state })).map(({ id }) => id);
+
   await page.goto(`${demo.address}${LIST}&handler=absent`);
   await expectIds(t, page, ids.slice(10), 'the first page');
   await page.getByText(/^At least \d+ tasks/).waitFor();
+
   for (const [query, total] of [
     ['', MANY + 5],
     ['&state=pending', MANY + 2],
@@ -262,9 +279,11 @@ async function checkAllThatMatch(t: Test, demo: Demo, page: Page): Promise<void>
     await page.goto(demo.address + LIST + query);
     await page.getByText(new RegExp(`(^|of )${total} tasks`)).waitFor();
   }
+
   await page.goto(`${demo.address}${LIST}&handler=absent`);
   await page.getByRole('link', { name: 'Next page' }).click();
   await expectIds(t, page, ids.slice(0, 10), 'the second page');
+
   await page.getByLabel('Select many-7').click();
   await page.getByLabel('Select many-4').click({ modifiers: ['Shift'] });
   await page.getByText('4 selected').waitFor();
@@ -275,13 +294,16 @@ async function checkAllThatMatch(t: Test, demo: Demo, page: Page): Promise<void>
     await button(page, `${action}…`).click();
     await button(page, `${action} ${tasks} tasks`).waitFor();
   };
-  // With these there are two slices. The first finds no leader, and its repeat waits for the stop.
+
+  // With these tasks, the bulk action needs two requests. The first request finds no leader, and its
+  // retry is held back until the user has clicked Stop.
   const more = Array.from({ length: MAX_SLICE_TASKS }, (_, at) => `more-${at}`);
   await client.submitMany(more.map((id) => ({ ...task, id })));
   const total = MANY + more.length;
   const cancels = /v1\/tasks\/cancel/;
   await begin('Cancel', total);
   await demo.inspect(t, page, 'tasks-bulk-confirm');
+
   const gate = createGate();
   const repeat = createGate();
   const json = { code: 'noLeader', detail: 'there is no leader' };
@@ -290,6 +312,7 @@ async function checkAllThatMatch(t: Test, demo: Demo, page: Page): Promise<void>
     return gate.opened.then(() => route.continue());
   });
   await page.route(cancels, (route) => route.fulfill({ status: 503, json }), { times: 1 });
+
   await button(page, `Cancel ${total} tasks`).click();
   await repeat.opened;
   await button(page, 'Stop').click();
@@ -317,6 +340,7 @@ async function checkAllThatMatch(t: Test, demo: Demo, page: Page): Promise<void>
   await page.getByText('1 of 1 made due.').waitFor();
   t.equal((await client.getTask('many-9')).pendingReason, 'noSuchNode', 'run now in bulk');
 
+  // The user leaves the page in the middle of a bulk action.
   const second = createGate();
   await page.goto(`${demo.address}/queues`);
   await page.getByRole('heading', { name: 'Queues', level: 1 }).waitFor();
@@ -327,10 +351,12 @@ async function checkAllThatMatch(t: Test, demo: Demo, page: Page): Promise<void>
   await page.route(cancels, (route) => second.opened.then(() => route.continue()));
   await button(page, `Cancel ${total} tasks`).click();
   await page.getByText(`0 of ${total} cancelled…`).waitFor();
+
   const warning = page.waitForEvent('dialog');
   await page.goBack();
   await page.getByRole('heading', { name: 'Queues', level: 1 }).waitFor();
   second.open();
+
   const message = (await warning).message();
   const { length } = await list('cancelled');
   t.ok(length > 0 && length <= MAX_SLICE_TASKS, 'one slice was cancelled');

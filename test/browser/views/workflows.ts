@@ -5,7 +5,7 @@ import type { Demo } from '../demo.js';
 
 const region = (page: Page, name: string) => page.getByRole('region', { name, exact: true });
 const stageOf = (page: Page, name: RegExp) => region(page, 'Graph').getByRole('link', { name });
-const actions = (page: Page) => page.getByRole('button', { name: /^(Retry|Cancel)/ }).count();
+const countActions = (page: Page) => page.getByRole('button', { name: /^(Retry|Cancel)/ }).count();
 
 /** The script `migrate` fails. The zone keeps it from the broken node. */
 const task = (id: string, script: string, ...dependsOn: string[]) => ({
@@ -16,17 +16,19 @@ const task = (id: string, script: string, ...dependsOn: string[]) => ({
   dependsOn,
 });
 
+/** The list of workflows, and the page of one workflow with its graph. */
 export default async (t: Test, demo: Demo): Promise<void> => {
-  await listAndDiamond(t, demo);
-  await array(t, demo);
-  await fanOut(t, demo);
-  await scoped(t, demo);
+  await checkListAndDiamond(t, demo);
+  await checkArray(t, demo);
+  await checkFanOut(t, demo);
+  await checkScopedToken(t, demo);
 };
 
-async function listAndDiamond(t: Test, demo: Demo): Promise<void> {
+async function checkListAndDiamond(t: Test, demo: Demo): Promise<void> {
   const page = await demo.open('read', '/workflows');
   await page.getByRole('link', { name: 'import-1', exact: true }).waitFor();
   await demo.inspect(t, page, 'workflows');
+
   await page.getByLabel('State').selectOption('failed');
   await page.getByRole('link', { name: 'import-1', exact: true }).waitFor({ state: 'detached' });
   await page.getByRole('link', { name: 'release-1', exact: true }).click();
@@ -34,8 +36,9 @@ async function listAndDiamond(t: Test, demo: Demo): Promise<void> {
   await stageOf(page, /^deploy: not run, after test and migrate/).waitFor();
   t.match(await region(page, 'Cause').innerText(), /^migrate failed.*contains null values/s);
   t.match(await region(page, 'Timeline').innerText(), /build\s+succeeded in [\d.]+ s, waited/);
-  t.equal(await actions(page), 0, 'a reader cannot retry');
+  t.equal(await countActions(page), 0, 'a reader cannot retry');
   await demo.inspect(t, page, 'workflow');
+
   await stageOf(page, /^build/).focus();
   await page.keyboard.press('Tab');
   await page.keyboard.press('Tab');
@@ -43,7 +46,7 @@ async function listAndDiamond(t: Test, demo: Demo): Promise<void> {
   await page.waitForURL(/\/tasks\/release-1%3Amigrate$/);
 }
 
-async function array(t: Test, demo: Demo): Promise<void> {
+async function checkArray(t: Test, demo: Demo): Promise<void> {
   const page = await demo.open('admin', '/workflows/import-2');
   await stageOf(page, /^rows: \w+, array of 500, \d+ failed/).click();
   const tasks = region(page, 'Tasks of rows');
@@ -57,7 +60,7 @@ async function array(t: Test, demo: Demo): Promise<void> {
   await page.getByRole('link', { name: 'import-1:rows:26', exact: true }).waitFor();
 }
 
-async function fanOut(t: Test, demo: Demo): Promise<void> {
+async function checkFanOut(t: Test, demo: Demo): Promise<void> {
   const { client } = demo;
   const id = 'browser-fan-out';
   const parts = Array.from({ length: 12 }, (_, index) => `part-${index}`);
@@ -70,6 +73,7 @@ async function fanOut(t: Test, demo: Demo): Promise<void> {
       { ...task('alarm', 'alarm'), dependsOn: [{ id: 'join', on: 'failed' }], delay: '1h' },
     ],
   });
+
   const page = await demo.open('admin', `/workflows/${id}`);
   await stageOf(page, /^part-0 … part-11: failed, 12 tasks, 1 failed, 11 succeeded/).click();
   const tasks = region(page, 'Tasks of part-0 … part-11');
@@ -81,6 +85,7 @@ async function fanOut(t: Test, demo: Demo): Promise<void> {
   await page.getByRole('button', { name: 'Cancel' }).click();
   await page.getByRole('button', { name: 'Cancel: are you sure?' }).click();
   await stageOf(page, /^alarm: cancelled/).waitFor();
+
   await page.getByRole('button', { name: 'Retry' }).click();
   const attempts = async () => (await client.getTask(`${id}:part-9`)).attempts.length;
   await waitFor('a second attempt', async () => (await attempts()) === 2);
@@ -92,7 +97,7 @@ async function fanOut(t: Test, demo: Demo): Promise<void> {
   await page.getByRole('alert').getByText(`there is no workflow or array ${id}`).waitFor();
 }
 
-async function scoped(t: Test, demo: Demo): Promise<void> {
+async function checkScopedToken(t: Test, demo: Demo): Promise<void> {
   const page = await demo.open('scoped', '/workflows');
   await page.getByText('No workflows or arrays in your queues').waitFor();
   const submit = (id: string, name: string) =>
@@ -100,6 +105,7 @@ async function scoped(t: Test, demo: Demo): Promise<void> {
       id,
       tasks: [{ id: 'a', run: { type: 'handler', name }, queue: 'mail', delay: '1h' }],
     });
+
   // The handler must be in the token's scope, too.
   for (const [name, buttons] of [
     ['mail', 1],
@@ -108,11 +114,12 @@ async function scoped(t: Test, demo: Demo): Promise<void> {
     const { id } = await submit(`browser-${name}`, name);
     await page.goto(new URL(`/workflows/${id}`, demo.address).href);
     await stageOf(page, /^a: delayed/).waitFor();
-    t.equal(await actions(page), buttons, `a workflow of the handler ${name}`);
+    t.equal(await countActions(page), buttons, `a workflow of the handler ${name}`);
     await demo.client.cancel(id);
     await demo.client.workflows.get(id, { wait: '1m' });
     await demo.client.deleteTask(id);
   }
+
   await page.goto(new URL('/workflows/release-1', demo.address).href);
   await page.getByRole('alert').getByText('there is no workflow').waitFor();
 }

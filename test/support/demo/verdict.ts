@@ -76,7 +76,7 @@ export function judge(evidence: Evidence): Verdict {
   if (tasks.size !== first.tasks.length)
     for (const task of first.tasks) if (tasks.get(task.id) !== task) completedTwice.add(task.id);
   for (const task of first.tasks)
-    if (task.attempts.filter((one) => one.outcome === 'succeeded').length > 1)
+    if (task.attempts.filter((attempt) => attempt.outcome === 'succeeded').length > 1)
       completedTwice.add(task.id);
   for (const manager of evidence.managers) {
     const distinct = new Set(
@@ -87,6 +87,7 @@ export function judge(evidence: Evidence): Verdict {
         `(manager ${manager.serverId} counted ${manager.succeeded} completions of ${distinct} tasks)`,
       );
   }
+
   // A reported completion never changes, across the failover or between managers.
   for (const early of evidence.before)
     if (early.finishedAt !== null && !sameEnd(early, tasks.get(early.id)))
@@ -108,6 +109,7 @@ export function judge(evidence: Evidence): Verdict {
         ]
       : [];
   });
+
   const brokenEpochs = epochFaults(first.tasks);
   const { unaccounted, ranAgain, endedAgain } = journalFindings(evidence, tasks);
   const completedOnce = [...evidence.acknowledged].filter(
@@ -173,6 +175,7 @@ function epochFaults(tasks: readonly TaskRecord[]): string[] {
       if (epoch <= before) faults.push(`${task.id}: epoch ${epoch} after ${before}`);
       before = epoch;
     }
+
     const accepted = task.attempts.at(-1);
     if (
       task.state === 'succeeded' &&
@@ -202,6 +205,7 @@ function journalFindings(
         (endedUnder.get(`${line.taskId} ${line.epoch}`) ?? 0) + 1,
       );
   }
+
   const unaccounted: string[] = [];
   for (const id of evidence.handlerTasks) {
     const task = tasks.get(id);
@@ -212,6 +216,7 @@ function journalFindings(
         `${id} was accepted under epoch ${task.epoch}, which ran to its end ${runs} times`,
       );
   }
+
   const again = (counts: ReadonlyMap<string, number>): number =>
     [...counts.values()].filter((times) => times > 1).length;
   return { unaccounted, ranAgain: again(begun), endedAgain: again(ended) };

@@ -94,7 +94,7 @@ export async function digestAll(
 ): Promise<Map<string, string>> {
   const digests = new Map<string, string>();
   const queue = paths[Symbol.iterator]();
-  const one = async (): Promise<void> => {
+  const digestRemaining = async (): Promise<void> => {
     for (let next = queue.next(); next.done !== true; next = queue.next()) {
       const hash = createHash('sha256');
       for await (const chunk of createReadStream(next.value, { highWaterMark: 1 << 18 }))
@@ -103,6 +103,6 @@ export async function digestAll(
       onEach();
     }
   };
-  await Promise.all(Array.from({ length: atOnce }, one));
+  await Promise.all(Array.from({ length: atOnce }, digestRemaining));
   return digests;
 }

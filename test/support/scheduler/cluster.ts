@@ -84,6 +84,7 @@ export class ReplayCluster {
     const status = task?.status ?? (task as Task['status'] | undefined);
     const node = status?.nodeId ? this.state.nodes.get(status.nodeId) : undefined;
     if (status === undefined || node === undefined) throw new Error(`task ${id} is on no node`);
+
     const result = this.#build.NO_RESULT;
     const item = { taskId: taskId(id), epoch: status.epoch, state, result } as const;
     this.apply({ type: 'report', nodeId: node.id, session: node.session, items: [item] });
@@ -93,13 +94,14 @@ export class ReplayCluster {
   pass(): Placement[] {
     const pairs = this.scheduler?.plan(MAX_PAIRS) ?? this.#build.plan(this.state, MAX_PAIRS);
     if (pairs.length === 0) return pairs;
+
     const outcome = this.apply({ type: 'assign', pairs });
     if (outcome?.code !== 'assigned' || outcome.epochs.some((epoch) => epoch === 0))
       throw new Error('assign rejected a part of the plan');
     return pairs;
   }
 
-  /** Tells the jobs to stop whose room urgent work needs, and returns them. Older builds stop none. */
+  /** Stops the jobs whose capacity urgent work needs, and returns their ids. Older builds stop none. */
   preempt(): string[] {
     const preemptions = this.scheduler?.preemptions;
     const stopped = (preemptions?.plan(this.nowMs) ?? []).flatMap((command) => {

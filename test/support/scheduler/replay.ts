@@ -1,4 +1,4 @@
-/** The two ways to replay a trace. */
+/** Replays a trace of tasks, either until the cluster is full or at their times of arrival. */
 import { Heap } from '../../../src/cluster/state/heap.js';
 import type { NodeSpec } from '../../../src/model/model.js';
 import type { ReplayCluster, Request } from './cluster.js';
@@ -25,14 +25,17 @@ export function fill(
   for (const [i, node] of nodes.entries()) cluster.register(`n${i}`, node);
   const sumEmpty = (): number => [...empty.values()].reduce((sum, gpus) => sum + gpus, 0);
   const total = sumEmpty();
+
   const allocated: number[] = [];
   const onEmptyNodes: number[] = [];
   let atFailure: number | undefined;
   let used = 0;
   for (let x = seed, asked = 0, i = 0; asked < 1.3 * total; i++) {
+    // The random number generator MINSTD.
     x = (48_271 * x) % (2 ** 31 - 1);
     const task = tasks[x % tasks.length] as Request;
     asked += gpusOf(task);
+
     cluster.submit(`t${i}`, task);
     const [pair] = cluster.place();
     if (pair === undefined) {
@@ -42,6 +45,7 @@ export function fill(
       used += gpusOf(task);
       empty.delete(pair.nodeId);
     }
+
     while (allocated.length <= (100 * asked) / total) {
       allocated.push((100 * used) / total);
       onEmptyNodes.push((100 * sumEmpty()) / total);
@@ -71,12 +75,14 @@ export function replayArrivals(cluster: ReplayCluster, tasks: readonly Arrival[]
     cluster.nowMs = nowMs;
     while (ends.first?.at === nowMs) cluster.finish(ends.remove()?.id as string);
     for (; tasks[next]?.submitMs === nowMs; next++) cluster.submit(`${next}`, tasks[next]?.request);
+
     for (const { taskId: id } of cluster.place()) {
       const { submitMs, runMs, request } = tasks[Number(id)] as Arrival;
       ends.push({ at: nowMs + runMs, id });
       waits[gpusOf(request) === 8 ? 'large' : 'others'].push((nowMs - submitMs) / 3_600_000);
     }
   }
+
   if (cluster.state.counts.pending > 0) throw new Error('some tasks never started');
   return waits;
 }

@@ -31,6 +31,8 @@ export function drawSituation(seed: number) {
   const spanMs = (tasks * runMs) / (usable * slots * (load ?? 1));
   const someNodes = random.chance(0.7) ? 1 : random.between(1, Math.max(1, usable - 1));
   const faultAt = random.pick([0, 0.2 * spanMs]);
+
+  const brokenNodes = family.startsWith('bad') ? 0 : someNodes;
   return {
     seed,
     family,
@@ -52,7 +54,7 @@ export function drawSituation(seed: number) {
     badShare: random.pick(family === 'bad inputs' ? [0.05, 0.2, 0.5, 0.9] : [0, 0, 0.05, 0.2]),
     badBatchStart: random.pick([0, 80]),
     badBatchSize: family === 'bad batch' ? random.pick([20, 100, 200]) : 0,
-    faultyNodes: family === 'outage' ? usable : family.startsWith('bad') ? 0 : someNodes,
+    faultyNodes: family === 'outage' ? usable : brokenNodes,
     /** The share of attempts that a faulty node fails. */
     faultShare: family === 'partly broken' ? random.pick([0.3, 0.5, 0.9]) : 1,
     faultAt,
@@ -77,6 +79,7 @@ export function playSituation(build: Build, situation: Situation, hasBreaker = t
   const { state } = cluster;
   // A state without space for the records of nodes remembers no failures.
   if (!hasBreaker) state.usage.nodeBytes = build.getNodeLimit(state);
+
   const random = new SimRandom(seed, 'play');
   const usable = [...state.nodes.values()].slice(busyNodes);
   const faulty = new Set(random.shuffled(usable).slice(0, situation.faultyNodes));
@@ -86,13 +89,17 @@ export function playSituation(build: Build, situation: Situation, hasBreaker = t
   const score = { needlessFailures: 0, needlessWaitMs: 0, elapsedMs: 0, hasFalseAlarm: false };
   const busy = [...state.tasks.values()].map(({ id }) => id);
   const busyUntil = 2 * situation.spanMs + 3_600_000;
+
   for (let next = 0; next < tasks.length || state.tasks.size > busy.length; ) {
     const { nowMs } = cluster;
+    // End the long tasks if their time is up, and submit the tasks that have arrived.
     if (nowMs >= busyUntil) for (const id of busy.splice(0)) cluster.finish(id);
     for (let task = tasks[next]; task !== undefined && task.at <= nowMs; task = tasks[++next]) {
       const run = { type: 'handler', name: `h${task.handler}` } as const;
       cluster.submit(String(next), { run, maxAttempts: situation.maxAttempts });
     }
+
+    // Place tasks, and decide when and how each attempt will end.
     const hasFault = nowMs >= faultAt && nowMs < repairAt;
     for (let pairs = cluster.place(); pairs.length > 0; pairs = cluster.place())
       for (const { taskId, nodeId } of pairs) {
@@ -111,19 +118,25 @@ export function playSituation(build: Build, situation: Situation, hasBreaker = t
           report: { type: 'report', nodeId, session: node.session, items: [item] },
         });
       }
+
+    // Move to the time of the next event.
     const times = [ends.first?.at, tasks[next]?.at, build.nextDueMs(state)];
     times.push(...[faultAt, repairAt, busyUntil].filter((at) => at > nowMs));
     cluster.nowMs = Math.ceil(Math.min(...times.map((at) => at ?? Infinity)));
     if (cluster.nowMs > 1e10) throw new Error(`situation ${seed} does not end`);
+
+    // Score the slots that have been idle until then, although tasks were due.
     let [free, due] = [0, 0];
     for (const node of usable) if (!hasFault || !faulty.has(node)) free += slots - node.used.slots;
     for (const queue of state.queues.byName.values()) due += queue.due.size;
     const idleShare = Math.min(free, due) / ((nodes - busyNodes) * slots);
     score.needlessWaitMs += idleShare * (cluster.nowMs - nowMs);
+
     if (ends.first?.at !== cluster.nowMs) cluster.apply({ type: 'tick' });
     for (; ends.first?.at === cluster.nowMs; ends.remove()) cluster.apply(ends.first.report);
     score.hasFalseAlarm ||= build.findDegradedNodes(state).some((node) => innocent.includes(node));
   }
+
   score.needlessFailures = state.counts.failed - tasks.filter(({ isBad }) => isBad).length;
   score.elapsedMs = cluster.nowMs;
   return score;

@@ -1,3 +1,8 @@
+/*
+ * The credentials that the cluster stores: tokens with their roles, the logins of browsers, the
+ * certificate authorities (CAs), and the owners of node names. permissions.ts has the rules.
+ */
+
 import type { NodeId } from './ids.js';
 import type { WallTime } from './time.js';
 

@@ -1,3 +1,5 @@
+/* The table of all kinds of alerts. src/manager/alerts has the code that raises them. */
+
 /** What the `subject` of an alert names. */
 export type AlertSubjectKind =
   | 'manager'
@@ -24,8 +26,8 @@ type Urgency =
 export type AlertKind = Urgency & {
   /**
    * The cluster version from which the record of a channel may contain this code. Release 0.8.0
-   * stops with `applyFailed` if it finds a code that it does not know. Channels came with version 5,
-   * so that is the lowest value. An alert is shown and sent before its version too.
+   * stops with `applyFailed` if it finds a code that it does not know. Channels came with version
+   * 5, so that is the lowest value. An alert is shown and sent before its version too.
    */
   readonly since: number;
   /** Null if the alert is always about the whole cluster. */

@@ -3,5 +3,7 @@ export function formatBytes(bytes: number): string {
   const units = ['B', 'KiB', 'MiB', 'GiB', 'TiB'];
   const power = Math.min(units.length - 1, Math.floor(Math.log2(Math.max(1, bytes)) / 10));
   const value = bytes / 1024 ** power;
-  return `${power > 0 && value < 10 ? value.toFixed(1) : Math.round(value)} ${units[power]}`;
+  const showsDecimal = power > 0 && value < 10;
+  const amount = showsDecimal ? value.toFixed(1) : Math.round(value);
+  return `${amount} ${units[power]}`;
 }

@@ -6,7 +6,9 @@ import type { ClusterTime, WallTime } from './time.js';
 import { type ClusterVersion, hasRule } from './versions.js';
 
 export const CHANNEL_FORMATS = ['slack', 'discord', 'ntfy', 'alertmanager', 'heartbeat'] as const;
-/** What a channel's receiver expects. A `heartbeat` channel gets a call every minute, and no alerts. */
+/**
+ * What a channel's receiver expects. A `heartbeat` channel gets a call every minute, and no alerts.
+ */
 export type ChannelFormat = (typeof CHANNEL_FORMATS)[number];
 
 /** The cluster version from which a channel may have each format. */
@@ -21,7 +23,10 @@ export const FORMAT_VERSIONS: Record<ChannelFormat, { readonly since: number }> 
 export const CHANNEL_NAME_PATTERN = '^[A-Za-z0-9][A-Za-z0-9._-]{0,62}$';
 export const MAX_CHANNELS = 16;
 
-/** Both fields are secrets. They appear only in the channel's record and in the command that sets them. */
+/**
+ * Both fields are secrets. They appear only in the channel's record and in the command that sets
+ * them.
+ */
 export interface ChannelTarget {
   readonly url: string;
   /** The value of the `Authorization` header, or null. */
@@ -80,9 +85,15 @@ export interface Problem {
     readonly level: Alert['level'];
     readonly at: ClusterTime;
   } | null;
-  /** Set while the subject has stopped working altogether, and for five minutes after that was announced. */
+  /**
+   * Set while the subject has stopped working altogether, and for five minutes after that was
+   * announced.
+   */
   readonly down?: Downtime;
-  /** The number of the incident at a paging service. Only outages in Alertmanager's format have a number. */
+  /**
+   * The number of the incident at a paging service. Only outages in Alertmanager's format have a
+   * number.
+   */
   readonly incident?: number;
 }
 
@@ -100,17 +111,22 @@ export interface Delivery {
   readonly at: WallTime;
   /** The HTTP status of the response, or null if there was no response. */
   readonly status: number | null;
-  /** Null after a success. The text contains nothing of the URL, and nothing of the response's body. */
+  /**
+   * Null after a success. The text contains nothing of the URL, and nothing of the response's body.
+   */
   readonly error: string | null;
   /** When the first of the current series of failures happened, or null after a success. */
   readonly failingSince: WallTime | null;
-  /** The time before which the receiver wants no request, according to its `Retry-After`; or null. */
+  /**
+   * The time before which the receiver wants no request, according to its `Retry-After`; or null.
+   */
   readonly retryAt: WallTime | null;
 }
 
 /**
  * Whether a channel gets this alert. A channel is never told that it is failing itself. A stored
- * alert with an unknown code is not accepted, so the channel forgets that problem and keeps working.
+ * alert with an unknown code is not accepted, so the channel forgets that problem and keeps
+ * working.
  */
 export function acceptsAlert(channel: ChannelSettings, alert: Alert): boolean {
   const { code, subject } = alert;

@@ -1,3 +1,8 @@
+/*
+ * Failed tasks, grouped by their error, as `quorate failures` shows them. The groups arrive in
+ * pages, and `ErrorGroupTotals` adds up the pages.
+ */
+
 import type { SerializedError } from './model.js';
 
 export const FINGERPRINT_PATTERN = '^[0-9a-f]{12}$';

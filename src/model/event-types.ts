@@ -1,3 +1,8 @@
+/*
+ * The names that appear in the event log (event.ts). An event's *type* says what has happened, as
+ * in `task.cancelled`. Its *action* says what has caused that, such as the command `cancel`.
+ */
+
 import { ROLES } from './access.js';
 import type { Command } from './command.js';
 import { TASK_STATES } from './model.js';

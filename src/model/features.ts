@@ -31,7 +31,10 @@ export type RunKind =
       ServiceRunMarks)
   | { readonly type: 'handler'; readonly name: string };
 
-/** The grants that a run needs, or null if it has no option for the engine at all. */
+/**
+ * The grants (options/engine.ts) that a container needs from its worker, such as `cap=NET_ADMIN`.
+ * Returns null if the run has no option for the container engine at all.
+ */
 export function findGrants(run: RunKind): readonly string[] | null {
   if (run.type !== 'container') return null;
   if (run.grants !== undefined) return run.grants;
@@ -41,6 +44,7 @@ export function findGrants(run: RunKind): readonly string[] | null {
 /** PERF: `listFeatures` runs for each placement, so all calls share one empty list. */
 const NO_FEATURES: readonly Feature[] = [];
 
+/** The features that a worker must have declared to get this task. */
 export function listFeatures({
   run,
   options: { secrets, kind },
@@ -59,7 +63,7 @@ export function listFeatures({
   return features;
 }
 
-/** A copy that has only what placement reads. */
+/** Copies a run, with only the fields that decide which workers can execute it. */
 export function toRunKind(run: RunKind): RunKind {
   let kind = toUnmarkedKind(run);
   if ('hasFilePermissions' in run) kind = { ...kind, hasFilePermissions: true } as RunKind;

@@ -1,8 +1,14 @@
+/*
+ * The history of a task, from which its handler continues (docs/decisions/steps.md).
+ *
+ * Suppose that a handler charges a card in one step, and then sleeps for a day. The step's result
+ * and the sleep are appended to the history as *entries*. The next day, the handler is *replayed*:
+ * it runs again from the top, and gets the stored result instead of charging the card twice.
+ */
+
 import type { SerializedValue } from './payload.js';
 import type { Segment } from './stream.js';
 import type { ClusterTime } from './time.js';
-
-/* The history of a task, from which its handler continues. See docs/decisions/steps.md. */
 
 /** How many steps and waits a handler may call. */
 export const MAX_STEPS = 10_000;
@@ -89,7 +95,10 @@ export interface HistoryEntry {
    * holds allow a start.
    */
   readonly totalDelay?: number;
-  /** For children: a hash of their handlers and inputs. For a step: set if a note completes its value. */
+  /**
+   * For children: a hash of their handlers and inputs. For a step: set if a note completes its
+   * value.
+   */
   readonly fingerprint?: string;
   /** For a backoff, sleep, wait or children: cancelling the task does not end this wait. */
   readonly nonCancellable?: boolean;

@@ -1,3 +1,7 @@
+/*
+ * Ids and counters. Their types are branded, so that the compiler keeps them from being mixed up.
+ */
+
 declare const brand: unique symbol;
 type Name<Brand extends string> = string & { readonly [brand]: Brand };
 type Count<Brand extends string> = number & { readonly [brand]: Brand };

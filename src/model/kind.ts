@@ -8,9 +8,9 @@
  * - A backup task backs up or restores a volume. The worker does that itself, so the task's `run`
  *   only describes the work.
  *
- * No other kind counts as a job (docs/decisions/workflows.md). Only jobs count towards queues, the
- * numbers of tasks and the failure rates of nodes, and a filter selects only jobs unless it names a
- * kind. The `queue` of the other kinds only decides which tokens may see, change and run them.
+ * Only jobs count towards queues, the numbers of tasks and the failure rates of nodes, and a filter
+ * selects only jobs unless it names a kind. The `queue` of the other kinds only decides which
+ * tokens may see, change and run them (docs/decisions/workflows.md).
  */
 export const TASK_KINDS = ['job', 'workflow', 'instance', 'rollout', 'backup'] as const;
 export type TaskKind = (typeof TASK_KINDS)[number];

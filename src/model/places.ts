@@ -1,8 +1,15 @@
+/*
+ * A *place* is the room that one replica of a service has on a node. Suppose that a database with 4
+ * GiB is restarted. Its place keeps those 4 GiB reserved between the old instance and the new
+ * instance, so that no job can take them.
+ */
+
 import type { NodeId } from './ids.js';
 
 /**
- * Amounts of what tasks use on a node, without zeros. The keys are `cpuMillis`, `memoryMiB`, `slots`,
- * `device KIND`, which includes static ports, and `volume NAME` for the right to write to a volume.
+ * Amounts of what tasks use on a node, without zeros. The keys are `cpuMillis`, `memoryMiB`,
+ * `slots`, `device KIND`, which includes static ports, and `volume NAME` for the right to write to
+ * a volume.
  */
 export type Amounts = { readonly [key: string]: number };
 
@@ -21,6 +28,7 @@ export const NO_AMOUNTS: Amounts = {};
 export const DEVICE_PREFIX = 'device ';
 export const VOLUME_PREFIX = 'volume ';
 
+/** Makes a function that applies `operation` to each key, and keeps only the positive results. */
 const combine =
   (operation: (a: number, b: number) => number) =>
   (a: Amounts = NO_AMOUNTS, b: Amounts = NO_AMOUNTS): Amounts => {

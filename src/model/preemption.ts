@@ -1,3 +1,7 @@
+/*
+ * Preemption stops a `preemptible` job to make room for more urgent work. The job runs again later.
+ */
+
 import type { Epoch } from './ids.js';
 
 /** Once a job has been preempted this many times, it is allowed to run to its end. */

@@ -1,3 +1,9 @@
+/*
+ * Queues, their settings and their stored records. Every job is in one queue. Within that queue,
+ * the job may belong to a *group*, such as a tenant. Both queues and groups can limit how many
+ * tasks run at once, and how many start in a period (rate.ts).
+ */
+
 import type { TaskId } from './ids.js';
 import type { TaskKind } from './kind.js';
 import { DEFAULTABLE_ROWS, QUEUE_PATCH } from './options/queue.js';
@@ -108,7 +114,7 @@ export type QueuePatch = Patch<
 export interface RateBucket {
   readonly level: number;
   readonly at: ClusterTime;
-  /** Only for a quota: the sliding window (rate.ts), as pairs of time and count, oldest first. */
+  /** Only for a quota: the sliding window of its recent starts (rate-window.ts). */
   readonly starts?: readonly number[];
   /**
    * Set once `starts` covers a whole period. The window then enforces the quota, and `level` only
@@ -122,8 +128,12 @@ export interface QueueRecord {
   readonly name: string;
   /** null if the queue has no settings of its own. */
   readonly settings: QueueSettings | null;
-  /** If the queue had a quota before cluster version 2: since when its starts are counted. */
+  /**
+   * Set only if the queue's quota is older than the rule `quotas` (versions.ts). The starts before
+   * this time are missing from the quota's window.
+   */
   readonly countedSince?: ClusterTime;
+  /** No task starts before this time, because a handler has postponed the queue. Otherwise 0. */
   readonly heldUntil: ClusterTime;
   readonly bucket: RateBucket | null;
 }

@@ -1,10 +1,18 @@
+/*
+ * How managers store the history of a handler's steps (history.ts). A history can be large, so it
+ * is stored in several parts (docs/internals/history.md):
+ *
+ * - A small *header* is part of the task.
+ * - Each entry has a record on disk, which is found by its index.
+ * - Checkpoints, signals and similar data are rows of *tables* on disk, which are found by name.
+ * - The waits that have not ended are also kept in memory.
+ */
+
 import type { AbortedStepsChoice, CheckpointValue, HistoryEntry, WaitKind } from './history.js';
 import type { Epoch, Revision, TaskId } from './ids.js';
 import type { SerializedValue } from './payload.js';
 import type { StoredSegment, StreamedTry, StreamHeader } from './stream.js';
 import type { ClusterTime } from './time.js';
-
-/* How managers store a history. See docs/internals/history.md. */
 
 /** The part of a history that is in the record of its task. Its size is constant. */
 export const NEW_HISTORY = {

@@ -1,4 +1,6 @@
-/** These functions are not in stream.ts, because the dashboard imports that file and has no Buffer. */
+/**
+ * These functions are not in stream.ts, because the dashboard imports that file and has no Buffer.
+ */
 import type { Segment } from './stream.js';
 
 /** What a chunk and a segment count towards the limits of a history, in addition to their text. */

@@ -11,13 +11,15 @@
  * reset makes the positions 0 and 1 *obsolete*. Readers skip obsolete positions, and the following
  * writes delete them.
  *
- * Consecutive chunks of one step form a *segment*, and consecutive segments are stored together in a
- * *part*, which is a row of the task's history. See docs/decisions/streams.md for the reasons.
+ * Consecutive chunks of one step form a *segment*, and consecutive segments are stored together in
+ * a *part*, which is a row of the task's history. See docs/decisions/streams.md for the reasons.
  */
 
 /** The limit for one chunk, as JSON. */
 export const MAX_CHUNK_BYTES = 1 << 20;
-/** A part whose chunks were deleted remains as an empty row, so the number of parts needs a limit. */
+/**
+ * A part whose chunks were deleted remains as an empty row, so the number of parts needs a limit.
+ */
 export const MAX_STREAM_PARTS = 100_000;
 
 /** Consecutive chunks of one step, as a worker sends them. */

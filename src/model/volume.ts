@@ -1,3 +1,9 @@
+/*
+ * A volume is a named directory on one node, which outlives the tasks that use it
+ * (docs/guides/volumes.md). A worker *declares* the directories on its disk when it registers, and
+ * the cluster compares them with its own records.
+ */
+
 import { toLocalName } from './application.js';
 import type { NodeId } from './ids.js';
 import { NO_VOLUMES, type TaskSpecOptions } from './model.js';
@@ -55,7 +61,9 @@ export interface Volume extends VolumeRef {
 export interface VolumeChanges {
   readonly create: readonly VolumeRef[];
   readonly delete: readonly VolumeRef[];
-  /** Volumes that other data has replaced. A worker of 0.7.0 ignores this, and keeps their files. */
+  /**
+   * Volumes that other data has replaced. A worker of 0.7.0 ignores this, and keeps their files.
+   */
   readonly setAside?: readonly VolumeRef[];
   /** Volumes whose restored directories must now take their names. */
   readonly install?: readonly VolumeRef[];
@@ -73,7 +81,7 @@ export const generationOf = ({ generation = 0 }: VolumeRef): number => generatio
 /** Whether a writer has started on the directory, and was not seen to end. */
 export const isOpen = (volume: VolumeRef): boolean => generationOf(volume) % 2 === 1;
 
-/** Leaves out all other fields. */
+/** Copies only the fields that identify a directory, and leaves out a generation of 0. */
 export const toVolumeRef = ({ name, id, generation }: VolumeRef): VolumeRef =>
   generation ? { name, id, generation } : { name, id };
 
@@ -90,7 +98,10 @@ export const volumesOf = (task: { readonly volumes?: readonly VolumeUse[] }) =>
 export const toVolumeVariable = (name: string): string =>
   `QUORATE_VOLUME_${name.toUpperCase().replace(/[.-]/g, '_')}`;
 
-/** The name by which a service refers to a volume's directory: `volumes.db` for the volume `shop.db`. */
+/**
+ * The name by which a service refers to a volume's directory: `volumes.db` for the volume
+ * `shop.db`.
+ */
 export const toVolumeReference = (application: string | undefined, name: string): string =>
   `volumes.${toLocalName(application, name)}`;
 

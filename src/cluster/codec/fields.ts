@@ -1,8 +1,12 @@
+/*
+ * Compares, writes and reads objects by their *table*, which is an object that has the default of
+ * each field, such as NEW_STATUS in model/model.ts. Records store only the fields that differ from
+ * the table.
+ */
+
 import type { Json } from '../../model/model.js';
 import { CodecError } from './bytes.js';
 import { sameJson, validateJson } from './json.js';
-
-/** Compares, writes and reads all fields of a table in model/model.ts. */
 
 const same = (a: unknown, b: unknown): boolean =>
   a === b || (typeof a === 'object' && sameJson(a as Json, b as Json));
@@ -10,14 +14,18 @@ const same = (a: unknown, b: unknown): boolean =>
 /** Whether a and b are equal by value in all fields of the table. */
 export function sameFields<Table extends object>(table: Table, a: Table, b: Table): boolean {
   if (a === b) return true;
-  for (const name in table) if (!same(a[name], b[name])) return false;
+  for (const name in table) {
+    if (!same(a[name], b[name])) return false;
+  }
   return true;
 }
 
 /** Whether `value` has the default in all fields of the table. */
 export function hasDefaults<Table extends object>(table: Table, value: Table): boolean {
   if (value === table) return true;
-  for (const name in table) if (!same(value[name], table[name])) return false;
+  for (const name in table) {
+    if (!same(value[name], table[name])) return false;
+  }
   return true;
 }
 
@@ -50,6 +58,10 @@ export function assertJson(value: unknown, label: string): void {
     throw new CodecError('unwritable', `${label} cannot be written to the log: ${problem}`);
 }
 
+/**
+ * The fields that differ from their defaults. If there are none, it is 0, which is shorter than
+ * `{}`.
+ */
 export type PackedFields = 0 | object;
 
 type OptionalFields<Table> = { readonly [Name in keyof Table]?: Table[Name] | undefined };

@@ -1,14 +1,17 @@
+/*
+ * How changes of the state reach the disk:
+ *
+ * 1. `apply` only marks the records that it changes as *dirty*.
+ * 2. From time to time, the manager calls `takeChanges`, which encodes each dirty record once. So a
+ *    task that was submitted and finished between two writes is written only as finished.
+ * 3. When that write is on disk, `markDurable` frees the copies that memory no longer needs.
+ */
+
 import type { RecordChange } from '../codec/records.js';
 import { ENTITY_KINDS } from './entities.js';
 import { finishedDurable } from './finished.js';
 import type { ClusterState, NodeEntry } from './state.js';
 import { dropStoredTexts } from './usage.js';
-
-/**
- * The records that apply changed since the last write. A record is encoded when it is taken,
- * however often it changed before. A task that was submitted and finished between two writes is
- * written once, as finished.
- */
 
 export function markNode({ dirty, recorder, queues }: ClusterState, node: NodeEntry): void {
   recorder.recordNode(node);

@@ -1,3 +1,8 @@
+/*
+ * An index of the nodes by their labels and handlers. For a task with the constraint `zone in a,b`,
+ * the scheduler only has to check the nodes of those two zones.
+ */
+
 import type { RunKind } from '../../model/features.js';
 import { NODE_ID_LABEL, type NodeId } from '../../model/ids.js';
 import type { Constraint } from '../../model/model.js';
@@ -15,6 +20,10 @@ export function addLabels(index: LabelIndex, node: NodeEntry): void {
 
 /** The index also has the handlers of a node, under a key that is no valid label. */
 const HANDLER = '\0handler';
+/**
+ * A node that has declared no capabilities is listed under this name, because it runs every
+ * handler.
+ */
 const ANY_HANDLER = '\0any';
 
 /** The pairs of label and value that the index has for a node. */

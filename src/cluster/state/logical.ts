@@ -1,3 +1,11 @@
+/*
+ * Managers compare digests of their states, but their records can differ even if the states are
+ * equal. For example, they divide the finished tasks into different packs, and a newer build may
+ * spell out a default that an older build does not know. So the digest is computed from the
+ * *logical content* of the records, which leaves out such differences (docs/decisions/state.md).
+ * Every key and every field counts, unless the row of its kind in entities.ts says otherwise.
+ */
+
 import {
   type FullSpec,
   type FullTask,
@@ -14,15 +22,10 @@ import * as codec from '../codec/records.js';
 import { FinishedPack } from './finished-pack.js';
 import { getSlot } from './pack-header.js';
 
-/*
- * The logical content of stored records: what is equal on all replicas at one revision, however
- * they packed it and whichever build wrote it (docs/decisions/state.md). Every key and
- * every field counts, unless the row of its kind in entities.ts says otherwise.
- */
-
 /** All keys but the packs of the event log, which each manager trims by its own limits. */
 export const COMPARED_RANGES: readonly codec.KeyRange[] = [
   { gte: '', lt: codec.ALL_EVENTS_PREFIX },
+  // `0` is the character after `/`, so `h0` is the first key after those that begin with `h/`.
   { gte: 'h0', lt: codec.USER_EVENTS_PREFIX },
   { gte: 'hp0', lt: '\u{10ffff}' },
 ];
@@ -36,7 +39,8 @@ export function toLogicalSchedule(stored: Schedule): unknown[] {
 }
 
 /**
- * Empty slots are left out, because a replica has them only while the rest of their pack exists.
+ * The logical content of a pack of finished tasks. Empty slots are left out, because a replica has
+ * them only while the rest of their pack exists.
  */
 export function readFinishedSlots(value: Uint8Array): unknown[] {
   const pack = FinishedPack.decode(value);

@@ -1,3 +1,9 @@
+/*
+ * Finished tasks are stored on disk in *packs*, with one *slot* for each task (finished.ts). Memory
+ * has only a summary of each pack, which is also called its *head*. For example, a search for the
+ * failed tasks of the queue `mail` reads only the packs whose summary has that state and queue.
+ */
+
 import type { TaskKind } from '../../model/kind.js';
 import type { FullTask, TaskState } from '../../model/model.js';
 import type { ClusterTime } from '../../model/time.js';
@@ -10,6 +16,7 @@ export interface PackSummary {
   /** The finishedSeq of its first and last slot. */
   readonly first: number;
   last: number;
+  /** When the first and the last task of the pack finished. */
   readonly fromMs: ClusterTime;
   untilMs: ClusterTime;
   /** Empty once the pack is deleted. */
@@ -29,6 +36,7 @@ export interface SlotGroup {
   heldUntil: ClusterTime;
 }
 
+/** Whether the pack may lead to a task in this state. A retried task can be in any state by now. */
 export const hasState = ({ groups }: PackSummary, state: TaskState): boolean =>
   groups.some((group) => group.state === state || group.state === 'retried');
 
@@ -44,7 +52,9 @@ export const labelHash = (label: string, value: string): number =>
 export const headBytes = ({ groups, hashes }: PackSummary): number =>
   groups.length === 0 ? 0 : 256 + 160 * groups.length + 12 * hashes.length;
 
-/** Shares `hashes` with the header. */
+/**
+ * The summary shares its list `hashes` with the header, so it sees the hashes of later tasks too.
+ */
 export function toPackSummary(header: FinishedHeader): PackSummary {
   const { first, ids, finishedAt, hashes } = header;
   const fromMs = finishedAt[0] ?? 0;
@@ -92,6 +102,7 @@ export const getSlot = (header: FinishedHeader, offset: number): SlotGroup => ({
 /** PERF: consecutive tasks usually have the same handler, so its hash is cached. */
 let cached = { name: '', hash: handlerHash('') };
 
+/** Adds the hashes of everything by which a search can find the task. */
 export function addHashes(hashes: number[], task: FullTask): void {
   const { run } = task;
   const { unique, labels } = task.own;

@@ -9,7 +9,7 @@ import { groupStart, packKey } from '../codec/records.js';
 export const packOf = (task: Task): number =>
   isLargeRun(task.run) || hasLargeLinks(task) ? -task.queuedSeq : groupStart(task.queuedSeq);
 
-/** Must never change: record keys depend on it. */
+/** This rule must never change, because the keys of stored records depend on it. */
 const hasLargeLinks = ({ options, own: { links } }: Task): boolean =>
   links !== null && (options.kind === 'workflow' || links.dependsOn.length > 16);
 

@@ -1,3 +1,5 @@
+/* Builds the state in memory from its stored records, as a manager does when it starts. */
+
 import { invariant } from '../../model/invariant.js';
 import { CodecError } from '../codec/bytes.js';
 import { decodeFinishedHeader, FINISHED_RANGE } from '../codec/records.js';

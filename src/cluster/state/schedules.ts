@@ -1,3 +1,7 @@
+/*
+ * The schedules in memory (model/schedule.ts), with heaps that show when the leader must next act.
+ */
+
 import type { ScheduleId } from '../../model/ids.js';
 import type { Task } from '../../model/model.js';
 import { addTo, addToSum, deleteFrom } from '../../model/multimap.js';

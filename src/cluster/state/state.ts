@@ -1,3 +1,9 @@
+/*
+ * The state of the cluster, as each manager holds it in memory. `applyBatch` (commands/apply.ts)
+ * changes the state with each log entry, and all managers reach the same content. This file only
+ * lists the parts of the state. README.md says which file implements each part.
+ */
+
 import type { CertificateAuthority, NodeOwner, Token } from '../../model/access.js';
 import type { StopCause, TryOutcome } from '../../model/attempts.js';
 import type { BackupStore } from '../../model/backups/store.js';
@@ -59,7 +65,7 @@ export interface ClusterState {
   /** Limits what may be written to the log (model/versions.ts). */
   version: ClusterVersion;
   settings: ClusterSettings;
-  /** The queuedSeq when cluster version 2 took effect, or 0. See `countsTexts` (usage.ts). */
+  /** The last queuedSeq before the rule `textsCountAsPayloads` took effect, or 0 (usage.ts). */
   upgradeSeq: number;
   readonly usage: Usage;
   /** Counters that only increase. Each value is used once. */
@@ -160,10 +166,14 @@ export interface DirtySet {
   paused: boolean;
   /** The number of the last write. */
   writeSeq: number;
+  /** The revision of the state at the last write. */
   takenRevision: Revision;
 }
 
-/** Only a wake-up: listeners must recover from a missed event by reading the state. */
+/**
+ * Tells the manager that a batch has changed something. These events are not those of the event
+ * log. They only wake up a listener, which must recover from a missed event by reading the state.
+ */
 export type ClusterEvent =
   /** A task may be placed, or a node has free resources. At most one for each batch. */
   | { readonly type: 'placeable' }
@@ -247,6 +257,7 @@ export interface ApplyContext {
   readonly submitted: Submission;
   readonly lookup: RecordLookup;
   readonly events: ClusterEvent[];
+  /** Set if the batch may have made it possible to place a task. */
   placeable: boolean;
   /** The tasks that this batch has finished. */
   readonly removed: TaskEntry[];

@@ -7,7 +7,9 @@ import type { ClusterTime, WallTime } from '../time.js';
 export const DEFAULT_VOLUME_BACKUP_EVERY_MS = 3_600_000;
 export const DEFAULT_DUMP_IDLE_TIMEOUT_MS = 3_600_000;
 
-/** The `content` of a manifest: a tar archive or the output of a dump command, compressed by gzip. */
+/**
+ * The `content` of a manifest: a tar archive or the output of a dump command, compressed by gzip.
+ */
 export const VOLUME_CONTENTS = ['tar.gz', 'dump.gz'] as const;
 export type VolumeContent = (typeof VOLUME_CONTENTS)[number];
 
@@ -39,7 +41,9 @@ export interface BackupPolicy {
   readonly commands: DumpCommands | null;
   /** For how long a dump may write nothing. Missing unless the file sets it. */
   readonly idleTimeoutMs?: number;
-  /** Set if the volume is emptied on purpose, so that a much smaller backup is no reason to warn. */
+  /**
+   * Set if the volume is emptied on purpose, so that a much smaller backup is no reason to warn.
+   */
   readonly mayShrink?: true;
 }
 
@@ -50,10 +54,15 @@ export interface LastBackup {
   readonly id: string;
   readonly createdAt: WallTime;
   readonly bytes: number;
-  /** The id of the volume that was saved, and the `formatStore` of the store that has the backup. */
+  /**
+   * The id of the volume that was saved, and the `formatStore` of the store that has the backup.
+   */
   readonly volumeId: string;
   readonly store: string;
-  /** Set if the backup needs a recovery key that has been replaced. Another backup is then due at once. */
+  /**
+   * Set if the backup needs a recovery key that has been replaced. Another backup is then due at
+   * once.
+   */
   readonly needsOldKey?: true;
   /** Set if the dump command has changed since this backup. Another backup is then due at once. */
   readonly hasOldCommand?: true;
@@ -77,15 +86,18 @@ export interface RestorePart {
   /** Null for a volume with `backup: false`, which is created empty. */
   readonly source: RestoreSource | null;
   /**
-   * With `skip`, the restored dump is not checked. With `warn`, the dump command has changed since the
-   * backup, so a small result is accepted. `apply` only copies this field, as a manager of 0.8.0 does.
+   * With `skip`, the restored dump is not checked. With `warn`, the dump command has changed since
+   * the backup, so a small result is accepted. `apply` only copies this field, as a manager of
+   * 0.8.0 does.
    */
   readonly check?: 'skip' | 'warn';
 }
 
 export type RestorePhase = 'checking' | 'loading' | 'done';
 
-/** What the cluster knows about the backups of the volume with this name, which may not exist yet. */
+/**
+ * What the cluster knows about the backups of the volume with this name, which may not exist yet.
+ */
 export interface VolumeBackups {
   readonly name: string;
   readonly policy: DeclaredPolicy;

@@ -9,7 +9,9 @@ export const ALL_SERVICES = ' ';
 
 /** The pause of the whole cluster that applies to this scheduling queue. */
 export function toClusterPause(queue: string): string {
-  if (!queue.includes(' ')) return ALL_TASKS;
+  // An internal queue has a name such as `instance default` (model/queue.ts).
+  const isInternal = queue.includes(' ');
+  if (!isInternal) return ALL_TASKS;
   // A restored cluster must get its volumes back before it resumes, so no pause applies to the
   // queue of a backup task.
   return queue.startsWith('backup ') ? queue : ALL_SERVICES;

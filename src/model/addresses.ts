@@ -6,7 +6,10 @@ export interface HostEntry {
   readonly name: string;
   /** The advertised address of the service's node: a name, or an IP address without brackets. */
   readonly host: string;
-  /** The node whose engine resolves the name itself, or null if the service is in no network. */
+  /**
+   * If the service is in its application's network, this is the service's node. The container
+   * engine on that node resolves the name by itself. Otherwise this is null.
+   */
   readonly aliasNodeId: string | null;
 }
 
@@ -55,11 +58,15 @@ export interface ReferenceUpdate {
   readonly isDone: boolean;
 }
 
+/** The text that replaces a reference: the host, the port, or by default `HOST:PORT`. */
 export function formatReference(
   { part }: Pick<ServiceReference, 'part'>,
   host: string,
   port: number,
 ): string {
-  if (part !== undefined) return part === 'host' ? host : String(port);
-  return `${host.includes(':') ? `[${host}]` : host}:${port}`;
+  if (part === 'host') return host;
+  if (part === 'port') return String(port);
+
+  const isIpv6 = host.includes(':');
+  return isIpv6 ? `[${host}]:${port}` : `${host}:${port}`;
 }

@@ -1,3 +1,12 @@
+/*
+ * Questions about the attempts of a task: whether an attempt must stop, whether it counts towards
+ * `maxAttempts`, and whether another attempt may follow (docs/reference/attempt-rules.md).
+ *
+ * Some outcomes are *free*, which means that they use up no attempt. For example, a handler that is
+ * suspended during attempt 2 will later continue as attempt 2. The task's list `attempts` then has
+ * two entries for that attempt, which are called its *runs*.
+ */
+
 import { isJob } from './kind.js';
 import type { Attempt, AttemptOutcome, Task } from './model.js';
 import type { Preemption } from './preemption.js';
@@ -6,10 +15,11 @@ import type { Preemption } from './preemption.js';
 export type StopCause = 'cancelled' | 'deadline' | 'drain' | 'preempted' | 'timeout';
 
 /** Why the current attempt must stop, or null if it may run on. */
-export function getStopCause({
-  status: { cancelRequested, undoReason, deadlineMissed, evicted, stuckAt, preemption, epoch },
-}: Task): StopCause | null {
-  if (cancelRequested && undoReason === null) return 'cancelled';
+export function getStopCause({ status }: Task): StopCause | null {
+  const { cancelRequested, undoReason, deadlineMissed, evicted, stuckAt, preemption, epoch } =
+    status;
+  const isUndoingWork = undoReason !== null;
+  if (cancelRequested && !isUndoingWork) return 'cancelled';
   if (deadlineMissed) return 'deadline';
   if (evicted) return preemption?.epoch === epoch ? 'preempted' : 'drain';
   return stuckAt > 0 ? 'timeout' : null;
@@ -29,8 +39,7 @@ export const attemptLimit = (
 
 /**
  * A bit of `explicitMask`. It is set if the task itself specifies `maxAttempts: 1` and also allows
- * lost attempts. Tasks and schedules from before cluster version 2 lack this bit, so they still run
- * at most once.
+ * lost attempts. Without this bit, a task with `maxAttempts: 1` runs at most once.
  */
 export const EXPLICIT_LOST_ATTEMPTS = 1 << 29;
 
@@ -59,19 +68,25 @@ export const RESTORE_REASON = 'restored from a backup';
  * the handler finishes a new step. A prefetched attempt that was lost while it may still have been
  * waiting for a slot never counts. Only the first attempt of a task can be prefetched.
  */
-export const countLosses = ({ status }: Pick<Task, 'status'>): number =>
-  status.lostAttempts -
-  Math.max(status.history?.lostBefore ?? 0, status.prefetch === 'lost' ? 1 : 0);
+export function countLosses({ status }: Pick<Task, 'status'>): number {
+  const lostBeforeLastStep = status.history?.lostBefore ?? 0;
+  const lostWhilePrefetched = status.prefetch === 'lost' ? 1 : 0;
+  return status.lostAttempts - Math.max(lostBeforeLastStep, lostWhilePrefetched);
+}
 
 /**
  * Whether the attempt has begun to run. That is possible even without `startedAt`, because a worker
  * reports only the outcome of a short attempt.
  */
-export const hasBegun = ({ startedAt, outcome }: Pick<Attempt, 'startedAt' | 'outcome'>): boolean =>
-  outcome !== 'rejected' &&
-  (startedAt !== null || (outcome !== null && outcome !== 'lost' && outcome !== 'released'));
+export function hasBegun({ startedAt, outcome }: Pick<Attempt, 'startedAt' | 'outcome'>): boolean {
+  if (outcome === 'rejected') return false;
+  const outcomeImpliesStart = outcome !== null && outcome !== 'lost' && outcome !== 'released';
+  return startedAt !== null || outcomeImpliesStart;
+}
 
-/** Whether a handler has stored work from which it would continue, even from before a manual retry. */
+/**
+ * Whether a handler has stored work from which it would continue, even from before a manual retry.
+ */
 export const hasHistory = ({ status }: Task): boolean =>
   status.history !== null && status.history.length > 0;
 
@@ -92,18 +107,23 @@ export const isFailure = (outcome: string | null): boolean =>
  */
 export type TryOutcome = 'succeeded' | 'failedFirst' | 'failedAgain';
 
-/** Whether the task is pending because its last attempt has failed. A manual retry starts afresh. */
+/**
+ * Whether the task is pending because its last attempt has failed. A manual retry starts afresh.
+ */
 export function awaitsRetry({ status }: Task): boolean {
   const { state, attempts, retriedAt, closing } = status;
   if (state !== 'pending' || attempts.length === 0 || closing !== null) return false;
   const { outcome, finishedAt } = attempts[attempts.length - 1] as Attempt;
-  return isFailure(outcome) && (retriedAt === 0 || (finishedAt ?? 0) > retriedAt);
+  const wasRetriedByHandSince = retriedAt !== 0 && retriedAt >= (finishedAt ?? 0);
+  return isFailure(outcome) && !wasRetriedByHandSince;
 }
 
 /** A task keeps at most this many runs in `attempts`. */
 export const MAX_RETAINED_ATTEMPTS = 10;
 
-/** An entry of a task's `attempts` is one run. After a free outcome, the same attempt runs again. */
+/**
+ * An entry of a task's `attempts` is one run. After a free outcome, the same attempt runs again.
+ */
 type AttemptRun = Pick<Attempt, 'attempt' | 'outcome'> & { readonly assignedAt: number };
 
 interface WithRuns<Run> {
@@ -125,10 +145,10 @@ export function getShownAttempt(task: WithRuns<AttemptRun> & { readonly attempt:
 export function groupRuns<Run extends AttemptRun>({ attempts, retriedAt }: WithRuns<Run>): Run[][] {
   const groups: Run[][] = [];
 
-  const continues = (before: Run, run: Run): boolean =>
-    isFree(before.outcome) &&
-    before.attempt === run.attempt &&
-    !(before.assignedAt < retriedAt && retriedAt <= run.assignedAt);
+  const continues = (before: Run, run: Run): boolean => {
+    const wasRetriedBetween = before.assignedAt < retriedAt && retriedAt <= run.assignedAt;
+    return isFree(before.outcome) && before.attempt === run.attempt && !wasRetriedBetween;
+  };
 
   for (const run of attempts) {
     const group = groups.at(-1);
@@ -164,7 +184,7 @@ export interface RetryHints {
   readonly lease?: 'expired' | 'held';
 }
 
-/** The hints alone, or null if there are none. */
+/** Extracts from a report the one hint that applies, or returns null if the report has no hint. */
 export function pickHints({ rejected, postpone, lease }: RetryHints): RetryHints | null {
   if (lease !== undefined) return { lease };
   if (postpone === undefined) return rejected === true ? { rejected } : null;
@@ -179,8 +199,9 @@ export function pickHints({ rejected, postpone, lease }: RetryHints): RetryHints
 export const STOPPED_IN_BATCH = 'stopped while its batch was still running';
 
 /**
- * Whether users should be told that a task is stuck. A stopped item of a long batch gets a `stuckAt`
- * too, so that the scheduler does not count on the item's slot, but nothing is wrong with that item.
+ * Whether users should be told that a task is stuck. A stopped item of a long batch gets a
+ * `stuckAt` too, so that the scheduler does not count on the item's slot, but nothing is wrong with
+ * that item.
  */
 export const isStuck = ({ status }: Task): boolean =>
   status.stuckAt > 0 && status.progress?.message !== STOPPED_IN_BATCH;

@@ -1,9 +1,9 @@
 /**
  * The variable `${cluster.managers}` (docs/reference/service-rules.md#variables).
  *
- * Suppose that a service has `QUORATE_MANAGERS: ${cluster.managers}`, and its cluster is restored on
- * machines with other addresses. The new instances must get the new addresses, although nobody has
- * applied the file again. So the leader fills in the variable whenever it sends an assignment.
+ * Suppose that a service has `QUORATE_MANAGERS: ${cluster.managers}`, and its cluster is restored
+ * on machines with other addresses. The new instances must get the new addresses, although nobody
+ * has applied the file again. So the leader fills in the variable whenever it sends an assignment.
  *
  * A schedule stores the variable itself. The template of a service stores the addresses that the
  * managers had when it was applied, exactly as release 0.7.0 did, and its version remembers where
@@ -48,20 +48,26 @@ export function mapAllTexts<Value>(
   if (typeof value === 'string') return convert(value, path) as Value;
   if (typeof value !== 'object' || value === null) return value;
   if (Array.isArray(value))
-    return value.map((each, index) => mapAllTexts(each, convert, [...path, index])) as Value;
+    return value.map((item, index) => mapAllTexts(item, convert, [...path, index])) as Value;
 
   return Object.fromEntries(
-    Object.entries(value).map(([key, each]) => [key, mapAllTexts(each, convert, [...path, key])]),
+    Object.entries(value).map(([key, item]) => [key, mapAllTexts(item, convert, [...path, key])]),
   ) as Value;
 }
 
-/** Whether the text is a variable, a word of a command, or the content of a file. */
+/**
+ * Whether the text at this path is an environment variable, a word of a command, or a file's
+ * content.
+ */
 const isFillable = (path: TextPath): boolean =>
   path.at(-2) === 'env' ||
   COMMAND_FIELDS.some((field) => field === path.at(-2)) ||
   (path[0] === 'files' && path[2] === 'content');
 
-/** Fills the variable into a service's template. `managers` is missing if the template does not use it. */
+/**
+ * Fills the variable into a service's template. `managers` is missing if the template does not use
+ * it.
+ */
 export function bindManagers<Template extends object>(
   given: Template,
   addresses: string,

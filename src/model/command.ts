@@ -1,3 +1,8 @@
+/*
+ * Everything that can change the cluster. This file lists the commands that the Raft log can hold
+ * (`Command`), and the responses to them (`Outcome`). src/cluster/commands carries them out.
+ */
+
 import type { CertificateAuthority, Login, Token, WorkerCredential } from './access.js';
 import type { FileOrigin, OwnedKind } from './application.js';
 import type { RetryHints } from './attempts.js';
@@ -6,14 +11,8 @@ import type { Channel, ChannelSettings, ChannelTarget } from './channel.js';
 import type { ManagersUse } from './cluster-managers.js';
 import type { AbortedStepsChoice, HistoryWrite, SuspendRequest } from './history.js';
 import type { Epoch, NodeId, Revision, ScheduleId, Session, TaskId } from './ids.js';
-import type {
-  AttemptResult,
-  FullSpec,
-  NodeSpec,
-  Progress,
-  TaskState,
-  TaskTemplate,
-} from './model.js';
+import type { AttemptResult, FullSpec, Progress, TaskState, TaskTemplate } from './model.js';
+import type { NodeSpec } from './node.js';
 import type { SerializedValue } from './payload.js';
 import type { Restrictions } from './permissions.js';
 import type { QueuePatch } from './queue.js';
@@ -53,7 +52,9 @@ type CommandBody =
       readonly taskId: TaskId;
       readonly reason: string;
       readonly force?: true;
-      /** A task that has started is left alone (`cancelUnlessStarted`). From cluster version 5 on. */
+      /**
+       * A task that has started is left alone (`cancelUnlessStarted`). From cluster version 5 on.
+       */
       readonly unlessStarted?: true;
       /** A task that another caller has joined is left alone. From cluster version 6 on. */
       readonly unlessJoined?: true;
@@ -264,7 +265,10 @@ type CommandBody =
       readonly id: string;
       readonly nodeId: NodeId;
       readonly parts: readonly RestorePart[];
-      /** Makes the restore a test, which replaces nothing, and reserves this memory for its instances. */
+      /**
+       * Makes the restore a test, which replaces nothing, and reserves this memory for its
+       * instances.
+       */
       readonly test?: { readonly memoryMiB: number };
     }
   | {
@@ -318,7 +322,8 @@ type CommandBody =
   | { readonly type: 'setRecoveryKey'; readonly publicKey: string }
   /**
    * Sets the store for backups, or removes it if `settings` is null. `publicKey` is the public half
-   * of the recovery key that the caller has shown. A cluster without a recovery key adopts that key.
+   * of the recovery key that the caller has shown. A cluster without a recovery key adopts that
+   * key.
    */
   | {
       readonly type: 'setBackupStore';

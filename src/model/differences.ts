@@ -1,3 +1,5 @@
+/* Shows users what has changed in a definition, as in `replicas: 2 -> 3`. */
+
 import { stringifyJson } from './json-numbers.js';
 
 /** A field of a definition that has changed. null stands for an absent value. */
@@ -18,8 +20,14 @@ export function formatValue(value: unknown): string {
 export const formatDifference = ({ field, before, after }: Difference): string =>
   `${field}: ${formatValue(before)} -> ${formatValue(after)}`;
 
+/** `sha256:` and twelve digits. */
+const SHORT_DIGEST_CHARS = 19;
+
 /** What a version of a service runs, with the digest of its image. */
 export function formatRelease(version: { runs: string; imageDigest?: string | null }): string {
   const { runs, imageDigest } = version;
-  return imageDigest === undefined ? runs : `${runs} (${imageDigest?.slice(0, 19) ?? 'no digest'})`;
+  if (imageDigest === undefined) return runs;
+
+  const shortDigest = imageDigest?.slice(0, SHORT_DIGEST_CHARS) ?? 'no digest';
+  return `${runs} (${shortDigest})`;
 }

@@ -1,3 +1,5 @@
+/* Reads and writes durations such as `1h30m`. */
+
 const UNIT_MS: Readonly<Record<string, number>> = {
   ms: 1,
   s: 1000,
@@ -38,6 +40,6 @@ export function formatDuration(ms: number): string {
 /** Formats a duration without rounding, in the notation that users type, such as `90s`. */
 export function formatExactDuration(ms: number): string {
   if (ms === 0) return '0';
-  const unit = ['d', 'h', 'm', 's'].find((each) => ms % parseDurationMs(`1${each}`) === 0) ?? 'ms';
+  const unit = ['d', 'h', 'm', 's'].find((name) => ms % parseDurationMs(`1${name}`) === 0) ?? 'ms';
   return `${ms / parseDurationMs(`1${unit}`)}${unit}`;
 }

@@ -17,15 +17,20 @@ export interface RelatedError {
  * the result's `error` text already says everything, so only that text is returned.
  */
 export function listErrors({ error, errors }: ErrorReport): [RelatedError, ...RelatedError[]] {
-  const relate = (relation: RelatedError['relation'], each: SerializedError): RelatedError[] => [
-    { relation, title: formatTitle(each), frames: each.frames ?? [] },
-    ...(each.members ?? []).flatMap((member) => relate('member', member)),
-  ];
+  const related = errors.flatMap((link, index) =>
+    listWithMembers(link, index === 0 ? 'thrown' : 'cause'),
+  );
+  const hasStack = related.some(({ frames }) => frames.length > 0);
+  if (hasStack) return related as [RelatedError];
+  return [{ relation: 'thrown', title: error ?? '', frames: [] }];
+}
 
-  const related = errors.flatMap((each, index) => relate(index === 0 ? 'thrown' : 'cause', each));
-  return related.some(({ frames }) => frames.length > 0)
-    ? (related as [RelatedError])
-    : [{ relation: 'thrown', title: error ?? '', frames: [] }];
+function listWithMembers(
+  error: SerializedError,
+  relation: RelatedError['relation'],
+): RelatedError[] {
+  const members = (error.members ?? []).flatMap((member) => listWithMembers(member, 'member'));
+  return [{ relation, title: formatTitle(error), frames: error.frames ?? [] }, ...members];
 }
 
 const PREFIXES = { thrown: '', cause: 'caused by: ', member: 'including: ' } as const;

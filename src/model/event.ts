@@ -1,3 +1,5 @@
+/* The entries of the event log, which clients can follow and `quorate audit` shows. */
+
 import type { Revision } from './ids.js';
 import type { TaskState } from './model.js';
 import type { ClusterTime } from './time.js';
@@ -67,5 +69,6 @@ export function getEventType({
   before,
   after,
 }: Pick<Event, 'kind' | 'before' | 'after'>): string {
-  return `${kind}.${before === after ? 'changed' : (after ?? 'removed')}`;
+  if (before === after) return `${kind}.changed`;
+  return `${kind}.${after ?? 'removed'}`;
 }

@@ -1,3 +1,9 @@
+/*
+ * Warns about data that a service will lose. An image such as `postgres` declares its data
+ * directory with VOLUME. Unless the service mounts something there, each new container starts with
+ * no data.
+ */
+
 import { listTmpfsTargets } from './options/engine.js';
 import type { InstanceTemplate, Service } from './service.js';
 import { volumesOf } from './volume.js';
@@ -17,10 +23,10 @@ const withoutTag = (image: string): string => image.replace(/(:[^/@]*)?(@.*)?$/,
 const trimPath = (path: string): string => path.split('/').filter(Boolean).join('/');
 
 /** The paths at which a container has volumes and mounts. */
-const listTargets = ({ task }: InstanceTemplate): string[] =>
-  [...volumesOf(task), ...((task.run.type === 'container' && task.run.mounts) || [])].flatMap(
-    ({ target }) => target ?? [],
-  );
+function listTargets({ task }: InstanceTemplate): string[] {
+  const mounts = task.run.type === 'container' ? (task.run.mounts ?? []) : [];
+  return [...volumesOf(task), ...mounts].flatMap(({ target }) => target ?? []);
+}
 
 /**
  * Lists the paths that the image declares with VOLUME, but that no volume, mount or tmpfs covers.
@@ -31,7 +37,7 @@ export function listUnkeptPaths({ versions }: Service, template: InstanceTemplat
   const { run } = template.task;
   if (run.type !== 'container') return [];
 
-  const known = versions.findLast(
+  const inspectedVersion = versions.findLast(
     ({ imageVolumes, template: { task: other } }) =>
       imageVolumes !== undefined &&
       other.run.type === 'container' &&
@@ -40,11 +46,12 @@ export function listUnkeptPaths({ versions }: Service, template: InstanceTemplat
 
   const targets = listTargets(template).map(trimPath);
   const temporary = listTmpfsTargets(run);
-  return (known?.imageVolumes ?? []).filter(
-    (path) =>
-      !temporary.includes(path) &&
-      !targets.some((target) => `${trimPath(path)}/`.startsWith(`${target}/`)),
-  );
+  const isCovered = (path: string): boolean =>
+    temporary.includes(path) ||
+    targets.some((target) => `${trimPath(path)}/`.startsWith(`${target}/`));
+
+  const declaredPaths = inspectedVersion?.imageVolumes ?? [];
+  return declaredPaths.filter((path) => !isCovered(path));
 }
 
 export const describeUnkeptPath = (path: string): string =>

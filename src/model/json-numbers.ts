@@ -1,6 +1,12 @@
-/**
- * JSON in which the numbers of inputs and results keep their value (docs/decisions/sdk.md). The native
- * functions do all the work, unless a text has a number that a double would change.
+/*
+ * JSON in which the numbers of inputs and results keep their value (docs/decisions/sdk.md).
+ *
+ * Suppose that an input contains the 64-bit id 9007199254740993. JSON.parse would round that id to
+ * 9007199254740992. Such numbers are rare, so the native functions always run first, and a second
+ * pass follows only if it is needed:
+ *
+ * - Reading puts the long numbers in quotes, parses the text again, and keeps their digits.
+ * - Writing lets JSON.stringify write placeholders, and replaces those by the digits.
  */
 
 /**
@@ -86,18 +92,24 @@ export const parsePayload = (
   text: string,
   parseNumber = toRawNumber,
   check?: NumberCheck,
-): unknown => parse(text, parseNumber, true, check);
+): unknown => parse(text, parseNumber, 'payload', check);
 
 /**
  * Like JSON.parse, for a whole document that holds its payloads as plain JSON. Numbers stay exact
  * only within the fields `input`, `inputs` and `value`.
  */
-export const parseDocument = (text: string): unknown => parse(text, toRawNumber, false);
+export const parseDocument = (text: string): unknown => parse(text, toRawNumber, 'document');
+
+function isPayloadField(fields: object, key: string | number): boolean {
+  // In a worker's call, `input` is a whole request rather than a task's input.
+  if (key === 'input') return !('call' in fields);
+  return key === 'value' || key === 'inputs';
+}
 
 function parse(
   text: string,
   parseNumber: NumberParser,
-  isPayload: boolean,
+  content: 'payload' | 'document',
   check?: NumberCheck,
 ): unknown {
   const rounded: unknown = JSON.parse(text);
@@ -118,16 +130,13 @@ function parse(
 
     const fields = value as Record<string, unknown>;
     for (const key of Array.isArray(value) ? value.keys() : Object.keys(value)) {
-      // In a worker's call, `input` is a whole request rather than a task's input, so it is not
-      // exact.
-      const exact =
-        isExact || key === 'value' || key === 'inputs' || (key === 'input' && !('call' in fields));
-      fields[key] = merge(fields[key], (twin as typeof fields)[key], exact, depth + 1);
+      const isFieldExact = isExact || isPayloadField(fields, key);
+      fields[key] = merge(fields[key], (twin as typeof fields)[key], isFieldExact, depth + 1);
     }
     return value;
   };
 
-  return merge(rounded, JSON.parse(quoted), isPayload, 0);
+  return merge(rounded, JSON.parse(quoted), content === 'payload', 0);
 }
 
 /**
@@ -139,36 +148,50 @@ function wouldChange(text: string): boolean {
   const number = Number(text);
   if (!Number.isFinite(number)) return false;
   const written = String(number);
-  return written !== text && (INTEGER.test(text) || toDigits(written) !== toDigits(text));
+  if (written === text) return false;
+
+  // An integer must keep its exact text. Any other number only has to keep its digits.
+  return INTEGER.test(text) || toDigits(written) !== toDigits(text);
 }
 
-/** The significant digits. */
+/** The significant digits of a number, such as `125` for `0.01250e3`. */
 const toDigits = (number: string): string =>
   /[1-9](?:\d*[1-9])?/.exec(number.replace(/\.|[eE].*/g, ''))?.[0] ?? '';
 
-/** `text` must be valid JSON. `replace` returns null to keep a number. */
+/**
+ * Replaces the numbers of a valid JSON text, outside its strings. `replace` returns null to keep a
+ * number.
+ */
 function replaceNumbers(text: string, replace: (number: string) => string | null): string {
-  const outside = /"|-?\d[\d.eE+-]*/g;
+  const quoteOrNumber = /"|-?\d[\d.eE+-]*/g;
   let result = '';
   let copied = 0;
 
-  for (let match = outside.exec(text); match !== null; match = outside.exec(text)) {
+  for (let match = quoteOrNumber.exec(text); match !== null; match = quoteOrNumber.exec(text)) {
     if (match[0] === '"') {
-      let end = outside.lastIndex;
-      while (text[end] !== '"') end += text[end] === '\\' ? 2 : 1;
-      outside.lastIndex = end + 1;
+      quoteOrNumber.lastIndex = findClosingQuote(text, quoteOrNumber.lastIndex) + 1;
       continue;
     }
 
     const replacement = replace(match[0]);
     if (replacement === null) continue;
     result += text.slice(copied, match.index) + replacement;
-    copied = outside.lastIndex;
+    copied = quoteOrNumber.lastIndex;
   }
 
   return result + text.slice(copied);
 }
 
+function findClosingQuote(text: string, from: number): number {
+  let index = from;
+  while (text[index] !== '"') index += text[index] === '\\' ? 2 : 1;
+  return index;
+}
+
+/**
+ * Stands for an exact number in the output of JSON.stringify. If the data contains this very
+ * number, it is treated as an exact number too, so that the placeholders stay in order.
+ */
 const PLACEHOLDER = Number.MIN_VALUE;
 
 /**
@@ -206,9 +229,11 @@ function stringifyExactly(value: unknown, indent: number | undefined): string {
   }
 
   let index = 0;
-  return replaceNumbers(JSON.stringify(value, toPlaceholder, indent), (number) =>
-    Number(number) === PLACEHOLDER ? (texts[index++] ?? null) : null,
-  );
+  const withPlaceholders = JSON.stringify(value, toPlaceholder, indent);
+  return replaceNumbers(withPlaceholders, (number) => {
+    if (Number(number) !== PLACEHOLDER) return null;
+    return texts[index++] ?? null;
+  });
 }
 
 const isLargeBigInt = (value: unknown): boolean =>

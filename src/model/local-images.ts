@@ -16,7 +16,7 @@ export const toDigest = (pin: string | null): string | null =>
   pin?.startsWith(LOCAL_IMAGE_PREFIX) ? null : pin;
 
 export const findLocalImage = (version: ServiceVersion, nodeId: NodeId | null): string | null =>
-  version.localImages?.find((each) => each.nodeId === nodeId)?.pin ?? null;
+  version.localImages?.find((image) => image.nodeId === nodeId)?.pin ?? null;
 
 /**
  * Pins the version to the image that a node has reported. Returns `version` unchanged if the

@@ -1,4 +1,22 @@
-import type { Epoch, NodeId, Revision, Session, TaskId } from './ids.js';
+/*
+ * What a task is. This file describes, in this order:
+ *
+ * 1. The *run*, which is what the task executes: a program, a container or a handler.
+ * 2. The *spec*, which is everything that was submitted: the run, the input, the options, and the
+ *    links to other tasks.
+ * 3. The *attempts*, which are the times that the task was given to a node, and their results.
+ * 4. The *status*, which is everything that changes. A `Task` is a spec with a status.
+ *
+ * Many fields are listed in *tables*, such as NEW_STATUS. A table is an object that has the default
+ * of each field. The types, the comparisons, the encoding in the log and on disk, and the API's
+ * views are all derived from the tables. Records leave out values that equal the default, so a
+ * default must never change once it has been released. CONTRIBUTING.md explains how to add a field.
+ *
+ * PERF: create a new object by copying a table and replacing values. Avoid adding a field that the
+ * table lacks, as in `{ ...NEW_ATTEMPT, other }`, because that takes V8 three microseconds.
+ */
+
+import type { Epoch, NodeId, Revision, TaskId } from './ids.js';
 import type { TaskKind } from './kind.js';
 import { defaultsOf, having, type Values } from './options/option.js';
 import { CONTAINER_ROWS, PROGRAM_ROWS } from './options/run.js';
@@ -7,15 +25,19 @@ import type { SerializedValue, StoredValue } from './payload.js';
 import type { Preemption } from './preemption.js';
 import type { PrefetchState } from './prefetch.js';
 import type { HistoryHeader, Suspension } from './stored-history.js';
-import type { ClusterTime, WallTime } from './time.js';
+import type { ClusterTime } from './time.js';
+
+export {
+  type Capabilities,
+  type FailureRate,
+  NODE_SPEC,
+  type Node,
+  type NodeSpec,
+  type SetAsideCopy,
+} from './node.js';
 
 export type Json =
-  | null
-  | boolean
-  | number
-  | string
-  | readonly Json[]
-  | { readonly [key: string]: Json };
+  null | boolean | number | string | readonly Json[] | { readonly [key: string]: Json };
 
 /** The deepest nesting of a task's input or result. */
 export const MAX_JSON_DEPTH = 64;
@@ -43,7 +65,6 @@ export const NO_INPUT = 'null';
 export const handlerOf = (run: { readonly type: string; readonly name?: string }): string | null =>
   run.name ?? null;
 
-const { env: _env, cwd: _cwd, ...OPTIONAL_PROGRAM_ROWS } = PROGRAM_ROWS;
 /** Flags that the managers add to a service's run, so that only capable workers get the service. */
 export interface ServiceRunMarks {
   /** One of the service's files has a mode or an owner, which older workers would ignore. */
@@ -52,6 +73,7 @@ export interface ServiceRunMarks {
   readonly hasVolumeReferences?: true;
 }
 
+const { env: _env, cwd: _cwd, ...OPTIONAL_PROGRAM_ROWS } = PROGRAM_ROWS;
 /** The default options of programs. A stored run leaves out the options that have these values. */
 export const PROGRAM_OPTIONS = defaultsOf(OPTIONAL_PROGRAM_ROWS);
 export type ProgramOptions = typeof PROGRAM_OPTIONS;
@@ -74,16 +96,6 @@ export type ContainerRun = Partial<ContainerOptions> &
     readonly type: 'container';
     readonly image: string;
   };
-
-/*
- * The tables below list the fields of a task, an attempt and a node, with their defaults. The
- * types, the comparisons, the encoding in the log and on disk, and the API's views are all derived
- * from these tables. CONTRIBUTING.md explains how to add a field. Records leave out values that
- * equal the default, so a default must never change once it has been released.
- *
- * PERF: create a new object by copying a table and replacing values. Avoid adding a field that the
- * table lacks, as in `{ ...NEW_ATTEMPT, other }`, because that takes V8 three microseconds.
- */
 
 /** The defaults of a task's options. Their rows are in options/task.ts. */
 export const TASK_OPTIONS: Values<typeof TASK_ROWS> = defaultsOf(TASK_ROWS);
@@ -114,11 +126,11 @@ export type PlacementOptions = typeof PLACEMENT_OPTIONS;
 export const TIME_OPTIONS = defaultsOf(having(TASK_ROWS, 'time'));
 export type TimeOption = keyof typeof TIME_OPTIONS;
 export const TIME_OPTION_NAMES = Object.keys(TIME_OPTIONS) as readonly TimeOption[];
-export const omitTimeOptions = <Options extends object>(options: Options) =>
-  Object.fromEntries(Object.entries(options).filter(([name]) => !(name in TIME_OPTIONS))) as Omit<
-    Options,
-    TimeOption
-  >;
+
+export function omitTimeOptions<Options extends object>(options: Options) {
+  const kept = Object.entries(options).filter(([name]) => !(name in TIME_OPTIONS));
+  return Object.fromEntries(kept) as Omit<Options, TimeOption>;
+}
 
 /** How a dependency must end (docs/guides/workflows.md#dependencies). */
 export const CONDITIONS = [
@@ -135,8 +147,7 @@ export type Condition = (typeof CONDITIONS)[number];
  * task is not given the result.
  */
 export type Dependency =
-  | string
-  | { readonly id: string; readonly on: Condition; readonly results?: false };
+  string | { readonly id: string; readonly on: Condition; readonly results?: false };
 
 /**
  * An array has one element for each index from `from` to `to`, inclusive. At most `maxParallel`
@@ -297,10 +308,16 @@ export type OwnOptions = Readonly<Omit<typeof OWN_OPTIONS, 'labels' | 'headers'>
   readonly labels: TaskSpecOptions['labels'] | DroppedText;
   readonly headers: TaskHeaders | DroppedText;
 };
+
+/** Whether the task has any option that is a point in time, such as `runAt`. */
 export function hasDates(own: OwnOptions): boolean {
-  if (own !== OWN_OPTIONS) for (const name of TIME_OPTION_NAMES) if (own[name] !== 0) return true;
+  if (own === OWN_OPTIONS) return false;
+  for (const name of TIME_OPTION_NAMES) {
+    if (own[name] !== 0) return true;
+  }
   return false;
 }
+
 /** All other options. Unfinished tasks with equal values share one object, to save memory. */
 export const SHARED_OPTIONS = { ...shared } as SharedOptions;
 export type SharedOptions = Readonly<typeof shared> & KindOptions;
@@ -514,7 +531,8 @@ export const NEW_STATUS = {
   prefetch: null as PrefetchState | null,
   /**
    * The reason of a cancel that has found the task prefetched, or null. The task will be cancelled
-   * if it is handed back or lost. The field is cleared as soon as the task is known to have started.
+   * if it is handed back or lost. The field is cleared as soon as the task is known to have
+   * started.
    */
   prefetchCancel: null as string | null,
   /** The epoch of the current or last attempt. */
@@ -538,7 +556,9 @@ export const NEW_STATUS = {
   rejections: [] as readonly { readonly nodeId: string; readonly variant: string | null }[],
   /** The newer task with the same unique key that has replaced and cancelled this task. */
   replacedBy: null as TaskId | null,
-  /** The `callerId` of an unfinished task's submit, and whether another caller has joined the task. */
+  /**
+   * The `callerId` of an unfinished task's submit, and whether another caller has joined the task.
+   */
   creator: null as { readonly callerId: string; readonly isJoined: boolean } | null,
   /** This task has taken over the `queuedSeq` of the task that it replaced. */
   inheritsSeq: false,
@@ -639,166 +659,8 @@ export interface RetainedKey {
   readonly submittedRevision: Revision;
 }
 
-/** A node is `lost` if the leader has not heard from its worker for the length of a lease. */
-export type NodeState = 'ready' | 'draining' | 'lost';
-
 /** PERF: a change of one task rewrites its whole pack, and 16 tasks take about 5 KiB. */
 export const TASKS_PER_UNFINISHED_PACK = 16;
-
-/** What a worker can run. */
-export interface Capabilities {
-  /** Whether the worker runs programs directly on its machine. */
-  readonly programs: boolean;
-  /** Whether the worker runs containers, and its engine is responding. Absent means false. */
-  readonly containers?: boolean;
-  /** This is false if the engine does not isolate the networks of different applications. */
-  readonly firewall?: boolean;
-  /** Names of handlers, sorted. */
-  readonly handlers: string[];
-  /** The maximum number of concurrent attempts, for each handler that has such a limit. */
-  readonly concurrency?: { readonly [handler: string]: number };
-  /** Workers with the same variant probably accept the same tasks. */
-  readonly variant?: string;
-  /** The names of the features that the worker supports (features.ts). Absent means none. */
-  readonly features?: readonly string[];
-  /**
-   * What tasks may use on this worker. If a list is missing, everything of that kind is allowed.
-   */
-  readonly allows?: {
-    /** Static ports below 1024. */
-    readonly ports?: readonly number[];
-    /** Directories, networks and users, for containers. */
-    readonly mounts?: readonly string[];
-    readonly networks?: readonly string[];
-    readonly users?: readonly string[];
-    /** The highest value of each resource limit of containers. */
-    readonly ulimits?: { readonly [name: string]: number };
-    /** The worker's grants (options/engine.ts). If this list is missing, nothing is granted. */
-    readonly grants?: readonly string[];
-  };
-}
-
-/**
- * The data of a replaced volume. Nothing mounts it, and it stays on its node until a user deletes
- * it. `id` tells it from other copies of the same volume.
- */
-export interface SetAsideCopy {
-  readonly name: string;
-  readonly id: string;
-  /** The absolute path of its directory on the node. */
-  readonly path: string;
-  /** The space that it takes on the disk, or null until the worker has measured that. */
-  readonly bytes: number | null;
-  readonly setAsideAt: WallTime;
-}
-
-/** The field is undefined unless there is a copy, so that a manager of 0.7.0 never reads it. */
-type WithSetAsideCopies = { setAsideCopies?: readonly SetAsideCopy[] | undefined };
-
-/** What a worker declares about its node when it registers. */
-export const NODE_SPEC = {
-  /** This is null if the worker declared no capabilities. The node then gets tasks of all kinds. */
-  capabilities: null as Capabilities | null,
-  labels: {} as { readonly [label: string]: string },
-  capacity: { cpuMillis: 0, memoryMiB: 0, slots: 0 } as Resources,
-  /** The ids of its devices, by kind: `{ gpu: ['0', '1'] }`. */
-  devices: {} as { readonly [kind: string]: readonly string[] },
-  /** Names of its secrets, sorted. */
-  secrets: [] as readonly string[],
-  /** All volumes on the node's disk, even outdated copies. null if the node cannot keep volumes. */
-  volumes: null as
-    | readonly { readonly name: string; readonly id: string; readonly generation?: number }[]
-    | null,
-  ...({ setAsideCopies: undefined } as WithSetAsideCopies),
-  /** Whether the node enforces the memory and CPU time of programs. */
-  limits: false,
-  /** The address at which others can reach the node's instances, or null if none was declared. */
-  address: null as string | null,
-  /** The HOST:PORT at which the worker serves its metrics, or null. */
-  metrics: null as string | null,
-  /** The worker is shutting down, so its tasks are not to blame if it is killed. */
-  stopping: false,
-  /** Only with `stopping`: the containers keep running, and the next worker process adopts them. */
-  restarting: false,
-  /** The worker itself has asked not to be sent new tasks. Its running tasks continue. */
-  paused: false,
-};
-export type NodeSpec = typeof NODE_SPEC;
-
-/**
- * How often a node has recently failed one kind of work, compared with its peers, which are the
- * other nodes that run the same work (docs/decisions/attempts.md).
- */
-export interface FailureRate {
-  readonly work: string;
-  /** Counts of attempts, in which older ones weigh less. 0 <= failures <= starts. */
-  starts: number;
-  failures: number;
-  /** The epoch of the first attempt in the current series of failures. */
-  firstEpoch: Epoch;
-  lastFailedAt: ClusterTime;
-  /** How long the last failed attempt took. */
-  failedAfterMs: number;
-  /**
-   * The probability of the successes since the last failure, if the failure rate still holds. It is
-   * 1 if there has been no success.
-   */
-  likelihood: number;
-  /** The share of attempts that fail on the other nodes that complete this work. */
-  peerShare: number;
-  /** The average time between two starts on a busy peer. */
-  peerIntervalMs: number;
-  /** The number of successes on which `peerShare` and `peerIntervalMs` are based. */
-  peerSuccesses: number;
-  /** The time of the last success on a peer that is not an outlier itself, or 0. */
-  peerSucceededAt: ClusterTime;
-  /**
-   * When such a peer last completed a task that had failed on this node, or that had begun before
-   * these failures, and how long that task ran.
-   */
-  backlogProgress?: { readonly at: ClusterTime; readonly ranMs: number };
-  /** How many such tasks the peers have completed since this node last started one. */
-  passedOver: number;
-  /**
-   * Whether the node fails clearly more often than its peers. If it does not, all fields below are
-   * 0 or false.
-   */
-  isOutlier: boolean;
-  /** When a peer first completed an attempt that began after `firstEpoch`, or 0. */
-  confirmedAt: ClusterTime;
-  /** Whether the node kept failing after `confirmedAt`, so that an operator should look at it. */
-  isDegraded: boolean;
-  /** The start time of the attempt whose failure last caused the node to be slowed down, or 0. */
-  slowedAt: ClusterTime;
-  /** When the slowdown will end unless the peers make progress. 0 if the node is not slowed. */
-  reviewAt: ClusterTime;
-  /** When a slowed node may start its next task of this kind. Reset to 0 when that time comes. */
-  pausedUntil: ClusterTime;
-}
-
-export interface Node extends NodeSpec {
-  readonly id: NodeId;
-  /** The queues to which the node's join token was limited, if any (scope.ts). */
-  queues?: readonly string[] | undefined;
-  state: NodeState;
-  /** Set by an operator. Stays set if the node is lost and returns. */
-  draining: boolean;
-  /**
-   * When the tasks of a draining node will be stopped. 0 if there is no deadline or it has passed.
-   */
-  drainDeadline: ClusterTime;
-  failureRates: readonly FailureRate[];
-  /**
-   * For each kind of work that used to fail on this node, the time of its last success here, latest
-   * first. An entry is kept even after the failure rate of that work has been dropped.
-   */
-  recoveries?: readonly { readonly work: string; readonly at: ClusterTime }[] | undefined;
-  incarnation: string;
-  session: Session;
-  readonly registeredAt: ClusterTime;
-  updatedAt: ClusterTime;
-  revision: Revision;
-}
 
 /** The error of a task that has lost a record to disk damage (cluster/salvage). */
 export const RECORD_LOST = { name: 'SalvageError', code: 'recordLost' } as const;

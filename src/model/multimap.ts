@@ -1,12 +1,17 @@
 /** Maps with several items for each key. A key is deleted with its last item. */
 
 export function addTo<Key, Item>(sets: Map<Key, Set<Item>>, key: Key, item: Item): void {
-  if (sets.get(key)?.add(item) === undefined) sets.set(key, new Set<Item>().add(item));
+  const set = sets.get(key);
+  if (set === undefined) sets.set(key, new Set<Item>().add(item));
+  else set.add(item);
 }
 
 export function deleteFrom<Key, Item>(sets: Map<Key, Set<Item>>, key: Key, item: Item): void {
   const set = sets.get(key);
-  if (set?.delete(item) === true && set.size === 0) sets.delete(key);
+  if (set === undefined) return;
+
+  const wasPresent = set.delete(item);
+  if (wasPresent && set.size === 0) sets.delete(key);
 }
 
 /** Keeps the order of the items, within each group and among the groups. */
@@ -17,7 +22,9 @@ export function groupBy<Item, Key>(
   const groups = new Map<Key, Item[]>();
   for (const item of items) {
     const key = keyOf(item);
-    if (groups.get(key)?.push(item) === undefined) groups.set(key, [item]);
+    const group = groups.get(key);
+    if (group === undefined) groups.set(key, [item]);
+    else group.push(item);
   }
   return groups;
 }

@@ -35,7 +35,9 @@ export function encodeTimes(marks: readonly TimeMark[]): { outputTimes: number[]
 
 export function decodeTimes(outputTimes: readonly number[] = []): TimeMark[] {
   const marks: TimeMark[] = [];
-  for (let index = 0, offset = 0, time = 0; index + 1 < outputTimes.length; index += 2) {
+  let offset = 0;
+  let time = 0;
+  for (let index = 0; index + 1 < outputTimes.length; index += 2) {
     offset += outputTimes[index] as number;
     time += outputTimes[index + 1] as number;
     marks.push({ offset, time });
@@ -46,24 +48,30 @@ export function decodeTimes(outputTimes: readonly number[] = []): TimeMark[] {
 /** If there are too many marks, lines that arrived shortly after each other will share one time. */
 export function thinMarks(marks: readonly TimeMark[]): readonly TimeMark[] {
   let kept = marks;
-  for (let gapMs = 2; kept.length > MAX_TIME_MARKS; gapMs *= 2) {
-    let last = Number.NEGATIVE_INFINITY;
-    kept = marks.filter(({ time }) => {
-      if (Math.abs(time - last) < gapMs) return false;
-      last = time;
-      return true;
-    });
+  for (let gapMs = 2; kept.length > MAX_TIME_MARKS; gapMs *= 2) kept = dropCloseMarks(marks, gapMs);
+  return kept;
+}
+
+function dropCloseMarks(marks: readonly TimeMark[], minGapMs: number): TimeMark[] {
+  const kept: TimeMark[] = [];
+  let lastTime = Number.NEGATIVE_INFINITY;
+  for (const mark of marks) {
+    if (Math.abs(mark.time - lastTime) < minGapMs) continue;
+    kept.push(mark);
+    lastTime = mark.time;
   }
   return kept;
 }
 
 /** The marks for the bytes between two offsets. Their new offsets count from `from`. */
 export function sliceMarks(marks: readonly TimeMark[], from: number, to: number): TimeMark[] {
+  if (from >= to) return [];
+
   const between: TimeMark[] = [];
-  for (const [index, { offset, time }] of from < to ? marks.entries() : []) {
+  for (const [index, { offset, time }] of marks.entries()) {
     if (offset >= to) break;
-    if ((marks[index + 1]?.offset ?? to) > from)
-      between.push({ offset: Math.max(0, offset - from), time });
+    const endOffset = marks[index + 1]?.offset ?? to;
+    if (endOffset > from) between.push({ offset: Math.max(0, offset - from), time });
   }
   return between;
 }
@@ -74,7 +82,9 @@ export function sliceMarks(marks: readonly TimeMark[], from: number, to: number)
  */
 export function findSince(marks: readonly TimeMark[], since: WallTime, end: number): number | null {
   const index = marks.findIndex(({ time }) => time >= since);
-  return index === 0 || marks.length === 0 ? null : (marks[index]?.offset ?? end);
+  const hasOlderLine = marks.length > 0 && index !== 0;
+  if (!hasOlderLine) return null;
+  return marks[index]?.offset ?? end;
 }
 
 /** Some bytes that were written to one stream at one time. `time` is null if none was recorded. */
@@ -84,7 +94,10 @@ export interface OutputPiece<Bytes> {
   readonly time: WallTime | null;
 }
 
-/** Cuts the bytes wherever the stream or the time changes. For `segments`, see NO_RESULT. */
+/**
+ * Cuts the bytes wherever the stream or the time changes. `segments` has the lengths of the
+ * alternating parts of stdout and stderr, and is empty if all bytes are from stdout.
+ */
 export function splitOutput<Bytes extends Uint8Array>(
   bytes: Bytes,
   segments: readonly number[],
@@ -92,13 +105,16 @@ export function splitOutput<Bytes extends Uint8Array>(
 ): OutputPiece<Bytes>[] {
   const pieces: OutputPiece<Bytes>[] = [];
   let from = 0;
-  let next = 0;
-  for (const [index, length] of (segments.length === 0 ? [bytes.length] : segments).entries()) {
+  let nextMark = 0;
+
+  const lengths = segments.length === 0 ? [bytes.length] : segments;
+  for (const [index, length] of lengths.entries()) {
     const stream = index % 2 === 0 ? 'stdout' : 'stderr';
-    for (const end = from + length; from < end; ) {
-      while (next < marks.length && (marks[next] as TimeMark).offset <= from) next++;
-      const to = Math.min(end, marks[next]?.offset ?? end);
-      const time = marks[next - 1]?.time ?? null;
+    const end = from + length;
+    while (from < end) {
+      while (nextMark < marks.length && (marks[nextMark] as TimeMark).offset <= from) nextMark++;
+      const to = Math.min(end, marks[nextMark]?.offset ?? end);
+      const time = marks[nextMark - 1]?.time ?? null;
       pieces.push({ stream, bytes: bytes.subarray(from, to) as Bytes, time });
       from = to;
     }

@@ -1,6 +1,7 @@
 /**
  * What is filled into a run: the parameters of a workflow and the values of a matrix
- * (docs/guides/workflows.md#parameters), and the references of a service (docs/reference/service-rules.md#references).
+ * (docs/guides/workflows.md#parameters), and the references of a service
+ * (docs/reference/service-rules.md#references).
  */
 import { stringifyJson } from './json-numbers.js';
 import type { Matrix, ParameterValues } from './model.js';
@@ -9,6 +10,7 @@ export const PARAMETER_PATTERN = '^[A-Za-z][A-Za-z0-9_]{0,63}$';
 
 /** `${NAME}`, or its escape `$${NAME}`, as Compose writes them. */
 const REFERENCE = /\$?\$\{(\w+)\}/g;
+const isEscaped = (reference: string): boolean => reference.startsWith('$$');
 
 /**
  * Replaces each `${NAME}`. A name that is missing from `values` is left alone, because it may be a
@@ -17,12 +19,14 @@ const REFERENCE = /\$?\$\{(\w+)\}/g;
 export const fillText = (text: string, values: ParameterValues): string =>
   text.replace(REFERENCE, (reference, name: string) => {
     if (!Object.hasOwn(values, name)) return reference;
-    return reference.startsWith('$$') ? reference.slice(1) : (values[name] as string);
+    return isEscaped(reference) ? reference.slice(1) : (values[name] as string);
   });
 
 /** The name in each `${NAME}` of a text. */
-export const listReferences = (text: string): string[] =>
-  [...text.matchAll(REFERENCE)].flatMap(([all, name]) => (all[1] === '$' ? [] : [name as string]));
+export function listReferences(text: string): string[] {
+  const matches = [...text.matchAll(REFERENCE)].filter(([reference]) => !isEscaped(reference));
+  return matches.map(([, name]) => name as string);
+}
 
 /** The fields of a `run` that are lists of words. */
 export const COMMAND_FIELDS = ['argv', 'entrypoint', 'command'] as const;
@@ -56,7 +60,10 @@ export function fillRun<Run extends FillableRun>(run: Run, values: ParameterValu
 /** A reference of a service, such as `${ports.http}`, or its escape `$${ports.http}`. */
 export const SERVICE_REFERENCE = /\$?\$\{((?:ports|services|files|volumes)\.[\w.-]*)\}/g;
 
-/** Whether a path begins with `${volumes.NAME}`. A preflight has no volumes, so it cannot check such a path. */
+/**
+ * Whether a path begins with `${volumes.NAME}`. A preflight has no volumes, so it cannot check such
+ * a path.
+ */
 export const isInVolume = (path: string): boolean => path.startsWith(`\${volumes.`);
 
 /** Replaces the references in a service's text, except those for which `resolve` has no value. */
@@ -65,7 +72,7 @@ export const fillReferences = (
   resolve: (name: string) => string | undefined,
 ): string =>
   text.replace(SERVICE_REFERENCE, (reference, name: string) =>
-    reference.startsWith('$$') ? reference.slice(1) : (resolve(name) ?? reference),
+    isEscaped(reference) ? reference.slice(1) : (resolve(name) ?? reference),
   );
 
 /**
@@ -73,13 +80,15 @@ export const fillReferences = (
  * parameter of the matrix changes fastest.
  */
 export function getCombination(matrix: Matrix, index: number): ParameterValues {
+  const combination: [name: string, value: string][] = [];
+  // The number of consecutive elements that have the same value of the current parameter.
   let stride = countCombinations(matrix);
-  return Object.fromEntries(
-    Object.entries(matrix).map(([name, values]) => {
-      stride /= values.length;
-      return [name, values[Math.floor(index / stride) % values.length] as string];
-    }),
-  );
+  for (const [name, values] of Object.entries(matrix)) {
+    stride /= values.length;
+    const position = Math.floor(index / stride) % values.length;
+    combination.push([name, values[position] as string]);
+  }
+  return Object.fromEntries(combination);
 }
 
 export const countCombinations = (matrix: Matrix): number =>

@@ -52,10 +52,11 @@ export const readValue = (stored: StoredValue, readPayload: PayloadReader): Seri
  * Describes the payload of a run or result that cannot be shown as JSON. The text gives the size,
  * as in `(12 bytes)`, or says why the payload cannot be read.
  */
-export const describePayload = (holder: {
+export function describePayload(holder: {
   readonly payload?: string | PayloadHeader;
   readonly payloadError?: string;
-}): string | null =>
-  holder.payload === undefined
-    ? null
-    : `(${holder.payloadError ?? `${holder.payload.length} bytes`})`;
+}): string | null {
+  if (holder.payload === undefined) return null;
+  const description = holder.payloadError ?? `${holder.payload.length} bytes`;
+  return `(${description})`;
+}

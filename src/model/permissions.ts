@@ -1,10 +1,13 @@
+/* Who may do what. The API, `apply` and the dashboard all ask these functions. */
+
 import type { Role } from './access.js';
 import { findOutOfScope, inScope, runsOnlyHandlers, type Scope } from './scope.js';
 import { listSecretIds, toSecretOwner } from './secret.js';
 
-/* Who may do what. The API, `apply` and the dashboard all ask these functions. */
-
-/** The role that a route needs (protocol/routes/route.ts). */
+/**
+ * What a route needs (protocol/routes/route.ts). `anybody` needs no token, `known` accepts every
+ * role, and `certificate` accepts the roles of workers and managers.
+ */
 export type RequiredRole = Role | 'anybody' | 'known' | 'certificate';
 
 /** What a token allows. */
@@ -67,15 +70,18 @@ export function checkRestrictions(
   if (subject !== null) return { code: 'scope', subject };
 
   const [owner] = listSecretIds(task.options).map(toSecretOwner);
-  if (owner !== undefined && !inScope(scope, `${owner}.*`))
+  const usesSecret = owner !== undefined;
+  if (usesSecret && !inScope(scope, `${owner}.*`))
     return { code: 'scope', subject: `application ${owner}, whose secrets it uses` };
 
-  return handlersOnly && (owner !== undefined || !runsOnlyHandlers(task))
-    ? { code: 'role', needs: 'execute' }
-    : null;
+  if (!handlersOnly) return null;
+  const needsExecute = usesSecret || !runsOnlyHandlers(task);
+  return needsExecute ? { code: 'role', needs: 'execute' } : null;
 }
 
-/** Checks a submit or change of a task, workflow or schedule. `rights` is null if tokens are off. */
+/**
+ * Checks a submit or change of a task, workflow or schedule. `rights` is null if tokens are off.
+ */
 export function findDenial(rights: Rights | null, task: Target): Denial | null {
   if (rights === null) return null;
   if (!allows(rights.role, 'submit')) return { code: 'role', needs: 'submit' };

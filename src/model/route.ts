@@ -30,10 +30,10 @@ export interface ServiceRoute {
 
 /** Since when a service has asked for one part of its route without a break. */
 export interface RouteClaim {
-  /** A match, or `entryPoint NAME`. */
+  /** One of a router's `matches`, or `entryPoint NAME`. */
   readonly part: string;
   readonly at: ClusterTime;
-  /** Orders the claims of one millisecond. It is 0 for a claim from before cluster version 4. */
+  /** Orders the claims of one millisecond. It is 0 if the service's record had no `routeClaims`. */
   readonly revision: number;
   /**
    * Set for claims from cluster version 5 on. Since that version, adding the path prefix `/` to a
@@ -65,19 +65,23 @@ const routersByRoute = new WeakMap<ServiceRoute, readonly Router[]>();
 
 export function listRouters(route: ServiceRoute): readonly Router[] {
   let routers = routersByRoute.get(route);
-  if (routers !== undefined) return routers;
-
-  const { rule, host, hosts, pathPrefix } = route;
-  if (rule !== undefined) routers = [{ suffix: '', rule, matches: parseMatches(rule) }];
-  else
-    routers = (hosts ?? [host]).map((each) => {
-      const own = formatRule(each, pathPrefix);
-      // Service ids contain no colon, so this name cannot collide with another service's router.
-      return { suffix: hosts ? `:${each}` : '', rule: own, matches: [own] };
-    });
-
-  routersByRoute.set(route, routers);
+  if (routers === undefined) {
+    routers = createRouters(route);
+    routersByRoute.set(route, routers);
+  }
   return routers;
+}
+
+function createRouters({ rule, host, hosts, pathPrefix }: ServiceRoute): Router[] {
+  if (rule !== undefined) return [{ suffix: '', rule, matches: parseMatches(rule) }];
+
+  const toRouter = (suffix: string, hostName: string | undefined): Router => {
+    const match = formatRule(hostName, pathPrefix);
+    return { suffix, rule: match, matches: [match] };
+  };
+  if (!hosts) return [toRouter('', host)];
+  // Service ids contain no colon, so these names cannot collide with another service's router.
+  return hosts.map((hostName) => toRouter(`:${hostName}`, hostName));
 }
 
 export const listMatches = (route: ServiceRoute | null): string[] =>
@@ -85,7 +89,10 @@ export const listMatches = (route: ServiceRoute | null): string[] =>
 
 const ROOT_PREFIX = ` && ${formatRule(undefined, '/')}`;
 
-/** Every path begins with `/`, so that prefix adds nothing to a host. Other matches stay as they are. */
+/**
+ * Every path begins with `/`, so that prefix adds nothing to a host. Other matches stay as they
+ * are.
+ */
 export const withoutRootPrefix = (match: string): string =>
   match.endsWith(ROOT_PREFIX) ? match.slice(0, -ROOT_PREFIX.length) : match;
 
@@ -100,21 +107,35 @@ const SIMPLE_MATCHER = /^(?:Host\([`"]([\w.-]+)[`"]\)|PathPrefix\([`"](\/[\w.~/-
  * is a single match, which is compared as a text without its spaces.
  */
 function parseMatches(rule: string): string[] {
-  const compact = rule.replace(/(`[^`]*`|"[^"]*")|[ \t\r\n]+/g, '$1');
+  const compact = removeUnquotedSpaces(rule);
   const matches = new Set<string>();
   for (const alternative of compact.split('||')) {
-    const parts = alternative
-      .replace(/^\((.*)\)$/, '$1')
-      .split('&&')
-      .map((each) => SIMPLE_MATCHER.exec(each));
-    const hosts = parts.flatMap((each) => each?.[1] ?? []);
-    const paths = parts.flatMap((each) => each?.[2] ?? []);
+    const match = normalizeAlternative(alternative);
+    if (match === null) return [compact];
+    matches.add(match);
+  }
+  return [...matches];
+}
 
-    if (parts.includes(null) || hosts.length > 1 || paths.length > 1) return [compact];
-    matches.add(formatRule(hosts[0]?.toLowerCase(), paths[0]));
+const removeUnquotedSpaces = (rule: string): string =>
+  rule.replace(/(`[^`]*`|"[^"]*")|[ \t\r\n]+/g, '$1');
+
+/** Returns null unless the alternative consists of one host, one path prefix, or one of each. */
+function normalizeAlternative(alternative: string): string | null {
+  const withoutParentheses = alternative.replace(/^\((.*)\)$/, '$1');
+  const hosts: string[] = [];
+  const pathPrefixes: string[] = [];
+  for (const matcher of withoutParentheses.split('&&')) {
+    const parsed = SIMPLE_MATCHER.exec(matcher);
+    if (parsed === null) return null;
+
+    const [, host, pathPrefix] = parsed;
+    if (host !== undefined) hosts.push(host);
+    if (pathPrefix !== undefined) pathPrefixes.push(pathPrefix);
   }
 
-  return [...matches];
+  if (hosts.length > 1 || pathPrefixes.length > 1) return null;
+  return formatRule(hosts[0]?.toLowerCase(), pathPrefixes[0]);
 }
 
 /**
@@ -135,8 +156,9 @@ export function findInvalidText(route: ServiceRoute) {
     [['rule'], rule, UNPRINTABLE],
     [['tls', 'certResolver'], tls?.certResolver ?? '', NOT_IN_NAME],
   ];
-  for (const [field, names] of Object.entries({ entryPoints, middlewares }))
+  for (const [field, names] of Object.entries({ entryPoints, middlewares })) {
     for (const [index, name] of names.entries()) texts.push([[field, index], name, NOT_IN_NAME]);
+  }
 
   for (const [path, text, invalid] of texts) {
     const code = invalid.exec(text)?.[0].codePointAt(0);

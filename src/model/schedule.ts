@@ -1,3 +1,9 @@
+/*
+ * A schedule submits a task at each of its *due times* (docs/guides/schedules.md). A due time is
+ * *missed* if the leader could not act on it in time, for example because the cluster was down.
+ * Missed runs can be *caught up* afterwards.
+ */
+
 import { type ClockSegment, toWallTime } from './dates.js';
 import type { Revision, ScheduleId, TaskId } from './ids.js';
 import type { FullSpec, Task } from './model.js';
@@ -104,11 +110,13 @@ export function isFailing({
   recentOutcomes,
   runsSinceSuccess,
 }: Schedule): boolean {
+  if (paused) return false;
+
   const last = recentOutcomes.at(-1);
-  if (dueAt === null)
-    return !paused && last !== undefined && last !== 'succeeded' && last !== 'cancelled';
-  if (rejection) return !paused;
-  return !paused && (last === 'failed' || runsSinceSuccess > MAX_RUNS_WITHOUT_SUCCESS);
+  const hasEnded = dueAt === null;
+  if (hasEnded) return last !== undefined && last !== 'succeeded' && last !== 'cancelled';
+  if (rejection) return true;
+  return last === 'failed' || runsSinceSuccess > MAX_RUNS_WITHOUT_SUCCESS;
 }
 
 /** Whether the task was submitted by this schedule, and not by an earlier schedule with this id. */

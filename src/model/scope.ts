@@ -1,3 +1,8 @@
+/*
+ * A token can be limited to some queues, which are its *scope*. For example, a token with the scope
+ * `mail*` can see and submit tasks in `mail` and `mail-bulk`, but not in `billing`.
+ */
+
 import type { TaskLinks, WorkflowSpec } from './model.js';
 import { queueOf } from './queue.js';
 
@@ -16,7 +21,9 @@ type TaskLike = Parameters<typeof queueOf>[0] & {
   };
 };
 
-/** A workflow needs the permissions of all its members. */
+/**
+ * The queue, run and volumes that a task uses. For a workflow, this lists those of all its members.
+ */
 export const partsOf = (task: TaskLike): WorkflowSpec['uses'] =>
   task.own?.links?.workflow?.uses ?? [
     {
@@ -56,7 +63,7 @@ export function findOutOfScope(scope: Scope, task: TaskLike): string | null {
     if (!inScope(scope, part.queue)) return `queue ${part.queue}`;
     const { name } = part.run;
     if (name !== undefined && !inScope(scope, name)) return `handler ${name}`;
-    const volume = part.volumes?.find((each) => !inScope(scope, each));
+    const volume = part.volumes?.find((volumeName) => !inScope(scope, volumeName));
     if (volume !== undefined) return `volume ${volume}`;
   }
   return null;

@@ -69,7 +69,7 @@ export const listSecretIds = (options: { readonly secrets?: readonly string[] | 
 
 /** The value of a version, by default the current one, if it is stored. */
 export const findValue = (secret: Secret | undefined, version = secret?.version) =>
-  secret?.values.find((each) => each.version === version)?.value;
+  secret?.values.find((stored) => stored.version === version)?.value;
 
 /** The ids of the secrets that `before` and `after` pin to different versions. */
 export const listChangedPins = (before: SecretPins = {}, after: SecretPins = {}): string[] =>

@@ -1,3 +1,18 @@
+/*
+ * The records of services (docs/reference/service-rules.md). A service keeps a number of *replicas*
+ * running. Each run of a replica is an *instance*, which is a task with a single attempt.
+ *
+ * Suppose that a user changes the image of a service:
+ *
+ * 1. The service gets a new *version*, whose *template* describes the new instances.
+ * 2. The version waits at its *rollout gate* until its dependencies are healthy, its *preflights*
+ *    have shown that it can start, and its `beforeRollout` task has succeeded.
+ * 3. The *rollout* replaces the old instances. If that succeeds, the version becomes *stable*.
+ *
+ * A *global* service has one instance on each matching node. A *single-writer* service has data to
+ * which only one instance at a time may write.
+ */
+
 import type { ReferenceUpdate, ReferenceValues, ServiceReference } from './addresses.js';
 import type { FileOrigin } from './application.js';
 import type { ManagersUse } from './cluster-managers.js';
@@ -144,7 +159,7 @@ export interface InstanceOptions
   readonly healthyDeadline: number;
   /**
    * The complete list of ports, which is set if any port has `bind`. Such ports are left out of
-   * `ports`, because a 0.4.0 worker would open them on its bind address, which may be public.
+   * `ports`, so a worker must prefer this list.
    */
   readonly allPorts?: readonly Port[];
   /** Whether an update may stop an instance before its replacement is healthy. Default: false. */
@@ -404,7 +419,7 @@ export interface Service extends ServiceSettings {
   readonly places?: readonly ReplicaPlaces[];
   readonly referenceUpdate?: ReferenceUpdate;
   /**
-   * Missing if the service has no route, or has not changed since the upgrade to cluster version 4
+   * Missing if the service has no route, or if its record is older than the rule `routeClaims`
    * (queries/routes.ts).
    */
   readonly routeClaims?: readonly RouteClaim[];
@@ -571,20 +586,26 @@ export const getDataNodeIds = (service: Service, { template }: ServiceVersion) =
  */
 export function findFallback(service: Service): ServiceVersion | null {
   const { version, stableVersion, servedVersions, rollout } = service;
-  const number = stableVersion ?? servedVersions.findLast((each) => each !== version) ?? version;
-  if (rollout.state !== 'progressing' || number === version) return null;
+  if (rollout.state !== 'progressing') return null;
+
+  const number = stableVersion ?? servedVersions.findLast((served) => served !== version);
+  if (number === undefined || number === version) return null;
 
   const fallback = getVersion(service, number);
   const desired = getVersion(service);
-  const isSameProgram =
-    desired.rotationOf === number &&
-    (desired.imageDigest ?? fallback.imageDigest) === fallback.imageDigest;
+  const hasOtherImage = desired.imageDigest != null && desired.imageDigest !== fallback.imageDigest;
+  const isSameProgram = desired.rotationOf === number && !hasOtherImage;
   const hasData = isSingleWriter(fallback) || isSingleWriter(desired);
-  return hasData && service.hasUnstableRun && !isSameProgram ? null : fallback;
+  const mayHaveNewerData = hasData && service.hasUnstableRun && !isSameProgram;
+  return mayHaveNewerData ? null : fallback;
 }
 
 export type Place = Pick<InstancePlacement, 'nodeId' | 'zone'>;
 const ANYWHERE: Place = { nodeId: null, zone: null };
+
+const HIGHEST_PRIORITY = 1000;
+/** A task stores the default queue as an empty string. */
+const toStoredQueue = (queue: string): string => (queue === 'default' ? '' : queue);
 
 /**
  * Returns the task of an instance. The task has only one attempt, because the controller replaces a
@@ -609,7 +630,7 @@ export function toInstanceSpec(
     application,
     serviceId,
     pinnedNodeId: nodeId,
-    queue: queue === 'default' ? '' : queue,
+    queue: toStoredQueue(queue),
     constraints,
     placement: 'spread',
     maxAttempts: 1,
@@ -636,8 +657,8 @@ export function toBeforeRolloutSpec(
     constraints,
     application: service.application ?? '',
     serviceId: service.id,
-    queue: service.queue === 'default' ? '' : service.queue,
-    priority: 1000,
+    queue: toStoredQueue(service.queue),
+    priority: HIGHEST_PRIORITY,
     maxAttempts: 1,
     tokenId,
   });
@@ -658,10 +679,10 @@ export function toPreflightSpec(service: Service, nodeId: NodeId, id: TaskId): F
     application: service.application ?? '',
     serviceId: service.id,
     pinnedNodeId: nodeId,
-    queue: service.queue === 'default' ? '' : service.queue,
+    queue: toStoredQueue(service.queue),
     resources: { cpuMillis: 0, memoryMiB: 0, slots: 0 },
     timeout: task.run.type === 'exec' ? PROGRAM_PREFLIGHT_MS : 0,
-    priority: 1000,
+    priority: HIGHEST_PRIORITY,
     maxAttempts: 1,
     tokenId,
   });

@@ -1,3 +1,9 @@
+/*
+ * Creates specs and tasks. Requests, views and records have all the options of a task in one flat
+ * object, but a spec divides the options between `options` and `own`. If a spec sets nothing in one
+ * of those two parts, the part is the shared table of defaults itself.
+ */
+
 import type { TaskId } from './ids.js';
 import {
   type FullSpec,
@@ -14,12 +20,6 @@ import {
   type TaskStatus,
 } from './model.js';
 import type { StoredValue } from './payload.js';
-
-/**
- * Creates specs and tasks. Requests, views and records have all the options of a task in one flat
- * object, but a spec divides the options between `options` and `own`. If a spec sets nothing in one
- * of those two parts, the part is the shared table of defaults itself.
- */
 
 export type OptionChanges = {
   readonly [Name in keyof StoredOptions]?: StoredOptions[Name] | undefined;
@@ -55,9 +55,10 @@ export function withOptions(spec: TaskSpec, changes: OptionChanges): TaskSpec {
   for (const name in changes) {
     const value = (changes as Fields)[name];
     const part = PARTS.get(name);
-    if (value === undefined || part === undefined || value === (spec[part] as Fields)[name])
-      continue;
+    if (value === undefined || part === undefined) continue;
+    if (value === (spec[part] as Fields)[name]) continue;
 
+    // Other specs may share a part, so each part is copied before its first change.
     if (part === 'own') {
       if (own === spec.own) own = { ...own };
       (own as Fields)[name] = value;

@@ -1,4 +1,7 @@
-/* Of the instances that stop together on one node, dependents stop first (docs/reference/service-rules.md#stop-order). */
+/*
+ * Of the instances that stop together on one node, dependents stop first
+ * (docs/reference/service-rules.md#stop-order).
+ */
 
 /** An instance on a node. */
 export interface StopOrderEntry {
@@ -19,11 +22,13 @@ export function getMaxStopWait(service: string, onNode: readonly StopOrderEntry[
     const known = waits.get(id);
     if (known !== undefined) return known;
 
+    // This provisional value ends the recursion if a cycle leads back to this service.
     waits.set(id, 0);
     let longest = 0;
-    for (const each of onNode)
-      if (each.dependsOn.includes(id))
-        longest = Math.max(longest, visit(each.service) + each.stopMs);
+    for (const instance of onNode) {
+      if (instance.dependsOn.includes(id))
+        longest = Math.max(longest, visit(instance.service) + instance.stopMs);
+    }
     waits.set(id, longest);
     return longest;
   };

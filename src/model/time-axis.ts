@@ -1,4 +1,8 @@
-/* The layout of the dashboard's timelines. Times are in milliseconds, positions from 0 to 1. */
+/*
+ * The layout of the dashboard's timelines. Suppose that a task works for a second, sleeps for a
+ * day, and works for another second. Drawn to scale, the work would be invisible. So the day is
+ * *folded* to a small fixed width. Times are in milliseconds, and positions go from 0 to 1.
+ */
 
 export interface Period {
   readonly from: number;
@@ -33,43 +37,59 @@ const lengthOf = ({ from, to }: Stretch): number => to - from;
  * PERF: quadratic in the number of periods, of which a page has about 200.
  */
 export function layOutAxis(periods: readonly Period[]): AxisSection[] {
-  const times = [...new Set(periods.flatMap(({ from, to }) => [from, to]))].sort((a, b) => a - b);
-  const pieces = times.slice(1).map((to, index) => {
-    const from = times[index] as number;
-    const has = (kind: Period['kind']): boolean =>
-      periods.some((each) => each.kind === kind && each.from <= from && to <= each.to);
-    return { from, to, isFolded: !has('work') && (has('wait') || !has('run')) };
-  });
+  const stretches = foldAllIdleTime(periods);
+  return assignWidths(unfoldShortStretches(stretches));
+}
 
-  const busy = joinUnfolded(pieces).filter(({ isFolded }) => !isFolded);
+/**
+ * Cuts the time wherever a period begins or ends, and folds each stretch in which nothing works.
+ */
+function foldAllIdleTime(periods: readonly Period[]): Stretch[] {
+  const times = [...new Set(periods.flatMap(({ from, to }) => [from, to]))].sort((a, b) => a - b);
+  return times.slice(1).map((to, index) => {
+    const from = times[index] as number;
+    const isDuring = (kind: Period['kind']): boolean =>
+      periods.some((period) => period.kind === kind && period.from <= from && to <= period.to);
+    const isBusy = isDuring('work') || (isDuring('run') && !isDuring('wait'));
+    return { from, to, isFolded: !isBusy };
+  });
+}
+
+function unfoldShortStretches(stretches: readonly Stretch[]): Stretch[] {
+  const busy = joinUnfolded(stretches).filter(({ isFolded }) => !isFolded);
   // Without any work there is nothing to make room for.
   const longMs = busy.length === 0 ? Infinity : Math.max(MIN_FOLDED_MS, ...busy.map(lengthOf));
-  const stretches = joinUnfolded(
-    pieces.map((each) => ({ ...each, isFolded: each.isFolded && lengthOf(each) > longMs })),
+  return joinUnfolded(
+    stretches.map((stretch) => ({
+      ...stretch,
+      isFolded: stretch.isFolded && lengthOf(stretch) > longMs,
+    })),
   );
+}
 
+function assignWidths(stretches: readonly Stretch[]): AxisSection[] {
   const unfolded = stretches.filter(({ isFolded }) => !isFolded);
-  const unfoldedMs = unfolded.reduce((sum, each) => sum + lengthOf(each), 0);
+  const unfoldedMs = unfolded.reduce((sum, stretch) => sum + lengthOf(stretch), 0);
   const folds = stretches.length - unfolded.length;
   const widthOfFolds = Math.min(folds * FOLD_WIDTH, MAX_WIDTH_OF_FOLDS);
 
   let right = 0;
-  return stretches.map((each) => {
+  return stretches.map((stretch) => {
     const left = right;
-    const width = each.isFolded
+    const width = stretch.isFolded
       ? widthOfFolds / folds
-      : ((1 - widthOfFolds) * lengthOf(each)) / unfoldedMs;
+      : ((1 - widthOfFolds) * lengthOf(stretch)) / unfoldedMs;
     right += width;
-    return { ...each, left, width };
+    return { ...stretch, left, width };
   });
 }
 
 function joinUnfolded(stretches: readonly Stretch[]): Stretch[] {
   const joined: Stretch[] = [];
-  for (const each of stretches) {
+  for (const stretch of stretches) {
     const last = joined.at(-1);
-    if (last?.isFolded === false && !each.isFolded) last.to = each.to;
-    else joined.push({ ...each });
+    if (last?.isFolded === false && !stretch.isFolded) last.to = stretch.to;
+    else joined.push({ ...stretch });
   }
   return joined;
 }

@@ -1,4 +1,10 @@
-import type { AttemptResult, NodeSpec } from './model.js';
+/*
+ * Cluster versions let managers of two releases apply the same log during an upgrade. A new release
+ * keeps the old behaviour until all managers know the new version, and the leader raises it.
+ */
+
+import type { AttemptResult } from './model.js';
+import type { NodeSpec } from './node.js';
 import { versionsOf } from './options/option.js';
 import { CONTAINER_ROWS, PROGRAM_ROWS } from './options/run.js';
 import { TASK_ROWS } from './options/task.js';
@@ -15,7 +21,7 @@ export interface Versions {
   readonly releases: readonly string[];
   /** The options of tasks that need a certain version, by path, with that version. */
   readonly options: { readonly [path: string]: number };
-  /** The fields of NODE_SPEC and of a result (model.ts) that came later, with their versions. */
+  /** The fields of NODE_SPEC and of a result that came later, with their versions. */
   readonly nodeSpecs: { readonly [Name in keyof NodeSpec]?: number };
   readonly results: { readonly [Name in keyof AttemptResult]?: number };
 }
@@ -65,17 +71,25 @@ export const isBeforeOldest = ({ number }: ClusterVersion): boolean =>
  * because the first commands of a new cluster may still be applied at version 1.
  */
 export const RULES = {
-  /** A retry must say what happens to a step that a cancel has aborted (history/aborted-steps.ts). */
+  /**
+   * A retry must say what happens to a step that a cancel has aborted (history/aborted-steps.ts).
+   */
   abortedSteps: { since: 6 },
-  /** The worker of an agent takes its node's name from any other token (commands/node-owners.ts). */
+  /**
+   * The worker of an agent takes its node's name from any other token (commands/node-owners.ts).
+   */
   agentsOwnTheirNodes: { since: 4 },
   /** A backup can have `idleTimeout` and `mayShrink`, and the last backup records a collapse. */
   backupSafeguards: { since: 6 },
   /** The commands for the store of backups exist, and a copy remembers its latest origin. */
   backupStore: { since: 5 },
-  /** The due work of one batch is also limited by the packs that it reads (state/pack-budget.ts). */
+  /**
+   * The due work of one batch is also limited by the packs that it reads (state/pack-budget.ts).
+   */
   batchCountsPacks: { since: 3 },
-  /** A task remembers the `callerId` of its submit, and whether others have joined (creators.ts). */
+  /**
+   * A task remembers the `callerId` of its submit, and whether others have joined (creators.ts).
+   */
   callerIds: { since: 6 },
   /** A cancel can apply only if its task has not started, which marks a prefetched task. */
   cancelUnlessStarted: { since: 5 },
@@ -105,7 +119,9 @@ export const RULES = {
   repeatedMigrations: { since: 6 },
   /** No wait of a handler times out while a restored cluster is paused (queries/due-waits.ts). */
   restoreHoldsWaits: { since: 6 },
-  /** `restoreVolume` can submit a test, which a volume's record remembers beside its backup's task. */
+  /**
+   * `restoreVolume` can submit a test, which a volume's record remembers beside its backup's task.
+   */
   restoreTests: { since: 6 },
   /** A host with the path prefix `/` is the same route as that host alone (queries/routes.ts). */
   rootPrefixIsNoPrefix: { since: 5 },

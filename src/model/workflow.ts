@@ -1,3 +1,9 @@
+/*
+ * A workflow is stored as a task that never goes to a node, and finishes with the last of its
+ * *members*. An array is a workflow whose members, its *elements*, share a template
+ * (docs/decisions/workflows.md).
+ */
+
 import type { AbortedStepsChoice } from './history.js';
 import type { TaskId } from './ids.js';
 import {
@@ -17,12 +23,6 @@ import {
 } from './model.js';
 import { createSpec, withOptions } from './spec.js';
 import type { ClusterTime } from './time.js';
-
-/*
- * A workflow is stored as a task that never goes to a node, and finishes with the last of its
- * *members*. An array is a workflow whose members, its *elements*, share a template
- * (docs/decisions/workflows.md).
- */
 
 export const MAX_WORKFLOW_TASKS = 20_000;
 export const MAX_WORKFLOW_EDGES = 100_000;
@@ -54,8 +54,9 @@ export const NO_LINK_STATE: { readonly [Name in keyof Required<LinkState>]: unde
  */
 export function withLinkState(links: TaskLinks, changes: LinkState): TaskLinks {
   const changed: Record<string, unknown> = {};
-  for (const name in links)
+  for (const name in links) {
     if (!(name in NO_LINK_STATE)) changed[name] = links[name as keyof TaskLinks];
+  }
 
   for (const name of Object.keys(NO_LINK_STATE) as (keyof LinkState)[]) {
     const value = name in changes ? changes[name] : links[name];
@@ -117,8 +118,10 @@ export const needsSuccess = (on: Condition): boolean =>
 /** If several dependencies of a task have such a condition, only one of them has to be met. */
 export const needsFailure = (on: Condition): boolean => on === 'failed' || on === 'ranAndFailed';
 
+/** Whether a dependency that has ended in this way satisfies the condition `on`. */
 export function isMet(on: Condition, { outcome, hasRun, isAllowed }: Ending): boolean {
-  if (needsFailure(on)) return outcome === 'failed' && (on === 'failed' || hasRun);
+  if (on === 'failed') return outcome === 'failed';
+  if (on === 'ranAndFailed') return outcome === 'failed' && hasRun;
   if (outcome === 'skipped') return on !== 'succeeded';
   return !needsSuccess(on) || outcome === 'succeeded' || isAllowed;
 }
@@ -130,14 +133,15 @@ export const getCause = (task: Task): TaskId | null => task.own.links?.causedBy 
 export const hasOwnEnding = (task: Task): boolean =>
   getCause(task) === null || task.own.links?.hasRunElsewhere !== undefined;
 
-/** The task must be finished. */
+/** How a finished task has ended, as its dependents and its workflow see it. */
 export function getEnding(task: Task): Ending {
   const { state, result, attempt, inProgress, cancelRequested } = task.status;
   const cause = getCause(task);
+  const wasCancelledDirectly = cancelRequested && cause === null;
   const isSkipped =
     state === 'cancelled' &&
     result?.errors[0]?.code === ENDING_CODES.skipped &&
-    (cause !== null || !cancelRequested);
+    !wasCancelledDirectly;
 
   return {
     outcome: isSkipped ? 'skipped' : (state as FinishedState),
@@ -247,8 +251,10 @@ export const workflowSize = ({ array, names = [] }: WorkflowSpec): number =>
   array === undefined ? names.length : arraySize(array);
 
 /** The id of the member at 0 <= index < workflowSize. */
-export const memberId = (id: string, { array, names }: WorkflowSpec, index: number): TaskId =>
-  `${id}:${array === undefined ? names?.[index] : array.from + index}` as TaskId;
+export function memberId(id: string, { array, names }: WorkflowSpec, index: number): TaskId {
+  const suffix = array === undefined ? names?.[index] : array.from + index;
+  return `${id}:${suffix}` as TaskId;
+}
 
 /** The number at the end of an element's id, or null for other tasks. */
 export const getArrayIndex = (task: TaskSpec): number | null =>
@@ -260,8 +266,8 @@ export const fromTemplate = (template: TaskTemplate): FullSpec =>
 /** How many tasks a spec creates, before it is submitted. */
 export function countTasks({ own }: TaskSpec): number {
   const { array, members = [] } = own.links?.workflow ?? {};
-  return members.reduce(
-    (sum, member) => sum + countTasks(fromTemplate(member)),
-    1 + (array ? arraySize(array) : 0),
-  );
+  let count = 1;
+  if (array) count += arraySize(array);
+  for (const member of members) count += countTasks(fromTemplate(member));
+  return count;
 }

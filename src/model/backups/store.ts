@@ -1,7 +1,13 @@
-/* Backups in an S3-compatible store (docs/decisions/backups.md). The code that talks to the store is in src/backups. */
+/*
+ * Backups in an S3-compatible store (docs/decisions/backups.md). The code that talks to the store
+ * is in src/backups.
+ */
 import type { ClusterTime, WallTime } from '../time.js';
 
-/** `s3://BUCKET` or `s3://BUCKET/PREFIX`. The prefix is limited to characters that every store accepts. */
+/**
+ * `s3://BUCKET` or `s3://BUCKET/PREFIX`. The prefix is limited to characters that every store
+ * accepts.
+ */
 export const STORE_URL_PATTERN =
   '^s3://[A-Za-z0-9][A-Za-z0-9._-]{1,62}(/(?!\\.\\.?(/|$))[A-Za-z0-9._=-]+)*/?$';
 export const REGION_PATTERN = '^[A-Za-z0-9][A-Za-z0-9-]{0,62}$';
@@ -106,7 +112,9 @@ export interface BackupManifest extends BackupName {
 
 /** A backup in the store, with what its manifest says. */
 export interface StoredBackup extends BackupRef {
-  /** The public half of the recovery key that opens the backup. Null if the manifest is unreadable. */
+  /**
+   * The public half of the recovery key that opens the backup. Null if the manifest is unreadable.
+   */
   readonly recipient: string | null;
   /** The SHA-256 of the encrypted data, in hex. Null if the manifest is unreadable. */
   readonly sha256: string | null;
@@ -114,7 +122,7 @@ export interface StoredBackup extends BackupRef {
   readonly damage: string | null;
 }
 
-/** `prefix` is empty, or ends with a slash. */
+/** Splits `s3://BUCKET/PREFIX`. The returned `prefix` is empty, or ends with a slash. */
 export function parseStoreUrl(to: string): { readonly bucket: string; readonly prefix: string } {
   const [bucket = '', ...folders] = to.slice('s3://'.length).split('/').filter(Boolean);
   return { bucket, prefix: folders.map((folder) => `${folder}/`).join('') };
@@ -152,5 +160,7 @@ export const isSamePlace = (
  * two intervals, but by at least 30 seconds and at most one hour. For example, a daily backup is
  * overdue after 25 hours.
  */
-export const getOverdueMs = (everyMs: number): number =>
-  everyMs + Math.max(30_000, Math.min(2 * everyMs, 3_600_000));
+export function getOverdueMs(everyMs: number): number {
+  const allowedDelayMs = Math.max(30_000, Math.min(2 * everyMs, 3_600_000));
+  return everyMs + allowedDelayMs;
+}

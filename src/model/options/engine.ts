@@ -1,6 +1,7 @@
 /**
  * The options that a worker passes to its container engine as they are, in the notation of Compose.
- * Some need a *grant*: a text such as `cap=NET_ADMIN`, which the worker's operator gives to `--grant`.
+ * Some need a *grant*: a text such as `cap=NET_ADMIN`, which the worker's operator gives to
+ * `--grant`.
  */
 import { option, type Values, type ValueType } from './option.js';
 import { adjust, boolean, list, type MapOf, map, sortedKeys, text } from './types.js';
@@ -19,6 +20,8 @@ export const HOST_GATEWAY = 'host-gateway';
 const OCTET = '(25[0-5]|2[0-4]\\d|1\\d\\d|[1-9]?\\d)';
 const IPV6 = '([\\da-fA-F]{0,4}:){2,7}[\\da-fA-F.]{0,15}';
 const EXTRA_HOST = `\\w[\\w.-]{0,252}[:=](${HOST_GATEWAY}|(${OCTET}\\.){3}${OCTET}|${IPV6}|\\[${IPV6}\\])`;
+/** An absolute path in which no part is `.` or `..`. */
+const TMPFS_PATH = '(/(?!\\.\\.?([/:]|$))[^/:]+)+/?';
 const TMPFS_FLAG = '(size=\\d+[kmgKMG%]?|mode=[0-7]{3,5}|[ug]id=\\d+|r[ow]|(no)?exec|nosuid|nodev)';
 
 /**
@@ -44,6 +47,10 @@ const textOr = <Other>(schema: object, ...others: object[]): ValueType<string | 
 });
 const WHOLE_NUMBER = { type: 'integer', minimum: -1, maximum: Number.MAX_SAFE_INTEGER };
 
+/** `db=[fd00::1]` becomes `db:fd00::1`. */
+const normalizeExtraHost = (entry: string): string => entry.replace('=', ':').replace(/[[\]]/g, '');
+/** `/run/:ro` becomes `/run:ro`. */
+const withoutTrailingSlash = (entry: string): string => entry.replace(/\/(?=:|$)/, '');
 const normalizeCapability = (name: string): string => name.toUpperCase().replace(/^CAP_/, '');
 const CAPABILITIES = listOf(CAPABILITY, 'a capability, such as NET_ADMIN', normalizeCapability);
 
@@ -58,39 +65,34 @@ const LABELS: ValueType<MapOf<string | number | boolean>, MapOf<string>> = {
 };
 const isReservedLabel = (name: string): boolean => /^quorate\./i.test(name);
 
-const DETAILS = { flag: null } as const;
+const WITHOUT_FLAG = { flag: null } as const;
 
 export const ENGINE_ROWS = {
-  extraHosts: option(
-    listOf(EXTRA_HOST, `NAME:IP or NAME:${HOST_GATEWAY}`, (host) =>
-      host.replace('=', ':').replace(/[[\]]/g, ''),
-    ),
-    {
-      ...DETAILS,
-      default: [],
-      description: 'Entries for /etc/hosts: NAME:IP, or NAME:host-gateway for the node itself',
-    },
-  ),
+  extraHosts: option(listOf(EXTRA_HOST, `NAME:IP or NAME:${HOST_GATEWAY}`, normalizeExtraHost), {
+    ...WITHOUT_FLAG,
+    default: [],
+    description: 'Entries for /etc/hosts: NAME:IP, or NAME:host-gateway for the node itself',
+  }),
   tmpfs: option(
     listOf(
-      `(/(?!\\.\\.?([/:]|$))[^/:]+)+/?(:${TMPFS_FLAG}(,${TMPFS_FLAG})*)?`,
+      `${TMPFS_PATH}(:${TMPFS_FLAG}(,${TMPFS_FLAG})*)?`,
       'a path, or one with options as in /run:size=64m,mode=1777. The others are uid, gid, exec, noexec and ro',
-      (entry) => entry.replace(/\/(?=:|$)/, ''),
+      withoutTrailingSlash,
     ),
     {
-      ...DETAILS,
+      ...WITHOUT_FLAG,
       default: [],
       description:
         'Directories that are kept in memory. Write PATH, or PATH:OPTIONS as in /run:size=64m,mode=1777',
     },
   ),
   capDrop: option(CAPABILITIES, {
-    ...DETAILS,
+    ...WITHOUT_FLAG,
     default: [],
     description: 'Linux capabilities to remove from the container, such as NET_RAW or ALL',
   }),
   capAdd: option(CAPABILITIES, {
-    ...DETAILS,
+    ...WITHOUT_FLAG,
     default: [],
     description:
       'Linux capabilities to add to the container. The worker needs --grant cap=NAME for each capability',
@@ -101,7 +103,7 @@ export const ENGINE_ROWS = {
       'a path in /dev, or SOURCE:TARGET, and then perhaps permissions such as :r',
     ),
     {
-      ...DETAILS,
+      ...WITHOUT_FLAG,
       default: [],
       description:
         'Device files of the node, as SOURCE[:TARGET][:rwm]. The worker needs --grant device=SOURCE for each device',
@@ -110,7 +112,7 @@ export const ENGINE_ROWS = {
   sysctls: option(
     adjust(map(`^${SYSCTL}$`, textOr<number>({ maxLength: 256 }, WHOLE_NUMBER), 64), sortedKeys),
     {
-      ...DETAILS,
+      ...WITHOUT_FLAG,
       default: {},
       description:
         'Kernel parameters by name. The worker needs --grant sysctl=NAME for each parameter',
@@ -119,20 +121,20 @@ export const ENGINE_ROWS = {
   groupAdd: option(
     list(textOr<number>({ pattern: `^${GROUP}$` }, { ...WHOLE_NUMBER, minimum: 0 }), 64),
     {
-      ...DETAILS,
+      ...WITHOUT_FLAG,
       default: [],
       description:
         "Additional groups for the container's user, by name or id. The worker needs --grant group=GROUP for each group",
     },
   ),
   containerLabels: option(LABELS, {
-    ...DETAILS,
+    ...WITHOUT_FLAG,
     default: {},
     description:
       'Labels to set on the container in the engine. The worker needs --grant label=NAME for each label. A token that is limited to queues cannot set labels',
   }),
   privileged: option(boolean, {
-    ...DETAILS,
+    ...WITHOUT_FLAG,
     default: false,
     description:
       'Gives the container all capabilities and devices. The worker needs --grant privileged',
@@ -180,16 +182,18 @@ export function parseGrant(grant: string): string | null {
  * Only grants for labels may end in a wildcard, because the names of labels contain the names of
  * the user's routes.
  */
-const covers = (given: string, needed: string): boolean =>
-  given === needed ||
-  (given.startsWith('label=') && given.endsWith('*') && needed.startsWith(given.slice(0, -1)));
+function covers(given: string, needed: string): boolean {
+  if (given === needed) return true;
+  const hasWildcard = given.startsWith('label=') && given.endsWith('*');
+  return hasWildcard && needed.startsWith(given.slice(0, -1));
+}
 
 /** The flags that a worker with the `given` grants lacks, or null. */
-export const findMissingGrantFlags = (
+export function findMissingGrantFlags(
   needed: readonly string[],
   given: readonly string[] = [],
-): string | null =>
-  needed
-    .filter((grant) => !given.some((each) => covers(each, grant)))
-    .map((grant) => `--grant ${grant}`)
-    .join(' ') || null;
+): string | null {
+  const missing = needed.filter((grant) => !given.some((givenGrant) => covers(givenGrant, grant)));
+  if (missing.length === 0) return null;
+  return missing.map((grant) => `--grant ${grant}`).join(' ');
+}

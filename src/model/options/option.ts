@@ -1,3 +1,10 @@
+/*
+ * Each option, such as a task's `timeout`, is declared once, as a *row* in a table. A row has a
+ * type of value (types.ts), a default, a description, and *traits* that say where the option is
+ * used. This file defines rows, and the functions that use a table to check a request, to convert
+ * the request to its stored form, and to show the options. README.md has an example.
+ */
+
 import type { ClusterTime } from '../time.js';
 
 /** A JSON Schema as plain data, so that a command can read the rows without loading TypeBox. */
@@ -121,12 +128,12 @@ export function option<
   details: Details & { readonly default?: Default; readonly traits?: readonly Traits[] },
 ): NoInfer<Row<Input, Stored, Stored | Extract<Default, null | undefined>, Own | Traits>> {
   const given = details.default as Input | null | undefined;
+  const storedDefault =
+    given === null || given === undefined ? given : type.toStored(given, Number);
   return {
     ...type,
     ...details,
-    default: (given === null || given === undefined
-      ? given
-      : type.toStored(given, Number)) as Stored,
+    default: storedDefault as Stored,
     traits: [...(type.traits ?? []), ...(details.traits ?? [])],
   };
 }
@@ -138,6 +145,7 @@ export type Inputs<Table extends Rows> = { -readonly [Name in keyof Table]?: Inp
 export type Values<Table extends Rows> = {
   readonly [Name in keyof Table]: Exclude<Table[Name]['default'], undefined>;
 };
+/** The rows of a table that have a trait. `Lacking` is the rest of the table. */
 export type Having<Table extends Rows, Wanted extends Trait> = {
   [Name in keyof Table as Wanted extends Table[Name]['traits'][number] ? Name : never]: Table[Name];
 };
@@ -165,11 +173,11 @@ export const defaultsOf = <Table extends Rows>(
 ) => ({ ...mapRows(rows, (row) => row.default) }) as Values<Table>;
 
 /*
- * PERF: the next two run for each submitted task. They loop over the request, which has few of the
- * options. Fields without a row are left alone.
+ * PERF: `findProblem` and `storeOptions` run for each submitted task. They loop over the request
+ * instead of the table, because a request has few options. Fields without a row are left alone.
  */
 
-/** The first problem that the schemas of the rows cannot find, or null. */
+/** Returns the first problem of a request that already matches the rows' schemas, or null. */
 export function findProblem(rows: Rows, request: object, parseTime: TimeParser): Problem | null {
   for (const name in request) {
     const row = rows[name];
@@ -227,16 +235,19 @@ export function formatDefault(row: Row): string | null {
 
 /** The description of a row with its units and default, for OpenAPI and docstrings. */
 export function documentRow(row: Row): string {
-  const usual = formatDefault(row);
-  return [row.description, row.hint, usual && `Default: ${usual}`].filter(Boolean).join('. ');
+  const defaultText = formatDefault(row);
+  return [row.description, row.hint, defaultText && `Default: ${defaultText}`]
+    .filter(Boolean)
+    .join('. ');
 }
 
 /** The rows that need a later cluster version than the first, by path: `{ 'run.user': 2 }`. */
-export const versionsOf = (rows: Rows, prefix = ''): { readonly [path: string]: number } =>
-  Object.assign(
-    {},
-    ...Object.entries(rows).map(([name, { since, fields = {} }]) => ({
-      ...(since !== undefined && { [prefix + name]: since }),
-      ...versionsOf(fields, `${prefix}${name}.`),
-    })),
-  );
+export function versionsOf(rows: Rows, prefix = ''): { readonly [path: string]: number } {
+  const versions: Record<string, number> = {};
+  for (const [name, { since, fields = {} }] of Object.entries(rows)) {
+    const path = prefix + name;
+    if (since !== undefined) versions[path] = since;
+    Object.assign(versions, versionsOf(fields, `${path}.`));
+  }
+  return versions;
+}

@@ -1,4 +1,4 @@
-/** The settings of a queue. */
+/** The settings of a queue, with one row for each setting (README.md). */
 import { formatExactDuration } from '../durations.js';
 import {
   defaultsOf,
@@ -71,17 +71,19 @@ const RATE = object({
   }),
 });
 
+function formatRate({ max, per, burst }: Values<typeof RATE.fields>): string {
+  const rate = `${max} per ${formatExactDuration(per)}`;
+  return burst === null ? rate : `${rate}, burst ${burst}`;
+}
+
+/** The rows that both queues and groups have. `whose` is inserted into their descriptions. */
 const limits = (whose: string) => ({
   concurrency: option(COUNT, {
     default: null,
     description: `How many attempts of ${whose} may run at the same time, in the whole cluster`,
   }),
   rateLimit: option(
-    {
-      ...RATE,
-      format: ({ max, per, burst }: Values<typeof RATE.fields>) =>
-        `${max} per ${formatExactDuration(per)}${burst === null ? '' : `, burst ${burst}`}`,
-    },
+    { ...RATE, format: formatRate },
     {
       default: null,
       description: `How many attempts of ${whose} may start in a period`,

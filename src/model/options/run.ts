@@ -79,7 +79,7 @@ export interface Mount {
   /** Other tasks may write to the mount at the same time. Stored only if it is true. */
   readonly shared?: boolean;
 }
-const MOUNT = object({
+const MOUNT_FIELDS = object({
   source: option(ABSOLUTE_PATH, { description: "The path on the worker's machine" }),
   target: option(ABSOLUTE_PATH, { description: 'The path in the container' }),
   readOnly: option(boolean, {
@@ -93,12 +93,27 @@ const MOUNT = object({
   }),
 });
 
+const MOUNT: ValueType<InputOf<typeof MOUNT_FIELDS>, Mount> = {
+  ...MOUNT_FIELDS,
+  toStored(value, parseTime) {
+    const { shared, ...mount } = MOUNT_FIELDS.toStored(value, parseTime);
+    return shared ? { ...mount, shared } : mount;
+  },
+  format({ source, target, readOnly, shared }) {
+    const paths = `${source}:${target}`;
+    if (readOnly) return `${paths}:ro`;
+    return shared ? `${paths}:shared` : paths;
+  },
+};
+
 /** Among the users that a worker allows, this word stands for the user of each image. */
 export const IMAGE_USER = 'image';
 
 /** The worker flags that allow one more user, without changing the users of other containers. */
-export const formatUserFlags = (user: string, allowed: readonly string[]): string =>
-  `--allow-user ${user}${allowed.length === 0 ? ` --allow-user ${IMAGE_USER}` : ''}`;
+export function formatUserFlags(user: string, allowed: readonly string[]): string {
+  const flag = `--allow-user ${user}`;
+  return allowed.length === 0 ? `${flag} --allow-user ${IMAGE_USER}` : flag;
+}
 
 export const CONTAINER_ROWS = {
   command: option(WORDS, {
@@ -118,27 +133,13 @@ export const CONTAINER_ROWS = {
       "Replaces the image's entry point and drops the image's command. The value is the new entry point (empty for none)",
     syntax: 'entrypoint',
   }),
-  mounts: option(
-    list(
-      {
-        ...MOUNT,
-        toStored(value, parseTime): Mount {
-          const { shared, ...mount } = MOUNT.toStored(value, parseTime);
-          return shared ? { ...mount, shared } : mount;
-        },
-        format: ({ source, target, readOnly, shared }: Mount) =>
-          `${source}:${target}${readOnly ? ':ro' : shared ? ':shared' : ''}`,
-      } satisfies ValueType<InputOf<typeof MOUNT>, Mount>,
-      64,
-    ),
-    {
-      default: [],
-      description:
-        "Files or folders on the worker's machine, each with the path at which the container sees it",
-      flag: 'mount',
-      syntax: 'mount',
-    },
-  ),
+  mounts: option(list(MOUNT, 64), {
+    default: [],
+    description:
+      "Files or folders on the worker's machine, each with the path at which the container sees it",
+    flag: 'mount',
+    syntax: 'mount',
+  }),
   user: option(
     text({ pattern: '^[A-Za-z0-9_][A-Za-z0-9_.-]{0,63}(:[A-Za-z0-9_][A-Za-z0-9_.-]{0,63})?$' }),
     {

@@ -124,8 +124,11 @@ const VOLUME = object({
 });
 
 /** `db:/data:ro`, as --volume takes it. */
-const formatVolume = ({ name, target, readOnly, shared }: Values<typeof VOLUME.fields>): string =>
-  [name, target, readOnly ? 'ro' : shared && 'shared'].filter(Boolean).join(':');
+function formatVolume({ name, target, readOnly, shared }: Values<typeof VOLUME.fields>): string {
+  const volume = target ? `${name}:${target}` : name;
+  if (readOnly) return `${volume}:ro`;
+  return shared ? `${volume}:shared` : volume;
+}
 
 export const MAX_KEY_CHARS = 256;
 const UNIQUE = object({
@@ -180,7 +183,7 @@ export const TASK_ROWS = {
       'Allows Quorate to stop the task to make room for a task with a higher priority, or for a missing replica of a service. The task will run again later',
     see: 'scheduling.md#preemption',
     traits: ['queueDefault'],
-    // This version also decides which bit the option has in stored masks (model/queue.ts).
+    // Never remove this version: it decides the option's bit in stored masks (model/queue.ts).
     since: 2,
   }),
   maxAttempts: option(integer(1, 1000), {

@@ -1,4 +1,9 @@
-/** The types that a row can have. */
+/*
+ * The types of value that an option can have (README.md). Each is a ValueType, which has the
+ * schemas of the value, and functions to check, store and show it. Types can be combined:
+ * `list(duration({ max: '1h' }), 8)` accepts `['90s']`, and stores `[90000]`.
+ */
+
 import { formatExactDuration, toMilliseconds } from '../durations.js';
 import { ID_PATTERN } from '../ids.js';
 import type { ClusterTime } from '../time.js';
@@ -85,8 +90,9 @@ export function duration(bounds: {
     hint: `Milliseconds, or in a request a string like 30s or 1h30m; ${range}`,
     syntax: 'duration',
     check(value) {
-      const ms =
-        typeof value === 'number' && value < 0 && !allowsNegative ? value : toMilliseconds(value);
+      // `toMilliseconds` would turn a negative number into 0, and so hide the mistake.
+      const isForbiddenNegative = typeof value === 'number' && value < 0 && !allowsNegative;
+      const ms = isForbiddenNegative ? value : toMilliseconds(value);
       if (ms >= minMs && ms <= maxMs) return null;
 
       const advice = `give milliseconds, or a text like 90s, 10m or 1h30m; ${range}`;
@@ -123,33 +129,31 @@ export const time: ValueType<number | string, ClusterTime, 'time'> = {
 export const EMPTY_LIST: readonly never[] = [];
 export const EMPTY_MAP: { readonly [key: string]: never } = Object.freeze({});
 
-/** The first problem among the items of a list or map. */
-const checkEach = <Input>({
-  check,
-}: ValueType<Input, unknown>): Pick<ValueType<object>, 'check'> =>
-  check === undefined
-    ? {}
-    : {
-        check(items, parseTime) {
-          for (const [key, item] of Object.entries(items)) {
-            const problem = check(item, parseTime);
-            if (problem !== null) return { ...problem, path: [key, ...problem.path] };
-          }
-          return null;
-        },
-      };
+/** The `check` of a list or map, which checks each item. Empty if the items need no check. */
+function checkEach<Input>({ check }: ValueType<Input, unknown>): Pick<ValueType<object>, 'check'> {
+  if (check === undefined) return {};
+  return {
+    check(items, parseTime) {
+      for (const [key, item] of Object.entries(items)) {
+        const problem = check(item, parseTime);
+        if (problem !== null) return { ...problem, path: [key, ...problem.path] };
+      }
+      return null;
+    },
+  };
+}
 
 export const list = <Input, Stored>(
-  item: ValueType<Input, Stored>,
+  itemType: ValueType<Input, Stored>,
   maxItems: number,
 ): ValueType<readonly Input[], readonly Stored[]> => ({
-  schema: { type: 'array', items: item.schema, maxItems },
-  viewSchema: { type: 'array', items: item.viewSchema },
+  schema: { type: 'array', items: itemType.schema, maxItems },
+  viewSchema: { type: 'array', items: itemType.viewSchema },
   syntax: 'json',
-  ...checkEach(item),
+  ...checkEach(itemType),
   toStored: (items, parseTime) =>
-    items.length === 0 ? EMPTY_LIST : items.map((each) => item.toStored(each, parseTime)),
-  format: (items, formatTime) => items.map((each) => item.format(each, formatTime)).join(', '),
+    items.length === 0 ? EMPTY_LIST : items.map((item) => itemType.toStored(item, parseTime)),
+  format: (items, formatTime) => items.map((item) => itemType.format(item, formatTime)).join(', '),
 });
 
 export type MapOf<Value> = { readonly [key: string]: Value };
@@ -157,24 +161,24 @@ export type MapOf<Value> = { readonly [key: string]: Value };
 /** Values by name. The flag syntax and `format` work only if the values are strings or numbers. */
 export const map = <Input, Stored>(
   keyPattern: string,
-  value: ValueType<Input, Stored>,
+  itemType: ValueType<Input, Stored>,
   maxProperties: number,
 ): ValueType<MapOf<Input>, MapOf<Stored>> => ({
   schema: {
     type: 'object',
-    patternProperties: { [keyPattern]: value.schema },
+    patternProperties: { [keyPattern]: itemType.schema },
     maxProperties,
     additionalProperties: false,
   },
-  viewSchema: { type: 'object', patternProperties: { '^.*$': value.viewSchema } },
+  viewSchema: { type: 'object', patternProperties: { '^.*$': itemType.viewSchema } },
   syntax: 'pair',
-  ...checkEach(value),
+  ...checkEach(itemType),
   toStored(entries, parseTime) {
     if (Object.keys(entries).length === 0) return EMPTY_MAP;
     // PERF: labels and headers are not copied.
-    if (value.toStored === asGiven) return entries as MapOf<never>;
+    if (itemType.toStored === asGiven) return entries as MapOf<never>;
     return Object.fromEntries(
-      Object.entries(entries).map(([key, each]) => [key, value.toStored(each, parseTime)]),
+      Object.entries(entries).map(([key, item]) => [key, itemType.toStored(item, parseTime)]),
     );
   },
   format: (entries) =>
@@ -269,11 +273,8 @@ export const adjust = <Input, Stored>(
 });
 
 /** Sorts the keys. Uses fromEntries, because assignment would lose a key __proto__. */
-export const sortedKeys = <Value>(entries: MapOf<Value>): MapOf<Value> =>
-  entries === EMPTY_MAP
-    ? entries
-    : Object.fromEntries(
-        Object.keys(entries)
-          .sort()
-          .map((key) => [key, entries[key] as Value]),
-      );
+export function sortedKeys<Value>(entries: MapOf<Value>): MapOf<Value> {
+  if (entries === EMPTY_MAP) return entries;
+  const keys = Object.keys(entries).sort();
+  return Object.fromEntries(keys.map((key) => [key, entries[key] as Value]));
+}

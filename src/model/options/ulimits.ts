@@ -12,7 +12,12 @@ export interface Ulimit {
   readonly hard: number;
 }
 
-const exceeds = (value: number, max: number): boolean => max >= 0 && (value < 0 || value > max);
+const isUnlimited = (amount: number): boolean => amount < 0;
+
+function exceeds(amount: number, max: number): boolean {
+  if (isUnlimited(max)) return false;
+  return isUnlimited(amount) || amount > max;
+}
 
 const AMOUNT = integer(-1, Number.MAX_SAFE_INTEGER);
 const PAIR = object({
@@ -49,7 +54,8 @@ export function findMissingUlimitFlag(
   limits: MapOf<Ulimit> | null | undefined,
   allowed: MapOf<number>,
 ): string | null {
-  for (const [name, { hard }] of Object.entries(limits ?? {}))
+  for (const [name, { hard }] of Object.entries(limits ?? {})) {
     if (exceeds(hard, allowed[name] ?? 0)) return `--allow-ulimit ${name}=${hard}`;
+  }
   return null;
 }

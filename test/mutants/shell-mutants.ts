@@ -138,7 +138,7 @@ const cluster: readonly Mutant[] = [
   mutant(
     'schedule-as-it-was',
     'a leader that knew an older timetable sets the next due time',
-    'src/cluster/commands/schedules.ts',
+    'src/cluster/commands/schedule-runs.ts',
     'if (existing.revision !== revision || existing.dueAt === null)',
     'if (existing.dueAt === null)',
     unit('updating a schedule keeps its due time unless the trigger changes'),
@@ -163,8 +163,8 @@ const cluster: readonly Mutant[] = [
     'run-over-two-blocks',
     'tasks of two blocks share one run of a pack, so all get the revision of the first',
     'src/cluster/codec/submitted-pack.ts',
-    ' ||\n      next.submitted.revision !== first.submitted.revision',
-    '',
+    'next.submitted.revision === first.submitted.revision',
+    'true',
     unit('tasks that never ran share their common fields in a pack'),
   ),
   {
@@ -194,7 +194,7 @@ const cluster: readonly Mutant[] = [
   mutant(
     'returned-costs-a-try',
     'an attempt that its worker returned counts against the attempt limit',
-    'src/cluster/commands/tasks.ts',
+    'src/cluster/commands/next-attempt.ts',
     '    changeTask(context, task, { attempt: task.status.attempt - 1 });\n    retry(context, task, delayMs ?? 0);',
     '    retry(context, task, 0);',
     unit('an attempt that its worker returns does not count and causes no backoff'),
@@ -264,7 +264,7 @@ const cluster: readonly Mutant[] = [
   mutant(
     'backoff-from-the-second-attempt',
     'the first retry does not wait',
-    'src/cluster/commands/tasks.ts',
+    'src/cluster/commands/next-attempt.ts',
     'Math.min(delay * 2 ** (attempt - 1), Math.max(delay, maxDelay))',
     'attempt === 1 ? 0 : Math.min(delay * 2 ** (attempt - 1), Math.max(delay, maxDelay))',
     unit('the backoff after attempt n is min(backoff x 2^(n-1)'),
@@ -377,8 +377,8 @@ const manager: readonly Mutant[] = [
     'assign-trusts-the-plan',
     'assign accepts a planned pair without rechecking that the node has room',
     'src/cluster/commands/assignments.ts',
-    ': canPlace(node, task.schedulingClass)) &&',
-    ': true) &&',
+    ': canPlace(node, task.schedulingClass);',
+    ': true;',
     unit('a wrong prediction costs only one rejected pair'),
   ),
   mutant(

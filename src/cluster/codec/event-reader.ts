@@ -1,3 +1,8 @@
+/*
+ * Decodes the records of the event log, which are called packs. event-writer.ts describes the
+ * format.
+ */
+
 import {
   type Event,
   type EventPosition,
@@ -20,6 +25,10 @@ import {
   WORKER_OF_NODE,
 } from './event-writer.js';
 
+/** The lead byte of a task's event has two bits for the operation, and three for each state. */
+const OPERATION_MASK = 0xc0;
+const STATE_BITS = 3;
+const STATE_MASK = 0b111;
 const STATES = new Map(Object.entries(TASK_STATE_CODES).map(([state, code]) => [code, state]));
 
 interface SubmittedTask {
@@ -34,7 +43,9 @@ export class EventReader {
   #events: Event[] = [];
   #bytes: Buffer = Buffer.alloc(0);
   #offset = 0;
+  /** The interned texts, by their number. */
   readonly #strings: (string | null)[] = [null];
+  /** The tasks that were queued within this pack, by their ordinal. */
   readonly #submitted: SubmittedTask[] = [];
   #revision = 0;
   #at: ClusterTime = 0;
@@ -47,75 +58,83 @@ export class EventReader {
     this.#bytes = asBuffer(bytes);
     if (this.#offset === 0) this.#offset = readPreamble(bytes).offset;
     this.#events = [];
-    while (this.#offset < this.#bytes.length && this.#events.length < max) this.#operation();
+    while (this.#offset < this.#bytes.length && this.#events.length < max) this.#readOperation();
     return this.#events;
   }
 
-  #operation(): void {
+  #readOperation(): void {
     const opcode = this.#bytes[this.#offset++] as number;
-    switch (opcode & 0xc0) {
+    switch (opcode & OPERATION_MASK) {
       case SUBMITTED: {
-        const task = this.#subject();
+        const task = this.#readTask();
         this.#submitted.push(task);
-        this.#task(task, null, opcode);
+        this.#addTaskEvent(task, null, opcode);
         return;
       }
       case TASK_BY_ORDINAL: {
-        const task = this.#submitted[this.#varint()];
+        const task = this.#submitted[this.#readVarint()];
         if (task === undefined) throw damaged(this.#bytes);
-        this.#task(task, this.#internedString(), opcode);
+        this.#addTaskEvent(task, this.#readInterned(), opcode);
         return;
       }
       case TASK_BY_ID: {
-        const task = this.#subject();
-        this.#task(task, this.#internedString(), opcode);
+        const task = this.#readTask();
+        this.#addTaskEvent(task, this.#readInterned(), opcode);
         return;
       }
+      default:
+        this.#readNonTaskOperation(opcode);
     }
+  }
 
+  #readNonTaskOperation(opcode: number): void {
     if (opcode === POSITION) {
-      this.#revision += this.#varint();
-      this.#at += this.#varint();
-      this.#index = this.#varint();
+      this.#revision += this.#readVarint();
+      this.#at += this.#readVarint();
+      this.#index = this.#readVarint();
     } else if (opcode === ACTOR) {
-      this.#actor = this.#internedString();
-      this.#action = this.#internedString() ?? '';
+      this.#actor = this.#readInterned();
+      this.#action = this.#readInterned() ?? '';
     } else if (opcode === OTHER || opcode === OTHER_ON_NODE) {
-      const kind = this.#internedString() ?? '';
-      this.#add({
+      const kind = this.#readInterned() ?? '';
+      this.#addEvent({
         kind,
-        id: this.#text(),
+        id: this.#readText(),
         handler: null,
-        queue: this.#internedString(),
-        before: this.#internedString(),
-        after: this.#internedString(),
-        node: opcode === OTHER ? null : this.#internedString(),
+        queue: this.#readInterned(),
+        before: this.#readInterned(),
+        after: this.#readInterned(),
+        node: opcode === OTHER ? null : this.#readInterned(),
       });
     } else throw damaged(this.#bytes);
   }
 
-  #subject(): SubmittedTask {
+  #readTask(): SubmittedTask {
     return {
-      kind: this.#internedString() ?? '',
-      id: this.#text(),
-      handler: this.#internedString(),
-      queue: this.#internedString(),
+      kind: this.#readInterned() ?? '',
+      id: this.#readText(),
+      handler: this.#readInterned(),
+      queue: this.#readInterned(),
     };
   }
 
-  #task({ kind, id, handler, queue }: SubmittedTask, node: string | null, opcode: number): void {
-    this.#add({
+  #addTaskEvent(
+    { kind, id, handler, queue }: SubmittedTask,
+    node: string | null,
+    opcode: number,
+  ): void {
+    this.#addEvent({
       kind,
       id,
       node,
       handler,
       queue: queue ?? handler,
-      before: STATES.get((opcode >> 3) & 7) ?? null,
-      after: STATES.get(opcode & 7) ?? null,
+      before: STATES.get((opcode >> STATE_BITS) & STATE_MASK) ?? null,
+      after: STATES.get(opcode & STATE_MASK) ?? null,
     });
   }
 
-  #add(
+  #addEvent(
     subject: Pick<Event, 'kind' | 'id' | 'node' | 'handler' | 'queue' | 'before' | 'after'>,
   ): void {
     const actor =
@@ -131,19 +150,19 @@ export class EventReader {
     });
   }
 
-  #internedString(): string | null {
-    const number = this.#varint();
+  #readInterned(): string | null {
+    const number = this.#readVarint();
     const interned = this.#strings[number];
     if (interned !== undefined) return interned;
 
     if (number !== this.#strings.length) throw damaged(this.#bytes);
-    const text = this.#text();
+    const text = this.#readText();
     this.#strings.push(text);
     return text;
   }
 
-  #text(): string {
-    const length = this.#varint();
+  #readText(): string {
+    const length = this.#readVarint();
     const end = this.#offset + length;
     if (end > this.#bytes.length) throw damaged(this.#bytes);
     const text = this.#bytes.toString('utf8', this.#offset, end);
@@ -151,7 +170,7 @@ export class EventReader {
     return text;
   }
 
-  #varint(): number {
+  #readVarint(): number {
     const found = readVarint(this.#bytes, this.#offset);
     this.#offset = found.end;
     return found.value;

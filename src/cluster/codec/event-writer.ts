@@ -1,14 +1,17 @@
-import { type EventPosition, TASK_STATE_CODES } from '../../model/event.js';
-import type { TaskState } from '../../model/model.js';
-import type { ClusterTime } from '../../model/time.js';
-
 /*
- * A pack of events is a version byte, the position at which the pack before it ended (revision,
- * index), and a list of operations. The first operation is a position. Numbers are LEB128 varints.
- * A text that repeats is interned: a pack holds it once, and refers to it by its number afterwards.
- * A task that was queued within the pack is named by its ordinal among those, any other by its id.
- * Its queue is null if it has the name of the handler. For a workflow, the queue is a list of
- * names.
+ * Writes the event log in a compact binary form. Many events share one record, called a *pack*.
+ *
+ * A pack begins with a version byte, and the position (revision, index) at which the previous pack
+ * ended. Then follow the operations of the table below, of which the first is always a position.
+ * Several things keep a pack small:
+ *
+ * - Numbers are LEB128 varints.
+ * - A position or an author is written only when it changes, and applies to the following events.
+ * - Texts other than ids are *interned*. The first use writes a new number and the text, and later
+ *   uses write only that number. The number 0 means null.
+ * - The tasks that were queued within the pack are numbered from 0. Later events of such a task
+ *   give this *ordinal* instead of the id.
+ * - A task's queue is written as null if the queue has the name of the task's handler.
  *
  *   operation              lead byte                     then
  *   a task was queued      0 | before << 3 | after       kind, id, handler, queue
@@ -19,6 +22,11 @@ import type { ClusterTime } from '../../model/time.js';
  *   another entity changed 0xc2                          kind, id, queue, before, after
  *   the same, on a node    0xc3                          the same, node
  */
+
+import { type EventPosition, TASK_STATE_CODES } from '../../model/event.js';
+import type { TaskState } from '../../model/model.js';
+import type { ClusterTime } from '../../model/time.js';
+
 export const EVENTS_VERSION = 2;
 export const SUBMITTED = 0;
 export const TASK_BY_ORDINAL = 0x40;
@@ -28,13 +36,14 @@ export const ACTOR = 0xc1;
 export const OTHER = 0xc2;
 export const OTHER_ON_NODE = 0xc3;
 
-/** Stands between the names of a list of queues. */
+/** The event of a workflow can have several queues, whose names are joined by this separator. */
 export const QUEUE_SEPARATOR = ' ';
 
 /** A value of `actor`: the worker of the node that the event names. */
 export const WORKER_OF_NODE = '*';
 
 const INITIAL_BYTES = 32 << 10;
+const MAX_VARINT_BYTES = 8;
 
 /** Writes one pack. PERF: a task causes four events; a usual one takes 4 bytes, no allocation. */
 export class EventWriter {
@@ -46,9 +55,9 @@ export class EventWriter {
   #index = 0;
   #actor: string | null = '';
   #action = '';
-  /** Tasks with #first <= queuedSeq < #next were submitted in this pack. */
-  #first = 0;
-  #next = 0;
+  /** The tasks with #firstSeq <= queuedSeq < #nextSeq were submitted in this pack. */
+  #firstSeq = 0;
+  #nextSeq = 0;
 
   /** Starts a pack. `end` is where the previous one ended; `nextSeq` is the next queuedSeq. */
   begin(end: EventPosition, nextSeq: number): void {
@@ -59,12 +68,12 @@ export class EventWriter {
     this.#index = 0;
     this.#actor = '';
     this.#action = '';
-    this.#first = nextSeq;
-    this.#next = nextSeq;
+    this.#firstSeq = nextSeq;
+    this.#nextSeq = nextSeq;
 
     this.#bytes[this.#offset++] = EVENTS_VERSION;
-    this.#varint(end.revision);
-    this.#varint(end.index);
+    this.#writeVarint(end.revision);
+    this.#writeVarint(end.index);
   }
 
   /** In bytes; 0 before begin() and after clear(). */
@@ -95,28 +104,29 @@ export class EventWriter {
   position(revision: number, at: ClusterTime, index: number): void {
     if (revision === this.#revision && index === this.#index) return;
 
-    this.#reserve(1 + 3 * NUMBER_BYTES);
+    this.#reserve(1 + 3 * MAX_VARINT_BYTES);
     this.#bytes[this.#offset++] = POSITION;
-    this.#varint(revision - this.#revision);
-    this.#varint(at - this.#at);
-    this.#varint(index);
+    this.#writeVarint(revision - this.#revision);
+    this.#writeVarint(at - this.#at);
+    this.#writeVarint(index);
 
     this.#revision = revision;
     this.#at = at;
     this.#index = index;
   }
 
+  /** Sets the author of the following events. */
   actor(actor: string | null, action: string): void {
     if (action === this.#action && actor === this.#actor) return;
     this.#reserve(1);
     this.#bytes[this.#offset++] = ACTOR;
-    this.#internedString(actor);
-    this.#internedString(action);
+    this.#writeInterned(actor);
+    this.#writeInterned(action);
     this.#actor = actor;
     this.#action = action;
   }
 
-  /** `node` is where the task runs or last ran. */
+  /** Writes the event of a task. `node` is where the task runs or last ran. */
   task(
     kind: string,
     id: string,
@@ -129,29 +139,31 @@ export class EventWriter {
   ): void {
     this.#index++;
     const states = (before === null ? 0 : TASK_STATE_CODES[before] << 3) | TASK_STATE_CODES[after];
-    this.#reserve(1 + NUMBER_BYTES);
+    this.#reserve(1 + MAX_VARINT_BYTES);
 
-    if (node === null && queuedSeq === this.#next) {
-      this.#next++;
+    const isNewTask = node === null && queuedSeq === this.#nextSeq;
+    if (isNewTask) {
+      this.#nextSeq++;
       this.#bytes[this.#offset++] = SUBMITTED | states;
-      this.#internedString(kind);
-      this.#text(id);
-      this.#internedString(handler);
-      this.#internedString(queue === handler ? null : queue);
-    } else if (queuedSeq >= this.#first && queuedSeq < this.#next) {
+      this.#writeInterned(kind);
+      this.#writeText(id);
+      this.#writeInterned(handler);
+      this.#writeInterned(queue === handler ? null : queue);
+    } else if (queuedSeq >= this.#firstSeq && queuedSeq < this.#nextSeq) {
       this.#bytes[this.#offset++] = TASK_BY_ORDINAL | states;
-      this.#varint(queuedSeq - this.#first);
-      this.#internedString(node);
+      this.#writeVarint(queuedSeq - this.#firstSeq);
+      this.#writeInterned(node);
     } else {
       this.#bytes[this.#offset++] = TASK_BY_ID | states;
-      this.#internedString(kind);
-      this.#text(id);
-      this.#internedString(handler);
-      this.#internedString(queue === handler ? null : queue);
-      this.#internedString(node);
+      this.#writeInterned(kind);
+      this.#writeText(id);
+      this.#writeInterned(handler);
+      this.#writeInterned(queue === handler ? null : queue);
+      this.#writeInterned(node);
     }
   }
 
+  /** Writes the event of anything but a task, such as a node or a token. */
   other(
     kind: string,
     id: string,
@@ -163,16 +175,16 @@ export class EventWriter {
     this.#index++;
     this.#reserve(1);
     this.#bytes[this.#offset++] = node === null ? OTHER : OTHER_ON_NODE;
-    this.#internedString(kind);
-    this.#text(id);
-    this.#internedString(queue);
-    this.#internedString(before);
-    this.#internedString(after);
-    if (node !== null) this.#internedString(node);
+    this.#writeInterned(kind);
+    this.#writeText(id);
+    this.#writeInterned(queue);
+    this.#writeInterned(before);
+    this.#writeInterned(after);
+    if (node !== null) this.#writeInterned(node);
   }
 
-  #internedString(text: string | null): void {
-    this.#reserve(NUMBER_BYTES);
+  #writeInterned(text: string | null): void {
+    this.#reserve(MAX_VARINT_BYTES);
     if (text === null) {
       this.#bytes[this.#offset++] = 0;
       return;
@@ -180,45 +192,47 @@ export class EventWriter {
 
     const interned = this.#strings.get(text);
     if (interned !== undefined) {
-      this.#varint(interned);
+      this.#writeVarint(interned);
       return;
     }
 
     const number = this.#strings.size + 1;
     this.#strings.set(text, number);
-    this.#varint(number);
-    this.#text(text);
+    this.#writeVarint(number);
+    this.#writeText(text);
   }
 
-  #text(text: string): void {
+  #writeText(text: string): void {
+    // A UTF-16 unit takes at most three bytes.
+    this.#reserve(MAX_VARINT_BYTES + 3 * text.length);
+    if (this.#tryWriteShortAscii(text)) return;
+
+    this.#writeVarint(Buffer.byteLength(text));
+    this.#offset += this.#bytes.write(text, this.#offset);
+  }
+
+  /** PERF: most texts are short ids, for which this loop saves two calls into native code. */
+  #tryWriteShortAscii(text: string): boolean {
     const { length } = text;
-    this.#reserve(NUMBER_BYTES + 3 * length);
-    const from = this.#offset;
+    if (length >= 0x80) return false;
+
     const bytes = this.#bytes;
-
-    if (length < 0x80) {
-      let offset = from;
-      bytes[offset++] = length;
-      let index = 0;
-      for (; index < length; index++) {
-        const unit = text.charCodeAt(index);
-        if (unit > 0x7f) break;
-        bytes[offset++] = unit;
-      }
-      if (index === length) {
-        this.#offset = offset;
-        return;
-      }
+    let offset = this.#offset;
+    bytes[offset++] = length;
+    for (let index = 0; index < length; index++) {
+      const unit = text.charCodeAt(index);
+      if (unit > 0x7f) return false;
+      bytes[offset++] = unit;
     }
-
-    this.#varint(Buffer.byteLength(text));
-    this.#offset += bytes.write(text, this.#offset);
+    this.#offset = offset;
+    return true;
   }
 
   /** Writes a varint, clamped to 2^53 - 1. The caller must have reserved the space. */
-  #varint(value: number): void {
+  #writeVarint(value: number): void {
     const bytes = this.#bytes;
     let rest = value <= Number.MAX_SAFE_INTEGER ? value : Number.MAX_SAFE_INTEGER;
+    // Shifts work only on 32 bits, so a larger number is divided first.
     while (rest > 0x7fff_ffff) {
       bytes[this.#offset++] = (rest % 0x80) | 0x80;
       rest = Math.floor(rest / 0x80);
@@ -237,5 +251,3 @@ export class EventWriter {
     this.#bytes = larger;
   }
 }
-
-const NUMBER_BYTES = 8;

@@ -1,3 +1,5 @@
+/* Checks, measures and compares the JSON values that go into the log. */
+
 import { RawNumber } from '../../model/json-numbers.js';
 import type { Json, StoredRun } from '../../model/model.js';
 import { EMPTY_MAP, sortedKeys } from '../../model/options/types.js';
@@ -38,21 +40,26 @@ function validateNested(value: unknown, levels: number): string | null {
 }
 
 const LARGE_RUN_CHARS = 2048;
+/** The quotes and separators that JSON adds to an argument, and to an environment variable. */
+const ARGUMENT_OVERHEAD = 3;
+const VARIABLE_OVERHEAD = 6;
 
 /** Whether a run exceeds about 2,048 characters. Must never change: record keys depend on it. */
 export function isLargeRun(run: StoredRun): boolean {
   // A large input is not part of its task's record.
   if (run.type === 'handler' || run.type === 'workflow') return false;
 
-  let remaining = LARGE_RUN_CHARS - (run.cwd?.length ?? 0);
+  let chars = run.cwd?.length ?? 0;
   if (run.type === 'container') {
-    for (const argument of run.entrypoint ?? []) remaining -= argument.length + 3;
-    for (const { source, target } of run.mounts ?? []) remaining -= source.length + target.length;
+    for (const argument of run.entrypoint ?? []) chars += argument.length + ARGUMENT_OVERHEAD;
+    for (const { source, target } of run.mounts ?? []) chars += source.length + target.length;
   }
-  for (const argument of (run.type === 'exec' ? run.argv : run.command) ?? [])
-    remaining -= argument.length + 3;
-  for (const name in run.env) remaining -= name.length + (run.env[name] as string).length + 6;
-  return remaining < 0;
+
+  const command = run.type === 'exec' ? run.argv : run.command;
+  for (const argument of command ?? []) chars += argument.length + ARGUMENT_OVERHEAD;
+  for (const name in run.env)
+    chars += name.length + (run.env[name] as string).length + VARIABLE_OVERHEAD;
+  return chars > LARGE_RUN_CHARS;
 }
 
 /** Whether two values are equal, whatever the order of their keys. */
@@ -62,15 +69,21 @@ export function sameJson(a: Json, b: Json): boolean {
 
   if (isArray(a)) {
     if (!isArray(b) || a.length !== b.length) return false;
-    for (let i = 0; i < a.length; i++) if (!sameJson(a[i] as Json, b[i] as Json)) return false;
+    for (let i = 0; i < a.length; i++) {
+      if (!sameJson(a[i] as Json, b[i] as Json)) return false;
+    }
     return true;
   }
 
-  if (isArray(b) || a instanceof RawNumber !== b instanceof RawNumber) return false;
+  if (isArray(b)) return false;
+  const isOnlyOneRaw = a instanceof RawNumber !== b instanceof RawNumber;
+  if (isOnlyOneRaw) return false;
+
   const keys = Object.keys(a);
   if (keys.length !== Object.keys(b).length) return false;
-  for (const key of keys)
+  for (const key of keys) {
     if (!Object.hasOwn(b, key) || !sameJson(a[key] as Json, b[key] as Json)) return false;
+  }
   return true;
 }
 

@@ -1,3 +1,12 @@
+/*
+ * The encoding of specs and results, which log entries and stored records share. To *pack* a value
+ * is to turn it into short JSON: an array in a fixed order, or an object without its default fields
+ * (fields.ts). The input of a handler follows the JSON as plain text. For example, this is the task
+ * `t1` for the handler `resize`:
+ *
+ *   ["t1",["resize"],{"priority":5}] TAB {"width":80} TAB
+ */
+
 import type { TaskId } from '../../model/ids.js';
 import {
   type AttemptOutcome,
@@ -20,12 +29,6 @@ import { createSpec, withOptions } from '../../model/spec.js';
 import { asBuffer, CodecError } from './bytes.js';
 import { type PackedFields, packFields, pickFields, sameFields } from './fields.js';
 import { formatValue, parseValue } from './payload.js';
-
-/**
- * The encoding of specs and results, which batches and records share: JSON values in a fixed order
- * within a surrounding array. Fields from a table (model/model.ts) are packed by packFields,
- * without those that have their default.
- */
 
 /** How many values a spec takes: id, run, options. */
 export const SPEC_WIDTH = 3;
@@ -57,23 +60,23 @@ export class TabbedTexts {
     return this.#offset < this.#bytes.length - 1;
   }
 
-  /** Throws CodecError. */
+  /** Reads the next text. Throws CodecError. */
   readonly next = (): string => {
     const from = this.#offset + 1;
-    return this.#bytes.toString('utf8', from, this.#end(from));
+    return this.#bytes.toString('utf8', from, this.#advanceToTab(from));
   };
 
   /** Reads an id, which is ASCII. Throws CodecError. */
   nextId(): TaskId {
     const from = this.#offset + 1;
-    return this.#bytes.toString('latin1', from, this.#end(from)) as TaskId;
+    return this.#bytes.toString('latin1', from, this.#advanceToTab(from)) as TaskId;
   }
 
   skip(): void {
-    this.#end(this.#offset + 1);
+    this.#advanceToTab(this.#offset + 1);
   }
 
-  #end(from: number): number {
+  #advanceToTab(from: number): number {
     const tab = this.hasMore ? this.#bytes.indexOf(TAB, from) : -1;
     if (tab < 0)
       throw new CodecError(
@@ -112,14 +115,14 @@ export function isPrintableAscii(id: string): boolean {
 
 /** Yields `count` specs with the same run and options. `texts` has their ids and inputs. */
 export function* readSimilarSpecs(
-  name: unknown,
-  rest: unknown,
+  packedRun: unknown,
+  packedOptions: unknown,
   count: number,
   texts: TabbedTexts,
 ): Generator<FullSpec, void, undefined> {
   const { run, options, own } = unpackOptions(
-    createSpec('' as TaskId, unpackRun(name as PackedRun)),
-    rest as PackedFields,
+    createSpec('' as TaskId, unpackRun(packedRun as PackedRun)),
+    packedOptions as PackedFields,
   );
   for (let remaining = count; remaining > 0; remaining--)
     yield { id: texts.nextId(), run, input: parseValue(texts.next()), options, own };
@@ -139,15 +142,15 @@ const RUN_MARKS = { hasFilePermissions: false, hasVolumeReferences: false };
 const CONTAINER_FIELDS = { ...CONTAINER_OPTIONS, ...RUN_MARKS };
 const PROGRAM_FIELDS = { ...PROGRAM_OPTIONS, ...RUN_MARKS };
 
-/** Without a handler's input, which follows the JSON. */
+/** Packs a run. A handler's input is not included, because it follows the JSON. */
 export function packRun(run: StoredRun): PackedRun {
   if (run.type === 'handler') return [run.name];
   if (run.type === 'workflow') return [];
   if (run.type === 'container')
-    return [0, run.image, packFields<Partial<ContainerOptions>>(CONTAINER_FIELDS, run)];
+    return [CONTAINER_TAG, run.image, packFields<Partial<ContainerOptions>>(CONTAINER_FIELDS, run)];
   return [
     run.argv,
-    Object.keys(run.env).length === 0 ? 0 : run.env,
+    Object.keys(run.env).length === 0 ? NO_ENV : run.env,
     run.cwd,
     packFields<Partial<ProgramOptions>>(PROGRAM_FIELDS, run),
   ];
@@ -167,39 +170,34 @@ export function unpackSpec(
   );
 }
 
-/**
- * A workflow: nothing. A handler: its name. A container: 0, image, options. A program: argv, env or
- * 0, cwd, options.
- */
-type PackedRun =
-  | readonly []
-  | readonly [string]
-  | readonly [0, string, PackedFields]
-  | readonly [
-      readonly string[],
-      { readonly [name: string]: string } | 0,
-      string | null,
-      PackedFields,
-    ];
+/** The first element shows the type of the run. A workflow has no elements. */
+type PackedRun = readonly [] | PackedHandler | PackedContainer | PackedProgram;
+type PackedHandler = readonly [name: string];
+type PackedContainer = readonly [tag: typeof CONTAINER_TAG, image: string, options: PackedFields];
+type PackedProgram = readonly [
+  argv: readonly string[],
+  env: { readonly [name: string]: string } | typeof NO_ENV,
+  cwd: string | null,
+  options: PackedFields,
+];
+const CONTAINER_TAG = 0;
+const NO_ENV = 0;
 
 function unpackRun(packed: PackedRun): StoredRun {
   if (packed.length === 0) return WORKFLOW_RUN;
   if (typeof packed[0] === 'string') return { type: 'handler', name: packed[0] };
-  if (packed[0] === 0)
+  if (packed[0] === CONTAINER_TAG)
     return {
       type: 'container',
       image: packed[1] as string,
       ...(packed[2] === 0 ? null : (packed[2] as object)),
     };
 
-  const [argv, env, cwd, options] = packed as Exclude<
-    PackedRun,
-    readonly [] | readonly [string] | readonly [0, ...unknown[]]
-  >;
+  const [argv, env, cwd, options] = packed as PackedProgram;
   return {
     type: 'exec',
     argv,
-    env: env === 0 ? EMPTY_MAP : env,
+    env: env === NO_ENV ? EMPTY_MAP : env,
     cwd,
     ...(options === 0 ? null : options),
   };

@@ -1,3 +1,9 @@
+/*
+ * Converts large inputs and results between their forms (model/payload.ts). In a request, the data
+ * is in base64. In the log, the data is bytes with a checksum. In the state, the data has a record
+ * of its own, and the task keeps only a *reference* to that record.
+ */
+
 import { crc32 } from 'node:zlib';
 import type { TaskSpec } from '../../model/model.js';
 import type { EncodedPayload, Payload, SerializedValue, StoredValue } from '../../model/payload.js';
@@ -47,10 +53,11 @@ export const REFERENCE_MARK = '#';
 /**
  * Returns a text unchanged. A payload becomes a reference, which has all its fields but the data.
  */
-export const formatValue = (value: StoredValue): string =>
-  typeof value === 'string'
-    ? value
-    : `${REFERENCE_MARK}${value.id},${value.storedBytes},${value.checksum},${value.type},${value.encoding},${value.length},${value.sha256}`;
+export function formatValue(value: StoredValue): string {
+  if (typeof value === 'string') return value;
+  const { id, storedBytes, checksum, type, encoding, length, sha256 } = value;
+  return `${REFERENCE_MARK}${id},${storedBytes},${checksum},${type},${encoding},${length},${sha256}`;
+}
 
 export function parseValue(text: string): StoredValue {
   if (text[0] !== REFERENCE_MARK) return text;

@@ -1,3 +1,17 @@
+/*
+ * The keys and values under which the state is stored (docs/internals/state.md). A *pack* is a
+ * record that holds several tasks or events.
+ *
+ *   m         counters and settings
+ *   a         tokens and CAs
+ *   t/SEQ     a pack of unfinished tasks, by `queuedSeq` (the order of submission)
+ *   f/SEQ     a pack of finished tasks, by `finishedSeq` (the order of finishing)
+ *   i/ID      a large input or result
+ *   h         the bounds of the event log, whose packs are under h/ and hp/
+ *
+ * state/entities.ts lists the other records, which are plain JSON.
+ */
+
 import type { CertificateAuthority, Token } from '../../model/access.js';
 import type { BackupStore } from '../../model/backups/store.js';
 import type { ClockSegment } from '../../model/dates.js';
@@ -24,8 +38,9 @@ import {
 import { decodeTask, encodeTask } from './task-record.js';
 
 /**
- * Once released, the format changes only with a cluster version (model/versions.ts). A record of
- * another version is rejected. Never 9, 10 or 13, which separate the parts of a record.
+ * The first byte of a record. A record of another version is rejected. Once released, the format
+ * changes only with a cluster version (model/versions.ts). This number must never be 9, 10 or 13,
+ * because tabs and line breaks separate the parts of a record.
  */
 export const RECORD_VERSION = 14;
 
@@ -82,7 +97,7 @@ export interface RecordChange {
  */
 export const LINE_FEED = 10;
 
-/** The value of `t/`. */
+/** Encodes a `t/` record, in the shorter form if the tasks allow that. */
 export function encodeUnfinishedPack(tasks: readonly FullTask[]): Uint8Array {
   const text =
     untouchedPackText(tasks) ??
@@ -90,7 +105,7 @@ export function encodeUnfinishedPack(tasks: readonly FullTask[]): Uint8Array {
   return encodeVersioned(RECORD_VERSION, text);
 }
 
-/** The value of `f/`. `lines` has one line for each slot. */
+/** Encodes an `f/` record. Each task has a *slot* in the header, and one line in `lines`. */
 export function encodeFinishedPack(
   { first, ids, states, kinds, queues, finishedAt, heldUntil, members, hashes }: FinishedHeader,
   lines: Uint8Array,
@@ -157,7 +172,11 @@ export interface FinishedHeader {
   readonly hashes: number[];
 }
 
-/** In `queues`, 0 repeats the previous queue. `kinds` is 0 if all tasks are jobs. */
+/**
+ * A FinishedHeader as it is stored. `states` has one letter for each slot, and `times` are relative
+ * to `since`. In `queues`, 0 repeats the previous queue. `heldUntil` is 0 if no slot is held, and
+ * `kinds` is 0 if all tasks are jobs.
+ */
 type PackedHeader = [
   first: number,
   ids: TaskId[],
@@ -174,8 +193,9 @@ type PackedHeader = [
 export function decodeFinishedHeader(value: Uint8Array): FinishedHeader {
   const [first, ids, letters, since, offsets, hashes, queues, heldUntil, kinds, members] =
     parseVersioned(headerBytes(value), RECORD_VERSION, 'pack of finished tasks') as PackedHeader;
-  for (let offset = 1; offset < queues.length; offset++)
+  for (let offset = 1; offset < queues.length; offset++) {
     if (queues[offset] === 0) queues[offset] = queues[offset - 1] as string;
+  }
 
   return {
     first,
@@ -193,13 +213,16 @@ export function decodeFinishedHeader(value: Uint8Array): FinishedHeader {
 /** The tasks of all lines of a `t/` or `f/` record. */
 export function decodePack(value: Uint8Array): FullTask[] {
   if (isUntouchedPack(value)) return tasksInUntouchedPack(value, RECORD_VERSION);
+  // The header is parsed only to reject another version, or damage.
   parseVersioned(headerBytes(value), RECORD_VERSION, 'pack of tasks');
 
   const tasks: FullTask[] = [];
-  for (let from = value.indexOf(LINE_FEED) + 1; from > 0 && from < value.length; ) {
-    const end = value.indexOf(LINE_FEED, from);
-    if (end !== from) tasks.push(decodeTask(value, from, end < 0 ? value.length : end));
-    from = end + 1;
+  let lineFeed = value.indexOf(LINE_FEED);
+  while (lineFeed >= 0) {
+    const from = lineFeed + 1;
+    lineFeed = value.indexOf(LINE_FEED, from);
+    const end = lineFeed < 0 ? value.length : lineFeed;
+    if (end > from) tasks.push(decodeTask(value, from, end));
   }
   return tasks;
 }
@@ -241,7 +264,11 @@ export interface Meta {
 }
 
 export function encodeMeta(meta: Meta): Uint8Array {
-  const { settings = DEFAULT_SETTINGS } = meta;
+  const { settings = DEFAULT_SETTINGS, upgradeSeq = 0 } = meta;
+  // `hasDefaults` would overlook an optional setting, such as `hasProxy`, and a restart would lose
+  // it.
+  const hasOwnSettings = !sameJson({ ...DEFAULT_SETTINGS }, { ...settings });
+
   return encodeRecord({
     revision: meta.revision,
     nowMs: meta.nowMs,
@@ -253,12 +280,10 @@ export function encodeMeta(meta: Meta): Uint8Array {
     payloadSeq: meta.payloadSeq,
     counts: meta.counts,
     version: meta.version,
-    // `hasDefaults` would overlook an optional setting, such as `hasProxy`, and a restart would
-    // lose it.
-    ...(!sameJson({ ...DEFAULT_SETTINGS }, { ...settings }) && { settings }),
+    ...(hasOwnSettings && { settings }),
     ...(meta.hasOldLeases === true && { hasOldLeases: true }),
     ...(meta.originId != null && { originId: meta.originId }),
-    ...((meta.upgradeSeq ?? 0) > 0 && { upgradeSeq: meta.upgradeSeq as number }),
+    ...(upgradeSeq > 0 && { upgradeSeq }),
   } satisfies Meta);
 }
 

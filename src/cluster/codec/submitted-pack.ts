@@ -1,3 +1,13 @@
+/*
+ * A short form for a record (a *pack*) of handler tasks that are all *untouched*, which means that
+ * nothing has happened to them since their submit. A large backlog consists of such packs.
+ *
+ * Consecutive tasks of one batch with the same handler and options form a *series*. What the tasks
+ * of a series have in common is written once. The ids and inputs of all tasks follow the JSON:
+ *
+ *   [series, series, ...] TAB id TAB input TAB id TAB input ... TAB
+ */
+
 import type { Revision, TaskId } from '../../model/ids.js';
 import type { FullTask } from '../../model/model.js';
 import { createTask } from '../../model/spec.js';
@@ -14,17 +24,14 @@ import {
 } from './packing.js';
 import { isUntouched } from './task-record.js';
 
-/*
- * A pack of handler tasks that are all as they were submitted; a backlog consists of these.
- * Consecutive tasks of one batch with the same handler and options are one *run*: the common part
- * is written once, followed by the id and input of each task.
- *
- *   [[count,[name],rest,submittedAt,submittedRevision,queuedSeq of the first], ...] TAB id TAB
- *     input TAB id TAB input ... TAB
- */
-
-/** count, [name], rest, submittedAt, submittedRevision, queuedSeq of the first. */
-type Run = readonly [number, unknown, unknown, number, Revision, number];
+type Series = readonly [
+  count: number,
+  run: unknown,
+  options: unknown,
+  submittedAt: number,
+  submittedRevision: Revision,
+  firstQueuedSeq: number,
+];
 
 const OPEN_BRACKET = 0x5b;
 
@@ -34,35 +41,35 @@ export const isUntouchedPack = (value: Uint8Array): boolean =>
 
 /** Returns null if the tasks need the general form. */
 export function untouchedPackText(tasks: readonly FullTask[]): string | null {
-  if (tasks.length === 0) return null;
-  for (const task of tasks)
-    if (task.run.type !== 'handler' || !isUntouched(task) || !isPrintableAscii(task.id))
-      return null;
+  if (tasks.length === 0 || !tasks.every(fitsShortForm)) return null;
 
-  const runs: Run[] = [];
-  for (let offset = 0, count = 0; offset < tasks.length; offset += count) {
-    count = runLength(tasks, offset);
+  const series: Series[] = [];
+  let offset = 0;
+  while (offset < tasks.length) {
+    const count = seriesLength(tasks, offset);
     const first = tasks[offset] as FullTask;
     const { at, revision } = first.submitted;
-    runs.push([count, packRun(first.run), packOptions(first), at, revision, first.queuedSeq]);
+    series.push([count, packRun(first.run), packOptions(first), at, revision, first.queuedSeq]);
+    offset += count;
   }
 
   let texts = '';
   for (const task of tasks) texts += `\t${task.id}${tabbedInput(task)}`;
-  return jsonWithTexts(runs, texts);
+  return jsonWithTexts(series, texts);
 }
 
-function runLength(tasks: readonly FullTask[], offset: number): number {
+const fitsShortForm = (task: FullTask): boolean =>
+  task.run.type === 'handler' && isUntouched(task) && isPrintableAscii(task.id);
+
+function seriesLength(tasks: readonly FullTask[], offset: number): number {
   const first = tasks[offset] as FullTask;
   let end = offset + 1;
   for (; end < tasks.length; end++) {
     const next = tasks[end] as FullTask;
-    if (
-      next.queuedSeq !== first.queuedSeq + end - offset ||
-      next.submitted.revision !== first.submitted.revision ||
-      !sameHandlerAndOptions(first, next)
-    )
-      break;
+    const isConsecutive = next.queuedSeq === first.queuedSeq + end - offset;
+    const isSameBatch = next.submitted.revision === first.submitted.revision;
+    const continuesSeries = isConsecutive && isSameBatch && sameHandlerAndOptions(first, next);
+    if (!continuesSeries) break;
   }
   return end - offset;
 }
@@ -71,10 +78,10 @@ function runLength(tasks: readonly FullTask[], offset: number): number {
 export function tasksInUntouchedPack(value: Uint8Array, version: number): FullTask[] {
   const tasks: FullTask[] = [];
   const texts = new TabbedTexts(value);
-  for (const [count, name, rest, at, revision, queuedSeq] of parseRuns(value, texts, version)) {
+  for (const [count, run, options, at, revision, queuedSeq] of parseSeries(value, texts, version)) {
     const submitted = { at, revision };
     let seq = queuedSeq;
-    for (const spec of readSimilarSpecs(name, rest, count, texts))
+    for (const spec of readSimilarSpecs(run, options, count, texts))
       tasks.push(createTask(spec, submitted, seq++));
   }
 
@@ -89,7 +96,7 @@ export function tasksInUntouchedPack(value: Uint8Array, version: number): FullTa
 export function idsInUntouchedPack(value: Uint8Array, version: number): TaskId[] {
   const ids: TaskId[] = [];
   const texts = new TabbedTexts(value);
-  for (const [count] of parseRuns(value, texts, version)) {
+  for (const [count] of parseSeries(value, texts, version)) {
     for (let remaining = count; remaining > 0; remaining--) {
       ids.push(texts.nextId());
       texts.skip();
@@ -98,5 +105,5 @@ export function idsInUntouchedPack(value: Uint8Array, version: number): TaskId[]
   return ids;
 }
 
-const parseRuns = (value: Uint8Array, texts: TabbedTexts, version: number): readonly Run[] =>
-  parseVersioned(value.subarray(0, texts.from), version, 'pack of tasks') as readonly Run[];
+const parseSeries = (value: Uint8Array, texts: TabbedTexts, version: number): readonly Series[] =>
+  parseVersioned(value.subarray(0, texts.from), version, 'pack of tasks') as readonly Series[];

@@ -1,3 +1,13 @@
+/*
+ * Encodes one task as a line of a record. The line is a JSON array, followed by the input of a
+ * handler (packing.ts). The array has the task's spec, the number of a form, and the fields of that
+ * form. The two most common cases have short forms:
+ *
+ * - UNTOUCHED: Nothing has happened to the task since its submit.
+ * - FIRST_TRY: The task has succeeded in its first attempt.
+ * - ANY: Every other task.
+ */
+
 import type { Epoch, NodeId, Revision } from '../../model/ids.js';
 import {
   type Attempt,
@@ -22,10 +32,36 @@ import {
   unpackSpec,
 } from './packing.js';
 
-/** The encodings of a task: as submitted, succeeded at the first attempt, or any other. */
 const UNTOUCHED = 0;
 const FIRST_TRY = 1;
 const ANY = 2;
+
+type UntouchedTask = readonly [submittedAt: number, submittedRevision: Revision, queuedSeq: number];
+
+/** The durations count from `submittedAt`. */
+type FirstTryTask = readonly [
+  epoch: Epoch,
+  nodeId: NodeId | null,
+  submittedAt: number,
+  assignedAfterMs: number,
+  startedAfterMs: number | null,
+  finishedAfterMs: number,
+  submittedRevision: Revision,
+  revision: Revision,
+  queuedSeq: number,
+  finishedSeq: number,
+  result: unknown,
+];
+
+type AnyTask = readonly [
+  submittedAt: number,
+  submittedRevision: Revision,
+  queuedSeq: number,
+  revision: Revision,
+  status: PackedFields,
+  attempts: readonly PackedFields[],
+  result: unknown,
+];
 
 /** A task as one line of its pack: JSON, then the input of a handler. */
 export function encodeTask(task: FullTask): string {
@@ -42,60 +78,68 @@ export const isUntouched = (task: FullTask): boolean => task.status === NEW_STAT
 
 function isFirstTry({ status }: FullTask): boolean {
   const first = status.attempts[0];
-  return (
-    status.state === 'succeeded' &&
-    status.attempts.length === 1 &&
-    first !== undefined &&
+  const hasOneAttempt = first !== undefined && status.attempts.length === 1 && status.attempt === 1;
+  if (status.state !== 'succeeded' || !hasOneAttempt) return false;
+
+  const attemptMatchesTask =
     first.attempt === 1 &&
     first.epoch === status.epoch &&
     first.nodeId === status.nodeId &&
     first.finishedAt === status.finishedAt &&
-    first.outcome === 'succeeded' &&
-    status.attempt === 1 &&
-    hasDefaults(OTHER_ATTEMPT, first) &&
-    hasDefaults(OTHER_STATUS, status)
+    first.outcome === 'succeeded';
+  return (
+    attemptMatchesTask && hasDefaults(OTHER_ATTEMPT, first) && hasDefaults(OTHER_STATUS, status)
   );
 }
 
-/** The fields that packFirstTry leaves out, because they have their defaults. */
-const {
-  attempt: _a,
-  epoch: _b,
-  nodeId: _c,
-  assignedAt: _d,
-  startedAt: _1,
-  finishedAt: _2,
-  outcome: _3,
-  ...OTHER_ATTEMPT
-} = NEW_ATTEMPT;
-const {
-  state: _4,
-  attempt: _5,
-  epoch: _6,
-  nodeId: _7,
-  finishedAt: _8,
-  finishedSeq: _9,
-  attempts: _10,
-  result: _11,
-  revision: _12,
-  ...OTHER_STATUS
-} = NEW_STATUS;
+/** PERF: the result is copied, because the copy gets V8's fast layout. */
+function omitFields<Table extends object, Name extends keyof Table>(
+  table: Table,
+  names: readonly Name[],
+): Omit<Table, Name> {
+  const kept = Object.entries(table).filter(([name]) => !names.includes(name as Name));
+  return { ...Object.fromEntries(kept) } as Omit<Table, Name>;
+}
+
+/**
+ * The fields that the form FIRST_TRY cannot express, and that must therefore have their defaults.
+ */
+const OTHER_ATTEMPT = omitFields(NEW_ATTEMPT, [
+  'attempt',
+  'epoch',
+  'nodeId',
+  'assignedAt',
+  'startedAt',
+  'finishedAt',
+  'outcome',
+]);
+const OTHER_STATUS = omitFields(NEW_STATUS, [
+  'state',
+  'attempt',
+  'epoch',
+  'nodeId',
+  'finishedAt',
+  'finishedSeq',
+  'attempts',
+  'result',
+  'revision',
+]);
 
 function packFirstTry({ status, submitted, queuedSeq }: FullTask): FirstTryTask {
   const { epoch, nodeId, revision, finishedSeq } = status;
   const { at: submittedAt, revision: submittedRevision } = submitted;
   const { assignedAt, startedAt } = status.attempts[0] as Attempt;
-  const assigned = assignedAt - submittedAt;
-  const started = startedAt === null ? null : startedAt - submittedAt;
-  const finished = (status.finishedAt as ClusterTime) - submittedAt;
+  const assignedAfterMs = assignedAt - submittedAt;
+  const startedAfterMs = startedAt === null ? null : startedAt - submittedAt;
+  const finishedAfterMs = (status.finishedAt as ClusterTime) - submittedAt;
 
   return [
     epoch,
     nodeId,
     submittedAt,
-    assigned,
-    started,
-    finished,
+    assignedAfterMs,
+    startedAfterMs,
+    finishedAfterMs,
     submittedRevision,
     revision,
     queuedSeq,
@@ -118,65 +162,34 @@ function packAny({ status, submitted, queuedSeq }: FullTask): AnyTask {
 }
 
 /** Without the fields that have a place of their own in AnyTask. */
-const { revision: _13, attempts: _14, result: _15, ...STATUS_FIELDS } = NEW_STATUS;
+const STATUS_FIELDS = omitFields(NEW_STATUS, ['revision', 'attempts', 'result']);
 
 function unpackTask(packed: readonly unknown[], readInput: () => string): FullTask {
   const spec = unpackSpec(packed, 0, readInput);
   const rest: unknown = packed.slice(SPEC_WIDTH + 1);
   switch (packed[SPEC_WIDTH]) {
     case UNTOUCHED:
-      return untouchedTask(spec, rest as UntouchedTask);
+      return unpackUntouched(spec, rest as UntouchedTask);
     case FIRST_TRY:
-      return firstTryTask(spec, rest as FirstTryTask);
+      return unpackFirstTry(spec, rest as FirstTryTask);
     case ANY:
-      return anyTask(spec, rest as AnyTask);
+      return unpackAny(spec, rest as AnyTask);
     default:
       throw new RangeError('unknown form of a task');
   }
 }
 
-/** submittedAt, submittedRevision, queuedSeq. */
-type UntouchedTask = readonly [number, Revision, number];
-/**
- * epoch, nodeId, submittedAt; assigned, started and finished as milliseconds after it;
- * submittedRevision, revision, queuedSeq, finishedSeq, result.
- */
-type FirstTryTask = readonly [
-  Epoch,
-  NodeId | null,
-  number,
-  number,
-  number | null,
-  number,
-  Revision,
-  Revision,
-  number,
-  number,
-  unknown,
-];
-
-/** submittedAt, submittedRevision, queuedSeq, revision, other fields, attempts, result. */
-type AnyTask = readonly [
-  number,
-  Revision,
-  number,
-  Revision,
-  PackedFields,
-  readonly PackedFields[],
-  unknown,
-];
-
-const untouchedTask = (spec: FullSpec, [at, revision, queuedSeq]: UntouchedTask): FullTask =>
+const unpackUntouched = (spec: FullSpec, [at, revision, queuedSeq]: UntouchedTask): FullTask =>
   createTask(spec, { at, revision }, queuedSeq);
 
-function firstTryTask(spec: FullSpec, packed: FirstTryTask): FullTask {
+function unpackFirstTry(spec: FullSpec, packed: FirstTryTask): FullTask {
   const [
     epoch,
     nodeId,
     submittedAt,
-    assigned,
-    started,
-    finished,
+    assignedAfterMs,
+    startedAfterMs,
+    finishedAfterMs,
     submittedRevision,
     revision,
     queuedSeq,
@@ -184,14 +197,14 @@ function firstTryTask(spec: FullSpec, packed: FirstTryTask): FullTask {
     result,
   ] = packed;
 
-  const finishedAt = submittedAt + finished;
+  const finishedAt = submittedAt + finishedAfterMs;
   const attempt: Attempt = {
     ...NEW_ATTEMPT,
     attempt: 1,
     epoch,
     nodeId: nodeId as NodeId,
-    assignedAt: submittedAt + assigned,
-    startedAt: started === null ? null : submittedAt + started,
+    assignedAt: submittedAt + assignedAfterMs,
+    startedAt: startedAfterMs === null ? null : submittedAt + startedAfterMs,
     finishedAt,
     outcome: 'succeeded',
   };
@@ -210,7 +223,7 @@ function firstTryTask(spec: FullSpec, packed: FirstTryTask): FullTask {
   });
 }
 
-function anyTask(
+function unpackAny(
   spec: FullSpec,
   [submittedAt, submittedRevision, queuedSeq, revision, status, attempts, result]: AnyTask,
 ): FullTask {
@@ -227,16 +240,16 @@ function anyTask(
 export function decodeTask(value: Uint8Array, from: number, end: number): FullTask {
   const line = asBuffer(value).subarray(from, end);
   const tab = line.indexOf(TAB);
+  const readInput = (): string => {
+    const last = line.length - 1;
+    const isBetweenTabs = tab >= 0 && tab < last && line[last] === TAB;
+    if (!isBetweenTabs) throw new RangeError('the input of a handler is cut off');
+    return line.toString('utf8', tab + 1, last);
+  };
+
   try {
-    return unpackTask(
-      JSON.parse(line.toString('utf8', 0, tab < 0 ? line.length : tab)) as readonly unknown[],
-      () => {
-        const last = line.length - 1;
-        if (tab < 0 || tab === last || line[last] !== TAB)
-          throw new RangeError('the input of a handler is cut off');
-        return line.toString('utf8', tab + 1, last);
-      },
-    );
+    const json = line.toString('utf8', 0, tab < 0 ? line.length : tab);
+    return unpackTask(JSON.parse(json) as readonly unknown[], readInput);
   } catch (error) {
     throw new CodecError(
       'damaged',

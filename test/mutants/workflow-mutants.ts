@@ -40,9 +40,9 @@ export const WORKFLOWS: readonly Mutant[] = [
   wrongRule(
     'shared-drops-edges',
     'a member looks at its key before its dependencies are met',
-    'cluster/state/graph',
-    'node.workflow?.record.stop == null &&\n  !mustWait(node);',
-    'node.workflow?.record.stop == null &&\n  !isHeldByWorkflow(node);',
+    'cluster/state/graph-node',
+    '!isStopping && !mustWait(node);',
+    '!isStopping && !isHeldByWorkflow(node);',
   ),
   wrongRule(
     'shared-cancel',
@@ -62,16 +62,16 @@ export const WORKFLOWS: readonly Mutant[] = [
   wrongRule(
     'retry-keeps-cleanup',
     'a retry does not rerun what ran despite the failure',
-    'cluster/commands/retry',
-    'reopened.some((links) => !links.keepsFollowers)',
+    'cluster/commands/retry-members',
+    'reopened.some(({ own }) => !own.links?.keepsFollowers)',
     'reopened.length < 0',
   ),
   wrongRule(
     'retry-overlaps',
     'a retry passes over a cleanup that still runs',
-    'cluster/commands/retry',
-    '(isOutdated && node?.isActive === true)',
-    '(isOutdated && node?.isEarlyEnd === true)',
+    'cluster/commands/retry-members',
+    '(isOutdated && node.isActive)',
+    '(isOutdated && node.isEarlyEnd)',
   ),
   wrongRule(
     'backoff-keeps-place',
@@ -83,7 +83,7 @@ export const WORKFLOWS: readonly Mutant[] = [
   wrongRule(
     'alarm-needs-all',
     'an alarm runs only if all its dependencies have failed',
-    'cluster/state/graph',
+    'cluster/state/graph-node',
     "? 'aborted' : null;",
     "? 'aborted' : 'skipped';",
     RARE,
@@ -92,15 +92,15 @@ export const WORKFLOWS: readonly Mutant[] = [
     'rollback-without-run',
     'ranAndFailed is met by a task that never began',
     'model/workflow',
-    "(on === 'failed' || hasRun)",
-    'true',
+    "outcome === 'failed' && hasRun",
+    "outcome === 'failed'",
     RARE,
   ),
   wrongRule(
     'retention-ends-retry',
     'the purge of a member ends the retries of its kept workflow',
     'cluster/commands/purge',
-    '(slot?.isDeleted !== true && !isComplete(task))',
+    'slot?.isDeleted !== true && !isComplete(task)',
     "task.status.state === 'pending'",
   ),
   wrongRule(

@@ -1,6 +1,10 @@
+/*
+ * The only code that creates, changes and removes unfinished tasks. It keeps up to date what
+ * follows from a task: sizes, counts, shared options, deadlines, its revision and its record.
+ */
+
 import type { TaskId } from '../../model/ids.js';
 import {
-  FINISHED,
   type FinishedState,
   type FullTask,
   type LinkState,
@@ -25,11 +29,6 @@ import { updateRetrying } from './queues/retrying.js';
 import { diskBytes, droppableBytes, statusBytes, taskBytes } from './sizes.js';
 import type { ApplyContext, ClusterState } from './state.js';
 import { countsTexts } from './usage.js';
-
-/*
- * The only code that creates, changes and removes unfinished tasks. It keeps up to date what
- * follows from a task: sizes, counts, shared options, deadlines, its revision and its record.
- */
 
 type Writable<Fields> = { -readonly [Name in keyof Fields]: Fields[Name] };
 
@@ -72,6 +71,7 @@ function addTaskBytes({ usage, queueUsage }: ClusterState, task: TaskEntry, byte
     addToSum(queueUsage.taskBytes, task.schedulingClass.queue, bytes);
 }
 
+/** Replaces options that equal the defaults by the shared object, which saves memory. */
 const orDefaults = (own: OwnOptions): OwnOptions =>
   hasDefaults(OWN_OPTIONS, own) ? OWN_OPTIONS : own;
 
@@ -89,6 +89,7 @@ export function changeTask(
   if (changes.history !== undefined)
     state.usage.payloadBytes += historyBytes(changes.history) - historyBytes(task.status.history);
 
+  // All new tasks share one status, so a task needs its own copy before its first change.
   if (task.status === NEW_STATUS) (task as Writable<Task>).status = { ...NEW_STATUS };
   const status: Writable<TaskStatus> = Object.assign(task.status, changes);
   status.revision = index;
@@ -102,8 +103,8 @@ export function changeTask(
   if (status.state === before) return;
   countStateChange(state, task, before);
   state.recorder.recordTask(task, before);
-  if (task.own.links !== null && status.state !== 'running' && !FINISHED.has(status.state))
-    state.graph.onChanged(task);
+  const isPendingOrAssigned = status.state === 'pending' || status.state === 'assigned';
+  if (task.own.links !== null && isPendingOrAssigned) state.graph.onChanged(task);
 }
 
 /**
@@ -167,7 +168,8 @@ const RELEASED: { readonly [State in FinishedState]: TaskStatus } = {
  * to the old generation too.
  */
 export function releaseStatuses({ state, removed }: ApplyContext): void {
-  for (const task of removed)
+  for (const task of removed) {
     if (!state.tasks.retained.has(task))
       (task as Writable<Task>).status = RELEASED[task.status.state as FinishedState];
+  }
 }

@@ -27,10 +27,12 @@ export function getCorrection(
 
   const changes: Correction = { correctedMs };
   for (const name of TIME_OPTION_NAMES) {
+    if (own[name] === 0) continue;
     // The start deadline of a scheduled run comes from a duration, not a date, so it does not move.
-    if (own[name] === 0 || (name === 'startDeadline' && options.scheduleId !== '')) continue;
+    if (name === 'startDeadline' && options.scheduleId !== '') continue;
     // A task that has been due stays due.
     if (name === 'runAt' && own.runAt <= (status.finishedAt ?? nowMs)) continue;
+    // The time must stay above 0, which would mean that the option is not set.
     changes[name] = Math.max(1, own[name] + options.correctedMs - correctedMs);
   }
 

@@ -1,3 +1,8 @@
+/*
+ * An index of the tasks that must begin (`startDeadline`) or finish (`deadline`) by a certain time.
+ * In both options, 0 means that there is no such deadline.
+ */
+
 import { hasBegun } from '../../model/attempts.js';
 import type { Deadline } from '../../model/command.js';
 import type { TaskId } from '../../model/ids.js';
@@ -57,15 +62,17 @@ export class Deadlines {
 export function nextDeadline(
   task: Task,
 ): { readonly at: ClusterTime; readonly deadline: Deadline } | null {
-  if (task.status.closing !== null || task.status.undoReason !== null) return null;
+  const isAlreadyEnding = task.status.closing !== null || task.status.undoReason !== null;
+  if (isAlreadyEnding) return null;
+
   const { startDeadline, deadline } = task.own;
   const mustBegin =
     startDeadline !== 0 && task.status.state === 'pending' && !task.status.attempts.some(hasBegun);
-  if (mustBegin && (deadline === 0 || startDeadline <= deadline))
-    return { at: startDeadline, deadline: 'startDeadline' };
-  return deadline === 0 || task.status.deadlineMissed
-    ? null
-    : { at: deadline, deadline: 'deadline' };
+  const isStartDeadlineFirst = deadline === 0 || startDeadline <= deadline;
+  if (mustBegin && isStartDeadlineFirst) return { at: startDeadline, deadline: 'startDeadline' };
+
+  const mustFinish = deadline !== 0 && !task.status.deadlineMissed;
+  return mustFinish ? { at: deadline, deadline: 'deadline' } : null;
 }
 
 export const isOverdue = (task: Task, nowMs: ClusterTime): boolean =>

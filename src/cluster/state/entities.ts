@@ -1,7 +1,16 @@
+/*
+ * The table of everything that the state stores, such as nodes, queues and tasks. Each row of
+ * ENTITY_KINDS says how one kind of entity is written to records, how a restart loads those
+ * records, and what counts when the managers compare their states. Most rows are made by
+ * `collection`, which has one JSON record for each entity, or by `singleton`, which has only one
+ * record.
+ */
+
 import type { NodeOwner } from '../../model/access.js';
 import type { Channel } from '../../model/channel.js';
 import { invariant } from '../../model/invariant.js';
-import { NODE_SPEC, type Node, type RetainedKey, type Submission } from '../../model/model.js';
+import type { RetainedKey, Submission } from '../../model/model.js';
+import { NODE_SPEC, type Node } from '../../model/node.js';
 import { addTo } from '../../model/multimap.js';
 import {
   type GroupRecord,
@@ -32,7 +41,7 @@ import {
 } from './finished.js';
 import { FinishedPack } from './finished-pack.js';
 import { addUsage } from './fit.js';
-import { type EarlyEnd, toEarlyEnd } from './graph.js';
+import { type EarlyEnd, toEarlyEnd } from './graph-node.js';
 import type { AttemptLogRecord } from './history/attempt-logs.js';
 import type { DroppedHistory } from './history/histories.js';
 import { addLabels } from './labels.js';
@@ -150,10 +159,12 @@ export const ENTITY_KINDS: readonly EntityKind[] = [
   singleton<codec.AccessRecord>({
     key: codec.ACCESS_KEY,
     flag: 'access',
-    toStored: ({ access: { tokens, cas, recoveryKey, backupStore, copyOf } }) =>
-      tokens.size + cas.length === 0 && (recoveryKey ?? backupStore ?? copyOf) === undefined
-        ? null
-        : { tokens: [...tokens.values()], cas, recoveryKey, backupStore, copyOf },
+    toStored: ({ access: { tokens, cas, recoveryKey, backupStore, copyOf } }) => {
+      const hasCredentials = tokens.size > 0 || cas.length > 0;
+      const hasBackupSettings = recoveryKey != null || backupStore != null || copyOf !== undefined;
+      if (!hasCredentials && !hasBackupSettings) return null;
+      return { tokens: [...tokens.values()], cas, recoveryKey, backupStore, copyOf };
+    },
     load({ access }, { tokens, ...rest }) {
       for (const token of tokens) access.tokens.set(token.id, token);
       Object.assign(access, rest);
@@ -239,11 +250,12 @@ export const ENTITY_KINDS: readonly EntityKind[] = [
     prefix: 'qg',
     dirty: ({ queues }) => queues.dirtyGroups,
     *entries({ queues }) {
-      for (const [queue, { groups }] of queues.byName)
+      for (const [queue, { groups }] of queues.byName) {
         for (const group of groups.values()) {
           const record = toGroupRecord(group);
           if (record !== null) yield [toGroupId(queue, group.name), record];
         }
+      }
     },
     load({ queues }, { queue, name, ...fields }) {
       Object.assign(getOrCreateGroup(queues, getOrCreateQueue(queues, queue), name), fields);
@@ -463,12 +475,12 @@ function collection<Entity, Id extends string | number = string>(
  * sorted before its tasks are enqueued.
  */
 function taskLoader(state: ClusterState): Loader {
-  let group = 0;
+  let rangeStart = 0;
   let submitted: Submission | undefined;
   const pending: TaskEntry[] = [];
   const placed: TaskEntry[] = [];
 
-  const finishGroup = (): void => {
+  const enqueuePending = (): void => {
     for (const task of pending.splice(0).sort((a, b) => a.queuedSeq - b.queuedSeq))
       enqueueUnlessBlocked(state, task);
   };
@@ -476,8 +488,8 @@ function taskLoader(state: ClusterState): Loader {
   return {
     add(record, key) {
       const next = codec.groupStart(codec.parsePackKey(key));
-      if (next !== group) finishGroup();
-      group = next;
+      if (next !== rangeStart) enqueuePending();
+      rangeStart = next;
 
       for (const stored of codec.decodePack(record)) {
         // Let the tasks of one batch share a single Submission object, as they did before.
@@ -488,12 +500,13 @@ function taskLoader(state: ClusterState): Loader {
         );
         state.tasks.restore(task, key);
         if (task.own.links !== null) state.graph.add(task, null);
-        (task.status.state === 'pending' ? pending : placed).push(task);
+        if (task.status.state === 'pending') pending.push(task);
+        else placed.push(task);
       }
       dropStoredTexts(state);
     },
     finish() {
-      finishGroup();
+      enqueuePending();
       // Sorted, because `node.assigned` must be in order of epoch.
       for (const task of placed.splice(0).sort((a, b) => a.status.epoch - b.status.epoch))
         attachToNode(state, task);
@@ -526,14 +539,15 @@ export function adoptFinished(
 ): void {
   Object.assign(state.finished, finished);
 
-  const firsts = new Set<number>();
+  // The search never reports a match, so that it visits every pack that may hold the task.
+  const packStarts = new Set<number>();
   for (const id of state.graph.targets.keys())
     finished.index.find(id, (first) => {
-      firsts.add(first);
+      packStarts.add(first);
       return null;
     });
 
-  for (const first of [...firsts].sort((a, b) => a - b)) {
+  for (const first of [...packStarts].sort((a, b) => a - b)) {
     const record = lookup(codec.finishedKey(first));
     invariant(record !== undefined, 'an indexed pack has a record', first);
     restoreEnds(state, codec.decodeFinishedHeader(record), record);

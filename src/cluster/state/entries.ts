@@ -1,15 +1,14 @@
+/*
+ * The objects that represent tasks, nodes, queues and groups in memory. Such an *entry* has the
+ * stored fields of its model type, plus the links and counters that make scheduling fast. Those
+ * additions are not stored, and a restart derives them again. queue.ts explains where tasks wait.
+ */
+
 import type { RunKind } from '../../model/features.js';
 import type { NodeId, Revision, Session, TaskId } from '../../model/ids.js';
 import type { TaskKind } from '../../model/kind.js';
-import {
-  NODE_SPEC,
-  type Node,
-  type NodeState,
-  type PlacementOptions,
-  type Resources,
-  type SharedOptions,
-  type Task,
-} from '../../model/model.js';
+import type { PlacementOptions, Resources, SharedOptions, Task } from '../../model/model.js';
+import { NODE_SPEC, type Node, type NodeState } from '../../model/node.js';
 import type { Amounts } from '../../model/places.js';
 import type {
   GroupRecord,
@@ -81,12 +80,14 @@ export class TaskEntry implements Task, Position {
 
   set queued(queued: Position['queued']) {
     const { schedulingClass, queued: before } = this.#position;
-    if (queued !== 'listed' && before !== 'listed') this.#position.queued = queued;
-    else if (queued !== 'listed')
-      this.#position = { schedulingClass, queued, lane: null, heapIndex: -1 };
-    else {
+    if (queued === 'listed') {
       schedulingClass.listedPosition ??= { schedulingClass, queued, lane: null, heapIndex: -1 };
       this.#position = schedulingClass.listedPosition;
+    } else if (before === 'listed') {
+      // The old position is shared with other tasks, so it must not be changed.
+      this.#position = { schedulingClass, queued, lane: null, heapIndex: -1 };
+    } else {
+      this.#position.queued = queued;
     }
   }
 
@@ -149,14 +150,7 @@ export interface NodeEntry extends Node, NodeLoad {
 /** label -> value -> nodes. */
 export type LabelIndex = Map<string, Map<string, Set<NodeEntry>>>;
 
-/**
- * Pending tasks, arranged so that a backlog of a million needs no scan. Tasks with the same
- * requirements share a scheduling class, so whether a node fits is checked once for all of them. A
- * scheduling class has a PriorityQueue for each priority. A priority queue holds its tasks in order
- * of queuedSeq: a linked list, and a heap for tasks that return after the list has grown beyond
- * them. Delayed tasks are in one heap for the whole cluster, and so are tasks that must run alone.
- * A due task with a group is in a Lane instead of a priority queue.
- */
+/** All queues, and the indexes of their pending tasks (queue.ts). */
 export interface Queues {
   /** The queues that have settings, a hold or unfinished jobs. */
   readonly byName: Map<string, QueueEntry>;
@@ -169,7 +163,7 @@ export interface Queues {
   /** The queues and groups that the current batch has changed. Empty between batches. */
   readonly touched: Set<QueueEntry>;
   readonly touchedGroups: GroupEntry[];
-  /** Closed until `wakeAt` by a rate limit or a hold. */
+  /** The queues and groups that a rate limit or a postponement closes until their `wakeAt`. */
   readonly throttled: Heap<QueueEntry>;
   readonly throttledGroups: Heap<GroupEntry>;
   /** Groups without tasks. Each is dropped at `wakeAt`, when its hold and rate limit are over. */
@@ -330,6 +324,7 @@ export interface Requirements {
     Pick<SharedOptions, 'queue' | 'kind' | 'pinnedNodeId' | 'serviceId' | 'application'>;
 }
 
+/** The unfinished tasks that have the same requirements, and so fit onto the same nodes. */
 export interface SchedulingClass extends Requirements {
   readonly key: string;
   /** The name of the queue. A spec may leave it empty (`queueOf`), but a class never does. */
@@ -354,6 +349,7 @@ export interface SchedulingClass extends Requirements {
   listedPosition: Position | null;
 }
 
+/** The due tasks of one scheduling class that have the same priority, and no group. */
 export interface PriorityQueue {
   priority: number;
   first: TaskEntry | null;
@@ -364,7 +360,7 @@ export interface PriorityQueue {
 /** Keeps `heapIndex` of its tasks up to date. */
 export type TaskHeap = Heap<TaskEntry>;
 
-/** The fields that `node` lacks are those of a new, ready node. */
+/** Makes the entry of a node. The fields that `node` lacks get the values of a new, ready node. */
 export const createNodeEntry = (
   node: Partial<Node>,
   recordedState: NodeState | null,

@@ -1,9 +1,18 @@
+/*
+ * Stores events in numbered records, called *packs*. A pack goes through these states:
+ *
+ * 1. Open: New events are appended to the pack. Only the last pack is open.
+ * 2. Unflushed: The pack is closed, but stays in memory until it can be read from disk.
+ * 3. Stored: The pack is read from disk when somebody asks for its events.
+ * 4. Dropped: The log has become too old or too large, so the next write deletes the pack.
+ */
+
 import type { Event, EventPosition } from '../../model/event.js';
 import { invariant } from '../../model/invariant.js';
 import type { ClusterTime } from '../../model/time.js';
 import { EventReader, readEventPackHeader } from '../codec/event-reader.js';
 import { EventWriter } from '../codec/event-writer.js';
-import { type EventLogBounds, eventPackKey } from '../codec/records.js';
+import { type EventLogBounds, eventPackKey, type RecordChange } from '../codec/records.js';
 import type { RecordLookup } from './finished.js';
 
 /** Limits of a log. The oldest packs are deleted when one is exceeded. */
@@ -29,20 +38,23 @@ interface SharedPack {
 
 interface UnflushedPack {
   readonly bytes: Uint8Array;
-  /** The number of the write that has taken this pack, or 0 if no write has. */
+  /** The number of the write that has taken this pack, or NOT_TAKEN. */
   writeSeq: number;
 }
+const NOT_TAKEN = 0;
 
-/** A log in numbered packs. No outcome depends on it, so managers may split and trim it freely. */
+/**
+ * No outcome of a command depends on this log, so each manager may split and trim it differently.
+ */
 export class EventLog {
   readonly writer = new EventWriter();
   readonly #prefix: string;
   readonly #retention: Retention;
-  #first = 1;
+  #firstPack = 1;
   /** The number of the pack that is being written. */
-  #open = 1;
+  #openPack = 1;
   /** The size of all closed packs. */
-  #bytes = 0;
+  #closedBytes = 0;
   #begin: EventPosition = { revision: 0, index: 0 };
   /** The position after the last event in a closed pack. */
   #end: EventPosition = { revision: 0, index: 0 };
@@ -64,9 +76,9 @@ export class EventLog {
 
   /** Continues the stored log. */
   restore({ first, next, bytes, begin, end }: EventLogBounds): void {
-    this.#first = first;
-    this.#open = next;
-    this.#bytes = bytes;
+    this.#firstPack = first;
+    this.#openPack = next;
+    this.#closedBytes = bytes;
     this.#begin = begin;
     this.#end = end;
   }
@@ -89,17 +101,17 @@ export class EventLog {
 
   /** The number of the oldest pack. */
   get first(): number {
-    return this.#first;
+    return this.#firstPack;
   }
 
   /** The number of the open pack, which may be empty. */
   get last(): number {
-    return this.#open;
+    return this.#openPack;
   }
 
   /** The size of all packs. */
   get bytes(): number {
-    return this.#bytes + this.writer.length;
+    return this.#closedBytes + this.writer.length;
   }
 
   /** Sets the position of the next event. `nextSeq` is the next task's queuedSeq. */
@@ -113,10 +125,13 @@ export class EventLog {
     writer.position(revision, at, index);
   }
 
-  /** null if the pack is deleted or empty. The open pack's bytes are valid until the next event. */
+  /**
+   * Returns the bytes of a pack, or null if the pack is deleted or empty. The bytes of the open
+   * pack are valid only until the next event.
+   */
   pack(number: number, lookup: RecordLookup): Uint8Array | null {
-    if (number === this.#open) return this.writer.length === 0 ? null : this.writer.written;
-    if (number < this.#first || number > this.#open) return null;
+    if (number === this.#openPack) return this.writer.length === 0 ? null : this.writer.written;
+    if (number < this.#firstPack || number > this.#openPack) return null;
     const record = this.#unflushed.get(number)?.bytes ?? lookup(eventPackKey(this.#prefix, number));
     invariant(
       record !== undefined,
@@ -133,7 +148,7 @@ export class EventLog {
    * can cache what they derive from the events.
    */
   shared(number: number): readonly Event[] | null {
-    if (number !== this.#open)
+    if (number !== this.#openPack)
       return this.#previousShared?.pack === number ? this.#previousShared.events : null;
     this.#openShared ??= { pack: number, reader: new EventReader(), events: [] };
     this.#readNew(this.#openShared);
@@ -141,8 +156,9 @@ export class EventLog {
   }
 
   #readNew({ reader, events }: SharedPack): void {
-    if (this.writer.length > 0)
+    if (this.writer.length > 0) {
       for (const event of reader.read(this.writer.written)) events.push(event);
+    }
   }
 
   /** Deletes the oldest packs beyond the limits. PERF: reads only after a pack was closed. */
@@ -151,21 +167,23 @@ export class EventLog {
     this.#checkRetention = false;
 
     // The oldest pack ends where the next one begins.
-    while (this.#first + 1 < this.#open) {
-      const next = readEventPackHeader(this.pack(this.#first + 1, lookup) as Uint8Array);
-      if (this.#bytes <= this.#retention.maxBytes && next.at + this.#retention.ageMs > nowMs)
-        return;
+    while (this.#firstPack + 1 < this.#openPack) {
+      const next = readEventPackHeader(this.pack(this.#firstPack + 1, lookup) as Uint8Array);
+      const isSmallEnough = this.#closedBytes <= this.#retention.maxBytes;
+      const isRecent = next.at + this.#retention.ageMs > nowMs;
+      if (isSmallEnough && isRecent) return;
 
-      this.#bytes -= (this.pack(this.#first, lookup) as Uint8Array).length;
+      this.#closedBytes -= (this.pack(this.#firstPack, lookup) as Uint8Array).length;
       this.#begin = next.end;
-      this.#unflushed.delete(this.#first);
-      this.#dropped.push(this.#first++);
+      this.#unflushed.delete(this.#firstPack);
+      this.#dropped.push(this.#firstPack);
+      this.#firstPack++;
     }
   }
 
   /** The records to write or, with null, to delete. Pass `writeSeq` to markDurable later. */
-  take(writeSeq: number): { readonly key: string; readonly value: Uint8Array | null }[] {
-    const taken: { readonly key: string; readonly value: Uint8Array | null }[] = [];
+  take(writeSeq: number): RecordChange[] {
+    const taken: RecordChange[] = [];
     for (const number of this.#dropped)
       taken.push({ key: eventPackKey(this.#prefix, number), value: null });
     this.#dropped = [];
@@ -173,14 +191,14 @@ export class EventLog {
     const { writer } = this;
     if (writer.length >= SMALL_BYTES) this.#close();
     for (const [number, pack] of this.#unflushed) {
-      if (pack.writeSeq !== 0) continue;
+      if (pack.writeSeq !== NOT_TAKEN) continue;
       pack.writeSeq = writeSeq;
       taken.push({ key: eventPackKey(this.#prefix, number), value: pack.bytes });
     }
 
     if (writer.length > this.#takenBytes)
       taken.push({
-        key: eventPackKey(this.#prefix, this.#open),
+        key: eventPackKey(this.#prefix, this.#openPack),
         value: new Uint8Array(writer.written),
       });
     this.#takenBytes = writer.length;
@@ -189,11 +207,11 @@ export class EventLog {
 
   /** The bounds as of the last write. */
   get bounds(): EventLogBounds {
-    const next = this.#takenBytes > 0 ? this.#open + 1 : this.#open;
+    const next = this.#takenBytes > 0 ? this.#openPack + 1 : this.#openPack;
     return {
-      first: this.#first,
+      first: this.#firstPack,
       next,
-      bytes: this.#bytes + this.#takenBytes,
+      bytes: this.#closedBytes + this.#takenBytes,
       begin: this.#begin,
       end: this.end,
     };
@@ -202,7 +220,7 @@ export class EventLog {
   /** Called when the write with this writeSeq and all before it can be read on disk. */
   markDurable(writeSeq: number): void {
     for (const [number, pack] of this.#unflushed) {
-      if (pack.writeSeq === 0 || pack.writeSeq > writeSeq) return;
+      if (pack.writeSeq === NOT_TAKEN || pack.writeSeq > writeSeq) return;
       this.#unflushed.delete(number);
     }
   }
@@ -213,8 +231,9 @@ export class EventLog {
     this.#openShared = null;
 
     const bytes = new Uint8Array(this.writer.written);
-    this.#unflushed.set(this.#open++, { bytes, writeSeq: 0 });
-    this.#bytes += bytes.length;
+    this.#unflushed.set(this.#openPack, { bytes, writeSeq: NOT_TAKEN });
+    this.#openPack++;
+    this.#closedBytes += bytes.length;
     this.#end = this.writer.end;
     this.#takenBytes = 0;
     this.#checkRetention = true;

@@ -1,3 +1,9 @@
+/*
+ * The event log: who did what to which task, node or other entity. change-task.ts and dirty-set.ts
+ * report each new state to the recorder, so new commands need no code here. The log is stored with
+ * the state, but no outcome depends on it.
+ */
+
 import type { Command, Subject } from '../../model/command.js';
 import { isUserActor } from '../../model/event.js';
 import type { Revision } from '../../model/ids.js';
@@ -22,11 +28,6 @@ export const DEFAULT_EVENT_RETENTION: Retention = { ageMs: 7 * 86_400_000, maxBy
 /** Events by users are few, so they are kept longer. */
 const USER_RETENTION: Retention = { ageMs: 400 * 86_400_000, maxBytes: 64 << 20 };
 
-/**
- * The event log: who did what to which task, node or other entity. change-task.ts and dirty-set.ts
- * report each new state to the recorder, so new commands need no code here. The log is stored with
- * the state, but no outcome depends on it.
- */
 export class EventRecorder {
   readonly all: EventLog;
   /** A second copy of the events that users made, which is kept longer. */
@@ -85,7 +86,7 @@ export class EventRecorder {
     // What a worker reports is an event only if it changes the state.
     if (before === state && this.#command?.type === 'report') return;
 
-    this.#begin();
+    this.#beginEvent();
     const handler = schedulingClass.run.type === 'handler' ? schedulingClass.run.name : null;
     const node = getNodeId(task, before);
     // Omit an inherited queuedSeq, or the writer would mistake this task for the one it replaced.
@@ -113,7 +114,7 @@ export class EventRecorder {
     queue = kind === 'queue' ? id : null,
     node: string | null = null,
   ): void {
-    this.#begin();
+    this.#beginEvent();
     this.all.writer.other(kind, id, queue, before, after, node);
     if (this.#byUser) this.users.writer.other(kind, id, queue, before, after, node);
   }
@@ -145,12 +146,11 @@ export class EventRecorder {
   }
 
   /** Writes position and author of the next event if they differ from those of the last one. */
-  #begin(): void {
+  #beginEvent(): void {
     const command = this.#command;
     if (command !== this.#lastCommand) {
       this.#lastCommand = command;
-      this.#action =
-        command === null ? DEADLINE : command.type === 'note' ? command.action : command.type;
+      this.#action = actionOf(command);
       this.#byUser = command?.actor !== undefined && isUserActor(command.actor);
     }
 
@@ -169,15 +169,17 @@ export class EventRecorder {
 export const getEventQueues = (spec: TaskSpec): string =>
   [...new Set([queueOf(spec), ...partsOf(spec).map(({ queue }) => queue)])].join(QUEUE_SEPARATOR);
 
-/** The action of events that a deadline caused. */
-const DEADLINE = 'deadline';
+function actionOf(command: Command | null): string {
+  if (command === null) return 'deadline';
+  return command.type === 'note' ? command.action : command.type;
+}
 
 /** The node of the current attempt, or of the one that has just ended. */
 function getNodeId(
   { status: { state, attempts } }: TaskEntry,
   before: TaskState | null,
 ): string | null {
-  return state === 'assigned' || before === 'assigned' || before === 'running'
-    ? (attempts[attempts.length - 1]?.nodeId ?? null)
-    : null;
+  const involvesNode = state === 'assigned' || before === 'assigned' || before === 'running';
+  if (!involvesNode) return null;
+  return attempts[attempts.length - 1]?.nodeId ?? null;
 }

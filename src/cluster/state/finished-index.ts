@@ -1,15 +1,20 @@
+/*
+ * Finished tasks are stored on disk, in records called *packs* (finished.ts). This index finds the
+ * pack that holds an id. A pack is identified by `first`, the finishedSeq of its first task.
+ */
+
 import type { TaskId } from '../../model/ids.js';
 import { hashString, SHARDS, shardIndex } from './id-hash.js';
 
+/** Marks an empty slot. No pack has this number, because finishedSeq begins at 1. */
+const EMPTY = 0;
 const MIN_SLOTS = 16;
 /** The load at which a shard doubles. */
 const MAX_LOAD = 0.6;
 
 /**
- * Maps the hash of a finished task's id to the first finishedSeq of its pack. Ids may share a hash,
- * so the caller must check the pack itself.
- * PERF: open addressing in typed arrays. A million tasks take 25 MB, which the garbage collector
- * does not have to scan.
+ * The index stores only the hashes of ids. Ids may share a hash, so the caller must check the pack.
+ * PERF: a million tasks take 25 MB in typed arrays, which the garbage collector does not scan.
  */
 export class FinishedIndex {
   readonly #shards: Shard[] = Array.from({ length: SHARDS }, () => new Shard());
@@ -44,9 +49,12 @@ export class FinishedIndex {
   }
 }
 
+/**
+ * A hash table with linear probing. An entry's *home* is the slot `hash & mask`. If that slot is
+ * taken, the entry goes into the next free slot, so a search ends at the first empty slot.
+ */
 class Shard {
   #hashes = new Uint32Array(MIN_SLOTS);
-  /** 0 marks an empty slot: finishedSeq begins at 1. */
   #firsts = new Float64Array(MIN_SLOTS);
   #size = 0;
 
@@ -58,9 +66,9 @@ class Shard {
 
   remove(hash: number, first: number): boolean {
     const mask = this.#hashes.length - 1;
-    for (let slot = hash & mask; this.#firsts[slot] !== 0; slot = (slot + 1) & mask) {
+    for (let slot = hash & mask; this.#firsts[slot] !== EMPTY; slot = (slot + 1) & mask) {
       if (this.#hashes[slot] !== hash || this.#firsts[slot] !== first) continue;
-      this.#close(slot, mask);
+      this.#closeHole(slot, mask);
       this.#size--;
       return true;
     }
@@ -68,41 +76,49 @@ class Shard {
   }
 
   find<Found>(hash: number, search: (first: number) => Found | null): Found | null {
-    const mask = this.#hashes.length - 1;
-    // PERF: each round finds the next older entry. Usually the first one is right.
-    for (let before = Number.POSITIVE_INFINITY; ; ) {
-      let newest = 0;
-      for (let slot = hash & mask; this.#firsts[slot] !== 0; slot = (slot + 1) & mask) {
-        const first = this.#firsts[slot] as number;
-        if (this.#hashes[slot] === hash && first > newest && first < before) newest = first;
-      }
-      if (newest === 0) return null;
-
-      const found = search(newest);
+    // PERF: the newest pack is usually the right one, so the others are not collected in advance.
+    let first = this.#findNewest(hash, Number.POSITIVE_INFINITY);
+    while (first !== EMPTY) {
+      const found = search(first);
       if (found !== null) return found;
-      before = newest;
+      first = this.#findNewest(hash, first);
     }
+    return null;
+  }
+
+  /** The newest pack that has this hash and is older than `before`, or EMPTY. */
+  #findNewest(hash: number, before: number): number {
+    const mask = this.#hashes.length - 1;
+    let newest = EMPTY;
+    for (let slot = hash & mask; this.#firsts[slot] !== EMPTY; slot = (slot + 1) & mask) {
+      const first = this.#firsts[slot] as number;
+      if (this.#hashes[slot] === hash && first > newest && first < before) newest = first;
+    }
+    return newest;
   }
 
   #insert(hash: number, first: number): void {
     const mask = this.#hashes.length - 1;
     let slot = hash & mask;
-    while (this.#firsts[slot] !== 0) slot = (slot + 1) & mask;
+    while (this.#firsts[slot] !== EMPTY) slot = (slot + 1) & mask;
     this.#hashes[slot] = hash;
     this.#firsts[slot] = first;
   }
 
   /** Moves later entries into the hole, so that no search ends at it too early. */
-  #close(hole: number, mask: number): void {
-    for (let slot = (hole + 1) & mask; this.#firsts[slot] !== 0; slot = (slot + 1) & mask) {
+  #closeHole(hole: number, mask: number): void {
+    for (let slot = (hole + 1) & mask; this.#firsts[slot] !== EMPTY; slot = (slot + 1) & mask) {
       const home = (this.#hashes[slot] as number) & mask;
+      const distanceFromHome = (slot - home) & mask;
+      const distanceFromHole = (slot - hole) & mask;
       // An entry may not move to a slot before its home.
-      if (((slot - home) & mask) < ((slot - hole) & mask)) continue;
+      if (distanceFromHome < distanceFromHole) continue;
+
       this.#hashes[hole] = this.#hashes[slot] as number;
       this.#firsts[hole] = this.#firsts[slot] as number;
       hole = slot;
     }
-    this.#firsts[hole] = 0;
+    this.#firsts[hole] = EMPTY;
   }
 
   #grow(): void {
@@ -110,7 +126,8 @@ class Shard {
     const firsts = this.#firsts;
     this.#hashes = new Uint32Array(hashes.length * 2);
     this.#firsts = new Float64Array(hashes.length * 2);
-    for (let slot = 0; slot < hashes.length; slot++)
-      if (firsts[slot] !== 0) this.#insert(hashes[slot] as number, firsts[slot] as number);
+    for (let slot = 0; slot < hashes.length; slot++) {
+      if (firsts[slot] !== EMPTY) this.#insert(hashes[slot] as number, firsts[slot] as number);
+    }
   }
 }

@@ -1,3 +1,10 @@
+/*
+ * A *pack* is one record with up to 64 finished tasks (finished.ts). Each task has a *slot*, which
+ * consists of one entry in each list of the pack's header, and one line of text with the encoded
+ * task. A slot is addressed by its `offset` in the pack. A line is decoded only when its task is
+ * needed.
+ */
+
 import type { TaskId } from '../../model/ids.js';
 import type { FinishedState, FullTask, TaskState } from '../../model/model.js';
 import type { ClusterTime } from '../../model/time.js';
@@ -21,6 +28,9 @@ const PACK_BYTES = 32 << 10;
 const NO_BYTES = Buffer.alloc(0);
 const SEPARATOR = Buffer.of(LINE_FEED);
 
+/**
+ * Searches encoded tasks for signs of a payload or a history. A user's text may match by chance.
+ */
 const hasReference = (lines: Buffer): boolean =>
   lines.includes(REFERENCE_MARK) || lines.includes('"history":');
 
@@ -39,8 +49,8 @@ export class FinishedPack {
   /** The first `#length` bytes are the lines of the slots, separated by line feeds. */
   #bytes: Buffer;
   #length: number;
-  /** Whether any line has the mark of a reference, or null if that is not known. */
-  #hasMark: boolean | null = null;
+  /** Caches `hasPayloads`. It is null if the lines have changed since the last search. */
+  #hasPayloads: boolean | null = null;
 
   constructor(header: FinishedHeader, bytes: Buffer, length: number) {
     this.header = header;
@@ -82,8 +92,8 @@ export class FinishedPack {
 
   /** False only if none of its tasks refers to a payload or a history. */
   get hasPayloads(): boolean {
-    this.#hasMark ??= hasReference(this.lines);
-    return this.#hasMark;
+    this.#hasPayloads ??= hasReference(this.lines);
+    return this.#hasPayloads;
   }
 
   /** Like `hasPayloads`, for a single slot. The result does not depend on the other slots. */
@@ -102,10 +112,11 @@ export class FinishedPack {
       if (needed > this.#bytes.length) this.#bytes = Buffer.concat([this.#bytes], needed);
     }
 
-    this.#hasMark = null;
+    this.#hasPayloads = null;
     this.#length += this.#bytes.write(line, this.#length);
 
-    if (task.own.links?.parent ?? task.own.links?.owner) header.members.push(header.ids.length);
+    const parentOrOwner = task.own.links?.parent ?? task.own.links?.owner;
+    if (parentOrOwner) header.members.push(header.ids.length);
     header.ids.push(task.id);
     header.states.push(task.status.state as FinishedState);
     header.kinds.push(task.options.kind);
@@ -119,7 +130,7 @@ export class FinishedPack {
     if (this.full && this.#length < PACK_BYTES) this.#bytes = Buffer.from(this.lines);
   }
 
-  /** The slot must hold a task, or be `deleted`. */
+  /** Decodes the task of a slot. The slot must hold a task, or be `deleted`. */
   getTask(offset: number): FullTask {
     const start = this.#findLineStart(offset);
     return decodeTask(this.#bytes, start, this.#findLineEnd(start));
@@ -133,7 +144,10 @@ export class FinishedPack {
     let start = 0;
     let line = 0;
     return this.header.states.map((state, offset) => {
-      if (!holdsTask(state) || state !== (only ?? state)) return null;
+      const isWanted = holdsTask(state) && (only === null || state === only);
+      if (!isWanted) return null;
+
+      // `start` is where the line with the number `line` begins. Skip the lines of unwanted slots.
       for (; line < offset; line++) start = this.#findLineEnd(start) + 1;
       const end = this.#findLineEnd(start);
       const task = decodeTask(this.#bytes, start, end);
@@ -157,14 +171,15 @@ export class FinishedPack {
     }
     if (header.states.every((state) => state === 'empty')) return;
 
-    if (!header.states.some((state) => holdsTask(state) || state === 'retried'))
-      header.hashes.length = 0;
+    const isSearchable = header.states.some((state) => holdsTask(state) || state === 'retried');
+    if (!isSearchable) header.hashes.length = 0;
+
     const lines = this.#splitLines();
     for (const [offset, { task }] of tombstones)
       lines[offset] = task === null ? NO_BYTES : Buffer.from(encodeTask(task));
     this.#bytes = Buffer.concat(lines.flatMap((line) => [line, SEPARATOR]));
     this.#length = this.#bytes.length - 1;
-    this.#hasMark = null;
+    this.#hasPayloads = null;
   }
 
   encode(): Uint8Array {

@@ -132,8 +132,11 @@ export class Slot {
    */
   static replace(finished: FinishedTasks, tombstones: Iterable<readonly [Slot, Tombstone]>): void {
     const byPack = new Map<FinishedPack, Map<number, Tombstone>>();
-    for (const [slot, tombstone] of tombstones)
-      byPack.set(slot.#pack, (byPack.get(slot.#pack) ?? new Map()).set(slot.#offset, tombstone));
+    for (const [slot, tombstone] of tombstones) {
+      const byOffset = byPack.get(slot.#pack) ?? new Map<number, Tombstone>();
+      byOffset.set(slot.#offset, tombstone);
+      byPack.set(slot.#pack, byOffset);
+    }
     for (const [pack, byOffset] of byPack) replaceSlots(finished, pack, byOffset);
   }
 }
@@ -146,15 +149,18 @@ export function listSlots(
 ): Slot[] {
   const slots: Slot[] = [];
   const listed = new Set(seqs);
-  for (let next: number | undefined = upTo > 0 ? 1 : seqs[0]; next !== undefined; ) {
+  let next: number | undefined = upTo > 0 ? 1 : seqs[0];
+  while (next !== undefined) {
     const head = findHead(finished, next, 1);
     if (head === null) break;
 
     const { first, last } = head;
     const pack = readPack(finished, first, lookup);
-    for (let seq = first; seq <= last; seq++)
-      if ((seq <= upTo || listed.has(seq)) && pack.header.states[seq - first] !== 'empty')
-        slots.push(new Slot(pack, seq - first));
+    for (let seq = first; seq <= last; seq++) {
+      const offset = seq - first;
+      const isWanted = seq <= upTo || listed.has(seq);
+      if (isWanted && pack.header.states[offset] !== 'empty') slots.push(new Slot(pack, offset));
+    }
     next = last < upTo ? last + 1 : seqs.find((seq) => seq > last);
   }
   return slots;
@@ -176,8 +182,8 @@ export const createFinishedTasks = (): FinishedTasks => ({
 });
 
 /**
- * The task is not purged before `keepUntil`. PERF: it is encoded at once, so that its objects are
- * freed while they are young.
+ * Adds a task to the open pack. The task will not be purged before `keepUntil`. PERF: the task is
+ * encoded at once, so that its objects are freed while they are young.
  */
 export function addFinished(finished: FinishedTasks, task: FullTask, keepUntil: ClusterTime): void {
   if (finished.open === null || finished.open.full) {
@@ -188,9 +194,10 @@ export function addFinished(finished: FinishedTasks, task: FullTask, keepUntil: 
   const { open, heads } = finished;
   const { header } = open;
   const offset = header.ids.length;
-  if (offset > 0) finished.headBytes -= headBytes(heads.at(-1) as PackSummary);
+  const hasHead = offset > 0;
+  if (hasHead) finished.headBytes -= headBytes(heads.at(-1) as PackSummary);
   open.add(task, queueOf(task), keepUntil);
-  if (offset > 0) addToSummary(heads.at(-1) as PackSummary, header, offset);
+  if (hasHead) addToSummary(heads.at(-1) as PackSummary, header, offset);
   else heads.push(toPackSummary(header));
   finished.headBytes += headBytes(heads.at(-1) as PackSummary);
 
@@ -240,7 +247,9 @@ function deletePack(finished: FinishedTasks, pack: FinishedPack): void {
   if (first > finished.writtenSeq) finished.dirty.delete(first);
   else finished.dirty.set(first, null);
 
-  if (++finished.emptyHeads * 8 <= finished.heads.length) return;
+  // PERF: the heads of deleted packs are removed together, once they exceed an eighth of the list.
+  finished.emptyHeads++;
+  if (finished.emptyHeads * 8 <= finished.heads.length) return;
   finished.heads = finished.heads.filter(({ groups }) => groups.length > 0);
   finished.emptyHeads = 0;
 }
@@ -257,7 +266,10 @@ function countSlot(
 
   const id = ids[offset] as TaskId;
   if (sign === 1) index.add(id, first);
-  else invariant(index.remove(id, first), 'a finished task is in the index', id, first);
+  else {
+    const wasIndexed = index.remove(id, first);
+    invariant(wasIndexed, 'a finished task is in the index', id, first);
+  }
   if (state === 'deleted') return;
 
   const kind = kinds[offset] as TaskKind;
@@ -341,12 +353,18 @@ export function findHead(
 ): PackSummary | null {
   const { heads } = finished;
   let index = findHeadIndex(finished, finishedSeq);
-  if (direction === -1 && !((heads[index]?.first ?? Number.NaN) <= finishedSeq)) index--;
+  const head = heads[index];
+  const containsSeq = head !== undefined && head.first <= finishedSeq;
+  if (direction === -1 && !containsSeq) index--;
+
+  // Skip the heads of deleted packs.
   while (heads[index]?.groups.length === 0) index += direction;
   return heads[index] ?? null;
 }
 
-/** The pack must not be deleted. */
+/**
+ * Returns the pack that begins at this finishedSeq, from memory or from disk. The pack must exist.
+ */
 export function readPack(
   finished: FinishedTasks,
   first: number,
@@ -387,7 +405,9 @@ export function takeFinished(finished: FinishedTasks, writeSeq: number): RecordC
 
 /** Called when the writes up to `writeSeq` can be read on disk. */
 export function finishedDurable({ unflushed }: FinishedTasks, writeSeq: number): void {
-  for (const [first, pack] of unflushed) if (pack.writeSeq <= writeSeq) unflushed.delete(first);
+  for (const [first, pack] of unflushed) {
+    if (pack.writeSeq <= writeSeq) unflushed.delete(first);
+  }
 }
 
 /** Adds a stored pack at a restart. Packs must come in order. */

@@ -1,3 +1,13 @@
+/*
+ * Decides whether a task fits onto a node. The list NODE_CHECKS has all the rules, and `canPlace`
+ * applies them. The rest of this file has what those checks need:
+ *
+ * - A *load* is what the tasks of a node use: CPU, memory, slots, devices, volumes and handlers.
+ *   The scheduler checks against a copy, to which it adds the tasks that it plans to assign.
+ * - *Kept room* is capacity that is reserved for a replica of a service, although no instance is
+ *   using it at the moment (kept-room.ts).
+ */
+
 import { type Feature, findGrants, listFeatures, type RunKind } from '../../model/features.js';
 import { NODE_ID_LABEL } from '../../model/ids.js';
 import { isJob } from '../../model/kind.js';
@@ -45,7 +55,9 @@ export function satisfies(node: Labelled, { label, operator, values }: Constrain
 }
 
 export function satisfiesAll(node: Labelled, constraints: readonly Constraint[]): boolean {
-  for (const constraint of constraints) if (!satisfies(node, constraint)) return false;
+  for (const constraint of constraints) {
+    if (!satisfies(node, constraint)) return false;
+  }
   return true;
 }
 
@@ -57,9 +69,11 @@ export function countDevices(
   if (Object.hasOwn(devices, kind)) return (devices[kind] as readonly string[]).length;
   const port = parsePortKind(kind);
   if (port === null) return 0;
-  return Number(
-    port >= FIRST_UNPRIVILEGED_PORT || (capabilities?.allows?.ports?.includes(port) ?? true),
-  );
+
+  // A static port counts as a device of which the node has one, if the worker allows that port.
+  if (port >= FIRST_UNPRIVILEGED_PORT) return 1;
+  const isAllowed = capabilities?.allows?.ports?.includes(port) ?? true;
+  return isAllowed ? 1 : 0;
 }
 
 /** PERF: all loads share this empty map until they count a device or volume. Never change it. */
@@ -72,7 +86,7 @@ export const createLoad = (node?: NodeEntry): NodeLoad => ({
   usedVolumes: NO_COUNTS,
   usedHandlers: node?.usedHandlers === null ? null : new Map(),
 });
-/** Never changed. */
+/** The load of an empty node. This object must never be changed. */
 export const NO_LOAD = createLoad();
 
 /** Adds the requirements of a task to a load, or subtracts them. */
@@ -112,7 +126,8 @@ export function addLoad(load: NodeLoad, other: NodeLoad): void {
 /** Adds only the positive amounts of `other` to `load`. */
 export function addExcess(load: NodeLoad, other: NodeLoad): void {
   const { cpuMillis, memoryMiB, slots } = other.used;
-  const positive = (counts: Map<string, number>) => new Map([...counts].filter(([, n]) => n > 0));
+  const positive = (counts: Map<string, number>) =>
+    new Map([...counts].filter(([, count]) => count > 0));
   addLoad(load, {
     used: {
       cpuMillis: Math.max(0, cpuMillis),
@@ -165,23 +180,28 @@ const SOLE_WRITER = 2 ** 24;
 const getWeight = ({ shared }: VolumeUse): number => (shared ? 1 : SOLE_WRITER);
 
 function addWriters(load: NodeLoad, volumes: readonly VolumeUse[], sign: 1 | -1): void {
-  for (const use of volumes)
+  for (const use of volumes) {
     if (!use.readOnly) addDevices(writableVolumes(load), { [use.name]: getWeight(use) }, sign);
+  }
 }
 
 export const isVolumeBusy = ({ usedVolumes }: NodeLoad, use: VolumeUse): boolean =>
   !use.readOnly && (usedVolumes.get(use.name) ?? 0) + getWeight(use) > SOLE_WRITER;
 
 function addCounts(counts: Map<string, number>, other: ReadonlyMap<string, number>): void {
-  if (other.size > 0) for (const [key, n] of other) counts.set(key, (counts.get(key) ?? 0) + n);
+  if (other.size === 0) return;
+  for (const [key, count] of other) counts.set(key, (counts.get(key) ?? 0) + count);
 }
 
 function hasFewer(a: ReadonlyMap<string, number>, b: ReadonlyMap<string, number>): boolean {
-  if (b.size > 0) for (const [key, n] of b) if ((a.get(key) ?? 0) < n) return true;
+  if (b.size === 0) return false;
+  for (const [key, count] of b) {
+    if ((a.get(key) ?? 0) < count) return true;
+  }
   return false;
 }
 
-/** Deletes kinds whose count becomes 0. */
+/** Adds devices to the counts, or subtracts them. A kind is deleted when its count becomes 0. */
 export function addDevices(counts: Map<string, number>, devices: DeviceCounts, sign: 1 | -1): void {
   for (const kind in devices) {
     const count = (counts.get(kind) ?? 0) + sign * (devices[kind] as number);
@@ -209,7 +229,9 @@ export function findMissingFeature(
   { capabilities }: NodeEntry,
   task: Requirements,
 ): Feature | null {
-  for (const each of listFeatures(task)) if (!capabilities?.features?.includes(each)) return each;
+  for (const feature of listFeatures(task)) {
+    if (!capabilities?.features?.includes(feature)) return feature;
+  }
   return null;
 }
 
@@ -225,9 +247,10 @@ function lacksDevices(
   load: NodeLoad,
 ): boolean {
   if (devices === NO_DEVICES) return false;
-  for (const kind in devices)
-    if ((devices[kind] as number) > countDevices(node, kind) - (load.usedDevices.get(kind) ?? 0))
-      return true;
+  for (const kind in devices) {
+    const free = countDevices(node, kind) - (load.usedDevices.get(kind) ?? 0);
+    if ((devices[kind] as number) > free) return true;
+  }
   return false;
 }
 
@@ -236,12 +259,12 @@ export function isHandlerBusy(
   { run }: Requirements,
   load: NodeLoad,
 ): boolean {
-  const max = run.type === 'handler' && capabilities?.concurrency?.[run.name];
-  return (
-    typeof max === 'number' &&
-    run.type === 'handler' &&
-    (load.usedHandlers?.get(run.name) ?? 0) >= max
-  );
+  if (run.type !== 'handler') return false;
+  const max = capabilities?.concurrency?.[run.name];
+  if (typeof max !== 'number') return false;
+
+  const running = load.usedHandlers?.get(run.name) ?? 0;
+  return running >= max;
 }
 
 /** A request of 0 fits even an overcommitted node. */
@@ -250,9 +273,13 @@ const exceeds = (needed: number, free: number): boolean => needed > 0 && needed 
 /** What a single task with these requirements uses. */
 export function toAmounts({ options: { resources, devices, volumes } }: Requirements): Amounts {
   const amounts: Record<string, number> = {};
-  for (const [key, amount] of Object.entries(resources)) if (amount > 0) amounts[key] = amount;
+  for (const [key, amount] of Object.entries(resources)) {
+    if (amount > 0) amounts[key] = amount;
+  }
   for (const kind in devices) amounts[DEVICE_PREFIX + kind] = devices[kind] as number;
-  for (const use of volumes) if (!use.readOnly) amounts[VOLUME_PREFIX + use.name] = getWeight(use);
+  for (const use of volumes) {
+    if (!use.readOnly) amounts[VOLUME_PREFIX + use.name] = getWeight(use);
+  }
   return amounts;
 }
 
@@ -269,14 +296,20 @@ export function getUsed({ used, usedDevices, usedVolumes }: NodeLoad, key: strin
 }
 
 /** How much of a resource (`key`) the node keeps for all services other than `except`. */
-export const sumKept = (
+export function sumKept(
   { kept }: NodeEntry,
   key: string,
   part: 'room' | 'free',
   except: string | null,
-): number =>
-  kept?.reduce((sum, each) => sum + (each.serviceId === except ? 0 : (each[part][key] ?? 0)), 0) ??
-  0;
+): number {
+  if (kept === null) return 0;
+
+  let sum = 0;
+  for (const ofService of kept) {
+    if (ofService.serviceId !== except) sum += ofService[part][key] ?? 0;
+  }
+  return sum;
+}
 
 /**
  * How much of a resource (`key`) a task that needs `amount` must leave free for the replicas of
@@ -295,9 +328,12 @@ export function getKeptFrom(
   amount: number,
 ): number {
   const serviceId = options.kind === 'instance' ? options.serviceId : null;
-  const own = node.kept?.find((each) => each.serviceId === serviceId);
-  if (amount <= (own?.free[key] ?? 0)) return 0;
-  return sumKept(node, key, amount <= (own?.room[key] ?? 0) ? 'free' : 'room', serviceId);
+  const own = node.kept?.find((kept) => kept.serviceId === serviceId);
+  const isOwnRoomFree = amount <= (own?.free[key] ?? 0);
+  if (isOwnRoomFree) return 0;
+
+  const waitsForOwnRoom = amount <= (own?.room[key] ?? 0);
+  return sumKept(node, key, waitsForOwnRoom ? 'free' : 'room', serviceId);
 }
 
 /** The resources that the task lacks only because the node keeps them for replicas. */
@@ -439,7 +475,9 @@ export function canPlace(
   requirements: Requirements,
   load: NodeLoad = node,
 ): boolean {
-  for (const check of NODE_CHECKS) if (check.fails(node, requirements, load)) return false;
+  for (const check of NODE_CHECKS) {
+    if (check.fails(node, requirements, load)) return false;
+  }
   return true;
 }
 
@@ -468,7 +506,9 @@ export const matches = (node: NodeEntry, needed: Requirements): boolean =>
 
 /** One of the node's jobs, or null if it has none. PERF: O(instances of the node). */
 export function findJob({ assigned }: NodeEntry): TaskEntry | null {
-  for (const task of assigned.values()) if (isJob(task.options)) return task;
+  for (const task of assigned.values()) {
+    if (isJob(task.options)) return task;
+  }
   return null;
 }
 

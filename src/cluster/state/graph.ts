@@ -24,8 +24,8 @@
  * those dependencies have ended. This keeps a cleanup task that comes after it from starting while
  * earlier tasks are still running.
  *
- * Only WorkflowRecords and EarlyEnds are stored. After a restart, the rest is derived from the
- * tasks.
+ * This file keeps the graph up to date, and graph-node.ts has its types and the decisions above.
+ * Only WorkflowRecords and EarlyEnds are stored. A restart derives the rest from the tasks.
  *
  * Rules: docs/reference/workflow-rules.md. Reasons: docs/decisions/workflows.md.
  */
@@ -38,11 +38,9 @@ import type { ClusterTime } from '../../model/time.js';
 import {
   conditionOf,
   dependencyId,
-  type Ending,
   getEnding,
   getSurvivedLevel,
   hasOwnEnding,
-  isMet,
   NO_TALLY,
   needsFailure,
   RETRY_GRACE_MS,
@@ -53,148 +51,35 @@ import {
   workflowSize,
 } from '../../model/workflow.js';
 import { pickFields } from '../codec/fields.js';
+import {
+  AT_ONCE,
+  countEdge,
+  createNode,
+  type EarlyEnd,
+  type Edge,
+  type End,
+  getEndAt,
+  type GraphNode,
+  hasPlaces,
+  isDone,
+  isHeld,
+  isOpenEdge,
+  mayStartMembers,
+  needsKeyCheck,
+  NEVER,
+  type Target,
+  toEarlyEnd,
+  type WorkflowEntry,
+} from './graph-node.js';
 import { Heap, setHeapIndex } from './heap.js';
 import { dueAt } from './queue.js';
 import { earlyEndBytes, elementBytes, elementPayloadBytes } from './sizes.js';
-
-/** A node of the graph. It represents an unfinished task that has links, or an EarlyEnd. */
-export interface GraphNode {
-  readonly id: TaskId;
-  readonly queuedSeq: number;
-  readonly isEarlyEnd: boolean;
-  readonly edges: Edge[];
-  /** The workflow that this task is a member of. */
-  parent: WorkflowEntry | null;
-  /** Set if this task is itself a workflow. */
-  workflow: WorkflowEntry | null;
-  /**
-   * After this task has been retried, the dependencies that had failed up to `retriedSeq` (a
-   * `finishedSeq`) do not end it at once. The user has until `graceUntil` to retry them too.
-   */
-  retriedSeq: number;
-  graceUntil: ClusterTime;
-  /** How many dependencies are unfinished, or have ended early. */
-  open: number;
-  /** The number of edges in each of the states that `getEdgeState` returns. */
-  broken: number;
-  stale: number;
-  skipped: number;
-  fired: number;
-  aborted: number;
-  /** Whether one of the task's conditions requires a dependency to fail. */
-  needsFailure: boolean;
-  /** The task keeps going if its workflow is stopped at this level or a lower level. */
-  survives: number;
-  /** When the last of the task's dependencies finished. */
-  readyAt: ClusterTime;
-  /**
-   * The task has a current attempt, or is in progress between two attempts. The graph never holds
-   * back an active task.
-   */
-  isActive: boolean;
-  waitsForKey: boolean;
-  /**
-   * The next three fields mirror the task's LinkState. `delayedUntil` is Infinity unless the task
-   * is delayed.
-   */
-  lacksKey: boolean;
-  joined: Edge | null;
-  delayedUntil: ClusterTime;
-  /** The node's positions in its parent's heaps `waiting` and `admitted`, or -1. */
-  waitingIndex: number;
-  admittedIndex: number;
-  /** When commands/workflows.ts has work to do for this node, or Infinity if there is no work. */
-  workAt: ClusterTime;
-  heapIndex: number;
-  isUnsettled: boolean;
-}
-
-export interface Edge {
-  readonly node: GraphNode;
-  readonly target: Target;
-  readonly on: Condition;
-}
-
-/** A task on which at least one unfinished task depends. */
-export interface Target {
-  readonly id: TaskId;
-  readonly edges: Set<Edge>;
-  /** How the task has ended, or null while it is unfinished. */
-  end: End | null;
-}
-
-interface End extends Ending {
-  readonly seq: number;
-  readonly at: ClusterTime;
-  readonly isEarly: boolean;
-}
-
-export interface EarlyEnd {
-  readonly id: TaskId;
-  readonly queuedSeq: number;
-  readonly waitsFor: readonly TaskId[];
-}
-
-export interface WorkflowEntry {
-  readonly record: WorkflowRecord;
-  /** `node` and `spec` are null only during a restore. */
-  node: GraphNode | null;
-  spec: WorkflowSpec | null;
-  /** The workflow's unfinished members. `active` counts the members that are active. */
-  readonly members: Set<GraphNode>;
-  active: number;
-  /**
-   * For an array with `maxParallel`, these heaps hold the pending elements that are not delayed.
-   * The oldest elements are `admitted`, one for each free place, and the others are `waiting`. The
-   * newest admitted element is at the top of its heap.
-   */
-  readonly waiting: Heap<GraphNode>;
-  readonly admitted: Heap<GraphNode>;
-  /** Whether the workflow's own dependencies and unique key allow its members to start. */
-  isOpen: boolean;
-  /** The size of one array element, and the size of that element's payload (sizes.ts). */
-  elementBytes: number;
-  elementPayloadBytes: number;
-  /** The queue of the array's elements. */
-  queue: string;
-}
 
 type FindEnded = ((id: TaskId) => Task | null) | null;
 
 /** An early end can share its queuedSeq with the task that replaced it. */
 const olderFirst = (a: GraphNode, b: GraphNode): boolean =>
   a.queuedSeq === b.queuedSeq ? a.id < b.id : a.queuedSeq < b.queuedSeq;
-const NEVER = Number.POSITIVE_INFINITY;
-
-const createNode = (id: TaskId, queuedSeq: number, isEarlyEnd: boolean): GraphNode => ({
-  id,
-  queuedSeq,
-  isEarlyEnd,
-  edges: [],
-  parent: null,
-  workflow: null,
-  retriedSeq: 0,
-  graceUntil: 0,
-  open: 0,
-  broken: 0,
-  stale: 0,
-  skipped: 0,
-  fired: 0,
-  aborted: 0,
-  needsFailure: false,
-  survives: 0,
-  readyAt: 0,
-  isActive: false,
-  waitsForKey: false,
-  lacksKey: false,
-  joined: null,
-  delayedUntil: NEVER,
-  waitingIndex: -1,
-  admittedIndex: -1,
-  workAt: NEVER,
-  heapIndex: -1,
-  isUnsettled: false,
-});
 
 export class TaskGraph {
   readonly nodes = new Map<TaskId, GraphNode>();
@@ -222,7 +107,8 @@ export class TaskGraph {
 
   /** The time at which the graph next has work for a batch, or Infinity if there is no work. */
   get dueAt(): ClusterTime {
-    return this.unsettled.first === undefined ? (this.pendingWork.first?.workAt ?? NEVER) : 0;
+    if (this.unsettled.first !== undefined) return AT_ONCE;
+    return this.pendingWork.first?.workAt ?? NEVER;
   }
 
   /** Whether a dependency or its workflow keeps the task from starting. */
@@ -242,7 +128,7 @@ export class TaskGraph {
    */
   onChanged(task: Task, findEnded: FindEnded = null): void {
     const node = this.nodes.get(task.id) as GraphNode;
-    this.#read(node, task, findEnded);
+    this.#copyFromTask(node, task, findEnded);
 
     const { parent } = node;
     if (parent === null) return;
@@ -331,8 +217,11 @@ export class TaskGraph {
     this.#reserve(entry, 1);
     this.dirty.set(record.id, record);
 
-    if (record.stop !== stop || (retry !== null && record.retry === null))
+    const hasStopChanged = record.stop !== stop;
+    const hasRetryEnded = retry !== null && record.retry === null;
+    if (hasStopChanged || hasRetryEnded) {
       for (const member of entry.members) this.refresh(member);
+    }
     this.refresh(node);
     if (node.parent?.record.retry != null) this.refresh(node.parent.node as GraphNode);
   }
@@ -354,9 +243,9 @@ export class TaskGraph {
     node.graceUntil = task.status.retriedAt + RETRY_GRACE_MS;
     this.nodes.set(id, node);
 
-    for (const each of links.dependsOn)
-      this.#addDependency(node, dependencyId(each), conditionOf(each), findEnded);
-    this.#read(node, task, findEnded);
+    for (const dependency of links.dependsOn)
+      this.#addDependency(node, dependencyId(dependency), conditionOf(dependency), findEnded);
+    this.#copyFromTask(node, task, findEnded);
 
     if (workflow !== undefined) {
       workflow.node = node;
@@ -375,9 +264,10 @@ export class TaskGraph {
 
   /** Called after all tasks were added and their dependencies' ends were set. */
   finishRestore(): void {
-    for (const entry of this.workflows.values())
-      for (const member of hasPlaces(entry) ? entry.members : [])
-        this.#queueForPlace(entry, member);
+    for (const entry of this.workflows.values()) {
+      if (!hasPlaces(entry)) continue;
+      for (const member of entry.members) this.#queueForPlace(entry, member);
+    }
     for (const node of this.nodes.values()) this.refresh(node);
   }
 
@@ -451,7 +341,7 @@ export class TaskGraph {
       return;
     }
 
-    const isOpen = !(node.waitsForKey || node.lacksKey || mustWait(node));
+    const isOpen = mayStartMembers(node);
     if (isOpen === workflow.isOpen) return;
     workflow.isOpen = isOpen;
     for (const member of workflow.members) this.refresh(member);
@@ -467,16 +357,19 @@ export class TaskGraph {
   canContinue({ retry }: WorkflowRecord): boolean {
     if (retry === null) return false;
     const member = retry.waitsFor === null ? undefined : this.nodes.get(retry.waitsFor);
-    const array = member?.workflow?.record;
-    return !(member?.isActive === true || array?.retry != null || array?.stop != null);
+    if (member === undefined) return true;
+
+    const array = member.workflow?.record;
+    const isArrayChanging = array?.retry != null || array?.stop != null;
+    return !member.isActive && !isArrayChanging;
   }
 
   #getWorkAt(node: GraphNode): ClusterTime {
-    if (node.isEarlyEnd) return node.open === 0 ? 0 : NEVER;
-    if (needsKeyCheck(node)) return 0;
+    if (node.isEarlyEnd) return node.open === 0 ? AT_ONCE : NEVER;
+    if (needsKeyCheck(node)) return AT_ONCE;
     if (node.workflow === null) return Math.min(getEndAt(node), node.delayedUntil);
     const { record } = node.workflow;
-    if (record.unexpanded > 0 || this.canContinue(record) || isDone(node)) return 0;
+    if (record.unexpanded > 0 || this.canContinue(record) || isDone(node)) return AT_ONCE;
     return getEndAt(node);
   }
 
@@ -488,7 +381,7 @@ export class TaskGraph {
   }
 
   /** Copies the fields that can change from a task to its node. */
-  #read(node: GraphNode, task: Task, findEnded: FindEnded): void {
+  #copyFromTask(node: GraphNode, task: Task, findEnded: FindEnded): void {
     const { lacksKey = false, joined, isDelayed } = task.own.links as TaskLinks;
     const isActive = task.status.state !== 'pending' || task.status.inProgress;
     if (node.parent !== null) node.parent.active += Number(isActive) - Number(node.isActive);
@@ -506,7 +399,7 @@ export class TaskGraph {
     node.edges.push(edge);
     node.needsFailure ||= needsFailure(on);
     node.survives = Math.max(node.survives, getSurvivedLevel(on));
-    count(edge, 1);
+    countEdge(edge, 1);
   }
 
   #addEdge(node: GraphNode, id: TaskId, on: Condition, findEnded: FindEnded): Edge {
@@ -536,9 +429,9 @@ export class TaskGraph {
   }
 
   #changeEnd(target: Target, end: End | null): void {
-    for (const edge of target.edges) count(edge, -1);
+    for (const edge of target.edges) countEdge(edge, -1);
     target.end = end;
-    for (const edge of target.edges) count(edge, 1);
+    for (const edge of target.edges) countEdge(edge, 1);
     // A node can have two edges to the same task, so update all counters before any refresh.
     for (const edge of target.edges) this.refresh(edge.node);
   }
@@ -566,7 +459,11 @@ export class TaskGraph {
     parent.members.delete(node);
     if (node.isActive) parent.active--;
     if (hasPlaces(parent)) this.#queueForPlace(parent, node);
+    this.#countEndedMember(parent, task);
+  }
 
+  /** Adds a member's outcome to its workflow, and stops the workflow if `failFast` demands that. */
+  #countEndedMember(parent: WorkflowEntry, task: Task): void {
     const { record } = parent;
     const { outcome, cause, hasRun, isAllowed } = getEnding(task);
     record[outcome]++;
@@ -575,18 +472,15 @@ export class TaskGraph {
 
     const failures = record.failed - record.allowed;
     const isFailure = outcome === 'failed' && !isAllowed;
-    const isCause = isFailure
-      ? failures === 1 || record.causedBy === null
-      : outcome === 'cancelled' && failures === 0 && record.causedBy === null;
-    if (isCause) record.causedBy = cause;
+    // The workflow names the cause of its first failure or, without failures, of its first cancel.
+    const lacksCause = record.causedBy === null;
+    const isFirstFailure = isFailure && (failures === 1 || lacksCause);
+    const isFirstCancel = outcome === 'cancelled' && failures === 0 && lacksCause;
+    if (isFirstFailure || isFirstCancel) record.causedBy = cause;
     this.update(parent, { lastFinishedAt: task.status.finishedAt as ClusterTime });
 
-    if (
-      isFailure &&
-      (hasRun || hasOwnEnding(task)) &&
-      parent.spec?.failFast &&
-      record.stop === null
-    ) {
+    const hasFailedByItself = isFailure && (hasRun || hasOwnEnding(task));
+    if (hasFailedByItself && parent.spec?.failFast && record.stop === null) {
       const reason = `task ${cause} has failed, and ${record.id} has failFast`;
       const stop: Stop = { outcome: 'cancelled', cause, reason, level: STOP_LEVELS.failFast };
       this.update(parent, { stop, retry: null });
@@ -601,7 +495,8 @@ export class TaskGraph {
     const { members, waiting, admitted } = entry;
     waiting.delete(node.waitingIndex);
     admitted.delete(node.admittedIndex);
-    if (members.has(node) && !node.isActive && node.delayedUntil === NEVER) waiting.push(node);
+    const wantsPlace = members.has(node) && !node.isActive && node.delayedUntil === NEVER;
+    if (wantsPlace) waiting.push(node);
 
     const free = (entry.spec?.array?.maxParallel as number) - entry.active;
     const move = (from: Heap<GraphNode>, to: Heap<GraphNode>): void => {
@@ -611,113 +506,10 @@ export class TaskGraph {
     };
 
     while (waiting.first !== undefined && admitted.items.length < free) move(waiting, admitted);
+    // An older element takes the place of a newer element that has not started yet.
     while (waiting.first && admitted.first && olderFirst(waiting.first, admitted.first)) {
       move(waiting, admitted);
       move(admitted, waiting);
     }
   }
-}
-
-/** Whether the workflow is an array with `maxParallel`. */
-export const hasPlaces = ({ spec }: WorkflowEntry): boolean => spec?.array?.maxParallel != null;
-
-export const toEarlyEnd = ({ id, queuedSeq }: GraphNode, edges: readonly Edge[]): EarlyEnd => ({
-  id,
-  queuedSeq,
-  waitsFor: edges.map(({ target }) => target.id),
-});
-
-export const isOpenEdge = ({ target: { end } }: Edge): boolean => end === null || end.isEarly;
-
-/**
- * Returns what the end of a dependency means for the dependent task, or null if it has no effect.
- *
- * - broken: The dependent task ends.
- * - stale: The dependent task ends, unless the dependency is retried in time.
- * - skipped: The dependency was skipped, so the dependent task will be skipped too.
- * - fired: The task needs the dependency to fail, and the dependency has failed.
- * - aborted: The task needs the dependency to fail, but the dependency was cancelled.
- */
-export function getEdgeState({ node, target: { end }, on }: Edge) {
-  if (end === null) return null;
-  if (isMet(on, end)) return needsFailure(on) ? 'fired' : null;
-  if (needsFailure(on)) return on === 'failed' && end.outcome === 'cancelled' ? 'aborted' : null;
-  if (end.outcome === 'skipped') return 'skipped';
-  return end.seq > node.retriedSeq ? 'broken' : 'stale';
-}
-
-function count(edge: Edge, sign: 1 | -1): void {
-  const { node } = edge;
-  if (edge === node.joined) return;
-  node.readyAt = Math.max(node.readyAt, edge.target.end?.at ?? 0);
-  if (isOpenEdge(edge)) node.open += sign;
-  const state = getEdgeState(edge);
-  if (state !== null) node[state] += sign;
-}
-
-/** Returns the stop of the node's workflow, or null if there is none or the node survives it. */
-export function getStop({ parent, survives }: GraphNode): Stop | null {
-  const stop = parent?.record.stop ?? null;
-  return stop !== null && stop.level > survives ? stop : null;
-}
-
-/**
- * Whether the node will be skipped once its dependencies have ended. A dependency that `failFast`
- * has cancelled counts as a failure.
- */
-function isSkipped({ skipped, needsFailure, fired, aborted, parent }: GraphNode): boolean {
-  const isAborted = aborted > 0 && parent?.record.stop?.level === STOP_LEVELS.failFast;
-  return skipped > 0 || (needsFailure && fired === 0 && !isAborted);
-}
-
-/**
- * A workflow is retried member by member. A member that has been reopened must wait until the retry
- * has also visited all the members that come after it.
- */
-export const waitsForRetry = ({ parent, queuedSeq }: GraphNode): boolean =>
-  parent?.record.retry != null &&
-  parent.spec?.array === undefined &&
-  queuedSeq > parent.record.retry.afterSeq;
-
-/** Whether the node's workflow keeps it from starting, regardless of its dependencies and key. */
-export const isHeldByWorkflow = (node: GraphNode): boolean =>
-  node.waitingIndex >= 0 ||
-  node.parent?.isOpen === false ||
-  getStop(node) !== null ||
-  waitsForRetry(node);
-
-const mustWait = (node: GraphNode): boolean =>
-  node.open + node.broken + node.stale > 0 || isSkipped(node) || isHeldByWorkflow(node);
-
-export const isHeld = (node: GraphNode): boolean =>
-  !node.isActive && (node.workflow !== null || node.lacksKey || mustWait(node));
-
-/**
- * Whether a member is now ready to claim its unique key, or to take over the outcome of the task
- * that it has joined.
- */
-export const needsKeyCheck = (node: GraphNode): boolean =>
-  node.lacksKey &&
-  node.joined?.target.end !== null &&
-  node.workflow?.record.stop == null &&
-  !mustWait(node);
-
-/** Whether the node is a workflow that can finish. */
-export function isDone(node: GraphNode): boolean {
-  const { record, members } = node.workflow as WorkflowEntry;
-  if (members.size > 0 || record.retry !== null) return false;
-  return record.stop !== null || !(node.waitsForKey || node.lacksKey || mustWait(node));
-}
-
-/**
- * Returns when the node must be ended because of a dependency or because its workflow has stopped.
- * Returns Infinity if there is no reason to end it.
- */
-export function getEndAt(node: GraphNode): ClusterTime {
-  const stop = getStop(node);
-  const level = node.workflow?.record.stop?.level ?? 0;
-  if (level >= STOP_LEVELS.all) return stop !== null && stop.level > level ? 0 : NEVER;
-  if (stop !== null || node.broken > 0) return 0;
-  if (node.stale > 0) return node.graceUntil;
-  return node.open === 0 && isSkipped(node) ? 0 : NEVER;
 }

@@ -1,5 +1,20 @@
+/*
+ * Finds the nodes that fail work which other nodes complete. Suppose that one node's disk is full.
+ * Its tasks fail at once, so it always has free slots, and would attract most of the backlog.
+ *
+ * Each node has a FailureRate for each kind of work that has failed there. The rate is compared
+ * with the node's *peers*, which are the other nodes that run the same work. A node can be:
+ *
+ * - An *outlier*: The node fails more often than chance can explain.
+ * - *Slowed*: The outlier must pause between two starts of that work.
+ * - *Degraded*: The outlier has kept failing while its peers succeeded, which raises an alert.
+ *
+ * This file has the arithmetic and the indexes, and commands/health.ts changes the rates.
+ */
+
 import { isJob } from '../../model/kind.js';
-import { type Attempt, type FailureRate, NO_DEVICES } from '../../model/model.js';
+import { type Attempt, NO_DEVICES } from '../../model/model.js';
+import type { FailureRate } from '../../model/node.js';
 import { queueOf } from '../../model/queue.js';
 import type { ClusterTime } from '../../model/time.js';
 import type { NodeEntry, Requirements } from './entries.js';
@@ -13,11 +28,13 @@ const SAMPLE_SIZE = 4;
 export function describeWork(requirements: Requirements): string {
   const { run } = requirements;
   const { devices } = requirements.options;
+  const runs = run.type === 'exec' ? 'programs' : 'containers';
   const work =
-    run.type === 'handler'
-      ? `handler ${run.name}`
-      : `${run.type === 'exec' ? 'programs' : 'containers'} of queue ${queueOf(requirements)}`;
-  return devices === NO_DEVICES ? work : [work, ...Object.keys(devices).slice(0, 1)].join(' with ');
+    run.type === 'handler' ? `handler ${run.name}` : `${runs} of queue ${queueOf(requirements)}`;
+  if (devices === NO_DEVICES) return work;
+
+  const [deviceKind] = Object.keys(devices);
+  return deviceKind === undefined ? work : `${work} with ${deviceKind}`;
 }
 
 export const findRate = ({ failureRates }: NodeEntry, work: string): FailureRate | undefined =>
@@ -27,11 +44,15 @@ export const findRate = ({ failureRates }: NodeEntry, work: string): FailureRate
  * Whether a verdict on this rate applies to the task. The mixed rate covers a kind of work only if
  * that work has not succeeded on the node since it last failed there.
  */
-export const isOfWork = (node: NodeEntry, { work }: FailureRate, task: Requirements): boolean =>
-  isJob(task.options) &&
-  (work === MIXED_WORK
-    ? findRate(node, describeWork(task))?.likelihood === 1
-    : work === describeWork(task));
+export function isOfWork(node: NodeEntry, { work }: FailureRate, task: Requirements): boolean {
+  if (!isJob(task.options)) return false;
+  if (work !== MIXED_WORK) return work === describeWork(task);
+
+  const own = findRate(node, describeWork(task));
+  return own !== undefined && hasNoSuccessSinceFailure(own);
+}
+
+const hasNoSuccessSinceFailure = ({ likelihood }: FailureRate): boolean => likelihood === 1;
 
 /** The rate that makes the node an outlier for such tasks, or undefined if it is not an outlier. */
 export function findOutlier(node: NodeEntry, task: Requirements): FailureRate | undefined {
@@ -66,7 +87,10 @@ export const EXCESS = { becomes: 1, stays: 0.6, degraded: 1.4 };
 /** An outlier is forgotten once its work has not been seen for this long. */
 const EXPIRY_MS = 3_600_000;
 
-/** From 0 to 1. An attempt counts as good while it runs, because failures tend to end sooner. */
+/**
+ * The share of attempts that have failed, from 0 to 1. A running attempt counts as good, because
+ * failures tend to end sooner than successes.
+ */
 export const failedShare = (rate: FailureRate | undefined): number =>
   rate === undefined ? 0 : Math.min(1, rate.failures / rate.starts);
 
@@ -115,14 +139,18 @@ export const isProven = (rate: FailureRate): boolean => rate.peerSucceededAt > r
 /** The time between two starts on a slowed node. */
 export function getPauseMs(rate: FailureRate): number {
   const share = failedShare(rate);
-  const cube = share * share * share;
   const faultMs = rate.lastFailedAt - rate.slowedAt;
 
-  // The pauses of a degraded node never end this way. A failure there costs no attempt, so without
-  // a pause it would be repeated forever.
-  const isOver = faultMs > MAX_UNPROVEN_MS && !rate.isDegraded;
-  if (!isProven(rate)) return isOver ? 0 : MAX_UNPROVEN_PAUSE_MS * cube * cube;
+  if (!isProven(rate)) {
+    // The work itself may be broken, so the pauses end after a while. A degraded node is excepted,
+    // because a failure there costs no attempt, and would be repeated forever without a pause.
+    if (faultMs > MAX_UNPROVEN_MS && !rate.isDegraded) return 0;
+    // The sixth power keeps the pause short unless nearly all attempts fail.
+    const cube = share * share * share;
+    return MAX_UNPROVEN_PAUSE_MS * cube * cube;
+  }
 
+  // How many times as likely an attempt is to succeed on a peer as on this node.
   const ratio = (1 - rate.peerShare) / Math.max(0.001, 1 - share);
   const pauseMs = Math.min(
     rate.peerIntervalMs * Math.max(1, (ratio * ratio) / 2),
@@ -168,11 +196,14 @@ export class NodeHealth {
 
   /** Some of the nodes that fail this work. Different values of `turn` reach all of them. */
   sample(work: string, turn: number): readonly NodeRate[] {
-    const all = this.#byWork.get(work) ?? [];
-    if (all.length <= SAMPLE_SIZE) return all;
+    const rates = this.#byWork.get(work) ?? [];
+    if (rates.length <= SAMPLE_SIZE) return rates;
     // The turn is scrambled, because the epochs of one node are often evenly spaced.
     const first = Math.imul(turn, 0x9e3779b1) >>> 8;
-    return Array.from({ length: SAMPLE_SIZE }, (_, i) => all[(first + i) % all.length] as NodeRate);
+    return Array.from(
+      { length: SAMPLE_SIZE },
+      (_, i) => rates[(first + i) % rates.length] as NodeRate,
+    );
   }
 
   /** Updates the indexes from the node's failure rates and drain deadline. */
@@ -197,13 +228,14 @@ export class NodeHealth {
   #setCompared(node: NodeEntry, rate: FailureRate, isCompared: boolean): void {
     if (this.#compared.has(rate) === isCompared) return;
 
-    const all = (this.#byWork.get(rate.work) ?? []).filter((each) => each.rate !== rate);
+    const rates = (this.#byWork.get(rate.work) ?? []).filter((other) => other.rate !== rate);
     if (isCompared) {
       this.#compared.add(rate);
-      all.splice(all.findLastIndex((each) => each.node.id < node.id) + 1, 0, { node, rate });
+      const position = rates.findLastIndex((other) => other.node.id < node.id) + 1;
+      rates.splice(position, 0, { node, rate });
     } else this.#compared.delete(rate);
 
-    if (all.length > 0) this.#byWork.set(rate.work, all);
+    if (rates.length > 0) this.#byWork.set(rate.work, rates);
     else this.#byWork.delete(rate.work);
   }
 }

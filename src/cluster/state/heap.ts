@@ -1,4 +1,4 @@
-/** A binary heap: no item goes before `first`. */
+/** A binary heap. `before(a, b)` says whether `a` must leave the heap before `b`. */
 export class Heap<Item> {
   readonly before: (a: Item, b: Item) => boolean;
   readonly #moved: ((item: Item, index: number) => void) | null;
@@ -30,7 +30,7 @@ export class Heap<Item> {
     const last = items.pop();
     if (removed === undefined || last === undefined) return undefined;
     this.#moved?.(removed, -1);
-    if (last !== removed && this.#siftUp(last, index) === index) this.#siftDown(last, index);
+    if (last !== removed) this.#sift(last, index);
     return removed;
   }
 
@@ -42,8 +42,7 @@ export class Heap<Item> {
   /** Adds an item whose index is -1, or restores the order after the item at `index` changed. */
   upsert(item: Item, index: number): void {
     if (index < 0) this.push(item);
-    else if (this.items.length > 1 && this.#siftUp(item, index) === index)
-      this.#siftDown(item, index);
+    else if (this.items.length > 1) this.#sift(item, index);
   }
 
   /** Removes the item at `index`, unless that is -1. */
@@ -57,20 +56,26 @@ export class Heap<Item> {
    */
   *sorted(before = this.before): Generator<Item, void, undefined> {
     const { items } = this;
-    let next: Heap<number> | undefined;
-    for (
-      let index = items.length > 0 ? 0 : undefined;
-      index !== undefined;
-      index = next?.remove()
-    ) {
+    // The indexes of the items whose parents have been yielded. One of these items is next.
+    let candidates: Heap<number> | undefined;
+    let index = items.length > 0 ? 0 : undefined;
+    while (index !== undefined) {
       yield items[index] as Item;
       for (let child = 2 * index + 1; child <= 2 * index + 2 && child < items.length; child++) {
-        next ??= new Heap((a, b) => before(items[a] as Item, items[b] as Item));
-        next.push(child);
+        candidates ??= new Heap((a, b) => before(items[a] as Item, items[b] as Item));
+        candidates.push(child);
       }
+      index = candidates?.remove();
     }
   }
 
+  /** Moves an item up or down from this index, to where the item belongs. */
+  #sift(item: Item, from: number): void {
+    const index = this.#siftUp(item, from);
+    if (index === from) this.#siftDown(item, from);
+  }
+
+  /** Returns the item's new index. */
   #siftUp(item: Item, from: number): number {
     const { items, before } = this;
     let index = from;

@@ -1,3 +1,9 @@
+/*
+ * A service's *places* reserve room on nodes for its replicas (model/places.ts). The *kept room* is
+ * the part of those places that no instance is using, for example while a crashed instance is being
+ * replaced. Other tasks must leave that room free (fit.ts).
+ */
+
 import type { NodeId } from '../../model/ids.js';
 import { type Amounts, addAmounts, hasAmounts, subtractAmounts } from '../../model/places.js';
 import type { KeptRoom, NodeEntry } from './entries.js';
@@ -7,12 +13,11 @@ import type { ClusterState } from './state.js';
 /** What the instances of each service use on the node. PERF: O(tasks of the node). */
 export function sumInstances(node: Pick<NodeEntry, 'assigned'>): Map<string, Amounts> {
   const sums = new Map<string, Amounts>();
-  for (const { options, schedulingClass } of node.assigned.values())
-    if (options.kind === 'instance')
-      sums.set(
-        options.serviceId,
-        addAmounts(sums.get(options.serviceId), toAmounts(schedulingClass)),
-      );
+  for (const { options, schedulingClass } of node.assigned.values()) {
+    if (options.kind !== 'instance') continue;
+    const { serviceId } = options;
+    sums.set(serviceId, addAmounts(sums.get(serviceId), toAmounts(schedulingClass)));
+  }
   return sums;
 }
 
@@ -25,11 +30,11 @@ export function findKeptRoom(
   const used = sumInstances(node);
   const kept: KeptRoom[] = [];
 
-  for (const [serviceId, each] of places) {
-    const room = subtractAmounts(each.room, used.get(serviceId));
+  for (const [serviceId, place] of places) {
+    const room = subtractAmounts(place.room, used.get(serviceId));
     // Even a replica that needs no room keeps away a task that must run alone.
     if (hasAmounts(room) || !used.has(serviceId))
-      kept.push({ serviceId, room, free: subtractAmounts(room, each.awaited) });
+      kept.push({ serviceId, room, free: subtractAmounts(room, place.awaited) });
   }
   return kept.length === 0 ? null : kept.sort((a, b) => (a.serviceId < b.serviceId ? -1 : 1));
 }
@@ -38,7 +43,10 @@ export function findKeptRoom(
 export function updateKeptRoom(state: ClusterState, nodeId: NodeId): void {
   const { nodes, services, queues } = state;
   const node = nodes.get(nodeId);
-  if (node === undefined || (services.placesOn(nodeId).size === 0 && node.kept === null)) return;
+  if (node === undefined) return;
+  const staysEmpty = node.kept === null && services.placesOn(nodeId).size === 0;
+  if (staysEmpty) return;
+
   node.kept = findKeptRoom(state, node);
   queues.observer?.nodeChanged(node);
   queues.observer?.exclusionsChanged();

@@ -1,3 +1,8 @@
+/*
+ * A large input or result is a *payload*. Its data is stored in a record of its own, and its task
+ * holds only a reference, so that the data need not stay in memory.
+ */
+
 import { invariant } from '../../model/invariant.js';
 import type { AttemptResult, FullSpec, Task } from '../../model/model.js';
 import type { EncodedPayload, Payload } from '../../model/payload.js';
@@ -27,7 +32,7 @@ export class PayloadStore {
   /** `writeSeq` is Infinity until the record is taken. */
   readonly #unflushed = new Map<string, { readonly record: Uint8Array; writeSeq: number }>();
 
-  /** The key must be new. */
+  /** Like `put`, for a key that has never been used. */
   add(key: string, record: Uint8Array): void {
     this.#unwritten.add(key);
     this.put(key, record);
@@ -66,7 +71,9 @@ export class PayloadStore {
 
   /** Called when the writes up to `writeSeq` can be read on disk. */
   markDurable(writeSeq: number): void {
-    for (const [key, entry] of this.#unflushed) if (entry.writeSeq <= writeSeq) this.#release(key);
+    for (const [key, entry] of this.#unflushed) {
+      if (entry.writeSeq <= writeSeq) this.#release(key);
+    }
   }
 
   #release(key: string): void {
@@ -84,7 +91,8 @@ export const deletePayload = ({ payloads }: PayloadState, id: number): void =>
  */
 function store(state: PayloadState, payload: Payload): Payload {
   if (payload.data === undefined) return payload;
-  state.payloads.add(payloadKey(++state.payloadSeq), toBytes(payload.data));
+  state.payloadSeq++;
+  state.payloads.add(payloadKey(state.payloadSeq), toBytes(payload.data));
   return toReference(payload, state.payloadSeq);
 }
 

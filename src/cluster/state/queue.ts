@@ -1,3 +1,21 @@
+/*
+ * Where pending tasks wait, arranged so that a backlog of a million needs no scan.
+ *
+ * Tasks with the same requirements share a *scheduling class*, so whether a node fits is checked
+ * once for all of them. `enqueue` puts a task into one of these places, and notes it in
+ * `task.queued`:
+ *
+ * - delayed: The task is not due yet. All such tasks are in one heap.
+ * - quarantined: The task may have killed its worker, and must run alone. These tasks have a heap
+ *   too.
+ * - grouped: The task has a group, and waits in the *lane* of its group and class
+ *   (queues/groups.ts).
+ * - listed: The usual case. Each class has a PriorityQueue for each priority, and the task is
+ *   appended to the linked list of that PriorityQueue.
+ * - requeued: The task does not belong at the end of that list, for example because it is an old
+ *   task that is being retried. It waits in a heap beside the list.
+ */
+
 import { awaitsRetry } from '../../model/attempts.js';
 import { findGrants, type RunKind, toRunKind } from '../../model/features.js';
 import { PLACEMENT_OPTIONS, type PlacementOptions, placeOf, type Task } from '../../model/model.js';
@@ -46,15 +64,11 @@ export function delayReason(task: Task) {
 }
 
 /** Since when a pending task has been waiting for a node. */
-export const waitsSinceMs = (task: Task): ClusterTime =>
-  Math.max(
-    dueAt(task),
-    task.submitted.at,
-    task.status.retriedAt,
-    task.status.attempts.length === 0
-      ? 0
-      : (task.status.attempts[task.status.attempts.length - 1]?.finishedAt ?? 0),
-  );
+export function waitsSinceMs(task: Task): ClusterTime {
+  const { attempts, retriedAt } = task.status;
+  const lastAttempt = attempts.length === 0 ? undefined : attempts[attempts.length - 1];
+  return Math.max(dueAt(task), task.submitted.at, retriedAt, lastAttempt?.finishedAt ?? 0);
+}
 
 /** Like `waitsSinceMs`, but excludes the time that the task waited for other tasks. */
 export const dueSinceMs = ({ releasedAt }: Queues, task: Task): ClusterTime =>
@@ -101,12 +115,18 @@ export const createQueues = (): Queues => ({
 export const anyPlaceable = ({ active, quarantined }: Queues): boolean =>
   active.size > 0 || quarantined.first !== undefined;
 
+/** The run's part of `requirementsKey`. The symbols only serve to keep different runs apart. */
 function formatKind(run: RunKind): string {
   if (run.type === 'handler') return `@${run.name}`;
-  const mark = ('hasFilePermissions' in run ? '+' : '') + ('hasVolumeReferences' in run ? '$' : '');
-  if (run.type === 'exec') return mark + (run.stopScope ?? '');
+  if (run.type === 'workflow') return '';
+
+  let marks = '';
+  if ('hasFilePermissions' in run) marks += '+';
+  if ('hasVolumeReferences' in run) marks += '$';
+  if (run.type === 'exec') return marks + (run.stopScope ?? '');
+
   const grants = findGrants(run);
-  return run.type === 'workflow' ? '' : `#${mark}${grants === null ? '' : JSON.stringify(grants)}`;
+  return grants === null ? `#${marks}` : `#${marks}${JSON.stringify(grants)}`;
 }
 
 const sameKind = (a: RunKind, b: RunKind): boolean =>
@@ -117,13 +137,16 @@ const sameKind = (a: RunKind, b: RunKind): boolean =>
  * Two keys are equal if and only if their requirements are equal. This relies on specFromRequest
  * for the order of properties.
  */
-export const requirementsKey = (requirements: Requirements): string =>
-  schedulingQueueOf(requirements) +
-  JSON.stringify(nonDefaultFields(PLACEMENT_OPTIONS, requirements.options)) +
-  formatKind(requirements.run) +
-  (requirements.options.serviceId === null ? '' : ` of ${requirements.options.serviceId}`) +
-  (requirements.options.application === '' ? '' : ` in ${requirements.options.application}`) +
-  (requirements.options.pinnedNodeId === null ? '' : ` ${requirements.options.pinnedNodeId}`);
+export function requirementsKey(requirements: Requirements): string {
+  const { run, options } = requirements;
+  const placement = JSON.stringify(nonDefaultFields(PLACEMENT_OPTIONS, options));
+
+  let key = schedulingQueueOf(requirements) + placement + formatKind(run);
+  if (options.serviceId !== null) key += ` of ${options.serviceId}`;
+  if (options.application !== '') key += ` in ${options.application}`;
+  if (options.pinnedNodeId !== null) key += ` ${options.pinnedNodeId}`;
+  return key;
+}
 
 /** PERF: cheaper than comparing keys. */
 export const sameRequirements = (a: Requirements, b: Requirements): boolean =>
@@ -144,49 +167,52 @@ export function joinClass(queues: Queues, requirements: Requirements): Schedulin
     return latest;
   }
 
-  const { kind, pinnedNodeId, serviceId, application } = requirements.options;
-  const { run } = requirements;
   const key = requirementsKey(requirements);
-  let schedulingClass = queues.classes.get(key);
-  if (schedulingClass === undefined) {
-    const queueEntry = getOrCreateQueue(queues, schedulingQueueOf(requirements), kind);
-    schedulingClass = {
-      key,
-      queue: queueOf(requirements),
-      queueEntry,
-      openLanes: new Heap<Lane>(ranksFirst, setHeapIndex),
-      heldByGroup: 0,
-      // Defaults stay the shared objects, which placement compares by identity.
-      options: {
-        queue: queueOf(requirements),
-        kind,
-        pinnedNodeId,
-        serviceId,
-        application,
-        ...PLACEMENT_OPTIONS,
-        ...nonDefaultFields(PLACEMENT_OPTIONS, requirements.options),
-      },
-      run: toRunKind(run),
-      tasks: 0,
-      placeable: 0,
-      priorityQueues: [],
-      listedPosition: null,
-    };
-
-    queues.classes.set(key, schedulingClass);
-    if (schedulingClass.options.volumes.length > 0) queues.volumeClasses.add(schedulingClass);
-    queues.bytes += classBytes(schedulingClass);
-    if (queueEntry.classes.size === 0) queueEntry.turn = newcomerTurn(queues);
-    queueEntry.classes.add(schedulingClass);
-  }
-
+  const schedulingClass = queues.classes.get(key) ?? addClass(queues, key, requirements);
   schedulingClass.tasks++;
   queues.latest = schedulingClass;
   return schedulingClass;
 }
 
+function addClass(queues: Queues, key: string, requirements: Requirements): SchedulingClass {
+  const { kind, pinnedNodeId, serviceId, application } = requirements.options;
+  const { run } = requirements;
+  const queueEntry = getOrCreateQueue(queues, schedulingQueueOf(requirements), kind);
+  const schedulingClass: SchedulingClass = {
+    key,
+    queue: queueOf(requirements),
+    queueEntry,
+    openLanes: new Heap<Lane>(ranksFirst, setHeapIndex),
+    heldByGroup: 0,
+    // Defaults stay the shared objects, which placement compares by identity.
+    options: {
+      queue: queueOf(requirements),
+      kind,
+      pinnedNodeId,
+      serviceId,
+      application,
+      ...PLACEMENT_OPTIONS,
+      ...nonDefaultFields(PLACEMENT_OPTIONS, requirements.options),
+    },
+    run: toRunKind(run),
+    tasks: 0,
+    placeable: 0,
+    priorityQueues: [],
+    listedPosition: null,
+  };
+
+  queues.classes.set(key, schedulingClass);
+  if (schedulingClass.options.volumes.length > 0) queues.volumeClasses.add(schedulingClass);
+  queues.bytes += classBytes(schedulingClass);
+  if (queueEntry.classes.size === 0) queueEntry.turn = newcomerTurn(queues);
+  queueEntry.classes.add(schedulingClass);
+  return schedulingClass;
+}
+
 export function leaveClass(queues: Queues, schedulingClass: SchedulingClass): void {
-  if (--schedulingClass.tasks > 0) return;
+  schedulingClass.tasks--;
+  if (schedulingClass.tasks > 0) return;
+
   const { key, queueEntry } = schedulingClass;
   queues.classes.delete(key);
   queues.volumeClasses.delete(schedulingClass);
@@ -220,7 +246,8 @@ export function enqueue(queues: Queues, task: TaskEntry, nowMs: ClusterTime): bo
     return true;
   }
 
-  if (schedulingClass.placeable++ === 0) queues.active.add(schedulingClass);
+  if (schedulingClass.placeable === 0) queues.active.add(schedulingClass);
+  schedulingClass.placeable++;
   const { round, ungrouped } = schedulingClass.queueEntry;
   countDue(round, lane?.group ?? ungrouped, 1);
   queues.observer?.classChanged(schedulingClass);
@@ -232,11 +259,17 @@ export function enqueue(queues: Queues, task: TaskEntry, nowMs: ClusterTime): bo
     return true;
   }
 
-  const queue = getOrCreatePriorityQueue(schedulingClass, task.options.priority);
+  addToPriorityQueue(getOrCreatePriorityQueue(schedulingClass, task.options.priority), task);
+  return true;
+}
+
+function addToPriorityQueue(queue: PriorityQueue, task: TaskEntry): void {
   const { last } = queue;
   // PERF: a restart loads a postponed task early, although its place is far back. If that task
   // joined the list, all tasks loaded after it would be out of order, and would go to the heap.
-  if (placeOf(task) !== task.queuedSeq || (last !== null && olderFirst(task, last))) {
+  const hasMoved = placeOf(task) !== task.queuedSeq;
+  const isOutOfOrder = hasMoved || (last !== null && olderFirst(task, last));
+  if (isOutOfOrder) {
     task.queued = 'requeued';
     queue.requeued.push(task);
   } else {
@@ -246,7 +279,6 @@ export function enqueue(queues: Queues, task: TaskEntry, nowMs: ClusterTime): bo
     else last.next = task;
     queue.last = task;
   }
-  return true;
 }
 
 /** Removes a pending task from its queue. Call it before changing the task's times or priority. */
@@ -269,7 +301,8 @@ export function dequeue(queues: Queues, task: TaskEntry): void {
     return;
   }
 
-  if (--schedulingClass.placeable === 0) queues.active.delete(schedulingClass);
+  schedulingClass.placeable--;
+  if (schedulingClass.placeable === 0) queues.active.delete(schedulingClass);
   const { round, ungrouped } = schedulingClass.queueEntry;
   countDue(round, lane?.group ?? ungrouped, -1);
   queues.observer?.classChanged(schedulingClass);
@@ -295,33 +328,27 @@ export const MAX_RELEASED_PER_BATCH = 10_000;
 
 /** Enqueues tasks whose delay or quarantine has ended. Returns whether there were any. */
 export function releaseDue(queues: Queues, nowMs: ClusterTime): boolean {
-  let any = false;
+  const { delayed, quarantined } = queues;
   const isDue = (task: TaskEntry | undefined): task is TaskEntry =>
     task !== undefined && dueAt(task) <= nowMs;
 
-  let remaining = MAX_RELEASED_PER_BATCH;
-  for (
-    let task = queues.delayed.first;
-    remaining > 0 && isDue(task);
-    task = queues.delayed.first, remaining--
-  ) {
-    dequeue(queues, task);
-    enqueue(queues, task, nowMs);
-    any = true;
+  let released = 0;
+  while (released < MAX_RELEASED_PER_BATCH && isDue(delayed.first)) {
+    enqueueAgain(queues, delayed.first, nowMs);
+    released++;
   }
-  queues.hasDueBacklog = isDue(queues.delayed.first);
+  queues.hasDueBacklog = isDue(delayed.first);
 
-  for (
-    let task = queues.quarantined.first;
-    task !== undefined && task.status.quarantinedUntil <= nowMs;
-    task = queues.quarantined.first
-  ) {
-    dequeue(queues, task);
-    enqueue(queues, task, nowMs);
-    any = true;
+  while (quarantined.first !== undefined && quarantined.first.status.quarantinedUntil <= nowMs) {
+    enqueueAgain(queues, quarantined.first, nowMs);
+    released++;
   }
+  return released > 0;
+}
 
-  return any;
+function enqueueAgain(queues: Queues, task: TaskEntry, nowMs: ClusterTime): void {
+  dequeue(queues, task);
+  enqueue(queues, task, nowMs);
 }
 
 function unlink(queue: PriorityQueue, queued: TaskEntry): void {
@@ -354,6 +381,7 @@ function getOrCreatePriorityQueue(
   const queue = priorityQueues[index];
   if (queue !== undefined && queue.priority === priority) return queue;
 
+  // `dequeue` keeps the last priority queue of a class when it becomes empty, so it can be reused.
   const sole = priorityQueues[0];
   if (sole !== undefined && isEmpty(sole)) {
     sole.priority = priority;

@@ -1,3 +1,8 @@
+/*
+ * The services and their instances in memory (model/service.ts). The *places* of the services,
+ * which reserve room for their replicas (model/places.ts), are also indexed by node.
+ */
+
 import type { NodeId, TaskId } from '../../model/ids.js';
 import type { TaskSpec } from '../../model/model.js';
 import { DEVICE_PREFIX, type ReplicaPlaces } from '../../model/places.js';
@@ -53,18 +58,26 @@ export class Services {
 
   /** Another service whose place on the node has a static port of this instance, or null. */
   findPortHolder(nodeId: NodeId, { options }: TaskSpec): [holder: Service, kind: string] | null {
-    for (const kind in options.devices)
-      for (const [id, { room }] of parsePortKind(kind) === null ? [] : this.placesOn(nodeId))
-        if (id !== options.serviceId && DEVICE_PREFIX + kind in room)
-          return [this.byId.get(id) as Service, kind];
+    for (const kind in options.devices) {
+      const isPort = parsePortKind(kind) !== null;
+      if (!isPort) continue;
+
+      for (const [id, { room }] of this.placesOn(nodeId)) {
+        const holdsPort = `${DEVICE_PREFIX}${kind}` in room;
+        if (holdsPort && id !== options.serviceId) return [this.byId.get(id) as Service, kind];
+      }
+    }
     return null;
   }
 
   /** The static ports of all versions of all services, sorted. */
   listStaticPorts(): readonly number[] {
-    const list = ({ versions }: Service): number[] =>
-      versions.flatMap(({ template }) => template.ports.flatMap((port) => port.static ?? []));
-    this.#staticPorts ??= [...new Set([...this.byId.values()].flatMap(list))].sort((a, b) => a - b);
+    if (this.#staticPorts !== null) return this.#staticPorts;
+
+    const versions = [...this.byId.values()].flatMap((service) => service.versions);
+    const ports = versions.flatMap(({ template }) => template.ports);
+    const numbers = new Set(ports.flatMap((port) => port.static ?? []));
+    this.#staticPorts = [...numbers].sort((a, b) => a - b);
     return this.#staticPorts;
   }
 
@@ -75,9 +88,10 @@ export class Services {
       this.#placesByNode.get(nodeId)?.delete(id);
       if (this.placesOn(nodeId).size === 0) this.#placesByNode.delete(nodeId);
     }
-    for (const each of places ?? []) {
-      const others = this.#placesByNode.get(each.nodeId) ?? new Map<string, ReplicaPlaces>();
-      this.#placesByNode.set(each.nodeId, others.set(id, each));
+    for (const place of places ?? []) {
+      const byService = this.#placesByNode.get(place.nodeId) ?? new Map<string, ReplicaPlaces>();
+      byService.set(id, place);
+      this.#placesByNode.set(place.nodeId, byService);
     }
   }
 
@@ -107,8 +121,9 @@ export class Services {
     this.#sizes.delete(id);
     const { application = '' } = this.byId.get(id) ?? {};
     this.byId.delete(id);
-    if (![...this.byId.values()].some((each) => each.application === application))
-      this.applicationNodes.delete(application);
+
+    const hasSiblings = [...this.byId.values()].some((other) => other.application === application);
+    if (!hasSiblings) this.applicationNodes.delete(application);
     this.dirty.set(id, null);
     this.#changeCount++;
   }
@@ -116,7 +131,8 @@ export class Services {
   putInstance(instance: Instance): void {
     const { id, serviceId } = instance;
     const siblings = this.#byService.get(serviceId) ?? new Map<TaskId, Instance>();
-    this.#byService.set(serviceId, siblings.set(id, instance));
+    siblings.set(id, instance);
+    this.#byService.set(serviceId, siblings);
     this.instances.set(id, instance);
     this.dirtyInstances.set(id, instance);
     this.#changeCount++;

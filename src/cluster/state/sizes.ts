@@ -1,9 +1,14 @@
+/*
+ * What each entity counts towards the limit of the state: its encoded texts, plus fixed amounts for
+ * the objects that hold them. A size depends on values alone, so it is the same on all replicas and
+ * after a restart. Outcomes depend on it: a change needs a new cluster version.
+ */
+
 import type { TaskId } from '../../model/ids.js';
 import {
   type AttemptLog,
+  type AttemptResult,
   NEW_STATUS,
-  type Node,
-  type NodeSpec,
   OWN_OPTIONS,
   type OwnOptions,
   PLACEMENT_OPTIONS,
@@ -17,6 +22,7 @@ import {
   type TaskSpec,
   type TaskStatus,
 } from '../../model/model.js';
+import type { Node, NodeSpec } from '../../model/node.js';
 import type { Halt, QueueSettings, RateBucket } from '../../model/queue.js';
 import { queueOf } from '../../model/queue.js';
 import type { ScheduleSpec } from '../../model/schedule.js';
@@ -25,12 +31,6 @@ import { arraySize, fromTemplate, getHandlerInputs } from '../../model/workflow.
 import { hasDefaults, packFields } from '../codec/fields.js';
 import { payloadBytes, recordBytes } from '../codec/payload.js';
 import type { SchedulingClass } from './entries.js';
-
-/*
- * What each entity counts towards the limit of the state: its encoded texts, plus fixed amounts for
- * the objects that hold them. A size depends on values alone, so it is the same on all replicas and
- * after a restart. Outcomes depend on it: a change needs a new cluster version.
- */
 
 /**
  * The size of a task without its texts. A task in a backlog takes only about 200 bytes. This is the
@@ -83,15 +83,17 @@ function valueBytes(value: unknown): number {
   if (typeof value === 'string') return textBytes(value);
   if (typeof value !== 'object' || value === null) return 0;
   let bytes = 0;
-  if (Array.isArray(value)) for (const item of value) bytes += ELEMENT_BYTES + valueBytes(item);
-  else
+  if (Array.isArray(value)) {
+    for (const item of value) bytes += ELEMENT_BYTES + valueBytes(item);
+  } else {
     for (const key in value)
       bytes +=
         PROPERTY_BYTES + textBytes(key) + valueBytes((value as Record<string, unknown>)[key]);
+  }
   return bytes;
 }
 
-/** The name of a handler is part of the scheduling class. */
+/** A handler counts nothing here, because its name is stored once in the scheduling class. */
 function runBytes(run: StoredRun): number {
   if (run.type === 'handler' || run.type === 'workflow') return 0;
   const fields =
@@ -119,7 +121,9 @@ const MIN_DROPPABLE_BYTES = 128;
 /** One command can read back thousands of packs, so this bounds the memory that it needs. */
 const MAX_DROPPABLE_BYTES = 8 << 10;
 
-/** The size of the task's texts if they may leave memory (texts.ts), or else 0. */
+/**
+ * The size of the task's input, labels and headers if they may leave memory (texts.ts), or else 0.
+ */
 export function droppableBytes({ input, options, own }: TaskSpec): number {
   if (options.kind !== 'job') return 0;
   let bytes = typeof input === 'object' ? 0 : textSize(input);
@@ -132,10 +136,10 @@ export function expandedTextBytes(spec: TaskSpec): number {
   const { array, template, members = [] } = spec.own.links?.workflow ?? {};
   if (array !== undefined && template !== undefined)
     return arraySize(array) * droppableBytes(fromTemplate(template));
-  return members.reduce(
-    (bytes, member) => bytes + expandedTextBytes(fromTemplate(member)),
-    droppableBytes(spec),
-  );
+
+  let bytes = droppableBytes(spec);
+  for (const member of members) bytes += expandedTextBytes(fromTemplate(member));
+  return bytes;
 }
 
 /** The size of a new task, without its payload and what it shares with other tasks. */
@@ -187,8 +191,8 @@ function linksBytes({ dependsOn, parent, workflow }: TaskLinks): number {
   if (workflow === undefined) return bytes;
 
   const { uses, names, inputs, matrix, parameters, template, members = [] } = workflow;
-  for (const each of template === undefined ? members : [template])
-    bytes += templateBytes(fromTemplate(each));
+  const templates = template === undefined ? members : [template];
+  for (const member of templates) bytes += templateBytes(fromTemplate(member));
   return (
     bytes +
     WORKFLOW_BYTES +
@@ -222,8 +226,9 @@ export function expandedBytes(spec: TaskSpec): number {
   if (array !== undefined && template !== undefined)
     bytes +=
       arraySize(array) * (elementBytes(spec) + optionsText(fromTemplate(template).options).length);
-  for (const member of members)
+  for (const member of members) {
     if (member.links?.workflow !== undefined) bytes += expandedBytes(fromTemplate(member));
+  }
   return bytes;
 }
 
@@ -238,10 +243,10 @@ export function elementPayloadBytes({ own: { links } }: TaskSpec): number {
 /** The size of the payloads of all tasks that a spec creates. */
 export function expandedPayloadBytes(spec: TaskSpec): number {
   const { array, members = [] } = spec.own.links?.workflow ?? {};
-  return members.reduce(
-    (bytes, member) => bytes + expandedPayloadBytes(fromTemplate(member)),
-    payloadBytes(spec) + (array === undefined ? 0 : arraySize(array) * elementPayloadBytes(spec)),
-  );
+  let bytes = payloadBytes(spec);
+  if (array !== undefined) bytes += arraySize(array) * elementPayloadBytes(spec);
+  for (const member of members) bytes += expandedPayloadBytes(fromTemplate(member));
+  return bytes;
 }
 
 export const groupBytes = (name: string): number => GROUP_BYTES + textBytes(name);
@@ -249,11 +254,11 @@ export const groupBytes = (name: string): number => GROUP_BYTES + textBytes(name
 /** What the counters of a quota add to a group. */
 export const bucketBytes = (bucket: RateBucket | null): number => 8 * (bucket?.starts?.length ?? 0);
 
-export const haltBytes = ({ taskId, group, needs }: Halt): number =>
-  needs.reduce(
-    (bytes, id) => bytes + NEED_BYTES + textBytes(id),
-    groupBytes(group) + textBytes(taskId),
-  );
+export function haltBytes({ taskId, group, needs }: Halt): number {
+  let bytes = groupBytes(group) + textBytes(taskId);
+  for (const id of needs) bytes += NEED_BYTES + textBytes(id);
+  return bytes;
+}
 
 export const groupLimitsBytes = ({ groupLimits }: QueueSettings): number =>
   Object.keys(groupLimits).reduce((bytes, name) => bytes + groupBytes(name), 0);
@@ -277,17 +282,26 @@ export function statusBytes(status: TaskStatus): number {
   if (status.creator !== null) bytes += valueBytes(status.creator);
   if (revocation !== null) bytes += PROPERTY_BYTES + valueBytes(revocation.reason);
 
-  if (status.closing !== null && result !== null)
-    bytes +=
-      errorsBytes(result.errors) +
-      valueBytes(result.outputTimes) +
-      REFERENCE_BYTES +
-      valueBytes([
-        result.output,
-        result.error,
-        typeof result.payload === 'string' && result.payload,
-      ]);
-  return stuckAt > 0 ? bytes + valueBytes(result) : bytes;
+  if (status.closing !== null && result !== null) bytes += closingResultBytes(result);
+  if (stuckAt > 0) bytes += valueBytes(result);
+  return bytes;
+}
+
+/** The size of the result that a task holds while it waits for its children to stop. */
+function closingResultBytes({
+  output,
+  outputTimes,
+  error,
+  errors,
+  payload,
+}: AttemptResult): number {
+  const inlineValue = typeof payload === 'string' ? payload : null;
+  return (
+    REFERENCE_BYTES +
+    errorsBytes(errors) +
+    valueBytes(outputTimes) +
+    valueBytes([output, error, inlineValue])
+  );
 }
 
 function errorsBytes(errors: readonly SerializedError[]): number {
@@ -342,9 +356,9 @@ export function nodeBytes({
   return (
     NODE_BYTES +
     valueBytes(queues) +
-    (volumes?.length ? valueBytes(volumes) : 0) +
-    (setAsideCopies ? valueBytes(setAsideCopies) : 0) +
-    (address ? valueBytes(address) : 0) +
+    valueBytes(volumes) +
+    valueBytes(setAsideCopies) +
+    valueBytes(address) +
     indexed * ENTRY_BYTES +
     valueBytes(capabilities?.concurrency) +
     valueBytes(capabilities?.allows) +

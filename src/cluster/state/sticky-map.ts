@@ -27,7 +27,7 @@ export class StickyMap<Key, Value extends object> {
   delete(key: Key): void {
     if (this.#map.get(key) === undefined) return;
     if (this.#vacant.size >= MAX_VACANT_KEYS) {
-      for (const each of this.#vacant) this.#map.delete(each);
+      for (const vacantKey of this.#vacant) this.#map.delete(vacantKey);
       this.#vacant.clear();
     }
     this.#map.set(key, undefined);
@@ -35,10 +35,14 @@ export class StickyMap<Key, Value extends object> {
   }
 
   *values(): Generator<Value, void, undefined> {
-    for (const value of this.#map.values()) if (value !== undefined) yield value;
+    for (const value of this.#map.values()) {
+      if (value !== undefined) yield value;
+    }
   }
 
   *[Symbol.iterator](): Generator<[Key, Value], void, undefined> {
-    for (const [key, value] of this.#map) if (value !== undefined) yield [key, value];
+    for (const [key, value] of this.#map) {
+      if (value !== undefined) yield [key, value];
+    }
   }
 }

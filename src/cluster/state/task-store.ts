@@ -106,9 +106,11 @@ export class TaskStore {
         nextSeq = seq;
         break;
       }
-      for (const pack of new Set([seq, -seq]))
+      // The pack of a large task has a negative number, so two packs can begin at one queuedSeq.
+      for (const pack of new Set([seq, -seq])) {
         for (let task = this.#packs.get(pack) ?? null; task !== null; task = task.nextInPack)
           tasks.push(task);
+      }
     }
 
     return { tasks: tasks.sort((a, b) => a.queuedSeq - b.queuedSeq), nextSeq };
@@ -117,39 +119,40 @@ export class TaskStore {
   /** Adds a task with a new id, and the highest queuedSeq or that of a deleted task. */
   add(task: TaskEntry): void {
     this.markDirty(task);
-    this.#insert(task, false);
+    this.#insert(task, 'new');
     this.dirtyCount++;
   }
 
   /** Adds a task from the record with this key. */
   restore(task: TaskEntry, key: string): void {
-    this.#insert(task, true);
+    this.#insert(task, 'stored');
     if (!isSplitKey(key)) return;
     const pack = packOf(task);
     this.#splitKeys.set(pack, [...(this.#splitKeys.get(pack) ?? []), key]);
   }
 
-  #insert(task: TaskEntry, isStored: boolean): void {
+  #insert(task: TaskEntry, origin: 'new' | 'stored'): void {
     const pack = packOf(task);
     if (this.#hasBatch(pack, task)) this.sharingCount++;
     task.nextInPack = this.#packs.get(pack) ?? null;
     this.#packs.set(pack, task);
     this.#getShard(task.id).set(task.id, task);
-    this.texts.onAdded(task, pack, isStored);
+    this.texts.onAdded(task, pack, origin === 'stored');
     this.size++;
   }
 
   #hasBatch(pack: number, { submitted }: Task): boolean {
-    for (let each = this.#packs.get(pack) ?? null; each !== null; each = each.nextInPack)
-      if (each.submitted.revision === submitted.revision) return true;
+    for (let entry = this.#packs.get(pack) ?? null; entry !== null; entry = entry.nextInPack) {
+      if (entry.submitted.revision === submitted.revision) return true;
+    }
     return false;
   }
 
   /** The size of the texts in a pack that may leave memory. It is the same on every replica. */
   getDroppableBytes(pack: number): number {
     let bytes = 0;
-    for (let each = this.#packs.get(pack) ?? null; each !== null; each = each.nextInPack)
-      bytes += droppableBytes(each);
+    for (let entry = this.#packs.get(pack) ?? null; entry !== null; entry = entry.nextInPack)
+      bytes += droppableBytes(entry);
     return bytes;
   }
 
@@ -159,9 +162,9 @@ export class TaskStore {
 
     const first = this.#packs.get(pack) ?? null;
     this.#dirty.set(pack, first !== null);
-    for (let each = first; each !== null; each = each.nextInPack) {
+    for (let entry = first; entry !== null; entry = entry.nextInPack) {
       this.dirtyCount++;
-      if (!hasTexts(each)) this.dirtyTextBytes += droppableBytes(each);
+      if (!hasTexts(entry)) this.dirtyTextBytes += droppableBytes(entry);
     }
   }
 
@@ -170,18 +173,25 @@ export class TaskStore {
     this.#getShard(task.id).delete(task.id);
 
     const pack = packOf(task);
-    let previous = this.#packs.get(pack) as TaskEntry;
-    if (previous !== task) {
-      while (previous.nextInPack !== task) previous = previous.nextInPack as TaskEntry;
-      previous.nextInPack = task.nextInPack;
-    } else if (task.nextInPack === null) this.#packs.delete(pack);
-    else this.#packs.set(pack, task.nextInPack);
-    task.nextInPack = null;
+    this.#unlink(pack, task);
 
     if (this.#hasBatch(pack, task)) this.sharingCount--;
     this.texts.onRemoved(task, pack);
     this.size--;
     this.dirtyCount--;
+  }
+
+  #unlink(pack: number, task: TaskEntry): void {
+    const first = this.#packs.get(pack) as TaskEntry;
+    if (first === task) {
+      if (task.nextInPack === null) this.#packs.delete(pack);
+      else this.#packs.set(pack, task.nextInPack);
+    } else {
+      let previous = first;
+      while (previous.nextInPack !== task) previous = previous.nextInPack as TaskEntry;
+      previous.nextInPack = task.nextInPack;
+    }
+    task.nextInPack = null;
   }
 
   get dirtyPacks(): number {
@@ -192,10 +202,14 @@ export class TaskStore {
   encodeDirty(maxPacks: number): void {
     let remaining = maxPacks;
     for (const [pack, hasRecord] of this.#dirty) {
-      if (remaining-- <= 0) return;
+      if (remaining <= 0) return;
+      remaining--;
 
-      if (hasRecord)
-        for (const key of this.#splitKeys.get(pack) ?? [keyOf(pack)]) this.#encoded.set(key, null);
+      // The pack's old records are deleted, unless a new record has the same key.
+      if (hasRecord) {
+        const oldKeys = this.#splitKeys.get(pack) ?? [keyOf(pack)];
+        for (const key of oldKeys) this.#encoded.set(key, null);
+      }
       const records = this.#encode(pack);
       for (const { key, value } of records) this.#encoded.set(key, value);
 

@@ -73,10 +73,15 @@ export function withTexts(task: Task, { input, labels, headers }: Texts): FullTa
 /** Replaces the texts of this very object by their sizes. The reference to a payload stays. */
 export function dropTexts(task: { input: Task['input']; own: Task['own'] }): void {
   if (typeof task.input === 'string') task.input = textSize(task.input);
-  const labels = textSize(task.own.labels);
-  const headers = textSize(task.own.headers);
-  if (labels + headers > 0)
-    task.own = { ...task.own, labels: labels || EMPTY_MAP, headers: headers || EMPTY_MAP };
+
+  const labelBytes = textSize(task.own.labels);
+  const headerBytes = textSize(task.own.headers);
+  if (labelBytes + headerBytes === 0) return;
+  task.own = {
+    ...task.own,
+    labels: labelBytes === 0 ? EMPTY_MAP : labelBytes,
+    headers: headerBytes === 0 ? EMPTY_MAP : headerBytes,
+  };
 }
 
 /** The dropped texts of one pack, by queuedSeq. */
@@ -159,7 +164,10 @@ export class TextStore {
     this.#evict(0);
   }
 
-  /** For `readTexts`. */
+  /**
+   * Returns the dropped texts of a task, and caches those of its whole pack. Use `readTexts`
+   * instead.
+   */
   read(task: Task, scanned?: RecordLookup): Texts {
     const pack = packOf(task);
     let entry = this.#packs.get(pack) ?? null;
@@ -238,4 +246,4 @@ const isSameSubmit = (a: Task, b: Task): boolean =>
 
 /** The version of `task` among the tasks of a record. */
 export const findSubmit = (stored: readonly FullTask[], task: Task): FullTask | undefined =>
-  stored.find((each) => isSameSubmit(each, task));
+  stored.find((candidate) => isSameSubmit(candidate, task));

@@ -1,3 +1,18 @@
+/*
+ * Among the tasks of a queue that have the same unique key, at most one runs at a time. Suppose
+ * that the task A has the key `sync-42` and is running, and B is submitted with the same key:
+ *
+ * - A is the key's *holder*.
+ * - With `replace` or `coalesce`, B becomes the *waiter*. B is `blocked`, and so is in no queue,
+ *   until A has finished. A key has at most one waiter.
+ * - If a holder finishes without a waiter, the key stays *retained* until its `ttl` has passed.
+ *
+ * A member of a workflow may claim its key only when it is ready to run. Until then it `lacksKey`.
+ *
+ * Dependencies block a task in the same way as a key, so the functions that enqueue a task unless
+ * it is blocked are here too.
+ */
+
 import type { TaskId } from '../../model/ids.js';
 import { invariant } from '../../model/invariant.js';
 import {
@@ -11,7 +26,8 @@ import { queueOf } from '../../model/queue.js';
 import { runsOnlyHandlers } from '../../model/scope.js';
 import type { ClusterTime } from '../../model/time.js';
 import type { Queues, Requirements, TaskEntry } from './entries.js';
-import { type GraphNode, isHeld, type TaskGraph } from './graph.js';
+import type { TaskGraph } from './graph.js';
+import { type GraphNode, isHeld } from './graph-node.js';
 import { Heap, setHeapIndex } from './heap.js';
 import { dequeue, enqueue } from './queue.js';
 import { retainedKeyBytes } from './sizes.js';
@@ -119,8 +135,9 @@ export function settleLinkedTasks(
 
     const task = graph.nodes.get(node.id) === node ? tasks.get(node.id) : undefined;
     if (task?.status.state !== 'pending') continue;
-    if (task.queued === 'blocked') isPlaceable = enqueueIfFree(state, task) || isPlaceable;
-    else if (isHeld(node)) {
+    if (task.queued === 'blocked') {
+      if (enqueueIfFree(state, task)) isPlaceable = true;
+    } else if (isHeld(node)) {
       dequeue(queues, task);
       task.queued = 'blocked';
     }
@@ -155,9 +172,10 @@ export class UniqueKeys {
     nowMs: ClusterTime,
   ): { readonly taskId: TaskId; readonly retained: RetainedKey | null } | null {
     const holder = this.#holders.get(key);
-    return holder === undefined || (holder.retained !== null && holder.retained.expiresAt <= nowMs)
-      ? null
-      : holder;
+    if (holder === undefined) return null;
+
+    const hasExpired = holder.retained !== null && holder.retained.expiresAt <= nowMs;
+    return hasExpired ? null : holder;
   }
 
   /** The task that must end before this one may run, or null. */
@@ -178,9 +196,10 @@ export class UniqueKeys {
     return this.#holders.get(key)?.next?.taskId ?? null;
   }
 
-  /** The unfinished tasks of these classes with this key, which is not scoped. */
+  /** The holders and waiters of a key, as the user wrote it, in any of these scheduling classes. */
   getUnfinished(key: string, classes: Iterable<Requirements>): readonly TaskId[] {
-    return [...new Set(Array.from(classes, (each) => scopedKey(each, key)))].flatMap((scoped) => {
+    const scopedKeys = new Set(Array.from(classes, (requirements) => scopedKey(requirements, key)));
+    return [...scopedKeys].flatMap((scoped) => {
       const holder = this.#holders.get(scoped);
       if (holder === undefined || holder.retained !== null) return [];
       return holder.next === null ? [holder.taskId] : [holder.taskId, holder.next.taskId];
@@ -212,7 +231,10 @@ export class UniqueKeys {
     this.#holders.set(key, { ...first, retained: null, next });
   }
 
-  /** Called after `acquire`, except during a restore. `lastSeq` is the cluster's queuedSeq. */
+  /**
+   * Adds the task to the history of its key, if that key has contenders. Call this after `acquire`,
+   * except during a restore. `lastSeq` is the cluster's queuedSeq.
+   */
   recordClaim(task: Task, lastSeq: number): void {
     const { unique, links } = task.own;
     if (unique === null || links?.lacksKey || this.#contenders.size === 0) return;
@@ -221,7 +243,7 @@ export class UniqueKeys {
 
     const id = toHistoryId(key);
     const claim = { ...toClaim(task), lastSeq };
-    const later = this.histories.get(id)?.claims.filter((each) => isLater(each, claim)) ?? [];
+    const later = this.histories.get(id)?.claims.filter((other) => isLater(other, claim)) ?? [];
     const history = { id, claims: [...later, claim].slice(0, MAX_KEPT_CLAIMS) };
     this.histories.set(id, history);
     this.dirtyHistories.set(id, history);
@@ -232,7 +254,8 @@ export class UniqueKeys {
     const holder = this.#holders.get(key);
     const claims = this.histories.get(toHistoryId(key))?.claims ?? [];
     const rivals: Claim[] = claims.filter(({ lastSeq }) => lastSeq >= task.queuedSeq);
-    if (holder?.retained === null) rivals.push(holder.next ?? holder);
+    const isHolderUnfinished = holder !== undefined && holder.retained === null;
+    if (isHolderUnfinished) rivals.push(holder.next ?? holder);
     return rivals.find((rival) => isLater(rival, toClaim(task)))?.taskId ?? null;
   }
 
@@ -320,11 +343,10 @@ export class UniqueKeys {
 
   /** Deletes up to `max` retained keys that have expired. */
   purgeExpired(nowMs: ClusterTime, max: number): void {
-    for (
-      let remaining = max, first = this.#retained.first;
-      remaining > 0 && first !== undefined && first.expiresAt <= nowMs;
-      remaining--, first = this.#retained.first
-    ) {
+    for (let purged = 0; purged < max; purged++) {
+      const { first } = this.#retained;
+      if (first === undefined || first.expiresAt > nowMs) return;
+
       this.#free(first.key, this.#holders.get(first.key) as Holder);
       this.#holders.delete(first.key);
     }

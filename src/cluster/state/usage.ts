@@ -1,3 +1,16 @@
+/*
+ * Decides whether the state has room for more. A command that would exceed one of these limits is
+ * rejected with `stateFull`:
+ *
+ * - The limit of the state is for what managers keep in memory, mostly unfinished tasks.
+ * - The limit of payloads is for what unfinished tasks keep on disk: large inputs and histories.
+ * - The limit of nodes is for the records of nodes.
+ *
+ * The *texts* of a task are its short input, labels and headers. A large backlog keeps them only on
+ * disk (texts.ts), so they count as payloads, and count towards the state only up to a budget. All
+ * sizes are the estimates of sizes.ts, so that every manager makes the same decision.
+ */
+
 import type { Outcome } from '../../model/command.js';
 import type { Task, TaskSpec } from '../../model/model.js';
 import { queueOf } from '../../model/queue.js';
@@ -42,30 +55,29 @@ export function dropStoredTexts(state: ClusterState): void {
 }
 
 /**
- * Whether the task's texts count towards the limit of payloads. Those that cluster version 1 has
- * accepted never do, so that the upgrade cannot fill a cluster.
+ * Whether the task's texts count towards the limit of payloads. A task that was accepted before the
+ * rule took effect is exempt.
  */
 export const countsTexts = (state: ClusterState, { queuedSeq }: Task): boolean =>
   hasRule(state, 'textsCountAsPayloads') && queuedSeq > state.upgradeSeq;
 
 /**
- * The part of `usage.taskBytes` that a large backlog does not really take in memory. Dropped texts
- * take none. TASK_BYTES also charges each task for a batch and a pack, so each task that shares
- * both saves enough to pay for the own options of one task.
+ * By how much `usage.taskBytes` overstates the memory of a large backlog. Dropped texts take no
+ * memory. Also, TASK_BYTES assumes that each task has a batch and a pack to itself. A task that
+ * shares both is smaller by at least OWN_OPTIONS_BYTES, which is credited for the tasks that have
+ * such options.
  */
 const savedBytes = ({ usage, tasks }: ClusterState): number =>
   usage.droppableBytes +
   OWN_OPTIONS_BYTES * Math.min(usage.droppableWithOptions, tasks.sharingCount);
 
-/**
- * The size that counts towards the limit of the state. From cluster version 2 on, texts count only
- * up to their budget.
- */
-export const stateBytes = (state: ClusterState): number =>
-  bytesWithTexts(state) -
-  (hasRule(state, 'textsCountAsPayloads')
-    ? Math.max(0, savedBytes(state) - getTextBudget(state))
-    : 0);
+/** The size that counts towards the limit of the state. Texts count only up to their budget. */
+export function stateBytes(state: ClusterState): number {
+  if (!hasRule(state, 'textsCountAsPayloads')) return bytesWithTexts(state);
+
+  const beyondBudget = Math.max(0, savedBytes(state) - getTextBudget(state));
+  return bytesWithTexts(state) - beyondBudget;
+}
 
 /** The size of the state with the texts that this replica holds now. `apply` must not use it. */
 export function residentBytes(state: ClusterState): number {
@@ -115,7 +127,7 @@ export const unexpandedBytes = ({ graph }: ClusterState): number =>
 export const getNodeLimit = ({ settings }: ClusterState): number =>
   Math.max(MIN_NODE_LIMIT_BYTES, Math.floor(getStateLimit(settings) / 4));
 
-const check = (
+const checkLimit = (
   of: StateFull['of'],
   usedBytes: number,
   neededBytes: number,
@@ -133,7 +145,7 @@ export interface CheckContext extends Pick<ApplyContext, 'state' | 'lookup' | 'p
 
 /** Returns null if the state may grow by `bytes`, after it has grown by `planned` bytes. */
 export const checkSpace = (state: ClusterState, bytes: number, planned = 0): StateFull | null =>
-  check('tasks', stateBytes(state) + planned, bytes, getStateLimit(state.settings));
+  checkLimit('tasks', stateBytes(state) + planned, bytes, getStateLimit(state.settings));
 
 /**
  * The size of the payloads, texts and histories of unfinished tasks, with those of elements that
@@ -160,20 +172,23 @@ const isBeyondTextsShare = (state: ClusterState, bytes: number): boolean =>
  * Returns null if tasks of this size fit, together with their payloads and texts. While histories
  * have no room to grow, no new task fits, even without a payload.
  */
-export const checkTaskSpace = (
+export function checkTaskSpace(
   state: ClusterState,
   bytes: number,
   payloadBytes: number,
   textBytes: number,
-): StateFull | null =>
-  checkSpace(state, bytes) ??
-  check(
-    'payloads',
-    payloadStorageBytes(state),
-    payloadBytes + (isBeyondTextsShare(state, textBytes) ? textBytes : 0) ||
-      (hasRoomForHistory(state, 0) ? 0 : 1),
-    state.settings.maxPayloadStorageBytes,
-  );
+): StateFull | null {
+  const full = checkSpace(state, bytes);
+  if (full !== null) return full;
+
+  let neededBytes = payloadBytes;
+  if (isBeyondTextsShare(state, textBytes)) neededBytes += textBytes;
+  // A need of 0 would always fit, so ask for one byte to reject the task.
+  if (neededBytes === 0 && !hasRoomForHistory(state, 0)) neededBytes = 1;
+
+  const limitBytes = state.settings.maxPayloadStorageBytes;
+  return checkLimit('payloads', payloadStorageBytes(state), neededBytes, limitBytes);
+}
 
 /**
  * While other queues have work, a queue that holds over half of the state's limit can fill the
@@ -188,12 +203,16 @@ const LARGE_QUEUE_LIMIT = 0.9;
 function queueBytes(state: ClusterState, queue: string): number {
   const { usage, queueUsage, graph, schedules, services, uniqueKeys } = state;
   const total = stateBytes(state);
-  const saved = bytesWithTexts(state) - total;
-  const ownSaved =
-    (saved * (queueUsage.droppableBytes.get(queue) ?? 0)) / (usage.droppableBytes || 1);
 
-  const share =
-    ((queueUsage.taskBytes.get(queue) ?? 0) - ownSaved) / (usage.taskBytes - saved || 1);
+  // The texts beyond the budget do not count. Each queue gets its part of that discount.
+  const discount = bytesWithTexts(state) - total;
+  const ownTextBytes = queueUsage.droppableBytes.get(queue) ?? 0;
+  const ownDiscount = (discount * ownTextBytes) / (usage.droppableBytes || 1);
+
+  const ownTaskBytes = (queueUsage.taskBytes.get(queue) ?? 0) - ownDiscount;
+  const allTaskBytes = usage.taskBytes - discount;
+  const share = ownTaskBytes / (allTaskBytes || 1);
+
   const ofTasks =
     total - graph.reservedBytes - schedules.bytes - services.bytes - uniqueKeys.retainedBytes;
   return share * ofTasks + (graph.reservedBytesByQueue.get(queue) ?? 0);
@@ -206,9 +225,11 @@ export const isLargeQueue = (state: ClusterState, queue: string, bytes = 0): boo
 /** Whether this queue, if it is large, must leave the last tenth of the state to other queues. */
 export const mustLeaveSpace = (state: ClusterState, queue: string): boolean =>
   hasRule(state, 'largeQueueLeavesSpace') &&
-  [state.queueUsage.taskBytes, state.schedules.countByQueue].some(
-    (queues) => queues.size > Number(queues.has(queue)),
-  );
+  (hasOtherQueue(state.queueUsage.taskBytes, queue) ||
+    hasOtherQueue(state.schedules.countByQueue, queue));
+
+const hasOtherQueue = (byQueue: ReadonlyMap<string, number>, queue: string): boolean =>
+  byQueue.size > (byQueue.has(queue) ? 1 : 0);
 
 /** Returns null unless a submit of this size would take the space that is left for other queues. */
 export function checkQueueShare(
@@ -217,14 +238,14 @@ export function checkQueueShare(
   bytes: number,
 ): StateFull | null {
   const limitBytes = Math.floor(LARGE_QUEUE_LIMIT * getStateLimit(state.settings));
-  const full = check('tasks', stateBytes(state), bytes, limitBytes);
+  const full = checkLimit('tasks', stateBytes(state), bytes, limitBytes);
   // A submit that exceeds this lower limit by itself is exempt, because waiting would never help
   // it.
   if (full === null || bytes > limitBytes) return null;
 
   // The members of a workflow can be in other queues than the workflow itself.
   const uses = spec.own.links?.workflow?.uses ?? [];
-  const queue = uses.find((each) => isLargeQueue(state, each.queue))?.queue ?? queueOf(spec);
+  const queue = uses.find((use) => isLargeQueue(state, use.queue))?.queue ?? queueOf(spec);
   return mustLeaveSpace(state, queue) && isLargeQueue(state, queue, bytes)
     ? { ...full, queue }
     : null;
@@ -242,7 +263,7 @@ export function checkRunSpace(state: ClusterState, { id, task }: ScheduleSpec): 
 
 /** Returns null if the nodes may grow by `bytes`. */
 export const checkNodeSpace = (state: ClusterState, bytes: number): StateFull | null =>
-  check(
+  checkLimit(
     'nodes',
     state.usage.nodeBytes + state.health.rates * FAILURE_RATE_BYTES,
     bytes,

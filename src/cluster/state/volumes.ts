@@ -1,3 +1,5 @@
+/* The volumes in memory (model/volume.ts), with the state of their backups and restores. */
+
 import type { NodeId, TaskId } from '../../model/ids.js';
 import { generationOf, isSameVolume, type Volume, type VolumeRef } from '../../model/volume.js';
 import type { VolumeBackups } from '../../model/backups/volumes.js';
@@ -66,12 +68,11 @@ export class Volumes {
   updateNode(node: NodeEntry): void {
     const isReady = (declared: VolumeRef): boolean => {
       const volume = this.get(declared);
-      return (
-        volume?.state === 'created' &&
-        volume.nodeId === node.id &&
-        this.backups.get(volume.name)?.restore?.phase !== 'loading' &&
-        generationOf(declared) >= generationOf(volume)
-      );
+      if (volume?.state !== 'created' || volume.nodeId !== node.id) return false;
+
+      const isBeingRestored = this.backups.get(volume.name)?.restore?.phase === 'loading';
+      const hasNewestData = generationOf(declared) >= generationOf(volume);
+      return hasNewestData && !isBeingRestored;
     };
     node.readyVolumes = (node.volumes ?? []).filter(isReady).map(({ name }) => name);
   }

@@ -1,3 +1,8 @@
+/*
+ * Reads the waiting tasks in the order in which they should start. For each priority, the tasks
+ * without a group are divided between a linked list and a heap (queue.ts), so the two are merged.
+ */
+
 import { placeOf, type Task } from '../../model/model.js';
 import type { ClusterTime } from '../../model/time.js';
 import type { Queues, SchedulingClass, TaskEntry } from './entries.js';
@@ -14,19 +19,15 @@ export function* ungroupedTasks({
       continue;
     }
 
-    const inList = tasksInList(first);
-    const inHeap = requeued.sorted();
-    let a = inList.next();
-    let b = inHeap.next();
-    while (a.done !== true || b.done !== true) {
-      if (b.done === true || (a.done !== true && olderFirst(a.value, b.value))) {
-        yield a.value as Task;
-        a = inList.next();
-      } else {
-        yield b.value;
-        b = inHeap.next();
+    let listed = first;
+    for (const task of requeued.sorted()) {
+      while (listed !== null && olderFirst(listed, task)) {
+        yield listed;
+        listed = listed.next;
       }
+      yield task;
     }
+    yield* tasksInList(listed);
   }
 }
 
@@ -36,8 +37,9 @@ export function longestWaitSinceMs(
   paused: ReadonlyMap<string, number>,
 ): ClusterTime | null {
   let since = Number.POSITIVE_INFINITY;
-  for (const { name, due } of byName.values())
+  for (const { name, due } of byName.values()) {
     if (!isPaused(paused, name)) since = Math.min(since, due.oldestAt ?? since);
+  }
   return since === Number.POSITIVE_INFINITY ? null : since;
 }
 
@@ -49,16 +51,19 @@ export const firstWaiting = (schedulingClass: SchedulingClass): Task | null =>
 export function firstUngrouped({ priorityQueues: [top] }: SchedulingClass): Task | null {
   const listed = top?.first ?? null;
   const requeued = top?.requeued.first;
-  return requeued !== undefined && (listed === null || olderFirst(requeued, listed))
-    ? requeued
-    : listed;
+  if (requeued === undefined) return listed;
+  if (listed === null) return requeued;
+  return olderFirst(requeued, listed) ? requeued : listed;
 }
 
 export function* tasksInList(first: TaskEntry | null): Generator<Task, void, undefined> {
   for (let task = first; task !== null; task = task.next) yield task;
 }
 
-/** Counts the due tasks without a group that go first. PERF: visits each of them. */
+/**
+ * Counts the due tasks without a group that are ahead of a task with this priority and place. PERF:
+ * visits each of those tasks.
+ */
 export function countBefore(
   { priorityQueues }: SchedulingClass,
   priority: number,
@@ -67,9 +72,11 @@ export function countBefore(
   let before = 0;
   for (const { priority: queuePriority, first, requeued } of priorityQueues) {
     if (queuePriority < priority) break;
-    const all = queuePriority > priority;
-    for (const task of requeued.items) if (all || placeOf(task) < place) before++;
-    for (let task = first; task !== null && (all || placeOf(task) < place); task = task.next)
+    const isHigher = queuePriority > priority;
+    for (const task of requeued.items) {
+      if (isHigher || placeOf(task) < place) before++;
+    }
+    for (let task = first; task !== null && (isHigher || placeOf(task) < place); task = task.next)
       before++;
   }
   return before;

@@ -5,7 +5,7 @@ import {
   isHeld,
   isOpenEdge,
   waitsForRetry,
-} from '../../cluster/state/graph.js';
+} from '../../cluster/state/graph-node.js';
 import type { ClusterState } from '../../cluster/state/state.js';
 import type { TaskId } from '../../model/ids.js';
 import type { Task } from '../../model/model.js';

@@ -1,4 +1,4 @@
-import type { Edge, GraphNode, WorkflowEntry } from '../../cluster/state/graph.js';
+import type { Edge, GraphNode, WorkflowEntry } from '../../cluster/state/graph-node.js';
 import { dueAt } from '../../cluster/state/queue.js';
 import type { ClusterState } from '../../cluster/state/state.js';
 import { scopedKey } from '../../cluster/state/unique-keys.js';

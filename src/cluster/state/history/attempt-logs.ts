@@ -1,3 +1,9 @@
+/*
+ * Keeps the output of a handler's earlier attempts. Suppose that a handler logs some lines, and
+ * then sleeps for a day. When the handler continues, it does not log those lines again, and the
+ * node that has them may be gone. So the state keeps them.
+ */
+
 import type { TaskId } from '../../../model/ids.js';
 import { type AttemptLog, NEW_STATUS } from '../../../model/model.js';
 import { attemptLogBytes } from '../sizes.js';
@@ -18,11 +24,7 @@ const outputBytes = ({ tail }: AttemptLog): number =>
       (tail.outputTimes?.length ?? 0) +
       (tail.outputBase64?.length ?? 0);
 
-/**
- * What unfinished tasks have logged before their waits. A replay does not repeat those lines, and
- * the node that has them may be gone when the task continues. Each log is a record of its own, so
- * that a suspension writes only the new lines.
- */
+/** Each log is a record of its own, so that a suspension writes only the new lines. */
 export class AttemptLogs {
   /** The size of all logs. */
   bytes = 0;
@@ -36,8 +38,9 @@ export class AttemptLogs {
   }
 
   *records(): Generator<[string, AttemptLogRecord]> {
-    for (const [id, { logs }] of this.#byTask)
+    for (const [id, { logs }] of this.#byTask) {
       for (const log of logs) yield [toRecordId(id, log), [id, log]];
+    }
   }
 
   /** Adds the newest log of a task, and makes room for it. */
@@ -48,13 +51,17 @@ export class AttemptLogs {
     logs.push(log);
     entry.outputBytes += this.#count(id, log, 1);
 
-    if (logs.length > MAX_LOGS)
-      entry.outputBytes += this.#count(id, logs.shift() as AttemptLog, -1);
+    if (logs.length > MAX_LOGS) {
+      const oldest = logs.shift() as AttemptLog;
+      entry.outputBytes += this.#count(id, oldest, -1);
+    }
+
     for (const [index, old] of logs.entries()) {
       if (entry.outputBytes <= MAX_OUTPUT_BYTES || old === log) break;
       if (old.tail === null) continue;
       logs[index] = { ...old, tail: null };
-      entry.outputBytes += this.#count(id, old, -1) + this.#count(id, logs[index], 1);
+      entry.outputBytes += this.#count(id, old, -1);
+      entry.outputBytes += this.#count(id, logs[index], 1);
     }
   }
 

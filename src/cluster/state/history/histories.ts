@@ -1,3 +1,12 @@
+/*
+ * The part of the handlers' histories (model/history.ts) that is kept in memory. Mostly these are
+ * the *open waits*: sleeps, backoffs of steps, and waits for signals or children that have not
+ * ended. A heap of timers shows which wait ends next.
+ *
+ * If a thousand steps want to retry but a rate limit holds them back, their waits form a *line*.
+ * Only the first wait of a line is in the heap of timers, so that the others cost nothing.
+ */
+
 import { FOREVER } from '../../../model/history.js';
 import type { TaskId } from '../../../model/ids.js';
 import { addTo, addToSum, deleteFrom } from '../../../model/multimap.js';
@@ -40,7 +49,7 @@ const toMap = (timers: Timer | Map<number, Timer>): Map<number, Timer> =>
 const idOf = ({ taskId, index }: OpenWait): string => `${taskId}/${formatSeq(index)}`;
 
 /**
- * What memory holds of all histories: open waits, unfinished children, and what must be deleted.
+ * The open waits, the unfinished children, and the histories whose records must still be deleted.
  */
 export class Histories {
   /** The size of all open waits (sizes.ts). */
@@ -82,7 +91,8 @@ export class Histories {
 
   countWaits(id: TaskId): number {
     const timers = this.#byTask.get(id);
-    return timers instanceof Map ? timers.size : Number(timers !== undefined);
+    if (timers === undefined) return 0;
+    return timers instanceof Map ? timers.size : 1;
   }
 
   findByWorkflow(id: TaskId): OpenWait | undefined {
@@ -91,18 +101,22 @@ export class Histories {
 
   /** All open waits, with the ids of their records. */
   *waits(): Generator<[string, OpenWait]> {
-    for (const id of this.#byTask.keys())
+    for (const id of this.#byTask.keys()) {
       for (const wait of this.listWaits(id)) yield [idOf(wait), wait];
+    }
   }
 
   /** The waits of one task must be added in order of index. */
   addWait(wait: OpenWait): void {
     const timer = { wait, heapIndex: -1 };
     const timers = this.#byTask.get(wait.taskId);
-    this.#byTask.set(
-      wait.taskId,
-      timers === undefined ? timer : toMap(timers).set(wait.index, timer),
-    );
+    if (timers === undefined) {
+      this.#byTask.set(wait.taskId, timer);
+    } else {
+      const byIndex = toMap(timers);
+      byIndex.set(wait.index, timer);
+      this.#byTask.set(wait.taskId, byIndex);
+    }
     this.#index(timer);
   }
 
@@ -147,7 +161,8 @@ export class Histories {
   #changeLine(id: string, change: (line: Heap<Timer>) => void): void {
     const line = this.#lines.get(id) ?? new Heap(cameFirst, setLineIndex);
     this.#lines.set(id, line);
-    this.#timers.delete(line.first?.heapIndex ?? -1);
+
+    if (line.first !== undefined) this.#timers.delete(line.first.heapIndex);
     change(line);
     if (line.first === undefined) this.#lines.delete(id);
     else this.#timers.push(line.first);

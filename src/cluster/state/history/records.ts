@@ -1,3 +1,15 @@
+/*
+ * Reads and writes the records of a handler's history (model/stored-history.ts), which are kept
+ * only on disk. The history with the id ID has these keys:
+ *
+ *   i/ID/INDEX            an entry
+ *   i/ID/TABLE:NAME       a row of a table, such as a checkpoint or a signal
+ *   i/ID/TABLE/POSITION   the name of that row
+ *
+ * No record is deleted while a task has the history, so the result of a read does not depend on
+ * when the replica last wrote to disk.
+ */
+
 import { invariant } from '../../../model/invariant.js';
 import {
   type EntryRecord,
@@ -9,11 +21,6 @@ import {
 import { decodeRecord, encodeRecord, payloadKey } from '../../codec/records.js';
 import { changeTask } from '../change-task.js';
 import type { ApplyContext, TaskEntry } from '../state.js';
-
-/**
- * The records of a history, which are kept on disk only. No record is deleted while a task has the
- * history, so the result of a read does not depend on when the replica last wrote to disk.
- */
 
 type Source = Pick<ApplyContext, 'state' | 'lookup'>;
 type Ref = Pick<HistoryHeader, 'id'>;
@@ -40,7 +47,7 @@ function read<Value>(source: Source, key: string): Value {
   return value;
 }
 
-/** 0 <= index < header.length. */
+/** Reads an entry. The index must be below the history's length. */
 export const readEntry = (source: Source, header: Ref, index: number): EntryRecord =>
   read(source, entryKey(header, index));
 
@@ -83,12 +90,13 @@ export function changeHeader(
   task: TaskEntry,
   changes: Partial<HistoryHeader>,
 ): void {
-  const before = task.status.history ?? {
-    ...NEW_HISTORY,
-    id: ++context.state.payloadSeq,
-    since: context.index,
-  };
+  const before = task.status.history ?? createHeader(context);
   changeTask(context, task, { history: { ...before, ...changes } });
+}
+
+function createHeader({ state, index }: ApplyContext): HistoryHeader {
+  state.payloadSeq++;
+  return { ...NEW_HISTORY, id: state.payloadSeq, since: index };
 }
 
 export function putEntry({ state }: Source, header: Ref, index: number, record: EntryRecord): void {
@@ -124,13 +132,18 @@ const MAX_DELETED_PER_BATCH = 2000;
 /** Deletes some records of the histories that were dropped. */
 export function deleteDroppedHistories(source: Source): void {
   const { histories, payloads } = source.state;
-  for (let budget = MAX_DELETED_PER_BATCH; budget > 0 && histories.dropped.first !== undefined; ) {
+  let budget = MAX_DELETED_PER_BATCH;
+  while (budget > 0 && histories.dropped.first !== undefined) {
+    // Records are deleted from the end, so this copy of the header always counts what is left.
     const header = { ...histories.dropped.first, counts: { ...histories.dropped.first.counts } };
     histories.dropped.remove();
 
-    for (; budget > 0 && header.length > 0; budget--)
-      payloads.delete(entryKey(header, --header.length));
-    for (const table of TABLES)
+    for (; budget > 0 && header.length > 0; budget--) {
+      header.length--;
+      payloads.delete(entryKey(header, header.length));
+    }
+
+    for (const table of TABLES) {
       for (; budget > 0 && countRows(header, table) > 0; budget--) {
         const position = countRows(header, table) - 1;
         header.counts[table] = position;
@@ -138,8 +151,10 @@ export function deleteDroppedHistories(source: Source): void {
         payloads.delete(rowKey(header, table, read(source, key)));
         payloads.delete(key);
       }
+    }
 
-    if (budget === 0) histories.drop(header);
+    const mayHaveRecordsLeft = budget === 0;
+    if (mayHaveRecordsLeft) histories.drop(header);
     else histories.dirtyDropped.set(header.id, null);
   }
 }

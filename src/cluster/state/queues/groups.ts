@@ -63,11 +63,12 @@ export const urgentFirst = (a: Ranked, b: Ranked): boolean =>
 export const newcomerTurn = ({ turn }: Queues): number => turn - 1;
 
 /**
- * How far each start advances the turn. A group that had no due task gets `newTurn`, which is from
- * nearly this many rounds ago. `newTurn` advances by at least 1 with each start, so the busy groups
- * still get at least one start in TURN_INCREMENT, however many new groups arrive.
+ * How far each start advances the turn. The turn for new groups (`newTurn`) advances by at least 1
+ * with each start. So the busy groups, which always have due tasks, get at least one start in four,
+ * however many new groups arrive.
  */
 export const TURN_INCREMENT = 4;
+const LEAD_ROUNDS = TURN_INCREMENT;
 
 /** Called when a task of the group becomes due (1) or stops waiting (-1). */
 export function countDue(round: QueueEntry['round'], group: GroupTurn, sign: 1 | -1): void {
@@ -92,7 +93,9 @@ export function takeGroupTurn(round: QueueEntry['round'], group: GroupTurn): voi
   if (group.due > 0 && !group.isBusy) round.busyGroups++;
   group.isBusy = group.due > 0;
 
-  const leadTurns = TURN_INCREMENT * Math.max(0, TURN_INCREMENT * round.busyGroups - 2) + 1;
+  // A round has one start for each busy group. A new group is put nearly LEAD_ROUNDS rounds ahead.
+  const leadStarts = Math.max(0, LEAD_ROUNDS * round.busyGroups - 2);
+  const leadTurns = TURN_INCREMENT * leadStarts + 1;
   round.newTurn = Math.max(round.newTurn + 1, round.turn - leadTurns);
 }
 
@@ -185,9 +188,11 @@ export function joinGroup(queues: Queues, task: TaskEntry): GroupEntry {
   // Even a task that was not retried does not always go last, because a restart loads a large task
   // after up to 15 later tasks.
   const { groupSeq } = task.status;
-  const previous =
-    groupSeq === 0 ? findPrevious(group.last, task.queuedSeq) : findOldPlace(group, groupSeq);
-  if (groupSeq !== 0) group.returned = task;
+  const hasOldPlace = groupSeq !== 0;
+  const previous = hasOldPlace
+    ? findOldPlace(group, groupSeq)
+    : findPrevious(group.last, task.queuedSeq);
+  if (hasOldPlace) group.returned = task;
   link(group, task, previous === null ? group.first : previous.next);
   link(group, previous, task);
 
@@ -220,7 +225,8 @@ export function leaveGroup(queues: Queues, task: TaskEntry, lane: Lane): void {
   task.previous = null;
   task.next = null;
   touchGroup(queues, group);
-  if (--lane.tasks > 0) return;
+  lane.tasks--;
+  if (lane.tasks > 0) return;
 
   indexLane(queues, lane, undefined, 0);
   group.lanes.delete(lane.schedulingClass);
@@ -259,7 +265,8 @@ export function settleGroup(queues: Queues, group: GroupEntry, nowMs: ClusterTim
   const { ordered } = settings;
   group.touched = false;
 
-  if (first === null && group.active === 0) {
+  const isIdle = first === null && group.active === 0;
+  if (isIdle) {
     heldGroups.delete(group);
     const { rateLimit } = getGroupLimits(settings, group.name);
     const recoversAt = rateRecoversAt(bucket, rateLimit);
@@ -289,7 +296,11 @@ export function settleGroup(queues: Queues, group: GroupEntry, nowMs: ClusterTim
   return canStart;
 }
 
-/** `next` is the task that the lane may start, if any. */
+/**
+ * Adds the lane to the open lanes of its class if it has a `next` task that may start, and
+ * otherwise removes the lane. `held` is the number of the lane's due tasks that the group holds
+ * back.
+ */
 function indexLane(queues: Queues, lane: Lane, next: TaskEntry | undefined, held: number): void {
   const { schedulingClass } = lane;
   schedulingClass.heldByGroup += held - lane.held;

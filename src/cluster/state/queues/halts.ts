@@ -1,12 +1,17 @@
+/*
+ * In a queue with `haltOnFailure`, a failed task keeps its place in its ordered group, so that no
+ * later task starts. This is called a *halt* (docs/decisions/scheduling.md). This file indexes the
+ * halts, and keeps the tasks that a retry would need from being purged.
+ */
+
 import type { TaskId } from '../../../model/ids.js';
+import { addToSum } from '../../../model/multimap.js';
 import type { Halt } from '../../../model/queue.js';
 import type { HaltEntry, QueueEntry, Queues } from '../entries.js';
 import type { Slot } from '../finished.js';
 import { Heap, setHeapIndex } from '../heap.js';
 import { haltBytes } from '../sizes.js';
 import { touchGroup } from './groups.js';
-
-/* The failed tasks that keep their places in ordered groups (docs/decisions/scheduling.md). */
 
 const earlierFirst = (a: HaltEntry, b: HaltEntry): boolean => a.halt.groupSeq < b.halt.groupSeq;
 
@@ -36,11 +41,7 @@ export function removeHalt(queues: Queues, id: TaskId): void {
 
 function countHalt(queues: Queues, { halt, queue }: HaltEntry, sign: 1 | -1): void {
   queues.bytes += sign * haltBytes(halt);
-  for (const id of [halt.taskId, ...halt.needs]) {
-    const count = (queues.keptByHalts.get(id) ?? 0) + sign;
-    if (count === 0) queues.keptByHalts.delete(id);
-    else queues.keptByHalts.set(id, count);
-  }
+  for (const id of [halt.taskId, ...halt.needs]) addToSum(queues.keptByHalts, id, sign);
 
   const group = queue.groups.get(halt.group);
   if (group !== undefined) touchGroup(queues, group);

@@ -1,3 +1,9 @@
+/*
+ * The shared options of the unfinished tasks. All tasks with equal options share one object. The
+ * pool's content follows from the values alone, so its size is the same on all replicas and after a
+ * restart. The default options are not in the pool.
+ */
+
 import { SHARED_OPTIONS, type SharedOptions } from '../../../model/model.js';
 import { nonDefaultFields } from '../../codec/fields.js';
 import { optionsBytes, optionsText } from '../sizes.js';
@@ -12,11 +18,6 @@ interface PoolEntry {
   tasks: number;
 }
 
-/**
- * The shared options of the unfinished tasks. All tasks with equal options share one object. The
- * pool's content follows from the values alone, so its size is the same on all replicas and after a
- * restart. The default options are not in the pool.
- */
 export class OptionPool {
   /** The size of all entries (sizes.ts). */
   bytes = 0;
@@ -24,7 +25,7 @@ export class OptionPool {
   recordChars = 0;
   readonly #byKey = new StickyMap<string, PoolEntry>();
   readonly #byOptions = new Map<SharedOptions, PoolEntry>();
-  /** PERF: a submit asks twice for the same object, and so does each element of an array. */
+  /** PERF: caches the last key, because a submit needs the key of the same object twice. */
   #latest = { options: SHARED_OPTIONS as SharedOptions, key: '' };
 
   get size(): number {
@@ -69,12 +70,15 @@ export class OptionPool {
     if (options === SHARED_OPTIONS) return;
     const entry = this.#byOptions.get(options) as PoolEntry;
     this.recordChars -= entry.key.length;
-    if (--entry.tasks > 0) return;
+    entry.tasks--;
+    if (entry.tasks > 0) return;
+
     this.#byKey.delete(entry.key);
     this.#byOptions.delete(options);
     this.bytes -= entry.bytes;
   }
 
+  /** The key of these options in the pool, which is empty for the default options. */
   #getKey(options: SharedOptions): string {
     if (options === SHARED_OPTIONS) return '';
     if (options !== this.#latest.options) this.#latest = { options, key: optionsText(options) };

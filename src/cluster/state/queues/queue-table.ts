@@ -1,3 +1,12 @@
+/*
+ * The named queues: their lifetime, their counts, and the use of their limits.
+ *
+ * A queue is created when it is first needed. A change only marks the queue as *touched*. At the
+ * end of the batch, `settleQueues` looks at each touched queue. It deletes a queue that is unused,
+ * and sets a timer for a queue that is *throttled* by its rate limit or by a *hold* (a handler's
+ * request to postpone the whole queue).
+ */
+
 import type { Outcome } from '../../../model/command.js';
 import { isJob, type TaskKind } from '../../../model/kind.js';
 import type { Resources, TaskState } from '../../../model/model.js';
@@ -9,7 +18,13 @@ import {
   type QueueSettings,
   schedulingQueueOf,
 } from '../../../model/queue.js';
-import { chargeStart, rateOpensAt } from '../../../model/rate.js';
+import {
+  ALWAYS_COUNTED,
+  type CountedSince,
+  chargeStart,
+  NOT_COUNTED,
+  rateOpensAt,
+} from '../../../model/rate.js';
 import type { ClusterTime } from '../../../model/time.js';
 import { type ClusterVersion, hasRule } from '../../../model/versions.js';
 import type { QueueEntry, Queues, TaskEntry } from '../entries.js';
@@ -25,8 +40,6 @@ import {
   touchGroup,
 } from './groups.js';
 import { WaitTimes } from './wait-times.js';
-
-/** The named queues: their lifetime, their counts, and the use of their limits. */
 
 export const getQueueSettings = ({ byName }: Queues, name: string): QueueSettings =>
   byName.get(name)?.settings ?? QUEUE_SETTINGS;
@@ -149,7 +162,8 @@ export function countStateChange(
     counts[state]++;
   }
   countState(task, before, -1);
-  if (!countState(task, state, 1) && task.lane !== null) leaveGroup(queues, task, task.lane);
+  const isUnfinished = countState(task, state, 1);
+  if (!isUnfinished && task.lane !== null) leaveGroup(queues, task, task.lane);
 }
 
 /** Returns false for a finished task, which is not counted here. */
@@ -172,24 +186,24 @@ export function addQueueUsage(queues: Queues, task: TaskEntry, sign: 1 | -1): vo
   queue.active += sign;
   queue.slots += sign * fairSlots(schedulingClass.options.resources);
 
-  if (sign === 1) takeTurn(queues, task);
-  else if (queue.classes.size === 0) queues.touched.add(queue);
-  if (sign === -1) queues.observer?.queueOpened(queue.name);
+  if (sign === 1) {
+    takeTurn(queues, task);
+  } else {
+    if (queue.classes.size === 0) queues.touched.add(queue);
+    queues.observer?.queueOpened(queue.name);
+  }
 
   if (lane === null) return;
   lane.group.active += sign;
   touchGroup(queues, lane.group);
 }
 
-/**
- * Since when the queue's starts have been counted for its quotas, or null if the cluster version
- * has no quotas yet.
- */
+/** Since when the queue's starts have been counted for its quotas (model/rate.ts). */
 export const getCountedSince = (
   state: { readonly version: ClusterVersion },
   queue: QueueEntry,
-): ClusterTime | null =>
-  hasRule(state, 'quotas') ? (queue.countedSince ?? Number.NEGATIVE_INFINITY) : null;
+): CountedSince =>
+  hasRule(state, 'quotas') ? (queue.countedSince ?? ALWAYS_COUNTED) : NOT_COUNTED;
 
 /** Charges a new attempt to the rate limits. Nothing refunds it. */
 export function chargeRateLimits(
@@ -204,13 +218,13 @@ export function chargeRateLimits(
     markQueue(queues, queue);
   }
 
-  const groupLimit = lane && getGroupLimits(queue.settings, lane.group.name).rateLimit;
-  if (lane !== null && groupLimit !== null)
-    setGroupBucket(
-      queues,
-      lane.group,
-      chargeStart(lane.group.bucket, groupLimit, nowMs, getCountedSince(state, queue)),
-    );
+  if (lane === null) return;
+  const { group } = lane;
+  const groupLimit = getGroupLimits(queue.settings, group.name).rateLimit;
+  if (groupLimit !== null) {
+    const bucket = chargeStart(group.bucket, groupLimit, nowMs, getCountedSince(state, queue));
+    setGroupBucket(queues, group, bucket);
+  }
 }
 
 /** When the next rate limit opens or the next hold ends; Infinity if none is closed. */
@@ -231,17 +245,22 @@ export function settleQueues(queues: Queues, nowMs: ClusterTime): boolean {
   const { touched, touchedGroups, throttled, throttledGroups, idleGroups } = queues;
 
   let opened = false;
-  for (const group of touchedGroups) opened = settleGroup(queues, group, nowMs) || opened;
+  for (const group of touchedGroups) {
+    if (settleGroup(queues, group, nowMs)) opened = true;
+  }
   touchedGroups.length = 0;
 
-  for (let count = 0; count < maxTimers && isDue(throttledGroups.first, nowMs); count++)
-    opened = settleGroup(queues, throttledGroups.first, nowMs) || opened;
+  for (let count = 0; count < maxTimers && isDue(throttledGroups.first, nowMs); count++) {
+    if (settleGroup(queues, throttledGroups.first, nowMs)) opened = true;
+  }
   for (let count = 0; count < maxTimers && isDue(idleGroups.first, nowMs); count++)
     dropGroup(queues, idleGroups.first);
 
   while (isDue(throttled.first, nowMs)) touched.add(throttled.remove() as QueueEntry);
   if (touched.size === 0) return opened;
-  for (const queue of touched) opened = settleQueue(queues, queue, nowMs) || opened;
+  for (const queue of touched) {
+    if (settleQueue(queues, queue, nowMs)) opened = true;
+  }
   touched.clear();
   return opened;
 }
@@ -269,18 +288,19 @@ const isDue = <Timer extends { readonly wakeAt: ClusterTime }>(
   nowMs: ClusterTime,
 ): timer is Timer => timer !== undefined && timer.wakeAt <= nowMs;
 
+/** Returns whether the queue is open and has due tasks. */
 function settleQueue(queues: Queues, queue: QueueEntry, nowMs: ClusterTime): boolean {
   if (queue.heldUntil !== 0 && queue.heldUntil <= nowMs) {
     queue.heldUntil = 0;
     markQueue(queues, queue);
   }
-  if (updateThrottle(queues, queue, nowMs)) return false;
+  const isThrottled = updateThrottle(queues, queue, nowMs);
+  if (isThrottled) return false;
 
   queues.observer?.queueOpened(queue.name);
-  if (
-    queue.settings === QUEUE_SETTINGS &&
-    queue.classes.size + queue.groups.size + queue.halts.size + queue.active === 0
-  ) {
+  const hasOwnSettings = queue.settings !== QUEUE_SETTINGS;
+  const isEmpty = queue.classes.size + queue.groups.size + queue.halts.size + queue.active === 0;
+  if (isEmpty && !hasOwnSettings) {
     getTable(queues, queue.kind).delete(queue.name);
     queues.bytes -= QUEUE_BYTES;
   }

@@ -13,18 +13,17 @@ import type { ClusterState } from '../state.js';
 /** Called after the status or the waits of a task have changed. */
 export function updateRetrying({ histories }: ClusterState, task: TaskEntry): void {
   const { retrying, retryingByGroup, kind } = task.schedulingClass.queueEntry;
-  const isNow =
-    awaitsRetry(task) ||
-    (histories.stepRetries.size > 0 &&
-      task.status.finishedAt === null &&
-      histories.stepRetries.has(task.id));
+  const { stepRetries } = histories;
+  const hasRetryingStep =
+    stepRetries.size > 0 && task.status.finishedAt === null && stepRetries.has(task.id);
+  const isRetryingNow = hasRetryingStep || awaitsRetry(task);
 
   // PERF: for a healthy queue, every change of every task ends here.
-  if (!isNow && retrying.size === 0) return;
-  if (kind !== 'job' || isNow === retrying.has(task)) return;
-  if (isNow) retrying.add(task);
+  if (!isRetryingNow && retrying.size === 0) return;
+  if (kind !== 'job' || isRetryingNow === retrying.has(task)) return;
+  if (isRetryingNow) retrying.add(task);
   else retrying.delete(task);
-  addToSum(retryingByGroup, task.own.group, isNow ? 1 : -1);
+  addToSum(retryingByGroup, task.own.group, isRetryingNow ? 1 : -1);
 }
 
 export function isRetrying({ tasks }: ClusterState, id: TaskId): boolean {

@@ -1,3 +1,8 @@
+/*
+ * Finds out what keeps a pending task from starting, apart from the lack of a node: another task, a
+ * delay, a pause, or a limit of the task's queue or group.
+ */
+
 import type { TaskId } from '../../../model/ids.js';
 import type { Task } from '../../../model/model.js';
 import { getGroupLimits, type PendingReason } from '../../../model/queue.js';
@@ -26,8 +31,13 @@ const blockedBy = (
   reason: StartBlocker['reason'],
   limit: StartBlocker['limit'] = null,
   until: StartBlocker['until'] = null,
-  ahead: StartBlocker['ahead'] = null,
-): StartBlocker => ({ reason, limit, until, ahead });
+): StartBlocker => ({ reason, limit, until, ahead: null });
+
+const blockedByTask = (
+  ahead: TaskId,
+  reason: StartBlocker['reason'],
+  limit: StartBlocker['limit'] = null,
+): StartBlocker => ({ reason, limit, until: null, ahead });
 
 /**
  * The one check before every start. Returns null if the pending task only needs a node. It reads
@@ -38,8 +48,8 @@ export function findStartBlocker(
   task: TaskEntry,
   nowMs: ClusterTime,
 ): StartBlocker | null {
-  const blocker = state.uniqueKeys.getBlocker(task);
-  if (blocker !== null) return blockedBy('dependency', null, null, blocker);
+  const keyHolder = state.uniqueKeys.getBlocker(task);
+  if (keyHolder !== null) return blockedByTask(keyHolder, 'dependency');
   if (state.graph.holds(task)) return blockedBy('dependency');
   if (dueAt(task) > nowMs) return blockedBy(delayReason(task), null, dueAt(task));
   // An element that has just become due must get a place of `maxParallel` first.
@@ -51,10 +61,10 @@ export function findStartBlocker(
 
   const { group } = task.lane;
   const halt = findHalt(group, task);
-  if (halt !== null) return blockedBy('limit', 'halted', null, halt.taskId);
+  if (halt !== null) return blockedByTask(halt.taskId, 'limit', 'halted');
   const oldest = (group.first as Task).id;
   if (queue.settings.ordered && oldest !== task.id)
-    return blockedBy('limit', 'ordered', null, oldest);
+    return blockedByTask(oldest, 'limit', 'ordered');
 
   const limit = findGroupLimit(group, nowMs);
   if (limit === null) return null;

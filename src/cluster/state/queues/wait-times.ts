@@ -39,7 +39,9 @@ export class WaitTimes {
     this.size--;
     const key = Math.floor(at / 1000);
     const second = this.#seconds.get(key) as Second;
-    if (--second.count > 0) return;
+    second.count--;
+    if (second.count > 0) return;
+
     this.#seconds.delete(key);
     this.#heap.remove(second.heapIndex);
   }
